@@ -305,6 +305,8 @@ func (f *fleet) await(what string, ok func() bool) {
 			for _, s := range f.all {
 				if !s.ended() {
 					f.Logf("%s: %+v", s.n.ID(), s.n.Status())
+				} else if err := s.n.Err(); err != nil {
+					f.Logf("%s has ended: %v", s.n.ID(), err)
 				}
 			}
 			f.Fatalf("no %s after 60 s", what)

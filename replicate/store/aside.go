@@ -15,5 +15,5 @@ func SetAside(dir string) (aside string, err error) {
 		return "", err
 	}
 	aside, err = f.quarantine(time.Now())
-	return aside, errors.Join(err, f.close())
+	return aside, errors.Join(err, f.close(false))
 }

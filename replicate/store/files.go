@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -339,13 +340,21 @@ func (f *files) quarantine(now time.Time) (string, error) {
 	return aside, syncDir(f.dir)
 }
 
-func (f *files) close() error {
+// keptLocks has the locks of abandoned databases, which write until the process ends. The collector would close a forgotten file.
+var keptLocks sync.Map
+
+// close unlocks the directory, unless its database was abandoned.
+func (f *files) close(abandoned bool) error {
 	var err error
 	if f.mark != nil {
 		err = f.mark.close()
 	}
+	if abandoned {
+		keptLocks.Store(f.lock, nil)
+		return err
+	}
 	// Truncate before unlocking: a reader that fails to lock must not blame a process that is gone.
-	return errors.Join(err, f.lock.Truncate(0), f.lock.Close())
+	return errors.Join(err, f.lock.Truncate(0), unlockFile(f.lock), f.lock.Close())
 }
 
 // settled says that badger's compactors have no work: few tables, and no restore to be finished.

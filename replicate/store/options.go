@@ -85,6 +85,7 @@ func (s *Store) badgerOptions() badger.Options {
 	o := badger.DefaultOptions(dir).
 		WithInMemory(dir == "").
 		WithSyncWrites(s.opt.Fsync && !ownSync).
+		WithBypassLockGuard(ownLock).
 		WithMemTableSize(memTableBytes).
 		WithBaseTableSize(s.opt.tableSize()).
 		WithBlockSize(tableBlockBytes).

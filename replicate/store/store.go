@@ -592,7 +592,7 @@ func (s *Store) shut() error {
 		err = errors.Join(err, j.closeFiles())
 	}
 	if s.files != nil {
-		err = errors.Join(err, s.files.close())
+		err = errors.Join(err, s.files.close(s.Abandoned()))
 	}
 	return err
 }

@@ -6,8 +6,16 @@ import (
 	"syscall"
 )
 
+// ownLock: the file LOCK guards the database, and badger's lock is left out. Badger unlocks by closing; see unlockFile.
+const ownLock = true
+
 func lockFile(f *os.File) error {
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+}
+
+// unlockFile ends the lock at once. After a mere close, a child process between fork and exec would still hold it.
+func unlockFile(f *os.File) error {
+	return syscall.Flock(int(f.Fd()), syscall.LOCK_UN)
 }
 
 func isReadOnly(err error) bool {

@@ -10,7 +10,11 @@ import (
 
 // Except on Linux badger's own lock is used, and there is no space guard.
 
+const ownLock = false
+
 func lockFile(*os.File) error { return nil }
+
+func unlockFile(*os.File) error { return nil }
 
 func isReadOnly(error) bool { return false }
 

@@ -1,0 +1,72 @@
+package store
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// forked holds a copy of each descriptor within dir until the test ends, as a child process does between fork and exec.
+func forked(t *testing.T, dir string) {
+	t.Helper()
+	dir, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	open, err := os.ReadDir("/proc/self/fd")
+	if err != nil {
+		t.Fatal(err)
+	}
+	copies := 0
+	for _, e := range open {
+		if name, err := os.Readlink("/proc/self/fd/" + e.Name()); err != nil || !strings.HasPrefix(name, dir+"/") {
+			continue
+		}
+		fd, _ := strconv.Atoi(e.Name())
+		if second, err := syscall.Dup(fd); err == nil {
+			copies++
+			t.Cleanup(func() { syscall.Close(second) })
+		}
+	}
+	if copies == 0 {
+		t.Fatalf("no file is open in %s", dir)
+	}
+}
+
+// A sidecar starts the command of `run --` at about the time at which it becomes a replica.
+func TestAStoreWakesWhileAChildProcessStarts(t *testing.T) {
+	r := openWith(t, Options{Dir: t.TempDir(), Idle: true})
+	forked(t, r.opt.Dir)
+	if err := r.Wake(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestAStoreOpensAgainWhileAChildProcessStarts(t *testing.T) {
+	r := openTest(t, t.TempDir())
+	id := r.ID()
+	forked(t, r.opt.Dir)
+	r.close()
+	if r.open(); r.ID() != id {
+		t.Errorf("the id is %s, and was %s", r.ID(), id)
+	}
+}
+
+func TestAnAbandonedDatabaseStaysLocked(t *testing.T) {
+	dir := t.TempDir()
+	s, err := Open(Options{Dir: dir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.abandon(ErrNoSpace)
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Open(Options{Dir: dir}); !errors.As(err, new(*LockedError)) {
+		t.Errorf("opening it again: %v", err)
+	}
+}
