@@ -48,6 +48,7 @@ func (b *bench) copies() error {
 	if err := b.calm(active.Cmd.Process.Pid); err != nil {
 		return err
 	}
+	time.Sleep(givenBack)
 	if err := each("  at rest after them", residentMB); err != nil {
 		return err
 	}

@@ -2,10 +2,10 @@
 // the same load on both. Ratios are of one run; absolute figures depend on the machine.
 //
 //	go run ./e2e/bench                 all of it, about three minutes
-//	go run ./e2e/bench -only commit    one part: latency, data, commit, transactions, idle, start, memory, keys, copies, groups
+//	go run ./e2e/bench -only commit    one part: latency, data, commit, transactions, idle, start, memory, keys, mirrored, copies, groups
 //	go run ./e2e/bench -against OTHER  commits through this build and through another binary, in turns
 //
-// The last three parts are left out unless they are asked for: memory needs root, for a control group of 256 MiB, and all take minutes.
+// The parts from memory on are left out unless they are asked for: memory needs root, for a control group of 256 MiB, and all take minutes.
 package main
 
 import (
@@ -41,6 +41,7 @@ var parts = []struct {
 	{"data", (*bench).data, false},
 	{"memory", (*bench).memory, true},
 	{"keys", (*bench).keys, true},
+	{"mirrored", (*bench).mirrored, true},
 	{"copies", (*bench).copies, true},
 	{"groups", (*bench).groups, true},
 	{"against", (*bench).against, true},
@@ -48,11 +49,11 @@ var parts = []struct {
 
 func main() {
 	log.SetFlags(0)
-	only := flag.String("only", "", "the one part to run: idle, start, latency, commit, transactions, data, memory, keys, copies, groups")
+	only := flag.String("only", "", "the one part to run: idle, start, latency, commit, transactions, data, memory, keys, mirrored, copies, groups")
 	other := flag.String("against", "", "another build of the program, to compare this one with")
 	seconds := flag.Duration("time", 5*time.Second, "how long each measurement lasts")
 	flag.Parse()
-	if *other != "" {
+	if *other != "" && *only == "" {
 		*only = "against"
 	}
 	err := run(*only, *other, *seconds)

@@ -55,14 +55,7 @@ func (b *bench) cramped(name string, load lab.Commits) error {
 	}
 	defer func() { s.Kill() }()
 	load.Addr, load.Topic, load.Prefix, load.Partitions = s.Addr(), "wide", "wide", manyOffsets
-	err = lab.Eventually(time.Minute, func() error { // a new Kafka makes its topic of offsets first
-		first := lab.Commits{Addr: load.Addr, Topic: "wide", Prefix: "first", Groups: 1, Partitions: 1, Rounds: 1}
-		if o := first.Run(context.Background(), 0); o.Failures() > 0 {
-			return fmt.Errorf("the first commit: %v", o.Failed)
-		}
-		return nil
-	})
-	if err != nil {
+	if err := firstCommit(s, "first"); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 12*b.seconds)

@@ -36,3 +36,16 @@ func TestMemoryIsGivenBackTwiceAfterALoad(t *testing.T) {
 		t.Fatal("after a slow load", at)
 	}
 }
+
+func TestTablesLeaveTheMemoryOnlyAtRest(t *testing.T) {
+	var c calm
+	var at []int
+	for second := 1; second <= 200; second++ {
+		if c.tick(int64(min(second, 100)) * busyBytes); c.rests() {
+			at = append(at, second)
+		}
+	}
+	if len(at) != 2 || at[0] != 120 || at[1] != 180 {
+		t.Errorf("after a load of 100 s: at %v", at)
+	}
+}

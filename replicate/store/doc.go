@@ -58,7 +58,8 @@
 //
 // Badger's part is bounded by its options: memtables of 10 MiB, at least three, and a dozen tables being built of 5 MiB each
 // (options.go explains them; builders.go does what has none). In a small container the store has fewer memtables and a
-// shorter tail. Where the process may open few files, tables are larger (tables.go).
+// shorter tail. Where the process may open few files, tables are larger (tables.go). At rest the mapped pages of
+// tables are given back (calm.go, pages_linux.go).
 //
 // # Goroutines
 //

@@ -484,6 +484,9 @@ func (s *Store) keep() {
 			if load.tick(s.raftLog.ever()) {
 				debug.FreeOSMemory()
 			}
+			if load.rests() && s.files != nil {
+				dropPages(s.files.database())
+			}
 			if time.Since(last) < flushEvery {
 				continue
 			}

@@ -30,3 +30,5 @@ const ownSync = false
 func dataSync(f *os.File) error { return f.Sync() }
 
 func allocate(*os.File, int64) error { return errors.ErrUnsupported }
+
+func dropPages(string) {}
