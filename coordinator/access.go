@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -68,22 +67,6 @@ func (c *Coordinator) start(f func()) {
 	case c.tasks <- f:
 	case <-c.stopped:
 	}
-}
-
-// aside lets a request wait, and the later ones of its session behind it, while work runs beside the loop. Then the loop goes on
-// with them, unless the activation has ended meanwhile, which also ends the context of the work.
-func (c *Coordinator) aside(r *Request, behind []*Request, work func(context.Context), then func(queue []*Request)) {
-	goOn, relaying := c.await(r, behind), c.relaying()
-	go func() {
-		work(relaying)
-		goOn(then)
-	}()
-}
-
-// later does the same for a request that only waits for some time.
-func (c *Coordinator) later(r *Request, behind []*Request, wait time.Duration, then func(queue []*Request)) {
-	goOn := c.await(r, behind)
-	time.AfterFunc(wait, func() { goOn(then) })
 }
 
 // record lets the state yield records that no request waits for. It says whether the activation goes on.

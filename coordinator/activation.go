@@ -339,8 +339,7 @@ func (c *Coordinator) deactivate(why string) {
 	}
 	c.activation = nil
 	c.publish(false, a.term)
-	c.passthrough.drop()
-	c.postponed, c.queued, c.importing = nil, nil, 0
+	c.passthrough, c.importing = passthrough{}, 0
 	c.mirror.Ended(a.doubt == 0) // else the next activation has to say it
 	c.logger.Info("coordinator is inactive", "term", a.term, "why", why, "unanswered", len(c.calls))
 	c.giveBack() // first: others may be active already, and many groups take their time
@@ -362,16 +361,12 @@ func (c *Coordinator) undo(a *activation) {
 }
 
 func (c *Coordinator) giveBack() {
-	calls, lines := c.calls, c.lines
-	c.calls, c.lines = map[uint64]*Request{}, map[group.Session]*line{}
+	calls := c.calls
+	c.calls = map[uint64]*Request{}
 	for _, r := range calls {
 		r.Done(nil, ErrInactive)
 	}
-	for _, l := range lines {
-		for _, r := range l.queue {
-			r.Done(nil, ErrInactive)
-		}
-	}
+	c.lines.GiveBack()
 }
 
 // startFence begins a read fence for all waiting replies, unless one is under way: that began before some of their requests came.

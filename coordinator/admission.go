@@ -1,11 +1,8 @@
 package coordinator
 
 import (
-	"time"
-
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // admit says whether a request can be executed now. Otherwise it is answered in another way or has to wait, and so do those behind
@@ -26,7 +23,7 @@ func (c *Coordinator) admit(r *Request, behind []*Request, asked bool) bool {
 // answerApart serves a request in its row's way, unless that is a step of the groups' state, and says whether it did.
 func (c *Coordinator) answerApart(r *Request, behind []*Request) bool {
 	is := api.Is(r.Body)
-	if is.There() && (c.upstream == nil || r.own) {
+	if is.There() && (c.upstream == nil || r.Own) {
 		return false
 	}
 	switch is.Served {
@@ -50,34 +47,6 @@ func (c *Coordinator) answerApart(r *Request, behind []*Request) bool {
 		return false
 	}
 	return true
-}
-
-// line is a session whose first request waits for the upstream, with the requests behind it.
-type line struct {
-	id    uint64
-	queue []*Request
-}
-
-// await lets a request wait for the upstream, and the later ones of its session behind it. It gives the function by which another
-// goroutine lets the loop go on with them, unless the activation has ended meanwhile.
-func (c *Coordinator) await(r *Request, behind []*Request) (goOn func(with func(queue []*Request))) {
-	r.Span.Event(tracing.EventUpstream, time.Now())
-	session, id := r.Client.Session, c.lineUp(r, behind)
-	return func(with func(queue []*Request)) {
-		c.start(func() {
-			if waiting := c.lines[session]; waiting != nil && waiting.id == id {
-				delete(c.lines, session)
-				with(waiting.queue)
-			}
-		})
-	}
-}
-
-// lineUp lets a request wait, and the later ones of its session behind it.
-func (c *Coordinator) lineUp(r *Request, behind []*Request) (id uint64) {
-	c.lastLine++
-	c.lines[r.Client.Session] = &line{id: c.lastLine, queue: append([]*Request{r}, behind...)}
-	return c.lastLine
 }
 
 // resume continues the waiting requests of a session, up to the next that has to wait.

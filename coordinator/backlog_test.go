@@ -63,7 +63,7 @@ func TestCommitsWaitForALogThatIsBehind(t *testing.T) {
 		for _, a := range []*answer{flooded, first, then, beat, mine, after} {
 			a.is(t, "NONE")
 		}
-		if n := len(c.activationOf(t).flight) + c.activationOf(t).bytes + len(c.postponed) + len(c.lines); n != 0 {
+		if n := len(c.activationOf(t).flight) + c.activationOf(t).bytes + c.postponed.Len() + c.lines.Len(); n != 0 {
 			t.Errorf("%d are left", n)
 		}
 	})

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -97,11 +98,10 @@ type Coordinator struct {
 	activation  *activation // nil while inactive
 	lastCall    uint64
 	calls       map[uint64]*Request
-	lines       map[group.Session]*line
-	lastLine    uint64
-	postponed   []postponed                // sessions that wait for the log, in order
+	lines       *line.Lines
+	postponed   *line.Queue                // sessions that wait for the log, in order
 	catching    bool                       // postponed ones are being executed
-	queued      []postponed                // sessions that wait for their turn to take over a group
+	queued      *line.Queue                // sessions that wait for their turn to take over a group
 	importing   int                        // groups that are being taken over
 	warnings    tracing.Warnings           // about requests that are refused
 	passthrough passthrough                // the state for groups that are not at home here
@@ -148,9 +148,11 @@ func New(config Config, log interface {
 		tasks:      make(chan func()),
 		stopped:    make(chan struct{}),
 		calls:      map[uint64]*Request{},
-		lines:      map[group.Session]*line{},
 		rebalances: rebalances{},
 	}
+	c.lines = line.New(c.start)
+	c.postponed = c.lines.NewQueue(config.CommitTimeout, logIsSlow)
+	c.queued = c.lines.NewQueue(config.CommitTimeout, upstreamIsSlow)
 	c.state = c.newState()
 	c.status.Store(&publishedStatus{changed: make(chan struct{})})
 	return c
@@ -265,12 +267,7 @@ func (c *Coordinator) handleRequest(r *Request) {
 		r.Done(nil, ErrInactive)
 		return
 	}
-	if waiting := c.lines[r.Client.Session]; waiting != nil {
-		r.since = time.Now()
-		waiting.queue = append(waiting.queue, r)
-		return
-	}
-	if c.admit(r, nil, false) {
+	if !c.lines.Join(r) && c.admit(r, nil, false) {
 		c.step(r, c.blind())
 	}
 }
@@ -284,11 +281,11 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 	now := time.Now()
 	c.lastCall++
 	call := c.lastCall
-	if !r.own {
+	if !r.Own {
 		r.Done = c.mirror.Withhold(r.Body, r.Done)
 	}
 	in := group.Input{
-		Call: call, Request: r.Body, Client: r.Client, Topics: c.topics, AcceptUnknownTopics: acceptUnknownTopics, Room: r.room,
+		Call: call, Request: r.Body, Client: r.Client, Topics: c.topics, AcceptUnknownTopics: acceptUnknownTopics, Room: r.Room,
 	}
 	c.calls[call] = r
 	if _, join := r.Body.(*kmsg.JoinGroupRequest); join {
@@ -347,7 +344,7 @@ func (c *Coordinator) perform(now time.Time, call uint64, effects group.Effects)
 		c.rebalanced(r)
 	}
 	for _, r := range effects.Refusals {
-		if asked := c.calls[call]; asked != nil && !asked.own {
+		if asked := c.calls[call]; asked != nil && !asked.Own {
 			c.refused(r)
 		}
 	}
@@ -419,11 +416,7 @@ func (c *Coordinator) setTimer() {
 		if !c.full && !c.isBehind() {
 			earliest(c.state.Deadline())
 		}
-		for _, queue := range [][]postponed{c.postponed, c.queued} {
-			if len(queue) > 0 {
-				earliest(queue[0].until)
-			}
-		}
+		earliest(c.lines.Deadline())
 		earliest(c.activation.deadline())
 		earliest(c.beat)
 		earliest(c.activation.fenceAt)
@@ -461,7 +454,7 @@ func (c *Coordinator) handleTimer() {
 		c.state.Rearm(now)
 	}
 	c.expireHeld(now)
-	c.refusePostponed(now)
+	c.lines.Expire(now, c.refuseOverdue)
 	if c.activation == nil { // a continued request has broken it
 		return
 	}

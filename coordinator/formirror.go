@@ -80,7 +80,7 @@ func (c mirrorsLoop) Ask(ctx context.Context, term uint64, clientID string, req 
 	}
 	done := make(chan result, 1)
 	c.Submit(&Request{
-		Body: req, own: true, Term: term, Client: group.Client{ID: clientID, Session: group.Session(uuid.New())},
+		Body: req, Own: true, Term: term, Client: group.Client{ID: clientID, Session: group.Session(uuid.New())},
 		Done: func(response kmsg.Response, err error) { done <- result{response, err} },
 	})
 	select {

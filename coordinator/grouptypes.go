@@ -39,7 +39,7 @@ func (c *Coordinator) relayEach(r *Request, behind []*Request) {
 
 // relayAside relays a request that the upstream should answer wherever its group is at home.
 func (c *Coordinator) relayAside(r *Request, behind []*Request, id string) {
-	r.aside = true
+	r.Aside = true
 	c.relay(r, behind, id, func(kmsg.Response) {})
 }
 
@@ -95,7 +95,7 @@ func usesAsClassic(req kmsg.Request) bool {
 func (c *Coordinator) askKind(r *Request, behind []*Request, id string) {
 	var who mirror.Occupants
 	var err error
-	c.aside(r, behind, func(ctx context.Context) {
+	c.lines.Aside(r, behind, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, c.config.CommitTimeout)
 		defer cancel()
 		who, err = mirror.OccupantsOf(ctx, c.upstream, id, "")

@@ -41,7 +41,7 @@ func (c *Coordinator) alterHomes(r *Request, behind []*Request) {
 // afterSign continues a request, and those behind it, once the upstream has answered, or has failed to.
 func (c *Coordinator) afterSign(r *Request, behind []*Request, id string, goOn func(queue []*Request, silent error)) {
 	var silent error
-	c.aside(r, behind, func(ctx context.Context) { silent = c.awaitSign(ctx, id) }, func(queue []*Request) { goOn(queue, silent) })
+	c.lines.Aside(r, behind, func(ctx context.Context) { silent = c.awaitSign(ctx, id) }, func(queue []*Request) { goOn(queue, silent) })
 }
 
 // awaitSign gives an error if the upstream does not answer.

@@ -21,9 +21,11 @@ import (
 // knownWithin is the time after which the upstream counts as silent if there are offsets here.
 const knownWithin = time.Second
 
+const upstreamIsSlow = "requests of groups that are new here are refused, and clients retry them: the upstream is too slow to return their committed offsets"
+
 // unimported gives the groups of a request that have to be taken over first.
 func (c *Coordinator) unimported(r *Request) (ids []string) {
-	_ = c.guard(func() { ids = c.mirror.Untaken(c.state, r.Body, r.own) }) // the step will show a fault
+	_ = c.guard(func() { ids = c.mirror.Untaken(c.state, r.Body, r.Own) }) // the step will show a fault
 	return ids
 }
 
@@ -38,26 +40,26 @@ func (c *Coordinator) importFor(r *Request, behind []*Request) bool {
 		c.resume(append(c.scatter(r, all, ids), behind...))
 		return true
 	}
-	if fetch, asks := r.Body.(*kmsg.OffsetFetchRequest); asks && !r.own && c.upstream != nil && c.state.Resting(ids[0]) > 0 { // the upstream has all the offsets
+	if fetch, asks := r.Body.(*kmsg.OffsetFetchRequest); asks && !r.Own && c.upstream != nil && c.state.Resting(ids[0]) > 0 { // the upstream has all the offsets
 		if len(group.TopicsOf(fetch, c.topics))+len(group.UnnamedTopics(fetch, c.topics)) > 0 {
 			c.state.Sighted(time.Now(), ids[0])
 		}
 		c.relayAside(r, behind, ids[0])
 		return true
 	}
-	if !r.kept.IsZero() && time.Since(r.kept) >= c.config.CommitTimeout { // one of many groups that has waited for the others
+	if !r.Kept.IsZero() && time.Since(r.Kept) >= c.config.CommitTimeout { // one of many groups that has waited for the others
 		c.fail(r, api.TimeoutCode(r.Body))
 		c.resume(behind)
 		return true
 	}
-	if c.importing >= maxImports && !r.own {
-		c.waitIn(&c.queued, r, behind)
+	if c.importing >= maxImports && !r.Own {
+		c.queued.Wait(r, behind)
 		return true
 	}
 	c.importing++
-	goOn, id := c.await(r, behind), ids[0]
+	goOn, id := c.lines.Await(r, behind), ids[0]
 	patience := c.config.CommitTimeout
-	if exists, givenBack := c.state.Exists(id); exists && !givenBack && !r.own {
+	if exists, givenBack := c.state.Exists(id); exists && !givenBack && !r.Own {
 		patience = min(patience, knownWithin)
 	}
 	c.mirror.Read(c.state, id, r.Body, patience, func(found mirror.Committed, err error) {
@@ -74,7 +76,7 @@ func (c *Coordinator) handleImported(queue []*Request, id string, found *mirror.
 	c.importing--
 	defer c.importMore()
 	now, first := time.Now(), queue[0]
-	if !first.own && c.homeOf(id) >= group.Vacating { // it has moved meanwhile
+	if !first.Own && c.homeOf(id) >= group.Vacating { // it has moved meanwhile
 		c.resume(queue)
 		return
 	}
@@ -82,16 +84,16 @@ func (c *Coordinator) handleImported(queue []*Request, id string, found *mirror.
 	other := mirror.OtherTypeError{}
 	isOther := errors.As(err, &other)
 	switch {
-	case (!exists || givenBack || isOther) && !first.own && isAside(first, found.Type, err):
+	case (!exists || givenBack || isOther) && !first.Own && isAside(first, found.Type, err):
 		if c.needs(first, id) {
-			first.aside = true
+			first.Aside = true
 			c.relay(first, queue[1:], id, func(kmsg.Response) {})
 			return
 		}
 	case isOther && joins(first.Body):
 		c.bar(first, id, other)
 		queue = queue[1:]
-	case c.mirror.ServesWithout(now, c.state, id, first.own, err):
+	case c.mirror.ServesWithout(now, c.state, id, first.Own, err):
 	case err == nil && !c.diskIsFull(now):
 		if c.needs(first, id) { // else another session has been faster
 			c.record(now, func() group.Effects { return c.mirror.TakeIn(now, c.state, id, first.Body, found) })

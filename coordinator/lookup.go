@@ -19,7 +19,7 @@ func (c *Coordinator) blind() bool {
 // lookUp begins to ask the upstream for unknown topics of the request, and says whether it did. The client's answer
 // depends on them (Kafka refuses commits for unknown topics), and its later requests wait behind it.
 func (c *Coordinator) lookUp(r *Request, behind []*Request) bool {
-	if c.blind() && !r.own { // our own requests are written to the upstream: old data would stand for another topic's records there
+	if c.blind() && !r.Own { // our own requests are written to the upstream: old data would stand for another topic's records there
 		return false
 	}
 	var names []string
@@ -28,11 +28,11 @@ func (c *Coordinator) lookUp(r *Request, behind []*Request) bool {
 	if c.guard(func() { names, ids, onlyOld = c.state.UnknownTopics(r.Body, r.Client, c.topics) }) != nil || len(names)+len(ids) == 0 {
 		return false // the step will show the fault
 	}
-	onlyOld = onlyOld && !r.own
+	onlyOld = onlyOld && !r.Own
 	if onlyOld && time.Now().Before(c.slowUntil) {
 		return false
 	}
-	goOn := c.await(r, behind)
+	goOn := c.lines.Await(r, behind)
 	answered := func(err error) { goOn(func(queue []*Request) { c.handleRefreshed(queue, err) }) }
 	var slow *time.Timer // where there is an answer already, a hanging upstream should hardly be noticed
 	if onlyOld {
@@ -58,7 +58,7 @@ func (c *Coordinator) handleRefreshed(queue []*Request, err error) {
 		c.blindUntil = time.Time{}
 	}
 	first, behind := queue[0], queue[1:]
-	if first.own && err != nil {
+	if first.Own && err != nil {
 		c.fail(first, api.TimeoutCode(first.Body))
 		c.resume(behind)
 		return

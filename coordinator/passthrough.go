@@ -33,20 +33,10 @@ const (
 
 // passthrough is the coordinator's state for groups that are not at home here, in one activation.
 type passthrough struct {
-	ctx     context.Context // of relayed requests; nil: there were none
-	end     context.CancelFunc
 	relayed int
 	told    map[string]int32     // members that were told to join again, with the generation that they know
 	commits map[int64][]*Request // unanswered ones in transactions, by producer; the oldest first
 	aborted map[int64]bool       // producers that were told to abort, as their group moves
-}
-
-// drop clears this state at the end of an activation.
-func (a *passthrough) drop() {
-	if a.end != nil {
-		a.end()
-	}
-	*a = passthrough{}
 }
 
 // homeOf says where a group is coordinated.
@@ -57,7 +47,7 @@ func (c *Coordinator) moves() bool { return c.mirror.Moves(c.state) }
 
 // passThrough handles a request whose group is at home at the upstream, or moving, and says whether it did.
 func (c *Coordinator) passThrough(r *Request, behind []*Request) bool {
-	if c.upstream == nil || r.own {
+	if c.upstream == nil || r.Own {
 		return false
 	}
 	if beat, ok := r.Body.(*kmsg.HeartbeatRequest); ok && len(c.passthrough.told) > 0 && c.homeOf(beat.Group) == group.Here {
@@ -100,15 +90,15 @@ func (c *Coordinator) relay(r *Request, behind []*Request, id string, change fun
 	a.relayed++
 	c.metrics.Add(tracing.RelayedRequests, 1)
 	term, timeout := c.activation.term, c.config.CommitTimeout
-	if !r.kept.IsZero() { // its client waits no longer than that in total
-		timeout -= time.Since(r.kept)
+	if !r.Kept.IsZero() { // its client waits no longer than that in total
+		timeout -= time.Since(r.Kept)
 	}
 	if api.Is(r.Body).Waits {
 		timeout = relayJoins
 	}
 	var response kmsg.Response
 	var err error
-	c.aside(r, behind, func(ctx context.Context) {
+	c.lines.Aside(r, behind, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		response, err = c.askThere(ctx, term, r, id)
@@ -167,14 +157,6 @@ func (c *Coordinator) leadsUntil(ctx context.Context, term uint64) (time.Time, e
 	}
 }
 
-// relaying is the context of all relayed requests of this activation.
-func (c *Coordinator) relaying() context.Context {
-	if a := &c.passthrough; a.ctx == nil {
-		a.ctx, a.end = context.WithCancel(context.Background())
-	}
-	return c.passthrough.ctx
-}
-
 // handleRelayed answers the first of the queue as the upstream did, once it is certain that this sidecar was allowed to ask.
 func (c *Coordinator) handleRelayed(queue []*Request, id string, response kmsg.Response, err error) {
 	c.passthrough.relayed--
@@ -185,7 +167,7 @@ func (c *Coordinator) handleRelayed(queue []*Request, id string, response kmsg.R
 		c.mirror.Transacts(c.state, id)
 	}
 	switch home := c.homeOf(id); {
-	case home == group.Here && !r.aside && !transacts, transacts && !c.transactsThere(txn), home != group.Upstream && joined != nil && joined.ErrorCode != 0:
+	case home == group.Here && !r.Aside && !transacts, transacts && !c.transactsThere(txn), home != group.Upstream && joined != nil && joined.ErrorCode != 0:
 		c.resume(queue) // it has moved meanwhile: the placeholder was in the way, or the answer is old
 		return
 	case errors.Is(err, kerr.UnsupportedVersion):
@@ -210,15 +192,15 @@ func (c *Coordinator) handleRelayed(queue []*Request, id string, response kmsg.R
 // keep holds a request until its group has arrived, at most for the commit time-out.
 func (c *Coordinator) keep(r *Request, behind []*Request) {
 	now := time.Now()
-	if r.kept.IsZero() {
-		r.kept = now
+	if r.Kept.IsZero() {
+		r.Kept = now
 	}
-	if now.Sub(r.kept) >= c.config.CommitTimeout {
+	if now.Sub(r.Kept) >= c.config.CommitTimeout {
 		c.fail(r, api.TimeoutCode(r.Body))
 		c.resume(behind)
 		return
 	}
-	c.later(r, behind, awaitsEvery, c.resume)
+	c.lines.Later(r, behind, awaitsEvery, c.resume)
 }
 
 // sendAway handles a request for a group that is about to leave its old home. It leaves the rest to that home.
@@ -254,7 +236,7 @@ func (c *Coordinator) sendAway(r *Request, behind []*Request, id string, from gr
 				c.fail(r, kerr.UnknownMemberID.Code)
 			})
 		default:
-			if req.InstanceID != nil && r.kept.IsZero() { // it was restarted: its old member is gone
+			if req.InstanceID != nil && r.Kept.IsZero() { // it was restarted: its old member is gone
 				c.leaveFor(r, req, from, func(error) {})
 			}
 			c.keep(r, behind)
@@ -307,7 +289,7 @@ func (c *Coordinator) leaveFor(r *Request, join *kmsg.JoinGroupRequest, from gro
 		return
 	}
 	defer done(nil)
-	relaying := c.relaying()
+	relaying := c.lines.Context()
 	go func() {
 		ctx, cancel := context.WithTimeout(relaying, c.config.CommitTimeout)
 		defer cancel()

@@ -148,7 +148,7 @@ func (c *Coordinator) refused(r group.Refusal) {
 
 // turnAway answers a request with an error whose reason stays until somebody acts.
 func (c *Coordinator) turnAway(r *Request, code int16, reason group.Ground, why, wayOut string) {
-	if !r.own {
+	if !r.Own {
 		refusal := group.Refused(r.Body, &r.Client, code, reason)
 		refusal.Why, refusal.WayOut = why, wayOut
 		c.refused(refusal)

@@ -153,7 +153,7 @@ func IsReport(req *kmsg.DescribeConfigsRequest) bool {
 // report answers with the current data. It waits for no fence: the client may want to know why there is none.
 func (c *Coordinator) report(r *Request, behind []*Request) {
 	defer c.resume(behind)
-	req, relaying := r.Body.(*kmsg.DescribeConfigsRequest), c.relaying()
+	req, relaying := r.Body.(*kmsg.DescribeConfigsRequest), c.lines.Context()
 	var one *Report
 	var all *Reports
 	switch resource := &req.Resources[0]; {

@@ -19,7 +19,7 @@ const (
 
 // traceStep notes a request that is about to be executed.
 func (c *Coordinator) traceStep(r *Request, now time.Time) {
-	r.took = now
+	r.Took = now
 	if !api.Is(r.Body).Waits {
 		return
 	}
@@ -105,6 +105,6 @@ func (c *Coordinator) traceFence(fencing []*held, began time.Time) {
 // traceWait shows how long a member has waited for the others.
 func traceWait(r *Request) {
 	if api.Is(r.Body).Waits {
-		r.Span.Set(tracing.AttrWait.Int64(time.Since(r.took).Milliseconds()))
+		r.Span.Set(tracing.AttrWait.Int64(time.Since(r.Took).Milliseconds()))
 	}
 }

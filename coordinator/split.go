@@ -62,7 +62,7 @@ func (c *Coordinator) scatter(r *Request, all, unimported []string) (rest []*Req
 	parts := divide(r, groups)
 	for i, part := range parts[:len(missing)] {
 		if part.Client.Ordinal = 0; i >= maxScattered { // as above
-			part.kept = time.Now()
+			part.Kept = time.Now()
 		}
 	}
 	return append(c.apart(parts[:len(missing):len(missing)]), parts[len(missing):]...)

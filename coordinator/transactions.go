@@ -107,7 +107,7 @@ const toldWithin = 3500 * time.Millisecond
 // (franz-go). The others would begin the same transaction anew, so they are answered after their heartbeat has told them.
 func (c *Coordinator) abort(r *Request, behind []*Request, req *kmsg.TxnOffsetCommitRequest, by time.Time) {
 	if _, told := c.passthrough.told[req.MemberID]; !told && c.homeOf(req.Group) == group.Returning && c.state.Members(req.Group) > 0 && time.Now().Before(by) {
-		c.later(r, behind, awaitsEvery, func(queue []*Request) { c.abort(r, queue[1:], req, by) })
+		c.lines.Later(r, behind, awaitsEvery, func(queue []*Request) { c.abort(r, queue[1:], req, by) })
 		return
 	}
 	if c.passthrough.aborted == nil {

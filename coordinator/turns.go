@@ -88,7 +88,7 @@ func (c *Coordinator) list(r *Request, behind []*Request) bool {
 		return false
 	}
 	response := req.ResponseKind().(*kmsg.ListGroupsResponse)
-	c.aside(r, behind, func(ctx context.Context) { c.listInto(ctx, response, req, there) }, func(queue []*Request) {
+	c.lines.Aside(r, behind, func(ctx context.Context) { c.listInto(ctx, response, req, there) }, func(queue []*Request) {
 		c.metrics.Add(tracing.Steps, 1)
 		c.confirm(time.Now(), r, group.Reply{Response: response, Fence: true})
 		c.resume(queue[1:])
@@ -139,21 +139,21 @@ func (c *Coordinator) inPieces(r *Request, behind []*Request) bool {
 	if _, next := portion(c.state, r.Body, 0, pieceMost); next == 0 {
 		return false
 	}
-	whole, room, began := r.Body.ResponseKind(), r.room, time.Now()
+	whole, room, began := r.Body.ResponseKind(), r.Room, time.Now()
 	if room == nil {
 		room = group.NewRoom()
 	}
-	c.aside(r, behind, func(context.Context) {
+	c.lines.Aside(r, behind, func(context.Context) {
 		most := pieceMost / 2
 		for from, more := 0, true; more; more = from > 0 {
 			piece := *r
-			piece.room = room
+			piece.Room = room
 			piece.Client.Session = group.Session(uuid.New())
 			if from > 0 {
 				piece.Client.Ordinal = 0 // the topics learnt for the first piece will do
 			}
-			if r.kept.IsZero() {
-				piece.kept = began // its client waits for all of them
+			if r.Kept.IsZero() {
+				piece.Kept = began // its client waits for all of them
 			}
 			answer := make(chan kmsg.Response, 1)
 			piece.Done = func(response kmsg.Response, _ error) { answer <- response }
