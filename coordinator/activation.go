@@ -232,7 +232,7 @@ func (c *Coordinator) handleApplied(event replicate.Event) {
 			a.bytes -= e.bytes + len(e.records)*recordRoom
 			c.metrics.Add(tracing.RaftAppends, 1)
 			c.metrics.Add(tracing.RaftAppendRecords, int64(len(e.records)))
-			c.mirror.Replicated(e.records)
+			c.router.Replicated(e.records)
 			if e.sequence == a.doubt {
 				a.doubt = 0
 			}
@@ -298,7 +298,7 @@ func (c *Coordinator) activate(term uint64) {
 	if !c.record(now, func() group.Effects { return c.state.Activate(now, term) }) {
 		return
 	}
-	if c.mirror.Began(now) {
+	if c.router.Began(now) {
 		if !c.record(now, func() group.Effects { return c.state.Doubt(now) }) {
 			return
 		}
@@ -339,8 +339,7 @@ func (c *Coordinator) deactivate(why string) {
 	}
 	c.activation = nil
 	c.publish(false, a.term)
-	c.passthrough, c.importing = passthrough{}, 0
-	c.mirror.Ended(a.doubt == 0) // else the next activation has to say it
+	c.router.Ended(a.doubt == 0) // else the next activation has to say it
 	c.logger.Info("coordinator is inactive", "term", a.term, "why", why, "unanswered", len(c.calls))
 	c.giveBack() // first: others may be active already, and many groups take their time
 	if err := c.guard(func() { c.undo(a) }); err != nil {

@@ -21,10 +21,6 @@ const (
 	recordRoom = 200 // memory for a record in flight beside its bytes
 )
 
-// maxImports is how many groups are taken over from the upstream at a time. Each costs some 100 KB and three requests there;
-// thousands begin at once when all clients of a large application come back.
-const maxImports = 64
-
 const logIsSlow = "commits are refused, and clients retry them: they come faster than the log stores them; check the disk and the other sidecars"
 
 // isBehind says that the log is slower than the clients.
@@ -47,7 +43,7 @@ func (c *Coordinator) postpone(r *Request, behind []*Request) bool {
 		return false // the step will show the fault
 	}
 	c.postponed.Wait(r, behind)
-	c.mirror.CommitsWait(time.Now())
+	c.router.CommitsWait(time.Now())
 	return true
 }
 
@@ -57,13 +53,6 @@ func (c *Coordinator) catchUp() {
 	defer func() { c.catching = false }()
 	for c.postponed.Len() > 0 && c.activation != nil && !c.isBehind() {
 		c.resume(c.postponed.First())
-	}
-}
-
-// importMore continues requests whose groups can be taken over now.
-func (c *Coordinator) importMore() {
-	for c.queued.Len() > 0 && c.activation != nil && c.importing < maxImports {
-		c.resume(c.queued.First())
 	}
 }
 

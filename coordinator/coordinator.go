@@ -79,8 +79,9 @@ type Coordinator struct {
 	topics  Topics
 	logger  *slog.Logger
 	metrics *tracing.Metrics
-	mirror  groupsThere
-	there   standings // the same for reports
+	router  upstreamSide
+	there   standings
+	producers
 
 	upstream Upstream // nil: no group is at home there
 	refusals refusals // of clients
@@ -94,27 +95,24 @@ type Coordinator struct {
 	missing   atomic.Pointer[missing] // the topics that the upstream did not have at the last look; nil: there was none
 
 	// The rest belongs to the loop.
-	state       *group.State
-	activation  *activation // nil while inactive
-	lastCall    uint64
-	calls       map[uint64]*Request
-	lines       *line.Lines
-	postponed   *line.Queue                // sessions that wait for the log, in order
-	catching    bool                       // postponed ones are being executed
-	queued      *line.Queue                // sessions that wait for their turn to take over a group
-	importing   int                        // groups that are being taken over
-	warnings    tracing.Warnings           // about requests that are refused
-	passthrough passthrough                // the state for groups that are not at home here
-	rebalances  rebalances                 // the last ones
-	latest      []group.Rebalance          // the last ones of all groups, the newest last
-	joining     map[string][]*tracing.Span // by group: traced requests of its members in the current rebalance
-	blindUntil  time.Time                  // the upstream could not be asked a moment ago
-	slowUntil   time.Time                  // it was slow to report changes of known topics
-	beat        time.Time                  // when the loop must next be awake; set while active
-	full        bool                       // the disk is full: nothing that may write is executed
-	fullAsked   time.Time                  // when the disk was asked last
-	foundFull   time.Time                  // when it was last found full
-	failure     error                      // the state can neither be trusted nor rebuilt: the loop ends
+	state      *group.State
+	activation *activation // nil while inactive
+	lastCall   uint64
+	calls      map[uint64]*Request
+	lines      *line.Lines
+	postponed  *line.Queue                // sessions that wait for the log, in order
+	catching   bool                       // postponed ones are being executed
+	warnings   tracing.Warnings           // about requests that are refused
+	rebalances rebalances                 // the last ones
+	latest     []group.Rebalance          // the last ones of all groups, the newest last
+	joining    map[string][]*tracing.Span // by group: traced requests of its members in the current rebalance
+	blindUntil time.Time                  // the upstream could not be asked a moment ago
+	slowUntil  time.Time                  // it was slow to report changes of known topics
+	beat       time.Time                  // when the loop must next be awake; set while active
+	full       bool                       // the disk is full: nothing that may write is executed
+	fullAsked  time.Time                  // when the disk was asked last
+	foundFull  time.Time                  // when it was last found full
+	failure    error                      // the state can neither be trusted nor rebuilt: the loop ends
 
 	resign      uint64    // a term to resign from
 	resignAt    time.Time // and when
@@ -139,9 +137,8 @@ func New(config Config, log interface {
 	Log
 	Leadership
 }, topics Topics, logger *slog.Logger, metrics *tracing.Metrics) *Coordinator {
-	none := mirror.NewNone()
 	c := &Coordinator{
-		config: config, log: log, leader: log, topics: topics, logger: logger, metrics: metrics, mirror: none, there: none,
+		config: config, log: log, leader: log, topics: topics, logger: logger, metrics: metrics,
 		warnings:   tracing.Warnings{Logger: logger},
 		inputs:     make(chan *Request, inputQueue),
 		fenceDone:  make(chan fenced, 1),
@@ -152,7 +149,7 @@ func New(config Config, log interface {
 	}
 	c.lines = line.New(c.start)
 	c.postponed = c.lines.NewQueue(config.CommitTimeout, logIsSlow)
-	c.queued = c.lines.NewQueue(config.CommitTimeout, upstreamIsSlow)
+	c.RelayTo(nil)
 	c.state = c.newState()
 	c.status.Store(&publishedStatus{changed: make(chan struct{})})
 	return c
@@ -281,9 +278,7 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 	now := time.Now()
 	c.lastCall++
 	call := c.lastCall
-	if !r.Own {
-		r.Done = c.mirror.Withhold(r.Body, r.Done)
-	}
+	c.router.Withhold(r)
 	in := group.Input{
 		Call: call, Request: r.Body, Client: r.Client, Topics: c.topics, AcceptUnknownTopics: acceptUnknownTopics, Room: r.Room,
 	}

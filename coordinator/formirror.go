@@ -7,44 +7,15 @@ import (
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
-	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-// groupsThere is the mirror for the loop, which calls it alone. No call waits for the upstream, except Joined, which a relayed
-// request makes beside the loop.
-type groupsThere interface {
-	// An activation began, perhaps after a time in which others could use the groups; its records were replicated; commits wait for
-	// the log; it ended.
-	Began(now time.Time) (doubtful bool)
-	Replicated(records []replicate.Record)
-	CommitsWait(now time.Time)
-	Ended(guarded bool)
-
-	// Where a group is at home, whether any is at the upstream, and where one may go.
-	Home(s *group.State, id string) group.Home
-	Moves(s *group.State) bool
-	Immovable(id string) error
-	Destination(s *group.State, id string, here, only bool) (group.Home, error)
-
-	// What has to be taken over before a request; reading it, and adding it to the state or doing without.
-	Untaken(s *group.State, req kmsg.Request, own bool) []string
-	Read(s *group.State, id string, req kmsg.Request, patience time.Duration, done func(mirror.Committed, error))
-	TakeIn(now time.Time, s *group.State, id string, req kmsg.Request, found *mirror.Committed) group.Effects
-	ServesWithout(now time.Time, s *group.State, id string, own bool, err error) bool
-
-	// What others do with a group there meanwhile: transactions, members, groups of another kind.
-	Transacts(s *group.State, id string)
-	IsAhead(id string) bool
-	Withhold(req kmsg.Request, done func(kmsg.Response, error)) func(kmsg.Response, error)
-	Joined(ctx context.Context, id string, code int16) error
-	Bar(id string, other mirror.OtherTypeError)
-}
 
 // standings is the mirror for reports and other texts, which only read.
 type standings interface {
 	Mode(id string) mirror.Mode
-	Private(id string) error
+	Home(s *group.State, id string) group.Home
+	Moves(s *group.State) bool
 	Standing(id string) mirror.Standing
 	Awaited(id string) string
 	IsUnprotected(id string) bool
@@ -53,9 +24,12 @@ type standings interface {
 }
 
 // mirrorsLoop is the loop for the mirror, which knows no more of the coordinator.
-type mirrorsLoop struct{ *Coordinator }
+type mirrorsLoop struct {
+	*Coordinator
+	router *router.Router
+}
 
-func (c mirrorsLoop) Activation() (term uint64, changed <-chan struct{}) {
+func (c *mirrorsLoop) Activation() (term uint64, changed <-chan struct{}) {
 	status := c.Status()
 	if !status.Active {
 		return 0, status.Changed
@@ -63,17 +37,17 @@ func (c mirrorsLoop) Activation() (term uint64, changed <-chan struct{}) {
 	return status.Term, status.Changed
 }
 
-func (c mirrorsLoop) Look(f func(*group.State)) bool { return c.look(f) }
+func (c *mirrorsLoop) Look(f func(*group.State)) bool { return c.look(f) }
 
-func (c mirrorsLoop) LookAtEach(ctx context.Context, look func(s *group.State, id string), rest func()) bool {
+func (c *mirrorsLoop) LookAtEach(ctx context.Context, look func(s *group.State, id string), rest func()) bool {
 	return c.eachGroup(ctx, look, rest)
 }
 
-func (c mirrorsLoop) Change(term uint64, f func(now time.Time, s *group.State) group.Effects) error {
+func (c *mirrorsLoop) Change(term uint64, f func(now time.Time, s *group.State) group.Effects) error {
 	return c.change(term, f)
 }
 
-func (c mirrorsLoop) Ask(ctx context.Context, term uint64, clientID string, req kmsg.Request) (kmsg.Response, error) {
+func (c *mirrorsLoop) Ask(ctx context.Context, term uint64, clientID string, req kmsg.Request) (kmsg.Response, error) {
 	type result struct {
 		response kmsg.Response
 		err      error
@@ -91,27 +65,34 @@ func (c mirrorsLoop) Ask(ctx context.Context, term uint64, clientID string, req 
 	}
 }
 
-func (c mirrorsLoop) Commits(id string) ([]group.Commit, error) {
+func (c *mirrorsLoop) Commits(id string) ([]group.Commit, error) {
 	past, err := c.commitsOf(id)
 	return past.Commits, err
 }
 
-func (c mirrorsLoop) Topics() group.Topics { return c.topics }
+func (c *mirrorsLoop) Topics() group.Topics { return c.topics }
 
-func (c mirrorsLoop) Refresh(ctx context.Context, names []string, ids [][16]byte) error {
+func (c *mirrorsLoop) Refresh(ctx context.Context, names []string, ids [][16]byte) error {
 	return refresh(ctx, c.topics, names, ids)
 }
 
-func (c mirrorsLoop) IsReplicated(then time.Time) bool {
+func (c *mirrorsLoop) IsReplicated(then time.Time) bool {
 	a := c.activation // an entry that has not been offered yet may have waited for long
 	return a != nil && (len(a.flight) == 0 || !a.flight[0].offered.Before(then))
 }
 
-func (c mirrorsLoop) IsAwaited(id string) bool { return c.isAwaited(id) }
+func (c *mirrorsLoop) IsAwaited(id string) bool { return c.router.IsAwaited(id) }
 
 // NewMirror connects a coordinator with the upstream's, before it runs.
 func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.Mirror {
-	m := mirror.New(mirrorsLoop{c}, config, upstream, c.logger, c.metrics)
-	c.mirror, c.there, c.upstream = m, m, upstream
+	loop := &mirrorsLoop{Coordinator: c}
+	m := mirror.New(loop, config, upstream, c.logger, c.metrics)
+	loop.router = c.connect(m, upstream)
 	return m
 }
+
+// homeOf says where a group is coordinated.
+func (c *Coordinator) homeOf(id string) group.Home { return c.there.Home(c.state, id) }
+
+// moves says whether any group may be at home at the upstream.
+func (c *Coordinator) moves() bool { return c.there.Moves(c.state) }

@@ -117,8 +117,7 @@ func TestAMoveThatNobodyGoesOnWith(t *testing.T) {
 			<-w.ended
 			w.onLoop(func() {
 				w.perform(time.Now(), 0, w.state.MoveFor(time.Now(), "g", home, group.IsStreams))
-				none := mirror.NewNone()
-				w.Coordinator.mirror, w.Coordinator.there = none, none
+				w.RelayTo(w.there)
 			})
 			if home < group.Vacating {
 				w.is(w.ask(streamsBeat(), time.Second), "GROUP_ID_NOT_FOUND")

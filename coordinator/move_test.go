@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -153,7 +154,7 @@ func TestWhatCannotMoveIsSaid(t *testing.T) {
 	})
 	withMirror(t, always, func(w *mirrored) {
 		f := &fleet{mirrored: w}
-		w.is(f.home("elsewhere", false), "INVALID_REQUEST "+HomeConfig+" is here or upstream")
+		w.is(f.home("elsewhere", false), "INVALID_REQUEST "+router.HomeConfig+" is here or upstream")
 		w.is(f.home("upstream", false), "upstream") // it was never here
 		w.is(f.home("upstream", false), "upstream")
 	})

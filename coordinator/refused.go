@@ -10,9 +10,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
-	"github.com/offset-sidecar/offset-sidecar/phrase"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -154,33 +151,6 @@ func (c *Coordinator) turnAway(r *Request, code int16, reason group.Ground, why,
 		c.refused(refusal)
 	}
 	c.fail(r, code)
-}
-
-// turnAwayHeld answers a request for a group that has other members at the upstream.
-func (c *Coordinator) turnAwayHeld(r *Request, id string) {
-	why, wayOut := "the group has members that bypass the sidecars and connect to your Kafka", "stop them, or have them connect to a sidecar"
-	if c.there.Standing(id).Held {
-		why, wayOut = "other sidecars hold the group at your Kafka", fmt.Sprintf("stop them; killed ones let go after %v", mirror.ClaimSession)
-	}
-	c.turnAway(r, api.TimeoutCode(r.Body), group.HeldThere, why, wayOut)
-}
-
-// bar refuses a consumer whose group is of another kind at the upstream.
-func (c *Coordinator) bar(r *Request, id string, other mirror.OtherTypeError) {
-	c.mirror.Bar(id, other)
-	wayOut := "choose another group.id"
-	if other.Type == mirror.ConsumerGroup {
-		wayOut = "stop them first, or choose another group.id; to move them one by one see 'offset-sidecar adopt --check " + phrase.Quoted(id) + "'"
-	}
-	c.turnAway(r, kerr.InconsistentGroupProtocol.Code, group.OtherKind, other.Error(), wayOut)
-}
-
-// refusedThere notes a refusal by the upstream for a group that is at home there.
-func (c *Coordinator) refusedThere(r *Request, response kmsg.Response) {
-	if refusal, refused := group.RefusedBy(r.Body, &r.Client, response); refused {
-		refusal.Why = "your Kafka, where the group is at home, says: " + refusal.Why
-		c.refused(refusal)
-	}
 }
 
 // AddRefused adds to the active sidecar's data on all groups the refusals that this one knows.

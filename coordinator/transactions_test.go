@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -415,7 +416,7 @@ func TestAMemberDoesNotAbortAgainAndAgain(t *testing.T) {
 		beat := kmsg.NewPtrHeartbeatRequest()
 		beat.Version, beat.Group, beat.MemberID, beat.Generation = 3, "g", c.member, c.generation
 		w.is(w.ask(beat, time.Second), "REBALANCE_IN_PROGRESS")
-		time.Sleep(awaitsEvery)
+		time.Sleep(100 * time.Millisecond) // a held request looks again
 		aborted.is(t, "ILLEGAL_GENERATION")
 	})
 }
@@ -526,7 +527,7 @@ func TestNobodyTakesTheSidecarsOwnGroupAway(t *testing.T) {
 		w.is(w.ask(own, time.Second), "UNSUPPORTED_FOR_MESSAGE_FORMAT")
 		to := "upstream"
 		move := kmsg.NewPtrIncrementalAlterConfigsRequest()
-		move.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: 32, ResourceName: own.Group, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: HomeConfig, Value: &to}}}}
+		move.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: 32, ResourceName: own.Group, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: router.HomeConfig, Value: &to}}}}
 		asker := &rider{fleet: &fleet{mirrored: w}, session: newSession(w.Coordinator, 200)}
 		w.is(errorName(asker.ask(move).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode), "INVALID_REQUEST")
 		time.Sleep(time.Minute)

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -195,4 +196,13 @@ func portion(s *group.State, req kmsg.Request, from, most int) (piece kmsg.Reque
 		weight += groupWeight + partitions
 		return first || weight <= most
 	})
+}
+
+// listsOthers says whether a request lists share or streams groups: then groups that no sidecar has seen are listed, too.
+func listsOthers(list *kmsg.ListGroupsRequest) bool {
+	return slices.ContainsFunc(list.TypesFilter, isOtherType)
+}
+
+func isOtherType(name string) bool {
+	return strings.EqualFold(name, string(mirror.ShareGroup)) || strings.EqualFold(name, string(mirror.StreamsGroup))
 }

@@ -1,13 +1,9 @@
 package coordinator
 
 import (
-	"context"
-	"time"
-
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
-	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 )
 
 // Request is one decoded group or offset request of a client.
@@ -31,12 +27,5 @@ type Topics interface {
 	Refresh(names []string, ids [][16]byte, done func(error))
 }
 
-// Upstream is the upstream cluster, with its own group coordinator (upstream.Client).
-type Upstream interface {
-	mirror.Upstream
-	// Relay lets a group's coordinator answer a client's own request, however long that takes. A request that is not sent by then
-	// gives os.ErrDeadlineExceeded; with the zero time there is no limit.
-	Relay(ctx context.Context, clientID, group string, req kmsg.Request, by time.Time) (kmsg.Response, error)
-	// Forget says that the group's coordinator has changed since the last answer.
-	Forget(group string)
-}
+// Upstream is the upstream cluster (upstream.Client).
+type Upstream = router.Upstream

@@ -24,7 +24,7 @@ type watched struct {
 
 func newWatched(partitions int, config LagConfig) *watched {
 	config.Every, config.MaxPartitions = 10*time.Second, 1000
-	c := &Coordinator{there: mirror.NewNone(), metrics: new(tracing.Metrics), logger: slog.New(slog.DiscardHandler)}
+	c := &Coordinator{there: mirror.None(), metrics: new(tracing.Metrics), logger: slog.New(slog.DiscardHandler)}
 	w := &watched{Lag: NewLag(c, config, nil), ends: make([]int64, partitions)}
 	w.logs = map[string][]partitionLog{"t": make([]partitionLog, partitions)}
 	return w

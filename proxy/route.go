@@ -8,6 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
@@ -357,7 +358,7 @@ func otherResources(_ *Proxy, q request) (*route, error) {
 		for _, r := range req.Resources {
 			bound = bound || ofOneBroker(r.ResourceType, r.ResourceName)
 			for _, config := range r.Configs {
-				ours = ours || config.Name == coordinator.HomeConfig
+				ours = ours || config.Name == router.HomeConfig
 			}
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
 
@@ -69,7 +70,7 @@ func TestWhereRequestsOfOneKeyGoDependsOnThem(t *testing.T) {
 	}
 	home := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	home.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "g",
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: coordinator.HomeConfig}}}}
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: router.HomeConfig}}}}
 	for _, c := range []struct {
 		what    string
 		req     kmsg.Request

@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -53,7 +54,7 @@ func TestAGroupMovesByCommand(t *testing.T) {
 
 	// The list agrees with what 'describe' says of each.
 	lab.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t")).PollRecords(t.Context(), 1)
-	moved, err := coordinator.HomesRequest("here", []string{"busy"}, false).RequestWith(t.Context(), lab.Client(t, s.Addr()))
+	moved, err := router.HomesRequest("here", []string{"busy"}, false).RequestWith(t.Context(), lab.Client(t, s.Addr()))
 	if err != nil || moved.Resources[0].ErrorCode != 0 {
 		t.Fatal(moved, err)
 	}

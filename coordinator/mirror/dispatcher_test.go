@@ -7,7 +7,7 @@ import (
 
 // At a hand-over, somebody waits for the offsets of a group whose worker was only to keep its claim.
 func TestAFlushGetsWhatWasToWait(t *testing.T) {
-	d := newDispatcher(&activation{Mirror: NewNone().Mirror})
+	d := newDispatcher(&activation{Mirror: None()})
 	d.Config.Cluster, d.Config.Every = "test", time.Minute
 	j := newJob("group", MirrorOffsets)
 	j.busy, j.begun, j.waits, j.compare, j.since = true, true, true, true, time.Now()

@@ -51,7 +51,7 @@ func TestTheNextHomeDependsOnTheWayThatAGroupHasGone(t *testing.T) {
 }
 
 func TestWithoutAMirrorAllGroupsArePrivate(t *testing.T) {
-	none := NewNone()
+	none := None()
 	s := group.NewState(group.DefaultConfig())
 	s.MoveFor(time.Now(), "shared", group.Upstream, group.IsShare)
 	s.Move(time.Now(), "moved", group.Upstream)

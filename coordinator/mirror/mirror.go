@@ -110,8 +110,16 @@ func New(loop Loop, config Config, upstream Upstream, logger *slog.Logger, metri
 	}
 }
 
+// None is the Mirror where no offsets are shared with the upstream. It does not run and keeps nothing.
+func None() *Mirror { return New(nil, Config{}, nil, nil, nil) }
+
+func (m *Mirror) isNone() bool { return m.loop == nil }
+
 // Replicated takes in the records of an activation that are replicated.
 func (m *Mirror) Replicated(records []replicate.Record) {
+	if m.isNone() {
+		return
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, r := range records {

@@ -204,6 +204,9 @@ func (m *Mirror) occupy(id string, members []string, held bool) error {
 
 // Bar notes that consumers are refused, as the group is of another kind at the upstream.
 func (m *Mirror) Bar(id string, other OtherTypeError) {
+	if m.isNone() {
+		return
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.occupied[id] = occupation{asked: time.Now(), other: other}

@@ -149,6 +149,9 @@ func (m *Mirror) IsAhead(id string) bool { return m.takeovers.ahead[id] }
 
 // Untaken gives the groups of a request that have to be taken over first.
 func (m *Mirror) Untaken(s *group.State, req kmsg.Request, own bool) []string {
+	if m.isNone() {
+		return nil
+	}
 	topics := m.loop.Topics()
 	ids := s.Unimported(req, m.Config.KafkaID(), topics)
 	fetch, asks := req.(*kmsg.OffsetFetchRequest)

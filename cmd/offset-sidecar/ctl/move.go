@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -138,8 +139,8 @@ const transactsCost = "adopted, it is here only until the next one, which takes 
 
 // comesBack says whether a group is at the upstream since it commits in transactions.
 func (k *kafkaClient) comesBack(ctx context.Context, id string) bool {
-	resp, err := coordinator.HomesRequest("here", []string{id}, true).RequestWith(ctx, k.raw)
-	return err == nil && len(resp.Resources) == 1 && resp.Resources[0].ErrorMessage != nil && strings.HasSuffix(*resp.Resources[0].ErrorMessage, coordinator.ComesBack)
+	resp, err := router.HomesRequest("here", []string{id}, true).RequestWith(ctx, k.raw)
+	return err == nil && len(resp.Resources) == 1 && resp.Resources[0].ErrorMessage != nil && strings.HasSuffix(*resp.Resources[0].ErrorMessage, router.ComesBack)
 }
 
 // saidError is one whose reason the sidecar gives, instead of what Kafka's code means in general.
@@ -153,7 +154,7 @@ func (e saidError) Unwrap() error { return e.code }
 
 // homes says where groups are, and has them move unless it is only asked. There is an error, too, for those that are refused.
 func (k *kafkaClient) homes(ctx context.Context, to string, groups []string, only bool) (homes map[string]string, refused error) {
-	resp, err := coordinator.HomesRequest(to, groups, only).RequestWith(ctx, k.raw)
+	resp, err := router.HomesRequest(to, groups, only).RequestWith(ctx, k.raw)
 	if err != nil {
 		return nil, k.failed("moving groups", err)
 	}

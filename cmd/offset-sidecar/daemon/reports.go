@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -70,7 +71,7 @@ func (s *Sidecar) reports(ctx context.Context) (*coordinator.Reports, error) {
 	if len(unknown) == 0 {
 		return all, nil
 	}
-	if response, err = s.proxy.Ask(ctx, coordinator.HomesRequest("here", unknown[:min(len(unknown), maxHomes)], true)); err != nil {
+	if response, err = s.proxy.Ask(ctx, router.HomesRequest("here", unknown[:min(len(unknown), maxHomes)], true)); err != nil {
 		return all, nil
 	}
 	for _, r := range response.(*kmsg.IncrementalAlterConfigsResponse).Resources {

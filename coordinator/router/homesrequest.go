@@ -1,4 +1,4 @@
-package coordinator
+package router
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"

@@ -1,4 +1,4 @@
-package coordinator
+package router
 
 import (
 	"slices"
@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -16,14 +17,14 @@ const maxScattered = 256
 
 // split divides a request for several groups: one part for those at home here, and one for each of the others. The parts run side
 // by side, and their answers are put together. It gives the rest of the request.
-func (c *Coordinator) split(r *Request, ids []string) (rest []*Request) {
-	here := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return c.homeOf(id) != group.Here })
+func (rt *Router) split(r *line.Request, ids []string) (rest []*line.Request) {
+	here := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return rt.homeOf(id) != group.Here })
 	var groups [][]string
 	if len(here) > 0 {
 		groups = append(groups, here)
 	}
 	for _, id := range ids {
-		if c.homeOf(id) != group.Here {
+		if rt.homeOf(id) != group.Here {
 			groups = append(groups, []string{id})
 		}
 	}
@@ -32,22 +33,22 @@ func (c *Coordinator) split(r *Request, ids []string) (rest []*Request) {
 	for _, part := range there {
 		part.Client.Ordinal = 0 // its record belongs to the part for groups here: this part would count as done
 	}
-	return append(parts[:len(parts)-len(there):len(parts)-len(there)], c.apart(there)...)
+	return append(parts[:len(parts)-len(there):len(parts)-len(there)], rt.apart(there)...)
 }
 
 // apart starts parts of a request independently, so that none waits for another, and gives the excess ones.
-func (c *Coordinator) apart(parts []*Request) (rest []*Request) {
+func (rt *Router) apart(parts []*line.Request) (rest []*line.Request) {
 	n := min(len(parts), maxScattered)
 	for _, part := range parts[:n] {
 		part.Client.Session = group.Session(uuid.New())
-		c.resume([]*Request{part})
+		rt.loop.Resume([]*line.Request{part})
 	}
 	return parts[n:]
 }
 
 // scatter makes a request wait separately for each group to take over: a group with members at the upstream is refused alone,
 // and as soon as if it were the only one. It gives the rest of the request.
-func (c *Coordinator) scatter(r *Request, all, unimported []string) (rest []*Request) {
+func (rt *Router) scatter(r *line.Request, all, unimported []string) (rest []*line.Request) {
 	missing := map[string]bool{}
 	for _, id := range unimported {
 		missing[id] = true
@@ -65,11 +66,11 @@ func (c *Coordinator) scatter(r *Request, all, unimported []string) (rest []*Req
 			part.Kept = time.Now()
 		}
 	}
-	return append(c.apart(parts[:len(missing):len(missing)]), parts[len(missing):]...)
+	return append(rt.apart(parts[:len(missing):len(missing)]), parts[len(missing):]...)
 }
 
 // divide splits a request for several groups into parts that are answered together.
-func divide(r *Request, groups [][]string) (parts []*Request) {
+func divide(r *line.Request, groups [][]string) (parts []*line.Request) {
 	answers, left, failed := make([]kmsg.Response, len(groups)), len(groups), error(nil)
 	bodies := api.Divide(r.Body, groups)
 	for i := range groups {

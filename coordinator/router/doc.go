@@ -1,0 +1,20 @@
+// Package router decides whether the coordinator here or the upstream's serves a request, and serves it if it involves the upstream.
+//
+//	imports.go       a group's first request waits until its offsets at the upstream are taken over
+//	passthrough.go   requests of a group that is at home at the upstream are relayed
+//	moving.go        the members of a moving group are sent away from its old home
+//	homes.go         an operator moves groups
+//	transactions.go  a commit in a transaction moves its group to the upstream
+//	grouptypes.go    share and streams groups always live there
+//	split.go         a request for groups with different homes is divided
+//
+// The room lies between the loop and the mirror. The loop offers each request ([Router.Diverts], [Router.Imports]), and says that an
+// activation began, which records were replicated, and that it ended. The router knows the loop by the interface [Loop], and lets
+// requests wait in its lines (coordinator/line).
+//
+// A Router belongs to the loop's goroutine and never blocks it. Each question to the upstream has a goroutine, which ends with the
+// answer or the activation.
+//
+// What the package does not do: work that no client waits for, such as writing offsets back and the steps of a move, is in
+// coordinator/mirror.
+package router

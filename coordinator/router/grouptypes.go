@@ -1,0 +1,125 @@
+package router
+
+import (
+	"context"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// The data of a share group (KIP-932) or streams group (KIP-1071) cannot leave the brokers. Such groups are at home at the
+// upstream from their first request, whatever --upstream-offsets says. As in Kafka, an id belongs to one kind of group at a time.
+
+// relayEach relays a request about several groups, for each to its own coordinator.
+func (rt *Router) relayEach(r *line.Request, behind []*line.Request) {
+	ids := api.GroupsOf(r.Body)
+	switch len(ids) {
+	case 0:
+		r.Done(r.Body.ResponseKind(), nil)
+		rt.loop.Resume(behind)
+	case 1:
+		rt.relayAside(r, behind, ids[0])
+	default:
+		each := make([][]string, len(ids))
+		for i := range ids {
+			each[i] = ids[i : i+1]
+		}
+		rt.loop.Resume(append(rt.apart(divide(r, each)), behind...))
+	}
+}
+
+// relayAside relays a request that the upstream should answer wherever its group is at home.
+func (rt *Router) relayAside(r *line.Request, behind []*line.Request, id string) {
+	r.Aside = true
+	rt.relay(r, behind, id, func(kmsg.Response) {})
+}
+
+// serveThere relays a request of a member of a share or streams group, unless the id belongs to another group here.
+func (rt *Router) serveThere(r *line.Request, behind []*line.Request, as group.Reason) {
+	id := api.GroupsOf(r.Body)[0]
+	exists, _ := rt.state().Exists(id)
+	switch home := rt.homeOf(id); {
+	case home == group.Upstream || home == group.Here && !exists:
+		rt.relayAside(r, behind, id)
+	case home != group.Here:
+		rt.keep(r, behind)
+	case as == group.IsStreams && rt.state().Members(id) == 0 && rt.mirror.Immovable(id) == nil:
+		rt.handOver(r, behind, id, as) // an application changes its protocol, and should continue where it was
+	default:
+		rt.loop.TurnAway(r, kerr.GroupIDNotFound.Code, group.OtherKind, "consumers use the group.id here, or their sessions have yet to end", "stop them and wait until the group is empty, or choose another")
+		rt.loop.Resume(behind)
+	}
+}
+
+// found notes that a group lives at the upstream, which has accepted a request that only it can serve. All later requests for the
+// group go there.
+func (rt *Router) found(now time.Time, id string, as group.Reason, response kmsg.Response) {
+	if api.FirstError(response) != 0 || rt.state().Home(id) == group.Upstream && rt.state().Reason(id) == as || rt.loop.DiskIsFull(now) {
+		return
+	}
+	rt.loop.Record(now, func() group.Effects { return rt.state().MoveFor(now, id, group.Upstream, as) })
+}
+
+// isOther says that an id belonged to a share or streams group when it was last used.
+func (rt *Router) isOther(id string) bool { return rt.state().Reason(id) >= group.IsShare }
+
+// deleted forgets a group that was at home at the upstream from the start, and is deleted there.
+func (rt *Router) deleted(now time.Time, id string, response kmsg.Response) {
+	if rt.state().Reason(id) != group.Asked && (api.FirstError(response) == 0 || api.HasError(response, kerr.GroupIDNotFound.Code)) {
+		rt.release(now, id)
+	}
+}
+
+func (rt *Router) release(now time.Time, id string) {
+	if !rt.loop.DiskIsFull(now) {
+		rt.loop.Record(now, func() group.Effects { return rt.state().Release(now, id) })
+	}
+}
+
+// usesAsClassic says whether a request is one that members of share and streams groups never send.
+func usesAsClassic(req kmsg.Request) bool {
+	commit, commits := req.(*kmsg.OffsetCommitRequest)
+	return joins(req) || commits && commit.MemberID == ""
+}
+
+// askKind asks for the current kind of a share or streams group: it may have been deleted at the upstream, and its id be free.
+func (rt *Router) askKind(r *line.Request, behind []*line.Request, id string) {
+	var who mirror.Occupants
+	var err error
+	rt.lines.Aside(r, behind, func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, rt.timeout)
+		defer cancel()
+		who, err = mirror.OccupantsOf(ctx, rt.upstream, id, "")
+	}, func(queue []*line.Request) {
+		switch {
+		case err != nil || !who.Bars() && rt.loop.DiskIsFull(time.Now()):
+			rt.loop.Fail(r, api.TimeoutCode(r.Body))
+		case !who.Bars():
+			rt.release(time.Now(), id)
+			rt.loop.Resume(queue)
+			return
+		case joins(r.Body):
+			rt.bar(r, id, mirror.OtherTypeError{Occupants: who})
+		default:
+			rt.relay(r, queue[1:], id, func(kmsg.Response) {})
+			return
+		}
+		rt.loop.Resume(queue[1:])
+	})
+}
+
+// bar refuses a consumer whose group is of another kind at the upstream.
+func (rt *Router) bar(r *line.Request, id string, other mirror.OtherTypeError) {
+	rt.mirror.Bar(id, other)
+	wayOut := "choose another group.id"
+	if other.Type == mirror.ConsumerGroup {
+		wayOut = "stop them first, or choose another group.id; to move them one by one see 'offset-sidecar adopt --check " + phrase.Quoted(id) + "'"
+	}
+	rt.loop.TurnAway(r, kerr.InconsistentGroupProtocol.Code, group.OtherKind, other.Error(), wayOut)
+}

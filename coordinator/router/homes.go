@@ -1,0 +1,120 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// HomeConfig is the name of a group's configuration (of Kafka's resource type GROUP) for the group's home: "here" or
+// "upstream". It is altered like any other; each answer, also to a mere validation, gives the current home.
+const HomeConfig = "offset-sidecar.home"
+
+// ComesBack ends the answer to a validation for a group whose next transaction would move it back to the upstream.
+const ComesBack = ", as it commits in transactions"
+
+// answersIn is the limit for the upstream's sign of life before a handover.
+const answersIn = 3 * time.Second
+
+// alterHomes moves groups, or says how they move. A handover stops the group's members, so the upstream must first show that
+// it answers.
+func (rt *Router) alterHomes(r *line.Request, behind []*line.Request) {
+	req := r.Body.(*kmsg.IncrementalAlterConfigsRequest)
+	if req.ValidateOnly || !slices.ContainsFunc(req.Resources, rt.handsOver) {
+		rt.moveGroups(r, req, nil)
+		rt.loop.Resume(behind)
+		return
+	}
+	rt.afterSign(r, behind, req.Resources[0].ResourceName, func(queue []*line.Request, silent error) {
+		rt.moveGroups(r, req, silent)
+		rt.loop.Resume(queue[1:])
+	})
+}
+
+// afterSign continues a request, and those behind it, once the upstream has answered, or has failed to.
+func (rt *Router) afterSign(r *line.Request, behind []*line.Request, id string, goOn func(queue []*line.Request, silent error)) {
+	var silent error
+	rt.lines.Aside(r, behind, func(ctx context.Context) { silent = rt.awaitSign(ctx, id) }, func(queue []*line.Request) { goOn(queue, silent) })
+}
+
+// awaitSign gives an error if the upstream does not answer.
+func (rt *Router) awaitSign(ctx context.Context, id string) error {
+	answered := make(chan error, 1)
+	go func() {
+		sign := kmsg.NewPtrDescribeGroupsRequest()
+		sign.Groups = []string{id}
+		_, err := rt.upstream.Request(ctx, sign)
+		if mirror.LacksRight(err) {
+			err = nil // that is an answer, too
+		}
+		answered <- err
+	}()
+	select {
+	case err := <-answered:
+		return err
+	case <-time.After(answersIn): // a request may take longer than its context
+		return fmt.Errorf("no answer has come within %v", answersIn)
+	}
+}
+
+// moveGroups starts the moves of groups, and reports their progress. Silent is the error if the upstream does not answer.
+func (rt *Router) moveGroups(r *line.Request, req *kmsg.IncrementalAlterConfigsRequest, silent error) {
+	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
+	now := time.Now()
+	for _, resource := range req.Resources {
+		answer := kmsg.IncrementalAlterConfigsResponseResource{ResourceType: resource.ResourceType, ResourceName: resource.ResourceName}
+		id := resource.ResourceName
+		to, err := rt.destination(&resource, req.ValidateOnly)
+		if to == group.Returning && err == nil && silent != nil {
+			err = fmt.Errorf("the upstream does not answer, and the group goes on here: %w", silent)
+		}
+		if err == nil && to != rt.homeOf(id) && !req.ValidateOnly {
+			if rt.loop.DiskIsFull(now) {
+				err = errors.New("there is no room on disk")
+			} else {
+				rt.logger.Info("a group begins to move", "group", id, "from", rt.homeOf(id).String(), "to", to.String(), "client", r.Client.ID)
+				if !rt.loop.Record(now, func() group.Effects { return rt.state().Move(now, id, to) }) {
+					r.Done(req.ResponseKind(), nil)
+					return
+				}
+			}
+		}
+		text := ""
+		if err != nil {
+			answer.ErrorCode, text = kerr.InvalidRequest.Code, err.Error()
+		} else if text = rt.homeOf(id).String(); rt.mirror.Awaited(id) != "" {
+			text += ", waits for " + rt.mirror.Awaited(id)
+		} else if req.ValidateOnly && to == group.Adopting && rt.state().Reason(id) == group.Transacts {
+			text += ComesBack
+		}
+		answer.ErrorMessage = &text
+		resp.Resources = append(resp.Resources, answer)
+	}
+	rt.loop.Confirm(now, r, group.Reply{Response: resp, Fence: true})
+}
+
+// handsOver says that somebody wants a group at the upstream that is at home here.
+func (rt *Router) handsOver(r kmsg.IncrementalAlterConfigsRequestResource) bool {
+	to, err := rt.destination(&r, false)
+	return err == nil && to == group.Returning
+}
+
+// destination is the group's next home on the requested way. A mere question gets the reason why the last attempt has ended.
+func (rt *Router) destination(r *kmsg.IncrementalAlterConfigsRequestResource, only bool) (group.Home, error) {
+	if len(r.Configs) != 1 || r.Configs[0].Name != HomeConfig || r.Configs[0].Value == nil || r.ResourceName == "" {
+		return 0, fmt.Errorf("here a group has one configuration, %s", HomeConfig)
+	}
+	switch to := *r.Configs[0].Value; to {
+	case "here", "upstream":
+		return rt.mirror.Destination(rt.state(), r.ResourceName, to == "here", only)
+	}
+	return 0, fmt.Errorf("%s is here or upstream", HomeConfig)
+}

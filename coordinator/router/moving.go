@@ -1,0 +1,206 @@
+package router
+
+import (
+	"context"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A group moves for all sidecars at once (homes.go, mirror/move.go). Until its old home has no members left, they are
+// sent away: a heartbeat tells a member to join again. If it still owns partitions, it gets none and gives them up as in any
+// rebalance. If it owns none, it leaves the old home and waits here as a new member until the group has arrived. So no partition
+// is assigned before its owner has let go of it, however the client treats errors: franz-go keeps its partitions when a JoinGroup
+// is answered UNKNOWN_MEMBER_ID.
+
+const awaitsEvery = 100 * time.Millisecond // between two checks whether a group has arrived
+
+// keep holds a request until its group has arrived, at most for the commit time-out.
+func (rt *Router) keep(r *line.Request, behind []*line.Request) {
+	now := time.Now()
+	if r.Kept.IsZero() {
+		r.Kept = now
+	}
+	if now.Sub(r.Kept) >= rt.timeout {
+		rt.loop.Fail(r, api.TimeoutCode(r.Body))
+		rt.loop.Resume(behind)
+		return
+	}
+	rt.lines.Later(r, behind, awaitsEvery, rt.loop.Resume)
+}
+
+// sendAway handles a request for a group that is about to leave its old home. It leaves the rest to that home.
+func (rt *Router) sendAway(r *line.Request, behind []*line.Request, id string, from group.Home) bool {
+	switch req := r.Body.(type) {
+	case *kmsg.HeartbeatRequest:
+		rt.tell(req.MemberID, req.Generation)
+		rt.atHome(r, behind, id, from, joinAgain)
+		return true
+	case *kmsg.SyncGroupRequest:
+		rt.tell(req.MemberID, req.Generation)
+		if req.ProtocolType != nil && *req.ProtocolType != "consumer" { // its assignments have another format
+			rt.loop.Fail(r, kerr.RebalanceInProgress.Code)
+			break
+		}
+		r.Done(emptyHanded(req), nil)
+	case *kmsg.JoinGroupRequest:
+		switch {
+		case req.MemberID != "" && owns(req):
+			r.Done(rt.sameGeneration(req, from), nil)
+		case req.MemberID != "" && req.InstanceID == nil: // it waits as a new member
+			rt.leaveFor(r, req, from, func(error) {})
+			anew := *req
+			anew.MemberID, r.Body = "", &anew
+			rt.keep(r, behind)
+			return true
+		case req.MemberID != "": // a static one would be fenced if it came back after its replacement
+			rt.leaveFor(r, req, from, func(err error) {
+				if err != nil { // it is still a member
+					r.Done(nil, err)
+					return
+				}
+				rt.loop.Fail(r, kerr.UnknownMemberID.Code)
+			})
+		default:
+			if req.InstanceID != nil && r.Kept.IsZero() { // it was restarted: its old member is gone
+				rt.leaveFor(r, req, from, func(error) {})
+			}
+			rt.keep(r, behind)
+			return true
+		}
+	default:
+		_, commits := r.Body.(*kmsg.OffsetCommitRequest)
+		_, asks := r.Body.(*kmsg.OffsetFetchRequest)
+		_, deletes := r.Body.(*kmsg.OffsetDeleteRequest)
+		switch {
+		case from == group.Returning && deletes && rt.mirror.IsAhead(id): // the upstream could not tell it from an offset that only a transaction has committed
+			rt.keep(r, behind)
+		case from == group.Returning && !(asks && rt.state().IsEntrustedWhole(time.Now(), id)): // otherwise a transaction may have committed there since
+			return false
+		case commits && from == group.Claiming: // the upstream would refuse it: the placeholder is in the group, or about to join
+			rt.keep(r, behind)
+		default:
+			rt.relay(r, behind, id, func(kmsg.Response) {})
+		}
+		return true
+	}
+	rt.loop.Resume(behind)
+	return true
+}
+
+// atHome lets the group's current home answer a request.
+func (rt *Router) atHome(r *line.Request, behind []*line.Request, id string, from group.Home, change func(kmsg.Response)) {
+	if from != group.Returning {
+		rt.relay(r, behind, id, change)
+		return
+	}
+	rt.loop.Step(&line.Request{Body: r.Body, Client: r.Client, Term: r.Term, Done: func(response kmsg.Response, err error) {
+		if err == nil {
+			change(response)
+		}
+		r.Done(response, err)
+	}})
+	rt.loop.Resume(behind)
+}
+
+// leaveFor takes a member that has come here and owns nothing out of its group's old home, and calls done. If the upstream fails
+// to do so, the member's session expires.
+func (rt *Router) leaveFor(r *line.Request, join *kmsg.JoinGroupRequest, from group.Home, done func(error)) {
+	delete(rt.told, join.MemberID)
+	leave, moves := kmsg.NewPtrLeaveGroupRequest(), "the group moves to another home"
+	leave.Version, leave.Group, leave.MemberID = 3, join.Group, join.MemberID
+	leave.Members = []kmsg.LeaveGroupRequestMember{{MemberID: join.MemberID, InstanceID: join.InstanceID, Reason: &moves}}
+	if from == group.Returning {
+		rt.loop.Step(&line.Request{Body: leave, Client: r.Client, Term: r.Term, Done: func(_ kmsg.Response, err error) { done(err) }})
+		return
+	}
+	defer done(nil)
+	relaying := rt.lines.Context()
+	go func() {
+		ctx, cancel := context.WithTimeout(relaying, rt.timeout)
+		defer cancel()
+		if _, err := rt.upstream.Relay(ctx, r.Client.ID, join.Group, leave, time.Time{}); err != nil {
+			rt.logger.Debug("a member could not be taken out of its group at the upstream", "group", join.Group, "member", join.MemberID, "err", err)
+		}
+	}()
+}
+
+func (rt *Router) tell(member string, generation int32) {
+	if rt.told == nil {
+		rt.told = map[string]int32{}
+	}
+	rt.told[member] = generation
+}
+
+// rejoin changes nothing, except for the heartbeat of a member that was sent away from a group that then stayed: the
+// member may own less than its home believes.
+func (rt *Router) rejoin(req kmsg.Request) func(kmsg.Response) {
+	if beat, ok := req.(*kmsg.HeartbeatRequest); ok {
+		if _, told := rt.told[beat.MemberID]; told {
+			delete(rt.told, beat.MemberID)
+			return joinAgain
+		}
+	}
+	if join, ok := req.(*kmsg.JoinGroupRequest); ok && join.MemberID != "" && owns(join) {
+		return rt.letGo(join)
+	}
+	return func(kmsg.Response) {}
+}
+
+// letGo makes a member that the upstream does not know give up its partitions: the group moved there while it was away. After the
+// error franz-go would claim them anew, with a generation from here that may be higher than the new owner's. So the member may
+// join, and learns of its loss when it asks for its partitions.
+func (rt *Router) letGo(join *kmsg.JoinGroupRequest) func(kmsg.Response) {
+	again := rt.sameGeneration(join, group.Upstream).(*kmsg.JoinGroupResponse)
+	return func(response kmsg.Response) {
+		if joined := response.(*kmsg.JoinGroupResponse); joined.ErrorCode == kerr.UnknownMemberID.Code {
+			*joined = *again
+		}
+	}
+}
+
+// joinAgain turns a heartbeat's success into the request to join again.
+func joinAgain(response kmsg.Response) {
+	if beat := response.(*kmsg.HeartbeatResponse); beat.ErrorCode == 0 {
+		beat.ErrorCode = kerr.RebalanceInProgress.Code
+	}
+}
+
+// emptyHanded is the answer to a SyncGroup that assigns nothing.
+func emptyHanded(req *kmsg.SyncGroupRequest) kmsg.Response {
+	resp := req.ResponseKind().(*kmsg.SyncGroupResponse)
+	resp.ProtocolType, resp.Protocol = req.ProtocolType, req.Protocol
+	resp.MemberAssignment = (&kmsg.ConsumerMemberAssignment{}).AppendTo(nil)
+	return resp
+}
+
+// sameGeneration lets a member with partitions join, so that a SyncGroup can take them from it. It gets the
+// generation that it knows: its commits until then still belong to that one.
+func (rt *Router) sameGeneration(req *kmsg.JoinGroupRequest, from group.Home) kmsg.Response {
+	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
+	known, told := rt.told[req.MemberID]
+	if !told && from == group.Returning { // another sidecar has told it to join again
+		known = rt.state().Generation(req.Group)
+	}
+	resp.Generation = max(1, known)
+	resp.MemberID, resp.ProtocolType, resp.Protocol = req.MemberID, &req.ProtocolType, &req.Protocols[0].Name
+	return resp
+}
+
+// owns says whether a member has partitions while it joins, as with the cooperative protocol (KIP-429).
+func owns(req *kmsg.JoinGroupRequest) bool {
+	if req.ProtocolType != "consumer" {
+		return false
+	}
+	for _, p := range req.Protocols {
+		subscription := kmsg.NewConsumerMemberMetadata()
+		if subscription.ReadFrom(p.Metadata) == nil && len(subscription.OwnedPartitions) > 0 {
+			return true
+		}
+	}
+	return false
+}

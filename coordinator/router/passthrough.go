@@ -1,0 +1,150 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"os"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A group may be at home at the upstream: then the active sidecar relays its requests to the coordinator there. So consumers can
+// be moved behind the sidecars one by one while the others stay in the same group.
+
+// Limits of relayed requests.
+const (
+	maxRelayed = 4096             // at a time; more are refused
+	relayJoins = 10 * time.Minute // for a JoinGroup or SyncGroup, which wait for other members
+)
+
+// passThrough handles a request whose group is at home at the upstream, or moving, and says whether it did.
+func (rt *Router) passThrough(r *line.Request, behind []*line.Request) bool {
+	if beat, ok := r.Body.(*kmsg.HeartbeatRequest); ok && len(rt.told) > 0 && rt.homeOf(beat.Group) == group.Here {
+		rt.atHome(r, behind, beat.Group, group.Returning, rt.rejoin(beat))
+		return true
+	}
+	if !rt.mirror.Moves(rt.state()) {
+		return false
+	}
+	ids := api.GroupsOf(r.Body)
+	for _, id := range ids {
+		home := rt.homeOf(id)
+		switch {
+		case home == group.Here:
+			continue
+		case len(ids) > 1:
+			rt.loop.Resume(append(rt.split(r, ids), behind...))
+		case home == group.Upstream && rt.isOther(id) && usesAsClassic(r.Body):
+			rt.askKind(r, behind, id)
+		case home == group.Upstream:
+			rt.relay(r, behind, id, rt.rejoin(r.Body))
+		case home == group.Writing || home == group.Vacating:
+			rt.keep(r, behind)
+		default:
+			return rt.sendAway(r, behind, id, home)
+		}
+		return true
+	}
+	return false
+}
+
+// relay lets the upstream's coordinator answer a request. Later requests of its session wait, as they would there.
+func (rt *Router) relay(r *line.Request, behind []*line.Request, id string, change func(kmsg.Response)) {
+	if rt.relayed >= maxRelayed {
+		rt.loop.Fail(r, api.TimeoutCode(r.Body))
+		rt.loop.Resume(behind)
+		return
+	}
+	rt.relayed++
+	rt.metrics.Add(tracing.RelayedRequests, 1)
+	term, timeout := rt.loop.Term(), rt.timeout
+	if !r.Kept.IsZero() { // its client waits no longer than that in total
+		timeout -= time.Since(r.Kept)
+	}
+	if api.Is(r.Body).Waits {
+		timeout = relayJoins
+	}
+	var response kmsg.Response
+	var err error
+	rt.lines.Aside(r, behind, func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		response, err = rt.askThere(ctx, term, r, id)
+		if err == nil {
+			change(response)
+		}
+		if joined, ok := response.(*kmsg.JoinGroupResponse); ok && (joined.ErrorCode == 0 || joined.ErrorCode == kerr.InconsistentGroupProtocol.Code) {
+			err = rt.mirror.Joined(ctx, id, joined.ErrorCode)
+		}
+	}, func(queue []*line.Request) { rt.handleRelayed(queue, id, response, err) })
+}
+
+// askThere lets the upstream's coordinator answer a request while only this sidecar can be active. Changes of offsets must not
+// arrive late: another sidecar may have answered the client meanwhile, and it may be in its next transaction.
+func (rt *Router) askThere(ctx context.Context, term uint64, r *line.Request, id string) (kmsg.Response, error) {
+	for moved := false; ; {
+		var by time.Time
+		if api.Is(r.Body).Offsets {
+			var err error
+			if by, err = rt.loop.LeadsUntil(ctx, term); err != nil {
+				return nil, err
+			}
+		}
+		response, err := rt.upstream.Relay(ctx, r.Client.ID, id, r.Body, by)
+		switch {
+		case errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() == nil: // the process was paused
+		case err == nil && !moved && api.HasError(response, kerr.NotCoordinator.Code):
+			moved = true
+			rt.upstream.Forget(id)
+		default:
+			return response, err
+		}
+	}
+}
+
+// handleRelayed answers the first of the queue as the upstream did, once it is certain that this sidecar was allowed to ask.
+func (rt *Router) handleRelayed(queue []*line.Request, id string, response kmsg.Response, err error) {
+	rt.relayed--
+	r, now := queue[0], time.Now()
+	joined, _ := response.(*kmsg.JoinGroupResponse)
+	txn, transacts := r.Body.(*kmsg.TxnOffsetCommitRequest) // its group may have moved here just after the upstream answered
+	if transacts {
+		rt.mirror.Transacts(rt.state(), id)
+	}
+	switch home := rt.homeOf(id); {
+	case home == group.Here && !r.Aside && !transacts, transacts && !rt.transactsThere(txn), home != group.Upstream && joined != nil && joined.ErrorCode != 0:
+		rt.loop.Resume(queue) // it has moved meanwhile: the placeholder was in the way, or the answer is old
+		return
+	case errors.Is(err, kerr.UnsupportedVersion):
+		rt.loop.Fail(r, kerr.UnsupportedVersion.Code)
+	case errors.Is(err, mirror.ErrOccupied):
+		rt.turnAwayHeld(r, id)
+	case err != nil:
+		rt.logger.Debug("a request could not be relayed", "group", id, "err", err)
+		rt.loop.Fail(r, api.TimeoutCode(r.Body))
+	default:
+		if rt.learnFrom(now, r, id, response); rt.loop.Term() == 0 { // that has ended the activation
+			r.Done(nil, line.ErrInactive)
+			break
+		}
+		rt.refusedThere(r, response)
+		_, beat := r.Body.(*kmsg.HeartbeatRequest)
+		rt.loop.Confirm(now, r, group.Reply{Response: response, Fence: !api.Is(r.Body).Offsets, Recent: beat})
+	}
+	rt.loop.Resume(queue[1:])
+}
+
+// refusedThere notes a refusal by the upstream for a group that is at home there.
+func (rt *Router) refusedThere(r *line.Request, response kmsg.Response) {
+	if refusal, refused := group.RefusedBy(r.Body, &r.Client, response); refused {
+		refusal.Why = "your Kafka, where the group is at home, says: " + refusal.Why
+		rt.loop.Refused(refusal)
+	}
+}
