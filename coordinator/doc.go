@@ -22,13 +22,11 @@
 //
 // A request's row in coordinator/api says how it is served. Whether it is executed now is decided in one place (admission.go): it may
 // wait for its topics (lookup.go), for the log (backlog.go), or for the upstream, which has a group coordinator of its own.
+// Later requests of its session wait behind it (coordinator/line).
 //
-// The room coordinator/mirror, below this one, deals with that: a goroutine of its own, [Mirror.Run], keeps the upstream's copy of
-// the groups' offsets up to date. Each knows the other by an interface (formirror.go). The loop tells the mirror that an activation
-// began, which records were replicated, and that it ended, and asks it where a group is at home and what has yet to be taken over.
-// Only a group's first request waits for the answer (imports.go). While a group is at home at the upstream, its requests are
-// relayed (passthrough.go), until it moves (homes.go). Transactions (transactions.go), share and streams groups (grouptypes.go)
-// always live there.
+// Two rooms below this one deal with the upstream's coordinator. coordinator/router takes the requests that involve it: a group's
+// first, and those of groups that are at home there or moving. The loop knows only the router, by a small interface (forrouter.go).
+// coordinator/mirror keeps the upstream's copy of the offsets up to date, on goroutines of its own (formirror.go).
 //
 // Other goroutines read the state by one call and change it by another (access.go).
 //

@@ -126,7 +126,7 @@ func (c *Coordinator) listInto(relaying context.Context, all *kmsg.ListGroupsRes
 	c.inTurns(relaying, func(s *group.State) bool {
 		g := theirs.Groups[next]
 		if exists, _ := s.Exists(g.Group); left(g.Group) || isOtherType(g.GroupType) && !exists {
-			g.GroupType = cmp.Or(g.GroupType, "classic") // Kafka before 3.8 has no other type
+			g.GroupType = cmp.Or(g.GroupType, group.ClassicType) // Kafka before 3.8 has no other type
 			some = append(some, g)
 		}
 		next++

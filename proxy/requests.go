@@ -249,7 +249,7 @@ func (c *conn) answer(h wire.RequestHeader, r *route, frame []byte) error {
 		s.kind = slotCalled
 		s.call = c.session.submit(req, frame[4:], h.ClientID, admitted, s.span)
 	case r.action == refuse:
-		s.response = refusal(req)
+		s.response = unsupported(req)
 	case r.toUpstream():
 		return c.sendToAny(h, r, s, frame)
 	default:

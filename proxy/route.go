@@ -27,7 +27,7 @@ const (
 	// the request to the upstream's group coordinator if the group is at home there.
 	coordinate
 	local  // answered by the proxy from what it knows (answerVersions, findGroup)
-	refuse // answered by the proxy with an error (refusal)
+	refuse // answered by the proxy with an error (unsupported)
 )
 
 // route says what becomes of requests, and why.

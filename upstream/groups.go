@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -30,14 +31,14 @@ func groupVersions() *kversion.Versions {
 // hold Kafka errors. Without a response in time there is an error; it is SASL_AUTHENTICATION_FAILED if the upstream requires
 // a login, and UNSUPPORTED_VERSION if it does not know the request.
 func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if api.Is(req).Served == api.Relay { // newer than groupVersions
+		return c.askCoordinator(ctx, "", req)
+	}
 	var response kmsg.Response
 	var err error
-	switch req := req.(type) {
-	case *kmsg.JoinGroupRequest:
-		response, err = c.join(ctx, req)
-	case *kmsg.ConsumerGroupDescribeRequest, *kmsg.ShareGroupDescribeRequest, *kmsg.StreamsGroupDescribeRequest:
-		return c.describe(ctx, req)
-	default:
+	if join, joins := req.(*kmsg.JoinGroupRequest); joins {
+		response, err = c.join(ctx, join)
+	} else {
 		response, err = c.groups.get().Request(ctx, req)
 	}
 	if answered := (*kerr.Error)(nil); err != nil && !errors.As(err, &answered) {
@@ -56,48 +57,18 @@ func (c *Client) join(ctx context.Context, req *kmsg.JoinGroupRequest) (kmsg.Res
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(req.RebalanceTimeoutMillis)*time.Millisecond+askTimeout)
 	defer cancel()
 	req.Version = joinVersion
-	response, err := c.Relay(ctx, c.config.ClientID, req.Group, req, time.Time{})
-	if err != nil {
-		return nil, err
-	}
-	if response.(*kmsg.JoinGroupResponse).ErrorCode == kerr.NotCoordinator.Code {
-		c.relays.forget(req.Group)
-	}
-	return response, nil
+	return c.askCoordinator(ctx, c.config.ClientID, req)
 }
 
-// describe asks a group's coordinator about one group. That broker's versions are requested at each connection, as others may
-// have other ones.
-func (c *Client) describe(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
-	var id string
-	switch req := req.(type) {
-	case *kmsg.ConsumerGroupDescribeRequest:
-		id = req.Groups[0]
-	case *kmsg.ShareGroupDescribeRequest:
-		id = req.GroupIDs[0]
-	case *kmsg.StreamsGroupDescribeRequest:
-		id = req.Groups[0]
-	}
-	response, err := c.Relay(ctx, "", id, req, time.Time{})
+// askCoordinator sends a request for one group to its coordinator. That broker's versions are requested at each connection, as
+// others may have other ones.
+func (c *Client) askCoordinator(ctx context.Context, clientID string, req kmsg.Request) (kmsg.Response, error) {
+	id := api.GroupsOf(req)[0]
+	response, err := c.Relay(ctx, clientID, id, req, time.Time{})
 	if err != nil {
 		return nil, err
 	}
-	code := int16(0)
-	switch r := response.(type) {
-	case *kmsg.ConsumerGroupDescribeResponse:
-		for _, g := range r.Groups {
-			code = g.ErrorCode
-		}
-	case *kmsg.ShareGroupDescribeResponse:
-		for _, g := range r.Groups {
-			code = g.ErrorCode
-		}
-	case *kmsg.StreamsGroupDescribeResponse:
-		for _, g := range r.Groups {
-			code = g.ErrorCode
-		}
-	}
-	if code == kerr.NotCoordinator.Code {
+	if api.HasError(response, kerr.NotCoordinator.Code) {
 		c.relays.forget(id)
 	}
 	return response, nil

@@ -10,7 +10,7 @@ import (
 // Way is how the coordinator serves a request.
 type Way uint8
 
-// The ways. Each has its function in the coordinator's admission.go.
+// The ways. Each has its function in coordinator/admission.go or, from Move on, in Router.Diverts.
 const (
 	Step   Way = iota // a step of the groups' state; for groups that are at home at the upstream, its coordinator answers
 	Pieces            // the same, but a few groups at a time
@@ -30,6 +30,7 @@ type Traits struct {
 	Once    bool // it changes a group here: if it is sent again, its session's record keeps it from being executed twice
 	Offsets bool // it changes offsets
 	Commits bool // namely, it commits them
+	Fetches bool // it asks for them
 	Waits   bool // its answer waits for other members
 	Beat    bool // members send it all the time
 	// Asks is what a client wants with it, in words; "" if nobody needs to be told that it was refused.
@@ -59,7 +60,8 @@ type row struct {
 	Traits
 	late   int16                   // the error if it was not answered in time
 	anew   func(kmsg.Request) bool // nil: it does not join
-	groups func(kmsg.Request) []string
+	group  func(kmsg.Request) (id string, single bool)
+	groups func(kmsg.Request) []string // unless it has a single one
 	topics func(kmsg.Request, cursor) (Topic, cursor, bool)
 	shape  func(kmsg.Request, kmsg.Response, int16)
 	codes  func(kmsg.Response, cursor) (*int16, cursor)
@@ -73,7 +75,7 @@ type entry[Q kmsg.Request, R kmsg.Response] struct {
 	Traits
 	late   int16
 	anew   func(Q) bool                          // it may make its client a member, and says whether that is none yet
-	groups func(Q) []string                      // that it is about, perhaps some twice
+	group  func(Q) string                        // that it is about, if it has no list
 	topics func(Q, cursor) (Topic, cursor, bool) // the next that it names, until there is none
 	shape  func(Q, R, int16)                     // gives an error response the parts that the request has
 	codes  func(R, cursor) (*int16, cursor)      // the response's next error code; nil: there are no more
@@ -83,11 +85,13 @@ type entry[Q kmsg.Request, R kmsg.Response] struct {
 		Divide(Q, [][]string) []kmsg.Request
 		Piece(Q, int, Fits) (kmsg.Request, int)
 	}
+	listFrom int16 // the first version with the list
 }
 
 func (e entry[Q, R]) row() *row {
 	r := &row{
 		Traits: e.Traits, late: e.late,
+		group:  func(kmsg.Request) (string, bool) { return "", false },
 		groups: func(kmsg.Request) []string { return nil },
 		topics: func(kmsg.Request, cursor) (t Topic, end cursor, more bool) { return },
 		shape:  func(kmsg.Request, kmsg.Response, int16) {},
@@ -104,8 +108,10 @@ func (e entry[Q, R]) row() *row {
 	if e.anew != nil {
 		r.anew = func(req kmsg.Request) bool { return e.anew(req.(Q)) }
 	}
-	if e.groups != nil {
-		r.groups = func(req kmsg.Request) []string { return e.groups(req.(Q)) }
+	if e.group != nil {
+		r.group = func(req kmsg.Request) (string, bool) {
+			return e.group(req.(Q)), e.list == nil || req.GetVersion() < e.listFrom
+		}
 	}
 	if e.topics != nil {
 		r.topics = func(req kmsg.Request, at cursor) (Topic, cursor, bool) { return e.topics(req.(Q), at) }
@@ -120,13 +126,7 @@ func (e entry[Q, R]) row() *row {
 		r.gather = func(whole, part kmsg.Response) { e.gather(whole.(R), part.(R)) }
 	}
 	if e.list != nil {
-		single := r.groups
-		r.groups = func(req kmsg.Request) []string {
-			if ids := single(req); ids != nil {
-				return ids
-			}
-			return e.list.Groups(req.(Q))
-		}
+		r.groups = func(req kmsg.Request) []string { return e.list.Groups(req.(Q)) }
 		r.divide = func(req kmsg.Request, lists [][]string) []kmsg.Request { return e.list.Divide(req.(Q), lists) }
 		r.piece = func(req kmsg.Request, from int, fits Fits) (kmsg.Request, int) {
 			return e.list.Piece(req.(Q), from, fits)
@@ -166,11 +166,31 @@ func Joins(req kmsg.Request) (joins, anew bool) {
 
 // GroupsOf names the groups that a request is about, each once.
 func GroupsOf(req kmsg.Request) []string {
-	ids := of(req.Key()).groups(req)
+	r := of(req.Key())
+	if id, single := r.group(req); single {
+		return []string{id}
+	}
+	ids := r.groups(req)
 	if len(ids) < 2 {
 		return ids
 	}
 	return slices.Compact(slices.Sorted(slices.Values(ids)))
+}
+
+// EachUsed gives the groups whose offsets a request needs here, perhaps some twice. Requests of existing members, such as
+// heartbeats, need none.
+func EachUsed(req kmsg.Request, each func(id string)) {
+	r := of(req.Key())
+	if r.There() || !r.Offsets && !r.Fetches && r.anew == nil {
+		return
+	}
+	if id, single := r.group(req); single {
+		each(id)
+		return
+	}
+	for _, id := range r.groups(req) {
+		each(id)
+	}
 }
 
 // EachTopic gives the topics that a request names; a JoinGroup has them within its subscription.

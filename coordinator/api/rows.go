@@ -9,7 +9,7 @@ import (
 var rows = map[int16]*row{
 	8: entry[*kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse]{
 		Traits: Traits{Once: true, Offsets: true, Commits: true, Asks: "to commit"},
-		groups: func(q *kmsg.OffsetCommitRequest) []string { return []string{q.Group} },
+		group:  func(q *kmsg.OffsetCommitRequest) string { return q.Group },
 		topics: func(q *kmsg.OffsetCommitRequest, at cursor) (t Topic, next cursor, more bool) {
 			if at.outer == len(q.Topics) {
 				return t, at, false
@@ -40,14 +40,10 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	9: entry[*kmsg.OffsetFetchRequest, *kmsg.OffsetFetchResponse]{
-		Traits: Traits{Served: Pieces, Asks: "committed offsets"},
-		late:   kerr.NotCoordinator.Code,
-		groups: func(q *kmsg.OffsetFetchRequest) []string {
-			if q.Version < 8 {
-				return []string{q.Group}
-			}
-			return nil
-		},
+		Traits:   Traits{Served: Pieces, Fetches: true, Asks: "committed offsets"},
+		late:     kerr.NotCoordinator.Code,
+		group:    func(q *kmsg.OffsetFetchRequest) string { return q.Group },
+		listFrom: 8,
 		list: list[kmsg.OffsetFetchRequest, kmsg.OffsetFetchRequestGroup]{
 			in:   func(q *kmsg.OffsetFetchRequest) *[]kmsg.OffsetFetchRequestGroup { return &q.Groups },
 			name: func(g *kmsg.OffsetFetchRequestGroup) string { return g.Group },
@@ -107,7 +103,7 @@ var rows = map[int16]*row{
 	11: entry[*kmsg.JoinGroupRequest, *kmsg.JoinGroupResponse]{
 		Traits: Traits{Waits: true, Asks: "to join"},
 		anew:   func(q *kmsg.JoinGroupRequest) bool { return q.MemberID == "" },
-		groups: func(q *kmsg.JoinGroupRequest) []string { return []string{q.Group} },
+		group:  func(q *kmsg.JoinGroupRequest) string { return q.Group },
 		shape: func(q *kmsg.JoinGroupRequest, r *kmsg.JoinGroupResponse, _ int16) {
 			if q.Version < 7 { // the field is nullable from v7 on (JoinGroupResponse)
 				r.Protocol = new(string)
@@ -117,12 +113,12 @@ var rows = map[int16]*row{
 	}.row(),
 	12: entry[*kmsg.HeartbeatRequest, *kmsg.HeartbeatResponse]{
 		Traits: Traits{Beat: true, Asks: "to stay"},
-		groups: func(q *kmsg.HeartbeatRequest) []string { return []string{q.Group} },
+		group:  func(q *kmsg.HeartbeatRequest) string { return q.Group },
 		codes:  func(r *kmsg.HeartbeatResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
 	}.row(),
 	13: entry[*kmsg.LeaveGroupRequest, *kmsg.LeaveGroupResponse]{
 		Traits: Traits{Once: true},
-		groups: func(q *kmsg.LeaveGroupRequest) []string { return []string{q.Group} },
+		group:  func(q *kmsg.LeaveGroupRequest) string { return q.Group },
 		codes: func(r *kmsg.LeaveGroupResponse, at cursor) (*int16, cursor) {
 			if at.outer < len(r.Members) {
 				return &r.Members[at.outer].ErrorCode, cursor{outer: at.outer + 1}
@@ -135,7 +131,7 @@ var rows = map[int16]*row{
 	}.row(),
 	14: entry[*kmsg.SyncGroupRequest, *kmsg.SyncGroupResponse]{
 		Traits: Traits{Waits: true, Asks: "its partitions"},
-		groups: func(q *kmsg.SyncGroupRequest) []string { return []string{q.Group} },
+		group:  func(q *kmsg.SyncGroupRequest) string { return q.Group },
 		shape:  func(_ *kmsg.SyncGroupRequest, r *kmsg.SyncGroupResponse, _ int16) { r.MemberAssignment = []byte{} },
 		codes:  func(r *kmsg.SyncGroupResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
 	}.row(),
@@ -163,7 +159,7 @@ var rows = map[int16]*row{
 	}.row(),
 	28: entry[*kmsg.TxnOffsetCommitRequest, *kmsg.TxnOffsetCommitResponse]{
 		Traits: Traits{Served: Transaction, Offsets: true, Commits: true, Asks: "to commit in a transaction"},
-		groups: func(q *kmsg.TxnOffsetCommitRequest) []string { return []string{q.Group} },
+		group:  func(q *kmsg.TxnOffsetCommitRequest) string { return q.Group },
 		shape: func(q *kmsg.TxnOffsetCommitRequest, r *kmsg.TxnOffsetCommitResponse, _ int16) {
 			for _, t := range q.Topics {
 				rt := kmsg.TxnOffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
@@ -216,7 +212,7 @@ var rows = map[int16]*row{
 	}.row(),
 	47: entry[*kmsg.OffsetDeleteRequest, *kmsg.OffsetDeleteResponse]{
 		Traits: Traits{Once: true, Offsets: true},
-		groups: func(q *kmsg.OffsetDeleteRequest) []string { return []string{q.Group} },
+		group:  func(q *kmsg.OffsetDeleteRequest) string { return q.Group },
 		topics: func(q *kmsg.OffsetDeleteRequest, at cursor) (t Topic, next cursor, more bool) {
 			if at.outer == len(q.Topics) {
 				return t, at, false
@@ -229,10 +225,30 @@ var rows = map[int16]*row{
 		},
 		codes: func(r *kmsg.OffsetDeleteResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
 	}.row(),
+	69: entry[*kmsg.ConsumerGroupDescribeRequest, *kmsg.ConsumerGroupDescribeResponse]{
+		Traits: Traits{Served: Relay},
+		list:   groupIDs(func(q *kmsg.ConsumerGroupDescribeRequest) *[]string { return &q.Groups }),
+		shape: func(q *kmsg.ConsumerGroupDescribeRequest, r *kmsg.ConsumerGroupDescribeResponse, _ int16) {
+			for _, id := range q.Groups {
+				g := kmsg.NewConsumerGroupDescribeResponseGroup()
+				g.Group = id
+				r.Groups = append(r.Groups, g)
+			}
+		},
+		codes: func(r *kmsg.ConsumerGroupDescribeResponse, at cursor) (*int16, cursor) {
+			if at.outer == len(r.Groups) {
+				return nil, at
+			}
+			return &r.Groups[at.outer].ErrorCode, cursor{outer: at.outer + 1}
+		},
+		gather: func(whole, part *kmsg.ConsumerGroupDescribeResponse) {
+			whole.Groups = append(whole.Groups, part.Groups...)
+		},
+	}.row(),
 	76: entry[*kmsg.ShareGroupHeartbeatRequest, *kmsg.ShareGroupHeartbeatResponse]{
 		Traits: Traits{Served: AsShare, Beat: true, Asks: "to join as a share group"},
 		late:   kerr.CoordinatorLoadInProgress.Code,
-		groups: func(q *kmsg.ShareGroupHeartbeatRequest) []string { return []string{q.GroupID} },
+		group:  func(q *kmsg.ShareGroupHeartbeatRequest) string { return q.GroupID },
 		codes:  func(r *kmsg.ShareGroupHeartbeatResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
 	}.row(),
 	77: entry[*kmsg.ShareGroupDescribeRequest, *kmsg.ShareGroupDescribeResponse]{
@@ -258,7 +274,7 @@ var rows = map[int16]*row{
 	88: entry[*kmsg.StreamsGroupHeartbeatRequest, *kmsg.StreamsGroupHeartbeatResponse]{
 		Traits: Traits{Served: AsStreams, Beat: true, Asks: "to join as a streams group"},
 		late:   kerr.CoordinatorLoadInProgress.Code,
-		groups: func(q *kmsg.StreamsGroupHeartbeatRequest) []string { return []string{q.Group} },
+		group:  func(q *kmsg.StreamsGroupHeartbeatRequest) string { return q.Group },
 		codes:  func(r *kmsg.StreamsGroupHeartbeatResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
 	}.row(),
 	89: entry[*kmsg.StreamsGroupDescribeRequest, *kmsg.StreamsGroupDescribeResponse]{
@@ -309,19 +325,19 @@ var rows = map[int16]*row{
 	}.row(),
 	91: entry[*kmsg.AlterShareGroupOffsetsRequest, *kmsg.AlterShareGroupOffsetsResponse]{
 		Traits: Traits{Served: AsShare},
-		groups: func(q *kmsg.AlterShareGroupOffsetsRequest) []string { return []string{q.GroupID} },
+		group:  func(q *kmsg.AlterShareGroupOffsetsRequest) string { return q.GroupID },
 		codes:  func(r *kmsg.AlterShareGroupOffsetsResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
 	}.row(),
 	92: entry[*kmsg.DeleteShareGroupOffsetsRequest, *kmsg.DeleteShareGroupOffsetsResponse]{
 		Traits: Traits{Served: Relay},
-		groups: func(q *kmsg.DeleteShareGroupOffsetsRequest) []string { return []string{q.GroupID} },
+		group:  func(q *kmsg.DeleteShareGroupOffsetsRequest) string { return q.GroupID },
 		codes: func(r *kmsg.DeleteShareGroupOffsetsResponse, at cursor) (*int16, cursor) {
 			return one(&r.ErrorCode, at)
 		},
 	}.row(),
 	93: entry[*kmsg.StreamsGroupTopologyDescriptionUpdateRequest, *kmsg.StreamsGroupTopologyDescriptionUpdateResponse]{
 		Traits: Traits{Served: Relay},
-		groups: func(q *kmsg.StreamsGroupTopologyDescriptionUpdateRequest) []string { return []string{q.Group} },
+		group:  func(q *kmsg.StreamsGroupTopologyDescriptionUpdateRequest) string { return q.Group },
 		codes: func(r *kmsg.StreamsGroupTopologyDescriptionUpdateResponse, at cursor) (*int16, cursor) {
 			return one(&r.ErrorCode, at)
 		},

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// classicName is Kafka's name of the protocol.
-const classicName = "classic"
+// ClassicType is Kafka's name of the protocol.
+const ClassicType = "classic"
 
 func init() {
 	register(&kind{

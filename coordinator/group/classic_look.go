@@ -38,7 +38,7 @@ func (s *State) describeGroups(in *Input, req *kmsg.DescribeGroupsRequest) {
 func (s *State) describeGroup(id string, req *kmsg.DescribeGroupsRequest) kmsg.DescribeGroupsResponseGroup {
 	d := kmsg.NewDescribeGroupsResponseGroup()
 	d.Group, d.State = id, "Dead"
-	if g := s.find(id); g != nil && g.machine().facts().kind == classicName {
+	if g := s.find(id); g != nil && g.machine().facts().kind == ClassicType {
 		describe(&d, g.machine())
 	} else if req.Version >= 6 {
 		message := "Group " + id + " not found."
@@ -88,7 +88,7 @@ func describe(d *kmsg.DescribeGroupsResponseGroup, m machine) {
 
 func (c *classic) facts() facts {
 	return facts{
-		kind: classicName, state: c.state.String(), protocolType: c.typeName(), protocol: c.protocolName(), generation: c.generation,
+		kind: ClassicType, state: c.state.String(), protocolType: c.typeName(), protocol: c.protocolName(), generation: c.generation,
 		since: c.since, members: len(c.members), empty: c.state == empty, idle: c.state == empty && len(c.pending) == 0,
 	}
 }

@@ -119,44 +119,21 @@ type ImportedOffset struct {
 }
 
 // Unimported gives the groups that the request uses and whose offsets have yet to be taken over from that Kafka, perhaps some
-// of them twice. Requests of existing members, such as heartbeats, need none: their groups were used before.
+// of them twice.
 func (s *State) Unimported(req kmsg.Request, kafka string, topics Topics) (groups []string) {
-	fetch := false
-	add := func(id string) {
+	api.EachUsed(req, func(id string) {
 		if id == "" || len(id) > longestImported {
 			return
 		}
 		if g := s.groups[id]; g != nil && s.isImported(g, kafka) {
 			m, _ := decodeMark(g.imported)
 			unseen := func(topic string) bool { return g.topic(topic) == nil }
-			if !fetch || m.taken != partly || !slices.ContainsFunc(TopicsOf(req, topics), unseen) {
+			if m.taken != partly || !api.Is(req).Fetches || !slices.ContainsFunc(TopicsOf(req, topics), unseen) {
 				return
 			}
 		}
 		groups = append(groups, id)
-	}
-	switch req := req.(type) {
-	case *kmsg.OffsetCommitRequest:
-		add(req.Group)
-	case *kmsg.OffsetDeleteRequest:
-		add(req.Group)
-	case *kmsg.OffsetFetchRequest:
-		fetch = true
-		if req.Version < 8 {
-			add(req.Group)
-		}
-		for _, g := range req.Groups {
-			add(g.Group)
-		}
-	case *kmsg.DeleteGroupsRequest:
-		for _, id := range req.Groups {
-			add(id)
-		}
-	default:
-		if joins, _ := api.Joins(req); joins {
-			add(api.GroupsOf(req)[0])
-		}
-	}
+	})
 	return groups
 }
 
@@ -166,7 +143,7 @@ func TopicsOf(req kmsg.Request, topics Topics) (names []string) {
 		return subscriptions(join)
 	}
 	joins, _ := api.Joins(req)
-	if _, fetch := req.(*kmsg.OffsetFetchRequest); !fetch && !joins {
+	if !api.Is(req).Fetches && !joins {
 		return nil
 	}
 	api.EachTopic(req, func(t api.Topic) {

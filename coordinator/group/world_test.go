@@ -168,7 +168,7 @@ func (w *world) check() {
 	}
 	rebuilt.Activate(w.now, 0)
 	for id, g := range w.state.groups {
-		if g.machine().facts().kind != classicName {
+		if g.machine().facts().kind != ClassicType {
 			continue
 		}
 		c, live := classicIn(rebuilt.groups[id]), classicIn(g)

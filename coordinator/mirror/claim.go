@@ -272,7 +272,7 @@ func (t *activation) refused(g *remoteGroup, code int16) {
 func (t *activation) failed(g *remoteGroup, err error) {
 	g.failures++
 	g.unjoined = err
-	if g.failures > toldAfter && isRefusal(err) && g.group != t.OwnGroup() {
+	if g.failures > toldAfter && isAnswer(err) && g.group != t.OwnGroup() {
 		t.conflict(g, "the group's offsets do not reach the upstream, which answers with an error: "+err.Error())
 	}
 }

@@ -149,7 +149,7 @@ func (m *Mirror) readFree(ctx context.Context, id string, topics []string, unnam
 		return found, err
 	}
 	who, err := m.occupantsOf(ctx, id, m.Instance())
-	unsure := isRefusal(err) && m.insist(id, err) >= Insists/2
+	unsure := isAnswer(err) && m.insist(id, err) >= Insists/2
 	if unsure { // its offsets can be read all the same
 		err = nil
 	}
@@ -223,7 +223,7 @@ func (m *Mirror) fetch(ctx context.Context, id string) ([]group.ImportedOffset, 
 	req.Group = id
 	response, err := m.upstream.Request(ctx, req)
 	if err != nil {
-		return nil, refusal(err)
+		return nil, markNoRight(err)
 	}
 	return OffsetsOf(response.(*kmsg.OffsetFetchResponse))
 }
@@ -249,7 +249,7 @@ func (m *Mirror) fetchWhole(ctx context.Context, id string, names []string, unna
 	}
 	names = once(names)
 	found.whole = append(found.whole, names...)
-	if err = m.fetchStable(ctx, id, names, &found); isRefusal(err) && m.insist(id, err) >= Insists/2 { // its offsets can be read all the same
+	if err = m.fetchStable(ctx, id, names, &found); isAnswer(err) && m.insist(id, err) >= Insists/2 { // its offsets can be read all the same
 		err = nil
 	}
 	for i := range found.Offsets {
@@ -278,7 +278,7 @@ func (m *Mirror) fetchStable(ctx context.Context, id string, names []string, fou
 	}
 	response, err := m.upstream.Request(ctx, req)
 	if err != nil {
-		return refusal(err)
+		return markNoRight(err)
 	}
 	fetched := response.(*kmsg.OffsetFetchResponse)
 	if err := codeError(fetched.ErrorCode); err != nil && fetched.ErrorCode != kerr.GroupIDNotFound.Code {

@@ -79,7 +79,7 @@ func (d *dispatcher) giveBack(marker *job, within time.Duration) (left int, sile
 	some := len(d.jobs) > 0
 	if some && !marker.ours {
 		if err := d.greet(ctx, &marker.remoteGroup); err != nil && !marker.ours && !d.isDenied(marker.group) {
-			return len(d.jobs), !isRefusal(err)
+			return len(d.jobs), !isAnswer(err)
 		}
 	}
 	left, moving := d.leaveAll(ctx, cancel)
@@ -111,7 +111,7 @@ func (d *dispatcher) leaveAll(ctx context.Context, cancel func()) (left int, mov
 		workers.Go(func() {
 			for j := range queue {
 				err := d.leave(ctx, &j.remoteGroup)
-				if err != nil && !isRefusal(err) && !IsMoving(err) {
+				if err != nil && !isAnswer(err) && !IsMoving(err) {
 					cancel() // a coordinator that cannot be reached for one group cannot be for the others
 				} else {
 					silence.Reset(finishSilence)

@@ -13,7 +13,7 @@ import (
 // Home says where a group is coordinated: by its record, or else by the configuration.
 func (m *Mirror) Home(s *group.State, id string) group.Home {
 	home := s.Home(id)
-	if m.isNone() { // only share and streams groups stay there, and no move continues
+	if m.none { // only share and streams groups stay there, and no move continues
 		if home < group.Vacating || s.Reason(id) < group.IsShare {
 			return group.Here
 		}

@@ -75,6 +75,7 @@ type Mirror struct {
 	metrics  *tracing.Metrics
 	flushes  chan chan struct{}
 	begun    chan struct{} // a group was taken over: claim it before others join it there
+	none     bool          // see None
 	passes   bool          // some groups begin at the upstream
 	led      atomic.Int64  // when a sidecar was last known to be active, with the doubt replicated that it had (group.State.Doubt), Unix ms
 
@@ -111,13 +112,15 @@ func New(loop Loop, config Config, upstream Upstream, logger *slog.Logger, metri
 }
 
 // None is the Mirror where no offsets are shared with the upstream. It does not run and keeps nothing.
-func None() *Mirror { return New(nil, Config{}, nil, nil, nil) }
-
-func (m *Mirror) isNone() bool { return m.loop == nil }
+func None() *Mirror {
+	m := New(nil, Config{}, nil, nil, nil)
+	m.none = true
+	return m
+}
 
 // Replicated takes in the records of an activation that are replicated.
 func (m *Mirror) Replicated(records []replicate.Record) {
-	if m.isNone() {
+	if m.none {
 		return
 	}
 	m.mu.Lock()

@@ -151,7 +151,7 @@ func since(began time.Time) time.Time {
 // an error.
 func (m *Mirror) isFinal(id string, err error) bool {
 	insisted := m.insist(id, err) // the first missing answer resets it
-	return errors.As(err, new(OtherTypeError)) || errors.Is(err, ErrNoRight) || isRefusal(err) && insisted >= Insists
+	return errors.As(err, new(OtherTypeError)) || errors.Is(err, ErrNoRight) || isAnswer(err) && insisted >= Insists
 }
 
 // writeAhead updates the upstream while the group still has members here: a transaction is about to commit there, and if it is

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -22,7 +23,7 @@ type GroupType string
 
 const (
 	NoGroup       GroupType = ""
-	ClassicGroup  GroupType = "classic"
+	ClassicGroup  GroupType = group.ClassicType
 	ConsumerGroup GroupType = "consumer" // KIP-848
 	ShareGroup    GroupType = "share"    // KIP-932
 	StreamsGroup  GroupType = "streams"  // KIP-1071
@@ -91,7 +92,7 @@ func DescribeClassic(ctx context.Context, upstream Upstream, id string) (none km
 	req.Groups = []string{id}
 	response, err := upstream.Request(ctx, req)
 	if err != nil {
-		return none, refusal(err)
+		return none, markNoRight(err)
 	}
 	groups := response.(*kmsg.DescribeGroupsResponse).Groups
 	if len(groups) != 1 {
@@ -128,7 +129,7 @@ func describeAs(ctx context.Context, upstream Upstream, id string, as GroupType)
 		return found, nil
 	}
 	if err != nil {
-		return found, refusal(err)
+		return found, markNoRight(err)
 	}
 	code := kerr.GroupIDNotFound.Code
 	add := func(client, host string) { found.Members = append(found.Members, client+host) }

@@ -149,7 +149,7 @@ func (m *Mirror) IsAhead(id string) bool { return m.takeovers.ahead[id] }
 
 // Untaken gives the groups of a request that have to be taken over first.
 func (m *Mirror) Untaken(s *group.State, req kmsg.Request, own bool) []string {
-	if m.isNone() {
+	if m.none {
 		return nil
 	}
 	topics := m.loop.Topics()

@@ -182,7 +182,7 @@ func (s *AdoptionStatus) askGroup(ctx context.Context, there *kafkaClient) (topi
 		return nil, there.failed("describing "+s.Group, err)
 	}
 	group := described[s.Group]
-	s.Protocol = "classic"
+	s.Protocol = string(mirror.ClassicGroup)
 	if group.State == "Dead" || errors.Is(group.Err, kerr.GroupIDNotFound) {
 		s.Protocol = "consumer"
 	}

@@ -1,20 +1,21 @@
 package proxy
 
 import (
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// refusal answers refused requests, each in its own form.
+// unsupported answers refused requests, each in its own form.
 //
 // A producer that may not commit offsets in transactions gets UNSUPPORTED_FOR_MESSAGE_FORMAT, which ends only that producer:
 // the Java client (TransactionManager's AddOffsetsToTxnHandler, like any unknown error), librdkafka
 // (rd_kafka_txn_handle_AddOffsetsToTxn, by name) and franz-go (failProducerID for non-retriable errors) make it fatal, while
 // other codes are retried or abort one transaction over and over. Unadvertised requests get UNSUPPORTED_VERSION: the
 // protocol of KIP-848, as from a Kafka that has it switched off, and SaslHandshake 0.
-func refusal(req kmsg.Request) kmsg.Response {
+func unsupported(req kmsg.Request) kmsg.Response {
 	code := kerr.UnsupportedVersion.Code
-	resp := req.ResponseKind()
+	resp := api.ErrorResponse(req, code)
 	switch resp := resp.(type) {
 	case *kmsg.SASLHandshakeResponse:
 		resp.ErrorCode = code
@@ -22,12 +23,6 @@ func refusal(req kmsg.Request) kmsg.Response {
 		resp.ErrorCode = kerr.UnsupportedForMessageFormat.Code
 	case *kmsg.ConsumerGroupHeartbeatResponse:
 		resp.ErrorCode = code
-	case *kmsg.ConsumerGroupDescribeResponse:
-		for _, id := range req.(*kmsg.ConsumerGroupDescribeRequest).Groups {
-			g := kmsg.NewConsumerGroupDescribeResponseGroup()
-			g.Group, g.ErrorCode = id, code
-			resp.Groups = append(resp.Groups, g)
-		}
 	}
 	return resp
 }

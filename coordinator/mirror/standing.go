@@ -33,11 +33,11 @@ func codeError(code int16) error {
 	if code == 0 {
 		return nil
 	}
-	return refusal(kerr.ErrorForCode(code))
+	return markNoRight(kerr.ErrorForCode(code))
 }
 
-// refusal marks errors for missing rights; other errors may pass.
-func refusal(err error) error {
+// markNoRight marks errors for missing rights; other errors may pass.
+func markNoRight(err error) error {
 	if LacksRight(err) {
 		return fmt.Errorf("%w: %w", ErrNoRight, err)
 	}
@@ -54,8 +54,8 @@ func IsMoving(err error) bool {
 	return errors.Is(err, kerr.NotCoordinator) || errors.Is(err, kerr.CoordinatorNotAvailable) || errors.Is(err, kerr.CoordinatorLoadInProgress)
 }
 
-// isRefusal tells an error that the upstream has answered from a missing answer.
-func isRefusal(err error) bool {
+// isAnswer tells an error that the upstream has answered from a missing answer.
+func isAnswer(err error) bool {
 	var refused *kerr.Error
 	return errors.As(err, &refused) && !IsMoving(err)
 }
@@ -70,7 +70,7 @@ type insistence struct {
 func (m *Mirror) insist(id string, err error) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !isRefusal(err) && !IsMoving(err) {
+	if !isAnswer(err) && !IsMoving(err) {
 		delete(m.insisting, id)
 		return 0
 	}
@@ -204,7 +204,7 @@ func (m *Mirror) occupy(id string, members []string, held bool) error {
 
 // Bar notes that consumers are refused, as the group is of another kind at the upstream.
 func (m *Mirror) Bar(id string, other OtherTypeError) {
-	if m.isNone() {
+	if m.none {
 		return
 	}
 	m.mu.Lock()

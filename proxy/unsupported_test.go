@@ -18,7 +18,7 @@ func TestRefusedRequestsGetAnErrorOfTheirOwnForm(t *testing.T) {
 			continue
 		}
 		for version := int16(0); version <= kmsg.RequestForKey(key).MaxVersion(); version++ {
-			resp := refusal(asking(key, version))
+			resp := unsupported(asking(key, version))
 			if resp.Key() != key || resp.GetVersion() != version {
 				t.Fatalf("api key %d, version %d: answered as %d, %d", key, version, resp.Key(), resp.GetVersion())
 			}
