@@ -6,7 +6,7 @@ const (
 	loadBytes    = 2 << 20 // since memory was last given back: a slow load leaves as much behind as a fast one
 	calmFirst    = 5       // seconds after the last busy one
 	calmAndAgain = 20      // badger's last compaction has ended by then
-	restsEvery   = 60      // seconds between two times that tables leave the memory: starts and compactions read them at rest, too
+	restsEvery   = 10      // seconds between two times that tables leave the memory: starts and compactions read them at rest, too
 )
 
 // calm detects the end of a load. Badger's memtables and table builders are Go memory of some MiB each: after a burst five
@@ -44,4 +44,4 @@ func (c *calm) tick(stored int64) bool {
 }
 
 // rests says, after a tick, whether the tables should leave the memory now. Under load they would be read again at once.
-func (c *calm) rests() bool { return c.rest%restsEvery == calmAndAgain }
+func (c *calm) rests() bool { return c.rest > 0 && c.rest%restsEvery == 0 }

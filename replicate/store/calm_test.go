@@ -40,12 +40,12 @@ func TestMemoryIsGivenBackTwiceAfterALoad(t *testing.T) {
 func TestTablesLeaveTheMemoryOnlyAtRest(t *testing.T) {
 	var c calm
 	var at []int
-	for second := 1; second <= 200; second++ {
+	for second := 1; second <= 125; second++ {
 		if c.tick(int64(min(second, 100)) * busyBytes); c.rests() {
 			at = append(at, second)
 		}
 	}
-	if len(at) != 2 || at[0] != 120 || at[1] != 180 {
+	if len(at) != 2 || at[0] != 110 || at[1] != 120 {
 		t.Errorf("after a load of 100 s: at %v", at)
 	}
 }
