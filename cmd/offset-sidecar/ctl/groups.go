@@ -30,7 +30,7 @@ func Groups(p *verb.Program) *cli.Command {
 	read := &cli.StringFlag{Name: "format", Usage: "what FILE is: csv (any table of group, topic, partition and offset, as Kafka's tools, rpk and spreadsheets write them), json, or bytes: csv with names that are no UTF-8", DefaultText: "what it looks like"}
 	file := &cli.StringFlag{Name: "output", Usage: "`FILE` to write", DefaultText: "what the terminal shows"}
 	from := &cli.StringFlag{Name: "from", Usage: "`HOST:PORT` of a Kafka or sidecar to take them from, instead of FILE"}
-	since := []cli.Flag{&cli.StringFlag{Name: "since", Usage: "only commits of this `TIME` or after: " + momentHelp}}
+	since := []cli.Flag{&cli.StringFlag{Name: "since", Usage: "only commits of this `TIME` or after: " + phrase.MomentHelp}}
 	to := func(usage string) []cli.Flag { return []cli.Flag{&cli.StringFlag{Name: "to", Usage: usage}} }
 	return verb.Family("groups", "look at groups, move them back and forth, export and import their offsets",
 		p.Verb("list", "all groups and their states", groupsList, verb.ViewFlags()),
@@ -38,9 +38,9 @@ func Groups(p *verb.Program) *cli.Command {
 		p.Verb("explain GROUP", "how a group is, and why; its last rebalances; what to do", groupsExplain, verb.ViewFlags()),
 		p.Verb("history GROUP", "what a group has committed, and when, the newest first", groupsHistory, topicFlag, since, verb.ViewFlags()),
 		tellsRest(p.Verb("undo GROUP", "put a group back to where it was at a time; without --execute it says what would change",
-			groupsUndo, to("`TIME`, or how long ago: "+momentHelp), verb.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, waitFlag)),
+			groupsUndo, to("`TIME`, or how long ago: "+phrase.MomentHelp), verb.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, waitFlag)),
 		tellsRest(p.Verb("seek GROUP", "put a group to other offsets of a topic; without --execute it says what would change",
-			groupsSeek, topicFlag, to("`OFFSET`, earliest, latest, +N or -N from where it is, or the first record since a time: "+momentHelp), BootstrapFlag, ExecuteFlag, waitFlag)),
+			groupsSeek, topicFlag, to("`OFFSET`, earliest, latest, +N or -N from where it is, or the first record since a time: "+phrase.MomentHelp), BootstrapFlag, ExecuteFlag, waitFlag)),
 		tellsRest(p.Verb("clone FROM TO", "put group TO to where FROM is, for a blue/green deployment or a trial; without --execute it says what would change",
 			groupsClone, BootstrapFlag, ExecuteFlag, waitFlag)),
 		p.Verb("delete GROUP", "delete a group and its offsets; without --execute it says what would go", groupsDelete, BootstrapFlag, ExecuteFlag, waitFlag),

@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/urfave/cli/v2"
 )
 
@@ -34,7 +35,7 @@ func groupsHistory(c *verb.Line) error {
 	}
 	var since time.Time
 	if text := c.String("since"); text != "" {
-		if since, err = parseMoment(text, time.Now()); err != nil {
+		if since, err = phrase.ParseMoment(text, time.Now()); err != nil {
 			return exit.Misuse(fmt.Errorf("--since: %w", err))
 		}
 		query.Set("since", since.Format(time.RFC3339))

@@ -30,7 +30,7 @@ func groupsUndo(c *verb.Line) error {
 	if c.IsSet("admin") && !c.IsSet("bootstrap") {
 		return exit.Misuse(errors.New("--admin needs --bootstrap, too: the history is read from the first, the group is put back at the second"))
 	}
-	then, err := parseMoment(c.String("to"), time.Now())
+	then, err := phrase.ParseMoment(c.String("to"), time.Now())
 	if err != nil {
 		return exit.Misuse(fmt.Errorf("--to: %w", err))
 	}
@@ -107,7 +107,7 @@ func groupsSeek(c *verb.Line) error {
 	if err != nil {
 		return exit.Misuse(fmt.Errorf("--to: %w", err))
 	}
-	if text := c.String("to"); target.list == nil && !target.shift && sinceUnix.MatchString(text) {
+	if text := c.String("to"); target.list == nil && !target.shift && phrase.IsUnixTime(text) {
 		fmt.Fprintf(c.Stderr, "%s is taken for an offset; the time would be @%s\n", text, text)
 	}
 	if !target.since.IsZero() {
@@ -192,7 +192,7 @@ func parseTarget(text string, now time.Time) (t target, err error) {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return target{offset: n, shift: text[0] == '+' || text[0] == '-'}, nil
 	}
-	at, err := parseMoment(text, now)
+	at, err := phrase.ParseMoment(text, now)
 	if err != nil {
 		return t, fmt.Errorf("%w, or earliest, latest, an offset, or +N or -N", err)
 	}

@@ -1,11 +1,9 @@
-package ctl
+package phrase
 
 import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/offset-sidecar/offset-sidecar/admin"
 )
 
 func TestAMomentMayBeWrittenInManyWays(t *testing.T) {
@@ -46,7 +44,7 @@ func TestAMomentMayBeWrittenInManyWays(t *testing.T) {
 		"1234":                      "",
 		"":                          "",
 	} {
-		got, err := parseMoment(text, now)
+		got, err := ParseMoment(text, now)
 		if (err != nil) != (want == "") || err == nil && got.Format(time.RFC3339) != want {
 			t.Errorf("%q: %v %v, want %s", text, got, err, want)
 		}
@@ -54,7 +52,7 @@ func TestAMomentMayBeWrittenInManyWays(t *testing.T) {
 }
 
 func TestAMomentThatMayBeTwoIsAsked(t *testing.T) {
-	_, err := parseMoment("03/04/2026 14:05", time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC))
+	_, err := ParseMoment("03/04/2026 14:05", time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC))
 	if err == nil || !strings.Contains(err.Error(), "may be 2026-04-03 or 2026-03-04") {
 		t.Error(err)
 	}
@@ -93,16 +91,8 @@ func TestAMomentIsReadByTheClockOnTheWall(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := parseMoment(c.text, now.In(c.zone)); err != nil || got.Format(time.RFC3339) != c.want {
+		if got, err := ParseMoment(c.text, now.In(c.zone)); err != nil || got.Format(time.RFC3339) != c.want {
 			t.Errorf("%s at %s: %s (%v), not %s", c.text, c.now, got.Format(time.RFC3339), err, c.want)
 		}
-	}
-}
-
-// What a table shows can be given back as it is.
-func TestAMomentIsTakenAsItIsShown(t *testing.T) {
-	at := time.Now().Truncate(time.Second)
-	if got, err := parseMoment(admin.Clock(at), at); err != nil || !got.Equal(at) {
-		t.Errorf("%s is read as %s (%v)", admin.Clock(at), got, err)
 	}
 }

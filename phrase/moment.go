@@ -1,4 +1,4 @@
-package ctl
+package phrase
 
 import (
 	"cmp"
@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// momentHelp says how a moment may be written.
-const momentHelp = "14:05 (the last one), yesterday 14:05, 2h30m ago, 2026-01-31T14:05 by this machine's clock, with a zone as 2026-01-31T14:05:00+01:00, or seconds or milliseconds since 1970"
+// MomentHelp says how a moment may be written.
+const MomentHelp = "14:05 (the last one), yesterday 14:05, 2h30m ago, 2026-01-31T14:05 by this machine's clock, with a zone as 2026-01-31T14:05:00+01:00, or seconds or milliseconds since 1970"
 
 // How a moment may be written with its zone, and by the clock here.
 var (
@@ -31,8 +31,8 @@ var (
 	dayMonth  = regexp.MustCompile(`^(\d{1,2})([./-])(\d{1,2})[./-](\d{4})(.*)$`)
 )
 
-// parseMoment reads a moment of the past: a time, or how long ago it was, with or without a minus or the word.
-func parseMoment(text string, now time.Time) (time.Time, error) {
+// ParseMoment reads a moment of the past: a time, or how long ago it was, with or without a minus or the word.
+func ParseMoment(text string, now time.Time) (time.Time, error) {
 	text = strings.Join(strings.Fields(text), " ")
 	if ago, ok := timeSpan(elapsed.FindStringSubmatch(text)[1]); ok {
 		return ago(now), nil
@@ -62,7 +62,7 @@ func parseMoment(text string, now time.Time) (time.Time, error) {
 		}
 	}
 	if !found {
-		return at, fmt.Errorf("%q is no time: write %s", text, momentHelp)
+		return at, fmt.Errorf("%q is no time: write %s", text, MomentHelp)
 	}
 	return past(at, now, nil)
 }
@@ -161,3 +161,6 @@ func shownAt(shown time.Time, zone *time.Location) (moments []time.Time) {
 	slices.SortFunc(moments, time.Time.Compare)
 	return moments
 }
+
+// IsUnixTime says whether ParseMoment takes a text for a time since 1970.
+func IsUnixTime(text string) bool { return sinceUnix.MatchString(text) }
