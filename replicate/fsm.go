@@ -97,7 +97,7 @@ func (f *fsm) command(l *raft.Log) error {
 		event.Kind, event.Records = Applied, e.Records
 		event.Stored = f.stored == nil || f.stored(l.Index)
 	}
-	if err := f.store.Append(l.Index, l.Term, f.term, f.next, event.Records); err != nil {
+	if err := f.store.Append(l.Index, l.Term, f.term, f.next, l.AppendedAt, event.Records); err != nil {
 		return fmt.Errorf("applying raft entry %d: %w", l.Index, err)
 	}
 	if !f.send(event) {

@@ -152,8 +152,8 @@ func (m *membership) load(fresh bool) (removed bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if id == nil && !fresh { // written by a version without peers
-		id = []byte(uuid.NewString())
+	if id == nil && !fresh { // it ran alone so far, and its log keeps its id
+		id = []byte(m.node.id)
 		if err := local.Put(clusterIDKey, id); err != nil {
 			return false, err
 		}

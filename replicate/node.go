@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -8,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -65,6 +67,7 @@ type Node struct {
 
 	running    atomic.Pointer[replica] // nil on a forwarder
 	membership *membership             // nil: alone
+	aloneIn    uuid.UUID               // the cluster's id then
 
 	resets, loaded atomic.Uint64 // how many Reset were sent, and how many of them before the last successful Latest began
 
@@ -127,6 +130,13 @@ func (n *Node) openAlone() error {
 	if err := n.bootstrap(nil); err != nil {
 		return err
 	}
+	noted, err := n.store.Local().Get(clusterIDKey)
+	if err != nil {
+		return err
+	}
+	if n.aloneIn, err = uuid.Parse(cmp.Or(string(noted), n.ID())); err != nil {
+		return fmt.Errorf("the cluster's id in the store: %w", err)
+	}
 	_, inner := raft.NewInmemTransport(raft.ServerAddress(n.id))
 	r, err := n.startReplica(inner, nil)
 	if err != nil {
@@ -174,6 +184,27 @@ func (n *Node) loading() bool { return n.loaded.Load() < n.resets.Load() }
 // Read returns a partition's records from an offset on; see store.Store.Read.
 func (n *Node) Read(partition int32, offset int64, yield func(Placed) bool) error {
 	return n.store.Read(partition, offset, yield)
+}
+
+// Ends fills in the next offset of each partition from 0 on; false: this node has no copy of the log.
+func (n *Node) Ends(ends []int64) bool {
+	n.store.Ends(ends)
+	return n.running.Load() != nil
+}
+
+// Follow has a function called for each new record with an offset; see store.Store.Follow.
+func (n *Node) Follow(follower func(Placed)) { n.store.Follow(follower) }
+
+// LogID is the same wherever, and for as long as, an offset means the same record: it is the cluster's id. Zero: not known yet.
+func (n *Node) LogID() [16]byte {
+	m := n.membership
+	if m == nil {
+		return n.aloneIn
+	}
+	if id := m.identity().clusterID; id != uuid.Nil {
+		return id
+	}
+	return m.status.activeCluster()
 }
 
 // Local keeps this node's own small keys.

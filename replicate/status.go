@@ -62,10 +62,11 @@ type status struct {
 	closed   bool
 	voters   map[string]*voterStream
 	incoming map[*statusStream]struct{}
-	mine     message // what we report: kind, term
-	said     uint64  // how often mine changed
-	term     uint64  // the highest with an active sidecar
-	node     string  // who is active in it; "" is nobody any more
+	mine     message   // what we report: kind, term
+	said     uint64    // how often mine changed
+	term     uint64    // the highest with an active sidecar
+	node     string    // who is active in it; "" is nobody any more
+	cluster  uuid.UUID // of the last other sidecar that was active
 	changed  chan struct{}
 	members  configuration
 }
@@ -125,6 +126,13 @@ func (s *status) active() (term uint64, node string, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.term, s.node, s.changed
+}
+
+// activeCluster is for a node that never had a copy, and so has no cluster id of its own.
+func (s *status) activeCluster() uuid.UUID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.cluster
 }
 
 // learn takes a node's message about itself. Its messages come in order: one that was active and says that it is not, is
@@ -417,7 +425,9 @@ func (s *status) heard(ctx context.Context, who peerIdentity, m message) error {
 	case m.kind == sayConfiguration:
 		s.adopt(m.term, m.index, m.members)
 	default:
-		s.learn(who.node, m)
+		if s.learn(who.node, m); s.node == who.node {
+			s.cluster = m.clusterID
+		}
 	}
 	return nil
 }

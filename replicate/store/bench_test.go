@@ -3,6 +3,7 @@ package store
 import (
 	"fmt"
 	"testing"
+	"time"
 )
 
 // BenchmarkLatest loads a store of many keys, as a start does.
@@ -21,7 +22,7 @@ func BenchmarkLatest(b *testing.B) {
 			n++
 		}
 		index++
-		if err := s.Append(index, 1, 1, index+1, records); err != nil {
+		if err := s.Append(index, 1, 1, index+1, time.Now(), records); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -29,7 +29,8 @@ type Stored struct {
 	Offset   int64
 	Index    uint64
 	Position int
-	// Time is when it was flushed, by this replica's clock: in whole milliseconds.
+	// Time is when the leader appended its entry, in whole milliseconds. Once flushed it is exact for tombstones only; other records
+	// have the time of a neighbour.
 	Time time.Time
 }
 
@@ -38,14 +39,25 @@ var errMalformed = errors.New("malformed")
 // block builds one value of the compacted log: records of one partition, in the order of their offsets.
 type block struct {
 	partition int32
-	time      int64
+	time      int64 // of all its tombstones, which have no value to keep one in; without any, of its newest record
+	pinned    bool  // it has a tombstone
 	base      int64
 	index     uint64
 	count     int
 	body      []byte
 }
 
+// takes says whether the next record of the partition belongs into this block.
+func (b *block) takes(r *Stored) bool {
+	return len(b.body) < blockBytes && (r.Value != nil || !b.pinned || r.Time.UnixMilli() == b.time)
+}
+
 func (b *block) add(r *Stored) {
+	if r.Value == nil {
+		b.time, b.pinned = r.Time.UnixMilli(), true
+	} else if !b.pinned {
+		b.time = max(b.time, r.Time.UnixMilli())
+	}
 	if b.count == 0 {
 		b.base, b.index = r.Offset, r.Index
 	}

@@ -309,8 +309,8 @@ func (c *compactRun) finish() error {
 	return c.s.rewrite(old, pairs, expired)
 }
 
-// encode makes blocks of the records kept. A block has one time, its newest record's; so joined records must be of about the
-// same age, or too old for that to matter: dated records have their own, newest tombstones another in latest.
+// encode makes blocks of the records kept. A block has one time; so joined records must be of about the
+// same age, or too old for that to matter: dated records have their own.
 func (c *compactRun) encode() (pairs [][2][]byte) {
 	var b *block
 	var began time.Time
@@ -324,12 +324,11 @@ func (c *compactRun) encode() (pairs [][2][]byte) {
 	for i := range c.kept {
 		r := &c.kept[i]
 		joins := r.Time.Sub(began) < time.Minute || c.now.Sub(r.Time) >= historyAge
-		if b == nil || len(b.body) >= blockBytes || !joins {
+		if b == nil || !b.takes(r) || !joins {
 			cut()
 			b, began = &block{partition: c.partition}, r.Time
 		}
 		b.add(r)
-		b.time = max(b.time, r.Time.UnixMilli())
 	}
 	cut()
 	return pairs

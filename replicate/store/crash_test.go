@@ -66,7 +66,7 @@ func crashEntry(index uint64) *raft.Log {
 
 func crashApply(s *Store, index uint64) error {
 	value := strings.Repeat(fmt.Sprintf("%08d", index), 20)
-	return s.Append(index, 1, 1, index+1, []Record{
+	return s.Append(index, 1, 1, index+1, time.Now(), []Record{
 		rec(int32(index%crashParts), fmt.Sprint("k", index%crashKeys), value),
 		rec(-1, fmt.Sprint("s", index%crashKeys), value),
 	})

@@ -83,7 +83,7 @@ func wear(t *testing.T, r *reopenable) *worn {
 func wearOne(t *testing.T, r *reopenable, index uint64) {
 	t.Helper()
 	n := fmt.Sprint(index)
-	if err := r.Append(index, 1, 1, index+1, []Record{rec(int32(index%5), "k"+fmt.Sprint(index%700), n), rec(-1, "s"+fmt.Sprint(index%9), n)}); err != nil {
+	if err := r.Append(index, 1, 1, index+1, time.Now(), []Record{rec(int32(index%5), "k"+fmt.Sprint(index%700), n), rec(-1, "s"+fmt.Sprint(index%9), n)}); err != nil {
 		t.Fatal(err)
 	}
 }

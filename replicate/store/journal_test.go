@@ -114,7 +114,7 @@ func TestALogWithAJournalBehavesLikeASlice(t *testing.T) {
 			terms = terms[:from]
 		case op < 18 && last > applied:
 			for ; applied < last-1; applied++ {
-				if err := r.Append(applied+1, 1, 1, applied+2, []Record{rec(0, "k", fmt.Sprint(applied))}); err != nil {
+				if err := r.Append(applied+1, 1, 1, applied+2, time.Now(), []Record{rec(0, "k", fmt.Sprint(applied))}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -340,7 +340,7 @@ func TestTheFrontIsDeletedWhileEntriesAreAppended(t *testing.T) {
 		_, to := l.ends()
 		to -= 50
 		for i := first; i <= to; i++ {
-			if err := r.Append(i, 1, 1, i+1, []Record{rec(0, "k", "v")}); err != nil {
+			if err := r.Append(i, 1, 1, i+1, time.Now(), []Record{rec(0, "k", "v")}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -16,21 +16,27 @@ const allOfTail = math.MaxUint64
 // ErrClosing says that the store is being closed; what was not applied will be replayed.
 var ErrClosing = errors.New("the store is closing")
 
-// tailEntry is an applied entry that has not been flushed.
+// tailEntry is an applied entry that has not been flushed. It never changes: readers share the tail without a lock.
 type tailEntry struct {
 	index, term             uint64
 	entryTerm, nextSequence uint64
+	appended                int64  // by the leader's clock, Unix ms
 	configuration           []byte // nil unless the entry is one
 	records                 []Record
 	offsets                 []int64
 	bytes                   int
 }
 
+// stored gives the entry's record at a position.
+func (e *tailEntry) stored(p int) Stored {
+	return Stored{Record: e.records[p], Offset: e.offsets[p], Index: e.index, Position: p, Time: time.UnixMilli(e.appended)}
+}
+
 // Append applies an entry: its records get their offsets and join the tail. Records are kept, not copied. An entry that does
 // not count is appended without records. It waits while the tail is full, and fails once the store is closing or broken;
 // after a failure nothing more may be appended.
-func (s *Store) Append(index, term, entryTerm, nextSequence uint64, records []Record) error {
-	e := tailEntry{index: index, term: term, entryTerm: entryTerm, nextSequence: nextSequence, records: records}
+func (s *Store) Append(index, term, entryTerm, nextSequence uint64, appended time.Time, records []Record) error {
+	e := tailEntry{index: index, term: term, entryTerm: entryTerm, nextSequence: nextSequence, appended: appended.UnixMilli(), records: records}
 	return s.appendTail(e)
 }
 
@@ -67,14 +73,24 @@ func (s *Store) appendTail(e tailEntry) error {
 	s.current.advance(&e)
 	s.tail = append(s.tail, e)
 	s.tailBytes += e.bytes
+	for p := 0; s.follower != nil && p < len(e.records); p++ {
+		if e.offsets[p] >= 0 {
+			s.follower(e.stored(p))
+		}
+	}
 	if s.tailBytes >= flush {
 		s.wake()
 	}
 	return nil
 }
 
-// recordBytes is roughly a record's size in the tail.
-func recordBytes(r *Record) int { return len(r.Key) + len(r.Value) + 48 }
+// recordBytes is roughly a record's size in the tail, and its weight in a transaction.
+func recordBytes(r *Record) int {
+	if r.Value == nil && r.Partition >= 0 {
+		return len(r.Key) + 112 // it may need a block of its own
+	}
+	return len(r.Key) + len(r.Value) + 48
+}
 
 // place takes a partition's next offset.
 func (s *State) place(partition int32) int64 {
@@ -136,7 +152,6 @@ func (s *Store) flush(index uint64) error {
 		s.flushed = w.state
 		for i := range chunk {
 			s.tailBytes -= chunk[i].bytes
-			chunk[i] = tailEntry{} // the rest of the tail still uses the array
 		}
 		if s.tail = s.tail[len(chunk):]; len(s.tail) == 0 {
 			s.tail = nil
@@ -162,7 +177,6 @@ func (s *Store) head(index uint64) (head []tailEntry, bytes int) {
 
 // flushWriter gathers what one transaction writes.
 type flushWriter struct {
-	now     time.Time
 	thin    bool  // records superseded in this transaction are left out
 	state   State // after the gathered entries
 	records []Stored
@@ -174,7 +188,7 @@ type flushWriter struct {
 }
 
 func (s *Store) newFlushWriter(thin bool) *flushWriter {
-	return &flushWriter{now: time.Now().Truncate(time.Millisecond), thin: thin, state: s.flushed.clone(), newest: map[string]int{}}
+	return &flushWriter{thin: thin, state: s.flushed.clone(), newest: map[string]int{}}
 }
 
 // gather takes as much of the tail as fits a transaction of limit bytes: whole entries, at least one.
@@ -186,7 +200,7 @@ func (w *flushWriter) gather(tail []tailEntry, limit int) (chunk []tailEntry) {
 			break
 		}
 		for p := range e.records {
-			w.add(Stored{Record: e.records[p], Offset: e.offsets[p], Index: e.index, Position: p, Time: w.now})
+			w.add(e.stored(p))
 			w.state.place(e.records[p].Partition)
 		}
 		w.state.advance(e)
@@ -259,16 +273,16 @@ func (w *flushWriter) blocks() (pairs [][2][]byte) {
 	slices.SortFunc(order, func(a, b *Stored) int {
 		return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Offset, b.Offset))
 	})
-	b := block{time: w.now.UnixMilli()}
+	var b block
 	cut := func() {
 		if b.count > 0 {
 			key, value := b.encode()
 			pairs = append(pairs, [2][]byte{key, value})
-			b.count, b.body = 0, b.body[:0] // encode has copied it
+			b = block{body: b.body[:0]} // encode has copied it
 		}
 	}
 	for _, r := range order {
-		if r.Partition != b.partition || len(b.body) >= blockBytes {
+		if r.Partition != b.partition || !b.takes(r) {
 			cut()
 			b.partition = r.Partition
 		}
@@ -285,7 +299,7 @@ func (s *Store) view() (*badger.Txn, []tailEntry, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.db.NewTransaction(false), append([]tailEntry(nil), s.tail...), nil
+	return s.db.NewTransaction(false), slices.Clip(s.tail), nil
 }
 
 func (s *Store) discard(txn *badger.Txn) {
@@ -439,15 +453,30 @@ func (s *Store) Read(partition int32, from int64, yield func(Stored) bool) error
 	if err != nil {
 		return fmt.Errorf("reading partition %d from offset %d: %w", partition, from, err)
 	}
-	for i := range tail {
-		for p, r := range tail[i].records {
-			if r.Partition != partition || tail[i].offsets[p] < next {
-				continue
-			}
-			if !more || !yield(Stored{Record: r, Offset: tail[i].offsets[p], Index: tail[i].index, Position: p}) {
-				return nil
+	for i := 0; more && i < len(tail); i++ {
+		e := &tail[i]
+		for p := 0; more && p < len(e.records); p++ {
+			if e.offsets[p] >= next && e.records[p].Partition == partition {
+				more = yield(e.stored(p))
 			}
 		}
 	}
 	return nil
+}
+
+// Ends fills in the next offset of each partition from 0 on.
+func (s *Store) Ends(ends []int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for p := range ends {
+		ends[p] = s.current.Next[int32(p)]
+	}
+}
+
+// Follow has a function called for each record that gets an offset from now on, before Ends shows it; nil ends that. The function
+// must not wait, nor call the store. Records that come in a snapshot are left out.
+func (s *Store) Follow(follower func(Stored)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.follower = follower
 }

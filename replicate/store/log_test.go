@@ -37,7 +37,7 @@ func (r *reopenable) apply(records ...Record) {
 	if last < index {
 		r.mustStore(entries(1, last+1, index, 8))
 	}
-	if err := r.Append(index, 1, 1, index+1, records); err != nil {
+	if err := r.Append(index, 1, 1, index+1, time.Now(), records); err != nil {
 		r.t.Fatal(err)
 	}
 }

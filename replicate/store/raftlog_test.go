@@ -337,7 +337,7 @@ func TestNothingWaitsForSpaceAcrossARelease(t *testing.T) {
 	go func() {
 		value := make([]byte, 900<<10)
 		for index := uint64(1); ; index++ {
-			if err := r.Append(index, 1, 1, index+1, []Record{{Partition: 0, Key: []byte("k"), Value: value}}); err != nil {
+			if err := r.Append(index, 1, 1, index+1, time.Now(), []Record{{Partition: 0, Key: []byte("k"), Value: value}}); err != nil {
 				appended <- err
 				return
 			}

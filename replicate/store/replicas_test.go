@@ -134,7 +134,7 @@ func catchUp(t *testing.T, r *reopenable, log [][]Record) {
 		if _, last := r.RaftLog().ends(); last < index {
 			r.mustStore(entries(1, index, index, 8))
 		}
-		if err := r.Append(index, 1, 1, index+1, log[index-2]); err != nil {
+		if err := r.Append(index, 1, 1, index+1, time.Now(), log[index-2]); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -79,6 +79,7 @@ type Store struct {
 	current   State // with the tail
 	flushed   State // without it; also written under flushMu
 	closing   bool
+	follower  func(Stored) // see Follow
 
 	// flushMu is held by all writers of the compacted log: a flush, the compactor, a restore.
 	flushMu   sync.Mutex

@@ -8,7 +8,7 @@ import (
 
 // Dated examines a record whose past may be worth keeping for longer than historyAge: when it was made (Unix ms, the same on
 // every replica) and what it says: if it repeats the previous one it is not. It is also called for a tombstone, with a nil
-// value; its time is when it was flushed. ok is false for records of other kinds.
+// value; its time is its entry's. ok is false for records of other kinds.
 type Dated func(key, value []byte) (made, says int64, ok bool)
 
 // rule: of the records younger than age, the first in each span of length every stays; 0: all.
