@@ -13,6 +13,7 @@
 //     unknown node id, an unknown version or a truncated reply is an error, and then the reply must not be sent.
 //   - Of keys and versions that it does not know, it reads the header as far as that is certain ([ParseRequestHeader]).
 //
-// What it does not do: records are never decoded, and Fetch replies are never read. They name brokers' addresses from
+// What it does not do: records are never decoded, and Fetch replies are never read beyond their first fields ([JoinFetch]).
+// They name brokers' addresses from
 // version 16 on only, which is why we let clients use 15 at most.
 package wire

@@ -99,15 +99,27 @@ func ShareFetchWait(version int16, body []byte) (int32, error) {
 	return r.int32(), r.err
 }
 
-// maxOther bounds the requests that are decoded although they do not end here.
-const maxOther = 256 << 10
+// Requests that are decoded although they do not end here have up to maxOther bytes; those with an entry for each partition that a
+// consumer reads, up to MaxDecoded.
+const (
+	maxOther   = 256 << 10
+	MaxDecoded = 1 << 20
+)
+
+func decodedAtMost(key int16) int {
+	switch kmsg.Key(key) {
+	case kmsg.Fetch, kmsg.ListOffsets, kmsg.OffsetForLeaderEpoch:
+		return MaxDecoded
+	}
+	return maxOther
+}
 
 // DecodeRequest decodes the body of a request; h is what ParseRequestHeader gave for this same frame. It is walked over
 // first, as strictly as Kafka reads it: [kmsg] reads null arrays and bytes as empty ones, and where tags are claimed that
 // are not there it counts them all, four thousand million for five bytes. So a version with tags whose schema we do not
 // have is ErrVersion. Byte slices in the request are parts of the frame, strings are not: the frame must not be written
 // to again, and who keeps such a slice for long should copy it. Bytes after the last field are ignored, as Kafka does.
-// Of requests that are not a group's, no more than 256 KiB are decoded.
+// Of requests that are not a group's, only small ones are decoded.
 func DecodeRequest(h RequestHeader, frame []byte) (kmsg.Request, error) {
 	req := kmsg.RequestForKey(h.APIKey)
 	if req == nil || h.APIVersion > req.MaxVersion() {
@@ -116,12 +128,12 @@ func DecodeRequest(h RequestHeader, frame []byte) (kmsg.Request, error) {
 	body := frame[h.Length:]
 	layout, ours := groupRequests[h.APIKey]
 	if !ours {
-		if len(body) > maxOther {
-			return nil, fmt.Errorf("%s version %d: %d bytes, more than the %d that are decoded", kmsg.NameForKey(h.APIKey), h.APIVersion, len(body), maxOther)
+		if most := decodedAtMost(h.APIKey); len(body) > most {
+			return nil, fmt.Errorf("%s version %d: %d bytes, more than the %d that are decoded", kmsg.NameForKey(h.APIKey), h.APIVersion, len(body), most)
 		}
 		layout = otherRequests[h.APIKey]
 	}
-	r := reader{b: body, flexible: flexible(h.APIKey, h.APIVersion)}
+	r := reader{b: body, flexible: flexible(h.APIKey, h.APIVersion), tagged: taggedStructs[h.APIKey]}
 	switch {
 	case layout != nil:
 		r.checkStruct(layout, h.APIVersion)

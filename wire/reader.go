@@ -8,8 +8,9 @@ type reader struct {
 	b        []byte
 	at       int
 	flexible bool
-	tags     int // unknown tags seen so far
-	elements int // of arrays that checkStruct has walked over
+	tags     int                // unknown tags seen so far
+	elements int                // of arrays that checkStruct has walked over
+	tagged   map[uint32][]field // the tags that hold a struct
 	err      error
 }
 
@@ -207,7 +208,11 @@ func (r *reader) skipTags() {
 			r.fail(ErrMalformed)
 			return
 		}
-		r.uvarint()
-		r.skipLen(int(r.uvarint()), false)
+		layout := r.tagged[r.uvarint()]
+		content := reader{b: r.bytes(int(r.uvarint())), flexible: true}
+		if layout != nil && len(content.b) > 8 { // else a number: in a partition of a Fetch the tag means another field
+			content.checkStruct(layout, 0)
+			r.fail(content.err)
+		}
 	}
 }

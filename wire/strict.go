@@ -100,6 +100,11 @@ var (
 // otherRequests has the schemas of the other requests that are looked into: what to answer, how long a broker may take,
 // whether another may answer, what is refused by name. Large ones are not decoded.
 var otherRequests = map[int16][]field{
+	1: { // Fetch
+		num(4, 0).until(14), num(4, 0), num(4, 0), num(4, 3), num(1, 4), num(4, 7), num(4, 7),
+		structs(str(0, 12), num(16, 13), structs(num(4, 0), num(4, 9), num(8, 0), num(4, 12), num(8, 5), num(4, 0))),
+		structs(str(7, 12), num(16, 13), ints()).since(7), str(11, always),
+	},
 	2: { // ListOffsets
 		num(4, 0), num(1, 2), structs(str(0, always), structs(num(4, 0), num(4, 4), num(8, 0), num(4, 0).until(0))), num(4, 10),
 	},
@@ -109,9 +114,10 @@ var otherRequests = map[int16][]field{
 		structs(str(0, always), num(4, 0), num(2, 0), structs(num(4, 0), ints()), structs(str(0, always), nullStr(0))),
 		num(4, 0), num(1, 1),
 	},
-	20: {structs(nullStr(6), num(16, 6)).since(6), strs(0).until(5), num(4, 0)}, // DeleteTopics
-	21: {structs(str(0, always), structs(num(4, 0), num(8, 0))), num(4, 0)},     // DeleteRecords
-	22: {nullStr(0), num(4, 0), num(8, 3), num(2, 3), num(1, 6), num(1, 6)},     // InitProducerId
+	20: {structs(nullStr(6), num(16, 6)).since(6), strs(0).until(5), num(4, 0)},        // DeleteTopics
+	21: {structs(str(0, always), structs(num(4, 0), num(8, 0))), num(4, 0)},            // DeleteRecords
+	22: {nullStr(0), num(4, 0), num(8, 3), num(2, 3), num(1, 6), num(1, 6)},            // InitProducerId
+	23: {num(4, 3), structs(str(0, always), structs(num(4, 0), num(4, 2), num(4, 0)))}, // OffsetForLeaderEpoch
 	24: { // AddPartitionsToTxn
 		str(0, 3), num(8, 0).until(3), num(2, 0).until(3), structs(str(0, always), ints()).until(3),
 		structs(str(0, always), num(8, 0), num(2, 0), num(1, 0), structs(str(0, always), ints())).since(4),
@@ -120,6 +126,8 @@ var otherRequests = map[int16][]field{
 	26: {str(0, always), num(8, 0), num(2, 0), num(1, 0)},                                               // EndTxn
 	32: {structs(num(1, 0), str(0, always), strs(0).nullFrom(0)), num(1, 1), num(1, 3)},                 // DescribeConfigs
 	33: {structs(num(1, 0), str(0, always), structs(str(0, always), nullStr(0))), num(1, 0)},            // AlterConfigs
+	34: {structs(str(0, always), structs(str(0, always), ints()))},                                      // AlterReplicaLogDirs
+	35: {structs(str(0, always), ints()).nullFrom(0)},                                                   // DescribeLogDirs
 	37: {structs(str(0, always), num(4, 0), structs(ints()).nullFrom(0)), num(4, 0), num(1, 0)},         // CreatePartitions
 	43: {num(1, 1), structs(str(0, always), ints()).nullFrom(0), num(4, 0)},                             // ElectLeaders
 	44: {structs(num(1, 0), str(0, always), structs(str(0, always), num(1, 0), nullStr(0))), num(1, 0)}, // IncrementalAlterConfigs
@@ -127,6 +135,7 @@ var otherRequests = map[int16][]field{
 	46: {num(4, 0), structs(str(0, always), ints()).nullFrom(0)},                                        // ListPartitionReassignments
 	57: {num(4, 0), structs(str(0, always), num(2, 0), num(1, 0).until(0), num(1, 1)), num(1, 1)},       // UpdateFeatures
 	60: {num(1, 0), num(1, 1), num(1, 2)},                                                               // DescribeCluster
+	61: {structs(str(0, always), ints())},                                                               // DescribeProducers
 	68: { // ConsumerGroupHeartbeat
 		str(0, always), str(0, always), num(4, 0), nullStr(0), nullStr(0), num(4, 0), strs(0).nullFrom(0), nullStr(1),
 		nullStr(0), structs(num(16, 0), ints()).nullFrom(0),
@@ -134,6 +143,11 @@ var otherRequests = map[int16][]field{
 	69: {strs(0), num(1, 0)},                                                                                          // ConsumerGroupDescribe
 	75: {structs(str(0, always)), num(4, 0), maybe(str(0, always), num(4, 0))},                                        // DescribeTopicPartitions
 	80: {nullStr(0), num(4, 0), num(4, 0), num(16, 0), structs(str(0, always), str(0, always), num(2, 0)), num(1, 1)}, // AddRaftVoter
+}
+
+// taggedStructs has, by api key, the tags that kmsg decodes as a struct with tags of its own.
+var taggedStructs = map[int16]map[uint32][]field{
+	1: {1: {num(4, 0), num(8, 0)}}, // ReplicaState
 }
 
 func ints() field   { return field{kind: numbers, size: 4, to: always, null: never} }
