@@ -46,7 +46,7 @@ const (
 
 var rooms = map[string]room{
 	"admin":           {may: []string{"coordinator", "coordinator/group", "replicate", "tracing"}},
-	"proxy":           {may: []string{"wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/router", "upstream", "tracing", kmsg, kerr, uuid, sys}},
+	"proxy":           {may: []string{"wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/router", "coordinator/topic", "upstream", "tracing", kmsg, kerr, uuid, sys}},
 	"wire":            {may: []string{kmsg, kerr}, never: []string{"net"}, ground: true},
 	"coordinator":     {may: []string{"coordinator/api", "coordinator/group", "coordinator/line", "coordinator/mirror", "coordinator/router", "replicate", "phrase", "tracing", kmsg, kerr, uuid}, never: []string{"net"}},
 	"coordinator/api": {may: []string{kmsg, kerr}, never: []string{"net", "sync", "time"}, ground: true},
@@ -55,6 +55,7 @@ var rooms = map[string]room{
 	"coordinator/line": {may: []string{"coordinator/group", "tracing", kmsg}, never: []string{"net", "sync"}},
 	"coordinator/router": {may: []string{"coordinator/api", "coordinator/group", "coordinator/line", "coordinator/mirror", "replicate", "phrase", "tracing", kmsg, kerr, uuid},
 		never: []string{"net", "sync"}},
+	"coordinator/topic": {may: []string{"coordinator/api", "coordinator/group", "coordinator/router", "replicate", "tracing", kmsg, kerr}, never: []string{"net"}},
 	"coordinator/mirror": {may: []string{"coordinator/api", "coordinator/group", "replicate", "phrase", "tracing", kmsg, kerr},
 		never: []string{"net"}},
 	"replicate":       {may: []string{"replicate/store", "tracing", raft, "github.com/klauspost/compress", "github.com/hashicorp/serf", "github.com/hashicorp/memberlist", "github.com/hashicorp/raft-autopilot", hclog, uuid, sys}},
@@ -66,7 +67,7 @@ var rooms = map[string]room{
 
 	program: {may: []string{program + "/ctl", program + "/daemon", program + "/devkafka", program + "/manifest", program + "/verb", program + "/settings", program + "/exit", cli, kerr}},
 	program + "/daemon": {may: []string{program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
-		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/router", "replicate", "upstream", "tracing", kadm, kmsg, kerr, sys}},
+		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/router", "coordinator/topic", "replicate", "upstream", "tracing", kadm, kmsg, kerr, sys}},
 	program + "/ctl": {may: []string{program + "/verb", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/router", "replicate", "replicate/store", "upstream", kgo, kvers, kadm, kmsg, kerr,
 		"github.com/hashicorp/memberlist", "golang.org/x/text", cli, yaml}},

@@ -85,3 +85,8 @@ func (c *Coordinator) confirm(now time.Time, r *Request, reply group.Reply) {
 	c.calls[reply.Call] = r
 	c.perform(now, reply.Call, group.Effects{Replies: []group.Reply{reply}})
 }
+
+// Barrier returns nil once it is certain that this sidecar was active after the call, and that its log has all earlier records.
+func (c *Coordinator) Barrier() error {
+	return c.change(c.Status().Term, func(time.Time, *group.State) group.Effects { return group.Effects{} })
+}

@@ -32,10 +32,8 @@ func (c *Coordinator) commitsOf(id string) (*CommitHistory, error) {
 		if !ok {
 			return true
 		}
-		if commit.At.IsZero() { // a deletion: it was stored soon after
-			if commit.At = r.Time; r.Time.IsZero() {
-				commit.At = p.Now
-			}
+		if commit.At.IsZero() { // a deletion
+			commit.At = r.Time
 		}
 		if len(p.Commits) == 2*maxHistory {
 			p.Commits, p.More = slices.Delete(p.Commits, 0, maxHistory), p.More+maxHistory

@@ -69,6 +69,8 @@ type Config struct {
 	ElectionTimeout time.Duration
 	// Memory is the process's limit in bytes; 0: none. See backlog.go for the effects beyond its shares.
 	Memory int64
+	// Starts give positions to groups without an offset (start.go).
+	Starts []StartRule
 }
 
 // Coordinator is this sidecar's group coordinator. It answers while it is active.
@@ -158,6 +160,9 @@ func New(config Config, log interface {
 // Submit hands a request to the coordinator and waits while its queue is full. The requests of one session must be
 // submitted in their order. Done is called in any case.
 func (c *Coordinator) Submit(r *Request) {
+	if fetch, ok := r.Body.(*kmsg.OffsetFetchRequest); ok && len(c.config.Starts) > 0 && !r.Own {
+		c.startByRule(r, fetch)
+	}
 	select {
 	case c.inputs <- r:
 	case <-c.stopped:

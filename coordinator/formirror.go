@@ -85,6 +85,7 @@ func (c *mirrorsLoop) IsAwaited(id string) bool { return c.router.IsAwaited(id) 
 
 // NewMirror connects a coordinator with the upstream's, before it runs.
 func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.Mirror {
+	config.OwnTopic = c.config.Group.OwnTopic
 	loop := &mirrorsLoop{Coordinator: c}
 	m := mirror.New(loop, config, upstream, c.logger, c.metrics)
 	loop.router = c.connect(m, upstream)

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -116,7 +115,7 @@ func (u *Unsettled) find(ctx context.Context, upstream Upstream, id string) {
 		unheard = append(unheard, "the names of transactions ("+unnamed.Error()+")")
 	}
 	if unopened != nil {
-		unheard = append(unheard, fmt.Sprintf("the producers of %s-%d (%v)", mirror.OffsetsTopic, u.Log, unopened))
+		unheard = append(unheard, fmt.Sprintf("the producers of %s-%d (%v)", group.OffsetsTopic, u.Log, unopened))
 	}
 	u.Unheard = strings.Join(unheard, ", ")
 }
@@ -124,7 +123,7 @@ func (u *Unsettled) find(ctx context.Context, upstream Upstream, id string) {
 // offsetsPartitions gives the number of partitions of __consumer_offsets.
 func offsetsPartitions(ctx context.Context, upstream Upstream) int32 {
 	req := kmsg.NewPtrMetadataRequest()
-	topic, name := kmsg.NewMetadataRequestTopic(), mirror.OffsetsTopic
+	topic, name := kmsg.NewMetadataRequestTopic(), group.OffsetsTopic
 	topic.Topic = &name
 	req.Topics = append(req.Topics, topic)
 	if response, err := upstream.Request(ctx, req); err == nil {
@@ -157,7 +156,7 @@ func transactionsIn(ctx context.Context, upstream Upstream, partition int32) ([]
 	var all []Transaction
 	for _, t := range described.TransactionStates {
 		if t.ErrorCode != 0 || !slices.ContainsFunc(t.Topics, func(in kmsg.DescribeTransactionsResponseTransactionStateTopic) bool {
-			return in.Topic == mirror.OffsetsTopic && slices.Contains(in.Partitions, partition)
+			return in.Topic == group.OffsetsTopic && slices.Contains(in.Partitions, partition)
 		}) {
 			continue // it has ended meanwhile, or has no offsets there
 		}
@@ -174,7 +173,7 @@ func transactionsIn(ctx context.Context, upstream Upstream, partition int32) ([]
 // Kafka 2.8 on.
 func producersIn(ctx context.Context, upstream Upstream, partition int32) ([]Transaction, error) {
 	req := kmsg.NewPtrDescribeProducersRequest()
-	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: mirror.OffsetsTopic, Partitions: []int32{partition}}}
+	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: group.OffsetsTopic, Partitions: []int32{partition}}}
 	response, err := upstream.Request(ctx, req)
 	if err != nil {
 		return nil, err
@@ -236,7 +235,7 @@ func (r *Report) transactions(add func(string, ...any)) {
 		r.Open = append(r.Open, fmt.Sprintf("and %d more", more))
 	}
 	if len(u.Transactions) > 1 {
-		r.Open = append(r.Open, fmt.Sprintf("some of these may belong to other groups, which share %s-%d", mirror.OffsetsTopic, u.Log))
+		r.Open = append(r.Open, fmt.Sprintf("some of these may belong to other groups, which share %s-%d", group.OffsetsTopic, u.Log))
 	}
 	if u.Unheard != "" {
 		r.Open = append(r.Open, "your Kafka did not report "+u.Unheard)
@@ -253,7 +252,7 @@ func (t *Transaction) wayOut(lasts time.Duration, partition int32) string {
 		return text + "Start its producer again, which ends it, or: " + tool + "forceTerminateTransaction --transactionalId '" +
 			strings.ReplaceAll(group.Readable(t.ID), "'", `'\''`) + "'" // somebody will paste it into a shell
 	case t.StartOffset != nil:
-		return text + fmt.Sprintf("Abort it: %sabort --topic %s --partition %d --start-offset %d", tool, mirror.OffsetsTopic, partition, *t.StartOffset)
+		return text + fmt.Sprintf("Abort it, at your Kafka's own address: %sabort --topic %s --partition %d --start-offset %d", tool, group.OffsetsTopic, partition, *t.StartOffset)
 	}
-	return text + "Look for it: " + tool + "find-hanging --topic " + mirror.OffsetsTopic + fmt.Sprintf(" --partition %d", partition)
+	return text + "Look for it, at your Kafka's own address: " + tool + "find-hanging --topic " + group.OffsetsTopic + fmt.Sprintf(" --partition %d", partition)
 }

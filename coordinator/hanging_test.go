@@ -64,7 +64,7 @@ func tells(since time.Time, names, leads bool, state string) func(kmsg.Request) 
 			return resp, nil
 		case *kmsg.DescribeTransactionsRequest:
 			in := func(partition int32) []kmsg.DescribeTransactionsResponseTransactionStateTopic {
-				return []kmsg.DescribeTransactionsResponseTransactionStateTopic{{Topic: mirror.OffsetsTopic, Partitions: []int32{partition}}}
+				return []kmsg.DescribeTransactionsResponseTransactionStateTopic{{Topic: group.OffsetsTopic, Partitions: []int32{partition}}}
 			}
 			return &kmsg.DescribeTransactionsResponse{TransactionStates: []kmsg.DescribeTransactionsResponseTransactionState{
 				{TransactionalID: "copier", ProducerID: 1, State: state, TimeoutMillis: 60_000, StartTimestamp: since.UnixMilli(), Topics: in(3)},
@@ -74,7 +74,7 @@ func tells(since time.Time, names, leads bool, state string) func(kmsg.Request) 
 			if !leads {
 				return nil, kerr.TopicAuthorizationFailed
 			}
-			return &kmsg.DescribeProducersResponse{Topics: []kmsg.DescribeProducersResponseTopic{{Topic: mirror.OffsetsTopic, Partitions: []kmsg.DescribeProducersResponseTopicPartition{{
+			return &kmsg.DescribeProducersResponse{Topics: []kmsg.DescribeProducersResponseTopic{{Topic: group.OffsetsTopic, Partitions: []kmsg.DescribeProducersResponseTopicPartition{{
 				Partition: req.Topics[0].Partitions[0],
 				ActiveProducers: []kmsg.DescribeProducersResponseTopicPartitionActiveProducer{
 					{ProducerID: 1, LastTimestamp: since.UnixMilli(), CurrentTxnStartOffset: 42}, {ProducerID: 7, CurrentTxnStartOffset: -1},

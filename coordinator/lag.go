@@ -21,12 +21,6 @@ const (
 	idleAfter    = 10 * time.Minute // a group with a random name is left out after this time without members and commits
 )
 
-// Timestamps that ask ListOffsets for the ends of a log.
-const (
-	latest   = -1
-	earliest = -2
-)
-
 // formerly are the times before now for which the upstream is asked about the end of a log that is new to us: records
 // from before this sidecar became active have an age, too.
 var formerly = []time.Duration{6 * time.Hour, time.Hour, 10 * time.Minute, time.Minute}
@@ -194,12 +188,12 @@ func (l *Lag) askEnds(ctx context.Context) error {
 		all = append(all, name)
 	}
 	now := time.Now()
-	err = cmp.Or(err, l.ask(ctx, all, latest, func(p *partitionLog, told answered) {
+	err = cmp.Or(err, l.ask(ctx, all, Latest, func(p *partitionLog, told answered) {
 		p.end = told.Offset
 		p.looks++
 		p.ends.add(now, told.Offset)
 	}))
-	err = cmp.Or(err, l.ask(ctx, all, earliest, func(p *partitionLog, told answered) {
+	err = cmp.Or(err, l.ask(ctx, all, Earliest, func(p *partitionLog, told answered) {
 		p.start = told.Offset
 		p.ends.forget(told.Offset)
 	}))
@@ -236,7 +230,7 @@ func (l *Lag) askTails(ctx context.Context) {
 
 // lookBack gives logs that are new to us a history: the upstream knows the first record after a moment, and its time.
 func (l *Lag) lookBack(ctx context.Context, fresh []string) error {
-	err := l.ask(ctx, fresh, latest, func(p *partitionLog, told answered) { p.end = told.Offset })
+	err := l.ask(ctx, fresh, Latest, func(p *partitionLog, told answered) { p.end = told.Offset })
 	now := time.Now()
 	for _, ago := range formerly {
 		since := now.Add(-ago)

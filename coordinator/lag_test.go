@@ -44,9 +44,9 @@ func (s *steady) Request(_ context.Context, req kmsg.Request) (kmsg.Response, er
 			rp.Partition, rp.ErrorCode = p.Partition, int16(s.codes.Load())
 			switch {
 			case rp.ErrorCode != 0:
-			case p.Timestamp == earliest:
+			case p.Timestamp == Earliest:
 				rp.Offset = 0
-			case p.Timestamp == latest:
+			case p.Timestamp == Latest:
 				rp.Offset = s.end(time.Now())
 			default:
 				rp.Offset = s.end(time.UnixMilli(p.Timestamp))

@@ -833,7 +833,7 @@ func TestWhoWasGivenUpLeavesTheMarker(t *testing.T) {
 		withMirror(t, always, func(w *mirrored) {
 			commit := kmsg.NewPtrOffsetCommitRequest()
 			commit.Group, commit.Generation = w.mirror.OwnGroup(), -1
-			commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: mirror.OffsetsTopic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: &there}}}}
+			commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: group.OffsetsTopic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: &there}}}}
 			w.there.mustAsk(t, commit)
 			time.Sleep(time.Minute)
 			last, err := w.mirror.Marker(t.Context())

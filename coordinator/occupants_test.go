@@ -179,7 +179,7 @@ func TestAnUpstreamThatHidesItsTopicOfOffsetsIsMirrored(t *testing.T) {
 		w.mirror.Config.Peers = true
 		w.there.set(func() {
 			w.there.rule = func(req kmsg.Request) int16 {
-				if c, ok := req.(*kmsg.OffsetCommitRequest); ok && c.Topics[0].Topic == mirror.OffsetsTopic {
+				if c, ok := req.(*kmsg.OffsetCommitRequest); ok && c.Topics[0].Topic == group.OffsetsTopic {
 					return kerr.UnknownTopicOrPartition.Code
 				}
 				return 0

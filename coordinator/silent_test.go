@@ -44,7 +44,7 @@ func TestALogThatTheUpstreamSaysNothingOfIsOne(t *testing.T) {
 		logs:        map[string][]partitionLog{"a": {unknown, unknown}, "b": {unknown, unknown}},
 	}
 	ask := func(topics ...string) {
-		l.report(l.ask(t.Context(), topics, latest, func(p *partitionLog, told answered) { p.end = told.Offset }))
+		l.report(l.ask(t.Context(), topics, Latest, func(p *partitionLog, told answered) { p.end = told.Offset }))
 	}
 	for range 2 {
 		ask("a", "b")

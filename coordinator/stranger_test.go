@@ -173,7 +173,7 @@ func TestTheMarkerOfASuccessorIsNotOverwritten(t *testing.T) {
 		w.there.mustAsk(t, leave)
 		c := kmsg.NewPtrOffsetCommitRequest()
 		c.Group, c.Generation = w.mirror.OwnGroup(), -1
-		c.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: mirror.OffsetsTopic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: &successor}}}}
+		c.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: group.OffsetsTopic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: &successor}}}}
 		w.there.mustAsk(t, c)
 		time.Sleep(time.Minute)
 		if last, err := w.mirror.Marker(t.Context()); err != nil || last.ClusterID != successor || !w.superseded.Load() {

@@ -3,14 +3,11 @@ package coordinator
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // Limits of a Trail. The upstream searches an index for each partition and moment, so more partitions mean fewer moments.
@@ -157,8 +154,8 @@ func trailOf(at topicPartition, commits []group.Commit, moments []time.Time, sin
 // FindLag asks the upstream for the ends of the logs at the moments: the start of the first later record. The lag is unknown for
 // deleted records, and for partitions without an answer.
 func (trail *Trail) FindLag(ctx context.Context, upstream Upstream) {
-	starts, _ := trail.ends(ctx, upstream, func(*PartitionTrail) int64 { return earliest })
-	latests, err := trail.ends(ctx, upstream, func(*PartitionTrail) int64 { return latest })
+	starts, _ := trail.ends(ctx, upstream, func(*PartitionTrail) int64 { return Earliest })
+	latests, err := trail.ends(ctx, upstream, func(*PartitionTrail) int64 { return Latest })
 	if trail.blame(err); len(latests) > 0 {
 		var all sync.WaitGroup
 		free := make(chan struct{}, looksAtATime)
@@ -187,7 +184,7 @@ func (trail *Trail) FindLag(ctx context.Context, upstream Upstream) {
 func (trail *Trail) findLagAt(ctx context.Context, upstream Upstream, i int, starts, latests map[topicPartition]int64) {
 	found, err := trail.ends(ctx, upstream, func(p *PartitionTrail) int64 {
 		if p.asked[i].IsZero() {
-			return latest // of no interest
+			return Latest // of no interest
 		}
 		return p.asked[i].UnixMilli()
 	})
@@ -224,37 +221,10 @@ func (trail *Trail) blame(err error) {
 
 // ends asks for one offset of each partition: that of the first record since a time, or one of the protocol's special values.
 func (trail *Trail) ends(ctx context.Context, upstream Upstream, when func(*PartitionTrail) int64) (map[topicPartition]int64, error) {
-	req := kmsg.NewPtrListOffsetsRequest()
-	req.ReplicaID = -1
-	for i := range trail.Partitions { // in the order of their topics
+	asked := map[topicPartition]int64{}
+	for i := range trail.Partitions {
 		p := &trail.Partitions[i]
-		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != p.Topic {
-			t := kmsg.NewListOffsetsRequestTopic()
-			t.Topic = p.Topic
-			req.Topics = append(req.Topics, t)
-		}
-		one := kmsg.NewListOffsetsRequestTopicPartition()
-		one.Partition, one.Timestamp = p.Partition, when(p)
-		t := &req.Topics[len(req.Topics)-1]
-		t.Partitions = append(t.Partitions, one)
+		asked[topicPartition{p.Topic, p.Partition}] = when(p)
 	}
-	if len(req.Topics) == 0 {
-		return nil, nil
-	}
-	response, err := upstream.Request(ctx, req) // some brokers may have answered, and others not
-	listed, ok := response.(*kmsg.ListOffsetsResponse)
-	if !ok || listed == nil {
-		return nil, err
-	}
-	found := map[topicPartition]int64{}
-	for _, t := range listed.Topics {
-		for _, p := range t.Partitions {
-			if refused := kerr.ErrorForCode(p.ErrorCode); refused != nil {
-				err = cmp.Or(err, fmt.Errorf("%s-%d: %w", t.Topic, p.Partition, refused))
-				continue
-			}
-			found[topicPartition{t.Topic, p.Partition}] = p.Offset
-		}
-	}
-	return found, err
+	return listOffsets(ctx, upstream, asked, readUncommitted)
 }

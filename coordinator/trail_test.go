@@ -38,9 +38,9 @@ func (u *clockwork) Request(_ context.Context, req kmsg.Request) (kmsg.Response,
 			switch end := int64(u.now.Sub(u.began) / time.Second); {
 			case u.leader[p.Partition]:
 				one.ErrorCode = kerr.LeaderNotAvailable.Code
-			case p.Timestamp == earliest:
+			case p.Timestamp == Earliest:
 				one.Offset = u.start
-			case p.Timestamp == latest:
+			case p.Timestamp == Latest:
 				one.Offset = end
 			default:
 				if one.Offset = max(u.start, int64(time.UnixMilli(p.Timestamp).Sub(u.began)/time.Second)); one.Offset >= end {

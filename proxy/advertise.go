@@ -53,6 +53,10 @@ type table struct {
 	common   *kmsg.ApiVersionsResponse           // what the answers of current have in common; nil if there are none
 	topicIDs bool                                // all of current have Metadata 10
 
+	list        []byte // of all topics (topiclist.go)
+	listUnsaved bool
+	listSaved   time.Time
+
 	saved   []byte            // what storedTable is, or is to be
 	unsaved map[string][]byte // by key; nil removes it
 	saving  chan struct{}     // capacity 1: something is unsaved
@@ -107,6 +111,7 @@ func (t *table) load() {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.list, _ = t.proxy.store.Get(storedList)
 	t.cluster, t.control, t.current = s.Cluster, s.Control, s.Current
 	for _, b := range s.Brokers {
 		switch {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -103,7 +104,7 @@ func inCommon(a, b *kmsg.ApiVersionsResponse) *kmsg.ApiVersionsResponse {
 func (t *table) known(node int32) known {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	k := known{upstream: t.common, topicIDs: t.topicIDs, clusterID: t.cluster, nodeID: node}
+	k := known{upstream: t.common, topicIDs: t.topicIDs, clusterID: t.cluster, nodeID: node, ownTopic: t.proxy.config.Topic != nil}
 	if answer := t.answers[node]; answer != nil && node != anyNode {
 		k.upstream = answer
 	}
@@ -174,10 +175,13 @@ func (p *Proxy) rememberTopics(frame []byte) {
 }
 
 func (t *table) keptMetadata(req *kmsg.MetadataRequest) kmsg.Response {
-	if len(req.Topics) == 0 && (req.Version == 0 || req.Topics == nil) {
-		return nil // all topics: pattern subscribers would give up any that a list lacks
-	}
 	resp := req.ResponseKind().(*kmsg.MetadataResponse)
+	if topic.ListsAll(req) {
+		kept := false
+		if resp.Topics, kept = t.keptList(); !kept || t.proxy.config.Topic == nil {
+			return nil // pattern subscribers would give up any that a list lacks
+		}
+	}
 	if t.cluster != "" {
 		resp.ClusterID = kmsg.StringPtr(t.cluster)
 	}
@@ -202,12 +206,7 @@ func (t *table) keptMetadata(req *kmsg.MetadataRequest) kmsg.Response {
 			x.Topic = &known
 		}
 		if id, partitions, ok := t.proxy.upstream.Topic(name); ok {
-			x.TopicID, x.ErrorCode = id, 0
-			for i := range partitions {
-				y := kmsg.NewMetadataResponseTopicPartition()
-				y.Partition, y.ErrorCode, y.Leader = i, kerr.LeaderNotAvailable.Code, -1
-				x.Partitions = append(x.Partitions, y)
-			}
+			x.TopicID, x.ErrorCode, x.Partitions = id, 0, leaderless(partitions)
 		}
 		resp.Topics = append(resp.Topics, x)
 	}

@@ -36,11 +36,14 @@ type conn struct {
 	silent atomic.Pointer[leg] // the newest on which a request without a reply was sent
 	shares atomic.Pointer[leg] // that of a share session (KIP-932), which ends with it, as the client's connection must
 
+	misinformed atomic.Bool // it got a list of all topics from memory
+
 	// The writer's.
-	out    []byte
-	timer  *time.Timer
-	last   *leg // the newest slot's, if it had one
-	streak int  // slots in a row that had it
+	readsTopic bool // it has fetched from our own topic
+	out        []byte
+	timer      *time.Timer
+	last       *leg // the newest slot's, if it had one
+	streak     int  // slots in a row that had it
 }
 
 // mistake is a client's error that ends its connection, with the text for the log.

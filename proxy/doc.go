@@ -25,6 +25,7 @@
 //   - The active coordinator (coordinate), here or at another sidecar; the session sends the request there, and again if it comes
 //     back. For groups at home at the upstream, the coordinator asks the upstream's.
 //   - The proxy itself, from what it knows (local), or with an error (refuse).
+//   - Our own __consumer_offsets, for the part of a request that names it (topic.go). The rest goes its row's way.
 //
 // Most rows need only the header. Where requests of one key go different ways, the row names a function that gets the request, and
 // whether a client or another sidecar has sent it.

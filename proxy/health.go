@@ -54,6 +54,7 @@ func (p *Proxy) suspect(addr string, why error) {
 // probe asks a suspect for its versions until it answers, or is no longer needed.
 func (p *Proxy) probe(addr string) {
 	defer p.running.Done()
+	defer p.closeMisinformed()
 	defer p.health.clear(addr)
 	for {
 		ctx, cancel := context.WithTimeout(p.ctx, dialTimeout)

@@ -23,6 +23,7 @@ const (
 	slotCalled                   // the coordinator, through call
 	slotRelayed                  // a broker, through leg
 	slotVersions                 // we do, once leg knows the upstream's versions
+	slotTopic                    // our own topic
 )
 
 // slot is a request that has been read and not yet answered. It belongs to the reader until it is pushed, then to the
@@ -39,6 +40,7 @@ type slot struct {
 	wait        time.Duration // how long the request lets the broker wait
 	response    kmsg.Response
 	call        *call
+	parts       *parts // if it concerns our own topic
 	leg         *leg
 	silent      uint32 // requests without a reply sent before it on leg
 	bytes       int    // its bytes kept in memory until it is answered

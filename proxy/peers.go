@@ -372,7 +372,7 @@ func (c *peerConn) request(m *wire.PeerMessage) error {
 		p.serving.bytes.Add(-counted)
 		return errNewerConnection
 	}
-	p.coordinator.Submit(submitted)
+	p.submit(submitted)
 	return nil
 }
 
@@ -391,10 +391,7 @@ func (p *Proxy) decodeForwarded(frame []byte) (h wire.RequestHeader, r *route, r
 	if err != nil {
 		return h, r, nil, fmt.Errorf("an unreadable request header: %w", err)
 	}
-	if r = decide(h); r.look != nil {
-		r, _ = r.another(p, request{RequestHeader: h, frame: frame, peer: true})
-	}
-	if r.action != coordinate || !served(h.APIKey, h.APIVersion) {
+	if r = p.fromPeer(h, frame); r.action != coordinate || !served(h.APIKey, h.APIVersion) {
 		return h, r, nil, fmt.Errorf("%s version %d%s", kmsg.NameForKey(h.APIKey), h.APIVersion, notForCoordinator)
 	}
 	req, err = wire.DecodeRequest(h, frame)

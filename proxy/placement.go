@@ -9,7 +9,11 @@ import (
 // would do, as every listener serves every group; but all answers must agree, since franz-go looks the id up in Metadata and
 // librdkafka overwrites its broker table with the address. Not ok if there is no broker.
 func coordinatorOf(groupID string, nodes []int32) (node int32, ok bool) {
-	partition := core.PartitionOf(groupID)
+	return leaderOf(core.PartitionOf(groupID), nodes)
+}
+
+// leaderOf returns the node that we name as the leader of a partition of __consumer_offsets.
+func leaderOf(partition int32, nodes []int32) (node int32, ok bool) {
 	var best uint64
 	for _, n := range nodes {
 		if w := weight(partition, n); !ok || w > best || w == best && n < node {

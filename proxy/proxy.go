@@ -13,6 +13,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 )
@@ -45,6 +46,7 @@ type Config struct {
 	CommitTimeout   time.Duration   // a write of the coordinator is answered within this time
 	Node            string          // this sidecar's id among its peers; "" without any
 	Host            string          // its host for peers: clients on loopback are shown there; "" leaves them as they are
+	Topic           *topic.Topic    // nil: clients see the upstream's __consumer_offsets
 	Tracer          *tracing.Tracer // nil: nothing is traced
 	RecordLinks     bool            // with it: commits are linked to the traces of the records fetched here
 	Logger          *slog.Logger

@@ -211,6 +211,8 @@ func (c *conn) reply(s *slot) error {
 	switch s.kind {
 	case slotCalled:
 		return c.replyCalled(s)
+	case slotTopic:
+		return c.replyOurs(s, nil)
 	case slotVersions:
 		for !s.leg.settled() {
 			if err := c.sleep(s, s.leg.ready, time.Time{}); err != nil {
@@ -290,7 +292,9 @@ func (c *conn) relay(s *slot) error {
 	switch {
 	case s.key == keyShareFetch && total >= spliceFrom:
 		return c.relayRecords(s, total)
-	case s.rewrite || c.proxy.wantsRecords(s) || s.key == keyAddOffsetsToTxn:
+	case s.parts != nil && s.key == keyFetch && !c.proxy.wantsRecords(s):
+		return c.relayJoined(s, total)
+	case s.rewrite || s.parts != nil || c.proxy.wantsRecords(s) || s.key == keyAddOffsetsToTxn:
 		return c.relayRewritten(s, total)
 	}
 	return c.moveReply(l, total)
@@ -516,13 +520,12 @@ func (c *conn) relayRewritten(s *slot, total int) error {
 		return c.askElsewhere(s, l.addr, err)
 	}
 	if err != nil {
-		return blame(tracing.MistakeUpstream, "the upstream's reply cannot be passed on: %v", err)
+		return unpassable(err)
 	}
 	if s.key == keyMetadata && s.request != nil {
 		c.proxy.rememberTopics(s.request[4:])
 	}
-	c.append(rewritten)
-	return nil
+	return c.deliver(s, rewritten)
 }
 
 func (c *conn) append(frame []byte) {

@@ -90,6 +90,11 @@ func (c *conn) readRequest() error {
 			return err
 		}
 	}
+	if r.toUpstream() && c.proxy.mayNameTopic(h, total) {
+		if taken, err := c.split(h, r, total); taken || err != nil {
+			return err
+		}
+	}
 	if r.toUpstream() {
 		kept := 0
 		if total <= maxRepeatable && (!r.bound || r.txn) {
@@ -395,7 +400,7 @@ func (c *conn) sendOwn(s slot, frame []byte, silent bool) (err error) {
 
 // sendToAny sends a request that any broker can answer to one likely to answer.
 func (c *conn) sendToAny(h wire.RequestHeader, r *route, s slot, frame []byte) (err error) {
-	s.kind, s.rewrite, s.bytes = slotRelayed, r.action == rewrite, len(frame)
+	s.kind, s.rewrite, s.bytes = slotRelayed, r.action == rewrite, max(s.bytes, len(frame))
 	s.wait = ownWait(h, frame[4:])
 	if !c.passed { // other brokers do not know such a client
 		s.repeatable, s.request = r.repeatable, frame

@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
@@ -297,6 +298,26 @@ func decide(h wire.RequestHeader) *route {
 
 // toUpstream says whether a broker gets the request.
 func (r *route) toUpstream() bool { return r.action == pass || r.action == rewrite }
+
+// mayNameTopic says whether a request for the upstream is searched for our own __consumer_offsets first (topic.go).
+func (p *Proxy) mayNameTopic(h wire.RequestHeader, size int) bool {
+	return p.config.Topic != nil && topic.Concerns(h.APIKey) && size <= wire.MaxDecoded
+}
+
+// fromPeer is the route of a request that another sidecar has sent.
+func (p *Proxy) fromPeer(h wire.RequestHeader, frame []byte) *route {
+	r := decide(h)
+	if p.config.Topic != nil && topic.ReadsLog(h.APIKey) {
+		return &forOwnTopic
+	}
+	if r.look != nil {
+		r, _ = r.another(p, request{RequestHeader: h, frame: frame, peer: true})
+	}
+	return r
+}
+
+// forOwnTopic: like requests of a rebalance they wait for long, and must not keep commits out.
+var forOwnTopic = route{action: coordinate, reason: "the active sidecar has the newest records of our own topic"}.ofRebalance()
 
 // another is the route of a request whose row has a look function: the row itself, or the one that the function gives.
 func (r *route) another(p *Proxy, q request) (*route, error) {

@@ -177,7 +177,7 @@ func (s *session) sendHeld() {
 	over.close()
 	for _, c := range batch {
 		client.Ordinal = c.ordinal
-		s.proxy.coordinator.Submit(&coordinator.Request{Body: c.request, Client: client, Term: to.term, Span: c.span, Done: c.take})
+		s.proxy.submit(&coordinator.Request{Body: c.request, Client: client, Term: to.term, Span: c.span, Done: c.take})
 	}
 }
 

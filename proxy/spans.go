@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -22,7 +23,7 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 		return nil
 	}
 	forced := p.config.Tracer.Raises() && slices.ContainsFunc(api.GroupsOf(req), p.config.Tracer.IsRaised)
-	span := p.config.Tracer.Request(h.APIKey, parent, api.Is(req).Beat, forced)
+	span := p.config.Tracer.Request(h.APIKey, parent, api.Is(req).Beat || topic.ReadsLog(h.APIKey), forced)
 	if !span.Traced() {
 		return span
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/wire"
@@ -42,6 +43,10 @@ func (c *conn) unanswered(s *slot, cause error) error {
 	if s.request == nil || s.txn || sent && !s.repeatable {
 		if !sent && s.txn {
 			return c.sendToItsCoordinator(s, cause)
+		}
+		if !sent && s.parts != nil && topic.ReadsLog(s.key) {
+			c.pause(failureDelayMin)
+			return c.replyOurs(s, topic.Leaderless(s.parts.theirs))
 		}
 		if !sent {
 			return c.afterDelay(cause)
@@ -156,8 +161,7 @@ func (c *conn) askElsewhere(s *slot, avoid string, cause error) error {
 	for len(addrs) > 0 && c.ctx.Err() == nil {
 		frame, addr, err := c.proxy.ask(c.ctx, addrs, s)
 		if err == nil {
-			c.append(frame)
-			return nil
+			return c.deliver(s, frame)
 		}
 		cause = err
 		var sent *sentError
@@ -176,12 +180,23 @@ func (c *conn) askElsewhere(s *slot, avoid string, cause error) error {
 		}
 		if req, err := wire.DecodeRequest(h, s.request[4:]); err == nil {
 			if kept := c.proxy.table.kept(req); kept != nil {
-				c.out = wire.AppendResponse(c.out, s.correlation, kept)
-				return nil
+				return c.replyKept(s, kept)
 			}
 		}
 	}
 	return c.afterDelay(cause)
+}
+
+// replyKept answers with what is known of the upstream.
+func (c *conn) replyKept(s *slot, kept kmsg.Response) error {
+	if s.parts == nil {
+		c.out = wire.AppendResponse(c.out, s.correlation, kept)
+		return nil
+	}
+	if req, ok := s.parts.theirs.(*kmsg.MetadataRequest); ok && topic.ListsAll(req) {
+		c.misinformed.Store(true)
+	}
+	return c.replyOurs(s, kept)
 }
 
 // sentError is a failure after the request was sent.

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
 
@@ -38,6 +39,7 @@ type known struct {
 	// never reached.
 	upstream  *kmsg.ApiVersionsResponse
 	topicIDs  bool   // every broker has Metadata >= 10
+	ownTopic  bool   // requests that may name __consumer_offsets have to be read
 	clusterID string // "" if unknown
 	nodeID    int32  // of the listener; -1 for the bootstrap listener
 }
@@ -126,6 +128,9 @@ func apiKeys(k known) []kmsg.ApiVersionsResponseApiKey {
 		}
 		if r.until != 0 {
 			v.max = min(v.max, r.until)
+		}
+		if k.ownTopic && topic.Concerns(key) {
+			v.max = min(v.max, kmsg.RequestForKey(key).MaxVersion())
 		}
 		if key == keyProduce {
 			v.min = 0 // else old librdkafka turns compression off (KAFKA-18659)

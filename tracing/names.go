@@ -22,6 +22,7 @@ const (
 	PeerRequests                        // proxy: group requests received from peers
 	ForwardPeers                        // proxy: connections that carry them now
 	ForwardMistakes                     // proxy: those closed for invalid data
+	TopicFetches                        // topic: fetches of __consumer_offsets that wait or are being written
 	Active                              // coordinator: 1 while it answers
 	Activations                         // coordinator: terms in which it became active
 	Term                                // coordinator: the term of the newest activation
@@ -92,6 +93,7 @@ var series = [seriesCount]struct {
 	ResentRequests:        {"offset_sidecar_resent_requests_total", counter, "Group requests submitted again because the coordinator was inactive."},
 	ForwardedRequests:     {"offset_sidecar_forwarded_requests_total", counter, "Group requests sent to the active sidecar."},
 	ForwardLinks:          {"offset_sidecar_forward_links", gauge, "Open connections to the active sidecar for group requests."},
+	TopicFetches:          {"offset_sidecar_offsets_topic_fetches", gauge, "Fetches of __consumer_offsets that wait for records, or for their client to read the reply."},
 	PeerRequests:          {"offset_sidecar_peer_requests_total", counter, "Group requests that other sidecars have sent to this one."},
 	ForwardPeers:          {"offset_sidecar_forward_peers", gauge, "Open connections by which other sidecars send group requests."},
 	ForwardMistakes:       {"offset_sidecar_forward_mistakes_total", counter, "Connections of other sidecars closed for invalid data."},

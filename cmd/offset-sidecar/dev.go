@@ -36,7 +36,7 @@ func (l *launcher) dev(c *verb.Line) error {
 		return err
 	}
 	defer kafka.Close()
-	// It stays empty: a sidecar that has this one as its upstream looks for it, to know whether there may be groups.
+	// It stays empty: a mirror looks for it, to know whether there may be groups.
 	if err := kafka.Cluster.CreateTopic("__consumer_offsets", 1, map[string]string{"kfake.is_internal": "true"}); err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
 		return fmt.Errorf("starting the embedded Kafka: %w", err)
 	}

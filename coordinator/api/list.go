@@ -55,3 +55,15 @@ func (l list[T, G]) Piece(req *T, from int, fits Fits) (piece kmsg.Request, next
 	}
 	return l.with(req, groups[from:]), 0
 }
+
+// Partition divides a request's list into the entries that match and the others.
+func Partition[T any](all []T, match func(*T) bool) (matching, others []T) {
+	for i := range all {
+		if match(&all[i]) {
+			matching = append(matching, all[i])
+		} else {
+			others = append(others, all[i])
+		}
+	}
+	return matching, others
+}

@@ -168,7 +168,7 @@ func TestASweepMakesWay(t *testing.T) {
 	for w.state.Deadline().Compare(now) <= 0 {
 		sizes = append(sizes, len(w.state.Tick(now).Records))
 	}
-	if want := []int{sweepRecords, sweepRecords, sweepRecords}; !slices.Equal(sizes, want) {
+	if want := slices.Repeat([]int{sweepRecords}, 6); !slices.Equal(sizes, want) { // an offset's and its group's
 		t.Errorf("tombstones come in %v, not %v", sizes, want)
 	}
 	if len(w.state.groups) > 0 {

@@ -90,7 +90,7 @@ func (s *State) expireGroup(g *group, looks int) (looked int, all bool) {
 		return looked, all
 	}
 	if g.machine().facts().idle {
-		s.deleteGroupItself(g)
+		s.endGroup(g)
 	}
 	return looked, true
 }

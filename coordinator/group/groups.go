@@ -79,7 +79,16 @@ func (s *State) deleteGroup(g *group) {
 		t := &g.offsets.head[0]
 		s.put(g.partition, appendOffsetKey(nil, g.id, t.name(), t.list.head[0].partition), nil)
 	}
-	s.deleteGroupItself(g)
+	s.endGroup(g)
+}
+
+// endGroup deletes a group without offsets. As in Kafka, one that never had members gets a group's tombstone, too: by that Burrow
+// forgets it.
+func (s *State) endGroup(g *group) {
+	recorded := g.record(keyGroup) != nil
+	if s.deleteGroupItself(g); !recorded {
+		s.putWhole(g, keyGroup, nil)
+	}
 }
 
 // deleteGroupItself yields the tombstones of the records on the group as a whole.

@@ -126,7 +126,7 @@ func (s *State) putHome(id string, to Home, why Reason) {
 // Used says whether the group is, or ever was, at home here.
 func (s *State) Used(id string) bool {
 	g := s.groups[id]
-	return g != nil && (g.imported != nil || g.exists())
+	return g != nil && (g.imported != nil || g.exists() && !s.keepsOnlyOwn(g))
 }
 
 // Members is the number of known members that the group has here: none while inactive.
@@ -168,7 +168,9 @@ func (s *State) TakeOver(now time.Time, id, kafka string, offsets []ImportedOffs
 	g := s.addGroup(id)
 	var old [][]byte
 	for t, p := range g.allOffsets() {
-		old = append(old, appendOffsetKey(nil, id, t.name(), p.partition))
+		if !s.isOwn(t.name()) {
+			old = append(old, appendOffsetKey(nil, id, t.name(), p.partition))
+		}
 	}
 	s.expect(len(old) + len(offsets) + 2)
 	for _, key := range old {

@@ -72,13 +72,13 @@ func (g *group) isGivenBack() bool {
 }
 
 // isTheirs says that the group was given back and has committed nothing here since, as it may without a right to it there.
-func (g *group) isTheirs() bool {
+func (s *State) isTheirs(g *group) bool {
 	if !g.isGivenBack() {
 		return false
 	}
 	m, _ := decodeMark(g.imported)
-	for _, p := range g.allOffsets() {
-		if c, ok := decodeOffset(p.value); ok && !c.taken && c.committed > m.time {
+	for t, p := range g.allOffsets() {
+		if c, ok := decodeOffset(p.value); ok && !c.taken && c.committed > m.time && !s.isOwn(t.name()) {
 			return false
 		}
 	}
@@ -134,6 +134,9 @@ func (s *State) Unimported(req kmsg.Request, kafka string, topics Topics) (group
 		}
 		groups = append(groups, id)
 	})
+	if groups != nil && s.OnlyOwnTopic(req, topics) {
+		return nil
+	}
 	return groups
 }
 
@@ -280,7 +283,7 @@ func (s *State) Surpassed(id string, offsets []ImportedOffset) bool {
 // Exists says whether there is such a group, and whether it has been given back and not used since.
 func (s *State) Exists(id string) (exists, givenBack bool) {
 	g := s.groups[id]
-	return g != nil && g.exists(), g != nil && g.isTheirs()
+	return g != nil && g.exists(), g != nil && s.isTheirs(g)
 }
 
 // IsImported says whether the group's offsets have been taken over from that Kafka, and not been given back.

@@ -258,7 +258,7 @@ func TestASweepMakesWayWithinAGroup(t *testing.T) {
 		other := commitOf("a", "orders", int32(len(sizes)))
 		w.state.Step(w.now, Input{Call: 1, Request: other, Topics: w.topics})
 	}
-	if want := []int{sweepRecords, sweepRecords, sweepRecords}; !slices.Equal(sizes, want) {
+	if want := []int{sweepRecords, sweepRecords, sweepRecords + 1}; !slices.Equal(sizes, want) { // the last is the group's
 		t.Errorf("tombstones come in %v, not %v", sizes, want)
 	}
 	if g := w.state.groups["g"]; g != nil {

@@ -49,7 +49,7 @@ func (s *State) Rest(now time.Time, id string, kept bool) Effects {
 // Resting gives the start of the group's rest in Unix milliseconds; 0: it does not rest.
 func (s *State) Resting(id string) int64 {
 	if g := s.groups[id]; g != nil && g.exists() {
-		if m, found := decodeMark(g.imported); found && m.taken == givenBack && m.rests && g.isTheirs() {
+		if m, found := decodeMark(g.imported); found && m.taken == givenBack && m.rests && s.isTheirs(g) {
 			return m.time
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// groupPartitions is the number of partitions of __consumer_offsets.
-const groupPartitions = 50
+// LogPartitions is the number of partitions of __consumer_offsets.
+const LogPartitions = 50
 
 // DefaultConfig has Kafka's defaults.
 func DefaultConfig() Config {
@@ -146,7 +146,7 @@ func (g *group) machine() machine {
 
 // PartitionOf is the partition of __consumer_offsets that a group belongs to: the absolute value of Java's hash of the
 // string over its UTF-16 units, where that of MIN_VALUE is 0 (Utils.abs), modulo 50.
-func PartitionOf(group string) int32 { return PartitionIn(group, groupPartitions) }
+func PartitionOf(group string) int32 { return PartitionIn(group, LogPartitions) }
 
 // PartitionIn is PartitionOf where that topic has another number of partitions.
 func PartitionIn(group string, partitions int32) int32 {

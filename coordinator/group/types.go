@@ -92,4 +92,6 @@ type Config struct {
 	OffsetsRetention      time.Duration // offsets.retention.minutes, 7 d
 	OffsetsRetentionCheck time.Duration // offsets.retention.check.interval.ms, 600 s
 	MaxSessions           int           // session records kept, 65,536
+	// OwnTopic says that clients read this log as OffsetsTopic. Offsets in it then never come from the upstream, nor go there.
+	OwnTopic bool
 }

@@ -38,7 +38,7 @@ func (s *State) isUnsettled(now time.Time, g *group, named []kmsg.OffsetFetchReq
 	}
 	if named == nil {
 		for t, p := range g.allOffsets() {
-			if !settled(g.id, t.name()) && isUntouched(p.value) {
+			if !s.isOwn(t.name()) && !settled(g.id, t.name()) && isUntouched(p.value) {
 				return true
 			}
 		}
@@ -51,7 +51,7 @@ func (s *State) isUnsettled(now time.Time, g *group, named []kmsg.OffsetFetchReq
 				name = string(t.TopicID[:]) // its name is not known yet
 			}
 		}
-		if settled(g.id, name) {
+		if s.isOwn(name) || settled(g.id, name) {
 			continue
 		}
 		offsets := g.topic(name)
@@ -151,8 +151,8 @@ func (s *State) IsEntrustedWhole(now time.Time, id string) bool {
 		return false
 	}
 	if g := s.groups[id]; g != nil {
-		for _, p := range g.allOffsets() {
-			if !isUntouched(p.value) {
+		for t, p := range g.allOffsets() {
+			if !isUntouched(p.value) && !s.isOwn(t.name()) {
 				return false
 			}
 		}

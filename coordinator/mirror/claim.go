@@ -84,7 +84,7 @@ func (t *activation) join(ctx context.Context, g *remoteGroup) {
 			return
 		}
 	}
-	topics, exists, deleted, unguarded, leaves := []string{OffsetsTopic}, true, int64(0), false, false
+	topics, exists, deleted, unguarded, leaves := []string{group.OffsetsTopic}, true, int64(0), false, false
 	if g.group != t.OwnGroup() {
 		t.look(func(s *group.State) {
 			topics, deleted, unguarded = s.CommittedTopics(g.group), s.Deleted(g.group), s.Unguarded(g.group)

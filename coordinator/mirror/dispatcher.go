@@ -271,7 +271,10 @@ func (d *dispatcher) take() {
 	}
 	for key, value := range changed {
 		id, o, ok := group.ParseOffset(group.Record{Key: []byte(key), Value: value})
-		if _, known := d.known[id]; !ok || !known || o.Taken { // writing it back would undo a transaction that is about to commit there
+		if !ok || d.isOwn(o.Topic) {
+			continue
+		}
+		if _, known := d.known[id]; !known || o.Taken { // writing it back would undo a transaction that is about to commit there
 			continue
 		}
 		j := d.changedJob(id, now)

@@ -13,9 +13,8 @@ import (
 )
 
 const (
-	OffsetsTopic = "__consumer_offsets"
-	readAgain    = 250 * time.Millisecond // between attempts to read a group's offsets
-	readTimeout  = 30 * time.Second       // of one such attempt
+	readAgain   = 250 * time.Millisecond // between attempts to read a group's offsets
+	readTimeout = 30 * time.Second       // of one such attempt
 )
 
 var errUnheard = errors.New("the upstream has not answered yet")
@@ -206,7 +205,7 @@ func (m *Mirror) others(ctx context.Context, id string, offsets []group.Imported
 // no coordinator: Kafka cannot create the topic with fewer brokers than it is to have replicas.
 func (m *Mirror) isWithoutGroups(ctx context.Context) bool {
 	req := kmsg.NewPtrMetadataRequest()
-	topic, name := kmsg.NewMetadataRequestTopic(), OffsetsTopic
+	topic, name := kmsg.NewMetadataRequestTopic(), group.OffsetsTopic
 	topic.Topic = &name
 	req.Topics = append(req.Topics, topic)
 	response, err := m.upstream.Request(ctx, req)
@@ -225,8 +224,20 @@ func (m *Mirror) fetch(ctx context.Context, id string) ([]group.ImportedOffset, 
 	if err != nil {
 		return nil, markNoRight(err)
 	}
-	return OffsetsOf(response.(*kmsg.OffsetFetchResponse))
+	return m.shared(id, response)
 }
+
+// shared gives those offsets in the answer to an offset fetch that mean the same here and at the upstream.
+func (m *Mirror) shared(id string, response kmsg.Response) ([]group.ImportedOffset, error) {
+	offsets, err := OffsetsOf(response.(*kmsg.OffsetFetchResponse))
+	if id == m.OwnGroup() { // its mark is no position
+		return offsets, err
+	}
+	return slices.DeleteFunc(offsets, func(o group.ImportedOffset) bool { return m.isOwn(o.Topic) }), err
+}
+
+// isOwn says that a topic is another log here than at the upstream.
+func (m *Mirror) isOwn(topic string) bool { return m.Config.OwnTopic && topic == group.OffsetsTopic }
 
 // fetchWhole is fetch with the ids of the topics, as far as the upstream gives them: a group must not begin in the middle of
 // a recreated topic. It also gives the pending offsets in these topics and in those where the group has offsets: an answer
@@ -264,7 +275,7 @@ func (m *Mirror) fetchStable(ctx context.Context, id string, names []string, fou
 	req.Group, req.RequireStable = id, true
 	for _, name := range names {
 		_, partitions, known := m.loop.Topics().Topic(name)
-		if !known {
+		if !known || m.isOwn(name) {
 			continue
 		}
 		t := kmsg.OffsetFetchRequestTopic{Topic: name, Partitions: make([]int32, partitions)}

@@ -50,7 +50,7 @@ func (d *dispatcher) mark() {
 	}
 	if !j.busy {
 		j.idle = !d.Config.Peers && len(d.known) == 0
-		topic := cmp.Or(j.markedIn, OffsetsTopic)
+		topic := cmp.Or(j.markedIn, group.OffsetsTopic)
 		j.put(group.ImportedOffset{
 			Topic: topic, Offset: max(d.began.UnixMilli(), d.changing.UnixMilli()), LeaderEpoch: -1, Metadata: d.Config.ClusterID(),
 		})
@@ -83,7 +83,7 @@ func (t *activation) greet(ctx context.Context, g *remoteGroup) (err error) {
 	if err != nil {
 		return err
 	}
-	if before != nil && before.Topic != OffsetsTopic { // it stays there: of two marks only their clocks would show the newer one
+	if before != nil && before.Topic != group.OffsetsTopic { // it stays there: of two marks only their clocks would show the newer one
 		g.markedIn = before.Topic
 	}
 	if t.met.IsZero() {
@@ -126,7 +126,7 @@ func (t *activation) markElsewhere(g *remoteGroup, o group.ImportedOffset) error
 		}
 		for id := range s.IDs() {
 			for _, name := range s.CommittedTopics(id) {
-				if _, partitions, known := t.loop.Topics().Topic(name); known && partitions > 0 && name != o.Topic {
+				if _, partitions, known := t.loop.Topics().Topic(name); known && partitions > 0 && name != o.Topic && !t.isOwn(name) {
 					g.markedIn = name
 					return
 				}

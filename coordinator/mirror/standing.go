@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -121,7 +122,7 @@ func (m *Mirror) deny(id string, err error) {
 	switch {
 	case told:
 	case id == m.OwnGroup() && LacksRight(err):
-		m.logger.Warn("no right to the sidecars' own group at the upstream (READ on it, and on the topic "+OffsetsTopic+"): offsets are still written there, "+
+		m.logger.Warn("no right to the sidecars' own group at the upstream (READ on it, and on the topic "+group.OffsetsTopic+"): offsets are still written there, "+
 			"but nobody can see there that these sidecars exist, so --auto-recover does nothing, and sidecars that were given up and come back do not notice", "group", id)
 	case id == m.OwnGroup():
 		m.logger.Warn("the upstream does not accept the sidecars' own group: offsets are still written there, but nobody can see there that these sidecars exist, "+

@@ -100,14 +100,13 @@ func (t *takeovers) isPrivate(now time.Time, id string) bool { return now.Before
 
 // ServesWithout says whether a group is served without its offsets at the upstream, after the error with which they were read.
 func (m *Mirror) ServesWithout(now time.Time, s *group.State, id string, own bool, err error) bool {
-	exists, givenBack := s.Exists(id)
 	switch t := &m.takeovers; {
 	case err == nil:
 		return false
 	case errors.Is(err, ErrNoRight):
 		t.private[id] = now.Add(PrivateFor)
 		delete(t.unstable, id) // nobody will report how that ends
-	case own || !exists || givenBack || t.ahead[id] || errors.Is(err, ErrOccupied) || errors.As(err, new(OtherTypeError)):
+	case own || !s.KnowsBest(id) || t.ahead[id] || errors.Is(err, ErrOccupied) || errors.As(err, new(OtherTypeError)):
 		return false
 	default: // the upstream is silent, and has nothing newer
 		t.private[id] = now.Add(UnheardFor)

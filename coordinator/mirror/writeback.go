@@ -227,7 +227,7 @@ func (t *activation) own(ctx context.Context, id string) ([]group.ImportedOffset
 	if err != nil {
 		return nil, err
 	}
-	return OffsetsOf(response.(*kmsg.OffsetFetchResponse))
+	return t.shared(id, response)
 }
 
 // ask sends a request to our own coordinator.

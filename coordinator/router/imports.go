@@ -65,7 +65,7 @@ func (rt *Router) Imports(r *line.Request, behind []*line.Request) bool {
 	rt.importing++
 	goOn, id := rt.lines.Await(r, behind), ids[0]
 	patience := rt.timeout
-	if exists, givenBack := rt.state().Exists(id); exists && !givenBack && !r.Own {
+	if rt.state().KnowsBest(id) && !r.Own {
 		patience = min(patience, knownWithin)
 	}
 	rt.mirror.Read(rt.state(), id, r.Body, patience, func(found mirror.Committed, err error) {

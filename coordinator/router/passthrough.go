@@ -71,33 +71,36 @@ func (rt *Router) relay(r *line.Request, behind []*line.Request, id string, chan
 	if api.Is(r.Body).Waits {
 		timeout = relayJoins
 	}
-	var response kmsg.Response
-	var err error
+	response, err := r.Body.ResponseKind(), error(nil)
+	own, rest := rt.state().SplitOwn(r.Body, rt.topics)
 	rt.lines.Aside(r, behind, func(ctx context.Context) {
+		if rest == nil {
+			return
+		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		response, err = rt.askThere(ctx, term, r, id)
+		response, err = rt.askThere(ctx, term, r.Client.ID, id, rest)
 		if err == nil {
 			change(response)
 		}
 		if joined, ok := response.(*kmsg.JoinGroupResponse); ok && (joined.ErrorCode == 0 || joined.ErrorCode == kerr.InconsistentGroupProtocol.Code) {
 			err = rt.mirror.Joined(ctx, id, joined.ErrorCode)
 		}
-	}, func(queue []*line.Request) { rt.handleRelayed(queue, id, response, err) })
+	}, func(queue []*line.Request) { rt.handleRelayed(queue, id, own, response, err) })
 }
 
 // askThere lets the upstream's coordinator answer a request while only this sidecar can be active. Changes of offsets must not
 // arrive late: another sidecar may have answered the client meanwhile, and it may be in its next transaction.
-func (rt *Router) askThere(ctx context.Context, term uint64, r *line.Request, id string) (kmsg.Response, error) {
+func (rt *Router) askThere(ctx context.Context, term uint64, clientID, id string, req kmsg.Request) (kmsg.Response, error) {
 	for moved := false; ; {
 		var by time.Time
-		if api.Is(r.Body).Offsets {
+		if api.Is(req).Offsets {
 			var err error
 			if by, err = rt.loop.LeadsUntil(ctx, term); err != nil {
 				return nil, err
 			}
 		}
-		response, err := rt.upstream.Relay(ctx, r.Client.ID, id, r.Body, by)
+		response, err := rt.upstream.Relay(ctx, clientID, id, req, by)
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() == nil: // the process was paused
 		case err == nil && !moved && api.HasError(response, kerr.NotCoordinator.Code):
@@ -109,8 +112,9 @@ func (rt *Router) askThere(ctx context.Context, term uint64, r *line.Request, id
 	}
 }
 
-// handleRelayed answers the first of the queue as the upstream did, once it is certain that this sidecar was allowed to ask.
-func (rt *Router) handleRelayed(queue []*line.Request, id string, response kmsg.Response, err error) {
+// handleRelayed answers the first of the queue as the upstream did, once it is certain that this sidecar was allowed to ask. Own is
+// its part for the sidecars' own topic, or nil.
+func (rt *Router) handleRelayed(queue []*line.Request, id string, own kmsg.Request, response kmsg.Response, err error) {
 	rt.relayed--
 	r, now := queue[0], time.Now()
 	joined, _ := response.(*kmsg.JoinGroupResponse)
@@ -135,6 +139,10 @@ func (rt *Router) handleRelayed(queue []*line.Request, id string, response kmsg.
 			break
 		}
 		rt.refusedThere(r, response)
+		if rt.state().HideOwn(response); own != nil {
+			rt.addOwn(r, own, response)
+			break
+		}
 		_, beat := r.Body.(*kmsg.HeartbeatRequest)
 		rt.loop.Confirm(now, r, group.Reply{Response: response, Fence: !api.Is(r.Body).Offsets, Recent: beat})
 	}
@@ -147,4 +155,18 @@ func (rt *Router) refusedThere(r *line.Request, response kmsg.Response) {
 		refusal.Why = "your Kafka, where the group is at home, says: " + refusal.Why
 		rt.loop.Refused(refusal)
 	}
+}
+
+// addOwn executes the part of a relayed request that is for the sidecars' own topic, and answers the whole.
+func (rt *Router) addOwn(r *line.Request, own kmsg.Request, relayed kmsg.Response) {
+	if code := group.Fences(relayed); code != 0 {
+		rt.loop.Fail(r, code)
+		return
+	}
+	rt.loop.Step(&line.Request{Body: own, Client: r.Client, Term: r.Term, Done: func(response kmsg.Response, err error) {
+		if err == nil {
+			response = group.JoinOwn(relayed, response)
+		}
+		r.Done(response, err)
+	}})
 }

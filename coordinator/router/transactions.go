@@ -30,6 +30,10 @@ func (rt *Router) commitInTransaction(r *line.Request, behind []*line.Request) {
 	case id == "":
 		rt.loop.Fail(r, kerr.InvalidGroupID.Code)
 		rt.loop.Resume(behind)
+	case rt.state().TransactsOwn(req, rt.topics):
+		rt.refuseTransaction(id, r.Client, noTransactions, errOwnTopic)
+		rt.loop.Fail(r, noTransactions)
+		rt.loop.Resume(behind)
 	case home == group.Here && rt.mirror.Immovable(id) != nil:
 		rt.refuseTransaction(id, r.Client, noTransactions, rt.mirror.Immovable(id))
 		rt.loop.Fail(r, noTransactions)
@@ -121,6 +125,8 @@ func (rt *Router) abort(r *line.Request, behind []*line.Request, req *kmsg.TxnOf
 
 // noTransactions is the error that ends a producer: it would retry others, or abort over and over.
 var noTransactions = kerr.UnsupportedForMessageFormat.Code
+
+var errOwnTopic = errors.New("some are of " + group.OffsetsTopic + ", which is the sidecars' own log and unknown to your Kafka; commit those outside the transaction")
 
 // refuseTransaction notes that a producer cannot commit a group's offsets. The way out may follow a semicolon.
 func (rt *Router) refuseTransaction(id string, by group.Client, code int16, why error) {

@@ -190,7 +190,7 @@ func (s *Sidecar) ends(ctx context.Context, req *kmsg.ListOffsetsRequest) map[st
 	ctx, cancel := context.WithTimeout(ctx, askEndsFor)
 	defer cancel()
 	ends := map[string]int64{}
-	response, _ := s.upstream.Request(ctx, req) // an error may be one broker's, or that of a topic that is gone
+	response, _ := s.kafka.Request(ctx, req) // an error may be one broker's, or that of a topic that is gone
 	if listed, _ := response.(*kmsg.ListOffsetsResponse); listed != nil {
 		for _, t := range listed.Topics {
 			for _, p := range t.Partitions {

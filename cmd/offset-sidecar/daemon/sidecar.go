@@ -17,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -55,6 +56,8 @@ type Sidecar struct {
 	coordinator *coordinator.Coordinator
 	mirror      *mirror.Mirror // nil: what groups have at the upstream is nothing to us
 	upstream    *upstream.Client
+	topic       *topic.Topic   // nil: clients see the upstream's __consumer_offsets
+	kafka       topic.Upstream // the upstream with that topic
 	proxy       *proxy.Proxy
 	health      net.Listener
 	pages       net.Listener
@@ -81,7 +84,7 @@ type Sidecar struct {
 // Open starts a sidecar. When it returns the client listener is bound; the coordinator may not be active yet.
 func Open(config *settings.Config, logger *slog.Logger) (*Sidecar, error) {
 	s := &Sidecar{config: config, logger: logger, metrics: new(tracing.Metrics), opened: time.Now(), serving: make(chan struct{}), closing: make(chan struct{}), inherits: make(chan inheritance, 1), asked: make(chan struct{}, 1)}
-	for _, open := range []func() error{s.openTelemetry, s.bindAdmin, s.bindOwn, s.openUpstream, s.openStore, s.openCoordinator, s.openProxy, s.openLag, s.openAdmin, s.openOwn} {
+	for _, open := range []func() error{s.openTelemetry, s.bindAdmin, s.bindOwn, s.openUpstream, s.openStore, s.openTopic, s.openCoordinator, s.openProxy, s.openLag, s.openAdmin, s.openOwn} {
 		if err := open(); err != nil {
 			return nil, errors.Join(err, s.closeAll())
 		}
@@ -179,8 +182,8 @@ func (s *Sidecar) openCoordinator() error {
 	config := s.config.Coordinator
 	config.ElectionTimeout, config.Tracer = s.config.Replicate.RaftTimeout, s.tracer
 	config.Memory = s.config.Memory
-	s.coordinator = coordinator.New(config, s.node, s.upstream, s.logger, s.metrics)
-	s.coordinator.RelayTo(s.upstream)
+	s.coordinator = coordinator.New(config, s.node, s.kafka, s.logger, s.metrics)
+	s.coordinator.RelayTo(s.kafka)
 	if s.config.Mirror.Modes.Any() || s.config.Mirror.Transactions {
 		mirror := s.config.Mirror
 		mirror.Cluster, mirror.Peers = s.config.Cluster, len(s.config.Peers.Join) > 0
@@ -198,7 +201,7 @@ func (s *Sidecar) openCoordinator() error {
 		}
 		mirror.Superseded = s.superseded
 		mirror.Until = func() time.Time { return time.Unix(0, s.endsBy.Load()) }
-		s.mirror = coordinator.NewMirror(s.coordinator, mirror, s.upstream)
+		s.mirror = coordinator.NewMirror(s.coordinator, mirror, s.kafka)
 	}
 	s.start(s.runCoordinator)
 	s.start(func(ctx context.Context) { // for the proxy, whose listeners follow the brokers, and for what the mirror writes at the end
@@ -262,7 +265,7 @@ func (s *Sidecar) openProxy() error {
 		login = nil // and clients that log in by themselves go over the connections that there are
 	}
 	s.proxy = proxy.New(proxy.Config{
-		Node: s.node.ID(), Host: host,
+		Node: s.node.ID(), Host: host, Topic: s.topic,
 		Listen: c.Listen, AdvertiseHost: c.AdvertiseHost, Upstream: s.config.Upstream.Seeds,
 		Dial: security.Dialer(new(net.Dialer).DialContext), Authenticate: login,
 		MaxFrame: int32(c.MaxFrame), MaxGroupFrame: maxGroupFrame,
@@ -287,8 +290,8 @@ func (s *Sidecar) openProxy() error {
 func (s *Sidecar) openLag() error {
 	config := s.config.Lag
 	config.Node = s.proxy.Node
-	config.Tails, config.Verdicts = s.upstream.Tails, tracing.NeedsVerdicts(s.config.Families)
-	s.start(coordinator.NewLag(s.coordinator, config, s.upstream).Run)
+	config.Tails, config.Verdicts = s.kafka.Tails, tracing.NeedsVerdicts(s.config.Families)
+	s.start(coordinator.NewLag(s.coordinator, config, s.kafka).Run)
 	return nil
 }
 

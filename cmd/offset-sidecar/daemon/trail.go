@@ -22,7 +22,7 @@ func (s *Sidecar) trail(ctx context.Context, id string, since, until time.Time, 
 	now := &coordinator.Report{}
 	_ = s.askReport(ctx, coordinator.ReportConfig, id, now) // it says more than the logs' ends do, but those are enough
 	trail := past.TrailBetween(since, until, step, now.Offsets)
-	trail.FindLag(ctx, s.upstream)
+	trail.FindLag(ctx, s.kafka)
 	trail.Undo = undoCommand(id, s.Addr(), addrOf(s.pages))
 	return trail, nil
 }

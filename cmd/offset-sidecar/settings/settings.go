@@ -225,6 +225,15 @@ var All = []Setting{
 	{Name: "mirror-every", Value: "5s", Arg: "TIME", not: []string{"dev"},
 		Usage: "how long committed offsets may take to reach your Kafka",
 		set:   func(c *Config, v string) error { return Duration(&c.Mirror.Every, v, 10*time.Millisecond, time.Hour) }},
+	{Name: "offsets-topic", Value: "sidecar", Arg: "sidecar|upstream",
+		Usage: "whose __consumer_offsets clients see: the sidecars' own log, or your Kafka's topic; set the same on all",
+		set: func(c *Config, v string) error {
+			c.Coordinator.Group.OwnTopic = v == "sidecar"
+			return OneOf(v, "sidecar", "upstream")
+		}},
+	{Name: "start", List: true, Arg: "GROUP/TOPIC=POSITION[,…]",
+		Usage: "where a group begins in partitions without an offset: earliest, latest, an offset, a time, or -2h. GROUP and TOPIC may have * and ?; without a rule the client decides; set the same on all",
+		set:   func(c *Config, v string) error { return startRules(&c.Coordinator.Starts, v) }},
 	{Name: "commit-timeout", Value: "5s", Arg: "TIME",
 		Usage: "how long a commit may take to be on disk before the client is told to retry",
 		set: func(c *Config, v string) error {

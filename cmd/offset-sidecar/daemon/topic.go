@@ -1,0 +1,27 @@
+package daemon
+
+import (
+	"context"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// openTopic shows the log as __consumer_offsets, unless clients are to see the upstream's.
+func (s *Sidecar) openTopic() error {
+	if s.kafka = s.upstream; s.config.Coordinator.Group.OwnTopic {
+		s.topic = topic.New(s.node, activeSidecar{s}, s.logger, s.metrics)
+		s.kafka = s.topic.Before(s.upstream)
+	}
+	return nil
+}
+
+// activeSidecar is the topic's way to the coordinator and the proxy. They are opened after it, and before anybody asks it.
+type activeSidecar struct{ *Sidecar }
+
+func (s activeSidecar) IsHere() bool   { return s.coordinator.Status().Active }
+func (s activeSidecar) Barrier() error { return s.coordinator.Barrier() }
+
+func (s activeSidecar) Ask(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	return s.proxy.AskOther(ctx, req)
+}

@@ -1,0 +1,52 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+func TestGroupsWithoutOffsetsBeginWhereARuleSays(t *testing.T) {
+	kafka, now := lab.Kafka(t, "", devkafka.DataLimit), time.Now()
+	if err := kafka.Cluster.CreateTopic("t", 1, nil); err != nil {
+		t.Fatal(err)
+	}
+	producer := lab.Client(t, kafka.Addrs()[0])
+	for i := range 10 { // one each hour, the last an hour ago
+		if err := producer.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: fmt.Append(nil, i), Timestamp: now.Add(time.Duration(i-10) * time.Hour)}).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	lab.CommitAndFetch(t, kafka.Addrs()[0], "four-before", "t", 2)
+	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "mirror,four-there=passthrough", "--start", "four*/t=4,other/u=4,a/b/?=-2h30m",
+		"--start", "date/*="+now.Add(-270*time.Minute).Format(time.RFC3339), "--start", "first/t=earliest,last/t=latest,quiet/t=-1m")
+	for group, want := range map[string]string{"four": "4", "four-there": "4", "four-before": "2", "other": "0", "a/b": "8", "date": "6"} {
+		if got := lab.Consume(t, s.Addr(), "t", group, 1); got[0] != want {
+			t.Errorf("%s begins at %s, want %s", group, got[0], want)
+		}
+	}
+	if got := lab.Consume(t, s.Addr(), "t", "four", 1); got[0] != "5" {
+		t.Errorf("after its commit the group goes on at %s", got[0])
+	}
+	for group, want := range map[string]string{"first": "t 0", "last": "t 10", "quiet": "t 10"} {
+		member := lab.Client(t, s.Addr(), kgo.ConsumerGroup(group), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
+		lab.Eventually(t, group+" keeps "+want, func() bool { return positions(t, s.Addr(), group) == want })
+		member.Close()
+	}
+}
+
+func TestAWrongStartRuleIsNamed(t *testing.T) {
+	for rule, want := range map[string]string{
+		"g=earliest": "GROUP/TOPIC=POSITION", "g/t": "GROUP/TOPIC=POSITION", "g/t=soon": `"soon" is no time`, "g/t=-5": "an offset or a time",
+		"g/t=2999-01-01": "has yet to come", "*/*=latest,g/t=3": "leaves nothing to it",
+	} {
+		if code, _, stderr := call(t, nil, "config", "print", "--upstream", "k:9092", "--start", rule); code != 2 || !strings.Contains(stderr, "--start") || !strings.Contains(stderr, want) {
+			t.Errorf("%s: status %d, %s", rule, code, stderr)
+		}
+	}
+}

@@ -1,0 +1,203 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+)
+
+// kafkaWithOffsets has a __consumer_offsets of one partition, and ten records in the topic t.
+func kafkaWithOffsets(t *testing.T) *devkafka.Kafka {
+	t.Helper()
+	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	for _, name := range []string{topic.Name, "t"} {
+		if err := kafka.Cluster.CreateTopic(name, 1, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	lab.Produce(t, kafka.Addrs()[0], "t", 0, 10)
+	return kafka
+}
+
+// told puts a record into words.
+func told(r *kgo.Record) string {
+	var key kmsg.OffsetCommitKey
+	var group kmsg.GroupMetadataKey
+	var value kmsg.OffsetCommitValue
+	switch {
+	case r.Topic != topic.Name:
+		return r.Topic + " " + string(r.Value)
+	case r.Key[1] == 2 && group.ReadFrom(r.Key) == nil:
+		return fmt.Sprintf("group %s, deleted %v", group.Group, r.Value == nil)
+	case key.ReadFrom(r.Key) == nil && r.Value == nil:
+		return key.Group + " deletes " + key.Topic
+	case value.ReadFrom(r.Value) == nil:
+		return fmt.Sprintf("%s commits %s at %d", key.Group, key.Topic, value.Offset)
+	}
+	return "unreadable"
+}
+
+// reads polls until all of these records have come, and gives the places and times of all that came.
+func reads(t *testing.T, reader *kgo.Client, want ...string) (places []string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	for len(want) > 0 {
+		fetches := reader.PollFetches(ctx)
+		if err := fetches.Err(); err != nil {
+			t.Fatalf("waiting for %q: %v", want, err)
+		}
+		fetches.EachRecord(func(r *kgo.Record) {
+			want = slices.DeleteFunc(want, func(w string) bool { return w == told(r) })
+			places = append(places, fmt.Sprintf("%d/%d at %d", r.Partition, r.Offset, r.Timestamp.UnixMilli()))
+		})
+	}
+	return places
+}
+
+func topicsAt(t *testing.T, addr string, names ...string) kadm.TopicDetails {
+	t.Helper()
+	client := lab.Client(t, addr)
+	defer client.Close()
+	all, err := kadm.NewClient(client).ListTopicsWithInternal(t.Context(), names...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+// positions gives all offsets of a group, by topic.
+func positions(t *testing.T, addr, group string) string {
+	t.Helper()
+	client := lab.Client(t, addr, kgo.MaxVersions(kversion.V3_0_0()))
+	defer client.Close()
+	all, _ := kadm.NewClient(client).FetchOffsets(t.Context(), group) // the embedded Kafka refuses unknown groups
+	var each []string
+	for _, o := range all.Sorted() {
+		each = append(each, fmt.Sprint(o.Topic, " ", o.At))
+	}
+	return strings.Join(each, ", ")
+}
+
+func TestOneConsumerReadsTheLogBesideOtherTopics(t *testing.T) {
+	kafka := kafkaWithOffsets(t)
+	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
+	for i, versions := range []*kversion.Versions{kversion.V0_11_0(), kversion.V2_4_0(), kversion.V2_8_0(), kversion.Stable()} {
+		group := fmt.Sprint("g", i)
+		reader := lab.Client(t, s.Addr(), kgo.MaxVersions(versions), kgo.ConsumeTopics("t"), kgo.FetchMaxWait(50*time.Millisecond), kgo.MetadataMinAge(10*time.Millisecond))
+		reads(t, reader, "t 9")
+		reader.AddConsumeTopics(topic.Name) // within the upstream's fetch session
+		lab.CommitAndFetch(t, s.Addr(), group, "t", 3)
+		reads(t, reader, group+" commits t at 3")
+		large := strings.Repeat(group, 100_000) // it is spliced
+		if err := lab.Client(t, s.Addr(), kgo.ProducerBatchCompression(kgo.NoCompression())).ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte(large)}).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := kadm.NewClient(lab.Client(t, s.Addr())).DeleteGroup(t.Context(), group); err != nil {
+			t.Fatal(err)
+		}
+		reads(t, reader, "t "+large, group+" deletes t", "group "+group+", deleted true")
+		reader.Close()
+	}
+}
+
+func TestASettingShowsTheUpstreamsTopic(t *testing.T) {
+	kafka := kafkaWithOffsets(t)
+	for whose, want := range map[string]int{"sidecar": 50, "upstream": 1} {
+		_, s := run(t, t.TempDir(), kafka.Addrs(), "--offsets-topic", whose, "--upstream-offsets", "off")
+		for _, names := range [][]string{nil, {topic.Name}, {"t", topic.Name}} {
+			if all := topicsAt(t, s.Addr(), names...); len(all[topic.Name].Partitions) != want || all.Has("t") == (len(names) == 1) {
+				t.Errorf("--offsets-topic %s, asked for %v: %v", whose, names, all)
+			}
+		}
+	}
+}
+
+// The reader's group is new, and no broker can be asked for its offsets.
+func TestTheLogIsReadWhileEveryBrokerIsDown(t *testing.T) {
+	kafka, dir := kafkaWithOffsets(t), t.TempDir()
+	i, s := run(t, dir, kafka.Addrs(), "--max-drain", "100ms")
+	lab.CommitAndFetch(t, s.Addr(), "g", "t", 3)
+	before, addrs := topicsAt(t, s.Addr()), kafka.Addrs()
+	kafka.Close()
+	i.stop(t)
+	_, s = run(t, dir, addrs, "--max-drain", "100ms")
+	if now := topicsAt(t, s.Addr()); now[topic.Name].ID != before[topic.Name].ID || now["t"].ID != before["t"].ID || len(now["t"].Partitions) != 1 {
+		t.Errorf("the topics are %v, and were %v", now, before)
+	}
+	reader := lab.Client(t, s.Addr(), kgo.ConsumerGroup("reader"), kgo.ConsumeTopics(topic.Name))
+	reads(t, reader, "g commits t at 3", "group reader, deleted false")
+	lab.CommitAndFetch(t, s.Addr(), "g", "t", 4)
+	reads(t, reader, "g commits t at 4")
+	if err := reader.CommitUncommittedOffsets(t.Context()); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestEverySidecarShowsTheSameLog(t *testing.T) {
+	kafka := kafkaWithOffsets(t)
+	_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "log", "--upstream-offsets", "off")
+	all := []*daemon.Sidecar{first}
+	for _, kind := range []string{"--data-dir=" + t.TempDir(), "--role=client"} {
+		s := start(t, nil, ephemeral("run", kind, "--upstream", kafka.Addrs()[0], "--cluster", "log", "--upstream-offsets", "off", "--join", first.Status().Gossip, "--max-drain", "100ms")...).sidecar(t)
+		lab.CommitAndFetch(t, s.Addr(), "my-group", "t", int64(len(all)))
+		all = append(all, s)
+	}
+	if _, err := kadm.NewClient(lab.Client(t, first.Addr())).DeleteGroup(t.Context(), "my-group"); err != nil {
+		t.Fatal(err)
+	}
+	var want []string
+	for i, s := range all {
+		got := reads(t, lab.Client(t, s.Addr(), kgo.ConsumeTopics(topic.Name)), "group my-group, deleted true")
+		if got = append(got, topicsAt(t, s.Addr())[topic.Name].ID.String()); i == 0 {
+			want = got
+		}
+		if len(got) != 5 || !strings.HasPrefix(got[0], "12/0 ") || !slices.Equal(got, want) {
+			t.Errorf("sidecar %d shows %v, the first %v", i, got, want)
+		}
+	}
+}
+
+func TestOffsetsInTheLogStayWithTheSidecars(t *testing.T) {
+	for _, mode := range []string{"mirror", "passthrough"} {
+		t.Run(mode, func(t *testing.T) {
+			kafka := kafkaWithOffsets(t)
+			there := kafka.Addrs()[0]
+			lab.CommitAndFetch(t, there, "g", topic.Name, 777)
+			_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", mode, "--mirror-every", "10ms")
+			has := func(addr, want string) {
+				t.Helper()
+				lab.Eventually(t, want, func() bool { return positions(t, addr, "g") == want })
+			}
+			lab.CommitAndFetch(t, s.Addr(), "g", "t", 1)
+			has(s.Addr(), "t 1")
+			lab.CommitAndFetch(t, s.Addr(), "g", topic.Name, 4)
+			for i, verb := range map[string][]string{"mirror": {"handover", "adopt"}, "passthrough": {"adopt", "handover"}}[mode] {
+				both := kadm.Offsets{}
+				both.AddOffset("t", 0, int64(2+i), -1)
+				both.AddOffset(topic.Name, 0, int64(5+i), -1)
+				if err := kadm.NewClient(lab.Client(t, s.Addr())).CommitAllOffsets(t.Context(), "g", both); err != nil {
+					t.Fatal(err)
+				}
+				has(there, fmt.Sprintf("__consumer_offsets 777, t %d", 2+i))
+				if code, out, errs := call(t, nil, verb, "g", "--execute", "--bootstrap", s.Addr()); code != 0 {
+					t.Fatalf("%s: %d %s %s", verb, code, out, errs)
+				}
+				has(s.Addr(), fmt.Sprintf("__consumer_offsets %d, t %d", 5+i, 2+i))
+				has(there, fmt.Sprintf("__consumer_offsets 777, t %d", 2+i))
+			}
+		})
+	}
+}

@@ -1,0 +1,169 @@
+package group
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// With Config.OwnTopic, OffsetsTopic is another log here than at the upstream. Offsets in it are kept here, wherever their group is
+// at home, and a group that reads nothing else needs no upstream.
+
+func (s *State) isOwn(topic string) bool { return s.cfg.OwnTopic && topic == OffsetsTopic }
+
+// namesOwn is isOwn for a topic in a request, which has a name or an id.
+func (s *State) namesOwn(name string, id [16]byte, topics Topics) bool {
+	if name == "" && s.cfg.OwnTopic {
+		name, _ = topics.TopicName(id)
+	}
+	return s.isOwn(name)
+}
+
+// OnlyOwnTopic says that a request is about the own topic, and no other.
+func (s *State) OnlyOwnTopic(req kmsg.Request, topics Topics) bool {
+	fetch, _ := req.(*kmsg.OffsetFetchRequest)
+	own, others := 0, len(wholes(fetch))
+	count := func(t api.Topic) {
+		if s.namesOwn(t.Name, t.ID, topics) {
+			own++
+		} else {
+			others++
+		}
+	}
+	api.EachTopic(req, count)
+	for _, name := range TopicsOf(req, topics) {
+		count(api.Topic{Name: name})
+	}
+	return own > 0 && others == 0
+}
+
+// TransactsOwn says that a transaction is to commit offsets of the own topic.
+func (s *State) TransactsOwn(req *kmsg.TxnOffsetCommitRequest, topics Topics) bool {
+	return slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return s.namesOwn(t.Topic, t.TopicID, topics) })
+}
+
+// commitsToOthers says whether the group has offsets in a topic of the upstream.
+func (s *State) commitsToOthers(g *group) bool {
+	return g.offsets.len() > 1 || !g.offsets.empty() && !s.isOwn(g.offsets.head[0].name())
+}
+
+// keepsOnlyOwn says that a group has left nothing here but offsets in the own topic, as one at home at the upstream may.
+func (s *State) keepsOnlyOwn(g *group) bool {
+	return s.cfg.OwnTopic && g.records == nil && !s.commitsToOthers(g)
+}
+
+// KnowsBest says that the upstream has no newer offsets of a group, as far as is known here. Readers of the own topic make a group
+// exist for which the upstream was never asked.
+func (s *State) KnowsBest(id string) bool {
+	g := s.groups[id]
+	return g != nil && g.exists() && !s.isTheirs(g) && (!s.cfg.OwnTopic || g.imported != nil || s.commitsToOthers(g))
+}
+
+// SplitOwn divides a request for one group, which the upstream is to answer, into the part for the own topic and the rest. Either
+// may be nil. The own part names no member, as the members are at the upstream.
+func (s *State) SplitOwn(req kmsg.Request, topics Topics) (own, rest kmsg.Request) {
+	switch req := req.(type) {
+	case *kmsg.OffsetCommitRequest:
+		here, there := *req, *req
+		here.MemberID, here.InstanceID, here.Generation = "", nil, -1
+		here.Topics, there.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetCommitRequestTopic) bool { return s.namesOwn(t.Topic, t.TopicID, topics) })
+		return parts(req, &here, &there, len(here.Topics), len(there.Topics))
+	case *kmsg.OffsetDeleteRequest:
+		here, there := *req, *req
+		here.Topics, there.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetDeleteRequestTopic) bool { return s.isOwn(t.Topic) })
+		return parts(req, &here, &there, len(here.Topics), len(there.Topics))
+	case *kmsg.OffsetFetchRequest:
+		return s.splitFetch(req, topics)
+	}
+	return nil, req
+}
+
+func (s *State) splitFetch(req *kmsg.OffsetFetchRequest, topics Topics) (own, rest kmsg.Request) {
+	here, there := *req, *req
+	switch whole := wholes(req); {
+	case len(whole) > 0:
+		return s.fetchOfOwn(req.Version, whole[0], topics), req
+	case req.Version < 8:
+		here.Topics, there.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetFetchRequestTopic) bool { return s.isOwn(t.Topic) })
+		return parts(req, &here, &there, len(here.Topics), len(there.Topics))
+	case len(req.Groups) != 1:
+		return nil, req
+	}
+	here.Groups, there.Groups = []kmsg.OffsetFetchRequestGroup{{Group: req.Groups[0].Group, MemberEpoch: -1}}, slices.Clone(req.Groups)
+	ours, theirs := api.Partition(req.Groups[0].Topics, func(t *kmsg.OffsetFetchRequestGroupTopic) bool { return s.namesOwn(t.Topic, t.TopicID, topics) })
+	here.Groups[0].Topics, there.Groups[0].Topics = ours, theirs
+	return parts(req, &here, &there, len(ours), len(theirs))
+}
+
+// fetchOfOwn asks for the offsets that a group has in the own topic; nil if it has none.
+func (s *State) fetchOfOwn(version int16, id string, topics Topics) kmsg.Request {
+	if !s.cfg.OwnTopic || !s.CommitsTo(id, OffsetsTopic) {
+		return nil
+	}
+	t := kmsg.OffsetFetchRequestGroupTopic{Topic: OffsetsTopic}
+	t.TopicID, _, _ = topics.Topic(OffsetsTopic)
+	for p := range s.groups[id].topic(OffsetsTopic).list.all() {
+		t.Partitions = append(t.Partitions, p.partition)
+	}
+	if version < 8 {
+		return &kmsg.OffsetFetchRequest{Version: version, Group: id, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: t.Topic, Partitions: t.Partitions}}}
+	}
+	return &kmsg.OffsetFetchRequest{Version: version, Groups: []kmsg.OffsetFetchRequestGroup{{Group: id, MemberEpoch: -1, Topics: []kmsg.OffsetFetchRequestGroupTopic{t}}}}
+}
+
+// parts leaves out a part without topics.
+func parts(whole, here, there kmsg.Request, ours, theirs int) (own, rest kmsg.Request) {
+	switch {
+	case ours == 0:
+		return nil, whole
+	case theirs == 0:
+		return here, nil
+	}
+	return here, there
+}
+
+// HideOwn removes from the upstream's answer the offsets in its topic of the same name.
+func (s *State) HideOwn(relayed kmsg.Response) {
+	if r, ok := relayed.(*kmsg.OffsetFetchResponse); ok {
+		r.Topics = slices.DeleteFunc(r.Topics, func(t kmsg.OffsetFetchResponseTopic) bool { return s.isOwn(t.Topic) })
+		for i := range r.Groups {
+			r.Groups[i].Topics = slices.DeleteFunc(r.Groups[i].Topics, func(t kmsg.OffsetFetchResponseGroupTopic) bool { return s.isOwn(t.Topic) })
+		}
+	}
+}
+
+// Fences gives the error by which the upstream says that a client is no current member, or 0. It holds for the own part, too.
+func Fences(relayed kmsg.Response) int16 {
+	for _, fenced := range []*kerr.Error{kerr.UnknownMemberID, kerr.IllegalGeneration, kerr.FencedInstanceID, kerr.RebalanceInProgress} {
+		if api.HasError(relayed, fenced.Code) {
+			return fenced.Code
+		}
+	}
+	return 0
+}
+
+// JoinOwn puts the answers to the parts of SplitOwn together.
+func JoinOwn(relayed, own kmsg.Response) kmsg.Response {
+	switch whole := relayed.(type) {
+	case *kmsg.OffsetCommitResponse:
+		whole.Topics = append(whole.Topics, own.(*kmsg.OffsetCommitResponse).Topics...)
+	case *kmsg.OffsetDeleteResponse:
+		part := own.(*kmsg.OffsetDeleteResponse)
+		whole.Topics, whole.ErrorCode = append(whole.Topics, part.Topics...), cmp.Or(whole.ErrorCode, part.ErrorCode)
+	case *kmsg.OffsetFetchResponse:
+		part := own.(*kmsg.OffsetFetchResponse)
+		switch {
+		case api.FirstError(whole) != 0:
+		case api.FirstError(part) != 0, whole.Version >= 8 && len(whole.Groups) == 0:
+			return part
+		case whole.Version >= 8:
+			whole.Groups[0].Topics = append(whole.Groups[0].Topics, part.Groups[0].Topics...)
+		default:
+			whole.Topics = append(whole.Topics, part.Topics...)
+		}
+	}
+	return relayed
+}

@@ -1,0 +1,44 @@
+package group
+
+import "encoding/binary"
+
+// OffsetsTopic is Kafka's name of the log of groups and offsets.
+const OffsetsTopic = "__consumer_offsets"
+
+// AppendPublic appends a record's value as readers of OffsetsTopic get it, and gives the time in it (Unix ms, -1: none). Offsets
+// are shown in version 3, or 1 with an expiry: version 4 has our own tags, and Burrow misreads it.
+func AppendPublic(dst, key, value []byte) (_ []byte, made int64) {
+	if k := (reader{b: key}); k.int16() == keyGroup {
+		return append(dst, value...), stateTime(value)
+	}
+	c, ok := decodeOffset(value)
+	if !ok {
+		return append(dst, value...), -1
+	}
+	be, expires := binary.BigEndian, c.expires != -1
+	if expires {
+		dst = be.AppendUint64(be.AppendUint16(dst, 1), uint64(c.offset))
+	} else {
+		dst = be.AppendUint32(be.AppendUint64(be.AppendUint16(dst, 3), uint64(c.offset)), uint32(c.leaderEpoch))
+	}
+	metadata := c.metadata[:min(len(c.metadata), maxString)]
+	dst = append(be.AppendUint16(dst, uint16(len(metadata))), metadata...)
+	if dst = be.AppendUint64(dst, uint64(c.committed)); expires {
+		dst = be.AppendUint64(dst, uint64(c.expires))
+	}
+	return dst, c.committed
+}
+
+// stateTime reads the state timestamp of a GroupMetadataValue.
+func stateTime(value []byte) int64 {
+	r := reader{b: value}
+	version := r.int16()
+	r.short() // protocol type
+	r.int32() // generation
+	r.short() // protocol
+	r.short() // leader
+	if since := r.int64(); !r.bad && version == groupVersion {
+		return since
+	}
+	return -1
+}

@@ -1,0 +1,26 @@
+package group
+
+import "time"
+
+// Start is where a group is to begin in a partition.
+type Start struct {
+	Group, Topic string
+	Partition    int32
+	Offset       *int64
+}
+
+// Start commits positions where the groups have no offset. Elsewhere it sets Offset to the committed one.
+func (s *State) Start(now time.Time, starts []Start, topics Topics) Effects {
+	s.begin(now)
+	for _, at := range starts {
+		key := appendOffsetKey(nil, at.Group, at.Topic, at.Partition)
+		id, _, _ := topics.Topic(at.Topic)
+		if c, ok := decodeOffset(s.Record(key)); ok && c.offset >= 0 && !c.hidden(id, id) {
+			*at.Offset = c.offset
+			continue
+		}
+		c := committedOffset{offset: *at.Offset, leaderEpoch: -1, committed: now.UnixMilli(), confirmed: now.UnixMilli(), expires: -1, topicID: id}
+		s.put(s.partitionOf(at.Group), key, c.encode())
+	}
+	return s.finish()
+}

@@ -1,0 +1,57 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Timestamps that ask ListOffsets for the ends of a log.
+const (
+	Latest   = -1
+	Earliest = -2
+)
+
+// Its isolation levels.
+const readUncommitted, readCommitted = 0, 1
+
+// listOffsets asks for the offset at a timestamp in each partition. It leaves out those without an answer, and gives the first error.
+func listOffsets(ctx context.Context, upstream Upstream, when map[topicPartition]int64, isolation int8) (map[topicPartition]int64, error) {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.ReplicaID, req.IsolationLevel = -1, isolation
+	for _, p := range slices.SortedFunc(maps.Keys(when), func(a, b topicPartition) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	}) {
+		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != p.Topic {
+			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: p.Topic})
+		}
+		one := kmsg.NewListOffsetsRequestTopicPartition()
+		one.Partition, one.Timestamp = p.Partition, when[p]
+		t := &req.Topics[len(req.Topics)-1]
+		t.Partitions = append(t.Partitions, one)
+	}
+	if len(req.Topics) == 0 {
+		return nil, nil
+	}
+	response, err := upstream.Request(ctx, req) // some brokers may have answered, and others not
+	listed, ok := response.(*kmsg.ListOffsetsResponse)
+	if !ok || listed == nil {
+		return nil, err
+	}
+	found := map[topicPartition]int64{}
+	for _, t := range listed.Topics {
+		for _, p := range t.Partitions {
+			if refused := kerr.ErrorForCode(p.ErrorCode); refused != nil {
+				err = cmp.Or(err, fmt.Errorf("%s-%d: %w", t.Topic, p.Partition, refused))
+				continue
+			}
+			found[topicPartition{t.Topic, p.Partition}] = p.Offset
+		}
+	}
+	return found, err
+}

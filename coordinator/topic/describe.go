@@ -1,0 +1,193 @@
+package topic
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+const (
+	// allowed are the operations that every client may do with the topic.
+	allowed = 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDescribeConfigs
+	// pageAtMost is Kafka's max.request.partition.size.limit.
+	pageAtMost = 2000
+)
+
+// ListsAll says that a request asks for all topics.
+func ListsAll(req *kmsg.MetadataRequest) bool {
+	return req.Topics == nil || req.Version == 0 && len(req.Topics) == 0
+}
+
+// splitMetadata always leaves a request to the upstream, which names the brokers.
+func splitMetadata(ours, theirs *kmsg.MetadataRequest) (_, _ *kmsg.MetadataRequest) {
+	if theirs == nil {
+		theirs = new(*ours)
+		if ours.Version > 0 { // version 0 cannot ask for no topic
+			theirs.Topics = []kmsg.MetadataRequestTopic{}
+		}
+	}
+	return ours, theirs
+}
+
+// unavailable gives the topic's error while this sidecar knows no cluster, or no broker.
+func (a *asking) unavailable() int16 {
+	if a.ID() == [16]byte{} || a.leader(0) < 0 {
+		return kerr.LeaderNotAvailable.Code
+	}
+	return 0
+}
+
+func metadata(a *asking, req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+	t := kmsg.NewMetadataResponseTopic()
+	t.Topic, t.TopicID, t.IsInternal, t.ErrorCode = new(Name), a.ID(), true, a.unavailable()
+	if t.ErrorCode != 0 && ListsAll(req) {
+		return // some clients fail for one topic's error, though they do not need it
+	}
+	if req.IncludeTopicAuthorizedOperations {
+		t.AuthorizedOperations = allowed
+	}
+	for p := int32(0); t.ErrorCode == 0 && p < Partitions; p++ {
+		one := []int32{a.leader(p)}
+		t.Partitions = append(t.Partitions, kmsg.MetadataResponseTopicPartition{Partition: p, Leader: one[0], LeaderEpoch: leaderEpoch, Replicas: one, ISR: one})
+	}
+	resp.Topics = append(resp.Topics, t)
+}
+
+// splitPage handles the cursor of DescribeTopicPartitions (KIP-966). Kafka refuses one whose topic the request does not name.
+func splitPage(ours, theirs *kmsg.DescribeTopicPartitionsRequest) (_, _ *kmsg.DescribeTopicPartitionsRequest) {
+	if ours.Cursor == nil {
+		return ours, theirs
+	}
+	cursor := ours.Cursor
+	switch {
+	case cursor.Topic > Name || cursor.Partition < 0 || cursor.Topic < Name && theirs == nil:
+		return nil, nil // the page is behind this topic, or Kafka refuses it
+	case cursor.Topic < Name || theirs == nil:
+	case len(theirs.Topics) == 0:
+		theirs.Cursor = &kmsg.DescribeTopicPartitionsRequestCursor{Topic: Name + "-"} // the next name there can be
+	default:
+		theirs.Cursor = nil
+		theirs.Topics = slices.DeleteFunc(theirs.Topics, func(t kmsg.DescribeTopicPartitionsRequestTopic) bool { return t.Topic < Name })
+		if len(theirs.Topics) == 0 {
+			theirs = nil
+		}
+	}
+	return ours, theirs
+}
+
+func page(a *asking, req *kmsg.DescribeTopicPartitionsRequest, resp *kmsg.DescribeTopicPartitionsResponse) {
+	t := kmsg.DescribeTopicPartitionsResponseTopic{Topic: new(Name), TopicID: a.ID(), IsInternal: true, AuthorizedOperations: allowed, ErrorCode: a.unavailable()}
+	p := int32(0)
+	if req.Cursor != nil && req.Cursor.Topic == Name {
+		p = req.Cursor.Partition
+	}
+	for ; t.ErrorCode == 0 && p < Partitions; p++ {
+		one := []int32{a.leader(p)}
+		t.Partitions = append(t.Partitions, kmsg.DescribeTopicPartitionsResponseTopicPartition{
+			Partition: p, LeaderID: one[0], LeaderEpoch: leaderEpoch, Replicas: one, ISR: one, EligibleLeaderReplicas: []int32{}, LastKnownELR: []int32{},
+		})
+	}
+	resp.Topics = append(resp.Topics, t)
+	cutPage(req, resp)
+}
+
+// joinPages puts the topic at its place among the upstream's, if their page reaches it.
+func joinPages(req *kmsg.DescribeTopicPartitionsRequest, ours, theirs *kmsg.DescribeTopicPartitionsResponse) {
+	switch next := theirs.NextCursor; {
+	case next != nil && next.Topic < Name:
+		return
+	case ours.NextCursor != nil:
+		theirs.NextCursor = ours.NextCursor
+	case next != nil && next.Topic == Name: // within the upstream's own
+		theirs.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: Name + "-"}
+	}
+	theirs.Topics = append(slices.DeleteFunc(theirs.Topics, func(t kmsg.DescribeTopicPartitionsResponseTopic) bool {
+		return text(t.Topic) == Name || text(t.Topic) > Name && ours.NextCursor != nil
+	}), ours.Topics...)
+	slices.SortStableFunc(theirs.Topics, func(a, b kmsg.DescribeTopicPartitionsResponseTopic) int {
+		return strings.Compare(text(a.Topic), text(b.Topic))
+	})
+	cutPage(req, theirs)
+}
+
+// cutPage ends a page at the request's limit.
+func cutPage(req *kmsg.DescribeTopicPartitionsRequest, resp *kmsg.DescribeTopicPartitionsResponse) {
+	room := int(min(max(req.ResponsePartitionLimit, 1), pageAtMost))
+	for i := range resp.Topics {
+		t := &resp.Topics[i]
+		if len(t.Partitions) > room {
+			resp.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: text(t.Topic), Partition: t.Partitions[room].Partition}
+			t.Partitions, resp.Topics = t.Partitions[:room], resp.Topics[:i+min(room, 1)]
+			return
+		}
+		room -= len(t.Partitions)
+	}
+}
+
+// configs say in Kafka's words how the log is kept.
+var configs = []struct {
+	name, value string
+	of          kmsg.ConfigType
+}{
+	{"cleanup.policy", "compact", kmsg.ConfigTypeList},
+	{"compression.type", "uncompressed", kmsg.ConfigTypeString},
+	{"delete.retention.ms", "86400000", kmsg.ConfigTypeLong},
+	{"max.message.bytes", "1048588", kmsg.ConfigTypeInt},
+	{"message.timestamp.type", "CreateTime", kmsg.ConfigTypeString},
+	{"min.compaction.lag.ms", "0", kmsg.ConfigTypeLong},
+	{"min.insync.replicas", "1", kmsg.ConfigTypeInt},
+	{"retention.bytes", "-1", kmsg.ConfigTypeLong},
+	{"retention.ms", "-1", kmsg.ConfigTypeLong},
+}
+
+func describeConfigs(_ *asking, req *kmsg.DescribeConfigsRequest, resp *kmsg.DescribeConfigsResponse) {
+	for _, asked := range req.Resources {
+		r := kmsg.DescribeConfigsResponseResource{ResourceType: asked.ResourceType, ResourceName: Name}
+		for _, c := range configs {
+			if len(asked.ConfigNames) > 0 && !slices.Contains(asked.ConfigNames, c.name) {
+				continue
+			}
+			one := kmsg.DescribeConfigsResponseResourceConfig{Name: c.name, Value: &c.value, ReadOnly: true, Source: kmsg.ConfigSourceDynamicTopicConfig, ConfigType: c.of}
+			if req.IncludeSynonyms {
+				one.ConfigSynonyms = []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym{{Name: one.Name, Value: one.Value, Source: one.Source}}
+			}
+			r.Configs = append(r.Configs, one)
+		}
+		resp.Resources = append(resp.Resources, r)
+	}
+}
+
+// describeProducers has none to name: the log has no transactions.
+func describeProducers(_ *asking, req *kmsg.DescribeProducersRequest, resp *kmsg.DescribeProducersResponse) {
+	of := kmsg.DescribeProducersResponseTopic{Topic: Name}
+	for _, t := range req.Topics {
+		for _, p := range t.Partitions {
+			of.Partitions = append(of.Partitions, kmsg.DescribeProducersResponseTopicPartition{Partition: p, ErrorCode: check(p, leaderEpoch)})
+		}
+	}
+	resp.Topics = append(resp.Topics, of)
+}
+
+// splitLogDirs always asks the broker: Java's client takes an answer without directories for a missing right.
+func splitLogDirs(ours, theirs *kmsg.DescribeLogDirsRequest) (_, _ *kmsg.DescribeLogDirsRequest) {
+	if theirs == nil {
+		return ours, ours
+	}
+	return ours, theirs
+}
+
+// hideInLogDirs leaves the topic in no broker's directory.
+func hideInLogDirs(_ *kmsg.DescribeLogDirsRequest, _, theirs *kmsg.DescribeLogDirsResponse) {
+	for i := range theirs.Dirs {
+		theirs.Dirs[i].Topics = slices.DeleteFunc(theirs.Dirs[i].Topics, func(t kmsg.DescribeLogDirsResponseDirTopic) bool { return t.Topic == Name })
+	}
+}
+
+func text(s *string) string {
+	if s == nil {
+		return ""
+	}
+	return *s
+}

@@ -1,0 +1,190 @@
+package topic
+
+import (
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// rows has the apis that name topics, by key. Produce is not here, as the upstream refuses it for this name; nor are the apis of
+// groups, which the coordinator answers.
+var rows [kmsg.MaxKey + 1]*row
+
+// Requests that read the log.
+func init() {
+	rows[kmsg.Fetch] = entry[kmsg.FetchRequest, kmsg.FetchResponse]{
+		divide: func(t *Topic, ours, theirs *kmsg.FetchRequest) (_, _ int) {
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.FetchRequestTopic) bool { return t.is(e.Topic, e.TopicID) })
+		},
+		adapt: splitFetch, answer: fetch, fail: failFetch,
+		empty: func(r *kmsg.FetchResponse) bool { return len(r.Topics) == 0 },
+		join: func(_ *kmsg.FetchRequest, ours, theirs *kmsg.FetchResponse) {
+			theirs.Topics = append(theirs.Topics, ours.Topics...)
+		},
+	}.row()
+	rows[kmsg.ListOffsets] = entry[kmsg.ListOffsetsRequest, kmsg.ListOffsetsResponse]{
+		divide: func(_ *Topic, ours, theirs *kmsg.ListOffsetsRequest) (_, _ int) {
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.ListOffsetsRequestTopic) bool { return e.Topic == Name })
+		},
+		answer: listOffsets, fail: failListOffsets,
+		empty: func(r *kmsg.ListOffsetsResponse) bool { return len(r.Topics) == 0 },
+		join: func(_ *kmsg.ListOffsetsRequest, ours, theirs *kmsg.ListOffsetsResponse) {
+			theirs.Topics = append(theirs.Topics, ours.Topics...)
+		},
+	}.row()
+	rows[kmsg.OffsetForLeaderEpoch] = entry[kmsg.OffsetForLeaderEpochRequest, kmsg.OffsetForLeaderEpochResponse]{
+		divide: func(_ *Topic, ours, theirs *kmsg.OffsetForLeaderEpochRequest) (_, _ int) {
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.OffsetForLeaderEpochRequestTopic) bool { return e.Topic == Name })
+		},
+		answer: endsOfEpochs, fail: failEpochs,
+		empty: func(r *kmsg.OffsetForLeaderEpochResponse) bool { return len(r.Topics) == 0 },
+		join: func(_ *kmsg.OffsetForLeaderEpochRequest, ours, theirs *kmsg.OffsetForLeaderEpochResponse) {
+			theirs.Topics = append(theirs.Topics, ours.Topics...)
+		},
+	}.row()
+}
+
+// Requests that describe the topic.
+func init() {
+	rows[kmsg.Metadata] = entry[kmsg.MetadataRequest, kmsg.MetadataResponse]{
+		all: ListsAll,
+		divide: func(t *Topic, ours, theirs *kmsg.MetadataRequest) (_, _ int) {
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.MetadataRequestTopic) bool { return t.is(text(e.Topic), e.TopicID) })
+		},
+		adapt: splitMetadata, answer: metadata,
+		join: func(_ *kmsg.MetadataRequest, ours, theirs *kmsg.MetadataResponse) {
+			theirs.Topics = append(slices.DeleteFunc(theirs.Topics, func(e kmsg.MetadataResponseTopic) bool { return text(e.Topic) == Name }), ours.Topics...)
+		},
+	}.row()
+	rows[kmsg.DescribeTopicPartitions] = entry[kmsg.DescribeTopicPartitionsRequest, kmsg.DescribeTopicPartitionsResponse]{
+		all: func(q *kmsg.DescribeTopicPartitionsRequest) bool { return len(q.Topics) == 0 },
+		divide: func(_ *Topic, ours, theirs *kmsg.DescribeTopicPartitionsRequest) (_, _ int) {
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DescribeTopicPartitionsRequestTopic) bool { return e.Topic == Name })
+		},
+		adapt: splitPage, answer: page,
+		join: joinPages,
+	}.row()
+	rows[kmsg.DescribeConfigs] = entry[kmsg.DescribeConfigsRequest, kmsg.DescribeConfigsResponse]{
+		divide: func(_ *Topic, ours, theirs *kmsg.DescribeConfigsRequest) (_, _ int) {
+			return divide(&ours.Resources, &theirs.Resources, func(e *kmsg.DescribeConfigsRequestResource) bool { return isResource(e.ResourceType, e.ResourceName) })
+		},
+		answer: describeConfigs,
+		join: func(_ *kmsg.DescribeConfigsRequest, ours, theirs *kmsg.DescribeConfigsResponse) {
+			theirs.Resources = append(theirs.Resources, ours.Resources...)
+		},
+	}.row()
+	rows[kmsg.DescribeLogDirs] = entry[kmsg.DescribeLogDirsRequest, kmsg.DescribeLogDirsResponse]{
+		all: func(q *kmsg.DescribeLogDirsRequest) bool { return q.Topics == nil },
+		divide: func(_ *Topic, ours, theirs *kmsg.DescribeLogDirsRequest) (_, _ int) {
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DescribeLogDirsRequestTopic) bool { return e.Topic == Name })
+		},
+		adapt: splitLogDirs,
+		join:  hideInLogDirs,
+	}.row()
+	rows[kmsg.ListPartitionReassignments] = entry[kmsg.ListPartitionReassignmentsRequest, kmsg.ListPartitionReassignmentsResponse]{
+		all: func(q *kmsg.ListPartitionReassignmentsRequest) bool { return q.Topics == nil },
+		divide: func(_ *Topic, ours, theirs *kmsg.ListPartitionReassignmentsRequest) (_, _ int) {
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.ListPartitionReassignmentsRequestTopic) bool { return e.Topic == Name })
+		},
+		join: func(_ *kmsg.ListPartitionReassignmentsRequest, ours, theirs *kmsg.ListPartitionReassignmentsResponse) {
+			theirs.Topics = append(slices.DeleteFunc(theirs.Topics, func(e kmsg.ListPartitionReassignmentsResponseTopic) bool { return e.Topic == Name }), ours.Topics...)
+		},
+	}.row()
+	rows[kmsg.DescribeProducers] = entry[kmsg.DescribeProducersRequest, kmsg.DescribeProducersResponse]{
+		divide: func(_ *Topic, ours, theirs *kmsg.DescribeProducersRequest) (_, _ int) {
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DescribeProducersRequestTopic) bool { return e.Topic == Name })
+		},
+		answer: describeProducers,
+		join: func(_ *kmsg.DescribeProducersRequest, ours, theirs *kmsg.DescribeProducersResponse) {
+			theirs.Topics = append(theirs.Topics, ours.Topics...)
+		},
+	}.row()
+}
+
+// Requests that would alter the topic.
+func init() {
+	rows[kmsg.CreateTopics] = entry[kmsg.CreateTopicsRequest, kmsg.CreateTopicsResponse]{
+		divide: func(_ *Topic, ours, theirs *kmsg.CreateTopicsRequest) (_, _ int) {
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.CreateTopicsRequestTopic) bool { return e.Topic == Name })
+		},
+		answer: create,
+		join: func(_ *kmsg.CreateTopicsRequest, ours, theirs *kmsg.CreateTopicsResponse) {
+			theirs.Topics = append(theirs.Topics, ours.Topics...)
+		},
+	}.row()
+	rows[kmsg.DeleteTopics] = entry[kmsg.DeleteTopicsRequest, kmsg.DeleteTopicsResponse]{
+		divide: divideDeletions,
+		answer: deleteTopic,
+		join: func(_ *kmsg.DeleteTopicsRequest, ours, theirs *kmsg.DeleteTopicsResponse) {
+			theirs.Topics = append(theirs.Topics, ours.Topics...)
+		},
+	}.row()
+	rows[kmsg.DeleteRecords] = entry[kmsg.DeleteRecordsRequest, kmsg.DeleteRecordsResponse]{
+		divide: func(_ *Topic, ours, theirs *kmsg.DeleteRecordsRequest) (_, _ int) {
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DeleteRecordsRequestTopic) bool { return e.Topic == Name })
+		},
+		answer: deleteRecords,
+		join: func(_ *kmsg.DeleteRecordsRequest, ours, theirs *kmsg.DeleteRecordsResponse) {
+			theirs.Topics = append(theirs.Topics, ours.Topics...)
+		},
+	}.row()
+	rows[kmsg.AlterConfigs] = entry[kmsg.AlterConfigsRequest, kmsg.AlterConfigsResponse]{
+		divide: func(_ *Topic, ours, theirs *kmsg.AlterConfigsRequest) (_, _ int) {
+			return divide(&ours.Resources, &theirs.Resources, func(e *kmsg.AlterConfigsRequestResource) bool { return isResource(e.ResourceType, e.ResourceName) })
+		},
+		answer: alterConfigs,
+		join: func(_ *kmsg.AlterConfigsRequest, ours, theirs *kmsg.AlterConfigsResponse) {
+			theirs.Resources = append(theirs.Resources, ours.Resources...)
+		},
+	}.row()
+	rows[kmsg.IncrementalAlterConfigs] = entry[kmsg.IncrementalAlterConfigsRequest, kmsg.IncrementalAlterConfigsResponse]{
+		divide: func(_ *Topic, ours, theirs *kmsg.IncrementalAlterConfigsRequest) (_, _ int) {
+			return divide(&ours.Resources, &theirs.Resources, func(e *kmsg.IncrementalAlterConfigsRequestResource) bool {
+				return isResource(e.ResourceType, e.ResourceName)
+			})
+		},
+		answer: alterSomeConfigs,
+		join: func(_ *kmsg.IncrementalAlterConfigsRequest, ours, theirs *kmsg.IncrementalAlterConfigsResponse) {
+			theirs.Resources = append(theirs.Resources, ours.Resources...)
+		},
+	}.row()
+}
+
+// Requests that would alter its partitions.
+func init() {
+	rows[kmsg.CreatePartitions] = entry[kmsg.CreatePartitionsRequest, kmsg.CreatePartitionsResponse]{
+		divide: func(_ *Topic, ours, theirs *kmsg.CreatePartitionsRequest) (_, _ int) {
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.CreatePartitionsRequestTopic) bool { return e.Topic == Name })
+		},
+		answer: createPartitions,
+		join: func(_ *kmsg.CreatePartitionsRequest, ours, theirs *kmsg.CreatePartitionsResponse) {
+			theirs.Topics = append(theirs.Topics, ours.Topics...)
+		},
+	}.row()
+	rows[kmsg.ElectLeaders] = entry[kmsg.ElectLeadersRequest, kmsg.ElectLeadersResponse]{
+		all: func(q *kmsg.ElectLeadersRequest) bool { return q.Topics == nil },
+		divide: func(_ *Topic, ours, theirs *kmsg.ElectLeadersRequest) (_, _ int) {
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.ElectLeadersRequestTopic) bool { return e.Topic == Name })
+		},
+		answer: electLeaders,
+		join: func(_ *kmsg.ElectLeadersRequest, ours, theirs *kmsg.ElectLeadersResponse) {
+			theirs.Topics = append(slices.DeleteFunc(theirs.Topics, func(e kmsg.ElectLeadersResponseTopic) bool { return e.Topic == Name }), ours.Topics...)
+		},
+	}.row()
+	rows[kmsg.AlterPartitionAssignments] = entry[kmsg.AlterPartitionAssignmentsRequest, kmsg.AlterPartitionAssignmentsResponse]{
+		divide: func(_ *Topic, ours, theirs *kmsg.AlterPartitionAssignmentsRequest) (_, _ int) {
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.AlterPartitionAssignmentsRequestTopic) bool { return e.Topic == Name })
+		},
+		answer: reassign,
+		join: func(_ *kmsg.AlterPartitionAssignmentsRequest, ours, theirs *kmsg.AlterPartitionAssignmentsResponse) {
+			theirs.Topics = append(theirs.Topics, ours.Topics...)
+		},
+	}.row()
+	rows[kmsg.AlterReplicaLogDirs] = entry[kmsg.AlterReplicaLogDirsRequest, kmsg.AlterReplicaLogDirsResponse]{
+		divide: divideDirs,
+		answer: moveReplicas,
+		join: func(_ *kmsg.AlterReplicaLogDirsRequest, ours, theirs *kmsg.AlterReplicaLogDirsResponse) {
+			theirs.Topics = append(theirs.Topics, ours.Topics...)
+		},
+	}.row()
+}

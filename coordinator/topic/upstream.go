@@ -1,0 +1,81 @@
+package topic
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Upstream is the sidecar's own client of the upstream (upstream.Client).
+type Upstream interface {
+	router.Upstream
+	group.Topics
+	Refresh(names []string, ids [][16]byte, done func(error))
+	Tails(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error
+}
+
+// Before gives the upstream with this topic's id and ends in the place of its own, for the groups that read it. Other questions, as
+// about transactions, are still about the upstream's.
+func (t *Topic) Before(u Upstream) Upstream { return before{u, t} }
+
+type before struct {
+	Upstream
+	own *Topic
+}
+
+func (b before) Topic(name string) (id [16]byte, partitions int32, known bool) {
+	if name == Name {
+		return b.own.ID(), Partitions, true
+	}
+	return b.Upstream.Topic(name)
+}
+
+func (b before) TopicName(id [16]byte) (string, bool) {
+	if name, known := b.Upstream.TopicName(id); known && name != Name {
+		return name, true
+	}
+	if b.own.is("", id) {
+		return Name, true
+	}
+	return "", false
+}
+
+func (b before) Fresh(name string, within time.Duration) bool {
+	return name == Name || b.Upstream.Fresh(name, within)
+}
+
+func (b before) Refresh(names []string, ids [][16]byte, done func(error)) {
+	b.Upstream.Refresh(slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == Name }), ids, done)
+}
+
+func (b before) Tails(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error {
+	if topic == Name { // its partitions end with a record
+		return nil
+	}
+	return b.Upstream.Tails(ctx, topic, from, yield)
+}
+
+func (b before) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if req.Key() != int16(kmsg.ListOffsets) {
+		return b.Upstream.Request(ctx, req)
+	}
+	ours, theirs := b.own.Split(req)
+	if ours == nil {
+		return b.Upstream.Request(ctx, req)
+	}
+	ours.SetVersion(knownSince[newestTime]) // callers leave the version to the client
+	own, done := b.own.Answer(ctx, ours, nil)
+	defer done()
+	if theirs == nil {
+		return own, nil
+	}
+	response, err := b.Upstream.Request(ctx, theirs)
+	if listed, _ := response.(*kmsg.ListOffsetsResponse); listed != nil { // some brokers may have answered
+		own = b.own.Join(req, own, listed)
+	}
+	return own, err
+}
