@@ -4,6 +4,7 @@ package lab
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -89,15 +90,26 @@ func (w *lineWriter) Write(b []byte) (int, error) {
 	w.p.mu.Lock()
 	defer w.p.mu.Unlock()
 	for {
-		i := bytes.IndexByte(w.partial, '\n')
-		if i < 0 {
+		line, rest, whole := cutLine(w.partial)
+		if !whole {
 			return len(b), nil
 		}
-		w.p.lines = append(w.p.lines, string(w.partial[:i]))
-		w.partial = w.partial[i+1:]
+		w.p.lines = append(w.p.lines, string(line))
+		w.partial = rest
 		close(w.p.more)
 		w.p.more = make(chan struct{})
 	}
+}
+
+// cutLine also ends a line after each record of Kafka's JSON formatters, which print no line ends.
+func cutLine(b []byte) (line, rest []byte, whole bool) {
+	if bytes.HasPrefix(b, []byte(`{"key":`)) {
+		var record json.RawMessage
+		if json.NewDecoder(bytes.NewReader(b)).Decode(&record) == nil {
+			return record, b[len(record):], true
+		}
+	}
+	return bytes.Cut(b, []byte("\n"))
 }
 
 // Lines returns all output so far.
