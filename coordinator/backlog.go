@@ -64,10 +64,15 @@ func (c *Coordinator) refuseOverdue(queue []*Request, warning string) {
 	c.resume(queue[1:])
 }
 
+// isCrowded says that the state has used its share of the memory.
+func (c *Coordinator) isCrowded() bool {
+	return c.config.Memory > 0 && c.state.Bytes() >= c.config.Memory/stateShare
+}
+
 // overflows refuses a request that would make the state larger when its share of the memory is used up, and says whether it did.
 // Existing offsets can still be committed, deleted and fetched.
 func (c *Coordinator) overflows(r *Request, behind []*Request) bool {
-	if c.config.Memory == 0 || c.activation == nil || r.Own || c.state.Bytes() < c.config.Memory/stateShare {
+	if c.activation == nil || r.Own || !c.isCrowded() {
 		return false
 	}
 	grows := false

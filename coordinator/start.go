@@ -48,28 +48,54 @@ func (c *Coordinator) startByRule(r *Request, req *kmsg.OffsetFetchRequest) {
 			return
 		}
 		go func() {
-			if err := c.fillStarts(term, req, resp, unnamed); err != nil { // after "no offset" the client would begin elsewhere
-				c.warnings.Warn("a group waits for its position by --start, and its clients retry", "group", api.GroupsOf(req)[0], "err", err)
-				response = api.ErrorResponse(req, kerr.CoordinatorLoadInProgress.Code)
+			ctx, cancel := context.WithTimeout(context.Background(), c.config.CommitTimeout)
+			defer cancel()
+			_ = refresh(ctx, c.topics, nil, unnamed) // without the upstream, such a topic has offsets here or an error
+			starts := c.startsIn(req, resp)
+			if err := c.fillStarts(ctx, term, slices.Clone(starts)); err != nil {
+				c.warnings.Warn("a group waits for its position by --start, and its clients retry", "group", starts[0].group, "err", err)
+				response = withoutStarts(req, resp, starts)
 			}
 			done(response, nil)
 		}()
 	}
 }
 
-// fillStarts does that beside the loop.
-func (c *Coordinator) fillStarts(term uint64, req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse, unnamed [][16]byte) error {
-	ctx, cancel := context.WithTimeout(context.Background(), c.config.CommitTimeout)
-	defer cancel()
-	_ = refresh(ctx, c.topics, nil, unnamed) // without the upstream, such a topic has offsets here or an error
-	starts := c.startsIn(req, resp)
+// fillStarts does that beside the loop. Exporters of lag ask for every topic, so the topics that a group's consumers do not read
+// get no position.
+func (c *Coordinator) fillStarts(ctx context.Context, term uint64, starts []start) error {
+	keeps := false
+	c.look(func(state *group.State) {
+		starts = slices.DeleteFunc(starts, func(s start) bool {
+			consumers, subscribed := state.Subscribes(s.group, s.Topic)
+			keeps = keeps || consumers && subscribed
+			return consumers && !subscribed
+		})
+	})
 	if len(starts) == 0 {
 		return nil
 	}
-	if err := c.findStarts(ctx, starts); err != nil {
+	if err := c.findStarts(ctx, starts); err != nil || !keeps {
 		return err
 	}
 	return c.change(term, func(now time.Time, s *group.State) group.Effects { return c.keepStarts(now, s, starts) })
+}
+
+// withoutStarts has the clients of those groups ask again: after "no offset" they would begin elsewhere.
+func withoutStarts(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse, starts []start) kmsg.Response {
+	if len(resp.Groups) == 0 {
+		return api.ErrorResponse(req, kerr.CoordinatorLoadInProgress.Code)
+	}
+	waits := map[string]bool{}
+	for _, s := range starts {
+		waits[s.group] = true
+	}
+	for i, g := range resp.Groups {
+		if waits[g.Group] {
+			resp.Groups[i] = kmsg.OffsetFetchResponseGroup{Group: g.Group, ErrorCode: kerr.CoordinatorLoadInProgress.Code}
+		}
+	}
+	return resp
 }
 
 // startsIn finds the partitions for which a rule holds: the first that matches.
@@ -162,7 +188,7 @@ func (c *Coordinator) listStarts(ctx context.Context, timestamp int64, starts []
 func (c *Coordinator) keepStarts(now time.Time, state *group.State, starts []start) group.Effects {
 	var kept []group.Start
 	for i, s := range starts {
-		if *s.offset < 0 || state.Members(s.group) == 0 || c.homeOf(s.group) != group.Here {
+		if consumers, subscribed := state.Subscribes(s.group, s.Topic); *s.offset < 0 || !consumers || !subscribed || c.homeOf(s.group) != group.Here || c.isCrowded() {
 			continue
 		}
 		kept = append(kept, group.Start{Group: s.group, Topic: s.Topic, Partition: s.Partition, Offset: s.offset})

@@ -53,9 +53,8 @@ type table struct {
 	common   *kmsg.ApiVersionsResponse           // what the answers of current have in common; nil if there are none
 	topicIDs bool                                // all of current have Metadata 10
 
-	list        []byte // of all topics (topiclist.go)
-	listUnsaved bool
-	listSaved   time.Time
+	list           []byte // of all topics (topiclist.go)
+	listWithoutIDs []byte
 
 	saved   []byte            // what storedTable is, or is to be
 	unsaved map[string][]byte // by key; nil removes it

@@ -83,6 +83,7 @@ type Upstream interface {
 	Nudge()
 	Topic(name string) (id [16]byte, partitions int32, known bool)
 	TopicName(id [16]byte) (string, bool)
+	TopicNames() []string
 	Refresh(names []string, ids [][16]byte, done func(error))
 }
 
@@ -114,6 +115,8 @@ type Proxy struct {
 	admission admission
 	records   *recordTraces // nil: records are not examined
 	keeper    chan struct{} // capacity 1: there is something to bind again
+
+	misinformed atomic.Bool // some client is (topiclist.go)
 
 	mu    sync.Mutex
 	conns map[*conn]struct{}

@@ -109,7 +109,9 @@ func (b *brokers) set(all ...upstream.Broker) {
 	}
 }
 
-func (b *brokers) Nudge()                            {}
+func (b *brokers) Nudge()               {}
+func (b *brokers) TopicNames() []string { return nil }
+
 func (b *brokers) TopicName([16]byte) (string, bool) { return "", false }
 
 func (b *brokers) Topic(name string) (id [16]byte, partitions int32, known bool) {

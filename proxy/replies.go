@@ -524,6 +524,7 @@ func (c *conn) relayRewritten(s *slot, total int) error {
 	}
 	if s.key == keyMetadata && s.request != nil {
 		c.proxy.rememberTopics(s.request[4:])
+		defer c.proxy.closeMisinformed()
 	}
 	return c.deliver(s, rewritten)
 }

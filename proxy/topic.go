@@ -186,6 +186,7 @@ func (c *conn) deliverMetadata(s *slot, frame []byte) error {
 	}
 	if s.request != nil && topic.ListsAll(s.parts.theirs.(*kmsg.MetadataRequest)) { // a client with its own login may see other topics
 		c.proxy.table.rememberList(listed)
+		c.misinformed.Store(false)
 	}
 	c.append(frame)
 	return nil

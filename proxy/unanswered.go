@@ -194,7 +194,7 @@ func (c *conn) replyKept(s *slot, kept kmsg.Response) error {
 		return nil
 	}
 	if req, ok := s.parts.theirs.(*kmsg.MetadataRequest); ok && topic.ListsAll(req) {
-		c.misinformed.Store(true)
+		c.misinform()
 	}
 	return c.replyOurs(s, kept)
 }

@@ -3,6 +3,7 @@ package upstream
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -85,6 +86,13 @@ func (c *Client) TopicName(id [16]byte) (string, bool) {
 	}
 	t.touch()
 	return t.name, true
+}
+
+// TopicNames lists the topics that Topic knows.
+func (c *Client) TopicNames() []string {
+	c.topics.mu.RLock()
+	defer c.topics.mu.RUnlock()
+	return slices.Collect(maps.Keys(c.topics.byName))
 }
 
 func (t *topic) touch() {

@@ -9,6 +9,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 )
 
 func TestGroupsWithoutOffsetsBeginWhereARuleSays(t *testing.T) {
@@ -22,9 +24,10 @@ func TestGroupsWithoutOffsetsBeginWhereARuleSays(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	lab.Produce(t, kafka.Addrs()[0], "unread", 0, 1)
 	lab.CommitAndFetch(t, kafka.Addrs()[0], "four-before", "t", 2)
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "mirror,four-there=passthrough", "--start", "four*/t=4,other/u=4,a/b/?=-2h30m",
-		"--start", "date/*="+now.Add(-270*time.Minute).Format(time.RFC3339), "--start", "first/t=earliest,last/t=latest,quiet/t=-1m")
+		"--start", "date/*="+now.Add(-270*time.Minute).Format(time.RFC3339), "--start", "first/*=earliest,last/t=latest,quiet/t=-1m")
 	for group, want := range map[string]string{"four": "4", "four-there": "4", "four-before": "2", "other": "0", "a/b": "8", "date": "6"} {
 		if got := lab.Consume(t, s.Addr(), "t", group, 1); got[0] != want {
 			t.Errorf("%s begins at %s, want %s", group, got[0], want)
@@ -36,6 +39,10 @@ func TestGroupsWithoutOffsetsBeginWhereARuleSays(t *testing.T) {
 	for group, want := range map[string]string{"first": "t 0", "last": "t 10", "quiet": "t 10"} {
 		member := lab.Client(t, s.Addr(), kgo.ConsumerGroup(group), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
 		lab.Eventually(t, group+" keeps "+want, func() bool { return positions(t, s.Addr(), group) == want })
+		look := &kmsg.OffsetFetchRequest{Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "unread", Partitions: []int32{0}}}}
+		if seen, err := look.RequestWith(t.Context(), lab.Client(t, s.Addr(), kgo.MaxVersions(kversion.V2_8_0()))); err != nil || seen.Topics[0].Partitions[0].Offset != -1 {
+			t.Errorf("%s in a topic that it does not read: %+v, %v", group, seen, err)
+		}
 		member.Close()
 	}
 }

@@ -201,3 +201,47 @@ func TestOffsetsInTheLogStayWithTheSidecars(t *testing.T) {
 		})
 	}
 }
+
+func TestAGroupAtTheUpstreamOnlyKeepsItsOffsetsInTheLogHere(t *testing.T) {
+	kafka, dir := kafkaWithOffsets(t), t.TempDir()
+	lab.CommitAndFetch(t, kafka.Addrs()[0], "g", topic.Name, 777)
+	i, s := run(t, dir, kafka.Addrs(), "--upstream-offsets", "passthrough", "--max-drain", "100ms")
+	for _, group := range []string{"g", "deleted"} {
+		lab.CommitAndFetch(t, s.Addr(), group, "t", 1)
+		lab.CommitAndFetch(t, s.Addr(), group, topic.Name, 4)
+	}
+	client, all := lab.Client(t, s.Addr()), &kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g", MemberEpoch: -1}}}
+	if byID, err := all.RequestWith(t.Context(), client.SeedBrokers()[0]); err != nil || byID.Version < 10 || len(byID.Groups[0].Topics) != 2 {
+		t.Errorf("by topic ids: %+v, %v", byID, err)
+	}
+	if _, err := kadm.NewClient(client).DeleteGroup(t.Context(), "deleted"); err != nil || positions(t, s.Addr(), "deleted") != "" {
+		t.Errorf("a deleted group has %q: %v", positions(t, s.Addr(), "deleted"), err)
+	}
+	i.stop(t)
+	_, s = run(t, dir, kafka.Addrs(), "--upstream-offsets", "passthrough", "--offsets-topic", "upstream")
+	if got := positions(t, s.Addr(), "g"); got != "__consumer_offsets 777, t 1" {
+		t.Errorf("with the other setting the group has %q", got)
+	}
+}
+
+func TestALookAtAReaderOfTheLogTakesNothingOver(t *testing.T) {
+	kafka := kafkaWithOffsets(t)
+	_, s := run(t, t.TempDir(), kafka.Addrs())
+	lab.CommitAndFetch(t, s.Addr(), "g", topic.Name, 4)
+	for offset := range int64(2) {
+		lab.CommitAndFetch(t, kafka.Addrs()[0], "g", "t", offset)
+		if got := positions(t, s.Addr(), "g"); got != fmt.Sprint("__consumer_offsets 4, t ", offset) {
+			t.Errorf("after a commit of %d at the upstream: %q", offset, got)
+		}
+	}
+}
+
+func TestWithoutBrokersTheTopicsInUseAreListed(t *testing.T) {
+	kafka := kafkaWithOffsets(t)
+	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
+	lab.CommitAndFetch(t, s.Addr(), "g", "t", 3)
+	kafka.Close()
+	if got := topicsAt(t, s.Addr()).Names(); !slices.Equal(got, []string{topic.Name, "t"}) {
+		t.Errorf("the topics are %v", got)
+	}
+}

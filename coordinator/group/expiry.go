@@ -129,8 +129,7 @@ func (s *State) expireGroupOffsets(g *group, looks int) (looked int, all bool) {
 		}
 	}
 	for _, key := range keys {
-		s.noteDeletion(g)
-		s.put(g.partition, key, nil)
+		s.deleteOffset(g, key)
 	}
 	return looked, all
 }

@@ -30,6 +30,7 @@ func (in *Input) room() *int {
 type fetching struct {
 	*Input
 	version  int16
+	own      [16]byte              // the own topic's id, if there is one: an offset without it is in another log
 	room     *int                  // of maxResponse
 	metadata map[*byte]*string     // already shown, by its place in memory
 	whole    map[string]wholeGroup // groups for which all offsets were requested
@@ -45,6 +46,9 @@ type wholeGroup struct {
 func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 	resp := req.ResponseKind().(*kmsg.OffsetFetchResponse)
 	f := &fetching{Input: in, version: req.Version, room: in.room()}
+	if s.cfg.OwnTopic {
+		f.own, _, _ = in.Topics.Topic(OffsetsTopic)
+	}
 	if req.Version >= 8 {
 		resp.Groups = make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
 		for i := range req.Groups {
@@ -208,7 +212,7 @@ func (f *fetching) fill(p *kmsg.OffsetFetchResponseGroupTopicPartition, value []
 		return false
 	}
 	c, ok := decodeOffset(value)
-	if !ok || c.hidden(asked, current) {
+	if !ok || c.hidden(asked, current) || f.own != [16]byte{} && current == f.own && c.topicID != f.own {
 		return false
 	}
 	p.Offset, p.LeaderEpoch = c.offset, c.leaderEpoch

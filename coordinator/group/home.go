@@ -126,7 +126,7 @@ func (s *State) putHome(id string, to Home, why Reason) {
 // Used says whether the group is, or ever was, at home here.
 func (s *State) Used(id string) bool {
 	g := s.groups[id]
-	return g != nil && (g.imported != nil || g.exists() && !s.keepsOnlyOwn(g))
+	return g != nil && (g.imported != nil || g.exists())
 }
 
 // Members is the number of known members that the group has here: none while inactive.

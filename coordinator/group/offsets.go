@@ -281,8 +281,7 @@ func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 			default:
 				key := appendOffsetKey(nil, g.id, t.Topic, p.Partition)
 				if s.Record(key) != nil {
-					s.noteDeletion(g)
-					s.put(g.partition, key, nil)
+					s.deleteOffset(g, key)
 				}
 			}
 			refused = refused || code == errUnknownPartition

@@ -50,11 +50,6 @@ func (s *State) commitsToOthers(g *group) bool {
 	return g.offsets.len() > 1 || !g.offsets.empty() && !s.isOwn(g.offsets.head[0].name())
 }
 
-// keepsOnlyOwn says that a group has left nothing here but offsets in the own topic, as one at home at the upstream may.
-func (s *State) keepsOnlyOwn(g *group) bool {
-	return s.cfg.OwnTopic && g.records == nil && !s.commitsToOthers(g)
-}
-
 // KnowsBest says that the upstream has no newer offsets of a group, as far as is known here. Readers of the own topic make a group
 // exist for which the upstream was never asked.
 func (s *State) KnowsBest(id string) bool {
@@ -125,16 +120,6 @@ func parts(whole, here, there kmsg.Request, ours, theirs int) (own, rest kmsg.Re
 	return here, there
 }
 
-// HideOwn removes from the upstream's answer the offsets in its topic of the same name.
-func (s *State) HideOwn(relayed kmsg.Response) {
-	if r, ok := relayed.(*kmsg.OffsetFetchResponse); ok {
-		r.Topics = slices.DeleteFunc(r.Topics, func(t kmsg.OffsetFetchResponseTopic) bool { return s.isOwn(t.Topic) })
-		for i := range r.Groups {
-			r.Groups[i].Topics = slices.DeleteFunc(r.Groups[i].Topics, func(t kmsg.OffsetFetchResponseGroupTopic) bool { return s.isOwn(t.Topic) })
-		}
-	}
-}
-
 // Fences gives the error by which the upstream says that a client is no current member, or 0. It holds for the own part, too.
 func Fences(relayed kmsg.Response) int16 {
 	for _, fenced := range []*kerr.Error{kerr.UnknownMemberID, kerr.IllegalGeneration, kerr.FencedInstanceID, kerr.RebalanceInProgress} {
@@ -166,4 +151,12 @@ func JoinOwn(relayed, own kmsg.Response) kmsg.Response {
 		}
 	}
 	return relayed
+}
+
+// deleteOffset yields an offset's tombstone. The upstream has to learn of it, unless it is of the own topic.
+func (s *State) deleteOffset(g *group, key []byte) {
+	if k, _ := parseKey(key); !s.isOwn(string(k.topic)) {
+		s.noteDeletion(g)
+	}
+	s.put(g.partition, key, nil)
 }

@@ -22,6 +22,7 @@ func DefaultConfig() Config {
 		OffsetsRetention:      7 * 24 * time.Hour,
 		OffsetsRetentionCheck: 10 * time.Minute,
 		MaxSessions:           1 << 16,
+		OwnTopic:              true,
 	}
 }
 

@@ -69,9 +69,10 @@ func (rt *Router) found(now time.Time, id string, as group.Reason, response kmsg
 // isOther says that an id belonged to a share or streams group when it was last used.
 func (rt *Router) isOther(id string) bool { return rt.state().Reason(id) >= group.IsShare }
 
-// deleted forgets a group that was at home at the upstream from the start, and is deleted there.
+// deleted forgets a group that is deleted at the upstream, if it went there by itself or has offsets in our own topic.
 func (rt *Router) deleted(now time.Time, id string, response kmsg.Response) {
-	if rt.state().Reason(id) != group.Asked && (api.FirstError(response) == 0 || api.HasError(response, kerr.GroupIDNotFound.Code)) {
+	left := rt.state().Reason(id) != group.Asked || rt.homeOf(id) == group.Upstream && rt.state().CommitsTo(id, group.OffsetsTopic)
+	if left && (api.FirstError(response) == 0 || api.HasError(response, kerr.GroupIDNotFound.Code)) {
 		rt.release(now, id)
 	}
 }

@@ -88,11 +88,10 @@ func (rt *Router) handleImported(queue []*line.Request, id string, found *mirror
 		rt.loop.Resume(queue)
 		return
 	}
-	exists, givenBack := rt.state().Exists(id)
 	other := mirror.OtherTypeError{}
 	isOther := errors.As(err, &other)
 	switch {
-	case (!exists || givenBack || isOther) && !first.Own && isAside(first, found.Type, err):
+	case (!rt.state().KnowsBest(id) || isOther) && !first.Own && isAside(first, found.Type, err):
 		if rt.needs(first, id) {
 			first.Aside = true
 			rt.relay(first, queue[1:], id, func(kmsg.Response) {})

@@ -139,8 +139,8 @@ func (rt *Router) handleRelayed(queue []*line.Request, id string, own kmsg.Reque
 			break
 		}
 		rt.refusedThere(r, response)
-		if rt.state().HideOwn(response); own != nil {
-			rt.addOwn(r, own, response)
+		if own != nil {
+			rt.addOwn(r, id, own, response)
 			break
 		}
 		_, beat := r.Body.(*kmsg.HeartbeatRequest)
@@ -158,10 +158,18 @@ func (rt *Router) refusedThere(r *line.Request, response kmsg.Response) {
 }
 
 // addOwn executes the part of a relayed request that is for the sidecars' own topic, and answers the whole.
-func (rt *Router) addOwn(r *line.Request, own kmsg.Request, relayed kmsg.Response) {
+func (rt *Router) addOwn(r *line.Request, id string, own kmsg.Request, relayed kmsg.Response) {
 	if code := group.Fences(relayed); code != 0 {
 		rt.loop.Fail(r, code)
 		return
+	}
+	if now := time.Now(); api.Is(own).Commits && rt.homeOf(id) != rt.state().Home(id) && rt.homeOf(id) == group.Upstream {
+		if rt.loop.DiskIsFull(now) {
+			rt.loop.Fail(r, api.TimeoutCode(r.Body))
+			return
+		}
+		// Its mode alone keeps a group there only while it has no offsets here.
+		rt.loop.Record(now, func() group.Effects { return rt.state().Move(now, id, group.Upstream) })
 	}
 	rt.loop.Step(&line.Request{Body: own, Client: r.Client, Term: r.Term, Done: func(response kmsg.Response, err error) {
 		if err == nil {

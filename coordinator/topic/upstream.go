@@ -79,3 +79,37 @@ func (b before) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, e
 	}
 	return own, err
 }
+
+// Relay leaves out a group's offsets in the upstream's topic of this name.
+func (b before) Relay(ctx context.Context, clientID, group string, req kmsg.Request, by time.Time) (kmsg.Response, error) {
+	response, err := b.Upstream.Relay(ctx, clientID, group, req, by)
+	fetched, ok := response.(*kmsg.OffsetFetchResponse)
+	if !ok || err != nil {
+		return response, err
+	}
+	fetched.Topics = slices.DeleteFunc(fetched.Topics, func(t kmsg.OffsetFetchResponseTopic) bool { return t.Topic == Name })
+	for i := range fetched.Groups {
+		g := &fetched.Groups[i]
+		b.learnNames(ctx, g.Topics)
+		g.Topics = slices.DeleteFunc(g.Topics, func(t kmsg.OffsetFetchResponseGroupTopic) bool {
+			name, _ := b.Upstream.TopicName(t.TopicID)
+			return t.Topic == Name || name == Name
+		})
+	}
+	return fetched, nil
+}
+
+// learnNames asks the upstream for topics of which only the id is known.
+func (b before) learnNames(ctx context.Context, topics []kmsg.OffsetFetchResponseGroupTopic) {
+	var ids [][16]byte
+	for _, t := range topics {
+		if _, known := b.Upstream.TopicName(t.TopicID); t.Topic == "" && !known {
+			ids = append(ids, t.TopicID)
+		}
+	}
+	if len(ids) > 0 {
+		ctx, answered := context.WithCancel(ctx)
+		b.Upstream.Refresh(nil, ids, func(error) { answered() })
+		<-ctx.Done()
+	}
+}
