@@ -18,7 +18,8 @@ type rival struct {
 	took []time.Duration
 }
 
-// against compares this build with another (-against): one commit at a time and 64 at once, on one sidecar and on three.
+// against compares this build with another (-against): one commit at a time and 64 at once, on one sidecar and on three. For
+// one sidecar also its memory at rest, and consuming.
 func (b *bench) against() error {
 	if b.other == "" {
 		return fmt.Errorf("-against names the other build")
@@ -57,6 +58,11 @@ func (b *bench) compare(sidecars int) error {
 		}
 		both[i] = &rival{Cluster: c}
 	}
+	if sidecars == 1 {
+		if err := b.compareData(both[0].Sidecars[0], both[1].Sidecars[0]); err != nil {
+			return err
+		}
+	}
 	for _, connections := range []int{1, 64} {
 		for round := range againstRounds + 1 {
 			for _, r := range both {
@@ -76,6 +82,37 @@ func (b *bench) compare(sidecars int) error {
 		}
 		both[0].cost, both[0].took, both[1].cost, both[1].took = nil, nil, nil, nil
 	}
+	return nil
+}
+
+func (b *bench) compareData(both ...*lab.Sidecar) error {
+	if err := b.topic("bulk", 1); err != nil {
+		return err
+	}
+	if _, err := produceMB(b.kafka.Addrs(), "bulk", fillMB); err != nil {
+		return err
+	}
+	var resident [2]float64
+	var speeds [2][]float64
+	for round := range againstRounds {
+		for i, s := range both {
+			if round == 0 {
+				var err error
+				if resident[i], err = residentMB(s.Cmd.Process.Pid); err != nil {
+					return err
+				}
+			}
+			began := time.Now()
+			bytes, err := consumeMB(s.Addr(), "bulk", fillMB)
+			if err != nil {
+				return err
+			}
+			speeds[i] = append(speeds[i], mbs(bytes, time.Since(began)))
+		}
+	}
+	row("resident set, idle", fmt.Sprintf("%.1f MB", resident[0]), fmt.Sprintf("%.1f MB", resident[1]), fmt.Sprintf("× %.2f", resident[1]/resident[0]), "")
+	before, now := median(speeds[0]), median(speeds[1])
+	row("franz-go consumes", fmt.Sprintf("%.0f MB/s", before), fmt.Sprintf("%.0f MB/s", now), fmt.Sprintf("× %.2f", now/before), "")
 	return nil
 }
 
