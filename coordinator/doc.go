@@ -28,6 +28,8 @@
 // first, and those of groups that are at home there or moving. The loop knows only the router, by a small interface (forrouter.go).
 // coordinator/mirror keeps the upstream's copy of the offsets up to date, on goroutines of its own (formirror.go).
 //
+// Rules give a position to groups without an offset (start.go). Clients read the log as a topic without the loop (coordinator/topic).
+//
 // Other goroutines read the state by one call and change it by another (access.go).
 //
 // Requests for many groups are answered a few groups at a time, and the loop does its other work in between (turns.go): reports
