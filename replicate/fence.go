@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fenceCheck is how often waiting fences are failed if we lead no more, should nothing tell.
+// fenceCheck is how often waiting fences are looked at, should no answer come.
 const fenceCheck = 100 * time.Millisecond
 
 // fences prove that we led after they were requested: a majority of the voters of the newest configuration has answered, as
@@ -117,18 +117,21 @@ func (f *fences) note(id raft.ServerID, term, stamp uint64) []fence {
 		return nil
 	}
 	f.newest[id] = stamp
-	c := f.configuration()
-	n, _ := voters(c, "")
-	return f.take(func(w *fence) bool {
-		return w.term == term && f.answers(c, w.mark) > n/2
-	})
+	return f.complete()
 }
 
-// answers counts the voters that have answered requests sent after mark. We count too, if we are one: the term is checked at
-// the end, and ours never goes back.
-func (f *fences) answers(c raft.Configuration, mark uint64) (n int) {
+// complete removes and returns the fences that a majority of the newest configuration has answered.
+func (f *fences) complete() []fence {
+	c := f.configuration()
+	n, _ := voters(c, "")
+	return f.take(func(w *fence) bool { return f.answers(c, w) > n/2 })
+}
+
+// answers counts the voters that have answered requests sent after the fence began. We count too, if we are one: the term is
+// checked at the end, and ours never goes back.
+func (f *fences) answers(c raft.Configuration, w *fence) (n int) {
 	for _, s := range c.Servers {
-		if s.Suffrage == raft.Voter && (s.ID == f.id || f.newest[s.ID] >= mark) {
+		if s.Suffrage == raft.Voter && (s.ID == f.id || f.term == w.term && f.newest[s.ID] >= w.mark) {
 			n++
 		}
 	}
@@ -177,13 +180,14 @@ func (f *fences) over(term uint64) {
 	}
 }
 
-// check fails fences that nothing else will: raft steps down by its lease when no majority answers, and while our log write
-// hangs another is being elected.
+// check ends fences that nothing else will. Raft steps down by its lease when no majority answers, and while our log write
+// hangs another is being elected. A voter that is removed never answers: the others may be a majority without it.
 func (f *fences) check() {
 	term, leading := f.leadership()
 	hung := f.hung()
 	f.mu.Lock()
 	failed := f.take(func(w *fence) bool { return hung || !leading || w.term != term })
+	complete := f.complete()
 	if f.armed = len(f.waiting) > 0; f.armed {
 		time.AfterFunc(fenceCheck, f.check)
 	}
@@ -191,4 +195,5 @@ func (f *fences) check() {
 	for _, w := range failed {
 		w.done(ErrNotLeader)
 	}
+	f.finish(complete)
 }

@@ -126,6 +126,29 @@ func TestAFenceNeedsAMajorityOfTheNewestConfiguration(t *testing.T) {
 	two.is(nil)
 }
 
+// The voters that a fence waits for may be removed: then no answer comes that would complete it.
+func TestAFenceOutlivesTheVotersThatItWaitsFor(t *testing.T) {
+	for name, c := range map[string]struct {
+		voters, answering []raft.ServerID
+		stay              int
+	}{
+		"the leader is left alone": {[]raft.ServerID{"a", "b"}, nil, 1},
+		"an answer becomes enough": {[]raft.ServerID{"a", "b", "c", "d"}, []raft.ServerID{"b"}, 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFakeFences(c.voters...)
+			one := f.begin(t, 5)
+			for _, id := range c.answering {
+				f.acked(id, 5, f.clock.Load())
+			}
+			one.is()
+			f.servers = f.servers[:c.stay]
+			f.check()
+			one.is(nil)
+		})
+	}
+}
+
 func TestAFenceOfATermThatEndsFails(t *testing.T) {
 	f := newFakeFences("a", "b", "c")
 	one := f.begin(t, 5)
