@@ -10,13 +10,12 @@ import (
 // Way is how the coordinator serves a request.
 type Way uint8
 
-// The ways. Each has its function in coordinator/admission.go or, from Move on, in Router.Diverts.
+// The ways. Each has its function in coordinator/admission.go or, from Config on, in Router.Diverts.
 const (
 	Step   Way = iota // a step of the groups' state; for groups that are at home at the upstream, its coordinator answers
 	Pieces            // the same, but a few groups at a time
 	List              // the groups here and there are put together
-	Report            // what the coordinator knows of a group
-	Move              // groups get another home
+	Config            // of groups: their own entries, their home, or a report on them
 	// Only the upstream's coordinator executes the others,
 	Transaction // once the group is at home there,
 	AsShare     // as a share group's,
@@ -58,8 +57,8 @@ type cursor struct{ outer, inner int }
 // row is a request's, whatever its types. Functions that a request does not need do nothing.
 type row struct {
 	Traits
-	late   int16                   // the error if it was not answered in time
-	anew   func(kmsg.Request) bool // nil: it does not join
+	late   int16 // the error if it was not answered in time
+	joins  func(kmsg.Request) (joins, anew bool)
 	group  func(kmsg.Request) (id string, single bool)
 	groups func(kmsg.Request) []string // unless it has a single one
 	topics func(kmsg.Request, cursor) (Topic, cursor, bool)
@@ -74,7 +73,7 @@ type row struct {
 type entry[Q kmsg.Request, R kmsg.Response] struct {
 	Traits
 	late   int16
-	anew   func(Q) bool                          // it may make its client a member, and says whether that is none yet
+	joins  func(Q) (joins, anew bool)            // whether it may make its client a member, and whether that is none yet
 	group  func(Q) string                        // that it is about, if it has no list
 	topics func(Q, cursor) (Topic, cursor, bool) // the next that it names, until there is none
 	shape  func(Q, R, int16)                     // gives an error response the parts that the request has
@@ -91,6 +90,7 @@ type entry[Q kmsg.Request, R kmsg.Response] struct {
 func (e entry[Q, R]) row() *row {
 	r := &row{
 		Traits: e.Traits, late: e.late,
+		joins:  func(kmsg.Request) (joins, anew bool) { return },
 		group:  func(kmsg.Request) (string, bool) { return "", false },
 		groups: func(kmsg.Request) []string { return nil },
 		topics: func(kmsg.Request, cursor) (t Topic, end cursor, more bool) { return },
@@ -105,8 +105,8 @@ func (e entry[Q, R]) row() *row {
 	if r.late == 0 {
 		r.late = kerr.CoordinatorNotAvailable.Code
 	}
-	if e.anew != nil {
-		r.anew = func(req kmsg.Request) bool { return e.anew(req.(Q)) }
+	if e.joins != nil {
+		r.joins = func(req kmsg.Request) (joins, anew bool) { return e.joins(req.(Q)) }
 	}
 	if e.group != nil {
 		r.group = func(req kmsg.Request) (string, bool) {
@@ -157,12 +157,7 @@ func Answers(resp kmsg.Response) Traits {
 }
 
 // Joins says whether a request may make its client a member of its group, and whether the client is none yet.
-func Joins(req kmsg.Request) (joins, anew bool) {
-	if r := of(req.Key()); r.anew != nil {
-		return true, r.anew(req)
-	}
-	return false, false
-}
+func Joins(req kmsg.Request) (joins, anew bool) { return of(req.Key()).joins(req) }
 
 // GroupsOf names the groups that a request is about, each once.
 func GroupsOf(req kmsg.Request) []string {
@@ -181,7 +176,7 @@ func GroupsOf(req kmsg.Request) []string {
 // heartbeats, need none.
 func EachUsed(req kmsg.Request, each func(id string)) {
 	r := of(req.Key())
-	if r.There() || !r.Offsets && !r.Fetches && r.anew == nil {
+	if joins, _ := r.joins(req); r.There() || !r.Offsets && !r.Fetches && !joins {
 		return
 	}
 	if id, single := r.group(req); single {
@@ -215,7 +210,7 @@ func ErrorResponse(req kmsg.Request, code int16) kmsg.Response {
 // TimeoutCode is Kafka's error for a request whose records could not be replicated in time: COORDINATOR_NOT_AVAILABLE,
 // but NOT_COORDINATOR for OffsetFetch, whose older clients mishandle the former (GroupCoordinatorService.fetchOffsets).
 //
-// Members of share and streams groups ask again without a pause after that; COORDINATOR_LOAD_IN_PROGRESS has them wait.
+// Members of consumer, share and streams groups ask again without a pause after that; COORDINATOR_LOAD_IN_PROGRESS has them wait.
 func TimeoutCode(req kmsg.Request) int16 { return of(req.Key()).late }
 
 // EachError gives every error code of a response, 0 where there is none, until yield returns false. No response has none.

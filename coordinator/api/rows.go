@@ -102,7 +102,7 @@ var rows = map[int16]*row{
 	}.row(),
 	11: entry[*kmsg.JoinGroupRequest, *kmsg.JoinGroupResponse]{
 		Traits: Traits{Waits: true, Asks: "to join"},
-		anew:   func(q *kmsg.JoinGroupRequest) bool { return q.MemberID == "" },
+		joins:  func(q *kmsg.JoinGroupRequest) (joins, anew bool) { return true, q.MemberID == "" },
 		group:  func(q *kmsg.JoinGroupRequest) string { return q.Group },
 		shape: func(q *kmsg.JoinGroupRequest, r *kmsg.JoinGroupResponse, _ int16) {
 			if q.Version < 7 { // the field is nullable from v7 on (JoinGroupResponse)
@@ -179,10 +179,18 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	32: entry[*kmsg.DescribeConfigsRequest, *kmsg.DescribeConfigsResponse]{
-		Traits: Traits{Served: Report},
+		Traits: Traits{Served: Config},
 		shape: func(q *kmsg.DescribeConfigsRequest, r *kmsg.DescribeConfigsResponse, code int16) {
 			for _, c := range q.Resources {
 				r.Resources = append(r.Resources, kmsg.DescribeConfigsResponseResource{ResourceType: c.ResourceType, ResourceName: c.ResourceName, ErrorCode: code})
+			}
+		},
+	}.row(),
+	33: entry[*kmsg.AlterConfigsRequest, *kmsg.AlterConfigsResponse]{
+		Traits: Traits{Served: Config},
+		shape: func(q *kmsg.AlterConfigsRequest, r *kmsg.AlterConfigsResponse, code int16) {
+			for _, c := range q.Resources {
+				r.Resources = append(r.Resources, kmsg.AlterConfigsResponseResource{ResourceType: c.ResourceType, ResourceName: c.ResourceName, ErrorCode: code})
 			}
 		},
 	}.row(),
@@ -203,7 +211,7 @@ var rows = map[int16]*row{
 		gather: func(whole, part *kmsg.DeleteGroupsResponse) { whole.Groups = append(whole.Groups, part.Groups...) },
 	}.row(),
 	44: entry[*kmsg.IncrementalAlterConfigsRequest, *kmsg.IncrementalAlterConfigsResponse]{
-		Traits: Traits{Served: Move},
+		Traits: Traits{Served: Config},
 		shape: func(q *kmsg.IncrementalAlterConfigsRequest, r *kmsg.IncrementalAlterConfigsResponse, code int16) {
 			for _, c := range q.Resources {
 				r.Resources = append(r.Resources, kmsg.IncrementalAlterConfigsResponseResource{ResourceType: c.ResourceType, ResourceName: c.ResourceName, ErrorCode: code})
@@ -225,8 +233,24 @@ var rows = map[int16]*row{
 		},
 		codes: func(r *kmsg.OffsetDeleteResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
 	}.row(),
+	68: entry[*kmsg.ConsumerGroupHeartbeatRequest, *kmsg.ConsumerGroupHeartbeatResponse]{
+		Traits: Traits{Beat: true, Asks: "to be a member"},
+		late:   kerr.CoordinatorLoadInProgress.Code,
+		joins: func(q *kmsg.ConsumerGroupHeartbeatRequest) (joins, anew bool) {
+			return q.MemberEpoch == 0, q.MemberEpoch == 0
+		},
+		group: func(q *kmsg.ConsumerGroupHeartbeatRequest) string { return q.Group },
+		// Only a join waits for its topics: a member that subscribes to others gets them a moment later.
+		topics: func(q *kmsg.ConsumerGroupHeartbeatRequest, at cursor) (t Topic, next cursor, more bool) {
+			if q.MemberEpoch != 0 || at.outer == len(q.SubscribedTopicNames) {
+				return t, at, false
+			}
+			return named(q.Group, q.SubscribedTopicNames[at.outer], [16]byte{}, 0), cursor{outer: at.outer + 1}, true
+		},
+		codes: func(r *kmsg.ConsumerGroupHeartbeatResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
+	}.row(),
 	69: entry[*kmsg.ConsumerGroupDescribeRequest, *kmsg.ConsumerGroupDescribeResponse]{
-		Traits: Traits{Served: Relay},
+		Traits: Traits{Served: Pieces},
 		list:   groupIDs(func(q *kmsg.ConsumerGroupDescribeRequest) *[]string { return &q.Groups }),
 		shape: func(q *kmsg.ConsumerGroupDescribeRequest, r *kmsg.ConsumerGroupDescribeResponse, _ int16) {
 			for _, id := range q.Groups {

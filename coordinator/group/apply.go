@@ -115,6 +115,9 @@ func (s *State) Record(key []byte) []byte {
 	if k.kind == keyHome {
 		return s.homes[string(k.group)]
 	}
+	if k.kind == keyConfig {
+		return s.configs[string(k.group)]
+	}
 	if k.kind == keyDoubt {
 		return s.doubt.record
 	}
@@ -147,7 +150,9 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 	case keySession:
 		previous = s.sessions.swap(k.session, value)
 	case keyHome:
-		previous = s.swapHome(string(k.group), value)
+		previous = swapIn(s.homes, string(k.group), value)
+	case keyConfig:
+		previous = swapIn(s.configs, string(k.group), value)
 	case keyDoubt:
 		previous = s.doubt.swap(value)
 	default:

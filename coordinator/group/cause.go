@@ -35,6 +35,9 @@ const (
 	GroupFull       Why = "group_full"       // there is no room for it (group.max.size)
 	AssignmentLarge Why = "assignment_large" // the leader's assignment fits into no record
 	TakenOver       Why = "taken_over"       // it began under another coordinator, which knew the reason
+	CameBack        Why = "came_back"        // its client was restarted, and its place could not simply be kept
+	NotRevoked      Why = "not_revoked"      // it did not give up partitions in time (KIP-848)
+	TopicsChanged   Why = "topics_changed"   // topics or partitions have appeared or gone (KIP-848)
 )
 
 // MemberName identifies a member.
@@ -70,7 +73,8 @@ const (
 // Rebalance describes a rebalance that has ended. Causes are in order: the first began it, the others came before all had joined.
 type Rebalance struct {
 	Group      string    `json:"group"`
-	Generation int32     `json:"generation"` // its result
+	Type       string    `json:"group_type"` // classic or consumer
+	Generation int32     `json:"generation"` // its result; with the consumer protocol, the group's epoch
 	Outcome    Outcome   `json:"outcome"`
 	Causes     []Cause   `json:"causes"`
 	Members    int       `json:"members"` // of the generation
@@ -122,6 +126,9 @@ var words = map[Why]string{
 	GroupFull:       "there was no room for %s (--group-max-size)",
 	AssignmentLarge: "%s made an assignment that is too large",
 	TakenOver:       "it had begun when another sidecar was active",
+	CameBack:        "%s was restarted without leaving the group",
+	NotRevoked:      "%s did not give up partitions within %v (max.poll.interval.ms)",
+	TopicsChanged:   "topics or partitions that it subscribes to have appeared or gone",
 }
 
 // String gives the cause in words.
@@ -196,6 +203,15 @@ func (of *soft) beginRebalance(s *State) {
 	of.rebalance = &Rebalance{Group: of.group.id, Began: s.now}
 }
 
+// interrupt ends the current rebalance, if there is one: the group gets another kind.
+func (of *soft) interrupt(s *State) {
+	if r := of.rebalance; r != nil {
+		f := of.rules.facts()
+		r.Generation, r.Members, r.Causes = f.generation, f.members, append(r.Causes, of.causes...)
+		of.endRebalance(s, Interrupted)
+	}
+}
+
 // endRebalance hands out the data on the current rebalance, if there is one.
 func (of *soft) endRebalance(s *State, how Outcome) {
 	r := of.rebalance
@@ -203,6 +219,7 @@ func (of *soft) endRebalance(s *State, how Outcome) {
 		return
 	}
 	of.rebalance = nil
-	r.Outcome, r.Ended, r.Assignor = how, s.now, of.rules.facts().protocol
+	f := of.rules.facts()
+	r.Outcome, r.Ended, r.Assignor, r.Type = how, s.now, f.protocol, f.kind
 	s.eff.Rebalances = append(s.eff.Rebalances, *r)
 }

@@ -109,10 +109,8 @@ type member struct {
 	join, sync parked // requests that wait for an answer
 	awaitsSync bool   // has not synced in this generation
 	session    timer
-
-	commits                 int64 // requests that have committed something since this coordinator is active, like the next two
-	firstCommit, lastCommit time.Time
-	polled                  time.Time // it joined, or committed: its application was at work
+	presence
+	work
 }
 
 // pendingMember is a member id that was handed out with MEMBER_ID_REQUIRED and has not joined.
@@ -526,8 +524,10 @@ func (s *State) machineOf(g *group) machine {
 // simple is a group without members and records of its own (in Kafka it is a classic one, too). It is never changed.
 var simple machine = newClassic()
 
-func (c *classic) mayWrite(req kmsg.Request) bool {
-	switch req := req.(type) {
+func (c *classic) mayWrite(in *Input) bool {
+	switch req := in.Request.(type) {
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		return req.MemberEpoch == joinEpoch
 	case *kmsg.HeartbeatRequest:
 		return false
 	case *kmsg.SyncGroupRequest:

@@ -4,23 +4,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-// commitsLate is the time after which librdkafka has committed what its application has polled (auto.commit.interval.ms, and a bit).
-const commitsLate = 6 * time.Second
-
-// pollsTooRarely says that a member leaves because its application has not polled for max.poll.interval.ms, which is its rebalance
-// time-out. Without a reason from the client that is a guess: it has neither joined nor committed for about that long.
-func (m *member) pollsTooRarely(now time.Time, reason string) bool {
-	if reason != "" {
-		return strings.Contains(reason, "poll timeout") // AbstractCoordinator.HeartbeatThread
-	}
-	return now.Sub(m.polled) >= max(m.rebalanceTimeout-commitsLate, m.rebalanceTimeout/2)
-}
 
 // whyAgain is the reason why a member's join makes all others join again.
 func (c *classic) whyAgain(m *member, protocols []protocol) Why {
@@ -95,7 +81,7 @@ func (c *classic) objection(s *State, req kmsg.Request, on Ground) (why, wayOut 
 	switch {
 	case join == nil:
 	case on == OtherAssignor:
-		return c.disagreement(join)
+		return disagreement(join, c.typeName(), c.supported, len(c.members))
 	case on == SessionRange:
 		least, most := s.cfg.MinSessionTimeout, s.cfg.MaxSessionTimeout
 		why = fmt.Sprintf("it asks for session.timeout.ms=%d, and %d to %d are allowed", join.SessionTimeoutMillis, least.Milliseconds(), most.Milliseconds())
@@ -107,20 +93,20 @@ func (c *classic) objection(s *State, req kmsg.Request, on Ground) (why, wayOut 
 	return "", ""
 }
 
-// disagreement says why a join does not fit the members.
-func (c *classic) disagreement(join *kmsg.JoinGroupRequest) (why, wayOut string) {
+// disagreement says why a join does not fit so many members with that protocol type and those protocols.
+func disagreement(join *kmsg.JoinGroupRequest, had string, supported map[string]int, members int) (why, wayOut string) {
 	if len(join.Protocols) == 0 || join.ProtocolType == "" {
 		return "it names no assignor", "set its partition.assignment.strategy"
 	}
-	if had := c.typeName(); had != join.ProtocolType {
+	if had != join.ProtocolType {
 		return fmt.Sprintf("its type is %s, and that of the group's members is %s", brief(join.ProtocolType), brief(had)), "give one of them another group.id"
 	}
 	var has, common []string
 	for _, p := range join.Protocols {
 		has = append(has, brief(p.Name))
 	}
-	for _, name := range slices.Sorted(maps.Keys(c.supported)) {
-		if c.supported[name] == len(c.members) {
+	for _, name := range slices.Sorted(maps.Keys(supported)) {
+		if supported[name] == members {
 			common = append(common, brief(name))
 		}
 	}

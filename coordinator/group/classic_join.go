@@ -60,7 +60,7 @@ func (c *classic) join(s *State, j *joining) {
 	switch {
 	case m != nil:
 		s.joinAgain(c, m, j)
-	case !s.accepts(c, j.MemberID):
+	case !s.accepts(c, j.MemberID) && (c.byID[j.MemberID] != nil || c.placeFor(s, j) == nil):
 		if m := c.byID[j.MemberID]; m != nil {
 			c.because(s, GroupFull, &m.identity, 0, nil)
 			s.removeMember(c, m)
@@ -176,6 +176,7 @@ func (s *State) joinExisting(c *classic, j *joining) {
 
 // joinAgain is a join of a member.
 func (s *State) joinAgain(c *classic, m *member, j *joining) {
+	m.hear(s)
 	switch {
 	case c.state == stable && c.leader == m.id && j.MemberID != "":
 		// The leader may want a rebalance for changes outside its metadata, such as new partitions of a topic.
@@ -234,6 +235,10 @@ func (s *State) addMember(c *classic, id string, j *joining) {
 		s.answerJoin(j.call, joinError(j.Version, j.MemberID, errMaxSize))
 		return
 	}
+	if s.comeBack(c, id, j) {
+		return
+	}
+	m.hear(s)
 	if c.state == preparingRebalance && c.previous == empty {
 		c.newMember = true // the initial rebalance may be delayed further
 	}

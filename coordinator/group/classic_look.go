@@ -121,7 +121,8 @@ func (c *classic) detail(l *Look) {
 
 func (c *classic) detailOf(m *member, l *MemberLook) {
 	l.SessionTimeout, l.RebalanceTimeout = millis(m.sessionTimeout), millis(m.rebalanceTimeout)
-	l.Commits, l.FirstCommit, l.LastCommit, l.Polled = m.commits, m.firstCommit, m.lastCommit, m.polled
+	l.Type, l.Epoch = ClassicType, c.generation
+	m.work.show(l)
 	switch {
 	case c.state == preparingRebalance && m.join.call != 0:
 		l.Doing, l.Since = Waiting, m.join.at

@@ -20,19 +20,17 @@ func (c *classic) mayCommit(s *State, id string, instance *string, generation in
 	m := c.byID[id]
 	s.resetSession(m)
 	m.polled = s.now
+	m.hear(s)
 	return 0
 }
 
 func (c *classic) committed(s *State, id string) {
-	m := c.byID[id]
-	if m == nil {
-		return
+	if m := c.byID[id]; m != nil {
+		m.committed(s.now)
 	}
-	if m.commits++; m.commits == 1 {
-		m.firstCommit = s.now
-	}
-	m.lastCommit = s.now
 }
+
+func (c *classic) topicName([16]byte) (string, bool) { return "", false }
 
 // mayFetch lets everybody fetch, as ClassicGroup.validateOffsetFetch does.
 func (c *classic) mayFetch(*string, int32) int16 { return 0 }

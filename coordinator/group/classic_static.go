@@ -14,7 +14,7 @@ func (s *State) replaceStatic(c *classic, old *member, j *joining) {
 		identity:         identity{id, old.instance, old.clientID, old.clientHost},
 		rebalanceTimeout: old.rebalanceTimeout, sessionTimeout: old.sessionTimeout,
 		protocols: old.protocols, assignment: old.assignment, origin: j.origin(), awaitsSync: old.awaitsSync, seat: old.seat,
-		polled: s.now,
+		work: work{polled: s.now},
 	}
 	changed := &member{identity: m.identity, protocols: j.protocols}
 	why := c.shortage(changed, old)
@@ -67,7 +67,9 @@ func (c *classic) replace(old, m *member) {
 	}
 	delete(c.byID, old.id)
 	c.byID[m.id] = m
-	c.static[*m.instance] = m
+	if m.instance != nil {
+		c.static[*m.instance] = m
+	}
 	c.count(m, 1)
 	if c.leader == old.id {
 		c.leader = m.id

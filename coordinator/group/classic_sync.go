@@ -38,6 +38,7 @@ func (c *classic) sync(s *State, req *kmsg.SyncGroupRequest) {
 	}
 	m := c.byID[req.MemberID]
 	m.awaitsSync = false
+	m.hear(s)
 	if !c.awaitsSync() {
 		s.timers.cancel(&c.syncPhase)
 	}
@@ -141,7 +142,9 @@ func (c *classic) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
 	if req.Generation != c.generation {
 		return errIllegalGeneration
 	}
-	s.resetSession(c.byID[req.MemberID])
+	m := c.byID[req.MemberID]
+	s.resetSession(m)
+	m.hear(s)
 	if c.state == preparingRebalance {
 		return errRebalance
 	}
@@ -208,7 +211,7 @@ func (s *State) removeLeaving(c *classic, l kmsg.LeaveGroupRequestMember) int16 
 			return code
 		}
 	}
-	if name := c.because(s, Left, &m.identity, 0, l.Reason); name != nil && m.pollsTooRarely(s.now, name.Reason) {
+	if name := c.because(s, Left, &m.identity, 0, l.Reason); name != nil && m.pollsTooRarely(s.now, m.rebalanceTimeout, name.Reason) {
 		name.PollInterval = millis(m.rebalanceTimeout)
 	}
 	s.removeMember(c, m)

@@ -25,4 +25,10 @@ var (
 	errSubscribed           = kerr.GroupSubscribedToTopic.Code
 	errNotAvailable         = kerr.CoordinatorNotAvailable.Code
 	errUnknownTopicID       = kerr.UnknownTopicID.Code
+	errLoading              = kerr.CoordinatorLoadInProgress.Code
+	errFencedEpoch          = kerr.FencedMemberEpoch.Code
+	errStaleEpoch           = kerr.StaleMemberEpoch.Code
+	errUnreleasedInstance   = kerr.UnreleasedInstanceID.Code
+	errUnsupportedAssignor  = kerr.UnsupportedAssignor.Code
+	errInvalidPattern       = kerr.InvalidRegularExpression.Code
 )

@@ -31,11 +31,15 @@ type Reason int16
 
 // The reasons.
 const (
-	Asked     Reason = iota // somebody requested it
-	Transacts               // it commits in transactions, which the upstream decides
-	IsShare                 // it is a share group (KIP-932),
-	IsStreams               // or a streams group (KIP-1071): their data cannot leave the brokers
+	Asked       Reason = iota // somebody requested it
+	Transacts                 // it commits in transactions, which the upstream decides
+	IsShare                   // it is a share group (KIP-932),
+	IsStreams                 // or a streams group (KIP-1071): their data cannot leave the brokers
+	WasConsumer               // it had the consumer protocol there (KIP-848), and nobody has adopted it
 )
+
+// OnlyThere says that no group of that kind can be at home here.
+func (r Reason) OnlyThere() bool { return r == IsShare || r == IsStreams }
 
 // Home says where the group is coordinated.
 func (s *State) Home(id string) Home {
@@ -90,17 +94,6 @@ func encodeHome(h Home, why Reason) []byte {
 	return value
 }
 
-// swapHome is swap for the record of a home.
-func (s *State) swapHome(id string, value []byte) (previous []byte) {
-	previous = s.homes[id]
-	if value == nil {
-		delete(s.homes, id)
-	} else {
-		s.homes[id] = value
-	}
-	return previous
-}
-
 // Move notes the progress of a group's move.
 func (s *State) Move(now time.Time, id string, to Home) Effects {
 	return s.MoveFor(now, id, to, s.Reason(id))
@@ -135,6 +128,12 @@ func (s *State) Members(id string) int {
 		return g.machine().facts().members
 	}
 	return 0
+}
+
+// HasConsumerProtocol says whether the group has members here that need a coordinator with the consumer protocol.
+func (s *State) HasConsumerProtocol(id string) bool {
+	n, is := s.groups[id].machine().(*consumerGroup)
+	return is && len(n.byID) > n.classicMembers
 }
 
 // Generation is the group's generation here, 0 if it has none.

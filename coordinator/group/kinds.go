@@ -62,6 +62,8 @@ type committing interface {
 	// retention gives the start of the retention time of all offsets in Unix milliseconds, -1 for that of each one's commit, and
 	// whether they expire now at all.
 	retention() (from int64, expire bool)
+	// topicName gives the name of a topic id, if the group itself keeps it.
+	topicName(id [16]byte) (string, bool)
 }
 
 // serving is what requests of members ask. Those of the classic protocol come to groups of other kinds, too: a group of KIP-848 has
@@ -72,7 +74,7 @@ type serving interface {
 	heartbeat(*State, *kmsg.HeartbeatRequest) int16
 	leave(*State, []kmsg.LeaveGroupRequestMember) (codes []int16)
 	// mayWrite is State.MayWrite for a request of a member, or of a client that is to be one.
-	mayWrite(kmsg.Request) bool
+	mayWrite(*Input) bool
 	// objection says what the members have against a refused request, and the way out; empty: nothing that others could not say.
 	objection(*State, kmsg.Request, Ground) (why, wayOut string)
 }

@@ -38,12 +38,18 @@ const (
 	Assigning Doing = "assigning"      // it leads, and has yet to assign the partitions
 	Synced    Doing = "synced"         // it waits for the leader to assign them
 	Unsynced  Doing = "has_not_synced" // it has yet to ask for its partitions
+	// With the consumer protocol:
+	Untold    Doing = "not_told"  // its next heartbeat tells it of a change
+	Revoking  Doing = "revoking"  // it has yet to give up partitions
+	Expecting Doing = "expecting" // it waits for partitions that others give up
+	Away      Doing = "away"      // a static member has left, and its place is kept
 )
 
 // Look is a group's state at a moment. It shares nothing with the State.
 type Look struct {
 	Group        string    `json:"group"`
-	State        string    `json:"state"` // Kafka's name
+	Type         string    `json:"group_type,omitempty"` // classic or consumer
+	State        string    `json:"state"`                // Kafka's name
 	Since        time.Time `json:"since,omitzero"`
 	ProtocolType string    `json:"protocol_type"`
 	Protocol     string    `json:"protocol"`
@@ -64,14 +70,18 @@ type Look struct {
 // MemberLook is one member.
 type MemberLook struct {
 	MemberName
+	Type             string            `json:"member_type,omitempty"` // its protocol: classic or consumer
+	Epoch            int32             `json:"epoch"`                 // or its generation
 	Doing            Doing             `json:"doing"`
 	Since            time.Time         `json:"since,omitzero"` // the start of its activity
 	Heard            time.Time         `json:"heard,omitzero"` // its last sign of life
 	SessionTimeout   int32             `json:"session_timeout_ms"`
 	RebalanceTimeout int32             `json:"rebalance_timeout_ms"`
 	Topics           []string          `json:"topics"` // that it subscribes to
+	Pattern          string            `json:"pattern,omitempty"`
 	Partitions       []TopicPartitions `json:"partitions"`
-	Commits          int64             `json:"commits"` // requests, since this coordinator is active or it joined
+	Moving           []TopicPartitions `json:"moving,omitempty"` // those that it is revoking, or expecting
+	Commits          int64             `json:"commits"`          // requests, since this coordinator is active or it joined
 	FirstCommit      time.Time         `json:"first_commit,omitzero"`
 	LastCommit       time.Time         `json:"last_commit,omitzero"`
 	Polled           time.Time         `json:"polled,omitzero"` // it joined or committed last: since then it may be busy with one batch
@@ -121,7 +131,7 @@ func (s *State) Look(id string, topics Topics) (Look, bool) {
 	m := g.machine()
 	f := m.facts()
 	l := Look{
-		Group: id, State: f.state, ProtocolType: f.protocolType, Protocol: f.protocol, Generation: f.generation,
+		Group: id, Type: f.kind, State: f.state, ProtocolType: f.protocolType, Protocol: f.protocol, Generation: f.generation,
 		Causes: []Cause{}, Members: []MemberLook{}, Pending: []Pending{}, Offsets: []OffsetLook{}, kept: g.keep(topics),
 	}
 	if f.since > 0 {
@@ -175,8 +185,9 @@ type Summary struct {
 	Group   string `json:"group"`
 	State   string `json:"state"`
 	Type    string `json:"protocol_type"`
-	Members int    `json:"members"` // -1: not known, like the next
-	Offsets int    `json:"offsets"` // partitions with a committed offset
+	Members int    `json:"members"`              // -1: not known, like the next
+	Offsets int    `json:"offsets"`              // partitions with a committed offset
+	Kind    string `json:"group_type,omitempty"` // classic or consumer
 }
 
 // Summary gives a summary of a group, false if there is none.
@@ -186,7 +197,7 @@ func (s *State) Summary(id string) (sum Summary, ok bool) {
 		return sum, false
 	}
 	f := g.machine().facts()
-	return Summary{id, f.state, f.protocolType, f.members, g.partitions()}, true
+	return Summary{id, f.state, f.protocolType, f.members, g.partitions(), f.kind}, true
 }
 
 // partitions is the number of partitions with an offset of the group.

@@ -47,7 +47,11 @@ func (in *Input) topicByID(g *group, id [16]byte) (t topicOf) {
 		return t
 	}
 	if in.AcceptUnknownTopics && g != nil {
-		if name, known := in.remember(g)[id]; known {
+		name, known := g.machine().topicName(id)
+		if !known {
+			name, known = in.remember(g)[id]
+		}
+		if known {
 			return topicOf{name: name, id: id, partitions: -1}
 		}
 	}

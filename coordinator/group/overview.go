@@ -8,6 +8,7 @@ import (
 // Overview is the data on a group for monitoring all groups.
 type Overview struct {
 	ID                            string
+	Type                          string // classic or consumer
 	State, ProtocolType, Protocol string
 	Commits                       uint32 // offsets that it has committed since this coordinator is active
 	Members                       []OverviewMember
@@ -83,7 +84,7 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 	}
 	m := g.machine()
 	f := m.facts()
-	o = Overview{ID: id, State: f.state, ProtocolType: f.protocolType, Protocol: f.protocol, Commits: g.commits, kept: g.keep(topics)}
+	o = Overview{ID: id, Type: f.kind, State: f.state, ProtocolType: f.protocolType, Protocol: f.protocol, Commits: g.commits, kept: g.keep(topics)}
 	for of := range m.eachMember() {
 		o.Members = append(o.Members, OverviewMember{of.id, of.clientID, of.clientHost, of.assignment})
 	}

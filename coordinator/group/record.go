@@ -18,6 +18,12 @@ const (
 	keyImported int16 = 1005
 	keyHome     int16 = 1006
 	keyDoubt    int16 = 1007
+	keyEpochs   int16 = 1008
+	keyMember   int16 = 1009
+	keyOwned    int16 = 1010
+	keyTarget   int16 = 1011
+	keyTopic    int16 = 1012
+	keyConfig   int16 = 1013
 )
 
 // Versions of the values that are written.
@@ -99,7 +105,7 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 	switch k.kind {
 	case keyOffset:
 		k.group, k.topic, k.partition = r.short(), r.short(), r.int32()
-	case keySeen, keyImported, keyHome:
+	case keySeen, keyImported, keyHome, keyConfig:
 		k.group = r.short()
 	case keySession:
 		copy(k.session[:], r.take(len(k.session)))

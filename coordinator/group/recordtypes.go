@@ -1,6 +1,7 @@
 package group
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 )
@@ -123,6 +124,13 @@ func (s *State) putWhole(g *group, key int16, value []byte) {
 // putEach yields the record of a member.
 func (s *State) putEach(g *group, key int16, member string, value []byte) {
 	s.put(g.partitionOf(key), appendString(groupKey(key, g.id), member), value)
+}
+
+// putIfNew is putEach, unless the record is so already.
+func (s *State) putIfNew(g *group, key int16, member string, value []byte) {
+	if !bytes.Equal(g.records.get(&recordKey{kind: key, of: recordTypes[key], member: []byte(member)}), value) {
+		s.putEach(g, key, member, value)
+	}
 }
 
 // forget yields the tombstone of a record on the group as a whole, if there is one.

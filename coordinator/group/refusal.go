@@ -73,22 +73,25 @@ func RefusedBy(req kmsg.Request, by *Client, response kmsg.Response) (r Refusal,
 // groundOf gives the reason for a request's error, "" if it is part of the protocol.
 func groundOf(req kmsg.Request, code int16) Ground {
 	switch code {
-	case 0, errRebalance, errMemberIDRequired:
+	case 0, errRebalance, errMemberIDRequired, errFencedEpoch, errStaleEpoch:
 		return ""
 	case errUnknownMember, errIllegalGeneration, errGroupNotFound:
+		if joins, _ := api.Joins(req); joins && code == errGroupNotFound {
+			return OtherKind
+		}
 		if commit, ok := req.(*kmsg.OffsetCommitRequest); !ok {
 			return "" // it joins again
 		} else if commit.MemberID == "" && commit.Generation < 0 {
 			return NoMember
 		}
 		return LostPlace
-	case errInconsistentProtocol:
+	case errInconsistentProtocol, errUnsupportedAssignor:
 		return OtherAssignor
 	case errMaxSize:
 		return NoRoom
 	case errInvalidSession:
 		return SessionRange
-	case errFencedInstance:
+	case errFencedInstance, errUnreleasedInstance:
 		return SharedInstance
 	case errMetadataTooLarge:
 		return LongMetadata
@@ -117,6 +120,10 @@ func (s *State) noteRefusal(in *Input) {
 
 // explain adds the reason for a refusal, and the way out.
 func (s *State) explain(r *Refusal, in *Input, response kmsg.Response) {
+	if beat, ok := response.(*kmsg.ConsumerGroupHeartbeatResponse); ok && beat.ErrorMessage != nil {
+		r.Why, r.WayOut, _ = strings.Cut(*beat.ErrorMessage, "; ")
+		return
+	}
 	m := s.groups[r.Group].machine()
 	if why, wayOut := m.objection(s, in.Request, r.Reason); why != "" {
 		r.Why, r.WayOut = why, wayOut

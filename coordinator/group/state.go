@@ -11,7 +11,7 @@ import (
 // LogPartitions is the number of partitions of __consumer_offsets.
 const LogPartitions = 50
 
-// DefaultConfig has Kafka's defaults.
+// DefaultConfig has Kafka's defaults, but for the consumer protocol's heartbeats.
 func DefaultConfig() Config {
 	return Config{
 		InitialRebalanceDelay: 3 * time.Second,
@@ -23,6 +23,11 @@ func DefaultConfig() Config {
 		OffsetsRetentionCheck: 10 * time.Minute,
 		MaxSessions:           1 << 16,
 		OwnTopic:              true,
+		Consumer: ConsumerConfig{
+			SessionTimeout: 45 * time.Second, MinSessionTimeout: 45 * time.Second, MaxSessionTimeout: time.Minute,
+			HeartbeatInterval: 500 * time.Millisecond, MinHeartbeatInterval: 500 * time.Millisecond, MaxHeartbeatInterval: 15 * time.Second,
+			MaxSize: math.MaxInt32, Assignors: Assignors, Upgrades: true, Downgrades: true,
+		},
 	}
 }
 
@@ -33,7 +38,9 @@ type State struct {
 	sessions sessionTable
 	typed    map[string]bool   // groups with records of their kind: not the simple ones, of which there may be many
 	homes    map[string][]byte // the records of groups that are not, or not quite, at home here
+	configs  map[string][]byte // the records of groups' own configurations
 	doubt    doubt
+	catalog  Catalog
 	mirrored func(id string) bool // nil: no group is
 	keys     int                  // with a record
 	bytes    int                  // their memory (size.go)
@@ -45,6 +52,7 @@ type State struct {
 	timers  timers
 	sweeper timer
 	sweep   sweep
+	closed  closedSessions
 
 	// State of the current Step or Tick.
 	now        time.Time
@@ -63,6 +71,8 @@ func NewState(cfg Config) *State {
 		typed:    map[string]bool{},
 		sessions: sessionTable{byID: map[Session]*sessionEntry{}},
 		homes:    map[string][]byte{},
+		configs:  map[string][]byte{},
+		catalog:  noCatalog{},
 	}
 	s.sweeper.of = &s.sweep
 	return s
@@ -102,7 +112,7 @@ func (s *State) Deactivate() {
 	s.active, s.term, s.seq = false, 0, 0
 	s.timers = timers{}
 	s.sweeper = timer{of: &s.sweep}
-	s.sweep = sweep{}
+	s.sweep, s.closed = sweep{}, closedSessions{}
 	s.doubt.over = nil
 	for _, g := range s.groups {
 		g.live, g.seen, g.commits = nil, 0, 0

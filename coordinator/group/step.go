@@ -49,7 +49,7 @@ func (s *State) MayWrite(in *Input) bool {
 		again, overtaken := s.recall(&in.Client)
 		return !again && !overtaken
 	}
-	return (is.Waits || is.Beat) && s.groups[api.GroupsOf(in.Request)[0]].machine().mayWrite(in.Request)
+	return (is.Waits || is.Beat) && s.groups[api.GroupsOf(in.Request)[0]].machine().mayWrite(in)
 }
 
 // Tick runs the timers that are due. A Tick before Deadline does nothing. Timers that it arms for now run in the

@@ -1,7 +1,9 @@
 package group
 
 import (
+	"maps"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -77,7 +79,11 @@ func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []str
 		}
 	}
 	if _, anew := api.Joins(req); anew {
-		whole(s.groups[api.GroupsOf(req)[0]], math.MaxInt32)
+		g := s.groups[api.GroupsOf(req)[0]]
+		whole(g, math.MaxInt32)
+		for _, n := range assignedHere(g, req) {
+			name(n, -1)
+		}
 	}
 	fetch, _ := req.(*kmsg.OffsetFetchRequest)
 	api.EachTopic(req, func(t api.Topic) {
@@ -94,6 +100,19 @@ func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []str
 		whole(s.groups[of], -1)
 	}
 	return names, ids, onlyOld
+}
+
+// assignedHere gives further topics whose ids the coordinator needs for a join: those of a classic member in a group of the consumer
+// protocol, and those of a classic group that is upgraded.
+func assignedHere(g *group, req kmsg.Request) []string {
+	join, isClassic := req.(*kmsg.JoinGroupRequest)
+	switch c, inClassic := g.machine().(*classic); {
+	case isClassic && !inClassic:
+		return subscriptions(join)
+	case !isClassic && inClassic:
+		return slices.Collect(maps.Keys(c.subscribed))
+	}
+	return nil
 }
 
 // wholes names the groups for which an offset fetch asks for everything, each once.

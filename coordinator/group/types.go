@@ -26,6 +26,7 @@ type Session [16]byte
 type Client struct {
 	ID      string // the client id of the request header, "" if null
 	Host    string // as Kafka shows it: "/127.0.0.1"
+	Via     string // the sidecar that it is connected to; "": the active one
 	Session Session
 	Ordinal uint64 // of the request in its session, from 1
 }
@@ -92,6 +93,7 @@ type Config struct {
 	OffsetsRetention      time.Duration // offsets.retention.minutes, 7 d
 	OffsetsRetentionCheck time.Duration // offsets.retention.check.interval.ms, 600 s
 	MaxSessions           int           // session records kept, 65,536
+	Consumer              ConsumerConfig
 	// OwnTopic says that clients read this log as OffsetsTopic. Offsets in it then never come from the upstream, nor go there.
 	OwnTopic bool
 }

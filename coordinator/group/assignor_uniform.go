@@ -1,0 +1,153 @@
+package group
+
+import (
+	"cmp"
+	"slices"
+)
+
+// balanceRounds limits the passes over all topics of a group with different subscriptions, as in Kafka.
+const balanceRounds = 10
+
+// assignUniform is Kafka's UniformAssignor. First come equal shares, then partitions in a member's rack, then as few moves as possible.
+func assignUniform(a *assignment) {
+	var topics []*assignedTopic
+	for i := range a.topics {
+		if len(a.topics[i].audience.members) > 0 {
+			topics = append(topics, &a.topics[i])
+		}
+	}
+	load := make([]int, len(a.racks))
+	for _, t := range topics {
+		for _, m := range t.owners {
+			if m != nobody {
+				load[m]++
+			}
+		}
+	}
+	switch {
+	case len(topics) == 0:
+	case slices.ContainsFunc(topics, func(t *assignedTopic) bool { return t.audience != topics[0].audience }):
+		a.level(topics, load)
+	default:
+		a.share(topics, load)
+	}
+}
+
+// share assigns topics that have the same subscribers (UniformHomogeneousAssignmentBuilder).
+func (a *assignment) share(topics []*assignedTopic, had []int) {
+	members, partitions := topics[0].audience.members, 0
+	for _, t := range topics {
+		partitions += len(t.owners)
+	}
+	room, each, extra := make([]int, len(had)), partitions/len(members), partitions%len(members)
+	for _, m := range members { // who has more may keep one more
+		if room[m] = each; had[m] > each && extra > 0 {
+			room[m], extra = each+1, extra-1
+		}
+	}
+	for _, m := range members {
+		if room[m] == each && extra > 0 {
+			room[m], extra = each+1, extra-1
+		}
+	}
+	q := a.queuesOf(members, room)
+
+	// Members keep their lowest partitions of all topics, rather than whole topics: these differ in their traffic.
+	topics = slices.Clone(topics)
+	slices.SortStableFunc(topics, func(a, b *assignedTopic) int { return cmp.Compare(len(b.owners), len(a.owners)) })
+	previous := make([][]int32, len(topics))
+	for i, t := range topics {
+		previous[i] = slices.Clone(t.owners)
+	}
+	for p := range topics[0].owners {
+		for _, t := range topics {
+			if p >= len(t.owners) {
+				break
+			}
+			if m := t.owners[p]; m != nobody && (!a.isNear(m, t.racksOf(p)) || q.take(m) == nobody) {
+				t.owners[p] = nobody
+			}
+		}
+	}
+	for _, choose := range []func(topic, p int) int32{
+		func(topic, p int) int32 { return q.near(topics[topic].racksOf(p)) },
+		func(topic, p int) int32 { return q.take(previous[topic][p]) },
+		func(int, int) int32 { return q.any() },
+	} {
+		for i, t := range topics {
+			for p := range t.owners {
+				if t.owners[p] == nobody {
+					t.owners[p] = choose(i, p)
+				}
+			}
+		}
+	}
+}
+
+// level assigns topics with different subscribers (UniformHeterogeneousAssignmentBuilder). Free partitions go to the subscriber with the
+// least; then partitions move as long as their owner has two more than that one.
+func (a *assignment) level(topics []*assignedTopic, load []int) {
+	slices.SortStableFunc(topics, func(a, b *assignedTopic) int { return cmp.Compare(len(a.audience.members), len(b.audience.members)) })
+	for _, t := range topics {
+		for p, m := range t.owners {
+			if m == nobody {
+				m = a.lightest(t, load, t.racksOf(p))
+				t.owners[p] = m
+				load[m]++
+			}
+		}
+	}
+	for range balanceRounds {
+		moved := false
+		for _, t := range topics {
+			moved = a.levelTopic(t, load) || moved
+		}
+		if !moved {
+			return
+		}
+	}
+}
+
+// lightest is the subscriber with the fewest partitions; among equals one that is near these replicas.
+func (a *assignment) lightest(t *assignedTopic, load []int, replicas []string) int32 {
+	best := t.audience.members[0]
+	for _, m := range t.audience.members[1:] {
+		if load[m] < load[best] || load[m] == load[best] && len(replicas) > 0 && !a.isNear(best, replicas) && a.isNear(m, replicas) {
+			best = m
+		}
+	}
+	return best
+}
+
+// levelTopic moves partitions of a topic from its heaviest owners, and says whether it did.
+func (a *assignment) levelTopic(t *assignedTopic, load []int) (moved bool) {
+	least := load[a.lightest(t, load, nil)]
+	var owners []int32
+	owned := map[int32][]int{}
+	for p, m := range t.owners {
+		if load[m] > least+1 {
+			if owned[m] == nil {
+				owners = append(owners, m)
+			}
+			owned[m] = append(owned[m], p)
+		}
+	}
+	for len(owners) > 0 {
+		from, to := slices.MaxFunc(owners, func(a, b int32) int { return cmp.Compare(load[a], load[b]) }), a.lightest(t, load, nil)
+		if load[from] <= load[to]+1 {
+			break
+		}
+		list := owned[from]
+		last := len(list) - 1
+		if i := slices.IndexFunc(list, func(p int) bool { return a.isNear(to, t.racksOf(p)) }); i >= 0 && !a.isNear(to, t.racksOf(list[last])) {
+			list[i], list[last] = list[last], list[i]
+		}
+		t.owners[list[last]], owned[from], moved = to, list[:last], true
+		load[from]--
+		load[to]++
+		if last == 0 {
+			owners = slices.DeleteFunc(owners, func(m int32) bool { return m == from })
+		}
+	}
+	return moved
+}

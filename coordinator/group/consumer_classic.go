@@ -1,0 +1,212 @@
+package group
+
+import (
+	"encoding/binary"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A group of the consumer protocol may have members of the classic one. Their generation is their epoch, nobody leads, and their
+// assignment comes from the coordinator. None of their requests waits.
+
+// join is GroupMetadataManager.classicGroupJoinToConsumerGroup.
+func (n *consumerGroup) join(s *State, j *joining) {
+	if len(n.byID) == 0 {
+		n.giveWay(s).join(s, j)
+		return
+	}
+	id := j.MemberID
+	if id == "" {
+		id = shortID(j.newID)
+	}
+	refuse := func(code int16) { s.answerJoin(j.call, joinError(j.Version, "", code)) }
+	switch {
+	case !n.supports(j):
+		refuse(errInconsistentProtocol)
+		return
+	case j.MemberID == "" && j.InstanceID == nil && j.Version >= 4:
+		s.answerJoin(j.call, joinError(j.Version, id, errMemberIDRequired))
+		return
+	}
+	m, said := n.resentBy(j.MemberID, j.client), kmsg.NewConsumerMemberMetadata()
+	switch no := (*objection)(nil); {
+	case m != nil:
+		id = m.id
+	case j.InstanceID == nil:
+		m = n.byID[id]
+	case j.MemberID == "":
+		m = n.static[*j.InstanceID]
+	default:
+		if m, no = n.named(id, j.InstanceID); no != nil {
+			refuse(no.code)
+			return
+		}
+	}
+	if len(id) > maxString || said.ReadFrom(j.protocols[0].metadata) != nil {
+		refuse(errServer)
+		return
+	}
+	p := classicProfile(identity{id, j.InstanceID, j.client.ID, j.client.Host}, &said, j.protocols, j.rebalance, j.session)
+	if m == nil && j.InstanceID == nil {
+		m = n.placeFor(s, &p)
+	}
+	if no := n.admits(s, m, &p); no != nil {
+		s.short = strings.Replace(no.text, "; ", ": ", 1)
+		refuse(errMaxSize)
+		return
+	}
+	n.takeClassic(s, j, m, p, &said)
+}
+
+// takeClassic executes a join that has passed all checks.
+func (n *consumerGroup) takeClassic(s *State, j *joining, m *consumerMember, p profile, said *kmsg.ConsumerMemberMetadata) {
+	var replaced *consumerMember
+	if m != nil && m.id != p.id && !m.isClassic() {
+		replaced = m
+	}
+	m, resubscribed := n.take(s, m, p, j.Reason)
+	n.assignIfDue(s, true) // it cannot ask again in a moment, as the others do
+	n.reconcile(s, m, n.topics.ownedBy(said), resubscribed, m.epoch)
+	n.resetSession(s, m)
+	m.hear(s)
+	m.polled = s.now
+	m.setDue(s, NotSynced)
+
+	resp := kmsg.NewPtrJoinGroupResponse()
+	resp.Version, resp.MemberID, resp.Generation = j.Version, m.id, m.epoch
+	resp.ProtocolType, resp.Protocol = new(consumerType), &m.protocols[0].name
+	if replaced != nil && n.mayDowngrade(s, nil) {
+		var gone []*consumerMember
+		if n.settled < len(n.byID) {
+			gone = append(gone, replaced)
+		}
+		resp.Protocol = n.downgrade(s, gone).protocol
+	}
+	s.answerJoin(j.call, resp)
+}
+
+// supports is ConsumerGroup.supportsClassicProtocols.
+func (n *consumerGroup) supports(j *joining) bool {
+	return j.ProtocolType == consumerType && slices.ContainsFunc(j.protocols, func(p protocol) bool { return n.supported[p.name] == n.classicMembers })
+}
+
+func classicProfile(who identity, said *kmsg.ConsumerMemberMetadata, protocols []protocol, rebalance, session time.Duration) profile {
+	p := profile{identity: who, rebalanceTimeout: rebalance, subscription: newSubscription(said.Topics, ""), protocols: protocols, sessionTimeout: session}
+	if text(said.Rack) != "" {
+		p.rack = said.Rack
+	}
+	return p
+}
+
+// ownedBy gives the partitions that a classic member has as it joins.
+func (all *groupTopics) ownedBy(said *kmsg.ConsumerMemberMetadata) reported {
+	return func(yield func(partitionID) bool) {
+		for _, owned := range said.OwnedPartitions {
+			for _, p := range owned.Partitions {
+				if t := all.byName[owned.Topic]; t != nil && !yield(partitionID{t.id, p}) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// classicMember gives the member of a Heartbeat or SyncGroup.
+func (n *consumerGroup) classicMember(id string, instance *string, generation int32) (*consumerMember, int16) {
+	m, no := n.named(id, instance)
+	switch {
+	case no != nil:
+		return nil, no.code
+	case !m.isClassic():
+		return nil, errUnknownMember
+	case generation != m.epoch:
+		return nil, errIllegalGeneration
+	}
+	return m, 0
+}
+
+// sync is classicGroupSyncToConsumerGroup.
+func (n *consumerGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
+	m, code := n.classicMember(req.MemberID, req.InstanceID, req.Generation)
+	switch {
+	case code != 0:
+	case differs(req.ProtocolType, new(consumerType)) || differs(req.Protocol, &m.protocols[0].name):
+		code = errInconsistentProtocol
+	case n.assignedEpoch > m.epoch && m.progress != unrevoked:
+		code = m.askToJoin(s)
+	}
+	resp := syncError(req.Version, code)
+	if code == 0 {
+		if m.dueFor == NotSynced {
+			s.timers.cancel(&m.due)
+		}
+		n.resetSession(s, m)
+		m.hear(s)
+		resp.ProtocolType, resp.Protocol, resp.MemberAssignment = req.ProtocolType, req.Protocol, n.classicAssignment(m, m.assigned)
+	}
+	s.reply(s.in.Call, resp)
+}
+
+// heartbeat is classicGroupHeartbeatToConsumerGroup.
+func (n *consumerGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
+	m, code := n.classicMember(req.MemberID, req.InstanceID, req.Generation)
+	if code != 0 {
+		return code
+	}
+	n.resetSession(s, m)
+	m.hear(s)
+	if n.torn || m.epoch < n.epoch || m.progress == unrevoked || m.progress == unreleased && !n.isKeptWaiting(m) {
+		return m.askToJoin(s)
+	}
+	return 0
+}
+
+// askToJoin gives the error that makes a classic member join again, which it must within its rebalance time-out.
+func (m *consumerMember) askToJoin(s *State) int16 {
+	if !m.due.queued || m.dueFor != NotRejoined {
+		m.setDue(s, NotRejoined)
+	}
+	return errRebalance
+}
+
+// leave is classicGroupLeaveToConsumerGroup: admins also remove members of the consumer protocol by it.
+func (n *consumerGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) (codes []int16) {
+	var gone []*consumerMember
+	seen := map[*consumerMember]bool{}
+	for _, l := range leaving {
+		if l.MemberID == "" && l.InstanceID != nil && n.static[*l.InstanceID] != nil {
+			l.MemberID = n.static[*l.InstanceID].id
+		}
+		m, no := n.named(l.MemberID, l.InstanceID)
+		if no != nil {
+			codes = append(codes, no.code)
+			continue
+		}
+		if codes = append(codes, 0); !seen[m] {
+			n.noteLeaving(s, m, l.Reason)
+			gone, seen[m] = append(gone, m), true
+		}
+	}
+	if len(gone) > 0 {
+		n.remove(s, gone...)
+	}
+	return codes
+}
+
+// classicAssignment encodes partitions as a leader does, in the version of the member's subscription.
+func (n *consumerGroup) classicAssignment(m *consumerMember, list []ownedSince) []byte {
+	a := kmsg.ConsumerMemberAssignment{}
+	if m.isClassic() && len(m.protocols[0].metadata) >= 2 {
+		a.Version = min(max(int16(binary.BigEndian.Uint16(m.protocols[0].metadata)), 0), newestAssignment)
+	}
+	for _, t := range namedPartitions(&n.topics, list, ownedSince.id) {
+		a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Topic, Partitions: t.Partitions})
+	}
+	return a.AppendTo(nil)
+}
+
+// newestAssignment is the newest version of ConsumerProtocolAssignment.
+const newestAssignment = 3

@@ -1,0 +1,159 @@
+package group
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// ConsumerConfig holds the limits and times of the consumer protocol, named as Kafka's (group.consumer.*).
+type ConsumerConfig struct {
+	SessionTimeout    time.Duration
+	HeartbeatInterval time.Duration // of a small group
+	// The ranges of a group's own configuration.
+	MinSessionTimeout, MaxSessionTimeout       time.Duration
+	MinHeartbeatInterval, MaxHeartbeatInterval time.Duration
+
+	MaxSize              int
+	Assignors            []string // the first is for groups whose members name none
+	Upgrades, Downgrades bool     // group.consumer.migration.policy
+}
+
+// The names in a group's own configuration (Kafka's GroupConfig) that are kept here.
+const (
+	configPrefix     = "consumer."
+	configSession    = "consumer.session.timeout.ms"
+	configHeartbeat  = "consumer.heartbeat.interval.ms"
+	configAssignment = "consumer.assignment.interval.ms"
+	configOffload    = "consumer.assignor.offload.enable" // accepted as at Kafka; assignors always run in the loop
+)
+
+// maxAssignmentInterval is Kafka's group.consumer.max.assignment.interval.ms.
+const maxAssignmentInterval = 15 * time.Second
+
+// IsOwnConfig says whether a name in a group's configuration is for this coordinator; the others are the upstream's.
+func IsOwnConfig(name string) bool { return strings.HasPrefix(name, configPrefix) }
+
+// groupConfig is what holds for one group.
+type groupConfig struct {
+	sessionTimeout     time.Duration
+	heartbeatInterval  time.Duration // 0: by its size
+	assignmentInterval time.Duration // below 0: by its size
+}
+
+func (s *State) configOf(id string) groupConfig {
+	c := groupConfig{s.cfg.Consumer.SessionTimeout, 0, -1}
+	if value := s.configs[id]; value != nil {
+		c.apply(decodeConfig(value))
+	}
+	return c
+}
+
+func (c *groupConfig) apply(values map[string]string) {
+	for name, into := range map[string]*time.Duration{configSession: &c.sessionTimeout, configHeartbeat: &c.heartbeatInterval, configAssignment: &c.assignmentInterval} {
+		if ms, err := strconv.ParseInt(values[name], 10, 32); err == nil {
+			*into = duration(int32(ms))
+		}
+	}
+}
+
+// ConfigEntry is an entry of a group's configuration.
+type ConfigEntry struct {
+	Name, Value string
+	Own         bool // it was set for the group
+	Boolean     bool // else it is an integer
+}
+
+// Config gives the entries of a group's configuration that are kept here. As in Kafka, it does not depend on the group's existence.
+func (s *State) Config(id string) []ConfigEntry {
+	own, ms := decodeConfig(s.configs[id]), func(d time.Duration) string { return strconv.Itoa(int(millis(d))) }
+	entries := []ConfigEntry{
+		{Name: configAssignment, Value: "0"}, {Name: configOffload, Value: "false", Boolean: true},
+		{Name: configHeartbeat, Value: ms(s.cfg.Consumer.HeartbeatInterval)}, {Name: configSession, Value: ms(s.cfg.Consumer.SessionTimeout)},
+	}
+	for i := range entries {
+		if value, set := own[entries[i].Name]; set {
+			entries[i].Value, entries[i].Own = value, true
+		}
+	}
+	return entries
+}
+
+// Configured gives a group's own configuration after changes, of which nil removes an entry; with anew nothing else stays.
+func (s *State) Configured(id string, changes map[string]*string, anew bool) (map[string]string, error) {
+	if id == "" || len(id) > maxString {
+		return nil, fmt.Errorf("a group's id has 1 to %d bytes", maxString)
+	}
+	values := map[string]string{}
+	if !anew {
+		values = decodeConfig(s.configs[id])
+	}
+	for _, name := range slices.Sorted(maps.Keys(changes)) {
+		if delete(values, name); changes[name] == nil {
+			continue
+		}
+		value, err := s.cfg.Consumer.checked(name, strings.TrimSpace(*changes[name]))
+		if err != nil {
+			return nil, err
+		}
+		values[name] = value
+	}
+	c := groupConfig{sessionTimeout: s.cfg.Consumer.SessionTimeout}
+	if c.apply(values); c.heartbeatInterval >= c.sessionTimeout {
+		return nil, fmt.Errorf("%s must be less than %s", configHeartbeat, configSession)
+	}
+	return values, nil
+}
+
+// checked gives a value in its plain form.
+func (cfg *ConsumerConfig) checked(name, value string) (string, error) {
+	least, most, flags := time.Duration(0), maxAssignmentInterval, ""
+	switch name {
+	case configOffload:
+		if value = strings.ToLower(value); value != "true" && value != "false" {
+			return "", fmt.Errorf("%s is true or false, not %q", name, brief(value))
+		}
+		return value, nil
+	case configSession:
+		least, most, flags = cfg.MinSessionTimeout, cfg.MaxSessionTimeout, " (--group-consumer-min-session-timeout and -max-session-timeout of the sidecars)"
+	case configHeartbeat:
+		least, most, flags = cfg.MinHeartbeatInterval, cfg.MaxHeartbeatInterval, " (--group-consumer-min-heartbeat-interval and -max-heartbeat-interval of the sidecars)"
+	case configAssignment:
+	default:
+		return "", fmt.Errorf("a group has no configuration %s", brief(name))
+	}
+	ms, err := strconv.ParseInt(value, 10, 32)
+	if err != nil || ms < least.Milliseconds() || ms > most.Milliseconds() {
+		return "", fmt.Errorf("%s is %d to %d%s, not %q", name, least.Milliseconds(), most.Milliseconds(), flags, brief(value))
+	}
+	return strconv.FormatInt(ms, 10), nil
+}
+
+// Configure stores what Configured has given.
+func (s *State) Configure(now time.Time, id string, values map[string]string) Effects {
+	s.begin(now)
+	var value []byte
+	if len(values) > 0 {
+		value = appendInt32(consumerValue(64), int32(len(values)))
+		for _, name := range slices.Sorted(maps.Keys(values)) {
+			value = appendString(appendString(value, name), values[name])
+		}
+	}
+	if !bytes.Equal(value, s.configs[id]) {
+		s.put(privatePartition, groupKey(keyConfig, id), value)
+	}
+	return s.finish()
+}
+
+func decodeConfig(value []byte) map[string]string {
+	r, values := consumerReader(value), map[string]string{}
+	for n := r.int32(); n > 0 && !r.bad; n-- {
+		name := r.string()
+		values[name] = r.string()
+	}
+	return values
+}

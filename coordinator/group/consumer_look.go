@@ -1,0 +1,137 @@
+package group
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// The types of members in a ConsumerGroupDescribe (KIP-1099).
+const (
+	classicMemberType  = 0
+	consumerMemberType = 1
+)
+
+func (n *consumerGroup) state() string {
+	switch {
+	case len(n.byID) == 0:
+		return "Empty"
+	case n.epoch > n.assignedEpoch:
+		return "Assigning"
+	case n.settled < len(n.byID):
+		return "Reconciling"
+	}
+	return "Stable"
+}
+
+func (n *consumerGroup) facts() facts {
+	none := len(n.byID) == 0
+	return facts{
+		kind: ConsumerType, state: n.state(), protocolType: consumerType, protocol: n.assignor, generation: n.epoch,
+		since: n.since, members: len(n.byID), empty: none, idle: none,
+	}
+}
+
+func (n *consumerGroup) eachMember() iter.Seq[memberFacts] {
+	return func(yield func(memberFacts) bool) {
+		for _, m := range n.sorted() {
+			if !yield(memberFacts{identity: &m.identity, assignment: n.classicAssignment(m, m.owned())}) {
+				return
+			}
+		}
+	}
+}
+
+// namedPartitions gives a sorted list by the names of its topics. Topics that the group no longer has are left out.
+func namedPartitions[T any](all *groupTopics, list []T, id func(T) partitionID) []TopicPartitions {
+	named := []TopicPartitions{}
+	for topic, partitions := range byTopic(list, id) {
+		if t := all.byID[topic]; t != nil {
+			named = append(named, TopicPartitions{t.name, partitions})
+		}
+	}
+	slices.SortFunc(named, func(a, b TopicPartitions) int { return cmp.Compare(a.Topic, b.Topic) })
+	return named
+}
+
+func (n *consumerGroup) detail(l *Look) {
+	for i, m := range n.sorted() {
+		d := &l.Members[i]
+		d.Type, d.Epoch, d.Pattern, d.Topics = ConsumerType, m.epoch, m.subscription.pattern, append(d.Topics, m.subscription.names...)
+		if m.isClassic() {
+			d.Type = ClassicType
+		}
+		d.SessionTimeout, d.RebalanceTimeout, d.Heard = millis(m.session.full), millis(m.rebalanceTimeout), m.session.at.Add(-m.session.full)
+		m.work.show(d)
+		d.Partitions = namedPartitions(&n.topics, m.assigned, ownedSince.id)
+		switch {
+		case m.epoch == staticLeaveEpoch:
+			d.Doing, d.Since = Away, m.changed
+		case m.progress == unrevoked:
+			d.Doing, d.Since, d.Moving = Revoking, m.changed, namedPartitions(&n.topics, m.revoking, ownedSince.id)
+		case m.progress == unreleased:
+			missing := slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool { return n.owners[p] == m })
+			d.Doing, d.Since, d.Moving = Expecting, m.changed, namedPartitions(&n.topics, missing, partitionID.id)
+		case m.epoch < n.epoch:
+			d.Doing, d.Since = Untold, l.Began
+		}
+	}
+}
+
+func (n *consumerGroup) objection(_ *State, req kmsg.Request, on Ground) (why, wayOut string) {
+	if join, _ := req.(*kmsg.JoinGroupRequest); join != nil && on == OtherAssignor {
+		return disagreement(join, consumerType, n.supported, n.classicMembers)
+	}
+	return "", ""
+}
+
+// describeConsumerGroups is GroupMetadataManager.consumerGroupDescribe.
+func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescribeRequest) {
+	resp, room := req.ResponseKind().(*kmsg.ConsumerGroupDescribeResponse), in.room()
+	for _, id := range req.Groups {
+		d := kmsg.NewConsumerGroupDescribeResponseGroup()
+		d.Group = id
+		switch n, is := s.find(id).machine().(*consumerGroup); {
+		case id == "":
+			d.ErrorCode = errInvalidGroup
+		case !is:
+			d.ErrorCode, d.ErrorMessage = errGroupNotFound, new("Group "+id+" is not found, or is not a consumer group.")
+		case n.describedSize() > *room:
+			d.ErrorCode = errServer
+		default:
+			*room -= n.describedSize()
+			if n.describe(s, &d); req.IncludeAuthorizedOperations {
+				d.AuthorizedOperations = groupOperations
+			}
+		}
+		resp.Groups = append(resp.Groups, d)
+	}
+	s.reply(in.Call, resp)
+}
+
+// describedSize is the group's approximate size in a response.
+func (n *consumerGroup) describedSize() int { return 64 + n.bytes + 16*len(n.owners) }
+
+func (n *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponseGroup) {
+	d.State, d.Epoch, d.AssignmentEpoch, d.AssignorName = n.state(), n.epoch, n.assignedEpoch, n.assignorName(&s.cfg.Consumer)
+	described := func(named []TopicPartitions) (a kmsg.Assignment) {
+		for _, t := range named {
+			a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{TopicID: n.topics.byName[t.Topic].id, Topic: t.Topic, Partitions: t.Partitions})
+		}
+		return a
+	}
+	for _, m := range n.sorted() {
+		dm := kmsg.ConsumerGroupDescribeResponseGroupMember{
+			MemberID: m.id, InstanceID: m.instance, RackID: m.rack, MemberEpoch: m.epoch, ClientID: m.clientID, ClientHost: m.clientHost,
+			SubscribedTopics: m.subscription.names, SubscribedTopicRegex: &m.subscription.pattern, MemberType: consumerMemberType,
+			Assignment:       described(namedPartitions(&n.topics, m.owned(), ownedSince.id)),
+			TargetAssignment: described(namedPartitions(&n.topics, m.target, partitionID.id)),
+		}
+		if m.isClassic() {
+			dm.MemberType = classicMemberType
+		}
+		d.Members = append(d.Members, dm)
+	}
+}

@@ -1,0 +1,190 @@
+package group
+
+import (
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A group changes its kind with its members: the first of the consumer protocol upgrades it, and when the last has gone, classic
+// ones get it back. While there are records of both kinds the classic ones count, so a single record decides.
+
+// firstEpoch is a new group's.
+const firstEpoch = 1
+
+// plainAssignors are those of Kafka's clients, whose assignments mean nothing but their partitions.
+var plainAssignors = []string{"range", "roundrobin", "sticky", "cooperative-sticky"}
+
+// upgraded gives the consumer group that a classic one would become (ConsumerGroup.fromClassicGroup).
+func (s *State) upgraded(c *classic) (*consumerGroup, *objection) {
+	if len(c.members) == 0 {
+		return newConsumerGroup(firstEpoch), nil
+	}
+	const apart = "stop them first, or choose another group.id"
+	switch cfg := &s.cfg.Consumer; {
+	case !cfg.Upgrades:
+		return nil, object(errGroupNotFound, "the group has members of the classic protocol, and --group-consumer-migration-policy allows no upgrade; %s", apart)
+	case c.typeName() != consumerType:
+		return nil, object(errGroupNotFound, "the group's members are no consumers, but of the type %s; choose another group.id", brief(c.typeName()))
+	case len(c.members) > cfg.MaxSize:
+		return nil, object(errGroupNotFound, "the group has more members than --group-consumer-max-size allows; stop some, or raise it")
+	}
+	n := newConsumerGroup(max(c.generation, firstEpoch))
+	var members []*consumerMember
+	var said []*kmsg.ConsumerMemberMetadata
+	var given []kmsg.ConsumerMemberAssignment
+	for _, m := range c.members {
+		if m.isNew { // it has no partitions, and joins anew
+			continue
+		}
+		metadata, assignment := new(kmsg.NewConsumerMemberMetadata()), kmsg.NewConsumerMemberAssignment()
+		if metadata.ReadFrom(m.protocols[0].metadata) != nil || len(m.assignment) > 0 && assignment.ReadFrom(m.assignment) != nil {
+			return nil, object(errGroupNotFound, "the subscription or assignment of %s, a member of the classic protocol, cannot be read; %s", m.name(), apart)
+		}
+		if len(assignment.UserData) > 0 && !slices.Contains(plainAssignors, c.protocolName()) {
+			return nil, object(errGroupNotFound, "the group's members have an assignor of their own, %s, whose data would be lost; %s", brief(c.protocolName()), apart)
+		}
+		p := classicProfile(m.identity, metadata, m.protocols, m.rebalanceTimeout, m.sessionTimeout)
+		if no := n.admits(s, nil, &p); no != nil {
+			return nil, no
+		}
+		next := &consumerMember{profile: p, epoch: c.generation, previous: c.generation, presence: m.presence, work: m.work}
+		n.add(next)
+		members, said, given = append(members, next), append(said, metadata), append(given, assignment)
+	}
+	for name, t := range n.topics.changes(s.catalog, false) {
+		n.topics.set(name, t)
+	}
+	return n, n.inherit(s, members, said, given)
+}
+
+// inherit gives the members the partitions that they have from their leader.
+//
+// Unlike Kafka: also those that a cooperative member had when it last joined and that nobody has got since. It may still read them.
+func (n *consumerGroup) inherit(s *State, members []*consumerMember, said []*kmsg.ConsumerMemberMetadata, given []kmsg.ConsumerMemberAssignment) (no *objection) {
+	own := func(m *consumerMember, topic string, partitions []int32) {
+		id, known, certain := s.catalog.Watch(topic)
+		if known == 0 && !certain && len(partitions) > 0 { // it may exist: without its id its partitions would get second owners
+			no = object(errLoading, "the topic %s, which the group's members read, is not known yet", brief(topic))
+		}
+		for _, index := range partitions {
+			if p := (partitionID{id, index}); known > 0 && index >= 0 && n.owners[p] == nil {
+				n.owners[p], m.assigned = m, append(m.assigned, ownedSince{p, m.epoch})
+			}
+		}
+	}
+	for i, m := range members {
+		for _, t := range given[i].Topics {
+			own(m, t.Topic, t.Partitions)
+		}
+	}
+	for i, m := range members {
+		for _, t := range said[i].OwnedPartitions {
+			own(m, t.Topic, t.Partitions)
+		}
+		sortOwned(m.assigned)
+		for _, p := range m.assigned {
+			m.target = append(m.target, p.partitionID)
+		}
+		if len(m.encodeOwned()) > targetRoom {
+			return object(errGroupNotFound, "%s has more partitions than a record holds; start more members of the classic protocol first", m.name())
+		}
+	}
+	return no
+}
+
+// install makes a new or upgraded machine the group's.
+func (n *consumerGroup) install(s *State, id string) {
+	g := s.addGroup(id)
+	g.seen, n.since = s.now.UnixMilli(), s.now.UnixMilli()
+	if g.live != nil {
+		c := g.live.rules.(*classic)
+		for _, m := range c.members {
+			s.releaseJoin(c, m, joinError(m.join.version, m.id, errRebalance))
+			s.releaseSync(m, syncError(m.sync.version, errRebalance))
+		}
+		c.stop(s)
+		c.interrupt(s)
+	}
+	n.run(s, g)
+	s.forgetAll(g, consumerKind) // an older version may have made the group a classic one, and left these
+	s.putWhole(g, keyEpochs, n.encodeEpochs())
+	n.putTopics(s, n.topics.byName)
+	for _, m := range n.sorted() {
+		n.putMember(s, m)
+	}
+	s.forgetAll(g, kinds[0])
+	n.torn = !n.isCovered()
+}
+
+// giveWay makes an empty group a classic one.
+func (n *consumerGroup) giveWay(s *State) *classic {
+	n.stop(s)
+	c := newClassic()
+	c.since = s.now.UnixMilli()
+	s.adopt(n.group, c)
+	s.putWhole(n.group, keyGroup, encodeEmptyGroup(c.since))
+	s.forgetAll(n.group, consumerKind)
+	return c
+}
+
+// mayDowngrade says whether the group is to be a classic one without those members (validateOnlineDowngradeWithFencedMembers).
+func (n *consumerGroup) mayDowngrade(s *State, gone []*consumerMember) bool {
+	left, classics := len(n.byID)-len(gone), n.classicMembers
+	for _, m := range gone {
+		if m.isClassic() {
+			classics--
+		}
+	}
+	if !s.cfg.Consumer.Downgrades || left == 0 || classics < left || left > s.cfg.MaxSize {
+		return false
+	}
+	c := n.asClassic(gone)
+	return c.size.names <= maxRound && c.size.largest <= maxTold && len(n.group.id)+c.recorded()+4 <= maxRecord
+}
+
+// asClassic gives the classic group with these members' partitions. Those that have gone are in it, to be removed as from any classic
+// group: their departure is what makes the next active sidecar go on with the rebalance.
+func (n *consumerGroup) asClassic(gone []*consumerMember) *classic {
+	c := newClassic()
+	c.state, c.generation, c.protocolType = stable, n.epoch, new(consumerType)
+	for _, m := range n.sorted() {
+		if !slices.Contains(gone, m) {
+			c.add(&member{
+				identity: m.identity, rebalanceTimeout: m.rebalanceTimeout, sessionTimeout: m.sessionTimeout, protocols: slices.Clone(m.protocols),
+				assignment: n.classicAssignment(m, m.assigned), presence: m.presence, work: m.work,
+			})
+		}
+	}
+	c.protocol = new(c.choose())
+	c.subscribed = c.subscribedTopics()
+	for _, m := range gone {
+		c.add(&member{identity: identity{m.id, nil, m.clientID, m.clientHost}})
+	}
+	return c
+}
+
+// downgrade is GroupMetadataManager.convertToClassicGroup. The group rebalances if members have gone.
+func (n *consumerGroup) downgrade(s *State, gone []*consumerMember) *classic {
+	c, g := n.asClassic(gone), n.group
+	n.stop(s)
+	s.adopt(g, c)
+	c.since = s.now.UnixMilli()
+	c.causes, c.rebalance, n.causes = n.causes, n.rebalance, nil
+	c.interrupt(s)
+	key, value := c.record()
+	s.put(g.partition, key, value)
+	s.putRound(c)
+	for _, m := range gone {
+		s.removeMember(c, c.byID[m.id])
+	}
+	for _, m := range c.members {
+		s.resetSession(m)
+	}
+	if len(gone) > 0 {
+		s.prepareRebalance(c)
+		s.conclude()
+	}
+	s.forgetAll(g, consumerKind)
+	return c
+}

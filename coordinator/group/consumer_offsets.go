@@ -1,0 +1,98 @@
+package group
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// firstWithEpoch is the first version of OffsetCommit for members of the consumer protocol.
+const firstWithEpoch = 9
+
+// mayCommit is ConsumerGroup.validateOffsetCommit.
+func (n *consumerGroup) mayCommit(s *State, id string, _ *string, epoch int32) int16 {
+	m, req := n.byID[id], s.in.Request.(*kmsg.OffsetCommitRequest)
+	switch {
+	case epoch < 0 && len(n.byID) == 0:
+		return 0
+	case m == nil:
+		return errUnknownMember
+	case !m.isClassic() && req.Version < firstWithEpoch:
+		return errUnsupportedVersion
+	case epoch > m.epoch || epoch < m.epoch && !m.hasOwnedSince(&s.in, req, epoch):
+		return m.staleError()
+	}
+	m.polled = s.now
+	m.hear(s)
+	return 0
+}
+
+// hasOwnedSince says that all partitions of a commit have been the member's since that epoch (KIP-1251).
+func (m *consumerMember) hasOwnedSince(in *Input, req *kmsg.OffsetCommitRequest, epoch int32) bool {
+	for i := range req.Topics {
+		t := &req.Topics[i]
+		found := in.topicByName(t.Topic)
+		if req.Version >= 10 {
+			found = in.topicByID(m.of.group, t.TopicID)
+		}
+		if own := m.of.topics.byName[found.name]; own != nil && found.id == [16]byte{} { // the upstream cannot be asked
+			found.id = own.id
+		}
+		for j := range t.Partitions {
+			index := t.Partitions[j].Partition
+			if since, own := m.ownsSince(partitionID{found.id, index}); found.code == 0 && found.has(index) && (!own || since > epoch) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+func (m *consumerMember) staleError() int16 {
+	if m.isClassic() {
+		return errIllegalGeneration
+	}
+	return errStaleEpoch
+}
+
+func (n *consumerGroup) committed(s *State, id string) {
+	if m := n.byID[id]; m != nil {
+		m.committed(s.now)
+	}
+}
+
+// mayFetch is ConsumerGroup.validateOffsetFetch.
+func (n *consumerGroup) mayFetch(id *string, epoch int32) int16 {
+	if id == nil && epoch < 0 {
+		return 0
+	}
+	switch m := n.byID[text(id)]; {
+	case m == nil:
+		return errUnknownMember
+	case m.epoch != epoch:
+		return m.staleError()
+	}
+	return 0
+}
+
+// subscribesTo assumes that a pattern matches every topic while it has no answer.
+func (n *consumerGroup) subscribesTo(topic string) bool {
+	all := &n.topics
+	return all.named[topic] > 0 || all.byName[topic] != nil || all.unresolved && len(all.patterns) > 0
+}
+
+// retention counts from the departure of the last member.
+//
+// Unlike Kafka: there it counts from each commit, so the offsets of a quiet topic may go as soon as the last member has.
+func (n *consumerGroup) retention() (from int64, expire bool) {
+	if len(n.byID) == 0 {
+		return n.since, true
+	}
+	return -1, true
+}
+
+// topicName knows the group's own topics, also while the upstream cannot be asked.
+func (n *consumerGroup) topicName(id [16]byte) (string, bool) {
+	if t := n.topics.byID[id]; t != nil {
+		return t.name, true
+	}
+	return "", false
+}

@@ -1,0 +1,191 @@
+package group
+
+import (
+	"cmp"
+	"encoding/binary"
+	"maps"
+	"slices"
+)
+
+// consumerVersion is that of the values of all five types of records (docs/formats.md).
+const consumerVersion int16 = 1
+
+func consumerValue(size int) []byte {
+	return binary.BigEndian.AppendUint16(make([]byte, 0, 2+size), uint16(consumerVersion))
+}
+
+// consumerReader begins to read a value; one of another version is bad.
+func consumerReader(value []byte) reader {
+	r := reader{b: value}
+	if r.int16() != consumerVersion {
+		return reader{bad: true}
+	}
+	return r
+}
+
+func appendInt32(dst []byte, n int32) []byte { return binary.BigEndian.AppendUint32(dst, uint32(n)) }
+
+func (n *consumerGroup) encodeEpochs() []byte {
+	return binary.BigEndian.AppendUint64(appendInt32(appendInt32(consumerValue(16), n.epoch), n.assignedEpoch), uint64(n.since))
+}
+
+func (sub *consumerSubscription) encode() []byte {
+	dst := appendInt32(appendBytes(nil, []byte(sub.pattern)), int32(len(sub.names)))
+	for _, name := range sub.names {
+		dst = appendString(dst, name)
+	}
+	return dst
+}
+
+// size is the length of the profile's value, or a little more.
+func (p *profile) size() int {
+	n := 32 + len(text(p.instance)) + len(p.clientID) + len(p.clientHost) + len(text(p.rack)) + len(p.assignor) + len(p.subscription.key)
+	for _, protocol := range p.protocols {
+		n += 6 + len(protocol.name) + len(protocol.metadata)
+	}
+	return n
+}
+
+func (p *profile) encodeProfile() []byte {
+	dst := appendNullable(consumerValue(p.size()), p.instance)
+	dst = appendString(appendString(dst, p.clientID), p.clientHost)
+	dst = appendString(appendNullable(dst, p.rack), p.assignor)
+	dst = appendInt32(appendInt32(dst, millis(p.rebalanceTimeout)), millis(p.sessionTimeout))
+	dst = appendInt32(append(dst, p.subscription.key...), int32(len(p.protocols)))
+	for _, protocol := range p.protocols {
+		dst = appendBytes(appendString(dst, protocol.name), protocol.metadata)
+	}
+	return dst
+}
+
+func decodeProfile(id string, value []byte) (p profile, ok bool) {
+	r := consumerReader(value)
+	p.identity = identity{id, r.nullable(), r.string(), r.string()}
+	p.rack, p.assignor = r.nullable(), r.string()
+	p.rebalanceTimeout, p.sessionTimeout = duration(r.int32()), duration(r.int32())
+	pattern, names := string(r.bytes()), []string(nil)
+	for n := r.int32(); n > 0 && !r.bad; n-- {
+		names = append(names, r.string())
+	}
+	p.subscription = newSubscription(names, pattern)
+	for n := r.int32(); n > 0 && !r.bad; n-- {
+		p.protocols = append(p.protocols, protocol{r.string(), r.bytes()})
+	}
+	return p, !r.bad
+}
+
+// appendPartitions appends a sorted list by topics; each appends what a partition has besides its index.
+func appendPartitions[T any](dst []byte, list []T, id func(T) partitionID, each func([]byte, T) []byte) []byte {
+	done := 0
+	for topic, partitions := range byTopic(list, id) {
+		dst = append(binary.AppendUvarint(dst, uint64(len(partitions))), topic[:]...)
+		for _, index := range partitions {
+			dst = each(binary.AppendUvarint(dst, uint64(index)), list[done])
+			done++
+		}
+	}
+	return append(dst, 0)
+}
+
+// partitions reads such a list; each reads the rest of a partition.
+func (r *reader) partitions(each func(partitionID)) {
+	for n := r.uvarint(); n > 0; n = r.uvarint() {
+		var p partitionID
+		for copy(p.topic[:], r.take(len(p.topic))); n > 0 && !r.bad; n-- {
+			p.index = int32(r.uvarint())
+			each(p)
+		}
+	}
+}
+
+func (m *consumerMember) encodeOwned() []byte {
+	dst := append(appendInt32(appendInt32(consumerValue(64), m.epoch), m.previous), byte(m.progress))
+	dst = binary.BigEndian.AppendUint64(append(dst, m.origin.session[:]...), m.origin.ordinal)
+	since := func(dst []byte, p ownedSince) []byte { return binary.AppendUvarint(dst, uint64(p.since)) }
+	return appendPartitions(appendPartitions(dst, m.assigned, ownedSince.id, since), m.revoking, ownedSince.id, since)
+}
+
+func (m *consumerMember) decodeOwned(value []byte) bool {
+	r := consumerReader(value)
+	m.epoch, m.previous = r.int32(), r.int32()
+	if b := r.take(1); b != nil {
+		m.progress = min(progress(b[0]), unreleased)
+	}
+	copy(m.origin.session[:], r.take(len(m.origin.session)))
+	m.origin.ordinal = uint64(r.int64())
+	r.partitions(func(p partitionID) { m.assigned = append(m.assigned, ownedSince{p, int32(r.uvarint())}) })
+	r.partitions(func(p partitionID) { m.revoking = append(m.revoking, ownedSince{p, int32(r.uvarint())}) })
+	return !r.bad
+}
+
+func encodeTarget(target []partitionID) []byte {
+	return appendPartitions(consumerValue(32), target, partitionID.id, func(dst []byte, _ partitionID) []byte { return dst })
+}
+
+func decodeTarget(value []byte) (target []partitionID) {
+	r := consumerReader(value)
+	r.partitions(func(p partitionID) { target = append(target, p) })
+	return target
+}
+
+// encode gives nil for no topic.
+func (t *groupTopic) encode() []byte {
+	if t == nil {
+		return nil
+	}
+	dst := appendInt32(appendInt32(append(consumerValue(24+8*len(t.marks)), t.id[:]...), t.partitions), int32(len(t.marks)))
+	for _, mark := range t.marks {
+		dst = binary.BigEndian.AppendUint64(dst, mark)
+	}
+	return dst
+}
+
+func decodeTopic(name string, value []byte) (*groupTopic, bool) {
+	r, t := consumerReader(value), &groupTopic{name: name}
+	copy(t.id[:], r.take(len(t.id)))
+	t.partitions = r.int32()
+	for n := r.int32(); n > 0 && !r.bad; n-- {
+		t.marks = append(t.marks, uint64(r.int64()))
+	}
+	return t, !r.bad && t.partitions > 0
+}
+
+// loadConsumer is kind.load.
+func (s *State) loadConsumer(g *group) {
+	n := consumerFrom(g)
+	n.run(s, g)
+	n.torn = len(n.byID) > 0 && n.epoch == n.assignedEpoch && !n.isCovered()
+	if len(n.byID) > 0 && (n.epoch > n.assignedEpoch || slices.ContainsFunc(n.sorted(), n.isUnderway)) {
+		n.because(s, TakenOver, nil, 0, nil)
+		n.beginRebalance(s)
+	}
+}
+
+// isUnderway says that a member which is there has yet to get its target.
+func (n *consumerGroup) isUnderway(m *consumerMember) bool {
+	return m.epoch != staticLeaveEpoch && !n.isSettled(m)
+}
+
+// consumerFrom reads the group's records.
+func consumerFrom(g *group) *consumerGroup {
+	n := newConsumerGroup(firstEpoch)
+	if r := consumerReader(g.record(keyEpochs)); len(r.b) >= 16 {
+		n.epoch, n.assignedEpoch, n.since = r.int32(), r.int32(), r.int64()
+	}
+	each := g.records.each
+	for _, at := range slices.SortedFunc(maps.Keys(each), func(a, b eachKey) int { return cmp.Compare(a.member, b.member) }) {
+		switch at.key {
+		case keyTopic:
+			if t, ok := decodeTopic(at.member, each[at]); ok {
+				n.topics.set(t.name, t)
+			}
+		case keyMember:
+			p, ok := decodeProfile(at.member, each[at])
+			m := &consumerMember{profile: p, target: decodeTarget(each[eachKey{keyTarget, at.member}])}
+			if ok && m.decodeOwned(each[eachKey{keyOwned, at.member}]) {
+				n.add(m)
+			}
+		}
+	}
+	return n
+}

@@ -1,0 +1,292 @@
+package group
+
+import (
+	"hash/fnv"
+	"maps"
+	"regexp/syntax"
+	"slices"
+	"time"
+)
+
+// A group keeps the topics that it subscribes to in records of its own. So the next active sidecar has the same ones, and assigns them,
+// also while the upstream is down.
+
+// Catalog has the upstream's topics for groups whose partitions are assigned here. No call waits: each gives what is known, and has
+// it kept up to date for a while.
+type Catalog interface {
+	// Watch gives a topic's id and its number of partitions, 0 if none is known. Certain: the upstream has said so a moment ago.
+	Watch(name string) (id [16]byte, partitions int32, certain bool)
+	// Matching gives the topics whose whole name matches a pattern, sorted.
+	Matching(pattern string) (names []string, certain bool)
+	// Racks gives the racks of each partition's replicas; nil: they are not known. Callers must not change it.
+	Racks(name string) [][]string
+}
+
+// noCatalog knows nothing.
+type noCatalog struct{}
+
+func (noCatalog) Watch(string) (id [16]byte, partitions int32, certain bool) { return }
+func (noCatalog) Matching(string) ([]string, bool)                           { return nil, false }
+func (noCatalog) Racks(string) [][]string                                    { return nil }
+
+// Consult gives the State its Catalog.
+func (s *State) Consult(c Catalog) { s.catalog = c }
+
+const (
+	looksEvery   = time.Second            // a group with members compares its topics with the Catalog's
+	looksSoon    = 100 * time.Millisecond // at first, and while a new pattern has no answer
+	looksSoonFor = 3 * time.Second
+	lookPerTopic = 200 * time.Microsecond // a group with very many looks more seldom
+
+	maxGroupTopics = 1 << 15 // that a group names, and that it gets by patterns
+	maxPatterns    = 256     // different ones in a group
+	maxPatternSize = 1 << 16 // a pattern's instructions, roughly: "a{1000}" has a thousand
+)
+
+// consumerSubscription is what members subscribe to. Equal ones are shared.
+type consumerSubscription struct {
+	key     string   // its encoding
+	names   []string // sorted
+	pattern string
+	mark    uint64 // of the pattern, in the topics that match it
+	members int
+}
+
+var noSubscription = newSubscription(nil, "")
+
+func newSubscription(names []string, pattern string) *consumerSubscription {
+	sub := &consumerSubscription{names: slices.Compact(slices.Sorted(slices.Values(names))), pattern: pattern, mark: markOf(pattern)}
+	sub.key = string(sub.encode())
+	return sub
+}
+
+func markOf(pattern string) uint64 {
+	h := fnv.New64a()
+	h.Write([]byte(pattern))
+	return h.Sum64()
+}
+
+// has says whether the subscription includes a topic; nil is none.
+func (sub *consumerSubscription) has(t *groupTopic) bool {
+	if t == nil {
+		return false
+	}
+	_, named := slices.BinarySearch(sub.names, t.name)
+	return named || sub.pattern != "" && slices.Contains(t.marks, sub.mark)
+}
+
+// groupTopic is an existing topic that members subscribe to.
+type groupTopic struct {
+	name       string
+	id         [16]byte
+	partitions int32
+	marks      []uint64 // of the group's patterns that match it, sorted
+}
+
+// groupTopics are the topics of a group.
+type groupTopics struct {
+	byName   map[string]*groupTopic
+	byID     map[[16]byte]*groupTopic
+	named    map[string]int // by how many different subscriptions, like the next
+	patterns map[string]int
+
+	resubscribed bool      // names or patterns have come or gone since the last look
+	unresolved   bool      // some pattern had no answer at the last look
+	eagerUntil   time.Time // and may be new
+	look         timer
+}
+
+func newGroupTopics() groupTopics {
+	return groupTopics{byName: map[string]*groupTopic{}, byID: map[[16]byte]*groupTopic{}, named: map[string]int{}, patterns: map[string]int{}}
+}
+
+// set stores a topic; nil removes it.
+func (all *groupTopics) set(name string, t *groupTopic) {
+	if old := all.byName[name]; old != nil && all.byID[old.id] == old {
+		delete(all.byID, old.id)
+	}
+	if delete(all.byName, name); t != nil {
+		all.byName[name], all.byID[t.id] = t, t
+	}
+}
+
+// countSubscription notes a member more (1) or less (-1) with a subscription, and gives the shared copy.
+func (n *consumerGroup) countSubscription(sub *consumerSubscription, more int) *consumerSubscription {
+	shared, known := n.subscriptions[sub.key]
+	if !known {
+		shared = &consumerSubscription{key: sub.key, names: sub.names, pattern: sub.pattern, mark: sub.mark}
+		n.subscriptions[sub.key] = shared
+	}
+	if shared.members += more; shared.members == 0 {
+		delete(n.subscriptions, sub.key)
+	} else if known {
+		return shared
+	}
+	all := &n.topics
+	for _, name := range shared.names {
+		all.resubscribed = tally(all.named, name, more) || all.resubscribed
+	}
+	if shared.pattern != "" {
+		all.resubscribed = tally(all.patterns, shared.pattern, more) || all.resubscribed
+	}
+	return shared
+}
+
+// admits checks a subscription's pattern, and the limits of the group's topics.
+func (all *groupTopics) admits(sub *consumerSubscription) *objection {
+	if sub.pattern != "" && all.patterns[sub.pattern] == 0 {
+		if len(sub.pattern) > maxString {
+			return object(errInvalidPattern, "its pattern is longer than %d bytes; shorten it", maxString)
+		}
+		switch parsed, err := syntax.Parse(sub.pattern, syntax.Perl); {
+		case err != nil:
+			return object(errInvalidPattern, "its pattern is no regular expression of RE2 (%s); correct it", brief(err.Error()))
+		case patternSize(parsed) > maxPatternSize:
+			return object(errInvalidPattern, "its pattern repeats too much; use * or + in the place of counts")
+		case len(all.patterns) >= maxPatterns:
+			return object(errMaxSize, "the group would have more than %d different patterns; divide its members among several groups", maxPatterns)
+		}
+	}
+	names := len(all.named)
+	for _, name := range sub.names {
+		if all.named[name] == 0 {
+			names++
+		}
+	}
+	if names > maxGroupTopics {
+		return object(errMaxSize, "the group would name more than %d topics; divide them among several groups", maxGroupTopics)
+	}
+	return nil
+}
+
+func patternSize(re *syntax.Regexp) int {
+	size := 1 + len(re.Rune)
+	for _, sub := range re.Sub {
+		size += patternSize(sub)
+	}
+	if re.Op == syntax.OpRepeat {
+		size *= max(re.Min, re.Max, 1)
+	}
+	return size
+}
+
+// topicsDue is a group's next look at its topics.
+type topicsDue struct{ *consumerGroup }
+
+func (d topicsDue) expire(s *State) {
+	all := &d.topics
+	d.lookAtTopics(s, true, false)
+	next := max(looksEvery, time.Duration(len(all.named)+len(all.byName))*lookPerTopic)
+	if all.unresolved && s.now.Before(all.eagerUntil) {
+		next = looksSoon
+	}
+	s.timers.arm(&all.look, s.now, next)
+}
+
+// lookAtTopics takes over what has changed at the upstream or in the subscriptions, and moves the epoch for it unless that has just moved.
+// As in Kafka, a pattern is not resolved by the request that brings it.
+func (n *consumerGroup) lookAtTopics(s *State, resolve, advanced bool) {
+	changes := n.topics.changes(s.catalog, resolve)
+	if !resolve && n.topics.unresolved {
+		n.topics.eagerUntil = s.now.Add(looksSoonFor)
+		s.timers.arm(&n.topics.look, s.now, looksSoon)
+	}
+	if len(changes) == 0 {
+		return
+	}
+	if !advanced {
+		if n.rebalance != nil || len(n.causes) == 0 { // else these are the topics of a member's new pattern
+			n.because(s, TopicsChanged, nil, 0, nil)
+		}
+		n.advance(s)
+	}
+	n.putTopics(s, changes)
+}
+
+// dropUnusedTopics follows the departure of members, for which the epoch has moved.
+func (n *consumerGroup) dropUnusedTopics(s *State) {
+	if n.topics.resubscribed {
+		n.putTopics(s, n.topics.changes(noCatalog{}, false))
+	}
+}
+
+func (n *consumerGroup) putTopics(s *State, changes map[string]*groupTopic) {
+	for _, name := range slices.Sorted(maps.Keys(changes)) {
+		n.topics.set(name, changes[name])
+		s.putIfNew(n.group, keyTopic, name, changes[name].encode())
+	}
+}
+
+// changes gives the topics that are new or differ, and nil for those that have gone. Without a certain answer a topic stays as it is.
+func (all *groupTopics) changes(catalog Catalog, resolve bool) (changes map[string]*groupTopic) {
+	all.resubscribed = false
+	marks := all.marks(catalog, resolve)
+	change := func(name string, t *groupTopic) {
+		if changes == nil {
+			changes = map[string]*groupTopic{}
+		}
+		changes[name] = t
+	}
+	check := func(name string) {
+		old := all.byName[name]
+		id, partitions, certain := catalog.Watch(name)
+		if old != nil && (!certain || id == old.id && partitions < old.partitions) { // a broker may lag: topics do not shrink
+			id, partitions = old.id, old.partitions
+		}
+		switch exists := partitions > 0 && id != [16]byte{}; {
+		case !exists && old != nil:
+			change(name, nil)
+		case exists && (old == nil || old.id != id || old.partitions != partitions || !slices.Equal(old.marks, marks[name])):
+			change(name, &groupTopic{name, id, partitions, marks[name]})
+		}
+	}
+	for name := range all.named {
+		if name != "" && len(name) <= maxTopic {
+			check(name)
+		}
+	}
+	for name := range marks {
+		if all.named[name] == 0 {
+			check(name)
+		}
+	}
+	for name := range all.byName {
+		if all.named[name] == 0 && marks[name] == nil {
+			change(name, nil)
+		}
+	}
+	return changes
+}
+
+// marks gives the patterns that each topic matches. A pattern without an answer keeps its topics.
+func (all *groupTopics) marks(catalog Catalog, resolve bool) (marks map[string][]uint64) {
+	if all.unresolved = false; len(all.patterns) == 0 {
+		return nil
+	}
+	marks = make(map[string][]uint64, len(all.byName))
+	kept := map[uint64]bool{}
+	for _, pattern := range slices.Sorted(maps.Keys(all.patterns)) {
+		mark := markOf(pattern)
+		names, certain := catalog.Matching(pattern)
+		if !certain || !resolve {
+			kept[mark], all.unresolved = true, true
+			continue
+		}
+		for _, name := range names {
+			if len(marks) < maxGroupTopics || marks[name] != nil {
+				marks[name] = append(marks[name], mark)
+			}
+		}
+	}
+	for name, t := range all.byName {
+		for _, mark := range t.marks {
+			if kept[mark] {
+				marks[name] = append(marks[name], mark)
+			}
+		}
+	}
+	for _, list := range marks {
+		slices.Sort(list)
+	}
+	return marks
+}

@@ -1,0 +1,36 @@
+package group
+
+import (
+	"strings"
+	"time"
+)
+
+// commitsLate is the time after which librdkafka has committed what its application has polled (auto.commit.interval.ms, and a bit).
+const commitsLate = 6 * time.Second
+
+// work is what this activation has seen of a member's application, for reports.
+type work struct {
+	commits                 int64 // requests that have committed something
+	firstCommit, lastCommit time.Time
+	polled                  time.Time // it joined, or committed
+}
+
+func (w *work) committed(now time.Time) {
+	if w.commits++; w.commits == 1 {
+		w.firstCommit = now
+	}
+	w.lastCommit = now
+}
+
+func (w *work) show(l *MemberLook) {
+	l.Commits, l.FirstCommit, l.LastCommit, l.Polled = w.commits, w.firstCommit, w.lastCommit, w.polled
+}
+
+// pollsTooRarely says that a member leaves because its application has not polled for max.poll.interval.ms, which is its rebalance
+// time-out. Without a reason from the client that is a guess: it has neither joined nor committed for about that long.
+func (w *work) pollsTooRarely(now time.Time, interval time.Duration, reason string) bool {
+	if reason != "" {
+		return strings.Contains(reason, "poll timeout") // AbstractCoordinator.HeartbeatThread
+	}
+	return now.Sub(w.polled) >= max(interval-commitsLate, interval/2)
+}
