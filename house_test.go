@@ -45,7 +45,7 @@ const (
 )
 
 var rooms = map[string]room{
-	"admin":           {may: []string{"coordinator", "coordinator/group", "replicate", "tracing"}},
+	"admin":           {may: []string{"coordinator", "coordinator/group", "replicate", "tracing", "phrase"}},
 	"proxy":           {may: []string{"wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/router", "coordinator/topic", "upstream", "tracing", kmsg, kerr, uuid, sys}},
 	"wire":            {may: []string{kmsg, kerr}, never: []string{"net"}, ground: true},
 	"coordinator":     {may: []string{"coordinator/api", "coordinator/group", "coordinator/line", "coordinator/mirror", "coordinator/router", "replicate", "phrase", "tracing", kmsg, kerr, uuid}, never: []string{"net"}},

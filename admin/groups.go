@@ -15,6 +15,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
 // groupsTimeout limits the active sidecar's answer.
@@ -113,6 +114,9 @@ func WriteGroups(w io.Writer, all *coordinator.Reports) error {
 		if state == coordinator.NoState {
 			state = "-"
 		}
+		if g.Kind == group.ConsumerType {
+			state += "/consumer"
+		}
 		if g.Refused != nil {
 			refused = "\t" + g.Refused.Briefly()
 		}
@@ -159,7 +163,7 @@ func WriteExplanation(w io.Writer, r *coordinator.Report) {
 	}
 	var rebalances []string
 	for _, b := range r.Rebalances {
-		text := fmt.Sprintf("%s  generation %d", Clock(b.Ended), b.Generation)
+		text := fmt.Sprintf("%s  %s %d", Clock(b.Ended), generationIn(b.Type), b.Generation)
 		switch b.Outcome {
 		case group.Emptied:
 			text += ", without members"
@@ -176,6 +180,28 @@ func WriteExplanation(w io.Writer, r *coordinator.Report) {
 	}
 }
 
+// generationIn is Kafka's word for it in a group of that type.
+func generationIn(groupType string) string {
+	if groupType == group.ConsumerType {
+		return "epoch"
+	}
+	return "generation"
+}
+
+// consumerMembers names the type of a group with the consumer protocol, and says how far its upgrade has come.
+func consumerMembers(all []group.MemberLook) string {
+	text, classic := "consumer (KIP-848)", 0
+	for i := range all {
+		if all[i].Type == group.ClassicType {
+			classic++
+		}
+	}
+	if classic > 0 {
+		text += ", with " + phrase.Quantity(classic, "member") + " of the classic protocol"
+	}
+	return text
+}
+
 // WriteGroup writes everything known of a group as tables.
 func WriteGroup(w io.Writer, r *coordinator.Report) error {
 	state := cmp.Or(r.State, "-")
@@ -189,8 +215,11 @@ func WriteGroup(w io.Writer, r *coordinator.Report) error {
 	if !r.StatusSince.IsZero() {
 		status += " since " + Clock(r.StatusSince)
 	}
-	fmt.Fprintf(w, "group       %s\nstatus      %s\nstate       %s\ngeneration  %d\nprotocol    %s\nhome        %s\n", cmp.Or(group.Readable(r.Group), `""`), status, state, r.Generation,
+	fmt.Fprintf(w, "group       %s\nstatus      %s\nstate       %s\n%-11s %d\nprotocol    %s\nhome        %s\n", cmp.Or(group.Readable(r.Group), `""`), status, state, generationIn(r.Type), r.Generation,
 		cmp.Or(strings.TrimSpace(r.ProtocolType+" "+r.Protocol), "none"), place(r.Home, r.Reason))
+	if r.Type == group.ConsumerType {
+		fmt.Fprintf(w, "type        %s\n", consumerMembers(r.Members))
+	}
 	if len(r.MissingTopics) > 0 {
 		fmt.Fprintf(w, "no topic    %s\n", group.Readable(strings.Join(r.MissingTopics, ", ")))
 	}

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // admit says whether a request can be executed now. Otherwise it is answered in another way or has to wait, and so do those behind
@@ -26,7 +27,10 @@ func (c *Coordinator) answerApart(r *Request, behind []*Request) bool {
 		return c.inPieces(r, behind)
 	case api.List:
 		return c.list(r, behind)
-	case api.Report:
+	case api.Config:
+		if req, _ := r.Body.(*kmsg.DescribeConfigsRequest); req == nil || !IsReport(req) {
+			return false
+		}
 		c.report(r, behind)
 	default:
 		return false

@@ -69,6 +69,8 @@ type Config struct {
 	ElectionTimeout time.Duration
 	// Memory is the process's limit in bytes; 0: none. See backlog.go for the effects beyond its shares.
 	Memory int64
+	// Catalog has the topics for groups of the consumer protocol; nil: they get no partitions.
+	Catalog group.Catalog
 	// Starts give positions to groups without an offset (start.go).
 	Starts []StartRule
 }
@@ -174,6 +176,15 @@ func (c *Coordinator) Submit(r *Request) {
 		c.refuseInputs()
 	default:
 	}
+}
+
+// Closed says that the client of a session has gone, which was a member's: a new one may take its place.
+func (c *Coordinator) Closed(session group.Session) {
+	c.start(func() {
+		if c.activation != nil {
+			c.state.Closed(session)
+		}
+	})
 }
 
 // refuseInputs gives back the requests that the loop will no longer take.
@@ -288,7 +299,7 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 		Call: call, Request: r.Body, Client: r.Client, Topics: c.topics, AcceptUnknownTopics: acceptUnknownTopics, Room: r.Room,
 	}
 	c.calls[call] = r
-	if _, join := r.Body.(*kmsg.JoinGroupRequest); join {
+	if joins, _ := api.Joins(r.Body); joins {
 		in.NewID = uuid.NewString()
 	}
 	err := c.guard(func() {
@@ -517,6 +528,9 @@ func (c *Coordinator) breakDown(cause error) {
 func (c *Coordinator) newState() *group.State {
 	s := group.NewState(c.config.Group)
 	s.Mirror(func(id string) bool { return c.there.Mode(id) >= mirror.MirrorOffsets })
+	if c.config.Catalog != nil {
+		s.Consult(c.config.Catalog)
+	}
 	return s
 }
 

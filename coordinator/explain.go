@@ -90,7 +90,7 @@ func (r *Report) summary() string {
 		}
 		return text
 	case r.Refused != "":
-		return "Consumers of the classic protocol cannot join it through a sidecar: " + r.Refused + "."
+		return "Consumers cannot join it through a sidecar: " + r.Refused + "."
 	case r.Occupied:
 		return "The group has members that bypass the sidecars and connect to your Kafka: it is not served here until they have gone, or two consumers would get the same partitions."
 	case len(r.Refusals) > 0 && (!r.Known || r.ProtocolType == "" && len(r.Offsets) == 0 && len(r.Rebalances) == 0): // a refused join creates a group
@@ -103,6 +103,8 @@ func (r *Report) summary() string {
 		return r.stable()
 	case "PreparingRebalance":
 		return r.joining()
+	case "Assigning", "Reconciling":
+		return r.reconciling()
 	case "CompletingRebalance":
 		return fmt.Sprintf("The group has been rebalancing for %s, because %s. All have joined; now the leader, %s, assigns the partitions. A member that does not ask for them %s is removed.",
 			r.inWords(r.Began), r.because(), r.leader(), strings.Replace(r.by(r.Until), "until", "by", 1))
@@ -137,6 +139,7 @@ var becauseOf = map[string]string{
 	ByTransactions: "it commits in transactions (exactly once), and only your Kafka knows whether they commit",
 	ByShare:        "it is a share group, which only your Kafka can serve",
 	ByStreams:      "it is a streams group, which only your Kafka can serve",
+	ByConsumer:     "it had group.protocol=consumer there, and consumers that bypass the sidecars would end if it were taken from them",
 }
 
 // there gives the summary of a group that is at home at the upstream.
@@ -146,7 +149,7 @@ func (r *Report) there() string {
 		text += ", since " + why
 	}
 	text += ". The sidecars relay its requests"
-	if r.Reason == ByHandover || r.Reason == ByPassthrough {
+	if r.Reason == ByHandover || r.Reason == ByPassthrough || r.Reason == ByConsumer {
 		text += "; 'offset-sidecar adopt " + phrase.Quoted(r.Group) + " --execute' takes it over"
 	}
 	if text += "."; r.Unheard != "" {
@@ -188,6 +191,28 @@ func (r *Report) joining() string {
 		r.inWords(r.Began), r.because(), len(r.Members)+len(r.Pending)-len(missing), phrase.Quantity(len(r.Members)+len(r.Pending), "member"), phrase.Some(missing, ", "), r.by(r.Until))
 }
 
+// reconciling is for a group of the consumer protocol whose members do not all have their partitions yet.
+func (r *Report) reconciling() string {
+	doing := map[group.Doing][]string{}
+	for i := range r.Members {
+		doing[r.Members[i].Doing] = append(doing[r.Members[i].Doing], r.Members[i].String())
+	}
+	var waits []string
+	for _, of := range []struct {
+		doing group.Doing
+		words string
+	}{{group.Revoking, "to give up partitions"}, {group.Untold, "to send a heartbeat"}, {group.Away, "to come back"}} {
+		if names := doing[of.doing]; len(names) > 0 {
+			waits = append(waits, "for "+phrase.Some(names, ", ")+" "+of.words)
+		}
+	}
+	text := "It waits " + cmp.Or(strings.Join(waits, ", and "), "for the next heartbeats") + ". Partitions that stay with their owners are read meanwhile."
+	if r.Began.IsZero() {
+		return "The group is not complete. " + text
+	}
+	return fmt.Sprintf("The group has been rebalancing for %s, because %s. %s", r.inWords(r.Began), r.because(), text)
+}
+
 func (r *Report) because() string {
 	why := (&group.Rebalance{Causes: r.Causes}).Why()
 	return cmp.Or(why, "it was told to")
@@ -213,6 +238,9 @@ func (r *Report) note(m *group.MemberLook) string {
 	if m.ID == r.Leader {
 		who += " (leader)"
 	}
+	if r.Type == group.ConsumerType && m.Type == group.ClassicType {
+		who += " (classic protocol)"
+	}
 	since := r.inWords(m.Since)
 	switch m.Doing {
 	case group.Waiting:
@@ -229,6 +257,14 @@ func (r *Report) note(m *group.MemberLook) string {
 		return fmt.Sprintf("%s has waited for %s for the leader to assign the partitions", who, since)
 	case group.Unsynced:
 		return fmt.Sprintf("%s has joined but not yet asked for its partitions", who)
+	case group.Untold:
+		return fmt.Sprintf("%s has %s, and hears of the change at its next heartbeat; its last was %s ago", who, assigned(m.Partitions), r.inWords(m.Heard))
+	case group.Revoking:
+		return fmt.Sprintf("%s has had to give up %s for %s, and was last heard from %s ago; it keeps %s", who, assigned(m.Moving), since, r.inWords(m.Heard), assigned(m.Partitions))
+	case group.Expecting:
+		return fmt.Sprintf("%s has %s, and has waited for %s for %s, which others give up", who, assigned(m.Partitions), since, assigned(m.Moving))
+	case group.Away:
+		return fmt.Sprintf("%s has left; %s wait for its return for another %s", who, assigned(m.Partitions), inWords(millis(m.SessionTimeout)-r.Now.Sub(m.Heard)))
 	}
 	text := fmt.Sprintf("%s has %s", who, assigned(m.Partitions))
 	if !m.Heard.IsZero() {
@@ -289,6 +325,11 @@ func (r *Report) committers() {
 // pollsSlowly is the time in which a live member usually rejoins a rebalance: it has to poll and send a heartbeat.
 const pollsSlowly = 10 * time.Second
 
+// keepsWaiting says that a member runs, and has not done its part of a rebalance for long.
+func (r *Report) keepsWaiting(m *group.MemberLook) bool {
+	return (m.Doing == group.Awaited || m.Doing == group.Revoking) && m.Heard.After(m.Since) && r.ago(m.Since) >= pollsSlowly && (m.Doing == group.Awaited || !r.quiet(m))
+}
+
 // advise suggests how to solve the problems that it finds.
 func (r *Report) advise() {
 	add := func(format string, args ...any) { r.Advice = append(r.Advice, fmt.Sprintf(format, args...)) }
@@ -307,7 +348,7 @@ func (r *Report) advise() {
 		add("the sidecar has no right to the group at your Kafka (READ): its offsets are kept only here; grant it to have them there, too")
 	}
 	for i := range r.Members {
-		if m := &r.Members[i]; m.Doing == group.Awaited && m.Heard.After(r.Began) && r.ago(r.Began) >= pollsSlowly {
+		if m := &r.Members[i]; r.keepsWaiting(m) {
 			add("%s polls too rarely, and the others wait: have it process less at a time (max.poll.records), or lower its max.poll.interval.ms (now %v)", m, millis(m.RebalanceTimeout))
 		}
 	}
@@ -346,7 +387,7 @@ func (r *Report) adviseOnOften(add func(string, ...any)) {
 				}
 				all[i].times++
 				all[i].why[c.Why]++
-				all[i].slow = all[i].slow || c.Why == group.NotRejoined || m.PollInterval > 0
+				all[i].slow = all[i].slow || c.Why == group.NotRejoined || c.Why == group.NotRevoked || m.PollInterval > 0
 				all[i].limit = max(all[i].limit, m.PollInterval)
 			}
 		}
@@ -355,7 +396,7 @@ func (r *Report) adviseOnOften(add func(string, ...any)) {
 		switch {
 		case t.slow:
 			adviseOnLate(t.who, t.limit, add)
-		case t.why[group.SessionExpired] >= 2:
+		case t.why[group.SessionExpired]+t.why[group.CameBack] >= 2:
 			add("%s is lost again and again without leaving the group: see whether it crashes, is killed for its memory or pauses for longer than its session.timeout.ms%s", t.who, r.standsSince(t.since))
 		case t.why[group.Joined] >= oftenTimes && t.why[group.Left] >= oftenTimes-1:
 			add("%s leaves and comes back again and again: see its own log; usually its process restarts, or it exceeds max.poll.interval.ms%s", t.who, r.standsSince(t.since))

@@ -167,7 +167,7 @@ func (r *round) limit() {
 // group gives the figures of one group.
 func (r *round) group(o *group.Overview) tracing.Group {
 	g := tracing.Group{
-		Name: o.ID, State: o.State, ProtocolType: o.ProtocolType, Protocol: o.Protocol, Members: len(o.Members), Commits: o.Commits, Node: -1,
+		Name: o.ID, Type: o.Type, State: o.State, ProtocolType: o.ProtocolType, Protocol: o.Protocol, Members: len(o.Members), Commits: o.Commits, Node: -1,
 		Unprotected: r.coordinator.there.IsUnprotected(o.ID),
 	}
 	if r.config.Node != nil {

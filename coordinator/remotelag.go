@@ -38,7 +38,7 @@ func (l *Lag) lookAtRemote(ctx context.Context) (all []group.Overview) {
 }
 
 func (r *Report) overview() group.Overview {
-	o := group.Overview{ID: r.Group, State: r.State, ProtocolType: "consumer", Protocol: r.Protocol}
+	o := group.Overview{ID: r.Group, Type: r.Type, State: r.State, ProtocolType: "consumer", Protocol: r.Protocol}
 	for _, m := range r.Members {
 		var a kmsg.ConsumerMemberAssignment
 		for _, t := range m.Partitions {

@@ -50,7 +50,7 @@ func (r *Report) describeThere(ctx context.Context, upstream Upstream) error {
 	}
 	r.Look, r.Known = group.Look{Group: id, State: found.State, Members: []group.MemberLook{}, Offsets: []group.OffsetLook{}}, found.State != "Dead"
 	if r.Known {
-		r.ProtocolType, r.Protocol = found.ProtocolType, found.Protocol
+		r.Type, r.ProtocolType, r.Protocol = group.ClassicType, found.ProtocolType, found.Protocol
 		for _, m := range found.Members {
 			r.addMember(m.MemberID, m.ClientID, m.ClientHost, m.InstanceID, group.Assignment(m.MemberAssignment))
 		}
@@ -146,6 +146,7 @@ func (r *Report) describeConsumer(ctx context.Context, upstream Upstream) error 
 			return kerr.ErrorForCode(g.ErrorCode)
 		}
 		r.Known, r.State, r.ProtocolType, r.Protocol = true, g.State, "consumer", g.AssignorName
+		r.Type, r.Generation = group.ConsumerType, g.Epoch
 		for _, m := range g.Members {
 			all := []group.TopicPartitions{}
 			for _, t := range m.Assignment.TopicPartitions {

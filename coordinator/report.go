@@ -119,6 +119,7 @@ const (
 	ByTransactions = "transactions" // it commits in them
 	ByShare        = "share"        // it is a share group
 	ByStreams      = "streams"      // it is a streams group
+	ByConsumer     = "consumer"     // it had the consumer protocol there
 )
 
 // reasonOf says why a group is not, or was not until now, at home here; empty: it is, or the reason is not known.
@@ -135,6 +136,8 @@ func (c *Coordinator) reasonOf(id string) string {
 		return ByStreams
 	case home >= group.Adopting:
 		return ""
+	case why == group.WasConsumer:
+		return ByConsumer
 	case c.state.Home(id) == group.Here:
 		return ByPassthrough
 	}

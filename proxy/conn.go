@@ -31,12 +31,15 @@ type conn struct {
 	// The reader's.
 	in         frameReader
 	own, other *leg
+	attendance attendance
 	passed     bool // SASL went to our own broker: only that leg speaks for the client
 
 	silent atomic.Pointer[leg] // the newest on which a request without a reply was sent
 	shares atomic.Pointer[leg] // that of a share session (KIP-932), which ends with it, as the client's connection must
 
 	misinformed atomic.Bool // it got a list of all topics from memory
+
+	sawConsumers atomic.Bool // it was shown the consumer protocol
 
 	// The writer's.
 	readsTopic bool // it has fetched from our own topic

@@ -218,7 +218,7 @@ type outgoing struct {
 	kind   wire.PeerKind
 	stream *stream
 	call   *call
-	trace  []byte // the call's, for the other side; with PeerTrace the whole message
+	trace  []byte // the call's, for the other side; without a stream, the whole message
 }
 
 func newLink(f *forwarder, to toward, conn net.Conn) *link {
@@ -265,6 +265,16 @@ func (l *link) cut(why error) {
 	for _, st := range streams {
 		st.session.comeBack(st)
 	}
+}
+
+// post queues a whole message that belongs to no stream. It is lost with the link.
+func (l *link) post(kind wire.PeerKind, message []byte) {
+	l.mu.Lock()
+	if !l.dead {
+		l.queue = append(l.queue, outgoing{kind: kind, trace: message})
+	}
+	l.mu.Unlock()
+	l.wakeWriter()
 }
 
 // send queues calls of a stream, in the order of calls to send. If the link has ended they come back.
@@ -367,7 +377,7 @@ func (l *link) write() {
 
 // append appends the message's bytes. What it reads of the call and its session never changes.
 func (o outgoing) append(out []byte) []byte {
-	if o.kind == wire.PeerTrace {
+	if o.stream == nil && o.trace != nil {
 		return append(out, o.trace...)
 	}
 	m := wire.PeerMessage{Kind: o.kind}

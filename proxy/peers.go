@@ -262,6 +262,8 @@ func (c *peerConn) take(m *wire.PeerMessage) error {
 		if st := c.streams[m.Stream]; st != nil {
 			c.forget(st)
 		}
+	case wire.PeerGone:
+		c.proxy.coordinator.Closed(m.Session)
 	case wire.PeerPing:
 		c.answer(peerAnswer{})
 	case wire.PeerTrace:
@@ -285,7 +287,7 @@ func (c *peerConn) open(m *wire.PeerMessage) error {
 		return fmt.Errorf("%w: more than %d streams", errPeerMistake, maxPeerStreams)
 	}
 	st := &peerStream{id: m.Stream, term: m.Term, number: m.Number}
-	st.client.Host, st.client.Session = m.Host, m.Session
+	st.client.Host, st.client.Session, st.client.Via = m.Host, m.Session, c.from
 	if old := c.sessions[m.Session]; old != nil {
 		if old.number >= m.Number {
 			return fmt.Errorf("%w: stream number %d of a session after %d", errPeerMistake, m.Number, old.number)

@@ -49,9 +49,11 @@ type Config struct {
 	Topic           *topic.Topic    // nil: clients see the upstream's __consumer_offsets
 	Tracer          *tracing.Tracer // nil: nothing is traced
 	RecordLinks     bool            // with it: commits are linked to the traces of the records fetched here
-	Logger          *slog.Logger
-	Listener        func(network, addr string) (net.Listener, error) // nil: net.Listen
-	Dial            upstream.DialFunc                                // nil: a net.Dialer's
+	// ConsumerProtocol says whether KIP-848 is to be served now; nil: never.
+	ConsumerProtocol func() bool
+	Logger           *slog.Logger
+	Listener         func(network, addr string) (net.Listener, error) // nil: net.Listen
+	Dial             upstream.DialFunc                                // nil: a net.Dialer's
 	// Authenticate logs in on a new connection to a broker, and returns when that expires, the zero time: never. nil:
 	// brokers require no login.
 	Authenticate func(ctx context.Context, conn net.Conn, addr string) (until time.Time, err error)
@@ -61,6 +63,8 @@ type Config struct {
 type Coordinator interface {
 	Submit(*coordinator.Request)
 	Status() coordinator.Status
+	// Closed says that the client of a member's session has gone.
+	Closed(core.Session)
 	// Transacts says whether a client may commit offsets of a group in transactions.
 	Transacts(id string, by core.Client) bool
 	// TransactionDenied reports that the upstream refuses that, with the error code of its reply to AddOffsetsToTxn.
@@ -102,19 +106,20 @@ type Proxy struct {
 	advertiseHost string
 	basePort      int // of the bootstrap listener; 0 if ports are ephemeral
 
-	ctx       context.Context
-	cancel    context.CancelFunc
-	running   sync.WaitGroup // every goroutine
-	bootstrap *listener
-	table     table
-	health    health
-	held      heldSessions
-	forward   forwarder
-	serving   peerConns
-	mover     mover
-	admission admission
-	records   *recordTraces // nil: records are not examined
-	keeper    chan struct{} // capacity 1: there is something to bind again
+	ctx        context.Context
+	cancel     context.CancelFunc
+	running    sync.WaitGroup // every goroutine
+	bootstrap  *listener
+	table      table
+	health     health
+	held       heldSessions
+	forward    forwarder
+	serving    peerConns
+	mover      mover
+	admission  admission
+	departures departures
+	records    *recordTraces // nil: records are not examined
+	keeper     chan struct{} // capacity 1: there is something to bind again
 
 	misinformed atomic.Bool // some client is (topiclist.go)
 

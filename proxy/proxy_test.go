@@ -27,6 +27,8 @@ type echo struct {
 }
 
 // Transacts: all groups but one may commit offsets in transactions.
+func (e *echo) Closed(group.Session) {}
+
 func (e *echo) Transacts(id string, _ group.Client) bool { return id != "kept-here" }
 
 func (e *echo) TransactionDenied(id string, by group.Client, transactionalID string, code int16) {

@@ -223,7 +223,7 @@ func (c *conn) reply(s *slot) error {
 		if err != nil {
 			return err
 		}
-		response, err := apiVersions(h, s.request[4:], c.proxy.table.known(c.listener.node))
+		response, err := apiVersions(h, s.request[4:], c.known())
 		if err != nil {
 			return blame(tracing.MistakeRequest, "a request that Kafka would not read either: %v", err)
 		}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"syscall"
 	"time"
 
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -32,6 +33,8 @@ func (c *conn) readRequests() {
 	err := c.read()
 	c.report(err)
 	c.session.drop()
+	byClient := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
+	c.proxy.reportGone(c.proxy.departures.closed(&c.attendance, c.session.client.Session, byClient, time.Now()))
 	if errors.Is(err, errUnsent) {
 		c.pause(c.listener.failureDelay())
 	}
@@ -77,6 +80,10 @@ func (c *conn) readRequest() error {
 	h, err := c.header(total)
 	if err != nil {
 		return err
+	}
+	if !c.attendance.known {
+		by := c.asker(h)
+		c.proxy.departures.opened(&c.attendance, clientKey{by.ID, by.Host})
 	}
 	r := decide(h)
 	if r.attended && hungUp(c.client) {
@@ -229,6 +236,9 @@ func (c *conn) answer(h wire.RequestHeader, r *route, frame []byte) error {
 			return err
 		}
 	}
+	if !c.mayUse(h.APIKey) {
+		r = &notShown
+	}
 	admitted, refused := 0, false
 	if r.action == coordinate && !r.rebalance {
 		ok, err := c.admit(len(frame))
@@ -252,6 +262,7 @@ func (c *conn) answer(h wire.RequestHeader, r *route, frame []byte) error {
 		s.response = c.crowded(req)
 	case r.action == coordinate:
 		s.kind = slotCalled
+		c.proxy.departures.spoke(&c.attendance, req)
 		s.call = c.session.submit(req, frame[4:], h.ClientID, admitted, s.span)
 	case r.action == refuse:
 		s.response = unsupported(req)
@@ -265,7 +276,7 @@ func (c *conn) answer(h wire.RequestHeader, r *route, frame []byte) error {
 }
 
 func (c *conn) answerVersions(h wire.RequestHeader, s slot, frame []byte) error {
-	k := c.proxy.table.known(c.listener.node)
+	k := c.known()
 	if k.upstream == nil { // never reached: wait for the dial, then use what we know
 		s.kind, s.request = slotVersions, frame
 		var err error

@@ -95,7 +95,7 @@ const (
 	ofDirectories   = "a matter of that broker's directories"
 	ofBrokers       = "only brokers and controllers send it"
 	ofTelemetry     = "KIP-714: a broker takes pushes for its own subscriptions; brokers have both or neither"
-	ofNextGroups    = "KIP-848 is not served yet"
+	ofNextGroups    = "KIP-848 is not shown to clients (protocols.go)"
 	ofShare         = "a matter of the partitions' leader and of this connection; replies name new leaders' addresses"
 )
 
@@ -103,7 +103,6 @@ func toAnyBroker(reason string) route  { return route{action: pass, reason: reas
 func toThisBroker(reason string) route { return route{action: pass, bound: true, reason: reason} }
 func toTransaction() route             { return route{action: pass, bound: true, txn: true, reason: ofTransaction} }
 func brokersOnly() route               { return route{action: pass, bound: true, hidden: true, reason: ofBrokers} }
-func notServed(reason string) route    { return route{action: refuse, hidden: true, reason: reason} }
 func refused(reason string) route      { return route{action: refuse, reason: reason} }
 
 // toCoordinator is for requests that our coordinator answers, and has them in Kafka 4.3's versions.
@@ -207,8 +206,8 @@ var routes = map[int16]route{
 	65: toTransaction(),                                                              // DescribeTransactions
 	66: toTransaction(),                                                              // ListTransactions; each broker has those it coordinates
 	67: brokersOnly(),                                                                // AllocateProducerIds
-	68: notServed(ofNextGroups),                                                      // ConsumerGroupHeartbeat
-	69: notServed(ofNextGroups),                                                      // ConsumerGroupDescribe
+	68: toCoordinator(0, 1).ofRebalance(),                                            // ConsumerGroupHeartbeat
+	69: toCoordinator(0, 1),                                                          // ConsumerGroupDescribe
 	70: brokersOnly(),                                                                // ControllerRegistration
 	71: toThisBroker(ofTelemetry),                                                    // GetTelemetrySubscriptions
 	72: toThisBroker(ofTelemetry),                                                    // PushTelemetry
@@ -238,20 +237,22 @@ var routes = map[int16]route{
 
 // Api keys that the code names.
 const (
-	keyProduce          = 0
-	keyFetch            = 1
-	keyMetadata         = 3
-	keyOffsetCommit     = 8
-	keyOffsetFetch      = 9
-	keyFindCoordinator  = 10
-	keyListGroups       = 16
-	keySaslHandshake    = 17
-	keyApiVersions      = 18
-	keyAddOffsetsToTxn  = 25
-	keyTxnOffsetCommit  = 28
-	keySaslAuthenticate = 36
-	keyShareFetch       = 78
-	keyShareAcknowledge = 79
+	keyProduce           = 0
+	keyFetch             = 1
+	keyMetadata          = 3
+	keyOffsetCommit      = 8
+	keyOffsetFetch       = 9
+	keyFindCoordinator   = 10
+	keyListGroups        = 16
+	keySaslHandshake     = 17
+	keyApiVersions       = 18
+	keyAddOffsetsToTxn   = 25
+	keyTxnOffsetCommit   = 28
+	keySaslAuthenticate  = 36
+	keyConsumerHeartbeat = 68
+	keyConsumerDescribe  = 69
+	keyShareFetch        = 78
+	keyShareAcknowledge  = 79
 )
 
 // rows are the routes by api key in a slice: every request looks for its own.
@@ -263,7 +264,10 @@ var rows = func() []*route {
 	return all
 }()
 
-var unknownKey = toThisBroker("unknown api key")
+var (
+	unknownKey = toThisBroker("unknown api key")
+	notShown   = refused(ofNextGroups)
+)
 
 // routeOf returns the row of an api key. Unknown ones pass untouched, and only their own broker answers them.
 func routeOf(key int16) *route {
@@ -359,32 +363,35 @@ func offsetsRefused(p *Proxy, q request) (*route, error) {
 	return nil, nil
 }
 
-// otherResources: a broker's own configuration only that broker has, others any. The coordinator gets what moves a group and, from
-// another sidecar, what asks for its report.
-func otherResources(_ *Proxy, q request) (*route, error) {
-	ours, bound := false, false
+// otherResources: a broker's own configuration only that broker has, others any. The coordinator gets what moves a group, what
+// names a group's configuration while the consumer protocol is served and, from another sidecar, what asks for its report.
+func otherResources(p *Proxy, q request) (*route, error) {
+	ours, groups, bound := false, false, false
+	named := func(t kmsg.ConfigResourceType, name string) {
+		groups, bound = groups || router.IsGroup(t), bound || ofOneBroker(t, name)
+	}
 	switch req := q.decode().(type) {
 	case nil:
 		bound = true
 	case *kmsg.DescribeConfigsRequest:
-		ours = q.peer && coordinator.IsReport(req)
 		for _, r := range req.Resources {
-			bound = bound || ofOneBroker(r.ResourceType, r.ResourceName)
+			named(r.ResourceType, r.ResourceName)
+		}
+		if coordinator.IsReport(req) {
+			ours, groups = q.peer, false
 		}
 	case *kmsg.AlterConfigsRequest:
 		for _, r := range req.Resources {
-			bound = bound || ofOneBroker(r.ResourceType, r.ResourceName)
+			named(r.ResourceType, r.ResourceName)
 		}
 	case *kmsg.IncrementalAlterConfigsRequest:
+		ours = router.NamesHome(req)
 		for _, r := range req.Resources {
-			bound = bound || ofOneBroker(r.ResourceType, r.ResourceName)
-			for _, config := range r.Configs {
-				ours = ours || config.Name == router.HomeConfig
-			}
+			named(r.ResourceType, r.ResourceName)
 		}
 	}
 	switch {
-	case ours:
+	case ours || groups && (q.peer || p.servesConsumers(p.table.known(anyNode).topicIDs)):
 		return new(route{action: coordinate, reason: ofGroup}), nil
 	case bound:
 		return nil, nil

@@ -57,6 +57,8 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 		member(r.MemberID, r.Generation)
 	case *kmsg.HeartbeatRequest:
 		member(r.MemberID, r.Generation)
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		member(r.MemberID, r.MemberEpoch)
 	case *kmsg.JoinGroupRequest:
 		if r.MemberID != "" {
 			attributes = append(attributes, tracing.AttrMember.String(r.MemberID))
@@ -131,12 +133,7 @@ func (p *Proxy) TraceGroup(group string, d time.Duration) (active string) {
 	p.config.Tracer.Raise(group, d)
 	message := traceMessage(group, d)
 	if l := p.forward.now.Load().link; l != nil {
-		l.mu.Lock()
-		if !l.dead {
-			l.queue = append(l.queue, outgoing{kind: wire.PeerTrace, trace: message})
-		}
-		l.mu.Unlock()
-		l.wakeWriter()
+		l.post(wire.PeerTrace, message)
 		return l.to.node
 	}
 	p.serving.mu.Lock()

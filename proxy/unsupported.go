@@ -21,8 +21,6 @@ func unsupported(req kmsg.Request) kmsg.Response {
 		resp.ErrorCode = code
 	case *kmsg.AddOffsetsToTxnResponse:
 		resp.ErrorCode = kerr.UnsupportedForMessageFormat.Code
-	case *kmsg.ConsumerGroupHeartbeatResponse:
-		resp.ErrorCode = code
 	}
 	return resp
 }

@@ -39,6 +39,7 @@ type known struct {
 	// never reached.
 	upstream  *kmsg.ApiVersionsResponse
 	topicIDs  bool   // every broker has Metadata >= 10
+	consumers bool   // the consumer protocol is served
 	ownTopic  bool   // requests that may name __consumer_offsets have to be read
 	clusterID string // "" if unknown
 	nodeID    int32  // of the listener; -1 for the bootstrap listener
@@ -66,9 +67,9 @@ func apiVersions(h wire.RequestHeader, frame []byte, k known) (*kmsg.ApiVersions
 	if resp.ErrorCode = judge(req, k); resp.ErrorCode != 0 {
 		return resp, nil
 	}
-	resp.ApiKeys = apiKeys(k)
+	resp.ApiKeys = apiKeys(k, asksInSilence(req))
 	if k.upstream != nil && req.Version >= 3 {
-		showFeatures(resp, k.upstream)
+		showFeatures(resp, k)
 	}
 	return resp, nil
 }
@@ -103,7 +104,7 @@ func shown(key int16, v versions) kmsg.ApiVersionsResponseApiKey {
 }
 
 // apiKeys merges the upstream's table with ours, in ascending order.
-func apiKeys(k known) []kmsg.ApiVersionsResponseApiKey {
+func apiKeys(k known, silent bool) []kmsg.ApiVersionsResponseApiKey {
 	upstream := assumed
 	if k.upstream != nil {
 		upstream = make(map[int16]versions, len(k.upstream.ApiKeys))
@@ -140,7 +141,7 @@ func apiKeys(k known) []kmsg.ApiVersionsResponseApiKey {
 		}
 	}
 	for key, r := range routes {
-		if !r.own {
+		if !r.own || isOfConsumerProtocol(key) && !k.consumers && !(silent && key == keyConsumerHeartbeat) {
 			continue
 		}
 		v := *r.versions
@@ -161,13 +162,11 @@ func apiKeys(k known) []kmsg.ApiVersionsResponseApiKey {
 	return keys
 }
 
-// hiddenFeature is the one that we do not serve (KIP-848).
-const hiddenFeature = "group.version"
-
 // showFeatures copies the upstream's features into a response of version 3 or newer, as far as we serve them.
-func showFeatures(resp, upstream *kmsg.ApiVersionsResponse) {
+func showFeatures(resp *kmsg.ApiVersionsResponse, k known) {
+	upstream, hidden := k.upstream, func(name string) bool { return name == consumerFeature && !k.consumers }
 	for _, f := range upstream.SupportedFeatures {
-		if f.Name == hiddenFeature {
+		if hidden(f.Name) {
 			continue
 		}
 		if f.MinVersion == 0 && resp.Version < 4 {
@@ -176,7 +175,7 @@ func showFeatures(resp, upstream *kmsg.ApiVersionsResponse) {
 		resp.SupportedFeatures = append(resp.SupportedFeatures, f)
 	}
 	for _, f := range upstream.FinalizedFeatures {
-		if f.Name != hiddenFeature {
+		if !hidden(f.Name) {
 			resp.FinalizedFeatures = append(resp.FinalizedFeatures, f)
 		}
 	}

@@ -37,6 +37,8 @@ type ClusterConfig struct {
 	// Voters are spread over Zone and Machine; Version is shown.
 	Zone, Machine, Version string
 	Security               Security
+	// Level grows with each version whose coordinator can do what older ones must not be asked for.
+	Level int
 	// Wish is what this node wants to be: "", WishClient or WishAnchor.
 	Wish string
 	// Revision is a name shared by the sidecars of one revision of their deployment: in a rollout the newest become voters

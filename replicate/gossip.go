@@ -30,6 +30,7 @@ const (
 	tagRevision  = "revision" // --revision
 	tagSpot      = "spot"     // 1: --spot
 	tagVersion   = "version"  // of the program
+	tagLevel     = "level"    // see Node.Level
 	tagExpect    = "expect"   // --bootstrap-expect
 	tagClusterID = "cluster"  // the cluster's UUID, once known
 	tagRole      = "role"     // voter, standby or forwarder
@@ -173,6 +174,9 @@ func openGossipWith(c ClusterConfig, node, peerAddr string, tags func() map[stri
 		if value != "" {
 			g.fixed[tag] = value
 		}
+	}
+	if c.Level > 0 {
+		g.fixed[tagLevel] = strconv.Itoa(c.Level)
 	}
 	if c.Spot {
 		g.fixed[tagSpot] = "1"

@@ -61,6 +61,7 @@ func number(name string, value func(*row) int64) groupLabel {
 
 func clusterName(r *row) string  { return r.cluster }
 func groupName(r *row) string    { return r.group.Name }
+func groupType(r *row) string    { return r.group.Type }
 func groupState(r *row) string   { return r.group.State }
 func protocol(r *row) string     { return r.group.Protocol }
 func protocolType(r *row) string { return r.group.ProtocolType }
@@ -207,6 +208,8 @@ var groupSeries = []struct {
 }{
 	{"", "offset_sidecar_group_state", perGroup, []groupLabel{text("group", groupName), text("state", groupState)}, func(*row) float64 { return 1 },
 		"1, with the state of the group as a label."},
+	{"", "offset_sidecar_group_type", perGroup, []groupLabel{text("group", groupName), text("type", groupType)}, func(r *row) float64 { return when(r.group.Type != "", 1) },
+		"1, with the protocol of the group as a label: classic or consumer."},
 	{"", "offset_sidecar_group_members", perGroup, byGroup, members, "Members of the group."},
 	{"", "offset_sidecar_group_status", perGroup, byGroup, groupStatus,
 		"Progress of the group in its worst partition. 1: idle, nothing to read; 2: moving; 3: behind, and falling further; 4: uncommitted, a member never commits; 5: unread, nobody reads it; 6: stalled."},

@@ -24,6 +24,7 @@ type Groups struct {
 // Group is a consumer group.
 type Group struct {
 	Name                          string
+	Type                          string // classic or consumer
 	State, ProtocolType, Protocol string
 	Members                       int
 	Commits                       uint32 // offsets committed since this sidecar is active

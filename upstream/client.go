@@ -91,6 +91,7 @@ type Client struct {
 	fault           atomic.Pointer[string] // what answers in its place, as far as known
 	topics          table
 	asking          asking
+	watches         watches
 
 	failingSince time.Time // Run's own, like the next
 	remindedAt   time.Time

@@ -30,6 +30,7 @@ type topic struct {
 	name       string
 	id         [16]byte
 	partitions int32
+	racks      [][]string  // by partition
 	at         time.Time   // when the upstream said so
 	renewed    atomic.Bool // it has been asked again since
 	usedAt     time.Time   // when used was last seen, guarded by the table's lock
@@ -41,18 +42,28 @@ type table struct {
 	mu     sync.RWMutex
 	byName map[string]*topic
 	byID   map[[16]byte]*topic
+
+	lacksIDs atomic.Bool // the topic described last had none
+}
+
+// get gives a topic, nil if it is not known, and notes its use.
+func (t *table) get(name string) *topic {
+	t.mu.RLock()
+	found := t.byName[name]
+	t.mu.RUnlock()
+	if found != nil {
+		found.touch()
+	}
+	return found
 }
 
 // Topic returns a topic's id (zero if the upstream has none) and its partition count; known is false for topics that the
 // upstream does not have or that were never requested with Refresh.
 func (c *Client) Topic(name string) (id [16]byte, partitions int32, known bool) {
-	c.topics.mu.RLock()
-	t := c.topics.byName[name]
-	c.topics.mu.RUnlock()
+	t := c.topics.get(name)
 	if t == nil {
 		return id, 0, false
 	}
-	t.touch()
 	return t.id, t.partitions, true
 }
 
@@ -102,13 +113,14 @@ func (t *topic) touch() {
 }
 
 // put adds or replaces a topic; one that was deleted and recreated has a new id.
-func (t *table) put(name string, id [16]byte, partitions int32, now time.Time) {
+func (t *table) put(name string, id [16]byte, partitions int32, racks [][]string, now time.Time) {
+	t.lacksIDs.Store(id == [16]byte{})
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byName == nil {
 		t.byName, t.byID = make(map[string]*topic), make(map[[16]byte]*topic)
 	}
-	fresh := &topic{name: name, id: id, partitions: partitions, at: now, usedAt: now}
+	fresh := &topic{name: name, id: id, partitions: partitions, racks: racks, at: now, usedAt: now}
 	if old := t.byName[name]; old != nil {
 		fresh.usedAt = old.usedAt
 		fresh.used.Store(old.used.Load())
@@ -391,6 +403,7 @@ func (c *Client) askAll(ctx context.Context, names []string, ids [][16]byte) err
 	}
 	for name := range byName {
 		c.topics.removeName(name)
+		c.watches.heard(name, false)
 	}
 	for id := range byID {
 		c.topics.removeID(id)
@@ -403,18 +416,20 @@ func (c *Client) take(t *kmsg.MetadataResponseTopic) {
 	switch t.ErrorCode {
 	case 0, kerr.LeaderNotAvailable.Code:
 		if t.Topic != nil && len(t.Partitions) > 0 {
-			c.topics.put(*t.Topic, t.TopicID, int32(len(t.Partitions)), time.Now())
+			c.topics.put(*t.Topic, t.TopicID, int32(len(t.Partitions)), racksOf(t, c.Brokers().Brokers), time.Now())
+			c.watches.heard(*t.Topic, true)
 		}
 	case kerr.UnknownTopicOrPartition.Code, kerr.InvalidTopicException.Code, kerr.UnknownTopicID.Code, kerr.TopicAuthorizationFailed.Code:
 		if t.Topic != nil {
 			c.topics.removeName(*t.Topic)
+			c.watches.heard(*t.Topic, false)
 		} else {
 			c.topics.removeID(t.TopicID)
 		}
 	default: // it says nothing about the topic: the old answer still holds
 		if t.Topic != nil {
-			if id, partitions, known := c.Topic(*t.Topic); known {
-				c.topics.put(*t.Topic, id, partitions, time.Now())
+			if old := c.topics.get(*t.Topic); old != nil {
+				c.topics.put(old.name, old.id, old.partitions, old.racks, time.Now())
 			}
 		}
 	}

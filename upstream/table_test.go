@@ -11,7 +11,7 @@ func TestTableIsBoundedAndDropsTheOldest(t *testing.T) {
 	start := time.Now()
 	for i := range maxTopics + 1 {
 		name := fmt.Sprint("topic-", i)
-		c.topics.put(name, [16]byte{byte(i), byte(i >> 8), byte(i >> 16), 1}, 1, start.Add(time.Duration(i)))
+		c.topics.put(name, [16]byte{byte(i), byte(i >> 8), byte(i >> 16), 1}, 1, nil, start.Add(time.Duration(i)))
 		if i == 5 {
 			c.Topic("topic-0") // used since, although the oldest
 		}
@@ -28,7 +28,7 @@ func TestTableIsBoundedAndDropsTheOldest(t *testing.T) {
 
 func TestLookingUpATopicAllocatesNothing(t *testing.T) {
 	var c Client
-	c.topics.put("orders", [16]byte{1}, 1, time.Now())
+	c.topics.put("orders", [16]byte{1}, 1, nil, time.Now())
 	if n := testing.AllocsPerRun(100, func() {
 		id, _, _ := c.Topic("orders")
 		c.TopicName(id)

@@ -18,6 +18,7 @@ const (
 	PeerPing                         // asks for a PeerPong
 	PeerPong                         // back
 	PeerTrace                        // both ways: a group's requests are to be traced for a while
+	PeerGone                         // the client of a session, a member, has ended
 )
 
 // PeerCode says what became of a forwarded request.
@@ -34,13 +35,13 @@ const (
 // PeerMessage is a message of any kind, with the fields of its kind set.
 type PeerMessage struct {
 	Kind   PeerKind
-	Stream uint32 // on this connection, chosen by the dialling side; 0 with PeerBegin, PeerPing, PeerPong and PeerTrace
+	Stream uint32 // on this connection, chosen by the dialling side; 0 with PeerBegin, PeerPing, PeerPong, PeerTrace and PeerGone
 
 	Process [16]byte // PeerBegin: of the dialling side, a UUID for each run of it
 	Number  uint64   // PeerBegin: of the connection, in that process; PeerOpen: of the stream, in its session
 
 	Term      uint64   // PeerOpen: the activation meant; PeerResponse: the answering side's current one
-	Session   [16]byte // PeerOpen: of the client connection
+	Session   [16]byte // PeerOpen, PeerGone: of the client connection
 	Host      string   // PeerOpen: the client's address, as Kafka shows it
 	Principal string   // PeerOpen
 	Listener  int32    // PeerOpen: the node id whose listener the client came in by, -1: bootstrap
@@ -104,6 +105,8 @@ func BeginPeer(dst []byte, m *PeerMessage) (begun []byte, start int) {
 	case PeerTrace:
 		dst = binary.BigEndian.AppendUint32(dst, m.Deadline)
 		dst = appendPeerString(dst, m.Group)
+	case PeerGone:
+		dst = append(dst, m.Session[:]...)
 	}
 	return dst, start
 }
@@ -153,6 +156,8 @@ func ParsePeer(message []byte) (PeerMessage, error) {
 	case PeerTrace:
 		m.Deadline = uint32(r.int32())
 		m.Group = string(r.bytes(int(uint16(r.int16()))))
+	case PeerGone:
+		copy(m.Session[:], r.bytes(16))
 	case PeerClose, PeerPing, PeerPong:
 	default:
 		return m, r.err

@@ -69,8 +69,13 @@ var groupRequests = map[int16][]field{
 		str(0, always), str(0, always), num(8, 0), num(2, 0), num(4, 3), str(3, always), nullStr(3),
 		structs(str(0, 5), num(16, 6), structs(num(4, 0), num(8, 0), num(4, 2), nullStr(0))),
 	},
-	42: {strs(0)},                                                                    // DeleteGroups
-	47: {str(0, always), structs(str(0, always), structs(num(4, 0)))},                // OffsetDelete
+	42: {strs(0)},                                                     // DeleteGroups
+	47: {str(0, always), structs(str(0, always), structs(num(4, 0)))}, // OffsetDelete
+	68: { // ConsumerGroupHeartbeat
+		str(0, always), str(0, always), num(4, 0), nullStr(0), nullStr(0), num(4, 0), strs(0).nullFrom(0), nullStr(1),
+		nullStr(0), structs(num(16, 0), ints()).nullFrom(0),
+	},
+	69: {strs(0), num(1, 0)},                                                         // ConsumerGroupDescribe
 	76: {str(0, always), str(0, always), num(4, 0), nullStr(0), strs(0).nullFrom(0)}, // ShareGroupHeartbeat
 	77: {strs(0), num(1, 0)},                                                         // ShareGroupDescribe
 	88: { // StreamsGroupHeartbeat
@@ -122,25 +127,20 @@ var otherRequests = map[int16][]field{
 		str(0, 3), num(8, 0).until(3), num(2, 0).until(3), structs(str(0, always), ints()).until(3),
 		structs(str(0, always), num(8, 0), num(2, 0), num(1, 0), structs(str(0, always), ints())).since(4),
 	},
-	25: {str(0, always), num(8, 0), num(2, 0), str(0, always)},                                          // AddOffsetsToTxn
-	26: {str(0, always), num(8, 0), num(2, 0), num(1, 0)},                                               // EndTxn
-	32: {structs(num(1, 0), str(0, always), strs(0).nullFrom(0)), num(1, 1), num(1, 3)},                 // DescribeConfigs
-	33: {structs(num(1, 0), str(0, always), structs(str(0, always), nullStr(0))), num(1, 0)},            // AlterConfigs
-	34: {structs(str(0, always), structs(str(0, always), ints()))},                                      // AlterReplicaLogDirs
-	35: {structs(str(0, always), ints()).nullFrom(0)},                                                   // DescribeLogDirs
-	37: {structs(str(0, always), num(4, 0), structs(ints()).nullFrom(0)), num(4, 0), num(1, 0)},         // CreatePartitions
-	43: {num(1, 1), structs(str(0, always), ints()).nullFrom(0), num(4, 0)},                             // ElectLeaders
-	44: {structs(num(1, 0), str(0, always), structs(str(0, always), num(1, 0), nullStr(0))), num(1, 0)}, // IncrementalAlterConfigs
-	45: {num(4, 0), num(1, 1), structs(str(0, always), structs(num(4, 0), ints().nullFrom(0)))},         // AlterPartitionReassignments
-	46: {num(4, 0), structs(str(0, always), ints()).nullFrom(0)},                                        // ListPartitionReassignments
-	57: {num(4, 0), structs(str(0, always), num(2, 0), num(1, 0).until(0), num(1, 1)), num(1, 1)},       // UpdateFeatures
-	60: {num(1, 0), num(1, 1), num(1, 2)},                                                               // DescribeCluster
-	61: {structs(str(0, always), ints())},                                                               // DescribeProducers
-	68: { // ConsumerGroupHeartbeat
-		str(0, always), str(0, always), num(4, 0), nullStr(0), nullStr(0), num(4, 0), strs(0).nullFrom(0), nullStr(1),
-		nullStr(0), structs(num(16, 0), ints()).nullFrom(0),
-	},
-	69: {strs(0), num(1, 0)},                                                                                          // ConsumerGroupDescribe
+	25: {str(0, always), num(8, 0), num(2, 0), str(0, always)},                                                        // AddOffsetsToTxn
+	26: {str(0, always), num(8, 0), num(2, 0), num(1, 0)},                                                             // EndTxn
+	32: {structs(num(1, 0), str(0, always), strs(0).nullFrom(0)), num(1, 1), num(1, 3)},                               // DescribeConfigs
+	33: {structs(num(1, 0), str(0, always), structs(str(0, always), nullStr(0))), num(1, 0)},                          // AlterConfigs
+	34: {structs(str(0, always), structs(str(0, always), ints()))},                                                    // AlterReplicaLogDirs
+	35: {structs(str(0, always), ints()).nullFrom(0)},                                                                 // DescribeLogDirs
+	37: {structs(str(0, always), num(4, 0), structs(ints()).nullFrom(0)), num(4, 0), num(1, 0)},                       // CreatePartitions
+	43: {num(1, 1), structs(str(0, always), ints()).nullFrom(0), num(4, 0)},                                           // ElectLeaders
+	44: {structs(num(1, 0), str(0, always), structs(str(0, always), num(1, 0), nullStr(0))), num(1, 0)},               // IncrementalAlterConfigs
+	45: {num(4, 0), num(1, 1), structs(str(0, always), structs(num(4, 0), ints().nullFrom(0)))},                       // AlterPartitionReassignments
+	46: {num(4, 0), structs(str(0, always), ints()).nullFrom(0)},                                                      // ListPartitionReassignments
+	57: {num(4, 0), structs(str(0, always), num(2, 0), num(1, 0).until(0), num(1, 1)), num(1, 1)},                     // UpdateFeatures
+	60: {num(1, 0), num(1, 1), num(1, 2)},                                                                             // DescribeCluster
+	61: {structs(str(0, always), ints())},                                                                             // DescribeProducers
 	75: {structs(str(0, always)), num(4, 0), maybe(str(0, always), num(4, 0))},                                        // DescribeTopicPartitions
 	80: {nullStr(0), num(4, 0), num(4, 0), num(16, 0), structs(str(0, always), str(0, always), num(2, 0)), num(1, 1)}, // AddRaftVoter
 }

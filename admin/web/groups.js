@@ -48,7 +48,7 @@ function row(g, highest) {
   set(behind, span(g.behind_seconds && Math.round(g.behind_seconds)))
   set(members, number(g.members))
   set(partitions, number(g.offsets))
-  set(state, g.state === 'Dead' ? '–' : g.state.replace('Rebalance', '\u200bRebalance') + (g.home === 'here' ? '' : `, ${g.home}` + (g.home_reason ? ` (${g.home_reason})` : '')))
+  set(state, g.state === 'Dead' ? '–' : g.state.replace('Rebalance', '\u200bRebalance') + (g.group_type === 'consumer' ? '\u200b/consumer' : '') + (g.home === 'here' ? '' : `, ${g.home}` + (g.home_reason ? ` (${g.home_reason})` : '')))
   return r
 }
 

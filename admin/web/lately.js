@@ -7,7 +7,7 @@ const outcomes = { assigned: r => ', ' + count(r.members, 'member'), emptied: ()
 const rebalance = (r, named) => make('li', { className: r.outcome },
   named ? make('b', {}, link(r.group)) : '', named ? ' ' : '', make('span', { className: 'soft' }, time(r.ended)),
   make('div', {}, r.because || 'no cause is known'),
-  make('small', {}, `generation ${r.generation}${outcomes[r.outcome]?.(r) ?? ''}, took ${span(Math.round((new Date(r.ended) - new Date(r.began)) / 100) / 10)}`))
+  make('small', {}, `${r.group_type === 'consumer' ? 'epoch' : 'generation'} ${r.generation}${outcomes[r.outcome]?.(r) ?? ''}, took ${span(Math.round((new Date(r.ended) - new Date(r.began)) / 100) / 10)}`))
 // rebalances are a list of the last ones, the newest first.
 export const rebalances = (all, named) => all?.length ? all.toReversed().map(r => rebalance(r, named)) : [make('li', { className: 'emptied soft' }, 'None since the active sidecar began.')]
 

@@ -14,7 +14,7 @@ import (
 func (m *Mirror) Home(s *group.State, id string) group.Home {
 	home := s.Home(id)
 	if m.none { // only share and streams groups stay there, and no move continues
-		if home < group.Vacating || s.Reason(id) < group.IsShare {
+		if home < group.Vacating || !s.Reason(id).OnlyThere() {
 			return group.Here
 		}
 		return group.Upstream

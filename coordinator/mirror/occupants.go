@@ -15,8 +15,8 @@ import (
 )
 
 // At the upstream, a group may be of a kind that classic consumers cannot join. Such a group belongs to others: the upstream
-// answers requests for its offsets, and nobody joins it from here. A group of KIP-848 is taken over while it is empty, as Kafka
-// lets classic consumers do (GroupMetadataManager.classicGroupJoin).
+// answers requests for its offsets, and nobody joins it from here. A group of KIP-848 stays at home there until it is adopted; one
+// whose offsets are only imported is taken over while it is empty.
 
 // GroupType is the kind of a group at the upstream, named as in Kafka's tools.
 type GroupType string
@@ -24,9 +24,9 @@ type GroupType string
 const (
 	NoGroup       GroupType = ""
 	ClassicGroup  GroupType = group.ClassicType
-	ConsumerGroup GroupType = "consumer" // KIP-848
-	ShareGroup    GroupType = "share"    // KIP-932
-	StreamsGroup  GroupType = "streams"  // KIP-1071
+	ConsumerGroup GroupType = group.ConsumerType // KIP-848
+	ShareGroup    GroupType = "share"            // KIP-932
+	StreamsGroup  GroupType = "streams"          // KIP-1071
 )
 
 // Occupants is a group at the upstream.

@@ -6,6 +6,8 @@
 //	homes.go         an operator moves groups
 //	transactions.go  a commit in a transaction moves its group to the upstream
 //	grouptypes.go    share and streams groups always live there
+//	consumers.go     groups of the consumer protocol: left there at first, and their members sent away in a move
+//	configs.go       a group's own configuration, kept here and there
 //	split.go         a request for groups with different homes is divided
 //
 // The room lies between the loop and the mirror. The loop offers each request ([Router.Diverts], [Router.Imports]), and says that an

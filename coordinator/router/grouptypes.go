@@ -67,7 +67,7 @@ func (rt *Router) found(now time.Time, id string, as group.Reason, response kmsg
 }
 
 // isOther says that an id belonged to a share or streams group when it was last used.
-func (rt *Router) isOther(id string) bool { return rt.state().Reason(id) >= group.IsShare }
+func (rt *Router) isOther(id string) bool { return rt.state().Reason(id).OnlyThere() }
 
 // deleted forgets a group that is deleted at the upstream, if it went there by itself or has offsets in our own topic.
 func (rt *Router) deleted(now time.Time, id string, response kmsg.Response) {
@@ -122,5 +122,9 @@ func (rt *Router) bar(r *line.Request, id string, other mirror.OtherTypeError) {
 	if other.Type == mirror.ConsumerGroup {
 		wayOut = "stop them first, or choose another group.id; to move them one by one see 'offset-sidecar adopt --check " + phrase.Quoted(id) + "'"
 	}
-	rt.loop.TurnAway(r, kerr.InconsistentGroupProtocol.Code, group.OtherKind, other.Error(), wayOut)
+	code := kerr.InconsistentGroupProtocol.Code
+	if _, classic := r.Body.(*kmsg.JoinGroupRequest); !classic {
+		code = kerr.GroupIDNotFound.Code
+	}
+	rt.loop.TurnAway(r, code, group.OtherKind, other.Error(), wayOut)
 }

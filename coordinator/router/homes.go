@@ -33,7 +33,13 @@ func (rt *Router) alterHomes(r *line.Request, behind []*line.Request) {
 		rt.loop.Resume(behind)
 		return
 	}
-	rt.afterSign(r, behind, req.Resources[0].ResourceName, func(queue []*line.Request, silent error) {
+	asked := req.Resources[0].ResourceName
+	for _, resource := range req.Resources {
+		if rt.state().HasConsumerProtocol(resource.ResourceName) {
+			asked = resource.ResourceName
+		}
+	}
+	rt.afterSign(r, behind, asked, func(queue []*line.Request, silent error) {
 		rt.moveGroups(r, req, silent)
 		rt.loop.Resume(queue[1:])
 	})
@@ -42,16 +48,20 @@ func (rt *Router) alterHomes(r *line.Request, behind []*line.Request) {
 // afterSign continues a request, and those behind it, once the upstream has answered, or has failed to.
 func (rt *Router) afterSign(r *line.Request, behind []*line.Request, id string, goOn func(queue []*line.Request, silent error)) {
 	var silent error
-	rt.lines.Aside(r, behind, func(ctx context.Context) { silent = rt.awaitSign(ctx, id) }, func(queue []*line.Request) { goOn(queue, silent) })
+	consumers := rt.state().HasConsumerProtocol(id)
+	rt.lines.Aside(r, behind, func(ctx context.Context) { silent = rt.awaitSign(ctx, id, consumers) }, func(queue []*line.Request) { goOn(queue, silent) })
 }
 
-// awaitSign gives an error if the upstream does not answer.
-func (rt *Router) awaitSign(ctx context.Context, id string) error {
+// awaitSign gives an error if the upstream does not answer, or lacks the consumer protocol where that is needed.
+func (rt *Router) awaitSign(ctx context.Context, id string, consumers bool) error {
 	answered := make(chan error, 1)
 	go func() {
 		sign := kmsg.NewPtrDescribeGroupsRequest()
 		sign.Groups = []string{id}
 		_, err := rt.upstream.Request(ctx, sign)
+		if err == nil && consumers {
+			err = rt.servesConsumers(ctx, id)
+		}
 		if mirror.LacksRight(err) {
 			err = nil // that is an answer, too
 		}
@@ -73,7 +83,13 @@ func (rt *Router) moveGroups(r *line.Request, req *kmsg.IncrementalAlterConfigsR
 		answer := kmsg.IncrementalAlterConfigsResponseResource{ResourceType: resource.ResourceType, ResourceName: resource.ResourceName}
 		id := resource.ResourceName
 		to, err := rt.destination(&resource, req.ValidateOnly)
-		if to == group.Returning && err == nil && silent != nil {
+		switch {
+		case to != group.Returning || err != nil || silent == nil:
+		case errors.Is(silent, errNoConsumerProtocol):
+			if rt.state().HasConsumerProtocol(id) {
+				err = silent
+			}
+		default:
 			err = fmt.Errorf("the upstream does not answer, and the group goes on here: %w", silent)
 		}
 		if err == nil && to != rt.homeOf(id) && !req.ValidateOnly {

@@ -90,7 +90,13 @@ func (rt *Router) handleImported(queue []*line.Request, id string, found *mirror
 	}
 	other := mirror.OtherTypeError{}
 	isOther := errors.As(err, &other)
+	who := found.Occupants
+	if isOther {
+		who = other.Occupants
+	}
 	switch {
+	case rt.staysThere(first, id, who) && !rt.loop.DiskIsFull(now):
+		rt.leaveThere(now, id)
 	case (!rt.state().KnowsBest(id) || isOther) && !first.Own && isAside(first, found.Type, err):
 		if rt.needs(first, id) {
 			first.Aside = true

@@ -36,6 +36,9 @@ func (rt *Router) keep(r *line.Request, behind []*line.Request) {
 // sendAway handles a request for a group that is about to leave its old home. It leaves the rest to that home.
 func (rt *Router) sendAway(r *line.Request, behind []*line.Request, id string, from group.Home) bool {
 	switch req := r.Body.(type) {
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		rt.sendConsumerAway(r, behind, req, from)
+		return true
 	case *kmsg.HeartbeatRequest:
 		rt.tell(req.MemberID, req.Generation)
 		rt.atHome(r, behind, id, from, joinAgain)
@@ -52,13 +55,13 @@ func (rt *Router) sendAway(r *line.Request, behind []*line.Request, id string, f
 		case req.MemberID != "" && owns(req):
 			r.Done(rt.sameGeneration(req, from), nil)
 		case req.MemberID != "" && req.InstanceID == nil: // it waits as a new member
-			rt.leaveFor(r, req, from, func(error) {})
+			rt.leaveFor(r, id, req.MemberID, req.InstanceID, from, func(error) {})
 			anew := *req
 			anew.MemberID, r.Body = "", &anew
 			rt.keep(r, behind)
 			return true
 		case req.MemberID != "": // a static one would be fenced if it came back after its replacement
-			rt.leaveFor(r, req, from, func(err error) {
+			rt.leaveFor(r, id, req.MemberID, req.InstanceID, from, func(err error) {
 				if err != nil { // it is still a member
 					r.Done(nil, err)
 					return
@@ -67,7 +70,7 @@ func (rt *Router) sendAway(r *line.Request, behind []*line.Request, id string, f
 			})
 		default:
 			if req.InstanceID != nil && r.Kept.IsZero() { // it was restarted: its old member is gone
-				rt.leaveFor(r, req, from, func(error) {})
+				rt.leaveFor(r, id, req.MemberID, req.InstanceID, from, func(error) {})
 			}
 			rt.keep(r, behind)
 			return true
@@ -109,11 +112,11 @@ func (rt *Router) atHome(r *line.Request, behind []*line.Request, id string, fro
 
 // leaveFor takes a member that has come here and owns nothing out of its group's old home, and calls done. If the upstream fails
 // to do so, the member's session expires.
-func (rt *Router) leaveFor(r *line.Request, join *kmsg.JoinGroupRequest, from group.Home, done func(error)) {
-	delete(rt.told, join.MemberID)
+func (rt *Router) leaveFor(r *line.Request, id, member string, instance *string, from group.Home, done func(error)) {
+	delete(rt.told, member)
 	leave, moves := kmsg.NewPtrLeaveGroupRequest(), "the group moves to another home"
-	leave.Version, leave.Group, leave.MemberID = 3, join.Group, join.MemberID
-	leave.Members = []kmsg.LeaveGroupRequestMember{{MemberID: join.MemberID, InstanceID: join.InstanceID, Reason: &moves}}
+	leave.Version, leave.Group, leave.MemberID = 3, id, member
+	leave.Members = []kmsg.LeaveGroupRequestMember{{MemberID: member, InstanceID: instance, Reason: &moves}}
 	if from == group.Returning {
 		rt.loop.Step(&line.Request{Body: leave, Client: r.Client, Term: r.Term, Done: func(_ kmsg.Response, err error) { done(err) }})
 		return
@@ -123,8 +126,8 @@ func (rt *Router) leaveFor(r *line.Request, join *kmsg.JoinGroupRequest, from gr
 	go func() {
 		ctx, cancel := context.WithTimeout(relaying, rt.timeout)
 		defer cancel()
-		if _, err := rt.upstream.Relay(ctx, r.Client.ID, join.Group, leave, time.Time{}); err != nil {
-			rt.logger.Debug("a member could not be taken out of its group at the upstream", "group", join.Group, "member", join.MemberID, "err", err)
+		if _, err := rt.upstream.Relay(ctx, r.Client.ID, id, leave, time.Time{}); err != nil {
+			rt.logger.Debug("a member could not be taken out of its group at the upstream", "group", id, "member", member, "err", err)
 		}
 	}()
 }
@@ -136,14 +139,17 @@ func (rt *Router) tell(member string, generation int32) {
 	rt.told[member] = generation
 }
 
-// rejoin changes nothing, except for the heartbeat of a member that was sent away from a group that then stayed: the
-// member may own less than its home believes.
+// rejoin changes an answer for a member that has missed a move, or was sent away from a group that then stayed: that one
+// may own less than its home believes.
 func (rt *Router) rejoin(req kmsg.Request) func(kmsg.Response) {
 	if beat, ok := req.(*kmsg.HeartbeatRequest); ok {
 		if _, told := rt.told[beat.MemberID]; told {
 			delete(rt.told, beat.MemberID)
 			return joinAgain
 		}
+	}
+	if beat, ok := req.(*kmsg.ConsumerGroupHeartbeatRequest); ok && beat.MemberEpoch > 0 {
+		return joinIfGone
 	}
 	if join, ok := req.(*kmsg.JoinGroupRequest); ok && join.MemberID != "" && owns(join) {
 		return rt.letGo(join)

@@ -30,6 +30,9 @@ func (rt *Router) passThrough(r *line.Request, behind []*line.Request) bool {
 		rt.atHome(r, behind, beat.Group, group.Returning, rt.rejoin(beat))
 		return true
 	}
+	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok && len(rt.emptied) > 0 && rt.refill(r, behind, beat) {
+		return true
+	}
 	if !rt.mirror.Moves(rt.state()) {
 		return false
 	}
@@ -83,8 +86,9 @@ func (rt *Router) relay(r *line.Request, behind []*line.Request, id string, chan
 		if err == nil {
 			change(response)
 		}
-		if joined, ok := response.(*kmsg.JoinGroupResponse); ok && (joined.ErrorCode == 0 || joined.ErrorCode == kerr.InconsistentGroupProtocol.Code) {
-			err = rt.mirror.Joined(ctx, id, joined.ErrorCode)
+		// With these errors a placeholder keeps members of the two protocols out.
+		if code := api.FirstError(response); err == nil && joins(rest) && (code == 0 || code == kerr.InconsistentGroupProtocol.Code || code == kerr.GroupIDNotFound.Code) {
+			err = rt.mirror.Joined(ctx, id, code)
 		}
 	}, func(queue []*line.Request) { rt.handleRelayed(queue, id, own, response, err) })
 }
@@ -117,13 +121,13 @@ func (rt *Router) askThere(ctx context.Context, term uint64, clientID, id string
 func (rt *Router) handleRelayed(queue []*line.Request, id string, own kmsg.Request, response kmsg.Response, err error) {
 	rt.relayed--
 	r, now := queue[0], time.Now()
-	joined, _ := response.(*kmsg.JoinGroupResponse)
+	unjoined := joins(r.Body) && api.FirstError(response) != 0
 	txn, transacts := r.Body.(*kmsg.TxnOffsetCommitRequest) // its group may have moved here just after the upstream answered
 	if transacts {
 		rt.mirror.Transacts(rt.state(), id)
 	}
 	switch home := rt.homeOf(id); {
-	case home == group.Here && !r.Aside && !transacts, transacts && !rt.transactsThere(txn), home != group.Upstream && joined != nil && joined.ErrorCode != 0:
+	case home == group.Here && !r.Aside && !transacts, transacts && !rt.transactsThere(txn), home != group.Upstream && unjoined:
 		rt.loop.Resume(queue) // it has moved meanwhile: the placeholder was in the way, or the answer is old
 		return
 	case errors.Is(err, kerr.UnsupportedVersion):

@@ -84,6 +84,7 @@ type activation struct {
 	importing int                       // groups that are being taken over
 	relayed   int                       // requests that the upstream has yet to answer
 	told      map[string]int32          // members that were told to join again, with the generation that they know
+	emptied   map[string]time.Time      // members of the consumer protocol that were told to give up their partitions, and when they were asked last
 	commits   map[int64][]*line.Request // unanswered ones in transactions, by producer; the oldest first
 	aborted   map[int64]bool            // producers that were told to abort, as their group moves
 }
@@ -114,8 +115,8 @@ func (rt *Router) Ended(guarded bool) {
 // Diverts serves a request that is not simply executed here, because of its row or its group's home, and says whether it did.
 func (rt *Router) Diverts(r *line.Request, behind []*line.Request) bool {
 	switch served := api.Is(r.Body).Served; {
-	case served == api.Move:
-		rt.alterHomes(r, behind)
+	case served == api.Config:
+		rt.configure(r, behind)
 	case rt.upstream == nil || r.Own:
 		return false
 	case served == api.Transaction:

@@ -140,6 +140,10 @@ func (rt *Router) refuseTransaction(id string, by group.Client, code int16, why 
 func (rt *Router) handOver(r *line.Request, behind []*line.Request, id string, why group.Reason) {
 	rt.afterSign(r, behind, id, func(queue []*line.Request, silent error) {
 		switch {
+		case errors.Is(silent, errNoConsumerProtocol):
+			rt.refuseTransaction(id, r.Client, noTransactions, silent)
+			rt.loop.Fail(r, noTransactions)
+			queue = queue[1:]
 		case silent != nil || rt.loop.DiskIsFull(time.Now()):
 			rt.loop.Fail(r, api.TimeoutCode(r.Body))
 			queue = queue[1:]

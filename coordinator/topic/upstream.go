@@ -14,6 +14,7 @@ import (
 type Upstream interface {
 	router.Upstream
 	group.Topics
+	group.Catalog
 	Refresh(names []string, ids [][16]byte, done func(error))
 	Tails(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error
 }
@@ -42,6 +43,13 @@ func (b before) TopicName(id [16]byte) (string, bool) {
 		return Name, true
 	}
 	return "", false
+}
+
+func (b before) Watch(name string) (id [16]byte, partitions int32, certain bool) {
+	if name == Name {
+		return b.own.ID(), Partitions, true
+	}
+	return b.Upstream.Watch(name)
 }
 
 func (b before) Fresh(name string, within time.Duration) bool {

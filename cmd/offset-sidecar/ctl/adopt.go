@@ -36,7 +36,7 @@ type AdoptionStatus struct {
 	Home      string           `json:"home"`                 // where the sidecars have the group; "" if they do not say
 	ComesBack bool             `json:"comes_back,omitempty"` // it commits in transactions, so that it would not stay here
 	Protocol  string           `json:"protocol"`             // classic, consumer (that of KIP-848), share or streams; "" if there is no such group
-	Unserved  bool             `json:"-"`                    // the sidecars do not have that protocol
+	Unserved  bool             `json:"-"`                    // the sidecars do not show that protocol (--group-protocols)
 	Nowhere   bool             `json:"-"`                    // the upstream has no such group, and the sidecars no position of it
 	Alike     string           `json:"-"`                    // then the question whether another was meant
 	at        string           // the upstream's addresses
@@ -135,7 +135,7 @@ func (s *AdoptionStatus) ask(ctx context.Context, there, here *kafkaClient) (err
 		if kind := there.kind(ctx, s.Group); kind != "" {
 			s.Protocol = kind
 		}
-		s.Unserved = s.Protocol == "consumer" && !served
+		s.Unserved = s.Protocol == "consumer" && here != nil && !served
 		members, err := there.members(ctx, group)
 		if err != nil {
 			return err
@@ -253,10 +253,7 @@ func (s *AdoptionStatus) judge(mode mirror.Mode) {
 		s.Verdict = fmt.Sprintf("no: it is a %s group, which only your Kafka can serve. It stays at home there, and its members may use a sidecar as they are", s.Protocol)
 	case s.ComesBack:
 		s.OK, s.Verdict = true, "yes, but there is no need: it commits in transactions, so it is at home at your Kafka, and its members may move behind the sidecars one by one; "+transactsCost
-	case s.Unserved && len(s.Members) > 0 && mode != mirror.Passthrough:
-		s.Verdict = "no: its consumers use the protocol of KIP-848, which the sidecars do not serve: have them use group.protocol=classic first, " +
-			"or change that as they move one by one, with --upstream-offsets passthrough"
-	case len(s.Members) > 0 && mode == mirror.Passthrough:
+	case len(s.Members) > 0 && (mode == mirror.Passthrough || mode == mirror.MirrorOffsets && s.Protocol == group.ConsumerType):
 		s.OK, s.Verdict = true, fmt.Sprintf("yes: its %s may move behind the sidecars one by one%s, and stay in the group; once all are there 'offset-sidecar adopt --execute %s' takes it over",
 			phrase.Quantity(len(s.Members), "member"), map[bool]string{true: ", each with group.protocol=classic"}[s.Unserved], phrase.LastWords(s.Group))
 	case len(s.Members) > 0:

@@ -19,6 +19,7 @@ func (s *Sidecar) peering() (*replicate.ClusterConfig, error) {
 	if cluster == nil || err != nil {
 		return nil, err
 	}
+	cluster.Level = consumerLevel
 	p := &s.config.Peers
 	for _, bound := range []struct{ flag, addr string }{{"--gossip", p.Gossip}, {"--peer", p.Peer}} {
 		l, err := net.Listen("tcp", bound.addr)

@@ -181,7 +181,7 @@ const nameless = "-"
 func (s *Sidecar) openCoordinator() error {
 	config := s.config.Coordinator
 	config.ElectionTimeout, config.Tracer = s.config.Replicate.RaftTimeout, s.tracer
-	config.Memory = s.config.Memory
+	config.Memory, config.Catalog = s.config.Memory, s.kafka
 	s.coordinator = coordinator.New(config, s.node, s.kafka, s.logger, s.metrics)
 	s.coordinator.RelayTo(s.kafka)
 	if s.config.Mirror.Modes.Any() || s.config.Mirror.Transactions {
@@ -265,7 +265,7 @@ func (s *Sidecar) openProxy() error {
 		login = nil // and clients that log in by themselves go over the connections that there are
 	}
 	s.proxy = proxy.New(proxy.Config{
-		Node: s.node.ID(), Host: host, Topic: s.topic,
+		Node: s.node.ID(), Host: host, Topic: s.topic, ConsumerProtocol: s.servesConsumers,
 		Listen: c.Listen, AdvertiseHost: c.AdvertiseHost, Upstream: s.config.Upstream.Seeds,
 		Dial: security.Dialer(new(net.Dialer).DialContext), Authenticate: login,
 		MaxFrame: int32(c.MaxFrame), MaxGroupFrame: maxGroupFrame,

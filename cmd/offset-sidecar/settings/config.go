@@ -40,12 +40,13 @@ type Config struct {
 		Security *upstream.Security // nil: they ask for nothing
 	}
 	Proxy struct {
-		Listen          string
-		AdvertiseHost   string // "" = 127.0.0.1
-		MaxFrame        int64
-		MaxInflight     int
-		MaxConnections  int
-		UpstreamTimeout time.Duration
+		Listen           string
+		AdvertiseHost    string // "" = 127.0.0.1
+		MaxFrame         int64
+		MaxInflight      int
+		MaxConnections   int
+		UpstreamTimeout  time.Duration
+		ConsumerProtocol bool // KIP-848 may be shown
 	}
 	Coordinator coordinator.Config
 	Mirror      mirror.Config
@@ -284,6 +285,9 @@ func (c *Config) Validate(upstreamNeeded bool) error {
 	}
 	if g := c.Coordinator.Group; g.MinSessionTimeout > g.MaxSessionTimeout {
 		return fmt.Errorf("--group-min-session-timeout %v is above --group-max-session-timeout %v", g.MinSessionTimeout, g.MaxSessionTimeout)
+	}
+	if err := validateConsumer(&c.Coordinator.Group.Consumer); err != nil {
+		return err
 	}
 	return c.validatePorts()
 }

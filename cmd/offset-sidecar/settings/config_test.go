@@ -4,6 +4,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -46,7 +47,7 @@ func TestGroupDefaultsAreKafkas(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := c.Coordinator.Group, group.DefaultConfig(); got != want {
+	if got, want := c.Coordinator.Group, group.DefaultConfig(); !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v, not %+v", got, want)
 	}
 	dev, err := Load("dev", nil)

@@ -282,6 +282,54 @@ var All = []Setting{
 	{Name: "group-max-size", Value: "2147483647", Arg: "N",
 		Usage: "members a group may have",
 		set:   func(c *Config, v string) error { return number(&c.Coordinator.Group.MaxSize, v, 1, math.MaxInt32) }},
+	{Name: "group-protocols", Value: "classic,consumer", Arg: "classic[,consumer]",
+		Usage: "the group protocols that clients are shown; classic alone is what to set before a rollback to a version without consumer",
+		set:   func(c *Config, v string) error { return groupProtocols(&c.Proxy.ConsumerProtocol, v) }},
+	{Name: "group-consumer-session-timeout", Value: "45s", Arg: "TIME",
+		Usage: "with group.protocol=consumer: how long a silent member keeps its partitions",
+		set: func(c *Config, v string) error {
+			return Duration(&c.Coordinator.Group.Consumer.SessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
+		}},
+	{Name: "group-consumer-min-session-timeout", Value: "45s", Arg: "TIME",
+		Usage: "the least consumer.session.timeout.ms in a group's own configuration",
+		set: func(c *Config, v string) error {
+			return Duration(&c.Coordinator.Group.Consumer.MinSessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
+		}},
+	{Name: "group-consumer-max-session-timeout", Value: "1m", Arg: "TIME",
+		Usage: "and the most",
+		set: func(c *Config, v string) error {
+			return Duration(&c.Coordinator.Group.Consumer.MaxSessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
+		}},
+	{Name: "group-consumer-heartbeat-interval", Value: "500ms", Arg: "TIME",
+		Usage: "how often such members come, which is how soon they hear of a change; stretched above 1,000 members, to 5 s at most",
+		set: func(c *Config, v string) error {
+			return Duration(&c.Coordinator.Group.Consumer.HeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
+		}},
+	{Name: "group-consumer-min-heartbeat-interval", Value: "500ms", Arg: "TIME",
+		Usage: "the least consumer.heartbeat.interval.ms in a group's own configuration",
+		set: func(c *Config, v string) error {
+			return Duration(&c.Coordinator.Group.Consumer.MinHeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
+		}},
+	{Name: "group-consumer-max-heartbeat-interval", Value: "15s", Arg: "TIME",
+		Usage: "and the most",
+		set: func(c *Config, v string) error {
+			return Duration(&c.Coordinator.Group.Consumer.MaxHeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
+		}},
+	{Name: "group-consumer-max-size", Value: "2147483647", Arg: "N",
+		Usage: "members such a group may have",
+		set: func(c *Config, v string) error {
+			return number(&c.Coordinator.Group.Consumer.MaxSize, v, 1, math.MaxInt32)
+		}},
+	{Name: "group-consumer-assignors", Value: "uniform,range", Arg: "NAME[,…]",
+		Usage: "what such members may name as group.remote.assignor; the first is for groups that name none",
+		set:   func(c *Config, v string) error { return assignors(&c.Coordinator.Group.Consumer.Assignors, v) }},
+	{Name: "group-consumer-migration-policy", Value: "bidirectional", Arg: "bidirectional|upgrade|downgrade|disabled",
+		Usage: "whether a group with members changes from the classic protocol to consumer, and back",
+		set: func(c *Config, v string) error {
+			consumer := &c.Coordinator.Group.Consumer
+			consumer.Upgrades, consumer.Downgrades = v == "bidirectional" || v == "upgrade", v == "bidirectional" || v == "downgrade"
+			return OneOf(v, "bidirectional", "upgrade", "downgrade", "disabled")
+		}},
 	{Name: "offset-metadata-max-bytes", Value: "4096", Arg: "N",
 		Usage: "largest metadata of a committed offset",
 		set: func(c *Config, v string) error {

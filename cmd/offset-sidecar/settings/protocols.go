@@ -1,0 +1,50 @@
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+// someOf reads a list of allowed words, each once.
+func someOf(text string, allowed ...string) (words []string, err error) {
+	for word := range strings.SplitSeq(text, ",") {
+		word = strings.TrimSpace(word)
+		if err := OneOf(word, allowed...); err != nil {
+			return nil, err
+		}
+		if !slices.Contains(words, word) {
+			words = append(words, word)
+		}
+	}
+	return words, nil
+}
+
+func groupProtocols(consumer *bool, text string) error {
+	names, err := someOf(text, group.ClassicType, group.ConsumerType)
+	if err == nil && !slices.Contains(names, group.ClassicType) {
+		return errors.New("classic is always served: say classic, or classic,consumer")
+	}
+	*consumer = slices.Contains(names, group.ConsumerType)
+	return err
+}
+
+func assignors(into *[]string, text string) (err error) {
+	*into, err = someOf(text, group.Assignors...)
+	return err
+}
+
+func validateConsumer(c *group.ConsumerConfig) error {
+	switch {
+	case c.MinSessionTimeout > c.MaxSessionTimeout:
+		return fmt.Errorf("--group-consumer-min-session-timeout %v is above --group-consumer-max-session-timeout %v", c.MinSessionTimeout, c.MaxSessionTimeout)
+	case c.MinHeartbeatInterval > c.MaxHeartbeatInterval:
+		return fmt.Errorf("--group-consumer-min-heartbeat-interval %v is above --group-consumer-max-heartbeat-interval %v", c.MinHeartbeatInterval, c.MaxHeartbeatInterval)
+	case c.SessionTimeout > 0 && c.HeartbeatInterval >= c.SessionTimeout:
+		return fmt.Errorf("--group-consumer-heartbeat-interval %v is not below --group-consumer-session-timeout %v", c.HeartbeatInterval, c.SessionTimeout)
+	}
+	return nil
+}

@@ -1,0 +1,237 @@
+package upstream
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Groups of the consumer protocol get their partitions from the coordinator, which must notice when topics come, grow or go. Kafka
+// tells nobody, so topics and patterns are asked for again and again, as long as some group asks for them here.
+const (
+	watchEvery  = 3 * time.Second  // a topic that exists
+	missedEvery = time.Second      // one that does not: its consumers wait for it
+	listEvery   = 5 * time.Second  // all topics, for patterns
+	certainFor  = 20 * time.Second // an older answer may be from before another sidecar's newer one
+	watchedFor  = time.Minute      // after the last question
+
+	maxPatterns = 4096
+)
+
+// offsetsTopic is matched against patterns even before Kafka has created it: the sidecars have one of that name.
+const offsetsTopic = "__consumer_offsets"
+
+// watches are the topics and patterns that groups have asked for lately.
+type watches struct {
+	mu       sync.Mutex
+	topics   map[string]*watched
+	patterns map[string]*pattern
+	swept    time.Time
+
+	listing  bool // all topics are being requested
+	listAt   time.Time
+	listedAt time.Time
+	listed   []string // sorted
+}
+
+type watched struct {
+	wanted, asked time.Time
+	missed        time.Time // the upstream said that it has no such topic
+}
+
+type pattern struct {
+	wanted   time.Time
+	matching bool // a goroutine has the next three
+	re       *regexp.Regexp
+	among    []string  // the topics that it was matched against
+	names    []string  // those that match
+	at       time.Time // of their list
+}
+
+// Watch gives a topic's id and its number of partitions, 0 if none is known, and has them kept up to date. Certain: the upstream
+// has said so a moment ago. It never blocks.
+func (c *Client) Watch(name string) (id [16]byte, partitions int32, certain bool) {
+	t, now := c.topics.get(name), time.Now()
+	w := &c.watches
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.sweep(now)
+	of := w.topics[name]
+	if of == nil {
+		if of = new(watched); len(w.topics) < maxTopics {
+			w.topics[name] = of
+		} else {
+			of.asked = now
+		}
+	}
+	of.wanted = now
+	heard, every := of.missed, missedEvery
+	if t != nil {
+		id, partitions, heard, every = t.id, t.partitions, t.at, watchEvery
+	}
+	if now.Sub(heard) >= every && now.Sub(of.asked) >= every {
+		of.asked = now
+		c.asking.renew([]string{name})
+	}
+	return id, partitions, now.Sub(heard) < certainFor
+}
+
+// Racks gives the racks of each partition's replicas, nil if brokers have none. Callers must not change it.
+func (c *Client) Racks(name string) [][]string {
+	if t := c.topics.get(name); t != nil {
+		return t.racks
+	}
+	return nil
+}
+
+// LacksTopicIDs says that the upstream has described a topic without an id, as Kafka 2.8 does with an older
+// inter.broker.protocol.version.
+func (c *Client) LacksTopicIDs() bool { return c.topics.lacksIDs.Load() }
+
+// sweep forgets what nobody asks for any more. The caller holds mu.
+func (w *watches) sweep(now time.Time) {
+	if now.Sub(w.swept) < watchedFor {
+		return
+	}
+	w.swept = now
+	topics, patterns := map[string]*watched{}, map[string]*pattern{} // new maps: old ones do not shrink
+	for name, of := range w.topics {
+		if now.Sub(of.wanted) < watchedFor {
+			topics[name] = of
+		}
+	}
+	for text, p := range w.patterns {
+		if now.Sub(p.wanted) < watchedFor {
+			patterns[text] = p
+		}
+	}
+	if w.topics, w.patterns = topics, patterns; len(patterns) == 0 {
+		w.listed, w.listedAt = nil, time.Time{}
+	}
+}
+
+// heard notes whether the upstream has a topic.
+func (w *watches) heard(name string, exists bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if of := w.topics[name]; of != nil {
+		if of.missed = (time.Time{}); !exists {
+			of.missed = time.Now()
+		}
+	}
+}
+
+// Matching gives the topics whose whole name matches a pattern, sorted, and has them kept up to date. It never blocks. Callers must
+// not change the names.
+func (c *Client) Matching(text string) (names []string, certain bool) {
+	w, now := &c.watches, time.Now()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.sweep(now)
+	p := w.patterns[text]
+	if p == nil {
+		if len(w.patterns) >= maxPatterns {
+			return nil, false
+		}
+		p = new(pattern)
+		w.patterns[text] = p
+		w.listAt = time.Time{} // its topics may have been created a moment ago
+	}
+	p.wanted = now
+	if !w.listing && !now.Before(w.listAt) {
+		w.listing, w.listAt = true, now.Add(listEvery)
+		go c.list()
+	}
+	return p.names, now.Sub(p.at) < certainFor
+}
+
+// list requests all topics, and has each pattern matched by itself: a slow one delays no other.
+func (c *Client) list() {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = nil
+	resp, err := c.metadata(context.Background(), req) // which has a limit of its own, and ends with the client
+	w := &c.watches
+	names := []string{offsetsTopic}
+	for i := 0; err == nil && i < len(resp.Topics); i++ {
+		if t := &resp.Topics[i]; t.Topic != nil {
+			names = append(names, *t.Topic)
+		}
+	}
+	slices.Sort(names)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.listing = false; err != nil {
+		return
+	}
+	if names = slices.Compact(names); !slices.Equal(names, w.listed) {
+		w.listed = names
+	}
+	w.listedAt = time.Now()
+	for text, p := range w.patterns {
+		if !p.matching {
+			p.matching = true
+			go c.match(text, p, w.listed, w.listedAt, resp)
+		}
+	}
+}
+
+// match finds a pattern's topics in a list, and keeps what the upstream has said of them.
+func (c *Client) match(text string, p *pattern, listed []string, at time.Time, resp *kmsg.MetadataResponse) {
+	if p.re == nil {
+		if p.re, _ = regexp.Compile(text); p.re != nil { // the coordinator has checked it
+			p.re.Longest() // so a match of the whole name is found if there is one
+		}
+	}
+	var names []string
+	for _, name := range listed {
+		_, before := slices.BinarySearch(p.among, name)
+		_, matches := slices.BinarySearch(p.names, name)
+		if !before && p.re != nil {
+			at := p.re.FindStringIndex(name)
+			matches = at != nil && at[0] == 0 && at[1] == len(name)
+		}
+		if matches {
+			names = append(names, name)
+		}
+	}
+	for i := range resp.Topics {
+		if t := &resp.Topics[i]; t.Topic != nil {
+			if _, matches := slices.BinarySearch(names, *t.Topic); matches {
+				c.take(t)
+			}
+		}
+	}
+	c.watches.mu.Lock()
+	defer c.watches.mu.Unlock()
+	p.matching, p.among, p.names, p.at = false, listed, names, at
+}
+
+// racksOf gives the racks of each partition's replicas, nil if no broker has one. Equal lists are shared.
+func racksOf(t *kmsg.MetadataResponseTopic, brokers []Broker) [][]string {
+	if !slices.ContainsFunc(brokers, func(b Broker) bool { return b.Rack != nil }) {
+		return nil
+	}
+	racks := make([][]string, len(t.Partitions))
+	var lists [][]string
+	for i := range t.Partitions {
+		p, list := &t.Partitions[i], []string(nil)
+		for _, b := range brokers {
+			if b.Rack != nil && slices.Contains(p.Replicas, b.ID) && !slices.Contains(list, *b.Rack) {
+				list = append(list, *b.Rack)
+			}
+		}
+		if known := slices.IndexFunc(lists, func(l []string) bool { return slices.Equal(l, list) }); known >= 0 {
+			list = lists[known]
+		} else if len(lists) < 64 {
+			lists = append(lists, list)
+		}
+		if p.Partition >= 0 && int(p.Partition) < len(racks) {
+			racks[p.Partition] = list
+		}
+	}
+	return racks
+}
