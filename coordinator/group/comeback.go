@@ -56,7 +56,7 @@ func (s *State) hasGone(p *presence, within time.Duration) bool {
 	}
 	last := p.connections[len(p.connections)-1].at
 	return !slices.ContainsFunc(p.connections, func(on heardOn) bool {
-		return last.Sub(on.at) < within && !s.closed.newer[on.session] && !s.closed.older[on.session]
+		return last.Sub(on.at) <= within && !s.closed.newer[on.session] && !s.closed.older[on.session]
 	})
 }
 
@@ -71,7 +71,7 @@ func (n *consumerGroup) placeFor(s *State, p *profile) (place *consumerMember) {
 		return nil
 	}
 	for _, m := range n.byID {
-		if s.isSameClient(&m.identity) && m.subscription.key == p.subscription.key && s.hasGone(&m.presence, m.session.full) && (place == nil || m.id < place.id) {
+		if s.isSameClient(&m.identity) && m.subscription.key == p.subscription.key && s.hasGone(&m.presence, n.sessionTimeoutOf(s, m)) && (place == nil || m.id < place.id) {
 			place = m
 		}
 	}

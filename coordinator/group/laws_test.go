@@ -20,6 +20,7 @@ import (
 //   - a request is answered once, or parked in one place;
 //   - a request that is sent again yields nothing if it has yielded something before;
 //   - what may not write, by MayWrite, yields nothing;
+//   - with the consumer protocol a partition has one owner at most (consumer_test.go);
 //   - a generation is told once, and to members that know the same round.
 //
 // A failure prints the seed's script, which TestScripts can run.
@@ -52,6 +53,7 @@ type simulation struct {
 	rounds   map[string]string // the known members of each generation
 	deleted  map[string]int    // how often the group began anew
 	sent     []simulated
+	mixed    bool // some clients have the consumer protocol, and all classic ones are consumers
 }
 
 type simulated struct {
@@ -70,7 +72,7 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 		cfg.MaxSize = 2
 	}
 	s := &simulation{world: newWorld(t, cfg), Rand: r, rounds: map[string]string{}, deleted: map[string]int{}}
-	s.scripted.world = s.world
+	s.scripted.world, s.mixed = s.world, seed%3 == 0
 	fmt.Fprintf(&s.text, "config initial=%v max-size=%d retention=10m check=1m max-sessions=%d\n----\n\n",
 		cfg.InitialRebalanceDelay, cfg.MaxSize, cfg.MaxSessions)
 	t.Cleanup(func() {
@@ -88,6 +90,14 @@ func (s *simulation) run(steps int) {
 			id, offset := s.oneOf("g", "h"), int64(s.IntN(100))
 			fmt.Fprintf(&s.text, "import %s orders/0:%d\n----\n\n", id, offset)
 			s.note(s.took(s.state.Import(s.now, id, "", true, []ImportedOffset{{Topic: "orders", Offset: offset, LeaderEpoch: -1}})))
+		case n < 6 && s.mixed:
+			conn := fmt.Sprint("c", 1+s.IntN(4))
+			fmt.Fprintf(&s.text, "closed %s\n----\n\n", conn)
+			s.state.Closed(sessionOf(conn))
+		case n < 9 && s.mixed:
+			topic := s.oneOf("orders:4", "orders:2/2", "-payments", "payments:2", "news:1")
+			fmt.Fprintf(&s.text, "topics %s\n----\n\n", topic)
+			s.scripted.topic(topic)
 		case n < 78:
 			s.request()
 		case n < 90:
@@ -130,7 +140,22 @@ func (s *simulation) request() {
 		"offsetdelete v0 "+group+" topics="+s.oneOf("orders/0", "payments/0,orders/1"),
 		"delete v2 groups="+s.oneOf("g", "h", "g,h"), "describe v5 groups=g,h", "list v5",
 	)
+	if s.mixed && s.IntN(3) == 0 {
+		text = s.beat(group)
+	}
 	s.send(conn, text, 0)
+}
+
+// beat is a heartbeat of the consumer protocol, mostly with the epoch that its member has.
+func (s *simulation) beat(group string) string {
+	id := s.oneOf("k1", "k2", "k3", s.id())
+	text := "beat v1 " + group + " member=" + id + s.oneOf("", "", "", s.instance())
+	subscription := s.oneOf(" names=orders", " names=orders,payments", " names=nope", " regex=.*s", " names=audit regex=ord.*") + s.oneOf("", " assignor=range")
+	n, _ := s.state.groups[strings.TrimPrefix(group, "group=")].machine().(*consumerGroup)
+	if n == nil || n.byID[id] == nil || s.IntN(6) == 0 {
+		return text + s.oneOf(" epoch=0 owned= rebalance=20s"+subscription, " epoch=0 owned= rebalance=20s"+subscription, " epoch=-1", " epoch=-2", " epoch=2")
+	}
+	return fmt.Sprint(text, " epoch=", n.byID[id].epoch, s.oneOf("", "", " owned=", " owned=orders/0+1", subscription))
 }
 
 func (s *simulation) send(conn, text string, ordinal uint64) Effects {
@@ -178,7 +203,7 @@ func (s *simulation) note(e Effects) {
 		k, _ := parseKey(r.Key)
 		id := string(k.group)
 		switch {
-		case k.kind == keyGroup && r.Value == nil:
+		case k.kind == keyGroup && r.Value == nil, k.kind == keyEpochs:
 			s.deleted[id]++
 		case k.kind == keyRound && r.Value != nil:
 			c, _ := decodeRound(r.Value)
@@ -207,6 +232,9 @@ func (s *simulation) oneOf(values ...string) string { return values[s.IntN(len(v
 
 // id is mostly that of a current member, else any that was ever handed out.
 func (s *simulation) id() string {
+	if n, is := s.state.groups["g"].machine().(*consumerGroup); is && len(n.byID) > 0 && s.IntN(2) == 0 {
+		return n.sorted()[s.IntN(len(n.byID))].id
+	}
 	if s.IntN(5) > 0 {
 		for _, id := range []string{"g", "h"} {
 			if g := s.state.groups[id]; g != nil && len(classicIn(g).members) > 0 && s.IntN(2) == 0 {
@@ -229,7 +257,7 @@ func (s *simulation) member() string {
 
 func (s *simulation) generation() string {
 	if g := s.state.groups["g"]; g != nil && g.live != nil && s.IntN(6) > 0 {
-		return fmt.Sprint(" generation=", classicIn(g).generation)
+		return fmt.Sprint(" generation=", g.machine().facts().generation)
 	}
 	return fmt.Sprint(" generation=", s.IntN(8)-1)
 }
@@ -237,11 +265,17 @@ func (s *simulation) generation() string {
 func (s *simulation) instance() string { return " instance=" + s.oneOf("i1", "i2") }
 
 func (s *simulation) protocols() string {
+	if s.mixed {
+		return " rebalance=20s protocols=" + s.oneOf("range:sub(orders)", "range:sub(orders:0:1,payments)", "sticky:sub(audit),range:sub(audit)")
+	}
 	return " protocols=" + s.oneOf("range:A", "range:A", "range:A,sticky:B", "sticky:B,range:C", "range:sub(orders)", "range:A,range:B") +
 		" rebalance=" + s.oneOf("20s", "1m")
 }
 
 func (s *simulation) assign() string {
+	if s.mixed {
+		return " assign=" + s.id() + ":asg(orders/0+1)," + s.id() + ":asg(orders/1+2)"
+	}
 	return " assign=" + s.id() + ":X," + s.id() + ":Y"
 }
 

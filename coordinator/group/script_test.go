@@ -29,6 +29,9 @@ import (
 //	import G [orders/0:5]…                         what the group has at the upstream is taken over
 //	rebalances                                     those that have ended since it was last asked
 //	refusals                                       clients that were refused since it was last asked
+//	closed CONNECTION…                             their clients have gone
+//	configure G NAME=VALUE…                        the group's own configuration; without a value an entry goes
+//	quiet                                          from now on records are not shown
 //	state                                          groups, members, offsets, sessions
 //
 // The answer of a step is its records and replies. A line "c1 again" sends the last request of c1 once more, with its
@@ -51,7 +54,8 @@ func scriptConfig() Config {
 
 type scripted struct {
 	*world
-	sent map[string][]sent // by connection
+	sent  map[string][]sent // by connection
+	quiet bool
 }
 
 type sent struct {
@@ -92,6 +96,14 @@ func (s *scripted) directive(d *datadriven.TestData) string {
 		}
 	case "blind":
 		s.blind = true
+	case "quiet":
+		s.quiet = true
+	case "closed":
+		for _, a := range d.CmdArgs {
+			s.state.Closed(sessionOf(a.Key))
+		}
+	case "configure":
+		s.configure(&out, d.CmdArgs)
 	case "import":
 		id, offsets := d.CmdArgs[0].Key, []ImportedOffset(nil)
 		for _, a := range d.CmdArgs[1:] {
@@ -148,6 +160,10 @@ func (s *scripted) config(d *datadriven.TestData) Config {
 			cfg.OffsetsRetentionCheck = dur
 		case "max-sessions":
 			cfg.MaxSessions = n
+		case "consumer-max-size":
+			cfg.Consumer.MaxSize = n
+		case "migration":
+			cfg.Consumer.Upgrades, cfg.Consumer.Downgrades = value == "upgrade", value == "downgrade"
 		default:
 			d.Fatalf(s.t, "unknown setting %s", a.Key)
 		}
@@ -303,7 +319,8 @@ func (a arguments) list(key string) []string {
 	return items
 }
 
-// metadata is the text itself, sub(orders:0:1,payments) the subscription of a consumer that has two partitions, or rep(x,9).
+// metadata is the text itself, sub(orders:0:1,payments) the subscription of a consumer that has two partitions,
+// asg(orders/0+1) an assignment, or rep(x,9).
 func (a arguments) metadata(v string) []byte {
 	if topics, ok := strings.CutPrefix(v, "sub("); ok {
 		m := kmsg.NewConsumerMemberMetadata()
@@ -320,6 +337,9 @@ func (a arguments) metadata(v string) []byte {
 			}
 		}
 		return m.AppendTo(nil)
+	}
+	if owned, ok := strings.CutPrefix(v, "asg("); ok {
+		return classicAssignmentOf(a.t, strings.TrimSuffix(owned, ")"))
 	}
 	if v == "garbage" { // a topic count, and nothing after it
 		return []byte{0, 1, 0x7f, 0xff, 0xff, 0xff}
@@ -375,6 +395,12 @@ func (a arguments) request(verb string, version int) kmsg.Request {
 			}
 			r.Members = append(r.Members, l)
 		}
+		return r
+	case "beat":
+		return a.beat()
+	case "consumers":
+		r := kmsg.NewPtrConsumerGroupDescribeRequest()
+		r.Groups = a.list("groups")
 		return r
 	case "commit":
 		return a.commit(version)
@@ -449,7 +475,7 @@ func (a arguments) fetch(version int) kmsg.Request {
 	group := a.str("group", "g")
 	r.RequireStable = a.str("stable", "") == "true"
 	g := kmsg.NewOffsetFetchRequestGroup()
-	g.Group = group
+	g.Group, g.MemberID, g.MemberEpoch = group, a.pointer("member"), a.number("epoch", -1)
 	if v, ok := a.values["topics"]; ok && v != "null" {
 		g.Topics, r.Topics = []kmsg.OffsetFetchRequestGroupTopic{}, []kmsg.OffsetFetchRequestTopic{}
 	}

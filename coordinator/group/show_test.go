@@ -13,6 +13,9 @@ import (
 // write shows the results of a Step or Tick.
 func (s *scripted) write(out *strings.Builder, e Effects) {
 	for _, r := range e.Records {
+		if s.quiet {
+			break
+		}
 		fmt.Fprintf(out, "  + %s\n", s.showRecord(r))
 	}
 	names := s.answered(e)
@@ -29,6 +32,9 @@ func (s *scripted) showRecord(r Record) string {
 	k, ok := parseKey(r.Key)
 	if !ok {
 		return fmt.Sprintf("unknown %x", r.Key)
+	}
+	if k.kind >= keyEpochs {
+		return showConsumerRecord(&k, r.Value)
 	}
 	name := map[int16]string{keyOffset: "offset", keyGroup: "group", keyRound: "round", keySession: "session", keySeen: "seen", keyDeparted: "departed", keyImported: "imported", keyHome: "home"}[k.kind]
 	switch k.kind {
@@ -166,7 +172,11 @@ func showResponse(resp kmsg.Response) string {
 		if r.ErrorCode != 0 {
 			return errName(r.ErrorCode)
 		}
-		return fmt.Sprintf("NONE %s/%s assignment=%s", show(r.ProtocolType), show(r.Protocol), showBytes(r.MemberAssignment))
+		assignment := showBytes(r.MemberAssignment)
+		if a := kmsg.NewConsumerMemberAssignment(); a.ReadFrom(r.MemberAssignment) == nil {
+			assignment = fmt.Sprint(Assignment(r.MemberAssignment))
+		}
+		return fmt.Sprintf("NONE %s/%s assignment=%s", show(r.ProtocolType), show(r.Protocol), assignment)
 	case *kmsg.HeartbeatResponse:
 		return errName(r.ErrorCode)
 	case *kmsg.LeaveGroupResponse:
@@ -199,6 +209,10 @@ func showResponse(resp kmsg.Response) string {
 			text += fmt.Sprintf(" [%s %q %s %s]", g.Group, g.ProtocolType, g.GroupState, g.GroupType)
 		}
 		return text
+	case *kmsg.ConsumerGroupHeartbeatResponse:
+		return showBeat(r)
+	case *kmsg.ConsumerGroupDescribeResponse:
+		return showConsumersDescribed(r)
 	case *kmsg.DescribeGroupsResponse:
 		return showDescribed(r)
 	case *kmsg.DeleteGroupsResponse:

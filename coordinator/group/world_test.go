@@ -74,7 +74,7 @@ func newWorld(t testing.TB, cfg Config) *world {
 	w.topics.add("orders", 3, 1)
 	w.topics.add("payments", 2, 1)
 	w.topics.add("audit", 1, 1)
-	w.state = NewState(cfg)
+	w.state = w.rebuild(nil)
 	w.activate()
 	return w
 }
@@ -84,7 +84,7 @@ func (w *world) activate() Effects {
 	return w.took(w.state.Activate(w.now, w.term))
 }
 
-// step sends a request over a connection; its reply is named name. An ordinal of 0 is the connection's next.
+// step sends a request over a connection, which is named CLIENT[.ANY[@SIDECAR]]; its reply is named name. An ordinal of 0 is the connection's next.
 func (w *world) step(conn, name string, req kmsg.Request, ordinal uint64) Effects {
 	w.calls++
 	w.ids++
@@ -95,6 +95,8 @@ func (w *world) step(conn, name string, req kmsg.Request, ordinal uint64) Effect
 	}
 	c := Client{ID: conn, Host: "/127.0.0.1", Ordinal: ordinal}
 	copy(c.Session[:], conn)
+	c.ID, _, _ = strings.Cut(conn, ".")
+	_, c.Via, _ = strings.Cut(conn, "@")
 	in := Input{
 		Call: w.calls, Request: req, Client: c, NewID: fmt.Sprint(w.ids), Topics: w.topics, AcceptUnknownTopics: w.blind,
 	}
@@ -168,7 +170,8 @@ func (w *world) check() {
 	}
 	rebuilt.Activate(w.now, 0)
 	for id, g := range w.state.groups {
-		if g.machine().facts().kind != ClassicType {
+		if n, is := g.machine().(*consumerGroup); is {
+			w.checkConsumers(n, rebuilt.groups[id])
 			continue
 		}
 		c, live := classicIn(rebuilt.groups[id]), classicIn(g)
@@ -219,6 +222,7 @@ func (w *world) checkParked() {
 // rebuild applies the newest record of each key, in this order of keys.
 func (w *world) rebuild(order []string) *State {
 	s := NewState(w.cfg)
+	s.Consult(worldCatalog{w})
 	for _, k := range order {
 		s.Apply(w.newest[k])
 	}
@@ -286,13 +290,18 @@ func (w *world) end(undo int) {
 	}
 }
 
-// classicIn gives a group's members; one without a state machine has none.
-func classicIn(g *group) *classic { return g.machine().(*classic) }
+// classicIn gives a group's classic machine; one without a state machine, or of another kind, has an empty one.
+func classicIn(g *group) *classic {
+	if c, is := g.machine().(*classic); is {
+		return c
+	}
+	return newClassic()
+}
 
 // hardState writes all data that a State keeps of its records.
 func hardState(s *State) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "doubt %x\n", s.doubt.record)
+	fmt.Fprintf(&b, "doubt %x\nconfigs %x\n", s.doubt.record, s.configs)
 	for _, id := range s.sortedGroups() {
 		g := s.groups[id]
 		if g.records == nil && g.seenValue == nil && g.imported == nil && g.offsets.empty() {

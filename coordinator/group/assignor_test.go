@@ -1,0 +1,168 @@
+package group
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+// problem makes an assignment: for each topic its number of partitions, and its subscribers.
+func problem(members int, partitions []int, subscribers func(topic int) []int32) *assignment {
+	a, shared := &assignment{racks: make([]string, members)}, map[string]*audience{}
+	for i, n := range partitions {
+		list := subscribers(i)
+		if shared[fmt.Sprint(list)] == nil {
+			shared[fmt.Sprint(list)] = &audience{list}
+		}
+		a.topics = append(a.topics, assignedTopic{audience: shared[fmt.Sprint(list)], owners: slices.Repeat([]int32{nobody}, n)})
+	}
+	return a
+}
+
+func firstMembers(n int) func(int) []int32 {
+	return func(int) (all []int32) {
+		for m := range n {
+			all = append(all, int32(m))
+		}
+		return all
+	}
+}
+
+func (a *assignment) owners() (all []int32) {
+	for _, t := range a.topics {
+		all = append(all, t.owners...)
+	}
+	return all
+}
+
+// loads checks that each partition has a subscriber as its owner, and gives how many each member has.
+func (a *assignment) loads(t *testing.T) []int {
+	t.Helper()
+	load := make([]int, len(a.racks))
+	for i, topic := range a.topics {
+		for p, m := range topic.owners {
+			if !slices.Contains(topic.audience.members, m) {
+				t.Fatalf("partition %d of topic %d belongs to %d", p, i, m)
+			}
+			load[m]++
+		}
+	}
+	return load
+}
+
+// inRacks spreads members over three racks, and gives each partition one replica.
+func (a *assignment) inRacks() {
+	racks := []string{"a", "b", "c"}
+	a.hasRacks = true
+	for m := range a.racks {
+		a.racks[m] = racks[m%3]
+	}
+	for i := range a.topics {
+		for p := range a.topics[i].owners {
+			a.topics[i].racks = append(a.topics[i].racks, []string{racks[(p+1)%3]})
+		}
+	}
+}
+
+func (a *assignment) far() (n int) {
+	for _, t := range a.topics {
+		for p, m := range t.owners {
+			if !a.isNear(m, t.racksOf(p)) {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// RangeAssignorTest: testFirstAssignmentTwoMembersTwoTopicsSameSubscriptions, …ThreeMembersThreeTopicsDifferentSubscriptions,
+// …NumMembersGreaterThanNumPartitions.
+func TestRangeGivesConsecutivePartitions(t *testing.T) {
+	for _, c := range []struct {
+		a    *assignment
+		want []int32
+	}{
+		{problem(2, []int{3, 2}, firstMembers(2)), []int32{0, 0, 1, 0, 1}},
+		{problem(3, []int{3, 3, 2}, func(topic int) []int32 { return [][]int32{{0}, {0, 2}, {1, 2}}[topic] }), []int32{0, 0, 0, 0, 0, 2, 1, 2}},
+		{problem(3, []int{3, 2}, firstMembers(3)), []int32{0, 1, 2, 0, 1}},
+	} {
+		if assignRange(c.a); !slices.Equal(c.a.owners(), c.want) {
+			t.Errorf("%v, not %v", c.a.owners(), c.want)
+		}
+	}
+}
+
+func TestRangeKeepsPartitionsInTheirRacksAndTopicsAlike(t *testing.T) {
+	a := problem(3, []int{9, 9}, firstMembers(3))
+	a.inRacks()
+	assignRange(a)
+	if a.far() > 0 || !slices.Equal(a.topics[0].owners, a.topics[1].owners) || !slices.Equal(a.loads(t), []int{6, 6, 6}) {
+		t.Errorf("%v, %d in other racks", a.owners(), a.far())
+	}
+}
+
+// OptimizedUniformAssignmentBuilderTest: testValidityAndBalanceForLargeSampleSet, testReassignmentWhenOneMemberAdded…, …Removed….
+func TestUniformIsEvenAndMovesNoMoreThanItMust(t *testing.T) {
+	for seed := range uint64(200) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		members, partitions := 1+r.IntN(12), []int{1 + r.IntN(40), 1 + r.IntN(40), 1 + r.IntN(4)}
+		a := problem(members+1, partitions, firstMembers(members))
+		assignUniform(a)
+		before := a.owners()
+		*a.topics[0].audience = audience{firstMembers(members + 1)(0)}
+		assignUniform(a)
+		load, moved := a.loads(t), 0
+		for i, m := range a.owners() {
+			if m != before[i] {
+				moved++
+			}
+		}
+		if slices.Max(load)-slices.Min(load) > 1 || moved != load[members] || moved > len(before)/(members+1) {
+			t.Fatalf("seed %d: loads %v after %d moves", seed, load, moved)
+		}
+	}
+}
+
+func TestUniformBringsPartitionsIntoTheirRacksAsMembersCome(t *testing.T) {
+	a := problem(6, []int{12, 6}, firstMembers(1))
+	a.inRacks()
+	for members := 1; members <= 6; members++ {
+		*a.topics[0].audience = audience{firstMembers(members)(0)}
+		assignUniform(a)
+	}
+	before := a.owners()
+	if assignUniform(a); a.far() > 0 || !slices.Equal(a.loads(t), []int{3, 3, 3, 3, 3, 3}) || !slices.Equal(before, a.owners()) {
+		t.Errorf("%v after %v, %d in other racks", a.owners(), before, a.far())
+	}
+}
+
+// UniformHeterogeneousAssignmentBuilderTest: no partition could go to a subscriber with two less, and what is even stays.
+func TestUniformLevelsDifferentSubscriptions(t *testing.T) {
+	for seed := range uint64(300) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		members := 2 + r.IntN(10)
+		a := problem(members, []int{1 + r.IntN(60), 1 + r.IntN(30), 1 + r.IntN(9), 1 + r.IntN(3)}, func(topic int) []int32 {
+			return slices.DeleteFunc(firstMembers(members)(0), func(m int32) bool { return int(m) != topic%members && r.IntN(2) == 0 })
+		})
+		if seed%2 == 0 {
+			a.inRacks()
+		}
+		for i := range a.topics { // the first subscriber had it all
+			t := &a.topics[i]
+			copy(t.owners, slices.Repeat(t.audience.members[:1], len(t.owners)))
+		}
+		assignUniform(a)
+		load, before := a.loads(t), a.owners()
+		for _, topic := range a.topics {
+			for _, m := range topic.owners {
+				if least := a.lightest(&topic, load, nil); load[m] > load[least]+1 {
+					t.Fatalf("seed %d: %d has %d, and %d only %d", seed, m, load[m], least, load[least])
+				}
+			}
+		}
+		if assignUniform(a); !slices.Equal(before, a.owners()) {
+			t.Fatalf("seed %d: %v became %v", seed, before, a.owners())
+		}
+	}
+}

@@ -1,0 +1,364 @@
+package group
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// worldCatalog has the world's topics. While the upstream cannot be asked it knows none, as a sidecar that has just become active.
+type worldCatalog struct{ w *world }
+
+func (c worldCatalog) Watch(name string) (id [16]byte, partitions int32, certain bool) {
+	if c.w.blind {
+		return id, 0, false
+	}
+	id, partitions, _ = c.w.topics.Topic(name)
+	return id, partitions, true
+}
+
+func (c worldCatalog) Matching(pattern string) ([]string, bool) {
+	if c.w.blind {
+		return nil, false
+	}
+	re := regexp.MustCompile("^(?:" + pattern + ")$")
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.w.topics)), func(name string) bool { return !re.MatchString(name) }), true
+}
+
+func (worldCatalog) Racks(string) [][]string { return nil }
+
+// checkConsumers: a partition has one owner at most, what is counted is right, and the machine is the one that its records give.
+func (w *world) checkConsumers(n *consumerGroup, rebuilt *group) {
+	w.t.Helper()
+	owners := map[partitionID]*consumerMember{}
+	for _, m := range n.byID {
+		for _, p := range m.owned() {
+			if other := owners[p.partitionID]; other != nil {
+				w.t.Fatalf("%s belongs to %s and to %s", showPartitions([]partitionID{p.partitionID}), other.id, m.id)
+			}
+			owners[p.partitionID] = m
+		}
+		if !m.session.queued {
+			w.t.Fatalf("the session of %s never ends", m.id)
+		}
+	}
+	if !maps.Equal(owners, n.owners) {
+		w.t.Fatalf("%d partitions have owners, and %d are noted", len(owners), len(n.owners))
+	}
+	if n.epoch == n.assignedEpoch && !n.torn && len(n.byID) > 0 && !n.isCovered() {
+		w.t.Fatalf("the targets do not fit the topics:\n%s", durableConsumers(n))
+	}
+	again, is := rebuilt.machine().(*consumerGroup)
+	if !is {
+		w.t.Fatalf("by its records group %s is a classic one", n.group.id)
+	}
+	if got, want := durableConsumers(n), durableConsumers(again); got != want {
+		w.t.Fatalf("group %s live:\n%s\nrebuilt:\n%s", n.group.id, got, want)
+	}
+}
+
+func durableConsumers(n *consumerGroup) string {
+	text := fmt.Sprintln(n.state(), n.epoch, n.assignedEpoch, n.settled, n.bytes, n.classicMembers, n.supported, len(n.static), len(n.subscriptions),
+		n.topics.named, n.topics.patterns)
+	for _, m := range n.sorted() {
+		text += fmt.Sprintf("%s %s %s %s\n", m.id, showProfile(&m.profile), showOwned(m), showPartitions(m.target))
+	}
+	for _, name := range slices.Sorted(maps.Keys(n.topics.byName)) {
+		text += fmt.Sprintln(*n.topics.byName[name])
+	}
+	return text
+}
+
+func topicOfID(id [16]byte) string {
+	name := strings.TrimRight(string(id[:15]), "\x00")
+	if id[15] != 1 {
+		name += fmt.Sprint("#", id[15])
+	}
+	return name
+}
+
+func showPartitions(list []partitionID) string {
+	var topics []string
+	for topic, partitions := range byTopic(list, partitionID.id) {
+		topics = append(topics, topicOfID(topic)+"/"+strings.ReplaceAll(strings.Trim(fmt.Sprint(partitions), "[]"), " ", "+"))
+	}
+	return "[" + strings.Join(topics, " ") + "]"
+}
+
+func idsOf(list []ownedSince) (ids []partitionID) {
+	for _, p := range list {
+		ids = append(ids, p.partitionID)
+	}
+	return ids
+}
+
+func showOwned(m *consumerMember) string {
+	text := fmt.Sprintf("epoch=%d previous=%d %s %s", m.epoch, m.previous, [...]string{"arrived", "unrevoked", "unreleased"}[m.progress], showPartitions(idsOf(m.assigned)))
+	if len(m.revoking) > 0 {
+		text += " revoking=" + showPartitions(idsOf(m.revoking))
+	}
+	return text
+}
+
+func showProfile(p *profile) string {
+	shown := fmt.Sprintf("of %s %v", p.clientID, p.subscription.names)
+	for _, field := range [][2]string{{"regex", p.subscription.pattern}, {"instance", text(p.instance)}, {"rack", text(p.rack)}, {"assignor", p.assignor}} {
+		if field[1] != "" {
+			shown += " " + field[0] + "=" + field[1]
+		}
+	}
+	if p.isClassic() {
+		shown += " classic"
+	}
+	return shown
+}
+
+func showConsumerRecord(k *recordKey, value []byte) string {
+	name := strings.TrimSpace(fmt.Sprintf("%s %s %s", [...]string{"epochs", "member", "owned", "target", "topic", "config"}[k.kind-keyEpochs], k.group, k.member))
+	r, m := consumerReader(value), &consumerMember{}
+	switch {
+	case value == nil:
+		return name + " tombstone"
+	case k.kind == keyEpochs:
+		return fmt.Sprintf("%s %d assigned %d", name, r.int32(), r.int32())
+	case k.kind == keyMember:
+		m.profile, _ = decodeProfile("", value)
+		return name + " " + showProfile(&m.profile)
+	case k.kind == keyOwned:
+		m.decodeOwned(value)
+		return name + " " + showOwned(m)
+	case k.kind == keyTarget:
+		return name + " " + showPartitions(decodeTarget(value))
+	case k.kind == keyTopic:
+		t, _ := decodeTopic("", value)
+		return fmt.Sprintf("%s id %d, partitions %d, patterns %d", name, t.id[15], t.partitions, len(t.marks))
+	}
+	return fmt.Sprint(name, " ", decodeConfig(value))
+}
+
+func assignedIn(r *kmsg.ConsumerGroupHeartbeatResponse) (all []partitionID) {
+	for _, t := range r.Assignment.Topics {
+		for _, p := range t.Partitions {
+			all = append(all, partitionID{t.TopicID, p})
+		}
+	}
+	return all
+}
+
+func showBeat(r *kmsg.ConsumerGroupHeartbeatResponse) string {
+	if r.ErrorCode != 0 {
+		return errName(r.ErrorCode)
+	}
+	text := fmt.Sprintf("NONE member=%s epoch=%d", *r.MemberID, r.MemberEpoch)
+	if r.HeartbeatIntervalMillis != 500 && r.MemberEpoch > 0 {
+		text += fmt.Sprint(" in ", duration(r.HeartbeatIntervalMillis))
+	}
+	if r.Assignment != nil {
+		text += " " + showPartitions(assignedIn(r))
+	}
+	return text
+}
+
+func showConsumersDescribed(r *kmsg.ConsumerGroupDescribeResponse) string {
+	var groups []string
+	partitions := func(a kmsg.Assignment) string {
+		var all []partitionID
+		for _, t := range a.TopicPartitions {
+			for _, p := range t.Partitions {
+				all = append(all, partitionID{t.TopicID, p})
+			}
+		}
+		return showPartitions(all)
+	}
+	for _, g := range r.Groups {
+		text := g.Group + " " + errName(g.ErrorCode)
+		if g.ErrorCode == 0 {
+			text += fmt.Sprintf(" %s epoch=%d assigned=%d %s", g.State, g.Epoch, g.AssignmentEpoch, g.AssignorName)
+		}
+		for _, m := range g.Members {
+			text += fmt.Sprintf("\n    %s type=%d epoch=%d has %s target %s", m.MemberID, m.MemberType, m.MemberEpoch, partitions(m.Assignment), partitions(m.TargetAssignment))
+		}
+		groups = append(groups, text)
+	}
+	return strings.Join(groups, "; ")
+}
+
+// beat is a ConsumerGroupHeartbeat. One with epoch 0 has what a join needs, unless it says otherwise.
+func (a arguments) beat() kmsg.Request {
+	r := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+	r.Group, r.MemberID, r.MemberEpoch = a.str("group", "g"), a.str("member", ""), a.number("epoch", 0)
+	r.InstanceID, r.RackID, r.ServerAssignor, r.SubscribedTopicRegex = a.pointer("instance"), a.pointer("rack"), a.pointer("assignor"), a.pointer("regex")
+	rebalance := -time.Millisecond
+	if r.MemberEpoch == 0 {
+		if _, says := a.values["owned"]; !says {
+			a.values["owned"] = ""
+		}
+		rebalance = time.Minute
+	}
+	r.RebalanceTimeoutMillis, r.SubscribedTopicNames = a.millis("rebalance", rebalance), a.list("names")
+	if owned := a.list("owned"); owned != nil {
+		r.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+		for _, text := range owned {
+			_, id, rest := a.topic(text)
+			r.Topics = append(r.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: id, Partitions: partitionsOf(a.t, rest)})
+		}
+	}
+	return r
+}
+
+// classicAssignmentOf encodes "orders/0+1", perhaps with ";DATA" of an assignor's own.
+func classicAssignmentOf(t testing.TB, text string) []byte {
+	text, data, has := strings.Cut(text, ";")
+	topic, partitions, _ := strings.Cut(text, "/")
+	a := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: topic, Partitions: partitionsOf(t, partitions)}}}
+	if has {
+		a.UserData = []byte(data)
+	}
+	return a.AppendTo(nil)
+}
+
+func (s *scripted) configure(out *strings.Builder, args []datadriven.CmdArg) {
+	changes := map[string]*string{}
+	for _, a := range args[1:] {
+		if changes[a.Key] = nil; len(a.Vals) > 0 {
+			changes[a.Key] = &a.Vals[0]
+		}
+	}
+	values, err := s.state.Configured(args[0].Key, changes, false)
+	if err != nil {
+		fmt.Fprintln(out, err)
+		return
+	}
+	s.write(out, s.took(s.state.Configure(s.now, args[0].Key, values)))
+}
+
+// throng is a State without the world's checks, for groups that are too large for those.
+type throng struct {
+	testing.TB
+	*State
+	w *world
+}
+
+func newThrong(t testing.TB) *throng {
+	w := newWorld(t, scriptConfig())
+	return &throng{t, w.state, w}
+}
+
+func (c *throng) beat(text string, change func(*kmsg.ConsumerGroupHeartbeatRequest)) (*kmsg.ConsumerGroupHeartbeatResponse, Effects) {
+	c.Helper()
+	req := parseRequest(c.TB, c.w.topics, "beat v1 "+text).(*kmsg.ConsumerGroupHeartbeatRequest)
+	if change != nil {
+		change(req)
+	}
+	e := c.Step(c.w.now, Input{Call: 1, Request: req, Client: Client{ID: "c"}, Topics: c.w.topics})
+	for _, r := range e.Records {
+		if len(r.Key)+len(r.Value) > maxRecord {
+			c.Fatalf("a record of %d bytes", len(r.Key)+len(r.Value))
+		}
+	}
+	return e.Replies[0].Response.(*kmsg.ConsumerGroupHeartbeatResponse), e
+}
+
+func TestWhatIsTooLargeIsRefusedAndChangesNothing(t *testing.T) {
+	names := func(n, length int) func(*kmsg.ConsumerGroupHeartbeatRequest) {
+		return func(r *kmsg.ConsumerGroupHeartbeatRequest) {
+			for i := range n {
+				r.SubscribedTopicNames = append(r.SubscribedTopicNames, fmt.Sprintf("%0*d", length, i))
+			}
+		}
+	}
+	for what, c := range map[string]struct {
+		text   string
+		change func(*kmsg.ConsumerGroupHeartbeatRequest)
+		want   string
+	}{
+		"a million bytes of names": {"names=", names(4100, 249), "UNKNOWN_SERVER_ERROR"},
+		"40,000 names":             {"names=", names(40_000, 6), "GROUP_MAX_SIZE_REACHED"},
+		"a name of 40,000 bytes":   {"names=", names(1, 40_000), "INVALID_REQUEST"},
+		"a long pattern":           {"regex=rep(a,1000000)", nil, "INVALID_REGULAR_EXPRESSION"},
+		"a pattern that repeats":   {"regex=" + strings.Repeat("a{1000}", 100), nil, "INVALID_REGULAR_EXPRESSION"},
+	} {
+		t.Run(what, func(t *testing.T) {
+			resp, e := newThrong(t).beat("member=m "+c.text, c.change)
+			if got := showBeat(resp); got != c.want || len(e.Records) > 0 || len(e.Refusals) != 1 {
+				t.Errorf("%s, %d records, refusals %v", got, len(e.Records), e.Refusals)
+			}
+		})
+	}
+}
+
+func TestAPatternMayMatchTenThousandTopics(t *testing.T) {
+	c := newThrong(t)
+	for i := range 10_000 {
+		c.w.topics.add(fmt.Sprint("t", i), 6, 1)
+	}
+	c.beat("member=m regex=t.*", nil)
+	c.w.now = c.w.now.Add(looksSoon)
+	c.Tick(c.w.now)
+	if resp, _ := c.beat("member=m epoch=1", nil); len(assignedIn(resp)) != 60_000 {
+		t.Errorf("%d partitions", len(assignedIn(resp)))
+	}
+}
+
+func TestPartitionsBeyondARecordAreNamed(t *testing.T) {
+	c := newThrong(t)
+	c.w.topics.add("wide", 200_000, 1)
+	resp, e := c.beat("member=m names=wide", nil)
+	if got := len(assignedIn(resp)); got < 100_000 || len(e.Refusals) != 1 || !strings.Contains(e.Refusals[0].Why, fmt.Sprint(got)) {
+		t.Errorf("%d partitions, refusals %v", got, e.Refusals)
+	}
+}
+
+// A thousand members come at once. Their targets are computed a few times, not for each, and they are told to come again every half
+// second; ten thousand come more seldom.
+func TestALargeGroupSparesTheCoordinator(t *testing.T) {
+	c := newThrong(t)
+	c.w.topics.add("wide", 5000, 1)
+	assignments, last := 0, int32(0)
+	for i := range 10_000 {
+		c.w.now = c.w.now.Add(time.Millisecond)
+		resp, _ := c.beat(fmt.Sprint("names=wide member=m", i), nil)
+		if resp.MemberEpoch != last {
+			assignments, last = assignments+1, resp.MemberEpoch
+		}
+		if interval := duration(resp.HeartbeatIntervalMillis); i == 999 && (interval > 500*time.Millisecond || assignments > 10) || i == 9999 && interval < 2500*time.Millisecond {
+			t.Errorf("member %d comes again in %v; %d assignments so far", i, interval, assignments)
+		}
+	}
+}
+
+// BenchmarkAssignment is the Step in which one more member joins and all get new targets.
+func BenchmarkAssignment(b *testing.B) {
+	for _, assignor := range Assignors {
+		for _, members := range []int{100, 1000} {
+			for _, subscriptions := range []int{1, 10} {
+				b.Run(fmt.Sprintf("%s/5000 partitions/%d members/%d subscriptions", assignor, members, subscriptions), func(b *testing.B) {
+					c := newThrong(b)
+					var topics []string
+					for i := range 50 {
+						topics = append(topics, fmt.Sprint("t", i))
+						c.w.topics.add(topics[i], 100, 1)
+					}
+					join := func(i int) {
+						c.beat(fmt.Sprintf("member=m%d assignor=%s names=%s", i, assignor, strings.Join(topics[i%subscriptions:], ",")), nil)
+					}
+					for i := range members - 1 {
+						join(i)
+					}
+					for b.Loop() {
+						c.w.now = c.w.now.Add(longestPause)
+						join(members)
+						c.beat(fmt.Sprint("epoch=-1 member=m", members), nil)
+					}
+				})
+			}
+		}
+	}
+}
