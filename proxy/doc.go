@@ -10,6 +10,8 @@
 //     when they are read, even while an older request waits for the upstream.
 //   - Requests of groups that live upstream (share groups, streams groups, offsets in transactions) also go to the
 //     coordinator, which relays them; ApiVersions shows clients as much of them as the upstream has.
+//   - The consumer protocol is shown only where it can be served for good (protocols.go). The coordinator hears of members
+//     whose client has gone (departures.go).
 //   - Every listener answers ApiVersions, FindCoordinator of groups and all group requests while its broker is down, and
 //     asks another broker where any can answer.
 //

@@ -5,8 +5,11 @@
 // topics when the coordinator needs them. Both end with Run's context. The answers stay when the upstream goes:
 // [Client.Brokers] gives the last list that was not empty, [Client.Topic] the last answer for that topic.
 //
+// Groups of the consumer protocol have their topics and patterns requested again and again ([Client.Watch], [Client.Matching]).
+//
 // The upstream may be down, may never have been up, may not be a Kafka: none of this is an error to the caller. It is logged
 // once when it begins and once when it ends, and retried with growing pauses.
 //
-// What it promises about the upstream: asking for a topic never creates it, and topics are requested only when needed here.
+// What it promises about the upstream: asking for a topic never creates it, topics are requested only when needed here, and
+// all of them only while some group has a pattern.
 package upstream

@@ -19,11 +19,11 @@
 // (machine, in kinds.go): offsets whether somebody may commit, the sweep whether they expire, lists and reports what there is to show.
 // Its records hang on the group by type and, if each member has one, by member (recordtypes.go).
 //
-// So far there is the classic protocol, in the files of that name. A new one needs
+// There are the classic and the consumer protocol, in the files of those names. A new one needs
 //
 //   - for each of its requests a row in coordinator/api and one in proxy/route.go (ARCHITECTURE.md has the list);
 //   - a file that registers its records, its requests and its state machine;
-//   - a test. That of guest_test.go has KIP-848's groups in little, with members of both protocols, upgrade and downgrade.
+//   - scripts in testdata, and its requests in the laws (laws_test.go).
 //
 // # The classic protocol
 //
@@ -48,6 +48,21 @@
 // sent again after a failover. Heartbeats, parked joins and syncs, unused member ids and all deadlines are soft, too.
 //
 // Dead, Kafka's fifth state, is a missing group.
+//
+// # The consumer protocol
+//
+// This is Kafka's ConsumerGroup (KIP-848). There are no phases: each heartbeat moves its own member one step.
+//
+//	members, subscriptions or topics change: the group's epoch moves    consumer_heartbeat.go, consumer_topics.go
+//	an assignor computes each member's target for that epoch            consumer_target.go, assignor*.go
+//	a member gives up what its target lacks: its own epoch moves        consumer_reconcile.go
+//	it gets each partition of its target once that has no owner
+//
+// Every step is a record, so a failover goes on in the middle of a rebalance. Deadlines are soft. Topics come from a [Catalog], and
+// the group keeps its own copy of them.
+//
+// Classic members may be in such a group: their joins and syncs are translated (consumer_classic.go). The first heartbeat upgrades
+// a classic group, and the group is classic again once only such members are left (consumer_migrate.go).
 //
 // # What a request waits for
 //
