@@ -209,7 +209,17 @@ func (r *round) topic(t *tracing.GroupTopic, w *watch, offsets []group.OverviewO
 	if t.Committed > 0 && r.lines <= r.config.MaxPartitions {
 		t.Partitions = make([]tracing.GroupPartition, 0, max(len(offsets), len(logs)))
 	}
+	sparse := t.Committed > 0 && w.judgesOnlyCommitted(t)
 	for next := 0; len(offsets) > 0 || next < len(logs); next++ { // beyond int32 after its last number
+		if sparse && r.lines >= r.config.MaxPartitions && next < len(logs) { // partitions without an offset are only counted
+			to := len(logs)
+			if len(offsets) > 0 {
+				to = max(next, min(to, int(offsets[0].Partition)))
+			}
+			if r.lines, next = r.lines+to-next, to; len(offsets) == 0 {
+				break
+			}
+		}
 		p := tracing.GroupPartition{Partition: int32(next), Offset: -1, Lag: -1, Seconds: math.NaN()}
 		var committed int64
 		if len(offsets) > 0 && (next >= len(logs) || next == int(offsets[0].Partition)) {

@@ -40,6 +40,11 @@ func (r *round) watch(o *group.Overview, owners map[string][]int32) *watch {
 // window is how long a group may stand still before it counts as stalled.
 func (l *Lag) window() time.Duration { return max(leastWindow, maxCommits*l.config.Every) }
 
+// judgesOnlyCommitted says that judge has nothing to say of the topic's partitions without an offset.
+func (w *watch) judgesOnlyCommitted(t *tracing.GroupTopic) bool {
+	return t.Assigned == 0 && !w.unsure && !slices.ContainsFunc(w.known, func(c course) bool { return c.offset < 0 })
+}
+
 // judge gives the group's progress in a partition whose log is known.
 func (w *watch) judge(t *tracing.GroupTopic, p *tracing.GroupPartition, committed int64, log *partitionLog) tracing.Status {
 	for len(w.known) > 0 && w.known[0].compare(t.Name, p.Partition) < 0 {

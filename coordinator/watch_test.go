@@ -224,3 +224,27 @@ func TestDeletedRecordsAreNothingToRead(t *testing.T) {
 		t.Errorf("%+v, %s", p, w.status())
 	}
 }
+
+// Beyond the limit of lines, partitions without an offset are skipped. The sums and the count stay the same.
+func TestGroupsWithFewOffsetsInALargeTopic(t *testing.T) {
+	w := newWatched(600, LagConfig{})
+	for i := range w.ends {
+		w.ends[i] = 100
+	}
+	groups := make([]group.Overview, 4)
+	for i := range groups {
+		groups[i] = group.Overview{ID: fmt.Sprint(i), State: "Empty"}
+		for _, p := range []int32{int32(i), 300, 301, 598 + int32(i)} { // the last ones are beyond the topic's end
+			groups[i].Offsets = append(groups[i].Offsets, group.OverviewOffset{Topic: "t", Partition: p, Offset: 90})
+		}
+	}
+	w.look(groups...)
+	for i, want := range []int64{40, 40, 30, 30} {
+		if got := w.shown.Groups[i].Topics[0]; got.Lag != want || got.Offset != 360 {
+			t.Errorf("group %d has a lag of %d, not %d, and offsets of %d", i, got.Lag, want, got.Offset)
+		}
+	}
+	if hidden := w.coordinator.metrics.Value(tracing.GroupPartitionsHidden); hidden != 5*600+2 {
+		t.Errorf("%d partitions are hidden", hidden)
+	}
+}
