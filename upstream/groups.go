@@ -31,6 +31,9 @@ func groupVersions() *kversion.Versions {
 // hold Kafka errors. Without a response in time there is an error; it is SASL_AUTHENTICATION_FAILED if the upstream requires
 // a login, and UNSUPPORTED_VERSION if it does not know the request.
 func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if err := ctx.Err(); err != nil { // kgo would still search for the coordinator, with goroutines that outlive the call
+		return nil, err
+	}
 	if api.Is(req).Served == api.Relay || req.Key() == int16(kmsg.ConsumerGroupDescribe) { // newer than groupVersions
 		return c.askCoordinator(ctx, "", req)
 	}
