@@ -323,7 +323,9 @@ func (n *consumerGroup) admits(s *State, m *consumerMember, p *profile) *objecti
 }
 
 // take stores the profile of a member, of its successor, or of a new one if m is nil, and moves the epoch if targets depend on it.
-// As in Kafka, a new pattern moves it only when its topics are known.
+// As in Kafka, a new pattern moves it when its topics are known.
+//
+// Unlike Kafka: also if the old pattern's topics are in the member's target, as the new one may never match any.
 func (n *consumerGroup) take(s *State, m *consumerMember, p profile, reason *string) (_ *consumerMember, resubscribed bool) {
 	was, why := noSubscription, Joined
 	if m != nil {
@@ -331,8 +333,9 @@ func (n *consumerGroup) take(s *State, m *consumerMember, p profile, reason *str
 	}
 	now := p.subscription
 	knownPattern := now.pattern != was.pattern && (now.pattern == "" || n.topics.patterns[now.pattern] > 0)
+	losesTopics := m != nil && now.pattern != was.pattern && slices.ContainsFunc(m.target, func(p partitionID) bool { return !now.has(n.topics.byID[p.topic]) })
 	before := n.epoch
-	if knownPattern || !slices.Equal(was.names, now.names) {
+	if knownPattern || losesTopics || !slices.Equal(was.names, now.names) {
 		n.because(s, why, &p.identity, 0, reason)
 		n.advance(s)
 	} else if now.pattern != was.pattern {
