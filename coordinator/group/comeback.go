@@ -99,9 +99,20 @@ func (c *classic) subscribesAlike(m *member, protocols []protocol) bool {
 	return slices.Equal(topicsOf(m.protocols), topicsOf(protocols)) && slices.ContainsFunc(protocols, func(p protocol) bool { return m.metadata(p.name) != nil })
 }
 
+// isGivingUp says that a cooperative consumer joined with partitions that its assignment lacks. They get an owner only when it joins again.
+func (m *member) isGivingUp() bool {
+	owned := ownedBy(m.protocols)
+	for _, t := range Assignment(m.assignment) {
+		for _, p := range t.Partitions {
+			delete(owned, ownedPartition{t.Topic, p})
+		}
+	}
+	return len(owned) > 0
+}
+
 // comeBack lets a new member of a classic group take the place of one that has gone, and says whether its join is answered. Only a
-// follower of a stable group simply gets its partitions: a leader must see all subscriptions, and other assignors may have given more
-// than partitions. Else the old member is removed, and the new one joins as any does.
+// follower of a stable group simply gets its partitions: a leader must see all subscriptions, other assignors may have given more
+// than partitions, and those that the old member was giving up need a rebalance. Else that is removed, and the new one joins as any does.
 func (s *State) comeBack(c *classic, id string, j *joining) (answered bool) {
 	old := c.placeFor(s, j)
 	if old == nil {
@@ -109,7 +120,7 @@ func (s *State) comeBack(c *classic, id string, j *joining) (answered bool) {
 	}
 	m := &member{identity: identity{id, nil, old.clientID, old.clientHost}, protocols: j.protocols}
 	inPlace := c.state == stable && c.leader != old.id && slices.Contains(plainAssignors, c.protocolName()) && m.metadata(c.protocolName()) != nil &&
-		len(id) <= len(old.id) && c.shortage(m, old) == ""
+		len(id) <= len(old.id) && c.shortage(m, old) == "" && !old.isGivingUp()
 	if !inPlace {
 		c.because(s, CameBack, &old.identity, 0, nil)
 		s.removeMember(c, old)
