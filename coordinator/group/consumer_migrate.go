@@ -83,10 +83,12 @@ func (n *consumerGroup) inherit(s *State, members []*consumerMember, said []*kms
 			own(m, t.Topic, t.Partitions)
 		}
 		sortOwned(m.assigned)
+		room := 0
 		for _, p := range m.assigned {
+			room += roomAfter(m.target, p.partitionID)
 			m.target = append(m.target, p.partitionID)
 		}
-		if len(m.encodeOwned()) > targetRoom {
+		if room > targetRoom {
 			return object(errGroupNotFound, "%s has more partitions than a record holds; start more members of the classic protocol first", m.name())
 		}
 	}

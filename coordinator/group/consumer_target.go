@@ -18,12 +18,22 @@ const (
 	longestPause = time.Second
 )
 
-// A member's partitions must fit into a record: each topic and each partition takes at most so many bytes there.
+// A member's partitions must fit into a record.
 const (
-	topicRoom     = 19
-	partitionRoom = 8
-	targetRoom    = maxRecord - 2*maxString - 128
+	topicRoom  = 19 // its id, and the number of its partitions
+	targetRoom = maxRecord - 2*maxString - 128
 )
+
+// roomAfter is the most that a partition takes in that record, after those of a sorted list. A topic with several partitions may be
+// there twice: with those that the member keeps, and with those that it gives up.
+func roomAfter(list []partitionID, p partitionID) int {
+	var index [binary.MaxVarintLen32]byte
+	room := binary.PutUvarint(index[:], uint64(p.index)) + binary.MaxVarintLen32 // and the epoch in which it got it
+	if len(list) < 2 || list[len(list)-2].topic != p.topic {
+		room += topicRoom
+	}
+	return room
+}
 
 // assignIfDue computes the targets if the epoch has moved (maybeUpdateTargetAssignment).
 func (n *consumerGroup) assignIfDue(s *State, atOnce bool) {
@@ -47,11 +57,9 @@ func (n *consumerGroup) assignIfDue(s *State, atOnce bool) {
 			if owner == nobody {
 				continue
 			}
-			if last := len(targets[owner]) - 1; last < 0 || targets[owner][last].topic != t.id {
-				room[owner] += topicRoom
-			}
-			if room[owner] += partitionRoom; room[owner] <= targetRoom {
-				targets[owner] = append(targets[owner], partitionID{t.id, int32(p)})
+			next := partitionID{t.id, int32(p)}
+			if room[owner] += roomAfter(targets[owner], next); room[owner] <= targetRoom {
+				targets[owner] = append(targets[owner], next)
 			}
 		}
 	}

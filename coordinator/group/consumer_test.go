@@ -316,6 +316,22 @@ func TestPartitionsBeyondARecordAreNamed(t *testing.T) {
 	}
 }
 
+// A member that gives up one partition of each topic has each topic twice in its record: beat checks the size.
+func TestAMemberThatGivesUpPartitionsOfManyTopicsFitsARecord(t *testing.T) {
+	c, names := newThrong(t), []string(nil)
+	for i := range 26_000 {
+		names = append(names, fmt.Sprint("t", i))
+		c.w.topics.add(names[i], 2, 1)
+	}
+	all := func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = names }
+	had, _ := c.beat("member=one assignor=range", all)
+	c.w.now = c.w.now.Add(longestPause)
+	c.beat("member=two assignor=range", all)
+	if resp, _ := c.beat("member=one epoch=2", nil); len(assignedIn(resp)) != (len(assignedIn(had))+1)/2 {
+		t.Errorf("it keeps %d partitions", len(assignedIn(resp)))
+	}
+}
+
 // A thousand members come at once. Their targets are computed a few times, not for each, and they are told to come again every half
 // second; ten thousand come more seldom.
 func TestALargeGroupSparesTheCoordinator(t *testing.T) {
