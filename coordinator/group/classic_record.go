@@ -263,11 +263,11 @@ func classicFrom(g *group) *classic {
 // dismiss removes the members that have left the generation since its records were written.
 func (c *classic) dismiss(record []byte) {
 	generation, departed, ok := decodeDeparted(record)
-	if !ok || generation != c.generation || c.state == empty {
-		return
+	if !ok || generation != c.generation {
+		departed = nil
 	}
 	for _, m := range slices.Clone(c.members) {
-		if departed.has(m.seat - 1) {
+		if departed.has(m.seat-1) || m.isStandIn() {
 			c.remove(m)
 			c.departed = c.departed.with(m.seat - 1)
 		}

@@ -166,6 +166,12 @@ func (n *consumerGroup) asClassic(gone []*consumerMember) *classic {
 	return c
 }
 
+// isStandIn says that asClassic has added the member for one that has gone. It has only a name. It is in the records of a downgrade
+// that was cut off before that of its departure.
+func (m *member) isStandIn() bool {
+	return m.sessionTimeout == 0 && m.rebalanceTimeout == 0 && m.size().all == 0
+}
+
 // downgrade is GroupMetadataManager.convertToClassicGroup. The group rebalances if members have gone.
 func (n *consumerGroup) downgrade(s *State, gone []*consumerMember) *classic {
 	c, g := n.asClassic(gone), n.group

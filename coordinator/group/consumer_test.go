@@ -332,6 +332,24 @@ func TestAMemberThatGivesUpPartitionsOfManyTopicsFitsARecord(t *testing.T) {
 	}
 }
 
+// A downgrade is cut off after each of its records. The member that has left is in the first classic ones, and bothers nobody who joins.
+func TestADowngradeThatIsCutOffLetsOthersJoin(t *testing.T) {
+	for _, next := range []string{"beat v1 member=three names=orders", "join v9 protocols=range:sub(orders)"} {
+		for kept := 1; kept <= 3; kept++ {
+			w := newWorld(t, scriptConfig())
+			ask := func(conn, text string) Effects { return w.step(conn, conn, parseRequest(t, w.topics, text), 0) }
+			ask("c2", "beat v1 member=two names=orders")
+			ask("c1", "join v9 member=one protocols=range:sub(orders)")
+			e := ask("c2", "beat v1 member=two epoch=-1")
+			w.log[len(w.log)-1].Previous = e.Previous[kept:]
+			w.failover(1, nil)
+			if got := showResponse(ask("c3", next).Replies[0].Response); !strings.HasPrefix(got, "NONE") && !strings.HasPrefix(got, "MEMBER_ID_REQUIRED") {
+				t.Errorf("after %d records, %s: %s", kept, next, got)
+			}
+		}
+	}
+}
+
 // A thousand members come at once. Their targets are computed a few times, not for each, and they are told to come again every half
 // second; ten thousand come more seldom.
 func TestALargeGroupSparesTheCoordinator(t *testing.T) {
