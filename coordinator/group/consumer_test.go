@@ -284,6 +284,8 @@ func TestWhatIsTooLargeIsRefusedAndChangesNothing(t *testing.T) {
 		"a name of 40,000 bytes":   {"names=", names(1, 40_000), "INVALID_REQUEST"},
 		"a long pattern":           {"regex=rep(a,1000000)", nil, "INVALID_REGULAR_EXPRESSION"},
 		"a pattern that repeats":   {"regex=" + strings.Repeat("a{1000}", 100), nil, "INVALID_REGULAR_EXPRESSION"},
+		"a pattern that folds":     {"regex=(?i)" + strings.Repeat("[B-\U0001E942]", 100), nil, "INVALID_REGULAR_EXPRESSION"},
+		"a pattern of classes":     {"regex=(?i)[" + strings.Repeat(`\pL`, 100) + "]", nil, "INVALID_REGULAR_EXPRESSION"},
 	} {
 		t.Run(what, func(t *testing.T) {
 			resp, e := newThrong(t).beat("member=m "+c.text, c.change)

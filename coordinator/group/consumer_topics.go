@@ -5,7 +5,9 @@ import (
 	"maps"
 	"regexp/syntax"
 	"slices"
+	"strings"
 	"time"
+	"unicode"
 )
 
 // A group keeps the topics that it subscribes to in records of its own. So the next active sidecar has the same ones, and assigns them,
@@ -41,6 +43,7 @@ const (
 	maxGroupTopics = 1 << 15 // that a group names, and that it gets by patterns
 	maxPatterns    = 256     // different ones in a group
 	maxPatternSize = 1 << 16 // a pattern's instructions, roughly: "a{1000}" has a thousand
+	maxBeyondASCII = 16      // characters and classes in a pattern: parsing one may take milliseconds
 )
 
 // consumerSubscription is what members subscribe to. Equal ones are shared.
@@ -138,6 +141,9 @@ func (all *groupTopics) admits(sub *consumerSubscription) *objection {
 		if len(sub.pattern) > maxString {
 			return object(errInvalidPattern, "its pattern is longer than %d bytes; shorten it", maxString)
 		}
+		if beyondASCII(sub.pattern) > maxBeyondASCII {
+			return object(errInvalidPattern, "its pattern has more than %d characters or classes beyond ASCII, which no topic's name has; leave them out", maxBeyondASCII)
+		}
 		switch parsed, err := syntax.Parse(sub.pattern, syntax.Perl); {
 		case err != nil:
 			return object(errInvalidPattern, "its pattern is no regular expression of RE2 (%s); correct it", brief(err.Error()))
@@ -157,6 +163,17 @@ func (all *groupTopics) admits(sub *consumerSubscription) *objection {
 		return object(errMaxSize, "the group would name more than %d topics; divide them among several groups", maxGroupTopics)
 	}
 	return nil
+}
+
+// beyondASCII counts what may stand for a wide range of Unicode. To ignore case, the parser goes through each character of a range.
+func beyondASCII(pattern string) int {
+	n := strings.Count(pattern, `\p`) + strings.Count(pattern, `\P`) + strings.Count(pattern, `\x{`)
+	for _, r := range pattern {
+		if r > unicode.MaxASCII {
+			n++
+		}
+	}
+	return n
 }
 
 func patternSize(re *syntax.Regexp) int {
