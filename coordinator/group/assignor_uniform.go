@@ -132,6 +132,11 @@ func (a *assignment) levelTopic(t *assignedTopic, load []int) (moved bool) {
 			owned[m] = append(owned[m], p)
 		}
 	}
+	type route struct {
+		from int32
+		rack string
+	}
+	far := map[route]int{} // so many of an owner's first partitions have no replica in that rack: they are not searched again
 	for len(owners) > 0 {
 		from, to := slices.MaxFunc(owners, func(a, b int32) int { return cmp.Compare(load[a], load[b]) }), a.lightest(t, load, nil)
 		if load[from] <= load[to]+1 {
@@ -139,8 +144,13 @@ func (a *assignment) levelTopic(t *assignedTopic, load []int) (moved bool) {
 		}
 		list := owned[from]
 		last := len(list) - 1
-		if i := slices.IndexFunc(list, func(p int) bool { return a.isNear(to, t.racksOf(p)) }); i >= 0 && !a.isNear(to, t.racksOf(list[last])) {
-			list[i], list[last] = list[last], list[i]
+		if !a.isNear(to, t.racksOf(list[last])) {
+			r := route{from, a.racks[to]}
+			i := min(far[r], last)
+			for i < last && !a.isNear(to, t.racksOf(list[i])) {
+				i++
+			}
+			list[i], list[last], far[r] = list[last], list[i], i
 		}
 		t.owners[list[last]], owned[from], moved = to, list[:last], true
 		load[from]--

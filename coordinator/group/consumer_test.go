@@ -352,6 +352,24 @@ func TestADowngradeThatIsCutOffLetsOthersJoin(t *testing.T) {
 	}
 }
 
+// quickly fails if f takes seconds, where it should take milliseconds.
+func quickly(t *testing.T, f func()) {
+	t.Helper()
+	began := time.Now()
+	if f(); time.Since(began) > 5*time.Second {
+		t.Errorf("it took %v", time.Since(began))
+	}
+}
+
+func TestPartitionsMoveQuicklyToAMemberWhoseRackHasNoReplicas(t *testing.T) {
+	const partitions = 100_000
+	a := &assignment{racks: []string{"a", "z"}, hasRacks: true, topics: []assignedTopic{
+		{audience: &audience{[]int32{0, 1}}, owners: make([]int32, partitions), racks: slices.Repeat([][]string{{"a", "b", "c"}}, partitions)},
+		{audience: &audience{[]int32{0}}, owners: []int32{0}},
+	}}
+	quickly(t, func() { assignUniform(a) })
+}
+
 // A thousand members come at once. Their targets are computed a few times, not for each, and they are told to come again every half
 // second; ten thousand come more seldom.
 func TestALargeGroupSparesTheCoordinator(t *testing.T) {
