@@ -90,25 +90,34 @@ func (s *State) assignmentPause(id string, items int) time.Duration {
 // assignment gives the assignor's input: who subscribes to each topic, and who is to have its partitions so far.
 func (n *consumerGroup) assignment(s *State, members []*consumerMember, topics []*groupTopic) *assignment {
 	a := &assignment{racks: make([]string, len(members)), topics: make([]assignedTopic, len(topics))}
-	var subscriptions []*consumerSubscription
 	subscribers := map[*consumerSubscription][]int32{}
+	byName, byMark := map[string][]int32{}, map[uint64][]int32{} // subscriptions, each by its first member
 	for i, m := range members {
 		if a.racks[i] = text(m.rack); m.rack != nil {
 			a.hasRacks = true
 		}
-		if subscribers[m.subscription] == nil {
-			subscriptions = append(subscriptions, m.subscription)
+		sub := m.subscription
+		if subscribers[sub] = append(subscribers[sub], int32(i)); len(subscribers[sub]) > 1 {
+			continue
 		}
-		subscribers[m.subscription] = append(subscribers[m.subscription], int32(i))
+		for _, name := range sub.names {
+			byName[name] = append(byName[name], int32(i))
+		}
+		if sub.pattern != "" {
+			byMark[sub.mark] = append(byMark[sub.mark], int32(i))
+		}
 	}
 	at, audiences, key := make(map[[16]byte]*assignedTopic, len(topics)), map[string]*audience{}, []byte(nil)
 	for i, t := range topics {
+		firsts := byName[t.name]
+		for _, mark := range t.marks {
+			firsts = append(firsts, byMark[mark]...)
+		}
+		slices.Sort(firsts)
 		key = key[:0]
 		var lists [][]int32
-		for j, sub := range subscriptions {
-			if sub.has(t) {
-				key, lists = binary.AppendUvarint(key, uint64(j)), append(lists, subscribers[sub])
-			}
+		for _, first := range slices.Compact(firsts) {
+			key, lists = binary.AppendUvarint(key, uint64(first)), append(lists, subscribers[members[first].subscription])
 		}
 		if audiences[string(key)] == nil {
 			audiences[string(key)] = &audience{slices.Sorted(slices.Values(slices.Concat(lists...)))}

@@ -370,6 +370,17 @@ func TestPartitionsMoveQuicklyToAMemberWhoseRackHasNoReplicas(t *testing.T) {
 	quickly(t, func() { assignUniform(a) })
 }
 
+func TestMembersWithATopicEachAreAssignedQuickly(t *testing.T) {
+	c, n := newThrong(t), newConsumerGroup(firstEpoch)
+	for i := range maxGroupTopics {
+		topic := &groupTopic{name: fmt.Sprint("t", i), partitions: 1}
+		copy(topic.id[:], topic.name)
+		n.topics.set(topic.name, topic)
+		n.add(&consumerMember{profile: profile{identity: identity{id: topic.name}, subscription: newSubscription([]string{topic.name}, "")}})
+	}
+	quickly(t, func() { n.assignment(c.State, n.sorted(), slices.Collect(maps.Values(n.topics.byID))) })
+}
+
 // A thousand members come at once. Their targets are computed a few times, not for each, and they are told to come again every half
 // second; ten thousand come more seldom.
 func TestALargeGroupSparesTheCoordinator(t *testing.T) {
