@@ -102,7 +102,7 @@ func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescrib
 			d.ErrorCode = errServer
 		default:
 			*room -= n.describedSize()
-			if n.describe(s, &d); req.IncludeAuthorizedOperations {
+			if n.describe(s, &d, room); req.IncludeAuthorizedOperations {
 				d.AuthorizedOperations = groupOperations
 			}
 		}
@@ -111,13 +111,15 @@ func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescrib
 	s.reply(in.Call, resp)
 }
 
-// describedSize is the group's approximate size in a response.
+// describedSize is the group's approximate size in a response, without the topics of its members' partitions.
 func (n *consumerGroup) describedSize() int { return 64 + n.bytes + 16*len(n.owners) }
 
-func (n *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponseGroup) {
+// describe takes those topics from the response's room.
+func (n *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponseGroup, room *int) {
 	d.State, d.Epoch, d.AssignmentEpoch, d.AssignorName = n.state(), n.epoch, n.assignedEpoch, n.assignorName(&s.cfg.Consumer)
 	described := func(named []TopicPartitions) (a kmsg.Assignment) {
 		for _, t := range named {
+			*room -= topicRoom + len(t.Topic)
 			a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{TopicID: n.topics.byName[t.Topic].id, Topic: t.Topic, Partitions: t.Partitions})
 		}
 		return a

@@ -37,9 +37,9 @@ func (sub *consumerSubscription) encode() []byte {
 	return dst
 }
 
-// size is the length of the profile's value, or a little more.
+// size is the length of the member's id and of the profile's value, or a little more.
 func (p *profile) size() int {
-	n := 32 + len(text(p.instance)) + len(p.clientID) + len(p.clientHost) + len(text(p.rack)) + len(p.assignor) + len(p.subscription.key)
+	n := 32 + len(p.id) + len(text(p.instance)) + len(p.clientID) + len(p.clientHost) + len(text(p.rack)) + len(p.assignor) + len(p.subscription.key)
 	for _, protocol := range p.protocols {
 		n += 6 + len(protocol.name) + len(protocol.metadata)
 	}

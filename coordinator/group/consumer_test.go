@@ -381,6 +381,33 @@ func TestMembersWithATopicEachAreAssignedQuickly(t *testing.T) {
 	quickly(t, func() { n.assignment(c.State, n.sorted(), slices.Collect(maps.Values(n.topics.byID))) })
 }
 
+func TestMemberIDsCountTowardsTheLimitOfAGroup(t *testing.T) {
+	c := newThrong(t)
+	for i := range maxSaid/32_000 + 1 {
+		if resp, _ := c.beat(fmt.Sprintf("names=orders member=%032000d", i), nil); resp.ErrorCode == errMaxSize {
+			return
+		}
+	}
+	t.Error("all have joined")
+}
+
+func TestDescriptionsOfAGroupWithManyTopicsFitAResponse(t *testing.T) {
+	c := newThrong(t)
+	for i := range 100 {
+		c.w.topics.add(fmt.Sprintf("%d-%0240d", i, 0), 1, 1)
+	}
+	c.beat("member=m regex=.*", nil)
+	c.w.now = c.w.now.Add(looksSoon)
+	c.Tick(c.w.now)
+	c.beat("member=m epoch=1", nil)
+	const room = 1 << 20
+	req := &kmsg.ConsumerGroupDescribeRequest{Groups: slices.Repeat([]string{"g"}, 1000)}
+	e := c.Step(c.w.now, Input{Call: 1, Request: req, Room: new(room)})
+	if size := len(e.Replies[0].Response.AppendTo(nil)); size > room*5/4 {
+		t.Errorf("%d bytes", size)
+	}
+}
+
 // A thousand members come at once. Their targets are computed a few times, not for each, and they are told to come again every half
 // second; ten thousand come more seldom.
 func TestALargeGroupSparesTheCoordinator(t *testing.T) {
