@@ -27,6 +27,7 @@ type conn struct {
 	mu     sync.Mutex // guards legs
 	legs   []*leg     // to be closed with the connection
 	closed bool
+	left   bool // the client had closed it first
 
 	// The reader's.
 	in         frameReader
@@ -84,7 +85,7 @@ func (c *conn) close() {
 	if c.closed {
 		return
 	}
-	c.closed = true
+	c.closed, c.left = true, hungUp(c.client)
 	c.cancel()
 	_ = c.client.Close()
 	for _, l := range c.legs {

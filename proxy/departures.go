@@ -1,8 +1,11 @@
 package proxy
 
 import (
+	"errors"
+	"io"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -78,6 +81,17 @@ func isOfMember(req kmsg.Request) bool {
 	}
 	is := api.Is(req)
 	return is.Beat || is.Waits
+}
+
+// endedByClient is given the reader's last error. That does not always tell: the writer may have noticed first and closed the
+// connection, or the client has ended within a header, which is a mistake. Then the socket knows.
+func (c *conn) endedByClient(err error) bool {
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) {
+		return true
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.left || !c.closed && hungUp(c.client)
 }
 
 // closed notes the end of a connection, and gives the sessions of members whose client has gone.

@@ -8,7 +8,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"syscall"
 	"time"
 
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -33,8 +32,7 @@ func (c *conn) readRequests() {
 	err := c.read()
 	c.report(err)
 	c.session.drop()
-	byClient := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
-	c.proxy.reportGone(c.proxy.departures.closed(&c.attendance, c.session.client.Session, byClient, time.Now()))
+	c.proxy.reportGone(c.proxy.departures.closed(&c.attendance, c.session.client.Session, c.endedByClient(err), time.Now()))
 	if errors.Is(err, errUnsent) {
 		c.pause(c.listener.failureDelay())
 	}
