@@ -17,7 +17,8 @@ import (
 // A consumer that is restarted takes the place of its dead predecessor (coordinator/group/comeback.go). For that the coordinator is
 // told of members' connections whose client has gone. A live client closes its coordinator's connection, too, after an error, but
 // keeps the others. Connections do not show their process, only client id and host. So a member's client counts as gone if no other
-// connection may be its own, or if another was closed at the same moment.
+// connection may be its own, or if one of those was closed at the same moment. Another member's is no such sign: live consumers with one
+// client id get the same errors at the same time.
 const (
 	closedTogether = 250 * time.Millisecond
 	maxUnsure      = 16 // closed connections of members, for one client id and host
@@ -34,7 +35,7 @@ type departures struct {
 
 type clientConns struct {
 	members, others int       // open connections on which a member has spoken, and the rest
-	closedAt        time.Time // a client closed one last
+	closedAt        time.Time // a client closed one of the rest last
 	unsure          []closedConn
 }
 
@@ -115,9 +116,10 @@ func (d *departures) closed(a *attendance, session core.Session, byClient bool, 
 	}
 	if a.member {
 		of.unsure = append(of.unsure[max(0, len(of.unsure)+1-maxUnsure):], closedConn{session, now})
+	} else {
+		of.closedAt = now
 	}
 	together := now.Sub(of.closedAt) < closedTogether
-	of.closedAt = now
 	of.unsure = slices.DeleteFunc(of.unsure, func(c closedConn) bool {
 		sure := of.others == 0 || together && now.Sub(c.at) < closedTogether
 		if sure {
