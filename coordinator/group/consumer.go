@@ -98,6 +98,7 @@ type consumerMember struct {
 	target             []partitionID // sorted
 	origin             origin        // the request that changed its epoch or partitions last
 	changed            time.Time     // and when, as far as this activation knows
+	shown              bool          // this activation has told it its partitions
 
 	session, due timer
 	dueFor       Why // due removes it for this

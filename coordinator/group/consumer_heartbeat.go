@@ -196,7 +196,9 @@ func (n *consumerGroup) stay(s *State, b *beat, resp *kmsg.ConsumerGroupHeartbea
 	n.assignIfDue(s, false)
 	moved := n.reconcile(s, m, ownedIn(b.Topics), resubscribed, b.MemberEpoch)
 	full := b.RebalanceTimeoutMillis != -1 && b.Topics != nil && (b.SubscribedTopicNames != nil || b.SubscribedTopicRegex != nil)
-	n.answer(s, m, resp, full || moved)
+	// Unlike Kafka: an earlier activation may have taken its partitions for a move that was then called off (coordinator/router).
+	emptied := !m.shown && b.Topics != nil && len(m.assigned) > 0 && !ownedIn(b.Topics).mayHave(m.assigned)
+	n.answer(s, m, resp, full || moved || emptied)
 	return nil
 }
 
@@ -371,7 +373,7 @@ func (n *consumerGroup) answer(s *State, m *consumerMember, resp *kmsg.ConsumerG
 	if !withAssignment {
 		return
 	}
-	resp.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
+	m.shown, resp.Assignment = true, &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
 	for topic, partitions := range byTopic(m.assigned, ownedSince.id) {
 		resp.Assignment.Topics = append(resp.Assignment.Topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: topic, Partitions: partitions})
 	}
