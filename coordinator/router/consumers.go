@@ -3,6 +3,7 @@ package router
 import (
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -123,6 +124,34 @@ func (rt *Router) refill(r *line.Request, behind []*line.Request, req *kmsg.Cons
 	rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
 	rt.loop.Resume(behind)
 	return true
+}
+
+// Limits of mayBeEmptied.
+const (
+	revokesWithin = 10 * time.Minute // twice the default of max.poll.interval.ms
+	maxShown      = 1 << 16
+)
+
+// mayBeEmptied says, once for a member, that an earlier activation may have sent it away from a group that then stayed at the upstream.
+// It reports that it has no partitions, and the upstream would not tell it again of those that it has there.
+func (rt *Router) mayBeEmptied(body kmsg.Request) bool {
+	req, ok := body.(*kmsg.ConsumerGroupHeartbeatRequest)
+	if !ok || req.Topics == nil || req.MemberEpoch < 0 {
+		return false
+	}
+	if time.Since(rt.began) >= revokesWithin {
+		rt.shown = nil
+		return false
+	}
+	full := req.RebalanceTimeoutMillis != -1 && (req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil)
+	if !full && ownsAny(req) || rt.shown[req.MemberID] || len(rt.shown) >= maxShown || len(req.MemberID) > math.MaxUint8 {
+		return false
+	}
+	if rt.shown == nil {
+		rt.shown = map[string]bool{}
+	}
+	rt.shown[req.MemberID] = true
+	return !full
 }
 
 // servesConsumers gives errNoConsumerProtocol if the upstream lacks that protocol. Kafka 3.7 to 3.9 know its requests, and refuse them.

@@ -46,6 +46,9 @@ func (rt *Router) passThrough(r *line.Request, behind []*line.Request) bool {
 			rt.loop.Resume(append(rt.split(r, ids), behind...))
 		case home == group.Upstream && rt.isOther(id) && usesAsClassic(r.Body):
 			rt.askKind(r, behind, id)
+		case home == group.Upstream && rt.mayBeEmptied(r.Body):
+			rt.loop.Fail(r, kerr.CoordinatorLoadInProgress.Code) // after an error clients send all fields, and get all their partitions
+			rt.loop.Resume(behind)
 		case home == group.Upstream:
 			rt.relay(r, behind, id, rt.rejoin(r.Body))
 		case home == group.Writing || home == group.Vacating:
