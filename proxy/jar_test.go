@@ -323,7 +323,7 @@ func (b *body) of(f messageField, kind string) []messageField {
 // lookedInto are the requests, except ApiVersions, that we decode but do not answer.
 var lookedInto = map[int16]bool{
 	2: true, 3: true, keyApiVersions: true, 19: true, 20: true, 21: true, 22: true, 25: true, 28: true, 32: true, 33: true, 37: true, 43: true, 44: true,
-	45: true, 46: true, 57: true, 60: true, 68: true, 69: true, 75: true, 76: true, 77: true, 80: true, 88: true, 89: true, 90: true, 91: true, 92: true, 93: true,
+	45: true, 46: true, 57: true, 60: true, 75: true, 76: true, 77: true, 80: true, 88: true, 89: true, 90: true, 91: true, 92: true, 93: true,
 }
 
 // Clients' requests are read as Kafka reads them: every version whole, and with a null in each place that can hold one; cut

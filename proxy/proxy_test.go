@@ -24,11 +24,22 @@ type echo struct {
 	seen    []*coordinator.Request
 	answer  func(*coordinator.Request) // nil: at once
 	denied  []string                   // what TransactionDenied was told
+	closed  []group.Session            // and Closed
+}
+
+func (e *echo) Closed(session group.Session) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.closed = append(e.closed, session)
+}
+
+func (e *echo) gone() []group.Session {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return append([]group.Session(nil), e.closed...)
 }
 
 // Transacts: all groups but one may commit offsets in transactions.
-func (e *echo) Closed(group.Session) {}
-
 func (e *echo) Transacts(id string, _ group.Client) bool { return id != "kept-here" }
 
 func (e *echo) TransactionDenied(id string, by group.Client, transactionalID string, code int16) {

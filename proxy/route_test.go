@@ -99,6 +99,42 @@ func TestWhereRequestsOfOneKeyGoDependsOnThem(t *testing.T) {
 	}
 }
 
+// Without the consumer protocol a group has no configuration here. A peer that forwards it has shown the protocol.
+func TestAGroupsConfigurationIsForTheCoordinatorWhileTheConsumerProtocolIsServed(t *testing.T) {
+	naming := func(kind kmsg.ConfigResourceType) []kmsg.Request {
+		const topic = kmsg.ConfigResourceTypeTopic
+		return []kmsg.Request{
+			&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kind}, {ResourceType: topic}}},
+			&kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{{ResourceType: topic}, {ResourceType: kind}}},
+			&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kind}, {ResourceType: topic}}},
+		}
+	}
+	report := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{coordinator.ReportConfig}}}}
+	groups := naming(kmsg.ConfigResourceTypeGroupConfig)
+	for _, c := range []struct {
+		what                   string
+		requests               []kmsg.Request
+		served, topicIDs, peer bool
+		want                   action
+	}{
+		{"served", groups, true, true, false, coordinate},
+		{"switched off", groups, false, true, false, pass},
+		{"without topic ids", groups, true, false, false, pass},
+		{"from a peer", groups, false, false, true, coordinate},
+		{"of topics", naming(kmsg.ConfigResourceTypeTopic), true, true, false, pass},
+		{"a client's report", []kmsg.Request{report}, true, true, false, pass},
+	} {
+		p := &Proxy{config: Config{ConsumerProtocol: func() bool { return c.served }}}
+		p.table.proxy, p.table.topicIDs = p, c.topicIDs
+		for _, req := range c.requests {
+			h, frame := frameOf(t, req, req.MaxVersion())
+			if r, err := decide(h).another(p, request{RequestHeader: h, frame: frame, peer: c.peer}); err != nil || r.action != c.want {
+				t.Errorf("%s, %s: action %d, want %d (%v)", c.what, kmsg.NameForKey(req.Key()), r.action, c.want, err)
+			}
+		}
+	}
+}
+
 func TestOnlyItsOwnBrokerAnswersWhatIsBound(t *testing.T) {
 	configs := func(kind kmsg.ConfigResourceType, name string) *kmsg.DescribeConfigsRequest {
 		req := kmsg.NewPtrDescribeConfigsRequest()

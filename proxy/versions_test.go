@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"encoding/hex"
+	"reflect"
 	"slices"
 	"testing"
 
@@ -102,6 +103,8 @@ func TestClientsSeeWhatIsServed(t *testing.T) {
 			85: {0, -1}, 86: {0, -1}, 87: {0, -1}, 88: {0, 0}, 89: {0, 0}, 90: {0, 1}, 91: {0, 0}, 92: {0, 0}, 93: {0, -1},
 			25: {0, 4}, 28: {0, 5}, 71: {0, 0},
 		}},
+		{"the consumer protocol before Kafka 4.3", known{upstream: kafka43(), topicIDs: true, consumers: true}, map[int16]versions{68: {0, 1}, 69: {0, 1}}},
+		{"and before Kafka 2.8, which lacks it", known{upstream: kafka28(), topicIDs: true, consumers: true}, map[int16]versions{68: {0, 1}, 69: {0, 1}}},
 		{"Kafka 2.8 behind", known{upstream: kafka28(), topicIDs: true, nodeID: 1}, map[int16]versions{
 			0: {0, 9}, 1: {0, 12}, 3: {0, 11}, 8: {2, 10}, 9: {1, 10}, 11: {0, 9}, 13: {0, 5}, 15: {0, 6}, 16: {0, 5},
 			42: {0, 2}, 47: {0, 0}, 4: {0, -1}, 5: {0, -1}, 6: {0, -1}, 7: {0, -1}, 56: {0, -1},
@@ -145,7 +148,7 @@ func TestKeysToComePassAndAKeyWeCannotRewriteIsHidden(t *testing.T) {
 
 // Every version that is shown must be one that the proxy lets pass.
 func TestWhatIsShownIsServed(t *testing.T) {
-	for _, k := range []known{{upstream: kafka43(), topicIDs: true}, {upstream: kafka28()}, {}} {
+	for _, k := range []known{{upstream: kafka43(), topicIDs: true, consumers: true}, {upstream: kafka28()}, {}} {
 		for _, a := range asked(t, 4, k).ApiKeys {
 			for v := a.MinVersion; v <= a.MaxVersion; v++ {
 				if !served(a.ApiKey, v) {
@@ -160,7 +163,7 @@ func TestWhatIsShownIsServed(t *testing.T) {
 func TestVersionsThatKafkaClosesTheConnectionForAreNotServed(t *testing.T) {
 	for _, c := range []struct{ key, version int16 }{
 		{11, 10}, {14, 6}, {12, 5}, {13, 6}, {8, 0}, {8, 1}, {8, 11}, {9, 0}, {9, 11}, {10, 7}, {15, 7}, {16, 6}, {42, 3}, {47, 1},
-		{3, 14}, {0, 14}, {60, 3}, {1, 16}, {25, 5}, {28, 7}, {76, 0}, {76, 2}, {78, 3}, {79, 3}, {88, 2},
+		{3, 14}, {0, 14}, {60, 3}, {1, 16}, {25, 5}, {28, 7}, {68, 2}, {69, 2}, {76, 0}, {76, 2}, {78, 3}, {79, 3}, {88, 2},
 	} {
 		if served(c.key, c.version) {
 			t.Errorf("api key %d, version %d is served", c.key, c.version)
@@ -217,6 +220,34 @@ func TestFeaturesThatAreNotServedAreHidden(t *testing.T) {
 	}
 	if shared := kafka43(); shared.SupportedFeatures[6].MaxVersion != 2 {
 		t.Fatal("the fixture is wrong")
+	}
+}
+
+func TestFeaturesAreTheUpstreamsWhileTheConsumerProtocolIsServed(t *testing.T) {
+	for _, upstream := range []*kmsg.ApiVersionsResponse{kafka43(), kafka28()} {
+		resp := asked(t, 4, known{upstream: upstream, topicIDs: true, consumers: true})
+		if !reflect.DeepEqual(resp.SupportedFeatures, upstream.SupportedFeatures) || !reflect.DeepEqual(resp.FinalizedFeatures, upstream.FinalizedFeatures) {
+			t.Errorf("the features are %+v and %+v", resp.SupportedFeatures, resp.FinalizedFeatures)
+		}
+	}
+}
+
+// librdkafka waits for ever for a heartbeat that is not shown. Its admin client does without ConsumerGroupDescribe.
+func TestLibrdkafkaIsShownTheHeartbeatThatItIsRefused(t *testing.T) {
+	for name, want := range map[string]bool{
+		"librdkafka": true, "confluent-kafka-python": true, "confluent-kafka-go": true, "rust-rdkafka": true, "apache-kafka-java": false, "kgo": false,
+	} {
+		req := kmsg.NewPtrApiVersionsRequest()
+		req.ClientSoftwareName, req.ClientSoftwareVersion = name, "1"
+		h, frame := frameOf(t, req, 3)
+		resp, err := apiVersions(h, frame, known{upstream: kafka43(), topicIDs: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, beats := rangeOf(resp, keyConsumerHeartbeat)
+		if _, describes := rangeOf(resp, keyConsumerDescribe); beats != want || describes {
+			t.Errorf("%s is shown the heartbeat: %v, the description: %v", name, beats, describes)
+		}
 	}
 }
 

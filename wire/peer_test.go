@@ -30,6 +30,7 @@ var messages = []struct {
 	{wire.PeerMessage{Kind: wire.PeerPing}, "00000005" + "06" + "00000000"},
 	{wire.PeerMessage{Kind: wire.PeerPong}, "00000005" + "07" + "00000000"},
 	{wire.PeerMessage{Kind: wire.PeerTrace, Deadline: 6, Group: "g"}, "0000000c" + "08" + "00000000" + "00000006" + "000167"},
+	{wire.PeerMessage{Kind: wire.PeerGone, Session: [16]byte{0xbb}}, "00000015" + "09" + "00000000" + "bb000000000000000000000000000000"},
 }
 
 // The bytes are those of docs/formats.md.

@@ -1,0 +1,101 @@
+package proxy
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// In a story capital letters are connections of members, small ones are others; all have one client id and host, except Z and z.
+// "A" is closed by its client, "!A" by the sidecar, and "." is a second.
+func TestWhoseClientCountsAsGone(t *testing.T) {
+	for _, c := range []struct{ what, open, story, gone string }{
+		{"its only connection", "A", "A", "A"},
+		{"the sidecar closes it", "A", "!A", ""},
+		{"no member", "a", "a", ""},
+		{"a live client closes its coordinator's", "Aa", "A", ""},
+		{"and later one of its others", "Aab", "A . a", ""},
+		{"and the sidecar the other", "Aa", "A !a", ""},
+		{"it closes the rest later", "Aa", "A . a", "A"},
+		{"killed", "Aa", "a A", "A"},
+		{"killed beside a twin", "AaBb", "A a", "A"},
+		{"in the other order", "AaBb", "a A", "A"},
+		{"with two connections as a member", "ACaBb", "A C a", "AC"},
+		{"a twin is killed after a live client's error", "AaBb", "A . B b", "B"},
+		{"live twins get the same error, and close their coordinator's", "AaBb", "A B", ""},
+		{"another client is no witness", "AaZz", "A z Z", "Z"},
+		{"nor in the way", "Az", "A", "A"},
+	} {
+		var d departures
+		all, now := map[byte]*attendance{}, time.Now()
+		for _, name := range []byte(c.open) {
+			all[name] = new(attendance)
+			key := clientKey{"one", "/h"}
+			if name == 'Z' || name == 'z' {
+				key.id = "another"
+			}
+			if d.opened(all[name], key); name <= 'Z' {
+				d.spoke(all[name], kmsg.NewPtrHeartbeatRequest())
+				d.spoke(all[name], kmsg.NewPtrHeartbeatRequest())
+			}
+		}
+		var gone []byte
+		for step := range strings.FieldsSeq(c.story) {
+			if step == "." {
+				now = now.Add(time.Second)
+				continue
+			}
+			name := step[len(step)-1]
+			for _, session := range d.closed(all[name], core.Session{name}, step[0] != '!', now) {
+				gone = append(gone, session[0])
+			}
+			delete(all, name)
+		}
+		if slices.Sort(gone); string(gone) != c.gone {
+			t.Errorf("%s: %q have gone, want %q", c.what, gone, c.gone)
+		}
+		for _, a := range all {
+			d.closed(a, core.Session{}, false, now)
+		}
+		if len(d.clients) > 0 {
+			t.Errorf("%s: %d clients are remembered without a connection", c.what, len(d.clients))
+		}
+	}
+}
+
+func TestClosedConnectionsOfALiveClientAreForgotten(t *testing.T) {
+	var d departures
+	var stays attendance
+	now := time.Now()
+	d.opened(&stays, clientKey{})
+	for i := range byte(100) {
+		var a attendance
+		d.opened(&a, clientKey{})
+		d.spoke(&a, kmsg.NewPtrHeartbeatRequest())
+		d.closed(&a, core.Session{i}, true, now)
+		now = now.Add(time.Second)
+	}
+	if gone := d.closed(&stays, core.Session{}, true, now); len(gone) != maxUnsure || gone[maxUnsure-1][0] != 99 {
+		t.Errorf("%v have gone", gone)
+	}
+}
+
+func TestRequestsThatShowAMember(t *testing.T) {
+	for want, requests := range map[bool][]kmsg.Request{
+		true: {
+			&kmsg.JoinGroupRequest{}, &kmsg.SyncGroupRequest{}, &kmsg.HeartbeatRequest{}, &kmsg.ConsumerGroupHeartbeatRequest{},
+			&kmsg.OffsetCommitRequest{MemberID: "m"},
+		},
+		false: {&kmsg.OffsetCommitRequest{}, &kmsg.OffsetFetchRequest{}, &kmsg.DescribeGroupsRequest{}, &kmsg.LeaveGroupRequest{}},
+	} {
+		for _, req := range requests {
+			if isOfMember(req) != want {
+				t.Errorf("%T is a member's: %v", req, !want)
+			}
+		}
+	}
+}

@@ -1,0 +1,129 @@
+package proxy_test
+
+import (
+	"net"
+	"slices"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// The kernel closes the sockets of a killed process: with a reset where there is unread data, else in order. The sidecar may
+// notice that anywhere.
+func TestAKilledClientIsNoticedWhateverItsConnectionDoes(t *testing.T) {
+	const inflight = 4
+	fetch := func(c *client, wait int32) {
+		req := versioned(kmsg.NewPtrFetchRequest(), 11)
+		req.MaxWaitMillis = wait
+		c.send(1, req)
+	}
+	for _, c := range []struct {
+		what    string
+		does    func(s *side, c *client)
+		orderly bool // also without a reset
+	}{
+		{"nothing", func(*side, *client) {}, true},
+		{"it sends a header", func(_ *side, c *client) { c.sendBytes(frame(1, 11, 1, nil)[:7]) }, true},
+		{"it sends a body", func(_ *side, c *client) { c.sendBytes(frame(0, 7, 1, make([]byte, 1000))[:500]) }, true},
+		{"it sends a large body", func(_ *side, c *client) { c.sendBytes(frame(0, 7, 1, make([]byte, 2<<20))[:1<<20]) }, true},
+		{"it waits for records", func(s *side, c *client) {
+			fetch(c, 60_000)
+			until(c.t, "it waits", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 1 })
+		}, true},
+		{"only the writer can notice", func(s *side, c *client) { // the reader waits for room
+			for range inflight + 1 {
+				fetch(c, 0)
+			}
+			if _, err := c.Read(make([]byte, 1)); err != nil {
+				c.t.Fatal(err)
+			}
+			until(c.t, "all wait", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == inflight })
+		}, false},
+	} {
+		for _, reset := range []bool{true, false} {
+			if !reset && !c.orderly {
+				continue
+			}
+			t.Run(c.what+map[bool]string{true: ", reset"}[reset], func(t *testing.T) {
+				t.Parallel()
+				b := newBroker(t, 1, func(r request) []byte {
+					if c.orderly {
+						return nil
+					}
+					return r.reply(make([]byte, 32<<20)) // more than the sockets hold
+				})
+				conf := config(b.addr())
+				conf.MaxInflight = inflight
+				s := start(t, conf)
+				member, other := dial(t, s.Addr().String()), dial(t, s.Addr().String())
+				member.call(heartbeat("m"))
+				other.call(versioned(kmsg.NewPtrApiVersionsRequest(), 0))
+				_ = member.Close()
+				until(t, "only the other is left", func() bool { return s.Clients() == 1 && s.metrics.Value(tracing.RequestsInFlight) == 0 })
+				if c.does(s, other); len(s.echo.gone()) > 0 {
+					t.Fatal("a client that has a connection left has gone")
+				}
+				if reset {
+					_ = other.Conn.(*net.TCPConn).SetLinger(0)
+				}
+				_ = other.Close()
+				want := []group.Session{s.echo.requests()[0].Client.Session}
+				until(t, "the coordinator is told", func() bool { return slices.Equal(s.echo.gone(), want) })
+			})
+		}
+	}
+}
+
+func TestAConnectionThatTheSidecarClosesSaysNothingOfItsClient(t *testing.T) {
+	for what, ends := range map[string][]byte{
+		"a mistake":          frame(12, 99, 1, nil),
+		"a broker closes it": frame(2, 1, 1, nil),
+	} {
+		s := start(t, config(newBroker(t, 1, func(request) []byte { return []byte{} }).addr()))
+		member := dial(t, s.Addr().String())
+		member.call(heartbeat("m"))
+		member.sendBytes(ends)
+		member.closed()
+		_ = member.Close()
+		until(t, "it has ended", func() bool { return s.Clients() == 0 })
+		if gone := s.echo.gone(); len(gone) > 0 {
+			t.Errorf("%s: %x have gone", what, gone)
+		}
+	}
+}
+
+// The active sidecar learns of a killed member from its own connections and from its peers'. Only a successor behind the same
+// sidecar gets the place: elsewhere the same client id and address are another machine's.
+func TestARestartedConsumerTakesItsPlaceThroughAnySidecar(t *testing.T) {
+	for at := range 2 {
+		c := startCluster(t, 2)
+		c.lead(c.all[0])
+		own, other := c.all[at], c.all[1-at]
+		members := func(cl *client) int {
+			describe := versioned(kmsg.NewPtrDescribeGroupsRequest(), 4)
+			describe.Groups = []string{"j"}
+			return len(cl.call(describe).(*kmsg.DescribeGroupsResponse).Groups[0].Members)
+		}
+		killed := own.client()
+		old := killed.call(joinOf("")).(*kmsg.JoinGroupResponse)
+		_ = killed.Close()
+		until(t, "it has ended", func() bool { return own.Clients() == 0 })
+		back := own.client()
+		if members(back) != 1 { // behind the word of its end
+			t.Fatal("a closed connection has removed a member")
+		}
+		other.client().send(1, joinOf(""))
+		until(t, "a stranger joins beside it", func() bool { return members(back) == 2 })
+		if joined := back.call(joinOf("")).(*kmsg.JoinGroupResponse); joined.ErrorCode != 0 || members(back) != 2 {
+			t.Fatalf("it is answered %+v, and there are %d members", joined, members(back))
+		}
+		beat := heartbeat(old.MemberID)
+		beat.Group = "j"
+		if code := back.call(beat).(*kmsg.HeartbeatResponse).ErrorCode; code != kerr.UnknownMemberID.Code {
+			t.Errorf("the replaced member gets error %d", code)
+		}
+	}
+}

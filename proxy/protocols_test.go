@@ -1,0 +1,79 @@
+package proxy_test
+
+import (
+	"slices"
+	"sync/atomic"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/wire"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+)
+
+// seesConsumerProtocol says whether a client of that name is shown the heartbeat.
+func (c *client) seesConsumerProtocol(software string) bool {
+	req := versioned(kmsg.NewPtrApiVersionsRequest(), 3)
+	req.ClientSoftwareName, req.ClientSoftwareVersion = software, "1"
+	return slices.ContainsFunc(c.call(req).(*kmsg.ApiVersionsResponse).ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == 68 })
+}
+
+// usesConsumerProtocol says whether both its requests are served; else both must be refused.
+func (c *client) usesConsumerProtocol() bool {
+	c.t.Helper()
+	beat := api.FirstError(c.call(&kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g"}))
+	if described := api.FirstError(c.call(&kmsg.ConsumerGroupDescribeRequest{Groups: []string{"g"}})); described != beat || beat != 0 && beat != kerr.UnsupportedVersion.Code {
+		c.t.Fatalf("a heartbeat gets error %d, a description %d", beat, described)
+	}
+	return beat == 0
+}
+
+func TestAConnectionThatWasShownTheConsumerProtocolKeepsIt(t *testing.T) {
+	var served atomic.Bool
+	b := newBroker(t, 1, echoBody)
+	conf := config(b.addr())
+	conf.ConsumerProtocol = served.Load
+	s := start(t, conf, func(s *side) { s.brokers.set(b.broker()) })
+	early, silent := dial(t, s.Addr().String()), dial(t, s.Addr().String())
+	if early.seesConsumerProtocol("kgo") || early.usesConsumerProtocol() {
+		t.Error("it is there too early")
+	}
+	if !silent.seesConsumerProtocol("librdkafka") || silent.usesConsumerProtocol() {
+		t.Error("librdkafka is not shown it, or not refused")
+	}
+	served.Store(true)
+	shown := dial(t, s.Addr().String())
+	if !shown.seesConsumerProtocol("kgo") || !silent.usesConsumerProtocol() {
+		t.Error("it is not served")
+	}
+	served.Store(false)
+	if !shown.usesConsumerProtocol() {
+		t.Error("it is taken from a client that has seen it")
+	}
+	if late := dial(t, s.Addr().String()); late.seesConsumerProtocol("kgo") || late.usesConsumerProtocol() {
+		t.Error("a new connection still gets it")
+	}
+	if asked := b.requests(); len(asked) > 0 {
+		t.Errorf("the upstream got a request of api key %d", asked[0].APIKey)
+	}
+}
+
+func TestTheConsumerProtocolNeedsTopicIDs(t *testing.T) {
+	for want, release := range map[bool]*kversion.Versions{false: kversion.V2_7_0(), true: kversion.V2_8_0()} {
+		b := newBroker(t, 1, echoBody)
+		b.versions.Store(new(func(r request) []byte {
+			resp := &kmsg.ApiVersionsResponse{Version: r.APIVersion}
+			release.EachMaxKeyVersion(func(key, newest int16) {
+				resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key, MaxVersion: newest})
+			})
+			return wire.AppendResponse(nil, r.CorrelationID, resp)
+		}))
+		conf := config(b.addr())
+		conf.ConsumerProtocol = func() bool { return true }
+		c := dial(t, start(t, conf, func(s *side) { s.brokers.set(b.broker()) }).Addr().String())
+		if shown, served := c.seesConsumerProtocol("kgo"), c.usesConsumerProtocol(); shown != want || served != want {
+			t.Errorf("before Kafka %s it is shown: %v, served: %v", release.VersionGuess(), shown, served)
+		}
+	}
+}
