@@ -43,20 +43,24 @@ func (rt *Router) sendConsumerAway(r *line.Request, behind []*line.Request, req 
 	told, isTold := rt.emptied[req.MemberID]
 	switch now := time.Now(); {
 	case req.MemberEpoch < 0: // a static member's place is not kept either
-		rt.consumerLeaves(r, req, from)
-		r.Done(&kmsg.ConsumerGroupHeartbeatResponse{Version: req.Version, MemberID: &req.MemberID, MemberEpoch: req.MemberEpoch}, nil)
+		rt.consumerLeaves(r, behind, req, from, func(behind []*line.Request) {
+			r.Done(&kmsg.ConsumerGroupHeartbeatResponse{Version: req.Version, MemberID: &req.MemberID, MemberEpoch: req.MemberEpoch}, nil)
+			rt.loop.Resume(behind)
+		})
+	case req.MemberEpoch == 0 && r.Kept.IsZero():
+		r.Kept = now
+		rt.consumerLeaves(r, behind, req, from, func(behind []*line.Request) { rt.keep(r, behind) })
 	case req.MemberEpoch == 0:
-		if r.Kept.IsZero() {
-			rt.consumerLeaves(r, req, from)
-		}
 		rt.keep(r, behind)
-		return
 	case isTold && req.Topics != nil && !ownsAny(req):
-		rt.consumerLeaves(r, req, from)
-		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
+		rt.consumerLeaves(r, behind, req, from, func(behind []*line.Request) {
+			rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
+			rt.loop.Resume(behind)
+		})
 	case isTold && req.Topics == nil && now.Sub(told) >= askAfter:
 		rt.emptied[req.MemberID] = now
 		rt.loop.Fail(r, kerr.CoordinatorLoadInProgress.Code) // after an error clients send all fields
+		rt.loop.Resume(behind)
 	default:
 		if !isTold {
 			if rt.emptied == nil {
@@ -66,9 +70,7 @@ func (rt *Router) sendConsumerAway(r *line.Request, behind []*line.Request, req 
 			rt.tell(req.MemberID, req.MemberEpoch)
 		}
 		rt.atHome(r, behind, req.Group, from, assignNothing)
-		return
 	}
-	rt.loop.Resume(behind)
 }
 
 func ownsAny(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
@@ -98,15 +100,22 @@ func joinIfGone(response kmsg.Response) {
 	}
 }
 
-// consumerLeaves takes a member that has no partitions out of its group's old home.
-func (rt *Router) consumerLeaves(r *line.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home) {
+// consumerLeaves takes a member that has no partitions out of its group's old home, and only then goes on. The member joins again with
+// the same id: if the move is called off, a late LeaveGroup would give away the partitions that it has got since.
+func (rt *Router) consumerLeaves(r *line.Request, behind []*line.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home, goOn func(behind []*line.Request)) {
 	delete(rt.emptied, req.MemberID)
+	delete(rt.told, req.MemberID)
 	member := req.MemberID
 	if req.InstanceID != nil && req.MemberEpoch == 0 { // it was restarted: its old member is gone
-		delete(rt.told, member)
 		member = ""
 	}
-	rt.leaveFor(r, req.Group, member, req.InstanceID, from, func(error) {})
+	if from == group.Returning {
+		rt.leaveFor(r, req.Group, member, req.InstanceID, from, func(error) {})
+		goOn(behind)
+		return
+	}
+	leave := leaveOf(req.Group, member, req.InstanceID)
+	rt.lines.Aside(r, behind, func(ctx context.Context) { rt.relayLeave(ctx, r.Client.ID, leave) }, func(queue []*line.Request) { goOn(queue[1:]) })
 }
 
 // refill handles the heartbeat of a member that was sent away from a group that then stayed, and says whether it did. The member may have

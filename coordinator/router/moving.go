@@ -114,22 +114,28 @@ func (rt *Router) atHome(r *line.Request, behind []*line.Request, id string, fro
 // to do so, the member's session expires.
 func (rt *Router) leaveFor(r *line.Request, id, member string, instance *string, from group.Home, done func(error)) {
 	delete(rt.told, member)
-	leave, moves := kmsg.NewPtrLeaveGroupRequest(), "the group moves to another home"
-	leave.Version, leave.Group, leave.MemberID = 3, id, member
-	leave.Members = []kmsg.LeaveGroupRequestMember{{MemberID: member, InstanceID: instance, Reason: &moves}}
+	leave := leaveOf(id, member, instance)
 	if from == group.Returning {
 		rt.loop.Step(&line.Request{Body: leave, Client: r.Client, Term: r.Term, Done: func(_ kmsg.Response, err error) { done(err) }})
 		return
 	}
 	defer done(nil)
-	relaying := rt.lines.Context()
-	go func() {
-		ctx, cancel := context.WithTimeout(relaying, rt.timeout)
-		defer cancel()
-		if _, err := rt.upstream.Relay(ctx, r.Client.ID, id, leave, time.Time{}); err != nil {
-			rt.logger.Debug("a member could not be taken out of its group at the upstream", "group", id, "member", member, "err", err)
-		}
-	}()
+	go rt.relayLeave(rt.lines.Context(), r.Client.ID, leave)
+}
+
+func leaveOf(id, member string, instance *string) *kmsg.LeaveGroupRequest {
+	leave := kmsg.NewPtrLeaveGroupRequest()
+	leave.Version, leave.Group, leave.MemberID = 3, id, member
+	leave.Members = []kmsg.LeaveGroupRequestMember{{MemberID: member, InstanceID: instance, Reason: new("the group moves to another home")}}
+	return leave
+}
+
+func (rt *Router) relayLeave(ctx context.Context, client string, leave *kmsg.LeaveGroupRequest) {
+	ctx, cancel := context.WithTimeout(ctx, rt.timeout)
+	defer cancel()
+	if _, err := rt.upstream.Relay(ctx, client, leave.Group, leave, time.Time{}); err != nil {
+		rt.logger.Debug("a member could not be taken out of its group at the upstream", "group", leave.Group, "member", leave.MemberID, "err", err)
+	}
 }
 
 func (rt *Router) tell(member string, generation int32) {
