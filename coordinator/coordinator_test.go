@@ -140,6 +140,20 @@ func (o *onlyOrders) Refresh(_ []string, _ [][16]byte, done func(error)) {
 	o.refresh(done)
 }
 
+// ordersCatalog is the same upstream for groups of the consumer protocol.
+type ordersCatalog struct{}
+
+var ordersID = [16]byte{1}
+
+func (ordersCatalog) Watch(name string) (id [16]byte, partitions int32, certain bool) {
+	if name == "orders" {
+		return ordersID, 3, true
+	}
+	return id, 0, true
+}
+func (ordersCatalog) Matching(string) ([]string, bool) { return nil, true }
+func (ordersCatalog) Racks(string) [][]string          { return nil }
+
 // remembered has the upstream's topic as it was when last asked for.
 type remembered struct {
 	*onlyOrders
@@ -223,6 +237,11 @@ func (a *answer) String() string {
 		return fmt.Sprintf("%s generation %d", errorName(r.ErrorCode), r.Generation)
 	case *kmsg.SyncGroupResponse:
 		return errorName(r.ErrorCode)
+	case *kmsg.ConsumerGroupHeartbeatResponse:
+		if r.Assignment == nil {
+			return errorName(r.ErrorCode)
+		}
+		return fmt.Sprint(errorName(r.ErrorCode), " epoch ", r.MemberEpoch, " ", partitionsIn(r.Assignment))
 	case *kmsg.ShareGroupHeartbeatResponse:
 		return errorName(r.ErrorCode)
 	case *kmsg.StreamsGroupHeartbeatResponse:

@@ -113,6 +113,14 @@ func TestAGroupIsExplained(t *testing.T) {
 			"because d at 10.0.0.1 sent no heartbeat for 10s (session.timeout.ms). All have joined; now the leader, a at 10.0.0.1, assigns",
 			"a at 10.0.0.1 (leader) has been assigning the partitions for 1 second", "b at 10.0.0.1 has waited for 1 second for the leader", "c at 10.0.0.1 has joined but not yet asked",
 		}},
+		"a static member of the consumer protocol is away": {func(r *Report, now time.Time) {
+			r.Type, r.State, r.Leader = group.ConsumerType, "Reconciling", ""
+			r.Members[0].Type = group.ClassicType
+			r.Members[2].Doing, r.Members[2].Heard = group.Away, now.Add(-5*time.Second)
+		}, []string{
+			"The group is not complete. It waits for c at 10.0.0.1 to come back.", "a at 10.0.0.1 (classic protocol) has t 0",
+			"c at 10.0.0.1 has left; t 2 wait for its return for another 40 seconds",
+		}},
 		"somebody commits often": {func(r *Report, now time.Time) {
 			m := &r.Members[2]
 			m.Commits, m.FirstCommit, m.LastCommit = 101, now.Add(-12*time.Second), now.Add(-2*time.Second)

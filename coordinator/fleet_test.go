@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
@@ -23,7 +24,7 @@ const fleetPartitions = 3 // of orders
 // Relay does the same as the upstream's client for other clients: it keeps their version and name.
 func (e *fakeUpstream) Relay(ctx context.Context, client, _ string, req kmsg.Request, _ time.Time) (kmsg.Response, error) {
 	var slow time.Duration
-	e.set(func() { slow = e.slow["relayed"] })
+	e.set(func() { slow = e.slow["relayed"] + e.slow["relayed "+kmsg.NameForKey(req.Key())] })
 	if slow > 0 && !pause(ctx, slow) {
 		return nil, ctx.Err()
 	}
@@ -36,6 +37,13 @@ func (e *fakeUpstream) Relay(ctx context.Context, client, _ string, req kmsg.Req
 	switch req.(type) {
 	case *kmsg.ShareGroupDescribeRequest, *kmsg.StreamsGroupDescribeRequest:
 		return e.describeOther(req)
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		if !e.consumers {
+			return nil, kerr.UnsupportedVersion
+		}
+		if e.other.Type != mirror.NoGroup {
+			return api.ErrorResponse(req, kerr.GroupIDNotFound.Code), nil
+		}
 	}
 	if e.lost == kmsg.NameForKey(req.Key()) {
 		_, _ = e.step(ctx, group.Input{Request: req})
@@ -96,6 +104,7 @@ type kind struct {
 	cooperative bool
 	static      bool // its members have instance ids
 	clings      bool // it keeps its partitions when a JoinGroup is answered UNKNOWN_MEMBER_ID
+	consumers   int  // every so many members one has the consumer protocol; 0: none
 }
 
 var kinds = []kind{{name: "eager"}, {name: "static", static: true}, {name: "cooperative as Java", cooperative: true}, {name: "cooperative as franz-go", cooperative: true, clings: true}}
@@ -105,6 +114,7 @@ type rider struct {
 	*fleet
 	name       string
 	direct     bool
+	consumer   bool // it has the consumer protocol
 	session    *session
 	member     string
 	generation int32
@@ -122,6 +132,7 @@ func (f *fleet) start(name string, direct bool) *rider {
 	f.client++
 	c := &rider{fleet: f, name: name, direct: direct, session: newSession(f.Coordinator, f.client), owned: map[int32]int64{}, quit: make(chan struct{}), cut: make(chan struct{}, 1), ended: make(chan struct{})}
 	c.session.client.ID = name
+	c.consumer = f.kind.consumers > 0 && len(f.all)%f.kind.consumers == 0
 	f.all = append(f.all, c)
 	if f.exactly {
 		c.producer, c.since = int64(len(f.all)), map[int32]int64{}
@@ -174,6 +185,10 @@ func (c *rider) ask(req kmsg.Request) kmsg.Response {
 
 func (c *rider) run() {
 	defer close(c.ended)
+	if c.consumer {
+		c.runConsumer()
+		return
+	}
 	for !c.quitting() {
 		if assigned, ok := c.join(); ok && !c.assign(assigned) {
 			c.consume()
@@ -311,6 +326,9 @@ func (c *rider) commit() {
 	}
 	req := kmsg.NewPtrOffsetCommitRequest()
 	req.Version, req.Group, req.MemberID, req.Generation, req.InstanceID = 8, "g", c.member, c.generation, c.instance()
+	if c.consumer {
+		req.Version = 9
+	}
 	topic := kmsg.OffsetCommitRequestTopic{Topic: "orders"}
 	for p, at := range c.owned {
 		topic.Partitions = append(topic.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: at, LeaderEpoch: -1})
@@ -465,10 +483,15 @@ func (f *fleet) arrives(to string, within time.Duration) {
 }
 
 func withFleet(t *testing.T, modes mirror.Modes, test func(f *fleet)) {
+	withFleetOf(t, kinds, modes, test)
+}
+
+func withFleetOf(t *testing.T, kinds []kind, modes mirror.Modes, test func(f *fleet)) {
 	for _, k := range kinds {
 		t.Run(k.name, func(t *testing.T) {
 			withMirror(t, modes, func(w *mirrored) {
 				f := &fleet{mirrored: w, kind: k}
+				w.there.set(func() { w.there.consumers = k.consumers > 0 })
 				test(f)
 				for _, c := range f.all {
 					if !c.quitting() {

@@ -52,10 +52,14 @@ type fakeUpstream struct {
 	batch   int                              // bytes of metadata that one commit may have; 0: any
 	txns    *transactions
 	topics  group.Topics // that it has
+
+	consumers bool              // it serves the consumer protocol
+	configs   map[string]string // by resource and name; nil: it knows no configurations of groups
 }
 
 func newFakeUpstream() *fakeUpstream {
 	state := group.NewState(group.DefaultConfig())
+	state.Consult(ordersCatalog{})
 	state.Activate(time.Now(), 1)
 	return &fakeUpstream{state: state, done: map[uint64]kmsg.Response{}, fail: map[string]int16{}, asked: map[string]int{}, txns: newTransactions(), topics: everyTopic{}}
 }
@@ -101,6 +105,9 @@ func (e *fakeUpstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Resp
 	}
 	if described, err := e.describeOther(req); described != nil || err != nil {
 		return described, err
+	}
+	if api.Is(req).Served == api.Config {
+		return e.configure(req), nil
 	}
 	if meta, ok := req.(*kmsg.MetadataRequest); ok {
 		resp := kmsg.NewPtrMetadataResponse()
@@ -178,6 +185,9 @@ func (e *fakeUpstream) describeOther(req kmsg.Request) (kmsg.Response, error) {
 		}
 		return &kmsg.DescribeGroupsResponse{Groups: []kmsg.DescribeGroupsResponseGroup{{Group: "g", State: "Dead"}}}, nil
 	case *kmsg.ConsumerGroupDescribeRequest:
+		if e.consumers {
+			return nil, nil
+		}
 		as, id = mirror.ConsumerGroup, r.Groups[0]
 	case *kmsg.ShareGroupDescribeRequest:
 		as, id = mirror.ShareGroup, r.GroupIDs[0]
@@ -422,7 +432,7 @@ func withMirror(t *testing.T, modes mirror.Modes, test func(w *mirrored)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		h := &hand{t: t, events: make(chan replicate.Event), entries: make(chan replicate.Entry)}
-		config := Config{Group: group.DefaultConfig(), CommitTimeout: 5 * time.Second, ElectionTimeout: 500 * time.Millisecond}
+		config := Config{Group: group.DefaultConfig(), CommitTimeout: 5 * time.Second, ElectionTimeout: 500 * time.Millisecond, Catalog: ordersCatalog{}}
 		config.Group.InitialRebalanceDelay = 0
 		w := &mirrored{t: t, log: h, there: newFakeUpstream(), ended: make(chan struct{})}
 		w.kafka.Store(kmsg.StringPtr("one"))

@@ -14,6 +14,8 @@ import (
 
 // Groups of another kind at the upstream, and upstreams that answer with errors.
 
+var importing = mirror.Modes{Other: mirror.ImportOffsets}
+
 func joinOrders() *kmsg.JoinGroupRequest {
 	join := kmsg.NewPtrJoinGroupRequest()
 	join.Group, join.ProtocolType, join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = "g", "consumer", 1800000, 10000
@@ -49,17 +51,19 @@ func TestWhoAsksForAnotherKindOfGroupIsToldWhatItHas(t *testing.T) {
 	}
 }
 
+// A group of the consumer protocol comes here only if its offsets are just imported: else it stays there (consumers_test.go).
 func TestAGroupOfAnotherKindIsJoinedOnlyWhereKafkaAllowsIt(t *testing.T) {
 	for _, c := range []struct {
+		modes mirror.Modes
 		other mirror.Occupants
 		want  string
 	}{
-		{mirror.Occupants{Type: mirror.ConsumerGroup, Members: nil}, "NONE generation 1"},
-		{mirror.Occupants{Type: mirror.ConsumerGroup, Members: []string{"a"}}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
-		{mirror.Occupants{Type: mirror.ShareGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
-		{mirror.Occupants{Type: mirror.StreamsGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
+		{importing, mirror.Occupants{Type: mirror.ConsumerGroup, Members: nil}, "NONE generation 1"},
+		{importing, mirror.Occupants{Type: mirror.ConsumerGroup, Members: []string{"a"}}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
+		{always, mirror.Occupants{Type: mirror.ShareGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
+		{always, mirror.Occupants{Type: mirror.StreamsGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
 	} {
-		withMirror(t, always, func(w *mirrored) {
+		withMirror(t, c.modes, func(w *mirrored) {
 			w.there.mustAsk(t, commit("orders", 7))
 			w.there.set(func() { w.there.other = c.other })
 			for range 3 {
@@ -326,7 +330,11 @@ func TestTheReportOnAGroupNamesWhatIsMissing(t *testing.T) {
 		"is a share group":                   func(e *fakeUpstream) { e.other = mirror.Occupants{Type: mirror.ShareGroup, Members: nil} },
 		"stop the consumers that connect to": func(e *fakeUpstream) { e.other = mirror.Occupants{Type: mirror.ConsumerGroup, Members: []string{"a"}} },
 	} {
-		withMirror(t, always, func(w *mirrored) {
+		modes := always
+		if strings.HasPrefix(want, "stop") { // a mirrored one stays at home there
+			modes = importing
+		}
+		withMirror(t, modes, func(w *mirrored) {
 			w.there.set(func() { says(w.there) })
 			for range 4 {
 				w.ask(joinOrders(), 6*time.Second)

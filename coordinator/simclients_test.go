@@ -138,6 +138,9 @@ func (c *conn) commit(groupID, member string, generation int32, answer func(code
 	c.values++
 	r := commit("orders", c.values).(*kmsg.OffsetCommitRequest)
 	r.Group, r.MemberID, r.Generation = groupID, member, generation
+	if groupID == mixedGroup {
+		r.Version = 9
+	}
 	r.Topics[0].Partitions[0].Partition = int32(c.IntN(2))
 	mine := &simCommit{conn: c, value: c.values}
 	c.commits = append(c.commits, mine)
@@ -176,6 +179,9 @@ func (c *conn) check(a simAnswer) {
 			for _, record := range records {
 				if len(record.Key) > 4 && record.Key[0] == 0 { // key 1 or 2: a group's
 					known[string(record.Key[4:4+int(record.Key[3])])] = true
+				}
+				if _, _, _, ofSession := readSession(record); !ofSession && len(record.Key) > 2 && string(record.Key[2:]) == "\x00\x01"+mixedGroup { // a private one
+					known[mixedGroup] = true
 				}
 			}
 		}
@@ -502,6 +508,8 @@ func showRequest(body kmsg.Request) string {
 		return fmt.Sprintf("commit %s %d, generation %d", r.Group, r.Topics[0].Partitions[0].Offset, r.Generation)
 	case *kmsg.JoinGroupRequest:
 		return fmt.Sprintf("join %q", r.MemberID)
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		return fmt.Sprintf("beat %q, epoch %d, owning %v", r.MemberID, r.MemberEpoch, r.Topics)
 	case *kmsg.SyncGroupRequest:
 		return fmt.Sprintf("sync %q, generation %d", r.MemberID, r.Generation)
 	}

@@ -32,13 +32,15 @@ import (
 //   - the state of every coordinator is that of its records;
 //   - a generation is told of one round, and no partition has two owners in it;
 //   - unless time passed, no heartbeat, sync or commit of a member fails for want of the membership it was told of, and in
-//     the end the group has those members who think so, and no other.
+//     the end the group has those members who think so, and no other;
+//   - in a second group, which has members of both protocols, no partition has two owners at any moment; unless time passed nobody
+//     is fenced, and the epoch has moved no more often than members came and went; in the end each partition is read.
 //
 // A failure prints the seed, which is the name of its subtest, and what happened.
 func TestFailoversKeepThePromises(t *testing.T) {
-	seeds, steps := 100, 3000
+	seeds, steps := 100, 4000
 	if os.Getenv("E2E_LONG") != "" {
-		seeds, steps = 2000, 4000
+		seeds, steps = 2000, 5000
 	}
 	t.Cleanup(func() { uuid.SetRand(nil) })
 	for seed := range uint64(seeds) {
@@ -74,6 +76,7 @@ type simulation struct {
 	floor   int              // so many records of the log are known of to somebody
 	rounds  map[int32]string // by generation: leader and members
 	owners  map[string]string
+	mixed   mixedFacts
 }
 
 // simReplica is the log's work behind a replica's back.
@@ -121,6 +124,13 @@ func newSimulation(t *testing.T, l *ledger, r *rand.Rand) *simulation {
 			m.instance = &instance
 		}
 		s.clients = append(s.clients, m)
+	}
+	for i := range 4 {
+		m := &mixedMember{conn: s.connect(fmt.Sprint("mixed", i)), classic: i < 2}
+		if i == 3 {
+			m.instance = new("static")
+		}
+		s.clients, s.mixed.members = append(s.clients, m), append(s.mixed.members, m)
 	}
 	return s
 }
@@ -430,6 +440,7 @@ func (s *simulation) calm() {
 		}
 	}
 	s.checkMembers()
+	s.checkMixed()
 	for _, next := range s.sims {
 		s.ledger.start(next.replica, 0)
 		s.pending = true
@@ -503,17 +514,19 @@ func (s *simulation) checkSurfaces(r *simReplica) {
 	for _, record := range s.newest(len(s.log)) {
 		rebuilt.Apply(group.Record(record))
 	}
+	rebuilt.Consult(ordersCatalog{})
 	rebuilt.Activate(time.Now(), s.ledger.term)
 	list := kmsg.NewPtrListGroupsRequest()
 	list.Version = 4
 	describe := kmsg.NewPtrDescribeGroupsRequest()
-	describe.Version, describe.Groups = 5, []string{"g", "s"}
+	describe.Version, describe.Groups = 5, []string{"g", "s", mixedGroup}
+	consumers := &kmsg.ConsumerGroupDescribeRequest{Version: 1, Groups: describe.Groups}
 	all := kmsg.NewPtrOffsetFetchRequest()
 	all.Version = 8
 	for name := range s.groups {
 		all.Groups = append(all.Groups, kmsg.OffsetFetchRequestGroup{Group: name})
 	}
-	for i, request := range []kmsg.Request{list, describe, all} {
+	for i, request := range []kmsg.Request{list, describe, consumers, all} {
 		got := newSession(r.c, 203).submit(request)
 		synctest.Wait()
 		want := rebuilt.Step(time.Now(), group.Input{Call: uint64(i + 1), Request: request, Topics: &onlyOrders{}}).Replies[0].Response

@@ -1,0 +1,347 @@
+package coordinator
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Groups of the consumer protocol (KIP-848) at the upstream, and on their way from there and back.
+
+var consumerKinds = []kind{{name: "consumer", consumers: 1}, {name: "static consumer", consumers: 1, static: true}, {name: "mixed", consumers: 2, cooperative: true}}
+
+// noSessionEnds is the time for a move that must not wait for the session of a member of that protocol.
+const noSessionEnds = 30 * time.Second
+
+// consumerBeat is a heartbeat with all fields, as clients send it when they join and after an error.
+func consumerBeat(member string, epoch int32, owned ...int32) *kmsg.ConsumerGroupHeartbeatRequest {
+	req := shortBeat(member, epoch)
+	req.RebalanceTimeoutMillis, req.SubscribedTopicNames, req.Topics = 20_000, []string{"orders"}, owning(owned)
+	return req
+}
+
+// shortBeat is one that has nothing new to say.
+func shortBeat(member string, epoch int32) *kmsg.ConsumerGroupHeartbeatRequest {
+	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+	req.Version, req.Group, req.MemberID, req.MemberEpoch = 1, "g", member, epoch
+	return req
+}
+
+func owning(partitions []int32) []kmsg.ConsumerGroupHeartbeatRequestTopic {
+	if len(partitions) == 0 {
+		return []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+	}
+	return []kmsg.ConsumerGroupHeartbeatRequestTopic{{TopicID: ordersID, Partitions: partitions}}
+}
+
+func partitionsIn(a *kmsg.ConsumerGroupHeartbeatResponseAssignment) (all []int32) {
+	for _, t := range a.Topics {
+		all = append(all, t.Partitions...)
+	}
+	return all
+}
+
+// runConsumer behaves as Java's consumer: it says only what has changed, takes up an assignment at its next poll, and after an error
+// says everything.
+func (c *rider) runConsumer() {
+	c.member = "id-" + c.name
+	var target, said []int32
+	for full := true; !c.quitting(); {
+		c.assign(target)
+		req := shortBeat(c.member, c.generation)
+		if full {
+			req = consumerBeat(c.member, c.generation, c.owns()...)
+		} else if !slices.Equal(said, c.owns()) {
+			req.Topics = owning(c.owns())
+		}
+		req.InstanceID, said = c.instance(), c.owns()
+		resp, pause := c.ask(req).(*kmsg.ConsumerGroupHeartbeatResponse), 100*time.Millisecond
+		switch full = resp.ErrorCode != 0; resp.ErrorCode {
+		case 0:
+			if c.generation = resp.MemberEpoch; resp.Assignment != nil {
+				target = partitionsIn(resp.Assignment)
+			}
+			pause = millis(resp.HeartbeatIntervalMillis)
+			if c.process(); time.Now().Second()%3 == 0 {
+				c.commit()
+			}
+		case kerr.FencedMemberEpoch.Code, kerr.UnknownMemberID.Code:
+			c.release(nil)
+			c.generation, target = 0, nil
+		case kerr.CoordinatorLoadInProgress.Code, kerr.CoordinatorNotAvailable.Code, kerr.NotCoordinator.Code:
+		default:
+			c.t.Errorf("%s is told %s, which ends a consumer", c.name, errorName(resp.ErrorCode))
+			pause = time.Minute
+		}
+		time.Sleep(pause)
+	}
+	c.commit()
+	c.release(nil)
+	leave := shortBeat(c.member, -1)
+	leave.InstanceID = c.instance()
+	c.ask(leave)
+}
+
+// Nobody has asked for passthrough: a placeholder would end the consumers that have yet to move.
+func TestAFleetOfTheConsumerProtocolMovesBehindTheSidecars(t *testing.T) {
+	withFleetOf(t, consumerKinds, always, func(f *fleet) {
+		old := []*rider{f.start("a", true), f.start("b", true), f.start("c", true)}
+		f.works()
+		for i, c := range old { // in the mixed one a classic consumer comes first
+			f.start(fmt.Sprint("new-", i), false)
+			f.works()
+			c.stop()
+			f.works()
+		}
+		if r := f.reported(); r.Home != "upstream" || r.Reason != ByConsumer || r.Type != group.ConsumerType || len(r.Members) != 3 || !strings.Contains(r.Summary, "adopt g --execute") {
+			f.t.Errorf("it is %s (%s), of type %q with %d members: %s", r.Home, r.Reason, r.Type, len(r.Members), r.Summary)
+		}
+		if n := f.there.times("JoinGroup g"); n > 0 {
+			f.t.Errorf("the placeholder has joined %d times", n)
+		}
+		for range 2 {
+			f.home("here", false)
+			f.arrives("here", noSessionEnds)
+			f.works()
+			f.is(f.there.members(f.t), "offset-sidecar.shop")
+			f.mu.Lock()
+			committed := f.done[0]
+			f.mu.Unlock()
+			time.Sleep(10 * time.Second)
+			if at := f.there.offset(f.t); at < committed {
+				f.t.Errorf("the upstream is at %d, and %d was committed", at, committed)
+			}
+			f.home("upstream", false)
+			f.arrives("upstream", noSessionEnds)
+			f.works()
+		}
+	})
+}
+
+// Its consumers may be about to start again, past the sidecars.
+func TestWhereAnEmptyGroupOfTheConsumerProtocolBegins(t *testing.T) {
+	for mode, want := range map[mirror.Mode]string{mirror.MirrorOffsets: "upstream", mirror.Passthrough: "upstream", mirror.ImportOffsets: "here"} {
+		for _, join := range []kmsg.Request{consumerBeat("new", 0), joinOrders()} {
+			withMirror(t, mirror.Modes{Other: mode}, func(w *mirrored) {
+				w.there.set(func() { w.there.consumers = true })
+				w.there.mustAsk(t, commit("orders", 7))
+				w.there.mustAsk(t, consumerBeat("old", 0))
+				w.there.mustAsk(t, shortBeat("old", -1))
+				if got := w.ask(join, 5*time.Second); !strings.HasPrefix(got, "NONE") {
+					t.Errorf("%s, %T: %s", mode, join, got)
+				}
+				w.failsOver()
+				w.is(w.ask(fetch(), time.Second), "7")
+				if r := w.reported(); r.Home != want || len(r.Members) != 1 {
+					t.Errorf("%s, %T: it is %s, with %d members", mode, join, r.Home, len(r.Members))
+				}
+			})
+		}
+	}
+}
+
+func TestAnImportedGroupWithConsumersAtTheUpstreamIsNotJoined(t *testing.T) {
+	withMirror(t, importing, func(w *mirrored) {
+		w.there.set(func() { w.there.consumers = true })
+		w.there.mustAsk(t, consumerBeat("old", 0))
+		w.is(w.ask(consumerBeat("new", 0), time.Second), "GROUP_ID_NOT_FOUND")
+		w.there.mustAsk(t, shortBeat("old", -1))
+		w.is(w.ask(consumerBeat("new", 0), time.Second), "NONE epoch 2 [0 1 2]")
+	})
+}
+
+func TestConsumersMoveOnAfterTheActiveSidecarHasEnded(t *testing.T) {
+	for at := time.Duration(0); at < 3*time.Second; at += 350 * time.Millisecond {
+		withFleetOf(t, consumerKinds, passing, func(f *fleet) {
+			for _, name := range []string{"a", "b", "c", "d"} { // one has no partition
+				f.start(name, false)
+			}
+			f.works()
+			for _, to := range []string{"here", "upstream"} {
+				f.home(to, false)
+				time.Sleep(at)
+				f.fails(at / 5)
+				f.arrives(to, noSessionEnds)
+				f.works()
+			}
+		})
+	}
+}
+
+// Members that were sent away get partitions again, also from a sidecar that has not sent them away.
+func TestAMoveOfConsumersCanBeCalledOff(t *testing.T) {
+	for from, to := range map[string]string{"here": "upstream", "upstream": "here"} {
+		for _, fails := range []bool{false, true} {
+			for at := time.Duration(0); at < 1500*time.Millisecond; at += 230 * time.Millisecond {
+				t.Run(fmt.Sprint(from, " after ", at, " fails ", fails), func(t *testing.T) {
+					withFleetOf(t, consumerKinds, map[string]mirror.Modes{"here": always, "upstream": passing}[from], func(f *fleet) {
+						f.start("a", false)
+						f.start("b", false)
+						f.works()
+						f.home(to, false)
+						if time.Sleep(at); fails {
+							f.fails(0)
+						}
+						f.home(from, false)
+						time.Sleep(5 * time.Second)
+						f.moves(from)
+						f.works()
+					})
+				})
+			}
+		}
+	}
+}
+
+// A consumer joins again with the id that it had. If it were taken out only then, others would get the partitions that it reads.
+func TestAConsumerIsTakenOutBeforeItJoinsAgain(t *testing.T) {
+	for _, comes := range []*kmsg.ConsumerGroupHeartbeatRequest{consumerBeat("m", 2), consumerBeat("m", 0)} {
+		withMirror(t, passing, func(w *mirrored) {
+			f := &fleet{mirrored: w}
+			w.there.set(func() {
+				w.there.consumers, w.there.slow = true, map[string]time.Duration{"relayed LeaveGroup": 2 * time.Second}
+			})
+			w.is(w.ask(consumerBeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
+			f.home("here", false)
+			w.is(w.ask(shortBeat("m", 2), time.Second), "NONE epoch 2 []")
+			s := newSession(w.Coordinator, 100)
+			joined := s.submit(comes)
+			synctest.Wait()
+			f.home("upstream", false)
+			if comes.MemberEpoch > 0 {
+				joined = s.submit(consumerBeat("m", 0))
+			}
+			time.Sleep(4 * time.Second)
+			joined.is(t, "NONE epoch 4 [0 1 2]")
+			w.is(w.ask(shortBeat("m", 4), time.Second), "NONE")
+		})
+	}
+}
+
+// Most members that report no partitions have none to miss.
+func TestAConsumerAtTheUpstreamIsAskedOnceAfterAFailover(t *testing.T) {
+	withMirror(t, passing, func(w *mirrored) {
+		w.there.set(func() { w.there.consumers = true })
+		w.is(w.ask(consumerBeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
+		time.Sleep(time.Second)
+		w.is(w.ask(consumerBeat("b", 0), time.Second), "NONE epoch 3 []")
+		none := shortBeat("b", 3)
+		none.Topics = owning(nil)
+		w.is(w.ask(none, time.Second), "NONE")
+		w.failsOver()
+		w.is(w.ask(shortBeat("b", 3), time.Second), "NONE")
+		w.is(w.ask(none, time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
+		w.is(w.ask(none, time.Second), "NONE")
+	})
+}
+
+func TestAnAdoptionWaitsForConsumersWhoGoPastTheSidecars(t *testing.T) {
+	withFleetOf(t, consumerKinds, always, func(f *fleet) {
+		past := f.start("past", true)
+		f.works()
+		f.start("a", false)
+		f.start("b", false)
+		f.works()
+		f.home("here", false)
+		time.Sleep(time.Minute)
+		f.is(f.home("here", true), "adopting, waits for past/10.0.0.1")
+		f.works() // all of it is read by the one
+		past.stop()
+		f.arrives("here", noSessionEnds)
+		f.works()
+	})
+}
+
+// The steps of a member that is slow to give up its partitions.
+func TestAConsumerIsSentAwayOnlyWhenItHasNothing(t *testing.T) {
+	withMirror(t, always, func(w *mirrored) {
+		f := &fleet{mirrored: w}
+		w.there.set(func() { w.there.consumers = true })
+		w.is(w.ask(consumerBeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
+		f.home("upstream", false)
+		for range 10 {
+			w.is(w.ask(consumerBeat("m", 2, 0, 1, 2), time.Second), "NONE epoch 2 []")
+			time.Sleep(10 * time.Second)
+			w.is(w.ask(shortBeat("m", 2), time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
+		}
+		w.is(f.home("upstream", true), "returning, waits for 1 member")
+		last := commit("orders", 9).(*kmsg.OffsetCommitRequest)
+		last.Version, last.MemberID, last.Generation = 9, "m", 2
+		w.is(w.ask(last, time.Second), "NONE")
+		w.is(w.ask(consumerBeat("m", 2), time.Second), "FENCED_MEMBER_EPOCH")
+		w.is(w.ask(consumerBeat("m", 0), 5*time.Second), "NONE epoch 2 [0 1 2]")
+		w.is(f.home("upstream", true), "upstream")
+		w.upstreamHas(9)
+	})
+}
+
+// Kafka's own answer, GROUP_ID_NOT_FOUND, ends Java's consumer.
+func TestAConsumerThatMissesTheMoveJoinsAgain(t *testing.T) {
+	withMirror(t, passing, func(w *mirrored) {
+		w.there.set(func() {
+			w.there.consumers, w.there.other.Type = true, mirror.ClassicGroup
+		})
+		w.is(w.ask(shortBeat("away", 7), time.Second), "UNKNOWN_MEMBER_ID")
+		w.is(w.ask(consumerBeat("new", 0), time.Second), "GROUP_ID_NOT_FOUND")
+	})
+}
+
+// Kafka before 3.7 does not know the requests; 3.7 to 3.9 refuse them.
+func TestConsumersAreNotHandedToAKafkaThatLacksTheirProtocol(t *testing.T) {
+	for _, replies := range []func(kmsg.Request) (int16, bool){nil, func(kmsg.Request) (int16, bool) { return kerr.UnsupportedVersion.Code, true }} {
+		withMirror(t, always, func(w *mirrored) {
+			f := &fleet{mirrored: w, kind: consumerKinds[0]}
+			w.there.set(func() { w.there.replies = replies })
+			c := f.start("a", false)
+			f.works()
+			if said := f.home("upstream", false); !strings.HasPrefix(said, "INVALID_REQUEST") || !strings.Contains(said, "give them group.protocol=classic") {
+				t.Errorf("it says %q", said)
+			}
+			w.is(f.home("upstream", true), "here")
+			f.works()
+			c.stop()
+			f.moves("upstream")
+			w.upstreamHas(f.done[0])
+			w.is(w.ask(consumerBeat("m", 0), time.Second), "UNSUPPORTED_VERSION")
+		})
+	}
+}
+
+func TestAGroupOfTheConsumerProtocolIsReported(t *testing.T) {
+	withMirror(t, always, func(w *mirrored) {
+		explained := func(state string, want ...string) {
+			t.Helper()
+			r := w.reported()
+			text := strings.Join(slices.Concat([]string{r.Summary}, r.Notes, r.Advice), "\n")
+			if listed := w.reportedAll().Groups[0]; r.State != state || r.Type != group.ConsumerType || listed.State != state || listed.Kind != group.ConsumerType {
+				t.Errorf("it is %s of type %s, and listed as %s of type %s", r.State, r.Type, listed.State, listed.Kind)
+			}
+			for _, part := range want {
+				if !strings.Contains(text, part) {
+					t.Errorf("%q is missing in:\n%s", part, text)
+				}
+			}
+		}
+		w.is(w.ask(consumerBeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
+		explained("Stable", "The group is well")
+		time.Sleep(time.Second)
+		w.is(w.ask(consumerBeat("b", 0), time.Second), "NONE epoch 3 []")
+		explained("Reconciling", "because test at 127.0.0.1 joined. It waits for test at 127.0.0.1 to send a heartbeat", "hears of the change at its next heartbeat", "for orders 2, which others give up")
+		w.is(w.ask(shortBeat("a", 2), time.Second), "NONE epoch 2 [0 1]")
+		time.Sleep(11 * time.Second)
+		w.is(w.ask(shortBeat("a", 2), time.Second), "NONE")
+		explained("Reconciling", "to give up partitions", "has had to give up orders 2 for 11 seconds", "polls too rarely, and the others wait")
+		w.is(w.ask(shortBeat("a", -1), time.Second), "NONE")
+		explained("Assigning", "It waits for")
+		w.is(w.ask(shortBeat("b", 3), time.Second), "NONE epoch 4 [0 1 2]")
+		explained("Stable", "has orders 0-2")
+	})
+}
