@@ -63,6 +63,24 @@ func TestGroupsAreTextToHumansAndJSONToPrograms(t *testing.T) {
 	}
 }
 
+func TestAGroupOfBothProtocolsSaysHowFarItsUpgradeHasCome(t *testing.T) {
+	r := &coordinator.Report{Known: true, Home: "here", Rebalances: []group.Rebalance{
+		{Type: group.ClassicType, Generation: 3, Outcome: group.Assigned}, {Type: group.ConsumerType, Generation: 4, Outcome: group.Assigned},
+	}}
+	r.Group, r.Type, r.Generation = "g", group.ConsumerType, 5
+	r.Members = []group.MemberLook{{Type: group.ClassicType}, {Type: group.ConsumerType}, {Type: group.ConsumerType}}
+	var text strings.Builder
+	if err := admin.WriteGroup(&text, r); err != nil {
+		t.Fatal(err)
+	}
+	admin.WriteExplanation(&text, r)
+	for _, want := range []string{"\nepoch       5\n", "consumer (KIP-848), with 1 member of the classic protocol", "generation 3", "epoch 4"} {
+		if !strings.Contains(text.String(), want) {
+			t.Errorf("%q is missing in:\n%s", want, &text)
+		}
+	}
+}
+
 func TestAHistoryIsToldFromTheNewestCommitOn(t *testing.T) {
 	probe, at := healthy(), time.Now()
 	probe.History = func(_ context.Context, id string) (*coordinator.CommitHistory, error) {

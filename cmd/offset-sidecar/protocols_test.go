@@ -1,0 +1,66 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+func TestTheConsumerProtocolIsShownUnlessItIsSwitchedOff(t *testing.T) {
+	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	for protocols, want := range map[string]bool{"classic": false, "classic,consumer": true} {
+		_, s := run(t, t.TempDir(), kafka.Addrs(), "--group-protocols", protocols)
+		client := lab.Client(t, s.Addr())
+		resp, err := kmsg.NewPtrApiVersionsRequest().RequestWith(context.Background(), client)
+		if client.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if shown := slices.ContainsFunc(resp.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == 68 }); shown != want {
+			t.Errorf("with %s it is shown: %v", protocols, shown)
+		}
+	}
+}
+
+// The member has a pattern, and comes through a sidecar that is not the active one.
+func TestAGroupOfTheConsumerProtocolIsSeenEverywhere(t *testing.T) {
+	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	flags := []string{"--cluster", "next", "--lag-every", "100ms", "--max-drain", "100ms"}
+	_, first := run(t, t.TempDir(), kafka.Addrs(), flags...)
+	_, second := run(t, t.TempDir(), kafka.Addrs(), append(flags, "--join", first.Status().Gossip)...)
+	lab.Produce(t, second.Addr(), "numbers", 0, 1)
+	client := lab.Client(t, second.Addr())
+	defer client.Close()
+
+	beat := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+	beat.Group, beat.MemberID, beat.RebalanceTimeoutMillis, beat.SubscribedTopicRegex = "readers", "m", 60_000, new("num.*")
+	beat.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+	lab.Eventually(t, "it gets partitions", func() bool {
+		resp, err := beat.RequestWith(context.Background(), client)
+		if err != nil || resp.ErrorCode != 0 {
+			return false
+		}
+		beat.MemberEpoch = resp.MemberEpoch
+		return resp.Assignment != nil && len(resp.Assignment.Topics) == 1
+	})
+	lab.Eventually(t, "its type is a metric", func() bool {
+		return strings.Contains(scrape(t, first)+scrape(t, second), `offset_sidecar_group_type{group="readers",type="consumer"} 1`)
+	})
+	for command, want := range map[string][]string{
+		"list":             {"Stable/consumer"},
+		"describe readers": {"type consumer (KIP-848)", fmt.Sprint("epoch ", beat.MemberEpoch), "protocol consumer uniform"},
+		"explain readers":  {"numbers"},
+	} {
+		code, stdout, stderr := call(t, nil, slices.Concat([]string{"groups"}, strings.Fields(command), []string{"--admin", second.Status().Admin})...)
+		for _, part := range want {
+			if code != 0 || !strings.Contains(strings.Join(strings.Fields(stdout), " "), part) {
+				t.Errorf("groups %s lacks %q: %d %s%s", command, part, code, stdout, stderr)
+			}
+		}
+	}
+}
