@@ -22,6 +22,7 @@ import (
 type client struct {
 	name    string
 	flavour string
+	env     []string // of its consumers
 	command func(t *testing.T, verb string, args ...string) *exec.Cmd
 	line    func(string) string      // brings a line of output into the protocol's form; nil: it has it
 	leave   func(*lab.Process) error // nil: a line on stdin
@@ -141,7 +142,9 @@ type member struct {
 // consume starts a consumer of the topic in the group.
 func (c client) consume(t *testing.T, addr, topic, group string) *member {
 	t.Helper()
-	p, err := lab.StartCommand(c.name, c.command(t, "consume", addr, topic, group, c.flavour))
+	cmd := c.command(t, "consume", addr, topic, group, c.flavour)
+	cmd.Env = append(cmd.Environ(), c.env...)
+	p, err := lab.StartCommand(c.name, cmd)
 	check(t, err)
 	return &member{Process: p, client: c}
 }

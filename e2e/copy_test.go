@@ -81,7 +81,11 @@ func (g *copying) start(t *testing.T, i int) (err error) {
 	if g.name == "kafkajs" || g.name == "aiokafka" {
 		id = g.group
 	}
-	g.members[i], err = lab.StartCommand(name, g.command(t, "copy", g.addr, g.from, g.to, g.group, id, g.size))
+	args := []string{g.addr, g.from, g.to, g.group, id, g.size}
+	if g.flavour == kip848 {
+		args = append(args, kip848)
+	}
+	g.members[i], err = lab.StartCommand(name, g.command(t, "copy", args...))
 	return err
 }
 

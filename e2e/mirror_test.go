@@ -112,9 +112,6 @@ func TestAGroupGoesOnWhereItWasUpstream(t *testing.T) {
 		l.a.leaves(t)
 	})
 	together(t, "through it", lives, func(t *testing.T, l *life) {
-		if l.client.flavour == "kip848" { // which the sidecar does not offer
-			l.client.flavour = "eager"
-		}
 		l.addr, l.adm = s.Addr(), admin(t, s.Addr())
 		l.a = l.join(t)
 		l.more(t, false)

@@ -70,9 +70,15 @@ func (f *convoy) rest(t *testing.T) {
 	t.Helper()
 	close(f.stop)
 	f.watching.Wait()
+	f.skipsNothing(t)
+}
+
+// skipsNothing waits until each record was read at least once, and all are committed.
+func (l *life) skipsNothing(t *testing.T) {
+	t.Helper()
 	if err := lab.Eventually(40*time.Second, func() error {
 		next, twice := map[int]int64{}, 0
-		for _, p := range f.read() {
+		for _, p := range l.read() {
 			switch expected := next[p.partition]; {
 			case p.offset > expected:
 				return fmt.Errorf("offset %d of partition %d was skipped", expected, p.partition)
@@ -86,18 +92,18 @@ func (f *convoy) rest(t *testing.T) {
 		for _, n := range next {
 			all += int(n)
 		}
-		if all < f.produced {
-			return fmt.Errorf("%d of %d records read", all, f.produced)
+		if all < l.produced {
+			return fmt.Errorf("%d of %d records read", all, l.produced)
 		}
 		t.Logf("%d records read, %d of them twice", all, twice)
 		return nil
 	}); err != nil {
-		for _, m := range f.members {
+		for _, m := range l.members {
 			t.Logf("%s (alive: %v) owns %v:\n%s", m.Name, m.Alive(), m.owns(), m.Tail(25))
 		}
 		t.Fatal(err)
 	}
-	caughtUp(t, f.adm, f.group, f.topic, 20*time.Second)
+	caughtUp(t, l.adm, l.group, l.topic, 20*time.Second)
 }
 
 // TestAFleetMovesWithoutAStop: consumers that speak to Kafka directly are put behind three sidecars one by one, their group is

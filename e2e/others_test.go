@@ -43,7 +43,7 @@ func looked(t *testing.T, k *lab.Kafka, s *lab.Sidecar, group, topic string) (in
 	return offset, err
 }
 
-// TestWhoLooksAtAGroupLeavesItAlone: a group that its consumers use past the sidecar, with a protocol that this does not offer,
+// TestWhoLooksAtAGroupLeavesItAlone: a group that its consumers use past the sidecar, with another protocol than the classic one,
 // stays what it is when somebody asks a sidecar for its offsets.
 func TestWhoLooksAtAGroupLeavesItAlone(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
@@ -114,7 +114,7 @@ func newKinds(topic string) map[string]func(t *testing.T, cl *kgo.Client, id str
 }
 
 // TestAGroupOfAnotherKindIsNotJoined: a classic consumer gets from a sidecar what Kafka would tell it of a group of another kind,
-// and the log says why. A group that was used with group.protocol=consumer becomes a classic one once nobody is in it, as at Kafka.
+// and the log says why. A group that has group.protocol=consumer at Kafka stays there, and the classic consumer joins it there.
 func TestAGroupOfAnotherKindIsNotJoined(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
 	s := sidecar(t, k, mirroring...)
@@ -142,20 +142,16 @@ func TestAGroupOfAnotherKindIsNotJoined(t *testing.T) {
 		})
 	}
 	t.Run("consumer", func(t *testing.T) {
-		l := &life{client: strangers()["java-kip848"], addr: k.Addrs(), topic: name, group: "other-kind-consumer", adm: kadm.NewClient(there)}
-		t.Cleanup(l.end)
-		l.a = l.join(t)
-		l.more(t, false)
-		refused(t, l.group)
-		l.more(t, false)
-		l.a.leaves(t)
-		l.client, l.addr, l.adm = clients()["franz-go"], s.Addr(), admin(t, s.Addr())
-		l.a = l.join(t)
-		l.more(t, false)
-		claimed(t, kadm.NewClient(there), l.group, "default", s)
-		if now := kindOf(t, there, l.group); now != "classic" {
-			t.Errorf("the group is of the kind %q now", now)
-		}
+		g := newCrew(t, k, speakers()["java"], k.Addrs(), "other-kind-consumer")
+		g.a = g.join(t)
+		g.more(t, false)
+		g.b = g.joinAs(t, clients()["franz-go"], s.Addr())
+		g.rests(t, "consumer", g.a, g.b) // as Kafka itself says
+		g.more(t, false)
+		g.a.leaves(t)
+		g.rests(t, "classic", g.b)
+		g.more(t, false)
+		isExplained(t, s, g.group, patience, "it had group.protocol=consumer there")
 	})
 }
 

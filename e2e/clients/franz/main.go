@@ -3,6 +3,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +32,7 @@ func main() {
 	case "transact":
 		err = transact(bootstrap, topic, rest[0])
 	case "copy":
-		if err = copies(bootstrap, topic, rest[0], rest[1], rest[2], rest[3]); err != nil {
+		if err = copies(bootstrap, topic, rest[0], rest[1], rest[2], rest[3], slices.Contains(rest[4:], "kip848")); err != nil {
 			fmt.Println("fatal", err)
 		}
 	default:
@@ -47,6 +48,7 @@ func options(bootstrap string) []kgo.Opt {
 		kgo.SeedBrokers(strings.Split(bootstrap, ",")...),
 		kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelWarn, nil)),
 		kgo.MetadataMaxAge(5 * time.Second),
+		kgo.ClientID(cmp.Or(os.Getenv("E2E_CLIENT_ID"), "kgo")),
 	}
 }
 
@@ -79,6 +81,11 @@ func (o *owned) change(topic string, add bool) func(context.Context, *kgo.Client
 	return func(_ context.Context, _ *kgo.Client, ps map[string][]int32) {
 		o.Lock()
 		defer o.Unlock()
+		for name, partitions := range ps {
+			for _, p := range partitions {
+				fmt.Printf("%s %d %s/%d\n", map[bool]string{true: "gains", false: "loses"}[add], time.Now().UnixMicro(), name, p)
+			}
+		}
 		for _, p := range ps[topic] {
 			o.partitions = slices.DeleteFunc(o.partitions, func(q int32) bool { return q == p })
 			if add {
@@ -97,12 +104,22 @@ func consume(bootstrap, topic, group, flavour string) error {
 	if flavour == "cooperative" {
 		balancer = kgo.CooperativeStickyBalancer()
 	}
-	if instance, ok := strings.CutPrefix(flavour, "static:"); ok {
+	if strings.HasPrefix(flavour, "kip848") {
+		balancer, opts = kgo.StickyBalancer(), append(opts, kgo.ServerSideBalancer()) // which asks for the assignor uniform
+	}
+	if _, instance, ok := strings.Cut(flavour, ":"); ok {
 		opts = append(opts, kgo.InstanceID(instance), kgo.ConnIdleTimeout(time.Second))
+	}
+	if strings.HasPrefix(topic, "^") {
+		opts = append(opts, kgo.ConsumeRegex())
+	}
+	session, err := time.ParseDuration(cmp.Or(os.Getenv("E2E_SESSION_MS"), "6000") + "ms")
+	if err != nil {
+		return err
 	}
 	cl, err := kgo.NewClient(append(opts,
 		kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.Balancers(balancer), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
-		kgo.FetchMaxWait(time.Second), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(500*time.Millisecond),
+		kgo.FetchMaxWait(time.Second), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(session), kgo.HeartbeatInterval(500*time.Millisecond),
 		kgo.OnPartitionsAssigned(mine.change(topic, true)), kgo.OnPartitionsRevoked(mine.change(topic, false)), kgo.OnPartitionsLost(mine.change(topic, false)),
 	)...)
 	if err != nil {
@@ -190,12 +207,16 @@ func transact(bootstrap, topic, group string) error {
 }
 
 // copies is the loop of franz-go's own example of transactions: its session says when an error is no reason to end.
-func copies(bootstrap, from, to, group, id, size string) error {
+func copies(bootstrap, from, to, group, id, size string, kip848 bool) error {
 	most, err := strconv.Atoi(size)
 	if err != nil {
 		return err
 	}
-	sess, err := kgo.NewGroupTransactSession(append(options(bootstrap), kgo.TransactionalID(id), kgo.ConsumerGroup(group),
+	opts := options(bootstrap)
+	if kip848 {
+		opts = append(opts, kgo.ServerSideBalancer())
+	}
+	sess, err := kgo.NewGroupTransactSession(append(opts, kgo.TransactionalID(id), kgo.ConsumerGroup(group),
 		kgo.ConsumeTopics(from), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.DefaultProduceTopic(to), kgo.FetchMaxWait(time.Second),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(500*time.Millisecond),
 		kgo.MetadataMinAge(100*time.Millisecond))...) // otherwise a batch that is to be sent again waits for up to 5 s

@@ -1,4 +1,6 @@
 import java.time.Duration;
+import java.time.Instant;
+import java.time.temporal.ChronoUnit;
 import java.util.Arrays;
 import java.util.Collection;
 import java.util.HashMap;
@@ -8,12 +10,14 @@ import java.util.Properties;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.Collectors;
 import org.apache.kafka.clients.consumer.AcknowledgeType;
+import org.apache.kafka.clients.consumer.CommitFailedException;
 import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.KafkaException;
@@ -38,7 +42,7 @@ public class Driver {
       case "produce": produce(args[1], args[2], Integer.parseInt(args[3]), Integer.parseInt(args[4])); break;
       case "consume": consume(args[1], args[2], args[3], args[4]); break;
       case "transact": transact(args[1], args[2], args[3]); break;
-      case "copy": copy(args[1], args[2], args[3], args[4], args[5], args[6]); break;
+      case "copy": copy(args[1], args[2], args[3], args[4], args[5], args[6], args.length > 7 ? args[7] : "eager"); break;
       case "share": share(args[1], args[2], args[3]); break;
       case "tools": for (String line : Arrays.copyOfRange(args, 1, args.length)) tool(line.split(" ")); break;
       default: throw new IllegalArgumentException(args[0]);
@@ -53,6 +57,7 @@ public class Driver {
     p.put("key.deserializer", StringDeserializer.class.getName());
     p.put("value.deserializer", StringDeserializer.class.getName());
     p.put("metadata.max.age.ms", "5000");
+    if (System.getenv("E2E_CLIENT_ID") != null) p.put("client.id", System.getenv("E2E_CLIENT_ID"));
     return p;
   }
 
@@ -76,29 +81,35 @@ public class Driver {
     say("produced " + (to - from));
   }
 
-  static void consume(String bootstrap, String topic, String group, String flavour) throws Exception {
+  static Properties member(String bootstrap, String group, String flavour) {
     Properties p = client(bootstrap);
     p.put("group.id", group);
     p.put("enable.auto.commit", "false");
     p.put("auto.offset.reset", "earliest");
-    if (flavour.equals("kip848")) {
+    if (flavour.startsWith("kip848")) {
       p.put("group.protocol", "consumer"); // the group's times and assignor are the coordinator's business
     } else {
       p.put("group.protocol", "classic");
-      p.put("session.timeout.ms", "6000");
+      p.put("session.timeout.ms", System.getenv().getOrDefault("E2E_SESSION_MS", "6000"));
       p.put("heartbeat.interval.ms", "500");
       p.put("partition.assignment.strategy", flavour.equals("cooperative")
           ? "org.apache.kafka.clients.consumer.CooperativeStickyAssignor"
           : "org.apache.kafka.clients.consumer.RangeAssignor");
     }
-    if (flavour.startsWith("static:")) p.put("group.instance.id", flavour.substring(7));
+    if (flavour.contains(":")) p.put("group.instance.id", flavour.split(":")[1]);
+    return p;
+  }
+
+  static void consume(String bootstrap, String topic, String group, String flavour) throws Exception {
     AtomicBoolean leave = asked();
-    try (KafkaConsumer<String, String> consumer = new KafkaConsumer<>(p)) {
-      consumer.subscribe(List.of(topic), new ConsumerRebalanceListener() {
+    try (KafkaConsumer<String, String> consumer = new KafkaConsumer<>(member(bootstrap, group, flavour))) {
+      ConsumerRebalanceListener listener = new ConsumerRebalanceListener() {
         // Cooperative members are told only of what is new: show the whole.
-        public void onPartitionsAssigned(Collection<TopicPartition> ps) { show(consumer); }
-        public void onPartitionsRevoked(Collection<TopicPartition> ps) { }
-      });
+        public void onPartitionsAssigned(Collection<TopicPartition> ps) { note("gains", ps); show(consumer); }
+        public void onPartitionsRevoked(Collection<TopicPartition> ps) { note("loses", ps); }
+      };
+      if (topic.startsWith("^")) consumer.subscribe(new SubscriptionPattern(topic.substring(1)), listener);
+      else consumer.subscribe(List.of(topic), listener);
       boolean owed = false;
       while (!leave.get()) {
         ConsumerRecords<String, String> records = consumer.poll(Duration.ofMillis(100));
@@ -111,6 +122,11 @@ public class Driver {
           // With no broker to be reached the client forgets all metadata (KIP-899), and joins again if it finds its
           // coordinator sooner than its topics; a cooperative member has records meanwhile. poll goes on with it.
           continue;
+        } catch (CommitFailedException e) {
+          if (!flavour.startsWith("kip848")) throw e;
+          say("refused " + e); // it was cut off, and has not heard yet that others have its partitions
+          owed = false;
+          continue;
         }
         owed = false;
         say("committed");
@@ -118,6 +134,10 @@ public class Driver {
     }
     say("left");
     System.exit(0);
+  }
+
+  static void note(String what, Collection<TopicPartition> ps) {
+    for (TopicPartition tp : ps) say(what + " " + ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now()) + " " + tp.topic() + "/" + tp.partition());
   }
 
   static void show(KafkaConsumer<String, String> consumer) {
@@ -168,14 +188,8 @@ public class Driver {
   }
 
   /** As Kafka's own example does it (ExactlyOnceMessageProcessor), and the page of KafkaProducer says which errors are fatal. */
-  static void copy(String bootstrap, String from, String to, String group, String id, String size) {
-    Properties p = client(bootstrap);
-    p.put("group.id", group);
-    p.put("group.protocol", "classic");
-    p.put("session.timeout.ms", "6000");
-    p.put("heartbeat.interval.ms", "500");
-    p.put("enable.auto.commit", "false");
-    p.put("auto.offset.reset", "earliest");
+  static void copy(String bootstrap, String from, String to, String group, String id, String size, String flavour) {
+    Properties p = member(bootstrap, group, flavour);
     p.put("isolation.level", "read_committed");
     p.put("max.poll.records", size);
     Properties transactional = client(bootstrap);

@@ -1,15 +1,66 @@
 """librdkafka, by way of confluent-kafka, behind the drivers' line protocol (see e2e/doc.go); it does as its own
 examples/transactions.c."""
 
+import os
 import sys
 import threading
+import time
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer
 
 
 def say(line):
     sys.stdout.write(line + "\n")
     sys.stdout.flush()
+
+
+def member(bootstrap, group, flavour):
+    config = {
+        "bootstrap.servers": bootstrap, "group.id": group, "enable.auto.commit": False, "auto.offset.reset": "earliest",
+        "client.id": os.environ.get("E2E_CLIENT_ID", "rdkafka"), "topic.metadata.refresh.interval.ms": 5000}
+    if flavour.startswith("kip848"):
+        config["group.protocol"] = "consumer"
+    else:
+        config.update({"session.timeout.ms": int(os.environ.get("E2E_SESSION_MS", 6000)), "heartbeat.interval.ms": 500})
+    if flavour == "cooperative":
+        config["partition.assignment.strategy"] = "cooperative-sticky"
+    if ":" in flavour:
+        config["group.instance.id"] = flavour.split(":")[1]
+    return config
+
+
+def consume(bootstrap, topic, group, flavour):
+    consumer = Consumer({**member(bootstrap, group, flavour), "reconnect.backoff.max.ms": 1000})
+    mine = set()
+
+    def change(what, apply):
+        def changed(_, partitions):
+            for tp in partitions:
+                say("%s %d %s/%d" % (what, time.time_ns() // 1000, tp.topic, tp.partition))
+                apply((tp.partition, tp.topic))
+            say(("assigned " + ",".join(str(p) for p, _ in sorted(mine))).strip())
+        return changed
+
+    leave = threading.Event()
+    threading.Thread(target=lambda: (sys.stdin.readline(), leave.set()), daemon=True).start()
+    consumer.subscribe([topic], on_assign=change("gains", mine.add), on_revoke=change("loses", mine.discard))
+    while not leave.is_set():
+        r = consumer.poll(0.1)  # not a batch: a rebalance in the middle of one would leave its first records uncommitted
+        if r is None:
+            continue
+        if r.error():
+            if r.error().fatal() or r.error().code() == KafkaError._FATAL:
+                raise KafkaException(r.error())
+            say("error %s" % r.error())
+            continue
+        say("got %d %d %s" % (r.partition(), r.offset(), (r.key() or b"").decode(errors="replace")))
+        try:
+            consumer.commit(r, asynchronous=False)
+            say("committed")
+        except KafkaException as e:
+            say("refused %s" % e)
+    consumer.close()
+    say("left")
 
 
 def transact(consumer, producer, records, target):
@@ -27,11 +78,9 @@ def rewind(consumer):
         consumer.seek(tp)
 
 
-def copy(bootstrap, source, target, group, transactional_id, size):
+def copy(bootstrap, source, target, group, transactional_id, size, flavour="eager"):
     producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": transactional_id})
-    consumer = Consumer({
-        "bootstrap.servers": bootstrap, "group.id": group, "enable.auto.commit": False, "auto.offset.reset": "earliest",
-        "session.timeout.ms": 6000, "heartbeat.interval.ms": 500, "topic.metadata.refresh.interval.ms": 5000})
+    consumer = Consumer(member(bootstrap, group, flavour))
     leave = threading.Event()
     threading.Thread(target=lambda: (sys.stdin.readline(), leave.set()), daemon=True).start()
     producer.init_transactions()
@@ -66,7 +115,7 @@ def hang(bootstrap, source, group):
 
 if __name__ == "__main__":
     try:
-        {"copy": copy, "hang": hang}[sys.argv[1]](*sys.argv[2:])
+        {"consume": consume, "copy": copy, "hang": hang}[sys.argv[1]](*sys.argv[2:])
     except KafkaException as e:
         say("fatal %s" % e)
         sys.exit(1)

@@ -1,0 +1,193 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// TestAConsumerGroupMovesWhileItReads: a group that has the consumer protocol at Kafka stays there while its members go behind a
+// sidecar. It is taken over, its positions are mirrored, and it is given back. No member ends, and no record is left out.
+func TestAConsumerGroupMovesWhileItReads(t *testing.T) {
+	k := kafka(t, lab.Newest, 1)
+	s := sidecar(t, k, mirroring...)
+	there := admin(t, k.Addrs())
+	together(t, "moves", crews(t, k, speakers(), k.Addrs(), "consumer-moves"), func(t *testing.T, g *crew) {
+		g.a = g.join(t)
+		g.more(t, false)
+		g.b = g.joinAs(t, g.client, s.Addr())
+		g.rests(t, "consumer", g.a, g.b) // as Kafka itself says
+		g.more(t, false)
+		if out, err := tryCommand(t, "adopt", g.group, "--execute", "--bootstrap", s.Addr()); err == nil {
+			t.Fatalf("it was taken over with a member past the sidecar:\n%s", out)
+		} else {
+			t.Log(out) // DEBUG
+		}
+		g.a.leaves(t)
+		g.a = g.joinAs(t, speakers()["franz-go"], s.Addr())
+		g.lookThrough(t, s.Addr())
+		g.rests(t, "consumer", g.a, g.b)
+
+		g.flows(t, k, func() {
+			command(t, []string{"adopt", g.group, "--execute", "--bootstrap", s.Addr()})
+			g.rests(t, "consumer", g.a, g.b)
+		})
+		claimed(t, there, g.group, "default", s)
+		caughtUp(t, there, g.group, g.topic, patience)
+
+		g.flows(t, k, func() {
+			command(t, []string{"handover", g.group, "--execute", "--bootstrap", s.Addr()})
+			g.lookThrough(t, k.Addrs())
+			g.rests(t, "consumer", g.a, g.b)
+		})
+	})
+}
+
+// TestAMemberOfTheConsumerProtocolCopiesExactlyOnce: its group begins here, and goes to Kafka with the first transaction.
+func TestAMemberOfTheConsumerProtocolCopiesExactlyOnce(t *testing.T) {
+	const many = 500
+	k := kafka(t, lab.Newest, 1)
+	s := sidecar(t, k)
+	together(t, "copy", speakers(), func(t *testing.T, c client) {
+		g := newCopying(t, k, c, s.Addr(), "consumer-copy-"+c.name)
+		produce(t, k.Addrs(), g.from, 0, many)
+		m := g.join(t, "50")
+		caughtUp(t, admin(t, s.Addr()), g.group, g.from, 60*time.Second)
+		g.leave(t)
+		t.Log(m.Tail(40)) // DEBUG
+		onceEach(t, k.Addrs(), g.to, many)
+		if kind := kindOf(t, franz(t, k.Addrs()), g.group); kind != "consumer" {
+			t.Errorf("Kafka has the group as %q", kind)
+		}
+	})
+}
+
+// TestLifeWithTheConsumerProtocolOnOldKafka: that Kafka has topic ids, which is all that it takes. It cannot be given the group.
+func TestLifeWithTheConsumerProtocolOnOldKafka(t *testing.T) {
+	k := kafka(t, lab.Oldest, 1)
+	s := sidecar(t, k, mirroring...)
+	g := newCrew(t, k, client{}, s.Addr(), "consumer-life-old")
+	for _, c := range speakers() {
+		g.joinAs(t, c, s.Addr())
+	}
+	before := g.rests(t, "consumer", g.members...)
+	g.more(t, false)
+	caughtUp(t, admin(t, k.Addrs()), g.group, g.topic, patience)
+	out, err := tryCommand(t, "handover", g.group, "--execute", "--bootstrap", s.Addr())
+	if err == nil {
+		t.Error("the group was given to a Kafka that cannot serve it")
+	}
+	says(t, out, "group.protocol=consumer, which your Kafka does not serve")
+	g.stays(t, before, "consumer", g.members...)
+}
+
+// showsConsumers says whether a sidecar shows both requests of the consumer protocol. One alone is an error.
+func showsConsumers(t *testing.T, s *lab.Sidecar) (bool, error) {
+	t.Helper()
+	r := dialRaw(t, s.Addr())
+	defer r.Close()
+	resp, err := r.ask(kmsg.NewPtrApiVersionsRequest(), 10*time.Second)
+	if err != nil {
+		return false, err
+	}
+	keys := slices.DeleteFunc(resp.(*kmsg.ApiVersionsResponse).ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
+		return k.ApiKey != int16(kmsg.ConsumerGroupHeartbeat) && k.ApiKey != int16(kmsg.ConsumerGroupDescribe)
+	})
+	if len(keys) == 1 {
+		return false, fmt.Errorf("it shows only the key %d", keys[0].ApiKey)
+	}
+	return len(keys) == 2, nil
+}
+
+// TestAHiddenConsumerProtocolIsSaidAtOnce: Java and librdkafka end with an error, and do not wait in silence. franz-go takes the
+// classic protocol.
+func TestAHiddenConsumerProtocolIsSaidAtOnce(t *testing.T) {
+	k := kafka(t, lab.Newest, 1)
+	s := sidecar(t, k, "--group-protocols", "classic")
+	if shows, err := showsConsumers(t, s); shows || err != nil {
+		t.Errorf("it shows the protocol (%v)", err)
+	}
+	name := topic(t, k, "hidden-protocol", partitions)
+	together(t, "hidden", speakers(), func(t *testing.T, c client) {
+		l := &life{client: c, addr: s.Addr(), topic: name, group: "hidden-protocol-" + c.name, adm: admin(t, s.Addr())}
+		t.Cleanup(l.end)
+		l.a = l.join(t)
+		if c.name == "franz-go" {
+			l.more(t, false)
+			return
+		}
+		_, err := l.a.Wait(patience)
+		check(t, err)
+		says(t, strings.ToLower(said(l.a)), "unsupported")
+	})
+}
+
+// beforeConsumers is the last commit without the consumer protocol.
+const beforeConsumers = "9e45027"
+
+// older builds the sidecar as it was at a commit.
+func older(t *testing.T, commit string) string {
+	t.Helper()
+	root, source := paths(t).Root, dir(t, "older")
+	if _, err := lab.Run(time.Minute, nil, "git", "-C", root, "archive", "-o", filepath.Join(source, "all.tar"), commit); err != nil {
+		t.Skipf("the history lacks the commit %s: %v", commit, err)
+	}
+	_, err := lab.Run(time.Minute, nil, "tar", "-C", source, "-xf", filepath.Join(source, "all.tar"))
+	check(t, err)
+	binary := filepath.Join(source, "older")
+	_, err = lab.Run(10*time.Minute, nil, "go", "-C", source, "build", "-buildvcs=false", "-o", binary, "./cmd/offset-sidecar")
+	check(t, err)
+	return binary
+}
+
+// TestTheConsumerProtocolIsShownOnceAllSidecarsHaveIt: three of an older version are replaced one by one while a group reads.
+// Then a member of the new protocol joins it.
+func TestTheConsumerProtocolIsShownOnceAllSidecarsHaveIt(t *testing.T) {
+	if !long {
+		t.Skip("it builds an older version: E2E_LONG=1")
+	}
+	binary := older(t, beforeConsumers)
+	k := kafka(t, lab.Newest, 1)
+	c := newCluster(t, k.Addrs(), 3)
+	for _, s := range c.Sidecars {
+		s.Command = func(cmd *exec.Cmd) { cmd.Path = binary }
+	}
+	check(t, c.Up(3))
+	g := newCrew(t, k, speakers()["franz-go"].as("cooperative", endlessClassic), addrs(c), "upgraded")
+	g.a = g.join(t)
+	for _, s := range c.Sidecars {
+		g.more(t, false)
+		endsInOrder(t, s)
+		s.Command = nil
+		check(t, s.Up())
+		check(t, c.Settled(60*time.Second, 3))
+		for i, asked := range c.Sidecars {
+			if shows, err := showsConsumers(t, asked); s != c.Sidecars[2] && (shows || err != nil) {
+				t.Errorf("sidecar %d shows the protocol beside an older one (%v)", i, err)
+			}
+		}
+	}
+	for _, s := range c.Sidecars {
+		check(t, lab.Eventually(patience, func() error {
+			shows, err := showsConsumers(t, s)
+			if err == nil && !shows {
+				err = errors.New("the protocol is still hidden")
+			}
+			return err
+		}))
+	}
+	g.lookThrough(t, addrs(c)) // a client asks for the versions once
+	g.b = g.joinAs(t, speakers()["java"], g.addr)
+	g.rests(t, "consumer", g.a, g.b)
+	g.more(t, false)
+}
