@@ -52,6 +52,7 @@ type table struct {
 	answers  map[int32]*kmsg.ApiVersionsResponse // by node id
 	common   *kmsg.ApiVersionsResponse           // what the answers of current have in common; nil if there are none
 	topicIDs bool                                // all of current have Metadata 10
+	byName   bool                                // and some find no topic by its id (byname.go)
 
 	list           []byte // of all topics (topiclist.go)
 	listWithoutIDs []byte

@@ -66,7 +66,7 @@ func (t *table) judgeVersions() {
 	}
 	for _, k := range t.common.ApiKeys {
 		if k.ApiKey == keyMetadata {
-			t.topicIDs = k.MaxVersion >= 10
+			t.topicIDs, t.byName = k.MaxVersion >= 10, k.MaxVersion == lastByName
 		}
 	}
 }
@@ -104,7 +104,7 @@ func inCommon(a, b *kmsg.ApiVersionsResponse) *kmsg.ApiVersionsResponse {
 func (t *table) known(node int32) known {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	k := known{upstream: t.common, topicIDs: t.topicIDs, clusterID: t.cluster, nodeID: node, ownTopic: t.proxy.config.Topic != nil}
+	k := known{upstream: t.common, topicIDs: t.topicIDs, byName: t.byName, clusterID: t.cluster, nodeID: node, ownTopic: t.proxy.config.Topic != nil}
 	if answer := t.answers[node]; answer != nil && node != anyNode {
 		k.upstream = answer
 	}

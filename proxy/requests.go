@@ -411,6 +411,9 @@ func (c *conn) sendOwn(s slot, frame []byte, silent bool) (err error) {
 func (c *conn) sendToAny(h wire.RequestHeader, r *route, s slot, frame []byte) (err error) {
 	s.kind, s.rewrite, s.bytes = slotRelayed, r.action == rewrite, max(s.bytes, len(frame))
 	s.wait = ownWait(h, frame[4:])
+	if h.APIKey == keyMetadata && h.APIVersion == firstByID && c.proxy.table.known(anyNode).byName {
+		frame = c.byName(h, frame)
+	}
 	if !c.passed { // other brokers do not know such a client
 		s.repeatable, s.request = r.repeatable, frame
 	}

@@ -39,6 +39,7 @@ type known struct {
 	// never reached.
 	upstream  *kmsg.ApiVersionsResponse
 	topicIDs  bool   // every broker has Metadata >= 10
+	byName    bool   // and some find no topic by its id (byname.go)
 	consumers bool   // the consumer protocol is served
 	ownTopic  bool   // requests that may name __consumer_offsets have to be read
 	clusterID string // "" if unknown
@@ -132,6 +133,9 @@ func apiKeys(k known, silent bool) []kmsg.ApiVersionsResponseApiKey {
 		}
 		if k.ownTopic && topic.Concerns(key) {
 			v.max = min(v.max, kmsg.RequestForKey(key).MaxVersion())
+		}
+		if key == keyMetadata && k.consumers && k.byName {
+			v.max = max(v.max, firstByID)
 		}
 		if key == keyProduce {
 			v.min = 0 // else old librdkafka turns compression off (KAFKA-18659)
