@@ -28,18 +28,17 @@ func TestAConsumerGroupMovesWhileItReads(t *testing.T) {
 		g.b = g.joinAs(t, g.client, s.Addr())
 		g.rests(t, "consumer", g.a, g.b) // as Kafka itself says
 		g.more(t, false)
-		if out, err := tryCommand(t, "adopt", g.group, "--execute", "--bootstrap", s.Addr()); err == nil {
-			t.Fatalf("it was taken over with a member past the sidecar:\n%s", out)
-		} else {
-			t.Log(out) // DEBUG
-		}
-		g.a.leaves(t)
-		g.a = g.joinAs(t, speakers()["franz-go"], s.Addr())
-		g.lookThrough(t, s.Addr())
-		g.rests(t, "consumer", g.a, g.b)
 
 		g.flows(t, k, func() {
-			command(t, []string{"adopt", g.group, "--execute", "--bootstrap", s.Addr()})
+			binary, err := lab.Binary()
+			check(t, err)
+			adopt := background(t, "adopt", exec.Command(binary, "adopt", g.group, "--execute", "--bootstrap", s.Addr()))
+			_, err = adopt.Line(0, patience, func(line string) bool { return strings.Contains(line, "waits for") })
+			check(t, err)
+			g.a.leaves(t) // the last that goes past the sidecar
+			g.a = g.joinAs(t, speakers()["franz-go"], s.Addr())
+			ends(t, adopt, 0)
+			g.lookThrough(t, s.Addr())
 			g.rests(t, "consumer", g.a, g.b)
 		})
 		claimed(t, there, g.group, "default", s)
@@ -61,10 +60,9 @@ func TestAMemberOfTheConsumerProtocolCopiesExactlyOnce(t *testing.T) {
 	together(t, "copy", speakers(), func(t *testing.T, c client) {
 		g := newCopying(t, k, c, s.Addr(), "consumer-copy-"+c.name)
 		produce(t, k.Addrs(), g.from, 0, many)
-		m := g.join(t, "50")
+		g.join(t, "50")
 		caughtUp(t, admin(t, s.Addr()), g.group, g.from, 60*time.Second)
 		g.leave(t)
-		t.Log(m.Tail(40)) // DEBUG
 		onceEach(t, k.Addrs(), g.to, many)
 		if kind := kindOf(t, franz(t, k.Addrs()), g.group); kind != "consumer" {
 			t.Errorf("Kafka has the group as %q", kind)
@@ -76,19 +74,19 @@ func TestAMemberOfTheConsumerProtocolCopiesExactlyOnce(t *testing.T) {
 func TestLifeWithTheConsumerProtocolOnOldKafka(t *testing.T) {
 	k := kafka(t, lab.Oldest, 1)
 	s := sidecar(t, k, mirroring...)
-	g := newCrew(t, k, client{}, s.Addr(), "consumer-life-old")
-	for _, c := range speakers() {
-		g.joinAs(t, c, s.Addr())
-	}
-	before := g.rests(t, "consumer", g.members...)
-	g.more(t, false)
-	caughtUp(t, admin(t, k.Addrs()), g.group, g.topic, patience)
-	out, err := tryCommand(t, "handover", g.group, "--execute", "--bootstrap", s.Addr())
-	if err == nil {
-		t.Error("the group was given to a Kafka that cannot serve it")
-	}
-	says(t, out, "group.protocol=consumer, which your Kafka does not serve")
-	g.stays(t, before, "consumer", g.members...)
+	together(t, "old", crews(t, k, speakers(), s.Addr(), "consumer-life-old"), func(t *testing.T, g *crew) {
+		// After a pattern clients ask for their topics by id, which that Kafka does not know.
+		g.a, g.b = g.joinByPattern(t, g.addr), g.joinAs(t, speakers()["franz-go"], g.addr)
+		before := g.rests(t, "consumer", g.a, g.b)
+		g.more(t, false)
+		caughtUp(t, admin(t, k.Addrs()), g.group, g.topic, patience)
+		out, err := tryCommand(t, "handover", g.group, "--execute", "--bootstrap", s.Addr())
+		if err == nil {
+			t.Error("the group was given to a Kafka that cannot serve it")
+		}
+		says(t, out, "group.protocol=consumer, which your Kafka does not serve")
+		g.stays(t, before, "consumer", g.a, g.b)
+	})
 }
 
 // showsConsumers says whether a sidecar shows both requests of the consumer protocol. One alone is an error.
@@ -128,7 +126,7 @@ func TestAHiddenConsumerProtocolIsSaidAtOnce(t *testing.T) {
 		}
 		_, err := l.a.Wait(patience)
 		check(t, err)
-		says(t, strings.ToLower(said(l.a)), "unsupported")
+		says(t, said(l.a), map[string]string{"java": "Set group.protocol=classic", "librdkafka": "API version not supported"}[c.name])
 	})
 }
 

@@ -4,9 +4,11 @@ package e2e
 
 import (
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
@@ -109,4 +111,48 @@ func TestAGroupChangesItsProtocolWhileItReads(t *testing.T) {
 			}
 		})
 	})
+}
+
+// TestAFailoverInTheMiddleOfAChangeFencesNobody: the active sidecar is killed again and again while a member joins or leaves. The
+// other member gives up no more than it has to.
+func TestAFailoverInTheMiddleOfAChangeFencesNobody(t *testing.T) {
+	if !long {
+		t.Skip("it takes many kills to hit the moment: E2E_LONG=1")
+	}
+	k := kafka(t, lab.Newest, 1)
+	c := sidecars(t, k, 5, 3)
+	hosts := standbys(t, c)
+	all := together(t, "they read", crews(t, k, speakers(), hosts[0].Addr(), "midway"), func(t *testing.T, g *crew) {
+		g.a = g.join(t)
+		g.rests(t, "consumer", g.a)
+	})
+	for round := range 20 {
+		check(t, c.Settled(60*time.Second, 3))
+		victim := active(t, c)
+		if slices.Contains(hosts, victim) {
+			t.Skipf("after %d kills the members' own sidecar is active", round)
+		}
+		for _, g := range all {
+			if round%2 == 0 {
+				g.b = g.joinAs(t, speakers()["franz-go"], hosts[1].Addr())
+			} else {
+				check(t, g.b.Say("leave"))
+			}
+		}
+		time.Sleep(rand.N(time.Second)) // a change takes about that long
+		victim.Kill()
+		for _, g := range all {
+			if round%2 == 0 {
+				g.rests(t, "consumer", g.a, g.b)
+			} else {
+				g.rests(t, "consumer", g.a)
+			}
+			g.more(t, false)
+			// It has gained four partitions, and gives up or gets back two in each round.
+			if n := len(g.a.changes()); n != partitions+2*(round+1) {
+				t.Fatalf("%s has gained or lost %d partitions after %d kills", g.a.Name, n, round+1)
+			}
+		}
+		check(t, victim.Up())
+	}
 }

@@ -30,8 +30,7 @@ func TestConsumersFollowTheirTopics(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
 	s := sidecar(t, k)
 	together(t, "follow", crews(t, k, speakers(), s.Addr(), "follows"), func(t *testing.T, g *crew) {
-		g.a = g.client.consume(t, g.addr, "^"+g.topic+".*", g.group)
-		g.members = append(g.members, g.a)
+		g.a = g.joinByPattern(t, g.addr)
 		g.rests(t, "consumer", g.a)
 		later := topic(t, k, g.topic+"-later", 1)
 		g.a.comesToHold(t, later, 1)
@@ -82,8 +81,7 @@ func TestAConsumerGroupOutlivesItsKafka(t *testing.T) {
 	hosts := others(c, lost)
 	all, before := crews(t, k, speakers(), hosts[0].Addr(), "outlives-kafka"), map[*crew]string{}
 	all = together(t, "they read", all, func(t *testing.T, g *crew) {
-		g.a, g.b = g.join(t), g.client.consume(t, hosts[1].Addr(), "^"+g.topic, g.group)
-		g.members = append(g.members, g.b)
+		g.a, g.b = g.join(t), g.joinByPattern(t, hosts[1].Addr())
 		g.rests(t, "consumer", g.a, g.b)
 		g.more(t, false)
 	})
@@ -98,7 +96,6 @@ func TestAConsumerGroupOutlivesItsKafka(t *testing.T) {
 			t.Errorf("before: %s\nnow:    %s", before[g], now)
 		}
 	}
-	time.Sleep(50 * time.Second) // DEBUG
 	restore(t, k)
 	together(t, "it is back", all, func(t *testing.T, g *crew) { g.stays(t, before[g], "consumer", g.a, g.b) })
 }
@@ -117,7 +114,7 @@ func TestToolsTellOfAConsumerGroup(t *testing.T) {
 	first := time.Now()
 
 	groups := groupsTool + " --bootstrap-server " + s.Addr()
-	configs := "kafka.admin.ConfigCommand --entity-type groups --entity-name told-of --bootstrap-server "
+	configs := "org.apache.kafka.tools.ConfigCommand --entity-type groups --entity-name told-of --bootstrap-server "
 	out := tool(t, "", "Driver", "tools",
 		groups+" --list --type --state",
 		groups+" --describe --group told-of",
@@ -135,15 +132,13 @@ func TestToolsTellOfAConsumerGroup(t *testing.T) {
 	ours := func(args ...string) []string {
 		return slices.Concat([]string{"groups"}, args, []string{"--admin", s.AdminAddr()})
 	}
-	command(t, ours("list"), "told-of")
-	command(t, ours("describe", g.group), "uniform")
+	command(t, ours("list"), "told-of Stable/consumer")
+	command(t, ours("describe", g.group), "consumer uniform", "with 1 member of the classic protocol")
 	command(t, ours("explain", g.group), "old at 127.0.0.1 (classic protocol)", "new at 127.0.0.1")
 	g.more(t, false)
 	undo := ours("undo", g.group, "--to", fmt.Sprint(first.UnixMilli()), "--bootstrap", s.Addr(), "--execute")
 	if out, err := tryCommand(t, undo...); err == nil {
 		t.Errorf("a group with members was put back:\n%s", out)
-	} else {
-		t.Log(out) // DEBUG
 	}
 	g.b.leaves(t)
 	g.a.leaves(t)

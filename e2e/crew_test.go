@@ -102,6 +102,14 @@ func (g *crew) joinAs(t *testing.T, c client, addr string) *member {
 	return m
 }
 
+// joinByPattern subscribes to all topics that begin as the group's own.
+func (g *crew) joinByPattern(t *testing.T, addr string) *member {
+	t.Helper()
+	m := g.client.consume(t, addr, "^"+g.topic+".*", g.group)
+	g.members = append(g.members, m)
+	return m
+}
+
 // silence kills or stops a member: its partitions may go to others without a word from it.
 func (g *crew) silence(t *testing.T, m *member, by syscall.Signal) {
 	t.Helper()
@@ -276,7 +284,6 @@ func tryCommand(t *testing.T, args ...string) (string, error) {
 
 func says(t *testing.T, out string, wants ...string) {
 	t.Helper()
-	t.Log(out) // DEBUG
 	for _, want := range wants {
 		if !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
 			t.Errorf("no %q in\n%s", want, out)

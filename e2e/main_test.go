@@ -58,6 +58,9 @@ func kafka(t *testing.T, version string, brokers int) *lab.Kafka {
 		if version == lab.Newest && brokers == 1 { // everything is allowed to everyone but what a test sets a rule for
 			props["authorizer.class.name"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 			props["allow.everyone.if.no.acl.found"] = "true"
+			if !long { // with Kafka's 5 s each change of a consumer group there takes that long
+				props["group.consumer.heartbeat.interval.ms"], props["group.consumer.min.heartbeat.interval.ms"] = "1000", "1000"
+			}
 		}
 		if k, err = lab.StartKafka(lab.KafkaConfig{Version: version, Brokers: brokers, Dir: dir(t, "kafka"), Props: props}); err != nil {
 			t.Fatal(err)

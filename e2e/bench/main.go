@@ -2,7 +2,7 @@
 // the same load on both. Ratios are of one run; absolute figures depend on the machine.
 //
 //	go run ./e2e/bench                 all of it, about three minutes
-//	go run ./e2e/bench -only commit    one part: latency, data, commit, transactions, idle, start, memory, keys, mirrored, copies, groups, readers
+//	go run ./e2e/bench -only commit    one part: latency, data, commit, transactions, idle, start, memory, keys, mirrored, copies, groups, readers, consumers
 //	go run ./e2e/bench -against OTHER  commits through this build and through another binary, in turns
 //
 // The parts from memory on are left out unless they are asked for: memory needs root, for a control group of 256 MiB, and all take minutes.
@@ -45,12 +45,13 @@ var parts = []struct {
 	{"copies", (*bench).copies, true},
 	{"groups", (*bench).groups, true},
 	{"readers", (*bench).readers, true},
+	{"consumers", (*bench).consumers, true},
 	{"against", (*bench).against, true},
 }
 
 func main() {
 	log.SetFlags(0)
-	only := flag.String("only", "", "the one part to run: idle, start, latency, commit, transactions, data, memory, keys, mirrored, copies, groups, readers")
+	only := flag.String("only", "", "the one part to run: idle, start, latency, commit, transactions, data, memory, keys, mirrored, copies, groups, readers, consumers")
 	other := flag.String("against", "", "another build of the program, to compare this one with")
 	seconds := flag.Duration("time", 5*time.Second, "how long each measurement lasts")
 	flag.Parse()

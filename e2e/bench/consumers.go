@@ -1,0 +1,271 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+const (
+	few, fewPartitions     = 10, 30
+	crowd, crowdPartitions = 1000, 1000
+
+	settleLimit = 2 * time.Minute
+)
+
+// consumers: how long groups of the consumer protocol (KIP-848) take until each partition has its owner, and how long a consumer's
+// restart takes. Kafka and the sidecar have their default times.
+func (b *bench) consumers() error {
+	if err := errors.Join(b.topic("few", fewPartitions), b.topic("crowd", crowdPartitions)); err != nil {
+		return err
+	}
+	for i, c := range []struct {
+		what     []string
+		promised string
+		measure  func(addr, group string) ([]time.Duration, error)
+	}{
+		{nil, "", comeAndGo}, // warms up: Kafka has to create its topic of offsets
+		{[]string{"10 members start", "  one joins", "  one leaves"}, "≤ 1.5 s", comeAndGo},
+		{[]string{"1,000 members form a group"}, "≤ 10 s", form},
+		{[]string{"killed and back after 1 s, consumer protocol"}, "≤ 3 s", comeBack(kgo.ServerSideBalancer())},
+		{[]string{"killed and back after 1 s, classic protocol"}, "≤ 3 s", comeBack()},
+	} {
+		var took [2][]time.Duration
+		for side, addr := range []string{b.kafka.Addrs(), b.sidecar.Addr()} {
+			var err error
+			if took[side], err = c.measure(addr, fmt.Sprintf("consumers-%d-%d", i, side)); err != nil {
+				return fmt.Errorf("%v at %s: %w", c.what, addr, err)
+			}
+		}
+		for j, what := range c.what {
+			row(what, fmt.Sprintf("%.2f s", took[0][j].Seconds()), fmt.Sprintf("%.2f s", took[1][j].Seconds()), "", c.promised)
+		}
+	}
+	return nil
+}
+
+// shares are how many partitions each live member owns.
+type shares struct {
+	mu sync.Mutex
+	of map[any]int
+}
+
+func (s *shares) set(member any, n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.of == nil {
+		s.of = map[any]int{}
+	}
+	s.of[member] = n
+}
+
+func (s *shares) add(member any, n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, lives := s.of[member]; lives {
+		s.of[member] += n
+	}
+}
+
+func (s *shares) drop(member any) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.of, member)
+}
+
+// settled gives the time from the beginning of a change until so many members share the partitions evenly.
+func (s *shares) settled(members, partitions int, change func() error) (time.Duration, error) {
+	began := time.Now()
+	if err := change(); err != nil {
+		return 0, err
+	}
+	err := lab.Eventually(settleLimit, func() error {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		even, all := 0, 0
+		for _, n := range s.of {
+			if all += n; n >= partitions/members && n <= (partitions+members-1)/members {
+				even++
+			}
+		}
+		if even != members || all != partitions {
+			return fmt.Errorf("%d of %d members have their share, %d partitions have an owner", even, members, all)
+		}
+		return nil
+	})
+	return time.Since(began), err
+}
+
+// consumer is a franz-go client that can die as a process does: all its connections close, and it says no more.
+type consumer struct {
+	*kgo.Client
+	mu    sync.Mutex
+	conns []net.Conn
+	dead  bool
+}
+
+func (c *consumer) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.dead {
+		return nil, net.ErrClosed
+	}
+	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+	if err == nil {
+		c.conns = append(c.conns, conn)
+	}
+	return conn, err
+}
+
+func (c *consumer) kill() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dead = true
+	for _, conn := range c.conns {
+		_ = conn.Close()
+	}
+}
+
+// team is a group of such clients, all with one client id.
+type team struct {
+	shares
+	opts    []kgo.Opt
+	members []*consumer
+}
+
+func newTeam(addr, group string, opts ...kgo.Opt) *team {
+	return &team{opts: append([]kgo.Opt{kgo.SeedBrokers(addr), kgo.ConsumerGroup(group), kgo.ConsumeTopics("few")}, opts...)}
+}
+
+func (t *team) start(n int) (err error) {
+	for range n {
+		c := new(consumer)
+		count := func(sign int) func(context.Context, *kgo.Client, map[string][]int32) {
+			return func(_ context.Context, _ *kgo.Client, ps map[string][]int32) { t.add(c, sign*len(ps["few"])) }
+		}
+		t.set(c, 0)
+		if c.Client, err = kgo.NewClient(slices.Concat(t.opts, []kgo.Opt{kgo.Dialer(c.dial),
+			kgo.OnPartitionsAssigned(count(1)), kgo.OnPartitionsRevoked(count(-1)), kgo.OnPartitionsLost(count(-1))})...); err != nil {
+			return err
+		}
+		t.members = append(t.members, c)
+	}
+	return nil
+}
+
+// steps measures changes one after the other, and then ends all members. Each leaves so many members.
+func (t *team) steps(members []int, changes ...func() error) (took []time.Duration, err error) {
+	defer func() {
+		for _, c := range t.members {
+			c.kill()
+			go c.Close() // which tries to leave for some time
+		}
+	}()
+	for i, change := range changes {
+		d, err := t.settled(members[i], fewPartitions, change)
+		if err != nil {
+			return nil, err
+		}
+		took = append(took, d)
+		time.Sleep(2 * time.Second) // the next change meets a group at rest
+	}
+	return took, nil
+}
+
+func comeAndGo(addr, group string) ([]time.Duration, error) {
+	t := newTeam(addr, group, kgo.ServerSideBalancer())
+	return t.steps([]int{few, few + 1, few},
+		func() error { return t.start(few) },
+		func() error { return t.start(1) },
+		func() error {
+			t.drop(t.members[0])
+			t.members[0].Close()
+			return nil
+		})
+}
+
+// comeBack measures from the kill on, so the second until the restart is included.
+func comeBack(opts ...kgo.Opt) func(addr, group string) ([]time.Duration, error) {
+	return func(addr, group string) ([]time.Duration, error) {
+		t := newTeam(addr, group, opts...)
+		took, err := t.steps([]int{few - 1, few, few},
+			func() error { return t.start(few - 1) },
+			func() error { return t.start(1) }, // it does not lead
+			func() error {
+				t.drop(t.members[few-1])
+				t.members[few-1].kill()
+				time.Sleep(time.Second)
+				return t.start(1)
+			})
+		if err != nil {
+			return nil, err
+		}
+		return took[2:], nil
+	}
+}
+
+// form has a crowd join at once. Its members only send heartbeats: a thousand whole clients would measure this machine.
+func form(addr, group string) ([]time.Duration, error) {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	var all shares
+	var members sync.WaitGroup
+	took, err := all.settled(crowd, crowdPartitions, func() error {
+		for i := range crowd {
+			members.Go(func() { cancel(beat(ctx, addr, group, fmt.Sprint("member-", i), &all)) })
+		}
+		return nil
+	})
+	err = errors.Join(err, context.Cause(ctx))
+	cancel(nil)
+	members.Wait()
+	return []time.Duration{took}, err
+}
+
+// beat is such a member. As clients do, it acknowledges an assignment at once, and otherwise comes when it is told to.
+func beat(ctx context.Context, addr, group, id string, all *shares) error {
+	cl, err := kgo.NewClient(kgo.SeedBrokers(addr))
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+	req.Group, req.MemberID, req.RebalanceTimeoutMillis = group, id, 300_000
+	req.SubscribedTopicNames, req.Topics = []string{"crowd"}, []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+	for {
+		resp, err := req.RequestWith(ctx, cl.SeedBrokers()[0]) // the only broker
+		if err == nil {
+			err = kerr.ErrorForCode(resp.ErrorCode)
+		}
+		wait := 100 * time.Millisecond
+		if err != nil && !kerr.IsRetriable(err) {
+			return err
+		}
+		if err == nil {
+			req = kmsg.NewPtrConsumerGroupHeartbeatRequest()
+			req.Group, req.MemberID, req.MemberEpoch = group, id, resp.MemberEpoch
+			wait = time.Duration(resp.HeartbeatIntervalMillis) * time.Millisecond
+		}
+		if err == nil && resp.Assignment != nil {
+			owned := 0
+			req.Topics, wait = []kmsg.ConsumerGroupHeartbeatRequestTopic{}, 0
+			for _, t := range resp.Assignment.Topics {
+				req.Topics, owned = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: t.TopicID, Partitions: t.Partitions}), owned+len(t.Partitions)
+			}
+			all.set(id, owned)
+		}
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
