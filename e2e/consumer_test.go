@@ -17,7 +17,7 @@ import (
 // off beyond its session and resumes, one is killed, and so is the sidecar.
 func TestLifeWithTheConsumerProtocol(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
-	s := sidecar(t, k, "--group-consumer-session-timeout", "6s", "--group-consumer-min-session-timeout", "6s")
+	s := sidecar(t, k, "--group-consumer-session-timeout", "8s", "--group-consumer-min-session-timeout", "8s")
 	all := crews(t, k, speakers(), s.Addr(), "consumer-life")
 	all = together(t, "a second joins", all, func(t *testing.T, g *crew) {
 		g.a = g.join(t)
@@ -54,7 +54,7 @@ func TestLifeWithTheConsumerProtocol(t *testing.T) {
 }
 
 // TestAConsumerGroupOutlivesAnySidecar: a Java consumer of the new protocol is joined by a classic one. The active sidecar is lost,
-// then one that is not, and the Java consumer's own is among them. Nobody has a rebalance.
+// then another, and the Java consumer's own is among them. Nobody has a rebalance.
 func TestAConsumerGroupOutlivesAnySidecar(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
 	c := sidecars(t, k, 3, 3)

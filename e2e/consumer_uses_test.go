@@ -116,11 +116,11 @@ func TestToolsTellOfAConsumerGroup(t *testing.T) {
 	groups := groupsTool + " --bootstrap-server " + s.Addr()
 	configs := "org.apache.kafka.tools.ConfigCommand --entity-type groups --entity-name told-of --bootstrap-server "
 	out := tool(t, "", "Driver", "tools",
+		configs+s.Addr()+" --alter --add-config consumer.heartbeat.interval.ms=700,share.auto.offset.reset=earliest", // first: Kafka shows it a moment later
 		groups+" --list --type --state",
 		groups+" --describe --group told-of",
 		groups+" --describe --group told-of --state --verbose",
 		groups+" --describe --group told-of --members --verbose",
-		configs+s.Addr()+" --alter --add-config consumer.heartbeat.interval.ms=700,share.auto.offset.reset=earliest",
 		configs+s.Addr()+" --describe",
 		configs+k.Addrs()+" --describe")
 	here, there, _ := strings.Cut(out, configs+k.Addrs())
