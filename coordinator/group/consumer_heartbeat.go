@@ -353,8 +353,12 @@ func (n *consumerGroup) take(s *State, m *consumerMember, p profile, reason *str
 		m = &consumerMember{profile: p}
 		n.enlist(s, m)
 	case m.id != p.id:
+		assignor := n.assignorName(&s.cfg.Consumer)
 		m = n.succeed(s, m, p.id)
-		fallthrough
+		if n.setProfile(s, m, p); n.epoch == before && assignor != n.assignorName(&s.cfg.Consumer) { // as in Kafka 4.4
+			n.because(s, MetadataChanged, &p.identity, 0, reason)
+			n.advance(s)
+		}
 	default:
 		n.setProfile(s, m, p)
 	}
