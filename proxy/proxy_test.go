@@ -98,6 +98,7 @@ type brokers struct {
 	now   upstream.Brokers
 	hook  func(upstream.Brokers)
 	asked sync.Map // names
+	names map[[16]byte]string
 }
 
 func (b *brokers) OnBrokers(hook func(upstream.Brokers)) {
@@ -125,7 +126,7 @@ func (b *brokers) set(all ...upstream.Broker) {
 func (b *brokers) Nudge()               {}
 func (b *brokers) TopicNames() []string { return nil }
 
-func (b *brokers) TopicName([16]byte) (string, bool) { return "", false }
+func (b *brokers) TopicName(id [16]byte) (string, bool) { return b.names[id], b.names[id] != "" }
 
 func (b *brokers) Topic(name string) (id [16]byte, partitions int32, known bool) {
 	_, known = b.asked.Load(name)
