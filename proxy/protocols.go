@@ -40,3 +40,11 @@ func (c *conn) known() known {
 func (c *conn) mayUse(key int16) bool {
 	return !isOfConsumerProtocol(key) || c.sawConsumers.Load() || c.known().consumers
 }
+
+// explainHidden logs why a consumer was refused: its own error names no cause. Tools ask for descriptions in any case.
+func (c *conn) explainHidden(key int16) {
+	if key == keyConsumerHeartbeat {
+		c.proxy.warnings.Warnf("a consumer with group.protocol=consumer was refused: --group-protocols hides that protocol, " +
+			"another sidecar is too old for it ('offset-sidecar members'), or your Kafka has no topic ids; mend that, or use group.protocol=classic")
+	}
+}

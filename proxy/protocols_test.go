@@ -2,6 +2,7 @@ package proxy_test
 
 import (
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -41,6 +42,9 @@ func TestAConnectionThatWasShownTheConsumerProtocolKeepsIt(t *testing.T) {
 	}
 	if !silent.seesConsumerProtocol("librdkafka") || silent.usesConsumerProtocol() {
 		t.Error("librdkafka is not shown it, or not refused")
+	}
+	if !strings.Contains(s.logs.String(), "--group-protocols") {
+		t.Error("the log does not say why")
 	}
 	served.Store(true)
 	shown := dial(t, s.Addr().String())

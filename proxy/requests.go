@@ -236,6 +236,7 @@ func (c *conn) answer(h wire.RequestHeader, r *route, frame []byte) error {
 	}
 	if !c.mayUse(h.APIKey) {
 		r = &notShown
+		c.explainHidden(h.APIKey)
 	}
 	admitted, refused := 0, false
 	if r.action == coordinate && !r.rebalance {
