@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	badger "github.com/dgraph-io/badger/v4"
 	"github.com/hashicorp/raft"
 )
 
@@ -341,4 +342,20 @@ func promisedEnd(b []byte, version, last uint64) int {
 		}
 	}
 	return end
+}
+
+// What the watermark does not name may be torn in these tests, and its loss would go unnoticed at a start.
+func TestTheWatermarkNamesATransactionThatAnotherHasOvertaken(t *testing.T) {
+	s := openTest(t, t.TempDir())
+	err := s.update(func(txn *badger.Txn) error {
+		return errors.Join(s.Stable().SetUint64([]byte("LastVoteTerm"), 1), txn.Set(localKey("overtaken"), []byte("1")))
+	})
+	if err := errors.Join(err, s.raftLog.writeMark()); err != nil {
+		t.Fatal(err)
+	}
+	s.raftLog.mu.Lock()
+	defer s.raftLog.mu.Unlock()
+	if named, newest := s.files.mark.version, s.db.MaxVersion(); named != newest {
+		t.Errorf("the watermark names transaction %d of %d", named, newest)
+	}
 }

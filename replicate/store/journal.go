@@ -77,7 +77,7 @@ func (s *Store) openJournal() (err error) {
 	if err := errors.Join(syncDir(dir), s.files.writeFormat(FormatVersion)); err != nil {
 		return err
 	}
-	if err := s.write(func(txn *badger.Txn) error { return txn.Set(journalKey, journalMark(j.id, 0)) }); err != nil {
+	if err := s.update(func(txn *badger.Txn) error { return txn.Set(journalKey, journalMark(j.id, 0)) }); err != nil {
 		return err
 	}
 	s.raftLog.journal.Store(j)
@@ -194,7 +194,7 @@ func (s *Store) take(f *journalFile, index uint64, settled []byte) error {
 			}
 		}
 		last := index+uint64(len(values)) >= f.next()
-		err := s.write(func(txn *badger.Txn) error {
+		err := s.update(func(txn *badger.Txn) error {
 			for i, v := range values {
 				if err := txn.Set(raftLogKey(index+uint64(i)), v); err != nil {
 					return err

@@ -200,7 +200,7 @@ func (l *RaftLog) storeInDatabase(entries []*raft.Log, values [][]byte, above ui
 			size += len(values[to])
 			to++
 		}
-		err := l.s.write(func(txn *badger.Txn) error {
+		err := l.s.update(func(txn *badger.Txn) error {
 			return l.fill(txn, entries, values, from, to, above, more)
 		})
 		if err != nil {

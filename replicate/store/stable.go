@@ -32,7 +32,7 @@ func (t *Stable) Set(key, value []byte) error {
 		}
 		return fmt.Errorf("writing raft's %s: %w", key, err)
 	}
-	err := t.s.write(func(txn *badger.Txn) error { return txn.Set(stableKey(key), value) })
+	err := t.s.update(func(txn *badger.Txn) error { return txn.Set(stableKey(key), value) })
 	if err != nil {
 		return fmt.Errorf("writing raft's %s: %w", key, err)
 	}

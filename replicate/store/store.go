@@ -400,15 +400,6 @@ func getFrom(txn *badger.Txn, key []byte) ([]byte, error) {
 
 // update runs one transaction; when it returns nil the writes are on disk.
 func (s *Store) update(fill func(*badger.Txn) error) error {
-	return s.transact(fill, 0)
-}
-
-// write is update for a fill that certainly writes, so that its transaction has its own version.
-func (s *Store) write(fill func(*badger.Txn) error) error {
-	return s.transact(fill, 1)
-}
-
-func (s *Store) transact(fill func(*badger.Txn) error, own uint64) error {
 	if err := s.Err(); err != nil {
 		return err
 	}
@@ -418,11 +409,11 @@ func (s *Store) transact(fill func(*badger.Txn) error, own uint64) error {
 	defer s.users.leave()
 	txn := s.db.NewTransaction(true)
 	defer txn.Discard()
-	version := txn.ReadTs() + own // at least; others may come in between
 	if err := fill(txn); err != nil {
 		return err
 	}
 	err := txn.Commit()
+	version := s.committed() // before the sync, which then covers it
 	if err == nil && s.opt.Fsync && s.wal != nil {
 		err = s.wal.sync()
 	}
@@ -435,6 +426,13 @@ func (s *Store) transact(fill func(*badger.Txn) error, own uint64) error {
 	for old := s.version.Load(); old < version && !s.version.CompareAndSwap(old, version); old = s.version.Load() {
 	}
 	return nil
+}
+
+// committed gives the version up to which all transactions are in badger's write-ahead log. Badger does not tell a transaction its own.
+func (s *Store) committed() uint64 {
+	txn := s.db.NewTransaction(false)
+	defer txn.Discard()
+	return txn.ReadTs()
 }
 
 // Err is why the store must no longer be used, or nil.
