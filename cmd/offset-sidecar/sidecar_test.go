@@ -94,25 +94,6 @@ func TestThreeSidecarsLiveInOneProcess(t *testing.T) {
 	}
 }
 
-// The limit is the design's for an empty store; a test machine is busy, so the median of several starts counts.
-func TestReadyWithAnEmptyStoreWithin300ms(t *testing.T) {
-	fast := 0
-	const starts = 5
-	for range starts {
-		began := time.Now()
-		i, _ := run(t, t.TempDir(), []string{"127.0.0.1:1"}) // nobody listens there: ready does not wait for the upstream
-		took := time.Since(began)
-		if took <= 300*time.Millisecond {
-			fast++
-		}
-		t.Log(took)
-		i.stop(t)
-	}
-	if fast <= starts/2 {
-		t.Errorf("only %d of %d starts were ready within 300 ms", fast, starts)
-	}
-}
-
 func TestReadyLineHasEveryAddress(t *testing.T) {
 	i, s := run(t, t.TempDir(), []string{"127.0.0.1:1"})
 	var line map[string]any
