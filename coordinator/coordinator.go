@@ -355,7 +355,7 @@ func (c *Coordinator) perform(now time.Time, call uint64, effects group.Effects)
 		c.rebalanced(r)
 	}
 	for _, r := range effects.Refusals {
-		if asked := c.calls[call]; asked != nil && !asked.Own {
+		if asked := c.calls[call]; call == 0 || asked != nil && !asked.Own { // 0: a timer has found it
 			c.refused(r)
 		}
 	}

@@ -151,8 +151,9 @@ func (ordersCatalog) Watch(name string) (id [16]byte, partitions int32, certain 
 	}
 	return id, 0, true
 }
-func (ordersCatalog) Matching(string) ([]string, bool) { return nil, true }
-func (ordersCatalog) Racks(string) [][]string          { return nil }
+func (ordersCatalog) Matching(string) ([]string, bool)     { return nil, true }
+func (ordersCatalog) Racks(string) [][]string              { return nil }
+func (ordersCatalog) TopicName(id [16]byte) (string, bool) { return "orders", id == ordersID }
 
 // remembered has the upstream's topic as it was when last asked for.
 type remembered struct {

@@ -103,7 +103,7 @@ func (c *classic) eachMember() iter.Seq[memberFacts] {
 	}
 }
 
-func (c *classic) detail(l *Look) {
+func (c *classic) detail(_ *State, l *Look) {
 	l.Leader = c.leader
 	switch c.state {
 	case preparingRebalance:

@@ -254,11 +254,8 @@ func (n *consumerGroup) discharge(s *State, m *consumerMember) {
 
 // succeed gives a member's place and partitions to a new id, without a rebalance.
 func (n *consumerGroup) succeed(s *State, old *consumerMember, id string) *consumerMember {
-	m := &consumerMember{profile: old.profile, assigned: slices.Clone(old.assigned), target: old.target}
+	m := &consumerMember{profile: old.profile, assigned: old.inherited(), target: old.target}
 	m.id = id
-	for i := range m.assigned {
-		m.assigned[i].since = 0
-	}
 	kept := n.countSubscription(m.subscription, 1)
 	n.discharge(s, old)
 	n.enlist(s, m)

@@ -69,7 +69,7 @@ func (n *consumerGroup) takeClassic(s *State, j *joining, m *consumerMember, p p
 	}
 	m, resubscribed := n.take(s, m, p, j.Reason)
 	n.assignIfDue(s, true) // it cannot ask again in a moment, as the others do
-	n.reconcile(s, m, n.topics.ownedBy(said), resubscribed, m.epoch)
+	n.reconcile(s, m, n.topics.ownedBy(s.catalog, m, said), resubscribed, m.epoch)
 	n.resetSession(s, m)
 	m.hear(s)
 	m.polled = s.now
@@ -101,12 +101,18 @@ func classicProfile(who identity, said *kmsg.ConsumerMemberMetadata, protocols [
 	return p
 }
 
-// ownedBy gives the partitions that a classic member has as it joins.
-func (all *groupTopics) ownedBy(said *kmsg.ConsumerMemberMetadata) reported {
+// ownedBy gives the partitions of its own topics that a classic member has as it joins.
+func (all *groupTopics) ownedBy(catalog Catalog, m *consumerMember, said *kmsg.ConsumerMemberMetadata) reported {
+	ids := map[string][16]byte{}
+	for id := range byTopic(m.owned(), ownedSince.id) {
+		if name, known := all.nameOf(catalog, id); known {
+			ids[name] = id
+		}
+	}
 	return func(yield func(partitionID) bool) {
 		for _, owned := range said.OwnedPartitions {
 			for _, p := range owned.Partitions {
-				if t := all.byName[owned.Topic]; t != nil && !yield(partitionID{t.id, p}) {
+				if id, own := ids[owned.Topic]; own && !yield(partitionID{id, p}) {
 					return
 				}
 			}
@@ -202,7 +208,7 @@ func (n *consumerGroup) classicAssignment(m *consumerMember, list []ownedSince) 
 	if m.isClassic() && len(m.protocols[0].metadata) >= 2 {
 		a.Version = min(max(int16(binary.BigEndian.Uint16(m.protocols[0].metadata)), 0), newestAssignment)
 	}
-	for _, t := range namedPartitions(&n.topics, list, ownedSince.id) {
+	for _, t := range namedPartitions(&n.topics, noCatalog{}, list, ownedSince.id) {
 		a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Topic, Partitions: t.Partitions})
 	}
 	return a.AppendTo(nil)

@@ -153,7 +153,7 @@ func (n *consumerGroup) leaveBy(s *State, b *beat, resp *kmsg.ConsumerGroupHeart
 		n.remove(s, m)
 		return nil
 	}
-	n.move(s, m, step{epoch: staticLeaveEpoch, assigned: m.assigned}, m.epoch)
+	n.move(s, m, step{epoch: staticLeaveEpoch, assigned: m.inherited()}, m.epoch)
 	return nil
 }
 

@@ -44,19 +44,19 @@ func (n *consumerGroup) eachMember() iter.Seq[memberFacts] {
 	}
 }
 
-// namedPartitions gives a sorted list by the names of its topics. Topics that the group no longer has are left out.
-func namedPartitions[T any](all *groupTopics, list []T, id func(T) partitionID) []TopicPartitions {
+// namedPartitions gives a sorted list by the names of its topics. Topics without a known name are left out.
+func namedPartitions[T any](all *groupTopics, catalog Catalog, list []T, id func(T) partitionID) []TopicPartitions {
 	named := []TopicPartitions{}
 	for topic, partitions := range byTopic(list, id) {
-		if t := all.byID[topic]; t != nil {
-			named = append(named, TopicPartitions{t.name, partitions})
+		if name, known := all.nameOf(catalog, topic); known {
+			named = append(named, TopicPartitions{name, partitions})
 		}
 	}
 	slices.SortFunc(named, func(a, b TopicPartitions) int { return cmp.Compare(a.Topic, b.Topic) })
 	return named
 }
 
-func (n *consumerGroup) detail(l *Look) {
+func (n *consumerGroup) detail(s *State, l *Look) {
 	for i, m := range n.sorted() {
 		d := &l.Members[i]
 		d.Type, d.Epoch, d.Pattern, d.Topics = ConsumerType, m.epoch, m.subscription.pattern, append(d.Topics, m.subscription.names...)
@@ -65,15 +65,15 @@ func (n *consumerGroup) detail(l *Look) {
 		}
 		d.SessionTimeout, d.RebalanceTimeout, d.Heard = millis(m.session.full), millis(m.rebalanceTimeout), m.session.at.Add(-m.session.full)
 		m.work.show(d)
-		d.Partitions = namedPartitions(&n.topics, m.assigned, ownedSince.id)
+		d.Partitions = namedPartitions(&n.topics, s.catalog, m.assigned, ownedSince.id)
 		switch {
 		case m.epoch == staticLeaveEpoch:
 			d.Doing, d.Since = Away, m.changed
 		case m.progress == unrevoked:
-			d.Doing, d.Since, d.Moving = Revoking, m.changed, namedPartitions(&n.topics, m.revoking, ownedSince.id)
+			d.Doing, d.Since, d.Moving = Revoking, m.changed, namedPartitions(&n.topics, s.catalog, m.revoking, ownedSince.id)
 		case m.progress == unreleased:
 			missing := slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool { return n.owners[p] == m })
-			d.Doing, d.Since, d.Moving = Expecting, m.changed, namedPartitions(&n.topics, missing, partitionID.id)
+			d.Doing, d.Since, d.Moving = Expecting, m.changed, namedPartitions(&n.topics, s.catalog, missing, partitionID.id)
 		case m.epoch < n.epoch:
 			d.Doing, d.Since = Untold, l.Began
 		}
@@ -117,19 +117,22 @@ func (n *consumerGroup) describedSize() int { return 64 + n.bytes + 16*len(n.own
 // describe takes those topics from the response's room.
 func (n *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponseGroup, room *int) {
 	d.State, d.Epoch, d.AssignmentEpoch, d.AssignorName = n.state(), n.epoch, n.assignedEpoch, n.assignorName(&s.cfg.Consumer)
-	described := func(named []TopicPartitions) (a kmsg.Assignment) {
-		for _, t := range named {
-			*room -= topicRoom + len(t.Topic)
-			a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{TopicID: n.topics.byName[t.Topic].id, Topic: t.Topic, Partitions: t.Partitions})
+	described := func(topics iter.Seq2[[16]byte, []int32]) (a kmsg.Assignment) {
+		for id, partitions := range topics {
+			if name, known := n.topics.nameOf(s.catalog, id); known {
+				*room -= topicRoom + len(name)
+				a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{TopicID: id, Topic: name, Partitions: partitions})
+			}
 		}
+		slices.SortFunc(a.TopicPartitions, func(a, b kmsg.AssignmentTopicPartition) int { return cmp.Compare(a.Topic, b.Topic) })
 		return a
 	}
 	for _, m := range n.sorted() {
 		dm := kmsg.ConsumerGroupDescribeResponseGroupMember{
 			MemberID: m.id, InstanceID: m.instance, RackID: m.rack, MemberEpoch: m.epoch, ClientID: m.clientID, ClientHost: m.clientHost,
 			SubscribedTopics: m.subscription.names, SubscribedTopicRegex: &m.subscription.pattern, MemberType: consumerMemberType,
-			Assignment:       described(namedPartitions(&n.topics, m.owned(), ownedSince.id)),
-			TargetAssignment: described(namedPartitions(&n.topics, m.target, partitionID.id)),
+			Assignment:       described(byTopic(m.owned(), ownedSince.id)),
+			TargetAssignment: described(byTopic(m.target, partitionID.id)),
 		}
 		if m.isClassic() {
 			dm.MemberType = classicMemberType

@@ -46,6 +46,15 @@ func (m *consumerMember) ownsSince(p partitionID) (since int32, own bool) {
 	return findOwned(m.revoking, p)
 }
 
+// inherited gives the member's partitions as its successor has them, whose epochs begin anew.
+func (m *consumerMember) inherited() []ownedSince {
+	list := slices.Clone(m.assigned)
+	for i := range list {
+		list[i].since = 0
+	}
+	return list
+}
+
 // owned gives all of these partitions, sorted. Callers must not change them.
 func (m *consumerMember) owned() []ownedSince {
 	if len(m.revoking) == 0 {
@@ -120,7 +129,11 @@ func (n *consumerGroup) reconcile(s *State, m *consumerMember, has reported, res
 	wanted := n.wantedBy(m)
 	next := step{epoch: m.epoch, progress: unrevoked}
 	for _, p := range m.assigned {
-		if _, stays := slices.BinarySearchFunc(wanted, p.partitionID, partitionID.compare); stays {
+		_, stays := slices.BinarySearchFunc(wanted, p.partitionID, partitionID.compare)
+		if revokes { // in the middle of a step it only gives up the topics that it has left (updateCurrentAssignment)
+			stays = m.subscription.has(n.topics.byID[p.topic])
+		}
+		if stays {
 			next.assigned = append(next.assigned, p)
 		} else {
 			next.revoking = append(next.revoking, p)

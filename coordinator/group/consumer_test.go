@@ -34,6 +34,13 @@ func (c worldCatalog) Matching(pattern string) ([]string, bool) {
 
 func (worldCatalog) Racks(string) [][]string { return nil }
 
+func (c worldCatalog) TopicName(id [16]byte) (string, bool) {
+	if c.w.blind {
+		return "", false
+	}
+	return c.w.topics.TopicName(id)
+}
+
 // checkConsumers: a partition has one owner at most, what is counted is right, and the machine is the one that its records give.
 func (w *world) checkConsumers(n *consumerGroup, rebuilt *group) {
 	w.t.Helper()
@@ -309,6 +316,20 @@ func TestAPatternMayMatchTenThousandTopics(t *testing.T) {
 	}
 }
 
+func TestTopicsBeyondTheLimitAreNamedOnce(t *testing.T) {
+	c := newThrong(t)
+	for i := range maxGroupTopics + 1 {
+		c.w.topics.add(fmt.Sprint("t", i), 1, 1)
+	}
+	c.beat("member=m regex=t.*", nil)
+	if e := c.Tick(c.w.now.Add(looksSoon)); len(e.Refusals) != 1 || !strings.Contains(e.Refusals[0].Why, fmt.Sprint(maxGroupTopics)) {
+		t.Errorf("refusals %v", e.Refusals)
+	}
+	if e := c.Tick(c.w.now.Add(20 * time.Second)); len(e.Refusals)+len(e.Records) > 0 {
+		t.Errorf("at the next look: refusals %v, %d records", e.Refusals, len(e.Records))
+	}
+}
+
 func TestPartitionsBeyondARecordAreNamed(t *testing.T) {
 	c := newThrong(t)
 	c.w.topics.add("wide", 200_000, 1)
@@ -454,3 +475,32 @@ func BenchmarkAssignment(b *testing.B) {
 		}
 	}
 }
+
+// BenchmarkLookAtTopics is a group's periodic look, with so many patterns that each match 10,000 topics.
+func BenchmarkLookAtTopics(b *testing.B) {
+	for _, patterns := range []int{1, maxPatterns} {
+		b.Run(fmt.Sprint(patterns, " patterns"), func(b *testing.B) {
+			c := newThrong(b)
+			for i := range 10_000 {
+				c.w.topics.add(fmt.Sprint("t", i), 1, 1)
+			}
+			c.Consult(matchesAll{worldCatalog{c.w}, slices.Sorted(maps.Keys(c.w.topics))})
+			for i := range patterns {
+				c.beat(fmt.Sprintf("member=m%d regex=.*|%[1]d", i), nil)
+			}
+			c.Tick(c.w.now.Add(looksSoon))
+			n := c.groups["g"].machine().(*consumerGroup)
+			for b.Loop() {
+				n.lookAtTopics(c.State, true, false)
+			}
+		})
+	}
+}
+
+// matchesAll has its answer ready, as a sidecar's Catalog has.
+type matchesAll struct {
+	worldCatalog
+	names []string
+}
+
+func (c matchesAll) Matching(string) ([]string, bool) { return c.names, true }

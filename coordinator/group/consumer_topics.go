@@ -1,13 +1,9 @@
 package group
 
 import (
-	"hash/fnv"
 	"maps"
-	"regexp/syntax"
 	"slices"
-	"strings"
 	"time"
-	"unicode"
 )
 
 // A group keeps the topics that it subscribes to in records of its own. So the next active sidecar has the same ones, and assigns them,
@@ -22,6 +18,8 @@ type Catalog interface {
 	Matching(pattern string) (names []string, certain bool)
 	// Racks gives the racks of each partition's replicas; nil: they are not known. Callers must not change it.
 	Racks(name string) [][]string
+	// TopicName gives the name of a topic id.
+	TopicName(id [16]byte) (name string, known bool)
 }
 
 // noCatalog knows nothing.
@@ -30,6 +28,7 @@ type noCatalog struct{}
 func (noCatalog) Watch(string) (id [16]byte, partitions int32, certain bool) { return }
 func (noCatalog) Matching(string) ([]string, bool)                           { return nil, false }
 func (noCatalog) Racks(string) [][]string                                    { return nil }
+func (noCatalog) TopicName([16]byte) (string, bool)                          { return "", false }
 
 // Consult gives the State its Catalog.
 func (s *State) Consult(c Catalog) { s.catalog = c }
@@ -42,8 +41,6 @@ const (
 
 	maxGroupTopics = 1 << 15 // that a group names, and that it gets by patterns
 	maxPatterns    = 256     // different ones in a group
-	maxPatternSize = 1 << 16 // a pattern's instructions, roughly: "a{1000}" has a thousand
-	maxBeyondASCII = 16      // characters and classes in a pattern: parsing one may take milliseconds
 )
 
 // consumerSubscription is what members subscribe to. Equal ones are shared.
@@ -61,12 +58,6 @@ func newSubscription(names []string, pattern string) *consumerSubscription {
 	sub := &consumerSubscription{names: slices.Compact(slices.Sorted(slices.Values(names))), pattern: pattern, mark: markOf(pattern)}
 	sub.key = string(sub.encode())
 	return sub
-}
-
-func markOf(pattern string) uint64 {
-	h := fnv.New64a()
-	h.Write([]byte(pattern))
-	return h.Sum64()
 }
 
 // has says whether the subscription includes a topic; nil is none.
@@ -96,11 +87,20 @@ type groupTopics struct {
 	resubscribed bool      // names or patterns have come or gone since the last look
 	unresolved   bool      // some pattern had no answer at the last look
 	eagerUntil   time.Time // and may be new
+	matches      matches
 	look         timer
 }
 
 func newGroupTopics() groupTopics {
 	return groupTopics{byName: map[string]*groupTopic{}, byID: map[[16]byte]*groupTopic{}, named: map[string]int{}, patterns: map[string]int{}}
+}
+
+// nameOf gives a topic's name. A member may still have to give up partitions of one that the group no longer subscribes to.
+func (all *groupTopics) nameOf(catalog Catalog, id [16]byte) (name string, known bool) {
+	if t := all.byID[id]; t != nil {
+		return t.name, true
+	}
+	return catalog.TopicName(id)
 }
 
 // set stores a topic; nil removes it.
@@ -138,18 +138,10 @@ func (n *consumerGroup) countSubscription(sub *consumerSubscription, more int) *
 // admits checks a subscription's pattern, and the limits of the group's topics.
 func (all *groupTopics) admits(sub *consumerSubscription) *objection {
 	if sub.pattern != "" && all.patterns[sub.pattern] == 0 {
-		if len(sub.pattern) > maxString {
-			return object(errInvalidPattern, "its pattern is longer than %d bytes; shorten it", maxString)
+		if no := checkPattern(sub.pattern); no != nil {
+			return no
 		}
-		if beyondASCII(sub.pattern) > maxBeyondASCII {
-			return object(errInvalidPattern, "its pattern has more than %d characters or classes beyond ASCII, which no topic's name has; leave them out", maxBeyondASCII)
-		}
-		switch parsed, err := syntax.Parse(sub.pattern, syntax.Perl); {
-		case err != nil:
-			return object(errInvalidPattern, "its pattern is no regular expression of RE2 (%s); correct it", brief(err.Error()))
-		case patternSize(parsed) > maxPatternSize:
-			return object(errInvalidPattern, "its pattern repeats too much; use * or + in the place of counts")
-		case len(all.patterns) >= maxPatterns:
+		if len(all.patterns) >= maxPatterns {
 			return object(errMaxSize, "the group would have more than %d different patterns; divide its members among several groups", maxPatterns)
 		}
 	}
@@ -163,28 +155,6 @@ func (all *groupTopics) admits(sub *consumerSubscription) *objection {
 		return object(errMaxSize, "the group would name more than %d topics; divide them among several groups", maxGroupTopics)
 	}
 	return nil
-}
-
-// beyondASCII counts what may stand for a wide range of Unicode. To ignore case, the parser goes through each character of a range.
-func beyondASCII(pattern string) int {
-	n := strings.Count(pattern, `\p`) + strings.Count(pattern, `\P`) + strings.Count(pattern, `\x{`)
-	for _, r := range pattern {
-		if r > unicode.MaxASCII {
-			n++
-		}
-	}
-	return n
-}
-
-func patternSize(re *syntax.Regexp) int {
-	size := 1 + len(re.Rune)
-	for _, sub := range re.Sub {
-		size += patternSize(sub)
-	}
-	if re.Op == syntax.OpRepeat {
-		size *= max(re.Min, re.Max, 1)
-	}
-	return size
 }
 
 // topicsDue is a group's next look at its topics.
@@ -203,7 +173,11 @@ func (d topicsDue) expire(s *State) {
 // lookAtTopics takes over what has changed at the upstream or in the subscriptions, and moves the epoch for it unless that has just moved.
 // As in Kafka, a pattern is not resolved by the request that brings it.
 func (n *consumerGroup) lookAtTopics(s *State, resolve, advanced bool) {
+	hadExcess := n.topics.matches.excess
 	changes := n.topics.changes(s.catalog, resolve)
+	if n.topics.matches.excess && !hadExcess {
+		n.noteExcessTopics(s)
+	}
 	if !resolve && n.topics.unresolved {
 		n.topics.eagerUntil = s.now.Add(looksSoonFor)
 		s.timers.arm(&n.topics.look, s.now, looksSoon)
@@ -273,37 +247,4 @@ func (all *groupTopics) changes(catalog Catalog, resolve bool) (changes map[stri
 		}
 	}
 	return changes
-}
-
-// marks gives the patterns that each topic matches. A pattern without an answer keeps its topics.
-func (all *groupTopics) marks(catalog Catalog, resolve bool) (marks map[string][]uint64) {
-	if all.unresolved = false; len(all.patterns) == 0 {
-		return nil
-	}
-	marks = make(map[string][]uint64, len(all.byName))
-	kept := map[uint64]bool{}
-	for _, pattern := range slices.Sorted(maps.Keys(all.patterns)) {
-		mark := markOf(pattern)
-		names, certain := catalog.Matching(pattern)
-		if !certain || !resolve {
-			kept[mark], all.unresolved = true, true
-			continue
-		}
-		for _, name := range names {
-			if len(marks) < maxGroupTopics || marks[name] != nil {
-				marks[name] = append(marks[name], mark)
-			}
-		}
-	}
-	for name, t := range all.byName {
-		for _, mark := range t.marks {
-			if kept[mark] {
-				marks[name] = append(marks[name], mark)
-			}
-		}
-	}
-	for _, list := range marks {
-		slices.Sort(list)
-	}
-	return marks
 }

@@ -45,7 +45,7 @@ type described interface {
 	facts() facts
 	eachMember() iter.Seq[memberFacts]
 	// detail adds what only a report on this group has. The members are there already, in their order.
-	detail(*Look)
+	detail(*State, *Look)
 }
 
 // committing is what the rules of offsets ask.

@@ -144,7 +144,7 @@ func (s *State) Look(id string, topics Topics) (Look, bool) {
 	for of := range m.eachMember() {
 		l.Members = append(l.Members, MemberLook{MemberName: of.name(), Doing: Consuming, Topics: []string{}, Partitions: []TopicPartitions{}})
 	}
-	m.detail(&l)
+	m.detail(s, &l)
 	return l, true
 }
 

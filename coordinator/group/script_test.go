@@ -327,7 +327,10 @@ func (a arguments) metadata(v string) []byte {
 		m.Version = 1
 		for topic := range strings.SplitSeq(strings.TrimSuffix(topics, ")"), ",") {
 			topic, partitions, has := strings.Cut(topic, ":")
-			m.Topics = append(m.Topics, topic)
+			topic, left := strings.CutPrefix(topic, "-") // it has partitions of it, and no longer subscribes to it
+			if !left {
+				m.Topics = append(m.Topics, topic)
+			}
 			if has {
 				owned := kmsg.ConsumerMemberMetadataOwnedPartition{Topic: topic}
 				for p := range strings.SplitSeq(partitions, ":") {
