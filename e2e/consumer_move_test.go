@@ -80,11 +80,13 @@ func TestLifeWithTheConsumerProtocolOnOldKafka(t *testing.T) {
 		before := g.rests(t, "consumer", g.a, g.b)
 		g.more(t, false)
 		caughtUp(t, admin(t, k.Addrs()), g.group, g.topic, patience)
-		out, err := tryCommand(t, "handover", g.group, "--execute", "--bootstrap", s.Addr())
-		if err == nil {
-			t.Error("the group was given to a Kafka that cannot serve it")
+		for _, execute := range []string{"--execute=false", "--execute"} {
+			out, err := tryCommand(t, "handover", g.group, execute, "--bootstrap", s.Addr())
+			if err == nil {
+				t.Errorf("%s: the group may go to a Kafka that cannot serve it", execute)
+			}
+			says(t, out, "group.protocol=consumer, which your Kafka does not serve")
 		}
-		says(t, out, "group.protocol=consumer, which your Kafka does not serve")
 		g.stays(t, before, "consumer", g.a, g.b)
 	})
 }
@@ -151,9 +153,7 @@ func older(t *testing.T, commit string) string {
 // TestTheConsumerProtocolIsShownOnceAllSidecarsHaveIt: three of an older version are replaced one by one while a group reads.
 // Then a member of the new protocol joins it.
 func TestTheConsumerProtocolIsShownOnceAllSidecarsHaveIt(t *testing.T) {
-	if !long {
-		t.Skip("it builds an older version: E2E_LONG=1")
-	}
+	inTime(t)
 	binary := older(t, beforeConsumers)
 	k := kafka(t, lab.Newest, 1)
 	c := newCluster(t, k.Addrs(), 3)

@@ -25,10 +25,13 @@ const ComesBack = ", as it commits in transactions"
 const answersIn = 3 * time.Second
 
 // alterHomes moves groups, or says how they move. A handover stops the group's members, so the upstream must first show that
-// it answers.
+// it answers. A dry run asks it only whether it has the consumer protocol.
 func (rt *Router) alterHomes(r *line.Request, behind []*line.Request) {
 	req := r.Body.(*kmsg.IncrementalAlterConfigsRequest)
-	if req.ValidateOnly || !slices.ContainsFunc(req.Resources, rt.handsOver) {
+	needsSign := func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
+		return rt.handsOver(r) && (!req.ValidateOnly || rt.homeOf(r.ResourceName) == group.Here && rt.state().HasConsumerProtocol(r.ResourceName))
+	}
+	if !slices.ContainsFunc(req.Resources, needsSign) {
 		rt.moveGroups(r, req, nil)
 		rt.loop.Resume(behind)
 		return
