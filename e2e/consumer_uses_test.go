@@ -48,11 +48,7 @@ func TestConsumersFollowTheirTopics(t *testing.T) {
 func TestAStaticConsumerKeepsItsPartitions(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
 	s := sidecar(t, k, endlessSessions...)
-	some := speakers()
-	if !long {
-		delete(some, "java")
-	}
-	together(t, "static", crews(t, k, some, s.Addr(), "consumer-static"), func(t *testing.T, g *crew) {
+	together(t, "static", crews(t, k, speakers(), s.Addr(), "consumer-static"), func(t *testing.T, g *crew) {
 		g.client = g.client.as(kip848+":one", "E2E_CLIENT_ID="+g.group)
 		g.a, g.b = g.join(t), g.joinAs(t, speakers()["franz-go"], g.addr)
 		g.rests(t, "consumer", g.a, g.b)

@@ -18,6 +18,7 @@ import (
 const (
 	few, fewPartitions     = 10, 30
 	crowd, crowdPartitions = 1000, 1000
+	wide, widePartitions   = 100, 5000
 
 	settleLimit = 2 * time.Minute
 )
@@ -50,7 +51,54 @@ func (b *bench) consumers() error {
 			row(what, fmt.Sprintf("%.2f s", took[0][j].Seconds()), fmt.Sprintf("%.2f s", took[1][j].Seconds()), "", c.promised)
 		}
 	}
+	return b.beside()
+}
+
+// beside: the commits of another group, while a wide group rests, and while one member after another joins it.
+func (b *bench) beside() error {
+	if err := b.topic("wide", widePartitions); err != nil {
+		return err
+	}
+	var took [2][2][]time.Duration
+	for side, addr := range []string{b.kafka.Addrs(), b.sidecar.Addr()} {
+		var err error
+		if took[side], err = commitBeside(addr, fmt.Sprint("wide-", side)); err != nil {
+			return fmt.Errorf("a wide group at %s: %w", addr, err)
+		}
+	}
+	for i, what := range []string{"a commit beside 100 members with 5,000 partitions, p99 / slowest", "  while ten more join, one by one"} {
+		show := func(all []time.Duration) string {
+			slices.Sort(all)
+			return fmt.Sprintf("%.1f / %.1f ms", all[len(all)*99/100].Seconds()*1000, all[len(all)-1].Seconds()*1000)
+		}
+		row(what, show(took[0][i]), show(took[1][i]), "", "≤ 50 ms")
+	}
 	return nil
+}
+
+func commitBeside(addr, group string) (took [2][]time.Duration, err error) {
+	c := newChorus(addr, group, "wide", widePartitions)
+	defer func() { err = errors.Join(err, c.end()) }()
+	if _, err = c.grow(wide); err != nil {
+		return took, err
+	}
+	for i, meanwhile := range []func() error{
+		func() error { time.Sleep(10 * time.Second); return nil },
+		func() (err error) {
+			for n := 0; n < 10 && err == nil; n++ {
+				_, err = c.grow(1)
+			}
+			return err
+		},
+	} {
+		ctx, cancel := context.WithCancel(context.Background())
+		go func() { defer cancel(); err = meanwhile() }()
+		o := (&lab.Commits{Addr: addr, Topic: "few", Prefix: group + "-beside", Groups: 1, Partitions: 1, Every: 2 * time.Millisecond}).Run(ctx, 0)
+		if took[i] = o.Took; err != nil || o.Failures() > 0 {
+			return took, errors.Join(err, fmt.Errorf("commits that failed: %v", o.Failed))
+		}
+	}
+	return took, nil
 }
 
 // shares are how many partitions each live member owns.
@@ -213,35 +261,62 @@ func comeBack(opts ...kgo.Opt) func(addr, group string) ([]time.Duration, error)
 	}
 }
 
-// form has a crowd join at once. Its members only send heartbeats: a thousand whole clients would measure this machine.
+// form has a crowd join at once.
 func form(addr, group string) ([]time.Duration, error) {
-	ctx, cancel := context.WithCancelCause(context.Background())
-	var all shares
-	var members sync.WaitGroup
-	took, err := all.settled(crowd, crowdPartitions, func() error {
-		for i := range crowd {
-			members.Go(func() { cancel(beat(ctx, addr, group, fmt.Sprint("member-", i), &all)) })
+	c := newChorus(addr, group, "crowd", crowdPartitions)
+	took, err := c.grow(crowd)
+	return []time.Duration{took}, errors.Join(err, c.end())
+}
+
+// chorus is a group whose members only send heartbeats: a thousand whole clients would measure this machine.
+type chorus struct {
+	shares
+	addr, group, topic string
+	partitions, size   int
+
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	members sync.WaitGroup
+}
+
+func newChorus(addr, group, topic string, partitions int) *chorus {
+	c := &chorus{addr: addr, group: group, topic: topic, partitions: partitions}
+	c.ctx, c.cancel = context.WithCancelCause(context.Background())
+	return c
+}
+
+// grow gives the time until so many more members have their shares.
+func (c *chorus) grow(more int) (time.Duration, error) {
+	return c.settled(c.size+more, c.partitions, func() error {
+		for range more {
+			c.size++
+			id := fmt.Sprint("member-", c.size)
+			c.members.Go(func() { c.cancel(c.beat(id)) })
 		}
 		return nil
 	})
-	err = errors.Join(err, context.Cause(ctx))
-	cancel(nil)
-	members.Wait()
-	return []time.Duration{took}, err
 }
 
-// beat is such a member. As clients do, it acknowledges an assignment at once, and otherwise comes when it is told to.
-func beat(ctx context.Context, addr, group, id string, all *shares) error {
-	cl, err := kgo.NewClient(kgo.SeedBrokers(addr))
+// end gives the error of the first member that has failed.
+func (c *chorus) end() error {
+	err := context.Cause(c.ctx)
+	c.cancel(nil)
+	c.members.Wait()
+	return err
+}
+
+// beat is one member. As clients do, it acknowledges an assignment at once, and otherwise comes when it is told to.
+func (c *chorus) beat(id string) error {
+	cl, err := kgo.NewClient(kgo.SeedBrokers(c.addr))
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
-	req.Group, req.MemberID, req.RebalanceTimeoutMillis = group, id, 300_000
-	req.SubscribedTopicNames, req.Topics = []string{"crowd"}, []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+	req.Group, req.MemberID, req.RebalanceTimeoutMillis = c.group, id, 300_000
+	req.SubscribedTopicNames, req.Topics = []string{c.topic}, []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 	for {
-		resp, err := req.RequestWith(ctx, cl.SeedBrokers()[0]) // the only broker
+		resp, err := req.RequestWith(c.ctx, cl.SeedBrokers()[0]) // the only broker
 		if err == nil {
 			err = kerr.ErrorForCode(resp.ErrorCode)
 		}
@@ -251,7 +326,7 @@ func beat(ctx context.Context, addr, group, id string, all *shares) error {
 		}
 		if err == nil {
 			req = kmsg.NewPtrConsumerGroupHeartbeatRequest()
-			req.Group, req.MemberID, req.MemberEpoch = group, id, resp.MemberEpoch
+			req.Group, req.MemberID, req.MemberEpoch = c.group, id, resp.MemberEpoch
 			wait = time.Duration(resp.HeartbeatIntervalMillis) * time.Millisecond
 		}
 		if err == nil && resp.Assignment != nil {
@@ -260,11 +335,11 @@ func beat(ctx context.Context, addr, group, id string, all *shares) error {
 			for _, t := range resp.Assignment.Topics {
 				req.Topics, owned = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: t.TopicID, Partitions: t.Partitions}), owned+len(t.Partitions)
 			}
-			all.set(id, owned)
+			c.set(id, owned)
 		}
 		select {
 		case <-time.After(wait):
-		case <-ctx.Done():
+		case <-c.ctx.Done():
 			return nil
 		}
 	}
