@@ -37,7 +37,7 @@ func cramped(t *testing.T, k *lab.Kafka, args ...string) (*lab.Sidecar, *lab.Cra
 
 // TestManyOffsetsInLittleMemory: 100 groups commit 1,000 partitions each every 5 s, in 256 MiB, for half a minute, or ten in the long
 // form. Nobody ends the process but we, and what it has afterwards is what was acknowledged. In the long form no commit fails. The short
-// one runs beside other tests: without enough of the processor commits time out, with an error that clients retry.
+// one may run on a shared machine: without enough of the processor commits time out, with an error that clients retry.
 func TestManyOffsetsInLittleMemory(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
 	name := topic(t, k, "little-memory", 1000)

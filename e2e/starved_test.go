@@ -10,8 +10,11 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
+// noTenth is a standstill that the quota does not explain, which holds a process back for one or two periods of 100 ms. Raft waits 500 ms.
+const noTenth = 350 * time.Millisecond
+
 // TestStarvedSidecarsKeepTheirLeader: each with a tenth of a core, no election is called while clients commit and groups
-// live, for a minute, or an hour in the long form.
+// live, for a minute, or an hour in the long form. A leader that the machine gives no time at all is rightly replaced.
 func TestStarvedSidecarsKeepTheirLeader(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
 	c := sidecars(t, k, 3, 3, "--auto-recover") // which must not take slowness for a loss
@@ -31,6 +34,7 @@ func TestStarvedSidecarsKeepTheirLeader(t *testing.T) {
 	leader := active(t, c)
 	before, err := leader.Members()
 	check(t, err)
+	standstill := leader.Standstill(t.Context())
 	length := time.Minute
 	if long {
 		length = time.Hour
@@ -42,7 +46,8 @@ func TestStarvedSidecarsKeepTheirLeader(t *testing.T) {
 	}
 	after, err := leader.Members()
 	check(t, err)
-	if after.Term != before.Term {
+	stood := standstill()
+	if t.Logf("the leader stood still for at most %s", stood); after.Term != before.Term && stood < noTenth {
 		t.Errorf("the term went from %d to %d", before.Term, after.Term)
 	}
 	pause := undisturbed(t, 20*time.Second, all...)

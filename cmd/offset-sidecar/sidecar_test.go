@@ -71,14 +71,14 @@ func TestConsumerResumesAtItsCommitAfterARestartOfTheSidecar(t *testing.T) {
 // Once the brokers' ids are known, groups and offsets need no broker, not even after a restart of the sidecar.
 func TestGroupsWorkWhileEveryBrokerIsDown(t *testing.T) {
 	kafka, dir := lab.Kafka(t, "", devkafka.DataLimit), t.TempDir()
-	i, s := run(t, dir, kafka.Addrs())
+	i, s := run(t, dir, kafka.Addrs(), "--max-drain", "100ms") // it would wait that long to write its last offsets
 	lab.Produce(t, s.Addr(), "t", 0, 10)
 	lab.CommitAndFetch(t, s.Addr(), "g", "t", 3)
 	addrs := kafka.Addrs()
 	kafka.Close()
 	lab.CommitAndFetch(t, s.Addr(), "g", "t", 5)
 	i.stop(t)
-	_, s = run(t, dir, addrs)
+	_, s = run(t, dir, addrs, "--max-drain", "100ms")
 	lab.CommitAndFetch(t, s.Addr(), "g", "t", 7)
 }
 

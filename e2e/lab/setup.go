@@ -48,14 +48,18 @@ func (p Paths) Jars(version string) string {
 
 // Java is a java command for a class of Kafka's, or of ours, that starts fast and stays small.
 func (p Paths) Java(version, heap string, args ...string) []string {
-	return p.java(version, heap, []string{"-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"}, args)
+	options := []string{"-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"}
+	if version == Newest { // setup's archive of classes; one that does not fit is ignored in silence
+		options = append(options, "-XX:SharedArchiveFile="+filepath.Join(p.Cache, "classes", version+".jsa"), "-Xlog:cds*=off")
+	}
+	return p.java(version, heap, options, args)
 }
 
 // java is Java with the virtual machine's own choice of options.
 func (p Paths) java(version, heap string, options, args []string) []string {
 	all := append([]string{"-Xmx" + heap}, options...)
 	all = append(all, "-Dlog4j2.configurationFile="+filepath.Join(p.Root, "e2e", "kafka", "log4j2.properties"),
-		"-cp", filepath.Join(p.Cache, "java")+":"+p.Jars(version))
+		"-cp", p.Jars(version)+":"+filepath.Join(p.Cache, "java"))
 	return append(all, args...)
 }
 

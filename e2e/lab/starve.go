@@ -1,8 +1,13 @@
 package lab
 
 import (
+	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strconv"
+	"sync/atomic"
+	"time"
 )
 
 // Starved is a control group whose processes get a part of a core.
@@ -22,3 +27,29 @@ func NewStarved(name string, millicores int) (*Starved, error) {
 
 // Throttled is how often its processes had to wait.
 func (g *Starved) Throttled() (int64, error) { return g.number("cpu.stat", "nr_throttled") }
+
+// Standstill watches a process until the context is done. The function gives the longest time so far in which none of its threads has run.
+func (p *Process) Standstill(ctx context.Context) func() time.Duration {
+	var longest atomic.Int64
+	go func() {
+		for had, since := int64(0), time.Now(); ctx.Err() == nil; pause(ctx, 10*time.Millisecond) {
+			longest.Store(max(longest.Load(), int64(time.Since(since)))) // a machine that pauses stops this loop, too
+			if has := p.timeRun(); has != had {
+				had, since = has, time.Now()
+			}
+		}
+	}()
+	return func() time.Duration { return time.Duration(longest.Load()) }
+}
+
+// timeRun is how many nanoseconds its threads have run.
+func (p *Process) timeRun() (sum int64) {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", p.Cmd.Process.Pid))
+	for _, file := range threads {
+		text, _ := os.ReadFile(file) // a thread may end
+		ran := int64(0)
+		_, _ = fmt.Sscan(string(text), &ran)
+		sum += ran
+	}
+	return sum
+}
