@@ -302,10 +302,12 @@ func TestConsumersAreNotHandedToAKafkaThatLacksTheirProtocol(t *testing.T) {
 			w.there.set(func() { w.there.replies = replies })
 			c := f.start("a", false)
 			f.works()
-			if said := f.home("upstream", false); !strings.HasPrefix(said, "INVALID_REQUEST") || !strings.Contains(said, "give them group.protocol=classic") {
-				t.Errorf("it says %q", said)
+			for _, dryRun := range []bool{true, false} {
+				if said := f.home("upstream", dryRun); !strings.HasPrefix(said, "INVALID_REQUEST") || !strings.Contains(said, "give them group.protocol=classic") {
+					t.Errorf("it says %q", said)
+				}
 			}
-			w.is(f.home("upstream", true), "here")
+			w.is(f.home("here", true), "here")
 			f.works()
 			c.stop()
 			f.moves("upstream")
