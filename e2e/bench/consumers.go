@@ -66,10 +66,10 @@ func (b *bench) beside() error {
 			return fmt.Errorf("a wide group at %s: %w", addr, err)
 		}
 	}
-	for i, what := range []string{"a commit beside 100 members with 5,000 partitions, p99 / slowest", "  while ten more join, one by one"} {
+	for i, what := range []string{"commit beside 5,000 partitions, p99 / worst", "  while ten more join their 100 members"} {
 		show := func(all []time.Duration) string {
 			slices.Sort(all)
-			return fmt.Sprintf("%.1f / %.1f ms", all[len(all)*99/100].Seconds()*1000, all[len(all)-1].Seconds()*1000)
+			return fmt.Sprintf("%.1f / %.0f ms", all[len(all)*99/100].Seconds()*1000, all[len(all)-1].Seconds()*1000)
 		}
 		row(what, show(took[0][i]), show(took[1][i]), "", "≤ 50 ms")
 	}
@@ -94,9 +94,10 @@ func commitBeside(addr, group string) (took [2][]time.Duration, err error) {
 		ctx, cancel := context.WithCancel(context.Background())
 		go func() { defer cancel(); err = meanwhile() }()
 		o := (&lab.Commits{Addr: addr, Topic: "few", Prefix: group + "-beside", Groups: 1, Partitions: 1, Every: 2 * time.Millisecond}).Run(ctx, 0)
-		if took[i] = o.Took; err != nil || o.Failures() > 0 {
+		if err != nil || o.Failures() > 0 {
 			return took, errors.Join(err, fmt.Errorf("commits that failed: %v", o.Failed))
 		}
+		took[i] = o.Took[1:] // a group's first commit waits until its offsets at Kafka are taken over
 	}
 	return took, nil
 }
