@@ -131,13 +131,14 @@ func cgroupMemory(read func(string) ([]byte, error)) int64 {
 
 // When pages of the program are given back that only the start, or a load, has needed. That takes a millisecond.
 const (
-	startOver   = 20 * time.Second
-	forgetEvery = time.Minute
+	forgetFirst  = 2 * time.Second
+	forgetGrowth = 8 // each pause is so many times the last: joining a cluster and the first clients still belong to the start
+	forgetEvery  = time.Minute
 )
 
 // forgetNowAndThen gives them back until the sidecar ends.
 func forgetNowAndThen(ctx context.Context) {
-	for wait := startOver; ; wait = forgetEvery {
+	for wait := forgetFirst; ; wait = min(wait*forgetGrowth, forgetEvery) {
 		select {
 		case <-time.After(wait):
 			forgetProgram()
