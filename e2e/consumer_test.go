@@ -116,8 +116,9 @@ func TestAGroupChangesItsProtocolWhileItReads(t *testing.T) {
 // TestAFailoverInTheMiddleOfAChangeFencesNobody: the active sidecar is killed again and again while a member joins or leaves. The
 // other member gives up no more than it has to.
 func TestAFailoverInTheMiddleOfAChangeFencesNobody(t *testing.T) {
-	if !long {
-		t.Skip("it takes many kills to hit the moment: E2E_LONG=1")
+	rounds := 6
+	if long {
+		rounds = 20
 	}
 	k := kafka(t, lab.Newest, 1)
 	c := sidecars(t, k, 5, 3)
@@ -126,7 +127,7 @@ func TestAFailoverInTheMiddleOfAChangeFencesNobody(t *testing.T) {
 		g.a = g.join(t)
 		g.rests(t, "consumer", g.a)
 	})
-	for round := range 20 {
+	for round := range rounds {
 		check(t, c.Settled(60*time.Second, 3))
 		victim := active(t, c)
 		if slices.Contains(hosts, victim) {

@@ -68,9 +68,6 @@ func TestAStaticConsumerKeepsItsPartitions(t *testing.T) {
 
 // TestAConsumerGroupOutlivesItsKafka: while Kafka is down the active sidecar is lost, too, and no member loses a partition.
 func TestAConsumerGroupOutlivesItsKafka(t *testing.T) {
-	if !long {
-		t.Skip("it starts Kafka again: E2E_LONG=1")
-	}
 	k := kafka(t, lab.Newest, 1)
 	c := sidecars(t, k, 3, 3)
 	lost := active(t, c)
