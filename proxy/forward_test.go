@@ -359,8 +359,10 @@ func TestHeldRequestsOfAGoneClientAreNeverForwarded(t *testing.T) {
 	other := a.client()
 	other.send(1, commitOf(1, 1))
 	other.committedAs(1, 0)
-	if n := b.metrics.Value(tracing.PeerRequests); n != 1 || len(c.committed(0)) != 0 {
-		t.Fatalf("%d requests were forwarded, %v executed", n, c.committed(0))
+	// The other client's commit is sent again if it reaches b before b's coordinator is active.
+	n, again := b.metrics.Value(tracing.PeerRequests), a.metrics.Value(tracing.ResentRequests)
+	if n-again != 1 || len(c.committed(0)) != 0 {
+		t.Fatalf("%d requests were forwarded, %d of them again; %v were executed", n, again, c.committed(0))
 	}
 }
 
