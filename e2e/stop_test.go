@@ -142,13 +142,6 @@ func TestRunCommand(t *testing.T) {
 		check(t, s.Signal(syscall.SIGUSR1))
 		ends(t, s.Process, 5)
 	})
-	t.Run("with the timers of any other", func(t *testing.T) { // the sidecar's own may be later
-		s := beside(t, k, "sh", "-c", `echo "slack $(cat /proc/$PPID/timerslack_ns) $(cat /proc/self/timerslack_ns)"`)
-		ends(t, s.Process, 0)
-		if !slices.Contains(s.Lines(), "slack 500000 50000") {
-			t.Errorf("it says\n%s", s.Tail(20))
-		}
-	})
 	t.Run("as the first process of a container", func(t *testing.T) { // which inherits what others leave behind
 		s := newSidecar(t, k.Addrs(), "--", "sh", "-c", `(sleep 0 &); until [ "$(ps -e -o ppid=,stat= | grep -c '^ *1 *Z')" = 0 ]; do sleep 0.02; done; echo "I am $$, child of $PPID"`)
 		s.Command = func(cmd *exec.Cmd) {

@@ -21,7 +21,6 @@ import (
 var version = ""
 
 func main() {
-	daemon.Relax(verb.InContainerRun(os.Args, os.LookupEnv))
 	verb.UseZone(os.LookupEnv)
 	memory := daemon.BoundMemory(os.LookupEnv)
 	signals := make(chan os.Signal, 2)

@@ -76,7 +76,7 @@ func (c *Command) start(s *Sidecar) error {
 			signal.Notify(signals, sig)
 		}
 	}
-	if err := withUsualSlack(c.Start); err != nil {
+	if err := c.Start(); err != nil {
 		return unstartable(c.Args[0], err)
 	}
 	c.ended = make(chan struct{})
