@@ -7,17 +7,22 @@ import (
 	"strings"
 )
 
-// author writes one script. It never sees a reply: it knows who is a member only because its mistakes change nothing.
-type author struct {
+// consumerGenerator writes a random script for the consumer protocol (KIP-848). It never sees a response: it can track
+// the membership because its invalid requests change nothing.
+//
+// The responses do not depend on timing if Kafka has group.consumer.assignment.interval.ms=0. Members choose their own
+// ids and use the range assignor, because Kafka's uniform assignor depends on the order of a hash map. Regular
+// expressions are left to the written scripts, because Kafka resolves them asynchronously.
+type consumerGenerator struct {
 	*rand.Rand
 	text    strings.Builder
 	members []*member
-	ids     int // given out
+	ids     int // member ids issued so far
 }
 
 type member struct {
 	group, id string
-	instance  string // "": it is dynamic
+	instance  string // empty for a dynamic member
 	epoch     string // the script's name for its epoch
 	state     state
 }
@@ -30,8 +35,9 @@ const (
 	away // a static member that has left with -2
 )
 
-func script(seed uint64, steps int) string {
-	a := &author{Rand: rand.New(rand.NewPCG(seed, 848))}
+func randomConsumerScript(seed uint64) (*script, error) {
+	const steps = 60
+	a := &consumerGenerator{Rand: rand.New(rand.NewPCG(seed, 848))}
 	for i := range 2 + a.IntN(4) {
 		m := &member{group: a.oneOf("g", "g", "g", "h"), id: a.newID(), epoch: fmt.Sprint("epoch", i)}
 		if a.IntN(3) == 0 {
@@ -45,13 +51,13 @@ func script(seed uint64, steps int) string {
 	}
 	a.line("nextdescribe v1 groups=g,h")
 	a.line("fetch v8 groups=g,h")
-	return a.text.String()
+	return parseScript(fmt.Sprint("consumer/", seed), a.text.String())
 }
 
-func (a *author) step(m *member) {
+func (a *consumerGenerator) step(m *member) {
 	switch n := a.IntN(100); {
 	case n < 12:
-		a.mistake(m)
+		a.invalid(m)
 	case n < 24:
 		a.offsets(m)
 	case n < 36:
@@ -70,8 +76,8 @@ func (a *author) step(m *member) {
 	}
 }
 
-func (a *author) join(m *member) {
-	if m.state == inside && m.instance != "" { // a second process, which is refused; under the member's own id only Kafka refuses it
+func (a *consumerGenerator) join(m *member) {
+	if m.state == inside && m.instance != "" { // a second process, which is rejected; only Kafka also rejects the same member id
 		a.line("next v1 group=%s member=twin instance=%s epoch=0 rebalance=600000 names=orders owned=", m.group, m.instance)
 		return
 	}
@@ -82,11 +88,11 @@ func (a *author) join(m *member) {
 	a.line("next v%d %s epoch=0 rebalance=600000 names=%s assignor=range owned= -> %s", a.IntN(2), m.who(), strings.Join(a.names(), ","), m.epoch)
 }
 
-// fields are those of a request, by their names in kmsg.
+// fields holds the fields of a request by their names in kmsg.
 type fields map[string]any
 
-// heartbeat is written as JSON: in the short form the oracle loses the partitions of a topic at random.
-func (a *author) heartbeat(m *member, f fields) {
+// heartbeat sends a regular heartbeat with the additional fields f.
+func (a *consumerGenerator) heartbeat(m *member, f fields) {
 	f["Group"], f["MemberID"], f["MemberEpoch"], f["Topics"] = m.group, m.id, "$"+m.epoch, a.owned()
 	if m.instance != "" {
 		f["InstanceID"] = m.instance
@@ -95,7 +101,7 @@ func (a *author) heartbeat(m *member, f fields) {
 	a.line("raw ConsumerGroupHeartbeat v%d %s -> %s=MemberEpoch", a.IntN(2), text, m.epoch)
 }
 
-func (a *author) leave(m *member) {
+func (a *consumerGenerator) leave(m *member) {
 	switch n := a.IntN(4); {
 	case m.instance != "" && n < 2:
 		m.state = away
@@ -109,23 +115,23 @@ func (a *author) leave(m *member) {
 	}
 }
 
-// mistake is a request that is refused.
-func (a *author) mistake(m *member) {
+// invalid sends a request that the coordinator rejects.
+func (a *consumerGenerator) invalid(m *member) {
 	joins := "epoch=0 rebalance=600000 names=orders owned="
-	stranger := "group=" + m.group + " member=stranger"
+	unknown := "group=" + m.group + " member=stranger"
 	a.line("%s", a.oneOf(
 		fmt.Sprintf("next v1 %s epoch=%s %s", m.who(), a.oneOf("99", "2147483647", "-3"), a.oneOf("", "owned=")),
 		fmt.Sprintf("next v1 %s epoch=$%s+99", m.who(), m.epoch),
-		fmt.Sprintf("next v1 %s epoch=%s", stranger, a.oneOf("1", "-1", "-2", "-2 instance=nobody", "3 instance=i0", "-1 instance=i1")),
-		fmt.Sprintf("next v1 %s %s %s", stranger, joins, a.oneOf("assignor=sticky", "regex=*x", `rack=""`, `instance=""`, "owned=orders/0", "owned=null", "names=null", "rebalance=-1")),
+		fmt.Sprintf("next v1 %s epoch=%s", unknown, a.oneOf("1", "-1", "-2", "-2 instance=nobody", "3 instance=i0", "-1 instance=i1")),
+		fmt.Sprintf("next v1 %s %s %s", unknown, joins, a.oneOf("assignor=sticky", "regex=*x", `rack=""`, `instance=""`, "owned=orders/0", "owned=null", "names=null", "rebalance=-1")),
 		fmt.Sprintf(`next v1 group=%s member="" %s`, m.group, joins),
 		fmt.Sprintf("heartbeat v4 %s generation=$%s", m.who(), m.epoch),
 		fmt.Sprintf("sync v5 %s generation=$%s", m.who(), m.epoch),
-		fmt.Sprintf("leave v5 %s", stranger),
+		fmt.Sprintf("leave v5 %s", unknown),
 	))
 }
 
-func (a *author) offsets(m *member) {
+func (a *consumerGenerator) offsets(m *member) {
 	epoch := "$" + m.epoch + a.oneOf("", "", "", "", "-1", "-2", "+1")
 	offsets := fmt.Sprintf("%s:%d@%d", a.oneOf("orders/0", "orders/1", "orders/2", "payments/0", "payments/1", "audit/0", "nope/0"), a.IntN(1000), a.IntN(5))
 	switch a.IntN(6) {
@@ -138,7 +144,7 @@ func (a *author) offsets(m *member) {
 	}
 }
 
-func (a *author) operator(m *member) {
+func (a *consumerGenerator) operator(m *member) {
 	a.line("%s", a.oneOf(
 		"nextdescribe v0 groups="+m.group,
 		"nextdescribe v1 groups=g,h,unknown",
@@ -150,12 +156,12 @@ func (a *author) operator(m *member) {
 	))
 }
 
-func (a *author) names() []string {
+func (a *consumerGenerator) names() []string {
 	return strings.Fields(a.oneOf("orders", "orders", "orders payments", "orders payments", "payments audit", "audit orders nope", "nope"))
 }
 
-// owned is what a member says it has. It need not be true: the coordinator only looks for what the member must give up.
-func (a *author) owned() []fields {
+// owned returns the partitions that a member reports, which need not match its assignment.
+func (a *consumerGenerator) owned() []fields {
 	of := func(topic string, partitions ...int) fields {
 		return fields{"TopicID": "id:" + topic, "Partitions": partitions}
 	}
@@ -172,16 +178,16 @@ func (m *member) who() string {
 	return fmt.Sprintf("group=%s member=%s", m.group, m.id)
 }
 
-// newID begins with any letter: the assignor sorts the members.
-func (a *author) newID() string {
+// newID returns an id with a random first letter, because the assignor sorts members by id.
+func (a *consumerGenerator) newID() string {
 	a.ids++
 	return fmt.Sprintf("%c%d", 'a'+a.IntN(26), a.ids)
 }
 
-func (a *author) oneOf(choices ...string) string { return pick(a, choices...) }
+func (a *consumerGenerator) oneOf(choices ...string) string { return pick(a, choices...) }
 
-func pick[T any](a *author, choices ...T) T { return choices[a.IntN(len(choices))] }
+func pick[T any](a *consumerGenerator, choices ...T) T { return choices[a.IntN(len(choices))] }
 
-func (a *author) line(format string, args ...any) {
+func (a *consumerGenerator) line(format string, args ...any) {
 	fmt.Fprintln(&a.text, "c1:", strings.Join(strings.Fields(fmt.Sprintf(format, args...)), " "))
 }
