@@ -57,6 +57,8 @@ type Probe struct {
 	History func(ctx context.Context, id string) (*coordinator.CommitHistory, error)
 	// Trail returns the value of /lag/G: a group's offsets and lag at moments that are step apart.
 	Trail func(ctx context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.Trail, error)
+	// CommandLine is the value of /debug/pprof/cmdline. The caller removes secrets.
+	CommandLine []string
 	// Metrics answers a scraper.
 	Metrics http.Handler
 	// Actions are the POST requests.
@@ -145,13 +147,20 @@ func (s *Server) adminPages() http.Handler {
 	mux.HandleFunc("GET /history/{group...}", s.showHistory)
 	mux.HandleFunc("GET /lag/{group...}", s.showTrail)
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
-	mux.HandleFunc("GET /debug/pprof/cmdline", pprof.Cmdline)
+	mux.HandleFunc("GET /debug/pprof/cmdline", s.showCommandLine)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
 	s.dashboardPages(mux, index("/status", "/members", "/groups", "/groups/GROUP", "/history/GROUP", "/lag/GROUP", "/debug/pprof/"))
 	s.actionPages(mux)
 	return mux
+}
+
+// showCommandLine replaces pprof.Cmdline, which would show secrets. The format is the same.
+func (s *Server) showCommandLine(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	_, _ = io.WriteString(w, strings.Join(s.probe.CommandLine, "\x00"))
 }
 
 // index lists the pages, for a browser.

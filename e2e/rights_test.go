@@ -31,6 +31,9 @@ func TestTheDocumentedRightsAreEnough(t *testing.T) {
 	seed(t, there, name, 7, "billing")                   // and with it the topic of offsets
 	check(t, transact(t, k.Addrs(), "billing", name, 7)) // and that of transactions
 
+	const prefixed = "orders.billing" // the documented ACLs cover this group, but not "billing"
+	seed(t, there, name, 7, prefixed)
+
 	// A rule for somebody excludes all others. The broker itself is as anonymous as the sidecars and this test.
 	for _, rule := range []*kadm.ACLBuilder{
 		kadm.NewACLs().Topics(name).Operations(kadm.OpRead).Allow("User:ANONYMOUS").AllowHosts(),
@@ -62,7 +65,7 @@ func TestTheDocumentedRightsAreEnough(t *testing.T) {
 			t.Errorf("a transaction without the right to it ends with %v", err)
 		}
 	}
-	grant(t, k, "--operation", "Write", "--transactional-id", "copier")
+	grant(t, k, "--operation", "Write", "--transactional-id", "billing.copier")
 	for range 2 {
 		if err := transact(t, lacks.Addr(), "billing", name, 9); !errors.Is(err, kerr.GroupAuthorizationFailed) {
 			t.Errorf("offsets of a group without the right to it, in a transaction: %v", err)
@@ -76,23 +79,26 @@ func TestTheDocumentedRightsAreEnough(t *testing.T) {
 	page, err := os.ReadFile(filepath.Join(paths(t).Root, "docs/operations.md"))
 	check(t, err)
 	commands := regexp.MustCompile(`(?m)^    kafka-acls\.sh (.*)$`).FindAllStringSubmatch(string(page), -1)
-	if len(commands) != 3 {
+	if len(commands) != 4 {
 		t.Fatalf("the page has the commands %q", commands)
 	}
 	for _, c := range commands {
 		tool(t, "", "org.apache.kafka.tools.AclCommand", strings.Fields(strings.NewReplacer("kafka:9092", k.Addrs(), "'", "").Replace(c[1]))...)
 	}
+	if err := has(t, there, "billing", name, 7); !errors.Is(err, kerr.GroupAuthorizationFailed) {
+		t.Errorf("the documented ACLs cover a group outside their prefix: %v", err)
+	}
 	with := namedCluster(t, "orders", k.Addrs(), 2, 0, "--bootstrap-arbiter", "upstream", "--auto-recover", "--mirror-every", "100ms")
 	check(t, with.Up(1))
 	active, err := with.Active()
 	check(t, err)
-	check(t, has(t, admin(t, active.Addr()), "billing", name, 7))
-	check(t, dialRaw(t, active.Addr()).simpleCommit("billing", name, 8))
-	soon(t, there, "billing", name, 8)
-	check(t, transact(t, active.Addr(), "billing", name, 9))
-	check(t, has(t, admin(t, active.Addr()), "billing", name, 9))
+	check(t, has(t, admin(t, active.Addr()), prefixed, name, 7))
+	check(t, dialRaw(t, active.Addr()).simpleCommit(prefixed, name, 8))
+	soon(t, there, prefixed, name, 8)
+	check(t, transact(t, active.Addr(), prefixed, name, 9))
+	check(t, has(t, admin(t, active.Addr()), prefixed, name, 9))
 	for _, s := range with.Sidecars {
-		if said := complaints(s, "billing"); len(said) > 0 {
+		if said := complaints(s, prefixed); len(said) > 0 {
 			t.Errorf("the log says %q", said)
 		}
 	}
@@ -110,7 +116,7 @@ func grant(t *testing.T, k *lab.Kafka, right ...string) {
 // transact commits an offset in a transaction of its own, as clients of before Kafka 4 do.
 func transact(t *testing.T, addr, group, topic string, offset int64) error {
 	t.Helper()
-	cl, id := franz(t, addr, kgo.MaxVersions(kversion.V2_8_0())), "copier"
+	cl, id := franz(t, addr, kgo.MaxVersions(kversion.V2_8_0())), group+".copier"
 	ctx := within(t, 20*time.Second)
 	begin := kmsg.NewPtrInitProducerIDRequest()
 	begin.TransactionalID, begin.TransactionTimeoutMillis = &id, 10_000

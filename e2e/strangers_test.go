@@ -9,6 +9,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -42,6 +43,23 @@ func told(network, addr string, words []byte) (answer []byte, err error) {
 	}
 	answer, _ = io.ReadAll(io.LimitReader(c, 1<<16))
 	return answer, nil
+}
+
+// TestAdminPagesDoNotShowTheJoinToken needs a real process, whose command line has the token.
+func TestAdminPagesDoNotShowTheJoinToken(t *testing.T) {
+	const token = "correct-horse"
+	s := newSidecar(t, "127.0.0.1:1", "--join-token", token, "-join-token="+token)
+	check(t, s.Up())
+	for _, page := range []string{"/debug/pprof/cmdline", "/status"} {
+		response, err := http.Get("http://" + s.AdminAddr() + page)
+		check(t, err)
+		body, err := io.ReadAll(response.Body)
+		_ = response.Body.Close()
+		check(t, err)
+		if !strings.Contains(string(body), "join-token") || strings.Contains(string(body), token) {
+			t.Errorf("%s: %q", page, body)
+		}
+	}
 }
 
 // TestStrangersGetNothing: whoever is no sidecar of this cluster, on the gossip and on the peer port, is told nothing, is

@@ -113,6 +113,15 @@ func (s *Security) Dialer(next DialFunc) DialFunc {
 // LogsIn says whether connections need a login.
 func (s *Security) LogsIn() bool { return s != nil && s.current().mechanism != nil }
 
+// HasCredentials reports whether the sidecar authenticates to the upstream, by SASL or with a client certificate.
+func (s *Security) HasCredentials() bool {
+	if s == nil {
+		return false
+	}
+	now := s.current()
+	return now.mechanism != nil || now.tls != nil && len(now.tls.Certificates) > 0
+}
+
 // Authenticate logs in on a new connection, if configured, and returns when that expires (KIP-368); the zero time: never. A
 // refusal is kerr.SaslAuthenticationFailed, a login that the broker does not offer kerr.UnsupportedSaslMechanism.
 func (s *Security) Authenticate(ctx context.Context, conn net.Conn, addr string) (until time.Time, err error) {

@@ -16,7 +16,7 @@ x-sidecar: &sidecar
     - --peer=0.0.0.0:7947
     - --http=0.0.0.0:19090
   environment: &environment
-    OFFSET_SIDECAR_JOIN_TOKEN: ${JOIN_TOKEN:-a secret of your own}
+    OFFSET_SIDECAR_JOIN_TOKEN: ${JOIN_TOKEN:?set it to a random secret in .env, see README.md}
     OTEL_EXPORTER_OTLP_ENDPOINT: http://collector:4318
   stop_grace_period: 30s # --max-drain is 25s: consumers commit and leave while the sidecar stops
   restart: always

@@ -126,6 +126,10 @@ func (d *doctor) examine(ctx context.Context) {
 	} else {
 		d.ok("settings", "fit together%s", d.whose())
 	}
+	if d.config.ExposesLogin() {
+		d.warn("settings", settings.ExposedLoginHint,
+			"--listen %s is not on loopback: anyone who can connect uses the sidecar's upstream login", d.config.Proxy.Listen)
+	}
 	d.checkUpstream(ctx)
 	if d.kafka != nil {
 		defer d.kafka.Close()
@@ -323,8 +327,9 @@ func (d *doctor) checkGroups(ctx context.Context) {
 	described, err := d.kafka.DescribeGroups(kadm.WithAuthorizedOps(ctx), own)
 	allowed := described[own].AuthorizedOperations
 	if errors.Is(err, kerr.GroupAuthorizationFailed) || errors.Is(described[own].Err, kerr.GroupAuthorizationFailed) || err == nil && len(allowed) > 0 && !slices.Contains(allowed, kmsg.ACLOperationRead) {
-		d.warn("groups", "grant READ on the groups (kafka-acls.sh --add --allow-principal User:ANONYMOUS --operation Read --group '*'), or set --upstream-offsets off",
-			"no right to them in your Kafka: only the sidecars keep their offsets, and groups do not go on from their old ones")
+		d.warn("groups", "grant Read on it and on the application's groups (kafka-acls.sh --add --allow-principal User:NAME --operation Read "+
+			"--resource-pattern-type prefixed --group PREFIX; without a login NAME is ANONYMOUS), or set --upstream-offsets off",
+			"the sidecar has no Read ACL on its own group %s; application groups without that ACL ignore their existing offsets", own)
 		return
 	}
 	if err = cmp.Or(err, described[own].Err); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {

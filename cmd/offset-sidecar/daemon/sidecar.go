@@ -275,6 +275,10 @@ func (s *Sidecar) openProxy() error {
 	if err := s.proxy.Start(); err != nil {
 		return settings.BindError("--listen", c.Listen, err)
 	}
+	if s.config.ExposesLogin() {
+		s.logger.Warn("--listen is not on loopback: anyone who can connect uses the sidecar's upstream login",
+			"listen", c.Listen, "hint", settings.ExposedLoginHint)
+	}
 	s.onClose(func() {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel() // Drain has waited for the clients

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
@@ -33,6 +35,8 @@ func (s *Sidecar) probe() admin.Probe {
 		Trail:   s.trail,
 		Metrics: s.telemetry,
 		Actions: admin.Actions{Handover: s.handover, Shutdown: s.ask, Trace: s.traceGroup, Quit: s.config.Admin.Quit},
+
+		CommandLine: settings.RedactArgs(os.Args),
 	}
 }
 
@@ -137,16 +141,16 @@ func (s *Sidecar) Status() status.Sidecar {
 	for _, id := range slices.Sorted(maps.Keys(addrs)) {
 		up.Listeners[strconv.Itoa(int(id))] = addrs[id]
 	}
-	settings := map[string]string{}
+	shown := map[string]string{}
 	for name, o := range s.config.Shown() {
-		settings[name] = o.Value
+		shown[name] = o.Value
 	}
 	node, members := s.node.Status(), status.MembersOf(s.node.TrackedMembers(), s.node.ID())
 	return status.Sidecar{
 		Summary: status.Summarize(members, node.Waiting, s.config.Peers.AutoRecover), ClusterID: node.ClusterID, Role: node.Role, ActiveNode: status.ActiveOf(members), Gossip: cmp.Or(node.GossipAddr, "off"), Peer: cmp.Or(node.PeerAddr, "off"),
 		Version: s.config.Version, Cluster: s.config.Cluster, NodeID: s.node.ID(), UptimeSeconds: int64(time.Since(s.opened).Seconds()),
 		DataDir: s.config.DataDir, Active: active.Active, Term: active.Term, Draining: s.draining.Load(),
-		Listen: s.Addr(), HTTP: addrOf(s.health), Admin: addrOf(s.pages), Upstream: up, Members: members, Settings: settings, Metrics: s.metrics.Snapshot(),
+		Listen: s.Addr(), HTTP: addrOf(s.health), Admin: addrOf(s.pages), Upstream: up, Members: members, Settings: shown, Metrics: s.metrics.Snapshot(),
 	}
 }
 

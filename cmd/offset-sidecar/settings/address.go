@@ -69,6 +69,15 @@ func Loopback(host string) bool {
 	return strings.EqualFold(host, "localhost") || ip != nil && ip.IsLoopback()
 }
 
+// ExposedLoginHint is the fix for a configuration for which [Config.ExposesLogin] is true.
+const ExposedLoginHint = "listen on 127.0.0.1, or restrict access to the client ports with a firewall or NetworkPolicy"
+
+// ExposesLogin reports whether clients on other hosts can use the sidecar's upstream credentials.
+func (c *Config) ExposesLogin() bool {
+	host, _, _ := net.SplitHostPort(c.Proxy.Listen)
+	return host != "" && !Loopback(host) && c.Upstream.Security.HasCredentials() // --listen :PORT binds loopback
+}
+
 // PortOf gives the port of an address, "" if it has none.
 func PortOf(addr string) string {
 	_, port, _ := net.SplitHostPort(addr)

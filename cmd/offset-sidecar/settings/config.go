@@ -253,7 +253,7 @@ func (c *Config) Shown() map[string]origin {
 	all := maps.Clone(c.Origins)
 	for i := range All {
 		if o := all[All[i].Name]; All[i].secret && o.Value != "" {
-			all[All[i].Name] = origin{"(not shown)", o.From}
+			all[All[i].Name] = origin{redacted, o.From}
 		}
 	}
 	return all
