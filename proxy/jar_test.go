@@ -132,8 +132,8 @@ func TestJarEveryKeyOfKafkaHasARoute(t *testing.T) {
 	}
 }
 
-// newer are versions that Kafka 4.4 has and ours, which is as 4.3, does not: DeleteGroups 3 brings errors as text.
-var newer = map[int16]int16{42: 3}
+// removed has the oldest versions that Kafka served until 4.0 (KIP-896) and that the sidecar still advertises.
+var removed = map[int16]int16{keyOffsetCommit: 1}
 
 func TestJarOurVersionsAreThoseOfKafka(t *testing.T) {
 	for _, m := range kafkaMessages(t) {
@@ -141,8 +141,8 @@ func TestJarOurVersionsAreThoseOfKafka(t *testing.T) {
 			continue
 		}
 		key, valid := *m.Key, m.valid(t)
-		if n, ok := newer[key]; ok && valid.max == n {
-			valid.max--
+		if oldest, ok := removed[key]; ok {
+			valid.min = oldest
 		}
 		if ours := routes[key].versions; ours != nil && key != keyApiVersions && *ours != valid {
 			t.Errorf("%s: we read %v, Kafka has %v", m.Name, *ours, valid)

@@ -250,10 +250,12 @@ func (c *conn) replyCalled(s *slot) error {
 			}
 			continue
 		}
+		a, err = translateBack(s, a)
 		if a.response == nil && s.key == keyListGroups && c.listener.node != anyNode {
-			if a.response, err = wire.DecodeResponse(s.key, s.version, a.frame); err != nil {
-				return blame(tracing.MistakeUpstream, "a peer's reply cannot be passed on: %v", err)
-			}
+			a.response, err = wire.DecodeResponse(s.key, s.version, a.frame)
+		}
+		if err != nil {
+			return blame(tracing.MistakeUpstream, "a peer's reply cannot be passed on: %v", err)
 		}
 		c.proxy.traceAnswer(s, a)
 		if a.response == nil {

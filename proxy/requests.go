@@ -262,7 +262,7 @@ func (c *conn) answer(h wire.RequestHeader, r *route, frame []byte) error {
 	case r.action == coordinate:
 		s.kind = slotCalled
 		c.proxy.departures.spoke(&c.attendance, req)
-		s.call = c.session.submit(req, frame[4:], h.ClientID, admitted, s.span)
+		s.call = c.session.submit(req, translate(h, req, frame[4:]), h.ClientID, admitted, s.span)
 	case r.action == refuse:
 		s.response = unsupported(req)
 	case r.toUpstream():

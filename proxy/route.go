@@ -105,7 +105,7 @@ func toTransaction() route             { return route{action: pass, bound: true,
 func brokersOnly() route               { return route{action: pass, bound: true, hidden: true, reason: ofBrokers} }
 func refused(reason string) route      { return route{action: refuse, reason: reason} }
 
-// toCoordinator is for requests that our coordinator answers, and has them in Kafka 4.3's versions.
+// toCoordinator is for requests that our coordinator answers, in every version that a supported upstream serves (translate.go).
 func toCoordinator(from, to int16) route {
 	return route{action: coordinate, reason: ofGroup, versions: &versions{from, to}, own: true}
 }
@@ -146,7 +146,7 @@ var routes = map[int16]route{
 	5:  brokersOnly(),                                                                // StopReplica
 	6:  brokersOnly(),                                                                // UpdateMetadata
 	7:  brokersOnly(),                                                                // ControlledShutdown
-	8:  toCoordinator(2, 10),                                                         // OffsetCommit
+	8:  toCoordinator(1, 10),                                                         // OffsetCommit; v0 of this and the next is for offsets in ZooKeeper
 	9:  toCoordinator(1, 10),                                                         // OffsetFetch
 	10: here(0, 6, ofPlacement).except(forTransactions),                              // FindCoordinator
 	11: toCoordinator(0, 9).ofRebalance(),                                            // JoinGroup
@@ -180,7 +180,7 @@ var routes = map[int16]route{
 	39: toAnyBroker(ofCluster),                                                       // RenewDelegationToken
 	40: toAnyBroker(ofCluster),                                                       // ExpireDelegationToken
 	41: toAnyBroker(ofCluster),                                                       // DescribeDelegationToken
-	42: toCoordinator(0, 2),                                                          // DeleteGroups
+	42: toCoordinator(0, 3),                                                          // DeleteGroups
 	43: toAnyBroker(ofCluster),                                                       // ElectLeaders
 	44: toThisBroker(ofConfiguration).except(otherResources),                         // IncrementalAlterConfigs
 	45: toAnyBroker(ofCluster),                                                       // AlterPartitionReassignments
@@ -249,6 +249,7 @@ const (
 	keyAddOffsetsToTxn   = 25
 	keyTxnOffsetCommit   = 28
 	keySaslAuthenticate  = 36
+	keyDeleteGroups      = 42
 	keyConsumerHeartbeat = 68
 	keyConsumerDescribe  = 69
 	keyShareFetch        = 78

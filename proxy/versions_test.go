@@ -97,8 +97,8 @@ func TestClientsSeeWhatIsServed(t *testing.T) {
 		want map[int16]versions // {0, -1}: not shown
 	}{
 		{"Kafka 4.3 behind", known{upstream: kafka43(), topicIDs: true, nodeID: -1}, map[int16]versions{
-			0: {0, 13}, 1: {4, 15}, 2: {0, 11}, 3: {0, 13}, 8: {2, 10}, 9: {1, 10}, 10: {0, 6}, 11: {0, 9}, 12: {0, 4},
-			13: {0, 5}, 14: {0, 5}, 15: {0, 6}, 16: {0, 5}, 18: {0, 5}, 42: {0, 2}, 47: {0, 0}, 60: {0, 2}, 75: {0, 0},
+			0: {0, 13}, 1: {4, 15}, 2: {0, 11}, 3: {0, 13}, 8: {1, 10}, 9: {1, 10}, 10: {0, 6}, 11: {0, 9}, 12: {0, 4},
+			13: {0, 5}, 14: {0, 5}, 15: {0, 6}, 16: {0, 5}, 18: {0, 5}, 42: {0, 3}, 47: {0, 0}, 60: {0, 2}, 75: {0, 0},
 			68: {0, -1}, 69: {0, -1}, 76: {1, 1}, 77: {1, 1}, 78: {1, 2}, 79: {1, 2}, 83: {0, -1}, 84: {0, -1},
 			85: {0, -1}, 86: {0, -1}, 87: {0, -1}, 88: {0, 0}, 89: {0, 0}, 90: {0, 1}, 91: {0, 0}, 92: {0, 0}, 93: {0, -1},
 			25: {0, 4}, 28: {0, 5}, 71: {0, 0},
@@ -106,14 +106,14 @@ func TestClientsSeeWhatIsServed(t *testing.T) {
 		{"the consumer protocol before Kafka 4.3", known{upstream: kafka43(), topicIDs: true, consumers: true}, map[int16]versions{68: {0, 1}, 69: {0, 1}}},
 		{"and before Kafka 2.8, which lacks it", known{upstream: kafka28(), topicIDs: true, consumers: true}, map[int16]versions{68: {0, 1}, 69: {0, 1}}},
 		{"Kafka 2.8 behind", known{upstream: kafka28(), topicIDs: true, nodeID: 1}, map[int16]versions{
-			0: {0, 9}, 1: {0, 12}, 3: {0, 11}, 8: {2, 10}, 9: {1, 10}, 11: {0, 9}, 13: {0, 5}, 15: {0, 6}, 16: {0, 5},
-			42: {0, 2}, 47: {0, 0}, 4: {0, -1}, 5: {0, -1}, 6: {0, -1}, 7: {0, -1}, 56: {0, -1},
+			0: {0, 9}, 1: {0, 12}, 3: {0, 11}, 8: {1, 10}, 9: {1, 10}, 11: {0, 9}, 13: {0, 5}, 15: {0, 6}, 16: {0, 5},
+			42: {0, 3}, 47: {0, 0}, 4: {0, -1}, 5: {0, -1}, 6: {0, -1}, 7: {0, -1}, 56: {0, -1},
 			25: {0, 3}, 28: {0, 3}, 76: {0, -1}, 88: {0, -1},
 			10: {0, 3}, // what is not about a group goes upstream as it is
 		}},
-		{"a broker without topic ids somewhere", known{upstream: kafka43()}, map[int16]versions{8: {2, 9}, 9: {1, 9}}},
+		{"a broker without topic ids somewhere", known{upstream: kafka43()}, map[int16]versions{8: {1, 9}, 9: {1, 9}}},
 		{"an upstream that was never reached", known{}, map[int16]versions{
-			0: {0, 9}, 1: {4, 12}, 3: {0, 11}, 8: {2, 9}, 9: {1, 9}, 10: {0, 6}, 11: {0, 9}, 18: {0, 5}, 25: {0, 3}, 28: {0, 3}, 76: {0, -1},
+			0: {0, 9}, 1: {4, 12}, 3: {0, 11}, 8: {1, 9}, 9: {1, 9}, 10: {0, 6}, 11: {0, 9}, 18: {0, 5}, 25: {0, 3}, 28: {0, 3}, 76: {0, -1},
 		}},
 	} {
 		resp := asked(t, 4, c.k)
@@ -162,7 +162,7 @@ func TestWhatIsShownIsServed(t *testing.T) {
 // oracle: wire-unsupported-versions.
 func TestVersionsThatKafkaClosesTheConnectionForAreNotServed(t *testing.T) {
 	for _, c := range []struct{ key, version int16 }{
-		{11, 10}, {14, 6}, {12, 5}, {13, 6}, {8, 0}, {8, 1}, {8, 11}, {9, 0}, {9, 11}, {10, 7}, {15, 7}, {16, 6}, {42, 3}, {47, 1},
+		{11, 10}, {14, 6}, {12, 5}, {13, 6}, {8, 0}, {8, 11}, {9, 0}, {9, 11}, {10, 7}, {15, 7}, {16, 6}, {42, 4}, {47, 1},
 		{3, 14}, {0, 14}, {60, 3}, {1, 16}, {25, 5}, {28, 7}, {68, 2}, {69, 2}, {76, 0}, {76, 2}, {78, 3}, {79, 3}, {88, 2},
 	} {
 		if served(c.key, c.version) {

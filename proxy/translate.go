@@ -1,0 +1,44 @@
+package proxy
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/offset-sidecar/offset-sidecar/wire"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// translate converts a group request that only some coordinators accept to the nearest version that all accept: an older
+// active sidecar, and any supported upstream that owns the group. It changes req in place and returns its frame. Both frames
+// lack the length prefix.
+//
+// Unlike Kafka: the per-partition timestamp of OffsetCommit v1 is dropped. As with every later version, the commit time is
+// the coordinator's.
+func translate(h wire.RequestHeader, req kmsg.Request, frame []byte) []byte {
+	switch {
+	case h.APIKey == keyOffsetCommit && h.APIVersion == 1: // removed in Kafka 4.0 (KIP-896)
+		req.SetVersion(2)
+	case h.APIKey == keyDeleteGroups && h.APIVersion == 3: // added in Kafka 4.4, for an optional error message
+		req.SetVersion(2)
+	default:
+		return frame
+	}
+	frame = req.AppendTo(slices.Clone(frame[:h.Length]))
+	binary.BigEndian.PutUint16(frame[2:], uint16(req.GetVersion()))
+	return frame
+}
+
+// translateBack converts the response to a translated request to the version that the client sent.
+func translateBack(s *slot, a answer) (_ answer, err error) {
+	executed := s.call.request.GetVersion()
+	if executed == s.version {
+		return a, nil
+	}
+	if a.response == nil {
+		if a.response, err = wire.DecodeResponse(s.key, executed, a.frame); err != nil {
+			return a, err
+		}
+	}
+	a.response.SetVersion(s.version)
+	return a, nil
+}
