@@ -12,6 +12,8 @@
 //     coordinator, which relays them; ApiVersions shows clients as much of them as the upstream has.
 //   - The consumer protocol is shown only where it can be served for good (protocols.go). The coordinator hears of members
 //     whose client has gone (departures.go).
+//   - A client's own SASL login is passed to its broker. Nothing behind it is read until the broker has responded, and a
+//     rejection closes the connection (login.go).
 //   - Every listener answers ApiVersions, FindCoordinator of groups and all group requests while its broker is down, and
 //     asks another broker where any can answer.
 //

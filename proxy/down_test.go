@@ -617,7 +617,7 @@ func TestClientsWithSASLAreAnsweredByTheirBrokerAlone(t *testing.T) {
 	other := newBroker(t, 2, func(r request) []byte { return metadataOf(*all.Load()...)(r) })
 	b := newBroker(t, 1, func(r request) []byte {
 		if r.APIKey != 3 {
-			return echoBody(r)
+			return checkLogin(r)
 		}
 		time.Sleep(repeatAfter + 200*time.Millisecond)
 		return metadataOf(*all.Load()...)(r)

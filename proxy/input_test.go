@@ -13,7 +13,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -342,23 +341,5 @@ func TestClientThatGoesWithAllItsRequestsOutstanding(t *testing.T) {
 	dial(t, s.Addrs()[1]).call(heartbeat("another"))
 	if got := s.echo.requests(); len(got) != 1 {
 		t.Fatalf("%d requests were executed", len(got))
-	}
-}
-
-// SaslHandshake 0 is not shown, and refused: after it come no frames.
-func TestSASLWithoutFramesIsRefused(t *testing.T) {
-	b := newBroker(t, 1, echoBody)
-	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
-	c := dial(t, s.Addrs()[1])
-	v := c.call(versioned(kmsg.NewPtrApiVersionsRequest(), 2)).(*kmsg.ApiVersionsResponse)
-	for _, k := range v.ApiKeys {
-		if k.ApiKey == 17 && (k.MinVersion != 1 || k.MaxVersion != 1) {
-			t.Fatalf("%+v", k)
-		}
-	}
-	handshake := versioned(kmsg.NewPtrSASLHandshakeRequest(), 0)
-	handshake.Mechanism = "PLAIN"
-	if code := c.call(handshake).(*kmsg.SASLHandshakeResponse).ErrorCode; code != kerr.UnsupportedVersion.Code || len(b.requests()) != 0 {
-		t.Fatalf("error %d, %d requests went upstream", code, len(b.requests()))
 	}
 }

@@ -296,7 +296,7 @@ func (c *conn) relay(s *slot) error {
 		return c.relayRecords(s, total)
 	case s.parts != nil && s.key == keyFetch && !c.proxy.wantsRecords(s):
 		return c.relayJoined(s, total)
-	case s.rewrite || s.parts != nil || c.proxy.wantsRecords(s) || s.key == keyAddOffsetsToTxn:
+	case s.rewrite || s.parts != nil || c.proxy.wantsRecords(s) || s.key == keyAddOffsetsToTxn || isLogin(s.key):
 		return c.relayRewritten(s, total)
 	}
 	return c.moveReply(l, total)
@@ -508,6 +508,9 @@ func (c *conn) relayRewritten(s *slot, total int) error {
 		return c.unanswered(s, err)
 	}
 	c.proxy.metrics.Add(tracing.CopiedBytes, int64(total))
+	if isLogin(s.key) {
+		return c.relayLogin(s, frame[4:])
+	}
 	if c.proxy.wantsRecords(s) {
 		c.proxy.learnRecords(s, frame[4:])
 	}

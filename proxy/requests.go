@@ -108,7 +108,10 @@ func (c *conn) readRequest() error {
 		if !c.reserve(kept) {
 			return net.ErrClosed
 		}
-		return c.relayRequest(h, r, total)
+		if err := c.relayRequest(h, r, total); err != nil || !isLogin(h.APIKey) {
+			return err
+		}
+		return c.awaitLogin()
 	}
 	if size > c.proxy.config.MaxGroupFrame {
 		return blame(tracing.MistakeFrameSize, "a %s request of %d bytes, more than the %d that group requests may have", kmsg.NameForKey(h.APIKey), size, c.proxy.config.MaxGroupFrame)
@@ -144,19 +147,21 @@ func (c *conn) asker(h wire.RequestHeader) core.Client {
 	return by
 }
 
-// reserve waits for room for a request that keeps so many bytes until it is answered. A client that goes meanwhile is
-// noticed only by checking, as its end is behind unread requests: its held requests are dropped, and it gets as long as any
-// that ends its side.
+// reserve waits for room for a request that keeps so many bytes until it is answered.
 func (c *conn) reserve(bytes int) bool {
-	if c.inflight.room(bytes) {
-		return true
-	}
+	return c.inflight.room(bytes) || c.awaitWriter(func() bool { return c.inflight.room(bytes) })
+}
+
+// awaitWriter waits until the writer has released enough slots for ready to hold, and reports false if the connection ends
+// first. A client that goes meanwhile is noticed only by checking, as its end is behind unread requests: its held requests
+// are dropped, and it gets as long as any that ends its side.
+func (c *conn) awaitWriter(ready func() bool) bool {
 	look := time.NewTicker(lookAtClient)
 	defer look.Stop()
 	var gone time.Time
-	for !c.inflight.room(bytes) {
+	for !ready() {
 		c.inflight.readerWaits.Store(true)
-		if c.inflight.room(bytes) {
+		if ready() {
 			break
 		}
 		select {
@@ -271,6 +276,9 @@ func (c *conn) answer(h wire.RequestHeader, r *route, frame []byte) error {
 		s.response = findGroup(req.(*kmsg.FindCoordinatorRequest), c.proxy.table.coordinatorOf)
 	}
 	c.push(s)
+	if h.APIKey == keySaslHandshake {
+		return c.rejectHandshakeV0()
+	}
 	return nil
 }
 
@@ -340,9 +348,6 @@ func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
 	}
 	err = c.sendOwn(s, c.in.buffered()[:total], silent)
 	c.in.take(total)
-	if h.APIKey == keySaslHandshake || h.APIKey == keySaslAuthenticate {
-		c.passed = true
-	}
 	return err
 }
 

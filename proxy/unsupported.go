@@ -11,7 +11,7 @@ import (
 // A producer that may not commit offsets in transactions gets UNSUPPORTED_FOR_MESSAGE_FORMAT, which ends only that producer:
 // the Java client (TransactionManager's AddOffsetsToTxnHandler, like any unknown error), librdkafka
 // (rd_kafka_txn_handle_AddOffsetsToTxn, by name) and franz-go (failProducerID for non-retriable errors) make it fatal, while
-// other codes are retried or abort one transaction over and over. Unadvertised requests get UNSUPPORTED_VERSION: the
+// other codes are retried or abort one transaction over and over. Other requests get UNSUPPORTED_VERSION: the
 // protocol of KIP-848, as from a Kafka that has it switched off, and SaslHandshake 0.
 func unsupported(req kmsg.Request) kmsg.Response {
 	code := kerr.UnsupportedVersion.Code

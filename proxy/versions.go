@@ -119,9 +119,6 @@ func apiKeys(k known, silent bool) []kmsg.ApiVersionsResponseApiKey {
 		if r.own || r.hidden {
 			continue
 		}
-		if r.older != nil && r.older.action == refuse {
-			v.min = max(v.min, r.since)
-		}
 		if newest, ok := wire.MaxRewritten(key); ok {
 			v.max = min(v.max, newest)
 		}
@@ -139,6 +136,9 @@ func apiKeys(k known, silent bool) []kmsg.ApiVersionsResponseApiKey {
 		}
 		if key == keyProduce {
 			v.min = 0 // else old librdkafka turns compression off (KAFKA-18659)
+		}
+		if key == keySaslHandshake {
+			v.min = 0 // v0 is rejected, but librdkafka up to 2.11 sends v1 only if v0 is advertised
 		}
 		if v.min <= v.max {
 			keys = append(keys, shown(key, v))

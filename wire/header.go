@@ -99,6 +99,15 @@ func ShareFetchWait(version int16, body []byte) (int32, error) {
 	return r.int32(), r.err
 }
 
+// SASLErrorCode returns the error code of a SaslHandshake or SaslAuthenticate response.
+func SASLErrorCode(key, version int16, frame []byte) (int16, error) {
+	r := reader{b: frame, flexible: flexible(key, version)}
+	r.skip(4) // the correlation id
+	r.skipTags()
+	code := r.int16()
+	return code, r.err
+}
+
 // Requests that are decoded although they do not end here have up to maxOther bytes; those with an entry for each partition that a
 // consumer reads, up to MaxDecoded.
 const (

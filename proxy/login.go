@@ -1,0 +1,51 @@
+package proxy
+
+import (
+	"errors"
+	"net"
+
+	"github.com/offset-sidecar/offset-sidecar/wire"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// A client's own SASL login is passed to the upstream. Group requests never go there, so the upstream's rejection alone
+// would not stop them: the proxy ends the connection, as a broker does.
+
+var errLoginFailed = errors.New("the client's login failed")
+
+func isLogin(key int16) bool { return key == keySaslHandshake || key == keySaslAuthenticate }
+
+// awaitLogin keeps the reader from the requests behind a SASL request until the upstream has accepted that one. After a
+// rejection its slot is never released, and the connection closes.
+func (c *conn) awaitLogin() error {
+	c.passed = true
+	if !c.awaitWriter(func() bool { return c.inflight.len() == 0 }) {
+		return net.ErrClosed
+	}
+	return nil
+}
+
+// relayLogin passes on the response to a SASL request, and returns errLoginFailed if that is a rejection.
+func (c *conn) relayLogin(s *slot, frame []byte) error {
+	code, err := wire.SASLErrorCode(s.key, s.version, frame)
+	if err != nil {
+		return unpassable(err)
+	}
+	c.append(frame)
+	if code != 0 {
+		return c.loginFailed("err", kerr.ErrorForCode(code))
+	}
+	return nil
+}
+
+// rejectHandshakeV0 returns the error that ends a connection after SaslHandshake v0.
+func (c *conn) rejectHandshakeV0() error {
+	return c.loginFailed("err", "SaslHandshake v0 is not supported",
+		"hint", "use v1 (sarama: Net.SASL.Version), or let the sidecar log in with --upstream-config and turn SASL off in the client")
+}
+
+func (c *conn) loginFailed(fields ...any) error {
+	c.proxy.warnings.WarnOf("login "+c.session.client.Host, 1, "client login failed; closing the connection",
+		append([]any{"client", c.client.RemoteAddr()}, fields...)...)
+	return errLoginFailed
+}
