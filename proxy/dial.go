@@ -156,7 +156,7 @@ func (l *leg) flush() {
 		if _, err := l.conn.Write(pending); err != nil {
 			l.broken.Store(true)
 			_ = l.conn.Close() // so that the writer notices
-			if l.silent.Load() != l.accepted.Load() {
+			if l.unconfirmed() {
 				l.owner.close() // requests without a reply were not sent; nothing else tells
 			}
 			return
@@ -203,10 +203,19 @@ func (l *leg) dead() bool {
 	if !l.up.Load() {
 		return l.failed()
 	}
-	if l.open.Load() && !l.broken.Load() && l.outstanding.Load() == 0 && time.Since(l.used) > idleCheck && ended(l.conn) {
+	if l.open.Load() && !l.broken.Load() && l.outstanding.Load() == 0 && time.Since(l.used) > idleCheck && l.closedByUpstream() {
 		l.broken.Store(true)
 	}
 	return l.broken.Load()
+}
+
+// closedByUpstream reports whether the upstream has closed a leg on which no slot is waiting. Unread bytes count as that,
+// unless they may be a response to a Produce with acks=0.
+func (l *leg) closedByUpstream() bool {
+	if l.unconfirmed() {
+		return hungUp(l.conn)
+	}
+	return ended(l.conn)
 }
 
 // expired says whether another leg must replace it, as our login on it is about to end: the broker closes it at the first
@@ -221,7 +230,7 @@ func (l *leg) expired() bool {
 
 // unsure says whether a request without a reply may still fail: then the client must learn of the leg's end.
 func (l *leg) unsure() bool {
-	if l.silent.Load() == l.accepted.Load() {
+	if !l.unconfirmed() {
 		return false
 	}
 	return !l.up.Load() || time.Since(time.Unix(0, l.sent.Load())) < rejectTime
@@ -264,7 +273,7 @@ func (l *leg) address() string {
 // answered notes that a request no longer needs the leg.
 func (l *leg) answered() {
 	if l.outstanding.Add(-1) == 0 && l.retired.Load() {
-		l.close()
+		l.closeWhenDelivered()
 	}
 }
 
@@ -272,8 +281,17 @@ func (l *leg) answered() {
 func (l *leg) retire() {
 	l.retired.Store(true)
 	if l.outstanding.Load() == 0 {
-		l.close()
+		l.closeWhenDelivered()
 	}
+}
+
+// closeWhenDelivered closes the leg, after a delay if requests with acks=0 may be in transit (see drainUnconfirmed).
+func (l *leg) closeWhenDelivered() {
+	if l.unsure() && !l.failed() {
+		time.AfterFunc(endGrace, l.close)
+		return
+	}
+	l.close()
 }
 
 // finished says whether there is nothing left to close.

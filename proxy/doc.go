@@ -56,7 +56,7 @@
 // connection: then the client is closed. A broker that closes only seconds later has found the leg idle; the client does not
 // notice that, unless it had a share session on it (KIP-932): the broker has given its records to others, so the client is
 // closed, and begins another. Large replies to ShareFetch are read on their way, except their records, since they name new
-// leaders' addresses at their end (relayRecords).
+// leaders' addresses at their end (relayRecords). A response to a Produce with acks=0 is discarded (noacks.go).
 //
 // # Peers
 //

@@ -44,6 +44,9 @@ func (c *conn) writeReplies() {
 	if flushErr := c.flush(); err == nil {
 		err = flushErr
 	}
+	if err == nil {
+		c.drainUnconfirmed()
+	}
 	if !c.report(err) && err != nil && c.ctx.Err() == nil {
 		c.proxy.logger.Debug("client connection closed", "client", c.client.RemoteAddr(), "node", c.listener.node, "err", err)
 	}
@@ -145,7 +148,7 @@ func (c *conn) heard() *leg {
 		}
 		l = c.last
 	}
-	if !l.up.Load() || l.broken.Load() || l.owed > 0 {
+	if !l.up.Load() || l.broken.Load() {
 		c.streak = 0
 		return nil
 	}
@@ -181,6 +184,10 @@ func (c *conn) listen(l *leg) error {
 		return nil
 	case err == nil && len(l.in.buffered()) == 0:
 		return nil
+	case err == nil && l.expectsUnwanted():
+		if err = c.discardReply(l, c.proxy.config.UpstreamTimeout); err == nil {
+			return nil
+		}
 	}
 	// It has ended, or sends unrequested data.
 	l.broken.Store(true)
@@ -402,24 +409,25 @@ func (c *conn) nextReply(s *slot) (size int, err error) {
 		return 0, l.err
 	}
 	l.in.idle = c.flush
-	for ; l.owed > 0; l.owed-- {
+	for {
+		if err := c.needReply(l, 8, timeout); err != nil {
+			return 0, err
+		}
+		head := l.in.buffered()
+		size = int(int32(binary.BigEndian.Uint32(head)))
+		switch got := int32(binary.BigEndian.Uint32(head[4:])); {
+		case size < 4:
+			return 0, blame(tracing.MistakeUpstream, "the upstream's reply to %s claims %d bytes", kmsg.NameForKey(s.key), size)
+		case got == s.correlation && l.owed == 0:
+			return size, nil
+		case !l.expectsUnwanted():
+			l.broken.Store(true)
+			return 0, blame(tracing.MistakeUpstream, "%v: correlation id %d instead of %d", errCorrelation, got, s.correlation)
+		}
 		if err := c.discardReply(l, timeout); err != nil {
 			return 0, err
 		}
 	}
-	if err := c.needReply(l, 8, timeout); err != nil {
-		return 0, err
-	}
-	head := l.in.buffered()
-	size = int(int32(binary.BigEndian.Uint32(head)))
-	if size < 4 {
-		return 0, blame(tracing.MistakeUpstream, "the upstream's reply to %s claims %d bytes", kmsg.NameForKey(s.key), size)
-	}
-	if got := int32(binary.BigEndian.Uint32(head[4:])); got != s.correlation {
-		l.broken.Store(true)
-		return 0, blame(tracing.MistakeUpstream, "%v: correlation id %d instead of %d", errCorrelation, got, s.correlation)
-	}
-	return size, nil
 }
 
 // patience is how long a broker may take if others can answer.
@@ -464,24 +472,6 @@ func (c *conn) needReply(l *leg, n int, timeout time.Duration) error {
 		}
 		l.readBy.exactly(time.Now().Add(left))
 	}
-}
-
-// discardReply reads a reply that is no longer needed.
-func (c *conn) discardReply(l *leg, timeout time.Duration) error {
-	if err := c.needReply(l, 4, timeout); err != nil {
-		return err
-	}
-	left := 4 + int(binary.BigEndian.Uint32(l.in.buffered()))
-	for left > 0 {
-		if err := c.needReply(l, 1, timeout); err != nil {
-			l.broken.Store(true) // in the middle of a frame
-			return err
-		}
-		n := min(left, len(l.in.buffered()))
-		l.in.take(n)
-		left -= n
-	}
-	return nil
 }
 
 // relayRewritten puts our addresses into a reply. It is read whole: replies with records come here only if we need those

@@ -504,7 +504,7 @@ func (c *conn) relayLarge(s slot, total int, silent bool) error {
 		c.inflight.sent(l)
 	case err != nil:
 		l.broken.Store(true)
-		if silent && c.ctx.Err() == nil && ended(l.conn) {
+		if silent && c.ctx.Err() == nil && l.closedByUpstream() {
 			return c.rejected(l, err, l.newestSilent())
 		}
 	}

@@ -1,0 +1,53 @@
+package proxy
+
+import (
+	"encoding/binary"
+	"io"
+	"time"
+)
+
+// Kafka never responds to a Produce with acks=0, but Event Hubs does. Clients do not expect such a response, so the writer
+// discards it. Counting is enough to recognize one: it does not belong to the oldest slot, and such a request is unconfirmed.
+
+// unconfirmed reports whether a Produce with acks=0 was sent that the upstream is not known to have read.
+func (l *leg) unconfirmed() bool { return l.silent.Load() != l.accepted.Load() }
+
+// expectsUnwanted reports whether a response may arrive that no slot is waiting for. Only the writer may call it.
+func (l *leg) expectsUnwanted() bool { return l.owed > 0 || l.unconfirmed() }
+
+// discardReply reads and drops the next response, which is one that expectsUnwanted has predicted.
+func (c *conn) discardReply(l *leg, timeout time.Duration) error {
+	if err := c.needReply(l, 4, timeout); err != nil {
+		return err
+	}
+	left := 4 + int(binary.BigEndian.Uint32(l.in.buffered()))
+	for left > 0 {
+		if err := c.needReply(l, 1, timeout); err != nil {
+			l.broken.Store(true) // in the middle of a frame
+			return err
+		}
+		n := min(left, len(l.in.buffered()))
+		l.in.take(n)
+		left -= n
+	}
+	if l.owed > 0 {
+		l.owed--
+	} else {
+		l.accepted.Add(1)
+	}
+	return nil
+}
+
+// drainUnconfirmed lets the last requests with acks=0 reach the upstream after the client has closed. Closing at once would
+// lose those that wait for the dial, and a response to a closed socket resets the connection while others are in transit.
+// It returns when the upstream closes, or after endGrace.
+func (c *conn) drainUnconfirmed() {
+	l := c.silent.Load()
+	if l == nil || !l.unconfirmed() || !l.wait(c.ctx.Done()) || l.failed() {
+		return
+	}
+	if conn, ok := l.conn.(interface{ CloseWrite() error }); ok && conn.CloseWrite() == nil {
+		l.readBy.exactly(time.Time{})
+		_, _ = io.Copy(io.Discard, l.conn)
+	}
+}
