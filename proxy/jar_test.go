@@ -338,7 +338,7 @@ func TestJarGroupRequestsAreReadAsKafkaReadsThem(t *testing.T) {
 		var read versions
 		switch r := routes[key]; {
 		case r.own && key != keyApiVersions: // of which we know more than this jar
-			read = *r.versions
+			read = versions{m.valid(t).min, r.versions.max} // the jar lacks the fields of removed versions
 		case lookedInto[key]:
 			read = m.valid(t)
 		default:
