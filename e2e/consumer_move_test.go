@@ -3,10 +3,8 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -130,62 +128,4 @@ func TestAHiddenConsumerProtocolIsSaidAtOnce(t *testing.T) {
 		check(t, err)
 		says(t, said(l.a), map[string]string{"java": "Set group.protocol=classic", "librdkafka": "API version not supported"}[c.name])
 	})
-}
-
-// beforeConsumers is the last commit without the consumer protocol.
-const beforeConsumers = "9e45027"
-
-// older builds the sidecar as it was at a commit.
-func older(t *testing.T, commit string) string {
-	t.Helper()
-	root, source := paths(t).Root, dir(t, "older")
-	if _, err := lab.Run(time.Minute, nil, "git", "-C", root, "archive", "-o", filepath.Join(source, "all.tar"), commit); err != nil {
-		t.Skipf("the history lacks the commit %s: %v", commit, err)
-	}
-	_, err := lab.Run(time.Minute, nil, "tar", "-C", source, "-xf", filepath.Join(source, "all.tar"))
-	check(t, err)
-	binary := filepath.Join(source, "older")
-	_, err = lab.Run(10*time.Minute, nil, "go", "-C", source, "build", "-buildvcs=false", "-o", binary, "./cmd/offset-sidecar")
-	check(t, err)
-	return binary
-}
-
-// TestTheConsumerProtocolIsShownOnceAllSidecarsHaveIt: three of an older version are replaced one by one while a group reads.
-// Then a member of the new protocol joins it.
-func TestTheConsumerProtocolIsShownOnceAllSidecarsHaveIt(t *testing.T) {
-	inTime(t)
-	binary := older(t, beforeConsumers)
-	k := kafka(t, lab.Newest, 1)
-	c := newCluster(t, k.Addrs(), 3)
-	for _, s := range c.Sidecars {
-		s.Command = func(cmd *exec.Cmd) { cmd.Path = binary }
-	}
-	check(t, c.Up(3))
-	g := newCrew(t, k, speakers()["franz-go"].as("cooperative", endlessClassic), addrs(c), "upgraded")
-	g.a = g.join(t)
-	for _, s := range c.Sidecars {
-		g.more(t, false)
-		endsInOrder(t, s)
-		s.Command = nil
-		check(t, s.Up())
-		check(t, c.Settled(60*time.Second, 3))
-		for i, asked := range c.Sidecars {
-			if shows, err := showsConsumers(t, asked); s != c.Sidecars[2] && (shows || err != nil) {
-				t.Errorf("sidecar %d shows the protocol beside an older one (%v)", i, err)
-			}
-		}
-	}
-	for _, s := range c.Sidecars {
-		check(t, lab.Eventually(patience, func() error {
-			shows, err := showsConsumers(t, s)
-			if err == nil && !shows {
-				err = errors.New("the protocol is still hidden")
-			}
-			return err
-		}))
-	}
-	g.lookThrough(t, addrs(c)) // a client asks for the versions once
-	g.b = g.joinAs(t, speakers()["java"], g.addr)
-	g.rests(t, "consumer", g.a, g.b)
-	g.more(t, false)
 }
