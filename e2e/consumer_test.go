@@ -121,8 +121,7 @@ func TestAFailoverInTheMiddleOfAChangeFencesNobody(t *testing.T) {
 		rounds = 20
 	}
 	k := kafka(t, lab.Newest, 1)
-	c := sidecars(t, k, 5, 3)
-	hosts := standbys(t, c)
+	c, hosts := sidecarsWithClients(t, k)
 	all := together(t, "they read", crews(t, k, speakers(), hosts[0].Addr(), "midway"), func(t *testing.T, g *crew) {
 		g.a = g.join(t)
 		g.rests(t, "consumer", g.a)
@@ -130,9 +129,6 @@ func TestAFailoverInTheMiddleOfAChangeFencesNobody(t *testing.T) {
 	for round := range rounds {
 		check(t, c.Settled(60*time.Second, 3))
 		victim := active(t, c)
-		if slices.Contains(hosts, victim) {
-			t.Skipf("after %d kills the members' own sidecar is active", round)
-		}
 		for _, g := range all {
 			if round%2 == 0 {
 				g.b = g.joinAs(t, speakers()["franz-go"], hosts[1].Addr())

@@ -51,6 +51,24 @@ func calmGroups(t *testing.T, k *lab.Kafka, hosts []*lab.Sidecar, drivers ...str
 	return all
 }
 
+// sidecarsWithClients starts three voters, two standbys and two sidecars with --role client, which it also returns as
+// hosts. No election can make a host active, so a test that stops the active sidecar never stops a host.
+func sidecarsWithClients(t *testing.T, k *lab.Kafka) (c *lab.Cluster, hosts []*lab.Sidecar) {
+	t.Helper()
+	c = sidecars(t, k, 5, 3)
+	for range 2 {
+		s := &lab.Sidecar{Upstream: k.Addrs(), Join: c.Sidecars[0].Join, Args: []string{"--cluster", c.Name, "--role", "client"}}
+		c.Sidecars, hosts = append(c.Sidecars, s), append(hosts, s)
+		check(t, s.Up())
+		check(t, lab.Eventually(10*time.Second, func() error { // a sidecar is ready before it has reached the upstream
+			_, err := askMetadata(s.Addr(), "")
+			return err
+		}))
+	}
+	check(t, c.Settled(60*time.Second, 3))
+	return c, hosts
+}
+
 // standbys are the two or more sidecars that run and are no voters.
 func standbys(t *testing.T, c *lab.Cluster) (all []*lab.Sidecar) {
 	t.Helper()
@@ -196,25 +214,16 @@ func TestAFollowerIsKilled(t *testing.T) {
 }
 
 // TestTheActiveSidecarIsAskedToStop, each time: it hands over; who is connected to the others hardly notices, and who is
-// connected to it is served until it ends. The groups' own sidecars, standbys at first, become active in their turn: with
-// that the groups have seen enough.
+// connected to it is served until it ends. No group has a rebalance.
 func TestTheActiveSidecarIsAskedToStop(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
-	c := sidecars(t, k, 5, 3)
-	hosts := standbys(t, c)
+	c, hosts := sidecarsWithClients(t, k)
 	groups := calmGroups(t, k, hosts, "franz-go", "java", "kcat")
 	all := pulses(t, topic(t, k, "asked-to-stop", 1), c.Sidecars...)
 	var pauses []time.Duration
 	for range kills(2) {
 		check(t, c.Settled(60*time.Second, 3))
 		victim := active(t, c)
-		if slices.Contains(hosts, victim) {
-			undisturbedGroups(t, groups)
-			for _, g := range groups {
-				g.end()
-			}
-			groups = nil
-		}
 		pauses = append(pauses, retired(t, all, victim))
 		check(t, victim.Up())
 	}
