@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
-	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // limit is what our manifests give a sidecar.
@@ -36,8 +35,8 @@ func cramped(t *testing.T, k *lab.Kafka, args ...string) (*lab.Sidecar, *lab.Cra
 }
 
 // TestManyOffsetsInLittleMemory: 100 groups commit 1,000 partitions each every 5 s, in 256 MiB, for half a minute, or ten in the long
-// form. Nobody ends the process but we, and what it has afterwards is what was acknowledged. In the long form no commit fails. The short
-// one may run on a shared machine: without enough of the processor commits time out, with an error that clients retry.
+// form. No commit fails, the process is not killed for memory, and it keeps every acknowledged offset across a restart.
+// The load needs much of a core, so CI runs this test alone.
 func TestManyOffsetsInLittleMemory(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
 	name := topic(t, k, "little-memory", 1000)
@@ -52,8 +51,7 @@ func TestManyOffsetsInLittleMemory(t *testing.T) {
 	load := lab.Commits{Addr: s.Addr(), Topic: name, Prefix: "little-memory", Groups: 100, Partitions: 1000, Every: 5 * time.Second}
 	o := load.Run(ctx, 0)
 	survived(t, s, room, o)
-	late := o.Failed[kerr.CoordinatorNotAvailable.Error()]
-	if t.Logf("%d were too late", late); o.Failures() > late || long && late > 0 || o.Commits < 100 {
+	if o.Failures() > 0 || o.Commits < 100 {
 		t.Errorf("%d commits, and %d failed: %v", o.Commits, o.Failures(), o.Failed)
 	}
 	check(t, load.Verify(o))
@@ -68,9 +66,7 @@ func TestManyOffsetsInLittleMemory(t *testing.T) {
 // TestALaggingCopyInLittleMemory: three sidecars of 256 MiB each bear the same while one of them stands still for 20 s, and then
 // takes what it has missed. Only in the long form.
 func TestALaggingCopyInLittleMemory(t *testing.T) {
-	if !long {
-		t.Skip("takes a minute")
-	}
+	longOnly(t, "it takes a minute")
 	k := kafka(t, lab.Newest, 1)
 	name := topic(t, k, "lagging-copy", 1000)
 	c := newCluster(t, k.Addrs(), 3)
@@ -102,9 +98,7 @@ func TestALaggingCopyInLittleMemory(t *testing.T) {
 
 // TestAMillionCommitsOfOneOffsetInLittleMemory: its history is asked for while more are committed. Only in the long form.
 func TestAMillionCommitsOfOneOffsetInLittleMemory(t *testing.T) {
-	if !long {
-		t.Skip("takes minutes")
-	}
+	longOnly(t, "it takes minutes")
 	k := kafka(t, lab.Newest, 1)
 	name := topic(t, k, "one-offset", 1)
 	s, room := cramped(t, k)

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -10,11 +11,13 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// noTenth is a standstill that the quota does not explain, which holds a process back for one or two periods of 100 ms. Raft waits 500 ms.
-const noTenth = 350 * time.Millisecond
+// machineStall is the shortest stall that the CPU quota cannot explain. The quota throttles a process for one or two
+// periods of 100 ms; raft's election timeout is 500 ms.
+const machineStall = 350 * time.Millisecond
 
-// TestStarvedSidecarsKeepTheirLeader: each with a tenth of a core, no election is called while clients commit and groups
-// live, for a minute, or an hour in the long form. A leader that the machine gives no time at all is rightly replaced.
+// TestStarvedSidecarsKeepTheirLeader limits each sidecar to a tenth of a core while clients commit and a group reads.
+// It passes only after a whole minute (an hour in the long form) without an election. If the machine itself stalls the
+// leader, replacing the leader is correct and the minute starts again, at most twice. CI runs this test alone.
 func TestStarvedSidecarsKeepTheirLeader(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
 	c := sidecars(t, k, 3, 3, "--auto-recover") // which must not take slowness for a loss
@@ -31,27 +34,44 @@ func TestStarvedSidecarsKeepTheirLeader(t *testing.T) {
 		}()
 	}
 	all := pulses(t, topic(t, k, "starved", 1), c.Sidecars...)
-	leader := active(t, c)
-	before, err := leader.Members()
-	check(t, err)
-	standstill := leader.Standstill(t.Context())
 	length := time.Minute
 	if long {
 		length = time.Hour
 	}
-	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(time.Second) {
-		if now, err := leader.Members(); err == nil && now.Term != before.Term { // a page may be late: that is no election
+	for attempt := 1; ; attempt++ {
+		before, after, stall := watchTerm(t, active(t, c), length)
+		if after == before {
 			break
 		}
-	}
-	after, err := leader.Members()
-	check(t, err)
-	stood := standstill()
-	if t.Logf("the leader stood still for at most %s", stood); after.Term != before.Term && stood < noTenth {
-		t.Errorf("the term went from %d to %d", before.Term, after.Term)
+		report := fmt.Sprintf("attempt %d: the term went from %d to %d; the leader's longest stall was %s", attempt, before, after, stall)
+		if stall < machineStall || attempt == 3 {
+			t.Fatal(report)
+		}
+		t.Log(report)
+		check(t, c.Settled(60*time.Second, 3))
 	}
 	pause := undisturbed(t, 20*time.Second, all...)
 	t.Logf("slowest commit: %s", pause)
 	kept(t, c, all...)
 	undisturbedGroups(t, groups)
+}
+
+// watchTerm waits until length has passed or the term has changed. It returns the first and the last term, and the
+// longest time in which the leader did not run.
+func watchTerm(t *testing.T, leader *lab.Sidecar, length time.Duration) (before, after uint64, stall time.Duration) {
+	t.Helper()
+	term := func() uint64 {
+		var m lab.Members
+		check(t, lab.Eventually(20*time.Second, func() (err error) { m, err = leader.Members(); return err }))
+		return m.Term
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	longestStall := leader.Standstill(ctx)
+	before = term()
+	after = before
+	for end := time.Now().Add(length); after == before && time.Now().Before(end); after = term() {
+		time.Sleep(time.Second)
+	}
+	return before, after, longestStall()
 }

@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/proxy"
+	"github.com/offset-sidecar/offset-sidecar/upstream"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -91,6 +94,54 @@ func replyOrder(t *testing.T, seed uint64) {
 		}
 		ordinal = r.Client.Ordinal
 	}
+}
+
+// The clock is fake, so any elapsed time means that a response waited for a timer. The benchmark
+// (e2e/bench -only pipeline) measures the real time.
+func TestPipelinedResponsesWaitForNoTimer(t *testing.T) {
+	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
+		ln, err := network.Listen("tcp", config.Upstream[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		b := &fakeBroker{id: 1, conns: map[net.Conn]struct{}{}}
+		handle := func(r request) []byte {
+			switch {
+			case r.APIKey == 3:
+				return metadataOf()(r)
+			case r.APIKey == 0 && bytes.HasSuffix(r.frame, []byte{0xac, 0}):
+				return nil
+			}
+			return echoBody(r)
+		}
+		b.handle.Store(&handle)
+		b.accept(ln)
+		defer b.kill()
+		s := start(t, config, func(s *side) { s.brokers.set(upstream.Broker{ID: 1, Host: "127.0.0.1", Port: 9001}) })
+		defer s.stop()
+		c := dialIn(t, network, s.Addrs()[1])
+		defer c.Close()
+
+		rng := rand.New(rand.NewPCG(1, 1))
+		var requests []byte
+		var want []int32
+		for id := range int32(600) {
+			sent, response := randomRequest(rng, id)
+			if requests = append(requests, sent...); response != nil {
+				want = append(want, id)
+			}
+		}
+		started := time.Now()
+		go func() { _, _ = c.Write(requests) }()
+		for _, id := range want {
+			if got, _ := c.receive(); got != id {
+				t.Fatalf("correlation id %d, want %d", got, id)
+			}
+		}
+		if took := time.Since(started); took > 0 {
+			t.Errorf("%d responses took %v on a fake clock", len(want), took)
+		}
+	})
 }
 
 // expected is the reply to a request: its body, if that is known.

@@ -66,6 +66,8 @@ type seams struct {
 	roles     *roleTiming
 	close     time.Duration                                   // replaces closeTimeout
 	space     func(dir string) (free, total int64, err error) // on disk
+
+	handoverWait time.Duration // replaces the constant of that name
 }
 
 // Security of gossip and of the peer port. Without any, peers are accepted on loopback addresses only, unless Insecure is

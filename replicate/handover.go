@@ -65,7 +65,7 @@ func (r *replica) handOver(term uint64, heir raft.ServerID) error {
 	if !r.leadsIn(term) {
 		return ErrNotLeader
 	}
-	if err := r.transport.offerTo(heir, handoverWait); err != nil {
+	if err := r.transport.offerTo(heir, cmp.Or(r.handoverWait, handoverWait)); err != nil {
 		return err
 	}
 	// The end of the term does not say which node leads next.

@@ -272,7 +272,10 @@ func (m *muted) response(raft.ServerID) bool { return true }
 func TestAHandOverToAnotherThanTheHeirHasFailed(t *testing.T) {
 	t.Parallel()
 	mute := make([]muted, 3)
-	f := newFleet(t, 3, func(i int, c *Config) { c.Cluster.seams.faults = &mute[i] })
+	f := newFleet(t, 3, func(i int, c *Config) {
+		c.Cluster.seams.faults = &mute[i]
+		c.RaftTimeout, c.Cluster.seams.handoverWait = time.Minute, time.Minute // no timeout may decide the outcome
+	})
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	leader := f.active()
 	at := slices.Index(f.all, leader)
@@ -288,7 +291,7 @@ func TestAHandOverToAnotherThanTheHeirHasFailed(t *testing.T) {
 	}()
 	r := leader.n.running.Load()
 	term, _ := r.leadership()
-	if err := r.handOver(term, heard.id); !errors.Is(err, errNotTaken) && !errors.Is(err, errNoAnswer) { // in time: the machine may be slow
+	if err := r.handOver(term, heard.id); !errors.Is(err, errNotTaken) {
 		t.Errorf("%v", err)
 	}
 	mute[heir].Store(false)

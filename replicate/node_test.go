@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -178,30 +178,29 @@ func TestRecordsSurviveAStop(t *testing.T) {
 	}
 }
 
-// The promise is for an otherwise idle machine; here other tests may hold the disk, so the median counts, and the slowest
-// start only has to beat bad luck: many elections.
+// The clock is fake, so only timers count: a first start must not wait for an election timeout. The benchmark
+// (e2e/bench -only start) measures the real time.
 func TestReadyWithin300Milliseconds(t *testing.T) {
-	var took []time.Duration
 	for range 20 {
-		start := time.Now()
-		h := openHarness(t, testConfig(t.TempDir()))
-		h.active()
-		took = append(took, time.Since(start))
-		h.close()
-	}
-	slices.Sort(took)
-	t.Logf("20 starts with an empty store: median %v, slowest %v", took[10], took[19])
-	if took[10] > 300*time.Millisecond || took[19] > 5*time.Second {
-		t.Error("too slow")
+		synctest.Test(t, func(t *testing.T) {
+			start := time.Now()
+			h := openHarness(t, testConfig(t.TempDir()))
+			h.active()
+			if took := time.Since(start); took > 300*time.Millisecond {
+				t.Errorf("a start with an empty store took %v", took)
+			}
+			h.close()
+		})
 	}
 }
 
-func TestResignForcesANewTerm(t *testing.T) {
+func TestResignForcesANewTerm(t *testing.T) { synctest.Test(t, testResignForcesANewTerm) }
+
+func testResignForcesANewTerm(t *testing.T) {
 	h := openHarness(t, testConfig(""))
 	h.active()
 	first := h.term
 	h.commit(record(0, "a", "1"))
-	slow := 0 // a busy machine may pause in some
 	for range 20 {
 		old := h.term
 		start := time.Now()
@@ -214,9 +213,7 @@ func TestResignForcesANewTerm(t *testing.T) {
 			t.Fatalf("term %d after %d", h.term, old)
 		}
 		if took := time.Since(start); took > 400*time.Millisecond {
-			if slow++; slow > 5 {
-				t.Errorf("%d new terms took as long as an election, the last %v", slow, took)
-			}
+			t.Errorf("a new term took %v: as long as an election", took)
 		}
 		h.n.Resign(old) // over: nothing happens
 		h.commit(record(0, "a", fmt.Sprint(h.term)))

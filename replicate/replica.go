@@ -53,6 +53,8 @@ type replica struct {
 	wake       chan struct{} // resigned has changed
 	offering   atomic.Bool   // makeWay runs
 
+	handoverWait time.Duration // set by tests; 0 means the constant of that name
+
 	stop    chan struct{}
 	workers sync.WaitGroup
 }
@@ -88,7 +90,7 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	}
 	var inLog raft.LogStore = n.store.RaftLog()
 	if m != nil {
-		r.transport.faults = m.config.seams.faults
+		r.transport.faults, r.handoverWait = m.config.seams.faults, m.config.seams.handoverWait
 		if m.config.seams.log != nil {
 			inLog = m.config.seams.log(inLog)
 		}

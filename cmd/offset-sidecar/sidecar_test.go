@@ -94,6 +94,17 @@ func TestThreeSidecarsLiveInOneProcess(t *testing.T) {
 	}
 }
 
+// The benchmark (e2e/bench -only start) measures how long the start takes.
+func TestReadyWaitsForNeitherUpstreamNorElectionTimeout(t *testing.T) {
+	silent, err := net.Listen("tcp", "127.0.0.1:0") // the kernel accepts connections, and nothing responds
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	i, _ := run(t, t.TempDir(), []string{silent.Addr().String()}, "--raft-timeout", "1m", "--max-drain", "100ms")
+	i.stop(t)
+}
+
 func TestReadyLineHasEveryAddress(t *testing.T) {
 	i, s := run(t, t.TempDir(), []string{"127.0.0.1:1"})
 	var line map[string]any

@@ -2,10 +2,10 @@
 // the same load on both. Ratios are of one run; absolute figures depend on the machine.
 //
 //	go run ./e2e/bench                 all of it, about three minutes
-//	go run ./e2e/bench -only commit    one part: latency, data, commit, transactions, idle, start, memory, keys, mirrored, copies, groups, readers, consumers
+//	go run ./e2e/bench -only commit    one part: latency, data, commit, pipeline, transactions, idle, start, memory, starved, keys, mirrored, copies, groups, readers, consumers
 //	go run ./e2e/bench -against OTHER  commits through this build and through another binary, in turns
 //
-// The parts from memory on are left out unless they are asked for: memory needs root, for a control group of 256 MiB, and all take minutes.
+// The parts from memory on are left out unless they are asked for: memory and starved need root, for control groups, and all take minutes.
 package main
 
 import (
@@ -37,9 +37,11 @@ var parts = []struct {
 	{"start", (*bench).start, false},
 	{"latency", (*bench).latency, false},
 	{"commit", (*bench).commit, false},
+	{"pipeline", (*bench).pipeline, false},
 	{"transactions", (*bench).transactions, false},
 	{"data", (*bench).data, false},
 	{"memory", (*bench).memory, true},
+	{"starved", (*bench).starved, true},
 	{"keys", (*bench).keys, true},
 	{"mirrored", (*bench).mirrored, true},
 	{"copies", (*bench).copies, true},
@@ -51,7 +53,7 @@ var parts = []struct {
 
 func main() {
 	log.SetFlags(0)
-	only := flag.String("only", "", "the one part to run: idle, start, latency, commit, transactions, data, memory, keys, mirrored, copies, groups, readers, consumers")
+	only := flag.String("only", "", "the one part to run: idle, start, latency, commit, pipeline, transactions, data, memory, starved, keys, mirrored, copies, groups, readers, consumers")
 	other := flag.String("against", "", "another build of the program, to compare this one with")
 	seconds := flag.Duration("time", 5*time.Second, "how long each measurement lasts")
 	flag.Parse()
