@@ -274,6 +274,28 @@ func TestPinnedVersions(t *testing.T) {
 	}
 }
 
+// A skipped test must not pass for a test that ran. A function may skip only because E2E_LONG is not set, or for a
+// missing prerequisite outside CI, so it must mention E2E_LONG or "CI".
+func TestTestsSkipOnlyTheLongFormOrOutsideCI(t *testing.T) {
+	skips := regexp.MustCompile(`\b(t|tb|b|f)\.Skip(f|Now)?\(`)
+	justified := regexp.MustCompile(`E2E_LONG|"CI"`)
+	err := filepath.WalkDir(".", func(path string, d os.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, ".go") {
+			return err
+		}
+		text, err := os.ReadFile(path)
+		for _, function := range strings.Split(string(text), "\n}\n") {
+			if skips.MatchString(function) && !justified.MatchString(function) {
+				t.Errorf("%s skips a test: fail instead, or skip only when E2E_LONG is not set (longOnly in e2e)", path)
+			}
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // A series that nobody moves would show a zero that means nothing.
 func TestEveryMetricIsMovedBySomeRoom(t *testing.T) {
 	names, err := os.ReadFile("tracing/names.go")

@@ -26,9 +26,9 @@ func (*wide) TopicName([16]byte) (string, bool)      { return "orders", true }
 // state here and in the simulated upstream. MIRROR_MEMORY=1000x1000 or 100000x10 runs it, groups x partitions; MIRROR_PROFILE
 // names a heap profile.
 func TestTheMemoryOfAMillionOffsets(t *testing.T) {
-	groups, partitions := 0, 0
-	if n, _ := fmt.Sscanf(os.Getenv("MIRROR_MEMORY"), "%dx%d", &groups, &partitions); n != 2 {
-		t.Skip("MIRROR_MEMORY is not set")
+	groups, partitions := 1000, 1000
+	if n, _ := fmt.Sscanf(os.Getenv("MIRROR_MEMORY"), "%dx%d", &groups, &partitions); n != 2 && os.Getenv("E2E_LONG") == "" {
+		t.Skip("E2E_LONG is not set, nor MIRROR_MEMORY: this is a measurement")
 	}
 	heap := func() uint64 {
 		s := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}

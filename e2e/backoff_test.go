@@ -14,9 +14,7 @@ import (
 // TestACrashedMajorityIsAwaited: one sidecar is left whose copy is old, and the two that have the newest commits are started again
 // after a minute and a half, as a kubelet would. With --auto-recover nothing of theirs is given up.
 func TestACrashedMajorityIsAwaited(t *testing.T) {
-	if !long {
-		t.Skip("E2E_LONG is not set: it takes two minutes")
-	}
+	longOnly(t, "it takes two minutes")
 	k := kafka(t, lab.Newest, 1)
 	c := namedCluster(t, "crashed", k.Addrs(), 3, 3, "--auto-recover", "--mirror-every", "1h")
 	check(t, c.Up(3))

@@ -49,9 +49,8 @@ func ahead(t *testing.T) string {
 // TestClocksAnHourApart: one of three sidecars lives an hour ahead. Whichever is active, the group goes on: nobody is
 // expelled, nothing expires, and new sidecars find the newest offsets, whoever wrote them.
 func TestClocksAnHourApart(t *testing.T) {
-	if !long && os.Getenv("E2E_AHEAD") == "" {
-		t.Log("only in the long form: it builds the Go library anew")
-		return
+	if os.Getenv("E2E_AHEAD") == "" {
+		longOnly(t, "it rebuilds the Go standard library")
 	}
 	binary := ahead(t)
 	k := kafka(t, lab.Newest, 1)

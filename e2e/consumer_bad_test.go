@@ -111,7 +111,6 @@ func TestMistakesOfConsumersGetKafkasErrors(t *testing.T) {
 // TestAPatternMatchesTenThousandTopics: its consumer gets them all, and another group commits meanwhile. The Kafka is the embedded one;
 // in the long form a real one, which takes a minute to create them.
 func TestAPatternMatchesTenThousandTopics(t *testing.T) {
-	inTime(t)
 	var s *lab.Sidecar
 	if long {
 		s = sidecar(t, ownKafka(t, lab.KafkaConfig{Heap: "2g", Props: map[string]string{"log.index.size.max.bytes": "4096"}}))

@@ -64,8 +64,7 @@ func fillUp(t *testing.T, at string, atOnce bool) (free func()) {
 // lost in all of it.
 func TestFullDisk(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Log("only root can mount a small filesystem")
-		return
+		t.Fatal("this test mounts a filesystem and must run as root")
 	}
 	k := kafka(t, lab.Newest, 1)
 	name := topic(t, k, "full", 1)
@@ -154,8 +153,7 @@ func TestFullDisk(t *testing.T) {
 // TestReadOnlyDisk: a filesystem that has become read-only is said so at start, by its name.
 func TestReadOnlyDisk(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Log("only root can mount a small filesystem")
-		return
+		t.Fatal("this test mounts a filesystem and must run as root")
 	}
 	at := mounted(t, "ext4")
 	s := newSidecar(t, "127.0.0.1:1")

@@ -18,9 +18,7 @@ import (
 // TestTheWorstLoadsInLittleMemory: more than a sidecar in 256 MiB should be asked for, while somebody looks at its page. It may be slow
 // and refuse commits with errors that clients retry; it is never wrong and never gone. Only in the long form.
 func TestTheWorstLoadsInLittleMemory(t *testing.T) {
-	if !long {
-		t.Skip("takes a quarter of an hour")
-	}
+	longOnly(t, "it takes a quarter of an hour")
 	k := ownKafka(t, lab.KafkaConfig{Heap: "2g"}) // it gets all these offsets, too
 	name := topic(t, k, "worst-loads", 5000)
 	more, err := admin(t, k.Addrs()).UpdatePartitions(t.Context(), 10000, name) // Kafka makes fewer at a time

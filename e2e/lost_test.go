@@ -76,9 +76,7 @@ func TestAMajorityIsLost(t *testing.T) {
 // TestAllCopiesAreLost: voters and standbys are killed, and one sidecar is left that has only forwarded. With --auto-recover it
 // begins anew, from the upstream's copy of the offsets.
 func TestAllCopiesAreLost(t *testing.T) {
-	if !long {
-		t.Skip("E2E_LONG is not set: it takes half a minute")
-	}
+	longOnly(t, "it takes half a minute")
 	k := kafka(t, lab.Newest, 1)
 	c := namedCluster(t, "forlorn", k.Addrs(), 6, 6, "--auto-recover", "--mirror-every", "100ms")
 	check(t, c.Up(3))
@@ -127,9 +125,7 @@ func TestAllCopiesAreLost(t *testing.T) {
 // TestAMinorityThatIsCutOffWaits: the upstream tells it that others are active, so it does not go on alone. The upstream is a
 // sidecar before Kafka, which can be reached from the islands.
 func TestAMinorityThatIsCutOffWaits(t *testing.T) {
-	if !long {
-		t.Skip("E2E_LONG is not set: it takes a minute")
-	}
+	longOnly(t, "it takes a minute")
 	k := kafka(t, lab.Newest, 1)
 	w, err := lab.NewNetwork(3)
 	check(t, err)

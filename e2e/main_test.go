@@ -10,7 +10,6 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -24,8 +23,6 @@ import (
 var (
 	long   = os.Getenv("E2E_LONG") != ""
 	direct = os.Getenv("E2E_DIRECT") != ""
-	// until is when CI begins no more tests, in seconds after 1970; 0: never.
-	until, _ = strconv.ParseInt(os.Getenv("E2E_UNTIL"), 10, 64)
 )
 
 func TestMain(m *testing.M) {
@@ -48,7 +45,6 @@ var clusters = map[string]*lab.Kafka{}
 // kafka gives the shared cluster of that version and size, all of whose brokers are up.
 func kafka(t *testing.T, version string, brokers int) *lab.Kafka {
 	t.Helper()
-	inTime(t)
 	name := fmt.Sprintf("%s-%d", version, brokers)
 	k := clusters[name]
 	if k == nil {
@@ -75,7 +71,6 @@ func kafka(t *testing.T, version string, brokers int) *lab.Kafka {
 // ownKafka starts a cluster for one test, which ends with it.
 func ownKafka(t *testing.T, config lab.KafkaConfig) *lab.Kafka {
 	t.Helper()
-	inTime(t)
 	config.Dir = dir(t, "kafka")
 	k, err := lab.StartKafka(config)
 	check(t, err)
@@ -86,11 +81,11 @@ func ownKafka(t *testing.T, config lab.KafkaConfig) *lab.Kafka {
 	return k
 }
 
-// inTime leaves the test out if CI begins no more.
-func inTime(t *testing.T) {
+// longOnly skips a test that belongs to the long form, which E2E_LONG selects.
+func longOnly(t *testing.T, why string) {
 	t.Helper()
-	if until > 0 && time.Now().Unix() >= until {
-		t.Skip("left out for want of time")
+	if !long {
+		t.Skip("E2E_LONG is not set: " + why)
 	}
 }
 

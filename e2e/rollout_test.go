@@ -135,10 +135,7 @@ func TestARolloutReplacesEveryPod(t *testing.T) {
 // TestAFleetGrowsAndShrinks from three pods to a hundred and back, as an autoscaler does it, while others commit: nobody
 // notices, and the three that are left have it all.
 func TestAFleetGrowsAndShrinks(t *testing.T) {
-	if !long {
-		t.Log("only in the long form: a hundred processes")
-		return
-	}
+	longOnly(t, "it starts a hundred processes")
 	k := kafka(t, lab.Newest, 1)
 	d := newDeployment(t, k, 3)
 	check(t, d.Settled(60*time.Second, 3))

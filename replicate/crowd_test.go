@@ -1,4 +1,4 @@
-//go:build !race
+//go:build linux && !race
 
 package replicate
 
@@ -128,7 +128,7 @@ func taken(t *testing.T, pid int) (resident, own int, cpu time.Duration) {
 	t.Helper()
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
-		t.Skip(err) // no Linux
+		t.Fatal(err)
 	}
 	f := strings.Fields(string(stat)[strings.LastIndexByte(string(stat), ')')+1:])
 	user, _ := strconv.Atoi(f[11])

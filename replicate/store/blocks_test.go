@@ -11,6 +11,15 @@ import (
 	"testing/synctest"
 )
 
+// unsupported skips a test whose prerequisite this machine lacks. In CI it fails the test instead.
+func unsupported(t *testing.T, why string) {
+	t.Helper()
+	if os.Getenv("CI") == "true" {
+		t.Fatal(why)
+	}
+	t.Skip(why)
+}
+
 func TestBadgersFilesHaveBlocksBeforeTheyAreWritten(t *testing.T) {
 	dir := t.TempDir()
 	probe, err := os.Create(filepath.Join(dir, "probe"))
@@ -19,7 +28,7 @@ func TestBadgersFilesHaveBlocksBeforeTheyAreWritten(t *testing.T) {
 	}
 	defer probe.Close()
 	if err := allocate(probe, 1); err != nil {
-		t.Skip("this filesystem gives no blocks ahead: ", err)
+		unsupported(t, "the filesystem cannot preallocate blocks: "+err.Error())
 	}
 	here := filepath.Join(t.TempDir(), "here")
 	if err := os.Symlink(dir, here); err != nil {

@@ -56,7 +56,7 @@ func TestTablesLeaveTheMemoryAndCanStillBeRead(t *testing.T) {
 	read()
 	var fs unix.Statfs_t
 	if unix.Statfs(r.opt.Dir, &fs) != nil || fs.Type == unix.TMPFS_MAGIC || unix.Madvise(nil, unix.MADV_PAGEOUT) != nil {
-		t.Skip("this filesystem or kernel drops no pages")
+		unsupported(t, "the filesystem or the kernel does not support MADV_PAGEOUT")
 	}
 	if before < 6<<10 || after > before/2 {
 		t.Errorf("%d KiB of tables were resident, and %d still are", before, after)

@@ -25,7 +25,7 @@ func filePages(t *testing.T) int {
 	}
 	found := regexp.MustCompile(`RssFile:\s*(\d+) kB`).FindSubmatch(status)
 	if found == nil {
-		t.Skip("this kernel does not count them")
+		t.Fatal("/proc/self/status has no RssFile line; Linux has had it since 4.5")
 	}
 	kB, _ := strconv.Atoi(string(found[1]))
 	return kB
