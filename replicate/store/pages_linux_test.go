@@ -54,8 +54,13 @@ func TestTablesLeaveTheMemoryAndCanStillBeRead(t *testing.T) {
 	dropPages(r.files.database())
 	after := residentTables(t, r.opt.Dir)
 	read()
+	probe, err := unix.Mmap(-1, 0, unix.Getpagesize(), unix.PROT_READ, unix.MAP_PRIVATE|unix.MAP_ANON) // madvise needs an aligned address
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Munmap(probe)
 	var fs unix.Statfs_t
-	if unix.Statfs(r.opt.Dir, &fs) != nil || fs.Type == unix.TMPFS_MAGIC || unix.Madvise(nil, unix.MADV_PAGEOUT) != nil {
+	if unix.Statfs(r.opt.Dir, &fs) != nil || fs.Type == unix.TMPFS_MAGIC || unix.Madvise(probe, unix.MADV_PAGEOUT) != nil {
 		unsupported(t, "the filesystem or the kernel does not support MADV_PAGEOUT")
 	}
 	if before < 6<<10 || after > before/2 {
