@@ -110,7 +110,8 @@ func (m *mixedMember) consumerBeat() {
 		if r.MemberEpoch < m.epoch {
 			m.t.Errorf("%s goes back from epoch %d to %d", m.name, m.epoch, r.MemberEpoch)
 		}
-		m.settled = r.MemberEpoch == m.epoch && r.Assignment == nil && slices.Equal(m.said, m.target)
+		changed := r.Assignment != nil && !slices.Equal(partitionsIn(r.Assignment), m.target)
+		m.settled = r.MemberEpoch == m.epoch && !changed && slices.Equal(m.said, m.target)
 		if m.epoch = r.MemberEpoch; r.Assignment != nil {
 			m.target = partitionsIn(r.Assignment)
 			m.own(slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.owned, m.target)))))

@@ -98,7 +98,7 @@ type consumerMember struct {
 	target             []partitionID // sorted
 	origin             origin        // the request that changed its epoch or partitions last
 	changed            time.Time     // and when, as far as this activation knows
-	shown              bool          // this activation has told it its partitions
+	delivery           Delivery
 
 	session, due timer
 	dueFor       Why // due removes it for this
@@ -120,6 +120,7 @@ func (n *consumerGroup) run(s *State, g *group) {
 	n.topics.look.of, n.assignor = topicsDue{n}, n.assignorName(&s.cfg.Consumer)
 	for _, m := range n.sorted() {
 		m.polled, m.changed = s.now, s.now // as far as is known
+		m.delivery.Changed(s.now)
 		n.resetSession(s, m)
 		n.awaitRevocation(s, m)
 	}

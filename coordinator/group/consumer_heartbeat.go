@@ -12,13 +12,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A member hears of a change only at its next heartbeat, so the interval decides how long a rebalance takes.
+// A member learns of a change only at its next heartbeat, so the interval decides how long a rebalance takes. It is
+// also librdkafka's request timeout, so it must stay above the pause that a hung sidecar causes.
 //
-// Unlike Kafka: there it is 5 s. Here it is short, and stretched only so that a group sends no more than beatsPerSecond.
+// Unlike Kafka: the interval is shorter than 5 s, unless the group would send more than beatsPerSecond.
 const (
 	beatsPerSecond  = 2000
 	longestInterval = 5 * time.Second
-	waitingShare    = 2 // a member that waits for partitions comes this many times as often
 )
 
 // beat is a ConsumerGroupHeartbeat.
@@ -177,6 +177,10 @@ func (n *consumerGroup) stay(s *State, b *beat, resp *kmsg.ConsumerGroupHeartbea
 	if no != nil {
 		return no
 	}
+	if m != nil && m.progress == unrevoked && b.Topics == nil && m.delivery.DemandReport(s.now) {
+		n.resetSession(s, m)
+		return object(errNotCoordinator, "the member has not reported its partitions; send a full heartbeat")
+	}
 	p, differs := b.profile(m, id)
 	if m == nil && b.InstanceID == nil {
 		m = n.placeFor(s, &p)
@@ -194,11 +198,12 @@ func (n *consumerGroup) stay(s *State, b *beat, resp *kmsg.ConsumerGroupHeartbea
 		m, resubscribed = n.take(s, m, p, nil)
 	}
 	n.assignIfDue(s, false)
-	moved := n.reconcile(s, m, ownedIn(b.Topics), resubscribed, b.MemberEpoch)
-	full := b.RebalanceTimeoutMillis != -1 && b.Topics != nil && (b.SubscribedTopicNames != nil || b.SubscribedTopicRegex != nil)
-	// Unlike Kafka: an earlier activation may have taken its partitions for a move that was then called off (coordinator/router).
-	emptied := !m.shown && b.Topics != nil && len(m.assigned) > 0 && !ownedIn(b.Topics).mayHave(m.assigned)
-	n.answer(s, m, resp, full || moved || emptied)
+	has := ownedIn(b.Topics)
+	moved := n.reconcile(s, m, has, resubscribed, b.MemberEpoch)
+	if has != nil {
+		m.delivery.Reported(has.equals(m.assigned))
+	}
+	n.answer(s, m, resp, moved || IsFullHeartbeat(b.ConsumerGroupHeartbeatRequest) || !m.delivery.Confirmed())
 	return nil
 }
 
@@ -251,9 +256,12 @@ func (n *consumerGroup) senderOf(s *State, b *beat, id string) (*consumerMember,
 	return m, nil
 }
 
-// hasMissedAnswer says that a member with an older epoch may go on (throwIfConsumerGroupMemberEpochIsInvalid).
+// hasMissedAnswer reports whether a member may continue with its previous epoch (throwIfConsumerGroupMemberEpochIsInvalid).
+//
+// Unlike Kafka: it need not list its partitions, which librdkafka does not do after a timeout. That is safe because an
+// epoch advances only after the member has reported that it revoked everything it had to.
 func (m *consumerMember) hasMissedAnswer(b *beat) bool {
-	if b.MemberEpoch > m.epoch || b.MemberEpoch != m.previous || b.Topics == nil {
+	if b.MemberEpoch > m.epoch || b.MemberEpoch != m.previous {
 		return false
 	}
 	for _, t := range b.Topics {
@@ -373,28 +381,24 @@ func (n *consumerGroup) answer(s *State, m *consumerMember, resp *kmsg.ConsumerG
 	n.resetSession(s, m)
 	m.hear(s)
 	id := m.id // the response outlives the Step
-	resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis = &id, m.epoch, millis(n.intervalOf(s, m))
+	resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis = &id, m.epoch, millis(n.heartbeatInterval(s))
 	if !withAssignment {
 		return
 	}
-	m.shown, resp.Assignment = true, &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
+	resp.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
 	for topic, partitions := range byTopic(m.assigned, ownedSince.id) {
 		resp.Assignment.Topics = append(resp.Assignment.Topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: topic, Partitions: partitions})
 	}
 }
 
-// intervalOf says how soon a member is to come again.
-func (n *consumerGroup) intervalOf(s *State, m *consumerMember) time.Duration {
+// heartbeatInterval returns the interval that members are told to use.
+func (n *consumerGroup) heartbeatInterval(s *State) time.Duration {
 	config := s.configOf(n.group.id)
 	if config.heartbeatInterval > 0 {
 		return config.heartbeatInterval
 	}
 	stretched := min(time.Duration(len(n.byID))*time.Second/beatsPerSecond, longestInterval)
-	interval := min(max(s.cfg.Consumer.HeartbeatInterval, stretched), config.sessionTimeout/3)
-	if m.progress == unreleased {
-		interval /= waitingShare
-	}
-	return interval
+	return min(max(s.cfg.Consumer.HeartbeatInterval, stretched), config.sessionTimeout/3)
 }
 
 // mayWrite is false for a heartbeat that changes nothing: it need not wait for the log.

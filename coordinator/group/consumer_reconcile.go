@@ -111,6 +111,18 @@ func (r reported) mayHave(list []ownedSince) bool {
 	return false
 }
 
+// equals reports whether the member has exactly these partitions.
+func (r reported) equals(list []ownedSince) bool {
+	count := 0
+	for p := range r {
+		if _, found := findOwned(list, p); !found {
+			return false
+		}
+		count++
+	}
+	return count == len(list)
+}
+
 // step is a member's next place on the way to its target.
 type step struct {
 	epoch              int32
@@ -184,6 +196,9 @@ func (n *consumerGroup) grant(m *consumerMember, kept []ownedSince, wanted []par
 func (n *consumerGroup) move(s *State, m *consumerMember, next step, known int32) {
 	if next.progress != m.progress || next.epoch != m.epoch {
 		m.changed = s.now
+	}
+	if !slices.Equal(next.assigned, m.assigned) {
+		m.delivery.Changed(s.now)
 	}
 	n.countPartitions(m, -1)
 	m.epoch, m.progress, m.assigned, m.revoking = next.epoch, next.progress, next.assigned, next.revoking

@@ -164,7 +164,7 @@ func showBeat(r *kmsg.ConsumerGroupHeartbeatResponse) string {
 		return errName(r.ErrorCode)
 	}
 	text := fmt.Sprintf("NONE member=%s epoch=%d", *r.MemberID, r.MemberEpoch)
-	if r.HeartbeatIntervalMillis != 500 && r.MemberEpoch > 0 {
+	if r.HeartbeatIntervalMillis != 2000 && r.MemberEpoch > 0 {
 		text += fmt.Sprint(" in ", duration(r.HeartbeatIntervalMillis))
 	}
 	if r.Assignment != nil {
@@ -429,8 +429,8 @@ func TestDescriptionsOfAGroupWithManyTopicsFitAResponse(t *testing.T) {
 	}
 }
 
-// A thousand members come at once. Their targets are computed a few times, not for each, and they are told to come again every half
-// second; ten thousand come more seldom.
+// A thousand members come at once. Their targets are computed a few times, not for each, and they get the default heartbeat
+// interval. Ten thousand get a longer one.
 func TestALargeGroupSparesTheCoordinator(t *testing.T) {
 	c := newThrong(t)
 	c.w.topics.add("wide", 5000, 1)
@@ -441,7 +441,7 @@ func TestALargeGroupSparesTheCoordinator(t *testing.T) {
 		if resp.MemberEpoch != last {
 			assignments, last = assignments+1, resp.MemberEpoch
 		}
-		if interval := duration(resp.HeartbeatIntervalMillis); i == 999 && (interval > 500*time.Millisecond || assignments > 10) || i == 9999 && interval < 2500*time.Millisecond {
+		if interval := duration(resp.HeartbeatIntervalMillis); i == 999 && (interval != 2*time.Second || assignments > 10) || i == 9999 && interval != 5*time.Second {
 			t.Errorf("member %d comes again in %v; %d assignments so far", i, interval, assignments)
 		}
 	}

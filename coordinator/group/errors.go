@@ -24,6 +24,7 @@ var (
 	errFencedInstance       = kerr.FencedInstanceID.Code
 	errSubscribed           = kerr.GroupSubscribedToTopic.Code
 	errNotAvailable         = kerr.CoordinatorNotAvailable.Code
+	errNotCoordinator       = kerr.NotCoordinator.Code
 	errUnknownTopicID       = kerr.UnknownTopicID.Code
 	errLoading              = kerr.CoordinatorLoadInProgress.Code
 	errFencedEpoch          = kerr.FencedMemberEpoch.Code

@@ -42,6 +42,7 @@ type consumer struct {
 	epoch           int32
 	reads, assigned []partitionID
 	says            bool // it sends all fields
+	terse, acks     bool // like librdkafka, it reports only an assignment that differs from its own, until that is answered
 	synced, rejoins bool
 	leads           []kmsg.JoinGroupResponseMember
 
@@ -109,7 +110,7 @@ func (f *fleet) start() {
 	f.started++
 	c := &consumer{conn: fmt.Sprint("app.", f.started), classic: f.IntN(2) == 0, eager: f.IntN(2) == 0, rejoins: true}
 	if !c.classic {
-		c.id = fmt.Sprint("k", f.started)
+		c.id, c.terse = fmt.Sprint("k", f.started), c.eager
 	}
 	f.clients = append(f.clients, c)
 }
@@ -172,9 +173,9 @@ func (f *fleet) hand(e Effects) {
 			continue
 		}
 		c.asked, c.parked = nil, false
-		if beat, is := r.Response.(*kmsg.ConsumerGroupHeartbeatResponse); is && !f.calm && f.IntN(10) == 0 {
+		if beat, is := r.Response.(*kmsg.ConsumerGroupHeartbeatResponse); is && !f.calm && f.IntN(4) == 0 {
 			f.tell("%s misses %s", c.conn, showBeat(beat))
-			c.says = true // its connection broke
+			c.says = c.says || !c.terse // its connection broke
 			continue
 		}
 		f.tell("%s hears %s", c.conn, showResponse(r.Response))
@@ -207,15 +208,17 @@ func (f *fleet) next(c *consumer) kmsg.Request {
 	if !c.classic {
 		req := parseRequest(f.t, f.topics, fmt.Sprintf("beat v1 member=%s epoch=%d", c.id, c.epoch)).(*kmsg.ConsumerGroupHeartbeatRequest)
 		if !slices.Equal(c.reads, c.assigned) && f.IntN(2) == 0 {
-			c.reads, c.says = c.assigned, true
+			c.reads, c.acks = c.assigned, true
 		}
 		if c.says || c.epoch == 0 {
-			req.RebalanceTimeoutMillis, req.SubscribedTopicNames, req.Topics = 60_000, []string{"orders"}, []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+			req.RebalanceTimeoutMillis, req.SubscribedTopicNames = 300_000, []string{"orders"}
+		}
+		if c.says || c.epoch == 0 || c.acks {
+			req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 			if len(c.reads) > 0 {
 				req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: f.topics["orders"].id, Partitions: indexes(c.reads)})
 			}
 		}
-		c.says = false
 		return req
 	}
 	switch who := fmt.Sprintf(" member=%s generation=%d", c.id, c.epoch); {
@@ -264,12 +267,15 @@ func (f *fleet) hear(c *consumer, response kmsg.Response) {
 	code := int16(0)
 	switch r := response.(type) {
 	case *kmsg.ConsumerGroupHeartbeatResponse:
+		if c.says = r.ErrorCode == errNotCoordinator; c.says {
+			return
+		}
 		if r.ErrorCode != 0 {
 			f.t.Fatalf("%s is told %s", c.conn, errName(r.ErrorCode))
 		}
-		if c.epoch = r.MemberEpoch; r.Assignment != nil {
+		if c.epoch, c.acks = r.MemberEpoch, false; r.Assignment != nil && !slices.Equal(assignedIn(r), c.assigned) {
 			if c.assigned = assignedIn(r); !slices.ContainsFunc(c.reads, func(p partitionID) bool { return !slices.Contains(c.assigned, p) }) {
-				c.reads, c.says = c.assigned, true
+				c.reads, c.acks = c.assigned, true
 			}
 		}
 	case *kmsg.JoinGroupResponse:

@@ -25,7 +25,7 @@ func DefaultConfig() Config {
 		OwnTopic:              true,
 		Consumer: ConsumerConfig{
 			SessionTimeout: 45 * time.Second, MinSessionTimeout: 45 * time.Second, MaxSessionTimeout: time.Minute,
-			HeartbeatInterval: 500 * time.Millisecond, MinHeartbeatInterval: 500 * time.Millisecond, MaxHeartbeatInterval: 15 * time.Second,
+			HeartbeatInterval: 2 * time.Second, MinHeartbeatInterval: 500 * time.Millisecond, MaxHeartbeatInterval: 15 * time.Second,
 			MaxSize: math.MaxInt32, Assignors: Assignors, Upgrades: true, Downgrades: true,
 		},
 	}

@@ -286,7 +286,7 @@ func (c *Config) Validate(upstreamNeeded bool) error {
 	if g := c.Coordinator.Group; g.MinSessionTimeout > g.MaxSessionTimeout {
 		return fmt.Errorf("--group-min-session-timeout %v is above --group-max-session-timeout %v", g.MinSessionTimeout, g.MaxSessionTimeout)
 	}
-	if err := validateConsumer(&c.Coordinator.Group.Consumer); err != nil {
+	if err := c.validateConsumer(); err != nil {
 		return err
 	}
 	return c.validatePorts()

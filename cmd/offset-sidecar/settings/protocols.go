@@ -37,13 +37,16 @@ func assignors(into *[]string, text string) (err error) {
 	return err
 }
 
-func validateConsumer(c *group.ConsumerConfig) error {
+func (config *Config) validateConsumer() error {
+	c := &config.Coordinator.Group.Consumer
+	// The default interval is not checked: the coordinator shortens it to fit the session timeout.
+	intervalIsSet := config.Origins["group-consumer-heartbeat-interval"].From != "default"
 	switch {
 	case c.MinSessionTimeout > c.MaxSessionTimeout:
 		return fmt.Errorf("--group-consumer-min-session-timeout %v is above --group-consumer-max-session-timeout %v", c.MinSessionTimeout, c.MaxSessionTimeout)
 	case c.MinHeartbeatInterval > c.MaxHeartbeatInterval:
 		return fmt.Errorf("--group-consumer-min-heartbeat-interval %v is above --group-consumer-max-heartbeat-interval %v", c.MinHeartbeatInterval, c.MaxHeartbeatInterval)
-	case c.SessionTimeout > 0 && c.HeartbeatInterval >= c.SessionTimeout:
+	case intervalIsSet && c.SessionTimeout > 0 && c.HeartbeatInterval >= c.SessionTimeout:
 		return fmt.Errorf("--group-consumer-heartbeat-interval %v is not below --group-consumer-session-timeout %v", c.HeartbeatInterval, c.SessionTimeout)
 	}
 	return nil

@@ -36,6 +36,16 @@ func TestEachSettingOfTheConsumerProtocolHasItsPlace(t *testing.T) {
 	}
 }
 
+func TestTheDefaultHeartbeatIntervalFitsAShortSessionTimeout(t *testing.T) {
+	config, err := Load("run", []Source{AsFlags(map[string]string{"upstream": "a:1", "group-consumer-session-timeout": "1s"})})
+	if err == nil {
+		err = config.Validate(true)
+	}
+	if err != nil {
+		t.Error(err)
+	}
+}
+
 func TestWrongSettingsOfTheConsumerProtocolAreNamed(t *testing.T) {
 	for _, c := range []struct{ name, value, want string }{
 		{"group-protocols", "consumer", "classic is always served"},

@@ -300,8 +300,8 @@ var All = []Setting{
 		set: func(c *Config, v string) error {
 			return Duration(&c.Coordinator.Group.Consumer.MaxSessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
 		}},
-	{Name: "group-consumer-heartbeat-interval", Value: "500ms", Arg: "TIME",
-		Usage: "how often such members come, which is how soon they hear of a change; stretched above 1,000 members, to 5 s at most",
+	{Name: "group-consumer-heartbeat-interval", Value: "2s", Arg: "TIME",
+		Usage: "heartbeat interval of KIP-848 members: how soon they learn of a rebalance, and librdkafka's request timeout. At most a third of the session timeout; grows to 5 s in groups of over 4,000 members",
 		set: func(c *Config, v string) error {
 			return Duration(&c.Coordinator.Group.Consumer.HeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
 		}},
