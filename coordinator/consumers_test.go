@@ -16,7 +16,12 @@ import (
 
 // Groups of the consumer protocol (KIP-848) at the upstream, and on their way from there and back.
 
-var consumerKinds = []kind{{name: "consumer", consumers: 1}, {name: "static consumer", consumers: 1, static: true}, {name: "mixed", consumers: 2, cooperative: true}}
+var consumerKinds = []kind{
+	{name: "consumer", consumers: 1},
+	{name: "librdkafka", consumers: 1, terse: true},
+	{name: "static consumer", consumers: 1, static: true},
+	{name: "mixed", consumers: 2, cooperative: true},
+}
 
 // noSessionEnds is the time for a move that must not wait for the session of a member of that protocol.
 const noSessionEnds = 30 * time.Second
@@ -62,8 +67,14 @@ func (c *rider) runConsumer() {
 		} else if !slices.Equal(said, c.owns()) {
 			req.Topics = owning(c.owns())
 		}
-		req.InstanceID, said = c.instance(), c.owns()
+		req.InstanceID = c.instance()
 		resp, pause := c.ask(req).(*kmsg.ConsumerGroupHeartbeatResponse), 100*time.Millisecond
+		if c.losesResponse() || resp.ErrorCode == kerr.CoordinatorLoadInProgress.Code {
+			full = full || !c.kind.terse
+			time.Sleep(time.Second)
+			continue
+		}
+		said = c.owns()
 		switch full = resp.ErrorCode != 0; resp.ErrorCode {
 		case 0:
 			if c.generation = resp.MemberEpoch; resp.Assignment != nil {
@@ -76,7 +87,7 @@ func (c *rider) runConsumer() {
 		case kerr.FencedMemberEpoch.Code, kerr.UnknownMemberID.Code:
 			c.release(nil)
 			c.generation, target = 0, nil
-		case kerr.CoordinatorLoadInProgress.Code, kerr.CoordinatorNotAvailable.Code, kerr.NotCoordinator.Code:
+		case kerr.CoordinatorNotAvailable.Code, kerr.NotCoordinator.Code:
 		default:
 			c.t.Errorf("%s is told %s, which ends a consumer", c.name, errorName(resp.ErrorCode))
 			pause = time.Minute
@@ -88,6 +99,50 @@ func (c *rider) runConsumer() {
 	leave := shortBeat(c.member, -1)
 	leave.InstanceID = c.instance()
 	c.ask(leave)
+}
+
+func (f *fleet) losesResponse() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.loses != nil && f.loses()
+}
+
+// loseResponse loses the k-th heartbeat response from now on, and with twice set also the next one.
+func (f *fleet) loseResponse(k int, twice bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.loses = func() bool {
+		k--
+		return k == 0 || twice && k == -1
+	}
+}
+
+// Whichever coordinator owns the group, and whichever response is lost, each partition ends up with one reader.
+func TestALostHeartbeatResponseLeavesNoPartitionUnread(t *testing.T) {
+	for from, to := range map[string]string{"here": "upstream", "upstream": "here"} {
+		for k := range 28 {
+			t.Run(fmt.Sprint(from, " ", k), func(t *testing.T) {
+				modes := map[string]mirror.Modes{"here": always, "upstream": passing}[from]
+				withFleetOf(t, consumerKinds[:2], modes, func(f *fleet) {
+					f.start("b", false)
+					f.start("c", false)
+					var newcomer *rider
+					for _, change := range []func(){
+						func() {},
+						func() { newcomer = f.start("a", false) },
+						func() { newcomer.stop() },
+						func() { f.start("d", false); f.start("e", false) }, // one has no partition
+						func() { f.moves(to) },
+					} {
+						f.loseResponse(1+k/2, k%2 == 1)
+						change()
+						time.Sleep(15 * time.Second)
+						f.works()
+					}
+				})
+			})
+		}
+	}
 }
 
 // Nobody has asked for passthrough: a placeholder would end the consumers that have yet to move.
@@ -201,45 +256,87 @@ func TestAMoveOfConsumersCanBeCalledOff(t *testing.T) {
 	}
 }
 
-// A consumer joins again with the id that it had. If it were taken out only then, others would get the partitions that it reads.
-func TestAConsumerIsTakenOutBeforeItJoinsAgain(t *testing.T) {
+// A member rejoins with the id that it had. If our LeaveGroup arrived after that, the upstream would give the partitions
+// that it reads to others.
+func TestAMemberRejoinsOnlyAfterItsLeaveGroupHasArrived(t *testing.T) {
 	for _, comes := range []*kmsg.ConsumerGroupHeartbeatRequest{consumerBeat("m", 2), consumerBeat("m", 0)} {
-		withMirror(t, passing, func(w *mirrored) {
-			f := &fleet{mirrored: w}
-			w.there.set(func() {
-				w.there.consumers, w.there.slow = true, map[string]time.Duration{"relayed LeaveGroup": 2 * time.Second}
+		for _, late := range []int{2, 8, 40} { // seconds
+			withMirror(t, passing, func(w *mirrored) {
+				f := &fleet{mirrored: w}
+				arrives := time.Duration(late)*time.Second + 500*time.Millisecond
+				w.there.set(func() {
+					w.there.consumers, w.there.slow = true, map[string]time.Duration{"relayed LeaveGroup": arrives}
+				})
+				w.is(w.ask(consumerBeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
+				f.home("here", false)
+				w.is(w.ask(shortBeat("m", 2), time.Second), "NONE epoch 2 []")
+				newSession(w.Coordinator, 100).submit(comes)
+				synctest.Wait()
+				f.home("upstream", false)
+				for i := range late {
+					w.is(w.ask(consumerBeat("m", int32(i%2*2)), time.Second), "COORDINATOR_NOT_AVAILABLE")
+				}
+				w.is(w.ask(consumerBeat("m", 0), time.Second), "NONE epoch 4 [0 1 2]")
+				w.is(w.ask(consumerBeat("m", 4, 0, 1, 2), time.Second), "NONE epoch 4 [0 1 2]")
 			})
-			w.is(w.ask(consumerBeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
-			f.home("here", false)
-			w.is(w.ask(shortBeat("m", 2), time.Second), "NONE epoch 2 []")
-			s := newSession(w.Coordinator, 100)
-			joined := s.submit(comes)
-			synctest.Wait()
-			f.home("upstream", false)
-			if comes.MemberEpoch > 0 {
-				joined = s.submit(consumerBeat("m", 0))
-			}
-			time.Sleep(4 * time.Second)
-			joined.is(t, "NONE epoch 4 [0 1 2]")
-			w.is(w.ask(shortBeat("m", 4), time.Second), "NONE")
-		})
+		}
 	}
 }
 
-// Most members that report no partitions have none to miss.
-func TestAConsumerAtTheUpstreamIsAskedOnceAfterAFailover(t *testing.T) {
+// The same holds for a classic static member: the LeaveGroup matches its instance id.
+func TestAStaticMemberRejoinsOnlyAfterItsLeaveGroupHasArrived(t *testing.T) {
 	withMirror(t, passing, func(w *mirrored) {
+		f, join := &fleet{mirrored: w}, joinOrders()
+		join.Version, join.InstanceID = 5, new("pod-0")
+		w.there.set(func() { w.there.slow = map[string]time.Duration{"relayed LeaveGroup": 8 * time.Second} })
+		w.there.mustAsk(t, join)
+		f.home("here", false)
+		restarted := newSession(w.Coordinator, 100).submit(join)
+		synctest.Wait()
+		f.home("upstream", false)
+		time.Sleep(6 * time.Second)
+		if code := restarted.response.(*kmsg.JoinGroupResponse).ErrorCode; code != kerr.CoordinatorNotAvailable.Code {
+			t.Errorf("before the LeaveGroup has arrived, the join gets %s", errorName(code))
+		}
+		if got := w.ask(join, 10*time.Second); !strings.HasPrefix(got, "NONE") {
+			t.Errorf("afterwards it gets %s", got)
+		}
+	})
+}
+
+// The last response before a failover may be lost, or may have revoked everything for a migration that was cancelled.
+func TestARelayedMemberGetsItsAssignmentAgainAfterAFailover(t *testing.T) {
+	withMirror(t, passing, func(w *mirrored) {
+		f := &fleet{mirrored: w}
 		w.there.set(func() { w.there.consumers = true })
 		w.is(w.ask(consumerBeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
-		time.Sleep(time.Second)
-		w.is(w.ask(consumerBeat("b", 0), time.Second), "NONE epoch 3 []")
-		none := shortBeat("b", 3)
-		none.Topics = owning(nil)
-		w.is(w.ask(none, time.Second), "NONE")
+		w.is(w.ask(consumerBeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
+		w.is(w.ask(shortBeat("a", 2), time.Second), "NONE")
+		f.home("here", false)
+		w.is(w.ask(shortBeat("a", 2), time.Second), "NONE epoch 2 []")
+		f.home("upstream", false)
 		w.failsOver()
-		w.is(w.ask(shortBeat("b", 3), time.Second), "NONE")
-		w.is(w.ask(none, time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
-		w.is(w.ask(none, time.Second), "NONE")
+
+		// It is still revoking, so the upstream believes that all is well.
+		w.is(w.ask(shortBeat("a", 2), time.Second), "NOT_COORDINATOR")
+		w.is(w.ask(consumerBeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
+		revoked := shortBeat("a", 2)
+		revoked.Topics = owning(nil)
+		w.is(w.ask(revoked, time.Second), "NONE epoch 2 [0 1 2]")
+	})
+}
+
+// A client that does not react to NOT_COORDINATOR with a full heartbeat keeps its session.
+func TestAFullHeartbeatIsNotDemandedTwiceInARow(t *testing.T) {
+	withMirror(t, passing, func(w *mirrored) {
+		w.there.set(func() { w.there.consumers = true })
+		w.there.mustAsk(t, consumerBeat("a", 0))
+		w.there.mustAsk(t, consumerBeat("a", 2, 0, 1, 2))
+		for range 30 {
+			w.is(w.ask(shortBeat("a", 2), time.Second), "NOT_COORDINATOR")
+			w.is(w.ask(shortBeat("a", 2), time.Second), "NONE")
+			time.Sleep(3 * time.Second)
+		}
 	})
 }
 
@@ -267,10 +364,12 @@ func TestAConsumerIsSentAwayOnlyWhenItHasNothing(t *testing.T) {
 		w.there.set(func() { w.there.consumers = true })
 		w.is(w.ask(consumerBeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
 		f.home("upstream", false)
+		w.is(w.ask(shortBeat("m", 2), time.Second), "NONE epoch 2 []")
+		w.is(w.ask(shortBeat("m", 2), time.Second), "NOT_COORDINATOR")
 		for range 10 {
 			w.is(w.ask(consumerBeat("m", 2, 0, 1, 2), time.Second), "NONE epoch 2 []")
 			time.Sleep(10 * time.Second)
-			w.is(w.ask(shortBeat("m", 2), time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
+			w.is(w.ask(shortBeat("m", 2), time.Second), "NONE epoch 2 []")
 		}
 		w.is(f.home("upstream", true), "returning, waits for 1 member")
 		last := commit("orders", 9).(*kmsg.OffsetCommitRequest)
@@ -289,7 +388,7 @@ func TestAConsumerThatMissesTheMoveJoinsAgain(t *testing.T) {
 		w.there.set(func() {
 			w.there.consumers, w.there.other.Type = true, mirror.ClassicGroup
 		})
-		w.is(w.ask(shortBeat("away", 7), time.Second), "UNKNOWN_MEMBER_ID")
+		w.is(w.ask(consumerBeat("away", 7), time.Second), "UNKNOWN_MEMBER_ID")
 		w.is(w.ask(consumerBeat("new", 0), time.Second), "GROUP_ID_NOT_FOUND")
 	})
 }
@@ -333,13 +432,14 @@ func TestAGroupOfTheConsumerProtocolIsReported(t *testing.T) {
 			}
 		}
 		w.is(w.ask(consumerBeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
+		w.is(w.ask(consumerBeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
 		explained("Stable", "The group is well")
 		time.Sleep(time.Second)
 		w.is(w.ask(consumerBeat("b", 0), time.Second), "NONE epoch 3 []")
 		explained("Reconciling", "because test at 127.0.0.1 joined. It waits for test at 127.0.0.1 to send a heartbeat", "hears of the change at its next heartbeat", "for orders 2, which others give up")
 		w.is(w.ask(shortBeat("a", 2), time.Second), "NONE epoch 2 [0 1]")
 		time.Sleep(11 * time.Second)
-		w.is(w.ask(shortBeat("a", 2), time.Second), "NONE")
+		w.is(w.ask(shortBeat("a", 2), time.Second), "NONE epoch 2 [0 1]")
 		explained("Reconciling", "to give up partitions", "has had to give up orders 2 for 11 seconds", "polls too rarely, and the others wait")
 		w.is(w.ask(shortBeat("a", -1), time.Second), "NONE")
 		explained("Assigning", "It waits for")

@@ -91,6 +91,9 @@ type fleet struct {
 	done [fleetPartitions]int64 // the newest acknowledged commits
 	all  []*rider
 
+	// loses reports whether a KIP-848 heartbeat response is lost on its way to the member. It is guarded by mu.
+	loses func() bool
+
 	exactly   bool // each commits in transactions, with what it writes,
 	anonymous bool // and does not say as which member
 	fickle    bool // every third is aborted by its application
@@ -104,6 +107,7 @@ type kind struct {
 	cooperative bool
 	static      bool // its members have instance ids
 	clings      bool // it keeps its partitions when a JoinGroup is answered UNKNOWN_MEMBER_ID
+	terse       bool // like librdkafka, it sends no full heartbeat after a timeout or COORDINATOR_LOAD_IN_PROGRESS
 	consumers   int  // every so many members one has the consumer protocol; 0: none
 }
 

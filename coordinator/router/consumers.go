@@ -3,7 +3,6 @@ package router
 import (
 	"context"
 	"errors"
-	"math"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -14,13 +13,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Members of the consumer protocol (KIP-848) leave the old home of a moving group in three steps. Their heartbeats go on there, but
-// are answered with an empty assignment, so they commit and give up their partitions in order. One that reports none is taken out
-// and fenced. It joins again, and waits until the group has arrived.
-
-// askAfter is the time after which a member that has not reported its partitions is asked for them. One that had none has nothing to
-// acknowledge.
-const askAfter = time.Second
+// KIP-848 members leave the old coordinator of a migrating group in three steps. Their heartbeats still reach it, but
+// get an empty assignment, so they commit and revoke their partitions. A member that reports no partitions is removed
+// and fenced. It rejoins, and waits until the migration has finished. If the migration is cancelled, the coordinator
+// repeats the real assignment (group.Delivery, heartbeats.go).
 
 var errNoConsumerProtocol = errors.New("its members have group.protocol=consumer, which your Kafka does not serve; give them group.protocol=classic")
 
@@ -38,36 +34,37 @@ func (rt *Router) leaveThere(now time.Time, id string) {
 	rt.loop.Record(now, func() group.Effects { return rt.state().MoveFor(now, id, group.Upstream, group.WasConsumer) })
 }
 
-// sendConsumerAway is sendAway for a heartbeat of the consumer protocol.
-func (rt *Router) sendConsumerAway(r *line.Request, behind []*line.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home) {
-	told, isTold := rt.emptied[req.MemberID]
-	switch now := time.Now(); {
+// drainConsumer is sendAway for a KIP-848 heartbeat.
+func (rt *Router) drainConsumer(r *line.Request, behind []*line.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home) {
+	key := keyOf(req.Group, req.MemberID)
+	remove := func(member string) {
+		delete(rt.members, key)
+		rt.removeMember(r, req.Group, member, req.InstanceID, from, func(error) {})
+	}
+	switch m := rt.members[key]; {
 	case req.MemberEpoch < 0: // a static member's place is not kept either
-		rt.consumerLeaves(r, behind, req, from, func(behind []*line.Request) {
-			r.Done(&kmsg.ConsumerGroupHeartbeatResponse{Version: req.Version, MemberID: &req.MemberID, MemberEpoch: req.MemberEpoch}, nil)
-			rt.loop.Resume(behind)
-		})
-	case req.MemberEpoch == 0 && r.Kept.IsZero():
-		r.Kept = now
-		rt.consumerLeaves(r, behind, req, from, func(behind []*line.Request) { rt.keep(r, behind) })
-	case req.MemberEpoch == 0:
-		rt.keep(r, behind)
-	case isTold && req.Topics != nil && !ownsAny(req):
-		rt.consumerLeaves(r, behind, req, from, func(behind []*line.Request) {
-			rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
-			rt.loop.Resume(behind)
-		})
-	case isTold && req.Topics == nil && now.Sub(told) >= askAfter:
-		rt.emptied[req.MemberID] = now
-		rt.loop.Fail(r, kerr.CoordinatorLoadInProgress.Code) // after an error clients send all fields
+		remove(req.MemberID)
+		r.Done(&kmsg.ConsumerGroupHeartbeatResponse{Version: req.Version, MemberID: &req.MemberID, MemberEpoch: req.MemberEpoch}, nil)
 		rt.loop.Resume(behind)
+	case req.MemberEpoch == 0:
+		if r.Kept.IsZero() && req.InstanceID != nil { // after a restart its old member has another id
+			remove("")
+		} else if r.Kept.IsZero() {
+			remove(req.MemberID)
+		}
+		rt.keep(r, behind)
+	case m == nil || !m.draining:
+		rt.trackMember(key).draining = true
+		rt.atHome(r, behind, req.Group, from, assignNothing)
+	case req.Topics != nil && !ownsAny(req):
+		remove(req.MemberID)
+		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
+		rt.loop.Resume(behind)
+	case req.Topics == nil && m.delivery.DemandReport(time.Now()): // one that had no partitions has nothing to acknowledge
+		rt.demandFullHeartbeat(r, behind)
 	default:
-		if !isTold {
-			if rt.emptied == nil {
-				rt.emptied = map[string]time.Time{}
-			}
-			rt.emptied[req.MemberID] = now
-			rt.tell(req.MemberID, req.MemberEpoch)
+		if req.Topics != nil {
+			m.delivery.Reported(false)
 		}
 		rt.atHome(r, behind, req.Group, from, assignNothing)
 	}
@@ -82,14 +79,14 @@ func ownsAny(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
 	return false
 }
 
-// movingInterval is the longest heartbeat interval of a member that is sent away.
-const movingInterval = 500
+// drainingIntervalMillis is the longest heartbeat interval during a migration. librdkafka also uses it as its timeout.
+const drainingIntervalMillis = 2000
 
 func assignNothing(response kmsg.Response) {
 	beat := response.(*kmsg.ConsumerGroupHeartbeatResponse)
 	if joinIfGone(beat); beat.ErrorCode == 0 {
 		beat.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
-		beat.HeartbeatIntervalMillis = min(beat.HeartbeatIntervalMillis, movingInterval)
+		beat.HeartbeatIntervalMillis = min(beat.HeartbeatIntervalMillis, drainingIntervalMillis)
 	}
 }
 
@@ -98,69 +95,6 @@ func joinIfGone(response kmsg.Response) {
 	if beat := response.(*kmsg.ConsumerGroupHeartbeatResponse); beat.ErrorCode == kerr.GroupIDNotFound.Code {
 		beat.ErrorCode = kerr.UnknownMemberID.Code
 	}
-}
-
-// consumerLeaves takes a member that has no partitions out of its group's old home, and only then goes on. The member joins again with
-// the same id: if the move is called off, a late LeaveGroup would give away the partitions that it has got since.
-func (rt *Router) consumerLeaves(r *line.Request, behind []*line.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home, goOn func(behind []*line.Request)) {
-	delete(rt.emptied, req.MemberID)
-	delete(rt.told, req.MemberID)
-	member := req.MemberID
-	if req.InstanceID != nil && req.MemberEpoch == 0 { // it was restarted: its old member is gone
-		member = ""
-	}
-	if from == group.Returning {
-		rt.leaveFor(r, req.Group, member, req.InstanceID, from, func(error) {})
-		goOn(behind)
-		return
-	}
-	leave := leaveOf(req.Group, member, req.InstanceID)
-	rt.lines.Aside(r, behind, func(ctx context.Context) { rt.relayLeave(ctx, r.Client.ID, leave) }, func(queue []*line.Request) { goOn(queue[1:]) })
-}
-
-// refill handles the heartbeat of a member that was sent away from a group that then stayed, and says whether it did. The member may have
-// less than its home believes, and gets it all again by joining.
-func (rt *Router) refill(r *line.Request, behind []*line.Request, req *kmsg.ConsumerGroupHeartbeatRequest) bool {
-	_, told := rt.emptied[req.MemberID]
-	if home := rt.homeOf(req.Group); !told || home != group.Here && home != group.Upstream {
-		return false
-	}
-	delete(rt.emptied, req.MemberID)
-	delete(rt.told, req.MemberID)
-	if req.MemberEpoch <= 0 {
-		return false
-	}
-	rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
-	rt.loop.Resume(behind)
-	return true
-}
-
-// Limits of mayBeEmptied.
-const (
-	revokesWithin = 10 * time.Minute // twice the default of max.poll.interval.ms
-	maxShown      = 1 << 16
-)
-
-// mayBeEmptied says, once for a member, that an earlier activation may have sent it away from a group that then stayed at the upstream.
-// It reports that it has no partitions, and the upstream would not tell it again of those that it has there.
-func (rt *Router) mayBeEmptied(body kmsg.Request) bool {
-	req, ok := body.(*kmsg.ConsumerGroupHeartbeatRequest)
-	if !ok || req.Topics == nil || req.MemberEpoch < 0 {
-		return false
-	}
-	if time.Since(rt.began) >= revokesWithin {
-		rt.shown = nil
-		return false
-	}
-	full := req.RebalanceTimeoutMillis != -1 && (req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil)
-	if !full && ownsAny(req) || rt.shown[req.MemberID] || len(rt.shown) >= maxShown || len(req.MemberID) > math.MaxUint8 {
-		return false
-	}
-	if rt.shown == nil {
-		rt.shown = map[string]bool{}
-	}
-	rt.shown[req.MemberID] = true
-	return !full
 }
 
 // servesConsumers gives errNoConsumerProtocol if the upstream lacks that protocol. Kafka 3.7 to 3.9 know its requests, and refuse them.

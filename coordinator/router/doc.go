@@ -7,6 +7,8 @@
 //	transactions.go  a commit in a transaction moves its group to the upstream
 //	grouptypes.go    share and streams groups always live there
 //	consumers.go     groups of the consumer protocol: left there at first, and their members sent away in a move
+//	heartbeats.go    relayed KIP-848 assignments are repeated until the member has reported them
+//	leave.go         a migration removes members from the old coordinator
 //	configs.go       a group's own configuration, kept here and there
 //	split.go         a request for groups with different homes is divided
 //

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"context"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -19,14 +18,22 @@ import (
 
 const awaitsEvery = 100 * time.Millisecond // between two checks whether a group has arrived
 
-// keep holds a request until its group has arrived, at most for the commit time-out.
+// maxHeartbeatWait limits how long a KIP-848 heartbeat is queued: librdkafka drops its connection after one interval.
+const maxHeartbeatWait = time.Second
+
+// keep queues a request until its group has migrated, at most for the commit timeout.
 func (rt *Router) keep(r *line.Request, behind []*line.Request) {
 	now := time.Now()
 	if r.Kept.IsZero() {
 		r.Kept = now
 	}
-	if now.Sub(r.Kept) >= rt.timeout {
-		rt.loop.Fail(r, api.TimeoutCode(r.Body))
+	limit, code := rt.timeout, api.TimeoutCode(r.Body)
+	if _, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok {
+		// After COORDINATOR_LOAD_IN_PROGRESS librdkafka would retry within the first attempt's timeout.
+		limit, code = min(limit, maxHeartbeatWait), kerr.CoordinatorNotAvailable.Code
+	}
+	if now.Sub(r.Kept) >= limit {
+		rt.loop.Fail(r, code)
 		rt.loop.Resume(behind)
 		return
 	}
@@ -37,15 +44,17 @@ func (rt *Router) keep(r *line.Request, behind []*line.Request) {
 func (rt *Router) sendAway(r *line.Request, behind []*line.Request, id string, from group.Home) bool {
 	switch req := r.Body.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
-		rt.sendConsumerAway(r, behind, req, from)
+		rt.drainConsumer(r, behind, req, from)
 		return true
 	case *kmsg.HeartbeatRequest:
-		rt.tell(req.MemberID, req.Generation)
+		rt.tell(req.MemberID, toldMember{generation: req.Generation})
 		rt.atHome(r, behind, id, from, joinAgain)
 		return true
 	case *kmsg.SyncGroupRequest:
-		rt.tell(req.MemberID, req.Generation)
-		if req.ProtocolType != nil && *req.ProtocolType != "consumer" { // its assignments have another format
+		// Only a member that rejoined with partitions gets an empty assignment: after revoking them it rejoins by itself.
+		// Any other would stay idle if the migration were cancelled and the next active sidecar knew nothing of it.
+		revokes := rt.told[req.MemberID].revokes
+		if rt.tell(req.MemberID, toldMember{generation: req.Generation}); !revokes {
 			rt.loop.Fail(r, kerr.RebalanceInProgress.Code)
 			break
 		}
@@ -53,15 +62,17 @@ func (rt *Router) sendAway(r *line.Request, behind []*line.Request, id string, f
 	case *kmsg.JoinGroupRequest:
 		switch {
 		case req.MemberID != "" && owns(req):
-			r.Done(rt.sameGeneration(req, from), nil)
+			joined := rt.sameGeneration(req, from)
+			rt.tell(req.MemberID, toldMember{generation: joined.Generation, revokes: true})
+			r.Done(joined, nil)
 		case req.MemberID != "" && req.InstanceID == nil: // it waits as a new member
-			rt.leaveFor(r, id, req.MemberID, req.InstanceID, from, func(error) {})
+			rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(error) {})
 			anew := *req
 			anew.MemberID, r.Body = "", &anew
 			rt.keep(r, behind)
 			return true
 		case req.MemberID != "": // a static one would be fenced if it came back after its replacement
-			rt.leaveFor(r, id, req.MemberID, req.InstanceID, from, func(err error) {
+			rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(err error) {
 				if err != nil { // it is still a member
 					r.Done(nil, err)
 					return
@@ -70,7 +81,7 @@ func (rt *Router) sendAway(r *line.Request, behind []*line.Request, id string, f
 			})
 		default:
 			if req.InstanceID != nil && r.Kept.IsZero() { // it was restarted: its old member is gone
-				rt.leaveFor(r, id, req.MemberID, req.InstanceID, from, func(error) {})
+				rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(error) {})
 			}
 			rt.keep(r, behind)
 			return true
@@ -110,47 +121,24 @@ func (rt *Router) atHome(r *line.Request, behind []*line.Request, id string, fro
 	rt.loop.Resume(behind)
 }
 
-// leaveFor takes a member that has come here and owns nothing out of its group's old home, and calls done. If the upstream fails
-// to do so, the member's session expires.
-func (rt *Router) leaveFor(r *line.Request, id, member string, instance *string, from group.Home, done func(error)) {
-	delete(rt.told, member)
-	leave := leaveOf(id, member, instance)
-	if from == group.Returning {
-		rt.loop.Step(&line.Request{Body: leave, Client: r.Client, Term: r.Term, Done: func(_ kmsg.Response, err error) { done(err) }})
-		return
-	}
-	defer done(nil)
-	go rt.relayLeave(rt.lines.Context(), r.Client.ID, leave)
+// toldMember is a classic member that was told to rejoin, for a migration.
+type toldMember struct {
+	generation int32 // the last one that it knows
+	revokes    bool  // it has rejoined with partitions, which its SyncGroup is to take away
 }
 
-func leaveOf(id, member string, instance *string) *kmsg.LeaveGroupRequest {
-	leave := kmsg.NewPtrLeaveGroupRequest()
-	leave.Version, leave.Group, leave.MemberID = 3, id, member
-	leave.Members = []kmsg.LeaveGroupRequestMember{{MemberID: member, InstanceID: instance, Reason: new("the group moves to another home")}}
-	return leave
-}
-
-func (rt *Router) relayLeave(ctx context.Context, client string, leave *kmsg.LeaveGroupRequest) {
-	ctx, cancel := context.WithTimeout(ctx, rt.timeout)
-	defer cancel()
-	if _, err := rt.upstream.Relay(ctx, client, leave.Group, leave, time.Time{}); err != nil {
-		rt.logger.Debug("a member could not be taken out of its group at the upstream", "group", leave.Group, "member", leave.MemberID, "err", err)
-	}
-}
-
-func (rt *Router) tell(member string, generation int32) {
+func (rt *Router) tell(member string, told toldMember) {
 	if rt.told == nil {
-		rt.told = map[string]int32{}
+		rt.told = map[string]toldMember{}
 	}
-	rt.told[member] = generation
+	rt.told[member] = told
 }
 
-// rejoin changes an answer for a member that has missed a move, or was sent away from a group that then stayed: that one
-// may own less than its home believes.
+// rejoin returns the change to a response for a member that has missed a migration, or whose migration was cancelled.
+// The latter may own less than its coordinator believes, so every heartbeat tells it to rejoin until it has.
 func (rt *Router) rejoin(req kmsg.Request) func(kmsg.Response) {
 	if beat, ok := req.(*kmsg.HeartbeatRequest); ok {
 		if _, told := rt.told[beat.MemberID]; told {
-			delete(rt.told, beat.MemberID)
 			return joinAgain
 		}
 	}
@@ -167,7 +155,7 @@ func (rt *Router) rejoin(req kmsg.Request) func(kmsg.Response) {
 // error franz-go would claim them anew, with a generation from here that may be higher than the new owner's. So the member may
 // join, and learns of its loss when it asks for its partitions.
 func (rt *Router) letGo(join *kmsg.JoinGroupRequest) func(kmsg.Response) {
-	again := rt.sameGeneration(join, group.Upstream).(*kmsg.JoinGroupResponse)
+	again := rt.sameGeneration(join, group.Upstream)
 	return func(response kmsg.Response) {
 		if joined := response.(*kmsg.JoinGroupResponse); joined.ErrorCode == kerr.UnknownMemberID.Code {
 			*joined = *again
@@ -192,13 +180,13 @@ func emptyHanded(req *kmsg.SyncGroupRequest) kmsg.Response {
 
 // sameGeneration lets a member with partitions join, so that a SyncGroup can take them from it. It gets the
 // generation that it knows: its commits until then still belong to that one.
-func (rt *Router) sameGeneration(req *kmsg.JoinGroupRequest, from group.Home) kmsg.Response {
+func (rt *Router) sameGeneration(req *kmsg.JoinGroupRequest, from group.Home) *kmsg.JoinGroupResponse {
 	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
 	known, told := rt.told[req.MemberID]
 	if !told && from == group.Returning { // another sidecar has told it to join again
-		known = rt.state().Generation(req.Group)
+		known.generation = rt.state().Generation(req.Group)
 	}
-	resp.Generation = max(1, known)
+	resp.Generation = max(1, known.generation)
 	resp.MemberID, resp.ProtocolType, resp.Protocol = req.MemberID, &req.ProtocolType, &req.Protocols[0].Name
 	return resp
 }

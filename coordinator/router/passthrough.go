@@ -24,14 +24,24 @@ const (
 	relayJoins = 10 * time.Minute // for a JoinGroup or SyncGroup, which wait for other members
 )
 
+var errTooManyRelayed = errors.New("too many relayed requests")
+
 // passThrough handles a request whose group is at home at the upstream, or moving, and says whether it did.
 func (rt *Router) passThrough(r *line.Request, behind []*line.Request) bool {
-	if beat, ok := r.Body.(*kmsg.HeartbeatRequest); ok && len(rt.told) > 0 && rt.homeOf(beat.Group) == group.Here {
-		rt.atHome(r, behind, beat.Group, group.Returning, rt.rejoin(beat))
-		return true
-	}
-	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok && len(rt.emptied) > 0 && rt.refill(r, behind, beat) {
-		return true
+	switch req := r.Body.(type) { // local groups whose migration was cancelled or has finished
+	case *kmsg.HeartbeatRequest:
+		if len(rt.told) > 0 && rt.homeOf(req.Group) == group.Here {
+			rt.atHome(r, behind, req.Group, group.Returning, rt.rejoin(req))
+			return true
+		}
+	case *kmsg.JoinGroupRequest:
+		if len(rt.told) > 0 && rt.homeOf(req.Group) == group.Here {
+			delete(rt.told, req.MemberID)
+		}
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		if len(rt.members) > 0 && rt.homeOf(req.Group) == group.Here {
+			delete(rt.members, keyOf(req.Group, req.MemberID))
+		}
 	}
 	if !rt.mirror.Moves(rt.state()) {
 		return false
@@ -46,11 +56,10 @@ func (rt *Router) passThrough(r *line.Request, behind []*line.Request) bool {
 			rt.loop.Resume(append(rt.split(r, ids), behind...))
 		case home == group.Upstream && rt.isOther(id) && usesAsClassic(r.Body):
 			rt.askKind(r, behind, id)
-		case home == group.Upstream && rt.mayBeEmptied(r.Body):
-			rt.loop.Fail(r, kerr.CoordinatorLoadInProgress.Code) // after an error clients send all fields, and get all their partitions
-			rt.loop.Resume(behind)
+		case rt.isLeaving(r.Body):
+			rt.keep(r, behind)
 		case home == group.Upstream:
-			rt.relay(r, behind, id, rt.rejoin(r.Body))
+			rt.relayForOwner(r, behind, id)
 		case home == group.Writing || home == group.Vacating:
 			rt.keep(r, behind)
 		default:
@@ -61,9 +70,29 @@ func (rt *Router) passThrough(r *line.Request, behind []*line.Request) bool {
 	return false
 }
 
+// relayForOwner relays a request for a group that the upstream cluster owns.
+func (rt *Router) relayForOwner(r *line.Request, behind []*line.Request, id string) {
+	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok {
+		rt.relayHeartbeat(r, behind, beat)
+		return
+	}
+	change := rt.rejoin(r.Body)
+	if join, ok := r.Body.(*kmsg.JoinGroupRequest); ok {
+		delete(rt.told, join.MemberID)
+	}
+	rt.relay(r, behind, id, change)
+}
+
 // relay lets the upstream's coordinator answer a request. Later requests of its session wait, as they would there.
 func (rt *Router) relay(r *line.Request, behind []*line.Request, id string, change func(kmsg.Response)) {
+	rt.relayThen(r, behind, id, change, func(kmsg.Response, error) {})
+}
+
+// relayThen is relay with a second hook. Change runs outside the loop, and only for a response. Then runs in the loop,
+// for every outcome, before the client gets it.
+func (rt *Router) relayThen(r *line.Request, behind []*line.Request, id string, change func(kmsg.Response), then func(kmsg.Response, error)) {
 	if rt.relayed >= maxRelayed {
+		then(nil, errTooManyRelayed)
 		rt.loop.Fail(r, api.TimeoutCode(r.Body))
 		rt.loop.Resume(behind)
 		return
@@ -93,7 +122,10 @@ func (rt *Router) relay(r *line.Request, behind []*line.Request, id string, chan
 		if code := api.FirstError(response); err == nil && joins(rest) && (code == 0 || code == kerr.InconsistentGroupProtocol.Code || code == kerr.GroupIDNotFound.Code) {
 			err = rt.mirror.Joined(ctx, id, code)
 		}
-	}, func(queue []*line.Request) { rt.handleRelayed(queue, id, own, response, err) })
+	}, func(queue []*line.Request) {
+		then(response, err)
+		rt.handleRelayed(queue, id, own, response, err)
+	})
 }
 
 // askThere lets the upstream's coordinator answer a request while only this sidecar can be active. Changes of offsets must not

@@ -81,14 +81,13 @@ type Router struct {
 
 // activation is the part of a Router that ends with an activation.
 type activation struct {
-	began     time.Time
-	importing int                       // groups that are being taken over
-	relayed   int                       // requests that the upstream has yet to answer
-	told      map[string]int32          // members that were told to join again, with the generation that they know
-	emptied   map[string]time.Time      // members of the consumer protocol that were told to give up their partitions, and when they were asked last
-	shown     map[string]bool           // such members at the upstream that have asked for their whole assignment in this activation, or were made to
-	commits   map[int64][]*line.Request // unanswered ones in transactions, by producer; the oldest first
-	aborted   map[int64]bool            // producers that were told to abort, as their group moves
+	importing int                           // groups that are being taken over
+	relayed   int                           // requests that the upstream has yet to answer
+	told      map[string]toldMember         // by member id
+	members   map[memberKey]*consumerMember // heartbeats.go
+	leaves    map[memberKey]context.Context // our LeaveGroup requests; each context ends with its request
+	commits   map[int64][]*line.Request     // unanswered ones in transactions, by producer; the oldest first
+	aborted   map[int64]bool                // producers that were told to abort, as their group moves
 }
 
 // New makes a Router, before its loop runs.
@@ -100,10 +99,7 @@ func New(c Config) *Router {
 }
 
 // Began says whether others could use the groups at the upstream before this activation.
-func (rt *Router) Began(now time.Time) (doubtful bool) {
-	rt.began = now
-	return rt.mirror.Began(now)
-}
+func (rt *Router) Began(now time.Time) (doubtful bool) { return rt.mirror.Began(now) }
 
 // Replicated passes an activation's records on to the mirror.
 func (rt *Router) Replicated(records []replicate.Record) { rt.mirror.Replicated(records) }

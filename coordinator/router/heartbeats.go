@@ -1,0 +1,142 @@
+package router
+
+import (
+	"crypto/sha256"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// The upstream coordinator sends a KIP-848 assignment only once, and relaying adds ways to lose it: a timeout, a
+// failover, a cancelled migration. So the router repeats a member's last assignment until the member has reported it.
+// When the router does not know that assignment it demands a full heartbeat, which makes the upstream send it again.
+
+// maxConsumerMembers limits the tracked members. Evicting one only costs it a full heartbeat.
+const maxConsumerMembers = 1 << 14
+
+type assignment = kmsg.ConsumerGroupHeartbeatResponseAssignment
+
+// memberKey identifies a member of a group. It is a hash because clients choose the ids, of up to 32 KiB each.
+type memberKey [sha256.Size]byte
+
+func keyOf(groupID, memberID string) memberKey {
+	return sha256.Sum256([]byte(groupID + "\x00" + memberID))
+}
+
+// consumerMember is a KIP-848 member of a group that is migrating or owned by the upstream cluster.
+type consumerMember struct {
+	draining   bool        // it was told to revoke everything, for a migration
+	assignment *assignment // the last one from the upstream; nil if unknown
+	epoch      int32       // from the same response
+	delivery   group.Delivery
+
+	inFlight   int  // relayed heartbeats without a response
+	overlapped bool // several were in flight, so their order at the upstream is unknown
+}
+
+// trackMember starts tracking a member from scratch.
+func (rt *Router) trackMember(key memberKey) *consumerMember {
+	if rt.members == nil {
+		rt.members = map[memberKey]*consumerMember{}
+	}
+	for victim := range rt.members {
+		if len(rt.members) < maxConsumerMembers {
+			break
+		}
+		delete(rt.members, victim)
+	}
+	rt.members[key] = &consumerMember{}
+	return rt.members[key]
+}
+
+// relayHeartbeat relays the heartbeat of a group that the upstream cluster owns.
+func (rt *Router) relayHeartbeat(r *line.Request, behind []*line.Request, req *kmsg.ConsumerGroupHeartbeatRequest) {
+	key := keyOf(req.Group, req.MemberID)
+	if req.MemberEpoch < 0 || req.MemberID == "" {
+		delete(rt.members, key)
+		rt.relay(r, behind, req.Group, func(kmsg.Response) {})
+		return
+	}
+	m := rt.members[key]
+	if m == nil || m.draining {
+		m = rt.trackMember(key)
+	}
+	if req.MemberEpoch > 0 && !group.IsFullHeartbeat(req) && m.needsFullHeartbeat(req) {
+		rt.demandFullHeartbeat(r, behind)
+		return
+	}
+	m.inFlight++
+	m.overlapped = m.overlapped || m.inFlight > 1
+	rt.relayThen(r, behind, req.Group, rt.rejoin(req), func(response kmsg.Response, err error) {
+		m.inFlight--
+		resp, _ := response.(*kmsg.ConsumerGroupHeartbeatResponse)
+		if err != nil || resp.ErrorCode != 0 || m.overlapped {
+			m.forgetAssignment()
+			m.overlapped = m.inFlight > 0
+			return
+		}
+		m.repeatAssignment(req, resp)
+	})
+}
+
+func (rt *Router) demandFullHeartbeat(r *line.Request, behind []*line.Request) {
+	rt.loop.Fail(r, kerr.NotCoordinator.Code)
+	rt.loop.Resume(behind)
+}
+
+func (m *consumerMember) needsFullHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
+	if req.MemberEpoch != m.epoch && req.Topics == nil {
+		m.forgetAssignment() // the upstream accepts the previous epoch only together with the member's partitions
+	}
+	return (m.assignment == nil || req.Topics == nil) && m.delivery.DemandReport(time.Now())
+}
+
+func (m *consumerMember) forgetAssignment() {
+	if m.assignment != nil {
+		m.assignment, m.delivery = nil, group.Delivery{}
+	}
+}
+
+// repeatAssignment records a successful heartbeat, and adds the assignment to resp unless the member has reported it.
+func (m *consumerMember) repeatAssignment(req *kmsg.ConsumerGroupHeartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse) {
+	m.epoch = resp.MemberEpoch
+	if resp.Assignment != nil {
+		m.assignment = resp.Assignment
+		m.delivery.Changed(time.Now())
+	}
+	if m.assignment == nil {
+		return
+	}
+	if req.Topics != nil {
+		m.delivery.Reported(reportsExactly(req, m.assignment))
+	}
+	if !m.delivery.Confirmed() {
+		resp.Assignment = m.assignment
+	}
+}
+
+// reportsExactly reports whether a heartbeat lists the partitions of an assignment and no others.
+func reportsExactly(req *kmsg.ConsumerGroupHeartbeatRequest, a *assignment) bool {
+	type partition struct {
+		topic [16]byte
+		index int32
+	}
+	missing := map[partition]bool{}
+	for _, t := range a.Topics {
+		for _, p := range t.Partitions {
+			missing[partition{t.TopicID, p}] = true
+		}
+	}
+	for _, t := range req.Topics {
+		for _, p := range t.Partitions {
+			if !missing[partition{t.TopicID, p}] {
+				return false
+			}
+			delete(missing, partition{t.TopicID, p})
+		}
+	}
+	return len(missing) == 0
+}
