@@ -20,6 +20,8 @@ def member(bootstrap, group, flavour):
         "client.id": os.environ.get("E2E_CLIENT_ID", "rdkafka"), "topic.metadata.refresh.interval.ms": 5000}
     if flavour.startswith("kip848"):
         config["group.protocol"] = "consumer"
+        if "E2E_ASSIGNOR" in os.environ:
+            config["group.remote.assignor"] = os.environ["E2E_ASSIGNOR"]
     else:
         config.update({"session.timeout.ms": int(os.environ.get("E2E_SESSION_MS", 6000)), "heartbeat.interval.ms": 500})
     if flavour == "cooperative":
