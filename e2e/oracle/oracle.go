@@ -198,6 +198,7 @@ func (o *oracle) differences(s *script, park time.Duration, ref reference, sidec
 	if err := errors.Join(wantErr, err); err != nil {
 		return nil, err
 	}
+	dropRepeatedAssignments(want, got)
 	return slices.DeleteFunc(compare(want, got), func(d difference) bool { return allowed(o.allowances, d.name(s.name)) }), nil
 }
 
