@@ -1,0 +1,107 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"os/exec"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// startAdopt runs 'adopt' in the background.
+func startAdopt(t *testing.T, group string, s *lab.Sidecar) {
+	t.Helper()
+	binary, err := lab.Binary()
+	check(t, err)
+	background(t, "adopt", exec.Command(binary, "adopt", group, "--execute", "--bootstrap", s.Addr()))
+}
+
+func await(t *testing.T, what string, happened <-chan struct{}) {
+	t.Helper()
+	select {
+	case <-happened:
+	case <-time.After(patience):
+		t.Fatalf("timed out waiting until %s", what)
+	}
+}
+
+// TestALateLeaveGroupGivesNoPartitionTwoOwners: the sidecar removes a member upstream for 'adopt', which is then
+// cancelled. The LeaveGroup takes longer than the commit timeout to arrive.
+func TestALateLeaveGroupGivesNoPartitionTwoOwners(t *testing.T) {
+	k := kafka(t, lab.Newest, 1)
+	sent, arrived := make(chan struct{}), make(chan struct{})
+	var first sync.Once
+	relay := &lab.Relay{OnRequest: func(e *lab.Exchange) error {
+		if e.Key == kmsg.LeaveGroup && e.ClientID == "relayed" {
+			first.Do(func() {
+				close(sent)
+				time.Sleep(9 * time.Second)
+				close(arrived)
+			})
+		}
+		return nil
+	}}
+	check(t, relay.Start(k.Addrs()))
+	t.Cleanup(relay.Close)
+	s := newSidecar(t, relay.Addr(), "--upstream-offsets", "passthrough")
+	check(t, s.Up())
+
+	g := newCrew(t, k, speakers()["librdkafka"], k.Addrs(), "late-leave")
+	g.a, g.b = g.join(t), g.joinAs(t, g.client.as(kip848, "E2E_CLIENT_ID=relayed"), s.Addr())
+	g.rests(t, "consumer", g.a, g.b)
+	startAdopt(t, g.group, s)
+	await(t, "the sidecar sends a LeaveGroup", sent)
+	command(t, []string{"handover", g.group, "--execute", "--bootstrap", s.Addr()})
+	await(t, "the LeaveGroup arrives", arrived)
+	if held := g.b.holds(); len(held) > 0 {
+		t.Errorf("the member holds %v at the moment when it is removed", held)
+	}
+	g.rests(t, "consumer", g.a, g.b)
+	g.more(t, false)
+}
+
+// TestACancelledAdoptAndAFailoverLeaveNoMemberIdle: a member revokes its partitions for 'adopt'. Before it has reported
+// that, the migration is cancelled and the active sidecar dies. The upstream still believes that it has them.
+func TestACancelledAdoptAndAFailoverLeaveNoMemberIdle(t *testing.T) {
+	k := kafka(t, lab.Newest, 1)
+	c := newCluster(t, k.Addrs(), 3, "--upstream-offsets", "passthrough")
+	check(t, c.Up(3))
+	active, err := c.Active()
+	check(t, err)
+	follower := c.Sidecars[0]
+	if follower == active {
+		follower = c.Sidecars[1]
+	}
+	var blocking atomic.Bool
+	revoked := make(chan struct{})
+	signalRevoked := sync.OnceFunc(func() { close(revoked) })
+	relay := &lab.Relay{OnRequest: func(e *lab.Exchange) error {
+		req, _ := e.DecodeRequest()
+		beat, ok := req.(*kmsg.ConsumerGroupHeartbeatRequest)
+		if ok && blocking.Load() && beat.Topics != nil && len(beat.Topics) == 0 {
+			signalRevoked()
+			e.Request = nil // librdkafka times out, and repeats it without the other fields
+		}
+		return nil
+	}}
+	check(t, relay.Start(follower.Addr()))
+	t.Cleanup(relay.Close)
+
+	g := newCrew(t, k, speakers()["librdkafka"], k.Addrs(), "cancelled-adopt")
+	g.a = g.joinAs(t, g.client, relay.Addr())
+	g.rests(t, "consumer", g.a)
+	blocking.Store(true)
+	startAdopt(t, g.group, follower)
+	await(t, "the member revokes its partitions", revoked)
+	command(t, []string{"handover", g.group, "--execute", "--bootstrap", follower.Addr()})
+	active.Kill()
+	check(t, c.Settled(patience, 2))
+	blocking.Store(false)
+	g.rests(t, "consumer", g.a)
+	g.more(t, false)
+}
