@@ -95,6 +95,8 @@ func (r *Report) summary() string {
 		return "The group has members that bypass the sidecars and connect to your Kafka: it is not served here until they have gone, or two consumers would get the same partitions."
 	case len(r.Refusals) > 0 && (!r.Known || r.ProtocolType == "" && len(r.Offsets) == 0 && len(r.Rebalances) == 0): // a refused join creates a group
 		return "The group has neither members nor offsets here."
+	case !r.Known && r.Trouble != "":
+		return "The group is not served yet."
 	case !r.Known:
 		return "There is no such group: nobody has joined it or committed in it here."
 	}
@@ -344,7 +346,10 @@ func (r *Report) advise() {
 	r.adviseOnOutside(add)
 	r.adviseOnOften(add)
 	r.adviseOnStatus(add)
-	if r.Denied {
+	if r.NoLogin {
+		add("the upstream cluster requires a login and the sidecar has none, so the group ignores its existing offsets and its " +
+			"commits are not mirrored: set --upstream-config to a client properties file with a login")
+	} else if r.Denied {
 		add("the sidecar has no right to the group at your Kafka (READ): its offsets are kept only here; grant it to have them there, too")
 	}
 	for i := range r.Members {

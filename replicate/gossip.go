@@ -105,6 +105,7 @@ type gossip struct {
 	transport *gossipTransport
 	view      atomic.Pointer[gossipView]
 	clusterID atomic.Pointer[string] // of ourselves; "" while unknown
+	broken    atomic.Uint64          // connections that timed out or were closed early
 	strangers atomic.Uint64          // refusals, see refuse
 	joinError atomic.Pointer[string] // why the last attempt to join failed
 
@@ -607,13 +608,35 @@ var refusals = []string{
 	"unacceptable label", "Decrypt packet failed", "failed to receive: ", "stream label header", "double packet label", "not supported",
 }
 
+// Network errors, which memberlist logs with the same prefixes as refusals. They say nothing about who the sender is.
+var (
+	timeouts    = []string{"i/o timeout", "connection timed out"}
+	disconnects = []string{"EOF", "connection reset", "broken pipe", "use of closed network connection"}
+)
+
 func (l *gossipLog) Write(line []byte) (int, error) {
 	text := strings.TrimSpace(string(line))
-	if strings.HasPrefix(text, "[ERR]") && slices.ContainsFunc(refusals, func(r string) bool { return strings.Contains(text, r) }) {
+	has := func(parts []string) bool {
+		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
+	}
+	switch {
+	case !strings.HasPrefix(text, "[ERR]") || !has(refusals):
+	case has(timeouts):
+		l.warnBroken("gossip connection timed out", text)
+	case has(disconnects):
+		l.warnBroken("gossip connection closed before its message was complete", text)
+	default:
 		l.g.refuse(text)
 	}
 	l.g.log.Debug("gossip: " + text)
 	return len(line), nil
+}
+
+// warnBroken logs the first broken connection, and then ever fewer.
+func (l *gossipLog) warnBroken(message, text string) {
+	if n := l.g.broken.Add(1); n&(n-1) == 0 {
+		l.g.log.Warn(message, "err", text, "count", n)
+	}
 }
 
 // joinOrder is random, so that sidecars started together do not all ask the same one.

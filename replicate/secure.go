@@ -162,23 +162,35 @@ func (g guard) ask(conn net.Conn, hello []byte) ([]byte, error) {
 		return nil, err
 	}
 	if _, err := io.ReadFull(conn, nonces[32:]); err != nil {
-		return nil, fmt.Errorf("it accepts no join token: %w", err)
+		return nil, handshakeError(err)
 	}
 	if _, err := conn.Write(append(slices.Clone(hello), g.proof("dial", nonces, hello)...)); err != nil {
 		return nil, err
 	}
 	whole, err := readSealed(conn)
 	if err != nil {
-		return nil, fmt.Errorf("it probably has another join token: %w", err)
+		return nil, handshakeError(err)
 	}
 	proof := make([]byte, sha256.Size)
 	if _, err := io.ReadFull(conn, proof); err != nil {
-		return nil, err
+		return nil, handshakeError(err)
 	}
 	if !hmac.Equal(proof, g.proof("answer", nonces, hello, whole)) {
 		return nil, errors.New("the answering peer does not know the join token")
 	}
 	return whole[2:], nil
+}
+
+// handshakeError describes a failed read in the join token handshake. A peer closes the connection when it has another token
+// or none, but also when it stops or has waited too long for us, so only its log can tell.
+func handshakeError(err error) error {
+	switch {
+	case os.IsTimeout(err):
+		return fmt.Errorf("timed out waiting for the peer's handshake: %w", err)
+	case isSilence(err):
+		return fmt.Errorf("the peer closed the connection during the handshake (if it rejected us, its log has the reason): %w", err)
+	}
+	return fmt.Errorf("invalid handshake from the peer: %w", err)
 }
 
 // hear reads a hello, and returns its body and a function that answers it. The dialling side has to prove first that it
@@ -248,8 +260,11 @@ func (g guard) proof(role string, parts ...[]byte) []byte {
 
 // unheard says why a hello could not be read.
 func unheard(err error) error {
-	if isSilence(err) {
+	if os.IsTimeout(err) {
 		return strange(tracing.StrangerSilent, "it sent no complete hello within %v: %v", helloTimeout, err)
+	}
+	if isSilence(err) {
+		return strange(tracing.StrangerSilent, "it closed the connection before its hello was complete: %v", err)
 	}
 	return strange(tracing.StrangerGarbage, "it does not speak like a sidecar: %v", err)
 }

@@ -8,7 +8,6 @@ import (
 	"math"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,6 +32,8 @@ const (
 	retries       = 16              // of one request, if a broker refuses the connection: each asks another broker
 	remindEvery   = 5 * time.Minute // between two log lines while the upstream is down
 	maxReplyBytes = 64 << 20
+
+	decodeShownFor = 15 * time.Minute // longer than the mirror waits before it tries a group again
 )
 
 const noBroker = math.MaxInt32
@@ -43,8 +44,8 @@ type Config struct {
 	ClientID string
 	Logger   *slog.Logger
 	Security *Security // what its brokers ask for; nil: nothing
-	// Identify describes what answers at an address that is no Kafka's, "" if it does not know; may be nil.
-	Identify func(ctx context.Context, addr string) string
+	// Identify probes an address after a failure whose error does not name a cause. It may be nil.
+	Identify func(ctx context.Context, addr string) Diagnosis
 	// Dialer replaces the network; nil for the real one.
 	Dialer DialFunc
 }
@@ -87,14 +88,17 @@ type Client struct {
 	metadataVersion atomic.Int32 // of the last reply; -1 before
 	answered        atomic.Int32 // the last broker that has answered, by kgo's numbers; noBroker after a failure
 	turn            atomic.Uint32
-	failure         atomic.Pointer[error]  // of the last request for the brokers; nil if it was answered
-	fault           atomic.Pointer[string] // what answers in its place, as far as known
+	failure         atomic.Pointer[error]     // of the last request for the brokers; nil if it was answered
+	diagnosis       atomic.Pointer[Diagnosis] // of the current failure; nil if there is none
 	topics          table
 	asking          asking
 	watches         watches
 
+	decodeMu       sync.Mutex
+	decodeFailures map[int16]decodeFailure // by API key
+
 	failingSince time.Time // Run's own, like the next
-	remindedAt   time.Time
+	loggedAt     map[cause]time.Time
 }
 
 // New makes a client, which does nothing before Run. It fails only for an impossible configuration.
@@ -151,6 +155,9 @@ func New(c Config) (*Client, error) {
 		nudge:    make(chan struct{}, 1),
 		closed:   make(chan struct{}),
 		asking:   asking{wake: make(chan struct{}, 1)},
+
+		decodeFailures: map[int16]decodeFailure{},
+		loggedAt:       map[cause]time.Time{},
 	}
 	client.groups.opts = append(slices.Clone(opts), kgo.MaxVersions(groupVersions()), kgo.WithHooks(&client.groups))
 	if err := client.groups.renew(); err != nil {
@@ -171,19 +178,6 @@ func (c *Client) OnBrokers(fn func(Brokers)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.onBrokers = append(c.onBrokers, fn)
-}
-
-// Err says why the last request for the brokers failed, which is sent every 30 s and after any failure; nil if it was
-// answered.
-func (c *Client) Err() error {
-	err, fault := c.failure.Load(), c.fault.Load()
-	switch {
-	case err == nil:
-		return nil
-	case fault != nil:
-		return fmt.Errorf("%s (%w)", *fault, *err)
-	}
-	return *err
 }
 
 // Nudge reports a failure or an unknown node id: the brokers are requested now, but at most every 250 ms. It never blocks.
@@ -267,7 +261,7 @@ func (c *Client) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg
 	asked := time.Now()
 	resp, err := c.hedge(ctx, req)
 	if err != nil {
-		return nil, err
+		return nil, c.classify(ctx, req, err)
 	}
 	if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
 		return nil, err
@@ -315,6 +309,9 @@ func (c *Client) hedge(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.Me
 		case <-again.C:
 			ask()
 		case <-ctx.Done():
+			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				return nil, fmt.Errorf("timed out waiting for a Metadata response: %w", ctx.Err())
+			}
 			return nil, ctx.Err()
 		}
 	}
@@ -386,46 +383,6 @@ func same(a, b Broker) bool {
 		return false
 	}
 	return a.Rack == nil || *a.Rack == *b.Rack
-}
-
-// failed logs that the upstream cannot be asked: at the beginning, and from time to time later.
-func (c *Client) failed(ctx context.Context, err error) {
-	c.failure.Store(&err)
-	now := time.Now()
-	if c.failingSince.IsZero() {
-		c.failingSince = now
-	} else if now.Sub(c.remindedAt) < remindEvery {
-		return
-	}
-	c.remindedAt = now
-	what := "upstream cannot be reached, retrying"
-	if dial := (*net.OpError)(nil); !errors.As(err, &dial) || dial.Op != "dial" {
-		what = "upstream does not answer like a Kafka broker, retrying"
-		if c.config.Identify != nil {
-			go c.identify(ctx) // it may take longer than the upstream needs to come back
-		}
-	}
-	c.log.Warn(what, "upstream", strings.Join(c.seeds, ","), "since", c.failingSince.Format(time.RFC3339), "error", err)
-}
-
-// identify finds out what answers instead of a Kafka, and logs it.
-func (c *Client) identify(ctx context.Context) {
-	for _, addr := range c.seeds {
-		if fault := c.config.Identify(ctx, addr); fault != "" && c.failure.Load() != nil {
-			c.fault.Store(&fault)
-			c.log.Warn("the server at the upstream's address is no Kafka that the sidecar supports", "addr", addr, "why", fault)
-			return
-		}
-	}
-}
-
-func (c *Client) succeeded() {
-	c.failure.Store(nil)
-	c.fault.Store(nil)
-	if !c.failingSince.IsZero() {
-		c.log.Info("upstream answers again", "upstream", strings.Join(c.seeds, ","), "after", time.Since(c.failingSince).Round(time.Millisecond))
-		c.failingSince = time.Time{}
-	}
 }
 
 // Close ends Run and fails all waiters.

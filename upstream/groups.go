@@ -3,12 +3,10 @@ package upstream
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 )
@@ -28,29 +26,39 @@ func groupVersions() *kversion.Versions {
 }
 
 // Request sends a request to the right broker: group and offset requests go to the group's coordinator. The response may
-// hold Kafka errors. Without a response in time there is an error; it is SASL_AUTHENTICATION_FAILED if the upstream requires
-// a login, and UNSUPPORTED_VERSION if it does not know the request.
+// hold Kafka errors. Without a usable response there is an error: [ErrLoginRequired], [ErrLoginRejected],
+// [api.ErrUndecodable], UNSUPPORTED_VERSION if the upstream does not know the request, or a network error.
 func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	if err := ctx.Err(); err != nil { // kgo would still search for the coordinator, with goroutines that outlive the call
 		return nil, err
 	}
-	if api.Is(req).Served == api.Relay || req.Key() == int16(kmsg.ConsumerGroupDescribe) { // newer than groupVersions
-		return c.askCoordinator(ctx, "", req)
-	}
-	var response kmsg.Response
-	var err error
-	if join, joins := req.(*kmsg.JoinGroupRequest); joins {
-		response, err = c.join(ctx, join)
-	} else {
-		response, err = c.groups.get().Request(ctx, req)
+	response, err := c.send(ctx, req)
+	err = c.classify(ctx, req, err)
+	if errors.Is(err, api.ErrUndecodable) {
+		if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && fetch.Topics == nil && len(fetch.Groups) == 0 {
+			return c.fetchByName(ctx, fetch)
+		}
+		return nil, err // kgo also returns the part that it has decoded
 	}
 	if answered := (*kerr.Error)(nil); err != nil && !errors.As(err, &answered) {
 		c.Nudge() // status should soon show it
 	}
-	if first := (*kgo.ErrFirstReadEOF)(nil); errors.As(err, &first) && c.wantsSASL(ctx) {
-		err = kerr.SaslAuthenticationFailed
-	} else if errors.Is(err, kerr.SaslAuthenticationFailed) && c.security.LogsIn() {
-		err = fmt.Errorf("logging in: %v", err) // not about rights: it may be right soon, or elsewhere
+	return response, err
+}
+
+func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if api.Is(req).Served == api.Relay || req.Key() == int16(kmsg.ConsumerGroupDescribe) { // newer than groupVersions
+		return c.askCoordinator(ctx, "", req)
+	}
+	if join, joins := req.(*kmsg.JoinGroupRequest); joins {
+		return c.join(ctx, join)
+	}
+	response, err := c.groups.get().Request(ctx, req)
+	if groups := api.GroupsOf(req); errors.Is(err, errTruncated) && len(groups) > 0 {
+		// kgo returns the same error if it could not decode its own FindCoordinator response.
+		if _, lookupErr := c.coordinatorOf(ctx, groups[0]); errors.Is(lookupErr, api.ErrUndecodable) {
+			return nil, lookupErr
+		}
 	}
 	return response, err
 }
@@ -75,11 +83,4 @@ func (c *Client) askCoordinator(ctx context.Context, clientID string, req kmsg.R
 		c.relays.forget(id)
 	}
 	return response, nil
-}
-
-// wantsSASL distinguishes a broker that closes unauthenticated connections from one that is going down: it lists its login
-// mechanisms, while one without authentication calls the request illegal.
-func (c *Client) wantsSASL(ctx context.Context) bool {
-	response, err := c.groups.get().Request(ctx, kmsg.NewPtrSASLHandshakeRequest())
-	return err == nil && response.(*kmsg.SASLHandshakeResponse).ErrorCode == kerr.UnsupportedSaslMechanism.Code
 }

@@ -71,7 +71,7 @@ func (c *Client) Relay(ctx context.Context, clientID, group string, req kmsg.Req
 		_ = conn.Close()
 		if fresh || ctx.Err() != nil {
 			c.relays.forget(group)
-			return nil, err
+			return nil, c.classify(ctx, req, err)
 		}
 		// The broker may have closed a kept connection meanwhile.
 	}
@@ -88,7 +88,7 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 	req.CoordinatorKey, req.CoordinatorKeys = group, []string{group}
 	response, err := c.groups.get().Request(ctx, req)
 	if err != nil {
-		return "", err
+		return "", c.classify(ctx, req, err)
 	}
 	found := response.(*kmsg.FindCoordinatorResponse)
 	code, host, port := found.ErrorCode, found.Host, found.Port

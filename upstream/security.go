@@ -21,6 +21,9 @@ import (
 // readAgainAfter is the maximum age of the files' contents at a new connection: passwords and certificates change.
 const readAgainAfter = 10 * time.Second
 
+// ErrNoTLS means that the server responded to a TLS handshake in plain text.
+var ErrNoTLS = errors.New("it has no TLS")
+
 // DialFunc is like a net.Dialer's DialContext.
 type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
@@ -102,7 +105,7 @@ func (s *Security) Dialer(next DialFunc) DialFunc {
 		if err := secured.HandshakeContext(ctx); err != nil {
 			_ = conn.Close()
 			if odd := (tls.RecordHeaderError{}); errors.As(err, &odd) {
-				err = fmt.Errorf("it has no TLS, but security.protocol in %s asks for it", s.path)
+				err = fmt.Errorf("%w, but security.protocol in %s asks for it", ErrNoTLS, s.path)
 			}
 			return nil, err
 		}
@@ -188,5 +191,9 @@ type latest struct{ *Security }
 func (l latest) Name() string { return l.current().mechanism.Name() }
 
 func (l latest) Authenticate(ctx context.Context, host string) (sasl.Session, []byte, error) {
-	return l.current().mechanism.Authenticate(ctx, host)
+	session, write, err := l.current().mechanism.Authenticate(ctx, host)
+	if err != nil { // it has not talked to the broker yet
+		return nil, nil, fmt.Errorf("%w: %w", errNoToken, err)
+	}
+	return session, write, nil
 }

@@ -80,7 +80,7 @@ func (m *Mirror) attempt(id string, topics []string, unnamed [][16]byte, r *read
 		found, err := m.readFree(ctx, id, topics, unnamed)
 		found.kafka = kafka
 		if !found.unsure || err != nil { // else the kind is still unknown, if it is asked again
-			insisted := m.insist(id, err)
+			insisted := m.insistOnRead(id, err)
 			if err != nil && !errors.Is(err, ErrNoRight) && (insisted >= patienceWith(err) || insisted >= Unfounded && m.isWithoutGroups(ctx)) {
 				m.deny(id, err)
 				err = ErrNoRight
@@ -92,6 +92,9 @@ func (m *Mirror) attempt(id string, topics []string, unnamed [][16]byte, r *read
 		}
 		final := err == nil || errors.Is(err, ErrNoRight) || errors.As(err, new(OtherTypeError))
 		m.mu.Lock()
+		if i := m.insisting[id]; i != nil && err == nil {
+			i.err = nil
+		}
 		waiting := r.waiting
 		if r.err = err; final || len(waiting) == 0 {
 			r.waiting = nil

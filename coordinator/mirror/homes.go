@@ -46,7 +46,7 @@ func (m *Mirror) Immovable(id string) error {
 	case id == m.OwnGroup():
 		return errOwnGroup
 	case m.isDenied(id):
-		return fmt.Errorf("the sidecars need the right to read the group at the upstream (%w)", m.denial(id))
+		return fmt.Errorf("the sidecars cannot read the group in the upstream cluster (%w)", m.denial(id))
 	}
 	return m.cannotLeave(id)
 }
@@ -61,8 +61,11 @@ func (m *Mirror) Destination(s *group.State, id string, here, only bool) (group.
 		return 0, errOwnGroup
 	}
 	home := m.Home(s, id)
-	if home == group.Here && (m.isDenied(id) || m.takeovers.isPrivate(time.Now(), id)) {
-		return 0, errors.New("there is no right to the group at the upstream, or no answer")
+	if home == group.Here && m.isDenied(id) {
+		return 0, m.Immovable(id)
+	}
+	if home == group.Here && m.takeovers.isPrivate(time.Now(), id) {
+		return 0, errors.New("the group's offsets could not be read from the upstream cluster; the log has the cause")
 	}
 	if only && (here && home == group.Upstream || !here && home == group.Here) {
 		if why := m.stays(id); why != nil {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -25,7 +26,7 @@ const (
 )
 
 // ErrNoRight: the sidecars may not use the group at the upstream, or it does not serve the group.
-var ErrNoRight = errors.New("no right to the group at the upstream")
+var ErrNoRight = errors.New("the sidecars cannot use the group in the upstream cluster")
 
 // ErrOccupied: the group has members at the upstream, which bypass the sidecars.
 var ErrOccupied = errors.New("the group has members at the upstream")
@@ -47,8 +48,11 @@ func markNoRight(err error) error {
 
 // LacksRight says that an error is the upstream's answer to somebody without the right to a group.
 func LacksRight(err error) bool {
-	return errors.Is(err, kerr.GroupAuthorizationFailed) || errors.Is(err, kerr.SaslAuthenticationFailed)
+	return errors.Is(err, kerr.GroupAuthorizationFailed) || needsLogin(err)
 }
+
+// needsLogin reports whether the upstream requires a login and the sidecar has none (upstream.ErrLoginRequired).
+func needsLogin(err error) bool { return errors.Is(err, kerr.SaslAuthenticationFailed) }
 
 // IsMoving says that the upstream has no coordinator for a group at the moment.
 func IsMoving(err error) bool {
@@ -58,13 +62,53 @@ func IsMoving(err error) bool {
 // isAnswer tells an error that the upstream has answered from a missing answer.
 func isAnswer(err error) bool {
 	var refused *kerr.Error
-	return errors.As(err, &refused) && !IsMoving(err)
+	return errors.As(err, &refused) && !IsMoving(err) || errors.Is(err, api.ErrUndecodable)
 }
 
 // insistence is an error that the upstream repeats for a group.
 type insistence struct {
 	since, last time.Time
 	told        bool
+	err         error // of the last attempt; nil if the import succeeded despite it
+	unanswered  bool  // the attempts got no response, so no time limit applies
+}
+
+// track records a failed attempt for a group. The caller holds mu.
+func (m *Mirror) track(id string, err error, unanswered bool) *insistence {
+	now, i := time.Now(), m.insisting[id]
+	if i == nil || now.Sub(i.last) > InsistGap || i.unanswered != unanswered {
+		i = &insistence{since: now, unanswered: unanswered, told: i != nil && i.told && i.unanswered == unanswered}
+		m.insisting[id] = i
+	}
+	i.last, i.err = now, err
+	return i
+}
+
+// insistOnRead is insist for an attempt to import a group's offsets. It also reports attempts that keep failing without a
+// response, such as timeouts. They never count as an answer, because the upstream may have offsets.
+func (m *Mirror) insistOnRead(id string, err error) time.Duration {
+	if err == nil || isAnswer(err) || IsMoving(err) ||
+		errors.Is(err, ErrOccupied) || errors.Is(err, errEnded) || errors.As(err, new(OtherTypeError)) {
+		return m.insist(id, err)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if i := m.track(id, err, true); i.last.Sub(i.since) >= Insists/2 && !i.told {
+		i.told = true
+		m.logger.Warn("cannot import the group's offsets, retrying", "group", id, "err", err, "hint", waitingHint)
+	}
+	return 0
+}
+
+const (
+	waitingHint = "a group that is new to the sidecars waits for the import; run 'offset-sidecar doctor', " +
+		"or set --upstream-offsets off to ignore upstream offsets"
+	loginHint = "set --upstream-config to a client properties file with a login"
+)
+
+// isWaiting reports whether the group's import has been failing for long enough to be shown.
+func (i *insistence) isWaiting() bool {
+	return i != nil && i.err != nil && i.told && time.Since(i.last) < InsistGap
 }
 
 // insist notes the upstream's answer for a group, and gives the time for which the answers have been errors.
@@ -75,12 +119,8 @@ func (m *Mirror) insist(id string, err error) time.Duration {
 		delete(m.insisting, id)
 		return 0
 	}
-	now, i := time.Now(), m.insisting[id]
-	if i == nil || now.Sub(i.last) > InsistGap {
-		i = &insistence{since: now, told: i != nil && i.told}
-		m.insisting[id] = i
-	}
-	i.last = now
+	i := m.track(id, err, false)
+	now := i.last
 	if now.Sub(i.since) >= Insists/2 && !i.told {
 		i.told = true
 		m.logger.Warn("the upstream answers with an error when it is asked for the group: its requests are refused here, or clients would repeat or skip records, until the error ends or is accepted as the answer",
@@ -111,7 +151,7 @@ func (m *Mirror) deny(id string, err error) {
 		return
 	}
 	before, told := m.denied[id]
-	told = told && LacksRight(before.err) == LacksRight(err)
+	told = told && LacksRight(before.err) == LacksRight(err) && needsLogin(before.err) == needsLogin(err)
 	again := PrivateFor
 	if id == m.OwnGroup() {
 		again = MarkEvery // without this group nobody knows that these sidecars live
@@ -120,7 +160,10 @@ func (m *Mirror) deny(id string, err error) {
 	m.count()
 	m.mu.Unlock()
 	switch {
-	case told:
+	case told, needsLogin(err) && id == m.OwnGroup(): // the upstream client logs a missing login
+	case needsLogin(err):
+		m.logger.Warn("upstream requires a login and the sidecar has none: the group ignores its existing offsets",
+			"group", id, "err", err, "hint", loginHint)
 	case id == m.OwnGroup() && LacksRight(err):
 		m.logger.Warn("no right to the sidecars' own group at the upstream (READ on it, and on the topic "+group.OffsetsTopic+"): offsets are still written there, "+
 			"but nobody can see there that these sidecars exist, so --auto-recover does nothing, and sidecars that were given up and come back do not notice", "group", id)
@@ -216,11 +259,12 @@ func (m *Mirror) Bar(id string, other OtherTypeError) {
 
 // Standing is what keeps the upstream and the sidecars from sharing a group.
 type Standing struct {
-	Denied   bool   `json:"denied"`   // there is no right to the group there
-	Occupied bool   `json:"occupied"` // it has members there, so it is not served here
-	Held     bool   `json:"held"`     // those are other sidecars
-	Refused  string `json:"refused"`  // why consumers of the classic protocol cannot join it; empty: they can
-	Trouble  string `json:"trouble"`  // why its offsets do not reach the upstream; empty: they do, or are not meant to
+	Denied   bool   `json:"denied"`             // there is no right to the group there
+	NoLogin  bool   `json:"no_login,omitempty"` // it is denied because the sidecar has no upstream login
+	Occupied bool   `json:"occupied"`           // it has members there, so it is not served here
+	Held     bool   `json:"held"`               // those are other sidecars
+	Refused  string `json:"refused"`            // why consumers of the classic protocol cannot join it; empty: they can
+	Trouble  string `json:"trouble"`            // why its offsets do not reach the upstream; empty: they do, or are not meant to
 }
 
 // Standing gives that of a group.
@@ -232,6 +276,10 @@ func (m *Mirror) Standing(id string) Standing {
 	s := Standing{Denied: time.Now().Before(denied.again), Occupied: occupied, Held: why.held, Trouble: m.troubles[id]}
 	if why.other != nil {
 		s.Refused = why.other.Error()
+	}
+	s.NoLogin = s.Denied && needsLogin(denied.err)
+	if i := m.insisting[id]; !s.Denied && s.Trouble == "" && i.isWaiting() {
+		s.Trouble = fmt.Sprintf("the group's offsets cannot be imported from the upstream cluster (%v): %s", i.err, waitingHint)
 	}
 	if s.Denied && !LacksRight(denied.err) {
 		s.Denied, s.Trouble = false, "your Kafka does not return the group's committed offsets, so they are kept only here: "+denied.err.Error()
@@ -286,6 +334,7 @@ type Counts struct {
 	Waiting     int // for an answer other than an error
 	Kept        int // here alone, as the upstream answers with an error
 	Denied      int // without the right to read and write there
+	NoLogin     int // that ignore their upstream offsets because the sidecar has no login
 	Unprotected int // with members here that are not held there
 }
 
@@ -297,6 +346,8 @@ func (m *Mirror) Counts() (n Counts, lag time.Duration) {
 	for id, d := range m.denied {
 		switch {
 		case id == m.OwnGroup():
+		case needsLogin(d.err):
+			n.NoLogin++
 		case LacksRight(d.err):
 			n.Denied++
 		default:
@@ -304,11 +355,23 @@ func (m *Mirror) Counts() (n Counts, lag time.Duration) {
 		}
 	}
 	for id, i := range m.insisting {
-		if _, denied := m.denied[id]; !denied && i.told && time.Since(i.last) < InsistGap {
+		if _, denied := m.denied[id]; !denied && i.isWaiting() {
 			n.Waiting++
 		}
 	}
 	return n, m.lag
+}
+
+// failing returns the number of groups whose offsets are not imported or not mirrored.
+func (n Counts) failing() int { return n.Troubled + n.Waiting + n.Kept + n.Denied + n.NoLogin }
+
+// isBehind reports whether lag exceeds the usual delay between writes.
+func (m *Mirror) isBehind(lag time.Duration) bool { return lag >= m.Config.Every+time.Second }
+
+// Degraded reports whether Summary names a problem that an operator should look at.
+func (m *Mirror) Degraded() bool {
+	n, lag := m.Counts()
+	return m.isActive() && (m.isBehind(lag) || n.failing()+n.Occupied > 0)
 }
 
 // Summary describes the state of the groups' offsets at the upstream.
@@ -321,8 +384,10 @@ func (m *Mirror) Summary() string {
 	}
 	parts := []string{"up to date"}
 	n, lag := m.Counts()
-	if lag >= m.Config.Every+time.Second { // the usual delay between writes
+	if m.isBehind(lag) {
 		parts[0] = fmt.Sprintf("behind by %d s", lag/time.Second)
+	} else if n.failing() > 0 {
+		parts[0] = "incomplete"
 	}
 	for _, of := range []struct {
 		n    int
@@ -330,10 +395,11 @@ func (m *Mirror) Summary() string {
 	}{
 		{n.Held, "%s held there"},
 		{n.Occupied, "%s not served, as others use them there"},
-		{n.Troubled, "%s that others hold"},
-		{n.Waiting, "%s waiting there for an answer other than an error"},
+		{n.Troubled, "%s whose offsets cannot be written"},
+		{n.Waiting, "%s waiting for an offset import that keeps failing"},
 		{n.Kept, "%s kept here alone, as it answers with an error"},
 		{n.Denied, "%s without the right to read and write there"},
+		{n.NoLogin, "%s ignoring existing offsets because the sidecar has no login"},
 		{n.Unprotected, "%s with members not protected there"},
 	} {
 		if of.n > 0 {

@@ -61,6 +61,8 @@ type doctor struct {
 	config  *settings.Config
 	running *status.Sidecar // of the sidecar at --admin, nil if there is none
 	kafka   *kafkaClient    // nil if the upstream does not answer
+
+	statusErr error // why running is nil
 	Diagnosis
 }
 
@@ -88,7 +90,8 @@ func Doctor(c *verb.Line) error {
 	}
 	ctx, stop := c.Interruptible()
 	defer stop()
-	d := &doctor{config: config, running: runningAt(config.Admin.Admin), Diagnosis: Diagnosis{OK: true}}
+	d := &doctor{config: config, Diagnosis: Diagnosis{OK: true}}
+	d.running, d.statusErr = runningAt(config.Admin.Admin)
 	if s := d.running; s != nil && c.String("config") == "" && (!config.Given("cluster") || config.Cluster == s.Cluster) {
 		// Beside it, as in a shell in its container, nobody knows the flags that it was started with.
 		if complete, err := c.Config("run", settingsOf(s)); err == nil {
@@ -144,15 +147,15 @@ func (d *doctor) examine(ctx context.Context) {
 }
 
 // runningAt finds the sidecar that runs beside us; nil if none does.
-func runningAt(addr string) *status.Sidecar {
+func runningAt(addr string) (*status.Sidecar, error) {
 	if addr == "" || settings.PortOf(addr) == "0" {
-		return nil
+		return nil, nil
 	}
 	var s status.Sidecar
 	if err := admin.FetchJSON(addr, "/status", &s); err != nil || s.NodeID == "" {
-		return nil
+		return nil, err
 	}
-	return &s
+	return &s, nil
 }
 
 const fromRunning = "the running sidecar"
@@ -198,6 +201,9 @@ func (d *doctor) checkSidecar() {
 	case addr == "" || settings.PortOf(addr) == "0":
 		d.warn("sidecar", "", "unknown whether one runs: --admin is %s", cmp.Or(addr, "off"))
 		return
+	case s == nil && os.IsTimeout(d.statusErr):
+		d.fail("sidecar", "check whether the process on that port is stopped or overloaded", "the request to --admin %s timed out", addr)
+		return
 	case s == nil:
 		d.ok("sidecar", "none runs with --admin %s yet", addr)
 		return
@@ -216,11 +222,12 @@ func (d *doctor) checkMirror(s *status.Sidecar) {
 	if !s.Active {
 		return
 	}
-	for _, wrong := range []string{"not served", "others hold", "without the right", "kept here alone", "waiting there", "behind"} {
-		if strings.Contains(s.Upstream.Offsets, wrong) {
-			d.warn("mirror", "the log names the groups; 'offset-sidecar groups explain GROUP' says more", "offsets at the upstream: %s", s.Upstream.Offsets)
-			return
-		}
+	if s.Upstream.Warning != "" {
+		d.warn("upstream", s.Upstream.Hint, "%s", s.Upstream.Warning)
+	}
+	if s.Upstream.OffsetsDegraded {
+		d.warn("mirror", "the log names the groups; 'offset-sidecar groups explain GROUP' says more", "offsets at the upstream: %s", s.Upstream.Offsets)
+		return
 	}
 	d.ok("mirror", "offsets at the upstream: %s", s.Upstream.Offsets)
 }
@@ -248,7 +255,7 @@ func (d *doctor) checkUpstream(ctx context.Context) {
 	}
 	if len(sasl) > 0 {
 		slices.Sort(sasl)
-		d.fail("upstream", "give --upstream-config the properties file of a client with a login", "%s wants a login (SASL %s), and the sidecar has none",
+		d.fail("upstream", "give --upstream-config the properties file of a client with a login", "%s wants a login (SASL %s), and the sidecar has none: groups ignore their existing offsets",
 			well[0], strings.Join(slices.Compact(sasl), ", "))
 		return
 	}
@@ -281,7 +288,10 @@ func (d *doctor) checkBrokers(ctx context.Context) {
 		addr := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
 		if who := identify.At(ctx, addr, d.config.Upstream.Security); !who.Kafka {
 			bad = true
-			d.fail("brokers", "its advertised.listeners must name an address that this machine reaches; "+who.Fix, "broker %d says that it is at %s: %s", b.NodeID, addr, who.Fault)
+			if !who.LoginFailed {
+				who.Fix = "its advertised.listeners must name an address that this machine reaches; " + who.Fix
+			}
+			d.fail("brokers", who.Fix, "broker %d says that it is at %s: %s", b.NodeID, addr, who.Fault)
 		}
 	}
 	if !bad {
@@ -311,7 +321,7 @@ func (d *doctor) checkTopics(ctx context.Context) {
 	case seen == 0:
 		d.warn("topics", "if there should be some: a client without a password is User:ANONYMOUS to Kafka, and needs DESCRIBE on them", "none can be seen")
 	case len(denied) > 0:
-		d.warn("topics", "clients with a name of their own may; others need READ on them", "%d of %d may not be read without a password: %s", len(denied), seen, phrase.Some(denied, " and "))
+		d.warn("topics", "clients with a name of their own may; others need READ on them", "%d of %d may not be read by the sidecar: %s", len(denied), seen, phrase.Some(denied, " and "))
 	default:
 		d.ok("topics", "%s can be seen and read", phrase.Quantity(seen, "topic"))
 	}
@@ -333,7 +343,11 @@ func (d *doctor) checkGroups(ctx context.Context) {
 		return
 	}
 	if err = cmp.Or(err, described[own].Err); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		d.warn("groups", "if it has just started, wait a minute; else see its log: often offsets.topic.replication.factor is higher than the number of brokers",
+		fix := "check the broker's log"
+		if mirror.IsMoving(err) {
+			fix = "if it has just started, wait a minute; else see its log: often offsets.topic.replication.factor is higher than the number of brokers"
+		}
+		d.warn("groups", fix,
 			"your Kafka does not answer for them, so a group that is new here waits for its offsets from there: %v", d.kafka.failed("describing one", err))
 		return
 	}

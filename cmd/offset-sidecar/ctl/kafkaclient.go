@@ -69,10 +69,12 @@ func connect(ctx context.Context, flag, addrs string, security *upstream.Securit
 			return nil, fmt.Errorf("%s wants a login (SASL %s): give --upstream-config the properties file of a client that has one", k.name, strings.Join(who.SASL, ", "))
 		case len(who.SASL) > 0:
 			return nil, fmt.Errorf("%s wants a login (SASL %s), which %s cannot give: ask a sidecar in front of it", k.name, strings.Join(who.SASL, ", "), flag)
+		case who.LoginFailed:
+			return nil, fmt.Errorf("cannot log in at %s: %s; %s", k.name, who.Fault, who.Fix)
 		case !who.Kafka:
 			return nil, fmt.Errorf("no Kafka answers at %s: %s; %s", k.name, who.Fault, who.Fix)
 		}
-		return nil, fmt.Errorf("no Kafka answers at %s: %w", k.name, err)
+		return nil, k.failed("connecting", err)
 	}
 	return k, nil
 }
@@ -116,7 +118,7 @@ func (k *kafkaClient) failed(what string, err error) error {
 	switch {
 	case errors.Is(err, context.Canceled):
 		err = errors.New("interrupted")
-	case errors.Is(err, os.ErrDeadlineExceeded):
+	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
 		err = fmt.Errorf("no answer in time; if that is a sidecar, 'offset-sidecar status' says why (%w)", err)
 	}
 	return fmt.Errorf("%s, %s: %w", k.name, what, err)

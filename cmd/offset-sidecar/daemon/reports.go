@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -94,10 +96,13 @@ func (s *Sidecar) report(ctx context.Context, id string) (*coordinator.Report, e
 	if !s.coordinator.Status().Active {
 		r.AddRefusals(s.coordinator.Refusals(id)) // a producer is refused by the sidecar beside it; or this one was active
 	}
-	if !r.Known && !r.Occupied && r.Refused == "" && len(r.Refusals) == 0 && r.Home == group.Here.String() {
+	if !r.Known && !r.Occupied && r.Refused == "" && r.Trouble == "" && len(r.Refusals) == 0 && r.Home == group.Here.String() {
 		check := s.addressed(fmt.Sprintf("'offset-sidecar adopt --check %s'", phrase.Quoted(id)))
 		if there := s.coordinator.There(ctx, id); there != "" {
 			return nil, absent(fmt.Sprintf("nobody has used the group %q through a sidecar yet; at your Kafka it is %s. %s says whether it may move", id, there, check))
+		}
+		if note := upstreamNote(s.upstream.Err()); note != "" {
+			return nil, absent(fmt.Sprintf("nobody has used the group %q through a sidecar yet.%s", id, note))
 		}
 		return nil, fmt.Errorf("%w: %q%s %s shows those that there are, and %s what your Kafka has of it. Some consumers join only once their topic exists: see whether its name is right. Clients refused before %s, when this coordinator became active, may be in another sidecar's log",
 			admin.ErrNoGroup, id, cmp.Or(phrase.DidYouMean(id, s.groupNames(ctx)), "."), s.addressed("'offset-sidecar groups list'"), check, admin.Clock(r.ActiveSince))
@@ -106,13 +111,25 @@ func (s *Sidecar) report(ctx context.Context, id string) (*coordinator.Report, e
 	s.askEnds(ctx, r)
 	r.Sidecars = s.Members().Summary
 	r.Explain()
-	if s.upstream.Err() != nil {
-		r.Summary += " But your Kafka does not answer, so the group gets no records: 'offset-sidecar doctor' finds out more."
-	}
+	r.Summary += upstreamNote(s.upstream.Err())
 	for i, advice := range r.Advice {
 		r.Advice[i] = s.addressed(advice)
 	}
 	return r, nil
+}
+
+// upstreamNote returns the sentence that a group's summary ends with while requests to the upstream fail with err.
+func upstreamNote(err error) string {
+	switch {
+	case err == nil:
+		return ""
+	case errors.Is(err, upstream.ErrLoginRequired): // clients with their own login still get records
+		return " The upstream cluster requires a login and the sidecar has none, so groups ignore their existing offsets: " +
+			"set --upstream-config."
+	case errors.Is(err, upstream.ErrLoginRejected):
+		return fmt.Sprintf(" But %v; %s.", err, upstream.Hint(err))
+	}
+	return fmt.Sprintf(" But your Kafka does not answer, so the group gets no records (%v): 'offset-sidecar doctor' finds out more.", err)
 }
 
 // absent is the error for a group that there is, but without what was asked for.

@@ -135,8 +135,9 @@ func (s *Sidecar) openUpstream() (err error) {
 	s.upstream, err = upstream.New(upstream.Config{
 		Seeds: s.config.Upstream.Seeds, ClientID: "offset-sidecar/" + s.config.Cluster + "@" + addrOf(s.pages), Logger: s.logger,
 		Security: s.config.Upstream.Security, Dialer: s.dialer(),
-		Identify: func(ctx context.Context, addr string) string {
-			return identify.At(ctx, addr, s.config.Upstream.Security).Fault
+		Identify: func(ctx context.Context, addr string) upstream.Diagnosis {
+			who := identify.At(ctx, addr, s.config.Upstream.Security)
+			return upstream.Diagnosis{Cause: who.Fault, Hint: who.Fix, OtherProtocol: who.OtherProtocol}
 		},
 	})
 	if err != nil {

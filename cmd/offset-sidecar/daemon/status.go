@@ -17,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -78,11 +79,11 @@ func (s *Sidecar) checkCoordinator() admin.Check {
 
 func (s *Sidecar) checkUpstream() admin.Check {
 	known := s.upstream.Brokers()
-	if len(known.Brokers) == 0 {
-		return admin.Check{Name: "upstream", Detail: "has not been reached yet"}
-	}
 	if err := s.upstream.Err(); err != nil {
 		return admin.Check{Name: "upstream", Detail: err.Error()}
+	}
+	if len(known.Brokers) == 0 {
+		return admin.Check{Name: "upstream", Detail: "has not been reached yet"}
 	}
 	return admin.Check{Name: "upstream", OK: true, Detail: fmt.Sprintf("%s, last asked %v ago", phrase.Quantity(len(known.Brokers), "broker"), time.Since(known.At).Round(time.Second))}
 }
@@ -128,12 +129,7 @@ func (s *Sidecar) Status() status.Sidecar {
 		some, n := s.mirror.Unprotected()
 		up.Unprotected, up.UnprotectedCount = append(up.Unprotected, some...), n
 	}
-	if err := s.upstream.Err(); err != nil {
-		up.Error = err.Error()
-		if active.Active && s.mirror != nil {
-			up.Offsets = "not up to date: it does not answer"
-		}
-	}
+	s.addUpstreamProblems(&up, active.Active)
 	for _, b := range known.Brokers {
 		up.Brokers = append(up.Brokers, status.Broker{ID: b.ID, Addr: fmt.Sprintf("%s:%d", b.Host, b.Port)})
 	}
@@ -151,6 +147,26 @@ func (s *Sidecar) Status() status.Sidecar {
 		Version: s.config.Version, Cluster: s.config.Cluster, NodeID: s.node.ID(), UptimeSeconds: int64(time.Since(s.opened).Seconds()),
 		DataDir: s.config.DataDir, Active: active.Active, Term: active.Term, Draining: s.draining.Load(),
 		Listen: s.Addr(), HTTP: addrOf(s.health), Admin: addrOf(s.pages), Upstream: up, Members: members, Settings: shown, Metrics: s.metrics.Snapshot(),
+	}
+}
+
+// addUpstreamProblems adds what is wrong with the upstream cluster, the consequence for offsets, and the fix.
+func (s *Sidecar) addUpstreamProblems(up *status.Upstream, active bool) {
+	mirrors := active && s.mirror != nil && s.config.Mirror.Modes.Any()
+	up.OffsetsDegraded = mirrors && s.mirror.Degraded()
+	if err := s.upstream.DecodeErr(); err != nil {
+		up.Warning, up.Hint = err.Error(), upstream.Hint(err)
+	}
+	err := s.upstream.Err()
+	if err == nil {
+		return
+	}
+	up.Error, up.Hint = err.Error(), upstream.Hint(err)
+	switch {
+	case errors.Is(err, upstream.ErrLoginRequired) && s.config.Mirror.Modes.Any():
+		up.Offsets, up.OffsetsDegraded = "ignored: the sidecar has no login, so groups ignore their existing offsets", true
+	case mirrors:
+		up.Offsets, up.OffsetsDegraded = "not imported or mirrored while requests to the upstream cluster fail", true
 	}
 }
 

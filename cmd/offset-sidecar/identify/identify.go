@@ -29,6 +29,9 @@ type Identity struct {
 	SASL  []string // ways to authenticate that it asks for; none if it does not
 	Fault string   // what it is instead, or why nobody answers
 	Fix   string
+
+	OtherProtocol bool // the server responded in another protocol than Kafka's
+	LoginFailed   bool // it is a Kafka broker, but the login did not succeed
 }
 
 // At finds out who listens at an address, by Kafka's protocol first, then by others that are often met there.
@@ -42,8 +45,9 @@ func At(ctx context.Context, addr string, security *upstream.Security) Identity 
 	first, err := askRaw(conn, kmsg.NewPtrApiVersionsRequest())
 	if versions, ok := first.(*kmsg.ApiVersionsResponse); ok && len(versions.ApiKeys) > 0 {
 		if security.LogsIn() {
+			_ = conn.SetDeadline(time.Now().Add(Timeout))
 			if _, err := security.Authenticate(ctx, conn, addr); err != nil {
-				return Identity{Fault: err.Error(), Fix: "correct the file of --upstream-config; the broker's log may say more"}
+				return loginFailure(err)
 			}
 			return Identity{Kafka: true}
 		}
@@ -53,15 +57,45 @@ func At(ctx context.Context, addr string, security *upstream.Security) Identity 
 	case alerted(err):
 		return Unreachable(host, err)
 	case speaksTLS(ctx, addr, host):
-		return Identity{Fault: "it speaks TLS", Fix: "give --upstream-config a file with security.protocol=SSL, or SASL_SSL and a login"}
+		return Identity{OtherProtocol: true, Fault: "it speaks TLS", Fix: "give --upstream-config a file with security.protocol=SSL, or SASL_SSL and a login"}
 	case SidecarPage(ctx, addr) != "":
-		return Identity{Fault: "it is the " + SidecarPage(ctx, addr) + " of a sidecar", Fix: "name the port where Kafka clients connect: a broker's, usually 9092, or a sidecar's --listen, usually 19092"}
+		return Identity{OtherProtocol: true, Fault: "it is the " + SidecarPage(ctx, addr) + " of a sidecar", Fix: "name the port where Kafka clients connect: a broker's, usually 9092, or a sidecar's --listen, usually 19092"}
 	case speaksHTTP(ctx, addr):
-		return Identity{Fault: "it is an HTTP server", Fix: "name the brokers' own port, usually 9092, not that of a REST proxy, UI or metrics page"}
+		return Identity{OtherProtocol: true, Fault: "it is an HTTP server", Fix: "name the brokers' own port, usually 9092, not that of a REST proxy, UI or metrics page"}
 	case errors.Is(err, errSilent):
-		return Identity{Fault: "it takes connections and says nothing", Fix: "perhaps it is a broker that hangs, or a load balancer without a broker behind it"}
+		return Identity{
+			Fault: fmt.Sprintf("it accepts connections but says nothing: the request timed out after %v", Timeout),
+			Fix:   "check for a broker that hangs or is overloaded, or a load balancer without a broker behind it",
+		}
+	case errors.Is(err, errClosed):
+		return Identity{
+			Fault: err.Error(),
+			Fix:   "check the port, and for a broker that is starting or stopping, or a load balancer without a broker behind it",
+		}
+	case err == nil:
+		return Identity{Fault: "its ApiVersions response lists no APIs", Fix: "check the broker's log"}
 	}
-	return Identity{Fault: fmt.Sprintf("it does not speak Kafka's protocol (%v)", err), Fix: "name the brokers' own port, usually 9092"}
+	return Identity{OtherProtocol: true, Fault: fmt.Sprintf("it does not speak Kafka's protocol (%v)", err), Fix: "name the brokers' own port, usually 9092"}
+}
+
+// loginFailure describes an error of a SASL login.
+func loginFailure(err error) Identity {
+	who := Identity{LoginFailed: true, Fault: err.Error(), Fix: "check the file of --upstream-config and the broker's log"}
+	switch timeout := net.Error(nil); {
+	case errors.Is(err, kerr.SaslAuthenticationFailed):
+		who.Fault = "it rejected the user name or password: " + err.Error()
+		who.Fix = "correct the credentials in the file of --upstream-config"
+	case upstream.IsLoginRejection(err):
+		who.Fault = "it rejected the login: " + err.Error()
+		who.Fix = "correct security.protocol or sasl.mechanism in the file of --upstream-config"
+	case errors.As(err, &timeout) && timeout.Timeout():
+		who.Fault = "the login timed out: " + err.Error()
+		who.Fix = "check whether the broker or its authentication service is overloaded or hangs"
+	case errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET):
+		who.Fault = "it closed the connection during the login: " + err.Error()
+		who.Fix = "some brokers reject a wrong password this way: check the credentials in the file of --upstream-config"
+	}
+	return who
 }
 
 // Dial connects to an address, if that is possible in time.
@@ -87,12 +121,19 @@ func Unreachable(host string, err error) Identity {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return Identity{Fault: "nobody listens there", Fix: "start it, or correct the port; inside a container localhost is the container itself"}
 	case errors.As(err, &timeout) && timeout.Timeout():
-		return Identity{Fault: "it does not answer", Fix: "see whether a firewall, security group or NetworkPolicy drops the packets"}
+		return Identity{Fault: "it does not answer: connecting timed out", Fix: "see whether the server hangs, or a firewall, security group or NetworkPolicy drops the packets"}
+	case errors.Is(err, upstream.ErrNoTLS):
+		return Identity{Fault: err.Error(), Fix: "correct security.protocol, or name the broker's TLS port"}
+	case errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET):
+		return Identity{Fault: "it closes the connection during the TLS handshake", Fix: "check that this port uses TLS, as security.protocol in the file of --upstream-config says"}
 	}
 	return Identity{Fault: err.Error(), Fix: "see whether this machine has a route there"}
 }
 
-var errSilent = errors.New("no answer")
+var (
+	errSilent = errors.New("no answer")
+	errClosed = errors.New("it closes the connection without a response")
+)
 
 // askRaw asks over a connection that may be anybody's.
 func askRaw(conn net.Conn, req kmsg.Request) (kmsg.Response, error) {
@@ -104,8 +145,8 @@ func askRaw(conn net.Conn, req kmsg.Request) (kmsg.Response, error) {
 		return nil, errSilent
 	case err == nil || errors.As(err, &other) || alerted(err): // only now it has looked for our certificate
 		return resp, err
-	case errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET):
-		return nil, errors.New("it closes the connection")
+	case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET):
+		return nil, errClosed
 	}
 	return nil, err
 }

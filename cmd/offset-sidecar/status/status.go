@@ -42,8 +42,12 @@ type Upstream struct {
 	ClusterID string     `json:"cluster_id"`
 	Brokers   []Broker   `json:"brokers"`
 	AskedAt   *time.Time `json:"asked_at,omitempty"`
-	Error     string     `json:"error,omitempty"` // why its brokers do not answer
-	Offsets   string     `json:"offsets"`         // how its copy of the groups' offsets stands
+	Error     string     `json:"error,omitempty"`   // why requests to its brokers fail
+	Warning   string     `json:"warning,omitempty"` // a recent response that could not be decoded
+	Hint      string     `json:"hint,omitempty"`    // the fix for Error, or else for Warning
+	Offsets   string     `json:"offsets"`           // how its copy of the groups' offsets stands
+	// OffsetsDegraded reports whether Offsets names a problem.
+	OffsetsDegraded bool `json:"offsets_degraded,omitempty"`
 	// Groups with members here that are not held there, some of them, and how many there are. Only the active sidecar knows.
 	Unprotected      []mirror.Unprotected `json:"unprotected"`
 	UnprotectedCount int                  `json:"unprotected_count"`
@@ -69,12 +73,9 @@ func WriteSidecar(w io.Writer, s *Sidecar) error {
 	for _, b := range s.Upstream.Brokers {
 		brokers = append(brokers, fmt.Sprintf("%d at %s", b.ID, b.Addr))
 	}
-	known := "not reached yet"
+	known := "no brokers known yet"
 	if s.Upstream.AskedAt != nil {
 		known = fmt.Sprintf("%s, asked %v ago", strings.Join(brokers, ", "), time.Since(*s.Upstream.AskedAt).Round(time.Second))
-	}
-	if s.Upstream.Error != "" {
-		known += "; it does not answer: " + s.Upstream.Error + "; 'offset-sidecar doctor' finds out more"
 	}
 	_, err := fmt.Fprintf(w, `%s
 
@@ -88,6 +89,11 @@ upstream      %s (%s)
 offsets there %s
 `, s.Summary, s.NodeID, s.Role, active, time.Duration(s.UptimeSeconds)*time.Second, s.Version, s.Cluster, s.ClusterID, cmp.Or(s.DataDir, "in memory"),
 		s.Listen, s.HTTP, s.Admin, s.Gossip, s.Peer, strings.Join(s.Upstream.Seeds, ","), known, s.Upstream.Offsets)
+	for _, line := range [][2]string{{"error", s.Upstream.Error}, {"warning", s.Upstream.Warning}, {"hint", s.Upstream.Hint}} {
+		if line[1] != "" && err == nil {
+			_, err = fmt.Fprintf(w, "%-13s %s\n", line[0], line[1])
+		}
+	}
 	if u := s.Upstream; len(u.Unprotected) > 0 && err == nil {
 		_, err = fmt.Fprintf(w, "\nNot protected: your Kafka would let a consumer that connects directly read beside the members of %s:\n", phrase.Quantity(u.UnprotectedCount, "group"))
 		for _, g := range u.Unprotected {

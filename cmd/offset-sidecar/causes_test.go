@@ -1,0 +1,202 @@
+package main
+
+import (
+	"encoding/binary"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+)
+
+func fakeKafka(t *testing.T, opts ...kfake.Opt) *kfake.Cluster {
+	t.Helper()
+	kafka, err := kfake.NewCluster(append(opts, kfake.NumBrokers(1), kfake.SeedTopics(1, "t"))...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(kafka.Close)
+	return kafka
+}
+
+// awaitOutput runs a command until its output contains want, and returns that output.
+func awaitOutput(t *testing.T, want string, args ...string) (text string) {
+	t.Helper()
+	defer func() { t.Logf("%v:\n%s", args, text) }()
+	lab.Eventually(t, want, func() bool {
+		_, stdout, stderr := call(t, nil, args...)
+		text = stdout + stderr
+		return strings.Contains(text, want)
+	})
+	return text
+}
+
+func (i *invocation) awaitLog(t *testing.T, want string) {
+	t.Helper()
+	defer func() { t.Log(i.stderr.String()) }()
+	lab.Eventually(t, want, func() bool { return strings.Contains(i.stderr.String(), want) })
+}
+
+func assertLacks(t *testing.T, text string, wrong ...string) {
+	t.Helper()
+	for _, w := range wrong {
+		if strings.Contains(text, w) {
+			t.Errorf("unexpected %q in:\n%s", w, text)
+		}
+	}
+}
+
+func TestMissingLoginIsNamedWithItsConsequence(t *testing.T) {
+	kafka := fakeKafka(t, kfake.EnableSASL(), kfake.Superuser("PLAIN", "app", "secret"))
+	i, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--max-drain", "100ms")
+	client := lab.Client(t, s.Addr(), kgo.SASL(plain.Auth{User: "app", Pass: "secret"}.AsMechanism()),
+		kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DefaultProduceTopic("t"))
+	if err := client.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	i.awaitLog(t, "has none: the group ignores its existing offsets")
+	i.awaitLog(t, "has none: groups ignore their existing offsets")
+	status := awaitOutput(t, "groups ignore their existing offsets", "status", "--admin", s.Status().Admin)
+	explain := awaitOutput(t, "the group ignores its existing offsets", "groups", "explain", "g", "--admin", s.Status().Admin)
+	assertLacks(t, i.stderr.String()+status+explain, "no right", "without the right", "does not answer", "up to date")
+	client.Close()
+}
+
+func TestRejectedPasswordIsNamed(t *testing.T) {
+	kafka := fakeKafka(t, kfake.EnableSASL(), kfake.Superuser("PLAIN", "app", "secret"))
+	kafka.ControlKey(int16(kmsg.SASLAuthenticate), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		kafka.KeepControl()
+		response := req.ResponseKind().(*kmsg.SASLAuthenticateResponse) // as Kafka responds; kfake only disconnects
+		response.ErrorCode = kerr.SaslAuthenticationFailed.Code
+		return response, nil, true
+	})
+	login, addr := plainLogin(t, "app", "guessed"), kafka.ListenAddrs()[0]
+	i, s := run(t, t.TempDir(), []string{addr}, "--upstream-config", login, "--max-drain", "100ms")
+	i.awaitLog(t, "upstream rejected the sidecar's login")
+	text := awaitOutput(t, "rejected the sidecar's login", "status", "--admin", s.Status().Admin)
+	text += awaitOutput(t, "rejected the user name or password",
+		"adopt", "--check", "g", "--upstream", addr, "--upstream-config", login, "--config", lab.File(t, "c.yaml", "listen: 127.0.0.1:0"))
+	assertLacks(t, text+i.stderr.String(), "no Kafka", "does not answer", "guessed")
+}
+
+func TestUpstreamTimeoutIsReportedAsTimeout(t *testing.T) {
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { silent.Close() })
+	i, s := run(t, t.TempDir(), []string{silent.Addr().String()}, "--max-drain", "100ms")
+	i.awaitLog(t, "upstream request timed out")
+	status := awaitOutput(t, "timed out", "status", "--admin", s.Status().Admin)
+	assertLacks(t, status+i.stderr.String(), "no Kafka", "like a Kafka")
+}
+
+// truncator drops the last byte of the responses to the requests that its rule selects.
+type truncator struct {
+	net.Listener
+	rule atomic.Pointer[func(key kmsg.Key, frame []byte) bool]
+}
+
+func (l *truncator) listen(network, addr string) (_ net.Listener, err error) {
+	l.Listener, err = net.Listen(network, addr)
+	return l, err
+}
+
+func (l *truncator) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	return &truncatingConn{Conn: conn, listener: l}, err
+}
+
+type truncatingConn struct {
+	net.Conn
+	listener *truncator
+	unread   []byte
+	selected sync.Map // correlation ids
+}
+
+func (c *truncatingConn) Read(p []byte) (int, error) {
+	if len(c.unread) == 0 {
+		size := make([]byte, 4)
+		if _, err := io.ReadFull(c.Conn, size); err != nil {
+			return 0, err
+		}
+		frame := make([]byte, binary.BigEndian.Uint32(size))
+		if _, err := io.ReadFull(c.Conn, frame); err != nil {
+			return 0, err
+		}
+		if rule := c.listener.rule.Load(); rule != nil && (*rule)(kmsg.Key(binary.BigEndian.Uint16(frame)), frame) {
+			c.selected.Store(string(frame[4:8]), true)
+		}
+		c.unread = append(size, frame...)
+	}
+	n := copy(p, c.unread)
+	c.unread = c.unread[n:]
+	return n, nil
+}
+
+// Write relies on kfake writing each response at once.
+func (c *truncatingConn) Write(p []byte) (int, error) {
+	if _, cut := c.selected.LoadAndDelete(string(p[4:8])); !cut {
+		return c.Conn.Write(p)
+	}
+	_, err := c.Conn.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(p)-5)), p[4:len(p)-1]...))
+	return len(p), err
+}
+
+// Tansu 0.6.0 truncates its response to an OffsetFetch for all topics.
+func TestOffsetsAreImportedWhenFetchOfAllTopicsIsUndecodable(t *testing.T) {
+	var upstream truncator
+	addrs := fakeKafka(t, kfake.ListenFn(upstream.listen)).ListenAddrs()
+	lab.Produce(t, addrs[0], "t", 0, 10)
+	lab.CommitAndFetch(t, addrs[0], "g", "t", 7)
+	allTopics := func(key kmsg.Key, frame []byte) bool { // version 7 ends with null topics, require_stable and no tags
+		return key == kmsg.OffsetFetch && strings.HasSuffix(string(frame), "g\x00\x00\x00")
+	}
+	upstream.rule.Store(&allTopics)
+	i, s := run(t, t.TempDir(), addrs, "--mirror-every", "100ms")
+	sameSet(t, lab.Consume(t, s.Addr(), "t", "g", 3), 7, 3)
+	i.awaitLog(t, "cannot decode upstream response")
+	awaitOutput(t, "cannot decode the upstream response for OffsetFetch", "status", "--admin", s.Status().Admin)
+	upstream.rule.Store(nil)
+	direct := kadm.NewClient(lab.Client(t, addrs[0]))
+	lab.Eventually(t, "the commit is mirrored", func() bool {
+		offsets, _ := direct.FetchOffsets(t.Context(), "g")
+		return offsets["t"][0].At == 10
+	})
+}
+
+func TestUndecodableResponseDoesNotBlockNewGroups(t *testing.T) {
+	for _, broken := range []kmsg.Key{kmsg.FindCoordinator, kmsg.DescribeGroups, kmsg.ConsumerGroupDescribe, kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.OffsetCommit} {
+		var upstream truncator
+		addrs := fakeKafka(t, kfake.ListenFn(upstream.listen)).ListenAddrs()
+		lab.Produce(t, addrs[0], "t", 0, 3)
+		rule := func(key kmsg.Key, _ []byte) bool { return key == broken }
+		upstream.rule.Store(&rule)
+		i, s := run(t, t.TempDir(), addrs, "--mirror-every", "100ms", "--max-drain", "100ms")
+		// The groups of all cases start now, so that their waits of 10 s overlap.
+		client := lab.Client(t, s.Addr(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"))
+		defer t.Run(broken.Name(), func(t *testing.T) {
+			awaitOutput(t, "Stable", "groups", "describe", "g", "--admin", s.Status().Admin)
+			if err := client.PollRecords(t.Context(), 1).Err(); err != nil {
+				t.Fatal(err)
+			}
+			if err := client.CommitUncommittedOffsets(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			i.awaitLog(t, `"msg":"cannot decode upstream response","request":"`+broken.Name())
+			status := awaitOutput(t, "cannot decode the upstream response", "status", "--admin", s.Status().Admin)
+			if !strings.Contains(status, "--upstream-offsets off") {
+				t.Error("status does not name the fix")
+			}
+		})
+	}
+}

@@ -1,0 +1,221 @@
+package upstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/wire"
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+var (
+	// ErrLoginRequired means that the upstream requires SASL and the sidecar has no login. It matches
+	// kerr.SaslAuthenticationFailed.
+	ErrLoginRequired error = loginRequired{}
+	// ErrLoginRejected means that the upstream rejected the sidecar's credentials or SASL mechanism. It matches no Kafka
+	// error: groups must wait for a corrected password, not start without their offsets.
+	ErrLoginRejected = errors.New("the upstream cluster rejected the sidecar's login")
+
+	errNoToken = errors.New("cannot get credentials for the upstream login")
+
+	// errTruncated is kmsg's error for every response that it cannot decode. kmsg does not export it.
+	errTruncated = kmsg.NewPtrHeartbeatResponse().ReadFrom(nil)
+)
+
+type loginRequired struct{}
+
+func (loginRequired) Error() string {
+	return "the upstream cluster requires a SASL login and the sidecar has none"
+}
+func (loginRequired) Unwrap() error { return kerr.SaslAuthenticationFailed }
+
+// A cause is a kind of failure, with its log message and its fix.
+type cause struct{ message, hint string }
+
+var (
+	causeLoginRequired = cause{"upstream requires a login and the sidecar has none: groups ignore their existing offsets",
+		"set --upstream-config to a client properties file with a login; until then groups start at auto.offset.reset " +
+			"unless they have committed through the sidecars, and offsets are not mirrored"}
+	causeLoginRejected = cause{"upstream rejected the sidecar's login, retrying",
+		"correct the user name, password or sasl.mechanism in the file of --upstream-config; new groups wait until then"}
+	causeNoToken = cause{"cannot get credentials for the upstream login, retrying",
+		"check the OAuth token endpoint or token file that --upstream-config names"}
+	causeUndecodable = cause{"cannot decode upstream response",
+		"report this to the vendor of the upstream cluster; if groups cannot import or mirror offsets, set --upstream-offsets off"}
+	causeUnreachable = cause{"upstream cannot be reached, retrying", "check --upstream, and that the brokers are running"}
+	causeTimeout     = cause{"upstream request timed out, retrying", "check whether the brokers or the network are overloaded or hang"}
+	causeOther       = cause{"upstream request failed, retrying", "run 'offset-sidecar doctor'"}
+)
+
+func causeOf(err error) cause {
+	dial, network := (*net.OpError)(nil), net.Error(nil)
+	switch {
+	case errors.Is(err, ErrLoginRequired):
+		return causeLoginRequired
+	case errors.Is(err, ErrLoginRejected):
+		return causeLoginRejected
+	case errors.Is(err, errNoToken):
+		return causeNoToken
+	case errors.Is(err, api.ErrUndecodable):
+		return causeUndecodable
+	case errors.As(err, &dial) && dial.Op == "dial":
+		return causeUnreachable
+	case errors.As(err, &network) && network.Timeout():
+		return causeTimeout
+	}
+	return causeOther
+}
+
+// Hint returns the fix for an error of a Client.
+func Hint(err error) string {
+	if found := (*diagnosed)(nil); errors.As(err, &found) {
+		return found.Hint
+	}
+	return causeOf(err).hint
+}
+
+// IsLoginRejection reports whether err is a broker's rejection of a SASL login.
+func IsLoginRejection(err error) bool {
+	return errors.Is(err, kerr.SaslAuthenticationFailed) || errors.Is(err, kerr.UnsupportedSaslMechanism) ||
+		errors.Is(err, kerr.IllegalSaslState)
+}
+
+// classify turns the error of one of our own requests into the error that names its cause.
+func (c *Client) classify(ctx context.Context, req kmsg.Request, err error) error {
+	switch {
+	case err == nil, errors.Is(err, api.ErrUndecodable), errors.Is(err, errNoToken): // the cause is known
+	case errors.Is(err, errTruncated), errors.Is(err, kbin.ErrNotEnoughData), errors.Is(err, wire.ErrShort), errors.Is(err, wire.ErrMalformed):
+		return c.undecodable(req, err)
+	case c.security.LogsIn():
+		if IsLoginRejection(err) {
+			return fmt.Errorf("%w: %v", ErrLoginRejected, err)
+		}
+	case (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) && c.wantsSASL(ctx):
+		return ErrLoginRequired
+	}
+	return err
+}
+
+// wantsSASL distinguishes a broker that closes unauthenticated connections from one that is going down: it lists its login
+// mechanisms, while one without authentication calls the request illegal.
+func (c *Client) wantsSASL(ctx context.Context) bool {
+	response, err := c.groups.get().Request(ctx, kmsg.NewPtrSASLHandshakeRequest())
+	return err == nil && response.(*kmsg.SASLHandshakeResponse).ErrorCode == kerr.UnsupportedSaslMechanism.Code
+}
+
+// decodeFailure is the last response to one kind of request that could not be decoded.
+type decodeFailure struct {
+	err        error
+	at, logged time.Time
+}
+
+// undecodable records a response that could not be decoded, and logs it at most every remindEvery for each API.
+func (c *Client) undecodable(req kmsg.Request, err error) error {
+	name, now := kmsg.NameForKey(req.Key()), time.Now()
+	err = fmt.Errorf("%w for %s: %v", api.ErrUndecodable, name, err)
+	c.decodeMu.Lock()
+	defer c.decodeMu.Unlock()
+	logged := c.decodeFailures[req.Key()].logged
+	if now.Sub(logged) >= remindEvery {
+		logged = now
+		c.log.Warn(causeUndecodable.message, "request", name, "upstream", strings.Join(c.seeds, ","),
+			"err", err, "hint", causeUndecodable.hint)
+	}
+	c.decodeFailures[req.Key()] = decodeFailure{err, now, logged}
+	return err
+}
+
+// DecodeErr returns the error of the last response that could not be decoded, or nil if there was none for decodeShownFor.
+func (c *Client) DecodeErr() error {
+	c.decodeMu.Lock()
+	defer c.decodeMu.Unlock()
+	last := decodeFailure{at: time.Now().Add(-decodeShownFor)}
+	for _, f := range c.decodeFailures {
+		if f.at.After(last.at) {
+			last = f
+		}
+	}
+	return last.err
+}
+
+// Diagnosis is what [Config.Identify] found at an address.
+type Diagnosis struct {
+	Cause, Hint   string // empty if it found nothing wrong
+	OtherProtocol bool   // the server responded in another protocol than Kafka's
+}
+
+// diagnosed is an error with the diagnosis that explains it.
+type diagnosed struct {
+	Diagnosis
+	err error
+}
+
+func (d *diagnosed) Error() string { return fmt.Sprintf("%s (%v)", d.Cause, d.err) }
+func (d *diagnosed) Unwrap() error { return d.err }
+
+// Err returns why the last request for the brokers failed, or nil if it succeeded. That request is sent every 30 s and after
+// any failure.
+func (c *Client) Err() error {
+	err := c.failure.Load()
+	if err == nil {
+		return nil
+	}
+	if found := c.diagnosis.Load(); found != nil && causeOf(*err) == causeOther {
+		return &diagnosed{*found, *err}
+	}
+	return *err
+}
+
+// failed records a failed request for the brokers. During one outage it logs each cause at most every remindEvery.
+func (c *Client) failed(ctx context.Context, err error) {
+	c.failure.Store(&err)
+	now, why := time.Now(), causeOf(err)
+	if c.failingSince.IsZero() {
+		c.failingSince = now
+	}
+	if why == causeUndecodable || now.Sub(c.loggedAt[why]) < remindEvery { // classify has logged the former
+		return
+	}
+	c.loggedAt[why] = now
+	c.log.Warn(why.message, "upstream", strings.Join(c.seeds, ","), "since", c.failingSince.Format(time.RFC3339),
+		"error", err, "hint", why.hint)
+	if why == causeOther && c.config.Identify != nil {
+		go c.identify(ctx) // it may take longer than the upstream needs to come back
+	}
+}
+
+// identify probes the seeds to explain a failure whose error does not name a cause.
+func (c *Client) identify(ctx context.Context) {
+	for _, addr := range c.seeds {
+		found := c.config.Identify(ctx, addr)
+		if found.Cause == "" || c.failure.Load() == nil || ctx.Err() != nil {
+			continue
+		}
+		c.diagnosis.Store(&found)
+		message := "upstream probe failed"
+		if found.OtherProtocol {
+			message = "upstream does not answer like a Kafka broker"
+		}
+		c.log.Warn(message, "addr", addr, "why", found.Cause, "hint", found.Hint)
+		return
+	}
+}
+
+func (c *Client) succeeded() {
+	c.failure.Store(nil)
+	c.diagnosis.Store(nil)
+	if !c.failingSince.IsZero() {
+		c.log.Info("upstream answers again", "upstream", strings.Join(c.seeds, ","), "after", time.Since(c.failingSince).Round(time.Millisecond))
+		c.failingSince = time.Time{}
+		clear(c.loggedAt)
+	}
+}

@@ -1,0 +1,45 @@
+package upstream
+
+import (
+	"context"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// fetchByName gets the result of an OffsetFetch for all topics by naming every partition of the cluster. It is the fallback
+// for an upstream whose response to the short form cannot be decoded (Tansu 0.6.0).
+func (c *Client) fetchByName(ctx context.Context, all *kmsg.OffsetFetchRequest) (kmsg.Response, error) {
+	cluster, err := c.metadata(ctx, kmsg.NewPtrMetadataRequest())
+	if err != nil {
+		return nil, err
+	}
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.Group, req.RequireStable, req.Topics = all.Group, all.RequireStable, []kmsg.OffsetFetchRequestTopic{}
+	for _, t := range cluster.Topics {
+		if t.Topic == nil {
+			continue
+		}
+		topic := kmsg.OffsetFetchRequestTopic{Topic: *t.Topic}
+		for _, p := range t.Partitions {
+			topic.Partitions = append(topic.Partitions, p.Partition)
+		}
+		req.Topics = append(req.Topics, topic)
+	}
+	response, err := c.Request(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	// The short form leaves out partitions without an offset, and topics that we may not see.
+	fetched := response.(*kmsg.OffsetFetchResponse)
+	for i := range fetched.Topics {
+		t := &fetched.Topics[i]
+		t.Partitions = slices.DeleteFunc(t.Partitions, func(p kmsg.OffsetFetchResponseTopicPartition) bool {
+			return p.ErrorCode == 0 && p.Offset < 0 ||
+				p.ErrorCode == kerr.UnknownTopicOrPartition.Code || p.ErrorCode == kerr.TopicAuthorizationFailed.Code
+		})
+	}
+	fetched.Topics = slices.DeleteFunc(fetched.Topics, func(t kmsg.OffsetFetchResponseTopic) bool { return len(t.Partitions) == 0 })
+	return fetched, nil
+}
