@@ -2,6 +2,8 @@ package replicate
 
 import (
 	"context"
+	"fmt"
+	"hash/crc32"
 	"net"
 	"slices"
 	"time"
@@ -197,8 +199,35 @@ func (m *membership) tell() {
 	}
 }
 
-// upstreamTold is how much of the upstream's id is sent: there is little room for tags, and ids are random.
-const upstreamTold = 12
+const (
+	// upstreamPrefixLen is how much of the upstream's id is sent: there is little room for tags. Earlier versions
+	// compare only this prefix. Redpanda's ids all start with "redpanda.", so a hash of the whole id is sent too.
+	upstreamPrefixLen = 12
+	// initializingPrefix is that of "redpanda.initializing", the id of a new Redpanda cluster until it has chosen one.
+	initializingPrefix = "redpanda.ini"
+)
+
+// upstreamTags returns the values of tagUpstream and tagUpstreamHash for a cluster id.
+func upstreamTags(id string) (prefix, hash string) {
+	prefix = id[:min(len(id), upstreamPrefixLen)]
+	if prefix == "" || prefix == initializingPrefix {
+		return "", ""
+	}
+	return prefix, fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(id)))
+}
+
+// upstreamOf returns a name for a member's upstream, or "" if it is unknown. The name equals our own unless the member
+// is known to have another upstream. It is the prefix of the id, followed by the hash if only that differs.
+func upstreamOf(tags, own map[string]string) string {
+	prefix, hash := tags[tagUpstream], tags[tagUpstreamHash]
+	switch {
+	case prefix == initializingPrefix: // from an earlier version
+		return ""
+	case prefix == own[tagUpstream] && hash != "" && own[tagUpstreamHash] != "" && hash != own[tagUpstreamHash]:
+		return prefix + "#" + hash
+	}
+	return prefix
+}
 
 // Serves tells the other sidecars what this one replicates for: the id of its upstream, which should be theirs too.
 func (n *Node) Serves(upstream string) {
@@ -206,7 +235,6 @@ func (n *Node) Serves(upstream string) {
 	if m == nil {
 		return
 	}
-	upstream = upstream[:min(len(upstream), upstreamTold)]
 	m.mu.Lock()
 	changed := m.upstream != upstream
 	m.upstream = upstream
@@ -225,9 +253,14 @@ type forwarding struct {
 // endStrayForwarding closes it if the other has another upstream, as far as both are known.
 func (m *membership) endStrayForwarding() (stray bool) {
 	m.mu.Lock()
-	own, f := m.upstream, m.forwarding
+	f := m.forwarding
 	m.mu.Unlock()
-	if own == "" || f.conn == nil || !m.hears(f.to, func(other gossipMember) bool { return other.Tags[tagUpstream] != "" && other.Tags[tagUpstream] != own }) {
+	own := m.tags()
+	differs := func(other gossipMember) bool {
+		theirs := upstreamOf(other.Tags, own)
+		return theirs != "" && theirs != own[tagUpstream]
+	}
+	if own[tagUpstream] == "" || f.conn == nil || !m.hears(f.to, differs) {
 		return false
 	}
 	_ = f.conn.Close()
@@ -256,7 +289,7 @@ func (m *membership) tags() map[string]string {
 	if m.clusterID != (uuid.UUID{}) {
 		tags[tagClusterID] = m.clusterID.String()
 	}
-	tags[tagUpstream] = m.upstream
+	tags[tagUpstream], tags[tagUpstreamHash] = upstreamTags(m.upstream)
 	if m.leaving {
 		tags[tagLeaving] = "1"
 	}

@@ -24,19 +24,20 @@ import (
 // The tags that a sidecar tells the others through gossip. All of them together, with their names, take at most 512
 // bytes (memberlist's MetaMaxSize).
 const (
-	tagPeer      = "peer"     // host:port of the peer port
-	tagZone      = "zone"     // --zone
-	tagMachine   = "machine"  // --machine
-	tagRevision  = "revision" // --revision
-	tagSpot      = "spot"     // 1: --spot
-	tagVersion   = "version"  // of the program
-	tagLevel     = "level"    // see Node.Level
-	tagExpect    = "expect"   // --bootstrap-expect
-	tagClusterID = "cluster"  // the cluster's UUID, once known
-	tagRole      = "role"     // voter, standby or forwarder
-	tagWish      = "wish"     // --role: client or anchor
-	tagUpstream  = "upstream" // see Node.Serves
-	tagLeaving   = "leaving"  // 1: it wants to be taken out of raft's configuration
+	tagPeer         = "peer"     // host:port of the peer port
+	tagZone         = "zone"     // --zone
+	tagMachine      = "machine"  // --machine
+	tagRevision     = "revision" // --revision
+	tagSpot         = "spot"     // 1: --spot
+	tagVersion      = "version"  // of the program
+	tagLevel        = "level"    // see Node.Level
+	tagExpect       = "expect"   // --bootstrap-expect
+	tagClusterID    = "cluster"  // the cluster's UUID, once known
+	tagRole         = "role"     // voter, standby or forwarder
+	tagWish         = "wish"     // --role: client or anchor
+	tagUpstream     = "upstream" // see Node.Serves
+	tagUpstreamHash = "uphash"   // of the whole id, of which tagUpstream has the start
+	tagLeaving      = "leaving"  // 1: it wants to be taken out of raft's configuration
 )
 
 // gossipState is how gossip sees a member.

@@ -37,7 +37,7 @@ type MemberInfo struct {
 	LastContact time.Duration // since it last answered the active sidecar; negative: never in its term
 	// Reported by itself; "" where gossip has not told it yet.
 	Zone, Machine, Version, GossipAddr, PeerAddr string
-	Upstream                                     string // the start of the id given to Node.Serves
+	Upstream                                     string // see upstreamOf
 }
 
 // NodeStatus is a node's report on itself and its cluster.
@@ -173,11 +173,11 @@ func (n *Node) Members() []MemberInfo {
 	m.mu.Unlock()
 	// A forwarder has the members from the leader; tags of the dead are from their lifetime.
 	_, _, told, _ := m.status.configuration()
-	infos := map[string]*MemberInfo{}
+	infos, own := map[string]*MemberInfo{}, m.tags()
 	for _, g := range m.gossip.members() {
 		infos[g.ID] = &MemberInfo{
 			ID: g.ID, State: g.State.String(), Role: g.Tags[tagRole], Wish: g.Tags[tagWish], Zone: g.Tags[tagZone], Machine: g.Tags[tagMachine],
-			Version: g.Tags[tagVersion], GossipAddr: g.GossipAddr, PeerAddr: g.PeerAddr, Upstream: g.Tags[tagUpstream],
+			Version: g.Tags[tagVersion], GossipAddr: g.GossipAddr, PeerAddr: g.PeerAddr, Upstream: upstreamOf(g.Tags, own),
 		}
 		if len(configuration.Servers) > 0 || len(told) > 0 && !slices.Contains(told, g.ID) { // newer than tags
 			infos[g.ID].Role = RoleForwarder

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -217,7 +218,12 @@ func (r *roles) observe(now time.Time) (index uint64, v roleView) {
 			delete(r.seen, id)
 		}
 	}
-	for _, m := range r.members() {
+	members := r.members()
+	var own map[string]string
+	if i := slices.IndexFunc(members, func(m gossipMember) bool { return m.ID == r.node }); i >= 0 {
+		own = members[i].Tags
+	}
+	for _, m := range members {
 		if m.Tags[tagWish] == WishClient {
 			continue
 		}
@@ -225,7 +231,7 @@ func (r *roles) observe(now time.Time) (index uint64, v roleView) {
 			id: m.ID, process: m.Name, state: m.State, since: m.Since, started: m.started(),
 			anchor: m.Tags[tagWish] == WishAnchor, spot: m.Tags[tagSpot] != "",
 			revision: m.Tags[tagRevision], zone: m.Tags[tagZone], machine: m.Tags[tagMachine], version: m.Tags[tagVersion],
-			upstream: m.Tags[tagUpstream],
+			upstream: upstreamOf(m.Tags, own),
 		}
 		if b := r.bars[m.ID]; b.process == m.Name {
 			n.barred, n.silence = now.Before(b.until), b.silence
