@@ -99,24 +99,26 @@ type Coordinator struct {
 	missing   atomic.Pointer[missing] // the topics that the upstream did not have at the last look; nil: there was none
 
 	// The rest belongs to the loop.
-	state      *group.State
-	activation *activation // nil while inactive
-	lastCall   uint64
-	calls      map[uint64]*Request
-	lines      *line.Lines
-	postponed  *line.Queue                // sessions that wait for the log, in order
-	catching   bool                       // postponed ones are being executed
-	warnings   tracing.Warnings           // about requests that are refused
-	rebalances rebalances                 // the last ones
-	latest     []group.Rebalance          // the last ones of all groups, the newest last
-	joining    map[string][]*tracing.Span // by group: traced requests of its members in the current rebalance
-	blindUntil time.Time                  // the upstream could not be asked a moment ago
-	slowUntil  time.Time                  // it was slow to report changes of known topics
-	beat       time.Time                  // when the loop must next be awake; set while active
-	full       bool                       // the disk is full: nothing that may write is executed
-	fullAsked  time.Time                  // when the disk was asked last
-	foundFull  time.Time                  // when it was last found full
-	failure    error                      // the state can neither be trusted nor rebuilt: the loop ends
+	state         *group.State
+	activation    *activation // nil while inactive
+	lastCall      uint64
+	calls         map[uint64]*Request
+	lines         *line.Lines
+	postponed     *line.Queue                // sessions that wait for the log, in order
+	catching      bool                       // postponed ones are being executed
+	warnings      tracing.Warnings           // about requests that are refused
+	rebalances    rebalances                 // the last ones
+	latest        []group.Rebalance          // the last ones of all groups, the newest last
+	joining       map[string][]*tracing.Span // by group: traced requests of its members in the current rebalance
+	blindUntil    time.Time                  // the upstream could not be asked a moment ago
+	slowUntil     time.Time                  // it was slow to report changes of known topics
+	slowLogsUntil time.Time                  // the same for topics without ids, in an OffsetFetch
+	verifier      verifier
+	beat          time.Time // when the loop must next be awake; set while active
+	full          bool      // the disk is full: nothing that may write is executed
+	fullAsked     time.Time // when the disk was asked last
+	foundFull     time.Time // when it was last found full
+	failure       error     // the state can neither be trusted nor rebuilt: the loop ends
 
 	resign      uint64    // a term to resign from
 	resignAt    time.Time // and when
@@ -287,6 +289,9 @@ func (c *Coordinator) handleRequest(r *Request) {
 
 // step executes a request in the current activation.
 func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
+	if isOffsetFetch(r) { // it must not miss a commit whose stamp is about to be corrected
+		c.applySnapshots(time.Now(), nil)
+	}
 	if c.activation == nil {
 		r.Done(nil, ErrInactive)
 		return
@@ -313,6 +318,7 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 		}
 		effects := c.state.Step(now, in)
 		c.perform(now, call, effects)
+		c.verifyCommits(now)
 		if len(effects.Records) > 0 && r.Span.Traced() {
 			c.traceRecords(r.Span)
 		}
@@ -530,6 +536,9 @@ func (c *Coordinator) newState() *group.State {
 	s.Mirror(func(id string) bool { return c.there.Mode(id) >= mirror.MirrorOffsets })
 	if c.config.Catalog != nil {
 		s.Consult(c.config.Catalog)
+	}
+	if snapshots, ok := c.topics.(group.Snapshots); ok {
+		s.UseSnapshots(snapshots)
 	}
 	return s
 }

@@ -2,10 +2,16 @@ package coordinator
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
+
+// logsWithin replaces renewWithin for an OffsetFetch if the upstream has no topic ids: the lookup takes three requests.
+const logsWithin = time.Second
 
 // errSlow: the upstream has not answered within renewWithin.
 var errSlow = errors.New("the upstream is slow")
@@ -19,24 +25,32 @@ func (c *Coordinator) blind() bool {
 // lookUp begins to ask the upstream for unknown topics of the request, and says whether it did. The client's answer
 // depends on them (Kafka refuses commits for unknown topics), and its later requests wait behind it.
 func (c *Coordinator) lookUp(r *Request, behind []*Request) bool {
-	if c.blind() && !r.Own { // our own requests are written to the upstream: old data would stand for another topic's records there
+	// Our own requests are written to the upstream: old data would stand for another topic's records there. An OffsetFetch
+	// asks too, because the upstream may be back as a new cluster.
+	blind, topics := c.blind() && !r.Own, group.Topics(c.topics)
+	if isOffsetFetch(r) {
+		topics = strictTopics{topics, c.state}
+	} else if blind {
 		return false
 	}
 	var names []string
 	var ids [][16]byte
 	onlyOld := false
-	if c.guard(func() { names, ids, onlyOld = c.state.UnknownTopics(r.Body, r.Client, c.topics) }) != nil || len(names)+len(ids) == 0 {
+	if c.guard(func() { names, ids, onlyOld = c.state.UnknownTopics(r.Body, r.Client, topics) }) != nil || len(names)+len(ids) == 0 {
 		return false // the step will show the fault
 	}
-	onlyOld = onlyOld && !r.Own
-	if onlyOld && time.Now().Before(c.slowUntil) {
+	optional, patience, slowUntil := onlyOld && !r.Own || blind, renewWithin, &c.slowUntil
+	if isOffsetFetch(r) && slices.ContainsFunc(names, c.lacksID) {
+		patience, slowUntil = logsWithin, &c.slowLogsUntil
+	}
+	if optional && time.Now().Before(*slowUntil) {
 		return false
 	}
 	goOn := c.lines.Await(r, behind)
-	answered := func(err error) { goOn(func(queue []*Request) { c.handleRefreshed(queue, err) }) }
+	answered := func(err error) { goOn(func(queue []*Request) { c.handleRefreshed(queue, err, slowUntil) }) }
 	var slow *time.Timer // where there is an answer already, a hanging upstream should hardly be noticed
-	if onlyOld {
-		slow = time.AfterFunc(renewWithin, func() { answered(errSlow) })
+	if optional {
+		slow = time.AfterFunc(patience, func() { answered(errSlow) })
 	}
 	c.topics.Refresh(names, ids, func(err error) {
 		if slow != nil {
@@ -47,11 +61,28 @@ func (c *Coordinator) lookUp(r *Request, behind []*Request) bool {
 	return true
 }
 
+func isOffsetFetch(r *Request) bool { return r.Body.Key() == int16(kmsg.OffsetFetch) }
+
+func (c *Coordinator) lacksID(topic string) bool {
+	id, _, known := c.topics.Topic(topic)
+	return known && id == [16]byte{}
+}
+
+// strictTopics does not count old data as fresh just because the last request to the upstream failed.
+type strictTopics struct {
+	group.Topics
+	state *group.State
+}
+
+func (t strictTopics) Fresh(name string, within time.Duration) bool {
+	return t.Topics.Fresh(name, within) && t.state.StaleTopics([]string{name}, time.Now().Add(-within)) == nil
+}
+
 // handleRefreshed continues with requests when the upstream has answered for the topics of the first, or has failed to.
-func (c *Coordinator) handleRefreshed(queue []*Request, err error) {
+func (c *Coordinator) handleRefreshed(queue []*Request, err error, slowUntil *time.Time) {
 	switch {
 	case errors.Is(err, errSlow):
-		c.slowUntil = time.Now().Add(blindTime)
+		*slowUntil = time.Now().Add(blindTime)
 	case err != nil:
 		c.blindUntil = time.Now().Add(blindTime)
 	default:

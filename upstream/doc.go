@@ -5,6 +5,8 @@
 // topics when the coordinator needs them. Both end with Run's context. The answers stay when the upstream goes:
 // [Client.Brokers] gives the last list that was not empty, [Client.Topic] the last answer for that topic.
 //
+// [Client.Snapshot] identifies a topic: by its id or, if the upstream has none, by the first record of each partition.
+//
 // Groups of the consumer protocol have their topics and patterns requested again and again ([Client.Watch], [Client.Matching]).
 //
 // The upstream may be down, may never have been up, may not be a Kafka: none of this is an error to the caller. It is logged

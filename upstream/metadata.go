@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -30,7 +31,9 @@ type topic struct {
 	name       string
 	id         [16]byte
 	partitions int32
+	snapshot   *api.TopicSnapshot
 	racks      [][]string  // by partition
+	requested  time.Time   // when the request was sent
 	at         time.Time   // when the upstream said so
 	renewed    atomic.Bool // it has been asked again since
 	usedAt     time.Time   // when used was last seen, guarded by the table's lock
@@ -57,6 +60,16 @@ func (t *table) get(name string) *topic {
 	return found
 }
 
+// snapshot returns a topic's snapshot without counting as a use, or nil.
+func (t *table) snapshot(name string) *api.TopicSnapshot {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if found := t.byName[name]; found != nil {
+		return found.snapshot
+	}
+	return nil
+}
+
 // Topic returns a topic's id (zero if the upstream has none) and its partition count; known is false for topics that the
 // upstream does not have or that were never requested with Refresh.
 func (c *Client) Topic(name string) (id [16]byte, partitions int32, known bool) {
@@ -68,17 +81,17 @@ func (c *Client) Topic(name string) (id [16]byte, partitions int32, known bool) 
 }
 
 // Fresh says whether the upstream has described a topic within that time (never within 0), or cannot say anything newer: it
-// does not answer, or has no topic ids. A topic may have been created again since, which makes its old offsets meaningless.
+// does not answer. A topic may have been created again since, which makes its old offsets meaningless.
 // Frequent callers always get true, as a fifth of that time triggers a new request; after false, call Refresh.
 func (c *Client) Fresh(name string, within time.Duration) bool {
 	c.topics.mu.RLock()
 	t := c.topics.byName[name]
 	c.topics.mu.RUnlock()
-	if t == nil || t.id == [16]byte{} || c.Err() != nil {
+	if t == nil || c.Err() != nil {
 		return true
 	}
 	age := time.Since(t.at)
-	if age >= within {
+	if age >= within || t.snapshot.Cluster != c.ClusterHash() {
 		return false
 	}
 	if age > within/5 && t.renewed.CompareAndSwap(false, true) {
@@ -113,15 +126,19 @@ func (t *topic) touch() {
 }
 
 // put adds or replaces a topic; one that was deleted and recreated has a new id.
-func (t *table) put(name string, id [16]byte, partitions int32, racks [][]string, now time.Time) {
+func (t *table) put(name string, snapshot *api.TopicSnapshot, partitions int32, racks [][]string, requested, now time.Time) {
+	id := snapshot.ID
 	t.lacksIDs.Store(id == [16]byte{})
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byName == nil {
 		t.byName, t.byID = make(map[string]*topic), make(map[[16]byte]*topic)
 	}
-	fresh := &topic{name: name, id: id, partitions: partitions, racks: racks, at: now, usedAt: now}
+	fresh := &topic{name: name, id: id, snapshot: snapshot, partitions: partitions, racks: racks, requested: requested, at: now, usedAt: now}
 	if old := t.byName[name]; old != nil {
+		if requested.Before(old.requested) { // a list of all topics was overtaken by a request for this one
+			return
+		}
 		fresh.usedAt = old.usedAt
 		fresh.used.Store(old.used.Load())
 		if old.id != id {
@@ -367,13 +384,12 @@ func (c *Client) askSome(ctx context.Context, names []string, ids [][16]byte) er
 		t.TopicID = id
 		req.Topics = append(req.Topics, t)
 	}
+	requested := time.Now()
 	resp, err := c.metadata(ctx, req)
 	if err != nil {
 		return err
 	}
-	for i := range resp.Topics {
-		c.take(&resp.Topics[i])
-	}
+	c.take(ctx, resp, requested, func(*kmsg.MetadataResponseTopic) bool { return true })
 	return nil
 }
 
@@ -382,6 +398,7 @@ func (c *Client) askSome(ctx context.Context, names []string, ids [][16]byte) er
 func (c *Client) askAll(ctx context.Context, names []string, ids [][16]byte) error {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = nil
+	requested := time.Now()
 	resp, err := c.metadata(ctx, req)
 	if err != nil {
 		return err
@@ -393,14 +410,14 @@ func (c *Client) askAll(ctx context.Context, names []string, ids [][16]byte) err
 	for _, id := range ids {
 		byID[id] = true
 	}
-	for i := range resp.Topics {
-		t := &resp.Topics[i]
-		if t.Topic != nil && (byName[*t.Topic] || byID[t.TopicID]) {
-			c.take(t)
+	c.take(ctx, resp, requested, func(t *kmsg.MetadataResponseTopic) bool {
+		wanted := t.Topic != nil && (byName[*t.Topic] || byID[t.TopicID])
+		if wanted {
 			delete(byName, *t.Topic)
 			delete(byID, t.TopicID)
 		}
-	}
+		return wanted
+	})
 	for name := range byName {
 		c.topics.removeName(name)
 		c.watches.heard(name, false)
@@ -411,14 +428,32 @@ func (c *Client) askAll(ctx context.Context, names []string, ids [][16]byte) err
 	return nil
 }
 
-// take keeps the upstream's answer on a topic.
-func (c *Client) take(t *kmsg.MetadataResponseTopic) {
-	switch t.ErrorCode {
-	case 0, kerr.LeaderNotAvailable.Code:
-		if t.Topic != nil && len(t.Partitions) > 0 {
-			c.topics.put(*t.Topic, t.TopicID, int32(len(t.Partitions)), racksOf(t, c.Brokers().Brokers), time.Now())
-			c.watches.heard(*t.Topic, true)
+// take stores the wanted topics of a response to a request that was sent at the given time.
+func (c *Client) take(ctx context.Context, resp *kmsg.MetadataResponse, requested time.Time, wanted func(*kmsg.MetadataResponseTopic) bool) {
+	var existing []*kmsg.MetadataResponseTopic
+	for i := range resp.Topics {
+		switch t := &resp.Topics[i]; {
+		case !wanted(t):
+		case t.ErrorCode != 0 && t.ErrorCode != kerr.LeaderNotAvailable.Code:
+			c.takeError(t)
+		case t.Topic != nil && len(t.Partitions) > 0:
+			existing = append(existing, t)
 		}
+	}
+	cluster := uint32(0)
+	if resp.ClusterID != nil {
+		cluster = api.HashClusterID(*resp.ClusterID)
+	}
+	for i, snapshot := range c.snapshots(ctx, cluster, existing, requested) {
+		t := existing[i]
+		c.topics.put(*t.Topic, snapshot, int32(len(t.Partitions)), racksOf(t, c.Brokers().Brokers), requested, time.Now())
+		c.watches.heard(*t.Topic, true)
+	}
+}
+
+// takeError handles a topic for which the upstream returned an error.
+func (c *Client) takeError(t *kmsg.MetadataResponseTopic) {
+	switch t.ErrorCode {
 	case kerr.UnknownTopicOrPartition.Code, kerr.InvalidTopicException.Code, kerr.UnknownTopicID.Code, kerr.TopicAuthorizationFailed.Code:
 		if t.Topic != nil {
 			c.topics.removeName(*t.Topic)
@@ -429,7 +464,7 @@ func (c *Client) take(t *kmsg.MetadataResponseTopic) {
 	default: // it says nothing about the topic: the old answer still holds
 		if t.Topic != nil {
 			if old := c.topics.get(*t.Topic); old != nil {
-				c.topics.put(old.name, old.id, old.partitions, old.racks, time.Now())
+				c.topics.put(old.name, old.snapshot, old.partitions, old.racks, old.requested, time.Now())
 			}
 		}
 	}

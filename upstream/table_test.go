@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 )
 
 func TestTableIsBoundedAndDropsTheOldest(t *testing.T) {
@@ -11,7 +13,7 @@ func TestTableIsBoundedAndDropsTheOldest(t *testing.T) {
 	start := time.Now()
 	for i := range maxTopics + 1 {
 		name := fmt.Sprint("topic-", i)
-		c.topics.put(name, [16]byte{byte(i), byte(i >> 8), byte(i >> 16), 1}, 1, nil, start.Add(time.Duration(i)))
+		c.topics.put(name, &api.TopicSnapshot{ID: [16]byte{byte(i), byte(i >> 8), byte(i >> 16), 1}}, 1, nil, start, start.Add(time.Duration(i)))
 		if i == 5 {
 			c.Topic("topic-0") // used since, although the oldest
 		}
@@ -28,7 +30,7 @@ func TestTableIsBoundedAndDropsTheOldest(t *testing.T) {
 
 func TestLookingUpATopicAllocatesNothing(t *testing.T) {
 	var c Client
-	c.topics.put("orders", [16]byte{1}, 1, nil, time.Now())
+	c.topics.put("orders", &api.TopicSnapshot{ID: [16]byte{1}}, 1, nil, time.Now(), time.Now())
 	if n := testing.AllocsPerRun(100, func() {
 		id, _, _ := c.Topic("orders")
 		c.TopicName(id)

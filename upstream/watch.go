@@ -153,6 +153,7 @@ func (c *Client) Matching(text string) (names []string, certain bool) {
 func (c *Client) list() {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = nil
+	requested := time.Now()
 	resp, err := c.metadata(context.Background(), req) // which has a limit of its own, and ends with the client
 	w := &c.watches
 	names := []string{offsetsTopic}
@@ -170,7 +171,7 @@ func (c *Client) list() {
 	if names = slices.Compact(names); !slices.Equal(names, w.listed) {
 		w.listed = names
 	}
-	w.listedAt = time.Now()
+	w.listedAt = requested
 	for text, p := range w.patterns {
 		if !p.matching {
 			p.matching = true
@@ -198,13 +199,12 @@ func (c *Client) match(text string, p *pattern, listed []string, at time.Time, r
 			names = append(names, name)
 		}
 	}
-	for i := range resp.Topics {
-		if t := &resp.Topics[i]; t.Topic != nil {
-			if _, matches := slices.BinarySearch(names, *t.Topic); matches {
-				c.take(t)
-			}
+	c.take(context.Background(), resp, at, func(t *kmsg.MetadataResponseTopic) (matches bool) {
+		if t.Topic != nil {
+			_, matches = slices.BinarySearch(names, *t.Topic)
 		}
-	}
+		return matches
+	})
 	c.watches.mu.Lock()
 	defer c.watches.mu.Unlock()
 	p.matching, p.among, p.names, p.at = false, listed, names, at

@@ -3,6 +3,7 @@
 // requests asks here; what a request does is the group package's.
 //
 // rows.go is the table, api.go the questions to it, list.go what requests for several groups have in common.
+// snapshot.go has what the upstream client tells the coordinator about a topic.
 //
 // ARCHITECTURE.md lists the places of a new request.
 package api

@@ -29,6 +29,7 @@ func (in *Input) room() *int {
 // fetching is an OffsetFetch in progress.
 type fetching struct {
 	*Input
+	state    *State
 	version  int16
 	own      [16]byte              // the own topic's id, if there is one: an offset without it is in another log
 	room     *int                  // of maxResponse
@@ -45,7 +46,7 @@ type wholeGroup struct {
 // without an error.
 func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 	resp := req.ResponseKind().(*kmsg.OffsetFetchResponse)
-	f := &fetching{Input: in, version: req.Version, room: in.room()}
+	f := &fetching{Input: in, state: s, version: req.Version, room: in.room()}
 	if s.cfg.OwnTopic {
 		f.own, _, _ = in.Topics.Topic(OffsetsTopic)
 	}
@@ -104,9 +105,9 @@ func (s *State) fetchGroup(f *fetching, req *kmsg.OffsetFetchRequestGroup) ([]km
 		if g != nil && found.code == 0 {
 			offsets = g.topic(found.name)
 		}
-		current := [16]byte{}
+		var current incarnation
 		if offsets != nil {
-			current, _, _ = f.Topics.Topic(found.name)
+			current = s.lookUpIncarnation(found.name, f.Topics)
 		}
 		topics[i] = kmsg.OffsetFetchResponseGroupTopic{Topic: t.Topic, TopicID: t.TopicID}
 		topics[i].Partitions = make([]kmsg.OffsetFetchResponseGroupTopicPartition, len(t.Partitions))
@@ -159,9 +160,9 @@ func (s *State) fetchAll(f *fetching, req *kmsg.OffsetFetchRequestGroup) ([]kmsg
 // wholeTopic gives all visible offsets of a topic, and reports false if there are none.
 func (f *fetching) wholeTopic(offsets *topicOffsets) (t kmsg.OffsetFetchResponseGroupTopic, ok bool) {
 	t.Topic = offsets.name()
-	current, _, _ := f.Topics.Topic(t.Topic)
-	t.TopicID = current
-	if current == [16]byte{} && f.AcceptUnknownTopics {
+	current := f.state.lookUpIncarnation(t.Topic, f.Topics)
+	t.TopicID = current.id
+	if current.id == [16]byte{} && f.AcceptUnknownTopics {
 		t.TopicID = offsets.storedID()
 	}
 	if f.version >= 10 {
@@ -203,16 +204,16 @@ func (t *topicOffsets) storedID() (id [16]byte) {
 var noMetadata string
 
 // fill fills in a stored offset, unless it belongs to another topic. Asked by id, that is an offset committed to
-// another id (isMismatchedTopicId). In any case it is one committed while the upstream was known to give the topic
-// another id than now, so that a recreated topic does not begin in its middle. (Kafka tombstones the offsets of a
-// deleted topic; nobody tells us.) It reports whether there is an offset to show.
-func (f *fetching) fill(p *kmsg.OffsetFetchResponseGroupTopicPartition, value []byte, asked, current [16]byte) bool {
+// another id (isMismatchedTopicId). In any case it is one of an earlier topic of this name. It
+// reports whether there is an offset to show.
+func (f *fetching) fill(p *kmsg.OffsetFetchResponseGroupTopicPartition, value []byte, asked [16]byte, current incarnation) bool {
 	p.Offset, p.LeaderEpoch, p.Metadata = -1, -1, &noMetadata
 	if value == nil {
 		return false
 	}
 	c, ok := decodeOffset(value)
-	if !ok || c.hidden(asked, current) || f.own != [16]byte{} && current == f.own && c.topicID != f.own {
+	mismatched := asked != [16]byte{} && c.topicID != [16]byte{} && asked != c.topicID
+	if !ok || mismatched || current.replaces(&c, p.Partition) || f.own != [16]byte{} && current.id == f.own && c.topicID != f.own {
 		return false
 	}
 	p.Offset, p.LeaderEpoch = c.offset, c.leaderEpoch
@@ -233,16 +234,4 @@ func (f *fetching) text(metadata []byte) *string {
 	m := string(metadata)
 	f.metadata[&metadata[0]] = &m
 	return &m
-}
-
-func (c *committedOffset) hidden(asked, current [16]byte) bool {
-	none := [16]byte{}
-	switch {
-	case c.topicID == none:
-		return false
-	case asked != none && asked != c.topicID:
-		return true
-	default:
-		return current != none && current != c.topicID && c.confirmed >= c.committed
-	}
 }

@@ -184,6 +184,7 @@ func (s *State) Import(now time.Time, id, kafka string, whole bool, offsets []Im
 func (s *State) takeOffsets(g *group, kafka string, whole bool, offsets []ImportedOffset) {
 	taken, newer, further := int32(0), g.isGivenBack(), s.Unguarded(g.id)
 	before, _ := s.markOf(g)
+	s.stampCluster(g, string(before.kafka), kafka)
 	for _, o := range offsets {
 		key := appendOffsetKey(nil, g.id, o.Topic, o.Partition)
 		if !o.fits() {
@@ -193,7 +194,8 @@ func (s *State) takeOffsets(g *group, kafka string, whole bool, offsets []Import
 			c, ok := decodeOffset(own)
 			since := newer && ok && c.committed > before.time
 			theirs := further && c.committed < before.time
-			old := ok && c.topicID != o.TopicID && c.topicID != [16]byte{} && o.TopicID != [16]byte{} || theirs && o.Offset > c.offset
+			otherID := c.topicID != o.TopicID && c.topicID != [16]byte{} && o.TopicID != [16]byte{}
+			old := ok && (otherID || s.incarnation(o.Topic, o.TopicID).replaces(&c, o.Partition)) || theirs && o.Offset > c.offset
 			kept := string(c.metadata) == o.Metadata || o.Metadata == "" // it may have been too long there
 			same := ok && c.offset == o.Offset && kept
 			awaits := same && o.Pending && (newer || theirs) // others have used it, and their outcome counts
@@ -218,8 +220,9 @@ func (o *ImportedOffset) fits() bool {
 // committedThere gives the offset in the form that is kept here.
 func (s *State) committedThere(o *ImportedOffset) *committedOffset {
 	c := &committedOffset{
-		offset: o.Offset, leaderEpoch: o.LeaderEpoch, metadata: []byte(o.Metadata), committed: s.now.UnixMilli(), expires: -1, topicID: o.TopicID, taken: true,
+		offset: o.Offset, leaderEpoch: o.LeaderEpoch, metadata: []byte(o.Metadata), committed: s.now.UnixMilli(), expires: -1, taken: true,
 	}
+	s.incarnation(o.Topic, o.TopicID).stamp(c, o.Partition)
 	if o.TopicID != [16]byte{} {
 		c.confirmed = c.committed
 	}

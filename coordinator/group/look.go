@@ -132,7 +132,7 @@ func (s *State) Look(id string, topics Topics) (Look, bool) {
 	f := m.facts()
 	l := Look{
 		Group: id, Type: f.kind, State: f.state, ProtocolType: f.protocolType, Protocol: f.protocol, Generation: f.generation,
-		Causes: []Cause{}, Members: []MemberLook{}, Pending: []Pending{}, Offsets: []OffsetLook{}, kept: g.keep(topics),
+		Causes: []Cause{}, Members: []MemberLook{}, Pending: []Pending{}, Offsets: []OffsetLook{}, kept: s.keep(g, topics),
 	}
 	if f.since > 0 {
 		l.Since = time.UnixMilli(f.since)

@@ -145,6 +145,7 @@ func (s *State) commitLeft(in *Input, req *kmsg.OffsetCommitRequest, resp *kmsg.
 	}
 	partition, put := privatePartition, uint32(0) // until known
 	for i := range req.Topics {
+		topic, before := s.incarnation(topics[i].name, topics[i].id), put
 		for j := range req.Topics[i].Partitions {
 			p, rp := &req.Topics[i].Partitions[j], &resp.Topics[i].Partitions[j]
 			switch {
@@ -159,9 +160,8 @@ func (s *State) commitLeft(in *Input, req *kmsg.OffsetCommitRequest, resp *kmsg.
 			case s.again:
 				continue
 			}
-			c := committedOffset{
-				offset: p.Offset, leaderEpoch: -1, committed: now, topicID: topics[i].id, expires: expires,
-			}
+			c := committedOffset{offset: p.Offset, leaderEpoch: -1, committed: now, expires: expires}
+			topic.stamp(&c, p.Partition)
 			if req.Version >= 6 {
 				c.leaderEpoch = p.LeaderEpoch
 			}
@@ -178,6 +178,9 @@ func (s *State) commitLeft(in *Input, req *kmsg.OffsetCommitRequest, resp *kmsg.
 			key := appendOffsetKey(make([]byte, 0, 10+len(req.Group)+len(name)), req.Group, name, p.Partition)
 			s.put(partition, key, c.encode())
 			put++
+		}
+		if put > before {
+			s.noteUnverified(req.Group, topics[i].name, topic)
 		}
 	}
 	if g := s.groups[req.Group]; g != nil {

@@ -84,7 +84,7 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 	}
 	m := g.machine()
 	f := m.facts()
-	o = Overview{ID: id, Type: f.kind, State: f.state, ProtocolType: f.protocolType, Protocol: f.protocol, Commits: g.commits, kept: g.keep(topics)}
+	o = Overview{ID: id, Type: f.kind, State: f.state, ProtocolType: f.protocolType, Protocol: f.protocol, Commits: g.commits, kept: s.keep(g, topics)}
 	for of := range m.eachMember() {
 		o.Members = append(o.Members, OverviewMember{of.id, of.clientID, of.clientHost, of.assignment})
 	}
@@ -102,14 +102,14 @@ func (o *Overview) Read() {
 // keptTopic is a group's commits in a topic at a moment, to be decoded later.
 type keptTopic struct {
 	name    string
-	current [16]byte // the topic's id then
+	current incarnation
 	offsets []partitionOffset
 }
 
-func (g *group) keep(topics Topics) (kept []keptTopic) {
+func (s *State) keep(g *group, topics Topics) (kept []keptTopic) {
 	for t := range g.offsets.all() {
 		k := keptTopic{name: t.name(), offsets: t.list.copied()}
-		k.current, _, _ = topics.Topic(k.name)
+		k.current = s.lookUpIncarnation(k.name, topics)
 		kept = append(kept, k)
 	}
 	return kept
@@ -127,7 +127,7 @@ func shown(kept []keptTopic) iter.Seq2[shownAt, committedOffset] {
 		for i := range kept {
 			t := &kept[i]
 			for _, p := range t.offsets {
-				if c, ok := decodeOffset(p.value); ok && !c.hidden([16]byte{}, t.current) && !yield(shownAt{t.name, p.partition}, c) {
+				if c, ok := decodeOffset(p.value); ok && !t.current.replaces(&c, p.partition) && !yield(shownAt{t.name, p.partition}, c) {
 					return
 				}
 			}

@@ -3,6 +3,8 @@ package group
 import (
 	"encoding/binary"
 	"math"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 )
 
 // Key types of the records. Those below 1000 are Kafka's own, of __consumer_offsets; the others are ours and live in
@@ -46,6 +48,8 @@ const (
 	tagConfirmed = 10001
 	tagExpires   = 10002
 	tagTaken     = 10003
+	tagCluster   = 10004
+	tagFirst     = 10005
 )
 
 // maxString is the longest string a non-flexible Kafka field can hold.
@@ -190,14 +194,17 @@ type committedOffset struct {
 	metadata    []byte
 	committed   int64 // milliseconds
 	topicID     [16]byte
-	confirmed   int64 // when the upstream last confirmed that the topic has this id; 0: not known
-	expires     int64 // -1: by the retention time
-	taken       bool  // from the upstream: nothing was committed here yet
+	confirmed   int64           // when the upstream last confirmed that the topic has this id; 0: not known
+	expires     int64           // -1: by the retention time
+	taken       bool            // from the upstream: nothing was committed here yet
+	cluster     uint32          // the hash of the upstream's cluster id; 0: unknown
+	first       api.FirstRecord // of the partition at the commit, if hasFirst; only topics without an id have it
+	hasFirst    bool
 }
 
 // encode gives an OffsetCommitValue of version 4 in a slice of exactly its length, as that slice is kept.
 func (c *committedOffset) encode() []byte {
-	var tail [64]byte
+	var tail [80]byte
 	t, tags := tail[:0], byte(0)
 	if c.topicID != [16]byte{} {
 		tags++
@@ -217,6 +224,17 @@ func (c *committedOffset) encode() []byte {
 	if c.taken {
 		tags++
 		t = append(binary.AppendUvarint(t, tagTaken), 0)
+	}
+	if c.cluster != 0 {
+		tags++
+		t = append(binary.AppendUvarint(t, tagCluster), 4)
+		t = binary.BigEndian.AppendUint32(t, c.cluster)
+	}
+	if c.hasFirst {
+		tags++
+		t = append(binary.AppendUvarint(t, tagFirst), 16)
+		t = binary.BigEndian.AppendUint64(t, uint64(c.first.Offset))
+		t = binary.BigEndian.AppendUint64(t, uint64(c.first.Timestamp))
 	}
 	var length [binary.MaxVarintLen32]byte
 	l := binary.AppendUvarint(length[:0], uint64(len(c.metadata))+1) // a compact string
@@ -262,6 +280,11 @@ func decodeOffset(value []byte) (c committedOffset, ok bool) {
 				c.expires = v.int64()
 			case tagTaken:
 				c.taken = true
+			case tagCluster:
+				c.cluster = uint32(v.int32())
+			case tagFirst:
+				c.first = api.FirstRecord{Offset: v.int64(), Timestamp: v.int64()}
+				c.hasFirst = !v.bad
 			}
 		}
 	}

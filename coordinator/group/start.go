@@ -14,12 +14,13 @@ func (s *State) Start(now time.Time, starts []Start, topics Topics) Effects {
 	s.begin(now)
 	for _, at := range starts {
 		key := appendOffsetKey(nil, at.Group, at.Topic, at.Partition)
-		id, _, _ := topics.Topic(at.Topic)
-		if c, ok := decodeOffset(s.Record(key)); ok && c.offset >= 0 && !c.hidden(id, id) {
+		topic := s.lookUpIncarnation(at.Topic, topics)
+		if c, ok := decodeOffset(s.Record(key)); ok && c.offset >= 0 && !topic.replaces(&c, at.Partition) {
 			*at.Offset = c.offset
 			continue
 		}
-		c := committedOffset{offset: *at.Offset, leaderEpoch: -1, committed: now.UnixMilli(), confirmed: now.UnixMilli(), expires: -1, topicID: id}
+		c := committedOffset{offset: *at.Offset, leaderEpoch: -1, committed: now.UnixMilli(), confirmed: now.UnixMilli(), expires: -1}
+		topic.stamp(&c, at.Partition)
 		s.put(s.partitionOf(at.Group), key, c.encode())
 	}
 	return s.finish()

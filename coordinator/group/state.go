@@ -33,26 +33,28 @@ func DefaultConfig() Config {
 
 // State is all groups and their offsets. It is not safe for concurrent use: one goroutine owns it.
 type State struct {
-	cfg      Config
-	groups   map[string]*group
-	sessions sessionTable
-	typed    map[string]bool   // groups with records of their kind: not the simple ones, of which there may be many
-	homes    map[string][]byte // the records of groups that are not, or not quite, at home here
-	configs  map[string][]byte // the records of groups' own configurations
-	doubt    doubt
-	catalog  Catalog
-	mirrored func(id string) bool // nil: no group is
-	keys     int                  // with a record
-	bytes    int                  // their memory (size.go)
+	cfg       Config
+	groups    map[string]*group
+	sessions  sessionTable
+	typed     map[string]bool   // groups with records of their kind: not the simple ones, of which there may be many
+	homes     map[string][]byte // the records of groups that are not, or not quite, at home here
+	configs   map[string][]byte // the records of groups' own configurations
+	doubt     doubt
+	catalog   Catalog
+	snapshots Snapshots            // nil: only topic ids identify topics
+	mirrored  func(id string) bool // nil: no group is
+	keys      int                  // with a record
+	bytes     int                  // their memory (size.go)
 
 	// Soft state of one activation.
-	active  bool
-	term    uint64
-	seq     uint64 // of the session records of this term
-	timers  timers
-	sweeper timer
-	sweep   sweep
-	closed  closedSessions
+	active     bool
+	term       uint64
+	seq        uint64 // of the session records of this term
+	timers     timers
+	sweeper    timer
+	sweep      sweep
+	closed     closedSessions
+	unverified map[string]*unverifiedCommits // by topic
 
 	// State of the current Step or Tick.
 	now        time.Time
@@ -113,7 +115,7 @@ func (s *State) Deactivate() {
 	s.timers = timers{}
 	s.sweeper = timer{of: &s.sweep}
 	s.sweep, s.closed = sweep{}, closedSessions{}
-	s.doubt.over = nil
+	s.doubt.over, s.unverified = nil, nil
 	for _, g := range s.groups {
 		g.live, g.seen, g.commits = nil, 0, 0
 		s.dropIfGone(g)

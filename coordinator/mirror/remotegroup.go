@@ -31,6 +31,7 @@ type remoteGroup struct {
 	deleted   int64               // when something of the group was deleted here, which the upstream may not know yet; 0: never
 	gone      bool                // the group no longer exists
 	topics    map[string][16]byte // topics of its offsets, with their ids
+	witnesses map[string]witness  // by topic
 	unguarded bool                // others may have continued it: take over their offsets before claiming it
 	untaken   error               // why the upstream has not accepted the offsets of some topics
 	marker    bool                // the sidecars' own group, which has to be read first

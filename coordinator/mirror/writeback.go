@@ -55,6 +55,7 @@ func (t *activation) update(ctx context.Context, g *remoteGroup) error {
 		g.drop()
 		return nil
 	}
+	t.checkWitnesses(ctx, g)
 	if g.lapsed {
 		if err := t.findLapsed(ctx, g); err != nil {
 			return err
@@ -79,6 +80,7 @@ func (t *activation) update(ctx context.Context, g *remoteGroup) error {
 		}
 		return nil
 	}
+	t.dropReplaced(ctx, g)
 	for vacated := g.held(); len(g.pending) > 0; {
 		code, err := t.commit(ctx, g)
 		if err == nil && code == kerr.UnknownMemberID.Code && !vacated { // perhaps the placeholder of an earlier activation
@@ -92,6 +94,7 @@ func (t *activation) update(ctx context.Context, g *remoteGroup) error {
 		}
 	}
 	g.wrote = time.Now()
+	t.confirmWitnesses(ctx, g)
 	if g.deleted != 0 {
 		if err := t.deleteGone(ctx, g); err != nil {
 			return err
@@ -264,6 +267,7 @@ func (t *activation) commit(ctx context.Context, g *remoteGroup) (code int16, er
 		p.Partition, p.Offset, p.LeaderEpoch, p.Metadata = at.partition, o.Offset, o.LeaderEpoch, &o.Metadata
 		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
 	}
+	sent := time.Now()
 	response, err := t.upstream.Request(ctx, req)
 	if err != nil {
 		if LacksRight(err) {
@@ -281,6 +285,7 @@ func (t *activation) commit(ctx context.Context, g *remoteGroup) (code int16, er
 			switch code := p.ErrorCode; {
 			case code == 0:
 				t.metrics.Add(tracing.MirroredOffsets, 1)
+				t.noteWitness(g, o, sent)
 				g.written(at)
 			case code == kerr.UnknownTopicOrPartition.Code && g.group == t.OwnGroup():
 				g.written(at)

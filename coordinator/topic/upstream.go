@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -15,6 +16,7 @@ type Upstream interface {
 	router.Upstream
 	group.Topics
 	group.Catalog
+	group.Snapshots
 	Refresh(names []string, ids [][16]byte, done func(error))
 	Tails(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error
 }
@@ -50,6 +52,13 @@ func (b before) Watch(name string) (id [16]byte, partitions int32, certain bool)
 		return b.own.ID(), Partitions, true
 	}
 	return b.Upstream.Watch(name)
+}
+
+func (b before) Snapshot(name string) *api.TopicSnapshot {
+	if name == Name {
+		return nil
+	}
+	return b.Upstream.Snapshot(name)
 }
 
 func (b before) Fresh(name string, within time.Duration) bool {

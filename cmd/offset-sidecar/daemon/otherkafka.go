@@ -15,19 +15,18 @@ const compareEvery = 5 * time.Second
 // upstreamIDKey is where the data directory keeps the cluster id of the Kafka that its offsets are for.
 const upstreamIDKey = "upstream cluster id"
 
-// recognize says so when the upstream is not the Kafka cluster it was, as after a docker-compose stack was made anew: its
-// topics have the names of the old ones, but not their ids, so no offset of theirs is given out; what groups have there is taken
-// over (group.State.Unimported). It writes to disk, and is
-// called on a goroutine of its own.
+// recognize says so when the upstream is not the Kafka cluster it was, as after a docker-compose stack was made anew: the
+// offsets committed in the old cluster are hidden, and those in the new one are imported (group.State.Unimported). It writes to
+// disk, and is called on a goroutine of its own.
 func (s *Sidecar) recognize(now upstream.Brokers) {
 	if now.ClusterID != "" {
 		s.node.Serves(now.ClusterID)
 	}
 	before, err := s.node.Local().Get(upstreamIDKey)
-	if err != nil || now.ClusterID == "" || now.ClusterID == string(before) {
+	if err != nil || now.ClusterID == "" || now.ClusterID == upstream.InitializingClusterID || now.ClusterID == string(before) {
 		return
 	}
-	if before != nil {
+	if before != nil && string(before) != upstream.InitializingClusterID { // earlier versions stored that too
 		s.logger.Warn("the upstream is another Kafka cluster than before: groups go on from their offsets there, and without any begin anew, at auto.offset.reset; if that is a mistake, correct --upstream",
 			"upstream", s.config.Upstream.Seeds, "was", string(before), "is", now.ClusterID)
 	}

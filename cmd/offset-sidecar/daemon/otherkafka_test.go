@@ -13,7 +13,7 @@ func TestAnotherKafkaAtTheSameAddressIsSaidOnce(t *testing.T) {
 	for _, step := range []struct {
 		id   string
 		said int
-	}{{"first", 0}, {"first", 0}, {"second", 1}, {"second", 0}, {"", 0}, {"first", 1}} {
+	}{{"redpanda.initializing", 0}, {"first", 0}, {"redpanda.initializing", 0}, {"first", 0}, {"second", 1}, {"second", 0}, {"", 0}, {"first", 1}} {
 		i := serve(t, dir, []string{"127.0.0.1:1"}) // across restarts too
 		s := i.sidecar(t)
 		s.recognize(upstream.Brokers{ClusterID: step.id})

@@ -1,0 +1,263 @@
+package group
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+)
+
+// Unlike Kafka: nobody tells us that a topic was deleted, so its offsets stay. Instead each offset is stamped with what
+// identifies its log: the cluster, and the topic id or else the partition's first record. An offset whose stamp
+// contradicts the upstream's current answer is hidden. Errors and missing answers contradict nothing.
+
+// Snapshots provides the upstream's last answers. No call blocks.
+type Snapshots interface {
+	// Snapshot returns nil for a topic that is missing or was not requested.
+	Snapshot(name string) *api.TopicSnapshot
+	// ClusterHash returns the [api.HashClusterID] of the upstream, or 0 while it is unknown.
+	ClusterHash() uint32
+}
+
+// UseSnapshots lets the State recognize recreated topics by more than their ids.
+func (s *State) UseSnapshots(snapshots Snapshots) { s.snapshots = snapshots }
+
+// incarnation identifies the topic that currently has some name. Unknown parts are zero.
+type incarnation struct {
+	id       [16]byte
+	cluster  uint32
+	snapshot *api.TopicSnapshot
+}
+
+func (s *State) incarnation(name string, id [16]byte) incarnation {
+	t := incarnation{id: id}
+	if s.snapshots != nil && !s.isOwn(name) {
+		t.cluster, t.snapshot = s.snapshots.ClusterHash(), s.snapshots.Snapshot(name)
+	}
+	return t
+}
+
+func (s *State) lookUpIncarnation(name string, topics Topics) incarnation {
+	id, _, _ := topics.Topic(name)
+	return s.incarnation(name, id)
+}
+
+// isCurrent reports whether the snapshot, and so the id, is not left over from another cluster.
+func (t incarnation) isCurrent() bool {
+	return t.snapshot == nil || t.snapshot.Cluster == t.cluster || t.snapshot.Cluster == 0 || t.cluster == 0
+}
+
+// stamp marks an offset as one of this incarnation.
+func (t incarnation) stamp(c *committedOffset, partition int32) {
+	c.topicID, c.cluster, c.hasFirst = t.id, t.cluster, false
+	if !t.isCurrent() {
+		c.cluster = t.snapshot.Cluster
+	}
+	if log := t.snapshot.Log(partition); log != nil && t.id == [16]byte{} {
+		c.first, c.hasFirst = log.First, true
+	}
+}
+
+// replaces reports whether the offset belongs to an earlier incarnation.
+func (t incarnation) replaces(c *committedOffset, partition int32) bool {
+	otherCluster := c.cluster != 0 && t.cluster != 0 && c.cluster != t.cluster
+	log := t.snapshot.Log(partition)
+	switch {
+	case !t.isCurrent():
+		return otherCluster
+	case c.topicID != [16]byte{} && t.id != [16]byte{}:
+		return c.topicID != t.id && (c.confirmed >= c.committed || otherCluster)
+	case !c.hasFirst || log == nil || t.id != [16]byte{}:
+		return otherCluster
+	case log.First.Offset == c.first.Offset && log.First.Timestamp >= 0 && c.first.Timestamp >= 0:
+		// The same record also means the same log under a new cluster id, which Redpanda lets an operator set.
+		return log.First.Timestamp != c.first.Timestamp
+	case log.End < c.offset && (log.End < c.first.Offset || log.End == c.first.Offset && c.first.Timestamp >= 0):
+		return true // the log ends before its former first record
+	case log.First.Offset < c.first.Offset && log.First.Timestamp > max(c.first.Timestamp, c.committed):
+		// A new leader may still have records that the old one had deleted, but they are older than the commit.
+		return true
+	}
+	return otherCluster
+}
+
+// Replaced reports whether the group's offset in a partition belongs to an earlier topic of that name.
+func (s *State) Replaced(id, topic string, partition int32, topics Topics) bool {
+	c, ok := decodeOffset(s.Record(appendOffsetKey(nil, id, topic, partition)))
+	return ok && s.lookUpIncarnation(topic, topics).replaces(&c, partition)
+}
+
+// StaleTopics returns those of the topics whose snapshot was requested before the given time.
+func (s *State) StaleTopics(names []string, before time.Time) (stale []string) {
+	for _, name := range names {
+		if t := s.incarnation(name, [16]byte{}); t.snapshot != nil && (t.snapshot.Time < before.UnixMilli() || !t.isCurrent()) {
+			stale = append(stale, name)
+		}
+	}
+	return stale
+}
+
+// stampCluster is called when a group that was imported from one cluster is imported from another. Offsets without a
+// cluster or topic id, as earlier versions wrote them, are stamped with the first.
+func (s *State) stampCluster(g *group, from, to string) {
+	was, is := api.HashClusterID(from), api.HashClusterID(to)
+	if s.snapshots == nil || was == 0 || is == 0 || was == is {
+		return
+	}
+	s.rewriteOffsets(g, s.CommittedTopics(g.id), func(c *committedOffset, _ int32) bool {
+		unstamped := c.cluster == 0 && c.topicID == [16]byte{} && !c.hasFirst
+		c.cluster = was
+		return unstamped
+	})
+}
+
+// rewriteOffsets stores the group's offsets in the topics for which change returns true.
+func (s *State) rewriteOffsets(g *group, topics []string, change func(c *committedOffset, partition int32) bool) {
+	for _, name := range topics {
+		offsets := g.topic(name)
+		if offsets == nil || s.isOwn(name) {
+			continue
+		}
+		for _, p := range offsets.list.copied() {
+			if c, ok := decodeOffset(p.value); ok && change(&c, p.partition) {
+				s.put(g.partition, appendOffsetKey(nil, g.id, name, p.partition), c.encode())
+			}
+		}
+	}
+}
+
+// A commit does not wait for the upstream, so it is stamped from a snapshot that may predate a recreation. It counts as
+// unverified until a later snapshot has confirmed or corrected the stamp.
+
+// verifiedAtOnce is too short for deleting and creating a topic: what the upstream reports so soon after a commit was
+// already true at the commit.
+const verifiedAtOnce = 10 * time.Millisecond
+
+// awaitLogsFor is how long commits stay unverified while the first record of some partition is unknown.
+const awaitLogsFor = time.Minute
+
+// unverifiedCommits are those in one topic.
+type unverifiedCommits struct {
+	base   *api.TopicSnapshot // confirms the commits up to its time; may be nil
+	since  int64              // Unix milliseconds; no earlier commit is unverified
+	groups map[string]int64   // the time of each group's last commit
+	blind  int64              // the time of the last commit that was accepted while the upstream could not be asked
+}
+
+func (s *State) noteUnverified(id, name string, t incarnation) {
+	if s.snapshots == nil || s.isOwn(name) {
+		return
+	}
+	u, now := s.unverified[name], s.now.UnixMilli()
+	if u == nil {
+		if s.unverified == nil {
+			s.unverified = map[string]*unverifiedCommits{}
+		}
+		u = &unverifiedCommits{base: t.snapshot, since: now, groups: map[string]int64{}}
+		s.unverified[name] = u
+	}
+	u.groups[id] = now
+	if s.in.AcceptUnknownTopics || t.snapshot != nil && t.snapshot.ID != t.id {
+		u.blind = now
+	}
+}
+
+// HasUnverified reports whether any commit is unverified.
+func (s *State) HasUnverified() bool { return len(s.unverified) > 0 }
+
+// UnverifiedTopics returns the topics with unverified commits. The caller refreshes them and then calls Verify.
+func (s *State) UnverifiedTopics() []string { return slices.Sorted(maps.Keys(s.unverified)) }
+
+// Verify compares unverified commits with the current snapshots, and corrects their stamps. refreshed are the topics
+// that the upstream has just answered for: those without a snapshot are gone.
+func (s *State) Verify(now time.Time, refreshed []string) Effects {
+	s.begin(now)
+	for _, name := range refreshed {
+		if s.unverified[name] != nil && s.snapshots.Snapshot(name) == nil {
+			delete(s.unverified, name)
+		}
+	}
+	for name, u := range s.unverified {
+		snapshot := s.snapshots.Snapshot(name)
+		if snapshot == nil || snapshot == u.base {
+			continue
+		}
+		if u.blind >= u.since || !sameStamps(u.base, snapshot) {
+			t := incarnation{snapshot.ID, snapshot.Cluster, snapshot}
+			for _, id := range slices.Sorted(maps.Keys(u.groups)) {
+				if g := s.groups[id]; g != nil {
+					s.rewriteOffsets(g, []string{name}, func(c *committedOffset, partition int32) bool {
+						return c.committed >= u.since && !c.taken && t.restamp(c, partition)
+					})
+				}
+			}
+		}
+		u.base = snapshot
+		incomplete := snapshot.ID == [16]byte{} && slices.Contains(snapshot.Logs, nil)
+		if incomplete && snapshot.Time-u.since < awaitLogsFor.Milliseconds() {
+			continue
+		}
+		u.since = max(u.since, snapshot.Time+1)
+		maps.DeleteFunc(u.groups, func(_ string, committed int64) bool { return committed < u.since })
+		if len(u.groups) == 0 {
+			delete(s.unverified, name)
+		}
+	}
+	return s.finish()
+}
+
+// sameStamps reports whether two snapshots of a topic stamp offsets alike.
+func sameStamps(a, b *api.TopicSnapshot) bool {
+	sameFirst := func(x, y *api.LogBounds) bool { return x == y || x != nil && y != nil && x.First == y.First }
+	return a != nil && a.ID == b.ID && a.Cluster == b.Cluster && slices.EqualFunc(a.Logs, b.Logs, sameFirst)
+}
+
+// restamp updates the stamp of an unverified offset, and reports whether it did.
+func (t incarnation) restamp(c *committedOffset, partition int32) bool {
+	unconfirmed := c.topicID != [16]byte{} && c.confirmed < c.committed
+	log := t.snapshot.Log(partition)
+	if t.replaces(c, partition) || unconfirmed && c.topicID != t.id {
+		// The topic was recreated at about the time of the commit. If in doubt the commit came first: records are then
+		// read twice, but none is skipped.
+		if !t.existedAt(c, log) && c.offset > 0 {
+			c.confirmed = c.committed
+			return unconfirmed && log != nil
+		}
+	} else {
+		lacksID := t.id != c.topicID && t.id != [16]byte{}
+		lacksFirst := t.id == [16]byte{} && log != nil && (!c.hasFirst || c.first == api.FirstRecord{Timestamp: -1} && log.First.Timestamp >= 0)
+		if !unconfirmed && !lacksID && !lacksFirst {
+			return false
+		}
+	}
+	t.stamp(c, partition)
+	c.confirmed = c.committed
+	return true
+}
+
+// existedAt reports whether this incarnation already existed at the time of the commit. log may be nil.
+func (t incarnation) existedAt(c *committedOffset, log *api.LogBounds) bool {
+	delay := time.Duration(t.snapshot.Time-c.committed) * time.Millisecond
+	if delay >= 0 && log != nil && log.First.Timestamp >= 0 {
+		return log.First.Timestamp <= c.committed && (c.offset <= log.End || delay <= verifiedAtOnce)
+	}
+	return delay <= verifiedAtOnce
+}
+
+// DeleteOffsetsBefore deletes the group's offsets in a topic that were committed no later than the given time, and
+// returns their number.
+func (s *State) DeleteOffsetsBefore(now time.Time, id, topic string, until time.Time) (Effects, int) {
+	s.begin(now)
+	deleted := 0
+	if s.CommitsTo(id, topic) {
+		g := s.groups[id]
+		for _, p := range g.topic(topic).list.copied() {
+			if c, ok := decodeOffset(p.value); ok && c.committed <= until.UnixMilli() {
+				s.deleteOffset(g, appendOffsetKey(nil, id, topic, p.partition))
+				deleted++
+			}
+		}
+	}
+	return s.finish(), deleted
+}

@@ -1,0 +1,173 @@
+package upstream
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Without a topic id, only the logs tell a topic from a deleted one of the same name. So the first record and the end
+// of each partition are requested together with such a topic's metadata.
+const (
+	boundsTimeout = 800 * time.Millisecond // a hanging broker must not use up the deadline of a Refresh
+	boundsTries   = 4                      // a new topic is in the metadata before its leaders are ready
+	boundsBackoff = 50 * time.Millisecond
+
+	// A lookup by timestamp reads the log, so wide topics are looked up less often.
+	freePartitions    = 16
+	pausePerPartition = 10 * time.Millisecond
+	longestBoundPause = 5 * time.Second
+
+	latestTimestamp = -1
+)
+
+// InitializingClusterID is the cluster id that a new Redpanda cluster reports until it has chosen one.
+const InitializingClusterID = api.InitializingClusterID
+
+// Snapshot returns the last answer for a topic, or nil if Topic does not know it.
+func (c *Client) Snapshot(name string) *api.TopicSnapshot {
+	if t := c.topics.get(name); t != nil {
+		return t.snapshot
+	}
+	return nil
+}
+
+// ClusterHash returns a hash of the upstream's cluster id, or 0 while that is unknown.
+func (c *Client) ClusterHash() uint32 { return api.HashClusterID(c.brokers.Load().ClusterID) }
+
+// snapshots returns a snapshot for each of the topics, which were requested at the given time.
+func (c *Client) snapshots(ctx context.Context, cluster uint32, topics []*kmsg.MetadataResponseTopic, requested time.Time) []*api.TopicSnapshot {
+	all := make([]*api.TopicSnapshot, len(topics))
+	byLeader := map[int32]boundsQuery{}
+	for i, t := range topics {
+		next := &api.TopicSnapshot{Cluster: cluster, ID: t.TopicID, Time: requested.UnixMilli()}
+		all[i] = next
+		last := c.topics.snapshot(*t.Topic)
+		same := last != nil && last.ID == next.ID && last.Cluster == next.Cluster
+		switch pause := min(time.Duration(len(t.Partitions)-freePartitions)*pausePerPartition, longestBoundPause); {
+		case next.ID != [16]byte{} && last == nil:
+			continue
+		case next.ID != [16]byte{} && same:
+			next.Logs = last.Logs
+			continue
+		case same && len(last.Logs) == len(t.Partitions) && requested.Sub(time.UnixMilli(last.Time)).Abs() < pause:
+			all[i] = last
+			continue
+		}
+		next.Logs = make([]*api.LogBounds, len(t.Partitions))
+		if same {
+			copy(next.Logs, last.Logs) // for partitions without an answer
+		}
+		for _, p := range t.Partitions {
+			if p.Leader < 0 || p.Partition < 0 || int(p.Partition) >= len(next.Logs) {
+				continue
+			}
+			if byLeader[p.Leader] == nil {
+				byLeader[p.Leader] = boundsQuery{}
+			}
+			byLeader[p.Leader][topicPartition{*t.Topic, p.Partition}] = &next.Logs[p.Partition]
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, boundsTimeout)
+	defer cancel()
+	var leaders sync.WaitGroup
+	for leader, query := range byLeader {
+		leaders.Go(func() { c.fillBounds(ctx, leader, query) })
+	}
+	leaders.Wait()
+	return all
+}
+
+type topicPartition struct {
+	topic     string
+	partition int32
+}
+
+// boundsQuery has the partitions of one leader, each with the place for its result.
+type boundsQuery map[topicPartition]**api.LogBounds
+
+// fillBounds stores the bounds that the leader reports, and removes their partitions from the query.
+func (c *Client) fillBounds(ctx context.Context, leader int32, query boundsQuery) {
+	for try := 1; ; try++ {
+		// The end comes first: a record that is appended in between must not count as deleted from an empty log.
+		ends, retryEnds := c.listOffsets(ctx, leader, query, latestTimestamp)
+		firsts, retryFirsts := c.listOffsets(ctx, leader, query, 0)
+		for at, first := range firsts {
+			end, ok := ends[at]
+			if !ok || end.Offset < 0 {
+				continue
+			}
+			bounds := &api.LogBounds{First: first, End: max(end.Offset, first.Offset+1)}
+			if first.Offset < 0 {
+				bounds.First = api.FirstRecord{Offset: end.Offset, Timestamp: -1}
+			}
+			*query[at] = bounds
+			delete(query, at)
+		}
+		if len(query) == 0 || !retryEnds && !retryFirsts || try == boundsTries {
+			return
+		}
+		select {
+		case <-time.After(boundsBackoff):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// listOffsets returns the first record at or after the timestamp, for each partition that the broker answers for.
+// retry reports that the broker is not the leader of some partition yet.
+func (c *Client) listOffsets(ctx context.Context, leader int32, query boundsQuery, timestamp int64) (found map[topicPartition]api.FirstRecord, retry bool) {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.ReplicaID = -1
+	index := map[string]int{}
+	for at := range query {
+		i, ok := index[at.topic]
+		if !ok {
+			i, index[at.topic] = len(req.Topics), len(req.Topics)
+			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: at.topic})
+		}
+		p := kmsg.NewListOffsetsRequestTopicPartition()
+		p.Partition, p.Timestamp = at.partition, timestamp
+		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
+	}
+	// kgo can outlast the context while it connects.
+	responses := make(chan kmsg.Response, 1)
+	go func() {
+		response, err := c.kafka.Broker(int(leader)).RetriableRequest(ctx, req)
+		if err != nil {
+			// A broker refuses this client while it names another cluster in ApiVersions v5. The client for groups uses v3.
+			response, err = c.groups.get().Request(ctx, req)
+		}
+		if err != nil {
+			c.log.Debug("cannot list the offsets of topics without ids", "node", leader, "err", err)
+			response = nil
+		}
+		responses <- response
+	}()
+	var resp *kmsg.ListOffsetsResponse
+	select {
+	case response := <-responses:
+		resp, _ = response.(*kmsg.ListOffsetsResponse)
+	case <-ctx.Done():
+	}
+	if resp == nil || resp.Version < 1 { // version 0 has no timestamps
+		return nil, false
+	}
+	notReady := []int16{kerr.NotLeaderForPartition.Code, kerr.UnknownTopicOrPartition.Code, kerr.LeaderNotAvailable.Code, kerr.OffsetNotAvailable.Code}
+	found = make(map[topicPartition]api.FirstRecord, len(query))
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			if at := (topicPartition{t.Topic, p.Partition}); p.ErrorCode == 0 && query[at] != nil {
+				found[at] = api.FirstRecord{Offset: p.Offset, Timestamp: p.Timestamp}
+			}
+			retry = retry || slices.Contains(notReady, p.ErrorCode)
+		}
+	}
+	return found, retry
+}

@@ -1,0 +1,130 @@
+package upstream_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+)
+
+// produce appends a record to partition 0 of orders.
+func (w *world) produce(timestamp int64) {
+	w.t.Helper()
+	cl, err := kgo.NewClient(kgo.SeedBrokers(seed), kgo.Dialer(w.network.DialContext), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	defer cl.Close()
+	if err := cl.ProduceSync(w.t.Context(), &kgo.Record{Topic: "orders", Timestamp: time.UnixMilli(timestamp)}).FirstErr(); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// firstLog refreshes orders and returns the bounds of partition 0.
+func (w *world) firstLog() *api.LogBounds {
+	w.t.Helper()
+	if _, err := w.refresh([]string{"orders"}); err != nil {
+		w.t.Fatal(err)
+	}
+	return w.client.Snapshot("orders").Log(0)
+}
+
+func (w *world) wantLog(first, timestamp, end int64) {
+	w.t.Helper()
+	want := api.LogBounds{First: api.FirstRecord{Offset: first, Timestamp: timestamp}, End: end}
+	if got := w.firstLog(); got == nil || *got != want {
+		w.t.Errorf("the log is %+v, want %+v", got, want)
+	}
+}
+
+func (w *world) recreate(partitions int32) {
+	w.t.Helper()
+	if err := w.kafka.DeleteTopic("orders"); err != nil {
+		w.t.Fatal(err)
+	}
+	if err := w.kafka.CreateTopic("orders", partitions, nil); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// failListOffsets answers the next n ListOffsets requests with an error for partition 0 of orders.
+func (w *world) failListOffsets(n int, code int16) {
+	for range n {
+		w.kafka.ControlKey(int16(kmsg.ListOffsets), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)
+			resp.Topics = []kmsg.ListOffsetsResponseTopic{{Topic: "orders", Partitions: []kmsg.ListOffsetsResponseTopicPartition{{ErrorCode: code}}}}
+			return resp, nil, true
+		})
+	}
+}
+
+func TestTopicWithoutIDIsIdentifiedByItsFirstRecord(t *testing.T) {
+	bubble(t, nil, []string{seed}, func(w *world) {
+		w.with(3, kfake.SeedTopics(3, "orders"), kfake.MaxVersions(kversion.V2_7_0()))
+		w.run()
+		w.wantLog(0, -1, 0)
+		w.produce(1000)
+		w.produce(2000)
+		w.wantLog(0, 1000, 2)
+
+		w.failListOffsets(2, kerr.KafkaStorageError.Code)
+		w.wantLog(0, 1000, 2)
+
+		w.recreate(3)
+		w.produce(3000)
+		w.failListOffsets(2, kerr.NotLeaderForPartition.Code)
+		w.wantLog(0, 3000, 1)
+	})
+}
+
+func TestLogsOfTopicWithIDAreRequestedOnlyWhenItChanges(t *testing.T) {
+	bubble(t, nil, []string{seed}, func(w *world) {
+		w.with(1, kfake.SeedTopics(1, "orders"))
+		w.run()
+		for range 2 {
+			if log := w.firstLog(); log != nil {
+				t.Errorf("the log was requested: %+v", log)
+			}
+		}
+		w.recreate(1)
+		w.produce(1000)
+		w.wantLog(0, 1000, 1)
+		w.produce(2000)
+		w.wantLog(0, 1000, 1)
+	})
+}
+
+func TestLogsOfWideTopicAreRequestedLessOften(t *testing.T) {
+	bubble(t, nil, []string{seed}, func(w *world) {
+		w.with(1, kfake.SeedTopics(316, "orders"), kfake.MaxVersions(kversion.V2_7_0()))
+		w.run()
+		w.wantLog(0, -1, 0)
+		w.produce(1000)
+		w.wantLog(0, -1, 0)
+		time.Sleep(3 * time.Second)
+		w.wantLog(0, 1000, 1)
+	})
+}
+
+func TestHangingLeaderDoesNotFailARefresh(t *testing.T) {
+	bubble(t, nil, []string{seed}, func(w *world) {
+		w.with(1, kfake.SeedTopics(1, "orders"), kfake.MaxVersions(kversion.V2_7_0()))
+		w.kafka.ControlKey(int16(kmsg.ListOffsets), func(kmsg.Request) (kmsg.Response, error, bool) {
+			w.kafka.KeepControl()
+			return nil, nil, true
+		})
+		w.run()
+		if log := w.firstLog(); log != nil {
+			t.Errorf("the log is %+v", log)
+		}
+		if _, _, known := w.client.Topic("orders"); !known {
+			t.Error("the topic is unknown")
+		}
+	})
+}
