@@ -26,6 +26,7 @@ var kinds = []struct {
 	{"newest", lab.KafkaConfig{}},
 	{"newest without KIP-848", lab.KafkaConfig{Props: map[string]string{"group.coordinator.rebalance.protocols": "classic"}}},
 	{"newest with the features of an old one", lab.KafkaConfig{Feature: "group.version=0"}},
+	{"Redpanda stand-in", lab.KafkaConfig{Redpanda: true}},
 }
 
 // TestEveryKafka: with the default settings a group that was at the Kafka itself goes on behind a sidecar, with its offsets

@@ -25,24 +25,27 @@ const (
 
 // KafkaConfig is one Kafka cluster on loopback.
 type KafkaConfig struct {
-	Version string            // "" is Newest
-	Brokers int               // 0 is 1; their ids count from 1
-	Dir     string            // of its data and logs
-	Props   map[string]string // more broker properties
-	Feature string            // one that is not at its newest level, as NAME=LEVEL
-	Heap    string            // "" is 512m, or 320m each for several
-	Tuned   bool              // with a server's compiler and collector: for measurements
-	Secured int               // port of one more listener of a single broker, for SASL_SSL at localhost; the rest is in Props
+	Version  string            // "" is Newest
+	Brokers  int               // 0 is 1; their ids count from 1
+	Dir      string            // of its data and logs
+	Props    map[string]string // more broker properties
+	Feature  string            // one that is not at its newest level, as NAME=LEVEL
+	Heap     string            // "" is 512m, or 320m each for several
+	Tuned    bool              // with a server's compiler and collector: for measurements
+	Secured  int               // port of one more listener of a single broker, for SASL_SSL at localhost; the rest is in Props
+	Redpanda bool              // Addrs is that of a Redpanda stand-in in front of the brokers
 }
 
 // Kafka is a running cluster. Its brokers may be stopped and started one by one.
 type Kafka struct {
 	Brokers []*Broker
 
-	config KafkaConfig
-	paths  Paths
-	base   int
-	zk     *Process
+	config    KafkaConfig
+	paths     Paths
+	base      int
+	zk        *Process
+	clusterID string // for KRaft
+	redpanda  *Redpanda
 }
 
 // Broker is one of them; Process is nil before its first start.
@@ -81,7 +84,7 @@ func StartKafka(c KafkaConfig) (*Kafka, error) {
 	if err != nil {
 		return nil, err
 	}
-	k := &Kafka{config: c, paths: paths, base: base}
+	k := &Kafka{config: c, paths: paths, base: base, clusterID: "b2Zmc2V0LXNpZGVjYXItZQ"}
 	if c.Version == Oldest {
 		if err := k.startZooKeeper(); err != nil {
 			return nil, err
@@ -100,7 +103,22 @@ func StartKafka(c KafkaConfig) (*Kafka, error) {
 		k.Stop()
 		return nil, err
 	}
+	if c.Redpanda {
+		if k.redpanda, err = StartRedpanda(k.Brokers[0].Addr()); err != nil {
+			k.Stop()
+			return nil, err
+		}
+	}
 	return k, nil
+}
+
+// Recreate replaces a KRaft cluster, whose brokers must have ended, with an empty one on the same ports.
+func (k *Kafka) Recreate(clusterID string) error {
+	if err := os.RemoveAll(k.config.Dir); err != nil {
+		return err
+	}
+	k.clusterID = clusterID
+	return k.Restore(90 * time.Second)
 }
 
 func (k *Kafka) broker(id int) *Broker {
@@ -125,6 +143,9 @@ func (b *Broker) Addr() string { return fmt.Sprintf("127.0.0.1:%d", b.Port) }
 
 // Addrs is the cluster's bootstrap list.
 func (k *Kafka) Addrs() string {
+	if k.redpanda != nil {
+		return k.redpanda.Addr()
+	}
 	var all []string
 	for _, b := range k.Brokers {
 		all = append(all, b.Addr())
@@ -144,7 +165,7 @@ func (b *Broker) Start() error {
 		return err
 	}
 	if _, err := os.Stat(filepath.Join(dir, "meta.properties")); err != nil && k.config.Version != Oldest {
-		args := k.paths.Java(k.config.Version, "128m", "kafka.tools.StorageTool", "format", "-t", "b2Zmc2V0LXNpZGVjYXItZQ", "-c", file)
+		args := k.paths.Java(k.config.Version, "128m", "kafka.tools.StorageTool", "format", "-t", k.clusterID, "-c", file)
 		if k.config.Feature != "" {
 			args = append(args, "--feature", k.config.Feature)
 		}
@@ -299,6 +320,9 @@ func (k *Kafka) Stop() {
 			_ = b.Signal(syscall.SIGCONT) // one that is stopped
 			b.Kill()
 		}
+	}
+	if k.redpanda != nil {
+		k.redpanda.Close()
 	}
 	if k.zk != nil {
 		k.zk.Kill()

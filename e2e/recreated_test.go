@@ -1,0 +1,225 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// redpanda starts the Redpanda stand-in in front of a cluster.
+func redpanda(t *testing.T, k *lab.Kafka) *lab.Redpanda {
+	t.Helper()
+	r, err := lab.StartRedpanda(k.Brokers[0].Addr())
+	check(t, err)
+	t.Cleanup(r.Close)
+	return r
+}
+
+// recreate deletes a topic of one partition and creates it again as soon as Kafka allows.
+func recreate(t *testing.T, k *lab.Kafka, name string) {
+	t.Helper()
+	adm := admin(t, k.Addrs())
+	_, err := adm.DeleteTopic(within(t, 30*time.Second), name)
+	check(t, err)
+	check(t, lab.Eventually(30*time.Second, func() error {
+		_, err := adm.CreateTopic(within(t, 10*time.Second), 1, -1, nil, name)
+		return err
+	}))
+}
+
+// readsRange runs a new member of the group that is named like the topic. It must read exactly the offsets from to
+// to-1; then it commits and leaves.
+func readsRange(t *testing.T, addr, name string, from, to int64) {
+	t.Helper()
+	cl := franz(t, addr, kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.DisableAutoCommit(), kgo.FetchMaxWait(100*time.Millisecond))
+	ctx := within(t, 60*time.Second)
+	for next := from; next < to; {
+		fetches := cl.PollFetches(ctx)
+		check(t, ctx.Err())
+		for _, r := range fetches.Records() {
+			if r.Offset != next {
+				t.Fatalf("read offset %d, want %d", r.Offset, next)
+			}
+			next++
+		}
+	}
+	check(t, cl.CommitUncommittedOffsets(ctx))
+	cl.Close()
+}
+
+// TestRecreatedTopicWithoutIDs: a group reads 100 records, and then all 150 of a new topic with the same name.
+func TestRecreatedTopicWithoutIDs(t *testing.T) {
+	k := kafka(t, lab.Newest, 1)
+	type scenario struct {
+		mode    string
+		restart func(t *testing.T, s *lab.Sidecar) // stops the sidecar while the topic is recreated
+	}
+	kill := func(_ *testing.T, s *lab.Sidecar) { s.Kill() }
+	scenarios := map[string]scenario{
+		"mirror": {"mirror", nil}, "mirror-stopped": {"mirror", endsInOrder}, "mirror-killed": {"mirror", kill},
+		"import": {"import", nil}, "off": {"off", nil}, "off-stopped": {"off", endsInOrder},
+	}
+	together(t, "each", scenarios, func(t *testing.T, c scenario) {
+		name := topic(t, k, "no-ids-"+t.Name()[strings.LastIndex(t.Name(), "/")+1:], 1)
+		s := newSidecar(t, redpanda(t, k).Addr(), "--cluster", name, "--upstream-offsets", c.mode)
+		check(t, s.Up())
+		produce(t, k.Addrs(), name, 0, 100)
+		readsRange(t, s.Addr(), name, 0, 100)
+		if c.restart != nil {
+			c.restart(t, s)
+		}
+		recreate(t, k, name)
+		produce(t, k.Addrs(), name, 0, 150)
+		if c.restart != nil {
+			check(t, s.Up())
+		}
+		readsRange(t, s.Addr(), name, 0, 150)
+
+		// The new offsets are valid, also after a restart and after the first records are gone.
+		endsInOrder(t, s)
+		adm := admin(t, k.Addrs())
+		ends, err := adm.ListEndOffsets(within(t, 10*time.Second), name)
+		check(t, err)
+		produce(t, k.Addrs(), name, 150, 160)
+		check(t, s.Up())
+		readsRange(t, s.Addr(), name, 150, 160)
+		_, err = adm.DeleteRecords(within(t, 10*time.Second), ends.Offsets())
+		check(t, err)
+		produce(t, k.Addrs(), name, 160, 170)
+		readsRange(t, s.Addr(), name, 160, 170)
+	})
+}
+
+// TestCommitRightAfterRecreationIsKept: the sidecar has not noticed the new topic when an old connection commits in it.
+func TestCommitRightAfterRecreationIsKept(t *testing.T) {
+	k := kafka(t, lab.Newest, 1)
+	together(t, "each", map[string]string{"ids": k.Addrs(), "no-ids": redpanda(t, k).Addr()}, func(t *testing.T, upstream string) {
+		name := topic(t, k, "commit-after-"+t.Name()[strings.LastIndex(t.Name(), "/")+1:], 1)
+		s := newSidecar(t, upstream, append([]string{"--cluster", name}, mirroring...)...)
+		check(t, s.Up())
+		produce(t, k.Addrs(), name, 0, 100)
+		conn := dialRaw(t, s.Addr())
+		for offset := int64(95); offset <= 100; offset++ { // only a connection's first commits wait for the upstream
+			check(t, lab.Eventually(20*time.Second, func() error { return conn.simpleCommit(name, name, offset) }))
+		}
+		soon(t, admin(t, k.Addrs()), name, name, 100)
+		recreate(t, k, name)
+		produce(t, k.Addrs(), name, 0, 150)
+		check(t, conn.simpleCommit(name, name, 120))
+		readsRange(t, s.Addr(), name, 120, 150)
+	})
+}
+
+// TestRedpandaClusterIDs: a cluster that has chosen its id is the same cluster, and one with a similar id is not.
+func TestRedpandaClusterIDs(t *testing.T) {
+	k := kafka(t, lab.Newest, 1)
+	r := redpanda(t, k)
+	r.SetClusterID(lab.InitializingRedpanda)
+	name := topic(t, k, "redpanda-ids", 1)
+	s := newSidecar(t, r.Addr(), "--cluster", name)
+	check(t, s.Up())
+	produce(t, k.Addrs(), name, 0, 100)
+	readsRange(t, s.Addr(), name, 0, 100)
+	warned := func() bool {
+		return slices.ContainsFunc(s.Lines(), func(line string) bool { return strings.Contains(line, "another Kafka cluster") })
+	}
+
+	r.SetClusterID(lab.RedpandaID)
+	produce(t, k.Addrs(), name, 100, 110)
+	readsRange(t, s.Addr(), name, 100, 110)
+	if warned() {
+		t.Error("the end of the initialization was logged as another cluster")
+	}
+
+	recreate(t, k, name)
+	r.SetClusterID(lab.OtherRedpandaID)
+	produce(t, k.Addrs(), name, 0, 150)
+	readsRange(t, s.Addr(), name, 0, 150)
+	check(t, lab.Eventually(10*time.Second, func() error {
+		if !warned() {
+			return errors.New("the other cluster was not logged")
+		}
+		return nil
+	}))
+}
+
+// TestRecreatedCluster: the broker loses its disk and comes back with another cluster id, as after "docker compose
+// down" without the sidecar's volume.
+func TestRecreatedCluster(t *testing.T) {
+	k := ownKafka(t, lab.KafkaConfig{})
+	r := redpanda(t, k)
+	type scenario struct {
+		name    string
+		stopped bool
+		*lab.Sidecar
+	}
+	scenarios := map[string]scenario{}
+	for kind, upstream := range map[string]string{"ids": k.Addrs(), "no-ids": r.Addr()} {
+		for _, stopped := range []bool{false, true} {
+			name := fmt.Sprintf("%s-stopped-%v", kind, stopped)
+			scenarios[name] = scenario{name, stopped, newSidecar(t, upstream, "--cluster", name)}
+		}
+	}
+	scenarios = together(t, "first cluster", scenarios, func(t *testing.T, c scenario) {
+		check(t, c.Up())
+		produce(t, k.Addrs(), topic(t, k, c.name, 1), 0, 100)
+		readsRange(t, c.Addr(), c.name, 0, 100)
+		if c.stopped {
+			endsInOrder(t, c.Sidecar)
+		}
+	})
+	k.Brokers[0].Kill()
+	for _, c := range scenarios {
+		if !c.stopped { // a commit that the upstream cannot confirm
+			check(t, dialRaw(t, c.Addr()).simpleCommit(c.name, c.name, 100))
+		}
+	}
+	r.SetClusterID(lab.OtherRedpandaID)
+	check(t, k.Recreate("YW5vdGhlci1jbHVzdGVyLQ"))
+	together(t, "second cluster", scenarios, func(t *testing.T, c scenario) {
+		produce(t, k.Addrs(), topic(t, k, c.name, 1), 0, 150)
+		if c.stopped {
+			check(t, c.Up())
+		}
+		readsRange(t, c.Addr(), c.name, 0, 150)
+	})
+}
+
+// TestRunningConsumerSeesRecreatedTopic: a member that notices the deletion continues as it would without a sidecar.
+func TestRunningConsumerSeesRecreatedTopic(t *testing.T) {
+	k := kafka(t, lab.Newest, 1)
+	s := newSidecar(t, redpanda(t, k).Addr(), "--cluster", "running-consumer")
+	check(t, s.Up())
+	adm := admin(t, s.Addr())
+	name := topic(t, k, "running-consumer", 1)
+	m := clients()["java"].consume(t, s.Addr(), name, name)
+	defer m.Kill()
+	waitFor := func(what string, done func() bool) {
+		t.Helper()
+		if err := lab.Eventually(20*time.Second, func() error {
+			if !done() {
+				return errors.New(what)
+			}
+			return nil
+		}); err != nil {
+			t.Fatalf("%v:\n%s", err, m.Tail(10))
+		}
+	}
+	produce(t, k.Addrs(), name, 0, 100)
+	caughtUp(t, adm, name, name, 40*time.Second)
+
+	_, err := admin(t, k.Addrs()).DeleteTopic(within(t, 30*time.Second), name)
+	check(t, err)
+	waitFor("the member keeps its partition", func() bool { return len(m.owns()) == 0 })
+	produce(t, k.Addrs(), topic(t, k, name, 1), 0, 150)
+	waitFor("the member has not read 250 records", func() bool { return len(m.got()) == 250 })
+	caughtUp(t, adm, name, name, 40*time.Second)
+}
