@@ -132,6 +132,9 @@ func readManifest(c *verb.Line) (*manifestFile, error) {
 	if unrendered.Match(content) {
 		return nil, fmt.Errorf("%s is a template of Helm: render it first, as in 'helm template CHART | offset-sidecar manifest -'", name)
 	}
+	if err := settings.CheckYAML(content); err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
 	file := &manifestFile{crlf: bytes.Contains(content, []byte("\r\n"))}
 	for d := yaml.NewDecoder(bytes.NewReader(content)); ; {
 		document := new(yaml.Node)

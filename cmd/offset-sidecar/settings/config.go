@@ -138,6 +138,9 @@ func FileSource(path, verb string) (Source, error) {
 	if err != nil {
 		return Source{}, fmt.Errorf("--config: %w", err)
 	}
+	if err := CheckYAML(content); err != nil {
+		return Source{}, fmt.Errorf("--config %s: %w", path, err)
+	}
 	var keys map[string]yaml.Node
 	if err := yaml.Unmarshal(content, &keys); err != nil {
 		return Source{}, fmt.Errorf("--config %s: %s", path, strings.Join(strings.Fields(err.Error()), " ")) // yaml's are of several lines

@@ -1,0 +1,159 @@
+package settings
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"gopkg.in/yaml.v3"
+)
+
+// CheckYAML finds what copying from a web page or a chat leaves in a YAML file, and returns an error with the line and the
+// fix. The parser would report another line and cause, or silently read other keys and values. CheckYAML returns nil for all
+// other syntax errors.
+func CheckYAML(content []byte) error {
+	text := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(decodeUTF16(content))
+	lines := strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n")
+	for i, line := range lines {
+		if !utf8.ValidString(line) {
+			return fmt.Errorf("line %d: the text is not UTF-8 (in Windows-1252, a no-break space or an accent causes this); "+
+				"save the file as UTF-8", i+1)
+		}
+	}
+	if err := checkFences(lines); err != nil {
+		return err
+	}
+	return checkSpaces(lines)
+}
+
+// decodeUTF16 converts content that starts with a UTF-16 byte order mark, as the parser does.
+func decodeUTF16(content []byte) string {
+	var order binary.ByteOrder
+	switch {
+	case bytes.HasPrefix(content, []byte{0xff, 0xfe}):
+		order = binary.LittleEndian
+	case bytes.HasPrefix(content, []byte{0xfe, 0xff}):
+		order = binary.BigEndian
+	default:
+		return string(content)
+	}
+	units := make([]uint16, len(content)/2)
+	for i := range units {
+		units[i] = order.Uint16(content[2*i:])
+	}
+	return string(utf16.Decode(units))
+}
+
+var fence = regexp.MustCompile("^\\s*(```|~~~)")
+
+// checkFences reports a Markdown code fence. An indented one may be part of a block scalar, so it counts only if the file
+// does not parse with it and does without.
+func checkFences(lines []string) error {
+	first, without := -1, slices.Clone(lines)
+	for i, line := range lines {
+		if !fence.MatchString(line) {
+			continue
+		}
+		if line[0] == '`' || line[0] == '~' {
+			return fenceError(i)
+		}
+		if without[i] = ""; first < 0 {
+			first = i
+		}
+	}
+	if first >= 0 && outline(lines) == nil && outline(without) != nil {
+		return fenceError(first)
+	}
+	return nil
+}
+
+func fenceError(index int) error {
+	return fmt.Errorf("line %d: a Markdown code fence is not YAML; remove the fence lines and any text outside them", index+1)
+}
+
+// plainSpace maps characters that look like a space, or like nothing, to what the author saw.
+func plainSpace(r rune) rune {
+	switch {
+	case r == '\u200b', r == '\u2060', r == '\ufeff':
+		return -1
+	case unicode.Is(unicode.Zs, r):
+		return ' '
+	}
+	return r
+}
+
+// checkSpaces reports the first line in which an unusual space changes the meaning of the file. Such spaces are harmless in
+// comments, in quotes and in the middle of a value.
+func checkSpaces(lines []string) error {
+	plain := make([]string, len(lines))
+	for i, line := range lines {
+		plain[i] = strings.Map(plainSpace, line)
+	}
+	if slices.Equal(plain, lines) {
+		return nil
+	}
+	meant := outline(plain)
+	if meant == nil || slices.Equal(meant, outline(lines)) {
+		return nil
+	}
+	for i, line := range lines {
+		for at, r := range line {
+			if plainSpace(r) == r {
+				continue
+			}
+			// Restore the unusual spaces one at a time, until one makes a difference.
+			end := at + utf8.RuneLen(r)
+			if plain[i] = line[:end] + strings.Map(plainSpace, line[end:]); !slices.Equal(meant, outline(plain)) {
+				return spaceError(i+1, utf8.RuneCountInString(line[:end]), r)
+			}
+		}
+	}
+	return nil
+}
+
+func spaceError(line, column int, r rune) error {
+	name, fix := "Unicode space", "replace it with an ordinary space"
+	switch {
+	case r == '\u00a0', r == '\u2007', r == '\u202f':
+		name = "no-break space"
+	case plainSpace(r) < 0:
+		name, fix = "zero-width character", "remove it"
+	}
+	return fmt.Errorf("line %d: column %d has a %s (%U), which YAML does not treat as whitespace; %s, or quote the value if it belongs there",
+		line, column, name, r, fix)
+}
+
+// outline returns the structure and the values of all documents in a comparable form, or nil if they do not parse.
+func outline(lines []string) []string {
+	all := []string{}
+	var walk func(*yaml.Node)
+	walk = func(n *yaml.Node) {
+		value := strings.Map(plainSpace, n.Value)
+		if n.Style&(yaml.LiteralStyle|yaml.FoldedStyle|yaml.SingleQuotedStyle|yaml.DoubleQuotedStyle) != 0 {
+			value = "" // the author has marked where it starts and ends
+		} else if strings.TrimFunc(n.Value, func(r rune) bool { return plainSpace(r) != r }) != n.Value {
+			value = n.Value
+		}
+		all = append(all, fmt.Sprint(n.Kind, len(n.Content), " ", value))
+		for _, child := range n.Content {
+			walk(child)
+		}
+	}
+	for decoder := yaml.NewDecoder(strings.NewReader(strings.Join(lines, "\n"))); ; {
+		var document yaml.Node
+		if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
+			return all
+		} else if err != nil {
+			return nil
+		}
+		walk(&document)
+	}
+}
