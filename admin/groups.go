@@ -61,9 +61,9 @@ func named(w http.ResponseWriter, r *http.Request) (id string, ok bool) {
 func (s *Server) show(w http.ResponseWriter, r *http.Request, value any, err error, text func(io.Writer)) {
 	switch {
 	case errors.Is(err, ErrNoGroup):
-		http.Error(w, err.Error(), http.StatusNotFound)
+		http.Error(w, phrase.Escape(err.Error()), http.StatusNotFound)
 	case err != nil:
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		http.Error(w, phrase.Escape(err.Error()), http.StatusServiceUnavailable)
 	case r.URL.Query().Get("format") == "json" || strings.Contains(r.Header.Get("Accept"), "application/json"):
 		write(w, http.StatusOK, value)
 	default:
@@ -110,21 +110,22 @@ func WriteGroups(w io.Writer, all *coordinator.Reports) error {
 	}
 	fmt.Fprintln(t)
 	for _, g := range groups {
-		state, refused := g.State, ""
+		state := g.State
 		if state == coordinator.NoState {
 			state = "-"
 		}
 		if g.Kind == group.ConsumerType {
 			state += "/consumer"
 		}
-		if g.Refused != nil {
-			refused = "\t" + g.Refused.Briefly()
-		}
 		members, partitions := int64(g.Members), int64(g.Offsets)
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s%s\n", short(group.Readable(g.Group)), state, cmp.Or(g.Status, "-"), known(&members), known(&partitions), known(g.Lag), seconds(g.Behind), place(g.Home, g.Reason), Clock(g.LastRebalance), refused)
+		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", short(g.Group), state, cmp.Or(g.Status, "-"), known(&members), known(&partitions), known(g.Lag), seconds(g.Behind), place(g.Home, g.Reason), Clock(g.LastRebalance))
+		if g.Refused != nil {
+			phrase.Fprintf(t, "\t%s", g.Refused.Briefly())
+		}
+		fmt.Fprintln(t)
 	}
 	if all.More > 0 {
-		fmt.Fprintf(t, "and %d more\n", all.More)
+		phrase.Fprintf(t, "and %d more\n", all.More)
 	}
 	return t.Flush()
 }
@@ -140,13 +141,16 @@ func Clock(t time.Time) string {
 
 // WriteExplanation writes a report's sentences.
 func WriteExplanation(w io.Writer, r *coordinator.Report) {
-	fmt.Fprintf(w, "%s: %s\n", cmp.Or(group.Readable(r.Group), `""`), r.Summary)
+	phrase.Fprintf(w, "%s: %s\n", phrase.Group(r.Group), r.Summary)
 	if r.Status != "" {
-		fmt.Fprintf(w, "%s: %s.\n", r.Status, r.StatusWhy)
+		phrase.Fprintf(w, "%s: %s.\n", r.Status, r.StatusWhy)
 	}
 	section := func(title string, lines []string) {
 		if len(lines) > 0 {
-			fmt.Fprintf(w, "\n%s\n  %s\n", title, strings.Join(lines, "\n  "))
+			phrase.Fprintf(w, "\n%s\n", title)
+		}
+		for _, line := range lines {
+			phrase.Fprintf(w, "  %s\n", line)
 		}
 	}
 	section("What to do", r.Advice)
@@ -215,16 +219,16 @@ func WriteGroup(w io.Writer, r *coordinator.Report) error {
 	if !r.StatusSince.IsZero() {
 		status += " since " + Clock(r.StatusSince)
 	}
-	fmt.Fprintf(w, "group       %s\nstatus      %s\nstate       %s\n%-11s %d\nprotocol    %s\nhome        %s\n", cmp.Or(group.Readable(r.Group), `""`), status, state, generationIn(r.Type), r.Generation,
+	phrase.Fprintf(w, "group       %s\nstatus      %s\nstate       %s\n%-11s %d\nprotocol    %s\nhome        %s\n", phrase.Group(r.Group), status, state, generationIn(r.Type), r.Generation,
 		cmp.Or(strings.TrimSpace(r.ProtocolType+" "+r.Protocol), "none"), place(r.Home, r.Reason))
 	if r.Type == group.ConsumerType {
-		fmt.Fprintf(w, "type        %s\n", consumerMembers(r.Members))
+		phrase.Fprintf(w, "type        %s\n", consumerMembers(r.Members))
 	}
 	if len(r.MissingTopics) > 0 {
-		fmt.Fprintf(w, "no topic    %s\n", group.Readable(strings.Join(r.MissingTopics, ", ")))
+		phrase.Fprintf(w, "no topic    %s\n", strings.Join(r.MissingTopics, ", "))
 	}
 	if n := len(r.Refusals); n > 0 {
-		fmt.Fprintf(w, "refused     %s  %s\n", Clock(r.Refusals[n-1].At), r.Refusals[n-1].Briefly())
+		phrase.Fprintf(w, "refused     %s  %s\n", Clock(r.Refusals[n-1].At), r.Refusals[n-1].Briefly())
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	owners := map[string]string{}
@@ -239,14 +243,14 @@ func WriteGroup(w io.Writer, r *coordinator.Report) error {
 				owners[fmt.Sprintf("%s/%d", of.Topic, p)] = m.ID
 			}
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%d\n", group.Readable(m.ID), group.Readable(m.Client), m.Host, m.Doing, Clock(m.Heard), partitions)
+		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%d\n", m.ID, m.Client, m.Host, m.Doing, Clock(m.Heard), partitions)
 	}
 	if len(r.Offsets) > 0 {
 		fmt.Fprintln(t, "\nTOPIC\tPARTITION\tOFFSET\tEND\tLAG\tBEHIND\tCOMMITTED\tMEMBER\tSTATUS")
 	}
 	for _, o := range r.Offsets {
-		fmt.Fprintf(t, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", o.Topic, o.Partition, known(&o.Offset), known(o.End), known(o.Lag), seconds(o.Behind), Clock(o.Committed),
-			cmp.Or(group.Readable(owners[fmt.Sprintf("%s/%d", o.Topic, o.Partition)]), "-"), cmp.Or(o.Status, "-"))
+		phrase.Fprintf(t, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", o.Topic, o.Partition, known(&o.Offset), known(o.End), known(o.Lag), seconds(o.Behind), Clock(o.Committed),
+			cmp.Or(owners[fmt.Sprintf("%s/%d", o.Topic, o.Partition)], "-"), cmp.Or(o.Status, "-"))
 	}
 	return t.Flush()
 }

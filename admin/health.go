@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
 // Limits of each server.
@@ -219,7 +220,7 @@ func write(w http.ResponseWriter, code int, value any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(code)
-	_, _ = w.Write(append(body, '\n'))
+	_, _ = w.Write(append(phrase.EscapeJSON(body), '\n'))
 }
 
 // onlyLoopback refuses requests made for another host name: DNS rebinding would turn any web page into a local client.

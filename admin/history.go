@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
 // maxLines of a history are shown to humans.
@@ -55,15 +55,15 @@ func WriteHistory(w io.Writer, past *coordinator.CommitHistory) error {
 	for _, c := range past.Commits[:min(len(past.Commits), maxLines)] {
 		offset, metadata := fmt.Sprint(c.Offset), ""
 		if c.Metadata != "" {
-			metadata = short(group.Readable(c.Metadata))
+			metadata = short(c.Metadata)
 		}
 		if c.Offset < 0 {
 			offset = "deleted"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%d\t%s\t%s\n", Clock(c.At), c.Topic, c.Partition, offset, metadata)
+		phrase.Fprintf(t, "%s\t%s\t%d\t%s\t%s\n", Clock(c.At), c.Topic, c.Partition, offset, metadata)
 	}
 	if more := len(past.Commits) - maxLines + past.More; more > 0 && len(past.Commits) > maxLines {
-		fmt.Fprintf(t, "and %d more\n", more)
+		phrase.Fprintf(t, "and %d more\n", more)
 	}
 	return t.Flush()
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
 // Defaults of /lag/G.
@@ -54,10 +55,10 @@ func writeTrail(w io.Writer, c *coordinator.Trail) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "AT\tLAG")
 	for i, at := range c.Moments {
-		fmt.Fprintf(t, "%s\t%s\n", Clock(at), known(c.Lag[i]))
+		phrase.Fprintf(t, "%s\t%s\n", Clock(at), known(c.Lag[i]))
 	}
 	_ = t.Flush()
 	if c.Trouble != "" {
-		fmt.Fprintf(w, "\nYour Kafka does not say where all logs ended: %s\n", c.Trouble)
+		phrase.Fprintf(w, "\nYour Kafka does not say where all logs ended: %s\n", c.Trouble)
 	}
 }

@@ -17,7 +17,7 @@ func Quantity(n int, what string) string {
 
 // Partition is what Kafka calls a partition: orders-2.
 func Partition(topic string, partition int32) string {
-	return fmt.Sprintf("%s-%d", topic, partition)
+	return fmt.Sprintf("%s-%d", Escape(topic), partition)
 }
 
 // Group gives a group's name for a sentence, or a table whose cells may not be empty.
@@ -25,16 +25,16 @@ func Group(name string) string {
 	if name == "" {
 		return `""`
 	}
-	return name
+	return Escape(name)
 }
 
 // Some names the first few of many, and how many more there are, after " and " or a comma.
 func Some(names []string, before string) string {
 	const most = 5
 	if len(names) > most {
-		return fmt.Sprintf("%s%s%d more", strings.Join(names[:most], ", "), before, len(names)-most)
+		return fmt.Sprintf("%s%s%d more", Escape(strings.Join(names[:most], ", ")), before, len(names)-most)
 	}
-	return strings.Join(names, ", ")
+	return Escape(strings.Join(names, ", "))
 }
 
 // LastWords are the names of groups as a command ends with them: one like a flag has to stand behind a "--".
@@ -58,6 +58,20 @@ var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 func Quoted(word string) string {
 	if plainWord.MatchString(word) {
 		return word
+	}
+	if Escape(word) != word { // bash and zsh understand escapes in $'...'
+		var quoted strings.Builder
+		for _, b := range []byte(word) {
+			switch {
+			case b < ' ' || b > '~':
+				fmt.Fprintf(&quoted, `\x%02x`, b)
+			case b == '\'' || b == '\\':
+				quoted.Write([]byte{'\\', b})
+			default:
+				quoted.WriteByte(b)
+			}
+		}
+		return "$'" + quoted.String() + "'"
 	}
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }

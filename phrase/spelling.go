@@ -13,7 +13,7 @@ func DidYouMean(name string, known []string) string {
 	if best == "" {
 		return ""
 	}
-	return "; did you mean " + best + "?"
+	return "; did you mean " + Escape(best) + "?"
 }
 
 // edits is how many characters have to be put in, taken out, replaced or exchanged with the next to make b of a; limit if they are as many

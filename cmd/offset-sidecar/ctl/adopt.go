@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -111,14 +110,17 @@ func checkAdoption(ctx context.Context, config *settings.Config, here *kafkaClie
 
 // ask collects the facts. here is nil where there is no sidecar.
 func (s *AdoptionStatus) ask(ctx context.Context, there, here *kafkaClient) (err error) {
-	if s.Upstream, _, err = there.version(ctx); err != nil {
+	info, err := there.brokerInfo(ctx)
+	if err != nil {
 		return err
 	}
+	s.Upstream = info.version()
 	served := false
 	if here != nil {
-		if s.Sidecar, served, err = here.version(ctx); err != nil {
+		if info, err = here.brokerInfo(ctx); err != nil {
 			return err
 		}
+		s.Sidecar, served = info.version(), info.consumerProtocol
 	}
 	listed, complete, err := there.groups(ctx, &skipped{})
 	if err != nil {
@@ -291,8 +293,8 @@ func (s *AdoptionStatus) importing() string {
 }
 
 func (s *AdoptionStatus) write(w io.Writer) error {
-	fmt.Fprintf(w, "%s: %s\n\nupstream        Kafka %s\nsidecar         %s\nmembers there   %s\nmissing rights  %s\n", phrase.Group(s.Group), s.Verdict, s.Upstream,
-		map[bool]string{true: "none answers yet", false: "as Kafka " + s.Sidecar}[s.Sidecar == ""], cmp.Or(nameMembers(s.Members), "none"), cmp.Or(strings.Join(s.Missing, ", "), "none"))
+	phrase.Fprintf(w, "%s: %s\n\nupstream        %s\nsidecar         %s\nmembers there   %s\nmissing rights  %s\n", phrase.Group(s.Group), s.Verdict, productName(s.Upstream),
+		map[bool]string{true: "none answers yet", false: "as " + productName(s.Sidecar)}[s.Sidecar == ""], cmp.Or(nameMembers(s.Members), "none"), cmp.Or(strings.Join(s.Missing, ", "), "none"))
 	if len(s.Positions) == 0 {
 		return nil
 	}
@@ -305,7 +307,7 @@ func (s *AdoptionStatus) write(w io.Writer) error {
 		return fmt.Sprint(*offset)
 	}
 	for _, p := range s.Positions {
-		fmt.Fprintf(t, "%s\t%d\t%s\t%s\n", p.Topic, p.Partition, text(p.Upstream), text(p.Sidecar))
+		phrase.Fprintf(t, "%s\t%d\t%s\t%s\n", p.Topic, p.Partition, text(p.Upstream), text(p.Sidecar))
 	}
 	return t.Flush()
 }
@@ -324,20 +326,4 @@ func (k *kafkaClient) kind(ctx context.Context, group string) string {
 		}
 	}
 	return ""
-}
-
-// version guesses which Kafka the brokers are, by what they can do; newer says whether they have the protocol of KIP-848.
-func (k *kafkaClient) version(ctx context.Context) (guess string, newer bool, err error) {
-	brokers, err := k.ApiVersions(ctx)
-	if err != nil {
-		return "", false, k.failed("asking for versions", err)
-	}
-	versions := map[string]bool{}
-	for _, b := range brokers {
-		if b.Err == nil {
-			versions[b.VersionGuess()] = true
-			_, newer = b.KeyMaxVersion(int16(kmsg.ConsumerGroupHeartbeat))
-		}
-	}
-	return strings.Join(slices.Sorted(maps.Keys(versions)), ", "), newer, nil
 }

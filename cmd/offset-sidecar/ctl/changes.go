@@ -62,13 +62,13 @@ func commitAll(ctx context.Context, c *verb.Line, kafka *kafkaClient, wanted []p
 		if n := len(changes) - len(possible); n > 0 {
 			held = fmt.Sprintf(", %d in groups that are in use", n)
 		}
-		fmt.Fprintf(c.Stdout, "%s to change%s, %d already as requested. Nothing was changed%s.\n", phrase.Quantity(len(possible), "position"), held, same,
+		phrase.Fprintf(c.Stdout, "%s to change%s, %d already as requested. Nothing was changed%s.\n", phrase.Quantity(len(possible), "position"), held, same,
 			map[bool]string{true: "; --execute does it"}[len(possible) > 0])
 		return left.err(len(possible)+same > 0)
 	}
 	done, err := kafka.commit(ctx, possible, byGroup(wanted), left, c.Progress("groups committed"))
 	writeChanges(c.Stdout, done)
-	fmt.Fprintf(c.Stdout, "%s changed and read back, %d already as requested.\n", phrase.Quantity(len(done), "position"), same)
+	phrase.Fprintf(c.Stdout, "%s changed and read back, %d already as requested.\n", phrase.Quantity(len(done), "position"), same)
 	if err != nil {
 		return fmt.Errorf("after %d of %s: %w", len(done), phrase.Quantity(len(possible), "position"), err)
 	}
@@ -211,7 +211,7 @@ func (k *kafkaClient) compare(ctx context.Context, wanted []position, left *skip
 		switch other := alike[inPrint(name)]; {
 		case there || len(committed) > 0:
 		case other != "":
-			fmt.Fprintf(say, "%s is new: the group %s that there is has other letters, or letters of other bytes\n", name, other)
+			phrase.Fprintf(say, "%s is new: the group %s that there is has other letters, or letters of other bytes\n", name, other)
 		default:
 			made = append(made, name)
 		}
@@ -311,7 +311,7 @@ func writeChanges(w io.Writer, changes []change) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "GROUP\tTOPIC\tPARTITION\tFROM\tTO")
 	for _, c := range changes {
-		fmt.Fprintf(t, "%s\t%s\t%d\t%s\t%s\n", phrase.Group(c.Group), c.Topic, c.Partition, offsetText(c.before), offsetText(c.Offset))
+		phrase.Fprintf(t, "%s\t%s\t%d\t%s\t%s\n", phrase.Group(c.Group), c.Topic, c.Partition, offsetText(c.before), offsetText(c.Offset))
 	}
 	_ = t.Flush()
 	fmt.Fprintln(w)

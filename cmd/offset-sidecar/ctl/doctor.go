@@ -62,6 +62,7 @@ type doctor struct {
 	running *status.Sidecar // of the sidecar at --admin, nil if there is none
 	kafka   *kafkaClient    // nil if the upstream does not answer
 
+	brokers   brokerInfo
 	statusErr error // why running is nil
 	Diagnosis
 }
@@ -110,9 +111,9 @@ func Doctor(c *verb.Line) error {
 
 func (d *Diagnosis) write(w io.Writer) error {
 	for _, f := range d.Findings {
-		fmt.Fprintf(w, "%-4s  %-9s  %s\n", f.Result, f.Check, f.Text)
+		phrase.Fprintf(w, "%-4s  %-9s  %s\n", f.Result, f.Check, f.Text)
 		if f.Fix != "" {
-			fmt.Fprintf(w, "%17s  → %s\n", "", f.Fix)
+			phrase.Fprintf(w, "%17s  → %s\n", "", f.Fix)
 		}
 	}
 	return nil
@@ -265,13 +266,13 @@ func (d *doctor) checkUpstream(ctx context.Context) {
 		return
 	}
 	d.kafka = kafka
-	version, _, err := kafka.version(ctx)
+	d.brokers, err = kafka.brokerInfo(ctx)
 	if err != nil {
 		d.fail("upstream", "see the broker's own log", "%v", err)
 		return
 	}
-	d.ok("upstream", "%s answers, Kafka %s", strings.Join(well, ", "), strings.ReplaceAll(version, "v", ""))
-	if strings.Contains(version, ",") {
+	d.ok("upstream", "%s answers, %s", strings.Join(well, ", "), productName(d.brokers.version()))
+	if len(d.brokers.versions) > 1 {
 		d.warn("upstream", "", "its brokers have several versions; clients get what all of them support")
 	}
 }
@@ -306,6 +307,7 @@ func (d *doctor) checkTopics(ctx context.Context) {
 		d.fail("topics", "", "%v", d.kafka.failed("asking for the topics", err))
 		return
 	}
+	d.checkTopicIDs(meta.Topics)
 	var denied []string
 	seen := 0
 	for _, t := range meta.Topics.Sorted() {
@@ -324,6 +326,20 @@ func (d *doctor) checkTopics(ctx context.Context) {
 		d.warn("topics", "clients with a name of their own may; others need READ on them", "%d of %d may not be read by the sidecar: %s", len(denied), seen, phrase.Some(denied, " and "))
 	default:
 		d.ok("topics", "%s can be seen and read", phrase.Quantity(seen, "topic"))
+	}
+}
+
+// checkTopicIDs warns of an upstream without topic ids. Kafka with an old inter-broker protocol has the field but leaves it zero.
+func (d *doctor) checkTopicIDs(topics kadm.TopicDetails) {
+	missing := len(d.brokers.versions) > 0 && !d.brokers.topicIDs
+	for _, t := range topics {
+		missing = missing || t.Err == nil && t.ID == kadm.TopicID{}
+	}
+	if missing {
+		d.warn("topics", "delete or reset the group's offsets when you recreate a topic",
+			"the upstream has no topic ids: a recreated topic is recognized by the timestamp of its first record. If it is refilled "+
+				"with the same timestamps, or its first records are deleted before a group returns, the group may keep its old "+
+				"offsets and skip records")
 	}
 }
 

@@ -85,7 +85,7 @@ func groupsExport(c *verb.Line) error {
 		})
 	}
 	if c.String("output") == "" {
-		return cmp.Or(writePositions(c.Stdout, format, all), left.err(len(all) > 0))
+		return cmp.Or(writePositions(c.DataOutput(), format, all), left.err(len(all) > 0))
 	}
 	var content bytes.Buffer
 	if err := writePositions(&content, format, all); err != nil {
@@ -94,7 +94,7 @@ func groupsExport(c *verb.Line) error {
 	if err := os.WriteFile(c.String("output"), content.Bytes(), 0o644); err != nil {
 		return fmt.Errorf("--output: %w", err)
 	}
-	fmt.Fprintf(c.Stdout, "%s of %s written to %s\n", phrase.Quantity(len(all), "position"), phrase.Quantity(len(byGroup(all)), "group"), c.String("output"))
+	phrase.Fprintf(c.Stdout, "%s of %s written to %s\n", phrase.Quantity(len(all), "position"), phrase.Quantity(len(byGroup(all)), "group"), c.String("output"))
 	return left.err(len(all) > 0)
 }
 
@@ -168,17 +168,17 @@ func readWanted(ctx context.Context, c *verb.Line, left *skipped) ([]position, e
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(c.Stdout, "%s: %s of %s", path, phrase.Quantity(len(all), "row"), phrase.Quantity(len(byGroup(all)), "group"))
+	phrase.Fprintf(c.Stdout, "%s: %s of %s", path, phrase.Quantity(len(all), "row"), phrase.Quantity(len(byGroup(all)), "group"))
 	if without > 0 {
-		fmt.Fprintf(c.Stdout, ", and %d without an offset", without)
+		phrase.Fprintf(c.Stdout, ", and %d without an offset", without)
 	}
 	before := len(all)
 	if all = slices.DeleteFunc(all, func(p position) bool { return strings.HasPrefix(p.Group, settings.OwnGroups) }); len(all) < before {
-		fmt.Fprintf(c.Stdout, ", of which %d of the sidecars' own mark are left out", before-len(all)) // Kafka's tools list it
+		phrase.Fprintf(c.Stdout, ", of which %d of the sidecars' own mark are left out", before-len(all)) // Kafka's tools list it
 	}
 	mistyped := unfitting(patterns, slices.Collect(maps.Keys(byGroup(all))), path, "")
 	if all = slices.DeleteFunc(all, func(p position) bool { return !fits(patterns, p.Group) }); len(patterns) > 0 {
-		fmt.Fprintf(c.Stdout, "; %d of such a --group", len(all))
+		phrase.Fprintf(c.Stdout, "; %d of such a --group", len(all))
 	}
 	fmt.Fprintln(c.Stdout)
 	if len(all) == 0 {

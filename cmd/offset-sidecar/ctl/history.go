@@ -43,10 +43,10 @@ func groupsHistory(c *verb.Line) error {
 	var past coordinator.CommitHistory
 	return viewHistory(c, query, &past, func(w io.Writer) error {
 		if !since.IsZero() {
-			fmt.Fprintf(c.Stderr, "since %s:\n", admin.Clock(since)) // beside the table, which scripts may read
+			phrase.Fprintf(c.Stderr, "since %s:\n", admin.Clock(since)) // beside the table, which scripts may read
 		}
 		if hint := asPartition(topic); hint != "" && len(past.Commits) == 0 {
-			fmt.Fprintln(c.Stderr, hint)
+			phrase.Fprintf(c.Stderr, "%s\n", hint)
 		}
 		return admin.WriteHistory(w, &past)
 	}, func(w *csv.Writer) {

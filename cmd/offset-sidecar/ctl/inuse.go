@@ -41,7 +41,7 @@ func awaitEmpty(ctx context.Context, c *verb.Line, k *kafkaClient, groups ...str
 			}
 			if !told {
 				told = true
-				fmt.Fprintf(c.Stderr, "waiting for up to %v until %s has no members; now it has %s, %s\n", k.waited, phrase.Group(name), phrase.Quantity(len(members), "member"), nameMembers(members))
+				phrase.Fprintf(c.Stderr, "waiting for up to %v until %s has no members; now it has %s, %s\n", k.waited, phrase.Group(name), phrase.Quantity(len(members), "member"), nameMembers(members))
 			}
 			select {
 			case <-ctx.Done():
@@ -56,7 +56,7 @@ func awaitEmpty(ctx context.Context, c *verb.Line, k *kafkaClient, groups ...str
 // whyInUse says who keeps a group from being put elsewhere. If they were killed that has an end.
 func (k *kafkaClient) whyInUse(id string, members []member) error {
 	if holders := placeholders(members); len(holders) == len(members) {
-		return fmt.Errorf("it is held by the sidecars of the cluster %s, which write its offsets here: do it there instead (--bootstrap, with the address of one of them)", holders[0])
+		return fmt.Errorf("it is held by the sidecars of the cluster %s, which write its offsets here: do it there instead (--bootstrap, with the address of one of them)", phrase.Escape(holders[0]))
 	}
 	runs, left := k.listen(id, members)
 	text := fmt.Sprintf("it has %s, %s: stop its consumers first", phrase.Quantity(len(members), "member"), nameMembers(members))

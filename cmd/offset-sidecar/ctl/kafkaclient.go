@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/identify"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -121,7 +122,7 @@ func (k *kafkaClient) failed(what string, err error) error {
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
 		err = fmt.Errorf("no answer in time; if that is a sidecar, 'offset-sidecar status' says why (%w)", err)
 	}
-	return fmt.Errorf("%s, %s: %w", k.name, what, err)
+	return fmt.Errorf("%s, %s: %w", k.name, phrase.Escape(what), err)
 }
 
 // member is a consumer in a group, as its coordinator knows it.
@@ -178,5 +179,5 @@ func nameMembers(all []member) string {
 	if len(all) > most {
 		names = append(names, fmt.Sprintf("and %d more", len(all)-most))
 	}
-	return strings.Join(names, ", ")
+	return phrase.Escape(strings.Join(names, ", "))
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/urfave/cli/v2"
 )
 
@@ -173,7 +174,7 @@ func act(c *verb.Line, page string) error {
 	if err != nil {
 		return unanswered(addr, err)
 	}
-	fmt.Fprintln(c.Stdout, strings.TrimSpace(string(body)))
+	phrase.Fprintf(c.Stdout, "%s\n", strings.TrimSpace(string(body)))
 	return nil
 }
 

@@ -57,12 +57,12 @@ func move(to string) func(*verb.Line) error {
 			return refused
 		}
 		for _, cost := range costs {
-			fmt.Fprintln(c.Stderr, cost)
+			phrase.Fprintf(c.Stderr, "%s\n", cost)
 		}
 		if known, err := kafka.ListGroups(ctx); err == nil {
 			for _, group := range groups {
 				if _, there := known[group]; !there {
-					fmt.Fprintf(c.Stderr, "%s%s\n", sayUnused(ctx, c, kafka, group), phrase.DidYouMean(group, known.Groups()))
+					phrase.Fprintf(c.Stderr, "%s%s\n", sayUnused(ctx, c, kafka, group), phrase.DidYouMean(group, known.Groups()))
 				}
 			}
 		}
@@ -73,22 +73,22 @@ func move(to string) func(*verb.Line) error {
 			for _, group := range slices.Sorted(slices.Values(groups)) {
 				if arrived = arrived && homes[group] == to; told[group] != homes[group] {
 					if homes[group] == origin && told[group] != "" && c.Bool("execute") {
-						return fmt.Errorf("group %s: somebody has called it off, or it commits in transactions: it is at home %s again", group, map[string]string{"here": "here", "upstream": "at the upstream"}[origin])
+						return fmt.Errorf("group %s: somebody has called it off, or it commits in transactions: it is at home %s again", phrase.Group(group), map[string]string{"here": "here", "upstream": "at the upstream"}[origin])
 					}
 					told[group] = homes[group]
-					fmt.Fprintf(c.Stdout, "%s: %s\n", group, homes[group])
+					phrase.Fprintf(c.Stdout, "%s: %s\n", group, homes[group])
 				}
 			}
 			switch {
 			case !c.Bool("execute"):
-				fmt.Fprintf(c.Stdout, "Nothing was changed%s.\n", map[bool]string{false: "; --execute does it"}[arrived])
+				phrase.Fprintf(c.Stdout, "Nothing was changed%s.\n", map[bool]string{false: "; --execute does it"}[arrived])
 				return exit.Partly(refused)
 			case arrived:
 				return exit.Partly(refused)
 			}
 			if !advised && time.Since(began) >= moveIsSlow && to == "here" {
 				advised = true
-				fmt.Fprintf(c.Stderr, "Meanwhile its consumers behind the sidecars get no partitions: have those that are waited for connect to a sidecar, or stop them. "+
+				phrase.Fprintf(c.Stderr, "Meanwhile its consumers behind the sidecars get no partitions: have those that are waited for connect to a sidecar, or stop them. "+
 					"'offset-sidecar handover --execute %s' calls it off.\n", phrase.LastWords(slices.DeleteFunc(slices.Clone(groups), func(group string) bool { return homes[group] == to })...))
 			}
 			select {
@@ -104,7 +104,7 @@ func move(to string) func(*verb.Line) error {
 					return refused
 				}
 			case ctx.Err() == nil: // that has taken a while: another sidecar may be asked, too
-				fmt.Fprintf(c.Stderr, "%v; asking again, the sidecars go on with it\n", err)
+				phrase.Fprintf(c.Stderr, "%v; asking again, the sidecars go on with it\n", err)
 			}
 		}
 	}
@@ -123,7 +123,7 @@ func (k *kafkaClient) costs(ctx context.Context, groups []string) (adoptable, co
 	}
 	for _, id := range groups {
 		if kind := listed[id].ProtocolType; kind == coordinator.ByShare || kind == coordinator.ByStreams {
-			err = errors.Join(err, fmt.Errorf("group %s: it is a %s group, which only your Kafka can serve: it stays at home there, and its members may use a sidecar as they are", id, kind))
+			err = errors.Join(err, fmt.Errorf("group %s: it is a %s group, which only your Kafka can serve: it stays at home there, and its members may use a sidecar as they are", phrase.Group(id), kind))
 			continue
 		}
 		adoptable = append(adoptable, id)
@@ -169,7 +169,7 @@ func (k *kafkaClient) homes(ctx context.Context, to string, groups []string, onl
 			if errors.Is(err, kerr.InvalidConfig) || errors.Is(err, kerr.InvalidRequest) && (text == "" || strings.Contains(text, "resource type")) {
 				return nil, fmt.Errorf("%s is a Kafka, and no sidecar: --bootstrap has to be where a sidecar listens", k.name)
 			}
-			refused = errors.Join(refused, k.failed("group "+r.ResourceName, saidError{text, err}))
+			refused = errors.Join(refused, k.failed("group "+r.ResourceName, saidError{phrase.Escape(text), err}))
 			continue
 		}
 		if home, _, _ := strings.Cut(text, ","); home == "here" || home == "upstream" {

@@ -59,7 +59,7 @@ func writeJSONLines(w io.Writer, all []position) error {
 			return err
 		}
 		out.WriteString(map[bool]string{true: "\n", false: ",\n"}[i == 0])
-		out.Write(text)
+		out.Write(phrase.EscapeJSON(text))
 	}
 	out.WriteString("\n]\n")
 	_, err := w.Write(out.Bytes())
@@ -155,7 +155,7 @@ func (f *faults) add(at, format string, args ...any) {
 		f.more++
 		return
 	}
-	text := fmt.Sprintf(format, args...)
+	text := phrase.Escape(fmt.Sprintf(format, args...))
 	if at != "" {
 		text = at + ": " + text
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/urfave/cli/v2"
 )
@@ -72,7 +73,7 @@ func Recover(c *verb.Line) error {
 		return fmt.Errorf("--data-dir: %w", err)
 	}
 	if output == "table" {
-		fmt.Fprintf(c.Stdout, "Done. Start this sidecar; then start the others with empty data directories, and they join it.\n")
+		phrase.Fprintf(c.Stdout, "Done. Start this sidecar; then start the others with empty data directories, and they join it.\n")
 	}
 	return nil
 }
@@ -94,7 +95,7 @@ func writeSurvivor(w io.Writer, s *SurvivorStatus, execute bool, now time.Time) 
 	if s.Recovered > 0 {
 		id = strings.TrimSpace(fmt.Sprintf("%s recovered before: %d", id, s.Recovered))
 	}
-	if _, err := fmt.Fprintf(w, `data      %s
+	if _, err := phrase.Fprintf(w, `data      %s
 node      %s
 cluster   %s
 newest    term %d, index %d
@@ -107,7 +108,7 @@ may be lost: %s
 	if execute {
 		return nil
 	}
-	_, err := fmt.Fprintf(w, `Nothing was changed. If a majority of the voters can still be started with their data, start them: nothing is lost then,
+	_, err := phrase.Fprintf(w, `Nothing was changed. If a majority of the voters can still be started with their data, start them: nothing is lost then,
 and nothing is to be recovered. Else run this for each data directory that is left, take the one with the highest term
 and, among those, the highest index, and repeat it there with --execute: it becomes a cluster of one, with what it has.
 The others must then start with empty data directories.

@@ -76,7 +76,7 @@ func freeOnes(c *verb.Line) (free []string, err error) {
 	for _, group := range c.Args {
 		if _, used := listed[group]; !used && group != "" { // of which move tells
 			if status, err := whatIsThere(ctx, c, here, group); err == nil && !status.OK && (len(status.Members) > 0 || status.Nowhere && complete) {
-				fmt.Fprintf(c.Stderr, "%s: %s\n", group, status.Verdict)
+				phrase.Fprintf(c.Stderr, "%s: %s\n", group, status.Verdict)
 				continue
 			}
 		}
@@ -114,8 +114,8 @@ func sayNew(ctx context.Context, c *verb.Line, k *kafkaClient, made []string) {
 	case 1:
 		listed, _, _ := k.groups(ctx, &skipped{}) // without them there is no guess
 		others := slices.DeleteFunc(listed.Groups(), func(name string) bool { return slices.Contains(c.Args, name) })
-		fmt.Fprintf(c.Stdout, "%s is new: %s has no group of that name%s\n\n", phrase.Group(made[0]), k.name, phrase.DidYouMean(made[0], others))
+		phrase.Fprintf(c.Stdout, "%s is new: %s has no group of that name%s\n\n", phrase.Group(made[0]), k.name, phrase.DidYouMean(made[0], others))
 	default:
-		fmt.Fprintf(c.Stdout, "%d groups are new: %s\n\n", len(made), phrase.Some(made, " and "))
+		phrase.Fprintf(c.Stdout, "%d groups are new: %s\n\n", len(made), phrase.Some(made, " and "))
 	}
 }

@@ -54,9 +54,9 @@ func groupsUndo(c *verb.Line) error {
 	if len(wanted) == 0 {
 		return fmt.Errorf("no position of %s is known as of %s; 'offset-sidecar groups history %s' shows the known ones", phrase.Group(past.Group), then.Format(time.RFC3339), phrase.LastWords(past.Group))
 	}
-	fmt.Fprintf(c.Stdout, "%s as of %s:\n\n", phrase.Group(past.Group), then.Format(time.RFC3339))
+	phrase.Fprintf(c.Stdout, "%s as of %s:\n\n", phrase.Group(past.Group), then.Format(time.RFC3339))
 	if len(unknown) > 0 {
-		fmt.Fprintf(c.Stderr, "left as they are, without a known position of that time: %s\n", partitionNames(unknown))
+		phrase.Fprintf(c.Stderr, "left as they are, without a known position of that time: %s\n", partitionNames(unknown))
 	}
 	return putGroup(c, past.Group, func(ctx context.Context, kafka *kafkaClient, left *skipped) ([]position, error) {
 		return withStart(ctx, kafka, wanted, c.Stderr)
@@ -108,10 +108,10 @@ func groupsSeek(c *verb.Line) error {
 		return exit.Misuse(fmt.Errorf("--to: %w", err))
 	}
 	if text := c.String("to"); target.list == nil && !target.shift && phrase.IsUnixTime(text) {
-		fmt.Fprintf(c.Stderr, "%s is taken for an offset; the time would be @%s\n", text, text)
+		phrase.Fprintf(c.Stderr, "%s is taken for an offset; the time would be @%s\n", text, text)
 	}
 	if !target.since.IsZero() {
-		fmt.Fprintf(c.Stdout, "%s at the first records since %s:\n\n", phrase.Group(c.Args[0]), target.since.Format(time.RFC3339))
+		phrase.Fprintf(c.Stdout, "%s at the first records since %s:\n\n", phrase.Group(c.Args[0]), target.since.Format(time.RFC3339))
 	}
 	return putGroup(c, c.Args[0], func(ctx context.Context, kafka *kafkaClient, left *skipped) (wanted []position, err error) {
 		topics, err := kafka.topics(ctx, []position{{Topic: topic}})
@@ -162,7 +162,7 @@ func groupsSeek(c *verb.Line) error {
 			if hint != "" {
 				hint = "; " + hint
 			}
-			return nil, fmt.Errorf("there is no topic %s at %s%s", topic, kafka.name, cmp.Or(hint, kafka.otherTopic(ctx, topic)))
+			return nil, fmt.Errorf("there is no topic %s at %s%s", phrase.Escape(topic), kafka.name, cmp.Or(hint, kafka.otherTopic(ctx, topic)))
 		}
 		return withStart(ctx, kafka, wanted, c.Stderr)
 	})
@@ -217,7 +217,7 @@ func withStart(ctx context.Context, k *kafkaClient, all []position, say io.Write
 	for i := range all {
 		w, first := &all[i], int64(0)
 		if first, w.barred = start(w.Topic, w.Partition); w.barred == nil && w.Offset < first {
-			fmt.Fprintf(say, "%s begins at %d now, not at %d\n", phrase.Partition(w.Topic, w.Partition), first, w.Offset)
+			phrase.Fprintf(say, "%s begins at %d now, not at %d\n", phrase.Partition(w.Topic, w.Partition), first, w.Offset)
 			w.Offset = first
 		}
 	}
@@ -291,7 +291,7 @@ func groupsDelete(c *verb.Line) error {
 	}
 	writeChanges(c.Stdout, changes)
 	if !c.Bool("execute") {
-		fmt.Fprintf(c.Stdout, "%s would be deleted, with %s. Nothing was changed; --execute does it.\n", phrase.Group(name), phrase.Quantity(len(changes), "position"))
+		phrase.Fprintf(c.Stdout, "%s would be deleted, with %s. Nothing was changed; --execute does it.\n", phrase.Group(name), phrase.Quantity(len(changes), "position"))
 		return nil
 	}
 	before := time.Now()
@@ -305,7 +305,7 @@ func groupsDelete(c *verb.Line) error {
 	if _, there := listed[name]; there {
 		return fmt.Errorf("%s is there again: somebody uses it", phrase.Group(name))
 	}
-	fmt.Fprintf(c.Stdout, "%s is deleted, and no longer listed. If that was done through a sidecar, 'offset-sidecar groups undo --to %s --execute %s' brings it back within a day. "+
+	phrase.Fprintf(c.Stdout, "%s is deleted, and no longer listed. If that was done through a sidecar, 'offset-sidecar groups undo --to %s --execute %s' brings it back within a day. "+
 		"Positions that were committed long ago may come back as earlier ones, or not at all: the table has the exact ones.\n", phrase.Group(name), before.Format("2006-01-02T15:04:05.000Z07:00"), phrase.LastWords(name))
 	return nil
 }

@@ -28,7 +28,7 @@ func (u *skipped) add(what string, why error) { *u = append(*u, reason{what: wha
 
 // partition adds one of a group, with the reason.
 func (u *skipped) partition(p position, format string, args ...any) {
-	where, why := phrase.Partition(p.Topic, p.Partition), fmt.Sprintf(format, args...)
+	where, why := phrase.Partition(p.Topic, p.Partition), phrase.Escape(fmt.Sprintf(format, args...))
 	if p.at != "" {
 		where += " (" + p.at + ")"
 	}
@@ -49,7 +49,7 @@ func (u skipped) err(rest bool) error {
 	var text strings.Builder
 	text.WriteString(map[bool]string{true: "left out:", false: "nothing could be done:"}[rest])
 	for _, r := range u {
-		text.WriteString("\n  " + r.what)
+		text.WriteString("\n  " + phrase.Escape(r.what))
 		if len(r.partitions) > 0 {
 			text.WriteString(" in " + strings.Join(r.partitions, ", "))
 		}

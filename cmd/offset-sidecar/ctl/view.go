@@ -51,7 +51,7 @@ func view(c *verb.Line, page string, into any, table func(io.Writer) error, rows
 		return err
 	}
 	if output == "csv" {
-		w := csv.NewWriter(c.Stdout)
+		w := csv.NewWriter(c.DataOutput())
 		rows(w)
 		w.Flush()
 		return w.Error()

@@ -168,7 +168,7 @@ func failover(able, voters, dead int, active, recovers bool) string {
 
 // WriteMembers prints the table of 'offset-sidecar members'.
 func WriteMembers(w io.Writer, s *Members) error {
-	fmt.Fprintf(w, "%s\n\n", s.Summary)
+	phrase.Fprintf(w, "%s\n\n", s.Summary)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "ID\tROLE\tACTIVE\tSTATE\tLAG\tIN SYNC\tLAST CONTACT\tZONE\tMACHINE\tVERSION\tPEER\tGOSSIP")
 	untracked := true
@@ -190,7 +190,7 @@ func WriteMembers(w io.Writer, s *Members) error {
 		}
 		row := []string{id, m.Role, active, m.State, lag, inSync, contact, m.Zone, m.Machine, m.Version, m.Peer, m.Gossip}
 		for i := range row {
-			row[i] = cmp.Or(row[i], "-")
+			row[i] = cmp.Or(phrase.Escape(row[i]), "-")
 		}
 		fmt.Fprintln(t, strings.Join(row, "\t"))
 	}

@@ -77,7 +77,7 @@ func WriteSidecar(w io.Writer, s *Sidecar) error {
 	if s.Upstream.AskedAt != nil {
 		known = fmt.Sprintf("%s, asked %v ago", strings.Join(brokers, ", "), time.Since(*s.Upstream.AskedAt).Round(time.Second))
 	}
-	_, err := fmt.Fprintf(w, `%s
+	_, err := phrase.Fprintf(w, `%s
 
 this sidecar  %s, %s %s, up %v, version %s
 cluster       %s %s
@@ -91,18 +91,18 @@ offsets there %s
 		s.Listen, s.HTTP, s.Admin, s.Gossip, s.Peer, strings.Join(s.Upstream.Seeds, ","), known, s.Upstream.Offsets)
 	for _, line := range [][2]string{{"error", s.Upstream.Error}, {"warning", s.Upstream.Warning}, {"hint", s.Upstream.Hint}} {
 		if line[1] != "" && err == nil {
-			_, err = fmt.Fprintf(w, "%-13s %s\n", line[0], line[1])
+			_, err = phrase.Fprintf(w, "%-13s %s\n", line[0], line[1])
 		}
 	}
 	if u := s.Upstream; len(u.Unprotected) > 0 && err == nil {
-		_, err = fmt.Fprintf(w, "\nNot protected: your Kafka would let a consumer that connects directly read beside the members of %s:\n", phrase.Quantity(u.UnprotectedCount, "group"))
+		_, err = phrase.Fprintf(w, "\nNot protected: your Kafka would let a consumer that connects directly read beside the members of %s:\n", phrase.Quantity(u.UnprotectedCount, "group"))
 		for _, g := range u.Unprotected {
 			if err == nil {
-				_, err = fmt.Fprintf(w, "  %s: %s\n", g.Group, g.Why)
+				_, err = phrase.Fprintf(w, "  %s: %s\n", g.Group, g.Why)
 			}
 		}
 		if more := u.UnprotectedCount - len(u.Unprotected); more > 0 && err == nil {
-			_, err = fmt.Fprintf(w, "  and %d more\n", more)
+			_, err = phrase.Fprintf(w, "  and %d more\n", more)
 		}
 	}
 	return err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/urfave/cli/v2"
 )
 
@@ -30,7 +31,26 @@ func (c *Line) Show(output string, value any, table func(io.Writer) error) error
 	if output != "json" {
 		return table(c.Stdout)
 	}
-	encoder := json.NewEncoder(c.Stdout)
-	encoder.SetIndent("", "  ")
-	return encoder.Encode(value)
+	text, err := json.MarshalIndent(value, "", "  ")
+	if err == nil {
+		_, err = c.Stdout.Write(append(phrase.EscapeJSON(text), '\n'))
+	}
+	return err
+}
+
+// DataOutput returns the writer for CSV on stdout. CSV has no escapes, so a file or pipe gets names unchanged and can be
+// imported again. Only on a terminal are control characters escaped.
+func (c *Line) DataOutput() io.Writer {
+	if Terminal(c.Stdout) {
+		return escaper{c.Stdout}
+	}
+	return c.Stdout
+}
+
+// escaper may also escape a character that is split between two writes.
+type escaper struct{ io.Writer }
+
+func (e escaper) Write(p []byte) (int, error) {
+	_, err := io.WriteString(e.Writer, phrase.EscapeLines(string(p)))
+	return len(p), err
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/urfave/cli/v2"
 )
@@ -35,7 +36,7 @@ func (p *Program) Run(args []string) int {
 	p.args = untilHelp(InContainerRun(args, p.Lookup))
 	code, why := exit.Code(p.Application().RunContext(context.Background(), p.args))
 	if why != nil {
-		fmt.Fprintln(p.Stderr, "offset-sidecar:", why)
+		fmt.Fprintln(p.Stderr, "offset-sidecar:", phrase.EscapeLines(why.Error()))
 	}
 	return code
 }
