@@ -61,7 +61,7 @@ var rooms = map[string]room{
 	"replicate":       {may: []string{"replicate/store", "tracing", raft, "github.com/klauspost/compress", "github.com/hashicorp/serf", "github.com/hashicorp/memberlist", "github.com/hashicorp/raft-autopilot", hclog, uuid, sys}},
 	"replicate/store": {may: []string{"github.com/dgraph-io/badger/v4", "github.com/dgraph-io/ristretto/v2", raft, sys}, never: []string{"net"}, ground: true},
 	"upstream": {may: []string{"wire", "coordinator/api", "tracing", kgo, kvers, kadm, kmsg, kerr, "github.com/twmb/franz-go/pkg/sasl", "golang.org/x/oauth2",
-		"github.com/pavlo-v-chernykh/keystore-go", "software.sslmate.com/src/go-pkcs12", "github.com/youmark/pkcs8"}},
+		"github.com/twmb/franz-go/pkg/kbin", "github.com/pavlo-v-chernykh/keystore-go", "software.sslmate.com/src/go-pkcs12", "github.com/youmark/pkcs8"}},
 	"phrase":  {never: []string{"net", "os"}, ground: true},
 	"tracing": {may: []string{"go.opentelemetry.io/otel", "github.com/prometheus", "github.com/go-logr/logr"}},
 
