@@ -35,7 +35,7 @@ func (b *bench) consumers() error {
 		measure  func(addr, group string) ([]time.Duration, error)
 	}{
 		{nil, "", comeAndGo}, // warms up: Kafka has to create its topic of offsets
-		{[]string{"10 members start", "  one joins", "  one leaves"}, "≤ 1.5 s", comeAndGo},
+		{[]string{"10 members start", "  one joins", "  one leaves"}, "≤ 2 heartbeat intervals", comeAndGo},
 		{[]string{"1,000 members form a group"}, "≤ 10 s", form},
 		{[]string{"killed and back after 1 s, consumer protocol"}, "≤ 3 s", comeBack(kgo.ServerSideBalancer())},
 		{[]string{"killed and back after 1 s, classic protocol"}, "≤ 3 s", comeBack()},
