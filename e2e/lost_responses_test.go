@@ -108,6 +108,7 @@ type groupChange struct {
 func newLossyGroup(t *testing.T, g *crew, s *lab.Sidecar, drop bool) *lossyGroup {
 	t.Helper()
 	l := &lossyGroup{crew: g, relay: newFaultyRelay(t, s.Addr(), drop), sidecar: s}
+	t.Cleanup(l.end) // before the relay closes
 	l.a, l.b = l.joinAs(t, l.client, l.relay.Addr()), l.joinAs(t, l.client, l.relay.Addr())
 	l.rests(t, l.groupType(), l.a, l.b)
 	return l
