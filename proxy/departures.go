@@ -19,9 +19,13 @@ import (
 // keeps the others. Connections do not show their process, only client id and host. So a member's client counts as gone if no other
 // connection may be its own, or if one of those was closed at the same moment. Another member's is no such sign: live consumers with one
 // client id get the same errors at the same time.
+//
+// That evidence can mislead when live consumers share a client id. So the coordinator is told only when a join for the
+// same group arrives on a connection that is newer than the departure, as that of a restarted process must be.
 const (
 	closedTogether = 250 * time.Millisecond
-	maxUnsure      = 16 // closed connections of members, for one client id and host
+	maxUnsure      = 16   // closed connections of members, for one client id and host
+	maxDeparted    = 1024 // departures that no join has followed yet; the oldest are dropped
 )
 
 // clientKey is what connections of one process have in common.
@@ -29,8 +33,9 @@ type clientKey struct{ id, host string }
 
 // departures are the open connections by client.
 type departures struct {
-	mu      sync.Mutex
-	clients map[clientKey]*clientConns
+	mu       sync.Mutex
+	clients  map[clientKey]*clientConns
+	departed []closedConn // not reported yet, oldest first
 }
 
 type clientConns struct {
@@ -41,17 +46,20 @@ type clientConns struct {
 
 type closedConn struct {
 	session core.Session
+	group   string
 	at      time.Time
 }
 
 // attendance is a connection's part in that. It belongs to its reader.
 type attendance struct {
 	key    clientKey
-	known  bool // it has sent a request
+	since  time.Time // of its first request
+	known  bool      // it has sent a request
 	member bool
+	group  string // of the member; the last one, if it has joined several
 }
 
-func (d *departures) opened(a *attendance, key clientKey) {
+func (d *departures) opened(a *attendance, key clientKey, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.clients == nil {
@@ -60,20 +68,33 @@ func (d *departures) opened(a *attendance, key clientKey) {
 	if d.clients[key] == nil {
 		d.clients[key] = &clientConns{}
 	}
-	a.key, a.known = key, true
+	a.key, a.since, a.known = key, now, true
 	d.clients[key].others++
 }
 
-// spoke notes a request for the coordinator.
-func (d *departures) spoke(a *attendance, req kmsg.Request) {
-	if a.member || !isOfMember(req) {
-		return
+// spoke notes a request for the coordinator. For a join it returns the sessions of the group's members that departed
+// before the connection was opened.
+func (d *departures) spoke(a *attendance, req kmsg.Request) (gone []core.Session) {
+	joins, _ := api.Joins(req)
+	if a.member && !joins || !isOfMember(req) {
+		return nil
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	a.member = true
-	d.clients[a.key].members++
-	d.clients[a.key].others--
+	if !a.member {
+		a.member = true
+		d.clients[a.key].members++
+		d.clients[a.key].others--
+	}
+	a.group = api.GroupsOf(req)[0]
+	d.departed = slices.DeleteFunc(d.departed, func(c closedConn) bool {
+		if !joins || c.group != a.group || !c.at.Before(a.since) {
+			return false
+		}
+		gone = append(gone, c.session)
+		return true
+	})
+	return gone
 }
 
 func isOfMember(req kmsg.Request) bool {
@@ -95,10 +116,10 @@ func (c *conn) endedByClient(err error) bool {
 	return c.left || !c.closed && hungUp(c.client)
 }
 
-// closed notes the end of a connection, and gives the sessions of members whose client has gone.
-func (d *departures) closed(a *attendance, session core.Session, byClient bool, now time.Time) (gone []core.Session) {
+// closed notes the end of a connection, and the departure of the members whose client has gone.
+func (d *departures) closed(a *attendance, session core.Session, byClient bool, now time.Time) {
 	if !a.known {
-		return nil
+		return
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -112,10 +133,10 @@ func (d *departures) closed(a *attendance, session core.Session, byClient bool, 
 		delete(d.clients, a.key)
 	}
 	if !byClient {
-		return nil
+		return
 	}
 	if a.member {
-		of.unsure = append(of.unsure[max(0, len(of.unsure)+1-maxUnsure):], closedConn{session, now})
+		of.unsure = append(of.unsure[max(0, len(of.unsure)+1-maxUnsure):], closedConn{session, a.group, now})
 	} else {
 		of.closedAt = now
 	}
@@ -123,11 +144,10 @@ func (d *departures) closed(a *attendance, session core.Session, byClient bool, 
 	of.unsure = slices.DeleteFunc(of.unsure, func(c closedConn) bool {
 		sure := of.others == 0 || together && now.Sub(c.at) < closedTogether
 		if sure {
-			gone = append(gone, c.session)
+			d.departed = append(d.departed[max(0, len(d.departed)+1-maxDeparted):], c)
 		}
 		return sure
 	})
-	return gone
 }
 
 // reportGone tells the active coordinator. If there is none now, the next one knows nothing of these connections anyway.

@@ -38,7 +38,7 @@ func TestWhoseClientCountsAsGone(t *testing.T) {
 			if name == 'Z' || name == 'z' {
 				key.id = "another"
 			}
-			if d.opened(all[name], key); name <= 'Z' {
+			if d.opened(all[name], key, now); name <= 'Z' {
 				d.spoke(all[name], kmsg.NewPtrHeartbeatRequest())
 				d.spoke(all[name], kmsg.NewPtrHeartbeatRequest())
 			}
@@ -50,10 +50,24 @@ func TestWhoseClientCountsAsGone(t *testing.T) {
 				continue
 			}
 			name := step[len(step)-1]
-			for _, session := range d.closed(all[name], core.Session{name}, step[0] != '!', now) {
-				gone = append(gone, session[0])
-			}
+			d.closed(all[name], core.Session{name}, step[0] != '!', now)
 			delete(all, name)
+		}
+		for name, a := range all {
+			if name <= 'Z' && len(d.spoke(a, kmsg.NewPtrJoinGroupRequest())) > 0 {
+				t.Errorf("%s: %c may replace a member, although its connection is older than that member's departure", c.what, name)
+			}
+		}
+		all['N'] = new(attendance)
+		d.opened(all['N'], clientKey{"one", "/h"}, now.Add(time.Millisecond))
+		if len(d.spoke(all['N'], kmsg.NewPtrHeartbeatRequest())) > 0 {
+			t.Errorf("%s: a heartbeat has reported a departure", c.what)
+		}
+		if len(d.spoke(all['N'], &kmsg.JoinGroupRequest{Group: "other"})) > 0 {
+			t.Errorf("%s: a join for another group has reported a departure", c.what)
+		}
+		for _, session := range d.spoke(all['N'], kmsg.NewPtrJoinGroupRequest()) {
+			gone = append(gone, session[0])
 		}
 		if slices.Sort(gone); string(gone) != c.gone {
 			t.Errorf("%s: %q have gone, want %q", c.what, gone, c.gone)
@@ -71,15 +85,16 @@ func TestClosedConnectionsOfALiveClientAreForgotten(t *testing.T) {
 	var d departures
 	var stays attendance
 	now := time.Now()
-	d.opened(&stays, clientKey{})
+	d.opened(&stays, clientKey{}, now)
 	for i := range byte(100) {
 		var a attendance
-		d.opened(&a, clientKey{})
+		d.opened(&a, clientKey{}, now)
 		d.spoke(&a, kmsg.NewPtrHeartbeatRequest())
 		d.closed(&a, core.Session{i}, true, now)
 		now = now.Add(time.Second)
 	}
-	if gone := d.closed(&stays, core.Session{}, true, now); len(gone) != maxUnsure || gone[maxUnsure-1][0] != 99 {
+	d.closed(&stays, core.Session{}, true, now)
+	if gone := d.departed; len(gone) != maxUnsure || gone[maxUnsure-1].session[0] != 99 {
 		t.Errorf("%v have gone", gone)
 	}
 }

@@ -32,7 +32,7 @@ func (c *conn) readRequests() {
 	err := c.read()
 	c.report(err)
 	c.session.drop()
-	c.proxy.reportGone(c.proxy.departures.closed(&c.attendance, c.session.client.Session, c.endedByClient(err), time.Now()))
+	c.proxy.departures.closed(&c.attendance, c.session.client.Session, c.endedByClient(err), time.Now())
 	if errors.Is(err, errUnsent) {
 		c.pause(c.listener.failureDelay())
 	}
@@ -81,7 +81,7 @@ func (c *conn) readRequest() error {
 	}
 	if !c.attendance.known {
 		by := c.asker(h)
-		c.proxy.departures.opened(&c.attendance, clientKey{by.ID, by.Host})
+		c.proxy.departures.opened(&c.attendance, clientKey{by.ID, by.Host}, time.Now())
 	}
 	r := decide(h)
 	if r.attended && hungUp(c.client) {
@@ -266,7 +266,7 @@ func (c *conn) answer(h wire.RequestHeader, r *route, frame []byte) error {
 		s.response = c.crowded(req)
 	case r.action == coordinate:
 		s.kind = slotCalled
-		c.proxy.departures.spoke(&c.attendance, req)
+		c.proxy.reportGone(c.proxy.departures.spoke(&c.attendance, req))
 		s.call = c.session.submit(req, translate(h, req, frame[4:]), h.ClientID, admitted, s.span)
 	case r.action == refuse:
 		s.response = unsupported(req)
