@@ -274,7 +274,8 @@ func TestAHandOverToAnotherThanTheHeirHasFailed(t *testing.T) {
 	mute := make([]muted, 3)
 	f := newFleet(t, 3, func(i int, c *Config) {
 		c.Cluster.seams.faults = &mute[i]
-		c.RaftTimeout, c.Cluster.seams.handoverWait = time.Minute, time.Minute // no timeout may decide the outcome
+		c.Cluster.seams.handoverWait = time.Minute // the heir always responds to the offer in time
+		c.RaftTimeout = 2 * time.Second            // Close can take twice this, and must stay within closeTimeout
 	})
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	leader := f.active()
