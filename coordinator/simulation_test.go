@@ -599,7 +599,7 @@ func (s *simulation) checkLog() {
 	}
 }
 
-// readSession decodes the record of a session (docs/formats.md).
+// readSession decodes the record of a session (docs/internals/formats.md).
 func readSession(r replicate.Record) (id group.Session, highest, done uint64, ok bool) {
 	if len(r.Key) != 18 || binary.BigEndian.Uint16(r.Key) != 1001 || len(r.Value) < 18 {
 		return id, 0, 0, false

@@ -98,11 +98,11 @@ func TestThreeSidecarsOfTheReadme(t *testing.T) {
 // replaced by free ones.
 func readmeCommands(t *testing.T, k *lab.Kafka) (env []string, commands [][]string) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(paths(t).Root, "README.md"))
+	text, err := os.ReadFile(filepath.Join(paths(t).Root, "docs/guides/clustering.md"))
 	check(t, err)
 	_, section, found := strings.Cut(string(text), "\n## Three sidecars\n")
 	if !found {
-		t.Fatal("the README has no section \"Three sidecars\"")
+		t.Fatal("the clustering guide has no section \"Three sidecars\"")
 	}
 	section, _, _ = strings.Cut(section, "\n## ")
 	ports := map[string]string{}

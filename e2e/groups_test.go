@@ -63,7 +63,7 @@ func TestKafkasToolReadsTheFileOfExportedOffsets(t *testing.T) {
 }
 
 // TestNewSidecarsGoOnFromABackup: sidecars without volumes are gone with their consumers, a file is read into Kafka, and the
-// next ones begin there (docs/operations.md, "Back up").
+// next ones begin there (docs/guides/backup-and-recovery.md#restoring-offsets).
 func TestNewSidecarsGoOnFromABackup(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
 	name := topic(t, k, "backup", 1)

@@ -21,7 +21,7 @@ import (
 )
 
 // TestTheDocumentedRightsAreEnough: where Kafka has ACLs, sidecars do without any right if they are told to. With those that
-// docs/operations.md grants they go on from Kafka's offsets and write them there, begin by its word, and recover by it.
+// docs/guides/security.md grants they go on from Kafka's offsets and write them there, begin by its word, and recover by it.
 func TestTheDocumentedRightsAreEnough(t *testing.T) {
 	k, err := lab.StartKafka(lab.KafkaConfig{Dir: dir(t, "rights"), Heap: "256m", Props: map[string]string{
 		"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}})
@@ -76,7 +76,7 @@ func TestTheDocumentedRightsAreEnough(t *testing.T) {
 	}
 	lacks.Kill()
 
-	page, err := os.ReadFile(filepath.Join(paths(t).Root, "docs/operations.md"))
+	page, err := os.ReadFile(filepath.Join(paths(t).Root, "docs/guides/security.md"))
 	check(t, err)
 	commands := regexp.MustCompile(`(?m)^    kafka-acls\.sh (.*)$`).FindAllStringSubmatch(string(page), -1)
 	if len(commands) != 4 {

@@ -54,7 +54,7 @@ func (e *Entry) check() error {
 	return nil
 }
 
-// encode gives the bytes of docs/formats.md.
+// encode gives the bytes of docs/internals/formats.md.
 func (e *Entry) encode() []byte {
 	return new(entryEncoder).encode(e)
 }

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// The bytes of docs/formats.md. They never change: raft's logs in the field are full of them.
+// The bytes of docs/internals/formats.md. They never change: raft's logs in the field are full of them.
 func TestEntryBytes(t *testing.T) {
 	e := Entry{Term: 300, Sequence: 2, Records: []Record{
 		{Partition: 7, Key: []byte("key"), Value: []byte("value")},

@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// A connection between peers begins with a hello and its answer (docs/formats.md, "Peer preface and status").
+// A connection between peers begins with a hello and its answer (docs/internals/formats.md#handshake).
 const (
 	helloMagic   = "OSP1"
 	helloVersion = 1

@@ -17,7 +17,7 @@ const (
 	maxMembers = 64       // of a configuration
 )
 
-// Messages on a status stream (docs/formats.md); other kinds are skipped.
+// Messages on a status stream (docs/internals/formats.md); other kinds are skipped.
 const (
 	sayActive        = 1
 	sayNotActive     = 2

@@ -9,11 +9,11 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write the tables of docs/metrics.md anew")
+var update = flag.Bool("update", false, "write the tables of docs/reference/metrics.md anew")
 
-// The table of docs/metrics.md is made from names.go.
+// The table of docs/reference/metrics.md is made from names.go.
 func TestDocumentationHasEveryMetric(t *testing.T) {
-	const page = "../docs/metrics.md"
+	const page = "../docs/reference/metrics.md"
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)

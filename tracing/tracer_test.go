@@ -230,10 +230,10 @@ func TestNamesAreThoseOfTheConventions(t *testing.T) {
 	}
 }
 
-// docs/traces.md tells what each name means.
+// docs/guides/tracing.md tells what each name means.
 func TestEveryNameIsDocumented(t *testing.T) {
 	names, err := os.ReadFile("spans.go")
-	page, pageErr := os.ReadFile("../docs/traces.md")
+	page, pageErr := os.ReadFile("../docs/guides/tracing.md")
 	if err != nil || pageErr != nil {
 		t.Fatal(err, pageErr)
 	}

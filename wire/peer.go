@@ -8,7 +8,7 @@ import (
 // PeerKind says what a message on a connection for forwarded requests is. Kinds that are not known are skipped.
 type PeerKind uint8
 
-// The kinds: docs/formats.md, "Forwarded requests".
+// The kinds: docs/internals/formats.md#forwarded-requests.
 const (
 	PeerBegin    PeerKind = 1 + iota // the first message of the dialling side
 	PeerOpen                         // a session's stream begins

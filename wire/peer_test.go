@@ -33,7 +33,7 @@ var messages = []struct {
 	{wire.PeerMessage{Kind: wire.PeerGone, Session: [16]byte{0xbb}}, "00000015" + "09" + "00000000" + "bb000000000000000000000000000000"},
 }
 
-// The bytes are those of docs/formats.md.
+// The bytes are those of docs/internals/formats.md.
 func TestPeerMessagesHaveTheirFormat(t *testing.T) {
 	for _, m := range messages {
 		got := wire.AppendPeer([]byte{1}, &m.PeerMessage)

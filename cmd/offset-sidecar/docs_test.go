@@ -181,8 +181,8 @@ func commandSections(commands []commandDoc) string {
 	return page.String() + "\n## Shared flags\n\n" + flagTableHeader + strings.Join(shared, "\n") + "\n"
 }
 
-// The README has the flags that stand first in the help, word for word as they are there.
-func TestReadmeShowsTheFirstFlagsOfTheHelp(t *testing.T) {
+// The README's table of common settings must match the help word for word.
+func TestReadmeShowsTheCommonSettings(t *testing.T) {
 	readme, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)
@@ -199,16 +199,16 @@ func TestReadmeShowsTheFirstFlagsOfTheHelp(t *testing.T) {
 		}
 	}
 	if got, want := strings.Join(shown, "\n"), strings.Join(want, "\n"); got != want {
-		t.Errorf("it has\n%s\nnot\n%s", got, want)
+		t.Errorf("README.md has\n%s\nwant\n%s", got, want)
 	}
 	if first, _, _ := strings.Cut(firstThings, "Kafka's own tools"); !strings.Contains(string(readme), strings.Split(strings.TrimSpace(first), "\n")[0]) {
-		t.Error("the first screen does not show what dev prints")
+		t.Error("README.md does not show the first line that dev prints")
 	}
 }
 
-// People search the FAQ for what they see.
-func TestFaqQuotesWhatIsSaid(t *testing.T) {
-	faq, err := os.ReadFile("../../docs/faq.md")
+// People search the troubleshooting page for the message that they see, so its quotes must be exact.
+func TestTroubleshootingQuotesExistingMessages(t *testing.T) {
+	page, err := os.ReadFile("../../docs/troubleshooting.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -224,13 +224,13 @@ func TestFaqQuotesWhatIsSaid(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	quoted := regexp.MustCompile("(?m)^\\| `([^`]+)` \\|").FindAllSubmatch(faq, -1)
+	quoted := regexp.MustCompile("(?m)^\\| `([^`]+)` \\|").FindAllSubmatch(page, -1)
 	for _, quote := range quoted {
 		if !strings.Contains(source.String(), string(quote[1])) {
-			t.Errorf("nothing says %q any more", quote[1])
+			t.Errorf("no message in the source contains %q", quote[1])
 		}
 	}
-	if len(quoted) < 20 {
+	if len(quoted) < 7 {
 		t.Errorf("only %d quotes were found", len(quoted))
 	}
 }

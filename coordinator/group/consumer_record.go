@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// consumerVersion is that of the values of all five types of records (docs/formats.md).
+// consumerVersion is that of the values of all five types of records (docs/internals/formats.md).
 const consumerVersion int16 = 1
 
 func consumerValue(size int) []byte {

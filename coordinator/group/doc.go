@@ -42,7 +42,7 @@
 //	                                            the leader's sync:
 //	                                            + group
 //
-// + and - are the records of a transition and their tombstones (docs/formats.md): "group" is Kafka's GroupMetadata, "round" ours,
+// + and - are the records of a transition and their tombstones (docs/internals/formats.md): "group" is Kafka's GroupMetadata, "round" ours,
 // the last completed join round, "departed" the members that have left since. A group is Stable if its group record has members
 // and is as new as its round, CompletingRebalance if the round is newer, else Empty. PreparingRebalance is not kept: joins are
 // sent again after a failover. Heartbeats, parked joins and syncs, unused member ids and all deadlines are soft, too.
@@ -88,5 +88,5 @@
 // unreplicated records, and drops the soft state; that restores the state before.
 //
 // Behaviour and order of checks are Kafka 4.3's; comments name the class. Comments on deliberate differences begin
-// "Unlike Kafka:", and docs/differences.md has the reasons.
+// "Unlike Kafka:", and docs/reference/compatibility.md has the reasons.
 package group

@@ -8,7 +8,7 @@ import (
 )
 
 // Key types of the records. Those below 1000 are Kafka's own, of __consumer_offsets; the others are ours and live in
-// privatePartition. docs/formats.md has every layout.
+// privatePartition. docs/internals/formats.md has every layout.
 const (
 	lastOfKafka int16 = 1000
 	keyOffset   int16 = 1

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The bytes of each kind of record, as released. A change here is a new version of the format (docs/formats.md).
+// The bytes of each kind of record, as released. A change here is a new version of the format (docs/internals/formats.md).
 func TestRecordsKeepTheirBytes(t *testing.T) {
 	c := committedOffset{offset: 5, leaderEpoch: 2, metadata: []byte("é"), committed: 3, topicID: [16]byte{1, 15: 2}, confirmed: 4, expires: 6}
 	none := committedOffset{offset: -1, leaderEpoch: -1, committed: 3, expires: -1}

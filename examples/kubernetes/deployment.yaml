@@ -62,7 +62,7 @@ spec:
               exec: {command: [/offset-sidecar, handover]}
           resources:
             requests: {cpu: 20m, memory: 64Mi}
-            limits: {memory: 256Mi} # 100 groups with 1,000 partitions each; see docs/figures.md
+            limits: {memory: 256Mi} # 100 groups with 1,000 partitions each; see docs/performance.md
           securityContext:
             runAsNonRoot: true
             runAsUser: 65532

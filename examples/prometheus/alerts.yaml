@@ -1,5 +1,5 @@
 # Alerts for Prometheus. Applications are told apart by --cluster, and by the job that scrapes them.
-# Each says in `do` what to do. All metrics are in docs/metrics.md.
+# Each says in `do` what to do. All metrics are in docs/reference/metrics.md.
 groups:
   - name: offset-sidecar
     rules:

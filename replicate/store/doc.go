@@ -2,7 +2,7 @@
 // new entries of raft's log go into a journal. It is a ground room: it knows keys, values and raft's store interfaces, but not
 // groups or peers.
 //
-// The database has five key ranges (docs/formats.md gives their bytes):
+// The database has five key ranges (docs/internals/formats.md gives their bytes):
 //
 //	stable        raft's term and vote                      Stable
 //	raft log      entries from the journal, with a CRC32C   RaftLog

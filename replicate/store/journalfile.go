@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// A journal file (docs/formats.md) begins with a header and goes on with raft's entries, one after the other, up to the first
+// A journal file (docs/internals/formats.md) begins with a header and goes on with raft's entries, one after the other, up to the first
 // bytes that are none: the file is used again and again, and each checksum covers its generation.
 const (
 	journalMagic       = "osjourn1"

@@ -82,7 +82,7 @@ func (w *workload) pod() string {
         exec: {command: [/offset-sidecar, handover]}
 `) + `    resources:
 ` + where(w.Data, `      requests: {cpu: 20m, memory: 64Mi}
-      limits: {memory: 256Mi} # 100 groups with 1,000 partitions each; see docs/figures.md
+      limits: {memory: 256Mi} # 100 groups with 1,000 partitions each; see docs/performance.md
 `) + where(!w.Data, `      requests: {cpu: 20m, memory: 48Mi}
       limits: {memory: 128Mi}
 `) + `    securityContext:

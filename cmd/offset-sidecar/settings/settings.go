@@ -51,7 +51,7 @@ func (s *Setting) DefaultFor(verb string) string {
 	return s.Value
 }
 
-// Sections are the headings of the help and of docs/configuration.md, each with the first setting below it.
+// Sections are the headings of the help and of docs/reference/configuration.md, each with the first setting below it.
 var Sections = []struct{ First, Title string }{
 	{"upstream", "Kafka, and your application"},
 	{"cluster", "Several sidecars"},
