@@ -111,7 +111,11 @@ const toldWithin = 3500 * time.Millisecond
 // abort makes a member abort its transaction, as its group is moving: at once, as some clients then ask whether to join again
 // (franz-go). The others would begin the same transaction anew, so they are answered after their heartbeat has told them.
 func (rt *Router) abort(r *line.Request, behind []*line.Request, req *kmsg.TxnOffsetCommitRequest, by time.Time) {
-	if _, told := rt.told[req.MemberID]; !told && rt.homeOf(req.Group) == group.Returning && rt.state().Members(req.Group) > 0 && time.Now().Before(by) {
+	_, told := rt.told[req.MemberID]
+	if m := rt.members[keyOf(req.Group, req.MemberID)]; m != nil && m.draining {
+		told = true
+	}
+	if !told && rt.homeOf(req.Group) == group.Returning && rt.state().Members(req.Group) > 0 && time.Now().Before(by) {
 		rt.lines.Later(r, behind, awaitsEvery, func(queue []*line.Request) { rt.abort(r, queue[1:], req, by) })
 		return
 	}
