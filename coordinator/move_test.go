@@ -179,8 +179,8 @@ func TestAHandOverCanBeCalledOff(t *testing.T) {
 	}
 }
 
-// A late SyncGroup is answered with an empty assignment, though its member has partitions: it must ask again.
-func TestWhoWasGivenNothingIsToldWhenTheGroupStays(t *testing.T) {
+// A SyncGroup during a migration gets no assignment. If the migration is cancelled, the member is told to rejoin until it has.
+func TestAMemberWithoutItsAssignmentRejoinsAfterACancelledMigration(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f := &fleet{mirrored: w, kind: kinds[0]}
 		c := &rider{fleet: f, name: "a", session: newSession(w.Coordinator, 100), owned: map[int32]int64{}}
@@ -191,13 +191,18 @@ func TestWhoWasGivenNothingIsToldWhenTheGroupStays(t *testing.T) {
 		beat.Version, beat.Group, beat.MemberID, beat.Generation = 3, "g", c.member, c.generation
 		sync.Version, sync.Group, sync.MemberID, sync.Generation = 3, "g", c.member, c.generation
 		f.home("upstream", false)
-		if late := c.ask(sync).(*kmsg.SyncGroupResponse); len(assigned) == 0 || len(late.MemberAssignment) > 10 {
-			t.Errorf("%v was assigned, then %x", assigned, late.MemberAssignment)
+		if late := c.ask(sync).(*kmsg.SyncGroupResponse); len(assigned) == 0 || late.ErrorCode != kerr.RebalanceInProgress.Code {
+			t.Errorf("%v was assigned, then %x with %s", assigned, late.MemberAssignment, errorName(late.ErrorCode))
 		}
 		f.home("here", false)
-		for _, want := range []string{"REBALANCE_IN_PROGRESS", "NONE"} {
-			w.is(errorName(c.ask(beat).(*kmsg.HeartbeatResponse).ErrorCode), want)
+		for range 2 { // the first response may be lost
+			w.is(errorName(c.ask(beat).(*kmsg.HeartbeatResponse).ErrorCode), "REBALANCE_IN_PROGRESS")
 		}
+		if again, ok := c.join(); !ok || len(again) != len(assigned) {
+			t.Errorf("it had %v, and gets %v", assigned, again)
+		}
+		beat.Generation = c.generation
+		w.is(errorName(c.ask(beat).(*kmsg.HeartbeatResponse).ErrorCode), "NONE")
 	})
 }
 
