@@ -37,13 +37,29 @@ func FetchJSON(addr, page string, into any) error {
 // Direct is the way to a sidecar, without the proxy that the environment may name.
 var Direct = &http.Transport{Proxy: nil, DisableKeepAlives: true}
 
-// ReadAnswer reads an answer to its end. One other than 200 is an error, with the first line of its text.
+// StatusError is an HTTP response other than 200.
+type StatusError struct {
+	Code int
+	Text string // the first line of the body
+}
+
+func (e *StatusError) Error() string {
+	return fmt.Sprintf("%d %s: %.1000s", e.Code, http.StatusText(e.Code), e.Text)
+}
+
+// NoSuchRoute reports whether the server lacks the path, as opposed to the group that the request names.
+func (e *StatusError) NoSuchRoute() bool {
+	const defaultBody = "404 page not found" // written by http.NotFound
+	return e.Code == http.StatusNotFound && e.Text == defaultBody
+}
+
+// ReadAnswer reads and closes a response body. A status other than 200 is a *StatusError.
 func ReadAnswer(resp *http.Response) ([]byte, error) {
 	defer func() { _ = resp.Body.Close() }()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxViewBytes))
 	if err == nil && resp.StatusCode != http.StatusOK {
 		text, _, _ := strings.Cut(string(body), "\n")
-		err = fmt.Errorf("%s: %.1000s", resp.Status, text)
+		err = &StatusError{Code: resp.StatusCode, Text: text}
 	}
 	return body, err
 }

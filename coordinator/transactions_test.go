@@ -212,7 +212,7 @@ func TestWhereTransactionsCannotCommitOffsets(t *testing.T) {
 		for range 3 {
 			w.is(w.ask(transactional(1, 0, 8), time.Second), "UNSUPPORTED_FOR_MESSAGE_FORMAT")
 		}
-		if said := w.said.String(); strings.Count(said, "the right to read the group") != 1 {
+		if said := w.said.String(); strings.Count(said, "cannot read the group in the upstream cluster") != 1 {
 			t.Errorf("the log says:\n%s", said)
 		}
 	})

@@ -223,8 +223,8 @@ func (m *member) size() (s memberSize) {
 	return s
 }
 
-// shortage gives the limit that a member would exceed, in the place of old if that is not nil; empty: there is room.
-func (c *classic) shortage(m, old *member) string {
+// shortage returns the limit that m would exceed, or nil. If old is not nil, m replaces it.
+func (c *classic) shortage(m, old *member) *Problem {
 	size := m.size()
 	if old != nil {
 		was := old.size()
@@ -239,7 +239,7 @@ func (c *classic) shortage(m, old *member) string {
 	case c.said.bytes+c.said.grows(m.protocols) > maxSaid:
 		return muchSaid
 	}
-	return ""
+	return nil
 }
 
 // pend remembers an id that is handed out. Beyond maxPending the oldest are forgotten, a few at once.

@@ -66,7 +66,7 @@ func (c *classic) join(s *State, j *joining) {
 			s.removeMember(c, m)
 		}
 		s.dropPending(c, j.MemberID)
-		s.short = fullSize
+		s.problem = *fullSize
 		s.answerJoin(j.call, joinError(j.Version, "", errMaxSize))
 	case j.MemberID == "":
 		s.joinNew(c, j)
@@ -196,8 +196,8 @@ func (s *State) joinAgain(c *classic, m *member, j *joining) {
 // updateMember parks the join of a member with new metadata, and rebalances.
 func (s *State) updateMember(c *classic, m *member, j *joining) {
 	changed := &member{identity: m.identity, protocols: j.protocols}
-	if why := c.shortage(changed, m); why != "" {
-		s.short = why
+	if why := c.shortage(changed, m); why != nil {
+		s.problem = *why
 		s.answerJoin(j.call, joinError(j.Version, j.MemberID, errMaxSize))
 		return
 	}
@@ -230,8 +230,8 @@ func (s *State) addMember(c *classic, id string, j *joining) {
 		s.answerJoin(j.call, joinError(j.Version, j.MemberID, errServer))
 		return
 	}
-	if why := c.shortage(m, nil); why != "" {
-		s.short = why
+	if why := c.shortage(m, nil); why != nil {
+		s.problem = *why
 		s.answerJoin(j.call, joinError(j.Version, j.MemberID, errMaxSize))
 		return
 	}

@@ -182,7 +182,7 @@ func TestWhoHasNoRoomIsToldSo(t *testing.T) {
 		return errName(e.Replies[0].Response.(*kmsg.JoinGroupResponse).ErrorCode), e
 	}
 	for _, test := range []struct {
-		why    string
+		why    *Problem
 		client string
 		said   func(i int) int
 		most   int
@@ -200,7 +200,7 @@ func TestWhoHasNoRoomIsToldSo(t *testing.T) {
 			if code == "" {
 				continue
 			}
-			if code != "GROUP_MAX_SIZE_REACHED" || len(e.Refusals) != 1 || e.Refusals[0].Why+": "+e.Refusals[0].WayOut != test.why {
+			if code != "GROUP_MAX_SIZE_REACHED" || len(e.Refusals) != 1 || (Problem{e.Refusals[0].Why, e.Refusals[0].WayOut}) != *test.why {
 				t.Errorf("%s, %v", code, e.Refusals)
 			}
 			test.most = 0
@@ -211,7 +211,7 @@ func TestWhoHasNoRoomIsToldSo(t *testing.T) {
 		}
 	}
 	a := assemble(t, 1000, 100)
-	if e := a.assign(a.meet(0), 100); len(e.Refusals) != 1 || e.Refusals[0].Why+": "+e.Refusals[0].WayOut != manyAssigned || errName(e.Replies[0].Response.(*kmsg.SyncGroupResponse).ErrorCode) != "GROUP_MAX_SIZE_REACHED" {
+	if e := a.assign(a.meet(0), 100); len(e.Refusals) != 1 || (Problem{e.Refusals[0].Why, e.Refusals[0].WayOut}) != *manyAssigned || errName(e.Replies[0].Response.(*kmsg.SyncGroupResponse).ErrorCode) != "GROUP_MAX_SIZE_REACHED" {
 		t.Errorf("%+v", e.Refusals)
 	}
 }

@@ -18,11 +18,11 @@ func (s *State) replaceStatic(c *classic, old *member, j *joining) {
 	}
 	changed := &member{identity: m.identity, protocols: j.protocols}
 	why := c.shortage(changed, old)
-	if why == "" && len(c.group.id)+c.recorded()+2*len(id) > maxRecord {
+	if why == nil && len(c.group.id)+c.recorded()+2*len(id) > maxRecord {
 		why = manyAssigned
 	}
-	if why != "" {
-		s.short = why
+	if why != nil {
+		s.problem = *why
 		s.answerJoin(j.call, joinError(j.Version, "", errMaxSize))
 		return
 	}

@@ -73,7 +73,7 @@ func (s *State) assign(c *classic, assignments []kmsg.SyncGroupRequestGroupAssig
 				s.resetSession(m)
 			}
 		}
-		s.short = manyAssigned
+		s.problem = *manyAssigned
 		c.because(s, AssignmentLarge, &c.byID[c.leader].identity, 0, nil)
 		s.prepareRebalance(c)
 		return

@@ -120,7 +120,7 @@ func (s *State) comeBack(c *classic, id string, j *joining) (answered bool) {
 	}
 	m := &member{identity: identity{id, nil, old.clientID, old.clientHost}, protocols: j.protocols}
 	inPlace := c.state == stable && c.leader != old.id && slices.Contains(plainAssignors, c.protocolName()) && m.metadata(c.protocolName()) != nil &&
-		len(id) <= len(old.id) && c.shortage(m, old) == "" && !old.isGivingUp()
+		len(id) <= len(old.id) && c.shortage(m, old) == nil && !old.isGivingUp()
 	if !inPlace {
 		c.because(s, CameBack, &old.identity, 0, nil)
 		s.removeMember(c, old)

@@ -3,7 +3,6 @@ package group
 import (
 	"encoding/binary"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -54,7 +53,7 @@ func (n *consumerGroup) join(s *State, j *joining) {
 		m = n.placeFor(s, &p)
 	}
 	if no := n.admits(s, m, &p); no != nil {
-		s.short = strings.Replace(no.text, "; ", ": ", 1)
+		s.problem = no.Problem
 		refuse(errMaxSize)
 		return
 	}

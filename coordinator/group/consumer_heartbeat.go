@@ -28,14 +28,20 @@ type beat struct {
 	newID  string
 }
 
-// objection is an error, with the reason and the way out for the client's log and ours.
+// objection is the reason for rejecting a request, for the client's log and ours.
 type objection struct {
 	code int16
-	text string
+	Problem
 }
 
 func object(code int16, format string, args ...any) *objection {
-	return &objection{code, fmt.Sprintf(format, args...)}
+	return &objection{code, Problem{Cause: fmt.Sprintf(format, args...)}}
+}
+
+// hint adds how to fix the problem.
+func (o *objection) hint(text string) *objection {
+	o.Hint = text
+	return o
 }
 
 // consumerHeartbeat is GroupMetadataManager.consumerGroupHeartbeat.
@@ -43,7 +49,7 @@ func (s *State) consumerHeartbeat(in *Input, req *kmsg.ConsumerGroupHeartbeatReq
 	b, resp := &beat{req, &in.Client, in.NewID}, req.ResponseKind().(*kmsg.ConsumerGroupHeartbeatResponse)
 	no := b.check(&s.cfg.Consumer)
 	if no != nil {
-		resp.ErrorCode, resp.ErrorMessage = no.code, &no.text
+		resp.ErrorCode, resp.ErrorMessage, s.problem = no.code, new(no.Error()), no.Problem
 		s.refuse(in.Call, resp)
 		return
 	}
@@ -56,7 +62,7 @@ func (s *State) consumerHeartbeat(in *Input, req *kmsg.ConsumerGroupHeartbeatReq
 		no = n.stay(s, b, resp)
 	}
 	if no != nil {
-		resp.ErrorCode, resp.ErrorMessage = no.code, &no.text
+		resp.ErrorCode, resp.ErrorMessage, s.problem = no.code, new(no.Error()), no.Problem
 	}
 	s.reply(in.Call, resp)
 	// Errors and assignments make the client act: a replaced coordinator must give neither.
@@ -67,16 +73,16 @@ func (s *State) consumerHeartbeat(in *Input, req *kmsg.ConsumerGroupHeartbeatReq
 func (b *beat) check(cfg *ConsumerConfig) *objection {
 	joins, long := b.MemberEpoch == joinEpoch, func(s string) bool { return len(s) > maxString }
 	isEmpty := func(s *string) bool { return s != nil && *s == "" }
-	invalid := ""
+	var invalid, hint string
 	switch {
 	case b.MemberID == "" && (b.Version >= 1 || b.MemberEpoch > 0 || b.MemberEpoch == leaveEpoch):
 		invalid = "it names no member id"
 	case b.Group == "":
-		invalid = "it names no group; set its group.id"
+		invalid, hint = "it names no group", "set its group.id"
 	case isEmpty(b.InstanceID):
-		invalid = "its instance id is empty; leave group.instance.id out, or set it"
+		invalid, hint = "its instance id is empty", "leave group.instance.id out, or set it"
 	case isEmpty(b.RackID):
-		invalid = "its rack is empty; leave client.rack out, or set it"
+		invalid, hint = "its rack is empty", "leave client.rack out, or set it"
 	case joins && b.RebalanceTimeoutMillis == -1:
 		invalid = "it joins without a rebalance time-out"
 	case joins && (b.Topics == nil || len(b.Topics) > 0):
@@ -90,11 +96,12 @@ func (b *beat) check(cfg *ConsumerConfig) *objection {
 	case long(b.Group) || long(b.MemberID) || long(text(b.InstanceID)) || long(text(b.RackID)) || slices.ContainsFunc(b.SubscribedTopicNames, long):
 		invalid = fmt.Sprintf("one of its names is longer than %d bytes", maxString)
 	case b.ServerAssignor != nil && !slices.Contains(cfg.Assignors, *b.ServerAssignor):
-		return object(errUnsupportedAssignor, "there is no assignor %q; set its group.remote.assignor to %s", brief(*b.ServerAssignor), listed(cfg.Assignors))
+		return object(errUnsupportedAssignor, "there is no assignor %q", brief(*b.ServerAssignor)).
+			hint("set its group.remote.assignor to " + listed(cfg.Assignors))
 	default:
 		return nil
 	}
-	return &objection{errInvalidRequest, invalid}
+	return &objection{errInvalidRequest, Problem{invalid, hint}}
 }
 
 func text(s *string) string {
@@ -135,7 +142,8 @@ func (n *consumerGroup) named(id string, instance *string) (*consumerMember, *ob
 	case m == nil:
 		return nil, unknownMember(*instance)
 	case m.id != id:
-		return nil, object(errFencedInstance, "another process has joined with its group.instance.id since; give each process one of its own")
+		return nil, object(errFencedInstance, "another process has joined with its group.instance.id since").
+			hint("give each process one of its own")
 	default:
 		return m, nil
 	}
@@ -179,7 +187,8 @@ func (n *consumerGroup) stay(s *State, b *beat, resp *kmsg.ConsumerGroupHeartbea
 	}
 	if m != nil && m.progress == unrevoked && b.Topics == nil && m.delivery.DemandReport(s.now) {
 		n.resetSession(s, m)
-		return object(errNotCoordinator, "the member has not reported its partitions; send a full heartbeat")
+		return object(errNotCoordinator, "the member has not reported its partitions").
+			hint("send a full heartbeat")
 	}
 	p, differs := b.profile(m, id)
 	if m == nil && b.InstanceID == nil {
@@ -251,7 +260,8 @@ func (n *consumerGroup) senderOf(s *State, b *beat, id string) (*consumerMember,
 	m := n.static[*b.InstanceID]
 	// Unlike Kafka: a static member that was killed need not have said that it leaves.
 	if m.id != id && !m.isClassic() && m.epoch != staticLeaveEpoch && !s.hasGone(&m.presence, n.sessionTimeoutOf(s, m)) {
-		return nil, object(errUnreleasedInstance, "%s has its group.instance.id, and has not left; give each process one of its own", m.name())
+		return nil, object(errUnreleasedInstance, "%s has its group.instance.id, and has not left", m.name()).
+			hint("give each process one of its own")
 	}
 	return m, nil
 }
@@ -318,16 +328,19 @@ func (n *consumerGroup) admits(s *State, m *consumerMember, p *profile) *objecti
 		more -= m.size()
 	}
 	if m == nil && len(n.byID) >= s.cfg.Consumer.MaxSize {
-		return object(errMaxSize, "the group has as many members as --group-consumer-max-size allows; stop some, or raise it")
+		return object(errMaxSize, "the group has as many members as --group-consumer-max-size allows").
+			hint("stop some, or raise it")
 	}
 	if no := n.topics.admits(p.subscription); no != nil {
 		return no
 	}
 	switch {
 	case p.size() > maxRecord-2*maxString-16: // Kafka's error for a record that is too large
-		return object(errServer, "its subscription takes more than the 830 KiB that a record has for it; have it subscribe to fewer topics, or by a pattern")
+		return object(errServer, "its subscription takes more than the 830 KiB that a record has for it").
+			hint("have it subscribe to fewer topics, or by a pattern")
 	case more > 0 && n.bytes+more > maxSaid:
-		return object(errMaxSize, "the subscriptions of its members would take more than 32 MiB; divide them among several groups, or have them subscribe by a pattern")
+		return object(errMaxSize, "the subscriptions of its members would take more than 32 MiB").
+			hint("divide them among several groups, or have them subscribe by a pattern")
 	}
 	return nil
 }

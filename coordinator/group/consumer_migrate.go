@@ -23,11 +23,13 @@ func (s *State) upgraded(c *classic) (*consumerGroup, *objection) {
 	const apart = "stop them first, or choose another group.id"
 	switch cfg := &s.cfg.Consumer; {
 	case !cfg.Upgrades:
-		return nil, object(errGroupNotFound, "the group has members of the classic protocol, and --group-consumer-migration-policy allows no upgrade; %s", apart)
+		return nil, object(errGroupNotFound, "the group has members of the classic protocol, and --group-consumer-migration-policy allows no upgrade").hint(apart)
 	case c.typeName() != consumerType:
-		return nil, object(errGroupNotFound, "the group's members are no consumers, but of the type %s; choose another group.id", brief(c.typeName()))
+		return nil, object(errGroupNotFound, "the group's members are no consumers, but of the type %s", brief(c.typeName())).
+			hint("choose another group.id")
 	case len(c.members) > cfg.MaxSize:
-		return nil, object(errGroupNotFound, "the group has more members than --group-consumer-max-size allows; stop some, or raise it")
+		return nil, object(errGroupNotFound, "the group has more members than --group-consumer-max-size allows").
+			hint("stop some, or raise it")
 	}
 	n := newConsumerGroup(max(c.generation, firstEpoch))
 	var members []*consumerMember
@@ -39,10 +41,10 @@ func (s *State) upgraded(c *classic) (*consumerGroup, *objection) {
 		}
 		metadata, assignment := new(kmsg.NewConsumerMemberMetadata()), kmsg.NewConsumerMemberAssignment()
 		if metadata.ReadFrom(m.protocols[0].metadata) != nil || len(m.assignment) > 0 && assignment.ReadFrom(m.assignment) != nil {
-			return nil, object(errGroupNotFound, "the subscription or assignment of %s, a member of the classic protocol, cannot be read; %s", m.name(), apart)
+			return nil, object(errGroupNotFound, "the subscription or assignment of %s, a member of the classic protocol, cannot be read", m.name()).hint(apart)
 		}
 		if len(assignment.UserData) > 0 && !slices.Contains(plainAssignors, c.protocolName()) {
-			return nil, object(errGroupNotFound, "the group's members have an assignor of their own, %s, whose data would be lost; %s", brief(c.protocolName()), apart)
+			return nil, object(errGroupNotFound, "the group's members have an assignor of their own, %s, whose data would be lost", brief(c.protocolName())).hint(apart)
 		}
 		p := classicProfile(m.identity, metadata, m.protocols, m.rebalanceTimeout, m.sessionTimeout)
 		if no := n.admits(s, nil, &p); no != nil {
@@ -89,7 +91,8 @@ func (n *consumerGroup) inherit(s *State, members []*consumerMember, said []*kms
 			m.target = append(m.target, p.partitionID)
 		}
 		if room > targetRoom {
-			return object(errGroupNotFound, "%s has more partitions than a record holds; start more members of the classic protocol first", m.name())
+			return object(errGroupNotFound, "%s has more partitions than a record holds", m.name()).
+				hint("start more members of the classic protocol first")
 		}
 	}
 	return no

@@ -19,16 +19,20 @@ const (
 
 func checkPattern(pattern string) *objection {
 	if len(pattern) > maxString {
-		return object(errInvalidPattern, "its pattern is longer than %d bytes; shorten it", maxString)
+		return object(errInvalidPattern, "its pattern is longer than %d bytes", maxString).
+			hint("shorten it")
 	}
 	if beyondASCII(pattern) > maxBeyondASCII {
-		return object(errInvalidPattern, "its pattern has more than %d characters or classes beyond ASCII, which no topic's name has; leave them out", maxBeyondASCII)
+		return object(errInvalidPattern, "its pattern has more than %d characters or classes beyond ASCII, which no topic's name has", maxBeyondASCII).
+			hint("leave them out")
 	}
 	switch parsed, err := syntax.Parse(pattern, syntax.Perl); {
 	case err != nil:
-		return object(errInvalidPattern, "its pattern is no regular expression of RE2 (%s); correct it", brief(err.Error()))
+		return object(errInvalidPattern, "its pattern is no regular expression of RE2 (%s)", brief(err.Error())).
+			hint("correct it")
 	case patternSize(parsed) > maxPatternSize:
-		return object(errInvalidPattern, "its pattern repeats too much; use * or + in the place of counts")
+		return object(errInvalidPattern, "its pattern repeats too much").
+			hint("use * or + in the place of counts")
 	}
 	return nil
 }

@@ -142,7 +142,8 @@ func (all *groupTopics) admits(sub *consumerSubscription) *objection {
 			return no
 		}
 		if len(all.patterns) >= maxPatterns {
-			return object(errMaxSize, "the group would have more than %d different patterns; divide its members among several groups", maxPatterns)
+			return object(errMaxSize, "the group would have more than %d different patterns", maxPatterns).
+				hint("divide its members among several groups")
 		}
 	}
 	names := len(all.named)
@@ -152,7 +153,8 @@ func (all *groupTopics) admits(sub *consumerSubscription) *objection {
 		}
 	}
 	if names > maxGroupTopics {
-		return object(errMaxSize, "the group would name more than %d topics; divide them among several groups", maxGroupTopics)
+		return object(errMaxSize, "the group would name more than %d topics", maxGroupTopics).
+			hint("divide them among several groups")
 	}
 	return nil
 }

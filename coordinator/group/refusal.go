@@ -104,6 +104,19 @@ func groundOf(req kmsg.Request, code int16) Ground {
 	return OtherGround
 }
 
+// Problem is an error whose cause and fix are reported separately.
+type Problem struct {
+	Cause string
+	Hint  string // how to fix it; may be empty
+}
+
+func (p *Problem) Error() string {
+	if p.Hint == "" {
+		return p.Cause
+	}
+	return p.Cause + "; " + p.Hint
+}
+
 // noteRefusal reports it if this Step's request was refused.
 func (s *State) noteRefusal(in *Input) {
 	for i := range s.eff.Replies {
@@ -121,7 +134,7 @@ func (s *State) noteRefusal(in *Input) {
 // explain adds the reason for a refusal, and the way out.
 func (s *State) explain(r *Refusal, in *Input, response kmsg.Response) {
 	if beat, ok := response.(*kmsg.ConsumerGroupHeartbeatResponse); ok && beat.ErrorMessage != nil {
-		r.Why, r.WayOut, _ = strings.Cut(*beat.ErrorMessage, "; ")
+		r.Why, r.WayOut = s.problem.Cause, s.problem.Hint
 		return
 	}
 	m := s.groups[r.Group].machine()
@@ -133,7 +146,7 @@ func (s *State) explain(r *Refusal, in *Input, response kmsg.Response) {
 	commit, _ := in.Request.(*kmsg.OffsetCommitRequest)
 	switch {
 	case r.Reason == NoRoom:
-		r.Why, r.WayOut, _ = strings.Cut(s.short, ": ")
+		r.Why, r.WayOut = s.problem.Cause, s.problem.Hint
 	case r.Reason == SharedInstance:
 		r.Why = "another process has joined with its group.instance.id since"
 		r.WayOut = "give each process a group.instance.id of its own; if this one was replaced by the other, stop it"
@@ -185,10 +198,25 @@ func brief(name string) string { return Readable(name[:min(len(name), maxReason)
 
 // Limits without room for more members, each with the way out. A member that comes too late gets GROUP_MAX_SIZE_REACHED, the one
 // error by which clients can tell: Java clients give up, and librdkafka reports it and tries again.
-const (
-	fullSize     = "the group has as many members as --group-max-size allows: stop some, or raise it"
-	manyNames    = "the ids and addresses of its members would take more than the 900 KiB that a record holds: divide them among several groups, or give them shorter client ids"
-	muchSaid     = "the metadata of its members, mostly their topics and partitions, would take more than 32 MiB: divide them among several groups, or have each subscribe to fewer topics or use one partition.assignment.strategy"
-	muchTold     = "the metadata of all members, which its leader gets, would take more than 64 MiB: divide them among several groups, or have each subscribe to fewer topics"
-	manyAssigned = "the partitions that its leader gives to the members take more than the 900 KiB that a record holds: divide the members, or the topics, among several groups"
+var (
+	fullSize = &Problem{
+		"the group has as many members as --group-max-size allows",
+		"stop some, or raise it",
+	}
+	manyNames = &Problem{
+		"the ids and addresses of its members would take more than the 900 KiB that a record holds",
+		"divide them among several groups, or give them shorter client ids",
+	}
+	muchSaid = &Problem{
+		"the metadata of its members, mostly their topics and partitions, would take more than 32 MiB",
+		"divide them among several groups, or have each subscribe to fewer topics or use one partition.assignment.strategy",
+	}
+	muchTold = &Problem{
+		"the metadata of all members, which its leader gets, would take more than 64 MiB",
+		"divide them among several groups, or have each subscribe to fewer topics",
+	}
+	manyAssigned = &Problem{
+		"the partitions that its leader gives to the members take more than the 900 KiB that a record holds",
+		"divide the members, or the topics, among several groups",
+	}
 )

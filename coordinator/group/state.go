@@ -61,7 +61,7 @@ type State struct {
 	eff        Effects
 	in         Input     // of the Step
 	again      bool      // the request has yielded its records before: do not yield them again
-	short      string    // the limit that was exceeded
+	problem    Problem   // why the request was rejected
 	concluding []machine // those with records for its end, each once
 }
 

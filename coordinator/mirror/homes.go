@@ -34,7 +34,10 @@ func (m *Mirror) Private(id string) error {
 	if mode >= MirrorOffsets || m.Config.Transactions {
 		return nil
 	}
-	return fmt.Errorf("they are private (--upstream-offsets %s); add %s=passthrough to that", mode, group.Readable(id))
+	return &group.Problem{
+		Cause: fmt.Sprintf("they are private (--upstream-offsets %s)", mode),
+		Hint:  fmt.Sprintf("add %s=passthrough to that", group.Readable(id)),
+	}
 }
 
 // Immovable gives the reason why a group that is at home here cannot be handed over automatically; nil if it can.

@@ -18,7 +18,10 @@ import (
 // and fenced. It rejoins, and waits until the migration has finished. If the migration is cancelled, the coordinator
 // repeats the real assignment (group.Delivery, heartbeats.go).
 
-var errNoConsumerProtocol = errors.New("its members have group.protocol=consumer, which your Kafka does not serve; give them group.protocol=classic")
+var errNoConsumerProtocol = &group.Problem{
+	Cause: "its members have group.protocol=consumer, which your Kafka does not serve",
+	Hint:  "give them group.protocol=classic",
+}
 
 // staysThere says whether a group of the consumer protocol at the upstream is left there by its first join here. A placeholder
 // would end Java consumers that still bypass the sidecars, so only 'adopt' claims it.

@@ -18,9 +18,6 @@ import (
 // "upstream". It is altered like any other; each answer, also to a mere validation, gives the current home.
 const HomeConfig = "offset-sidecar.home"
 
-// ComesBack ends the answer to a validation for a group whose next transaction would move it back to the upstream.
-const ComesBack = ", as it commits in transactions"
-
 // answersIn is the limit for the upstream's sign of life before a handover.
 const answersIn = 3 * time.Second
 
@@ -106,13 +103,13 @@ func (rt *Router) moveGroups(r *line.Request, req *kmsg.IncrementalAlterConfigsR
 				}
 			}
 		}
-		text := ""
+		text := Ownership{
+			Home:          rt.homeOf(id).String(),
+			WaitsFor:      rt.mirror.Awaited(id),
+			Transactional: req.ValidateOnly && to == group.Adopting && rt.state().Reason(id) == group.Transacts,
+		}.String()
 		if err != nil {
 			answer.ErrorCode, text = kerr.InvalidRequest.Code, err.Error()
-		} else if text = rt.homeOf(id).String(); rt.mirror.Awaited(id) != "" {
-			text += ", waits for " + rt.mirror.Awaited(id)
-		} else if req.ValidateOnly && to == group.Adopting && rt.state().Reason(id) == group.Transacts {
-			text += ComesBack
 		}
 		answer.ErrorMessage = &text
 		resp.Resources = append(resp.Resources, answer)

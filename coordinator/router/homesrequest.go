@@ -2,6 +2,7 @@ package router
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -27,4 +28,37 @@ func HomesRequest(to string, groups []string, only bool) *kmsg.IncrementalAlterC
 		})
 	}
 	return req
+}
+
+// Ownership is a group's state in the response to a HomesRequest, whose ErrorMessage carries it as text.
+type Ownership struct {
+	Home          string // the name of a [group.Home]
+	WaitsFor      string // the members that its migration waits for, if any
+	Transactional bool   // if it were adopted, its next transaction would migrate it back
+}
+
+// Wire format: released sidecars write these strings, and released CLIs parse them. Do not reword them.
+const (
+	wireWaitsFor      = ", waits for "
+	wireTransactional = ", as it commits in transactions"
+)
+
+// String returns the wire format, which the CLI also prints.
+func (o Ownership) String() string {
+	switch {
+	case o.WaitsFor != "":
+		return o.Home + wireWaitsFor + o.WaitsFor
+	case o.Transactional:
+		return o.Home + wireTransactional
+	}
+	return o.Home
+}
+
+// ParseOwnership decodes the ErrorMessage of a resource without an error. message may be nil.
+func ParseOwnership(message *string) (o Ownership) {
+	if message != nil {
+		o.Home, o.WaitsFor, _ = strings.Cut(*message, wireWaitsFor)
+		o.Home, o.Transactional = strings.CutSuffix(o.Home, wireTransactional)
+	}
+	return o
 }

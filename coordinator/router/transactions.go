@@ -3,7 +3,6 @@ package router
 import (
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -130,12 +129,19 @@ func (rt *Router) abort(r *line.Request, behind []*line.Request, req *kmsg.TxnOf
 // noTransactions is the error that ends a producer: it would retry others, or abort over and over.
 var noTransactions = kerr.UnsupportedForMessageFormat.Code
 
-var errOwnTopic = errors.New("some are of " + group.OffsetsTopic + ", which is the sidecars' own log and unknown to your Kafka; commit those outside the transaction")
+var errOwnTopic = &group.Problem{
+	Cause: "some are of " + group.OffsetsTopic + ", which is the sidecars' own log and unknown to your Kafka",
+	Hint:  "commit those outside the transaction",
+}
 
-// refuseTransaction notes that a producer cannot commit a group's offsets. The way out may follow a semicolon.
+// refuseTransaction notes that a producer cannot commit a group's offsets. If why is a [group.Problem], its hint is kept.
 func (rt *Router) refuseTransaction(id string, by group.Client, code int16, why error) {
 	refusal := group.Refused(&kmsg.TxnOffsetCommitRequest{Group: id}, &by, code, group.NoTransactions)
-	refusal.Why, refusal.WayOut, _ = strings.Cut("its offsets cannot be committed in transactions: "+why.Error(), "; ")
+	problem, ok := why.(*group.Problem)
+	if !ok {
+		problem = &group.Problem{Cause: why.Error()}
+	}
+	refusal.Why, refusal.WayOut = "its offsets cannot be committed in transactions: "+problem.Cause, problem.Hint
 	rt.loop.Refused(refusal)
 }
 
@@ -186,7 +192,7 @@ func (rt *Router) TransactionDenied(id string, by group.Client, transactionalID 
 		kerr.TopicAuthorizationFailed.Code:           "READ on its topics",
 	}[code]
 	if right != "" {
-		rt.refuseTransaction(id, by, code, errors.New("the sidecars' user has no right to that at your Kafka; grant "+right))
+		rt.refuseTransaction(id, by, code, &group.Problem{Cause: "the sidecars' user has no right to that at your Kafka", Hint: "grant " + right})
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -249,7 +250,7 @@ func (s *AdoptionStatus) judge(mode mirror.Mode) {
 		s.OK, s.Verdict = true, fmt.Sprintf("yes: the sidecars of the cluster %s hold the group already", holders[0])
 	case s.Group == "" && at > 0 && differ > 0:
 		s.Verdict = fmt.Sprintf("no: the sidecars do not take over the offsets of the group without a name; %s brings them those of the upstream", s.importing())
-	case strings.HasPrefix(s.Home, group.Adopting.String()):
+	case router.ParseOwnership(&s.Home).Home == group.Adopting.String():
 		s.OK, s.Verdict = true, "yes: the sidecars are taking it over: "+s.Home
 	case s.Protocol == "share" || s.Protocol == "streams":
 		s.Verdict = fmt.Sprintf("no: it is a %s group, which only your Kafka can serve. It stays at home there, and its members may use a sidecar as they are", s.Protocol)

@@ -140,7 +140,7 @@ const transactsCost = "adopted, it is here only until the next one, which takes 
 // comesBack says whether a group is at the upstream since it commits in transactions.
 func (k *kafkaClient) comesBack(ctx context.Context, id string) bool {
 	resp, err := router.HomesRequest("here", []string{id}, true).RequestWith(ctx, k.raw)
-	return err == nil && len(resp.Resources) == 1 && resp.Resources[0].ErrorMessage != nil && strings.HasSuffix(*resp.Resources[0].ErrorMessage, router.ComesBack)
+	return err == nil && len(resp.Resources) == 1 && router.ParseOwnership(resp.Resources[0].ErrorMessage).Transactional
 }
 
 // saidError is one whose reason the sidecar gives, instead of what Kafka's code means in general.
@@ -172,7 +172,7 @@ func (k *kafkaClient) homes(ctx context.Context, to string, groups []string, onl
 			refused = errors.Join(refused, k.failed("group "+r.ResourceName, saidError{phrase.Escape(text), err}))
 			continue
 		}
-		if home, _, _ := strings.Cut(text, ","); home == "here" || home == "upstream" {
+		if home := router.ParseOwnership(r.ErrorMessage).Home; home == "here" || home == "upstream" {
 			text = home // what it waited for on its way there may still follow
 		}
 		homes[r.ResourceName] = text

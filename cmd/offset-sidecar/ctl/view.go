@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
@@ -131,10 +132,18 @@ func unanswered(addr string, err error) error {
 	if what := misplaced("--admin", addr, err); what != nil {
 		return what
 	}
-	if _, text, none := strings.Cut(err.Error(), "404 Not Found: "); none && text != "404 page not found" { // there is no such group
-		return fmt.Errorf("--admin %s: %s", addr, text)
+	if status := notFound(err); status != nil && !status.NoSuchRoute() { // there is no such group
+		return fmt.Errorf("--admin %s: %s", addr, status.Text)
 	}
 	return fmt.Errorf("asking the sidecar at --admin %s: %w", addr, err)
+}
+
+// notFound returns the HTTP 404 in err, or nil.
+func notFound(err error) *admin.StatusError {
+	if status, ok := errors.AsType[*admin.StatusError](err); ok && status.Code == http.StatusNotFound {
+		return status
+	}
+	return nil
 }
 
 // Members is the verb: who is in the cluster.
@@ -199,7 +208,7 @@ func viewGroup(c *verb.Line, into *coordinator.Report, table func(io.Writer) err
 
 // misplaced says what a sidecar has at an address that was taken for that of another of its flags; nil if the error has other reasons.
 func misplaced(flag, addr string, err error) error {
-	if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !strings.Contains(err.Error(), "404") {
+	if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && notFound(err) == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), identify.Timeout)

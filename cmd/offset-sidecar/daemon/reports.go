@@ -78,7 +78,7 @@ func (s *Sidecar) reports(ctx context.Context) (*coordinator.Reports, error) {
 	}
 	for _, r := range response.(*kmsg.IncrementalAlterConfigsResponse).Resources {
 		if at, known := find(r.ResourceName); known && r.ErrorCode == 0 && r.ErrorMessage != nil { // some are on their way
-			all.Groups[at].Home, _, _ = strings.Cut(*r.ErrorMessage, ",")
+			all.Groups[at].Home = router.ParseOwnership(r.ErrorMessage).Home
 		}
 	}
 	return all, nil
