@@ -294,8 +294,15 @@ func (s *AdoptionStatus) importing() string {
 }
 
 func (s *AdoptionStatus) write(w io.Writer) error {
+	sidecar := "as " + productName(s.Sidecar)
+	switch s.Sidecar {
+	case "":
+		sidecar = "none answers yet"
+	case unknownVersion: // it hides some of the upstream's APIs
+		sidecar = "running"
+	}
 	phrase.Fprintf(w, "%s: %s\n\nupstream        %s\nsidecar         %s\nmembers there   %s\nmissing rights  %s\n", phrase.Group(s.Group), s.Verdict, productName(s.Upstream),
-		map[bool]string{true: "none answers yet", false: "as " + productName(s.Sidecar)}[s.Sidecar == ""], cmp.Or(nameMembers(s.Members), "none"), cmp.Or(strings.Join(s.Missing, ", "), "none"))
+		sidecar, cmp.Or(nameMembers(s.Members), "none"), cmp.Or(strings.Join(s.Missing, ", "), "none"))
 	if len(s.Positions) == 0 {
 		return nil
 	}

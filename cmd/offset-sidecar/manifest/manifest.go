@@ -283,6 +283,9 @@ func (w *workload) configure(config *settings.Config) error {
 	}
 	if values["cluster"] == "" {
 		values["cluster"] = w.Name
+		if _, err := settings.Load("run", []settings.Source{settings.AsFlags(map[string]string{"cluster": w.Name})}); err != nil {
+			return fmt.Errorf("the name of the %s cannot be the cluster name; correct it or set %w", w.Kind, err)
+		}
 	}
 	if file := values["upstream-config"]; file != "" {
 		w.Login, w.loginFile, w.loginWith = w.Name+"-kafka", file, config.Upstream.Security.Files()
