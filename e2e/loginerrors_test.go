@@ -1,0 +1,66 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+)
+
+// TestLoginProblemsAreNamed: the log, status and explain tell a missing login and a wrong password from each other, and from
+// a missing ACL.
+func TestLoginProblemsAreNamed(t *testing.T) {
+	folder := dir(t, "login-problems")
+	port, err := lab.Ports(1)
+	check(t, err)
+	k, err := lab.StartKafka(lab.KafkaConfig{Dir: folder, Heap: "256m", Secured: port, Props: map[string]string{
+		"listener.security.protocol.map":                "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_PLAINTEXT",
+		"sasl.enabled.mechanisms":                       "PLAIN",
+		"listener.name.sasl_ssl.plain.sasl.jaas.config": `org.apache.kafka.common.security.plain.PlainLoginModule required user_app="secret";`,
+	}})
+	check(t, err)
+	t.Cleanup(k.Stop)
+	name, upstream := topic(t, k, "login-problems", 1), fmt.Sprintf("localhost:%d", port)
+	bin, err := lab.Binary()
+	check(t, err)
+	expect := func(s *lab.Sidecar, want string) {
+		t.Helper()
+		check(t, lab.Eventually(30*time.Second, func() error {
+			status, _ := lab.Run(time.Minute, nil, bin, "status", "--admin", s.AdminAddr())
+			explain, _ := lab.Run(time.Minute, nil, bin, "groups", "explain", "billing", "--admin", s.AdminAddr())
+			for _, text := range []string{strings.Join(s.Lines(), "\n"), status, explain} {
+				if !strings.Contains(text, want) || strings.Contains(text, "no right") || strings.Contains(text, "no Kafka") {
+					return fmt.Errorf("want %q and no other cause in:\n%s", want, text)
+				}
+			}
+			return nil
+		}))
+	}
+
+	without := newSidecar(t, upstream)
+	check(t, without.Up())
+	byName := kversion.Stable() // a sidecar without a login cannot resolve topic ids
+	byName.SetMaxKeyVersion(int16(kmsg.OffsetFetch), 9)
+	byName.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 9)
+	client := franz(t, without.Addr(), kgo.SASL(plain.Auth{User: "app", Pass: "secret"}.AsMechanism()),
+		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics(name), kgo.MaxVersions(byName))
+	check(t, client.ProduceSync(within(t, 30*time.Second), &kgo.Record{Topic: name}).FirstErr())
+	check(t, client.PollRecords(within(t, 30*time.Second), 1).Err())
+	expect(without, "groups ignore their existing offsets")
+	client.Close()
+
+	config := filepath.Join(folder, "client.properties")
+	replace(t, config, []byte("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=app\nsasl.password=guessed\n"))
+	wrong := newSidecar(t, upstream, "--upstream-config", config)
+	check(t, wrong.Up())
+	expect(wrong, "rejected the sidecar's login")
+}
