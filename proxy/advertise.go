@@ -56,6 +56,7 @@ type table struct {
 
 	list           []byte // of all topics (topiclist.go)
 	listWithoutIDs []byte
+	used           map[string]wire.ListedTopic // that clients have named (topiccache.go)
 
 	saved   []byte            // what storedTable is, or is to be
 	unsaved map[string][]byte // by key; nil removes it
@@ -92,6 +93,7 @@ func (t *table) init(p *Proxy) {
 	t.proxy = p
 	t.brokers = map[int32]*broker{}
 	t.ports = map[int]int32{}
+	t.used = map[string]wire.ListedTopic{}
 	t.answers = map[int32]*kmsg.ApiVersionsResponse{}
 	t.unsaved = map[string][]byte{}
 	t.saving = make(chan struct{}, 1)
@@ -112,6 +114,8 @@ func (t *table) load() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.list, _ = t.proxy.store.Get(storedList)
+	used, _ := t.proxy.store.Get(storedUsed)
+	t.used, _ = parseTopics(used)
 	t.cluster, t.control, t.current = s.Cluster, s.Control, s.Current
 	for _, b := range s.Brokers {
 		switch {

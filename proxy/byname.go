@@ -2,8 +2,8 @@ package proxy
 
 import (
 	"encoding/binary"
+	"net"
 	"slices"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -15,23 +15,28 @@ import (
 const (
 	lastByName = 11
 	firstByID  = 12
-
-	nameWait = time.Second // for the names of unknown ids; the client's later requests wait, too
 )
 
-// byName gives a Metadata request in version 11. An id of no known topic is left out: its client asks again.
-func (c *conn) byName(h wire.RequestHeader, frame []byte) []byte {
+// byName gives a Metadata request in version 11. An id that the upstream does not have is left out: its client asks again.
+// librdkafka takes that for a deleted topic, so the result is errUnsent if the upstream could not be asked.
+func (c *conn) byName(h wire.RequestHeader, frame []byte) ([]byte, error) {
 	req, _ := request{RequestHeader: h, frame: frame[4:]}.decode().(*kmsg.MetadataRequest)
 	if req == nil {
-		return frame // the broker judges it
+		return frame, nil // the broker judges it
 	}
-	c.learnNames(req.Topics)
+	lookupErr, cache := c.learnNames(req.Topics), topicCache{table: &c.proxy.table}
 	for i := range req.Topics {
 		t := &req.Topics[i]
 		if asksByID(t) {
 			t.Topic = nil
 			if name, known := c.proxy.upstream.TopicName(t.TopicID); known {
 				t.Topic = &name
+			} else if lookupErr != nil {
+				cached, known := cache.find(*t)
+				if !known {
+					return nil, errUnsent
+				}
+				t.Topic = &cached.Name
 			}
 			req.AllowAutoTopicCreation = false // it may have been deleted since
 		}
@@ -42,7 +47,7 @@ func (c *conn) byName(h wire.RequestHeader, frame []byte) []byte {
 	older := req.AppendTo(slices.Clone(frame[:4+h.Length]))
 	binary.BigEndian.PutUint32(older, uint32(len(older)-4))
 	binary.BigEndian.PutUint16(older[6:], lastByName)
-	return older
+	return older, nil
 }
 
 // asksByID: beside an id Java sends an empty name, others none.
@@ -51,7 +56,7 @@ func asksByID(t *kmsg.MetadataRequestTopic) bool {
 }
 
 // learnNames has the upstream's client ask for the ids that it does not know, and waits a moment for that.
-func (c *conn) learnNames(topics []kmsg.MetadataRequestTopic) {
+func (c *conn) learnNames(topics []kmsg.MetadataRequestTopic) error {
 	var unknown [][16]byte
 	for _, t := range topics {
 		if _, known := c.proxy.upstream.TopicName(t.TopicID); asksByID(&t) && !known {
@@ -59,13 +64,19 @@ func (c *conn) learnNames(topics []kmsg.MetadataRequestTopic) {
 		}
 	}
 	if len(unknown) == 0 {
-		return
+		return nil
 	}
-	done := make(chan struct{})
-	c.proxy.upstream.Refresh(nil, unknown, func(error) { close(done) })
+	return c.refresh(nil, unknown)
+}
+
+// refresh waits for Upstream.Refresh, which gives up after 2 s. The client's later requests wait, too.
+func (c *conn) refresh(names []string, ids [][16]byte) error {
+	done := make(chan error, 1)
+	c.proxy.upstream.Refresh(names, ids, func(err error) { done <- err })
 	select {
-	case <-done:
-	case <-time.After(nameWait):
+	case err := <-done:
+		return err
 	case <-c.ctx.Done():
+		return net.ErrClosed
 	}
 }

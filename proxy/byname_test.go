@@ -1,6 +1,7 @@
 package proxy_test
 
 import (
+	"os"
 	"slices"
 	"testing"
 
@@ -8,6 +9,28 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 )
+
+func kafka28Versions(r request) []byte {
+	resp := &kmsg.ApiVersionsResponse{Version: r.APIVersion}
+	kversion.V2_8_0().EachMaxKeyVersion(func(key, newest int16) {
+		resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key, MaxVersion: newest})
+	})
+	return wire.AppendResponse(nil, r.CorrelationID, resp)
+}
+
+// librdkafka takes a topic that is missing from the response for a deleted one.
+func TestTopicIDIsNotOmittedIfItsLookupFailed(t *testing.T) {
+	b := newBroker(t, 1, nil)
+	b.handle.Store(new(metadataOf(b)))
+	b.versions.Store(new(kafka28Versions))
+	c := dial(t, start(t, config(b.addr()), func(s *side) {
+		s.brokers.set(b.broker())
+		s.brokers.refreshErr = os.ErrDeadlineExceeded
+	}).Addr().String())
+	c.call(metadata())
+	c.send(1, &kmsg.MetadataRequest{Version: 12, Topics: []kmsg.MetadataRequestTopic{{TopicID: [16]byte{1}}}})
+	c.closed()
+}
 
 func TestKafkaWithoutMetadataByIDIsAskedByName(t *testing.T) {
 	known, unknown := [16]byte{1}, [16]byte{2}
@@ -19,13 +42,7 @@ func TestKafkaWithoutMetadataByIDIsAskedByName(t *testing.T) {
 			Topics: []kmsg.MetadataResponseTopic{{Topic: new("orders"), TopicID: known}},
 		}
 	}))
-	b.versions.Store(new(func(r request) []byte {
-		resp := &kmsg.ApiVersionsResponse{Version: r.APIVersion}
-		kversion.V2_8_0().EachMaxKeyVersion(func(key, newest int16) {
-			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key, MaxVersion: newest})
-		})
-		return wire.AppendResponse(nil, r.CorrelationID, resp)
-	}))
+	b.versions.Store(new(kafka28Versions))
 	conf := config(b.addr())
 	conf.ConsumerProtocol = func() bool { return true }
 	c := dial(t, start(t, conf, func(s *side) {

@@ -6,9 +6,6 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
-	"github.com/offset-sidecar/offset-sidecar/wire"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -111,104 +108,54 @@ func (t *table) known(node int32) known {
 	return k
 }
 
-// kept answers Metadata and DescribeCluster from memory while no broker can be asked; nil for anything else. Topics are
-// named with their last number of partitions, but no leaders, which makes clients ask again.
-func (t *table) kept(req kmsg.Request) kmsg.Response {
+// cacheState is how well a request can be served from memory.
+type cacheState uint8
+
+const (
+	cacheUnusable cacheState = iota // the request is never cached, or no broker is known
+	cacheMiss                       // some of its topics are unknown
+	cacheHit
+)
+
+// cached serves Metadata and DescribeCluster from memory while no broker can be asked. Topics have their last number of
+// partitions, but no leaders, which makes clients ask again. On a miss unknown topics have REQUEST_TIMED_OUT, and the response
+// to a request for all topics is nil.
+func (t *table) cached(req kmsg.Request) (kmsg.Response, cacheState) {
 	for _, id := range t.nodes() {
 		if _, _, ok := t.advertise(id); !ok {
 			t.open(id)
 		}
 	}
 	t.mu.RLock()
-	defer t.mu.RUnlock()
-	if len(t.current) == 0 {
-		return nil
+	var brokers []kmsg.MetadataResponseBroker
+	for _, id := range t.current {
+		if b := t.brokers[id]; b != nil && b.listener != nil {
+			brokers = append(brokers, kmsg.MetadataResponseBroker{NodeID: id, Host: t.proxy.advertiseHost, Port: int32(b.port), Rack: b.rack})
+		}
+	}
+	cluster, controller := t.cluster, t.control
+	t.mu.RUnlock()
+	if len(brokers) == 0 {
+		return nil, cacheUnusable
 	}
 	switch req := req.(type) {
 	case *kmsg.MetadataRequest:
-		return t.keptMetadata(req)
+		resp := req.ResponseKind().(*kmsg.MetadataResponse)
+		resp.Brokers, resp.ControllerID = brokers, controller
+		if cluster != "" {
+			resp.ClusterID = &cluster
+		}
+		return (&topicCache{table: t}).describe(req, resp)
 	case *kmsg.DescribeClusterRequest:
-		resp := req.ResponseKind().(*kmsg.DescribeClusterResponse)
 		if req.EndpointType > 1 {
-			return nil
+			break
 		}
-		resp.ClusterID, resp.ControllerID = t.cluster, t.control
-		for _, id := range t.current {
-			b := t.brokers[id]
-			if b == nil || b.listener == nil {
-				continue
-			}
-			x := kmsg.NewDescribeClusterResponseBroker()
-			x.NodeID, x.Host, x.Port, x.Rack = id, t.proxy.advertiseHost, int32(b.port), b.rack
-			resp.Brokers = append(resp.Brokers, x)
+		resp := req.ResponseKind().(*kmsg.DescribeClusterResponse)
+		resp.ClusterID, resp.ControllerID = cluster, controller
+		for _, b := range brokers {
+			resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{NodeID: b.NodeID, Host: b.Host, Port: b.Port, Rack: b.Rack})
 		}
-		return resp
+		return resp, cacheHit
 	}
-	return nil
-}
-
-// rememberTopics makes the upstream's client know the topics of a Metadata request, for when no broker can be asked:
-// otherwise a consumer that leads its group would assign none of their partitions.
-func (p *Proxy) rememberTopics(frame []byte) {
-	h, err := wire.ParseRequestHeader(frame)
-	if err != nil {
-		return
-	}
-	req, err := wire.DecodeRequest(h, frame)
-	if err != nil {
-		return
-	}
-	var names []string
-	var ids [][16]byte
-	for _, t := range req.(*kmsg.MetadataRequest).Topics {
-		if t.Topic == nil {
-			if _, known := p.upstream.TopicName(t.TopicID); !known {
-				ids = append(ids, t.TopicID)
-			}
-		} else if _, _, known := p.upstream.Topic(*t.Topic); !known {
-			names = append(names, *t.Topic)
-		}
-	}
-	if len(names)+len(ids) > 0 {
-		p.upstream.Refresh(names, ids, func(error) {})
-	}
-}
-
-func (t *table) keptMetadata(req *kmsg.MetadataRequest) kmsg.Response {
-	resp := req.ResponseKind().(*kmsg.MetadataResponse)
-	if topic.ListsAll(req) {
-		kept := false
-		if resp.Topics, kept = t.keptList(); !kept || t.proxy.config.Topic == nil {
-			return nil // pattern subscribers would give up any that a list lacks
-		}
-	}
-	if t.cluster != "" {
-		resp.ClusterID = kmsg.StringPtr(t.cluster)
-	}
-	resp.ControllerID = t.control
-	for _, id := range t.current {
-		b := t.brokers[id]
-		if b == nil || b.listener == nil {
-			continue
-		}
-		x := kmsg.NewMetadataResponseBroker()
-		x.NodeID, x.Host, x.Port, x.Rack = id, t.proxy.advertiseHost, int32(b.port), b.rack
-		resp.Brokers = append(resp.Brokers, x)
-	}
-	for _, asked := range req.Topics {
-		x := kmsg.NewMetadataResponseTopic()
-		x.Topic, x.TopicID, x.ErrorCode = asked.Topic, asked.TopicID, kerr.LeaderNotAvailable.Code
-		name := ""
-		if asked.Topic != nil {
-			name = *asked.Topic
-		} else if known, ok := t.proxy.upstream.TopicName(asked.TopicID); ok {
-			name = known
-			x.Topic = &known
-		}
-		if id, partitions, ok := t.proxy.upstream.Topic(name); ok {
-			x.TopicID, x.ErrorCode, x.Partitions = id, 0, leaderless(partitions)
-		}
-		resp.Topics = append(resp.Topics, x)
-	}
-	return resp
+	return nil, cacheUnusable
 }

@@ -41,6 +41,7 @@ type conn struct {
 	misinformed atomic.Bool // it got a list of all topics from memory
 
 	sawConsumers atomic.Bool // it was shown the consumer protocol
+	librdkafka   atomic.Bool // its ApiVersions request named that library
 
 	// The writer's.
 	readsTopic bool // it has fetched from our own topic

@@ -42,6 +42,7 @@ type clientConns struct {
 	members, others int       // open connections on which a member has spoken, and the rest
 	closedAt        time.Time // a client closed one of the rest last
 	unsure          []closedConn
+	sawConsumers    bool // one of its connections was shown the consumer protocol
 }
 
 type closedConn struct {

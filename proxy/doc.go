@@ -16,6 +16,8 @@
 //     rejection closes the connection (login.go).
 //   - Every listener answers ApiVersions, FindCoordinator of groups and all group requests while its broker is down, and
 //     asks another broker where any can answer.
+//   - While no broker responds, Metadata comes from a cache, or waits if its topics are not cached. The proxy never claims that
+//     a topic does not exist (outage.go).
 //
 // What it does not do: it decodes records only to find their traces (recordtraces.go), retries nothing that a broker may have
 // executed, and does not know raft or the store; it is given a [Store] for small values.

@@ -119,7 +119,7 @@ func TestStoppedBroker(t *testing.T) {
 }
 
 // After a restart with all brokers down the listeners are the same, every one takes all group calls, and Metadata names the
-// brokers as they were. Unknown topics have no leader, and a list of all topics is not made up.
+// brokers as they were.
 func TestRestartWhileUpstreamIsDown(t *testing.T) {
 	for _, stopped := range []bool{false, true} {
 		a, b := newBroker(t, 1, echoBody), newBroker(t, 2, echoBody)
@@ -147,17 +147,9 @@ func TestRestartWhileUpstreamIsDown(t *testing.T) {
 			}
 			quickly(t, "group calls", func() { groupCalls(t, addr) })
 		}
-		req := metadata()
-		topic := kmsg.NewMetadataRequestTopic()
-		topic.Topic = kmsg.StringPtr("t")
-		req.Topics = append(req.Topics, topic)
-		m := dial(t, addrs[1]).call(req).(*kmsg.MetadataResponse)
-		if len(m.Brokers) != 2 || len(m.Topics) != 1 || m.Topics[0].ErrorCode != 5 {
+		if m := dial(t, addrs[1]).call(metadata()).(*kmsg.MetadataResponse); len(m.Brokers) != 2 {
 			t.Fatalf("%+v", m)
 		}
-		all := dial(t, addrs[1])
-		all.send(1, versioned(kmsg.NewPtrMetadataRequest(), 9))
-		all.closed()
 		second.stop()
 	}
 }

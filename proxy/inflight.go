@@ -146,6 +146,16 @@ func (q *inflight) oldest() *slot {
 	return &(*of)[index]
 }
 
+// hasGroupRequest reports whether a request for the coordinator is in the queue. Only the writer may call it.
+func (q *inflight) hasGroupRequest() bool {
+	for n, tail := q.head.Load(), q.tail.Load(); n != tail; n++ {
+		if of, index := q.at(n); (*of)[index].kind == slotCalled {
+			return true
+		}
+	}
+	return false
+}
+
 // pop drops the oldest slot: it is answered, or no longer needed.
 func (q *inflight) pop() {
 	head := q.head.Load()

@@ -3,6 +3,7 @@ package proxy
 import (
 	"strings"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -10,6 +11,9 @@ import (
 
 // consumerFeature is Kafka's feature for that protocol. It is hidden with it.
 const consumerFeature = "group.version"
+
+// maxLookedUp limits the topics that lookUpSubscription requests. One that exists is enough.
+const maxLookedUp = 100
 
 func isOfConsumerProtocol(key int16) bool {
 	return key == keyConsumerHeartbeat || key == keyConsumerDescribe
@@ -20,9 +24,8 @@ func (p *Proxy) servesConsumers(topicIDs bool) bool {
 	return topicIDs && p.config.ConsumerProtocol != nil && p.config.ConsumerProtocol()
 }
 
-// asksInSilence says that a client would wait for ever for a hidden protocol, and say nothing. Shown and refused, librdkafka reports
-// it at once, as before a Kafka that has the protocol switched off. The names are those of librdkafka and its bindings.
-func asksInSilence(req *kmsg.ApiVersionsRequest) bool {
+// isLibrdkafka reports whether the client's software name is that of librdkafka or one of its bindings.
+func isLibrdkafka(req *kmsg.ApiVersionsRequest) bool {
 	name := strings.ToLower(req.ClientSoftwareName)
 	return strings.Contains(name, "rdkafka") || strings.HasPrefix(name, "confluent-kafka")
 }
@@ -33,7 +36,21 @@ func (c *conn) known() known {
 	if k.consumers = c.proxy.servesConsumers(k.topicIDs); k.consumers {
 		c.sawConsumers.Store(true)
 	}
+	// franz-go chooses the protocol on its first connection, and falls back only if another one rejects it instead of hiding it.
+	k.showRejected = c.proxy.departures.sawConsumers(c.attendance.key, k.consumers) && c.proxy.upstream.LacksTopicIDs()
 	return k
+}
+
+// sawConsumers records whether a connected client is shown the protocol now, and reports whether it ever was.
+func (d *departures) sawConsumers(client clientKey, now bool) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	conns := d.clients[client]
+	if conns == nil {
+		return now
+	}
+	conns.sawConsumers = conns.sawConsumers || now
+	return conns.sawConsumers
 }
 
 // mayUse says whether a request for the coordinator is served. A client that was shown the protocol keeps it.
@@ -46,5 +63,40 @@ func (c *conn) explainHidden(key int16) {
 	if key == keyConsumerHeartbeat {
 		c.proxy.warnings.Warnf("a consumer with group.protocol=consumer was refused: --group-protocols hides that protocol, " +
 			"another sidecar is too old for it ('offset-sidecar members'), or your Kafka has no topic ids; mend that, or use group.protocol=classic")
+	}
+}
+
+// lookUpSubscription has the upstream describe a joining consumer's topics if it has not described any topic yet.
+// Metadata v10 does not guarantee topic ids, and franz-go falls back to the classic protocol only if its first heartbeat is rejected.
+func (c *conn) lookUpSubscription(req kmsg.Request) {
+	beat, ok := req.(*kmsg.ConsumerGroupHeartbeatRequest)
+	if !ok || beat.MemberEpoch != 0 || c.proxy.lookUpFailed.Load() || len(c.proxy.upstream.TopicNames()) > 0 {
+		return
+	}
+	names := beat.SubscribedTopicNames
+	if len(names) > 0 && c.refresh(names[:min(len(names), maxLookedUp)], nil) != nil {
+		c.proxy.lookUpFailed.Store(true)
+	}
+}
+
+// rejectWithoutTopicIDs turns a ConsumerGroupHeartbeat into a leave that ends in UNSUPPORTED_VERSION, once the upstream is known
+// to lack topic ids. Its client was shown the protocol before that, and would never be assigned a partition. It runs on the active
+// sidecar, which describes every subscribed topic. The leave frees the group for classic members.
+func (p *Proxy) rejectWithoutTopicIDs(r *coordinator.Request) {
+	beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest)
+	if !ok || beat.MemberEpoch < 0 || !p.upstream.LacksTopicIDs() {
+		return
+	}
+	p.warnings.Warn("rejected a KIP-848 consumer: the upstream has no topic ids", "group", beat.Group, "hint", "set group.protocol=classic")
+	leave, done := kmsg.NewPtrConsumerGroupHeartbeatRequest(), r.Done
+	leave.Version, leave.Group, leave.MemberID, leave.MemberEpoch = beat.Version, beat.Group, beat.MemberID, -1
+	r.Body, r.Done = leave, func(_ kmsg.Response, err error) {
+		if err != nil {
+			done(nil, err)
+			return
+		}
+		rejection := unsupported(beat).(*kmsg.ConsumerGroupHeartbeatResponse)
+		rejection.ErrorMessage = new("the upstream cluster has no topic ids; set group.protocol=classic")
+		done(rejection, nil)
 	}
 }

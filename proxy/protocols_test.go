@@ -81,3 +81,38 @@ func TestTheConsumerProtocolNeedsTopicIDs(t *testing.T) {
 		}
 	}
 }
+
+// Kafka 2.8 with an old inter.broker.protocol.version has Metadata v11, but its topics have no ids.
+func TestFirstConsumerIsRejectedIfTopicsTurnOutToHaveNoIDs(t *testing.T) {
+	b := newBroker(t, 1, echoBody)
+	conf := config(b.addr())
+	upstream := &brokers{withoutIDs: true}
+	upstream.set(b.broker())
+	conf.ConsumerProtocol = func() bool { return !upstream.LacksTopicIDs() }
+	s := start(t, conf, func(s *side) { s.brokers = upstream })
+	c := dial(t, s.Addr().String())
+	beat := func(epoch int32, topics ...string) int16 {
+		return api.FirstError(c.call(&kmsg.ConsumerGroupHeartbeatRequest{
+			Version: 1, Group: "g", MemberID: "m", MemberEpoch: epoch, SubscribedTopicNames: topics,
+		}))
+	}
+	if !c.seesConsumerProtocol("kgo") || beat(0) != 0 {
+		t.Fatal("the protocol is not served while no topic is known")
+	}
+	for _, code := range []int16{beat(0, "orders"), beat(1)} {
+		if code != kerr.UnsupportedVersion.Code {
+			t.Errorf("a heartbeat got error %d", code)
+		}
+	}
+	for _, r := range s.echo.requests()[1:] {
+		if epoch := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest).MemberEpoch; epoch != -1 {
+			t.Errorf("the coordinator got epoch %d; a rejected member must leave the group", epoch)
+		}
+	}
+	if !strings.Contains(s.logs.String(), "no topic ids") {
+		t.Error("the log does not name the cause")
+	}
+	if second := dial(t, s.Addr().String()); !second.seesConsumerProtocol("kgo") || second.usesConsumerProtocol() {
+		t.Error("the client's second connection must advertise the protocol and reject it")
+	}
+}

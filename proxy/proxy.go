@@ -88,6 +88,7 @@ type Upstream interface {
 	Topic(name string) (id [16]byte, partitions int32, known bool)
 	TopicName(id [16]byte) (string, bool)
 	TopicNames() []string
+	LacksTopicIDs() bool
 	Refresh(names []string, ids [][16]byte, done func(error))
 }
 
@@ -121,7 +122,8 @@ type Proxy struct {
 	records    *recordTraces // nil: records are not examined
 	keeper     chan struct{} // capacity 1: there is something to bind again
 
-	misinformed atomic.Bool // some client is (topiclist.go)
+	misinformed  atomic.Bool // some client is (topiclist.go)
+	lookUpFailed atomic.Bool // lookUpSubscription has failed, and must not delay further joins during an outage
 
 	mu    sync.Mutex
 	conns map[*conn]struct{}

@@ -99,6 +99,16 @@ type brokers struct {
 	hook  func(upstream.Brokers)
 	asked sync.Map // names
 	names map[[16]byte]string
+
+	withoutIDs bool  // LacksTopicIDs, once a topic has been requested
+	refreshErr error // of Refresh
+}
+
+func (b *brokers) LacksTopicIDs() (lacks bool) {
+	for range b.asked.Range {
+		return b.withoutIDs
+	}
+	return false
 }
 
 func (b *brokers) OnBrokers(hook func(upstream.Brokers)) {
@@ -137,7 +147,7 @@ func (b *brokers) Refresh(names []string, _ [][16]byte, done func(error)) {
 	for _, name := range names {
 		b.asked.Store(name, true)
 	}
-	done(nil)
+	done(b.refreshErr)
 }
 
 // memory is a Store without a disk.

@@ -397,7 +397,7 @@ func (c *conn) nextReply(s *slot) (size int, err error) {
 	for !l.settled() {
 		var until time.Time
 		if s.repeatable {
-			if until = begin.Add(timeout); time.Now().After(until) {
+			if until = begin.Add(timeout); !time.Now().Before(until) {
 				return 0, errStalled
 			}
 		}
@@ -516,10 +516,6 @@ func (c *conn) relayRewritten(s *slot, total int) error {
 	}
 	if err != nil {
 		return unpassable(err)
-	}
-	if s.key == keyMetadata && s.request != nil {
-		c.proxy.rememberTopics(s.request[4:])
-		defer c.proxy.closeMisinformed()
 	}
 	return c.deliver(s, rewritten)
 }

@@ -266,6 +266,7 @@ func (c *conn) answer(h wire.RequestHeader, r *route, frame []byte) error {
 		s.response = c.crowded(req)
 	case r.action == coordinate:
 		s.kind = slotCalled
+		c.lookUpSubscription(req)
 		c.proxy.reportGone(c.proxy.departures.spoke(&c.attendance, req))
 		s.call = c.session.submit(req, translate(h, req, frame[4:]), h.ClientID, admitted, s.span)
 	case r.action == refuse:
@@ -283,6 +284,9 @@ func (c *conn) answer(h wire.RequestHeader, r *route, frame []byte) error {
 }
 
 func (c *conn) answerVersions(h wire.RequestHeader, s slot, frame []byte) error {
+	if req, ok := (request{RequestHeader: h, frame: frame[4:]}).decode().(*kmsg.ApiVersionsRequest); ok {
+		c.librdkafka.Store(isLibrdkafka(req))
+	}
 	k := c.known()
 	if k.upstream == nil { // never reached: wait for the dial, then use what we know
 		s.kind, s.request = slotVersions, frame
@@ -418,7 +422,10 @@ func (c *conn) sendToAny(h wire.RequestHeader, r *route, s slot, frame []byte) (
 	s.kind, s.rewrite, s.bytes = slotRelayed, r.action == rewrite, max(s.bytes, len(frame))
 	s.wait = ownWait(h, frame[4:])
 	if h.APIKey == keyMetadata && h.APIVersion == firstByID && c.proxy.table.known(anyNode).byName {
-		frame = c.byName(h, frame)
+		if frame, err = c.byName(h, frame); err != nil {
+			s.span.End()
+			return err
+		}
 	}
 	if !c.passed { // other brokers do not know such a client
 		s.repeatable, s.request = r.repeatable, frame

@@ -144,6 +144,10 @@ func (c *conn) beginFetch(s *slot, prefix []byte, size int) (replaced int, err e
 
 // deliver passes on a whole reply of the upstream, with the answer to our part of the request if it had one.
 func (c *conn) deliver(s *slot, frame []byte) error {
+	if s.key == keyMetadata && s.request != nil {
+		c.proxy.rememberTopics(s.request[4:])
+		defer c.proxy.closeMisinformed()
+	}
 	switch {
 	case s.parts == nil:
 		c.append(frame)
@@ -195,6 +199,7 @@ func (c *conn) deliverMetadata(s *slot, frame []byte) error {
 // submit gives a session's request to this sidecar's coordinator, or to its topic.
 func (p *Proxy) submit(r *coordinator.Request) {
 	if !topic.ReadsLog(r.Body.Key()) {
+		p.rejectWithoutTopicIDs(r)
 		p.coordinator.Submit(r)
 		return
 	}

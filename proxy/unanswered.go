@@ -150,53 +150,40 @@ func (c *conn) sendToItsCoordinator(s *slot, cause error) error {
 	return nil
 }
 
-// askElsewhere asks other brokers one after the other, on a connection for this one question. While none is reachable, it
-// answers from what is known.
+// askElsewhere asks other brokers. While none is reachable, it answers from what is known.
 func (c *conn) askElsewhere(s *slot, avoid string, cause error) error {
 	if err := c.flush(); err != nil {
 		return err
 	}
-	addrs := c.proxy.table.others(avoid, int(c.session.client.Session[0]))
-	addrs = slices.DeleteFunc(addrs, c.proxy.health.suspected) // probes have just asked them
-	for len(addrs) > 0 && c.ctx.Err() == nil {
-		frame, addr, err := c.proxy.ask(c.ctx, addrs, s)
-		if err == nil {
-			return c.deliver(s, frame)
-		}
+	frame, err := c.askHealthy(s, avoid)
+	var sent *sentError
+	switch {
+	case err == nil:
+		return c.deliver(s, frame)
+	case errors.As(err, &sent) && !s.repeatable:
+		return err
+	case !errors.Is(err, errNoAddress):
 		cause = err
-		var sent *sentError
-		if !errors.As(err, &sent) {
-			break // all of them were tried
-		}
-		if !s.repeatable {
-			return err
-		}
-		addrs = slices.DeleteFunc(addrs, func(a string) bool { return a == addr })
 	}
 	if s.repeatable && c.ctx.Err() == nil {
-		h, err := wire.ParseRequestHeader(s.request[4:])
-		if err != nil {
-			return err
-		}
-		if req, err := wire.DecodeRequest(h, s.request[4:]); err == nil {
-			if kept := c.proxy.table.kept(req); kept != nil {
-				return c.replyKept(s, kept)
-			}
-		}
+		return c.respondInOutage(s, cause)
 	}
 	return c.afterDelay(cause)
 }
 
-// replyKept answers with what is known of the upstream.
-func (c *conn) replyKept(s *slot, kept kmsg.Response) error {
-	if s.parts == nil {
-		c.out = wire.AppendResponse(c.out, s.correlation, kept)
-		return nil
+// askHealthy sends the request to the brokers that are not suspected, one after the other, each on a connection of its own.
+// It returns the first response or the last error, which is errNoAddress if there was no broker to ask.
+func (c *conn) askHealthy(s *slot, avoid string) ([]byte, error) {
+	addrs := c.proxy.table.others(avoid, int(c.session.client.Session[0]))
+	addrs = slices.DeleteFunc(addrs, c.proxy.health.suspected) // probes have just asked them
+	for {
+		frame, addr, err := c.proxy.ask(c.ctx, addrs, s)
+		addrs = slices.DeleteFunc(addrs, func(a string) bool { return a == addr })
+		var sent *sentError // any other error means that all of them were tried
+		if !errors.As(err, &sent) || !s.repeatable || len(addrs) == 0 || c.ctx.Err() != nil {
+			return frame, err
+		}
 	}
-	if req, ok := s.parts.theirs.(*kmsg.MetadataRequest); ok && topic.ListsAll(req) {
-		c.misinform()
-	}
-	return c.replyOurs(s, kept)
 }
 
 // sentError is a failure after the request was sent.

@@ -37,13 +37,14 @@ var assumed = map[int16]versions{
 type known struct {
 	// upstream is that broker's newest answer, to version 4 at least (features with minimum 0 are left out below); nil:
 	// never reached.
-	upstream  *kmsg.ApiVersionsResponse
-	topicIDs  bool   // every broker has Metadata >= 10
-	byName    bool   // and some find no topic by its id (byname.go)
-	consumers bool   // the consumer protocol is served
-	ownTopic  bool   // requests that may name __consumer_offsets have to be read
-	clusterID string // "" if unknown
-	nodeID    int32  // of the listener; -1 for the bootstrap listener
+	upstream     *kmsg.ApiVersionsResponse
+	topicIDs     bool   // every broker has Metadata >= 10
+	byName       bool   // and some find no topic by its id (byname.go)
+	consumers    bool   // the consumer protocol is served
+	showRejected bool   // if not, its heartbeat is advertised all the same
+	ownTopic     bool   // requests that may name __consumer_offsets have to be read
+	clusterID    string // "" if unknown
+	nodeID       int32  // of the listener; -1 for the bootstrap listener
 }
 
 // softwareName is the form of a client's name and version (KIP-511, ApiVersionsRequest.isValid).
@@ -68,7 +69,9 @@ func apiVersions(h wire.RequestHeader, frame []byte, k known) (*kmsg.ApiVersions
 	if resp.ErrorCode = judge(req, k); resp.ErrorCode != 0 {
 		return resp, nil
 	}
-	resp.ApiKeys = apiKeys(k, asksInSilence(req))
+	// librdkafka reports a rejected ConsumerGroupHeartbeat at once, but would wait forever, in silence, for a hidden one.
+	k.showRejected = k.showRejected || isLibrdkafka(req)
+	resp.ApiKeys = apiKeys(k)
 	if k.upstream != nil && req.Version >= 3 {
 		showFeatures(resp, k)
 	}
@@ -105,7 +108,7 @@ func shown(key int16, v versions) kmsg.ApiVersionsResponseApiKey {
 }
 
 // apiKeys merges the upstream's table with ours, in ascending order.
-func apiKeys(k known, silent bool) []kmsg.ApiVersionsResponseApiKey {
+func apiKeys(k known) []kmsg.ApiVersionsResponseApiKey {
 	upstream := assumed
 	if k.upstream != nil {
 		upstream = make(map[int16]versions, len(k.upstream.ApiKeys))
@@ -145,7 +148,7 @@ func apiKeys(k known, silent bool) []kmsg.ApiVersionsResponseApiKey {
 		}
 	}
 	for key, r := range routes {
-		if !r.own || isOfConsumerProtocol(key) && !k.consumers && !(silent && key == keyConsumerHeartbeat) {
+		if !r.own || isOfConsumerProtocol(key) && !k.consumers && !(k.showRejected && key == keyConsumerHeartbeat) {
 			continue
 		}
 		v := *r.versions

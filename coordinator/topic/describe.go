@@ -31,26 +31,33 @@ func splitMetadata(ours, theirs *kmsg.MetadataRequest) (_, _ *kmsg.MetadataReque
 	return ours, theirs
 }
 
-// unavailable gives the topic's error while this sidecar knows no cluster, or no broker.
-func (a *asking) unavailable() int16 {
-	if a.ID() == [16]byte{} || a.leader(0) < 0 {
-		return kerr.LeaderNotAvailable.Code
+// available reports whether this sidecar knows its cluster and a broker.
+func (a *asking) available() bool { return a.ID() != [16]byte{} && a.leader(0) >= 0 }
+
+// placement returns a partition's leader, replicas and error. While the topic is unavailable its partitions have no leader:
+// librdkafka and sarama take a topic without partitions for one that does not exist.
+func (a *asking) placement(partition int32) (leader int32, replicas []int32, code int16) {
+	if !a.available() {
+		return -1, []int32{}, kerr.LeaderNotAvailable.Code
 	}
-	return 0
+	leader = a.leader(partition)
+	return leader, []int32{leader}, 0
 }
 
 func metadata(a *asking, req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
-	t := kmsg.NewMetadataResponseTopic()
-	t.Topic, t.TopicID, t.IsInternal, t.ErrorCode = new(Name), a.ID(), true, a.unavailable()
-	if t.ErrorCode != 0 && ListsAll(req) {
+	if !a.available() && ListsAll(req) {
 		return // some clients fail for one topic's error, though they do not need it
 	}
+	t := kmsg.NewMetadataResponseTopic()
+	t.Topic, t.TopicID, t.IsInternal = new(Name), a.ID(), true
 	if req.IncludeTopicAuthorizedOperations {
 		t.AuthorizedOperations = allowed
 	}
-	for p := int32(0); t.ErrorCode == 0 && p < Partitions; p++ {
-		one := []int32{a.leader(p)}
-		t.Partitions = append(t.Partitions, kmsg.MetadataResponseTopicPartition{Partition: p, Leader: one[0], LeaderEpoch: leaderEpoch, Replicas: one, ISR: one})
+	for p := range int32(Partitions) {
+		leader, replicas, code := a.placement(p)
+		t.Partitions = append(t.Partitions, kmsg.MetadataResponseTopicPartition{
+			Partition: p, ErrorCode: code, Leader: leader, LeaderEpoch: leaderEpoch, Replicas: replicas, ISR: replicas,
+		})
 	}
 	resp.Topics = append(resp.Topics, t)
 }
@@ -78,15 +85,16 @@ func splitPage(ours, theirs *kmsg.DescribeTopicPartitionsRequest) (_, _ *kmsg.De
 }
 
 func page(a *asking, req *kmsg.DescribeTopicPartitionsRequest, resp *kmsg.DescribeTopicPartitionsResponse) {
-	t := kmsg.DescribeTopicPartitionsResponseTopic{Topic: new(Name), TopicID: a.ID(), IsInternal: true, AuthorizedOperations: allowed, ErrorCode: a.unavailable()}
+	t := kmsg.DescribeTopicPartitionsResponseTopic{Topic: new(Name), TopicID: a.ID(), IsInternal: true, AuthorizedOperations: allowed}
 	p := int32(0)
 	if req.Cursor != nil && req.Cursor.Topic == Name {
 		p = req.Cursor.Partition
 	}
-	for ; t.ErrorCode == 0 && p < Partitions; p++ {
-		one := []int32{a.leader(p)}
+	for ; p < Partitions; p++ {
+		leader, replicas, code := a.placement(p)
 		t.Partitions = append(t.Partitions, kmsg.DescribeTopicPartitionsResponseTopicPartition{
-			Partition: p, LeaderID: one[0], LeaderEpoch: leaderEpoch, Replicas: one, ISR: one, EligibleLeaderReplicas: []int32{}, LastKnownELR: []int32{},
+			Partition: p, ErrorCode: code, LeaderID: leader, LeaderEpoch: leaderEpoch, Replicas: replicas, ISR: replicas,
+			EligibleLeaderReplicas: []int32{}, LastKnownELR: []int32{},
 		})
 	}
 	resp.Topics = append(resp.Topics, t)

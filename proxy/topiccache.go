@@ -1,0 +1,219 @@
+package proxy
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/offset-sidecar/offset-sidecar/wire"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// The topics that clients name in Metadata requests are cached for an outage of the upstream, and stored for a restart during
+// one. A consumer that leads its group needs them to assign partitions.
+
+const (
+	storedUsed = "proxy/used-topics" // lines in the format of listLine
+	maxUsed    = 2048                // topics stored; the upstream client keeps more in memory
+)
+
+// rememberTopics caches the topics of a Metadata request that the upstream has responded to.
+func (p *Proxy) rememberTopics(frame []byte) {
+	h, err := wire.ParseRequestHeader(frame)
+	if err != nil {
+		return
+	}
+	req, err := wire.DecodeRequest(h, frame)
+	if err != nil {
+		return
+	}
+	var known, names []string
+	var ids [][16]byte
+	for _, t := range req.(*kmsg.MetadataRequest).Topics {
+		switch found, ok := p.describedTopic(t); {
+		case ok:
+			known = append(known, found.Name)
+		case asksByID(&t):
+			ids = append(ids, t.TopicID)
+		default:
+			names = append(names, *t.Topic)
+		}
+	}
+	p.table.rememberUsed(known)
+	if len(names)+len(ids) == 0 {
+		return
+	}
+	p.upstream.Refresh(names, ids, func(err error) {
+		if err != nil {
+			return
+		}
+		refreshed := slices.Clone(names)
+		for _, id := range ids {
+			if name, ok := p.upstream.TopicName(id); ok {
+				refreshed = append(refreshed, name)
+			}
+		}
+		p.table.rememberUsed(refreshed)
+	})
+}
+
+// describedTopic returns a topic as the upstream client knows it.
+func (p *Proxy) describedTopic(asked kmsg.MetadataRequestTopic) (t wire.ListedTopic, known bool) {
+	if !asksByID(&asked) {
+		t.Name = *asked.Topic
+	} else if t.Name, known = p.upstream.TopicName(asked.TopicID); !known {
+		return t, false
+	}
+	t.ID, t.Partitions, known = p.upstream.Topic(t.Name)
+	return t, known
+}
+
+// rememberUsed stores these topics as the upstream client knows them, and removes those that it does not know.
+func (t *table) rememberUsed(names []string) {
+	if len(names) == 0 {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	changed := false
+	if len(t.used) >= maxUsed { // the upstream client forgets a topic after an hour without use
+		recent := t.proxy.upstream.TopicNames()
+		slices.Sort(recent)
+		changed = t.keepUsed(func(name string) bool { _, found := slices.BinarySearch(recent, name); return found })
+	}
+	for _, name := range names {
+		old, stored := t.used[name]
+		switch current, known := t.proxy.describedTopic(kmsg.MetadataRequestTopic{Topic: &name}); {
+		case !known && stored:
+			delete(t.used, name)
+			changed = true
+		case known && current != old && (stored || len(t.used) < maxUsed):
+			t.used[name] = current
+			changed = true
+		}
+	}
+	if changed {
+		t.saveUsed()
+	}
+}
+
+// pruneUsed removes the topics that are missing from a sorted list of all topics. The caller holds mu.
+func (t *table) pruneUsed(all []wire.ListedTopic) {
+	listed := func(name string) bool {
+		_, found := slices.BinarySearchFunc(all, name, func(t wire.ListedTopic, name string) int { return strings.Compare(t.Name, name) })
+		return found
+	}
+	if t.keepUsed(listed) {
+		t.saveUsed()
+	}
+}
+
+// keepUsed removes the topics that keep rejects, and reports whether there were any. The caller holds mu.
+func (t *table) keepUsed(keep func(name string) bool) bool {
+	before := len(t.used)
+	maps.DeleteFunc(t.used, func(name string, _ wire.ListedTopic) bool { return !keep(name) })
+	return len(t.used) < before
+}
+
+// saveUsed is called with mu held.
+func (t *table) saveUsed() {
+	var raw []byte
+	for _, one := range t.used {
+		raw = fmt.Appendf(raw, listLine, one.Name, one.ID, one.Partitions, one.Internal)
+	}
+	t.save(storedUsed, raw)
+}
+
+// topicCache looks up the topics of one request: in the upstream client, which has the newest data, then in what is stored.
+type topicCache struct {
+	table    *table
+	byName   map[string]wire.ListedTopic // stored topics; nil until load
+	byID     map[[16]byte]wire.ListedTopic
+	complete bool // they include a list of all topics
+}
+
+func (c *topicCache) load() {
+	if c.byName != nil {
+		return
+	}
+	c.table.mu.RLock()
+	list, used := c.table.list, maps.Clone(c.table.used)
+	c.table.mu.RUnlock()
+	c.byName, c.complete = parseTopics(list)
+	c.complete = c.complete && list != nil
+	for _, t := range used {
+		c.update(t)
+	}
+	c.byID = map[[16]byte]wire.ListedTopic{}
+	for _, t := range c.byName {
+		c.byID[t.ID] = t
+	}
+	delete(c.byID, [16]byte{})
+}
+
+// update replaces a topic with newer data. Only the list tells whether it is internal.
+func (c *topicCache) update(t wire.ListedTopic) {
+	t.Internal = c.byName[t.Name].Internal
+	c.byName[t.Name] = t
+}
+
+func (c *topicCache) find(asked kmsg.MetadataRequestTopic) (t wire.ListedTopic, known bool) {
+	if t, known = c.table.proxy.describedTopic(asked); known {
+		return t, true
+	}
+	if c.load(); asksByID(&asked) {
+		t, known = c.byID[asked.TopicID]
+	} else {
+		t, known = c.byName[*asked.Topic]
+	}
+	return t, known
+}
+
+// describe adds the requested topics to resp. Its results are those of table.cached.
+func (c *topicCache) describe(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) (kmsg.Response, cacheState) {
+	if topic.ListsAll(req) {
+		return c.describeAll(resp)
+	}
+	state := cacheHit
+	for _, asked := range req.Topics {
+		found, known := c.find(asked)
+		t := leaderless(found)
+		if !known {
+			t.Topic, t.TopicID, t.ErrorCode, t.Partitions = asked.Topic, asked.TopicID, kerr.RequestTimedOut.Code, nil
+			state = cacheMiss
+		}
+		resp.Topics = append(resp.Topics, t)
+	}
+	return resp, state
+}
+
+func (c *topicCache) describeAll(resp *kmsg.MetadataResponse) (kmsg.Response, cacheState) {
+	p := c.table.proxy
+	if c.load(); !c.complete || p.config.Topic == nil { // without our own topic no list is maintained
+		return nil, cacheMiss
+	}
+	for _, name := range p.upstream.TopicNames() {
+		if t, known := p.describedTopic(kmsg.MetadataRequestTopic{Topic: &name}); known {
+			c.update(t)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.byName)) {
+		resp.Topics = append(resp.Topics, leaderless(c.byName[name]))
+	}
+	return resp, cacheHit
+}
+
+// leaderless describes a topic whose partitions have no leader.
+func leaderless(of wire.ListedTopic) kmsg.MetadataResponseTopic {
+	t := kmsg.NewMetadataResponseTopic()
+	t.Topic, t.TopicID, t.IsInternal = &of.Name, of.ID, of.Internal
+	for i := range of.Partitions {
+		p := kmsg.NewMetadataResponseTopicPartition()
+		p.Partition, p.ErrorCode, p.Leader = i, kerr.LeaderNotAvailable.Code, -1
+		t.Partitions = append(t.Partitions, p)
+	}
+	return t
+}
