@@ -35,9 +35,11 @@ func clients() map[string]client {
 		{name: "franz-go", flavour: "eager", command: franzDriver},
 		{name: "franz-go-cooperative", flavour: "cooperative", command: franzDriver},
 		{name: "sarama", flavour: "eager", command: saramaDriver},
+		{name: "sarama-1.38", flavour: "eager", command: oldSaramaDriver},
 		{name: "java", flavour: "eager", command: javaDriver},
 		{name: "java-cooperative", flavour: "cooperative", command: javaDriver},
 		{name: "kafka-python", flavour: "eager", command: pythonDriver},
+		{name: "kafka-python-2.0", flavour: "eager", command: oldPythonDriver},
 		{name: "kafkajs", flavour: "eager", command: jsDriver},
 		{name: "kcat", flavour: "eager", command: kcatDriver, line: kcatLine,
 			leave: func(p *lab.Process) error { return p.Signal(syscall.SIGTERM) }},
@@ -87,6 +89,10 @@ func saramaDriver(t *testing.T, verb string, args ...string) *exec.Cmd {
 	return goDriver(t, "sarama", verb, args)
 }
 
+func oldSaramaDriver(t *testing.T, verb string, args ...string) *exec.Cmd {
+	return exec.Command(filepath.Join(paths(t).Cache, "sarama-1.38/sarama"), append([]string{verb}, args...)...)
+}
+
 func javaDriver(t *testing.T, verb string, args ...string) *exec.Cmd {
 	return exec.Command("java", append(paths(t).Java(lab.Newest, "96m", "Driver", verb), args...)...)
 }
@@ -94,6 +100,12 @@ func javaDriver(t *testing.T, verb string, args ...string) *exec.Cmd {
 func pythonDriver(t *testing.T, verb string, args ...string) *exec.Cmd {
 	p := paths(t)
 	return exec.Command(filepath.Join(p.Cache, "python/bin/python"), append([]string{filepath.Join(p.Root, "e2e/clients/python/driver.py"), verb}, args...)...)
+}
+
+func oldPythonDriver(t *testing.T, verb string, args ...string) *exec.Cmd {
+	cmd := pythonDriver(t, verb, args...)
+	cmd.Env = append(cmd.Environ(), "PYTHONPATH="+filepath.Join(paths(t).Cache, "python-2.0"))
+	return cmd
 }
 
 func jsDriver(t *testing.T, verb string, args ...string) *exec.Cmd {

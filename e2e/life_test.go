@@ -133,7 +133,25 @@ func (l *life) end() {
 // happens, so a record read twice or never was committed wrongly or lost.
 func TestLife(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
-	liveOn(t, k, clients())
+	all := clients()
+	if direct {
+		delete(all, "sarama-1.38") // Kafka 4 rejects its OffsetCommit v1
+	}
+	liveOn(t, k, all)
+}
+
+// Kafka 4 has no OffsetCommit v1, so the sidecar must convert what it relays to a group that the upstream owns.
+func TestOldSaramaCommitsToAGroupOwnedByTheUpstream(t *testing.T) {
+	k := kafka(t, lab.Newest, 1)
+	s := sidecar(t, k, "--upstream-offsets", "passthrough")
+	const name = "old-sarama-upstream"
+	l := &life{client: clients()["sarama-1.38"], addr: s.Addr(), topic: topic(t, k, name, partitions), group: name, adm: admin(t, k.Addrs())}
+	defer l.end()
+	for range 2 {
+		l.a = l.join(t)
+		l.more(t, true)
+		l.a.leaves(t)
+	}
 }
 
 // TestLifeOnOldKafka: the same, on the oldest Kafka, with three clients. Its broker is not killed under kcat, which ends

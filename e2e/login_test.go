@@ -14,7 +14,9 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
@@ -102,6 +104,24 @@ func TestKafkaWithTLSAndALogin(t *testing.T) {
 	stranger := franz(t, s.Addr(), kgo.SASL(plain.Auth{User: "own", Pass: "guessed"}.AsMechanism()))
 	if err := stranger.Ping(within(t, 5*time.Second)); err == nil || !strings.Contains(err.Error(), "SASL") {
 		t.Errorf("a wrong password gives %v", err)
+	}
+
+	// Debian's kcat has librdkafka 2.0, which logs in only if SaslHandshake v0 is advertised.
+	out, err := lab.Run(time.Minute, nil, "kcat", "-b", s.Addr(), "-G", "kcat-login", "-c", "1", "-f", `got %s\n`, "-X", "auto.offset.reset=earliest",
+		"-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanism=PLAIN", "-X", "sasl.username=own", "-X", "sasl.password=own-secret", name)
+	if err != nil || !strings.Contains(out, "got ") {
+		t.Errorf("kcat with a login: %v\n%s", err, out)
+	}
+
+	rejected := dialRaw(t, s.Addr())
+	_, err = rejected.ask(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"}, 20*time.Second)
+	check(t, err)
+	response, err := rejected.ask(&kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: []byte("\x00own\x00guessed")}, 20*time.Second)
+	if check(t, err); response.(*kmsg.SASLAuthenticateResponse).ErrorCode != kerr.SaslAuthenticationFailed.Code {
+		t.Errorf("a wrong password gets %+v", response)
+	}
+	if err := rejected.simpleCommit("rejected", name, 1); !isNetwork(err) {
+		t.Errorf("a commit after a failed login ends with %v, want a closed connection", err)
 	}
 
 	bin, err := lab.Binary()
