@@ -95,6 +95,7 @@ func TestWhoeverGoesMakesRoomForForwardedCommits(t *testing.T) {
 	c := startCluster(t, 2, bounded("b"))
 	client := c.all[1]
 	c.lead(c.all[0])
+	c.all[0].untilActive() // otherwise the commit may be forwarded twice
 	c.locked(func() { c.blocked = true })
 	gone := client.client()
 	gone.send(1, commitOf(0, 1))
