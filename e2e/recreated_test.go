@@ -58,6 +58,17 @@ func readsRange(t *testing.T, addr, name string, from, to int64) {
 // TestRecreatedTopicWithoutIDs: a group reads 100 records, and then all 150 of a new topic with the same name.
 func TestRecreatedTopicWithoutIDs(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
+	recreateInEachMode(t, k, redpanda(t, k).Addr())
+}
+
+// TestRecreatedTopicWithOldProtocol: Kafka 2.8 with an older inter-broker protocol leaves topic ids empty.
+func TestRecreatedTopicWithOldProtocol(t *testing.T) {
+	longOnly(t, "it starts a Kafka cluster of its own")
+	k := ownKafka(t, lab.KafkaConfig{Version: lab.Oldest, Props: map[string]string{"inter.broker.protocol.version": "2.7"}})
+	recreateInEachMode(t, k, k.Addrs())
+}
+
+func recreateInEachMode(t *testing.T, k *lab.Kafka, upstream string) {
 	type scenario struct {
 		mode    string
 		restart func(t *testing.T, s *lab.Sidecar) // stops the sidecar while the topic is recreated
@@ -69,7 +80,7 @@ func TestRecreatedTopicWithoutIDs(t *testing.T) {
 	}
 	together(t, "each", scenarios, func(t *testing.T, c scenario) {
 		name := topic(t, k, "no-ids-"+t.Name()[strings.LastIndex(t.Name(), "/")+1:], 1)
-		s := newSidecar(t, redpanda(t, k).Addr(), "--cluster", name, "--upstream-offsets", c.mode)
+		s := newSidecar(t, upstream, "--cluster", name, "--upstream-offsets", c.mode)
 		check(t, s.Up())
 		produce(t, k.Addrs(), name, 0, 100)
 		readsRange(t, s.Addr(), name, 0, 100)
