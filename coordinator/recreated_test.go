@@ -122,6 +122,21 @@ func TestRecreatedTopicHasNoOffsets(t *testing.T) {
 	})
 }
 
+func TestFetchAfterRebalanceIgnoresRecentSnapshot(t *testing.T) {
+	withAndWithoutIDs(t, func(t *testing.T, first, second byte) {
+		withOrders(t, mirror.Off, first, func(w *mirrored, orders *cachedOrders, _ func(int64)) {
+			conn := newSession(w.Coordinator, 201)
+			for range 5 {
+				conn.submit(fetch()).is(t, "100")
+			}
+			w.is(w.ask(join(), time.Second), "NONE generation 1")
+			time.Sleep(100 * time.Millisecond)
+			orders.create("one", second, 150)
+			conn.submit(fetch()).is(t, "-1")
+		})
+	})
+}
+
 func TestCommitRightAfterRecreationIsKept(t *testing.T) {
 	withAndWithoutIDs(t, func(t *testing.T, first, second byte) {
 		for _, records := range []int64{0, 150} {

@@ -15,7 +15,7 @@ import (
 // of each partition are requested together with such a topic's metadata.
 const (
 	boundsTimeout = 800 * time.Millisecond // a hanging broker must not use up the deadline of a Refresh
-	boundsTries   = 4                      // a new topic is in the metadata before its leaders are ready
+	boundsTries   = 10                     // a new topic is in the metadata before its leaders are ready
 	boundsBackoff = 50 * time.Millisecond
 
 	// A lookup by timestamp reads the log, so wide topics are looked up less often.

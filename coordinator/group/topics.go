@@ -30,6 +30,9 @@ func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []str
 	within := freshForCommit
 	if _, ok := req.(*kmsg.OffsetFetchRequest); ok {
 		within = freshForFetch
+		if slices.ContainsFunc(api.GroupsOf(req), s.justRebalanced) { // perhaps because a topic was recreated
+			within = 0
+		}
 	}
 	if c.Ordinal > 0 && c.Ordinal <= firstOnes {
 		within = 0
@@ -100,6 +103,12 @@ func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []str
 		whole(s.groups[of], -1)
 	}
 	return names, ids, onlyOld
+}
+
+// justRebalanced reports whether the group has members, and changed its state within freshForFetch of the last step.
+func (s *State) justRebalanced(id string) bool {
+	f := s.groups[id].machine().facts()
+	return f.members > 0 && s.now.UnixMilli()-f.since < freshForFetch.Milliseconds()
 }
 
 // assignedHere gives further topics whose ids the coordinator needs for a join: those of a classic member in a group of the consumer
