@@ -13,6 +13,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 )
 
+// runUntilIdle starts the client and waits for its first round, which would refresh topics concurrently with a test.
+func (w *world) runUntilIdle() {
+	w.run()
+	time.Sleep(time.Second)
+}
+
 // produce appends a record to partition 0 of orders.
 func (w *world) produce(timestamp int64) {
 	w.t.Helper()
@@ -67,7 +73,7 @@ func (w *world) failListOffsets(n int, code int16) {
 func TestTopicWithoutIDIsIdentifiedByItsFirstRecord(t *testing.T) {
 	bubble(t, nil, []string{seed}, func(w *world) {
 		w.with(3, kfake.SeedTopics(3, "orders"), kfake.MaxVersions(kversion.V2_7_0()))
-		w.run()
+		w.runUntilIdle()
 		w.wantLog(0, -1, 0)
 		w.produce(1000)
 		w.produce(2000)
@@ -86,7 +92,7 @@ func TestTopicWithoutIDIsIdentifiedByItsFirstRecord(t *testing.T) {
 func TestLogsOfTopicWithIDAreRequestedOnlyWhenItChanges(t *testing.T) {
 	bubble(t, nil, []string{seed}, func(w *world) {
 		w.with(1, kfake.SeedTopics(1, "orders"))
-		w.run()
+		w.runUntilIdle()
 		for range 2 {
 			if log := w.firstLog(); log != nil {
 				t.Errorf("the log was requested: %+v", log)
@@ -103,7 +109,7 @@ func TestLogsOfTopicWithIDAreRequestedOnlyWhenItChanges(t *testing.T) {
 func TestLogsOfWideTopicAreRequestedLessOften(t *testing.T) {
 	bubble(t, nil, []string{seed}, func(w *world) {
 		w.with(1, kfake.SeedTopics(316, "orders"), kfake.MaxVersions(kversion.V2_7_0()))
-		w.run()
+		w.runUntilIdle()
 		w.wantLog(0, -1, 0)
 		w.produce(1000)
 		w.wantLog(0, -1, 0)
@@ -119,7 +125,7 @@ func TestHangingLeaderDoesNotFailARefresh(t *testing.T) {
 			w.kafka.KeepControl()
 			return nil, nil, true
 		})
-		w.run()
+		w.runUntilIdle()
 		if log := w.firstLog(); log != nil {
 			t.Errorf("the log is %+v", log)
 		}
