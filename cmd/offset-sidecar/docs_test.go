@@ -140,21 +140,18 @@ func flagRow(f cli.DocGenerationFlag) string {
 // commandSections returns a section for each command. Flags that several commands share are described once, at the end.
 func commandSections(commands []commandDoc) string {
 	const minShared = 3
-	uses := map[flagDoc]int{}
+	usedBy := map[flagDoc][]string{}
 	for _, c := range commands {
 		for _, f := range c.flags {
-			uses[f]++
+			usedBy[f] = append(usedBy[f], "`"+c.path+"`")
 		}
 	}
 	var page strings.Builder
-	var shared []string
 	for _, c := range commands {
 		synopsis, rows := []string{"offset-sidecar", c.path}, ""
 		for _, f := range c.flags {
-			if uses[f] < minShared {
+			if len(usedBy[f]) < minShared {
 				rows += f.row + "\n"
-			} else if !slices.Contains(shared, f.row) {
-				shared = append(shared, f.row)
 			}
 			synopsis = append(synopsis, "[--"+f.name+"]")
 		}
@@ -177,8 +174,15 @@ func commandSections(commands []commandDoc) string {
 			page.WriteString("\n" + flagTableHeader + rows)
 		}
 	}
+	var shared []string
+	for f, paths := range usedBy {
+		if len(paths) >= minShared {
+			shared = append(shared, f.row+" "+strings.Join(paths, ", ")+" |\n")
+		}
+	}
 	slices.Sort(shared)
-	return page.String() + "\n## Shared flags\n\n" + flagTableHeader + strings.Join(shared, "\n") + "\n"
+	page.WriteString("\n## Shared flags\n\n| Flag | Default | Description | Commands |\n|---|---|---|---|\n")
+	return page.String() + strings.Join(shared, "")
 }
 
 // The README's table of common settings must match the help word for word.
