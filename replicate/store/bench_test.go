@@ -1,6 +1,7 @@
 package store
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -36,4 +37,28 @@ func BenchmarkLatest(b *testing.B) {
 		}
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/keys, "ns/key")
+}
+
+// BenchmarkStoreLogs measures one synced append of a small entry, through the journal and directly into the database.
+func BenchmarkStoreLogs(b *testing.B) {
+	for _, c := range []struct {
+		name    string
+		journal int
+	}{{"journal", 0}, {"database", -1}} {
+		b.Run(c.name, func(b *testing.B) {
+			s, err := Open(Options{Dir: b.TempDir(), Fsync: true, journal: c.journal})
+			if err != nil {
+				b.Fatal(err)
+			}
+			defer s.Close()
+			if err := errors.Join(s.RaftLog().StoreLogs(entries(1, 1, 1, 1<<10)), s.openJournal()); err != nil {
+				b.Fatal(err)
+			}
+			for index := uint64(2); b.Loop(); index++ {
+				if err := s.RaftLog().StoreLogs(entries(1, index, index, 1<<10)); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
 }
