@@ -4,7 +4,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 )
 
 // Badger makes its tables and logs as sparse files and writes them through mappings: if the disk is full by then, a SIGBUS
@@ -17,9 +16,6 @@ import (
 // guards has the guard, an awaiter, of each database that was opened, by its directory. They stay: a database that could not be
 // closed for lack of space still writes.
 var guards sync.Map
-
-// mappings counts the mappings for writing made in this process, before anything is written through them.
-var mappings atomic.Int64
 
 type awaiter interface{ await(give func() error) error }
 

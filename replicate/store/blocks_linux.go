@@ -25,7 +25,6 @@ func init() {
 	mmap := mapper.mmap
 	mapper.mmap = func(addr, length uintptr, prot, flags, fd int, offset int64) (uintptr, error) {
 		if prot&syscall.PROT_WRITE != 0 && fd >= 0 {
-			mappings.Add(1)
 			if err := giveBlocks(fd, int64(length)); err != nil {
 				return 0, err
 			}

@@ -323,8 +323,9 @@ func (s *Store) replayJournal() error {
 			return err
 		}
 	}
-	if s.wal != nil && !s.opt.Fsync { // they were on disk
-		return s.wal.sync()
+	if !s.opt.Fsync { // the entries were durable in the journal, so they must stay durable once it is deleted
+		s.reached("synced")
+		return syncWALs(s.files.database())
 	}
 	return nil
 }

@@ -84,7 +84,7 @@ func (s *Store) badgerOptions() badger.Options {
 	}
 	o := badger.DefaultOptions(dir).
 		WithInMemory(dir == "").
-		WithSyncWrites(s.opt.Fsync && !ownSync).
+		WithSyncWrites(s.opt.Fsync).
 		WithBypassLockGuard(ownLock).
 		WithMemTableSize(memTableBytes).
 		WithBaseTableSize(s.opt.tableSize()).

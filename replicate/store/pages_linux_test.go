@@ -5,32 +5,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
 )
-
-// residentTables is how many KiB of the tables under dir are in the resident set.
-func residentTables(t *testing.T, dir string) (kib int) {
-	t.Helper()
-	smaps, err := os.ReadFile("/proc/self/smaps")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ours := false
-	for line := range strings.Lines(string(smaps)) {
-		switch f := strings.Fields(line); {
-		case !strings.HasSuffix(f[0], ":"):
-			ours = strings.Contains(line, filepath.Base(filepath.Dir(dir))) && strings.Contains(line, tableSuffix)
-		case ours && f[0] == "Rss:":
-			n, _ := strconv.Atoi(f[1])
-			kib += n
-		}
-	}
-	return kib
-}
 
 func TestTablesLeaveTheMemoryAndCanStillBeRead(t *testing.T) {
 	r := openTest(t, t.TempDir())
@@ -50,20 +31,52 @@ func TestTablesLeaveTheMemoryAndCanStillBeRead(t *testing.T) {
 		}
 	}
 	read()
-	before := residentTables(t, r.opt.Dir)
+	before := mappedKiB(t, r.opt.Dir, tableSuffix, "Rss:")
 	dropPages(r.files.database())
-	after := residentTables(t, r.opt.Dir)
+	after := mappedKiB(t, r.opt.Dir, tableSuffix, "Rss:")
 	read()
 	probe, err := unix.Mmap(-1, 0, unix.Getpagesize(), unix.PROT_READ, unix.MAP_PRIVATE|unix.MAP_ANON) // madvise needs an aligned address
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer unix.Munmap(probe)
-	var fs unix.Statfs_t
-	if unix.Statfs(r.opt.Dir, &fs) != nil || fs.Type == unix.TMPFS_MAGIC || unix.Madvise(probe, unix.MADV_PAGEOUT) != nil {
+	if isTmpfs(t, r.opt.Dir) || unix.Madvise(probe, unix.MADV_PAGEOUT) != nil {
 		unsupported(t, "the filesystem or the kernel does not support MADV_PAGEOUT")
 	}
 	if before < 6<<10 || after > before/2 {
 		t.Errorf("%d KiB of tables were resident, and %d still are", before, after)
 	}
+}
+
+// mappedKiB sums the given fields of /proc/self/smaps over the mapped files under dir whose names have the suffix.
+func mappedKiB(t *testing.T, dir, suffix string, fields ...string) (kib int) {
+	t.Helper()
+	dir, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	smaps, err := os.ReadFile("/proc/self/smaps")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ours := false
+	for line := range strings.Lines(string(smaps)) {
+		switch f := strings.Fields(line); {
+		case !strings.HasSuffix(f[0], ":"):
+			ours = strings.Contains(line, dir+"/") && strings.HasSuffix(line, suffix+"\n")
+		case ours && slices.Contains(fields, f[0]):
+			n, _ := strconv.Atoi(f[1])
+			kib += n
+		}
+	}
+	return kib
+}
+
+func isTmpfs(t *testing.T, dir string) bool {
+	t.Helper()
+	var st unix.Statfs_t
+	if err := unix.Statfs(dir, &st); err != nil {
+		t.Fatal(err)
+	}
+	return st.Type == unix.TMPFS_MAGIC
 }

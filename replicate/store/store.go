@@ -86,7 +86,6 @@ type Store struct {
 	restoring sync.RWMutex // held for writing while the compacted log is replaced
 
 	compactor compactor
-	wal       *walSync // nil: badger syncs
 	kick      chan struct{}
 	stop      chan struct{}
 	workers   sync.WaitGroup
@@ -164,11 +163,13 @@ func (s *Store) openDatabase() error {
 	if err != nil {
 		return err
 	}
-	s.db = db
 	dropBuilders(db)
-	if ownSync && s.files != nil {
-		s.wal = &walSync{dir: s.files.database()}
+	if s.opt.Fsync && s.files != nil {
+		if err := syncWALs(s.files.database()); err != nil {
+			return errors.Join(err, db.Close())
+		}
 	}
+	s.db = db
 	return nil
 }
 
@@ -203,9 +204,6 @@ func (s *Store) reopen() error {
 	err := s.closeDatabase()
 	if err == nil && s.Abandoned() {
 		err = ErrNoSpace
-	}
-	if err == nil && s.wal != nil {
-		err = s.wal.close()
 	}
 	if err == nil {
 		err = s.openDatabase()
@@ -412,17 +410,13 @@ func (s *Store) update(fill func(*badger.Txn) error) error {
 	if err := fill(txn); err != nil {
 		return err
 	}
-	err := txn.Commit()
-	version := s.committed() // before the sync, which then covers it
-	if err == nil && s.opt.Fsync && s.wal != nil {
-		err = s.wal.sync()
-	}
-	if err != nil {
+	if err := txn.Commit(); err != nil {
 		// The disk's state after a failed sync is unknown, and a memtable that could not be made ends the process at the
 		// next write (badger's ensureRoomForWrite).
 		s.fatal(fmt.Errorf("the database failed to write, check the disk under %s: %w", s.opt.Dir, err))
 		return err
 	}
+	version := s.committed()
 	for old := s.version.Load(); old < version && !s.version.CompareAndSwap(old, version); old = s.version.Load() {
 	}
 	return nil
@@ -586,9 +580,6 @@ func (s *Store) shut() error {
 	var err error
 	if s.db != nil {
 		err = s.closeDatabase()
-	}
-	if s.wal != nil {
-		err = errors.Join(err, s.wal.close())
 	}
 	if j := s.raftLog.journal.Load(); j != nil {
 		err = errors.Join(err, j.closeFiles())

@@ -52,9 +52,6 @@ func allocate(f *os.File, size int64) error {
 	return syscall.Fallocate(int(f.Fd()), 0, 0, size)
 }
 
-// ownSync: walSync syncs what badger writes, instead of badger.
-const ownSync = true
-
 // dataSync puts a file's data on disk, including writes through a mapping.
 func dataSync(f *os.File) error {
 	for {

@@ -24,11 +24,11 @@ func diskSpace(string) (free, total int64, err error) {
 	return math.MaxInt64 / 2, math.MaxInt64 / 2, nil
 }
 
-// ownSync: badger's own sync is used; only Linux is known to sync a mapping's writes with its file.
-const ownSync = false
-
 func dataSync(f *os.File) error { return f.Sync() }
 
 func allocate(*os.File, int64) error { return errors.ErrUnsupported }
 
 func dropPages(string) {}
+
+// syncWALs does nothing: only Linux is known to flush writes to a mapping when its file is synced.
+func syncWALs(string) error { return nil }

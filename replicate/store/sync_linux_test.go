@@ -1,0 +1,157 @@
+package store
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	badger "github.com/dgraph-io/badger/v4"
+)
+
+func newestNumber(t *testing.T, s *Store) (newest int) {
+	t.Helper()
+	names, err := os.ReadDir(s.files.database())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range names {
+		newest = max(newest, walNumber(e.Name()))
+	}
+	return newest
+}
+
+// Badger deletes the log of a memtable once it is a table and no reader has it. So an early one may outlive later ones, and a kill
+// leaves a gap between them.
+func TestALogThatAReaderKeepsIsNoGap(t *testing.T) {
+	r := openPlain(t, t.TempDir())
+	r.mustStore(entries(1, 1, 1, 10))
+	txn := r.db.NewTransaction(false)
+	defer txn.Discard()
+	reader := txn.NewIterator(badger.DefaultIteratorOptions)
+	defer reader.Close()
+	numbers := func() (all []int) {
+		files, err := os.ReadDir(r.files.database())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, f := range files {
+			if n := walNumber(f.Name()); n > 0 {
+				all = append(all, n)
+			}
+		}
+		return all
+	}
+	last := uint64(1)
+	waitUntil(t, "a gap", func() bool {
+		r.mustStore(entries(1, last+1, last+1, 900<<10))
+		last++
+		all := numbers()
+		return all[len(all)-1]-all[0] >= len(all)
+	})
+	c := killed(t, r)
+	c.wantEnds(1, last)
+	c.mustStore(entries(1, last+1, last+1, 10))
+	wantSynced(t, c)
+}
+
+// Entries that were on disk stay there when a start with Fsync false moves them to the database.
+func TestAJournalIsOnDiskWhoeverReplaysIt(t *testing.T) {
+	r := journaled(t, 0)
+	syncs := 0
+	count := func(string) { syncs++ }
+	plain := openWith(t, Options{Dir: t.TempDir(), hook: count})
+	plain.mustStore(entries(1, 1, 9, 10))
+	r.mustStore(entries(1, 2, 9, 10))
+	if syncs > 0 || plain.db.Opts().SyncWrites {
+		t.Fatal("a store without Fsync syncs ordinary writes")
+	}
+	r.opt.Fsync, r.opt.hook = false, count
+	k := killed(t, r)
+	k.wantEnds(1, 9)
+	if syncs == 0 {
+		t.Fatal("the journal's entries were not synced")
+	}
+	wantSynced(t, k)
+}
+
+// The newest log may have nothing yet when a kill leaves an old one that a reader had.
+func TestAKeptLogIsNotTheEnd(t *testing.T) {
+	r := openPlain(t, t.TempDir())
+	r.mustStore(entries(1, 1, 1, 10))
+	kept, err := os.ReadFile(walName(r.files.database(), newestNumber(t, r.Store)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	last, dir := scanWal(kept).last, t.TempDir()
+	for n, b := range map[int][]byte{1: kept, 3: make([]byte, 100)} {
+		if err := os.WriteFile(walName(dir, n), b, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, inTables := range []uint64{last + 5, last} {
+		d := database{dir: dir, mark: &watermark{marks: marks{version: last + 5}}, maxVersion: inTables}
+		if err := d.checkLogs([]string{"00001.mem", "00003.mem"}); (err == nil) != (inTables > last) {
+			t.Errorf("tables up to %d, logs up to %d: %v", inTables, last, err)
+		}
+	}
+}
+
+func walName(dir string, n int) string {
+	return filepath.Join(dir, fmt.Sprintf("%05d%s", n, walSuffix))
+}
+
+// walNumber returns the number in a log's name, 0 for other files.
+func walNumber(name string) int {
+	number, isLog := strings.CutSuffix(name, walSuffix)
+	if n, err := strconv.Atoi(number); isLog && err == nil {
+		return n
+	}
+	return 0
+}
+
+// wantSynced fails unless the kernel reports every mapped page of r's write-ahead logs as clean. On tmpfs, where pages
+// are never written back, it checks nothing.
+func wantSynced(t *testing.T, r *reopenable) {
+	t.Helper()
+	if isTmpfs(t, r.opt.Dir) {
+		return
+	}
+	if mappedKiB(t, r.opt.Dir, walSuffix, "Size:") == 0 {
+		t.Fatal("no write-ahead log is mapped")
+	}
+	if dirty := mappedKiB(t, r.opt.Dir, walSuffix, "Shared_Dirty:", "Private_Dirty:"); dirty > 0 {
+		t.Fatalf("%d KiB of the write-ahead logs are not on disk", dirty)
+	}
+}
+
+// Badger starts a new write-ahead log every 8 MiB, and deletes the old ones as it writes tables.
+func TestCommitsAreSyncedAcrossWALRotations(t *testing.T) {
+	r := openPlain(t, t.TempDir())
+	if !r.db.Opts().SyncWrites {
+		t.Fatal("SyncWrites is off")
+	}
+	for i := range uint64(64) {
+		r.mustStore(entries(1, i+1, i+1, 512<<10))
+		wantSynced(t, r)
+	}
+	if n := newestNumber(t, r.Store); n < 4 {
+		t.Fatalf("32 MiB filled only %d logs", n)
+	}
+}
+
+// The iterator keeps the first log from being deleted, so there are several logs to sync.
+func TestSyncWALsSyncsEveryLog(t *testing.T) {
+	r := openWith(t, Options{Dir: t.TempDir()})
+	txn := r.db.NewTransaction(false)
+	defer txn.Discard()
+	reader := txn.NewIterator(badger.DefaultIteratorOptions)
+	defer reader.Close()
+	r.mustStore(entries(1, 1, 24, 512<<10))
+	if err := syncWALs(r.files.database()); err != nil {
+		t.Fatal(err)
+	}
+	wantSynced(t, r)
+}
