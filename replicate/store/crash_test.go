@@ -19,6 +19,8 @@ import (
 
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/hashicorp/raft"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
 // A child process works on a store. The parent stops it at any moment, copies the files on disk, as a kill would leave them,
@@ -268,7 +270,7 @@ func tear(t *testing.T, dir string, p promises) bool {
 	version, acked := w.version, max(w.index, p.last)
 	w.close()
 	torn := false
-	logs, _ := filepath.Glob(filepath.Join(dir, databaseName, "*"+walSuffix))
+	logs, _ := filepath.Glob(filepath.Join(dir, databaseName, "*"+badgerdb.WALSuffix))
 	if len(logs) > 0 {
 		torn = tearFile(t, slices.Max(logs), func(b []byte) int { return promisedEnd(b, version, p.last) })
 	}
@@ -324,18 +326,18 @@ func promisedJournal(b []byte, last uint64) int {
 // promisedEnd is the end of the last transaction covered by a sync: of a version that the watermark names, or with the last
 // promised entry.
 func promisedEnd(b []byte, version, last uint64) int {
-	end, at, holds := min(logHeaderBytes, len(b)), logHeaderBytes, false
+	end, at, holds := min(badgerdb.LogHeaderBytes, len(b)), badgerdb.LogHeaderBytes, false
 	for at < len(b) {
-		e, n := walEntry(b[at:])
+		e, n := badgerdb.ReadWALEntry(b[at:])
 		if n == 0 {
 			break
 		}
 		at += n
-		if key := e.key[:max(len(e.key)-8, 0)]; len(key) == 10 && key[0] == rangeRaftLog && raftLogIndex(key) == last {
+		if key := e.Key[:max(len(e.Key)-8, 0)]; len(key) == 10 && key[0] == rangeRaftLog && raftLogIndex(key) == last {
 			holds = true
 		}
-		if e.meta&metaFinTxn != 0 {
-			if holds || e.version() <= version {
+		if e.EndsTxn() {
+			if holds || e.Version() <= version {
 				end = at
 			}
 			holds = false

@@ -16,7 +16,10 @@ import (
 	"testing"
 	"time"
 
+	badger "github.com/dgraph-io/badger/v4"
 	"github.com/hashicorp/raft"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
 // What happens to a store whose files are damaged: each kind of file × each damage × what the process left behind, a clean
@@ -67,10 +70,10 @@ func wear(t *testing.T, r *reopenable) *worn {
 	}
 	// Badger writes a full memtable to a table in the background; a copy taken meanwhile is not what a kill leaves.
 	waitUntil(t, "a quiet database", func() bool {
-		logs, err := filepath.Glob(filepath.Join(r.opt.Dir, databaseName, "*"+walSuffix))
+		logs, err := filepath.Glob(filepath.Join(r.opt.Dir, databaseName, "*"+badgerdb.WALSuffix))
 		return err == nil && len(logs) == 1
 	})
-	now, err := readManifestMark(r.files.database())
+	now, err := badgerdb.ReadManifestMark(r.files.database())
 	if err == nil {
 		err = r.raftLog.noteManifest(now) // as the keeper does after two seconds
 	}
@@ -153,7 +156,7 @@ func tryCopy(from, to string) error {
 		}
 		err = out.Truncate(int64(len(b)))
 		for at := 0; at < len(b) && err == nil; at += 4096 {
-			if page := b[at:min(at+4096, len(b))]; !allZero(page) {
+			if page := b[at:min(at+4096, len(b))]; bytes.Count(page, []byte{0}) < len(page) {
 				_, err = out.WriteAt(page, int64(at))
 			}
 		}
@@ -261,7 +264,7 @@ func damageEach(t *testing.T, image string, files []string, want *worn, rnd *ran
 					opened++
 				case errors.Is(err, errRefused):
 					refused++
-					if slices.Contains(mended, filepath.Base(name)) || strings.HasSuffix(name, valueLogSuffix) {
+					if slices.Contains(mended, filepath.Base(name)) || strings.HasSuffix(name, badgerdb.ValueLogSuffix) {
 						t.Errorf("%s %s: refused, though it holds nothing: %v", name, kind, err)
 					}
 				default:
@@ -273,7 +276,7 @@ func damageEach(t *testing.T, image string, files []string, want *worn, rnd *ran
 	t.Logf("%d opened with everything, %d refused", opened, refused)
 }
 
-var manifestPath = filepath.Join(databaseName, manifestName)
+var manifestPath = filepath.Join(databaseName, badgerdb.ManifestName)
 
 // forgetManifest takes the watermark back to before it named the MANIFEST.
 func forgetManifest(t *testing.T, dir string) {
@@ -283,14 +286,14 @@ func forgetManifest(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	m := w.marks
-	m.manifest = manifestMark{}
+	m.manifest = badgerdb.ManifestMark{}
 	if err := errors.Join(w.write(m, false), w.close()); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // mended are the files without unique data.
-var mended = []string{keyRegistryName, discardName, lockName, watermarkName}
+var mended = []string{badger.KeyRegistryFileName, "DISCARD", lockName, watermarkName}
 
 var errRefused = errors.New("refused")
 
@@ -365,7 +368,7 @@ func TestATornManifestIsNoDamageUnlessSomethingIsGone(t *testing.T) {
 	copySparse(t, dir, before)
 	r.close() // a flush
 	copySparse(t, dir, flushed)
-	for n := tablesOf(t, dir); n < levelZeroTables; n = tablesOf(t, dir) {
+	for n := tablesOf(t, dir); n < badgerdb.LevelZeroTables; n = tablesOf(t, dir) {
 		r.open()
 		if err := r.Local().Put("table", []byte{byte(n)}); err != nil {
 			t.Fatal(err)
@@ -375,17 +378,11 @@ func TestATornManifestIsNoDamageUnlessSomethingIsGone(t *testing.T) {
 	copySparse(t, dir, many)
 	r.open()
 	waitUntil(t, "a compaction", func() bool {
-		b, err := os.ReadFile(filepath.Join(dir, manifestPath))
-		m, merr := readManifest(b)
-		named := 0
-		for _, there := range m.tables {
-			if there {
-				named++
-			}
-		}
-		return errors.Join(err, merr) == nil && named < levelZeroTables && named == tablesOf(t, dir)
+		named := len(r.db.Tables()) // badger updates the MANIFEST first
+		return named < badgerdb.LevelZeroTables && named == tablesOf(t, dir)
 	})
 	copySparse(t, dir, compacted)
+	const manifestHead = 8 // length and checksum of a record
 	for _, step := range []struct{ what, from, to string }{{"flush", before, flushed}, {"compaction", many, compacted}} {
 		old, err := os.ReadFile(filepath.Join(step.from, manifestPath))
 		if err != nil {
@@ -433,7 +430,7 @@ func TestAPowerCutUnderFsyncNeverLeavesWhatCanBeUsed(t *testing.T) {
 			t.Fatal(err)
 		}
 		switch {
-		case filepath.Ext(name) == walSuffix:
+		case filepath.Ext(name) == badgerdb.WALSuffix:
 			clear(b)
 		case name != manifestPath:
 			continue
@@ -478,7 +475,7 @@ func TestAPowerCutUnderFsyncNeverLeavesWhatCanBeUsed(t *testing.T) {
 
 func tablesOf(t *testing.T, dir string) int {
 	t.Helper()
-	names, err := filepath.Glob(filepath.Join(dir, databaseName, "*"+tableSuffix))
+	names, err := filepath.Glob(filepath.Join(dir, databaseName, "*"+badgerdb.TableSuffix))
 	if err != nil {
 		t.Fatal(err)
 	}

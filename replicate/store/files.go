@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
 const (
@@ -80,8 +82,7 @@ func (s *Store) openError(err error) error {
 			return unwritableError(s.opt.Dir, err)
 		}
 	}
-	text := err.Error()
-	if strings.Contains(text, "Another process is using") {
+	if badgerdb.IsLocked(err) {
 		return &LockedError{Dir: s.opt.Dir}
 	}
 	// The remaining errors of badger at Open are bad manifests, tables and logs; those of the disk come as PathError.
@@ -109,9 +110,6 @@ const (
 	lockName     = "LOCK"
 	ballastName  = "ballast"
 	incomingName = "incoming.snapshot"
-
-	walSuffix      = ".mem" // badger's write-ahead logs: 00001.mem and so on, ascending
-	valueLogSuffix = ".vlog"
 
 	quarantinePrefix = "quarantine-"
 	quarantineKept   = 3
@@ -182,7 +180,7 @@ func (f *files) checkFormat() error {
 	first, _, _ := strings.Cut(rest, "\n")
 	version, err := strconv.Atoi(strings.TrimSpace(first))
 	if !ok || err != nil || version < 1 {
-		if _, err := os.Stat(filepath.Join(f.database(), manifestName)); err == nil {
+		if _, err := os.Stat(filepath.Join(f.database(), badgerdb.ManifestName)); err == nil {
 			return f.noFormat(fmt.Sprintf("its file %s cannot be read (%q)", FormatName, text))
 		}
 		return fmt.Errorf("data directory %s is not one of this program's, or its file %s is damaged (%q): choose another data directory", f.dir, FormatName, text)
@@ -253,7 +251,7 @@ func (f *files) prepare() error {
 	if err := f.guard.admit(); err != nil {
 		return err
 	}
-	if err := f.guard.adopt(databaseName); err != nil {
+	if err := badgerdb.Preallocate(f.database(), f.guard.await); err != nil {
 		return fmt.Errorf("resolving %s: %w", f.dir, err)
 	}
 	mark, err := openWatermark(f.path(watermarkName))
@@ -270,36 +268,12 @@ func (f *files) prepare() error {
 		if dbErr != nil && mark.index > 0 {
 			return &DamagedError{Dir: f.dir, Reason: fmt.Sprintf("its database is gone, but %d entries were acknowledged", mark.index), Err: dbErr}
 		}
-		return f.sweep()
+		return badgerdb.RemoveEmptyLogs(f.database(), f.log)
 	}
 	if dbErr == nil {
 		return f.noFormat("it has a database but no file " + FormatName)
 	}
 	return f.writeFormat(plainFormat) // the last thing written of a new directory and the first that is read
-}
-
-// sweep deletes badger's empty logs. Badger creates a log and then sets its size; a kill in between leaves one with which
-// badger does not open, and which never held anything.
-func (f *files) sweep() error {
-	names, err := os.ReadDir(f.database())
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("sweeping %s: %w", f.database(), err)
-	}
-	for _, e := range names {
-		if suffix := filepath.Ext(e.Name()); suffix != walSuffix && suffix != valueLogSuffix || !e.Type().IsRegular() {
-			continue
-		}
-		name := filepath.Join(f.database(), e.Name())
-		info, err := e.Info()
-		if err == nil && info.Size() == 0 {
-			f.log.Info("deleting an empty log left by a kill", "file", name)
-			err = os.Remove(name)
-		}
-		if err != nil {
-			return fmt.Errorf("sweeping %s: %w", name, err)
-		}
-	}
-	return nil
 }
 
 func writeSynced(path string, b []byte) error {
@@ -359,7 +333,29 @@ func (f *files) close(abandoned bool) error {
 
 // settled says that badger's compactors have no work: few tables, and no restore to be finished.
 func (f *files) settled() bool {
-	tables, err := filepath.Glob(filepath.Join(f.database(), "*"+tableSuffix))
-	_, serr := os.Stat(f.path(incomingName))
-	return err == nil && len(tables) < levelZeroTables && errors.Is(serr, fs.ErrNotExist)
+	_, err := os.Stat(f.path(incomingName))
+	return badgerdb.FewTables(f.database()) && errors.Is(err, fs.ErrNotExist)
+}
+
+// checkDatabase looks for damage before badger changes anything.
+func (s *Store) checkDatabase() error {
+	if s.files == nil {
+		return nil
+	}
+	err := badgerdb.Verify(s.files.database(), s.files.mark.version, s.files.mark.manifest, s.log)
+	var corrupt *badgerdb.CorruptError
+	if errors.As(err, &corrupt) {
+		damaged := &DamagedError{Dir: s.opt.Dir, Reason: "file " + filepath.Join(databaseName, corrupt.File) + " " + corrupt.Problem}
+		switch {
+		case corrupt.OrphanTable != "":
+			damaged.spare = filepath.Join(databaseName, corrupt.OrphanTable)
+		case corrupt.TailLost:
+			damaged.spare = watermarkName
+		}
+		return damaged
+	}
+	if err != nil {
+		return fmt.Errorf("data directory %s cannot be read: %w", s.opt.Dir, err)
+	}
+	return nil
 }

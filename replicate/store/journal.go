@@ -15,6 +15,8 @@ import (
 
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/hashicorp/raft"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
 const (
@@ -325,7 +327,7 @@ func (s *Store) replayJournal() error {
 	}
 	if !s.opt.Fsync { // the entries were durable in the journal, so they must stay durable once it is deleted
 		s.reached("synced")
-		return syncWALs(s.files.database())
+		return badgerdb.SyncWALs(s.files.database())
 	}
 	return nil
 }

@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 
 	badger "github.com/dgraph-io/badger/v4"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
 // Local keeps this node's own small keys: never replicated, never in a snapshot.
@@ -42,7 +44,7 @@ func (l *Local) Put(name string, value []byte) error {
 	if err := l.s.checkSpace(); err != nil {
 		return err
 	}
-	if l.written.Add(int64(len(value))) > memTableBytes { // many uncompacted tables keep writers waiting forever
+	if l.written.Add(int64(len(value))) > badgerdb.MemTableBytes { // many uncompacted tables keep writers waiting forever
 		if err := l.s.Wake(); err != nil {
 			return err
 		}

@@ -1,13 +1,10 @@
 package store
 
 import (
-	"context"
-	"fmt"
 	"log/slog"
 	"time"
 
-	badger "github.com/dgraph-io/badger/v4"
-	"github.com/dgraph-io/badger/v4/options"
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
 // Options of a Store.
@@ -50,14 +47,6 @@ const LittleMemory = 512 << 20
 
 func (o *Options) little() bool { return o.Memory > 0 && o.Memory < LittleMemory }
 
-// memtables is how many wait to be written; there are two more.
-func (o *Options) memtables() int {
-	if o.little() {
-		return 1
-	}
-	return 3
-}
-
 // journalBytes is how large each of the journal's files is.
 func (o *Options) journalBytes() int {
 	switch {
@@ -77,59 +66,18 @@ func (o *Options) tail() (flush, most int) {
 	return flushBytes, tailMaxBytes
 }
 
-func (s *Store) badgerOptions() badger.Options {
-	dir := ""
+func (s *Store) badgerConfig() badgerdb.Config {
+	c := badgerdb.Config{
+		Fsync:        s.opt.Fsync,
+		BypassLock:   ownLock,
+		LowMemory:    s.opt.little(),
+		MaxFiles:     s.opt.Files,
+		Minimal:      s.opt.LocalOnly,
+		NoCompaction: s.idle.Load(),
+		Logger:       s.log,
+	}
 	if s.files != nil {
-		dir = s.files.database()
+		c.Dir = s.files.database()
 	}
-	o := badger.DefaultOptions(dir).
-		WithInMemory(dir == "").
-		WithSyncWrites(s.opt.Fsync).
-		WithBypassLockGuard(ownLock).
-		WithMemTableSize(memTableBytes).
-		WithBaseTableSize(s.opt.tableSize()).
-		WithBlockSize(tableBlockBytes).
-		// Fewer tables in level 0 (2, stalled at 4) made writers wait for compaction: a third of the throughput.
-		WithNumMemtables(s.opt.memtables()).
-		WithNumLevelZeroTables(levelZeroTables).
-		WithNumLevelZeroTablesStall(levelZeroMost).
-		WithNumCompactors(2).
-		WithBlockCacheSize(0).
-		WithBloomFalsePositive(0). // no missing key is ever looked up
-		WithIndexCacheSize(0).
-		WithCompression(options.None).
-		WithChecksumVerificationMode(options.NoVerification). // database.check has done it
-		// Nothing may reach the value log: its failed syncs are only logged, and its collector has had bugs that brought
-		// deleted keys back (badger#2286, #2310).
-		WithValueThreshold(1 << 20).
-		WithValueLogFileSize(1 << 20).
-		WithDetectConflicts(false).
-		WithMetricsEnabled(false).
-		WithNumVersionsToKeep(1).
-		WithLogger(badgerLogger{s.log})
-	if s.opt.LocalOnly { // it stays empty, and its compactors would wake up forty times a second
-		o = o.WithMemTableSize(1 << 20).WithValueThreshold(64 << 10).WithNumCompactors(0)
-	}
-	if s.idle.Load() {
-		o = o.WithNumCompactors(0)
-	}
-	// Up to this size the tree is level 0 and the last one: with 10 MiB each byte was written once more for level 5, and for
-	// large commits again for level 4.
-	return o.WithBaseLevelSize(baseLevel(o))
+	return c
 }
-
-// badgerLogger passes on badger's messages: its Info is our debug.
-type badgerLogger struct{ *slog.Logger }
-
-func (l badgerLogger) at(level slog.Level, format string, args []any) {
-	if l.Enabled(context.Background(), level) {
-		l.Log(context.Background(), level, "badger: "+fmt.Sprintf(format, args...))
-	}
-}
-
-func (l badgerLogger) Errorf(f string, a ...any)   { l.at(slog.LevelError, f, a) }
-func (l badgerLogger) Warningf(f string, a ...any) { l.at(slog.LevelWarn, f, a) }
-func (l badgerLogger) Infof(f string, a ...any)    { l.at(slog.LevelDebug, f, a) }
-
-// Debugf drops its message: there is one per write, and its arguments alone cost more than the write.
-func (l badgerLogger) Debugf(string, ...any) {}

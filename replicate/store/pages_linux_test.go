@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
 func TestTablesLeaveTheMemoryAndCanStillBeRead(t *testing.T) {
@@ -31,9 +33,9 @@ func TestTablesLeaveTheMemoryAndCanStillBeRead(t *testing.T) {
 		}
 	}
 	read()
-	before := mappedKiB(t, r.opt.Dir, tableSuffix, "Rss:")
-	dropPages(r.files.database())
-	after := mappedKiB(t, r.opt.Dir, tableSuffix, "Rss:")
+	before := mappedKiB(t, r.opt.Dir, badgerdb.TableSuffix, "Rss:")
+	badgerdb.PageOutTables(r.files.database())
+	after := mappedKiB(t, r.opt.Dir, badgerdb.TableSuffix, "Rss:")
 	read()
 	probe, err := unix.Mmap(-1, 0, unix.Getpagesize(), unix.PROT_READ, unix.MAP_PRIVATE|unix.MAP_ANON) // madvise needs an aligned address
 	if err != nil {
@@ -79,4 +81,13 @@ func isTmpfs(t *testing.T, dir string) bool {
 		t.Fatal(err)
 	}
 	return st.Type == unix.TMPFS_MAGIC
+}
+
+// unsupported skips a test whose prerequisite this machine lacks. In CI it fails the test instead.
+func unsupported(t *testing.T, why string) {
+	t.Helper()
+	if os.Getenv("CI") == "true" {
+		t.Fatal(why)
+	}
+	t.Skip(why)
 }

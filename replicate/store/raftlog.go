@@ -11,6 +11,8 @@ import (
 
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/hashicorp/raft"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
 const (
@@ -411,7 +413,7 @@ func (l *RaftLog) startMark() error {
 }
 
 // noteManifest saves how long badger's MANIFEST was a tick ago, and is now.
-func (l *RaftLog) noteManifest(now manifestMark) error {
+func (l *RaftLog) noteManifest(now badgerdb.ManifestMark) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.s.files.mark.marks

@@ -14,15 +14,11 @@ import (
 
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/hashicorp/raft"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
-// Limits of the store. A transaction of badger may hold 15 % of a memtable: 1.2 MiB and some 12,000 keys.
 const (
-	memTableBytes = 8 << 20
-	// tableBlockBytes is how much badger finds with a table's index, and builds in one piece: with less than one of our own
-	// blocks it would take three times the memory for those. Reading copies and checks nothing by the block.
-	tableBlockBytes = blockBytes + 8<<10
-
 	// MaxKeyBytes and MaxEntryRecords are limits of an entry, so that one transaction can flush it.
 	MaxKeyBytes     = 40 << 10
 	MaxEntryRecords = 8192
@@ -159,15 +155,9 @@ func (s *Store) open() error {
 }
 
 func (s *Store) openDatabase() error {
-	db, err := openBadger(s.badgerOptions())
+	db, err := badgerdb.Open(s.badgerConfig())
 	if err != nil {
 		return err
-	}
-	dropBuilders(db)
-	if s.opt.Fsync && s.files != nil {
-		if err := syncWALs(s.files.database()); err != nil {
-			return errors.Join(err, db.Close())
-		}
 	}
 	s.db = db
 	return nil
@@ -478,7 +468,7 @@ func (s *Store) keep() {
 				debug.FreeOSMemory()
 			}
 			if load.rests() && s.files != nil {
-				dropPages(s.files.database())
+				badgerdb.PageOutTables(s.files.database())
 			}
 			if time.Since(last) < flushEvery {
 				continue
@@ -561,7 +551,7 @@ func (s *Store) closeDatabase() error {
 	if s.files == nil || s.files.mark == nil {
 		return nil
 	}
-	now, err := readManifestMark(s.files.database())
+	now, err := badgerdb.ReadManifestMark(s.files.database())
 	if err == nil {
 		err = s.raftLog.noteManifest(now)
 	}

@@ -16,6 +16,8 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/dgraph-io/badger/v4/options"
 	"github.com/hashicorp/raft"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
 // reopenable is a store that a test closes and opens again.
@@ -113,7 +115,7 @@ func (r *reopenable) wantEnds(first, last uint64) {
 func tamper(t *testing.T, dir string, change func(*badger.Txn) error) {
 	t.Helper()
 	db, err := badger.Open(badger.DefaultOptions(filepath.Join(dir, databaseName)).WithLogger(nil).WithCompression(options.None).
-		WithMemTableSize(memTableBytes).WithValueLogFileSize(1 << 20))
+		WithMemTableSize(badgerdb.MemTableBytes).WithValueLogFileSize(1 << 20))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -330,7 +332,7 @@ func TestAnIdleDatabaseIsWokenByWhatIsWritten(t *testing.T) {
 	r.open()
 	defer r.close()
 	value := bytes.Repeat([]byte("x"), 512<<10)
-	for n := len(value); n <= memTableBytes; n += len(value) {
+	for n := len(value); n <= badgerdb.MemTableBytes; n += len(value) {
 		if r.db.Opts().NumCompactors != 0 {
 			t.Fatalf("woken before %d bytes were written", n)
 		}
@@ -350,13 +352,13 @@ func TestAnIdleDatabaseIsWokenByWhatIsWritten(t *testing.T) {
 func TestADatabaseWithManyTablesIsNotIdle(t *testing.T) {
 	r := &reopenable{t: t, opt: Options{Dir: t.TempDir(), Idle: true}}
 	tables := func() int {
-		names, err := filepath.Glob(filepath.Join(r.opt.Dir, databaseName, "*"+tableSuffix))
+		names, err := filepath.Glob(filepath.Join(r.opt.Dir, databaseName, "*"+badgerdb.TableSuffix))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return len(names)
 	}
-	for n := 0; n < levelZeroTables; n = tables() {
+	for n := 0; n < badgerdb.LevelZeroTables; n = tables() {
 		r.open()
 		if got := r.db.Opts().NumCompactors; got != 0 {
 			t.Fatalf("%d compactors for %d tables", got, n)
@@ -368,7 +370,7 @@ func TestADatabaseWithManyTablesIsNotIdle(t *testing.T) {
 	}
 	r.open()
 	defer r.close()
-	for deadline := time.Now().Add(30 * time.Second); tables() >= levelZeroTables; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); tables() >= badgerdb.LevelZeroTables; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("there are still %d tables", tables())
 		}

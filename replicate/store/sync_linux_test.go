@@ -1,14 +1,14 @@
 package store
 
 import (
-	"fmt"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
 
 	badger "github.com/dgraph-io/badger/v4"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
 func newestNumber(t *testing.T, s *Store) (newest int) {
@@ -77,35 +77,9 @@ func TestAJournalIsOnDiskWhoeverReplaysIt(t *testing.T) {
 	wantSynced(t, k)
 }
 
-// The newest log may have nothing yet when a kill leaves an old one that a reader had.
-func TestAKeptLogIsNotTheEnd(t *testing.T) {
-	r := openPlain(t, t.TempDir())
-	r.mustStore(entries(1, 1, 1, 10))
-	kept, err := os.ReadFile(walName(r.files.database(), newestNumber(t, r.Store)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	last, dir := scanWal(kept).last, t.TempDir()
-	for n, b := range map[int][]byte{1: kept, 3: make([]byte, 100)} {
-		if err := os.WriteFile(walName(dir, n), b, 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, inTables := range []uint64{last + 5, last} {
-		d := database{dir: dir, mark: &watermark{marks: marks{version: last + 5}}, maxVersion: inTables}
-		if err := d.checkLogs([]string{"00001.mem", "00003.mem"}); (err == nil) != (inTables > last) {
-			t.Errorf("tables up to %d, logs up to %d: %v", inTables, last, err)
-		}
-	}
-}
-
-func walName(dir string, n int) string {
-	return filepath.Join(dir, fmt.Sprintf("%05d%s", n, walSuffix))
-}
-
 // walNumber returns the number in a log's name, 0 for other files.
 func walNumber(name string) int {
-	number, isLog := strings.CutSuffix(name, walSuffix)
+	number, isLog := strings.CutSuffix(name, badgerdb.WALSuffix)
 	if n, err := strconv.Atoi(number); isLog && err == nil {
 		return n
 	}
@@ -119,10 +93,10 @@ func wantSynced(t *testing.T, r *reopenable) {
 	if isTmpfs(t, r.opt.Dir) {
 		return
 	}
-	if mappedKiB(t, r.opt.Dir, walSuffix, "Size:") == 0 {
+	if mappedKiB(t, r.opt.Dir, badgerdb.WALSuffix, "Size:") == 0 {
 		t.Fatal("no write-ahead log is mapped")
 	}
-	if dirty := mappedKiB(t, r.opt.Dir, walSuffix, "Shared_Dirty:", "Private_Dirty:"); dirty > 0 {
+	if dirty := mappedKiB(t, r.opt.Dir, badgerdb.WALSuffix, "Shared_Dirty:", "Private_Dirty:"); dirty > 0 {
 		t.Fatalf("%d KiB of the write-ahead logs are not on disk", dirty)
 	}
 }
@@ -150,7 +124,7 @@ func TestSyncWALsSyncsEveryLog(t *testing.T) {
 	reader := txn.NewIterator(badger.DefaultIteratorOptions)
 	defer reader.Close()
 	r.mustStore(entries(1, 1, 24, 512<<10))
-	if err := syncWALs(r.files.database()); err != nil {
+	if err := badgerdb.SyncWALs(r.files.database()); err != nil {
 		t.Fatal(err)
 	}
 	wantSynced(t, r)

@@ -27,8 +27,3 @@ func diskSpace(string) (free, total int64, err error) {
 func dataSync(f *os.File) error { return f.Sync() }
 
 func allocate(*os.File, int64) error { return errors.ErrUnsupported }
-
-func dropPages(string) {}
-
-// syncWALs does nothing: only Linux is known to flush writes to a mapping when its file is synced.
-func syncWALs(string) error { return nil }

@@ -5,7 +5,8 @@ import (
 	"errors"
 	"hash/crc32"
 	"os"
-	"path/filepath"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
 const (
@@ -25,13 +26,7 @@ type watermark struct {
 type marks struct {
 	index    uint64 // of raft's log
 	version  uint64 // of badger's newest transaction
-	manifest manifestMark
-}
-
-// manifestMark is the length of a MANIFEST; head identifies it.
-type manifestMark struct {
-	bytes int64
-	head  uint64
+	manifest badgerdb.ManifestMark
 }
 
 // openWatermark reads the file, or creates it. An unreadable one counts as 0: it only ever adds a check.
@@ -45,7 +40,7 @@ func openWatermark(path string) (*watermark, error) {
 	if n, _ := f.ReadAt(b[:], 0); n == len(b) && string(b[:8]) == watermarkMagic &&
 		binary.BigEndian.Uint32(b[60:]) == crc32.Checksum(b[:60], castagnoli) {
 		w.index, w.version = binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint64(b[16:])
-		w.manifest = manifestMark{bytes: int64(binary.BigEndian.Uint64(b[24:])), head: binary.BigEndian.Uint64(b[32:])}
+		w.manifest = badgerdb.ManifestMark{Size: int64(binary.BigEndian.Uint64(b[24:])), Head: binary.BigEndian.Uint64(b[32:])}
 	}
 	return w, nil
 }
@@ -59,8 +54,8 @@ func (w *watermark) write(m marks, sync bool) error {
 	copy(b[:], watermarkMagic)
 	binary.BigEndian.PutUint64(b[8:], m.index)
 	binary.BigEndian.PutUint64(b[16:], m.version)
-	binary.BigEndian.PutUint64(b[24:], uint64(m.manifest.bytes))
-	binary.BigEndian.PutUint64(b[32:], m.manifest.head)
+	binary.BigEndian.PutUint64(b[24:], uint64(m.manifest.Size))
+	binary.BigEndian.PutUint64(b[32:], m.manifest.Head)
 	binary.BigEndian.PutUint32(b[60:], crc32.Checksum(b[:60], castagnoli))
 	if _, err := w.file.WriteAt(b[:], 0); err != nil {
 		return err
@@ -80,7 +75,7 @@ func (w *watermark) close() error {
 
 // markKeeper keeps the watermark, once a second.
 type markKeeper struct {
-	manifest manifestMark // a tick ago
+	manifest badgerdb.ManifestMark // a tick ago
 	failed   bool
 }
 
@@ -89,7 +84,7 @@ func (k *markKeeper) keep(s *Store) {
 		return
 	}
 	err := s.raftLog.writeMark()
-	if now, merr := readManifestMark(s.files.database()); merr != nil {
+	if now, merr := badgerdb.ReadManifestMark(s.files.database()); merr != nil {
 		err = errors.Join(err, merr)
 	} else if now != k.manifest {
 		k.manifest = now // a write may be in progress
@@ -100,21 +95,4 @@ func (k *markKeeper) keep(s *Store) {
 		s.log.Warn("writing the watermark failed: until it works, a lost database end may go unnoticed", "err", err)
 	}
 	k.failed = err != nil
-}
-
-func readManifestMark(dir string) (manifestMark, error) {
-	f, err := os.Open(filepath.Join(dir, manifestName))
-	if err != nil {
-		return manifestMark{}, err
-	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return manifestMark{}, err
-	}
-	var b [manifestMagic + manifestHead]byte
-	if _, err := f.ReadAt(b[:], 0); err != nil {
-		return manifestMark{}, err
-	}
-	return manifestMark{bytes: info.Size(), head: headOf(b[:])}, nil
 }

@@ -14,7 +14,7 @@ func TestAStoreWithTooFewFilesForItsTablesIsFull(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for files, full := range map[int]bool{0: false, otherFiles + 1: true, fewFiles: false} {
+	for files, full := range map[int]bool{0: false, 19: true, 2048: false} {
 		opt.Files = files
 		s, err := Open(opt)
 		if err != nil {
@@ -25,20 +25,6 @@ func TestAStoreWithTooFewFilesForItsTablesIsFull(t *testing.T) {
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
-		}
-	}
-}
-
-// Earlier versions had smaller tables whatever the limit, and their directories go on to work.
-func TestManySmallTablesDoNotFillAStore(t *testing.T) {
-	opt := Options{Files: 512} // of 1,024
-	for _, c := range []struct {
-		tables int
-		size   int64
-		full   bool
-	}{{300, tableBytes, false}, {450, tableBytes, true}, {200, opt.tableSize(), false}, {300, opt.tableSize(), true}} {
-		if full := opt.crowds(c.tables, int64(c.tables)*c.size); full != c.full {
-			t.Errorf("%d tables of %d bytes: full is %v", c.tables, c.size, full)
 		}
 	}
 }

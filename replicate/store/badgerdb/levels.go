@@ -1,4 +1,4 @@
-package store
+package badgerdb
 
 import (
 	"os"
@@ -9,10 +9,10 @@ import (
 
 const (
 	baseLevelBytes  = 1 << 30
-	levelZeroTables = 5 // are compacted
+	LevelZeroTables = 5 // are compacted
 	// levelZeroMost is how many there may be until writers wait. With four or more besides those being compacted badger would
 	// make one table of them, in a buffer of 256 MiB (fillTablesL0ToL0).
-	levelZeroMost = levelZeroTables + 3
+	levelZeroMost = LevelZeroTables + 3
 
 	// olderBaseLevelBytes is the former baseLevelBytes. A database that was larger has tables between level 0 and the last one,
 	// and badger keeps writing there until they have that many bytes, with all deleted data, as the last level may still have
@@ -25,7 +25,7 @@ func baseLevel(o badger.Options) int64 {
 	if o.InMemory {
 		return baseLevelBytes
 	}
-	f, err := os.Open(filepath.Join(o.Dir, manifestName))
+	f, err := os.Open(filepath.Join(o.Dir, ManifestName))
 	if err != nil { // it is new
 		return baseLevelBytes
 	}
@@ -40,4 +40,10 @@ func baseLevel(o badger.Options) int64 {
 		}
 	}
 	return baseLevelBytes
+}
+
+// FewTables reports whether the database in dir has so few tables that its compactors would have nothing to do.
+func FewTables(dir string) bool {
+	tables, err := filepath.Glob(filepath.Join(dir, "*"+TableSuffix))
+	return err == nil && len(tables) < LevelZeroTables
 }

@@ -1,4 +1,4 @@
-package store
+package badgerdb
 
 import (
 	"encoding/binary"
@@ -39,7 +39,7 @@ func readManifest(b []byte) (manifest, error) {
 		return m, errors.New("cannot be read")
 	}
 	for {
-		r := Reader{Rest: b[m.end:]}
+		r := reader{Rest: b[m.end:]}
 		length, sum := r.Bytes(4), r.Bytes(4)
 		if r.Bad || int64(binary.BigEndian.Uint32(length)) > int64(len(r.Rest)) {
 			return m, nil
@@ -60,10 +60,10 @@ func readManifest(b []byte) (manifest, error) {
 
 // apply applies one pb.ManifestChangeSet; false: it is none.
 func (m *manifest) apply(content []byte) bool {
-	set := Reader{Rest: content}
+	set := reader{Rest: content}
 	for len(set.Rest) > 0 {
 		tag := set.Byte()
-		change := Reader{Rest: set.Bytes(set.Uvarint())}
+		change := reader{Rest: set.Bytes(set.Uvarint())}
 		var fields [7]uint64 // by number; all are varints
 		for len(change.Rest) > 0 {
 			if key := change.Byte(); key&7 == 0 && key>>3 < 7 {
@@ -94,10 +94,10 @@ func headOf(manifest []byte) (head uint64) {
 
 // checkManifest reads which tables exist; holds says that there is data which it should know.
 func (d *database) checkManifest(holds bool) error {
-	b, err := os.ReadFile(filepath.Join(d.dir, manifestName))
+	b, err := os.ReadFile(filepath.Join(d.dir, ManifestName))
 	if errors.Is(err, fs.ErrNotExist) {
 		if holds {
-			return damage(manifestName, "is missing, which lists the other files")
+			return damage(ManifestName, "is missing, which lists the other files")
 		}
 		return nil
 	}
@@ -105,10 +105,10 @@ func (d *database) checkManifest(holds bool) error {
 		return err
 	}
 	if d.manifest, err = readManifest(b); err != nil {
-		return damage(manifestName, "%v", err)
+		return damage(ManifestName, "%v", err)
 	}
-	if noted := d.mark.manifest; noted.bytes > int64(d.manifest.end) && noted.head == headOf(b) {
-		return damage(manifestName, "ends at byte %d, but once had %d", d.manifest.end, noted.bytes)
+	if noted := d.ackedManifest; noted.Size > int64(d.manifest.end) && noted.Head == headOf(b) {
+		return damage(ManifestName, "ends at byte %d, but once had %d", d.manifest.end, noted.Size)
 	}
 	return nil
 }
@@ -119,7 +119,7 @@ func (d *database) checkManifest(holds bool) error {
 // more than the named ones begins at or before its newest transaction.
 func (d *database) checkUnnamed(names []string) error {
 	for _, name := range names {
-		id, err := strconv.ParseUint(strings.TrimSuffix(name, tableSuffix), 10, 64)
+		id, err := strconv.ParseUint(strings.TrimSuffix(name, TableSuffix), 10, 64)
 		if err != nil {
 			continue // not badger's
 		}
@@ -135,9 +135,9 @@ func (d *database) checkUnnamed(names []string) error {
 			continue // half written, or it has no unique data
 		}
 		// A power cut can also do this, under --fsync never: the table is on disk, but nothing of the log is.
-		return &DamagedError{spare: filepath.Join(databaseName, name), Reason: fmt.Sprintf(
-			"file %s does not name %s, which alone holds transactions up to %d: its end, from byte %d on, is missing or damaged, or the machine lost power under --fsync never",
-			filepath.Join(databaseName, manifestName), name, version, d.manifest.end)}
+		return &CorruptError{File: ManifestName, OrphanTable: name, Problem: fmt.Sprintf(
+			"does not name %s, which alone holds transactions up to %d: its end, from byte %d on, is missing or damaged, or the machine lost power under --fsync never",
+			name, version, d.manifest.end)}
 	}
 	return nil
 }
@@ -148,7 +148,30 @@ func (d *database) mendManifest() error {
 	if d.manifest.end == d.manifest.size {
 		return nil
 	}
-	name := filepath.Join(d.dir, manifestName)
+	name := filepath.Join(d.dir, ManifestName)
 	d.log.Info("cutting off a half-written record", "file", name, "bytes", d.manifest.size-d.manifest.end)
 	return os.Truncate(name, int64(d.manifest.end))
+}
+
+// ManifestMark is the length of a MANIFEST; head identifies it.
+type ManifestMark struct {
+	Size int64
+	Head uint64
+}
+
+func ReadManifestMark(dir string) (ManifestMark, error) {
+	f, err := os.Open(filepath.Join(dir, ManifestName))
+	if err != nil {
+		return ManifestMark{}, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return ManifestMark{}, err
+	}
+	var b [manifestMagic + manifestHead]byte
+	if _, err := f.ReadAt(b[:], 0); err != nil {
+		return ManifestMark{}, err
+	}
+	return ManifestMark{Size: info.Size(), Head: headOf(b[:])}, nil
 }

@@ -1,4 +1,4 @@
-package store
+package badgerdb
 
 import (
 	"testing"
@@ -11,11 +11,11 @@ import (
 // outgrows its container.
 func TestTableBuildersAreNotKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, err := Open(Options{})
+		db, err := Open(Config{Logger: discard})
 		if err != nil {
 			t.Fatal(err)
 		}
-		pool := builderPool(s.db)
+		pool := builderPool(db)
 		if pool == nil {
 			t.Fatal("badger has no such pool any more")
 		}
@@ -26,7 +26,7 @@ func TestTableBuildersAreNotKept(t *testing.T) {
 		if kept := len(pool); kept != 0 {
 			t.Errorf("%d builders are kept", kept)
 		}
-		if err := s.Close(); err != nil {
+		if err := db.Close(); err != nil {
 			t.Error(err)
 		}
 	})

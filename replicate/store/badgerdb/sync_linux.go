@@ -1,4 +1,4 @@
-package store
+package badgerdb
 
 import (
 	"errors"
@@ -7,18 +7,15 @@ import (
 	"path/filepath"
 )
 
-// syncWALs flushes every write-ahead log in dir to disk, including what was written through a mapping. It covers
+// SyncWALs flushes every write-ahead log in dir to disk, including what was written through a mapping. It covers
 // transactions that were committed without SyncWrites. DB.Sync is not enough for that: it syncs only the newest log.
-func syncWALs(dir string) error {
+func SyncWALs(dir string) error {
 	entries, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
 	if err != nil {
 		return err
 	}
 	for _, e := range entries {
-		if filepath.Ext(e.Name()) != walSuffix {
+		if filepath.Ext(e.Name()) != WALSuffix {
 			continue
 		}
 		f, err := os.Open(filepath.Join(dir, e.Name()))

@@ -1,4 +1,4 @@
-package store
+package badgerdb
 
 import (
 	"path/filepath"
@@ -17,23 +17,25 @@ import (
 // closed for lack of space still writes.
 var guards sync.Map
 
-type awaiter interface{ await(give func() error) error }
+// RetryFunc calls allocate until it succeeds. allocate fails only while the disk is full.
+type RetryFunc func(allocate func() error) error
 
-// adopt makes the guard see to new files of a database within its directory.
-func (g *guard) adopt(database string) error {
-	dir, err := filepath.Abs(g.dir)
+// Preallocate makes each file that badger creates in dir get its disk blocks, through retry, before it is mapped. The
+// parent of dir must exist. A later call for the same directory replaces retry. It has no effect except on Linux.
+func Preallocate(dir string, retry RetryFunc) error {
+	parent, err := filepath.Abs(filepath.Dir(dir))
 	if err == nil {
-		dir, err = filepath.EvalSymlinks(dir) // as the kernel names open files
+		parent, err = filepath.EvalSymlinks(parent) // the kernel reports open files by their resolved path
 	}
 	if err == nil {
-		guards.Store(filepath.Join(dir, database), g)
+		guards.Store(filepath.Join(parent, filepath.Base(dir)), retry)
 	}
 	return err
 }
 
 // logBlocks is the most that badger uses of a write-ahead log: it begins the next after the transaction that makes it larger
 // than a memtable, and one has no more than 15 % of that (badger's maxBatchSize). The file is twice as long.
-const logBlocks = memTableBytes + memTableBytes*15/100 + 64<<10
+const logBlocks = MemTableBytes + MemTableBytes*15/100 + 64<<10
 
 // blocksFor is called with each new file that is about to be mapped for writing, and with the mapping's size. give tries to
 // allocate blocks for the file's first bytes, and fails if there are none left.
@@ -42,8 +44,8 @@ func blocksFor(name string, size int64, give func(size int64) error) error {
 	if !ours {
 		return nil
 	}
-	if strings.HasSuffix(name, walSuffix) {
+	if strings.HasSuffix(name, WALSuffix) {
 		size = min(size, logBlocks)
 	}
-	return g.(awaiter).await(func() error { return give(size) })
+	return g.(RetryFunc)(func() error { return give(size) })
 }

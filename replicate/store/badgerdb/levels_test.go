@@ -1,4 +1,4 @@
-package store
+package badgerdb
 
 import (
 	"bytes"
@@ -11,9 +11,11 @@ import (
 // A database that once had more than fitted in the last level, when that was smaller, keeps that size above it: otherwise
 // badger would keep all deleted data there, up to a GB.
 func TestADatabaseOfAnOlderVersionKeepsItsLevels(t *testing.T) {
-	s := openTest(t, t.TempDir())
-	options := s.badgerOptions()
-	s.close()
+	c := Config{Dir: t.TempDir(), Logger: discard}
+	if err := openTest(t, c).Close(); err != nil {
+		t.Fatal(err)
+	}
+	options := c.options()
 	if options.BaseLevelSize != baseLevelBytes {
 		t.Errorf("a new one has %d bytes", options.BaseLevelSize)
 	}
@@ -22,7 +24,7 @@ func TestADatabaseOfAnOlderVersionKeepsItsLevels(t *testing.T) {
 		t.Fatal(err)
 	}
 	for n := 0; db.Levels()[options.MaxLevels-2].NumTables == 0; n++ {
-		key := localKey(fmt.Sprint("filler", n))
+		key := fmt.Append(nil, "filler", n)
 		if err := db.Update(func(txn *badger.Txn) error { return txn.Set(key, bytes.Repeat([]byte{byte(n)}, 4<<10)) }); err != nil {
 			t.Fatal(err)
 		}
@@ -30,8 +32,7 @@ func TestADatabaseOfAnOlderVersionKeepsItsLevels(t *testing.T) {
 	if err := db.Close(); err != nil {
 		t.Fatal(err)
 	}
-	s.open()
-	if size := s.db.Opts().BaseLevelSize; size != olderBaseLevelBytes {
+	if size := openTest(t, c).Opts().BaseLevelSize; size != olderBaseLevelBytes {
 		t.Errorf("it has %d bytes", size)
 	}
 }

@@ -1,4 +1,4 @@
-package store
+package badgerdb
 
 import (
 	"fmt"
@@ -9,12 +9,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// dropPages gives back the memory of the tables in a database's directory. Badger maps them, and a page that a compaction or a start
+// PageOutTables gives back the memory of the tables in a database's directory. Badger maps them, and a page that a compaction or a start
 // has read once would count as resident for good: with a million offsets as much as the heap.
 //
 // Badger may unmap a table meanwhile, and Go may use its addresses. MADV_DONTNEED would then destroy data; MADV_PAGEOUT (Linux 5.4)
 // harms no kind of memory.
-func dropPages(dir string) {
+func PageOutTables(dir string) {
 	dir, err := filepath.Abs(dir)
 	if err == nil {
 		dir, err = filepath.EvalSymlinks(dir) // as the kernel names open files
@@ -24,7 +24,7 @@ func dropPages(dir string) {
 	}
 	maps, _ := os.ReadFile("/proc/self/maps")
 	for line := range strings.Lines(string(maps)) {
-		if !strings.HasSuffix(line, tableSuffix+"\n") || !strings.Contains(line, " "+dir+"/") {
+		if !strings.HasSuffix(line, TableSuffix+"\n") || !strings.Contains(line, " "+dir+"/") {
 			continue
 		}
 		var from, to uintptr

@@ -1,0 +1,9 @@
+//go:build !linux
+
+package badgerdb
+
+// SyncWALs does nothing: only Linux is known to flush writes to a mapping when its file is synced.
+func SyncWALs(string) error { return nil }
+
+// PageOutTables does nothing on this platform.
+func PageOutTables(string) {}

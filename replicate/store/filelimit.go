@@ -1,0 +1,19 @@
+package store
+
+// countTables checks whether there are files for another compaction.
+func (s *Store) countTables() {
+	if s.opt.Files == 0 || s.files == nil || s.users.enter() != nil {
+		return
+	}
+	defer s.users.leave()
+	tables, crowded := s.badgerConfig().NearFileLimit(s.db)
+	if s.crowded.Swap(crowded) == crowded {
+		return
+	}
+	if crowded {
+		s.log.Error("the database may soon need more files than the process may open: until it has fewer, changes are refused as if the disk were full; raise the limit (ulimit -n) and restart the sidecar",
+			"tables", tables, "files", s.opt.Files)
+	} else {
+		s.log.Info("the database has few enough files again", "tables", tables, "files", s.opt.Files)
+	}
+}
