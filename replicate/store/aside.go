@@ -10,7 +10,7 @@ import (
 // path, until three later ones are there.
 func SetAside(dir string) (aside string, err error) {
 	log := slog.New(slog.DiscardHandler)
-	f, err := openFiles(Options{Dir: dir, Logger: log}, log)
+	f, err := openDataDir(Options{Dir: dir, Logger: log}, log)
 	if err != nil {
 		return "", err
 	}

@@ -27,7 +27,7 @@ func BenchmarkLatest(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	if err := s.Flush(allOfTail); err != nil {
+	if err := s.Flush(wholeTail); err != nil {
 		b.Fatal(err)
 	}
 	for b.Loop() {

@@ -38,24 +38,24 @@ var errMalformed = errors.New("malformed")
 
 // block builds one value of the compacted log: records of one partition, in the order of their offsets.
 type block struct {
-	partition int32
-	time      int64 // of all its tombstones, which have no value to keep one in; without any, of its newest record
-	pinned    bool  // it has a tombstone
-	base      int64
-	index     uint64
-	count     int
-	body      []byte
+	partition    int32
+	time         int64 // of all its tombstones, which have no value to keep one in; without any, of its newest record
+	hasTombstone bool  // it has a tombstone
+	base         int64
+	index        uint64
+	count        int
+	body         []byte
 }
 
-// takes says whether the next record of the partition belongs into this block.
-func (b *block) takes(r *Stored) bool {
-	return len(b.body) < blockBytes && (r.Value != nil || !b.pinned || r.Time.UnixMilli() == b.time)
+// accepts says whether the next record of the partition belongs into this block.
+func (b *block) accepts(r *Stored) bool {
+	return len(b.body) < blockBytes && (r.Value != nil || !b.hasTombstone || r.Time.UnixMilli() == b.time)
 }
 
 func (b *block) add(r *Stored) {
 	if r.Value == nil {
-		b.time, b.pinned = r.Time.UnixMilli(), true
-	} else if !b.pinned {
+		b.time, b.hasTombstone = r.Time.UnixMilli(), true
+	} else if !b.hasTombstone {
 		b.time = max(b.time, r.Time.UnixMilli())
 	}
 	if b.count == 0 {

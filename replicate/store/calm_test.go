@@ -2,8 +2,8 @@ package store
 
 import "testing"
 
-func TestMemoryIsGivenBackTwiceAfterALoad(t *testing.T) {
-	var c calm
+func TestMemoryIsReleasedTwiceAfterLoad(t *testing.T) {
+	var c loadTracker
 	stored := int64(0)
 	releases := func(seconds int, each int64) (at []int) {
 		for i := range seconds {
@@ -26,22 +26,22 @@ func TestMemoryIsGivenBackTwiceAfterALoad(t *testing.T) {
 	if at := releases(1, busyBytes); at != nil {
 		t.Fatal("under load again", at)
 	}
-	if at := releases(100, busyBytes/10); len(at) != 2 || at[0] != calmFirst || at[1] != calmAndAgain {
+	if at := releases(100, busyBytes/10); len(at) != 2 || at[0] != firstReleaseTicks || at[1] != secondReleaseTicks {
 		t.Fatal(at)
 	}
-	if at := releases(loadBytes/quietBytes, 2*quietBytes); at != nil {
+	if at := releases(releaseAfterBytes/quietBytes, 2*quietBytes); at != nil {
 		t.Fatal("under a slow load", at)
 	}
-	if at := releases(100, quietBytes/10); len(at) != 2 || at[0] != calmFirst || at[1] != calmAndAgain {
+	if at := releases(100, quietBytes/10); len(at) != 2 || at[0] != firstReleaseTicks || at[1] != secondReleaseTicks {
 		t.Fatal("after a slow load", at)
 	}
 }
 
-func TestTablesLeaveTheMemoryOnlyAtRest(t *testing.T) {
-	var c calm
+func TestTablesArePagedOutOnlyWhenIdle(t *testing.T) {
+	var c loadTracker
 	var at []int
 	for second := 1; second <= 125; second++ {
-		if c.tick(int64(min(second, 100)) * busyBytes); c.rests() {
+		if c.tick(int64(min(second, 100)) * busyBytes); c.shouldPageOut() {
 			at = append(at, second)
 		}
 	}

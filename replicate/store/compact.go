@@ -17,33 +17,33 @@ const (
 	historyBytes = 4 << 20
 	tombstoneAge = 24 * time.Hour
 
-	compactCheck = 5 * time.Second
-	compactBytes = 8 << 20 // a pass starts when this much was written since the last, or half of what it left
-	compactIdle  = 10 * time.Minute
+	compactCheckInterval = 5 * time.Second
+	compactBytes         = 8 << 20 // a pass starts when this much was written since the last, or half of what it left
+	compactMaxDelay      = 10 * time.Minute
 )
 
 // compactor says when a pass is due, and counts.
 type compactor struct {
-	running sync.Mutex   // one pass at a time
-	written atomic.Int64 // to the log since the last pass began
-	left    atomic.Int64 // bytes of the log after the last pass
-	passed  atomic.Int64 // when the last pass began, Unix milliseconds
+	running       sync.Mutex   // one pass at a time
+	written       atomic.Int64 // to the log since the last pass began
+	sizeAfterPass atomic.Int64 // bytes of the log after the last pass
+	lastPass      atomic.Int64 // when the last pass began, Unix milliseconds
 }
 
-func (c *compactor) wrote(n int64) {
+func (c *compactor) addWritten(n int64) {
 	c.written.Add(n)
 }
 
 func (c *compactor) due(now time.Time) bool {
-	w, since := c.written.Load(), now.Sub(time.UnixMilli(c.passed.Load()))
-	return w >= max(compactBytes, c.left.Load()/2) || w > 0 && since >= compactIdle || since >= tombstoneAge/4
+	w, since := c.written.Load(), now.Sub(time.UnixMilli(c.lastPass.Load()))
+	return w >= max(compactBytes, c.sizeAfterPass.Load()/2) || w > 0 && since >= compactMaxDelay || since >= tombstoneAge/4
 }
 
-// compact runs passes until the store closes.
-func (s *Store) compact() {
-	tick := time.NewTicker(compactCheck)
+// compactLoop runs passes until the store closes.
+func (s *Store) compactLoop() {
+	tick := time.NewTicker(compactCheckInterval)
 	defer tick.Stop()
-	s.compactor.passed.Store(time.Now().UnixMilli())
+	s.compactor.lastPass.Store(time.Now().UnixMilli())
 	for {
 		select {
 		case <-s.stop:
@@ -72,53 +72,53 @@ func (s *Store) Compact() error {
 func (s *Store) compactAt(now time.Time) error {
 	s.compactor.running.Lock()
 	defer s.compactor.running.Unlock()
-	s.compactor.passed.Store(now.UnixMilli())
+	s.compactor.lastPass.Store(now.UnixMilli())
 	s.compactor.written.Store(0)
 	s.mu.Lock()
 	state := s.flushed.clone()
 	s.mu.Unlock()
 	size, live := int64(0), int64(0)
-	var plans []*partitionPlan
+	var plans []*partitionSize
 	for partition := range state.Next {
-		p, err := s.plan(partition)
+		p, err := s.measurePartition(partition)
 		if err != nil {
 			return fmt.Errorf("compacting partition %d: %w", partition, err)
 		}
 		size, live = size+p.bytes, live+p.live
 		plans = append(plans, p)
 	}
-	thinning := 0
+	level := 0
 	if size-live > historyBytes {
-		thinning = len(thinnings) - 1
+		level = len(retentionLevels) - 1
 	}
-	if thinning > 0 && s.opt.Dated != nil {
+	if level > 0 && s.opt.Dated != nil {
 		var err error
-		if thinning, err = s.affordable(plans, now); err != nil {
+		if level, err = s.chooseRetention(plans, now); err != nil {
 			return fmt.Errorf("weighing the history: %w", err)
 		}
 	}
 	left := int64(0)
 	for _, p := range plans {
-		n, err := s.compactPartition(p.partition, now, thinning)
+		n, err := s.compactPartition(p.partition, now, level)
 		if err != nil {
 			return fmt.Errorf("compacting partition %d: %w", p.partition, err)
 		}
 		left += n
 	}
-	s.compactor.left.Store(left)
+	s.compactor.sizeAfterPass.Store(left)
 	return s.compactPrivate(now)
 }
 
-// partitionPlan is what is known of a partition before its pass.
-type partitionPlan struct {
+// partitionSize is what is known of a partition before its pass.
+type partitionSize struct {
 	partition   int32
 	bytes, live int64
 }
 
-// plan sizes a partition without reading its records.
-func (s *Store) plan(partition int32) (*partitionPlan, error) {
-	p := &partitionPlan{partition: partition}
-	err := s.view1(func(txn *badger.Txn) error {
+// measurePartition sizes a partition without reading its records.
+func (s *Store) measurePartition(partition int32) (*partitionSize, error) {
+	p := &partitionSize{partition: partition}
+	err := s.readStable(func(txn *badger.Txn) error {
 		if err := s.eachKey(txn, partitionPrefix(rangeLog, partition), func(item *badger.Item) {
 			p.bytes += item.ValueSize()
 		}); err != nil {
@@ -131,7 +131,7 @@ func (s *Store) plan(partition int32) (*partitionPlan, error) {
 	return p, err
 }
 
-func (s *Store) view1(f func(*badger.Txn) error) error {
+func (s *Store) readStable(f func(*badger.Txn) error) error {
 	s.restoring.RLock()
 	defer s.restoring.RUnlock()
 	return s.read(f)
@@ -162,22 +162,22 @@ func (s *Store) isClosing() bool {
 }
 
 // compactPartition rewrites blocks of a partition with records to drop, and joins small ones.
-func (s *Store) compactPartition(partition int32, now time.Time, thinning int) (left int64, err error) {
-	run := compactRun{s: s, partition: partition, now: now, thinning: thinning}
-	err = s.view1(func(txn *badger.Txn) error {
+func (s *Store) compactPartition(partition int32, now time.Time, level int) (left int64, err error) {
+	run := compactRun{s: s, partition: partition, now: now, level: level}
+	err = s.readStable(func(txn *badger.Txn) error {
 		if err := run.prepare(txn); err != nil {
 			return err
 		}
-		if err := run.each(txn, run.block); err != nil {
+		if err := run.eachBlock(txn, run.addBlock); err != nil {
 			return err
 		}
-		return run.finish()
+		return run.writeBack()
 	})
-	return run.left, err
+	return run.keptBytes, err
 }
 
-// each calls f with the partition's blocks, which are copies.
-func (c *compactRun) each(txn *badger.Txn, f func(key, value []byte) error) error {
+// eachBlock calls f with the partition's blocks, which are copies.
+func (c *compactRun) eachBlock(txn *badger.Txn, f func(key, value []byte) error) error {
 	opt := badger.DefaultIteratorOptions
 	opt.PrefetchValues = false
 	opt.Prefix = partitionPrefix(rangeLog, c.partition)
@@ -217,8 +217,8 @@ func (c *compactRun) prepare(txn *badger.Txn) error {
 	return c.s.eachKey(txn, partitionPrefix(rangeLatest, c.partition), func(item *badger.Item) {
 		_ = item.Value(func(v []byte) error {
 			if st, inLog, err := decodeLatest(item.Key(), v); err == nil {
-				c.keys[string(st.Key)] = int32(len(c.pasts))
-				c.pasts = append(c.pasts, past{newest: st.Offset, gone: !inLog && st.Value == nil && c.now.Sub(st.Time) >= tombstoneAge})
+				c.keys[string(st.Key)] = int32(len(c.histories))
+				c.histories = append(c.histories, keyHistory{newest: st.Offset, expired: !inLog && st.Value == nil && c.now.Sub(st.Time) >= tombstoneAge})
 			}
 			return nil
 		})
@@ -231,10 +231,10 @@ type compactRun struct {
 	partition int32
 	last      int64 // the newest offset flushed: its record stays
 	now       time.Time
-	thinning  int              // of thinnings
+	level     int              // of thinnings
 	keys      map[string]int32 // where in pasts
-	pasts     []past
-	left      int64
+	histories []keyHistory
+	keptBytes int64
 
 	// Read, but not yet written back.
 	old     [][]byte // keys of blocks
@@ -250,11 +250,11 @@ const (
 	rewriteExpired = 2000
 )
 
-// block takes one block. A run of blocks is written back when it is large enough to be left alone.
-func (c *compactRun) block(key, value []byte) error {
+// addBlock takes one block. A run of blocks is written back when it is large enough to be left alone.
+func (c *compactRun) addBlock(key, value []byte) error {
 	full := c.bytes+len(value) > blockBytes || len(c.old) >= rewriteBlocks || len(c.expired) >= rewriteExpired
 	if len(c.old) > 0 && full {
-		if err := c.finish(); err != nil {
+		if err := c.writeBack(); err != nil {
 			return err
 		}
 	}
@@ -274,32 +274,32 @@ func (c *compactRun) block(key, value []byte) error {
 	})
 }
 
-// of returns what is known of a record's key, nil if it has no newest record.
-func (c *compactRun) of(r *Stored) *past {
+// historyOf returns what is known of a record's key, nil if it has no newest record.
+func (c *compactRun) historyOf(r *Stored) *keyHistory {
 	if at, known := c.keys[string(r.Key)]; known {
-		return &c.pasts[at]
+		return &c.histories[at]
 	}
 	return nil
 }
 
 // keep decides about a record; tombstone: it is its key's newest, and has expired.
 func (c *compactRun) keep(r *Stored) (keep, tombstone bool) {
-	p := c.of(r)
+	p := c.historyOf(r)
 	switch {
 	case r.Offset >= c.last:
 		return true, false
 	case p != nil && p.newest > r.Offset:
-		return c.superseded(r, p) > c.thinning, false
+		return c.levelsKeeping(r, p) > c.level, false
 	case r.Value == nil && p != nil:
-		return !p.gone, p.gone
+		return !p.expired, p.expired
 	case r.Value == nil:
 		return false, false // its latest went first
 	}
 	return true, false
 }
 
-// finish writes back the gathered blocks, if that changes anything.
-func (c *compactRun) finish() error {
+// writeBack writes back the gathered blocks, if that changes anything.
+func (c *compactRun) writeBack() error {
 	pairs := c.encode()
 	old, removed, expired := c.old, c.removed, c.expired
 	c.old, c.kept, c.bytes, c.removed, c.expired = nil, nil, 0, 0, nil
@@ -318,13 +318,13 @@ func (c *compactRun) encode() (pairs [][2][]byte) {
 		if b != nil {
 			key, value := b.encode()
 			pairs = append(pairs, [2][]byte{key, value})
-			c.left += int64(len(value))
+			c.keptBytes += int64(len(value))
 		}
 	}
 	for i := range c.kept {
 		r := &c.kept[i]
 		joins := r.Time.Sub(began) < time.Minute || c.now.Sub(r.Time) >= historyAge
-		if b == nil || !b.takes(r) || !joins {
+		if b == nil || !b.accepts(r) || !joins {
 			cut()
 			b, began = &block{partition: c.partition}, r.Time
 		}
@@ -374,7 +374,7 @@ func dropLatest(txn *badger.Txn, key []byte, index uint64) error {
 // compactPrivate drops old tombstones of the private partition, which has no log.
 func (s *Store) compactPrivate(now time.Time) error {
 	var old []Stored
-	err := s.view1(func(txn *badger.Txn) error {
+	err := s.readStable(func(txn *badger.Txn) error {
 		return s.eachKey(txn, partitionPrefix(rangeLatest, -1), func(item *badger.Item) {
 			_ = item.Value(func(v []byte) error {
 				st, _, err := decodeLatest(item.Key(), v)

@@ -43,18 +43,18 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// promises is what the child was told is on disk.
-type promises struct{ last, vote uint64 }
+// ackedState is what the child was told is on disk.
+type ackedState struct{ last, vote uint64 }
 
-func (p promises) write(f *os.File) error {
+func (p ackedState) write(f *os.File) error {
 	b := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, p.last), p.vote)
 	_, err := f.WriteAt(b, 0)
 	return err
 }
 
-func readPromises(progress string) (p promises) {
+func readAcked(progress string) (p ackedState) {
 	if b, err := os.ReadFile(progress); err == nil && len(b) == 16 {
-		p = promises{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}
+		p = ackedState{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}
 	}
 	return p
 }
@@ -86,7 +86,7 @@ func crashChild(dir, progress string) error {
 	if err != nil {
 		return err
 	}
-	var p promises
+	var p ackedState
 	for step := uint64(1); err == nil; step++ {
 		var logs []*raft.Log
 		for range 1 + rand.IntN(40) {
@@ -117,11 +117,11 @@ func crashChild(dir, progress string) error {
 		case 0:
 			go s.Compact()
 		case 1, 2:
-			err = errors.Join(err, s.Flush(allOfTail))
+			err = errors.Join(err, s.Flush(wholeTail))
 			s.mu.Lock()
 			flushed := s.flushed.Index
 			s.mu.Unlock()
-			if first, _ := s.RaftLog().ends(); flushed > first+100 {
+			if first, _ := s.RaftLog().bounds(); flushed > first+100 {
 				err = errors.Join(err, s.RaftLog().DeleteRange(first, flushed-50))
 			}
 		case 3, 4:
@@ -134,7 +134,7 @@ func crashChild(dir, progress string) error {
 	return err
 }
 
-func TestWhatAKillLeavesOpensWithEverythingPromised(t *testing.T) {
+func TestWhatAKillLeavesOpensWithAllAcknowledgedWrites(t *testing.T) {
 	rounds := 10
 	if v := os.Getenv(crashRounds); v != "" {
 		rounds, _ = strconv.Atoi(v)
@@ -180,14 +180,14 @@ func TestWhatAKillLeavesOpensWithEverythingPromised(t *testing.T) {
 }
 
 // freeze stops the process and copies its directory.
-func freeze(t *testing.T, pid int, dir, progress, image string) promises {
+func freeze(t *testing.T, pid int, dir, progress, image string) ackedState {
 	t.Helper()
 	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	waitUntil(t, "a stopped child", func() bool { return allStopped(pid) })
 	copySparse(t, dir, image)
-	return readPromises(progress)
+	return readAcked(progress)
 }
 
 // allStopped looks at each thread: one in a system call stops when that ends.
@@ -204,13 +204,13 @@ func allStopped(pid int) bool {
 }
 
 // crashCheck opens an image and compares it with the promises.
-func crashCheck(dir string, p promises) error {
+func crashCheck(dir string, p ackedState) error {
 	s, err := Open(Options{Dir: dir, Fsync: false})
 	if err != nil {
 		return err
 	}
 	defer s.Close()
-	first, last := s.RaftLog().ends()
+	first, last := s.RaftLog().bounds()
 	if last < p.last {
 		return fmt.Errorf("raft's log ends at %d, promised %d", last, p.last)
 	}
@@ -261,7 +261,7 @@ func crashCheck(dir string, p promises) error {
 }
 
 // tear zeroes part of the unsynced data: it is after everything promised. False: there is none.
-func tear(t *testing.T, dir string, p promises) bool {
+func tear(t *testing.T, dir string, p ackedState) bool {
 	t.Helper()
 	w, err := openWatermark(filepath.Join(dir, watermarkName))
 	if err != nil {
@@ -272,11 +272,11 @@ func tear(t *testing.T, dir string, p promises) bool {
 	torn := false
 	logs, _ := filepath.Glob(filepath.Join(dir, databaseName, "*"+badgerdb.WALSuffix))
 	if len(logs) > 0 {
-		torn = tearFile(t, slices.Max(logs), func(b []byte) int { return promisedEnd(b, version, p.last) })
+		torn = tearFile(t, slices.Max(logs), func(b []byte) int { return ackedWALEnd(b, version, p.last) })
 	}
 	journals, _ := filepath.Glob(filepath.Join(dir, journalName, "*"))
 	for _, name := range journals {
-		if tearFile(t, name, func(b []byte) int { return promisedJournal(b, acked) }) {
+		if tearFile(t, name, func(b []byte) int { return ackedJournalEnd(b, acked) }) {
 			torn = true
 		}
 	}
@@ -308,8 +308,8 @@ func tearFile(t *testing.T, name string, promised func([]byte) int) bool {
 	return true
 }
 
-// promisedJournal is where the last acknowledged entry ends in a journal file; 0 if that was before the file's.
-func promisedJournal(b []byte, last uint64) int {
+// ackedJournalEnd is where the last acknowledged entry ends in a journal file; 0 if that was before the file's.
+func ackedJournalEnd(b []byte, last uint64) int {
 	if len(b) < journalHeaderBytes {
 		return len(b)
 	}
@@ -320,12 +320,12 @@ func promisedJournal(b []byte, last uint64) int {
 	case f.next() <= last+1:
 		return int(f.end())
 	}
-	return int(f.begin(last + 1))
+	return int(f.offsetOf(last + 1))
 }
 
-// promisedEnd is the end of the last transaction covered by a sync: of a version that the watermark names, or with the last
+// ackedWALEnd is the end of the last transaction covered by a sync: of a version that the watermark names, or with the last
 // promised entry.
-func promisedEnd(b []byte, version, last uint64) int {
+func ackedWALEnd(b []byte, version, last uint64) int {
 	end, at, holds := min(badgerdb.LogHeaderBytes, len(b)), badgerdb.LogHeaderBytes, false
 	for at < len(b) {
 		e, n := badgerdb.ReadWALEntry(b[at:])
@@ -347,17 +347,17 @@ func promisedEnd(b []byte, version, last uint64) int {
 }
 
 // What the watermark does not name may be torn in these tests, and its loss would go unnoticed at a start.
-func TestTheWatermarkNamesATransactionThatAnotherHasOvertaken(t *testing.T) {
+func TestWatermarkCoversOverlappingTransactions(t *testing.T) {
 	s := openTest(t, t.TempDir())
 	err := s.update(func(txn *badger.Txn) error {
 		return errors.Join(s.Stable().SetUint64([]byte("LastVoteTerm"), 1), txn.Set(localKey("overtaken"), []byte("1")))
 	})
-	if err := errors.Join(err, s.raftLog.writeMark()); err != nil {
+	if err := errors.Join(err, s.raftLog.raiseWatermark()); err != nil {
 		t.Fatal(err)
 	}
 	s.raftLog.mu.Lock()
 	defer s.raftLog.mu.Unlock()
-	if named, newest := s.files.mark.version, s.db.MaxVersion(); named != newest {
+	if named, newest := s.dir.mark.version, s.db.MaxVersion(); named != newest {
 		t.Errorf("the watermark names transaction %d of %d", named, newest)
 	}
 }

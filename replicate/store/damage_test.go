@@ -26,9 +26,9 @@ import (
 // end or a kill. In each case the store opens with exactly the acknowledged data, or it says what is damaged and changes
 // nothing; then Quarantine gives a new, empty node. It never opens with less.
 
-// worn is a store with a history, and what is in it: tables of several flushes, a write-ahead log, a compacted log
+// expectedState is a store with a history, and what is in it: tables of several flushes, a write-ahead log, a compacted log
 // whose end is not flushed, a raft log cut in front.
-type worn struct {
+type expectedState struct {
 	id      string
 	last    uint64
 	latest  map[string]string
@@ -36,23 +36,23 @@ type worn struct {
 	vote    uint64
 }
 
-const wornBytes = 1 << 10 // of an entry
+const entrySize = 1 << 10 // of an entry
 
-// wear fills a store. If left open it is not flushed.
-func wear(t *testing.T, r *reopenable) *worn {
+// populate fills a store. If left open it is not flushed.
+func populate(t *testing.T, r *testStore) *expectedState {
 	t.Helper()
-	r.mustStore([]*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(aConfiguration)}})
-	if err := r.Configuration(1, 1, raft.EncodeConfiguration(aConfiguration)); err != nil {
+	r.mustStore([]*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(testConfiguration)}})
+	if err := r.Configuration(1, 1, raft.EncodeConfiguration(testConfiguration)); err != nil {
 		t.Fatal(err)
 	}
 	index := uint64(1)
 	for round := range 6 {
 		for range 8 {
-			logs := entries(1, index+1, index+40, wornBytes)
+			logs := entries(1, index+1, index+40, entrySize)
 			r.mustStore(logs)
 			for range 40 {
 				index++
-				wearOne(t, r, index)
+				applyEntry(t, r, index)
 			}
 		}
 		if round < 5 {
@@ -73,17 +73,17 @@ func wear(t *testing.T, r *reopenable) *worn {
 		logs, err := filepath.Glob(filepath.Join(r.opt.Dir, databaseName, "*"+badgerdb.WALSuffix))
 		return err == nil && len(logs) == 1
 	})
-	now, err := badgerdb.ReadManifestMark(r.files.database())
+	now, err := badgerdb.ReadManifestMark(r.dir.database())
 	if err == nil {
-		err = r.raftLog.noteManifest(now) // as the keeper does after two seconds
+		err = r.raftLog.recordManifest(now) // as the keeper does after two seconds
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &worn{id: r.ID(), last: index, latest: r.latest(), applied: r.State().Index, vote: 77}
+	return &expectedState{id: r.ID(), last: index, latest: r.latest(), applied: r.State().Index, vote: 77}
 }
 
-func wearOne(t *testing.T, r *reopenable, index uint64) {
+func applyEntry(t *testing.T, r *testStore, index uint64) {
 	t.Helper()
 	n := fmt.Sprint(index)
 	if err := r.Append(index, 1, 1, index+1, time.Now(), []Record{rec(int32(index%5), "k"+fmt.Sprint(index%700), n), rec(-1, "s"+fmt.Sprint(index%9), n)}); err != nil {
@@ -92,12 +92,12 @@ func wearOne(t *testing.T, r *reopenable, index uint64) {
 }
 
 // check says what is missing from an open store.
-func (w *worn) check(t *testing.T, r *reopenable) error {
+func (w *expectedState) check(t *testing.T, r *testStore) error {
 	t.Helper()
 	if r.ID() != w.id {
 		return errors.New("another node id")
 	}
-	if _, last := r.RaftLog().ends(); last != w.last {
+	if _, last := r.RaftLog().bounds(); last != w.last {
 		return fmt.Errorf("raft's log ends at %d, want %d", last, w.last)
 	}
 	if v, err := r.Stable().GetUint64([]byte("LastVoteTerm")); err != nil || v != w.vote {
@@ -105,10 +105,10 @@ func (w *worn) check(t *testing.T, r *reopenable) error {
 	}
 	for index := r.State().Index + 1; index <= w.last; index++ {
 		var e raft.Log
-		if err := r.RaftLog().GetLog(index, &e); err != nil || !bytes.Equal(e.Data, entries(1, index, index, wornBytes)[0].Data) {
+		if err := r.RaftLog().GetLog(index, &e); err != nil || !bytes.Equal(e.Data, entries(1, index, index, entrySize)[0].Data) {
 			return fmt.Errorf("entry %d: %v", index, err)
 		}
-		wearOne(t, r, index)
+		applyEntry(t, r, index)
 	}
 	if got := r.latest(); !maps.Equal(got, w.latest) {
 		return fmt.Errorf("%d keys, want %d", len(got), len(w.latest))
@@ -164,8 +164,8 @@ func tryCopy(from, to string) error {
 	})
 }
 
-// fingerprint is every file of a directory; the lock file holds a process id.
-func fingerprint(t *testing.T, dir string) map[string]string {
+// readTree is every file of a directory; the lock file holds a process id.
+func readTree(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
 	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
@@ -182,8 +182,8 @@ func fingerprint(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// damages are ways to hurt a file whose first used bytes have content.
-var damages = map[string]func(b []byte, used int, rnd *rand.Rand) []byte{
+// corruptions are ways to hurt a file whose first used bytes have content.
+var corruptions = map[string]func(b []byte, used int, rnd *rand.Rand) []byte{
 	"one bit flipped": func(b []byte, used int, rnd *rand.Rand) []byte {
 		b[rnd.IntN(used)] ^= 1 << rnd.IntN(8)
 		return b
@@ -204,8 +204,8 @@ var damages = map[string]func(b []byte, used int, rnd *rand.Rand) []byte{
 	},
 }
 
-// seedsOf are the same each time, so that only a bad change breaks the test; STORE_SEED tries another.
-func seedsOf(t *testing.T) []uint64 {
+// testSeeds are the same each time, so that only a bad change breaks the test; STORE_SEED tries another.
+func testSeeds(t *testing.T) []uint64 {
 	t.Helper()
 	v := os.Getenv("STORE_SEED")
 	if v == "" {
@@ -218,10 +218,10 @@ func seedsOf(t *testing.T) []uint64 {
 	return []uint64{seed}
 }
 
-func TestDamagedFilesLoseNothingSilently(t *testing.T) {
+func TestDamagedFilesNeverCauseSilentLoss(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
-	want := wear(t, r)
+	want := populate(t, r)
 	images := map[string]string{"killed": t.TempDir(), "killed early": t.TempDir(), "closed": t.TempDir(), "closed early": t.TempDir()}
 	copySparse(t, dir, images["killed"])
 	copySparse(t, dir, images["killed early"])
@@ -229,12 +229,12 @@ func TestDamagedFilesLoseNothingSilently(t *testing.T) {
 	copySparse(t, dir, images["closed"])
 	copySparse(t, dir, images["closed early"])
 	// The watermark names a change of the MANIFEST a second or two after it.
-	forgetManifest(t, images["killed early"])
-	forgetManifest(t, images["closed early"])
-	for _, seed := range seedsOf(t) {
+	clearManifestMark(t, images["killed early"])
+	clearManifestMark(t, images["closed early"])
+	for _, seed := range testSeeds(t) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		for _, moment := range slices.Sorted(maps.Keys(images)) {
-			files := filesOf(t, images[moment])
+			files := listFiles(t, images[moment])
 			if strings.HasSuffix(moment, "early") {
 				files = []string{manifestPath}
 			}
@@ -246,7 +246,7 @@ func TestDamagedFilesLoseNothingSilently(t *testing.T) {
 }
 
 // damageEach does each damage to each of the files.
-func damageEach(t *testing.T, image string, files []string, want *worn, rnd *rand.Rand) {
+func damageEach(t *testing.T, image string, files []string, want *expectedState, rnd *rand.Rand) {
 	if err := damageOnce(t, image, want, "", nil, rnd); err != nil {
 		t.Fatalf("undamaged: %v", err)
 	}
@@ -256,15 +256,15 @@ func damageEach(t *testing.T, image string, files []string, want *worn, rnd *ran
 	}
 	opened, refused := 0, 0
 	for _, name := range files {
-		for _, kind := range slices.Sorted(maps.Keys(damages)) {
+		for _, kind := range slices.Sorted(maps.Keys(corruptions)) {
 			for range rounds {
-				err := damageOnce(t, image, want, name, damages[kind], rnd)
+				err := damageOnce(t, image, want, name, corruptions[kind], rnd)
 				switch {
 				case err == nil:
 					opened++
 				case errors.Is(err, errRefused):
 					refused++
-					if slices.Contains(mended, filepath.Base(name)) || strings.HasSuffix(name, badgerdb.ValueLogSuffix) {
+					if slices.Contains(recreatedFiles, filepath.Base(name)) || strings.HasSuffix(name, badgerdb.ValueLogSuffix) {
 						t.Errorf("%s %s: refused, though it holds nothing: %v", name, kind, err)
 					}
 				default:
@@ -278,28 +278,28 @@ func damageEach(t *testing.T, image string, files []string, want *worn, rnd *ran
 
 var manifestPath = filepath.Join(databaseName, badgerdb.ManifestName)
 
-// forgetManifest takes the watermark back to before it named the MANIFEST.
-func forgetManifest(t *testing.T, dir string) {
+// clearManifestMark takes the watermark back to before it named the MANIFEST.
+func clearManifestMark(t *testing.T, dir string) {
 	t.Helper()
 	w, err := openWatermark(filepath.Join(dir, watermarkName))
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := w.marks
+	m := w.watermarkState
 	m.manifest = badgerdb.ManifestMark{}
 	if err := errors.Join(w.write(m, false), w.close()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// mended are the files without unique data.
-var mended = []string{badger.KeyRegistryFileName, "DISCARD", lockName, watermarkName}
+// recreatedFiles are the files without unique data.
+var recreatedFiles = []string{badger.KeyRegistryFileName, "DISCARD", lockName, watermarkName}
 
 var errRefused = errors.New("refused")
 
-func filesOf(t *testing.T, dir string) (names []string) {
+func listFiles(t *testing.T, dir string) (names []string) {
 	t.Helper()
-	for path := range fingerprint(t, dir) {
+	for path := range readTree(t, dir) {
 		rel, _ := filepath.Rel(dir, path)
 		names = append(names, rel)
 	}
@@ -308,7 +308,7 @@ func filesOf(t *testing.T, dir string) (names []string) {
 }
 
 // damageOnce opens a damaged copy: nil if all is there, errRefused with its reason if Open rightly refused.
-func damageOnce(t *testing.T, image string, want *worn, name string, hurt func([]byte, int, *rand.Rand) []byte, rnd *rand.Rand) error {
+func damageOnce(t *testing.T, image string, want *expectedState, name string, corrupt func([]byte, int, *rand.Rand) []byte, rnd *rand.Rand) error {
 	t.Helper()
 	dir, err := os.MkdirTemp(t.TempDir(), "")
 	if err != nil {
@@ -316,7 +316,7 @@ func damageOnce(t *testing.T, image string, want *worn, name string, hurt func([
 	}
 	defer os.RemoveAll(dir)
 	copySparse(t, image, dir)
-	if hurt != nil {
+	if corrupt != nil {
 		path := filepath.Join(dir, name)
 		b, err := os.ReadFile(path)
 		if err != nil {
@@ -326,12 +326,12 @@ func damageOnce(t *testing.T, image string, want *worn, name string, hurt func([
 		if len(b) == 0 {
 			b = []byte{0}
 		}
-		if err := os.WriteFile(path, hurt(b, used, rnd), 0o600); err != nil {
+		if err := os.WriteFile(path, corrupt(b, used, rnd), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	before := fingerprint(t, dir)
-	r := &reopenable{t: t, opt: Options{Dir: dir, Fsync: true}}
+	before := readTree(t, dir)
+	r := &testStore{t: t, opt: Options{Dir: dir, Fsync: true}}
 	if r.Store, err = Open(r.opt); err == nil {
 		return errors.Join(want.check(t, r), r.Store.Close())
 	}
@@ -343,7 +343,7 @@ func damageOnce(t *testing.T, image string, want *worn, name string, hurt func([
 	if !errors.As(err, &damaged) || !strings.Contains(err.Error(), dir) {
 		return fmt.Errorf("no message that helps: %w", err)
 	}
-	if strings.Contains(err.Error(), "file "+databaseName) && !maps.Equal(before, fingerprint(t, dir)) {
+	if strings.Contains(err.Error(), "file "+databaseName) && !maps.Equal(before, readTree(t, dir)) {
 		return fmt.Errorf("refused, and something was changed: %w", err)
 	}
 	r.opt.Quarantine = true
@@ -352,7 +352,7 @@ func damageOnce(t *testing.T, image string, want *worn, name string, hurt func([
 		return fmt.Errorf("not even quarantine: %w", qerr)
 	}
 	defer s.Close()
-	if _, last := s.RaftLog().ends(); last != 0 || s.ID() == want.id {
+	if _, last := s.RaftLog().bounds(); last != 0 || s.ID() == want.id {
 		return errors.New("not a new, empty node")
 	}
 	return fmt.Errorf("%w: %w", errRefused, err)
@@ -360,15 +360,15 @@ func damageOnce(t *testing.T, image string, want *worn, name string, hurt func([
 
 // What badger writes when it flushes or compacts, with a crash while the last record of the MANIFEST was being written: it
 // opens with everything while the files that the new tables replace exist. Once they are gone, the record was on disk.
-func TestATornManifestIsNoDamageUnlessSomethingIsGone(t *testing.T) {
+func TestTornManifestOpensUnlessReplacedFilesAreGone(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
-	want := wear(t, r)
+	want := populate(t, r)
 	before, flushed, many, compacted := t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()
 	copySparse(t, dir, before)
 	r.close() // a flush
 	copySparse(t, dir, flushed)
-	for n := tablesOf(t, dir); n < badgerdb.LevelZeroTables; n = tablesOf(t, dir) {
+	for n := countTables(t, dir); n < badgerdb.LevelZeroTables; n = countTables(t, dir) {
 		r.open()
 		if err := r.Local().Put("table", []byte{byte(n)}); err != nil {
 			t.Fatal(err)
@@ -379,7 +379,7 @@ func TestATornManifestIsNoDamageUnlessSomethingIsGone(t *testing.T) {
 	r.open()
 	waitUntil(t, "a compaction", func() bool {
 		named := len(r.db.Tables()) // badger updates the MANIFEST first
-		return named < badgerdb.LevelZeroTables && named == tablesOf(t, dir)
+		return named < badgerdb.LevelZeroTables && named == countTables(t, dir)
 	})
 	copySparse(t, dir, compacted)
 	const manifestHead = 8 // length and checksum of a record
@@ -392,8 +392,8 @@ func TestATornManifestIsNoDamageUnlessSomethingIsGone(t *testing.T) {
 		if err != nil || len(whole) <= len(old) || !bytes.HasPrefix(whole, old) {
 			t.Fatalf("%s: %d bytes after %d: %v", step.what, len(whole), len(old), err)
 		}
-		forgetManifest(t, step.from)
-		forgetManifest(t, step.to)
+		clearManifestMark(t, step.from)
+		clearManifestMark(t, step.to)
 		crashed := t.TempDir() // both sets of files are there
 		copySparse(t, step.to, crashed)
 		copySparse(t, step.from, crashed)
@@ -416,15 +416,15 @@ func TestATornManifestIsNoDamageUnlessSomethingIsGone(t *testing.T) {
 // Under --fsync never a power cut in the middle of a flush may leave the new table, but neither its name in the MANIFEST nor
 // the write-ahead log it was made of. If other sidecars have the state it is moved aside; else each refusal names a file,
 // and without those the store opens in an earlier state.
-func TestAPowerCutUnderFsyncNeverLeavesWhatCanBeUsed(t *testing.T) {
+func TestPowerLossWithoutFsyncIsRecoverable(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
-	want := wear(t, r)
+	want := populate(t, r)
 	before, cut := t.TempDir(), t.TempDir()
 	copySparse(t, dir, before)
 	r.close() // a flush
 	copySparse(t, dir, cut)
-	for _, name := range filesOf(t, before) {
+	for _, name := range listFiles(t, before) {
 		b, err := os.ReadFile(filepath.Join(before, name))
 		if err != nil {
 			t.Fatal(err)
@@ -439,7 +439,7 @@ func TestAPowerCutUnderFsyncNeverLeavesWhatCanBeUsed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	forgetManifest(t, cut) // it had not been noted yet
+	clearManifestMark(t, cut) // it had not been noted yet
 	aside := t.TempDir()
 	copySparse(t, cut, aside)
 	if s, err := Open(Options{Dir: aside, Quarantine: true}); err != nil {
@@ -460,7 +460,7 @@ func TestAPowerCutUnderFsyncNeverLeavesWhatCanBeUsed(t *testing.T) {
 		s, err = Open(Options{Dir: cut})
 	}
 	defer s.Close()
-	_, last := s.RaftLog().ends()
+	_, last := s.RaftLog().bounds()
 	applied := s.State().Index
 	if last > want.last || applied > last || applied == 0 {
 		t.Errorf("applied up to %d, raft's log to %d of %d", applied, last, want.last)
@@ -473,7 +473,7 @@ func TestAPowerCutUnderFsyncNeverLeavesWhatCanBeUsed(t *testing.T) {
 	}
 }
 
-func tablesOf(t *testing.T, dir string) int {
+func countTables(t *testing.T, dir string) int {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, databaseName, "*"+badgerdb.TableSuffix))
 	if err != nil {
@@ -483,8 +483,8 @@ func tablesOf(t *testing.T, dir string) int {
 }
 
 // A restore is killed at each of its points: the directory opens in its old state, or in the snapshot's.
-func TestARestoreKilledAnywhereIsDoneOrUndone(t *testing.T) {
-	a := filled(t, "")
+func TestRestoreKilledAtAnyStepIsAtomic(t *testing.T) {
+	a := openPopulated(t, "")
 	for i := range 1500 { // several frames
 		a.apply(rec(int32(i%7), fmt.Sprint("large", i), strings.Repeat("x", 1500)))
 	}
@@ -521,7 +521,7 @@ func TestARestoreKilledAnywhereIsDoneOrUndone(t *testing.T) {
 			if got := c.latest(); !maps.Equal(got, want) || c.State().Index != index || points[i] == "done" && index == 1 {
 				t.Fatalf("%s, %s: applied %d, %d keys", name, points[i], c.State().Index, len(got))
 			}
-			if _, end := c.RaftLog().ends(); end != 0 && end != last {
+			if _, end := c.RaftLog().bounds(); end != 0 && end != last {
 				t.Fatalf("%s, %s: raft's log ends at %d", name, points[i], end)
 			}
 			next := max(last, meta.Index) + 1
@@ -537,20 +537,20 @@ func TestARestoreKilledAnywhereIsDoneOrUndone(t *testing.T) {
 }
 
 // Raft deletes a suffix that a new leader does not have, and a kill comes anywhere in that.
-func TestASuffixTakenBackIsNoDamage(t *testing.T) {
+func TestCrashDuringSuffixDeletionIsNotDamage(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
 	r.mustStore(entries(1, 1, 3000, 10))
 	for to := uint64(3000); to > 1; {
 		from := to - min(to-1, 700)
-		if err := r.RaftLog().lowerMark(from - 1); err != nil { // the kill comes between the two
+		if err := r.RaftLog().lowerWatermark(from - 1); err != nil { // the kill comes between the two
 			t.Fatal(err)
 		}
 		for range 2 {
 			image := t.TempDir()
 			copySparse(t, dir, image)
 			c := openTest(t, image)
-			if _, last := c.RaftLog().ends(); last != to && last != from-1 {
+			if _, last := c.RaftLog().bounds(); last != to && last != from-1 {
 				t.Fatal(last)
 			}
 			c.close()

@@ -50,7 +50,7 @@ func diskChild(dir string) error {
 			said = what
 		}
 	}
-	_, index := s.RaftLog().ends()
+	_, index := s.RaftLog().bounds()
 	index = max(index, s.State().Index)
 	fmt.Println("open", index)
 	for step := 0; ; step++ {
@@ -85,8 +85,8 @@ func diskChild(dir string) error {
 			if err := s.Latest(func(Record) error { return nil }); err != nil {
 				return fmt.Errorf("reading: %w", err)
 			}
-			_ = s.Flush(allOfTail) // fails while there is no room
-			if first, _ := s.RaftLog().ends(); index > first+500 {
+			_ = s.Flush(wholeTail) // fails while there is no room
+			if first, _ := s.RaftLog().bounds(); index > first+500 {
 				s.mu.Lock()
 				to := min(index-500, s.flushed.Index)
 				s.mu.Unlock()
@@ -302,7 +302,7 @@ func TestADiskThatFillsAtOnceLosesNothing(t *testing.T) {
 						t.Fatal(err)
 					}
 					enough := 200 + rand.Uint64N(3000) // a few memtables
-					waitUntil(t, "some entries", func() bool { return readPromises(progress).last > enough })
+					waitUntil(t, "some entries", func() bool { return readAcked(progress).last > enough })
 					free := fill(t, mount, true)
 					late := time.AfterFunc(300*time.Millisecond, func() { _ = cmd.Process.Kill() }) // it lives, and refuses entries
 					_ = cmd.Wait()
@@ -311,7 +311,7 @@ func TestADiskThatFillsAtOnceLosesNothing(t *testing.T) {
 						t.Errorf("round %d: %.1500s", round, out)
 					}
 					free()
-					p := readPromises(progress)
+					p := readAcked(progress)
 					if err := crashCheck(dir, p); err != nil {
 						t.Fatalf("round %d, %d entries promised: %v\n%.1500s", round, p.last, err, stderr.String())
 					}

@@ -1,13 +1,13 @@
 package store
 
-// countTables checks whether there are files for another compaction.
-func (s *Store) countTables() {
-	if s.opt.Files == 0 || s.files == nil || s.users.enter() != nil {
+// checkFileLimit checks whether there are files for another compaction.
+func (s *Store) checkFileLimit() {
+	if s.opt.Files == 0 || s.dir == nil || s.gate.enter() != nil {
 		return
 	}
-	defer s.users.leave()
+	defer s.gate.leave()
 	tables, crowded := s.badgerConfig().NearFileLimit(s.db)
-	if s.crowded.Swap(crowded) == crowded {
+	if s.nearFileLimit.Swap(crowded) == crowded {
 		return
 	}
 	if crowded {

@@ -3,7 +3,7 @@ package store
 import "testing"
 
 // Badger loses data if it cannot open the files for a compaction, so nothing is accepted before it comes to that.
-func TestAStoreWithTooFewFilesForItsTablesIsFull(t *testing.T) {
+func TestStoreIsFullNearOpenFileLimit(t *testing.T) {
 	opt := Options{Dir: t.TempDir()}
 	for range 2 { // what it holds becomes a table when it closes
 		s, err := Open(opt)
@@ -20,7 +20,7 @@ func TestAStoreWithTooFewFilesForItsTablesIsFull(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if s.countTables(); s.Full() != full || s.Roomy() == full {
+		if s.checkFileLimit(); s.Full() != full || s.Roomy() == full {
 			t.Errorf("with %d files: full is %v, and roomy %v", files, s.Full(), s.Roomy())
 		}
 		if err := s.Close(); err != nil {

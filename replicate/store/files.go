@@ -20,11 +20,11 @@ import (
 const (
 	// FormatVersion is the newest directory format that this version reads.
 	FormatVersion = 2
-	// plainFormat is that of a directory without a journal: a new one, and each that was closed.
-	plainFormat = 1
+	// formatWithoutJournal is that of a directory without a journal: a new one, and each that was closed.
+	formatWithoutJournal = 1
 )
 
-const formatLine = "offset-sidecar store "
+const formatPrefix = "offset-sidecar store "
 
 // LockedError says that another process holds the directory.
 type LockedError struct {
@@ -54,7 +54,7 @@ func (e *NewerFormatError) Error() string {
 type DamagedError struct {
 	Dir, Reason string
 	Err         error
-	spare       string // without this file the rest can be used, in an earlier state; "": there is none
+	removable   string // without this file the rest can be used, in an earlier state; "": there is none
 }
 
 func (e *DamagedError) Error() string {
@@ -63,8 +63,8 @@ func (e *DamagedError) Error() string {
 		msg += ": " + e.Err.Error()
 	}
 	msg += "; nothing was moved or deleted. Restore the directory from a copy; or, "
-	if e.spare != "" {
-		msg += fmt.Sprintf("to go on with what is left and lose what was acknowledged after it, delete %s; or, ", e.spare)
+	if e.removable != "" {
+		msg += fmt.Sprintf("to go on with what is left and lose what was acknowledged after it, delete %s; or, ", e.removable)
 	}
 	return msg + fmt.Sprintf("to start empty and lose what it held, move %s, %s and, if it is there, %s out of it", databaseName, watermarkName, journalName)
 }
@@ -78,7 +78,7 @@ func (s *Store) damaged(reason string) error {
 // openError adds place and way out to badger's error.
 func (s *Store) openError(err error) error {
 	for e := err; e != nil; e = errors.Unwrap(e) {
-		if unwritable(e) {
+		if isUnwritable(e) {
 			return unwritableError(s.opt.Dir, err)
 		}
 	}
@@ -87,13 +87,13 @@ func (s *Store) openError(err error) error {
 	}
 	// The remaining errors of badger at Open are bad manifests, tables and logs; those of the disk come as PathError.
 	var path *fs.PathError
-	if s.files != nil && (!errors.As(err, &path) || errors.Is(err, fs.ErrNotExist)) {
+	if s.dir != nil && (!errors.As(err, &path) || errors.Is(err, fs.ErrNotExist)) {
 		return &DamagedError{Dir: s.opt.Dir, Reason: "its database cannot be opened", Err: err}
 	}
 	return fmt.Errorf("opening store in %s: %w", s.opt.Dir, err)
 }
 
-func unwritable(err error) bool {
+func isUnwritable(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || isReadOnly(err)
 }
 
@@ -112,30 +112,30 @@ const (
 	incomingName = "incoming.snapshot"
 
 	quarantinePrefix = "quarantine-"
-	quarantineKept   = 3
+	maxQuarantines   = 3
 )
 
-// files are those around the database: lock, format, watermark, ballast, a snapshot being received.
-type files struct {
-	dir   string
+// dataDir are those around the database: lock, format, watermark, ballast, a snapshot being received.
+type dataDir struct {
+	root  string
 	log   *slog.Logger
 	lock  *os.File
 	mark  *watermark
-	guard *guard
+	guard *spaceGuard
 }
 
-func (f *files) path(name string) string { return filepath.Join(f.dir, name) }
-func (f *files) database() string        { return f.path(databaseName) }
+func (f *dataDir) path(name string) string { return filepath.Join(f.root, name) }
+func (f *dataDir) database() string        { return f.path(databaseName) }
 
-// openFiles takes the lock, and keeps it until close.
-func openFiles(opt Options, log *slog.Logger) (*files, error) {
+// openDataDir takes the lock, and keeps it until close.
+func openDataDir(opt Options, log *slog.Logger) (*dataDir, error) {
 	if err := os.MkdirAll(opt.Dir, 0o700); err != nil {
-		if unwritable(err) {
+		if isUnwritable(err) {
 			return nil, unwritableError(opt.Dir, err)
 		}
 		return nil, fmt.Errorf("data directory %s cannot be created: choose another data directory: %w", opt.Dir, err)
 	}
-	f := &files{dir: opt.Dir, log: log, guard: newGuard(opt, log)}
+	f := &dataDir{root: opt.Dir, log: log, guard: newSpaceGuard(opt, log)}
 	// The format comes before the lock: we may be unable to lock a newer version's directory.
 	var damaged *DamagedError
 	if err := f.checkFormat(); err != nil && !errors.As(err, &damaged) {
@@ -143,7 +143,7 @@ func openFiles(opt Options, log *slog.Logger) (*files, error) {
 	}
 	lock, err := os.OpenFile(f.path(lockName), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		if unwritable(err) {
+		if isUnwritable(err) {
 			return nil, unwritableError(opt.Dir, err)
 		}
 		return nil, fmt.Errorf("data directory %s cannot be locked: %w", opt.Dir, err)
@@ -156,56 +156,56 @@ func openFiles(opt Options, log *slog.Logger) (*files, error) {
 	}
 	f.lock = lock
 	pid := []byte(strconv.Itoa(os.Getpid()) + "\n")
-	if err := errors.Join(lock.Truncate(0), writeAll(lock, pid)); err != nil {
+	if err := errors.Join(lock.Truncate(0), writeAtStart(lock, pid)); err != nil {
 		log.Debug("writing the process id into the lock", "err", err)
 	}
 	return f, nil
 }
 
-func writeAll(f *os.File, b []byte) error {
+func writeAtStart(f *os.File, b []byte) error {
 	_, err := f.WriteAt(b, 0)
 	return err
 }
 
 // checkFormat refuses a directory written by a newer version.
-func (f *files) checkFormat() error {
+func (f *dataDir) checkFormat() error {
 	text, err := os.ReadFile(f.path(FormatName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("data directory %s cannot be read: %w", f.dir, err)
+		return fmt.Errorf("data directory %s cannot be read: %w", f.root, err)
 	}
-	rest, ok := strings.CutPrefix(string(text), formatLine)
+	rest, ok := strings.CutPrefix(string(text), formatPrefix)
 	first, _, _ := strings.Cut(rest, "\n")
 	version, err := strconv.Atoi(strings.TrimSpace(first))
 	if !ok || err != nil || version < 1 {
 		if _, err := os.Stat(filepath.Join(f.database(), badgerdb.ManifestName)); err == nil {
-			return f.noFormat(fmt.Sprintf("its file %s cannot be read (%q)", FormatName, text))
+			return f.formatError(fmt.Sprintf("its file %s cannot be read (%q)", FormatName, text))
 		}
-		return fmt.Errorf("data directory %s is not one of this program's, or its file %s is damaged (%q): choose another data directory", f.dir, FormatName, text)
+		return fmt.Errorf("data directory %s is not one of this program's, or its file %s is damaged (%q): choose another data directory", f.root, FormatName, text)
 	}
 	if version > FormatVersion {
-		return &NewerFormatError{Dir: f.dir, Version: version}
+		return &NewerFormatError{Dir: f.root, Version: version}
 	}
 	return nil
 }
 
-func formatText(version int) string { return fmt.Sprintf("%s%d\n", formatLine, version) }
+func formatText(version int) string { return fmt.Sprintf("%s%d\n", formatPrefix, version) }
 
-func (f *files) noFormat(reason string) error {
-	return &DamagedError{Dir: f.dir, Reason: fmt.Sprintf("%s; if this version wrote it, write the line %q into %s", reason, formatText(FormatVersion), FormatName)}
+func (f *dataDir) formatError(reason string) error {
+	return &DamagedError{Dir: f.root, Reason: fmt.Sprintf("%s; if this version wrote it, write the line %q into %s", reason, formatText(FormatVersion), FormatName)}
 }
 
-// mendFormat corrects one flipped bit, unless that gives another version of ours.
-func (f *files) mendFormat() error {
+// repairFormat corrects one flipped bit, unless that gives another version of ours.
+func (f *dataDir) repairFormat() error {
 	text, err := os.ReadFile(f.path(FormatName))
 	var damaged *DamagedError
 	if err != nil || !errors.As(f.checkFormat(), &damaged) {
 		return nil
 	}
 	for version := FormatVersion; version > 0; version-- {
-		if flipped(text, formatText(version)) == 1 {
+		if bitDistance(text, formatText(version)) == 1 {
 			f.log.Warn("one bit of a file was flipped: it is corrected", "file", f.path(FormatName), "was", string(text))
 			return f.writeFormat(version)
 		}
@@ -213,8 +213,8 @@ func (f *files) mendFormat() error {
 	return nil
 }
 
-// flipped counts the bits in which a text differs, -1 if its length does.
-func flipped(text []byte, from string) int {
+// bitDistance counts the bits in which a text differs, -1 if its length does.
+func bitDistance(text []byte, from string) int {
 	if len(text) != len(from) {
 		return -1
 	}
@@ -226,38 +226,38 @@ func flipped(text []byte, from string) int {
 }
 
 // writeFormat replaces the file, or changes nothing.
-func (f *files) writeFormat(version int) error {
+func (f *dataDir) writeFormat(version int) error {
 	tmp := f.path(FormatName + ".new")
 	if err := writeSynced(tmp, []byte(formatText(version))); err != nil {
-		if unwritable(err) {
-			return unwritableError(f.dir, err)
+		if isUnwritable(err) {
+			return unwritableError(f.root, err)
 		}
 		return fmt.Errorf("writing %s: %w", tmp, err)
 	}
-	if err := errors.Join(os.Rename(tmp, f.path(FormatName)), syncDir(f.dir)); err != nil {
+	if err := errors.Join(os.Rename(tmp, f.path(FormatName)), syncDir(f.root)); err != nil {
 		return fmt.Errorf("writing %s: %w", f.path(FormatName), err)
 	}
 	return nil
 }
 
 // prepare checks format, space and watermark before the database is opened.
-func (f *files) prepare() error {
-	if err := f.mendFormat(); err != nil {
+func (f *dataDir) prepare() error {
+	if err := f.repairFormat(); err != nil {
 		return err
 	}
 	if err := f.checkFormat(); err != nil {
 		return err
 	}
-	if err := f.guard.admit(); err != nil {
+	if err := f.guard.checkStartup(); err != nil {
 		return err
 	}
-	if err := badgerdb.Preallocate(f.database(), f.guard.await); err != nil {
-		return fmt.Errorf("resolving %s: %w", f.dir, err)
+	if err := badgerdb.Preallocate(f.database(), f.guard.retryAllocate); err != nil {
+		return fmt.Errorf("resolving %s: %w", f.root, err)
 	}
 	mark, err := openWatermark(f.path(watermarkName))
 	if err != nil {
-		if unwritable(err) {
-			return unwritableError(f.dir, err)
+		if isUnwritable(err) {
+			return unwritableError(f.root, err)
 		}
 		return fmt.Errorf("opening %s: %w", f.path(watermarkName), err)
 	}
@@ -266,14 +266,14 @@ func (f *files) prepare() error {
 	_, formatErr := os.Stat(f.path(FormatName))
 	if formatErr == nil {
 		if dbErr != nil && mark.index > 0 {
-			return &DamagedError{Dir: f.dir, Reason: fmt.Sprintf("its database is gone, but %d entries were acknowledged", mark.index), Err: dbErr}
+			return &DamagedError{Dir: f.root, Reason: fmt.Sprintf("its database is gone, but %d entries were acknowledged", mark.index), Err: dbErr}
 		}
 		return badgerdb.RemoveEmptyLogs(f.database(), f.log)
 	}
 	if dbErr == nil {
-		return f.noFormat("it has a database but no file " + FormatName)
+		return f.formatError("it has a database but no file " + FormatName)
 	}
-	return f.writeFormat(plainFormat) // the last thing written of a new directory and the first that is read
+	return f.writeFormat(formatWithoutJournal) // the last thing written of a new directory and the first that is read
 }
 
 func writeSynced(path string, b []byte) error {
@@ -286,7 +286,7 @@ func writeSynced(path string, b []byte) error {
 }
 
 // quarantine moves database, watermark and an incoming snapshot into a directory of their own.
-func (f *files) quarantine(now time.Time) (string, error) {
+func (f *dataDir) quarantine(now time.Time) (string, error) {
 	if f.mark != nil {
 		f.mark.close()
 		f.mark = nil
@@ -296,7 +296,7 @@ func (f *files) quarantine(now time.Time) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	for len(before) >= quarantineKept {
+	for len(before) >= maxQuarantines {
 		if err := os.RemoveAll(before[0]); err != nil {
 			return "", err
 		}
@@ -311,46 +311,46 @@ func (f *files) quarantine(now time.Time) (string, error) {
 			return "", err
 		}
 	}
-	return aside, syncDir(f.dir)
+	return aside, syncDir(f.root)
 }
 
-// keptLocks has the locks of abandoned databases, which write until the process ends. The collector would close a forgotten file.
-var keptLocks sync.Map
+// abandonedLocks has the locks of abandoned databases, which write until the process ends. The collector would close a forgotten file.
+var abandonedLocks sync.Map
 
 // close unlocks the directory, unless its database was abandoned.
-func (f *files) close(abandoned bool) error {
+func (f *dataDir) close(abandoned bool) error {
 	var err error
 	if f.mark != nil {
 		err = f.mark.close()
 	}
 	if abandoned {
-		keptLocks.Store(f.lock, nil)
+		abandonedLocks.Store(f.lock, nil)
 		return err
 	}
 	// Truncate before unlocking: a reader that fails to lock must not blame a process that is gone.
 	return errors.Join(err, f.lock.Truncate(0), unlockFile(f.lock), f.lock.Close())
 }
 
-// settled says that badger's compactors have no work: few tables, and no restore to be finished.
-func (f *files) settled() bool {
+// canIdle says that badger's compactors have no work: few tables, and no restore to be finished.
+func (f *dataDir) canIdle() bool {
 	_, err := os.Stat(f.path(incomingName))
 	return badgerdb.FewTables(f.database()) && errors.Is(err, fs.ErrNotExist)
 }
 
 // checkDatabase looks for damage before badger changes anything.
 func (s *Store) checkDatabase() error {
-	if s.files == nil {
+	if s.dir == nil {
 		return nil
 	}
-	err := badgerdb.Verify(s.files.database(), s.files.mark.version, s.files.mark.manifest, s.log)
+	err := badgerdb.Verify(s.dir.database(), s.dir.mark.version, s.dir.mark.manifest, s.log)
 	var corrupt *badgerdb.CorruptError
 	if errors.As(err, &corrupt) {
 		damaged := &DamagedError{Dir: s.opt.Dir, Reason: "file " + filepath.Join(databaseName, corrupt.File) + " " + corrupt.Problem}
 		switch {
 		case corrupt.OrphanTable != "":
-			damaged.spare = filepath.Join(databaseName, corrupt.OrphanTable)
+			damaged.removable = filepath.Join(databaseName, corrupt.OrphanTable)
 		case corrupt.TailLost:
-			damaged.spare = watermarkName
+			damaged.removable = watermarkName
 		}
 		return damaged
 	}

@@ -62,7 +62,7 @@ func FuzzJournal(f *testing.F) {
 	f.Add(make([]byte, 100), uint8(0))
 	f.Fuzz(func(t *testing.T, rest []byte, n uint8) {
 		j := &journalFile{}
-		j.use(7, 9)
+		j.setGeneration(7, 9)
 		b := j.header(7)
 		for i := range uint64(n) {
 			b = j.appendEntry(b, 5+i, rest[:min(int(i), len(rest))])

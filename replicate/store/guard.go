@@ -16,53 +16,53 @@ var ErrNoSpace = errors.New("too little free disk space")
 
 const (
 	ballastBytes = 32 << 20 // or an eighth of a small filesystem
-	// ballastRoom: if less than so many ballasts beyond MinFree is free, the filesystem is too small for one.
-	ballastRoom = 3
+	// ballastHeadroom: if less than so many ballasts beyond MinFree is free, the filesystem is too small for one.
+	ballastHeadroom = 3
 
-	// blocksEvery is how often to check for blocks for a new file; after starvedAfter without any, closing does not wait for
+	// allocateRetryInterval is how often to check for blocks for a new file; after starvedAfter without any, closing does not wait for
 	// the database.
-	blocksEvery  = 20 * time.Millisecond
-	starvedAfter = time.Second
+	allocateRetryInterval = 20 * time.Millisecond
+	starvedAfter          = time.Second
 	// openBytes is what opening the database may write: its memtables become tables.
 	openBytes = 24 << 20
-	// spaceKept is for how long the free space is assumed unchanged, except for our own writes: others cannot fill MinFree
+	// spaceCacheTTL is for how long the free space is assumed unchanged, except for our own writes: others cannot fill MinFree
 	// within that.
-	spaceKept = 5 * time.Millisecond
+	spaceCacheTTL = 5 * time.Millisecond
 	// FullAhead is how much earlier than an append Full looks ahead: what can be written before the next check.
 	FullAhead = 8 << 20
 )
 
-// guard watches the free space under the data directory.
-type guard struct {
+// spaceGuard watches the free space under the data directory.
+type spaceGuard struct {
 	dir     string
-	min     int64 // 0: no guard
+	minFree int64 // 0: no guard
 	ballast string
 	log     *slog.Logger
 	// space is statfs: free bytes for us, and the filesystem's size.
-	space func(dir string) (free, total int64, err error)
-	kept  time.Duration // spaceKept, or 0 where Space reports what is free
+	space    func(dir string) (free, total int64, err error)
+	cacheTTL time.Duration // spaceKept, or 0 where Space reports what is free
 
-	mu      sync.Mutex
-	roomFor int64     // bytes, beyond the floor,
-	until   time.Time // certainly free until
-	tripped bool
-	waiting int       // badger's goroutines that wait for blocks
-	since   time.Time // since when the first does
+	mu           sync.Mutex
+	cachedFree   int64     // bytes, beyond the floor,
+	cachedUntil  time.Time // certainly free until
+	tripped      bool
+	waiting      int       // badger's goroutines that wait for blocks
+	waitingSince time.Time // since when the first does
 }
 
-func newGuard(opt Options, log *slog.Logger) *guard {
-	g := &guard{dir: opt.Dir, min: opt.MinFree, ballast: filepath.Join(opt.Dir, ballastName), log: log, space: opt.Space}
+func newSpaceGuard(opt Options, log *slog.Logger) *spaceGuard {
+	g := &spaceGuard{dir: opt.Dir, minFree: opt.MinFree, ballast: filepath.Join(opt.Dir, ballastName), log: log, space: opt.Space}
 	if g.space == nil {
-		g.space, g.kept = diskSpace, spaceKept
+		g.space, g.cacheTTL = diskSpace, spaceCacheTTL
 	}
 	return g
 }
 
-func (g *guard) floor(total int64) int64 { return Floor(g.min, total) }
+func (g *spaceGuard) floor(total int64) int64 { return Floor(g.minFree, total) }
 
-// admit is called before the database is opened. When space is low it removes the ballast.
-func (g *guard) admit() error {
-	if g.min <= 0 {
+// checkStartup is called before the database is opened. When space is low it removes the ballast.
+func (g *spaceGuard) checkStartup() error {
+	if g.minFree <= 0 {
 		return nil
 	}
 	free, total, err := g.space(g.dir)
@@ -85,12 +85,12 @@ func (g *guard) admit() error {
 }
 
 // check fails while fewer than floor + size bytes are free.
-func (g *guard) check(size int64) error {
-	if g.min <= 0 {
+func (g *spaceGuard) check(size int64) error {
+	if g.minFree <= 0 {
 		return nil
 	}
 	now := time.Now()
-	if g.remembers(now, size) {
+	if g.takeCached(now, size) {
 		return nil
 	}
 	free, total, err := g.space(g.dir)
@@ -100,7 +100,7 @@ func (g *guard) check(size int64) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	need := g.floor(total) + size
-	if g.roomFor, g.until = free-need, now.Add(g.kept); free >= need {
+	if g.cachedFree, g.cachedUntil = free-need, now.Add(g.cacheTTL); free >= need {
 		if g.tripped {
 			g.log.Warn("disk space is back: appends work again", "dir", g.dir, "free", free)
 		}
@@ -117,40 +117,40 @@ func (g *guard) check(size int64) error {
 	return fmt.Errorf("%w: %d MiB free under %s, %d MiB must stay free", ErrNoSpace, free>>20, g.dir, need>>20)
 }
 
-// remembers says whether size more bytes have room, as of the last check of the filesystem.
-func (g *guard) remembers(now time.Time, size int64) bool {
+// takeCached says whether size more bytes have room, as of the last check of the filesystem.
+func (g *spaceGuard) takeCached(now time.Time, size int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.roomFor -= size
-	return g.roomFor >= 0 && now.Before(g.until)
+	g.cachedFree -= size
+	return g.cachedFree >= 0 && now.Before(g.cachedUntil)
 }
 
-// roomy says whether size bytes beyond the floor are free: for optional work, so it trips nothing.
-func (g *guard) roomy(size int64) bool {
-	if g.min <= 0 {
+// hasFree says whether size bytes beyond the floor are free: for optional work, so it trips nothing.
+func (g *spaceGuard) hasFree(size int64) bool {
+	if g.minFree <= 0 {
 		return true
 	}
 	free, total, err := g.space(g.dir)
 	return err == nil && free >= g.floor(total)+size
 }
 
-// spare says whether there is space for a few important bytes.
-func (g *guard) spare() bool {
-	if g.min <= 0 {
+// hasReserve says whether there is space for a few important bytes.
+func (g *spaceGuard) hasReserve() bool {
+	if g.minFree <= 0 {
 		return true
 	}
 	free, total, err := g.space(g.dir)
 	return err == nil && free >= g.floor(total)/8
 }
 
-// wait returns when a few bytes can be written safely, or stop is closed. Raft panics when its stable store fails.
-func (g *guard) wait(stop <-chan struct{}) bool {
+// waitForReserve returns when a few bytes can be written safely, or stop is closed. Raft panics when its stable store fails.
+func (g *spaceGuard) waitForReserve(stop <-chan struct{}) bool {
 	return g.waitFor(stop, 0)
 }
 
 // waitFor returns true when size bytes are free, and an eighth of the floor; false when stop is closed.
-func (g *guard) waitFor(stop <-chan struct{}, size int64) bool {
-	if g.min <= 0 {
+func (g *spaceGuard) waitFor(stop <-chan struct{}, size int64) bool {
+	if g.minFree <= 0 {
 		return true
 	}
 	for {
@@ -158,7 +158,7 @@ func (g *guard) waitFor(stop <-chan struct{}, size int64) bool {
 		if err == nil && free >= max(g.floor(total)/8, min(size, g.floor(total))) {
 			return true
 		}
-		g.giveUp("disk space is very low: the ballast was given up")
+		g.releaseBallast("disk space is very low: the ballast was given up")
 		select {
 		case <-stop:
 			return false
@@ -167,12 +167,12 @@ func (g *guard) waitFor(stop <-chan struct{}, size int64) bool {
 	}
 }
 
-// closable says whether the database can be closed, which writes a table; it may cost the ballast.
-func (g *guard) closable() error {
+// checkClose says whether the database can be closed, which writes a table; it may cost the ballast.
+func (g *spaceGuard) checkClose() error {
 	if isReadOnlyDir(g.dir) {
 		return errors.New("the filesystem is read-only")
 	}
-	if g.min <= 0 {
+	if g.minFree <= 0 {
 		return nil
 	}
 	for {
@@ -180,15 +180,15 @@ func (g *guard) closable() error {
 		if err != nil || free >= openBytes {
 			return err
 		}
-		if !g.giveUp("disk space is low: the ballast was given up to be able to close") {
+		if !g.releaseBallast("disk space is low: the ballast was given up to be able to close") {
 			return fmt.Errorf("%w: %d MiB", ErrNoSpace, free>>20)
 		}
 	}
 }
 
-// inflate creates the ballast if the filesystem has plenty of room.
-func (g *guard) inflate() {
-	if g.min <= 0 {
+// createBallast creates the ballast if the filesystem has plenty of room.
+func (g *spaceGuard) createBallast() {
+	if g.minFree <= 0 {
 		return
 	}
 	free, total, err := g.space(g.dir)
@@ -196,7 +196,7 @@ func (g *guard) inflate() {
 	if info, serr := os.Stat(g.ballast); serr == nil && info.Size() == size || err != nil {
 		return
 	}
-	if free < g.floor(total)+ballastRoom*size {
+	if free < g.floor(total)+ballastHeadroom*size {
 		return
 	}
 	f, err := os.OpenFile(g.ballast, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -210,44 +210,44 @@ func (g *guard) inflate() {
 	}
 }
 
-// await returns when give has found blocks for a new file. Until then badger waits: it has no other way, and continues when
+// retryAllocate returns when give has found blocks for a new file. Until then badger waits: it has no other way, and continues when
 // there is space.
-func (g *guard) await(give func() error) error {
-	err := give()
+func (g *spaceGuard) retryAllocate(allocateBlocks func() error) error {
+	err := allocateBlocks()
 	if err == nil {
 		return nil
 	}
 	g.mu.Lock()
 	if g.waiting++; g.waiting == 1 {
-		g.since = time.Now()
+		g.waitingSince = time.Now()
 		g.log.Error("the disk is full: the database waits until some space is freed", "dir", g.dir)
 	}
 	g.mu.Unlock()
-	for ; err != nil; err = give() {
-		if !g.giveUp("the disk is full: the ballast was given up") {
-			time.Sleep(blocksEvery)
+	for ; err != nil; err = allocateBlocks() {
+		if !g.releaseBallast("the disk is full: the ballast was given up") {
+			time.Sleep(allocateRetryInterval)
 		}
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.waiting--; g.waiting == 0 {
-		g.log.Warn("the database resumes", "dir", g.dir, "after", time.Since(g.since).Round(time.Millisecond))
+		g.log.Warn("the database resumes", "dir", g.dir, "after", time.Since(g.waitingSince).Round(time.Millisecond))
 	}
 	return nil
 }
 
 // Starved says that the database has waited for space for a while: it cannot be closed until there is some.
-func (s *Store) Starved() bool { return s.files != nil && s.files.guard.starved() }
+func (s *Store) Starved() bool { return s.dir != nil && s.dir.guard.starved() }
 
 // starved says that the database has waited for space for a while.
-func (g *guard) starved() bool {
+func (g *spaceGuard) starved() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.waiting > 0 && time.Since(g.since) > starvedAfter
+	return g.waiting > 0 && time.Since(g.waitingSince) > starvedAfter
 }
 
-// giveUp removes the ballast, if there is one.
-func (g *guard) giveUp(why string) bool {
+// releaseBallast removes the ballast, if there is one.
+func (g *spaceGuard) releaseBallast(why string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if os.Remove(g.ballast) != nil {
@@ -260,23 +260,23 @@ func (g *guard) giveUp(why string) bool {
 // Room fails with ErrNoSpace while appends of size bytes would. A leader that asks first can refuse an entry and keep
 // leading: raft gives up leadership when its log fails.
 func (s *Store) Room(size int64) error {
-	if s.files == nil {
+	if s.dir == nil {
 		return nil
 	}
-	return s.files.guard.check(size)
+	return s.dir.guard.check(size)
 }
 
 // Spare says whether the few bytes that raft itself writes to be able to lead have room.
-func (s *Store) Spare() bool { return s.files == nil || s.files.guard.spare() }
+func (s *Store) Spare() bool { return s.dir == nil || s.dir.guard.hasReserve() }
 
 // Full says that appends fail for lack of space or files, or are about to.
 func (s *Store) Full() bool {
-	return s.files != nil && (s.crowded.Load() || !s.files.guard.roomy(FullAhead))
+	return s.dir != nil && (s.nearFileLimit.Load() || !s.dir.guard.hasFree(FullAhead))
 }
 
 // Roomy says that Full is still some way off: a node that takes over work must not give it back at once.
 func (s *Store) Roomy() bool {
-	return s.files == nil || !s.crowded.Load() && s.files.guard.roomy(2*FullAhead)
+	return s.dir == nil || !s.nearFileLimit.Load() && s.dir.guard.hasFree(2*FullAhead)
 }
 
 func (s *Store) checkSpace() error {

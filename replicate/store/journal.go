@@ -41,31 +41,31 @@ type journal struct {
 	buf        []byte // only used by append, as
 	generation uint64 // of the file used last
 
-	// moving is held while entries go to the database or are deleted, before mu.
-	moving sync.Mutex
-	mu     sync.RWMutex
-	files  [2]*journalFile // the first takes the next entries, the second is free or full
+	// checkpointMu is held while entries go to the database or are deleted, before mu.
+	checkpointMu sync.Mutex
+	mu           sync.RWMutex
+	files        [2]*journalFile // the first takes the next entries, the second is free or full
 }
 
 // openJournal creates the files. Until then, and where there is no room for them, the database takes the entries; also after an
 // error, which the next attempt would only repeat.
 func (s *Store) openJournal() (err error) {
-	s.raftLog.opening.Lock()
-	defer s.raftLog.opening.Unlock()
-	if s.files == nil || !s.opt.Fsync || s.opt.journal < 0 || s.raftLog.journal.Load() != nil {
+	s.raftLog.openJournalMu.Lock()
+	defer s.raftLog.openJournalMu.Unlock()
+	if s.dir == nil || !s.opt.Fsync || s.opt.journal < 0 || s.raftLog.journal.Load() != nil {
 		return nil
 	}
 	j := &journal{s: s, id: rand.Uint64(), size: s.opt.journalBytes()}
-	if _, last := s.raftLog.ends(); last == 0 || !s.files.guard.roomy(int64(2*j.size)) {
+	if _, last := s.raftLog.bounds(); last == 0 || !s.dir.guard.hasFree(int64(2*j.size)) {
 		return nil
 	}
 	defer func() {
 		if err != nil {
 			s.opt.journal = -1
-			err = errors.Join(err, j.closeFiles(), s.files.dropJournal())
+			err = errors.Join(err, j.closeFiles(), s.dir.removeJournal())
 		}
 	}()
-	dir := s.files.path(journalName)
+	dir := s.dir.path(journalName)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
@@ -76,19 +76,19 @@ func (s *Store) openJournal() (err error) {
 		}
 		j.files[i] = &journalFile{file: file}
 	}
-	if err := errors.Join(syncDir(dir), s.files.writeFormat(FormatVersion)); err != nil {
+	if err := errors.Join(syncDir(dir), s.dir.writeFormat(FormatVersion)); err != nil {
 		return err
 	}
-	if err := s.update(func(txn *badger.Txn) error { return txn.Set(journalKey, journalMark(j.id, 0)) }); err != nil {
+	if err := s.update(func(txn *badger.Txn) error { return txn.Set(journalKey, encodeJournalState(j.id, 0)) }); err != nil {
 		return err
 	}
 	s.raftLog.journal.Store(j)
 	return nil
 }
 
-// journalMark is the value of journalKey.
-func journalMark(id, settled uint64) []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, id), settled)
+// encodeJournalState is the value of journalKey.
+func encodeJournalState(id, checkpointed uint64) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, id), checkpointed)
 }
 
 // append puts entries on disk. False: they do not fit into a file.
@@ -105,7 +105,7 @@ func (j *journal) append(entries []*raft.Log, values [][]byte) (bool, error) {
 	}
 	f := j.files[0] // nobody else changes which it is
 	if f.end()+int64(size) > int64(j.size) {
-		if err := j.turn(); err != nil {
+		if err := j.rotate(); err != nil {
 			return false, err
 		}
 		f = j.files[0]
@@ -113,7 +113,7 @@ func (j *journal) append(entries []*raft.Log, values [][]byte) (bool, error) {
 	at, b := f.end(), j.buf[:0]
 	if len(f.ends) == 0 {
 		j.generation++
-		f.use(j.id, j.generation)
+		f.setGeneration(j.id, j.generation)
 		at, b = 0, append(b, f.header(j.id)...)
 	}
 	for i, e := range entries {
@@ -143,50 +143,50 @@ func (j *journal) append(entries []*raft.Log, values [][]byte) (bool, error) {
 	return true, nil
 }
 
-// turn changes the files, once the other is free, and has the full one moved.
-func (j *journal) turn() error {
-	j.moving.Lock()
-	defer j.moving.Unlock()
-	if err := j.move(j.files[1]); err != nil {
+// rotate changes the files, once the other is free, and has the full one moved.
+func (j *journal) rotate() error {
+	j.checkpointMu.Lock()
+	defer j.checkpointMu.Unlock()
+	if err := j.checkpoint(j.files[1]); err != nil {
 		return err
 	}
 	j.mu.Lock()
 	j.files[0], j.files[1] = j.files[1], j.files[0]
 	j.mu.Unlock()
 	j.s.workers.Go(func() {
-		j.moving.Lock()
-		defer j.moving.Unlock()
-		_ = j.move(j.files[1]) // if it failed the store has ended; the next turn may have been earlier
+		j.checkpointMu.Lock()
+		defer j.checkpointMu.Unlock()
+		_ = j.checkpoint(j.files[1]) // if it failed the store has ended; the next turn may have been earlier
 	})
 	return nil
 }
 
-// settle moves all entries to the database. Nothing may be appended meanwhile.
-func (j *journal) settle() error {
-	j.moving.Lock()
-	defer j.moving.Unlock()
-	return errors.Join(j.move(j.files[1]), j.move(j.files[0]))
+// checkpointAll moves all entries to the database. Nothing may be appended meanwhile.
+func (j *journal) checkpointAll() error {
+	j.checkpointMu.Lock()
+	defer j.checkpointMu.Unlock()
+	return errors.Join(j.checkpoint(j.files[1]), j.checkpoint(j.files[0]))
 }
 
-// move puts a file's entries into the database, and frees the file.
-func (j *journal) move(f *journalFile) error {
+// checkpoint puts a file's entries into the database, and frees the file.
+func (j *journal) checkpoint(f *journalFile) error {
 	if len(f.ends) == 0 {
 		return nil
 	}
-	first, _ := j.s.raftLog.ends()
-	if err := j.s.take(f, max(first, f.first), journalMark(j.id, f.generation)); err != nil {
+	first, _ := j.s.raftLog.bounds()
+	if err := j.s.importJournalFile(f, max(first, f.first), encodeJournalState(j.id, f.generation)); err != nil {
 		j.s.fatal(err)
 		return err
 	}
-	_ = j.s.raftLog.writeMark() // of the transactions that have the entries now
+	_ = j.s.raftLog.raiseWatermark() // of the transactions that have the entries now
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	f.first, f.ends = 0, f.ends[:0]
 	return nil
 }
 
-// take puts a journal file's entries from index on into the database; settled goes with the last.
-func (s *Store) take(f *journalFile, index uint64, settled []byte) error {
+// importJournalFile puts a journal file's entries from index on into the database; settled goes with the last.
+func (s *Store) importJournalFile(f *journalFile, index uint64, checkpointed []byte) error {
 	for {
 		var values [][]byte
 		if index < f.next() {
@@ -203,7 +203,7 @@ func (s *Store) take(f *journalFile, index uint64, settled []byte) error {
 				}
 			}
 			if last {
-				return txn.Set(journalKey, settled)
+				return txn.Set(journalKey, checkpointed)
 			}
 			return nil
 		})
@@ -230,8 +230,8 @@ func (j *journal) get(index uint64) ([]byte, error) {
 	return nil, nil
 }
 
-// begins is the index of the first entry here; ok is false if there is none.
-func (j *journal) begins() (index uint64, ok bool) {
+// firstIndex is the index of the first entry here; ok is false if there is none.
+func (j *journal) firstIndex() (index uint64, ok bool) {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	for _, f := range []*journalFile{j.files[1], j.files[0]} {
@@ -242,13 +242,13 @@ func (j *journal) begins() (index uint64, ok bool) {
 	return 0, false
 }
 
-// bytes is how much the values of the entries from lo to hi take here.
-func (j *journal) bytes(lo, hi uint64) (size int64) {
+// valueBytes is how much the values of the entries from lo to hi take here.
+func (j *journal) valueBytes(lo, hi uint64) (size int64) {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	for _, f := range j.files {
 		if from, to := max(lo, f.first), min(hi+1, f.next()); from < to {
-			size += f.values(to) - f.values(from)
+			size += f.valueBytesBefore(to) - f.valueBytesBefore(from)
 		}
 	}
 	return size
@@ -261,13 +261,13 @@ func (s *Store) closeJournal() {
 	if j == nil {
 		return
 	}
-	err := s.files.guard.closable()
+	err := s.dir.guard.checkClose()
 	if err == nil {
-		err = j.settle()
+		err = j.checkpointAll()
 	}
 	if err == nil {
 		s.raftLog.journal.Store(nil)
-		err = errors.Join(j.closeFiles(), s.files.dropJournal())
+		err = errors.Join(j.closeFiles(), s.dir.removeJournal())
 	}
 	if err != nil {
 		s.log.Warn("the journal stays for the next start: only this version or a newer one can open the data directory", "err", err)
@@ -286,15 +286,15 @@ func (j *journal) closeFiles() (err error) {
 // replayJournal moves what the last process has left in a journal to the database, unless something acknowledged is missing. The
 // files stay until all else has been found sound.
 func (s *Store) replayJournal() error {
-	if s.files == nil {
+	if s.dir == nil {
 		return nil
 	}
 	mark, err := s.get(journalKey)
 	if err != nil || len(mark) != 16 {
 		return err
 	}
-	id, settled := binary.BigEndian.Uint64(mark), binary.BigEndian.Uint64(mark[8:])
-	left, err := s.leftJournal(id, settled)
+	id, checkpointed := binary.BigEndian.Uint64(mark), binary.BigEndian.Uint64(mark[8:])
+	left, err := s.pendingJournalFiles(id, checkpointed)
 	defer func() {
 		for _, f := range left {
 			f.file.Close()
@@ -308,34 +308,34 @@ func (s *Store) replayJournal() error {
 		return fmt.Sprintf("file %s ends at byte %d with entry %d of raft's log", name(f), f.end(), f.next()-1)
 	}
 	oldest, newest := left[0], left[len(left)-1]
-	if oldest.generation != settled+1 {
-		return &DamagedError{Dir: s.opt.Dir, spare: journalName + " and " + watermarkName,
+	if oldest.generation != checkpointed+1 {
+		return &DamagedError{Dir: s.opt.Dir, removable: journalName + " and " + watermarkName,
 			Reason: fmt.Sprintf("the journal's file before %s is gone, or its beginning is damaged", name(oldest))}
 	}
 	if oldest != newest && oldest.next() != newest.first {
-		return &DamagedError{Dir: s.opt.Dir, spare: name(newest) + " and " + watermarkName,
+		return &DamagedError{Dir: s.opt.Dir, removable: name(newest) + " and " + watermarkName,
 			Reason: fmt.Sprintf("%s, but %s begins with %d", ends(oldest), name(newest), newest.first)}
 	}
-	if known := s.files.mark.index; newest.next() <= known {
-		return &DamagedError{Dir: s.opt.Dir, spare: watermarkName,
+	if known := s.dir.mark.index; newest.next() <= known {
+		return &DamagedError{Dir: s.opt.Dir, removable: watermarkName,
 			Reason: fmt.Sprintf("%s, but everything up to %d was acknowledged", ends(newest), known)}
 	}
 	for _, f := range left {
-		if err := s.take(f, f.first, journalMark(id, f.generation)); err != nil {
+		if err := s.importJournalFile(f, f.first, encodeJournalState(id, f.generation)); err != nil {
 			return err
 		}
 	}
 	if !s.opt.Fsync { // the entries were durable in the journal, so they must stay durable once it is deleted
-		s.reached("synced")
-		return badgerdb.SyncWALs(s.files.database())
+		s.testHook("synced")
+		return badgerdb.SyncWALs(s.dir.database())
 	}
 	return nil
 }
 
-// leftJournal opens the files of a journal that have entries which are not in the database, in their order.
-func (s *Store) leftJournal(id, settled uint64) (left []*journalFile, err error) {
+// pendingJournalFiles opens the files of a journal that have entries which are not in the database, in their order.
+func (s *Store) pendingJournalFiles(id, checkpointed uint64) (left []*journalFile, err error) {
 	for i := range 2 {
-		name := filepath.Join(s.files.path(journalName), strconv.Itoa(i+1))
+		name := filepath.Join(s.dir.path(journalName), strconv.Itoa(i+1))
 		b, err := os.ReadFile(name)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
@@ -344,7 +344,7 @@ func (s *Store) leftJournal(id, settled uint64) (left []*journalFile, err error)
 			return left, err
 		}
 		f := scanJournal(b, id)
-		if len(f.ends) == 0 || f.generation <= settled {
+		if len(f.ends) == 0 || f.generation <= checkpointed {
 			continue
 		}
 		if f.file, err = os.Open(name); err != nil {
@@ -356,13 +356,13 @@ func (s *Store) leftJournal(id, settled uint64) (left []*journalFile, err error)
 	return left, nil
 }
 
-// dropJournal makes the directory one of the plain format; all entries are in the database.
-func (f *files) dropJournal() error {
+// removeJournal makes the directory one of the plain format; all entries are in the database.
+func (f *dataDir) removeJournal() error {
 	if err := os.RemoveAll(f.path(journalName)); err != nil {
 		return err
 	}
-	if text, err := os.ReadFile(f.path(FormatName)); err == nil && string(text) == formatText(plainFormat) {
+	if text, err := os.ReadFile(f.path(FormatName)); err == nil && string(text) == formatText(formatWithoutJournal) {
 		return nil
 	}
-	return f.writeFormat(plainFormat)
+	return f.writeFormat(formatWithoutJournal)
 }

@@ -15,18 +15,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// journaled is a store whose journal has files of size bytes, and one entry.
-func journaled(t *testing.T, size int) *reopenable {
+// openWithJournal is a store whose journal has files of size bytes, and one entry.
+func openWithJournal(t *testing.T, size int) *testStore {
 	t.Helper()
 	r := openWith(t, Options{Dir: t.TempDir(), Fsync: true, journal: size})
 	r.mustStore(entries(1, 1, 1, 10))
 	return r
 }
 
-// killed opens a copy of the directory. Badger may compact its tables meanwhile: then it is not what a kill leaves.
-func killed(t *testing.T, r *reopenable) *reopenable {
+// openCrashCopy opens a copy of the directory. Badger may compact its tables meanwhile: then it is not what a kill leaves.
+func openCrashCopy(t *testing.T, r *testStore) *testStore {
 	t.Helper()
-	c := &reopenable{t: t, opt: r.opt}
+	c := &testStore{t: t, opt: r.opt}
 	waitUntil(t, "a copy of one moment", func() bool {
 		c.opt.Dir = t.TempDir()
 		err := tryCopy(r.opt.Dir, c.opt.Dir)
@@ -45,7 +45,7 @@ func killed(t *testing.T, r *reopenable) *reopenable {
 	return c
 }
 
-func format(t *testing.T, dir string) string {
+func readFormat(t *testing.T, dir string) string {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join(dir, FormatName))
 	if err != nil {
@@ -54,10 +54,10 @@ func format(t *testing.T, dir string) string {
 	return string(b)
 }
 
-func TestAClosedDirectoryHasNoJournal(t *testing.T) {
-	r := journaled(t, 0)
+func TestCloseRemovesJournal(t *testing.T) {
+	r := openWithJournal(t, 0)
 	r.mustStore(entries(1, 2, 50, 10))
-	if got := format(t, r.opt.Dir); got != "offset-sidecar store 2\n" {
+	if got := readFormat(t, r.opt.Dir); got != "offset-sidecar store 2\n" {
 		t.Errorf("open: %q", got)
 	}
 	killed := t.TempDir()
@@ -67,7 +67,7 @@ func TestAClosedDirectoryHasNoJournal(t *testing.T) {
 	again.wantEnds(1, 50)
 	again.close() // before there is a new journal
 	for _, dir := range []string{r.opt.Dir, killed} {
-		if got := format(t, dir); got != "offset-sidecar store 1\n" {
+		if got := readFormat(t, dir); got != "offset-sidecar store 1\n" {
 			t.Errorf("closed: %q", got)
 		}
 		if _, err := os.Stat(filepath.Join(dir, journalName)); !errors.Is(err, fs.ErrNotExist) {
@@ -77,17 +77,17 @@ func TestAClosedDirectoryHasNoJournal(t *testing.T) {
 }
 
 // The log with a small journal against a model, changed as raft does. Now and then a copy is opened, as after a kill.
-func TestALogWithAJournalBehavesLikeASlice(t *testing.T) {
+func TestRaftLogWithJournalMatchesModel(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
-	r := journaled(t, 8<<10)
+	r := openWithJournal(t, 8<<10)
 	terms := []uint64{0, 1} // by index
 	first, applied := uint64(1), uint64(0)
-	same := func(s *reopenable, front uint64) {
+	same := func(s *testStore, front uint64) {
 		t.Helper()
 		last := uint64(len(terms) - 1)
-		if from, to := s.RaftLog().ends(); to != last || from > first || from < front {
+		if from, to := s.RaftLog().bounds(); to != last || from > first || from < front {
 			t.Fatalf("entries %d to %d, want %d to %d", from, to, first, last)
 		}
 		for i := first; i <= last; i++ {
@@ -126,13 +126,13 @@ func TestALogWithAJournalBehavesLikeASlice(t *testing.T) {
 				first = to + 1
 			}
 		case op == 18:
-			same(killed(t, r), 1)
+			same(openCrashCopy(t, r), 1)
 		case op == 19 && step%4 == 0:
 			r.reopen()
 		}
 		if step%10 == 0 {
 			r.raftLog.mu.Lock()
-			r.raftLog.cache.drop()
+			r.raftLog.cache.clear()
 			r.raftLog.mu.Unlock()
 			same(r, first)
 		}
@@ -143,14 +143,14 @@ func TestALogWithAJournalBehavesLikeASlice(t *testing.T) {
 }
 
 // A journal that ends too early is no end of the log.
-func TestALostEndOfTheJournalIsDamage(t *testing.T) {
-	r := journaled(t, 16<<10)
+func TestTruncatedJournalIsDamage(t *testing.T) {
+	r := openWithJournal(t, 16<<10)
 	for i := uint64(2); i <= 100; i++ {
 		r.mustStore(entries(1, i, i, 200))
 	}
 	j := r.RaftLog().journal.Load()
 	waitUntil(t, "the full file's entries in the database", func() bool {
-		first, ok := j.begins()
+		first, ok := j.firstIndex()
 		return ok && first == j.files[0].first
 	})
 	image := t.TempDir()
@@ -164,20 +164,20 @@ func TestALostEndOfTheJournalIsDamage(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(image, name), b, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	damaged := &reopenable{t: t, opt: Options{Dir: image, Fsync: true}}
+	damaged := &testStore{t: t, opt: Options{Dir: image, Fsync: true}}
 	wantDamaged(t, damaged.openFails(), "file "+name+" ends at byte")
 	if err := os.Remove(filepath.Join(image, watermarkName)); err != nil { // the way out that the error names
 		t.Fatal(err)
 	}
 	damaged.open()
 	defer damaged.Store.Close()
-	if first, last := damaged.RaftLog().ends(); first != 1 || last >= 100 || last < 50 {
+	if first, last := damaged.RaftLog().bounds(); first != 1 || last >= 100 || last < 50 {
 		t.Fatalf("%d to %d", first, last)
 	}
 }
 
 // Without a second file there is no journal, and the first one takes no space.
-func TestAJournalThatCannotBeCreatedLeavesNothing(t *testing.T) {
+func TestFailedJournalCreationCleansUp(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	if err := os.MkdirAll(filepath.Join(r.opt.Dir, journalName, "2"), 0o700); err != nil {
 		t.Fatal(err)
@@ -188,7 +188,7 @@ func TestAJournalThatCannotBeCreatedLeavesNothing(t *testing.T) {
 	if err := r.openJournal(); err == nil {
 		t.Fatal("a directory was written to")
 	}
-	if _, err := os.Stat(filepath.Join(r.opt.Dir, journalName)); !errors.Is(err, fs.ErrNotExist) || format(t, r.opt.Dir) != "offset-sidecar store 1\n" {
+	if _, err := os.Stat(filepath.Join(r.opt.Dir, journalName)); !errors.Is(err, fs.ErrNotExist) || readFormat(t, r.opt.Dir) != "offset-sidecar store 1\n" {
 		t.Fatal(err)
 	}
 	r.mustStore(entries(1, 6, 9, 10))
@@ -196,8 +196,8 @@ func TestAJournalThatCannotBeCreatedLeavesNothing(t *testing.T) {
 }
 
 // What raft's stable store has dropped must not be followed by entries.
-func TestABrokenStoreTakesNothingIntoItsJournal(t *testing.T) {
-	r := journaled(t, 0)
+func TestJournalRejectsAppendsAfterFatalError(t *testing.T) {
+	r := openWithJournal(t, 0)
 	r.fatal(errors.New("the disk is gone"))
 	if err := r.RaftLog().StoreLogs(entries(1, 2, 2, 10)); !errors.Is(err, r.Err()) {
 		t.Fatalf("a broken store took an entry: %v", err)
@@ -206,14 +206,14 @@ func TestABrokenStoreTakesNothingIntoItsJournal(t *testing.T) {
 }
 
 // writeJournal gives a copy of the directory a journal whose first two files hold four entries each, from those indices on.
-func writeJournal(t *testing.T, r *reopenable, first ...uint64) (dir string) {
+func writeJournal(t *testing.T, r *testStore, first ...uint64) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	copyDir(t, r.opt.Dir, dir)
 	id := r.RaftLog().journal.Load().id
 	for i, first := range first {
 		f := &journalFile{}
-		f.use(id, uint64(i+1))
+		f.setGeneration(id, uint64(i+1))
 		b := f.header(id)
 		for _, e := range entries(1, first, first+3, 10) {
 			b = f.appendEntry(b, e.Index, encodeLog(e))
@@ -226,7 +226,7 @@ func writeJournal(t *testing.T, r *reopenable, first ...uint64) (dir string) {
 }
 
 // opensWithout expects that a damaged directory opens without some of its files, as its error said.
-func opensWithout(t *testing.T, damaged *reopenable, last uint64, names ...string) {
+func opensWithout(t *testing.T, damaged *testStore, last uint64, names ...string) {
 	t.Helper()
 	for _, name := range names {
 		if err := os.RemoveAll(filepath.Join(damaged.opt.Dir, name)); err != nil {
@@ -239,17 +239,17 @@ func opensWithout(t *testing.T, damaged *reopenable, last uint64, names ...strin
 }
 
 // Both files have entries that are not in the database, and the first one's end is gone.
-func TestAGapInTheJournalIsDamage(t *testing.T) {
-	damaged := &reopenable{t: t, opt: Options{Dir: writeJournal(t, journaled(t, 0), 2, 8), Fsync: true}}
+func TestGapInJournalIsDamage(t *testing.T) {
+	damaged := &testStore{t: t, opt: Options{Dir: writeJournal(t, openWithJournal(t, 0), 2, 8), Fsync: true}}
 	second := filepath.Join(journalName, "2")
 	wantDamaged(t, damaged.openFails(), "with entry 5 of raft's log, but "+second+" begins with 8")
 	opensWithout(t, damaged, 5, second, watermarkName)
 }
 
 // The first one cannot be read: nothing of the second may be used, since it does not follow what the database has.
-func TestALostFileOfTheJournalIsDamage(t *testing.T) {
-	r := journaled(t, 0)
-	damaged := &reopenable{t: t, opt: Options{Dir: writeJournal(t, r, 2, 6), Fsync: true}}
+func TestMissingJournalFileIsDamage(t *testing.T) {
+	r := openWithJournal(t, 0)
+	damaged := &testStore{t: t, opt: Options{Dir: writeJournal(t, r, 2, 6), Fsync: true}}
 	name := filepath.Join(damaged.opt.Dir, journalName, "1")
 	b, err := os.ReadFile(name)
 	if err != nil {
@@ -274,8 +274,8 @@ func TestALostFileOfTheJournalIsDamage(t *testing.T) {
 	opensWithout(t, damaged, 1, journalName, watermarkName)
 }
 
-func TestADamagedJournalIsMovedAsideWithItsDatabase(t *testing.T) {
-	r := openWith(t, Options{Dir: writeJournal(t, journaled(t, 0), 2, 8), Fsync: true, Quarantine: true})
+func TestDamagedJournalIsQuarantinedWithDatabase(t *testing.T) {
+	r := openWith(t, Options{Dir: writeJournal(t, openWithJournal(t, 0), 2, 8), Fsync: true, Quarantine: true})
 	if fresh, err := r.Fresh(); err != nil || !fresh || !r.New() {
 		t.Fatalf("fresh %v, new %v, %v", fresh, r.New(), err)
 	}
@@ -286,14 +286,14 @@ func TestADamagedJournalIsMovedAsideWithItsDatabase(t *testing.T) {
 	}
 	r.mustStore(entries(1, 1, 1, 10))
 	r.mustStore(entries(1, 2, 9, 10)) // into a journal of its own
-	killed(t, r).wantEnds(1, 9)
+	openCrashCopy(t, r).wantEnds(1, 9)
 }
 
 // A file is used again, and what follows the newest entry is of an earlier generation.
-func TestEntriesOfAnEarlierGenerationAreNone(t *testing.T) {
+func TestJournalIgnoresEarlierGeneration(t *testing.T) {
 	write := func(generation uint64, indices ...uint64) []byte {
 		f := &journalFile{}
-		f.use(7, generation)
+		f.setGeneration(7, generation)
 		b := f.header(7)
 		for _, i := range indices {
 			b = f.appendEntry(b, i, []byte("value"))
@@ -308,22 +308,22 @@ func TestEntriesOfAnEarlierGenerationAreNone(t *testing.T) {
 }
 
 // A file of the smallest entries has more of them than a transaction may.
-func TestAFileOfSmallEntriesCanBeMoved(t *testing.T) {
-	r := journaled(t, 1<<20)
+func TestCheckpointSplitsManySmallEntries(t *testing.T) {
+	r := openWithJournal(t, 1<<20)
 	last := uint64(1)
 	for ; last < 40_000; last += 1000 {
 		r.mustStore(entries(1, last+1, last+1000, 0))
 	}
-	killed := killed(t, r)
+	killed := openCrashCopy(t, r)
 	killed.wantEnds(1, last)
 	r.reopen()
 	r.wantEnds(1, last)
 }
 
 // Raft appends while a snapshot removes the log's front, and replicas are sent what is left.
-func TestTheFrontIsDeletedWhileEntriesAreAppended(t *testing.T) {
+func TestPrefixDeletionDuringAppends(t *testing.T) {
 	const last = 3000
-	r := journaled(t, 8<<10)
+	r := openWithJournal(t, 8<<10)
 	l := r.RaftLog()
 	var appending sync.WaitGroup
 	appending.Go(func() {
@@ -336,8 +336,8 @@ func TestTheFrontIsDeletedWhileEntriesAreAppended(t *testing.T) {
 	})
 	first := uint64(1)
 	for first < last-200 {
-		waitUntil(t, "entries to delete", func() bool { _, end := l.ends(); return end > first+100 })
-		_, to := l.ends()
+		waitUntil(t, "entries to delete", func() bool { _, end := l.bounds(); return end > first+100 })
+		_, to := l.bounds()
 		to -= 50
 		for i := first; i <= to; i++ {
 			if err := r.Append(i, 1, 1, i+1, time.Now(), []Record{rec(0, "k", "v")}); err != nil {
@@ -367,11 +367,11 @@ func TestTheFrontIsDeletedWhileEntriesAreAppended(t *testing.T) {
 }
 
 // A snapshot comes to a replica whose log is in the journal, and ends below or beyond it. The process is killed at each step.
-func TestARestoreOverAJournalIsFinishedAfterAKill(t *testing.T) {
-	a := filled(t, "")
+func TestRestoreOverJournalResumesAfterCrash(t *testing.T) {
+	a := openPopulated(t, "")
 	meta, stream := snapshotOf(t, a, a.State().Index)
 	for _, last := range []uint64{50, meta.Index + 20} {
-		b := journaled(t, 64<<10)
+		b := openWithJournal(t, 64<<10)
 		b.mustStore(entries(1, 2, last, 0))
 		images := map[string]string{}
 		b.Store.opt.hook = func(point string) {
@@ -389,12 +389,12 @@ func TestARestoreOverAJournalIsFinishedAfterAKill(t *testing.T) {
 				t.Errorf("%s: applied %d, want %d", point, c.State().Index, meta.Index)
 			}
 			next := max(last, meta.Index) + 1
-			if _, to := c.RaftLog().ends(); last < meta.Index && to != 0 || last > meta.Index && to != last {
+			if _, to := c.RaftLog().bounds(); last < meta.Index && to != 0 || last > meta.Index && to != last {
 				t.Errorf("%s: the log ends at %d, of %d", point, to, last)
 			}
 			c.mustStore(entries(2, next, next, 10))
 			c.reopen()
-			if first, to := c.RaftLog().ends(); first > next || to != next {
+			if first, to := c.RaftLog().bounds(); first > next || to != next {
 				t.Errorf("%s: %d to %d, want %d", point, first, to, next)
 			}
 		}

@@ -36,41 +36,41 @@ func (f *journalFile) end() int64 {
 	return int64(f.ends[len(f.ends)-1])
 }
 
-// begin is where an entry begins.
-func (f *journalFile) begin(index uint64) int64 {
+// offsetOf is where an entry begins.
+func (f *journalFile) offsetOf(index uint64) int64 {
 	if index == f.first {
 		return journalHeaderBytes
 	}
 	return int64(f.ends[index-f.first-1])
 }
 
-// values is how many bytes the values of the entries before index take.
-func (f *journalFile) values(index uint64) int64 {
-	return f.begin(index) - journalHeaderBytes - int64(index-f.first)*journalEntryBytes
+// valueBytesBefore is how many bytes the values of the entries before index take.
+func (f *journalFile) valueBytesBefore(index uint64) int64 {
+	return f.offsetOf(index) - journalHeaderBytes - int64(index-f.first)*journalEntryBytes
 }
 
 // read gives the values of the entries from index on, as the database has them: as many as fit into size bytes and, if they are
 // small, into a transaction; at least one.
 func (f *journalFile) read(index uint64, size int64) ([][]byte, error) {
-	from, to := f.begin(index), index+1
-	for to < f.next() && to-index < MaxEntryRecords && f.begin(to+1)-from <= size {
+	from, to := f.offsetOf(index), index+1
+	for to < f.next() && to-index < MaxEntryRecords && f.offsetOf(to+1)-from <= size {
 		to++
 	}
-	b := make([]byte, f.begin(to)-from)
+	b := make([]byte, f.offsetOf(to)-from)
 	if _, err := f.file.ReadAt(b, from); err != nil {
 		return nil, err
 	}
 	values := make([][]byte, 0, to-index)
 	for at := int64(0); index < to; index++ {
-		next := f.begin(index+1) - from
+		next := f.offsetOf(index+1) - from
 		values = append(values, b[at+journalEntryHead:next-4:next-4])
 		at = next
 	}
 	return values, nil
 }
 
-// use sets the generation: later ones hold later entries.
-func (f *journalFile) use(id, generation uint64) {
+// setGeneration sets the generation: later ones hold later entries.
+func (f *journalFile) setGeneration(id, generation uint64) {
 	f.generation = generation
 	f.salt = crc32.Checksum(f.header(id)[:journalHeaderBytes-4], castagnoli)
 }
@@ -97,12 +97,12 @@ func scanJournal(b []byte, id uint64) *journalFile {
 	if len(b) < journalHeaderBytes {
 		return f
 	}
-	f.use(id, binary.BigEndian.Uint64(b[16:]))
+	f.setGeneration(id, binary.BigEndian.Uint64(b[16:]))
 	if string(b[:journalHeaderBytes]) != string(f.header(id)) {
 		return f
 	}
 	for at := journalHeaderBytes; ; {
-		index, n := f.entry(b[at:])
+		index, n := f.parseEntry(b[at:])
 		if n == 0 || len(f.ends) > 0 && index != f.next() {
 			break
 		}
@@ -115,8 +115,8 @@ func scanJournal(b []byte, id uint64) *journalFile {
 	return f
 }
 
-// entry reads the entry at the beginning of b. n is 0 if there is none.
-func (f *journalFile) entry(b []byte) (index uint64, n int) {
+// parseEntry reads the entry at the beginning of b. n is 0 if there is none.
+func (f *journalFile) parseEntry(b []byte) (index uint64, n int) {
 	if len(b) < journalEntryBytes {
 		return 0, 0
 	}

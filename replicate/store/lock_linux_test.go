@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// forked holds a copy of each descriptor within dir until the test ends, as a child process does between fork and exec.
-func forked(t *testing.T, dir string) {
+// dupDescriptors holds a copy of each descriptor within dir until the test ends, as a child process does between fork and exec.
+func dupDescriptors(t *testing.T, dir string) {
 	t.Helper()
 	dir, err := filepath.EvalSymlinks(dir)
 	if err != nil {
@@ -38,25 +38,25 @@ func forked(t *testing.T, dir string) {
 }
 
 // A sidecar starts the command of `run --` at about the time at which it becomes a replica.
-func TestAStoreWakesWhileAChildProcessStarts(t *testing.T) {
+func TestWakeSucceedsDuringFork(t *testing.T) {
 	r := openWith(t, Options{Dir: t.TempDir(), Idle: true})
-	forked(t, r.opt.Dir)
+	dupDescriptors(t, r.opt.Dir)
 	if err := r.Wake(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestAStoreOpensAgainWhileAChildProcessStarts(t *testing.T) {
+func TestReopenSucceedsDuringFork(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	id := r.ID()
-	forked(t, r.opt.Dir)
+	dupDescriptors(t, r.opt.Dir)
 	r.close()
 	if r.open(); r.ID() != id {
 		t.Errorf("the id is %s, and was %s", r.ID(), id)
 	}
 }
 
-func TestAnAbandonedDatabaseStaysLocked(t *testing.T) {
+func TestAbandonedDatabaseStaysLocked(t *testing.T) {
 	dir := t.TempDir()
 	s, err := Open(Options{Dir: dir})
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 )
 
-const allOfTail = math.MaxUint64
+const wholeTail = math.MaxUint64
 
 // ErrClosing says that the store is being closed; what was not applied will be replayed.
 var ErrClosing = errors.New("the store is closing")
@@ -53,12 +53,12 @@ func (s *Store) appendTail(e tailEntry) error {
 	for i := range e.records {
 		e.bytes += recordBytes(&e.records[i])
 	}
-	flush, most := s.opt.tail()
+	flush, most := s.opt.tailLimits()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for s.tailBytes > most && !s.closing && s.Err() == nil {
-		s.wake()
-		s.room.Wait()
+		s.signalFlush()
+		s.tailSpace.Wait()
 	}
 	if s.closing {
 		return ErrClosing
@@ -68,7 +68,7 @@ func (s *Store) appendTail(e tailEntry) error {
 	}
 	e.offsets = make([]int64, len(e.records))
 	for i := range e.records {
-		e.offsets[i] = s.current.place(e.records[i].Partition)
+		e.offsets[i] = s.current.takeOffset(e.records[i].Partition)
 	}
 	s.current.advance(&e)
 	s.tail = append(s.tail, e)
@@ -79,7 +79,7 @@ func (s *Store) appendTail(e tailEntry) error {
 		}
 	}
 	if s.tailBytes >= flush {
-		s.wake()
+		s.signalFlush()
 	}
 	return nil
 }
@@ -92,8 +92,8 @@ func recordBytes(r *Record) int {
 	return len(r.Key) + len(r.Value) + 48
 }
 
-// place takes a partition's next offset.
-func (s *State) place(partition int32) int64 {
+// takeOffset takes a partition's next offset.
+func (s *State) takeOffset(partition int32) int64 {
 	if partition < 0 {
 		return -1
 	}
@@ -110,9 +110,9 @@ func (s *State) advance(e *tailEntry) {
 	}
 }
 
-func (s *Store) wake() {
+func (s *Store) signalFlush() {
 	select {
-	case s.kick <- struct{}{}:
+	case s.flushSignal <- struct{}{}:
 	default:
 	}
 }
@@ -127,15 +127,15 @@ func (s *Store) flush(index uint64) error {
 	defer s.flushMu.Unlock()
 	thin, limit := false, flushTxnBytes
 	for {
-		tail, bytes := s.head(index)
+		tail, bytes := s.tailUpTo(index)
 		if len(tail) == 0 {
 			return nil
 		}
 		if err := s.checkSpace(); err != nil {
 			return err
 		}
-		if !thin && bytes >= thinFrom {
-			thin, limit = true, thinTxnBytes
+		if !thin && bytes >= dedupMinBytes {
+			thin, limit = true, dedupTxnBytes
 		}
 		w := s.newFlushWriter(thin)
 		chunk := w.gather(tail, limit)
@@ -156,14 +156,14 @@ func (s *Store) flush(index uint64) error {
 		if s.tail = s.tail[len(chunk):]; len(s.tail) == 0 {
 			s.tail = nil
 		}
-		s.room.Broadcast()
+		s.tailSpace.Broadcast()
 		s.mu.Unlock()
-		s.compactor.wrote(written)
+		s.compactor.addWritten(written)
 	}
 }
 
-// head is the tail up to index, and its size in bytes.
-func (s *Store) head(index uint64) (head []tailEntry, bytes int) {
+// tailUpTo is the tail up to index, and its size in bytes.
+func (s *Store) tailUpTo(index uint64) (head []tailEntry, bytes int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n, _ := slices.BinarySearchFunc(s.tail, index, func(e tailEntry, index uint64) int {
@@ -177,7 +177,7 @@ func (s *Store) head(index uint64) (head []tailEntry, bytes int) {
 
 // flushWriter gathers what one transaction writes.
 type flushWriter struct {
-	thin    bool  // records superseded in this transaction are left out
+	dedup   bool  // records superseded in this transaction are left out
 	state   State // after the gathered entries
 	records []Stored
 	newest  map[string]int // by the key in latest: where in records
@@ -188,7 +188,7 @@ type flushWriter struct {
 }
 
 func (s *Store) newFlushWriter(thin bool) *flushWriter {
-	return &flushWriter{thin: thin, state: s.flushed.clone(), newest: map[string]int{}}
+	return &flushWriter{dedup: thin, state: s.flushed.clone(), newest: map[string]int{}}
 }
 
 // gather takes as much of the tail as fits a transaction of limit bytes: whole entries, at least one.
@@ -201,7 +201,7 @@ func (w *flushWriter) gather(tail []tailEntry, limit int) (chunk []tailEntry) {
 		}
 		for p := range e.records {
 			w.add(e.stored(p))
-			w.state.place(e.records[p].Partition)
+			w.state.takeOffset(e.records[p].Partition)
 		}
 		w.state.advance(e)
 		n++
@@ -211,7 +211,7 @@ func (w *flushWriter) gather(tail []tailEntry, limit int) (chunk []tailEntry) {
 
 // growth is at most what an entry adds; near the limit it pays to check which keys are new.
 func (w *flushWriter) growth(e *tailEntry, limit int) (bytes, records int) {
-	if !w.thin || w.bytes+e.bytes <= limit && len(w.records)+len(e.records) <= MaxEntryRecords {
+	if !w.dedup || w.bytes+e.bytes <= limit && len(w.records)+len(e.records) <= MaxEntryRecords {
 		return e.bytes, len(e.records)
 	}
 	for p := range e.records {
@@ -231,7 +231,7 @@ func (w *flushWriter) add(r Stored) {
 	w.bytes += recordBytes(&r.Record)
 	w.key = appendLatestKey(w.key[:0], r.Partition, r.Key)
 	at, known := w.newest[string(w.key)]
-	if known && w.thin {
+	if known && w.dedup {
 		w.bytes -= recordBytes(&w.records[at].Record)
 		w.records[at] = r
 		w.superseded++
@@ -282,7 +282,7 @@ func (w *flushWriter) blocks() (pairs [][2][]byte) {
 		}
 	}
 	for _, r := range order {
-		if r.Partition != b.partition || !b.takes(r) {
+		if r.Partition != b.partition || !b.accepts(r) {
 			cut()
 			b.partition = r.Partition
 		}
@@ -292,9 +292,9 @@ func (w *flushWriter) blocks() (pairs [][2][]byte) {
 	return pairs
 }
 
-// view is a read transaction, which must be passed to discard, and the tail on top of it.
-func (s *Store) view() (*badger.Txn, []tailEntry, error) {
-	if err := s.users.enter(); err != nil {
+// openView is a read transaction, which must be passed to discard, and the tail on top of it.
+func (s *Store) openView() (*badger.Txn, []tailEntry, error) {
+	if err := s.gate.enter(); err != nil {
 		return nil, nil, err
 	}
 	s.mu.Lock()
@@ -302,9 +302,9 @@ func (s *Store) view() (*badger.Txn, []tailEntry, error) {
 	return s.db.NewTransaction(false), slices.Clip(s.tail), nil
 }
 
-func (s *Store) discard(txn *badger.Txn) {
+func (s *Store) closeView(txn *badger.Txn) {
 	txn.Discard()
-	s.users.leave()
+	s.gate.leave()
 }
 
 // Latest calls yield with the newest record of each key, tombstones left out, flushed log and tail as one, in no particular
@@ -312,11 +312,11 @@ func (s *Store) discard(txn *badger.Txn) {
 func (s *Store) Latest(yield func(Record) error) error {
 	s.restoring.RLock()
 	defer s.restoring.RUnlock()
-	txn, tail, err := s.view()
+	txn, tail, err := s.openView()
 	if err != nil {
 		return err
 	}
-	defer s.discard(txn)
+	defer s.closeView(txn)
 	newer := map[string]*Record{}
 	for i := range tail {
 		for p := range tail[i].records {
@@ -336,7 +336,7 @@ func (s *Store) Latest(yield func(Record) error) error {
 		}
 		var record Record
 		err := item.Value(func(v []byte) (err error) {
-			record, err = s.keepLatest(txn, item.Key(), v)
+			record, err = s.copyLatest(txn, item.Key(), v)
 			return err
 		})
 		if err != nil {
@@ -365,8 +365,8 @@ func (s *Store) damagedRecord(key []byte, err error) error {
 	return &DamagedError{Dir: s.opt.Dir, Reason: fmt.Sprintf("the newest record of key %q in partition %d cannot be read", name, partition), Err: err}
 }
 
-// keepLatest decodes a value of latest into its own memory.
-func (s *Store) keepLatest(txn *badger.Txn, key, value []byte) (Record, error) {
+// copyLatest decodes a value of latest into its own memory.
+func (s *Store) copyLatest(txn *badger.Txn, key, value []byte) (Record, error) {
 	st, inLog, err := decodeLatest(key, value)
 	if err != nil {
 		return Record{}, err
@@ -439,11 +439,11 @@ func scanLog(txn *badger.Txn, partition int32, from int64, yield func(*Stored) b
 func (s *Store) Read(partition int32, from int64, yield func(Stored) bool) error {
 	s.restoring.RLock()
 	defer s.restoring.RUnlock()
-	txn, tail, err := s.view()
+	txn, tail, err := s.openView()
 	if err != nil {
 		return err
 	}
-	defer s.discard(txn)
+	defer s.closeView(txn)
 	more, next := true, from
 	err = scanLog(txn, partition, from, func(r *Stored) bool {
 		next = r.Offset + 1

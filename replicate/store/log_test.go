@@ -30,7 +30,7 @@ func tombstone(partition int32, key string) Record {
 }
 
 // apply appends an entry like the fsm, with raft's log under it.
-func (r *reopenable) apply(records ...Record) {
+func (r *testStore) apply(records ...Record) {
 	r.t.Helper()
 	index := r.State().Index + 1
 	last, _ := r.RaftLog().LastIndex()
@@ -42,14 +42,14 @@ func (r *reopenable) apply(records ...Record) {
 	}
 }
 
-func (r *reopenable) flushAll() {
+func (r *testStore) flushAll() {
 	r.t.Helper()
-	if err := r.Flush(allOfTail); err != nil {
+	if err := r.Flush(wholeTail); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *reopenable) latest() map[string]string {
+func (r *testStore) latest() map[string]string {
 	r.t.Helper()
 	m := map[string]string{}
 	if err := r.Latest(func(rec Record) error {
@@ -61,7 +61,7 @@ func (r *reopenable) latest() map[string]string {
 	return m
 }
 
-func (r *reopenable) read(partition int32, from int64) []Stored {
+func (r *testStore) read(partition int32, from int64) []Stored {
 	r.t.Helper()
 	var all []Stored
 	if err := r.Read(partition, from, func(s Stored) bool {
@@ -83,7 +83,7 @@ func offsets(all []Stored) []int64 {
 
 // The log against a model through random entries, flushes, reopenings and compactions: each record keeps its offset and
 // place, and Latest returns the newest of each key.
-func TestTheCompactedLogBehavesLikeItsModel(t *testing.T) {
+func TestCompactedLogMatchesModel(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
@@ -108,7 +108,7 @@ func TestTheCompactedLogBehavesLikeItsModel(t *testing.T) {
 		}
 		r.apply(records...)
 		r.mu.Lock()
-		thinned = thinned || r.tailBytes >= thinFrom
+		thinned = thinned || r.tailBytes >= dedupMinBytes
 		r.mu.Unlock()
 		for i, rec := range records {
 			id := fmt.Sprintf("%d/%s", rec.Partition, rec.Key)
@@ -158,7 +158,7 @@ func TestTheCompactedLogBehavesLikeItsModel(t *testing.T) {
 	}
 }
 
-func TestTheTailIsFlushedEveryFiveSeconds(t *testing.T) {
+func TestTailIsFlushedEveryFiveSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := openTest(t, "")
 		state := func() (flushed uint64, tail int) {
@@ -171,7 +171,7 @@ func TestTheTailIsFlushedEveryFiveSeconds(t *testing.T) {
 		if flushed, tail := state(); flushed != 0 || tail != 1 {
 			t.Fatal("flushed at once")
 		}
-		time.Sleep(flushEvery + keepEvery)
+		time.Sleep(flushInterval + maintenanceInterval)
 		if flushed, tail := state(); flushed != 1 || tail != 0 {
 			t.Fatal(flushed, tail)
 		}
@@ -179,14 +179,14 @@ func TestTheTailIsFlushedEveryFiveSeconds(t *testing.T) {
 	})
 }
 
-func TestAnAppendWaitsWhileTheTailIsFull(t *testing.T) {
+func TestAppendBlocksWhileTailIsFull(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	r.opt.Fsync = false
 	value := string(make([]byte, 100<<10))
 	for i := range 400 { // 40 MiB through a tail of 16
 		r.apply(rec(int32(i%50), fmt.Sprint(i%70), value))
 		r.mu.Lock()
-		if r.tailBytes > tailMaxBytes+200<<10 {
+		if r.tailBytes > maxTailBytes+200<<10 {
 			t.Fatalf("the tail holds %d bytes", r.tailBytes)
 		}
 		r.mu.Unlock()
@@ -197,7 +197,7 @@ func TestAnAppendWaitsWhileTheTailIsFull(t *testing.T) {
 	}
 }
 
-func TestTheLargestRecordAndTheLargestEntryFitATransaction(t *testing.T) {
+func TestLargestRecordAndEntryFitOneTransaction(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	r.apply(rec(0, "big", string(make([]byte, 900<<10))))
 	r.apply(rec(-1, "big", string(make([]byte, 900<<10))))
@@ -220,7 +220,7 @@ func TestTheLargestRecordAndTheLargestEntryFitATransaction(t *testing.T) {
 	}
 }
 
-func TestCompactionKeepsTheNewestPerKeyAndTheOffsets(t *testing.T) {
+func TestCompactionKeepsNewestRecordsAndOffsets(t *testing.T) {
 	now := time.Now()
 	r := openTest(t, "")
 	for i := range 1000 {
@@ -255,10 +255,10 @@ func TestCompactionKeepsTheNewestPerKeyAndTheOffsets(t *testing.T) {
 	}
 }
 
-func TestAFlushOfALargeTailLeavesOutWhatItSupersedes(t *testing.T) {
+func TestLargeFlushSkipsSupersededRecords(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	const keys, rounds = 10, 20
-	value := func(round, key int) string { return fmt.Sprintf("%0*d", thinFrom/keys/(rounds-1), round*keys+key) }
+	value := func(round, key int) string { return fmt.Sprintf("%0*d", dedupMinBytes/keys/(rounds-1), round*keys+key) }
 	for round := range rounds {
 		var records []Record
 		for key := range keys {
@@ -306,7 +306,7 @@ func TestAFlushOfALargeTailLeavesOutWhatItSupersedes(t *testing.T) {
 	}
 }
 
-func TestTombstonesStayADayAndTheLastRecordForEver(t *testing.T) {
+func TestTombstonesExpireExceptLastRecord(t *testing.T) {
 	now := time.Now()
 	r := openTest(t, "")
 	r.apply(rec(0, "a", "1"), rec(0, "b", "1"), rec(-1, "s", "1"), rec(1, "c", "1"))
@@ -338,7 +338,7 @@ func TestTombstonesStayADayAndTheLastRecordForEver(t *testing.T) {
 	}
 }
 
-func TestCompactionBoundsTheHistory(t *testing.T) {
+func TestCompactionLimitsHistorySize(t *testing.T) {
 	r := openTest(t, "")
 	value := string(make([]byte, 60<<10))
 	for i := range 2 * historyBytes / len(value) { // all of it young
@@ -357,8 +357,8 @@ func TestCompactionBoundsTheHistory(t *testing.T) {
 	}
 }
 
-// TestFlushesAreAllOrNothing takes the directory as a kill would leave it in the middle of many flushes.
-func TestFlushesAreAllOrNothing(t *testing.T) {
+// TestFlushIsAtomic takes the directory as a kill would leave it in the middle of many flushes.
+func TestFlushIsAtomic(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
 	for i := range 50 {
@@ -381,12 +381,12 @@ func TestFlushesAreAllOrNothing(t *testing.T) {
 	}
 }
 
-var aConfiguration = raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}}}
+var testConfiguration = raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}}}
 
-func filled(t *testing.T, dir string) *reopenable {
+func openPopulated(t *testing.T, dir string) *testStore {
 	r := openTest(t, dir)
 	r.mustStore(entries(1, 1, 1, 8))
-	if err := r.Configuration(1, 1, raft.EncodeConfiguration(aConfiguration)); err != nil {
+	if err := r.Configuration(1, 1, raft.EncodeConfiguration(testConfiguration)); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 3000 {
@@ -397,10 +397,10 @@ func filled(t *testing.T, dir string) *reopenable {
 }
 
 // snapshotOf takes a snapshot like raft and reads all of it.
-func snapshotOf(t *testing.T, r *reopenable, index uint64) (*raft.SnapshotMeta, []byte) {
+func snapshotOf(t *testing.T, r *testStore, index uint64) (*raft.SnapshotMeta, []byte) {
 	t.Helper()
 	r.flushAll()
-	sink, err := r.Snapshots().Create(1, index, 1, aConfiguration, 1, nil)
+	sink, err := r.Snapshots().Create(1, index, 1, testConfiguration, 1, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -427,7 +427,7 @@ func snapshotOf(t *testing.T, r *reopenable, index uint64) (*raft.SnapshotMeta, 
 	return meta, all
 }
 
-func install(t *testing.T, r *reopenable, meta *raft.SnapshotMeta, stream []byte) error {
+func install(t *testing.T, r *testStore, meta *raft.SnapshotMeta, stream []byte) error {
 	t.Helper()
 	sink, err := r.Snapshots().Create(1, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex, nil)
 	if err != nil {
@@ -447,9 +447,9 @@ func install(t *testing.T, r *reopenable, meta *raft.SnapshotMeta, stream []byte
 	return r.Restore(rc)
 }
 
-func TestASnapshotMakesAFreshStoreTheSame(t *testing.T) {
+func TestSnapshotRestoresIdenticalState(t *testing.T) {
 	for _, dir := range []string{"", t.TempDir()} {
-		a := filled(t, t.TempDir())
+		a := openPopulated(t, t.TempDir())
 		taken := a.State().Index + 3 // barriers in between
 		a.mustStore(entries(1, a.State().Index+1, taken, 0))
 		a.Store.current.Index = taken
@@ -462,7 +462,7 @@ func TestASnapshotMakesAFreshStoreTheSame(t *testing.T) {
 
 		b := openTest(t, dir)
 		b.mustStore(entries(1, 1, 20, 10)) // it had begun its own log
-		b.RaftLog().writeMark()
+		b.RaftLog().raiseWatermark()
 		b.apply(rec(7, "stale", "1"))
 		b.flushAll()
 		if err := install(t, b, meta, stream); err != nil {
@@ -494,8 +494,8 @@ func TestASnapshotMakesAFreshStoreTheSame(t *testing.T) {
 	}
 }
 
-func TestADamagedSnapshotIsRefused(t *testing.T) {
-	a := filled(t, "")
+func TestDamagedSnapshotIsRejected(t *testing.T) {
+	a := openPopulated(t, "")
 	meta, stream := snapshotOf(t, a, a.State().Index)
 	bad := map[string][]byte{
 		"a byte short": stream[:len(stream)-1], "half": stream[:len(stream)/2], "nothing but a header": stream[:300],
@@ -530,8 +530,8 @@ func TestADamagedSnapshotIsRefused(t *testing.T) {
 	}
 }
 
-func TestARestoreThatWasCutShortIsFinishedAtTheNextOpen(t *testing.T) {
-	a := filled(t, "")
+func TestOpenResumesInterruptedRestore(t *testing.T) {
+	a := openPopulated(t, "")
 	meta, stream := snapshotOf(t, a, a.State().Index)
 	want := a.latest()
 	delete(want, "0/too late")
@@ -548,7 +548,7 @@ func TestARestoreThatWasCutShortIsFinishedAtTheNextOpen(t *testing.T) {
 	if err := sink.Close(); err != nil {
 		t.Fatal(err)
 	}
-	cut := io.MultiReader(bytes.NewReader(stream[:len(stream)*2/3]), failing{})
+	cut := io.MultiReader(bytes.NewReader(stream[:len(stream)*2/3]), failingReader{})
 	if err := b.Restore(cut); err == nil {
 		t.Fatal("no error")
 	}
@@ -565,14 +565,14 @@ func TestARestoreThatWasCutShortIsFinishedAtTheNextOpen(t *testing.T) {
 	}
 	dir = t.TempDir() // and had lost the spooled stream
 	copyDir(t, b.opt.Dir, dir)
-	wantDamaged(t, (&reopenable{t: t, opt: Options{Dir: dir}}).openFails(), "only partly restored")
+	wantDamaged(t, (&testStore{t: t, opt: Options{Dir: dir}}).openFails(), "only partly restored")
 }
 
 // A new node was killed in its first restore, before it had a log. It is finished with compactors: a large one would wait for them.
-func TestADatabaseWithARestoreToFinishIsNotIdle(t *testing.T) {
-	a := filled(t, "")
+func TestDatabaseWithPendingRestoreIsNotIdle(t *testing.T) {
+	a := openPopulated(t, "")
 	meta, stream := snapshotOf(t, a, a.State().Index)
-	b := &reopenable{t: t, opt: Options{Dir: t.TempDir(), Idle: true}}
+	b := &testStore{t: t, opt: Options{Dir: t.TempDir(), Idle: true}}
 	b.open()
 	defer b.close()
 	killed := t.TempDir()
@@ -584,7 +584,7 @@ func TestADatabaseWithARestoreToFinishIsNotIdle(t *testing.T) {
 	if err := install(t, b, meta, stream); err != nil {
 		t.Fatal(err)
 	}
-	c := &reopenable{t: t, opt: Options{Dir: killed, Idle: true}}
+	c := &testStore{t: t, opt: Options{Dir: killed, Idle: true}}
 	c.open()
 	defer c.close()
 	if got := c.db.Opts().NumCompactors; got == 0 || c.State().Index != meta.Index {
@@ -603,6 +603,6 @@ func copyFile(t *testing.T, from, to, name string) {
 	}
 }
 
-type failing struct{}
+type failingReader struct{}
 
-func (failing) Read([]byte) (int, error) { return 0, errors.New("cut") }
+func (failingReader) Read([]byte) (int, error) { return 0, errors.New("cut") }

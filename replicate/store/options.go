@@ -45,39 +45,39 @@ type Options struct {
 // LittleMemory: below it memory use is halved: memtables of 10 MiB each, and the tail.
 const LittleMemory = 512 << 20
 
-func (o *Options) little() bool { return o.Memory > 0 && o.Memory < LittleMemory }
+func (o *Options) lowMemory() bool { return o.Memory > 0 && o.Memory < LittleMemory }
 
 // journalBytes is how large each of the journal's files is.
 func (o *Options) journalBytes() int {
 	switch {
 	case o.journal > 0:
 		return o.journal
-	case o.little():
+	case o.lowMemory():
 		return journalBytes / 2
 	}
 	return journalBytes
 }
 
-// tail returns the size at which it is flushed, and above which Append waits for that.
-func (o *Options) tail() (flush, most int) {
-	if o.little() {
-		return flushBytes / 2, tailMaxBytes / 2
+// tailLimits returns the size at which it is flushed, and above which Append waits for that.
+func (o *Options) tailLimits() (flush, most int) {
+	if o.lowMemory() {
+		return flushBytes / 2, maxTailBytes / 2
 	}
-	return flushBytes, tailMaxBytes
+	return flushBytes, maxTailBytes
 }
 
 func (s *Store) badgerConfig() badgerdb.Config {
 	c := badgerdb.Config{
 		Fsync:        s.opt.Fsync,
-		BypassLock:   ownLock,
-		LowMemory:    s.opt.little(),
+		BypassLock:   useOwnLock,
+		LowMemory:    s.opt.lowMemory(),
 		MaxFiles:     s.opt.Files,
 		Minimal:      s.opt.LocalOnly,
 		NoCompaction: s.idle.Load(),
 		Logger:       s.log,
 	}
-	if s.files != nil {
-		c.Dir = s.files.database()
+	if s.dir != nil {
+		c.Dir = s.dir.database()
 	}
 	return c
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
-func TestTablesLeaveTheMemoryAndCanStillBeRead(t *testing.T) {
+func TestPagedOutTablesStayReadable(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	value := bytes.Repeat([]byte("x"), 512<<10)
 	for i := range 12 {
@@ -34,7 +34,7 @@ func TestTablesLeaveTheMemoryAndCanStillBeRead(t *testing.T) {
 	}
 	read()
 	before := mappedKiB(t, r.opt.Dir, badgerdb.TableSuffix, "Rss:")
-	badgerdb.PageOutTables(r.files.database())
+	badgerdb.PageOutTables(r.dir.database())
 	after := mappedKiB(t, r.opt.Dir, badgerdb.TableSuffix, "Rss:")
 	read()
 	probe, err := unix.Mmap(-1, 0, unix.Getpagesize(), unix.PROT_READ, unix.MAP_PRIVATE|unix.MAP_ANON) // madvise needs an aligned address

@@ -10,7 +10,7 @@ import (
 )
 
 // A table without space waits. Otherwise badger would die of a SIGBUS, or drop the data it was about to write.
-func TestACompactionWithoutSpaceLosesNothing(t *testing.T) {
+func TestCompactionWaitsForDiskSpace(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		open := func() *Store {
@@ -39,8 +39,8 @@ func TestACompactionWithoutSpaceLosesNothing(t *testing.T) {
 			}
 		}
 		freed := make(chan struct{})
-		err := badgerdb.Preallocate(s.files.database(), func(allocate func() error) error {
-			return s.files.guard.await(func() error {
+		err := badgerdb.Preallocate(s.dir.database(), func(allocate func() error) error {
+			return s.dir.guard.retryAllocate(func() error {
 				select {
 				case <-freed:
 					return allocate()

@@ -32,15 +32,15 @@ const (
 
 // RaftLog is raft's log. Only raft's main goroutine writes it.
 type RaftLog struct {
-	s       *Store
-	journal atomic.Pointer[journal] // of the newest entries; nil: all are in the database
-	opening sync.Mutex              // held while it is created
+	s             *Store
+	journal       atomic.Pointer[journal] // of the newest entries; nil: all are in the database
+	openJournalMu sync.Mutex              // held while it is created
 
 	mu          sync.Mutex
 	first, last uint64 // 0, 0: empty
 	acked       uint64 // last index that StoreLogs has returned nil for
 	stale       uint64 // highest index a failed StoreLogs may have left above last
-	cut         bool   // the end was deleted, and its replacement has not been stored
+	truncated   bool   // the end was deleted, and its replacement has not been stored
 	bytes       int64  // of the values of first to last
 	written     int64  // of all values since Open
 	cache       logCache
@@ -72,8 +72,8 @@ func (l *RaftLog) Size() (entries uint64, bytes int64) {
 	return l.last - l.first + 1, l.bytes
 }
 
-// ever is how many bytes have been stored since Open, deleted ones too.
-func (l *RaftLog) ever() int64 {
+// totalBytesWritten is how many bytes have been stored since Open, deleted ones too.
+func (l *RaftLog) totalBytesWritten() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.written
@@ -132,11 +132,11 @@ func (l *RaftLog) StoreLogs(entries []*raft.Log) error {
 	return l.store(entries, nil)
 }
 
-// room fails with ErrNoSpace if there is none. The few bytes that raft itself writes in order to lead are accepted as long
+// checkSpace fails with ErrNoSpace if there is none. The few bytes that raft itself writes in order to lead are accepted as long
 // as a vote is: so there is a leader to answer reads.
-func (l *RaftLog) room(entries []*raft.Log, total int) error {
+func (l *RaftLog) checkSpace(entries []*raft.Log, total int) error {
 	l.mu.Lock()
-	cut := l.cut
+	cut := l.truncated
 	l.mu.Unlock()
 	if cut {
 		return nil
@@ -161,7 +161,7 @@ func (l *RaftLog) store(entries []*raft.Log, more func(*badger.Txn) error) error
 		values[i] = encodeLog(e)
 		total += len(values[i])
 	}
-	if err := l.room(entries, total); err != nil {
+	if err := l.checkSpace(entries, total); err != nil {
 		return err
 	}
 	l.mu.Lock()
@@ -175,7 +175,7 @@ func (l *RaftLog) store(entries []*raft.Log, more func(*badger.Txn) error) error
 			stored, err = j.append(entries, values)
 		}
 		if !stored && err == nil {
-			err = j.settle()
+			err = j.checkpointAll()
 		}
 		if err != nil {
 			return err
@@ -186,8 +186,8 @@ func (l *RaftLog) store(entries []*raft.Log, more func(*badger.Txn) error) error
 			return err
 		}
 	}
-	l.stored(entries, total, above)
-	_ = l.writeMark() // keep says if it cannot be written
+	l.recordAppend(entries, total, above)
+	_ = l.raiseWatermark() // keep says if it cannot be written
 	return nil
 }
 
@@ -203,7 +203,7 @@ func (l *RaftLog) storeInDatabase(entries []*raft.Log, values [][]byte, above ui
 			to++
 		}
 		err := l.s.update(func(txn *badger.Txn) error {
-			return l.fill(txn, entries, values, from, to, above, more)
+			return l.writeEntries(txn, entries, values, from, to, above, more)
 		})
 		if err != nil {
 			if from > 0 {
@@ -219,8 +219,8 @@ func (l *RaftLog) storeInDatabase(entries []*raft.Log, values [][]byte, above ui
 	return nil
 }
 
-// fill writes entries[from:to]; the last of them removes everything above.
-func (l *RaftLog) fill(txn *badger.Txn, entries []*raft.Log, values [][]byte, from, to int, above uint64, more func(*badger.Txn) error) error {
+// writeEntries writes entries[from:to]; the last of them removes everything above.
+func (l *RaftLog) writeEntries(txn *badger.Txn, entries []*raft.Log, values [][]byte, from, to int, above uint64, more func(*badger.Txn) error) error {
 	if more != nil {
 		if err := more(txn); err != nil {
 			return err
@@ -242,7 +242,7 @@ func (l *RaftLog) fill(txn *badger.Txn, entries []*raft.Log, values [][]byte, fr
 	return nil
 }
 
-func (l *RaftLog) stored(entries []*raft.Log, size int, above uint64) {
+func (l *RaftLog) recordAppend(entries []*raft.Log, size int, above uint64) {
 	first, last := entries[0].Index, entries[len(entries)-1].Index
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -250,9 +250,9 @@ func (l *RaftLog) stored(entries []*raft.Log, size int, above uint64) {
 		l.first = first
 	}
 	if above > last {
-		l.cache.drop()
+		l.cache.clear()
 	}
-	l.last, l.acked, l.stale, l.cut = last, last, last, false
+	l.last, l.acked, l.stale, l.truncated = last, last, last, false
 	l.bytes += int64(size)
 	l.written += int64(size)
 	for _, e := range entries {
@@ -266,7 +266,7 @@ func (l *RaftLog) stored(entries []*raft.Log, size int, above uint64) {
 func (l *RaftLog) DeleteRange(lo, hi uint64) error {
 	l.mu.Lock()
 	first, last := l.first, l.last
-	l.cache.drop()
+	l.cache.clear()
 	l.mu.Unlock()
 	lo, hi = max(lo, first), min(hi, last)
 	if last == 0 || lo > hi {
@@ -275,32 +275,32 @@ func (l *RaftLog) DeleteRange(lo, hi uint64) error {
 	l.s.mu.Lock()
 	cut := hi > l.s.flushed.Index // flushed ones go to save space
 	l.s.mu.Unlock()
-	if cut && l.s.files != nil && !l.s.Spare() {
+	if cut && l.s.dir != nil && !l.s.Spare() {
 		return ErrNoSpace
 	}
 	var err error
 	if hi == last {
-		err = l.deleteEnd(lo, hi)
+		err = l.deleteSuffix(lo, hi)
 	} else {
-		err = l.deleteFront(lo, hi)
+		err = l.deletePrefix(lo, hi)
 	}
 	if err != nil {
 		return fmt.Errorf("deleting raft log entries %d to %d: %w", lo, hi, err)
 	}
 	l.mu.Lock()
-	l.cut = l.cut || cut
+	l.truncated = l.truncated || cut
 	l.mu.Unlock()
 	return nil
 }
 
-// deleteFront removes the log's first entries. The journal does not move those that it has.
-func (l *RaftLog) deleteFront(lo, hi uint64) error {
+// deletePrefix removes the log's first entries. The journal does not move those that it has.
+func (l *RaftLog) deletePrefix(lo, hi uint64) error {
 	inDatabase := hi
 	j := l.journal.Load()
 	if j != nil {
-		j.moving.Lock()
-		defer j.moving.Unlock()
-		if first, ok := j.begins(); ok {
+		j.checkpointMu.Lock()
+		defer j.checkpointMu.Unlock()
+		if first, ok := j.firstIndex(); ok {
 			inDatabase = min(hi, first-1)
 		}
 	}
@@ -310,31 +310,31 @@ func (l *RaftLog) deleteFront(lo, hi uint64) error {
 		if err != nil {
 			return err
 		}
-		l.begin(to+1, size)
+		l.advanceFirst(to+1, size)
 		lo = to + 1
 	}
 	if lo <= hi {
-		l.begin(hi+1, j.bytes(lo, hi))
+		l.advanceFirst(hi+1, j.valueBytes(lo, hi))
 	}
 	return nil
 }
 
-// begin makes first the log's first entry, size bytes less.
-func (l *RaftLog) begin(first uint64, size int64) {
+// advanceFirst makes first the log's first entry, size bytes less.
+func (l *RaftLog) advanceFirst(first uint64, size int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.first = first
 	l.bytes -= size
 }
 
-// deleteEnd removes the log's last entries, or all. Raft appends none meanwhile.
-func (l *RaftLog) deleteEnd(lo, hi uint64) error {
+// deleteSuffix removes the log's last entries, or all. Raft appends none meanwhile.
+func (l *RaftLog) deleteSuffix(lo, hi uint64) error {
 	if j := l.journal.Load(); j != nil {
-		if err := j.settle(); err != nil {
+		if err := j.checkpointAll(); err != nil {
 			return err
 		}
 	}
-	if err := l.lowerMark(lo - 1); err != nil {
+	if err := l.lowerWatermark(lo - 1); err != nil {
 		return fmt.Errorf("lowering the watermark: %w", err)
 	}
 	for lo <= hi {
@@ -372,53 +372,53 @@ func (l *RaftLog) deleteChunk(from, to uint64) (size int64, err error) {
 	return size, err
 }
 
-// lowerMark lowers the watermark to index, on disk.
-func (l *RaftLog) lowerMark(index uint64) error {
+// lowerWatermark lowers the watermark to index, on disk.
+func (l *RaftLog) lowerWatermark(index uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.acked = min(l.acked, index)
-	if l.s.files == nil || l.s.files.mark.index <= index {
+	if l.s.dir == nil || l.s.dir.mark.index <= index {
 		return nil
 	}
-	m := l.s.files.mark.marks
+	m := l.s.dir.mark.watermarkState
 	m.index = index
-	return l.s.files.mark.write(m, true)
+	return l.s.dir.mark.write(m, true)
 }
 
-// writeMark raises the watermark to what has been acknowledged. A few hundred nanoseconds in the page cache, so it is done
+// raiseWatermark raises the watermark to what has been acknowledged. A few hundred nanoseconds in the page cache, so it is done
 // at once: after a kill it is exact to the last entry.
-func (l *RaftLog) writeMark() error {
-	if l.s.files == nil {
+func (l *RaftLog) raiseWatermark() error {
+	if l.s.dir == nil {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	m := l.s.files.mark.marks
+	m := l.s.dir.mark.watermarkState
 	m.index = max(m.index, l.acked)
 	m.version = max(m.version, l.s.version.Load())
-	return l.s.files.mark.write(m, false)
+	return l.s.dir.mark.write(m, false)
 }
 
-// startMark sets the watermark to what Open found. The database may count its transactions from a lower number than before:
+// initWatermark sets the watermark to what Open found. The database may count its transactions from a lower number than before:
 // it continues after the newest that still has a key, so this comes before the first.
-func (l *RaftLog) startMark() error {
-	if l.s.files == nil {
+func (l *RaftLog) initWatermark() error {
+	if l.s.dir == nil {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	m := l.s.files.mark.marks
+	m := l.s.dir.mark.watermarkState
 	m.index, m.version = max(m.index, l.acked), l.s.db.MaxVersion()
-	return l.s.files.mark.write(m, m.version < l.s.files.mark.version)
+	return l.s.dir.mark.write(m, m.version < l.s.dir.mark.version)
 }
 
-// noteManifest saves how long badger's MANIFEST was a tick ago, and is now.
-func (l *RaftLog) noteManifest(now badgerdb.ManifestMark) error {
+// recordManifest saves how long badger's MANIFEST was a tick ago, and is now.
+func (l *RaftLog) recordManifest(now badgerdb.ManifestMark) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	m := l.s.files.mark.marks
+	m := l.s.dir.mark.watermarkState
 	m.manifest = now
-	return l.s.files.mark.write(m, false)
+	return l.s.dir.mark.write(m, false)
 }
 
 // load finds first and last, and checks that the log has no hole, ends where it must, and is readable where it is still to
@@ -462,24 +462,24 @@ func (l *RaftLog) load() error {
 	l.acked, l.stale = l.last, l.last
 	if installed := l.s.flushed.Installed; l.last > 0 && l.last < installed {
 		// The crash came between a restore and the removal of the log below it.
-		if err := l.reset(installed); err != nil {
+		if err := l.deleteThrough(installed); err != nil {
 			return err
 		}
 	}
-	return l.checkEnds()
+	return l.checkBounds()
 }
 
-func (l *RaftLog) checkEnds() error {
+func (l *RaftLog) checkBounds() error {
 	applied, installed := l.s.flushed.Index, l.s.flushed.Installed
 	// After a received snapshot raft's log may end below it, or be empty.
 	last, need := max(l.last, installed), applied
-	if l.s.files != nil {
-		need = max(need, l.s.files.mark.index)
+	if l.s.dir != nil {
+		need = max(need, l.s.dir.mark.index)
 	}
 	if last < need {
 		err := &DamagedError{Dir: l.s.opt.Dir, Reason: fmt.Sprintf("raft's log ends at %d, but everything up to %d was acknowledged", last, need)}
 		if last >= applied {
-			err.spare = watermarkName
+			err.removable = watermarkName
 		}
 		return err
 	}
@@ -489,8 +489,8 @@ func (l *RaftLog) checkEnds() error {
 	return nil
 }
 
-// reset drops the entries up to index, once a received snapshot has replaced them.
-func (l *RaftLog) reset(index uint64) error {
+// deleteThrough drops the entries up to index, once a received snapshot has replaced them.
+func (l *RaftLog) deleteThrough(index uint64) error {
 	last, _ := l.LastIndex()
 	if last > index {
 		last = index
@@ -558,7 +558,7 @@ func (c *logCache) get(index uint64) *raft.Log {
 
 func (c *logCache) put(e *raft.Log) {
 	if c.newest == 0 || e.Index != c.newest+1 {
-		c.drop()
+		c.clear()
 		c.oldest = e.Index
 	}
 	if e.Index-c.oldest >= cacheEntries {
@@ -581,6 +581,6 @@ func (c *logCache) evict() {
 	c.oldest++
 }
 
-func (c *logCache) drop() {
+func (c *logCache) clear() {
 	*c = logCache{}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func TestRaftLogGivesBackWhatWasStored(t *testing.T) {
+func TestRaftLogRoundTrip(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	at := time.Unix(1700000000, 12345)
 	want := &raft.Log{Index: 1, Term: 3, Type: raft.LogConfiguration, Data: []byte("data"), Extensions: []byte("ext"), AppendedAt: at}
@@ -40,7 +40,7 @@ func TestRaftLogGivesBackWhatWasStored(t *testing.T) {
 }
 
 // The log against a model: a slice of terms, changed as raft does, and reopened now and then.
-func TestRaftLogBehavesLikeASlice(t *testing.T) {
+func TestRaftLogMatchesModel(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
@@ -103,7 +103,7 @@ func TestRaftLogBehavesLikeASlice(t *testing.T) {
 	}
 }
 
-func TestEntriesBeyondOneTransactionAreStoredInSeveral(t *testing.T) {
+func TestLargeBatchSpansTransactions(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	r.mustStore(entries(1, 1, 64, 128<<10))      // 8 MiB, what raft may hand to a follower
 	r.mustStore(entries(1, 65, 65, maxLogBytes)) // the largest record
@@ -118,7 +118,7 @@ func TestEntriesBeyondOneTransactionAreStoredInSeveral(t *testing.T) {
 
 // A store that fails in the middle of a call leaves a tail unknown to raft. The next stored entries must end the log,
 // however few they are.
-func TestAFailedStoreLeavesNothingAboveTheNext(t *testing.T) {
+func TestStoreLogsRemovesEntriesOfFailedCall(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	r.mustStore(entries(1, 1, 3, 10))
 	tamperOpen(t, r.Store, func(txn *badger.Txn) error { // as if StoreLogs of 4 to 9 had failed after writing
@@ -149,17 +149,17 @@ func tamperOpen(t *testing.T, s *Store, change func(*badger.Txn) error) {
 	}
 }
 
-func TestAStoreThatFailsHalfwayIsFatal(t *testing.T) {
+func TestPartialStoreLogsIsFatal(t *testing.T) {
 	r := openTest(t, t.TempDir())
-	told := make(chan error, 1)
-	r.Store.opt.OnFatal = func(err error) { told <- err }
+	fatalErrs := make(chan error, 1)
+	r.Store.opt.OnFatal = func(err error) { fatalErrs <- err }
 	r.mustStore(entries(1, 1, 3, 10))
 	// 3 MiB are three transactions. The last one has to clear away more than badger takes in one.
 	r.RaftLog().stale = 1 << 40
 	if err := r.RaftLog().StoreLogs(entries(1, 4, 27, 128<<10)); !errors.Is(err, badger.ErrTxnTooBig) {
 		t.Fatal(err)
 	}
-	<-told
+	<-fatalErrs
 	if err := r.RaftLog().StoreLogs(entries(1, 4, 4, 10)); !errors.Is(err, r.Err()) {
 		t.Fatalf("a broken store took an entry: %v", err)
 	}
@@ -168,7 +168,7 @@ func TestAStoreThatFailsHalfwayIsFatal(t *testing.T) {
 	}
 }
 
-func TestAFlippedBitInAnEntryIsFound(t *testing.T) {
+func TestOpenDetectsBitFlipInEntry(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	r.mustStore(entries(1, 1, 10, 100))
 	r.close()
@@ -184,7 +184,7 @@ func TestAFlippedBitInAnEntryIsFound(t *testing.T) {
 	wantDamaged(t, r.openFails(), "raft log entry 4: checksum mismatch")
 }
 
-func TestAHoleInTheLogIsFound(t *testing.T) {
+func TestOpenDetectsGapInRaftLog(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	r.mustStore(entries(1, 1, 10, 100))
 	r.close()
@@ -194,11 +194,11 @@ func TestAHoleInTheLogIsFound(t *testing.T) {
 
 // Badger ends its write-ahead log at the first record that fails its checksum, and opens silently. The process was killed,
 // so the entries are in the log of the memtable alone.
-func TestAFlippedBitThatMakesBadgerDropTheTailIsFound(t *testing.T) {
+func TestOpenDetectsBitFlipInWAL(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
 	r.mustStore(entries(1, 1, 500, 100))
-	r.RaftLog().writeMark()
+	r.RaftLog().raiseWatermark()
 	copied := t.TempDir() // what a kill leaves: no Close
 	copyDir(t, dir, copied)
 	mem, _ := filepath.Glob(filepath.Join(copied, databaseName, "*.mem"))
@@ -214,7 +214,7 @@ func TestAFlippedBitThatMakesBadgerDropTheTailIsFound(t *testing.T) {
 	if err := os.WriteFile(mem[0], b, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	damaged := &reopenable{t: t, opt: Options{Dir: copied, Fsync: true}}
+	damaged := &testStore{t: t, opt: Options{Dir: copied, Fsync: true}}
 	wantDamaged(t, damaged.openFails(), "00001.mem ends at byte")
 }
 
@@ -241,11 +241,11 @@ func copyDir(t *testing.T, from, to string) {
 
 // Truncating a conflicting suffix brings the log below what was once acknowledged to a leader. A crash in the middle
 // must not look like damage.
-func TestASuffixMayBeDeleted(t *testing.T) {
+func TestSuffixDeletionSurvivesCrash(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
 	r.mustStore(entries(1, 1, 5000, 10))
-	r.RaftLog().writeMark()
+	r.RaftLog().raiseWatermark()
 	if err := r.RaftLog().DeleteRange(1200, 5000); err != nil {
 		t.Fatal(err)
 	}
@@ -258,12 +258,12 @@ func TestASuffixMayBeDeleted(t *testing.T) {
 	r.wantEnds(1, 1201)
 }
 
-func TestTheWatermarkFollowsWithinASecond(t *testing.T) {
+func TestWatermarkIsUpdatedWithinOneSecond(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		r := openTest(t, dir)
 		r.mustStore(entries(1, 1, 42, 10))
-		time.Sleep(keepEvery)
+		time.Sleep(maintenanceInterval)
 		synctest.Wait()
 		w, err := openWatermark(filepath.Join(dir, watermarkName))
 		if err != nil || w.index != 42 {
@@ -274,10 +274,10 @@ func TestTheWatermarkFollowsWithinASecond(t *testing.T) {
 	})
 }
 
-func TestNoSpaceFailsAppendsCleanlyAndStableWritesWait(t *testing.T) {
+func TestLowSpaceFailsAppendsAndBlocksStableWrites(t *testing.T) {
 	var free atomic.Int64
 	free.Store(300 << 20) // too little for a ballast
-	r := &reopenable{t: t, opt: Options{Dir: t.TempDir(), MinFree: 64 << 20}}
+	r := &testStore{t: t, opt: Options{Dir: t.TempDir(), MinFree: 64 << 20}}
 	r.opt.Space = func(string) (int64, int64, error) { return free.Load(), 10 << 30, nil }
 	r.open()
 	t.Cleanup(func() { r.Store.Close() })
@@ -325,10 +325,10 @@ func TestNoSpaceFailsAppendsCleanlyAndStableWritesWait(t *testing.T) {
 	r.wantEnds(1, 5)
 }
 
-func TestNothingWaitsForSpaceAcrossARelease(t *testing.T) {
+func TestReleaseUnblocksWritersWaitingForSpace(t *testing.T) {
 	var free atomic.Int64
 	free.Store(300 << 20)
-	r := &reopenable{t: t, opt: Options{Dir: t.TempDir(), MinFree: 64 << 20}}
+	r := &testStore{t: t, opt: Options{Dir: t.TempDir(), MinFree: 64 << 20}}
 	r.opt.Space = func(string) (int64, int64, error) { return free.Load(), 10 << 30, nil }
 	r.open()
 	free.Store(1 << 20)
@@ -361,7 +361,7 @@ func TestNothingWaitsForSpaceAcrossARelease(t *testing.T) {
 }
 
 // Raft would answer a candidate with a vote that it could give to another after a restart. Of its term it makes a panic.
-func TestAVoteThatIsNotOnDiskIsNotGiven(t *testing.T) {
+func TestUnpersistedVoteReturnsError(t *testing.T) {
 	vote := []byte("LastVoteTerm")
 	broken := openTest(t, t.TempDir())
 	broken.fatal(errors.New("the disk is gone"))
@@ -374,7 +374,7 @@ func TestAVoteThatIsNotOnDiskIsNotGiven(t *testing.T) {
 
 	var free atomic.Int64
 	free.Store(300 << 20)
-	full := &reopenable{t: t, opt: Options{Dir: t.TempDir(), MinFree: 64 << 20}}
+	full := &testStore{t: t, opt: Options{Dir: t.TempDir(), MinFree: 64 << 20}}
 	full.opt.Space = func(string) (int64, int64, error) { return free.Load(), 10 << 30, nil }
 	full.open()
 	free.Store(1 << 20)
@@ -386,10 +386,10 @@ func TestAVoteThatIsNotOnDiskIsNotGiven(t *testing.T) {
 	full.close()
 }
 
-func TestABallastIsGivenUpToStartOnAFullDisk(t *testing.T) {
+func TestBallastIsDeletedToStartOnFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	free, total := int64(40<<20), int64(10<<30)
-	g := newGuard(Options{Dir: dir, MinFree: 64 << 20}, nopLogger())
+	g := newSpaceGuard(Options{Dir: dir, MinFree: 64 << 20}, nopLogger())
 	g.space = func(string) (int64, int64, error) {
 		if _, err := os.Stat(g.ballast); err == nil {
 			return free - ballastBytes, total, nil
@@ -397,23 +397,23 @@ func TestABallastIsGivenUpToStartOnAFullDisk(t *testing.T) {
 		return free, total, nil
 	}
 	free = 10 << 30
-	g.inflate()
+	g.createBallast()
 	if info, err := os.Stat(g.ballast); err != nil || info.Size() != ballastBytes {
 		t.Fatal(info, err)
 	}
 	free = 40 << 20 // 8 MiB beside the ballast
-	if err := g.admit(); err != nil {
+	if err := g.checkStartup(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(g.ballast); err == nil {
 		t.Fatal("the ballast is still there")
 	}
-	g.inflate()
+	g.createBallast()
 	if _, err := os.Stat(g.ballast); err == nil {
 		t.Fatal("a ballast on a filesystem without room")
 	}
 	free = 5 << 20
-	if err := g.admit(); !errors.Is(err, ErrNoSpace) {
+	if err := g.checkStartup(); !errors.Is(err, ErrNoSpace) {
 		t.Fatal(err)
 	}
 	if total = 64 << 20; g.floor(total) != 24<<20 {

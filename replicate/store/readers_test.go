@@ -8,7 +8,7 @@ import (
 )
 
 // Replicas flush and compact when they like, so only the entry's time is the same on all.
-func TestATombstoneKeepsTheTimeOfItsEntry(t *testing.T) {
+func TestTombstoneKeepsEntryTimestamp(t *testing.T) {
 	r, began := openTest(t, ""), time.Now().Truncate(time.Millisecond)
 	const many = 20_000 // more blocks than a transaction takes
 	at := func(index uint64) time.Time { return began.Add(time.Duration(index) * time.Millisecond) }
@@ -36,7 +36,7 @@ func TestATombstoneKeepsTheTimeOfItsEntry(t *testing.T) {
 	check("compacted")
 }
 
-func TestAFollowerGetsTheRecordsWithOffsets(t *testing.T) {
+func TestFollowReportsRecordsWithOffsets(t *testing.T) {
 	r := openTest(t, "")
 	r.apply(rec(1, "before", "v"))
 	var got []string

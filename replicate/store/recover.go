@@ -33,7 +33,7 @@ func (s *Store) Membership() (c raft.Configuration, index uint64, err error) {
 		c = raft.DecodeConfiguration(encoded)
 	}
 	s.mu.Unlock()
-	first, last := s.raftLog.ends()
+	first, last := s.raftLog.bounds()
 	for i := max(first, applied+1); last > 0 && i <= last; i++ {
 		var entry raft.Log
 		if err := s.raftLog.GetLog(i, &entry); err != nil {
@@ -49,7 +49,7 @@ func (s *Store) Membership() (c raft.Configuration, index uint64, err error) {
 // Newest is when the newest record here was written: by the clock of the leader that appended its entry, or, if it is no
 // longer in raft's log, by the clock of the replica that flushed it. Zero if there is no record.
 func (s *Store) Newest() (time.Time, error) {
-	first, last := s.raftLog.ends()
+	first, last := s.raftLog.bounds()
 	for i := last; i > 0 && i >= first; i-- {
 		var entry raft.Log
 		if err := s.raftLog.GetLog(i, &entry); err != nil {
@@ -60,7 +60,7 @@ func (s *Store) Newest() (time.Time, error) {
 		}
 	}
 	var newest time.Time
-	err := s.view1(func(txn *badger.Txn) error {
+	err := s.readStable(func(txn *badger.Txn) error {
 		return s.eachKey(txn, []byte{rangeLatest, shard}, func(item *badger.Item) {
 			_ = item.Value(func(v []byte) error {
 				if st, _, err := decodeLatest(item.Key(), v); err == nil && st.Time.After(newest) {
@@ -73,9 +73,9 @@ func (s *Store) Newest() (time.Time, error) {
 	return newest, err
 }
 
-// lostTerms is more elections than can have passed unnoticed: a node that knows the last one, and was never a server, must
+// recoveryTermGap is more elections than can have passed unnoticed: a node that knows the last one, and was never a server, must
 // find every term of the new configuration newer.
-const lostTerms = 1_000_000
+const recoveryTermGap = 1_000_000
 
 // ForceMembership makes c raft's newest configuration, whatever the servers of the old one say: an entry with its own term
 // ends the log, and once raft is started only the servers in c decide that everything here is committed. That is
@@ -93,7 +93,7 @@ func (s *Store) ForceMembership(c raft.Configuration, local map[string][]byte) (
 	if err != nil {
 		return 0, 0, err
 	}
-	index, term = last+1, max(current, lastTerm)+lostTerms
+	index, term = last+1, max(current, lastTerm)+recoveryTermGap
 	entry := &raft.Log{Index: index, Term: term, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(c), AppendedAt: time.Now()}
 	err = s.raftLog.store([]*raft.Log{entry}, func(txn *badger.Txn) error {
 		return errors.Join(putLocal(txn, local), txn.Set(stableKey(keyCurrentTerm), encodeUint64(term)))
@@ -104,7 +104,7 @@ func (s *Store) ForceMembership(c raft.Configuration, local map[string][]byte) (
 	return index, term, nil
 }
 
-func (l *RaftLog) ends() (first, last uint64) {
+func (l *RaftLog) bounds() (first, last uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.first, l.last

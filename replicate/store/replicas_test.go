@@ -24,18 +24,18 @@ type position struct {
 }
 
 // positions returns the newest record of each key, without tombstones, as in latest.
-func (r *reopenable) positions() map[string]position {
+func (r *testStore) positions() map[string]position {
 	r.t.Helper()
 	r.flushAll()
 	all := map[string]position{}
-	err := r.view1(func(txn *badger.Txn) error {
+	err := r.readStable(func(txn *badger.Txn) error {
 		return r.eachKey(txn, []byte{rangeLatest, shard}, func(item *badger.Item) {
 			err := item.Value(func(v []byte) error {
 				st, inLog, err := decodeLatest(item.Key(), v)
 				if err != nil {
 					return err
 				}
-				record, err := r.keepLatest(txn, item.Key(), v)
+				record, err := r.copyLatest(txn, item.Key(), v)
 				if err == nil && (inLog || st.Value != nil) {
 					all[fmt.Sprintf("%d/%s", st.Partition, st.Key)] = position{st.Offset, st.Index, st.Position, string(record.Value)}
 				}
@@ -55,22 +55,22 @@ func (r *reopenable) positions() map[string]position {
 // Replicas apply the same entries. Each flushes, thins, compacts and restarts when it likes; one falls behind and gets
 // a snapshot of another. In the end, and whenever they are equally far, the newest record of each key and its position
 // are the same on all, and every offset that two of them both hold has the same record.
-func TestReplicasAgreeWhateverTheirHousekeeping(t *testing.T) {
-	seed := seedsOf(t)[0]
+func TestReplicasAgreeDespiteIndependentCompaction(t *testing.T) {
+	seed := testSeeds(t)[0]
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	began := time.Now()
-	dated := func(_, value []byte) (made, says int64, ok bool) { // half of them, in any order
+	dated := func(_, value []byte) (timestamp, digest int64, ok bool) { // half of them, in any order
 		n, err := strconv.ParseUint(string(value), 10, 64)
 		return began.Add(-time.Duration(n % uint64(40*day))).UnixMilli(), int64(n), value == nil || err == nil && n%2 == 0
 	}
-	var replicas []*reopenable
+	var replicas []*testStore
 	for range 3 {
-		r := &reopenable{t: t, opt: Options{Dir: t.TempDir(), Dated: dated}}
+		r := &testStore{t: t, opt: Options{Dir: t.TempDir(), Dated: dated}}
 		r.open()
 		t.Cleanup(func() { r.Store.Close() })
-		r.mustStore([]*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(aConfiguration)}})
-		if err := r.Configuration(1, 1, raft.EncodeConfiguration(aConfiguration)); err != nil {
+		r.mustStore([]*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(testConfiguration)}})
+		if err := r.Configuration(1, 1, raft.EncodeConfiguration(testConfiguration)); err != nil {
 			t.Fatal(err)
 		}
 		replicas = append(replicas, r)
@@ -80,7 +80,7 @@ func TestReplicasAgreeWhateverTheirHousekeeping(t *testing.T) {
 	installs := 0
 	for range 40 {
 		for range 1 + rnd.IntN(40) {
-			log = append(log, someRecords(rnd))
+			log = append(log, randomRecords(rnd))
 		}
 		for _, i := range rnd.Perm(len(replicas)) {
 			r := replicas[i]
@@ -104,7 +104,7 @@ func TestReplicasAgreeWhateverTheirHousekeeping(t *testing.T) {
 			t.Fatalf("replica %d has %d newest records, the first has %d, and they differ", i+1, len(got), len(want))
 		}
 		for p := range int32(3) {
-			agree(t, replicas[0].read(p, 0), r.read(p, 0))
+			wantSameRecords(t, replicas[0].read(p, 0), r.read(p, 0))
 		}
 	}
 	if len(want) < 50 {
@@ -113,7 +113,7 @@ func TestReplicasAgreeWhateverTheirHousekeeping(t *testing.T) {
 	t.Logf("%d entries, %d snapshots, %d keys", len(log), installs, len(want))
 }
 
-func someRecords(rnd *rand.Rand) (records []Record) {
+func randomRecords(rnd *rand.Rand) (records []Record) {
 	for range rnd.IntN(6) {
 		r := Record{Partition: int32(rnd.IntN(4)) - 1, Key: fmt.Appendf(nil, "key-%d", rnd.IntN(80))}
 		switch rnd.IntN(12) {
@@ -128,10 +128,10 @@ func someRecords(rnd *rand.Rand) (records []Record) {
 	return records
 }
 
-func catchUp(t *testing.T, r *reopenable, log [][]Record) {
+func catchUp(t *testing.T, r *testStore, log [][]Record) {
 	t.Helper()
 	for index := r.State().Index + 1; index < uint64(len(log))+2; index++ {
-		if _, last := r.RaftLog().ends(); last < index {
+		if _, last := r.RaftLog().bounds(); last < index {
 			r.mustStore(entries(1, index, index, 8))
 		}
 		if err := r.Append(index, 1, 1, index+1, time.Now(), log[index-2]); err != nil {
@@ -140,7 +140,7 @@ func catchUp(t *testing.T, r *reopenable, log [][]Record) {
 	}
 }
 
-func housekeeping(t *testing.T, r *reopenable, rnd *rand.Rand, now time.Time) {
+func housekeeping(t *testing.T, r *testStore, rnd *rand.Rand, now time.Time) {
 	t.Helper()
 	var err error
 	switch rnd.IntN(5) {
@@ -164,11 +164,11 @@ func housekeeping(t *testing.T, r *reopenable, rnd *rand.Rand, now time.Time) {
 }
 
 // sendSnapshot is raft's InstallSnapshot.
-func sendSnapshot(t *testing.T, from, to *reopenable) {
+func sendSnapshot(t *testing.T, from, to *testStore) {
 	t.Helper()
 	index := from.State().Index
 	from.flushAll()
-	sink, err := from.Snapshots().Create(1, index, 1, aConfiguration, 1, nil)
+	sink, err := from.Snapshots().Create(1, index, 1, testConfiguration, 1, nil)
 	if err == nil {
 		err = sink.Close()
 	}
@@ -193,8 +193,8 @@ func sendSnapshot(t *testing.T, from, to *reopenable) {
 	}
 }
 
-// agree compares the offsets in both.
-func agree(t *testing.T, a, b []Stored) {
+// wantSameRecords compares the offsets in both.
+func wantSameRecords(t *testing.T, a, b []Stored) {
 	t.Helper()
 	byOffset := map[int64]*Stored{}
 	for i := range a {

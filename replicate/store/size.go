@@ -4,10 +4,10 @@ import "os"
 
 // Size returns the database files' bytes, and how many more the directory could take; zeros in memory.
 func (s *Store) Size() (used, free int64) {
-	if s.files == nil {
+	if s.dir == nil {
 		return 0, 0
 	}
-	entries, err := os.ReadDir(s.files.database())
+	entries, err := os.ReadDir(s.dir.database())
 	if err != nil {
 		return 0, 0
 	}
@@ -16,6 +16,6 @@ func (s *Store) Size() (used, free int64) {
 			used += info.Size()
 		}
 	}
-	free, _, _ = s.files.guard.space(s.opt.Dir)
+	free, _, _ = s.dir.guard.space(s.opt.Dir)
 	return used, free
 }

@@ -25,7 +25,7 @@ const (
 	framePairs    = 4096
 	maxFrameBytes = 2 << 20
 
-	restoreRoom = 16 << 20 // must be free for the next transaction of a restore: it may create a table
+	restoreFreeBytes = 16 << 20 // must be free for the next transaction of a restore: it may create a table
 )
 
 // Snapshots is raft's snapshot store. The flushed state is the snapshot: there is at most one, and taking it writes only the
@@ -34,11 +34,11 @@ type Snapshots struct {
 	s *Store
 
 	mu       sync.Mutex
-	incoming *incoming
+	incoming *incomingSnapshot
 }
 
-// incoming is a received snapshot that has not been restored yet.
-type incoming struct {
+// incomingSnapshot is a received snapshot that has not been restored yet.
+type incomingSnapshot struct {
 	meta raft.SnapshotMeta
 	mem  []byte // in memory; or the file incomingName
 }
@@ -52,7 +52,7 @@ func (n *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, c r
 		return nil, fmt.Errorf("snapshot version %d is not supported", version)
 	}
 	meta := raft.SnapshotMeta{Version: version, ID: fmt.Sprintf("incoming-%d-%d", term, index), Index: index, Term: term, Configuration: c, ConfigurationIndex: cIndex}
-	return &sink{n: n, meta: meta}, nil
+	return &snapshotSink{n: n, meta: meta}, nil
 }
 
 // List returns the flushed state, if any.
@@ -80,10 +80,10 @@ func (n *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	n.mu.Unlock()
 	if in != nil && in.meta.ID == id {
 		meta := in.meta
-		if n.s.files == nil {
+		if n.s.dir == nil {
 			return &meta, io.NopCloser(bytes.NewReader(in.mem)), nil
 		}
-		f, err := os.Open(n.s.files.path(incomingName))
+		f, err := os.Open(n.s.dir.path(incomingName))
 		return &meta, f, err
 	}
 	txn := n.s.db.NewTransaction(false)
@@ -113,7 +113,7 @@ func openSnapshot(txn *badger.Txn) (*snapshotReader, *raft.SnapshotMeta, error) 
 	}
 	header := append([]byte(snapshotMagic), body...)
 	size := int64(len(header)) + 16
-	for p := (pairs{txn: txn}); ; {
+	for p := (frameIterator{txn: txn}); ; {
 		n, err := p.next(func(*badger.Item) error { return nil })
 		if err != nil {
 			return nil, nil, err
@@ -125,13 +125,13 @@ func openSnapshot(txn *badger.Txn) (*snapshotReader, *raft.SnapshotMeta, error) 
 	}
 	meta := metaOf(&state)
 	meta.Size = size
-	r := &snapshotReader{pairs: pairs{txn: txn}}
+	r := &snapshotReader{frames: frameIterator{txn: txn}}
 	r.frame(header)
 	return r, meta, nil
 }
 
-// pairs walks the compacted log and latest, a frame at a time.
-type pairs struct {
+// frameIterator walks the compacted log and latest, a frame at a time.
+type frameIterator struct {
 	txn   *badger.Txn
 	it    *badger.Iterator
 	stage int
@@ -140,7 +140,7 @@ type pairs struct {
 var snapshotRanges = []byte{rangeLog, rangeLatest}
 
 // next calls each with the pairs of the next frame and gives the bytes of its content, 0 at the end.
-func (p *pairs) next(each func(*badger.Item) error) (int, error) {
+func (p *frameIterator) next(each func(*badger.Item) error) (int, error) {
 	size := 0
 	for count := 0; count < framePairs; count++ {
 		for p.it == nil || !p.it.Valid() {
@@ -170,7 +170,7 @@ func (p *pairs) next(each func(*badger.Item) error) (int, error) {
 	return size, nil
 }
 
-func (p *pairs) close() {
+func (p *frameIterator) close() {
 	if p.it != nil {
 		p.it.Close()
 		p.it = nil
@@ -184,7 +184,7 @@ func uvarintLen(n int) int {
 
 // snapshotReader builds frames as they are read.
 type snapshotReader struct {
-	pairs   pairs
+	frames  frameIterator
 	content []byte
 	buf     []byte // the rest of the current frame
 	done    bool
@@ -202,7 +202,7 @@ func (r *snapshotReader) Read(b []byte) (int, error) {
 			return 0, io.EOF
 		}
 		r.content = r.content[:0]
-		n, err := r.pairs.next(func(item *badger.Item) error {
+		n, err := r.frames.next(func(item *badger.Item) error {
 			r.content = binary.AppendUvarint(r.content, uint64(item.KeySize()))
 			r.content = append(r.content, item.Key()...)
 			r.content = binary.AppendUvarint(r.content, uint64(item.ValueSize()))
@@ -223,13 +223,13 @@ func (r *snapshotReader) Read(b []byte) (int, error) {
 }
 
 func (r *snapshotReader) Close() error {
-	r.pairs.close()
-	r.pairs.txn.Discard()
+	r.frames.close()
+	r.frames.txn.Discard()
 	return nil
 }
 
-// sink is a snapshot being written.
-type sink struct {
+// snapshotSink is a snapshot being written.
+type snapshotSink struct {
 	n      *Snapshots
 	meta   raft.SnapshotMeta
 	file   *os.File
@@ -238,7 +238,7 @@ type sink struct {
 	closed bool
 }
 
-func (k *sink) ID() string {
+func (k *snapshotSink) ID() string {
 	if k.wrote == 0 {
 		return fmt.Sprintf("applied-%d-%d", k.meta.Term, k.meta.Index)
 	}
@@ -246,8 +246,8 @@ func (k *sink) ID() string {
 }
 
 // Write spools a received snapshot.
-func (k *sink) Write(b []byte) (int, error) {
-	files := k.n.s.files
+func (k *snapshotSink) Write(b []byte) (int, error) {
+	files := k.n.s.dir
 	if files == nil {
 		k.mem = append(k.mem, b...)
 		k.wrote += int64(len(b))
@@ -269,30 +269,30 @@ func (k *sink) Write(b []byte) (int, error) {
 }
 
 // Close finishes the snapshot. Raft closes it twice.
-func (k *sink) Close() error {
+func (k *snapshotSink) Close() error {
 	if k.closed {
 		return nil
 	}
 	k.closed = true
 	if k.wrote == 0 {
-		return k.n.s.raise(&k.meta)
+		return k.n.s.advanceApplied(&k.meta)
 	}
-	if err := k.keep(); err != nil {
+	if err := k.commit(); err != nil {
 		return fmt.Errorf("a received snapshot is refused, nothing was changed: %w", err)
 	}
 	k.meta.Size = k.wrote
 	k.n.mu.Lock()
-	k.n.incoming = &incoming{meta: k.meta, mem: k.mem}
+	k.n.incoming = &incomingSnapshot{meta: k.meta, mem: k.mem}
 	k.n.mu.Unlock()
 	return nil
 }
 
-// keep checks a received snapshot completely, before anything is given up for it, and puts it where Open finds it.
-func (k *sink) keep() error {
+// commit checks a received snapshot completely, before anything is given up for it, and puts it where Open finds it.
+func (k *snapshotSink) commit() error {
 	if k.file == nil {
 		return verifySnapshot(bytes.NewReader(k.mem))
 	}
-	files := k.n.s.files
+	files := k.n.s.dir
 	_, err := k.file.Seek(0, io.SeekStart)
 	if err == nil {
 		err = verifySnapshot(bufio.NewReaderSize(k.file, 64<<10))
@@ -303,7 +303,7 @@ func (k *sink) keep() error {
 	if err := errors.Join(err, k.file.Close()); err != nil {
 		return errors.Join(err, os.Remove(k.file.Name()))
 	}
-	return errors.Join(os.Rename(k.file.Name(), files.path(incomingName)), syncDir(files.dir))
+	return errors.Join(os.Rename(k.file.Name(), files.path(incomingName)), syncDir(files.root))
 }
 
 // verifySnapshot reads a stream to its end: header, pairs of the right ranges and with the right checksums, the empty
@@ -337,7 +337,7 @@ func verifySnapshot(r io.Reader) error {
 }
 
 // Cancel drops the snapshot.
-func (k *sink) Cancel() error {
+func (k *snapshotSink) Cancel() error {
 	if k.closed {
 		return nil
 	}
@@ -349,8 +349,8 @@ func (k *sink) Cancel() error {
 	return errors.Join(k.file.Close(), os.Remove(k.file.Name()))
 }
 
-// raise moves the applied index up to the snapshot's: in between are only barriers, which change nothing.
-func (s *Store) raise(meta *raft.SnapshotMeta) error {
+// advanceApplied moves the applied index up to the snapshot's: in between are only barriers, which change nothing.
+func (s *Store) advanceApplied(meta *raft.SnapshotMeta) error {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
 	state := s.flushed.clone()
@@ -393,17 +393,17 @@ func (s *Store) Restore(r io.Reader) error {
 	s.snapshots.mu.Lock()
 	s.snapshots.incoming = nil
 	s.snapshots.mu.Unlock()
-	s.reached("reset")
+	s.testHook("reset")
 	s.dropIncoming()
 	return nil
 }
 
 func (s *Store) dropIncoming() {
-	if s.files == nil {
+	if s.dir == nil {
 		return
 	}
 	for _, name := range []string{incomingName, incomingName + ".new"} {
-		if err := os.Remove(s.files.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := os.Remove(s.dir.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			s.log.Warn("removing a restored snapshot", "err", err)
 		}
 	}
@@ -414,8 +414,8 @@ func (s *Store) restore(r io.Reader, meta *raft.SnapshotMeta) error {
 	if err != nil {
 		return err
 	}
-	if s.files != nil {
-		if err := s.files.guard.check(2 * meta.Size); err != nil { // in badger's log and in its tables
+	if s.dir != nil {
+		if err := s.dir.guard.check(2 * meta.Size); err != nil { // in badger's log and in its tables
 			return err
 		}
 	}
@@ -431,9 +431,9 @@ func (s *Store) restore(r io.Reader, meta *raft.SnapshotMeta) error {
 	if err != nil {
 		return err
 	}
-	s.reached("marked")
-	err = s.replace(r, state, func() error {
-		if s.files != nil && !s.files.guard.waitFor(s.stop, restoreRoom) {
+	s.testHook("marked")
+	err = s.replaceLog(r, state, func() error {
+		if s.dir != nil && !s.dir.guard.waitFor(s.stop, restoreFreeBytes) {
 			return ErrClosing
 		}
 		return nil
@@ -457,13 +457,13 @@ func readHeader(r io.Reader) (State, error) {
 	return decodeState(body)
 }
 
-// replace empties the compacted log, loads the rest of a stream and sets state.
-func (s *Store) replace(r io.Reader, state State, room func() error) error {
+// replaceLog empties the compacted log, loads the rest of a stream and sets state.
+func (s *Store) replaceLog(r io.Reader, state State, room func() error) error {
 	for _, kind := range snapshotRanges {
 		if err := room(); err != nil {
 			return err
 		}
-		if err := s.wipe(kind); err != nil {
+		if err := s.deleteKeyRange(kind); err != nil {
 			return err
 		}
 	}
@@ -478,12 +478,12 @@ func (s *Store) replace(r io.Reader, state State, room func() error) error {
 		if err := room(); err != nil {
 			return err
 		}
-		s.reached("filling")
+		s.testHook("filling")
 		if err := s.update(func(txn *badger.Txn) error { return eachPair(content, txn.Set) }); err != nil {
 			return err
 		}
 	}
-	s.reached("filled")
+	s.testHook("filled")
 	err := s.update(func(txn *badger.Txn) error {
 		if err := txn.Delete(restoringKey); err != nil {
 			return err
@@ -496,13 +496,13 @@ func (s *Store) replace(r io.Reader, state State, room func() error) error {
 	s.mu.Lock()
 	s.tail, s.tailBytes = nil, 0
 	s.flushed, s.current = state, state.clone()
-	s.room.Broadcast()
+	s.tailSpace.Broadcast()
 	s.mu.Unlock()
-	s.reached("replaced")
-	return s.raftLog.reset(state.Installed)
+	s.testHook("replaced")
+	return s.raftLog.deleteThrough(state.Installed)
 }
 
-func (s *Store) wipe(kind byte) error {
+func (s *Store) deleteKeyRange(kind byte) error {
 	for {
 		n := 0
 		err := s.update(func(txn *badger.Txn) error {
@@ -576,7 +576,7 @@ func (s *Store) resumeRestore() error {
 	if err != nil {
 		return s.damaged(err.Error())
 	}
-	f, err := os.Open(s.files.path(incomingName))
+	f, err := os.Open(s.dir.path(incomingName))
 	if err != nil {
 		return &DamagedError{Dir: s.opt.Dir, Reason: "a snapshot was only partly restored, and it is gone", Err: err}
 	}
@@ -587,7 +587,7 @@ func (s *Store) resumeRestore() error {
 	if err := s.raftLog.load(); err != nil {
 		return err
 	}
-	err = s.replace(f, state, s.checkSpace)
+	err = s.replaceLog(f, state, s.checkSpace)
 	if errors.Is(err, ErrNoSpace) {
 		return err
 	}

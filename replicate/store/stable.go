@@ -21,10 +21,10 @@ var _ raft.StableStore = (*Stable)(nil)
 
 // Set writes one value; it is on disk when Set returns nil.
 func (t *Stable) Set(key, value []byte) error {
-	if f := t.s.files; f != nil && !f.guard.wait(t.s.stop) {
+	if f := t.s.dir; f != nil && !f.guard.waitForReserve(t.s.stop) {
 		// A term that was not written must not get into the log either.
 		err := ErrClosing
-		t.s.broken.CompareAndSwap(nil, &err)
+		t.s.fatalErr.CompareAndSwap(nil, &err)
 	}
 	if err := t.s.Err(); err != nil {
 		if bytes.Equal(key, keyCurrentTerm) {
@@ -36,7 +36,7 @@ func (t *Stable) Set(key, value []byte) error {
 	if err != nil {
 		return fmt.Errorf("writing raft's %s: %w", key, err)
 	}
-	_ = t.s.raftLog.writeMark() // keep says if it cannot be written
+	_ = t.s.raftLog.raiseWatermark() // keep says if it cannot be written
 	return nil
 }
 

@@ -24,22 +24,22 @@ const (
 	MaxEntryRecords = 8192
 
 	flushBytes    = 8 << 20 // the tail is flushed when it holds this much
-	flushEvery    = 5 * time.Second
-	tailMaxBytes  = 16 << 20  // Append waits for the flush beyond this
+	flushInterval = 5 * time.Second
+	maxTailBytes  = 16 << 20  // Append waits for the flush beyond this
 	flushTxnBytes = 256 << 10 // of one flush transaction: small, so that an append waits a millisecond, not ten
-	// thinTxnBytes is the same where much is left out: the larger the part of the tail, the more. Both are in the
+	// dedupTxnBytes is the same where much is left out: the larger the part of the tail, the more. Both are in the
 	// transaction twice, in a block and in latest.
-	thinTxnBytes = 512 << 10
-	// thinFrom is how large a tail must be for a flush to leave out records it supersedes itself: some 1,500 commits a
+	dedupTxnBytes = 512 << 10
+	// dedupMinBytes is how large a tail must be for a flush to leave out records it supersedes itself: some 1,500 commits a
 	// second. Below that the history keeps every commit for its first minutes; above, historyBytes would drop most of them
 	// anyway, after they have been written three times.
-	thinFrom  = 1 << 20
-	keepEvery = time.Second
+	dedupMinBytes       = 1 << 20
+	maintenanceInterval = time.Second
 	// ballastTicks is how often to try to restore a removed ballast.
 	ballastTicks = 15
 )
 
-func (s *Store) reached(point string) {
+func (s *Store) testHook(point string) {
 	if s.opt.hook != nil {
 		s.opt.hook(point)
 	}
@@ -47,20 +47,20 @@ func (s *Store) reached(point string) {
 
 // Store is one open database.
 type Store struct {
-	opt   Options
-	log   *slog.Logger
-	db    *badger.DB
-	files *files // nil in memory
-	id    string
-	// minted says that id is new.
-	minted bool
-	idle   atomic.Bool // until Wake
-	// crowded says that there are hardly enough files for the tables.
-	crowded atomic.Bool
-	users   users // of db
+	opt Options
+	log *slog.Logger
+	db  *badger.DB
+	dir *dataDir // nil in memory
+	id  string
+	// newID says that id is new.
+	newID bool
+	idle  atomic.Bool // until Wake
+	// nearFileLimit says that there are hardly enough files for the tables.
+	nearFileLimit atomic.Bool
+	gate          dbGate // of db
 
-	abandoned atomic.Bool
-	shutting  atomic.Bool
+	abandoned       atomic.Bool
+	shutdownStarted atomic.Bool
 
 	raftLog   RaftLog
 	stable    Stable
@@ -69,7 +69,7 @@ type Store struct {
 
 	// mu guards the tail: applied, but not yet flushed.
 	mu        sync.Mutex
-	room      *sync.Cond
+	tailSpace *sync.Cond
 	tail      []tailEntry
 	tailBytes int
 	current   State // with the tail
@@ -81,29 +81,29 @@ type Store struct {
 	flushMu   sync.Mutex
 	restoring sync.RWMutex // held for writing while the compacted log is replaced
 
-	compactor compactor
-	kick      chan struct{}
-	stop      chan struct{}
-	workers   sync.WaitGroup
+	compactor   compactor
+	flushSignal chan struct{}
+	stop        chan struct{}
+	workers     sync.WaitGroup
 
-	version  atomic.Uint64 // all of badger's transactions up to this one have been acknowledged
-	broken   atomic.Pointer[error]
-	fatality sync.Once
+	version   atomic.Uint64 // all of badger's transactions up to this one have been acknowledged
+	fatalErr  atomic.Pointer[error]
+	fatalOnce sync.Once
 }
 
 // Open opens or creates the store. Its errors name the directory and the way out; see DamagedError, LockedError,
 // NewerFormatError.
 func Open(opt Options) (*Store, error) {
-	s := &Store{opt: opt, log: opt.Logger, kick: make(chan struct{}, 1), stop: make(chan struct{})}
+	s := &Store{opt: opt, log: opt.Logger, flushSignal: make(chan struct{}, 1), stop: make(chan struct{})}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
-	s.room = sync.NewCond(&s.mu)
+	s.tailSpace = sync.NewCond(&s.mu)
 	s.raftLog.s, s.stable.s, s.snapshots.s, s.local.s = s, s, s, s
 	err := s.open()
 	var damaged *DamagedError
-	if errors.As(err, &damaged) && opt.Quarantine && s.files != nil && !s.Abandoned() {
-		aside, qerr := s.files.quarantine(time.Now())
+	if errors.As(err, &damaged) && opt.Quarantine && s.dir != nil && !s.Abandoned() {
+		aside, qerr := s.dir.quarantine(time.Now())
 		if qerr != nil {
 			err = fmt.Errorf("moving damaged parts aside: %w", errors.Join(qerr, err))
 		} else {
@@ -113,34 +113,34 @@ func Open(opt Options) (*Store, error) {
 		}
 	}
 	if err != nil {
-		s.shut()
+		s.shutdown()
 		return nil, err
 	}
 	if !s.opt.LocalOnly {
-		s.workers.Go(s.keep)
-		s.workers.Go(s.compact)
+		s.workers.Go(s.maintenanceLoop)
+		s.workers.Go(s.compactLoop)
 	}
 	return s, nil
 }
 
 // open makes one attempt; shut closes whatever it opened.
 func (s *Store) open() error {
-	if s.opt.Dir != "" && s.files == nil {
-		f, err := openFiles(s.opt, s.log)
+	if s.opt.Dir != "" && s.dir == nil {
+		f, err := openDataDir(s.opt, s.log)
 		if err != nil {
 			return err
 		}
-		s.files = f
+		s.dir = f
 	}
-	if s.files != nil {
-		if err := s.files.prepare(); err != nil {
+	if s.dir != nil {
+		if err := s.dir.prepare(); err != nil {
 			return err
 		}
 	}
 	if err := s.checkDatabase(); err != nil {
 		return err
 	}
-	s.idle.Store(s.opt.Idle && s.files != nil && s.files.mark.index == 0 && s.files.settled())
+	s.idle.Store(s.opt.Idle && s.dir != nil && s.dir.mark.index == 0 && s.dir.canIdle())
 	if err := s.openDatabase(); err != nil {
 		return s.openError(err)
 	}
@@ -172,17 +172,17 @@ func (s *Store) Wake() error {
 	defer s.compactor.running.Unlock()
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
-	return s.users.alone(func() error {
+	return s.gate.exclusive(func() error {
 		if !s.idle.Load() {
 			return nil
 		}
-		if err := errors.Join(s.Err(), s.files.guard.closable()); err != nil {
+		if err := errors.Join(s.Err(), s.dir.guard.checkClose()); err != nil {
 			return err
 		}
 		s.idle.Store(false)
 		err := s.reopen()
 		if err != nil { // there is no longer a database
-			s.users.closed = true
+			s.gate.closed = true
 			err = fmt.Errorf("opening the database in %s again: %w", s.opt.Dir, err)
 			s.fatal(err)
 		}
@@ -202,14 +202,14 @@ func (s *Store) reopen() error {
 		return err
 	}
 	s.version.Store(0) // it may count from a lower number, as after any start
-	return s.raftLog.startMark()
+	return s.raftLog.initWatermark()
 }
 
 // load reads what is held in memory and checks that nothing acknowledged is missing.
 func (s *Store) load() error {
 	s.raftLog = RaftLog{s: s} // after a first attempt
-	if err := s.raftLog.startMark(); err != nil {
-		return fmt.Errorf("writing %s: %w", s.files.path(watermarkName), err)
+	if err := s.raftLog.initWatermark(); err != nil {
+		return fmt.Errorf("writing %s: %w", s.dir.path(watermarkName), err)
 	}
 	if err := s.replayJournal(); err != nil {
 		return err
@@ -233,8 +233,8 @@ func (s *Store) load() error {
 	if err := s.raftLog.load(); err != nil {
 		return err
 	}
-	if s.files != nil {
-		if err := errors.Join(s.raftLog.writeMark(), s.files.dropJournal()); err != nil {
+	if s.dir != nil {
+		if err := errors.Join(s.raftLog.raiseWatermark(), s.dir.removeJournal()); err != nil {
 			return err
 		}
 	}
@@ -243,7 +243,7 @@ func (s *Store) load() error {
 		return err
 	}
 	if id == nil {
-		id, s.minted = []byte(newUUID()), true
+		id, s.newID = []byte(newUUID()), true
 		if err := s.local.Put(nodeIDKey, id); err != nil {
 			return fmt.Errorf("writing node id: %w", err)
 		}
@@ -266,7 +266,7 @@ func newUUID() string {
 func (s *Store) ID() string { return s.id }
 
 // New says that this Open created this node's id: it has never run before.
-func (s *Store) New() bool { return s.minted }
+func (s *Store) New() bool { return s.newID }
 
 // RaftLog is raft's log store.
 func (s *Store) RaftLog() *RaftLog { return &s.raftLog }
@@ -302,56 +302,56 @@ func (s *Store) Bootstrap(c raft.Configuration, term uint64, local map[string][]
 
 // Quarantined says whether the directory has damaged parts set aside: a fresh store there once had a state.
 func (s *Store) Quarantined() bool {
-	if s.files == nil {
+	if s.dir == nil {
 		return false
 	}
-	aside, err := filepath.Glob(s.files.path(quarantinePrefix + "*"))
+	aside, err := filepath.Glob(s.dir.path(quarantinePrefix + "*"))
 	return err == nil && len(aside) > 0
 }
 
 // Fresh says whether raft has never run here.
 func (s *Store) Fresh() (bool, error) {
-	return freshState(&s.stable, &s.raftLog, &s.snapshots)
+	return isFresh(&s.stable, &s.raftLog, &s.snapshots)
 }
 
-func freshState(stable raft.StableStore, log raft.LogStore, snaps raft.SnapshotStore) (bool, error) {
+func isFresh(stable raft.StableStore, log raft.LogStore, snaps raft.SnapshotStore) (bool, error) {
 	state, err := raft.HasExistingState(log, stable, snaps)
 	return !state, err
 }
 
-// users are the readers and writers of the database. It is closed once the last of them is done, since that frees the memory
+// dbGate are the readers and writers of the database. It is closed once the last of them is done, since that frees the memory
 // that they read; later ones get ErrClosing, as parts that outlive the store may still ask.
-type users struct {
+type dbGate struct {
 	mu     sync.Mutex
 	closed bool
-	at     sync.WaitGroup
+	active sync.WaitGroup
 }
 
-func (u *users) enter() error {
+func (u *dbGate) enter() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.closed {
 		return ErrClosing
 	}
-	u.at.Add(1)
+	u.active.Add(1)
 	return nil
 }
 
-func (u *users) leave() { u.at.Done() }
+func (u *dbGate) leave() { u.active.Done() }
 
-// alone runs f while there are no users; new ones wait.
-func (u *users) alone(f func() error) error {
+// exclusive runs f while there are no users; new ones wait.
+func (u *dbGate) exclusive(f func() error) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.closed {
 		return ErrClosing
 	}
-	u.at.Wait()
+	u.active.Wait()
 	return f()
 }
 
 // close admits no more users.
-func (u *users) close() {
+func (u *dbGate) close() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.closed = true
@@ -359,10 +359,10 @@ func (u *users) close() {
 
 // read runs f with a read transaction.
 func (s *Store) read(f func(*badger.Txn) error) error {
-	if err := s.users.enter(); err != nil {
+	if err := s.gate.enter(); err != nil {
 		return err
 	}
-	defer s.users.leave()
+	defer s.gate.leave()
 	return s.db.View(f)
 }
 
@@ -391,10 +391,10 @@ func (s *Store) update(fill func(*badger.Txn) error) error {
 	if err := s.Err(); err != nil {
 		return err
 	}
-	if err := s.users.enter(); err != nil {
+	if err := s.gate.enter(); err != nil {
 		return err
 	}
-	defer s.users.leave()
+	defer s.gate.leave()
 	txn := s.db.NewTransaction(true)
 	defer txn.Discard()
 	if err := fill(txn); err != nil {
@@ -406,14 +406,14 @@ func (s *Store) update(fill func(*badger.Txn) error) error {
 		s.fatal(fmt.Errorf("the database failed to write, check the disk under %s: %w", s.opt.Dir, err))
 		return err
 	}
-	version := s.committed()
+	version := s.committedVersion()
 	for old := s.version.Load(); old < version && !s.version.CompareAndSwap(old, version); old = s.version.Load() {
 	}
 	return nil
 }
 
-// committed gives the version up to which all transactions are in badger's write-ahead log. Badger does not tell a transaction its own.
-func (s *Store) committed() uint64 {
+// committedVersion gives the version up to which all transactions are in badger's write-ahead log. Badger does not tell a transaction its own.
+func (s *Store) committedVersion() uint64 {
 	txn := s.db.NewTransaction(false)
 	defer txn.Discard()
 	return txn.ReadTs()
@@ -421,7 +421,7 @@ func (s *Store) committed() uint64 {
 
 // Err is why the store must no longer be used, or nil.
 func (s *Store) Err() error {
-	if p := s.broken.Load(); p != nil {
+	if p := s.fatalErr.Load(); p != nil {
 		return *p
 	}
 	return nil
@@ -429,11 +429,11 @@ func (s *Store) Err() error {
 
 // fatal makes the store refuse all further writes.
 func (s *Store) fatal(err error) {
-	s.broken.CompareAndSwap(nil, &err)
+	s.fatalErr.CompareAndSwap(nil, &err)
 	s.mu.Lock()
-	s.room.Broadcast()
+	s.tailSpace.Broadcast()
 	s.mu.Unlock()
-	s.fatality.Do(func() {
+	s.fatalOnce.Do(func() {
 		s.log.Error("the store cannot go on", "err", err)
 		if s.opt.OnFatal != nil {
 			go s.opt.OnFatal(err)
@@ -441,41 +441,41 @@ func (s *Store) fatal(err error) {
 	})
 }
 
-// keep flushes the tail, writes the watermark, and gives memory back after a load.
-func (s *Store) keep() {
-	tick := time.NewTicker(keepEvery)
+// maintenanceLoop flushes the tail, writes the watermark, and gives memory back after a load.
+func (s *Store) maintenanceLoop() {
+	tick := time.NewTicker(maintenanceInterval)
 	defer tick.Stop()
 	last := time.Now()
-	var load calm
-	var marks markKeeper
+	var load loadTracker
+	var marks watermarkUpdater
 	ticks := 0
 	for {
 		select {
 		case <-s.stop:
 			return
-		case <-s.kick:
+		case <-s.flushSignal:
 		case <-tick.C:
-			marks.keep(s)
-			if s.files != nil && ticks%ballastTicks == 0 {
-				s.files.guard.inflate()
+			marks.update(s)
+			if s.dir != nil && ticks%ballastTicks == 0 {
+				s.dir.guard.createBallast()
 			}
 			ticks++
-			s.countTables()
+			s.checkFileLimit()
 			if err := s.openJournal(); err != nil {
 				s.log.Info("no journal until the next start: the database takes raft's entries, and commits take longer", "err", err)
 			}
-			if load.tick(s.raftLog.ever()) {
+			if load.tick(s.raftLog.totalBytesWritten()) {
 				debug.FreeOSMemory()
 			}
-			if load.rests() && s.files != nil {
-				badgerdb.PageOutTables(s.files.database())
+			if load.shouldPageOut() && s.dir != nil {
+				badgerdb.PageOutTables(s.dir.database())
 			}
-			if time.Since(last) < flushEvery {
+			if time.Since(last) < flushInterval {
 				continue
 			}
 		}
 		last = time.Now()
-		if err := s.flush(allOfTail); err != nil && s.Err() == nil {
+		if err := s.flush(wholeTail); err != nil && s.Err() == nil {
 			s.log.Warn("flushing the tail failed; it stays in memory and in raft's log", "err", err)
 		}
 	}
@@ -487,14 +487,14 @@ func (s *Store) Close() error {
 	s.workers.Wait()
 	var err error
 	if s.Err() == nil {
-		if err = s.flush(allOfTail); errors.Is(err, ErrNoSpace) {
+		if err = s.flush(wholeTail); errors.Is(err, ErrNoSpace) {
 			s.log.Warn("closing without a flush; the tail will be replayed from raft's log", "err", err)
 			err = nil
 		}
-		_ = s.raftLog.writeMark()
+		_ = s.raftLog.raiseWatermark()
 		s.closeJournal()
 	}
-	return errors.Join(err, s.shut())
+	return errors.Join(err, s.shutdown())
 }
 
 // Release begins the end: everything waiting for space gives up, Append fails with ErrClosing, and the workers stop. Raft
@@ -505,7 +505,7 @@ func (s *Store) Release() {
 	if !s.closing {
 		s.closing = true
 		close(s.stop)
-		s.room.Broadcast()
+		s.tailSpace.Broadcast()
 	}
 }
 
@@ -521,15 +521,15 @@ func (s *Store) abandon(why error) {
 // closeDatabase closes badger, which writes its memtable into a table, and retries until it succeeds. If there is no space
 // for that, the database is left as after a kill: nothing is lost, but this process cannot open it again.
 func (s *Store) closeDatabase() error {
-	if s.files != nil {
-		if err := s.files.guard.closable(); err != nil {
+	if s.dir != nil {
+		if err := s.dir.guard.checkClose(); err != nil {
 			s.abandon(err)
 			return nil
 		}
 	}
 	closed := make(chan error, 1)
 	go func() {
-		s.users.at.Wait()
+		s.gate.active.Wait()
 		closed <- s.db.Close()
 	}()
 	look := time.NewTicker(starvedAfter / 2)
@@ -548,12 +548,12 @@ func (s *Store) closeDatabase() error {
 			}
 		}
 	}
-	if s.files == nil || s.files.mark == nil {
+	if s.dir == nil || s.dir.mark == nil {
 		return nil
 	}
-	now, err := badgerdb.ReadManifestMark(s.files.database())
+	now, err := badgerdb.ReadManifestMark(s.dir.database())
 	if err == nil {
-		err = s.raftLog.noteManifest(now)
+		err = s.raftLog.recordManifest(now)
 	}
 	if err != nil {
 		s.log.Warn("writing the watermark", "err", err)
@@ -561,10 +561,10 @@ func (s *Store) closeDatabase() error {
 	return nil
 }
 
-// shut closes everything. The fields stay: others may still read them.
-func (s *Store) shut() error {
-	s.users.close()
-	if s.shutting.Swap(true) {
+// shutdown closes everything. The fields stay: others may still read them.
+func (s *Store) shutdown() error {
+	s.gate.close()
+	if s.shutdownStarted.Swap(true) {
 		return nil
 	}
 	var err error
@@ -574,8 +574,8 @@ func (s *Store) shut() error {
 	if j := s.raftLog.journal.Load(); j != nil {
 		err = errors.Join(err, j.closeFiles())
 	}
-	if s.files != nil {
-		err = errors.Join(err, s.files.close(s.Abandoned()))
+	if s.dir != nil {
+		err = errors.Join(err, s.dir.close(s.Abandoned()))
 	}
 	return err
 }

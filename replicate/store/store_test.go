@@ -20,27 +20,27 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
-// reopenable is a store that a test closes and opens again.
-type reopenable struct {
+// testStore is a store that a test closes and opens again.
+type testStore struct {
 	*Store
 	t   *testing.T
 	opt Options
 }
 
-func openTest(t *testing.T, dir string) *reopenable {
+func openTest(t *testing.T, dir string) *testStore {
 	t.Helper()
 	return openWith(t, Options{Dir: dir, Fsync: true})
 }
 
-// openPlain gives a store without a journal: the database takes raft's entries.
-func openPlain(t *testing.T, dir string) *reopenable {
+// openWithoutJournal gives a store without a journal: the database takes raft's entries.
+func openWithoutJournal(t *testing.T, dir string) *testStore {
 	t.Helper()
 	return openWith(t, Options{Dir: dir, Fsync: true, journal: -1})
 }
 
-func openWith(t *testing.T, opt Options) *reopenable {
+func openWith(t *testing.T, opt Options) *testStore {
 	t.Helper()
-	r := &reopenable{t: t, opt: opt}
+	r := &testStore{t: t, opt: opt}
 	r.open()
 	t.Cleanup(func() {
 		if r.Store != nil {
@@ -50,7 +50,7 @@ func openWith(t *testing.T, opt Options) *reopenable {
 	return r
 }
 
-func (r *reopenable) open() {
+func (r *testStore) open() {
 	r.t.Helper()
 	s, err := Open(r.opt)
 	if err != nil {
@@ -59,7 +59,7 @@ func (r *reopenable) open() {
 	r.Store = s
 }
 
-func (r *reopenable) close() {
+func (r *testStore) close() {
 	r.t.Helper()
 	if err := r.Store.Close(); err != nil {
 		r.t.Fatal(err)
@@ -67,14 +67,14 @@ func (r *reopenable) close() {
 	r.Store = nil
 }
 
-func (r *reopenable) reopen() {
+func (r *testStore) reopen() {
 	r.t.Helper()
 	r.close()
 	r.open()
 }
 
 // openFails gives Open's error.
-func (r *reopenable) openFails() error {
+func (r *testStore) openFails() error {
 	r.t.Helper()
 	s, err := Open(r.opt)
 	if err == nil {
@@ -92,7 +92,7 @@ func entries(term uint64, from, to uint64, size int) []*raft.Log {
 	return logs
 }
 
-func (r *reopenable) mustStore(logs []*raft.Log) {
+func (r *testStore) mustStore(logs []*raft.Log) {
 	r.t.Helper()
 	if err := r.RaftLog().StoreLogs(logs); err != nil {
 		r.t.Fatal(err)
@@ -102,7 +102,7 @@ func (r *reopenable) mustStore(logs []*raft.Log) {
 	}
 }
 
-func (r *reopenable) wantEnds(first, last uint64) {
+func (r *testStore) wantEnds(first, last uint64) {
 	r.t.Helper()
 	f, _ := r.RaftLog().FirstIndex()
 	l, _ := r.RaftLog().LastIndex()
@@ -132,7 +132,7 @@ func wantDamaged(t *testing.T, err error, text string) {
 	}
 }
 
-func TestADirectoryInUseIsRefused(t *testing.T) {
+func TestOpenRejectsLockedDirectory(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	err := r.openFails()
 	var locked *LockedError
@@ -143,7 +143,7 @@ func TestADirectoryInUseIsRefused(t *testing.T) {
 	r.open() // a lock file that stayed behind is harmless
 }
 
-func TestADirectoryOfANewerVersionIsRefusedUntouched(t *testing.T) {
+func TestOpenRejectsNewerFormat(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	r.close()
 	name := filepath.Join(r.opt.Dir, FormatName)
@@ -167,13 +167,13 @@ func TestADirectoryOfANewerVersionIsRefusedUntouched(t *testing.T) {
 	}
 }
 
-func TestADirectoryThatCannotBeWrittenIsNamed(t *testing.T) {
+func TestOpenErrorNamesUnwritableDirectory(t *testing.T) {
 	// Root may write anything, except below a file, and where the filesystem refuses.
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r := &reopenable{t: t, opt: Options{Dir: filepath.Join(file, "data")}}
+	r := &testStore{t: t, opt: Options{Dir: filepath.Join(file, "data")}}
 	if err := r.openFails(); !strings.Contains(err.Error(), r.opt.Dir) || !strings.Contains(err.Error(), "choose another data directory") {
 		t.Fatal(err)
 	}
@@ -192,7 +192,7 @@ func TestADirectoryThatCannotBeWrittenIsNamed(t *testing.T) {
 	}
 }
 
-func TestTheNodeIdIsMintedOnceAndNewWithANewDatabase(t *testing.T) {
+func TestNodeIDChangesOnlyWithNewDatabase(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	id := r.ID()
 	if len(id) != 36 {
@@ -214,7 +214,7 @@ func TestTheNodeIdIsMintedOnceAndNewWithANewDatabase(t *testing.T) {
 	}
 }
 
-func TestLocalKeysAreKeptAndStayOutOfSnapshots(t *testing.T) {
+func TestLocalKeysSurviveReopen(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	if v, err := r.Local().Get("ports"); err != nil || v != nil {
 		t.Fatal(v, err)
@@ -234,7 +234,7 @@ func TestLocalKeysAreKeptAndStayOutOfSnapshots(t *testing.T) {
 	}
 }
 
-func TestStableStoreIsRaftsOwn(t *testing.T) {
+func TestStableStoreSurvivesReopen(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	st := r.Stable()
 	if v, err := st.Get([]byte("x")); err != nil || v == nil || len(v) != 0 {
@@ -252,7 +252,7 @@ func TestStableStoreIsRaftsOwn(t *testing.T) {
 	}
 }
 
-func TestBootstrapIsDoneOnce(t *testing.T) {
+func TestBootstrapSucceedsOnlyOnce(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	c := raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}}}
 	if err := r.Bootstrap(c, 5, nil); err != nil {
@@ -271,8 +271,8 @@ func TestBootstrapIsDoneOnce(t *testing.T) {
 }
 
 // A sidecar that only forwards has an idle database. When it gets a copy of the log, others are looking at its keys.
-func TestAnIdleDatabaseIsWokenForTheLog(t *testing.T) {
-	r := &reopenable{t: t, opt: Options{Dir: t.TempDir(), Fsync: true, Idle: true}}
+func TestWakeStartsCompactorsDuringConcurrentUse(t *testing.T) {
+	r := &testStore{t: t, opt: Options{Dir: t.TempDir(), Fsync: true, Idle: true}}
 	r.open()
 	defer r.close()
 	compactors := func(want int) {
@@ -327,8 +327,8 @@ func TestAnIdleDatabaseIsWokenForTheLog(t *testing.T) {
 }
 
 // Without compaction the tables would soon hold up writers.
-func TestAnIdleDatabaseIsWokenByWhatIsWritten(t *testing.T) {
-	r := &reopenable{t: t, opt: Options{Dir: t.TempDir(), Idle: true}}
+func TestLocalWritesWakeIdleDatabase(t *testing.T) {
+	r := &testStore{t: t, opt: Options{Dir: t.TempDir(), Idle: true}}
 	r.open()
 	defer r.close()
 	value := bytes.Repeat([]byte("x"), 512<<10)
@@ -349,8 +349,8 @@ func TestAnIdleDatabaseIsWokenByWhatIsWritten(t *testing.T) {
 }
 
 // Each start and end leaves a table. If there are many, the next start compacts them.
-func TestADatabaseWithManyTablesIsNotIdle(t *testing.T) {
-	r := &reopenable{t: t, opt: Options{Dir: t.TempDir(), Idle: true}}
+func TestDatabaseWithManyTablesIsNotIdle(t *testing.T) {
+	r := &testStore{t: t, opt: Options{Dir: t.TempDir(), Idle: true}}
 	tables := func() int {
 		names, err := filepath.Glob(filepath.Join(r.opt.Dir, databaseName, "*"+badgerdb.TableSuffix))
 		if err != nil {
@@ -378,9 +378,9 @@ func TestADatabaseWithManyTablesIsNotIdle(t *testing.T) {
 }
 
 // Without room for it the database is not reopened, and stays idle.
-func TestAnIdleDatabaseStaysSoOnAFullDisk(t *testing.T) {
+func TestWakeFailsCleanlyOnFullDisk(t *testing.T) {
 	var free atomic.Int64
-	free.Store(roomToOpen)
+	free.Store(enoughToOpen)
 	s, err := Open(Options{Dir: t.TempDir(), Idle: true, MinFree: 1 << 20, Space: func(string) (int64, int64, error) { return free.Load(), 10 << 30, nil }})
 	if err != nil {
 		t.Fatal(err)
@@ -389,13 +389,13 @@ func TestAnIdleDatabaseStaysSoOnAFullDisk(t *testing.T) {
 	if err := s.Wake(); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("woken with %v", err)
 	}
-	free.Store(roomToOpen)
+	free.Store(enoughToOpen)
 	if err := errors.Join(s.Err(), s.Local().Put("key", []byte("value")), s.Wake(), s.Close()); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestAVanishedDatabaseIsDamage(t *testing.T) {
+func TestMissingDatabaseIsDamage(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	r.mustStore(entries(1, 1, 10, 10))
 	r.close()
@@ -410,7 +410,7 @@ func TestAVanishedDatabaseIsDamage(t *testing.T) {
 }
 
 // A kill between badger's creation of a log and its first sizing leaves an empty file.
-func TestEmptyLogsOfTheDatabaseAreNoDamage(t *testing.T) {
+func TestEmptyLogFilesAreNotDamage(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
 	r.mustStore(entries(1, 1, 10, 100))
@@ -427,7 +427,7 @@ func TestEmptyLogsOfTheDatabaseAreNoDamage(t *testing.T) {
 	r.wantEnds(1, 20)
 }
 
-func TestQuarantineMovesTheDamageAsideAndStartsAsANewNode(t *testing.T) {
+func TestQuarantineStartsAsNewNode(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	id := r.ID()
 	r.mustStore(entries(1, 1, 10, 10))
@@ -450,7 +450,7 @@ func TestQuarantineMovesTheDamageAsideAndStartsAsANewNode(t *testing.T) {
 }
 
 // A node without a copy still keeps its own small keys, in memory.
-func TestLocalKeysAloneNeedNoDatabase(t *testing.T) {
+func TestLocalOnlyKeepsKeysInMemory(t *testing.T) {
 	s, err := Open(Options{LocalOnly: true})
 	if err != nil {
 		t.Fatal(err)
@@ -472,10 +472,10 @@ func TestLocalKeysAloneNeedNoDatabase(t *testing.T) {
 }
 
 // After a failure the sidecar continues without its store, and still calls it.
-func TestWhoComesAfterTheEndIsToldSo(t *testing.T) {
+func TestCallsAfterCloseReturnErrClosing(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	s := r.Store
-	asks := map[string]func() error{
+	calls := map[string]func() error{
 		"get":    func() error { _, err := s.Local().Get("key"); return err },
 		"put":    func() error { return s.Local().Put("key", []byte("value")) },
 		"latest": func() error { return s.Latest(func(Record) error { return nil }) },
@@ -484,11 +484,11 @@ func TestWhoComesAfterTheEndIsToldSo(t *testing.T) {
 		"full":   func() error { _, _ = s.Full(), s.Roomy(); return ErrClosing },
 	}
 	var others sync.WaitGroup
-	for what, ask := range asks { // and while it ends
+	for what, call := range calls { // and while it ends
 		others.Go(func() {
-			err := ask()
+			err := call()
 			for err == nil {
-				err = ask()
+				err = call()
 			}
 			if !errors.Is(err, ErrClosing) {
 				t.Errorf("%s: %v", what, err)
@@ -497,18 +497,18 @@ func TestWhoComesAfterTheEndIsToldSo(t *testing.T) {
 	}
 	r.close()
 	others.Wait()
-	for what, ask := range asks {
-		if err := ask(); !errors.Is(err, ErrClosing) {
+	for what, call := range calls {
+		if err := call(); !errors.Is(err, ErrClosing) {
 			t.Errorf("%s, after the end: %v", what, err)
 		}
 	}
 }
 
 // A database that cannot be closed keeps writing: its files must not be moved.
-func TestAnAbandonedDatabaseIsNoClosedOne(t *testing.T) {
-	for free, abandoned := range map[int64]bool{roomToOpen: false, openBytes - 1: true} {
+func TestCloseAbandonsDatabaseOnFullDisk(t *testing.T) {
+	for free, abandoned := range map[int64]bool{enoughToOpen: false, openBytes - 1: true} {
 		var now atomic.Int64
-		now.Store(roomToOpen)
+		now.Store(enoughToOpen)
 		s, err := Open(Options{Dir: t.TempDir(), MinFree: 1 << 20, Space: func(string) (int64, int64, error) { return now.Load(), 10 << 30, nil }})
 		if err != nil {
 			t.Fatal(err)
@@ -520,4 +520,4 @@ func TestAnAbandonedDatabaseIsNoClosedOne(t *testing.T) {
 	}
 }
 
-const roomToOpen = 30 << 20
+const enoughToOpen = 30 << 20

@@ -13,7 +13,7 @@ import (
 
 func newestNumber(t *testing.T, s *Store) (newest int) {
 	t.Helper()
-	names, err := os.ReadDir(s.files.database())
+	names, err := os.ReadDir(s.dir.database())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,15 +25,15 @@ func newestNumber(t *testing.T, s *Store) (newest int) {
 
 // Badger deletes the log of a memtable once it is a table and no reader has it. So an early one may outlive later ones, and a kill
 // leaves a gap between them.
-func TestALogThatAReaderKeepsIsNoGap(t *testing.T) {
-	r := openPlain(t, t.TempDir())
+func TestWALKeptByReaderIsNotReportedAsGap(t *testing.T) {
+	r := openWithoutJournal(t, t.TempDir())
 	r.mustStore(entries(1, 1, 1, 10))
 	txn := r.db.NewTransaction(false)
 	defer txn.Discard()
 	reader := txn.NewIterator(badger.DefaultIteratorOptions)
 	defer reader.Close()
 	numbers := func() (all []int) {
-		files, err := os.ReadDir(r.files.database())
+		files, err := os.ReadDir(r.dir.database())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -51,15 +51,15 @@ func TestALogThatAReaderKeepsIsNoGap(t *testing.T) {
 		all := numbers()
 		return all[len(all)-1]-all[0] >= len(all)
 	})
-	c := killed(t, r)
+	c := openCrashCopy(t, r)
 	c.wantEnds(1, last)
 	c.mustStore(entries(1, last+1, last+1, 10))
 	wantSynced(t, c)
 }
 
 // Entries that were on disk stay there when a start with Fsync false moves them to the database.
-func TestAJournalIsOnDiskWhoeverReplaysIt(t *testing.T) {
-	r := journaled(t, 0)
+func TestJournalReplayIsSyncedWithoutFsync(t *testing.T) {
+	r := openWithJournal(t, 0)
 	syncs := 0
 	count := func(string) { syncs++ }
 	plain := openWith(t, Options{Dir: t.TempDir(), hook: count})
@@ -69,7 +69,7 @@ func TestAJournalIsOnDiskWhoeverReplaysIt(t *testing.T) {
 		t.Fatal("a store without Fsync syncs ordinary writes")
 	}
 	r.opt.Fsync, r.opt.hook = false, count
-	k := killed(t, r)
+	k := openCrashCopy(t, r)
 	k.wantEnds(1, 9)
 	if syncs == 0 {
 		t.Fatal("the journal's entries were not synced")
@@ -88,7 +88,7 @@ func walNumber(name string) int {
 
 // wantSynced fails unless the kernel reports every mapped page of r's write-ahead logs as clean. On tmpfs, where pages
 // are never written back, it checks nothing.
-func wantSynced(t *testing.T, r *reopenable) {
+func wantSynced(t *testing.T, r *testStore) {
 	t.Helper()
 	if isTmpfs(t, r.opt.Dir) {
 		return
@@ -103,7 +103,7 @@ func wantSynced(t *testing.T, r *reopenable) {
 
 // Badger starts a new write-ahead log every 8 MiB, and deletes the old ones as it writes tables.
 func TestCommitsAreSyncedAcrossWALRotations(t *testing.T) {
-	r := openPlain(t, t.TempDir())
+	r := openWithoutJournal(t, t.TempDir())
 	if !r.db.Opts().SyncWrites {
 		t.Fatal("SyncWrites is off")
 	}
@@ -124,7 +124,7 @@ func TestSyncWALsSyncsEveryLog(t *testing.T) {
 	reader := txn.NewIterator(badger.DefaultIteratorOptions)
 	defer reader.Close()
 	r.mustStore(entries(1, 1, 24, 512<<10))
-	if err := badgerdb.SyncWALs(r.files.database()); err != nil {
+	if err := badgerdb.SyncWALs(r.dir.database()); err != nil {
 		t.Fatal(err)
 	}
 	wantSynced(t, r)

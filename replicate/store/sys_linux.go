@@ -6,8 +6,8 @@ import (
 	"syscall"
 )
 
-// ownLock: the file LOCK guards the database, and badger's lock is left out. Badger unlocks by closing; see unlockFile.
-const ownLock = true
+// useOwnLock: the file LOCK guards the database, and badger's lock is left out. Badger unlocks by closing; see unlockFile.
+const useOwnLock = true
 
 func lockFile(f *os.File) error {
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
@@ -33,13 +33,13 @@ func diskSpace(dir string) (free, total int64, err error) {
 	if err := syscall.Statfs(dir, &st); err != nil {
 		return 0, 0, err
 	}
-	free, total = spaceOf(&st)
+	free, total = statfsSpace(&st)
 	return free, total, nil
 }
 
-// spaceOf counts in f_frsize, the unit of f_blocks and f_bavail. f_bsize is the best size of a write: the same on most disks,
+// statfsSpace counts in f_frsize, the unit of f_blocks and f_bavail. f_bsize is the best size of a write: the same on most disks,
 // and 1 MiB on the mounts of Docker Desktop. A filesystem without f_frsize means f_bsize.
-func spaceOf(st *syscall.Statfs_t) (free, total int64) {
+func statfsSpace(st *syscall.Statfs_t) (free, total int64) {
 	block := int64(st.Frsize) // 32 bits wide on some machines
 	if block == 0 {
 		block = int64(st.Bsize)

@@ -9,16 +9,16 @@ import (
 // Dated examines a record whose past may be worth keeping for longer than historyAge: when it was made (Unix ms, the same on
 // every replica) and what it says: if it repeats the previous one it is not. It is also called for a tombstone, with a nil
 // value; its time is its entry's. ok is false for records of other kinds.
-type Dated func(key, value []byte) (made, says int64, ok bool)
+type Dated func(key, value []byte) (timestamp, digest int64, ok bool)
 
-// rule: of the records younger than age, the first in each span of length every stays; 0: all.
-type rule struct{ age, every time.Duration }
+// retentionRule: of the records younger than age, the first in each span of length every stays; 0: all.
+type retentionRule struct{ age, every time.Duration }
 
 const day = 24 * time.Hour
 
-// thinnings are what may be left of the past, the most first: the first that keeps no more than historyBytes is used. Each span
+// retentionLevels are what may be left of the past, the most first: the first that keeps no more than historyBytes is used. Each span
 // is a multiple of the shorter ones, so that the first record in it is still there when records get older, or space scarcer.
-var thinnings = [][]rule{
+var retentionLevels = [][]retentionRule{
 	{{historyAge, 0}, {day, time.Minute}, {30 * day, time.Hour}},
 	{{historyAge, 10 * time.Second}, {day, time.Minute}, {30 * day, time.Hour}},
 	{{historyAge, 10 * time.Second}, {day, 5 * time.Minute}, {30 * day, 4 * time.Hour}},
@@ -29,65 +29,65 @@ var thinnings = [][]rule{
 	{},
 }
 
-// past is what a pass knows of a key.
-type past struct {
-	newest     int64 // offset of its newest record
-	gone       bool  // that is a tombstone, and old enough to go, as all before it
-	stays      bool  // the last dated record seen
-	made, says int64 // of that
+// keyHistory is what a pass knows of a key.
+type keyHistory struct {
+	newest              int64 // offset of its newest record
+	expired             bool  // that is a tombstone, and old enough to go, as all before it
+	prevKept            bool  // the last dated record seen
+	prevTime, prevValue int64 // of that
 }
 
-// superseded handles a record that is not its key's newest: it returns how many thinnings, from the first, keep it.
-func (c *compactRun) superseded(r *Stored, p *past) (most int) {
+// levelsKeeping handles a record that is not its key's newest: it returns how many thinnings, from the first, keep it.
+func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (most int) {
 	age := c.now.Sub(r.Time)
-	made, says, dated := int64(0), int64(0), false
-	if c.s.opt.Dated != nil && !p.gone {
-		made, says, dated = c.s.opt.Dated(r.Key, r.Value)
+	timestamp, digest, dated := int64(0), int64(0), false
+	if c.s.opt.Dated != nil && !p.expired {
+		timestamp, digest, dated = c.s.opt.Dated(r.Key, r.Value)
 	}
 	if !dated {
-		if age < historyAge && !p.gone {
+		if age < historyAge && !p.expired {
 			most = 1
 		}
 		return most
 	}
 	if r.Value == nil {
-		made = r.Time.UnixMilli()
+		timestamp = r.Time.UnixMilli()
 	}
-	if p.stays && says == p.says {
+	if p.prevKept && digest == p.prevValue {
 		return 0
 	}
-	age = c.now.Sub(time.UnixMilli(made))
-	for most < len(thinnings) && keeps(thinnings[most], age, made, p.made) {
+	age = c.now.Sub(time.UnixMilli(timestamp))
+	for most < len(retentionLevels) && retains(retentionLevels[most], age, timestamp, p.prevTime) {
 		most++
 	}
-	p.made, p.says, p.stays = made, says, most > c.thinning
+	p.prevTime, p.prevValue, p.prevKept = timestamp, digest, most > c.level
 	return most
 }
 
-// keeps says whether a record stays by these rules; before is when the previous one was made.
-func keeps(rules []rule, age time.Duration, made, before int64) bool {
+// retains says whether a record stays by these rules; before is when the previous one was made.
+func retains(rules []retentionRule, age time.Duration, timestamp, before int64) bool {
 	for _, rule := range rules {
 		if age < rule.age {
 			every := rule.every.Milliseconds()
-			return every == 0 || made/every != before/every
+			return every == 0 || timestamp/every != before/every
 		}
 	}
 	return false
 }
 
-// affordable finds the thinning to use. It reads the whole log, and is called only when more than historyBytes are superseded.
-func (s *Store) affordable(partitions []*partitionPlan, now time.Time) (thinning int, err error) {
-	bytes := make([]int64, len(thinnings)+1) // by what superseded says
+// chooseRetention finds the thinning to use. It reads the whole log, and is called only when more than historyBytes are superseded.
+func (s *Store) chooseRetention(partitions []*partitionSize, now time.Time) (level int, err error) {
+	bytes := make([]int64, len(retentionLevels)+1) // by what superseded says
 	for _, p := range partitions {
 		run := compactRun{s: s, partition: p.partition, now: now}
-		err := s.view1(func(txn *badger.Txn) error {
+		err := s.readStable(func(txn *badger.Txn) error {
 			if err := run.prepare(txn); err != nil {
 				return err
 			}
-			return run.each(txn, func(key, value []byte) error {
+			return run.eachBlock(txn, func(key, value []byte) error {
 				return decodeBlock(key, value, func(r *Stored) bool {
-					if p := run.of(r); p != nil && p.newest > r.Offset {
-						bytes[run.superseded(r, p)] += int64(len(r.Key) + len(r.Value) + 8)
+					if p := run.historyOf(r); p != nil && p.newest > r.Offset {
+						bytes[run.levelsKeeping(r, p)] += int64(len(r.Key) + len(r.Value) + 8)
 					}
 					return true
 				})
@@ -98,10 +98,10 @@ func (s *Store) affordable(partitions []*partitionPlan, now time.Time) (thinning
 		}
 	}
 	left := int64(0)
-	for thinning = len(thinnings) - 1; thinning > 0; thinning-- {
-		if left += bytes[thinning]; left > historyBytes { // with the next thinning
+	for level = len(retentionLevels) - 1; level > 0; level-- {
+		if left += bytes[level]; left > historyBytes { // with the next thinning
 			break
 		}
 	}
-	return thinning, nil
+	return level, nil
 }

@@ -9,12 +9,12 @@ import (
 )
 
 // datedRecord is dated by the tests' rule: its value is when it was made and what it says.
-func datedRecord(partition int32, key string, made time.Time, says int64) Record {
-	value := binary.BigEndian.AppendUint64(nil, uint64(made.UnixMilli()))
-	return Record{Partition: partition, Key: []byte(key), Value: binary.BigEndian.AppendUint64(value, uint64(says))}
+func datedRecord(partition int32, key string, timestamp time.Time, digest int64) Record {
+	value := binary.BigEndian.AppendUint64(nil, uint64(timestamp.UnixMilli()))
+	return Record{Partition: partition, Key: []byte(key), Value: binary.BigEndian.AppendUint64(value, uint64(digest))}
 }
 
-func readDate(_, value []byte) (made, says int64, ok bool) {
+func parseDated(_, value []byte) (timestamp, digest int64, ok bool) {
 	if len(value) != 16 {
 		return 0, -1, value == nil
 	}
@@ -22,18 +22,18 @@ func readDate(_, value []byte) (made, says int64, ok bool) {
 }
 
 // The state at any moment is known to within a minute for a day, and an hour for 30 days, however often the log was compacted.
-func TestThePastThinsOutWithAge(t *testing.T) {
+func TestHistoryIsDownsampledWithAge(t *testing.T) {
 	r := openDated(t)
 	const every, span = 20 * time.Second, 4 * day
 	began := time.Now().Add(-span).Truncate(time.Hour)
-	now, says := began, int64(0)
+	now, digest := began, int64(0)
 	for now.Before(began.Add(span)) {
 		var records []Record
 		for range time.Hour / every {
-			now, says = now.Add(every), says+1
-			records = append(records, datedRecord(0, "k", now, says), datedRecord(0, "idle", now, 7))
+			now, digest = now.Add(every), digest+1
+			records = append(records, datedRecord(0, "k", now, digest), datedRecord(0, "idle", now, 7))
 		}
-		r.apply(append(records, rec(0, "undated", fmt.Sprint(says)))...)
+		r.apply(append(records, rec(0, "undated", fmt.Sprint(digest)))...)
 		r.flushAll()
 		if err := r.compactAt(now); err != nil {
 			t.Fatal(err)
@@ -41,8 +41,8 @@ func TestThePastThinsOutWithAge(t *testing.T) {
 	}
 	left := map[string][]time.Time{}
 	for _, s := range r.read(0, 0) {
-		made, _, _ := readDate(s.Key, s.Value)
-		left[string(s.Key)] = append(left[string(s.Key)], time.UnixMilli(made))
+		timestamp, _, _ := parseDated(s.Key, s.Value)
+		left[string(s.Key)] = append(left[string(s.Key)], time.UnixMilli(timestamp))
 	}
 	if n := len(left["idle"]); n != 2 {
 		t.Errorf("%d records say the same", n)
@@ -68,9 +68,9 @@ func TestThePastThinsOutWithAge(t *testing.T) {
 }
 
 // Else a position that was committed over and over would be missing.
-func TestARepetitionStaysWhereWhatItRepeatsIsGone(t *testing.T) {
+func TestRepeatedValueIsKeptIfOriginalWasDropped(t *testing.T) {
 	r := openDated(t)
-	began, says := time.Now().Truncate(time.Hour), []int64(nil)
+	began, digest := time.Now().Truncate(time.Hour), []int64(nil)
 	for _, c := range [][2]int64{{10, 5}, {20, 7}, {65, 7}, {130, 7}, {200, 9}} { // after so many seconds
 		r.apply(datedRecord(0, "k", began.Add(time.Duration(c[0])*time.Second), c[1]))
 	}
@@ -79,16 +79,16 @@ func TestARepetitionStaysWhereWhatItRepeatsIsGone(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, s := range r.read(0, 0) {
-		_, n, _ := readDate(s.Key, s.Value)
-		says = append(says, n)
+		_, n, _ := parseDated(s.Key, s.Value)
+		digest = append(digest, n)
 	}
-	if !slices.Equal(says, []int64{5, 7, 9}) {
-		t.Errorf("%d are left", says)
+	if !slices.Equal(digest, []int64{5, 7, 9}) {
+		t.Errorf("%d are left", digest)
 	}
 }
 
 // With more keys the past gets coarser, not shorter than it must be.
-func TestThePastOfManyKeysHasRoomToo(t *testing.T) {
+func TestHistoryOfManyKeysFitsSizeLimit(t *testing.T) {
 	r := openDated(t)
 	now := time.Now()
 	const keys, rounds = 500, 24 * 12
@@ -107,8 +107,8 @@ func TestThePastOfManyKeysHasRoomToo(t *testing.T) {
 	for p := range int32(3) {
 		for _, s := range r.read(p, 0) {
 			bytes += len(s.Key) + len(s.Value)
-			if made, _, _ := readDate(s.Key, s.Value); time.UnixMilli(made).Before(oldest) {
-				oldest = time.UnixMilli(made)
+			if timestamp, _, _ := parseDated(s.Key, s.Value); time.UnixMilli(timestamp).Before(oldest) {
+				oldest = time.UnixMilli(timestamp)
 			}
 		}
 	}
@@ -117,7 +117,7 @@ func TestThePastOfManyKeysHasRoomToo(t *testing.T) {
 	}
 }
 
-func TestWhatWasDeletedHasAPastForADay(t *testing.T) {
+func TestDeletedKeyKeepsHistoryForOneDay(t *testing.T) {
 	r := openDated(t)
 	now := time.Now()
 	for i := range 5 {
@@ -138,8 +138,8 @@ func TestWhatWasDeletedHasAPastForADay(t *testing.T) {
 	}
 }
 
-func openDated(t *testing.T) *reopenable {
-	r := &reopenable{t: t, opt: Options{Dated: readDate}}
+func openDated(t *testing.T) *testStore {
+	r := &testStore{t: t, opt: Options{Dated: parseDated}}
 	r.open()
 	t.Cleanup(func() { r.Store.Close() })
 	return r

@@ -19,11 +19,11 @@ const (
 // may be low, never high; 0 means unknown.
 type watermark struct {
 	file *os.File
-	marks
+	watermarkState
 }
 
-// marks is a watermark's content.
-type marks struct {
+// watermarkState is a watermark's content.
+type watermarkState struct {
 	index    uint64 // of raft's log
 	version  uint64 // of badger's newest transaction
 	manifest badgerdb.ManifestMark
@@ -46,8 +46,8 @@ func openWatermark(path string) (*watermark, error) {
 }
 
 // write replaces the marks. Raising them need not be synced; lowering must be, before the named data is deleted.
-func (w *watermark) write(m marks, sync bool) error {
-	if m == w.marks {
+func (w *watermark) write(m watermarkState, sync bool) error {
+	if m == w.watermarkState {
 		return nil
 	}
 	var b [watermarkBytes]byte
@@ -65,7 +65,7 @@ func (w *watermark) write(m marks, sync bool) error {
 			return err
 		}
 	}
-	w.marks = m
+	w.watermarkState = m
 	return nil
 }
 
@@ -73,23 +73,23 @@ func (w *watermark) close() error {
 	return w.file.Close()
 }
 
-// markKeeper keeps the watermark, once a second.
-type markKeeper struct {
+// watermarkUpdater keeps the watermark, once a second.
+type watermarkUpdater struct {
 	manifest badgerdb.ManifestMark // a tick ago
 	failed   bool
 }
 
-func (k *markKeeper) keep(s *Store) {
-	if s.files == nil {
+func (k *watermarkUpdater) update(s *Store) {
+	if s.dir == nil {
 		return
 	}
-	err := s.raftLog.writeMark()
-	if now, merr := badgerdb.ReadManifestMark(s.files.database()); merr != nil {
+	err := s.raftLog.raiseWatermark()
+	if now, merr := badgerdb.ReadManifestMark(s.dir.database()); merr != nil {
 		err = errors.Join(err, merr)
 	} else if now != k.manifest {
 		k.manifest = now // a write may be in progress
 	} else {
-		err = errors.Join(err, s.raftLog.noteManifest(now)) // nothing, if it is unchanged
+		err = errors.Join(err, s.raftLog.recordManifest(now)) // nothing, if it is unchanged
 	}
 	if err != nil && !k.failed {
 		s.log.Warn("writing the watermark failed: until it works, a lost database end may go unnoticed", "err", err)

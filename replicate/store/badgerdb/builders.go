@@ -12,8 +12,8 @@ import (
 // compaction table needs two, and the next builder takes any of them: soon all are large, a dozen at a time, and never freed
 // under load. There is no option for that, so what a builder returns is taken out of the pool here.
 
-// dropBuilders empties the pool of a database until that closes it.
-func dropBuilders(db *badger.DB) {
+// drainBuilderPool empties the pool of a database until that closes it.
+func drainBuilderPool(db *badger.DB) {
 	if returned := builderPool(db); returned != nil {
 		go func() {
 			for a := range returned {

@@ -9,7 +9,7 @@ import (
 
 // Badger's table builders are not kept. If this fails after an update, see where badger keeps them now: with them a sidecar
 // outgrows its container.
-func TestTableBuildersAreNotKept(t *testing.T) {
+func TestTableBuildersAreReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, err := Open(Config{Logger: discard})
 		if err != nil {

@@ -10,18 +10,18 @@ import (
 const (
 	baseLevelBytes  = 1 << 30
 	LevelZeroTables = 5 // are compacted
-	// levelZeroMost is how many there may be until writers wait. With four or more besides those being compacted badger would
+	// levelZeroStallTables is how many there may be until writers wait. With four or more besides those being compacted badger would
 	// make one table of them, in a buffer of 256 MiB (fillTablesL0ToL0).
-	levelZeroMost = LevelZeroTables + 3
+	levelZeroStallTables = LevelZeroTables + 3
 
-	// olderBaseLevelBytes is the former baseLevelBytes. A database that was larger has tables between level 0 and the last one,
+	// legacyBaseLevelBytes is the former baseLevelBytes. A database that was larger has tables between level 0 and the last one,
 	// and badger keeps writing there until they have that many bytes, with all deleted data, as the last level may still have
 	// it.
-	olderBaseLevelBytes = 128 << 20
+	legacyBaseLevelBytes = 128 << 20
 )
 
-// baseLevel is how large a database's last level gets before another is added above it.
-func baseLevel(o badger.Options) int64 {
+// baseLevelSize is how large a database's last level gets before another is added above it.
+func baseLevelSize(o badger.Options) int64 {
 	if o.InMemory {
 		return baseLevelBytes
 	}
@@ -36,7 +36,7 @@ func baseLevel(o badger.Options) int64 {
 	}
 	for _, t := range manifest.Tables {
 		if t.Level > 0 && int(t.Level) < o.MaxLevels-1 {
-			return olderBaseLevelBytes
+			return legacyBaseLevelBytes
 		}
 	}
 	return baseLevelBytes

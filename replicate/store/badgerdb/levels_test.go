@@ -10,7 +10,7 @@ import (
 
 // A database that once had more than fitted in the last level, when that was smaller, keeps that size above it: otherwise
 // badger would keep all deleted data there, up to a GB.
-func TestADatabaseOfAnOlderVersionKeepsItsLevels(t *testing.T) {
+func TestLegacyDatabaseKeepsBaseLevelSize(t *testing.T) {
 	c := Config{Dir: t.TempDir(), Logger: discard}
 	if err := openTest(t, c).Close(); err != nil {
 		t.Fatal(err)
@@ -32,7 +32,7 @@ func TestADatabaseOfAnOlderVersionKeepsItsLevels(t *testing.T) {
 	if err := db.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if size := openTest(t, c).Opts().BaseLevelSize; size != olderBaseLevelBytes {
+	if size := openTest(t, c).Opts().BaseLevelSize; size != legacyBaseLevelBytes {
 		t.Errorf("it has %d bytes", size)
 	}
 }

@@ -16,26 +16,26 @@ import (
 
 // The bytes of badger's MANIFEST (manifest.go): a magic number and version, then records.
 const (
-	manifestStart = "Bdgr\x00\x00\x00\x08"
-	manifestMagic = len(manifestStart)
-	manifestHead  = 8 // of a record: length of its content, CRC32C of its content
+	manifestMagicText  = "Bdgr\x00\x00\x00\x08"
+	manifestMagicBytes = len(manifestMagicText)
+	recordHeaderBytes  = 8 // of a record: length of its content, CRC32C of its content
 )
 
 // manifest is what badger's MANIFEST says. Each record is a change of the set of tables; it is appended and synced
 // after the new tables are on disk, and before the tables or the write-ahead log that they replace are deleted.
 type manifest struct {
 	tables map[uint64]bool // all that it mentions; false: it has been replaced
-	// before: badger once rewrote the MANIFEST from the tables that it had then. Earlier tables may have had numbers up to
+	// rewrittenUpTo: badger once rewrote the MANIFEST from the tables that it had then. Earlier tables may have had numbers up to
 	// this one.
-	before uint64
-	end    int // of its whole records
-	size   int // of the file
+	rewrittenUpTo uint64
+	end           int // of its whole records
+	size          int // of the file
 }
 
 // readManifest reads a MANIFEST up to an incomplete record that reaches its end: a crash may have torn that.
 func readManifest(b []byte) (manifest, error) {
-	m := manifest{tables: map[uint64]bool{}, end: manifestMagic, size: len(b)}
-	if !strings.HasPrefix(string(b), manifestStart) {
+	m := manifest{tables: map[uint64]bool{}, end: manifestMagicBytes, size: len(b)}
+	if !strings.HasPrefix(string(b), manifestMagicText) {
 		return m, errors.New("cannot be read")
 	}
 	for {
@@ -77,27 +77,27 @@ func (m *manifest) apply(content []byte) bool {
 		}
 		id := fields[1]
 		m.tables[id] = pb.ManifestChange_Operation(fields[2]) == pb.ManifestChange_CREATE
-		if m.end == manifestMagic {
-			m.before = max(m.before, id)
+		if m.end == manifestMagicBytes {
+			m.rewrittenUpTo = max(m.rewrittenUpTo, id)
 		}
 	}
 	return true
 }
 
-// headOf identifies a MANIFEST: badger sometimes rewrites it, with another first record.
-func headOf(manifest []byte) (head uint64) {
-	if len(manifest) >= manifestMagic+manifestHead {
-		head = binary.BigEndian.Uint64(manifest[manifestMagic:])
+// firstRecordHeader identifies a MANIFEST: badger sometimes rewrites it, with another first record.
+func firstRecordHeader(manifest []byte) (head uint64) {
+	if len(manifest) >= manifestMagicBytes+recordHeaderBytes {
+		head = binary.BigEndian.Uint64(manifest[manifestMagicBytes:])
 	}
 	return head
 }
 
 // checkManifest reads which tables exist; holds says that there is data which it should know.
-func (d *database) checkManifest(holds bool) error {
+func (d *verifier) checkManifest(required bool) error {
 	b, err := os.ReadFile(filepath.Join(d.dir, ManifestName))
 	if errors.Is(err, fs.ErrNotExist) {
-		if holds {
-			return damage(ManifestName, "is missing, which lists the other files")
+		if required {
+			return corrupt(ManifestName, "is missing, which lists the other files")
 		}
 		return nil
 	}
@@ -105,25 +105,25 @@ func (d *database) checkManifest(holds bool) error {
 		return err
 	}
 	if d.manifest, err = readManifest(b); err != nil {
-		return damage(ManifestName, "%v", err)
+		return corrupt(ManifestName, "%v", err)
 	}
-	if noted := d.ackedManifest; noted.Size > int64(d.manifest.end) && noted.Head == headOf(b) {
-		return damage(ManifestName, "ends at byte %d, but once had %d", d.manifest.end, noted.Size)
+	if acked := d.ackedManifest; acked.Size > int64(d.manifest.end) && acked.Head == firstRecordHeader(b) {
+		return corrupt(ManifestName, "ends at byte %d, but once had %d", d.manifest.end, acked.Size)
 	}
 	return nil
 }
 
-// checkUnnamed checks whether the end of the MANIFEST is missing, with tables that it named: badger would delete them. A
+// checkOrphanTables checks whether the end of the MANIFEST is missing, with tables that it named: badger would delete them. A
 // crash also leaves tables that are not named yet: those made by a compaction of named ones that still exist; and the one
 // made by a flush of a write-ahead log that still exists. Since tables are flushed in their order, the log of one that holds
 // more than the named ones begins at or before its newest transaction.
-func (d *database) checkUnnamed(names []string) error {
+func (d *verifier) checkOrphanTables(names []string) error {
 	for _, name := range names {
 		id, err := strconv.ParseUint(strings.TrimSuffix(name, TableSuffix), 10, 64)
 		if err != nil {
 			continue // not badger's
 		}
-		if _, known := d.manifest.tables[id]; known || id <= d.manifest.before {
+		if _, known := d.manifest.tables[id]; known || id <= d.manifest.rewrittenUpTo {
 			continue
 		}
 		b, err := os.ReadFile(filepath.Join(d.dir, name))
@@ -142,9 +142,9 @@ func (d *database) checkUnnamed(names []string) error {
 	return nil
 }
 
-// mendManifest cuts off a record that a crash interrupted. Badger does so itself where the record is too short, and refuses
+// truncateManifest cuts off a record that a crash interrupted. Badger does so itself where the record is too short, and refuses
 // one that is partly zeroes.
-func (d *database) mendManifest() error {
+func (d *verifier) truncateManifest() error {
 	if d.manifest.end == d.manifest.size {
 		return nil
 	}
@@ -169,9 +169,9 @@ func ReadManifestMark(dir string) (ManifestMark, error) {
 	if err != nil {
 		return ManifestMark{}, err
 	}
-	var b [manifestMagic + manifestHead]byte
+	var b [manifestMagicBytes + recordHeaderBytes]byte
 	if _, err := f.ReadAt(b[:], 0); err != nil {
 		return ManifestMark{}, err
 	}
-	return ManifestMark{Size: info.Size(), Head: headOf(b[:])}, nil
+	return ManifestMark{Size: info.Size(), Head: firstRecordHeader(b[:])}, nil
 }

@@ -35,11 +35,11 @@ type Config struct {
 
 // Open opens or creates a database. Call Verify first. A panic or memory fault inside badger is returned as an error.
 func Open(c Config) (*badger.DB, error) {
-	db, err := openBadger(c.options())
+	db, err := openRecovering(c.options())
 	if err != nil {
 		return nil, err
 	}
-	dropBuilders(db)
+	drainBuilderPool(db)
 	if c.Fsync && c.Dir != "" {
 		// The previous process may have left unsynced transactions, and new ones must not become durable before them.
 		if err := SyncWALs(c.Dir); err != nil {
@@ -49,8 +49,8 @@ func Open(c Config) (*badger.DB, error) {
 	return db, nil
 }
 
-// openBadger opens the database. Its remaining panics become errors.
-func openBadger(opt badger.Options) (db *badger.DB, err error) {
+// openRecovering opens the database. Its remaining panics become errors.
+func openRecovering(opt badger.Options) (db *badger.DB, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
@@ -75,7 +75,7 @@ func (c Config) options() badger.Options {
 		// Fewer tables in level 0 (2, stalled at 4) made writers wait for compaction: a third of the throughput.
 		WithNumMemtables(c.memtables()).
 		WithNumLevelZeroTables(LevelZeroTables).
-		WithNumLevelZeroTablesStall(levelZeroMost).
+		WithNumLevelZeroTablesStall(levelZeroStallTables).
 		WithNumCompactors(2).
 		WithBlockCacheSize(0).
 		WithBloomFalsePositive(0). // no missing key is ever looked up
@@ -98,7 +98,7 @@ func (c Config) options() badger.Options {
 	}
 	// Up to this size the tree is level 0 and the last one: with 10 MiB each byte was written once more for level 5, and for
 	// large commits again for level 4.
-	return o.WithBaseLevelSize(baseLevel(o))
+	return o.WithBaseLevelSize(baseLevelSize(o))
 }
 
 // memtables is how many wait to be written; there are two more.
@@ -112,15 +112,15 @@ func (c Config) memtables() int {
 // badgerLogger passes on badger's messages: its Info is our debug.
 type badgerLogger struct{ *slog.Logger }
 
-func (l badgerLogger) at(level slog.Level, format string, args []any) {
+func (l badgerLogger) logf(level slog.Level, format string, args []any) {
 	if l.Enabled(context.Background(), level) {
 		l.Log(context.Background(), level, "badger: "+fmt.Sprintf(format, args...))
 	}
 }
 
-func (l badgerLogger) Errorf(f string, a ...any)   { l.at(slog.LevelError, f, a) }
-func (l badgerLogger) Warningf(f string, a ...any) { l.at(slog.LevelWarn, f, a) }
-func (l badgerLogger) Infof(f string, a ...any)    { l.at(slog.LevelDebug, f, a) }
+func (l badgerLogger) Errorf(f string, a ...any)   { l.logf(slog.LevelError, f, a) }
+func (l badgerLogger) Warningf(f string, a ...any) { l.logf(slog.LevelWarn, f, a) }
+func (l badgerLogger) Infof(f string, a ...any)    { l.logf(slog.LevelDebug, f, a) }
 
 // Debugf drops its message: there is one per write, and its arguments alone cost more than the write.
 func (l badgerLogger) Debugf(string, ...any) {}

@@ -13,9 +13,9 @@ import (
 //
 // There is no option for that: all of badger's mappings go through golang.org/x/sys/unix, whose hook is used here.
 
-// guards has the guard, an awaiter, of each database that was opened, by its directory. They stay: a database that could not be
+// retryFuncs has the guard, an awaiter, of each database that was opened, by its directory. They stay: a database that could not be
 // closed for lack of space still writes.
-var guards sync.Map
+var retryFuncs sync.Map
 
 // RetryFunc calls allocate until it succeeds. allocate fails only while the disk is full.
 type RetryFunc func(allocate func() error) error
@@ -28,24 +28,24 @@ func Preallocate(dir string, retry RetryFunc) error {
 		parent, err = filepath.EvalSymlinks(parent) // the kernel reports open files by their resolved path
 	}
 	if err == nil {
-		guards.Store(filepath.Join(parent, filepath.Base(dir)), retry)
+		retryFuncs.Store(filepath.Join(parent, filepath.Base(dir)), retry)
 	}
 	return err
 }
 
-// logBlocks is the most that badger uses of a write-ahead log: it begins the next after the transaction that makes it larger
+// walPreallocBytes is the most that badger uses of a write-ahead log: it begins the next after the transaction that makes it larger
 // than a memtable, and one has no more than 15 % of that (badger's maxBatchSize). The file is twice as long.
-const logBlocks = MemTableBytes + MemTableBytes*15/100 + 64<<10
+const walPreallocBytes = MemTableBytes + MemTableBytes*15/100 + 64<<10
 
-// blocksFor is called with each new file that is about to be mapped for writing, and with the mapping's size. give tries to
+// preallocateFile is called with each new file that is about to be mapped for writing, and with the mapping's size. give tries to
 // allocate blocks for the file's first bytes, and fails if there are none left.
-func blocksFor(name string, size int64, give func(size int64) error) error {
-	g, ours := guards.Load(filepath.Dir(name))
+func preallocateFile(name string, size int64, allocate func(size int64) error) error {
+	g, ours := retryFuncs.Load(filepath.Dir(name))
 	if !ours {
 		return nil
 	}
 	if strings.HasSuffix(name, WALSuffix) {
-		size = min(size, logBlocks)
+		size = min(size, walPreallocBytes)
 	}
-	return g.(RetryFunc)(func() error { return give(size) })
+	return g.(RetryFunc)(func() error { return allocate(size) })
 }

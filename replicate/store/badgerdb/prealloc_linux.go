@@ -25,7 +25,7 @@ func init() {
 	mmap := mapper.mmap
 	mapper.mmap = func(addr, length uintptr, prot, flags, fd int, offset int64) (uintptr, error) {
 		if prot&syscall.PROT_WRITE != 0 && fd >= 0 {
-			if err := giveBlocks(fd, int64(length)); err != nil {
+			if err := preallocateFD(fd, int64(length)); err != nil {
 				return 0, err
 			}
 		}
@@ -33,8 +33,8 @@ func init() {
 	}
 }
 
-// giveBlocks gives a new file its blocks. One that has some is not new: what is written there is in them.
-func giveBlocks(fd int, size int64) error {
+// preallocateFD gives a new file its blocks. One that has some is not new: what is written there is in them.
+func preallocateFD(fd int, size int64) error {
 	var st syscall.Stat_t
 	if err := syscall.Fstat(fd, &st); err != nil || st.Mode&syscall.S_IFMT != syscall.S_IFREG || st.Blocks > 0 {
 		return nil
@@ -43,7 +43,7 @@ func giveBlocks(fd int, size int64) error {
 	if err != nil {
 		return nil
 	}
-	return blocksFor(name, size, func(size int64) error {
+	return preallocateFile(name, size, func(size int64) error {
 		for {
 			switch err := syscall.Fallocate(fd, 0, 0, size); {
 			case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):

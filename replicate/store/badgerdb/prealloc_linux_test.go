@@ -36,7 +36,7 @@ func TestNewFilesArePreallocated(t *testing.T) {
 	if err := syscall.Stat(logs[0], &st); err != nil {
 		t.Fatal(err)
 	}
-	if n := st.Blocks * 512; n < logBlocks {
-		t.Errorf("a new write-ahead log has %d bytes on disk, want %d: does TMPDIR support fallocate?", n, logBlocks)
+	if n := st.Blocks * 512; n < walPreallocBytes {
+		t.Errorf("a new write-ahead log has %d bytes on disk, want %d: does TMPDIR support fallocate?", n, walPreallocBytes)
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 func tableName(id uint64) string { return fmt.Sprintf("%06d%s", id, TableSuffix) }
 
-var errTableEnds = errors.New("it is cut short, or its end is damaged")
+var errTableTruncated = errors.New("it is cut short, or its end is damaged")
 
 // verifyTable checks the index and the blocks. A table ends: index, its length, its checksum, the checksum's length.
 func verifyTable(b []byte) (maxVersion uint64, err error) {
@@ -23,11 +23,11 @@ func verifyTable(b []byte) (maxVersion uint64, err error) {
 	}()
 	rest, sum, ok := cutChecksum(b)
 	if !ok || len(rest) < 4 {
-		return 0, errTableEnds
+		return 0, errTableTruncated
 	}
 	rest, n := rest[:len(rest)-4], binary.BigEndian.Uint32(rest[len(rest)-4:])
 	if uint64(n) > uint64(len(rest)) || n < 8 {
-		return 0, errTableEnds
+		return 0, errTableTruncated
 	}
 	index := rest[len(rest)-int(n):]
 	if crc32.Checksum(index, castagnoli) != sum {
@@ -35,16 +35,16 @@ func verifyTable(b []byte) (maxVersion uint64, err error) {
 	}
 	ti := fb.GetRootAsTableIndex(index, 0)
 	if ti.OffsetsLength() == 0 {
-		return 0, errTableEnds
+		return 0, errTableTruncated
 	}
 	for i := range ti.OffsetsLength() {
 		var at fb.BlockOffset
 		if !ti.Offsets(&at, i) {
-			return 0, errTableEnds
+			return 0, errTableTruncated
 		}
 		from, to := uint64(at.Offset()), uint64(at.Offset())+uint64(at.Len())
 		if to > uint64(len(rest)) {
-			return 0, errTableEnds
+			return 0, errTableTruncated
 		}
 		content, sum, ok := cutChecksum(b[from:to])
 		if !ok || crc32.Checksum(content, castagnoli) != sum {

@@ -31,9 +31,9 @@ const (
 	registrySanity  = "Hello Badger"
 	registryIVBytes = 16
 
-	metaTxn    = 1 << 6 // the entry is part of a transaction
-	metaFinTxn = 1 << 7 // it ends one
-	maxWalKey  = 1 << 16
+	metaTxn        = 1 << 6 // the entry is part of a transaction
+	metaFinTxn     = 1 << 7 // it ends one
+	maxWALKeyBytes = 1 << 16
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -52,7 +52,7 @@ type CorruptError struct {
 
 func (e *CorruptError) Error() string { return "file " + e.File + " " + e.Problem }
 
-func damage(name, format string, args ...any) error {
+func corrupt(name, format string, args ...any) error {
 	return &CorruptError{File: name, Problem: fmt.Sprintf(format, args...)}
 }
 
@@ -63,15 +63,15 @@ func damage(name, format string, args ...any) error {
 // Verify repairs only what loses no data: it deletes damaged files that badger recreates, and truncates a torn record
 // at the end of the MANIFEST.
 func Verify(dir string, version uint64, manifest ManifestMark, log *slog.Logger) error {
-	d := database{dir: dir, log: log, ackedVersion: version, ackedManifest: manifest}
+	d := verifier{dir: dir, log: log, ackedVersion: version, ackedManifest: manifest}
 	return d.check()
 }
 
-// database is badger's directory before badger opens it. Badger ends a write-ahead log at the first byte that it does not
+// verifier is badger's directory before badger opens it. Badger ends a write-ahead log at the first byte that it does not
 // understand, ignores and deletes tables that a cut MANIFEST does not name, exits the process over some broken tables
 // (log.Fatal), and has changed its files before we could check what is missing. So all of it is read first, and nothing
 // acknowledged can be lost silently.
-type database struct {
+type verifier struct {
 	dir string
 	log *slog.Logger
 
@@ -85,7 +85,7 @@ type database struct {
 
 // check returns a DamagedError without Dir, or a disk error; also nil if there is no database yet. It repairs files without
 // our data.
-func (d *database) check() error {
+func (d *verifier) check() error {
 	names, err := os.ReadDir(d.dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -101,18 +101,18 @@ func (d *database) check() error {
 		case TableSuffix:
 			tables = append(tables, e.Name())
 		case ValueLogSuffix:
-			err = errors.Join(err, d.mend(e.Name(), valueLogIsSound))
+			err = errors.Join(err, d.removeIfInvalid(e.Name(), validValueLog))
 		}
 	}
-	err = errors.Join(err, d.mend(discardName, discardIsSound), d.mend(keyRegistryName, registryIsSound))
+	err = errors.Join(err, d.removeIfInvalid(discardName, validDiscard), d.removeIfInvalid(keyRegistryName, validKeyRegistry))
 	if err != nil {
 		return err
 	}
 	if err := d.checkManifest(len(logs)+len(tables) > 0); err != nil {
 		return err
 	}
-	for id, named := range d.manifest.tables {
-		if !named {
+	for id, live := range d.manifest.tables {
+		if !live {
 			continue
 		}
 		if err := d.checkTable(id); err != nil {
@@ -122,16 +122,16 @@ func (d *database) check() error {
 	if err := d.checkLogs(logs); err != nil {
 		return err
 	}
-	if err := d.checkUnnamed(tables); err != nil {
+	if err := d.checkOrphanTables(tables); err != nil {
 		return err
 	}
-	return d.mendManifest()
+	return d.truncateManifest()
 }
 
-// mend removes a file that badger cannot use as it is. Only for files without our data: badger creates new ones.
-func (d *database) mend(name string, sound func([]byte) bool) error {
+// removeIfInvalid removes a file that badger cannot use as it is. Only for files without our data: badger creates new ones.
+func (d *verifier) removeIfInvalid(name string, valid func([]byte) bool) error {
 	b, err := os.ReadFile(filepath.Join(d.dir, name))
-	if errors.Is(err, fs.ErrNotExist) || err == nil && sound(b) {
+	if errors.Is(err, fs.ErrNotExist) || err == nil && valid(b) {
 		return nil
 	}
 	if err != nil {
@@ -141,9 +141,9 @@ func (d *database) mend(name string, sound func([]byte) bool) error {
 	return os.Remove(filepath.Join(d.dir, name))
 }
 
-// valueLogIsSound: no value is large enough for the value log, so it has only a header; one with an entry is left for badger
+// validValueLog: no value is large enough for the value log, so it has only a header; one with an entry is left for badger
 // to judge.
-func valueLogIsSound(b []byte) bool {
+func validValueLog(b []byte) bool {
 	if len(b) == 0 || len(b) < LogHeaderBytes || !allZero(b[:8]) {
 		return len(b) == 0
 	}
@@ -151,13 +151,13 @@ func valueLogIsSound(b []byte) bool {
 	return n > 0 || allZero(b[LogHeaderBytes:])
 }
 
-// discardIsSound: it counts removable bytes of the value log: none.
-func discardIsSound(b []byte) bool {
+// validDiscard: it counts removable bytes of the value log: none.
+func validDiscard(b []byte) bool {
 	return len(b) == 0 || len(b) == discardBytes && allZero(b)
 }
 
-// registryIsSound: nothing is encrypted, so there are no keys in it.
-func registryIsSound(b []byte) bool {
+// validKeyRegistry: nothing is encrypted, so there are no keys in it.
+func validKeyRegistry(b []byte) bool {
 	return len(b) == registryIVBytes+len(registrySanity) && string(b[registryIVBytes:]) == registrySanity
 }
 
@@ -172,18 +172,18 @@ func allZero(b []byte) bool {
 }
 
 // checkTable verifies every byte of a table that badger will use.
-func (d *database) checkTable(id uint64) error {
+func (d *verifier) checkTable(id uint64) error {
 	name := tableName(id)
 	b, err := os.ReadFile(filepath.Join(d.dir, name))
 	if errors.Is(err, fs.ErrNotExist) {
-		return damage(name, "is gone")
+		return corrupt(name, "is gone")
 	}
 	if err != nil {
 		return err
 	}
 	version, err := verifyTable(b)
 	if err != nil {
-		return damage(name, "(%d bytes): %v", len(b), err)
+		return corrupt(name, "(%d bytes): %v", len(b), err)
 	}
 	d.maxVersion = max(d.maxVersion, version)
 	return nil
@@ -191,12 +191,12 @@ func (d *database) checkTable(id uint64) error {
 
 // checkLogs checks the write-ahead logs in sequence. A kill leaves a truncated transaction at the end of the newest; but
 // none is missing in between, and what the watermark names as acknowledged is there.
-func (d *database) checkLogs(names []string) error {
+func (d *verifier) checkLogs(names []string) error {
 	numbers := map[string]int{}
 	for _, name := range names {
 		n, err := strconv.Atoi(strings.TrimSuffix(name, WALSuffix))
 		if err != nil {
-			return damage(name, "is not a database file: move it away")
+			return corrupt(name, "is not a database file: move it away")
 		}
 		numbers[name] = n
 	}
@@ -211,9 +211,9 @@ func (d *database) checkLogs(names []string) error {
 			return err
 		}
 		if len(b) >= LogHeaderBytes && !allZero(b[:8]) {
-			return damage(name, "has a damaged header")
+			return corrupt(name, "has a damaged header")
 		}
-		w := scanWal(b)
+		w := scanWAL(b)
 		if number > 0 && numbers[name] > number+1 {
 			// Badger keeps a log longer for a reader, while it deletes the next ones: their transactions are in tables.
 			known, d.firstLogged = known && d.maxVersion <= last, 0
@@ -231,7 +231,7 @@ func (d *database) checkLogs(names []string) error {
 		case w.last == 0:
 			continue
 		case known && w.first > last+1:
-			return damage(at, "is damaged at byte %d: transactions %d to %d are missing", end, last+1, w.first-1)
+			return corrupt(at, "is damaged at byte %d: transactions %d to %d are missing", end, last+1, w.first-1)
 		}
 		known, last, end, at = true, w.last, w.end, name
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // The newest log may have nothing yet when a kill leaves an old one that a reader had.
-func TestAKeptLogIsNotTheEnd(t *testing.T) {
+func TestVerifyAcceptsOldWALFollowedByEmptyOne(t *testing.T) {
 	c := Config{Dir: t.TempDir()}
 	if err := openTest(t, c).Update(func(txn *badger.Txn) error { return txn.Set([]byte("k"), []byte("v")) }); err != nil {
 		t.Fatal(err)
@@ -18,14 +18,14 @@ func TestAKeptLogIsNotTheEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	last, dir := scanWal(kept).last, t.TempDir()
+	last, dir := scanWAL(kept).last, t.TempDir()
 	for name, b := range map[string][]byte{"00001.mem": kept, "00003.mem": make([]byte, 100)} {
 		if err := os.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, inTables := range []uint64{last + 5, last} {
-		d := database{dir: dir, ackedVersion: last + 5, maxVersion: inTables}
+		d := verifier{dir: dir, ackedVersion: last + 5, maxVersion: inTables}
 		if err := d.checkLogs([]string{"00001.mem", "00003.mem"}); (err == nil) != (inTables > last) {
 			t.Errorf("tables up to %d, logs up to %d: %v", inTables, last, err)
 		}

@@ -20,8 +20,8 @@ type walScan struct {
 	clean       bool   // only zeroes follow
 }
 
-// scanWal reads a write-ahead log as badger's iterate does.
-func scanWal(b []byte) walScan {
+// scanWAL reads a write-ahead log as badger's iterate does.
+func scanWAL(b []byte) walScan {
 	w := walScan{end: min(LogHeaderBytes, len(b))}
 	var open uint64 // the transaction in progress
 	at := w.end
@@ -85,7 +85,7 @@ func ReadWALEntry(b []byte) (e WALEntry, n int) {
 	r.Byte()
 	klen, vlen := r.Uvarint(), r.Uvarint()
 	r.Uvarint()
-	if r.Bad || klen == 0 || klen > maxWalKey {
+	if r.Bad || klen == 0 || klen > maxWALKeyBytes {
 		return e, 0
 	}
 	e.Key = r.Bytes(klen)
