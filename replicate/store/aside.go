@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// SetAside empties an unused data directory, as is done with a damaged one: its contents are kept within it, at the returned
-// path, until three later ones are there.
+// SetAside quarantines the contents of a data directory that is not in use, as Open does with a damaged one. It returns
+// the subdirectory that now holds them. Only the three newest quarantines are kept.
 func SetAside(dir string) (aside string, err error) {
 	log := slog.New(slog.DiscardHandler)
 	f, err := openDataDir(Options{Dir: dir, Logger: log}, log)

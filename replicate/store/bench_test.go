@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// BenchmarkLatest loads a store of many keys, as a start does.
+// BenchmarkLatest measures loading many keys, as at startup.
 func BenchmarkLatest(b *testing.B) {
 	s, err := Open(Options{Dir: b.TempDir()})
 	if err != nil {

@@ -10,44 +10,47 @@ const (
 	blockVersion  = 1
 	latestVersion = 1
 
-	// blockBytes is where a block is cut; a single larger record has its own block.
+	// blockBytes is the size at which a block is closed. The last record may take it beyond that.
 	blockBytes = 64 << 10
-	// inlineBytes is the largest value that is also kept in latest: loading reads only latest, in order.
+	// inlineBytes is the largest value that is duplicated in the latest range, so that startup needs only one
+	// sequential scan.
 	inlineBytes = 64 << 10
 )
 
-// Record is one record of the compacted log. A nil Value is a tombstone. Partition -1 is private: it takes no offsets.
+// Record is a record of the compacted log. A nil Value is a tombstone. Partition -1 is private: its records have no
+// offsets.
 type Record struct {
 	Partition  int32
 	Key, Value []byte
 }
 
-// Stored is a Record with its place: its offset (-1 in the private partition), the index of its entry in raft's log
-// and its position within the entry.
+// Stored is a Record with its offset (-1 in the private partition), the raft index of its entry, and its position in
+// that entry.
 type Stored struct {
 	Record
 	Offset   int64
 	Index    uint64
 	Position int
-	// Time is when the leader appended its entry, in whole milliseconds. Once flushed it is exact for tombstones only; other records
-	// have the time of a neighbour.
+	// Time is when the leader appended the entry, in whole milliseconds. After a flush it is exact only for tombstones;
+	// other records have the timestamp of their block.
 	Time time.Time
 }
 
 var errMalformed = errors.New("malformed")
 
-// block builds one value of the compacted log: records of one partition, in the order of their offsets.
+// block builds one value of the compacted log: records of one partition in offset order. A block has one timestamp.
+// Tombstones have no value in which to keep their own, so all tombstones of a block must have the same.
 type block struct {
 	partition    int32
-	time         int64 // of all its tombstones, which have no value to keep one in; without any, of its newest record
-	hasTombstone bool  // it has a tombstone
+	time         int64 // timestamp of the tombstones, or else of the newest record
+	hasTombstone bool
 	base         int64
 	index        uint64
 	count        int
 	body         []byte
 }
 
-// accepts says whether the next record of the partition belongs into this block.
+// accepts reports whether r, the partition's next record, can be added to b.
 func (b *block) accepts(r *Stored) bool {
 	return len(b.body) < blockBytes && (r.Value != nil || !b.hasTombstone || r.Time.UnixMilli() == b.time)
 }
@@ -70,7 +73,7 @@ func (b *block) add(r *Stored) {
 	b.body = appendValue(b.body, r.Value)
 }
 
-// appendValue writes a value with its length plus one, so that 0 is a tombstone.
+// appendValue appends the length of value plus one, then value. A length field of 0 means a tombstone.
 func appendValue(dst, value []byte) []byte {
 	if value == nil {
 		return append(dst, 0)
@@ -91,7 +94,7 @@ func (r *Reader) value() []byte {
 	return v
 }
 
-// encode gives the block's key and sealed value.
+// encode returns the block's key and checksummed value.
 func (b *block) encode() (key, value []byte) {
 	key = logKey(b.partition, b.base)
 	value = make([]byte, 0, len(b.body)+32)
@@ -141,7 +144,7 @@ func decodeBlock(key, value []byte, yield func(*Stored) bool) error {
 
 const (
 	flagTombstone = 1 << iota
-	flagInLog     // the value is too large to be kept twice: read it from the compacted log
+	flagInLog     // the value exceeds inlineBytes and is only in the compacted log
 )
 
 func encodeLatest(key []byte, s *Stored) []byte {
@@ -164,7 +167,8 @@ func encodeLatest(key []byte, s *Stored) []byte {
 	return seal(key, b)
 }
 
-// decodeLatest aliases key and value. inLog: the value must be read from the compacted log.
+// decodeLatest decodes a value of the latest range. The result aliases key and value. If inLog is true, the record's
+// value must be read from the compacted log.
 func decodeLatest(key, value []byte) (s Stored, inLog bool, err error) {
 	value, ok := unseal(key, value)
 	if !ok {

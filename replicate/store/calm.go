@@ -1,27 +1,28 @@
 package store
 
 const (
-	busyBytes          = 128 << 10 // of raft's log in a second: some hundred commits
+	busyBytes          = 128 << 10 // raft log bytes per second that count as load: a few hundred commits
 	quietBytes         = busyBytes / 8
-	releaseAfterBytes  = 2 << 20 // since memory was last given back: a slow load leaves as much behind as a fast one
-	firstReleaseTicks  = 5       // seconds after the last busy one
-	secondReleaseTicks = 20      // badger's last compaction has ended by then
-	pageOutTicks       = 10      // seconds between two times that tables leave the memory: starts and compactions read them at rest, too
+	releaseAfterBytes  = 2 << 20 // also counts as load, because slow writes leave as much garbage as fast ones
+	firstReleaseTicks  = 5       // seconds after the load ends
+	secondReleaseTicks = 20      // badger has finished compacting by then
+	pageOutTicks       = 10      // repeated, because startup and compaction read tables even when idle
 )
 
-// loadTracker detects the end of a load. Badger's memtables and table builders are Go memory of some MiB each: after a burst five
-// times the live memory, which would stay without a collection, and only allocation triggers one.
+// loadTracker detects the end of a burst of writes. Badger's memtables and table builders are heap objects of several
+// MiB each, so a burst leaves five times the live heap behind. Only allocation triggers a garbage collection, so an
+// idle process would keep that memory.
 type loadTracker struct {
-	lastTotal      int64 // bytes ever stored, at the last tick
-	totalAtRelease int64 // the same when memory was last given back
-	peak           int64 // in a second since then
-	quietTicks     int   // ticks since the last busy one
+	lastTotal      int64 // total bytes written at the previous tick
+	totalAtRelease int64 // total bytes written when memory was last released
+	peak           int64 // highest bytes per tick since then
+	quietTicks     int   // ticks since the load ended
 	armed          bool
-	idleTicks      int // ticks since the last with busyBytes
+	idleTicks      int // ticks since the last one with busyBytes or more
 }
 
-// tick is called each second with the bytes ever stored, and says whether to give memory back now. After a load it says so
-// twice; while idle, never. A load is over when an eighth of it is left.
+// tick takes the total bytes written, once a second, and reports whether to release memory now. It returns true twice
+// after each burst and never otherwise. A burst ends when the rate drops below an eighth of its peak.
 func (c *loadTracker) tick(stored int64) bool {
 	now := stored - c.lastTotal
 	c.lastTotal, c.peak = stored, max(c.peak, now)
@@ -43,5 +44,6 @@ func (c *loadTracker) tick(stored int64) bool {
 	return c.quietTicks == firstReleaseTicks
 }
 
-// shouldPageOut says, after a tick, whether the tables should leave the memory now. Under load they would be read again at once.
+// shouldPageOut reports, after tick, whether to page out badger's tables now. Under load they would be read back
+// immediately.
 func (c *loadTracker) shouldPageOut() bool { return c.idleTicks > 0 && c.idleTicks%pageOutTicks == 0 }

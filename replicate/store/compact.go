@@ -10,24 +10,24 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 )
 
-// What compaction keeps. Superseded records stay for historyAge, dated ones longer, but fewer with age (thin.go); all of them
-// take about historyBytes at most.
+// Compaction keeps superseded records for historyAge. Those selected by Options.Dated are kept longer and downsampled
+// with age; see retentionLevels. Together they take about historyBytes at most.
 const (
 	historyAge   = 10 * time.Minute
 	historyBytes = 4 << 20
 	tombstoneAge = 24 * time.Hour
 
 	compactCheckInterval = 5 * time.Second
-	compactBytes         = 8 << 20 // a pass starts when this much was written since the last, or half of what it left
+	compactBytes         = 8 << 20 // minimum of new bytes that triggers a pass; see compactor.due
 	compactMaxDelay      = 10 * time.Minute
 )
 
-// compactor says when a pass is due, and counts.
+// compactor schedules the compaction passes over the compacted log. It is unrelated to badger's compactors.
 type compactor struct {
-	running       sync.Mutex   // one pass at a time
-	written       atomic.Int64 // to the log since the last pass began
-	sizeAfterPass atomic.Int64 // bytes of the log after the last pass
-	lastPass      atomic.Int64 // when the last pass began, Unix milliseconds
+	running       sync.Mutex   // held during a pass
+	written       atomic.Int64 // bytes flushed since the last pass started
+	sizeAfterPass atomic.Int64 // size of the log in bytes
+	lastPass      atomic.Int64 // start time in Unix milliseconds
 }
 
 func (c *compactor) addWritten(n int64) {
@@ -39,7 +39,7 @@ func (c *compactor) due(now time.Time) bool {
 	return w >= max(compactBytes, c.sizeAfterPass.Load()/2) || w > 0 && since >= compactMaxDelay || since >= tombstoneAge/4
 }
 
-// compactLoop runs passes until the store closes.
+// compactLoop runs compaction passes as they become due, until Release.
 func (s *Store) compactLoop() {
 	tick := time.NewTicker(compactCheckInterval)
 	defer tick.Stop()
@@ -56,7 +56,7 @@ func (s *Store) compactLoop() {
 		began := time.Now()
 		err := s.Compact()
 		if err != nil && !errors.Is(err, ErrClosing) {
-			s.log.Warn("compacting the log failed; it will be retried", "err", err)
+			s.log.Warn("log compaction failed; will retry", "err", err)
 		}
 		if err == nil && s.opt.OnCompacted != nil {
 			s.opt.OnCompacted(time.Since(began))
@@ -64,7 +64,7 @@ func (s *Store) compactLoop() {
 	}
 }
 
-// Compact makes one pass over all partitions.
+// Compact runs one compaction pass over all partitions.
 func (s *Store) Compact() error {
 	return s.compactAt(time.Now())
 }
@@ -82,7 +82,7 @@ func (s *Store) compactAt(now time.Time) error {
 	for partition := range state.Next {
 		p, err := s.measurePartition(partition)
 		if err != nil {
-			return fmt.Errorf("compacting partition %d: %w", partition, err)
+			return fmt.Errorf("compact partition %d: %w", partition, err)
 		}
 		size, live = size+p.bytes, live+p.live
 		plans = append(plans, p)
@@ -94,14 +94,14 @@ func (s *Store) compactAt(now time.Time) error {
 	if level > 0 && s.opt.Dated != nil {
 		var err error
 		if level, err = s.chooseRetention(plans, now); err != nil {
-			return fmt.Errorf("weighing the history: %w", err)
+			return fmt.Errorf("measure history size: %w", err)
 		}
 	}
 	left := int64(0)
 	for _, p := range plans {
 		n, err := s.compactPartition(p.partition, now, level)
 		if err != nil {
-			return fmt.Errorf("compacting partition %d: %w", p.partition, err)
+			return fmt.Errorf("compact partition %d: %w", p.partition, err)
 		}
 		left += n
 	}
@@ -109,13 +109,13 @@ func (s *Store) compactAt(now time.Time) error {
 	return s.compactPrivate(now)
 }
 
-// partitionSize is what is known of a partition before its pass.
+// partitionSize holds the total bytes of a partition and the bytes of its newest records.
 type partitionSize struct {
 	partition   int32
 	bytes, live int64
 }
 
-// measurePartition sizes a partition without reading its records.
+// measurePartition returns the size of a partition without reading its values.
 func (s *Store) measurePartition(partition int32) (*partitionSize, error) {
 	p := &partitionSize{partition: partition}
 	err := s.readStable(func(txn *badger.Txn) error {
@@ -131,6 +131,7 @@ func (s *Store) measurePartition(partition int32) (*partitionSize, error) {
 	return p, err
 }
 
+// readStable is like read, but never sees a half-finished restore.
 func (s *Store) readStable(f func(*badger.Txn) error) error {
 	s.restoring.RLock()
 	defer s.restoring.RUnlock()
@@ -161,7 +162,8 @@ func (s *Store) isClosing() bool {
 	}
 }
 
-// compactPartition rewrites blocks of a partition with records to drop, and joins small ones.
+// compactPartition rewrites the blocks that contain expired records, merges small blocks, and returns the remaining
+// size in bytes.
 func (s *Store) compactPartition(partition int32, now time.Time, level int) (left int64, err error) {
 	run := compactRun{s: s, partition: partition, now: now, level: level}
 	err = s.readStable(func(txn *badger.Txn) error {
@@ -176,7 +178,7 @@ func (s *Store) compactPartition(partition int32, now time.Time, level int) (lef
 	return run.keptBytes, err
 }
 
-// eachBlock calls f with the partition's blocks, which are copies.
+// eachBlock calls f with a copy of each block of the partition.
 func (c *compactRun) eachBlock(txn *badger.Txn, f func(key, value []byte) error) error {
 	opt := badger.DefaultIteratorOptions
 	opt.PrefetchValues = false
@@ -198,7 +200,7 @@ func (c *compactRun) eachBlock(txn *badger.Txn, f func(key, value []byte) error)
 	return nil
 }
 
-// prepare finds each key's newest record, and the partition's.
+// prepare loads the partition's last offset and the newest offset of each key.
 func (c *compactRun) prepare(txn *badger.Txn) error {
 	value, err := getFrom(txn, appliedKey)
 	if err != nil || value == nil {
@@ -218,39 +220,40 @@ func (c *compactRun) prepare(txn *badger.Txn) error {
 		_ = item.Value(func(v []byte) error {
 			if st, inLog, err := decodeLatest(item.Key(), v); err == nil {
 				c.keys[string(st.Key)] = int32(len(c.histories))
-				c.histories = append(c.histories, keyHistory{newest: st.Offset, expired: !inLog && st.Value == nil && c.now.Sub(st.Time) >= tombstoneAge})
+				expired := !inLog && st.Value == nil && c.now.Sub(st.Time) >= tombstoneAge
+				c.histories = append(c.histories, keyHistory{newest: st.Offset, expired: expired})
 			}
 			return nil
 		})
 	})
 }
 
-// compactRun is a pass over one partition: blocks come in, fewer go out.
+// compactRun is one compaction pass over one partition.
 type compactRun struct {
 	s         *Store
 	partition int32
-	last      int64 // the newest offset flushed: its record stays
+	last      int64 // last flushed offset; its record is always kept
 	now       time.Time
-	level     int              // of thinnings
-	keys      map[string]int32 // where in pasts
+	level     int              // index into retentionLevels
+	keys      map[string]int32 // index into histories
 	histories []keyHistory
 	keptBytes int64
 
-	// Read, but not yet written back.
-	old     [][]byte // keys of blocks
+	// The batch of blocks that has been read but not written back.
+	old     [][]byte // block keys
 	kept    []Stored
 	bytes   int
 	removed int
-	expired []Stored // tombstones whose latest goes
+	expired []Stored // tombstones to delete from the latest range
 }
 
-// Limits of one rewrite, beside blockBytes.
+// Limits on one rewrite transaction, in addition to blockBytes.
 const (
 	rewriteBlocks  = 1000
 	rewriteExpired = 2000
 )
 
-// addBlock takes one block. A run of blocks is written back when it is large enough to be left alone.
+// addBlock adds a block to the batch. It writes the batch back first if it is full.
 func (c *compactRun) addBlock(key, value []byte) error {
 	full := c.bytes+len(value) > blockBytes || len(c.old) >= rewriteBlocks || len(c.expired) >= rewriteExpired
 	if len(c.old) > 0 && full {
@@ -274,7 +277,7 @@ func (c *compactRun) addBlock(key, value []byte) error {
 	})
 }
 
-// historyOf returns what is known of a record's key, nil if it has no newest record.
+// historyOf returns the history of r's key, or nil if the key is not in the latest range.
 func (c *compactRun) historyOf(r *Stored) *keyHistory {
 	if at, known := c.keys[string(r.Key)]; known {
 		return &c.histories[at]
@@ -282,7 +285,7 @@ func (c *compactRun) historyOf(r *Stored) *keyHistory {
 	return nil
 }
 
-// keep decides about a record; tombstone: it is its key's newest, and has expired.
+// keep reports whether to keep r, and whether r is an expired tombstone that is the newest record of its key.
 func (c *compactRun) keep(r *Stored) (keep, tombstone bool) {
 	p := c.historyOf(r)
 	switch {
@@ -293,12 +296,12 @@ func (c *compactRun) keep(r *Stored) (keep, tombstone bool) {
 	case r.Value == nil && p != nil:
 		return !p.expired, p.expired
 	case r.Value == nil:
-		return false, false // its latest went first
+		return false, false // already deleted from the latest range
 	}
 	return true, false
 }
 
-// writeBack writes back the gathered blocks, if that changes anything.
+// writeBack replaces the batch's blocks in the database, unless that would change nothing.
 func (c *compactRun) writeBack() error {
 	pairs := c.encode()
 	old, removed, expired := c.old, c.removed, c.expired
@@ -309,8 +312,8 @@ func (c *compactRun) writeBack() error {
 	return c.s.rewrite(old, pairs, expired)
 }
 
-// encode makes blocks of the records kept. A block has one time; so joined records must be of about the
-// same age, or too old for that to matter: dated records have their own.
+// encode packs the kept records into blocks. A block has one timestamp, so records share a block only if they are about
+// the same age, or older than historyAge. Past that age only dated records depend on time, and they carry their own.
 func (c *compactRun) encode() (pairs [][2][]byte) {
 	var b *block
 	var began time.Time
@@ -334,8 +337,8 @@ func (c *compactRun) encode() (pairs [][2][]byte) {
 	return pairs
 }
 
-// rewrite replaces blocks in one transaction. A latest is removed only if it is still the tombstone seen before: flushes are
-// locked out.
+// rewrite replaces blocks and deletes expired tombstones from the latest range, in one transaction. It holds flushMu,
+// so that it cannot delete a key that has been written again.
 func (s *Store) rewrite(old [][]byte, pairs [][2][]byte, expired []Stored) error {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
@@ -351,7 +354,8 @@ func (s *Store) rewrite(old [][]byte, pairs [][2][]byte, expired []Stored) error
 			}
 		}
 		for i := range expired {
-			if err := dropLatest(txn, appendLatestKey(nil, expired[i].Partition, expired[i].Key), expired[i].Index); err != nil {
+			key := appendLatestKey(nil, expired[i].Partition, expired[i].Key)
+			if err := dropLatest(txn, key, expired[i].Index); err != nil {
 				return err
 			}
 		}
@@ -371,7 +375,7 @@ func dropLatest(txn *badger.Txn, key []byte, index uint64) error {
 	return txn.Delete(key)
 }
 
-// compactPrivate drops old tombstones of the private partition, which has no log.
+// compactPrivate deletes expired tombstones of the private partition, which exists only in the latest range.
 func (s *Store) compactPrivate(now time.Time) error {
 	var old []Stored
 	err := s.readStable(func(txn *badger.Txn) error {

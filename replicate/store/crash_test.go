@@ -23,13 +23,13 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
-// A child process works on a store. The parent stops it at any moment, copies the files on disk, as a kill would leave them,
-// and lets it continue; the copy must open with everything that the child had been promised. A power cut is the same with
-// torn unsynced data: some of its pages are zeroes. STORE_CRASHES says how many.
+// A child process writes to a store. The parent stops it at a random moment, copies its files as a crash would leave
+// them, and lets it continue. The copy must open with every write that was acknowledged to the child. To simulate a
+// power loss, random pages of the unsynced data are zeroed as well. STORE_CRASHES sets the number of rounds.
 const (
 	crashDir      = "STORE_CRASH_DIR"
 	crashProgress = "STORE_CRASH_PROGRESS"
-	crashMinFree  = "STORE_CRASH_MIN_FREE" // bytes; "": no guard
+	crashMinFree  = "STORE_CRASH_MIN_FREE" // Options.MinFree; empty disables the check
 	crashRounds   = "STORE_CRASHES"
 	crashParts    = 5
 	crashKeys     = 97
@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// ackedState is what the child was told is on disk.
+// ackedState is the last log index and vote that the store acknowledged to the child.
 type ackedState struct{ last, vote uint64 }
 
 func (p ackedState) write(f *os.File) error {
@@ -75,7 +75,7 @@ func crashApply(s *Store, index uint64) error {
 	})
 }
 
-// crashChild does the same as raft, endlessly.
+// crashChild uses the store as raft does, until it is killed or gets an error.
 func crashChild(dir, progress string) error {
 	out, err := os.Create(progress)
 	if err != nil {
@@ -105,7 +105,7 @@ func crashChild(dir, progress string) error {
 		applied := p.last
 		p.last += uint64(len(logs))
 		err = p.write(out)
-		if rand.IntN(10) == 0 && err == nil { // some of them are taken back
+		if rand.IntN(10) == 0 && err == nil { // truncate some of the new entries
 			to := p.last
 			p.last = applied + rand.Uint64N(to-applied) + 1
 			err = errors.Join(p.write(out), s.RaftLog().DeleteRange(p.last+1, to))
@@ -155,7 +155,7 @@ func TestWhatAKillLeavesOpensWithAllAcknowledgedWrites(t *testing.T) {
 		if err := syscall.Kill(cmd.Process.Pid, syscall.SIGCONT); err != nil {
 			t.Fatal(err)
 		}
-		// Any moment will do: this does not wait for anything.
+		// The sleep picks a random moment; it does not wait for a condition.
 		time.Sleep(time.Duration(rand.IntN(150)) * time.Millisecond)
 		image := t.TempDir()
 		p := freeze(t, cmd.Process.Pid, dir, progress, image)
@@ -174,7 +174,7 @@ func TestWhatAKillLeavesOpensWithAllAcknowledgedWrites(t *testing.T) {
 			t.Fatal(err)
 		}
 		if round == rounds-1 {
-			t.Logf("%d entries promised; %d images were torn", p.last, torn)
+			t.Logf("%d entries acknowledged; %d images were torn", p.last, torn)
 		}
 	}
 }
@@ -190,7 +190,8 @@ func freeze(t *testing.T, pid int, dir, progress, image string) ackedState {
 	return readAcked(progress)
 }
 
-// allStopped looks at each thread: one in a system call stops when that ends.
+// allStopped reports whether every thread of the process has stopped. A thread in a system call stops only when the
+// call returns.
 func allStopped(pid int) bool {
 	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
 	for _, name := range threads {
@@ -203,7 +204,7 @@ func allStopped(pid int) bool {
 	return err == nil && len(threads) > 0
 }
 
-// crashCheck opens an image and compares it with the promises.
+// crashCheck opens a copied directory and checks that it has everything in p.
 func crashCheck(dir string, p ackedState) error {
 	s, err := Open(Options{Dir: dir, Fsync: false})
 	if err != nil {
@@ -212,10 +213,10 @@ func crashCheck(dir string, p ackedState) error {
 	defer s.Close()
 	first, last := s.RaftLog().bounds()
 	if last < p.last {
-		return fmt.Errorf("raft's log ends at %d, promised %d", last, p.last)
+		return fmt.Errorf("raft's log ends at %d, acknowledged %d", last, p.last)
 	}
 	if vote, err := s.Stable().GetUint64([]byte("LastVoteTerm")); err != nil || vote < p.vote {
-		return fmt.Errorf("vote %d, promised %d: %w", vote, p.vote, err)
+		return fmt.Errorf("vote %d, acknowledged %d: %w", vote, p.vote, err)
 	}
 	for index := max(first, 1); index <= last; index++ {
 		var e raft.Log
@@ -249,7 +250,7 @@ func crashCheck(dir string, p ackedState) error {
 	}
 	for partition := range int32(crashParts) {
 		rerr := s.Read(partition, 0, func(r Stored) bool {
-			// Entry i has one record in partition i modulo their number.
+			// Entry i has one record in partition i % crashParts.
 			if want := (int64(r.Index) - 1) / crashParts; partition == 0 && r.Offset != int64(r.Index)/crashParts-1 || partition != 0 && r.Offset != want {
 				err = fmt.Errorf("partition %d: entry %d has offset %d", partition, r.Index, r.Offset)
 			}
@@ -260,7 +261,8 @@ func crashCheck(dir string, p ackedState) error {
 	return err
 }
 
-// tear zeroes part of the unsynced data: it is after everything promised. False: there is none.
+// tear zeroes random pages of the data that was written after the last acknowledged write. It reports whether there was
+// any such data.
 func tear(t *testing.T, dir string, p ackedState) bool {
 	t.Helper()
 	w, err := openWatermark(filepath.Join(dir, watermarkName))
@@ -283,7 +285,7 @@ func tear(t *testing.T, dir string, p ackedState) bool {
 	return torn
 }
 
-// tearFile zeroes pages behind what promised gives.
+// tearFile zeroes random pages after the offset that promised returns.
 func tearFile(t *testing.T, name string, promised func([]byte) int) bool {
 	t.Helper()
 	b, err := os.ReadFile(name)
@@ -308,7 +310,7 @@ func tearFile(t *testing.T, name string, promised func([]byte) int) bool {
 	return true
 }
 
-// ackedJournalEnd is where the last acknowledged entry ends in a journal file; 0 if that was before the file's.
+// ackedJournalEnd returns the offset after the last acknowledged entry in a journal file, or 0 if the file has none.
 func ackedJournalEnd(b []byte, last uint64) int {
 	if len(b) < journalHeaderBytes {
 		return len(b)
@@ -323,8 +325,8 @@ func ackedJournalEnd(b []byte, last uint64) int {
 	return int(f.offsetOf(last + 1))
 }
 
-// ackedWALEnd is the end of the last transaction covered by a sync: of a version that the watermark names, or with the last
-// promised entry.
+// ackedWALEnd returns the offset after the last transaction that is known to be synced, because the watermark covers
+// its version or it holds the last acknowledged entry.
 func ackedWALEnd(b []byte, version, last uint64) int {
 	end, at, holds := min(badgerdb.LogHeaderBytes, len(b)), badgerdb.LogHeaderBytes, false
 	for at < len(b) {
@@ -346,7 +348,8 @@ func ackedWALEnd(b []byte, version, last uint64) int {
 	return end
 }
 
-// What the watermark does not name may be torn in these tests, and its loss would go unnoticed at a start.
+// The watermark must cover a transaction that started before another one but committed after it. Otherwise the crash
+// tests could tear it, and Open would not notice the loss.
 func TestWatermarkCoversOverlappingTransactions(t *testing.T) {
 	s := openTest(t, t.TempDir())
 	err := s.update(func(txn *badger.Txn) error {
@@ -358,6 +361,6 @@ func TestWatermarkCoversOverlappingTransactions(t *testing.T) {
 	s.raftLog.mu.Lock()
 	defer s.raftLog.mu.Unlock()
 	if named, newest := s.dir.mark.version, s.db.MaxVersion(); named != newest {
-		t.Errorf("the watermark names transaction %d of %d", named, newest)
+		t.Errorf("watermark has version %d, want %d", named, newest)
 	}
 }

@@ -22,12 +22,11 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
-// What happens to a store whose files are damaged: each kind of file × each damage × what the process left behind, a clean
-// end or a kill. In each case the store opens with exactly the acknowledged data, or it says what is damaged and changes
-// nothing; then Quarantine gives a new, empty node. It never opens with less.
+// These tests apply each kind of corruption to each file, after a clean shutdown and after a crash. Open must either
+// succeed with exactly the acknowledged data, or report the damage and change nothing. In that case Quarantine must
+// produce a new, empty node.
 
-// expectedState is a store with a history, and what is in it: tables of several flushes, a write-ahead log, a compacted log
-// whose end is not flushed, a raft log cut in front.
+// expectedState is the content of a store after populate.
 type expectedState struct {
 	id      string
 	last    uint64
@@ -36,9 +35,10 @@ type expectedState struct {
 	vote    uint64
 }
 
-const entrySize = 1 << 10 // of an entry
+const entrySize = 1 << 10
 
-// populate fills a store. If left open it is not flushed.
+// populate gives a store several tables, a write-ahead log, an unflushed tail, and a raft log whose prefix has been
+// deleted.
 func populate(t *testing.T, r *testStore) *expectedState {
 	t.Helper()
 	r.mustStore([]*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(testConfiguration)}})
@@ -68,14 +68,14 @@ func populate(t *testing.T, r *testStore) *expectedState {
 	if err := r.Stable().SetUint64([]byte("LastVoteTerm"), 77); err != nil {
 		t.Fatal(err)
 	}
-	// Badger writes a full memtable to a table in the background; a copy taken meanwhile is not what a kill leaves.
+	// Badger flushes full memtables in the background. A copy taken during a flush is not a valid crash state.
 	waitUntil(t, "a quiet database", func() bool {
 		logs, err := filepath.Glob(filepath.Join(r.opt.Dir, databaseName, "*"+badgerdb.WALSuffix))
 		return err == nil && len(logs) == 1
 	})
 	now, err := badgerdb.ReadManifestMark(r.dir.database())
 	if err == nil {
-		err = r.raftLog.recordManifest(now) // as the keeper does after two seconds
+		err = r.raftLog.recordManifest(now) // as maintenanceLoop does after two ticks
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -91,11 +91,11 @@ func applyEntry(t *testing.T, r *testStore, index uint64) {
 	}
 }
 
-// check says what is missing from an open store.
+// check returns an error if the open store lacks any of the expected state.
 func (w *expectedState) check(t *testing.T, r *testStore) error {
 	t.Helper()
 	if r.ID() != w.id {
-		return errors.New("another node id")
+		return errors.New("node ID changed")
 	}
 	if _, last := r.RaftLog().bounds(); last != w.last {
 		return fmt.Errorf("raft's log ends at %d, want %d", last, w.last)
@@ -120,12 +120,12 @@ func waitUntil(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	for late := time.Now().Add(30 * time.Second); !is(); time.Sleep(time.Millisecond) {
 		if time.Now().After(late) {
-			t.Fatal("not within 30 s: " + what)
+			t.Fatal("timed out waiting for " + what)
 		}
 	}
 }
 
-// copySparse copies a directory; zeroes stay a hole.
+// copySparse copies a directory, and leaves holes for pages of zeros.
 func copySparse(t *testing.T, from, to string) {
 	t.Helper()
 	if err := tryCopy(from, to); err != nil {
@@ -133,7 +133,7 @@ func copySparse(t *testing.T, from, to string) {
 	}
 }
 
-// tryCopy fails if a file goes meanwhile.
+// tryCopy is like copySparse but returns errors, for example when a file is deleted during the copy.
 func tryCopy(from, to string) error {
 	return filepath.WalkDir(from, func(path string, e fs.DirEntry, err error) error {
 		if err != nil {
@@ -164,7 +164,7 @@ func tryCopy(from, to string) error {
 	})
 }
 
-// readTree is every file of a directory; the lock file holds a process id.
+// readTree returns the contents of every file under dir, except the lock file, which holds a process ID.
 func readTree(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
@@ -182,7 +182,7 @@ func readTree(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// corruptions are ways to hurt a file whose first used bytes have content.
+// corruptions are the ways to damage a file. Its first used bytes have content.
 var corruptions = map[string]func(b []byte, used int, rnd *rand.Rand) []byte{
 	"one bit flipped": func(b []byte, used int, rnd *rand.Rand) []byte {
 		b[rnd.IntN(used)] ^= 1 << rnd.IntN(8)
@@ -204,7 +204,7 @@ var corruptions = map[string]func(b []byte, used int, rnd *rand.Rand) []byte{
 	},
 }
 
-// testSeeds are the same each time, so that only a bad change breaks the test; STORE_SEED tries another.
+// testSeeds returns a fixed seed, so that failures are reproducible. STORE_SEED overrides it.
 func testSeeds(t *testing.T) []uint64 {
 	t.Helper()
 	v := os.Getenv("STORE_SEED")
@@ -228,7 +228,7 @@ func TestDamagedFilesNeverCauseSilentLoss(t *testing.T) {
 	r.close()
 	copySparse(t, dir, images["closed"])
 	copySparse(t, dir, images["closed early"])
-	// The watermark names a change of the MANIFEST a second or two after it.
+	// The watermark records a MANIFEST change only after a second or two.
 	clearManifestMark(t, images["killed early"])
 	clearManifestMark(t, images["closed early"])
 	for _, seed := range testSeeds(t) {
@@ -245,7 +245,7 @@ func TestDamagedFilesNeverCauseSilentLoss(t *testing.T) {
 	}
 }
 
-// damageEach does each damage to each of the files.
+// damageEach applies each corruption to each file.
 func damageEach(t *testing.T, image string, files []string, want *expectedState, rnd *rand.Rand) {
 	if err := damageOnce(t, image, want, "", nil, rnd); err != nil {
 		t.Fatalf("undamaged: %v", err)
@@ -265,7 +265,7 @@ func damageEach(t *testing.T, image string, files []string, want *expectedState,
 				case errors.Is(err, errRefused):
 					refused++
 					if slices.Contains(recreatedFiles, filepath.Base(name)) || strings.HasSuffix(name, badgerdb.ValueLogSuffix) {
-						t.Errorf("%s %s: refused, though it holds nothing: %v", name, kind, err)
+						t.Errorf("%s %s: Open failed although the file holds no data: %v", name, kind, err)
 					}
 				default:
 					t.Errorf("%s %s: %v", name, kind, err)
@@ -278,7 +278,7 @@ func damageEach(t *testing.T, image string, files []string, want *expectedState,
 
 var manifestPath = filepath.Join(databaseName, badgerdb.ManifestName)
 
-// clearManifestMark takes the watermark back to before it named the MANIFEST.
+// clearManifestMark removes the MANIFEST's size from the watermark.
 func clearManifestMark(t *testing.T, dir string) {
 	t.Helper()
 	w, err := openWatermark(filepath.Join(dir, watermarkName))
@@ -292,7 +292,7 @@ func clearManifestMark(t *testing.T, dir string) {
 	}
 }
 
-// recreatedFiles are the files without unique data.
+// recreatedFiles hold no data, so damage to them must not prevent Open.
 var recreatedFiles = []string{badger.KeyRegistryFileName, "DISCARD", lockName, watermarkName}
 
 var errRefused = errors.New("refused")
@@ -307,7 +307,8 @@ func listFiles(t *testing.T, dir string) (names []string) {
 	return append(names, lockName)
 }
 
-// damageOnce opens a damaged copy: nil if all is there, errRefused with its reason if Open rightly refused.
+// damageOnce corrupts a copy of image and opens it. It returns nil if the data is complete, and an error that wraps
+// errRefused if Open correctly reported damage.
 func damageOnce(t *testing.T, image string, want *expectedState, name string, corrupt func([]byte, int, *rand.Rand) []byte, rnd *rand.Rand) error {
 	t.Helper()
 	dir, err := os.MkdirTemp(t.TempDir(), "")
@@ -341,15 +342,15 @@ func damageOnce(t *testing.T, image string, want *expectedState, name string, co
 		return fmt.Errorf("%w: %w", errRefused, err)
 	}
 	if !errors.As(err, &damaged) || !strings.Contains(err.Error(), dir) {
-		return fmt.Errorf("no message that helps: %w", err)
+		return fmt.Errorf("want a DamagedError that names the directory: %w", err)
 	}
 	if strings.Contains(err.Error(), "file "+databaseName) && !maps.Equal(before, readTree(t, dir)) {
-		return fmt.Errorf("refused, and something was changed: %w", err)
+		return fmt.Errorf("Open failed but modified files: %w", err)
 	}
 	r.opt.Quarantine = true
 	s, qerr := Open(r.opt)
 	if qerr != nil {
-		return fmt.Errorf("not even quarantine: %w", qerr)
+		return fmt.Errorf("Open failed with Quarantine too: %w", qerr)
 	}
 	defer s.Close()
 	if _, last := s.RaftLog().bounds(); last != 0 || s.ID() == want.id {
@@ -358,15 +359,15 @@ func damageOnce(t *testing.T, image string, want *expectedState, name string, co
 	return fmt.Errorf("%w: %w", errRefused, err)
 }
 
-// What badger writes when it flushes or compacts, with a crash while the last record of the MANIFEST was being written: it
-// opens with everything while the files that the new tables replace exist. Once they are gone, the record was on disk.
+// Badger crashes while it appends the MANIFEST record of a flush or a compaction. The store must open with all data as
+// long as the replaced files exist. Once they are gone the record must have been synced, so a torn one is damage.
 func TestTornManifestOpensUnlessReplacedFilesAreGone(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
 	want := populate(t, r)
 	before, flushed, many, compacted := t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()
 	copySparse(t, dir, before)
-	r.close() // a flush
+	r.close() // flushes the memtable
 	copySparse(t, dir, flushed)
 	for n := countTables(t, dir); n < badgerdb.LevelZeroTables; n = countTables(t, dir) {
 		r.open()
@@ -394,7 +395,7 @@ func TestTornManifestOpensUnlessReplacedFilesAreGone(t *testing.T) {
 		}
 		clearManifestMark(t, step.from)
 		clearManifestMark(t, step.to)
-		crashed := t.TempDir() // both sets of files are there
+		crashed := t.TempDir() // has both the old and the new files
 		copySparse(t, step.to, crashed)
 		copySparse(t, step.from, crashed)
 		for _, at := range []int{len(old), len(old) + 3, len(old) + manifestHead, len(old) + manifestHead + 1, len(whole) - 1, len(whole)} {
@@ -406,23 +407,23 @@ func TestTornManifestOpensUnlessReplacedFilesAreGone(t *testing.T) {
 				}
 				err := damageOnce(t, step.to, want, manifestPath, put, nil)
 				if lost := !bytes.Equal(manifest, whole); lost != errors.Is(err, errRefused) {
-					t.Fatalf("%s, what it replaced is gone, %s at %d of %d: %v", step.what, name, at, len(whole), err)
+					t.Fatalf("%s, replaced files deleted, %s at %d of %d: %v", step.what, name, at, len(whole), err)
 				}
 			}
 		}
 	}
 }
 
-// Under --fsync never a power cut in the middle of a flush may leave the new table, but neither its name in the MANIFEST nor
-// the write-ahead log it was made of. If other sidecars have the state it is moved aside; else each refusal names a file,
-// and without those the store opens in an earlier state.
+// With --fsync never, a power loss during a flush can leave the new table without its MANIFEST record or its
+// write-ahead log. A node with peers quarantines the directory. Otherwise each error names a file to delete, after
+// which the store opens in an older state.
 func TestPowerLossWithoutFsyncIsRecoverable(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
 	want := populate(t, r)
 	before, cut := t.TempDir(), t.TempDir()
 	copySparse(t, dir, before)
-	r.close() // a flush
+	r.close() // flushes the memtable
 	copySparse(t, dir, cut)
 	for _, name := range listFiles(t, before) {
 		b, err := os.ReadFile(filepath.Join(before, name))
@@ -439,7 +440,7 @@ func TestPowerLossWithoutFsyncIsRecoverable(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	clearManifestMark(t, cut) // it had not been noted yet
+	clearManifestMark(t, cut) // not recorded yet at the time of the power loss
 	aside := t.TempDir()
 	copySparse(t, cut, aside)
 	if s, err := Open(Options{Dir: aside, Quarantine: true}); err != nil {
@@ -448,11 +449,11 @@ func TestPowerLossWithoutFsyncIsRecoverable(t *testing.T) {
 		t.Error(err)
 	}
 	s, err := Open(Options{Dir: cut})
-	said := regexp.MustCompile(`lose what was acknowledged after it, delete ([^ ;]+);`)
+	said := regexp.MustCompile(`lose the writes after it, delete ([^ ;]+);`)
 	for refusals := 0; err != nil; refusals++ {
 		name := said.FindStringSubmatch(err.Error())
 		if name == nil || refusals == 5 {
-			t.Fatalf("no way out: %v", err)
+			t.Fatalf("the error suggests no fix: %v", err)
 		}
 		if err := os.Remove(filepath.Join(cut, name[1])); err != nil {
 			t.Fatal(err)
@@ -482,7 +483,7 @@ func countTables(t *testing.T, dir string) int {
 	return len(names)
 }
 
-// A restore is killed at each of its points: the directory opens in its old state, or in the snapshot's.
+// After a crash at any step of a restore, the store opens in either its old state or the snapshot's.
 func TestRestoreKilledAtAnyStepIsAtomic(t *testing.T) {
 	a := openPopulated(t, "")
 	for i := range 1500 { // several frames
@@ -530,20 +531,20 @@ func TestRestoreKilledAtAnyStepIsAtomic(t *testing.T) {
 			} else if index == 1 {
 				next = last + 1
 			}
-			c.mustStore(entries(2, next, next, 10)) // and raft goes on
+			c.mustStore(entries(2, next, next, 10)) // raft can append again
 			c.reopen()
 		}
 	}
 }
 
-// Raft deletes a suffix that a new leader does not have, and a kill comes anywhere in that.
+// Raft deletes a suffix that conflicts with a new leader's log, and the process crashes at each step of that.
 func TestCrashDuringSuffixDeletionIsNotDamage(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
 	r.mustStore(entries(1, 1, 3000, 10))
 	for to := uint64(3000); to > 1; {
 		from := to - min(to-1, 700)
-		if err := r.RaftLog().lowerWatermark(from - 1); err != nil { // the kill comes between the two
+		if err := r.RaftLog().lowerWatermark(from - 1); err != nil { // crash before the deletion
 			t.Fatal(err)
 		}
 		for range 2 {
@@ -558,7 +559,7 @@ func TestCrashDuringSuffixDeletionIsNotDamage(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		r.mustStore(entries(to, from, from, 10)) // of a new term
+		r.mustStore(entries(to, from, from, 10)) // in a new term
 		to = from
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"time"
 )
 
-// A child process writes to a store on a filesystem that its parent fills up: a full disk is a SIGBUS in a process
-// that writes through mmap, as badger does. It mounts a tmpfs and an ext4 image, so it needs root.
+// A child process writes to a store while the parent fills the filesystem. It is a separate process because a full disk
+// can raise SIGBUS in badger. These tests mount a tmpfs and an ext4 image, so they need root.
 const diskDir = "STORE_DISK_DIR"
 
 func init() {
@@ -31,8 +31,8 @@ func init() {
 	}
 }
 
-// diskChild appends, flushes and compacts until its standard input ends; it says when appends begin to fail, and when
-// they succeed again. Reads must not fail.
+// diskChild appends, flushes and compacts until its standard input is closed. It prints a line when appends start to
+// fail and when they succeed again. Reads must never fail.
 func diskChild(dir string) error {
 	s, err := Open(Options{Dir: dir, Fsync: true, MinFree: 64 << 20})
 	if err != nil {
@@ -74,7 +74,7 @@ func diskChild(dir string) error {
 			say("writing")
 			for range 10 {
 				index++
-				for s.State().Index < index { // what was replayed is in there already
+				for s.State().Index < index { // skips entries that are already applied
 					if err := crashApply(s, s.State().Index+1); err != nil {
 						return err
 					}
@@ -85,7 +85,7 @@ func diskChild(dir string) error {
 			if err := s.Latest(func(Record) error { return nil }); err != nil {
 				return fmt.Errorf("reading: %w", err)
 			}
-			_ = s.Flush(wholeTail) // fails while there is no room
+			_ = s.Flush(wholeTail) // fails while the disk is full
 			if first, _ := s.RaftLog().bounds(); index > first+500 {
 				s.mu.Lock()
 				to := min(index-500, s.flushed.Index)
@@ -141,19 +141,19 @@ func startDisk(t *testing.T, dir string) *diskProcess {
 	return p
 }
 
-// first gives the first line.
+// first returns the next line of output.
 func (p *diskProcess) first() string {
 	p.Helper()
 	select {
 	case line := <-p.lines:
 		return line
 	case <-time.After(60 * time.Second):
-		p.Fatal("nothing for 60 s")
+		p.Fatal("no output for 60s")
 	}
 	panic("unreachable")
 }
 
-// await gives the first line that begins so.
+// await returns the next line of output that starts with prefix.
 func (p *diskProcess) await(prefix string) string {
 	p.Helper()
 	late := time.After(60 * time.Second)
@@ -167,12 +167,12 @@ func (p *diskProcess) await(prefix string) string {
 				p.Fatalf("waiting for %q: %.2000s", prefix, line)
 			}
 		case <-late:
-			p.Fatalf("not within 60 s: %q", prefix)
+			p.Fatalf("timed out waiting for %q", prefix)
 		}
 	}
 }
 
-// end closes the store and waits for the end of the process: a database that could not be closed is locked until then.
+// end closes the store and waits for the process to exit, because an abandoned database stays locked until then.
 func (p *diskProcess) end() (last string) {
 	p.Helper()
 	_ = p.stdin.Close()
@@ -182,7 +182,7 @@ func (p *diskProcess) end() (last string) {
 	return last
 }
 
-// fill takes all the space, at once or bit by bit.
+// fill uses up all free space, at once or gradually, and returns a function that frees it.
 func fill(t *testing.T, dir string, atOnce bool) (free func()) {
 	t.Helper()
 	name := filepath.Join(dir, "filler")
@@ -254,7 +254,7 @@ func TestAFullDiskStopsAppendsAndNothingElse(t *testing.T) {
 			for round := range rounds {
 				free := fill(t, mount, round%2 == 1)
 				p.await("full")
-				time.Sleep(200 * time.Millisecond) // compaction and flushes go on meanwhile, or not
+				time.Sleep(200 * time.Millisecond) // let compactions and flushes run into the full disk
 				free()
 				p.await("writing")
 				time.Sleep(300 * time.Millisecond)
@@ -263,7 +263,7 @@ func TestAFullDiskStopsAppendsAndNothingElse(t *testing.T) {
 			p.await("full")
 			last := p.end()
 
-			p = startDisk(t, dir) // it says why not, or it runs on the ballast's space
+			p = startDisk(t, dir) // either reports the full disk or starts by deleting the ballast
 			line := p.first()
 			if line != "open "+last && (!strings.Contains(line, ErrNoSpace.Error()) || !strings.Contains(line, "free some space")) {
 				t.Fatalf("%q, want %s", line, last)
@@ -281,8 +281,8 @@ func TestAFullDiskStopsAppendsAndNothingElse(t *testing.T) {
 	}
 }
 
-// A disk that fills within a moment is faster than the guard: badger may then be making a table. It must wait, not die of a
-// page that the filesystem cannot give; and after a kill there, with room again, all promised data is there.
+// A disk can fill faster than the space guard notices, while badger is writing a table. Badger must then block instead
+// of dying of SIGBUS. After a kill at that point, the store must open with all acknowledged data once space is freed.
 func TestADiskThatFillsAtOnceLosesNothing(t *testing.T) {
 	rounds := 4
 	if v := os.Getenv("STORE_FILLS"); v != "" {
@@ -304,7 +304,7 @@ func TestADiskThatFillsAtOnceLosesNothing(t *testing.T) {
 					enough := 200 + rand.Uint64N(3000) // a few memtables
 					waitUntil(t, "some entries", func() bool { return readAcked(progress).last > enough })
 					free := fill(t, mount, true)
-					late := time.AfterFunc(300*time.Millisecond, func() { _ = cmd.Process.Kill() }) // it lives, and refuses entries
+					late := time.AfterFunc(300*time.Millisecond, func() { _ = cmd.Process.Kill() }) // the child should still be running
 					_ = cmd.Wait()
 					late.Stop()
 					if out := stderr.String(); out != "" && !strings.HasPrefix(out, ErrNoSpace.Error()) {
@@ -313,7 +313,7 @@ func TestADiskThatFillsAtOnceLosesNothing(t *testing.T) {
 					free()
 					p := readAcked(progress)
 					if err := crashCheck(dir, p); err != nil {
-						t.Fatalf("round %d, %d entries promised: %v\n%.1500s", round, p.last, err, stderr.String())
+						t.Fatalf("round %d, %d entries acknowledged: %v\n%.1500s", round, p.last, err, stderr.String())
 					}
 					if err := os.RemoveAll(dir); err != nil {
 						t.Fatal(err)

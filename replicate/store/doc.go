@@ -1,69 +1,68 @@
-// Package store keeps raft's durable state and the state of the group coordinator's records in one badger database, before which
-// new entries of raft's log go into a journal. It is a ground room: it knows keys, values and raft's store interfaces, but not
-// groups or peers.
+// Package store persists a node's raft state and the group coordinator's records in one badger database, with a journal
+// in front of it for new raft log entries. It knows keys, values and raft's storage interfaces, but nothing about groups
+// or peers. Code that depends on badger's internals is in package badgerdb.
 //
-// The database has five key ranges (docs/internals/formats.md gives their bytes):
+// The database has five key ranges, and a few metadata keys such as the applied [State]:
 //
-//	stable        raft's term and vote                      Stable
-//	raft log      entries from the journal, with a CRC32C   RaftLog
-//	compacted log blocks of records by partition, offset    Append, Read
-//	latest        the newest record of each key             Latest
-//	local         never replicated: node id, ports, caches  Local
+//	stable         raft's term and vote                         Stable
+//	raft log       entries checkpointed from the journal        RaftLog
+//	compacted log  blocks of records, by partition and offset   Append, Read
+//	latest         the newest record of each key                Latest
+//	local          not replicated: node ID, ports, caches       Local
 //
-// # What is promised
+// # Writing the raft log
 //
-// RaftLog.StoreLogs returns when its entries are on disk (Fsync false: in the page cache, which survives kill -9). One
-// write into the journal and its sync is all that a commit waits for (journal.go): a transaction of badger takes twice the time.
-// The journal's entries go to the database when a file of it is full, at the end, or at the next start; most small ones have been deleted by
-// then. Where there is no journal (Fsync false, a small disk, the first second), and for entries that do not just follow, it is a synced
-// transaction. Applied records stay in memory, in the tail, and the keeper flushes them to the compacted log every 5 s or 8 MiB, for a snapshot and on Close. A flush is a series of transactions of
-// whole entries, and each moves `applied` (raft index and term, the next entry expected, each partition's next offset, the
-// configuration) together with the records. So there is no half-flushed state: after a crash the rest is replayed from
-// raft's log, and gets the same offsets. Of a large tail a transaction keeps only the newest record per key: the rest would
-// be compacted away within seconds.
+// [RaftLog.StoreLogs] returns once its entries are on disk, or, without Options.Fsync, in the page cache. A commit waits
+// for one write to the journal and one sync. Entries move to the database when a journal file fills up, on Close, or at
+// the next Open; most small entries have been deleted by then. Entries go directly into a badger transaction, which takes
+// at least twice as long, if they do not extend the log or there is no journal: without Fsync, on a nearly full disk, and
+// for the first second.
 //
-// `applied` is also the snapshot. Taking one flushes the tail and writes nothing else; Snapshots.Open streams the compacted
-// log from the read transaction of its meta; Restore replaces everything with such a stream.
+// # Applying entries
 //
-// Offsets are sequential from 0 in each partition, in the order of Append, and identical on every replica. Partition
-// -1 is private and takes none. The compactor removes superseded records after historyAge or beyond historyBytes,
-// dated ones later (thin.go), and tombstones after tombstoneAge, never the last record of a partition; offsets survive, and
-// gaps may differ.
+// Applied records first go to an in-memory tail. It is flushed to the compacted log every 5 seconds or 8 MiB, before a
+// snapshot, and on Close. Each flush transaction writes whole entries together with the applied State, so a crash never
+// leaves a partial entry: the rest is replayed from the raft log and gets the same offsets. A large flush skips records
+// that are superseded within the same transaction, because compaction would drop them within seconds.
 //
-// # Damage and full disks
+// Offsets count from 0 in each partition, in the order of Append, and are the same on every replica. Partition -1 is
+// private and has no offsets. Compaction removes superseded records after 10 minutes or beyond 4 MiB (see [Dated] for
+// longer history) and tombstones after a day, but never the last record of a partition. Records keep their offsets, and
+// the gaps may differ between replicas.
 //
-// After one flipped bit badger silently drops the rest of a write-ahead log; it takes a cut MANIFEST for a whole one, and
-// ends the process over some broken tables. So Open reads all of its files first (check.go), and compares them with the
-// watermark: a file of 64 bytes that names the last acknowledged write, written with each append. The watermark names a
-// change of the MANIFEST only a second later; until then a lost end of it shows in a table without a replacement
-// (manifest.go). After a kill or a power cut all data opens. If any is missing, Open returns a DamagedError, which names the
-// file and the ways out: nothing is changed, because for a lone voter starting empty would be silent loss.
-// Options.Quarantine, for a node whose peers have all data, moves the damaged parts aside within the directory and starts as
-// a new node. A journal that ends before what the watermark names, lacks its older file, or has a gap between the two, is damage too. Damaged files without our data (value log, DISCARD, KEYREGISTRY) are created again.
+// # Snapshots
 //
-// Badger writes through mmap, so a full disk is a SIGBUS. The guard asks the filesystem before appends, every 5 ms at most, and
-// fails them below MinFree; stable writes, which must not fail for raft, wait instead. The few bytes that raft appends in order
-// to lead are accepted below it, so that there is a leader to read from. Badger's own flushes and compactions do not ask, and a
-// disk can fill by a GB a second; so each file that badger creates gets its blocks before anything is written to it, and while
-// there are none, even without the ballast, an empty reserve file, badger waits (blocks.go). A database that cannot be closed
-// for lack of space is left to the next start.
+// The flushed state is the snapshot, so taking one only flushes the tail. A received snapshot is verified completely
+// before any data is replaced, and Open completes an interrupted restore.
 //
-// A received snapshot is read to its end before anything is given up for it, and an interrupted restore is finished at the
-// next Open. A failed database write ends the store: the state on disk is then unknown.
+// # Damage
 //
-// A StoreLogs call that needed several transactions and failed after the first leaves an unwanted log. Options.OnFatal is
-// called, and from then on every write fails.
+// Open verifies the database and the journal, and compares them with the watermark, a small file that records the last
+// acknowledged write. A crash, or a power loss with Fsync, loses nothing. If acknowledged data is missing, Open returns a
+// [DamagedError] that names the file and the possible fixes. It does not start empty, because on a single voter that
+// would be silent data loss. A node whose peers have the data can set Options.Quarantine to move the damaged files
+// aside and start as a new node.
+//
+// A failed write leaves the state on disk unknown, so it is fatal, as is a StoreLogs call that fails after its first
+// transaction. Options.OnFatal is called, and all later writes fail.
+//
+// # Full disks
+//
+// Appends fail with [ErrNoSpace] below Options.MinFree. Raft's own small entries are still accepted, so that a leader can
+// be elected and serve reads, and writes to the stable store block instead of failing. If the disk fills up anyway, the
+// store deletes the ballast, a file that reserves space for this case, and badger's background writes block until space
+// is freed. A database that cannot be closed for lack of space is recovered at the next start.
 //
 // # Memory
 //
-// Badger's part is bounded by its options: memtables of 10 MiB, at least three, and a dozen tables being built of 5 MiB each
-// (options.go explains them; builders.go does what has none). In a small container the store has fewer memtables and a
-// shorter tail. Where the process may open few files, tables are larger (tables.go). At rest the mapped pages of
-// tables are given back (calm.go, pages_linux.go).
+// Badger uses at least three memtables of 10 MiB each, and about a dozen table builders of 5 MiB each. Below
+// [LittleMemory] there are fewer memtables and the tail is shorter. After a burst of writes, the store returns free heap
+// to the operating system and pages out badger's tables.
 //
-// # Goroutines
+// # Concurrency
 //
-// keep (flush, watermark, memory after a load) and compact, ended by Release and awaited by Close before badger closes; the one
-// that drops badger's table builders, and badger's own. Only raft's main goroutine calls RaftLog and Stable; only its FSM
-// goroutine calls Append, Configuration and Restore. Everything else may be called from anywhere.
+// Open starts maintenanceLoop and compactLoop, and each journal rotation starts a checkpoint. Release stops the loops,
+// and Close waits for all of them before it closes badger. Only raft's main goroutine may append to RaftLog or write to
+// Stable, and only its FSM goroutine may call Append, Configuration and Restore. All other methods are safe for
+// concurrent use.
 package store

@@ -1,6 +1,6 @@
 package store
 
-// checkFileLimit checks whether there are files for another compaction.
+// checkFileLimit updates nearFileLimit, which makes Full report true, and logs each change.
 func (s *Store) checkFileLimit() {
 	if s.opt.Files == 0 || s.dir == nil || s.gate.enter() != nil {
 		return
@@ -11,9 +11,9 @@ func (s *Store) checkFileLimit() {
 		return
 	}
 	if crowded {
-		s.log.Error("the database may soon need more files than the process may open: until it has fewer, changes are refused as if the disk were full; raise the limit (ulimit -n) and restart the sidecar",
-			"tables", tables, "files", s.opt.Files)
+		s.log.Error("database is near the open-file limit; rejecting writes", "tables", tables, "files", s.opt.Files,
+			"hint", "raise the limit (ulimit -n) and restart the sidecar")
 	} else {
-		s.log.Info("the database has few enough files again", "tables", tables, "files", s.opt.Files)
+		s.log.Info("database is no longer near the open-file limit", "tables", tables, "files", s.opt.Files)
 	}
 }

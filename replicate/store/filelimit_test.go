@@ -2,10 +2,10 @@ package store
 
 import "testing"
 
-// Badger loses data if it cannot open the files for a compaction, so nothing is accepted before it comes to that.
+// Badger loses data if a compaction cannot create its files, so the store must stop accepting writes before that.
 func TestStoreIsFullNearOpenFileLimit(t *testing.T) {
 	opt := Options{Dir: t.TempDir()}
-	for range 2 { // what it holds becomes a table when it closes
+	for range 2 { // Close writes a table
 		s, err := Open(opt)
 		if err != nil {
 			t.Fatal(err)
@@ -14,6 +14,7 @@ func TestStoreIsFullNearOpenFileLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// 19 files leave one for tables, after the 18 that badgerdb reserves.
 	for files, full := range map[int]bool{0: false, 19: true, 2048: false} {
 		opt.Files = files
 		s, err := Open(opt)

@@ -18,17 +18,17 @@ import (
 )
 
 const (
-	// FormatVersion is the newest directory format that this version reads.
+	// FormatVersion is the newest data directory format that this release can read.
 	FormatVersion = 2
-	// formatWithoutJournal is that of a directory without a journal: a new one, and each that was closed.
+	// formatWithoutJournal is the format of a new or cleanly closed directory.
 	formatWithoutJournal = 1
 )
 
 const formatPrefix = "offset-sidecar store "
 
-// LockedError says that another process holds the directory.
+// LockedError reports that another process has locked the data directory.
 type LockedError struct {
-	Dir, Holder string // Holder is its process id, if it could be read
+	Dir, Holder string // Holder is the process ID, or empty if unknown
 }
 
 func (e *LockedError) Error() string {
@@ -36,25 +36,27 @@ func (e *LockedError) Error() string {
 	if e.Holder != "" {
 		who = "process " + e.Holder
 	}
-	return fmt.Sprintf("data directory %s is in use by %s: stop that one, or give this one a data directory of its own", e.Dir, who)
+	return fmt.Sprintf("data directory %s is in use by %s; stop it, or choose another data directory",
+		e.Dir, who)
 }
 
-// NewerFormatError says that a newer version wrote the directory.
+// NewerFormatError reports that a newer release wrote the data directory.
 type NewerFormatError struct {
 	Dir     string
 	Version int
 }
 
 func (e *NewerFormatError) Error() string {
-	return fmt.Sprintf("data directory %s was written by a newer version (store format %d; this one knows up to %d): run that version, or choose another data directory",
+	return fmt.Sprintf("data directory %s was written by a newer version (format %d; this version supports up to %d); "+
+		"run the newer version, or choose another data directory",
 		e.Dir, e.Version, FormatVersion)
 }
 
-// DamagedError says that acknowledged data are missing or unreadable. Nothing has been changed.
+// DamagedError reports that acknowledged data is missing or unreadable. No data has been changed or deleted.
 type DamagedError struct {
 	Dir, Reason string
 	Err         error
-	removable   string // without this file the rest can be used, in an earlier state; "": there is none
+	removable   string // files to delete in order to open an older state; empty if there is none
 }
 
 func (e *DamagedError) Error() string {
@@ -62,11 +64,12 @@ func (e *DamagedError) Error() string {
 	if e.Err != nil {
 		msg += ": " + e.Err.Error()
 	}
-	msg += "; nothing was moved or deleted. Restore the directory from a copy; or, "
+	msg += "; nothing was moved or deleted. Restore the directory from a backup; or, "
 	if e.removable != "" {
-		msg += fmt.Sprintf("to go on with what is left and lose what was acknowledged after it, delete %s; or, ", e.removable)
+		msg += fmt.Sprintf("to keep the intact data and lose the writes after it, delete %s; or, ", e.removable)
 	}
-	return msg + fmt.Sprintf("to start empty and lose what it held, move %s, %s and, if it is there, %s out of it", databaseName, watermarkName, journalName)
+	return msg + fmt.Sprintf("to start empty and lose all data, move %s, %s and (if present) %s out of the directory",
+		databaseName, watermarkName, journalName)
 }
 
 func (e *DamagedError) Unwrap() error { return e.Err }
@@ -75,7 +78,7 @@ func (s *Store) damaged(reason string) error {
 	return &DamagedError{Dir: s.opt.Dir, Reason: reason}
 }
 
-// openError adds place and way out to badger's error.
+// openError classifies an error from opening badger, and adds the directory and a fix.
 func (s *Store) openError(err error) error {
 	for e := err; e != nil; e = errors.Unwrap(e) {
 		if isUnwritable(e) {
@@ -85,12 +88,12 @@ func (s *Store) openError(err error) error {
 	if badgerdb.IsLocked(err) {
 		return &LockedError{Dir: s.opt.Dir}
 	}
-	// The remaining errors of badger at Open are bad manifests, tables and logs; those of the disk come as PathError.
+	// Badger reports I/O errors as PathError. Any other error means a bad manifest, table or log.
 	var path *fs.PathError
 	if s.dir != nil && (!errors.As(err, &path) || errors.Is(err, fs.ErrNotExist)) {
-		return &DamagedError{Dir: s.opt.Dir, Reason: "its database cannot be opened", Err: err}
+		return &DamagedError{Dir: s.opt.Dir, Reason: "the database cannot be opened", Err: err}
 	}
-	return fmt.Errorf("opening store in %s: %w", s.opt.Dir, err)
+	return fmt.Errorf("open store in %s: %w", s.opt.Dir, err)
 }
 
 func isUnwritable(err error) bool {
@@ -98,14 +101,15 @@ func isUnwritable(err error) bool {
 }
 
 func unwritableError(dir string, err error) error {
-	return fmt.Errorf("data directory %s cannot be written by user %d: make it writable, or choose another data directory: %w", dir, os.Getuid(), err)
+	return fmt.Errorf("data directory %s cannot be written by user %d: %w; "+
+		"make it writable, or choose another data directory", dir, os.Getuid(), err)
 }
 
-// The names within a data directory.
+// File names in a data directory.
 const (
 	databaseName  = "db"
 	watermarkName = "watermark"
-	// FormatName is the last file written of a new directory, and marks a data directory.
+	// FormatName is the file that marks a data directory and holds its format version.
 	FormatName   = "FORMAT"
 	lockName     = "LOCK"
 	ballastName  = "ballast"
@@ -115,7 +119,7 @@ const (
 	maxQuarantines   = 3
 )
 
-// dataDir are those around the database: lock, format, watermark, ballast, a snapshot being received.
+// dataDir manages the files around the database: the lock, FORMAT, the watermark, the ballast and an incoming snapshot.
 type dataDir struct {
 	root  string
 	log   *slog.Logger
@@ -127,16 +131,16 @@ type dataDir struct {
 func (f *dataDir) path(name string) string { return filepath.Join(f.root, name) }
 func (f *dataDir) database() string        { return f.path(databaseName) }
 
-// openDataDir takes the lock, and keeps it until close.
+// openDataDir creates the directory if necessary and locks it until close.
 func openDataDir(opt Options, log *slog.Logger) (*dataDir, error) {
 	if err := os.MkdirAll(opt.Dir, 0o700); err != nil {
 		if isUnwritable(err) {
 			return nil, unwritableError(opt.Dir, err)
 		}
-		return nil, fmt.Errorf("data directory %s cannot be created: choose another data directory: %w", opt.Dir, err)
+		return nil, fmt.Errorf("data directory %s cannot be created: %w; choose another data directory", opt.Dir, err)
 	}
 	f := &dataDir{root: opt.Dir, log: log, guard: newSpaceGuard(opt, log)}
-	// The format comes before the lock: we may be unable to lock a newer version's directory.
+	// Check the format first, because a newer release may lock its directory differently.
 	var damaged *DamagedError
 	if err := f.checkFormat(); err != nil && !errors.As(err, &damaged) {
 		return nil, err
@@ -157,7 +161,7 @@ func openDataDir(opt Options, log *slog.Logger) (*dataDir, error) {
 	f.lock = lock
 	pid := []byte(strconv.Itoa(os.Getpid()) + "\n")
 	if err := errors.Join(lock.Truncate(0), writeAtStart(lock, pid)); err != nil {
-		log.Debug("writing the process id into the lock", "err", err)
+		log.Debug("failed to write the process ID to the lock file", "err", err)
 	}
 	return f, nil
 }
@@ -167,7 +171,7 @@ func writeAtStart(f *os.File, b []byte) error {
 	return err
 }
 
-// checkFormat refuses a directory written by a newer version.
+// checkFormat returns an error if FORMAT is unreadable or names a newer format. A missing file is not an error.
 func (f *dataDir) checkFormat() error {
 	text, err := os.ReadFile(f.path(FormatName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -181,9 +185,10 @@ func (f *dataDir) checkFormat() error {
 	version, err := strconv.Atoi(strings.TrimSpace(first))
 	if !ok || err != nil || version < 1 {
 		if _, err := os.Stat(filepath.Join(f.database(), badgerdb.ManifestName)); err == nil {
-			return f.formatError(fmt.Sprintf("its file %s cannot be read (%q)", FormatName, text))
+			return f.formatError(fmt.Sprintf("file %s cannot be read (it contains %q)", FormatName, text))
 		}
-		return fmt.Errorf("data directory %s is not one of this program's, or its file %s is damaged (%q): choose another data directory", f.root, FormatName, text)
+		return fmt.Errorf("%s is not an offset-sidecar data directory, or its %s file is damaged (it contains %q); "+
+			"choose another data directory", f.root, FormatName, text)
 	}
 	if version > FormatVersion {
 		return &NewerFormatError{Dir: f.root, Version: version}
@@ -194,10 +199,12 @@ func (f *dataDir) checkFormat() error {
 func formatText(version int) string { return fmt.Sprintf("%s%d\n", formatPrefix, version) }
 
 func (f *dataDir) formatError(reason string) error {
-	return &DamagedError{Dir: f.root, Reason: fmt.Sprintf("%s; if this version wrote it, write the line %q into %s", reason, formatText(FormatVersion), FormatName)}
+	return &DamagedError{Dir: f.root, Reason: fmt.Sprintf(
+		"%s; if this version created the directory, write the line %q to %s",
+		reason, formatText(FormatVersion), FormatName)}
 }
 
-// repairFormat corrects one flipped bit, unless that gives another version of ours.
+// repairFormat rewrites an invalid FORMAT file that is one bit away from a valid one.
 func (f *dataDir) repairFormat() error {
 	text, err := os.ReadFile(f.path(FormatName))
 	var damaged *DamagedError
@@ -206,14 +213,14 @@ func (f *dataDir) repairFormat() error {
 	}
 	for version := FormatVersion; version > 0; version-- {
 		if bitDistance(text, formatText(version)) == 1 {
-			f.log.Warn("one bit of a file was flipped: it is corrected", "file", f.path(FormatName), "was", string(text))
+			f.log.Warn("repairing a flipped bit", "file", f.path(FormatName), "was", string(text))
 			return f.writeFormat(version)
 		}
 	}
 	return nil
 }
 
-// bitDistance counts the bits in which a text differs, -1 if its length does.
+// bitDistance returns the number of bits in which text and from differ, or -1 if their lengths differ.
 func bitDistance(text []byte, from string) int {
 	if len(text) != len(from) {
 		return -1
@@ -225,22 +232,22 @@ func bitDistance(text []byte, from string) int {
 	return n
 }
 
-// writeFormat replaces the file, or changes nothing.
+// writeFormat replaces FORMAT atomically.
 func (f *dataDir) writeFormat(version int) error {
 	tmp := f.path(FormatName + ".new")
 	if err := writeSynced(tmp, []byte(formatText(version))); err != nil {
 		if isUnwritable(err) {
 			return unwritableError(f.root, err)
 		}
-		return fmt.Errorf("writing %s: %w", tmp, err)
+		return fmt.Errorf("write %s: %w", tmp, err)
 	}
 	if err := errors.Join(os.Rename(tmp, f.path(FormatName)), syncDir(f.root)); err != nil {
-		return fmt.Errorf("writing %s: %w", f.path(FormatName), err)
+		return fmt.Errorf("write %s: %w", f.path(FormatName), err)
 	}
 	return nil
 }
 
-// prepare checks format, space and watermark before the database is opened.
+// prepare checks the format and the free space and opens the watermark. It runs before the database is opened.
 func (f *dataDir) prepare() error {
 	if err := f.repairFormat(); err != nil {
 		return err
@@ -252,28 +259,29 @@ func (f *dataDir) prepare() error {
 		return err
 	}
 	if err := badgerdb.Preallocate(f.database(), f.guard.retryAllocate); err != nil {
-		return fmt.Errorf("resolving %s: %w", f.root, err)
+		return fmt.Errorf("resolve %s: %w", f.root, err)
 	}
 	mark, err := openWatermark(f.path(watermarkName))
 	if err != nil {
 		if isUnwritable(err) {
 			return unwritableError(f.root, err)
 		}
-		return fmt.Errorf("opening %s: %w", f.path(watermarkName), err)
+		return fmt.Errorf("open %s: %w", f.path(watermarkName), err)
 	}
 	f.mark = mark
 	_, dbErr := os.Stat(f.database())
 	_, formatErr := os.Stat(f.path(FormatName))
 	if formatErr == nil {
 		if dbErr != nil && mark.index > 0 {
-			return &DamagedError{Dir: f.root, Reason: fmt.Sprintf("its database is gone, but %d entries were acknowledged", mark.index), Err: dbErr}
+			return &DamagedError{Dir: f.root, Err: dbErr,
+				Reason: fmt.Sprintf("the database is missing, but %d entries were acknowledged", mark.index)}
 		}
 		return badgerdb.RemoveEmptyLogs(f.database(), f.log)
 	}
 	if dbErr == nil {
-		return f.formatError("it has a database but no file " + FormatName)
+		return f.formatError("the database exists but file " + FormatName + " is missing")
 	}
-	return f.writeFormat(formatWithoutJournal) // the last thing written of a new directory and the first that is read
+	return f.writeFormat(formatWithoutJournal) // completes a new directory
 }
 
 func writeSynced(path string, b []byte) error {
@@ -285,13 +293,14 @@ func writeSynced(path string, b []byte) error {
 	return errors.Join(err, w.Sync(), w.Close())
 }
 
-// quarantine moves database, watermark and an incoming snapshot into a directory of their own.
+// quarantine moves the database, the journal, the watermark, FORMAT and any incoming snapshot to a new subdirectory,
+// and returns its path.
 func (f *dataDir) quarantine(now time.Time) (string, error) {
 	if f.mark != nil {
 		f.mark.close()
 		f.mark = nil
 	}
-	// A disk that keeps damaging data must not fill up with it.
+	// Delete the oldest quarantines, so that a disk that keeps corrupting data does not fill up.
 	before, err := filepath.Glob(f.path(quarantinePrefix + "*"))
 	if err != nil {
 		return "", err
@@ -314,7 +323,8 @@ func (f *dataDir) quarantine(now time.Time) (string, error) {
 	return aside, syncDir(f.root)
 }
 
-// abandonedLocks has the locks of abandoned databases, which write until the process ends. The collector would close a forgotten file.
+// abandonedLocks keeps the lock files of abandoned databases reachable. Otherwise the garbage collector would close
+// them, and release the lock while the database can still write.
 var abandonedLocks sync.Map
 
 // close unlocks the directory, unless its database was abandoned.
@@ -327,17 +337,17 @@ func (f *dataDir) close(abandoned bool) error {
 		abandonedLocks.Store(f.lock, nil)
 		return err
 	}
-	// Truncate before unlocking: a reader that fails to lock must not blame a process that is gone.
+	// Clear the process ID before unlocking, so that a LockedError never names a process that has exited.
 	return errors.Join(err, f.lock.Truncate(0), unlockFile(f.lock), f.lock.Close())
 }
 
-// canIdle says that badger's compactors have no work: few tables, and no restore to be finished.
+// canIdle reports whether badger can run without compactors: there are few tables and no restore to resume.
 func (f *dataDir) canIdle() bool {
 	_, err := os.Stat(f.path(incomingName))
 	return badgerdb.FewTables(f.database()) && errors.Is(err, fs.ErrNotExist)
 }
 
-// checkDatabase looks for damage before badger changes anything.
+// checkDatabase verifies the database against the watermark before badger opens and modifies it.
 func (s *Store) checkDatabase() error {
 	if s.dir == nil {
 		return nil
@@ -345,7 +355,8 @@ func (s *Store) checkDatabase() error {
 	err := badgerdb.Verify(s.dir.database(), s.dir.mark.version, s.dir.mark.manifest, s.log)
 	var corrupt *badgerdb.CorruptError
 	if errors.As(err, &corrupt) {
-		damaged := &DamagedError{Dir: s.opt.Dir, Reason: "file " + filepath.Join(databaseName, corrupt.File) + " " + corrupt.Problem}
+		damaged := &DamagedError{Dir: s.opt.Dir,
+			Reason: "file " + filepath.Join(databaseName, corrupt.File) + " " + corrupt.Problem}
 		switch {
 		case corrupt.OrphanTable != "":
 			damaged.removable = filepath.Join(databaseName, corrupt.OrphanTable)

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// For any bytes on disk or from a peer, a decoder returns a value or an error.
+// The decoders must not panic on any input from the disk or a peer.
 func FuzzDecoders(f *testing.F) {
 	at := time.UnixMilli(1700000000000)
 	b := block{partition: 3, time: at.UnixMilli()}
@@ -25,7 +25,7 @@ func FuzzDecoders(f *testing.F) {
 		if len(key) < 10 {
 			return
 		}
-		if len(value) >= 4 { // a right checksum, so that what lies behind is reached
+		if len(value) >= 4 { // fix the checksum to reach the code behind it
 			value = seal(key, bytes.Clone(value[:len(value)-4]))
 		}
 		_ = decodeBlock(key, value, func(r *Stored) bool {
@@ -56,7 +56,7 @@ func FuzzDecoders(f *testing.F) {
 	})
 }
 
-// For any bytes after the entries of a journal, those are found whole, in their order.
+// scanJournal must find all entries of a journal, in order, whatever bytes follow them.
 func FuzzJournal(f *testing.F) {
 	f.Add([]byte{}, uint8(3))
 	f.Add(make([]byte, 100), uint8(0))

@@ -10,48 +10,53 @@ import (
 	"time"
 )
 
-// ErrNoSpace is an append's error while the filesystem has less free space than MinFree. Badger would be killed by SIGBUS
-// when it touches a page that the filesystem cannot give (badger#1199, #1801).
+// ErrNoSpace is returned by writes while the filesystem has less than Options.MinFree free. The store stops early
+// because badger writes through mmap, where a full disk raises SIGBUS (badger#1199, #1801).
 var ErrNoSpace = errors.New("too little free disk space")
 
 const (
-	ballastBytes = 32 << 20 // or an eighth of a small filesystem
-	// ballastHeadroom: if less than so many ballasts beyond MinFree is free, the filesystem is too small for one.
+	ballastBytes = 32 << 20 // capped at an eighth of the filesystem
+	// ballastHeadroom is how many times the ballast's size must be free, above the floor, to create it.
 	ballastHeadroom = 3
 
-	// allocateRetryInterval is how often to check for blocks for a new file; after starvedAfter without any, closing does not wait for
-	// the database.
+	// allocateRetryInterval is the delay between attempts to preallocate a file on a full disk. Once they have failed
+	// for starvedAfter, Close no longer waits for the database.
 	allocateRetryInterval = 20 * time.Millisecond
 	starvedAfter          = time.Second
-	// openBytes is what opening the database may write: its memtables become tables.
+	// openBytes is the most that opening or closing the database writes, when it turns memtables into tables.
 	openBytes = 24 << 20
-	// spaceCacheTTL is for how long the free space is assumed unchanged, except for our own writes: others cannot fill MinFree
-	// within that.
+	// spaceCacheTTL is how long a statfs result is reused, less the store's own writes. Other processes cannot use up
+	// MinFree that quickly.
 	spaceCacheTTL = 5 * time.Millisecond
-	// FullAhead is how much earlier than an append Full looks ahead: what can be written before the next check.
+	// FullAhead is the margin by which Full reports true before appends fail. It covers what can be written before the
+	// caller checks again.
 	FullAhead = 8 << 20
 )
 
-// spaceGuard watches the free space under the data directory.
+const ballastDeleted = "deleted the ballast file to free disk space"
+
+// spaceGuard watches the free space of the data directory's filesystem. It also owns the ballast, a file that reserves
+// space and is deleted when the disk is nearly full.
 type spaceGuard struct {
 	dir     string
-	minFree int64 // 0: no guard
+	minFree int64 // 0 disables the checks
 	ballast string
 	log     *slog.Logger
-	// space is statfs: free bytes for us, and the filesystem's size.
+	// space returns the bytes available to this process and the size of the filesystem.
 	space    func(dir string) (free, total int64, err error)
-	cacheTTL time.Duration // spaceKept, or 0 where Space reports what is free
+	cacheTTL time.Duration // 0 if Options.Space is set
 
 	mu           sync.Mutex
-	cachedFree   int64     // bytes, beyond the floor,
-	cachedUntil  time.Time // certainly free until
+	cachedFree   int64     // bytes above the floor
+	cachedUntil  time.Time // expiry of cachedFree
 	tripped      bool
-	waiting      int       // badger's goroutines that wait for blocks
-	waitingSince time.Time // since when the first does
+	waiting      int       // goroutines blocked in retryAllocate
+	waitingSince time.Time // when the first of them blocked
 }
 
 func newSpaceGuard(opt Options, log *slog.Logger) *spaceGuard {
-	g := &spaceGuard{dir: opt.Dir, minFree: opt.MinFree, ballast: filepath.Join(opt.Dir, ballastName), log: log, space: opt.Space}
+	g := &spaceGuard{dir: opt.Dir, minFree: opt.MinFree, ballast: filepath.Join(opt.Dir, ballastName),
+		log: log, space: opt.Space}
 	if g.space == nil {
 		g.space, g.cacheTTL = diskSpace, spaceCacheTTL
 	}
@@ -60,31 +65,33 @@ func newSpaceGuard(opt Options, log *slog.Logger) *spaceGuard {
 
 func (g *spaceGuard) floor(total int64) int64 { return Floor(g.minFree, total) }
 
-// checkStartup is called before the database is opened. When space is low it removes the ballast.
+// checkStartup returns ErrNoSpace if there is too little space to open the database. It deletes the ballast first if
+// space is low.
 func (g *spaceGuard) checkStartup() error {
 	if g.minFree <= 0 {
 		return nil
 	}
 	free, total, err := g.space(g.dir)
 	if err != nil {
-		return fmt.Errorf("asking for the free space of %s: %w", g.dir, err)
+		return fmt.Errorf("get free space of %s: %w", g.dir, err)
 	}
 	if free < g.floor(total) {
 		if os.Remove(g.ballast) == nil {
-			g.log.Warn("disk space is low: the ballast was given up to be able to start", "dir", g.dir, "free", free)
+			g.log.Warn(ballastDeleted, "dir", g.dir, "reason", "opening the database", "free", free)
 		}
 		if free, _, err = g.space(g.dir); err != nil {
-			return fmt.Errorf("asking for the free space of %s: %w", g.dir, err)
+			return fmt.Errorf("get free space of %s: %w", g.dir, err)
 		}
 	}
 	if need := min(g.floor(total), openBytes); free < need {
-		return fmt.Errorf("data directory %s is on a filesystem with %d MiB free, and %d MiB are needed to start: free some space, or choose another data directory: %w",
-			g.dir, free>>20, need>>20, ErrNoSpace)
+		return fmt.Errorf("data directory %s: %w (%d MiB free, %d MiB needed to start); "+
+			"free some space, or choose another data directory", g.dir, ErrNoSpace, free>>20, need>>20)
 	}
 	return nil
 }
 
-// check fails while fewer than floor + size bytes are free.
+// check returns ErrNoSpace if fewer than size bytes are free above the floor. It logs each change between low and
+// sufficient space.
 func (g *spaceGuard) check(size int64) error {
 	if g.minFree <= 0 {
 		return nil
@@ -95,29 +102,30 @@ func (g *spaceGuard) check(size int64) error {
 	}
 	free, total, err := g.space(g.dir)
 	if err != nil {
-		return fmt.Errorf("asking for the free space of %s: %w", g.dir, err)
+		return fmt.Errorf("get free space of %s: %w", g.dir, err)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	need := g.floor(total) + size
 	if g.cachedFree, g.cachedUntil = free-need, now.Add(g.cacheTTL); free >= need {
 		if g.tripped {
-			g.log.Warn("disk space is back: appends work again", "dir", g.dir, "free", free)
+			g.log.Warn("disk space recovered; accepting writes", "dir", g.dir, "free", free)
 		}
 		g.tripped = false
 		return nil
 	}
 	if !g.tripped {
-		g.log.Error("disk space is low: appends are refused until some is freed", "dir", g.dir, "free", free, "needed", need)
+		g.log.Error("disk space is low; rejecting writes", "dir", g.dir, "free", free, "needed", need,
+			"hint", "free some space or enlarge the volume")
 	}
 	g.tripped = true
 	if free < need/4 && os.Remove(g.ballast) == nil {
-		g.log.Warn("disk space is very low: the ballast was given up", "dir", g.dir)
+		g.log.Warn(ballastDeleted, "dir", g.dir, "reason", "disk space is very low", "free", free)
 	}
-	return fmt.Errorf("%w: %d MiB free under %s, %d MiB must stay free", ErrNoSpace, free>>20, g.dir, need>>20)
+	return fmt.Errorf("%w: %d MiB free in %s, %d MiB needed", ErrNoSpace, free>>20, g.dir, need>>20)
 }
 
-// takeCached says whether size more bytes have room, as of the last check of the filesystem.
+// takeCached deducts size from the cached free space, and reports whether the cache is still valid and had enough.
 func (g *spaceGuard) takeCached(now time.Time, size int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -125,7 +133,7 @@ func (g *spaceGuard) takeCached(now time.Time, size int64) bool {
 	return g.cachedFree >= 0 && now.Before(g.cachedUntil)
 }
 
-// hasFree says whether size bytes beyond the floor are free: for optional work, so it trips nothing.
+// hasFree reports whether size bytes are free above the floor. Unlike check, it has no side effects.
 func (g *spaceGuard) hasFree(size int64) bool {
 	if g.minFree <= 0 {
 		return true
@@ -134,7 +142,7 @@ func (g *spaceGuard) hasFree(size int64) bool {
 	return err == nil && free >= g.floor(total)+size
 }
 
-// hasReserve says whether there is space for a few important bytes.
+// hasReserve reports whether an eighth of the floor is free, which is enough for raft's small, essential writes.
 func (g *spaceGuard) hasReserve() bool {
 	if g.minFree <= 0 {
 		return true
@@ -143,12 +151,13 @@ func (g *spaceGuard) hasReserve() bool {
 	return err == nil && free >= g.floor(total)/8
 }
 
-// waitForReserve returns when a few bytes can be written safely, or stop is closed. Raft panics when its stable store fails.
+// waitForReserve blocks until a small write is safe and returns true, or returns false once stop is closed.
 func (g *spaceGuard) waitForReserve(stop <-chan struct{}) bool {
 	return g.waitFor(stop, 0)
 }
 
-// waitFor returns true when size bytes are free, and an eighth of the floor; false when stop is closed.
+// waitFor blocks until size bytes are free and returns true, or returns false once stop is closed. The size is clamped
+// between an eighth of the floor and the floor.
 func (g *spaceGuard) waitFor(stop <-chan struct{}, size int64) bool {
 	if g.minFree <= 0 {
 		return true
@@ -158,7 +167,7 @@ func (g *spaceGuard) waitFor(stop <-chan struct{}, size int64) bool {
 		if err == nil && free >= max(g.floor(total)/8, min(size, g.floor(total))) {
 			return true
 		}
-		g.releaseBallast("disk space is very low: the ballast was given up")
+		g.releaseBallast("a write is waiting for space")
 		select {
 		case <-stop:
 			return false
@@ -167,7 +176,8 @@ func (g *spaceGuard) waitFor(stop <-chan struct{}, size int64) bool {
 	}
 }
 
-// checkClose says whether the database can be closed, which writes a table; it may cost the ballast.
+// checkClose returns an error if the database cannot be closed now, which requires writing a table. It deletes the
+// ballast if that helps.
 func (g *spaceGuard) checkClose() error {
 	if isReadOnlyDir(g.dir) {
 		return errors.New("the filesystem is read-only")
@@ -180,13 +190,13 @@ func (g *spaceGuard) checkClose() error {
 		if err != nil || free >= openBytes {
 			return err
 		}
-		if !g.releaseBallast("disk space is low: the ballast was given up to be able to close") {
-			return fmt.Errorf("%w: %d MiB", ErrNoSpace, free>>20)
+		if !g.releaseBallast("closing the database") {
+			return fmt.Errorf("%w: %d MiB free in %s", ErrNoSpace, free>>20, g.dir)
 		}
 	}
 }
 
-// createBallast creates the ballast if the filesystem has plenty of room.
+// createBallast creates the ballast if it is missing and the filesystem has plenty of free space.
 func (g *spaceGuard) createBallast() {
 	if g.minFree <= 0 {
 		return
@@ -201,17 +211,17 @@ func (g *spaceGuard) createBallast() {
 	}
 	f, err := os.OpenFile(g.ballast, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		g.log.Debug("creating the ballast", "err", err)
+		g.log.Debug("failed to create the ballast file", "err", err)
 		return
 	}
 	if err := errors.Join(allocate(f, size), f.Close()); err != nil {
-		g.log.Debug("creating the ballast", "err", err)
+		g.log.Debug("failed to create the ballast file", "err", err)
 		os.Remove(g.ballast)
 	}
 }
 
-// retryAllocate returns when give has found blocks for a new file. Until then badger waits: it has no other way, and continues when
-// there is space.
+// retryAllocate is the store's badgerdb.RetryFunc. It blocks until allocateBlocks succeeds, because badger cannot
+// handle a failure safely.
 func (g *spaceGuard) retryAllocate(allocateBlocks func() error) error {
 	err := allocateBlocks()
 	if err == nil {
@@ -220,45 +230,46 @@ func (g *spaceGuard) retryAllocate(allocateBlocks func() error) error {
 	g.mu.Lock()
 	if g.waiting++; g.waiting == 1 {
 		g.waitingSince = time.Now()
-		g.log.Error("the disk is full: the database waits until some space is freed", "dir", g.dir)
+		g.log.Error("disk is full; database is blocked", "dir", g.dir, "hint", "free some space or enlarge the volume")
 	}
 	g.mu.Unlock()
 	for ; err != nil; err = allocateBlocks() {
-		if !g.releaseBallast("the disk is full: the ballast was given up") {
+		if !g.releaseBallast("the disk is full") {
 			time.Sleep(allocateRetryInterval)
 		}
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.waiting--; g.waiting == 0 {
-		g.log.Warn("the database resumes", "dir", g.dir, "after", time.Since(g.waitingSince).Round(time.Millisecond))
+		g.log.Warn("database is no longer blocked", "dir", g.dir,
+			"after", time.Since(g.waitingSince).Round(time.Millisecond))
 	}
 	return nil
 }
 
-// Starved says that the database has waited for space for a while: it cannot be closed until there is some.
+// Starved reports whether the database has been blocked on a full disk for over a second. It cannot be closed until
+// space is freed.
 func (s *Store) Starved() bool { return s.dir != nil && s.dir.guard.starved() }
 
-// starved says that the database has waited for space for a while.
 func (g *spaceGuard) starved() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.waiting > 0 && time.Since(g.waitingSince) > starvedAfter
 }
 
-// releaseBallast removes the ballast, if there is one.
-func (g *spaceGuard) releaseBallast(why string) bool {
+// releaseBallast deletes the ballast and reports whether there was one.
+func (g *spaceGuard) releaseBallast(reason string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if os.Remove(g.ballast) != nil {
 		return false
 	}
-	g.log.Warn(why, "dir", g.dir)
+	g.log.Warn(ballastDeleted, "dir", g.dir, "reason", reason)
 	return true
 }
 
-// Room fails with ErrNoSpace while appends of size bytes would. A leader that asks first can refuse an entry and keep
-// leading: raft gives up leadership when its log fails.
+// Room returns ErrNoSpace if an append of size bytes would fail. A leader calls it to reject an entry up front, because
+// raft steps down when its log store fails.
 func (s *Store) Room(size int64) error {
 	if s.dir == nil {
 		return nil
@@ -266,15 +277,16 @@ func (s *Store) Room(size int64) error {
 	return s.dir.guard.check(size)
 }
 
-// Spare says whether the few bytes that raft itself writes to be able to lead have room.
+// Spare reports whether there is space for the small writes that raft needs to elect a leader.
 func (s *Store) Spare() bool { return s.dir == nil || s.dir.guard.hasReserve() }
 
-// Full says that appends fail for lack of space or files, or are about to.
+// Full reports whether appends fail, or are about to, for lack of disk space or file descriptors.
 func (s *Store) Full() bool {
 	return s.dir != nil && (s.nearFileLimit.Load() || !s.dir.guard.hasFree(FullAhead))
 }
 
-// Roomy says that Full is still some way off: a node that takes over work must not give it back at once.
+// Roomy reports whether the store is comfortably short of Full. A node checks it before it accepts leadership, so that
+// it need not hand it over again immediately.
 func (s *Store) Roomy() bool {
 	return s.dir == nil || !s.nearFileLimit.Load() && s.dir.guard.hasFree(2*FullAhead)
 }

@@ -20,35 +20,36 @@ import (
 )
 
 const (
-	journalName  = "journal" // the directory of its files
-	journalBytes = 4 << 20   // of each; half of it with little memory
+	journalName  = "journal" // subdirectory of the data directory
+	journalBytes = 4 << 20   // size of each file; halved below LittleMemory
 )
 
-// journalKey is a local key: the journal's id, and the generation up to which its entries are in the database.
+// journalKey is the local key that holds the journal's ID and the last generation that was checkpointed.
 var journalKey = localKey("journal")
 
-// journal has the newest entries of raft's log. A transaction of badger passes through three goroutines, and its sync writes
-// the file's size as well; here an append is one write into blocks that are there, and one sync. When a file is full, its
-// entries go to the database, without those that were deleted by then, while the other file takes the next ones. Whatever
-// happens seldom, as a cut end of the log, goes to the database, after all entries from here.
+// journal holds the newest raft log entries in two preallocated files. It exists for latency: a badger transaction
+// passes through three goroutines and its sync also writes file metadata, while a journal append is one write to
+// existing blocks and one fdatasync.
 //
-// Its end is raft's log: what follows here comes after everything in the database.
+// When a file is full, appends switch to the other one, and the full one is checkpointed: its entries are copied to the
+// database, except those that have been deleted by then. Rare operations, such as truncating the log, checkpoint both
+// files and then work on the database. So the entries in the journal always come after those in the database.
 type journal struct {
 	s    *Store
-	id   uint64 // random: files of another database count for nothing
+	id   uint64 // random, so that journal files of another database are ignored
 	size int
 
-	buf        []byte // only used by append, as
-	generation uint64 // of the file used last
+	buf        []byte // used only by append
+	generation uint64 // of the active file; used only by append
 
-	// checkpointMu is held while entries go to the database or are deleted, before mu.
+	// checkpointMu is held while entries are checkpointed or deleted. Lock it before mu.
 	checkpointMu sync.Mutex
 	mu           sync.RWMutex
-	files        [2]*journalFile // the first takes the next entries, the second is free or full
+	files        [2]*journalFile // files[0] is active; files[1] is free or awaits a checkpoint
 }
 
-// openJournal creates the files. Until then, and where there is no room for them, the database takes the entries; also after an
-// error, which the next attempt would only repeat.
+// openJournal creates the journal if the store should have one and there is space for it. Without a journal, entries go
+// directly to the database. After an error it does not try again, because the error would most likely repeat.
 func (s *Store) openJournal() (err error) {
 	s.raftLog.openJournalMu.Lock()
 	defer s.raftLog.openJournalMu.Unlock()
@@ -86,12 +87,12 @@ func (s *Store) openJournal() (err error) {
 	return nil
 }
 
-// encodeJournalState is the value of journalKey.
+// encodeJournalState returns the value for journalKey.
 func encodeJournalState(id, checkpointed uint64) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, id), checkpointed)
 }
 
-// append puts entries on disk. False: they do not fit into a file.
+// append writes and syncs entries. It returns false and no error if they are too large for a journal file.
 func (j *journal) append(entries []*raft.Log, values [][]byte) (bool, error) {
 	if err := j.s.Err(); err != nil {
 		return false, err
@@ -103,7 +104,7 @@ func (j *journal) append(entries []*raft.Log, values [][]byte) (bool, error) {
 	if size > j.size {
 		return false, nil
 	}
-	f := j.files[0] // nobody else changes which it is
+	f := j.files[0] // only this goroutine swaps the files
 	if f.end()+int64(size) > int64(j.size) {
 		if err := j.rotate(); err != nil {
 			return false, err
@@ -127,8 +128,8 @@ func (j *journal) append(entries []*raft.Log, values [][]byte) (bool, error) {
 	if err == nil {
 		err = dataSync(f.file)
 	}
-	if err != nil { // what is on disk is unknown now
-		err = fmt.Errorf("writing %s, check the disk: %w", f.file.Name(), err)
+	if err != nil { // the state on disk is now unknown
+		err = fmt.Errorf("write %s: %w; check the disk", f.file.Name(), err)
 		j.s.fatal(err)
 		return false, err
 	}
@@ -143,7 +144,7 @@ func (j *journal) append(entries []*raft.Log, values [][]byte) (bool, error) {
 	return true, nil
 }
 
-// rotate changes the files, once the other is free, and has the full one moved.
+// rotate waits until the other file is free, makes it active, and checkpoints the full one in the background.
 func (j *journal) rotate() error {
 	j.checkpointMu.Lock()
 	defer j.checkpointMu.Unlock()
@@ -156,19 +157,19 @@ func (j *journal) rotate() error {
 	j.s.workers.Go(func() {
 		j.checkpointMu.Lock()
 		defer j.checkpointMu.Unlock()
-		_ = j.checkpoint(j.files[1]) // if it failed the store has ended; the next turn may have been earlier
+		_ = j.checkpoint(j.files[1]) // errors are fatal; a no-op if the next rotate got there first
 	})
 	return nil
 }
 
-// checkpointAll moves all entries to the database. Nothing may be appended meanwhile.
+// checkpointAll moves all entries to the database. It must not run concurrently with append.
 func (j *journal) checkpointAll() error {
 	j.checkpointMu.Lock()
 	defer j.checkpointMu.Unlock()
 	return errors.Join(j.checkpoint(j.files[1]), j.checkpoint(j.files[0]))
 }
 
-// checkpoint puts a file's entries into the database, and frees the file.
+// checkpoint copies the entries of f to the database and marks f as free.
 func (j *journal) checkpoint(f *journalFile) error {
 	if len(f.ends) == 0 {
 		return nil
@@ -178,21 +179,22 @@ func (j *journal) checkpoint(f *journalFile) error {
 		j.s.fatal(err)
 		return err
 	}
-	_ = j.s.raftLog.raiseWatermark() // of the transactions that have the entries now
+	_ = j.s.raftLog.raiseWatermark() // cover the transactions that now hold the entries
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	f.first, f.ends = 0, f.ends[:0]
 	return nil
 }
 
-// importJournalFile puts a journal file's entries from index on into the database; settled goes with the last.
+// importJournalFile copies the entries of f, starting at index, to the database. The last transaction also sets
+// journalKey to checkpointed.
 func (s *Store) importJournalFile(f *journalFile, index uint64, checkpointed []byte) error {
 	for {
 		var values [][]byte
 		if index < f.next() {
 			var err error
 			if values, err = f.read(index, storeTxnBytes); err != nil {
-				return fmt.Errorf("reading %s: %w", f.file.Name(), err)
+				return fmt.Errorf("read %s: %w", f.file.Name(), err)
 			}
 		}
 		last := index+uint64(len(values)) >= f.next()
@@ -214,7 +216,7 @@ func (s *Store) importJournalFile(f *journalFile, index uint64, checkpointed []b
 	}
 }
 
-// get reads an entry's value; nil: it is not here.
+// get returns the encoded entry at index, or nil if the journal does not have it.
 func (j *journal) get(index uint64) ([]byte, error) {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
@@ -222,7 +224,7 @@ func (j *journal) get(index uint64) ([]byte, error) {
 		if len(f.ends) > 0 && index >= f.first && index < f.next() {
 			values, err := f.read(index, 0)
 			if err != nil {
-				return nil, fmt.Errorf("reading %s: %w", f.file.Name(), err)
+				return nil, fmt.Errorf("read %s: %w", f.file.Name(), err)
 			}
 			return values[0], nil
 		}
@@ -230,7 +232,7 @@ func (j *journal) get(index uint64) ([]byte, error) {
 	return nil, nil
 }
 
-// firstIndex is the index of the first entry here; ok is false if there is none.
+// firstIndex returns the index of the oldest entry. ok is false if the journal is empty.
 func (j *journal) firstIndex() (index uint64, ok bool) {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
@@ -242,7 +244,7 @@ func (j *journal) firstIndex() (index uint64, ok bool) {
 	return 0, false
 }
 
-// valueBytes is how much the values of the entries from lo to hi take here.
+// valueBytes returns the encoded size of the journal's entries from lo to hi, inclusive.
 func (j *journal) valueBytes(lo, hi uint64) (size int64) {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
@@ -254,8 +256,8 @@ func (j *journal) valueBytes(lo, hi uint64) (size int64) {
 	return size
 }
 
-// closeJournal moves all to the database: a directory without a journal is of the first format, which older versions read. If
-// there is no room for that, the next start does it.
+// closeJournal checkpoints and removes the journal, which returns the directory to format 1 so that older releases can
+// open it. If the disk is too full for that, the next Open does it.
 func (s *Store) closeJournal() {
 	j := s.raftLog.journal.Load()
 	if j == nil {
@@ -270,7 +272,8 @@ func (s *Store) closeJournal() {
 		err = errors.Join(j.closeFiles(), s.dir.removeJournal())
 	}
 	if err != nil {
-		s.log.Warn("the journal stays for the next start: only this version or a newer one can open the data directory", "err", err)
+		s.log.Warn("failed to remove the journal", "dir", s.opt.Dir, "err", err,
+			"hint", "the next start replays it; until then, older versions cannot open the data directory")
 	}
 }
 
@@ -283,8 +286,9 @@ func (j *journal) closeFiles() (err error) {
 	return err
 }
 
-// replayJournal moves what the last process has left in a journal to the database, unless something acknowledged is missing. The
-// files stay until all else has been found sound.
+// replayJournal copies the entries that the previous process left in the journal to the database. It returns a
+// DamagedError if an acknowledged entry is missing. It leaves the files in place; load removes them once all other
+// checks have passed.
 func (s *Store) replayJournal() error {
 	if s.dir == nil {
 		return nil
@@ -305,16 +309,16 @@ func (s *Store) replayJournal() error {
 	}
 	name := func(f *journalFile) string { return filepath.Join(journalName, filepath.Base(f.file.Name())) }
 	ends := func(f *journalFile) string {
-		return fmt.Sprintf("file %s ends at byte %d with entry %d of raft's log", name(f), f.end(), f.next()-1)
+		return fmt.Sprintf("file %s ends at byte %d with raft log entry %d", name(f), f.end(), f.next()-1)
 	}
 	oldest, newest := left[0], left[len(left)-1]
 	if oldest.generation != checkpointed+1 {
 		return &DamagedError{Dir: s.opt.Dir, removable: journalName + " and " + watermarkName,
-			Reason: fmt.Sprintf("the journal's file before %s is gone, or its beginning is damaged", name(oldest))}
+			Reason: fmt.Sprintf("the journal file before %s is missing or has a damaged start", name(oldest))}
 	}
 	if oldest != newest && oldest.next() != newest.first {
 		return &DamagedError{Dir: s.opt.Dir, removable: name(newest) + " and " + watermarkName,
-			Reason: fmt.Sprintf("%s, but %s begins with %d", ends(oldest), name(newest), newest.first)}
+			Reason: fmt.Sprintf("%s, but %s starts at entry %d", ends(oldest), name(newest), newest.first)}
 	}
 	if known := s.dir.mark.index; newest.next() <= known {
 		return &DamagedError{Dir: s.opt.Dir, removable: watermarkName,
@@ -332,7 +336,8 @@ func (s *Store) replayJournal() error {
 	return nil
 }
 
-// pendingJournalFiles opens the files of a journal that have entries which are not in the database, in their order.
+// pendingJournalFiles opens the journal files that have not been checkpointed, oldest first. The caller must close
+// them, even after an error.
 func (s *Store) pendingJournalFiles(id, checkpointed uint64) (left []*journalFile, err error) {
 	for i := range 2 {
 		name := filepath.Join(s.dir.path(journalName), strconv.Itoa(i+1))
@@ -356,7 +361,7 @@ func (s *Store) pendingJournalFiles(id, checkpointed uint64) (left []*journalFil
 	return left, nil
 }
 
-// removeJournal makes the directory one of the plain format; all entries are in the database.
+// removeJournal deletes the journal and sets the format to 1. All its entries must be in the database.
 func (f *dataDir) removeJournal() error {
 	if err := os.RemoveAll(f.path(journalName)); err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// openWithJournal is a store whose journal has files of size bytes, and one entry.
+// openWithJournal returns a store with one entry and journal files of the given size, or the default size if it is 0.
 func openWithJournal(t *testing.T, size int) *testStore {
 	t.Helper()
 	r := openWith(t, Options{Dir: t.TempDir(), Fsync: true, journal: size})
@@ -23,11 +23,12 @@ func openWithJournal(t *testing.T, size int) *testStore {
 	return r
 }
 
-// openCrashCopy opens a copy of the directory. Badger may compact its tables meanwhile: then it is not what a kill leaves.
+// openCrashCopy opens a copy of r's directory, as after a crash. It retries if a badger compaction made the copy
+// inconsistent.
 func openCrashCopy(t *testing.T, r *testStore) *testStore {
 	t.Helper()
 	c := &testStore{t: t, opt: r.opt}
-	waitUntil(t, "a copy of one moment", func() bool {
+	waitUntil(t, "a consistent copy", func() bool {
 		c.opt.Dir = t.TempDir()
 		err := tryCopy(r.opt.Dir, c.opt.Dir)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -65,7 +66,7 @@ func TestCloseRemovesJournal(t *testing.T) {
 	r.close()
 	again := openTest(t, killed)
 	again.wantEnds(1, 50)
-	again.close() // before there is a new journal
+	again.close() // before it creates a new journal
 	for _, dir := range []string{r.opt.Dir, killed} {
 		if got := readFormat(t, dir); got != "offset-sidecar store 1\n" {
 			t.Errorf("closed: %q", got)
@@ -76,7 +77,7 @@ func TestCloseRemovesJournal(t *testing.T) {
 	}
 }
 
-// The log with a small journal against a model, changed as raft does. Now and then a copy is opened, as after a kill.
+// Applies random raft operations to a log with a small journal and to a model, and occasionally opens a crash copy.
 func TestRaftLogWithJournalMatchesModel(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -142,7 +143,7 @@ func TestRaftLogWithJournalMatchesModel(t *testing.T) {
 	}
 }
 
-// A journal that ends too early is no end of the log.
+// A journal that lost its end must not pass for a shorter log.
 func TestTruncatedJournalIsDamage(t *testing.T) {
 	r := openWithJournal(t, 16<<10)
 	for i := uint64(2); i <= 100; i++ {
@@ -166,7 +167,7 @@ func TestTruncatedJournalIsDamage(t *testing.T) {
 	}
 	damaged := &testStore{t: t, opt: Options{Dir: image, Fsync: true}}
 	wantDamaged(t, damaged.openFails(), "file "+name+" ends at byte")
-	if err := os.Remove(filepath.Join(image, watermarkName)); err != nil { // the way out that the error names
+	if err := os.Remove(filepath.Join(image, watermarkName)); err != nil { // the fix that the error suggests
 		t.Fatal(err)
 	}
 	damaged.open()
@@ -176,7 +177,7 @@ func TestTruncatedJournalIsDamage(t *testing.T) {
 	}
 }
 
-// Without a second file there is no journal, and the first one takes no space.
+// If the second file cannot be created, the first one is deleted too.
 func TestFailedJournalCreationCleansUp(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	if err := os.MkdirAll(filepath.Join(r.opt.Dir, journalName, "2"), 0o700); err != nil {
@@ -186,7 +187,7 @@ func TestFailedJournalCreationCleansUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := r.openJournal(); err == nil {
-		t.Fatal("a directory was written to")
+		t.Fatal("openJournal succeeded although its file is a directory")
 	}
 	if _, err := os.Stat(filepath.Join(r.opt.Dir, journalName)); !errors.Is(err, fs.ErrNotExist) || readFormat(t, r.opt.Dir) != "offset-sidecar store 1\n" {
 		t.Fatal(err)
@@ -195,17 +196,18 @@ func TestFailedJournalCreationCleansUp(t *testing.T) {
 	r.wantEnds(1, 9)
 }
 
-// What raft's stable store has dropped must not be followed by entries.
+// After a fatal error the stable store drops term updates, so no entries may be written either.
 func TestJournalRejectsAppendsAfterFatalError(t *testing.T) {
 	r := openWithJournal(t, 0)
 	r.fatal(errors.New("the disk is gone"))
 	if err := r.RaftLog().StoreLogs(entries(1, 2, 2, 10)); !errors.Is(err, r.Err()) {
-		t.Fatalf("a broken store took an entry: %v", err)
+		t.Fatalf("a failed store accepted an entry: %v", err)
 	}
 	r.wantEnds(1, 1)
 }
 
-// writeJournal gives a copy of the directory a journal whose first two files hold four entries each, from those indices on.
+// writeJournal copies r's directory and writes one journal file for each index in first, with four entries starting at
+// that index.
 func writeJournal(t *testing.T, r *testStore, first ...uint64) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -225,7 +227,7 @@ func writeJournal(t *testing.T, r *testStore, first ...uint64) (dir string) {
 	return dir
 }
 
-// opensWithout expects that a damaged directory opens without some of its files, as its error said.
+// opensWithout deletes the files that the error suggested, and checks that the store then opens with a log up to last.
 func opensWithout(t *testing.T, damaged *testStore, last uint64, names ...string) {
 	t.Helper()
 	for _, name := range names {
@@ -238,15 +240,15 @@ func opensWithout(t *testing.T, damaged *testStore, last uint64, names ...string
 	damaged.wantEnds(1, last)
 }
 
-// Both files have entries that are not in the database, and the first one's end is gone.
+// Neither file has been checkpointed, and the end of the first one is lost.
 func TestGapInJournalIsDamage(t *testing.T) {
 	damaged := &testStore{t: t, opt: Options{Dir: writeJournal(t, openWithJournal(t, 0), 2, 8), Fsync: true}}
 	second := filepath.Join(journalName, "2")
-	wantDamaged(t, damaged.openFails(), "with entry 5 of raft's log, but "+second+" begins with 8")
+	wantDamaged(t, damaged.openFails(), "with raft log entry 5, but "+second+" starts at entry 8")
 	opensWithout(t, damaged, 5, second, watermarkName)
 }
 
-// The first one cannot be read: nothing of the second may be used, since it does not follow what the database has.
+// If the older file is unreadable, the newer one must not be used, because it does not follow the database's log.
 func TestMissingJournalFileIsDamage(t *testing.T) {
 	r := openWithJournal(t, 0)
 	damaged := &testStore{t: t, opt: Options{Dir: writeJournal(t, r, 2, 6), Fsync: true}}
@@ -262,9 +264,9 @@ func TestMissingJournalFileIsDamage(t *testing.T) {
 		}
 	}
 	flip()
-	wantDamaged(t, damaged.openFails(), "the journal's file before "+filepath.Join(journalName, "2"))
-	wantDamaged(t, damaged.openFails(), "if it is there, "+journalName+" out of it") // a start without the others deletes it
-	flip()                                                                           // nothing was changed: all is there
+	wantDamaged(t, damaged.openFails(), "the journal file before "+filepath.Join(journalName, "2"))
+	wantDamaged(t, damaged.openFails(), "(if present) "+journalName+" out of the directory") // otherwise the next start deletes it
+	flip()                                                                                   // the failed opens changed nothing
 	opensWithout(t, damaged, 9)
 	damaged.opt.Dir = writeJournal(t, r, 2, 6)
 	if err := os.Remove(filepath.Join(damaged.opt.Dir, journalName, "1")); err != nil {
@@ -285,11 +287,11 @@ func TestDamagedJournalIsQuarantinedWithDatabase(t *testing.T) {
 		}
 	}
 	r.mustStore(entries(1, 1, 1, 10))
-	r.mustStore(entries(1, 2, 9, 10)) // into a journal of its own
+	r.mustStore(entries(1, 2, 9, 10)) // goes to a new journal
 	openCrashCopy(t, r).wantEnds(1, 9)
 }
 
-// A file is used again, and what follows the newest entry is of an earlier generation.
+// A reused file still has entries of an earlier generation after the newest entry.
 func TestJournalIgnoresEarlierGeneration(t *testing.T) {
 	write := func(generation uint64, indices ...uint64) []byte {
 		f := &journalFile{}
@@ -307,7 +309,7 @@ func TestJournalIgnoresEarlierGeneration(t *testing.T) {
 	}
 }
 
-// A file of the smallest entries has more of them than a transaction may.
+// A file of empty entries holds more of them than fit in one transaction.
 func TestCheckpointSplitsManySmallEntries(t *testing.T) {
 	r := openWithJournal(t, 1<<20)
 	last := uint64(1)
@@ -320,7 +322,7 @@ func TestCheckpointSplitsManySmallEntries(t *testing.T) {
 	r.wantEnds(1, last)
 }
 
-// Raft appends while a snapshot removes the log's front, and replicas are sent what is left.
+// Raft appends while a snapshot deletes the log's prefix and replication reads the rest.
 func TestPrefixDeletionDuringAppends(t *testing.T) {
 	const last = 3000
 	r := openWithJournal(t, 8<<10)
@@ -366,7 +368,8 @@ func TestPrefixDeletionDuringAppends(t *testing.T) {
 	}
 }
 
-// A snapshot comes to a replica whose log is in the journal, and ends below or beyond it. The process is killed at each step.
+// A replica restores a snapshot while its log, which ends below or above the snapshot, is in the journal. The process
+// crashes at each step.
 func TestRestoreOverJournalResumesAfterCrash(t *testing.T) {
 	a := openPopulated(t, "")
 	meta, stream := snapshotOf(t, a, a.State().Index)

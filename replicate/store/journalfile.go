@@ -7,28 +7,29 @@ import (
 	"os"
 )
 
-// A journal file (docs/internals/formats.md) begins with a header and goes on with raft's entries, one after the other, up to the first
-// bytes that are none: the file is used again and again, and each checksum covers its generation.
+// A journal file is a header followed by consecutive raft log entries. It ends at the first invalid entry. Files are
+// reused without being cleared, so each entry's checksum is salted with the generation, which invalidates older
+// entries.
 const (
 	journalMagic       = "osjourn1"
 	journalHeaderBytes = 28
-	journalEntryHead   = 12 // length of the value, index
+	journalEntryHead   = 12 // value length and index
 	journalEntryBytes  = journalEntryHead + 4
 )
 
-// journalFile is one file, and where its entries are.
+// journalFile is a journal file and the positions of its entries.
 type journalFile struct {
 	file       *os.File
 	generation uint64
-	salt       uint32   // of its checksums
+	salt       uint32   // seeds the entry checksums
 	first      uint64   // index of the first entry
-	ends       []uint32 // where each entry ends; none: the file is free
+	ends       []uint32 // end offset of each entry; empty if the file is free
 }
 
-// next is the index that would follow.
+// next returns the index after the last entry.
 func (f *journalFile) next() uint64 { return f.first + uint64(len(f.ends)) }
 
-// end is where the next entry goes.
+// end returns the file offset after the last entry.
 func (f *journalFile) end() int64 {
 	if len(f.ends) == 0 {
 		return journalHeaderBytes
@@ -36,7 +37,7 @@ func (f *journalFile) end() int64 {
 	return int64(f.ends[len(f.ends)-1])
 }
 
-// offsetOf is where an entry begins.
+// offsetOf returns the file offset of the entry at index.
 func (f *journalFile) offsetOf(index uint64) int64 {
 	if index == f.first {
 		return journalHeaderBytes
@@ -44,13 +45,13 @@ func (f *journalFile) offsetOf(index uint64) int64 {
 	return int64(f.ends[index-f.first-1])
 }
 
-// valueBytesBefore is how many bytes the values of the entries before index take.
+// valueBytesBefore returns the total size of the values of the entries before index.
 func (f *journalFile) valueBytesBefore(index uint64) int64 {
 	return f.offsetOf(index) - journalHeaderBytes - int64(index-f.first)*journalEntryBytes
 }
 
-// read gives the values of the entries from index on, as the database has them: as many as fit into size bytes and, if they are
-// small, into a transaction; at least one.
+// read returns the encoded entries starting at index: at least one, and otherwise at most size bytes and
+// MaxEntryRecords entries, so that they fit one transaction.
 func (f *journalFile) read(index uint64, size int64) ([][]byte, error) {
 	from, to := f.offsetOf(index), index+1
 	for to < f.next() && to-index < MaxEntryRecords && f.offsetOf(to+1)-from <= size {
@@ -69,7 +70,7 @@ func (f *journalFile) read(index uint64, size int64) ([][]byte, error) {
 	return values, nil
 }
 
-// setGeneration sets the generation: later ones hold later entries.
+// setGeneration sets the generation and the checksum salt. A higher generation holds later entries.
 func (f *journalFile) setGeneration(id, generation uint64) {
 	f.generation = generation
 	f.salt = crc32.Checksum(f.header(id)[:journalHeaderBytes-4], castagnoli)
@@ -82,7 +83,7 @@ func (f *journalFile) header(id uint64) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// appendEntry adds an entry to b: length, index, value, checksum.
+// appendEntry appends the length, index, value and checksum of an entry to b.
 func (f *journalFile) appendEntry(b []byte, index uint64, value []byte) []byte {
 	from := len(b)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(value)))
@@ -91,7 +92,8 @@ func (f *journalFile) appendEntry(b []byte, index uint64, value []byte) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Update(f.salt, castagnoli, b[from:]))
 }
 
-// scanJournal reads a file's content as a kill or a power cut has left it. Without an entry of this journal the file is free.
+// scanJournal finds the valid entries in the contents of a journal file, which may end in a torn write. The result is
+// empty if the file belongs to a journal with another ID.
 func scanJournal(b []byte, id uint64) *journalFile {
 	f := &journalFile{}
 	if len(b) < journalHeaderBytes {
@@ -115,7 +117,7 @@ func scanJournal(b []byte, id uint64) *journalFile {
 	return f
 }
 
-// parseEntry reads the entry at the beginning of b. n is 0 if there is none.
+// parseEntry returns the index and the size of the entry at the start of b. n is 0 if there is no valid entry.
 func (f *journalFile) parseEntry(b []byte) (index uint64, n int) {
 	if len(b) < journalEntryBytes {
 		return 0, 0
@@ -127,7 +129,7 @@ func (f *journalFile) parseEntry(b []byte) (index uint64, n int) {
 	return binary.BigEndian.Uint64(b[4:]), int(size)
 }
 
-// createJournalFile creates a file whose blocks have been written once: then a sync has nothing but the data to write.
+// createJournalFile creates a file and fills it with zeros, so that later syncs have no metadata to write.
 func createJournalFile(path string, size int) (*os.File, error) {
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {

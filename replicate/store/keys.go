@@ -5,7 +5,8 @@ import (
 	"hash/crc32"
 )
 
-// The key ranges. The second byte of each key is the shard, 0 until there are more raft groups than one.
+// The first byte of a key selects its range. The second is the shard, which is reserved for multiple raft groups and is
+// always 0.
 const (
 	rangeStable  = 's'
 	rangeRaftLog = 'l'
@@ -62,12 +63,13 @@ func latestKeyParts(key []byte) (partition int32, name []byte) {
 	return int32(binary.BigEndian.Uint32(key[2:])), key[6:]
 }
 
-// seal appends the CRC32C of key and value, so that a value under the wrong key is also damage.
+// seal appends the CRC32C of key and value to value. Including the key detects a value that is stored under the wrong
+// key.
 func seal(key, value []byte) []byte {
 	return binary.BigEndian.AppendUint32(value, checksum(key, value))
 }
 
-// unseal checks and cuts what seal appended.
+// unseal verifies and strips the checksum that seal appended.
 func unseal(key, value []byte) ([]byte, bool) {
 	n := len(value) - 4
 	if n < 0 || binary.BigEndian.Uint32(value[n:]) != checksum(key, value[:n]) {

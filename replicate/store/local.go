@@ -10,17 +10,17 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
-// Local keeps this node's own small keys: never replicated, never in a snapshot.
+// Local stores small values that belong to this node. They are neither replicated nor included in snapshots.
 type Local struct {
 	s *Store
 
-	written atomic.Int64 // bytes
+	written atomic.Int64 // bytes written since Open
 
 	mu   sync.Mutex
-	only map[string][]byte // all data, with Options.LocalOnly
+	only map[string][]byte // replaces the database if Options.LocalOnly is set
 }
 
-// Get gives the value of name, nil if there is none.
+// Get returns the value of name, or nil if it does not exist.
 func (l *Local) Get(name string) ([]byte, error) {
 	if l.s.opt.LocalOnly {
 		l.mu.Lock()
@@ -30,7 +30,8 @@ func (l *Local) Get(name string) ([]byte, error) {
 	return l.s.get(localKey(name))
 }
 
-// Put keeps value under name; nil removes it. It is on disk when Put returns.
+// Put stores value under name, or deletes name if value is nil. With Options.Fsync the change is on disk when Put
+// returns nil.
 func (l *Local) Put(name string, value []byte) error {
 	if l.s.opt.LocalOnly {
 		l.mu.Lock()
@@ -44,7 +45,7 @@ func (l *Local) Put(name string, value []byte) error {
 	if err := l.s.checkSpace(); err != nil {
 		return err
 	}
-	if l.written.Add(int64(len(value))) > badgerdb.MemTableBytes { // many uncompacted tables keep writers waiting forever
+	if l.written.Add(int64(len(value))) > badgerdb.MemTableBytes { // without compactors, writes would eventually stall
 		if err := l.s.Wake(); err != nil {
 			return err
 		}

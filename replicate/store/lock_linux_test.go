@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// dupDescriptors holds a copy of each descriptor within dir until the test ends, as a child process does between fork and exec.
+// dupDescriptors holds a duplicate of each file descriptor under dir until the test ends, as a child process does
+// between fork and exec.
 func dupDescriptors(t *testing.T, dir string) {
 	t.Helper()
 	dir, err := filepath.EvalSymlinks(dir)
@@ -37,7 +38,7 @@ func dupDescriptors(t *testing.T, dir string) {
 	}
 }
 
-// A sidecar starts the command of `run --` at about the time at which it becomes a replica.
+// A sidecar starts the command of `run --` at about the same time as it becomes a replica.
 func TestWakeSucceedsDuringFork(t *testing.T) {
 	r := openWith(t, Options{Dir: t.TempDir(), Idle: true})
 	dupDescriptors(t, r.opt.Dir)

@@ -13,37 +13,41 @@ import (
 
 const wholeTail = math.MaxUint64
 
-// ErrClosing says that the store is being closed; what was not applied will be replayed.
+// ErrClosing is returned once the store is shutting down. Entries that were not applied are replayed at the next start.
 var ErrClosing = errors.New("the store is closing")
 
-// tailEntry is an applied entry that has not been flushed. It never changes: readers share the tail without a lock.
+// tailEntry is an applied entry that has not been flushed. It is immutable, so readers share the tail without a lock.
 type tailEntry struct {
 	index, term             uint64
 	entryTerm, nextSequence uint64
-	appended                int64  // by the leader's clock, Unix ms
-	configuration           []byte // nil unless the entry is one
+	appended                int64  // Unix milliseconds on the leader's clock
+	configuration           []byte // nil unless this is a configuration entry
 	records                 []Record
 	offsets                 []int64
 	bytes                   int
 }
 
-// stored gives the entry's record at a position.
+// stored returns the record at position p.
 func (e *tailEntry) stored(p int) Stored {
 	return Stored{Record: e.records[p], Offset: e.offsets[p], Index: e.index, Position: p, Time: time.UnixMilli(e.appended)}
 }
 
-// Append applies an entry: its records get their offsets and join the tail. Records are kept, not copied. An entry that does
-// not count is appended without records. It waits while the tail is full, and fails once the store is closing or broken;
-// after a failure nothing more may be appended.
+// Append applies an entry: it assigns offsets to the records and adds them to the tail, without copying them. An entry
+// that the caller rejects as out of sequence must still be appended, without records.
+//
+// Append blocks while the tail is full. It fails once the store is closing or has had a fatal error, and must not be
+// called again after that.
 func (s *Store) Append(index, term, entryTerm, nextSequence uint64, appended time.Time, records []Record) error {
-	e := tailEntry{index: index, term: term, entryTerm: entryTerm, nextSequence: nextSequence, appended: appended.UnixMilli(), records: records}
+	e := tailEntry{index: index, term: term, entryTerm: entryTerm, nextSequence: nextSequence,
+		appended: appended.UnixMilli(), records: records}
 	return s.appendTail(e)
 }
 
-// Configuration applies a change of raft's membership.
+// Configuration applies a raft configuration entry.
 func (s *Store) Configuration(index, term uint64, encoded []byte) error {
 	s.mu.Lock()
-	e := tailEntry{index: index, term: term, entryTerm: s.current.EntryTerm, nextSequence: s.current.NextSequence, configuration: encoded}
+	e := tailEntry{index: index, term: term, entryTerm: s.current.EntryTerm, nextSequence: s.current.NextSequence,
+		configuration: encoded}
 	s.mu.Unlock()
 	return s.appendTail(e)
 }
@@ -84,15 +88,15 @@ func (s *Store) appendTail(e tailEntry) error {
 	return nil
 }
 
-// recordBytes is roughly a record's size in the tail, and its weight in a transaction.
+// recordBytes estimates the size of r in the tail and in a transaction.
 func recordBytes(r *Record) int {
 	if r.Value == nil && r.Partition >= 0 {
-		return len(r.Key) + 112 // it may need a block of its own
+		return len(r.Key) + 112 // a tombstone may need its own block
 	}
 	return len(r.Key) + len(r.Value) + 48
 }
 
-// takeOffset takes a partition's next offset.
+// takeOffset returns the next offset of a partition and advances it. It returns -1 for the private partition.
 func (s *State) takeOffset(partition int32) int64 {
 	if partition < 0 {
 		return -1
@@ -139,14 +143,14 @@ func (s *Store) flush(index uint64) error {
 		}
 		w := s.newFlushWriter(thin)
 		chunk := w.gather(tail, limit)
-		if limit > flushTxnBytes && w.superseded < len(w.records) { // it saves too little to justify the longer wait
+		if limit > flushTxnBytes && w.superseded < len(w.records) { // too little gain for a longer transaction
 			limit = flushTxnBytes
 			w = s.newFlushWriter(thin)
 			chunk = w.gather(tail, limit)
 		}
 		written, err := w.write(s)
 		if err != nil {
-			return fmt.Errorf("flushing entries %d to %d: %w", chunk[0].index, chunk[len(chunk)-1].index, err)
+			return fmt.Errorf("flush entries %d to %d: %w", chunk[0].index, chunk[len(chunk)-1].index, err)
 		}
 		s.mu.Lock()
 		s.flushed = w.state
@@ -162,7 +166,7 @@ func (s *Store) flush(index uint64) error {
 	}
 }
 
-// tailUpTo is the tail up to index, and its size in bytes.
+// tailUpTo returns the tail entries up to index, and the size of the whole tail in bytes.
 func (s *Store) tailUpTo(index uint64) (head []tailEntry, bytes int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -175,28 +179,29 @@ func (s *Store) tailUpTo(index uint64) (head []tailEntry, bytes int) {
 	return s.tail[:n:n], s.tailBytes
 }
 
-// flushWriter gathers what one transaction writes.
+// flushWriter builds one flush transaction.
 type flushWriter struct {
-	dedup   bool  // records superseded in this transaction are left out
+	dedup   bool  // skip records that are superseded within this transaction
 	state   State // after the gathered entries
 	records []Stored
-	newest  map[string]int // by the key in latest: where in records
-	bytes   int            // of records
+	newest  map[string]int // key in the latest range -> index into records
+	bytes   int            // estimated size of records
 	key     []byte
 
-	superseded int // how many were left out
+	superseded int // number of records skipped
 }
 
 func (s *Store) newFlushWriter(thin bool) *flushWriter {
 	return &flushWriter{dedup: thin, state: s.flushed.clone(), newest: map[string]int{}}
 }
 
-// gather takes as much of the tail as fits a transaction of limit bytes: whole entries, at least one.
+// gather adds as many whole entries as fit in limit bytes, but at least one, and returns them.
 func (w *flushWriter) gather(tail []tailEntry, limit int) (chunk []tailEntry) {
 	n := 0
 	for n < len(tail) {
 		e := &tail[n]
-		if bytes, records := w.growth(e, limit); n > 0 && (w.bytes+bytes > limit || len(w.records)+records > MaxEntryRecords) {
+		bytes, records := w.growth(e, limit)
+		if n > 0 && (w.bytes+bytes > limit || len(w.records)+records > MaxEntryRecords) {
 			break
 		}
 		for p := range e.records {
@@ -209,7 +214,8 @@ func (w *flushWriter) gather(tail []tailEntry, limit int) (chunk []tailEntry) {
 	return tail[:n]
 }
 
-// growth is at most what an entry adds; near the limit it pays to check which keys are new.
+// growth returns an upper bound on what e adds to the transaction. Only near the limit does it look up which keys are
+// new.
 func (w *flushWriter) growth(e *tailEntry, limit int) (bytes, records int) {
 	if !w.dedup || w.bytes+e.bytes <= limit && len(w.records)+len(e.records) <= MaxEntryRecords {
 		return e.bytes, len(e.records)
@@ -241,7 +247,7 @@ func (w *flushWriter) add(r Stored) {
 	w.records = append(w.records, r)
 }
 
-// write puts the gathered entries into the compacted log, and the new state, in one transaction.
+// write commits the gathered records and the new state, and returns the bytes added to the compacted log.
 func (w *flushWriter) write(s *Store) (written int64, err error) {
 	pairs := w.blocks()
 	err = s.update(func(txn *badger.Txn) error {
@@ -262,7 +268,7 @@ func (w *flushWriter) write(s *Store) (written int64, err error) {
 	return written, err
 }
 
-// blocks gives the keys and values of the compacted log, each partition's records in the order of their offsets.
+// blocks returns the gathered records as encoded blocks, ordered by partition and offset.
 func (w *flushWriter) blocks() (pairs [][2][]byte) {
 	order := make([]*Stored, 0, len(w.records))
 	for i := range w.records {
@@ -292,7 +298,7 @@ func (w *flushWriter) blocks() (pairs [][2][]byte) {
 	return pairs
 }
 
-// openView is a read transaction, which must be passed to discard, and the tail on top of it.
+// openView returns a read transaction and the tail that follows it. The caller must pass the transaction to closeView.
 func (s *Store) openView() (*badger.Txn, []tailEntry, error) {
 	if err := s.gate.enter(); err != nil {
 		return nil, nil, err
@@ -307,8 +313,9 @@ func (s *Store) closeView(txn *badger.Txn) {
 	s.gate.leave()
 }
 
-// Latest calls yield with the newest record of each key, tombstones left out, flushed log and tail as one, in no particular
-// order. yield may keep the record. It stops at yield's error, or at damage.
+// Latest calls yield with the newest record of each key, flushed or not, in no particular order. It skips tombstones.
+// yield may keep the record. Latest stops at the first error from yield, and returns a DamagedError if a record is
+// unreadable.
 func (s *Store) Latest(yield func(Record) error) error {
 	s.restoring.RLock()
 	defer s.restoring.RUnlock()
@@ -325,7 +332,7 @@ func (s *Store) Latest(yield func(Record) error) error {
 		}
 	}
 	opt := badger.DefaultIteratorOptions
-	opt.PrefetchValues = false // costs a goroutine per item; the values lie beside their keys anyway
+	opt.PrefetchValues = false // prefetching starts a goroutine per item, and values are inline anyway
 	opt.Prefix = []byte{rangeLatest, shard}
 	it := txn.NewIterator(opt)
 	defer it.Close()
@@ -362,10 +369,11 @@ func (s *Store) Latest(yield func(Record) error) error {
 
 func (s *Store) damagedRecord(key []byte, err error) error {
 	partition, name := latestKeyParts(key)
-	return &DamagedError{Dir: s.opt.Dir, Reason: fmt.Sprintf("the newest record of key %q in partition %d cannot be read", name, partition), Err: err}
+	return &DamagedError{Dir: s.opt.Dir, Err: err,
+		Reason: fmt.Sprintf("the newest record of key %q in partition %d cannot be read", name, partition)}
 }
 
-// copyLatest decodes a value of latest into its own memory.
+// copyLatest decodes a value of the latest range into newly allocated memory.
 func (s *Store) copyLatest(txn *badger.Txn, key, value []byte) (Record, error) {
 	st, inLog, err := decodeLatest(key, value)
 	if err != nil {
@@ -387,7 +395,7 @@ func (s *Store) copyLatest(txn *badger.Txn, key, value []byte) (Record, error) {
 	return Record{Partition: st.Partition, Key: both[:n:n], Value: both[n:]}, nil
 }
 
-// readAt finds the record at an offset of the flushed log.
+// readAt returns the flushed record at offset.
 func readAt(txn *badger.Txn, partition int32, offset int64) (found Stored, err error) {
 	ok := false
 	err = scanLog(txn, partition, offset, func(r *Stored) bool {
@@ -400,7 +408,8 @@ func readAt(txn *badger.Txn, partition int32, offset int64) (found Stored, err e
 	return found, err
 }
 
-// scanLog yields the flushed records of a partition from an offset on; they are copies.
+// scanLog calls yield with a copy of each flushed record of a partition, starting at offset from, until yield returns
+// false.
 func scanLog(txn *badger.Txn, partition int32, from int64, yield func(*Stored) bool) error {
 	opt := badger.DefaultIteratorOptions
 	opt.Reverse = true
@@ -410,7 +419,7 @@ func scanLog(txn *badger.Txn, partition int32, from int64, yield func(*Stored) b
 	back.Seek(logKey(partition, from))
 	start := from
 	if back.Valid() {
-		start = logKeyOffset(back.Item().Key()) // the block that begins at or before from
+		start = logKeyOffset(back.Item().Key()) // the last block that starts at or before from
 	}
 	back.Close()
 
@@ -434,8 +443,8 @@ func scanLog(txn *badger.Txn, partition int32, from int64, yield func(*Stored) b
 	return nil
 }
 
-// Read yields the records of a partition from an offset on, in order, flushed log and tail as one, until yield returns
-// false. Offsets removed by compaction are gaps. yield may keep the records, but not change them.
+// Read calls yield with the records of a partition, flushed or not, in order from the given offset, until yield returns
+// false. Compaction leaves gaps in the offsets. yield may keep the records but must not modify them.
 func (s *Store) Read(partition int32, from int64, yield func(Stored) bool) error {
 	s.restoring.RLock()
 	defer s.restoring.RUnlock()
@@ -451,7 +460,7 @@ func (s *Store) Read(partition int32, from int64, yield func(Stored) bool) error
 		return more
 	})
 	if err != nil {
-		return fmt.Errorf("reading partition %d from offset %d: %w", partition, from, err)
+		return fmt.Errorf("read partition %d from offset %d: %w", partition, from, err)
 	}
 	for i := 0; more && i < len(tail); i++ {
 		e := &tail[i]
@@ -464,7 +473,7 @@ func (s *Store) Read(partition int32, from int64, yield func(Stored) bool) error
 	return nil
 }
 
-// Ends fills in the next offset of each partition from 0 on.
+// Ends sets ends[p] to the next offset of partition p.
 func (s *Store) Ends(ends []int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -473,8 +482,9 @@ func (s *Store) Ends(ends []int64) {
 	}
 }
 
-// Follow has a function called for each record that gets an offset from now on, before Ends shows it; nil ends that. The function
-// must not wait, nor call the store. Records that come in a snapshot are left out.
+// Follow registers a function that is called with each record that Append assigns an offset to, before Ends reflects
+// it. Records restored from a snapshot are not reported. The function must not block or call the store. Passing nil
+// unregisters it.
 func (s *Store) Follow(follower func(Stored)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -29,7 +29,7 @@ func tombstone(partition int32, key string) Record {
 	return Record{Partition: partition, Key: []byte(key)}
 }
 
-// apply appends an entry like the fsm, with raft's log under it.
+// apply applies an entry as the FSM does, after storing it in the raft log.
 func (r *testStore) apply(records ...Record) {
 	r.t.Helper()
 	index := r.State().Index + 1
@@ -81,8 +81,8 @@ func offsets(all []Stored) []int64 {
 	return o
 }
 
-// The log against a model through random entries, flushes, reopenings and compactions: each record keeps its offset and
-// place, and Latest returns the newest of each key.
+// Applies random entries, flushes, reopens and compactions to the log and to a model. Each record must keep its offset
+// and position, and Latest must return the newest record of each key.
 func TestCompactedLogMatchesModel(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -91,7 +91,7 @@ func TestCompactedLogMatchesModel(t *testing.T) {
 	r.opt.Fsync = false
 	model := map[int32][]Stored{}
 	newest := map[string]string{}
-	thinned := false // a flush may have left out what it superseded
+	thinned := false // a flush may have skipped superseded records
 	for step := range 400 {
 		var records []Record
 		for range rnd.IntN(30) {
@@ -280,7 +280,7 @@ func TestLargeFlushSkipsSupersededRecords(t *testing.T) {
 		for p := range int32(2) {
 			newest := map[string]Stored{}
 			for _, s := range r.read(p, 0) {
-				// The place of a record does not depend on omitted ones.
+				// Skipped records must not shift the offsets of the others.
 				if round := s.Offset / (keys / 2); s.Index != uint64(round)+1 {
 					t.Fatalf("offset %d of partition %d is of entry %d", s.Offset, p, s.Index)
 				}
@@ -341,7 +341,7 @@ func TestTombstonesExpireExceptLastRecord(t *testing.T) {
 func TestCompactionLimitsHistorySize(t *testing.T) {
 	r := openTest(t, "")
 	value := string(make([]byte, 60<<10))
-	for i := range 2 * historyBytes / len(value) { // all of it young
+	for i := range 2 * historyBytes / len(value) { // all younger than historyAge
 		r.apply(rec(int32(i%3), "k", value))
 	}
 	r.flushAll()
@@ -357,7 +357,7 @@ func TestCompactionLimitsHistorySize(t *testing.T) {
 	}
 }
 
-// TestFlushIsAtomic takes the directory as a kill would leave it in the middle of many flushes.
+// A crash between flushes leaves whole entries only, and the replay assigns the same offsets.
 func TestFlushIsAtomic(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
@@ -396,7 +396,7 @@ func openPopulated(t *testing.T, dir string) *testStore {
 	return r
 }
 
-// snapshotOf takes a snapshot like raft and reads all of it.
+// snapshotOf takes a snapshot as raft does and returns its whole stream.
 func snapshotOf(t *testing.T, r *testStore, index uint64) (*raft.SnapshotMeta, []byte) {
 	t.Helper()
 	r.flushAll()
@@ -411,7 +411,7 @@ func snapshotOf(t *testing.T, r *testStore, index uint64) (*raft.SnapshotMeta, [
 	if err != nil || len(metas) != 1 {
 		t.Fatal(metas, err)
 	}
-	r.apply(rec(0, "later", "1")) // after the meta was read; the stream and its own meta may have it or not
+	r.apply(rec(0, "later", "1")) // after List; Open may include it, but then in both stream and metadata
 	r.flushAll()
 	meta, stream, err := r.Snapshots().Open(metas[0].ID)
 	if err != nil {
@@ -461,7 +461,7 @@ func TestSnapshotRestoresIdenticalState(t *testing.T) {
 		delete(want, "0/too late")
 
 		b := openTest(t, dir)
-		b.mustStore(entries(1, 1, 20, 10)) // it had begun its own log
+		b.mustStore(entries(1, 1, 20, 10)) // b already has a log
 		b.RaftLog().raiseWatermark()
 		b.apply(rec(7, "stale", "1"))
 		b.flushAll()
@@ -484,7 +484,7 @@ func TestSnapshotRestoresIdenticalState(t *testing.T) {
 		}
 		check()
 		b.wantEnds(0, 0)
-		b.mustStore(entries(1, meta.Index+1, meta.Index+2, 10)) // raft goes on above the gap
+		b.mustStore(entries(1, meta.Index+1, meta.Index+2, 10)) // raft continues after the snapshot
 		if dir == "" {
 			continue
 		}
@@ -563,12 +563,13 @@ func TestOpenResumesInterruptedRestore(t *testing.T) {
 	if s := c.State(); s.Index != meta.Index {
 		t.Fatalf("%+v", s)
 	}
-	dir = t.TempDir() // and had lost the spooled stream
+	dir = t.TempDir() // the same crash, with the spooled snapshot lost
 	copyDir(t, b.opt.Dir, dir)
 	wantDamaged(t, (&testStore{t: t, opt: Options{Dir: dir}}).openFails(), "only partly restored")
 }
 
-// A new node was killed in its first restore, before it had a log. It is finished with compactors: a large one would wait for them.
+// A new node crashes during its first restore, before it has a log. Open must resume the restore with compactors
+// running, or a large one would stall.
 func TestDatabaseWithPendingRestoreIsNotIdle(t *testing.T) {
 	a := openPopulated(t, "")
 	meta, stream := snapshotOf(t, a, a.State().Index)

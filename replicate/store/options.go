@@ -7,47 +7,49 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
-// Options of a Store.
+// Options configures a Store.
 type Options struct {
-	// Dir holds everything; "" keeps everything in memory.
+	// Dir is the data directory. If empty, everything is kept in memory.
 	Dir string
-	// Fsync false leaves appended entries to the page cache: they survive kill -9, not a power cut.
+	// Fsync makes writes wait for the disk. Without it they survive kill -9, but not a power loss.
 	Fsync bool
-	// LocalOnly, with an empty Dir, is for a node that never has a copy: only local keys are written.
+	// LocalOnly is for a node that never becomes a replica and uses only Local. Dir must be empty.
 	LocalOnly bool
-	// Idle is for a node that may never have a copy: an almost empty database is not compacted before Wake. Badger's compactors
-	// wake up forty times a second, two thirds of a sidecar's cost at rest.
+	// Idle is for a node that may never become a replica. An almost empty database then runs without compactors until
+	// Wake. They wake up 40 times a second, which is two thirds of an idle sidecar's CPU use.
 	Idle bool
-	// MinFree is how many bytes must stay free on the filesystem for appends to work; 0: no guard.
+	// MinFree is the free space, in bytes, below which appends fail. 0 disables the check.
 	MinFree int64
-	// Memory is what the process may take; 0: as much as it needs.
+	// Memory is the memory limit of the process in bytes. 0 means no limit.
 	Memory int64
-	// Files is how many the database may have open; 0: as many as it needs.
+	// Files is the number of files that the database may keep open. 0 means no limit.
 	Files int
-	// Quarantine moves damaged parts aside within Dir and starts as a new, empty node instead of failing.
+	// Quarantine makes Open move damaged data to a subdirectory of Dir and start as a new, empty node instead of
+	// failing.
 	Quarantine bool
 	Logger     *slog.Logger
-	// OnFatal is called once, on its own goroutine, when the store must no longer be used.
+	// OnFatal, if set, is called once, on its own goroutine, when the store becomes unusable.
 	OnFatal func(error)
-	// Dated says which records have a past worth keeping; nil: none has.
+	// Dated, if set, selects the records whose history is kept long term.
 	Dated Dated
-	// OnCompacted is told how long each pass of compaction took; may be nil.
+	// OnCompacted, if set, is called with the duration of each background compaction pass.
 	OnCompacted func(took time.Duration)
 
-	// Space gives the free bytes under dir and the filesystem's size; nil asks the filesystem.
+	// Space, if set, replaces statfs. It returns the free and total bytes of the filesystem that contains dir.
 	Space func(dir string) (free, total int64, err error)
 
-	// In tests:
-	hook    func(point string) // told of a restore's steps
-	journal int                // bytes of each journal file; below 0: there is none
+	// For tests only.
+	hook    func(point string) // called at the steps of a restore or a journal replay
+	journal int                // size of each journal file; negative disables the journal
 }
 
-// LittleMemory: below it memory use is halved: memtables of 10 MiB each, and the tail.
+// LittleMemory is the value of Options.Memory below which the store uses fewer memtables and halves the tail and the
+// journal.
 const LittleMemory = 512 << 20
 
 func (o *Options) lowMemory() bool { return o.Memory > 0 && o.Memory < LittleMemory }
 
-// journalBytes is how large each of the journal's files is.
+// journalBytes returns the size of each journal file.
 func (o *Options) journalBytes() int {
 	switch {
 	case o.journal > 0:
@@ -58,7 +60,7 @@ func (o *Options) journalBytes() int {
 	return journalBytes
 }
 
-// tailLimits returns the size at which it is flushed, and above which Append waits for that.
+// tailLimits returns the tail size that triggers a flush, and the size above which Append blocks.
 func (o *Options) tailLimits() (flush, most int) {
 	if o.lowMemory() {
 		return flushBytes / 2, maxTailBytes / 2

@@ -9,7 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
-// A table without space waits. Otherwise badger would die of a SIGBUS, or drop the data it was about to write.
+// A compaction must block while the disk is full. Otherwise badger would die of SIGBUS or drop the records.
 func TestCompactionWaitsForDiskSpace(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -21,7 +21,7 @@ func TestCompactionWaitsForDiskSpace(t *testing.T) {
 			return s
 		}
 		keys := 0
-		for ; keys < badgerdb.LevelZeroTables+1; keys++ { // each stop makes a table
+		for ; keys < badgerdb.LevelZeroTables+1; keys++ { // each Close writes a table
 			s := open()
 			if err := s.Stable().SetUint64(fmt.Append(nil, keys), 1); err != nil {
 				t.Fatal(err)
@@ -56,7 +56,7 @@ func TestCompactionWaitsForDiskSpace(t *testing.T) {
 		go func() { compacted <- s.db.Flatten(1) }()
 		synctest.Wait()
 		if len(compacted) > 0 {
-			t.Error("it has not waited")
+			t.Error("the compaction did not wait for space")
 		}
 		check("while it waits")
 		close(freed)

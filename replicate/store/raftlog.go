@@ -18,51 +18,51 @@ import (
 const (
 	raftLogVersion = 1
 
-	// storeTxnBytes is where a StoreLogs call is split; badger's limit for a transaction is 1.2 MiB.
+	// storeTxnBytes is the size at which StoreLogs starts a new transaction. Badger's limit is 1.2 MiB.
 	storeTxnBytes = 1 << 20
-	// maxLogBytes is the largest entry: a value of 1 MiB would go to badger's value log.
+	// maxLogBytes is the size limit of an entry. A value of 1 MiB or more would go to badger's value log.
 	maxLogBytes = 1<<20 - 1<<10
 	deleteChunk = 1000
 
-	// The newest entries stay in memory for replication. raft.LogCache counts entries only: 1,024 of 128 KiB each
-	// would be 128 MiB.
+	// The newest entries are cached for replication. raft.LogCache limits only their number, and 1,024 entries of 128
+	// KiB would take 128 MiB.
 	cacheEntries = 1024
 	cacheBytes   = 8 << 20
 )
 
-// RaftLog is raft's log. Only raft's main goroutine writes it.
+// RaftLog implements raft.LogStore. Only raft's main goroutine appends to it.
 type RaftLog struct {
 	s             *Store
-	journal       atomic.Pointer[journal] // of the newest entries; nil: all are in the database
-	openJournalMu sync.Mutex              // held while it is created
+	journal       atomic.Pointer[journal] // nil if all entries are in the database
+	openJournalMu sync.Mutex              // held while the journal is created
 
 	mu          sync.Mutex
-	first, last uint64 // 0, 0: empty
-	acked       uint64 // last index that StoreLogs has returned nil for
-	stale       uint64 // highest index a failed StoreLogs may have left above last
-	truncated   bool   // the end was deleted, and its replacement has not been stored
-	bytes       int64  // of the values of first to last
-	written     int64  // of all values since Open
+	first, last uint64 // both 0 if the log is empty
+	acked       uint64 // last index for which StoreLogs succeeded
+	stale       uint64 // highest index that a failed StoreLogs may have written
+	truncated   bool   // a suffix was deleted and not yet replaced
+	bytes       int64  // encoded size of the entries from first to last
+	written     int64  // encoded size of all entries stored since Open
 	cache       logCache
 }
 
 var _ raft.LogStore = (*RaftLog)(nil)
 
-// FirstIndex is the lowest index kept, 0 if the log is empty.
+// FirstIndex returns the lowest index in the log, or 0 if it is empty.
 func (l *RaftLog) FirstIndex() (uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.first, nil
 }
 
-// LastIndex is the highest index stored, 0 if the log is empty.
+// LastIndex returns the highest index in the log, or 0 if it is empty.
 func (l *RaftLog) LastIndex() (uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.last, nil
 }
 
-// Size is how many entries the log holds, and their bytes.
+// Size returns the number of entries in the log and their encoded size.
 func (l *RaftLog) Size() (entries uint64, bytes int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,14 +72,14 @@ func (l *RaftLog) Size() (entries uint64, bytes int64) {
 	return l.last - l.first + 1, l.bytes
 }
 
-// totalBytesWritten is how many bytes have been stored since Open, deleted ones too.
+// totalBytesWritten returns the size of all entries stored since Open, including those deleted since.
 func (l *RaftLog) totalBytesWritten() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.written
 }
 
-// GetLog reads one entry and checks its CRC.
+// GetLog reads the entry at index into out and verifies its checksum.
 func (l *RaftLog) GetLog(index uint64, out *raft.Log) error {
 	l.mu.Lock()
 	cached := l.cache.get(index)
@@ -90,12 +90,12 @@ func (l *RaftLog) GetLog(index uint64, out *raft.Log) error {
 		return nil
 	}
 	if index < first || index > last {
-		return raft.ErrLogNotFound // it may still exist: in the journal, or left by a failed StoreLogs
+		return raft.ErrLogNotFound // even if the journal or a failed StoreLogs still has it
 	}
 	key := raftLogKey(index)
 	value, err := l.value(key, index)
 	if err != nil {
-		return fmt.Errorf("reading raft log entry %d: %w", index, err)
+		return fmt.Errorf("read raft log entry %d: %w", index, err)
 	}
 	if value == nil {
 		return raft.ErrLogNotFound
@@ -106,7 +106,8 @@ func (l *RaftLog) GetLog(index uint64, out *raft.Log) error {
 	return nil
 }
 
-// value looks in the journal first: an entry is in the database before it leaves there.
+// value returns the encoded entry at index, or nil. It checks the journal first, because a concurrent checkpoint adds
+// an entry to the database before it removes it from the journal.
 func (l *RaftLog) value(key []byte, index uint64) (value []byte, err error) {
 	if j := l.journal.Load(); j != nil {
 		value, err = j.get(index)
@@ -122,9 +123,11 @@ func (l *RaftLog) StoreLog(entry *raft.Log) error {
 	return l.StoreLogs([]*raft.Log{entry})
 }
 
-// StoreLogs stores entries of ascending index, and nothing stays above the last of them. When it returns nil they are on disk.
-// It fails with ErrNoSpace before the disk is full, but not when it replaces a deleted end: raft would go on as if that were
-// still there (appendEntries in raft.go), and could never append anything again.
+// StoreLogs stores entries, which must be in ascending order, and deletes any entries above them. With Options.Fsync
+// they are on disk when it returns nil.
+//
+// It returns ErrNoSpace when space is low, except when the entries replace a deleted suffix. After a failure at that
+// point raft would assume that the suffix still exists (appendEntries in raft.go), and could never append again.
 func (l *RaftLog) StoreLogs(entries []*raft.Log) error {
 	if len(entries) == 0 {
 		return nil
@@ -132,8 +135,8 @@ func (l *RaftLog) StoreLogs(entries []*raft.Log) error {
 	return l.store(entries, nil)
 }
 
-// checkSpace fails with ErrNoSpace if there is none. The few bytes that raft itself writes in order to lead are accepted as long
-// as a vote is: so there is a leader to answer reads.
+// checkSpace returns ErrNoSpace if there is too little space for entries. Raft's own small entries may use the reserve,
+// as votes do, so that a leader can still be elected and serve reads.
 func (l *RaftLog) checkSpace(entries []*raft.Log, total int) error {
 	l.mu.Lock()
 	cut := l.truncated
@@ -149,8 +152,8 @@ func (l *RaftLog) checkSpace(entries []*raft.Log, total int) error {
 	return err
 }
 
-// store puts entries on disk: into the journal if they just follow, or else into the database, with more in the first
-// transaction.
+// store writes entries to the journal if they directly follow the log and more is nil. Otherwise it writes them to the
+// database, and calls more in the first transaction.
 func (l *RaftLog) store(entries []*raft.Log, more func(*badger.Txn) error) error {
 	values := make([][]byte, len(entries))
 	total := 0
@@ -187,11 +190,11 @@ func (l *RaftLog) store(entries []*raft.Log, more func(*badger.Txn) error) error
 		}
 	}
 	l.recordAppend(entries, total, above)
-	_ = l.raiseWatermark() // keep says if it cannot be written
+	_ = l.raiseWatermark() // maintenanceLoop reports failures
 	return nil
 }
 
-// storeInDatabase splits entries into transactions.
+// storeInDatabase writes entries in as many transactions as they need.
 func (l *RaftLog) storeInDatabase(entries []*raft.Log, values [][]byte, above uint64, more func(*badger.Txn) error) error {
 	l.mu.Lock()
 	l.stale = max(above, entries[len(entries)-1].Index)
@@ -207,20 +210,22 @@ func (l *RaftLog) storeInDatabase(entries []*raft.Log, values [][]byte, above ui
 		})
 		if err != nil {
 			if from > 0 {
-				// Entries of this call are on disk and the caller believes that none is: after a restart the log would end in
-				// an old term, and votes would go wrong. Only a restart from the state on disk is safe.
-				l.s.fatal(fmt.Errorf("storing raft log entries %d to %d: a part is on disk and the rest failed: %w",
+				// Some entries are on disk, but the caller will assume that none are. After a restart the log would end
+				// in an old term, which would corrupt elections. The only safe option is to stop and restart from the
+				// state on disk.
+				l.s.fatal(fmt.Errorf("store raft log entries %d to %d: only some were written: %w",
 					entries[0].Index, entries[len(entries)-1].Index, err))
 			}
-			return fmt.Errorf("storing raft log entries from %d: %w", entries[from].Index, err)
+			return fmt.Errorf("store raft log entries from %d: %w", entries[from].Index, err)
 		}
 		from, more = to, nil
 	}
 	return nil
 }
 
-// writeEntries writes entries[from:to]; the last of them removes everything above.
-func (l *RaftLog) writeEntries(txn *badger.Txn, entries []*raft.Log, values [][]byte, from, to int, above uint64, more func(*badger.Txn) error) error {
+// writeEntries writes entries[from:to]. With the last entry it also deletes everything after it, up to index above.
+func (l *RaftLog) writeEntries(txn *badger.Txn, entries []*raft.Log, values [][]byte, from, to int, above uint64,
+	more func(*badger.Txn) error) error {
 	if more != nil {
 		if err := more(txn); err != nil {
 			return err
@@ -260,9 +265,8 @@ func (l *RaftLog) recordAppend(entries []*raft.Log, size int, above uint64) {
 	}
 }
 
-// DeleteRange removes the entries from lo to hi, which are all below or all above the rest. A suffix is removed from above,
-// so that a crash in between leaves no hole, and after lowering the watermark; and only if there is room for its
-// replacement.
+// DeleteRange deletes the entries from lo to hi, inclusive, which must be a prefix or a suffix of the log. Deleting
+// entries that are not flushed yet returns ErrNoSpace unless there is space for their replacement.
 func (l *RaftLog) DeleteRange(lo, hi uint64) error {
 	l.mu.Lock()
 	first, last := l.first, l.last
@@ -273,7 +277,7 @@ func (l *RaftLog) DeleteRange(lo, hi uint64) error {
 		return nil
 	}
 	l.s.mu.Lock()
-	cut := hi > l.s.flushed.Index // flushed ones go to save space
+	cut := hi > l.s.flushed.Index // deleting flushed entries only frees space
 	l.s.mu.Unlock()
 	if cut && l.s.dir != nil && !l.s.Spare() {
 		return ErrNoSpace
@@ -285,7 +289,7 @@ func (l *RaftLog) DeleteRange(lo, hi uint64) error {
 		err = l.deletePrefix(lo, hi)
 	}
 	if err != nil {
-		return fmt.Errorf("deleting raft log entries %d to %d: %w", lo, hi, err)
+		return fmt.Errorf("delete raft log entries %d to %d: %w", lo, hi, err)
 	}
 	l.mu.Lock()
 	l.truncated = l.truncated || cut
@@ -293,7 +297,8 @@ func (l *RaftLog) DeleteRange(lo, hi uint64) error {
 	return nil
 }
 
-// deletePrefix removes the log's first entries. The journal does not move those that it has.
+// deletePrefix deletes the oldest entries. Those in the journal need no write, because a checkpoint skips entries below
+// the first index.
 func (l *RaftLog) deletePrefix(lo, hi uint64) error {
 	inDatabase := hi
 	j := l.journal.Load()
@@ -319,7 +324,7 @@ func (l *RaftLog) deletePrefix(lo, hi uint64) error {
 	return nil
 }
 
-// advanceFirst makes first the log's first entry, size bytes less.
+// advanceFirst sets the first index and subtracts size from the log's size.
 func (l *RaftLog) advanceFirst(first uint64, size int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -327,7 +332,8 @@ func (l *RaftLog) advanceFirst(first uint64, size int64) {
 	l.bytes -= size
 }
 
-// deleteSuffix removes the log's last entries, or all. Raft appends none meanwhile.
+// deleteSuffix deletes the newest entries, or all of them. It lowers the watermark first and deletes from the end, so
+// that a crash leaves neither a gap nor an apparent loss. Raft does not append meanwhile.
 func (l *RaftLog) deleteSuffix(lo, hi uint64) error {
 	if j := l.journal.Load(); j != nil {
 		if err := j.checkpointAll(); err != nil {
@@ -335,7 +341,7 @@ func (l *RaftLog) deleteSuffix(lo, hi uint64) error {
 		}
 	}
 	if err := l.lowerWatermark(lo - 1); err != nil {
-		return fmt.Errorf("lowering the watermark: %w", err)
+		return fmt.Errorf("lower watermark: %w", err)
 	}
 	for lo <= hi {
 		from := max(lo, hi-min(hi, deleteChunk-1))
@@ -372,7 +378,7 @@ func (l *RaftLog) deleteChunk(from, to uint64) (size int64, err error) {
 	return size, err
 }
 
-// lowerWatermark lowers the watermark to index, on disk.
+// lowerWatermark lowers the watermark to index and syncs it.
 func (l *RaftLog) lowerWatermark(index uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -385,8 +391,8 @@ func (l *RaftLog) lowerWatermark(index uint64) error {
 	return l.s.dir.mark.write(m, true)
 }
 
-// raiseWatermark raises the watermark to what has been acknowledged. A few hundred nanoseconds in the page cache, so it is done
-// at once: after a kill it is exact to the last entry.
+// raiseWatermark records what has been acknowledged. An unsynced write costs a few hundred nanoseconds, so it runs
+// after every append, and the watermark is exact after a process crash.
 func (l *RaftLog) raiseWatermark() error {
 	if l.s.dir == nil {
 		return nil
@@ -399,8 +405,8 @@ func (l *RaftLog) raiseWatermark() error {
 	return l.s.dir.mark.write(m, false)
 }
 
-// initWatermark sets the watermark to what Open found. The database may count its transactions from a lower number than before:
-// it continues after the newest that still has a key, so this comes before the first.
+// initWatermark resets the watermark's version to that of the newly opened database. Badger continues from the newest
+// version that still has a key, which can be lower than before, so this must precede the first transaction.
 func (l *RaftLog) initWatermark() error {
 	if l.s.dir == nil {
 		return nil
@@ -412,7 +418,7 @@ func (l *RaftLog) initWatermark() error {
 	return l.s.dir.mark.write(m, m.version < l.s.dir.mark.version)
 }
 
-// recordManifest saves how long badger's MANIFEST was a tick ago, and is now.
+// recordManifest stores the size of badger's MANIFEST in the watermark.
 func (l *RaftLog) recordManifest(now badgerdb.ManifestMark) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -421,8 +427,8 @@ func (l *RaftLog) recordManifest(now badgerdb.ManifestMark) error {
 	return l.s.dir.mark.write(m, false)
 }
 
-// load finds first and last, and checks that the log has no hole, ends where it must, and is readable where it is still to
-// be applied.
+// load finds the bounds of the log. It checks that the log has no gaps, that it reaches the acknowledged index, and
+// that the entries still to be applied are readable.
 func (l *RaftLog) load() error {
 	*l = RaftLog{s: l.s}
 	err := l.s.db.View(func(txn *badger.Txn) error {
@@ -437,12 +443,12 @@ func (l *RaftLog) load() error {
 			if l.first == 0 {
 				l.first = index
 			} else if index != l.last+1 {
-				return l.s.damaged(fmt.Sprintf("raft's log has a hole between %d and %d", l.last, index))
+				return l.s.damaged(fmt.Sprintf("the raft log has a gap between %d and %d", l.last, index))
 			}
 			l.last = index
 			l.bytes += item.ValueSize()
 			if index <= l.s.flushed.Index {
-				continue // only followers read it again, and GetLog checks it then
+				continue // read again only for replication, and GetLog verifies it then
 			}
 			var entry raft.Log
 			err := item.Value(func(v []byte) error { return decodeLog(item.Key(), v, &entry) })
@@ -455,13 +461,13 @@ func (l *RaftLog) load() error {
 	if err != nil {
 		var damaged *DamagedError
 		if !errors.As(err, &damaged) {
-			return fmt.Errorf("reading raft's log: %w", err)
+			return fmt.Errorf("read raft log: %w", err)
 		}
 		return err
 	}
 	l.acked, l.stale = l.last, l.last
 	if installed := l.s.flushed.Installed; l.last > 0 && l.last < installed {
-		// The crash came between a restore and the removal of the log below it.
+		// The process crashed after a restore, before it deleted the entries that the snapshot replaced.
 		if err := l.deleteThrough(installed); err != nil {
 			return err
 		}
@@ -471,25 +477,27 @@ func (l *RaftLog) load() error {
 
 func (l *RaftLog) checkBounds() error {
 	applied, installed := l.s.flushed.Index, l.s.flushed.Installed
-	// After a received snapshot raft's log may end below it, or be empty.
+	// After a restore, the log may be empty or end below the snapshot.
 	last, need := max(l.last, installed), applied
 	if l.s.dir != nil {
 		need = max(need, l.s.dir.mark.index)
 	}
 	if last < need {
-		err := &DamagedError{Dir: l.s.opt.Dir, Reason: fmt.Sprintf("raft's log ends at %d, but everything up to %d was acknowledged", last, need)}
+		err := &DamagedError{Dir: l.s.opt.Dir,
+			Reason: fmt.Sprintf("the raft log ends at %d, but everything up to %d was acknowledged", last, need)}
 		if last >= applied {
 			err.removable = watermarkName
 		}
 		return err
 	}
 	if l.last > applied && l.first > applied+1 {
-		return l.s.damaged(fmt.Sprintf("raft's log begins at %d, but entries from %d on are still to be applied", l.first, applied+1))
+		return l.s.damaged(fmt.Sprintf("the raft log starts at %d, but entry %d has not been applied",
+			l.first, applied+1))
 	}
 	return nil
 }
 
-// deleteThrough drops the entries up to index, once a received snapshot has replaced them.
+// deleteThrough deletes the entries up to index, after a snapshot has replaced them.
 func (l *RaftLog) deleteThrough(index uint64) error {
 	last, _ := l.LastIndex()
 	if last > index {
@@ -514,7 +522,7 @@ func encodeLog(e *raft.Log) []byte {
 	return seal(raftLogKey(e.Index), b)
 }
 
-// decodeLog copies what it keeps: badger may own value.
+// decodeLog decodes an entry into out. It copies the data, because badger may own value.
 func decodeLog(key, value []byte, out *raft.Log) error {
 	value, ok := unseal(key, value)
 	if !ok {
@@ -541,10 +549,10 @@ func decodeLog(key, value []byte, out *raft.Log) error {
 	return nil
 }
 
-// logCache is a ring of the newest entries, bounded by number and bytes.
+// logCache is a ring buffer of the newest entries, limited by count and by size.
 type logCache struct {
 	ring   [cacheEntries]*raft.Log
-	oldest uint64 // index of the oldest that may be in the ring
+	oldest uint64 // lowest index that may be in the ring
 	newest uint64
 	bytes  int
 }

@@ -21,7 +21,7 @@ func TestRaftLogRoundTrip(t *testing.T) {
 	at := time.Unix(1700000000, 12345)
 	want := &raft.Log{Index: 1, Term: 3, Type: raft.LogConfiguration, Data: []byte("data"), Extensions: []byte("ext"), AppendedAt: at}
 	r.mustStore([]*raft.Log{want, {Index: 2, Term: 3}})
-	r.reopen() // out of the cache
+	r.reopen() // clears the cache
 	var got raft.Log
 	if err := r.RaftLog().GetLog(1, &got); err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func TestRaftLogRoundTrip(t *testing.T) {
 	}
 }
 
-// The log against a model: a slice of terms, changed as raft does, and reopened now and then.
+// Applies random raft operations and occasional reopens to the log and to a model.
 func TestRaftLogMatchesModel(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -47,10 +47,10 @@ func TestRaftLogMatchesModel(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	r.opt.Fsync = false
 	model := map[uint64]uint64{}
-	var first, last uint64 // 0, 0: empty
+	var first, last uint64 // both 0 if the log is empty
 	next := uint64(1)
-	// A log that begins later is only valid with an applied state, which is missing here: either reopen or cut from the
-	// front.
+	// Open accepts a log with a deleted prefix only if that prefix was applied, and this test applies nothing. So a run
+	// either reopens the store or deletes prefixes.
 	reopens := rnd.IntN(2) == 0
 	for step := range 300 {
 		switch op := rnd.IntN(10); {
@@ -105,19 +105,19 @@ func TestRaftLogMatchesModel(t *testing.T) {
 
 func TestLargeBatchSpansTransactions(t *testing.T) {
 	r := openTest(t, t.TempDir())
-	r.mustStore(entries(1, 1, 64, 128<<10))      // 8 MiB, what raft may hand to a follower
+	r.mustStore(entries(1, 1, 64, 128<<10))      // 8 MiB, the largest batch that raft sends to a follower
 	r.mustStore(entries(1, 65, 65, maxLogBytes)) // the largest record
 	r.wantEnds(1, 65)
 	r.reopen()
 	r.wantEnds(1, 65)
 	if err := r.RaftLog().StoreLogs(entries(1, 66, 66, maxLogBytes+1)); err == nil {
-		t.Fatal("an entry over the limit was taken")
+		t.Fatal("an entry over the limit was accepted")
 	}
 	r.wantEnds(1, 65)
 }
 
-// A store that fails in the middle of a call leaves a tail unknown to raft. The next stored entries must end the log,
-// however few they are.
+// A failed StoreLogs can leave entries that raft does not know about. The next call must remove them, even if it stores
+// fewer.
 func TestStoreLogsRemovesEntriesOfFailedCall(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	r.mustStore(entries(1, 1, 3, 10))
@@ -132,7 +132,7 @@ func TestStoreLogsRemovesEntriesOfFailedCall(t *testing.T) {
 	r.RaftLog().stale = 9
 	var got raft.Log
 	if err := r.RaftLog().GetLog(5, &got); !errors.Is(err, raft.ErrLogNotFound) {
-		t.Fatalf("an entry nobody stored was read: %+v", got)
+		t.Fatalf("read an entry of the failed call: %+v", got)
 	}
 	r.mustStore(entries(2, 4, 4, 10))
 	r.reopen()
@@ -154,14 +154,14 @@ func TestPartialStoreLogsIsFatal(t *testing.T) {
 	fatalErrs := make(chan error, 1)
 	r.Store.opt.OnFatal = func(err error) { fatalErrs <- err }
 	r.mustStore(entries(1, 1, 3, 10))
-	// 3 MiB are three transactions. The last one has to clear away more than badger takes in one.
+	// 3 MiB take three transactions. The last one fails, because it has more keys to delete than badger allows.
 	r.RaftLog().stale = 1 << 40
 	if err := r.RaftLog().StoreLogs(entries(1, 4, 27, 128<<10)); !errors.Is(err, badger.ErrTxnTooBig) {
 		t.Fatal(err)
 	}
 	<-fatalErrs
 	if err := r.RaftLog().StoreLogs(entries(1, 4, 4, 10)); !errors.Is(err, r.Err()) {
-		t.Fatalf("a broken store took an entry: %v", err)
+		t.Fatalf("a failed store accepted an entry: %v", err)
 	}
 	if err := r.Stable().SetUint64(keyCurrentTerm, 9); err != nil {
 		t.Fatalf("raft would panic: %v", err)
@@ -189,17 +189,17 @@ func TestOpenDetectsGapInRaftLog(t *testing.T) {
 	r.mustStore(entries(1, 1, 10, 100))
 	r.close()
 	tamper(t, r.opt.Dir, func(txn *badger.Txn) error { return txn.Delete(raftLogKey(4)) })
-	wantDamaged(t, r.openFails(), "hole between 3 and 5")
+	wantDamaged(t, r.openFails(), "gap between 3 and 5")
 }
 
-// Badger ends its write-ahead log at the first record that fails its checksum, and opens silently. The process was killed,
-// so the entries are in the log of the memtable alone.
+// Badger silently truncates its write-ahead log at the first bad checksum. After a crash, that log has the only copy of
+// the entries.
 func TestOpenDetectsBitFlipInWAL(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
 	r.mustStore(entries(1, 1, 500, 100))
 	r.RaftLog().raiseWatermark()
-	copied := t.TempDir() // what a kill leaves: no Close
+	copied := t.TempDir() // copied without Close, as after a crash
 	copyDir(t, dir, copied)
 	mem, _ := filepath.Glob(filepath.Join(copied, databaseName, "*.mem"))
 	if len(mem) != 1 {
@@ -239,8 +239,8 @@ func copyDir(t *testing.T, from, to string) {
 	}
 }
 
-// Truncating a conflicting suffix brings the log below what was once acknowledged to a leader. A crash in the middle
-// must not look like damage.
+// Deleting a conflicting suffix takes the log below an index that was acknowledged. A crash at that point must not be
+// reported as damage.
 func TestSuffixDeletionSurvivesCrash(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
@@ -293,16 +293,16 @@ func TestLowSpaceFailsAppendsAndBlocksStableWrites(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !r.Full() {
-		t.Fatal("room")
+		t.Fatal("Full() = false, want true")
 	}
-	r.mustStore([]*raft.Log{noop}) // what a leader needs
+	r.mustStore([]*raft.Log{noop}) // a new leader's first entry is still accepted
 	if err := r.Local().Put("x", []byte("y")); !errors.Is(err, ErrNoSpace) {
 		t.Fatal(err)
 	}
 	if err := r.Stable().SetUint64(keyCurrentTerm, 2); err != nil {
-		t.Fatal(err) // raft's few bytes still go in
+		t.Fatal(err) // small raft writes still succeed
 	}
-	free.Store(1 << 20) // but not on a full disk: they wait
+	free.Store(1 << 20) // on a full disk they fail or block
 	if err := r.RaftLog().StoreLog(&raft.Log{Index: 5, Term: 2, Type: raft.LogNoop}); !errors.Is(err, ErrNoSpace) {
 		t.Fatal(err)
 	}
@@ -319,7 +319,7 @@ func TestLowSpaceFailsAppendsAndBlocksStableWrites(t *testing.T) {
 	}
 	free.Store(300 << 20)
 	if r.Full() {
-		t.Fatal("no room")
+		t.Fatal("Full() = true, want false")
 	}
 	r.mustStore(entries(2, 5, 5, 10))
 	r.wantEnds(1, 5)
@@ -343,7 +343,7 @@ func TestReleaseUnblocksWritersWaitingForSpace(t *testing.T) {
 			}
 		}
 	}()
-	time.Sleep(50 * time.Millisecond) // both wait, or will
+	time.Sleep(50 * time.Millisecond) // both calls are blocked, or will be
 	r.Release()
 	if err := <-appended; !errors.Is(err, ErrClosing) {
 		t.Fatal(err)
@@ -353,14 +353,15 @@ func TestReleaseUnblocksWritersWaitingForSpace(t *testing.T) {
 	}
 	free.Store(300 << 20)
 	if err := r.RaftLog().StoreLogs(entries(3, 1, 1, 10)); !errors.Is(err, ErrClosing) {
-		t.Fatal("an entry of a term that was not written was taken", err)
+		t.Fatal("an entry of a term that was not persisted was accepted", err)
 	}
 	r.close()
 	r.open()
 	r.close()
 }
 
-// Raft would answer a candidate with a vote that it could give to another after a restart. Of its term it makes a panic.
+// If writing a vote appeared to succeed, raft would grant it and could vote again after a restart. Writing the term
+// must appear to succeed, because raft panics otherwise.
 func TestUnpersistedVoteReturnsError(t *testing.T) {
 	vote := []byte("LastVoteTerm")
 	broken := openTest(t, t.TempDir())
@@ -369,7 +370,7 @@ func TestUnpersistedVoteReturnsError(t *testing.T) {
 		t.Error(err)
 	}
 	if err := broken.Stable().SetUint64(vote, 3); err == nil {
-		t.Error("a broken store has taken a vote")
+		t.Error("a failed store accepted a vote")
 	}
 
 	var free atomic.Int64
@@ -380,7 +381,7 @@ func TestUnpersistedVoteReturnsError(t *testing.T) {
 	free.Store(1 << 20)
 	full.Release()
 	if err := full.Stable().SetUint64(vote, 3); !errors.Is(err, ErrClosing) {
-		t.Error("a vote was taken that a full disk has no room for", err)
+		t.Error("a vote was accepted on a full disk", err)
 	}
 	free.Store(300 << 20)
 	full.close()
@@ -401,7 +402,7 @@ func TestBallastIsDeletedToStartOnFullDisk(t *testing.T) {
 	if info, err := os.Stat(g.ballast); err != nil || info.Size() != ballastBytes {
 		t.Fatal(info, err)
 	}
-	free = 40 << 20 // 8 MiB beside the ballast
+	free = 40 << 20 // 8 MiB free while the ballast exists
 	if err := g.checkStartup(); err != nil {
 		t.Fatal(err)
 	}
@@ -410,7 +411,7 @@ func TestBallastIsDeletedToStartOnFullDisk(t *testing.T) {
 	}
 	g.createBallast()
 	if _, err := os.Stat(g.ballast); err == nil {
-		t.Fatal("a ballast on a filesystem without room")
+		t.Fatal("the ballast was created on a nearly full filesystem")
 	}
 	free = 5 << 20
 	if err := g.checkStartup(); !errors.Is(err, ErrNoSpace) {

@@ -2,9 +2,9 @@ package store
 
 import "encoding/binary"
 
-// Reader takes fields off a byte slice. After the first missing one it is Bad, and returns zeroes.
+// Reader decodes fields from a byte slice. Once a read fails, Bad is set and all reads return zero values.
 type Reader struct {
-	Rest []byte // not read yet
+	Rest []byte // unread bytes
 	Bad  bool
 }
 
@@ -12,7 +12,7 @@ func (r *Reader) fail() {
 	r.Rest, r.Bad = nil, true
 }
 
-// Byte reads one.
+// Byte reads one byte.
 func (r *Reader) Byte() byte {
 	if len(r.Rest) < 1 {
 		r.fail()
@@ -23,7 +23,7 @@ func (r *Reader) Byte() byte {
 	return v
 }
 
-// Uvarint reads a number as [binary.AppendUvarint] writes it.
+// Uvarint reads an integer written by [binary.AppendUvarint].
 func (r *Reader) Uvarint() uint64 {
 	v, n := binary.Uvarint(r.Rest)
 	if n <= 0 {
@@ -34,7 +34,7 @@ func (r *Reader) Uvarint() uint64 {
 	return v
 }
 
-// Varint reads a number as [binary.AppendVarint] writes it.
+// Varint reads an integer written by [binary.AppendVarint].
 func (r *Reader) Varint() int64 {
 	v, n := binary.Varint(r.Rest)
 	if n <= 0 {
@@ -45,7 +45,7 @@ func (r *Reader) Varint() int64 {
 	return v
 }
 
-// Bytes reads n of them, without copying.
+// Bytes reads n bytes without copying them.
 func (r *Reader) Bytes(n uint64) []byte {
 	if n > uint64(len(r.Rest)) {
 		r.fail()

@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// Replicas flush and compact when they like, so only the entry's time is the same on all.
+// Replicas flush and compact at different times, so only the entry's timestamp is the same on all of them.
 func TestTombstoneKeepsEntryTimestamp(t *testing.T) {
 	r, began := openTest(t, ""), time.Now().Truncate(time.Millisecond)
-	const many = 20_000 // more blocks than a transaction takes
+	const many = 20_000 // more blocks than fit in one transaction
 	at := func(index uint64) time.Time { return began.Add(time.Duration(index) * time.Millisecond) }
 	for index := uint64(1); index <= many; index++ {
 		records := []Record{tombstone(0, fmt.Sprint(index))}

@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// LastLog gives the index and term of the newest entry that raft knows here, including a snapshot's; 0, 0 in an empty store.
+// LastLog returns the index and term of the newest entry in the raft log or the snapshot, or zeros if the store is
+// empty.
 func (s *Store) LastLog() (index, term uint64, err error) {
 	s.mu.Lock()
 	index, term = s.flushed.Index, s.flushed.Term
@@ -25,7 +26,8 @@ func (s *Store) LastLog() (index, term uint64, err error) {
 	return last, entry.Term, nil
 }
 
-// Membership is raft's newest configuration here, committed or not, and the index of its entry; 0 if there is none.
+// Membership returns the newest raft configuration, committed or not, and the index of its entry. The index is 0 if
+// there is none.
 func (s *Store) Membership() (c raft.Configuration, index uint64, err error) {
 	s.mu.Lock()
 	applied, encoded := s.flushed.Index, s.flushed.Configuration
@@ -46,8 +48,8 @@ func (s *Store) Membership() (c raft.Configuration, index uint64, err error) {
 	return c, index, nil
 }
 
-// Newest is when the newest record here was written: by the clock of the leader that appended its entry, or, if it is no
-// longer in raft's log, by the clock of the replica that flushed it. Zero if there is no record.
+// Newest returns the time at which the newest record was written, or the zero time if there are no records. It is exact
+// while the entry is in the raft log; after that it is the timestamp stored with the flushed record.
 func (s *Store) Newest() (time.Time, error) {
 	first, last := s.raftLog.bounds()
 	for i := last; i > 0 && i >= first; i-- {
@@ -73,17 +75,18 @@ func (s *Store) Newest() (time.Time, error) {
 	return newest, err
 }
 
-// recoveryTermGap is more elections than can have passed unnoticed: a node that knows the last one, and was never a server, must
-// find every term of the new configuration newer.
+// recoveryTermGap is added to the term by ForceMembership. It exceeds any plausible number of elections that this node
+// has missed, so that every node of the old cluster sees the new terms as newer.
 const recoveryTermGap = 1_000_000
 
-// ForceMembership makes c raft's newest configuration, whatever the servers of the old one say: an entry with its own term
-// ends the log, and once raft is started only the servers in c decide that everything here is committed. That is
-// raft.RecoverCluster in one transaction, not four writes, which also puts local (nil removes a key). Raft must not be
-// running.
+// ForceMembership makes c the newest raft configuration without the consent of the old one. It appends a configuration
+// entry in a new term, so once raft starts, the servers in c alone commit the whole log. It also stores the given local
+// keys; a nil value deletes a key. Raft must not be running.
+//
+// It is equivalent to raft.RecoverCluster, but uses one transaction instead of four writes.
 func (s *Store) ForceMembership(c raft.Configuration, local map[string][]byte) (index, term uint64, err error) {
 	if fresh, err := s.Fresh(); err != nil || fresh {
-		return 0, 0, errors.Join(err, errors.New("there is no raft state: nothing can be recovered here"))
+		return 0, 0, errors.Join(err, errors.New("the data directory has no raft state to recover"))
 	}
 	last, lastTerm, err := s.LastLog()
 	if err != nil {
@@ -94,12 +97,13 @@ func (s *Store) ForceMembership(c raft.Configuration, local map[string][]byte) (
 		return 0, 0, err
 	}
 	index, term = last+1, max(current, lastTerm)+recoveryTermGap
-	entry := &raft.Log{Index: index, Term: term, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(c), AppendedAt: time.Now()}
+	entry := &raft.Log{Index: index, Term: term, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(c),
+		AppendedAt: time.Now()}
 	err = s.raftLog.store([]*raft.Log{entry}, func(txn *badger.Txn) error {
 		return errors.Join(putLocal(txn, local), txn.Set(stableKey(keyCurrentTerm), encodeUint64(term)))
 	})
 	if err != nil {
-		return 0, 0, fmt.Errorf("forcing raft's configuration: %w", err)
+		return 0, 0, fmt.Errorf("force raft configuration: %w", err)
 	}
 	return index, term, nil
 }

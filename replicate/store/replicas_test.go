@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// position is a record's place: offset, raft index, place in its entry.
+// position is a record's offset, raft index, position in its entry, and value.
 type position struct {
 	Offset   int64
 	Index    uint64
@@ -23,7 +23,7 @@ type position struct {
 	Value    string
 }
 
-// positions returns the newest record of each key, without tombstones, as in latest.
+// positions flushes and returns the position of the newest record of each key, except tombstones.
 func (r *testStore) positions() map[string]position {
 	r.t.Helper()
 	r.flushAll()
@@ -52,15 +52,15 @@ func (r *testStore) positions() map[string]position {
 	return all
 }
 
-// Replicas apply the same entries. Each flushes, thins, compacts and restarts when it likes; one falls behind and gets
-// a snapshot of another. In the end, and whenever they are equally far, the newest record of each key and its position
-// are the same on all, and every offset that two of them both hold has the same record.
+// Replicas apply the same entries but flush, compact and restart independently, and lagging ones receive snapshots. In
+// the end they must agree on the newest record of each key and its position, and on the record at every offset that two
+// of them still hold.
 func TestReplicasAgreeDespiteIndependentCompaction(t *testing.T) {
 	seed := testSeeds(t)[0]
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	began := time.Now()
-	dated := func(_, value []byte) (timestamp, digest int64, ok bool) { // half of them, in any order
+	dated := func(_, value []byte) (timestamp, digest int64, ok bool) { // half of the records, with random timestamps
 		n, err := strconv.ParseUint(string(value), 10, 64)
 		return began.Add(-time.Duration(n % uint64(40*day))).UnixMilli(), int64(n), value == nil || err == nil && n%2 == 0
 	}
@@ -87,7 +87,7 @@ func TestReplicasAgreeDespiteIndependentCompaction(t *testing.T) {
 			if rnd.IntN(5) > 0 {
 				catchUp(t, r, log)
 			}
-			// Time also differs: each replica drops other records.
+			// Each replica compacts at a different time, so each drops different records.
 			housekeeping(t, r, rnd, now.Add(time.Duration(rnd.IntN(30))*time.Hour))
 			if other := replicas[rnd.IntN(len(replicas))]; rnd.IntN(2) == 0 && r.State().Index < other.State().Index && other.State().Index > 2 {
 				sendSnapshot(t, other, r)
@@ -118,7 +118,7 @@ func randomRecords(rnd *rand.Rand) (records []Record) {
 		r := Record{Partition: int32(rnd.IntN(4)) - 1, Key: fmt.Appendf(nil, "key-%d", rnd.IntN(80))}
 		switch rnd.IntN(12) {
 		case 0:
-		case 1: // large: it is only in the log
+		case 1: // too large for the latest range
 			r.Value = slices.Repeat([]byte{byte(rnd.IntN(256))}, inlineBytes+rnd.IntN(100<<10))
 		default:
 			r.Value = fmt.Appendf(nil, "%d", rnd.Uint64())
@@ -150,7 +150,7 @@ func housekeeping(t *testing.T, r *testStore, rnd *rand.Rand, now time.Time) {
 		err = r.Flush(r.State().Index - min(r.State().Index, rnd.Uint64N(30)))
 	case 2:
 		err = r.compactAt(now)
-	case 3: // its tail is replayed
+	case 3: // restart
 		from := r.State().Index
 		r.flushAll()
 		r.reopen()
@@ -163,7 +163,7 @@ func housekeeping(t *testing.T, r *testStore, rnd *rand.Rand, now time.Time) {
 	}
 }
 
-// sendSnapshot is raft's InstallSnapshot.
+// sendSnapshot does what raft's InstallSnapshot does.
 func sendSnapshot(t *testing.T, from, to *testStore) {
 	t.Helper()
 	index := from.State().Index
@@ -193,7 +193,7 @@ func sendSnapshot(t *testing.T, from, to *testStore) {
 	}
 }
 
-// wantSameRecords compares the offsets in both.
+// wantSameRecords checks that a and b have the same record at every offset that they share.
 func wantSameRecords(t *testing.T, a, b []Stored) {
 	t.Helper()
 	byOffset := map[int64]*Stored{}

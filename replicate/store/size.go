@@ -2,7 +2,8 @@ package store
 
 import "os"
 
-// Size returns the database files' bytes, and how many more the directory could take; zeros in memory.
+// Size returns the total size of the database files and the free space on their filesystem, in bytes. Both are 0 for an
+// in-memory store.
 func (s *Store) Size() (used, free int64) {
 	if s.dir == nil {
 		return 0, 0
@@ -12,7 +13,7 @@ func (s *Store) Size() (used, free int64) {
 		return 0, 0
 	}
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil { // else it is gone by now
+		if info, err := e.Info(); err == nil { // badger may have deleted it meanwhile
 			used += info.Size()
 		}
 	}

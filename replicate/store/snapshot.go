@@ -16,20 +16,20 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A snapshot stream is frames: be32 length, content, be32 CRC32C of the content. The first content is the magic and
-// the encoded State, the last is empty, those between are pairs of the compacted log and latest, as they are in the
-// database: uvarint key length, key, uvarint value length, value.
+// A snapshot stream is a sequence of frames. Each is a big-endian uint32 length, the content, and the content's CRC32C.
+// The first frame holds the magic and the encoded State, and the last is empty. Those in between hold the raw key-value
+// pairs of the compacted log and the latest range: uvarint key length, key, uvarint value length, value.
 const (
 	snapshotMagic = "ossnap\x01"
-	frameBytes    = 512 << 10 // where a frame is cut: with one more pair it still fits a transaction
+	frameBytes    = 512 << 10 // with one more pair, a frame still fits one transaction
 	framePairs    = 4096
 	maxFrameBytes = 2 << 20
 
-	restoreFreeBytes = 16 << 20 // must be free for the next transaction of a restore: it may create a table
+	restoreFreeBytes = 16 << 20 // needed before each restore transaction, which may create a table
 )
 
-// Snapshots is raft's snapshot store. The flushed state is the snapshot: there is at most one, and taking it writes only the
-// applied index.
+// Snapshots implements raft.SnapshotStore. The flushed state is the snapshot, so there is at most one, and taking it
+// writes only the applied index.
 type Snapshots struct {
 	s *Store
 
@@ -40,22 +40,24 @@ type Snapshots struct {
 // incomingSnapshot is a received snapshot that has not been restored yet.
 type incomingSnapshot struct {
 	meta raft.SnapshotMeta
-	mem  []byte // in memory; or the file incomingName
+	mem  []byte // the stream, for an in-memory store; otherwise it is in the file incomingName
 }
 
 var _ raft.SnapshotStore = (*Snapshots)(nil)
 
-// Create begins a snapshot. Closed without a write it is our own: everything up to index must have been flushed. With writes
-// it is a received one, to be restored next.
-func (n *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, cIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+// Create starts a snapshot. If the sink is closed without a write, it is a local snapshot, and everything up to index
+// must have been flushed. Otherwise it is a received snapshot, which raft restores next.
+func (n *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration,
+	cIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	if version != raft.SnapshotVersionMax {
 		return nil, fmt.Errorf("snapshot version %d is not supported", version)
 	}
-	meta := raft.SnapshotMeta{Version: version, ID: fmt.Sprintf("incoming-%d-%d", term, index), Index: index, Term: term, Configuration: c, ConfigurationIndex: cIndex}
+	meta := raft.SnapshotMeta{Version: version, ID: fmt.Sprintf("incoming-%d-%d", term, index),
+		Index: index, Term: term, Configuration: c, ConfigurationIndex: cIndex}
 	return &snapshotSink{n: n, meta: meta}, nil
 }
 
-// List returns the flushed state, if any.
+// List returns the metadata of the flushed state, or nothing if no configuration has been flushed.
 func (n *Snapshots) List() ([]*raft.SnapshotMeta, error) {
 	n.s.mu.Lock()
 	defer n.s.mu.Unlock()
@@ -72,8 +74,9 @@ func metaOf(s *State) *raft.SnapshotMeta {
 	}
 }
 
-// Open streams the compacted log. Meta and data come from one read transaction, so the meta may be newer than List's: a
-// stream newer than its meta would make a replay take the same offsets twice.
+// Open returns the received snapshot with the given ID, or else a stream of the compacted log. The metadata and the
+// stream come from one read transaction, so the metadata may be newer than what List returned. If the stream were newer
+// than its metadata, the receiver would replay entries and assign their offsets twice.
 func (n *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	n.mu.Lock()
 	in := n.incoming
@@ -90,7 +93,7 @@ func (n *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	r, meta, err := openSnapshot(txn)
 	if err != nil {
 		txn.Discard()
-		return nil, nil, fmt.Errorf("opening snapshot: %w", err)
+		return nil, nil, fmt.Errorf("open snapshot: %w", err)
 	}
 	return meta, r, nil
 }
@@ -130,7 +133,7 @@ func openSnapshot(txn *badger.Txn) (*snapshotReader, *raft.SnapshotMeta, error) 
 	return r, meta, nil
 }
 
-// frameIterator walks the compacted log and latest, a frame at a time.
+// frameIterator iterates over the compacted log and the latest range, one frame at a time.
 type frameIterator struct {
 	txn   *badger.Txn
 	it    *badger.Iterator
@@ -139,7 +142,7 @@ type frameIterator struct {
 
 var snapshotRanges = []byte{rangeLog, rangeLatest}
 
-// next calls each with the pairs of the next frame and gives the bytes of its content, 0 at the end.
+// next calls each for every pair of the next frame. It returns the size of the frame's content, or 0 at the end.
 func (p *frameIterator) next(each func(*badger.Item) error) (int, error) {
 	size := 0
 	for count := 0; count < framePairs; count++ {
@@ -182,11 +185,11 @@ func uvarintLen(n int) int {
 	return binary.PutUvarint(b[:], uint64(n))
 }
 
-// snapshotReader builds frames as they are read.
+// snapshotReader encodes frames on demand.
 type snapshotReader struct {
 	frames  frameIterator
 	content []byte
-	buf     []byte // the rest of the current frame
+	buf     []byte // unread part of the current frame
 	done    bool
 }
 
@@ -228,7 +231,7 @@ func (r *snapshotReader) Close() error {
 	return nil
 }
 
-// snapshotSink is a snapshot being written.
+// snapshotSink implements raft.SnapshotSink.
 type snapshotSink struct {
 	n      *Snapshots
 	meta   raft.SnapshotMeta
@@ -245,7 +248,7 @@ func (k *snapshotSink) ID() string {
 	return k.meta.ID
 }
 
-// Write spools a received snapshot.
+// Write spools a received snapshot to a temporary file, or to memory.
 func (k *snapshotSink) Write(b []byte) (int, error) {
 	files := k.n.s.dir
 	if files == nil {
@@ -268,7 +271,7 @@ func (k *snapshotSink) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Close finishes the snapshot. Raft closes it twice.
+// Close completes the snapshot. It is idempotent, because raft calls it twice.
 func (k *snapshotSink) Close() error {
 	if k.closed {
 		return nil
@@ -278,7 +281,7 @@ func (k *snapshotSink) Close() error {
 		return k.n.s.advanceApplied(&k.meta)
 	}
 	if err := k.commit(); err != nil {
-		return fmt.Errorf("a received snapshot is refused, nothing was changed: %w", err)
+		return fmt.Errorf("received snapshot rejected, nothing was changed: %w", err)
 	}
 	k.meta.Size = k.wrote
 	k.n.mu.Lock()
@@ -287,7 +290,8 @@ func (k *snapshotSink) Close() error {
 	return nil
 }
 
-// commit checks a received snapshot completely, before anything is given up for it, and puts it where Open finds it.
+// commit verifies the whole received snapshot, before any local data is deleted for it, and moves it to where Open
+// looks for it.
 func (k *snapshotSink) commit() error {
 	if k.file == nil {
 		return verifySnapshot(bytes.NewReader(k.mem))
@@ -306,8 +310,8 @@ func (k *snapshotSink) commit() error {
 	return errors.Join(os.Rename(k.file.Name(), files.path(incomingName)), syncDir(files.root))
 }
 
-// verifySnapshot reads a stream to its end: header, pairs of the right ranges and with the right checksums, the empty
-// frame, and nothing after it.
+// verifySnapshot reads a stream to its end. It checks the header, the key range and checksum of each pair, and that
+// nothing follows the final frame.
 func verifySnapshot(r io.Reader) error {
 	if _, err := readHeader(r); err != nil {
 		return err
@@ -331,12 +335,12 @@ func verifySnapshot(r io.Reader) error {
 		}
 	}
 	if n, err := r.Read(make([]byte, 1)); n != 0 || !errors.Is(err, io.EOF) {
-		return errors.Join(errors.New("something follows its end"), err)
+		return errors.Join(errors.New("unexpected data after the last frame"), err)
 	}
 	return nil
 }
 
-// Cancel drops the snapshot.
+// Cancel discards the snapshot.
 func (k *snapshotSink) Cancel() error {
 	if k.closed {
 		return nil
@@ -349,7 +353,8 @@ func (k *snapshotSink) Cancel() error {
 	return errors.Join(k.file.Close(), os.Remove(k.file.Name()))
 }
 
-// advanceApplied moves the applied index up to the snapshot's: in between are only barriers, which change nothing.
+// advanceApplied raises the applied index to that of a local snapshot. The entries in between are barriers, which
+// change no state.
 func (s *Store) advanceApplied(meta *raft.SnapshotMeta) error {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
@@ -369,7 +374,7 @@ func (s *Store) advanceApplied(meta *raft.SnapshotMeta) error {
 	}
 	err := s.update(func(txn *badger.Txn) error { return txn.Set(appliedKey, seal(appliedKey, state.encode())) })
 	if err != nil {
-		return fmt.Errorf("writing the applied index: %w", err)
+		return fmt.Errorf("write applied index: %w", err)
 	}
 	s.mu.Lock()
 	s.flushed = state
@@ -377,18 +382,18 @@ func (s *Store) advanceApplied(meta *raft.SnapshotMeta) error {
 	return nil
 }
 
-// Restore replaces the compacted log with the received snapshot, which r reads; raft's log up to it is dropped. It waits
-// while space is low. After a crash the next Open finishes it, from the file the stream was spooled to; also after an error,
-// which ends the use of the store.
+// Restore replaces the compacted log with the received snapshot, read from r, and deletes the raft log up to it. It
+// blocks while disk space is low. An error after it has started to replace data is fatal. After such an error or a
+// crash, the next Open completes the restore from the spooled file.
 func (s *Store) Restore(r io.Reader) error {
 	s.snapshots.mu.Lock()
 	in := s.snapshots.incoming
 	s.snapshots.mu.Unlock()
 	if in == nil {
-		return errors.New("restoring a snapshot: none was received")
+		return errors.New("restore snapshot: no snapshot was received")
 	}
 	if err := s.restore(r, &in.meta); err != nil {
-		return fmt.Errorf("restoring a snapshot: %w", err)
+		return fmt.Errorf("restore snapshot: %w", err)
 	}
 	s.snapshots.mu.Lock()
 	s.snapshots.incoming = nil
@@ -404,7 +409,7 @@ func (s *Store) dropIncoming() {
 	}
 	for _, name := range []string{incomingName, incomingName + ".new"} {
 		if err := os.Remove(s.dir.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			s.log.Warn("removing a restored snapshot", "err", err)
+			s.log.Warn("failed to remove the snapshot file", "err", err)
 		}
 	}
 }
@@ -415,11 +420,11 @@ func (s *Store) restore(r io.Reader, meta *raft.SnapshotMeta) error {
 		return err
 	}
 	if s.dir != nil {
-		if err := s.dir.guard.check(2 * meta.Size); err != nil { // in badger's log and in its tables
+		if err := s.dir.guard.check(2 * meta.Size); err != nil { // once in badger's WAL, once in its tables
 			return err
 		}
 	}
-	// A snapshot restored by hand has its own index.
+	// A manually restored snapshot gets a new index from raft, so the metadata overrides the header.
 	state.Index, state.Term = meta.Index, meta.Term
 	state.ConfigurationIndex, state.Configuration = meta.ConfigurationIndex, raft.EncodeConfiguration(meta.Configuration)
 	state.Installed = state.Index
@@ -439,12 +444,12 @@ func (s *Store) restore(r io.Reader, meta *raft.SnapshotMeta) error {
 		return nil
 	})
 	if err != nil {
-		s.fatal(fmt.Errorf("a snapshot was only partly restored, the next start finishes it: %w", err))
+		s.fatal(fmt.Errorf("a snapshot was only partly restored: %w; restart to complete the restore", err))
 	}
 	return err
 }
 
-// readHeader reads the first frame.
+// readHeader decodes the first frame of a snapshot stream.
 func readHeader(r io.Reader) (State, error) {
 	header, err := readFrame(r)
 	if err != nil {
@@ -452,12 +457,13 @@ func readHeader(r io.Reader) (State, error) {
 	}
 	body, ok := bytes.CutPrefix(header, []byte(snapshotMagic))
 	if !ok {
-		return State{}, errors.New("not a snapshot of a known version")
+		return State{}, errors.New("unknown snapshot format")
 	}
 	return decodeState(body)
 }
 
-// replaceLog empties the compacted log, loads the rest of a stream and sets state.
+// replaceLog deletes the compacted log, loads the remaining frames from r, and sets the state. It calls room before
+// each step.
 func (s *Store) replaceLog(r io.Reader, state State, room func() error) error {
 	for _, kind := range snapshotRanges {
 		if err := room(); err != nil {
@@ -542,7 +548,7 @@ func eachPair(content []byte, yield func(key, value []byte) error) error {
 func readFrame(r io.Reader) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
-		return nil, fmt.Errorf("stream is cut short: %w", err)
+		return nil, fmt.Errorf("stream is truncated: %w", err)
 	}
 	n := binary.BigEndian.Uint32(head[:])
 	if n > maxFrameBytes {
@@ -550,7 +556,7 @@ func readFrame(r io.Reader) ([]byte, error) {
 	}
 	b := make([]byte, n+4)
 	if _, err := io.ReadFull(r, b); err != nil {
-		return nil, fmt.Errorf("stream is cut short: %w", err)
+		return nil, fmt.Errorf("stream is truncated: %w", err)
 	}
 	if binary.BigEndian.Uint32(b[n:]) != crc32.Checksum(b[:n], castagnoli) {
 		return nil, errors.New("checksum mismatch in a frame")
@@ -558,7 +564,7 @@ func readFrame(r io.Reader) ([]byte, error) {
 	return b[:n], nil
 }
 
-// resumeRestore finishes a restore interrupted by a crash.
+// resumeRestore completes a restore that was interrupted, if there is one.
 func (s *Store) resumeRestore() error {
 	value, err := s.get(restoringKey)
 	if err != nil {
@@ -570,7 +576,7 @@ func (s *Store) resumeRestore() error {
 	}
 	body, ok := unseal(restoringKey, value)
 	if !ok {
-		return s.damaged("the mark of an unfinished restore fails its checksum")
+		return s.damaged("the restore marker fails its checksum")
 	}
 	state, err := decodeState(body)
 	if err != nil {
@@ -578,7 +584,8 @@ func (s *Store) resumeRestore() error {
 	}
 	f, err := os.Open(s.dir.path(incomingName))
 	if err != nil {
-		return &DamagedError{Dir: s.opt.Dir, Reason: "a snapshot was only partly restored, and it is gone", Err: err}
+		return &DamagedError{Dir: s.opt.Dir, Err: err,
+			Reason: "a snapshot was only partly restored, and its file cannot be opened"}
 	}
 	defer f.Close()
 	if _, err := readFrame(f); err != nil {

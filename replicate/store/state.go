@@ -9,19 +9,20 @@ import (
 
 const stateVersion = 1
 
-// State is how far the compacted log is. It travels with snapshots.
+// State describes how much of the raft log has been applied to the compacted log. It is included in snapshots.
 type State struct {
-	// Index and Term are raft's, of the newest entry applied.
+	// Index and Term identify the last applied raft entry.
 	Index, Term uint64
-	// EntryTerm and NextSequence say which entry counts next: the term of the newest that did and the sequence number
-	// after its own. An entry of a newer term counts if its number is 1.
+	// EntryTerm and NextSequence determine which entry is accepted next. They are the term of the last accepted entry
+	// and the sequence number after it. An entry from a newer term is accepted if its sequence number is 1.
 	EntryTerm, NextSequence uint64
-	// Configuration is raft's, encoded, as of Index; ConfigurationIndex is its entry's, 0 if there has been none.
+	// Configuration is the encoded raft configuration as of Index. ConfigurationIndex is the index of its entry, or 0
+	// if there is none.
 	ConfigurationIndex uint64
 	Configuration      []byte
-	// Installed is the index of the newest received snapshot: raft's log may begin above it.
+	// Installed is the index of the last restored snapshot. The raft log may start above it.
 	Installed uint64
-	// Next is each partition's next offset.
+	// Next maps each partition to its next offset.
 	Next map[int32]int64
 }
 
@@ -51,7 +52,7 @@ func (s *State) encode() []byte {
 func decodeState(b []byte) (State, error) {
 	r := Reader{Rest: b}
 	if v := r.Byte(); v != stateVersion {
-		return State{}, errors.New("applied state of an unknown version")
+		return State{}, errors.New("applied state has an unknown version")
 	}
 	s := State{Next: map[int32]int64{}}
 	for _, f := range []*uint64{&s.Index, &s.Term, &s.EntryTerm, &s.NextSequence, &s.ConfigurationIndex, &s.Installed} {

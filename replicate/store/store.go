@@ -19,23 +19,24 @@ import (
 )
 
 const (
-	// MaxKeyBytes and MaxEntryRecords are limits of an entry, so that one transaction can flush it.
+	// MaxKeyBytes and MaxEntryRecords limit an entry so that it can always be flushed in one transaction.
 	MaxKeyBytes     = 40 << 10
 	MaxEntryRecords = 8192
 
-	flushBytes    = 8 << 20 // the tail is flushed when it holds this much
+	flushBytes    = 8 << 20 // tail size that triggers a flush
 	flushInterval = 5 * time.Second
-	maxTailBytes  = 16 << 20  // Append waits for the flush beyond this
-	flushTxnBytes = 256 << 10 // of one flush transaction: small, so that an append waits a millisecond, not ten
-	// dedupTxnBytes is the same where much is left out: the larger the part of the tail, the more. Both are in the
-	// transaction twice, in a block and in latest.
+	maxTailBytes  = 16 << 20  // tail size above which Append blocks
+	flushTxnBytes = 256 << 10 // small, so that an append waits behind a flush for 1 ms, not 10
+	// dedupTxnBytes replaces flushTxnBytes when deduplication drops at least half of the records, because a larger
+	// transaction deduplicates better. Either limit counts twice in a transaction: records go into a block and into the
+	// latest range.
 	dedupTxnBytes = 512 << 10
-	// dedupMinBytes is how large a tail must be for a flush to leave out records it supersedes itself: some 1,500 commits a
-	// second. Below that the history keeps every commit for its first minutes; above, historyBytes would drop most of them
-	// anyway, after they have been written three times.
+	// dedupMinBytes is the tail size from which a flush skips records that are superseded within the same transaction.
+	// It corresponds to about 1,500 commits per second. Below that rate the history keeps every commit for its first
+	// minutes. Above it, historyBytes would drop most of them anyway, after they had been written three times.
 	dedupMinBytes       = 1 << 20
 	maintenanceInterval = time.Second
-	// ballastTicks is how often to try to restore a removed ballast.
+	// ballastTicks is the number of maintenance ticks between attempts to recreate a deleted ballast file.
 	ballastTicks = 15
 )
 
@@ -45,19 +46,19 @@ func (s *Store) testHook(point string) {
 	}
 }
 
-// Store is one open database.
+// Store is an open data directory, or its in-memory equivalent.
 type Store struct {
 	opt Options
 	log *slog.Logger
 	db  *badger.DB
-	dir *dataDir // nil in memory
+	dir *dataDir // nil for an in-memory store
 	id  string
-	// newID says that id is new.
+	// newID is set if this Open generated id.
 	newID bool
-	idle  atomic.Bool // until Wake
-	// nearFileLimit says that there are hardly enough files for the tables.
+	idle  atomic.Bool // badger runs without compactors until Wake
+	// nearFileLimit is set while a compaction could exceed Options.Files.
 	nearFileLimit atomic.Bool
-	gate          dbGate // of db
+	gate          dbGate // tracks the users of db
 
 	abandoned       atomic.Bool
 	shutdownStarted atomic.Bool
@@ -67,32 +68,32 @@ type Store struct {
 	snapshots Snapshots
 	local     Local
 
-	// mu guards the tail: applied, but not yet flushed.
+	// mu guards the fields below. The tail holds the entries that are applied but not yet flushed.
 	mu        sync.Mutex
 	tailSpace *sync.Cond
 	tail      []tailEntry
 	tailBytes int
-	current   State // with the tail
-	flushed   State // without it; also written under flushMu
+	current   State // includes the tail
+	flushed   State // excludes the tail; writers also hold flushMu
 	closing   bool
 	follower  func(Stored) // see Follow
 
-	// flushMu is held by all writers of the compacted log: a flush, the compactor, a restore.
+	// flushMu serializes the writers of the compacted log: flush, compaction and restore.
 	flushMu   sync.Mutex
-	restoring sync.RWMutex // held for writing while the compacted log is replaced
+	restoring sync.RWMutex // write-locked while a restore replaces the compacted log
 
 	compactor   compactor
 	flushSignal chan struct{}
 	stop        chan struct{}
 	workers     sync.WaitGroup
 
-	version   atomic.Uint64 // all of badger's transactions up to this one have been acknowledged
+	version   atomic.Uint64 // badger version up to which all transactions are committed
 	fatalErr  atomic.Pointer[error]
 	fatalOnce sync.Once
 }
 
-// Open opens or creates the store. Its errors name the directory and the way out; see DamagedError, LockedError,
-// NewerFormatError.
+// Open opens or creates the store. Its errors name the directory and how to fix the problem; see DamagedError,
+// LockedError and NewerFormatError.
 func Open(opt Options) (*Store, error) {
 	s := &Store{opt: opt, log: opt.Logger, flushSignal: make(chan struct{}, 1), stop: make(chan struct{})}
 	if s.log == nil {
@@ -105,10 +106,11 @@ func Open(opt Options) (*Store, error) {
 	if errors.As(err, &damaged) && opt.Quarantine && s.dir != nil && !s.Abandoned() {
 		aside, qerr := s.dir.quarantine(time.Now())
 		if qerr != nil {
-			err = fmt.Errorf("moving damaged parts aside: %w", errors.Join(qerr, err))
+			err = fmt.Errorf("quarantine damaged data in %s: %w", opt.Dir, errors.Join(qerr, err))
 		} else {
-			s.log.Error("data directory was damaged: its parts were moved aside, starting as a new, empty node",
-				"dir", opt.Dir, "aside", aside, "damage", damaged.Reason)
+			s.log.Error("data directory was damaged; starting as a new, empty node",
+				"dir", opt.Dir, "quarantine", aside, "reason", damaged.Reason,
+				"hint", "the state will be copied from the other sidecars; check the disk")
 			err = s.open()
 		}
 	}
@@ -123,7 +125,7 @@ func Open(opt Options) (*Store, error) {
 	return s, nil
 }
 
-// open makes one attempt; shut closes whatever it opened.
+// open makes one attempt to open the store. If it fails, the caller must retry or call shutdown.
 func (s *Store) open() error {
 	if s.opt.Dir != "" && s.dir == nil {
 		f, err := openDataDir(s.opt, s.log)
@@ -146,7 +148,7 @@ func (s *Store) open() error {
 	}
 	if err := s.load(); err != nil {
 		if cerr := s.closeDatabase(); cerr != nil {
-			s.log.Warn("closing the database", "err", cerr)
+			s.log.Warn("failed to close the database", "dir", s.opt.Dir, "err", cerr)
 		}
 		s.db = nil
 		return err
@@ -163,12 +165,13 @@ func (s *Store) openDatabase() error {
 	return nil
 }
 
-// Wake is called before a replica runs on the store: an idle database is reopened.
+// Wake reopens an idle database with its compactors running. Call it before starting raft on the store. It does nothing
+// if the database is not idle; see Options.Idle.
 func (s *Store) Wake() error {
 	if !s.idle.Load() {
 		return nil
 	}
-	s.compactor.running.Lock() // a writer would wait for us while it reads, and we for it
+	s.compactor.running.Lock() // a compaction writes while it reads, which would deadlock with exclusive
 	defer s.compactor.running.Unlock()
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
@@ -181,9 +184,9 @@ func (s *Store) Wake() error {
 		}
 		s.idle.Store(false)
 		err := s.reopen()
-		if err != nil { // there is no longer a database
+		if err != nil { // the old database is closed and there is no new one
 			s.gate.closed = true
-			err = fmt.Errorf("opening the database in %s again: %w", s.opt.Dir, err)
+			err = fmt.Errorf("reopen database in %s: %w", s.opt.Dir, err)
 			s.fatal(err)
 		}
 		return err
@@ -201,15 +204,16 @@ func (s *Store) reopen() error {
 	if err != nil {
 		return err
 	}
-	s.version.Store(0) // it may count from a lower number, as after any start
+	s.version.Store(0) // badger's versions may restart lower after any open
 	return s.raftLog.initWatermark()
 }
 
-// load reads what is held in memory and checks that nothing acknowledged is missing.
+// load replays the journal, reads the in-memory state from the database, and checks that no acknowledged write is
+// missing.
 func (s *Store) load() error {
-	s.raftLog = RaftLog{s: s} // after a first attempt
+	s.raftLog = RaftLog{s: s} // discard the state of an attempt that ended in quarantine
 	if err := s.raftLog.initWatermark(); err != nil {
-		return fmt.Errorf("writing %s: %w", s.dir.path(watermarkName), err)
+		return fmt.Errorf("write %s: %w", s.dir.path(watermarkName), err)
 	}
 	if err := s.replayJournal(); err != nil {
 		return err
@@ -245,7 +249,7 @@ func (s *Store) load() error {
 	if id == nil {
 		id, s.newID = []byte(newUUID()), true
 		if err := s.local.Put(nodeIDKey, id); err != nil {
-			return fmt.Errorf("writing node id: %w", err)
+			return fmt.Errorf("write node ID: %w", err)
 		}
 	}
 	s.id = string(id)
@@ -262,37 +266,38 @@ func newUUID() string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", u[:4], u[4:6], u[6:8], u[8:10], u[10:])
 }
 
-// ID is this node's: a UUID created with the database, never taken from a name that may come back.
+// ID returns the node ID, a UUID generated with the database. It is never derived from a host or pod name, because a
+// name can return with an empty disk.
 func (s *Store) ID() string { return s.id }
 
-// New says that this Open created this node's id: it has never run before.
+// New reports whether this Open generated the node ID, that is, whether the node has never run before.
 func (s *Store) New() bool { return s.newID }
 
-// RaftLog is raft's log store.
+// RaftLog returns the raft.LogStore.
 func (s *Store) RaftLog() *RaftLog { return &s.raftLog }
 
-// Stable is raft's stable store.
+// Stable returns the raft.StableStore.
 func (s *Store) Stable() *Stable { return &s.stable }
 
-// Snapshots is raft's snapshot store.
+// Snapshots returns the raft.SnapshotStore.
 func (s *Store) Snapshots() *Snapshots { return &s.snapshots }
 
-// Local keeps this node's own small keys.
+// Local returns the key-value store for data that is not replicated.
 func (s *Store) Local() *Local { return &s.local }
 
-// State is how far the log has been applied, the tail included.
+// State returns the applied state, including entries that are not flushed yet.
 func (s *Store) State() State {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.current.clone()
 }
 
-// Bootstrap writes the first configuration of a new cluster. Unlike raft.BootstrapCluster it is one transaction: a crash
-// between raft's two writes would leave a term without a log, which can neither vote nor be bootstrapped. It also puts local;
-// terms continue after the given one.
+// Bootstrap writes the first configuration of a new cluster, sets the current term, and stores the given local keys.
+// Unlike raft.BootstrapCluster it uses one transaction: a crash between raft's two writes would leave a term without a
+// log, and such a node can neither vote nor be bootstrapped.
 func (s *Store) Bootstrap(c raft.Configuration, term uint64, local map[string][]byte) error {
 	if fresh, err := s.Fresh(); err != nil || !fresh {
-		return errors.Join(err, errors.New("bootstrapping: the store already has raft state"))
+		return errors.Join(err, errors.New("bootstrap: the store already has raft state"))
 	}
 	entry := &raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(c)}
 	return s.raftLog.store([]*raft.Log{entry}, func(txn *badger.Txn) error {
@@ -300,7 +305,7 @@ func (s *Store) Bootstrap(c raft.Configuration, term uint64, local map[string][]
 	})
 }
 
-// Quarantined says whether the directory has damaged parts set aside: a fresh store there once had a state.
+// Quarantined reports whether the directory contains quarantined data. If so, a fresh store has had state before.
 func (s *Store) Quarantined() bool {
 	if s.dir == nil {
 		return false
@@ -309,7 +314,7 @@ func (s *Store) Quarantined() bool {
 	return err == nil && len(aside) > 0
 }
 
-// Fresh says whether raft has never run here.
+// Fresh reports whether the store has no raft state.
 func (s *Store) Fresh() (bool, error) {
 	return isFresh(&s.stable, &s.raftLog, &s.snapshots)
 }
@@ -319,8 +324,8 @@ func isFresh(stable raft.StableStore, log raft.LogStore, snaps raft.SnapshotStor
 	return !state, err
 }
 
-// dbGate are the readers and writers of the database. It is closed once the last of them is done, since that frees the memory
-// that they read; later ones get ErrClosing, as parts that outlive the store may still ask.
+// dbGate tracks the readers and writers of the database. Closing badger unmaps the memory that they read, so it must
+// wait for them. Later callers get ErrClosing, because some components outlive the store.
 type dbGate struct {
 	mu     sync.Mutex
 	closed bool
@@ -339,7 +344,7 @@ func (u *dbGate) enter() error {
 
 func (u *dbGate) leave() { u.active.Done() }
 
-// exclusive runs f while there are no users; new ones wait.
+// exclusive waits for the current users to leave and runs f. New users block until it returns.
 func (u *dbGate) exclusive(f func() error) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -350,14 +355,14 @@ func (u *dbGate) exclusive(f func() error) error {
 	return f()
 }
 
-// close admits no more users.
+// close rejects new users.
 func (u *dbGate) close() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.closed = true
 }
 
-// read runs f with a read transaction.
+// read runs f in a read transaction.
 func (s *Store) read(f func(*badger.Txn) error) error {
 	if err := s.gate.enter(); err != nil {
 		return err
@@ -366,7 +371,7 @@ func (s *Store) read(f func(*badger.Txn) error) error {
 	return s.db.View(f)
 }
 
-// get reads a small value; nil if there is none.
+// get returns a copy of the value of key, or nil if it does not exist.
 func (s *Store) get(key []byte) (value []byte, err error) {
 	err = s.read(func(txn *badger.Txn) error {
 		value, err = getFrom(txn, key)
@@ -386,7 +391,8 @@ func getFrom(txn *badger.Txn, key []byte) ([]byte, error) {
 	return item.ValueCopy(nil)
 }
 
-// update runs one transaction; when it returns nil the writes are on disk.
+// update runs fill in a write transaction and commits it. With Options.Fsync, the writes are on disk when it returns
+// nil. A failed commit is fatal.
 func (s *Store) update(fill func(*badger.Txn) error) error {
 	if err := s.Err(); err != nil {
 		return err
@@ -401,9 +407,9 @@ func (s *Store) update(fill func(*badger.Txn) error) error {
 		return err
 	}
 	if err := txn.Commit(); err != nil {
-		// The disk's state after a failed sync is unknown, and a memtable that could not be made ends the process at the
-		// next write (badger's ensureRoomForWrite).
-		s.fatal(fmt.Errorf("the database failed to write, check the disk under %s: %w", s.opt.Dir, err))
+		// After a failed sync the state on disk is unknown. And if badger could not create a memtable, its next write
+		// exits the process (ensureRoomForWrite).
+		s.fatal(fmt.Errorf("write to database in %s: %w; check the disk", s.opt.Dir, err))
 		return err
 	}
 	version := s.committedVersion()
@@ -412,14 +418,15 @@ func (s *Store) update(fill func(*badger.Txn) error) error {
 	return nil
 }
 
-// committedVersion gives the version up to which all transactions are in badger's write-ahead log. Badger does not tell a transaction its own.
+// committedVersion returns the version up to which all transactions are committed. Badger does not expose a
+// transaction's own commit version.
 func (s *Store) committedVersion() uint64 {
 	txn := s.db.NewTransaction(false)
 	defer txn.Discard()
 	return txn.ReadTs()
 }
 
-// Err is why the store must no longer be used, or nil.
+// Err returns the fatal error that made the store unusable, or nil.
 func (s *Store) Err() error {
 	if p := s.fatalErr.Load(); p != nil {
 		return *p
@@ -427,21 +434,22 @@ func (s *Store) Err() error {
 	return nil
 }
 
-// fatal makes the store refuse all further writes.
+// fatal records err, makes all further writes fail, and calls Options.OnFatal.
 func (s *Store) fatal(err error) {
 	s.fatalErr.CompareAndSwap(nil, &err)
 	s.mu.Lock()
 	s.tailSpace.Broadcast()
 	s.mu.Unlock()
 	s.fatalOnce.Do(func() {
-		s.log.Error("the store cannot go on", "err", err)
+		s.log.Error("store failed and accepts no more writes", "dir", s.opt.Dir, "err", err)
 		if s.opt.OnFatal != nil {
 			go s.opt.OnFatal(err)
 		}
 	})
 }
 
-// maintenanceLoop flushes the tail, writes the watermark, and gives memory back after a load.
+// maintenanceLoop does the periodic work until Release: it flushes the tail, updates the watermark, creates the ballast
+// and the journal, checks the open-file limit, and releases memory after a burst of writes.
 func (s *Store) maintenanceLoop() {
 	tick := time.NewTicker(maintenanceInterval)
 	defer tick.Stop()
@@ -462,7 +470,8 @@ func (s *Store) maintenanceLoop() {
 			ticks++
 			s.checkFileLimit()
 			if err := s.openJournal(); err != nil {
-				s.log.Info("no journal until the next start: the database takes raft's entries, and commits take longer", "err", err)
+				s.log.Info("failed to create the journal", "err", err,
+					"hint", "commits are slower until the sidecar is restarted")
 			}
 			if load.tick(s.raftLog.totalBytesWritten()) {
 				debug.FreeOSMemory()
@@ -476,19 +485,21 @@ func (s *Store) maintenanceLoop() {
 		}
 		last = time.Now()
 		if err := s.flush(wholeTail); err != nil && s.Err() == nil {
-			s.log.Warn("flushing the tail failed; it stays in memory and in raft's log", "err", err)
+			s.log.Warn("failed to flush applied entries", "err", err,
+				"hint", "they are still in the raft log, and the flush will be retried")
 		}
 	}
 }
 
-// Close flushes, writes the watermark and closes the database. Raft must have stopped.
+// Close flushes the tail, writes the watermark and closes the database. Raft must have stopped.
 func (s *Store) Close() error {
 	s.Release()
 	s.workers.Wait()
 	var err error
 	if s.Err() == nil {
 		if err = s.flush(wholeTail); errors.Is(err, ErrNoSpace) {
-			s.log.Warn("closing without a flush; the tail will be replayed from raft's log", "err", err)
+			s.log.Warn("closing the store without a flush", "err", err,
+				"hint", "the next start replays the unflushed entries from the raft log")
 			err = nil
 		}
 		_ = s.raftLog.raiseWatermark()
@@ -497,8 +508,8 @@ func (s *Store) Close() error {
 	return errors.Join(err, s.shutdown())
 }
 
-// Release begins the end: everything waiting for space gives up, Append fails with ErrClosing, and the workers stop. Raft
-// may still be running, and can now be stopped whatever it was waiting for. Close follows.
+// Release starts the shutdown: calls that wait for disk space return, Append fails with ErrClosing, and the background
+// goroutines stop. Call it before stopping raft, which may be blocked in the store, and call Close afterwards.
 func (s *Store) Release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -509,17 +520,18 @@ func (s *Store) Release() {
 	}
 }
 
-// Abandoned says that the database was left unclosed, and still writes: its directory must not be touched before this
-// process has ended.
+// Abandoned reports whether the database could not be closed and may still write. If so, its directory must not be
+// touched until this process exits.
 func (s *Store) Abandoned() bool { return s.abandoned.Load() }
 
 func (s *Store) abandon(why error) {
 	s.abandoned.Store(true)
-	s.log.Warn("the database is not closed; the next start replays its log", "err", why)
+	s.log.Warn("database was not closed cleanly", "dir", s.opt.Dir, "err", why,
+		"hint", "the next start recovers it from its write-ahead log")
 }
 
-// closeDatabase closes badger, which writes its memtable into a table, and retries until it succeeds. If there is no space
-// for that, the database is left as after a kill: nothing is lost, but this process cannot open it again.
+// closeDatabase closes badger. Badger writes its memtable to a table on close and retries forever, so if the disk is
+// full the database is abandoned instead. That loses nothing, like a crash, but this process cannot open it again.
 func (s *Store) closeDatabase() error {
 	if s.dir != nil {
 		if err := s.dir.guard.checkClose(); err != nil {
@@ -538,7 +550,7 @@ func (s *Store) closeDatabase() error {
 		select {
 		case err := <-closed:
 			if err != nil {
-				return fmt.Errorf("closing the database: %w", err)
+				return fmt.Errorf("close database: %w", err)
 			}
 			open = false
 		case <-look.C:
@@ -556,12 +568,13 @@ func (s *Store) closeDatabase() error {
 		err = s.raftLog.recordManifest(now)
 	}
 	if err != nil {
-		s.log.Warn("writing the watermark", "err", err)
+		s.log.Warn("failed to write the watermark", "err", err)
 	}
 	return nil
 }
 
-// shutdown closes everything. The fields stay: others may still read them.
+// shutdown closes the database and all files. It does not clear any fields, because other goroutines may still read
+// them.
 func (s *Store) shutdown() error {
 	s.gate.close()
 	if s.shutdownStarted.Swap(true) {

@@ -20,7 +20,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
-// testStore is a store that a test closes and opens again.
+// testStore is a Store that a test can close and reopen.
 type testStore struct {
 	*Store
 	t   *testing.T
@@ -32,7 +32,7 @@ func openTest(t *testing.T, dir string) *testStore {
 	return openWith(t, Options{Dir: dir, Fsync: true})
 }
 
-// openWithoutJournal gives a store without a journal: the database takes raft's entries.
+// openWithoutJournal returns a store that writes raft log entries directly to the database.
 func openWithoutJournal(t *testing.T, dir string) *testStore {
 	t.Helper()
 	return openWith(t, Options{Dir: dir, Fsync: true, journal: -1})
@@ -73,7 +73,7 @@ func (r *testStore) reopen() {
 	r.open()
 }
 
-// openFails gives Open's error.
+// openFails expects Open to fail and returns its error.
 func (r *testStore) openFails() error {
 	r.t.Helper()
 	s, err := Open(r.opt)
@@ -97,7 +97,7 @@ func (r *testStore) mustStore(logs []*raft.Log) {
 	if err := r.RaftLog().StoreLogs(logs); err != nil {
 		r.t.Fatal(err)
 	}
-	if err := r.openJournal(); err != nil { // as the keeper does within a second
+	if err := r.openJournal(); err != nil { // as maintenanceLoop does within a second
 		r.t.Fatal(err)
 	}
 }
@@ -111,7 +111,7 @@ func (r *testStore) wantEnds(first, last uint64) {
 	}
 }
 
-// tamper changes the database behind the store's back.
+// tamper modifies the database of a closed store directly.
 func tamper(t *testing.T, dir string, change func(*badger.Txn) error) {
 	t.Helper()
 	db, err := badger.Open(badger.DefaultOptions(filepath.Join(dir, databaseName)).WithLogger(nil).WithCompression(options.None).
@@ -140,7 +140,7 @@ func TestOpenRejectsLockedDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.close()
-	r.open() // a lock file that stayed behind is harmless
+	r.open() // a leftover lock file is harmless
 }
 
 func TestOpenRejectsNewerFormat(t *testing.T) {
@@ -168,7 +168,7 @@ func TestOpenRejectsNewerFormat(t *testing.T) {
 }
 
 func TestOpenErrorNamesUnwritableDirectory(t *testing.T) {
-	// Root may write anything, except below a file, and where the filesystem refuses.
+	// Permissions do not stop root, so use a path below a regular file, and /proc.
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -270,7 +270,7 @@ func TestBootstrapSucceedsOnlyOnce(t *testing.T) {
 	r.wantEnds(1, 1)
 }
 
-// A sidecar that only forwards has an idle database. When it gets a copy of the log, others are looking at its keys.
+// A sidecar that only forwards has an idle database. Its local keys are in use when it becomes a replica.
 func TestWakeStartsCompactorsDuringConcurrentUse(t *testing.T) {
 	r := &testStore{t: t, opt: Options{Dir: t.TempDir(), Fsync: true, Idle: true}}
 	r.open()
@@ -308,7 +308,7 @@ func TestWakeStartsCompactorsDuringConcurrentUse(t *testing.T) {
 			}
 		})
 	}
-	for range 2 { // again is nothing
+	for range 2 { // the second call is a no-op
 		if err := r.Wake(); err != nil {
 			t.Error(err)
 		}
@@ -319,14 +319,14 @@ func TestWakeStartsCompactorsDuringConcurrentUse(t *testing.T) {
 	r.mustStore(entries(5, 2, 20, 100))
 	r.wantEnds(1, 20)
 	r.reopen()
-	compactors(2) // a replica will need it
+	compactors(2) // a store with a raft log is never idle
 	r.wantEnds(1, 20)
 	if v, err := r.Local().Get("cluster"); err != nil || string(v) != "c" || r.ID() != id {
 		t.Error(v, err, r.ID())
 	}
 }
 
-// Without compaction the tables would soon hold up writers.
+// Without compactors, level 0 would fill up and stall writes.
 func TestLocalWritesWakeIdleDatabase(t *testing.T) {
 	r := &testStore{t: t, opt: Options{Dir: t.TempDir(), Idle: true}}
 	r.open()
@@ -340,7 +340,7 @@ func TestLocalWritesWakeIdleDatabase(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if r.db.Opts().NumCompactors == 0 { // the node's id was written, too
+	if r.db.Opts().NumCompactors == 0 { // the node ID takes the total over the limit
 		t.Error("still idle")
 	}
 	if v, err := r.Local().Get("key"); err != nil || !bytes.Equal(v, value) {
@@ -348,7 +348,7 @@ func TestLocalWritesWakeIdleDatabase(t *testing.T) {
 	}
 }
 
-// Each start and end leaves a table. If there are many, the next start compacts them.
+// Each Close writes a table. Once there are many, the next Open starts the compactors.
 func TestDatabaseWithManyTablesIsNotIdle(t *testing.T) {
 	r := &testStore{t: t, opt: Options{Dir: t.TempDir(), Idle: true}}
 	tables := func() int {
@@ -377,7 +377,7 @@ func TestDatabaseWithManyTablesIsNotIdle(t *testing.T) {
 	}
 }
 
-// Without room for it the database is not reopened, and stays idle.
+// Without enough space to reopen the database, it stays idle and usable.
 func TestWakeFailsCleanlyOnFullDisk(t *testing.T) {
 	var free atomic.Int64
 	free.Store(enoughToOpen)
@@ -403,13 +403,13 @@ func TestMissingDatabaseIsDamage(t *testing.T) {
 		t.Fatal(err)
 	}
 	err := r.openFails()
-	wantDamaged(t, err, "its database is gone, but 10 entries were acknowledged")
+	wantDamaged(t, err, "the database is missing, but 10 entries were acknowledged")
 	if !errors.Is(err, fs.ErrNotExist) {
 		t.Fatal(err)
 	}
 }
 
-// A kill between badger's creation of a log and its first sizing leaves an empty file.
+// A crash after badger creates a log but before it sets the size leaves an empty file.
 func TestEmptyLogFilesAreNotDamage(t *testing.T) {
 	dir := t.TempDir()
 	r := openTest(t, dir)
@@ -433,8 +433,8 @@ func TestQuarantineStartsAsNewNode(t *testing.T) {
 	r.mustStore(entries(1, 1, 10, 10))
 	r.close()
 	tamper(t, r.opt.Dir, func(txn *badger.Txn) error { return txn.Delete(raftLogKey(10)) })
-	wantDamaged(t, r.openFails(), "raft's log ends at 9, but everything up to 10 was acknowledged")
-	wantDamaged(t, r.openFails(), "raft's log ends at 9") // and it stays
+	wantDamaged(t, r.openFails(), "the raft log ends at 9, but everything up to 10 was acknowledged")
+	wantDamaged(t, r.openFails(), "the raft log ends at 9") // the failed Open changed nothing
 	r.opt.Quarantine = true
 	r.open()
 	if r.ID() == id {
@@ -449,7 +449,7 @@ func TestQuarantineStartsAsNewNode(t *testing.T) {
 	r.wantEnds(0, 0)
 }
 
-// A node without a copy still keeps its own small keys, in memory.
+// A node that is not a replica keeps its local keys in memory.
 func TestLocalOnlyKeepsKeysInMemory(t *testing.T) {
 	s, err := Open(Options{LocalOnly: true})
 	if err != nil {
@@ -471,7 +471,7 @@ func TestLocalOnlyKeepsKeysInMemory(t *testing.T) {
 	}
 }
 
-// After a failure the sidecar continues without its store, and still calls it.
+// After a failure the sidecar keeps running without its store, and still calls it.
 func TestCallsAfterCloseReturnErrClosing(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	s := r.Store
@@ -484,7 +484,7 @@ func TestCallsAfterCloseReturnErrClosing(t *testing.T) {
 		"full":   func() error { _, _ = s.Full(), s.Roomy(); return ErrClosing },
 	}
 	var others sync.WaitGroup
-	for what, call := range calls { // and while it ends
+	for what, call := range calls { // concurrently with Close
 		others.Go(func() {
 			err := call()
 			for err == nil {
@@ -504,7 +504,7 @@ func TestCallsAfterCloseReturnErrClosing(t *testing.T) {
 	}
 }
 
-// A database that cannot be closed keeps writing: its files must not be moved.
+// A database that cannot be closed keeps writing, so callers must be told not to move its files.
 func TestCloseAbandonsDatabaseOnFullDisk(t *testing.T) {
 	for free, abandoned := range map[int64]bool{enoughToOpen: false, openBytes - 1: true} {
 		var now atomic.Int64

@@ -23,8 +23,8 @@ func newestNumber(t *testing.T, s *Store) (newest int) {
 	return newest
 }
 
-// Badger deletes the log of a memtable once it is a table and no reader has it. So an early one may outlive later ones, and a kill
-// leaves a gap between them.
+// Badger deletes a write-ahead log once its memtable is flushed and no reader uses it. So an old log can outlive newer
+// ones, and a crash leaves a gap in the numbers.
 func TestWALKeptByReaderIsNotReportedAsGap(t *testing.T) {
 	r := openWithoutJournal(t, t.TempDir())
 	r.mustStore(entries(1, 1, 1, 10))
@@ -57,7 +57,7 @@ func TestWALKeptByReaderIsNotReportedAsGap(t *testing.T) {
 	wantSynced(t, c)
 }
 
-// Entries that were on disk stay there when a start with Fsync false moves them to the database.
+// Journal entries were durable, and must stay so when a start without Fsync moves them to the database.
 func TestJournalReplayIsSyncedWithoutFsync(t *testing.T) {
 	r := openWithJournal(t, 0)
 	syncs := 0

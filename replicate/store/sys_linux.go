@@ -6,14 +6,16 @@ import (
 	"syscall"
 )
 
-// useOwnLock: the file LOCK guards the database, and badger's lock is left out. Badger unlocks by closing; see unlockFile.
+// useOwnLock makes the store lock its own LOCK file and bypass badger's lock, which badger releases only by closing the
+// file; see unlockFile.
 const useOwnLock = true
 
 func lockFile(f *os.File) error {
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 }
 
-// unlockFile ends the lock at once. After a mere close, a child process between fork and exec would still hold it.
+// unlockFile releases the lock explicitly. After only a close, a child process between fork and exec would still hold
+// it.
 func unlockFile(f *os.File) error {
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_UN)
 }
@@ -37,22 +39,22 @@ func diskSpace(dir string) (free, total int64, err error) {
 	return free, total, nil
 }
 
-// statfsSpace counts in f_frsize, the unit of f_blocks and f_bavail. f_bsize is the best size of a write: the same on most disks,
-// and 1 MiB on the mounts of Docker Desktop. A filesystem without f_frsize means f_bsize.
+// statfsSpace returns free and total bytes. The unit of f_blocks and f_bavail is f_frsize. f_bsize is the preferred
+// write size, which is usually the same but is 1 MiB on Docker Desktop mounts. It is used only if f_frsize is 0.
 func statfsSpace(st *syscall.Statfs_t) (free, total int64) {
-	block := int64(st.Frsize) // 32 bits wide on some machines
+	block := int64(st.Frsize) // int32 on some architectures
 	if block == 0 {
 		block = int64(st.Bsize)
 	}
 	return int64(st.Bavail) * block, int64(st.Blocks) * block
 }
 
-// allocate gives the file real blocks; a sparse ballast would weigh nothing.
+// allocate reserves disk blocks for the first size bytes of f, so that it is not sparse.
 func allocate(f *os.File, size int64) error {
 	return syscall.Fallocate(int(f.Fd()), 0, 0, size)
 }
 
-// dataSync puts a file's data on disk, including writes through a mapping.
+// dataSync calls fdatasync on f.
 func dataSync(f *os.File) error {
 	for {
 		if err := syscall.Fdatasync(int(f.Fd())); !errors.Is(err, syscall.EINTR) {

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// A mount of Docker Desktop wants to be written a MiB at a time, and counts its blocks in 4 KiB: taken for a MiB each, a disk with
-// 40 MiB left would have 10 GiB.
+// Docker Desktop mounts have an f_bsize of 1 MiB but count blocks of 4 KiB. Using f_bsize would turn 40 MiB free into
+// 10 GiB.
 func TestFreeSpaceUsesFragmentSize(t *testing.T) {
 	for name, c := range map[string]struct{ bsize, frsize, block int64 }{
 		"a disk": {4096, 4096, 4096}, "Docker Desktop": {1 << 20, 4096, 4096}, "no f_frsize": {512, 0, 512},
@@ -20,5 +20,5 @@ func TestFreeSpaceUsesFragmentSize(t *testing.T) {
 	}
 }
 
-// setInt gives a field a value, whose type differs from machine to machine.
+// setInt assigns v to a field whose integer type depends on the architecture.
 func setInt[T ~int32 | ~int64 | ~uint32 | ~uint64](to *T, v int64) { *to = T(v) }

@@ -8,7 +8,7 @@ import (
 	"os"
 )
 
-// Except on Linux badger's own lock is used, and there is no space guard.
+// On other platforms the store uses badger's directory lock and does not check free space.
 
 const ownLock = false
 

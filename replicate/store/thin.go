@@ -6,18 +6,22 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 )
 
-// Dated examines a record whose past may be worth keeping for longer than historyAge: when it was made (Unix ms, the same on
-// every replica) and what it says: if it repeats the previous one it is not. It is also called for a tombstone, with a nil
-// value; its time is its entry's. ok is false for records of other kinds.
+// Dated selects the records whose history is kept for longer than historyAge. It returns the record's timestamp in Unix
+// milliseconds, which must be the same on every replica, and a digest of its content. A record with the same digest as
+// its kept predecessor is dropped. For other kinds of record, ok is false.
+//
+// It is also called for tombstones, with a nil value. Their timestamp is ignored in favor of their entry's.
 type Dated func(key, value []byte) (timestamp, digest int64, ok bool)
 
-// retentionRule: of the records younger than age, the first in each span of length every stays; 0: all.
+// retentionRule applies to records younger than age. It keeps the first record in each interval of length every, or all
+// of them if every is 0.
 type retentionRule struct{ age, every time.Duration }
 
 const day = 24 * time.Hour
 
-// retentionLevels are what may be left of the past, the most first: the first that keeps no more than historyBytes is used. Each span
-// is a multiple of the shorter ones, so that the first record in it is still there when records get older, or space scarcer.
+// retentionLevels lists the retention policies from finest to coarsest. A pass uses the first one that fits
+// historyBytes. Each interval is a multiple of the shorter ones, so the first record of an interval still exists when
+// it ages into a coarser rule or a coarser level is chosen.
 var retentionLevels = [][]retentionRule{
 	{{historyAge, 0}, {day, time.Minute}, {30 * day, time.Hour}},
 	{{historyAge, 10 * time.Second}, {day, time.Minute}, {30 * day, time.Hour}},
@@ -29,15 +33,16 @@ var retentionLevels = [][]retentionRule{
 	{},
 }
 
-// keyHistory is what a pass knows of a key.
+// keyHistory is the state of one key during a compaction pass.
 type keyHistory struct {
-	newest              int64 // offset of its newest record
-	expired             bool  // that is a tombstone, and old enough to go, as all before it
-	prevKept            bool  // the last dated record seen
-	prevTime, prevValue int64 // of that
+	newest              int64 // offset of the key's newest record
+	expired             bool  // the newest record is an expired tombstone, so all records go
+	prevKept            bool  // the previous dated record was kept
+	prevTime, prevValue int64 // its timestamp and digest
 }
 
-// levelsKeeping handles a record that is not its key's newest: it returns how many thinnings, from the first, keep it.
+// levelsKeeping returns how many retention levels, counted from the finest, keep the superseded record r. It updates p,
+// so it must be called in offset order.
 func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (most int) {
 	age := c.now.Sub(r.Time)
 	timestamp, digest, dated := int64(0), int64(0), false
@@ -64,7 +69,7 @@ func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (most int) {
 	return most
 }
 
-// retains says whether a record stays by these rules; before is when the previous one was made.
+// retains reports whether rules keep a record. before is the timestamp of the previous record of the same key.
 func retains(rules []retentionRule, age time.Duration, timestamp, before int64) bool {
 	for _, rule := range rules {
 		if age < rule.age {
@@ -75,9 +80,10 @@ func retains(rules []retentionRule, age time.Duration, timestamp, before int64) 
 	return false
 }
 
-// chooseRetention finds the thinning to use. It reads the whole log, and is called only when more than historyBytes are superseded.
+// chooseRetention returns the finest retention level whose history fits historyBytes. It reads the whole log, so it is
+// called only when the superseded records exceed that size.
 func (s *Store) chooseRetention(partitions []*partitionSize, now time.Time) (level int, err error) {
-	bytes := make([]int64, len(retentionLevels)+1) // by what superseded says
+	bytes := make([]int64, len(retentionLevels)+1) // indexed by the result of levelsKeeping
 	for _, p := range partitions {
 		run := compactRun{s: s, partition: p.partition, now: now}
 		err := s.readStable(func(txn *badger.Txn) error {
@@ -99,7 +105,7 @@ func (s *Store) chooseRetention(partitions []*partitionSize, now time.Time) (lev
 	}
 	left := int64(0)
 	for level = len(retentionLevels) - 1; level > 0; level-- {
-		if left += bytes[level]; left > historyBytes { // with the next thinning
+		if left += bytes[level]; left > historyBytes { // the next finer level is too large
 			break
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// datedRecord is dated by the tests' rule: its value is when it was made and what it says.
+// datedRecord returns a record whose value is a timestamp and a digest, as parseDated expects.
 func datedRecord(partition int32, key string, timestamp time.Time, digest int64) Record {
 	value := binary.BigEndian.AppendUint64(nil, uint64(timestamp.UnixMilli()))
 	return Record{Partition: partition, Key: []byte(key), Value: binary.BigEndian.AppendUint64(value, uint64(digest))}
@@ -21,7 +21,7 @@ func parseDated(_, value []byte) (timestamp, digest int64, ok bool) {
 	return int64(binary.BigEndian.Uint64(value)), int64(binary.BigEndian.Uint64(value[8:])), true
 }
 
-// The state at any moment is known to within a minute for a day, and an hour for 30 days, however often the log was compacted.
+// The history has a resolution of one minute for a day and one hour for 30 days, however often the log is compacted.
 func TestHistoryIsDownsampledWithAge(t *testing.T) {
 	r := openDated(t)
 	const every, span = 20 * time.Second, 4 * day
@@ -45,7 +45,7 @@ func TestHistoryIsDownsampledWithAge(t *testing.T) {
 		left[string(s.Key)] = append(left[string(s.Key)], time.UnixMilli(timestamp))
 	}
 	if n := len(left["idle"]); n != 2 {
-		t.Errorf("%d records say the same", n)
+		t.Errorf("%d records with the same digest are left, want 2", n)
 	}
 	if n, most := len(left["k"]), int(historyAge/every+day/time.Minute+(span-day)/time.Hour)+5; n > most {
 		t.Errorf("%d records are left, more than %d", n, most)
@@ -58,20 +58,20 @@ func TestHistoryIsDownsampledWithAge(t *testing.T) {
 		span := time.Hour
 		if age := now.Sub(at); age < historyAge {
 			span = every
-		} else if age < day-time.Hour { // those of the hour that is just a day old may be thinned out already
+		} else if age < day-time.Hour { // the oldest hour of the day may already be downsampled
 			span = time.Minute
 		}
 		if off := at.Sub(left["k"][i]); off < 0 || off > span {
-			t.Fatalf("%v before the end the log only tells what was %v before that", now.Sub(at), off)
+			t.Fatalf("at age %v, the nearest earlier record is %v older", now.Sub(at), off)
 		}
 	}
 }
 
-// Else a position that was committed over and over would be missing.
+// Otherwise an offset that was committed repeatedly would vanish from the history.
 func TestRepeatedValueIsKeptIfOriginalWasDropped(t *testing.T) {
 	r := openDated(t)
 	began, digest := time.Now().Truncate(time.Hour), []int64(nil)
-	for _, c := range [][2]int64{{10, 5}, {20, 7}, {65, 7}, {130, 7}, {200, 9}} { // after so many seconds
+	for _, c := range [][2]int64{{10, 5}, {20, 7}, {65, 7}, {130, 7}, {200, 9}} { // seconds since the start, digest
 		r.apply(datedRecord(0, "k", began.Add(time.Duration(c[0])*time.Second), c[1]))
 	}
 	r.flushAll()
@@ -87,7 +87,7 @@ func TestRepeatedValueIsKeptIfOriginalWasDropped(t *testing.T) {
 	}
 }
 
-// With more keys the past gets coarser, not shorter than it must be.
+// With many keys the history gets coarser before it gets shorter.
 func TestHistoryOfManyKeysFitsSizeLimit(t *testing.T) {
 	r := openDated(t)
 	now := time.Now()

@@ -14,22 +14,25 @@ const (
 	watermarkMagic = "oswmark1"
 )
 
-// watermark is a file that names what was acknowledged at some moment: magic, be64 index of raft's log, be64 version of the
-// database, be64 length and be64 head of badger's MANIFEST, zeroes, and in the last four bytes the CRC32C of the rest. It
-// may be low, never high; 0 means unknown.
+// watermark is a small file that records what the store has acknowledged, so that Open can detect lost writes. It may
+// lag behind the data but is never ahead of it, and 0 means unknown.
+//
+// It contains the magic, then four big-endian uint64s: raft log index, badger version, MANIFEST size and MANIFEST head.
+// Zeros follow, and the last four bytes are the CRC32C of the rest.
 type watermark struct {
 	file *os.File
 	watermarkState
 }
 
-// watermarkState is a watermark's content.
+// watermarkState is the content of a watermark.
 type watermarkState struct {
-	index    uint64 // of raft's log
-	version  uint64 // of badger's newest transaction
+	index    uint64 // last acknowledged raft log index
+	version  uint64 // last committed badger version
 	manifest badgerdb.ManifestMark
 }
 
-// openWatermark reads the file, or creates it. An unreadable one counts as 0: it only ever adds a check.
+// openWatermark opens or creates the file. Invalid content is read as zeros, which is safe because the watermark only
+// adds checks.
 func openWatermark(path string) (*watermark, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -40,12 +43,15 @@ func openWatermark(path string) (*watermark, error) {
 	if n, _ := f.ReadAt(b[:], 0); n == len(b) && string(b[:8]) == watermarkMagic &&
 		binary.BigEndian.Uint32(b[60:]) == crc32.Checksum(b[:60], castagnoli) {
 		w.index, w.version = binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint64(b[16:])
-		w.manifest = badgerdb.ManifestMark{Size: int64(binary.BigEndian.Uint64(b[24:])), Head: binary.BigEndian.Uint64(b[32:])}
+		w.manifest = badgerdb.ManifestMark{
+			Size: int64(binary.BigEndian.Uint64(b[24:])),
+			Head: binary.BigEndian.Uint64(b[32:]),
+		}
 	}
 	return w, nil
 }
 
-// write replaces the marks. Raising them need not be synced; lowering must be, before the named data is deleted.
+// write stores m. A higher watermark need not be synced. A lower one must be, before the data above it is deleted.
 func (w *watermark) write(m watermarkState, sync bool) error {
 	if m == w.watermarkState {
 		return nil
@@ -73,9 +79,10 @@ func (w *watermark) close() error {
 	return w.file.Close()
 }
 
-// watermarkUpdater keeps the watermark, once a second.
+// watermarkUpdater updates the watermark on each maintenance tick. It records a MANIFEST size only after it has been
+// stable for one tick.
 type watermarkUpdater struct {
-	manifest badgerdb.ManifestMark // a tick ago
+	manifest badgerdb.ManifestMark // at the previous tick
 	failed   bool
 }
 
@@ -87,12 +94,13 @@ func (k *watermarkUpdater) update(s *Store) {
 	if now, merr := badgerdb.ReadManifestMark(s.dir.database()); merr != nil {
 		err = errors.Join(err, merr)
 	} else if now != k.manifest {
-		k.manifest = now // a write may be in progress
+		k.manifest = now // badger may not have synced it yet
 	} else {
-		err = errors.Join(err, s.raftLog.recordManifest(now)) // nothing, if it is unchanged
+		err = errors.Join(err, s.raftLog.recordManifest(now)) // a no-op if already recorded
 	}
 	if err != nil && !k.failed {
-		s.log.Warn("writing the watermark failed: until it works, a lost database end may go unnoticed", "err", err)
+		s.log.Warn("failed to write the watermark", "err", err,
+			"hint", "check the disk; until this succeeds, a restart may not detect lost writes")
 	}
 	k.failed = err != nil
 }

@@ -8,11 +8,11 @@ import (
 	"github.com/dgraph-io/ristretto/v2/z"
 )
 
-// Badger builds tables in memory and keeps the buffers of up to eight builders for the next ones. A memtable's takes 14 MiB, a
-// compaction table needs two, and the next builder takes any of them: soon all are large, a dozen at a time, and never freed
-// under load. There is no option for that, so what a builder returns is taken out of the pool here.
+// Badger builds tables in memory, and pools the buffers of up to eight builders. A memtable flush needs a 14 MiB buffer
+// and a compaction only 2 MiB, but any builder takes any buffer. Under load they all soon become large, a dozen at a
+// time, and are never freed.
 
-// drainBuilderPool empties the pool of a database until that closes it.
+// drainBuilderPool frees each buffer that is returned to the pool of db. Its goroutine exits when db is closed.
 func drainBuilderPool(db *badger.DB) {
 	if returned := builderPool(db); returned != nil {
 		go func() {
@@ -23,8 +23,7 @@ func drainBuilderPool(db *badger.DB) {
 	}
 }
 
-// builderPool is the channel in which badger keeps them; nil if this version of badger has none. Then
-// TestTableBuildersAreNotKept fails.
+// builderPool returns the channel behind badger's private allocator pool, or nil if this version of badger has none.
 func builderPool(db *badger.DB) chan *z.Allocator {
 	pool := reflect.ValueOf(db).Elem().FieldByName("allocPool")
 	if !pool.IsValid() || pool.Type() != reflect.TypeFor[*z.AllocatorPool]() || pool.IsNil() {

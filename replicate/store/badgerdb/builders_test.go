@@ -7,8 +7,8 @@ import (
 	"github.com/dgraph-io/ristretto/v2/z"
 )
 
-// Badger's table builders are not kept. If this fails after an update, see where badger keeps them now: with them a sidecar
-// outgrows its container.
+// If this fails after an upgrade, find out where badger now pools its builders. They can make a sidecar exceed its
+// memory limit.
 func TestTableBuildersAreReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, err := Open(Config{Logger: discard})

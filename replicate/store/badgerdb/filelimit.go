@@ -2,17 +2,17 @@ package badgerdb
 
 import badger "github.com/dgraph-io/badger/v4"
 
-// Badger keeps the file of each table open, and loses what a compaction cannot write (4.9.6, levels.go, subcompact). So it must
-// never want more files than the process may have.
+// Badger keeps every table's file open, and a compaction that cannot create a table loses its records (subcompact in
+// levels.go, 4.9.6). So the database must never reach the open-file limit.
 
 const (
-	tableBytes = 1 << 20 // a dozen are built at a time, and each takes five times that
-	// fewFiles: a process that may have fewer for its database gets larger tables, and pays with memory.
+	tableBytes = 1 << 20 // a dozen are built at a time, each in five times as much memory
+	// fewFiles is the value of Config.MaxFiles below which tables are made larger, at the cost of memory.
 	fewFiles      = 2048
-	nonTableFiles = 18 // lock, journal, memtables, tables that were just written
+	nonTableFiles = 18 // lock, journal, write-ahead logs and newly written tables
 )
 
-// tableSize is that of new tables.
+// tableSize returns the target size of new tables.
 func (c Config) tableSize() int64 {
 	switch {
 	case c.MaxFiles == 0 || c.MaxFiles >= fewFiles:
@@ -23,10 +23,10 @@ func (c Config) tableSize() int64 {
 	return 4 * tableBytes
 }
 
-// exceedsFileLimit says whether there are too few files for a compaction, which may write all tables anew before it removes the old ones. Those
-// of a directory that had smaller tables become fewer then.
+// exceedsFileLimit reports whether a compaction could exceed MaxFiles. It may rewrite every table before it deletes the
+// old ones. If the existing tables are smaller than tableSize, it writes fewer than it reads.
 func (c Config) exceedsFileLimit(tables int, bytes int64) bool {
-	const partialTables = 8 // each level may end with a smaller one
+	const partialTables = 8 // each level may end with a partial table
 	rewritten := min(tables, 2*int(bytes/c.tableSize())+partialTables)
 	return tables+rewritten+nonTableFiles > c.MaxFiles
 }

@@ -2,9 +2,9 @@ package badgerdb
 
 import "testing"
 
-// Earlier versions had smaller tables whatever the limit, and their directories go on to work.
+// Earlier releases wrote small tables whatever the limit, and their directories must keep working.
 func TestSmallTablesFromOlderVersionsFitFileLimit(t *testing.T) {
-	opt := Config{MaxFiles: 512} // of 1,024
+	opt := Config{MaxFiles: 512} // the database's share of a limit of 1,024
 	for _, c := range []struct {
 		tables int
 		size   int64

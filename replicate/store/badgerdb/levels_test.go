@@ -8,8 +8,8 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 )
 
-// A database that once had more than fitted in the last level, when that was smaller, keeps that size above it: otherwise
-// badger would keep all deleted data there, up to a GB.
+// A database with tables in an intermediate level must keep the old base level size. Otherwise badger would retain up
+// to 1 GiB of deleted data there.
 func TestLegacyDatabaseKeepsBaseLevelSize(t *testing.T) {
 	c := Config{Dir: t.TempDir(), Logger: discard}
 	if err := openTest(t, c).Close(); err != nil {
@@ -17,7 +17,7 @@ func TestLegacyDatabaseKeepsBaseLevelSize(t *testing.T) {
 	}
 	options := c.options()
 	if options.BaseLevelSize != baseLevelBytes {
-		t.Errorf("a new one has %d bytes", options.BaseLevelSize)
+		t.Errorf("new database: BaseLevelSize = %d", options.BaseLevelSize)
 	}
 	db, err := badger.Open(options.WithMemTableSize(128 << 10).WithValueThreshold(16 << 10).WithBaseTableSize(16 << 10).WithBaseLevelSize(64 << 10))
 	if err != nil {
@@ -33,6 +33,6 @@ func TestLegacyDatabaseKeepsBaseLevelSize(t *testing.T) {
 		t.Fatal(err)
 	}
 	if size := openTest(t, c).Opts().BaseLevelSize; size != legacyBaseLevelBytes {
-		t.Errorf("it has %d bytes", size)
+		t.Errorf("legacy database: BaseLevelSize = %d", size)
 	}
 }

@@ -14,25 +14,25 @@ import (
 	"github.com/dgraph-io/badger/v4/pb"
 )
 
-// The bytes of badger's MANIFEST (manifest.go): a magic number and version, then records.
+// A MANIFEST is a magic number and version, followed by records (manifest.go in badger).
 const (
 	manifestMagicText  = "Bdgr\x00\x00\x00\x08"
 	manifestMagicBytes = len(manifestMagicText)
-	recordHeaderBytes  = 8 // of a record: length of its content, CRC32C of its content
+	recordHeaderBytes  = 8 // length and CRC32C of the content
 )
 
-// manifest is what badger's MANIFEST says. Each record is a change of the set of tables; it is appended and synced
-// after the new tables are on disk, and before the tables or the write-ahead log that they replace are deleted.
+// manifest is a parsed MANIFEST. Each record changes the set of tables. Badger appends and syncs it after the new
+// tables are on disk, and before it deletes the tables or the write-ahead log that they replace.
 type manifest struct {
-	tables map[uint64]bool // all that it mentions; false: it has been replaced
-	// rewrittenUpTo: badger once rewrote the MANIFEST from the tables that it had then. Earlier tables may have had numbers up to
-	// this one.
+	tables map[uint64]bool // true for live tables, false for deleted ones
+	// rewrittenUpTo is the highest table ID in the first record. Badger occasionally rewrites the MANIFEST with only
+	// the live tables, so tables up to this ID may have been deleted without being mentioned.
 	rewrittenUpTo uint64
-	end           int // of its whole records
-	size          int // of the file
+	end           int // offset after the last complete record
+	size          int // file size
 }
 
-// readManifest reads a MANIFEST up to an incomplete record that reaches its end: a crash may have torn that.
+// readManifest parses a MANIFEST. An invalid last record is not an error, because a crash may have torn it.
 func readManifest(b []byte) (manifest, error) {
 	m := manifest{tables: map[uint64]bool{}, end: manifestMagicBytes, size: len(b)}
 	if !strings.HasPrefix(string(b), manifestMagicText) {
@@ -58,13 +58,13 @@ func readManifest(b []byte) (manifest, error) {
 	}
 }
 
-// apply applies one pb.ManifestChangeSet; false: it is none.
+// apply applies an encoded pb.ManifestChangeSet, and reports whether it was valid.
 func (m *manifest) apply(content []byte) bool {
 	set := reader{Rest: content}
 	for len(set.Rest) > 0 {
 		tag := set.Byte()
 		change := reader{Rest: set.Bytes(set.Uvarint())}
-		var fields [7]uint64 // by number; all are varints
+		var fields [7]uint64 // by field number; all are varints
 		for len(change.Rest) > 0 {
 			if key := change.Byte(); key&7 == 0 && key>>3 < 7 {
 				fields[key>>3] = change.Uvarint()
@@ -84,7 +84,8 @@ func (m *manifest) apply(content []byte) bool {
 	return true
 }
 
-// firstRecordHeader identifies a MANIFEST: badger sometimes rewrites it, with another first record.
+// firstRecordHeader returns the header of the first record. It changes when badger rewrites the MANIFEST, so it tells a
+// rewritten file from a truncated one.
 func firstRecordHeader(manifest []byte) (head uint64) {
 	if len(manifest) >= manifestMagicBytes+recordHeaderBytes {
 		head = binary.BigEndian.Uint64(manifest[manifestMagicBytes:])
@@ -92,12 +93,13 @@ func firstRecordHeader(manifest []byte) (head uint64) {
 	return head
 }
 
-// checkManifest reads which tables exist; holds says that there is data which it should know.
+// checkManifest reads the MANIFEST and checks that it has not been truncated. A missing file is an error only if
+// required is set.
 func (d *verifier) checkManifest(required bool) error {
 	b, err := os.ReadFile(filepath.Join(d.dir, ManifestName))
 	if errors.Is(err, fs.ErrNotExist) {
 		if required {
-			return corrupt(ManifestName, "is missing, which lists the other files")
+			return corrupt(ManifestName, "is missing")
 		}
 		return nil
 	}
@@ -108,20 +110,21 @@ func (d *verifier) checkManifest(required bool) error {
 		return corrupt(ManifestName, "%v", err)
 	}
 	if acked := d.ackedManifest; acked.Size > int64(d.manifest.end) && acked.Head == firstRecordHeader(b) {
-		return corrupt(ManifestName, "ends at byte %d, but once had %d", d.manifest.end, acked.Size)
+		return corrupt(ManifestName, "ends at byte %d, but previously had %d bytes", d.manifest.end, acked.Size)
 	}
 	return nil
 }
 
-// checkOrphanTables checks whether the end of the MANIFEST is missing, with tables that it named: badger would delete them. A
-// crash also leaves tables that are not named yet: those made by a compaction of named ones that still exist; and the one
-// made by a flush of a write-ahead log that still exists. Since tables are flushed in their order, the log of one that holds
-// more than the named ones begins at or before its newest transaction.
+// checkOrphanTables detects a truncated MANIFEST by the tables that it no longer lists, which badger would delete.
+//
+// A crash also leaves unlisted tables, but their data still exists elsewhere: in the live tables that were being
+// compacted, or in the write-ahead log that was being flushed. Logs are flushed in order, so if an unlisted table is
+// newer than all live ones, the remaining logs must start at or before its newest transaction.
 func (d *verifier) checkOrphanTables(names []string) error {
 	for _, name := range names {
 		id, err := strconv.ParseUint(strings.TrimSuffix(name, TableSuffix), 10, 64)
 		if err != nil {
-			continue // not badger's
+			continue // not one of badger's files
 		}
 		if _, known := d.manifest.tables[id]; known || id <= d.manifest.rewrittenUpTo {
 			continue
@@ -132,33 +135,36 @@ func (d *verifier) checkOrphanTables(names []string) error {
 		}
 		version, err := verifyTable(b)
 		if err != nil || version <= d.maxVersion || d.firstLogged > 0 && d.firstLogged <= version {
-			continue // half written, or it has no unique data
+			continue // half written, or its data exists elsewhere
 		}
-		// A power cut can also do this, under --fsync never: the table is on disk, but nothing of the log is.
+		// A power loss under --fsync never can also cause this, if the table reached the disk and the log did not.
 		return &CorruptError{File: ManifestName, OrphanTable: name, Problem: fmt.Sprintf(
-			"does not name %s, which alone holds transactions up to %d: its end, from byte %d on, is missing or damaged, or the machine lost power under --fsync never",
+			"does not list %s, which has the only copy of transactions up to %d: "+
+				"it is truncated or damaged from byte %d, or the machine lost power with --fsync never",
 			name, version, d.manifest.end)}
 	}
 	return nil
 }
 
-// truncateManifest cuts off a record that a crash interrupted. Badger does so itself where the record is too short, and refuses
-// one that is partly zeroes.
+// truncateManifest removes a torn last record. Badger does that itself if the record is too short, but refuses to open
+// if part of it is zeros.
 func (d *verifier) truncateManifest() error {
 	if d.manifest.end == d.manifest.size {
 		return nil
 	}
 	name := filepath.Join(d.dir, ManifestName)
-	d.log.Info("cutting off a half-written record", "file", name, "bytes", d.manifest.size-d.manifest.end)
+	d.log.Info("truncating a torn MANIFEST record", "file", name, "bytes", d.manifest.size-d.manifest.end)
 	return os.Truncate(name, int64(d.manifest.end))
 }
 
-// ManifestMark is the length of a MANIFEST; head identifies it.
+// ManifestMark records the size of a MANIFEST, so that Verify can detect that it was truncated. Head identifies the
+// file across rewrites.
 type ManifestMark struct {
 	Size int64
 	Head uint64
 }
 
+// ReadManifestMark returns the current mark of the MANIFEST in dir.
 func ReadManifestMark(dir string) (ManifestMark, error) {
 	f, err := os.Open(filepath.Join(dir, ManifestName))
 	if err != nil {

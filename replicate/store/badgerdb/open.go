@@ -49,12 +49,12 @@ func Open(c Config) (*badger.DB, error) {
 	return db, nil
 }
 
-// openRecovering opens the database. Its remaining panics become errors.
+// openRecovering calls badger.Open, and turns a panic or memory fault into an error.
 func openRecovering(opt badger.Options) (db *badger.DB, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("badger gave up: %v", p)
+			err = fmt.Errorf("badger panicked: %v", p)
 		}
 	}()
 	return badger.Open(opt)
@@ -72,36 +72,36 @@ func (c Config) options() badger.Options {
 		WithMemTableSize(MemTableBytes).
 		WithBaseTableSize(c.tableSize()).
 		WithBlockSize(tableBlockBytes).
-		// Fewer tables in level 0 (2, stalled at 4) made writers wait for compaction: a third of the throughput.
+		// Compacting at 2 level 0 tables and stalling at 4 cut write throughput to a third.
 		WithNumMemtables(c.memtables()).
 		WithNumLevelZeroTables(LevelZeroTables).
 		WithNumLevelZeroTablesStall(levelZeroStallTables).
 		WithNumCompactors(2).
 		WithBlockCacheSize(0).
-		WithBloomFalsePositive(0). // no missing key is ever looked up
+		WithBloomFalsePositive(0). // bloom filters only help lookups of missing keys
 		WithIndexCacheSize(0).
 		WithCompression(options.None).
-		WithChecksumVerificationMode(options.NoVerification). // database.check has done it
-		// Nothing may reach the value log: its failed syncs are only logged, and its collector has had bugs that brought
-		// deleted keys back (badger#2286, #2310).
+		WithChecksumVerificationMode(options.NoVerification). // Verify has done that
+		// Keep all values out of the value log. Badger only logs its failed syncs, and its garbage collector has had
+		// bugs that resurrected deleted keys (badger#2286, #2310).
 		WithValueThreshold(1 << 20).
 		WithValueLogFileSize(1 << 20).
 		WithDetectConflicts(false).
 		WithMetricsEnabled(false).
 		WithNumVersionsToKeep(1).
 		WithLogger(badgerLogger{c.Logger})
-	if c.Minimal { // it stays empty, and its compactors would wake up forty times a second
+	if c.Minimal { // compactors would wake up 40 times a second for nothing
 		o = o.WithMemTableSize(1 << 20).WithValueThreshold(64 << 10).WithNumCompactors(0)
 	}
 	if c.NoCompaction {
 		o = o.WithNumCompactors(0)
 	}
-	// Up to this size the tree is level 0 and the last one: with 10 MiB each byte was written once more for level 5, and for
-	// large commits again for level 4.
+	// Up to this size, the tree has only level 0 and the last level. With badger's default of 10 MiB, each byte was
+	// written once more for level 5, and with large commits again for level 4.
 	return o.WithBaseLevelSize(baseLevelSize(o))
 }
 
-// memtables is how many wait to be written; there are two more.
+// memtables returns how many memtables may be queued for flushing. Two more can be in memory, at 10 MiB each.
 func (c Config) memtables() int {
 	if c.LowMemory {
 		return 1
@@ -109,12 +109,12 @@ func (c Config) memtables() int {
 	return 3
 }
 
-// badgerLogger passes on badger's messages: its Info is our debug.
+// badgerLogger adapts slog for badger. It logs badger's info messages at debug level.
 type badgerLogger struct{ *slog.Logger }
 
 func (l badgerLogger) logf(level slog.Level, format string, args []any) {
 	if l.Enabled(context.Background(), level) {
-		l.Log(context.Background(), level, "badger: "+fmt.Sprintf(format, args...))
+		l.Log(context.Background(), level, "badger", "detail", strings.TrimSpace(fmt.Sprintf(format, args...)))
 	}
 }
 
@@ -122,5 +122,5 @@ func (l badgerLogger) Errorf(f string, a ...any)   { l.logf(slog.LevelError, f, 
 func (l badgerLogger) Warningf(f string, a ...any) { l.logf(slog.LevelWarn, f, a) }
 func (l badgerLogger) Infof(f string, a ...any)    { l.logf(slog.LevelDebug, f, a) }
 
-// Debugf drops its message: there is one per write, and its arguments alone cost more than the write.
+// Debugf discards the message. Badger logs one per write, and formatting it would cost more than the write.
 func (l badgerLogger) Debugf(string, ...any) {}

@@ -9,15 +9,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// PageOutTables gives back the memory of the tables in a database's directory. Badger maps them, and a page that a compaction or a start
-// has read once would count as resident for good: with a million offsets as much as the heap.
+// PageOutTables evicts the mapped tables in dir from memory. Otherwise every page that a compaction or startup has read
+// once stays resident. With a million offsets that is as much as the heap.
 //
-// Badger may unmap a table meanwhile, and Go may use its addresses. MADV_DONTNEED would then destroy data; MADV_PAGEOUT (Linux 5.4)
-// harms no kind of memory.
+// Badger may unmap a table concurrently, and the Go runtime may reuse its addresses. MADV_DONTNEED would then destroy
+// data, whereas MADV_PAGEOUT (Linux 5.4) is safe on any memory.
 func PageOutTables(dir string) {
 	dir, err := filepath.Abs(dir)
 	if err == nil {
-		dir, err = filepath.EvalSymlinks(dir) // as the kernel names open files
+		dir, err = filepath.EvalSymlinks(dir) // the kernel reports mapped files by their resolved path
 	}
 	if err != nil {
 		return

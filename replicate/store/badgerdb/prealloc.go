@@ -6,15 +6,13 @@ import (
 	"sync"
 )
 
-// Badger makes its tables and logs as sparse files and writes them through mappings: if the disk is full by then, a SIGBUS
-// on one of its goroutines ends the process. And a compaction that cannot create its table drops, in badger 4.9.6, the
-// records it held (levels.go, subcompact: the error is lost in a defer). So every new file gets its blocks before it is
-// mapped (blocks_linux.go), and its creator waits while there are none.
-//
-// There is no option for that: all of badger's mappings go through golang.org/x/sys/unix, whose hook is used here.
+// Badger creates tables and logs as sparse files and writes to them through mmap. On a full disk that raises SIGBUS on
+// one of its goroutines, which kills the process. Failing the mmap would be worse, because a compaction that cannot
+// create its table loses its records (subcompact in levels.go, 4.9.6, drops the error in a defer). So each new file is
+// preallocated before it is mapped, and its creator blocks until there is space.
 
-// retryFuncs has the guard, an awaiter, of each database that was opened, by its directory. They stay: a database that could not be
-// closed for lack of space still writes.
+// retryFuncs maps each database directory to its RetryFunc. Entries are never removed, because a database that could
+// not be closed on a full disk keeps writing.
 var retryFuncs sync.Map
 
 // RetryFunc calls allocate until it succeeds. allocate fails only while the disk is full.
@@ -33,12 +31,13 @@ func Preallocate(dir string, retry RetryFunc) error {
 	return err
 }
 
-// walPreallocBytes is the most that badger uses of a write-ahead log: it begins the next after the transaction that makes it larger
-// than a memtable, and one has no more than 15 % of that (badger's maxBatchSize). The file is twice as long.
+// walPreallocBytes is the most that badger writes to a write-ahead log, although the file is twice the size of a
+// memtable. Badger starts a new log once the current one exceeds a memtable, and a transaction is at most 15% of that
+// (maxBatchSize).
 const walPreallocBytes = MemTableBytes + MemTableBytes*15/100 + 64<<10
 
-// preallocateFile is called with each new file that is about to be mapped for writing, and with the mapping's size. give tries to
-// allocate blocks for the file's first bytes, and fails if there are none left.
+// preallocateFile is called before a new file is mapped for writing, with the size of the mapping. It ignores files
+// outside the registered directories. allocate reserves blocks for the first size bytes, and fails if the disk is full.
 func preallocateFile(name string, size int64, allocate func(size int64) error) error {
 	g, ours := retryFuncs.Load(filepath.Dir(name))
 	if !ours {

@@ -8,11 +8,11 @@ import (
 	"syscall"
 	_ "unsafe" // for go:linkname
 
-	_ "golang.org/x/sys/unix" // its variables are set before ours are used
+	_ "golang.org/x/sys/unix" // initialized before our init runs
 )
 
-// mapper is where unix.Mmap ends. Its type is private, so this has the same fields, up to the last one needed;
-// TestBadgersFilesHaveBlocksBeforeTheyAreWritten fails when they have moved.
+// mapper is the private variable behind unix.Mmap, through which badger maps all its files. This type must match the
+// leading fields of unix.mmapper. TestNewFilesArePreallocated fails if it does not.
 //
 //go:linkname mapper golang.org/x/sys/unix.mapper
 var mapper *struct {
@@ -33,7 +33,8 @@ func init() {
 	}
 }
 
-// preallocateFD gives a new file its blocks. One that has some is not new: what is written there is in them.
+// preallocateFD preallocates the file behind fd if it is a regular file without blocks. A file that has blocks is not
+// new, and badger writes only within them.
 func preallocateFD(fd int, size int64) error {
 	var st syscall.Stat_t
 	if err := syscall.Fstat(fd, &st); err != nil || st.Mode&syscall.S_IFMT != syscall.S_IFREG || st.Blocks > 0 {

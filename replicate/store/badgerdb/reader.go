@@ -2,9 +2,9 @@ package badgerdb
 
 import "encoding/binary"
 
-// reader takes fields off a byte slice. After the first missing one it is Bad, and returns zeroes.
+// reader decodes fields from a byte slice. Once a read fails, Bad is set and all reads return zero values.
 type reader struct {
-	Rest []byte // not read yet
+	Rest []byte // unread bytes
 	Bad  bool
 }
 
@@ -12,7 +12,6 @@ func (r *reader) fail() {
 	r.Rest, r.Bad = nil, true
 }
 
-// Byte reads one.
 func (r *reader) Byte() byte {
 	if len(r.Rest) < 1 {
 		r.fail()
@@ -23,7 +22,6 @@ func (r *reader) Byte() byte {
 	return v
 }
 
-// Uvarint reads a number as [binary.AppendUvarint] writes it.
 func (r *reader) Uvarint() uint64 {
 	v, n := binary.Uvarint(r.Rest)
 	if n <= 0 {
@@ -34,7 +32,6 @@ func (r *reader) Uvarint() uint64 {
 	return v
 }
 
-// Bytes reads n of them, without copying.
 func (r *reader) Bytes(n uint64) []byte {
 	if n > uint64(len(r.Rest)) {
 		r.fail()

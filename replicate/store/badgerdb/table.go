@@ -12,13 +12,14 @@ import (
 
 func tableName(id uint64) string { return fmt.Sprintf("%06d%s", id, TableSuffix) }
 
-var errTableTruncated = errors.New("it is cut short, or its end is damaged")
+var errTableTruncated = errors.New("the table is truncated or its footer is damaged")
 
-// verifyTable checks the index and the blocks. A table ends: index, its length, its checksum, the checksum's length.
+// verifyTable checks the index and block checksums of a table, and returns its highest version. A table ends with the
+// index, the index's length, its checksum, and the checksum's length.
 func verifyTable(b []byte) (maxVersion uint64, err error) {
-	defer func() { // the index is flat: once its checksum fits it is what badger wrote, but who knows
+	defer func() { // flatbuffers panics on a bad index, in case one passes its checksum
 		if p := recover(); p != nil {
-			err = fmt.Errorf("its index is damaged: %v", p)
+			err = fmt.Errorf("the index is damaged: %v", p)
 		}
 	}()
 	rest, sum, ok := cutChecksum(b)
@@ -31,7 +32,7 @@ func verifyTable(b []byte) (maxVersion uint64, err error) {
 	}
 	index := rest[len(rest)-int(n):]
 	if crc32.Checksum(index, castagnoli) != sum {
-		return 0, fmt.Errorf("its index, from byte %d on, fails its checksum", len(rest)-int(n))
+		return 0, fmt.Errorf("the index at byte %d fails its checksum", len(rest)-int(n))
 	}
 	ti := fb.GetRootAsTableIndex(index, 0)
 	if ti.OffsetsLength() == 0 {
@@ -54,8 +55,8 @@ func verifyTable(b []byte) (maxVersion uint64, err error) {
 	return ti.MaxVersion(), nil
 }
 
-// cutChecksum cuts badger's pb.Checksum with its length off the end: field 1, the algorithm, is 0 and left out; field 2 is
-// the sum.
+// cutChecksum removes a trailing pb.Checksum message and its length from b. Field 1, the algorithm, is 0 and therefore
+// omitted. Field 2 is the sum.
 func cutChecksum(b []byte) (rest []byte, sum uint32, ok bool) {
 	if len(b) < 4 {
 		return nil, 0, false
@@ -66,7 +67,7 @@ func cutChecksum(b []byte) (rest []byte, sum uint32, ok bool) {
 	}
 	rest, message := rest[:len(rest)-int(n)], rest[len(rest)-int(n):]
 	if len(message) == 0 {
-		return rest, 0, true // a sum of 0 is left out as well
+		return rest, 0, true // protobuf also omits a sum of 0
 	}
 	v, size := binary.Uvarint(message[1:])
 	if message[0] != 2<<3 || size != len(message)-1 || v > math.MaxUint32 {

@@ -17,22 +17,22 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 )
 
-// Badger's files, as version 4.9.6 writes them (memtable.go, discard.go, key_registry.go, table/table.go).
+// File names and layouts of badger 4.9.6 (memtable.go, discard.go, key_registry.go, table/table.go).
 const (
-	WALSuffix       = ".mem" // badger's write-ahead logs: 00001.mem and so on, ascending
+	WALSuffix       = ".mem" // write-ahead logs, numbered upwards from 00001.mem
 	ValueLogSuffix  = ".vlog"
 	TableSuffix     = ".sst"
 	ManifestName    = badger.ManifestFilename
 	keyRegistryName = badger.KeyRegistryFileName
 	discardName     = "DISCARD"
 
-	LogHeaderBytes  = 20 // of a .mem or .vlog: key id, 0 without encryption; initialisation vector
+	LogHeaderBytes  = 20 // header of a .mem or .vlog: key ID (0 without encryption) and IV
 	discardBytes    = 1 << 20
 	registrySanity  = "Hello Badger"
 	registryIVBytes = 16
 
 	metaTxn        = 1 << 6 // the entry is part of a transaction
-	metaFinTxn     = 1 << 7 // it ends one
+	metaFinTxn     = 1 << 7 // the entry ends a transaction
 	maxWALKeyBytes = 1 << 16
 )
 
@@ -67,10 +67,7 @@ func Verify(dir string, version uint64, manifest ManifestMark, log *slog.Logger)
 	return d.check()
 }
 
-// verifier is badger's directory before badger opens it. Badger ends a write-ahead log at the first byte that it does not
-// understand, ignores and deletes tables that a cut MANIFEST does not name, exits the process over some broken tables
-// (log.Fatal), and has changed its files before we could check what is missing. So all of it is read first, and nothing
-// acknowledged can be lost silently.
+// verifier holds the state of one Verify call.
 type verifier struct {
 	dir string
 	log *slog.Logger
@@ -79,12 +76,10 @@ type verifier struct {
 	ackedManifest ManifestMark
 
 	manifest    manifest
-	maxVersion  uint64 // of all tables, as far as they still have it
-	firstLogged uint64 // the first transaction of the newest write-ahead logs without a gap; 0: none
+	maxVersion  uint64 // highest version in any live table
+	firstLogged uint64 // first version in the newest gapless run of logs, or 0
 }
 
-// check returns a DamagedError without Dir, or a disk error; also nil if there is no database yet. It repairs files without
-// our data.
 func (d *verifier) check() error {
 	names, err := os.ReadDir(d.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -104,7 +99,8 @@ func (d *verifier) check() error {
 			err = errors.Join(err, d.removeIfInvalid(e.Name(), validValueLog))
 		}
 	}
-	err = errors.Join(err, d.removeIfInvalid(discardName, validDiscard), d.removeIfInvalid(keyRegistryName, validKeyRegistry))
+	err = errors.Join(err, d.removeIfInvalid(discardName, validDiscard),
+		d.removeIfInvalid(keyRegistryName, validKeyRegistry))
 	if err != nil {
 		return err
 	}
@@ -128,7 +124,8 @@ func (d *verifier) check() error {
 	return d.truncateManifest()
 }
 
-// removeIfInvalid removes a file that badger cannot use as it is. Only for files without our data: badger creates new ones.
+// removeIfInvalid deletes a file that badger could not open. It is only for files that hold no data and that badger
+// recreates.
 func (d *verifier) removeIfInvalid(name string, valid func([]byte) bool) error {
 	b, err := os.ReadFile(filepath.Join(d.dir, name))
 	if errors.Is(err, fs.ErrNotExist) || err == nil && valid(b) {
@@ -137,12 +134,12 @@ func (d *verifier) removeIfInvalid(name string, valid func([]byte) bool) error {
 	if err != nil {
 		return err
 	}
-	d.log.Warn("a database file is damaged; it holds no data and is created again", "file", filepath.Join(d.dir, name))
+	d.log.Warn("recreating a damaged database file that holds no data", "file", filepath.Join(d.dir, name))
 	return os.Remove(filepath.Join(d.dir, name))
 }
 
-// validValueLog: no value is large enough for the value log, so it has only a header; one with an entry is left for badger
-// to judge.
+// validValueLog reports whether b is a usable value log. No value is large enough to go there, so it normally has only
+// a header. One that has an entry is left for badger to check.
 func validValueLog(b []byte) bool {
 	if len(b) == 0 || len(b) < LogHeaderBytes || !allZero(b[:8]) {
 		return len(b) == 0
@@ -151,12 +148,12 @@ func validValueLog(b []byte) bool {
 	return n > 0 || allZero(b[LogHeaderBytes:])
 }
 
-// validDiscard: it counts removable bytes of the value log: none.
+// validDiscard reports whether b is a usable DISCARD file. It counts garbage in the value log, so it must be all zeros.
 func validDiscard(b []byte) bool {
 	return len(b) == 0 || len(b) == discardBytes && allZero(b)
 }
 
-// validKeyRegistry: nothing is encrypted, so there are no keys in it.
+// validKeyRegistry reports whether b is a key registry without keys. The database is never encrypted.
 func validKeyRegistry(b []byte) bool {
 	return len(b) == registryIVBytes+len(registrySanity) && string(b[registryIVBytes:]) == registrySanity
 }
@@ -171,12 +168,12 @@ func allZero(b []byte) bool {
 	return len(bytes.Trim(b, "\x00")) == 0
 }
 
-// checkTable verifies every byte of a table that badger will use.
+// checkTable verifies the checksums of a live table.
 func (d *verifier) checkTable(id uint64) error {
 	name := tableName(id)
 	b, err := os.ReadFile(filepath.Join(d.dir, name))
 	if errors.Is(err, fs.ErrNotExist) {
-		return corrupt(name, "is gone")
+		return corrupt(name, "is missing")
 	}
 	if err != nil {
 		return err
@@ -189,20 +186,21 @@ func (d *verifier) checkTable(id uint64) error {
 	return nil
 }
 
-// checkLogs checks the write-ahead logs in sequence. A kill leaves a truncated transaction at the end of the newest; but
-// none is missing in between, and what the watermark names as acknowledged is there.
+// checkLogs checks that the write-ahead logs have no missing transactions and reach the acknowledged version. The
+// newest log may end in a transaction that was torn by a crash.
 func (d *verifier) checkLogs(names []string) error {
 	numbers := map[string]int{}
 	for _, name := range names {
 		n, err := strconv.Atoi(strings.TrimSuffix(name, WALSuffix))
 		if err != nil {
-			return corrupt(name, "is not a database file: move it away")
+			return corrupt(name, "is not a database file; move it out of the directory")
 		}
 		numbers[name] = n
 	}
 	slices.SortFunc(names, func(a, b string) int { return numbers[a] - numbers[b] })
-	// The newest transaction so far, and where it ends. It is unknown until a log has some content: of the tables with the
-	// earlier ones, a compaction may have dropped the newest, if that was a deletion.
+	// last is the newest transaction so far, and it ends at byte end of file at. It is unknown until a log has content.
+	// The tables cannot supply it, because a compaction may have dropped their newest transaction if that was a
+	// deletion.
 	known, last, end, at := false, uint64(0), 0, ""
 	number := 0
 	for _, name := range names {
@@ -215,7 +213,7 @@ func (d *verifier) checkLogs(names []string) error {
 		}
 		w := scanWAL(b)
 		if number > 0 && numbers[name] > number+1 {
-			// Badger keeps a log longer for a reader, while it deletes the next ones: their transactions are in tables.
+			// Badger keeps an old log while a reader uses it, but deletes later ones. Their transactions are in tables.
 			known, d.firstLogged = known && d.maxVersion <= last, 0
 		}
 		number = numbers[name]
@@ -236,7 +234,8 @@ func (d *verifier) checkLogs(names []string) error {
 		known, last, end, at = true, w.last, w.end, name
 	}
 	if known && last < d.ackedVersion {
-		return &CorruptError{File: at, TailLost: true, Problem: fmt.Sprintf("ends at byte %d with transaction %d, but everything up to %d was acknowledged",
+		return &CorruptError{File: at, TailLost: true, Problem: fmt.Sprintf(
+			"ends at byte %d with transaction %d, but everything up to %d was acknowledged",
 			end, last, d.ackedVersion)}
 	}
 	return nil

@@ -8,7 +8,8 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 )
 
-// The newest log may have nothing yet when a kill leaves an old one that a reader had.
+// A crash can leave an old log that a reader was using, followed by an empty one. The transactions in between must then
+// be in tables.
 func TestVerifyAcceptsOldWALFollowedByEmptyOne(t *testing.T) {
 	c := Config{Dir: t.TempDir()}
 	if err := openTest(t, c).Update(func(txn *badger.Txn) error { return txn.Set([]byte("k"), []byte("v")) }); err != nil {

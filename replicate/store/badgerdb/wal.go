@@ -13,14 +13,14 @@ import (
 	"strconv"
 )
 
-// walScan is what a write-ahead log holds.
+// walScan summarizes a write-ahead log.
 type walScan struct {
-	first, last uint64 // transactions by their version; 0: none is whole
-	end         int    // where the last whole one ends
-	clean       bool   // only zeroes follow
+	first, last uint64 // versions of the complete transactions; 0 if there are none
+	end         int    // offset after the last complete transaction
+	clean       bool   // only zeros follow end
 }
 
-// scanWAL reads a write-ahead log as badger's iterate does.
+// scanWAL reads a write-ahead log by the same rules as badger's logFile.iterate.
 func scanWAL(b []byte) walScan {
 	w := walScan{end: min(LogHeaderBytes, len(b))}
 	var open uint64 // the transaction in progress
@@ -60,13 +60,14 @@ scan:
 	return w
 }
 
-// WALEntry is one entry of a write-ahead log.
+// WALEntry is one entry of a write-ahead log. It is exported for crash tests, which need to find transaction
+// boundaries.
 type WALEntry struct {
 	meta       byte
 	Key, Value []byte
 }
 
-// Version is the transaction's, at the key's end.
+// Version returns the version of the entry's transaction, which is encoded at the end of the key.
 func (e *WALEntry) Version() uint64 {
 	if len(e.Key) <= 8 {
 		return 0
@@ -77,8 +78,8 @@ func (e *WALEntry) Version() uint64 {
 // EndsTxn reports whether the entry is the marker that completes a transaction.
 func (e *WALEntry) EndsTxn() bool { return e.meta&metaFinTxn != 0 }
 
-// ReadWALEntry reads the entry at the beginning of b: meta, user meta, length of key, of value, expiry; key, value, CRC32C of it
-// all. n is 0 if none is complete.
+// ReadWALEntry decodes the entry at the start of b and returns its size, or 0 if there is no valid entry. The layout
+// is: meta, user meta, key length, value length, expiry, key, value, and the CRC32C of all that.
 func ReadWALEntry(b []byte) (e WALEntry, n int) {
 	r := reader{Rest: b}
 	e.meta = r.Byte()
@@ -98,12 +99,12 @@ func ReadWALEntry(b []byte) (e WALEntry, n int) {
 	return e, size + 4
 }
 
-// RemoveEmptyLogs deletes badger's empty logs. Badger creates a log and then sets its size; a kill in between leaves one with which
-// badger does not open, and which never held anything.
+// RemoveEmptyLogs deletes zero-length write-ahead logs and value logs in dir. Badger creates a log and then sets its
+// size. A crash in between leaves an empty file, which makes badger fail to open.
 func RemoveEmptyLogs(dir string, log *slog.Logger) error {
 	names, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("sweeping %s: %w", dir, err)
+		return fmt.Errorf("read %s: %w", dir, err)
 	}
 	for _, e := range names {
 		if suffix := filepath.Ext(e.Name()); suffix != WALSuffix && suffix != ValueLogSuffix || !e.Type().IsRegular() {
@@ -112,11 +113,11 @@ func RemoveEmptyLogs(dir string, log *slog.Logger) error {
 		name := filepath.Join(dir, e.Name())
 		info, err := e.Info()
 		if err == nil && info.Size() == 0 {
-			log.Info("deleting an empty log left by a kill", "file", name)
+			log.Info("deleting an empty log file left by a crash", "file", name)
 			err = os.Remove(name)
 		}
 		if err != nil {
-			return fmt.Errorf("sweeping %s: %w", name, err)
+			return fmt.Errorf("remove empty log %s: %w", name, err)
 		}
 	}
 	return nil
