@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
@@ -305,15 +303,6 @@ func (s *Store) Bootstrap(c raft.Configuration, term uint64, local map[string][]
 	})
 }
 
-// Quarantined reports whether the directory contains quarantined data. If so, a fresh store has had state before.
-func (s *Store) Quarantined() bool {
-	if s.dir == nil {
-		return false
-	}
-	aside, err := filepath.Glob(s.dir.path(quarantinePrefix + "*"))
-	return err == nil && len(aside) > 0
-}
-
 // Fresh reports whether the store has no raft state.
 func (s *Store) Fresh() (bool, error) {
 	return isFresh(&s.stable, &s.raftLog, &s.snapshots)
@@ -322,44 +311,6 @@ func (s *Store) Fresh() (bool, error) {
 func isFresh(stable raft.StableStore, log raft.LogStore, snaps raft.SnapshotStore) (bool, error) {
 	state, err := raft.HasExistingState(log, stable, snaps)
 	return !state, err
-}
-
-// dbGate tracks the readers and writers of the database. Closing badger unmaps the memory that they read, so it must
-// wait for them. Later callers get ErrClosing, because some components outlive the store.
-type dbGate struct {
-	mu     sync.Mutex
-	closed bool
-	active sync.WaitGroup
-}
-
-func (u *dbGate) enter() error {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.closed {
-		return ErrClosing
-	}
-	u.active.Add(1)
-	return nil
-}
-
-func (u *dbGate) leave() { u.active.Done() }
-
-// exclusive waits for the current users to leave and runs f. New users block until it returns.
-func (u *dbGate) exclusive(f func() error) error {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.closed {
-		return ErrClosing
-	}
-	u.active.Wait()
-	return f()
-}
-
-// close rejects new users.
-func (u *dbGate) close() {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.closed = true
 }
 
 // read runs f in a read transaction.
@@ -591,13 +542,4 @@ func (s *Store) shutdown() error {
 		err = errors.Join(err, s.dir.close(s.Abandoned()))
 	}
 	return err
-}
-
-// syncDir makes renames and new files in dir durable.
-func syncDir(dir string) error {
-	d, err := os.Open(filepath.Clean(dir))
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
@@ -25,85 +24,6 @@ const (
 )
 
 const formatPrefix = "offset-sidecar store "
-
-// LockedError reports that another process has locked the data directory.
-type LockedError struct {
-	Dir, Holder string // Holder is the process ID, or empty if unknown
-}
-
-func (e *LockedError) Error() string {
-	who := "another process"
-	if e.Holder != "" {
-		who = "process " + e.Holder
-	}
-	return fmt.Sprintf("data directory %s is in use by %s; stop it, or choose another data directory",
-		e.Dir, who)
-}
-
-// NewerFormatError reports that a newer release wrote the data directory.
-type NewerFormatError struct {
-	Dir     string
-	Version int
-}
-
-func (e *NewerFormatError) Error() string {
-	return fmt.Sprintf("data directory %s was written by a newer version (format %d; this version supports up to %d); "+
-		"run the newer version, or choose another data directory",
-		e.Dir, e.Version, FormatVersion)
-}
-
-// DamagedError reports that acknowledged data is missing or unreadable. No data has been changed or deleted.
-type DamagedError struct {
-	Dir, Reason string
-	Err         error
-	removable   string // files to delete in order to open an older state; empty if there is none
-}
-
-func (e *DamagedError) Error() string {
-	msg := fmt.Sprintf("data directory %s is damaged: %s", e.Dir, e.Reason)
-	if e.Err != nil {
-		msg += ": " + e.Err.Error()
-	}
-	msg += "; nothing was moved or deleted. Restore the directory from a backup; or, "
-	if e.removable != "" {
-		msg += fmt.Sprintf("to keep the intact data and lose the writes after it, delete %s; or, ", e.removable)
-	}
-	return msg + fmt.Sprintf("to start empty and lose all data, move %s, %s and (if present) %s out of the directory",
-		databaseName, watermarkName, journalName)
-}
-
-func (e *DamagedError) Unwrap() error { return e.Err }
-
-func (s *Store) damaged(reason string) error {
-	return &DamagedError{Dir: s.opt.Dir, Reason: reason}
-}
-
-// openError classifies an error from opening badger, and adds the directory and a fix.
-func (s *Store) openError(err error) error {
-	for e := err; e != nil; e = errors.Unwrap(e) {
-		if isUnwritable(e) {
-			return unwritableError(s.opt.Dir, err)
-		}
-	}
-	if badgerdb.IsLocked(err) {
-		return &LockedError{Dir: s.opt.Dir}
-	}
-	// Badger reports I/O errors as PathError. Any other error means a bad manifest, table or log.
-	var path *fs.PathError
-	if s.dir != nil && (!errors.As(err, &path) || errors.Is(err, fs.ErrNotExist)) {
-		return &DamagedError{Dir: s.opt.Dir, Reason: "the database cannot be opened", Err: err}
-	}
-	return fmt.Errorf("open store in %s: %w", s.opt.Dir, err)
-}
-
-func isUnwritable(err error) bool {
-	return errors.Is(err, fs.ErrPermission) || isReadOnly(err)
-}
-
-func unwritableError(dir string, err error) error {
-	return fmt.Errorf("data directory %s cannot be written by user %d: %w; "+
-		"make it writable, or choose another data directory", dir, os.Getuid(), err)
-}
 
 // File names in a data directory.
 const (
@@ -293,36 +213,6 @@ func writeSynced(path string, b []byte) error {
 	return errors.Join(err, w.Sync(), w.Close())
 }
 
-// quarantine moves the database, the journal, the watermark, FORMAT and any incoming snapshot to a new subdirectory,
-// and returns its path.
-func (f *dataDir) quarantine(now time.Time) (string, error) {
-	if f.mark != nil {
-		f.mark.close()
-		f.mark = nil
-	}
-	// Delete the oldest quarantines, so that a disk that keeps corrupting data does not fill up.
-	before, err := filepath.Glob(f.path(quarantinePrefix + "*"))
-	if err != nil {
-		return "", err
-	}
-	for len(before) >= maxQuarantines {
-		if err := os.RemoveAll(before[0]); err != nil {
-			return "", err
-		}
-		before = before[1:]
-	}
-	aside := f.path(quarantinePrefix + now.UTC().Format("20060102T150405.000Z"))
-	if err := os.Mkdir(aside, 0o700); err != nil {
-		return "", err
-	}
-	for _, name := range []string{databaseName, journalName, watermarkName, incomingName, FormatName} {
-		if err := os.Rename(f.path(name), filepath.Join(aside, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return "", err
-		}
-	}
-	return aside, syncDir(f.root)
-}
-
 // abandonedLocks keeps the lock files of abandoned databases reachable. Otherwise the garbage collector would close
 // them, and release the lock while the database can still write.
 var abandonedLocks sync.Map
@@ -369,4 +259,13 @@ func (s *Store) checkDatabase() error {
 		return fmt.Errorf("data directory %s cannot be read: %w", s.opt.Dir, err)
 	}
 	return nil
+}
+
+// syncDir makes renames and new files in dir durable.
+func syncDir(dir string) error {
+	d, err := os.Open(filepath.Clean(dir))
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
 }

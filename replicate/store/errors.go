@@ -1,0 +1,89 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
+)
+
+// LockedError reports that another process has locked the data directory.
+type LockedError struct {
+	Dir, Holder string // Holder is the process ID, or empty if unknown
+}
+
+func (e *LockedError) Error() string {
+	who := "another process"
+	if e.Holder != "" {
+		who = "process " + e.Holder
+	}
+	return fmt.Sprintf("data directory %s is in use by %s; stop it, or choose another data directory",
+		e.Dir, who)
+}
+
+// NewerFormatError reports that a newer release wrote the data directory.
+type NewerFormatError struct {
+	Dir     string
+	Version int
+}
+
+func (e *NewerFormatError) Error() string {
+	return fmt.Sprintf("data directory %s was written by a newer version (format %d; this version supports up to %d); "+
+		"run the newer version, or choose another data directory",
+		e.Dir, e.Version, FormatVersion)
+}
+
+// DamagedError reports that acknowledged data is missing or unreadable. No data has been changed or deleted.
+type DamagedError struct {
+	Dir, Reason string
+	Err         error
+	removable   string // files to delete in order to open an older state; empty if there is none
+}
+
+func (e *DamagedError) Error() string {
+	msg := fmt.Sprintf("data directory %s is damaged: %s", e.Dir, e.Reason)
+	if e.Err != nil {
+		msg += ": " + e.Err.Error()
+	}
+	msg += "; nothing was moved or deleted. Restore the directory from a backup; or, "
+	if e.removable != "" {
+		msg += fmt.Sprintf("to keep the intact data and lose the writes after it, delete %s; or, ", e.removable)
+	}
+	return msg + fmt.Sprintf("to start empty and lose all data, move %s, %s and (if present) %s out of the directory",
+		databaseName, watermarkName, journalName)
+}
+
+func (e *DamagedError) Unwrap() error { return e.Err }
+
+func (s *Store) damaged(reason string) error {
+	return &DamagedError{Dir: s.opt.Dir, Reason: reason}
+}
+
+// openError classifies an error from opening badger, and adds the directory and a fix.
+func (s *Store) openError(err error) error {
+	for e := err; e != nil; e = errors.Unwrap(e) {
+		if isUnwritable(e) {
+			return unwritableError(s.opt.Dir, err)
+		}
+	}
+	if badgerdb.IsLocked(err) {
+		return &LockedError{Dir: s.opt.Dir}
+	}
+	// Badger reports I/O errors as PathError. Any other error means a bad manifest, table or log.
+	var path *fs.PathError
+	if s.dir != nil && (!errors.As(err, &path) || errors.Is(err, fs.ErrNotExist)) {
+		return &DamagedError{Dir: s.opt.Dir, Reason: "the database cannot be opened", Err: err}
+	}
+	return fmt.Errorf("open store in %s: %w", s.opt.Dir, err)
+}
+
+func isUnwritable(err error) bool {
+	return errors.Is(err, fs.ErrPermission) || isReadOnly(err)
+}
+
+func unwritableError(dir string, err error) error {
+	return fmt.Errorf("data directory %s cannot be written by user %d: %w; "+
+		"make it writable, or choose another data directory", dir, os.Getuid(), err)
+}

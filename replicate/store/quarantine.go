@@ -1,0 +1,61 @@
+package store
+
+import (
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+// SetAside quarantines the contents of a data directory that is not in use, as Open does with a damaged one. It returns
+// the subdirectory that now holds them. Only the three newest quarantines are kept.
+func SetAside(dir string) (aside string, err error) {
+	log := slog.New(slog.DiscardHandler)
+	f, err := openDataDir(Options{Dir: dir, Logger: log}, log)
+	if err != nil {
+		return "", err
+	}
+	aside, err = f.quarantine(time.Now())
+	return aside, errors.Join(err, f.close(false))
+}
+
+// Quarantined reports whether the directory contains quarantined data. If so, a fresh store has had state before.
+func (s *Store) Quarantined() bool {
+	if s.dir == nil {
+		return false
+	}
+	aside, err := filepath.Glob(s.dir.path(quarantinePrefix + "*"))
+	return err == nil && len(aside) > 0
+}
+
+// quarantine moves the database, the journal, the watermark, FORMAT and any incoming snapshot to a new subdirectory,
+// and returns its path.
+func (f *dataDir) quarantine(now time.Time) (string, error) {
+	if f.mark != nil {
+		f.mark.close()
+		f.mark = nil
+	}
+	// Delete the oldest quarantines, so that a disk that keeps corrupting data does not fill up.
+	before, err := filepath.Glob(f.path(quarantinePrefix + "*"))
+	if err != nil {
+		return "", err
+	}
+	for len(before) >= maxQuarantines {
+		if err := os.RemoveAll(before[0]); err != nil {
+			return "", err
+		}
+		before = before[1:]
+	}
+	aside := f.path(quarantinePrefix + now.UTC().Format("20060102T150405.000Z"))
+	if err := os.Mkdir(aside, 0o700); err != nil {
+		return "", err
+	}
+	for _, name := range []string{databaseName, journalName, watermarkName, incomingName, FormatName} {
+		if err := os.Rename(f.path(name), filepath.Join(aside, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return "", err
+		}
+	}
+	return aside, syncDir(f.root)
+}
