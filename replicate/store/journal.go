@@ -21,7 +21,7 @@ import (
 
 const (
 	journalName  = "journal" // subdirectory of the data directory
-	journalBytes = 4 << 20   // size of each file; halved below LittleMemory
+	journalBytes = 4 << 20   // size of each file; halved when memory is low
 )
 
 // journalKey is the local key that holds the journal's ID and the last generation that was checkpointed.
