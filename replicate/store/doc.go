@@ -1,8 +1,9 @@
 // Package store persists a node's raft state and the group coordinator's records in one badger database, with a journal
-// in front of it for new raft log entries. It knows keys, values and raft's storage interfaces, but nothing about groups
-// or peers. Code that depends on badger's internals is in package badgerdb.
+// in front of it for new raft log entries. It knows keys, values and raft's storage interfaces, but nothing about
+// groups or peers. Code that depends on badger's internals is in package badgerdb.
 //
-// The database has five key ranges, and a few metadata keys such as the applied [State]:
+// The database has five key ranges, and a few metadata keys such as the applied [State]. docs/internals/formats.md
+// specifies all keys and files.
 //
 //	stable         raft's term and vote                         Stable
 //	raft log       entries checkpointed from the journal        RaftLog
@@ -12,11 +13,11 @@
 //
 // # Writing the raft log
 //
-// [RaftLog.StoreLogs] returns once its entries are on disk, or, without Options.Fsync, in the page cache. A commit waits
-// for one write to the journal and one sync. Entries move to the database when a journal file fills up, on Close, or at
-// the next Open; most small entries have been deleted by then. Entries go directly into a badger transaction, which takes
-// at least twice as long, if they do not extend the log or there is no journal: without Fsync, on a nearly full disk, and
-// for the first second.
+// [RaftLog.StoreLogs] returns once its entries are on disk, or, without Options.Fsync, in the page cache. A commit
+// waits for one write to the journal and one sync. Entries move to the database when a journal file fills up, on Close,
+// or at the next Open; most small entries have been deleted by then. Entries go directly into a badger transaction,
+// which takes at least twice as long, if they do not extend the log or there is no journal: without Fsync, on a nearly
+// full disk, and for the first second.
 //
 // # Applying entries
 //
@@ -38,8 +39,8 @@
 // # Damage
 //
 // Open verifies the database and the journal, and compares them with the watermark, a small file that records the last
-// acknowledged write. A crash, or a power loss with Fsync, loses nothing. If acknowledged data is missing, Open returns a
-// [DamagedError] that names the file and the possible fixes. It does not start empty, because on a single voter that
+// acknowledged write. A crash, or a power loss with Fsync, loses nothing. If acknowledged data is missing, Open returns
+// a [DamagedError] that names the file and the possible fixes. It does not start empty, because on a single voter that
 // would be silent data loss. A node whose peers have the data can set Options.Quarantine to move the damaged files
 // aside and start as a new node.
 //
@@ -48,10 +49,10 @@
 //
 // # Full disks
 //
-// Appends fail with [ErrNoSpace] below Options.MinFree. Raft's own small entries are still accepted, so that a leader can
-// be elected and serve reads, and writes to the stable store block instead of failing. If the disk fills up anyway, the
-// store deletes the ballast, a file that reserves space for this case, and badger's background writes block until space
-// is freed. A database that cannot be closed for lack of space is recovered at the next start.
+// Appends fail with [ErrNoSpace] below Options.MinFree. Raft's own small entries are still accepted, so that a leader
+// can be elected and serve reads, and writes to the stable store block instead of failing. If the disk fills up anyway,
+// the store deletes the ballast, a file that reserves space for this case, and badger's background writes block until
+// space is freed. A database that cannot be closed for lack of space is recovered at the next start.
 //
 // # Memory
 //
