@@ -10,7 +10,7 @@ import (
 
 // On other platforms the store uses badger's directory lock and does not check free space.
 
-const ownLock = false
+const useOwnLock = false
 
 func lockFile(*os.File) error { return nil }
 
