@@ -121,9 +121,10 @@ func TestTopicIDsAreRememberedWhileTheUpstreamIsDown(t *testing.T) {
 		t.Errorf("all offsets: %s", got)
 	}
 	for text, want := range map[string]string{
-		"fetch v10 topics=orders/0,audit/0": "g NONE {id:orders/0 5@-1, id:audit/0 -1@-1 UNKNOWN_TOPIC_ID}",
+		"fetch v10 topics=orders/0":         "g NONE {id:orders/0 5@-1}",
+		"fetch v10 topics=orders/0,audit/0": "g COORDINATOR_LOAD_IN_PROGRESS {}",
 		"commit v10 offsets=orders/1:6":     "id:orders/1 NONE",
-		"commit v10 offsets=audit/0:6":      "id:audit/0 UNKNOWN_TOPIC_ID",
+		"commit v10 offsets=audit/0:6":      "id:audit/0 COORDINATOR_LOAD_IN_PROGRESS",
 		"offsetdelete v0 topics=orders/2":   "NONE, orders/2 NONE",
 	} {
 		e := w.step("c1", text, parseRequest(t, all, text), 0)

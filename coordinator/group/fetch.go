@@ -101,6 +101,9 @@ func (s *State) fetchGroup(f *fetching, req *kmsg.OffsetFetchRequestGroup) ([]km
 		if f.version >= 10 {
 			found = f.topicByID(g, t.TopicID)
 		}
+		if found.code == errLoading { // Java retries this error for a group, but not for a partition
+			return nil, errLoading
+		}
 		var offsets *topicOffsets
 		if g != nil && found.code == 0 {
 			offsets = g.topic(found.name)

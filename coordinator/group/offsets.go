@@ -56,6 +56,9 @@ func (in *Input) topicByID(g *group, id [16]byte) (t topicOf) {
 		}
 	}
 	t.code = errUnknownTopicID
+	if in.AcceptUnknownTopics { // only the upstream can say that a topic does not exist
+		t.code = errLoading
+	}
 	return t
 }
 
