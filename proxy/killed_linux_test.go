@@ -11,6 +11,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+// goneAtNextJoin joins on a new connection, as a restarted consumer does, and returns the sessions that the coordinator
+// has been told are gone.
+func goneAtNextJoin(t *testing.T, s *side) []group.Session {
+	join := versioned(kmsg.NewPtrJoinGroupRequest(), 5)
+	join.Group = heartbeat("m").Group
+	dial(t, s.Addr().String()).call(join)
+	return s.echo.gone()
+}
+
 // The kernel closes the sockets of a killed process: with a reset where there is unread data, else in order. The sidecar may
 // notice that anywhere.
 func TestAKilledClientIsNoticedWhateverItsConnectionDoes(t *testing.T) {
@@ -63,15 +72,16 @@ func TestAKilledClientIsNoticedWhateverItsConnectionDoes(t *testing.T) {
 				other.call(versioned(kmsg.NewPtrApiVersionsRequest(), 0))
 				_ = member.Close()
 				until(t, "only the other is left", func() bool { return s.Clients() == 1 && s.metrics.Value(tracing.RequestsInFlight) == 0 })
-				if c.does(s, other); len(s.echo.gone()) > 0 {
+				if c.does(s, other); len(goneAtNextJoin(t, s)) > 0 {
 					t.Fatal("a client that has a connection left has gone")
 				}
 				if reset {
 					_ = other.Conn.(*net.TCPConn).SetLinger(0)
 				}
 				_ = other.Close()
+				until(t, "only the joiner is left", func() bool { return s.Clients() == 1 })
 				want := []group.Session{s.echo.requests()[0].Client.Session}
-				until(t, "the coordinator is told", func() bool { return slices.Equal(s.echo.gone(), want) })
+				until(t, "the coordinator is told", func() bool { return slices.Equal(goneAtNextJoin(t, s), want) })
 			})
 		}
 	}
@@ -89,7 +99,7 @@ func TestAConnectionThatTheSidecarClosesSaysNothingOfItsClient(t *testing.T) {
 		member.closed()
 		_ = member.Close()
 		until(t, "it has ended", func() bool { return s.Clients() == 0 })
-		if gone := s.echo.gone(); len(gone) > 0 {
+		if gone := goneAtNextJoin(t, s); len(gone) > 0 {
 			t.Errorf("%s: %x have gone", what, gone)
 		}
 	}
