@@ -11,8 +11,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/twmb/franz-go/pkg/kversion"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
@@ -48,13 +46,11 @@ func TestLoginProblemsAreNamed(t *testing.T) {
 
 	without := newSidecar(t, upstream)
 	check(t, without.Up())
-	byName := kversion.Stable() // a sidecar without a login cannot resolve topic ids
-	byName.SetMaxKeyVersion(int16(kmsg.OffsetFetch), 9)
-	byName.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 9)
 	client := franz(t, without.Addr(), kgo.SASL(plain.Auth{User: "app", Pass: "secret"}.AsMechanism()),
-		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics(name), kgo.MaxVersions(byName))
+		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics(name), kgo.ServerSideBalancer()) // which must fall back to the classic protocol
 	check(t, client.ProduceSync(within(t, 30*time.Second), &kgo.Record{Topic: name}).FirstErr())
 	check(t, client.PollRecords(within(t, 30*time.Second), 1).Err())
+	check(t, client.CommitUncommittedOffsets(within(t, 30*time.Second)))
 	expect(without, "groups ignore their existing offsets")
 	client.Close()
 

@@ -109,7 +109,7 @@ func newLossyGroup(t *testing.T, g *crew, s *lab.Sidecar, drop bool) *lossyGroup
 	t.Helper()
 	l := &lossyGroup{crew: g, relay: newFaultyRelay(t, s.Addr(), drop), sidecar: s}
 	l.client = l.client.as(l.client.flavour, "E2E_CLIENT_ID="+l.group) // a sidecar tells applications apart by it
-	t.Cleanup(l.end) // before the relay closes
+	t.Cleanup(l.end)                                                   // before the relay closes
 	l.a, l.b = l.joinAs(t, l.client, l.relay.Addr()), l.joinAs(t, l.client, l.relay.Addr())
 	l.rests(t, l.groupType(), l.a, l.b)
 	return l

@@ -14,7 +14,7 @@ import (
 const mirrorDefault = 5 * time.Second
 
 // kinds are the Kafkas that groups move between and a sidecar, by their names here. They differ in who coordinates a group
-// there, and in what is said of it. CI runs some; their names are in .ci/run.
+// there, and in what is said of it.
 var kinds = []struct {
 	name  string
 	kafka lab.KafkaConfig

@@ -12,6 +12,8 @@ import (
 // consumerFeature is Kafka's feature for that protocol. It is hidden with it.
 const consumerFeature = "group.version"
 
+const noTopicIDsHint = "set group.protocol=classic, or, if the upstream requires a login, give the sidecar one with --upstream-config"
+
 // maxLookedUp limits the topics that lookUpSubscription requests. One that exists is enough.
 const maxLookedUp = 100
 
@@ -36,6 +38,8 @@ func (c *conn) known() known {
 	if k.consumers = c.proxy.servesConsumers(k.topicIDs); k.consumers {
 		c.sawConsumers.Store(true)
 	}
+	// Clients learn topic ids with their own login. Ours may be missing, and then we could not resolve them.
+	k.topicIDs = k.topicIDs && len(c.proxy.upstream.Brokers().Brokers) > 0
 	// franz-go chooses the protocol on its first connection, and falls back only if another one rejects it instead of hiding it.
 	k.showRejected = c.proxy.departures.sawConsumers(c.attendance.key, k.consumers) && c.proxy.upstream.LacksTopicIDs()
 	return k
@@ -62,7 +66,7 @@ func (c *conn) mayUse(key int16) bool {
 func (c *conn) explainHidden(key int16) {
 	if key == keyConsumerHeartbeat {
 		c.proxy.warnings.Warnf("a consumer with group.protocol=consumer was refused: --group-protocols hides that protocol, " +
-			"another sidecar is too old for it ('offset-sidecar members'), or your Kafka has no topic ids; mend that, or use group.protocol=classic")
+			"another sidecar is too old for it ('offset-sidecar members'), or the sidecar gets no topic ids from the upstream; " + noTopicIDsHint)
 	}
 }
 
@@ -87,7 +91,7 @@ func (p *Proxy) rejectWithoutTopicIDs(r *coordinator.Request) {
 	if !ok || beat.MemberEpoch < 0 || !p.upstream.LacksTopicIDs() {
 		return
 	}
-	p.warnings.Warn("rejected a KIP-848 consumer: the upstream has no topic ids", "group", beat.Group, "hint", "set group.protocol=classic")
+	p.warnings.Warn("rejected a KIP-848 consumer: the sidecar gets no topic ids from the upstream", "group", beat.Group, "hint", noTopicIDsHint)
 	leave, done := kmsg.NewPtrConsumerGroupHeartbeatRequest(), r.Done
 	leave.Version, leave.Group, leave.MemberID, leave.MemberEpoch = beat.Version, beat.Group, beat.MemberID, -1
 	r.Body, r.Done = leave, func(_ kmsg.Response, err error) {
@@ -96,7 +100,7 @@ func (p *Proxy) rejectWithoutTopicIDs(r *coordinator.Request) {
 			return
 		}
 		rejection := unsupported(beat).(*kmsg.ConsumerGroupHeartbeatResponse)
-		rejection.ErrorMessage = new("the upstream cluster has no topic ids; set group.protocol=classic")
+		rejection.ErrorMessage = new("the sidecar gets no topic ids from the upstream cluster; " + noTopicIDsHint)
 		done(rejection, nil)
 	}
 }

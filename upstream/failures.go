@@ -44,8 +44,7 @@ type cause struct{ message, hint string }
 var (
 	causeLoginRequired = cause{"upstream requires a login and the sidecar has none: groups ignore their existing offsets",
 		"set --upstream-config to a client properties file with a login; until then groups start at auto.offset.reset " +
-			"unless they have committed through the sidecars, offsets are not mirrored, and clients that commit or " +
-			"fetch offsets by topic id get UNKNOWN_TOPIC_ID"}
+			"unless they have committed through the sidecars, offsets are not mirrored, and group.protocol=consumer is unavailable"}
 	causeLoginRejected = cause{"upstream rejected the sidecar's login, retrying",
 		"correct the user name, password or sasl.mechanism in the file of --upstream-config; new groups wait until then"}
 	causeNoToken = cause{"cannot get credentials for the upstream login, retrying",

@@ -2,6 +2,7 @@ package upstream
 
 import (
 	"context"
+	"errors"
 	"regexp"
 	"slices"
 	"sync"
@@ -88,9 +89,11 @@ func (c *Client) Racks(name string) [][]string {
 	return nil
 }
 
-// LacksTopicIDs says that the upstream has described a topic without an id, as Kafka 2.8 does with an older
-// inter.broker.protocol.version.
-func (c *Client) LacksTopicIDs() bool { return c.topics.lacksIDs.Load() }
+// LacksTopicIDs reports whether topic ids are unavailable for good. Either the upstream has described a topic without one,
+// as Kafka 2.8 does with an older inter.broker.protocol.version, or it has never let us in because we have no login.
+func (c *Client) LacksTopicIDs() bool {
+	return c.topics.lacksIDs.Load() || len(c.Brokers().Brokers) == 0 && errors.Is(c.Err(), ErrLoginRequired)
+}
 
 // sweep forgets what nobody asks for any more. The caller holds mu.
 func (w *watches) sweep(now time.Time) {
