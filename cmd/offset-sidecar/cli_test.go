@@ -319,7 +319,7 @@ func TestHelpBeginsWithWhatMostPeopleNeed(t *testing.T) {
 			t.Errorf("--%s is in the other part of\n%s", settings.All[i].Name, out)
 		}
 	}
-	if _, out, _ = call(t, nil, "status", "--help"); !strings.Contains(out, "which sidecar is asked") {
+	if _, out, _ = call(t, nil, "status", "--help"); !strings.Contains(out, "admin address of the sidecar to query") {
 		t.Errorf("status does not say what --admin is\n%s", out)
 	}
 }

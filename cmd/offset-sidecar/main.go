@@ -33,24 +33,24 @@ func main() {
 // verbs is the table of them.
 func (l *launcher) verbs(p *verb.Program) []*cli.Command {
 	return []*cli.Command{
-		p.Verb("run [-- COMMAND…]", "run a sidecar in front of your Kafka; with a COMMAND, start that as well, and end with it", l.run, verb.Flags("run")),
-		p.Verb("dev [-- COMMAND…]", "the same with a Kafka of its own, to try things out: needs nothing else", l.dev, verb.Flags("dev")),
-		verb.Family("config", "look at the configuration",
-			p.Verb("print", "print each setting of 'run' and its source, as YAML for --config", configPrint, verb.Flags("run"))),
-		p.Verb("status", "the state of the sidecar on this machine and of its cluster", ctl.Status, verb.ViewFlags()),
-		p.Verb("members", "the sidecars of its cluster: roles, lag, addresses", ctl.Members, verb.ViewFlags()),
+		p.Verb("run [-- COMMAND…]", "run a sidecar in front of a Kafka cluster; with COMMAND, also run it and exit when it does", l.run, verb.Flags("run")),
+		p.Verb("dev [-- COMMAND…]", "run a sidecar with an embedded Kafka broker, for local development", l.dev, verb.Flags("dev")),
+		verb.Family("config", "inspect the configuration",
+			p.Verb("print", "print the settings of 'run' and their sources, as YAML that --config accepts", configPrint, verb.Flags("run"))),
+		p.Verb("status", "show the status of the local sidecar and its cluster", ctl.Status, verb.ViewFlags()),
+		p.Verb("members", "list the cluster's sidecars with their roles, replication lag and addresses", ctl.Members, verb.ViewFlags()),
 		ctl.Groups(p),
-		p.Verb("doctor", "check everything that a sidecar with these settings needs, before it runs or beside it; exit status 0: nothing is wrong",
+		p.Verb("doctor", "check the settings and environment of a sidecar, running or not; exits with 0 if it finds no problem",
 			ctl.Doctor, verb.Flags("run"), verb.OutputFlag),
-		p.Verb("adopt GROUP…", "take groups over from your Kafka, while their consumers go on; without --execute it only says where they are",
+		p.Verb("adopt GROUP…", "migrate groups to the sidecars without stopping their consumers; without --execute, show their owners",
 			ctl.Adopt, ctl.CheckFlag, ctl.ExecuteFlag, ctl.BootstrapFlag, verb.OutputFlag, verb.Flags("run", "upstream", "upstream-config", "upstream-offsets", "admin")),
-		p.Verb("trace GROUP [TIME]", "trace all requests of a group for some time, whatever the ratio", ctl.Trace, verb.Flags("run", "admin")),
+		p.Verb("trace GROUP [TIME]", "trace every request of a group for a limited time, regardless of sampling", ctl.Trace, verb.Flags("run", "admin")),
 		ctl.Wait(p), ctl.Handover(p), ctl.Shutdown(p),
-		p.Verb("recover", "after the loss of a majority of the voters: go on with the content of one data directory",
+		p.Verb("recover", "recover from a lost quorum using one sidecar's data directory",
 			ctl.Recover, verb.Flags("run", "data-dir", "cluster"), ctl.ExecuteFlag, verb.OutputFlag),
 		manifest.Command(p),
 		p.Verb("version", "print the version", printVersion),
-		p.Verb("help [COMMAND]", "show what a command does, and its flags, as --help does", verb.Help),
+		p.Verb("help [COMMAND]", "show help for a command", verb.Help),
 	}
 }
 

@@ -54,7 +54,7 @@ type PositionStatus struct {
 }
 
 // CheckFlag has Adopt only ask.
-var CheckFlag = []cli.Flag{&cli.StringFlag{Name: "check", Usage: "only say what would happen to a `GROUP`; exit status 0: it may move"}}
+var CheckFlag = []cli.Flag{&cli.StringFlag{Name: "check", Usage: "check whether `GROUP` can be migrated, without changing anything; exits with 0 if it can"}}
 
 // Adopt is the verb. With --check it only asks, and a sidecar nothing that would have it take the group over.
 func Adopt(c *verb.Line) error {

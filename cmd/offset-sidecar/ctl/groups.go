@@ -25,35 +25,35 @@ import (
 // Groups has the verbs about groups. Those that look at them ask the sidecar at --admin, whichever of a cluster. Those that
 // take offsets out and in speak Kafka's own protocol, so either side may be a sidecar or any Kafka.
 func Groups(p *verb.Program) *cli.Command {
-	patterns := &cli.StringSliceFlag{Name: "group", Usage: "only groups whose name fits the `PATTERN`, in which * is any text and ? a character; may be repeated"}
-	format := &cli.StringFlag{Name: "format", Usage: "csv, as kafka-consumer-groups reads it, or json, which has the commits' metadata too", DefaultText: "json for FILE.json, else csv"}
-	read := &cli.StringFlag{Name: "format", Usage: "what FILE is: csv (any table of group, topic, partition and offset, as Kafka's tools, rpk and spreadsheets write them), json, or bytes: csv with names that are no UTF-8", DefaultText: "what it looks like"}
-	file := &cli.StringFlag{Name: "output", Usage: "`FILE` to write", DefaultText: "what the terminal shows"}
-	from := &cli.StringFlag{Name: "from", Usage: "`HOST:PORT` of a Kafka or sidecar to take them from, instead of FILE"}
-	since := []cli.Flag{&cli.StringFlag{Name: "since", Usage: "only commits of this `TIME` or after: " + phrase.MomentHelp}}
+	patterns := &cli.StringSliceFlag{Name: "group", Usage: "select groups that match `PATTERN`, where * matches any text and ? one character; may be repeated"}
+	format := &cli.StringFlag{Name: "format", Usage: "output `FORMAT`: csv, which kafka-consumer-groups can read, or json, which includes commit metadata", DefaultText: "json for FILE.json, otherwise csv"}
+	read := &cli.StringFlag{Name: "format", Usage: "input `FORMAT`: csv (any table of group, topic, partition and offset, as written by Kafka's tools, rpk or a spreadsheet), json, or bytes (csv with names that are not UTF-8)", DefaultText: "detected from the content"}
+	file := &cli.StringFlag{Name: "output", Usage: "write to `FILE`", DefaultText: "stdout"}
+	from := &cli.StringFlag{Name: "from", Usage: "read offsets from the Kafka cluster or sidecar at `HOST:PORT` instead of FILE"}
+	since := []cli.Flag{&cli.StringFlag{Name: "since", Usage: "show only commits at or after `TIME`: " + phrase.MomentHelp}}
 	to := func(usage string) []cli.Flag { return []cli.Flag{&cli.StringFlag{Name: "to", Usage: usage}} }
-	return verb.Family("groups", "look at groups, move them back and forth, export and import their offsets",
-		p.Verb("list", "all groups and their states", groupsList, verb.ViewFlags()),
-		p.Verb("describe GROUP", "members, partitions, offsets and lag of a group", groupsDescribe, verb.ViewFlags()),
-		p.Verb("explain GROUP", "how a group is, and why; its last rebalances; what to do", groupsExplain, verb.ViewFlags()),
-		p.Verb("history GROUP", "what a group has committed, and when, the newest first", groupsHistory, topicFlag, since, verb.ViewFlags()),
-		tellsRest(p.Verb("undo GROUP", "put a group back to where it was at a time; without --execute it says what would change",
-			groupsUndo, to("`TIME`, or how long ago: "+phrase.MomentHelp), verb.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, waitFlag)),
-		tellsRest(p.Verb("seek GROUP", "put a group to other offsets of a topic; without --execute it says what would change",
-			groupsSeek, topicFlag, to("`OFFSET`, earliest, latest, +N or -N from where it is, or the first record since a time: "+phrase.MomentHelp), BootstrapFlag, ExecuteFlag, waitFlag)),
-		tellsRest(p.Verb("clone FROM TO", "put group TO to where FROM is, for a blue/green deployment or a trial; without --execute it says what would change",
+	return verb.Family("groups", "inspect groups, and reset, export or import their offsets",
+		p.Verb("list", "list groups and their states", groupsList, verb.ViewFlags()),
+		p.Verb("describe GROUP", "show a group's members, partitions, offsets and lag", groupsDescribe, verb.ViewFlags()),
+		p.Verb("explain GROUP", "diagnose a group: its status, recent rebalances and suggested fixes", groupsExplain, verb.ViewFlags()),
+		p.Verb("history GROUP", "show a group's commit history, newest first", groupsHistory, topicFlag, since, verb.ViewFlags()),
+		tellsRest(p.Verb("undo GROUP", "restore a group's offsets as of an earlier time (dry run without --execute)",
+			groupsUndo, to("`TIME` to restore: "+phrase.MomentHelp), verb.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, waitFlag)),
+		tellsRest(p.Verb("seek GROUP", "reset a group's offsets in a topic (dry run without --execute)",
+			groupsSeek, topicFlag, to("target: an `OFFSET`, earliest, latest, +N or -N from the current offset, or the first record at or after a time: "+phrase.MomentHelp), BootstrapFlag, ExecuteFlag, waitFlag)),
+		tellsRest(p.Verb("clone FROM TO", "copy the offsets of group FROM to group TO, as for a blue/green deployment (dry run without --execute)",
 			groupsClone, BootstrapFlag, ExecuteFlag, waitFlag)),
-		p.Verb("delete GROUP", "delete a group and its offsets; without --execute it says what would go", groupsDelete, BootstrapFlag, ExecuteFlag, waitFlag),
-		tellsRest(p.Verb("export", "write committed offsets to a file", groupsExport, []cli.Flag{patterns, file, format}, BootstrapFlag)),
-		tellsRest(p.Verb("import [FILE|-]", "commit offsets from a file, stdin or another Kafka; without --execute it says what would change",
+		p.Verb("delete GROUP", "delete a group and its offsets (dry run without --execute)", groupsDelete, BootstrapFlag, ExecuteFlag, waitFlag),
+		tellsRest(p.Verb("export", "export committed offsets to a file or stdout", groupsExport, []cli.Flag{patterns, file, format}, BootstrapFlag)),
+		tellsRest(p.Verb("import [FILE|-]", "import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
 			groupsImport, []cli.Flag{patterns, from, read}, BootstrapFlag, ExecuteFlag, waitFlag)),
 	)
 }
 
 // tellsRest has a verb's help say what happens if only a part can be done.
 func tellsRest(verb *cli.Command) *cli.Command {
-	verb.Description = "Groups and partitions with which it fails are left as they are and listed with the reasons; the others are done.\n" +
-		"Exit status: 0 all was done, 3 some are left, 1 nothing could be done, 2 the command is wrong."
+	verb.Description = "Groups and partitions that fail are skipped and listed with the reason; the rest are processed.\n" +
+		"Exit codes: 0 success, 1 failure, 2 invalid usage, 3 partial success."
 	return verb
 }
 

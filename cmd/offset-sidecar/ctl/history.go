@@ -18,7 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-var topicFlag = []cli.Flag{&cli.StringFlag{Name: "topic", Usage: "only this `TOPIC[:PARTITION]`"}}
+var topicFlag = []cli.Flag{&cli.StringFlag{Name: "topic", Usage: "limit the command to `TOPIC[:PARTITION]`"}}
 
 // groupsHistory is the verb: what a group has committed.
 func groupsHistory(c *verb.Line) error {

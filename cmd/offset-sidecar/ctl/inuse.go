@@ -19,7 +19,7 @@ import (
 
 const askMembersEvery = 250 * time.Millisecond
 
-var waitFlag = []cli.Flag{&cli.DurationFlag{Name: "wait", Usage: "with --execute: wait for up to this `TIME`, such as 1m, until a group has no members; those that were killed go when their session time-out is over"}}
+var waitFlag = []cli.Flag{&cli.DurationFlag{Name: "wait", Usage: "with --execute, wait up to `TIME`, such as 1m, for the group to become empty; killed consumers remain members until their session times out"}}
 
 // awaitEmpty returns when groups have no members, or --wait is over: who is left then is told by what comes next.
 func awaitEmpty(ctx context.Context, c *verb.Line, k *kafkaClient, groups ...string) error {

@@ -29,7 +29,7 @@ const (
 )
 
 // BootstrapFlag is for verbs that speak Kafka's protocol.
-var BootstrapFlag = []cli.Flag{&cli.StringFlag{Name: "bootstrap", Usage: "`HOST:PORT` of the sidecar, or of any Kafka", DefaultText: "where --listen is"}}
+var BootstrapFlag = []cli.Flag{&cli.StringFlag{Name: "bootstrap", Usage: "`HOST:PORT` of a sidecar or a Kafka broker", DefaultText: "the --listen address"}}
 
 // kafkaClient asks a Kafka, or a sidecar, for a verb.
 type kafkaClient struct {

@@ -24,24 +24,24 @@ const (
 
 // Wait is 'wait'.
 func Wait(p *verb.Program) *cli.Command {
-	timeout := []cli.Flag{&cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "`TIME` after which it gives up, with exit status 1; 0s: it asks once"}}
-	return p.Verb("wait", "wait until the sidecar on this machine is ready: before an application starts, or as a container's health check",
+	timeout := []cli.Flag{&cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "exit with 1 if the sidecar is not ready within `TIME`; 0s checks once"}}
+	return p.Verb("wait", "wait until the local sidecar is ready; use it before starting an application or as a health check",
 		wait, verb.Flags("run", "http"), timeout)
 }
 
 // Shutdown is 'shutdown'.
 func Shutdown(p *verb.Program) *cli.Command {
-	return p.Verb("shutdown", "stop the sidecar on this machine, as SIGTERM does, and wait until it has ended", shutdown, verb.Flags("run", "admin"))
+	return p.Verb("shutdown", "stop the local sidecar gracefully, like SIGTERM, and wait for it to exit", shutdown, verb.Flags("run", "admin"))
 }
 
 // Handover is 'handover', for a sidecar or for groups.
 func Handover(p *verb.Program) *cli.Command {
-	c := p.Verb("handover [GROUP…]", "before a stop: hand this sidecar's tasks over to the others; with a GROUP: give groups back to your Kafka",
+	c := p.Verb("handover [GROUP…]", "transfer the local sidecar's role to its peers; with GROUP, migrate groups to the upstream cluster",
 		handover, verb.Flags("run", "admin"), ExecuteFlag, BootstrapFlag)
-	c.Description = "Without a GROUP the sidecar on this machine hands over its lead and its vote, and goes on serving its clients: the right thing\n" +
-		"for a preStop hook. It takes neither again before it is restarted.\n\n" +
-		"With a GROUP it undoes 'adopt': your Kafka has the groups again, and their consumers go on.\n" +
-		"Nothing is changed without --execute."
+	c.Description = "Without GROUP, the local sidecar gives up its leadership and its vote until it restarts, but keeps serving\n" +
+		"its clients. Use this in a preStop hook.\n\n" +
+		"With GROUP, it reverses 'adopt': the upstream cluster owns the groups again, and their consumers keep running.\n" +
+		"Groups are migrated only with --execute."
 	return c
 }
 

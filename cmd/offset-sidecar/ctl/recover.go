@@ -13,7 +13,7 @@ import (
 )
 
 // ExecuteFlag is for verbs that change something.
-var ExecuteFlag = []cli.Flag{&cli.BoolFlag{Name: "execute", Usage: "make the change; without this flag nothing is changed"}}
+var ExecuteFlag = []cli.Flag{&cli.BoolFlag{Name: "execute", Usage: "apply the change; the default is a dry run"}}
 
 // SurvivorStatus is what recover shows of a data directory.
 type SurvivorStatus struct {

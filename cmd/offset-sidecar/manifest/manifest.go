@@ -50,12 +50,12 @@ func Command(p *verb.Program) *cli.Command {
 		}
 	}
 	own := []cli.Flag{
-		&cli.BoolFlag{Name: "full", Usage: "print all that is in FILE, with the sidecar, and the Service by which sidecars find each other, for 'kubectl apply -f -'"},
-		&cli.BoolFlag{Name: "rewire", Usage: "where the application's variables and arguments name brokers, have them name the sidecar; without it those places are only listed"},
-		&cli.StringSliceFlag{Name: "name", Usage: "of several workloads in FILE only the one with this `NAME`, or KIND/NAME; may be repeated"},
-		&cli.StringFlag{Name: "image", Value: localImage, Usage: "the sidecar's `IMAGE`"},
+		&cli.BoolFlag{Name: "full", Usage: "print all of FILE with the sidecar added, plus the Service for peer discovery, for 'kubectl apply -f -'"},
+		&cli.BoolFlag{Name: "rewire", Usage: "replace broker addresses in the application's environment and arguments with the sidecar's; by default they are only listed"},
+		&cli.StringSliceFlag{Name: "name", Usage: "select the workload in FILE with this `NAME` or KIND/NAME; may be repeated"},
+		&cli.StringFlag{Name: "image", Value: localImage, Usage: "container `IMAGE` of the sidecar"},
 	}
-	return p.Verb("manifest [FILE|-]", "print the patch that puts a sidecar into a Deployment (or StatefulSet, DaemonSet, Job, CronJob) of Kubernetes",
+	return p.Verb("manifest [FILE|-]", "print a patch that adds the sidecar to a Kubernetes Deployment, StatefulSet, DaemonSet, Job or CronJob",
 		manifest, own, verb.Flags("run", offered...))
 }
 

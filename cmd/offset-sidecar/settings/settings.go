@@ -53,16 +53,16 @@ func (s *Setting) DefaultFor(verb string) string {
 
 // Sections are the headings of the help and of docs/reference/configuration.md, each with the first setting below it.
 var Sections = []struct{ First, Title string }{
-	{"upstream", "Kafka, and your application"},
-	{"cluster", "Several sidecars"},
-	{"role", "Which of them keep the offsets"},
-	{"peer-cert", "Keeping strangers out"},
-	{"http", "Health, metrics, status"},
-	{"upstream-offsets", "Offsets in your Kafka"},
-	{"commit-timeout", "How safe a commit is"},
+	{"upstream", "Upstream cluster and clients"},
+	{"cluster", "Clustering"},
+	{"role", "Replication and voter placement"},
+	{"peer-cert", "Peer authentication"},
+	{"http", "Monitoring and administration"},
+	{"upstream-offsets", "Offsets"},
+	{"commit-timeout", "Durability"},
 	{"max-frame", "Limits"},
-	{"group-initial-rebalance-delay", "Groups, as a broker has them"},
-	{"max-drain", "The end, and the log"},
+	{"group-initial-rebalance-delay", "Group coordinator"},
+	{"max-drain", "Shutdown, tracing and logging"},
 }
 
 // Heading is the section of the help that a setting is in, "" for the first.
@@ -86,10 +86,10 @@ func (s *Setting) Heading() (title string) {
 // All is the one table of everything that can be set, in the order of the help.
 var All = []Setting{
 	{Name: "upstream", Often: true, List: true, Arg: "HOST:PORT[,…]", not: []string{"dev"},
-		Usage: "brokers of the Kafka cluster to stand in front of",
+		Usage: "bootstrap brokers of the upstream Kafka cluster",
 		set:   func(c *Config, v string) error { return HostPorts(&c.Upstream.Seeds, v) }},
 	{Name: "upstream-config", Arg: "FILE", not: []string{"dev"},
-		Usage: "properties file of a client of that Kafka, for TLS and a login: security.protocol, sasl.*, ssl.*",
+		Usage: "Kafka client properties file with the TLS and SASL settings for the upstream cluster (security.protocol, sasl.*, ssl.*)",
 		set: func(c *Config, v string) (err error) {
 			c.Upstream.Security = nil
 			if v != "" {
@@ -98,17 +98,17 @@ var All = []Setting{
 			return err
 		}},
 	{Name: "listen", Often: true, Value: "127.0.0.1:19092", Arg: "ADDR:PORT",
-		Usage: "where clients connect: their bootstrap.servers; without ADDR on loopback. Each broker gets a port of its own: PORT + 1 + its id mod 256",
+		Usage: "address that clients use as bootstrap.servers; an empty ADDR means loopback. Each broker gets its own port: PORT + 1 + (broker id mod 256)",
 		set:   func(c *Config, v string) error { return listenAddr(&c.Proxy.Listen, v, false) }},
 	{Name: "advertise-clients", Arg: "HOST", Empty: map[string]string{"dev": "127.0.0.1", "run": "127.0.0.1"},
-		Usage: "host that clients are told; needed when --listen is not on loopback",
+		Usage: "host name advertised to clients; required if --listen is not on loopback",
 		set:   func(c *Config, v string) error { return host(&c.Proxy.AdvertiseHost, v) }},
 	{Name: "data-dir", Often: true, Arg: "DIR",
-		Empty: map[string]string{"dev": "in memory", "run": "~/.local/state/offset-sidecar/CLUSTER (or in $XDG_STATE_HOME), as root /var/lib/offset-sidecar/CLUSTER"},
-		Usage: "where offsets are kept",
+		Empty: map[string]string{"dev": "in memory", "run": "offset-sidecar/CLUSTER under $XDG_STATE_HOME or ~/.local/state; for root, under /var/lib"},
+		Usage: "directory that stores offsets and group state",
 		set:   func(c *Config, v string) error { c.DataDir = v; return nil }},
 	{Name: "cluster", Often: true, Value: "default", Arg: "NAME",
-		Usage: "name of the sidecars that share their data, one for each application",
+		Usage: "name of the sidecar cluster; use one per application",
 		set: func(c *Config, v string) error {
 			c.Cluster = v
 			if !clusterName.MatchString(v) {
@@ -117,13 +117,13 @@ var All = []Setting{
 			return nil
 		}},
 	{Name: "join", Often: true, List: true, Arg: "HOST[:PORT][,…]", not: []string{"dev"},
-		Usage: "gossip addresses of other sidecars, or a DNS name for all of them; needs --cluster",
+		Usage: "gossip addresses of other sidecars, or a DNS name that resolves to them; requires --cluster",
 		set:   func(c *Config, v string) error { return joinAddrs(&c.Peers.Join, v) }},
 	{Name: "bootstrap-expect", Often: true, Value: "0", Arg: "N", not: []string{"dev"},
-		Usage: "with --join: N empty sidecars that have found each other, and no cluster, begin one; 0: this one only joins",
+		Usage: "with --join, bootstrap a new cluster once N empty sidecars have found each other and no existing cluster; 0 only joins",
 		set:   func(c *Config, v string) error { return number(&c.Peers.BootstrapExpect, v, 0, 1000) }},
 	{Name: "bootstrap-arbiter", Arg: "upstream", not: []string{"dev"},
-		Usage: "with --join: a topic of your Kafka decides which sidecar begins a new cluster",
+		Usage: "with --join, use a topic in the upstream cluster to elect the sidecar that bootstraps a new cluster",
 		set: func(c *Config, v string) error {
 			if c.Peers.Arbiter = v != ""; !c.Peers.Arbiter {
 				return nil
@@ -131,229 +131,230 @@ var All = []Setting{
 			return OneOf(v, "upstream")
 		}},
 	{Name: "auto-recover", Value: "false", not: []string{"dev"}, Flag: true,
-		Usage: "with --join: after the loss of a majority of the voters the remaining sidecars go on by themselves, once your Kafka confirms that no other is active; set it on all",
+		Usage: "with --join, recover automatically from a lost quorum once the upstream cluster confirms that no sidecar is active; set it on every sidecar",
 		set:   func(c *Config, v string) error { return boolean(&c.Peers.AutoRecover, v) }},
 	{Name: "gossip", Value: defaultGossip, Arg: "ADDR:PORT", not: []string{"dev"},
-		Usage: "where sidecars find each other, TCP and UDP",
+		Usage: "listen address for peer discovery (TCP and UDP)",
 		set:   func(c *Config, v string) error { return listenAddr(&c.Peers.Gossip, v, false) }},
 	{Name: "peer", Value: defaultPeer, Arg: "ADDR:PORT", not: []string{"dev"},
-		Usage: "where sidecars replicate and forward requests",
+		Usage: "listen address for replication and for requests forwarded by peers",
 		set:   func(c *Config, v string) error { return listenAddr(&c.Peers.Peer, v, false) }},
 	{Name: "advertise", Arg: "HOST", not: []string{"dev"},
-		Empty: map[string]string{"run": "what --gossip is bound to, or $POD_IP"},
-		Usage: "host that the other sidecars are told",
+		Empty: map[string]string{"run": "the --gossip address, or $POD_IP"},
+		Usage: "host name or IP address advertised to peers",
 		set:   func(c *Config, v string) error { return host(&c.Peers.Advertise, v) }},
 	{Name: "role", Value: "auto", Arg: "auto|client|anchor", not: []string{"dev"},
-		Usage: "auto: keeps offsets if it is needed; client: never, and has no need of a disk; anchor: before all others, for sidecars with a lasting disk",
+		Usage: "auto stores a replica of the log when the cluster needs one; client never does and needs no disk; anchor is preferred as a voter, for sidecars with a persistent volume",
 		set: func(c *Config, v string) error {
 			c.Peers.Wish = strings.TrimPrefix(v, "auto")
 			return OneOf(v, "auto", replicate.WishClient, replicate.WishAnchor)
 		}},
 	{Name: "max-voters", Value: "3", Arg: "3|5", not: []string{"dev"},
-		Usage: "how many sidecars vote, if there are as many: with 3 one may fail, with 5 two",
+		Usage: "maximum number of voters; 3 voters tolerate one failure, 5 tolerate two",
 		set: func(c *Config, v string) error {
 			c.Peers.MaxVoters, _ = strconv.Atoi(v)
 			return OneOf(v, "3", "5")
 		}},
 	{Name: "commit-acks", Value: "all", Arg: "all|quorum", not: []string{"dev"},
-		Usage: "a commit is answered once every sidecar that keeps up has it on disk, or once a majority has",
+		Usage: "acknowledge a commit once it is on disk on all in-sync replicas (all) or on a majority of the voters (quorum)",
 		set: func(c *Config, v string) error {
 			c.Peers.Quorum = v == "quorum"
 			return OneOf(v, "all", "quorum")
 		}},
 	{Name: "zone", Arg: "NAME", not: []string{"dev"},
-		Usage: "where this sidecar runs; voters are spread over zones",
+		Usage: "availability zone of this sidecar; voters are spread across zones",
 		set:   func(c *Config, v string) error { return tag(&c.Peers.Zone, v) }},
 	{Name: "machine", Arg: "NAME", not: []string{"dev"},
 		Empty: map[string]string{"run": "$NODE_NAME, or the host name"},
-		Usage: "on which machine; voters are spread over machines",
+		Usage: "machine that this sidecar runs on; voters are spread across machines",
 		set:   func(c *Config, v string) error { return tag(&c.Peers.Machine, v) }},
 	{Name: "spot", Value: "false", not: []string{"dev"}, Flag: true,
-		Usage: "the machine may be taken away any time: others vote first",
+		Usage: "mark this machine as preemptible, so that other sidecars are preferred as voters",
 		set:   func(c *Config, v string) error { return boolean(&c.Peers.Spot, v) }},
 	{Name: "revision", Arg: "NAME", not: []string{"dev"},
-		Usage: "the deployment's revision, such as the pod-template-hash: in a rollout the newest sidecars vote first",
+		Usage: "deployment revision, such as the pod-template-hash; during a rollout, sidecars of the newest revision are preferred as voters",
 		set:   func(c *Config, v string) error { return tag(&c.Peers.Revision, v) }},
 	{Name: "peer-cert", Arg: "FILE", not: []string{"dev"},
-		Usage: "certificate of this sidecar for --peer (PEM); read again when it changes",
+		Usage: "TLS certificate for --peer (PEM); reloaded when the file changes",
 		set:   func(c *Config, v string) error { c.Peers.CertFile = v; return nil }},
 	{Name: "peer-key", Arg: "FILE", not: []string{"dev"},
-		Usage: "its key (PEM)",
+		Usage: "private key for --peer-cert (PEM)",
 		set:   func(c *Config, v string) error { c.Peers.KeyFile = v; return nil }},
 	{Name: "peer-ca", Arg: "FILE", not: []string{"dev"},
-		Usage: "certificates that have signed those of the other sidecars (PEM)",
+		Usage: "CA certificates used to verify peers (PEM)",
 		set:   func(c *Config, v string) error { c.Peers.CAFile = v; return nil }},
 	{Name: "gossip-key-file", Arg: "FILE", not: []string{"dev"},
-		Usage: "keys that encrypt the gossip, one a line: 16, 24 or 32 bytes in base64; the first is used, all are understood; read again when it changes",
+		Usage: "gossip encryption keys, one per line, each 16, 24 or 32 bytes in base64; the first encrypts and all decrypt; reloaded when the file changes",
 		set:   func(c *Config, v string) error { c.Peers.GossipKeyFile = v; return nil }},
 	{Name: "join-token", Often: true, Arg: "TEXT", not: []string{"dev"}, secret: true,
-		Usage: "a secret that all sidecars of the cluster share: protects --gossip and --peer without certificates",
+		Usage: "secret shared by all sidecars of the cluster; secures --gossip and --peer without certificates",
 		set:   func(c *Config, v string) error { c.Peers.Token = v; return nil }},
 	{Name: "join-token-file", Arg: "FILE", not: []string{"dev"},
-		Usage: "a file with the secret of --join-token",
+		Usage: "file that contains the --join-token secret",
 		set:   func(c *Config, v string) error { c.Peers.TokenFile = v; return nil }},
 	{Name: "insecure-peers", Value: "false", not: []string{"dev"}, Flag: true,
-		Usage: "--gossip and --peer may be on any address without certificates or token",
+		Usage: "allow --gossip and --peer on any address without certificates or a join token",
 		set:   func(c *Config, v string) error { return boolean(&c.Peers.Insecure, v) }},
 	{Name: "http", Often: true, Value: "127.0.0.1:19090", Arg: "ADDR:PORT|off",
-		Usage: "health and metrics: /startup /livez /readyz /metrics",
-		Asked: "where the sidecar has its health: its own --http",
+		Usage: "listen address for health checks and metrics: /startup /livez /readyz /metrics",
+		Asked: "health check address of the sidecar to query (its --http)",
 		set:   func(c *Config, v string) error { return listenAddr(&c.Admin.HTTP, v, true) }},
 	{Name: "metrics-compat", Value: "kafka_exporter", List: true, Arg: "FAMILY[,…]|none",
-		Usage: "other tools by whose names /metrics has the metrics of consumer groups as well: " + strings.Join(tracing.Families, ", "),
+		Usage: "also export group metrics under the names that these tools use: " + strings.Join(tracing.Families, ", "),
 		set:   func(c *Config, v string) error { return families(&c.Families, v) }},
 	{Name: "metrics-max-partitions", Value: "10000", Arg: "N",
-		Usage: "above this number of partitions, /metrics has only a sum for each group and topic; above this number of sums, and 10,000, only the number of groups",
+		Usage: "maximum number of partitions with their own series in /metrics; above it, only totals per group and topic are exported, and if those exceed both N and 10,000, only the number of groups",
 		set:   func(c *Config, v string) error { return number(&c.Lag.MaxPartitions, v, 0, math.MaxInt32) }},
 	{Name: "lag-every", Value: "10s", Arg: "TIME",
-		Usage: "how often the groups' lag and status are measured; 0s: never",
+		Usage: "interval between measurements of group lag and status; 0s disables them",
 		set:   func(c *Config, v string) error { return Duration(&c.Lag.Every, v, 0, time.Hour) }},
 	{Name: "strict-ready", Value: "false", Flag: true,
-		Usage: "/readyz needs Kafka and an active coordinator too: an outage of either then takes all sidecars out of service",
+		Usage: "make /readyz also require the upstream cluster and an active coordinator; an outage of either then makes every sidecar unready",
 		set:   func(c *Config, v string) error { return boolean(&c.Admin.StrictReady, v) }},
 	{Name: "admin", Value: "127.0.0.1:19091", Arg: "ADDR:PORT|off",
-		Usage: "a dashboard for browsers at /, status, groups and profiles, loopback only: /status /members /groups /debug/pprof/",
-		Asked: "which sidecar is asked: the address of its own --admin, as its log line \"ready\" names it",
+		Usage: "listen address for the dashboard and admin API, loopback only: / /status /members /groups /debug/pprof/",
+		Asked: "admin address of the sidecar to query (its --admin, shown in its \"ready\" log line)",
 		set:   func(c *Config, v string) error { return listenAddr(&c.Admin.Admin, v, true) }},
 	{Name: "quitquitquit", Value: "false", Flag: true,
-		Usage: "a plain POST to /quitquitquit at --admin ends the sidecar, for jobs: any program on this machine can send it",
+		Usage: "stop the sidecar on a plain POST to /quitquitquit at --admin, for batch jobs; any local process can send one",
 		set:   func(c *Config, v string) error { return boolean(&c.Admin.Quit, v) }},
 	{Name: "upstream-offsets", Often: true, Value: "mirror", Arg: "MODE[,PATTERN=MODE…]", not: []string{"dev"},
-		Usage: "the groups' offsets in your Kafka: mirror takes them over when a group is first used here, and writes its commits there, too; " +
-			"import only takes them over; off keeps the two apart; passthrough leaves the groups to your Kafka until 'adopt'. Groups that match a pattern may have another mode: test-*=off",
+		Usage: "how to treat offsets in the upstream cluster: mirror imports them on a group's first use and writes commits back; " +
+			"import only imports them; off ignores them; passthrough leaves groups upstream until 'adopt'. " +
+			"A pattern sets the mode of matching groups: test-*=off",
 		set: func(c *Config, v string) error { return offsetModes(&c.Mirror.Modes, v) }},
 	{Name: "mirror-every", Value: "5s", Arg: "TIME", not: []string{"dev"},
-		Usage: "how long committed offsets may take to reach your Kafka",
+		Usage: "target delay for writing committed offsets to the upstream cluster",
 		set:   func(c *Config, v string) error { return Duration(&c.Mirror.Every, v, 10*time.Millisecond, time.Hour) }},
 	{Name: "offsets-topic", Value: "sidecar", Arg: "sidecar|upstream",
-		Usage: "whose __consumer_offsets clients see: the sidecars' own log, or your Kafka's topic; set the same on all",
+		Usage: "source of the __consumer_offsets topic that clients read: the sidecars' log or the upstream cluster; use the same value on every sidecar",
 		set: func(c *Config, v string) error {
 			c.Coordinator.Group.OwnTopic = v == "sidecar"
 			return OneOf(v, "sidecar", "upstream")
 		}},
 	{Name: "start", List: true, Arg: "GROUP/TOPIC=POSITION[,…]",
-		Usage: "where a group begins in partitions without an offset: earliest, latest, an offset, a time, or -2h. GROUP and TOPIC may have * and ?; without a rule the client decides; set the same on all",
+		Usage: "start position in partitions without a committed offset: earliest, latest, an offset, a time, or a relative time such as -2h. GROUP and TOPIC may contain * and ?. If no rule matches, the client decides. Use the same value on every sidecar",
 		set:   func(c *Config, v string) error { return startRules(&c.Coordinator.Starts, v) }},
 	{Name: "commit-timeout", Value: "5s", Arg: "TIME",
-		Usage: "how long a commit may take to be on disk before the client is told to retry",
+		Usage: "maximum time for a commit to become durable before the client gets a retriable error",
 		set: func(c *Config, v string) error {
 			return Duration(&c.Coordinator.CommitTimeout, v, time.Millisecond, time.Hour)
 		}},
 	{Name: "fsync", Value: "always", Arg: "always|never",
-		Usage: "never: commits may be lost when the machine (not the process) crashes",
+		Usage: "whether to sync commits to disk; with never, a crash of the machine (not of the process) can lose commits",
 		set: func(c *Config, v string) error {
 			c.Replicate.Fsync = v == "always"
 			return OneOf(v, "always", "never")
 		}},
 	{Name: "raft-timeout", Value: "500ms", Arg: "TIME",
-		Usage: "raft's election time-out",
+		Usage: "Raft election timeout",
 		set: func(c *Config, v string) error {
 			return Duration(&c.Replicate.RaftTimeout, v, 20*time.Millisecond, time.Minute)
 		}},
 	{Name: "max-frame", Value: "100MiB", Arg: "SIZE",
-		Usage: "largest request a client may send",
+		Usage: "maximum size of a client request",
 		set:   func(c *Config, v string) error { return size(&c.Proxy.MaxFrame, v, 1<<10, 1<<31-1) }},
 	{Name: "max-inflight", Value: "64", Arg: "N",
-		Usage: "requests a connection may have unanswered, at most 64",
+		Usage: "maximum number of in-flight requests per connection, up to 64",
 		set:   func(c *Config, v string) error { return number(&c.Proxy.MaxInflight, v, 1, 64) }},
 	{Name: "max-connections", Value: "4096", Arg: "N",
-		Usage: "client connections at a time; fewer where the process may open few files (ulimit -n)",
+		Usage: "maximum number of client connections; reduced if the open file limit (ulimit -n) is too low",
 		set:   func(c *Config, v string) error { return number(&c.Proxy.MaxConnections, v, 1, 1<<20) }},
 	{Name: "upstream-timeout", Value: "30s", Arg: "TIME",
-		Usage: "how long a broker may leave a request unanswered, beyond the request's own wait",
+		Usage: "timeout for a broker's response, in addition to the request's own wait time",
 		set: func(c *Config, v string) error {
 			return Duration(&c.Proxy.UpstreamTimeout, v, 100*time.Millisecond, time.Hour)
 		}},
 	{Name: "group-initial-rebalance-delay", Value: "3s", Verbs: map[string]string{"dev": "0s"}, Arg: "TIME",
-		Usage: "how long the first rebalance of a group waits for more members",
+		Usage: "time that a group's first rebalance waits for more members",
 		set: func(c *Config, v string) error {
 			return Duration(&c.Coordinator.Group.InitialRebalanceDelay, v, 0, time.Hour)
 		}},
 	{Name: "group-min-session-timeout", Value: "6s", Arg: "TIME",
-		Usage: "smallest session.timeout.ms a member may ask for",
+		Usage: "minimum session.timeout.ms that a member may request",
 		set: func(c *Config, v string) error {
 			return Duration(&c.Coordinator.Group.MinSessionTimeout, v, time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-max-session-timeout", Value: "30m", Arg: "TIME",
-		Usage: "largest session.timeout.ms a member may ask for",
+		Usage: "maximum session.timeout.ms that a member may request",
 		set: func(c *Config, v string) error {
 			return Duration(&c.Coordinator.Group.MaxSessionTimeout, v, time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-max-size", Value: "2147483647", Arg: "N",
-		Usage: "members a group may have",
+		Usage: "maximum number of members in a group",
 		set:   func(c *Config, v string) error { return number(&c.Coordinator.Group.MaxSize, v, 1, math.MaxInt32) }},
 	{Name: "group-protocols", Value: "classic,consumer", Arg: "classic[,consumer]",
-		Usage: "the group protocols that clients are shown; classic alone is what to set before a rollback to a version without consumer",
+		Usage: "group protocols offered to clients; set it to classic before rolling back to a version without the consumer protocol (KIP-848)",
 		set:   func(c *Config, v string) error { return groupProtocols(&c.Proxy.ConsumerProtocol, v) }},
 	{Name: "group-consumer-session-timeout", Value: "45s", Arg: "TIME",
-		Usage: "with group.protocol=consumer: how long a silent member keeps its partitions",
+		Usage: "session timeout of KIP-848 members (group.protocol=consumer)",
 		set: func(c *Config, v string) error {
 			return Duration(&c.Coordinator.Group.Consumer.SessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-min-session-timeout", Value: "45s", Arg: "TIME",
-		Usage: "the least consumer.session.timeout.ms in a group's own configuration",
+		Usage: "minimum consumer.session.timeout.ms that a group may set",
 		set: func(c *Config, v string) error {
 			return Duration(&c.Coordinator.Group.Consumer.MinSessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-max-session-timeout", Value: "1m", Arg: "TIME",
-		Usage: "and the most",
+		Usage: "maximum consumer.session.timeout.ms that a group may set",
 		set: func(c *Config, v string) error {
 			return Duration(&c.Coordinator.Group.Consumer.MaxSessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-heartbeat-interval", Value: "2s", Arg: "TIME",
-		Usage: "heartbeat interval of KIP-848 members: how soon they learn of a rebalance, and librdkafka's request timeout. At most a third of the session timeout; grows to 5 s in groups of over 4,000 members",
+		Usage: "heartbeat interval of KIP-848 members, which sets how soon they notice a rebalance and is librdkafka's request timeout; capped at a third of the session timeout; rises to 5s in groups of over 4,000 members",
 		set: func(c *Config, v string) error {
 			return Duration(&c.Coordinator.Group.Consumer.HeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-min-heartbeat-interval", Value: "500ms", Arg: "TIME",
-		Usage: "the least consumer.heartbeat.interval.ms in a group's own configuration",
+		Usage: "minimum consumer.heartbeat.interval.ms that a group may set",
 		set: func(c *Config, v string) error {
 			return Duration(&c.Coordinator.Group.Consumer.MinHeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-max-heartbeat-interval", Value: "15s", Arg: "TIME",
-		Usage: "and the most",
+		Usage: "maximum consumer.heartbeat.interval.ms that a group may set",
 		set: func(c *Config, v string) error {
 			return Duration(&c.Coordinator.Group.Consumer.MaxHeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-max-size", Value: "2147483647", Arg: "N",
-		Usage: "members such a group may have",
+		Usage: "maximum number of members in a KIP-848 group",
 		set: func(c *Config, v string) error {
 			return number(&c.Coordinator.Group.Consumer.MaxSize, v, 1, math.MaxInt32)
 		}},
 	{Name: "group-consumer-assignors", Value: "uniform,range", Arg: "NAME[,…]",
-		Usage: "what such members may name as group.remote.assignor; the first is for groups that name none",
+		Usage: "assignors that KIP-848 members may select with group.remote.assignor; the first is the default",
 		set:   func(c *Config, v string) error { return assignors(&c.Coordinator.Group.Consumer.Assignors, v) }},
 	{Name: "group-consumer-migration-policy", Value: "bidirectional", Arg: "bidirectional|upgrade|downgrade|disabled",
-		Usage: "whether a group with members changes from the classic protocol to consumer, and back",
+		Usage: "whether a non-empty group may convert from the classic to the consumer protocol (upgrade) and back (downgrade)",
 		set: func(c *Config, v string) error {
 			consumer := &c.Coordinator.Group.Consumer
 			consumer.Upgrades, consumer.Downgrades = v == "bidirectional" || v == "upgrade", v == "bidirectional" || v == "downgrade"
 			return OneOf(v, "bidirectional", "upgrade", "downgrade", "disabled")
 		}},
 	{Name: "offset-metadata-max-bytes", Value: "4096", Arg: "N",
-		Usage: "largest metadata of a committed offset",
+		Usage: "maximum size of a committed offset's metadata",
 		set: func(c *Config, v string) error {
 			return number(&c.Coordinator.Group.OffsetMetadataMaxSize, v, 0, 32767)
 		}},
 	{Name: "offsets-retention", Value: "7d", Arg: "TIME",
-		Usage: "how long offsets of a group without members are kept",
+		Usage: "how long to retain the offsets of an empty group",
 		set: func(c *Config, v string) error {
 			return Duration(&c.Coordinator.Group.OffsetsRetention, v, time.Second, 100*365*24*time.Hour)
 		}},
 	{Name: "max-drain", Often: true, Value: "25s", Verbs: map[string]string{"dev": "3s"}, Arg: "TIME",
-		Usage: "how long clients may stay after SIGTERM",
+		Usage: "maximum time to keep serving connected clients after SIGTERM",
 		set:   func(c *Config, v string) error { return Duration(&c.MaxDrain, v, 0, 24*time.Hour) }},
 	{Name: "trace-data-ratio", Value: "0", Arg: "RATIO",
-		Usage: "share of the requests for data and of heartbeats that are traced, from 0 to 1, if traces are sent at all (OTEL_TRACES_EXPORTER)",
+		Usage: "fraction of data requests and heartbeats to trace, from 0 to 1, when tracing is enabled (OTEL_TRACES_EXPORTER)",
 		set:   func(c *Config, v string) error { return ratio(&c.Tracing.DataRatio, v) }},
 	{Name: "trace-record-links", Value: "false", Flag: true,
-		Usage: "link the span of a commit to the traces of the records it settles; fetched records are unpacked for that",
+		Usage: "link each commit's span to the traces of the records it covers; requires decoding fetched records",
 		set:   func(c *Config, v string) error { return boolean(&c.Tracing.RecordLinks, v) }},
 	{Name: "log-format", Value: "auto", Arg: "auto|json|text",
-		Usage: "auto: text on a terminal, else JSON",
+		Usage: "log format; auto is text on a terminal and JSON otherwise",
 		set:   func(c *Config, v string) error { c.Log.Format = v; return OneOf(v, "auto", "json", "text") }},
 	{Name: "log-level", Value: "info", Arg: "debug|info|warn|error",
-		Usage: "the least that is logged",
+		Usage: "minimum level to log",
 		set:   func(c *Config, v string) error { c.Log.Level = v; return OneOf(v, "debug", "info", "warn", "error") }},
 }
 

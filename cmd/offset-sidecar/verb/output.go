@@ -12,10 +12,10 @@ import (
 )
 
 // viewOutputFlag is for those that show what a sidecar answers.
-var viewOutputFlag = []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "`FORMAT`: table, json or yaml; csv for lists of groups and positions"}}
+var viewOutputFlag = []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "output `FORMAT`: table, json or yaml; also csv for lists of groups and offsets"}}
 
 // OutputFlag is for verbs that find something out themselves.
-var OutputFlag = []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "`FORMAT`: table or json"}}
+var OutputFlag = []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "output `FORMAT`: table or json"}}
 
 // OutputOf gives --output, which is one of the formats.
 func OutputOf(c *Line, formats ...string) (string, error) {

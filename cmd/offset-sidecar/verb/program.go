@@ -44,9 +44,9 @@ func (p *Program) Run(args []string) int {
 // Application has the verbs, and what the help says above them.
 func (p *Program) Application() *cli.App {
 	app := &cli.App{
-		Name: "offset-sidecar", Usage: "a Kafka proxy for localhost that keeps consumer groups and their offsets itself",
-		Description: "Each flag may also be set in the environment, as OFFSET_SIDECAR_LISTEN for --listen,\n" +
-			"or in the YAML file of --config, as listen. A flag wins over the environment, the environment over the file.",
+		Name: "offset-sidecar", Usage: "a Kafka proxy that is also a consumer group coordinator",
+		Description: "Every setting is a flag (--listen), an environment variable (OFFSET_SIDECAR_LISTEN) and a key (listen)\n" +
+			"in the YAML file named by --config. Flags override the environment, which overrides the file.",
 		Version: p.Version, Flags: []cli.Flag{cli.HelpFlag}, HideHelpCommand: true, Writer: p.Stdout, ErrWriter: p.Stderr,
 		OnUsageError: misused, Action: p.unknownVerb,
 		ExitErrHandler: func(*cli.Context, error) {}, // run prints them, and chooses the exit code

@@ -121,7 +121,7 @@ func flagNames(c *cli.Command) (names []string) {
 
 // Flags makes the command line's form of the settings that a verb has, or of some of them.
 func Flags(verb string, only ...string) []cli.Flag {
-	all := []cli.Flag{&cli.StringFlag{Name: "config", Usage: "YAML `FILE` with settings, by the names below"}}
+	all := []cli.Flag{&cli.StringFlag{Name: "config", Usage: "read settings from this YAML `FILE`, whose keys are the flag names"}}
 	for i := range settings.All {
 		s := &settings.All[i]
 		if s.In(verb) && (len(only) == 0 || slices.Contains(only, s.Name)) {
