@@ -2,20 +2,20 @@ package api
 
 import "github.com/twmb/franz-go/pkg/kmsg"
 
-// list is the list of groups in a request T that can have several.
-type list[T, G any] struct {
-	in   func(*T) *[]G
-	name func(*G) string
-	size func(*G) int // the partitions of a group that the request names; -1: all
+// groupList is the list of groups in a request T that can have several.
+type groupList[T, G any] struct {
+	field func(*T) *[]G
+	name  func(*G) string
+	size  func(*G) int // the partitions of a group that the request names; -1: all
 }
 
 // groupIDs is a list of mere names.
-func groupIDs[T any](in func(*T) *[]string) list[T, string] {
-	return list[T, string]{in, func(id *string) string { return *id }, func(*string) int { return -1 }}
+func groupIDs[T any](in func(*T) *[]string) groupList[T, string] {
+	return groupList[T, string]{in, func(id *string) string { return *id }, func(*string) int { return -1 }}
 }
 
-func (l list[T, G]) Groups(req *T) []string {
-	groups := *l.in(req)
+func (l groupList[T, G]) Groups(req *T) []string {
+	groups := *l.field(req)
 	ids := make([]string, len(groups))
 	for i := range groups {
 		ids[i] = l.name(&groups[i])
@@ -23,17 +23,17 @@ func (l list[T, G]) Groups(req *T) []string {
 	return ids
 }
 
-// with gives the request for other groups.
-func (l list[T, G]) with(req *T, groups []G) kmsg.Request {
+// withGroups gives the request for other groups.
+func (l groupList[T, G]) withGroups(req *T, groups []G) kmsg.Request {
 	part := *req
-	*l.in(&part) = groups
+	*l.field(&part) = groups
 	return any(&part).(kmsg.Request)
 }
 
 // Divide looks at each group once: a request may have thousands, each to be asked for alone.
-func (l list[T, G]) Divide(req *T, lists [][]string) (parts []kmsg.Request) {
+func (l groupList[T, G]) Divide(req *T, lists [][]string) (parts []kmsg.Request) {
 	byName := map[string][]G{}
-	for _, g := range *l.in(req) {
+	for _, g := range *l.field(req) {
 		byName[l.name(&g)] = append(byName[l.name(&g)], g)
 	}
 	for _, ids := range lists {
@@ -41,19 +41,19 @@ func (l list[T, G]) Divide(req *T, lists [][]string) (parts []kmsg.Request) {
 		for _, id := range ids {
 			groups = append(groups, byName[id]...)
 		}
-		parts = append(parts, l.with(req, groups))
+		parts = append(parts, l.withGroups(req, groups))
 	}
 	return parts
 }
 
-func (l list[T, G]) Piece(req *T, from int, fits Fits) (piece kmsg.Request, next int) {
-	groups := *l.in(req)
+func (l groupList[T, G]) Piece(req *T, from int, fits Fits) (batch kmsg.Request, next int) {
+	groups := *l.field(req)
 	for next = from; next < len(groups); next++ {
 		if g := &groups[next]; !fits(l.name(g), l.size(g)) {
-			return l.with(req, groups[from:next:next]), next
+			return l.withGroups(req, groups[from:next:next]), next
 		}
 	}
-	return l.with(req, groups[from:]), 0
+	return l.withGroups(req, groups[from:]), 0
 }
 
 // Partition divides a request's list into the entries that match and the others.

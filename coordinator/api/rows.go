@@ -15,13 +15,13 @@ var rows = map[int16]*row{
 				return t, at, false
 			}
 			asked := &q.Topics[at.outer]
-			t = named(q.Group, asked.Topic, asked.TopicID, q.Version)
+			t = offsetTopic(q.Group, asked.Topic, asked.TopicID, q.Version)
 			for i := range asked.Partitions {
 				t.Highest = max(t.Highest, asked.Partitions[i].Partition)
 			}
 			return t, cursor{outer: at.outer + 1}, true
 		},
-		shape: func(q *kmsg.OffsetCommitRequest, r *kmsg.OffsetCommitResponse, _ int16) {
+		shapeError: func(q *kmsg.OffsetCommitRequest, r *kmsg.OffsetCommitResponse, _ int16) {
 			for _, t := range q.Topics {
 				rt := kmsg.OffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
 				for _, p := range t.Partitions {
@@ -40,13 +40,13 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	9: entry[*kmsg.OffsetFetchRequest, *kmsg.OffsetFetchResponse]{
-		Traits:   Traits{Served: Pieces, Fetches: true, Asks: "committed offsets"},
-		late:     kerr.NotCoordinator.Code,
-		group:    func(q *kmsg.OffsetFetchRequest) string { return q.Group },
-		listFrom: 8,
-		list: list[kmsg.OffsetFetchRequest, kmsg.OffsetFetchRequestGroup]{
-			in:   func(q *kmsg.OffsetFetchRequest) *[]kmsg.OffsetFetchRequestGroup { return &q.Groups },
-			name: func(g *kmsg.OffsetFetchRequestGroup) string { return g.Group },
+		Traits:      Traits{Served: Pieces, Fetches: true, Asks: "committed offsets"},
+		timeoutCode: kerr.NotCoordinator.Code,
+		group:       func(q *kmsg.OffsetFetchRequest) string { return q.Group },
+		listFrom:    8,
+		list: groupList[kmsg.OffsetFetchRequest, kmsg.OffsetFetchRequestGroup]{
+			field: func(q *kmsg.OffsetFetchRequest) *[]kmsg.OffsetFetchRequestGroup { return &q.Groups },
+			name:  func(g *kmsg.OffsetFetchRequestGroup) string { return g.Group },
 			size: func(g *kmsg.OffsetFetchRequestGroup) (partitions int) {
 				if g.Topics == nil {
 					return -1
@@ -62,17 +62,17 @@ var rows = map[int16]*row{
 				if at.outer == len(q.Topics) {
 					return t, at, false
 				}
-				return named(q.Group, q.Topics[at.outer].Topic, [16]byte{}, q.Version), cursor{outer: at.outer + 1}, true
+				return offsetTopic(q.Group, q.Topics[at.outer].Topic, [16]byte{}, q.Version), cursor{outer: at.outer + 1}, true
 			}
 			for ; at.outer < len(q.Groups); at = (cursor{outer: at.outer + 1}) {
 				if g := &q.Groups[at.outer]; at.inner < len(g.Topics) {
-					return named(g.Group, g.Topics[at.inner].Topic, g.Topics[at.inner].TopicID, q.Version), cursor{at.outer, at.inner + 1}, true
+					return offsetTopic(g.Group, g.Topics[at.inner].Topic, g.Topics[at.inner].TopicID, q.Version), cursor{at.outer, at.inner + 1}, true
 				}
 			}
 			return t, at, false
 		},
 		// It has an error for each group from v8 on, and one for all from v2 on; v1 has only its partitions'.
-		shape: func(q *kmsg.OffsetFetchRequest, r *kmsg.OffsetFetchResponse, code int16) {
+		shapeError: func(q *kmsg.OffsetFetchRequest, r *kmsg.OffsetFetchResponse, code int16) {
 			for _, g := range q.Groups {
 				r.Groups = append(r.Groups, kmsg.OffsetFetchResponseGroup{Group: g.Group})
 			}
@@ -94,27 +94,27 @@ var rows = map[int16]*row{
 			case r.Version >= 8 && at.outer < len(r.Groups):
 				return &r.Groups[at.outer].ErrorCode, cursor{outer: at.outer + 1}
 			case r.Version >= 2 && r.Version < 8:
-				return one(&r.ErrorCode, at)
+				return singleCode(&r.ErrorCode, at)
 			}
 			return nil, at
 		},
-		gather: func(whole, part *kmsg.OffsetFetchResponse) { whole.Groups = append(whole.Groups, part.Groups...) },
+		merge: func(whole, part *kmsg.OffsetFetchResponse) { whole.Groups = append(whole.Groups, part.Groups...) },
 	}.row(),
 	11: entry[*kmsg.JoinGroupRequest, *kmsg.JoinGroupResponse]{
 		Traits: Traits{Waits: true, Asks: "to join"},
-		joins:  func(q *kmsg.JoinGroupRequest) (joins, anew bool) { return true, q.MemberID == "" },
+		joins:  func(q *kmsg.JoinGroupRequest) (joins, isNew bool) { return true, q.MemberID == "" },
 		group:  func(q *kmsg.JoinGroupRequest) string { return q.Group },
-		shape: func(q *kmsg.JoinGroupRequest, r *kmsg.JoinGroupResponse, _ int16) {
+		shapeError: func(q *kmsg.JoinGroupRequest, r *kmsg.JoinGroupResponse, _ int16) {
 			if q.Version < 7 { // the field is nullable from v7 on (JoinGroupResponse)
 				r.Protocol = new(string)
 			}
 		},
-		codes: func(r *kmsg.JoinGroupResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
+		codes: func(r *kmsg.JoinGroupResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	12: entry[*kmsg.HeartbeatRequest, *kmsg.HeartbeatResponse]{
 		Traits: Traits{Beat: true, Asks: "to stay"},
 		group:  func(q *kmsg.HeartbeatRequest) string { return q.Group },
-		codes:  func(r *kmsg.HeartbeatResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
+		codes:  func(r *kmsg.HeartbeatResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	13: entry[*kmsg.LeaveGroupRequest, *kmsg.LeaveGroupResponse]{
 		Traits: Traits{Once: true},
@@ -130,15 +130,15 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	14: entry[*kmsg.SyncGroupRequest, *kmsg.SyncGroupResponse]{
-		Traits: Traits{Waits: true, Asks: "its partitions"},
-		group:  func(q *kmsg.SyncGroupRequest) string { return q.Group },
-		shape:  func(_ *kmsg.SyncGroupRequest, r *kmsg.SyncGroupResponse, _ int16) { r.MemberAssignment = []byte{} },
-		codes:  func(r *kmsg.SyncGroupResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
+		Traits:     Traits{Waits: true, Asks: "its partitions"},
+		group:      func(q *kmsg.SyncGroupRequest) string { return q.Group },
+		shapeError: func(_ *kmsg.SyncGroupRequest, r *kmsg.SyncGroupResponse, _ int16) { r.MemberAssignment = []byte{} },
+		codes:      func(r *kmsg.SyncGroupResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	15: entry[*kmsg.DescribeGroupsRequest, *kmsg.DescribeGroupsResponse]{
 		Traits: Traits{Served: Pieces},
 		list:   groupIDs(func(q *kmsg.DescribeGroupsRequest) *[]string { return &q.Groups }),
-		shape: func(q *kmsg.DescribeGroupsRequest, r *kmsg.DescribeGroupsResponse, _ int16) {
+		shapeError: func(q *kmsg.DescribeGroupsRequest, r *kmsg.DescribeGroupsResponse, _ int16) {
 			for _, id := range q.Groups {
 				g := kmsg.NewDescribeGroupsResponseGroup()
 				g.Group = id
@@ -151,16 +151,16 @@ var rows = map[int16]*row{
 			}
 			return &r.Groups[at.outer].ErrorCode, cursor{outer: at.outer + 1}
 		},
-		gather: func(whole, part *kmsg.DescribeGroupsResponse) { whole.Groups = append(whole.Groups, part.Groups...) },
+		merge: func(whole, part *kmsg.DescribeGroupsResponse) { whole.Groups = append(whole.Groups, part.Groups...) },
 	}.row(),
 	16: entry[*kmsg.ListGroupsRequest, *kmsg.ListGroupsResponse]{
 		Traits: Traits{Served: List},
-		codes:  func(r *kmsg.ListGroupsResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
+		codes:  func(r *kmsg.ListGroupsResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	28: entry[*kmsg.TxnOffsetCommitRequest, *kmsg.TxnOffsetCommitResponse]{
 		Traits: Traits{Served: Transaction, Offsets: true, Commits: true, Asks: "to commit in a transaction"},
 		group:  func(q *kmsg.TxnOffsetCommitRequest) string { return q.Group },
-		shape: func(q *kmsg.TxnOffsetCommitRequest, r *kmsg.TxnOffsetCommitResponse, _ int16) {
+		shapeError: func(q *kmsg.TxnOffsetCommitRequest, r *kmsg.TxnOffsetCommitResponse, _ int16) {
 			for _, t := range q.Topics {
 				rt := kmsg.TxnOffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
 				for _, p := range t.Partitions {
@@ -180,7 +180,7 @@ var rows = map[int16]*row{
 	}.row(),
 	32: entry[*kmsg.DescribeConfigsRequest, *kmsg.DescribeConfigsResponse]{
 		Traits: Traits{Served: Config},
-		shape: func(q *kmsg.DescribeConfigsRequest, r *kmsg.DescribeConfigsResponse, code int16) {
+		shapeError: func(q *kmsg.DescribeConfigsRequest, r *kmsg.DescribeConfigsResponse, code int16) {
 			for _, c := range q.Resources {
 				r.Resources = append(r.Resources, kmsg.DescribeConfigsResponseResource{ResourceType: c.ResourceType, ResourceName: c.ResourceName, ErrorCode: code})
 			}
@@ -188,7 +188,7 @@ var rows = map[int16]*row{
 	}.row(),
 	33: entry[*kmsg.AlterConfigsRequest, *kmsg.AlterConfigsResponse]{
 		Traits: Traits{Served: Config},
-		shape: func(q *kmsg.AlterConfigsRequest, r *kmsg.AlterConfigsResponse, code int16) {
+		shapeError: func(q *kmsg.AlterConfigsRequest, r *kmsg.AlterConfigsResponse, code int16) {
 			for _, c := range q.Resources {
 				r.Resources = append(r.Resources, kmsg.AlterConfigsResponseResource{ResourceType: c.ResourceType, ResourceName: c.ResourceName, ErrorCode: code})
 			}
@@ -197,7 +197,7 @@ var rows = map[int16]*row{
 	42: entry[*kmsg.DeleteGroupsRequest, *kmsg.DeleteGroupsResponse]{
 		Traits: Traits{Once: true, Offsets: true},
 		list:   groupIDs(func(q *kmsg.DeleteGroupsRequest) *[]string { return &q.Groups }),
-		shape: func(q *kmsg.DeleteGroupsRequest, r *kmsg.DeleteGroupsResponse, _ int16) {
+		shapeError: func(q *kmsg.DeleteGroupsRequest, r *kmsg.DeleteGroupsResponse, _ int16) {
 			for _, id := range q.Groups {
 				r.Groups = append(r.Groups, kmsg.DeleteGroupsResponseGroup{Group: id})
 			}
@@ -208,11 +208,11 @@ var rows = map[int16]*row{
 			}
 			return &r.Groups[at.outer].ErrorCode, cursor{outer: at.outer + 1}
 		},
-		gather: func(whole, part *kmsg.DeleteGroupsResponse) { whole.Groups = append(whole.Groups, part.Groups...) },
+		merge: func(whole, part *kmsg.DeleteGroupsResponse) { whole.Groups = append(whole.Groups, part.Groups...) },
 	}.row(),
 	44: entry[*kmsg.IncrementalAlterConfigsRequest, *kmsg.IncrementalAlterConfigsResponse]{
 		Traits: Traits{Served: Config},
-		shape: func(q *kmsg.IncrementalAlterConfigsRequest, r *kmsg.IncrementalAlterConfigsResponse, code int16) {
+		shapeError: func(q *kmsg.IncrementalAlterConfigsRequest, r *kmsg.IncrementalAlterConfigsResponse, code int16) {
 			for _, c := range q.Resources {
 				r.Resources = append(r.Resources, kmsg.IncrementalAlterConfigsResponseResource{ResourceType: c.ResourceType, ResourceName: c.ResourceName, ErrorCode: code})
 			}
@@ -225,18 +225,18 @@ var rows = map[int16]*row{
 			if at.outer == len(q.Topics) {
 				return t, at, false
 			}
-			t = named(q.Group, q.Topics[at.outer].Topic, [16]byte{}, q.Version)
+			t = offsetTopic(q.Group, q.Topics[at.outer].Topic, [16]byte{}, q.Version)
 			for _, p := range q.Topics[at.outer].Partitions {
 				t.Highest = max(t.Highest, p.Partition)
 			}
 			return t, cursor{outer: at.outer + 1}, true
 		},
-		codes: func(r *kmsg.OffsetDeleteResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
+		codes: func(r *kmsg.OffsetDeleteResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	68: entry[*kmsg.ConsumerGroupHeartbeatRequest, *kmsg.ConsumerGroupHeartbeatResponse]{
-		Traits: Traits{Beat: true, Asks: "to be a member"},
-		late:   kerr.CoordinatorLoadInProgress.Code,
-		joins: func(q *kmsg.ConsumerGroupHeartbeatRequest) (joins, anew bool) {
+		Traits:      Traits{Beat: true, Asks: "to be a member"},
+		timeoutCode: kerr.CoordinatorLoadInProgress.Code,
+		joins: func(q *kmsg.ConsumerGroupHeartbeatRequest) (joins, isNew bool) {
 			return q.MemberEpoch == 0, q.MemberEpoch == 0
 		},
 		group: func(q *kmsg.ConsumerGroupHeartbeatRequest) string { return q.Group },
@@ -245,14 +245,16 @@ var rows = map[int16]*row{
 			if q.MemberEpoch != 0 || at.outer == len(q.SubscribedTopicNames) {
 				return t, at, false
 			}
-			return named(q.Group, q.SubscribedTopicNames[at.outer], [16]byte{}, 0), cursor{outer: at.outer + 1}, true
+			return offsetTopic(q.Group, q.SubscribedTopicNames[at.outer], [16]byte{}, 0), cursor{outer: at.outer + 1}, true
 		},
-		codes: func(r *kmsg.ConsumerGroupHeartbeatResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
+		codes: func(r *kmsg.ConsumerGroupHeartbeatResponse, at cursor) (*int16, cursor) {
+			return singleCode(&r.ErrorCode, at)
+		},
 	}.row(),
 	69: entry[*kmsg.ConsumerGroupDescribeRequest, *kmsg.ConsumerGroupDescribeResponse]{
 		Traits: Traits{Served: Pieces},
 		list:   groupIDs(func(q *kmsg.ConsumerGroupDescribeRequest) *[]string { return &q.Groups }),
-		shape: func(q *kmsg.ConsumerGroupDescribeRequest, r *kmsg.ConsumerGroupDescribeResponse, _ int16) {
+		shapeError: func(q *kmsg.ConsumerGroupDescribeRequest, r *kmsg.ConsumerGroupDescribeResponse, _ int16) {
 			for _, id := range q.Groups {
 				g := kmsg.NewConsumerGroupDescribeResponseGroup()
 				g.Group = id
@@ -265,20 +267,22 @@ var rows = map[int16]*row{
 			}
 			return &r.Groups[at.outer].ErrorCode, cursor{outer: at.outer + 1}
 		},
-		gather: func(whole, part *kmsg.ConsumerGroupDescribeResponse) {
+		merge: func(whole, part *kmsg.ConsumerGroupDescribeResponse) {
 			whole.Groups = append(whole.Groups, part.Groups...)
 		},
 	}.row(),
 	76: entry[*kmsg.ShareGroupHeartbeatRequest, *kmsg.ShareGroupHeartbeatResponse]{
-		Traits: Traits{Served: AsShare, Beat: true, Asks: "to join as a share group"},
-		late:   kerr.CoordinatorLoadInProgress.Code,
-		group:  func(q *kmsg.ShareGroupHeartbeatRequest) string { return q.GroupID },
-		codes:  func(r *kmsg.ShareGroupHeartbeatResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
+		Traits:      Traits{Served: AsShare, Beat: true, Asks: "to join as a share group"},
+		timeoutCode: kerr.CoordinatorLoadInProgress.Code,
+		group:       func(q *kmsg.ShareGroupHeartbeatRequest) string { return q.GroupID },
+		codes: func(r *kmsg.ShareGroupHeartbeatResponse, at cursor) (*int16, cursor) {
+			return singleCode(&r.ErrorCode, at)
+		},
 	}.row(),
 	77: entry[*kmsg.ShareGroupDescribeRequest, *kmsg.ShareGroupDescribeResponse]{
 		Traits: Traits{Served: Relay},
 		list:   groupIDs(func(q *kmsg.ShareGroupDescribeRequest) *[]string { return &q.GroupIDs }),
-		shape: func(q *kmsg.ShareGroupDescribeRequest, r *kmsg.ShareGroupDescribeResponse, _ int16) {
+		shapeError: func(q *kmsg.ShareGroupDescribeRequest, r *kmsg.ShareGroupDescribeResponse, _ int16) {
 			for _, id := range q.GroupIDs {
 				g := kmsg.NewShareGroupDescribeResponseGroup()
 				g.GroupID = id
@@ -291,20 +295,22 @@ var rows = map[int16]*row{
 			}
 			return &r.Groups[at.outer].ErrorCode, cursor{outer: at.outer + 1}
 		},
-		gather: func(whole, part *kmsg.ShareGroupDescribeResponse) {
+		merge: func(whole, part *kmsg.ShareGroupDescribeResponse) {
 			whole.Groups = append(whole.Groups, part.Groups...)
 		},
 	}.row(),
 	88: entry[*kmsg.StreamsGroupHeartbeatRequest, *kmsg.StreamsGroupHeartbeatResponse]{
-		Traits: Traits{Served: AsStreams, Beat: true, Asks: "to join as a streams group"},
-		late:   kerr.CoordinatorLoadInProgress.Code,
-		group:  func(q *kmsg.StreamsGroupHeartbeatRequest) string { return q.Group },
-		codes:  func(r *kmsg.StreamsGroupHeartbeatResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
+		Traits:      Traits{Served: AsStreams, Beat: true, Asks: "to join as a streams group"},
+		timeoutCode: kerr.CoordinatorLoadInProgress.Code,
+		group:       func(q *kmsg.StreamsGroupHeartbeatRequest) string { return q.Group },
+		codes: func(r *kmsg.StreamsGroupHeartbeatResponse, at cursor) (*int16, cursor) {
+			return singleCode(&r.ErrorCode, at)
+		},
 	}.row(),
 	89: entry[*kmsg.StreamsGroupDescribeRequest, *kmsg.StreamsGroupDescribeResponse]{
 		Traits: Traits{Served: Relay},
 		list:   groupIDs(func(q *kmsg.StreamsGroupDescribeRequest) *[]string { return &q.Groups }),
-		shape: func(q *kmsg.StreamsGroupDescribeRequest, r *kmsg.StreamsGroupDescribeResponse, _ int16) {
+		shapeError: func(q *kmsg.StreamsGroupDescribeRequest, r *kmsg.StreamsGroupDescribeResponse, _ int16) {
 			for _, id := range q.Groups {
 				g := kmsg.NewStreamsGroupDescribeResponseGroup()
 				g.Group = id
@@ -317,20 +323,20 @@ var rows = map[int16]*row{
 			}
 			return &r.Groups[at.outer].ErrorCode, cursor{outer: at.outer + 1}
 		},
-		gather: func(whole, part *kmsg.StreamsGroupDescribeResponse) {
+		merge: func(whole, part *kmsg.StreamsGroupDescribeResponse) {
 			whole.Groups = append(whole.Groups, part.Groups...)
 		},
 	}.row(),
 	90: entry[*kmsg.DescribeShareGroupOffsetsRequest, *kmsg.DescribeShareGroupOffsetsResponse]{
 		Traits: Traits{Served: Relay},
-		list: list[kmsg.DescribeShareGroupOffsetsRequest, kmsg.DescribeShareGroupOffsetsRequestGroup]{
-			in: func(q *kmsg.DescribeShareGroupOffsetsRequest) *[]kmsg.DescribeShareGroupOffsetsRequestGroup {
+		list: groupList[kmsg.DescribeShareGroupOffsetsRequest, kmsg.DescribeShareGroupOffsetsRequestGroup]{
+			field: func(q *kmsg.DescribeShareGroupOffsetsRequest) *[]kmsg.DescribeShareGroupOffsetsRequestGroup {
 				return &q.Groups
 			},
 			name: func(g *kmsg.DescribeShareGroupOffsetsRequestGroup) string { return g.GroupID },
 			size: func(g *kmsg.DescribeShareGroupOffsetsRequestGroup) int { return len(g.Topics) },
 		},
-		shape: func(q *kmsg.DescribeShareGroupOffsetsRequest, r *kmsg.DescribeShareGroupOffsetsResponse, _ int16) {
+		shapeError: func(q *kmsg.DescribeShareGroupOffsetsRequest, r *kmsg.DescribeShareGroupOffsetsResponse, _ int16) {
 			for _, asked := range q.Groups {
 				g := kmsg.NewDescribeShareGroupOffsetsResponseGroup()
 				g.GroupID = asked.GroupID
@@ -343,41 +349,43 @@ var rows = map[int16]*row{
 			}
 			return &r.Groups[at.outer].ErrorCode, cursor{outer: at.outer + 1}
 		},
-		gather: func(whole, part *kmsg.DescribeShareGroupOffsetsResponse) {
+		merge: func(whole, part *kmsg.DescribeShareGroupOffsetsResponse) {
 			whole.Groups = append(whole.Groups, part.Groups...)
 		},
 	}.row(),
 	91: entry[*kmsg.AlterShareGroupOffsetsRequest, *kmsg.AlterShareGroupOffsetsResponse]{
 		Traits: Traits{Served: AsShare},
 		group:  func(q *kmsg.AlterShareGroupOffsetsRequest) string { return q.GroupID },
-		codes:  func(r *kmsg.AlterShareGroupOffsetsResponse, at cursor) (*int16, cursor) { return one(&r.ErrorCode, at) },
+		codes: func(r *kmsg.AlterShareGroupOffsetsResponse, at cursor) (*int16, cursor) {
+			return singleCode(&r.ErrorCode, at)
+		},
 	}.row(),
 	92: entry[*kmsg.DeleteShareGroupOffsetsRequest, *kmsg.DeleteShareGroupOffsetsResponse]{
 		Traits: Traits{Served: Relay},
 		group:  func(q *kmsg.DeleteShareGroupOffsetsRequest) string { return q.GroupID },
 		codes: func(r *kmsg.DeleteShareGroupOffsetsResponse, at cursor) (*int16, cursor) {
-			return one(&r.ErrorCode, at)
+			return singleCode(&r.ErrorCode, at)
 		},
 	}.row(),
 	93: entry[*kmsg.StreamsGroupTopologyDescriptionUpdateRequest, *kmsg.StreamsGroupTopologyDescriptionUpdateResponse]{
 		Traits: Traits{Served: Relay},
 		group:  func(q *kmsg.StreamsGroupTopologyDescriptionUpdateRequest) string { return q.Group },
 		codes: func(r *kmsg.StreamsGroupTopologyDescriptionUpdateResponse, at cursor) (*int16, cursor) {
-			return one(&r.ErrorCode, at)
+			return singleCode(&r.ErrorCode, at)
 		},
 	}.row(),
 }
 
-// one is the next of a single error code.
-func one(code *int16, at cursor) (*int16, cursor) {
+// singleCode is the next of a single error code.
+func singleCode(code *int16, at cursor) (*int16, cursor) {
 	if at.outer > 0 {
 		return nil, at
 	}
 	return code, cursor{outer: 1}
 }
 
-// named is a topic of an offset request: from version 10 on it has an id in the place of a name.
-func named(group, name string, id [16]byte, version int16) Topic {
+// offsetTopic is a topic of an offset request: from version 10 on it has an id in the place of a name.
+func offsetTopic(group, name string, id [16]byte, version int16) Topic {
 	if version >= 10 {
 		name = ""
 	}

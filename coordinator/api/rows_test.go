@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// filled is a request in which each list has two entries, and each name is another one.
-func filled(key, version int16) kmsg.Request {
+// sampleRequest is a request in which each list has two entries, and each name is another one.
+func sampleRequest(key, version int16) kmsg.Request {
 	req, names := kmsg.RequestForKey(key), 0
 	req.SetVersion(version)
 	var fill func(v reflect.Value)
@@ -43,7 +43,7 @@ func filled(key, version int16) kmsg.Request {
 func eachVersion(t *testing.T, check func(t *testing.T, req kmsg.Request)) {
 	for key := range rows {
 		for version := range kmsg.RequestForKey(key).MaxVersion() + 1 {
-			t.Run(fmt.Sprintf("%s v%d", kmsg.NameForKey(key), version), func(t *testing.T) { check(t, filled(key, version)) })
+			t.Run(fmt.Sprintf("%s v%d", kmsg.NameForKey(key), version), func(t *testing.T) { check(t, sampleRequest(key, version)) })
 		}
 	}
 }
@@ -62,24 +62,24 @@ func TestAnErrorArrives(t *testing.T) {
 		if err := read.ReadFrom(sent.AppendTo(nil)); err != nil {
 			t.Fatal(err)
 		}
-		if !has(reflect.ValueOf(read).Elem(), code) {
+		if !containsCode(reflect.ValueOf(read).Elem(), code) {
 			t.Errorf("there is no error in %+v", read)
 		}
 	})
 }
 
-// has looks for an error code wherever a response may have one.
-func has(v reflect.Value, code int64) bool {
+// containsCode looks for an error code wherever a response may have one.
+func containsCode(v reflect.Value, code int64) bool {
 	switch v.Kind() {
 	case reflect.Slice:
 		for i := range v.Len() {
-			if has(v.Index(i), code) {
+			if containsCode(v.Index(i), code) {
 				return true
 			}
 		}
 	case reflect.Struct:
 		for i := range v.NumField() {
-			if v.Type().Field(i).Name == "ErrorCode" && v.Field(i).Int() == code || has(v.Field(i), code) {
+			if v.Type().Field(i).Name == "ErrorCode" && v.Field(i).Int() == code || containsCode(v.Field(i), code) {
 				return true
 			}
 		}
@@ -135,7 +135,7 @@ func TestWhatARequestNames(t *testing.T) {
 	if joins, _ := Joins(fetch); joins {
 		t.Error("a question makes no member")
 	}
-	if joins, anew := Joins(&kmsg.JoinGroupRequest{MemberID: "m"}); !joins || anew {
+	if joins, isNew := Joins(&kmsg.JoinGroupRequest{MemberID: "m"}); !joins || isNew {
 		t.Error("a member that joins again is new")
 	}
 	if Is(kmsg.NewPtrMetadataRequest()) != (Traits{}) || GroupsOf(kmsg.NewPtrMetadataRequest()) != nil {
@@ -155,10 +155,10 @@ func TestPiecesAreInOrder(t *testing.T) {
 		}
 		var got []string
 		for from, more := 0, true; more; more = from > 0 {
-			var piece kmsg.Request
+			var batch kmsg.Request
 			one := 0
-			piece, from = Piece(req, from, func(string, int) bool { one++; return one == 1 })
-			got = append(got, GroupsOf(piece)...)
+			batch, from = Piece(req, from, func(string, int) bool { one++; return one == 1 })
+			got = append(got, GroupsOf(batch)...)
 		}
 		if !reflect.DeepEqual(got, GroupsOf(req)) {
 			t.Errorf("the pieces are for %v", got)

@@ -161,7 +161,7 @@ func TestASweepMakesWay(t *testing.T) {
 	cfg.OffsetsRetention = time.Hour
 	w := newWorld(t, cfg)
 	now := w.now
-	for i := range 3 * sweepRecords {
+	for i := range 3 * maxSweepRecords {
 		w.state.Step(now, Input{Call: 1, Request: commitOf(fmt.Sprint("g", i), "orders", 0), Topics: w.topics})
 	}
 	now = now.Add(2 * time.Hour)
@@ -169,7 +169,7 @@ func TestASweepMakesWay(t *testing.T) {
 	for w.state.Deadline().Compare(now) <= 0 {
 		sizes = append(sizes, len(w.state.Tick(now).Records))
 	}
-	if want := slices.Repeat([]int{sweepRecords}, 6); !slices.Equal(sizes, want) { // an offset's and its group's
+	if want := slices.Repeat([]int{maxSweepRecords}, 6); !slices.Equal(sizes, want) { // an offset's and its group's
 		t.Errorf("tombstones come in %v, not %v", sizes, want)
 	}
 	if len(w.state.groups) > 0 {

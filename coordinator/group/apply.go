@@ -11,35 +11,35 @@ import (
 // group is the data of one group id. Its hard state is the newest value of each of its records, as written. live is
 // the state machine that Step runs on top, derived from the records and dropped with the activation.
 type group struct {
-	id        string
-	partition int32
-	commits   uint32               // offsets that were committed in this activation
-	records   *records             // nil for most groups, which only have offsets
-	seenValue []byte               // when a client was last seen, coarsely
-	imported  []byte               // that the offsets were taken over from the upstream; outlives the group
-	offsets   sorted[topicOffsets] // by topic
+	id            string
+	partition     int32
+	commits       uint32                   // offsets that were committed in this activation
+	records       *records                 // nil for most groups, which only have offsets
+	lastUsedValue []byte                   // when a client was last seen, coarsely
+	imported      []byte                   // that the offsets were taken over from the upstream; outlives the group
+	offsets       sortedList[topicOffsets] // by topic
 
-	live *soft
-	seen int64 // milliseconds; when a client was last seen in this activation, 0 for not yet
+	runtime  *machineBase
+	lastUsed int64 // milliseconds; when a client was last seen in this activation, 0 for not yet
 }
 
 // topicOffsets are a group's offsets of a topic, by partition. Most groups have few of each, so these are lists rather
 // than maps. Names are interned: a million keys share some hundred topic names.
 type topicOffsets struct {
 	topic unique.Handle[string]
-	list  sorted[partitionOffset]
+	list  sortedList[partitionOffset]
 }
 
 func (t *topicOffsets) name() string { return t.topic.Value() }
 
-// topicAt gives the place of a topic's offsets, or the one where they would be.
-func (g *group) topicAt(name string) (place, bool) {
+// searchTopic gives the place of a topic's offsets, or the one where they would be.
+func (g *group) searchTopic(name string) (position, bool) {
 	return g.offsets.search(func(t *topicOffsets) int { return cmp.Compare(t.name(), name) })
 }
 
 // topic gives the offsets of a topic, nil if there are none. It holds until the next record is applied.
 func (g *group) topic(name string) *topicOffsets {
-	if p, ok := g.topicAt(name); ok {
+	if p, ok := g.searchTopic(name); ok {
 		return g.offsets.at(p)
 	}
 	return nil
@@ -53,9 +53,9 @@ func (g *group) allOffsets() iter.Seq2[*topicOffsets, *partitionOffset] {
 // offsetsFrom gives the group's offsets in order, beginning at those of a topic and partition.
 func (g *group) offsetsFrom(name string, partition int32) iter.Seq2[*topicOffsets, *partitionOffset] {
 	return func(yield func(*topicOffsets, *partitionOffset) bool) {
-		at, _ := g.topicAt(name)
+		at, _ := g.searchTopic(name)
 		for t := range g.offsets.from(at) {
-			first := place{}
+			first := position{}
 			if t.name() == name {
 				first, _ = t.find(partition)
 			}
@@ -73,9 +73,9 @@ type partitionOffset struct {
 	value     []byte // OffsetCommitValue
 }
 
-func (t *topicOffsets) find(partition int32) (place, bool) {
+func (t *topicOffsets) find(partition int32) (position, bool) {
 	if i := int(partition); i >= 0 && i < len(t.list.head) && t.list.head[i].partition == partition {
-		return place{0, i}, true // usually all partitions from 0 on have an offset
+		return position{0, i}, true // usually all partitions from 0 on have an offset
 	}
 	return t.list.search(func(p *partitionOffset) int { return cmp.Compare(p.partition, partition) })
 }
@@ -90,7 +90,7 @@ func (t *topicOffsets) value(partition int32) []byte {
 
 // exists says that there is more than a mere sighting of a group.
 func (g *group) exists() bool {
-	return g.live != nil || g.records != nil || !g.offsets.empty()
+	return g.runtime != nil || g.records != nil || !g.offsets.empty()
 }
 
 // Apply makes r the newest record of its key. Live, in replay and in undo, the same line runs: State is a function of
@@ -106,26 +106,26 @@ func (s *State) Record(key []byte) []byte {
 	if !ok {
 		return nil
 	}
-	if k.kind == keySession {
+	if k.keyType == keySession {
 		if e := s.sessions.byID[k.session]; e != nil {
 			return e.value
 		}
 		return nil
 	}
-	if k.kind == keyHome {
+	if k.keyType == keyHome {
 		return s.homes[string(k.group)]
 	}
-	if k.kind == keyConfig {
+	if k.keyType == keyConfig {
 		return s.configs[string(k.group)]
 	}
-	if k.kind == keyDoubt {
+	if k.keyType == keyDoubt {
 		return s.doubt.record
 	}
 	g := s.groups[string(k.group)]
 	if g == nil {
 		return nil
 	}
-	switch k.kind {
+	switch k.keyType {
 	case keyOffset:
 		if t := g.topic(string(k.topic)); t != nil {
 			return t.value(k.partition)
@@ -133,8 +133,8 @@ func (s *State) Record(key []byte) []byte {
 		return nil
 	case keyImported:
 		return g.imported
-	case keySeen:
-		return g.seenValue
+	case keyLastUsed:
+		return g.lastUsedValue
 	default:
 		return g.records.get(&k)
 	}
@@ -146,7 +146,7 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 	if !ok {
 		return nil
 	}
-	switch k.kind {
+	switch k.keyType {
 	case keySession:
 		previous = s.sessions.swap(k.session, value)
 	case keyHome:
@@ -156,22 +156,22 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 	case keyDoubt:
 		previous = s.doubt.swap(value)
 	default:
-		previous = s.swapOf(k, value)
+		previous = s.swapGroupRecord(k, value)
 	}
 	s.bytes += len(value) - len(previous)
 	switch {
 	case previous == nil && value != nil:
 		s.keys++
-		s.bytes += recordRoom
+		s.bytes += recordOverhead
 	case previous != nil && value == nil:
 		s.keys--
-		s.bytes -= recordRoom
+		s.bytes -= recordOverhead
 	}
 	return previous
 }
 
-// swapOf is swap for the records that a group keeps.
-func (s *State) swapOf(k recordKey, value []byte) (previous []byte) {
+// swapGroupRecord is swap for the records that a group keeps.
+func (s *State) swapGroupRecord(k recordKey, value []byte) (previous []byte) {
 	g := s.groups[string(k.group)]
 	if g == nil {
 		if value == nil {
@@ -179,18 +179,18 @@ func (s *State) swapOf(k recordKey, value []byte) (previous []byte) {
 		}
 		g = s.addGroup(string(k.group))
 	}
-	switch k.kind {
+	switch k.keyType {
 	case keyOffset:
 		previous = g.swapOffset(k, value)
 	case keyImported:
 		previous, g.imported = g.imported, value
-	case keySeen:
-		previous, g.seenValue = g.seenValue, value
+	case keyLastUsed:
+		previous, g.lastUsedValue = g.lastUsedValue, value
 	default:
-		previous = s.swapRecord(g, k, value)
+		previous = s.swapProtocolRecord(g, k, value)
 	}
 	if value == nil {
-		s.dropIfGone(g)
+		s.dropIfUnused(g)
 	}
 	return previous
 }
@@ -198,25 +198,25 @@ func (s *State) swapOf(k recordKey, value []byte) (previous []byte) {
 // Keys is the number of keys with a record.
 func (s *State) Keys() int { return s.keys }
 
-// swapRecord is swap for the records of the group's kind.
-func (s *State) swapRecord(g *group, k recordKey, value []byte) (previous []byte) {
+// swapProtocolRecord is swap for the records of the group's kind.
+func (s *State) swapProtocolRecord(g *group, k recordKey, value []byte) (previous []byte) {
 	if g.records == nil {
 		if value == nil {
 			return nil
 		}
 		g.records = &records{}
-		s.typed[g.id] = true
+		s.withRecords[g.id] = true
 	}
 	previous = g.records.swap(&k, value)
 	if g.records.empty() {
 		g.records = nil
-		delete(s.typed, g.id)
+		delete(s.withRecords, g.id)
 	}
 	return previous
 }
 
 func (g *group) swapOffset(k recordKey, value []byte) (previous []byte) {
-	at, found := g.topicAt(string(k.topic))
+	at, found := g.searchTopic(string(k.topic))
 	if !found {
 		if value != nil {
 			t := topicOffsets{topic: unique.Make(string(k.topic))}
@@ -252,8 +252,8 @@ func (s *State) addGroup(id string) *group {
 	return g
 }
 
-func (s *State) dropIfGone(g *group) {
-	if !g.exists() && g.seenValue == nil && g.imported == nil {
+func (s *State) dropIfUnused(g *group) {
+	if !g.exists() && g.lastUsedValue == nil && g.imported == nil {
 		delete(s.groups, g.id)
 	}
 }

@@ -9,13 +9,13 @@ import (
 
 // problem makes an assignment: for each topic its number of partitions, and its subscribers.
 func problem(members int, partitions []int, subscribers func(topic int) []int32) *assignment {
-	a, shared := &assignment{racks: make([]string, members)}, map[string]*audience{}
+	a, shared := &assignment{racks: make([]string, members)}, map[string]*subscriberSet{}
 	for i, n := range partitions {
 		list := subscribers(i)
 		if shared[fmt.Sprint(list)] == nil {
-			shared[fmt.Sprint(list)] = &audience{list}
+			shared[fmt.Sprint(list)] = &subscriberSet{list}
 		}
-		a.topics = append(a.topics, assignedTopic{audience: shared[fmt.Sprint(list)], owners: slices.Repeat([]int32{nobody}, n)})
+		a.topics = append(a.topics, topicAssignment{subscribers: shared[fmt.Sprint(list)], owners: slices.Repeat([]int32{unassigned}, n)})
 	}
 	return a
 }
@@ -42,7 +42,7 @@ func (a *assignment) loads(t *testing.T) []int {
 	load := make([]int, len(a.racks))
 	for i, topic := range a.topics {
 		for p, m := range topic.owners {
-			if !slices.Contains(topic.audience.members, m) {
+			if !slices.Contains(topic.subscribers.members, m) {
 				t.Fatalf("partition %d of topic %d belongs to %d", p, i, m)
 			}
 			load[m]++
@@ -68,7 +68,7 @@ func (a *assignment) inRacks() {
 func (a *assignment) far() (n int) {
 	for _, t := range a.topics {
 		for p, m := range t.owners {
-			if !a.isNear(m, t.racksOf(p)) {
+			if !a.isRackLocal(m, t.racksOf(p)) {
 				n++
 			}
 		}
@@ -110,7 +110,7 @@ func TestUniformIsEvenAndMovesNoMoreThanItMust(t *testing.T) {
 		a := problem(members+1, partitions, firstMembers(members))
 		assignUniform(a)
 		before := a.owners()
-		*a.topics[0].audience = audience{firstMembers(members + 1)(0)}
+		*a.topics[0].subscribers = subscriberSet{firstMembers(members + 1)(0)}
 		assignUniform(a)
 		load, moved := a.loads(t), 0
 		for i, m := range a.owners() {
@@ -128,7 +128,7 @@ func TestUniformBringsPartitionsIntoTheirRacksAsMembersCome(t *testing.T) {
 	a := problem(6, []int{12, 6}, firstMembers(1))
 	a.inRacks()
 	for members := 1; members <= 6; members++ {
-		*a.topics[0].audience = audience{firstMembers(members)(0)}
+		*a.topics[0].subscribers = subscriberSet{firstMembers(members)(0)}
 		assignUniform(a)
 	}
 	before := a.owners()
@@ -150,13 +150,13 @@ func TestUniformLevelsDifferentSubscriptions(t *testing.T) {
 		}
 		for i := range a.topics { // the first subscriber had it all
 			t := &a.topics[i]
-			copy(t.owners, slices.Repeat(t.audience.members[:1], len(t.owners)))
+			copy(t.owners, slices.Repeat(t.subscribers.members[:1], len(t.owners)))
 		}
 		assignUniform(a)
 		load, before := a.loads(t), a.owners()
 		for _, topic := range a.topics {
 			for _, m := range topic.owners {
-				if least := a.lightest(&topic, load, nil); load[m] > load[least]+1 {
+				if least := a.leastLoaded(&topic, load, nil); load[m] > load[least]+1 {
 					t.Fatalf("seed %d: %d has %d, and %d only %d", seed, m, load[m], least, load[least])
 				}
 			}

@@ -10,32 +10,32 @@ const balanceRounds = 10
 
 // assignUniform is Kafka's UniformAssignor. First come equal shares, then partitions in a member's rack, then as few moves as possible.
 func assignUniform(a *assignment) {
-	var topics []*assignedTopic
+	var topics []*topicAssignment
 	for i := range a.topics {
-		if len(a.topics[i].audience.members) > 0 {
+		if len(a.topics[i].subscribers.members) > 0 {
 			topics = append(topics, &a.topics[i])
 		}
 	}
 	load := make([]int, len(a.racks))
 	for _, t := range topics {
 		for _, m := range t.owners {
-			if m != nobody {
+			if m != unassigned {
 				load[m]++
 			}
 		}
 	}
 	switch {
 	case len(topics) == 0:
-	case slices.ContainsFunc(topics, func(t *assignedTopic) bool { return t.audience != topics[0].audience }):
-		a.level(topics, load)
+	case slices.ContainsFunc(topics, func(t *topicAssignment) bool { return t.subscribers != topics[0].subscribers }):
+		a.assignHeterogeneous(topics, load)
 	default:
-		a.share(topics, load)
+		a.assignHomogeneous(topics, load)
 	}
 }
 
-// share assigns topics that have the same subscribers (UniformHomogeneousAssignmentBuilder).
-func (a *assignment) share(topics []*assignedTopic, had []int) {
-	members, partitions := topics[0].audience.members, 0
+// assignHomogeneous assigns topics that have the same subscribers (UniformHomogeneousAssignmentBuilder).
+func (a *assignment) assignHomogeneous(topics []*topicAssignment, had []int) {
+	members, partitions := topics[0].subscribers.members, 0
 	for _, t := range topics {
 		partitions += len(t.owners)
 	}
@@ -50,11 +50,11 @@ func (a *assignment) share(topics []*assignedTopic, had []int) {
 			room[m], extra = each+1, extra-1
 		}
 	}
-	q := a.queuesOf(members, room)
+	q := a.newAllocator(members, room)
 
 	// Members keep their lowest partitions of all topics, rather than whole topics: these differ in their traffic.
 	topics = slices.Clone(topics)
-	slices.SortStableFunc(topics, func(a, b *assignedTopic) int { return cmp.Compare(len(b.owners), len(a.owners)) })
+	slices.SortStableFunc(topics, func(a, b *topicAssignment) int { return cmp.Compare(len(b.owners), len(a.owners)) })
 	previous := make([][]int32, len(topics))
 	for i, t := range topics {
 		previous[i] = slices.Clone(t.owners)
@@ -64,19 +64,19 @@ func (a *assignment) share(topics []*assignedTopic, had []int) {
 			if p >= len(t.owners) {
 				break
 			}
-			if m := t.owners[p]; m != nobody && (!a.isNear(m, t.racksOf(p)) || q.take(m) == nobody) {
-				t.owners[p] = nobody
+			if m := t.owners[p]; m != unassigned && (!a.isRackLocal(m, t.racksOf(p)) || q.take(m) == unassigned) {
+				t.owners[p] = unassigned
 			}
 		}
 	}
 	for _, choose := range []func(topic, p int) int32{
-		func(topic, p int) int32 { return q.near(topics[topic].racksOf(p)) },
+		func(topic, p int) int32 { return q.nextInRack(topics[topic].racksOf(p)) },
 		func(topic, p int) int32 { return q.take(previous[topic][p]) },
-		func(int, int) int32 { return q.any() },
+		func(int, int) int32 { return q.nextAny() },
 	} {
 		for i, t := range topics {
 			for p := range t.owners {
-				if t.owners[p] == nobody {
+				if t.owners[p] == unassigned {
 					t.owners[p] = choose(i, p)
 				}
 			}
@@ -84,14 +84,16 @@ func (a *assignment) share(topics []*assignedTopic, had []int) {
 	}
 }
 
-// level assigns topics with different subscribers (UniformHeterogeneousAssignmentBuilder). Free partitions go to the subscriber with the
+// assignHeterogeneous assigns topics with different subscribers (UniformHeterogeneousAssignmentBuilder). Free partitions go to the subscriber with the
 // least; then partitions move as long as their owner has two more than that one.
-func (a *assignment) level(topics []*assignedTopic, load []int) {
-	slices.SortStableFunc(topics, func(a, b *assignedTopic) int { return cmp.Compare(len(a.audience.members), len(b.audience.members)) })
+func (a *assignment) assignHeterogeneous(topics []*topicAssignment, load []int) {
+	slices.SortStableFunc(topics, func(a, b *topicAssignment) int {
+		return cmp.Compare(len(a.subscribers.members), len(b.subscribers.members))
+	})
 	for _, t := range topics {
 		for p, m := range t.owners {
-			if m == nobody {
-				m = a.lightest(t, load, t.racksOf(p))
+			if m == unassigned {
+				m = a.leastLoaded(t, load, t.racksOf(p))
 				t.owners[p] = m
 				load[m]++
 			}
@@ -100,7 +102,7 @@ func (a *assignment) level(topics []*assignedTopic, load []int) {
 	for range balanceRounds {
 		moved := false
 		for _, t := range topics {
-			moved = a.levelTopic(t, load) || moved
+			moved = a.balanceTopic(t, load) || moved
 		}
 		if !moved {
 			return
@@ -108,20 +110,20 @@ func (a *assignment) level(topics []*assignedTopic, load []int) {
 	}
 }
 
-// lightest is the subscriber with the fewest partitions; among equals one that is near these replicas.
-func (a *assignment) lightest(t *assignedTopic, load []int, replicas []string) int32 {
-	best := t.audience.members[0]
-	for _, m := range t.audience.members[1:] {
-		if load[m] < load[best] || load[m] == load[best] && len(replicas) > 0 && !a.isNear(best, replicas) && a.isNear(m, replicas) {
+// leastLoaded is the subscriber with the fewest partitions; among equals one that is near these replicas.
+func (a *assignment) leastLoaded(t *topicAssignment, load []int, replicas []string) int32 {
+	best := t.subscribers.members[0]
+	for _, m := range t.subscribers.members[1:] {
+		if load[m] < load[best] || load[m] == load[best] && len(replicas) > 0 && !a.isRackLocal(best, replicas) && a.isRackLocal(m, replicas) {
 			best = m
 		}
 	}
 	return best
 }
 
-// levelTopic moves partitions of a topic from its heaviest owners, and says whether it did.
-func (a *assignment) levelTopic(t *assignedTopic, load []int) (moved bool) {
-	least := load[a.lightest(t, load, nil)]
+// balanceTopic moves partitions of a topic from its heaviest owners, and says whether it did.
+func (a *assignment) balanceTopic(t *topicAssignment, load []int) (moved bool) {
+	least := load[a.leastLoaded(t, load, nil)]
 	var owners []int32
 	owned := map[int32][]int{}
 	for p, m := range t.owners {
@@ -138,16 +140,16 @@ func (a *assignment) levelTopic(t *assignedTopic, load []int) (moved bool) {
 	}
 	far := map[route]int{} // so many of an owner's first partitions have no replica in that rack: they are not searched again
 	for len(owners) > 0 {
-		from, to := slices.MaxFunc(owners, func(a, b int32) int { return cmp.Compare(load[a], load[b]) }), a.lightest(t, load, nil)
+		from, to := slices.MaxFunc(owners, func(a, b int32) int { return cmp.Compare(load[a], load[b]) }), a.leastLoaded(t, load, nil)
 		if load[from] <= load[to]+1 {
 			break
 		}
 		list := owned[from]
 		last := len(list) - 1
-		if !a.isNear(to, t.racksOf(list[last])) {
+		if !a.isRackLocal(to, t.racksOf(list[last])) {
 			r := route{from, a.racks[to]}
 			i := min(far[r], last)
-			for i < last && !a.isNear(to, t.racksOf(list[i])) {
+			for i < last && !a.isRackLocal(to, t.racksOf(list[i])) {
 				i++
 			}
 			list[i], list[last], far[r] = list[last], list[i], i

@@ -146,7 +146,7 @@ func BenchmarkMemoryOfAGroup(b *testing.B) {
 	const groups = 50_000
 	mark := append([]byte{0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 1}, "kafka-cluster-id-22-xx"...)
 	sighting := []byte{0, 1, 0, 0, 0, 0, 0, 0, 0, 1}
-	was := newClassic()
+	was := newClassicGroup()
 	was.protocolType = sampleGroup(stable).protocolType
 	left, members, round := encodeGroup(was, true), encodeGroup(sampleGroup(stable), true), encodeRound(sampleGroup(stable))
 	for _, shape := range []struct {
@@ -155,9 +155,9 @@ func BenchmarkMemoryOfAGroup(b *testing.B) {
 	}{
 		{"offsets alone", nil},
 		{"taken over", map[int16][]byte{keyImported: mark}},
-		{"taken over, sighted", map[int16][]byte{keyImported: mark, keySeen: sighting}},
+		{"taken over, sighted", map[int16][]byte{keyImported: mark, keyLastUsed: sighting}},
 		{"empty", map[int16][]byte{keyImported: mark, keyGroup: left}},
-		{"empty, sighted", map[int16][]byte{keyImported: mark, keyGroup: left, keySeen: sighting}},
+		{"empty, sighted", map[int16][]byte{keyImported: mark, keyGroup: left, keyLastUsed: sighting}},
 		{"a member", map[int16][]byte{keyImported: mark, keyGroup: members, keyRound: round}},
 	} {
 		b.Run(shape.name, func(b *testing.B) {

@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	maxNamed  = 5   // members that a cause names; the others are only counted
-	maxReason = 200 // bytes kept of a client's reason
+	maxListedNames = 5   // members that a cause names; the others are only counted
+	maxReasonBytes = 200 // bytes kept of a client's reason
 
-	slowMillis = 5000 // a shorter wait for the last member is not mentioned: a client may notice a rebalance only after 3 s
+	slowJoinMillis = 5000 // a shorter wait for the last member is not mentioned: a client may notice a rebalance only after 3 s
 )
 
 // Why is the reason why members had to join again, or why the next generation has other members. Its text never changes.
@@ -110,8 +110,8 @@ func Readable(text string) string {
 	}, strings.ToValidUTF8(text, "?"))
 }
 
-// words describe the causes; %s is the members, %v the time-out.
-var words = map[Why]string{
+// causeFormats describe the causes; %s is the members, %v the time-out.
+var causeFormats = map[Why]string{
 	Joined:          "%s joined",
 	Left:            "%s left",
 	SessionExpired:  "%s sent no heartbeat for %v (session.timeout.ms)",
@@ -150,7 +150,7 @@ func (c Cause) String() string {
 	if i := len(names) - 1; i > 0 {
 		who = strings.Join(names[:i], ", ") + " and " + names[i]
 	}
-	text := strings.Replace(words[c.Why], "%v", duration(c.Timeout).String(), 1)
+	text := strings.Replace(causeFormats[c.Why], "%v", duration(c.Timeout).String(), 1)
 	return strings.Replace(text, "%s", who, 1)
 }
 
@@ -160,14 +160,14 @@ func (r *Rebalance) Why() string {
 	for _, c := range r.Causes {
 		parts = append(parts, c.String())
 	}
-	if r.Last != nil && r.LastMillis >= slowMillis {
+	if r.Last != nil && r.LastMillis >= slowJoinMillis {
 		parts = append(parts, fmt.Sprintf("%s was the last to join, after %v", r.Last, time.Duration(r.LastMillis)*time.Millisecond))
 	}
 	return strings.Join(parts, "; ")
 }
 
-// because notes an event, and its member if there is one. It gives the member's name in the cause, nil if that only counts it.
-func (of *soft) because(s *State, why Why, who *identity, timeout time.Duration, reason *string) *MemberName {
+// addCause notes an event, and its member if there is one. It gives the member's name in the cause, nil if that only counts it.
+func (of *machineBase) addCause(s *State, why Why, who *identity, timeout time.Duration, reason *string) *MemberName {
 	i := slices.IndexFunc(of.causes, func(x Cause) bool { return x.Why == why })
 	if i < 0 {
 		i = len(of.causes)
@@ -178,12 +178,12 @@ func (of *soft) because(s *State, why Why, who *identity, timeout time.Duration,
 	if who == nil {
 		return nil
 	}
-	if x.Count++; len(x.Members) == maxNamed {
+	if x.Count++; len(x.Members) == maxListedNames {
 		return nil
 	}
 	name := who.name()
 	if reason != nil {
-		name.Reason = Readable((*reason)[:min(len(*reason), maxReason)])
+		name.Reason = Readable((*reason)[:min(len(*reason), maxReasonBytes)])
 	}
 	x.Members = append(x.Members, name)
 	return &x.Members[len(x.Members)-1]
@@ -198,28 +198,28 @@ func (i *identity) name() MemberName {
 }
 
 // beginRebalance ends the current rebalance, and begins the next.
-func (of *soft) beginRebalance(s *State) {
+func (of *machineBase) beginRebalance(s *State) {
 	of.endRebalance(s, Interrupted)
 	of.rebalance = &Rebalance{Group: of.group.id, Began: s.now}
 }
 
-// interrupt ends the current rebalance, if there is one: the group gets another kind.
-func (of *soft) interrupt(s *State) {
+// interruptRebalance ends the current rebalance, if there is one: the group gets another kind.
+func (of *machineBase) interruptRebalance(s *State) {
 	if r := of.rebalance; r != nil {
-		f := of.rules.facts()
+		f := of.impl.info()
 		r.Generation, r.Members, r.Causes = f.generation, f.members, append(r.Causes, of.causes...)
 		of.endRebalance(s, Interrupted)
 	}
 }
 
 // endRebalance hands out the data on the current rebalance, if there is one.
-func (of *soft) endRebalance(s *State, how Outcome) {
+func (of *machineBase) endRebalance(s *State, how Outcome) {
 	r := of.rebalance
 	if r == nil {
 		return
 	}
 	of.rebalance = nil
-	f := of.rules.facts()
-	r.Outcome, r.Ended, r.Assignor, r.Type = how, s.now, f.protocol, f.kind
+	f := of.impl.info()
+	r.Outcome, r.Ended, r.Assignor, r.Type = how, s.now, f.protocol, f.groupType
 	s.eff.Rebalances = append(s.eff.Rebalances, *r)
 }

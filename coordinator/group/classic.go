@@ -15,8 +15,8 @@ import (
 const ClassicType = "classic"
 
 func init() {
-	register(&kind{
-		records: []recordType{{key: keyGroup, members: true}, {key: keyRound}, {key: keyDeparted}},
+	register(&groupType{
+		records: []recordType{{key: keyGroup, changesMembership: true}, {key: keyRound}, {key: keyDeparted}},
 		load:    (*State).loadClassic,
 		serve:   (*State).serveClassic,
 	})
@@ -54,33 +54,33 @@ func (s classicState) String() string {
 	return [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable"}[s]
 }
 
-// classic is the state machine of a group with the classic protocol (Kafka's ClassicGroup). Members are in the order
+// classicGroup is the state machine of a group with the classic protocol (Kafka's ClassicGroup). Members are in the order
 // they joined, where Kafka uses the order of a hash map of random ids.
-type classic struct {
-	soft
-	state, previous classicState
-	generation      int32
-	protocolType    *string
-	protocol        *string
-	leader          string // "": none
-	since           int64  // of the state, milliseconds; -1: not known
-	members         []*member
-	byID            map[string]*member
-	static          map[string]*member // by instance id
-	pending         map[string]*pendingMember
-	awaitingJoin    int            // members whose join is parked
-	supported       map[string]int // members by the protocols they support
-	subscribed      map[string]bool
-	origins         map[origin]string // ids of members and pending ones, by the requests that created them
-	departed        bitmap            // the members that have left this generation, by seat
-	noting          bool              // departed has changed in this Step or Tick
-	newMember       bool              // one was added while the initial rebalance is delayed
-	size            memberSize        // of all members
-	said            sharedMetadata    // the metadata of all members
-	joinPhase       timer
-	syncPhase       timer
-	initial         bool          // joinPhase is the delay of the initial rebalance
-	delay, rest     time.Duration // of the initial rebalance: this delay, and what may be added
+type classicGroup struct {
+	machineBase
+	state, previous       classicState
+	generation            int32
+	protocolType          *string
+	protocol              *string
+	leader                string // "": none
+	stateTimestamp        int64  // of the state, milliseconds; -1: not known
+	members               []*member
+	byID                  map[string]*member
+	static                map[string]*member // by instance id
+	pending               map[string]*pendingMember
+	awaitingJoin          int            // members whose join is parked
+	supported             map[string]int // members by the protocols they support
+	subscribed            map[string]bool
+	origins               map[requestID]string // ids of members and pending ones, by the requests that created them
+	departed              bitmap               // the members that have left this generation, by seat
+	departedDirty         bool                 // departed has changed in this Step or Tick
+	newMemberAdded        bool                 // one was added while the initial rebalance is delayed
+	size                  memberSize           // of all members
+	metadata              metadataPool         // the metadata of all members
+	joinPhase             timer
+	syncPhase             timer
+	initial               bool          // joinPhase is the delay of the initial rebalance
+	delay, remainingDelay time.Duration // of the initial rebalance: this delay, and what may be added
 }
 
 // protocol is one that the member supports, with its metadata (for consumers: the subscription).
@@ -89,68 +89,68 @@ type protocol struct {
 	metadata []byte
 }
 
-// origin names the request by which a client got its member id: one sent again after a failover has no id yet.
-type origin struct {
+// requestID names the request by which a client got its member id: one sent again after a failover has no id yet.
+type requestID struct {
 	session Session
 	ordinal uint64
 }
 
 type member struct {
 	identity
-	of               *classic
+	group            *classicGroup
 	rebalanceTimeout time.Duration
 	sessionTimeout   time.Duration
 	protocols        []protocol
 	assignment       []byte
-	origin           origin
-	seat             int // in the list of its generation's members, from 1; 0: it is not in it
+	origin           requestID
+	slot             int // in the list of its generation's members, from 1; 0: it is not in it
 
-	isNew      bool   // its first join is parked
-	join, sync parked // requests that wait for an answer
-	awaitsSync bool   // has not synced in this generation
+	isNew      bool          // its first join is parked
+	join, sync parkedRequest // requests that wait for an answer
+	awaitsSync bool          // has not synced in this generation
 	session    timer
-	presence
-	work
+	connectionHistory
+	consumerActivity
 }
 
 // pendingMember is a member id that was handed out with MEMBER_ID_REQUIRED and has not joined.
 type pendingMember struct {
-	of     *classic
+	group  *classicGroup
 	id     string
-	origin origin
+	origin requestID
 	timer  timer
 }
 
-// parked is a request whose reply is held back.
-type parked struct {
+// parkedRequest is a request whose reply is held back.
+type parkedRequest struct {
 	call    uint64
 	version int16
 	at      time.Time // since when it is parked
 }
 
-func newClassic() *classic {
-	return &classic{since: -1, byID: map[string]*member{}}
+func newClassicGroup() *classicGroup {
+	return &classicGroup{stateTimestamp: -1, byID: map[string]*member{}}
 }
 
-func (c *classic) protocolName() string {
+func (c *classicGroup) protocolName() string {
 	if c.protocol == nil {
 		return ""
 	}
 	return *c.protocol
 }
 
-func (c *classic) typeName() string {
+func (c *classicGroup) protocolTypeName() string {
 	if c.protocolType == nil {
 		return ""
 	}
 	return *c.protocolType
 }
 
-func (c *classic) transition(to classicState, now time.Time) {
-	c.previous, c.state, c.since = c.state, to, now.UnixMilli()
+func (c *classicGroup) transition(to classicState, now time.Time) {
+	c.previous, c.state, c.stateTimestamp = c.state, to, now.UnixMilli()
 }
 
-func (c *classic) add(m *member) {
+func (c *classicGroup) add(m *member) {
 	if m.instance != nil {
 		if c.static == nil {
 			c.static = map[string]*member{}
@@ -160,15 +160,15 @@ func (c *classic) add(m *member) {
 	if c.leader == "" {
 		c.leader = m.id
 	}
-	m.of, m.session.of = c, m
+	m.group, m.session.handler = c, m
 	c.members = append(c.members, m)
 	c.byID[m.id] = m
-	c.count(m, 1)
-	c.unpend(m.id)
+	c.indexMember(m, 1)
+	c.removePending(m.id)
 }
 
-// count updates supported, said, size, origins and awaitingJoin when a member comes (1) or goes (-1).
-func (c *classic) count(m *member, n int) {
+// indexMember updates supported, said, size, origins and awaitingJoin when a member comes (1) or goes (-1).
+func (c *classicGroup) indexMember(m *member, n int) {
 	if c.supported == nil {
 		c.supported = map[string]int{}
 	}
@@ -178,9 +178,9 @@ func (c *classic) count(m *member, n int) {
 			delete(c.supported, p.name)
 		}
 		if n > 0 {
-			p.metadata = c.said.hold(p.metadata)
+			p.metadata = c.metadata.intern(p.metadata)
 		} else {
-			c.said.drop(p.metadata)
+			c.metadata.release(p.metadata)
 		}
 	}
 	size := m.size()
@@ -188,18 +188,18 @@ func (c *classic) count(m *member, n int) {
 	c.size.largest += n * size.largest
 	c.size.all += n * size.all
 	if m.origin.ordinal != 0 {
-		c.noteOrigin(m.origin, m.id, n > 0)
+		c.indexOrigin(m.origin, m.id, n > 0)
 	}
 	if m.join.call != 0 {
 		c.awaitingJoin += n
 	}
 }
 
-func (c *classic) noteOrigin(o origin, id string, comes bool) {
+func (c *classicGroup) indexOrigin(o requestID, id string, added bool) {
 	switch {
-	case comes && c.origins == nil:
-		c.origins = map[origin]string{o: id}
-	case comes:
+	case added && c.origins == nil:
+		c.origins = map[requestID]string{o: id}
+	case added:
 		c.origins[o] = id
 	case c.origins[o] == id:
 		delete(c.origins, o)
@@ -223,8 +223,8 @@ func (m *member) size() (s memberSize) {
 	return s
 }
 
-// shortage returns the limit that m would exceed, or nil. If old is not nil, m replaces it.
-func (c *classic) shortage(m, old *member) *Problem {
+// exceededLimit returns the limit that m would exceed, or nil. If old is not nil, m replaces it.
+func (c *classicGroup) exceededLimit(m, old *member) *Problem {
 	size := m.size()
 	if old != nil {
 		was := old.size()
@@ -232,18 +232,18 @@ func (c *classic) shortage(m, old *member) *Problem {
 		size.largest -= was.largest
 	}
 	switch {
-	case c.size.names+size.names > maxRound:
-		return manyNames
-	case c.size.largest+size.largest > maxTold:
-		return muchTold
-	case c.said.bytes+c.said.grows(m.protocols) > maxSaid:
-		return muchSaid
+	case c.size.names+size.names > maxRoundBytes:
+		return limitMemberNames
+	case c.size.largest+size.largest > maxLeaderMetadataBytes:
+		return limitLeaderMetadata
+	case c.metadata.bytes+c.metadata.additionalBytes(m.protocols) > maxMetadataBytes:
+		return limitMetadata
 	}
 	return nil
 }
 
-// pend remembers an id that is handed out. Beyond maxPending the oldest are forgotten, a few at once.
-func (s *State) pend(c *classic, p *pendingMember) {
+// addPending remembers an id that is handed out. Beyond maxPending the oldest are forgotten, a few at once.
+func (s *State) addPending(c *classicGroup, p *pendingMember) {
 	if len(c.pending) >= maxPending {
 		oldest := slices.SortedFunc(maps.Values(c.pending), func(a, b *pendingMember) int {
 			return cmp.Compare(a.timer.order, b.timer.order)
@@ -257,34 +257,34 @@ func (s *State) pend(c *classic, p *pendingMember) {
 	}
 	c.pending[p.id] = p
 	if p.origin.ordinal != 0 {
-		c.noteOrigin(p.origin, p.id, true)
+		c.indexOrigin(p.origin, p.id, true)
 	}
 }
 
-func (c *classic) unpend(id string) *pendingMember {
+func (c *classicGroup) removePending(id string) *pendingMember {
 	p := c.pending[id]
 	if p == nil {
 		return nil
 	}
 	delete(c.pending, id)
-	c.noteOrigin(p.origin, id, false)
+	c.indexOrigin(p.origin, id, false)
 	return p
 }
 
-// seated notes the places of the members in their generation's records.
-func (c *classic) seated() {
+// assignSlots notes the places of the members in their generation's records.
+func (c *classicGroup) assignSlots() {
 	for i, m := range c.members {
-		m.seat = i + 1
+		m.slot = i + 1
 	}
 }
 
 // remove removes a member; its parked requests must have been answered.
-func (c *classic) remove(m *member) {
+func (c *classicGroup) remove(m *member) {
 	delete(c.byID, m.id)
 	if m.instance != nil && c.static[*m.instance] == m {
 		delete(c.static, *m.instance)
 	}
-	c.count(m, -1)
+	c.indexMember(m, -1)
 	i := slices.Index(c.members, m)
 	c.members = slices.Delete(c.members, i, i+1)
 	if c.leader == m.id {
@@ -296,17 +296,17 @@ func (c *classic) remove(m *member) {
 }
 
 // update takes a member's data when it joins again.
-func (c *classic) update(m *member, protocols []protocol, rebalance, session time.Duration, call parked) {
-	c.count(m, -1)
+func (c *classicGroup) update(m *member, protocols []protocol, rebalance, session time.Duration, call parkedRequest) {
+	c.indexMember(m, -1)
 	m.protocols, m.rebalanceTimeout, m.sessionTimeout, m.join = protocols, rebalance, session, call
-	c.count(m, 1)
+	c.indexMember(m, 1)
 }
 
-func (c *classic) allJoined() bool {
+func (c *classicGroup) allJoined() bool {
 	return len(c.members) == c.awaitingJoin && len(c.pending) == 0
 }
 
-func (c *classic) rebalanceTimeout() time.Duration {
+func (c *classicGroup) rebalanceTimeout() time.Duration {
 	var d time.Duration
 	for _, m := range c.members {
 		d = max(d, m.rebalanceTimeout)
@@ -315,7 +315,7 @@ func (c *classic) rebalanceTimeout() time.Duration {
 }
 
 // supports says whether a member with that type and those protocols may join.
-func (c *classic) supports(protocolType string, protocols []protocol) bool {
+func (c *classicGroup) supports(protocolType string, protocols []protocol) bool {
 	if c.state == empty {
 		return protocolType != "" && len(protocols) > 0
 	}
@@ -323,8 +323,8 @@ func (c *classic) supports(protocolType string, protocols []protocol) bool {
 		slices.ContainsFunc(protocols, func(p protocol) bool { return c.supported[p.name] == len(c.members) })
 }
 
-// elect makes sure that the leader is a member that has joined, and reports false if there is none.
-func (c *classic) elect() bool {
+// electLeader makes sure that the leader is a member that has joined, and reports false if there is none.
+func (c *classicGroup) electLeader() bool {
 	if c.leader == "" {
 		return false
 	}
@@ -340,9 +340,9 @@ func (c *classic) elect() bool {
 	return false
 }
 
-// choose selects the protocol: each member votes for its first one that all support, and most votes win. As in
+// selectProtocol selects the protocol: each member votes for its first one that all support, and most votes win. As in
 // Kafka, ties are decided by the order of a java.util.HashMap of the names, as clients may rely on it.
-func (c *classic) choose() string {
+func (c *classicGroup) selectProtocol() string {
 	votes := map[string]int{}
 	var names []string
 	for _, m := range c.members {
@@ -394,8 +394,8 @@ func (m *member) matches(protocols []protocol) bool {
 	})
 }
 
-// showAssignments keeps the previous generation's assignments: Describe shows them until there are new ones.
-func (c *classic) showAssignments(before *classic) {
+// copyAssignments keeps the previous generation's assignments: Describe shows them until there are new ones.
+func (c *classicGroup) copyAssignments(before *classicGroup) {
 	for _, m := range c.members {
 		if b := before.byID[m.id]; b != nil {
 			m.assignment = b.assignment
@@ -403,15 +403,15 @@ func (c *classic) showAssignments(before *classic) {
 	}
 }
 
-// enrich adds to a group from its GroupMetadataValue the data that only the record of its join round has: all
+// mergeRound adds to a group from its GroupMetadataValue the data that only the record of its join round has: all
 // protocols of the members, and the origins of their ids. Membership stays unchanged: an append that was cut off
 // between the two records may have left the round a step ahead.
-func (c *classic) enrich(round *classic) {
+func (c *classicGroup) mergeRound(round *classicGroup) {
 	for _, m := range c.members {
 		if r := round.byID[m.id]; r != nil {
-			c.count(m, -1)
+			c.indexMember(m, -1)
 			m.protocols, m.origin = r.protocols, r.origin
-			c.count(m, 1)
+			c.indexMember(m, 1)
 		}
 	}
 }
@@ -421,8 +421,8 @@ func (c *classic) enrich(round *classic) {
 //
 // Unlike Kafka: metadata that promises more topics than it holds is treated like other broken metadata; there the
 // generation cannot be made, and the member waits for ever (ClassicGroup.computeSubscribedTopics).
-func (c *classic) subscribedTopics() map[string]bool {
-	if c.typeName() != consumerType {
+func (c *classicGroup) subscribedTopics() map[string]bool {
+	if c.protocolTypeName() != consumerType {
 		return nil
 	}
 	topics, seen := map[string]bool{}, map[*byte]bool{}
@@ -437,7 +437,7 @@ func (c *classic) subscribedTopics() map[string]bool {
 			}
 			seen[&said[0]] = true
 		}
-		subscribed, ok := subscription(said)
+		subscribed, ok := parseSubscription(said)
 		if !ok {
 			return nil
 		}
@@ -448,9 +448,9 @@ func (c *classic) subscribedTopics() map[string]bool {
 	return topics
 }
 
-// subscription gives the topics of a consumer's metadata. It reads only the prefix that all versions of
+// parseSubscription gives the topics of a consumer's metadata. It reads only the prefix that all versions of
 // ConsumerProtocolSubscription share: topics and user data.
-func subscription(metadata []byte) (topics []string, ok bool) {
+func parseSubscription(metadata []byte) (topics []string, ok bool) {
 	r := reader{b: metadata}
 	r.int16()
 	for n := r.int32(); n > 0 && !r.bad; n-- {
@@ -460,24 +460,24 @@ func subscription(metadata []byte) (topics []string, ok bool) {
 	return topics, !r.bad
 }
 
-// subscriptions gives the topics that a client joins for, some perhaps twice.
-func subscriptions(join *kmsg.JoinGroupRequest) (names []string) {
+// joinTopics gives the topics that a client joins for, some perhaps twice.
+func joinTopics(join *kmsg.JoinGroupRequest) (names []string) {
 	for _, p := range join.Protocols {
-		topics, _ := subscription(p.Metadata)
+		topics, _ := parseSubscription(p.Metadata)
 		names = append(names, topics...)
 	}
 	return names
 }
 
 // subscribesTo assumes that a consumer group subscribes to every topic while its subscriptions are not known.
-func (c *classic) subscribesTo(topic string) bool {
+func (c *classicGroup) subscribesTo(topic string) bool {
 	if c.subscribed == nil {
-		return c.typeName() == consumerType
+		return c.protocolTypeName() == consumerType
 	}
 	return c.subscribed[topic]
 }
 
-func (c *classic) staticID(instance string) (string, bool) {
+func (c *classicGroup) staticID(instance string) (string, bool) {
 	m := c.static[instance]
 	if m == nil {
 		return "", false
@@ -485,8 +485,8 @@ func (c *classic) staticID(instance string) (string, bool) {
 	return m.id, true
 }
 
-// validate is ClassicGroup.validateMember: the error code of a request that names this member and instance.
-func (c *classic) validate(id string, instance *string) int16 {
+// validateMember is ClassicGroup.validateMember: the error code of a request that names this member and instance.
+func (c *classicGroup) validateMember(id string, instance *string) int16 {
 	if instance != nil {
 		existing, ok := c.staticID(*instance)
 		if !ok {
@@ -502,29 +502,29 @@ func (c *classic) validate(id string, instance *string) int16 {
 	return 0
 }
 
-// adopt makes c the group's state machine.
-func (s *State) adopt(g *group, c *classic) {
-	g.setMachine(c, &c.soft)
-	c.joinPhase.of, c.syncPhase.of = joinPhase{c}, syncPhase{c}
+// installClassic makes c the group's state machine.
+func (s *State) installClassic(g *group, c *classicGroup) {
+	g.setMachine(c, &c.machineBase)
+	c.joinPhase.handler, c.syncPhase.handler = joinPhase{c}, syncPhase{c}
 	for _, m := range c.members {
 		m.polled = s.now // as far as is known
 	}
 }
 
-// machineOf is the group's state machine, made if a simple group has not needed one yet: its first members decide on its kind.
-func (s *State) machineOf(g *group) machine {
-	if g.live == nil {
-		c := newClassic()
-		c.since = s.now.UnixMilli()
-		s.adopt(g, c)
+// ensureMachine is the group's state machine, made if a simple group has not needed one yet: its first members decide on its kind.
+func (s *State) ensureMachine(g *group) machine {
+	if g.runtime == nil {
+		c := newClassicGroup()
+		c.stateTimestamp = s.now.UnixMilli()
+		s.installClassic(g, c)
 	}
-	return g.live.rules
+	return g.runtime.impl
 }
 
-// simple is a group without members and records of its own (in Kafka it is a classic one, too). It is never changed.
-var simple machine = newClassic()
+// simpleGroup is a group without members and records of its own (in Kafka it is a classic one, too). It is never changed.
+var simpleGroup machine = newClassicGroup()
 
-func (c *classic) mayWrite(in *Input) bool {
+func (c *classicGroup) mayWrite(in *Input) bool {
 	switch req := in.Request.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
 		return req.MemberEpoch == joinEpoch

@@ -8,10 +8,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// joining is a JoinGroup request during its checks.
-type joining struct {
+// joinRequest is a JoinGroup request during its checks.
+type joinRequest struct {
 	*kmsg.JoinGroupRequest
-	call      parked
+	call      parkedRequest
 	client    *Client
 	newID     string
 	protocols []protocol
@@ -21,7 +21,7 @@ type joining struct {
 
 // joinGroup is GroupCoordinatorService.joinGroup and GroupMetadataManager.classicGroupJoinToClassicGroup.
 func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
-	j := &joining{JoinGroupRequest: req, call: parked{in.Call, req.Version, s.now}, client: &in.Client, newID: in.NewID}
+	j := &joinRequest{JoinGroupRequest: req, call: parkedRequest{in.Call, req.Version, s.now}, client: &in.Client, newID: in.NewID}
 	j.session = duration(req.SessionTimeoutMillis)
 	j.rebalance = duration(req.RebalanceTimeoutMillis)
 	if req.Version == 0 {
@@ -29,45 +29,45 @@ func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 	}
 	switch {
 	case req.Group == "":
-		s.refuse(in.Call, joinError(req.Version, req.MemberID, errInvalidGroup))
+		s.rejectInvalid(in.Call, joinError(req.Version, req.MemberID, errInvalidGroup))
 		return
 	case j.session < s.cfg.MinSessionTimeout || j.session > s.cfg.MaxSessionTimeout:
-		s.refuse(in.Call, joinError(req.Version, req.MemberID, errInvalidSession))
+		s.rejectInvalid(in.Call, joinError(req.Version, req.MemberID, errInvalidSession))
 		return
 	case !j.readProtocols():
-		s.refuse(in.Call, joinError(req.Version, req.MemberID, errInvalidRequest))
+		s.rejectInvalid(in.Call, joinError(req.Version, req.MemberID, errInvalidRequest))
 		return
 	}
-	g := s.seen(req.Group)
+	g := s.findAndTouch(req.Group)
 	isNew := g == nil
 	if isNew {
 		if req.MemberID != "" {
-			s.answerJoin(j.call, joinError(req.Version, req.MemberID, errUnknownMember))
+			s.respondJoin(j.call, joinError(req.Version, req.MemberID, errUnknownMember))
 			return
 		}
 		g = s.addGroup(req.Group)
-		g.seen = s.now.UnixMilli()
+		g.lastUsed = s.now.UnixMilli()
 	}
-	s.machineOf(g).join(s, j)
+	s.ensureMachine(g).join(s, j)
 	if isNew && len(s.eff.Records) == 0 {
 		// A group exists from its first join on, even one that is refused or told to come back with its member id.
-		s.putWhole(g, keyGroup, encodeEmptyGroup(s.now.UnixMilli()))
+		s.putGroupRecord(g, keyGroup, encodeEmptyGroup(s.now.UnixMilli()))
 	}
 }
 
-func (c *classic) join(s *State, j *joining) {
-	m := c.resentBy(j)
+func (c *classicGroup) join(s *State, j *joinRequest) {
+	m := c.memberOfRetry(j)
 	switch {
 	case m != nil:
-		s.joinAgain(c, m, j)
-	case !s.accepts(c, j.MemberID) && (c.byID[j.MemberID] != nil || c.placeFor(s, j) == nil):
+		s.rejoin(c, m, j)
+	case !s.acceptsMember(c, j.MemberID) && (c.byID[j.MemberID] != nil || c.findPredecessor(s, j) == nil):
 		if m := c.byID[j.MemberID]; m != nil {
-			c.because(s, GroupFull, &m.identity, 0, nil)
+			c.addCause(s, GroupFull, &m.identity, 0, nil)
 			s.removeMember(c, m)
 		}
 		s.dropPending(c, j.MemberID)
-		s.problem = *fullSize
-		s.answerJoin(j.call, joinError(j.Version, "", errMaxSize))
+		s.problem = *limitGroupSize
+		s.respondJoin(j.call, joinError(j.Version, "", errMaxSize))
 	case j.MemberID == "":
 		s.joinNew(c, j)
 	default:
@@ -79,9 +79,9 @@ func (c *classic) join(s *State, j *joining) {
 //
 // Unlike Kafka: if a protocol is named twice, the first counts. There the member waits for ever, and its group is
 // unusable (ClassicGroup.candidateProtocols).
-func (j *joining) readProtocols() bool {
-	ok := len(j.Group) <= maxString && len(j.ProtocolType) <= maxString && len(j.client.ID) < maxString-idRoom &&
-		(j.InstanceID == nil || len(*j.InstanceID) < maxString-idRoom)
+func (j *joinRequest) readProtocols() bool {
+	ok := len(j.Group) <= maxString && len(j.ProtocolType) <= maxString && len(j.client.ID) < maxString-memberIDSuffixBytes &&
+		(j.InstanceID == nil || len(*j.InstanceID) < maxString-memberIDSuffixBytes)
 	seen := make(map[string]bool, len(j.Protocols))
 	for _, p := range j.Protocols {
 		ok = ok && len(p.Name) <= maxString
@@ -93,10 +93,10 @@ func (j *joining) readProtocols() bool {
 	return ok
 }
 
-func (j *joining) origin() origin { return origin{j.client.Session, j.client.Ordinal} }
+func (j *joinRequest) origin() requestID { return requestID{j.client.Session, j.client.Ordinal} }
 
-// resentBy finds the member of a join without a member id that is sent again: the reply with the id was lost.
-func (c *classic) resentBy(j *joining) *member {
+// memberOfRetry finds the member of a join without a member id that is sent again: the reply with the id was lost.
+func (c *classicGroup) memberOfRetry(j *joinRequest) *member {
 	if j.MemberID != "" || j.client.Ordinal == 0 {
 		return nil
 	}
@@ -107,8 +107,8 @@ func (c *classic) resentBy(j *joining) *member {
 	return c.byID[id]
 }
 
-// accepts says whether the group has room for the member (acceptJoiningMember).
-func (s *State) accepts(c *classic, id string) bool {
+// acceptsMember says whether the group has room for the member (acceptJoiningMember).
+func (s *State) acceptsMember(c *classicGroup, id string) bool {
 	m := c.byID[id]
 	switch c.state {
 	case preparingRebalance:
@@ -122,9 +122,9 @@ func (s *State) accepts(c *classic, id string) bool {
 }
 
 // joinNew is a join without a member id.
-func (s *State) joinNew(c *classic, j *joining) {
+func (s *State) joinNew(c *classicGroup, j *joinRequest) {
 	if !c.supports(j.ProtocolType, j.protocols) {
-		s.answerJoin(j.call, joinError(j.Version, "", errInconsistentProtocol))
+		s.respondJoin(j.call, joinError(j.Version, "", errInconsistentProtocol))
 		return
 	}
 	if j.InstanceID != nil {
@@ -141,19 +141,19 @@ func (s *State) joinNew(c *classic, j *joining) {
 	}
 	// KIP-394: the member is told its id first, so that a client that gives up leaves no member behind.
 	if p := c.pending[c.origins[j.origin()]]; p != nil {
-		s.answerJoin(j.call, joinError(j.Version, p.id, errMemberIDRequired))
+		s.respondJoin(j.call, joinError(j.Version, p.id, errMemberIDRequired))
 		return
 	}
-	p := &pendingMember{of: c, id: j.client.ID + "-" + j.newID, origin: j.origin()}
-	p.timer.of = p
-	s.pend(c, p)
+	p := &pendingMember{group: c, id: j.client.ID + "-" + j.newID, origin: j.origin()}
+	p.timer.handler = p
+	s.addPending(c, p)
 	s.timers.arm(&p.timer, s.now, j.session)
-	s.answerJoin(j.call, joinError(j.Version, p.id, errMemberIDRequired))
+	s.respondJoin(j.call, joinError(j.Version, p.id, errMemberIDRequired))
 }
 
 // joinExisting is a join with a member id.
-func (s *State) joinExisting(c *classic, j *joining) {
-	refuse := func(code int16) { s.answerJoin(j.call, joinError(j.Version, j.MemberID, code)) }
+func (s *State) joinExisting(c *classicGroup, j *joinRequest) {
+	refuse := func(code int16) { s.respondJoin(j.call, joinError(j.Version, j.MemberID, code)) }
 	switch {
 	case !c.supports(j.ProtocolType, j.protocols):
 		refuse(errInconsistentProtocol)
@@ -161,22 +161,22 @@ func (s *State) joinExisting(c *classic, j *joining) {
 		if j.InstanceID != nil {
 			// GroupMetadataManager.classicGroupJoinExistingMember, IllegalStateException: an id that was handed out
 			// to a dynamic member. It stays pending.
-			s.answerJoin(j.call, joinError(j.Version, "", errServer))
+			s.respondJoin(j.call, joinError(j.Version, "", errServer))
 			return
 		}
 		s.addMember(c, j.MemberID, j)
 	default:
-		if code := c.validate(j.MemberID, j.InstanceID); code != 0 {
+		if code := c.validateMember(j.MemberID, j.InstanceID); code != 0 {
 			refuse(code)
 			return
 		}
-		s.joinAgain(c, c.byID[j.MemberID], j)
+		s.rejoin(c, c.byID[j.MemberID], j)
 	}
 }
 
-// joinAgain is a join of a member.
-func (s *State) joinAgain(c *classic, m *member, j *joining) {
-	m.hear(s)
+// rejoin is a join of a member.
+func (s *State) rejoin(c *classicGroup, m *member, j *joinRequest) {
+	m.recordRequest(s)
 	switch {
 	case c.state == stable && c.leader == m.id && j.MemberID != "":
 		// The leader may want a rebalance for changes outside its metadata, such as new partitions of a topic.
@@ -184,40 +184,40 @@ func (s *State) joinAgain(c *classic, m *member, j *joining) {
 	case c.state == stable && j.MemberID == "" && m.instance != nil && m.matches(j.protocols):
 		m.join = j.call
 		c.awaitingJoin++
-		s.answerReplaced(c, m, "")
+		s.respondToReplacement(c, m, "")
 	case (c.state == completingRebalance || c.state == stable) && m.matches(j.protocols):
 		// It has missed the answer to its last join, or has no reason for this one.
-		s.answerJoin(j.call, s.joined(c, m, j.Version))
+		s.respondJoin(j.call, s.joinResponse(c, m, j.Version))
 	default:
 		s.updateMember(c, m, j)
 	}
 }
 
 // updateMember parks the join of a member with new metadata, and rebalances.
-func (s *State) updateMember(c *classic, m *member, j *joining) {
+func (s *State) updateMember(c *classicGroup, m *member, j *joinRequest) {
 	changed := &member{identity: m.identity, protocols: j.protocols}
-	if why := c.shortage(changed, m); why != nil {
+	if why := c.exceededLimit(changed, m); why != nil {
 		s.problem = *why
-		s.answerJoin(j.call, joinError(j.Version, j.MemberID, errMaxSize))
+		s.respondJoin(j.call, joinError(j.Version, j.MemberID, errMaxSize))
 		return
 	}
 	if c.state != preparingRebalance {
-		c.because(s, c.whyAgain(m, j.protocols), &m.identity, 0, j.Reason)
+		c.addCause(s, c.rejoinCause(m, j.protocols), &m.identity, 0, j.Reason)
 	}
 	// Unlike Kafka: if the member has a parked join already, that is answered too; there it never
 	// is (ClassicGroup.updateMember replaces the future).
-	s.releaseJoin(c, m, joinError(m.join.version, m.id, errRebalance))
+	s.completeParkedJoin(c, m, joinError(m.join.version, m.id, errRebalance))
 	if j.MemberID == "" {
-		c.count(m, -1)
+		c.indexMember(m, -1)
 		m.origin = j.origin()
-		c.count(m, 1)
+		c.indexMember(m, 1)
 	}
 	c.update(m, j.protocols, j.rebalance, j.session, j.call)
 	s.rebalanceOrComplete(c)
 }
 
 // addMember parks the first join of a member, and rebalances.
-func (s *State) addMember(c *classic, id string, j *joining) {
+func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 	m := &member{
 		identity:         identity{id, j.InstanceID, j.client.ID, j.client.Host},
 		rebalanceTimeout: j.rebalance, sessionTimeout: j.session, protocols: j.protocols,
@@ -227,20 +227,20 @@ func (s *State) addMember(c *classic, id string, j *joining) {
 		m.origin = j.origin()
 	}
 	if len(id) > maxString {
-		s.answerJoin(j.call, joinError(j.Version, j.MemberID, errServer))
+		s.respondJoin(j.call, joinError(j.Version, j.MemberID, errServer))
 		return
 	}
-	if why := c.shortage(m, nil); why != nil {
+	if why := c.exceededLimit(m, nil); why != nil {
 		s.problem = *why
-		s.answerJoin(j.call, joinError(j.Version, j.MemberID, errMaxSize))
+		s.respondJoin(j.call, joinError(j.Version, j.MemberID, errMaxSize))
 		return
 	}
-	if s.comeBack(c, id, j) {
+	if s.replaceRestarted(c, id, j) {
 		return
 	}
-	m.hear(s)
+	m.recordRequest(s)
 	if c.state == preparingRebalance && c.previous == empty {
-		c.newMember = true // the initial rebalance may be delayed further
+		c.newMemberAdded = true // the initial rebalance may be delayed further
 	}
 	if len(c.members) == 0 {
 		t := j.ProtocolType
@@ -251,25 +251,25 @@ func (s *State) addMember(c *classic, id string, j *joining) {
 	// Its session has not begun, as it does not know its id. The join ends early, so that retries of its client do
 	// not pile up members.
 	s.timers.arm(&m.session, s.now, newMemberJoinTimeout)
-	c.because(s, Joined, &m.identity, 0, j.Reason)
+	c.addCause(s, Joined, &m.identity, 0, j.Reason)
 	s.rebalanceOrComplete(c)
 }
 
 const (
-	// maxRound limits the members' size in the record of a join round without metadata, leaving room for its other fields.
-	maxRound = maxRecord - 4*maxString
-	// maxSaid limits the metadata of a group's members; equal metadata counts once.
-	maxSaid = 32 << 20
-	// maxTold limits the members' data in the leader's answer.
-	maxTold = maxResponse
+	// maxRoundBytes limits the members' size in the record of a join round without metadata, leaving room for its other fields.
+	maxRoundBytes = maxRecord - 4*maxString
+	// maxMetadataBytes limits the metadata of a group's members; equal metadata counts once.
+	maxMetadataBytes = 32 << 20
+	// maxLeaderMetadataBytes limits the members' data in the leader's answer.
+	maxLeaderMetadataBytes = maxResponse
 	// maxPending limits a group's unused member ids.
 	maxPending = 10_000
-	// idRoom is the part of a member id that the coordinator adds.
-	idRoom = 64
+	// memberIDSuffixBytes is the part of a member id that the coordinator adds.
+	memberIDSuffixBytes = 64
 )
 
-// joined is the answer to a join in the current generation.
-func (s *State) joined(c *classic, m *member, version int16) *kmsg.JoinGroupResponse {
+// joinResponse is the answer to a join in the current generation.
+func (s *State) joinResponse(c *classicGroup, m *member, version int16) *kmsg.JoinGroupResponse {
 	resp := kmsg.NewPtrJoinGroupResponse()
 	resp.Version, resp.MemberID, resp.Generation = version, m.id, c.generation
 	resp.ProtocolType, resp.Protocol, resp.LeaderID = c.protocolType, c.protocol, c.leader
@@ -282,7 +282,7 @@ func (s *State) joined(c *classic, m *member, version int16) *kmsg.JoinGroupResp
 	return resp
 }
 
-func (c *classic) joinMembers() []kmsg.JoinGroupResponseMember {
+func (c *classicGroup) joinMembers() []kmsg.JoinGroupResponseMember {
 	members := make([]kmsg.JoinGroupResponseMember, 0, len(c.members))
 	for _, m := range c.members {
 		members = append(members, kmsg.JoinGroupResponseMember{
@@ -292,22 +292,24 @@ func (c *classic) joinMembers() []kmsg.JoinGroupResponseMember {
 	return members
 }
 
-func (s *State) answerJoin(call parked, resp *kmsg.JoinGroupResponse) { s.reply(call.call, resp) }
+func (s *State) respondJoin(call parkedRequest, resp *kmsg.JoinGroupResponse) {
+	s.respond(call.call, resp)
+}
 
-// releaseJoin answers the member's parked join, if there is one.
-func (s *State) releaseJoin(c *classic, m *member, resp *kmsg.JoinGroupResponse) {
+// completeParkedJoin answers the member's parked join, if there is one.
+func (s *State) completeParkedJoin(c *classicGroup, m *member, resp *kmsg.JoinGroupResponse) {
 	if m.join.call == 0 {
 		return
 	}
 	resp.Version = m.join.version
-	s.answerJoin(m.join, resp)
-	m.join = parked{}
+	s.respondJoin(m.join, resp)
+	m.join = parkedRequest{}
 	c.awaitingJoin--
 }
 
 // dropPending forgets a member id that was handed out.
-func (s *State) dropPending(c *classic, id string) bool {
-	p := c.unpend(id)
+func (s *State) dropPending(c *classicGroup, id string) bool {
+	p := c.removePending(id)
 	if p == nil {
 		return false
 	}
@@ -318,18 +320,18 @@ func (s *State) dropPending(c *classic, id string) bool {
 // removeMember removes a member from the group and answers its parked requests.
 //
 // Unlike Kafka: also its parked sync, which is never answered there.
-func (s *State) removeMember(c *classic, m *member) {
-	s.releaseJoin(c, m, joinError(m.join.version, "", errUnknownMember))
-	s.releaseSync(m, syncError(m.sync.version, errUnknownMember))
+func (s *State) removeMember(c *classicGroup, m *member) {
+	s.completeParkedJoin(c, m, joinError(m.join.version, "", errUnknownMember))
+	s.completeParkedSync(m, syncError(m.sync.version, errUnknownMember))
 	s.timers.cancel(&m.session)
 	c.remove(m)
-	if m.seat == 0 {
+	if m.slot == 0 {
 		return
 	}
-	c.departed = c.departed.with(m.seat - 1)
-	if !c.noting {
-		c.noting = true
-		s.concluding = append(s.concluding, c)
+	c.departed = c.departed.with(m.slot - 1)
+	if !c.departedDirty {
+		c.departedDirty = true
+		s.dirtyMachines = append(s.dirtyMachines, c)
 	}
 }
 

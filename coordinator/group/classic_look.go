@@ -17,7 +17,7 @@ func (s *State) describeGroups(in *Input, req *kmsg.DescribeGroupsRequest) {
 		group kmsg.DescribeGroupsResponseGroup
 		size  int
 	}
-	room, already := in.room(), map[string]described{}
+	room, already := in.responseBudget(), map[string]described{}
 	for _, id := range req.Groups {
 		d, again := already[id]
 		if !again {
@@ -32,13 +32,13 @@ func (s *State) describeGroups(in *Input, req *kmsg.DescribeGroupsRequest) {
 		*room -= d.size
 		resp.Groups = append(resp.Groups, d.group)
 	}
-	s.reply(in.Call, resp)
+	s.respond(in.Call, resp)
 }
 
 func (s *State) describeGroup(id string, req *kmsg.DescribeGroupsRequest) kmsg.DescribeGroupsResponseGroup {
 	d := kmsg.NewDescribeGroupsResponseGroup()
 	d.Group, d.State = id, "Dead"
-	if g := s.find(id); g != nil && g.machine().facts().kind == ClassicType {
+	if g := s.find(id); g != nil && g.machine().info().groupType == ClassicType {
 		describe(&d, g.machine())
 	} else if req.Version >= 6 {
 		message := "Group " + id + " not found."
@@ -65,7 +65,7 @@ func describedSize(d *kmsg.DescribeGroupsResponseGroup) int {
 
 // describe shows protocol and metadata only while they hold for all members.
 func describe(d *kmsg.DescribeGroupsResponseGroup, m machine) {
-	f := m.facts()
+	f := m.info()
 	d.State, d.ProtocolType = f.state, f.protocolType
 	agreed := f.state == stable.String()
 	if agreed {
@@ -86,24 +86,24 @@ func describe(d *kmsg.DescribeGroupsResponseGroup, m machine) {
 	}
 }
 
-func (c *classic) facts() facts {
-	return facts{
-		kind: ClassicType, state: c.state.String(), protocolType: c.typeName(), protocol: c.protocolName(), generation: c.generation,
-		since: c.since, members: len(c.members), empty: c.state == empty, idle: c.state == empty && len(c.pending) == 0,
+func (c *classicGroup) info() groupInfo {
+	return groupInfo{
+		groupType: ClassicType, state: c.state.String(), protocolType: c.protocolTypeName(), protocol: c.protocolName(), generation: c.generation,
+		since: c.stateTimestamp, members: len(c.members), empty: c.state == empty, idle: c.state == empty && len(c.pending) == 0,
 	}
 }
 
-func (c *classic) eachMember() iter.Seq[memberFacts] {
-	return func(yield func(memberFacts) bool) {
+func (c *classicGroup) eachMember() iter.Seq[memberInfo] {
+	return func(yield func(memberInfo) bool) {
 		for _, m := range c.members {
-			if !yield(memberFacts{&m.identity, m.metadata(c.protocolName()), m.assignment}) {
+			if !yield(memberInfo{&m.identity, m.metadata(c.protocolName()), m.assignment}) {
 				return
 			}
 		}
 	}
 }
 
-func (c *classic) detail(_ *State, l *Look) {
+func (c *classicGroup) addDetails(_ *State, l *Look) {
 	l.Leader = c.leader
 	switch c.state {
 	case preparingRebalance:
@@ -112,17 +112,17 @@ func (c *classic) detail(_ *State, l *Look) {
 		l.Until = c.syncPhase.at
 	}
 	for i, m := range c.members {
-		c.detailOf(m, &l.Members[i])
+		c.addMemberDetails(m, &l.Members[i])
 	}
 	for _, p := range c.pending {
 		l.Pending = append(l.Pending, Pending{p.id, p.timer.at})
 	}
 }
 
-func (c *classic) detailOf(m *member, l *MemberLook) {
+func (c *classicGroup) addMemberDetails(m *member, l *MemberLook) {
 	l.SessionTimeout, l.RebalanceTimeout = millis(m.sessionTimeout), millis(m.rebalanceTimeout)
 	l.Type, l.Epoch = ClassicType, c.generation
-	m.work.show(l)
+	m.consumerActivity.addTo(l)
 	switch {
 	case c.state == preparingRebalance && m.join.call != 0:
 		l.Doing, l.Since = Waiting, m.join.at
@@ -135,10 +135,10 @@ func (c *classic) detailOf(m *member, l *MemberLook) {
 	case m.awaitsSync:
 		l.Doing = Unsynced
 	}
-	if m.session.queued && !m.isNew {
-		l.Heard = m.session.at.Add(-m.session.full)
+	if m.session.armed && !m.isNew {
+		l.Heard = m.session.at.Add(-m.session.timeout)
 	}
-	if c.typeName() != consumerType {
+	if c.protocolTypeName() != consumerType {
 		return
 	}
 	if len(m.protocols) > 0 {

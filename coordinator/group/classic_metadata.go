@@ -8,64 +8,64 @@ import (
 	"github.com/klauspost/compress/s2"
 )
 
-// sharedMetadata are the metadata of a group's members, which for consumers are their subscriptions. Those of a thousand
+// metadataPool are the metadata of a group's members, which for consumers are their subscriptions. Those of a thousand
 // members are mostly equal, and are kept once.
-type sharedMetadata struct {
-	by    map[uint32]*sharedText // by checksum; a text with another's checksum is kept separately
-	bytes int                    // of all of them
+type metadataPool struct {
+	byChecksum map[uint32]*pooledMetadata // by checksum; a text with another's checksum is kept separately
+	bytes      int                        // of all of them
 }
 
-type sharedText struct {
-	text []byte
-	uses int
+type pooledMetadata struct {
+	data []byte
+	refs int
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func crc(text []byte) uint32 { return crc32.Checksum(text, castagnoli) }
 
-// hold gives the shared copy of a text, for one more use.
-func (s *sharedMetadata) hold(text []byte) []byte {
+// intern gives the shared copy of a text, for one more use.
+func (s *metadataPool) intern(text []byte) []byte {
 	if len(text) == 0 {
 		return text
 	}
 	sum := crc(text)
-	of := s.by[sum]
+	of := s.byChecksum[sum]
 	switch {
 	case of == nil:
-		if s.by == nil {
-			s.by = map[uint32]*sharedText{}
+		if s.byChecksum == nil {
+			s.byChecksum = map[uint32]*pooledMetadata{}
 		}
-		of = &sharedText{text: text}
-		s.by[sum] = of
+		of = &pooledMetadata{data: text}
+		s.byChecksum[sum] = of
 		s.bytes += len(text)
-	case !bytes.Equal(of.text, text):
+	case !bytes.Equal(of.data, text):
 		s.bytes += len(text)
 		return text
 	}
-	of.uses++
-	return of.text
+	of.refs++
+	return of.data
 }
 
-// drop ends a use of a copy from hold.
-func (s *sharedMetadata) drop(text []byte) {
+// release ends a use of a copy from hold.
+func (s *metadataPool) release(text []byte) {
 	if len(text) == 0 {
 		return
 	}
 	sum := crc(text)
-	if of := s.by[sum]; of != nil && &of.text[0] == &text[0] {
-		if of.uses--; of.uses > 0 {
+	if of := s.byChecksum[sum]; of != nil && &of.data[0] == &text[0] {
+		if of.refs--; of.refs > 0 {
 			return
 		}
-		delete(s.by, sum)
+		delete(s.byChecksum, sum)
 	}
 	s.bytes -= len(text)
 }
 
-// grows gives the additional memory for a member's metadata.
-func (s *sharedMetadata) grows(by []protocol) (n int) {
+// additionalBytes gives the additional memory for a member's metadata.
+func (s *metadataPool) additionalBytes(by []protocol) (n int) {
 	for _, p := range by {
-		if of := s.by[crc(p.metadata)]; of == nil || !bytes.Equal(of.text, p.metadata) {
+		if of := s.byChecksum[crc(p.metadata)]; of == nil || !bytes.Equal(of.data, p.metadata) {
 			n += len(p.metadata)
 		}
 	}
@@ -73,9 +73,9 @@ func (s *sharedMetadata) grows(by []protocol) (n int) {
 }
 
 // packMetadata gives the metadata of all members, each once, and then its number for each protocol of each member.
-func packMetadata(c *classic) []byte {
+func packMetadata(c *classicGroup) []byte {
 	numbers := map[*byte]uint64{}
-	texts, uses := make([]byte, 0, c.said.bytes+4*len(c.said.by)), []byte(nil)
+	texts, uses := make([]byte, 0, c.metadata.bytes+4*len(c.metadata.byChecksum)), []byte(nil)
 	for _, m := range c.members {
 		for _, p := range m.protocols {
 			number := uint64(0) // nothing
@@ -95,7 +95,7 @@ func packMetadata(c *classic) []byte {
 
 // unpackMetadata gives the members their metadata back. Unreadable metadata is left out.
 func unpackMetadata(members []*member, packed []byte) {
-	if n, err := s2.DecodedLen(packed); err != nil || n > 2*maxSaid {
+	if n, err := s2.DecodedLen(packed); err != nil || n > 2*maxMetadataBytes {
 		return
 	}
 	plain, err := s2.Decode(nil, packed)

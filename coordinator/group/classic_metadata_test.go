@@ -116,7 +116,7 @@ func TestManyMembersWithManyTopics(t *testing.T) {
 			}
 		}
 		g := a.s.groups["g"]
-		t.Logf("%3d owned: %7d bytes said, the round's record has %d", owned, classicIn(g).said.bytes, len(g.record(keyRound)))
+		t.Logf("%3d owned: %7d bytes said, the round's record has %d", owned, classicIn(g).metadata.bytes, len(g.record(keyRound)))
 		if len(g.record(keyRound)) > maxRecord-100 {
 			t.Errorf("the round's record has %d bytes", len(g.record(keyRound)))
 		}
@@ -187,9 +187,9 @@ func TestWhoHasNoRoomIsToldSo(t *testing.T) {
 		said   func(i int) int
 		most   int
 	}{
-		{manyNames, strings.Repeat("x", 10_000), func(int) int { return 1 }, 100},
-		{muchSaid, "c", func(int) int { return 8 << 20 }, 10},
-		{fullSize, "c", func(int) int { return 1 }, 51},
+		{limitMemberNames, strings.Repeat("x", 10_000), func(int) int { return 1 }, 100},
+		{limitMetadata, "c", func(int) int { return 8 << 20 }, 10},
+		{limitGroupSize, "c", func(int) int { return 1 }, 51},
 	} {
 		cfg := scriptConfig()
 		cfg.MaxSize = 50
@@ -211,23 +211,23 @@ func TestWhoHasNoRoomIsToldSo(t *testing.T) {
 		}
 	}
 	a := assemble(t, 1000, 100)
-	if e := a.assign(a.meet(0), 100); len(e.Refusals) != 1 || (Problem{e.Refusals[0].Why, e.Refusals[0].WayOut}) != *manyAssigned || errName(e.Replies[0].Response.(*kmsg.SyncGroupResponse).ErrorCode) != "GROUP_MAX_SIZE_REACHED" {
+	if e := a.assign(a.meet(0), 100); len(e.Refusals) != 1 || (Problem{e.Refusals[0].Why, e.Refusals[0].WayOut}) != *limitAssignment || errName(e.Replies[0].Response.(*kmsg.SyncGroupResponse).ErrorCode) != "GROUP_MAX_SIZE_REACHED" {
 		t.Errorf("%+v", e.Refusals)
 	}
 }
 
 // Sayings count and share equal texts, also where checksums are equal by chance.
 func TestMetadataIsKeptOnce(t *testing.T) {
-	var s sharedMetadata
+	var s metadataPool
 	r := rand.New(rand.NewPCG(1, 1))
 	var held [][]byte
 	for range 10_000 {
 		if i := r.IntN(40); i < len(held) && r.IntN(2) == 0 {
-			s.drop(held[i])
+			s.release(held[i])
 			held = append(held[:i], held[i+1:]...)
 			continue
 		}
-		held = append(held, s.hold([]byte(fmt.Sprint("metadata ", r.IntN(20)))))
+		held = append(held, s.intern([]byte(fmt.Sprint("metadata ", r.IntN(20)))))
 	}
 	distinct, want := map[*byte]bool{}, 0
 	for _, b := range held {
@@ -239,13 +239,13 @@ func TestMetadataIsKeptOnce(t *testing.T) {
 	if len(distinct) > 20 || s.bytes != want {
 		t.Errorf("%d copies, %d bytes, not %d", len(distinct), s.bytes, want)
 	}
-	for sum := range s.by { // another text has this one's checksum
+	for sum := range s.byChecksum { // another text has this one's checksum
 		other := []byte("other")
-		s.by[crc(other)] = s.by[sum]
-		if kept := s.hold(other); &kept[0] != &other[0] || s.bytes != want+len(other) {
+		s.byChecksum[crc(other)] = s.byChecksum[sum]
+		if kept := s.intern(other); &kept[0] != &other[0] || s.bytes != want+len(other) {
 			t.Error("it was not kept by itself")
 		}
-		s.drop(other)
+		s.release(other)
 		if s.bytes != want {
 			t.Errorf("%d bytes, not %d", s.bytes, want)
 		}
@@ -275,7 +275,7 @@ func TestAStaticLeaderIsToldWhatAllMembersSay(t *testing.T) {
 			}
 			leader = joined
 			for _, m := range joined.Members {
-				if topics, ok := subscription(m.ProtocolMetadata); !ok || len(topics) != 1 {
+				if topics, ok := parseSubscription(m.ProtocolMetadata); !ok || len(topics) != 1 {
 					t.Fatalf("the leader is told that %s says %q", m.MemberID, m.ProtocolMetadata)
 				}
 			}

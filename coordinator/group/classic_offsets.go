@@ -1,14 +1,14 @@
 package group
 
-// mayCommit is ClassicGroup.validateOffsetCommit.
-func (c *classic) mayCommit(s *State, id string, instance *string, generation int32) int16 {
+// validateCommit is ClassicGroup.validateOffsetCommit.
+func (c *classicGroup) validateCommit(s *State, id string, instance *string, generation int32) int16 {
 	switch {
 	case generation < 0 && c.state == empty:
 		return 0
 	case generation < 0 && id == "" && instance == nil:
 		return errUnknownMember
 	}
-	if code := c.validate(id, instance); code != 0 {
+	if code := c.validateMember(id, instance); code != 0 {
 		return code
 	}
 	switch {
@@ -20,28 +20,28 @@ func (c *classic) mayCommit(s *State, id string, instance *string, generation in
 	m := c.byID[id]
 	s.resetSession(m)
 	m.polled = s.now
-	m.hear(s)
+	m.recordRequest(s)
 	return 0
 }
 
-func (c *classic) committed(s *State, id string) {
+func (c *classicGroup) committed(s *State, id string) {
 	if m := c.byID[id]; m != nil {
 		m.committed(s.now)
 	}
 }
 
-func (c *classic) topicName([16]byte) (string, bool) { return "", false }
+func (c *classicGroup) topicName([16]byte) (string, bool) { return "", false }
 
-// mayFetch lets everybody fetch, as ClassicGroup.validateOffsetFetch does.
-func (c *classic) mayFetch(*string, int32) int16 { return 0 }
+// validateFetch lets everybody fetch, as ClassicGroup.validateOffsetFetch does.
+func (c *classicGroup) validateFetch(*string, int32) int16 { return 0 }
 
 // retention is ClassicGroup.offsetExpirationCondition.
-func (c *classic) retention() (from int64, expire bool) {
+func (c *classicGroup) retention() (from int64, expire bool) {
 	switch {
 	case c.protocolType == nil:
 		return -1, true
 	case c.state == empty:
-		return c.since, true
+		return c.stateTimestamp, true
 	}
-	return -1, c.typeName() == consumerType && c.subscribed != nil && c.state == stable
+	return -1, c.protocolTypeName() == consumerType && c.subscribed != nil && c.state == stable
 }

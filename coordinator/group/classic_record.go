@@ -9,22 +9,22 @@ import (
 
 // record gives the group's key and current GroupMetadataValue. If the members' subscriptions would not fit, it has none: they
 // are in the record of the join round.
-func (c *classic) record() (key, value []byte) {
+func (c *classicGroup) record() (key, value []byte) {
 	key = groupKey(keyGroup, c.group.id)
-	return key, encodeGroup(c, len(key)+c.recorded()+c.chosen() <= maxRecord)
+	return key, encodeGroup(c, len(key)+c.baseRecordSize()+c.selectedMetadataSize() <= maxRecord)
 }
 
-// chosen is the length of all members' metadata for the group's protocol.
-func (c *classic) chosen() (n int) {
+// selectedMetadataSize is the length of all members' metadata for the group's protocol.
+func (c *classicGroup) selectedMetadataSize() (n int) {
 	for _, m := range c.members {
 		n += len(m.metadata(c.protocolName()))
 	}
 	return n
 }
 
-// recorded is the length of the group's GroupMetadataValue without subscriptions.
-func (c *classic) recorded() int {
-	n := 24 + len(c.typeName()) + len(c.protocolName()) + len(c.leader)
+// baseRecordSize is the length of the group's GroupMetadataValue without subscriptions.
+func (c *classicGroup) baseRecordSize() int {
+	n := 24 + len(c.protocolTypeName()) + len(c.protocolName()) + len(c.leader)
 	for _, m := range c.members {
 		n += 24 + len(m.id) + len(m.clientID) + len(m.clientHost) + len(m.assignment)
 		if m.instance != nil {
@@ -35,9 +35,9 @@ func (c *classic) recorded() int {
 }
 
 // encodeGroup gives the GroupMetadataValue of the group as it is now (GroupCoordinatorRecordHelpers).
-func encodeGroup(c *classic, subscriptions bool) []byte {
+func encodeGroup(c *classicGroup, subscriptions bool) []byte {
 	v := kmsg.GroupMetadataValue{
-		Version: groupVersion, Generation: c.generation, Protocol: c.protocol, CurrentStateTimestamp: c.since,
+		Version: groupVersion, Generation: c.generation, Protocol: c.protocol, CurrentStateTimestamp: c.stateTimestamp,
 	}
 	if c.protocolType != nil {
 		v.ProtocolType = *c.protocolType
@@ -66,12 +66,12 @@ func encodeEmptyGroup(since int64) []byte {
 
 // encodeRound gives the record of a completed join round. It has all protocols of each member, to compare them when the member
 // joins again after a failover; if that is too much, only the chosen one; and if that is too much as well, they are packed.
-func encodeRound(c *classic) []byte {
+func encodeRound(c *classicGroup) []byte {
 	size, chosenOnly, apart := c.size.names+c.size.all, false, false
-	if size > maxRound {
-		size, chosenOnly = c.size.names+c.chosen(), true
+	if size > maxRoundBytes {
+		size, chosenOnly = c.size.names+c.selectedMetadataSize(), true
 	}
-	if size > maxRound {
+	if size > maxRoundBytes {
 		size, chosenOnly, apart = c.size.names, false, true
 	}
 	dst := binary.BigEndian.AppendUint16(make([]byte, 0, size+128), uint16(roundVersion))
@@ -79,7 +79,7 @@ func encodeRound(c *classic) []byte {
 	dst = appendNullable(dst, c.protocolType)
 	dst = appendNullable(dst, c.protocol)
 	dst = appendString(dst, c.leader)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(c.since))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(c.stateTimestamp))
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(c.members)))
 	for _, m := range c.members {
 		dst = appendString(dst, m.id)
@@ -114,17 +114,17 @@ func encodeRound(c *classic) []byte {
 }
 
 // decodeRound gives the group as the join round left it: in CompletingRebalance, waiting for all syncs.
-func decodeRound(value []byte) (c *classic, ok bool) {
+func decodeRound(value []byte) (c *classicGroup, ok bool) {
 	r := reader{b: value}
 	if r.int16() != roundVersion {
 		return nil, false
 	}
-	c = newClassic()
+	c = newClassicGroup()
 	c.state = completingRebalance
 	c.generation = r.int32()
 	c.protocolType, c.protocol = r.nullable(), r.nullable()
 	leader := r.string()
-	c.since = r.int64()
+	c.stateTimestamp = r.int64()
 	var members []*member
 	for n := r.int32(); n > 0 && !r.bad; n-- {
 		m := &member{identity: identity{r.string(), r.nullable(), r.string(), r.string()}}
@@ -150,7 +150,7 @@ func decodeRound(value []byte) (c *classic, ok bool) {
 }
 
 // encodeDeparted gives the record of the members that have left a generation.
-func encodeDeparted(c *classic) []byte {
+func encodeDeparted(c *classicGroup) []byte {
 	dst := binary.BigEndian.AppendUint16(make([]byte, 0, 10+len(c.departed)), uint16(departedVersion))
 	dst = binary.BigEndian.AppendUint32(dst, uint32(c.generation))
 	return appendBytes(dst, c.departed)
@@ -177,13 +177,13 @@ func (b bitmap) with(n int) bitmap {
 }
 
 // decodeGroup gives the group as Kafka's coordinator loads it from a GroupMetadataValue.
-func decodeGroup(value []byte) (*classic, bool) {
+func decodeGroup(value []byte) (*classicGroup, bool) {
 	var v kmsg.GroupMetadataValue
 	if err := v.ReadFrom(value); err != nil {
 		return nil, false
 	}
-	c := newClassic()
-	c.generation, c.protocol, c.since = v.Generation, v.Protocol, v.CurrentStateTimestamp
+	c := newClassicGroup()
+	c.generation, c.protocol, c.stateTimestamp = v.Generation, v.Protocol, v.CurrentStateTimestamp
 	if v.ProtocolType != "" {
 		c.protocolType = &v.ProtocolType
 	}
@@ -210,13 +210,13 @@ func decodeGroup(value []byte) (*classic, bool) {
 
 // loadClassic is kind.load.
 func (s *State) loadClassic(g *group) {
-	c := classicFrom(g)
-	s.adopt(g, c)
+	c := decodeClassicGroup(g)
+	s.installClassic(g, c)
 	for _, m := range c.members {
 		s.resetSession(m)
 	}
 	if c.departed != nil || c.state == completingRebalance {
-		c.because(s, TakenOver, nil, 0, nil)
+		c.addCause(s, TakenOver, nil, 0, nil)
 	}
 	switch {
 	case c.departed != nil:
@@ -224,17 +224,17 @@ func (s *State) loadClassic(g *group) {
 	case c.state == completingRebalance:
 		s.timers.arm(&c.syncPhase, s.now, c.rebalanceTimeout())
 		c.beginRebalance(s)
-		s.joinedAll(c)
+		s.recordJoinPhaseEnd(c)
 	}
 	if len(c.members) > s.cfg.MaxSize && c.state != preparingRebalance {
-		c.because(s, GroupFull, nil, 0, nil)
+		c.addCause(s, GroupFull, nil, 0, nil)
 		s.prepareRebalance(c) // group.max.size was lowered
 	}
 }
 
-// classicFrom reads the group's records.
-func classicFrom(g *group) *classic {
-	c, ok := (*classic)(nil), false
+// decodeClassicGroup reads the group's records.
+func decodeClassicGroup(g *group) *classicGroup {
+	c, ok := (*classicGroup)(nil), false
 	if meta := g.record(keyGroup); meta != nil {
 		c, ok = decodeGroup(meta)
 	}
@@ -243,33 +243,33 @@ func classicFrom(g *group) *classic {
 			switch {
 			case !ok || r.generation > c.generation:
 				if ok {
-					r.showAssignments(c)
+					r.copyAssignments(c)
 				}
 				c, ok = r, true
 			case r.generation == c.generation && c.state == stable:
-				c.enrich(r)
+				c.mergeRound(r)
 			}
 		}
 	}
 	if !ok {
-		c = newClassic()
+		c = newClassicGroup()
 	}
-	c.seated()
-	c.dismiss(g.record(keyDeparted))
+	c.assignSlots()
+	c.removeDeparted(g.record(keyDeparted))
 	c.subscribed = c.subscribedTopics()
 	return c
 }
 
-// dismiss removes the members that have left the generation since its records were written.
-func (c *classic) dismiss(record []byte) {
+// removeDeparted removes the members that have left the generation since its records were written.
+func (c *classicGroup) removeDeparted(record []byte) {
 	generation, departed, ok := decodeDeparted(record)
 	if !ok || generation != c.generation {
 		departed = nil
 	}
 	for _, m := range slices.Clone(c.members) {
-		if departed.has(m.seat-1) || m.isStandIn() {
+		if departed.has(m.slot-1) || m.isDowngradeStub() {
 			c.remove(m)
-			c.departed = c.departed.with(m.seat - 1)
+			c.departed = c.departed.with(m.slot - 1)
 		}
 	}
 }

@@ -8,28 +8,28 @@ import (
 
 // replaceStatic handles a static member that comes back without its member id: it gets a new one, and its old place
 // (KIP-345; GroupMetadataManager.updateStaticMemberThenRebalanceOrCompleteJoin).
-func (s *State) replaceStatic(c *classic, old *member, j *joining) {
+func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 	id := *j.InstanceID + "-" + j.newID
 	m := &member{
 		identity:         identity{id, old.instance, old.clientID, old.clientHost},
 		rebalanceTimeout: old.rebalanceTimeout, sessionTimeout: old.sessionTimeout,
-		protocols: old.protocols, assignment: old.assignment, origin: j.origin(), awaitsSync: old.awaitsSync, seat: old.seat,
-		work: work{polled: s.now},
+		protocols: old.protocols, assignment: old.assignment, origin: j.origin(), awaitsSync: old.awaitsSync, slot: old.slot,
+		consumerActivity: consumerActivity{polled: s.now},
 	}
 	changed := &member{identity: m.identity, protocols: j.protocols}
-	why := c.shortage(changed, old)
-	if why == nil && len(c.group.id)+c.recorded()+2*len(id) > maxRecord {
-		why = manyAssigned
+	why := c.exceededLimit(changed, old)
+	if why == nil && len(c.group.id)+c.baseRecordSize()+2*len(id) > maxRecord {
+		why = limitAssignment
 	}
 	if why != nil {
 		s.problem = *why
-		s.answerJoin(j.call, joinError(j.Version, "", errMaxSize))
+		s.respondJoin(j.call, joinError(j.Version, "", errMaxSize))
 		return
 	}
 	// Any client that still uses the old id is fenced at once.
 	fencedJoin := joinError(old.join.version, old.id, errFencedInstance)
-	s.releaseJoin(c, old, fencedJoin)
-	s.releaseSync(old, syncError(old.sync.version, errFencedInstance))
+	s.completeParkedJoin(c, old, fencedJoin)
+	s.completeParkedSync(old, syncError(old.sync.version, errFencedInstance))
 	s.timers.cancel(&old.session)
 	leader := c.leader
 	c.replace(old, m)
@@ -38,18 +38,18 @@ func (s *State) replaceStatic(c *classic, old *member, j *joining) {
 
 	switch c.state {
 	case stable:
-		if c.choose() != c.protocolName() || c.leader == m.id && j.Version >= 9 && c.isSilent() {
-			c.because(s, StaticReplaced, &m.identity, 0, j.Reason)
+		if c.selectProtocol() != c.protocolName() || c.leader == m.id && j.Version >= 9 && c.hasUnknownMetadata() {
+			c.addCause(s, StaticReplaced, &m.identity, 0, j.Reason)
 			s.rebalanceOrComplete(c) // its protocols would change the group's, or it needs the metadata of all members
 			return
 		}
 		s.putRound(c)
 		key, value := c.record()
 		s.put(c.group.partition, key, value)
-		s.answerReplaced(c, m, leader)
+		s.respondToReplacement(c, m, leader)
 	case completingRebalance:
 		// The leader may have assigned partitions to the old id already.
-		c.because(s, StaticReplaced, &m.identity, 0, j.Reason)
+		c.addCause(s, StaticReplaced, &m.identity, 0, j.Reason)
 		s.prepareRebalance(c)
 	default:
 		s.maybeCompleteJoin(c)
@@ -57,9 +57,9 @@ func (s *State) replaceStatic(c *classic, old *member, j *joining) {
 }
 
 // replace puts m in the place of old, in the order of members too.
-func (c *classic) replace(old, m *member) {
-	m.of, m.session.of = c, m
-	c.count(old, -1)
+func (c *classicGroup) replace(old, m *member) {
+	m.group, m.session.handler = c, m
+	c.indexMember(old, -1)
 	for i := range c.members {
 		if c.members[i] == old {
 			c.members[i] = m
@@ -70,29 +70,29 @@ func (c *classic) replace(old, m *member) {
 	if m.instance != nil {
 		c.static[*m.instance] = m
 	}
-	c.count(m, 1)
+	c.indexMember(m, 1)
 	if c.leader == old.id {
 		c.leader = m.id
 	}
 }
 
-// isSilent says that some members' metadata is not known: it was too much for the record of their round, or the version that took
+// hasUnknownMetadata says that some members' metadata is not known: it was too much for the record of their round, or the version that took
 // over could not read it.
-func (c *classic) isSilent() bool {
+func (c *classicGroup) hasUnknownMetadata() bool {
 	return slices.ContainsFunc(c.members, func(m *member) bool { return len(m.metadata(c.protocolName())) == 0 })
 }
 
-// answerReplaced answers the join of a static member that took its place in a Stable group, without a rebalance. The leader
+// respondToReplacement answers the join of a static member that took its place in a Stable group, without a rebalance. The leader
 // is told to skip the assignment (KIP-814); before v9 it gets the old leader's id, so that it acts as a follower.
-func (s *State) answerReplaced(c *classic, m *member, oldLeader string) {
+func (s *State) respondToReplacement(c *classicGroup, m *member, oldLeader string) {
 	version := m.join.version
 	resp := kmsg.NewPtrJoinGroupResponse()
 	if version >= 9 {
-		resp = s.joined(c, m, version)
+		resp = s.joinResponse(c, m, version)
 		resp.SkipAssignment = c.leader == m.id
 	} else {
 		resp.MemberID, resp.Generation = m.id, c.generation
 		resp.ProtocolType, resp.Protocol, resp.LeaderID = c.protocolType, c.protocol, oldLeader
 	}
-	s.releaseJoin(c, m, resp)
+	s.completeParkedJoin(c, m, resp)
 }

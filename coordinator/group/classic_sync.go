@@ -11,16 +11,16 @@ import (
 func (s *State) syncGroup(in *Input, req *kmsg.SyncGroupRequest) {
 	switch {
 	case req.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil):
-		s.refuse(in.Call, syncError(req.Version, errInconsistentProtocol))
+		s.rejectInvalid(in.Call, syncError(req.Version, errInconsistentProtocol))
 	case req.Group == "":
-		s.refuse(in.Call, syncError(req.Version, errInvalidGroup))
+		s.rejectInvalid(in.Call, syncError(req.Version, errInvalidGroup))
 	default:
-		s.seen(req.Group).machine().sync(s, req)
+		s.findAndTouch(req.Group).machine().sync(s, req)
 	}
 }
 
-func (c *classic) sync(s *State, req *kmsg.SyncGroupRequest) {
-	code := c.validate(req.MemberID, req.InstanceID)
+func (c *classicGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
+	code := c.validateMember(req.MemberID, req.InstanceID)
 	switch {
 	case c.state == empty:
 		code = errUnknownMember
@@ -33,29 +33,29 @@ func (c *classic) sync(s *State, req *kmsg.SyncGroupRequest) {
 		code = errRebalance
 	}
 	if code != 0 {
-		s.reply(s.in.Call, syncError(req.Version, code))
+		s.respond(s.in.Call, syncError(req.Version, code))
 		return
 	}
 	m := c.byID[req.MemberID]
 	m.awaitsSync = false
-	m.hear(s)
+	m.recordRequest(s)
 	if !c.awaitsSync() {
 		s.timers.cancel(&c.syncPhase)
 	}
 	if c.state == stable {
-		s.reply(s.in.Call, synced(c, m, req.Version))
+		s.respond(s.in.Call, syncResponse(c, m, req.Version))
 		return
 	}
 	// Unlike Kafka: if the member has a parked sync already, that is answered too; there it never is.
-	s.releaseSync(m, syncError(m.sync.version, errRebalance))
-	m.sync = parked{s.in.Call, req.Version, s.now}
+	s.completeParkedSync(m, syncError(m.sync.version, errRebalance))
+	m.sync = parkedRequest{s.in.Call, req.Version, s.now}
 	if c.leader == m.id {
-		s.assign(c, req.GroupAssignment)
+		s.applyAssignment(c, req.GroupAssignment)
 	}
 }
 
-// assign takes the leader's assignment, stores the generation and answers all waiting members.
-func (s *State) assign(c *classic, assignments []kmsg.SyncGroupRequestGroupAssignment) {
+// applyAssignment takes the leader's assignment, stores the generation and answers all waiting members.
+func (s *State) applyAssignment(c *classicGroup, assignments []kmsg.SyncGroupRequestGroupAssignment) {
 	for _, m := range c.members {
 		m.assignment = []byte{}
 	}
@@ -64,17 +64,17 @@ func (s *State) assign(c *classic, assignments []kmsg.SyncGroupRequestGroupAssig
 			m.assignment = bytes.Clone(assignments[i].MemberAssignment)
 		}
 	}
-	c.since = s.now.UnixMilli()
+	c.stateTimestamp = s.now.UnixMilli()
 	key, value := c.record()
 	if len(key)+len(value) > maxRecord {
 		for _, m := range c.members {
 			m.assignment = nil
-			if s.releaseSync(m, syncError(m.sync.version, errMaxSize)) {
+			if s.completeParkedSync(m, syncError(m.sync.version, errMaxSize)) {
 				s.resetSession(m)
 			}
 		}
-		s.problem = *manyAssigned
-		c.because(s, AssignmentLarge, &c.byID[c.leader].identity, 0, nil)
+		s.problem = *limitAssignment
+		c.addCause(s, AssignmentLarge, &c.byID[c.leader].identity, 0, nil)
 		s.prepareRebalance(c)
 		return
 	}
@@ -82,13 +82,13 @@ func (s *State) assign(c *classic, assignments []kmsg.SyncGroupRequestGroupAssig
 	c.endRebalance(s, Assigned)
 	s.put(c.group.partition, key, value)
 	for _, m := range c.members {
-		if s.releaseSync(m, synced(c, m, m.sync.version)) {
+		if s.completeParkedSync(m, syncResponse(c, m, m.sync.version)) {
 			s.resetSession(m)
 		}
 	}
 }
 
-func synced(c *classic, m *member, version int16) *kmsg.SyncGroupResponse {
+func syncResponse(c *classicGroup, m *member, version int16) *kmsg.SyncGroupResponse {
 	resp := kmsg.NewPtrSyncGroupResponse()
 	resp.Version, resp.ProtocolType, resp.Protocol = version, c.protocolType, c.protocol
 	resp.MemberAssignment = m.assignment
@@ -98,17 +98,17 @@ func synced(c *classic, m *member, version int16) *kmsg.SyncGroupResponse {
 	return resp
 }
 
-// releaseSync answers the member's parked sync, and reports whether there was one.
-func (s *State) releaseSync(m *member, resp *kmsg.SyncGroupResponse) bool {
+// completeParkedSync answers the member's parked sync, and reports whether there was one.
+func (s *State) completeParkedSync(m *member, resp *kmsg.SyncGroupResponse) bool {
 	if m.sync.call == 0 {
 		return false
 	}
-	s.reply(m.sync.call, resp)
-	m.sync = parked{}
+	s.respond(m.sync.call, resp)
+	m.sync = parkedRequest{}
 	return true
 }
 
-func (c *classic) awaitsSync() bool {
+func (c *classicGroup) awaitsSync() bool {
 	for _, m := range c.members {
 		if m.awaitsSync {
 			return true
@@ -126,17 +126,17 @@ func (s *State) heartbeatGroup(in *Input, req *kmsg.HeartbeatRequest) {
 	resp := req.ResponseKind().(*kmsg.HeartbeatResponse)
 	if req.Group == "" {
 		resp.ErrorCode = errInvalidGroup
-		s.refuse(in.Call, resp)
+		s.rejectInvalid(in.Call, resp)
 		return
 	}
-	resp.ErrorCode = s.seen(req.Group).machine().heartbeat(s, req)
-	s.reply(in.Call, resp)
+	resp.ErrorCode = s.findAndTouch(req.Group).machine().heartbeat(s, req)
+	s.respond(in.Call, resp)
 	// An error sends the client into a rebalance, or back to the start: a replaced coordinator must not do that.
 	s.eff.Replies[len(s.eff.Replies)-1].Recent = resp.ErrorCode == 0
 }
 
-func (c *classic) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
-	if code := c.validate(req.MemberID, req.InstanceID); code != 0 {
+func (c *classicGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
+	if code := c.validateMember(req.MemberID, req.InstanceID); code != 0 {
 		return code
 	}
 	if req.Generation != c.generation {
@@ -144,7 +144,7 @@ func (c *classic) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
 	}
 	m := c.byID[req.MemberID]
 	s.resetSession(m)
-	m.hear(s)
+	m.recordRequest(s)
 	if c.state == preparingRebalance {
 		return errRebalance
 	}
@@ -156,15 +156,15 @@ func (s *State) leaveGroup(in *Input, req *kmsg.LeaveGroupRequest) {
 	resp := req.ResponseKind().(*kmsg.LeaveGroupResponse)
 	if req.Group == "" {
 		resp.ErrorCode = errInvalidGroup
-		s.refuse(in.Call, resp)
+		s.rejectInvalid(in.Call, resp)
 		return
 	}
 	leaving := req.Members
 	if req.Version < 3 {
 		leaving = []kmsg.LeaveGroupRequestMember{{MemberID: req.MemberID}}
 	}
-	g, codes := s.seen(req.Group), make([]int16, len(leaving))
-	if !s.again {
+	g, codes := s.findAndTouch(req.Group), make([]int16, len(leaving))
+	if !s.duplicate {
 		codes = g.machine().leave(s, leaving)
 	}
 	for i, l := range leaving {
@@ -173,13 +173,13 @@ func (s *State) leaveGroup(in *Input, req *kmsg.LeaveGroupRequest) {
 	if req.Version < 3 {
 		resp.ErrorCode, resp.Members = codes[0], nil
 	}
-	s.conclude()
-	s.noteSession(&in.Client)
-	s.reply(in.Call, resp)
+	s.flushMachines()
+	s.recordSession(&in.Client)
+	s.respond(in.Call, resp)
 }
 
 // leave removes members, which causes at most one rebalance.
-func (c *classic) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) (codes []int16) {
+func (c *classicGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) (codes []int16) {
 	left := false
 	for _, l := range leaving {
 		code := s.removeLeaving(c, l)
@@ -196,7 +196,7 @@ func (c *classic) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) (codes
 }
 
 // removeLeaving removes one member, by its id or, for admins, by its instance id alone.
-func (s *State) removeLeaving(c *classic, l kmsg.LeaveGroupRequestMember) int16 {
+func (s *State) removeLeaving(c *classicGroup, l kmsg.LeaveGroupRequestMember) int16 {
 	m := c.byID[l.MemberID]
 	switch {
 	case l.MemberID == "":
@@ -207,11 +207,11 @@ func (s *State) removeLeaving(c *classic, l kmsg.LeaveGroupRequestMember) int16 
 	case s.dropPending(c, l.MemberID):
 		return 0
 	default:
-		if code := c.validate(l.MemberID, l.InstanceID); code != 0 {
+		if code := c.validateMember(l.MemberID, l.InstanceID); code != 0 {
 			return code
 		}
 	}
-	if name := c.because(s, Left, &m.identity, 0, l.Reason); name != nil && m.pollsTooRarely(s.now, m.rebalanceTimeout, name.Reason) {
+	if name := c.addCause(s, Left, &m.identity, 0, l.Reason); name != nil && m.exceededPollInterval(s.now, m.rebalanceTimeout, name.Reason) {
 		name.PollInterval = millis(m.rebalanceTimeout)
 	}
 	s.removeMember(c, m)

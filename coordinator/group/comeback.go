@@ -26,36 +26,36 @@ func (s *State) Closed(id Session) {
 	s.closed.newer[id] = true
 }
 
-// presence is where a member was heard from in this activation.
-type presence struct {
+// connectionHistory is where a member was heard from in this activation.
+type connectionHistory struct {
 	via         string // the sidecar, as in Client
-	connections []heardOn
+	connections []connectionUse
 }
 
-type heardOn struct {
+type connectionUse struct {
 	session Session
 	at      time.Time
 }
 
-// hear notes that the request of this Step is the member's.
-func (p *presence) hear(s *State) {
+// recordRequest notes that the request of this Step is the member's.
+func (p *connectionHistory) recordRequest(s *State) {
 	c := &s.in.Client
 	p.via = c.Via
-	p.connections = slices.DeleteFunc(p.connections, func(on heardOn) bool { return on.session == c.Session })
+	p.connections = slices.DeleteFunc(p.connections, func(on connectionUse) bool { return on.session == c.Session })
 	if len(p.connections) == maxConnections {
 		p.connections = slices.Delete(p.connections, 0, 1)
 	}
-	p.connections = append(p.connections, heardOn{c.Session, s.now})
+	p.connections = append(p.connections, connectionUse{c.Session, s.now})
 }
 
-// hasGone says that a member came through the sidecar of this Step's request, and that its client has closed all connections that it
+// hasDisconnected says that a member came through the sidecar of this Step's request, and that its client has closed all connections that it
 // has used within that time. Older ones may have been closed by the sidecar, which is not reported.
-func (s *State) hasGone(p *presence, within time.Duration) bool {
+func (s *State) hasDisconnected(p *connectionHistory, within time.Duration) bool {
 	if len(p.connections) == 0 || p.via != s.in.Client.Via {
 		return false
 	}
 	last := p.connections[len(p.connections)-1].at
-	return !slices.ContainsFunc(p.connections, func(on heardOn) bool {
+	return !slices.ContainsFunc(p.connections, func(on connectionUse) bool {
 		return last.Sub(on.at) <= within && !s.closed.newer[on.session] && !s.closed.older[on.session]
 	})
 }
@@ -65,43 +65,43 @@ func (s *State) isSameClient(who *identity) bool {
 	return who.instance == nil && who.clientID == s.in.Client.ID && who.clientHost == s.in.Client.Host
 }
 
-// placeFor gives the member whose place a new one takes; nil: there is none.
-func (n *consumerGroup) placeFor(s *State, p *profile) (place *consumerMember) {
+// findPredecessor gives the member whose place a new one takes; nil: there is none.
+func (n *consumerGroup) findPredecessor(s *State, p *profile) (place *consumerMember) {
 	if len(s.closed.newer) == 0 {
 		return nil
 	}
 	for _, m := range n.byID {
-		if s.isSameClient(&m.identity) && m.subscription.key == p.subscription.key && s.hasGone(&m.presence, n.sessionTimeoutOf(s, m)) && (place == nil || m.id < place.id) {
+		if s.isSameClient(&m.identity) && m.subscription.key == p.subscription.key && s.hasDisconnected(&m.connectionHistory, n.sessionTimeoutOf(s, m)) && (place == nil || m.id < place.id) {
 			place = m
 		}
 	}
 	return place
 }
 
-// placeFor is the same in a classic group.
-func (c *classic) placeFor(s *State, j *joining) *member {
+// findPredecessor is the same in a classic group.
+func (c *classicGroup) findPredecessor(s *State, j *joinRequest) *member {
 	if len(s.closed.newer) == 0 || j.InstanceID != nil {
 		return nil
 	}
 	for _, m := range c.members {
-		if s.isSameClient(&m.identity) && s.hasGone(&m.presence, m.sessionTimeout) && c.subscribesAlike(m, j.protocols) {
+		if s.isSameClient(&m.identity) && s.hasDisconnected(&m.connectionHistory, m.sessionTimeout) && c.hasSameSubscription(m, j.protocols) {
 			return m
 		}
 	}
 	return nil
 }
 
-// subscribesAlike ignores what a consumer says of its generation and partitions.
-func (c *classic) subscribesAlike(m *member, protocols []protocol) bool {
-	if c.typeName() != consumerType {
+// hasSameSubscription ignores what a consumer says of its generation and partitions.
+func (c *classicGroup) hasSameSubscription(m *member, protocols []protocol) bool {
+	if c.protocolTypeName() != consumerType {
 		return m.matches(protocols)
 	}
-	return slices.Equal(topicsOf(m.protocols), topicsOf(protocols)) && slices.ContainsFunc(protocols, func(p protocol) bool { return m.metadata(p.name) != nil })
+	return slices.Equal(sortedTopics(m.protocols), sortedTopics(protocols)) && slices.ContainsFunc(protocols, func(p protocol) bool { return m.metadata(p.name) != nil })
 }
 
-// isGivingUp says that a cooperative consumer joined with partitions that its assignment lacks. They get an owner only when it joins again.
-func (m *member) isGivingUp() bool {
-	owned := ownedBy(m.protocols)
+// isRevoking says that a cooperative consumer joined with partitions that its assignment lacks. They get an owner only when it joins again.
+func (m *member) isRevoking() bool {
+	owned := ownedPartitions(m.protocols)
 	for _, t := range Assignment(m.assignment) {
 		for _, p := range t.Partitions {
 			delete(owned, ownedPartition{t.Topic, p})
@@ -110,23 +110,23 @@ func (m *member) isGivingUp() bool {
 	return len(owned) > 0
 }
 
-// comeBack lets a new member of a classic group take the place of one that has gone, and says whether its join is answered. Only a
+// replaceRestarted lets a new member of a classic group take the place of one that has gone, and says whether its join is answered. Only a
 // follower of a stable group simply gets its partitions: a leader must see all subscriptions, other assignors may have given more
 // than partitions, and those that the old member was giving up need a rebalance. Else that is removed, and the new one joins as any does.
-func (s *State) comeBack(c *classic, id string, j *joining) (answered bool) {
-	old := c.placeFor(s, j)
+func (s *State) replaceRestarted(c *classicGroup, id string, j *joinRequest) (answered bool) {
+	old := c.findPredecessor(s, j)
 	if old == nil {
 		return false
 	}
 	m := &member{identity: identity{id, nil, old.clientID, old.clientHost}, protocols: j.protocols}
-	inPlace := c.state == stable && c.leader != old.id && slices.Contains(plainAssignors, c.protocolName()) && m.metadata(c.protocolName()) != nil &&
-		len(id) <= len(old.id) && c.shortage(m, old) == nil && !old.isGivingUp()
+	inPlace := c.state == stable && c.leader != old.id && slices.Contains(builtinAssignors, c.protocolName()) && m.metadata(c.protocolName()) != nil &&
+		len(id) <= len(old.id) && c.exceededLimit(m, old) == nil && !old.isRevoking()
 	if !inPlace {
-		c.because(s, CameBack, &old.identity, 0, nil)
+		c.addCause(s, CameBack, &old.identity, 0, nil)
 		s.removeMember(c, old)
 		return false
 	}
-	m.rebalanceTimeout, m.sessionTimeout, m.assignment, m.seat, m.polled = j.rebalance, j.session, old.assignment, old.seat, s.now
+	m.rebalanceTimeout, m.sessionTimeout, m.assignment, m.slot, m.polled = j.rebalance, j.session, old.assignment, old.slot, s.now
 	if j.MemberID == "" {
 		m.origin = j.origin()
 	}
@@ -134,10 +134,10 @@ func (s *State) comeBack(c *classic, id string, j *joining) (answered bool) {
 	s.timers.cancel(&old.session)
 	c.replace(old, m)
 	s.resetSession(m)
-	m.hear(s)
+	m.recordRequest(s)
 	s.putRound(c)
 	key, value := c.record()
 	s.put(c.group.partition, key, value)
-	s.answerJoin(j.call, s.joined(c, m, j.Version))
+	s.respondJoin(j.call, s.joinResponse(c, m, j.Version))
 	return true
 }

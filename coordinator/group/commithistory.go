@@ -18,7 +18,7 @@ type Commit struct {
 // ReadCommit decodes a record. It gives false if that is no committed offset of the group; a deletion has no time.
 func ReadCommit(id string, r Record) (c Commit, ok bool) {
 	key, ok := parseKey(r.Key)
-	if !ok || key.kind != keyOffset || string(key.group) != id {
+	if !ok || key.keyType != keyOffset || string(key.group) != id {
 		return c, false
 	}
 	c = Commit{Topic: string(key.topic), Partition: key.partition, Offset: -1}
@@ -36,7 +36,7 @@ func ReadCommit(id string, r Record) (c Commit, ok bool) {
 // Dated gives an offset and the time of its commit (Unix ms); not ok: the record is no committed offset. Only the past of
 // offsets is of interest to users, so it is kept for long.
 func Dated(key, value []byte) (committed, offset int64, ok bool) {
-	if k, known := parseKey(key); !known || k.kind != keyOffset {
+	if k, known := parseKey(key); !known || k.keyType != keyOffset {
 		return 0, 0, false
 	}
 	if value == nil {

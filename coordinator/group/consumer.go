@@ -12,13 +12,13 @@ import (
 // ConsumerType is Kafka's name of the protocol of KIP-848.
 const ConsumerType = "consumer"
 
-var consumerKind = &kind{records: []recordType{
-	{key: keyEpochs, members: true}, {key: keyMember, each: true}, {key: keyOwned, each: true}, {key: keyTarget, each: true}, {key: keyTopic, each: true},
+var consumerGroupType = &groupType{records: []recordType{
+	{key: keyEpochs, changesMembership: true}, {key: keyMember, perMember: true}, {key: keyOwned, perMember: true}, {key: keyTarget, perMember: true}, {key: keyTopic, perMember: true},
 }}
 
 func init() {
-	consumerKind.load, consumerKind.serve = (*State).loadConsumer, (*State).serveConsumer
-	register(consumerKind)
+	consumerGroupType.load, consumerGroupType.serve = (*State).loadConsumer, (*State).serveConsumer
+	register(consumerGroupType)
 }
 
 func (s *State) serveConsumer(in *Input) bool {
@@ -35,16 +35,16 @@ func (s *State) serveConsumer(in *Input) bool {
 
 // consumerGroup is the state machine of a group with the consumer protocol (Kafka's ConsumerGroup).
 type consumerGroup struct {
-	soft
-	epoch         int32 // moves when members, subscriptions or topics change
-	assignedEpoch int32 // the epoch for which the members' targets were computed
-	since         int64 // the last rebalance began or ended, in milliseconds
+	machineBase
+	epoch           int32 // moves when members, subscriptions or topics change
+	assignmentEpoch int32 // the epoch for which the members' targets were computed
+	stateTimestamp  int64 // the last rebalance began or ended, in milliseconds
 
-	byID    map[string]*consumerMember
-	static  map[string]*consumerMember // by instance id
-	owners  map[partitionID]*consumerMember
-	settled int // members that have their target of assignedEpoch
-	bytes   int // of the members' records
+	byID       map[string]*consumerMember
+	static     map[string]*consumerMember // by instance id
+	owners     map[partitionID]*consumerMember
+	reconciled int // members that have their target of assignedEpoch
+	bytes      int // of the members' records
 
 	classicMembers int
 	supported      map[string]int // those members by the protocols that they support
@@ -52,18 +52,18 @@ type consumerGroup struct {
 	subscriptions map[string]*consumerSubscription // equal ones once
 	topics        groupTopics
 
-	assignor string    // that made the targets
-	assignAt time.Time // the earliest time for the next targets
-	torn     bool      // its records were cut off in the middle of a change: the targets are computed anew
+	assignor          string    // that made the targets
+	nextAssignmentAt  time.Time // the earliest time for the next targets
+	needsReassignment bool      // its records were cut off in the middle of a change: the targets are computed anew
 }
 
-// progress is how far a member has come towards its target (Kafka's MemberState).
-type progress uint8
+// memberState is how far a member has come towards its target (Kafka's MemberState).
+type memberState uint8
 
 const (
-	arrived    progress = iota // it has its target of its own epoch
-	unrevoked                  // it must give up partitions first
-	unreleased                 // some of its target still belongs to others
+	memberStable         memberState = iota // it has its target of its own epoch
+	unrevokedPartitions                     // it must give up partitions first
+	unreleasedPartitions                    // some of its target still belongs to others
 )
 
 // Member epochs that are requests.
@@ -90,58 +90,58 @@ func (p *profile) isClassic() bool { return len(p.protocols) > 0 }
 
 type consumerMember struct {
 	profile
-	of *consumerGroup
+	owner *consumerGroup
 
-	epoch, previous    int32 // previous: the last that the member is known to have
-	progress           progress
-	assigned, revoking []ownedSince  // sorted; both are its own
-	target             []partitionID // sorted
-	origin             origin        // the request that changed its epoch or partitions last
-	changed            time.Time     // and when, as far as this activation knows
-	delivery           Delivery
+	epoch, previousEpoch int32 // previous: the last that the member is known to have
+	state                memberState
+	assigned, revoking   []assignedPartition // sorted; both are its own
+	target               []partitionID       // sorted
+	origin               requestID           // the request that changed its epoch or partitions last
+	changedAt            time.Time           // and when, as far as this activation knows
+	delivery             Delivery
 
-	session, due timer
-	dueFor       Why // due removes it for this
-	presence
-	work
+	session, deadline timer
+	deadlineCause     Why // due removes it for this
+	connectionHistory
+	consumerActivity
 }
 
 func newConsumerGroup(epoch int32) *consumerGroup {
 	return &consumerGroup{
-		epoch: epoch, assignedEpoch: epoch, since: -1,
+		epoch: epoch, assignmentEpoch: epoch, stateTimestamp: -1,
 		byID: map[string]*consumerMember{}, static: map[string]*consumerMember{}, owners: map[partitionID]*consumerMember{},
 		supported: map[string]int{}, subscriptions: map[string]*consumerSubscription{}, topics: newGroupTopics(),
 	}
 }
 
-// run makes n the group's state machine, and arms its timers.
-func (n *consumerGroup) run(s *State, g *group) {
-	g.setMachine(n, &n.soft)
-	n.topics.look.of, n.assignor = topicsDue{n}, n.assignorName(&s.cfg.Consumer)
-	for _, m := range n.sorted() {
-		m.polled, m.changed = s.now, s.now // as far as is known
+// start makes n the group's state machine, and arms its timers.
+func (n *consumerGroup) start(s *State, g *group) {
+	g.setMachine(n, &n.machineBase)
+	n.topics.pollTimer.handler, n.assignor = topicPoll{n}, n.assignorName(&s.cfg.Consumer)
+	for _, m := range n.sortedMembers() {
+		m.polled, m.changedAt = s.now, s.now // as far as is known
 		m.delivery.Changed(s.now)
 		n.resetSession(s, m)
-		n.awaitRevocation(s, m)
+		n.updateRevocationTimer(s, m)
 	}
 	if len(n.byID) > 0 {
-		s.timers.arm(&n.topics.look, s.now, looksSoon)
+		s.timers.arm(&n.topics.pollTimer, s.now, fastTopicPollInterval)
 	}
 }
 
 func (n *consumerGroup) stop(s *State) {
-	s.timers.cancel(&n.topics.look)
+	s.timers.cancel(&n.topics.pollTimer)
 	for _, m := range n.byID {
 		s.timers.cancel(&m.session)
-		s.timers.cancel(&m.due)
+		s.timers.cancel(&m.deadline)
 	}
 }
 
-// conclude has nothing to do: each change yields its records at once.
-func (n *consumerGroup) conclude(*State) {}
+// flush has nothing to do: each change yields its records at once.
+func (n *consumerGroup) flush(*State) {}
 
-// sorted gives the members in the order of Kafka's RangeAssignor: static ones first, by instance id.
-func (n *consumerGroup) sorted() []*consumerMember {
+// sortedMembers gives the members in the order of Kafka's RangeAssignor: static ones first, by instance id.
+func (n *consumerGroup) sortedMembers() []*consumerMember {
 	return slices.SortedFunc(maps.Values(n.byID), func(a, b *consumerMember) int {
 		switch {
 		case a.instance != nil && b.instance != nil:
@@ -156,14 +156,14 @@ func (n *consumerGroup) sorted() []*consumerMember {
 }
 
 func (n *consumerGroup) add(m *consumerMember) {
-	m.of, m.session.of, m.due.of = n, m, memberDue{m}
+	m.owner, m.session.handler, m.deadline.handler = n, m, memberDeadline{m}
 	n.byID[m.id] = m
-	n.countProfile(m, 1)
-	n.countPartitions(m, 1)
+	n.indexProfile(m, 1)
+	n.indexPartitions(m, 1)
 }
 
-// countProfile updates what the group knows of all profiles, when one comes (1) or goes (-1).
-func (n *consumerGroup) countProfile(m *consumerMember, more int) {
+// indexProfile updates what the group knows of all profiles, when one comes (1) or goes (-1).
+func (n *consumerGroup) indexProfile(m *consumerMember, more int) {
 	switch {
 	case m.instance == nil:
 	case more > 0:
@@ -175,18 +175,18 @@ func (n *consumerGroup) countProfile(m *consumerMember, more int) {
 		n.classicMembers += more
 	}
 	for _, p := range m.protocols {
-		tally(n.supported, p.name, more)
+		addCount(n.supported, p.name, more)
 	}
 	n.bytes += more * m.size()
-	m.subscription = n.countSubscription(m.subscription, more)
+	m.subscription = n.refSubscription(m.subscription, more)
 }
 
-// countPartitions does the same for a member's epoch and partitions.
-func (n *consumerGroup) countPartitions(m *consumerMember, more int) {
-	if n.isSettled(m) {
-		n.settled += more
+// indexPartitions does the same for a member's epoch and partitions.
+func (n *consumerGroup) indexPartitions(m *consumerMember, more int) {
+	if n.isReconciled(m) {
+		n.reconciled += more
 	}
-	for _, list := range [][]ownedSince{m.assigned, m.revoking} {
+	for _, list := range [][]assignedPartition{m.assigned, m.revoking} {
 		for _, p := range list {
 			if more > 0 {
 				n.owners[p.partitionID] = m
@@ -197,8 +197,8 @@ func (n *consumerGroup) countPartitions(m *consumerMember, more int) {
 	}
 }
 
-// tally counts a key up or down, and says whether it has appeared or gone.
-func tally[K comparable](counts map[K]int, key K, more int) (turned bool) {
+// addCount counts a key up or down, and says whether it has appeared or gone.
+func addCount[K comparable](counts map[K]int, key K, more int) (changed bool) {
 	before := counts[key]
 	if before+more == 0 {
 		delete(counts, key)
@@ -208,8 +208,8 @@ func tally[K comparable](counts map[K]int, key K, more int) (turned bool) {
 	return before == 0
 }
 
-func (n *consumerGroup) isSettled(m *consumerMember) bool {
-	return m.progress == arrived && m.epoch == n.assignedEpoch
+func (n *consumerGroup) isReconciled(m *consumerMember) bool {
+	return m.state == memberStable && m.epoch == n.assignmentEpoch
 }
 
 // setProfile stores what a member says of itself.
@@ -217,94 +217,94 @@ func (n *consumerGroup) setProfile(s *State, m *consumerMember, p profile) {
 	if own := n.subscriptions[p.subscription.key]; own != nil {
 		p.subscription = own
 	}
-	kept := n.countSubscription(p.subscription, 1) // topics of both the old and the new one never look unused
-	n.countProfile(m, -1)
+	kept := n.refSubscription(p.subscription, 1) // topics of both the old and the new one never look unused
+	n.indexProfile(m, -1)
 	m.profile = p
-	n.countProfile(m, 1)
-	n.countSubscription(kept, -1)
-	s.putIfNew(n.group, keyMember, m.id, m.encodeProfile())
+	n.indexProfile(m, 1)
+	n.refSubscription(kept, -1)
+	s.putIfChanged(n.group, keyMember, m.id, m.encodeProfile())
 }
 
-// enlist adds a member and stores it. Its profile goes last: without that, its other records count for nothing.
-func (n *consumerGroup) enlist(s *State, m *consumerMember) {
+// addAndStore adds a member and stores it. Its profile goes last: without that, its other records count for nothing.
+func (n *consumerGroup) addAndStore(s *State, m *consumerMember) {
 	n.add(m)
 	m.polled = s.now
 	n.putMember(s, m)
-	if !n.topics.look.queued {
-		s.timers.arm(&n.topics.look, s.now, looksEvery)
+	if !n.topics.pollTimer.armed {
+		s.timers.arm(&n.topics.pollTimer, s.now, topicPollInterval)
 	}
 }
 
 func (n *consumerGroup) putMember(s *State, m *consumerMember) {
-	s.putIfNew(n.group, keyOwned, m.id, m.encodeOwned())
-	s.putIfNew(n.group, keyTarget, m.id, encodeTarget(m.target))
-	s.putIfNew(n.group, keyMember, m.id, m.encodeProfile())
+	s.putIfChanged(n.group, keyOwned, m.id, m.encodeOwned())
+	s.putIfChanged(n.group, keyTarget, m.id, encodeTarget(m.target))
+	s.putIfChanged(n.group, keyMember, m.id, m.encodeProfile())
 }
 
-// discharge is the reverse of enlist.
-func (n *consumerGroup) discharge(s *State, m *consumerMember) {
+// removeAndDelete is the reverse of enlist.
+func (n *consumerGroup) removeAndDelete(s *State, m *consumerMember) {
 	s.timers.cancel(&m.session)
-	s.timers.cancel(&m.due)
+	s.timers.cancel(&m.deadline)
 	delete(n.byID, m.id)
-	n.countProfile(m, -1)
-	n.countPartitions(m, -1)
+	n.indexProfile(m, -1)
+	n.indexPartitions(m, -1)
 	for _, key := range []int16{keyMember, keyOwned, keyTarget} {
-		s.putIfNew(n.group, key, m.id, nil)
+		s.putIfChanged(n.group, key, m.id, nil)
 	}
 }
 
-// succeed gives a member's place and partitions to a new id, without a rebalance.
-func (n *consumerGroup) succeed(s *State, old *consumerMember, id string) *consumerMember {
-	m := &consumerMember{profile: old.profile, assigned: old.inherited(), target: old.target}
+// replaceMember gives a member's place and partitions to a new id, without a rebalance.
+func (n *consumerGroup) replaceMember(s *State, old *consumerMember, id string) *consumerMember {
+	m := &consumerMember{profile: old.profile, assigned: old.assignmentForSuccessor(), target: old.target}
 	m.id = id
-	kept := n.countSubscription(m.subscription, 1)
-	n.discharge(s, old)
-	n.enlist(s, m)
-	n.countSubscription(kept, -1)
+	kept := n.refSubscription(m.subscription, 1)
+	n.removeAndDelete(s, old)
+	n.addAndStore(s, m)
+	n.refSubscription(kept, -1)
 	return m
 }
 
-// remove takes members out of the group (consumerGroupFenceMembers). Their causes have been noted.
-func (n *consumerGroup) remove(s *State, gone ...*consumerMember) {
+// fenceMembers takes members out of the group (consumerGroupFenceMembers). Their causes have been noted.
+func (n *consumerGroup) fenceMembers(s *State, gone ...*consumerMember) {
 	if n.mayDowngrade(s, gone) {
 		n.downgrade(s, gone)
 		return
 	}
-	n.advance(s)
+	n.bumpEpoch(s)
 	for _, m := range gone {
-		n.discharge(s, m)
+		n.removeAndDelete(s, m)
 	}
 	n.dropUnusedTopics(s)
 	if len(n.byID) == 0 {
-		s.timers.cancel(&n.topics.look)
+		s.timers.cancel(&n.topics.pollTimer)
 	}
-	n.noteEnd(s)
+	n.maybeEndRebalance(s)
 }
 
-// advance begins the next epoch. Its record comes before those of its cause: if an append is cut off between them, the targets
+// bumpEpoch begins the next epoch. Its record comes before those of its cause: if an append is cut off between them, the targets
 // are computed once too often, and never too seldom.
-func (n *consumerGroup) advance(s *State) {
+func (n *consumerGroup) bumpEpoch(s *State) {
 	n.epoch++
-	n.torn = false
+	n.needsReassignment = false
 	if n.rebalance == nil {
 		n.beginRebalance(s)
-		n.since = s.now.UnixMilli()
+		n.stateTimestamp = s.now.UnixMilli()
 	}
-	s.putWhole(n.group, keyEpochs, n.encodeEpochs())
+	s.putGroupRecord(n.group, keyEpochs, n.encodeEpochs())
 }
 
-// noteEnd ends the rebalance once all members have their targets.
-func (n *consumerGroup) noteEnd(s *State) {
+// maybeEndRebalance ends the rebalance once all members have their targets.
+func (n *consumerGroup) maybeEndRebalance(s *State) {
 	r, outcome := n.rebalance, Assigned
 	switch {
 	case r == nil:
 		return
 	case len(n.byID) == 0:
 		outcome = Emptied
-	case n.epoch > n.assignedEpoch || n.settled < len(n.byID):
+	case n.epoch > n.assignmentEpoch || n.reconciled < len(n.byID):
 		return
 	}
-	n.since = s.now.UnixMilli()
+	n.stateTimestamp = s.now.UnixMilli()
 	r.Generation, r.Members, r.Joined = n.epoch, len(n.byID), s.now
 	r.Causes, n.causes = n.causes, nil
 	n.endRebalance(s, outcome)
@@ -323,30 +323,30 @@ func (n *consumerGroup) sessionTimeoutOf(s *State, m *consumerMember) time.Durat
 
 // expire ends the session of a silent member.
 func (m *consumerMember) expire(s *State) {
-	m.of.because(s, SessionExpired, &m.identity, m.session.full, nil)
-	m.of.remove(s, m)
+	m.owner.addCause(s, SessionExpired, &m.identity, m.session.timeout, nil)
+	m.owner.fenceMembers(s, m)
 }
 
-// memberDue is a member's deadline for giving up partitions or, with the classic protocol, for its next join or sync.
-type memberDue struct{ *consumerMember }
+// memberDeadline is a member's deadline for giving up partitions or, with the classic protocol, for its next join or sync.
+type memberDeadline struct{ *consumerMember }
 
-func (d memberDue) expire(s *State) {
-	d.of.because(s, d.dueFor, &d.identity, d.rebalanceTimeout, nil)
-	d.of.remove(s, d.consumerMember)
+func (d memberDeadline) expire(s *State) {
+	d.owner.addCause(s, d.deadlineCause, &d.identity, d.rebalanceTimeout, nil)
+	d.owner.fenceMembers(s, d.consumerMember)
 }
 
-func (m *consumerMember) setDue(s *State, why Why) {
-	m.dueFor = why
-	s.timers.arm(&m.due, s.now, m.rebalanceTimeout)
+func (m *consumerMember) armDeadline(s *State, why Why) {
+	m.deadlineCause = why
+	s.timers.arm(&m.deadline, s.now, m.rebalanceTimeout)
 }
 
-// awaitRevocation gives a member its rebalance time-out to give up partitions.
-func (n *consumerGroup) awaitRevocation(s *State, m *consumerMember) {
+// updateRevocationTimer gives a member its rebalance time-out to give up partitions.
+func (n *consumerGroup) updateRevocationTimer(s *State, m *consumerMember) {
 	switch {
 	case m.isClassic(): // its deadlines follow its requests
-	case m.progress == unrevoked:
-		m.setDue(s, NotRevoked)
+	case m.state == unrevokedPartitions:
+		m.armDeadline(s, NotRevoked)
 	default:
-		s.timers.cancel(&m.due)
+		s.timers.cancel(&m.deadline)
 	}
 }

@@ -12,26 +12,26 @@ import (
 // assignment comes from the coordinator. None of their requests waits.
 
 // join is GroupMetadataManager.classicGroupJoinToConsumerGroup.
-func (n *consumerGroup) join(s *State, j *joining) {
+func (n *consumerGroup) join(s *State, j *joinRequest) {
 	if len(n.byID) == 0 {
-		n.giveWay(s).join(s, j)
+		n.convertEmptyToClassic(s).join(s, j)
 		return
 	}
 	id := j.MemberID
 	if id == "" {
-		id = shortID(j.newID)
+		id = kafkaUUID(j.newID)
 	}
-	refuse := func(code int16) { s.answerJoin(j.call, joinError(j.Version, "", code)) }
+	refuse := func(code int16) { s.respondJoin(j.call, joinError(j.Version, "", code)) }
 	switch {
 	case !n.supports(j):
 		refuse(errInconsistentProtocol)
 		return
 	case j.MemberID == "" && j.InstanceID == nil && j.Version >= 4:
-		s.answerJoin(j.call, joinError(j.Version, id, errMemberIDRequired))
+		s.respondJoin(j.call, joinError(j.Version, id, errMemberIDRequired))
 		return
 	}
-	m, said := n.resentBy(j.MemberID, j.client), kmsg.NewConsumerMemberMetadata()
-	switch no := (*objection)(nil); {
+	m, said := n.memberOfRetry(j.MemberID, j.client), kmsg.NewConsumerMemberMetadata()
+	switch rej := (*rejection)(nil); {
 	case m != nil:
 		id = m.id
 	case j.InstanceID == nil:
@@ -39,8 +39,8 @@ func (n *consumerGroup) join(s *State, j *joining) {
 	case j.MemberID == "":
 		m = n.static[*j.InstanceID]
 	default:
-		if m, no = n.named(id, j.InstanceID); no != nil {
-			refuse(no.code)
+		if m, rej = n.findMember(id, j.InstanceID); rej != nil {
+			refuse(rej.code)
 			return
 		}
 	}
@@ -50,60 +50,60 @@ func (n *consumerGroup) join(s *State, j *joining) {
 	}
 	p := classicProfile(identity{id, j.InstanceID, j.client.ID, j.client.Host}, &said, j.protocols, j.rebalance, j.session)
 	if m == nil && j.InstanceID == nil {
-		m = n.placeFor(s, &p)
+		m = n.findPredecessor(s, &p)
 	}
-	if no := n.admits(s, m, &p); no != nil {
-		s.problem = no.Problem
+	if rej := n.checkLimits(s, m, &p); rej != nil {
+		s.problem = rej.Problem
 		refuse(errMaxSize)
 		return
 	}
-	n.takeClassic(s, j, m, p, &said)
+	n.applyClassicJoin(s, j, m, p, &said)
 }
 
-// takeClassic executes a join that has passed all checks.
-func (n *consumerGroup) takeClassic(s *State, j *joining, m *consumerMember, p profile, said *kmsg.ConsumerMemberMetadata) {
+// applyClassicJoin executes a join that has passed all checks.
+func (n *consumerGroup) applyClassicJoin(s *State, j *joinRequest, m *consumerMember, p profile, said *kmsg.ConsumerMemberMetadata) {
 	var replaced *consumerMember
 	if m != nil && m.id != p.id && !m.isClassic() {
 		replaced = m
 	}
-	m, resubscribed := n.take(s, m, p, j.Reason)
+	m, resubscribed := n.updateMember(s, m, p, j.Reason)
 	n.assignIfDue(s, true) // it cannot ask again in a moment, as the others do
-	n.reconcile(s, m, n.topics.ownedBy(s.catalog, m, said), resubscribed, m.epoch)
+	n.reconcile(s, m, n.topics.reportedByClassic(s.catalog, m, said), resubscribed, m.epoch)
 	n.resetSession(s, m)
-	m.hear(s)
+	m.recordRequest(s)
 	m.polled = s.now
-	m.setDue(s, NotSynced)
+	m.armDeadline(s, NotSynced)
 
 	resp := kmsg.NewPtrJoinGroupResponse()
 	resp.Version, resp.MemberID, resp.Generation = j.Version, m.id, m.epoch
 	resp.ProtocolType, resp.Protocol = new(consumerType), &m.protocols[0].name
 	if replaced != nil && n.mayDowngrade(s, nil) {
 		var gone []*consumerMember
-		if n.settled < len(n.byID) {
+		if n.reconciled < len(n.byID) {
 			gone = append(gone, replaced)
 		}
 		resp.Protocol = n.downgrade(s, gone).protocol
 	}
-	s.answerJoin(j.call, resp)
+	s.respondJoin(j.call, resp)
 }
 
 // supports is ConsumerGroup.supportsClassicProtocols.
-func (n *consumerGroup) supports(j *joining) bool {
+func (n *consumerGroup) supports(j *joinRequest) bool {
 	return j.ProtocolType == consumerType && slices.ContainsFunc(j.protocols, func(p protocol) bool { return n.supported[p.name] == n.classicMembers })
 }
 
 func classicProfile(who identity, said *kmsg.ConsumerMemberMetadata, protocols []protocol, rebalance, session time.Duration) profile {
 	p := profile{identity: who, rebalanceTimeout: rebalance, subscription: newSubscription(said.Topics, ""), protocols: protocols, sessionTimeout: session}
-	if text(said.Rack) != "" {
+	if stringOrEmpty(said.Rack) != "" {
 		p.rack = said.Rack
 	}
 	return p
 }
 
-// ownedBy gives the partitions of its own topics that a classic member has as it joins.
-func (all *groupTopics) ownedBy(catalog Catalog, m *consumerMember, said *kmsg.ConsumerMemberMetadata) reported {
+// reportedByClassic gives the partitions of its own topics that a classic member has as it joins.
+func (all *groupTopics) reportedByClassic(catalog Catalog, m *consumerMember, said *kmsg.ConsumerMemberMetadata) reportedPartitions {
 	ids := map[string][16]byte{}
-	for id := range byTopic(m.owned(), ownedSince.id) {
+	for id := range byTopic(m.owned(), assignedPartition.id) {
 		if name, known := all.nameOf(catalog, id); known {
 			ids[name] = id
 		}
@@ -121,10 +121,10 @@ func (all *groupTopics) ownedBy(catalog Catalog, m *consumerMember, said *kmsg.C
 
 // classicMember gives the member of a Heartbeat or SyncGroup.
 func (n *consumerGroup) classicMember(id string, instance *string, generation int32) (*consumerMember, int16) {
-	m, no := n.named(id, instance)
+	m, rej := n.findMember(id, instance)
 	switch {
-	case no != nil:
-		return nil, no.code
+	case rej != nil:
+		return nil, rej.code
 	case !m.isClassic():
 		return nil, errUnknownMember
 	case generation != m.epoch:
@@ -140,19 +140,19 @@ func (n *consumerGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 	case code != 0:
 	case differs(req.ProtocolType, new(consumerType)) || differs(req.Protocol, &m.protocols[0].name):
 		code = errInconsistentProtocol
-	case n.assignedEpoch > m.epoch && m.progress != unrevoked:
-		code = m.askToJoin(s)
+	case n.assignmentEpoch > m.epoch && m.state != unrevokedPartitions:
+		code = m.requestRejoin(s)
 	}
 	resp := syncError(req.Version, code)
 	if code == 0 {
-		if m.dueFor == NotSynced {
-			s.timers.cancel(&m.due)
+		if m.deadlineCause == NotSynced {
+			s.timers.cancel(&m.deadline)
 		}
 		n.resetSession(s, m)
-		m.hear(s)
+		m.recordRequest(s)
 		resp.ProtocolType, resp.Protocol, resp.MemberAssignment = req.ProtocolType, req.Protocol, n.classicAssignment(m, m.assigned)
 	}
-	s.reply(s.in.Call, resp)
+	s.respond(s.in.Call, resp)
 }
 
 // heartbeat is classicGroupHeartbeatToConsumerGroup.
@@ -162,17 +162,17 @@ func (n *consumerGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
 		return code
 	}
 	n.resetSession(s, m)
-	m.hear(s)
-	if n.torn || m.epoch < n.epoch || m.progress == unrevoked || m.progress == unreleased && !n.isKeptWaiting(m) {
-		return m.askToJoin(s)
+	m.recordRequest(s)
+	if n.needsReassignment || m.epoch < n.epoch || m.state == unrevokedPartitions || m.state == unreleasedPartitions && !n.awaitsUnreleased(m) {
+		return m.requestRejoin(s)
 	}
 	return 0
 }
 
-// askToJoin gives the error that makes a classic member join again, which it must within its rebalance time-out.
-func (m *consumerMember) askToJoin(s *State) int16 {
-	if !m.due.queued || m.dueFor != NotRejoined {
-		m.setDue(s, NotRejoined)
+// requestRejoin gives the error that makes a classic member join again, which it must within its rebalance time-out.
+func (m *consumerMember) requestRejoin(s *State) int16 {
+	if !m.deadline.armed || m.deadlineCause != NotRejoined {
+		m.armDeadline(s, NotRejoined)
 	}
 	return errRebalance
 }
@@ -185,29 +185,29 @@ func (n *consumerGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) 
 		if l.MemberID == "" && l.InstanceID != nil && n.static[*l.InstanceID] != nil {
 			l.MemberID = n.static[*l.InstanceID].id
 		}
-		m, no := n.named(l.MemberID, l.InstanceID)
-		if no != nil {
-			codes = append(codes, no.code)
+		m, rej := n.findMember(l.MemberID, l.InstanceID)
+		if rej != nil {
+			codes = append(codes, rej.code)
 			continue
 		}
 		if codes = append(codes, 0); !seen[m] {
-			n.noteLeaving(s, m, l.Reason)
+			n.addLeaveCause(s, m, l.Reason)
 			gone, seen[m] = append(gone, m), true
 		}
 	}
 	if len(gone) > 0 {
-		n.remove(s, gone...)
+		n.fenceMembers(s, gone...)
 	}
 	return codes
 }
 
 // classicAssignment encodes partitions as a leader does, in the version of the member's subscription.
-func (n *consumerGroup) classicAssignment(m *consumerMember, list []ownedSince) []byte {
+func (n *consumerGroup) classicAssignment(m *consumerMember, list []assignedPartition) []byte {
 	a := kmsg.ConsumerMemberAssignment{}
 	if m.isClassic() && len(m.protocols[0].metadata) >= 2 {
 		a.Version = min(max(int16(binary.BigEndian.Uint16(m.protocols[0].metadata)), 0), newestAssignment)
 	}
-	for _, t := range namedPartitions(&n.topics, noCatalog{}, list, ownedSince.id) {
+	for _, t := range namedPartitions(&n.topics, noCatalog{}, list, assignedPartition.id) {
 		a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Topic, Partitions: t.Partitions})
 	}
 	return a.AppendTo(nil)

@@ -84,19 +84,19 @@ func (s *State) Config(id string) []ConfigEntry {
 }
 
 // Configured gives a group's own configuration after changes, of which nil removes an entry; with anew nothing else stays.
-func (s *State) Configured(id string, changes map[string]*string, anew bool) (map[string]string, error) {
+func (s *State) Configured(id string, changes map[string]*string, isNew bool) (map[string]string, error) {
 	if id == "" || len(id) > maxString {
 		return nil, fmt.Errorf("a group's id has 1 to %d bytes", maxString)
 	}
 	values := map[string]string{}
-	if !anew {
+	if !isNew {
 		values = decodeConfig(s.configs[id])
 	}
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
 		if delete(values, name); changes[name] == nil {
 			continue
 		}
-		value, err := s.cfg.Consumer.checked(name, strings.TrimSpace(*changes[name]))
+		value, err := s.cfg.Consumer.normalize(name, strings.TrimSpace(*changes[name]))
 		if err != nil {
 			return nil, err
 		}
@@ -109,13 +109,13 @@ func (s *State) Configured(id string, changes map[string]*string, anew bool) (ma
 	return values, nil
 }
 
-// checked gives a value in its plain form.
-func (cfg *ConsumerConfig) checked(name, value string) (string, error) {
+// normalize gives a value in its plain form.
+func (cfg *ConsumerConfig) normalize(name, value string) (string, error) {
 	least, most, flags := time.Duration(0), maxAssignmentInterval, ""
 	switch name {
 	case configOffload:
 		if value = strings.ToLower(value); value != "true" && value != "false" {
-			return "", fmt.Errorf("%s is true or false, not %q", name, brief(value))
+			return "", fmt.Errorf("%s is true or false, not %q", name, displayName(value))
 		}
 		return value, nil
 	case configSession:
@@ -124,11 +124,11 @@ func (cfg *ConsumerConfig) checked(name, value string) (string, error) {
 		least, most, flags = cfg.MinHeartbeatInterval, cfg.MaxHeartbeatInterval, " (--group-consumer-min-heartbeat-interval and -max-heartbeat-interval of the sidecars)"
 	case configAssignment:
 	default:
-		return "", fmt.Errorf("a group has no configuration %s", brief(name))
+		return "", fmt.Errorf("a group has no configuration %s", displayName(name))
 	}
 	ms, err := strconv.ParseInt(value, 10, 32)
 	if err != nil || ms < least.Milliseconds() || ms > most.Milliseconds() {
-		return "", fmt.Errorf("%s is %d to %d%s, not %q", name, least.Milliseconds(), most.Milliseconds(), flags, brief(value))
+		return "", fmt.Errorf("%s is %d to %d%s, not %q", name, least.Milliseconds(), most.Milliseconds(), flags, displayName(value))
 	}
 	return strconv.FormatInt(ms, 10), nil
 }

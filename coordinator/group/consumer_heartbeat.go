@@ -17,60 +17,60 @@ import (
 //
 // Unlike Kafka: the interval is shorter than 5 s, unless the group would send more than beatsPerSecond.
 const (
-	beatsPerSecond  = 2000
-	longestInterval = 5 * time.Second
+	maxHeartbeatsPerSecond = 2000
+	maxScaledInterval      = 5 * time.Second
 )
 
-// beat is a ConsumerGroupHeartbeat.
-type beat struct {
+// heartbeatRequest is a ConsumerGroupHeartbeat.
+type heartbeatRequest struct {
 	*kmsg.ConsumerGroupHeartbeatRequest
 	client *Client
 	newID  string
 }
 
-// objection is the reason for rejecting a request, for the client's log and ours.
-type objection struct {
+// rejection is the reason for rejecting a request, for the client's log and ours.
+type rejection struct {
 	code int16
 	Problem
 }
 
-func object(code int16, format string, args ...any) *objection {
-	return &objection{code, Problem{Cause: fmt.Sprintf(format, args...)}}
+func rejectf(code int16, format string, args ...any) *rejection {
+	return &rejection{code, Problem{Cause: fmt.Sprintf(format, args...)}}
 }
 
-// hint adds how to fix the problem.
-func (o *objection) hint(text string) *objection {
+// withHint adds how to fix the problem.
+func (o *rejection) withHint(text string) *rejection {
 	o.Hint = text
 	return o
 }
 
 // consumerHeartbeat is GroupMetadataManager.consumerGroupHeartbeat.
 func (s *State) consumerHeartbeat(in *Input, req *kmsg.ConsumerGroupHeartbeatRequest) {
-	b, resp := &beat{req, &in.Client, in.NewID}, req.ResponseKind().(*kmsg.ConsumerGroupHeartbeatResponse)
-	no := b.check(&s.cfg.Consumer)
-	if no != nil {
-		resp.ErrorCode, resp.ErrorMessage, s.problem = no.code, new(no.Error()), no.Problem
-		s.refuse(in.Call, resp)
+	b, resp := &heartbeatRequest{req, &in.Client, in.NewID}, req.ResponseKind().(*kmsg.ConsumerGroupHeartbeatResponse)
+	rej := b.validate(&s.cfg.Consumer)
+	if rej != nil {
+		resp.ErrorCode, resp.ErrorMessage, s.problem = rej.code, new(rej.Error()), rej.Problem
+		s.rejectInvalid(in.Call, resp)
 		return
 	}
-	n, no := s.consumerGroupFor(b)
+	n, rej := s.consumerGroupFor(b)
 	switch {
-	case no != nil:
+	case rej != nil:
 	case req.MemberEpoch < 0:
-		no = n.leaveBy(s, b, resp)
+		rej = n.handleLeave(s, b, resp)
 	default:
-		no = n.stay(s, b, resp)
+		rej = n.handleHeartbeat(s, b, resp)
 	}
-	if no != nil {
-		resp.ErrorCode, resp.ErrorMessage, s.problem = no.code, new(no.Error()), no.Problem
+	if rej != nil {
+		resp.ErrorCode, resp.ErrorMessage, s.problem = rej.code, new(rej.Error()), rej.Problem
 	}
-	s.reply(in.Call, resp)
+	s.respond(in.Call, resp)
 	// Errors and assignments make the client act: a replaced coordinator must give neither.
-	s.eff.Replies[len(s.eff.Replies)-1].Recent = no == nil && resp.Assignment == nil
+	s.eff.Replies[len(s.eff.Replies)-1].Recent = rej == nil && resp.Assignment == nil
 }
 
-// check is GroupCoordinatorService.throwIfConsumerGroupHeartbeatRequestIsInvalid.
-func (b *beat) check(cfg *ConsumerConfig) *objection {
+// validate is GroupCoordinatorService.throwIfConsumerGroupHeartbeatRequestIsInvalid.
+func (b *heartbeatRequest) validate(cfg *ConsumerConfig) *rejection {
 	joins, long := b.MemberEpoch == joinEpoch, func(s string) bool { return len(s) > maxString }
 	isEmpty := func(s *string) bool { return s != nil && *s == "" }
 	var invalid, hint string
@@ -93,18 +93,18 @@ func (b *beat) check(cfg *ConsumerConfig) *objection {
 		invalid = "it leaves as a static member, and names no instance id"
 	case b.MemberEpoch < staticLeaveEpoch:
 		invalid = fmt.Sprintf("there is no member epoch %d", b.MemberEpoch)
-	case long(b.Group) || long(b.MemberID) || long(text(b.InstanceID)) || long(text(b.RackID)) || slices.ContainsFunc(b.SubscribedTopicNames, long):
+	case long(b.Group) || long(b.MemberID) || long(stringOrEmpty(b.InstanceID)) || long(stringOrEmpty(b.RackID)) || slices.ContainsFunc(b.SubscribedTopicNames, long):
 		invalid = fmt.Sprintf("one of its names is longer than %d bytes", maxString)
 	case b.ServerAssignor != nil && !slices.Contains(cfg.Assignors, *b.ServerAssignor):
-		return object(errUnsupportedAssignor, "there is no assignor %q", brief(*b.ServerAssignor)).
-			hint("set its group.remote.assignor to " + listed(cfg.Assignors))
+		return rejectf(errUnsupportedAssignor, "there is no assignor %q", displayName(*b.ServerAssignor)).
+			withHint("set its group.remote.assignor to " + joinNames(cfg.Assignors))
 	default:
 		return nil
 	}
-	return &objection{errInvalidRequest, Problem{invalid, hint}}
+	return &rejection{errInvalidRequest, Problem{invalid, hint}}
 }
 
-func text(s *string) string {
+func stringOrEmpty(s *string) string {
 	if s == nil {
 		return ""
 	}
@@ -115,23 +115,23 @@ func text(s *string) string {
 // yet, and nothing has changed until it is installed.
 //
 // Unlike Kafka: a member of a group that is gone, or classic again, is told to join again. GROUP_ID_NOT_FOUND ends Java consumers.
-func (s *State) consumerGroupFor(b *beat) (*consumerGroup, *objection) {
-	m := s.seen(b.Group).machine()
+func (s *State) consumerGroupFor(b *heartbeatRequest) (*consumerGroup, *rejection) {
+	m := s.findAndTouch(b.Group).machine()
 	if n, is := m.(*consumerGroup); is {
 		return n, nil
 	}
 	if b.MemberEpoch != joinEpoch {
 		return nil, unknownMember(b.MemberID)
 	}
-	return s.upgraded(m.(*classic))
+	return s.prepareUpgrade(m.(*classicGroup))
 }
 
-func unknownMember(id string) *objection {
-	return object(errUnknownMember, "%s is no member of the group", brief(id))
+func unknownMember(id string) *rejection {
+	return rejectf(errUnknownMember, "%s is no member of the group", displayName(id))
 }
 
-// named gives the member that a request names (validateConsumerGroupMember).
-func (n *consumerGroup) named(id string, instance *string) (*consumerMember, *objection) {
+// findMember gives the member that a request names (validateConsumerGroupMember).
+func (n *consumerGroup) findMember(id string, instance *string) (*consumerMember, *rejection) {
 	if instance == nil {
 		if m := n.byID[id]; m != nil {
 			return m, nil
@@ -142,61 +142,61 @@ func (n *consumerGroup) named(id string, instance *string) (*consumerMember, *ob
 	case m == nil:
 		return nil, unknownMember(*instance)
 	case m.id != id:
-		return nil, object(errFencedInstance, "another process has joined with its group.instance.id since").
-			hint("give each process one of its own")
+		return nil, rejectf(errFencedInstance, "another process has joined with its group.instance.id since").
+			withHint("give each process one of its own")
 	default:
 		return m, nil
 	}
 }
 
-// leaveBy is consumerGroupLeave.
-func (n *consumerGroup) leaveBy(s *State, b *beat, resp *kmsg.ConsumerGroupHeartbeatResponse) *objection {
-	m, no := n.named(b.MemberID, b.InstanceID)
-	if no != nil {
-		return no
+// handleLeave is consumerGroupLeave.
+func (n *consumerGroup) handleLeave(s *State, b *heartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse) *rejection {
+	m, rej := n.findMember(b.MemberID, b.InstanceID)
+	if rej != nil {
+		return rej
 	}
 	resp.MemberID, resp.MemberEpoch = &b.MemberID, b.MemberEpoch
 	if b.MemberEpoch == leaveEpoch {
-		n.noteLeaving(s, m, nil)
-		n.remove(s, m)
+		n.addLeaveCause(s, m, nil)
+		n.fenceMembers(s, m)
 		return nil
 	}
-	n.move(s, m, step{epoch: staticLeaveEpoch, assigned: m.inherited()}, m.epoch)
+	n.setAssignment(s, m, memberAssignment{epoch: staticLeaveEpoch, assigned: m.assignmentForSuccessor()}, m.epoch)
 	return nil
 }
 
-func (n *consumerGroup) noteLeaving(s *State, m *consumerMember, reason *string) {
-	if name := n.because(s, Left, &m.identity, 0, reason); name != nil && m.pollsTooRarely(s.now, m.rebalanceTimeout, name.Reason) {
+func (n *consumerGroup) addLeaveCause(s *State, m *consumerMember, reason *string) {
+	if name := n.addCause(s, Left, &m.identity, 0, reason); name != nil && m.exceededPollInterval(s.now, m.rebalanceTimeout, name.Reason) {
 		name.PollInterval = millis(m.rebalanceTimeout)
 	}
 }
 
-// stay handles the heartbeat of a member, or of a client that joins. All checks come before the first change.
-func (n *consumerGroup) stay(s *State, b *beat, resp *kmsg.ConsumerGroupHeartbeatResponse) *objection {
-	if m := n.resentBy(b.MemberID, b.client); m != nil { // it gets the answer that was lost
-		n.answer(s, m, resp, true)
+// handleHeartbeat handles the heartbeat of a member, or of a client that joins. All checks come before the first change.
+func (n *consumerGroup) handleHeartbeat(s *State, b *heartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse) *rejection {
+	if m := n.memberOfRetry(b.MemberID, b.client); m != nil { // it gets the answer that was lost
+		n.fillResponse(s, m, resp, true)
 		return nil
 	}
 	id := b.MemberID
 	if id == "" {
-		id = shortID(b.newID)
+		id = kafkaUUID(b.newID)
 	}
-	m, no := n.senderOf(s, b, id)
-	if no != nil {
-		return no
+	m, rej := n.senderOf(s, b, id)
+	if rej != nil {
+		return rej
 	}
-	if m != nil && m.progress == unrevoked && b.Topics == nil && m.delivery.DemandReport(s.now) {
+	if m != nil && m.state == unrevokedPartitions && b.Topics == nil && m.delivery.DemandReport(s.now) {
 		n.resetSession(s, m)
-		return object(errNotCoordinator, "the member has not reported its partitions").
-			hint("send a full heartbeat")
+		return rejectf(errNotCoordinator, "the member has not reported its partitions").
+			withHint("send a full heartbeat")
 	}
 	p, differs := b.profile(m, id)
 	if m == nil && b.InstanceID == nil {
-		m = n.placeFor(s, &p)
+		m = n.findPredecessor(s, &p)
 	}
 	if differs {
-		if no := n.admits(s, m, &p); no != nil {
-			return no
+		if rej := n.checkLimits(s, m, &p); rej != nil {
+			return rej
 		}
 	}
 	if n.group == nil {
@@ -204,22 +204,22 @@ func (n *consumerGroup) stay(s *State, b *beat, resp *kmsg.ConsumerGroupHeartbea
 	}
 	resubscribed := false
 	if differs {
-		m, resubscribed = n.take(s, m, p, nil)
+		m, resubscribed = n.updateMember(s, m, p, nil)
 	}
 	n.assignIfDue(s, false)
-	has := ownedIn(b.Topics)
+	has := reportedByHeartbeat(b.Topics)
 	moved := n.reconcile(s, m, has, resubscribed, b.MemberEpoch)
 	if has != nil {
 		m.delivery.Reported(has.equals(m.assigned))
 	}
-	n.answer(s, m, resp, moved || IsFullHeartbeat(b.ConsumerGroupHeartbeatRequest) || !m.delivery.Confirmed())
+	n.fillResponse(s, m, resp, moved || IsFullHeartbeat(b.ConsumerGroupHeartbeatRequest) || !m.delivery.Confirmed())
 	return nil
 }
 
-// resentBy finds the member that this very request has changed before. A sidecar sends a request again after a failover, and its
+// memberOfRetry finds the member that this very request has changed before. A sidecar sends a request again after a failover, and its
 // client, which has seen no error, could not make up for a lost assignment.
-func (n *consumerGroup) resentBy(id string, c *Client) *consumerMember {
-	from := origin{c.Session, c.Ordinal}
+func (n *consumerGroup) memberOfRetry(id string, c *Client) *consumerMember {
+	from := requestID{c.Session, c.Ordinal}
 	if c.Ordinal == 0 {
 		return nil
 	}
@@ -237,8 +237,8 @@ func (n *consumerGroup) resentBy(id string, c *Client) *consumerMember {
 	return nil
 }
 
-// shortID gives a UUID in the form of Kafka's Uuid.
-func shortID(uuid string) string {
+// kafkaUUID gives a UUID in the form of Kafka's Uuid.
+func kafkaUUID(uuid string) string {
 	if b, err := hex.DecodeString(strings.ReplaceAll(uuid, "-", "")); err == nil && len(b) == 16 {
 		return base64.RawURLEncoding.EncodeToString(b)
 	}
@@ -246,38 +246,38 @@ func shortID(uuid string) string {
 }
 
 // senderOf gives the member that sends a heartbeat, or the static one whose place it takes; nil: it is new.
-func (n *consumerGroup) senderOf(s *State, b *beat, id string) (*consumerMember, *objection) {
+func (n *consumerGroup) senderOf(s *State, b *heartbeatRequest, id string) (*consumerMember, *rejection) {
 	if b.MemberEpoch != joinEpoch {
-		m, no := n.named(id, b.InstanceID)
-		if no == nil && b.MemberEpoch != m.epoch && !m.hasMissedAnswer(b) {
-			no = object(errFencedEpoch, "its epoch is %d, not %d: it must give up its partitions and join again", m.epoch, b.MemberEpoch)
+		m, rej := n.findMember(id, b.InstanceID)
+		if rej == nil && b.MemberEpoch != m.epoch && !m.mayUsePreviousEpoch(b) {
+			rej = rejectf(errFencedEpoch, "its epoch is %d, not %d: it must give up its partitions and join again", m.epoch, b.MemberEpoch)
 		}
-		return m, no
+		return m, rej
 	}
 	if b.InstanceID == nil || n.static[*b.InstanceID] == nil {
 		return n.byID[id], nil
 	}
 	m := n.static[*b.InstanceID]
 	// Unlike Kafka: a static member that was killed need not have said that it leaves.
-	if m.id != id && !m.isClassic() && m.epoch != staticLeaveEpoch && !s.hasGone(&m.presence, n.sessionTimeoutOf(s, m)) {
-		return nil, object(errUnreleasedInstance, "%s has its group.instance.id, and has not left", m.name()).
-			hint("give each process one of its own")
+	if m.id != id && !m.isClassic() && m.epoch != staticLeaveEpoch && !s.hasDisconnected(&m.connectionHistory, n.sessionTimeoutOf(s, m)) {
+		return nil, rejectf(errUnreleasedInstance, "%s has its group.instance.id, and has not left", m.name()).
+			withHint("give each process one of its own")
 	}
 	return m, nil
 }
 
-// hasMissedAnswer reports whether a member may continue with its previous epoch (throwIfConsumerGroupMemberEpochIsInvalid).
+// mayUsePreviousEpoch reports whether a member may continue with its previous epoch (throwIfConsumerGroupMemberEpochIsInvalid).
 //
 // Unlike Kafka: it need not list its partitions, which librdkafka does not do after a timeout. That is safe because an
 // epoch advances only after the member has reported that it revoked everything it had to.
-func (m *consumerMember) hasMissedAnswer(b *beat) bool {
-	if b.MemberEpoch > m.epoch || b.MemberEpoch != m.previous {
+func (m *consumerMember) mayUsePreviousEpoch(b *heartbeatRequest) bool {
+	if b.MemberEpoch > m.epoch || b.MemberEpoch != m.previousEpoch {
 		return false
 	}
 	for _, t := range b.Topics {
 		for _, p := range t.Partitions {
 			// Partitions that it has yet to give up are its own, too: it may have missed that answer as well.
-			if _, own := m.ownsSince(partitionID{t.TopicID, p}); !own {
+			if _, own := m.assignmentEpochOf(partitionID{t.TopicID, p}); !own {
 				return false
 			}
 		}
@@ -286,9 +286,9 @@ func (m *consumerMember) hasMissedAnswer(b *beat) bool {
 }
 
 // profile gives the member's profile after this heartbeat, and whether that may differ. Most heartbeats say nothing.
-func (b *beat) profile(m *consumerMember, id string) (p profile, differs bool) {
+func (b *heartbeatRequest) profile(m *consumerMember, id string) (p profile, differs bool) {
 	if m != nil {
-		if p = m.profile; m.id == id && b.saysNothing(m) {
+		if p = m.profile; m.id == id && b.leavesProfileUnchanged(m) {
 			return p, false
 		}
 	}
@@ -300,7 +300,7 @@ func (b *beat) profile(m *consumerMember, id string) (p profile, differs bool) {
 	if b.RebalanceTimeoutMillis != -1 {
 		p.rebalanceTimeout = duration(b.RebalanceTimeoutMillis)
 	}
-	names, pattern := b.SubscribedTopicNames, text(b.SubscribedTopicRegex)
+	names, pattern := b.SubscribedTopicNames, stringOrEmpty(b.SubscribedTopicRegex)
 	if m != nil && names == nil {
 		names = m.subscription.names
 	}
@@ -311,8 +311,8 @@ func (b *beat) profile(m *consumerMember, id string) (p profile, differs bool) {
 	return p, true
 }
 
-// saysNothing says that a heartbeat leaves the member's profile as it is.
-func (b *beat) saysNothing(m *consumerMember) bool {
+// leavesProfileUnchanged says that a heartbeat leaves the member's profile as it is.
+func (b *heartbeatRequest) leavesProfileUnchanged(m *consumerMember) bool {
 	same := func(said, known *string) bool { return said == nil || known != nil && *said == *known }
 	return !m.isClassic() && m.clientID == b.client.ID && m.clientHost == b.client.Host &&
 		same(b.InstanceID, m.instance) && same(b.RackID, m.rack) && same(b.ServerAssignor, &m.assignor) &&
@@ -321,35 +321,35 @@ func (b *beat) saysNothing(m *consumerMember) bool {
 		(b.SubscribedTopicNames == nil || slices.Equal(b.SubscribedTopicNames, m.subscription.names))
 }
 
-// admits checks a profile against the limits. It is m's next, or a new member's if m is nil.
-func (n *consumerGroup) admits(s *State, m *consumerMember, p *profile) *objection {
+// checkLimits checks a profile against the limits. It is m's next, or a new member's if m is nil.
+func (n *consumerGroup) checkLimits(s *State, m *consumerMember, p *profile) *rejection {
 	more := p.size()
 	if m != nil {
 		more -= m.size()
 	}
 	if m == nil && len(n.byID) >= s.cfg.Consumer.MaxSize {
-		return object(errMaxSize, "the group has as many members as --group-consumer-max-size allows").
-			hint("stop some, or raise it")
+		return rejectf(errMaxSize, "the group has as many members as --group-consumer-max-size allows").
+			withHint("stop some, or raise it")
 	}
-	if no := n.topics.admits(p.subscription); no != nil {
-		return no
+	if rej := n.topics.checkLimits(p.subscription); rej != nil {
+		return rej
 	}
 	switch {
 	case p.size() > maxRecord-2*maxString-16: // Kafka's error for a record that is too large
-		return object(errServer, "its subscription takes more than the 830 KiB that a record has for it").
-			hint("have it subscribe to fewer topics, or by a pattern")
-	case more > 0 && n.bytes+more > maxSaid:
-		return object(errMaxSize, "the subscriptions of its members would take more than 32 MiB").
-			hint("divide them among several groups, or have them subscribe by a pattern")
+		return rejectf(errServer, "its subscription takes more than the 830 KiB that a record has for it").
+			withHint("have it subscribe to fewer topics, or by a pattern")
+	case more > 0 && n.bytes+more > maxMetadataBytes:
+		return rejectf(errMaxSize, "the subscriptions of its members would take more than 32 MiB").
+			withHint("divide them among several groups, or have them subscribe by a pattern")
 	}
 	return nil
 }
 
-// take stores the profile of a member, of its successor, or of a new one if m is nil, and moves the epoch if targets depend on it.
+// updateMember stores the profile of a member, of its successor, or of a new one if m is nil, and moves the epoch if targets depend on it.
 // As in Kafka, a new pattern moves it when its topics are known.
 //
 // Unlike Kafka: also if the old pattern's topics are in the member's target, as the new one may never match any.
-func (n *consumerGroup) take(s *State, m *consumerMember, p profile, reason *string) (_ *consumerMember, resubscribed bool) {
+func (n *consumerGroup) updateMember(s *State, m *consumerMember, p profile, reason *string) (_ *consumerMember, resubscribed bool) {
 	was, why := noSubscription, Joined
 	if m != nil {
 		was, why = m.subscription, Resubscribed
@@ -359,47 +359,47 @@ func (n *consumerGroup) take(s *State, m *consumerMember, p profile, reason *str
 	losesTopics := m != nil && now.pattern != was.pattern && slices.ContainsFunc(m.target, func(p partitionID) bool { return !now.has(n.topics.byID[p.topic]) })
 	before := n.epoch
 	if knownPattern || losesTopics || !slices.Equal(was.names, now.names) {
-		n.because(s, why, &p.identity, 0, reason)
-		n.advance(s)
+		n.addCause(s, why, &p.identity, 0, reason)
+		n.bumpEpoch(s)
 	} else if now.pattern != was.pattern {
-		n.because(s, why, &p.identity, 0, reason)
+		n.addCause(s, why, &p.identity, 0, reason)
 	}
 	if other := n.byID[p.id]; other != nil && other != m { // a member takes the instance id of another
-		n.because(s, StaticReplaced, &other.identity, 0, nil)
-		n.advance(s)
-		n.discharge(s, other)
+		n.addCause(s, StaticReplaced, &other.identity, 0, nil)
+		n.bumpEpoch(s)
+		n.removeAndDelete(s, other)
 	}
 	switch {
 	case m == nil:
 		m = &consumerMember{profile: p}
-		n.enlist(s, m)
+		n.addAndStore(s, m)
 	case m.id != p.id:
 		assignor := n.assignorName(&s.cfg.Consumer)
-		m = n.succeed(s, m, p.id)
+		m = n.replaceMember(s, m, p.id)
 		if n.setProfile(s, m, p); n.epoch == before && assignor != n.assignorName(&s.cfg.Consumer) { // as in Kafka 4.4
-			n.because(s, MetadataChanged, &p.identity, 0, reason)
-			n.advance(s)
+			n.addCause(s, MetadataChanged, &p.identity, 0, reason)
+			n.bumpEpoch(s)
 		}
 	default:
 		n.setProfile(s, m, p)
 	}
 	if n.topics.resubscribed {
-		n.lookAtTopics(s, false, n.epoch > before)
+		n.refreshTopics(s, false, n.epoch > before)
 	}
 	return m, was.key != now.key
 }
 
-// answer fills in the response to a good heartbeat.
-func (n *consumerGroup) answer(s *State, m *consumerMember, resp *kmsg.ConsumerGroupHeartbeatResponse, withAssignment bool) {
+// fillResponse fills in the response to a good heartbeat.
+func (n *consumerGroup) fillResponse(s *State, m *consumerMember, resp *kmsg.ConsumerGroupHeartbeatResponse, withAssignment bool) {
 	n.resetSession(s, m)
-	m.hear(s)
+	m.recordRequest(s)
 	id := m.id // the response outlives the Step
 	resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis = &id, m.epoch, millis(n.heartbeatInterval(s))
 	if !withAssignment {
 		return
 	}
 	resp.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
-	for topic, partitions := range byTopic(m.assigned, ownedSince.id) {
+	for topic, partitions := range byTopic(m.assigned, assignedPartition.id) {
 		resp.Assignment.Topics = append(resp.Assignment.Topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: topic, Partitions: partitions})
 	}
 }
@@ -410,7 +410,7 @@ func (n *consumerGroup) heartbeatInterval(s *State) time.Duration {
 	if config.heartbeatInterval > 0 {
 		return config.heartbeatInterval
 	}
-	stretched := min(time.Duration(len(n.byID))*time.Second/beatsPerSecond, longestInterval)
+	stretched := min(time.Duration(len(n.byID))*time.Second/maxHeartbeatsPerSecond, maxScaledInterval)
 	return min(max(s.cfg.Consumer.HeartbeatInterval, stretched), config.sessionTimeout/3)
 }
 
@@ -418,11 +418,11 @@ func (n *consumerGroup) heartbeatInterval(s *State) time.Duration {
 func (n *consumerGroup) mayWrite(in *Input) bool {
 	switch req := in.Request.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
-		m, b := n.byID[req.MemberID], &beat{ConsumerGroupHeartbeatRequest: req, client: &in.Client}
+		m, b := n.byID[req.MemberID], &heartbeatRequest{ConsumerGroupHeartbeatRequest: req, client: &in.Client}
 		if req.MemberEpoch <= 0 {
 			return true
 		}
-		return m != nil && (n.torn || n.epoch > n.assignedEpoch || !n.isSettled(m) || !b.saysNothing(m))
+		return m != nil && (n.needsReassignment || n.epoch > n.assignmentEpoch || !n.isReconciled(m) || !b.leavesProfileUnchanged(m))
 	case *kmsg.JoinGroupRequest:
 		return true
 	}

@@ -18,26 +18,26 @@ func (n *consumerGroup) state() string {
 	switch {
 	case len(n.byID) == 0:
 		return "Empty"
-	case n.epoch > n.assignedEpoch:
+	case n.epoch > n.assignmentEpoch:
 		return "Assigning"
-	case n.settled < len(n.byID):
+	case n.reconciled < len(n.byID):
 		return "Reconciling"
 	}
 	return "Stable"
 }
 
-func (n *consumerGroup) facts() facts {
+func (n *consumerGroup) info() groupInfo {
 	none := len(n.byID) == 0
-	return facts{
-		kind: ConsumerType, state: n.state(), protocolType: consumerType, protocol: n.assignor, generation: n.epoch,
-		since: n.since, members: len(n.byID), empty: none, idle: none,
+	return groupInfo{
+		groupType: ConsumerType, state: n.state(), protocolType: consumerType, protocol: n.assignor, generation: n.epoch,
+		since: n.stateTimestamp, members: len(n.byID), empty: none, idle: none,
 	}
 }
 
-func (n *consumerGroup) eachMember() iter.Seq[memberFacts] {
-	return func(yield func(memberFacts) bool) {
-		for _, m := range n.sorted() {
-			if !yield(memberFacts{identity: &m.identity, assignment: n.classicAssignment(m, m.owned())}) {
+func (n *consumerGroup) eachMember() iter.Seq[memberInfo] {
+	return func(yield func(memberInfo) bool) {
+		for _, m := range n.sortedMembers() {
+			if !yield(memberInfo{identity: &m.identity, assignment: n.classicAssignment(m, m.owned())}) {
 				return
 			}
 		}
@@ -56,40 +56,40 @@ func namedPartitions[T any](all *groupTopics, catalog Catalog, list []T, id func
 	return named
 }
 
-func (n *consumerGroup) detail(s *State, l *Look) {
-	for i, m := range n.sorted() {
+func (n *consumerGroup) addDetails(s *State, l *Look) {
+	for i, m := range n.sortedMembers() {
 		d := &l.Members[i]
 		d.Type, d.Epoch, d.Pattern, d.Topics = ConsumerType, m.epoch, m.subscription.pattern, append(d.Topics, m.subscription.names...)
 		if m.isClassic() {
 			d.Type = ClassicType
 		}
-		d.SessionTimeout, d.RebalanceTimeout, d.Heard = millis(m.session.full), millis(m.rebalanceTimeout), m.session.at.Add(-m.session.full)
-		m.work.show(d)
-		d.Partitions = namedPartitions(&n.topics, s.catalog, m.assigned, ownedSince.id)
+		d.SessionTimeout, d.RebalanceTimeout, d.Heard = millis(m.session.timeout), millis(m.rebalanceTimeout), m.session.at.Add(-m.session.timeout)
+		m.consumerActivity.addTo(d)
+		d.Partitions = namedPartitions(&n.topics, s.catalog, m.assigned, assignedPartition.id)
 		switch {
 		case m.epoch == staticLeaveEpoch:
-			d.Doing, d.Since = Away, m.changed
-		case m.progress == unrevoked:
-			d.Doing, d.Since, d.Moving = Revoking, m.changed, namedPartitions(&n.topics, s.catalog, m.revoking, ownedSince.id)
-		case m.progress == unreleased:
+			d.Doing, d.Since = Away, m.changedAt
+		case m.state == unrevokedPartitions:
+			d.Doing, d.Since, d.Moving = Revoking, m.changedAt, namedPartitions(&n.topics, s.catalog, m.revoking, assignedPartition.id)
+		case m.state == unreleasedPartitions:
 			missing := slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool { return n.owners[p] == m })
-			d.Doing, d.Since, d.Moving = Expecting, m.changed, namedPartitions(&n.topics, s.catalog, missing, partitionID.id)
+			d.Doing, d.Since, d.Moving = Expecting, m.changedAt, namedPartitions(&n.topics, s.catalog, missing, partitionID.id)
 		case m.epoch < n.epoch:
 			d.Doing, d.Since = Untold, l.Began
 		}
 	}
 }
 
-func (n *consumerGroup) objection(_ *State, req kmsg.Request, on Ground) (why, wayOut string) {
+func (n *consumerGroup) explainRejection(_ *State, req kmsg.Request, on Ground) (why, hint string) {
 	if join, _ := req.(*kmsg.JoinGroupRequest); join != nil && on == OtherAssignor {
-		return disagreement(join, consumerType, n.supported, n.classicMembers)
+		return explainProtocolMismatch(join, consumerType, n.supported, n.classicMembers)
 	}
 	return "", ""
 }
 
 // describeConsumerGroups is GroupMetadataManager.consumerGroupDescribe.
 func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescribeRequest) {
-	resp, room := req.ResponseKind().(*kmsg.ConsumerGroupDescribeResponse), in.room()
+	resp, room := req.ResponseKind().(*kmsg.ConsumerGroupDescribeResponse), in.responseBudget()
 	for _, id := range req.Groups {
 		d := kmsg.NewConsumerGroupDescribeResponseGroup()
 		d.Group = id
@@ -108,7 +108,7 @@ func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescrib
 		}
 		resp.Groups = append(resp.Groups, d)
 	}
-	s.reply(in.Call, resp)
+	s.respond(in.Call, resp)
 }
 
 // describedSize is the group's approximate size in a response, without the topics of its members' partitions.
@@ -116,22 +116,22 @@ func (n *consumerGroup) describedSize() int { return 64 + n.bytes + 16*len(n.own
 
 // describe takes those topics from the response's room.
 func (n *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponseGroup, room *int) {
-	d.State, d.Epoch, d.AssignmentEpoch, d.AssignorName = n.state(), n.epoch, n.assignedEpoch, n.assignorName(&s.cfg.Consumer)
+	d.State, d.Epoch, d.AssignmentEpoch, d.AssignorName = n.state(), n.epoch, n.assignmentEpoch, n.assignorName(&s.cfg.Consumer)
 	described := func(topics iter.Seq2[[16]byte, []int32]) (a kmsg.Assignment) {
 		for id, partitions := range topics {
 			if name, known := n.topics.nameOf(s.catalog, id); known {
-				*room -= topicRoom + len(name)
+				*room -= topicEntryBytes + len(name)
 				a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{TopicID: id, Topic: name, Partitions: partitions})
 			}
 		}
 		slices.SortFunc(a.TopicPartitions, func(a, b kmsg.AssignmentTopicPartition) int { return cmp.Compare(a.Topic, b.Topic) })
 		return a
 	}
-	for _, m := range n.sorted() {
+	for _, m := range n.sortedMembers() {
 		dm := kmsg.ConsumerGroupDescribeResponseGroupMember{
 			MemberID: m.id, InstanceID: m.instance, RackID: m.rack, MemberEpoch: m.epoch, ClientID: m.clientID, ClientHost: m.clientHost,
 			SubscribedTopics: m.subscription.names, SubscribedTopicRegex: &m.subscription.pattern, MemberType: consumerMemberType,
-			Assignment:       described(byTopic(m.owned(), ownedSince.id)),
+			Assignment:       described(byTopic(m.owned(), assignedPartition.id)),
 			TargetAssignment: described(byTopic(m.target, partitionID.id)),
 		}
 		if m.isClassic() {

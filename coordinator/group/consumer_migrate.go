@@ -12,24 +12,24 @@ import (
 // firstEpoch is a new group's.
 const firstEpoch = 1
 
-// plainAssignors are those of Kafka's clients, whose assignments mean nothing but their partitions.
-var plainAssignors = []string{"range", "roundrobin", "sticky", "cooperative-sticky"}
+// builtinAssignors are those of Kafka's clients, whose assignments mean nothing but their partitions.
+var builtinAssignors = []string{"range", "roundrobin", "sticky", "cooperative-sticky"}
 
-// upgraded gives the consumer group that a classic one would become (ConsumerGroup.fromClassicGroup).
-func (s *State) upgraded(c *classic) (*consumerGroup, *objection) {
+// prepareUpgrade gives the consumer group that a classic one would become (ConsumerGroup.fromClassicGroup).
+func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 	if len(c.members) == 0 {
 		return newConsumerGroup(firstEpoch), nil
 	}
 	const apart = "stop them first, or choose another group.id"
 	switch cfg := &s.cfg.Consumer; {
 	case !cfg.Upgrades:
-		return nil, object(errGroupNotFound, "the group has members of the classic protocol, and --group-consumer-migration-policy allows no upgrade").hint(apart)
-	case c.typeName() != consumerType:
-		return nil, object(errGroupNotFound, "the group's members are no consumers, but of the type %s", brief(c.typeName())).
-			hint("choose another group.id")
+		return nil, rejectf(errGroupNotFound, "the group has members of the classic protocol, and --group-consumer-migration-policy allows no upgrade").withHint(apart)
+	case c.protocolTypeName() != consumerType:
+		return nil, rejectf(errGroupNotFound, "the group's members are no consumers, but of the type %s", displayName(c.protocolTypeName())).
+			withHint("choose another group.id")
 	case len(c.members) > cfg.MaxSize:
-		return nil, object(errGroupNotFound, "the group has more members than --group-consumer-max-size allows").
-			hint("stop some, or raise it")
+		return nil, rejectf(errGroupNotFound, "the group has more members than --group-consumer-max-size allows").
+			withHint("stop some, or raise it")
 	}
 	n := newConsumerGroup(max(c.generation, firstEpoch))
 	var members []*consumerMember
@@ -41,37 +41,37 @@ func (s *State) upgraded(c *classic) (*consumerGroup, *objection) {
 		}
 		metadata, assignment := new(kmsg.NewConsumerMemberMetadata()), kmsg.NewConsumerMemberAssignment()
 		if metadata.ReadFrom(m.protocols[0].metadata) != nil || len(m.assignment) > 0 && assignment.ReadFrom(m.assignment) != nil {
-			return nil, object(errGroupNotFound, "the subscription or assignment of %s, a member of the classic protocol, cannot be read", m.name()).hint(apart)
+			return nil, rejectf(errGroupNotFound, "the subscription or assignment of %s, a member of the classic protocol, cannot be read", m.name()).withHint(apart)
 		}
-		if len(assignment.UserData) > 0 && !slices.Contains(plainAssignors, c.protocolName()) {
-			return nil, object(errGroupNotFound, "the group's members have an assignor of their own, %s, whose data would be lost", brief(c.protocolName())).hint(apart)
+		if len(assignment.UserData) > 0 && !slices.Contains(builtinAssignors, c.protocolName()) {
+			return nil, rejectf(errGroupNotFound, "the group's members have an assignor of their own, %s, whose data would be lost", displayName(c.protocolName())).withHint(apart)
 		}
 		p := classicProfile(m.identity, metadata, m.protocols, m.rebalanceTimeout, m.sessionTimeout)
-		if no := n.admits(s, nil, &p); no != nil {
-			return nil, no
+		if rej := n.checkLimits(s, nil, &p); rej != nil {
+			return nil, rej
 		}
-		next := &consumerMember{profile: p, epoch: c.generation, previous: c.generation, presence: m.presence, work: m.work}
+		next := &consumerMember{profile: p, epoch: c.generation, previousEpoch: c.generation, connectionHistory: m.connectionHistory, consumerActivity: m.consumerActivity}
 		n.add(next)
 		members, said, given = append(members, next), append(said, metadata), append(given, assignment)
 	}
 	for name, t := range n.topics.changes(s.catalog, false) {
 		n.topics.set(name, t)
 	}
-	return n, n.inherit(s, members, said, given)
+	return n, n.inheritAssignments(s, members, said, given)
 }
 
-// inherit gives the members the partitions that they have from their leader.
+// inheritAssignments gives the members the partitions that they have from their leader.
 //
 // Unlike Kafka: also those that a cooperative member had when it last joined and that nobody has got since. It may still read them.
-func (n *consumerGroup) inherit(s *State, members []*consumerMember, said []*kmsg.ConsumerMemberMetadata, given []kmsg.ConsumerMemberAssignment) (no *objection) {
+func (n *consumerGroup) inheritAssignments(s *State, members []*consumerMember, said []*kmsg.ConsumerMemberMetadata, given []kmsg.ConsumerMemberAssignment) (rej *rejection) {
 	own := func(m *consumerMember, topic string, partitions []int32) {
 		id, known, certain := s.catalog.Watch(topic)
 		if known == 0 && !certain && len(partitions) > 0 { // it may exist: without its id its partitions would get second owners
-			no = object(errLoading, "the topic %s, which the group's members read, is not known yet", brief(topic))
+			rej = rejectf(errLoading, "the topic %s, which the group's members read, is not known yet", displayName(topic))
 		}
 		for _, index := range partitions {
 			if p := (partitionID{id, index}); known > 0 && index >= 0 && n.owners[p] == nil {
-				n.owners[p], m.assigned = m, append(m.assigned, ownedSince{p, m.epoch})
+				n.owners[p], m.assigned = m, append(m.assigned, assignedPartition{p, m.epoch})
 			}
 		}
 	}
@@ -87,49 +87,49 @@ func (n *consumerGroup) inherit(s *State, members []*consumerMember, said []*kms
 		sortOwned(m.assigned)
 		room := 0
 		for _, p := range m.assigned {
-			room += roomAfter(m.target, p.partitionID)
+			room += partitionEntryBytes(m.target, p.partitionID)
 			m.target = append(m.target, p.partitionID)
 		}
-		if room > targetRoom {
-			return object(errGroupNotFound, "%s has more partitions than a record holds", m.name()).
-				hint("start more members of the classic protocol first")
+		if room > maxTargetBytes {
+			return rejectf(errGroupNotFound, "%s has more partitions than a record holds", m.name()).
+				withHint("start more members of the classic protocol first")
 		}
 	}
-	return no
+	return rej
 }
 
 // install makes a new or upgraded machine the group's.
 func (n *consumerGroup) install(s *State, id string) {
 	g := s.addGroup(id)
-	g.seen, n.since = s.now.UnixMilli(), s.now.UnixMilli()
-	if g.live != nil {
-		c := g.live.rules.(*classic)
+	g.lastUsed, n.stateTimestamp = s.now.UnixMilli(), s.now.UnixMilli()
+	if g.runtime != nil {
+		c := g.runtime.impl.(*classicGroup)
 		for _, m := range c.members {
-			s.releaseJoin(c, m, joinError(m.join.version, m.id, errRebalance))
-			s.releaseSync(m, syncError(m.sync.version, errRebalance))
+			s.completeParkedJoin(c, m, joinError(m.join.version, m.id, errRebalance))
+			s.completeParkedSync(m, syncError(m.sync.version, errRebalance))
 		}
 		c.stop(s)
-		c.interrupt(s)
+		c.interruptRebalance(s)
 	}
-	n.run(s, g)
-	s.forgetAll(g, consumerKind) // an older version may have made the group a classic one, and left these
-	s.putWhole(g, keyEpochs, n.encodeEpochs())
+	n.start(s, g)
+	s.deleteRecords(g, consumerGroupType) // an older version may have made the group a classic one, and left these
+	s.putGroupRecord(g, keyEpochs, n.encodeEpochs())
 	n.putTopics(s, n.topics.byName)
-	for _, m := range n.sorted() {
+	for _, m := range n.sortedMembers() {
 		n.putMember(s, m)
 	}
-	s.forgetAll(g, kinds[0])
-	n.torn = !n.isCovered()
+	s.deleteRecords(g, groupTypes[0])
+	n.needsReassignment = !n.targetsAreComplete()
 }
 
-// giveWay makes an empty group a classic one.
-func (n *consumerGroup) giveWay(s *State) *classic {
+// convertEmptyToClassic makes an empty group a classic one.
+func (n *consumerGroup) convertEmptyToClassic(s *State) *classicGroup {
 	n.stop(s)
-	c := newClassic()
-	c.since = s.now.UnixMilli()
-	s.adopt(n.group, c)
-	s.putWhole(n.group, keyGroup, encodeEmptyGroup(c.since))
-	s.forgetAll(n.group, consumerKind)
+	c := newClassicGroup()
+	c.stateTimestamp = s.now.UnixMilli()
+	s.installClassic(n.group, c)
+	s.putGroupRecord(n.group, keyGroup, encodeEmptyGroup(c.stateTimestamp))
+	s.deleteRecords(n.group, consumerGroupType)
 	return c
 }
 
@@ -145,23 +145,23 @@ func (n *consumerGroup) mayDowngrade(s *State, gone []*consumerMember) bool {
 		return false
 	}
 	c := n.asClassic(gone)
-	return c.size.names <= maxRound && c.size.largest <= maxTold && len(n.group.id)+c.recorded()+4 <= maxRecord
+	return c.size.names <= maxRoundBytes && c.size.largest <= maxLeaderMetadataBytes && len(n.group.id)+c.baseRecordSize()+4 <= maxRecord
 }
 
 // asClassic gives the classic group with these members' partitions. Those that have gone are in it, to be removed as from any classic
 // group: their departure is what makes the next active sidecar go on with the rebalance.
-func (n *consumerGroup) asClassic(gone []*consumerMember) *classic {
-	c := newClassic()
+func (n *consumerGroup) asClassic(gone []*consumerMember) *classicGroup {
+	c := newClassicGroup()
 	c.state, c.generation, c.protocolType = stable, n.epoch, new(consumerType)
-	for _, m := range n.sorted() {
+	for _, m := range n.sortedMembers() {
 		if !slices.Contains(gone, m) {
 			c.add(&member{
 				identity: m.identity, rebalanceTimeout: m.rebalanceTimeout, sessionTimeout: m.sessionTimeout, protocols: slices.Clone(m.protocols),
-				assignment: n.classicAssignment(m, m.assigned), presence: m.presence, work: m.work,
+				assignment: n.classicAssignment(m, m.assigned), connectionHistory: m.connectionHistory, consumerActivity: m.consumerActivity,
 			})
 		}
 	}
-	c.protocol = new(c.choose())
+	c.protocol = new(c.selectProtocol())
 	c.subscribed = c.subscribedTopics()
 	for _, m := range gone {
 		c.add(&member{identity: identity{m.id, nil, m.clientID, m.clientHost}})
@@ -169,20 +169,20 @@ func (n *consumerGroup) asClassic(gone []*consumerMember) *classic {
 	return c
 }
 
-// isStandIn says that asClassic has added the member for one that has gone. It has only a name. It is in the records of a downgrade
+// isDowngradeStub says that asClassic has added the member for one that has gone. It has only a name. It is in the records of a downgrade
 // that was cut off before that of its departure.
-func (m *member) isStandIn() bool {
+func (m *member) isDowngradeStub() bool {
 	return m.sessionTimeout == 0 && m.rebalanceTimeout == 0 && m.size().all == 0
 }
 
 // downgrade is GroupMetadataManager.convertToClassicGroup. The group rebalances if members have gone.
-func (n *consumerGroup) downgrade(s *State, gone []*consumerMember) *classic {
+func (n *consumerGroup) downgrade(s *State, gone []*consumerMember) *classicGroup {
 	c, g := n.asClassic(gone), n.group
 	n.stop(s)
-	s.adopt(g, c)
-	c.since = s.now.UnixMilli()
+	s.installClassic(g, c)
+	c.stateTimestamp = s.now.UnixMilli()
 	c.causes, c.rebalance, n.causes = n.causes, n.rebalance, nil
-	c.interrupt(s)
+	c.interruptRebalance(s)
 	key, value := c.record()
 	s.put(g.partition, key, value)
 	s.putRound(c)
@@ -194,8 +194,8 @@ func (n *consumerGroup) downgrade(s *State, gone []*consumerMember) *classic {
 	}
 	if len(gone) > 0 {
 		s.prepareRebalance(c)
-		s.conclude()
+		s.flushMachines()
 	}
-	s.forgetAll(g, consumerKind)
+	s.deleteRecords(g, consumerGroupType)
 	return c
 }

@@ -4,24 +4,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// firstWithEpoch is the first version of OffsetCommit for members of the consumer protocol.
-const firstWithEpoch = 9
+// minConsumerCommitVersion is the first version of OffsetCommit for members of the consumer protocol.
+const minConsumerCommitVersion = 9
 
-// mayCommit is ConsumerGroup.validateOffsetCommit.
-func (n *consumerGroup) mayCommit(s *State, id string, _ *string, epoch int32) int16 {
+// validateCommit is ConsumerGroup.validateOffsetCommit.
+func (n *consumerGroup) validateCommit(s *State, id string, _ *string, epoch int32) int16 {
 	m, req := n.byID[id], s.in.Request.(*kmsg.OffsetCommitRequest)
 	switch {
 	case epoch < 0 && len(n.byID) == 0:
 		return 0
 	case m == nil:
 		return errUnknownMember
-	case !m.isClassic() && req.Version < firstWithEpoch:
+	case !m.isClassic() && req.Version < minConsumerCommitVersion:
 		return errUnsupportedVersion
 	case epoch > m.epoch || epoch < m.epoch && !m.hasOwnedSince(&s.in, req, epoch):
 		return m.staleError()
 	}
 	m.polled = s.now
-	m.hear(s)
+	m.recordRequest(s)
 	return 0
 }
 
@@ -31,14 +31,14 @@ func (m *consumerMember) hasOwnedSince(in *Input, req *kmsg.OffsetCommitRequest,
 		t := &req.Topics[i]
 		found := in.topicByName(t.Topic)
 		if req.Version >= 10 {
-			found = in.topicByID(m.of.group, t.TopicID)
+			found = in.topicByID(m.owner.group, t.TopicID)
 		}
-		if own := m.of.topics.byName[found.name]; own != nil && found.id == [16]byte{} { // the upstream cannot be asked
+		if own := m.owner.topics.byName[found.name]; own != nil && found.id == [16]byte{} { // the upstream cannot be asked
 			found.id = own.id
 		}
 		for j := range t.Partitions {
 			index := t.Partitions[j].Partition
-			if since, own := m.ownsSince(partitionID{found.id, index}); found.code == 0 && found.has(index) && (!own || since > epoch) {
+			if since, own := m.assignmentEpochOf(partitionID{found.id, index}); found.code == 0 && found.has(index) && (!own || since > epoch) {
 				return false
 			}
 		}
@@ -59,12 +59,12 @@ func (n *consumerGroup) committed(s *State, id string) {
 	}
 }
 
-// mayFetch is ConsumerGroup.validateOffsetFetch.
-func (n *consumerGroup) mayFetch(id *string, epoch int32) int16 {
+// validateFetch is ConsumerGroup.validateOffsetFetch.
+func (n *consumerGroup) validateFetch(id *string, epoch int32) int16 {
 	if id == nil && epoch < 0 {
 		return 0
 	}
-	switch m := n.byID[text(id)]; {
+	switch m := n.byID[stringOrEmpty(id)]; {
 	case m == nil:
 		return errUnknownMember
 	case m.epoch != epoch:
@@ -84,7 +84,7 @@ func (n *consumerGroup) subscribesTo(topic string) bool {
 // Unlike Kafka: there it counts from each commit, so the offsets of a quiet topic may go as soon as the last member has.
 func (n *consumerGroup) retention() (from int64, expire bool) {
 	if len(n.byID) == 0 {
-		return n.since, true
+		return n.stateTimestamp, true
 	}
 	return -1, true
 }

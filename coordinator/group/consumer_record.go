@@ -26,7 +26,7 @@ func consumerReader(value []byte) reader {
 func appendInt32(dst []byte, n int32) []byte { return binary.BigEndian.AppendUint32(dst, uint32(n)) }
 
 func (n *consumerGroup) encodeEpochs() []byte {
-	return binary.BigEndian.AppendUint64(appendInt32(appendInt32(consumerValue(16), n.epoch), n.assignedEpoch), uint64(n.since))
+	return binary.BigEndian.AppendUint64(appendInt32(appendInt32(consumerValue(16), n.epoch), n.assignmentEpoch), uint64(n.stateTimestamp))
 }
 
 func (sub *consumerSubscription) encode() []byte {
@@ -39,7 +39,7 @@ func (sub *consumerSubscription) encode() []byte {
 
 // size is the length of the member's id and of the profile's value, or a little more.
 func (p *profile) size() int {
-	n := 32 + len(p.id) + len(text(p.instance)) + len(p.clientID) + len(p.clientHost) + len(text(p.rack)) + len(p.assignor) + len(p.subscription.key)
+	n := 32 + len(p.id) + len(stringOrEmpty(p.instance)) + len(p.clientID) + len(p.clientHost) + len(stringOrEmpty(p.rack)) + len(p.assignor) + len(p.subscription.key)
 	for _, protocol := range p.protocols {
 		n += 6 + len(protocol.name) + len(protocol.metadata)
 	}
@@ -99,22 +99,22 @@ func (r *reader) partitions(each func(partitionID)) {
 }
 
 func (m *consumerMember) encodeOwned() []byte {
-	dst := append(appendInt32(appendInt32(consumerValue(64), m.epoch), m.previous), byte(m.progress))
+	dst := append(appendInt32(appendInt32(consumerValue(64), m.epoch), m.previousEpoch), byte(m.state))
 	dst = binary.BigEndian.AppendUint64(append(dst, m.origin.session[:]...), m.origin.ordinal)
-	since := func(dst []byte, p ownedSince) []byte { return binary.AppendUvarint(dst, uint64(p.since)) }
-	return appendPartitions(appendPartitions(dst, m.assigned, ownedSince.id, since), m.revoking, ownedSince.id, since)
+	since := func(dst []byte, p assignedPartition) []byte { return binary.AppendUvarint(dst, uint64(p.assignedAt)) }
+	return appendPartitions(appendPartitions(dst, m.assigned, assignedPartition.id, since), m.revoking, assignedPartition.id, since)
 }
 
 func (m *consumerMember) decodeOwned(value []byte) bool {
 	r := consumerReader(value)
-	m.epoch, m.previous = r.int32(), r.int32()
+	m.epoch, m.previousEpoch = r.int32(), r.int32()
 	if b := r.take(1); b != nil {
-		m.progress = min(progress(b[0]), unreleased)
+		m.state = min(memberState(b[0]), unreleasedPartitions)
 	}
 	copy(m.origin.session[:], r.take(len(m.origin.session)))
 	m.origin.ordinal = uint64(r.int64())
-	r.partitions(func(p partitionID) { m.assigned = append(m.assigned, ownedSince{p, int32(r.uvarint())}) })
-	r.partitions(func(p partitionID) { m.revoking = append(m.revoking, ownedSince{p, int32(r.uvarint())}) })
+	r.partitions(func(p partitionID) { m.assigned = append(m.assigned, assignedPartition{p, int32(r.uvarint())}) })
+	r.partitions(func(p partitionID) { m.revoking = append(m.revoking, assignedPartition{p, int32(r.uvarint())}) })
 	return !r.bad
 }
 
@@ -133,8 +133,8 @@ func (t *groupTopic) encode() []byte {
 	if t == nil {
 		return nil
 	}
-	dst := appendInt32(appendInt32(append(consumerValue(24+8*len(t.marks)), t.id[:]...), t.partitions), int32(len(t.marks)))
-	for _, mark := range t.marks {
+	dst := appendInt32(appendInt32(append(consumerValue(24+8*len(t.patternHashes)), t.id[:]...), t.partitions), int32(len(t.patternHashes)))
+	for _, mark := range t.patternHashes {
 		dst = binary.BigEndian.AppendUint64(dst, mark)
 	}
 	return dst
@@ -145,35 +145,35 @@ func decodeTopic(name string, value []byte) (*groupTopic, bool) {
 	copy(t.id[:], r.take(len(t.id)))
 	t.partitions = r.int32()
 	for n := r.int32(); n > 0 && !r.bad; n-- {
-		t.marks = append(t.marks, uint64(r.int64()))
+		t.patternHashes = append(t.patternHashes, uint64(r.int64()))
 	}
 	return t, !r.bad && t.partitions > 0
 }
 
 // loadConsumer is kind.load.
 func (s *State) loadConsumer(g *group) {
-	n := consumerFrom(g)
-	n.run(s, g)
-	n.torn = len(n.byID) > 0 && n.epoch == n.assignedEpoch && !n.isCovered()
-	if len(n.byID) > 0 && (n.epoch > n.assignedEpoch || slices.ContainsFunc(n.sorted(), n.isUnderway)) {
-		n.because(s, TakenOver, nil, 0, nil)
+	n := decodeConsumerGroup(g)
+	n.start(s, g)
+	n.needsReassignment = len(n.byID) > 0 && n.epoch == n.assignmentEpoch && !n.targetsAreComplete()
+	if len(n.byID) > 0 && (n.epoch > n.assignmentEpoch || slices.ContainsFunc(n.sortedMembers(), n.isReconciling)) {
+		n.addCause(s, TakenOver, nil, 0, nil)
 		n.beginRebalance(s)
 	}
 }
 
-// isUnderway says that a member which is there has yet to get its target.
-func (n *consumerGroup) isUnderway(m *consumerMember) bool {
-	return m.epoch != staticLeaveEpoch && !n.isSettled(m)
+// isReconciling says that a member which is there has yet to get its target.
+func (n *consumerGroup) isReconciling(m *consumerMember) bool {
+	return m.epoch != staticLeaveEpoch && !n.isReconciled(m)
 }
 
-// consumerFrom reads the group's records.
-func consumerFrom(g *group) *consumerGroup {
+// decodeConsumerGroup reads the group's records.
+func decodeConsumerGroup(g *group) *consumerGroup {
 	n := newConsumerGroup(firstEpoch)
 	if r := consumerReader(g.record(keyEpochs)); len(r.b) >= 16 {
-		n.epoch, n.assignedEpoch, n.since = r.int32(), r.int32(), r.int64()
+		n.epoch, n.assignmentEpoch, n.stateTimestamp = r.int32(), r.int32(), r.int64()
 	}
-	each := g.records.each
-	for _, at := range slices.SortedFunc(maps.Keys(each), func(a, b eachKey) int { return cmp.Compare(a.member, b.member) }) {
+	each := g.records.perMember
+	for _, at := range slices.SortedFunc(maps.Keys(each), func(a, b memberKey) int { return cmp.Compare(a.member, b.member) }) {
 		switch at.key {
 		case keyTopic:
 			if t, ok := decodeTopic(at.member, each[at]); ok {
@@ -181,8 +181,8 @@ func consumerFrom(g *group) *consumerGroup {
 			}
 		case keyMember:
 			p, ok := decodeProfile(at.member, each[at])
-			m := &consumerMember{profile: p, target: decodeTarget(each[eachKey{keyTarget, at.member}])}
-			if ok && m.decodeOwned(each[eachKey{keyOwned, at.member}]) {
+			m := &consumerMember{profile: p, target: decodeTarget(each[memberKey{keyTarget, at.member}])}
+			if ok && m.decodeOwned(each[memberKey{keyOwned, at.member}]) {
 				n.add(m)
 			}
 		}

@@ -13,40 +13,40 @@ import (
 //
 // Unlike Kafka: there any group waits a second between two assignments. Here a small one does not wait.
 const (
-	pausePerItem = 25 * time.Microsecond // for each member and partition
-	leastPause   = 10 * time.Millisecond // a shorter one is none
-	longestPause = time.Second
+	pausePerItem       = 25 * time.Microsecond // for each member and partition
+	minAssignmentPause = 10 * time.Millisecond // a shorter one is none
+	maxAssignmentPause = time.Second
 )
 
 // A member's partitions must fit into a record.
 const (
-	topicRoom  = 19 // its id, and the number of its partitions
-	targetRoom = maxRecord - 2*maxString - 128
+	topicEntryBytes = 19 // its id, and the number of its partitions
+	maxTargetBytes  = maxRecord - 2*maxString - 128
 )
 
-// roomAfter is the most that a partition takes in that record, after those of a sorted list. A topic with several partitions may be
+// partitionEntryBytes is the most that a partition takes in that record, after those of a sorted list. A topic with several partitions may be
 // there twice: with those that the member keeps, and with those that it gives up.
-func roomAfter(list []partitionID, p partitionID) int {
+func partitionEntryBytes(list []partitionID, p partitionID) int {
 	var index [binary.MaxVarintLen32]byte
 	room := binary.PutUvarint(index[:], uint64(p.index)) + binary.MaxVarintLen32 // and the epoch in which it got it
 	if len(list) < 2 || list[len(list)-2].topic != p.topic {
-		room += topicRoom
+		room += topicEntryBytes
 	}
 	return room
 }
 
 // assignIfDue computes the targets if the epoch has moved (maybeUpdateTargetAssignment).
-func (n *consumerGroup) assignIfDue(s *State, atOnce bool) {
-	if n.torn {
-		n.because(s, TakenOver, nil, 0, nil)
-		n.advance(s)
+func (n *consumerGroup) assignIfDue(s *State, immediately bool) {
+	if n.needsReassignment {
+		n.addCause(s, TakenOver, nil, 0, nil)
+		n.bumpEpoch(s)
 	}
-	if n.epoch == n.assignedEpoch || !atOnce && s.now.Before(n.assignAt) {
+	if n.epoch == n.assignmentEpoch || !immediately && s.now.Before(n.nextAssignmentAt) {
 		return
 	}
-	members := n.sorted()
+	members := n.sortedMembers()
 	topics := slices.SortedFunc(maps.Values(n.topics.byID), func(a, b *groupTopic) int { return bytes.Compare(a.id[:], b.id[:]) })
-	a := n.assignment(s, members, topics)
+	a := n.assignorInput(s, members, topics)
 	n.assignor = n.assignorName(&s.cfg.Consumer)
 	assignors[n.assignor](a)
 
@@ -54,46 +54,46 @@ func (n *consumerGroup) assignIfDue(s *State, atOnce bool) {
 	for i, t := range topics {
 		items += int(t.partitions)
 		for p, owner := range a.topics[i].owners {
-			if owner == nobody {
+			if owner == unassigned {
 				continue
 			}
 			next := partitionID{t.id, int32(p)}
-			if room[owner] += roomAfter(targets[owner], next); room[owner] <= targetRoom {
+			if room[owner] += partitionEntryBytes(targets[owner], next); room[owner] <= maxTargetBytes {
 				targets[owner] = append(targets[owner], next)
 			}
 		}
 	}
 	for i, m := range members {
-		if room[i] > targetRoom {
-			n.noteExcess(s, m, len(targets[i]))
+		if room[i] > maxTargetBytes {
+			n.reportExcessPartitions(s, m, len(targets[i]))
 		}
 		if !slices.Equal(m.target, targets[i]) {
 			m.target = slices.Clip(targets[i])
-			s.putEach(n.group, keyTarget, m.id, encodeTarget(m.target))
+			s.putMemberRecord(n.group, keyTarget, m.id, encodeTarget(m.target))
 		}
 	}
-	n.assignedEpoch, n.settled = n.epoch, 0
-	s.putWhole(n.group, keyEpochs, n.encodeEpochs()) // last: until then the targets count as unfinished
-	n.assignAt = s.now.Add(s.assignmentPause(n.group.id, items))
+	n.assignmentEpoch, n.reconciled = n.epoch, 0
+	s.putGroupRecord(n.group, keyEpochs, n.encodeEpochs()) // last: until then the targets count as unfinished
+	n.nextAssignmentAt = s.now.Add(s.assignmentPause(n.group.id, items))
 }
 
 func (s *State) assignmentPause(id string, items int) time.Duration {
 	if own := s.configOf(id).assignmentInterval; own >= 0 {
 		return own
 	}
-	if pause := time.Duration(items) * pausePerItem; pause >= leastPause {
-		return min(pause, longestPause)
+	if pause := time.Duration(items) * pausePerItem; pause >= minAssignmentPause {
+		return min(pause, maxAssignmentPause)
 	}
 	return 0
 }
 
-// assignment gives the assignor's input: who subscribes to each topic, and who is to have its partitions so far.
-func (n *consumerGroup) assignment(s *State, members []*consumerMember, topics []*groupTopic) *assignment {
-	a := &assignment{racks: make([]string, len(members)), topics: make([]assignedTopic, len(topics))}
+// assignorInput gives the assignor's input: who subscribes to each topic, and who is to have its partitions so far.
+func (n *consumerGroup) assignorInput(s *State, members []*consumerMember, topics []*groupTopic) *assignment {
+	a := &assignment{racks: make([]string, len(members)), topics: make([]topicAssignment, len(topics))}
 	subscribers := map[*consumerSubscription][]int32{}
 	byName, byMark := map[string][]int32{}, map[uint64][]int32{} // subscriptions, each by its first member
 	for i, m := range members {
-		if a.racks[i] = text(m.rack); m.rack != nil {
+		if a.racks[i] = stringOrEmpty(m.rack); m.rack != nil {
 			a.hasRacks = true
 		}
 		sub := m.subscription
@@ -104,13 +104,13 @@ func (n *consumerGroup) assignment(s *State, members []*consumerMember, topics [
 			byName[name] = append(byName[name], int32(i))
 		}
 		if sub.pattern != "" {
-			byMark[sub.mark] = append(byMark[sub.mark], int32(i))
+			byMark[sub.patternHash] = append(byMark[sub.patternHash], int32(i))
 		}
 	}
-	at, audiences, key := make(map[[16]byte]*assignedTopic, len(topics)), map[string]*audience{}, []byte(nil)
+	at, audiences, key := make(map[[16]byte]*topicAssignment, len(topics)), map[string]*subscriberSet{}, []byte(nil)
 	for i, t := range topics {
 		firsts := byName[t.name]
-		for _, mark := range t.marks {
+		for _, mark := range t.patternHashes {
 			firsts = append(firsts, byMark[mark]...)
 		}
 		slices.Sort(firsts)
@@ -120,9 +120,9 @@ func (n *consumerGroup) assignment(s *State, members []*consumerMember, topics [
 			key, lists = binary.AppendUvarint(key, uint64(first)), append(lists, subscribers[members[first].subscription])
 		}
 		if audiences[string(key)] == nil {
-			audiences[string(key)] = &audience{slices.Sorted(slices.Values(slices.Concat(lists...)))}
+			audiences[string(key)] = &subscriberSet{slices.Sorted(slices.Values(slices.Concat(lists...)))}
 		}
-		a.topics[i] = assignedTopic{audience: audiences[string(key)], owners: slices.Repeat([]int32{nobody}, int(t.partitions))}
+		a.topics[i] = topicAssignment{subscribers: audiences[string(key)], owners: slices.Repeat([]int32{unassigned}, int(t.partitions))}
 		if at[t.id] = &a.topics[i]; a.hasRacks {
 			a.topics[i].racks = s.catalog.Racks(t.name)
 		}
@@ -130,7 +130,7 @@ func (n *consumerGroup) assignment(s *State, members []*consumerMember, topics [
 	for i, m := range members {
 		for topic, partitions := range byTopic(m.target, partitionID.id) {
 			if t := at[topic]; t != nil && m.subscription.has(n.topics.byID[topic]) {
-				t.keep(int32(i), partitions)
+				t.setPrevious(int32(i), partitions)
 			}
 		}
 	}
@@ -141,31 +141,31 @@ func (n *consumerGroup) assignment(s *State, members []*consumerMember, topics [
 func (n *consumerGroup) assignorName(cfg *ConsumerConfig) string {
 	best, most := cfg.Assignors[0], 0
 	for _, name := range cfg.Assignors {
-		wishes := 0
+		votes := 0
 		for _, m := range n.byID {
 			if m.assignor == name {
-				wishes++
+				votes++
 			}
 		}
-		if wishes > most {
-			best, most = name, wishes
+		if votes > most {
+			best, most = name, votes
 		}
 	}
 	return best
 }
 
-// noteExcess reports that some of a member's share is assigned to nobody.
-func (n *consumerGroup) noteExcess(s *State, m *consumerMember, given int) {
+// reportExcessPartitions reports that some of a member's share is assigned to nobody.
+func (n *consumerGroup) reportExcessPartitions(s *State, m *consumerMember, given int) {
 	name := m.name()
 	s.eff.Refusals = append(s.eff.Refusals, Refusal{
-		Group: n.group.id, Client: brief(name.Client), Host: name.Host, Asked: "its partitions", Error: "NONE", Reason: NoRoom,
+		Group: n.group.id, Client: displayName(name.Client), Host: name.Host, Asked: "its partitions", Error: "NONE", Reason: NoRoom,
 		Why:    fmt.Sprintf("it gets only the %d partitions that a record holds, and nobody reads the rest of its share", given),
 		WayOut: "start more members, or divide the topics among several groups",
 	})
 }
 
-// isCovered says that each partition is in one target, of a member that subscribes to it, and that no target has others.
-func (n *consumerGroup) isCovered() bool {
+// targetsAreComplete says that each partition is in one target, of a member that subscribes to it, and that no target has others.
+func (n *consumerGroup) targetsAreComplete() bool {
 	seen, partitions := map[partitionID]bool{}, 0
 	for _, t := range n.topics.byID {
 		partitions += int(t.partitions)

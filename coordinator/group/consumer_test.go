@@ -52,14 +52,14 @@ func (w *world) checkConsumers(n *consumerGroup, rebuilt *group) {
 			}
 			owners[p.partitionID] = m
 		}
-		if !m.session.queued {
+		if !m.session.armed {
 			w.t.Fatalf("the session of %s never ends", m.id)
 		}
 	}
 	if !maps.Equal(owners, n.owners) {
 		w.t.Fatalf("%d partitions have owners, and %d are noted", len(owners), len(n.owners))
 	}
-	if n.epoch == n.assignedEpoch && !n.torn && len(n.byID) > 0 && !n.isCovered() {
+	if n.epoch == n.assignmentEpoch && !n.needsReassignment && len(n.byID) > 0 && !n.targetsAreComplete() {
 		w.t.Fatalf("the targets do not fit the topics:\n%s", durableConsumers(n))
 	}
 	again, is := rebuilt.machine().(*consumerGroup)
@@ -72,9 +72,9 @@ func (w *world) checkConsumers(n *consumerGroup, rebuilt *group) {
 }
 
 func durableConsumers(n *consumerGroup) string {
-	text := fmt.Sprintln(n.state(), n.epoch, n.assignedEpoch, n.settled, n.bytes, n.classicMembers, n.supported, len(n.static), len(n.subscriptions),
+	text := fmt.Sprintln(n.state(), n.epoch, n.assignmentEpoch, n.reconciled, n.bytes, n.classicMembers, n.supported, len(n.static), len(n.subscriptions),
 		n.topics.named, n.topics.patterns)
-	for _, m := range n.sorted() {
+	for _, m := range n.sortedMembers() {
 		text += fmt.Sprintf("%s %s %s %s\n", m.id, showProfile(&m.profile), showOwned(m), showPartitions(m.target))
 	}
 	for _, name := range slices.Sorted(maps.Keys(n.topics.byName)) {
@@ -99,7 +99,7 @@ func showPartitions(list []partitionID) string {
 	return "[" + strings.Join(topics, " ") + "]"
 }
 
-func idsOf(list []ownedSince) (ids []partitionID) {
+func idsOf(list []assignedPartition) (ids []partitionID) {
 	for _, p := range list {
 		ids = append(ids, p.partitionID)
 	}
@@ -107,7 +107,7 @@ func idsOf(list []ownedSince) (ids []partitionID) {
 }
 
 func showOwned(m *consumerMember) string {
-	text := fmt.Sprintf("epoch=%d previous=%d %s %s", m.epoch, m.previous, [...]string{"arrived", "unrevoked", "unreleased"}[m.progress], showPartitions(idsOf(m.assigned)))
+	text := fmt.Sprintf("epoch=%d previous=%d %s %s", m.epoch, m.previousEpoch, [...]string{"arrived", "unrevoked", "unreleased"}[m.state], showPartitions(idsOf(m.assigned)))
 	if len(m.revoking) > 0 {
 		text += " revoking=" + showPartitions(idsOf(m.revoking))
 	}
@@ -116,7 +116,7 @@ func showOwned(m *consumerMember) string {
 
 func showProfile(p *profile) string {
 	shown := fmt.Sprintf("of %s %v", p.clientID, p.subscription.names)
-	for _, field := range [][2]string{{"regex", p.subscription.pattern}, {"instance", text(p.instance)}, {"rack", text(p.rack)}, {"assignor", p.assignor}} {
+	for _, field := range [][2]string{{"regex", p.subscription.pattern}, {"instance", stringOrEmpty(p.instance)}, {"rack", stringOrEmpty(p.rack)}, {"assignor", p.assignor}} {
 		if field[1] != "" {
 			shown += " " + field[0] + "=" + field[1]
 		}
@@ -128,24 +128,24 @@ func showProfile(p *profile) string {
 }
 
 func showConsumerRecord(k *recordKey, value []byte) string {
-	name := strings.TrimSpace(fmt.Sprintf("%s %s %s", [...]string{"epochs", "member", "owned", "target", "topic", "config"}[k.kind-keyEpochs], k.group, k.member))
+	name := strings.TrimSpace(fmt.Sprintf("%s %s %s", [...]string{"epochs", "member", "owned", "target", "topic", "config"}[k.keyType-keyEpochs], k.group, k.member))
 	r, m := consumerReader(value), &consumerMember{}
 	switch {
 	case value == nil:
 		return name + " tombstone"
-	case k.kind == keyEpochs:
+	case k.keyType == keyEpochs:
 		return fmt.Sprintf("%s %d assigned %d", name, r.int32(), r.int32())
-	case k.kind == keyMember:
+	case k.keyType == keyMember:
 		m.profile, _ = decodeProfile("", value)
 		return name + " " + showProfile(&m.profile)
-	case k.kind == keyOwned:
+	case k.keyType == keyOwned:
 		m.decodeOwned(value)
 		return name + " " + showOwned(m)
-	case k.kind == keyTarget:
+	case k.keyType == keyTarget:
 		return name + " " + showPartitions(decodeTarget(value))
-	case k.kind == keyTopic:
+	case k.keyType == keyTopic:
 		t, _ := decodeTopic("", value)
-		return fmt.Sprintf("%s id %d, partitions %d, patterns %d", name, t.id[15], t.partitions, len(t.marks))
+		return fmt.Sprintf("%s id %d, partitions %d, patterns %d", name, t.id[15], t.partitions, len(t.patternHashes))
 	}
 	return fmt.Sprint(name, " ", decodeConfig(value))
 }
@@ -309,7 +309,7 @@ func TestAPatternMayMatchTenThousandTopics(t *testing.T) {
 		c.w.topics.add(fmt.Sprint("t", i), 6, 1)
 	}
 	c.beat("member=m regex=t.*", nil)
-	c.w.now = c.w.now.Add(looksSoon)
+	c.w.now = c.w.now.Add(fastTopicPollInterval)
 	c.Tick(c.w.now)
 	if resp, _ := c.beat("member=m epoch=1", nil); len(assignedIn(resp)) != 60_000 {
 		t.Errorf("%d partitions", len(assignedIn(resp)))
@@ -322,7 +322,7 @@ func TestTopicsBeyondTheLimitAreNamedOnce(t *testing.T) {
 		c.w.topics.add(fmt.Sprint("t", i), 1, 1)
 	}
 	c.beat("member=m regex=t.*", nil)
-	if e := c.Tick(c.w.now.Add(looksSoon)); len(e.Refusals) != 1 || !strings.Contains(e.Refusals[0].Why, fmt.Sprint(maxGroupTopics)) {
+	if e := c.Tick(c.w.now.Add(fastTopicPollInterval)); len(e.Refusals) != 1 || !strings.Contains(e.Refusals[0].Why, fmt.Sprint(maxGroupTopics)) {
 		t.Errorf("refusals %v", e.Refusals)
 	}
 	if e := c.Tick(c.w.now.Add(20 * time.Second)); len(e.Refusals)+len(e.Records) > 0 {
@@ -348,7 +348,7 @@ func TestAMemberThatGivesUpPartitionsOfManyTopicsFitsARecord(t *testing.T) {
 	}
 	all := func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = names }
 	had, _ := c.beat("member=one assignor=range", all)
-	c.w.now = c.w.now.Add(longestPause)
+	c.w.now = c.w.now.Add(maxAssignmentPause)
 	c.beat("member=two assignor=range", all)
 	if resp, _ := c.beat("member=one epoch=2", nil); len(assignedIn(resp)) != (len(assignedIn(had))+1)/2 {
 		t.Errorf("it keeps %d partitions", len(assignedIn(resp)))
@@ -384,9 +384,9 @@ func quickly(t *testing.T, f func()) {
 
 func TestPartitionsMoveQuicklyToAMemberWhoseRackHasNoReplicas(t *testing.T) {
 	const partitions = 100_000
-	a := &assignment{racks: []string{"a", "z"}, hasRacks: true, topics: []assignedTopic{
-		{audience: &audience{[]int32{0, 1}}, owners: make([]int32, partitions), racks: slices.Repeat([][]string{{"a", "b", "c"}}, partitions)},
-		{audience: &audience{[]int32{0}}, owners: []int32{0}},
+	a := &assignment{racks: []string{"a", "z"}, hasRacks: true, topics: []topicAssignment{
+		{subscribers: &subscriberSet{[]int32{0, 1}}, owners: make([]int32, partitions), racks: slices.Repeat([][]string{{"a", "b", "c"}}, partitions)},
+		{subscribers: &subscriberSet{[]int32{0}}, owners: []int32{0}},
 	}}
 	quickly(t, func() { assignUniform(a) })
 }
@@ -399,12 +399,12 @@ func TestMembersWithATopicEachAreAssignedQuickly(t *testing.T) {
 		n.topics.set(topic.name, topic)
 		n.add(&consumerMember{profile: profile{identity: identity{id: topic.name}, subscription: newSubscription([]string{topic.name}, "")}})
 	}
-	quickly(t, func() { n.assignment(c.State, n.sorted(), slices.Collect(maps.Values(n.topics.byID))) })
+	quickly(t, func() { n.assignorInput(c.State, n.sortedMembers(), slices.Collect(maps.Values(n.topics.byID))) })
 }
 
 func TestMemberIDsCountTowardsTheLimitOfAGroup(t *testing.T) {
 	c := newThrong(t)
-	for i := range maxSaid/32_000 + 1 {
+	for i := range maxMetadataBytes/32_000 + 1 {
 		if resp, _ := c.beat(fmt.Sprintf("names=orders member=%032000d", i), nil); resp.ErrorCode == errMaxSize {
 			return
 		}
@@ -418,7 +418,7 @@ func TestDescriptionsOfAGroupWithManyTopicsFitAResponse(t *testing.T) {
 		c.w.topics.add(fmt.Sprintf("%d-%0240d", i, 0), 1, 1)
 	}
 	c.beat("member=m regex=.*", nil)
-	c.w.now = c.w.now.Add(looksSoon)
+	c.w.now = c.w.now.Add(fastTopicPollInterval)
 	c.Tick(c.w.now)
 	c.beat("member=m epoch=1", nil)
 	const room = 1 << 20
@@ -466,7 +466,7 @@ func BenchmarkAssignment(b *testing.B) {
 						join(i)
 					}
 					for b.Loop() {
-						c.w.now = c.w.now.Add(longestPause)
+						c.w.now = c.w.now.Add(maxAssignmentPause)
 						join(members)
 						c.beat(fmt.Sprint("epoch=-1 member=m", members), nil)
 					}
@@ -488,10 +488,10 @@ func BenchmarkLookAtTopics(b *testing.B) {
 			for i := range patterns {
 				c.beat(fmt.Sprintf("member=m%d regex=.*|%[1]d", i), nil)
 			}
-			c.Tick(c.w.now.Add(looksSoon))
+			c.Tick(c.w.now.Add(fastTopicPollInterval))
 			n := c.groups["g"].machine().(*consumerGroup)
 			for b.Loop() {
-				n.lookAtTopics(c.State, true, false)
+				n.refreshTopics(c.State, true, false)
 			}
 		})
 	}

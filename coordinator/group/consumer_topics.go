@@ -34,10 +34,10 @@ func (noCatalog) TopicName([16]byte) (string, bool)                          { r
 func (s *State) Consult(c Catalog) { s.catalog = c }
 
 const (
-	looksEvery   = time.Second            // a group with members compares its topics with the Catalog's
-	looksSoon    = 100 * time.Millisecond // at first, and while a new pattern has no answer
-	looksSoonFor = 3 * time.Second
-	lookPerTopic = 200 * time.Microsecond // a group with very many looks more seldom
+	topicPollInterval     = time.Second            // a group with members compares its topics with the Catalog's
+	fastTopicPollInterval = 100 * time.Millisecond // at first, and while a new pattern has no answer
+	fastTopicPollWindow   = 3 * time.Second
+	pollDelayPerTopic     = 200 * time.Microsecond // a group with very many looks more seldom
 
 	maxGroupTopics = 1 << 15 // that a group names, and that it gets by patterns
 	maxPatterns    = 256     // different ones in a group
@@ -45,17 +45,17 @@ const (
 
 // consumerSubscription is what members subscribe to. Equal ones are shared.
 type consumerSubscription struct {
-	key     string   // its encoding
-	names   []string // sorted
-	pattern string
-	mark    uint64 // of the pattern, in the topics that match it
-	members int
+	key         string   // its encoding
+	names       []string // sorted
+	pattern     string
+	patternHash uint64 // of the pattern, in the topics that match it
+	members     int
 }
 
 var noSubscription = newSubscription(nil, "")
 
 func newSubscription(names []string, pattern string) *consumerSubscription {
-	sub := &consumerSubscription{names: slices.Compact(slices.Sorted(slices.Values(names))), pattern: pattern, mark: markOf(pattern)}
+	sub := &consumerSubscription{names: slices.Compact(slices.Sorted(slices.Values(names))), pattern: pattern, patternHash: hashPattern(pattern)}
 	sub.key = string(sub.encode())
 	return sub
 }
@@ -66,15 +66,15 @@ func (sub *consumerSubscription) has(t *groupTopic) bool {
 		return false
 	}
 	_, named := slices.BinarySearch(sub.names, t.name)
-	return named || sub.pattern != "" && slices.Contains(t.marks, sub.mark)
+	return named || sub.pattern != "" && slices.Contains(t.patternHashes, sub.patternHash)
 }
 
 // groupTopic is an existing topic that members subscribe to.
 type groupTopic struct {
-	name       string
-	id         [16]byte
-	partitions int32
-	marks      []uint64 // of the group's patterns that match it, sorted
+	name          string
+	id            [16]byte
+	partitions    int32
+	patternHashes []uint64 // of the group's patterns that match it, sorted
 }
 
 // groupTopics are the topics of a group.
@@ -84,11 +84,11 @@ type groupTopics struct {
 	named    map[string]int // by how many different subscriptions, like the next
 	patterns map[string]int
 
-	resubscribed bool      // names or patterns have come or gone since the last look
-	unresolved   bool      // some pattern had no answer at the last look
-	eagerUntil   time.Time // and may be new
-	matches      matches
-	look         timer
+	resubscribed  bool      // names or patterns have come or gone since the last look
+	unresolved    bool      // some pattern had no answer at the last look
+	fastPollUntil time.Time // and may be new
+	matches       patternMatches
+	pollTimer     timer
 }
 
 func newGroupTopics() groupTopics {
@@ -113,11 +113,11 @@ func (all *groupTopics) set(name string, t *groupTopic) {
 	}
 }
 
-// countSubscription notes a member more (1) or less (-1) with a subscription, and gives the shared copy.
-func (n *consumerGroup) countSubscription(sub *consumerSubscription, more int) *consumerSubscription {
+// refSubscription notes a member more (1) or less (-1) with a subscription, and gives the shared copy.
+func (n *consumerGroup) refSubscription(sub *consumerSubscription, more int) *consumerSubscription {
 	shared, known := n.subscriptions[sub.key]
 	if !known {
-		shared = &consumerSubscription{key: sub.key, names: sub.names, pattern: sub.pattern, mark: sub.mark}
+		shared = &consumerSubscription{key: sub.key, names: sub.names, pattern: sub.pattern, patternHash: sub.patternHash}
 		n.subscriptions[sub.key] = shared
 	}
 	if shared.members += more; shared.members == 0 {
@@ -127,23 +127,23 @@ func (n *consumerGroup) countSubscription(sub *consumerSubscription, more int) *
 	}
 	all := &n.topics
 	for _, name := range shared.names {
-		all.resubscribed = tally(all.named, name, more) || all.resubscribed
+		all.resubscribed = addCount(all.named, name, more) || all.resubscribed
 	}
 	if shared.pattern != "" {
-		all.resubscribed = tally(all.patterns, shared.pattern, more) || all.resubscribed
+		all.resubscribed = addCount(all.patterns, shared.pattern, more) || all.resubscribed
 	}
 	return shared
 }
 
-// admits checks a subscription's pattern, and the limits of the group's topics.
-func (all *groupTopics) admits(sub *consumerSubscription) *objection {
+// checkLimits checks a subscription's pattern, and the limits of the group's topics.
+func (all *groupTopics) checkLimits(sub *consumerSubscription) *rejection {
 	if sub.pattern != "" && all.patterns[sub.pattern] == 0 {
-		if no := checkPattern(sub.pattern); no != nil {
-			return no
+		if rej := checkPattern(sub.pattern); rej != nil {
+			return rej
 		}
 		if len(all.patterns) >= maxPatterns {
-			return object(errMaxSize, "the group would have more than %d different patterns", maxPatterns).
-				hint("divide its members among several groups")
+			return rejectf(errMaxSize, "the group would have more than %d different patterns", maxPatterns).
+				withHint("divide its members among several groups")
 		}
 	}
 	names := len(all.named)
@@ -153,45 +153,45 @@ func (all *groupTopics) admits(sub *consumerSubscription) *objection {
 		}
 	}
 	if names > maxGroupTopics {
-		return object(errMaxSize, "the group would name more than %d topics", maxGroupTopics).
-			hint("divide them among several groups")
+		return rejectf(errMaxSize, "the group would name more than %d topics", maxGroupTopics).
+			withHint("divide them among several groups")
 	}
 	return nil
 }
 
-// topicsDue is a group's next look at its topics.
-type topicsDue struct{ *consumerGroup }
+// topicPoll is a group's next look at its topics.
+type topicPoll struct{ *consumerGroup }
 
-func (d topicsDue) expire(s *State) {
+func (d topicPoll) expire(s *State) {
 	all := &d.topics
-	d.lookAtTopics(s, true, false)
-	next := max(looksEvery, time.Duration(len(all.named)+len(all.byName))*lookPerTopic)
-	if all.unresolved && s.now.Before(all.eagerUntil) {
-		next = looksSoon
+	d.refreshTopics(s, true, false)
+	next := max(topicPollInterval, time.Duration(len(all.named)+len(all.byName))*pollDelayPerTopic)
+	if all.unresolved && s.now.Before(all.fastPollUntil) {
+		next = fastTopicPollInterval
 	}
-	s.timers.arm(&all.look, s.now, next)
+	s.timers.arm(&all.pollTimer, s.now, next)
 }
 
-// lookAtTopics takes over what has changed at the upstream or in the subscriptions, and moves the epoch for it unless that has just moved.
+// refreshTopics takes over what has changed at the upstream or in the subscriptions, and moves the epoch for it unless that has just moved.
 // As in Kafka, a pattern is not resolved by the request that brings it.
-func (n *consumerGroup) lookAtTopics(s *State, resolve, advanced bool) {
-	hadExcess := n.topics.matches.excess
+func (n *consumerGroup) refreshTopics(s *State, resolve, advanced bool) {
+	hadExcess := n.topics.matches.truncated
 	changes := n.topics.changes(s.catalog, resolve)
-	if n.topics.matches.excess && !hadExcess {
-		n.noteExcessTopics(s)
+	if n.topics.matches.truncated && !hadExcess {
+		n.reportExcessTopics(s)
 	}
 	if !resolve && n.topics.unresolved {
-		n.topics.eagerUntil = s.now.Add(looksSoonFor)
-		s.timers.arm(&n.topics.look, s.now, looksSoon)
+		n.topics.fastPollUntil = s.now.Add(fastTopicPollWindow)
+		s.timers.arm(&n.topics.pollTimer, s.now, fastTopicPollInterval)
 	}
 	if len(changes) == 0 {
 		return
 	}
 	if !advanced {
 		if n.rebalance != nil || len(n.causes) == 0 { // else these are the topics of a member's new pattern
-			n.because(s, TopicsChanged, nil, 0, nil)
+			n.addCause(s, TopicsChanged, nil, 0, nil)
 		}
-		n.advance(s)
+		n.bumpEpoch(s)
 	}
 	n.putTopics(s, changes)
 }
@@ -206,14 +206,14 @@ func (n *consumerGroup) dropUnusedTopics(s *State) {
 func (n *consumerGroup) putTopics(s *State, changes map[string]*groupTopic) {
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
 		n.topics.set(name, changes[name])
-		s.putIfNew(n.group, keyTopic, name, changes[name].encode())
+		s.putIfChanged(n.group, keyTopic, name, changes[name].encode())
 	}
 }
 
 // changes gives the topics that are new or differ, and nil for those that have gone. Without a certain answer a topic stays as it is.
 func (all *groupTopics) changes(catalog Catalog, resolve bool) (changes map[string]*groupTopic) {
 	all.resubscribed = false
-	marks := all.marks(catalog, resolve)
+	marks := all.matchPatterns(catalog, resolve)
 	change := func(name string, t *groupTopic) {
 		if changes == nil {
 			changes = map[string]*groupTopic{}
@@ -229,12 +229,12 @@ func (all *groupTopics) changes(catalog Catalog, resolve bool) (changes map[stri
 		switch exists := partitions > 0 && id != [16]byte{}; {
 		case !exists && old != nil:
 			change(name, nil)
-		case exists && (old == nil || old.id != id || old.partitions != partitions || !slices.Equal(old.marks, marks[name])):
+		case exists && (old == nil || old.id != id || old.partitions != partitions || !slices.Equal(old.patternHashes, marks[name])):
 			change(name, &groupTopic{name, id, partitions, marks[name]})
 		}
 	}
 	for name := range all.named {
-		if name != "" && len(name) <= maxTopic {
+		if name != "" && len(name) <= maxTopicNameLength {
 			check(name)
 		}
 	}

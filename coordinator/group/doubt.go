@@ -68,7 +68,7 @@ func (s *State) doubts(g *group, m mark) bool {
 // Unguard gives doubted groups their marks.
 func (s *State) Unguard(now time.Time, ids []string) Effects {
 	s.begin(now)
-	s.expect(len(ids))
+	s.reserveRecords(len(ids))
 	for _, id := range ids {
 		if s.IsDoubted(id) {
 			s.unguard(s.groups[id], time.UnixMilli(s.doubt.since))

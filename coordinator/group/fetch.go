@@ -19,25 +19,25 @@ func NewRoom() *int {
 	return &room
 }
 
-func (in *Input) room() *int {
+func (in *Input) responseBudget() *int {
 	if in.Room != nil {
 		return in.Room
 	}
 	return NewRoom()
 }
 
-// fetching is an OffsetFetch in progress.
-type fetching struct {
+// offsetFetch is an OffsetFetch in progress.
+type offsetFetch struct {
 	*Input
-	state    *State
-	version  int16
-	own      [16]byte              // the own topic's id, if there is one: an offset without it is in another log
-	room     *int                  // of maxResponse
-	metadata map[*byte]*string     // already shown, by its place in memory
-	whole    map[string]wholeGroup // groups for which all offsets were requested
+	state          *State
+	version        int16
+	offsetsTopicID [16]byte                // the own topic's id, if there is one: an offset without it is in another log
+	budget         *int                    // of maxResponse
+	metadata       map[*byte]*string       // already shown, by its place in memory
+	allOffsets     map[string]fetchedGroup // groups for which all offsets were requested
 }
 
-type wholeGroup struct {
+type fetchedGroup struct {
 	topics []kmsg.OffsetFetchResponseGroupTopic
 	size   int
 }
@@ -46,9 +46,9 @@ type wholeGroup struct {
 // without an error.
 func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 	resp := req.ResponseKind().(*kmsg.OffsetFetchResponse)
-	f := &fetching{Input: in, state: s, version: req.Version, room: in.room()}
+	f := &offsetFetch{Input: in, state: s, version: req.Version, budget: in.responseBudget()}
 	if s.cfg.OwnTopic {
-		f.own, _, _ = in.Topics.Topic(OffsetsTopic)
+		f.offsetsTopicID, _, _ = in.Topics.Topic(OffsetsTopic)
 	}
 	if req.Version >= 8 {
 		resp.Groups = make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
@@ -57,7 +57,7 @@ func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 			resp.Groups[i].Group = g.Group
 			resp.Groups[i].Topics, resp.Groups[i].ErrorCode = s.fetchGroup(f, g)
 		}
-		s.reply(in.Call, resp)
+		s.respond(in.Call, resp)
 		return
 	}
 	one := kmsg.OffsetFetchRequestGroup{Group: req.Group, MemberEpoch: -1}
@@ -69,7 +69,7 @@ func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 	}
 	topics, code := s.fetchGroup(f, &one)
 	if code != 0 {
-		s.reply(in.Call, api.ErrorResponse(req, code))
+		s.respond(in.Call, api.ErrorResponse(req, code))
 		return
 	}
 	resp.Topics = make([]kmsg.OffsetFetchResponseTopic, len(topics))
@@ -82,22 +82,22 @@ func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 			}
 		}
 	}
-	s.reply(in.Call, resp)
+	s.respond(in.Call, resp)
 }
 
 // fetchGroup gives the requested offsets of one group, or the error if there is no room for them, or they are not for that member.
-func (s *State) fetchGroup(f *fetching, req *kmsg.OffsetFetchRequestGroup) ([]kmsg.OffsetFetchResponseGroupTopic, int16) {
+func (s *State) fetchGroup(f *offsetFetch, req *kmsg.OffsetFetchRequestGroup) ([]kmsg.OffsetFetchResponseGroupTopic, int16) {
 	if req.Topics == nil && f.version >= 2 {
 		return s.fetchAll(f, req)
 	}
-	g, room := s.seen(req.Group), *f.room
-	if code := g.machine().mayFetch(req.MemberID, req.MemberEpoch); code != 0 {
+	g, room := s.findAndTouch(req.Group), *f.budget
+	if code := g.machine().validateFetch(req.MemberID, req.MemberEpoch); code != 0 {
 		return nil, code
 	}
 	topics := make([]kmsg.OffsetFetchResponseGroupTopic, len(req.Topics))
 	for i := range req.Topics {
 		t := &req.Topics[i]
-		found := topicOf{name: t.Topic}
+		found := resolvedTopic{name: t.Topic}
 		if f.version >= 10 {
 			found = f.topicByID(g, t.TopicID)
 		}
@@ -127,41 +127,41 @@ func (s *State) fetchGroup(f *fetching, req *kmsg.OffsetFetchRequestGroup) ([]km
 			return nil, errServer
 		}
 	}
-	*f.room = room
+	*f.budget = room
 	return topics, 0
 }
 
 // fetchAll gives all offsets of a group; in v10, of topics whose id is known.
-func (s *State) fetchAll(f *fetching, req *kmsg.OffsetFetchRequestGroup) ([]kmsg.OffsetFetchResponseGroupTopic, int16) {
+func (s *State) fetchAll(f *offsetFetch, req *kmsg.OffsetFetchRequestGroup) ([]kmsg.OffsetFetchResponseGroupTopic, int16) {
 	g := s.find(req.Group)
-	if code := g.machine().mayFetch(req.MemberID, req.MemberEpoch); code != 0 {
+	if code := g.machine().validateFetch(req.MemberID, req.MemberEpoch); code != 0 {
 		return nil, code
 	}
-	all, again := f.whole[req.Group]
+	all, again := f.allOffsets[req.Group]
 	if !again {
 		all.topics = []kmsg.OffsetFetchResponseGroupTopic{}
 		if g != nil {
 			for offsets := range g.offsets.all() {
-				if t, ok := f.wholeTopic(offsets); ok {
+				if t, ok := f.topicOffsets(offsets); ok {
 					all.topics = append(all.topics, t)
 					all.size += topicSize(&t)
 				}
 			}
 		}
-		if f.whole == nil {
-			f.whole = map[string]wholeGroup{}
+		if f.allOffsets == nil {
+			f.allOffsets = map[string]fetchedGroup{}
 		}
-		f.whole[req.Group] = all
+		f.allOffsets[req.Group] = all
 	}
-	if all.size > *f.room {
+	if all.size > *f.budget {
 		return nil, errServer
 	}
-	*f.room -= all.size
+	*f.budget -= all.size
 	return all.topics, 0
 }
 
-// wholeTopic gives all visible offsets of a topic, and reports false if there are none.
-func (f *fetching) wholeTopic(offsets *topicOffsets) (t kmsg.OffsetFetchResponseGroupTopic, ok bool) {
+// topicOffsets gives all visible offsets of a topic, and reports false if there are none.
+func (f *offsetFetch) topicOffsets(offsets *topicOffsets) (t kmsg.OffsetFetchResponseGroupTopic, ok bool) {
 	t.Topic = offsets.name()
 	current := f.state.lookUpIncarnation(t.Topic, f.Topics)
 	t.TopicID = current.id
@@ -209,25 +209,25 @@ var noMetadata string
 // fill fills in a stored offset, unless it belongs to another topic. Asked by id, that is an offset committed to
 // another id (isMismatchedTopicId). In any case it is one of an earlier topic of this name. It
 // reports whether there is an offset to show.
-func (f *fetching) fill(p *kmsg.OffsetFetchResponseGroupTopicPartition, value []byte, asked [16]byte, current incarnation) bool {
+func (f *offsetFetch) fill(p *kmsg.OffsetFetchResponseGroupTopicPartition, value []byte, asked [16]byte, current incarnation) bool {
 	p.Offset, p.LeaderEpoch, p.Metadata = -1, -1, &noMetadata
 	if value == nil {
 		return false
 	}
 	c, ok := decodeOffset(value)
 	mismatched := asked != [16]byte{} && c.topicID != [16]byte{} && asked != c.topicID
-	if !ok || mismatched || current.replaces(&c, p.Partition) || f.own != [16]byte{} && current.id == f.own && c.topicID != f.own {
+	if !ok || mismatched || current.replaces(&c, p.Partition) || f.offsetsTopicID != [16]byte{} && current.id == f.offsetsTopicID && c.topicID != f.offsetsTopicID {
 		return false
 	}
 	p.Offset, p.LeaderEpoch = c.offset, c.leaderEpoch
 	if len(c.metadata) > 0 {
-		p.Metadata = f.text(c.metadata)
+		p.Metadata = f.internMetadata(c.metadata)
 	}
 	return true
 }
 
-// text gives stored metadata, in one copy however often its offset is requested.
-func (f *fetching) text(metadata []byte) *string {
+// internMetadata gives stored metadata, in one copy however often its offset is requested.
+func (f *offsetFetch) internMetadata(metadata []byte) *string {
 	if m := f.metadata[&metadata[0]]; m != nil {
 		return m
 	}

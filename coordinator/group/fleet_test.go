@@ -96,7 +96,7 @@ func (f *fleet) run() {
 
 // missesPartitions: our classic leaders do not notice new partitions by themselves.
 func (f *fleet) missesPartitions() bool {
-	c, is := f.state.groups["g"].machine().(*classic)
+	c, is := f.state.groups["g"].machine().(*classicGroup)
 	assigned := 0
 	for _, m := range classicIn(f.state.groups["g"]).members {
 		for _, t := range Assignment(m.assignment) {
@@ -246,7 +246,7 @@ func (f *fleet) next(c *consumer) kmsg.Request {
 func (f *fleet) lead(members []kmsg.JoinGroupResponseMember) (all []kmsg.SyncGroupRequestGroupAssignment) {
 	owners := map[int32]int{}
 	for i, m := range members {
-		for p := range maps.Keys(ownedBy([]protocol{{metadata: m.ProtocolMetadata}})) {
+		for p := range maps.Keys(ownedPartitions([]protocol{{metadata: m.ProtocolMetadata}})) {
 			owners[p.partition] = i
 		}
 	}

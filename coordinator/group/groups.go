@@ -16,7 +16,7 @@ func (s *State) listGroups(in *Input, req *kmsg.ListGroupsRequest) {
 			resp.Groups = append(resp.Groups, g)
 		}
 	}
-	s.reply(in.Call, resp)
+	s.respond(in.Call, resp)
 }
 
 // Listed gives a group's entry for a ListGroups, false if the request excludes it.
@@ -33,8 +33,8 @@ func (s *State) Listed(id string, req *kmsg.ListGroupsRequest) (l kmsg.ListGroup
 			return strings.EqualFold(f, value)
 		})
 	}
-	f := g.machine().facts()
-	l = kmsg.ListGroupsResponseGroup{Group: id, ProtocolType: f.protocolType, GroupState: f.state, GroupType: f.kind}
+	f := g.machine().info()
+	l = kmsg.ListGroupsResponseGroup{Group: id, ProtocolType: f.protocolType, GroupState: f.state, GroupType: f.groupType}
 	return l, wanted(req.StatesFilter, l.GroupState, true) && wanted(req.TypesFilter, l.GroupType, false)
 }
 
@@ -50,15 +50,15 @@ func (s *State) deleteGroups(in *Input, req *kmsg.DeleteGroupsRequest) {
 		code, g := int16(0), s.find(id)
 		switch {
 		case g == nil:
-			if !s.again {
+			if !s.duplicate {
 				code = errGroupNotFound
 			}
-		case s.again && len(req.Groups) == 1:
+		case s.duplicate && len(req.Groups) == 1:
 			// It was deleted; this is another group with its name. Of several, one with members was refused then, as
 			// far as can be told.
-		case !g.machine().facts().empty:
+		case !g.machine().info().empty:
 			code = errNonEmpty
-		case !s.again:
+		case !s.duplicate:
 			s.deleteGroup(g)
 		}
 		d := kmsg.DeleteGroupsResponseGroup{Group: id, ErrorCode: code}
@@ -68,8 +68,8 @@ func (s *State) deleteGroups(in *Input, req *kmsg.DeleteGroupsRequest) {
 		}
 		resp.Groups = append(resp.Groups, d)
 	}
-	s.noteSession(&in.Client)
-	s.reply(in.Call, resp)
+	s.recordSession(&in.Client)
+	s.respond(in.Call, resp)
 }
 
 // deleteGroup yields the tombstones of an Empty group and of all its offsets.
@@ -79,35 +79,35 @@ func (s *State) deleteGroup(g *group) {
 		t := &g.offsets.head[0]
 		s.put(g.partition, appendOffsetKey(nil, g.id, t.name(), t.list.head[0].partition), nil)
 	}
-	s.endGroup(g)
+	s.deleteEmptyGroup(g)
 }
 
-// endGroup deletes a group without offsets. As in Kafka, one that never had members gets a group's tombstone, too: by that Burrow
+// deleteEmptyGroup deletes a group without offsets. As in Kafka, one that never had members gets a group's tombstone, too: by that Burrow
 // forgets it.
-func (s *State) endGroup(g *group) {
+func (s *State) deleteEmptyGroup(g *group) {
 	recorded := g.record(keyGroup) != nil
-	if s.deleteGroupItself(g); !recorded {
-		s.putWhole(g, keyGroup, nil)
+	if s.deleteGroupRecords(g); !recorded {
+		s.putGroupRecord(g, keyGroup, nil)
 	}
 }
 
-// deleteGroupItself yields the tombstones of the records on the group as a whole.
-func (s *State) deleteGroupItself(g *group) {
+// deleteGroupRecords yields the tombstones of the records on the group as a whole.
+func (s *State) deleteGroupRecords(g *group) {
 	if g.exists() {
 		s.noteDeletion(g)
 	}
-	if g.live != nil {
-		g.live.rules.stop(s)
-		g.live = nil
+	if g.runtime != nil {
+		g.runtime.impl.stop(s)
+		g.runtime = nil
 	}
-	for _, k := range slices.Backward(kinds) {
-		s.forgetAll(g, k)
+	for _, k := range slices.Backward(groupTypes) {
+		s.deleteRecords(g, k)
 	}
-	if g.seenValue != nil {
-		s.put(privatePartition, groupKey(keySeen, g.id), nil)
+	if g.lastUsedValue != nil {
+		s.put(privatePartition, groupKey(keyLastUsed, g.id), nil)
 	}
 	if g.isGivenBack() { // that does not matter for a deleted group
 		s.put(privatePartition, groupKey(keyImported, g.id), nil)
 	}
-	s.dropIfGone(g)
+	s.dropIfUnused(g)
 }

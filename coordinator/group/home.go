@@ -125,7 +125,7 @@ func (s *State) Used(id string) bool {
 // Members is the number of known members that the group has here: none while inactive.
 func (s *State) Members(id string) int {
 	if g := s.groups[id]; g != nil {
-		return g.machine().facts().members
+		return g.machine().info().members
 	}
 	return 0
 }
@@ -139,7 +139,7 @@ func (s *State) HasConsumerProtocol(id string) bool {
 // Generation is the group's generation here, 0 if it has none.
 func (s *State) Generation(id string) int32 {
 	if g := s.groups[id]; g != nil {
-		return g.machine().facts().generation
+		return g.machine().info().generation
 	}
 	return 0
 }
@@ -167,11 +167,11 @@ func (s *State) TakeOver(now time.Time, id, kafka string, offsets []ImportedOffs
 	g := s.addGroup(id)
 	var old [][]byte
 	for t, p := range g.allOffsets() {
-		if !s.isOwn(t.name()) {
+		if !s.isLocalTopic(t.name()) {
 			old = append(old, appendOffsetKey(nil, id, t.name(), p.partition))
 		}
 	}
-	s.expect(len(old) + len(offsets) + 2)
+	s.reserveRecords(len(old) + len(offsets) + 2)
 	for _, key := range old {
 		s.put(g.partition, key, nil)
 	}

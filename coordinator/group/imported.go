@@ -78,7 +78,7 @@ func (s *State) isTheirs(g *group) bool {
 	}
 	m, _ := decodeMark(g.imported)
 	for t, p := range g.allOffsets() {
-		if c, ok := decodeOffset(p.value); ok && !c.taken && c.committed > m.time && !s.isOwn(t.name()) {
+		if c, ok := decodeOffset(p.value); ok && !c.imported && c.committed > m.time && !s.isLocalTopic(t.name()) {
 			return false
 		}
 	}
@@ -143,7 +143,7 @@ func (s *State) Unimported(req kmsg.Request, kafka string, topics Topics) (group
 // TopicsOf gives the topics of a request that may be a group's first use, if their names or ids are known.
 func TopicsOf(req kmsg.Request, topics Topics) (names []string) {
 	if join, ok := req.(*kmsg.JoinGroupRequest); ok {
-		return subscriptions(join)
+		return joinTopics(join)
 	}
 	joins, _ := api.Joins(req)
 	if !api.Is(req).Fetches && !joins {
@@ -174,7 +174,7 @@ func UnnamedTopics(req *kmsg.OffsetFetchRequest, topics Topics) (ids [][16]byte)
 // upstream has shown all topics that matter to the caller.
 func (s *State) Import(now time.Time, id, kafka string, whole bool, offsets []ImportedOffset) Effects {
 	s.begin(now)
-	s.expect(len(offsets) + 1)
+	s.reserveRecords(len(offsets) + 1)
 	s.takeOffsets(s.addGroup(id), kafka, whole, offsets)
 	return s.finish()
 }
@@ -214,13 +214,13 @@ func (s *State) takeOffsets(g *group, kafka string, whole bool, offsets []Import
 
 // fits says whether the offset can be kept.
 func (o *ImportedOffset) fits() bool {
-	return o.Offset >= 0 && o.Partition >= 0 && len(o.Topic) <= maxTopic
+	return o.Offset >= 0 && o.Partition >= 0 && len(o.Topic) <= maxTopicNameLength
 }
 
 // committedThere gives the offset in the form that is kept here.
 func (s *State) committedThere(o *ImportedOffset) *committedOffset {
 	c := &committedOffset{
-		offset: o.Offset, leaderEpoch: o.LeaderEpoch, metadata: []byte(o.Metadata), committed: s.now.UnixMilli(), expires: -1, taken: true,
+		offset: o.Offset, leaderEpoch: o.LeaderEpoch, metadata: []byte(o.Metadata), committed: s.now.UnixMilli(), expires: -1, imported: true,
 	}
 	s.incarnation(o.Topic, o.TopicID).stamp(c, o.Partition)
 	if o.TopicID != [16]byte{} {
@@ -232,7 +232,7 @@ func (s *State) committedThere(o *ImportedOffset) *committedOffset {
 // GiveBack notes that the upstream has the groups' offsets and may get newer ones.
 func (s *State) GiveBack(now time.Time, ids []string) Effects {
 	s.begin(now)
-	s.expect(len(ids))
+	s.reserveRecords(len(ids))
 	for _, id := range ids {
 		g := s.groups[id]
 		if g == nil || !g.exists() {
@@ -313,7 +313,7 @@ func (s *State) Holds(id, topic string, partition int32) bool {
 // IsTaken says whether an offset is the one that was taken over from the upstream: nothing was committed here since.
 func (s *State) IsTaken(id, topic string, partition int32) bool {
 	c, ok := decodeOffset(s.Record(appendOffsetKey(nil, id, topic, partition)))
-	return ok && c.taken
+	return ok && c.imported
 }
 
 // Forget notes that the upstream knows of all the group's deletions until then. Nothing is left of a deleted group: nothing
@@ -351,15 +351,15 @@ func Concerns(r Record) (group []byte, of Concern) {
 	k, ok := parseKey(r.Key)
 	switch {
 	case !ok:
-	case k.kind == keyOffset:
+	case k.keyType == keyOffset:
 		return k.group, Offset
-	case k.of != nil && k.of.members && r.Value != nil:
+	case k.recordType != nil && k.recordType.changesMembership && r.Value != nil:
 		return k.group, Membership
-	case k.kind == keyHome:
+	case k.keyType == keyHome:
 		if home, _ := decodeHome(r.Value); home == Returning {
 			return k.group, Departure
 		}
-	case k.kind == keyImported:
+	case k.keyType == keyImported:
 		if m, found := decodeMark(r.Value); found && m.taken == deletedHere {
 			return k.group, Deletion
 		}
@@ -371,7 +371,7 @@ func Concerns(r Record) (group []byte, of Concern) {
 // record. A tombstone has the offset -1, Kafka's answer where there is none.
 func ParseOffset(r Record) (group string, o ImportedOffset, ok bool) {
 	k, ok := parseKey(r.Key)
-	if !ok || k.kind != keyOffset {
+	if !ok || k.keyType != keyOffset {
 		return "", o, false
 	}
 	o = ImportedOffset{Topic: string(k.topic), Partition: k.partition, Offset: -1, LeaderEpoch: -1}
@@ -380,7 +380,7 @@ func ParseOffset(r Record) (group string, o ImportedOffset, ok bool) {
 		if !readable {
 			return "", o, false
 		}
-		o.Offset, o.LeaderEpoch, o.Metadata, o.TopicID, o.Taken = c.offset, c.leaderEpoch, string(c.metadata), c.topicID, c.taken
+		o.Offset, o.LeaderEpoch, o.Metadata, o.TopicID, o.Taken = c.offset, c.leaderEpoch, string(c.metadata), c.topicID, c.imported
 	}
 	return string(k.group), o, true
 }

@@ -32,7 +32,7 @@ type incarnation struct {
 
 func (s *State) incarnation(name string, id [16]byte) incarnation {
 	t := incarnation{id: id}
-	if s.snapshots != nil && !s.isOwn(name) {
+	if s.snapshots != nil && !s.isLocalTopic(name) {
 		t.cluster, t.snapshot = s.snapshots.ClusterHash(), s.snapshots.Snapshot(name)
 	}
 	return t
@@ -116,10 +116,10 @@ func (s *State) stampCluster(g *group, from, to string) {
 func (s *State) rewriteOffsets(g *group, topics []string, change func(c *committedOffset, partition int32) bool) {
 	for _, name := range topics {
 		offsets := g.topic(name)
-		if offsets == nil || s.isOwn(name) {
+		if offsets == nil || s.isLocalTopic(name) {
 			continue
 		}
-		for _, p := range offsets.list.copied() {
+		for _, p := range offsets.list.clone() {
 			if c, ok := decodeOffset(p.value); ok && change(&c, p.partition) {
 				s.put(g.partition, appendOffsetKey(nil, g.id, name, p.partition), c.encode())
 			}
@@ -130,23 +130,23 @@ func (s *State) rewriteOffsets(g *group, topics []string, change func(c *committ
 // A commit does not wait for the upstream, so it is stamped from a snapshot that may predate a recreation. It counts as
 // unverified until a later snapshot has confirmed or corrected the stamp.
 
-// verifiedAtOnce is too short for deleting and creating a topic: what the upstream reports so soon after a commit was
+// minRecreateTime is too short for deleting and creating a topic: what the upstream reports so soon after a commit was
 // already true at the commit.
-const verifiedAtOnce = 10 * time.Millisecond
+const minRecreateTime = 10 * time.Millisecond
 
-// awaitLogsFor is how long commits stay unverified while the first record of some partition is unknown.
-const awaitLogsFor = time.Minute
+// logBoundsTimeout is how long commits stay unverified while the first record of some partition is unknown.
+const logBoundsTimeout = time.Minute
 
 // unverifiedCommits are those in one topic.
 type unverifiedCommits struct {
-	base   *api.TopicSnapshot // confirms the commits up to its time; may be nil
-	since  int64              // Unix milliseconds; no earlier commit is unverified
-	groups map[string]int64   // the time of each group's last commit
-	blind  int64              // the time of the last commit that was accepted while the upstream could not be asked
+	base          *api.TopicSnapshot // confirms the commits up to its time; may be nil
+	since         int64              // Unix milliseconds; no earlier commit is unverified
+	groups        map[string]int64   // the time of each group's last commit
+	lastUnchecked int64              // the time of the last commit that was accepted while the upstream could not be asked
 }
 
 func (s *State) noteUnverified(id, name string, t incarnation) {
-	if s.snapshots == nil || s.isOwn(name) {
+	if s.snapshots == nil || s.isLocalTopic(name) {
 		return
 	}
 	u, now := s.unverified[name], s.now.UnixMilli()
@@ -159,7 +159,7 @@ func (s *State) noteUnverified(id, name string, t incarnation) {
 	}
 	u.groups[id] = now
 	if s.in.AcceptUnknownTopics || t.snapshot != nil && t.snapshot.ID != t.id {
-		u.blind = now
+		u.lastUnchecked = now
 	}
 }
 
@@ -183,19 +183,19 @@ func (s *State) Verify(now time.Time, refreshed []string) Effects {
 		if snapshot == nil || snapshot == u.base {
 			continue
 		}
-		if u.blind >= u.since || !sameStamps(u.base, snapshot) {
+		if u.lastUnchecked >= u.since || !sameStamps(u.base, snapshot) {
 			t := incarnation{snapshot.ID, snapshot.Cluster, snapshot}
 			for _, id := range slices.Sorted(maps.Keys(u.groups)) {
 				if g := s.groups[id]; g != nil {
 					s.rewriteOffsets(g, []string{name}, func(c *committedOffset, partition int32) bool {
-						return c.committed >= u.since && !c.taken && t.restamp(c, partition)
+						return c.committed >= u.since && !c.imported && t.restamp(c, partition)
 					})
 				}
 			}
 		}
 		u.base = snapshot
 		incomplete := snapshot.ID == [16]byte{} && slices.Contains(snapshot.Logs, nil)
-		if incomplete && snapshot.Time-u.since < awaitLogsFor.Milliseconds() {
+		if incomplete && snapshot.Time-u.since < logBoundsTimeout.Milliseconds() {
 			continue
 		}
 		u.since = max(u.since, snapshot.Time+1)
@@ -240,9 +240,9 @@ func (t incarnation) restamp(c *committedOffset, partition int32) bool {
 func (t incarnation) existedAt(c *committedOffset, log *api.LogBounds) bool {
 	delay := time.Duration(t.snapshot.Time-c.committed) * time.Millisecond
 	if delay >= 0 && log != nil && log.First.Timestamp >= 0 {
-		return log.First.Timestamp <= c.committed && (c.offset <= log.End || delay <= verifiedAtOnce)
+		return log.First.Timestamp <= c.committed && (c.offset <= log.End || delay <= minRecreateTime)
 	}
-	return delay <= verifiedAtOnce
+	return delay <= minRecreateTime
 }
 
 // DeleteOffsetsBefore deletes the group's offsets in a topic that were committed no later than the given time, and
@@ -252,7 +252,7 @@ func (s *State) DeleteOffsetsBefore(now time.Time, id, topic string, until time.
 	deleted := 0
 	if s.CommitsTo(id, topic) {
 		g := s.groups[id]
-		for _, p := range g.topic(topic).list.copied() {
+		for _, p := range g.topic(topic).list.clone() {
 			if c, ok := decodeOffset(p.value); ok && c.committed <= until.UnixMilli() {
 				s.deleteOffset(g, appendOffsetKey(nil, id, topic, p.partition))
 				deleted++

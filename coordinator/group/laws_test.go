@@ -168,7 +168,7 @@ func (s *simulation) send(conn, text string, ordinal uint64) Effects {
 	e := s.step(conn, conn+" "+text, req, ordinal)
 	s.sent = append(s.sent, simulated{conn, text, ordinal, slices.ContainsFunc(e.Records, func(r Record) bool {
 		k, _ := parseKey(r.Key)
-		return k.kind == keySession && r.Value != nil
+		return k.keyType == keySession && r.Value != nil
 	})})
 	s.note(e)
 	return e
@@ -203,9 +203,9 @@ func (s *simulation) note(e Effects) {
 		k, _ := parseKey(r.Key)
 		id := string(k.group)
 		switch {
-		case k.kind == keyGroup && r.Value == nil, k.kind == keyEpochs:
+		case k.keyType == keyGroup && r.Value == nil, k.keyType == keyEpochs:
 			s.deleted[id]++
-		case k.kind == keyRound && r.Value != nil:
+		case k.keyType == keyRound && r.Value != nil:
 			c, _ := decodeRound(r.Value)
 			at := fmt.Sprintf("%s %d generation %d", id, s.deleted[id], c.generation)
 			was := s.rounds[at]
@@ -233,7 +233,7 @@ func (s *simulation) oneOf(values ...string) string { return values[s.IntN(len(v
 // id is mostly that of a current member, else any that was ever handed out.
 func (s *simulation) id() string {
 	if n, is := s.state.groups["g"].machine().(*consumerGroup); is && len(n.byID) > 0 && s.IntN(2) == 0 {
-		return n.sorted()[s.IntN(len(n.byID))].id
+		return n.sortedMembers()[s.IntN(len(n.byID))].id
 	}
 	if s.IntN(5) > 0 {
 		for _, id := range []string{"g", "h"} {
@@ -256,8 +256,8 @@ func (s *simulation) member() string {
 }
 
 func (s *simulation) generation() string {
-	if g := s.state.groups["g"]; g != nil && g.live != nil && s.IntN(6) > 0 {
-		return fmt.Sprint(" generation=", g.machine().facts().generation)
+	if g := s.state.groups["g"]; g != nil && g.runtime != nil && s.IntN(6) > 0 {
+		return fmt.Sprint(" generation=", g.machine().info().generation)
 	}
 	return fmt.Sprint(" generation=", s.IntN(8)-1)
 }

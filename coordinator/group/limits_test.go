@@ -26,7 +26,7 @@ func TestASortedListStaysSorted(t *testing.T) {
 		for i := range 12_000 {
 			n := next(i % 5000)
 			p, found := list.find(n)
-			if _, there := model[n]; there != found {
+			if _, upstream := model[n]; upstream != found {
 				t.Fatalf("%d: found %v", n, found)
 			}
 			switch {
@@ -47,11 +47,11 @@ func TestASortedListStaysSorted(t *testing.T) {
 	}
 }
 
-func checkSorted(t *testing.T, l *sorted[partitionOffset], model map[int32]byte) {
+func checkSorted(t *testing.T, l *sortedList[partitionOffset], model map[int32]byte) {
 	t.Helper()
 	n, last := 0, int64(math.MinInt64)
 	for e := range l.all() {
-		if v, there := model[e.partition]; !there || v != e.value[0] || int64(e.partition) <= last {
+		if v, upstream := model[e.partition]; !upstream || v != e.value[0] || int64(e.partition) <= last {
 			t.Fatalf("%d: %d after %d", e.partition, e.value, last)
 		}
 		n, last = n+1, int64(e.partition)
@@ -72,15 +72,15 @@ func checkSorted(t *testing.T, l *sorted[partitionOffset], model map[int32]byte)
 func TestTheUpstreamIsAskedForSoManyTopics(t *testing.T) {
 	byName, byID := commitOf("g", "orders", 0), commitOf("g", "orders", 0)
 	byID.Version = 10
-	for i := range 3 * maxAsked {
+	for i := range 3 * maxTopicLookups {
 		topic := kmsg.OffsetCommitRequestTopic{Topic: fmt.Sprint("t", i/2), TopicID: [16]byte{1, byte(i), byte(i >> 8)}}
 		byName.Topics, byID.Topics = append(byName.Topics, topic), append(byID.Topics, topic)
 	}
 	w := newWorld(t, scriptConfig())
-	if names, _, _ := w.state.UnknownTopics(byName, Client{}, w.topics); len(names) != maxAsked || names[1] != "t1" {
+	if names, _, _ := w.state.UnknownTopics(byName, Client{}, w.topics); len(names) != maxTopicLookups || names[1] != "t1" {
 		t.Errorf("%d names", len(names))
 	}
-	if _, ids, _ := w.state.UnknownTopics(byID, Client{}, w.topics); len(ids) != maxAsked {
+	if _, ids, _ := w.state.UnknownTopics(byID, Client{}, w.topics); len(ids) != maxTopicLookups {
 		t.Errorf("%d ids", len(ids))
 	}
 }
@@ -225,7 +225,7 @@ func TestTheProtocolsOfAGroupAreBounded(t *testing.T) {
 		join := kmsg.NewPtrJoinGroupRequest()
 		join.Version, join.Group, join.ProtocolType, join.SessionTimeoutMillis = 3, "g", "consumer", 10_000
 		for j := range 100 {
-			metadata := make([]byte, maxSaid/400)
+			metadata := make([]byte, maxMetadataBytes/400)
 			metadata[0], metadata[1] = byte(i), byte(j)
 			join.Protocols = append(join.Protocols, kmsg.JoinGroupRequestProtocol{Name: fmt.Sprint("p", j), Metadata: metadata})
 		}
@@ -245,7 +245,7 @@ func TestASweepMakesWayWithinAGroup(t *testing.T) {
 	w := newWorld(t, cfg)
 	w.topics.add("orders", math.MaxInt32, 1)
 	r := commitOf("g", "orders", 0)
-	for i := range 3*sweepRecords - 1 {
+	for i := range 3*maxSweepRecords - 1 {
 		p := r.Topics[0].Partitions[0]
 		p.Partition = int32(2 * (i + 1))
 		r.Topics[0].Partitions = append(r.Topics[0].Partitions, p)
@@ -258,7 +258,7 @@ func TestASweepMakesWayWithinAGroup(t *testing.T) {
 		other := commitOf("a", "orders", int32(len(sizes)))
 		w.state.Step(w.now, Input{Call: 1, Request: other, Topics: w.topics})
 	}
-	if want := []int{sweepRecords, sweepRecords, sweepRecords + 1}; !slices.Equal(sizes, want) { // the last is the group's
+	if want := []int{maxSweepRecords, maxSweepRecords, maxSweepRecords + 1}; !slices.Equal(sizes, want) { // the last is the group's
 		t.Errorf("tombstones come in %v, not %v", sizes, want)
 	}
 	if g := w.state.groups["g"]; g != nil {
@@ -266,11 +266,11 @@ func TestASweepMakesWayWithinAGroup(t *testing.T) {
 	}
 	// A group without expired offsets is looked at in pieces, too.
 	w.state.Step(w.now, Input{Call: 1, Request: r, Topics: w.topics})
-	if looked, all := w.state.expireGroup(w.state.groups["g"], sweepRecords); looked != sweepRecords || all {
-		t.Errorf("looked at %d, all: %v", looked, all)
+	if checked, all := w.state.expireGroup(w.state.groups["g"], maxSweepRecords); checked != maxSweepRecords || all {
+		t.Errorf("looked at %d, all: %v", checked, all)
 	}
-	if looked, all := w.state.expireGroup(w.state.groups["g"], 9*sweepRecords); looked != 2*sweepRecords || !all {
-		t.Errorf("then at %d, all: %v", looked, all)
+	if checked, all := w.state.expireGroup(w.state.groups["g"], 9*maxSweepRecords); checked != 2*maxSweepRecords || !all {
+		t.Errorf("then at %d, all: %v", checked, all)
 	}
 }
 

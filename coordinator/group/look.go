@@ -7,9 +7,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// facts describe a group of any kind at a moment. All views of groups begin with them.
-type facts struct {
-	kind         string // Kafka's name of it
+// groupInfo describe a group of any kind at a moment. All views of groups begin with them.
+type groupInfo struct {
+	groupType    string // Kafka's name of it
 	state        string // and of its state
 	protocolType string
 	protocol     string
@@ -20,8 +20,8 @@ type facts struct {
 	idle         bool // nor is anybody about to be one
 }
 
-// memberFacts describe a member.
-type memberFacts struct {
+// memberInfo describe a member.
+type memberInfo struct {
 	*identity
 	metadata   []byte // that it joined with, for the group's protocol
 	assignment []byte // as consumers encode it, if they are consumers
@@ -61,10 +61,10 @@ type Look struct {
 	First  bool      `json:"first"` // the group was empty: it waits for more members until then
 	Causes []Cause   `json:"causes"`
 
-	Members []MemberLook `json:"members"`
-	Pending []Pending    `json:"pending"`
-	Offsets []OffsetLook `json:"offsets"`
-	kept    []keptTopic
+	Members  []MemberLook `json:"members"`
+	Pending  []Pending    `json:"pending"`
+	Offsets  []OffsetLook `json:"offsets"`
+	captured []capturedTopic
 }
 
 // MemberLook is one member.
@@ -129,22 +129,22 @@ func (s *State) Look(id string, topics Topics) (Look, bool) {
 		return Look{}, false
 	}
 	m := g.machine()
-	f := m.facts()
+	f := m.info()
 	l := Look{
-		Group: id, Type: f.kind, State: f.state, ProtocolType: f.protocolType, Protocol: f.protocol, Generation: f.generation,
-		Causes: []Cause{}, Members: []MemberLook{}, Pending: []Pending{}, Offsets: []OffsetLook{}, kept: s.keep(g, topics),
+		Group: id, Type: f.groupType, State: f.state, ProtocolType: f.protocolType, Protocol: f.protocol, Generation: f.generation,
+		Causes: []Cause{}, Members: []MemberLook{}, Pending: []Pending{}, Offsets: []OffsetLook{}, captured: s.captureOffsets(g, topics),
 	}
 	if f.since > 0 {
 		l.Since = time.UnixMilli(f.since)
 	}
-	if g.live != nil && g.live.rebalance != nil {
-		l.Began = g.live.rebalance.Began
-		l.Causes = append(append(l.Causes, g.live.rebalance.Causes...), g.live.causes...)
+	if g.runtime != nil && g.runtime.rebalance != nil {
+		l.Began = g.runtime.rebalance.Began
+		l.Causes = append(append(l.Causes, g.runtime.rebalance.Causes...), g.runtime.causes...)
 	}
 	for of := range m.eachMember() {
 		l.Members = append(l.Members, MemberLook{MemberName: of.name(), Doing: Consuming, Topics: []string{}, Partitions: []TopicPartitions{}})
 	}
-	m.detail(s, &l)
+	m.addDetails(s, &l)
 	return l, true
 }
 
@@ -152,7 +152,7 @@ func (s *State) Look(id string, topics Topics) (Look, bool) {
 func (l *Look) Read() {
 	for i := range l.Members {
 		m := &l.Members[i]
-		if topics, _ := subscription(m.subscription); topics != nil {
+		if topics, _ := parseSubscription(m.subscription); topics != nil {
 			slices.Sort(topics)
 			m.Topics = topics
 		}
@@ -161,12 +161,12 @@ func (l *Look) Read() {
 		}
 		m.subscription, m.assignment = nil, nil
 	}
-	for at, o := range shown(l.kept) {
+	for at, o := range visibleOffsets(l.captured) {
 		l.Offsets = append(l.Offsets, OffsetLook{
 			Topic: at.topic, Partition: at.partition, Offset: o.offset, Committed: time.UnixMilli(o.committed), Metadata: string(o.metadata),
 		})
 	}
-	l.kept = nil
+	l.captured = nil
 }
 
 // Assignment reads a consumer's assignment; unreadable parts are left out.
@@ -196,12 +196,12 @@ func (s *State) Summary(id string) (sum Summary, ok bool) {
 	if g == nil || !g.exists() {
 		return sum, false
 	}
-	f := g.machine().facts()
-	return Summary{id, f.state, f.protocolType, f.members, g.partitions(), f.kind}, true
+	f := g.machine().info()
+	return Summary{id, f.state, f.protocolType, f.members, g.offsetCount(), f.groupType}, true
 }
 
-// partitions is the number of partitions with an offset of the group.
-func (g *group) partitions() (n int) {
+// offsetCount is the number of partitions with an offset of the group.
+func (g *group) offsetCount() (n int) {
 	for t := range g.offsets.all() {
 		n += t.list.len()
 	}
@@ -211,7 +211,7 @@ func (g *group) partitions() (n int) {
 // Weight is the amount of data on a group: its members and offsets.
 func (s *State) Weight(id string) int {
 	if g := s.groups[id]; g != nil {
-		return g.machine().facts().members + g.partitions()
+		return g.machine().info().members + g.offsetCount()
 	}
 	return 0
 }

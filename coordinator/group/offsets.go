@@ -4,11 +4,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maxTopic is the longest name a topic can have.
-const maxTopic = 249
+// maxTopicNameLength is the longest name a topic can have.
+const maxTopicNameLength = 249
 
-// topicOf is the result of looking up a request's topic.
-type topicOf struct {
+// resolvedTopic is the result of looking up a request's topic.
+type resolvedTopic struct {
 	name       string
 	id         [16]byte
 	partitions int32 // -1: not known, any is accepted
@@ -17,7 +17,7 @@ type topicOf struct {
 }
 
 // topicByName looks a name up.
-func (in *Input) topicByName(name string) (t topicOf) {
+func (in *Input) topicByName(name string) (t resolvedTopic) {
 	t.name = name
 	id, partitions, known := in.Topics.Topic(name)
 	switch {
@@ -26,7 +26,7 @@ func (in *Input) topicByName(name string) (t topicOf) {
 		if in.AcceptUnknownTopics {
 			t.partitions = -1 // it may have grown since
 		}
-	case in.AcceptUnknownTopics && name != "" && len(name) <= maxTopic:
+	case in.AcceptUnknownTopics && name != "" && len(name) <= maxTopicNameLength:
 		t.partitions = -1
 	default:
 		t.code = errUnknownPartition
@@ -35,7 +35,7 @@ func (in *Input) topicByName(name string) (t topicOf) {
 }
 
 // topicByID looks an id up; while the upstream cannot be asked, also among the group's own offsets.
-func (in *Input) topicByID(g *group, id [16]byte) (t topicOf) {
+func (in *Input) topicByID(g *group, id [16]byte) (t resolvedTopic) {
 	t.id = id
 	if id == [16]byte{} {
 		t.code = errUnknownTopicID
@@ -49,10 +49,10 @@ func (in *Input) topicByID(g *group, id [16]byte) (t topicOf) {
 	if in.AcceptUnknownTopics && g != nil {
 		name, known := g.machine().topicName(id)
 		if !known {
-			name, known = in.remember(g)[id]
+			name, known = in.storedTopicNames(g)[id]
 		}
 		if known {
-			return topicOf{name: name, id: id, partitions: -1}
+			return resolvedTopic{name: name, id: id, partitions: -1}
 		}
 	}
 	t.code = errUnknownTopicID
@@ -62,9 +62,9 @@ func (in *Input) topicByID(g *group, id [16]byte) (t topicOf) {
 	return t
 }
 
-// remember gives the names of the topic ids in a group's offsets, collected once for each request.
-func (in *Input) remember(g *group) map[[16]byte]string {
-	names, ok := in.remembered[g]
+// storedTopicNames gives the names of the topic ids in a group's offsets, collected once for each request.
+func (in *Input) storedTopicNames(g *group) map[[16]byte]string {
+	names, ok := in.topicNames[g]
 	if ok {
 		return names
 	}
@@ -74,14 +74,14 @@ func (in *Input) remember(g *group) map[[16]byte]string {
 			names[c.topicID] = t.name()
 		}
 	}
-	if in.remembered == nil {
-		in.remembered = map[*group]map[[16]byte]string{}
+	if in.topicNames == nil {
+		in.topicNames = map[*group]map[[16]byte]string{}
 	}
-	in.remembered[g] = names
+	in.topicNames[g] = names
 	return names
 }
 
-func (t *topicOf) has(partition int32) bool {
+func (t *resolvedTopic) has(partition int32) bool {
 	return partition >= 0 && (t.partitions < 0 || partition < t.partitions)
 }
 
@@ -90,7 +90,7 @@ func (t *topicOf) has(partition int32) bool {
 func (s *State) commitOffsets(in *Input, req *kmsg.OffsetCommitRequest) {
 	resp := req.ResponseKind().(*kmsg.OffsetCommitResponse)
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, 0, len(req.Topics))
-	var few [4]topicOf
+	var few [4]resolvedTopic
 	topics := few[:0]
 	left, refused, empty := 0, false, false
 	byID := (*group)(nil)
@@ -99,7 +99,7 @@ func (s *State) commitOffsets(in *Input, req *kmsg.OffsetCommitRequest) {
 	}
 	for i := range req.Topics {
 		t := &req.Topics[i]
-		var found topicOf
+		var found resolvedTopic
 		if req.Version >= 10 {
 			found = in.topicByID(byID, t.TopicID)
 		} else {
@@ -124,22 +124,22 @@ func (s *State) commitOffsets(in *Input, req *kmsg.OffsetCommitRequest) {
 		resp.Topics = append(resp.Topics, rt)
 	}
 	if left > 0 {
-		s.commitLeft(in, req, resp, topics, left)
+		s.commitValid(in, req, resp, topics, left)
 	}
 	if refused || empty {
 		resp.Topics = mergeCommitted(resp.Topics, topics, refused)
 	}
-	s.reply(in.Call, resp)
+	s.respond(in.Call, resp)
 }
 
-// commitLeft commits the offsets that have not been refused so far, or refuses them all.
-func (s *State) commitLeft(in *Input, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, topics []topicOf, left int) {
+// commitValid commits the offsets that have not been refused so far, or refuses them all.
+func (s *State) commitValid(in *Input, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, topics []resolvedTopic, left int) {
 	code := int16(0)
-	if !s.again {
+	if !s.duplicate {
 		code = s.validateCommit(req)
 	}
-	if !s.again && code == 0 {
-		s.expect(left + 2) // with the session's record, and one that makes room
+	if !s.duplicate && code == 0 {
+		s.reserveRecords(left + 2) // with the session's record, and one that makes room
 	}
 	now := s.now.UnixMilli()
 	expires := int64(-1)
@@ -160,7 +160,7 @@ func (s *State) commitLeft(in *Input, req *kmsg.OffsetCommitRequest, resp *kmsg.
 			case p.Metadata != nil && utf16Longer(*p.Metadata, s.cfg.OffsetMetadataMaxSize):
 				rp.ErrorCode = errMetadataTooLarge
 				continue
-			case s.again:
+			case s.duplicate:
 				continue
 			}
 			c := committedOffset{offset: p.Offset, leaderEpoch: -1, committed: now, expires: expires}
@@ -191,9 +191,9 @@ func (s *State) commitLeft(in *Input, req *kmsg.OffsetCommitRequest, resp *kmsg.
 		if put > 0 {
 			g.machine().committed(s, req.MemberID)
 		}
-		s.dropIfGone(g) // nothing was stored for a new group
+		s.dropIfUnused(g) // nothing was stored for a new group
 	}
-	s.noteSession(&in.Client)
+	s.recordSession(&in.Client)
 }
 
 // partitionOf is PartitionOf, remembered.
@@ -209,12 +209,12 @@ func (s *State) validateCommit(req *kmsg.OffsetCommitRequest) int16 {
 	if len(req.Group) > maxString {
 		return errInvalidGroup
 	}
-	g := s.seen(req.Group)
+	g := s.findAndTouch(req.Group)
 	if g == nil {
 		switch {
 		case req.Generation < 0:
 			g = s.addGroup(req.Group) // a simple group: offsets without members
-			g.seen = s.now.UnixMilli()
+			g.lastUsed = s.now.UnixMilli()
 			return 0
 		case req.Version >= 9:
 			return errGroupNotFound
@@ -222,12 +222,12 @@ func (s *State) validateCommit(req *kmsg.OffsetCommitRequest) int16 {
 			return errIllegalGeneration
 		}
 	}
-	return g.machine().mayCommit(s, req.MemberID, req.InstanceID, req.Generation)
+	return g.machine().validateCommit(s, req.MemberID, req.InstanceID, req.Generation)
 }
 
 // mergeCommitted orders the topics as Kafka does (OffsetCommitResponse.Builder): if anything was refused before the
 // group was checked, one entry for each topic; never one for a known topic without partitions.
-func mergeCommitted(topics []kmsg.OffsetCommitResponseTopic, of []topicOf, refused bool) []kmsg.OffsetCommitResponseTopic {
+func mergeCommitted(topics []kmsg.OffsetCommitResponseTopic, of []resolvedTopic, refused bool) []kmsg.OffsetCommitResponseTopic {
 	type key struct {
 		name string
 		id   [16]byte
@@ -255,22 +255,22 @@ func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 	resp := req.ResponseKind().(*kmsg.OffsetDeleteResponse)
 	if req.Group == "" {
 		resp.ErrorCode = errInvalidGroup
-		s.refuse(in.Call, resp)
+		s.rejectInvalid(in.Call, resp)
 		return
 	}
 	g := s.find(req.Group)
-	if g == nil && !s.again {
+	if g == nil && !s.duplicate {
 		resp.ErrorCode = errGroupNotFound
-		s.reply(in.Call, resp)
+		s.respond(in.Call, resp)
 		return
 	}
-	m := simple
+	m := simpleGroup
 	if g != nil {
-		m = s.machineOf(g) // a simple group outlives its last offset, until the next sweep
+		m = s.ensureMachine(g) // a simple group outlives its last offset, until the next sweep
 	}
-	if f := m.facts(); !f.empty && f.protocolType != consumerType && !s.again {
+	if f := m.info(); !f.empty && f.protocolType != consumerType && !s.duplicate {
 		resp.ErrorCode = errNonEmpty
-		s.reply(in.Call, resp)
+		s.respond(in.Call, resp)
 		return
 	}
 	refused := false
@@ -287,7 +287,7 @@ func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 				code = errUnknownPartition
 			case m.subscribesTo(t.Topic):
 				code = errSubscribed
-			case s.again:
+			case s.duplicate:
 			default:
 				key := appendOffsetKey(nil, g.id, t.Topic, p.Partition)
 				if s.Record(key) != nil {
@@ -301,8 +301,8 @@ func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 		known = append(known, found.code == 0)
 	}
 	resp.Topics = mergeDeleted(resp.Topics, known, refused)
-	s.noteSession(&in.Client)
-	s.reply(in.Call, resp)
+	s.recordSession(&in.Client)
+	s.respond(in.Call, resp)
 }
 
 // mergeDeleted is mergeCommitted for OffsetDelete (OffsetDeleteResponse.Builder).

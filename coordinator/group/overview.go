@@ -13,7 +13,7 @@ type Overview struct {
 	Commits                       uint32 // offsets that it has committed since this coordinator is active
 	Members                       []OverviewMember
 	Offsets                       []OverviewOffset // in the order of topics and partitions, once Read
-	kept                          []keptTopic
+	captured                      []capturedTopic
 }
 
 // OverviewMember is a member of a group.
@@ -83,8 +83,8 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 		return o, false
 	}
 	m := g.machine()
-	f := m.facts()
-	o = Overview{ID: id, Type: f.kind, State: f.state, ProtocolType: f.protocolType, Protocol: f.protocol, Commits: g.commits, kept: s.keep(g, topics)}
+	f := m.info()
+	o = Overview{ID: id, Type: f.groupType, State: f.state, ProtocolType: f.protocolType, Protocol: f.protocol, Commits: g.commits, captured: s.captureOffsets(g, topics)}
 	for of := range m.eachMember() {
 		o.Members = append(o.Members, OverviewMember{of.id, of.clientID, of.clientHost, of.assignment})
 	}
@@ -93,41 +93,41 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 
 // Read fills in the offsets. It needs nothing of the State.
 func (o *Overview) Read() {
-	for at, c := range shown(o.kept) {
+	for at, c := range visibleOffsets(o.captured) {
 		o.Offsets = append(o.Offsets, OverviewOffset{at.topic, at.partition, c.offset, c.committed})
 	}
-	o.kept = nil
+	o.captured = nil
 }
 
-// keptTopic is a group's commits in a topic at a moment, to be decoded later.
-type keptTopic struct {
+// capturedTopic is a group's commits in a topic at a moment, to be decoded later.
+type capturedTopic struct {
 	name    string
 	current incarnation
 	offsets []partitionOffset
 }
 
-func (s *State) keep(g *group, topics Topics) (kept []keptTopic) {
+func (s *State) captureOffsets(g *group, topics Topics) (kept []capturedTopic) {
 	for t := range g.offsets.all() {
-		k := keptTopic{name: t.name(), offsets: t.list.copied()}
+		k := capturedTopic{name: t.name(), offsets: t.list.clone()}
 		k.current = s.lookUpIncarnation(k.name, topics)
 		kept = append(kept, k)
 	}
 	return kept
 }
 
-// shownAt is the partition of an offset in its group.
-type shownAt struct {
+// topicPartition is the partition of an offset in its group.
+type topicPartition struct {
 	topic     string
 	partition int32
 }
 
-// shown gives the offsets that clients see, in order: none of a topic that was recreated since.
-func shown(kept []keptTopic) iter.Seq2[shownAt, committedOffset] {
-	return func(yield func(shownAt, committedOffset) bool) {
+// visibleOffsets gives the offsets that clients see, in order: none of a topic that was recreated since.
+func visibleOffsets(kept []capturedTopic) iter.Seq2[topicPartition, committedOffset] {
+	return func(yield func(topicPartition, committedOffset) bool) {
 		for i := range kept {
 			t := &kept[i]
 			for _, p := range t.offsets {
-				if c, ok := decodeOffset(p.value); ok && !t.current.replaces(&c, p.partition) && !yield(shownAt{t.name, p.partition}, c) {
+				if c, ok := decodeOffset(p.value); ok && !t.current.replaces(&c, p.partition) && !yield(topicPartition{t.name, p.partition}, c) {
 					return
 				}
 			}

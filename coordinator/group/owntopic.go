@@ -12,22 +12,22 @@ import (
 // With Config.OwnTopic, OffsetsTopic is another log here than at the upstream. Offsets in it are kept here, wherever their group is
 // at home, and a group that reads nothing else needs no upstream.
 
-func (s *State) isOwn(topic string) bool { return s.cfg.OwnTopic && topic == OffsetsTopic }
+func (s *State) isLocalTopic(topic string) bool { return s.cfg.OwnTopic && topic == OffsetsTopic }
 
-// namesOwn is isOwn for a topic in a request, which has a name or an id.
-func (s *State) namesOwn(name string, id [16]byte, topics Topics) bool {
+// refersToLocalTopic is isOwn for a topic in a request, which has a name or an id.
+func (s *State) refersToLocalTopic(name string, id [16]byte, topics Topics) bool {
 	if name == "" && s.cfg.OwnTopic {
 		name, _ = topics.TopicName(id)
 	}
-	return s.isOwn(name)
+	return s.isLocalTopic(name)
 }
 
 // OnlyOwnTopic says that a request is about the own topic, and no other.
 func (s *State) OnlyOwnTopic(req kmsg.Request, topics Topics) bool {
 	fetch, _ := req.(*kmsg.OffsetFetchRequest)
-	own, others := 0, len(wholes(fetch))
+	own, others := 0, len(fetchAllGroups(fetch))
 	count := func(t api.Topic) {
-		if s.namesOwn(t.Name, t.ID, topics) {
+		if s.refersToLocalTopic(t.Name, t.ID, topics) {
 			own++
 		} else {
 			others++
@@ -42,19 +42,19 @@ func (s *State) OnlyOwnTopic(req kmsg.Request, topics Topics) bool {
 
 // TransactsOwn says that a transaction is to commit offsets of the own topic.
 func (s *State) TransactsOwn(req *kmsg.TxnOffsetCommitRequest, topics Topics) bool {
-	return slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return s.namesOwn(t.Topic, t.TopicID, topics) })
+	return slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return s.refersToLocalTopic(t.Topic, t.TopicID, topics) })
 }
 
-// commitsToOthers says whether the group has offsets in a topic of the upstream.
-func (s *State) commitsToOthers(g *group) bool {
-	return g.offsets.len() > 1 || !g.offsets.empty() && !s.isOwn(g.offsets.head[0].name())
+// hasUpstreamOffsets says whether the group has offsets in a topic of the upstream.
+func (s *State) hasUpstreamOffsets(g *group) bool {
+	return g.offsets.len() > 1 || !g.offsets.empty() && !s.isLocalTopic(g.offsets.head[0].name())
 }
 
 // KnowsBest says that the upstream has no newer offsets of a group, as far as is known here. Readers of the own topic make a group
 // exist for which the upstream was never asked.
 func (s *State) KnowsBest(id string) bool {
 	g := s.groups[id]
-	return g != nil && g.exists() && !s.isTheirs(g) && (!s.cfg.OwnTopic || g.imported != nil || s.commitsToOthers(g))
+	return g != nil && g.exists() && !s.isTheirs(g) && (!s.cfg.OwnTopic || g.imported != nil || s.hasUpstreamOffsets(g))
 }
 
 // SplitOwn divides a request for one group, which the upstream is to answer, into the part for the own topic and the rest. Either
@@ -62,14 +62,14 @@ func (s *State) KnowsBest(id string) bool {
 func (s *State) SplitOwn(req kmsg.Request, topics Topics) (own, rest kmsg.Request) {
 	switch req := req.(type) {
 	case *kmsg.OffsetCommitRequest:
-		here, there := *req, *req
-		here.MemberID, here.InstanceID, here.Generation = "", nil, -1
-		here.Topics, there.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetCommitRequestTopic) bool { return s.namesOwn(t.Topic, t.TopicID, topics) })
-		return parts(req, &here, &there, len(here.Topics), len(there.Topics))
+		local, upstream := *req, *req
+		local.MemberID, local.InstanceID, local.Generation = "", nil, -1
+		local.Topics, upstream.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetCommitRequestTopic) bool { return s.refersToLocalTopic(t.Topic, t.TopicID, topics) })
+		return nonEmptyParts(req, &local, &upstream, len(local.Topics), len(upstream.Topics))
 	case *kmsg.OffsetDeleteRequest:
-		here, there := *req, *req
-		here.Topics, there.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetDeleteRequestTopic) bool { return s.isOwn(t.Topic) })
-		return parts(req, &here, &there, len(here.Topics), len(there.Topics))
+		local, upstream := *req, *req
+		local.Topics, upstream.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetDeleteRequestTopic) bool { return s.isLocalTopic(t.Topic) })
+		return nonEmptyParts(req, &local, &upstream, len(local.Topics), len(upstream.Topics))
 	case *kmsg.OffsetFetchRequest:
 		return s.splitFetch(req, topics)
 	}
@@ -77,24 +77,26 @@ func (s *State) SplitOwn(req kmsg.Request, topics Topics) (own, rest kmsg.Reques
 }
 
 func (s *State) splitFetch(req *kmsg.OffsetFetchRequest, topics Topics) (own, rest kmsg.Request) {
-	here, there := *req, *req
-	switch whole := wholes(req); {
+	local, upstream := *req, *req
+	switch whole := fetchAllGroups(req); {
 	case len(whole) > 0:
-		return s.fetchOfOwn(req.Version, whole[0], topics), req
+		return s.localTopicFetch(req.Version, whole[0], topics), req
 	case req.Version < 8:
-		here.Topics, there.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetFetchRequestTopic) bool { return s.isOwn(t.Topic) })
-		return parts(req, &here, &there, len(here.Topics), len(there.Topics))
+		local.Topics, upstream.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetFetchRequestTopic) bool { return s.isLocalTopic(t.Topic) })
+		return nonEmptyParts(req, &local, &upstream, len(local.Topics), len(upstream.Topics))
 	case len(req.Groups) != 1:
 		return nil, req
 	}
-	here.Groups, there.Groups = []kmsg.OffsetFetchRequestGroup{{Group: req.Groups[0].Group, MemberEpoch: -1}}, slices.Clone(req.Groups)
-	ours, theirs := api.Partition(req.Groups[0].Topics, func(t *kmsg.OffsetFetchRequestGroupTopic) bool { return s.namesOwn(t.Topic, t.TopicID, topics) })
-	here.Groups[0].Topics, there.Groups[0].Topics = ours, theirs
-	return parts(req, &here, &there, len(ours), len(theirs))
+	local.Groups, upstream.Groups = []kmsg.OffsetFetchRequestGroup{{Group: req.Groups[0].Group, MemberEpoch: -1}}, slices.Clone(req.Groups)
+	ours, theirs := api.Partition(req.Groups[0].Topics, func(t *kmsg.OffsetFetchRequestGroupTopic) bool {
+		return s.refersToLocalTopic(t.Topic, t.TopicID, topics)
+	})
+	local.Groups[0].Topics, upstream.Groups[0].Topics = ours, theirs
+	return nonEmptyParts(req, &local, &upstream, len(ours), len(theirs))
 }
 
-// fetchOfOwn asks for the offsets that a group has in the own topic; nil if it has none.
-func (s *State) fetchOfOwn(version int16, id string, topics Topics) kmsg.Request {
+// localTopicFetch asks for the offsets that a group has in the own topic; nil if it has none.
+func (s *State) localTopicFetch(version int16, id string, topics Topics) kmsg.Request {
 	if !s.cfg.OwnTopic || !s.CommitsTo(id, OffsetsTopic) {
 		return nil
 	}
@@ -109,15 +111,15 @@ func (s *State) fetchOfOwn(version int16, id string, topics Topics) kmsg.Request
 	return &kmsg.OffsetFetchRequest{Version: version, Groups: []kmsg.OffsetFetchRequestGroup{{Group: id, MemberEpoch: -1, Topics: []kmsg.OffsetFetchRequestGroupTopic{t}}}}
 }
 
-// parts leaves out a part without topics.
-func parts(whole, here, there kmsg.Request, ours, theirs int) (own, rest kmsg.Request) {
+// nonEmptyParts leaves out a part without topics.
+func nonEmptyParts(whole, local, upstream kmsg.Request, ours, theirs int) (own, rest kmsg.Request) {
 	switch {
 	case ours == 0:
 		return nil, whole
 	case theirs == 0:
-		return here, nil
+		return local, nil
 	}
-	return here, there
+	return local, upstream
 }
 
 // Fences gives the error by which the upstream says that a client is no current member, or 0. It holds for the own part, too.
@@ -155,7 +157,7 @@ func JoinOwn(relayed, own kmsg.Response) kmsg.Response {
 
 // deleteOffset yields an offset's tombstone. The upstream has to learn of it, unless it is of the own topic.
 func (s *State) deleteOffset(g *group, key []byte) {
-	if k, _ := parseKey(key); !s.isOwn(string(k.topic)) {
+	if k, _ := parseKey(key); !s.isLocalTopic(string(k.topic)) {
 		s.noteDeletion(g)
 	}
 	s.put(g.partition, key, nil)

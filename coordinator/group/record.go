@@ -10,22 +10,22 @@ import (
 // Key types of the records. Those below 1000 are Kafka's own, of __consumer_offsets; the others are ours and live in
 // privatePartition. docs/internals/formats.md has every layout.
 const (
-	lastOfKafka int16 = 1000
-	keyOffset   int16 = 1
-	keyGroup    int16 = 2
-	keySession  int16 = 1001
-	keyRound    int16 = 1002
-	keySeen     int16 = 1003
-	keyDeparted int16 = 1004
-	keyImported int16 = 1005
-	keyHome     int16 = 1006
-	keyDoubt    int16 = 1007
-	keyEpochs   int16 = 1008
-	keyMember   int16 = 1009
-	keyOwned    int16 = 1010
-	keyTarget   int16 = 1011
-	keyTopic    int16 = 1012
-	keyConfig   int16 = 1013
+	maxKafkaKeyType int16 = 1000
+	keyOffset       int16 = 1
+	keyGroup        int16 = 2
+	keySession      int16 = 1001
+	keyRound        int16 = 1002
+	keyLastUsed     int16 = 1003
+	keyDeparted     int16 = 1004
+	keyImported     int16 = 1005
+	keyHome         int16 = 1006
+	keyDoubt        int16 = 1007
+	keyEpochs       int16 = 1008
+	keyMember       int16 = 1009
+	keyOwned        int16 = 1010
+	keyTarget       int16 = 1011
+	keyTopic        int16 = 1012
+	keyConfig       int16 = 1013
 )
 
 // Versions of the values that are written.
@@ -34,7 +34,7 @@ const (
 	groupVersion    int16 = 3
 	sessionVersion  int16 = 1
 	roundVersion    int16 = 1
-	seenVersion     int16 = 1
+	lastUsedVersion int16 = 1
 	departedVersion int16 = 1
 	importedVersion int16 = 1
 	homeVersion     int16 = 1
@@ -47,7 +47,7 @@ const (
 	tagTopicID   = 0
 	tagConfirmed = 10001
 	tagExpires   = 10002
-	tagTaken     = 10003
+	tagImported  = 10003
 	tagCluster   = 10004
 	tagFirst     = 10005
 )
@@ -93,11 +93,11 @@ func appendSessionKey(dst []byte, id Session) []byte {
 
 // recordKey is a decoded key; its slices point into the key.
 type recordKey struct {
-	kind         int16
+	keyType      int16
 	group, topic []byte
 	partition    int32
 	session      Session
-	of           *recordType // if a kind of groups has it
+	recordType   *recordType // if a kind of groups has it
 	member       []byte      // if each has one
 }
 
@@ -105,20 +105,20 @@ type recordKey struct {
 // out rather than refused (KIP-915).
 func parseKey(key []byte) (k recordKey, ok bool) {
 	r := reader{b: key}
-	k.kind = r.int16()
-	switch k.kind {
+	k.keyType = r.int16()
+	switch k.keyType {
 	case keyOffset:
 		k.group, k.topic, k.partition = r.short(), r.short(), r.int32()
-	case keySeen, keyImported, keyHome, keyConfig:
+	case keyLastUsed, keyImported, keyHome, keyConfig:
 		k.group = r.short()
 	case keySession:
 		copy(k.session[:], r.take(len(k.session)))
 	case keyDoubt: // there is one
 	default:
-		if k.of = recordTypes[k.kind]; k.of == nil {
+		if k.recordType = recordTypes[k.keyType]; k.recordType == nil {
 			return k, false
 		}
-		if k.group = r.short(); k.of.each {
+		if k.group = r.short(); k.recordType.perMember {
 			k.member = r.short()
 		}
 	}
@@ -196,7 +196,7 @@ type committedOffset struct {
 	topicID     [16]byte
 	confirmed   int64           // when the upstream last confirmed that the topic has this id; 0: not known
 	expires     int64           // -1: by the retention time
-	taken       bool            // from the upstream: nothing was committed here yet
+	imported    bool            // from the upstream: nothing was committed here yet
 	cluster     uint32          // the hash of the upstream's cluster id; 0: unknown
 	first       api.FirstRecord // of the partition at the commit, if hasFirst; only topics without an id have it
 	hasFirst    bool
@@ -221,9 +221,9 @@ func (c *committedOffset) encode() []byte {
 		t = append(binary.AppendUvarint(t, tagExpires), 8)
 		t = binary.BigEndian.AppendUint64(t, uint64(c.expires))
 	}
-	if c.taken {
+	if c.imported {
 		tags++
-		t = append(binary.AppendUvarint(t, tagTaken), 0)
+		t = append(binary.AppendUvarint(t, tagImported), 0)
 	}
 	if c.cluster != 0 {
 		tags++
@@ -278,8 +278,8 @@ func decodeOffset(value []byte) (c committedOffset, ok bool) {
 				c.confirmed = v.int64()
 			case tagExpires:
 				c.expires = v.int64()
-			case tagTaken:
-				c.taken = true
+			case tagImported:
+				c.imported = true
 			case tagCluster:
 				c.cluster = uint32(v.int32())
 			case tagFirst:

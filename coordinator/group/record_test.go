@@ -25,7 +25,7 @@ func TestRecordsKeepTheirBytes(t *testing.T) {
 		{"session key", appendSessionKey(nil, Session{1, 15: 2}), "03e9 01000000000000000000000000000002"},
 		{"round key", groupKey(keyRound, "g"), "03ea 000167"},
 		{"departed key", groupKey(keyDeparted, "g"), "03ec 000167"},
-		{"sighting key", groupKey(keySeen, "g"), "03eb 000167"},
+		{"sighting key", groupKey(keyLastUsed, "g"), "03eb 000167"},
 		{"import key", groupKey(keyImported, "g"), "03ed 000167"},
 		{"home key", groupKey(keyHome, "g"), "03ee 000167"},
 		{"home", encodeHome(Adopting, Asked), "0001 0005"},
@@ -37,7 +37,7 @@ func TestRecordsKeepTheirBytes(t *testing.T) {
 		{"group", encodeGroup(sampleGroup(stable), true), "0003 0008636f6e73756d6572 00000004 000572616e6765 00026d31 0000000000000009 00000001 00026d31 00026931 0001 63 0002 2f68 00000bb8 00000fa0 00000001 41 00000001 58"},
 		{"round", encodeRound(sampleGroup(completingRebalance)), "0001 00000004 0008636f6e73756d6572 000572616e6765 00026d31 0000000000000009 00000001 00026d31 00026931 000163 00022f68 00000bb8 00000fa0 01000000000000000000000000000000 0000000000000008 00000002 000572616e6765 0000000141 0006737469636b79 00000000"},
 		{"round, chosen protocol only", encodeRound(wordyGroup()), "0001 00000004 0008636f6e73756d6572 000572616e6765 00026d31 0000000000000009 00000001 00026d31 00026931 000163 00022f68 00000bb8 00000fa0 01000000000000000000000000000000 0000000000000008 00000001 000572616e6765 0000000141"},
-		{"departed", encodeDeparted(&classic{generation: 4, departed: bitmap{}.with(0).with(9)}), "0001 00000004 00000002 0102"},
+		{"departed", encodeDeparted(&classicGroup{generation: 4, departed: bitmap{}.with(0).with(9)}), "0001 00000004 00000002 0102"},
 	} {
 		if want := strings.ReplaceAll(f.want, " ", ""); hex.EncodeToString(f.got) != want {
 			t.Errorf("%s is\n%x, not\n%s", f.name, f.got, want)
@@ -45,22 +45,22 @@ func TestRecordsKeepTheirBytes(t *testing.T) {
 	}
 }
 
-func sampleGroup(state classicState) *classic {
-	c := newClassic()
+func sampleGroup(state classicState) *classicGroup {
+	c := newClassicGroup()
 	instance, kind, chosen := "i1", consumerType, "range"
 	c.add(&member{
 		identity: identity{"m1", &instance, "c", "/h"}, rebalanceTimeout: duration(3000), sessionTimeout: duration(4000),
-		protocols: []protocol{{"range", []byte("A")}, {"sticky", nil}}, assignment: []byte("X"), origin: origin{Session{1}, 8},
+		protocols: []protocol{{"range", []byte("A")}, {"sticky", nil}}, assignment: []byte("X"), origin: requestID{Session{1}, 8},
 	})
-	c.state, c.generation, c.protocolType, c.protocol, c.since = state, 4, &kind, &chosen, 9
+	c.state, c.generation, c.protocolType, c.protocol, c.stateTimestamp = state, 4, &kind, &chosen, 9
 	return c
 }
 
 // wordyGroup has protocols that take more than a record may hold.
-func wordyGroup() *classic {
+func wordyGroup() *classicGroup {
 	c := sampleGroup(completingRebalance)
 	m := c.members[0]
-	c.update(m, append(m.protocols, protocol{"wordy", make([]byte, maxRound)}), m.rebalanceTimeout, m.sessionTimeout, parked{})
+	c.update(m, append(m.protocols, protocol{"wordy", make([]byte, maxRoundBytes)}), m.rebalanceTimeout, m.sessionTimeout, parkedRequest{})
 	return c
 }
 
@@ -98,8 +98,8 @@ func FuzzRecords(f *testing.F) {
 	f.Add(appendOffsetKey(nil, "g", "orders", -1), []byte{})
 	f.Add(groupKey(keyGroup, "g"), encodeGroup(sampleGroup(stable), true))
 	f.Add(groupKey(keyRound, "g"), encodeRound(sampleGroup(completingRebalance)))
-	f.Add(groupKey(keyDeparted, "g"), encodeDeparted(&classic{generation: 4, departed: bitmap{1}}))
-	f.Add(groupKey(keySeen, "g"), []byte{0, 9})
+	f.Add(groupKey(keyDeparted, "g"), encodeDeparted(&classicGroup{generation: 4, departed: bitmap{1}}))
+	f.Add(groupKey(keyLastUsed, "g"), []byte{0, 9})
 	f.Add(appendSessionKey(nil, Session{1}), sessionState{highest: 3, done: 5}.encode())
 	f.Add([]byte{0, 3, 0, 1, 'g'}, []byte{0, 0, 0, 0, 0, 1}) // KIP-848's group epoch: not known yet
 	f.Add([]byte{}, []byte{})

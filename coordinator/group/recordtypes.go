@@ -8,33 +8,33 @@ import (
 
 // recordType is a type of record that a kind has of a group.
 type recordType struct {
-	key     int16
-	each    bool // there is one for each member, or whatever else its key names after the group
-	members bool // a new value means other members, or other partitions for them
-	of      *kind
-	place   int // in places, and in records.whole
+	key               int16
+	perMember         bool // there is one for each member, or whatever else its key names after the group
+	changesMembership bool // a new value means other members, or other partitions for them
+	groupType         *groupType
+	index             int // in places, and in records.whole
 }
 
 // The types of records of all kinds.
 var (
-	places      []*recordType
-	recordTypes = map[int16]*recordType{} // by key
+	orderedRecordTypes []*recordType
+	recordTypes        = map[int16]*recordType{} // by key
 )
 
-func (t *recordType) add(to *kind) {
-	t.of, t.place = to, len(places)
-	places = append(places, t)
+func (t *recordType) add(to *groupType) {
+	t.groupType, t.index = to, len(orderedRecordTypes)
+	orderedRecordTypes = append(orderedRecordTypes, t)
 	recordTypes[t.key] = t
 }
 
 // records are the newest ones that the group's kind has of it.
 type records struct {
-	whole [][]byte // on the group as a whole, by recordType.place: no longer than needed, as there may be a million groups
-	each  map[eachKey][]byte
+	perGroup  [][]byte // on the group as a whole, by recordType.place: no longer than needed, as there may be a million groups
+	perMember map[memberKey][]byte
 }
 
-// eachKey names the record of a member.
-type eachKey struct {
+// memberKey names the record of a member.
+type memberKey struct {
 	key    int16
 	member string
 }
@@ -43,36 +43,36 @@ func (r *records) get(k *recordKey) []byte {
 	switch {
 	case r == nil:
 		return nil
-	case k.of.each:
-		return r.each[eachKey{k.kind, string(k.member)}]
-	case k.of.place < len(r.whole):
-		return r.whole[k.of.place]
+	case k.recordType.perMember:
+		return r.perMember[memberKey{k.keyType, string(k.member)}]
+	case k.recordType.index < len(r.perGroup):
+		return r.perGroup[k.recordType.index]
 	}
 	return nil
 }
 
 // swap is State.swap for these records.
 func (r *records) swap(k *recordKey, value []byte) (previous []byte) {
-	if k.of.each {
-		if r.each == nil {
-			r.each = map[eachKey][]byte{}
+	if k.recordType.perMember {
+		if r.perMember == nil {
+			r.perMember = map[memberKey][]byte{}
 		}
-		return swapIn(r.each, eachKey{k.kind, string(k.member)}, value)
+		return swapIn(r.perMember, memberKey{k.keyType, string(k.member)}, value)
 	}
-	at := k.of.place
-	if at >= len(r.whole) {
+	at := k.recordType.index
+	if at >= len(r.perGroup) {
 		if value == nil {
 			return nil
 		}
-		r.whole = append(make([][]byte, 0, at+1), r.whole...)[:at+1]
+		r.perGroup = append(make([][]byte, 0, at+1), r.perGroup...)[:at+1]
 	}
-	previous, r.whole[at] = r.whole[at], value
-	used := len(r.whole)
-	for used > 0 && r.whole[used-1] == nil {
+	previous, r.perGroup[at] = r.perGroup[at], value
+	used := len(r.perGroup)
+	for used > 0 && r.perGroup[used-1] == nil {
 		used--
 	}
-	if used < len(r.whole) {
-		r.whole = slices.Clone(r.whole[:used])
+	if used < len(r.perGroup) {
+		r.perGroup = slices.Clone(r.perGroup[:used])
 	}
 	return previous
 }
@@ -86,78 +86,78 @@ func swapIn[K comparable](m map[K][]byte, key K, value []byte) (previous []byte)
 	return previous
 }
 
-func (r *records) empty() bool { return len(r.whole)+len(r.each) == 0 }
+func (r *records) empty() bool { return len(r.perGroup)+len(r.perMember) == 0 }
 
-// kind is the one that the records are of. While a group changes its kind there are records of both, and the one that was registered
+// groupType is the one that the records are of. While a group changes its kind there are records of both, and the one that was registered
 // first counts: so a single record decides when it has changed.
-func (r *records) kind() *kind {
-	first := len(places) - 1
-	for at := range r.each {
-		first = min(first, recordTypes[at.key].place)
+func (r *records) groupType() *groupType {
+	first := len(orderedRecordTypes) - 1
+	for at := range r.perMember {
+		first = min(first, recordTypes[at.key].index)
 	}
-	for at, value := range r.whole {
+	for at, value := range r.perGroup {
 		if value != nil {
 			first = min(first, at)
 		}
 	}
-	return places[first].of
+	return orderedRecordTypes[first].groupType
 }
 
 // record gives the group's record of a type, nil if there is none.
 func (g *group) record(key int16) []byte {
-	return g.records.get(&recordKey{kind: key, of: recordTypes[key]})
+	return g.records.get(&recordKey{keyType: key, recordType: recordTypes[key]})
 }
 
 // partitionOf is the partition of the group's records of a type.
 func (g *group) partitionOf(key int16) int32 {
-	if key > lastOfKafka {
+	if key > maxKafkaKeyType {
 		return privatePartition
 	}
 	return g.partition
 }
 
-// putWhole yields a record on the group as a whole.
-func (s *State) putWhole(g *group, key int16, value []byte) {
+// putGroupRecord yields a record on the group as a whole.
+func (s *State) putGroupRecord(g *group, key int16, value []byte) {
 	s.put(g.partitionOf(key), groupKey(key, g.id), value)
 }
 
-// putEach yields the record of a member.
-func (s *State) putEach(g *group, key int16, member string, value []byte) {
+// putMemberRecord yields the record of a member.
+func (s *State) putMemberRecord(g *group, key int16, member string, value []byte) {
 	s.put(g.partitionOf(key), appendString(groupKey(key, g.id), member), value)
 }
 
-// putIfNew is putEach, unless the record is so already.
-func (s *State) putIfNew(g *group, key int16, member string, value []byte) {
-	if !bytes.Equal(g.records.get(&recordKey{kind: key, of: recordTypes[key], member: []byte(member)}), value) {
-		s.putEach(g, key, member, value)
+// putIfChanged is putEach, unless the record is so already.
+func (s *State) putIfChanged(g *group, key int16, member string, value []byte) {
+	if !bytes.Equal(g.records.get(&recordKey{keyType: key, recordType: recordTypes[key], member: []byte(member)}), value) {
+		s.putMemberRecord(g, key, member, value)
 	}
 }
 
-// forget yields the tombstone of a record on the group as a whole, if there is one.
-func (s *State) forget(g *group, key int16) {
+// deleteRecord yields the tombstone of a record on the group as a whole, if there is one.
+func (s *State) deleteRecord(g *group, key int16) {
 	if g.record(key) != nil {
-		s.putWhole(g, key, nil)
+		s.putGroupRecord(g, key, nil)
 	}
 }
 
-// forgetAll yields the tombstones of the group's records of one kind, those of its first type last.
-func (s *State) forgetAll(g *group, of *kind) {
+// deleteRecords yields the tombstones of the group's records of one kind, those of its first type last.
+func (s *State) deleteRecords(g *group, of *groupType) {
 	if g.records == nil {
 		return
 	}
-	var each []eachKey
-	for at := range g.records.each {
-		if recordTypes[at.key].of == of {
+	var each []memberKey
+	for at := range g.records.perMember {
+		if recordTypes[at.key].groupType == of {
 			each = append(each, at)
 		}
 	}
-	slices.SortFunc(each, func(a, b eachKey) int { return cmp.Or(cmp.Compare(a.key, b.key), cmp.Compare(a.member, b.member)) })
+	slices.SortFunc(each, func(a, b memberKey) int { return cmp.Or(cmp.Compare(a.key, b.key), cmp.Compare(a.member, b.member)) })
 	for _, at := range each {
-		s.putEach(g, at.key, at.member, nil)
+		s.putMemberRecord(g, at.key, at.member, nil)
 	}
 	for i := range slices.Backward(of.records) {
-		if t := &of.records[i]; !t.each {
-			s.forget(g, t.key)
+		if t := &of.records[i]; !t.perMember {
+			s.deleteRecord(g, t.key)
 		}
 	}
 }

@@ -47,7 +47,7 @@ var Grounds = []Ground{OtherAssignor, NoRoom, SessionRange, SharedInstance, Long
 
 // Refused gives a refusal with only the reason of its error code.
 func Refused(req kmsg.Request, by *Client, code int16, why Ground) Refusal {
-	r := Refusal{Client: brief(by.ID), Host: strings.TrimPrefix(by.Host, "/"), Reason: why}
+	r := Refusal{Client: displayName(by.ID), Host: strings.TrimPrefix(by.Host, "/"), Reason: why}
 	r.Asked = api.Is(req).Asks
 	if ids := api.GroupsOf(req); len(ids) > 0 {
 		r.Group = ids[0]
@@ -64,14 +64,14 @@ func RefusedBy(req kmsg.Request, by *Client, response kmsg.Response) (r Refusal,
 		return r, false
 	}
 	code := api.FirstError(response)
-	if why := groundOf(req, code); why != "" {
+	if why := rejectReason(req, code); why != "" {
 		return Refused(req, by, code, why), true
 	}
 	return r, false
 }
 
-// groundOf gives the reason for a request's error, "" if it is part of the protocol.
-func groundOf(req kmsg.Request, code int16) Ground {
+// rejectReason gives the reason for a request's error, "" if it is part of the protocol.
+func rejectReason(req kmsg.Request, code int16) Ground {
 	switch code {
 	case 0, errRebalance, errMemberIDRequired, errFencedEpoch, errStaleEpoch:
 		return ""
@@ -117,8 +117,8 @@ func (p *Problem) Error() string {
 	return p.Cause + "; " + p.Hint
 }
 
-// noteRefusal reports it if this Step's request was refused.
-func (s *State) noteRefusal(in *Input) {
+// reportRejection reports it if this Step's request was refused.
+func (s *State) reportRejection(in *Input) {
 	for i := range s.eff.Replies {
 		if s.eff.Replies[i].Call != in.Call {
 			continue
@@ -138,8 +138,8 @@ func (s *State) explain(r *Refusal, in *Input, response kmsg.Response) {
 		return
 	}
 	m := s.groups[r.Group].machine()
-	if why, wayOut := m.objection(s, in.Request, r.Reason); why != "" {
-		r.Why, r.WayOut = why, wayOut
+	if why, hint := m.explainRejection(s, in.Request, r.Reason); why != "" {
+		r.Why, r.WayOut = why, hint
 		return
 	}
 	joins, _ := api.Joins(in.Request)
@@ -151,13 +151,13 @@ func (s *State) explain(r *Refusal, in *Input, response kmsg.Response) {
 		r.Why = "another process has joined with its group.instance.id since"
 		r.WayOut = "give each process a group.instance.id of its own; if this one was replaced by the other, stop it"
 	case r.Reason == LongMetadata && commit != nil:
-		r.Why = fmt.Sprintf("the metadata that it commits in %s is longer than %d characters", refusedPlace(commit, response), s.cfg.OffsetMetadataMaxSize)
+		r.Why = fmt.Sprintf("the metadata that it commits in %s is longer than %d characters", firstRejectedPartition(commit, response), s.cfg.OffsetMetadataMaxSize)
 		r.WayOut = "commit less of it, or raise --offset-metadata-max-bytes"
 	case r.Reason == NoPartition && commit != nil:
-		r.Why = "your Kafka has no " + refusedPlace(commit, response)
+		r.Why = "your Kafka has no " + firstRejectedPartition(commit, response)
 		r.WayOut = "see whether the topic was deleted, or has another name"
 	case r.Reason == NoMember:
-		r.Why = fmt.Sprintf("the group has members (%d), and it is not one of them", m.facts().members)
+		r.Why = fmt.Sprintf("the group has members (%d), and it is not one of them", m.info().members)
 		r.WayOut = "to set offsets by hand stop the group's consumers first; an application that chooses its partitions itself (assign) needs a group.id of its own"
 	case r.Reason == LostPlace:
 		r.Why = "the group has rebalanced without it, and others continue from its last commit"
@@ -169,16 +169,16 @@ func (s *State) explain(r *Refusal, in *Input, response kmsg.Response) {
 	}
 }
 
-// listed names the first few.
-func listed(names []string) string {
-	if more := len(names) - maxNamed; more > 0 {
-		names = append(names[:maxNamed:maxNamed], fmt.Sprintf("%d more", more))
+// joinNames names the first few.
+func joinNames(names []string) string {
+	if more := len(names) - maxListedNames; more > 0 {
+		names = append(names[:maxListedNames:maxListedNames], fmt.Sprintf("%d more", more))
 	}
 	return strings.Join(names, " or ")
 }
 
-// refusedPlace is the first refused partition of a commit.
-func refusedPlace(req *kmsg.OffsetCommitRequest, response kmsg.Response) string {
+// firstRejectedPartition is the first refused partition of a commit.
+func firstRejectedPartition(req *kmsg.OffsetCommitRequest, response kmsg.Response) string {
 	for _, t := range response.(*kmsg.OffsetCommitResponse).Topics {
 		for _, p := range t.Partitions {
 			if p.ErrorCode == 0 {
@@ -187,35 +187,35 @@ func refusedPlace(req *kmsg.OffsetCommitRequest, response kmsg.Response) string 
 			if req.Version >= 10 {
 				return fmt.Sprintf("partition %d of the topic with the id %x", p.Partition, t.TopicID)
 			}
-			return fmt.Sprintf("partition %s-%d", brief(t.Topic), p.Partition)
+			return fmt.Sprintf("partition %s-%d", displayName(t.Topic), p.Partition)
 		}
 	}
 	return "such topic"
 }
 
-// brief shortens a name that a client has made up, for display.
-func brief(name string) string { return Readable(name[:min(len(name), maxReason)]) }
+// displayName shortens a name that a client has made up, for display.
+func displayName(name string) string { return Readable(name[:min(len(name), maxReasonBytes)]) }
 
 // Limits without room for more members, each with the way out. A member that comes too late gets GROUP_MAX_SIZE_REACHED, the one
 // error by which clients can tell: Java clients give up, and librdkafka reports it and tries again.
 var (
-	fullSize = &Problem{
+	limitGroupSize = &Problem{
 		"the group has as many members as --group-max-size allows",
 		"stop some, or raise it",
 	}
-	manyNames = &Problem{
+	limitMemberNames = &Problem{
 		"the ids and addresses of its members would take more than the 900 KiB that a record holds",
 		"divide them among several groups, or give them shorter client ids",
 	}
-	muchSaid = &Problem{
+	limitMetadata = &Problem{
 		"the metadata of its members, mostly their topics and partitions, would take more than 32 MiB",
 		"divide them among several groups, or have each subscribe to fewer topics or use one partition.assignment.strategy",
 	}
-	muchTold = &Problem{
+	limitLeaderMetadata = &Problem{
 		"the metadata of all members, which its leader gets, would take more than 64 MiB",
 		"divide them among several groups, or have each subscribe to fewer topics",
 	}
-	manyAssigned = &Problem{
+	limitAssignment = &Problem{
 		"the partitions that its leader gives to the members take more than the 900 KiB that a record holds",
 		"divide the members, or the topics, among several groups",
 	}

@@ -15,7 +15,7 @@ func (s *State) Usage(id string) (used bool, offsets int) {
 	for t := range g.offsets.all() {
 		offsets += t.list.len()
 	}
-	return !g.machine().facts().idle, offsets
+	return !g.machine().info().idle, offsets
 }
 
 // LastUse is when the group lost its last member or made its last commit, in Unix milliseconds; 0: never. Requests for its
@@ -25,9 +25,9 @@ func (s *State) LastUse(id string) int64 {
 	if g == nil {
 		return 0
 	}
-	last := g.machine().facts().since
+	last := g.machine().info().since
 	for _, p := range g.allOffsets() {
-		if o, ok := decodeOffset(p.value); ok && !o.taken {
+		if o, ok := decodeOffset(p.value); ok && !o.imported {
 			last = max(last, o.committed)
 		}
 	}
@@ -59,7 +59,7 @@ func (s *State) Resting(id string) int64 {
 // Sighted notes that a client has asked for some of the group's offsets, which keeps them from expiring.
 func (s *State) Sighted(now time.Time, id string) {
 	if g := s.groups[id]; g != nil {
-		g.seen = now.UnixMilli()
+		g.lastUsed = now.UnixMilli()
 	}
 }
 

@@ -147,10 +147,10 @@ func (t *sessionTable) oldest() *sessionEntry {
 	return t.first
 }
 
-// recall looks up a request in its session's record. again: this very request has yielded records before; only its
+// checkDuplicate looks up a request in its session's record. again: this very request has yielded records before; only its
 // answer was lost. overtaken: it was refused before a newer one of its session yielded records, as they are stepped in
 // their order; executed now it would undo newer changes.
-func (s *State) recall(c *Client) (again, overtaken bool) {
+func (s *State) checkDuplicate(c *Client) (again, superseded bool) {
 	e := s.sessions.byID[c.Session]
 	if e == nil || c.Ordinal == 0 {
 		return false, false
@@ -160,8 +160,8 @@ func (s *State) recall(c *Client) (again, overtaken bool) {
 	return again, c.Ordinal < v.highest && !again
 }
 
-// noteSession adds the session's record if the request has yielded any.
-func (s *State) noteSession(c *Client) {
+// recordSession adds the session's record if the request has yielded any.
+func (s *State) recordSession(c *Client) {
 	if len(s.eff.Records) == 0 || c.Ordinal == 0 || s.cfg.MaxSessions < 1 {
 		return
 	}

@@ -33,11 +33,11 @@ func (s *scripted) showRecord(r Record) string {
 	if !ok {
 		return fmt.Sprintf("unknown %x", r.Key)
 	}
-	if k.kind >= keyEpochs {
+	if k.keyType >= keyEpochs {
 		return showConsumerRecord(&k, r.Value)
 	}
-	name := map[int16]string{keyOffset: "offset", keyGroup: "group", keyRound: "round", keySession: "session", keySeen: "seen", keyDeparted: "departed", keyImported: "imported", keyHome: "home"}[k.kind]
-	switch k.kind {
+	name := map[int16]string{keyOffset: "offset", keyGroup: "group", keyRound: "round", keySession: "session", keyLastUsed: "seen", keyDeparted: "departed", keyImported: "imported", keyHome: "home"}[k.keyType]
+	switch k.keyType {
 	case keySession:
 		name += " " + strings.TrimRight(string(k.session[:]), "\x00")
 	case keyOffset:
@@ -48,7 +48,7 @@ func (s *scripted) showRecord(r Record) string {
 	if r.Value == nil {
 		return name + " tombstone"
 	}
-	switch k.kind {
+	switch k.keyType {
 	case keyOffset:
 		return name + " " + s.showOffset(r.Value)
 	case keyGroup:
@@ -79,8 +79,8 @@ func (s *scripted) showRecord(r Record) string {
 		v := decodeSession(r.Value)
 		return fmt.Sprintf("%s highest %d done %b stamp %d.%d", name, v.highest, v.done, v.term, v.seq)
 	default:
-		g := group{seenValue: r.Value}
-		return fmt.Sprintf("%s at %s", name, s.at(g.seenRecord()))
+		g := group{lastUsedValue: r.Value}
+		return fmt.Sprintf("%s at %s", name, s.at(g.storedLastUsed()))
 	}
 }
 
@@ -113,7 +113,7 @@ func abbreviate(s string) string {
 	return s
 }
 
-func showGroup(c *classic) string {
+func showGroup(c *classicGroup) string {
 	text := fmt.Sprintf("%s generation=%d", c.state, c.generation)
 	if c.protocolType != nil {
 		text += " type=" + show(c.protocolType)

@@ -8,12 +8,12 @@ import (
 // The approximate memory of the state's records beside their values. A group with one offset takes 340 bytes, each
 // further offset 110 (TestTheStateKnowsItsSize).
 const (
-	recordRoom = 56
-	groupRoom  = 232
+	recordOverhead = 56
+	groupOverhead  = 232
 )
 
 // Bytes is the approximate memory of groups and offsets.
-func (s *State) Bytes() int64 { return int64(s.bytes) + int64(len(s.groups))*groupRoom }
+func (s *State) Bytes() int64 { return int64(s.bytes) + int64(len(s.groups))*groupOverhead }
 
 // Grows says whether a Step of this request could enlarge the state, rather than replace data: it is for a group or partitions
 // without any yet.

@@ -8,18 +8,18 @@ import (
 // maxChunk limits the elements that an insertion or removal moves.
 const maxChunk = 256
 
-// sorted is a list in the order of its elements' keys that is cheap to change at any place: one request, or the replay
+// sortedList is a list in the order of its elements' keys that is cheap to change at any place: one request, or the replay
 // of its records, may insert a hundred thousand offsets, from the last to the first. Most lists are short and only a
 // slice; a long one has further chunks. None of those is empty, and head only if the list is.
-type sorted[T any] struct {
+type sortedList[T any] struct {
 	head []T
 	rest *[][]T // nil: none
 }
 
-// place is the position of an element, or where it would be: in head (0) or in one of the chunks of rest.
-type place struct{ chunk, index int }
+// position is the position of an element, or where it would be: in head (0) or in one of the chunks of rest.
+type position struct{ chunk, index int }
 
-func (l *sorted[T]) chunk(n int) *[]T {
+func (l *sortedList[T]) chunk(n int) *[]T {
 	if n == 0 {
 		return &l.head
 	}
@@ -27,7 +27,7 @@ func (l *sorted[T]) chunk(n int) *[]T {
 }
 
 // search finds the element for which compare gives 0. compare is negative for earlier elements.
-func (l *sorted[T]) search(compare func(*T) int) (p place, found bool) {
+func (l *sortedList[T]) search(compare func(*T) int) (p position, found bool) {
 	if l.rest != nil { // the last chunk that begins at or before it
 		i, equal := slices.BinarySearchFunc(*l.rest, 0, func(c []T, _ int) int { return compare(&c[0]) })
 		if p.chunk = i; equal {
@@ -49,11 +49,11 @@ func (l *sorted[T]) search(compare func(*T) int) (p place, found bool) {
 }
 
 // at gives the element at a place. It is valid until the list is changed.
-func (l *sorted[T]) at(p place) *T { return &(*l.chunk(p.chunk))[p.index] }
+func (l *sortedList[T]) at(p position) *T { return &(*l.chunk(p.chunk))[p.index] }
 
-func (l *sorted[T]) empty() bool { return len(l.head) == 0 }
+func (l *sortedList[T]) empty() bool { return len(l.head) == 0 }
 
-func (l *sorted[T]) len() int {
+func (l *sortedList[T]) len() int {
 	n := len(l.head)
 	if l.rest != nil {
 		for _, c := range *l.rest {
@@ -63,15 +63,15 @@ func (l *sorted[T]) len() int {
 	return n
 }
 
-// copied gives a copy of the elements.
-func (l *sorted[T]) copied() []T {
+// clone gives a copy of the elements.
+func (l *sortedList[T]) clone() []T {
 	if l.rest == nil {
 		return slices.Clone(l.head)
 	}
 	return slices.Concat(append([][]T{l.head}, *l.rest...)...)
 }
 
-func (l *sorted[T]) insert(p place, element T) {
+func (l *sortedList[T]) insert(p position, element T) {
 	c := l.chunk(p.chunk)
 	if *c = slices.Insert(*c, p.index, element); len(*c) <= maxChunk {
 		return
@@ -89,7 +89,7 @@ func (l *sorted[T]) insert(p place, element T) {
 	*l.rest = slices.Insert(*l.rest, p.chunk, second)
 }
 
-func (l *sorted[T]) remove(p place) {
+func (l *sortedList[T]) remove(p position) {
 	c := l.chunk(p.chunk)
 	if *c = slices.Delete(*c, p.index, p.index+1); len(*c) > 0 {
 		return
@@ -107,13 +107,13 @@ func (l *sorted[T]) remove(p place) {
 }
 
 // from gives the elements in order, beginning at a place. The list must not change meanwhile.
-func (l *sorted[T]) from(p place) iter.Seq[*T] {
+func (l *sortedList[T]) from(p position) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
 		chunks := 1
 		if l.rest != nil {
 			chunks += len(*l.rest)
 		}
-		for ; p.chunk < chunks; p = (place{p.chunk + 1, 0}) {
+		for ; p.chunk < chunks; p = (position{p.chunk + 1, 0}) {
 			list := *l.chunk(p.chunk)
 			for i := p.index; i < len(list); i++ {
 				if !yield(&list[i]) {
@@ -124,4 +124,4 @@ func (l *sorted[T]) from(p place) iter.Seq[*T] {
 	}
 }
 
-func (l *sorted[T]) all() iter.Seq[*T] { return l.from(place{}) }
+func (l *sortedList[T]) all() iter.Seq[*T] { return l.from(position{}) }

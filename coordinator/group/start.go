@@ -29,6 +29,6 @@ func (s *State) Start(now time.Time, starts []Start, topics Topics) Effects {
 // Subscribes says whether a group has consumers here, and whether they read a topic.
 func (s *State) Subscribes(id, topic string) (consumers, subscribed bool) {
 	m := s.groups[id].machine()
-	f := m.facts()
+	f := m.info()
 	return f.members > 0 && f.protocolType == consumerType, m.subscribesTo(topic)
 }

@@ -33,18 +33,18 @@ func DefaultConfig() Config {
 
 // State is all groups and their offsets. It is not safe for concurrent use: one goroutine owns it.
 type State struct {
-	cfg       Config
-	groups    map[string]*group
-	sessions  sessionTable
-	typed     map[string]bool   // groups with records of their kind: not the simple ones, of which there may be many
-	homes     map[string][]byte // the records of groups that are not, or not quite, at home here
-	configs   map[string][]byte // the records of groups' own configurations
-	doubt     doubt
-	catalog   Catalog
-	snapshots Snapshots            // nil: only topic ids identify topics
-	mirrored  func(id string) bool // nil: no group is
-	keys      int                  // with a record
-	bytes     int                  // their memory (size.go)
+	cfg         Config
+	groups      map[string]*group
+	sessions    sessionTable
+	withRecords map[string]bool   // groups with records of their kind: not the simple ones, of which there may be many
+	homes       map[string][]byte // the records of groups that are not, or not quite, at home here
+	configs     map[string][]byte // the records of groups' own configurations
+	doubt       doubt
+	catalog     Catalog
+	snapshots   Snapshots            // nil: only topic ids identify topics
+	mirrored    func(id string) bool // nil: no group is
+	keys        int                  // with a record
+	bytes       int                  // their memory (size.go)
 
 	// Soft state of one activation.
 	active     bool
@@ -57,26 +57,26 @@ type State struct {
 	unverified map[string]*unverifiedCommits // by topic
 
 	// State of the current Step or Tick.
-	now        time.Time
-	eff        Effects
-	in         Input     // of the Step
-	again      bool      // the request has yielded its records before: do not yield them again
-	problem    Problem   // why the request was rejected
-	concluding []machine // those with records for its end, each once
+	now           time.Time
+	eff           Effects
+	in            Input     // of the Step
+	duplicate     bool      // the request has yielded its records before: do not yield them again
+	problem       Problem   // why the request was rejected
+	dirtyMachines []machine // those with records for its end, each once
 }
 
 // NewState gives a State without groups, inactive.
 func NewState(cfg Config) *State {
 	s := &State{
-		cfg:      cfg,
-		groups:   map[string]*group{},
-		typed:    map[string]bool{},
-		sessions: sessionTable{byID: map[Session]*sessionEntry{}},
-		homes:    map[string][]byte{},
-		configs:  map[string][]byte{},
-		catalog:  noCatalog{},
+		cfg:         cfg,
+		groups:      map[string]*group{},
+		withRecords: map[string]bool{},
+		sessions:    sessionTable{byID: map[Session]*sessionEntry{}},
+		homes:       map[string][]byte{},
+		configs:     map[string][]byte{},
+		catalog:     noCatalog{},
 	}
-	s.sweeper.of = &s.sweep
+	s.sweeper.handler = &s.sweep
 	return s
 }
 
@@ -98,9 +98,9 @@ func (s *State) Activate(now time.Time, term uint64) Effects {
 		}
 	}
 	s.timers.arm(&s.sweeper, now, s.cfg.OffsetsRetentionCheck)
-	for _, id := range slices.Sorted(maps.Keys(s.typed)) {
+	for _, id := range slices.Sorted(maps.Keys(s.withRecords)) {
 		g := s.groups[id]
-		g.records.kind().load(s, g)
+		g.records.groupType().load(s, g)
 	}
 	return s.finish()
 }
@@ -113,12 +113,12 @@ func (s *State) Rearm(now time.Time) { s.timers.rearm(now) }
 func (s *State) Deactivate() {
 	s.active, s.term, s.seq = false, 0, 0
 	s.timers = timers{}
-	s.sweeper = timer{of: &s.sweep}
+	s.sweeper = timer{handler: &s.sweep}
 	s.sweep, s.closed = sweep{}, closedSessions{}
 	s.doubt.over, s.unverified = nil, nil
 	for _, g := range s.groups {
-		g.live, g.seen, g.commits = nil, 0, 0
-		s.dropIfGone(g)
+		g.runtime, g.lastUsed, g.commits = nil, 0, 0
+		s.dropIfUnused(g)
 	}
 }
 
@@ -128,33 +128,33 @@ func (s *State) find(id string) *group {
 	if g == nil || !g.exists() {
 		return nil
 	}
-	if g.live == nil && g.records != nil {
-		g.records.kind().load(s, g)
+	if g.runtime == nil && g.records != nil {
+		g.records.groupType().load(s, g)
 	}
 	return g
 }
 
-// seen is find for requests that use a group. Mere looks, as by exporters at all groups, must not keep its offsets from expiring.
-func (s *State) seen(id string) *group {
+// findAndTouch is find for requests that use a group. Mere looks, as by exporters at all groups, must not keep its offsets from expiring.
+func (s *State) findAndTouch(id string) *group {
 	g := s.find(id)
 	if g != nil {
-		g.seen = s.now.UnixMilli()
+		g.lastUsed = s.now.UnixMilli()
 	}
 	return g
 }
 
 // setMachine gives the group a state machine; its is the part of m that all of them have.
-func (g *group) setMachine(m machine, its *soft) {
-	*its = soft{rules: m, group: g}
-	g.live = its
+func (g *group) setMachine(m machine, its *machineBase) {
+	*its = machineBase{impl: m, group: g}
+	g.runtime = its
 }
 
 // machine is the group's state machine. Groups without one share simple, to ask it and never to change it.
 func (g *group) machine() machine {
-	if g == nil || g.live == nil {
-		return simple
+	if g == nil || g.runtime == nil {
+		return simpleGroup
 	}
-	return g.live.rules
+	return g.runtime.impl
 }
 
 // PartitionOf is the partition of __consumer_offsets that a group belongs to: the absolute value of Java's hash of the

@@ -13,10 +13,10 @@ func (s *State) Step(now time.Time, in Input) Effects {
 	s.begin(now)
 	s.in = in // in itself would be allocated anew, as it is handed on through interfaces
 	if api.Is(in.Request).Once {
-		overtaken := false
-		if s.again, overtaken = s.recall(&in.Client); overtaken {
+		superseded := false
+		if s.duplicate, superseded = s.checkDuplicate(&in.Client); superseded {
 			// The reason for its refusal is no longer known: a new request will show it.
-			s.reply(in.Call, api.ErrorResponse(in.Request, errNotAvailable))
+			s.respond(in.Call, api.ErrorResponse(in.Request, errNotAvailable))
 			return s.finish()
 		}
 	}
@@ -32,11 +32,11 @@ func (s *State) Step(now time.Time, in Input) Effects {
 	case *kmsg.DeleteGroupsRequest:
 		s.deleteGroups(&s.in, req)
 	default:
-		if !slices.ContainsFunc(kinds, func(k *kind) bool { return k.serve(s, &s.in) }) {
-			s.refuse(in.Call, api.ErrorResponse(in.Request, errUnsupportedVersion))
+		if !slices.ContainsFunc(groupTypes, func(k *groupType) bool { return k.serve(s, &s.in) }) {
+			s.rejectInvalid(in.Call, api.ErrorResponse(in.Request, errUnsupportedVersion))
 		}
 	}
-	s.noteRefusal(&s.in)
+	s.reportRejection(&s.in)
 	return s.finish()
 }
 
@@ -46,8 +46,8 @@ func (s *State) Step(now time.Time, in Input) Effects {
 func (s *State) MayWrite(in *Input) bool {
 	is := api.Is(in.Request)
 	if is.Once {
-		again, overtaken := s.recall(&in.Client)
-		return !again && !overtaken
+		again, superseded := s.checkDuplicate(&in.Client)
+		return !again && !superseded
 	}
 	return (is.Waits || is.Beat) && s.groups[api.GroupsOf(in.Request)[0]].machine().mayWrite(in)
 }
@@ -58,7 +58,7 @@ func (s *State) Tick(now time.Time) Effects {
 	s.begin(now)
 	last := s.timers.order
 	for t := s.timers.due(now, last); t != nil; t = s.timers.due(now, last) {
-		t.of.expire(s)
+		t.handler.expire(s)
 	}
 	return s.finish()
 }
@@ -74,12 +74,12 @@ func (s *State) Deadline() time.Time {
 func (s *State) begin(now time.Time) {
 	s.now = now
 	s.eff = Effects{}
-	s.again = false
-	s.concluding = s.concluding[:0]
+	s.duplicate = false
+	s.dirtyMachines = s.dirtyMachines[:0]
 }
 
 func (s *State) finish() Effects {
-	s.conclude()
+	s.flushMachines()
 	eff := s.eff
 	s.eff, s.in = Effects{}, Input{}
 	if len(eff.Records) > 0 {
@@ -90,16 +90,16 @@ func (s *State) finish() Effects {
 	return eff
 }
 
-// conclude yields the records that machines have kept back.
-func (s *State) conclude() {
-	for _, m := range s.concluding {
-		m.conclude(s)
+// flushMachines yields the records that machines have kept back.
+func (s *State) flushMachines() {
+	for _, m := range s.dirtyMachines {
+		m.flush(s)
 	}
-	s.concluding = s.concluding[:0]
+	s.dirtyMachines = s.dirtyMachines[:0]
 }
 
-// expect makes room for n more records.
-func (s *State) expect(n int) {
+// reserveRecords makes room for n more records.
+func (s *State) reserveRecords(n int) {
 	both := make([]Record, 2*n) // one allocation for both
 	s.eff.Records = append(both[:0:n], s.eff.Records...)
 	s.eff.Previous = append(both[n:n:2*n], s.eff.Previous...)
@@ -112,13 +112,13 @@ func (s *State) put(partition int32, key, value []byte) {
 	s.eff.Previous = append(s.eff.Previous, Record{partition, key, previous})
 }
 
-// reply answers with a response that is only valid while this coordinator has not been replaced.
-func (s *State) reply(call uint64, resp kmsg.Response) {
-	s.eff.Replies = append(s.eff.Replies, Reply{Call: call, Response: resp, Fence: true, Again: s.again})
+// respond answers with a response that is only valid while this coordinator has not been replaced.
+func (s *State) respond(call uint64, resp kmsg.Response) {
+	s.eff.Replies = append(s.eff.Replies, Reply{Call: call, Response: resp, Fence: true, Again: s.duplicate})
 }
 
-// refuse answers a request that is wrong in any state.
-func (s *State) refuse(call uint64, resp kmsg.Response) {
+// rejectInvalid answers a request that is wrong in any state.
+func (s *State) rejectInvalid(call uint64, resp kmsg.Response) {
 	s.eff.Replies = append(s.eff.Replies, Reply{Call: call, Response: resp})
 }
 

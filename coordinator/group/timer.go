@@ -11,13 +11,13 @@ type expirer interface{ expire(*State) }
 // timer is one deadline. Heartbeats move theirs all the time, nearly always forward. So a timer that moves later keeps
 // its place in the heap until it comes up there: a heartbeat costs no work in the heap.
 type timer struct {
-	of     expirer
-	at     time.Time
-	full   time.Duration // its full duration
-	key    time.Time     // its time in the heap, never later than at
-	order  uint64        // of arming: timers for the same instant fire in that order
-	index  int32         // in the heap
-	queued bool
+	handler  expirer
+	at       time.Time
+	timeout  time.Duration // its full duration
+	heapTime time.Time     // its time in the heap, never later than at
+	order    uint64        // of arming: timers for the same instant fire in that order
+	index    int32         // in the heap
+	armed    bool
 }
 
 type timers struct {
@@ -27,19 +27,19 @@ type timers struct {
 
 func (t *timers) arm(x *timer, now time.Time, d time.Duration) {
 	t.order++
-	x.at, x.full, x.order = now.Add(max(0, d)), d, t.order
+	x.at, x.timeout, x.order = now.Add(max(0, d)), d, t.order
 	switch {
-	case !x.queued:
-		x.key = x.at
+	case !x.armed:
+		x.heapTime = x.at
 		heap.Push(t, x)
-	case x.at.Before(x.key):
-		x.key = x.at
+	case x.at.Before(x.heapTime):
+		x.heapTime = x.at
 		heap.Fix(t, int(x.index))
 	}
 }
 
 func (t *timers) cancel(x *timer) {
-	if x.queued {
+	if x.armed {
 		heap.Remove(t, int(x.index))
 	}
 }
@@ -48,10 +48,10 @@ func (t *timers) cancel(x *timer) {
 func (t *timers) next() *timer {
 	for len(t.heap) > 0 {
 		x := t.heap[0]
-		if !x.at.After(x.key) {
+		if !x.at.After(x.heapTime) {
 			return x
 		}
-		x.key = x.at
+		x.heapTime = x.at
 		heap.Fix(t, 0)
 	}
 	return nil
@@ -70,8 +70,8 @@ func (t *timers) due(now time.Time, last uint64) *timer {
 // rearm gives every timer its full time again.
 func (t *timers) rearm(now time.Time) {
 	for _, x := range t.heap {
-		x.at = now.Add(x.full)
-		x.key = x.at
+		x.at = now.Add(x.timeout)
+		x.heapTime = x.at
 	}
 	heap.Init(t)
 }
@@ -82,10 +82,10 @@ func (t *timers) Len() int { return len(t.heap) }
 
 func (t *timers) Less(i, j int) bool {
 	a, b := t.heap[i], t.heap[j]
-	if a.key.Equal(b.key) {
+	if a.heapTime.Equal(b.heapTime) {
 		return a.order < b.order
 	}
-	return a.key.Before(b.key)
+	return a.heapTime.Before(b.heapTime)
 }
 
 func (t *timers) Swap(i, j int) {
@@ -95,7 +95,7 @@ func (t *timers) Swap(i, j int) {
 
 func (t *timers) Push(x any) {
 	tm := x.(*timer)
-	tm.index, tm.queued = int32(len(t.heap)), true
+	tm.index, tm.armed = int32(len(t.heap)), true
 	t.heap = append(t.heap, tm)
 }
 
@@ -104,6 +104,6 @@ func (t *timers) Pop() any {
 	tm := t.heap[last]
 	t.heap[last] = nil
 	t.heap = t.heap[:last]
-	tm.queued = false
+	tm.armed = false
 	return tm
 }

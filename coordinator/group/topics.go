@@ -10,43 +10,43 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maxAsked limits the topics that the upstream is asked for on behalf of one request. For others the table's data is used.
-const maxAsked = 1000
+// maxTopicLookups limits the topics that the upstream is asked for on behalf of one request. For others the table's data is used.
+const maxTopicLookups = 1000
 
 // The allowed age of the table's data on a topic. A topic may have been recreated since: its id shows that it has none of the
 // old one's offsets (hidden), and an offset stored with the old id is lost. A new client gets the current data. Later commits
 // come often enough not to wait for the upstream, even while that hangs (upstream.Client.Fresh).
 const (
-	firstOnes      = 4 // requests of a session that need new data
-	freshForFetch  = 500 * time.Millisecond
-	freshForCommit = 10 * time.Second // twice the auto.commit.interval.ms of Kafka's consumers
+	initialRequests = 4 // requests of a session that need new data
+	fetchMaxAge     = 500 * time.Millisecond
+	commitMaxAge    = 10 * time.Second // twice the auto.commit.interval.ms of Kafka's consumers
 )
 
 // UnknownTopics gives the topics of a request that the table lacks, or has with too few partitions or too old data: the upstream
 // is asked for them once before they are refused, or left out for want of an id. For a new member it is asked for all topics with
 // commits of the group. Only old says that the table has an answer for all of them, if there is no better one.
-func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []string, ids [][16]byte, onlyOld bool) {
-	onlyOld = true
-	within := freshForCommit
+func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []string, ids [][16]byte, onlyStale bool) {
+	onlyStale = true
+	within := commitMaxAge
 	if _, ok := req.(*kmsg.OffsetFetchRequest); ok {
-		within = freshForFetch
+		within = fetchMaxAge
 		if slices.ContainsFunc(api.GroupsOf(req), s.justRebalanced) { // perhaps because a topic was recreated
 			within = 0
 		}
 	}
-	if c.Ordinal > 0 && c.Ordinal <= firstOnes {
+	if c.Ordinal > 0 && c.Ordinal <= initialRequests {
 		within = 0
 	}
 	var askedNames map[string]bool
 	var askedIDs map[[16]byte]bool
 	name := func(n string, highest int32) {
-		if n == "" || len(n) > maxTopic || len(names)+len(ids) >= maxAsked {
+		if n == "" || len(n) > maxTopicNameLength || len(names)+len(ids) >= maxTopicLookups {
 			return
 		}
 		_, partitions, known := t.Topic(n)
 		has := known && highest < partitions
 		if (!has || !t.Fresh(n, within)) && !askedNames[n] {
-			onlyOld = onlyOld && has
+			onlyStale = onlyStale && has
 			if askedNames == nil {
 				askedNames = map[string]bool{}
 			}
@@ -55,7 +55,7 @@ func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []str
 		}
 	}
 	id := func(id [16]byte, highest int32) {
-		if id == [16]byte{} || len(names)+len(ids) >= maxAsked {
+		if id == [16]byte{} || len(names)+len(ids) >= maxTopicLookups {
 			return
 		}
 		if n, known := t.TopicName(id); known {
@@ -66,7 +66,7 @@ func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []str
 			}
 			askedIDs[id] = true
 			ids = append(ids, id)
-			onlyOld = false
+			onlyStale = false
 		}
 	}
 	fetched := func(g *group, n string) { // there is nothing to show for an unknown topic without offsets of the group
@@ -81,10 +81,10 @@ func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []str
 			}
 		}
 	}
-	if _, anew := api.Joins(req); anew {
+	if _, isNew := api.Joins(req); isNew {
 		g := s.groups[api.GroupsOf(req)[0]]
 		whole(g, math.MaxInt32)
-		for _, n := range assignedHere(g, req) {
+		for _, n := range topicsToAssign(g, req) {
 			name(n, -1)
 		}
 	}
@@ -99,33 +99,33 @@ func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []str
 			name(t.Name, t.Highest)
 		}
 	})
-	for _, of := range wholes(fetch) {
+	for _, of := range fetchAllGroups(fetch) {
 		whole(s.groups[of], -1)
 	}
-	return names, ids, onlyOld
+	return names, ids, onlyStale
 }
 
 // justRebalanced reports whether the group has members, and changed its state within freshForFetch of the last step.
 func (s *State) justRebalanced(id string) bool {
-	f := s.groups[id].machine().facts()
-	return f.members > 0 && s.now.UnixMilli()-f.since < freshForFetch.Milliseconds()
+	f := s.groups[id].machine().info()
+	return f.members > 0 && s.now.UnixMilli()-f.since < fetchMaxAge.Milliseconds()
 }
 
-// assignedHere gives further topics whose ids the coordinator needs for a join: those of a classic member in a group of the consumer
+// topicsToAssign gives further topics whose ids the coordinator needs for a join: those of a classic member in a group of the consumer
 // protocol, and those of a classic group that is upgraded.
-func assignedHere(g *group, req kmsg.Request) []string {
+func topicsToAssign(g *group, req kmsg.Request) []string {
 	join, isClassic := req.(*kmsg.JoinGroupRequest)
-	switch c, inClassic := g.machine().(*classic); {
+	switch c, inClassic := g.machine().(*classicGroup); {
 	case isClassic && !inClassic:
-		return subscriptions(join)
+		return joinTopics(join)
 	case !isClassic && inClassic:
 		return slices.Collect(maps.Keys(c.subscribed))
 	}
 	return nil
 }
 
-// wholes names the groups for which an offset fetch asks for everything, each once.
-func wholes(req *kmsg.OffsetFetchRequest) (ids []string) {
+// fetchAllGroups names the groups for which an offset fetch asks for everything, each once.
+func fetchAllGroups(req *kmsg.OffsetFetchRequest) (ids []string) {
 	switch {
 	case req == nil:
 	case req.Version < 8 && req.Topics == nil:

@@ -53,7 +53,7 @@ type Input struct {
 	// Room is what is left for the answers to all parts of a divided request; nil: this is no part.
 	Room *int
 
-	remembered map[*group]map[[16]byte]string // names by topic id, of the groups' own offsets
+	topicNames map[*group]map[[16]byte]string // names by topic id, of the groups' own offsets
 }
 
 // Reply answers the request named Call, now or long after its Step.

@@ -38,7 +38,7 @@ func (s *State) isUnsettled(now time.Time, g *group, named []kmsg.OffsetFetchReq
 	}
 	if named == nil {
 		for t, p := range g.allOffsets() {
-			if !s.isOwn(t.name()) && !settled(g.id, t.name()) && isUntouched(p.value) {
+			if !s.isLocalTopic(t.name()) && !settled(g.id, t.name()) && isUntouched(p.value) {
 				return true
 			}
 		}
@@ -51,7 +51,7 @@ func (s *State) isUnsettled(now time.Time, g *group, named []kmsg.OffsetFetchReq
 				name = string(t.TopicID[:]) // its name is not known yet
 			}
 		}
-		if s.isOwn(name) || settled(g.id, name) {
+		if s.isLocalTopic(name) || settled(g.id, name) {
 			continue
 		}
 		offsets := g.topic(name)
@@ -74,7 +74,7 @@ func (s *State) isNew(now time.Time, g *group) bool {
 // isUntouched says that an offset was taken over and not changed, or that there is none.
 func isUntouched(value []byte) bool {
 	c, ok := decodeOffset(value)
-	return !ok || c.taken
+	return !ok || c.imported
 }
 
 // Settle takes over a group's newer offsets from the upstream where nothing was committed here.
@@ -84,7 +84,7 @@ func (s *State) Settle(now time.Time, id string, offsets []ImportedOffset) Effec
 	if g == nil {
 		return s.finish()
 	}
-	s.expect(len(offsets))
+	s.reserveRecords(len(offsets))
 	for i := range offsets {
 		o := &offsets[i]
 		key := appendOffsetKey(nil, id, o.Topic, o.Partition)
@@ -114,10 +114,10 @@ func (s *State) Offsets(id string) (all []Record) {
 // even if the group stays: they may be the outcome of a transaction.
 func (s *State) Entrust(now time.Time, id string, written []Record) Effects {
 	s.begin(now)
-	s.expect(len(written) + 1)
+	s.reserveRecords(len(written) + 1)
 	for _, r := range written {
-		if c, ok := decodeOffset(r.Value); ok && !c.taken && bytes.Equal(s.Record(r.Key), r.Value) {
-			c.taken = true
+		if c, ok := decodeOffset(r.Value); ok && !c.imported && bytes.Equal(s.Record(r.Key), r.Value) {
+			c.imported = true
 			s.put(s.groups[id].partition, r.Key, c.encode())
 		}
 	}
@@ -152,7 +152,7 @@ func (s *State) IsEntrustedWhole(now time.Time, id string) bool {
 	}
 	if g := s.groups[id]; g != nil {
 		for t, p := range g.allOffsets() {
-			if !isUntouched(p.value) && !s.isOwn(t.name()) {
+			if !isUntouched(p.value) && !s.isLocalTopic(t.name()) {
 				return false
 			}
 		}

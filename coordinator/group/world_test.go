@@ -182,7 +182,7 @@ func (w *world) check() {
 				}
 			}
 		}
-		if g.live == nil || live.state == preparingRebalance {
+		if g.runtime == nil || live.state == preparingRebalance {
 			continue
 		}
 		if got, want := durable(live), durable(c); got != want {
@@ -291,11 +291,11 @@ func (w *world) end(undo int) {
 }
 
 // classicIn gives a group's classic machine; one without a state machine, or of another kind, has an empty one.
-func classicIn(g *group) *classic {
-	if c, is := g.machine().(*classic); is {
+func classicIn(g *group) *classicGroup {
+	if c, is := g.machine().(*classicGroup); is {
 		return c
 	}
-	return newClassic()
+	return newClassicGroup()
 }
 
 // hardState writes all data that a State keeps of its records.
@@ -304,13 +304,13 @@ func hardState(s *State) string {
 	fmt.Fprintf(&b, "doubt %x\nconfigs %x\n", s.doubt.record, s.configs)
 	for _, id := range s.sortedGroups() {
 		g := s.groups[id]
-		if g.records == nil && g.seenValue == nil && g.imported == nil && g.offsets.empty() {
+		if g.records == nil && g.lastUsedValue == nil && g.imported == nil && g.offsets.empty() {
 			continue // only a live state machine
 		}
-		fmt.Fprintf(&b, "group %q of %d seen %x imported %x\n", id, g.partition, g.seenValue, g.imported)
+		fmt.Fprintf(&b, "group %q of %d seen %x imported %x\n", id, g.partition, g.lastUsedValue, g.imported)
 		if g.records != nil {
-			fmt.Fprintf(&b, "  %x %x\n", g.records.whole, g.records.each) // maps are printed in the order of their keys
-			if n := len(g.records.whole); g.records.empty() || n > 0 && g.records.whole[n-1] == nil {
+			fmt.Fprintf(&b, "  %x %x\n", g.records.perGroup, g.records.perMember) // maps are printed in the order of their keys
+			if n := len(g.records.perGroup); g.records.empty() || n > 0 && g.records.perGroup[n-1] == nil {
 				b.WriteString("  BROKEN records\n")
 			}
 		}
@@ -336,7 +336,7 @@ func hardState(s *State) string {
 }
 
 // broken says whether a list is unsorted, or has chunks that it should not have.
-func broken[T any, K cmp.Ordered](l *sorted[T], key func(*T) K) string {
+func broken[T any, K cmp.Ordered](l *sortedList[T], key func(*T) K) string {
 	var keys []K
 	for e := range l.all() {
 		keys = append(keys, key(e))
@@ -353,7 +353,7 @@ func broken[T any, K cmp.Ordered](l *sorted[T], key func(*T) K) string {
 }
 
 // durable writes the parts of a state machine that must outlive it.
-func durable(c *classic) string {
+func durable(c *classicGroup) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s generation %d type %s protocol %s leader %s", c.state, c.generation, show(c.protocolType), show(c.protocol), c.leader)
 	for _, m := range c.members {
