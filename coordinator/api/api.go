@@ -7,60 +7,61 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Way is how the coordinator serves a request.
+// Way is the strategy with which the coordinator serves a request.
 type Way uint8
 
-// The ways. Each has its function in coordinator/admission.go or, from Config on, in Router.Diverts.
+// The strategies are implemented in coordinator/admission.go or, from Config on, in Router.Diverts.
 const (
-	Step   Way = iota // a step of the groups' state; for groups that are at home at the upstream, its coordinator answers
-	Pieces            // the same, but a few groups at a time
-	List              // the groups here and there are put together
-	Config            // of groups: their own entries, their home, or a report on them
-	// Only the upstream's coordinator executes the others,
-	Transaction // once the group is at home there,
-	AsShare     // as a share group's,
-	AsStreams   // as a streams group's,
-	Relay       // or for each group as it is
+	Step   Way = iota // one State.Step; forwarded if the upstream cluster owns the group
+	Pieces            // like Step, but in batches of groups
+	List              // merges the local and the upstream groups
+	Config            // a group's config: its overrides, its owner, or a report on it
+	// The rest are executed only by the upstream coordinator.
+	Transaction // forwarded once the upstream cluster owns the group
+	AsShare     // forwarded as a share group request
+	AsStreams   // forwarded as a streams group request
+	Relay       // forwarded unchanged for each group
 )
 
-// Traits are what kind of request it is.
+// Traits are the static properties of a request type.
 type Traits struct {
 	Served  Way
-	Once    bool // it changes a group here: if it is sent again, its session's record keeps it from being executed twice
-	Offsets bool // it changes offsets
-	Commits bool // namely, it commits them
-	Fetches bool // it asks for them
-	Waits   bool // its answer waits for other members
-	Beat    bool // members send it all the time
-	// Asks is what a client wants with it, in words; "" if nobody needs to be told that it was refused.
+	Once    bool // changes a local group; the session record keeps a retry from running twice
+	Offsets bool // commits or deletes offsets
+	Commits bool // commits offsets
+	Fetches bool // fetches offsets
+	Waits   bool // the response may wait for other members
+	Beat    bool // is a heartbeat
+	// Asks describes what the client is trying to do, for rejection reports. It is "" if rejections are not reported.
 	Asks string
 }
 
-// There says that only the upstream's coordinator executes it.
+// There reports whether only the upstream coordinator executes the request.
 func (t Traits) There() bool { return t.Served >= Transaction }
 
-// Fits says whether a group goes into a piece of a request that names so many of its partitions; -1: all.
+// Fits reports whether a group still fits in the current batch, given the number of its partitions that the request
+// lists (-1 for all).
 type Fits func(group string, partitions int) bool
 
-// Topic is one that a request names, by its name or its id.
+// Topic is a topic that a request refers to, by name or by id.
 type Topic struct {
 	Group   string
 	Name    string
 	ID      [16]byte
-	Highest int32 // of its partitions; -1 if none matters
+	Highest int32 // the highest partition listed; -1 if partitions do not matter
 }
 
-// cursor is a place in lists within lists. Rows get and give it by value, as callbacks in their place would cost each commit a dozen
-// allocations.
+// cursor is a position in a nested list. It is passed by value because iterating with callbacks would cost each commit
+// a dozen allocations.
 type cursor struct{ outer, inner int }
 
-// row is a request's, whatever its types. Functions that a request does not need do nothing.
+// row is the type-erased form of an entry. Functions that do not apply to the request are no-ops.
 type row struct {
 	Traits
-	timeoutCode int16 // the error if it was not answered in time
+	timeoutCode int16 // the error code if the request times out
 	joins       func(kmsg.Request) (joins, isNew bool)
 	group       func(kmsg.Request) (id string, single bool)
-	groups      func(kmsg.Request) []string // unless it has a single one
+	groups      func(kmsg.Request) []string // used if the request has a list of groups
 	topics      func(kmsg.Request, cursor) (Topic, cursor, bool)
 	shapeError  func(kmsg.Request, kmsg.Response, int16)
 	codes       func(kmsg.Response, cursor) (*int16, cursor)
@@ -69,17 +70,17 @@ type row struct {
 	batch       func(kmsg.Request, int, Fits) (kmsg.Request, int)
 }
 
-// entry describes a request by its own types. What it leaves out does not apply.
+// entry describes a request type Q and its response type R. Fields that do not apply are left unset.
 type entry[Q kmsg.Request, R kmsg.Response] struct {
 	Traits
 	timeoutCode int16
-	joins       func(Q) (joins, isNew bool)           // whether it may make its client a member, and whether that is none yet
-	group       func(Q) string                        // that it is about, if it has no list
-	topics      func(Q, cursor) (Topic, cursor, bool) // the next that it names, until there is none
-	shapeError  func(Q, R, int16)                     // gives an error response the parts that the request has
-	codes       func(R, cursor) (*int16, cursor)      // the response's next error code; nil: there are no more
-	merge       func(whole, part R)                   // adds the answer to a part
-	list        interface {                           // of groups, if it can have several
+	joins       func(Q) (joins, isNew bool)           // see Joins
+	group       func(Q) string                        // the group id, if the request has no list
+	topics      func(Q, cursor) (Topic, cursor, bool) // the next topic, or false at the end
+	shapeError  func(Q, R, int16)                     // adds the request's groups, topics and partitions to an error response
+	codes       func(R, cursor) (*int16, cursor)      // the response's next error code, or nil at the end
+	merge       func(whole, part R)                   // adds a partial response to the whole
+	list        interface {                           // set if the request can list several groups
 		Groups(Q) []string
 		Divide(Q, [][]string) []kmsg.Request
 		Piece(Q, int, Fits) (kmsg.Request, int)
@@ -135,7 +136,7 @@ func (e entry[Q, R]) row() *row {
 	return r
 }
 
-// defaultRow is the row of requests that are in no group's api.
+// defaultRow is the row for requests that are not group requests.
 var defaultRow = entry[kmsg.Request, kmsg.Response]{}.row()
 
 func rowFor(key int16) *row {
@@ -145,10 +146,10 @@ func rowFor(key int16) *row {
 	return defaultRow
 }
 
-// Is gives a request's traits.
+// Is returns the traits of a request.
 func Is(req kmsg.Request) Traits { return rowFor(req.Key()).Traits }
 
-// Answers gives the traits of a response's request.
+// Answers returns the traits of the request that resp responds to. resp may be nil.
 func Answers(resp kmsg.Response) Traits {
 	if resp == nil {
 		return Traits{}
@@ -156,10 +157,10 @@ func Answers(resp kmsg.Response) Traits {
 	return rowFor(resp.Key()).Traits
 }
 
-// Joins says whether a request may make its client a member of its group, and whether the client is none yet.
+// Joins reports whether a request may join its client to a group, and whether the client is a new member.
 func Joins(req kmsg.Request) (joins, isNew bool) { return rowFor(req.Key()).joins(req) }
 
-// GroupsOf names the groups that a request is about, each once.
+// GroupsOf returns the distinct groups that a request refers to.
 func GroupsOf(req kmsg.Request) []string {
 	r := rowFor(req.Key())
 	if id, single := r.group(req); single {
@@ -172,8 +173,8 @@ func GroupsOf(req kmsg.Request) []string {
 	return slices.Compact(slices.Sorted(slices.Values(ids)))
 }
 
-// EachUsed gives the groups whose offsets a request needs here, perhaps some twice. Requests of existing members, such as
-// heartbeats, need none.
+// EachUsed calls each for every group whose local offsets the request needs, possibly with duplicates. Requests from
+// existing members, such as heartbeats, need none.
 func EachUsed(req kmsg.Request, each func(id string)) {
 	r := rowFor(req.Key())
 	if joins, _ := r.joins(req); r.There() || !r.Offsets && !r.Fetches && !joins {
@@ -188,7 +189,7 @@ func EachUsed(req kmsg.Request, each func(id string)) {
 	}
 }
 
-// EachTopic gives the topics that a request names; a JoinGroup has them within its subscription.
+// EachTopic calls each for every topic that a request refers to.
 func EachTopic(req kmsg.Request, each func(Topic)) {
 	r := rowFor(req.Key())
 	for t, at, more := r.topics(req, cursor{}); more; t, at, more = r.topics(req, at) {
@@ -196,8 +197,8 @@ func EachTopic(req kmsg.Request, each func(Topic)) {
 	}
 }
 
-// ErrorResponse answers a whole request with one error, in the shape its api and version have for that (the
-// getErrorResponse of Kafka's request classes).
+// ErrorResponse returns a response that fails the whole request with one error code, in the form that its API and
+// version require (getErrorResponse in Kafka's request classes).
 func ErrorResponse(req kmsg.Request, code int16) kmsg.Response {
 	r, resp := rowFor(req.Key()), req.ResponseKind()
 	r.shapeError(req, resp, code)
@@ -207,13 +208,16 @@ func ErrorResponse(req kmsg.Request, code int16) kmsg.Response {
 	return resp
 }
 
-// TimeoutCode is Kafka's error for a request whose records could not be replicated in time: COORDINATOR_NOT_AVAILABLE,
-// but NOT_COORDINATOR for OffsetFetch, whose older clients mishandle the former (GroupCoordinatorService.fetchOffsets).
+// TimeoutCode returns the error code for a request whose records could not be replicated in time. As in Kafka, that is
+// COORDINATOR_NOT_AVAILABLE, except that OffsetFetch gets NOT_COORDINATOR because older clients mishandle the former
+// (GroupCoordinatorService.fetchOffsets).
 //
-// Members of consumer, share and streams groups ask again without a pause after that; COORDINATOR_LOAD_IN_PROGRESS has them wait.
+// Members of consumer, share and streams groups would retry that error immediately, so they get
+// COORDINATOR_LOAD_IN_PROGRESS, which makes them back off.
 func TimeoutCode(req kmsg.Request) int16 { return rowFor(req.Key()).timeoutCode }
 
-// EachError gives every error code of a response, 0 where there is none, until yield returns false. No response has none.
+// EachError calls yield for every error code in a response, including zeros, until yield returns false. resp may be
+// nil.
 func EachError(resp kmsg.Response, yield func(code int16) bool) {
 	if resp == nil {
 		return
@@ -223,28 +227,28 @@ func EachError(resp kmsg.Response, yield func(code int16) bool) {
 	}
 }
 
-// FirstError is the first error code of a response, 0 if there is none.
+// FirstError returns the first nonzero error code in a response, or 0.
 func FirstError(resp kmsg.Response) (first int16) {
 	EachError(resp, func(code int16) bool { first = code; return code == 0 })
 	return first
 }
 
-// HasError says whether a response has that error anywhere.
+// HasError reports whether the error code appears anywhere in the response.
 func HasError(resp kmsg.Response, code int16) (has bool) {
 	EachError(resp, func(c int16) bool { has = c == code; return !has })
 	return has
 }
 
-// Divide gives the request for each list of its groups; one that cannot be divided stays as it is.
+// Divide returns one request for each list of group ids. A request that cannot be split is repeated unchanged.
 func Divide(req kmsg.Request, lists [][]string) []kmsg.Request {
 	return rowFor(req.Key()).split(req, lists)
 }
 
-// Piece gives the request for its groups from one on, in the order in which it names them, as long as they fit. Next is the one after
-// them, 0 if there is none.
+// Piece returns a request for the groups from index from on, in request order, for as long as they fit. next is the
+// index of the first remaining group, or 0 if none remain.
 func Piece(req kmsg.Request, from int, fits Fits) (batch kmsg.Request, next int) {
 	return rowFor(req.Key()).batch(req, from, fits)
 }
 
-// Gather adds the answer to a part of a request to the answer to the whole.
+// Gather merges the response to part of a request into the response to the whole request.
 func Gather(whole, part kmsg.Response) { rowFor(whole.Key()).merge(whole, part) }

@@ -1,9 +1,9 @@
-// Package api has a row for each request that a group's coordinator answers, here or at the upstream: its groups and topics, the shape
-// of its answers, the errors in them, what it changes, and how the coordinator serves it. Whoever needs to know something of all
-// requests asks here; what a request does is the group package's.
+// Package api describes each request that a group coordinator handles, whether in the sidecars or upstream: which
+// groups and topics it refers to, where its response carries errors, what it changes, and how it is served. Code that
+// handles group requests generically uses this package instead of a type switch. Package group executes the requests.
 //
-// rows.go is the table, api.go the questions to it, list.go what requests for several groups have in common.
-// snapshot.go has what the upstream client tells the coordinator about a topic.
+// rows.go is the table of requests, api.go has the functions that query it, and list.go splits requests that list
+// several groups. snapshot.go has the topic data that the upstream client passes to the coordinator.
 //
-// ARCHITECTURE.md lists the places of a new request.
+// ARCHITECTURE.md lists the steps for adding a request.
 package api

@@ -2,14 +2,14 @@ package api
 
 import "github.com/twmb/franz-go/pkg/kmsg"
 
-// groupList is the list of groups in a request T that can have several.
+// groupList provides access to the list of groups, of type G, in a request of type T.
 type groupList[T, G any] struct {
 	field func(*T) *[]G
 	name  func(*G) string
-	size  func(*G) int // the partitions of a group that the request names; -1: all
+	size  func(*G) int // how many partitions the request lists for a group; -1 for all
 }
 
-// groupIDs is a list of mere names.
+// groupIDs returns the groupList for a request that lists plain group ids.
 func groupIDs[T any](in func(*T) *[]string) groupList[T, string] {
 	return groupList[T, string]{in, func(id *string) string { return *id }, func(*string) int { return -1 }}
 }
@@ -23,14 +23,14 @@ func (l groupList[T, G]) Groups(req *T) []string {
 	return ids
 }
 
-// withGroups gives the request for other groups.
+// withGroups returns a copy of the request with a different list of groups.
 func (l groupList[T, G]) withGroups(req *T, groups []G) kmsg.Request {
 	part := *req
 	*l.field(&part) = groups
 	return any(&part).(kmsg.Request)
 }
 
-// Divide looks at each group once: a request may have thousands, each to be asked for alone.
+// Divide indexes the groups first, because a request may list thousands that each need a request of their own.
 func (l groupList[T, G]) Divide(req *T, lists [][]string) (parts []kmsg.Request) {
 	byName := map[string][]G{}
 	for _, g := range *l.field(req) {
@@ -56,7 +56,7 @@ func (l groupList[T, G]) Piece(req *T, from int, fits Fits) (batch kmsg.Request,
 	return l.withGroups(req, groups[from:]), 0
 }
 
-// Partition divides a request's list into the entries that match and the others.
+// Partition splits a slice into the elements that match and the rest.
 func Partition[T any](all []T, match func(*T) bool) (matching, others []T) {
 	for i := range all {
 		if match(&all[i]) {

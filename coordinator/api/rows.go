@@ -5,7 +5,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// rows has every request that the coordinator is asked, by api key.
+// rows describes every request that the coordinator handles, by API key.
 var rows = map[int16]*row{
 	8: entry[*kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse]{
 		Traits: Traits{Once: true, Offsets: true, Commits: true, Asks: "to commit"},
@@ -71,7 +71,7 @@ var rows = map[int16]*row{
 			}
 			return t, at, false
 		},
-		// It has an error for each group from v8 on, and one for all from v2 on; v1 has only its partitions'.
+		// v8 and later have an error per group, v2 to v7 a top-level error, and v1 only per-partition errors.
 		shapeError: func(q *kmsg.OffsetFetchRequest, r *kmsg.OffsetFetchResponse, code int16) {
 			for _, g := range q.Groups {
 				r.Groups = append(r.Groups, kmsg.OffsetFetchResponseGroup{Group: g.Group})
@@ -240,7 +240,8 @@ var rows = map[int16]*row{
 			return q.MemberEpoch == 0, q.MemberEpoch == 0
 		},
 		group: func(q *kmsg.ConsumerGroupHeartbeatRequest) string { return q.Group },
-		// Only a join waits for its topics: a member that subscribes to others gets them a moment later.
+		// Only a join waits for topic metadata. A member that changes its subscription gets the new topics a moment
+		// later.
 		topics: func(q *kmsg.ConsumerGroupHeartbeatRequest, at cursor) (t Topic, next cursor, more bool) {
 			if q.MemberEpoch != 0 || at.outer == len(q.SubscribedTopicNames) {
 				return t, at, false
@@ -376,7 +377,7 @@ var rows = map[int16]*row{
 	}.row(),
 }
 
-// singleCode is the next of a single error code.
+// singleCode iterates over a response that has only one error code.
 func singleCode(code *int16, at cursor) (*int16, cursor) {
 	if at.outer > 0 {
 		return nil, at
@@ -384,7 +385,7 @@ func singleCode(code *int16, at cursor) (*int16, cursor) {
 	return code, cursor{outer: 1}
 }
 
-// offsetTopic is a topic of an offset request: from version 10 on it has an id in the place of a name.
+// offsetTopic returns the Topic for an offset request, which has topic ids instead of names from version 10 on.
 func offsetTopic(group, name string, id [16]byte, version int16) Topic {
 	if version >= 10 {
 		name = ""

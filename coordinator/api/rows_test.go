@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// sampleRequest is a request in which each list has two entries, and each name is another one.
+// sampleRequest returns a request in which every list has two entries and all names are distinct.
 func sampleRequest(key, version int16) kmsg.Request {
 	req, names := kmsg.RequestForKey(key), 0
 	req.SetVersion(version)
@@ -39,7 +39,7 @@ func sampleRequest(key, version int16) kmsg.Request {
 	return req
 }
 
-// eachVersion calls a test for every version of every row.
+// eachVersion runs check for every version of every request in the table.
 func eachVersion(t *testing.T, check func(t *testing.T, req kmsg.Request)) {
 	for key := range rows {
 		for version := range kmsg.RequestForKey(key).MaxVersion() + 1 {
@@ -48,7 +48,7 @@ func eachVersion(t *testing.T, check func(t *testing.T, req kmsg.Request)) {
 	}
 }
 
-// A refused request is answered with its error, which a client finds in what it reads.
+// An error response carries its code in a field that exists in the request's version.
 func TestAnErrorArrives(t *testing.T) {
 	const code = 15
 	eachVersion(t, func(t *testing.T, req kmsg.Request) {
@@ -68,7 +68,7 @@ func TestAnErrorArrives(t *testing.T) {
 	})
 }
 
-// containsCode looks for an error code wherever a response may have one.
+// containsCode reports whether any error code field in v has this code.
 func containsCode(v reflect.Value, code int64) bool {
 	switch v.Kind() {
 	case reflect.Slice:
@@ -87,7 +87,7 @@ func containsCode(v reflect.Value, code int64) bool {
 	return false
 }
 
-// A request that is asked group by group, and its answers put together, is the same as one for all.
+// Splitting a request by group and merging the responses is equivalent to sending it whole.
 func TestPartsMakeTheWhole(t *testing.T) {
 	divided := 0
 	eachVersion(t, func(t *testing.T, req kmsg.Request) {
@@ -116,7 +116,7 @@ func TestPartsMakeTheWhole(t *testing.T) {
 	}
 }
 
-// A name that appears twice is one group, or one topic for each time that it is named.
+// A repeated group id is returned once, but a repeated topic is returned each time.
 func TestWhatARequestNames(t *testing.T) {
 	fetch := &kmsg.OffsetFetchRequest{Version: 9, Groups: []kmsg.OffsetFetchRequestGroup{
 		{Group: "b", Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: "x"}, {Topic: "y"}}}, {Group: "a"}, {Group: "b", Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: "x"}}},
@@ -143,7 +143,7 @@ func TestWhatARequestNames(t *testing.T) {
 	}
 }
 
-// A request that is answered a few groups at a time names each group in one piece, in its order.
+// Batching puts each group in exactly one batch, in request order.
 func TestPiecesAreInOrder(t *testing.T) {
 	eachVersion(t, func(t *testing.T, req kmsg.Request) {
 		whole, next := Piece(req, 0, func(string, int) bool { return true })

@@ -8,23 +8,23 @@ import (
 	"unique"
 )
 
-// group is the data of one group id. Its hard state is the newest value of each of its records, as written. live is
-// the state machine that Step runs on top, derived from the records and dropped with the activation.
+// group holds everything known about one group id. Its durable state is the latest value of each of its records, stored
+// as written. The runtime state machine is derived from those records and is dropped on deactivation.
 type group struct {
 	id            string
 	partition     int32
-	commits       uint32                   // offsets that were committed in this activation
+	commits       uint32                   // offsets committed since activation
 	records       *records                 // nil for most groups, which only have offsets
-	lastUsedValue []byte                   // when a client was last seen, coarsely
-	imported      []byte                   // that the offsets were taken over from the upstream; outlives the group
+	lastUsedValue []byte                   // the record of when the group was last used, at a coarse resolution
+	imported      []byte                   // the record of the offset import from upstream; outlives the group
 	offsets       sortedList[topicOffsets] // by topic
 
 	runtime  *machineBase
-	lastUsed int64 // milliseconds; when a client was last seen in this activation, 0 for not yet
+	lastUsed int64 // Unix milliseconds of the last use since activation; 0 if none
 }
 
-// topicOffsets are a group's offsets of a topic, by partition. Most groups have few of each, so these are lists rather
-// than maps. Names are interned: a million keys share some hundred topic names.
+// topicOffsets holds a group's offsets for one topic, by partition. Most groups have few topics and partitions, so both
+// are kept in lists rather than maps. Names are interned, because a million keys may share a few hundred topics.
 type topicOffsets struct {
 	topic unique.Handle[string]
 	list  sortedList[partitionOffset]
@@ -32,12 +32,12 @@ type topicOffsets struct {
 
 func (t *topicOffsets) name() string { return t.topic.Value() }
 
-// searchTopic gives the place of a topic's offsets, or the one where they would be.
+// searchTopic returns the position of a topic's offsets, or the position at which to insert them.
 func (g *group) searchTopic(name string) (position, bool) {
 	return g.offsets.search(func(t *topicOffsets) int { return cmp.Compare(t.name(), name) })
 }
 
-// topic gives the offsets of a topic, nil if there are none. It holds until the next record is applied.
+// topic returns the offsets of a topic, or nil if there are none. The result is valid until the next record is applied.
 func (g *group) topic(name string) *topicOffsets {
 	if p, ok := g.searchTopic(name); ok {
 		return g.offsets.at(p)
@@ -45,12 +45,12 @@ func (g *group) topic(name string) *topicOffsets {
 	return nil
 }
 
-// allOffsets gives the group's offsets in order.
+// allOffsets iterates over the group's offsets, ordered by topic and partition.
 func (g *group) allOffsets() iter.Seq2[*topicOffsets, *partitionOffset] {
 	return g.offsetsFrom("", math.MinInt32)
 }
 
-// offsetsFrom gives the group's offsets in order, beginning at those of a topic and partition.
+// offsetsFrom is like allOffsets, but starts at the given topic and partition.
 func (g *group) offsetsFrom(name string, partition int32) iter.Seq2[*topicOffsets, *partitionOffset] {
 	return func(yield func(*topicOffsets, *partitionOffset) bool) {
 		at, _ := g.searchTopic(name)
@@ -80,7 +80,7 @@ func (t *topicOffsets) find(partition int32) (position, bool) {
 	return t.list.search(func(p *partitionOffset) int { return cmp.Compare(p.partition, partition) })
 }
 
-// value gives the OffsetCommitValue of a partition, nil if there is none.
+// value returns the OffsetCommitValue of a partition, or nil if there is none.
 func (t *topicOffsets) value(partition int32) []byte {
 	if p, ok := t.find(partition); ok {
 		return t.list.at(p).value
@@ -88,19 +88,21 @@ func (t *topicOffsets) value(partition int32) []byte {
 	return nil
 }
 
-// exists says that there is more than a mere sighting of a group.
+// exists reports whether the group has a state machine, group records or offsets. An entry that holds only a last-used
+// or import record does not count.
 func (g *group) exists() bool {
 	return g.runtime != nil || g.records != nil || !g.offsets.empty()
 }
 
-// Apply makes r the newest record of its key. Live, in replay and in undo, the same line runs: State is a function of
-// the newest value per key, whatever the order across keys. Unknown key types are kept out. r may be reused afterwards.
+// Apply makes r the latest record for its key. Live traffic, replay and undo all share this code, so the State depends
+// only on the latest value per key, not on the order across keys. Unknown key types are ignored. The caller may reuse
+// r.
 func (s *State) Apply(r Record) {
 	s.swap(r.Key, bytes.Clone(r.Value))
 }
 
-// Record gives the newest value of a key, byte for byte as it was applied; nil for a tombstone or none. Callers must
-// not change it.
+// Record returns the latest value for a key, exactly as it was applied, or nil if the key is absent or deleted. The
+// caller must not modify it.
 func (s *State) Record(key []byte) []byte {
 	k, ok := parseKey(key)
 	if !ok {
@@ -140,7 +142,7 @@ func (s *State) Record(key []byte) []byte {
 	}
 }
 
-// swap is Apply; it takes ownership of value and gives back the previous one.
+// swap implements Apply. It takes ownership of value and returns the previous value.
 func (s *State) swap(key, value []byte) (previous []byte) {
 	k, ok := parseKey(key)
 	if !ok {
@@ -170,7 +172,7 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 	return previous
 }
 
-// swapGroupRecord is swap for the records that a group keeps.
+// swapGroupRecord implements swap for the records that are stored in a group.
 func (s *State) swapGroupRecord(k recordKey, value []byte) (previous []byte) {
 	g := s.groups[string(k.group)]
 	if g == nil {
@@ -195,10 +197,10 @@ func (s *State) swapGroupRecord(k recordKey, value []byte) (previous []byte) {
 	return previous
 }
 
-// Keys is the number of keys with a record.
+// Keys returns the number of keys that have a record.
 func (s *State) Keys() int { return s.keys }
 
-// swapProtocolRecord is swap for the records of the group's kind.
+// swapProtocolRecord implements swap for the records that belong to a groupType.
 func (s *State) swapProtocolRecord(g *group, k recordKey, value []byte) (previous []byte) {
 	if g.records == nil {
 		if value == nil {
@@ -242,7 +244,7 @@ func (g *group) swapOffset(k recordKey, value []byte) (previous []byte) {
 	return previous
 }
 
-// addGroup gives the entry of a group, perhaps for no more than a sighting.
+// addGroup returns the entry for a group id, creating it if needed. A new entry does not make the group exist.
 func (s *State) addGroup(id string) *group {
 	if g := s.groups[id]; g != nil {
 		return g

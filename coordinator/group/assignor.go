@@ -2,32 +2,33 @@ package group
 
 import "slices"
 
-// assignors are the server-side ones, by Kafka's names. Each sets the owner of every partition that somebody subscribes to.
+// assignors maps Kafka's names for the server-side assignors to their implementations. An assignor sets the owner of
+// every partition that has a subscriber.
 var assignors = map[string]func(*assignment){"uniform": assignUniform, "range": assignRange}
 
-// Assignors are their names; the first is Kafka's default.
+// Assignors lists the names of the server-side assignors. The first is Kafka's default.
 var Assignors = []string{"uniform", "range"}
 
-// unassigned is the owner of a free partition.
+// unassigned is the owner of a partition that no member has.
 const unassigned int32 = -1
 
-// assignment is the input and the result of an assignor. Members are numbers: their places in a fixed order.
+// assignment is both the input and the output of an assignor. Members are identified by their index in a fixed order.
 type assignment struct {
-	racks    []string // of each member; "": it names none
+	racks    []string // by member; "" if it has no rack
 	hasRacks bool
 	topics   []topicAssignment
 }
 
 type topicAssignment struct {
 	subscribers *subscriberSet
-	owners      []int32    // by partition: at first the previous ones, as far as they still subscribe
-	racks       [][]string // by partition: those of its replicas, as far as they are known
+	owners      []int32    // by partition; initially the previous owner, if it still subscribes
+	racks       [][]string // by partition; the racks of its replicas, if known
 }
 
-// subscriberSet are the subscribers of a topic, in order. Topics with the same ones share it.
+// subscriberSet is the sorted list of a topic's subscribers. Topics with the same subscribers share one set.
 type subscriberSet struct{ members []int32 }
 
-// setPrevious notes a member's previous partitions.
+// setPrevious records the partitions that a member had in the previous assignment.
 func (t *topicAssignment) setPrevious(member int32, partitions []int32) {
 	for _, p := range partitions {
 		if int(p) < len(t.owners) {
@@ -43,14 +44,15 @@ func (t *topicAssignment) racksOf(partition int) []string {
 	return nil
 }
 
-// isRackLocal says that a member reads a partition with these replicas without leaving its rack, or that this is not known (KIP-881).
+// isRackLocal reports whether the member is in the same rack as one of the replicas (KIP-881). It also returns true if
+// either side's racks are unknown.
 func (a *assignment) isRackLocal(member int32, replicas []string) bool {
 	return len(replicas) == 0 || a.racks[member] == "" || slices.Contains(replicas, a.racks[member])
 }
 
-// allocator hand out partitions to members in turn, as long as those have room.
+// allocator hands out partitions round-robin to the members that have quota left.
 type allocator struct {
-	quota  []int // by member
+	quota  []int // by member: how many more partitions it may get
 	all    []int32
 	byRack map[string][]int32
 }
@@ -65,7 +67,7 @@ func (a *assignment) newAllocator(members []int32, room []int) *allocator {
 	return q
 }
 
-// take gives a partition to a member if that has room.
+// take uses one unit of the member's quota and returns the member, or unassigned if it has no quota left.
 func (q *allocator) take(member int32) int32 {
 	if member == unassigned || q.quota[member] == 0 {
 		return unassigned
@@ -74,7 +76,7 @@ func (q *allocator) take(member int32) int32 {
 	return member
 }
 
-// next gives a partition to the first member of a queue that has room, which goes to the queue's end.
+// next picks the first member in the queue that has quota left, and moves it to the back of the queue.
 func (q *allocator) next(queue []int32) (member int32, rest []int32) {
 	for i, m := range queue {
 		if q.take(m) != unassigned {
@@ -89,7 +91,7 @@ func (q *allocator) nextAny() (member int32) {
 	return member
 }
 
-// nextInRack gives a partition to a member in the rack of one of its replicas.
+// nextInRack picks a member that shares a rack with one of the replicas, or returns unassigned.
 func (q *allocator) nextInRack(replicas []string) (member int32) {
 	for _, rack := range replicas {
 		if len(q.byRack[rack]) == 0 {

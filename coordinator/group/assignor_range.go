@@ -2,11 +2,11 @@ package group
 
 import "slices"
 
-// assignRange is Kafka's RangeAssignor: the subscribers of a topic get consecutive partitions, in their order. So topics with as many
-// partitions and the same subscribers are divided alike, which joins rely on.
+// assignRange implements Kafka's RangeAssignor: each subscriber of a topic gets a contiguous range of partitions, in
+// member order. Topics with the same partition count and subscribers are co-partitioned, which stream joins rely on.
 //
-// Unlike Kafka: where racks differ, members get as many partitions, but first those in their rack (KIP-881). Such topics are still
-// divided alike.
+// Unlike Kafka: if members have racks, each gets the same number of partitions, but those in its own rack are preferred
+// (KIP-881). Co-partitioning is preserved.
 func assignRange(a *assignment) {
 	type shape struct {
 		subscribers *subscriberSet
@@ -33,7 +33,8 @@ func assignRange(a *assignment) {
 	}
 }
 
-// commonRacks gives for each partition the racks that have a replica of it in all these topics; nil if racks do not matter.
+// commonRacks returns, for each partition index, the racks that hold a replica in all of the topics. It returns nil if
+// no member has a rack.
 func (a *assignment) commonRacks(topics []*topicAssignment) [][]string {
 	if !a.hasRacks {
 		return nil
@@ -47,7 +48,8 @@ func (a *assignment) commonRacks(topics []*topicAssignment) [][]string {
 	return common
 }
 
-// assignRanges gives each member its range. Partitions in other racks go to near members first, as far as those have room.
+// assignRanges assigns each member its range. A partition with no replica in its member's rack goes to a rack-local
+// member instead, if one has quota left.
 func (a *assignment) assignRanges(owners, members []int32, room []int, racks [][]string) {
 	plain := make([]int32, 0, len(owners))
 	for _, m := range members {

@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// balanceRounds limits the passes over all topics of a group with different subscriptions, as in Kafka.
+// balanceRounds limits the balancing passes for a group with heterogeneous subscriptions, as in Kafka.
 const balanceRounds = 10
 
-// assignUniform is Kafka's UniformAssignor. First come equal shares, then partitions in a member's rack, then as few moves as possible.
+// assignUniform implements Kafka's UniformAssignor. Its priorities are balance, then rack locality, then stickiness.
 func assignUniform(a *assignment) {
 	var topics []*topicAssignment
 	for i := range a.topics {
@@ -33,14 +33,14 @@ func assignUniform(a *assignment) {
 	}
 }
 
-// assignHomogeneous assigns topics that have the same subscribers (UniformHomogeneousAssignmentBuilder).
+// assignHomogeneous assigns topics that all have the same subscribers (UniformHomogeneousAssignmentBuilder).
 func (a *assignment) assignHomogeneous(topics []*topicAssignment, had []int) {
 	members, partitions := topics[0].subscribers.members, 0
 	for _, t := range topics {
 		partitions += len(t.owners)
 	}
 	room, each, extra := make([]int, len(had)), partitions/len(members), partitions%len(members)
-	for _, m := range members { // who has more may keep one more
+	for _, m := range members { // members that already have more than the minimum get the extras first
 		if room[m] = each; had[m] > each && extra > 0 {
 			room[m], extra = each+1, extra-1
 		}
@@ -52,7 +52,7 @@ func (a *assignment) assignHomogeneous(topics []*topicAssignment, had []int) {
 	}
 	q := a.newAllocator(members, room)
 
-	// Members keep their lowest partitions of all topics, rather than whole topics: these differ in their traffic.
+	// Members keep the lowest partitions of every topic, rather than whole topics, because topics differ in traffic.
 	topics = slices.Clone(topics)
 	slices.SortStableFunc(topics, func(a, b *topicAssignment) int { return cmp.Compare(len(b.owners), len(a.owners)) })
 	previous := make([][]int32, len(topics))
@@ -84,8 +84,9 @@ func (a *assignment) assignHomogeneous(topics []*topicAssignment, had []int) {
 	}
 }
 
-// assignHeterogeneous assigns topics with different subscribers (UniformHeterogeneousAssignmentBuilder). Free partitions go to the subscriber with the
-// least; then partitions move as long as their owner has two more than that one.
+// assignHeterogeneous assigns topics whose subscribers differ (UniformHeterogeneousAssignmentBuilder). Unassigned
+// partitions go to the least loaded subscriber. Partitions are then moved while their owner has at least two more than
+// that subscriber.
 func (a *assignment) assignHeterogeneous(topics []*topicAssignment, load []int) {
 	slices.SortStableFunc(topics, func(a, b *topicAssignment) int {
 		return cmp.Compare(len(a.subscribers.members), len(b.subscribers.members))
@@ -110,7 +111,8 @@ func (a *assignment) assignHeterogeneous(topics []*topicAssignment, load []int) 
 	}
 }
 
-// leastLoaded is the subscriber with the fewest partitions; among equals one that is near these replicas.
+// leastLoaded returns the subscriber with the fewest partitions. On a tie it prefers one that shares a rack with a
+// replica.
 func (a *assignment) leastLoaded(t *topicAssignment, load []int, replicas []string) int32 {
 	best := t.subscribers.members[0]
 	for _, m := range t.subscribers.members[1:] {
@@ -121,7 +123,7 @@ func (a *assignment) leastLoaded(t *topicAssignment, load []int, replicas []stri
 	return best
 }
 
-// balanceTopic moves partitions of a topic from its heaviest owners, and says whether it did.
+// balanceTopic moves partitions of a topic away from its most loaded owners, and reports whether it moved any.
 func (a *assignment) balanceTopic(t *topicAssignment, load []int) (moved bool) {
 	least := load[a.leastLoaded(t, load, nil)]
 	var owners []int32
@@ -138,7 +140,7 @@ func (a *assignment) balanceTopic(t *topicAssignment, load []int) (moved bool) {
 		from int32
 		rack string
 	}
-	far := map[route]int{} // so many of an owner's first partitions have no replica in that rack: they are not searched again
+	far := map[route]int{} // how many of an owner's leading partitions are known to have no replica in the rack
 	for len(owners) > 0 {
 		from, to := slices.MaxFunc(owners, func(a, b int32) int { return cmp.Compare(load[a], load[b]) }), a.leastLoaded(t, load, nil)
 		if load[from] <= load[to]+1 {

@@ -10,86 +10,88 @@ import (
 )
 
 const (
-	maxListedNames = 5   // members that a cause names; the others are only counted
-	maxReasonBytes = 200 // bytes kept of a client's reason
+	maxListedNames = 5   // members listed by name in a Cause; the rest are only counted
+	maxReasonBytes = 200 // a client's reason is truncated to this length
 
-	slowJoinMillis = 5000 // a shorter wait for the last member is not mentioned: a client may notice a rebalance only after 3 s
+	slowJoinMillis = 5000 // shorter waits for the last member are normal: a client may take 3s to notice a rebalance
 )
 
-// Why is the reason why members had to join again, or why the next generation has other members. Its text never changes.
+// Why is the reason for a rebalance or for a change in membership. The string values are stable.
 type Why string
 
-// All reasons.
+// The reasons for a rebalance.
 const (
-	Joined          Why = "joined"           // a new member
-	Left            Why = "left"             // by its own request, or an admin's
+	Joined          Why = "joined"           // a new member joined
+	Left            Why = "left"             // the member left, or an admin removed it
 	SessionExpired  Why = "session_expired"  // no heartbeat for session.timeout.ms
-	NotRejoined     Why = "not_rejoined"     // it did not join again in time, though others had to
-	NotSynced       Why = "not_synced"       // it joined, and never asked for its assignment
-	NewMemberGone   Why = "new_member_gone"  // its first join waited too long (KAFKA-7610)
-	Resubscribed    Why = "resubscribed"     // it wants other topics
-	GaveUp          Why = "gave_up"          // a cooperative member has given up partitions for others (KIP-429)
-	MetadataChanged Why = "metadata_changed" // its metadata differs otherwise
-	LeaderRejoined  Why = "leader_rejoined"  // with unchanged metadata: its topics have other partitions
+	NotRejoined     Why = "not_rejoined"     // the member did not rejoin within the rebalance timeout
+	NotSynced       Why = "not_synced"       // the member joined but never sent SyncGroup
+	NewMemberGone   Why = "new_member_gone"  // a new member's first join timed out (KAFKA-7610)
+	Resubscribed    Why = "resubscribed"     // the member changed its subscription
+	GaveUp          Why = "gave_up"          // a cooperative member revoked partitions (KIP-429)
+	MetadataChanged Why = "metadata_changed" // the member's metadata changed in some other way
+	LeaderRejoined  Why = "leader_rejoined"  // the leader rejoined unchanged, as when partitions change
 	StaticReplaced  Why = "static_replaced"  // a static member was restarted
-	GroupFull       Why = "group_full"       // there is no room for it (group.max.size)
-	AssignmentLarge Why = "assignment_large" // the leader's assignment fits into no record
-	TakenOver       Why = "taken_over"       // it began under another coordinator, which knew the reason
-	CameBack        Why = "came_back"        // its client was restarted, and its place could not simply be kept
-	NotRevoked      Why = "not_revoked"      // it did not give up partitions in time (KIP-848)
-	TopicsChanged   Why = "topics_changed"   // topics or partitions have appeared or gone (KIP-848)
+	GroupFull       Why = "group_full"       // the group is at group.max.size
+	AssignmentLarge Why = "assignment_large" // the leader's assignment exceeds the record size limit
+	TakenOver       Why = "taken_over"       // the rebalance started under a previous coordinator
+	CameBack        Why = "came_back"        // a restarted client could not inherit its old assignment
+	NotRevoked      Why = "not_revoked"      // the member did not revoke partitions in time (KIP-848)
+	TopicsChanged   Why = "topics_changed"   // topics or partitions were added or removed (KIP-848)
 )
 
 // MemberName identifies a member.
 type MemberName struct {
 	ID       string `json:"member"`
-	Instance string `json:"instance,omitempty"` // of a static member
+	Instance string `json:"instance,omitempty"` // set for static members
 	Client   string `json:"client_id"`
 	Host     string `json:"host"`
-	Reason   string `json:"reason,omitempty"` // why it joined or left, in the client's own words (KIP-800)
-	// Its max.poll.interval.ms, if it left because that was over: Java clients say so, and others leave without a word.
+	Reason   string `json:"reason,omitempty"` // the client's reason for joining or leaving (KIP-800)
+	// PollInterval is the member's max.poll.interval.ms, set if it left because it exceeded that interval. Java clients
+	// report this as their reason; for other clients it is inferred.
 	PollInterval int32 `json:"max_poll_interval_ms,omitempty"`
 }
 
-// Cause is an event that concerns one or more members.
+// Cause is one reason for a rebalance, with the members it applies to.
 type Cause struct {
 	Why     Why          `json:"why"`
-	At      time.Time    `json:"at"`                   // the first event
-	Timeout int32        `json:"timeout_ms,omitempty"` // the longest time-out exceeded
+	At      time.Time    `json:"at"`                   // when it first occurred
+	Timeout int32        `json:"timeout_ms,omitempty"` // the longest timeout that was exceeded
 	Count   int          `json:"count"`
-	Members []MemberName `json:"members"` // the first few
+	Members []MemberName `json:"members"` // at most maxListedNames
 }
 
 // Outcome is how a rebalance ended.
 type Outcome string
 
-// The outcomes.
+// The outcomes of a rebalance.
 const (
-	Assigned    Outcome = "assigned"    // all have their assignments: the group is Stable
+	Assigned    Outcome = "assigned"    // every member has its assignment and the group is Stable
 	Emptied     Outcome = "emptied"     // no members were left
-	Interrupted Outcome = "interrupted" // another began before there were assignments
+	Interrupted Outcome = "interrupted" // another rebalance started before this one finished
 )
 
-// Rebalance describes a rebalance that has ended. Causes are in order: the first began it, the others came before all had joined.
+// Rebalance describes a finished rebalance. The first of its Causes triggered it, and the others occurred during the
+// join phase.
 type Rebalance struct {
 	Group      string    `json:"group"`
 	Type       string    `json:"group_type"` // classic or consumer
-	Generation int32     `json:"generation"` // its result; with the consumer protocol, the group's epoch
+	Generation int32     `json:"generation"` // the resulting generation, or group epoch with KIP-848
 	Outcome    Outcome   `json:"outcome"`
 	Causes     []Cause   `json:"causes"`
-	Members    int       `json:"members"` // of the generation
+	Members    int       `json:"members"` // in the resulting generation
 	Assignor   string    `json:"assignor,omitempty"`
-	Began      time.Time `json:"began"`  // members have to join again
-	Joined     time.Time `json:"joined"` // all have, or their time is up; now the leader assigns
+	Began      time.Time `json:"began"`  // start of the join phase
+	Joined     time.Time `json:"joined"` // end of the join phase
 	Ended      time.Time `json:"ended"`
-	// Last is the last of several members to join, and LastMillis its delay after the beginning. A group's first
-	// rebalance has neither, as it waits in any case.
+	// Last is the last member to join, if several joined, and LastMillis is how long after Began it did so. Both are
+	// unset for a group's initial rebalance, which always waits.
 	Last       *MemberName `json:"last,omitempty"`
 	LastMillis int64       `json:"last_ms,omitempty"`
-	Because    string      `json:"because,omitempty"` // Why, filled in for reports
+	Because    string      `json:"because,omitempty"` // the causes as a sentence; filled in for reports
 }
 
-// String names a member for humans.
+// String returns a human-readable name for the member.
 func (n MemberName) String() string {
 	text := Readable(n.Client)
 	if n.Instance != "" {
@@ -100,7 +102,7 @@ func (n MemberName) String() string {
 	return text + " at " + Readable(n.Host)
 }
 
-// Readable makes text from clients safe to display.
+// Readable makes client-supplied text safe to display, by replacing unprintable characters and invalid UTF-8 with "?".
 func Readable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
@@ -110,7 +112,7 @@ func Readable(text string) string {
 	}, strings.ToValidUTF8(text, "?"))
 }
 
-// causeFormats describe the causes; %s is the members, %v the time-out.
+// causeFormats describes each reason. %s stands for the members and %v for the timeout.
 var causeFormats = map[Why]string{
 	Joined:          "%s joined",
 	Left:            "%s left",
@@ -131,7 +133,7 @@ var causeFormats = map[Why]string{
 	TopicsChanged:   "topics or partitions that it subscribes to have appeared or gone",
 }
 
-// String gives the cause in words.
+// String returns a human-readable description of the cause.
 func (c Cause) String() string {
 	var names []string
 	for _, m := range c.Members {
@@ -154,7 +156,7 @@ func (c Cause) String() string {
 	return strings.Replace(text, "%s", who, 1)
 }
 
-// Why says in words why the group rebalanced, and for which member it waited.
+// Why returns a human-readable explanation of the rebalance, including the last member to join if it was slow.
 func (r *Rebalance) Why() string {
 	var parts []string
 	for _, c := range r.Causes {
@@ -166,7 +168,8 @@ func (r *Rebalance) Why() string {
 	return strings.Join(parts, "; ")
 }
 
-// addCause notes an event, and its member if there is one. It gives the member's name in the cause, nil if that only counts it.
+// addCause records a cause of the next rebalance. who may be nil. It returns the member's entry in the cause, or nil if
+// the member is not listed by name.
 func (of *machineBase) addCause(s *State, why Why, who *identity, timeout time.Duration, reason *string) *MemberName {
 	i := slices.IndexFunc(of.causes, func(x Cause) bool { return x.Why == why })
 	if i < 0 {
@@ -197,13 +200,13 @@ func (i *identity) name() MemberName {
 	return name
 }
 
-// beginRebalance ends the current rebalance, and begins the next.
+// beginRebalance starts tracking a new rebalance. Any rebalance in progress ends as Interrupted.
 func (of *machineBase) beginRebalance(s *State) {
 	of.endRebalance(s, Interrupted)
 	of.rebalance = &Rebalance{Group: of.group.id, Began: s.now}
 }
 
-// interruptRebalance ends the current rebalance, if there is one: the group gets another kind.
+// interruptRebalance ends the rebalance in progress, if any, when the group changes its type.
 func (of *machineBase) interruptRebalance(s *State) {
 	if r := of.rebalance; r != nil {
 		f := of.impl.info()
@@ -212,7 +215,7 @@ func (of *machineBase) interruptRebalance(s *State) {
 	}
 }
 
-// endRebalance hands out the data on the current rebalance, if there is one.
+// endRebalance adds the rebalance in progress, if any, to the Effects.
 func (of *machineBase) endRebalance(s *State, how Outcome) {
 	r := of.rebalance
 	if r == nil {

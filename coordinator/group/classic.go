@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ClassicType is Kafka's name of the protocol.
+// ClassicType is Kafka's name for the classic group type.
 const ClassicType = "classic"
 
 func init() {
@@ -40,7 +40,7 @@ func (s *State) serveClassic(in *Input) bool {
 	return true
 }
 
-// classicState is the state of a classic group. Dead is a missing group: nothing here is ever in it.
+// classicState is the state of a classic group. There is no Dead state: a dead group simply does not exist.
 type classicState uint8
 
 const (
@@ -54,42 +54,43 @@ func (s classicState) String() string {
 	return [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable"}[s]
 }
 
-// classicGroup is the state machine of a group with the classic protocol (Kafka's ClassicGroup). Members are in the order
-// they joined, where Kafka uses the order of a hash map of random ids.
+// classicGroup is the state machine of a group that uses the classic protocol (Kafka's ClassicGroup). Members are kept
+// in join order, whereas Kafka uses the iteration order of a hash map of random ids.
 type classicGroup struct {
 	machineBase
 	state, previous       classicState
 	generation            int32
 	protocolType          *string
 	protocol              *string
-	leader                string // "": none
-	stateTimestamp        int64  // of the state, milliseconds; -1: not known
+	leader                string // "" if there is none
+	stateTimestamp        int64  // Unix milliseconds of the last state change; -1 if unknown
 	members               []*member
 	byID                  map[string]*member
 	static                map[string]*member // by instance id
 	pending               map[string]*pendingMember
 	awaitingJoin          int            // members whose join is parked
-	supported             map[string]int // members by the protocols they support
+	supported             map[string]int // number of members that support each protocol
 	subscribed            map[string]bool
-	origins               map[requestID]string // ids of members and pending ones, by the requests that created them
-	departed              bitmap               // the members that have left this generation, by seat
+	origins               map[requestID]string // member ids, including pending ones, by the request that created them
+	departed              bitmap               // slots of the members that have left this generation
 	departedDirty         bool                 // departed has changed in this Step or Tick
-	newMemberAdded        bool                 // one was added while the initial rebalance is delayed
-	size                  memberSize           // of all members
-	metadata              metadataPool         // the metadata of all members
+	newMemberAdded        bool                 // a member joined during the initial rebalance delay
+	size                  memberSize           // total over all members
+	metadata              metadataPool         // deduplicated metadata of all members
 	joinPhase             timer
 	syncPhase             timer
-	initial               bool          // joinPhase is the delay of the initial rebalance
-	delay, remainingDelay time.Duration // of the initial rebalance: this delay, and what may be added
+	initial               bool          // joinPhase is timing the initial rebalance delay
+	delay, remainingDelay time.Duration // the current initial delay, and how much more is allowed
 }
 
-// protocol is one that the member supports, with its metadata (for consumers: the subscription).
+// protocol is a protocol that a member supports, with its metadata. For consumers the metadata is the subscription.
 type protocol struct {
 	name     string
 	metadata []byte
 }
 
-// requestID names the request by which a client got its member id: one sent again after a failover has no id yet.
+// requestID identifies a client request. It lets the coordinator recognize a request that is retried after a failover,
+// even if the client has no member id yet.
 type requestID struct {
 	session Session
 	ordinal uint64
@@ -103,17 +104,17 @@ type member struct {
 	protocols        []protocol
 	assignment       []byte
 	origin           requestID
-	slot             int // in the list of its generation's members, from 1; 0: it is not in it
+	slot             int // 1-based index in the generation's member list; 0 if not in it
 
 	isNew      bool          // its first join is parked
-	join, sync parkedRequest // requests that wait for an answer
+	join, sync parkedRequest // requests waiting for a response
 	awaitsSync bool          // has not synced in this generation
 	session    timer
 	connectionHistory
 	consumerActivity
 }
 
-// pendingMember is a member id that was handed out with MEMBER_ID_REQUIRED and has not joined.
+// pendingMember is a member id that was issued with MEMBER_ID_REQUIRED and has not been used to join yet.
 type pendingMember struct {
 	group  *classicGroup
 	id     string
@@ -121,11 +122,11 @@ type pendingMember struct {
 	timer  timer
 }
 
-// parkedRequest is a request whose reply is held back.
+// parkedRequest is a request whose response is deferred.
 type parkedRequest struct {
 	call    uint64
 	version int16
-	at      time.Time // since when it is parked
+	at      time.Time // when it was parked
 }
 
 func newClassicGroup() *classicGroup {
@@ -167,7 +168,7 @@ func (c *classicGroup) add(m *member) {
 	c.removePending(m.id)
 }
 
-// indexMember updates supported, said, size, origins and awaitingJoin when a member comes (1) or goes (-1).
+// indexMember updates the group's counters and indexes when a member is added (n = 1) or removed (n = -1).
 func (c *classicGroup) indexMember(m *member, n int) {
 	if c.supported == nil {
 		c.supported = map[string]int{}
@@ -206,8 +207,8 @@ func (c *classicGroup) indexOrigin(o requestID, id string, added bool) {
 	}
 }
 
-// memberSize is the members' size in the record of a join round without metadata, and the size of their metadata: the largest
-// of each member, as that protocol may be chosen, and all.
+// memberSize measures members in bytes. names is their size in the round record without metadata, largest is the
+// metadata of each member's largest protocol (which might be selected), and all is the metadata of every protocol.
 type memberSize struct{ names, largest, all int }
 
 func (m *member) size() (s memberSize) {
@@ -223,7 +224,7 @@ func (m *member) size() (s memberSize) {
 	return s
 }
 
-// exceededLimit returns the limit that m would exceed, or nil. If old is not nil, m replaces it.
+// exceededLimit returns the size limit that adding m would exceed, or nil. If old is not nil, m replaces it.
 func (c *classicGroup) exceededLimit(m, old *member) *Problem {
 	size := m.size()
 	if old != nil {
@@ -242,7 +243,7 @@ func (c *classicGroup) exceededLimit(m, old *member) *Problem {
 	return nil
 }
 
-// addPending remembers an id that is handed out. Beyond maxPending the oldest are forgotten, a few at once.
+// addPending records a newly issued member id. At maxPending ids, it evicts a batch of the oldest.
 func (s *State) addPending(c *classicGroup, p *pendingMember) {
 	if len(c.pending) >= maxPending {
 		oldest := slices.SortedFunc(maps.Values(c.pending), func(a, b *pendingMember) int {
@@ -271,14 +272,14 @@ func (c *classicGroup) removePending(id string) *pendingMember {
 	return p
 }
 
-// assignSlots notes the places of the members in their generation's records.
+// assignSlots numbers the members in the order in which the generation's records list them.
 func (c *classicGroup) assignSlots() {
 	for i, m := range c.members {
 		m.slot = i + 1
 	}
 }
 
-// remove removes a member; its parked requests must have been answered.
+// remove removes a member. The caller must have completed its parked requests.
 func (c *classicGroup) remove(m *member) {
 	delete(c.byID, m.id)
 	if m.instance != nil && c.static[*m.instance] == m {
@@ -295,7 +296,7 @@ func (c *classicGroup) remove(m *member) {
 	}
 }
 
-// update takes a member's data when it joins again.
+// update applies a rejoining member's protocols and timeouts, and parks its join.
 func (c *classicGroup) update(m *member, protocols []protocol, rebalance, session time.Duration, call parkedRequest) {
 	c.indexMember(m, -1)
 	m.protocols, m.rebalanceTimeout, m.sessionTimeout, m.join = protocols, rebalance, session, call
@@ -314,7 +315,7 @@ func (c *classicGroup) rebalanceTimeout() time.Duration {
 	return d
 }
 
-// supports says whether a member with that type and those protocols may join.
+// supports reports whether a member with this protocol type and these protocols may join.
 func (c *classicGroup) supports(protocolType string, protocols []protocol) bool {
 	if c.state == empty {
 		return protocolType != "" && len(protocols) > 0
@@ -323,7 +324,7 @@ func (c *classicGroup) supports(protocolType string, protocols []protocol) bool 
 		slices.ContainsFunc(protocols, func(p protocol) bool { return c.supported[p.name] == len(c.members) })
 }
 
-// electLeader makes sure that the leader is a member that has joined, and reports false if there is none.
+// electLeader makes sure that the leader is a member that has rejoined. It returns false if no member has.
 func (c *classicGroup) electLeader() bool {
 	if c.leader == "" {
 		return false
@@ -340,8 +341,8 @@ func (c *classicGroup) electLeader() bool {
 	return false
 }
 
-// selectProtocol selects the protocol: each member votes for its first one that all support, and most votes win. As in
-// Kafka, ties are decided by the order of a java.util.HashMap of the names, as clients may rely on it.
+// selectProtocol picks the group's protocol. Each member votes for its first protocol that all members support, and the
+// most votes win. Ties are broken by java.util.HashMap order, as in Kafka, because clients may rely on it.
 func (c *classicGroup) selectProtocol() string {
 	votes := map[string]int{}
 	var names []string
@@ -394,7 +395,7 @@ func (m *member) matches(protocols []protocol) bool {
 	})
 }
 
-// copyAssignments keeps the previous generation's assignments: Describe shows them until there are new ones.
+// copyAssignments copies the previous generation's assignments, which DescribeGroups shows until there are new ones.
 func (c *classicGroup) copyAssignments(before *classicGroup) {
 	for _, m := range c.members {
 		if b := before.byID[m.id]; b != nil {
@@ -403,9 +404,9 @@ func (c *classicGroup) copyAssignments(before *classicGroup) {
 	}
 }
 
-// mergeRound adds to a group from its GroupMetadataValue the data that only the record of its join round has: all
-// protocols of the members, and the origins of their ids. Membership stays unchanged: an append that was cut off
-// between the two records may have left the round a step ahead.
+// mergeRound completes a group that was decoded from its GroupMetadataValue with the data that only the round record
+// has: every member's full protocol list, and the request that created its id. It does not change membership, because
+// an append that was truncated between the two records can leave the round one step ahead.
 func (c *classicGroup) mergeRound(round *classicGroup) {
 	for _, m := range c.members {
 		if r := round.byID[m.id]; r != nil {
@@ -416,11 +417,11 @@ func (c *classicGroup) mergeRound(round *classicGroup) {
 	}
 }
 
-// subscribedTopics is the union of the members' subscriptions, nil if it cannot be known: no consumers, or metadata that
-// does not parse.
+// subscribedTopics returns the union of the members' subscriptions. It returns nil if they are unknown, because the
+// members are not consumers or their metadata does not parse.
 //
-// Unlike Kafka: metadata that promises more topics than it holds is treated like other broken metadata; there the
-// generation cannot be made, and the member waits for ever (ClassicGroup.computeSubscribedTopics).
+// Unlike Kafka: metadata whose topic count exceeds its contents is treated like any other malformed metadata. Kafka
+// fails to create the generation, and the member waits forever (ClassicGroup.computeSubscribedTopics).
 func (c *classicGroup) subscribedTopics() map[string]bool {
 	if c.protocolTypeName() != consumerType {
 		return nil
@@ -432,7 +433,7 @@ func (c *classicGroup) subscribedTopics() map[string]bool {
 		}
 		said := m.metadata(*c.protocol)
 		if len(said) > 0 {
-			if seen[&said[0]] { // most are equal
+			if seen[&said[0]] { // most members share one copy
 				continue
 			}
 			seen[&said[0]] = true
@@ -448,8 +449,8 @@ func (c *classicGroup) subscribedTopics() map[string]bool {
 	return topics
 }
 
-// parseSubscription gives the topics of a consumer's metadata. It reads only the prefix that all versions of
-// ConsumerProtocolSubscription share: topics and user data.
+// parseSubscription returns the topics in a consumer's metadata. It reads only the prefix that is common to all
+// versions of ConsumerProtocolSubscription: the topics and the user data.
 func parseSubscription(metadata []byte) (topics []string, ok bool) {
 	r := reader{b: metadata}
 	r.int16()
@@ -460,7 +461,7 @@ func parseSubscription(metadata []byte) (topics []string, ok bool) {
 	return topics, !r.bad
 }
 
-// joinTopics gives the topics that a client joins for, some perhaps twice.
+// joinTopics returns the topics that a JoinGroup request subscribes to, possibly with duplicates.
 func joinTopics(join *kmsg.JoinGroupRequest) (names []string) {
 	for _, p := range join.Protocols {
 		topics, _ := parseSubscription(p.Metadata)
@@ -469,7 +470,8 @@ func joinTopics(join *kmsg.JoinGroupRequest) (names []string) {
 	return names
 }
 
-// subscribesTo assumes that a consumer group subscribes to every topic while its subscriptions are not known.
+// subscribesTo reports whether the group subscribes to the topic. Consumers whose subscriptions are unknown are assumed
+// to subscribe to everything.
 func (c *classicGroup) subscribesTo(topic string) bool {
 	if c.subscribed == nil {
 		return c.protocolTypeName() == consumerType
@@ -485,7 +487,7 @@ func (c *classicGroup) staticID(instance string) (string, bool) {
 	return m.id, true
 }
 
-// validateMember is ClassicGroup.validateMember: the error code of a request that names this member and instance.
+// validateMember returns the error code for a request with this member and instance id (ClassicGroup.validateMember).
 func (c *classicGroup) validateMember(id string, instance *string) int16 {
 	if instance != nil {
 		existing, ok := c.staticID(*instance)
@@ -507,11 +509,12 @@ func (s *State) installClassic(g *group, c *classicGroup) {
 	g.setMachine(c, &c.machineBase)
 	c.joinPhase.handler, c.syncPhase.handler = joinPhase{c}, syncPhase{c}
 	for _, m := range c.members {
-		m.polled = s.now // as far as is known
+		m.polled = s.now // the real time is unknown
 	}
 }
 
-// ensureMachine is the group's state machine, made if a simple group has not needed one yet: its first members decide on its kind.
+// ensureMachine returns the group's state machine. A simple group gets an empty classic one; its first member then
+// determines the type.
 func (s *State) ensureMachine(g *group) machine {
 	if g.runtime == nil {
 		c := newClassicGroup()
@@ -521,7 +524,8 @@ func (s *State) ensureMachine(g *group) machine {
 	return g.runtime.impl
 }
 
-// simpleGroup is a group without members and records of its own (in Kafka it is a classic one, too). It is never changed.
+// simpleGroup is the shared, read-only state machine of all groups that have only offsets. Kafka also treats these as
+// classic groups.
 var simpleGroup machine = newClassicGroup()
 
 func (c *classicGroup) mayWrite(in *Input) bool {
@@ -533,5 +537,5 @@ func (c *classicGroup) mayWrite(in *Input) bool {
 	case *kmsg.SyncGroupRequest:
 		return c.state == completingRebalance && c.leader == req.MemberID
 	}
-	return true // it joins
+	return true // JoinGroup
 }

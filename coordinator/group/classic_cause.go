@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// rejoinCause is the reason why a member's join makes all others join again.
+// rejoinCause returns the reason why an existing member's join triggers a rebalance.
 func (c *classicGroup) rejoinCause(m *member, protocols []protocol) Why {
 	switch {
 	case m.matches(protocols):
@@ -18,12 +18,12 @@ func (c *classicGroup) rejoinCause(m *member, protocols []protocol) Why {
 	case c.protocolTypeName() == consumerType && m.revokedPartitions(protocols):
 		return GaveUp
 	case c.protocolTypeName() == consumerType && m.id == c.leader:
-		return LeaderRejoined // its metadata contains its generation, and so differs each time
+		return LeaderRejoined // its metadata includes the generation, so it always differs
 	}
 	return MetadataChanged
 }
 
-// revokedPartitions says whether a consumer has lost some partitions since it last joined: a cooperative one, which had to give them up.
+// revokedPartitions reports whether a cooperative consumer has revoked any partitions since its previous join.
 func (m *member) revokedPartitions(protocols []protocol) bool {
 	has := ownedPartitions(protocols)
 	for p := range ownedPartitions(m.protocols) {
@@ -39,7 +39,7 @@ type ownedPartition struct {
 	partition int32
 }
 
-// ownedPartitions gives the partitions that a consumer owns as it joins; eager ones have none then.
+// ownedPartitions returns the partitions that a consumer reports as owned in its join. Eager consumers report none.
 func ownedPartitions(protocols []protocol) map[ownedPartition]bool {
 	said, owned := kmsg.NewConsumerMemberMetadata(), map[ownedPartition]bool{}
 	if len(protocols) == 0 || said.ReadFrom(protocols[0].metadata) != nil {
@@ -53,7 +53,7 @@ func ownedPartitions(protocols []protocol) map[ownedPartition]bool {
 	return owned
 }
 
-// sortedTopics gives a consumer's topics by the first protocol that it supports, sorted.
+// sortedTopics returns the sorted topics in the subscription of a consumer's first protocol.
 func sortedTopics(protocols []protocol) []string {
 	if len(protocols) == 0 {
 		return nil
@@ -63,7 +63,7 @@ func sortedTopics(protocols []protocol) []string {
 	return topics
 }
 
-// recordJoinPhaseEnd notes that the join phase is over.
+// recordJoinPhaseEnd fills in the current Rebalance at the end of the join phase.
 func (s *State) recordJoinPhaseEnd(c *classicGroup) {
 	r := c.rebalance
 	r.Generation, r.Members, r.Joined = c.generation, len(c.members), s.now
@@ -93,7 +93,8 @@ func (c *classicGroup) explainRejection(s *State, req kmsg.Request, on Ground) (
 	return "", ""
 }
 
-// explainProtocolMismatch says why a join does not fit so many members with that protocol type and those protocols.
+// explainProtocolMismatch explains why a join is incompatible with the protocol type or protocols of the existing
+// members.
 func explainProtocolMismatch(join *kmsg.JoinGroupRequest, had string, supported map[string]int, members int) (why, hint string) {
 	if len(join.Protocols) == 0 || join.ProtocolType == "" {
 		return "it names no assignor", "set its partition.assignment.strategy"

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// joinRequest is a JoinGroup request during its checks.
+// joinRequest is a JoinGroup request being processed.
 type joinRequest struct {
 	*kmsg.JoinGroupRequest
 	call      parkedRequest
@@ -19,7 +19,7 @@ type joinRequest struct {
 	session   time.Duration
 }
 
-// joinGroup is GroupCoordinatorService.joinGroup and GroupMetadataManager.classicGroupJoinToClassicGroup.
+// joinGroup handles JoinGroup (GroupCoordinatorService.joinGroup, GroupMetadataManager.classicGroupJoinToClassicGroup).
 func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 	j := &joinRequest{JoinGroupRequest: req, call: parkedRequest{in.Call, req.Version, s.now}, client: &in.Client, newID: in.NewID}
 	j.session = duration(req.SessionTimeoutMillis)
@@ -50,7 +50,7 @@ func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 	}
 	s.ensureMachine(g).join(s, j)
 	if isNew && len(s.eff.Records) == 0 {
-		// A group exists from its first join on, even one that is refused or told to come back with its member id.
+		// The first join creates the group, even if it is rejected or gets MEMBER_ID_REQUIRED.
 		s.putGroupRecord(g, keyGroup, encodeEmptyGroup(s.now.UnixMilli()))
 	}
 }
@@ -75,10 +75,10 @@ func (c *classicGroup) join(s *State, j *joinRequest) {
 	}
 }
 
-// readProtocols copies the request's data to keep, and reports false for strings that no record could hold.
+// readProtocols copies the protocols out of the request. It returns false if a string is too long for a record.
 //
-// Unlike Kafka: if a protocol is named twice, the first counts. There the member waits for ever, and its group is
-// unusable (ClassicGroup.candidateProtocols).
+// Unlike Kafka: if a protocol is listed twice, the first entry wins. In Kafka the member waits forever and the group
+// becomes unusable (ClassicGroup.candidateProtocols).
 func (j *joinRequest) readProtocols() bool {
 	ok := len(j.Group) <= maxString && len(j.ProtocolType) <= maxString && len(j.client.ID) < maxString-memberIDSuffixBytes &&
 		(j.InstanceID == nil || len(*j.InstanceID) < maxString-memberIDSuffixBytes)
@@ -95,7 +95,8 @@ func (j *joinRequest) readProtocols() bool {
 
 func (j *joinRequest) origin() requestID { return requestID{j.client.Session, j.client.Ordinal} }
 
-// memberOfRetry finds the member of a join without a member id that is sent again: the reply with the id was lost.
+// memberOfRetry returns the member that an earlier copy of this join created, or nil. Such a retry has no member id,
+// because the response that carried it was lost.
 func (c *classicGroup) memberOfRetry(j *joinRequest) *member {
 	if j.MemberID != "" || j.client.Ordinal == 0 {
 		return nil
@@ -107,12 +108,12 @@ func (c *classicGroup) memberOfRetry(j *joinRequest) *member {
 	return c.byID[id]
 }
 
-// acceptsMember says whether the group has room for the member (acceptJoiningMember).
+// acceptsMember reports whether the group has capacity for the member (acceptJoiningMember).
 func (s *State) acceptsMember(c *classicGroup, id string) bool {
 	m := c.byID[id]
 	switch c.state {
 	case preparingRebalance:
-		// Count the waiting members, so that a group above its limit loses the last to join.
+		// Count only the members that have rejoined, so that an oversized group sheds the last ones to join.
 		return m != nil && m.join.call != 0 || c.awaitingJoin < s.cfg.MaxSize
 	case completingRebalance, stable:
 		return m != nil || len(c.members) < s.cfg.MaxSize
@@ -121,7 +122,7 @@ func (s *State) acceptsMember(c *classicGroup, id string) bool {
 	}
 }
 
-// joinNew is a join without a member id.
+// joinNew handles a join without a member id.
 func (s *State) joinNew(c *classicGroup, j *joinRequest) {
 	if !c.supports(j.ProtocolType, j.protocols) {
 		s.respondJoin(j.call, joinError(j.Version, "", errInconsistentProtocol))
@@ -139,7 +140,7 @@ func (s *State) joinNew(c *classicGroup, j *joinRequest) {
 		s.addMember(c, j.client.ID+"-"+j.newID, j)
 		return
 	}
-	// KIP-394: the member is told its id first, so that a client that gives up leaves no member behind.
+	// KIP-394: issue the member id first, so that a client that abandons its join leaves no member behind.
 	if p := c.pending[c.origins[j.origin()]]; p != nil {
 		s.respondJoin(j.call, joinError(j.Version, p.id, errMemberIDRequired))
 		return
@@ -151,7 +152,7 @@ func (s *State) joinNew(c *classicGroup, j *joinRequest) {
 	s.respondJoin(j.call, joinError(j.Version, p.id, errMemberIDRequired))
 }
 
-// joinExisting is a join with a member id.
+// joinExisting handles a join with a member id.
 func (s *State) joinExisting(c *classicGroup, j *joinRequest) {
 	refuse := func(code int16) { s.respondJoin(j.call, joinError(j.Version, j.MemberID, code)) }
 	switch {
@@ -159,8 +160,8 @@ func (s *State) joinExisting(c *classicGroup, j *joinRequest) {
 		refuse(errInconsistentProtocol)
 	case c.pending[j.MemberID] != nil:
 		if j.InstanceID != nil {
-			// GroupMetadataManager.classicGroupJoinExistingMember, IllegalStateException: an id that was handed out
-			// to a dynamic member. It stays pending.
+			// The id was issued to a dynamic member, and stays pending. Kafka throws IllegalStateException here
+			// (GroupMetadataManager.classicGroupJoinExistingMember).
 			s.respondJoin(j.call, joinError(j.Version, "", errServer))
 			return
 		}
@@ -174,26 +175,26 @@ func (s *State) joinExisting(c *classicGroup, j *joinRequest) {
 	}
 }
 
-// rejoin is a join of a member.
+// rejoin handles a join from a current member.
 func (s *State) rejoin(c *classicGroup, m *member, j *joinRequest) {
 	m.recordRequest(s)
 	switch {
 	case c.state == stable && c.leader == m.id && j.MemberID != "":
-		// The leader may want a rebalance for changes outside its metadata, such as new partitions of a topic.
+		// The leader may need a rebalance for a change that its metadata does not show, such as new partitions.
 		s.updateMember(c, m, j)
 	case c.state == stable && j.MemberID == "" && m.instance != nil && m.matches(j.protocols):
 		m.join = j.call
 		c.awaitingJoin++
 		s.respondToReplacement(c, m, "")
 	case (c.state == completingRebalance || c.state == stable) && m.matches(j.protocols):
-		// It has missed the answer to its last join, or has no reason for this one.
+		// The member missed its last join response, or nothing has changed.
 		s.respondJoin(j.call, s.joinResponse(c, m, j.Version))
 	default:
 		s.updateMember(c, m, j)
 	}
 }
 
-// updateMember parks the join of a member with new metadata, and rebalances.
+// updateMember stores a rejoining member's metadata, parks its join, and starts or continues a rebalance.
 func (s *State) updateMember(c *classicGroup, m *member, j *joinRequest) {
 	changed := &member{identity: m.identity, protocols: j.protocols}
 	if why := c.exceededLimit(changed, m); why != nil {
@@ -204,8 +205,8 @@ func (s *State) updateMember(c *classicGroup, m *member, j *joinRequest) {
 	if c.state != preparingRebalance {
 		c.addCause(s, c.rejoinCause(m, j.protocols), &m.identity, 0, j.Reason)
 	}
-	// Unlike Kafka: if the member has a parked join already, that is answered too; there it never
-	// is (ClassicGroup.updateMember replaces the future).
+	// Unlike Kafka: a join that this member has already parked gets a response. In Kafka it never does, because
+	// ClassicGroup.updateMember replaces the future.
 	s.completeParkedJoin(c, m, joinError(m.join.version, m.id, errRebalance))
 	if j.MemberID == "" {
 		c.indexMember(m, -1)
@@ -216,7 +217,7 @@ func (s *State) updateMember(c *classicGroup, m *member, j *joinRequest) {
 	s.rebalanceOrComplete(c)
 }
 
-// addMember parks the first join of a member, and rebalances.
+// addMember adds a new member, parks its join, and starts or continues a rebalance.
 func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 	m := &member{
 		identity:         identity{id, j.InstanceID, j.client.ID, j.client.Host},
@@ -248,27 +249,28 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 	}
 	s.dropPending(c, id)
 	c.add(m)
-	// Its session has not begun, as it does not know its id. The join ends early, so that retries of its client do
-	// not pile up members.
+	// The member cannot heartbeat before it knows its id. Time out the join instead, so that client retries do not pile
+	// up members.
 	s.timers.arm(&m.session, s.now, newMemberJoinTimeout)
 	c.addCause(s, Joined, &m.identity, 0, j.Reason)
 	s.rebalanceOrComplete(c)
 }
 
 const (
-	// maxRoundBytes limits the members' size in the record of a join round without metadata, leaving room for its other fields.
+	// maxRoundBytes limits the members' size in the round record, excluding metadata. It leaves space for the other
+	// fields.
 	maxRoundBytes = maxRecord - 4*maxString
-	// maxMetadataBytes limits the metadata of a group's members; equal metadata counts once.
+	// maxMetadataBytes limits the total metadata of a group's members, after deduplication.
 	maxMetadataBytes = 32 << 20
-	// maxLeaderMetadataBytes limits the members' data in the leader's answer.
+	// maxLeaderMetadataBytes limits the member metadata in the leader's JoinGroup response.
 	maxLeaderMetadataBytes = maxResponse
-	// maxPending limits a group's unused member ids.
+	// maxPending limits the number of pending member ids per group.
 	maxPending = 10_000
-	// memberIDSuffixBytes is the part of a member id that the coordinator adds.
+	// memberIDSuffixBytes is the space reserved for the suffix that the coordinator appends to form a member id.
 	memberIDSuffixBytes = 64
 )
 
-// joinResponse is the answer to a join in the current generation.
+// joinResponse returns a successful JoinGroup response for the current generation.
 func (s *State) joinResponse(c *classicGroup, m *member, version int16) *kmsg.JoinGroupResponse {
 	resp := kmsg.NewPtrJoinGroupResponse()
 	resp.Version, resp.MemberID, resp.Generation = version, m.id, c.generation
@@ -296,7 +298,7 @@ func (s *State) respondJoin(call parkedRequest, resp *kmsg.JoinGroupResponse) {
 	s.respond(call.call, resp)
 }
 
-// completeParkedJoin answers the member's parked join, if there is one.
+// completeParkedJoin responds to the member's parked join, if it has one.
 func (s *State) completeParkedJoin(c *classicGroup, m *member, resp *kmsg.JoinGroupResponse) {
 	if m.join.call == 0 {
 		return
@@ -307,7 +309,7 @@ func (s *State) completeParkedJoin(c *classicGroup, m *member, resp *kmsg.JoinGr
 	c.awaitingJoin--
 }
 
-// dropPending forgets a member id that was handed out.
+// dropPending removes a pending member id and its timer, and reports whether the id was pending.
 func (s *State) dropPending(c *classicGroup, id string) bool {
 	p := c.removePending(id)
 	if p == nil {
@@ -317,9 +319,9 @@ func (s *State) dropPending(c *classicGroup, id string) bool {
 	return true
 }
 
-// removeMember removes a member from the group and answers its parked requests.
+// removeMember removes a member from the group and fails its parked requests.
 //
-// Unlike Kafka: also its parked sync, which is never answered there.
+// Unlike Kafka: this includes a parked sync, to which Kafka never responds.
 func (s *State) removeMember(c *classicGroup, m *member) {
 	s.completeParkedJoin(c, m, joinError(m.join.version, "", errUnknownMember))
 	s.completeParkedSync(m, syncError(m.sync.version, errUnknownMember))

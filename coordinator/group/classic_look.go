@@ -6,11 +6,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// groupOperations are all operations on a group, as a broker without an authorizer gives them: read, delete,
-// describe, describe and alter configs.
+// groupOperations is the set of authorized operations that a broker without an authorizer reports for a group: READ,
+// DELETE, DESCRIBE, DESCRIBE_CONFIGS and ALTER_CONFIGS.
 const groupOperations = 1<<3 | 1<<6 | 1<<8 | 1<<10 | 1<<11
 
-// describeGroups is GroupMetadataManager.describeGroups. A missing group is Dead, and an error only from v6 on (KIP-1043).
+// describeGroups handles DescribeGroups (GroupMetadataManager.describeGroups). A missing group is reported as Dead,
+// with an error only in v6 and later (KIP-1043).
 func (s *State) describeGroups(in *Input, req *kmsg.DescribeGroupsRequest) {
 	resp := req.ResponseKind().(*kmsg.DescribeGroupsResponse)
 	type described struct {
@@ -50,7 +51,7 @@ func (s *State) describeGroup(id string, req *kmsg.DescribeGroupsRequest) kmsg.D
 	return d
 }
 
-// describedSize is the group's approximate size in a response.
+// describedSize returns the approximate size of the group in a response.
 func describedSize(d *kmsg.DescribeGroupsResponseGroup) int {
 	n := 64 + len(d.Group)
 	for i := range d.Members {
@@ -63,7 +64,8 @@ func describedSize(d *kmsg.DescribeGroupsResponseGroup) int {
 	return n
 }
 
-// describe shows protocol and metadata only while they hold for all members.
+// describe fills in a group's description. The protocol and member metadata are included only while the group is
+// Stable.
 func describe(d *kmsg.DescribeGroupsResponseGroup, m machine) {
 	f := m.info()
 	d.State, d.ProtocolType = f.state, f.protocolType

@@ -8,11 +8,11 @@ import (
 	"github.com/klauspost/compress/s2"
 )
 
-// metadataPool are the metadata of a group's members, which for consumers are their subscriptions. Those of a thousand
-// members are mostly equal, and are kept once.
+// metadataPool deduplicates the metadata of a group's members. For consumers this is the subscription, which is mostly
+// identical across even a thousand members.
 type metadataPool struct {
-	byChecksum map[uint32]*pooledMetadata // by checksum; a text with another's checksum is kept separately
-	bytes      int                        // of all of them
+	byChecksum map[uint32]*pooledMetadata // values whose checksum collides are not pooled
+	bytes      int                        // total size, including values that are not pooled
 }
 
 type pooledMetadata struct {
@@ -24,7 +24,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func crc(text []byte) uint32 { return crc32.Checksum(text, castagnoli) }
 
-// intern gives the shared copy of a text, for one more use.
+// intern returns the pooled copy of the metadata and adds a reference to it.
 func (s *metadataPool) intern(text []byte) []byte {
 	if len(text) == 0 {
 		return text
@@ -47,7 +47,7 @@ func (s *metadataPool) intern(text []byte) []byte {
 	return of.data
 }
 
-// release ends a use of a copy from hold.
+// release drops a reference to a value that intern returned.
 func (s *metadataPool) release(text []byte) {
 	if len(text) == 0 {
 		return
@@ -62,7 +62,7 @@ func (s *metadataPool) release(text []byte) {
 	s.bytes -= len(text)
 }
 
-// additionalBytes gives the additional memory for a member's metadata.
+// additionalBytes returns how much the pool would grow if these protocols were interned.
 func (s *metadataPool) additionalBytes(by []protocol) (n int) {
 	for _, p := range by {
 		if of := s.byChecksum[crc(p.metadata)]; of == nil || !bytes.Equal(of.data, p.metadata) {
@@ -72,13 +72,14 @@ func (s *metadataPool) additionalBytes(by []protocol) (n int) {
 	return n
 }
 
-// packMetadata gives the metadata of all members, each once, and then its number for each protocol of each member.
+// packMetadata returns a compressed encoding of the members' metadata: each distinct value once, followed by a value
+// index for each protocol of each member.
 func packMetadata(c *classicGroup) []byte {
 	numbers := map[*byte]uint64{}
 	texts, uses := make([]byte, 0, c.metadata.bytes+4*len(c.metadata.byChecksum)), []byte(nil)
 	for _, m := range c.members {
 		for _, p := range m.protocols {
-			number := uint64(0) // nothing
+			number := uint64(0) // 0 stands for empty metadata
 			if len(p.metadata) > 0 {
 				if number = numbers[&p.metadata[0]]; number == 0 {
 					number = uint64(len(numbers) + 1)
@@ -93,7 +94,7 @@ func packMetadata(c *classicGroup) []byte {
 	return s2.Encode(nil, append(append(plain, texts...), uses...))
 }
 
-// unpackMetadata gives the members their metadata back. Unreadable metadata is left out.
+// unpackMetadata restores the members' metadata from the output of packMetadata, skipping whatever it cannot decode.
 func unpackMetadata(members []*member, packed []byte) {
 	if n, err := s2.DecodedLen(packed); err != nil || n > 2*maxMetadataBytes {
 		return

@@ -1,6 +1,6 @@
 package group
 
-// validateCommit is ClassicGroup.validateOffsetCommit.
+// validateCommit follows ClassicGroup.validateOffsetCommit.
 func (c *classicGroup) validateCommit(s *State, id string, instance *string, generation int32) int16 {
 	switch {
 	case generation < 0 && c.state == empty:
@@ -32,10 +32,10 @@ func (c *classicGroup) committed(s *State, id string) {
 
 func (c *classicGroup) topicName([16]byte) (string, bool) { return "", false }
 
-// validateFetch lets everybody fetch, as ClassicGroup.validateOffsetFetch does.
+// validateFetch accepts every fetch, like ClassicGroup.validateOffsetFetch.
 func (c *classicGroup) validateFetch(*string, int32) int16 { return 0 }
 
-// retention is ClassicGroup.offsetExpirationCondition.
+// retention follows ClassicGroup.offsetExpirationCondition.
 func (c *classicGroup) retention() (from int64, expire bool) {
 	switch {
 	case c.protocolType == nil:

@@ -2,16 +2,16 @@ package group
 
 import "time"
 
-// minJoinPhase is the shortest join phase that nobody has joined.
+// minJoinPhase is the minimum extension of a join phase in which no member has rejoined.
 //
-// Unlike Kafka: there a group of static members whose rebalance timeout is 0 completes its join phase again and again,
-// as fast as its timer can, until their sessions have ended.
+// Unlike Kafka: a group of static members with a rebalance timeout of 0 does not spin. Kafka completes its join phase
+// in a tight loop until the sessions expire.
 const minJoinPhase = time.Second
 
-// resetSession gives a member its session timeout from now.
+// resetSession restarts the member's session timer.
 func (s *State) resetSession(m *member) { s.timers.arm(&m.session, s.now, m.sessionTimeout) }
 
-// rebalanceOrComplete begins a rebalance, or continues the current one.
+// rebalanceOrComplete starts a rebalance or, during the join phase, completes that phase if every member has joined.
 func (s *State) rebalanceOrComplete(c *classicGroup) {
 	if c.state == preparingRebalance {
 		s.maybeCompleteJoin(c)
@@ -20,7 +20,7 @@ func (s *State) rebalanceOrComplete(c *classicGroup) {
 	s.prepareRebalance(c)
 }
 
-// prepareRebalance begins the join phase.
+// prepareRebalance starts the join phase.
 func (s *State) prepareRebalance(c *classicGroup) {
 	if c.state == completingRebalance {
 		for _, m := range c.members {
@@ -38,7 +38,7 @@ func (s *State) prepareRebalance(c *classicGroup) {
 	c.transition(preparingRebalance, s.now)
 	c.beginRebalance(s)
 	if initial {
-		// The group is new: time for others to join, so that it does not rebalance once for each (KIP-134).
+		// Wait for more members, so that a new group does not rebalance once for each of them (KIP-134).
 		c.initial, c.delay = true, s.cfg.InitialRebalanceDelay
 		c.remainingDelay = max(0, c.rebalanceTimeout()-c.delay)
 		s.timers.arm(&c.joinPhase, s.now, c.delay)
@@ -52,20 +52,21 @@ func (s *State) prepareRebalance(c *classicGroup) {
 	s.timers.arm(&c.joinPhase, s.now, c.rebalanceTimeout())
 }
 
-// maybeCompleteJoin ends the join phase once all members have joined; an initial rebalance keeps its delay.
+// maybeCompleteJoin ends the join phase if every member has joined. An initial rebalance always waits out its delay.
 func (s *State) maybeCompleteJoin(c *classicGroup) {
 	if c.state == preparingRebalance && c.previous != empty && c.allJoined() {
 		s.completeJoin(c)
 	}
 }
 
-// The phases of a rebalance, each with a deadline.
+// Timer handlers for the two phases of a rebalance.
 type (
 	joinPhase struct{ *classicGroup }
 	syncPhase struct{ *classicGroup }
 )
 
-// expire is the end of the initial delay, which new members may have prolonged, or of the rebalance timeout.
+// expire ends the join phase at the rebalance timeout or after the initial delay. The initial delay is extended instead
+// if new members joined during it.
 func (p joinPhase) expire(s *State) {
 	c := p.classicGroup
 	if next := min(s.cfg.InitialRebalanceDelay, c.remainingDelay); c.initial && c.newMemberAdded && next > 0 {
@@ -78,8 +79,8 @@ func (p joinPhase) expire(s *State) {
 	s.completeJoin(c)
 }
 
-// completeJoin ends the join phase: dynamic members that have not joined are removed, and the others make the
-// next generation (completeClassicGroupJoin).
+// completeJoin ends the join phase. It removes the dynamic members that have not rejoined, and the rest form the next
+// generation (completeClassicGroupJoin).
 func (s *State) completeJoin(c *classicGroup) {
 	s.timers.cancel(&c.joinPhase)
 	for _, m := range append([]*member(nil), c.members...) {
@@ -89,7 +90,7 @@ func (s *State) completeJoin(c *classicGroup) {
 		}
 	}
 	if !c.electLeader() && len(c.members) > 0 {
-		// Nobody has joined. Session timeouts will show which members are gone.
+		// No member has rejoined. Keep waiting, and let session timeouts remove the dead ones.
 		c.initial = false
 		s.timers.arm(&c.joinPhase, s.now, max(c.rebalanceTimeout(), minJoinPhase))
 		return
@@ -116,10 +117,10 @@ func (s *State) completeJoin(c *classicGroup) {
 	c.protocol = &chosen
 	c.subscribed = c.subscribedTopics()
 	c.transition(completingRebalance, s.now)
-	// Unlike Kafka: the round is replicated before members learn of it, so that it continues after a failover, and no
-	// generation is ever given out twice.
+	// Unlike Kafka: the round is replicated before the members get their responses, so that the rebalance resumes after
+	// a failover and no generation is issued twice.
 	s.putRound(c)
-	s.deleteRecord(c.group, keyDeparted) // the round makes it meaningless
+	s.deleteRecord(c.group, keyDeparted) // superseded by the new round
 	for _, m := range c.members {
 		s.completeParkedJoin(c, m, s.joinResponse(c, m, m.join.version))
 		s.resetSession(m)
@@ -128,13 +129,13 @@ func (s *State) completeJoin(c *classicGroup) {
 	s.timers.arm(&c.syncPhase, s.now, c.rebalanceTimeout())
 }
 
-// flush records the members that have gone while the others are still asked to join again. Joins are sent again
-// after a failover; nobody may then wait for members that have left or were silent.
+// flush writes the record of the members that left during the join phase. The remaining members retry their joins after
+// a failover, and must not then wait for members that have left or expired.
 //
-// Unlike Kafka: there a member that has left is back after a failover, until its session times out.
+// Unlike Kafka: a departed member stays gone. In Kafka it reappears after a failover until its session expires.
 func (c *classicGroup) flush(s *State) {
 	c.departedDirty = false
-	if c.state == preparingRebalance && c.group.runtime == &c.machineBase { // else the group is deleted
+	if c.state == preparingRebalance && c.group.runtime == &c.machineBase { // otherwise the group was deleted
 		s.putGroupRecord(c.group, keyDeparted, encodeDeparted(c))
 	}
 }
@@ -163,8 +164,8 @@ func (p syncPhase) expire(s *State) {
 	}
 }
 
-// expire ends the session of a silent member. One that waits for an answer is alive, except a new one whose join
-// has waited too long.
+// expire removes a member whose session has timed out. A member with a parked request counts as alive, unless it is new
+// and its first join has timed out.
 func (m *member) expire(s *State) {
 	c := m.group
 	if !m.isNew && (m.join.call != 0 || m.sync.call != 0) {
@@ -184,7 +185,7 @@ func (m *member) expire(s *State) {
 	}
 }
 
-// expire forgets an unused member id. The rebalance may have waited only for it (KAFKA-7909).
+// expire drops an unused member id. It may have been all that the rebalance was waiting for (KAFKA-7909).
 func (p *pendingMember) expire(s *State) {
 	c := p.group
 	s.dropPending(c, p.id)
@@ -204,6 +205,6 @@ func (c *classicGroup) stop(s *State) {
 	}
 }
 
-// newMemberJoinTimeout limits the parked join of a new member, which cannot send heartbeats yet (KAFKA-7610;
-// group.new.member.join.timeout.ms, fixed in Kafka too).
+// newMemberJoinTimeout limits how long the join of a new member, which cannot heartbeat yet, stays parked (KAFKA-7610).
+// It is group.new.member.join.timeout.ms, which Kafka also hard-codes.
 const newMemberJoinTimeout = 5 * time.Minute

@@ -7,14 +7,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// record gives the group's key and current GroupMetadataValue. If the members' subscriptions would not fit, it has none: they
-// are in the record of the join round.
+// record returns the group's key and current GroupMetadataValue. Subscriptions are omitted if they would make the
+// record too large; they are then only in the round record.
 func (c *classicGroup) record() (key, value []byte) {
 	key = groupKey(keyGroup, c.group.id)
 	return key, encodeGroup(c, len(key)+c.baseRecordSize()+c.selectedMetadataSize() <= maxRecord)
 }
 
-// selectedMetadataSize is the length of all members' metadata for the group's protocol.
+// selectedMetadataSize returns the total size of the members' metadata for the selected protocol.
 func (c *classicGroup) selectedMetadataSize() (n int) {
 	for _, m := range c.members {
 		n += len(m.metadata(c.protocolName()))
@@ -22,7 +22,7 @@ func (c *classicGroup) selectedMetadataSize() (n int) {
 	return n
 }
 
-// baseRecordSize is the length of the group's GroupMetadataValue without subscriptions.
+// baseRecordSize returns the size of the group's GroupMetadataValue without subscriptions.
 func (c *classicGroup) baseRecordSize() int {
 	n := 24 + len(c.protocolTypeName()) + len(c.protocolName()) + len(c.leader)
 	for _, m := range c.members {
@@ -34,7 +34,7 @@ func (c *classicGroup) baseRecordSize() int {
 	return n
 }
 
-// encodeGroup gives the GroupMetadataValue of the group as it is now (GroupCoordinatorRecordHelpers).
+// encodeGroup returns the group's current GroupMetadataValue (GroupCoordinatorRecordHelpers).
 func encodeGroup(c *classicGroup, subscriptions bool) []byte {
 	v := kmsg.GroupMetadataValue{
 		Version: groupVersion, Generation: c.generation, Protocol: c.protocol, CurrentStateTimestamp: c.stateTimestamp,
@@ -58,14 +58,15 @@ func encodeGroup(c *classicGroup, subscriptions bool) []byte {
 	return v.AppendTo(nil)
 }
 
-// encodeEmptyGroup gives the record of a new group (newEmptyGroupMetadataRecord).
+// encodeEmptyGroup returns the GroupMetadataValue of a new group (newEmptyGroupMetadataRecord).
 func encodeEmptyGroup(since int64) []byte {
 	v := kmsg.GroupMetadataValue{Version: groupVersion, CurrentStateTimestamp: since}
 	return v.AppendTo(nil)
 }
 
-// encodeRound gives the record of a completed join round. It has all protocols of each member, to compare them when the member
-// joins again after a failover; if that is too much, only the chosen one; and if that is too much as well, they are packed.
+// encodeRound returns the round record, which captures a completed join phase. It holds every protocol of every member,
+// so that a rejoin after a failover can be compared with them. If that is too large it holds only the selected
+// protocol, and if that is still too large, the metadata is packed.
 func encodeRound(c *classicGroup) []byte {
 	size, chosenOnly, apart := c.size.names+c.size.all, false, false
 	if size > maxRoundBytes {
@@ -104,8 +105,8 @@ func encodeRound(c *classicGroup) []byte {
 		}
 	}
 	if apart {
-		// Metadata that cannot be packed this small is not kept: after a failover its members cause a rebalance
-		// when they join again.
+		// Metadata that does not fit even when packed is dropped. After a failover, such members trigger a rebalance
+		// when they rejoin.
 		if packed := packMetadata(c); len(dst)+len(packed) <= maxRecord-maxString-4 {
 			dst = append(dst, packed...)
 		}
@@ -113,7 +114,7 @@ func encodeRound(c *classicGroup) []byte {
 	return dst
 }
 
-// decodeRound gives the group as the join round left it: in CompletingRebalance, waiting for all syncs.
+// decodeRound returns the group as it was at the end of the join phase: in CompletingRebalance, awaiting every sync.
 func decodeRound(value []byte) (c *classicGroup, ok bool) {
 	r := reader{b: value}
 	if r.int16() != roundVersion {
@@ -149,7 +150,7 @@ func decodeRound(value []byte) (c *classicGroup, ok bool) {
 	return c, !r.bad
 }
 
-// encodeDeparted gives the record of the members that have left a generation.
+// encodeDeparted returns the record of the members that have left the current generation.
 func encodeDeparted(c *classicGroup) []byte {
 	dst := binary.BigEndian.AppendUint16(make([]byte, 0, 10+len(c.departed)), uint16(departedVersion))
 	dst = binary.BigEndian.AppendUint32(dst, uint32(c.generation))
@@ -163,7 +164,7 @@ func decodeDeparted(value []byte) (generation int32, departed bitmap, ok bool) {
 	return generation, departed, !r.bad && version == departedVersion
 }
 
-// bitmap is a set of small numbers; the lowest bit of the first byte is 0.
+// bitmap is a set of small integers. The lowest bit of the first byte stands for 0.
 type bitmap []byte
 
 func (b bitmap) has(n int) bool { return n/8 < len(b) && b[n/8]>>(n%8)&1 == 1 }
@@ -176,7 +177,7 @@ func (b bitmap) with(n int) bitmap {
 	return b
 }
 
-// decodeGroup gives the group as Kafka's coordinator loads it from a GroupMetadataValue.
+// decodeGroup builds a group from a GroupMetadataValue, as Kafka's coordinator does when it loads one.
 func decodeGroup(value []byte) (*classicGroup, bool) {
 	var v kmsg.GroupMetadataValue
 	if err := v.ReadFrom(value); err != nil {
@@ -208,7 +209,7 @@ func decodeGroup(value []byte) (*classicGroup, bool) {
 	return c, true
 }
 
-// loadClassic is kind.load.
+// loadClassic implements groupType.load.
 func (s *State) loadClassic(g *group) {
 	c := decodeClassicGroup(g)
 	s.installClassic(g, c)
@@ -220,7 +221,7 @@ func (s *State) loadClassic(g *group) {
 	}
 	switch {
 	case c.departed != nil:
-		s.prepareRebalance(c) // the rebalance that this was for
+		s.prepareRebalance(c) // resume the rebalance that the departures triggered
 	case c.state == completingRebalance:
 		s.timers.arm(&c.syncPhase, s.now, c.rebalanceTimeout())
 		c.beginRebalance(s)
@@ -232,7 +233,7 @@ func (s *State) loadClassic(g *group) {
 	}
 }
 
-// decodeClassicGroup reads the group's records.
+// decodeClassicGroup builds a classic group from its records.
 func decodeClassicGroup(g *group) *classicGroup {
 	c, ok := (*classicGroup)(nil), false
 	if meta := g.record(keyGroup); meta != nil {
@@ -260,7 +261,7 @@ func decodeClassicGroup(g *group) *classicGroup {
 	return c
 }
 
-// removeDeparted removes the members that have left the generation since its records were written.
+// removeDeparted removes the members that the departed record lists for this generation, and any downgrade stubs.
 func (c *classicGroup) removeDeparted(record []byte) {
 	generation, departed, ok := decodeDeparted(record)
 	if !ok || generation != c.generation {

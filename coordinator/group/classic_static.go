@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// replaceStatic handles a static member that comes back without its member id: it gets a new one, and its old place
+// replaceStatic handles a static member that rejoins without a member id. It gets a new id and keeps its assignment
 // (KIP-345; GroupMetadataManager.updateStaticMemberThenRebalanceOrCompleteJoin).
 func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 	id := *j.InstanceID + "-" + j.newID
@@ -40,7 +40,7 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 	case stable:
 		if c.selectProtocol() != c.protocolName() || c.leader == m.id && j.Version >= 9 && c.hasUnknownMetadata() {
 			c.addCause(s, StaticReplaced, &m.identity, 0, j.Reason)
-			s.rebalanceOrComplete(c) // its protocols would change the group's, or it needs the metadata of all members
+			s.rebalanceOrComplete(c) // the selected protocol would change, or the leader needs all metadata
 			return
 		}
 		s.putRound(c)
@@ -56,7 +56,7 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 	}
 }
 
-// replace puts m in the place of old, in the order of members too.
+// replace substitutes m for old, at the same position in the member list.
 func (c *classicGroup) replace(old, m *member) {
 	m.group, m.session.handler = c, m
 	c.indexMember(old, -1)
@@ -76,14 +76,15 @@ func (c *classicGroup) replace(old, m *member) {
 	}
 }
 
-// hasUnknownMetadata says that some members' metadata is not known: it was too much for the record of their round, or the version that took
-// over could not read it.
+// hasUnknownMetadata reports whether any member's metadata was lost in a failover, because it did not fit in the round
+// record or the version that became active could not decode it.
 func (c *classicGroup) hasUnknownMetadata() bool {
 	return slices.ContainsFunc(c.members, func(m *member) bool { return len(m.metadata(c.protocolName())) == 0 })
 }
 
-// respondToReplacement answers the join of a static member that took its place in a Stable group, without a rebalance. The leader
-// is told to skip the assignment (KIP-814); before v9 it gets the old leader's id, so that it acts as a follower.
+// respondToReplacement completes the join of a static member that was replaced in a Stable group without a rebalance. A
+// leader is told to skip the assignment (KIP-814). Before v9 it gets the old leader's id instead, so that it acts as a
+// follower.
 func (s *State) respondToReplacement(c *classicGroup, m *member, oldLeader string) {
 	version := m.join.version
 	resp := kmsg.NewPtrJoinGroupResponse()

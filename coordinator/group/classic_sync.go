@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// syncGroup is GroupMetadataManager.classicGroupSync.
+// syncGroup handles SyncGroup (GroupMetadataManager.classicGroupSync).
 func (s *State) syncGroup(in *Input, req *kmsg.SyncGroupRequest) {
 	switch {
 	case req.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil):
@@ -46,7 +46,7 @@ func (c *classicGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 		s.respond(s.in.Call, syncResponse(c, m, req.Version))
 		return
 	}
-	// Unlike Kafka: if the member has a parked sync already, that is answered too; there it never is.
+	// Unlike Kafka: a sync that this member has already parked gets a response. In Kafka it never does.
 	s.completeParkedSync(m, syncError(m.sync.version, errRebalance))
 	m.sync = parkedRequest{s.in.Call, req.Version, s.now}
 	if c.leader == m.id {
@@ -54,12 +54,12 @@ func (c *classicGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 	}
 }
 
-// applyAssignment takes the leader's assignment, stores the generation and answers all waiting members.
+// applyAssignment stores the generation with the leader's assignment, and completes all parked syncs.
 func (s *State) applyAssignment(c *classicGroup, assignments []kmsg.SyncGroupRequestGroupAssignment) {
 	for _, m := range c.members {
 		m.assignment = []byte{}
 	}
-	for i := range assignments { // if a member is named twice, the last counts; strangers are ignored
+	for i := range assignments { // the last entry for a member wins; unknown members are ignored
 		if m := c.byID[assignments[i].MemberID]; m != nil {
 			m.assignment = bytes.Clone(assignments[i].MemberAssignment)
 		}
@@ -98,7 +98,7 @@ func syncResponse(c *classicGroup, m *member, version int16) *kmsg.SyncGroupResp
 	return resp
 }
 
-// completeParkedSync answers the member's parked sync, and reports whether there was one.
+// completeParkedSync responds to the member's parked sync, and reports whether it had one.
 func (s *State) completeParkedSync(m *member, resp *kmsg.SyncGroupResponse) bool {
 	if m.sync.call == 0 {
 		return false
@@ -121,7 +121,7 @@ func differs(requested, actual *string) bool {
 	return requested != nil && actual != nil && *requested != *actual
 }
 
-// heartbeatGroup is GroupMetadataManager.classicGroupHeartbeat.
+// heartbeatGroup handles Heartbeat (GroupMetadataManager.classicGroupHeartbeat).
 func (s *State) heartbeatGroup(in *Input, req *kmsg.HeartbeatRequest) {
 	resp := req.ResponseKind().(*kmsg.HeartbeatResponse)
 	if req.Group == "" {
@@ -131,7 +131,7 @@ func (s *State) heartbeatGroup(in *Input, req *kmsg.HeartbeatRequest) {
 	}
 	resp.ErrorCode = s.findAndTouch(req.Group).machine().heartbeat(s, req)
 	s.respond(in.Call, resp)
-	// An error sends the client into a rebalance, or back to the start: a replaced coordinator must not do that.
+	// An error makes the client rejoin or start over, so a deposed coordinator must never send one.
 	s.eff.Replies[len(s.eff.Replies)-1].Recent = resp.ErrorCode == 0
 }
 
@@ -151,7 +151,8 @@ func (c *classicGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
 	return 0
 }
 
-// leaveGroup is GroupMetadataManager.classicGroupLeave: each member of the batch has an error of its own.
+// leaveGroup handles LeaveGroup (GroupMetadataManager.classicGroupLeave). Each member in the batch gets its own error
+// code.
 func (s *State) leaveGroup(in *Input, req *kmsg.LeaveGroupRequest) {
 	resp := req.ResponseKind().(*kmsg.LeaveGroupResponse)
 	if req.Group == "" {
@@ -178,7 +179,7 @@ func (s *State) leaveGroup(in *Input, req *kmsg.LeaveGroupRequest) {
 	s.respond(in.Call, resp)
 }
 
-// leave removes members, which causes at most one rebalance.
+// leave removes a batch of members, and triggers at most one rebalance.
 func (c *classicGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) (codes []int16) {
 	left := false
 	for _, l := range leaving {
@@ -195,7 +196,7 @@ func (c *classicGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) (
 	return codes
 }
 
-// removeLeaving removes one member, by its id or, for admins, by its instance id alone.
+// removeLeaving removes one member, identified by member id or, in admin requests, by instance id alone.
 func (s *State) removeLeaving(c *classicGroup, l kmsg.LeaveGroupRequestMember) int16 {
 	m := c.byID[l.MemberID]
 	switch {

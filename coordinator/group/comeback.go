@@ -5,20 +5,22 @@ import (
 	"time"
 )
 
-// A consumer that is killed and started again would leave its group standing until its old session ends. So a new member takes the
-// place of one that came through the same sidecar with the same client id and subscription, and whose connections its client has closed.
+// A consumer that is killed and restarted would stall its group until its old session expires. To avoid that, a new
+// member replaces an existing one if both use the same sidecar, client id and subscription, and the old member's client
+// has closed its connections.
 //
-// Unlike Kafka: there only static members have a place to come back to. A closed connection alone still removes nobody.
+// Unlike Kafka: dynamic members can be replaced, not only static ones. As in Kafka, a closed connection alone never
+// removes a member.
 
 const (
-	maxClosed      = 1 << 13 // connections remembered as closed: at least this many, at most twice as many
-	maxConnections = 4       // of a member
+	maxClosed      = 1 << 13 // between this and twice this many closed connections are remembered
+	maxConnections = 4       // connections tracked per member
 )
 
-// closedSessions are the connections of members that their clients have closed, in this activation.
+// closedSessions is the set of member connections that clients have closed since activation.
 type closedSessions struct{ newer, older map[Session]bool }
 
-// Closed notes that a client has gone, and with it a connection on which it was a member.
+// Closed records that a client has closed a connection that it used as a group member.
 func (s *State) Closed(id Session) {
 	if c := &s.closed; len(c.newer) >= maxClosed || c.newer == nil {
 		c.newer, c.older = map[Session]bool{}, c.newer
@@ -26,7 +28,7 @@ func (s *State) Closed(id Session) {
 	s.closed.newer[id] = true
 }
 
-// connectionHistory is where a member was heard from in this activation.
+// connectionHistory tracks the connections that a member has used since activation.
 type connectionHistory struct {
 	via         string // the sidecar, as in Client
 	connections []connectionUse
@@ -37,7 +39,7 @@ type connectionUse struct {
 	at      time.Time
 }
 
-// recordRequest notes that the request of this Step is the member's.
+// recordRequest records that the member sent the request of the current Step.
 func (p *connectionHistory) recordRequest(s *State) {
 	c := &s.in.Client
 	p.via = c.Via
@@ -48,8 +50,9 @@ func (p *connectionHistory) recordRequest(s *State) {
 	p.connections = append(p.connections, connectionUse{c.Session, s.now})
 }
 
-// hasDisconnected says that a member came through the sidecar of this Step's request, and that its client has closed all connections that it
-// has used within that time. Older ones may have been closed by the sidecar, which is not reported.
+// hasDisconnected reports whether a member used the same sidecar as the current request, and its client has closed
+// every connection that it used within the given time of its last request. Older connections are ignored, because the
+// sidecar may have closed them, which is not reported.
 func (s *State) hasDisconnected(p *connectionHistory, within time.Duration) bool {
 	if len(p.connections) == 0 || p.via != s.in.Client.Via {
 		return false
@@ -60,12 +63,12 @@ func (s *State) hasDisconnected(p *connectionHistory, within time.Duration) bool
 	})
 }
 
-// isSameClient says that a dynamic member has the client id and host of this Step's request.
+// isSameClient reports whether a member is dynamic and has the same client id and host as the current request.
 func (s *State) isSameClient(who *identity) bool {
 	return who.instance == nil && who.clientID == s.in.Client.ID && who.clientHost == s.in.Client.Host
 }
 
-// findPredecessor gives the member whose place a new one takes; nil: there is none.
+// findPredecessor returns the disconnected member that a new member replaces, or nil.
 func (n *consumerGroup) findPredecessor(s *State, p *profile) (place *consumerMember) {
 	if len(s.closed.newer) == 0 {
 		return nil
@@ -78,7 +81,7 @@ func (n *consumerGroup) findPredecessor(s *State, p *profile) (place *consumerMe
 	return place
 }
 
-// findPredecessor is the same in a classic group.
+// findPredecessor returns the disconnected member that a new member replaces, or nil.
 func (c *classicGroup) findPredecessor(s *State, j *joinRequest) *member {
 	if len(s.closed.newer) == 0 || j.InstanceID != nil {
 		return nil
@@ -91,7 +94,8 @@ func (c *classicGroup) findPredecessor(s *State, j *joinRequest) *member {
 	return nil
 }
 
-// hasSameSubscription ignores what a consumer says of its generation and partitions.
+// hasSameSubscription reports whether the protocols match the member's, ignoring a consumer's generation and owned
+// partitions.
 func (c *classicGroup) hasSameSubscription(m *member, protocols []protocol) bool {
 	if c.protocolTypeName() != consumerType {
 		return m.matches(protocols)
@@ -99,7 +103,8 @@ func (c *classicGroup) hasSameSubscription(m *member, protocols []protocol) bool
 	return slices.Equal(sortedTopics(m.protocols), sortedTopics(protocols)) && slices.ContainsFunc(protocols, func(p protocol) bool { return m.metadata(p.name) != nil })
 }
 
-// isRevoking says that a cooperative consumer joined with partitions that its assignment lacks. They get an owner only when it joins again.
+// isRevoking reports whether a cooperative consumer joined with partitions that are not in its assignment. Those
+// partitions get a new owner only after it rejoins.
 func (m *member) isRevoking() bool {
 	owned := ownedPartitions(m.protocols)
 	for _, t := range Assignment(m.assignment) {
@@ -110,9 +115,12 @@ func (m *member) isRevoking() bool {
 	return len(owned) > 0
 }
 
-// replaceRestarted lets a new member of a classic group take the place of one that has gone, and says whether its join is answered. Only a
-// follower of a stable group simply gets its partitions: a leader must see all subscriptions, other assignors may have given more
-// than partitions, and those that the old member was giving up need a rebalance. Else that is removed, and the new one joins as any does.
+// replaceRestarted lets a new member of a classic group replace its disconnected predecessor, and reports whether it
+// responded to the join.
+//
+// Only a follower in a Stable group inherits the assignment directly: a leader must see all subscriptions, a custom
+// assignor may assign more than partitions, and partitions that were being revoked need a rebalance. In those cases the
+// predecessor is removed and the new member joins normally.
 func (s *State) replaceRestarted(c *classicGroup, id string, j *joinRequest) (answered bool) {
 	old := c.findPredecessor(s, j)
 	if old == nil {

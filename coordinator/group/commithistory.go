@@ -8,14 +8,14 @@ import (
 // Commit is a committed offset, past or present.
 type Commit struct {
 	Topic     string    `json:"topic"`
-	TopicID   []byte    `json:"topic_id,omitempty"` // at that time: a recreated topic has the name, but not the records; nil: not known
+	TopicID   []byte    `json:"topic_id,omitempty"` // at commit time, which distinguishes recreated topics; nil if unknown
 	Partition int32     `json:"partition"`
-	Offset    int64     `json:"offset"` // -1: it was deleted
+	Offset    int64     `json:"offset"` // -1 if the offset was deleted
 	At        time.Time `json:"at"`
 	Metadata  string    `json:"metadata,omitempty"`
 }
 
-// ReadCommit decodes a record. It gives false if that is no committed offset of the group; a deletion has no time.
+// ReadCommit decodes an offset record of the group. It returns false for any other record. A deletion has no time.
 func ReadCommit(id string, r Record) (c Commit, ok bool) {
 	key, ok := parseKey(r.Key)
 	if !ok || key.keyType != keyOffset || string(key.group) != id {
@@ -33,8 +33,8 @@ func ReadCommit(id string, r Record) (c Commit, ok bool) {
 	return c, ok
 }
 
-// Dated gives an offset and the time of its commit (Unix ms); not ok: the record is no committed offset. Only the past of
-// offsets is of interest to users, so it is kept for long.
+// Dated returns the commit time (Unix milliseconds) and offset in an offset record, and false for any other record.
+// Offsets are the only records whose history matters to users, so their history is retained for longer.
 func Dated(key, value []byte) (committed, offset int64, ok bool) {
 	if k, known := parseKey(key); !known || k.keyType != keyOffset {
 		return 0, 0, false

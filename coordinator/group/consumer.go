@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ConsumerType is Kafka's name of the protocol of KIP-848.
+// ConsumerType is Kafka's name for the KIP-848 group type.
 const ConsumerType = "consumer"
 
 var consumerGroupType = &groupType{records: []recordType{
@@ -33,55 +33,55 @@ func (s *State) serveConsumer(in *Input) bool {
 	return true
 }
 
-// consumerGroup is the state machine of a group with the consumer protocol (Kafka's ConsumerGroup).
+// consumerGroup is the state machine of a group that uses the consumer protocol (Kafka's ConsumerGroup).
 type consumerGroup struct {
 	machineBase
-	epoch           int32 // moves when members, subscriptions or topics change
-	assignmentEpoch int32 // the epoch for which the members' targets were computed
-	stateTimestamp  int64 // the last rebalance began or ended, in milliseconds
+	epoch           int32 // bumped when members, subscriptions or topics change
+	assignmentEpoch int32 // the epoch for which the target assignment was computed
+	stateTimestamp  int64 // Unix milliseconds at which the last rebalance started or ended
 
 	byID       map[string]*consumerMember
 	static     map[string]*consumerMember // by instance id
 	owners     map[partitionID]*consumerMember
-	reconciled int // members that have their target of assignedEpoch
-	bytes      int // of the members' records
+	reconciled int // number of members that have reached their target at assignmentEpoch
+	bytes      int // total size of the members' profiles
 
 	classicMembers int
-	supported      map[string]int // those members by the protocols that they support
+	supported      map[string]int // number of classic members that support each protocol
 
-	subscriptions map[string]*consumerSubscription // equal ones once
+	subscriptions map[string]*consumerSubscription // deduplicated, by key
 	topics        groupTopics
 
-	assignor          string    // that made the targets
-	nextAssignmentAt  time.Time // the earliest time for the next targets
-	needsReassignment bool      // its records were cut off in the middle of a change: the targets are computed anew
+	assignor          string    // the assignor that computed the target assignment
+	nextAssignmentAt  time.Time // the target assignment is not recomputed before this time
+	needsReassignment bool      // the targets are incomplete, for example after a truncated append
 }
 
-// memberState is how far a member has come towards its target (Kafka's MemberState).
+// memberState is a member's progress towards its target assignment (Kafka's MemberState).
 type memberState uint8
 
 const (
-	memberStable         memberState = iota // it has its target of its own epoch
-	unrevokedPartitions                     // it must give up partitions first
-	unreleasedPartitions                    // some of its target still belongs to others
+	memberStable         memberState = iota // has the full target assignment for its epoch
+	unrevokedPartitions                     // must revoke partitions before it can advance
+	unreleasedPartitions                    // waits for other members to release partitions
 )
 
-// Member epochs that are requests.
+// Member epochs with a special meaning in a heartbeat.
 const (
 	joinEpoch        int32 = 0
 	leaveEpoch       int32 = -1
-	staticLeaveEpoch int32 = -2 // the member's place is kept for its instance id
+	staticLeaveEpoch int32 = -2 // the assignment is kept for the instance id
 )
 
-// profile is what a member says of itself.
+// profile is the metadata that a member reports about itself.
 type profile struct {
 	identity
 	rack             *string
-	assignor         string // "": it has no wish
+	assignor         string // "" if it has no preference
 	rebalanceTimeout time.Duration
 	subscription     *consumerSubscription
 
-	// Of a member with the classic protocol; others have no protocols.
+	// Set only for members that use the classic protocol.
 	protocols      []protocol
 	sessionTimeout time.Duration
 }
@@ -92,16 +92,16 @@ type consumerMember struct {
 	profile
 	owner *consumerGroup
 
-	epoch, previousEpoch int32 // previous: the last that the member is known to have
+	epoch, previousEpoch int32 // previousEpoch is the last one the member is known to have seen
 	state                memberState
-	assigned, revoking   []assignedPartition // sorted; both are its own
+	assigned, revoking   []assignedPartition // sorted; the member owns both
 	target               []partitionID       // sorted
-	origin               requestID           // the request that changed its epoch or partitions last
-	changedAt            time.Time           // and when, as far as this activation knows
+	origin               requestID           // the last request that changed its epoch or partitions
+	changedAt            time.Time           // when its epoch or state last changed, at the earliest the activation
 	delivery             Delivery
 
 	session, deadline timer
-	deadlineCause     Why // due removes it for this
+	deadlineCause     Why // the cause to report if the deadline expires
 	connectionHistory
 	consumerActivity
 }
@@ -114,12 +114,12 @@ func newConsumerGroup(epoch int32) *consumerGroup {
 	}
 }
 
-// start makes n the group's state machine, and arms its timers.
+// start makes n the group's state machine and arms its timers.
 func (n *consumerGroup) start(s *State, g *group) {
 	g.setMachine(n, &n.machineBase)
 	n.topics.pollTimer.handler, n.assignor = topicPoll{n}, n.assignorName(&s.cfg.Consumer)
 	for _, m := range n.sortedMembers() {
-		m.polled, m.changedAt = s.now, s.now // as far as is known
+		m.polled, m.changedAt = s.now, s.now // the real times are unknown
 		m.delivery.Changed(s.now)
 		n.resetSession(s, m)
 		n.updateRevocationTimer(s, m)
@@ -137,10 +137,10 @@ func (n *consumerGroup) stop(s *State) {
 	}
 }
 
-// flush has nothing to do: each change yields its records at once.
+// flush does nothing, because a consumer group emits its records with each change.
 func (n *consumerGroup) flush(*State) {}
 
-// sortedMembers gives the members in the order of Kafka's RangeAssignor: static ones first, by instance id.
+// sortedMembers returns the members in the order of Kafka's RangeAssignor: static members first, by instance id.
 func (n *consumerGroup) sortedMembers() []*consumerMember {
 	return slices.SortedFunc(maps.Values(n.byID), func(a, b *consumerMember) int {
 		switch {
@@ -162,7 +162,7 @@ func (n *consumerGroup) add(m *consumerMember) {
 	n.indexPartitions(m, 1)
 }
 
-// indexProfile updates what the group knows of all profiles, when one comes (1) or goes (-1).
+// indexProfile updates the group's counters and indexes when a member's profile is added (1) or removed (-1).
 func (n *consumerGroup) indexProfile(m *consumerMember, more int) {
 	switch {
 	case m.instance == nil:
@@ -181,7 +181,7 @@ func (n *consumerGroup) indexProfile(m *consumerMember, more int) {
 	m.subscription = n.refSubscription(m.subscription, more)
 }
 
-// indexPartitions does the same for a member's epoch and partitions.
+// indexPartitions is like indexProfile for a member's epoch and partitions.
 func (n *consumerGroup) indexPartitions(m *consumerMember, more int) {
 	if n.isReconciled(m) {
 		n.reconciled += more
@@ -197,7 +197,7 @@ func (n *consumerGroup) indexPartitions(m *consumerMember, more int) {
 	}
 }
 
-// addCount counts a key up or down, and says whether it has appeared or gone.
+// addCount adjusts the count of a key, and reports whether that added the key to the map or removed it.
 func addCount[K comparable](counts map[K]int, key K, more int) (changed bool) {
 	before := counts[key]
 	if before+more == 0 {
@@ -212,12 +212,12 @@ func (n *consumerGroup) isReconciled(m *consumerMember) bool {
 	return m.state == memberStable && m.epoch == n.assignmentEpoch
 }
 
-// setProfile stores what a member says of itself.
+// setProfile replaces and stores a member's profile.
 func (n *consumerGroup) setProfile(s *State, m *consumerMember, p profile) {
 	if own := n.subscriptions[p.subscription.key]; own != nil {
 		p.subscription = own
 	}
-	kept := n.refSubscription(p.subscription, 1) // topics of both the old and the new one never look unused
+	kept := n.refSubscription(p.subscription, 1) // so that topics in both subscriptions never appear unused
 	n.indexProfile(m, -1)
 	m.profile = p
 	n.indexProfile(m, 1)
@@ -225,7 +225,8 @@ func (n *consumerGroup) setProfile(s *State, m *consumerMember, p profile) {
 	s.putIfChanged(n.group, keyMember, m.id, m.encodeProfile())
 }
 
-// addAndStore adds a member and stores it. Its profile goes last: without that, its other records count for nothing.
+// addAndStore adds a member and writes its records. The profile is written last, because the other records are ignored
+// without it.
 func (n *consumerGroup) addAndStore(s *State, m *consumerMember) {
 	n.add(m)
 	m.polled = s.now
@@ -241,7 +242,7 @@ func (n *consumerGroup) putMember(s *State, m *consumerMember) {
 	s.putIfChanged(n.group, keyMember, m.id, m.encodeProfile())
 }
 
-// removeAndDelete is the reverse of enlist.
+// removeAndDelete removes a member and deletes its records.
 func (n *consumerGroup) removeAndDelete(s *State, m *consumerMember) {
 	s.timers.cancel(&m.session)
 	s.timers.cancel(&m.deadline)
@@ -253,7 +254,7 @@ func (n *consumerGroup) removeAndDelete(s *State, m *consumerMember) {
 	}
 }
 
-// replaceMember gives a member's place and partitions to a new id, without a rebalance.
+// replaceMember transfers a member's profile and partitions to a new member id, without a rebalance.
 func (n *consumerGroup) replaceMember(s *State, old *consumerMember, id string) *consumerMember {
 	m := &consumerMember{profile: old.profile, assigned: old.assignmentForSuccessor(), target: old.target}
 	m.id = id
@@ -264,7 +265,7 @@ func (n *consumerGroup) replaceMember(s *State, old *consumerMember, id string) 
 	return m
 }
 
-// fenceMembers takes members out of the group (consumerGroupFenceMembers). Their causes have been noted.
+// fenceMembers removes members from the group (consumerGroupFenceMembers). The caller has already recorded the causes.
 func (n *consumerGroup) fenceMembers(s *State, gone ...*consumerMember) {
 	if n.mayDowngrade(s, gone) {
 		n.downgrade(s, gone)
@@ -281,8 +282,8 @@ func (n *consumerGroup) fenceMembers(s *State, gone ...*consumerMember) {
 	n.maybeEndRebalance(s)
 }
 
-// bumpEpoch begins the next epoch. Its record comes before those of its cause: if an append is cut off between them, the targets
-// are computed once too often, and never too seldom.
+// bumpEpoch increments the group epoch. Its record precedes the records of the change that caused it, so an append that
+// is truncated between them causes a redundant assignment, never a missed one.
 func (n *consumerGroup) bumpEpoch(s *State) {
 	n.epoch++
 	n.needsReassignment = false
@@ -293,7 +294,7 @@ func (n *consumerGroup) bumpEpoch(s *State) {
 	s.putGroupRecord(n.group, keyEpochs, n.encodeEpochs())
 }
 
-// maybeEndRebalance ends the rebalance once all members have their targets.
+// maybeEndRebalance ends the rebalance if the group is empty or every member has reached its target.
 func (n *consumerGroup) maybeEndRebalance(s *State) {
 	r, outcome := n.rebalance, Assigned
 	switch {
@@ -321,13 +322,14 @@ func (n *consumerGroup) sessionTimeoutOf(s *State, m *consumerMember) time.Durat
 	return s.configOf(n.group.id).sessionTimeout
 }
 
-// expire ends the session of a silent member.
+// expire removes a member whose session has timed out.
 func (m *consumerMember) expire(s *State) {
 	m.owner.addCause(s, SessionExpired, &m.identity, m.session.timeout, nil)
 	m.owner.fenceMembers(s, m)
 }
 
-// memberDeadline is a member's deadline for giving up partitions or, with the classic protocol, for its next join or sync.
+// memberDeadline handles a member's deadline for revoking partitions or, for a classic member, for its next join or
+// sync.
 type memberDeadline struct{ *consumerMember }
 
 func (d memberDeadline) expire(s *State) {
@@ -340,10 +342,10 @@ func (m *consumerMember) armDeadline(s *State, why Why) {
 	s.timers.arm(&m.deadline, s.now, m.rebalanceTimeout)
 }
 
-// updateRevocationTimer gives a member its rebalance time-out to give up partitions.
+// updateRevocationTimer arms the rebalance timeout of a member that must revoke partitions, and cancels it otherwise.
 func (n *consumerGroup) updateRevocationTimer(s *State, m *consumerMember) {
 	switch {
-	case m.isClassic(): // its deadlines follow its requests
+	case m.isClassic(): // its join, sync and heartbeat handlers set the deadline
 	case m.state == unrevokedPartitions:
 		m.armDeadline(s, NotRevoked)
 	default:

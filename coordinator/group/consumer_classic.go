@@ -8,10 +8,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A group of the consumer protocol may have members of the classic one. Their generation is their epoch, nobody leads, and their
-// assignment comes from the coordinator. None of their requests waits.
+// A consumer group can have members that use the classic protocol. Their generation is their member epoch, there is no
+// leader, and the coordinator computes their assignment. Their requests are never parked.
 
-// join is GroupMetadataManager.classicGroupJoinToConsumerGroup.
+// join follows GroupMetadataManager.classicGroupJoinToConsumerGroup.
 func (n *consumerGroup) join(s *State, j *joinRequest) {
 	if len(n.byID) == 0 {
 		n.convertEmptyToClassic(s).join(s, j)
@@ -60,14 +60,14 @@ func (n *consumerGroup) join(s *State, j *joinRequest) {
 	n.applyClassicJoin(s, j, m, p, &said)
 }
 
-// applyClassicJoin executes a join that has passed all checks.
+// applyClassicJoin executes a join that has passed validation.
 func (n *consumerGroup) applyClassicJoin(s *State, j *joinRequest, m *consumerMember, p profile, said *kmsg.ConsumerMemberMetadata) {
 	var replaced *consumerMember
 	if m != nil && m.id != p.id && !m.isClassic() {
 		replaced = m
 	}
 	m, resubscribed := n.updateMember(s, m, p, j.Reason)
-	n.assignIfDue(s, true) // it cannot ask again in a moment, as the others do
+	n.assignIfDue(s, true) // a classic member cannot pick up its assignment with a later heartbeat
 	n.reconcile(s, m, n.topics.reportedByClassic(s.catalog, m, said), resubscribed, m.epoch)
 	n.resetSession(s, m)
 	m.recordRequest(s)
@@ -87,7 +87,7 @@ func (n *consumerGroup) applyClassicJoin(s *State, j *joinRequest, m *consumerMe
 	s.respondJoin(j.call, resp)
 }
 
-// supports is ConsumerGroup.supportsClassicProtocols.
+// supports follows ConsumerGroup.supportsClassicProtocols.
 func (n *consumerGroup) supports(j *joinRequest) bool {
 	return j.ProtocolType == consumerType && slices.ContainsFunc(j.protocols, func(p protocol) bool { return n.supported[p.name] == n.classicMembers })
 }
@@ -100,7 +100,8 @@ func classicProfile(who identity, said *kmsg.ConsumerMemberMetadata, protocols [
 	return p
 }
 
-// reportedByClassic gives the partitions of its own topics that a classic member has as it joins.
+// reportedByClassic returns the partitions that a classic member reports in its join, limited to the topics in which it
+// owns partitions.
 func (all *groupTopics) reportedByClassic(catalog Catalog, m *consumerMember, said *kmsg.ConsumerMemberMetadata) reportedPartitions {
 	ids := map[string][16]byte{}
 	for id := range byTopic(m.owned(), assignedPartition.id) {
@@ -119,7 +120,7 @@ func (all *groupTopics) reportedByClassic(catalog Catalog, m *consumerMember, sa
 	}
 }
 
-// classicMember gives the member of a Heartbeat or SyncGroup.
+// classicMember returns the member that sent a Heartbeat or SyncGroup, or an error code.
 func (n *consumerGroup) classicMember(id string, instance *string, generation int32) (*consumerMember, int16) {
 	m, rej := n.findMember(id, instance)
 	switch {
@@ -133,7 +134,7 @@ func (n *consumerGroup) classicMember(id string, instance *string, generation in
 	return m, 0
 }
 
-// sync is classicGroupSyncToConsumerGroup.
+// sync follows classicGroupSyncToConsumerGroup.
 func (n *consumerGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 	m, code := n.classicMember(req.MemberID, req.InstanceID, req.Generation)
 	switch {
@@ -155,7 +156,7 @@ func (n *consumerGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 	s.respond(s.in.Call, resp)
 }
 
-// heartbeat is classicGroupHeartbeatToConsumerGroup.
+// heartbeat follows classicGroupHeartbeatToConsumerGroup.
 func (n *consumerGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
 	m, code := n.classicMember(req.MemberID, req.InstanceID, req.Generation)
 	if code != 0 {
@@ -169,7 +170,8 @@ func (n *consumerGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
 	return 0
 }
 
-// requestRejoin gives the error that makes a classic member join again, which it must within its rebalance time-out.
+// requestRejoin returns the error code that makes a classic member rejoin, and allows it the rebalance timeout to do
+// so.
 func (m *consumerMember) requestRejoin(s *State) int16 {
 	if !m.deadline.armed || m.deadlineCause != NotRejoined {
 		m.armDeadline(s, NotRejoined)
@@ -177,7 +179,7 @@ func (m *consumerMember) requestRejoin(s *State) int16 {
 	return errRebalance
 }
 
-// leave is classicGroupLeaveToConsumerGroup: admins also remove members of the consumer protocol by it.
+// leave follows classicGroupLeaveToConsumerGroup. Admins also use LeaveGroup to remove KIP-848 members.
 func (n *consumerGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) (codes []int16) {
 	var gone []*consumerMember
 	seen := map[*consumerMember]bool{}
@@ -201,7 +203,7 @@ func (n *consumerGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) 
 	return codes
 }
 
-// classicAssignment encodes partitions as a leader does, in the version of the member's subscription.
+// classicAssignment encodes partitions as a group leader would, in the same version as the member's subscription.
 func (n *consumerGroup) classicAssignment(m *consumerMember, list []assignedPartition) []byte {
 	a := kmsg.ConsumerMemberAssignment{}
 	if m.isClassic() && len(m.protocols[0].metadata) >= 2 {

@@ -10,39 +10,39 @@ import (
 	"time"
 )
 
-// ConsumerConfig holds the limits and times of the consumer protocol, named as Kafka's (group.consumer.*).
+// ConsumerConfig holds the limits and timeouts of the consumer protocol, named after Kafka's group.consumer.* settings.
 type ConsumerConfig struct {
 	SessionTimeout    time.Duration
-	HeartbeatInterval time.Duration // of a small group
-	// The ranges of a group's own configuration.
+	HeartbeatInterval time.Duration // large groups get a longer one
+	// Bounds for per-group overrides.
 	MinSessionTimeout, MaxSessionTimeout       time.Duration
 	MinHeartbeatInterval, MaxHeartbeatInterval time.Duration
 
 	MaxSize              int
-	Assignors            []string // the first is for groups whose members name none
+	Assignors            []string // the first is the default
 	Upgrades, Downgrades bool     // group.consumer.migration.policy
 }
 
-// The names in a group's own configuration (Kafka's GroupConfig) that are kept here.
+// The per-group settings (Kafka's GroupConfig) that the sidecars store.
 const (
 	configPrefix     = "consumer."
 	configSession    = "consumer.session.timeout.ms"
 	configHeartbeat  = "consumer.heartbeat.interval.ms"
 	configAssignment = "consumer.assignment.interval.ms"
-	configOffload    = "consumer.assignor.offload.enable" // accepted as at Kafka; assignors always run in the loop
+	configOffload    = "consumer.assignor.offload.enable" // accepted but ignored: assignors always run in the loop
 )
 
 // maxAssignmentInterval is Kafka's group.consumer.max.assignment.interval.ms.
 const maxAssignmentInterval = 15 * time.Second
 
-// IsOwnConfig says whether a name in a group's configuration is for this coordinator; the others are the upstream's.
+// IsOwnConfig reports whether the sidecars store a per-group setting. All others belong to the upstream cluster.
 func IsOwnConfig(name string) bool { return strings.HasPrefix(name, configPrefix) }
 
-// groupConfig is what holds for one group.
+// groupConfig is the effective configuration of one group.
 type groupConfig struct {
 	sessionTimeout     time.Duration
-	heartbeatInterval  time.Duration // 0: by its size
-	assignmentInterval time.Duration // below 0: by its size
+	heartbeatInterval  time.Duration // 0 means that it depends on the group's size
+	assignmentInterval time.Duration // negative means that it depends on the group's size
 }
 
 func (s *State) configOf(id string) groupConfig {
@@ -64,11 +64,11 @@ func (c *groupConfig) apply(values map[string]string) {
 // ConfigEntry is an entry of a group's configuration.
 type ConfigEntry struct {
 	Name, Value string
-	Own         bool // it was set for the group
-	Boolean     bool // else it is an integer
+	Own         bool // overridden for this group
+	Boolean     bool // otherwise the value is an integer
 }
 
-// Config gives the entries of a group's configuration that are kept here. As in Kafka, it does not depend on the group's existence.
+// Config returns the per-group settings that the sidecars store. As in Kafka, the group does not have to exist.
 func (s *State) Config(id string) []ConfigEntry {
 	own, ms := decodeConfig(s.configs[id]), func(d time.Duration) string { return strconv.Itoa(int(millis(d))) }
 	entries := []ConfigEntry{
@@ -83,7 +83,8 @@ func (s *State) Config(id string) []ConfigEntry {
 	return entries
 }
 
-// Configured gives a group's own configuration after changes, of which nil removes an entry; with anew nothing else stays.
+// Configured validates changes to a group's overrides and returns the resulting overrides, without storing them. A nil
+// value removes an override. If replace is set, all existing overrides are dropped first.
 func (s *State) Configured(id string, changes map[string]*string, isNew bool) (map[string]string, error) {
 	if id == "" || len(id) > maxString {
 		return nil, fmt.Errorf("a group's id has 1 to %d bytes", maxString)
@@ -109,7 +110,7 @@ func (s *State) Configured(id string, changes map[string]*string, isNew bool) (m
 	return values, nil
 }
 
-// normalize gives a value in its plain form.
+// normalize validates a setting and returns its value in canonical form.
 func (cfg *ConsumerConfig) normalize(name, value string) (string, error) {
 	least, most, flags := time.Duration(0), maxAssignmentInterval, ""
 	switch name {
@@ -133,7 +134,7 @@ func (cfg *ConsumerConfig) normalize(name, value string) (string, error) {
 	return strconv.FormatInt(ms, 10), nil
 }
 
-// Configure stores what Configured has given.
+// Configure stores a group's overrides, which the caller must have validated.
 func (s *State) Configure(now time.Time, id string, values map[string]string) Effects {
 	s.begin(now)
 	var value []byte

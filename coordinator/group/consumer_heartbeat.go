@@ -21,14 +21,14 @@ const (
 	maxScaledInterval      = 5 * time.Second
 )
 
-// heartbeatRequest is a ConsumerGroupHeartbeat.
+// heartbeatRequest is a ConsumerGroupHeartbeat request being processed.
 type heartbeatRequest struct {
 	*kmsg.ConsumerGroupHeartbeatRequest
 	client *Client
 	newID  string
 }
 
-// rejection is the reason for rejecting a request, for the client's log and ours.
+// rejection is an error code with an explanation, which is both sent to the client and logged.
 type rejection struct {
 	code int16
 	Problem
@@ -38,13 +38,13 @@ func rejectf(code int16, format string, args ...any) *rejection {
 	return &rejection{code, Problem{Cause: fmt.Sprintf(format, args...)}}
 }
 
-// withHint adds how to fix the problem.
+// withHint adds advice on how to fix the problem.
 func (o *rejection) withHint(text string) *rejection {
 	o.Hint = text
 	return o
 }
 
-// consumerHeartbeat is GroupMetadataManager.consumerGroupHeartbeat.
+// consumerHeartbeat handles ConsumerGroupHeartbeat (GroupMetadataManager.consumerGroupHeartbeat).
 func (s *State) consumerHeartbeat(in *Input, req *kmsg.ConsumerGroupHeartbeatRequest) {
 	b, resp := &heartbeatRequest{req, &in.Client, in.NewID}, req.ResponseKind().(*kmsg.ConsumerGroupHeartbeatResponse)
 	rej := b.validate(&s.cfg.Consumer)
@@ -65,11 +65,11 @@ func (s *State) consumerHeartbeat(in *Input, req *kmsg.ConsumerGroupHeartbeatReq
 		resp.ErrorCode, resp.ErrorMessage, s.problem = rej.code, new(rej.Error()), rej.Problem
 	}
 	s.respond(in.Call, resp)
-	// Errors and assignments make the client act: a replaced coordinator must give neither.
+	// Clients act on errors and assignments, so a deposed coordinator must send neither.
 	s.eff.Replies[len(s.eff.Replies)-1].Recent = rej == nil && resp.Assignment == nil
 }
 
-// validate is GroupCoordinatorService.throwIfConsumerGroupHeartbeatRequestIsInvalid.
+// validate follows GroupCoordinatorService.throwIfConsumerGroupHeartbeatRequestIsInvalid.
 func (b *heartbeatRequest) validate(cfg *ConsumerConfig) *rejection {
 	joins, long := b.MemberEpoch == joinEpoch, func(s string) bool { return len(s) > maxString }
 	isEmpty := func(s *string) bool { return s != nil && *s == "" }
@@ -111,10 +111,11 @@ func stringOrEmpty(s *string) string {
 	return *s
 }
 
-// consumerGroupFor gives the machine that a heartbeat is for (getOrMaybeCreateConsumerGroup). One that is made for it has no group
-// yet, and nothing has changed until it is installed.
+// consumerGroupFor returns the state machine for a heartbeat (getOrMaybeCreateConsumerGroup). A newly created one is
+// not attached to a group, and has no effect until it is installed.
 //
-// Unlike Kafka: a member of a group that is gone, or classic again, is told to join again. GROUP_ID_NOT_FOUND ends Java consumers.
+// Unlike Kafka: a member of a group that was deleted or downgraded is told to rejoin. Kafka returns GROUP_ID_NOT_FOUND,
+// which is fatal for Java consumers.
 func (s *State) consumerGroupFor(b *heartbeatRequest) (*consumerGroup, *rejection) {
 	m := s.findAndTouch(b.Group).machine()
 	if n, is := m.(*consumerGroup); is {
@@ -130,7 +131,7 @@ func unknownMember(id string) *rejection {
 	return rejectf(errUnknownMember, "%s is no member of the group", displayName(id))
 }
 
-// findMember gives the member that a request names (validateConsumerGroupMember).
+// findMember returns the member with this member and instance id (validateConsumerGroupMember).
 func (n *consumerGroup) findMember(id string, instance *string) (*consumerMember, *rejection) {
 	if instance == nil {
 		if m := n.byID[id]; m != nil {
@@ -149,7 +150,7 @@ func (n *consumerGroup) findMember(id string, instance *string) (*consumerMember
 	}
 }
 
-// handleLeave is consumerGroupLeave.
+// handleLeave handles a heartbeat with a leave epoch (consumerGroupLeave).
 func (n *consumerGroup) handleLeave(s *State, b *heartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse) *rejection {
 	m, rej := n.findMember(b.MemberID, b.InstanceID)
 	if rej != nil {
@@ -171,9 +172,9 @@ func (n *consumerGroup) addLeaveCause(s *State, m *consumerMember, reason *strin
 	}
 }
 
-// handleHeartbeat handles the heartbeat of a member, or of a client that joins. All checks come before the first change.
+// handleHeartbeat handles a regular or joining heartbeat. It changes nothing until all checks have passed.
 func (n *consumerGroup) handleHeartbeat(s *State, b *heartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse) *rejection {
-	if m := n.memberOfRetry(b.MemberID, b.client); m != nil { // it gets the answer that was lost
+	if m := n.memberOfRetry(b.MemberID, b.client); m != nil { // resend the lost response
 		n.fillResponse(s, m, resp, true)
 		return nil
 	}
@@ -216,8 +217,8 @@ func (n *consumerGroup) handleHeartbeat(s *State, b *heartbeatRequest, resp *kms
 	return nil
 }
 
-// memberOfRetry finds the member that this very request has changed before. A sidecar sends a request again after a failover, and its
-// client, which has seen no error, could not make up for a lost assignment.
+// memberOfRetry returns the member that an earlier copy of this request changed, or nil. A sidecar retries requests
+// after a failover. The client sees no error in that case, so it could not recover a lost assignment by itself.
 func (n *consumerGroup) memberOfRetry(id string, c *Client) *consumerMember {
 	from := requestID{c.Session, c.Ordinal}
 	if c.Ordinal == 0 {
@@ -237,7 +238,7 @@ func (n *consumerGroup) memberOfRetry(id string, c *Client) *consumerMember {
 	return nil
 }
 
-// kafkaUUID gives a UUID in the form of Kafka's Uuid.
+// kafkaUUID converts a UUID to the base64 form of Kafka's Uuid class.
 func kafkaUUID(uuid string) string {
 	if b, err := hex.DecodeString(strings.ReplaceAll(uuid, "-", "")); err == nil && len(b) == 16 {
 		return base64.RawURLEncoding.EncodeToString(b)
@@ -245,7 +246,8 @@ func kafkaUUID(uuid string) string {
 	return uuid
 }
 
-// senderOf gives the member that sends a heartbeat, or the static one whose place it takes; nil: it is new.
+// senderOf returns the member that sent a heartbeat, or the static member that the sender replaces. It returns nil for
+// a new member.
 func (n *consumerGroup) senderOf(s *State, b *heartbeatRequest, id string) (*consumerMember, *rejection) {
 	if b.MemberEpoch != joinEpoch {
 		m, rej := n.findMember(id, b.InstanceID)
@@ -258,7 +260,7 @@ func (n *consumerGroup) senderOf(s *State, b *heartbeatRequest, id string) (*con
 		return n.byID[id], nil
 	}
 	m := n.static[*b.InstanceID]
-	// Unlike Kafka: a static member that was killed need not have said that it leaves.
+	// Unlike Kafka: a static member that was killed can be replaced without having left.
 	if m.id != id && !m.isClassic() && m.epoch != staticLeaveEpoch && !s.hasDisconnected(&m.connectionHistory, n.sessionTimeoutOf(s, m)) {
 		return nil, rejectf(errUnreleasedInstance, "%s has its group.instance.id, and has not left", m.name()).
 			withHint("give each process one of its own")
@@ -266,17 +268,18 @@ func (n *consumerGroup) senderOf(s *State, b *heartbeatRequest, id string) (*con
 	return m, nil
 }
 
-// mayUsePreviousEpoch reports whether a member may continue with its previous epoch (throwIfConsumerGroupMemberEpochIsInvalid).
+// mayUsePreviousEpoch reports whether a member that missed a response may continue with its previous epoch
+// (throwIfConsumerGroupMemberEpochIsInvalid).
 //
-// Unlike Kafka: it need not list its partitions, which librdkafka does not do after a timeout. That is safe because an
-// epoch advances only after the member has reported that it revoked everything it had to.
+// Unlike Kafka: the member does not have to list its partitions, which librdkafka does not do after a timeout. That is
+// safe because an epoch advances only after the member has reported that it revoked everything it had to.
 func (m *consumerMember) mayUsePreviousEpoch(b *heartbeatRequest) bool {
 	if b.MemberEpoch > m.epoch || b.MemberEpoch != m.previousEpoch {
 		return false
 	}
 	for _, t := range b.Topics {
 		for _, p := range t.Partitions {
-			// Partitions that it has yet to give up are its own, too: it may have missed that answer as well.
+			// Partitions pending revocation count as owned, because the member may have missed that response too.
 			if _, own := m.assignmentEpochOf(partitionID{t.TopicID, p}); !own {
 				return false
 			}
@@ -285,7 +288,8 @@ func (m *consumerMember) mayUsePreviousEpoch(b *heartbeatRequest) bool {
 	return true
 }
 
-// profile gives the member's profile after this heartbeat, and whether that may differ. Most heartbeats say nothing.
+// profile returns the member's profile after this heartbeat, and whether it may have changed. Most heartbeats carry no
+// changes.
 func (b *heartbeatRequest) profile(m *consumerMember, id string) (p profile, differs bool) {
 	if m != nil {
 		if p = m.profile; m.id == id && b.leavesProfileUnchanged(m) {
@@ -311,7 +315,7 @@ func (b *heartbeatRequest) profile(m *consumerMember, id string) (p profile, dif
 	return p, true
 }
 
-// leavesProfileUnchanged says that a heartbeat leaves the member's profile as it is.
+// leavesProfileUnchanged reports whether every profile field in the heartbeat is omitted or equal to the member's.
 func (b *heartbeatRequest) leavesProfileUnchanged(m *consumerMember) bool {
 	same := func(said, known *string) bool { return said == nil || known != nil && *said == *known }
 	return !m.isClassic() && m.clientID == b.client.ID && m.clientHost == b.client.Host &&
@@ -321,7 +325,7 @@ func (b *heartbeatRequest) leavesProfileUnchanged(m *consumerMember) bool {
 		(b.SubscribedTopicNames == nil || slices.Equal(b.SubscribedTopicNames, m.subscription.names))
 }
 
-// checkLimits checks a profile against the limits. It is m's next, or a new member's if m is nil.
+// checkLimits checks p against the group's limits, as the new profile of m or, if m is nil, of a new member.
 func (n *consumerGroup) checkLimits(s *State, m *consumerMember, p *profile) *rejection {
 	more := p.size()
 	if m != nil {
@@ -345,10 +349,11 @@ func (n *consumerGroup) checkLimits(s *State, m *consumerMember, p *profile) *re
 	return nil
 }
 
-// updateMember stores the profile of a member, of its successor, or of a new one if m is nil, and moves the epoch if targets depend on it.
-// As in Kafka, a new pattern moves it when its topics are known.
+// updateMember stores the profile of m, of m's replacement or, if m is nil, of a new member. It bumps the group epoch
+// if the change affects the target assignment. As in Kafka, a new pattern bumps it only once the pattern is resolved.
 //
-// Unlike Kafka: also if the old pattern's topics are in the member's target, as the new one may never match any.
+// Unlike Kafka: the epoch is also bumped if the member's target has topics of the old pattern, because the new pattern
+// may never match anything.
 func (n *consumerGroup) updateMember(s *State, m *consumerMember, p profile, reason *string) (_ *consumerMember, resubscribed bool) {
 	was, why := noSubscription, Joined
 	if m != nil {
@@ -364,7 +369,7 @@ func (n *consumerGroup) updateMember(s *State, m *consumerMember, p profile, rea
 	} else if now.pattern != was.pattern {
 		n.addCause(s, why, &p.identity, 0, reason)
 	}
-	if other := n.byID[p.id]; other != nil && other != m { // a member takes the instance id of another
+	if other := n.byID[p.id]; other != nil && other != m { // an existing member claims another member's instance id
 		n.addCause(s, StaticReplaced, &other.identity, 0, nil)
 		n.bumpEpoch(s)
 		n.removeAndDelete(s, other)
@@ -389,7 +394,7 @@ func (n *consumerGroup) updateMember(s *State, m *consumerMember, p profile, rea
 	return m, was.key != now.key
 }
 
-// fillResponse fills in the response to a good heartbeat.
+// fillResponse fills in the response to a successful heartbeat, and restarts the member's session timer.
 func (n *consumerGroup) fillResponse(s *State, m *consumerMember, resp *kmsg.ConsumerGroupHeartbeatResponse, withAssignment bool) {
 	n.resetSession(s, m)
 	m.recordRequest(s)
@@ -414,7 +419,7 @@ func (n *consumerGroup) heartbeatInterval(s *State) time.Duration {
 	return min(max(s.cfg.Consumer.HeartbeatInterval, stretched), config.sessionTimeout/3)
 }
 
-// mayWrite is false for a heartbeat that changes nothing: it need not wait for the log.
+// mayWrite returns false for a heartbeat that changes nothing, so that it does not have to wait for the log.
 func (n *consumerGroup) mayWrite(in *Input) bool {
 	switch req := in.Request.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:

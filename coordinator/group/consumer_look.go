@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The types of members in a ConsumerGroupDescribe (KIP-1099).
+// Member types in a ConsumerGroupDescribe response (KIP-1099).
 const (
 	classicMemberType  = 0
 	consumerMemberType = 1
@@ -44,7 +44,7 @@ func (n *consumerGroup) eachMember() iter.Seq[memberInfo] {
 	}
 }
 
-// namedPartitions gives a sorted list by the names of its topics. Topics without a known name are left out.
+// namedPartitions groups a sorted partition list by topic name. Topics whose name is unknown are omitted.
 func namedPartitions[T any](all *groupTopics, catalog Catalog, list []T, id func(T) partitionID) []TopicPartitions {
 	named := []TopicPartitions{}
 	for topic, partitions := range byTopic(list, id) {
@@ -87,7 +87,7 @@ func (n *consumerGroup) explainRejection(_ *State, req kmsg.Request, on Ground) 
 	return "", ""
 }
 
-// describeConsumerGroups is GroupMetadataManager.consumerGroupDescribe.
+// describeConsumerGroups handles ConsumerGroupDescribe (GroupMetadataManager.consumerGroupDescribe).
 func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescribeRequest) {
 	resp, room := req.ResponseKind().(*kmsg.ConsumerGroupDescribeResponse), in.responseBudget()
 	for _, id := range req.Groups {
@@ -111,10 +111,11 @@ func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescrib
 	s.respond(in.Call, resp)
 }
 
-// describedSize is the group's approximate size in a response, without the topics of its members' partitions.
+// describedSize returns the approximate size of the group in a response, excluding the topic entries of its
+// assignments.
 func (n *consumerGroup) describedSize() int { return 64 + n.bytes + 16*len(n.owners) }
 
-// describe takes those topics from the response's room.
+// describe fills in the group's description, and charges the topic entries to the response budget.
 func (n *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponseGroup, room *int) {
 	d.State, d.Epoch, d.AssignmentEpoch, d.AssignorName = n.state(), n.epoch, n.assignmentEpoch, n.assignorName(&s.cfg.Consumer)
 	described := func(topics iter.Seq2[[16]byte, []int32]) (a kmsg.Assignment) {

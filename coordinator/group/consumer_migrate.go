@@ -6,16 +6,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A group changes its kind with its members: the first of the consumer protocol upgrades it, and when the last has gone, classic
-// ones get it back. While there are records of both kinds the classic ones count, so a single record decides.
+// A group's type follows its members. The first KIP-848 member upgrades a classic group, and the group is downgraded
+// when only classic members remain. While records of both types exist the classic ones win, so a single record commits
+// the conversion.
 
-// firstEpoch is a new group's.
+// firstEpoch is the epoch of a new group.
 const firstEpoch = 1
 
-// builtinAssignors are those of Kafka's clients, whose assignments mean nothing but their partitions.
+// builtinAssignors are the assignors of Kafka's clients, whose assignments carry nothing of importance besides
+// partitions.
 var builtinAssignors = []string{"range", "roundrobin", "sticky", "cooperative-sticky"}
 
-// prepareUpgrade gives the consumer group that a classic one would become (ConsumerGroup.fromClassicGroup).
+// prepareUpgrade builds the consumer group that a classic group would become (ConsumerGroup.fromClassicGroup).
 func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 	if len(c.members) == 0 {
 		return newConsumerGroup(firstEpoch), nil
@@ -36,7 +38,7 @@ func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 	var said []*kmsg.ConsumerMemberMetadata
 	var given []kmsg.ConsumerMemberAssignment
 	for _, m := range c.members {
-		if m.isNew { // it has no partitions, and joins anew
+		if m.isNew { // it has no partitions yet, and will retry its join
 			continue
 		}
 		metadata, assignment := new(kmsg.NewConsumerMemberMetadata()), kmsg.NewConsumerMemberAssignment()
@@ -60,13 +62,14 @@ func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 	return n, n.inheritAssignments(s, members, said, given)
 }
 
-// inheritAssignments gives the members the partitions that they have from their leader.
+// inheritAssignments assigns each member the partitions that the classic leader assigned to it.
 //
-// Unlike Kafka: also those that a cooperative member had when it last joined and that nobody has got since. It may still read them.
+// Unlike Kafka: a cooperative member also keeps the partitions that it owned at its last join and that have no new
+// owner, because it may still be consuming them.
 func (n *consumerGroup) inheritAssignments(s *State, members []*consumerMember, said []*kmsg.ConsumerMemberMetadata, given []kmsg.ConsumerMemberAssignment) (rej *rejection) {
 	own := func(m *consumerMember, topic string, partitions []int32) {
 		id, known, certain := s.catalog.Watch(topic)
-		if known == 0 && !certain && len(partitions) > 0 { // it may exist: without its id its partitions would get second owners
+		if known == 0 && !certain && len(partitions) > 0 { // without the topic id, its partitions could be assigned twice
 			rej = rejectf(errLoading, "the topic %s, which the group's members read, is not known yet", displayName(topic))
 		}
 		for _, index := range partitions {
@@ -98,7 +101,7 @@ func (n *consumerGroup) inheritAssignments(s *State, members []*consumerMember, 
 	return rej
 }
 
-// install makes a new or upgraded machine the group's.
+// install makes a new or upgraded state machine the group's, and writes its records.
 func (n *consumerGroup) install(s *State, id string) {
 	g := s.addGroup(id)
 	g.lastUsed, n.stateTimestamp = s.now.UnixMilli(), s.now.UnixMilli()
@@ -112,7 +115,7 @@ func (n *consumerGroup) install(s *State, id string) {
 		c.interruptRebalance(s)
 	}
 	n.start(s, g)
-	s.deleteRecords(g, consumerGroupType) // an older version may have made the group a classic one, and left these
+	s.deleteRecords(g, consumerGroupType) // left over if an older version made the group classic
 	s.putGroupRecord(g, keyEpochs, n.encodeEpochs())
 	n.putTopics(s, n.topics.byName)
 	for _, m := range n.sortedMembers() {
@@ -122,7 +125,7 @@ func (n *consumerGroup) install(s *State, id string) {
 	n.needsReassignment = !n.targetsAreComplete()
 }
 
-// convertEmptyToClassic makes an empty group a classic one.
+// convertEmptyToClassic turns an empty consumer group into a classic group.
 func (n *consumerGroup) convertEmptyToClassic(s *State) *classicGroup {
 	n.stop(s)
 	c := newClassicGroup()
@@ -133,7 +136,8 @@ func (n *consumerGroup) convertEmptyToClassic(s *State) *classicGroup {
 	return c
 }
 
-// mayDowngrade says whether the group is to be a classic one without those members (validateOnlineDowngradeWithFencedMembers).
+// mayDowngrade reports whether the group should become a classic group once the given members are removed
+// (validateOnlineDowngradeWithFencedMembers).
 func (n *consumerGroup) mayDowngrade(s *State, gone []*consumerMember) bool {
 	left, classics := len(n.byID)-len(gone), n.classicMembers
 	for _, m := range gone {
@@ -148,8 +152,8 @@ func (n *consumerGroup) mayDowngrade(s *State, gone []*consumerMember) bool {
 	return c.size.names <= maxRoundBytes && c.size.largest <= maxLeaderMetadataBytes && len(n.group.id)+c.baseRecordSize()+4 <= maxRecord
 }
 
-// asClassic gives the classic group with these members' partitions. Those that have gone are in it, to be removed as from any classic
-// group: their departure is what makes the next active sidecar go on with the rebalance.
+// asClassic builds the equivalent classic group. Departing members are included as stubs and then removed in the usual
+// way, because the record of their departure is what makes the next active sidecar resume the rebalance.
 func (n *consumerGroup) asClassic(gone []*consumerMember) *classicGroup {
 	c := newClassicGroup()
 	c.state, c.generation, c.protocolType = stable, n.epoch, new(consumerType)
@@ -169,13 +173,14 @@ func (n *consumerGroup) asClassic(gone []*consumerMember) *classicGroup {
 	return c
 }
 
-// isDowngradeStub says that asClassic has added the member for one that has gone. It has only a name. It is in the records of a downgrade
-// that was cut off before that of its departure.
+// isDowngradeStub reports whether m is a stub that asClassic added for a departing member. A stub has only an identity.
+// It is loaded from records only if a downgrade was truncated before the departed record.
 func (m *member) isDowngradeStub() bool {
 	return m.sessionTimeout == 0 && m.rebalanceTimeout == 0 && m.size().all == 0
 }
 
-// downgrade is GroupMetadataManager.convertToClassicGroup. The group rebalances if members have gone.
+// downgrade converts the group to a classic group (GroupMetadataManager.convertToClassicGroup). It starts a rebalance
+// if any members are departing.
 func (n *consumerGroup) downgrade(s *State, gone []*consumerMember) *classicGroup {
 	c, g := n.asClassic(gone), n.group
 	n.stop(s)

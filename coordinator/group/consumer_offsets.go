@@ -4,10 +4,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// minConsumerCommitVersion is the first version of OffsetCommit for members of the consumer protocol.
+// minConsumerCommitVersion is the lowest OffsetCommit version that KIP-848 members may use.
 const minConsumerCommitVersion = 9
 
-// validateCommit is ConsumerGroup.validateOffsetCommit.
+// validateCommit follows ConsumerGroup.validateOffsetCommit.
 func (n *consumerGroup) validateCommit(s *State, id string, _ *string, epoch int32) int16 {
 	m, req := n.byID[id], s.in.Request.(*kmsg.OffsetCommitRequest)
 	switch {
@@ -25,7 +25,7 @@ func (n *consumerGroup) validateCommit(s *State, id string, _ *string, epoch int
 	return 0
 }
 
-// hasOwnedSince says that all partitions of a commit have been the member's since that epoch (KIP-1251).
+// hasOwnedSince reports whether the member has owned every partition in the commit since the given epoch (KIP-1251).
 func (m *consumerMember) hasOwnedSince(in *Input, req *kmsg.OffsetCommitRequest, epoch int32) bool {
 	for i := range req.Topics {
 		t := &req.Topics[i]
@@ -33,7 +33,7 @@ func (m *consumerMember) hasOwnedSince(in *Input, req *kmsg.OffsetCommitRequest,
 		if req.Version >= 10 {
 			found = in.topicByID(m.owner.group, t.TopicID)
 		}
-		if own := m.owner.topics.byName[found.name]; own != nil && found.id == [16]byte{} { // the upstream cannot be asked
+		if own := m.owner.topics.byName[found.name]; own != nil && found.id == [16]byte{} { // the upstream cluster is unavailable
 			found.id = own.id
 		}
 		for j := range t.Partitions {
@@ -59,7 +59,7 @@ func (n *consumerGroup) committed(s *State, id string) {
 	}
 }
 
-// validateFetch is ConsumerGroup.validateOffsetFetch.
+// validateFetch follows ConsumerGroup.validateOffsetFetch.
 func (n *consumerGroup) validateFetch(id *string, epoch int32) int16 {
 	if id == nil && epoch < 0 {
 		return 0
@@ -73,15 +73,17 @@ func (n *consumerGroup) validateFetch(id *string, epoch int32) int16 {
 	return 0
 }
 
-// subscribesTo assumes that a pattern matches every topic while it has no answer.
+// subscribesTo reports whether the group subscribes to the topic. An unresolved pattern is assumed to match every
+// topic.
 func (n *consumerGroup) subscribesTo(topic string) bool {
 	all := &n.topics
 	return all.named[topic] > 0 || all.byName[topic] != nil || all.unresolved && len(all.patterns) > 0
 }
 
-// retention counts from the departure of the last member.
+// retention starts the retention period when the last member leaves.
 //
-// Unlike Kafka: there it counts from each commit, so the offsets of a quiet topic may go as soon as the last member has.
+// Unlike Kafka: the period does not start at each commit, which lets the offsets of a quiet topic expire as soon as the
+// last member leaves.
 func (n *consumerGroup) retention() (from int64, expire bool) {
 	if len(n.byID) == 0 {
 		return n.stateTimestamp, true
@@ -89,7 +91,7 @@ func (n *consumerGroup) retention() (from int64, expire bool) {
 	return -1, true
 }
 
-// topicName knows the group's own topics, also while the upstream cannot be asked.
+// topicName resolves the id of a subscribed topic, even while the upstream cluster is unavailable.
 func (n *consumerGroup) topicName(id [16]byte) (string, bool) {
 	if t := n.topics.byID[id]; t != nil {
 		return t.name, true

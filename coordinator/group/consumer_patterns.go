@@ -10,11 +10,12 @@ import (
 	"unicode"
 )
 
-// A member may subscribe by a pattern. The Catalog matches it, outside the loop; a group marks each topic with the patterns that match it.
+// A member can subscribe with a regular expression. The Catalog evaluates it outside the coordinator loop, and the
+// group tags each topic with the hashes of the patterns that match it.
 
 const (
-	maxPatternSize = 1 << 16 // a pattern's instructions, roughly: "a{1000}" has a thousand
-	maxNonASCII    = 16      // characters and classes in a pattern: parsing one may take milliseconds
+	maxPatternSize = 1 << 16 // approximate compiled size: "a{1000}" counts as 1000
+	maxNonASCII    = 16      // non-ASCII characters and classes, each of which can take milliseconds to parse
 )
 
 func checkPattern(pattern string) *rejection {
@@ -37,7 +38,8 @@ func checkPattern(pattern string) *rejection {
 	return nil
 }
 
-// countNonASCII counts what may stand for a wide range of Unicode. To ignore case, the parser goes through each character of a range.
+// countNonASCII counts the elements of a pattern that can denote a large Unicode range. Those are expensive because,
+// for case folding, the parser visits every character in a range.
 func countNonASCII(pattern string) int {
 	n := strings.Count(pattern, `\p`) + strings.Count(pattern, `\P`) + strings.Count(pattern, `\x{`)
 	for _, r := range pattern {
@@ -65,15 +67,16 @@ func hashPattern(pattern string) uint64 {
 	return h.Sum64()
 }
 
-// patternMatches are the Catalog's answers at a group's last look, and what followed from them. They seldom change, and marking many topics
-// for many patterns would hold up the loop at each look.
+// patternMatches caches the Catalog's results from the last poll and the hashes derived from them. The results rarely
+// change, and recomputing the hashes for many topics and patterns on every poll would stall the loop.
 type patternMatches struct {
 	names     map[string][]string // by pattern
 	hashes    map[string][]uint64 // by topic, sorted
-	truncated bool                // more topics match than a group may have
+	truncated bool                // more than maxGroupTopics topics match
 }
 
-// matchPatterns gives the patterns that each topic matches. A pattern without an answer keeps its topics. Callers must not change it.
+// matchPatterns returns, by topic, the hashes of the patterns that match it. An unresolved pattern keeps its current
+// topics. The caller must not modify the result.
 func (all *groupTopics) matchPatterns(catalog Catalog, resolve bool) map[string][]uint64 {
 	names, kept := map[string][]string{}, map[uint64]bool{}
 	for pattern := range all.patterns {
@@ -117,7 +120,8 @@ func (all *groupTopics) computeMatches(names map[string][]string, kept map[uint6
 	return m
 }
 
-// reportExcessTopics reports that some matching topics are assigned to nobody, in the name of a member with a pattern.
+// reportExcessTopics reports that some matching topics are left unassigned. The report is attributed to a member that
+// subscribes with a pattern.
 func (n *consumerGroup) reportExcessTopics(s *State) {
 	members := n.sortedMembers()
 	name := members[slices.IndexFunc(members, func(m *consumerMember) bool { return m.subscription.pattern != "" })].name()

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// partitionID names a partition as the consumer protocol does.
+// partitionID identifies a partition by topic id, as the consumer protocol does.
 type partitionID struct {
 	topic [16]byte
 	index int32
@@ -21,7 +21,7 @@ func (p partitionID) compare(other partitionID) int {
 	return cmp.Or(bytes.Compare(p.topic[:], other.topic[:]), cmp.Compare(p.index, other.index))
 }
 
-// assignedPartition is a member's partition, with the epoch in which it got it (KIP-1251).
+// assignedPartition is a partition with the epoch at which it was assigned to its member (KIP-1251).
 type assignedPartition struct {
 	partitionID
 	assignedAt int32
@@ -38,7 +38,8 @@ func findOwned(list []assignedPartition, p partitionID) (since int32, found bool
 	return 0, false
 }
 
-// assignmentEpochOf says whether a partition is the member's, even if it has to give it up.
+// assignmentEpochOf returns the epoch at which a partition was assigned to the member, and whether the member owns it.
+// Partitions pending revocation count as owned.
 func (m *consumerMember) assignmentEpochOf(p partitionID) (since int32, own bool) {
 	if since, own = findOwned(m.assigned, p); own {
 		return since, true
@@ -46,7 +47,8 @@ func (m *consumerMember) assignmentEpochOf(p partitionID) (since int32, own bool
 	return findOwned(m.revoking, p)
 }
 
-// assignmentForSuccessor gives the member's partitions as its successor has them, whose epochs begin anew.
+// assignmentForSuccessor returns a copy of the member's assignment with the epochs reset, because a replacement member
+// starts again at epoch 0.
 func (m *consumerMember) assignmentForSuccessor() []assignedPartition {
 	list := slices.Clone(m.assigned)
 	for i := range list {
@@ -55,7 +57,7 @@ func (m *consumerMember) assignmentForSuccessor() []assignedPartition {
 	return list
 }
 
-// owned gives all of these partitions, sorted. Callers must not change them.
+// owned returns the assigned partitions and those pending revocation, sorted. The caller must not modify the result.
 func (m *consumerMember) owned() []assignedPartition {
 	if len(m.revoking) == 0 {
 		return m.assigned
@@ -65,7 +67,7 @@ func (m *consumerMember) owned() []assignedPartition {
 	return all
 }
 
-// byTopic gives the partitions of a sorted list for each topic.
+// byTopic iterates over a sorted partition list, grouped by topic.
 func byTopic[T any](list []T, id func(T) partitionID) iter.Seq2[[16]byte, []int32] {
 	return func(yield func([16]byte, []int32) bool) {
 		for rest := list; len(rest) > 0; {
@@ -80,7 +82,8 @@ func byTopic[T any](list []T, id func(T) partitionID) iter.Seq2[[16]byte, []int3
 	}
 }
 
-// reportedPartitions are the partitions that a member says it has. Nil: it has not said, which proves nothing.
+// reportedPartitions iterates over the partitions that a member reports as owned. nil means that it did not report, not
+// that it owns none.
 type reportedPartitions iter.Seq[partitionID]
 
 func reportedByHeartbeat(topics []kmsg.ConsumerGroupHeartbeatRequestTopic) reportedPartitions {
@@ -98,7 +101,7 @@ func reportedByHeartbeat(topics []kmsg.ConsumerGroupHeartbeatRequestTopic) repor
 	}
 }
 
-// mayOwnAny says whether the member may still read any of these partitions.
+// mayOwnAny reports whether the member may still be consuming any of the listed partitions.
 func (r reportedPartitions) mayOwnAny(list []assignedPartition) bool {
 	if r == nil || len(list) == 0 {
 		return len(list) > 0
@@ -123,15 +126,15 @@ func (r reportedPartitions) equals(list []assignedPartition) bool {
 	return count == len(list)
 }
 
-// memberAssignment is a member's next place on the way to its target.
+// memberAssignment is a member's next epoch, state and partitions on the way to its target.
 type memberAssignment struct {
 	epoch              int32
 	state              memberState
 	assigned, revoking []assignedPartition
 }
 
-// reconcile moves a member towards its target (CurrentAssignmentBuilder), and says whether its assignment has changed. Known is the
-// epoch that the member has.
+// reconcile moves a member towards its target (CurrentAssignmentBuilder), and reports whether its assignment changed.
+// known is the epoch that the member is known to have seen.
 func (n *consumerGroup) reconcile(s *State, m *consumerMember, has reportedPartitions, resubscribed bool, known int32) bool {
 	defer n.maybeEndRebalance(s)
 	revokes := has.mayOwnAny(m.revoking)
@@ -142,7 +145,7 @@ func (n *consumerGroup) reconcile(s *State, m *consumerMember, has reportedParti
 	next := memberAssignment{epoch: m.epoch, state: unrevokedPartitions}
 	for _, p := range m.assigned {
 		_, stays := slices.BinarySearchFunc(wanted, p.partitionID, partitionID.compare)
-		if revokes { // in the middle of a step it only gives up the topics that it has left (updateCurrentAssignment)
+		if revokes { // while revoking, only unsubscribed topics are added to that (updateCurrentAssignment)
 			stays = m.subscription.has(n.topics.byID[p.topic])
 		}
 		if stays {
@@ -164,7 +167,7 @@ func (n *consumerGroup) reconcile(s *State, m *consumerMember, has reportedParti
 	return !same
 }
 
-// subscribedTarget is the member's target without topics that it has stopped subscribing to since.
+// subscribedTarget returns the member's target without the topics that it has since unsubscribed from.
 func (n *consumerGroup) subscribedTarget(m *consumerMember) []partitionID {
 	if n.epoch == n.assignmentEpoch {
 		return m.target
@@ -172,8 +175,8 @@ func (n *consumerGroup) subscribedTarget(m *consumerMember) []partitionID {
 	return slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool { return !m.subscription.has(n.topics.byID[p.topic]) })
 }
 
-// grant gives a member that has nothing more to give up the epoch of its target, and those of its partitions that nobody else has.
-// This is the one place where a partition gets an owner.
+// grant advances a member that has nothing left to revoke to the assignment epoch, and assigns it the target partitions
+// that no other member owns. Reconciliation gives a partition an owner nowhere else.
 func (n *consumerGroup) grant(m *consumerMember, kept []assignedPartition, wanted []partitionID) memberAssignment {
 	next := memberAssignment{epoch: n.assignmentEpoch, state: memberStable, assigned: make([]assignedPartition, 0, len(wanted))}
 	for _, p := range wanted {
@@ -190,9 +193,10 @@ func (n *consumerGroup) grant(m *consumerMember, kept []assignedPartition, wante
 	return next
 }
 
-// setAssignment stores a member's next step.
+// setAssignment applies and stores a member's next assignment.
 //
-// Unlike Kafka: the previous epoch is the one that the member is known to have, so it may miss several answers in a row.
+// Unlike Kafka: the previous epoch is the last one that the member is known to have seen, so it can miss several
+// responses in a row.
 func (n *consumerGroup) setAssignment(s *State, m *consumerMember, next memberAssignment, known int32) {
 	if next.state != m.state || next.epoch != m.epoch {
 		m.changedAt = s.now
@@ -208,7 +212,8 @@ func (n *consumerGroup) setAssignment(s *State, m *consumerMember, next memberAs
 	n.updateRevocationTimer(s, m)
 }
 
-// awaitsUnreleased says that some of the member's target still belongs to others (waitingOnUnreleasedPartition).
+// awaitsUnreleased reports whether another member still owns part of this member's target
+// (waitingOnUnreleasedPartition).
 func (n *consumerGroup) awaitsUnreleased(m *consumerMember) bool {
 	return slices.ContainsFunc(m.target, func(p partitionID) bool { return n.owners[p] != nil && n.owners[p] != m })
 }

@@ -7,14 +7,14 @@ import (
 	"slices"
 )
 
-// consumerVersion is that of the values of all five types of records (docs/internals/formats.md).
+// consumerVersion is the value version of all five consumer group record types (docs/internals/formats.md).
 const consumerVersion int16 = 1
 
 func consumerValue(size int) []byte {
 	return binary.BigEndian.AppendUint16(make([]byte, 0, 2+size), uint16(consumerVersion))
 }
 
-// consumerReader begins to read a value; one of another version is bad.
+// consumerReader returns a reader positioned after a value's version. The reader is bad if the version is unknown.
 func consumerReader(value []byte) reader {
 	r := reader{b: value}
 	if r.int16() != consumerVersion {
@@ -37,7 +37,7 @@ func (sub *consumerSubscription) encode() []byte {
 	return dst
 }
 
-// size is the length of the member's id and of the profile's value, or a little more.
+// size returns an upper bound for the size of the member id plus the encoded profile.
 func (p *profile) size() int {
 	n := 32 + len(p.id) + len(stringOrEmpty(p.instance)) + len(p.clientID) + len(p.clientHost) + len(stringOrEmpty(p.rack)) + len(p.assignor) + len(p.subscription.key)
 	for _, protocol := range p.protocols {
@@ -74,7 +74,8 @@ func decodeProfile(id string, value []byte) (p profile, ok bool) {
 	return p, !r.bad
 }
 
-// appendPartitions appends a sorted list by topics; each appends what a partition has besides its index.
+// appendPartitions encodes a sorted partition list, grouped by topic. each appends the fields that follow a partition's
+// index.
 func appendPartitions[T any](dst []byte, list []T, id func(T) partitionID, each func([]byte, T) []byte) []byte {
 	done := 0
 	for topic, partitions := range byTopic(list, id) {
@@ -87,7 +88,7 @@ func appendPartitions[T any](dst []byte, list []T, id func(T) partitionID, each 
 	return append(dst, 0)
 }
 
-// partitions reads such a list; each reads the rest of a partition.
+// partitions decodes a list that appendPartitions wrote. each reads the fields that follow a partition's index.
 func (r *reader) partitions(each func(partitionID)) {
 	for n := r.uvarint(); n > 0; n = r.uvarint() {
 		var p partitionID
@@ -128,7 +129,7 @@ func decodeTarget(value []byte) (target []partitionID) {
 	return target
 }
 
-// encode gives nil for no topic.
+// encode returns the topic's record value, or nil (a tombstone) if t is nil.
 func (t *groupTopic) encode() []byte {
 	if t == nil {
 		return nil
@@ -150,7 +151,7 @@ func decodeTopic(name string, value []byte) (*groupTopic, bool) {
 	return t, !r.bad && t.partitions > 0
 }
 
-// loadConsumer is kind.load.
+// loadConsumer implements groupType.load.
 func (s *State) loadConsumer(g *group) {
 	n := decodeConsumerGroup(g)
 	n.start(s, g)
@@ -161,12 +162,12 @@ func (s *State) loadConsumer(g *group) {
 	}
 }
 
-// isReconciling says that a member which is there has yet to get its target.
+// isReconciling reports whether a member has yet to reach its target. Static members that have left do not count.
 func (n *consumerGroup) isReconciling(m *consumerMember) bool {
 	return m.epoch != staticLeaveEpoch && !n.isReconciled(m)
 }
 
-// decodeConsumerGroup reads the group's records.
+// decodeConsumerGroup builds a consumer group from its records.
 func decodeConsumerGroup(g *group) *consumerGroup {
 	n := newConsumerGroup(firstEpoch)
 	if r := consumerReader(g.record(keyEpochs)); len(r.b) >= 16 {

@@ -9,33 +9,35 @@ import (
 	"time"
 )
 
-// The targets of a large group are computed once for many changes, so that it takes no more than some percent of the loop's time.
+// A large group pauses between assignments, which batches its changes and keeps the assignor to a few percent of the
+// loop's time.
 //
-// Unlike Kafka: there any group waits a second between two assignments. Here a small one does not wait.
+// Unlike Kafka: a small group does not pause. Kafka waits one second between assignments for every group.
 const (
-	pausePerItem       = 25 * time.Microsecond // for each member and partition
-	minAssignmentPause = 10 * time.Millisecond // a shorter one is none
+	pausePerItem       = 25 * time.Microsecond // per member and per partition
+	minAssignmentPause = 10 * time.Millisecond // shorter pauses are skipped
 	maxAssignmentPause = time.Second
 )
 
-// A member's partitions must fit into a record.
+// A member's partitions must fit in one record.
 const (
-	topicEntryBytes = 19 // its id, and the number of its partitions
+	topicEntryBytes = 19 // topic id and partition count
 	maxTargetBytes  = maxRecord - 2*maxString - 128
 )
 
-// partitionEntryBytes is the most that a partition takes in that record, after those of a sorted list. A topic with several partitions may be
-// there twice: with those that the member keeps, and with those that it gives up.
+// partitionEntryBytes returns an upper bound for the bytes that appending p to a sorted list adds to the member's
+// record. A topic with several partitions can appear twice: among the assigned partitions and among those being
+// revoked.
 func partitionEntryBytes(list []partitionID, p partitionID) int {
 	var index [binary.MaxVarintLen32]byte
-	room := binary.PutUvarint(index[:], uint64(p.index)) + binary.MaxVarintLen32 // and the epoch in which it got it
+	room := binary.PutUvarint(index[:], uint64(p.index)) + binary.MaxVarintLen32 // plus its assignment epoch
 	if len(list) < 2 || list[len(list)-2].topic != p.topic {
 		room += topicEntryBytes
 	}
 	return room
 }
 
-// assignIfDue computes the targets if the epoch has moved (maybeUpdateTargetAssignment).
+// assignIfDue recomputes the target assignment if the group epoch has advanced (maybeUpdateTargetAssignment).
 func (n *consumerGroup) assignIfDue(s *State, immediately bool) {
 	if n.needsReassignment {
 		n.addCause(s, TakenOver, nil, 0, nil)
@@ -73,7 +75,7 @@ func (n *consumerGroup) assignIfDue(s *State, immediately bool) {
 		}
 	}
 	n.assignmentEpoch, n.reconciled = n.epoch, 0
-	s.putGroupRecord(n.group, keyEpochs, n.encodeEpochs()) // last: until then the targets count as unfinished
+	s.putGroupRecord(n.group, keyEpochs, n.encodeEpochs()) // written last, to mark the targets complete
 	n.nextAssignmentAt = s.now.Add(s.assignmentPause(n.group.id, items))
 }
 
@@ -87,11 +89,11 @@ func (s *State) assignmentPause(id string, items int) time.Duration {
 	return 0
 }
 
-// assignorInput gives the assignor's input: who subscribes to each topic, and who is to have its partitions so far.
+// assignorInput returns the subscribers and current target owners of each topic.
 func (n *consumerGroup) assignorInput(s *State, members []*consumerMember, topics []*groupTopic) *assignment {
 	a := &assignment{racks: make([]string, len(members)), topics: make([]topicAssignment, len(topics))}
 	subscribers := map[*consumerSubscription][]int32{}
-	byName, byMark := map[string][]int32{}, map[uint64][]int32{} // subscriptions, each by its first member
+	byName, byMark := map[string][]int32{}, map[uint64][]int32{} // a subscription is identified by its first member
 	for i, m := range members {
 		if a.racks[i] = stringOrEmpty(m.rack); m.rack != nil {
 			a.hasRacks = true
@@ -137,7 +139,7 @@ func (n *consumerGroup) assignorInput(s *State, members []*consumerMember, topic
 	return a
 }
 
-// assignorName is the one that most members wish for, or the first of the settings.
+// assignorName returns the assignor that most members prefer, or else the first configured one.
 func (n *consumerGroup) assignorName(cfg *ConsumerConfig) string {
 	best, most := cfg.Assignors[0], 0
 	for _, name := range cfg.Assignors {
@@ -154,7 +156,7 @@ func (n *consumerGroup) assignorName(cfg *ConsumerConfig) string {
 	return best
 }
 
-// reportExcessPartitions reports that some of a member's share is assigned to nobody.
+// reportExcessPartitions reports that part of a member's share does not fit in its record and is left unassigned.
 func (n *consumerGroup) reportExcessPartitions(s *State, m *consumerMember, given int) {
 	name := m.name()
 	s.eff.Refusals = append(s.eff.Refusals, Refusal{
@@ -164,7 +166,8 @@ func (n *consumerGroup) reportExcessPartitions(s *State, m *consumerMember, give
 	})
 }
 
-// targetsAreComplete says that each partition is in one target, of a member that subscribes to it, and that no target has others.
+// targetsAreComplete reports whether every partition is in the target of exactly one member, that member subscribes to
+// it, and no target has any other partitions.
 func (n *consumerGroup) targetsAreComplete() bool {
 	seen, partitions := map[partitionID]bool{}, 0
 	for _, t := range n.topics.byID {

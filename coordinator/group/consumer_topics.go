@@ -6,23 +6,25 @@ import (
 	"time"
 )
 
-// A group keeps the topics that it subscribes to in records of its own. So the next active sidecar has the same ones, and assigns them,
-// also while the upstream is down.
+// A consumer group stores the metadata of its subscribed topics in its own records. After a failover, the next active
+// sidecar can therefore assign the same topics even if the upstream cluster is down.
 
-// Catalog has the upstream's topics for groups whose partitions are assigned here. No call waits: each gives what is known, and has
-// it kept up to date for a while.
+// Catalog provides upstream topic metadata for server-side assignment. No method blocks: each returns cached data, and
+// causes that data to be kept up to date for a while.
 type Catalog interface {
-	// Watch gives a topic's id and its number of partitions, 0 if none is known. Certain: the upstream has said so a moment ago.
+	// Watch returns a topic's id and partition count, which is 0 if the topic is unknown. certain is true if the
+	// upstream cluster confirmed the result recently.
 	Watch(name string) (id [16]byte, partitions int32, certain bool)
-	// Matching gives the topics whose whole name matches a pattern, sorted.
+	// Matching returns the sorted names of the topics that match a pattern in full.
 	Matching(pattern string) (names []string, certain bool)
-	// Racks gives the racks of each partition's replicas; nil: they are not known. Callers must not change it.
+	// Racks returns the racks of each partition's replicas, or nil if they are unknown. The caller must not modify the
+	// result.
 	Racks(name string) [][]string
-	// TopicName gives the name of a topic id.
+	// TopicName returns the name of the topic with this id.
 	TopicName(id [16]byte) (name string, known bool)
 }
 
-// noCatalog knows nothing.
+// noCatalog is an empty Catalog.
 type noCatalog struct{}
 
 func (noCatalog) Watch(string) (id [16]byte, partitions int32, certain bool) { return }
@@ -30,25 +32,26 @@ func (noCatalog) Matching(string) ([]string, bool)                           { r
 func (noCatalog) Racks(string) [][]string                                    { return nil }
 func (noCatalog) TopicName([16]byte) (string, bool)                          { return "", false }
 
-// Consult gives the State its Catalog.
+// Consult sets the Catalog that the State uses.
 func (s *State) Consult(c Catalog) { s.catalog = c }
 
 const (
-	topicPollInterval     = time.Second            // a group with members compares its topics with the Catalog's
-	fastTopicPollInterval = 100 * time.Millisecond // at first, and while a new pattern has no answer
+	topicPollInterval     = time.Second            // how often a non-empty group polls the Catalog
+	fastTopicPollInterval = 100 * time.Millisecond // after loading, and while a new pattern is unresolved
 	fastTopicPollWindow   = 3 * time.Second
-	pollDelayPerTopic     = 200 * time.Microsecond // a group with very many looks more seldom
+	pollDelayPerTopic     = 200 * time.Microsecond // groups with very many topics poll less often
 
-	maxGroupTopics = 1 << 15 // that a group names, and that it gets by patterns
-	maxPatterns    = 256     // different ones in a group
+	maxGroupTopics = 1 << 15 // per group; applies separately to named and to matched topics
+	maxPatterns    = 256     // distinct patterns per group
 )
 
-// consumerSubscription is what members subscribe to. Equal ones are shared.
+// consumerSubscription is a set of topic names and an optional pattern. Members with equal subscriptions share one
+// value.
 type consumerSubscription struct {
-	key         string   // its encoding
+	key         string   // the encoded subscription
 	names       []string // sorted
 	pattern     string
-	patternHash uint64 // of the pattern, in the topics that match it
+	patternHash uint64 // see groupTopic.patternHashes
 	members     int
 }
 
@@ -60,7 +63,7 @@ func newSubscription(names []string, pattern string) *consumerSubscription {
 	return sub
 }
 
-// has says whether the subscription includes a topic; nil is none.
+// has reports whether the subscription includes the topic. It returns false if t is nil.
 func (sub *consumerSubscription) has(t *groupTopic) bool {
 	if t == nil {
 		return false
@@ -74,19 +77,19 @@ type groupTopic struct {
 	name          string
 	id            [16]byte
 	partitions    int32
-	patternHashes []uint64 // of the group's patterns that match it, sorted
+	patternHashes []uint64 // hashes of the group's patterns that match it, sorted
 }
 
-// groupTopics are the topics of a group.
+// groupTopics tracks the topics and patterns that a group subscribes to.
 type groupTopics struct {
 	byName   map[string]*groupTopic
 	byID     map[[16]byte]*groupTopic
-	named    map[string]int // by how many different subscriptions, like the next
+	named    map[string]int // named and patterns count distinct subscriptions
 	patterns map[string]int
 
-	resubscribed  bool      // names or patterns have come or gone since the last look
-	unresolved    bool      // some pattern had no answer at the last look
-	fastPollUntil time.Time // and may be new
+	resubscribed  bool      // the set of names or patterns changed since the last poll
+	unresolved    bool      // a pattern was unresolved at the last poll
+	fastPollUntil time.Time // until then, poll quickly for unresolved patterns
 	matches       patternMatches
 	pollTimer     timer
 }
@@ -95,7 +98,8 @@ func newGroupTopics() groupTopics {
 	return groupTopics{byName: map[string]*groupTopic{}, byID: map[[16]byte]*groupTopic{}, named: map[string]int{}, patterns: map[string]int{}}
 }
 
-// nameOf gives a topic's name. A member may still have to give up partitions of one that the group no longer subscribes to.
+// nameOf returns a topic's name. It falls back on the Catalog, because a member may still be revoking partitions of a
+// topic that the group no longer subscribes to.
 func (all *groupTopics) nameOf(catalog Catalog, id [16]byte) (name string, known bool) {
 	if t := all.byID[id]; t != nil {
 		return t.name, true
@@ -103,7 +107,7 @@ func (all *groupTopics) nameOf(catalog Catalog, id [16]byte) (name string, known
 	return catalog.TopicName(id)
 }
 
-// set stores a topic; nil removes it.
+// set stores a topic, or removes it if t is nil.
 func (all *groupTopics) set(name string, t *groupTopic) {
 	if old := all.byName[name]; old != nil && all.byID[old.id] == old {
 		delete(all.byID, old.id)
@@ -113,7 +117,7 @@ func (all *groupTopics) set(name string, t *groupTopic) {
 	}
 }
 
-// refSubscription notes a member more (1) or less (-1) with a subscription, and gives the shared copy.
+// refSubscription adds (1) or drops (-1) a member's reference to a subscription, and returns the shared copy.
 func (n *consumerGroup) refSubscription(sub *consumerSubscription, more int) *consumerSubscription {
 	shared, known := n.subscriptions[sub.key]
 	if !known {
@@ -135,7 +139,7 @@ func (n *consumerGroup) refSubscription(sub *consumerSubscription, more int) *co
 	return shared
 }
 
-// checkLimits checks a subscription's pattern, and the limits of the group's topics.
+// checkLimits validates a subscription's pattern and checks the group's limits on topics and patterns.
 func (all *groupTopics) checkLimits(sub *consumerSubscription) *rejection {
 	if sub.pattern != "" && all.patterns[sub.pattern] == 0 {
 		if rej := checkPattern(sub.pattern); rej != nil {
@@ -159,7 +163,7 @@ func (all *groupTopics) checkLimits(sub *consumerSubscription) *rejection {
 	return nil
 }
 
-// topicPoll is a group's next look at its topics.
+// topicPoll handles the timer for a group's next poll of the Catalog.
 type topicPoll struct{ *consumerGroup }
 
 func (d topicPoll) expire(s *State) {
@@ -172,8 +176,8 @@ func (d topicPoll) expire(s *State) {
 	s.timers.arm(&all.pollTimer, s.now, next)
 }
 
-// refreshTopics takes over what has changed at the upstream or in the subscriptions, and moves the epoch for it unless that has just moved.
-// As in Kafka, a pattern is not resolved by the request that brings it.
+// refreshTopics applies changes in the upstream topics or in the subscriptions. It bumps the group epoch for them,
+// unless the caller has just done so. As in Kafka, a pattern is not resolved during the request that introduces it.
 func (n *consumerGroup) refreshTopics(s *State, resolve, advanced bool) {
 	hadExcess := n.topics.matches.truncated
 	changes := n.topics.changes(s.catalog, resolve)
@@ -188,7 +192,7 @@ func (n *consumerGroup) refreshTopics(s *State, resolve, advanced bool) {
 		return
 	}
 	if !advanced {
-		if n.rebalance != nil || len(n.causes) == 0 { // else these are the topics of a member's new pattern
+		if n.rebalance != nil || len(n.causes) == 0 { // otherwise a member's new pattern is the cause
 			n.addCause(s, TopicsChanged, nil, 0, nil)
 		}
 		n.bumpEpoch(s)
@@ -196,7 +200,7 @@ func (n *consumerGroup) refreshTopics(s *State, resolve, advanced bool) {
 	n.putTopics(s, changes)
 }
 
-// dropUnusedTopics follows the departure of members, for which the epoch has moved.
+// dropUnusedTopics drops the topics that only departed members subscribed to. The caller has already bumped the epoch.
 func (n *consumerGroup) dropUnusedTopics(s *State) {
 	if n.topics.resubscribed {
 		n.putTopics(s, n.topics.changes(noCatalog{}, false))
@@ -210,7 +214,8 @@ func (n *consumerGroup) putTopics(s *State, changes map[string]*groupTopic) {
 	}
 }
 
-// changes gives the topics that are new or differ, and nil for those that have gone. Without a certain answer a topic stays as it is.
+// changes returns the new and changed topics, with nil for removed ones. A known topic is left unchanged unless the
+// Catalog is certain about it.
 func (all *groupTopics) changes(catalog Catalog, resolve bool) (changes map[string]*groupTopic) {
 	all.resubscribed = false
 	marks := all.matchPatterns(catalog, resolve)
@@ -223,7 +228,7 @@ func (all *groupTopics) changes(catalog Catalog, resolve bool) (changes map[stri
 	check := func(name string) {
 		old := all.byName[name]
 		id, partitions, certain := catalog.Watch(name)
-		if old != nil && (!certain || id == old.id && partitions < old.partitions) { // a broker may lag: topics do not shrink
+		if old != nil && (!certain || id == old.id && partitions < old.partitions) { // topics never shrink, so the broker is lagging
 			id, partitions = old.id, old.partitions
 		}
 		switch exists := partitions > 0 && id != [16]byte{}; {

@@ -4,7 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// The error codes that the rules of groups use.
+// Kafka error codes used by this package.
 var (
 	errServer               = kerr.UnknownServerError.Code
 	errUnknownPartition     = kerr.UnknownTopicOrPartition.Code

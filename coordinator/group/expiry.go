@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// A sweep pauses for requests after so many records, or after looking at so many groups and offsets.
+// A sweep yields to requests after emitting maxSweepRecords records, or checking maxSweepChecks groups and offsets.
 const (
 	maxSweepRecords = 1024
 	maxSweepChecks  = 2048
 )
 
-// lastUsedSteps is how many times in a retention time a sighting of a group is stored.
+// lastUsedSteps is the maximum number of times that a group's last-used time is stored per retention period.
 const lastUsedSteps = 8
 
-// sweep is a current sweep.
+// sweep is the progress of an incremental scan for expired offsets.
 type sweep struct {
-	groups *Walk    // still to come; nil: the sweep is over, or has not begun
-	batch  []string // the next ones, sorted, so that the result hardly depends on the order of a map
-	// Where to continue in the first group of piece.
+	groups *Walk    // the remaining groups; nil if no sweep is running
+	batch  []string // the next groups, sorted so that the result hardly depends on map order
+	// Where to resume within the first group of the batch.
 	started   bool
 	topic     string
 	partition int32
@@ -28,7 +28,7 @@ type sweep struct {
 
 func (*sweep) expire(s *State) { s.expireOffsets() }
 
-// next gives the group to continue with.
+// next returns the group to check next, without consuming it.
 func (w *sweep) next() (id string, ok bool) {
 	if len(w.batch) == 0 && w.groups != nil {
 		for id, more := w.groups.Next(); more; id, more = w.groups.Next() {
@@ -45,14 +45,14 @@ func (w *sweep) next() (id string, ok bool) {
 	return w.batch[0], true
 }
 
-// done finishes the group that next gave.
+// done advances past the group that next returned.
 func (w *sweep) done() {
 	w.batch = w.batch[1:]
 	w.started, w.topic, w.partition = false, "", 0
 }
 
-// expireOffsets is GroupCoordinatorShard.cleanupGroupMetadata: it removes every group's expired offsets, and Empty
-// groups without any left (KIP-211).
+// expireOffsets runs one part of a sweep. It removes expired offsets, and Empty groups that have no offsets left
+// (KIP-211; GroupCoordinatorShard.cleanupGroupMetadata).
 func (s *State) expireOffsets() {
 	id, ok := s.sweep.next()
 	if !ok {
@@ -68,7 +68,7 @@ func (s *State) expireOffsets() {
 				break
 			}
 		} else if g != nil {
-			s.deleteGroupRecords(g) // only a sighting of a deleted group
+			s.deleteGroupRecords(g) // leftover records of a deleted group
 		}
 		s.sweep.done()
 	}
@@ -80,7 +80,8 @@ func (s *State) expireOffsets() {
 	s.timers.arm(&s.sweeper, s.now, s.cfg.OffsetsRetentionCheck)
 }
 
-// expireGroup checks up to looks offsets of the group, and gives the number checked and whether these were all.
+// expireGroup checks a limited number of the group's offsets. It returns how many it checked, and whether it finished
+// the group.
 func (s *State) expireGroup(g *group, checks int) (checked int, all bool) {
 	if !s.sweep.started {
 		s.sweep.started, s.sweep.partition = true, math.MinInt32
@@ -95,7 +96,7 @@ func (s *State) expireGroup(g *group, checks int) (checked int, all bool) {
 	return checked, true
 }
 
-// expireGroupOffsets yields the tombstones of the group's expired offsets, as far as the sweep may go now.
+// expireGroupOffsets deletes the group's expired offsets, within the sweep's limits.
 func (s *State) expireGroupOffsets(g *group, checks int) (checked int, all bool) {
 	m := g.machine()
 	base, expire := m.retention()
@@ -122,7 +123,7 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, all bool)
 		if base != -1 {
 			from = base
 		}
-		// Unlike Kafka: offsets that are read but seldom committed are in use too.
+		// Unlike Kafka: any use of the group counts, so offsets that are read but rarely committed do not expire.
 		if expired := o.expires != -1 && now >= o.expires ||
 			o.expires == -1 && now-max(from, seen) >= retention; ok && expired {
 			keys = append(keys, appendOffsetKey(nil, g.id, t.name(), p.partition))
@@ -134,8 +135,8 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, all bool)
 	return checked, all
 }
 
-// lastUsed is the time of the last known request for the group, in milliseconds. Sightings are only stored now and
-// then, so after a failover up to a grain of time counts in the group's favour.
+// lastUsed returns the time of the group's last known use, in Unix milliseconds. The stored time is coarse, so after a
+// failover it is rounded up in the group's favor.
 func (s *State) lastUsed(g *group) int64 {
 	return max(g.lastUsed, g.storedLastUsed()+s.lastUsedResolution().Milliseconds())
 }
@@ -150,8 +151,8 @@ func (g *group) storedLastUsed() int64 {
 	return r.int64()
 }
 
-// storeLastUsed stores a sighting that is a grain newer than the last stored one, if some offset needs it: one that was
-// not committed anew meanwhile.
+// storeLastUsed stores the group's last-used time if it has advanced by lastUsedResolution, and some offset depends on
+// it because it has not been committed recently.
 func (s *State) storeLastUsed(g *group) {
 	resolution := s.lastUsedResolution().Milliseconds()
 	if g.lastUsed-g.storedLastUsed() < resolution {

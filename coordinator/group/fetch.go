@@ -7,13 +7,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maxResponse limits the size of the answer to an OffsetFetch or DescribeGroups that names the same again and again,
-// roughly, in bytes. Beyond it groups get UNKNOWN_SERVER_ERROR.
+// maxResponse is the approximate size limit, in bytes, of an OffsetFetch or DescribeGroups response. It guards against
+// requests that repeat the same names. Groups beyond the limit get UNKNOWN_SERVER_ERROR.
 //
-// Unlike Kafka: there the broker may run out of memory.
+// Unlike Kafka: such a request cannot exhaust the memory, as it can on a broker.
 const maxResponse = 64 << 20
 
-// NewRoom is the size limit for the answers to all parts of a request.
+// NewRoom returns a response size budget for all parts of a split request to share.
 func NewRoom() *int {
 	room := maxResponse
 	return &room
@@ -26,15 +26,15 @@ func (in *Input) responseBudget() *int {
 	return NewRoom()
 }
 
-// offsetFetch is an OffsetFetch in progress.
+// offsetFetch is an OffsetFetch request being processed.
 type offsetFetch struct {
 	*Input
 	state          *State
 	version        int16
-	offsetsTopicID [16]byte                // the own topic's id, if there is one: an offset without it is in another log
-	budget         *int                    // of maxResponse
-	metadata       map[*byte]*string       // already shown, by its place in memory
-	allOffsets     map[string]fetchedGroup // groups for which all offsets were requested
+	offsetsTopicID [16]byte                // id of the local offsets topic, if any; offsets without it refer to another log
+	budget         *int                    // bytes left of maxResponse
+	metadata       map[*byte]*string       // strings already returned, by address of the stored bytes
+	allOffsets     map[string]fetchedGroup // cached results for groups whose offsets were all requested
 }
 
 type fetchedGroup struct {
@@ -42,8 +42,8 @@ type fetchedGroup struct {
 	size   int
 }
 
-// fetchOffsets is KafkaApis.handleOffsetFetchRequest and OffsetMetadataManager.fetchOffsets. A missing offset is -1,
-// without an error.
+// fetchOffsets handles OffsetFetch (KafkaApis.handleOffsetFetchRequest, OffsetMetadataManager.fetchOffsets). A missing
+// offset is returned as -1, without an error.
 func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 	resp := req.ResponseKind().(*kmsg.OffsetFetchResponse)
 	f := &offsetFetch{Input: in, state: s, version: req.Version, budget: in.responseBudget()}
@@ -85,7 +85,8 @@ func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 	s.respond(in.Call, resp)
 }
 
-// fetchGroup gives the requested offsets of one group, or the error if there is no room for them, or they are not for that member.
+// fetchGroup returns the requested offsets of one group. It returns an error code if they exceed the response budget,
+// or the member fails validation.
 func (s *State) fetchGroup(f *offsetFetch, req *kmsg.OffsetFetchRequestGroup) ([]kmsg.OffsetFetchResponseGroupTopic, int16) {
 	if req.Topics == nil && f.version >= 2 {
 		return s.fetchAll(f, req)
@@ -131,7 +132,7 @@ func (s *State) fetchGroup(f *offsetFetch, req *kmsg.OffsetFetchRequestGroup) ([
 	return topics, 0
 }
 
-// fetchAll gives all offsets of a group; in v10, of topics whose id is known.
+// fetchAll returns all offsets of a group. In v10 and later, topics whose id is unknown are omitted.
 func (s *State) fetchAll(f *offsetFetch, req *kmsg.OffsetFetchRequestGroup) ([]kmsg.OffsetFetchResponseGroupTopic, int16) {
 	g := s.find(req.Group)
 	if code := g.machine().validateFetch(req.MemberID, req.MemberEpoch); code != 0 {
@@ -160,7 +161,7 @@ func (s *State) fetchAll(f *offsetFetch, req *kmsg.OffsetFetchRequestGroup) ([]k
 	return all.topics, 0
 }
 
-// topicOffsets gives all visible offsets of a topic, and reports false if there are none.
+// topicOffsets returns the visible offsets of a topic, and false if there are none.
 func (f *offsetFetch) topicOffsets(offsets *topicOffsets) (t kmsg.OffsetFetchResponseGroupTopic, ok bool) {
 	t.Topic = offsets.name()
 	current := f.state.lookUpIncarnation(t.Topic, f.Topics)
@@ -183,7 +184,7 @@ func (f *offsetFetch) topicOffsets(offsets *topicOffsets) (t kmsg.OffsetFetchRes
 	return t, len(t.Partitions) > 0
 }
 
-// topicSize is the topic's approximate size in a response.
+// topicSize returns the approximate size of the topic in a response.
 func topicSize(t *kmsg.OffsetFetchResponseGroupTopic) int {
 	n := 24 + len(t.Topic)
 	for i := range t.Partitions {
@@ -192,7 +193,7 @@ func topicSize(t *kmsg.OffsetFetchResponseGroupTopic) int {
 	return n
 }
 
-// storedID is the topic id of the last commit, zero if none was known then.
+// storedID returns the topic id of the latest commit that has one, or zero.
 func (t *topicOffsets) storedID() (id [16]byte) {
 	newest := int64(math.MinInt64)
 	for o := range t.list.all() {
@@ -203,12 +204,11 @@ func (t *topicOffsets) storedID() (id [16]byte) {
 	return id
 }
 
-// noMetadata is shown for commits without metadata, and partitions without a commit.
+// noMetadata is returned for partitions that have no commit, or a commit without metadata.
 var noMetadata string
 
-// fill fills in a stored offset, unless it belongs to another topic. Asked by id, that is an offset committed to
-// another id (isMismatchedTopicId). In any case it is one of an earlier topic of this name. It
-// reports whether there is an offset to show.
+// fill copies a stored offset into p, and reports whether there was a visible one. An offset is hidden if it belongs to
+// an earlier topic with the same name or, in a request by id, was committed with another id (isMismatchedTopicId).
 func (f *offsetFetch) fill(p *kmsg.OffsetFetchResponseGroupTopicPartition, value []byte, asked [16]byte, current incarnation) bool {
 	p.Offset, p.LeaderEpoch, p.Metadata = -1, -1, &noMetadata
 	if value == nil {
@@ -226,7 +226,7 @@ func (f *offsetFetch) fill(p *kmsg.OffsetFetchResponseGroupTopicPartition, value
 	return true
 }
 
-// internMetadata gives stored metadata, in one copy however often its offset is requested.
+// internMetadata returns stored metadata as a string, allocated once however often the request repeats the partition.
 func (f *offsetFetch) internMetadata(metadata []byte) *string {
 	if m := f.metadata[&metadata[0]]; m != nil {
 		return m

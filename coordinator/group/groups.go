@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// listGroups is GroupMetadataManager.listGroups.
+// listGroups handles ListGroups (GroupMetadataManager.listGroups).
 func (s *State) listGroups(in *Input, req *kmsg.ListGroupsRequest) {
 	resp := req.ResponseKind().(*kmsg.ListGroupsResponse)
 	for _, id := range s.sortedGroups() {
@@ -19,7 +19,7 @@ func (s *State) listGroups(in *Input, req *kmsg.ListGroupsRequest) {
 	s.respond(in.Call, resp)
 }
 
-// Listed gives a group's entry for a ListGroups, false if the request excludes it.
+// Listed returns a group's entry in a ListGroups response, or false if the group is missing or filtered out.
 func (s *State) Listed(id string, req *kmsg.ListGroupsRequest) (l kmsg.ListGroupsResponseGroup, ok bool) {
 	g := s.groups[id]
 	if g == nil || !g.exists() {
@@ -38,7 +38,8 @@ func (s *State) Listed(id string, req *kmsg.ListGroupsRequest) (l kmsg.ListGroup
 	return l, wanted(req.StatesFilter, l.GroupState, true) && wanted(req.TypesFilter, l.GroupType, false)
 }
 
-// deleteGroups is GroupCoordinatorShard.deleteGroups: only Empty groups go, with their offsets.
+// deleteGroups handles DeleteGroups (GroupCoordinatorShard.deleteGroups). Only Empty groups can be deleted, and their
+// offsets are deleted with them.
 func (s *State) deleteGroups(in *Input, req *kmsg.DeleteGroupsRequest) {
 	resp := req.ResponseKind().(*kmsg.DeleteGroupsResponse)
 	seen := map[string]bool{}
@@ -54,8 +55,8 @@ func (s *State) deleteGroups(in *Input, req *kmsg.DeleteGroupsRequest) {
 				code = errGroupNotFound
 			}
 		case s.duplicate && len(req.Groups) == 1:
-			// It was deleted; this is another group with its name. Of several, one with members was refused then, as
-			// far as can be told.
+			// The original request deleted the group, and this is a new one with the same id. If the request lists
+			// several groups, the best guess is that one with members was rejected the first time too.
 		case !g.machine().info().empty:
 			code = errNonEmpty
 		case !s.duplicate:
@@ -72,7 +73,7 @@ func (s *State) deleteGroups(in *Input, req *kmsg.DeleteGroupsRequest) {
 	s.respond(in.Call, resp)
 }
 
-// deleteGroup yields the tombstones of an Empty group and of all its offsets.
+// deleteGroup emits tombstones for an Empty group and all of its offsets.
 func (s *State) deleteGroup(g *group) {
 	s.noteDeletion(g)
 	for !g.offsets.empty() {
@@ -82,8 +83,8 @@ func (s *State) deleteGroup(g *group) {
 	s.deleteEmptyGroup(g)
 }
 
-// deleteEmptyGroup deletes a group without offsets. As in Kafka, one that never had members gets a group's tombstone, too: by that Burrow
-// forgets it.
+// deleteEmptyGroup deletes a group that has no offsets. As in Kafka, even a group that never had members gets a
+// GroupMetadata tombstone, which is what makes Burrow forget it.
 func (s *State) deleteEmptyGroup(g *group) {
 	recorded := g.record(keyGroup) != nil
 	if s.deleteGroupRecords(g); !recorded {
@@ -91,7 +92,7 @@ func (s *State) deleteEmptyGroup(g *group) {
 	}
 }
 
-// deleteGroupRecords yields the tombstones of the records on the group as a whole.
+// deleteGroupRecords stops the group's state machine and deletes its records, other than offsets.
 func (s *State) deleteGroupRecords(g *group) {
 	if g.exists() {
 		s.noteDeletion(g)
@@ -106,7 +107,7 @@ func (s *State) deleteGroupRecords(g *group) {
 	if g.lastUsedValue != nil {
 		s.put(privatePartition, groupKey(keyLastUsed, g.id), nil)
 	}
-	if g.isGivenBack() { // that does not matter for a deleted group
+	if g.isGivenBack() { // irrelevant once the group is deleted
 		s.put(privatePartition, groupKey(keyImported, g.id), nil)
 	}
 	s.dropIfUnused(g)

@@ -8,11 +8,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 )
 
-// Unlike Kafka: nobody tells us that a topic was deleted, so its offsets stay. Instead each offset is stamped with what
-// identifies its log: the cluster, and the topic id or else the partition's first record. An offset whose stamp
-// contradicts the upstream's current answer is hidden. Errors and missing answers contradict nothing.
+// Unlike Kafka: the coordinator is not notified when a topic is deleted, so the topic's offsets remain. Instead, each
+// offset is stamped with the identity of its log: the cluster, and either the topic id or the partition's first record.
+// An offset is hidden if its stamp contradicts what the upstream cluster currently reports. Errors and missing
+// responses never count as a contradiction.
 
-// Snapshots provides the upstream's last answers. No call blocks.
+// Snapshots provides the latest topic data reported by the upstream cluster. No method blocks.
 type Snapshots interface {
 	// Snapshot returns nil for a topic that is missing or was not requested.
 	Snapshot(name string) *api.TopicSnapshot
@@ -127,22 +128,22 @@ func (s *State) rewriteOffsets(g *group, topics []string, change func(c *committ
 	}
 }
 
-// A commit does not wait for the upstream, so it is stamped from a snapshot that may predate a recreation. It counts as
-// unverified until a later snapshot has confirmed or corrected the stamp.
+// A commit does not wait for the upstream cluster, so it is stamped from a snapshot that may predate a recreation of
+// the topic. It is unverified until a later snapshot confirms or corrects the stamp.
 
-// minRecreateTime is too short for deleting and creating a topic: what the upstream reports so soon after a commit was
-// already true at the commit.
+// minRecreateTime is too short to delete and recreate a topic. Whatever the upstream cluster reports this soon after a
+// commit was already true at the commit.
 const minRecreateTime = 10 * time.Millisecond
 
 // logBoundsTimeout is how long commits stay unverified while the first record of some partition is unknown.
 const logBoundsTimeout = time.Minute
 
-// unverifiedCommits are those in one topic.
+// unverifiedCommits tracks the unverified commits in one topic.
 type unverifiedCommits struct {
 	base          *api.TopicSnapshot // confirms the commits up to its time; may be nil
 	since         int64              // Unix milliseconds; no earlier commit is unverified
 	groups        map[string]int64   // the time of each group's last commit
-	lastUnchecked int64              // the time of the last commit that was accepted while the upstream could not be asked
+	lastUnchecked int64              // the time of the last commit accepted while upstream was unavailable
 }
 
 func (s *State) noteUnverified(id, name string, t incarnation) {
@@ -169,8 +170,8 @@ func (s *State) HasUnverified() bool { return len(s.unverified) > 0 }
 // UnverifiedTopics returns the topics with unverified commits. The caller refreshes them and then calls Verify.
 func (s *State) UnverifiedTopics() []string { return slices.Sorted(maps.Keys(s.unverified)) }
 
-// Verify compares unverified commits with the current snapshots, and corrects their stamps. refreshed are the topics
-// that the upstream has just answered for: those without a snapshot are gone.
+// Verify compares unverified commits with the current snapshots and corrects their stamps. refreshed lists the topics
+// that were just fetched from upstream; those without a snapshot have been deleted.
 func (s *State) Verify(now time.Time, refreshed []string) Effects {
 	s.begin(now)
 	for _, name := range refreshed {
@@ -218,8 +219,8 @@ func (t incarnation) restamp(c *committedOffset, partition int32) bool {
 	unconfirmed := c.topicID != [16]byte{} && c.confirmed < c.committed
 	log := t.snapshot.Log(partition)
 	if t.replaces(c, partition) || unconfirmed && c.topicID != t.id {
-		// The topic was recreated at about the time of the commit. If in doubt the commit came first: records are then
-		// read twice, but none is skipped.
+		// The topic was recreated at about the time of the commit. If the order is unclear, assume that the commit came
+		// first: records may then be consumed twice, but none are skipped.
 		if !t.existedAt(c, log) && c.offset > 0 {
 			c.confirmed = c.committed
 			return unconfirmed && log != nil

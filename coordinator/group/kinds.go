@@ -6,17 +6,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// groupType is a protocol by which the members of a group share its partitions. Each has a file, or several, of its name, and registers
-// itself there.
+// groupType is a group protocol, such as classic or consumer. Each is implemented in the files named after it, and
+// registers itself there.
 type groupType struct {
-	records []recordType // the first one goes last when a group is deleted, or gets another kind
-	// load makes the state machine of a group from its records, and arms its timers.
+	records []recordType // the first is deleted last when a group is deleted or changes type
+	// load builds a group's state machine from its records and arms its timers.
 	load func(*State, *group)
-	// serve executes a request of the protocol, and says whether it was one. A group may be new, or of another kind.
+	// serve handles a request if it belongs to this protocol, and reports whether it did. The group may not exist yet,
+	// or may be of another type.
 	serve func(*State, *Input) bool
 }
 
-// groupTypes are all of them, in the order of their files.
+// groupTypes lists the registered types, in the order of their file names.
 var groupTypes []*groupType
 
 func register(k *groupType) {
@@ -26,73 +27,77 @@ func register(k *groupType) {
 	}
 }
 
-// machine is the state machine of a group's members: what all others ask of it, whatever its kind (Kafka's interface Group). What must
-// outlast the activation is in the group's records. They are taken back only when an activation ends, and its machines with it: so a
-// machine has nothing to undo, and the next one is made of the records that are left.
+// machine is the membership state machine of a group of any type (Kafka's Group interface). Anything that must survive
+// a failover is in the group's records. Records are undone only on deactivation, which also drops the machines, so a
+// machine never has to undo anything: the next one is built from the remaining records.
 type machine interface {
 	describer
 	offsetPolicy
 	memberHandler
-	// flush yields the records that can wait for the end of a Step or Tick, once for all that has happened in it. A machine that has
-	// some is in State.concluding.
+	// flush emits the records that the machine deferred, once for a whole Step or Tick. A machine with deferred records
+	// must add itself to State.dirtyMachines.
 	flush(*State)
-	// stop stops the timers: the group is deleted, or gets another machine.
+	// stop cancels the timers when the group is deleted or gets another machine.
 	stop(*State)
 }
 
-// describer is what lists, descriptions and reports of a group are made of (look.go).
+// describer provides the data for group listings, descriptions and reports (describe.go).
 type describer interface {
 	info() groupInfo
 	eachMember() iter.Seq[memberInfo]
-	// addDetails adds what only a report on this group has. The members are there already, in their order.
+	// addDetails adds the fields that only a single-group report has. The members are already filled in, in the order
+	// of eachMember.
 	addDetails(*State, *Look)
 }
 
-// offsetPolicy is what the rules of offsets ask.
+// offsetPolicy decides who may commit and fetch a group's offsets, and when they expire.
 type offsetPolicy interface {
-	// validateCommit gives the error of a commit; a good one is a sign of life. Who commits by hand has no member id and an epoch below 0. The
-	// epoch of a classic member is its generation. The partitions are in State.in, if they matter.
+	// validateCommit returns the error code for a commit. A valid commit shows that the member is alive. A commit from
+	// outside the group has no member id and a negative epoch. For a classic member, the epoch is its generation. The
+	// partitions are available in State.in.
 	validateCommit(s *State, member string, instance *string, epoch int32) int16
-	// committed notes that the member, if it is one, has committed something.
+	// committed records a successful commit. It ignores unknown members.
 	committed(s *State, member string)
-	// validateFetch gives the error of a member's offset fetch. Others have no member id and an epoch below 0.
+	// validateFetch returns the error code for an offset fetch. Non-members have no member id and a negative epoch.
 	validateFetch(member *string, epoch int32) int16
-	// subscribesTo says whether members read the topic, or may do so: then its offsets are neither deleted nor expire.
+	// subscribesTo reports whether members consume, or may consume, the topic. If so, its offsets do not expire and
+	// cannot be deleted.
 	subscribesTo(topic string) bool
-	// retention gives the start of the retention time of all offsets in Unix milliseconds, -1 for that of each one's commit, and
-	// whether they expire now at all.
+	// retention returns when the retention period of all offsets starts, in Unix milliseconds, or -1 if it starts at
+	// each offset's commit. expire is false if no offset may expire in the group's current state.
 	retention() (from int64, expire bool)
-	// topicName gives the name of a topic id, if the group itself keeps it.
+	// topicName returns the name for a topic id, if the group stores it.
 	topicName(id [16]byte) (string, bool)
 }
 
-// memberHandler is what requests of members ask. Those of the classic protocol come to groups of other kinds, too: a group of KIP-848 has
-// members of both protocols while its consumers are upgraded.
+// memberHandler handles requests from members. Every group type gets the classic requests, because a KIP-848 group has
+// members of both protocols during a rolling upgrade.
 type memberHandler interface {
 	join(*State, *joinRequest)
 	sync(*State, *kmsg.SyncGroupRequest)
 	heartbeat(*State, *kmsg.HeartbeatRequest) int16
 	leave(*State, []kmsg.LeaveGroupRequestMember) (codes []int16)
-	// mayWrite is State.MayWrite for a request of a member, or of a client that is to be one.
+	// mayWrite implements State.MayWrite for a request from a current or joining member.
 	mayWrite(*Input) bool
-	// explainRejection says what the members have against a refused request, and the way out; empty: nothing that others could not say.
+	// explainRejection returns a group-specific reason and hint for a rejected request, or empty strings if the generic
+	// explanation applies.
 	explainRejection(*State, kmsg.Request, Ground) (why, hint string)
 }
 
-// machineBase is what the state machines of all kinds have.
+// machineBase holds the fields that the state machines of all group types share.
 type machineBase struct {
-	impl      machine // the state machine itself
+	impl      machine // the machine that embeds this value
 	group     *group
 	causes    []Cause    // of the next rebalance
-	rebalance *Rebalance // the current one; nil: there is none
+	rebalance *Rebalance // in progress, or nil
 }
 
-// identity is who a member is, of whatever kind.
+// identity identifies a member of any group type.
 type identity struct {
 	id                   string
-	instance             *string // of a static member
+	instance             *string // nil unless the member is static
 	clientID, clientHost string
 }
 
-// consumerType is the protocol type whose subscriptions the coordinator can read.
+// consumerType is the protocol type of consumers, whose subscriptions the coordinator can parse.
 const consumerType = "consumer"

@@ -7,58 +7,58 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// groupInfo describe a group of any kind at a moment. All views of groups begin with them.
+// groupInfo is the basic state of a group of any type. Every listing and description starts from it.
 type groupInfo struct {
-	groupType    string // Kafka's name of it
-	state        string // and of its state
+	groupType    string // as Kafka names it
+	state        string // as Kafka names it
 	protocolType string
 	protocol     string
 	generation   int32 // or epoch
-	since        int64 // of the state, in milliseconds; not positive: not known
+	since        int64 // Unix milliseconds of the last state change; unknown unless positive
 	members      int
-	empty        bool // it has none: it may be deleted
-	idle         bool // nor is anybody about to be one
+	empty        bool // no members, so the group may be deleted
+	idle         bool // empty, and no pending members either
 }
 
-// memberInfo describe a member.
+// memberInfo is the basic state of a member of any group type.
 type memberInfo struct {
 	*identity
-	metadata   []byte // that it joined with, for the group's protocol
-	assignment []byte // as consumers encode it, if they are consumers
+	metadata   []byte // its join metadata for the selected protocol
+	assignment []byte // for consumers, a ConsumerProtocolAssignment
 }
 
 // Doing is a member's current activity.
 type Doing string
 
-// All activities.
+// The activities of a member.
 const (
-	Consuming Doing = "consuming"      // it has its partitions
-	Awaited   Doing = "awaited"        // others wait for it to join again
-	Waiting   Doing = "joined"         // it waits for others to join
-	Assigning Doing = "assigning"      // it leads, and has yet to assign the partitions
-	Synced    Doing = "synced"         // it waits for the leader to assign them
-	Unsynced  Doing = "has_not_synced" // it has yet to ask for its partitions
-	// With the consumer protocol:
-	Untold    Doing = "not_told"  // its next heartbeat tells it of a change
-	Revoking  Doing = "revoking"  // it has yet to give up partitions
-	Expecting Doing = "expecting" // it waits for partitions that others give up
-	Away      Doing = "away"      // a static member has left, and its place is kept
+	Consuming Doing = "consuming"      // has its assignment
+	Awaited   Doing = "awaited"        // has not rejoined yet, and the others are waiting
+	Waiting   Doing = "joined"         // has rejoined and is waiting for the others
+	Assigning Doing = "assigning"      // is the leader and has not sent the assignment yet
+	Synced    Doing = "synced"         // is waiting for the leader's assignment
+	Unsynced  Doing = "has_not_synced" // has not sent SyncGroup yet
+	// Consumer protocol only:
+	Untold    Doing = "not_told"  // will learn of a change at its next heartbeat
+	Revoking  Doing = "revoking"  // must revoke partitions
+	Expecting Doing = "expecting" // is waiting for others to release partitions
+	Away      Doing = "away"      // is a static member that left; its assignment is kept
 )
 
-// Look is a group's state at a moment. It shares nothing with the State.
+// Look is a detailed snapshot of a group. It stays valid when the State changes.
 type Look struct {
 	Group        string    `json:"group"`
 	Type         string    `json:"group_type,omitempty"` // classic or consumer
-	State        string    `json:"state"`                // Kafka's name
+	State        string    `json:"state"`                // as Kafka names it
 	Since        time.Time `json:"since,omitzero"`
 	ProtocolType string    `json:"protocol_type"`
 	Protocol     string    `json:"protocol"`
 	Generation   int32     `json:"generation"`
-	Leader       string    `json:"leader"` // its member id
-	// The current rebalance: its beginning and causes, and the end of its present phase, even if members are missing.
+	Leader       string    `json:"leader"` // member id
+	// The rebalance in progress: its start, the deadline of its current phase, and its causes.
 	Began  time.Time `json:"began,omitzero"`
 	Until  time.Time `json:"until,omitzero"`
-	First  bool      `json:"first"` // the group was empty: it waits for more members until then
+	First  bool      `json:"first"` // initial rebalance: it waits for more members until the deadline
 	Causes []Cause   `json:"causes"`
 
 	Members  []MemberLook `json:"members"`
@@ -67,24 +67,24 @@ type Look struct {
 	captured []capturedTopic
 }
 
-// MemberLook is one member.
+// MemberLook is a snapshot of one member.
 type MemberLook struct {
 	MemberName
 	Type             string            `json:"member_type,omitempty"` // its protocol: classic or consumer
-	Epoch            int32             `json:"epoch"`                 // or its generation
+	Epoch            int32             `json:"epoch"`                 // the generation, in a classic group
 	Doing            Doing             `json:"doing"`
-	Since            time.Time         `json:"since,omitzero"` // the start of its activity
-	Heard            time.Time         `json:"heard,omitzero"` // its last sign of life
+	Since            time.Time         `json:"since,omitzero"` // when the current activity started
+	Heard            time.Time         `json:"heard,omitzero"` // when its session was last renewed
 	SessionTimeout   int32             `json:"session_timeout_ms"`
 	RebalanceTimeout int32             `json:"rebalance_timeout_ms"`
-	Topics           []string          `json:"topics"` // that it subscribes to
+	Topics           []string          `json:"topics"` // subscribed topics
 	Pattern          string            `json:"pattern,omitempty"`
 	Partitions       []TopicPartitions `json:"partitions"`
-	Moving           []TopicPartitions `json:"moving,omitempty"` // those that it is revoking, or expecting
-	Commits          int64             `json:"commits"`          // requests, since this coordinator is active or it joined
+	Moving           []TopicPartitions `json:"moving,omitempty"` // partitions being revoked or waited for
+	Commits          int64             `json:"commits"`          // commit requests since activation or joining
 	FirstCommit      time.Time         `json:"first_commit,omitzero"`
 	LastCommit       time.Time         `json:"last_commit,omitzero"`
-	Polled           time.Time         `json:"polled,omitzero"` // it joined or committed last: since then it may be busy with one batch
+	Polled           time.Time         `json:"polled,omitzero"` // last join or commit; it may be busy with one batch since
 	subscription     []byte
 	assignment       []byte
 }
@@ -95,7 +95,7 @@ type TopicPartitions struct {
 	Partitions []int32 `json:"partitions"`
 }
 
-// Pending is a member id that was handed out and not used yet. The others wait for it as for a member.
+// Pending is a member id that was issued but has not joined yet. A rebalance waits for it as for a member.
 type Pending struct {
 	Member string    `json:"member"`
 	Until  time.Time `json:"until"`
@@ -108,21 +108,24 @@ type OffsetLook struct {
 	Offset    int64     `json:"offset"`
 	Committed time.Time `json:"committed,omitzero"`
 	Metadata  string    `json:"metadata,omitempty"`
-	// Not known to the State, but filled in by callers: the partition's first offset and its end, and the distance to that.
+	// The partition's log start offset, end offset and lag. Callers fill in these and the remaining fields.
 	Start *int64 `json:"start,omitempty"`
 	End   *int64 `json:"end"`
 	Lag   *int64 `json:"lag"`
-	// Seconds since the first record after the offset was written.
+	// Behind is the age, in seconds, of the first record after the committed offset.
 	Behind *float64 `json:"behind_seconds"`
-	// No record lies between the offset and this one, if the log still ends there: transactions leave markers that nobody reads.
-	// Without an offset: no record has come since the first look, if it still ends there.
+	// NothingUntil is a log end offset up to which there is nothing to consume, for example because only transaction
+	// markers follow the committed offset. Without a committed offset, it means that no record has arrived since the
+	// first poll. It applies only while the log still ends there.
 	NothingUntil int64 `json:"nothing_until,omitempty"`
-	// The group's progress there, one of tracing.Status, and its start if worse than moving; empty: not known yet.
+	// Status is the group's progress in this partition (a tracing.Status), or empty if not known yet. StatusSince is
+	// set if the status is worse than moving.
 	Status      string    `json:"status"`
 	StatusSince time.Time `json:"status_since,omitzero"`
 }
 
-// Look gives a group's current state, false if there is none. Slow parts are left to Read.
+// Look returns a snapshot of a group, or false if the group does not exist. The caller must complete the snapshot by
+// decoding it, which is the slow part.
 func (s *State) Look(id string, topics Topics) (Look, bool) {
 	g := s.groups[id]
 	if g == nil || !g.exists() {
@@ -148,7 +151,7 @@ func (s *State) Look(id string, topics Topics) (Look, bool) {
 	return l, true
 }
 
-// Read fills in the offsets, and the members' topics and partitions. It needs nothing of the State.
+// Read decodes the offsets and the members' topics and partitions. It does not access the State.
 func (l *Look) Read() {
 	for i := range l.Members {
 		m := &l.Members[i]
@@ -169,7 +172,7 @@ func (l *Look) Read() {
 	l.captured = nil
 }
 
-// Assignment reads a consumer's assignment; unreadable parts are left out.
+// Assignment decodes a ConsumerProtocolAssignment. It returns an empty list if b is malformed.
 func Assignment(b []byte) []TopicPartitions {
 	all, a := []TopicPartitions{}, kmsg.NewConsumerMemberAssignment()
 	if a.ReadFrom(b) == nil {
@@ -185,12 +188,12 @@ type Summary struct {
 	Group   string `json:"group"`
 	State   string `json:"state"`
 	Type    string `json:"protocol_type"`
-	Members int    `json:"members"`              // -1: not known, like the next
+	Members int    `json:"members"`              // -1 if unknown, as for Offsets
 	Offsets int    `json:"offsets"`              // partitions with a committed offset
 	Kind    string `json:"group_type,omitempty"` // classic or consumer
 }
 
-// Summary gives a summary of a group, false if there is none.
+// Summary returns a summary of a group, or false if the group does not exist.
 func (s *State) Summary(id string) (sum Summary, ok bool) {
 	g := s.groups[id]
 	if g == nil || !g.exists() {
@@ -200,7 +203,7 @@ func (s *State) Summary(id string) (sum Summary, ok bool) {
 	return Summary{id, f.state, f.protocolType, f.members, g.offsetCount(), f.groupType}, true
 }
 
-// offsetCount is the number of partitions with an offset of the group.
+// offsetCount returns the number of partitions in which the group has an offset.
 func (g *group) offsetCount() (n int) {
 	for t := range g.offsets.all() {
 		n += t.list.len()
@@ -208,7 +211,7 @@ func (g *group) offsetCount() (n int) {
 	return n
 }
 
-// Weight is the amount of data on a group: its members and offsets.
+// Weight returns the number of members plus the number of offsets of a group.
 func (s *State) Weight(id string) int {
 	if g := s.groups[id]; g != nil {
 		return g.machine().info().members + g.offsetCount()

@@ -4,19 +4,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maxTopicNameLength is the longest name a topic can have.
+// maxTopicNameLength is Kafka's limit on the length of a topic name.
 const maxTopicNameLength = 249
 
-// resolvedTopic is the result of looking up a request's topic.
+// resolvedTopic is the result of looking up a topic from a request.
 type resolvedTopic struct {
 	name       string
 	id         [16]byte
-	partitions int32 // -1: not known, any is accepted
-	confirmed  bool  // the upstream has just confirmed it
-	code       int16 // why the topic is refused
+	partitions int32 // -1 if unknown, in which case any partition is accepted
+	confirmed  bool  // the upstream cluster confirmed it recently
+	code       int16 // error code if the topic is rejected
 }
 
-// topicByName looks a name up.
+// topicByName resolves a topic name.
 func (in *Input) topicByName(name string) (t resolvedTopic) {
 	t.name = name
 	id, partitions, known := in.Topics.Topic(name)
@@ -34,7 +34,8 @@ func (in *Input) topicByName(name string) (t resolvedTopic) {
 	return t
 }
 
-// topicByID looks an id up; while the upstream cannot be asked, also among the group's own offsets.
+// topicByID resolves a topic id. While the upstream cluster is unavailable, it falls back on the ids that the group has
+// stored.
 func (in *Input) topicByID(g *group, id [16]byte) (t resolvedTopic) {
 	t.id = id
 	if id == [16]byte{} {
@@ -62,7 +63,7 @@ func (in *Input) topicByID(g *group, id [16]byte) (t resolvedTopic) {
 	return t
 }
 
-// storedTopicNames gives the names of the topic ids in a group's offsets, collected once for each request.
+// storedTopicNames returns the topic names by id from a group's offsets. The result is cached for the request.
 func (in *Input) storedTopicNames(g *group) map[[16]byte]string {
 	names, ok := in.topicNames[g]
 	if ok {
@@ -85,8 +86,8 @@ func (t *resolvedTopic) has(partition int32) bool {
 	return partition >= 0 && (t.partitions < 0 || partition < t.partitions)
 }
 
-// commitOffsets is KafkaApis.handleOffsetCommitRequest and OffsetMetadataManager.commitOffset: topics and partitions
-// are checked first, each by itself, then the group for all that are left.
+// commitOffsets handles OffsetCommit (KafkaApis.handleOffsetCommitRequest, OffsetMetadataManager.commitOffset). It
+// validates each topic and partition first, and then the group membership for all that remain.
 func (s *State) commitOffsets(in *Input, req *kmsg.OffsetCommitRequest) {
 	resp := req.ResponseKind().(*kmsg.OffsetCommitResponse)
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, 0, len(req.Topics))
@@ -106,7 +107,7 @@ func (s *State) commitOffsets(in *Input, req *kmsg.OffsetCommitRequest) {
 			found = in.topicByName(t.Topic)
 		}
 		topics = append(topics, found)
-		refused = refused || found.code != 0 // also without partitions
+		refused = refused || found.code != 0 // even if it lists no partitions
 		empty = empty || len(t.Partitions) == 0
 		rt := kmsg.OffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
 		rt.Partitions = make([]kmsg.OffsetCommitResponseTopicPartition, len(t.Partitions))
@@ -132,21 +133,21 @@ func (s *State) commitOffsets(in *Input, req *kmsg.OffsetCommitRequest) {
 	s.respond(in.Call, resp)
 }
 
-// commitValid commits the offsets that have not been refused so far, or refuses them all.
+// commitValid commits the offsets that passed topic validation, or rejects them all if the membership check fails.
 func (s *State) commitValid(in *Input, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, topics []resolvedTopic, left int) {
 	code := int16(0)
 	if !s.duplicate {
 		code = s.validateCommit(req)
 	}
 	if !s.duplicate && code == 0 {
-		s.reserveRecords(left + 2) // with the session's record, and one that makes room
+		s.reserveRecords(left + 2) // plus the session record and one eviction
 	}
 	now := s.now.UnixMilli()
 	expires := int64(-1)
 	if req.Version <= 4 && req.RetentionTimeMillis != -1 {
 		expires = now + req.RetentionTimeMillis
 	}
-	partition, put := privatePartition, uint32(0) // until known
+	partition, put := privatePartition, uint32(0) // the partition is computed on first use
 	for i := range req.Topics {
 		topic, before := s.incarnation(topics[i].name, topics[i].id), put
 		for j := range req.Topics[i].Partitions {
@@ -196,7 +197,7 @@ func (s *State) commitValid(in *Input, req *kmsg.OffsetCommitRequest, resp *kmsg
 	s.recordSession(&in.Client)
 }
 
-// partitionOf is PartitionOf, remembered.
+// partitionOf is like PartitionOf, but uses the cached value if the group has an entry.
 func (s *State) partitionOf(id string) int32 {
 	if g := s.groups[id]; g != nil {
 		return g.partition
@@ -204,7 +205,7 @@ func (s *State) partitionOf(id string) int32 {
 	return PartitionOf(id)
 }
 
-// validateCommit is OffsetMetadataManager.validateOffsetCommit.
+// validateCommit follows OffsetMetadataManager.validateOffsetCommit.
 func (s *State) validateCommit(req *kmsg.OffsetCommitRequest) int16 {
 	if len(req.Group) > maxString {
 		return errInvalidGroup
@@ -225,8 +226,8 @@ func (s *State) validateCommit(req *kmsg.OffsetCommitRequest) int16 {
 	return g.machine().validateCommit(s, req.MemberID, req.InstanceID, req.Generation)
 }
 
-// mergeCommitted orders the topics as Kafka does (OffsetCommitResponse.Builder): if anything was refused before the
-// group was checked, one entry for each topic; never one for a known topic without partitions.
+// mergeCommitted arranges the response topics as Kafka's OffsetCommitResponse.Builder does. Known topics without
+// partitions are dropped. If anything failed topic validation, duplicate topics are merged.
 func mergeCommitted(topics []kmsg.OffsetCommitResponseTopic, of []resolvedTopic, refused bool) []kmsg.OffsetCommitResponseTopic {
 	type key struct {
 		name string
@@ -249,8 +250,8 @@ func mergeCommitted(topics []kmsg.OffsetCommitResponseTopic, of []resolvedTopic,
 	return merged
 }
 
-// deleteOffsets is KafkaApis.handleOffsetDeleteRequest and OffsetMetadataManager.deleteOffsets: here the group comes
-// first, then topics and partitions.
+// deleteOffsets handles OffsetDelete (KafkaApis.handleOffsetDeleteRequest, OffsetMetadataManager.deleteOffsets). In
+// contrast to a commit, the group is validated before the topics and partitions.
 func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 	resp := req.ResponseKind().(*kmsg.OffsetDeleteResponse)
 	if req.Group == "" {
@@ -305,7 +306,7 @@ func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 	s.respond(in.Call, resp)
 }
 
-// mergeDeleted is mergeCommitted for OffsetDelete (OffsetDeleteResponse.Builder).
+// mergeDeleted is like mergeCommitted, for OffsetDelete (OffsetDeleteResponse.Builder).
 func mergeDeleted(topics []kmsg.OffsetDeleteResponseTopic, known []bool, refused bool) []kmsg.OffsetDeleteResponseTopic {
 	at := map[string]int{}
 	merged := topics[:0]

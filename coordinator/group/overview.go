@@ -5,21 +5,21 @@ import (
 	"reflect"
 )
 
-// Overview is the data on a group for monitoring all groups.
+// Overview is a lightweight snapshot of a group, for monitoring all groups at once.
 type Overview struct {
 	ID                            string
 	Type                          string // classic or consumer
 	State, ProtocolType, Protocol string
-	Commits                       uint32 // offsets that it has committed since this coordinator is active
+	Commits                       uint32 // offsets committed since activation
 	Members                       []OverviewMember
-	Offsets                       []OverviewOffset // in the order of topics and partitions, once Read
+	Offsets                       []OverviewOffset // by topic and partition; empty until decoded
 	captured                      []capturedTopic
 }
 
 // OverviewMember is a member of a group.
 type OverviewMember struct {
 	ID, ClientID, ClientHost string
-	Assignment               []byte // as its leader wrote it; do not change it
+	Assignment               []byte // as encoded by the leader; must not be modified
 }
 
 // OverviewOffset is a committed offset.
@@ -27,11 +27,11 @@ type OverviewOffset struct {
 	Topic     string
 	Partition int32
 	Offset    int64
-	Committed int64 // when, in milliseconds
+	Committed int64 // Unix milliseconds
 }
 
-// IDs gives the ids of all groups, unordered, and of some deleted ones. The state may change between two ids: a group that
-// exists all the time comes once.
+// IDs iterates over the ids of all groups in no particular order, and may include deleted groups. The State may change
+// during the iteration; a group that exists throughout is visited once.
 func (s *State) IDs() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for id := range s.groups {
@@ -42,23 +42,23 @@ func (s *State) IDs() iter.Seq[string] {
 	}
 }
 
-// Walk goes through the ids of all groups, including known ones that are at home elsewhere, and some deleted ones. The state may
-// change between two ids: a group that exists all the time comes once.
+// Walk is a resumable iterator over the ids of all groups, including known groups owned by the upstream cluster and
+// possibly deleted groups. The State may change during the iteration; a group that exists throughout is visited once.
 type Walk struct {
 	state *State
-	rest  []*reflect.MapIter // unlike range, this can be left unfinished
+	rest  []*reflect.MapIter // unlike a range loop, these can be paused
 	id    string
-	into  reflect.Value // id
+	into  reflect.Value // refers to id
 }
 
-// Walk begins to go through all groups.
+// Walk returns an iterator over all groups.
 func (s *State) Walk() *Walk {
 	w := &Walk{state: s, rest: []*reflect.MapIter{reflect.ValueOf(s.groups).MapRange(), reflect.ValueOf(s.homes).MapRange()}}
 	w.into = reflect.ValueOf(&w.id).Elem()
 	return w
 }
 
-// Next gives the next id, in no order; ok is false after the last.
+// Next returns the next id, in no particular order. ok is false when there are no more.
 func (w *Walk) Next() (id string, ok bool) {
 	for len(w.rest) > 0 {
 		if !w.rest[0].Next() {
@@ -66,17 +66,18 @@ func (w *Walk) Next() (id string, ok bool) {
 			continue
 		}
 		w.into.SetIterKey(w.rest[0])
-		if len(w.rest) > 1 || w.state.groups[w.id] == nil { // else it has come before
+		if len(w.rest) > 1 || w.state.groups[w.id] == nil { // otherwise it was already visited
 			return w.id, true
 		}
 	}
 	return "", false
 }
 
-// Groups is the number of groups, including deleted ones that are not forgotten yet.
+// Groups returns the number of groups, including deleted groups that still have an entry.
 func (s *State) Groups() int { return len(s.groups) }
 
-// Overview describes a group that is coordinated here; ok is false for any other. Slow parts are left to Read.
+// Overview returns a snapshot of a group, or false unless the sidecars coordinate the group. The caller must complete
+// the snapshot by decoding it, which is the slow part.
 func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 	g := s.groups[id]
 	if g == nil || !g.exists() || s.Home(id) >= Vacating {
@@ -91,7 +92,7 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 	return o, true
 }
 
-// Read fills in the offsets. It needs nothing of the State.
+// Read decodes the offsets. It does not access the State.
 func (o *Overview) Read() {
 	for at, c := range visibleOffsets(o.captured) {
 		o.Offsets = append(o.Offsets, OverviewOffset{at.topic, at.partition, c.offset, c.committed})
@@ -99,7 +100,7 @@ func (o *Overview) Read() {
 	o.captured = nil
 }
 
-// capturedTopic is a group's commits in a topic at a moment, to be decoded later.
+// capturedTopic is a copy of a group's offsets in one topic, to be decoded later.
 type capturedTopic struct {
 	name    string
 	current incarnation
@@ -115,13 +116,14 @@ func (s *State) captureOffsets(g *group, topics Topics) (kept []capturedTopic) {
 	return kept
 }
 
-// topicPartition is the partition of an offset in its group.
+// topicPartition identifies a partition by topic name.
 type topicPartition struct {
 	topic     string
 	partition int32
 }
 
-// visibleOffsets gives the offsets that clients see, in order: none of a topic that was recreated since.
+// visibleOffsets iterates in order over the offsets that clients can see. It skips those of topics that have been
+// recreated.
 func visibleOffsets(kept []capturedTopic) iter.Seq2[topicPartition, committedOffset] {
 	return func(yield func(topicPartition, committedOffset) bool) {
 		for i := range kept {

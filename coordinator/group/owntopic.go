@@ -9,12 +9,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// With Config.OwnTopic, OffsetsTopic is another log here than at the upstream. Offsets in it are kept here, wherever their group is
-// at home, and a group that reads nothing else needs no upstream.
+// When the sidecars serve OffsetsTopic themselves, it is a different log from the upstream topic of that name. This
+// file calls it the local topic. Offsets in it are always stored locally, whichever side owns the group, and a group
+// that consumes nothing else does not need the upstream cluster.
 
 func (s *State) isLocalTopic(topic string) bool { return s.cfg.OwnTopic && topic == OffsetsTopic }
 
-// refersToLocalTopic is isOwn for a topic in a request, which has a name or an id.
+// refersToLocalTopic is like isLocalTopic for a topic in a request, which has either a name or an id.
 func (s *State) refersToLocalTopic(name string, id [16]byte, topics Topics) bool {
 	if name == "" && s.cfg.OwnTopic {
 		name, _ = topics.TopicName(id)
@@ -22,7 +23,7 @@ func (s *State) refersToLocalTopic(name string, id [16]byte, topics Topics) bool
 	return s.isLocalTopic(name)
 }
 
-// OnlyOwnTopic says that a request is about the own topic, and no other.
+// OnlyOwnTopic reports whether a request refers to the local offsets topic and no other.
 func (s *State) OnlyOwnTopic(req kmsg.Request, topics Topics) bool {
 	fetch, _ := req.(*kmsg.OffsetFetchRequest)
 	own, others := 0, len(fetchAllGroups(fetch))
@@ -40,25 +41,25 @@ func (s *State) OnlyOwnTopic(req kmsg.Request, topics Topics) bool {
 	return own > 0 && others == 0
 }
 
-// TransactsOwn says that a transaction is to commit offsets of the own topic.
+// TransactsOwn reports whether a transactional commit includes the local offsets topic.
 func (s *State) TransactsOwn(req *kmsg.TxnOffsetCommitRequest, topics Topics) bool {
 	return slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return s.refersToLocalTopic(t.Topic, t.TopicID, topics) })
 }
 
-// hasUpstreamOffsets says whether the group has offsets in a topic of the upstream.
+// hasUpstreamOffsets reports whether the group has offsets in any topic other than the local one.
 func (s *State) hasUpstreamOffsets(g *group) bool {
 	return g.offsets.len() > 1 || !g.offsets.empty() && !s.isLocalTopic(g.offsets.head[0].name())
 }
 
-// KnowsBest says that the upstream has no newer offsets of a group, as far as is known here. Readers of the own topic make a group
-// exist for which the upstream was never asked.
+// KnowsBest reports whether the group's local offsets are, as far as is known, at least as new as those upstream. It is
+// not enough that the group exists: a consumer of the local offsets topic creates a group without any upstream lookup.
 func (s *State) KnowsBest(id string) bool {
 	g := s.groups[id]
 	return g != nil && g.exists() && !s.isTheirs(g) && (!s.cfg.OwnTopic || g.imported != nil || s.hasUpstreamOffsets(g))
 }
 
-// SplitOwn divides a request for one group, which the upstream is to answer, into the part for the own topic and the rest. Either
-// may be nil. The own part names no member, as the members are at the upstream.
+// SplitOwn splits a single-group request that is bound for the upstream cluster into the part for the local offsets
+// topic and the rest. Either may be nil. The local part carries no member, because the members are upstream.
 func (s *State) SplitOwn(req kmsg.Request, topics Topics) (own, rest kmsg.Request) {
 	switch req := req.(type) {
 	case *kmsg.OffsetCommitRequest:
@@ -95,7 +96,7 @@ func (s *State) splitFetch(req *kmsg.OffsetFetchRequest, topics Topics) (own, re
 	return nonEmptyParts(req, &local, &upstream, len(ours), len(theirs))
 }
 
-// localTopicFetch asks for the offsets that a group has in the own topic; nil if it has none.
+// localTopicFetch returns an OffsetFetch for the group's offsets in the local topic, or nil if it has none.
 func (s *State) localTopicFetch(version int16, id string, topics Topics) kmsg.Request {
 	if !s.cfg.OwnTopic || !s.CommitsTo(id, OffsetsTopic) {
 		return nil
@@ -111,7 +112,7 @@ func (s *State) localTopicFetch(version int16, id string, topics Topics) kmsg.Re
 	return &kmsg.OffsetFetchRequest{Version: version, Groups: []kmsg.OffsetFetchRequestGroup{{Group: id, MemberEpoch: -1, Topics: []kmsg.OffsetFetchRequestGroupTopic{t}}}}
 }
 
-// nonEmptyParts leaves out a part without topics.
+// nonEmptyParts returns the two parts of a split request, with nil for a part that has no topics.
 func nonEmptyParts(whole, local, upstream kmsg.Request, ours, theirs int) (own, rest kmsg.Request) {
 	switch {
 	case ours == 0:
@@ -122,7 +123,8 @@ func nonEmptyParts(whole, local, upstream kmsg.Request, ours, theirs int) (own, 
 	return local, upstream
 }
 
-// Fences gives the error by which the upstream says that a client is no current member, or 0. It holds for the own part, too.
+// Fences returns the error code with which the upstream cluster rejected a client as not being a current member, or 0.
+// The error also applies to the local part of a split request.
 func Fences(relayed kmsg.Response) int16 {
 	for _, fenced := range []*kerr.Error{kerr.UnknownMemberID, kerr.IllegalGeneration, kerr.FencedInstanceID, kerr.RebalanceInProgress} {
 		if api.HasError(relayed, fenced.Code) {
@@ -132,7 +134,7 @@ func Fences(relayed kmsg.Response) int16 {
 	return 0
 }
 
-// JoinOwn puts the answers to the parts of SplitOwn together.
+// JoinOwn merges the responses to the local and upstream parts of a split request.
 func JoinOwn(relayed, own kmsg.Response) kmsg.Response {
 	switch whole := relayed.(type) {
 	case *kmsg.OffsetCommitResponse:
@@ -155,7 +157,8 @@ func JoinOwn(relayed, own kmsg.Response) kmsg.Response {
 	return relayed
 }
 
-// deleteOffset yields an offset's tombstone. The upstream has to learn of it, unless it is of the own topic.
+// deleteOffset emits a tombstone for an offset. Unless the offset is in the local topic, the deletion is also recorded
+// for the upstream cluster.
 func (s *State) deleteOffset(g *group, key []byte) {
 	if k, _ := parseKey(key); !s.isLocalTopic(string(k.topic)) {
 		s.noteDeletion(g)

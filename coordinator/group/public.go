@@ -2,11 +2,12 @@ package group
 
 import "encoding/binary"
 
-// OffsetsTopic is Kafka's name of the log of groups and offsets.
+// OffsetsTopic is the topic in which Kafka stores groups and offsets.
 const OffsetsTopic = "__consumer_offsets"
 
-// AppendPublic appends a record's value as readers of OffsetsTopic get it, and gives the time in it (Unix ms, -1: none). Offsets
-// are shown in version 3, or 1 with an expiry: version 4 has our own tags, and Burrow misreads it.
+// AppendPublic appends a record's value as consumers of OffsetsTopic see it, and returns its timestamp in Unix
+// milliseconds, or -1 if it has none. Offsets are converted to version 3, or to version 1 if they have an expiry time,
+// because version 4 carries private tags and Burrow misreads it.
 func AppendPublic(dst, key, value []byte) (_ []byte, made int64) {
 	if k := (reader{b: key}); k.int16() == keyGroup {
 		return append(dst, value...), stateTime(value)

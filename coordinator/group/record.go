@@ -7,8 +7,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 )
 
-// Key types of the records. Those below 1000 are Kafka's own, of __consumer_offsets; the others are ours and live in
-// privatePartition. docs/internals/formats.md has every layout.
+// Record key types. Those below 1000 are Kafka's, from __consumer_offsets. The others are private and are stored in
+// privatePartition. See docs/internals/formats.md for the layouts.
 const (
 	maxKafkaKeyType int16 = 1000
 	keyOffset       int16 = 1
@@ -41,8 +41,8 @@ const (
 	doubtVersion    int16 = 1
 )
 
-// Tags of an OffsetCommitValue. 0 is Kafka's; ours are far above what Kafka is likely to hand out, and a reader that
-// does not know them skips them (KIP-915).
+// Tagged fields of an OffsetCommitValue. Tag 0 is Kafka's. The private tags are far above any that Kafka is likely to
+// allocate, and readers skip tags that they do not know (KIP-915).
 const (
 	tagTopicID   = 0
 	tagConfirmed = 10001
@@ -79,7 +79,7 @@ func appendOffsetKey(dst []byte, group, topic string, partition int32) []byte {
 	return binary.BigEndian.AppendUint32(dst, uint32(partition))
 }
 
-// groupKey is the key of a record on the group as a whole.
+// groupKey returns the key of a per-group record.
 func groupKey(kind int16, group string) []byte {
 	dst := make([]byte, 0, 4+len(group))
 	dst = binary.BigEndian.AppendUint16(dst, uint16(kind))
@@ -97,12 +97,12 @@ type recordKey struct {
 	group, topic []byte
 	partition    int32
 	session      Session
-	recordType   *recordType // if a kind of groups has it
-	member       []byte      // if each has one
+	recordType   *recordType // set if the record belongs to a groupType
+	member       []byte      // set for per-member records
 }
 
-// parseKey reports false for unknown key types and lengths: a newer version may have written them, and they are kept
-// out rather than refused (KIP-915).
+// parseKey decodes a key. It returns false for an unknown type or an unexpected length. A newer version may have
+// written such a key, so callers ignore it rather than fail (KIP-915).
 func parseKey(key []byte) (k recordKey, ok bool) {
 	r := reader{b: key}
 	k.keyType = r.int16()
@@ -113,7 +113,7 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 		k.group = r.short()
 	case keySession:
 		copy(k.session[:], r.take(len(k.session)))
-	case keyDoubt: // there is one
+	case keyDoubt: // a singleton, with no further fields
 	default:
 		if k.recordType = recordTypes[k.keyType]; k.recordType == nil {
 			return k, false
@@ -125,7 +125,7 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 	return k, !r.bad && len(r.b) == 0
 }
 
-// reader reads big-endian fields; after the first missing one, bad is set and all others are zero.
+// reader decodes big-endian fields. After a short read, bad is set and all further reads return zero values.
 type reader struct {
 	b   []byte
 	bad bool
@@ -172,7 +172,7 @@ func (r *reader) uvarint() int {
 	return int(n)
 }
 
-// short is a string with an int16 length, bytes one with an int32 length; null is empty.
+// short reads a field with an int16 length, and bytes one with an int32 length. Both treat null as empty.
 func (r *reader) short() []byte { return r.take(max(0, int(r.int16()))) }
 func (r *reader) bytes() []byte { return r.take(max(0, int(r.int32()))) }
 
@@ -192,17 +192,17 @@ type committedOffset struct {
 	offset      int64
 	leaderEpoch int32
 	metadata    []byte
-	committed   int64 // milliseconds
+	committed   int64 // Unix milliseconds
 	topicID     [16]byte
-	confirmed   int64           // when the upstream last confirmed that the topic has this id; 0: not known
-	expires     int64           // -1: by the retention time
-	imported    bool            // from the upstream: nothing was committed here yet
+	confirmed   int64           // when upstream last confirmed the topic id; 0 if unknown
+	expires     int64           // -1 if the retention period applies
+	imported    bool            // imported from upstream and not committed locally since
 	cluster     uint32          // the hash of the upstream's cluster id; 0: unknown
-	first       api.FirstRecord // of the partition at the commit, if hasFirst; only topics without an id have it
+	first       api.FirstRecord // the partition's first record at commit time, if hasFirst; only without a topic id
 	hasFirst    bool
 }
 
-// encode gives an OffsetCommitValue of version 4 in a slice of exactly its length, as that slice is kept.
+// encode returns a version 4 OffsetCommitValue. The slice has no spare capacity, because the State retains it.
 func (c *committedOffset) encode() []byte {
 	var tail [80]byte
 	t, tags := tail[:0], byte(0)
@@ -249,7 +249,8 @@ func (c *committedOffset) encode() []byte {
 	return append(dst, t...)
 }
 
-// decodeOffset reads every version that Kafka has written; false for an unreadable value.
+// decodeOffset decodes an OffsetCommitValue of any version that Kafka has written. It returns false if the value is
+// malformed.
 func decodeOffset(value []byte) (c committedOffset, ok bool) {
 	r := reader{b: value}
 	version := r.int16()

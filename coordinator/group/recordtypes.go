@@ -6,16 +6,16 @@ import (
 	"slices"
 )
 
-// recordType is a type of record that a kind has of a group.
+// recordType describes one of the record types that a groupType stores.
 type recordType struct {
 	key               int16
-	perMember         bool // there is one for each member, or whatever else its key names after the group
-	changesMembership bool // a new value means other members, or other partitions for them
+	perMember         bool // the key has a second name after the group: a member id or a topic
+	changesMembership bool // a new value means that the members or their assignments changed
 	groupType         *groupType
-	index             int // in places, and in records.whole
+	index             int // in orderedRecordTypes and records.perGroup
 }
 
-// The types of records of all kinds.
+// The record types of all group types.
 var (
 	orderedRecordTypes []*recordType
 	recordTypes        = map[int16]*recordType{} // by key
@@ -27,13 +27,13 @@ func (t *recordType) add(to *groupType) {
 	recordTypes[t.key] = t
 }
 
-// records are the newest ones that the group's kind has of it.
+// records holds the latest values of a group's type-specific records.
 type records struct {
-	perGroup  [][]byte // on the group as a whole, by recordType.place: no longer than needed, as there may be a million groups
+	perGroup  [][]byte // by recordType.index; trimmed, because there may be a million groups
 	perMember map[memberKey][]byte
 }
 
-// memberKey names the record of a member.
+// memberKey identifies a per-member record within a group.
 type memberKey struct {
 	key    int16
 	member string
@@ -51,7 +51,7 @@ func (r *records) get(k *recordKey) []byte {
 	return nil
 }
 
-// swap is State.swap for these records.
+// swap implements State.swap for these records.
 func (r *records) swap(k *recordKey, value []byte) (previous []byte) {
 	if k.recordType.perMember {
 		if r.perMember == nil {
@@ -88,8 +88,8 @@ func swapIn[K comparable](m map[K][]byte, key K, value []byte) (previous []byte)
 
 func (r *records) empty() bool { return len(r.perGroup)+len(r.perMember) == 0 }
 
-// groupType is the one that the records are of. While a group changes its kind there are records of both, and the one that was registered
-// first counts: so a single record decides when it has changed.
+// groupType returns the type that the records belong to. During a conversion there are records of two types, and the
+// type that was registered first wins, so a single record commits the conversion.
 func (r *records) groupType() *groupType {
 	first := len(orderedRecordTypes) - 1
 	for at := range r.perMember {
@@ -103,12 +103,12 @@ func (r *records) groupType() *groupType {
 	return orderedRecordTypes[first].groupType
 }
 
-// record gives the group's record of a type, nil if there is none.
+// record returns the value of a per-group record, or nil if there is none.
 func (g *group) record(key int16) []byte {
 	return g.records.get(&recordKey{keyType: key, recordType: recordTypes[key]})
 }
 
-// partitionOf is the partition of the group's records of a type.
+// partitionOf returns the log partition for the group's records of a key type.
 func (g *group) partitionOf(key int16) int32 {
 	if key > maxKafkaKeyType {
 		return privatePartition
@@ -116,31 +116,32 @@ func (g *group) partitionOf(key int16) int32 {
 	return g.partition
 }
 
-// putGroupRecord yields a record on the group as a whole.
+// putGroupRecord emits a per-group record.
 func (s *State) putGroupRecord(g *group, key int16, value []byte) {
 	s.put(g.partitionOf(key), groupKey(key, g.id), value)
 }
 
-// putMemberRecord yields the record of a member.
+// putMemberRecord emits a per-member record.
 func (s *State) putMemberRecord(g *group, key int16, member string, value []byte) {
 	s.put(g.partitionOf(key), appendString(groupKey(key, g.id), member), value)
 }
 
-// putIfChanged is putEach, unless the record is so already.
+// putIfChanged is like putMemberRecord, but does nothing if the record already has this value.
 func (s *State) putIfChanged(g *group, key int16, member string, value []byte) {
 	if !bytes.Equal(g.records.get(&recordKey{keyType: key, recordType: recordTypes[key], member: []byte(member)}), value) {
 		s.putMemberRecord(g, key, member, value)
 	}
 }
 
-// deleteRecord yields the tombstone of a record on the group as a whole, if there is one.
+// deleteRecord emits a tombstone for a per-group record, if the record exists.
 func (s *State) deleteRecord(g *group, key int16) {
 	if g.record(key) != nil {
 		s.putGroupRecord(g, key, nil)
 	}
 }
 
-// deleteRecords yields the tombstones of the group's records of one kind, those of its first type last.
+// deleteRecords emits tombstones for all of the group's records of one groupType. Its first record type is deleted
+// last.
 func (s *State) deleteRecords(g *group, of *groupType) {
 	if g.records == nil {
 		return

@@ -9,43 +9,44 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Refusal is a refused request that will be refused again until somebody changes something. Steps of the protocol are no
-// refusals: to join again, to come back with a member id, to ask another coordinator.
+// Refusal describes a rejected request that will keep failing until someone intervenes. It does not cover errors that
+// are a normal part of the protocol, such as those that tell a client to rejoin, use a member id or find the
+// coordinator.
 type Refusal struct {
 	Group  string `json:"group"`
 	Client string `json:"client_id"`
 	Host   string `json:"host"`
-	Asked  string `json:"asked"`  // what the client wanted, in words
-	Error  string `json:"error"`  // Kafka's name of the error
+	Asked  string `json:"asked"`  // what the client was trying to do
+	Error  string `json:"error"`  // Kafka's name for the error code
 	Reason Ground `json:"reason"` // for metrics
-	Why    string `json:"why"`    // for humans
+	Why    string `json:"why"`    // human-readable explanation
 	WayOut string `json:"way_out"`
 }
 
-// Ground is the reason for a refusal, in short.
+// Ground is the category of a rejection, used as a metric label.
 type Ground string
 
-// All grounds.
+// The reasons for a rejection.
 const (
-	OtherAssignor  Ground = "assignor"        // it has none that all members have
-	NoRoom         Ground = "group_full"      // the group has its maximum number of members
-	SessionRange   Ground = "session_timeout" // it is out of range
-	SharedInstance Ground = "instance_id"     // another process has its group.instance.id
+	OtherAssignor  Ground = "assignor"        // no assignor in common with the members
+	NoRoom         Ground = "group_full"      // the group is at a size limit
+	SessionRange   Ground = "session_timeout" // the session timeout is out of range
+	SharedInstance Ground = "instance_id"     // another process uses the same group.instance.id
 	LongMetadata   Ground = "metadata"        // an offset's metadata is too long
 	NoPartition    Ground = "partition"       // there is no such topic or partition
-	NoMember       Ground = "not_a_member"    // the group has members, and it is not one of them
-	LostPlace      Ground = "lost_place"      // it is no longer a member
-	OtherKind      Ground = "other_kind"      // the id belongs to a group of another kind
-	HeldThere      Ground = "held_upstream"   // the group has members at the upstream, which bypass the sidecars
-	NoMemory       Ground = "memory"          // there is none for new groups and offsets
-	NoTransactions Ground = "transactions"    // its offsets cannot be committed in any
+	NoMember       Ground = "not_a_member"    // a commit from outside a group that has members
+	LostPlace      Ground = "lost_place"      // a commit from a former member
+	OtherKind      Ground = "other_kind"      // the id belongs to a group of another type
+	HeldThere      Ground = "held_upstream"   // the group has members upstream that bypass the sidecars
+	NoMemory       Ground = "memory"          // no memory is left for new groups and offsets
+	NoTransactions Ground = "transactions"    // the offsets cannot be committed in a transaction
 	OtherGround    Ground = "other"
 )
 
-// Grounds lists them all.
+// Grounds lists every reason for a rejection.
 var Grounds = []Ground{OtherAssignor, NoRoom, SessionRange, SharedInstance, LongMetadata, NoPartition, NoMember, LostPlace, OtherKind, HeldThere, NoMemory, NoTransactions, OtherGround}
 
-// Refused gives a refusal with only the reason of its error code.
+// Refused returns a rejection whose explanation is the generic description of the error code.
 func Refused(req kmsg.Request, by *Client, code int16, why Ground) Refusal {
 	r := Refusal{Client: displayName(by.ID), Host: strings.TrimPrefix(by.Host, "/"), Reason: why}
 	r.Asked = api.Is(req).Asks
@@ -58,7 +59,8 @@ func Refused(req kmsg.Request, by *Client, code int16, why Ground) Refusal {
 	return r
 }
 
-// RefusedBy finds out whether a response is a refusal, and the reason that its error code gives.
+// RefusedBy reports whether a response rejects its request and, if so, returns the rejection with a generic
+// explanation.
 func RefusedBy(req kmsg.Request, by *Client, response kmsg.Response) (r Refusal, refused bool) {
 	if is := api.Is(req); is.Asks == "" || is.There() {
 		return r, false
@@ -70,7 +72,7 @@ func RefusedBy(req kmsg.Request, by *Client, response kmsg.Response) (r Refusal,
 	return r, false
 }
 
-// rejectReason gives the reason for a request's error, "" if it is part of the protocol.
+// rejectReason classifies the error code of a request. It returns "" if the error is a normal part of the protocol.
 func rejectReason(req kmsg.Request, code int16) Ground {
 	switch code {
 	case 0, errRebalance, errMemberIDRequired, errFencedEpoch, errStaleEpoch:
@@ -80,7 +82,7 @@ func rejectReason(req kmsg.Request, code int16) Ground {
 			return OtherKind
 		}
 		if commit, ok := req.(*kmsg.OffsetCommitRequest); !ok {
-			return "" // it joins again
+			return "" // the client will rejoin
 		} else if commit.MemberID == "" && commit.Generation < 0 {
 			return NoMember
 		}
@@ -117,7 +119,7 @@ func (p *Problem) Error() string {
 	return p.Cause + "; " + p.Hint
 }
 
-// reportRejection reports it if this Step's request was refused.
+// reportRejection adds a rejection to the Effects if the current request was rejected.
 func (s *State) reportRejection(in *Input) {
 	for i := range s.eff.Replies {
 		if s.eff.Replies[i].Call != in.Call {
@@ -131,7 +133,7 @@ func (s *State) reportRejection(in *Input) {
 	}
 }
 
-// explain adds the reason for a refusal, and the way out.
+// explain fills in a specific explanation and hint for a rejection.
 func (s *State) explain(r *Refusal, in *Input, response kmsg.Response) {
 	if beat, ok := response.(*kmsg.ConsumerGroupHeartbeatResponse); ok && beat.ErrorMessage != nil {
 		r.Why, r.WayOut = s.problem.Cause, s.problem.Hint
@@ -169,7 +171,7 @@ func (s *State) explain(r *Refusal, in *Input, response kmsg.Response) {
 	}
 }
 
-// joinNames names the first few.
+// joinNames joins the first maxListedNames names with "or", and counts the rest.
 func joinNames(names []string) string {
 	if more := len(names) - maxListedNames; more > 0 {
 		names = append(names[:maxListedNames:maxListedNames], fmt.Sprintf("%d more", more))
@@ -177,7 +179,7 @@ func joinNames(names []string) string {
 	return strings.Join(names, " or ")
 }
 
-// firstRejectedPartition is the first refused partition of a commit.
+// firstRejectedPartition describes the first partition of a commit that has an error.
 func firstRejectedPartition(req *kmsg.OffsetCommitRequest, response kmsg.Response) string {
 	for _, t := range response.(*kmsg.OffsetCommitResponse).Topics {
 		for _, p := range t.Partitions {
@@ -193,11 +195,11 @@ func firstRejectedPartition(req *kmsg.OffsetCommitRequest, response kmsg.Respons
 	return "such topic"
 }
 
-// displayName shortens a name that a client has made up, for display.
+// displayName truncates and sanitizes a client-supplied name.
 func displayName(name string) string { return Readable(name[:min(len(name), maxReasonBytes)]) }
 
-// Limits without room for more members, each with the way out. A member that comes too late gets GROUP_MAX_SIZE_REACHED, the one
-// error by which clients can tell: Java clients give up, and librdkafka reports it and tries again.
+// The limits on a group's size. A member that would exceed one gets GROUP_MAX_SIZE_REACHED, the only error that conveys
+// this to clients. Java clients treat it as fatal; librdkafka reports it and retries.
 var (
 	limitGroupSize = &Problem{
 		"the group has as many members as --group-max-size allows",

@@ -5,19 +5,20 @@ import (
 	"slices"
 )
 
-// A client connection is a session, and its requests have ordinals. A session has a record of the requests that
-// yielded records, in the same append as theirs, so that a request that is sent again after a failover is executed
-// once (as in RIFL and raft's client sessions).
+// Each client connection is a session, and its requests are numbered by ordinals. A session's record lists the requests
+// that emitted records, and is written in the same append as those records. A request that is retried after a failover
+// is therefore executed only once (as in RIFL and Raft client sessions).
 
-// sessionEntry is one session. Its value is the newest record's; the list runs from the oldest stamp to the newest.
+// sessionEntry holds the latest record value of one session. Entries form a list from the least to the most recently
+// written.
 type sessionEntry struct {
 	id         Session
 	value      []byte
 	prev, next *sessionEntry
 }
 
-// sessionTable holds the sessions by id, and in the order of their stamps as long as sorted is set: live stamps only
-// grow, but records may be applied in any order.
+// sessionTable indexes sessions by id and orders them by when they were written. Live traffic keeps that order, but
+// records can be applied in any order, in which case unsorted is set.
 type sessionTable struct {
 	byID        map[Session]*sessionEntry
 	first, last *sessionEntry
@@ -26,9 +27,9 @@ type sessionTable struct {
 
 // sessionState is a session's decoded value.
 type sessionState struct {
-	highest   uint64 // the highest ordinal that yielded records
-	done      uint64 // bit i: ordinal highest-i yielded records
-	term, seq uint64 // when it was written: its age
+	highest   uint64 // the highest ordinal that emitted records
+	done      uint64 // bit i is set if ordinal highest-i emitted records
+	term, seq uint64 // when the record was written, for eviction order
 }
 
 func (v sessionState) encode() []byte {
@@ -50,8 +51,8 @@ func decodeSession(value []byte) (v sessionState) {
 	return v
 }
 
-// has says whether the request with that ordinal yielded records. Ordinals more than 63 below the highest are
-// forgotten: a session has at most 64 open requests, so those have long been answered.
+// has reports whether the request with this ordinal emitted records. Ordinals more than 63 below the highest are
+// forgotten: a session has at most 64 requests in flight, so those have already completed.
 func (v sessionState) has(ordinal uint64) bool {
 	if ordinal == 0 || ordinal > v.highest || v.highest-ordinal > 63 {
 		return false
@@ -74,7 +75,7 @@ func (v sessionState) before(o sessionState) bool {
 	return v.term < o.term || v.term == o.term && v.seq < o.seq
 }
 
-// swap makes value the session's newest and gives back the previous one.
+// swap sets the session's value and returns the previous one.
 func (t *sessionTable) swap(id Session, value []byte) (previous []byte) {
 	e := t.byID[id]
 	if e == nil {
@@ -122,7 +123,7 @@ func (t *sessionTable) unlink(e *sessionEntry) {
 	}
 }
 
-// oldest is the session with the lowest stamp; the table must not be empty.
+// oldest returns the least recently written session. The table must not be empty.
 func (t *sessionTable) oldest() *sessionEntry {
 	if t.unsorted {
 		all := make([]*sessionEntry, 0, len(t.byID))
@@ -147,9 +148,10 @@ func (t *sessionTable) oldest() *sessionEntry {
 	return t.first
 }
 
-// checkDuplicate looks up a request in its session's record. again: this very request has yielded records before; only its
-// answer was lost. overtaken: it was refused before a newer one of its session yielded records, as they are stepped in
-// their order; executed now it would undo newer changes.
+// checkDuplicate looks up a request in its session's record. The first result is true if the request has already
+// emitted its records and only the response was lost. superseded is true if a later request has emitted records and
+// this one has not. Requests are processed in order, so this one was rejected, and executing it now would undo newer
+// changes.
 func (s *State) checkDuplicate(c *Client) (again, superseded bool) {
 	e := s.sessions.byID[c.Session]
 	if e == nil || c.Ordinal == 0 {
@@ -160,7 +162,7 @@ func (s *State) checkDuplicate(c *Client) (again, superseded bool) {
 	return again, c.Ordinal < v.highest && !again
 }
 
-// recordSession adds the session's record if the request has yielded any.
+// recordSession emits the session's record if the current request emitted any records.
 func (s *State) recordSession(c *Client) {
 	if len(s.eff.Records) == 0 || c.Ordinal == 0 || s.cfg.MaxSessions < 1 {
 		return

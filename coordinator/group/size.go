@@ -5,18 +5,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The approximate memory of the state's records beside their values. A group with one offset takes 340 bytes, each
-// further offset 110 (TestTheStateKnowsItsSize).
+// Approximate memory overhead per record and per group, excluding values. A group with one offset takes 340 bytes, and
+// each additional offset 110 (TestBytesEstimatesMemoryUse).
 const (
 	recordOverhead = 56
 	groupOverhead  = 232
 )
 
-// Bytes is the approximate memory of groups and offsets.
+// Bytes returns the approximate memory used by groups and offsets.
 func (s *State) Bytes() int64 { return int64(s.bytes) + int64(len(s.groups))*groupOverhead }
 
-// Grows says whether a Step of this request could enlarge the state, rather than replace data: it is for a group or partitions
-// without any yet.
+// Grows reports whether the request could add data rather than replace it, by creating a group or committing to a
+// partition that has no offset yet.
 func (s *State) Grows(in *Input) bool {
 	if joins, _ := api.Joins(in.Request); joins {
 		g := s.groups[api.GroupsOf(in.Request)[0]]

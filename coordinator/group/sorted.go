@@ -5,18 +5,18 @@ import (
 	"slices"
 )
 
-// maxChunk limits the elements that an insertion or removal moves.
+// maxChunk bounds the number of elements that an insertion or removal has to move.
 const maxChunk = 256
 
-// sortedList is a list in the order of its elements' keys that is cheap to change at any place: one request, or the replay
-// of its records, may insert a hundred thousand offsets, from the last to the first. Most lists are short and only a
-// slice; a long one has further chunks. None of those is empty, and head only if the list is.
+// sortedList is a sorted list with cheap insertion and removal at any position. One request, or the replay of its
+// records, can insert 100,000 offsets in reverse order. A short list is a single slice, and a long one has additional
+// chunks. No chunk is empty, except the head of an empty list.
 type sortedList[T any] struct {
 	head []T
-	rest *[][]T // nil: none
+	rest *[][]T // additional chunks, or nil
 }
 
-// position is the position of an element, or where it would be: in head (0) or in one of the chunks of rest.
+// position locates an element or an insertion point. Chunk 0 is head, and chunk n is rest[n-1].
 type position struct{ chunk, index int }
 
 func (l *sortedList[T]) chunk(n int) *[]T {
@@ -26,9 +26,10 @@ func (l *sortedList[T]) chunk(n int) *[]T {
 	return &(*l.rest)[n-1]
 }
 
-// search finds the element for which compare gives 0. compare is negative for earlier elements.
+// search returns the position of the element for which compare returns 0, or the insertion point. compare must return a
+// negative number for earlier elements.
 func (l *sortedList[T]) search(compare func(*T) int) (p position, found bool) {
-	if l.rest != nil { // the last chunk that begins at or before it
+	if l.rest != nil { // find the last chunk that starts at or before the element
 		i, equal := slices.BinarySearchFunc(*l.rest, 0, func(c []T, _ int) int { return compare(&c[0]) })
 		if p.chunk = i; equal {
 			p.chunk++
@@ -48,7 +49,7 @@ func (l *sortedList[T]) search(compare func(*T) int) (p position, found bool) {
 	return p, low < len(list) && compare(&list[low]) == 0
 }
 
-// at gives the element at a place. It is valid until the list is changed.
+// at returns the element at p. The pointer is valid until the list changes.
 func (l *sortedList[T]) at(p position) *T { return &(*l.chunk(p.chunk))[p.index] }
 
 func (l *sortedList[T]) empty() bool { return len(l.head) == 0 }
@@ -63,7 +64,7 @@ func (l *sortedList[T]) len() int {
 	return n
 }
 
-// clone gives a copy of the elements.
+// clone returns the elements in a new slice.
 func (l *sortedList[T]) clone() []T {
 	if l.rest == nil {
 		return slices.Clone(l.head)
@@ -78,7 +79,7 @@ func (l *sortedList[T]) insert(p position, element T) {
 	}
 	cut := maxChunk / 2
 	if p.index == maxChunk {
-		cut = maxChunk // in order, as in replay: chunks get full
+		cut = maxChunk // keep chunks full when appending in order, as replay does
 	}
 	second := slices.Clone((*c)[cut:])
 	clear((*c)[cut:])
@@ -106,7 +107,7 @@ func (l *sortedList[T]) remove(p position) {
 	}
 }
 
-// from gives the elements in order, beginning at a place. The list must not change meanwhile.
+// from iterates over the elements in order, starting at p. The list must not change during the iteration.
 func (l *sortedList[T]) from(p position) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
 		chunks := 1

@@ -2,14 +2,15 @@ package group
 
 import "time"
 
-// Start is where a group is to begin in a partition.
+// Start is the offset at which a group should start consuming a partition.
 type Start struct {
 	Group, Topic string
 	Partition    int32
 	Offset       *int64
 }
 
-// Start commits positions where the groups have no offset. Elsewhere it sets Offset to the committed one.
+// Start commits each starting offset for which the group has no committed offset. Where it has one, Start overwrites
+// *Offset with it.
 func (s *State) Start(now time.Time, starts []Start, topics Topics) Effects {
 	s.begin(now)
 	for _, at := range starts {
@@ -26,7 +27,7 @@ func (s *State) Start(now time.Time, starts []Start, topics Topics) Effects {
 	return s.finish()
 }
 
-// Subscribes says whether a group has consumers here, and whether they read a topic.
+// Subscribes reports whether the group has local consumers, and whether it subscribes to the topic.
 func (s *State) Subscribes(id, topic string) (consumers, subscribed bool) {
 	m := s.groups[id].machine()
 	f := m.info()

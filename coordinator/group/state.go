@@ -11,7 +11,7 @@ import (
 // LogPartitions is the number of partitions of __consumer_offsets.
 const LogPartitions = 50
 
-// DefaultConfig has Kafka's defaults, but for the consumer protocol's heartbeats.
+// DefaultConfig returns Kafka's defaults, except for the heartbeat intervals of the consumer protocol.
 func DefaultConfig() Config {
 	return Config{
 		InitialRebalanceDelay: 3 * time.Second,
@@ -31,25 +31,25 @@ func DefaultConfig() Config {
 	}
 }
 
-// State is all groups and their offsets. It is not safe for concurrent use: one goroutine owns it.
+// State holds all groups and their offsets. It is not safe for concurrent use.
 type State struct {
 	cfg         Config
 	groups      map[string]*group
 	sessions    sessionTable
-	withRecords map[string]bool   // groups with records of their kind: not the simple ones, of which there may be many
-	homes       map[string][]byte // the records of groups that are not, or not quite, at home here
-	configs     map[string][]byte // the records of groups' own configurations
+	withRecords map[string]bool   // ids of the groups that have type-specific records, unlike the many simple groups
+	homes       map[string][]byte // ownership records of groups that are not fully local
+	configs     map[string][]byte // records of per-group config overrides
 	doubt       doubt
 	catalog     Catalog
-	snapshots   Snapshots            // nil: only topic ids identify topics
-	mirrored    func(id string) bool // nil: no group is
-	keys        int                  // with a record
-	bytes       int                  // their memory (size.go)
+	snapshots   Snapshots            // if nil, topics are identified only by id
+	mirrored    func(id string) bool // if nil, no group is mirrored
+	keys        int                  // number of keys that have a record
+	bytes       int                  // approximate memory used by records (size.go)
 
-	// Soft state of one activation.
+	// Runtime state, reset on deactivation.
 	active     bool
 	term       uint64
-	seq        uint64 // of the session records of this term
+	seq        uint64 // sequence number of the last session record in this term
 	timers     timers
 	sweeper    timer
 	sweep      sweep
@@ -59,13 +59,13 @@ type State struct {
 	// State of the current Step or Tick.
 	now           time.Time
 	eff           Effects
-	in            Input     // of the Step
-	duplicate     bool      // the request has yielded its records before: do not yield them again
+	in            Input     // the request of the current Step
+	duplicate     bool      // the request is a retry whose records were already emitted
 	problem       Problem   // why the request was rejected
-	dirtyMachines []machine // those with records for its end, each once
+	dirtyMachines []machine // machines with deferred records, each listed once
 }
 
-// NewState gives a State without groups, inactive.
+// NewState returns an empty, inactive State.
 func NewState(cfg Config) *State {
 	s := &State{
 		cfg:         cfg,
@@ -80,12 +80,13 @@ func NewState(cfg Config) *State {
 	return s
 }
 
-// Mirror says which groups' offsets are written to the upstream, where newer ones count if others could use the group.
+// Mirror sets the function that reports whether a group's offsets are mirrored to the upstream cluster. For such a
+// group, newer upstream offsets take precedence if other clients could have used the group there.
 func (s *State) Mirror(mirrored func(id string) bool) { s.mirrored = mirrored }
 
-// Activate begins an activation: from now on Step and Tick may be called, until Deactivate. Every timer is armed in
-// full, as Kafka's coordinator does after loading a partition (GroupMetadataManager.onLoaded), so that a failover
-// costs nobody its membership.
+// Activate builds the state machines from the records. Step and Tick may be called from then until Deactivate. Every
+// timer starts with its full timeout, as in Kafka after loading a partition (GroupMetadataManager.onLoaded), so that no
+// member expires because of a failover.
 func (s *State) Activate(now time.Time, term uint64) Effects {
 	if s.active {
 		s.Deactivate()
@@ -105,11 +106,12 @@ func (s *State) Activate(now time.Time, term uint64) Effects {
 	return s.finish()
 }
 
-// Rearm gives every timer its full time again: the process was paused, and clients could not be heard.
+// Rearm restarts every timer with its full timeout. Call it after the process was paused and could not receive
+// heartbeats.
 func (s *State) Rearm(now time.Time) { s.timers.rearm(now) }
 
-// Deactivate ends the activation: parked calls are forgotten unanswered, pending member ids and timers dropped. The
-// state left equals a replay of the records.
+// Deactivate drops all runtime state: parked requests, which get no response, pending member ids and timers. What
+// remains is equal to a replay of the records.
 func (s *State) Deactivate() {
 	s.active, s.term, s.seq = false, 0, 0
 	s.timers = timers{}
@@ -122,7 +124,7 @@ func (s *State) Deactivate() {
 	}
 }
 
-// find gives a group that exists.
+// find returns the group, loading its state machine if needed, or nil if the group does not exist.
 func (s *State) find(id string) *group {
 	g := s.groups[id]
 	if g == nil || !g.exists() {
@@ -134,7 +136,8 @@ func (s *State) find(id string) *group {
 	return g
 }
 
-// findAndTouch is find for requests that use a group. Mere looks, as by exporters at all groups, must not keep its offsets from expiring.
+// findAndTouch is like find, but also marks the group as used. Monitoring requests, such as those of lag exporters,
+// must use find so that they do not keep offsets from expiring.
 func (s *State) findAndTouch(id string) *group {
 	g := s.find(id)
 	if g != nil {
@@ -143,13 +146,13 @@ func (s *State) findAndTouch(id string) *group {
 	return g
 }
 
-// setMachine gives the group a state machine; its is the part of m that all of them have.
+// setMachine makes m the group's state machine, and initializes m's embedded machineBase.
 func (g *group) setMachine(m machine, its *machineBase) {
 	*its = machineBase{impl: m, group: g}
 	g.runtime = its
 }
 
-// machine is the group's state machine. Groups without one share simple, to ask it and never to change it.
+// machine returns the group's state machine, or the read-only simpleGroup if it has none. g may be nil.
 func (g *group) machine() machine {
 	if g == nil || g.runtime == nil {
 		return simpleGroup
@@ -157,11 +160,11 @@ func (g *group) machine() machine {
 	return g.runtime.impl
 }
 
-// PartitionOf is the partition of __consumer_offsets that a group belongs to: the absolute value of Java's hash of the
-// string over its UTF-16 units, where that of MIN_VALUE is 0 (Utils.abs), modulo 50.
+// PartitionOf returns the __consumer_offsets partition of a group: the absolute value of the id's Java hash code,
+// modulo 50. As in Kafka's Utils.abs, the absolute value of MIN_VALUE is 0.
 func PartitionOf(group string) int32 { return PartitionIn(group, LogPartitions) }
 
-// PartitionIn is PartitionOf where that topic has another number of partitions.
+// PartitionIn is like PartitionOf for an offsets topic with the given number of partitions.
 func PartitionIn(group string, partitions int32) int32 {
 	h := javaHash(group)
 	if h == math.MinInt32 {
@@ -170,7 +173,7 @@ func PartitionIn(group string, partitions int32) int32 {
 	return max(h, -h) % partitions
 }
 
-// javaHash is java.lang.String.hashCode.
+// javaHash implements java.lang.String.hashCode, which hashes UTF-16 code units.
 func javaHash(s string) int32 {
 	var h int32
 	for _, r := range s {
@@ -185,7 +188,7 @@ func javaHash(s string) int32 {
 	return h
 }
 
-// utf16Longer says whether s has more than limit UTF-16 units, which is what Kafka counts.
+// utf16Longer reports whether s is longer than limit in UTF-16 code units, which is how Kafka measures it.
 func utf16Longer(s string, limit int) bool {
 	if len(s) <= limit {
 		return false

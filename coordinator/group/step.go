@@ -8,14 +8,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Step takes one request. Its records are already applied; its reply may come with it or with a later Step or Tick.
+// Step processes one request. The returned records are already applied. The response may be in these Effects, or in
+// those of a later Step or Tick.
 func (s *State) Step(now time.Time, in Input) Effects {
 	s.begin(now)
-	s.in = in // in itself would be allocated anew, as it is handed on through interfaces
+	s.in = in // &in would escape to the heap through the interface calls
 	if api.Is(in.Request).Once {
 		superseded := false
 		if s.duplicate, superseded = s.checkDuplicate(&in.Client); superseded {
-			// The reason for its refusal is no longer known: a new request will show it.
+			// The original error is no longer known. The client's next request will get it.
 			s.respond(in.Call, api.ErrorResponse(in.Request, errNotAvailable))
 			return s.finish()
 		}
@@ -40,9 +41,9 @@ func (s *State) Step(now time.Time, in Input) Effects {
 	return s.finish()
 }
 
-// MayWrite says whether a Step of this request, now, could yield records. While nothing can be replicated, the others are
-// still executed: requests that only read, those answered from the session's record, and a SyncGroup that gets its
-// assignment or waits for it. A JoinGroup without records is not: it may begin a rebalance, which could not end.
+// MayWrite reports whether stepping the request now could emit records. Requests that cannot are still served while
+// replication is unavailable: reads, retries that the session record resolves, and a SyncGroup that only gets or waits
+// for its assignment. Every JoinGroup counts as a write, because it may start a rebalance that could not finish.
 func (s *State) MayWrite(in *Input) bool {
 	is := api.Is(in.Request)
 	if is.Once {
@@ -52,8 +53,8 @@ func (s *State) MayWrite(in *Input) bool {
 	return (is.Waits || is.Beat) && s.groups[api.GroupsOf(in.Request)[0]].machine().mayWrite(in)
 }
 
-// Tick runs the timers that are due. A Tick before Deadline does nothing. Timers that it arms for now run in the
-// next one: requests come first, and no timer can keep a Tick from ending.
+// Tick fires the timers that are due, and does nothing before Deadline. A timer that is armed during a Tick fires no
+// earlier than the next one, so that requests get a turn and a Tick always ends.
 func (s *State) Tick(now time.Time) Effects {
 	s.begin(now)
 	last := s.timers.order
@@ -63,7 +64,7 @@ func (s *State) Tick(now time.Time) Effects {
 	return s.finish()
 }
 
-// Deadline is when the next Tick is due, the zero time if nothing is armed.
+// Deadline returns when the next Tick is due, or the zero time if no timer is armed.
 func (s *State) Deadline() time.Time {
 	if t := s.timers.next(); t != nil {
 		return t.at
@@ -84,13 +85,13 @@ func (s *State) finish() Effects {
 	s.eff, s.in = Effects{}, Input{}
 	if len(eff.Records) > 0 {
 		for i := range eff.Replies {
-			eff.Replies[i].Fence = false // they wait for these records
+			eff.Replies[i].Fence = false // replicating these records serves as the barrier
 		}
 	}
 	return eff
 }
 
-// flushMachines yields the records that machines have kept back.
+// flushMachines emits the records that state machines have deferred.
 func (s *State) flushMachines() {
 	for _, m := range s.dirtyMachines {
 		m.flush(s)
@@ -98,26 +99,26 @@ func (s *State) flushMachines() {
 	s.dirtyMachines = s.dirtyMachines[:0]
 }
 
-// reserveRecords makes room for n more records.
+// reserveRecords preallocates space for n more records.
 func (s *State) reserveRecords(n int) {
 	both := make([]Record, 2*n) // one allocation for both
 	s.eff.Records = append(both[:0:n], s.eff.Records...)
 	s.eff.Previous = append(both[n:n:2*n], s.eff.Previous...)
 }
 
-// put yields a record and applies it; it takes ownership of key and value.
+// put applies a record and adds it to the Effects. It takes ownership of key and value.
 func (s *State) put(partition int32, key, value []byte) {
 	previous := s.swap(key, value)
 	s.eff.Records = append(s.eff.Records, Record{partition, key, value})
 	s.eff.Previous = append(s.eff.Previous, Record{partition, key, previous})
 }
 
-// respond answers with a response that is only valid while this coordinator has not been replaced.
+// respond emits a response that is valid only while this coordinator is still the active one.
 func (s *State) respond(call uint64, resp kmsg.Response) {
 	s.eff.Replies = append(s.eff.Replies, Reply{Call: call, Response: resp, Fence: true, Again: s.duplicate})
 }
 
-// rejectInvalid answers a request that is wrong in any state.
+// rejectInvalid emits the response to a request that is invalid in any state, and so needs no read barrier.
 func (s *State) rejectInvalid(call uint64, resp kmsg.Response) {
 	s.eff.Replies = append(s.eff.Replies, Reply{Call: call, Response: resp})
 }

@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-// expirer is what has a deadline: a member, a phase of a rebalance, the next sweep.
+// expirer handles a timer, such as that of a member's session, a rebalance phase or the next sweep.
 type expirer interface{ expire(*State) }
 
-// timer is one deadline. Heartbeats move theirs all the time, nearly always forward. So a timer that moves later keeps
-// its place in the heap until it comes up there: a heartbeat costs no work in the heap.
+// timer is one deadline. Heartbeats postpone their timers constantly, so a postponed timer keeps its heap position
+// until it reaches the top. A heartbeat therefore costs no heap operation.
 type timer struct {
 	handler  expirer
 	at       time.Time
-	timeout  time.Duration // its full duration
-	heapTime time.Time     // its time in the heap, never later than at
-	order    uint64        // of arming: timers for the same instant fire in that order
+	timeout  time.Duration // the duration that it was armed with
+	heapTime time.Time     // its sort key in the heap, never later than at
+	order    uint64        // timers for the same instant fire in the order they were armed
 	index    int32         // in the heap
 	armed    bool
 }
@@ -44,7 +44,7 @@ func (t *timers) cancel(x *timer) {
 	}
 }
 
-// next is the timer that fires first, nil if none is armed.
+// next returns the timer that fires first, or nil if none is armed.
 func (t *timers) next() *timer {
 	for len(t.heap) > 0 {
 		x := t.heap[0]
@@ -57,7 +57,7 @@ func (t *timers) next() *timer {
 	return nil
 }
 
-// due removes the next timer if its time has come and its order is at most last.
+// due removes and returns the next timer if it has expired and its order is at most last. Otherwise it returns nil.
 func (t *timers) due(now time.Time, last uint64) *timer {
 	x := t.next()
 	if x == nil || x.at.After(now) || x.order > last {
@@ -67,7 +67,7 @@ func (t *timers) due(now time.Time, last uint64) *timer {
 	return x
 }
 
-// rearm gives every timer its full time again.
+// rearm restarts every timer with its full timeout.
 func (t *timers) rearm(now time.Time) {
 	for _, x := range t.heap {
 		x.at = now.Add(x.timeout)
@@ -76,7 +76,7 @@ func (t *timers) rearm(now time.Time) {
 	heap.Init(t)
 }
 
-// Len, Less, Swap, Push and Pop are container/heap's.
+// Len, Less, Swap, Push and Pop implement heap.Interface.
 
 func (t *timers) Len() int { return len(t.heap) }
 

@@ -10,21 +10,23 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maxTopicLookups limits the topics that the upstream is asked for on behalf of one request. For others the table's data is used.
+// maxTopicLookups limits the upstream topic lookups for one request. Further topics use cached metadata.
 const maxTopicLookups = 1000
 
-// The allowed age of the table's data on a topic. A topic may have been recreated since: its id shows that it has none of the
-// old one's offsets (hidden), and an offset stored with the old id is lost. A new client gets the current data. Later commits
-// come often enough not to wait for the upstream, even while that hangs (upstream.Client.Fresh).
+// Limits on the age of cached topic metadata. A topic may have been recreated since it was cached: only the new id
+// reveals that the old offsets must be hidden, and an offset stored with the old id is lost. A new client therefore
+// gets current metadata. Later commits are frequent enough that they need not wait for the upstream cluster, even if it
+// hangs (upstream.Client.Fresh).
 const (
-	initialRequests = 4 // requests of a session that need new data
+	initialRequests = 4 // this many requests at the start of a session need current metadata
 	fetchMaxAge     = 500 * time.Millisecond
 	commitMaxAge    = 10 * time.Second // twice the auto.commit.interval.ms of Kafka's consumers
 )
 
-// UnknownTopics gives the topics of a request that the table lacks, or has with too few partitions or too old data: the upstream
-// is asked for them once before they are refused, or left out for want of an id. For a new member it is asked for all topics with
-// commits of the group. Only old says that the table has an answer for all of them, if there is no better one.
+// UnknownTopics returns the topics of a request whose cached metadata is missing, stale or has too few partitions. The
+// caller looks them up upstream once, before they would be rejected or omitted for lack of an id. For a new member,
+// this includes every topic in which the group has offsets. onlyStale is true if the cache can serve all of them should
+// the lookup fail.
 func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []string, ids [][16]byte, onlyStale bool) {
 	onlyStale = true
 	within := commitMaxAge
@@ -69,7 +71,7 @@ func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []str
 			onlyStale = false
 		}
 	}
-	fetched := func(g *group, n string) { // there is nothing to show for an unknown topic without offsets of the group
+	fetched := func(g *group, n string) { // skip unknown topics in which the group has no offsets
 		if _, _, known := t.Topic(n); known || g != nil && g.topic(n) != nil {
 			name(n, -1)
 		}
@@ -105,14 +107,14 @@ func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []str
 	return names, ids, onlyStale
 }
 
-// justRebalanced reports whether the group has members, and changed its state within freshForFetch of the last step.
+// justRebalanced reports whether the group has members, and changed its state within fetchMaxAge of the last step.
 func (s *State) justRebalanced(id string) bool {
 	f := s.groups[id].machine().info()
 	return f.members > 0 && s.now.UnixMilli()-f.since < fetchMaxAge.Milliseconds()
 }
 
-// topicsToAssign gives further topics whose ids the coordinator needs for a join: those of a classic member in a group of the consumer
-// protocol, and those of a classic group that is upgraded.
+// topicsToAssign returns the additional topics whose ids a join needs for server-side assignment: those of a classic
+// member that joins a consumer group, or those of a classic group that is being upgraded.
 func topicsToAssign(g *group, req kmsg.Request) []string {
 	join, isClassic := req.(*kmsg.JoinGroupRequest)
 	switch c, inClassic := g.machine().(*classicGroup); {
@@ -124,7 +126,7 @@ func topicsToAssign(g *group, req kmsg.Request) []string {
 	return nil
 }
 
-// fetchAllGroups names the groups for which an offset fetch asks for everything, each once.
+// fetchAllGroups returns the distinct groups for which an OffsetFetch requests all offsets. req may be nil.
 func fetchAllGroups(req *kmsg.OffsetFetchRequest) (ids []string) {
 	switch {
 	case req == nil:

@@ -6,8 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Record is one record of the compacted log: the newest one of a key counts. A nil Value is a tombstone. Partition
-// is that of __consumer_offsets ([PartitionOf] the group), or privatePartition for key types above 1000.
+// Record is one record of the compacted log, in which the latest record for a key wins. A nil Value is a tombstone.
+// Partition is the group's __consumer_offsets partition ([PartitionOf]), or privatePartition for key types above 1000.
 type Record struct {
 	Partition  int32
 	Key, Value []byte
@@ -19,71 +19,73 @@ const privatePartition int32 = -1
 // maxRecord is the largest key plus value that may be replicated.
 const maxRecord = 900 << 10
 
-// Session is a client connection, whichever sidecar it ends at (a UUID).
+// Session is a UUID that identifies a client connection to any sidecar.
 type Session [16]byte
 
 // Client identifies the sender of a request.
 type Client struct {
 	ID      string // the client id of the request header, "" if null
 	Host    string // as Kafka shows it: "/127.0.0.1"
-	Via     string // the sidecar that it is connected to; "": the active one
+	Via     string // the sidecar that the client is connected to; "" for the active one
 	Session Session
-	Ordinal uint64 // of the request in its session, from 1
+	Ordinal uint64 // the request's number within its session, starting at 1
 }
 
-// Topics is the known data on the upstream's topics.
+// Topics is a cache of the upstream cluster's topic metadata.
 type Topics interface {
-	// Topic gives a topic's id (zero if the upstream has none) and its number of partitions.
+	// Topic returns a topic's id (zero if the upstream cluster has no topic ids) and its partition count.
 	Topic(name string) (id [16]byte, partitions int32, known bool)
-	// TopicName gives the name of a topic id.
+	// TopicName returns the name of the topic with this id.
 	TopicName(id [16]byte) (name string, known bool)
-	// Fresh says whether the data on a topic is no older than that, or as new as possible.
+	// Fresh reports whether a topic's metadata is within the given age, or is as recent as it can be.
 	Fresh(name string, within time.Duration) bool
 }
 
-// Input is one request, with all data that the core must not find out by itself.
+// Input is one request, together with everything that the State needs from the outside world to process it.
 type Input struct {
-	Call    uint64 // names the request in the replies, which may come later; not 0
+	Call    uint64 // nonzero; matches the request with its Reply, which may come later
 	Request kmsg.Request
 	Client  Client
 	NewID   string // a random UUID in text form, for a new member id
 	Topics  Topics
-	// AcceptUnknownTopics is set while the upstream cannot be asked: unverified topics are accepted.
+	// AcceptUnknownTopics accepts unverified topics. It is set while the upstream cluster is unavailable.
 	AcceptUnknownTopics bool
-	// Room is what is left for the answers to all parts of a divided request; nil: this is no part.
+	// Room is the remaining response size that the parts of a split request share, or nil if the request is not split.
 	Room *int
 
-	topicNames map[*group]map[[16]byte]string // names by topic id, of the groups' own offsets
+	topicNames map[*group]map[[16]byte]string // cache for storedTopicNames
 }
 
-// Reply answers the request named Call, now or long after its Step.
+// Reply is the response to the request identified by Call. It may be emitted long after that request's Step.
 type Reply struct {
 	Call     uint64
 	Response kmsg.Response
-	// Fence: the response asserts group state without having appended any; it is held until a read fence that began
-	// after the request came. Every reply also waits until all records stepped before it are replicated.
+	// Fence is set if the response reports group state without having appended records. It must be held until a read
+	// barrier that started after the request arrived has completed. Every Reply also waits until all earlier records
+	// are replicated.
 	Fence bool
-	// Recent: a fence that began a little before the request came is enough. The response is a successful
-	// heartbeat's: a moment later it is almost certainly still true, and harmless if not.
+	// Recent is set if a read barrier that started shortly before the request arrived is sufficient. This applies to
+	// successful heartbeats, which are almost certainly still valid a moment later, and harmless if not.
 	Recent bool
-	// Again: the response acknowledges the records of an earlier copy of the request; those may not be replicated yet.
+	// Again is set if the response acknowledges the records of an earlier copy of the request, which may not be
+	// replicated yet.
 	Again bool
 }
 
-// Effects are the actions that a Step, a Tick or an Activate requires. The bytes of its records belong to the State:
-// callers may keep them, but not change them.
+// Effects is what the caller must do after a Step, Tick or Activate. The State owns the bytes of the records: the
+// caller may retain them, but must not modify them.
 type Effects struct {
 	Records []Record // to replicate, in order; already applied to the State
-	// Previous has for each of Records the record of that key before (a nil Value: there was none). Applying them in
-	// reverse order undoes the Step's hard state.
+	// Previous holds, for each element of Records, the preceding record for the same key, with a nil Value if there was
+	// none. Applying them in reverse order undoes the changes to the durable state.
 	Previous []Record
 	Replies  []Reply
-	// Rebalances that have ended, and refused clients. They are for monitoring; nothing depends on them.
+	// Finished rebalances and rejected requests. These are only for monitoring.
 	Rebalances []Rebalance
 	Refusals   []Refusal
 }
 
-// Config holds the limits and times of the group coordinator, named as Kafka's (group.*, offset*.*).
+// Config holds the limits and timeouts of the group coordinator, named after Kafka's settings.
 type Config struct {
 	InitialRebalanceDelay time.Duration // group.initial.rebalance.delay.ms, 3 s
 	MinSessionTimeout     time.Duration // group.min.session.timeout.ms, 6 s
@@ -94,6 +96,7 @@ type Config struct {
 	OffsetsRetentionCheck time.Duration // offsets.retention.check.interval.ms, 600 s
 	MaxSessions           int           // session records kept, 65,536
 	Consumer              ConsumerConfig
-	// OwnTopic says that clients read this log as OffsetsTopic. Offsets in it then never come from the upstream, nor go there.
+	// OwnTopic is set if the sidecars serve their own log as OffsetsTopic. Offsets in that topic are then neither
+	// imported from nor mirrored to the upstream cluster.
 	OwnTopic bool
 }

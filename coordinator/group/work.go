@@ -5,14 +5,15 @@ import (
 	"time"
 )
 
-// autoCommitDelay is the time after which librdkafka has committed what its application has polled (auto.commit.interval.ms, and a bit).
+// autoCommitDelay is how long librdkafka takes to commit what the application has polled: auto.commit.interval.ms plus
+// a margin.
 const autoCommitDelay = 6 * time.Second
 
-// consumerActivity is what this activation has seen of a member's application, for reports.
+// consumerActivity tracks a member's commits since activation. It is used only for reports.
 type consumerActivity struct {
-	commits                 int64 // requests that have committed something
+	commits                 int64 // requests that committed at least one offset
 	firstCommit, lastCommit time.Time
-	polled                  time.Time // it joined, or committed
+	polled                  time.Time // the last join or commit
 }
 
 func (w *consumerActivity) committed(now time.Time) {
@@ -26,8 +27,9 @@ func (w *consumerActivity) addTo(l *MemberLook) {
 	l.Commits, l.FirstCommit, l.LastCommit, l.Polled = w.commits, w.firstCommit, w.lastCommit, w.polled
 }
 
-// exceededPollInterval says that a member leaves because its application has not polled for max.poll.interval.ms, which is its rebalance
-// time-out. Without a reason from the client that is a guess: it has neither joined nor committed for about that long.
+// exceededPollInterval reports whether a member is leaving because its application exceeded max.poll.interval.ms, which
+// is its rebalance timeout. If the client sent no reason, this is inferred from its not having joined or committed for
+// about that long.
 func (w *consumerActivity) exceededPollInterval(now time.Time, interval time.Duration, reason string) bool {
 	if reason != "" {
 		return strings.Contains(reason, "poll timeout") // AbstractCoordinator.HeartbeatThread
