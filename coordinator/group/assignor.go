@@ -57,8 +57,8 @@ type allocator struct {
 	byRack map[string][]int32
 }
 
-func (a *assignment) newAllocator(members []int32, room []int) *allocator {
-	q := &allocator{quota: room, all: slices.Clone(members), byRack: map[string][]int32{}}
+func (a *assignment) newAllocator(members []int32, quota []int) *allocator {
+	q := &allocator{quota: quota, all: slices.Clone(members), byRack: map[string][]int32{}}
 	for _, m := range members {
 		if rack := a.racks[m]; rack != "" {
 			q.byRack[rack] = append(q.byRack[rack], m)

@@ -18,15 +18,15 @@ func assignRange(a *assignment) {
 			alike[shape{t.subscribers, len(t.owners)}] = append(alike[shape{t.subscribers, len(t.owners)}], t)
 		}
 	}
-	room := make([]int, len(a.racks))
+	quota := make([]int, len(a.racks))
 	for _, topics := range alike {
 		members, owners := topics[0].subscribers.members, topics[0].owners
 		for i, m := range members {
-			if room[m] = len(owners) / len(members); i < len(owners)%len(members) {
-				room[m]++
+			if quota[m] = len(owners) / len(members); i < len(owners)%len(members) {
+				quota[m]++
 			}
 		}
-		a.assignRanges(owners, members, room, a.commonRacks(topics))
+		a.assignRanges(owners, members, quota, a.commonRacks(topics))
 		for _, t := range topics[1:] {
 			copy(t.owners, owners)
 		}
@@ -50,25 +50,25 @@ func (a *assignment) commonRacks(topics []*topicAssignment) [][]string {
 
 // assignRanges assigns each member its range. A partition with no replica in its member's rack goes to a rack-local
 // member instead, if one has quota left.
-func (a *assignment) assignRanges(owners, members []int32, room []int, racks [][]string) {
-	plain := make([]int32, 0, len(owners))
+func (a *assignment) assignRanges(owners, members []int32, quota []int, racks [][]string) {
+	ranges := make([]int32, 0, len(owners))
 	for _, m := range members {
-		for range room[m] {
-			plain = append(plain, m)
+		for range quota[m] {
+			ranges = append(ranges, m)
 		}
 	}
-	if copy(owners, plain); racks == nil {
+	if copy(owners, ranges); racks == nil {
 		return
 	}
-	q := a.newAllocator(members, room)
-	for p, m := range plain {
+	q := a.newAllocator(members, quota)
+	for p, m := range ranges {
 		if owners[p] = unassigned; a.isRackLocal(m, racks[p]) {
 			owners[p] = q.take(m)
 		}
 	}
 	for _, choose := range []func(p int) int32{
 		func(p int) int32 { return q.nextInRack(racks[p]) },
-		func(p int) int32 { return q.take(plain[p]) },
+		func(p int) int32 { return q.take(ranges[p]) },
 		func(int) int32 { return q.nextAny() },
 	} {
 		for p := range owners {

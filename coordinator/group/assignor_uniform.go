@@ -34,23 +34,23 @@ func assignUniform(a *assignment) {
 }
 
 // assignHomogeneous assigns topics that all have the same subscribers (UniformHomogeneousAssignmentBuilder).
-func (a *assignment) assignHomogeneous(topics []*topicAssignment, had []int) {
+func (a *assignment) assignHomogeneous(topics []*topicAssignment, load []int) {
 	members, partitions := topics[0].subscribers.members, 0
 	for _, t := range topics {
 		partitions += len(t.owners)
 	}
-	room, each, extra := make([]int, len(had)), partitions/len(members), partitions%len(members)
+	quota, each, extra := make([]int, len(load)), partitions/len(members), partitions%len(members)
 	for _, m := range members { // members that already have more than the minimum get the extras first
-		if room[m] = each; had[m] > each && extra > 0 {
-			room[m], extra = each+1, extra-1
+		if quota[m] = each; load[m] > each && extra > 0 {
+			quota[m], extra = each+1, extra-1
 		}
 	}
 	for _, m := range members {
-		if room[m] == each && extra > 0 {
-			room[m], extra = each+1, extra-1
+		if quota[m] == each && extra > 0 {
+			quota[m], extra = each+1, extra-1
 		}
 	}
-	q := a.newAllocator(members, room)
+	q := a.newAllocator(members, quota)
 
 	// Members keep the lowest partitions of every topic, rather than whole topics, because topics differ in traffic.
 	topics = slices.Clone(topics)
@@ -125,11 +125,11 @@ func (a *assignment) leastLoaded(t *topicAssignment, load []int, replicas []stri
 
 // balanceTopic moves partitions of a topic away from its most loaded owners, and reports whether it moved any.
 func (a *assignment) balanceTopic(t *topicAssignment, load []int) (moved bool) {
-	least := load[a.leastLoaded(t, load, nil)]
+	minLoad := load[a.leastLoaded(t, load, nil)]
 	var owners []int32
 	owned := map[int32][]int{}
 	for p, m := range t.owners {
-		if load[m] > least+1 {
+		if load[m] > minLoad+1 {
 			if owned[m] == nil {
 				owners = append(owners, m)
 			}
@@ -140,7 +140,7 @@ func (a *assignment) balanceTopic(t *topicAssignment, load []int) (moved bool) {
 		from int32
 		rack string
 	}
-	far := map[route]int{} // how many of an owner's leading partitions are known to have no replica in the rack
+	skip := map[route]int{} // how many of an owner's leading partitions are known to have no replica in the rack
 	for len(owners) > 0 {
 		from, to := slices.MaxFunc(owners, func(a, b int32) int { return cmp.Compare(load[a], load[b]) }), a.leastLoaded(t, load, nil)
 		if load[from] <= load[to]+1 {
@@ -150,11 +150,11 @@ func (a *assignment) balanceTopic(t *topicAssignment, load []int) (moved bool) {
 		last := len(list) - 1
 		if !a.isRackLocal(to, t.racksOf(list[last])) {
 			r := route{from, a.racks[to]}
-			i := min(far[r], last)
+			i := min(skip[r], last)
 			for i < last && !a.isRackLocal(to, t.racksOf(list[i])) {
 				i++
 			}
-			list[i], list[last], far[r] = list[last], list[i], i
+			list[i], list[last], skip[r] = list[last], list[i], i
 		}
 		t.owners[list[last]], owned[from], moved = to, list[:last], true
 		load[from]--

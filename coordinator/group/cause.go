@@ -170,13 +170,13 @@ func (r *Rebalance) Why() string {
 
 // addCause records a cause of the next rebalance. who may be nil. It returns the member's entry in the cause, or nil if
 // the member is not listed by name.
-func (of *machineBase) addCause(s *State, why Why, who *identity, timeout time.Duration, reason *string) *MemberName {
-	i := slices.IndexFunc(of.causes, func(x Cause) bool { return x.Why == why })
+func (b *machineBase) addCause(s *State, why Why, who *identity, timeout time.Duration, reason *string) *MemberName {
+	i := slices.IndexFunc(b.causes, func(x Cause) bool { return x.Why == why })
 	if i < 0 {
-		i = len(of.causes)
-		of.causes = append(of.causes, Cause{Why: why, At: s.now, Members: []MemberName{}})
+		i = len(b.causes)
+		b.causes = append(b.causes, Cause{Why: why, At: s.now, Members: []MemberName{}})
 	}
-	x := &of.causes[i]
+	x := &b.causes[i]
 	x.Timeout = max(x.Timeout, millis(timeout))
 	if who == nil {
 		return nil
@@ -201,28 +201,28 @@ func (i *identity) name() MemberName {
 }
 
 // beginRebalance starts tracking a new rebalance. Any rebalance in progress ends as Interrupted.
-func (of *machineBase) beginRebalance(s *State) {
-	of.endRebalance(s, Interrupted)
-	of.rebalance = &Rebalance{Group: of.group.id, Began: s.now}
+func (b *machineBase) beginRebalance(s *State) {
+	b.endRebalance(s, Interrupted)
+	b.rebalance = &Rebalance{Group: b.group.id, Began: s.now}
 }
 
 // interruptRebalance ends the rebalance in progress, if any, when the group changes its type.
-func (of *machineBase) interruptRebalance(s *State) {
-	if r := of.rebalance; r != nil {
-		f := of.impl.info()
-		r.Generation, r.Members, r.Causes = f.generation, f.members, append(r.Causes, of.causes...)
-		of.endRebalance(s, Interrupted)
+func (b *machineBase) interruptRebalance(s *State) {
+	if r := b.rebalance; r != nil {
+		f := b.impl.info()
+		r.Generation, r.Members, r.Causes = f.generation, f.members, append(r.Causes, b.causes...)
+		b.endRebalance(s, Interrupted)
 	}
 }
 
 // endRebalance adds the rebalance in progress, if any, to the Effects.
-func (of *machineBase) endRebalance(s *State, how Outcome) {
-	r := of.rebalance
+func (b *machineBase) endRebalance(s *State, outcome Outcome) {
+	r := b.rebalance
 	if r == nil {
 		return
 	}
-	of.rebalance = nil
-	f := of.impl.info()
-	r.Outcome, r.Ended, r.Assignor, r.Type = how, s.now, f.protocol, f.groupType
+	b.rebalance = nil
+	f := b.impl.info()
+	r.Outcome, r.Ended, r.Assignor, r.Type = outcome, s.now, f.protocol, f.groupType
 	s.eff.Rebalances = append(s.eff.Rebalances, *r)
 }

@@ -431,14 +431,14 @@ func (c *classicGroup) subscribedTopics() map[string]bool {
 		if c.protocol == nil {
 			return nil
 		}
-		said := m.metadata(*c.protocol)
-		if len(said) > 0 {
-			if seen[&said[0]] { // most members share one copy
+		metadata := m.metadata(*c.protocol)
+		if len(metadata) > 0 {
+			if seen[&metadata[0]] { // most members share one copy
 				continue
 			}
-			seen[&said[0]] = true
+			seen[&metadata[0]] = true
 		}
-		subscribed, ok := parseSubscription(said)
+		subscribed, ok := parseSubscription(metadata)
 		if !ok {
 			return nil
 		}

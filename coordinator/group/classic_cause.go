@@ -41,11 +41,11 @@ type ownedPartition struct {
 
 // ownedPartitions returns the partitions that a consumer reports as owned in its join. Eager consumers report none.
 func ownedPartitions(protocols []protocol) map[ownedPartition]bool {
-	said, owned := kmsg.NewConsumerMemberMetadata(), map[ownedPartition]bool{}
-	if len(protocols) == 0 || said.ReadFrom(protocols[0].metadata) != nil {
+	metadata, owned := kmsg.NewConsumerMemberMetadata(), map[ownedPartition]bool{}
+	if len(protocols) == 0 || metadata.ReadFrom(protocols[0].metadata) != nil {
 		return nil
 	}
-	for _, t := range said.OwnedPartitions {
+	for _, t := range metadata.OwnedPartitions {
 		for _, p := range t.Partitions {
 			owned[ownedPartition{t.Topic, p}] = true
 		}
@@ -83,24 +83,24 @@ func (c *classicGroup) explainRejection(s *State, req kmsg.Request, on Ground) (
 	case on == OtherAssignor:
 		return explainProtocolMismatch(join, c.protocolTypeName(), c.supported, len(c.members))
 	case on == SessionRange:
-		least, most := s.cfg.MinSessionTimeout, s.cfg.MaxSessionTimeout
-		why = fmt.Sprintf("it asks for session.timeout.ms=%d, and %d to %d are allowed", join.SessionTimeoutMillis, least.Milliseconds(), most.Milliseconds())
-		if duration(join.SessionTimeoutMillis) > most {
-			return why, fmt.Sprintf("lower that setting of the client, or raise --group-max-session-timeout of the sidecars (now %v)", most)
+		minTimeout, maxTimeout := s.cfg.MinSessionTimeout, s.cfg.MaxSessionTimeout
+		why = fmt.Sprintf("it asks for session.timeout.ms=%d, and %d to %d are allowed", join.SessionTimeoutMillis, minTimeout.Milliseconds(), maxTimeout.Milliseconds())
+		if duration(join.SessionTimeoutMillis) > maxTimeout {
+			return why, fmt.Sprintf("lower that setting of the client, or raise --group-max-session-timeout of the sidecars (now %v)", maxTimeout)
 		}
-		return why, fmt.Sprintf("raise that setting of the client, or lower --group-min-session-timeout of the sidecars (now %v)", least)
+		return why, fmt.Sprintf("raise that setting of the client, or lower --group-min-session-timeout of the sidecars (now %v)", minTimeout)
 	}
 	return "", ""
 }
 
 // explainProtocolMismatch explains why a join is incompatible with the protocol type or protocols of the existing
 // members.
-func explainProtocolMismatch(join *kmsg.JoinGroupRequest, had string, supported map[string]int, members int) (why, hint string) {
+func explainProtocolMismatch(join *kmsg.JoinGroupRequest, protocolType string, supported map[string]int, members int) (why, hint string) {
 	if len(join.Protocols) == 0 || join.ProtocolType == "" {
 		return "it names no assignor", "set its partition.assignment.strategy"
 	}
-	if had != join.ProtocolType {
-		return fmt.Sprintf("its type is %s, and that of the group's members is %s", displayName(join.ProtocolType), displayName(had)), "give one of them another group.id"
+	if protocolType != join.ProtocolType {
+		return fmt.Sprintf("its type is %s, and that of the group's members is %s", displayName(join.ProtocolType), displayName(protocolType)), "give one of them another group.id"
 	}
 	var has, common []string
 	for _, p := range join.Protocols {

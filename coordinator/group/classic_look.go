@@ -18,19 +18,19 @@ func (s *State) describeGroups(in *Input, req *kmsg.DescribeGroupsRequest) {
 		group kmsg.DescribeGroupsResponseGroup
 		size  int
 	}
-	room, already := in.responseBudget(), map[string]described{}
+	budget, cache := in.responseBudget(), map[string]described{}
 	for _, id := range req.Groups {
-		d, again := already[id]
-		if !again {
+		d, cached := cache[id]
+		if !cached {
 			d.group = s.describeGroup(id, req)
 			d.size = describedSize(&d.group)
-			already[id] = d
+			cache[id] = d
 		}
-		if d.size > *room {
+		if d.size > *budget {
 			d.group, d.size = kmsg.NewDescribeGroupsResponseGroup(), 0
 			d.group.Group, d.group.ErrorCode = id, errServer
 		}
-		*room -= d.size
+		*budget -= d.size
 		resp.Groups = append(resp.Groups, d.group)
 	}
 	s.respond(in.Call, resp)
@@ -73,16 +73,16 @@ func describe(d *kmsg.DescribeGroupsResponseGroup, m machine) {
 	if agreed {
 		d.Protocol = f.protocol
 	}
-	for of := range m.eachMember() {
+	for member := range m.eachMember() {
 		dm := kmsg.DescribeGroupsResponseGroupMember{
-			MemberID: of.id, InstanceID: of.instance, ClientID: of.clientID, ClientHost: of.clientHost,
-			ProtocolMetadata: []byte{}, MemberAssignment: of.assignment,
+			MemberID: member.id, InstanceID: member.instance, ClientID: member.clientID, ClientHost: member.clientHost,
+			ProtocolMetadata: []byte{}, MemberAssignment: member.assignment,
 		}
 		if dm.MemberAssignment == nil {
 			dm.MemberAssignment = []byte{}
 		}
 		if agreed {
-			dm.ProtocolMetadata = of.metadata
+			dm.ProtocolMetadata = member.metadata
 		}
 		d.Members = append(d.Members, dm)
 	}

@@ -22,50 +22,50 @@ type pooledMetadata struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func crc(text []byte) uint32 { return crc32.Checksum(text, castagnoli) }
+func crc(data []byte) uint32 { return crc32.Checksum(data, castagnoli) }
 
 // intern returns the pooled copy of the metadata and adds a reference to it.
-func (s *metadataPool) intern(text []byte) []byte {
-	if len(text) == 0 {
-		return text
+func (s *metadataPool) intern(data []byte) []byte {
+	if len(data) == 0 {
+		return data
 	}
-	sum := crc(text)
-	of := s.byChecksum[sum]
+	sum := crc(data)
+	entry := s.byChecksum[sum]
 	switch {
-	case of == nil:
+	case entry == nil:
 		if s.byChecksum == nil {
 			s.byChecksum = map[uint32]*pooledMetadata{}
 		}
-		of = &pooledMetadata{data: text}
-		s.byChecksum[sum] = of
-		s.bytes += len(text)
-	case !bytes.Equal(of.data, text):
-		s.bytes += len(text)
-		return text
+		entry = &pooledMetadata{data: data}
+		s.byChecksum[sum] = entry
+		s.bytes += len(data)
+	case !bytes.Equal(entry.data, data):
+		s.bytes += len(data)
+		return data
 	}
-	of.refs++
-	return of.data
+	entry.refs++
+	return entry.data
 }
 
 // release drops a reference to a value that intern returned.
-func (s *metadataPool) release(text []byte) {
-	if len(text) == 0 {
+func (s *metadataPool) release(data []byte) {
+	if len(data) == 0 {
 		return
 	}
-	sum := crc(text)
-	if of := s.byChecksum[sum]; of != nil && &of.data[0] == &text[0] {
-		if of.refs--; of.refs > 0 {
+	sum := crc(data)
+	if entry := s.byChecksum[sum]; entry != nil && &entry.data[0] == &data[0] {
+		if entry.refs--; entry.refs > 0 {
 			return
 		}
 		delete(s.byChecksum, sum)
 	}
-	s.bytes -= len(text)
+	s.bytes -= len(data)
 }
 
 // additionalBytes returns how much the pool would grow if these protocols were interned.
-func (s *metadataPool) additionalBytes(by []protocol) (n int) {
-	for _, p := range by {
-		if of := s.byChecksum[crc(p.metadata)]; of == nil || !bytes.Equal(of.data, p.metadata) {
+func (s *metadataPool) additionalBytes(protocols []protocol) (n int) {
+	for _, p := range protocols {
+		if entry := s.byChecksum[crc(p.metadata)]; entry == nil || !bytes.Equal(entry.data, p.metadata) {
 			n += len(p.metadata)
 		}
 	}
@@ -76,7 +76,7 @@ func (s *metadataPool) additionalBytes(by []protocol) (n int) {
 // index for each protocol of each member.
 func packMetadata(c *classicGroup) []byte {
 	numbers := map[*byte]uint64{}
-	texts, uses := make([]byte, 0, c.metadata.bytes+4*len(c.metadata.byChecksum)), []byte(nil)
+	values, uses := make([]byte, 0, c.metadata.bytes+4*len(c.metadata.byChecksum)), []byte(nil)
 	for _, m := range c.members {
 		for _, p := range m.protocols {
 			number := uint64(0) // 0 stands for empty metadata
@@ -84,14 +84,14 @@ func packMetadata(c *classicGroup) []byte {
 				if number = numbers[&p.metadata[0]]; number == 0 {
 					number = uint64(len(numbers) + 1)
 					numbers[&p.metadata[0]] = number
-					texts = appendBytes(texts, p.metadata)
+					values = appendBytes(values, p.metadata)
 				}
 			}
 			uses = binary.AppendUvarint(uses, number)
 		}
 	}
-	plain := binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(texts)+len(uses)), uint32(len(numbers)))
-	return s2.Encode(nil, append(append(plain, texts...), uses...))
+	plain := binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(values)+len(uses)), uint32(len(numbers)))
+	return s2.Encode(nil, append(append(plain, values...), uses...))
 }
 
 // unpackMetadata restores the members' metadata from the output of packMetadata, skipping whatever it cannot decode.
@@ -104,14 +104,14 @@ func unpackMetadata(members []*member, packed []byte) {
 		return
 	}
 	r := reader{b: plain}
-	texts := [][]byte{nil}
+	values := [][]byte{nil}
 	for n := r.int32(); n > 0 && !r.bad; n-- {
-		texts = append(texts, bytes.Clone(r.bytes()))
+		values = append(values, bytes.Clone(r.bytes()))
 	}
 	for _, m := range members {
 		for i := range m.protocols {
-			if number := r.uvarint(); number < len(texts) && !r.bad {
-				m.protocols[i].metadata = texts[number]
+			if number := r.uvarint(); number < len(values) && !r.bad {
+				m.protocols[i].metadata = values[number]
 			}
 		}
 	}

@@ -46,14 +46,14 @@ func encodeGroup(c *classicGroup, subscriptions bool) []byte {
 		v.Leader = &c.leader
 	}
 	for _, m := range c.members {
-		of := kmsg.GroupMetadataValueMember{
+		member := kmsg.GroupMetadataValueMember{
 			MemberID: m.id, InstanceID: m.instance, ClientID: m.clientID, ClientHost: m.clientHost,
 			RebalanceTimeoutMillis: millis(m.rebalanceTimeout), SessionTimeoutMillis: millis(m.sessionTimeout), Assignment: m.assignment,
 		}
 		if subscriptions {
-			of.Subscription = m.metadata(c.protocolName())
+			member.Subscription = m.metadata(c.protocolName())
 		}
-		v.Members = append(v.Members, of)
+		v.Members = append(v.Members, member)
 	}
 	return v.AppendTo(nil)
 }
@@ -68,12 +68,12 @@ func encodeEmptyGroup(since int64) []byte {
 // so that a rejoin after a failover can be compared with them. If that is too large it holds only the selected
 // protocol, and if that is still too large, the metadata is packed.
 func encodeRound(c *classicGroup) []byte {
-	size, chosenOnly, apart := c.size.names+c.size.all, false, false
+	size, chosenOnly, packSeparately := c.size.names+c.size.all, false, false
 	if size > maxRoundBytes {
 		size, chosenOnly = c.size.names+c.selectedMetadataSize(), true
 	}
 	if size > maxRoundBytes {
-		size, chosenOnly, apart = c.size.names, false, true
+		size, chosenOnly, packSeparately = c.size.names, false, true
 	}
 	dst := binary.BigEndian.AppendUint16(make([]byte, 0, size+128), uint16(roundVersion))
 	dst = binary.BigEndian.AppendUint32(dst, uint32(c.generation))
@@ -98,13 +98,13 @@ func encodeRound(c *classicGroup) []byte {
 		dst = binary.BigEndian.AppendUint32(dst, uint32(len(protocols)))
 		for _, p := range protocols {
 			dst = appendString(dst, p.name)
-			if apart {
+			if packSeparately {
 				p.metadata = nil
 			}
 			dst = appendBytes(dst, p.metadata)
 		}
 	}
-	if apart {
+	if packSeparately {
 		// Metadata that does not fit even when packed is dropped. After a failover, such members trigger a rebalance
 		// when they rejoin.
 		if packed := packMetadata(c); len(dst)+len(packed) <= maxRecord-maxString-4 {

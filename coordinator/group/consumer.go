@@ -163,32 +163,32 @@ func (n *consumerGroup) add(m *consumerMember) {
 }
 
 // indexProfile updates the group's counters and indexes when a member's profile is added (1) or removed (-1).
-func (n *consumerGroup) indexProfile(m *consumerMember, more int) {
+func (n *consumerGroup) indexProfile(m *consumerMember, delta int) {
 	switch {
 	case m.instance == nil:
-	case more > 0:
+	case delta > 0:
 		n.static[*m.instance] = m
 	case n.static[*m.instance] == m:
 		delete(n.static, *m.instance)
 	}
 	if m.isClassic() {
-		n.classicMembers += more
+		n.classicMembers += delta
 	}
 	for _, p := range m.protocols {
-		addCount(n.supported, p.name, more)
+		addCount(n.supported, p.name, delta)
 	}
-	n.bytes += more * m.size()
-	m.subscription = n.refSubscription(m.subscription, more)
+	n.bytes += delta * m.size()
+	m.subscription = n.refSubscription(m.subscription, delta)
 }
 
 // indexPartitions is like indexProfile for a member's epoch and partitions.
-func (n *consumerGroup) indexPartitions(m *consumerMember, more int) {
+func (n *consumerGroup) indexPartitions(m *consumerMember, delta int) {
 	if n.isReconciled(m) {
-		n.reconciled += more
+		n.reconciled += delta
 	}
 	for _, list := range [][]assignedPartition{m.assigned, m.revoking} {
 		for _, p := range list {
-			if more > 0 {
+			if delta > 0 {
 				n.owners[p.partitionID] = m
 			} else if n.owners[p.partitionID] == m {
 				delete(n.owners, p.partitionID)
@@ -198,13 +198,13 @@ func (n *consumerGroup) indexPartitions(m *consumerMember, more int) {
 }
 
 // addCount adjusts the count of a key, and reports whether that added the key to the map or removed it.
-func addCount[K comparable](counts map[K]int, key K, more int) (changed bool) {
+func addCount[K comparable](counts map[K]int, key K, delta int) (changed bool) {
 	before := counts[key]
-	if before+more == 0 {
+	if before+delta == 0 {
 		delete(counts, key)
 		return true
 	}
-	counts[key] = before + more
+	counts[key] = before + delta
 	return before == 0
 }
 

@@ -30,7 +30,7 @@ func (n *consumerGroup) join(s *State, j *joinRequest) {
 		s.respondJoin(j.call, joinError(j.Version, id, errMemberIDRequired))
 		return
 	}
-	m, said := n.memberOfRetry(j.MemberID, j.client), kmsg.NewConsumerMemberMetadata()
+	m, metadata := n.memberOfRetry(j.MemberID, j.client), kmsg.NewConsumerMemberMetadata()
 	switch rej := (*rejection)(nil); {
 	case m != nil:
 		id = m.id
@@ -44,11 +44,11 @@ func (n *consumerGroup) join(s *State, j *joinRequest) {
 			return
 		}
 	}
-	if len(id) > maxString || said.ReadFrom(j.protocols[0].metadata) != nil {
+	if len(id) > maxString || metadata.ReadFrom(j.protocols[0].metadata) != nil {
 		refuse(errServer)
 		return
 	}
-	p := classicProfile(identity{id, j.InstanceID, j.client.ID, j.client.Host}, &said, j.protocols, j.rebalance, j.session)
+	p := classicProfile(identity{id, j.InstanceID, j.client.ID, j.client.Host}, &metadata, j.protocols, j.rebalance, j.session)
 	if m == nil && j.InstanceID == nil {
 		m = n.findPredecessor(s, &p)
 	}
@@ -57,18 +57,18 @@ func (n *consumerGroup) join(s *State, j *joinRequest) {
 		refuse(errMaxSize)
 		return
 	}
-	n.applyClassicJoin(s, j, m, p, &said)
+	n.applyClassicJoin(s, j, m, p, &metadata)
 }
 
 // applyClassicJoin executes a join that has passed validation.
-func (n *consumerGroup) applyClassicJoin(s *State, j *joinRequest, m *consumerMember, p profile, said *kmsg.ConsumerMemberMetadata) {
+func (n *consumerGroup) applyClassicJoin(s *State, j *joinRequest, m *consumerMember, p profile, metadata *kmsg.ConsumerMemberMetadata) {
 	var replaced *consumerMember
 	if m != nil && m.id != p.id && !m.isClassic() {
 		replaced = m
 	}
 	m, resubscribed := n.updateMember(s, m, p, j.Reason)
 	n.assignIfDue(s, true) // a classic member cannot pick up its assignment with a later heartbeat
-	n.reconcile(s, m, n.topics.reportedByClassic(s.catalog, m, said), resubscribed, m.epoch)
+	n.reconcile(s, m, n.topics.reportedByClassic(s.catalog, m, metadata), resubscribed, m.epoch)
 	n.resetSession(s, m)
 	m.recordRequest(s)
 	m.polled = s.now
@@ -92,17 +92,17 @@ func (n *consumerGroup) supports(j *joinRequest) bool {
 	return j.ProtocolType == consumerType && slices.ContainsFunc(j.protocols, func(p protocol) bool { return n.supported[p.name] == n.classicMembers })
 }
 
-func classicProfile(who identity, said *kmsg.ConsumerMemberMetadata, protocols []protocol, rebalance, session time.Duration) profile {
-	p := profile{identity: who, rebalanceTimeout: rebalance, subscription: newSubscription(said.Topics, ""), protocols: protocols, sessionTimeout: session}
-	if stringOrEmpty(said.Rack) != "" {
-		p.rack = said.Rack
+func classicProfile(who identity, metadata *kmsg.ConsumerMemberMetadata, protocols []protocol, rebalance, session time.Duration) profile {
+	p := profile{identity: who, rebalanceTimeout: rebalance, subscription: newSubscription(metadata.Topics, ""), protocols: protocols, sessionTimeout: session}
+	if stringOrEmpty(metadata.Rack) != "" {
+		p.rack = metadata.Rack
 	}
 	return p
 }
 
 // reportedByClassic returns the partitions that a classic member reports in its join, limited to the topics in which it
 // owns partitions.
-func (all *groupTopics) reportedByClassic(catalog Catalog, m *consumerMember, said *kmsg.ConsumerMemberMetadata) reportedPartitions {
+func (all *groupTopics) reportedByClassic(catalog Catalog, m *consumerMember, metadata *kmsg.ConsumerMemberMetadata) reportedPartitions {
 	ids := map[string][16]byte{}
 	for id := range byTopic(m.owned(), assignedPartition.id) {
 		if name, known := all.nameOf(catalog, id); known {
@@ -110,7 +110,7 @@ func (all *groupTopics) reportedByClassic(catalog Catalog, m *consumerMember, sa
 		}
 	}
 	return func(yield func(partitionID) bool) {
-		for _, owned := range said.OwnedPartitions {
+		for _, owned := range metadata.OwnedPartitions {
 			for _, p := range owned.Partitions {
 				if id, own := ids[owned.Topic]; own && !yield(partitionID{id, p}) {
 					return

@@ -85,12 +85,12 @@ func (s *State) Config(id string) []ConfigEntry {
 
 // Configured validates changes to a group's overrides and returns the resulting overrides, without storing them. A nil
 // value removes an override. If replace is set, all existing overrides are dropped first.
-func (s *State) Configured(id string, changes map[string]*string, isNew bool) (map[string]string, error) {
+func (s *State) Configured(id string, changes map[string]*string, replace bool) (map[string]string, error) {
 	if id == "" || len(id) > maxString {
 		return nil, fmt.Errorf("a group's id has 1 to %d bytes", maxString)
 	}
 	values := map[string]string{}
-	if !isNew {
+	if !replace {
 		values = decodeConfig(s.configs[id])
 	}
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
@@ -112,7 +112,7 @@ func (s *State) Configured(id string, changes map[string]*string, isNew bool) (m
 
 // normalize validates a setting and returns its value in canonical form.
 func (cfg *ConsumerConfig) normalize(name, value string) (string, error) {
-	least, most, flags := time.Duration(0), maxAssignmentInterval, ""
+	minValue, maxValue, flags := time.Duration(0), maxAssignmentInterval, ""
 	switch name {
 	case configOffload:
 		if value = strings.ToLower(value); value != "true" && value != "false" {
@@ -120,16 +120,16 @@ func (cfg *ConsumerConfig) normalize(name, value string) (string, error) {
 		}
 		return value, nil
 	case configSession:
-		least, most, flags = cfg.MinSessionTimeout, cfg.MaxSessionTimeout, " (--group-consumer-min-session-timeout and -max-session-timeout of the sidecars)"
+		minValue, maxValue, flags = cfg.MinSessionTimeout, cfg.MaxSessionTimeout, " (--group-consumer-min-session-timeout and -max-session-timeout of the sidecars)"
 	case configHeartbeat:
-		least, most, flags = cfg.MinHeartbeatInterval, cfg.MaxHeartbeatInterval, " (--group-consumer-min-heartbeat-interval and -max-heartbeat-interval of the sidecars)"
+		minValue, maxValue, flags = cfg.MinHeartbeatInterval, cfg.MaxHeartbeatInterval, " (--group-consumer-min-heartbeat-interval and -max-heartbeat-interval of the sidecars)"
 	case configAssignment:
 	default:
 		return "", fmt.Errorf("a group has no configuration %s", displayName(name))
 	}
 	ms, err := strconv.ParseInt(value, 10, 32)
-	if err != nil || ms < least.Milliseconds() || ms > most.Milliseconds() {
-		return "", fmt.Errorf("%s is %d to %d%s, not %q", name, least.Milliseconds(), most.Milliseconds(), flags, displayName(value))
+	if err != nil || ms < minValue.Milliseconds() || ms > maxValue.Milliseconds() {
+		return "", fmt.Errorf("%s is %d to %d%s, not %q", name, minValue.Milliseconds(), maxValue.Milliseconds(), flags, displayName(value))
 	}
 	return strconv.FormatInt(ms, 10), nil
 }

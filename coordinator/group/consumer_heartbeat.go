@@ -15,7 +15,7 @@ import (
 // A member learns of a change only at its next heartbeat, so the interval decides how long a rebalance takes. It is
 // also librdkafka's request timeout, so it must stay above the pause that a hung sidecar causes.
 //
-// Unlike Kafka: the interval is shorter than 5 s, unless the group would send more than beatsPerSecond.
+// Unlike Kafka: the interval is shorter than 5 s, unless the group would send more than maxHeartbeatsPerSecond.
 const (
 	maxHeartbeatsPerSecond = 2000
 	maxScaledInterval      = 5 * time.Second
@@ -118,7 +118,7 @@ func stringOrEmpty(s *string) string {
 // which is fatal for Java consumers.
 func (s *State) consumerGroupFor(b *heartbeatRequest) (*consumerGroup, *rejection) {
 	m := s.findAndTouch(b.Group).machine()
-	if n, is := m.(*consumerGroup); is {
+	if n, ok := m.(*consumerGroup); ok {
 		return n, nil
 	}
 	if b.MemberEpoch != joinEpoch {
@@ -317,7 +317,7 @@ func (b *heartbeatRequest) profile(m *consumerMember, id string) (p profile, dif
 
 // leavesProfileUnchanged reports whether every profile field in the heartbeat is omitted or equal to the member's.
 func (b *heartbeatRequest) leavesProfileUnchanged(m *consumerMember) bool {
-	same := func(said, known *string) bool { return said == nil || known != nil && *said == *known }
+	same := func(sent, known *string) bool { return sent == nil || known != nil && *sent == *known }
 	return !m.isClassic() && m.clientID == b.client.ID && m.clientHost == b.client.Host &&
 		same(b.InstanceID, m.instance) && same(b.RackID, m.rack) && same(b.ServerAssignor, &m.assignor) &&
 		same(b.SubscribedTopicRegex, &m.subscription.pattern) &&
@@ -327,9 +327,9 @@ func (b *heartbeatRequest) leavesProfileUnchanged(m *consumerMember) bool {
 
 // checkLimits checks p against the group's limits, as the new profile of m or, if m is nil, of a new member.
 func (n *consumerGroup) checkLimits(s *State, m *consumerMember, p *profile) *rejection {
-	more := p.size()
+	growth := p.size()
 	if m != nil {
-		more -= m.size()
+		growth -= m.size()
 	}
 	if m == nil && len(n.byID) >= s.cfg.Consumer.MaxSize {
 		return rejectf(errMaxSize, "the group has as many members as --group-consumer-max-size allows").
@@ -342,7 +342,7 @@ func (n *consumerGroup) checkLimits(s *State, m *consumerMember, p *profile) *re
 	case p.size() > maxRecord-2*maxString-16: // Kafka's error for a record that is too large
 		return rejectf(errServer, "its subscription takes more than the 830 KiB that a record has for it").
 			withHint("have it subscribe to fewer topics, or by a pattern")
-	case more > 0 && n.bytes+more > maxMetadataBytes:
+	case growth > 0 && n.bytes+growth > maxMetadataBytes:
 		return rejectf(errMaxSize, "the subscriptions of its members would take more than 32 MiB").
 			withHint("divide them among several groups, or have them subscribe by a pattern")
 	}

@@ -89,20 +89,20 @@ func (n *consumerGroup) explainRejection(_ *State, req kmsg.Request, on Ground) 
 
 // describeConsumerGroups handles ConsumerGroupDescribe (GroupMetadataManager.consumerGroupDescribe).
 func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescribeRequest) {
-	resp, room := req.ResponseKind().(*kmsg.ConsumerGroupDescribeResponse), in.responseBudget()
+	resp, budget := req.ResponseKind().(*kmsg.ConsumerGroupDescribeResponse), in.responseBudget()
 	for _, id := range req.Groups {
 		d := kmsg.NewConsumerGroupDescribeResponseGroup()
 		d.Group = id
-		switch n, is := s.find(id).machine().(*consumerGroup); {
+		switch n, ok := s.find(id).machine().(*consumerGroup); {
 		case id == "":
 			d.ErrorCode = errInvalidGroup
-		case !is:
+		case !ok:
 			d.ErrorCode, d.ErrorMessage = errGroupNotFound, new("Group "+id+" is not found, or is not a consumer group.")
-		case n.describedSize() > *room:
+		case n.describedSize() > *budget:
 			d.ErrorCode = errServer
 		default:
-			*room -= n.describedSize()
-			if n.describe(s, &d, room); req.IncludeAuthorizedOperations {
+			*budget -= n.describedSize()
+			if n.describe(s, &d, budget); req.IncludeAuthorizedOperations {
 				d.AuthorizedOperations = groupOperations
 			}
 		}
@@ -116,12 +116,12 @@ func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescrib
 func (n *consumerGroup) describedSize() int { return 64 + n.bytes + 16*len(n.owners) }
 
 // describe fills in the group's description, and charges the topic entries to the response budget.
-func (n *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponseGroup, room *int) {
+func (n *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponseGroup, budget *int) {
 	d.State, d.Epoch, d.AssignmentEpoch, d.AssignorName = n.state(), n.epoch, n.assignmentEpoch, n.assignorName(&s.cfg.Consumer)
 	described := func(topics iter.Seq2[[16]byte, []int32]) (a kmsg.Assignment) {
 		for id, partitions := range topics {
 			if name, known := n.topics.nameOf(s.catalog, id); known {
-				*room -= topicEntryBytes + len(name)
+				*budget -= topicEntryBytes + len(name)
 				a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{TopicID: id, Topic: name, Partitions: partitions})
 			}
 		}

@@ -22,10 +22,10 @@ func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 	if len(c.members) == 0 {
 		return newConsumerGroup(firstEpoch), nil
 	}
-	const apart = "stop them first, or choose another group.id"
+	const stopFirstHint = "stop them first, or choose another group.id"
 	switch cfg := &s.cfg.Consumer; {
 	case !cfg.Upgrades:
-		return nil, rejectf(errGroupNotFound, "the group has members of the classic protocol, and --group-consumer-migration-policy allows no upgrade").withHint(apart)
+		return nil, rejectf(errGroupNotFound, "the group has members of the classic protocol, and --group-consumer-migration-policy allows no upgrade").withHint(stopFirstHint)
 	case c.protocolTypeName() != consumerType:
 		return nil, rejectf(errGroupNotFound, "the group's members are no consumers, but of the type %s", displayName(c.protocolTypeName())).
 			withHint("choose another group.id")
@@ -35,18 +35,18 @@ func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 	}
 	n := newConsumerGroup(max(c.generation, firstEpoch))
 	var members []*consumerMember
-	var said []*kmsg.ConsumerMemberMetadata
-	var given []kmsg.ConsumerMemberAssignment
+	var subscriptions []*kmsg.ConsumerMemberMetadata
+	var assignments []kmsg.ConsumerMemberAssignment
 	for _, m := range c.members {
 		if m.isNew { // it has no partitions yet, and will retry its join
 			continue
 		}
 		metadata, assignment := new(kmsg.NewConsumerMemberMetadata()), kmsg.NewConsumerMemberAssignment()
 		if metadata.ReadFrom(m.protocols[0].metadata) != nil || len(m.assignment) > 0 && assignment.ReadFrom(m.assignment) != nil {
-			return nil, rejectf(errGroupNotFound, "the subscription or assignment of %s, a member of the classic protocol, cannot be read", m.name()).withHint(apart)
+			return nil, rejectf(errGroupNotFound, "the subscription or assignment of %s, a member of the classic protocol, cannot be read", m.name()).withHint(stopFirstHint)
 		}
 		if len(assignment.UserData) > 0 && !slices.Contains(builtinAssignors, c.protocolName()) {
-			return nil, rejectf(errGroupNotFound, "the group's members have an assignor of their own, %s, whose data would be lost", displayName(c.protocolName())).withHint(apart)
+			return nil, rejectf(errGroupNotFound, "the group's members have an assignor of their own, %s, whose data would be lost", displayName(c.protocolName())).withHint(stopFirstHint)
 		}
 		p := classicProfile(m.identity, metadata, m.protocols, m.rebalanceTimeout, m.sessionTimeout)
 		if rej := n.checkLimits(s, nil, &p); rej != nil {
@@ -54,19 +54,19 @@ func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 		}
 		next := &consumerMember{profile: p, epoch: c.generation, previousEpoch: c.generation, connectionHistory: m.connectionHistory, consumerActivity: m.consumerActivity}
 		n.add(next)
-		members, said, given = append(members, next), append(said, metadata), append(given, assignment)
+		members, subscriptions, assignments = append(members, next), append(subscriptions, metadata), append(assignments, assignment)
 	}
 	for name, t := range n.topics.changes(s.catalog, false) {
 		n.topics.set(name, t)
 	}
-	return n, n.inheritAssignments(s, members, said, given)
+	return n, n.inheritAssignments(s, members, subscriptions, assignments)
 }
 
 // inheritAssignments assigns each member the partitions that the classic leader assigned to it.
 //
 // Unlike Kafka: a cooperative member also keeps the partitions that it owned at its last join and that have no new
 // owner, because it may still be consuming them.
-func (n *consumerGroup) inheritAssignments(s *State, members []*consumerMember, said []*kmsg.ConsumerMemberMetadata, given []kmsg.ConsumerMemberAssignment) (rej *rejection) {
+func (n *consumerGroup) inheritAssignments(s *State, members []*consumerMember, subscriptions []*kmsg.ConsumerMemberMetadata, assignments []kmsg.ConsumerMemberAssignment) (rej *rejection) {
 	own := func(m *consumerMember, topic string, partitions []int32) {
 		id, known, certain := s.catalog.Watch(topic)
 		if known == 0 && !certain && len(partitions) > 0 { // without the topic id, its partitions could be assigned twice
@@ -79,21 +79,21 @@ func (n *consumerGroup) inheritAssignments(s *State, members []*consumerMember, 
 		}
 	}
 	for i, m := range members {
-		for _, t := range given[i].Topics {
+		for _, t := range assignments[i].Topics {
 			own(m, t.Topic, t.Partitions)
 		}
 	}
 	for i, m := range members {
-		for _, t := range said[i].OwnedPartitions {
+		for _, t := range subscriptions[i].OwnedPartitions {
 			own(m, t.Topic, t.Partitions)
 		}
 		sortOwned(m.assigned)
-		room := 0
+		size := 0
 		for _, p := range m.assigned {
-			room += partitionEntryBytes(m.target, p.partitionID)
+			size += partitionEntryBytes(m.target, p.partitionID)
 			m.target = append(m.target, p.partitionID)
 		}
-		if room > maxTargetBytes {
+		if size > maxTargetBytes {
 			return rejectf(errGroupNotFound, "%s has more partitions than a record holds", m.name()).
 				withHint("start more members of the classic protocol first")
 		}

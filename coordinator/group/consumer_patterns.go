@@ -98,19 +98,19 @@ func (all *groupTopics) matchPatterns(catalog Catalog, resolve bool) map[string]
 func (all *groupTopics) computeMatches(names map[string][]string, kept map[uint64]bool) patternMatches {
 	m := patternMatches{names: names, hashes: map[string][]uint64{}}
 	for _, pattern := range slices.Sorted(maps.Keys(names)) {
-		mark := hashPattern(pattern)
+		hash := hashPattern(pattern)
 		for _, name := range names[pattern] {
 			if list := m.hashes[name]; list != nil || len(m.hashes) < maxGroupTopics {
-				m.hashes[name] = append(list, mark)
+				m.hashes[name] = append(list, hash)
 			} else {
 				m.truncated = true
 			}
 		}
 	}
 	for name, t := range all.byName {
-		for _, mark := range t.patternHashes {
-			if kept[mark] {
-				m.hashes[name] = append(m.hashes[name], mark)
+		for _, hash := range t.patternHashes {
+			if kept[hash] {
+				m.hashes[name] = append(m.hashes[name], hash)
 			}
 		}
 	}

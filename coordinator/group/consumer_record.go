@@ -135,8 +135,8 @@ func (t *groupTopic) encode() []byte {
 		return nil
 	}
 	dst := appendInt32(appendInt32(append(consumerValue(24+8*len(t.patternHashes)), t.id[:]...), t.partitions), int32(len(t.patternHashes)))
-	for _, mark := range t.patternHashes {
-		dst = binary.BigEndian.AppendUint64(dst, mark)
+	for _, hash := range t.patternHashes {
+		dst = binary.BigEndian.AppendUint64(dst, hash)
 	}
 	return dst
 }

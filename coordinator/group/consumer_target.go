@@ -30,11 +30,11 @@ const (
 // revoked.
 func partitionEntryBytes(list []partitionID, p partitionID) int {
 	var index [binary.MaxVarintLen32]byte
-	room := binary.PutUvarint(index[:], uint64(p.index)) + binary.MaxVarintLen32 // plus its assignment epoch
+	size := binary.PutUvarint(index[:], uint64(p.index)) + binary.MaxVarintLen32 // plus its assignment epoch
 	if len(list) < 2 || list[len(list)-2].topic != p.topic {
-		room += topicEntryBytes
+		size += topicEntryBytes
 	}
-	return room
+	return size
 }
 
 // assignIfDue recomputes the target assignment if the group epoch has advanced (maybeUpdateTargetAssignment).
@@ -52,7 +52,7 @@ func (n *consumerGroup) assignIfDue(s *State, immediately bool) {
 	n.assignor = n.assignorName(&s.cfg.Consumer)
 	assignors[n.assignor](a)
 
-	targets, room, items := make([][]partitionID, len(members)), make([]int, len(members)), len(members)
+	targets, size, items := make([][]partitionID, len(members)), make([]int, len(members)), len(members)
 	for i, t := range topics {
 		items += int(t.partitions)
 		for p, owner := range a.topics[i].owners {
@@ -60,13 +60,13 @@ func (n *consumerGroup) assignIfDue(s *State, immediately bool) {
 				continue
 			}
 			next := partitionID{t.id, int32(p)}
-			if room[owner] += partitionEntryBytes(targets[owner], next); room[owner] <= maxTargetBytes {
+			if size[owner] += partitionEntryBytes(targets[owner], next); size[owner] <= maxTargetBytes {
 				targets[owner] = append(targets[owner], next)
 			}
 		}
 	}
 	for i, m := range members {
-		if room[i] > maxTargetBytes {
+		if size[i] > maxTargetBytes {
 			n.reportExcessPartitions(s, m, len(targets[i]))
 		}
 		if !slices.Equal(m.target, targets[i]) {
@@ -93,7 +93,7 @@ func (s *State) assignmentPause(id string, items int) time.Duration {
 func (n *consumerGroup) assignorInput(s *State, members []*consumerMember, topics []*groupTopic) *assignment {
 	a := &assignment{racks: make([]string, len(members)), topics: make([]topicAssignment, len(topics))}
 	subscribers := map[*consumerSubscription][]int32{}
-	byName, byMark := map[string][]int32{}, map[uint64][]int32{} // a subscription is identified by its first member
+	byName, byHash := map[string][]int32{}, map[uint64][]int32{} // a subscription is identified by its first member
 	for i, m := range members {
 		if a.racks[i] = stringOrEmpty(m.rack); m.rack != nil {
 			a.hasRacks = true
@@ -106,14 +106,14 @@ func (n *consumerGroup) assignorInput(s *State, members []*consumerMember, topic
 			byName[name] = append(byName[name], int32(i))
 		}
 		if sub.pattern != "" {
-			byMark[sub.patternHash] = append(byMark[sub.patternHash], int32(i))
+			byHash[sub.patternHash] = append(byHash[sub.patternHash], int32(i))
 		}
 	}
 	at, audiences, key := make(map[[16]byte]*topicAssignment, len(topics)), map[string]*subscriberSet{}, []byte(nil)
 	for i, t := range topics {
 		firsts := byName[t.name]
-		for _, mark := range t.patternHashes {
-			firsts = append(firsts, byMark[mark]...)
+		for _, hash := range t.patternHashes {
+			firsts = append(firsts, byHash[hash]...)
 		}
 		slices.Sort(firsts)
 		key = key[:0]
@@ -141,7 +141,7 @@ func (n *consumerGroup) assignorInput(s *State, members []*consumerMember, topic
 
 // assignorName returns the assignor that most members prefer, or else the first configured one.
 func (n *consumerGroup) assignorName(cfg *ConsumerConfig) string {
-	best, most := cfg.Assignors[0], 0
+	best, maxVotes := cfg.Assignors[0], 0
 	for _, name := range cfg.Assignors {
 		votes := 0
 		for _, m := range n.byID {
@@ -149,19 +149,19 @@ func (n *consumerGroup) assignorName(cfg *ConsumerConfig) string {
 				votes++
 			}
 		}
-		if votes > most {
-			best, most = name, votes
+		if votes > maxVotes {
+			best, maxVotes = name, votes
 		}
 	}
 	return best
 }
 
 // reportExcessPartitions reports that part of a member's share does not fit in its record and is left unassigned.
-func (n *consumerGroup) reportExcessPartitions(s *State, m *consumerMember, given int) {
+func (n *consumerGroup) reportExcessPartitions(s *State, m *consumerMember, assigned int) {
 	name := m.name()
 	s.eff.Refusals = append(s.eff.Refusals, Refusal{
 		Group: n.group.id, Client: displayName(name.Client), Host: name.Host, Asked: "its partitions", Error: "NONE", Reason: NoRoom,
-		Why:    fmt.Sprintf("it gets only the %d partitions that a record holds, and nobody reads the rest of its share", given),
+		Why:    fmt.Sprintf("it gets only the %d partitions that a record holds, and nobody reads the rest of its share", assigned),
 		WayOut: "start more members, or divide the topics among several groups",
 	})
 }

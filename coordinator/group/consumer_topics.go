@@ -118,23 +118,23 @@ func (all *groupTopics) set(name string, t *groupTopic) {
 }
 
 // refSubscription adds (1) or drops (-1) a member's reference to a subscription, and returns the shared copy.
-func (n *consumerGroup) refSubscription(sub *consumerSubscription, more int) *consumerSubscription {
+func (n *consumerGroup) refSubscription(sub *consumerSubscription, delta int) *consumerSubscription {
 	shared, known := n.subscriptions[sub.key]
 	if !known {
 		shared = &consumerSubscription{key: sub.key, names: sub.names, pattern: sub.pattern, patternHash: sub.patternHash}
 		n.subscriptions[sub.key] = shared
 	}
-	if shared.members += more; shared.members == 0 {
+	if shared.members += delta; shared.members == 0 {
 		delete(n.subscriptions, sub.key)
 	} else if known {
 		return shared
 	}
 	all := &n.topics
 	for _, name := range shared.names {
-		all.resubscribed = addCount(all.named, name, more) || all.resubscribed
+		all.resubscribed = addCount(all.named, name, delta) || all.resubscribed
 	}
 	if shared.pattern != "" {
-		all.resubscribed = addCount(all.patterns, shared.pattern, more) || all.resubscribed
+		all.resubscribed = addCount(all.patterns, shared.pattern, delta) || all.resubscribed
 	}
 	return shared
 }
@@ -218,7 +218,7 @@ func (n *consumerGroup) putTopics(s *State, changes map[string]*groupTopic) {
 // Catalog is certain about it.
 func (all *groupTopics) changes(catalog Catalog, resolve bool) (changes map[string]*groupTopic) {
 	all.resubscribed = false
-	marks := all.matchPatterns(catalog, resolve)
+	hashes := all.matchPatterns(catalog, resolve)
 	change := func(name string, t *groupTopic) {
 		if changes == nil {
 			changes = map[string]*groupTopic{}
@@ -234,8 +234,8 @@ func (all *groupTopics) changes(catalog Catalog, resolve bool) (changes map[stri
 		switch exists := partitions > 0 && id != [16]byte{}; {
 		case !exists && old != nil:
 			change(name, nil)
-		case exists && (old == nil || old.id != id || old.partitions != partitions || !slices.Equal(old.patternHashes, marks[name])):
-			change(name, &groupTopic{name, id, partitions, marks[name]})
+		case exists && (old == nil || old.id != id || old.partitions != partitions || !slices.Equal(old.patternHashes, hashes[name])):
+			change(name, &groupTopic{name, id, partitions, hashes[name]})
 		}
 	}
 	for name := range all.named {
@@ -243,13 +243,13 @@ func (all *groupTopics) changes(catalog Catalog, resolve bool) (changes map[stri
 			check(name)
 		}
 	}
-	for name := range marks {
+	for name := range hashes {
 		if all.named[name] == 0 {
 			check(name)
 		}
 	}
 	for name := range all.byName {
-		if all.named[name] == 0 && marks[name] == nil {
+		if all.named[name] == 0 && hashes[name] == nil {
 			change(name, nil)
 		}
 	}

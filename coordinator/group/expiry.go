@@ -104,12 +104,12 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, all bool)
 		return 0, true
 	}
 	now, retention := s.now.UnixMilli(), s.cfg.OffsetsRetention.Milliseconds()
-	seen := s.lastUsed(g)
-	room := maxSweepRecords - len(s.eff.Records)
+	lastUsed := s.lastUsed(g)
+	budget := maxSweepRecords - len(s.eff.Records)
 	var keys [][]byte
 	all = true
 	for t, p := range g.offsetsFrom(s.sweep.topic, s.sweep.partition) {
-		if checked >= checks || len(keys) >= room {
+		if checked >= checks || len(keys) >= budget {
 			s.sweep.topic, s.sweep.partition = t.name(), p.partition
 			all = false
 			break
@@ -125,7 +125,7 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, all bool)
 		}
 		// Unlike Kafka: any use of the group counts, so offsets that are read but rarely committed do not expire.
 		if expired := o.expires != -1 && now >= o.expires ||
-			o.expires == -1 && now-max(from, seen) >= retention; ok && expired {
+			o.expires == -1 && now-max(from, lastUsed) >= retention; ok && expired {
 			keys = append(keys, appendOffsetKey(nil, g.id, t.name(), p.partition))
 		}
 	}

@@ -15,8 +15,8 @@ const maxResponse = 64 << 20
 
 // NewRoom returns a response size budget for all parts of a split request to share.
 func NewRoom() *int {
-	room := maxResponse
-	return &room
+	budget := maxResponse
+	return &budget
 }
 
 func (in *Input) responseBudget() *int {
@@ -91,7 +91,7 @@ func (s *State) fetchGroup(f *offsetFetch, req *kmsg.OffsetFetchRequestGroup) ([
 	if req.Topics == nil && f.version >= 2 {
 		return s.fetchAll(f, req)
 	}
-	g, room := s.findAndTouch(req.Group), *f.budget
+	g, budget := s.findAndTouch(req.Group), *f.budget
 	if code := g.machine().validateFetch(req.MemberID, req.MemberEpoch); code != 0 {
 		return nil, code
 	}
@@ -124,11 +124,11 @@ func (s *State) fetchGroup(f *offsetFetch, req *kmsg.OffsetFetchRequestGroup) ([
 			}
 			f.fill(p, value, found.id, current)
 		}
-		if room -= topicSize(&topics[i]); room < 0 {
+		if budget -= topicSize(&topics[i]); budget < 0 {
 			return nil, errServer
 		}
 	}
-	*f.budget = room
+	*f.budget = budget
 	return topics, 0
 }
 
@@ -138,8 +138,8 @@ func (s *State) fetchAll(f *offsetFetch, req *kmsg.OffsetFetchRequestGroup) ([]k
 	if code := g.machine().validateFetch(req.MemberID, req.MemberEpoch); code != 0 {
 		return nil, code
 	}
-	all, again := f.allOffsets[req.Group]
-	if !again {
+	all, cached := f.allOffsets[req.Group]
+	if !cached {
 		all.topics = []kmsg.OffsetFetchResponseGroupTopic{}
 		if g != nil {
 			for offsets := range g.offsets.all() {

@@ -8,7 +8,7 @@ const OffsetsTopic = "__consumer_offsets"
 // AppendPublic appends a record's value as consumers of OffsetsTopic see it, and returns its timestamp in Unix
 // milliseconds, or -1 if it has none. Offsets are converted to version 3, or to version 1 if they have an expiry time,
 // because version 4 carries private tags and Burrow misreads it.
-func AppendPublic(dst, key, value []byte) (_ []byte, made int64) {
+func AppendPublic(dst, key, value []byte) (_ []byte, timestamp int64) {
 	if k := (reader{b: key}); k.int16() == keyGroup {
 		return append(dst, value...), stateTime(value)
 	}

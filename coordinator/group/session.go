@@ -152,14 +152,14 @@ func (t *sessionTable) oldest() *sessionEntry {
 // emitted its records and only the response was lost. superseded is true if a later request has emitted records and
 // this one has not. Requests are processed in order, so this one was rejected, and executing it now would undo newer
 // changes.
-func (s *State) checkDuplicate(c *Client) (again, superseded bool) {
+func (s *State) checkDuplicate(c *Client) (duplicate, superseded bool) {
 	e := s.sessions.byID[c.Session]
 	if e == nil || c.Ordinal == 0 {
 		return false, false
 	}
 	v := decodeSession(e.value)
-	again = v.has(c.Ordinal)
-	return again, c.Ordinal < v.highest && !again
+	duplicate = v.has(c.Ordinal)
+	return duplicate, c.Ordinal < v.highest && !duplicate
 }
 
 // recordSession emits the session's record if the current request emitted any records.

@@ -10,7 +10,7 @@ import (
 
 // The state's own figure for its size matches the heap within a quarter: for many small groups, few large ones, and long
 // metadata.
-func TestTheStateKnowsItsSize(t *testing.T) {
+func TestBytesEstimatesMemoryUse(t *testing.T) {
 	for _, c := range []struct{ groups, partitions, metadata int }{{100_000, 1, 0}, {100, 1000, 0}, {10_000, 10, 0}, {1000, 10, 1000}} {
 		before := int64(heapInUse())
 		s := NewState(DefaultConfig())

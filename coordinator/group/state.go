@@ -147,9 +147,9 @@ func (s *State) findAndTouch(id string) *group {
 }
 
 // setMachine makes m the group's state machine, and initializes m's embedded machineBase.
-func (g *group) setMachine(m machine, its *machineBase) {
-	*its = machineBase{impl: m, group: g}
-	g.runtime = its
+func (g *group) setMachine(m machine, base *machineBase) {
+	*base = machineBase{impl: m, group: g}
+	g.runtime = base
 }
 
 // machine returns the group's state machine, or the read-only simpleGroup if it has none. g may be nil.

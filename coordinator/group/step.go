@@ -47,8 +47,8 @@ func (s *State) Step(now time.Time, in Input) Effects {
 func (s *State) MayWrite(in *Input) bool {
 	is := api.Is(in.Request)
 	if is.Once {
-		again, superseded := s.checkDuplicate(&in.Client)
-		return !again && !superseded
+		duplicate, superseded := s.checkDuplicate(&in.Client)
+		return !duplicate && !superseded
 	}
 	return (is.Waits || is.Beat) && s.groups[api.GroupsOf(in.Request)[0]].machine().mayWrite(in)
 }
