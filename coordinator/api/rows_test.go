@@ -49,7 +49,7 @@ func eachVersion(t *testing.T, check func(t *testing.T, req kmsg.Request)) {
 }
 
 // An error response carries its code in a field that exists in the request's version.
-func TestAnErrorArrives(t *testing.T) {
+func TestErrorResponseCarriesItsCode(t *testing.T) {
 	const code = 15
 	eachVersion(t, func(t *testing.T, req kmsg.Request) {
 		sent, read := ErrorResponse(req, code), req.ResponseKind()
@@ -88,7 +88,7 @@ func containsCode(v reflect.Value, code int64) bool {
 }
 
 // Splitting a request by group and merging the responses is equivalent to sending it whole.
-func TestPartsMakeTheWhole(t *testing.T) {
+func TestSplitResponsesMergeIntoWhole(t *testing.T) {
 	divided := 0
 	eachVersion(t, func(t *testing.T, req kmsg.Request) {
 		ids := GroupsOf(req)
@@ -117,7 +117,7 @@ func TestPartsMakeTheWhole(t *testing.T) {
 }
 
 // A repeated group id is returned once, but a repeated topic is returned each time.
-func TestWhatARequestNames(t *testing.T) {
+func TestGroupsAndTopicsOfARequest(t *testing.T) {
 	fetch := &kmsg.OffsetFetchRequest{Version: 9, Groups: []kmsg.OffsetFetchRequestGroup{
 		{Group: "b", Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: "x"}, {Topic: "y"}}}, {Group: "a"}, {Group: "b", Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: "x"}}},
 	}}
@@ -144,7 +144,7 @@ func TestWhatARequestNames(t *testing.T) {
 }
 
 // Batching puts each group in exactly one batch, in request order.
-func TestPiecesAreInOrder(t *testing.T) {
+func TestBatchesKeepRequestOrder(t *testing.T) {
 	eachVersion(t, func(t *testing.T, req kmsg.Request) {
 		whole, next := Piece(req, 0, func(string, int) bool { return true })
 		if next != 0 || !reflect.DeepEqual(whole, req) {

@@ -10,12 +10,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// versions are the apis and versions that the core answers.
+// versions holds the range of supported versions for each API key.
 var versions = map[int16][2]int16{8: {2, 10}, 9: {1, 10}, 11: {0, 9}, 12: {0, 4}, 13: {0, 5}, 14: {0, 5}, 15: {0, 6}, 16: {0, 5}, 42: {0, 2}, 47: {0, 0}}
 
-// Each api in each version has a response of its own version, for an error of the whole request and for a request
-// without any fields set: nullable fields are never dereferenced.
-func TestEveryVersionIsAnswered(t *testing.T) {
+// Every version of every API gets a response in that version, both for a top-level error and for a request with no
+// fields set. The latter shows that nullable fields are never dereferenced.
+func TestEveryVersionGetsAResponse(t *testing.T) {
 	for key, span := range versions {
 		for v := span[0]; v <= span[1]; v++ {
 			req := kmsg.RequestForKey(key)
@@ -37,7 +37,7 @@ func TestEveryVersionIsAnswered(t *testing.T) {
 	}
 }
 
-func TestErrorsHaveTheShapeOfTheirApi(t *testing.T) {
+func TestErrorResponsesMatchTheirAPIVersion(t *testing.T) {
 	topics := topicTable{}
 	for text, want := range map[string]string{
 		"join v9 member=m":                       "COORDINATOR_NOT_AVAILABLE member=",
@@ -74,7 +74,7 @@ func TestTopicsWithoutPartitionsInACommit(t *testing.T) {
 	}
 }
 
-func TestUnknownTopicsAreThoseToAskFor(t *testing.T) {
+func TestUnknownTopicsListsTopicsToLookUp(t *testing.T) {
 	topics := topicTable{}
 	topics.add("orders", 3, 1)
 	missing := topicTable{}
@@ -110,14 +110,14 @@ func TestUnknownTopicsAreThoseToAskFor(t *testing.T) {
 	}
 }
 
-// While the upstream cannot be asked, a topic id is looked up in the group's own commits.
-func TestTopicIDsAreRememberedWhileTheUpstreamIsDown(t *testing.T) {
+// While the upstream cluster is unavailable, topic ids are resolved from the group's own commits.
+func TestStoredTopicIDsResolveWhileUpstreamIsDown(t *testing.T) {
 	w := newWorld(t, scriptConfig())
 	all := w.topics
 	w.step("c1", "commit", parseRequest(t, all, "commit v9 offsets=orders/0:5"), 0)
-	w.topics, w.blind = topicTable{}, true
+	w.topics, w.upstreamDown = topicTable{}, true
 	e := w.step("c1", "all", parseRequest(t, all, "fetch v10 topics=null"), 0)
-	if got := showResponse(e.Replies[0].Response); got != "g NONE {id:orders/0 5@-1}" { // else it would be left out
+	if got := showResponse(e.Replies[0].Response); got != "g NONE {id:orders/0 5@-1}" { // the topic would be omitted without its id
 		t.Errorf("all offsets: %s", got)
 	}
 	for text, want := range map[string]string{
@@ -134,7 +134,7 @@ func TestTopicIDsAreRememberedWhileTheUpstreamIsDown(t *testing.T) {
 	}
 }
 
-// A session's map covers 64 ordinals; older requests have long been answered.
+// A session record covers 64 ordinals, because older requests have already completed.
 func TestSessionsRememberSixtyFourOrdinals(t *testing.T) {
 	var v sessionState
 	for _, n := range []uint64{1, 2, 5, 64} {
@@ -155,8 +155,8 @@ func TestSessionsRememberSixtyFourOrdinals(t *testing.T) {
 	}
 }
 
-// A sweep makes way for requests: it works in pieces, each due at once.
-func TestASweepMakesWay(t *testing.T) {
+// A sweep runs in batches, each due immediately, so that requests are served in between.
+func TestSweepYieldsBetweenBatches(t *testing.T) {
 	cfg := scriptConfig()
 	cfg.OffsetsRetention = time.Hour
 	w := newWorld(t, cfg)
@@ -169,7 +169,7 @@ func TestASweepMakesWay(t *testing.T) {
 	for w.state.Deadline().Compare(now) <= 0 {
 		sizes = append(sizes, len(w.state.Tick(now).Records))
 	}
-	if want := slices.Repeat([]int{maxSweepRecords}, 6); !slices.Equal(sizes, want) { // an offset's and its group's
+	if want := slices.Repeat([]int{maxSweepRecords}, 6); !slices.Equal(sizes, want) { // one tombstone per offset and one per group
 		t.Errorf("tombstones come in %v, not %v", sizes, want)
 	}
 	if len(w.state.groups) > 0 {

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// problem makes an assignment: for each topic its number of partitions, and its subscribers.
-func problem(members int, partitions []int, subscribers func(topic int) []int32) *assignment {
+// newTestAssignment returns assignor input with the given partition count and subscribers for each topic.
+func newTestAssignment(members int, partitions []int, subscribers func(topic int) []int32) *assignment {
 	a, shared := &assignment{racks: make([]string, members)}, map[string]*subscriberSet{}
 	for i, n := range partitions {
 		list := subscribers(i)
@@ -36,7 +36,7 @@ func (a *assignment) owners() (all []int32) {
 	return all
 }
 
-// loads checks that each partition has a subscriber as its owner, and gives how many each member has.
+// loads checks that a subscriber owns each partition, and returns the number of partitions per member.
 func (a *assignment) loads(t *testing.T) []int {
 	t.Helper()
 	load := make([]int, len(a.racks))
@@ -51,8 +51,8 @@ func (a *assignment) loads(t *testing.T) []int {
 	return load
 }
 
-// inRacks spreads members over three racks, and gives each partition one replica.
-func (a *assignment) inRacks() {
+// spreadOverRacks spreads the members over three racks, and gives each partition one replica.
+func (a *assignment) spreadOverRacks() {
 	racks := []string{"a", "b", "c"}
 	a.hasRacks = true
 	for m := range a.racks {
@@ -65,7 +65,7 @@ func (a *assignment) inRacks() {
 	}
 }
 
-func (a *assignment) far() (n int) {
+func (a *assignment) crossRackCount() (n int) {
 	for _, t := range a.topics {
 		for p, m := range t.owners {
 			if !a.isRackLocal(m, t.racksOf(p)) {
@@ -78,14 +78,14 @@ func (a *assignment) far() (n int) {
 
 // RangeAssignorTest: testFirstAssignmentTwoMembersTwoTopicsSameSubscriptions, …ThreeMembersThreeTopicsDifferentSubscriptions,
 // …NumMembersGreaterThanNumPartitions.
-func TestRangeGivesConsecutivePartitions(t *testing.T) {
+func TestRangeAssignsContiguousPartitions(t *testing.T) {
 	for _, c := range []struct {
 		a    *assignment
 		want []int32
 	}{
-		{problem(2, []int{3, 2}, firstMembers(2)), []int32{0, 0, 1, 0, 1}},
-		{problem(3, []int{3, 3, 2}, func(topic int) []int32 { return [][]int32{{0}, {0, 2}, {1, 2}}[topic] }), []int32{0, 0, 0, 0, 0, 2, 1, 2}},
-		{problem(3, []int{3, 2}, firstMembers(3)), []int32{0, 1, 2, 0, 1}},
+		{newTestAssignment(2, []int{3, 2}, firstMembers(2)), []int32{0, 0, 1, 0, 1}},
+		{newTestAssignment(3, []int{3, 3, 2}, func(topic int) []int32 { return [][]int32{{0}, {0, 2}, {1, 2}}[topic] }), []int32{0, 0, 0, 0, 0, 2, 1, 2}},
+		{newTestAssignment(3, []int{3, 2}, firstMembers(3)), []int32{0, 1, 2, 0, 1}},
 	} {
 		if assignRange(c.a); !slices.Equal(c.a.owners(), c.want) {
 			t.Errorf("%v, not %v", c.a.owners(), c.want)
@@ -93,21 +93,21 @@ func TestRangeGivesConsecutivePartitions(t *testing.T) {
 	}
 }
 
-func TestRangeKeepsPartitionsInTheirRacksAndTopicsAlike(t *testing.T) {
-	a := problem(3, []int{9, 9}, firstMembers(3))
-	a.inRacks()
+func TestRangeIsRackAwareAndCoPartitions(t *testing.T) {
+	a := newTestAssignment(3, []int{9, 9}, firstMembers(3))
+	a.spreadOverRacks()
 	assignRange(a)
-	if a.far() > 0 || !slices.Equal(a.topics[0].owners, a.topics[1].owners) || !slices.Equal(a.loads(t), []int{6, 6, 6}) {
-		t.Errorf("%v, %d in other racks", a.owners(), a.far())
+	if a.crossRackCount() > 0 || !slices.Equal(a.topics[0].owners, a.topics[1].owners) || !slices.Equal(a.loads(t), []int{6, 6, 6}) {
+		t.Errorf("%v, %d in other racks", a.owners(), a.crossRackCount())
 	}
 }
 
 // OptimizedUniformAssignmentBuilderTest: testValidityAndBalanceForLargeSampleSet, testReassignmentWhenOneMemberAdded…, …Removed….
-func TestUniformIsEvenAndMovesNoMoreThanItMust(t *testing.T) {
+func TestUniformIsBalancedAndSticky(t *testing.T) {
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		members, partitions := 1+r.IntN(12), []int{1 + r.IntN(40), 1 + r.IntN(40), 1 + r.IntN(4)}
-		a := problem(members+1, partitions, firstMembers(members))
+		a := newTestAssignment(members+1, partitions, firstMembers(members))
 		assignUniform(a)
 		before := a.owners()
 		*a.topics[0].subscribers = subscriberSet{firstMembers(members + 1)(0)}
@@ -124,31 +124,32 @@ func TestUniformIsEvenAndMovesNoMoreThanItMust(t *testing.T) {
 	}
 }
 
-func TestUniformBringsPartitionsIntoTheirRacksAsMembersCome(t *testing.T) {
-	a := problem(6, []int{12, 6}, firstMembers(1))
-	a.inRacks()
+func TestUniformBecomesRackLocalAsMembersJoin(t *testing.T) {
+	a := newTestAssignment(6, []int{12, 6}, firstMembers(1))
+	a.spreadOverRacks()
 	for members := 1; members <= 6; members++ {
 		*a.topics[0].subscribers = subscriberSet{firstMembers(members)(0)}
 		assignUniform(a)
 	}
 	before := a.owners()
-	if assignUniform(a); a.far() > 0 || !slices.Equal(a.loads(t), []int{3, 3, 3, 3, 3, 3}) || !slices.Equal(before, a.owners()) {
-		t.Errorf("%v after %v, %d in other racks", a.owners(), before, a.far())
+	if assignUniform(a); a.crossRackCount() > 0 || !slices.Equal(a.loads(t), []int{3, 3, 3, 3, 3, 3}) || !slices.Equal(before, a.owners()) {
+		t.Errorf("%v after %v, %d in other racks", a.owners(), before, a.crossRackCount())
 	}
 }
 
-// UniformHeterogeneousAssignmentBuilderTest: no partition could go to a subscriber with two less, and what is even stays.
-func TestUniformLevelsDifferentSubscriptions(t *testing.T) {
+// UniformHeterogeneousAssignmentBuilderTest: no partition could move to a subscriber that has two fewer, and a balanced
+// assignment does not change.
+func TestUniformBalancesHeterogeneousSubscriptions(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		members := 2 + r.IntN(10)
-		a := problem(members, []int{1 + r.IntN(60), 1 + r.IntN(30), 1 + r.IntN(9), 1 + r.IntN(3)}, func(topic int) []int32 {
+		a := newTestAssignment(members, []int{1 + r.IntN(60), 1 + r.IntN(30), 1 + r.IntN(9), 1 + r.IntN(3)}, func(topic int) []int32 {
 			return slices.DeleteFunc(firstMembers(members)(0), func(m int32) bool { return int(m) != topic%members && r.IntN(2) == 0 })
 		})
 		if seed%2 == 0 {
-			a.inRacks()
+			a.spreadOverRacks()
 		}
-		for i := range a.topics { // the first subscriber had it all
+		for i := range a.topics { // start with everything on the first subscriber
 			t := &a.topics[i]
 			copy(t.owners, slices.Repeat(t.subscribers.members[:1], len(t.owners)))
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// benchTopics is a table of one topic.
+// benchTopics is a topic cache with a single topic.
 type benchTopics struct{}
 
 func (benchTopics) Topic(string) ([16]byte, int32, bool) { return [16]byte{1}, 1 << 20, true }
@@ -28,7 +28,7 @@ func commitOf(group, topic string, partition int32) *kmsg.OffsetCommitRequest {
 	return r
 }
 
-// BenchmarkOffsetCommit commits one partition a request, from 64 sessions in 100 groups.
+// BenchmarkOffsetCommit commits one partition per request, from 64 sessions in 100 groups.
 func BenchmarkOffsetCommit(b *testing.B) {
 	s, now := NewState(DefaultConfig()), time.Now()
 	s.Activate(now, 1)
@@ -46,7 +46,7 @@ func BenchmarkOffsetCommit(b *testing.B) {
 	}
 }
 
-// BenchmarkMemberCommit commits one partition a request, from a thousand members of one group.
+// BenchmarkMemberCommit commits one partition per request, from 1,000 members of one group.
 func BenchmarkMemberCommit(b *testing.B) {
 	s, now := NewState(scriptConfig()), time.Now()
 	s.Activate(now, 1)
@@ -79,7 +79,7 @@ func benchJoin(group string) *kmsg.JoinGroupRequest {
 	return j
 }
 
-// BenchmarkOffsetFetch asks for one partition.
+// BenchmarkOffsetFetch fetches one partition.
 func BenchmarkOffsetFetch(b *testing.B) {
 	s, now := NewState(DefaultConfig()), time.Now()
 	s.Activate(now, 1)
@@ -96,7 +96,7 @@ func BenchmarkOffsetFetch(b *testing.B) {
 	}
 }
 
-// BenchmarkHeartbeat sends heartbeats of one of a thousand members.
+// BenchmarkHeartbeat sends heartbeats in a group of 1,000 members.
 func BenchmarkHeartbeat(b *testing.B) {
 	cfg := scriptConfig()
 	s, now := NewState(cfg), time.Now()
@@ -120,7 +120,7 @@ func BenchmarkHeartbeat(b *testing.B) {
 	}
 }
 
-// BenchmarkMemory reports the bytes for each key, in groups with a hundred keys or one.
+// BenchmarkMemory reports the bytes per key, for groups with 100 keys and with one.
 func BenchmarkMemory(b *testing.B) {
 	for _, shape := range [][3]int{{1000, 10, 10}, {100_000, 1, 1}} {
 		b.Run(fmt.Sprintf("%d×%d×%d", shape[0], shape[1], shape[2]), func(b *testing.B) {
@@ -140,9 +140,9 @@ func BenchmarkMemory(b *testing.B) {
 	}
 }
 
-// BenchmarkMemoryOfAGroup reports the bytes for each of many groups with one offset, by what else there is of them: on a standby,
-// and while this sidecar is active.
-func BenchmarkMemoryOfAGroup(b *testing.B) {
+// BenchmarkMemoryPerGroup reports the bytes per group for groups with one offset and various other records, both on a
+// standby and on the active sidecar.
+func BenchmarkMemoryPerGroup(b *testing.B) {
 	const groups = 50_000
 	mark := append([]byte{0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 1}, "kafka-cluster-id-22-xx"...)
 	sighting := []byte{0, 1, 0, 0, 0, 0, 0, 0, 0, 1}

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// assembly is a group of many consumers, each with two assignors, that subscribe to many topics.
-type assembly struct {
+// largeGroup is a group of many consumers that each support two assignors and subscribe to many topics.
+type largeGroup struct {
 	t      testing.TB
 	s      *State
 	now    time.Time
@@ -21,8 +21,8 @@ type assembly struct {
 	calls  uint64
 }
 
-func assemble(t testing.TB, members, topics int) *assembly {
-	a := &assembly{t: t, s: NewState(scriptConfig()), now: time.UnixMilli(1_000_000_000_000)}
+func newLargeGroup(t testing.TB, members, topics int) *largeGroup {
+	a := &largeGroup{t: t, s: NewState(scriptConfig()), now: time.UnixMilli(1_000_000_000_000)}
 	a.s.Activate(a.now, 1)
 	for i := range topics {
 		a.topics = append(a.topics, fmt.Sprintf("company.department.events-%03d", i))
@@ -33,8 +33,8 @@ func assemble(t testing.TB, members, topics int) *assembly {
 	return a
 }
 
-// says is a member's metadata: without partitions, or with one owned partition of each of some topics.
-func (a *assembly) says(member, owned int) []byte {
+// metadata returns a member's subscription, with one owned partition in each of the given number of topics.
+func (a *largeGroup) metadata(member, owned int) []byte {
 	m := kmsg.NewConsumerMemberMetadata()
 	m.Version, m.Topics = 1, a.topics
 	for i := range owned {
@@ -45,12 +45,12 @@ func (a *assembly) says(member, owned int) []byte {
 	return m.AppendTo(nil)
 }
 
-func (a *assembly) join(member, owned int) []Reply {
+func (a *largeGroup) join(member, owned int) []Reply {
 	a.calls++
 	j := kmsg.NewPtrJoinGroupRequest()
 	j.Version, j.Group, j.ProtocolType, j.SessionTimeoutMillis, j.RebalanceTimeoutMillis = 3, "g", "consumer", 45_000, 60_000
 	j.MemberID = a.ids[member]
-	said := a.says(member, owned)
+	said := a.metadata(member, owned)
 	j.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: said}, {Name: "cooperative-sticky", Metadata: append(said[:len(said):len(said)], 0, 0, 0, 1)}}
 	client := Client{ID: "consumer-orders-1", Host: "/10.0.0.1", Session: Session{1, byte(member), byte(member >> 8)}, Ordinal: a.calls}
 	if a.s.groups["g"] == nil || classicIn(a.s.groups["g"]).byID[j.MemberID] == nil {
@@ -59,8 +59,8 @@ func (a *assembly) join(member, owned int) []Reply {
 	return a.s.Step(a.now, Input{Call: uint64(member + 1), Request: j, Client: client, NewID: fmt.Sprintf("%032d", member)}).Replies
 }
 
-// meet lets all members join, and gives the leader's answer.
-func (a *assembly) meet(owned int) *kmsg.JoinGroupResponse {
+// joinAll joins every member and returns the leader's response.
+func (a *largeGroup) joinAll(owned int) *kmsg.JoinGroupResponse {
 	a.t.Helper()
 	var replies []Reply
 	for i := range a.ids {
@@ -83,8 +83,8 @@ func (a *assembly) meet(owned int) *kmsg.JoinGroupResponse {
 	return leader
 }
 
-// assign makes the leader give each member a partition of some topics.
-func (a *assembly) assign(leader *kmsg.JoinGroupResponse, each int) Effects {
+// assign sends the leader's sync, which assigns each member one partition in each of several topics.
+func (a *largeGroup) assign(leader *kmsg.JoinGroupResponse, each int) Effects {
 	s := kmsg.NewPtrSyncGroupRequest()
 	s.Version, s.Group, s.MemberID, s.Generation = 3, "g", leader.MemberID, leader.Generation
 	for i, id := range a.ids {
@@ -97,21 +97,21 @@ func (a *assembly) assign(leader *kmsg.JoinGroupResponse, each int) Effects {
 	return a.s.Step(a.now, Input{Call: 1e6, Request: s})
 }
 
-// failOver makes another coordinator continue from the records.
-func (a *assembly) failOver() {
+// failOver rebuilds the runtime state from the records, as a new coordinator would.
+func (a *largeGroup) failOver() {
 	a.s.Deactivate()
 	a.s.Activate(a.now, 2)
 }
 
-// A thousand members with a hundred topics each form a group, whatever they own, and another coordinator knows all their
-// metadata.
-func TestManyMembersWithManyTopics(t *testing.T) {
+// A group of 1,000 members with 100 topics each forms however many partitions they own, and all of their metadata
+// survives a failover.
+func TestLargeGroupSurvivesFailover(t *testing.T) {
 	for _, owned := range []int{0, 1, 10, 100} {
-		a := assemble(t, 1000, 100)
-		a.meet(0)
-		leader := a.meet(owned)
+		a := newLargeGroup(t, 1000, 100)
+		a.joinAll(0)
+		leader := a.joinAll(owned)
 		for i, m := range leader.Members {
-			if !bytes.Equal(m.ProtocolMetadata, a.says(i, owned)) {
+			if !bytes.Equal(m.ProtocolMetadata, a.metadata(i, owned)) {
 				t.Fatalf("what %s says is told otherwise", m.MemberID)
 			}
 		}
@@ -134,12 +134,12 @@ func TestManyMembersWithManyTopics(t *testing.T) {
 	}
 }
 
-// The last released version can only read a round without the members' metadata, and a group with their assignments: it
-// continues, and treats a member that joins again as changed.
-func TestTheVersionBeforeReadsLargeGroups(t *testing.T) {
-	a := assemble(t, 1000, 100)
-	a.meet(0)
-	leader := a.meet(10)
+// The previous release cannot read packed metadata. It must still be able to read the rest of the round record, and the
+// assignments in the group record. It then treats a rejoining member as changed.
+func TestPreviousReleaseCanReadLargeGroups(t *testing.T) {
+	a := newLargeGroup(t, 1000, 100)
+	a.joinAll(0)
+	leader := a.joinAll(10)
 	a.assign(leader, 2)
 	g := a.s.groups["g"]
 	r := reader{b: g.record(keyRound)}
@@ -168,8 +168,8 @@ func TestTheVersionBeforeReadsLargeGroups(t *testing.T) {
 	}
 }
 
-// Members that do not fit in get the one error that means it, and the log names the limit.
-func TestWhoHasNoRoomIsToldSo(t *testing.T) {
+// A member that exceeds a limit gets GROUP_MAX_SIZE_REACHED, and the rejection names the limit.
+func TestExceededLimitIsReported(t *testing.T) {
 	join := func(s *State, i int, client string, said int) (code string, e Effects) {
 		j := kmsg.NewPtrJoinGroupRequest()
 		j.Version, j.Group, j.ProtocolType, j.SessionTimeoutMillis = 3, "g", "consumer", 45_000
@@ -210,14 +210,14 @@ func TestWhoHasNoRoomIsToldSo(t *testing.T) {
 			t.Errorf("all have joined, though %s", test.why)
 		}
 	}
-	a := assemble(t, 1000, 100)
-	if e := a.assign(a.meet(0), 100); len(e.Refusals) != 1 || (Problem{e.Refusals[0].Why, e.Refusals[0].WayOut}) != *limitAssignment || errName(e.Replies[0].Response.(*kmsg.SyncGroupResponse).ErrorCode) != "GROUP_MAX_SIZE_REACHED" {
+	a := newLargeGroup(t, 1000, 100)
+	if e := a.assign(a.joinAll(0), 100); len(e.Refusals) != 1 || (Problem{e.Refusals[0].Why, e.Refusals[0].WayOut}) != *limitAssignment || errName(e.Replies[0].Response.(*kmsg.SyncGroupResponse).ErrorCode) != "GROUP_MAX_SIZE_REACHED" {
 		t.Errorf("%+v", e.Refusals)
 	}
 }
 
-// Sayings count and share equal texts, also where checksums are equal by chance.
-func TestMetadataIsKeptOnce(t *testing.T) {
+// The pool shares equal values and tracks their size, even if checksums collide.
+func TestMetadataIsDeduplicated(t *testing.T) {
 	var s metadataPool
 	r := rand.New(rand.NewPCG(1, 1))
 	var held [][]byte
@@ -239,7 +239,7 @@ func TestMetadataIsKeptOnce(t *testing.T) {
 	if len(distinct) > 20 || s.bytes != want {
 		t.Errorf("%d copies, %d bytes, not %d", len(distinct), s.bytes, want)
 	}
-	for sum := range s.byChecksum { // another text has this one's checksum
+	for sum := range s.byChecksum { // simulate a checksum collision
 		other := []byte("other")
 		s.byChecksum[crc(other)] = s.byChecksum[sum]
 		if kept := s.intern(other); &kept[0] != &other[0] || s.bytes != want+len(other) {
@@ -253,9 +253,9 @@ func TestMetadataIsKeptOnce(t *testing.T) {
 	}
 }
 
-// The members' metadata is too much for the record of their round. A leader that comes back to the next coordinator cannot get
-// it, and Java clients end on a subscription that they cannot read.
-func TestAStaticLeaderIsToldWhatAllMembersSay(t *testing.T) {
+// The members' metadata is too large for the round record, so a new coordinator cannot pass it to a restarted leader.
+// It must not send empty metadata instead: an unreadable subscription is fatal for Java clients.
+func TestRestartedStaticLeaderGetsAllSubscriptions(t *testing.T) {
 	s, now := NewState(scriptConfig()), time.UnixMilli(1_000_000_000_000)
 	s.Activate(now, 1)
 	const members = 40
@@ -301,11 +301,12 @@ func TestAStaticLeaderIsToldWhatAllMembersSay(t *testing.T) {
 	}
 }
 
-// BenchmarkLargeRound is the last join of a thousand members with a hundred topics, each owning ten.
+// BenchmarkLargeRound encodes and decodes the round record of 1,000 members that subscribe to 100 topics and own 10
+// partitions each.
 func BenchmarkLargeRound(b *testing.B) {
-	a := assemble(b, 1000, 100)
-	a.meet(0)
-	a.meet(10)
+	a := newLargeGroup(b, 1000, 100)
+	a.joinAll(0)
+	a.joinAll(10)
 	g := a.s.groups["g"]
 	b.Run("write", func(b *testing.B) {
 		for b.Loop() {

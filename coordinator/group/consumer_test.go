@@ -13,11 +13,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// worldCatalog has the world's topics. While the upstream cannot be asked it knows none, as a sidecar that has just become active.
+// worldCatalog serves the world's topics. While the upstream cluster is down it knows none, like a sidecar that has
+// just become active.
 type worldCatalog struct{ w *world }
 
 func (c worldCatalog) Watch(name string) (id [16]byte, partitions int32, certain bool) {
-	if c.w.blind {
+	if c.w.upstreamDown {
 		return id, 0, false
 	}
 	id, partitions, _ = c.w.topics.Topic(name)
@@ -25,7 +26,7 @@ func (c worldCatalog) Watch(name string) (id [16]byte, partitions int32, certain
 }
 
 func (c worldCatalog) Matching(pattern string) ([]string, bool) {
-	if c.w.blind {
+	if c.w.upstreamDown {
 		return nil, false
 	}
 	re := regexp.MustCompile("^(?:" + pattern + ")$")
@@ -35,13 +36,14 @@ func (c worldCatalog) Matching(pattern string) ([]string, bool) {
 func (worldCatalog) Racks(string) [][]string { return nil }
 
 func (c worldCatalog) TopicName(id [16]byte) (string, bool) {
-	if c.w.blind {
+	if c.w.upstreamDown {
 		return "", false
 	}
 	return c.w.topics.TopicName(id)
 }
 
-// checkConsumers: a partition has one owner at most, what is counted is right, and the machine is the one that its records give.
+// checkConsumers checks that no partition has two owners, that the indexes are correct, and that the machine equals one
+// rebuilt from its records.
 func (w *world) checkConsumers(n *consumerGroup, rebuilt *group) {
 	w.t.Helper()
 	owners := map[partitionID]*consumerMember{}
@@ -60,18 +62,18 @@ func (w *world) checkConsumers(n *consumerGroup, rebuilt *group) {
 		w.t.Fatalf("%d partitions have owners, and %d are noted", len(owners), len(n.owners))
 	}
 	if n.epoch == n.assignmentEpoch && !n.needsReassignment && len(n.byID) > 0 && !n.targetsAreComplete() {
-		w.t.Fatalf("the targets do not fit the topics:\n%s", durableConsumers(n))
+		w.t.Fatalf("the targets do not fit the topics:\n%s", dumpConsumerGroup(n))
 	}
 	again, is := rebuilt.machine().(*consumerGroup)
 	if !is {
 		w.t.Fatalf("by its records group %s is a classic one", n.group.id)
 	}
-	if got, want := durableConsumers(n), durableConsumers(again); got != want {
+	if got, want := dumpConsumerGroup(n), dumpConsumerGroup(again); got != want {
 		w.t.Fatalf("group %s live:\n%s\nrebuilt:\n%s", n.group.id, got, want)
 	}
 }
 
-func durableConsumers(n *consumerGroup) string {
+func dumpConsumerGroup(n *consumerGroup) string {
 	text := fmt.Sprintln(n.state(), n.epoch, n.assignmentEpoch, n.reconciled, n.bytes, n.classicMembers, n.supported, len(n.static), len(n.subscriptions),
 		n.topics.named, n.topics.patterns)
 	for _, m := range n.sortedMembers() {
@@ -197,7 +199,7 @@ func showConsumersDescribed(r *kmsg.ConsumerGroupDescribeResponse) string {
 	return strings.Join(groups, "; ")
 }
 
-// beat is a ConsumerGroupHeartbeat. One with epoch 0 has what a join needs, unless it says otherwise.
+// beat builds a ConsumerGroupHeartbeat. With epoch 0, the fields that a join requires get defaults.
 func (a arguments) beat() kmsg.Request {
 	r := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	r.Group, r.MemberID, r.MemberEpoch = a.str("group", "g"), a.str("member", ""), a.number("epoch", 0)
@@ -220,7 +222,7 @@ func (a arguments) beat() kmsg.Request {
 	return r
 }
 
-// classicAssignmentOf encodes "orders/0+1", perhaps with ";DATA" of an assignor's own.
+// classicAssignmentOf encodes an assignment such as "orders/0+1", optionally followed by ";DATA" for user data.
 func classicAssignmentOf(t testing.TB, text string) []byte {
 	text, data, has := strings.Cut(text, ";")
 	topic, partitions, _ := strings.Cut(text, "/")
@@ -231,7 +233,7 @@ func classicAssignmentOf(t testing.TB, text string) []byte {
 	return a.AppendTo(nil)
 }
 
-func (s *scripted) configure(out *strings.Builder, args []datadriven.CmdArg) {
+func (s *scriptRunner) configure(out *strings.Builder, args []datadriven.CmdArg) {
 	changes := map[string]*string{}
 	for _, a := range args[1:] {
 		if changes[a.Key] = nil; len(a.Vals) > 0 {
@@ -243,22 +245,22 @@ func (s *scripted) configure(out *strings.Builder, args []datadriven.CmdArg) {
 		fmt.Fprintln(out, err)
 		return
 	}
-	s.write(out, s.took(s.state.Configure(s.now, args[0].Key, values)))
+	s.write(out, s.record(s.state.Configure(s.now, args[0].Key, values)))
 }
 
-// throng is a State without the world's checks, for groups that are too large for those.
-type throng struct {
+// uncheckedState is a State without the world's invariant checks, which are too slow for very large groups.
+type uncheckedState struct {
 	testing.TB
 	*State
 	w *world
 }
 
-func newThrong(t testing.TB) *throng {
+func newUncheckedState(t testing.TB) *uncheckedState {
 	w := newWorld(t, scriptConfig())
-	return &throng{t, w.state, w}
+	return &uncheckedState{t, w.state, w}
 }
 
-func (c *throng) beat(text string, change func(*kmsg.ConsumerGroupHeartbeatRequest)) (*kmsg.ConsumerGroupHeartbeatResponse, Effects) {
+func (c *uncheckedState) beat(text string, change func(*kmsg.ConsumerGroupHeartbeatRequest)) (*kmsg.ConsumerGroupHeartbeatResponse, Effects) {
 	c.Helper()
 	req := parseRequest(c.TB, c.w.topics, "beat v1 "+text).(*kmsg.ConsumerGroupHeartbeatRequest)
 	if change != nil {
@@ -273,7 +275,7 @@ func (c *throng) beat(text string, change func(*kmsg.ConsumerGroupHeartbeatReque
 	return e.Replies[0].Response.(*kmsg.ConsumerGroupHeartbeatResponse), e
 }
 
-func TestWhatIsTooLargeIsRefusedAndChangesNothing(t *testing.T) {
+func TestOversizedHeartbeatIsRejectedWithoutRecords(t *testing.T) {
 	names := func(n, length int) func(*kmsg.ConsumerGroupHeartbeatRequest) {
 		return func(r *kmsg.ConsumerGroupHeartbeatRequest) {
 			for i := range n {
@@ -295,7 +297,7 @@ func TestWhatIsTooLargeIsRefusedAndChangesNothing(t *testing.T) {
 		"a pattern of classes":     {"regex=(?i)[" + strings.Repeat(`\pL`, 100) + "]", nil, "INVALID_REGULAR_EXPRESSION"},
 	} {
 		t.Run(what, func(t *testing.T) {
-			resp, e := newThrong(t).beat("member=m "+c.text, c.change)
+			resp, e := newUncheckedState(t).beat("member=m "+c.text, c.change)
 			if got := showBeat(resp); got != c.want || len(e.Records) > 0 || len(e.Refusals) != 1 {
 				t.Errorf("%s, %d records, refusals %v", got, len(e.Records), e.Refusals)
 			}
@@ -304,7 +306,7 @@ func TestWhatIsTooLargeIsRefusedAndChangesNothing(t *testing.T) {
 }
 
 func TestAPatternMayMatchTenThousandTopics(t *testing.T) {
-	c := newThrong(t)
+	c := newUncheckedState(t)
 	for i := range 10_000 {
 		c.w.topics.add(fmt.Sprint("t", i), 6, 1)
 	}
@@ -316,8 +318,8 @@ func TestAPatternMayMatchTenThousandTopics(t *testing.T) {
 	}
 }
 
-func TestTopicsBeyondTheLimitAreNamedOnce(t *testing.T) {
-	c := newThrong(t)
+func TestExcessTopicsAreReportedOnce(t *testing.T) {
+	c := newUncheckedState(t)
 	for i := range maxGroupTopics + 1 {
 		c.w.topics.add(fmt.Sprint("t", i), 1, 1)
 	}
@@ -330,8 +332,8 @@ func TestTopicsBeyondTheLimitAreNamedOnce(t *testing.T) {
 	}
 }
 
-func TestPartitionsBeyondARecordAreNamed(t *testing.T) {
-	c := newThrong(t)
+func TestExcessPartitionsAreReported(t *testing.T) {
+	c := newUncheckedState(t)
 	c.w.topics.add("wide", 200_000, 1)
 	resp, e := c.beat("member=m names=wide", nil)
 	if got := len(assignedIn(resp)); got < 100_000 || len(e.Refusals) != 1 || !strings.Contains(e.Refusals[0].Why, fmt.Sprint(got)) {
@@ -339,9 +341,9 @@ func TestPartitionsBeyondARecordAreNamed(t *testing.T) {
 	}
 }
 
-// A member that gives up one partition of each topic has each topic twice in its record: beat checks the size.
-func TestAMemberThatGivesUpPartitionsOfManyTopicsFitsARecord(t *testing.T) {
-	c, names := newThrong(t), []string(nil)
+// A member that revokes one partition of every topic has each topic twice in its record. beat checks the record size.
+func TestRevokingFromManyTopicsFitsInARecord(t *testing.T) {
+	c, names := newUncheckedState(t), []string(nil)
 	for i := range 26_000 {
 		names = append(names, fmt.Sprint("t", i))
 		c.w.topics.add(names[i], 2, 1)
@@ -355,8 +357,9 @@ func TestAMemberThatGivesUpPartitionsOfManyTopicsFitsARecord(t *testing.T) {
 	}
 }
 
-// A downgrade is cut off after each of its records. The member that has left is in the first classic ones, and bothers nobody who joins.
-func TestADowngradeThatIsCutOffLetsOthersJoin(t *testing.T) {
+// The downgrade's append is truncated after each record in turn. The first classic records include a stub for the
+// departed member, which must not block later joins.
+func TestTruncatedDowngradeDoesNotBlockJoins(t *testing.T) {
 	for _, next := range []string{"beat v1 member=three names=orders", "join v9 protocols=range:sub(orders)"} {
 		for kept := 1; kept <= 3; kept++ {
 			w := newWorld(t, scriptConfig())
@@ -373,8 +376,8 @@ func TestADowngradeThatIsCutOffLetsOthersJoin(t *testing.T) {
 	}
 }
 
-// quickly fails if f takes seconds, where it should take milliseconds.
-func quickly(t *testing.T, f func()) {
+// requireFast fails if f, which should take milliseconds, takes more than 5s.
+func requireFast(t *testing.T, f func()) {
 	t.Helper()
 	began := time.Now()
 	if f(); time.Since(began) > 5*time.Second {
@@ -388,22 +391,22 @@ func TestPartitionsMoveQuicklyToAMemberWhoseRackHasNoReplicas(t *testing.T) {
 		{subscribers: &subscriberSet{[]int32{0, 1}}, owners: make([]int32, partitions), racks: slices.Repeat([][]string{{"a", "b", "c"}}, partitions)},
 		{subscribers: &subscriberSet{[]int32{0}}, owners: []int32{0}},
 	}}
-	quickly(t, func() { assignUniform(a) })
+	requireFast(t, func() { assignUniform(a) })
 }
 
-func TestMembersWithATopicEachAreAssignedQuickly(t *testing.T) {
-	c, n := newThrong(t), newConsumerGroup(firstEpoch)
+func TestOneTopicPerMemberIsAssignedQuickly(t *testing.T) {
+	c, n := newUncheckedState(t), newConsumerGroup(firstEpoch)
 	for i := range maxGroupTopics {
 		topic := &groupTopic{name: fmt.Sprint("t", i), partitions: 1}
 		copy(topic.id[:], topic.name)
 		n.topics.set(topic.name, topic)
 		n.add(&consumerMember{profile: profile{identity: identity{id: topic.name}, subscription: newSubscription([]string{topic.name}, "")}})
 	}
-	quickly(t, func() { n.assignorInput(c.State, n.sortedMembers(), slices.Collect(maps.Values(n.topics.byID))) })
+	requireFast(t, func() { n.assignorInput(c.State, n.sortedMembers(), slices.Collect(maps.Values(n.topics.byID))) })
 }
 
-func TestMemberIDsCountTowardsTheLimitOfAGroup(t *testing.T) {
-	c := newThrong(t)
+func TestMemberIDsCountTowardsGroupSizeLimit(t *testing.T) {
+	c := newUncheckedState(t)
 	for i := range maxMetadataBytes/32_000 + 1 {
 		if resp, _ := c.beat(fmt.Sprintf("names=orders member=%032000d", i), nil); resp.ErrorCode == errMaxSize {
 			return
@@ -412,8 +415,8 @@ func TestMemberIDsCountTowardsTheLimitOfAGroup(t *testing.T) {
 	t.Error("all have joined")
 }
 
-func TestDescriptionsOfAGroupWithManyTopicsFitAResponse(t *testing.T) {
-	c := newThrong(t)
+func TestConsumerGroupDescribeResponseIsBounded(t *testing.T) {
+	c := newUncheckedState(t)
 	for i := range 100 {
 		c.w.topics.add(fmt.Sprintf("%d-%0240d", i, 0), 1, 1)
 	}
@@ -429,10 +432,10 @@ func TestDescriptionsOfAGroupWithManyTopicsFitAResponse(t *testing.T) {
 	}
 }
 
-// A thousand members come at once. Their targets are computed a few times, not for each, and they get the default heartbeat
-// interval. Ten thousand get a longer one.
-func TestALargeGroupSparesTheCoordinator(t *testing.T) {
-	c := newThrong(t)
+// When 1,000 members join at once, the target assignment is computed only a few times, and they get the default
+// heartbeat interval. With 10,000 members the interval is longer.
+func TestLargeGroupBatchesAssignmentsAndSlowsHeartbeats(t *testing.T) {
+	c := newUncheckedState(t)
 	c.w.topics.add("wide", 5000, 1)
 	assignments, last := 0, int32(0)
 	for i := range 10_000 {
@@ -447,13 +450,13 @@ func TestALargeGroupSparesTheCoordinator(t *testing.T) {
 	}
 }
 
-// BenchmarkAssignment is the Step in which one more member joins and all get new targets.
+// BenchmarkAssignment measures one more member joining, which recomputes all targets, and leaving again.
 func BenchmarkAssignment(b *testing.B) {
 	for _, assignor := range Assignors {
 		for _, members := range []int{100, 1000} {
 			for _, subscriptions := range []int{1, 10} {
 				b.Run(fmt.Sprintf("%s/5000 partitions/%d members/%d subscriptions", assignor, members, subscriptions), func(b *testing.B) {
-					c := newThrong(b)
+					c := newUncheckedState(b)
 					var topics []string
 					for i := range 50 {
 						topics = append(topics, fmt.Sprint("t", i))
@@ -476,11 +479,11 @@ func BenchmarkAssignment(b *testing.B) {
 	}
 }
 
-// BenchmarkLookAtTopics is a group's periodic look, with so many patterns that each match 10,000 topics.
-func BenchmarkLookAtTopics(b *testing.B) {
+// BenchmarkRefreshTopics measures a group's periodic topic poll, with patterns that each match 10,000 topics.
+func BenchmarkRefreshTopics(b *testing.B) {
 	for _, patterns := range []int{1, maxPatterns} {
 		b.Run(fmt.Sprint(patterns, " patterns"), func(b *testing.B) {
-			c := newThrong(b)
+			c := newUncheckedState(b)
 			for i := range 10_000 {
 				c.w.topics.add(fmt.Sprint("t", i), 1, 1)
 			}
@@ -497,7 +500,7 @@ func BenchmarkLookAtTopics(b *testing.B) {
 	}
 }
 
-// matchesAll has its answer ready, as a sidecar's Catalog has.
+// matchesAll returns a precomputed result, as a sidecar's Catalog does.
 type matchesAll struct {
 	worldCatalog
 	names []string

@@ -11,10 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Honest consumers of both protocols start, stop and are killed in one group, which is upgraded and downgraded on the way. Topics
-// grow; answers are lost; the coordinator fails over, also in the middle of an append. No two ever read one partition, none that
-// runs is fenced by the consumer protocol, and at the end each partition is read.
-func TestAFleetOfBothProtocolsNeverReadsTwice(t *testing.T) {
+// Well-behaved consumers of both protocols start, stop and are killed in one group, which is upgraded and downgraded as
+// a result. Topics grow, responses get lost, and the coordinator fails over, sometimes in the middle of an append. No
+// partition ever has two consumers, no live KIP-848 consumer is fenced, and in the end every partition is consumed.
+func TestMixedProtocolsNeverShareAPartition(t *testing.T) {
 	seeds := uint64(60)
 	if testing.Short() {
 		seeds = 10
@@ -27,34 +27,34 @@ func TestAFleetOfBothProtocolsNeverReadsTwice(t *testing.T) {
 type fleet struct {
 	*world
 	*rand.Rand
-	clients []*consumer
-	waiting map[uint64]*consumer // by call
-	calm    bool                 // nothing goes wrong any more
-	started int
-	story   []string
+	clients   []*consumer
+	waiting   map[uint64]*consumer // by call
+	faultsOff bool                 // stop injecting faults
+	started   int
+	trace     []string
 }
 
-// consumer is a client: of the consumer protocol, or a classic one that is eager or cooperative.
+// consumer is a simulated client. It uses KIP-848, or the classic protocol with eager or cooperative rebalancing.
 type consumer struct {
-	conn            string
-	classic, eager  bool
-	id              string
-	epoch           int32
-	reads, assigned []partitionID
-	says            bool // it sends all fields
-	terse, acks     bool // like librdkafka, it reports only an assignment that differs from its own, until that is answered
-	synced, rejoins bool
-	leads           []kmsg.JoinGroupResponseMember
+	conn                 string
+	classic, eager       bool
+	id                   string
+	epoch                int32
+	reads, assigned      []partitionID
+	sendsFull            bool // send all fields in the next heartbeat
+	likeLibrdkafka, acks bool // librdkafka reports an assignment only if it changed, until it gets a response
+	synced, rejoins      bool
+	groupMembers         []kmsg.JoinGroupResponseMember
 
-	asked   kmsg.Request // unanswered; parked or to be sent again
-	ordinal uint64
-	parked  bool
+	inFlight kmsg.Request // parked, or to be retried
+	ordinal  uint64
+	parked   bool
 }
 
 func newFleet(t *testing.T, seed uint64) *fleet {
 	f := &fleet{world: newWorld(t, scriptConfig()), Rand: rand.New(rand.NewPCG(seed, 1)), waiting: map[uint64]*consumer{}}
 	t.Cleanup(func() {
-		for _, line := range f.story[max(0, len(f.story)-120):] {
+		for _, line := range f.trace[max(0, len(f.trace)-120):] {
 			if t.Failed() {
 				t.Log(line)
 			}
@@ -63,8 +63,8 @@ func newFleet(t *testing.T, seed uint64) *fleet {
 	return f
 }
 
-func (f *fleet) tell(format string, args ...any) {
-	f.story = append(f.story, fmt.Sprintf(format, args...))
+func (f *fleet) tracef(format string, args ...any) {
+	f.trace = append(f.trace, fmt.Sprintf(format, args...))
 }
 
 func (f *fleet) run() {
@@ -79,10 +79,10 @@ func (f *fleet) run() {
 		}
 		f.round()
 	}
-	if f.calm = true; len(f.clients) == 0 {
+	if f.faultsOff = true; len(f.clients) == 0 {
 		f.start()
 	}
-	for range 150 { // the sessions of those that were killed end, and begin anew with a downgrade
+	for range 150 { // long enough for killed clients to expire, even if a downgrade restarts their sessions
 		f.round()
 	}
 	reading := 0
@@ -94,7 +94,8 @@ func (f *fleet) run() {
 	}
 }
 
-// missesPartitions: our classic leaders do not notice new partitions by themselves.
+// missesPartitions reports whether a classic leader has missed new partitions, which the simulated leaders do not watch
+// for.
 func (f *fleet) missesPartitions() bool {
 	c, is := f.state.groups["g"].machine().(*classicGroup)
 	assigned := 0
@@ -110,7 +111,7 @@ func (f *fleet) start() {
 	f.started++
 	c := &consumer{conn: fmt.Sprint("app.", f.started), classic: f.IntN(2) == 0, eager: f.IntN(2) == 0, rejoins: true}
 	if !c.classic {
-		c.id, c.terse = fmt.Sprint("k", f.started), c.eager
+		c.id, c.likeLibrdkafka = fmt.Sprint("k", f.started), c.eager
 	}
 	f.clients = append(f.clients, c)
 }
@@ -119,43 +120,43 @@ func (f *fleet) stop(i int, killed bool) {
 	c := f.clients[i]
 	f.clients = slices.Delete(f.clients, i, i+1)
 	c.reads = nil
-	switch f.tell("%s stops, killed: %v", c.conn, killed); {
-	case killed || c.asked != nil:
+	switch f.tracef("%s stops, killed: %v", c.conn, killed); {
+	case killed || c.inFlight != nil:
 		f.state.Closed(sessionOf(c.conn))
 	case c.classic:
-		f.hand(f.step(c.conn, "", parseRequest(f.t, f.topics, "leave v0 member="+c.id), 0))
+		f.deliver(f.step(c.conn, "", parseRequest(f.t, f.topics, "leave v0 member="+c.id), 0))
 	default:
-		f.hand(f.step(c.conn, "", parseRequest(f.t, f.topics, "beat v1 epoch=-1 member="+c.id), 0))
+		f.deliver(f.step(c.conn, "", parseRequest(f.t, f.topics, "beat v1 epoch=-1 member="+c.id), 0))
 	}
 }
 
-// round is a second in which each client acts once.
+// round simulates one second, in which each client acts once.
 func (f *fleet) round() {
 	for _, i := range f.Perm(len(f.clients)) {
 		c := f.clients[i]
 		if c.parked {
 			continue
 		}
-		if c.asked == nil {
+		if c.inFlight == nil {
 			f.ordinals[c.conn]++
-			c.asked, c.ordinal = f.next(c), f.ordinals[c.conn]
+			c.inFlight, c.ordinal = f.next(c), f.ordinals[c.conn]
 		}
 		f.waiting[f.calls+1], c.parked = c, true
-		e := f.step(c.conn, c.conn, c.asked, c.ordinal)
-		f.tell("%s asks %s, reading %s", c.conn, kmsg.NameForKey(c.asked.Key()), showPartitions(c.reads))
-		if !f.calm && f.IntN(12) == 0 {
-			f.cutOff(e)
+		e := f.step(c.conn, c.conn, c.inFlight, c.ordinal)
+		f.tracef("%s asks %s, reading %s", c.conn, kmsg.NameForKey(c.inFlight.Key()), showPartitions(c.reads))
+		if !f.faultsOff && f.IntN(12) == 0 {
+			f.truncateAndFailOver(e)
 		} else {
-			f.hand(e)
+			f.deliver(e)
 		}
 	}
-	f.advance(time.Second, f.hand)
+	f.advance(time.Second, f.deliver)
 }
 
-// cutOff has the coordinator fail over when only some of a Step's records are replicated. Sidecars send all requests again.
-func (f *fleet) cutOff(e Effects) {
+// truncateAndFailOver fails over with only some of a Step's records replicated. All requests in flight are retried.
+func (f *fleet) truncateAndFailOver(e Effects) {
 	kept := f.IntN(len(e.Records) + 1)
-	f.tell("failover after %d of %d records", kept, len(e.Records))
+	f.tracef("failover after %d of %d records", kept, len(e.Records))
 	f.log[len(f.log)-1].Previous = e.Previous[kept:]
 	f.failover(1, nil)
 	clear(f.waiting)
@@ -164,22 +165,22 @@ func (f *fleet) cutOff(e Effects) {
 	}
 }
 
-// hand gives replies to their clients.
-func (f *fleet) hand(e Effects) {
-	f.answered(e)
+// deliver passes responses to their clients, and drops some of the KIP-848 ones.
+func (f *fleet) deliver(e Effects) {
+	f.takeReplies(e)
 	for _, r := range e.Replies {
 		c := f.waiting[r.Call]
 		if delete(f.waiting, r.Call); !slices.Contains(f.clients, c) {
 			continue
 		}
-		c.asked, c.parked = nil, false
-		if beat, is := r.Response.(*kmsg.ConsumerGroupHeartbeatResponse); is && !f.calm && f.IntN(4) == 0 {
-			f.tell("%s misses %s", c.conn, showBeat(beat))
-			c.says = c.says || !c.terse // its connection broke
+		c.inFlight, c.parked = nil, false
+		if beat, is := r.Response.(*kmsg.ConsumerGroupHeartbeatResponse); is && !f.faultsOff && f.IntN(4) == 0 {
+			f.tracef("%s misses %s", c.conn, showBeat(beat))
+			c.sendsFull = c.sendsFull || !c.likeLibrdkafka // its connection broke
 			continue
 		}
-		f.tell("%s hears %s", c.conn, showResponse(r.Response))
-		f.hear(c, r.Response)
+		f.tracef("%s hears %s", c.conn, showResponse(r.Response))
+		f.handleResponse(c, r.Response)
 	}
 	f.checkReaders()
 }
@@ -203,17 +204,17 @@ func indexes(list []partitionID) (all []int32) {
 	return all
 }
 
-// next is a client's next request. Giving up partitions takes it a moment.
+// next returns a client's next request. Revoking partitions takes a random number of rounds.
 func (f *fleet) next(c *consumer) kmsg.Request {
 	if !c.classic {
 		req := parseRequest(f.t, f.topics, fmt.Sprintf("beat v1 member=%s epoch=%d", c.id, c.epoch)).(*kmsg.ConsumerGroupHeartbeatRequest)
 		if !slices.Equal(c.reads, c.assigned) && f.IntN(2) == 0 {
 			c.reads, c.acks = c.assigned, true
 		}
-		if c.says || c.epoch == 0 {
+		if c.sendsFull || c.epoch == 0 {
 			req.RebalanceTimeoutMillis, req.SubscribedTopicNames = 300_000, []string{"orders"}
 		}
-		if c.says || c.epoch == 0 || c.acks {
+		if c.sendsFull || c.epoch == 0 || c.acks {
 			req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 			if len(c.reads) > 0 {
 				req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: f.topics["orders"].id, Partitions: indexes(c.reads)})
@@ -235,15 +236,16 @@ func (f *fleet) next(c *consumer) kmsg.Request {
 		return req
 	case !c.synced:
 		req := parseRequest(f.t, f.topics, "sync v3"+who).(*kmsg.SyncGroupRequest)
-		req.GroupAssignment = f.lead(c.leads)
+		req.GroupAssignment = f.assignAsLeader(c.groupMembers)
 		return req
 	default:
 		return parseRequest(f.t, f.topics, "heartbeat v4"+who)
 	}
 }
 
-// lead assigns as a cooperative leader does: a partition that another member still has goes to nobody for now.
-func (f *fleet) lead(members []kmsg.JoinGroupResponseMember) (all []kmsg.SyncGroupRequestGroupAssignment) {
+// assignAsLeader assigns like a cooperative leader: a partition that another member still owns stays unassigned for
+// now.
+func (f *fleet) assignAsLeader(members []kmsg.JoinGroupResponseMember) (all []kmsg.SyncGroupRequestGroupAssignment) {
 	owners := map[int32]int{}
 	for i, m := range members {
 		for p := range maps.Keys(ownedPartitions([]protocol{{metadata: m.ProtocolMetadata}})) {
@@ -263,11 +265,11 @@ func (f *fleet) lead(members []kmsg.JoinGroupResponseMember) (all []kmsg.SyncGro
 	return all
 }
 
-func (f *fleet) hear(c *consumer, response kmsg.Response) {
+func (f *fleet) handleResponse(c *consumer, response kmsg.Response) {
 	code := int16(0)
 	switch r := response.(type) {
 	case *kmsg.ConsumerGroupHeartbeatResponse:
-		if c.says = r.ErrorCode == errNotCoordinator; c.says {
+		if c.sendsFull = r.ErrorCode == errNotCoordinator; c.sendsFull {
 			return
 		}
 		if r.ErrorCode != 0 {
@@ -280,7 +282,7 @@ func (f *fleet) hear(c *consumer, response kmsg.Response) {
 		}
 	case *kmsg.JoinGroupResponse:
 		if code = r.ErrorCode; code == 0 || code == errMemberIDRequired {
-			c.id, c.epoch, c.leads, c.rejoins, c.synced = r.MemberID, r.Generation, r.Members, code != 0, false
+			c.id, c.epoch, c.groupMembers, c.rejoins, c.synced = r.MemberID, r.Generation, r.Members, code != 0, false
 		}
 	case *kmsg.SyncGroupResponse:
 		if code = r.ErrorCode; code == 0 {

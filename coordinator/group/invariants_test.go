@@ -10,21 +10,21 @@ import (
 	"time"
 )
 
-// FuzzLaws lets the clients of a seed do as they please, with time, failovers, lost appends and lost answers in
-// between, and checks the laws in world_test.go after every Step and Tick:
+// FuzzInvariants sends random requests, mixed with ticks, failovers, lost appends and lost responses. After every Step
+// and Tick it checks these invariants (world_test.go):
 //
-//   - live = rebuilt: the state is that of the newest record per key, whatever the order across keys; so are the state
-//     machines of the groups, except for what a join phase under way has changed;
-//   - Effects.Previous is what the key held before, and undoing any suffix gives the state before it;
-//   - a Tick before Deadline does nothing;
-//   - a request is answered once, or parked in one place;
-//   - a request that is sent again yields nothing if it has yielded something before;
-//   - what may not write, by MayWrite, yields nothing;
-//   - with the consumer protocol a partition has one owner at most (consumer_test.go);
-//   - a generation is told once, and to members that know the same round.
+//   - The state equals one rebuilt from the latest record per key, applied in any order. So do the state machines,
+//     apart from the changes made by a join phase in progress.
+//   - Effects.Previous holds each key's previous value, and undoing any suffix of the log restores the earlier state.
+//   - A Tick before Deadline does nothing.
+//   - A request gets exactly one response, or is parked exactly once.
+//   - A retry emits no records if the original request did.
+//   - A request for which MayWrite is false emits no records.
+//   - In a consumer group, a partition has at most one owner (consumer_test.go).
+//   - A generation is issued for only one round.
 //
-// A failure prints the seed's script, which TestScripts can run.
-func FuzzLaws(f *testing.F) {
+// On failure it prints a script that TestScripts can run.
+func FuzzInvariants(f *testing.F) {
 	for seed := range uint64(16) {
 		f.Add(seed, uint16(150))
 	}
@@ -33,8 +33,8 @@ func FuzzLaws(f *testing.F) {
 	})
 }
 
-// TestManySeedsKeepTheLaws is FuzzLaws over fixed seeds.
-func TestManySeedsKeepTheLaws(t *testing.T) {
+// TestInvariantsHoldForFixedSeeds runs the simulation of FuzzInvariants with fixed seeds.
+func TestInvariantsHoldForFixedSeeds(t *testing.T) {
 	seeds := uint64(300)
 	if testing.Short() {
 		seeds = 40
@@ -47,19 +47,19 @@ func TestManySeedsKeepTheLaws(t *testing.T) {
 type simulation struct {
 	*world
 	*rand.Rand
-	scripted scripted
-	text     strings.Builder
-	ids      []string          // member ids that clients were told
-	rounds   map[string]string // the known members of each generation
-	deleted  map[string]int    // how often the group began anew
-	sent     []simulated
-	mixed    bool // some clients have the consumer protocol, and all classic ones are consumers
+	runner  scriptRunner
+	text    strings.Builder
+	ids     []string          // member ids returned to clients
+	rounds  map[string]string // the known members of each generation
+	deleted map[string]int    // how often each group was deleted or converted
+	sent    []sentRequest
+	mixed   bool // some clients use KIP-848, and all classic ones are consumers
 }
 
-type simulated struct {
+type sentRequest struct {
 	conn, text string
 	ordinal    uint64
-	yielded    bool
+	emitted    bool
 }
 
 func newSimulation(t *testing.T, seed uint64) *simulation {
@@ -72,7 +72,7 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 		cfg.MaxSize = 2
 	}
 	s := &simulation{world: newWorld(t, cfg), Rand: r, rounds: map[string]string{}, deleted: map[string]int{}}
-	s.scripted.world, s.mixed = s.world, seed%3 == 0
+	s.runner.world, s.mixed = s.world, seed%3 == 0
 	fmt.Fprintf(&s.text, "config initial=%v max-size=%d retention=10m check=1m max-sessions=%d\n----\n\n",
 		cfg.InitialRebalanceDelay, cfg.MaxSize, cfg.MaxSessions)
 	t.Cleanup(func() {
@@ -89,7 +89,7 @@ func (s *simulation) run(steps int) {
 		case n < 2:
 			id, offset := s.oneOf("g", "h"), int64(s.IntN(100))
 			fmt.Fprintf(&s.text, "import %s orders/0:%d\n----\n\n", id, offset)
-			s.note(s.took(s.state.Import(s.now, id, "", true, []ImportedOffset{{Topic: "orders", Offset: offset, LeaderEpoch: -1}})))
+			s.observe(s.record(s.state.Import(s.now, id, "", true, []ImportedOffset{{Topic: "orders", Offset: offset, LeaderEpoch: -1}})))
 		case n < 6 && s.mixed:
 			conn := fmt.Sprint("c", 1+s.IntN(4))
 			fmt.Fprintf(&s.text, "closed %s\n----\n\n", conn)
@@ -97,32 +97,32 @@ func (s *simulation) run(steps int) {
 		case n < 9 && s.mixed:
 			topic := s.oneOf("orders:4", "orders:2/2", "-payments", "payments:2", "news:1")
 			fmt.Fprintf(&s.text, "topics %s\n----\n\n", topic)
-			s.scripted.topic(topic)
+			s.runner.topic(topic)
 		case n < 78:
 			s.request()
 		case n < 90:
 			d := []time.Duration{0, 0, time.Second, 4 * time.Second, 11 * time.Second, time.Minute, 7 * time.Minute}[s.IntN(7)]
 			fmt.Fprintf(&s.text, "tick %v\n----\n\n", d)
-			s.advance(d, s.note)
+			s.advance(d, s.observe)
 		case n < 95:
-			s.again()
+			s.retry()
 		default:
 			undo := s.IntN(1 + min(4, len(s.log)))
 			fmt.Fprintf(&s.text, "failover undo=%d\n----\n\n", undo)
-			order := slices.Collect(maps.Keys(s.newest))
+			order := slices.Collect(maps.Keys(s.latest))
 			slices.Sort(order)
 			s.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
-			if undo > 0 { // nobody was told of undone steps
+			if undo > 0 { // clients never saw the undone steps
 				clear(s.rounds)
 				s.sent = nil
 			}
-			s.note(s.failover(undo, order))
+			s.observe(s.failover(undo, order))
 		}
 		s.checkParked()
 	}
 }
 
-// request sends a request that makes sense half of the time.
+// request sends a random request, which is valid about half of the time.
 func (s *simulation) request() {
 	conn := fmt.Sprint("c", 1+s.IntN(4))
 	group := "group=" + s.oneOf("g", "g", "h")
@@ -146,7 +146,7 @@ func (s *simulation) request() {
 	s.send(conn, text, 0)
 }
 
-// beat is a heartbeat of the consumer protocol, mostly with the epoch that its member has.
+// beat returns a KIP-848 heartbeat, usually with the member's current epoch.
 func (s *simulation) beat(group string) string {
 	id := s.oneOf("k1", "k2", "k3", s.id())
 	text := "beat v1 " + group + " member=" + id + s.oneOf("", "", "", s.instance())
@@ -166,27 +166,27 @@ func (s *simulation) send(conn, text string, ordinal uint64) Effects {
 	}
 	req := parseRequest(s.t, s.topics, text)
 	e := s.step(conn, conn+" "+text, req, ordinal)
-	s.sent = append(s.sent, simulated{conn, text, ordinal, slices.ContainsFunc(e.Records, func(r Record) bool {
+	s.sent = append(s.sent, sentRequest{conn, text, ordinal, slices.ContainsFunc(e.Records, func(r Record) bool {
 		k, _ := parseKey(r.Key)
 		return k.keyType == keySession && r.Value != nil
 	})})
-	s.note(e)
+	s.observe(e)
 	return e
 }
 
-// again sends one of the last requests once more.
-func (s *simulation) again() {
+// retry resends one of the last few requests.
+func (s *simulation) retry() {
 	if len(s.sent) == 0 {
 		return
 	}
 	last := s.sent[len(s.sent)-1-s.IntN(min(3, len(s.sent)))]
 	known := s.state.sessions.byID[sessionOf(last.conn)] != nil
 	e := s.send(last.conn, last.text, last.ordinal)
-	if last.yielded && known && len(e.Records) > 0 && !strings.HasPrefix(last.text, "join") {
+	if last.emitted && known && len(e.Records) > 0 && !strings.HasPrefix(last.text, "join") {
 		s.t.Fatalf("%s was executed twice", last.text)
 	}
 	for _, r := range e.Replies {
-		if last.yielded && known && strings.HasPrefix(showResponse(r.Response), "UNKNOWN") {
+		if last.emitted && known && strings.HasPrefix(showResponse(r.Response), "UNKNOWN") {
 			s.t.Fatalf("%s succeeded, and sent again: %s", last.text, showResponse(r.Response))
 		}
 	}
@@ -197,8 +197,8 @@ func sessionOf(conn string) (id Session) {
 	return id
 }
 
-// note remembers what clients were told, and checks that no generation has two rounds.
-func (s *simulation) note(e Effects) {
+// observe records what clients were told, and checks that no generation is issued for two different rounds.
+func (s *simulation) observe(e Effects) {
 	for _, r := range e.Records {
 		k, _ := parseKey(r.Key)
 		id := string(k.group)
@@ -209,7 +209,7 @@ func (s *simulation) note(e Effects) {
 			c, _ := decodeRound(r.Value)
 			at := fmt.Sprintf("%s %d generation %d", id, s.deleted[id], c.generation)
 			was := s.rounds[at]
-			if now := durable(c); was == "" {
+			if now := dumpClassicGroup(c); was == "" {
 				s.rounds[at] = now
 			} else if strings.Count(was, "\n") != strings.Count(now, "\n") {
 				s.t.Fatalf("%s was told as\n%s\nand as\n%s", at, was, now)
@@ -225,12 +225,12 @@ func (s *simulation) note(e Effects) {
 			}
 		}
 	}
-	s.answered(e)
+	s.takeReplies(e)
 }
 
 func (s *simulation) oneOf(values ...string) string { return values[s.IntN(len(values))] }
 
-// id is mostly that of a current member, else any that was ever handed out.
+// id usually returns the id of a current member, and otherwise a recently issued one.
 func (s *simulation) id() string {
 	if n, is := s.state.groups["g"].machine().(*consumerGroup); is && len(n.byID) > 0 && s.IntN(2) == 0 {
 		return n.sortedMembers()[s.IntN(len(n.byID))].id

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A sorted list stays sorted after any insertion or removal, and no chunk of it is empty or above its limit.
+// A sortedList stays sorted after any insertion or removal, and none of its chunks is empty or oversized.
 func TestASortedListStaysSorted(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for _, next := range []func(i int) int32{
@@ -26,7 +26,7 @@ func TestASortedListStaysSorted(t *testing.T) {
 		for i := range 12_000 {
 			n := next(i % 5000)
 			p, found := list.find(n)
-			if _, upstream := model[n]; upstream != found {
+			if _, exists := model[n]; exists != found {
 				t.Fatalf("%d: found %v", n, found)
 			}
 			switch {
@@ -51,7 +51,7 @@ func checkSorted(t *testing.T, l *sortedList[partitionOffset], model map[int32]b
 	t.Helper()
 	n, last := 0, int64(math.MinInt64)
 	for e := range l.all() {
-		if v, upstream := model[e.partition]; !upstream || v != e.value[0] || int64(e.partition) <= last {
+		if v, exists := model[e.partition]; !exists || v != e.value[0] || int64(e.partition) <= last {
 			t.Fatalf("%d: %d after %d", e.partition, e.value, last)
 		}
 		n, last = n+1, int64(e.partition)
@@ -68,8 +68,8 @@ func checkSorted(t *testing.T, l *sortedList[partitionOffset], model map[int32]b
 	}
 }
 
-// If a request names more topics than the upstream is asked for at once, the known data decides on the rest.
-func TestTheUpstreamIsAskedForSoManyTopics(t *testing.T) {
+// If a request has more topics than maxTopicLookups, the rest use cached metadata.
+func TestTopicLookupsPerRequestAreBounded(t *testing.T) {
 	byName, byID := commitOf("g", "orders", 0), commitOf("g", "orders", 0)
 	byID.Version = 10
 	for i := range 3 * maxTopicLookups {
@@ -85,8 +85,7 @@ func TestTheUpstreamIsAskedForSoManyTopics(t *testing.T) {
 	}
 }
 
-// Ids that are handed out are forgotten once there are too many, the oldest first; a join that is sent again gets its
-// id again.
+// When there are too many pending member ids, the oldest are evicted. A retried join gets the same id again.
 func TestPendingMemberIDsAreBounded(t *testing.T) {
 	s, now := NewState(scriptConfig()), time.Now()
 	s.Activate(now, 1)
@@ -115,8 +114,8 @@ func TestPendingMemberIDsAreBounded(t *testing.T) {
 	}
 }
 
-// A client id that leaves no room in a member id.
-func TestAMemberIDCanBeTold(t *testing.T) {
+// A client id is rejected if the member id derived from it would be too long.
+func TestOverlongClientIDIsRejected(t *testing.T) {
 	for length, want := range map[int]string{32_000: "MEMBER_ID_REQUIRED", 32_731: "INVALID_REQUEST", math.MaxInt16: "INVALID_REQUEST"} {
 		w := newWorld(t, scriptConfig())
 		e := w.step(strings.Repeat("x", length), "join", parseRequest(t, w.topics, "join v4"), 0)
@@ -127,9 +126,9 @@ func TestAMemberIDCanBeTold(t *testing.T) {
 	}
 }
 
-// The records of a thousand members that leave one by one are small.
-func TestDeparturesAreSmall(t *testing.T) {
-	w, members := crowd(t, 1000)
+// Little is written when 1,000 members leave one by one.
+func TestDepartureRecordsAreSmall(t *testing.T) {
+	w, members := joinedGroup(t, 1000)
 	written := 0
 	for _, id := range members[:999] {
 		l := kmsg.NewPtrLeaveGroupRequest()
@@ -149,8 +148,8 @@ func TestDeparturesAreSmall(t *testing.T) {
 	}
 }
 
-// crowd is a group whose members have joined once.
-func crowd(t *testing.T, n int) (w *world, ids []string) {
+// joinedGroup returns a group whose n members have completed their first join.
+func joinedGroup(t *testing.T, n int) (w *world, ids []string) {
 	w = newWorld(t, scriptConfig())
 	for i := range n {
 		join := parseRequest(t, w.topics, "join v3 session=30s protocols=range:rep(A,100)")
@@ -161,9 +160,9 @@ func crowd(t *testing.T, n int) (w *world, ids []string) {
 	return w, ids
 }
 
-// A request that names one partition again and again gets one copy of its metadata, and an error where the response
+// A request that repeats one partition many times shares one copy of its metadata, and gets an error if the response
 // would be huge.
-func TestOffsetFetchKeepsItsMeasure(t *testing.T) {
+func TestOffsetFetchResponseIsBounded(t *testing.T) {
 	w := newWorld(t, scriptConfig())
 	w.step("c1", "commit", parseRequest(t, w.topics, "commit v9 offsets=orders/0:5:rep(m,4096)"), 0)
 	w.step("c1", "commit", parseRequest(t, w.topics, "commit v9 group=h offsets=orders/0:7"), 0)
@@ -187,7 +186,7 @@ func TestOffsetFetchKeepsItsMeasure(t *testing.T) {
 	if resp := fetch(7, 20_000, "g"); errName(resp.ErrorCode) != "UNKNOWN_SERVER_ERROR" || len(resp.Topics) > 0 {
 		t.Errorf("v7: %s", errName(resp.ErrorCode))
 	}
-	resp := fetch(8, 10_000, "g", "g", "h") // each below the measure, the first two above it
+	resp := fetch(8, 10_000, "g", "g", "h") // each is below the limit, but the first two together exceed it
 	var codes []string
 	for _, g := range resp.Groups {
 		codes = append(codes, errName(g.ErrorCode))
@@ -204,8 +203,8 @@ func TestOffsetFetchKeepsItsMeasure(t *testing.T) {
 	}
 }
 
-func TestDescribeGroupsKeepsItsMeasure(t *testing.T) {
-	w, _ := crowd(t, 100)
+func TestDescribeGroupsResponseIsBounded(t *testing.T) {
+	w, _ := joinedGroup(t, 100)
 	r := kmsg.NewPtrDescribeGroupsRequest()
 	r.Version, r.Groups = 5, slices.Repeat([]string{"g"}, 20_000)
 	groups := w.state.Step(w.now, Input{Call: 9999, Request: r}).Replies[0].Response.(*kmsg.DescribeGroupsResponse).Groups
@@ -217,8 +216,8 @@ func TestDescribeGroupsKeepsItsMeasure(t *testing.T) {
 	}
 }
 
-// Protocols that are not chosen take memory, too.
-func TestTheProtocolsOfAGroupAreBounded(t *testing.T) {
+// Protocols that are not selected count towards the limit too.
+func TestUnselectedProtocolsCountTowardsLimit(t *testing.T) {
 	w := newWorld(t, scriptConfig())
 	var codes []string
 	for i := range 6 {
@@ -238,8 +237,8 @@ func TestTheProtocolsOfAGroupAreBounded(t *testing.T) {
 	}
 }
 
-// A sweep makes way within a group as well, and continues where it stopped, whatever comes in between.
-func TestASweepMakesWayWithinAGroup(t *testing.T) {
+// A sweep also yields in the middle of a group, and resumes there despite other requests in between.
+func TestSweepYieldsWithinAGroup(t *testing.T) {
 	cfg := scriptConfig()
 	cfg.OffsetsRetention = time.Hour
 	w := newWorld(t, cfg)
@@ -258,13 +257,13 @@ func TestASweepMakesWayWithinAGroup(t *testing.T) {
 		other := commitOf("a", "orders", int32(len(sizes)))
 		w.state.Step(w.now, Input{Call: 1, Request: other, Topics: w.topics})
 	}
-	if want := []int{maxSweepRecords, maxSweepRecords, maxSweepRecords + 1}; !slices.Equal(sizes, want) { // the last is the group's
+	if want := []int{maxSweepRecords, maxSweepRecords, maxSweepRecords + 1}; !slices.Equal(sizes, want) { // the extra one is the group's tombstone
 		t.Errorf("tombstones come in %v, not %v", sizes, want)
 	}
 	if g := w.state.groups["g"]; g != nil {
 		t.Error("the group is left")
 	}
-	// A group without expired offsets is looked at in pieces, too.
+	// A group without expired offsets is also checked in batches.
 	w.state.Step(w.now, Input{Call: 1, Request: r, Topics: w.topics})
 	if checked, all := w.state.expireGroup(w.state.groups["g"], maxSweepRecords); checked != maxSweepRecords || all {
 		t.Errorf("looked at %d, all: %v", checked, all)
@@ -274,8 +273,8 @@ func TestASweepMakesWayWithinAGroup(t *testing.T) {
 	}
 }
 
-// No timer fires twice in a Tick, however short its time is.
-func TestATickEnds(t *testing.T) {
+// No timer fires twice in one Tick, however short its timeout.
+func TestTickTerminates(t *testing.T) {
 	cfg := scriptConfig()
 	cfg.OffsetsRetentionCheck = -time.Second
 	w := newWorld(t, cfg)

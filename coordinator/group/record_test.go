@@ -11,8 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The bytes of each kind of record, as released. A change here is a new version of the format (docs/internals/formats.md).
-func TestRecordsKeepTheirBytes(t *testing.T) {
+// These are the released encodings of each record type. Changing one needs a new format version
+// (docs/internals/formats.md).
+func TestRecordEncodingsAreStable(t *testing.T) {
 	c := committedOffset{offset: 5, leaderEpoch: 2, metadata: []byte("é"), committed: 3, topicID: [16]byte{1, 15: 2}, confirmed: 4, expires: 6}
 	none := committedOffset{offset: -1, leaderEpoch: -1, committed: 3, expires: -1}
 	for _, f := range []struct {
@@ -36,7 +37,7 @@ func TestRecordsKeepTheirBytes(t *testing.T) {
 		{"session", sessionState{highest: 3, done: 5, term: 7, seq: 9}.encode(), "0001 0000000000000003 0000000000000005 0000000000000007 0000000000000009"},
 		{"group", encodeGroup(sampleGroup(stable), true), "0003 0008636f6e73756d6572 00000004 000572616e6765 00026d31 0000000000000009 00000001 00026d31 00026931 0001 63 0002 2f68 00000bb8 00000fa0 00000001 41 00000001 58"},
 		{"round", encodeRound(sampleGroup(completingRebalance)), "0001 00000004 0008636f6e73756d6572 000572616e6765 00026d31 0000000000000009 00000001 00026d31 00026931 000163 00022f68 00000bb8 00000fa0 01000000000000000000000000000000 0000000000000008 00000002 000572616e6765 0000000141 0006737469636b79 00000000"},
-		{"round, chosen protocol only", encodeRound(wordyGroup()), "0001 00000004 0008636f6e73756d6572 000572616e6765 00026d31 0000000000000009 00000001 00026d31 00026931 000163 00022f68 00000bb8 00000fa0 01000000000000000000000000000000 0000000000000008 00000001 000572616e6765 0000000141"},
+		{"round, chosen protocol only", encodeRound(oversizedGroup()), "0001 00000004 0008636f6e73756d6572 000572616e6765 00026d31 0000000000000009 00000001 00026d31 00026931 000163 00022f68 00000bb8 00000fa0 01000000000000000000000000000000 0000000000000008 00000001 000572616e6765 0000000141"},
 		{"departed", encodeDeparted(&classicGroup{generation: 4, departed: bitmap{}.with(0).with(9)}), "0001 00000004 00000002 0102"},
 	} {
 		if want := strings.ReplaceAll(f.want, " ", ""); hex.EncodeToString(f.got) != want {
@@ -56,16 +57,16 @@ func sampleGroup(state classicState) *classicGroup {
 	return c
 }
 
-// wordyGroup has protocols that take more than a record may hold.
-func wordyGroup() *classicGroup {
+// oversizedGroup returns a group whose protocols do not fit in one record.
+func oversizedGroup() *classicGroup {
 	c := sampleGroup(completingRebalance)
 	m := c.members[0]
 	c.update(m, append(m.protocols, protocol{"wordy", make([]byte, maxRoundBytes)}), m.rebalanceTimeout, m.sessionTimeout, parkedRequest{})
 	return c
 }
 
-// Kafka's own readers must be able to read records with a schema of Kafka's.
-func TestKafkaReadsOurOffsets(t *testing.T) {
+// Records that use a Kafka schema must be readable by Kafka's own decoders.
+func TestOffsetValuesMatchKafkaSchema(t *testing.T) {
 	c := committedOffset{offset: 5, leaderEpoch: 2, metadata: []byte("note"), committed: 3, topicID: [16]byte{1}, confirmed: 4, expires: 6}
 	var v kmsg.OffsetCommitValue
 	if err := v.ReadFrom(c.encode()); err != nil {
@@ -91,7 +92,7 @@ func TestKafkaReadsOurOffsets(t *testing.T) {
 	}
 }
 
-// FuzzRecords: any bytes can be applied without a panic, are given back byte for byte, and can be activated.
+// FuzzRecords checks that any bytes can be applied and activated without a panic, and are returned unchanged.
 func FuzzRecords(f *testing.F) {
 	c := committedOffset{offset: 5, metadata: []byte("m"), committed: 3, confirmed: 4, expires: 6}
 	f.Add(appendOffsetKey(nil, "g", "orders", 0), c.encode())
@@ -101,7 +102,7 @@ func FuzzRecords(f *testing.F) {
 	f.Add(groupKey(keyDeparted, "g"), encodeDeparted(&classicGroup{generation: 4, departed: bitmap{1}}))
 	f.Add(groupKey(keyLastUsed, "g"), []byte{0, 9})
 	f.Add(appendSessionKey(nil, Session{1}), sessionState{highest: 3, done: 5}.encode())
-	f.Add([]byte{0, 3, 0, 1, 'g'}, []byte{0, 0, 0, 0, 0, 1}) // KIP-848's group epoch: not known yet
+	f.Add([]byte{0, 3, 0, 1, 'g'}, []byte{0, 0, 0, 0, 0, 1}) // Kafka's key for the KIP-848 group epoch, an unknown type here
 	f.Add([]byte{}, []byte{})
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		w := newWorld(t, scriptConfig())
@@ -109,7 +110,7 @@ func FuzzRecords(f *testing.F) {
 		if _, known := parseKey(key); known && !bytes.Equal(w.state.Record(key), value) {
 			t.Fatalf("%x is %x", value, w.state.Record(key))
 		}
-		e := w.state.Activate(w.now, 2) // may go on with a rebalance
+		e := w.state.Activate(w.now, 2) // may resume a rebalance
 		w.state.Deactivate()
 		for _, p := range slices.Backward(e.Previous) {
 			w.state.Apply(p)
@@ -135,7 +136,7 @@ func TestPartitionOf(t *testing.T) {
 	}
 }
 
-func TestTiesFallAsInAJavaHashMap(t *testing.T) {
+func TestProtocolTiesFollowJavaHashMapOrder(t *testing.T) {
 	for _, f := range [][2]string{
 		{"range sticky", "sticky range"},
 		{"range roundrobin cooperative-sticky", "range roundrobin cooperative-sticky"},

@@ -15,30 +15,30 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// TestScripts runs testdata. In a script, time stands still but for "tick D"; member ids are made of the client id, which
-// is the connection's name, and a number that counts the requests. The directives:
+// TestScripts runs the scripts in testdata. Time advances only with "tick". A member id consists of the client id, which
+// is the connection's name, and a request counter. The directives are:
 //
-//	config initial=3s max-size=2 retention=1h      begins anew with other settings
-//	settings max-size=1                            the settings of the next replica that takes over
-//	step                                           a line for each request: CONNECTION VERB vVERSION KEY=VALUE …
-//	tick D                                         time passes; timers fire when they are due
-//	failover [undo=N]                              another replica takes over (the last N Steps and Ticks undone)
-//	topics orders:3/2                              the topic has three partitions, and its second id; "-name": gone
-//	blind                                          from now on the upstream cannot be asked
-//	rearm, deadline                                State.Rearm, State.Deadline
-//	import G [orders/0:5]…                         what the group has at the upstream is taken over
-//	rebalances                                     those that have ended since it was last asked
-//	refusals                                       clients that were refused since it was last asked
-//	closed CONNECTION…                             their clients have gone
-//	configure G NAME=VALUE…                        the group's own configuration; without a value an entry goes
-//	quiet                                          from now on records are not shown
-//	state                                          groups, members, offsets, sessions
+//	config initial=3s max-size=2 retention=1h   start from scratch with these settings
+//	settings max-size=1                         set the settings of the next replica to become active
+//	step                                        send one request per line: CONNECTION VERB vVERSION KEY=VALUE …
+//	tick D                                      advance the clock by D and fire the timers that are due
+//	failover [undo=N]                           undo the last N Steps and Ticks, and activate another replica
+//	topics orders:3/2                           give the topic 3 partitions and its second id; "-name" deletes it
+//	blind                                       make the upstream cluster unavailable
+//	rearm, deadline                             call State.Rearm or State.Deadline
+//	import G [orders/0:5]…                      import these upstream offsets for the group
+//	rebalances                                  print the rebalances that ended since the last such directive
+//	refusals                                    print the rejections since the last such directive
+//	closed CONNECTION…                          report that the clients closed these connections
+//	configure G NAME=VALUE…                     override group settings; a name without a value removes its override
+//	quiet                                       stop printing records
+//	state                                       print the groups, members, offsets and sessions
 //
-// The answer of a step is its records and replies. A line "c1 again" sends the last request of c1 once more, with its
-// ordinal, as a sidecar does after a failover; "c1 again 2" the one before.
+// A step prints its records and responses. The line "c1 again" resends the last request of c1 with the same ordinal, as
+// a sidecar does after a failover, and "c1 again 2" resends the one before that.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/scripts", func(t *testing.T, path string) {
-		s := &scripted{world: newWorld(t, scriptConfig())}
+		s := &scriptRunner{world: newWorld(t, scriptConfig())}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			s.t = t
 			return s.directive(d)
@@ -52,7 +52,7 @@ func scriptConfig() Config {
 	return cfg
 }
 
-type scripted struct {
+type scriptRunner struct {
 	*world
 	sent  map[string][]sent // by connection
 	quiet bool
@@ -63,7 +63,7 @@ type sent struct {
 	ordinal uint64
 }
 
-func (s *scripted) directive(d *datadriven.TestData) string {
+func (s *scriptRunner) directive(d *datadriven.TestData) string {
 	var out strings.Builder
 	took := func(e Effects) { s.write(&out, e) }
 	switch d.Cmd {
@@ -84,7 +84,7 @@ func (s *scripted) directive(d *datadriven.TestData) string {
 		s.advance(by, took)
 		s.checkParked()
 	case "failover":
-		undo, order := 0, slices.Sorted(maps.Keys(s.newest))
+		undo, order := 0, slices.Sorted(maps.Keys(s.latest))
 		d.MaybeScanArgs(s.t, "undo", &undo)
 		rand.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
 		took(s.failover(undo, order))
@@ -95,7 +95,7 @@ func (s *scripted) directive(d *datadriven.TestData) string {
 			s.topic(a.Key)
 		}
 	case "blind":
-		s.blind = true
+		s.upstreamDown = true
 	case "quiet":
 		s.quiet = true
 	case "closed":
@@ -114,7 +114,7 @@ func (s *scripted) directive(d *datadriven.TestData) string {
 			o.TopicID, _, _ = s.topics.Topic(o.Topic)
 			offsets = append(offsets, o)
 		}
-		took(s.took(s.state.Import(s.now, id, "", true, offsets)))
+		took(s.record(s.state.Import(s.now, id, "", true, offsets)))
 	case "deadline":
 		at := s.state.Deadline()
 		if at.IsZero() {
@@ -128,10 +128,10 @@ func (s *scripted) directive(d *datadriven.TestData) string {
 		}
 		s.ended = nil
 	case "refusals":
-		for _, r := range s.refused {
+		for _, r := range s.rejected {
 			fmt.Fprintf(&out, "%s %s at %s wanted %s: %s (%s)\n  %s\n  %s\n", r.Group, r.Client, r.Host, r.Asked, r.Error, r.Reason, r.Why, r.WayOut)
 		}
-		s.refused = nil
+		s.rejected = nil
 	case "state":
 		s.dump(&out)
 	default:
@@ -143,7 +143,7 @@ func (s *scripted) directive(d *datadriven.TestData) string {
 	return out.String()
 }
 
-func (s *scripted) config(d *datadriven.TestData) Config {
+func (s *scriptRunner) config(d *datadriven.TestData) Config {
 	cfg := scriptConfig()
 	for _, a := range d.CmdArgs {
 		value := a.Vals[0]
@@ -171,7 +171,7 @@ func (s *scripted) config(d *datadriven.TestData) Config {
 	return cfg
 }
 
-func (s *scripted) topic(arg string) {
+func (s *scriptRunner) topic(arg string) {
 	if name, gone := strings.CutPrefix(arg, "-"); gone {
 		delete(s.topics, name)
 		return
@@ -183,8 +183,8 @@ func (s *scripted) topic(arg string) {
 	s.topics.add(name, int32(n), byte(max(1, g)))
 }
 
-// line runs one request.
-func (s *scripted) line(line string) Effects {
+// line runs the request on one line of a step directive.
+func (s *scriptRunner) line(line string) Effects {
 	conn, text, _ := strings.Cut(line, " ")
 	ordinal := uint64(0)
 	if back, again := strings.CutPrefix(text, "again"); again {
@@ -231,7 +231,7 @@ func parseRequest(t testing.TB, topics topicTable, text string) kmsg.Request {
 	return req
 }
 
-// arguments are the KEY=VALUE of a line; used ones are removed.
+// arguments holds the KEY=VALUE pairs of a line. Each is removed when it is read.
 type arguments struct {
 	t      testing.TB
 	values map[string]string
@@ -265,7 +265,7 @@ func (a arguments) pointer(key string) *string {
 	return &v
 }
 
-// reason is the client's reason, with _ for spaces.
+// reason returns the reason argument, with underscores replaced by spaces.
 func (a arguments) reason() *string {
 	r := a.pointer("reason")
 	if r != nil {
@@ -295,7 +295,7 @@ func (a arguments) number(key string, otherwise int32) int32 {
 	return int32(n)
 }
 
-// list splits at commas that are not in parentheses; nil if the key is absent or null.
+// list splits an argument at commas outside parentheses. It returns nil if the key is absent or null.
 func (a arguments) list(key string) []string {
 	v, ok := a.values[key]
 	delete(a.values, key)
@@ -319,15 +319,15 @@ func (a arguments) list(key string) []string {
 	return items
 }
 
-// metadata is the text itself, sub(orders:0:1,payments) the subscription of a consumer that has two partitions,
-// asg(orders/0+1) an assignment, or rep(x,9).
+// metadata encodes a metadata argument. sub(orders:0:1,payments) is the subscription of a consumer that owns two
+// partitions, asg(orders/0+1) is an assignment, rep(x,9) repeats a string, and anything else is taken literally.
 func (a arguments) metadata(v string) []byte {
 	if topics, ok := strings.CutPrefix(v, "sub("); ok {
 		m := kmsg.NewConsumerMemberMetadata()
 		m.Version = 1
 		for topic := range strings.SplitSeq(strings.TrimSuffix(topics, ")"), ",") {
 			topic, partitions, has := strings.Cut(topic, ":")
-			topic, left := strings.CutPrefix(topic, "-") // it has partitions of it, and no longer subscribes to it
+			topic, left := strings.CutPrefix(topic, "-") // owned, but no longer subscribed to
 			if !left {
 				m.Topics = append(m.Topics, topic)
 			}

@@ -10,15 +10,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// write shows the results of a Step or Tick.
-func (s *scripted) write(out *strings.Builder, e Effects) {
+// write prints the records and responses of a Step or Tick.
+func (s *scriptRunner) write(out *strings.Builder, e Effects) {
 	for _, r := range e.Records {
 		if s.quiet {
 			break
 		}
 		fmt.Fprintf(out, "  + %s\n", s.showRecord(r))
 	}
-	names := s.answered(e)
+	names := s.takeReplies(e)
 	for i, r := range e.Replies {
 		fence := ""
 		if r.Fence {
@@ -28,7 +28,7 @@ func (s *scripted) write(out *strings.Builder, e Effects) {
 	}
 }
 
-func (s *scripted) showRecord(r Record) string {
+func (s *scriptRunner) showRecord(r Record) string {
 	k, ok := parseKey(r.Key)
 	if !ok {
 		return fmt.Sprintf("unknown %x", r.Key)
@@ -84,12 +84,12 @@ func (s *scripted) showRecord(r Record) string {
 	}
 }
 
-// at gives a time since the script's beginning.
-func (s *scripted) at(ms int64) string {
+// at formats a time relative to the start of the script.
+func (s *scriptRunner) at(ms int64) string {
 	return duration(int32(ms - s.start.UnixMilli())).String()
 }
 
-func (s *scripted) showOffset(value []byte) string {
+func (s *scriptRunner) showOffset(value []byte) string {
 	c, _ := decodeOffset(value)
 	text := fmt.Sprintf("%d@%d %q at %s", c.offset, c.leaderEpoch, abbreviate(string(c.metadata)), s.at(c.committed))
 	if c.topicID == [16]byte{} {
@@ -280,8 +280,8 @@ func showDescribed(r *kmsg.DescribeGroupsResponse) string {
 	return strings.Join(groups, "; ")
 }
 
-// dump shows the whole state.
-func (s *scripted) dump(out *strings.Builder) {
+// dump prints the whole state.
+func (s *scriptRunner) dump(out *strings.Builder) {
 	for _, id := range s.state.sortedGroups() {
 		g := s.state.groups[id]
 		if g.imported != nil && !g.exists() {

@@ -8,8 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The state's own figure for its size matches the heap within a quarter: for many small groups, few large ones, and long
-// metadata.
+// Bytes is within 25% of the real heap use, for many small groups, a few large ones, and long metadata.
 func TestBytesEstimatesMemoryUse(t *testing.T) {
 	for _, c := range []struct{ groups, partitions, metadata int }{{100_000, 1, 0}, {100, 1000, 0}, {10_000, 10, 0}, {1000, 10, 1000}} {
 		before := int64(heapInUse())
@@ -41,7 +40,7 @@ func TestBytesEstimatesMemoryUse(t *testing.T) {
 	}
 }
 
-func TestWhatReplacesAnOffsetDoesNotGrowTheState(t *testing.T) {
+func TestOverwritingAnOffsetDoesNotGrowState(t *testing.T) {
 	w := newWorld(t, scriptConfig())
 	grows := func(req kmsg.Request) bool { return w.state.Grows(&Input{Request: req, Topics: w.topics}) }
 	join := kmsg.NewPtrJoinGroupRequest()

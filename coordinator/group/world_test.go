@@ -14,25 +14,25 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// world is a State with a clock, its clients and the log of its records. The laws are checked after each Step and Tick.
+// world is a State with a fake clock, clients and a log. It checks the invariants after every Step and Tick.
 type world struct {
-	t      testing.TB
-	cfg    Config
-	state  *State
-	now    time.Time
-	start  time.Time
-	topics topicTable
-	blind  bool // the upstream cannot be asked
-	term   uint64
+	t            testing.TB
+	cfg          Config
+	state        *State
+	now          time.Time
+	start        time.Time
+	topics       topicTable
+	upstreamDown bool
+	term         uint64
 
 	calls    uint64
 	ids      int
-	names    map[uint64]string // of the calls that wait for an answer
+	names    map[uint64]string // names of the calls that await a response
 	ordinals map[string]uint64 // by connection
 	log      []Effects         // of this activation
-	newest   map[string]Record // by key, as in a store
+	latest   map[string]Record // by key, as in a store
 	ended    []Rebalance
-	refused  []Refusal
+	rejected []Refusal
 }
 
 type topicTable map[string]struct {
@@ -68,7 +68,7 @@ func (t topicTable) add(name string, partitions int32, generation byte) {
 func newWorld(t testing.TB, cfg Config) *world {
 	w := &world{
 		t: t, cfg: cfg, now: time.UnixMilli(1_000_000_000_000), topics: topicTable{},
-		names: map[uint64]string{}, ordinals: map[string]uint64{}, newest: map[string]Record{},
+		names: map[uint64]string{}, ordinals: map[string]uint64{}, latest: map[string]Record{},
 	}
 	w.start = w.now
 	w.topics.add("orders", 3, 1)
@@ -81,10 +81,11 @@ func newWorld(t testing.TB, cfg Config) *world {
 
 func (w *world) activate() Effects {
 	w.term++
-	return w.took(w.state.Activate(w.now, w.term))
+	return w.record(w.state.Activate(w.now, w.term))
 }
 
-// step sends a request over a connection, which is named CLIENT[.ANY[@SIDECAR]]; its reply is named name. An ordinal of 0 is the connection's next.
+// step sends a request on a connection named CLIENT[.ANY[@SIDECAR]], and labels its response with name. An ordinal of 0
+// means the connection's next one.
 func (w *world) step(conn, name string, req kmsg.Request, ordinal uint64) Effects {
 	w.calls++
 	w.ids++
@@ -98,34 +99,34 @@ func (w *world) step(conn, name string, req kmsg.Request, ordinal uint64) Effect
 	c.ID, _, _ = strings.Cut(conn, ".")
 	_, c.Via, _ = strings.Cut(conn, "@")
 	in := Input{
-		Call: w.calls, Request: req, Client: c, NewID: fmt.Sprint(w.ids), Topics: w.topics, AcceptUnknownTopics: w.blind,
+		Call: w.calls, Request: req, Client: c, NewID: fmt.Sprint(w.ids), Topics: w.topics, AcceptUnknownTopics: w.upstreamDown,
 	}
 	may := w.state.MayWrite(&in)
 	e := w.state.Step(w.now, in)
 	if !may && len(e.Records) > 0 {
 		w.t.Fatalf("%T yielded records, which MayWrite had ruled out", req)
 	}
-	return w.took(e)
+	return w.record(e)
 }
 
-// took notes the effects and checks the laws.
-func (w *world) took(e Effects) Effects {
+// record appends the effects to the log and checks the invariants.
+func (w *world) record(e Effects) Effects {
 	w.t.Helper()
 	w.log = append(w.log, e)
 	w.ended = append(w.ended, e.Rebalances...)
-	w.refused = append(w.refused, e.Refusals...)
+	w.rejected = append(w.rejected, e.Refusals...)
 	if len(e.Records) != len(e.Previous) {
 		w.t.Fatalf("%d records, %d previous", len(e.Records), len(e.Previous))
 	}
 	for i, r := range e.Records {
-		before := w.newest[string(r.Key)]
+		before := w.latest[string(r.Key)]
 		if p := e.Previous[i]; !bytes.Equal(p.Key, r.Key) || !bytes.Equal(p.Value, before.Value) || (p.Value == nil) != (before.Value == nil) {
 			w.t.Fatalf("previous of %x is %x, not %x", r.Key, p.Value, before.Value)
 		}
 		if len(r.Key)+len(r.Value) > maxRecord {
 			w.t.Fatalf("a record of %d bytes", len(r.Key)+len(r.Value))
 		}
-		w.newest[string(r.Key)] = r
+		w.latest[string(r.Key)] = r
 	}
 	for _, r := range e.Replies {
 		if _, waiting := w.names[r.Call]; !waiting {
@@ -139,8 +140,8 @@ func (w *world) took(e Effects) Effects {
 	return e
 }
 
-// answered removes the replies' calls from the waiting list and gives their names.
-func (w *world) answered(e Effects) []string {
+// takeReplies marks the calls that have a response as completed, and returns their names.
+func (w *world) takeReplies(e Effects) []string {
 	var names []string
 	for _, r := range e.Replies {
 		names = append(names, w.names[r.Call])
@@ -149,15 +150,15 @@ func (w *world) answered(e Effects) []string {
 	return names
 }
 
-// check: the state is that of the newest records; Record gives them back; the parked requests are the waiting ones.
+// check verifies that the state equals one rebuilt from the latest records, and that Record returns those records.
 func (w *world) check() {
 	w.t.Helper()
-	rebuilt := w.rebuild(slices.Sorted(maps.Keys(w.newest)))
-	if got, want := hardState(w.state), hardState(rebuilt); got != want {
+	rebuilt := w.rebuild(slices.Sorted(maps.Keys(w.latest)))
+	if got, want := dumpDurableState(w.state), dumpDurableState(rebuilt); got != want {
 		w.t.Fatalf("live:\n%s\nrebuilt:\n%s", got, want)
 	}
 	keys := 0
-	for k, r := range w.newest {
+	for k, r := range w.latest {
 		if r.Value != nil {
 			keys++
 		}
@@ -176,7 +177,7 @@ func (w *world) check() {
 		}
 		c, live := classicIn(rebuilt.groups[id]), classicIn(g)
 		if live.state == preparingRebalance {
-			for _, m := range c.members { // a join phase's changes are kept at its end, departures at once
+			for _, m := range c.members { // departures are stored at once, other changes at the end of the join phase
 				if m.instance == nil && live.byID[m.id] == nil || m.instance != nil && live.static[*m.instance] == nil {
 					w.t.Fatalf("%s has left group %s, and is back", m.id, id)
 				}
@@ -185,13 +186,13 @@ func (w *world) check() {
 		if g.runtime == nil || live.state == preparingRebalance {
 			continue
 		}
-		if got, want := durable(live), durable(c); got != want {
+		if got, want := dumpClassicGroup(live), dumpClassicGroup(c); got != want {
 			w.t.Fatalf("group %s live:\n%s\nrebuilt:\n%s", id, got, want)
 		}
 	}
 }
 
-// checkParked: a request is answered or parked, never forgotten, and parked in one place.
+// checkParked verifies that every request without a response is parked exactly once.
 func (w *world) checkParked() {
 	w.t.Helper()
 	parked := map[uint64]bool{}
@@ -219,17 +220,17 @@ func (w *world) checkParked() {
 	}
 }
 
-// rebuild applies the newest record of each key, in this order of keys.
+// rebuild returns a new State with the latest record of each key applied in the given order.
 func (w *world) rebuild(order []string) *State {
 	s := NewState(w.cfg)
 	s.Consult(worldCatalog{w})
 	for _, k := range order {
-		s.Apply(w.newest[k])
+		s.Apply(w.latest[k])
 	}
 	return s
 }
 
-// advance lets time pass, with a Tick at each deadline and one just before, which must do nothing.
+// advance moves the clock forward. It calls Tick at each deadline, and also just before it, which must do nothing.
 func (w *world) advance(d time.Duration, took func(Effects)) {
 	w.t.Helper()
 	until := w.now.Add(d)
@@ -246,37 +247,37 @@ func (w *world) advance(d time.Duration, took func(Effects)) {
 		if at.After(w.now) {
 			w.now = at
 		}
-		e := w.took(w.state.Tick(w.now))
+		e := w.record(w.state.Tick(w.now))
 		took(e)
 	}
 	w.now = until
 }
 
-// failover ends the activation: the last undo Effects are undone, and another replica, which has applied the records in
-// an order of its own, becomes active. Calls that waited are forgotten; their clients send them again.
+// failover undoes the last undo Effects and activates another replica, which has applied the records in the given
+// order. Waiting calls are dropped, and their clients are expected to retry.
 func (w *world) failover(undo int, order []string) Effects {
 	w.t.Helper()
-	w.end(undo)
+	w.deactivate(undo)
 	if order == nil {
-		order = slices.Sorted(maps.Keys(w.newest))
+		order = slices.Sorted(maps.Keys(w.latest))
 	}
 	rebuilt := w.rebuild(order)
-	if got, want := hardState(rebuilt), hardState(w.state); got != want {
+	if got, want := dumpDurableState(rebuilt), dumpDurableState(w.state); got != want {
 		w.t.Fatalf("rebuilt:\n%s\nwas:\n%s", got, want)
 	}
 	w.state = rebuilt
 	return w.activate()
 }
 
-// end undoes the last Effects of the activation and deactivates.
-func (w *world) end(undo int) {
+// deactivate undoes the last undo Effects and deactivates the State.
+func (w *world) deactivate(undo int) {
 	w.t.Helper()
 	for ; undo > 0 && len(w.log) > 0; undo-- {
 		e := w.log[len(w.log)-1]
 		w.log = w.log[:len(w.log)-1]
 		for _, p := range slices.Backward(e.Previous) {
 			w.state.Apply(p)
-			w.newest[string(p.Key)] = p
+			w.latest[string(p.Key)] = p
 		}
 	}
 	w.log = nil
@@ -285,12 +286,12 @@ func (w *world) end(undo int) {
 		w.t.Fatal("a timer is left after Deactivate")
 	}
 	clear(w.names)
-	if got, want := hardState(w.state), hardState(w.rebuild(slices.Collect(maps.Keys(w.newest)))); got != want {
+	if got, want := dumpDurableState(w.state), dumpDurableState(w.rebuild(slices.Collect(maps.Keys(w.latest)))); got != want {
 		w.t.Fatalf("after undo:\n%s\nbefore:\n%s", got, want)
 	}
 }
 
-// classicIn gives a group's classic machine; one without a state machine, or of another kind, has an empty one.
+// classicIn returns a group's classic state machine, or an empty one if it has none.
 func classicIn(g *group) *classicGroup {
 	if c, is := g.machine().(*classicGroup); is {
 		return c
@@ -298,8 +299,8 @@ func classicIn(g *group) *classicGroup {
 	return newClassicGroup()
 }
 
-// hardState writes all data that a State keeps of its records.
-func hardState(s *State) string {
+// dumpDurableState formats everything that a State derives from its records.
+func dumpDurableState(s *State) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "doubt %x\nconfigs %x\n", s.doubt.record, s.configs)
 	for _, id := range s.sortedGroups() {
@@ -315,10 +316,10 @@ func hardState(s *State) string {
 			}
 		}
 		if !g.offsets.empty() {
-			b.WriteString(broken(&g.offsets, func(t *topicOffsets) string { return t.name() }))
+			b.WriteString(checkList(&g.offsets, func(t *topicOffsets) string { return t.name() }))
 		}
 		for t := range g.offsets.all() {
-			b.WriteString(broken(&t.list, func(p *partitionOffset) int32 { return p.partition }))
+			b.WriteString(checkList(&t.list, func(p *partitionOffset) int32 { return p.partition }))
 			for p := range t.list.all() {
 				fmt.Fprintf(&b, "  %s/%d %x\n", t.name(), p.partition, p.value)
 			}
@@ -335,8 +336,8 @@ func hardState(s *State) string {
 	return b.String() + strings.Join(sessions, "\n")
 }
 
-// broken says whether a list is unsorted, or has chunks that it should not have.
-func broken[T any, K cmp.Ordered](l *sortedList[T], key func(*T) K) string {
+// checkList returns a marker if the list is unsorted, empty or has empty chunks, and otherwise "".
+func checkList[T any, K cmp.Ordered](l *sortedList[T], key func(*T) K) string {
 	var keys []K
 	for e := range l.all() {
 		keys = append(keys, key(e))
@@ -352,8 +353,8 @@ func broken[T any, K cmp.Ordered](l *sortedList[T], key func(*T) K) string {
 	return ""
 }
 
-// durable writes the parts of a state machine that must outlive it.
-func durable(c *classicGroup) string {
+// dumpClassicGroup formats the parts of a classic group that must survive a failover.
+func dumpClassicGroup(c *classicGroup) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s generation %d type %s protocol %s leader %s", c.state, c.generation, show(c.protocolType), show(c.protocol), c.leader)
 	for _, m := range c.members {
