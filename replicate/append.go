@@ -10,16 +10,16 @@ import (
 // that term has failed before.
 var ErrNotLeader = errors.New("not the leader in that term")
 
-// pending is an entry in flight: raft answers, or err is the answer already.
-type pending struct {
+// pendingEntry is an entry in flight: raft answers, or err is the answer already.
+type pendingEntry struct {
 	term, sequence uint64
 	future         raft.ApplyFuture
 	err            error
 }
 
-// append takes entries as long as fewer than EntriesInFlight are in flight, and gives them to raft. No linger: the
+// appendLoop takes entries as long as fewer than EntriesInFlight are in flight, and gives them to raft. No linger: the
 // coordinator gathers what arrives meanwhile into its next entry.
-func (r *replica) append() {
+func (r *replica) appendLoop() {
 	defer close(r.inFlight)
 	var encoder entryEncoder
 	for {
@@ -30,21 +30,21 @@ func (r *replica) append() {
 		}
 		select {
 		case e := <-r.entries:
-			if !r.takeTurn() {
+			if !r.lockProposals() {
 				return
 			}
-			r.unanswered.Add(1)
-			r.inFlight <- r.offer(&encoder, &e)
-			<-r.turn
+			r.pendingCount.Add(1)
+			r.inFlight <- r.propose(&encoder, &e)
+			<-r.proposeLock
 		case <-r.stop:
 			return
 		}
 	}
 }
 
-// offer gives one entry to raft, unless its term is over or has failed.
-func (r *replica) offer(encoder *entryEncoder, e *Entry) pending {
-	p := pending{term: e.Term, sequence: e.Sequence}
+// propose gives one entry to raft, unless its term is over or has failed.
+func (r *replica) propose(encoder *entryEncoder, e *Entry) pendingEntry {
+	p := pendingEntry{term: e.Term, sequence: e.Sequence}
 	term, leading := r.leadership()
 	switch {
 	case !leading || term != e.Term || r.failedTerm.Load() >= e.Term:
@@ -59,7 +59,7 @@ func (r *replica) offer(encoder *entryEncoder, e *Entry) pending {
 	}
 	if p.err != nil {
 		// From here on, not only once settle has told: the next entry may already wait.
-		r.fail(e.Term)
+		r.markTermFailed(e.Term)
 		return p
 	}
 	l := raft.Log{Data: b}
@@ -70,25 +70,25 @@ func (r *replica) offer(encoder *entryEncoder, e *Entry) pending {
 	return p
 }
 
-// settle waits for raft's answers in the order of the entries. An answer comes after the fsm has handed the entry on,
+// awaitResults waits for raft's answers in the order of the entries. An answer comes after the fsm has handed the entry on,
 // so a Failed never overtakes an Applied.
-func (r *replica) settle() {
+func (r *replica) awaitResults() {
 	for p := range r.inFlight {
 		err := p.err
 		if err == nil {
 			err = p.future.Error()
 		}
 		if err != nil {
-			r.fail(p.term)
+			r.markTermFailed(p.term)
 			r.send(Event{Kind: Failed, Term: p.term, Sequence: p.sequence, Err: err})
 		}
-		r.unanswered.Add(-1)
+		r.pendingCount.Add(-1)
 		<-r.slots
 	}
 }
 
-// fail prevents further appends of term.
-func (r *replica) fail(term uint64) {
+// markTermFailed prevents further appends of term.
+func (r *replica) markTermFailed(term uint64) {
 	for old := r.failedTerm.Load(); old < term && !r.failedTerm.CompareAndSwap(old, term); old = r.failedTerm.Load() {
 	}
 }

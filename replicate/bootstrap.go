@@ -14,7 +14,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// bootstrap decides whether a node without state founds a cluster. If not, it waits until a leader adds it.
+// bootstrapper decides whether a node without state founds a cluster. If not, it waits until a leader adds it.
 //
 // Without --join, --bootstrap-expect and --bootstrap-arbiter the node is alone and founds at once. Otherwise it looks for
 // the others first, and never founds a cluster if it finds a sign of one: a member, alive or not, that has state or whose
@@ -28,80 +28,80 @@ import (
 //   - --bootstrap-arbiter: the node whose proposal the arbiter got first founds. The arbiter remembers it, and decides again
 //     only if that node is missing and nothing is left of its cluster.
 //   - --join alone: never.
-type bootstrap struct {
+type bootstrapper struct {
 	node    string
 	join    bool // --join names an address
 	expect  int
 	arbiter Arbiter
-	// existed: this node belonged to a cluster whose state it no longer has.
-	existed bool
-	// left: it left that cluster, and has a copy that may differ from the others'.
-	left bool
+	// wasMember: this node belonged to a cluster whose state it no longer has.
+	wasMember bool
+	// removed: it left that cluster, and has a copy that may differ from the others'.
+	removed bool
 
-	members func() []gossipMember
-	alone   func() string // what prevented joining others, "" for nothing; nil: unknown
-	changed func() <-chan struct{}
-	ask     func(ctx context.Context, node string) (facts, error)
-	// found makes our store a cluster of one voter, unless agreed, called once our questions carry its id, says why not.
+	members   func() []gossipMember
+	joinError func() string // what prevented joining others, "" for nothing; nil: unknown
+	changed   func() <-chan struct{}
+	query     func(ctx context.Context, node string) (nodeInfo, error)
+	// create makes our store a cluster of one voter, unless agreed, called once our questions carry its id, says why not.
 	// founded with an error: the cluster exists, but its start failed.
-	found   func(agreed func() (why string)) (founded bool, why string, err error)
-	note    func(founder string) error // keeps it for the next start; "": none
-	waiting func(what string)          // shown to the operator; nil: not shown
-	log     *slog.Logger
-	timing  bootstrapTiming
+	create            func(agreed func() (why string)) (created bool, why string, err error)
+	saveBootstrapNode func(bootstrapNode string) error // keeps it for the next start; "": none
+	setWaitReason     func(what string)                // shown to the operator; nil: not shown
+	log               *slog.Logger
+	timing            bootstrapTiming
 
-	winner  string    // the arbiter's, not us
-	decided time.Time // when it decided
-	missed  time.Time // when it was last told that the winner is missing
+	winner            string    // the arbiter's, not us
+	decidedAt         time.Time // when it decided
+	reportedMissingAt time.Time // when it was last told that the winner is missing
 
-	mu       sync.Mutex
-	founder  string // the node that says it founds a cluster or belongs to one: no other is endorsed; "": none
-	told     int    // how often
-	founding bool   // we found the cluster, or have done so
+	mu            sync.Mutex
+	bootstrapNode string // the node that says it founds a cluster or belongs to one: no other is endorsed; "": none
+	announcements int    // how often
+	creating      bool   // we found the cluster, or have done so
 }
 
 // bootstrapTiming holds bootstrap's waiting times.
 type bootstrapTiming struct {
-	join    time.Duration // before the arbiter is asked, or a cluster of one founded: others may appear
-	settle  time.Duration // after a change in gossip
-	again   time.Duration // between idle rounds
-	answer  time.Duration // for an answer
-	report  time.Duration // between two log lines, and two questions to the arbiter
-	missing time.Duration // between telling the arbiter that its winner is missing
+	discovery time.Duration // before the arbiter is asked, or a cluster of one founded: others may appear
+	debounce  time.Duration // after a change in gossip
+	retry     time.Duration // between idle rounds
+	query     time.Duration // for an answer
+	report    time.Duration // between two log lines, and two questions to the arbiter
+	missing   time.Duration // between telling the arbiter that its winner is missing
 }
 
 var defaultBootstrapTiming = bootstrapTiming{
-	join: 3 * time.Second, settle: 50 * time.Millisecond, again: time.Second, answer: 2 * time.Second,
+	discovery: 3 * time.Second, debounce: 50 * time.Millisecond, retry: time.Second, query: 2 * time.Second,
 	report: 30 * time.Second, missing: 500 * time.Millisecond,
 }
 
-const asksAtOnce = 8
+const maxConcurrentQueries = 8
 
-// nobody is endorsed by a node that was in a cluster, or cannot save its choice.
-const nobody = "nobody"
+// endorseNone is endorsed by a node that was in a cluster, or cannot save its choice.
+const endorseNone = "nobody"
 
 // run returns once the node has founded a cluster, or when ctx ends: it was added to one, or is closed.
-func (b *bootstrap) run(ctx context.Context) error {
-	if !b.join && b.expect <= 1 && b.arbiter == nil && !b.existed {
-		_, _, err := b.found(unasked)
+func (b *bootstrapper) run(ctx context.Context) error {
+	if !b.join && b.expect <= 1 && b.arbiter == nil && !b.wasMember {
+		_, _, err := b.create(noAgreementNeeded)
 		return err
 	}
-	began := time.Now()
-	ready := began.Add(b.timing.join + rand.N(b.timing.join/3+1))
+	startTime := time.Now()
+	ready := startTime.Add(b.timing.discovery + rand.N(b.timing.discovery/3+1))
 	var reported time.Time
 	var last string
 	for {
 		changed := b.changed()
-		again := b.timing.again
+		again := b.timing.retry
 		why := ""
-		if exists, sign := b.sign(); exists {
+		if exists, sign := b.findCluster(); exists {
 			again = b.timing.report // a forwarder may stay here forever
 		} else if why = sign; why == "" {
-			var founded bool
+			var created bool
 			var err error
-			founded, why, err = b.round(ctx, !time.Now().Before(ready))
+			created, why, err = b.attempt(ctx, !time.Now().Before(ready))
 			switch {
-			case ctx.Err() != nil || founded && err == nil:
+			case ctx.Err() != nil || created && err == nil:
 				return nil
 			case err != nil: // perhaps a full disk
 				if why = fmt.Sprintf("founding a cluster failed and will be retried: %v", err); why != last {
@@ -109,18 +109,18 @@ func (b *bootstrap) run(ctx context.Context) error {
 				}
 			}
 		}
-		if b.waiting != nil && why != last {
-			b.waiting(why)
+		if b.setWaitReason != nil && why != last {
+			b.setWaitReason(why)
 		}
 		last = why
-		if now := time.Now(); why != "" && now.Sub(began) >= b.timing.report && now.Sub(reported) >= b.timing.report {
+		if now := time.Now(); why != "" && now.Sub(startTime) >= b.timing.report && now.Sub(reported) >= b.timing.report {
 			reported = now
 			b.log.Warn("this sidecar belongs to no cluster yet", "waiting", why)
 		}
 		select {
 		case <-changed:
 			select {
-			case <-time.After(b.timing.settle):
+			case <-time.After(b.timing.debounce):
 			case <-ctx.Done():
 				return nil
 			}
@@ -132,43 +132,43 @@ func (b *bootstrap) run(ctx context.Context) error {
 }
 
 // others are all members but us.
-func (b *bootstrap) others() []gossipMember {
+func (b *bootstrapper) others() []gossipMember {
 	return slices.DeleteFunc(slices.Clone(b.members()), func(m gossipMember) bool { return m.ID == b.node })
 }
 
-// round tries once to found a cluster, where none is known. It says what is missing if none was founded.
-func (b *bootstrap) round(ctx context.Context, ready bool) (founded bool, why string, err error) {
+// attempt tries once to found a cluster, where none is known. It says what is missing if none was founded.
+func (b *bootstrapper) attempt(ctx context.Context, ready bool) (created bool, why string, err error) {
 	others := b.others()
 	switch {
-	case b.founds():
-		return b.found(unasked) // it must be started
+	case b.isCreating():
+		return b.create(noAgreementNeeded) // it must be started
 	case b.arbiter != nil:
 		if !ready {
 			return false, "looking for other sidecars", nil
 		}
-		return b.arbitrate(ctx, others)
+		return b.bootstrapByArbiter(ctx, others)
 	case b.expect > 0:
-		return b.count(ctx, others, ready)
+		return b.bootstrapByCount(ctx, others, ready)
 	case len(others) == 0:
 		found := ""
-		if b.alone != nil && b.alone() != "" {
-			found = " (" + b.alone() + ")"
+		if b.joinError != nil && b.joinError() != "" {
+			found = " (" + b.joinError() + ")"
 		}
 		return false, "no other sidecar was found at the addresses of --join" + found + ": check them, --cluster and the gossip key; if there is no cluster yet, --bootstrap-expect or --bootstrap-arbiter says who may found it", nil
 	}
 	return false, fmt.Sprintf("none of %d other sidecars belongs to a cluster, and none here may found one: start with --bootstrap-expect or --bootstrap-arbiter, or the first without --join", len(others)), nil
 }
 
-// sign looks for a cluster in what gossip knows. If one exists we belong to it, and are added when needed; if one existed
+// findCluster looks for a cluster in what gossip knows. If one exists we belong to it, and are added when needed; if one existed
 // before, why says what to do.
-func (b *bootstrap) sign() (exists bool, why string) {
+func (b *bootstrapper) findCluster() (exists bool, why string) {
 	var dead []string
 	for _, m := range b.others() {
 		switch {
 		case m.Tags[tagClusterID] == "":
 		case m.alive():
 			b.mu.Lock()
-			b.founder = m.ID // gossip forgets the dead after a while
+			b.bootstrapNode = m.ID // gossip forgets the dead after a while
 			b.mu.Unlock()
 			return true, ""
 		default:
@@ -178,38 +178,38 @@ func (b *bootstrap) sign() (exists bool, why string) {
 	switch {
 	case len(dead) > 0:
 		return false, fmt.Sprintf("none of the cluster's sidecars is alive: start %s again, with its data directory; if it is lost for good, see recover", strings.Join(dead, " or "))
-	case b.left:
+	case b.removed:
 		return false, "this sidecar has left its cluster, and none of the others is here: start one of them; if all are lost for good, see recover"
-	case b.existed:
+	case b.wasMember:
 		return false, "this sidecar belonged to a cluster but has no copy of its state: start another one of it; if all are lost for good, start with an empty data directory"
 	}
 	return false, ""
 }
 
 // a member's answer; nil facts: none.
-type bootstrapAnswer struct {
-	id    string
-	facts *facts
+type queryResult struct {
+	id   string
+	info *nodeInfo
 }
 
-// askAll asks all members that are alive.
-func (b *bootstrap) askAll(ctx context.Context, others []gossipMember) []bootstrapAnswer {
-	ctx, cancel := context.WithTimeout(ctx, b.timing.answer)
+// queryAll asks all members that are alive.
+func (b *bootstrapper) queryAll(ctx context.Context, others []gossipMember) []queryResult {
+	ctx, cancel := context.WithTimeout(ctx, b.timing.query)
 	defer cancel()
-	var alive []bootstrapAnswer
+	var alive []queryResult
 	for _, m := range others {
 		if m.alive() {
-			alive = append(alive, bootstrapAnswer{id: m.ID})
+			alive = append(alive, queryResult{id: m.ID})
 		}
 	}
 	var asking sync.WaitGroup
-	slots := make(chan struct{}, asksAtOnce)
+	slots := make(chan struct{}, maxConcurrentQueries)
 	for i := range alive {
 		slots <- struct{}{}
 		asking.Go(func() {
 			defer func() { <-slots }()
-			if f, err := b.ask(ctx, alive[i].id); err == nil {
-				alive[i].facts = &f
+			if f, err := b.query(ctx, alive[i].id); err == nil {
+				alive[i].info = &f
 			}
 		})
 	}
@@ -217,19 +217,19 @@ func (b *bootstrap) askAll(ctx context.Context, others []gossipMember) []bootstr
 	return alive
 }
 
-// state finds a member with state, or of a cluster that has some.
-func (b *bootstrap) state(answers []bootstrapAnswer) string {
+// findPeerWithState finds a member with state, or of a cluster that has some.
+func (b *bootstrapper) findPeerWithState(answers []queryResult) string {
 	for _, a := range answers {
-		if a.facts != nil && (a.facts.HasState || a.facts.ClusterID != (uuid.UUID{})) {
+		if a.info != nil && (a.info.HasState || a.info.ClusterID != (uuid.UUID{})) {
 			return fmt.Sprintf("%s belongs to a cluster; its leader adds this sidecar", a.id)
 		}
 	}
 	return ""
 }
 
-// count is --bootstrap-expect.
-func (b *bootstrap) count(ctx context.Context, others []gossipMember, ready bool) (founded bool, why string, err error) {
-	if why := b.recall(ctx); why != "" {
+// bootstrapByCount is --bootstrap-expect.
+func (b *bootstrapper) bootstrapByCount(ctx context.Context, others []gossipMember, ready bool) (created bool, why string, err error) {
+	if why := b.checkBootstrapNode(ctx); why != "" {
 		return false, why, nil
 	}
 	here := 1
@@ -247,32 +247,32 @@ func (b *bootstrap) count(ctx context.Context, others []gossipMember, ready bool
 	if b.join && b.expect == 1 && !ready {
 		return false, "looking for other sidecars", nil
 	}
-	agreed := func() string { return b.agreed(ctx, others) }
+	agreed := func() string { return b.checkAgreement(ctx, others) }
 	if why := agreed(); why != "" {
 		return false, why, nil
 	}
 	b.log.Info("founding a cluster", "expected", b.expect, "found", here)
-	return b.begin(agreed)
+	return b.tryCreate(agreed)
 }
 
-// agreed returns "" if all live members have answered and enough endorse us.
-func (b *bootstrap) agreed(ctx context.Context, others []gossipMember) (why string) {
-	answers := b.askAll(ctx, others)
-	if why := b.state(answers); why != "" {
+// checkAgreement returns "" if all live members have answered and enough endorse us.
+func (b *bootstrapper) checkAgreement(ctx context.Context, others []gossipMember) (why string) {
+	answers := b.queryAll(ctx, others)
+	if why := b.findPeerWithState(answers); why != "" {
 		return why
 	}
 	empty, endorsing := 1, 1
 	for _, a := range answers {
 		switch {
-		case a.facts == nil:
+		case a.info == nil:
 			return fmt.Sprintf("%s does not answer on its peer port, and may have state: reach it, or stop it", a.id)
-		case a.facts.Expect == 0: // it waits to be added
+		case a.info.Expect == 0: // it waits to be added
 			continue
-		case a.facts.Expect != b.expect:
-			return fmt.Sprintf("%s was started with --bootstrap-expect %d, this sidecar with %d: they must be the same", a.id, a.facts.Expect, b.expect)
+		case a.info.Expect != b.expect:
+			return fmt.Sprintf("%s was started with --bootstrap-expect %d, this sidecar with %d: they must be the same", a.id, a.info.Expect, b.expect)
 		}
 		empty++
-		if a.facts.Leader == b.node {
+		if a.info.Leader == b.node {
 			endorsing++
 		}
 	}
@@ -282,84 +282,84 @@ func (b *bootstrap) agreed(ctx context.Context, others []gossipMember) (why stri
 	return ""
 }
 
-// unasked is for when no agreement is needed.
-func unasked() (why string) { return "" }
+// noAgreementNeeded is for when no agreement is needed.
+func noAgreementNeeded() (why string) { return "" }
 
-// begin founds the cluster, unless another node is at it, or not all agree. After a failure it starts again: the others may
+// tryCreate founds the cluster, unless another node is at it, or not all agree. After a failure it starts again: the others may
 // have gone on.
-func (b *bootstrap) begin(agreed func() (why string)) (founded bool, why string, err error) {
+func (b *bootstrapper) tryCreate(agreed func() (why string)) (created bool, why string, err error) {
 	b.mu.Lock()
-	b.founding = b.founder == "" || b.expect == 0
-	founding := b.founding
+	b.creating = b.bootstrapNode == "" || b.expect == 0
+	creating := b.creating
 	b.mu.Unlock()
-	if !founding {
+	if !creating {
 		return false, "another sidecar founds the cluster", nil
 	}
-	if founded, why, err = b.found(agreed); !founded {
+	if created, why, err = b.create(agreed); !created {
 		b.mu.Lock()
-		b.founding = false
+		b.creating = false
 		b.mu.Unlock()
 	}
-	return founded, why, err
+	return created, why, err
 }
 
-// founds says whether this node is about to have state.
-func (b *bootstrap) founds() bool {
+// isCreating says whether this node is about to have state.
+func (b *bootstrapper) isCreating() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.founding
+	return b.creating
 }
 
-// hear takes a node's word that it founds a cluster or belongs to one. The first such node is believed until it says
+// recordAnnouncement takes a node's word that it founds a cluster or belongs to one. The first such node is believed until it says
 // otherwise. The caller holds mu.
-func (b *bootstrap) hear(founder string) error {
-	b.told++
-	if b.founder == "" && !b.founding {
-		b.founder = founder
+func (b *bootstrapper) recordAnnouncement(bootstrapNode string) error {
+	b.announcements++
+	if b.bootstrapNode == "" && !b.creating {
+		b.bootstrapNode = bootstrapNode
 	}
-	if b.founder != founder {
+	if b.bootstrapNode != bootstrapNode {
 		return nil
 	}
-	return b.note(founder)
+	return b.saveBootstrapNode(bootstrapNode)
 }
 
-// recall asks the node that said it founds a cluster, when there is no sign of one. Only that node can say that it does not.
-func (b *bootstrap) recall(ctx context.Context) (why string) {
+// checkBootstrapNode asks the node that said it founds a cluster, when there is no sign of one. Only that node can say that it does not.
+func (b *bootstrapper) checkBootstrapNode(ctx context.Context) (why string) {
 	b.mu.Lock()
-	founder, told := b.founder, b.told
+	bootstrapNode, told := b.bootstrapNode, b.announcements
 	b.mu.Unlock()
-	if founder == "" {
+	if bootstrapNode == "" {
 		return ""
 	}
-	ctx, cancel := context.WithTimeout(ctx, b.timing.answer)
+	ctx, cancel := context.WithTimeout(ctx, b.timing.query)
 	defer cancel()
-	f, err := b.ask(ctx, founder)
+	f, err := b.query(ctx, bootstrapNode)
 	switch {
 	case err != nil:
-		return fmt.Sprintf("%s has founded a cluster, or belonged to one, and does not answer: start it again, or another one of that cluster, with its data directory; only if the data of all are lost for good, start all sidecars with empty directories", founder)
+		return fmt.Sprintf("%s has founded a cluster, or belonged to one, and does not answer: start it again, or another one of that cluster, with its data directory; only if the data of all are lost for good, start all sidecars with empty directories", bootstrapNode)
 	case f.HasState || f.ClusterID != uuid.Nil:
-		return fmt.Sprintf("%s founds the cluster, or belongs to one; its leader adds this sidecar", founder)
+		return fmt.Sprintf("%s founds the cluster, or belongs to one; its leader adds this sidecar", bootstrapNode)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.told != told { // it has started again
+	if b.announcements != told { // it has started again
 		return ""
 	}
-	if err := b.note(""); err != nil {
-		return fmt.Sprintf("%s does not found a cluster after all, but this cannot be saved: %v", founder, err)
+	if err := b.saveBootstrapNode(""); err != nil {
+		return fmt.Sprintf("%s does not found a cluster after all, but this cannot be saved: %v", bootstrapNode, err)
 	}
-	b.founder = ""
+	b.bootstrapNode = ""
 	return ""
 }
 
-// endorse names the node that should found the cluster as far as we see: one that belongs to one, or founds one; else the
+// endorseLocked names the node that should found the cluster as far as we see: one that belongs to one, or founds one; else the
 // lowest node id that is alive and expects as many, ourselves included. The caller holds mu.
-func (b *bootstrap) endorse(others []gossipMember) string {
+func (b *bootstrapper) endorseLocked(others []gossipMember) string {
 	switch {
-	case b.founding:
+	case b.creating:
 		return b.node
-	case b.existed:
-		return nobody
+	case b.wasMember:
+		return endorseNone
 	}
 	lowest := b.node
 	for _, m := range others {
@@ -370,29 +370,29 @@ func (b *bootstrap) endorse(others []gossipMember) string {
 			lowest = min(lowest, m.ID)
 		}
 	}
-	return cmp.Or(b.founder, lowest)
+	return cmp.Or(b.bootstrapNode, lowest)
 }
 
 // endorsement is facts.Leader of a node without state. founder is the asking node, if it has a cluster's id.
-func (b *bootstrap) endorsement(founder string) string {
+func (b *bootstrapper) endorsement(bootstrapNode string) string {
 	if b.expect == 0 {
 		return ""
 	}
 	others := b.others()
 	b.mu.Lock() // for both: an answer must be what was saved
 	defer b.mu.Unlock()
-	if founder != "" {
-		if err := b.hear(founder); err != nil {
+	if bootstrapNode != "" {
+		if err := b.recordAnnouncement(bootstrapNode); err != nil {
 			b.log.Warn("saving the cluster's founder", "err", err)
-			return nobody
+			return endorseNone
 		}
 	}
-	return b.endorse(others)
+	return b.endorseLocked(others)
 }
 
-// arbitrate is --bootstrap-arbiter.
-func (b *bootstrap) arbitrate(ctx context.Context, others []gossipMember) (founded bool, why string, err error) {
-	if why := b.state(b.askAll(ctx, others)); why != "" {
+// bootstrapByArbiter is --bootstrap-arbiter.
+func (b *bootstrapper) bootstrapByArbiter(ctx context.Context, others []gossipMember) (created bool, why string, err error) {
+	if why := b.findPeerWithState(b.queryAll(ctx, others)); why != "" {
 		return false, why, nil
 	}
 	here := func(id string) bool {
@@ -402,15 +402,15 @@ func (b *bootstrap) arbitrate(ctx context.Context, others []gossipMember) (found
 	ask := func(missing string) error {
 		winner, err := b.arbiter(ctx, b.node, missing)
 		if err == nil {
-			b.winner, b.decided = winner, time.Now()
+			b.winner, b.decidedAt = winner, time.Now()
 		}
 		return err
 	}
-	if b.winner == "" || time.Since(b.decided) >= b.timing.report {
+	if b.winner == "" || time.Since(b.decidedAt) >= b.timing.report {
 		err = ask("")
 	}
-	if err == nil && b.winner != b.node && !here(b.winner) && time.Since(b.missed) >= b.timing.missing {
-		b.missed = time.Now()
+	if err == nil && b.winner != b.node && !here(b.winner) && time.Since(b.reportedMissingAt) >= b.timing.missing {
+		b.reportedMissingAt = time.Now()
 		err = ask(b.winner)
 	}
 	if ctx.Err() != nil {
@@ -423,7 +423,7 @@ func (b *bootstrap) arbitrate(ctx context.Context, others []gossipMember) (found
 	case b.winner == b.node:
 		b.winner = "" // after a failure it may decide again
 		b.log.Info("founding a cluster, as the arbiter says")
-		return b.begin(unasked)
+		return b.tryCreate(noAgreementNeeded)
 	case here(b.winner):
 		return false, fmt.Sprintf("%s founds the cluster, as the arbiter says", b.winner), nil
 	}

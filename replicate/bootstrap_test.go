@@ -31,7 +31,7 @@ type nursery struct {
 }
 
 type infant struct {
-	bootstrap
+	bootstrapper
 	n        *nursery
 	cancel   context.CancelFunc
 	named    bool // its cluster has an id
@@ -66,15 +66,15 @@ func (n *nursery) start(id string, options ...func(*infant)) *infant {
 		defer n.mu.Unlock()
 		return i.changing
 	}
-	i.ask = func(ctx context.Context, node string) (facts, error) { return n.ask(ctx, i, node) }
-	i.found = i.makeCluster
-	i.note = func(founder string) error {
+	i.query = func(ctx context.Context, node string) (nodeInfo, error) { return n.ask(ctx, i, node) }
+	i.create = i.makeCluster
+	i.saveBootstrapNode = func(bootstrapNode string) error {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		i.noted = founder
+		i.noted = bootstrapNode
 		return nil
 	}
-	i.waiting = func(why string) {
+	i.setWaitReason = func(why string) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		i.why = why
@@ -99,7 +99,7 @@ func (n *nursery) start(id string, options ...func(*infant)) *infant {
 }
 
 // makeCluster is membership's, as the others see it.
-func (i *infant) makeCluster(agreed func() (why string)) (founded bool, why string, err error) {
+func (i *infant) makeCluster(agreed func() (why string)) (created bool, why string, err error) {
 	i.n.mu.Lock()
 	i.named = true
 	i.n.mu.Unlock()
@@ -108,22 +108,22 @@ func (i *infant) makeCluster(agreed func() (why string)) (founded bool, why stri
 	}
 	i.n.mu.Lock()
 	defer i.n.mu.Unlock()
-	if founded = why == "" && !i.dead; founded {
+	if created = why == "" && !i.dead; created {
 		i.n.founded = append(i.n.founded, i.node)
 	}
-	i.named, i.state = founded, founded
-	return founded, why, nil
+	i.named, i.state = created, created
+	return created, why, nil
 }
 
-func (n *nursery) ask(ctx context.Context, asker *infant, node string) (facts, error) {
+func (n *nursery) ask(ctx context.Context, asker *infant, node string) (nodeInfo, error) {
 	n.mu.Lock()
-	founder := ""
+	bootstrapNode := ""
 	if asker.named || asker.state {
-		founder = asker.node
+		bootstrapNode = asker.node
 	}
 	n.mu.Unlock()
 	if !pause(ctx, n.delay()) {
-		return facts{}, ctx.Err()
+		return nodeInfo{}, ctx.Err()
 	}
 	n.mu.Lock()
 	i := n.infants[node]
@@ -131,20 +131,20 @@ func (n *nursery) ask(ctx context.Context, asker *infant, node string) (facts, e
 	n.mu.Unlock()
 	if mute {
 		<-ctx.Done()
-		return facts{}, ctx.Err()
+		return nodeInfo{}, ctx.Err()
 	}
 	if dead {
-		return facts{}, errors.New("connection refused")
+		return nodeInfo{}, errors.New("connection refused")
 	}
-	f := facts{HasState: state, Expect: i.expect}
+	f := nodeInfo{HasState: state, Expect: i.expect}
 	if named {
 		f.ClusterID = uuid.Max
 	}
 	if !state {
-		f.Leader = i.endorsement(founder)
+		f.Leader = i.endorsement(bootstrapNode)
 	}
 	if !pause(ctx, n.delay()) {
-		return facts{}, ctx.Err()
+		return nodeInfo{}, ctx.Err()
 	}
 	return f, nil
 }
@@ -228,11 +228,11 @@ func inNursery(t *testing.T, story func(t *testing.T, n *nursery)) {
 
 func TestAloneIsBornAtOnce(t *testing.T) {
 	inNursery(t, func(t *testing.T, n *nursery) {
-		began := time.Now()
+		startTime := time.Now()
 		n.start("a")
 		synctest.Wait()
 		n.expect("a")
-		if time.Since(began) != 0 {
+		if time.Since(startTime) != 0 {
 			t.Error("it took a while")
 		}
 	})
@@ -299,8 +299,8 @@ func TestAMemberThatDoesNotAnswerIsNoProofOfAbsence(t *testing.T) {
 func TestAFoundingThatFailsIsTriedAgain(t *testing.T) {
 	inNursery(t, func(t *testing.T, n *nursery) {
 		a := n.start("a", expecting(2), func(i *infant) {
-			full, found := time.Now().Add(time.Minute), i.found
-			i.found = func(agreed func() string) (bool, string, error) {
+			full, found := time.Now().Add(time.Minute), i.create
+			i.create = func(agreed func() string) (bool, string, error) {
 				if time.Now().Before(full) {
 					return false, "", errors.New("the disk is full")
 				}
@@ -323,7 +323,7 @@ func TestAFoundingThatFailsIsTriedAgain(t *testing.T) {
 func TestWhoHasBelongedToAClusterEndorsesNobody(t *testing.T) {
 	inNursery(t, func(t *testing.T, n *nursery) {
 		a := n.start("a", expecting(2))
-		n.start("b", expecting(2), func(i *infant) { i.existed = true })
+		n.start("b", expecting(2), func(i *infant) { i.wasMember = true })
 		n.allMeet()
 		time.Sleep(time.Minute)
 		n.expect()
@@ -357,14 +357,16 @@ func TestThereIsNoSecondBirthWhileSomebodyRemembersTheFirst(t *testing.T) {
 		n.waits(a, "none of the cluster's sidecars is alive: start z again")
 	})
 	inNursery(t, func(t *testing.T, n *nursery) {
-		a := n.start("a", func(i *infant) { i.existed = true })
+		a := n.start("a", func(i *infant) { i.wasMember = true })
 		time.Sleep(time.Hour)
 		n.expect()
 		n.waits(a, "has no copy of its state")
 	})
 	inNursery(t, func(t *testing.T, n *nursery) {
 		a := n.start("a", expecting(1), func(i *infant) {
-			i.ask = func(context.Context, string) (facts, error) { return facts{ClusterID: uuid.New(), Expect: 1}, nil }
+			i.query = func(context.Context, string) (nodeInfo, error) {
+				return nodeInfo{ClusterID: uuid.New(), Expect: 1}, nil
+			}
 		})
 		n.start("b", joining)
 		n.allMeet()
@@ -574,9 +576,9 @@ func (w *restless) live(id string, count int) {
 		i = w.start(id, expecting(count), func(next *infant) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			next.state, next.noted, next.founder = i.state, i.noted, i.noted
+			next.state, next.noted, next.bootstrapNode = i.state, i.noted, i.noted
 			for _, other := range i.sees { // whose leader has added it
-				next.existed = next.existed || other.Tags[tagClusterID] != ""
+				next.wasMember = next.wasMember || other.Tags[tagClusterID] != ""
 			}
 		})
 	}
@@ -627,16 +629,16 @@ func TestAClusterThatGossipHasForgottenIsNotReplaced(t *testing.T) {
 func TestWhoBelongsToAClusterIsNotReportedAsWaiting(t *testing.T) {
 	inNursery(t, func(t *testing.T, n *nursery) {
 		var log strings.Builder
-		founder := n.start("a")
+		bootstrapNode := n.start("a")
 		synctest.Wait()
 		b := n.start("b", joining, func(i *infant) { i.log = slog.New(slog.NewTextHandler(&log, nil)) })
-		n.meet(b, founder, gossipAlive)
+		n.meet(b, bootstrapNode, gossipAlive)
 		time.Sleep(time.Hour)
 		synctest.Wait()
 		if log.Len() > 0 || b.why != "" {
 			t.Errorf("waits for %q, and logs %s", b.why, &log)
 		}
-		n.meet(b, founder, gossipFailed)
+		n.meet(b, bootstrapNode, gossipFailed)
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		n.waits(b, "start a again")

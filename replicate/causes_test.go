@@ -20,7 +20,7 @@ func TestHandshakeTimeoutIsNotBlamedOnTheJoinToken(t *testing.T) {
 			go io.Copy(io.Discard, theirs)
 			go theirs.Write(make([]byte, sent))
 			_ = ours.SetDeadline(time.Now().Add(helloTimeout))
-			_, err := guard{token: []byte("secret")}.ask(ours, []byte("hello"))
+			_, err := authenticator{token: []byte("secret")}.sendHello(ours, []byte("hello"))
 			if err == nil || !strings.Contains(err.Error(), "timed out") || strings.Contains(err.Error(), "token") {
 				t.Errorf("after %d bytes: %v", sent, err)
 			}
@@ -39,8 +39,8 @@ func TestGossipNetworkErrorsAreNotRefusals(t *testing.T) {
 		var log bytes.Buffer
 		g := &gossip{log: slog.New(slog.NewTextHandler(&log, nil))}
 		_, _ = (&gossipLog{g}).Write([]byte("[ERR] memberlist: " + line + " from=127.0.0.1:1\n"))
-		if !strings.Contains(log.String(), want) || (g.strangers.Load() == 1) != (want == "refused") {
-			t.Errorf("%s: %d refusals, log: %s", line, g.strangers.Load(), &log)
+		if !strings.Contains(log.String(), want) || (g.rejections.Load() == 1) != (want == "refused") {
+			t.Errorf("%s: %d refusals, log: %s", line, g.rejections.Load(), &log)
 		}
 	}
 }

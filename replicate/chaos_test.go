@@ -31,12 +31,12 @@ const (
 // quick is a cluster with short times; at the pace of a real one 2 s here take 15.
 var (
 	quickRoles = roleTiming{
-		stable: 500 * time.Millisecond, steady: 100 * time.Millisecond, replacement: 200 * time.Millisecond, dead: 700 * time.Millisecond, deadAlone: 3 * time.Second,
-		absent: 500 * time.Millisecond, patience: 500 * time.Millisecond, unreached: 3 * time.Second, barred: time.Second, unanswered: 500 * time.Millisecond, handover: 50 * time.Millisecond,
+		stable: 500 * time.Millisecond, steady: 100 * time.Millisecond, replacement: 200 * time.Millisecond, dead: 700 * time.Millisecond, deadUnreplaced: 3 * time.Second,
+		absent: 500 * time.Millisecond, leaveGrace: 500 * time.Millisecond, unreachable: 3 * time.Second, exclusion: time.Second, minExclusion: 500 * time.Millisecond, transferBackoff: 50 * time.Millisecond,
 	}
 	quickGossip = gossipTiming{
-		firstJoin: 20 * time.Millisecond, lastJoin: 200 * time.Millisecond, rejoin: time.Second, lostRejoin: 500 * time.Millisecond,
-		gather: 5 * time.Millisecond, probe: 100 * time.Millisecond,
+		minJoinRetry: 20 * time.Millisecond, maxJoinRetry: 200 * time.Millisecond, rejoin: time.Second, rejoinAfterFailure: 500 * time.Millisecond,
+		coalesce: 5 * time.Millisecond, probe: 100 * time.Millisecond,
 	}
 )
 
@@ -112,7 +112,7 @@ func (c *chaos) run() {
 	for i := range chaosClients {
 		clients.Go(func() { c.client(i, stop) })
 	}
-	for began := time.Now(); time.Since(began) < c.lasting && !t.Failed(); {
+	for startTime := time.Now(); time.Since(startTime) < c.lasting && !t.Failed(); {
 		c.step()
 	}
 	healing := time.Now()
@@ -130,7 +130,7 @@ func (c *chaos) start(slot int) {
 	if c.dirs[slot] == "" {
 		c.dirs[slot] = c.TempDir()
 	}
-	began := time.Now()
+	startTime := time.Now()
 	c.all = slices.DeleteFunc(c.all, func(s *sidecar) bool { return s.ended() })
 	s := c.add(c.dirs[slot], func(_ int, config *Config) {
 		config.Fsync = c.real // nobody pulls the plug
@@ -139,7 +139,7 @@ func (c *chaos) start(slot int) {
 			config.Cluster.Join = append(config.Cluster.Join, "127.0.0.1:1")
 		}
 		config.RaftTimeout = 300 * time.Millisecond
-		seams := seams{
+		seams := testHooks{
 			dial: c.net.dialer(slot), faults: chaosFaults{c.net, slot},
 			log: func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, c.disks[slot]} },
 		}
@@ -148,14 +148,14 @@ func (c *chaos) start(slot int) {
 		} else {
 			config.RaftTimeout = DefaultConfig("").RaftTimeout
 		}
-		config.Cluster.seams = seams
+		config.Cluster.hooks = seams
 	})
 	c.net.name(slot, s.n.ID(), s.n.PeerAddr(), s.n.GossipAddr())
 	cut := c.net.gossipCut(slot)
 	s.n.membership.gossip.transport.cut.Store(&cut)
 	c.slots[slot].Store(s)
 	c.founded = true
-	c.note("started %d in %v", slot, time.Since(began).Round(time.Millisecond))
+	c.note("started %d in %v", slot, time.Since(startTime).Round(time.Millisecond))
 }
 
 // living are those that run.
@@ -273,7 +273,7 @@ func (c *chaos) step() {
 	stopped := c.process(process)
 	c.network(network, a, b)
 	if !slices.Contains(stopped, d) && c.disk(disk, d) {
-		hold += hungAfter
+		hold += hungWriteTimeout
 	}
 	time.Sleep(hold)
 	c.calmDisks()
@@ -329,9 +329,9 @@ func (c *chaos) process(kind int) (stopped []int) {
 		c.snapshot(victim)
 	}
 	for _, slot := range stopped {
-		began := time.Now()
+		startTime := time.Now()
 		c.slots[slot].Load().stop()
-		c.note("stopped %d in %v, with its directory: %v", slot, time.Since(began).Round(time.Millisecond), c.dirs[slot] != "")
+		c.note("stopped %d in %v, with its directory: %v", slot, time.Since(startTime).Round(time.Millisecond), c.dirs[slot] != "")
 	}
 	return stopped
 }
@@ -398,11 +398,11 @@ func (c *chaos) network(kind, a, b int) {
 	}
 }
 
-func (c *chaos) usurp(heir int) {
-	s := c.slots[heir].Load()
+func (c *chaos) usurp(transferee int) {
+	s := c.slots[transferee].Load()
 	for i := range c.slots {
-		if old := c.slots[i].Load(); i != heir && old.active() && !s.ended() {
-			c.note("%d, which is active, is cut off, and %d stands for election", i, heir)
+		if old := c.slots[i].Load(); i != transferee && old.active() && !s.ended() {
+			c.note("%d, which is active, is cut off, and %d stands for election", i, transferee)
 			c.around(i, wayFaults{cut: true}, wayFaults{cut: true})
 			if r := s.n.running.Load(); r != nil {
 				go r.transport.campaign(r.id) // until raft hears it, which may be writing to a hanging disk

@@ -49,25 +49,25 @@ type ClusterConfig struct {
 	// Forwarded takes over an incoming connection for forwarded requests, from the node of that id.
 	Forwarded func(conn net.Conn, from string)
 
-	seams seams
+	hooks testHooks
 }
 
 // Arbiter returns the first proposal it ever got, a node id. missing names a winner that is missing, else "": if the arbiter
 // knows that nothing of the cluster is left, it may decide again.
 type Arbiter func(ctx context.Context, proposal, missing string) (winner string, err error)
 
-// seams let tests inject faults and shorter times; a real sidecar has none.
-type seams struct {
-	dial      func(ctx context.Context, network, addr string) (net.Conn, error) // to peer ports
-	faults    faults                                                            // of raft's requests
-	log       func(raft.LogStore) raft.LogStore                                 // wraps raft's log
-	gossip    *gossipTiming
-	bootstrap *bootstrapTiming
-	roles     *roleTiming
-	close     time.Duration                                   // replaces closeTimeout
-	space     func(dir string) (free, total int64, err error) // on disk
+// testHooks let tests inject faults and shorter times; a real sidecar has none.
+type testHooks struct {
+	dial         func(ctx context.Context, network, addr string) (net.Conn, error) // to peer ports
+	faults       faultInjector                                                     // of raft's requests
+	log          func(raft.LogStore) raft.LogStore                                 // wraps raft's log
+	gossip       *gossipTiming
+	bootstrap    *bootstrapTiming
+	roles        *roleTiming
+	closeTimeout time.Duration                                   // replaces closeTimeout
+	space        func(dir string) (free, total int64, err error) // on disk
 
-	handoverWait time.Duration // replaces the constant of that name
+	transferWait time.Duration // replaces the constant of that name
 }
 
 // Security of gossip and of the peer port. Without any, peers are accepted on loopback addresses only, unless Insecure is

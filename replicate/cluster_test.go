@@ -229,18 +229,18 @@ func (s *sidecar) call(ctx context.Context, call *appendCall) error {
 }
 
 // inAHurry lets a fleet grow and heal in seconds. Only time-outs are shorter.
-var inAHurry = seams{
+var inAHurry = testHooks{
 	gossip: &gossipTiming{
-		firstJoin: 20 * time.Millisecond, lastJoin: 200 * time.Millisecond, rejoin: time.Second, lostRejoin: time.Second,
-		gather: time.Millisecond, probe: 300 * time.Millisecond,
+		minJoinRetry: 20 * time.Millisecond, maxJoinRetry: 200 * time.Millisecond, rejoin: time.Second, rejoinAfterFailure: time.Second,
+		coalesce: time.Millisecond, probe: 300 * time.Millisecond,
 	},
 	bootstrap: &bootstrapTiming{
-		join: 300 * time.Millisecond, settle: 10 * time.Millisecond, again: 100 * time.Millisecond, answer: 2 * time.Second,
+		discovery: 300 * time.Millisecond, debounce: 10 * time.Millisecond, retry: 100 * time.Millisecond, query: 2 * time.Second,
 		report: 30 * time.Second,
 	},
 	roles: &roleTiming{
-		stable: 2 * time.Second, steady: 200 * time.Millisecond, replacement: 200 * time.Millisecond, dead: time.Second, deadAlone: 3 * time.Second,
-		absent: time.Second, patience: 2 * time.Second, unreached: 15 * time.Second, barred: 5 * time.Second, unanswered: 500 * time.Millisecond, handover: 50 * time.Millisecond,
+		stable: 2 * time.Second, steady: 200 * time.Millisecond, replacement: 200 * time.Millisecond, dead: time.Second, deadUnreplaced: 3 * time.Second,
+		absent: time.Second, leaveGrace: 2 * time.Second, unreachable: 15 * time.Second, exclusion: 5 * time.Second, minExclusion: 500 * time.Millisecond, transferBackoff: 50 * time.Millisecond,
 	},
 }
 
@@ -274,7 +274,7 @@ func (f *fleet) add(dir string, change func(i int, c *Config)) *sidecar {
 		c.Logger = slog.New(slog.NewTextHandler(&f.log, &slog.HandlerOptions{Level: slog.LevelDebug})).With("sidecar", len(f.all))
 	}
 	// Its own name: the ports of one fleet may soon be another's.
-	c.Cluster = &ClusterConfig{Name: f.Name(), Gossip: "127.0.0.1:0", Peer: "127.0.0.1:0", MaxVoters: 3, seams: inAHurry}
+	c.Cluster = &ClusterConfig{Name: f.Name(), Gossip: "127.0.0.1:0", Peer: "127.0.0.1:0", MaxVoters: 3, hooks: inAHurry}
 	for _, s := range f.all {
 		if !s.ended() {
 			c.Cluster.Join = append(c.Cluster.Join, s.n.GossipAddr())

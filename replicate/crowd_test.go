@@ -44,12 +44,12 @@ func TestAClientAmongHundredsCostsLittle(t *testing.T) {
 	t.Cleanup(func() { _, _ = metrics.NewGlobal(config, &metrics.BlackholeSink{}) }) // other tests have clocks of their own
 	f := &fleet{T: t}
 	for range 3 {
-		f.add("", func(_ int, c *Config) { c.Cluster.Name, c.Cluster.seams = "crowd", seams{} })
+		f.add("", func(_ int, c *Config) { c.Cluster.Name, c.Cluster.hooks = "crowd", testHooks{} })
 	}
 	f.ranked(3, 0, 0)
 	known := f.all[0].n.GossipAddr()
 	timing := defaultGossipTiming
-	timing.gather = time.Second // nobody needs the list here
+	timing.coalesce = time.Second // nobody needs the list here
 	var crowd []*gossip
 	t.Cleanup(func() {
 		var ending sync.WaitGroup // each takes a moment
@@ -97,11 +97,11 @@ func TestAClientAmongHundredsCostsLittle(t *testing.T) {
 	}
 	lists *= 300 / float64(size) / (30 * (1 + math.Ceil(math.Log2(300./32)))) // if there were 300
 
-	packetsBefore, began := spoken(said, "udp"), time.Now()
+	packetsBefore, startTime := spoken(said, "udp"), time.Now()
 	_, _, cpu := taken(t, cmd.Process.Pid)
 	time.Sleep(rest)
 	resident, own, used := taken(t, cmd.Process.Pid)
-	seconds := time.Since(began).Seconds()
+	seconds := time.Since(startTime).Seconds()
 	packets, millicores := (spoken(said, "udp")-packetsBefore)/seconds/float64(size-1), (used-cpu).Seconds()*1000/seconds
 	t.Logf("of %d sidecars each says %.0f bytes a second in packets, and of 300 each would say %.0f in lists (goal 2000); a client takes %.1f MB (goal 25), %.1f of them its own, and %.1f millicores (goal 3)",
 		size, packets, lists, float64(resident)/1e6, float64(own)/1e6, millicores)

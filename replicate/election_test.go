@@ -13,7 +13,7 @@ import (
 
 // fakeElections is an elections with hands instead of raft; for use in a bubble.
 type fakeElections struct {
-	elections
+	elector
 	mu        sync.Mutex
 	leads     raft.ServerID
 	now       uint64
@@ -31,13 +31,13 @@ func newFakeElections(id raft.ServerID, voters ...raft.ServerID) *fakeElections 
 	}
 	start := time.Now()
 	locked := func(do func()) { f.mu.Lock(); defer f.mu.Unlock(); do() }
-	f.elections = elections{
+	f.elector = elector{
 		id:            id,
 		leader:        func() (l raft.ServerID) { locked(func() { l = f.leads }); return l },
 		term:          func() (t uint64) { locked(func() { t = f.now }); return t },
-		following:     func() (is bool) { locked(func() { is = f.follows }); return is },
+		isFollower:    func() (is bool) { locked(func() { is = f.follows }); return is },
 		configuration: func() raft.Configuration { return raft.Configuration{Servers: f.servers} },
-		last:          func() (uint64, uint64) { return 100, 7 },
+		lastEntry:     func() (uint64, uint64) { return 100, 7 },
 		campaign: func() {
 			locked(func() {
 				f.campaigns = append(f.campaigns, time.Since(start))
@@ -47,13 +47,13 @@ func newFakeElections(id raft.ServerID, voters ...raft.ServerID) *fakeElections 
 		},
 		loading: func() bool { return false },
 		alive:   func(node string) bool { return !slices.Contains(f.dead, node) },
-		gone: func(node string) (is bool) {
+		leaderGone: func(node string) (is bool) {
 			time.Sleep(time.Millisecond)
 			locked(func() { f.dials++; is = slices.Contains(f.dead, node) })
 			return is
 		},
 		logger:  testLogger(),
-		looking: map[string]bool{}, stop: make(chan struct{}), spawn: func(do func()) { go do() },
+		probing: map[string]bool{}, stop: make(chan struct{}), spawn: func(do func()) { go do() },
 	}
 	return f
 }
@@ -74,7 +74,7 @@ func TestVotersTryInTheOrderOfTheirIds(t *testing.T) {
 			f.servers = append(f.servers, raft.Server{ID: "0", Suffrage: raft.Nonvoter})
 			f.dead = []string{"a"}
 			for range 3 { // all its connections close
-				f.ended("a")
+				f.connClosed("a")
 			}
 			f.is(t, 1, time.Millisecond+rank*electionStep) // a dial takes one
 		})
@@ -82,7 +82,7 @@ func TestVotersTryInTheOrderOfTheirIds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeElections("d", "a", "b", "c", "d")
 		f.dead = []string{"a", "b", "c"} // missing voters are not waited for
-		f.ended("a")
+		f.connClosed("a")
 		f.is(t, 1, time.Millisecond)
 	})
 }
@@ -93,7 +93,7 @@ func TestAVoterThatLoadsTriesLast(t *testing.T) {
 		f := newFakeElections("b", "a", "b", "c", "d")
 		f.loading = func() bool { return true }
 		f.dead = []string{"a"}
-		f.ended("a")
+		f.connClosed("a")
 		f.is(t, 1, time.Millisecond+3*electionStep)
 	})
 }
@@ -138,7 +138,7 @@ func TestNoElectionWithoutNeed(t *testing.T) {
 				f := newFakeElections("c", "a", "b", "c")
 				f.dead = []string{"a"}
 				dials := arrange(f)
-				f.ended("a")
+				f.connClosed("a")
 				f.is(t, dials)
 			})
 		})
@@ -151,7 +151,7 @@ func TestNoElectionWithoutNeed(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFakeElections("c", "a", "b", "c")
 				f.dead = []string{"a"}
-				f.ended("a")
+				f.connClosed("a")
 				time.Sleep(20 * time.Millisecond)
 				f.mu.Lock()
 				happens(f)
@@ -166,9 +166,9 @@ func TestNoElectionWithoutNeed(t *testing.T) {
 func TestAConnectionThatClosesWhileWeLookIsLookedIntoToo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeElections("b", "a", "b", "c")
-		f.ended("a")
+		f.connClosed("a")
 		for range 5 {
-			f.ended("a")
+			f.connClosed("a")
 		}
 		time.Sleep(1500 * time.Microsecond) // the first look is over, the second is under way
 		f.mu.Lock()
@@ -229,7 +229,7 @@ func TestALoneVoterDoesNotWait(t *testing.T) {
 		start := time.Now()
 		m := c.members[0]
 		before := m.term()
-		m.t.elections(nil, nil, testLogger()).lone()
+		m.t.newElector(nil, nil, testLogger()).campaignIfSoleVoter()
 		c.await("the next term", func() bool { return m.leads() && m.term() > before })
 		if took := time.Since(start); took > 10*time.Millisecond {
 			c.Errorf("it took %v", took)
@@ -238,7 +238,7 @@ func TestALoneVoterDoesNotWait(t *testing.T) {
 	bubble(t, 2, 0, func(c *cluster) {
 		m := c.members[1]
 		before := m.term()
-		m.t.elections(nil, nil, testLogger()).lone()
+		m.t.newElector(nil, nil, testLogger()).campaignIfSoleVoter()
 		time.Sleep(time.Second)
 		if m.term() != before {
 			c.Error("it campaigned, though it is not alone")
@@ -248,16 +248,16 @@ func TestALoneVoterDoesNotWait(t *testing.T) {
 
 // kill ends a member like a killed process, and tells the others that its connections have closed.
 func (c *cluster) kill(m *raftMember) {
-	var others []*elections
+	var others []*elector
 	for _, o := range c.members {
 		if o != m {
 			c.net.part(true, m, o)
-			others = append(others, o.t.elections(nil, func(node string) bool { return node == string(m.id) }, testLogger().With("at", o.id)))
+			others = append(others, o.t.newElector(nil, func(node string) bool { return node == string(m.id) }, testLogger().With("at", o.id)))
 		}
 	}
 	for _, e := range others {
-		e.ended(string(m.id))
-		e.ended(string(m.id))
+		e.connClosed(string(m.id))
+		e.connClosed(string(m.id))
 	}
 }
 
@@ -330,7 +330,7 @@ func TestAFalseAlarmIsSafe(t *testing.T) {
 			index := c.apply(leader)
 			for _, o := range c.members {
 				if o != leader {
-					o.t.elections(nil, func(string) bool { return true }, testLogger()).ended(string(leader.id))
+					o.t.newElector(nil, func(string) bool { return true }, testLogger()).connClosed(string(leader.id))
 				}
 			}
 			c.await("the next leader", func() bool {

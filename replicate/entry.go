@@ -16,11 +16,11 @@ const (
 	entryPlain      = 1
 	entryCompressed = 2 // the rest of a plain one follows, in S2
 
-	// compressFrom is the size from which compressing is tried. The keys of a commit's records, and those of a group's
+	// minCompressSize is the size from which compressing is tried. The keys of a commit's records, and those of a group's
 	// commits, differ by a few bytes, and each byte of an entry is written three times and sent to each replica.
-	compressFrom = 512
-	// maxPlain bounds what a compressed entry may claim to be.
-	maxPlain = 2 << 20
+	minCompressSize = 512
+	// maxDecompressedSize bounds what a compressed entry may claim to be.
+	maxDecompressedSize = 2 << 20
 )
 
 var (
@@ -64,7 +64,7 @@ type entryEncoder struct{ plain, packed []byte }
 
 func (c *entryEncoder) encode(e *Entry) []byte {
 	c.plain = e.appendPlain(c.plain[:0])
-	if len(c.plain) >= compressFrom {
+	if len(c.plain) >= minCompressSize {
 		if n := s2.MaxEncodedLen(len(c.plain)); cap(c.packed) < n {
 			c.packed = make([]byte, n)
 		}
@@ -109,7 +109,7 @@ func decodeEntry(b []byte) (Entry, error) {
 	switch version {
 	case entryPlain:
 	case entryCompressed:
-		if n, err := s2.DecodedLen(body); err != nil || n > maxPlain {
+		if n, err := s2.DecodedLen(body); err != nil || n > maxDecompressedSize {
 			return Entry{}, errMalformedEntry
 		}
 		plain, err := s2.Decode(nil, body)

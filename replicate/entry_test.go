@@ -50,7 +50,7 @@ func TestEntriesThatAreNotOursAreRefused(t *testing.T) {
 			t.Errorf("a compressed entry cut at %d was taken", i)
 		}
 	}
-	huge := binary.AppendUvarint([]byte{entryCompressed}, maxPlain+1)
+	huge := binary.AppendUvarint([]byte{entryCompressed}, maxDecompressedSize+1)
 	if _, err := decodeEntry(append(huge, 0, 0)); !errors.Is(err, errMalformedEntry) {
 		t.Error(err)
 	}

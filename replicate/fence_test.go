@@ -13,7 +13,7 @@ import (
 
 // fakeFences is a fences with hands instead of raft.
 type fakeFences struct {
-	fences
+	readBarriers
 	now     atomic.Uint64
 	deposed atomic.Bool
 	hanging atomic.Bool
@@ -28,11 +28,11 @@ func newFakeFences(voters ...raft.ServerID) *fakeFences {
 	for _, id := range voters {
 		f.servers = append(f.servers, raft.Server{ID: id})
 	}
-	f.fences.id = "a"
-	f.fences.leadership = func() (uint64, bool) { return f.now.Load(), !f.deposed.Load() }
-	f.fences.configuration = func() raft.Configuration { return raft.Configuration{Servers: f.servers} }
-	f.fences.hung = f.hanging.Load
-	f.fences.kick = func(uint64) { f.kicks++ }
+	f.readBarriers.id = "a"
+	f.readBarriers.leadership = func() (uint64, bool) { return f.now.Load(), !f.deposed.Load() }
+	f.readBarriers.configuration = func() raft.Configuration { return raft.Configuration{Servers: f.servers} }
+	f.readBarriers.hung = f.hanging.Load
+	f.readBarriers.sendHeartbeats = func(uint64) { f.kicks++ }
 	return f
 }
 
@@ -44,7 +44,7 @@ type begun struct {
 
 func (f *fakeFences) begin(t *testing.T, term uint64) *begun {
 	b := &begun{T: t}
-	f.fence(term, func(err error) {
+	f.start(term, func(err error) {
 		if !f.mu.TryLock() {
 			t.Error("called with a lock held")
 		} else {
@@ -157,7 +157,7 @@ func TestAFenceOfATermThatEndsFails(t *testing.T) {
 	one.is(ErrNotLeader)
 	f.now.Store(5)
 	two := f.begin(t, 5)
-	f.over(5)
+	f.endTerm(5)
 	two.is(ErrNotLeader)
 	f.acked("b", 5, f.clock.Load())
 	two.is(ErrNotLeader)
@@ -178,11 +178,11 @@ func TestAFenceNobodyFailsFailsByItself(t *testing.T) {
 				f := newFakeFences("a", "b", "c")
 				f.armed = false
 				one := f.begin(t, 5)
-				time.Sleep(10 * fenceCheck)
+				time.Sleep(10 * barrierCheckInterval)
 				synctest.Wait()
 				one.is()
 				lose(f)
-				time.Sleep(2 * fenceCheck)
+				time.Sleep(2 * barrierCheckInterval)
 				synctest.Wait()
 				one.is(ErrNotLeader)
 				if f.armed {
@@ -324,7 +324,7 @@ func (l *fenceLoad) read(m *raftMember) (leading bool) {
 	begun := l.newest
 	l.mu.Unlock()
 	outcome := make(chan error, 1)
-	m.t.fences.fence(term, func(err error) { outcome <- err })
+	m.t.barriers.start(term, func(err error) { outcome <- err })
 	if l.outcome(outcome) != nil {
 		return true
 	}

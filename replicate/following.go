@@ -21,7 +21,7 @@ import (
 func (m *membership) followGossip() {
 	for {
 		changed := m.gossip.changed()
-		_, _, told, retold := m.status.configuration()
+		_, _, told, pushedChanged := m.status.configuration()
 		m.mu.Lock()
 		configuration := m.configuration
 		m.mu.Unlock()
@@ -32,15 +32,15 @@ func (m *membership) followGossip() {
 				r.transport.insync.leaving(raft.ServerID(other.ID), time.Now())
 			}
 			if other.ID != string(m.node.id) && other.alive() && (other.Tags[tagRole] == RoleVoter ||
-				suffrage(configuration, raft.ServerID(other.ID)) == RoleVoter || slices.Contains(told, other.ID)) {
+				roleIn(configuration, raft.ServerID(other.ID)) == RoleVoter || slices.Contains(told, other.ID)) {
 				voters = append(voters, other.ID)
 			}
 		}
 		m.status.setVoters(voters)
-		m.endStrayForwarding()
+		m.closeMismatchedForward()
 		select {
 		case <-changed:
-		case <-retold:
+		case <-pushedChanged:
 		case <-m.reconfigured:
 		case <-m.ctx.Done():
 			return
@@ -57,61 +57,61 @@ func (m *membership) followConfiguration() {
 	for {
 		_, index, ids, changed := m.status.configuration()
 		if r := m.node.running.Load(); r != nil && len(ids) > 0 && !slices.Contains(ids, string(m.node.id)) {
-			if in := m.countedIn(); in > 0 && index > in || in == 0 && r == settled {
-				m.dismiss(r)
+			if in := m.lastIndexAsMember(); in > 0 && index > in || in == 0 && r == settled {
+				m.stopReplica(r)
 			}
 		}
 		select {
 		case <-changed:
-		case settled = <-m.enrolled:
+		case settled = <-m.graceExpired:
 		case <-m.ctx.Done():
 			return
 		}
 	}
 }
 
-// countedIn is the index of the newest configuration here that has us, committed or not; 0: none yet. A replica that has just
+// lastIndexAsMember is the index of the newest configuration here that has us, committed or not; 0: none yet. A replica that has just
 // started meets the old ones in its log again, also those without it. (Raft itself does not tell the index.)
-func (m *membership) countedIn() uint64 {
+func (m *membership) lastIndexAsMember() uint64 {
 	newest, index, err := m.node.store.Membership()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err == nil && suffrage(newest, m.node.id) != "" {
-		return max(m.counted, index)
+	if err == nil && roleIn(newest, m.node.id) != "" {
+		return max(m.memberIndex, index)
 	}
-	return m.counted
+	return m.memberIndex
 }
 
-// configured receives each configuration that raft has committed, on the fsm's goroutine. If one lacks us that is no reason
+// onConfiguration receives each configuration that raft has committed, on the fsm's goroutine. If one lacks us that is no reason
 // to go: it may be an old one that a node added again is catching up with.
-func (m *membership) configured(index uint64, c raft.Configuration) {
+func (m *membership) onConfiguration(index uint64, c raft.Configuration) {
 	m.mu.Lock()
-	m.configuration, m.index = c, index
-	if suffrage(c, m.node.id) != "" {
-		m.counted = index
+	m.configuration, m.configIndex = c, index
+	if roleIn(c, m.node.id) != "" {
+		m.memberIndex = index
 	}
 	m.mu.Unlock()
 	select {
 	case m.reconfigured <- struct{}{}:
 	default:
 	}
-	m.tell()
+	m.tagsChanged()
 	if r := m.node.running.Load(); r != nil {
 		if term, leading := r.leadership(); leading {
-			m.push(term)
+			m.pushConfiguration(term)
 		}
 	}
 }
 
-// committed is the newest configuration that raft has committed.
-func (m *membership) committed() (index uint64, c raft.Configuration) {
+// committedConfiguration is the newest configuration that raft has committed.
+func (m *membership) committedConfiguration() (index uint64, c raft.Configuration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.index, m.configuration
+	return m.configIndex, m.configuration
 }
 
-// suffrage gives the role that a configuration gives to a node, "" for none.
-func suffrage(c raft.Configuration, id raft.ServerID) string {
+// roleIn gives the role that a configuration gives to a node, "" for none.
+func roleIn(c raft.Configuration, id raft.ServerID) string {
 	for _, s := range c.Servers {
 		switch {
 		case s.ID != id:
@@ -124,45 +124,45 @@ func suffrage(c raft.Configuration, id raft.ServerID) string {
 	return ""
 }
 
-// hears says whether gossip knows a node, and this of it.
-func (m *membership) hears(node string, is func(gossipMember) bool) bool {
+// memberMatches says whether gossip knows a node, and this of it.
+func (m *membership) memberMatches(node string, is func(gossipMember) bool) bool {
 	return slices.ContainsFunc(m.gossip.members(), func(other gossipMember) bool { return other.ID == node && is(other) })
 }
 
 // alive says whether gossip knows of no failure of a node.
-func (m *membership) alive(node string) bool { return m.hears(node, gossipMember.alive) }
+func (m *membership) alive(node string) bool { return m.memberMatches(node, gossipMember.alive) }
 
-// stays says whether it also has not heard that the node will leave.
-func (m *membership) stays(node string) bool {
-	return m.hears(node, func(other gossipMember) bool { return other.State == gossipAlive })
+// isStaying says whether it also has not heard that the node will leave.
+func (m *membership) isStaying(node string) bool {
+	return m.memberMatches(node, func(other gossipMember) bool { return other.State == gossipAlive })
 }
 
-// gone says whether it is certain that a node which led us no longer does: it does not run, or says so itself after a
+// leaderGone says whether it is certain that a node which led us no longer does: it does not run, or says so itself after a
 // restart.
-func (m *membership) gone(node string) bool {
-	if m.port.refuses(node) {
+func (m *membership) leaderGone(node string) bool {
+	if m.port.isDown(node) {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, probeTimeout)
 	defer cancel()
-	f, err := m.status.ask(ctx, node)
+	f, err := m.status.query(ctx, node)
 	return err == nil && f.Leader != node
 }
 
-// vet asks a node whether it is in our cluster. One that knows no cluster yet joins ours.
-func (m *membership) vet(ctx context.Context, node string) error {
-	f, err := m.status.ask(ctx, node)
+// verifyPeer asks a node whether it is in our cluster. One that knows no cluster yet joins ours.
+func (m *membership) verifyPeer(ctx context.Context, node string) error {
+	f, err := m.status.query(ctx, node)
 	if own := uuid.UUID(m.identity().clusterID); err == nil && f.ClusterID != own && f.ClusterID != uuid.Nil {
 		return errOtherCluster
 	}
 	return err
 }
 
-// roomy asks a node whether its disk has room; no answer means no.
-func (m *membership) roomy(node string) bool {
-	ctx, cancel := context.WithTimeout(m.ctx, vetTimeout)
+// peerHasSpace asks a node whether its disk has room; no answer means no.
+func (m *membership) peerHasSpace(node string) bool {
+	ctx, cancel := context.WithTimeout(m.ctx, verifyTimeout)
 	defer cancel()
-	f, err := m.status.ask(ctx, node)
+	f, err := m.status.query(ctx, node)
 	return err == nil && f.Room
 }
 
@@ -180,10 +180,10 @@ func (m *membership) progress() map[string]peerProgress {
 	return progress
 }
 
-// push tells all sidecars the configuration. A removed node no longer learns it through raft.
-func (m *membership) push(term uint64) {
+// pushConfiguration tells all sidecars the configuration. A removed node no longer learns it through raft.
+func (m *membership) pushConfiguration(term uint64) {
 	m.mu.Lock()
-	index, ids := m.index, make([]string, 0, len(m.configuration.Servers))
+	index, ids := m.configIndex, make([]string, 0, len(m.configuration.Servers))
 	for _, s := range m.configuration.Servers {
 		ids = append(ids, string(s.ID))
 	}
@@ -191,8 +191,8 @@ func (m *membership) push(term uint64) {
 	m.status.pushConfiguration(term, index, ids)
 }
 
-// tell has the tags sent.
-func (m *membership) tell() {
+// tagsChanged has the tags sent.
+func (m *membership) tagsChanged() {
 	select {
 	case m.retag <- struct{}{}:
 	default:
@@ -240,35 +240,35 @@ func (n *Node) Serves(upstream string) {
 	m.upstream = upstream
 	m.mu.Unlock()
 	if changed {
-		m.tell()
+		m.tagsChanged()
 	}
 }
 
-// forwarding is a connection that carries our clients' requests to another sidecar.
-type forwarding struct {
+// forwardConn is a connection that carries our clients' requests to another sidecar.
+type forwardConn struct {
 	conn net.Conn
 	to   string
 }
 
-// endStrayForwarding closes it if the other has another upstream, as far as both are known.
-func (m *membership) endStrayForwarding() (stray bool) {
+// closeMismatchedForward closes it if the other has another upstream, as far as both are known.
+func (m *membership) closeMismatchedForward() (stray bool) {
 	m.mu.Lock()
-	f := m.forwarding
+	f := m.forward
 	m.mu.Unlock()
 	own := m.tags()
 	differs := func(other gossipMember) bool {
 		theirs := upstreamOf(other.Tags, own)
 		return theirs != "" && theirs != own[tagUpstream]
 	}
-	if own[tagUpstream] == "" || f.conn == nil || !m.hears(f.to, differs) {
+	if own[tagUpstream] == "" || f.conn == nil || !m.memberMatches(f.to, differs) {
 		return false
 	}
 	_ = f.conn.Close()
 	return true
 }
 
-// keepTags sends the tags after changes: serf waits until another member has them.
-func (m *membership) keepTags() {
+// publishTagsLoop sends the tags after changes: serf waits until another member has them.
+func (m *membership) publishTagsLoop() {
 	for {
 		select {
 		case <-m.retag:
@@ -301,17 +301,17 @@ func (m *membership) roleLocked() string {
 	if m.node.running.Load() == nil {
 		return RoleForwarder
 	}
-	if role := suffrage(m.configuration, m.node.id); role != "" {
+	if role := roleIn(m.configuration, m.node.id); role != "" {
 		return role
 	}
 	return RoleForwarder
 }
 
-// facts are what this node answers about itself.
-func (m *membership) facts(asker peerIdentity) facts {
+// info are what this node answers about itself.
+func (m *membership) info(asker peerIdentity) nodeInfo {
 	<-m.opened
 	m.mu.Lock()
-	f := facts{ClusterID: m.clusterID, Role: m.roleLocked(), Expect: m.config.BootstrapExpect, Version: m.config.Version}
+	f := nodeInfo{ClusterID: m.clusterID, Role: m.roleLocked(), Expect: m.config.BootstrapExpect, Version: m.config.Version}
 	m.mu.Unlock()
 	fresh, err := m.node.store.Fresh()
 	f.HasState = err != nil || !fresh
@@ -323,17 +323,17 @@ func (m *membership) facts(asker peerIdentity) facts {
 		_, id := r.raft.LeaderWithID()
 		f.Leader = string(id)
 	} else if !f.HasState && m.bootstrap != nil {
-		founder := ""
+		bootstrapNode := ""
 		if asker.clusterID != uuid.Nil {
-			founder = asker.node
+			bootstrapNode = asker.node
 		}
-		f.Leader = m.bootstrap.endorsement(founder)
+		f.Leader = m.bootstrap.endorsement(bootstrapNode)
 	}
 	return f
 }
 
 // replicas is what only the leader knows; nil if we do not lead.
-func (m *membership) replicas() []replicaFacts {
+func (m *membership) replicas() []replicaStatus {
 	r := m.node.running.Load()
 	if r == nil {
 		return nil
@@ -341,14 +341,14 @@ func (m *membership) replicas() []replicaFacts {
 	if _, leading := r.leadership(); !leading {
 		return nil
 	}
-	replicas := []replicaFacts{{Node: string(m.node.id), InSync: true}}
+	replicas := []replicaStatus{{Node: string(m.node.id), InSync: true}}
 	last, infos := r.transport.insync.infos()
 	for _, i := range infos {
 		contact := int64(-1)
 		if !i.Contact.IsZero() {
 			contact = time.Since(i.Contact).Milliseconds()
 		}
-		replicas = append(replicas, replicaFacts{Node: string(i.ID), Lag: i.lag(last), InSync: i.InSync, Contact: contact})
+		replicas = append(replicas, replicaStatus{Node: string(i.ID), Lag: i.lag(last), InSync: i.InSync, Contact: contact})
 	}
 	return replicas
 }

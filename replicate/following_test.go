@@ -38,11 +38,11 @@ func TestOldConfigurationsDismissNobody(t *testing.T) {
 	f := newFleet(t, 2, nil)
 	f.ranked(1, 1, 0)
 	m := f.active().n.membership
-	newest, _ := m.committed()
+	newest, _ := m.committedConfiguration()
 	m.mu.Lock()
-	m.counted = 1
+	m.memberIndex = 1
 	m.mu.Unlock()
-	if in := m.countedIn(); in != newest || in <= 1 {
+	if in := m.lastIndexAsMember(); in != newest || in <= 1 {
 		t.Errorf("counted in at %d, want %d", in, newest)
 	}
 }
@@ -55,7 +55,7 @@ func TestWhoIsDismissedWronglyIsTakenInAgain(t *testing.T) {
 	for range 3 {
 		for _, s := range f.all { // both others at once: no quorum until one is back
 			if r := s.n.running.Load(); r != nil && !s.active() {
-				s.n.membership.dismiss(r)
+				s.n.membership.stopReplica(r)
 			}
 		}
 		f.put("key", "value")
@@ -117,7 +117,7 @@ func TestALeaderThatIsBackAtOnceIsReplacedAtOnce(t *testing.T) {
 	var unreachable atomic.Bool // by silence, which proves nothing
 	patient := func(_ int, c *Config) {
 		c.RaftTimeout = time.Hour // waiting for raft's time-outs would take forever
-		c.Cluster.seams.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		c.Cluster.hooks.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if unreachable.Load() {
 				return nil, os.ErrDeadlineExceeded
 			}
@@ -130,7 +130,7 @@ func TestALeaderThatIsBackAtOnceIsReplacedAtOnce(t *testing.T) {
 	old := f.active()
 	for _, s := range f.all {
 		f.await("copy", func() bool { return s.value("before") == "1" })
-		if gone := s.n.membership.gone(old.n.ID()); gone {
+		if gone := s.n.membership.leaderGone(old.n.ID()); gone {
 			t.Fatal("one that leads is thought to be gone")
 		}
 	}
@@ -143,7 +143,7 @@ func TestALeaderThatIsBackAtOnceIsReplacedAtOnce(t *testing.T) {
 	}
 	unreachable.Store(false)
 	for _, s := range f.all[:2] {
-		s.n.membership.ended(old.n.ID())
+		s.n.membership.raftConnClosed(old.n.ID())
 	}
 	f.put("after", "2")
 }

@@ -37,8 +37,8 @@ func TestWhoseDiskIsFullLeavesTheFoundingToOthers(t *testing.T) {
 	inNursery(t, func(t *testing.T, n *nursery) {
 		full := true // under n.mu
 		a := n.start("a", expecting(2), func(i *infant) {
-			found := i.found
-			i.found = func(agreed func() string) (bool, string, error) {
+			found := i.create
+			i.create = func(agreed func() string) (bool, string, error) {
 				n.mu.Lock()
 				full := full
 				n.mu.Unlock()
@@ -85,7 +85,7 @@ func TestWhoIsStartedAgainRemembersTheFounder(t *testing.T) {
 		old["a"].dead = true
 		n.mu.Unlock()
 		again := func(id string) *infant {
-			return n.start(id, expecting(2), func(i *infant) { i.state, i.noted, i.founder = old[id].state, old[id].noted, old[id].noted })
+			return n.start(id, expecting(2), func(i *infant) { i.state, i.noted, i.bootstrapNode = old[id].state, old[id].noted, old[id].noted })
 		}
 		b, c := again("b"), again("c")
 		n.meet(b, c, gossipAlive)
@@ -105,17 +105,17 @@ func TestWhoIsStartedAgainRemembersTheFounder(t *testing.T) {
 // It has begun anew while it was asked about its last attempt.
 func TestWhoFoundsAnewIsNotForgotten(t *testing.T) {
 	noted := "a"
-	b := &bootstrap{node: "b", expect: 2, founder: "a", timing: defaultBootstrapTiming, members: func() []gossipMember { return nil }}
-	b.note = func(founder string) error { noted = founder; return nil }
-	b.ask = func(context.Context, string) (facts, error) { // it had answered before
+	b := &bootstrapper{node: "b", expect: 2, bootstrapNode: "a", timing: defaultBootstrapTiming, members: func() []gossipMember { return nil }}
+	b.saveBootstrapNode = func(bootstrapNode string) error { noted = bootstrapNode; return nil }
+	b.query = func(context.Context, string) (nodeInfo, error) { // it had answered before
 		if b.endorsement("a") != "a" {
 			t.Error("it endorses another")
 		}
-		return facts{}, nil
+		return nodeInfo{}, nil
 	}
-	b.recall(t.Context())
-	if b.founder != "a" || noted != "a" {
-		t.Errorf("endorses %q, has noted %q", b.founder, noted)
+	b.checkBootstrapNode(t.Context())
+	if b.bootstrapNode != "a" || noted != "a" {
+		t.Errorf("endorses %q, has noted %q", b.bootstrapNode, noted)
 	}
 }
 
@@ -123,15 +123,15 @@ func TestTheOthersHaveTheFounderOnDisk(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, func(i int, c *Config) { c.Cluster.BootstrapExpect = 3 })
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-	founder := min(f.all[0].n.ID(), f.all[1].n.ID(), f.all[2].n.ID())
+	bootstrapNode := min(f.all[0].n.ID(), f.all[1].n.ID(), f.all[2].n.ID())
 	for _, s := range f.all {
-		if s.n.ID() == founder {
+		if s.n.ID() == bootstrapNode {
 			continue
 		}
 		f.stopped(s, false)
 		again := f.add(s.dir, nil)
-		if got := again.n.membership.bootstrap.founder; got != founder {
-			t.Errorf("%s remembers the founder %q, want %q", s.n.ID(), got, founder)
+		if got := again.n.membership.bootstrap.bootstrapNode; got != bootstrapNode {
+			t.Errorf("%s remembers the founder %q, want %q", s.n.ID(), got, bootstrapNode)
 		}
 	}
 }

@@ -16,16 +16,16 @@ type fsm struct {
 	store *store.Store
 	send  func(Event) bool // false: the node is ending
 	fatal func(error)
-	// stored says whether every in-sync replica has stored our log up to an index; nil: not needed.
-	stored func(index uint64) bool
-	// configured receives each applied configuration; nil: not needed.
-	configured func(index uint64, c raft.Configuration)
+	// isStored says whether every in-sync replica has stored our log up to an index; nil: not needed.
+	isStored func(index uint64) bool
+	// onConfiguration receives each applied configuration; nil: not needed.
+	onConfiguration func(index uint64, c raft.Configuration)
 
 	index      uint64 // of the last entry applied
 	term, next uint64 // of the next entry to count
-	// ended: nothing more is applied, though raft keeps delivering entries; the rest will be replayed. Until the node has
+	// stopped: nothing more is applied, though raft keeps delivering entries; the rest will be replayed. Until the node has
 	// stopped, the store must not pass for what raft has committed: no snapshot, no activation.
-	ended atomic.Bool
+	stopped atomic.Bool
 }
 
 var (
@@ -39,10 +39,10 @@ func (f *fsm) resume() {
 	f.index, f.term, f.next = state.Index, state.EntryTerm, state.NextSequence
 }
 
-// tellConfiguration sends the one that the store has.
-func (f *fsm) tellConfiguration() {
-	if state := f.store.State(); f.configured != nil && state.ConfigurationIndex > 0 {
-		f.configured(state.ConfigurationIndex, raft.DecodeConfiguration(state.Configuration))
+// notifyConfiguration sends the one that the store has.
+func (f *fsm) notifyConfiguration() {
+	if state := f.store.State(); f.onConfiguration != nil && state.ConfigurationIndex > 0 {
+		f.onConfiguration(state.ConfigurationIndex, raft.DecodeConfiguration(state.Configuration))
 	}
 }
 
@@ -56,59 +56,59 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 
 // Apply applies one entry, once: what the store had at the start is skipped.
 func (f *fsm) Apply(l *raft.Log) any {
-	if f.ended.Load() || l.Index <= f.index {
+	if f.stopped.Load() || l.Index <= f.index {
 		return nil
 	}
 	f.index = l.Index
 	var err error
 	switch l.Type {
 	case raft.LogCommand:
-		err = f.command(l)
+		err = f.applyCommand(l)
 	case raft.LogConfiguration:
-		if err = f.store.Configuration(l.Index, l.Term, l.Data); err == nil && f.configured != nil {
-			f.configured(l.Index, raft.DecodeConfiguration(l.Data))
+		if err = f.store.Configuration(l.Index, l.Term, l.Data); err == nil && f.onConfiguration != nil {
+			f.onConfiguration(l.Index, raft.DecodeConfiguration(l.Data))
 		}
 	}
 	if err != nil {
-		f.end(err)
+		f.stop(err)
 	}
 	return nil
 }
 
-// errEnding: the node is being closed.
-var errEnding = errors.New("the node is closing")
+// errClosing: the node is being closed.
+var errClosing = errors.New("the node is closing")
 
-// end stops applying: a gap must never follow.
-func (f *fsm) end(err error) {
-	f.ended.Store(true)
-	if !errors.Is(err, errEnding) && !errors.Is(err, store.ErrClosing) {
+// stop stops applying: a gap must never follow.
+func (f *fsm) stop(err error) {
+	f.stopped.Store(true)
+	if !errors.Is(err, errClosing) && !errors.Is(err, store.ErrClosing) {
 		f.fatal(err)
 	}
 }
 
-func (f *fsm) command(l *raft.Log) error {
+func (f *fsm) applyCommand(l *raft.Log) error {
 	e, err := decodeEntry(l.Data)
 	if err != nil {
 		return fmt.Errorf("applying raft entry %d: %w", l.Index, err)
 	}
 	event := Event{Kind: Ignored, Term: e.Term, Sequence: e.Sequence, Index: l.Index}
-	if f.counts(&e, l.Term) {
+	if f.inSequence(&e, l.Term) {
 		f.term, f.next = e.Term, e.Sequence+1
 		event.Kind, event.Records = Applied, e.Records
-		event.Stored = f.stored == nil || f.stored(l.Index)
+		event.Stored = f.isStored == nil || f.isStored(l.Index)
 	}
 	if err := f.store.Append(l.Index, l.Term, f.term, f.next, l.AppendedAt, event.Records); err != nil {
 		return fmt.Errorf("applying raft entry %d: %w", l.Index, err)
 	}
 	if !f.send(event) {
-		return errEnding
+		return errClosing
 	}
 	return nil
 }
 
-// counts says whether an entry of this term and number belongs here: it was computed in the term of its place in the log,
+// inSequence says whether an entry of this term and number belongs here: it was computed in the term of its place in the log,
 // based on everything before it.
-func (f *fsm) counts(e *Entry, logTerm uint64) bool {
+func (f *fsm) inSequence(e *Entry, logTerm uint64) bool {
 	if e.Term != logTerm {
 		return false
 	}
@@ -125,8 +125,8 @@ func (f *fsm) StoreConfiguration(index uint64, c raft.Configuration) {
 
 // Snapshot only notes how far the tail must be flushed: the flush itself does not hold up Apply.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
-	if f.ended.Load() {
-		return nil, errEnding // raft's index is past what was applied
+	if f.stopped.Load() {
+		return nil, errClosing // raft's index is past what was applied
 	}
 	return &fsmSnapshot{store: f.store, index: f.index}, nil
 }
@@ -154,9 +154,9 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 		return err
 	}
 	f.resume()
-	f.tellConfiguration()
+	f.notifyConfiguration()
 	if !f.send(Event{Kind: Reset}) {
-		f.ended.Store(true)
+		f.stopped.Store(true)
 	}
 	return nil
 }

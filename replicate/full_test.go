@@ -18,7 +18,7 @@ func smallDisks(n int) (free []atomic.Int64, change func(i int, c *Config)) {
 	return free, func(i int, c *Config) {
 		free[i].Store(roomy)
 		c.MinFree = 64 << 20
-		c.Cluster.seams.space = func(string) (int64, int64, error) { return free[i].Load(), 10 << 30, nil }
+		c.Cluster.hooks.space = func(string) (int64, int64, error) { return free[i].Load(), 10 << 30, nil }
 	}
 }
 
@@ -106,11 +106,11 @@ func TestWhoTakesOverFromAFullDisk(t *testing.T) {
 		{"", "", ""}, {"B", "B", ""}, {"BC", "", ""}, {"BC", "B", ""}, {"BC", "BC", "B"}, {"CB", "BC", "C"},
 		{"BCDE", "BC", ""}, {"BCDE", "CDE", "C"},
 	} {
-		var heirs []raft.ServerID
+		var transferees []raft.ServerID
 		for _, id := range c.heirs {
-			heirs = append(heirs, raft.ServerID(id))
+			transferees = append(transferees, raft.ServerID(id))
 		}
-		to, found := successor(heirs, func(node string) bool { return strings.Contains(c.room, node) })
+		to, found := pickTransfereeWithSpace(transferees, func(node string) bool { return strings.Contains(c.room, node) })
 		if found != (c.want != "") || found && string(to) != c.want {
 			t.Errorf("%+v: %s, %t", c, to, found)
 		}

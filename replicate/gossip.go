@@ -24,20 +24,20 @@ import (
 // The tags that a sidecar tells the others through gossip. All of them together, with their names, take at most 512
 // bytes (memberlist's MetaMaxSize).
 const (
-	tagPeer         = "peer"     // host:port of the peer port
-	tagZone         = "zone"     // --zone
-	tagMachine      = "machine"  // --machine
-	tagRevision     = "revision" // --revision
-	tagSpot         = "spot"     // 1: --spot
-	tagVersion      = "version"  // of the program
-	tagLevel        = "level"    // see Node.Level
-	tagExpect       = "expect"   // --bootstrap-expect
-	tagClusterID    = "cluster"  // the cluster's UUID, once known
-	tagRole         = "role"     // voter, standby or forwarder
-	tagWish         = "wish"     // --role: client or anchor
-	tagUpstream     = "upstream" // see Node.Serves
-	tagUpstreamHash = "uphash"   // of the whole id, of which tagUpstream has the start
-	tagLeaving      = "leaving"  // 1: it wants to be taken out of raft's configuration
+	tagPeer          = "peer"     // host:port of the peer port
+	tagZone          = "zone"     // --zone
+	tagMachine       = "machine"  // --machine
+	tagRevision      = "revision" // --revision
+	tagSpot          = "spot"     // 1: --spot
+	tagVersion       = "version"  // of the program
+	tagLevel         = "level"    // see Node.Level
+	tagExpect        = "expect"   // --bootstrap-expect
+	tagClusterID     = "cluster"  // the cluster's UUID, once known
+	tagRole          = "role"     // voter, standby or forwarder
+	tagRequestedRole = "wish"     // --role: client or anchor
+	tagUpstream      = "upstream" // see Node.Serves
+	tagUpstreamHash  = "uphash"   // of the whole id, of which tagUpstream has the start
+	tagLeaving       = "leaving"  // 1: it wants to be taken out of raft's configuration
 )
 
 // gossipState is how gossip sees a member.
@@ -102,17 +102,17 @@ type gossip struct {
 	timing     gossipTiming
 	hooks      gossipHooks
 
-	serf      *serf.Serf
-	transport *gossipTransport
-	view      atomic.Pointer[gossipView]
-	clusterID atomic.Pointer[string] // of ourselves; "" while unknown
-	broken    atomic.Uint64          // connections that timed out or were closed early
-	strangers atomic.Uint64          // refusals, see refuse
-	joinError atomic.Pointer[string] // why the last attempt to join failed
+	serf        *serf.Serf
+	transport   *gossipTransport
+	view        atomic.Pointer[gossipView]
+	clusterID   atomic.Pointer[string] // of ourselves; "" while unknown
+	brokenConns atomic.Uint64          // connections that timed out or were closed early
+	rejections  atomic.Uint64          // refusals, see refuse
+	joinError   atomic.Pointer[string] // why the last attempt to join failed
 
-	tagsMu sync.Mutex
-	fixed  map[string]string // of the configuration
-	sent   map[string]string
+	tagsMu     sync.Mutex
+	staticTags map[string]string // of the configuration
+	sentTags   map[string]string
 
 	warned  map[string]bool // by watch: duplicates
 	events  chan serf.Event
@@ -124,40 +124,40 @@ type gossip struct {
 
 // gossipTiming is how often to do things. Tests are in a hurry.
 type gossipTiming struct {
-	firstJoin, lastJoin time.Duration // between attempts while no other sidecar is known, doubling
-	rejoin, lostRejoin  time.Duration // later: between looks at --join; when a member is missing
-	gather              time.Duration // how long changes are gathered before a view is published
-	probe               time.Duration // serf's: each probes one member, which fails after three or four unanswered
-	keys                time.Duration // between checks for changed keys
+	minJoinRetry, maxJoinRetry time.Duration // between attempts while no other sidecar is known, doubling
+	rejoin, rejoinAfterFailure time.Duration // later: between looks at --join; when a member is missing
+	coalesce                   time.Duration // how long changes are gathered before a view is published
+	probe                      time.Duration // serf's: each probes one member, which fails after three or four unanswered
+	keyReload                  time.Duration // between checks for changed keys
 }
 
 var defaultGossipTiming = gossipTiming{
-	firstJoin: 250 * time.Millisecond, lastJoin: 5 * time.Second, rejoin: 30 * time.Second, lostRejoin: 10 * time.Second,
-	gather: 5 * time.Millisecond, probe: time.Second, keys: 10 * time.Second,
+	minJoinRetry: 250 * time.Millisecond, maxJoinRetry: 5 * time.Second, rejoin: 30 * time.Second, rejoinAfterFailure: 10 * time.Second,
+	coalesce: 5 * time.Millisecond, probe: time.Second, keyReload: 10 * time.Second,
 }
 
 // gossipHooks connect gossip with the rest. All are optional.
 type gossipHooks struct {
-	lookup   func(ctx context.Context, host string) ([]string, error) // the resolver, if not the system's
-	recall   func() []string                                          // gossip addresses saved by an earlier process
-	remember func(addresses []string)                                 // saves them, at most rememberAddresses
-	stranger func()                                                   // a node without the key or of another cluster was refused
-	parting  string                                                   // what to do about a second cluster of our name
+	lookup           func(ctx context.Context, host string) ([]string, error) // the resolver, if not the system's
+	loadAddresses    func() []string                                          // gossip addresses saved by an earlier process
+	saveAddresses    func(addresses []string)                                 // saves them, at most rememberAddresses
+	onReject         func()                                                   // a node without the key or of another cluster was refused
+	splitClusterHint string                                                   // what to do about a second cluster of our name
 }
 
 const (
-	rememberAddresses = 32 // gossip addresses kept for the next start
-	joinsAtOnce       = 4
-	streamTimeout     = 3 * time.Second // of a full exchange of the list with one member
-	defaultGossipPort = "7946"
+	maxSavedAddresses  = 32 // gossip addresses kept for the next start
+	maxConcurrentJoins = 4
+	streamTimeout      = 3 * time.Second // of a full exchange of the list with one member
+	defaultGossipPort  = "7946"
 )
 
 // openGossip binds the gossip port and looks for the others, forever and in the background. peerAddr is the peer port's
 // address as peers see it; tags, which may be nil, gives the initial tags.
 func openGossip(c ClusterConfig, node, peerAddr string, tags func() map[string]string, logger *slog.Logger, hooks gossipHooks) (*gossip, error) {
 	timing := defaultGossipTiming
-	if c.seams.gossip != nil {
-		timing = *c.seams.gossip
+	if c.hooks.gossip != nil {
+		timing = *c.hooks.gossip
 	}
 	return openGossipWith(c, node, peerAddr, tags, logger, timing, hooks)
 }
@@ -169,22 +169,22 @@ func openGossipWith(c ClusterConfig, node, peerAddr string, tags func() map[stri
 	g := &gossip{
 		node: node, name: node + "." + strconv.FormatInt(time.Now().UnixMicro(), 36),
 		log: logger, cluster: c, timing: timing, hooks: hooks,
-		fixed: map[string]string{tagPeer: peerAddr}, warned: map[string]bool{},
+		staticTags: map[string]string{tagPeer: peerAddr}, warned: map[string]bool{},
 		events: make(chan serf.Event, 64), dirty: make(chan struct{}, 1), stop: make(chan struct{}),
 	}
-	for tag, value := range map[string]string{tagZone: c.Zone, tagMachine: c.Machine, tagRevision: c.Revision, tagVersion: c.Version, tagWish: c.Wish} {
+	for tag, value := range map[string]string{tagZone: c.Zone, tagMachine: c.Machine, tagRevision: c.Revision, tagVersion: c.Version, tagRequestedRole: c.Wish} {
 		if value != "" {
-			g.fixed[tag] = value
+			g.staticTags[tag] = value
 		}
 	}
 	if c.Level > 0 {
-		g.fixed[tagLevel] = strconv.Itoa(c.Level)
+		g.staticTags[tagLevel] = strconv.Itoa(c.Level)
 	}
 	if c.Spot {
-		g.fixed[tagSpot] = "1"
+		g.staticTags[tagSpot] = "1"
 	}
 	if c.BootstrapExpect > 0 {
-		g.fixed[tagExpect] = strconv.Itoa(c.BootstrapExpect)
+		g.staticTags[tagExpect] = strconv.Itoa(c.BootstrapExpect)
 	}
 	if g.hooks.lookup == nil {
 		g.hooks.lookup = net.DefaultResolver.LookupHost
@@ -193,23 +193,23 @@ func openGossipWith(c ClusterConfig, node, peerAddr string, tags func() map[stri
 	if tags != nil {
 		first = tags()
 	}
-	g.sent = g.allTags(first)
+	g.sentTags = g.allTags(first)
 	g.noteClusterID(first)
 	g.view.Store(&gossipView{changed: make(chan struct{})})
 	config, err := g.serfConfig()
 	if err != nil {
 		return nil, err
 	}
-	g.workers.Go(g.drain)
+	g.workers.Go(g.drainEvents)
 	if g.serf, err = serf.Create(config); err != nil {
 		close(g.stop)
 		return nil, errors.Join(fmt.Errorf("starting gossip: %w", err), g.transport.Shutdown())
 	}
 	g.publish()
 	g.workers.Go(g.watch)
-	g.workers.Go(g.join)
+	g.workers.Go(g.joinLoop)
 	if c.Security.ReadKeyring != nil {
-		g.workers.Go(func() { g.rekey(config.MemberlistConfig.Keyring) })
+		g.workers.Go(func() { g.reloadKeysLoop(config.MemberlistConfig.Keyring) })
 	}
 	return g, nil
 }
@@ -258,11 +258,11 @@ func (g *gossip) serfConfig() (*serf.Config, error) {
 	}
 
 	s := serf.DefaultConfig()
-	s.NodeName, s.Tags, s.MemberlistConfig = g.name, g.sent, m
+	s.NodeName, s.Tags, s.MemberlistConfig = g.name, g.sentTags, m
 	s.EventCh = g.events
 	s.Merge = gossipMerge{g}
 	s.Logger, s.LogOutput = logger, nil
-	s.ReconnectInterval = g.timing.lostRejoin
+	s.ReconnectInterval = g.timing.rejoinAfterFailure
 	s.ReconnectTimeout = 10 * time.Minute
 	s.TombstoneTimeout = time.Hour
 	s.BroadcastTimeout = 2 * time.Second
@@ -336,8 +336,8 @@ func (g *gossip) resolveOne(host string) (string, error) {
 	return found[0], nil
 }
 
-// drain takes serf's events at once: serf holds its lock while it sends them.
-func (g *gossip) drain() {
+// drainEvents takes serf's events at once: serf holds its lock while it sends them.
+func (g *gossip) drainEvents() {
 	for {
 		select {
 		case <-g.events:
@@ -360,7 +360,7 @@ func (g *gossip) watch() {
 			return
 		}
 		select {
-		case <-time.After(g.timing.gather * time.Duration(1+len(g.members())/10)): // the more members, the more a view costs
+		case <-time.After(g.timing.coalesce * time.Duration(1+len(g.members())/10)): // the more members, the more a view costs
 		case <-g.stop:
 			return
 		}
@@ -377,12 +377,12 @@ func (g *gossip) publish() {
 	old := g.view.Load()
 	best := map[string]gossipMember{}
 	for _, m := range g.serf.Members() {
-		member, ok := g.member(m)
-		if !ok || g.foreign(member.Tags) {
+		member, ok := g.convertMember(m)
+		if !ok || g.isOtherCluster(member.Tags) {
 			continue
 		}
 		g.checkDuplicate(member)
-		if other, there := best[member.ID]; !there || g.better(member, other) {
+		if other, there := best[member.ID]; !there || g.preferred(member, other) {
 			best[member.ID] = member
 		}
 	}
@@ -419,8 +419,8 @@ func (g *gossip) checkDuplicate(m gossipMember) {
 	}
 }
 
-// member translates serf's; false if it is not ours.
-func (g *gossip) member(m serf.Member) (gossipMember, bool) {
+// convertMember translates serf's; false if it is not ours.
+func (g *gossip) convertMember(m serf.Member) (gossipMember, bool) {
 	id, _, ok := splitName(m.Name)
 	if !ok {
 		return gossipMember{}, false
@@ -445,8 +445,8 @@ func (g *gossip) member(m serf.Member) (gossipMember, bool) {
 	return member, true
 }
 
-// better says which of two names of a node id counts.
-func (g *gossip) better(a, b gossipMember) bool {
+// preferred says which of two names of a node id counts.
+func (g *gossip) preferred(a, b gossipMember) bool {
 	if a.Name == g.name || b.Name == g.name {
 		return a.Name == g.name
 	}
@@ -489,11 +489,11 @@ func (g *gossip) setTags(tags map[string]string) error {
 	g.tagsMu.Lock()
 	defer g.tagsMu.Unlock()
 	all := g.allTags(tags)
-	if maps.Equal(all, g.sent) || g.closed() {
+	if maps.Equal(all, g.sentTags) || g.closed() {
 		return nil
 	}
 	g.noteClusterID(tags)
-	g.sent = nil // until known to be spread, anything is a change
+	g.sentTags = nil // until known to be spread, anything is a change
 	told := make(chan error, 1)
 	go func() { told <- g.serf.SetTags(all) }() // waits for up to BroadcastTimeout, even if memberlist is shut down
 	select {
@@ -504,7 +504,7 @@ func (g *gossip) setTags(tags map[string]string) error {
 	case <-g.stop:
 		return nil
 	}
-	g.sent = all
+	g.sentTags = all
 	return nil
 }
 
@@ -518,7 +518,7 @@ func (g *gossip) closed() bool {
 }
 
 func (g *gossip) allTags(tags map[string]string) map[string]string {
-	all := maps.Clone(g.fixed)
+	all := maps.Clone(g.staticTags)
 	for tag, value := range tags {
 		if value != "" {
 			all[tag] = value
@@ -536,18 +536,18 @@ func (g *gossip) noteClusterID(tags map[string]string) {
 	}
 }
 
-// foreign says that a member has another cluster's id than ours.
-func (g *gossip) foreign(tags map[string]string) bool {
+// isOtherCluster says that a member has another cluster's id than ours.
+func (g *gossip) isOtherCluster(tags map[string]string) bool {
 	ours, theirs := *g.clusterID.Load(), tags[tagClusterID]
 	return ours != "" && theirs != "" && ours != theirs
 }
 
-// parting says what to do about a second cluster of our name.
-func (g *gossip) parting(theirs string) string {
+// splitClusterHint says what to do about a second cluster of our name.
+func (g *gossip) splitClusterHint(theirs string) string {
 	if ours := *g.clusterID.Load(); g.cluster.Superseded != nil && (Supersedes(ours, theirs) || Supersedes(theirs, ours)) {
 		return "nothing needs doing: one went on when the other was lost, and the sidecars left of that will join by themselves"
 	}
-	return g.hooks.parting
+	return g.hooks.splitClusterHint
 }
 
 // leave tells all members that this is an exit, not a failure. The port stays open until close.
@@ -565,7 +565,7 @@ func (g *gossip) close() (err error) {
 		err = g.serf.Shutdown()
 		close(g.stop)
 		g.workers.Wait()
-		g.note()
+		g.saveAddresses()
 	})
 	return err
 }
@@ -581,22 +581,22 @@ func (m gossipMerge) NotifyMerge(members []*serf.Member) error {
 	}
 	member := members[0]
 	if _, _, ok := splitName(member.Name); !ok {
-		m.g.refuse(fmt.Sprintf("%q is no sidecar", member.Name))
+		m.g.reject(fmt.Sprintf("%q is no sidecar", member.Name))
 		return errors.New("no sidecar")
 	}
-	if m.g.foreign(member.Tags) {
-		m.g.refuse(fmt.Sprintf("%s at %s has another cluster id, %s: two clusters of the same name; %s", member.Name, member.Tags[tagPeer], member.Tags[tagClusterID], m.g.parting(member.Tags[tagClusterID])))
+	if m.g.isOtherCluster(member.Tags) {
+		m.g.reject(fmt.Sprintf("%s at %s has another cluster id, %s: two clusters of the same name; %s", member.Name, member.Tags[tagPeer], member.Tags[tagClusterID], m.g.splitClusterHint(member.Tags[tagClusterID])))
 		return errors.New("another cluster id")
 	}
 	return nil
 }
 
-// refuse counts refusals, and logs the first and then ever fewer.
-func (g *gossip) refuse(why string) {
-	if g.hooks.stranger != nil {
-		g.hooks.stranger()
+// reject counts refusals, and logs the first and then ever fewer.
+func (g *gossip) reject(why string) {
+	if g.hooks.onReject != nil {
+		g.hooks.onReject()
 	}
-	if n := g.strangers.Add(1); n&(n-1) == 0 {
+	if n := g.rejections.Add(1); n&(n-1) == 0 {
 		g.log.Warn("gossip from a stranger refused", "why", why, "count", n)
 	}
 }
@@ -604,15 +604,15 @@ func (g *gossip) refuse(why string) {
 // gossipLog passes on serf's and memberlist's messages, and finds in them what memberlist tells in no other way.
 type gossipLog struct{ g *gossip }
 
-// refusals of memberlist: another cluster's label; a wrong key; no key, or a key where we have none; no gossip at all.
-var refusals = []string{
+// rejectionPatterns of memberlist: another cluster's label; a wrong key; no key, or a key where we have none; no gossip at all.
+var rejectionPatterns = []string{
 	"unacceptable label", "Decrypt packet failed", "failed to receive: ", "stream label header", "double packet label", "not supported",
 }
 
 // Network errors, which memberlist logs with the same prefixes as refusals. They say nothing about who the sender is.
 var (
-	timeouts    = []string{"i/o timeout", "connection timed out"}
-	disconnects = []string{"EOF", "connection reset", "broken pipe", "use of closed network connection"}
+	timeoutPatterns    = []string{"i/o timeout", "connection timed out"}
+	disconnectPatterns = []string{"EOF", "connection reset", "broken pipe", "use of closed network connection"}
 )
 
 func (l *gossipLog) Write(line []byte) (int, error) {
@@ -621,13 +621,13 @@ func (l *gossipLog) Write(line []byte) (int, error) {
 		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
 	}
 	switch {
-	case !strings.HasPrefix(text, "[ERR]") || !has(refusals):
-	case has(timeouts):
+	case !strings.HasPrefix(text, "[ERR]") || !has(rejectionPatterns):
+	case has(timeoutPatterns):
 		l.warnBroken("gossip connection timed out", text)
-	case has(disconnects):
+	case has(disconnectPatterns):
 		l.warnBroken("gossip connection closed before its message was complete", text)
 	default:
-		l.g.refuse(text)
+		l.g.reject(text)
 	}
 	l.g.log.Debug("gossip: " + text)
 	return len(line), nil
@@ -635,13 +635,13 @@ func (l *gossipLog) Write(line []byte) (int, error) {
 
 // warnBroken logs the first broken connection, and then ever fewer.
 func (l *gossipLog) warnBroken(message, text string) {
-	if n := l.g.broken.Add(1); n&(n-1) == 0 {
+	if n := l.g.brokenConns.Add(1); n&(n-1) == 0 {
 		l.g.log.Warn(message, "err", text, "count", n)
 	}
 }
 
-// joinOrder is random, so that sidecars started together do not all ask the same one.
-func joinOrder(addresses []string) []string {
+// shuffleAddresses is random, so that sidecars started together do not all ask the same one.
+func shuffleAddresses(addresses []string) []string {
 	rand.Shuffle(len(addresses), func(i, j int) { addresses[i], addresses[j] = addresses[j], addresses[i] })
 	return addresses
 }

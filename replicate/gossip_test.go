@@ -17,8 +17,8 @@ import (
 
 // hurried still suits a busy machine: a member is failed after five probes at the earliest.
 var hurried = gossipTiming{
-	firstJoin: 20 * time.Millisecond, lastJoin: 200 * time.Millisecond, rejoin: 300 * time.Millisecond, lostRejoin: 300 * time.Millisecond,
-	gather: time.Millisecond, probe: 200 * time.Millisecond, keys: 10 * time.Millisecond,
+	minJoinRetry: 20 * time.Millisecond, maxJoinRetry: 200 * time.Millisecond, rejoin: 300 * time.Millisecond, rejoinAfterFailure: 300 * time.Millisecond,
+	coalesce: time.Millisecond, probe: 200 * time.Millisecond, keyReload: 10 * time.Millisecond,
 }
 
 // unprobed finds no failure by itself.
@@ -147,15 +147,15 @@ func TestAnotherNameOrKeyIsKeptOutAndCounted(t *testing.T) {
 		return c
 	}
 	var refused atomic.Int32
-	a := startGossip(t, secured("orders", key, other), "a", hurried, gossipHooks{stranger: func() { refused.Add(1) }})
+	a := startGossip(t, secured("orders", key, other), "a", hurried, gossipHooks{onReject: func() { refused.Add(1) }})
 	for i, c := range []ClusterConfig{secured("payments", key), secured("orders"), secured("orders", []byte("another key of 1"))} {
 		c.Join = []string{a.addr()}
 		before := refused.Load()
 		b := startGossip(t, c, fmt.Sprint("b", i), hurried, gossipHooks{})
 		deadline := time.Now().Add(time.Minute)
-		for refused.Load() == before || b.whyAlone() == "" {
+		for refused.Load() == before || b.lastJoinError() == "" {
 			if time.Now().After(deadline) {
-				t.Fatalf("%d: refused %d, b says %q", i, refused.Load(), b.whyAlone())
+				t.Fatalf("%d: refused %d, b says %q", i, refused.Load(), b.lastJoinError())
 			}
 			time.Sleep(5 * time.Millisecond)
 		}
@@ -177,7 +177,7 @@ func TestAJoinTokenIsAGossipKey(t *testing.T) {
 	a := startGossip(t, tokened("secret"), "a", hurried, gossipHooks{})
 	awaitAlive(t, "a b", a, startGossip(t, tokened("secret", a.addr()), "b", hurried, gossipHooks{}))
 	stranger := startGossip(t, tokened("guess", a.addr()), "c", hurried, gossipHooks{})
-	for stranger.whyAlone() == "" {
+	for stranger.lastJoinError() == "" {
 		time.Sleep(5 * time.Millisecond)
 	}
 	if len(stranger.members()) != 1 {
@@ -207,7 +207,7 @@ func TestWithoutSecurityGossipStaysOnLoopback(t *testing.T) {
 
 func TestMembersOfAnotherClusterIDAreNotMerged(t *testing.T) {
 	var refused atomic.Int32
-	a := startGossip(t, gossipConfig(), "a", hurried, gossipHooks{stranger: func() { refused.Add(1) }})
+	a := startGossip(t, gossipConfig(), "a", hurried, gossipHooks{onReject: func() { refused.Add(1) }})
 	if err := a.setTags(map[string]string{tagClusterID: "one"}); err != nil {
 		t.Fatal(err)
 	}
@@ -241,7 +241,7 @@ func TestMembersOfAnotherClusterIDAreNotMerged(t *testing.T) {
 // After a split that --auto-recover heals nobody is told to empty the data that stays.
 func TestASecondClusterThatGoesByItselfIsLeftAlone(t *testing.T) {
 	lost := uuid.New()
-	on, byItself := nextCluster(lost).String(), func(string) bool { return false }
+	on, byItself := nextClusterID(lost).String(), func(string) bool { return false }
 	for _, c := range []struct {
 		ours, theirs string
 		superseded   func(string) bool
@@ -252,9 +252,9 @@ func TestASecondClusterThatGoesByItselfIsLeftAlone(t *testing.T) {
 		{on, lost.String(), nil, "empty it"},
 		{on, uuid.NewString(), byItself, "empty it"},
 	} {
-		g := &gossip{cluster: ClusterConfig{Superseded: c.superseded}, hooks: gossipHooks{parting: "empty it"}}
+		g := &gossip{cluster: ClusterConfig{Superseded: c.superseded}, hooks: gossipHooks{splitClusterHint: "empty it"}}
 		g.clusterID.Store(&c.ours)
-		if got := g.parting(c.theirs); !strings.HasPrefix(got, c.want) {
+		if got := g.splitClusterHint(c.theirs); !strings.HasPrefix(got, c.want) {
 			t.Errorf("%+v: %s", c, got)
 		}
 	}
@@ -359,13 +359,13 @@ func TestHalvesThatStartedApartFindEachOther(t *testing.T) {
 func TestAddressesOfThePastAreTriedWhileAlone(t *testing.T) {
 	var noted atomic.Pointer[[]string]
 	hooks := gossipHooks{
-		recall: func() []string {
+		loadAddresses: func() []string {
 			if n := noted.Load(); n != nil {
 				return *n
 			}
 			return nil
 		},
-		remember: func(addresses []string) { noted.Store(&addresses) },
+		saveAddresses: func(addresses []string) { noted.Store(&addresses) },
 	}
 	a := startGossip(t, gossipConfig(), "a", unprobed(), hooks) // the founder: it has no --join
 	b := startGossip(t, gossipConfig(a.addr()), "b", unprobed(), gossipHooks{})
@@ -434,14 +434,14 @@ func TestTheStoreKeepsTheOthersAddresses(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	hooks := storedHooks(s.Local(), nil, slog.New(slog.DiscardHandler))
-	if got := hooks.recall(); len(got) != 0 {
+	hooks := newStoreHooks(s.Local(), nil, slog.New(slog.DiscardHandler))
+	if got := hooks.loadAddresses(); len(got) != 0 {
 		t.Error(got)
 	}
 	want := []string{"127.0.0.1:1", "[::1]:2"}
-	hooks.remember(want)
-	hooks.remember(want)
-	if got := storedHooks(s.Local(), nil, nil).recall(); !slices.Equal(got, want) {
+	hooks.saveAddresses(want)
+	hooks.saveAddresses(want)
+	if got := newStoreHooks(s.Local(), nil, nil).loadAddresses(); !slices.Equal(got, want) {
 		t.Error(got)
 	}
 }

@@ -16,21 +16,21 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// join looks for the others as long as this runs: often while there are none, and later so that the halves of a partitioned
+// joinLoop looks for the others as long as this runs: often while there are none, and later so that the halves of a partitioned
 // cluster find each other. Names are resolved again each time.
-func (g *gossip) join() {
-	delay := g.timing.firstJoin
+func (g *gossip) joinLoop() {
+	delay := g.timing.minJoinRetry
 	for {
 		g.joinOnce()
-		g.note()
+		g.saveAddresses()
 		wait := g.timing.rejoin
-		switch alone, lost := g.company(); {
+		switch alone, lost := g.connectivity(); {
 		case alone && g.hasSeeds():
-			wait, delay = delay, min(2*delay, g.timing.lastJoin)
+			wait, delay = delay, min(2*delay, g.timing.maxJoinRetry)
 		case lost:
-			wait, delay = g.timing.lostRejoin, g.timing.firstJoin
+			wait, delay = g.timing.rejoinAfterFailure, g.timing.minJoinRetry
 		default:
-			delay = g.timing.firstJoin
+			delay = g.timing.minJoinRetry
 		}
 		changed := g.changed()
 		timer := time.NewTimer(wait)
@@ -41,7 +41,7 @@ func (g *gossip) join() {
 				break waiting
 			case <-changed: // suddenly alone: no reason to wait long
 				changed = g.changed()
-				if alone, _ := g.company(); alone && g.hasSeeds() && wait > g.timing.lastJoin {
+				if alone, _ := g.connectivity(); alone && g.hasSeeds() && wait > g.timing.maxJoinRetry {
 					wait = delay
 					timer.Reset(wait)
 				}
@@ -53,10 +53,10 @@ func (g *gossip) join() {
 	}
 }
 
-func (g *gossip) hasSeeds() bool { return len(g.cluster.Join) > 0 || g.hooks.recall != nil }
+func (g *gossip) hasSeeds() bool { return len(g.cluster.Join) > 0 || g.hooks.loadAddresses != nil }
 
-// company says whether no other sidecar is alive, and whether one has failed.
-func (g *gossip) company() (alone, lost bool) {
+// connectivity says whether no other sidecar is alive, and whether one has failed.
+func (g *gossip) connectivity() (alone, lost bool) {
 	alone = true
 	for _, m := range g.members() {
 		if m.ID != g.node && m.alive() {
@@ -67,8 +67,8 @@ func (g *gossip) company() (alone, lost bool) {
 	return alone, lost
 }
 
-// known returns the gossip addresses of the live members, ourselves included.
-func (g *gossip) known() map[string]bool {
+// liveAddresses returns the gossip addresses of the live members, ourselves included.
+func (g *gossip) liveAddresses() map[string]bool {
 	known := map[string]bool{}
 	for _, m := range g.members() {
 		if m.alive() {
@@ -83,13 +83,13 @@ func (g *gossip) joinOnce() {
 	ctx, cancel := context.WithTimeout(g.transport.ctx, 2*streamTimeout)
 	defer cancel()
 	addresses, problems := g.seeds(ctx)
-	if alone, _ := g.company(); alone && g.hooks.recall != nil {
-		addresses = append(addresses, g.hooks.recall()...)
+	if alone, _ := g.connectivity(); alone && g.hooks.loadAddresses != nil {
+		addresses = append(addresses, g.hooks.loadAddresses()...)
 	}
 	var mu sync.Mutex
 	var joiners sync.WaitGroup
-	slots := make(chan struct{}, joinsAtOnce)
-	for _, address := range joinOrder(addresses) {
+	slots := make(chan struct{}, maxConcurrentJoins)
+	for _, address := range shuffleAddresses(addresses) {
 		slots <- struct{}{}
 		if ctx.Err() != nil {
 			break
@@ -115,7 +115,7 @@ func (g *gossip) joinOnce() {
 // isMember asks serf itself: views are published a moment later.
 func (g *gossip) isMember(address string) bool {
 	for _, m := range g.serf.Members() {
-		if member, ok := g.member(m); ok && member.alive() && member.GossipAddr == address {
+		if member, ok := g.convertMember(m); ok && member.alive() && member.GossipAddr == address {
 			return true
 		}
 	}
@@ -151,22 +151,22 @@ func (g *gossip) seeds(ctx context.Context) (addresses, problems []string) {
 	return addresses, problems
 }
 
-// whyAlone says why the last attempt to join failed, "" for nothing.
-func (g *gossip) whyAlone() string {
+// lastJoinError says why the last attempt to join failed, "" for nothing.
+func (g *gossip) lastJoinError() string {
 	if text := g.joinError.Load(); text != nil {
 		return *text
 	}
 	return ""
 }
 
-// note saves the others' addresses for the next start, whose --join may lead nowhere.
-func (g *gossip) note() {
-	if g.hooks.remember == nil {
+// saveAddresses saves the others' addresses for the next start, whose --join may lead nowhere.
+func (g *gossip) saveAddresses() {
+	if g.hooks.saveAddresses == nil {
 		return
 	}
 	own := g.addr()
 	var addresses []string
-	for address := range g.known() {
+	for address := range g.liveAddresses() {
 		if address != own {
 			addresses = append(addresses, address)
 		}
@@ -175,24 +175,24 @@ func (g *gossip) note() {
 		return // old ones are better than none
 	}
 	slices.Sort(addresses)
-	g.hooks.remember(addresses[:min(len(addresses), rememberAddresses)])
+	g.hooks.saveAddresses(addresses[:min(len(addresses), maxSavedAddresses)])
 }
 
 // gossipAddressesKey is the local key for the others' gossip addresses, one per line.
 const gossipAddressesKey = "gossip-addresses"
 
-// storedHooks keep addresses in the store, and count strangers.
-func storedHooks(local *store.Local, metrics *tracing.Metrics, logger *slog.Logger) gossipHooks {
+// newStoreHooks keep addresses in the store, and count strangers.
+func newStoreHooks(local *store.Local, metrics *tracing.Metrics, logger *slog.Logger) gossipHooks {
 	var noted string
 	return gossipHooks{
-		recall: func() []string {
+		loadAddresses: func() []string {
 			value, err := local.Get(gossipAddressesKey)
 			if err != nil {
 				logger.Debug("reading the others' addresses", "err", err)
 			}
 			return strings.Fields(string(value))
 		},
-		remember: func(addresses []string) {
+		saveAddresses: func(addresses []string) {
 			text := strings.Join(addresses, "\n")
 			if text == noted {
 				return
@@ -203,7 +203,7 @@ func storedHooks(local *store.Local, metrics *tracing.Metrics, logger *slog.Logg
 			}
 			noted = text
 		},
-		stranger: func() { metrics.Stranger(tracing.StrangerGossip) },
+		onReject: func() { metrics.Stranger(tracing.StrangerGossip) },
 	}
 }
 

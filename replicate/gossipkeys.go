@@ -16,15 +16,15 @@ func gossipKeys(s Security) [][]byte {
 	return [][]byte{gossipKey(s.Token)}
 }
 
-// rekey updates the ring when the keys change. While they cannot be read it stays as it is.
-func (g *gossip) rekey(ring *memberlist.Keyring) {
-	look := time.NewTicker(g.timing.keys)
+// reloadKeysLoop updates the ring when the keys change. While they cannot be read it stays as it is.
+func (g *gossip) reloadKeysLoop(ring *memberlist.Keyring) {
+	look := time.NewTicker(g.timing.keyReload)
 	defer look.Stop()
 	known, failed := g.cluster.Security.Keyring, false
 	for {
 		keys, err := g.cluster.Security.ReadKeyring()
 		if err == nil && !slices.EqualFunc(keys, known, bytes.Equal) {
-			if err = changeKeys(ring, keys); err == nil {
+			if err = rotateKeys(ring, keys); err == nil {
 				known = keys
 				g.log.Info("the gossip keys have changed: the first encrypts, all can decrypt", "keys", len(keys))
 			}
@@ -41,8 +41,8 @@ func (g *gossip) rekey(ring *memberlist.Keyring) {
 	}
 }
 
-// changeKeys always leaves the ring a key that is in both.
-func changeKeys(ring *memberlist.Keyring, keys [][]byte) error {
+// rotateKeys always leaves the ring a key that is in both.
+func rotateKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	for _, key := range keys {
 		if err := ring.AddKey(key); err != nil {
 			return err

@@ -56,7 +56,7 @@ func TestTheKeysOfTheGossipChangeWhileItRuns(t *testing.T) {
 	}
 	awaitAlive(t, "a b c", a, b, startGossip(t, secured([][]byte{next}, a.addr()), "c", hurried, gossipHooks{}))
 	stranger := startGossip(t, secured([][]byte{old}, a.addr()), "d", hurried, gossipHooks{})
-	await("refusal of the old key", func() bool { return stranger.whyAlone() != "" })
+	await("refusal of the old key", func() bool { return stranger.lastJoinError() != "" })
 	if n := log.count("previous gossip keys"); n != 2 || slices.ContainsFunc(a.members(), func(m gossipMember) bool { return m.ID == "d" }) {
 		t.Errorf("%d complaints, members %v", n, a.members())
 	}

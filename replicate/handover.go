@@ -19,133 +19,135 @@ import (
 // How long a voter may take to answer that it campaigns. One that answers later does so, too: nobody commits during the
 // first, and during the second nobody else shall campaign against it.
 const (
-	handoverWait = 250 * time.Millisecond
-	offerWait    = time.Second
+	transferWait     = 250 * time.Millisecond
+	hungTransferWait = time.Second
 )
 
 var (
-	errNoAnswer = errors.New("no answer to the offer of the lead")
-	errNotTaken = errors.New("the heir has not taken the lead in time")
+	errTransferNoResponse = errors.New("no answer to the offer of the lead")
+	errTransferIncomplete = errors.New("the heir has not taken the lead in time")
 )
 
-// takeTurn waits until nothing else gives entries to raft or hands leadership over; false: the run is ending.
-func (r *replica) takeTurn() bool {
+// lockProposals waits until nothing else gives entries to raft or hands leadership over; false: the run is ending.
+func (r *replica) lockProposals() bool {
 	select {
-	case r.turn <- struct{}{}:
+	case r.proposeLock <- struct{}{}:
 		return true
 	case <-r.stop:
 		return false
 	}
 }
 
-// handOver hands the leadership of term to another voter within raft's election time-out, or not at all, as far as it knows:
+// transferLeadership hands the leadership of term to another voter within raft's election time-out, or not at all, as far as it knows:
 // a slow heir may still take it.
-func (r *replica) handOver(term uint64, heir raft.ServerID) error {
-	if !r.takeTurn() {
-		return errEnding
+func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) error {
+	if !r.lockProposals() {
+		return errClosing
 	}
-	defer func() { <-r.turn }()
-	late := time.Now().Add(r.retry)
+	defer func() { <-r.proposeLock }()
+	late := time.Now().Add(r.electionTimeout)
 	until := func(ok func() bool) error {
 		for !ok() {
 			switch {
 			case time.Now().After(late):
-				return errNotTaken
-			case !r.await(time.Millisecond):
-				return errEnding
+				return errTransferIncomplete
+			case !r.sleep(time.Millisecond):
+				return errClosing
 			}
 		}
 		return nil
 	}
 	// Raft's last index does not count what it is still writing; after all answers it writes nothing.
-	caughtUp := func() bool { return r.unanswered.Load() == 0 && r.transport.insync.match(heir) >= r.raft.LastIndex() }
-	if err := until(func() bool { return !r.leadsIn(term) || caughtUp() }); err != nil {
+	caughtUp := func() bool {
+		return r.pendingCount.Load() == 0 && r.transport.insync.match(transferee) >= r.raft.LastIndex()
+	}
+	if err := until(func() bool { return !r.isLeaderIn(term) || caughtUp() }); err != nil {
 		return err
 	}
-	if !r.leadsIn(term) {
+	if !r.isLeaderIn(term) {
 		return ErrNotLeader
 	}
-	if err := r.transport.offerTo(heir, cmp.Or(r.handoverWait, handoverWait)); err != nil {
+	if err := r.transport.sendTimeoutNow(transferee, cmp.Or(r.transferWait, transferWait)); err != nil {
 		return err
 	}
 	// The end of the term does not say which node leads next.
 	var next raft.ServerID
 	err := until(func() bool {
-		if !r.leadsIn(term) {
+		if !r.isLeaderIn(term) {
 			_, next = r.raft.LeaderWithID()
 		}
 		return next != ""
 	})
-	if err == nil && next != heir {
-		return fmt.Errorf("%w: node %s has it", errNotTaken, next)
+	if err == nil && next != transferee {
+		return fmt.Errorf("%w: node %s has it", errTransferIncomplete, next)
 	}
 	return err
 }
 
-// giveUp hands leadership to the voter that has stored most, or, if that fails, forces a new term of our own. It does so
+// stepDown hands leadership to the voter that has stored most, or, if that fails, forces a new term of our own. It does so
 // even on a full disk: whether another has room is for makeWay to find out.
-func (r *replica) giveUp(term uint64) {
-	if heirs := r.transport.heirs(); len(heirs) > 0 && !r.store.Full() {
-		err := r.handOver(term, heirs[0])
+func (r *replica) stepDown(term uint64) {
+	if transferees := r.transport.transferees(); len(transferees) > 0 && !r.store.Full() {
+		err := r.transferLeadership(term, transferees[0])
 		r.log.Debug("handing leadership over", "term", term, "err", err)
 	}
-	if r.leadsIn(term) {
+	if r.isLeaderIn(term) {
 		r.log.Debug("forcing a new term", "term", term)
 		r.transport.campaign(r.id)
 	}
 }
 
-// makeWay hands leadership to a voter whose disk has room, if a majority's has.
-func (r *replica) makeWay(term uint64) {
-	defer r.offering.Store(false)
-	if to, found := successor(r.transport.heirs(), r.roomy); found {
+// transferOnFullDisk hands leadership to a voter whose disk has room, if a majority's has.
+func (r *replica) transferOnFullDisk(term uint64) {
+	defer r.diskTransferRunning.Store(false)
+	if to, found := pickTransfereeWithSpace(r.transport.transferees(), r.hasSpace); found {
 		r.log.Warn("too little disk space: handing leadership to a voter that has enough", "term", term, "node", to)
-		if err := r.handOver(term, to); err != nil {
+		if err := r.transferLeadership(term, to); err != nil {
 			r.log.Warn("handing leadership over", "term", term, "err", err)
 		}
 	} else {
 		r.log.Debug("too little disk space, here and on a majority: leadership stays", "term", term)
 	}
-	r.await(offerEvery)
+	r.sleep(diskTransferInterval)
 }
 
-// successor is the voter that may replace a leader whose disk is full: the first of the others that has room, if a majority of
+// pickTransfereeWithSpace is the voter that may replace a leader whose disk is full: the first of the others that has room, if a majority of
 // all has room. Otherwise leadership would only wander between full disks, or to one whose entries no majority can store; while
 // a full one leads no entry is begun, and reads are answered.
-func successor(heirs []raft.ServerID, roomy func(node string) bool) (to raft.ServerID, found bool) {
+func pickTransfereeWithSpace(transferees []raft.ServerID, hasSpace func(node string) bool) (to raft.ServerID, found bool) {
 	room := 0
-	for _, heir := range heirs {
-		if !roomy(string(heir)) {
+	for _, transferee := range transferees {
+		if !hasSpace(string(transferee)) {
 			continue
 		}
 		if room++; room == 1 {
-			to = heir
+			to = transferee
 		}
 	}
-	return to, room > (len(heirs)+1)/2
+	return to, room > (len(transferees)+1)/2
 }
 
 // rolesRaft is raft as roles uses it in a term.
 type rolesRaft struct {
 	*raft.Raft
-	replica *replica
-	term    uint64
-	stays   func(node string) bool // it runs, and will not leave
+	replica   *replica
+	term      uint64
+	isStaying func(node string) bool // it runs, and will not leave
 }
 
 // LeadershipTransferToServer returns when it is over. If the heir is still loading, another staying voter may have taken it.
 func (r rolesRaft) LeadershipTransferToServer(id raft.ServerID, _ raft.ServerAddress) raft.Future {
-	err := r.replica.handOver(r.term, id)
-	for _, other := range r.replica.transport.heirs() {
-		if errors.Is(err, errLoading) && other != id && r.stays(string(other)) {
-			err = r.replica.handOver(r.term, other)
+	err := r.replica.transferLeadership(r.term, id)
+	for _, other := range r.replica.transport.transferees() {
+		if errors.Is(err, errLoading) && other != id && r.isStaying(string(other)) {
+			err = r.replica.transferLeadership(r.term, other)
 		}
 	}
-	return done{err}
+	return doneFuture{err}
 }
 
-// heirs are the other voters, with the most stored first.
-func (t *transport) heirs() (heirs []raft.ServerID) {
+// transferees are the other voters, with the most stored first.
+func (t *transport) transferees() (transferees []raft.ServerID) {
 	_, infos := t.insync.infos()
 	match := map[raft.ServerID]uint64{}
 	for _, i := range infos {
@@ -153,22 +155,22 @@ func (t *transport) heirs() (heirs []raft.ServerID) {
 	}
 	for _, s := range t.configuration().Servers {
 		if s.Suffrage == raft.Voter && s.ID != t.id {
-			heirs = append(heirs, s.ID)
+			transferees = append(transferees, s.ID)
 		}
 	}
-	slices.SortFunc(heirs, func(a, b raft.ServerID) int {
+	slices.SortFunc(transferees, func(a, b raft.ServerID) int {
 		return cmp.Or(cmp.Compare(match[b], match[a]), cmp.Compare(a, b))
 	})
-	return heirs
+	return transferees
 }
 
-// offerTo asks another voter to campaign, though it knows a leader. One that has not answered within the wait is given up:
+// sendTimeoutNow asks another voter to campaign, though it knows a leader. One that has not answered within the wait is given up:
 // its connection would show only much later that it hangs.
-func (t *transport) offerTo(heir raft.ServerID, wait time.Duration) error {
+func (t *transport) sendTimeoutNow(transferee raft.ServerID, wait time.Duration) error {
 	args := &raft.TimeoutNowRequest{RPCHeader: t.header()}
 	answered := make(chan error, 1)
 	t.spawn(func() {
-		answered <- t.TimeoutNow(heir, raft.ServerAddress(heir), args, new(raft.TimeoutNowResponse))
+		answered <- t.TimeoutNow(transferee, raft.ServerAddress(transferee), args, new(raft.TimeoutNowResponse))
 	})
 	late := time.NewTimer(wait)
 	defer late.Stop()
@@ -181,5 +183,5 @@ func (t *transport) offerTo(heir raft.ServerID, wait time.Duration) error {
 	case <-late.C:
 	case <-t.stop:
 	}
-	return errNoAnswer
+	return errTransferNoResponse
 }

@@ -161,8 +161,8 @@ func (c *client) commit(name string, partitions int32, offset int64) (time.Durat
 	}
 	r.Topics = append(r.Topics, rt)
 	c.Ordinal++
-	began := time.Now()
-	for time.Since(began) < 30*time.Second {
+	startTime := time.Now()
+	for time.Since(startTime) < 30*time.Second {
 		for _, k := range c.all {
 			status := k.coordinator.Status()
 			if !status.Active {
@@ -178,7 +178,7 @@ func (c *client) commit(name string, partitions int32, offset int64) (time.Durat
 			}})
 			switch e := <-code; e {
 			case 0:
-				return time.Since(began), nil
+				return time.Since(startTime), nil
 			case -2:
 			default:
 				return 0, kerr.ErrorForCode(e)
@@ -259,9 +259,9 @@ func TestAHandOverThatFailsCostsAMoment(t *testing.T) {
 	}
 	lost := new(atomic.Int64)
 	ks := startKeepers(t, lost)
-	began := time.Now()
+	startTime := time.Now()
 	ks.fill(keys)
-	t.Logf("%d offsets committed in %v", keys, time.Since(began))
+	t.Logf("%d offsets committed in %v", keys, time.Since(startTime))
 	kept := 0
 	for try := 0; try < 5 && kept < rounds; try++ { // on a busy machine the activation may end for another reason
 		lost.Store(0)

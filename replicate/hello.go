@@ -13,7 +13,7 @@ import (
 const (
 	helloMagic   = "OSP1"
 	helloVersion = 1
-	maxHello     = 1024 // bytes of a hello or an answer, without magic and length
+	maxHelloSize = 1024 // bytes of a hello or an answer, without magic and length
 )
 
 // peerKind is what a connection between peers is for.
@@ -52,21 +52,21 @@ type peerIdentity struct {
 type helloCode uint8
 
 const (
-	codeWelcome        helloCode = 0
+	codeAccepted       helloCode = 0
 	codeOtherCluster   helloCode = 1
 	codeOtherClusterID helloCode = 2
 	codeVersion        helloCode = 3
-	codeRefused        helloCode = 4
+	codeNoHandler      helloCode = 4
 	codeOtherNode      helloCode = 5
 )
 
-// refusal is an answer other than welcome, as an error of the side that dialled.
-type refusal struct {
+// rejectedError is an answer other than welcome, as an error of the side that dialled.
+type rejectedError struct {
 	code    helloCode
 	message string
 }
 
-func (r *refusal) Error() string { return "refused: " + r.message }
+func (r *rejectedError) Error() string { return "refused: " + r.message }
 
 // hello is the dialling side's first message.
 type hello struct {
@@ -76,8 +76,8 @@ type hello struct {
 	to      uuid.UUID // the node it wants to reach
 }
 
-// answer is the reply. Only a peer that knows the cluster's name learns who answers.
-type answer struct {
+// helloResponse is the reply. Only a peer that knows the cluster's name learns who answers.
+type helloResponse struct {
 	version   uint8
 	code      helloCode
 	message   string
@@ -85,7 +85,7 @@ type answer struct {
 	node      uuid.UUID
 }
 
-var errHello = errors.New("not a hello")
+var errMalformedHello = errors.New("not a hello")
 
 func (h hello) encode() ([]byte, error) {
 	node, err := uuid.Parse(h.from.node)
@@ -97,19 +97,19 @@ func (h hello) encode() ([]byte, error) {
 	b = append(b, h.from.clusterID[:]...)
 	b = append(b, node[:]...)
 	b = append(b, h.to[:]...)
-	return sealLength(b, len(helloMagic))
+	return putLength(b, len(helloMagic))
 }
 
 // decodeHello reads the body of a hello of any version: later ones may only add to it.
 func decodeHello(b []byte) (hello, error) {
 	if len(b) < 2 {
-		return hello{}, errHello
+		return hello{}, errMalformedHello
 	}
 	h := hello{version: b[0], kind: peerKind(b[1])}
 	var ok bool
 	var node uuid.UUID
 	if h.from.cluster, b, ok = cutString(b[2:]); !ok || len(b) < 48 {
-		return hello{}, errHello
+		return hello{}, errMalformedHello
 	}
 	copy(h.from.clusterID[:], b)
 	copy(node[:], b[16:])
@@ -118,22 +118,22 @@ func decodeHello(b []byte) (hello, error) {
 	return h, nil
 }
 
-func (a answer) encode() ([]byte, error) {
+func (a helloResponse) encode() ([]byte, error) {
 	b := append([]byte{0, 0, a.version, byte(a.code)}, a.clusterID[:]...)
 	b = append(b, a.node[:]...)
-	return sealLength(appendString(b, a.message), 0)
+	return putLength(appendString(b, a.message), 0)
 }
 
-func decodeAnswer(b []byte) (answer, error) {
+func decodeHelloResponse(b []byte) (helloResponse, error) {
 	if len(b) < 34 {
-		return answer{}, errHello
+		return helloResponse{}, errMalformedHello
 	}
-	a := answer{version: b[0], code: helloCode(b[1])}
+	a := helloResponse{version: b[0], code: helloCode(b[1])}
 	copy(a.clusterID[:], b[2:])
 	copy(a.node[:], b[18:])
 	var ok bool
 	if a.message, _, ok = cutString(b[34:]); !ok {
-		return answer{}, errHello
+		return helloResponse{}, errMalformedHello
 	}
 	return a, nil
 }
@@ -153,25 +153,25 @@ func cutString(b []byte) (s string, rest []byte, ok bool) {
 	return string(b[:n]), b[n:], true
 }
 
-// sealLength writes at b[at:] how many bytes follow the two that it takes.
-func sealLength(b []byte, at int) ([]byte, error) {
+// putLength writes at b[at:] how many bytes follow the two that it takes.
+func putLength(b []byte, at int) ([]byte, error) {
 	n := len(b) - at - 2
-	if n > maxHello {
-		return nil, fmt.Errorf("a hello of %d bytes, more than %d", n, maxHello)
+	if n > maxHelloSize {
+		return nil, fmt.Errorf("a hello of %d bytes, more than %d", n, maxHelloSize)
 	}
 	binary.BigEndian.PutUint16(b[at:], uint16(n))
 	return b, nil
 }
 
-// readSealed reads a length and so many bytes, not one more; whole is both.
-func readSealed(r io.Reader) (whole []byte, err error) {
+// readFrame reads a length and so many bytes, not one more; whole is both.
+func readFrame(r io.Reader) (whole []byte, err error) {
 	length := make([]byte, 2, 256)
 	if _, err := io.ReadFull(r, length); err != nil {
 		return nil, err
 	}
 	n := int(binary.BigEndian.Uint16(length))
-	if n > maxHello {
-		return nil, errHello
+	if n > maxHelloSize {
+		return nil, errMalformedHello
 	}
 	whole = append(length, make([]byte, n)...)
 	if _, err := io.ReadFull(r, whole[2:]); err != nil {
@@ -180,9 +180,9 @@ func readSealed(r io.Reader) (whole []byte, err error) {
 	return whole, nil
 }
 
-// meet compares a hello with ourselves, in the order in which a stranger may learn about us. The code is welcome or the
+// check compares a hello with ourselves, in the order in which a stranger may learn about us. The code is welcome or the
 // error, with a text for the dialling side that never names our cluster.
-func (h hello) meet(own peerIdentity) (helloCode, string) {
+func (h hello) check(own peerIdentity) (helloCode, string) {
 	switch {
 	case h.from.cluster != own.cluster:
 		return codeOtherCluster, "this is another cluster: compare --cluster and the --join addresses on both sides"
@@ -193,5 +193,5 @@ func (h hello) meet(own peerIdentity) (helloCode, string) {
 	case h.to != uuid.Nil && h.to.String() != own.node:
 		return codeOtherNode, "another node lives here"
 	}
-	return codeWelcome, ""
+	return codeAccepted, ""
 }

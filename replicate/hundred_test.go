@@ -16,14 +16,14 @@ import (
 func TestAHundredSidecarsAreThreeVotersTwoStandbysAndForwardersAtRest(t *testing.T) {
 	size, timing := 25, inAHurry
 	if os.Getenv("E2E_LONG") != "" {
-		size, timing = 100, seams{}
+		size, timing = 100, testHooks{}
 	}
 	f := &fleet{T: t}
 	grow := func(to int) {
 		for len(f.all) < to {
 			f.add("", func(i int, c *Config) { // in memory: nobody here comes back
 				c.Cluster.Join = c.Cluster.Join[:min(3, len(c.Cluster.Join))]
-				c.Cluster.seams = timing
+				c.Cluster.hooks = timing
 			})
 			// All in one process and at once, their full exchanges would keep two busy cores from raft for longer than its
 			// time-outs.
@@ -141,9 +141,9 @@ func atRest(t *testing.T) (c cost) {
 	c.heap, c.stacks, c.goroutines = float64(m.HeapAlloc), float64(m.StackInuse), runtime.NumGoroutine()
 	c.cpu = float64(runtime.NumCPU())
 	for range 4 {
-		began, used := time.Now(), cpuTime()
+		startTime, used := time.Now(), cpuTime()
 		time.Sleep(250 * time.Millisecond)
-		c.cpu = min(c.cpu, float64(cpuTime()-used)/float64(time.Since(began)))
+		c.cpu = min(c.cpu, float64(cpuTime()-used)/float64(time.Since(startTime)))
 	}
 	return c
 }

@@ -14,60 +14,60 @@ import (
 // The in-sync set's limits. A replica that falls this far behind leaves; one that has left may come back after barFirst, and
 // each time after twice as long, up to barMost. After barMost in sync, it is forgiven.
 const (
-	laggard  = time.Second
-	barFirst = 10 * time.Second
-	barMost  = 5 * time.Minute
+	maxReplicaLag  = time.Second
+	minRejoinDelay = 10 * time.Second
+	maxRejoinDelay = 5 * time.Minute
 	// The age of an entry need not be more exact than this; so many marks cover more than twice the laggard's time.
-	appendGrain = 20 * time.Millisecond
-	appendMarks = 128
+	appendTimeResolution = 20 * time.Millisecond
+	maxAppendTimes       = 128
 )
 
 // noIndex is an index that is never reached.
 const noIndex = uint64(math.MaxUint64)
 
-// insync keeps the replicas whose copy commits need besides raft's majority, like a Kafka partition's in-sync replicas. A
+// insyncSet keeps the replicas whose copy commits need besides raft's majority, like a Kafka partition's in-sync replicas. A
 // term begins with only the leader. A replica, voter or standby, enters once it has acked the leader's last index as of the
 // previous AppendEntries to it: then it is at most a round trip behind. It leaves at once when its connection closes, and
 // otherwise when its oldest unacked entry is as old as laggard.
 //
 // It learns from the transport (requests sent, answers, errors) and from the log (entries appended). Its knowledge is of one
 // term, the newest in which we sent anything or called begin.
-type insync struct {
+type insyncSet struct {
 	configuration func() raft.Configuration          // read when a term begins
 	leadership    func() (term uint64, leading bool) // called before a replica is removed for being late
 	logger        *slog.Logger
 	lease         time.Duration // raft's: its leader steps down when no majority has answered for so long
 	advanced      chan struct{} // has a value if stored has risen since it was last taken
 
-	mu       sync.Mutex
-	term     uint64
-	over     bool                   // that term is over: none enters
-	members  map[raft.ServerID]bool // of the newest configuration; nil: unknown
-	replicas map[raft.ServerID]*replicaProgress
-	present  int    // replicas in sync
-	last     uint64 // our last index
-	told     uint64 // stored when last reported, or when a replica entered
-	appends  []appendMark
-	timer    *time.Timer // check is due; nil: not armed
-	stopped  bool
+	mu          sync.Mutex
+	term        uint64
+	termEnded   bool                   // that term is over: none enters
+	members     map[raft.ServerID]bool // of the newest configuration; nil: unknown
+	replicas    map[raft.ServerID]*replicaProgress
+	size        int    // replicas in sync
+	last        uint64 // our last index
+	reported    uint64 // stored when last reported, or when a replica entered
+	appendTimes []appendTime
+	timer       *time.Timer // check is due; nil: not armed
+	stopped     bool
 }
 
-// appendMark: the entries from first up to the next mark's were appended within appendGrain after at.
-type appendMark struct {
+// appendTime: the entries from first up to the next mark's were appended within appendGrain after at.
+type appendTime struct {
 	first uint64
 	at    time.Time
 }
 
 // replicaProgress is one other replica's.
 type replicaProgress struct {
-	match    uint64 // it has stored everything up to here
-	sentLast uint64 // our last index when the newest AppendEntries went out; noIndex: none did
-	in       bool
-	since    time.Time     // in sync since then
-	bar      time.Duration // how long it was barred when it last left
-	barred   time.Time     // until
-	contact  time.Time     // it last answered in this process's time as leader
-	steady   time.Time     // since when it has, never later than a lease after the previous answer
+	match       uint64 // it has stored everything up to here
+	sentLast    uint64 // our last index when the newest AppendEntries went out; noIndex: none did
+	inSync      bool
+	since       time.Time     // in sync since then
+	rejoinDelay time.Duration // how long it was barred when it last left
+	rejoinAt    time.Time     // until
+	contact     time.Time     // it last answered in this process's time as leader
+	steadySince time.Time     // since when it has, never later than a lease after the previous answer
 }
 
 // replicaInfo is what is known of a replica.
@@ -80,43 +80,43 @@ type replicaInfo struct {
 	Steady time.Duration
 }
 
-func newInsync(configuration func() raft.Configuration, leadership func() (uint64, bool)) *insync {
-	return &insync{
+func newInsyncSet(configuration func() raft.Configuration, leadership func() (uint64, bool)) *insyncSet {
+	return &insyncSet{
 		configuration: configuration, leadership: leadership, logger: slog.New(slog.DiscardHandler), advanced: make(chan struct{}, 1),
 		replicas: map[raft.ServerID]*replicaProgress{},
 	}
 }
 
-// begin makes a term the current one, with only the leader in sync, unless it already is: raft sends before it tells.
-func (s *insync) begin(term uint64) {
+// beginTerm makes a term the current one, with only the leader in sync, unless it already is: raft sends before it tells.
+func (s *insyncSet) beginTerm(term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if term > s.term {
-		s.roll(term)
+		s.resetTerm(term)
 	}
 }
 
-// roll begins a term.
-func (s *insync) roll(term uint64) {
-	s.term, s.over, s.present, s.told = term, false, 0, 0
+// resetTerm begins a term.
+func (s *insyncSet) resetTerm(term uint64) {
+	s.term, s.termEnded, s.size, s.reported = term, false, 0, 0
 	s.members = nil
 	if c := s.configuration(); len(c.Servers) > 0 {
 		s.setMembers(c)
 	}
 	for id, r := range s.replicas {
-		s.replicas[id] = &replicaProgress{sentLast: noIndex, bar: r.bar, barred: r.barred, contact: r.contact, steady: r.steady}
+		s.replicas[id] = &replicaProgress{sentLast: noIndex, rejoinDelay: r.rejoinDelay, rejoinAt: r.rejoinAt, contact: r.contact, steadySince: r.steadySince}
 	}
 }
 
-// end says that a term is over: stored no longer advances.
-func (s *insync) end(term uint64) {
+// endTerm says that a term is over: stored no longer advances.
+func (s *insyncSet) endTerm(term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.over = s.over || term >= s.term
+	s.termEnded = s.termEnded || term >= s.term
 }
 
 // stop ends the timer.
-func (s *insync) stop() {
+func (s *insyncSet) stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stopped = true
@@ -127,33 +127,33 @@ func (s *insync) stop() {
 
 // stored gives the current term and the index up to which every in-sync replica, ourselves among them, has stored it. It
 // falls when a replica enters that still lacks entries; stored ones remain so.
-func (s *insync) stored() (term, index uint64) {
+func (s *insyncSet) stored() (term, index uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.term, s.lowest()
+	return s.term, s.minMatch()
 }
 
-// has says whether every in-sync replica has stored our log up to index.
-func (s *insync) has(index uint64) bool {
+// allStored says whether every in-sync replica has stored our log up to index.
+func (s *insyncSet) allStored(index uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.lowest() >= index
+	return s.minMatch() >= index
 }
 
-func (s *insync) lowest() uint64 {
+func (s *insyncSet) minMatch() uint64 {
 	low := s.last
 	for _, r := range s.replicas {
-		if r.in {
+		if r.inSync {
 			low = min(low, r.match)
 		}
 	}
 	return low
 }
 
-// changed says that stored may have risen.
-func (s *insync) changed() {
-	if low := s.lowest(); low > s.told && !s.over {
-		s.told = low
+// notify says that stored may have risen.
+func (s *insyncSet) notify() {
+	if low := s.minMatch(); low > s.reported && !s.termEnded {
+		s.reported = low
 		select {
 		case s.advanced <- struct{}{}:
 		default:
@@ -162,29 +162,29 @@ func (s *insync) changed() {
 }
 
 // appended notes entries written to our log, by ourselves as the leader or as a follower.
-func (s *insync) appended(first, last uint64, now time.Time) {
+func (s *insyncSet) appended(first, last uint64, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.last = last
-	n := len(s.appends)
-	for n > 0 && s.appends[n-1].first >= first {
+	n := len(s.appendTimes)
+	for n > 0 && s.appendTimes[n-1].first >= first {
 		n-- // cut off: a conflict with a newer leader's log
 	}
-	s.appends = s.appends[:n]
-	if n == 0 || now.Sub(s.appends[n-1].at) >= appendGrain {
-		if n == appendMarks {
-			s.appends = s.appends[:copy(s.appends, s.appends[1:])]
+	s.appendTimes = s.appendTimes[:n]
+	if n == 0 || now.Sub(s.appendTimes[n-1].at) >= appendTimeResolution {
+		if n == maxAppendTimes {
+			s.appendTimes = s.appendTimes[:copy(s.appendTimes, s.appendTimes[1:])]
 		}
-		s.appends = append(s.appends, appendMark{first: first, at: now})
+		s.appendTimes = append(s.appendTimes, appendTime{first: first, at: now})
 	}
-	if s.present > 0 && s.timer == nil {
-		s.arm(laggard + appendGrain)
+	if s.size > 0 && s.timer == nil {
+		s.arm(maxReplicaLag + appendTimeResolution)
 	}
 }
 
 // appendedAt is an entry's earliest append time; long ago if that is no longer known.
-func (s *insync) appendedAt(index uint64) time.Time {
-	for _, m := range slices.Backward(s.appends) {
+func (s *insyncSet) appendedAt(index uint64) time.Time {
+	for _, m := range slices.Backward(s.appendTimes) {
 		if m.first <= index {
 			return m.at
 		}
@@ -194,11 +194,11 @@ func (s *insync) appendedAt(index uint64) time.Time {
 
 // sending notes that an AppendEntries of term, not a heartbeat, goes out while last is our last index. It returns that index
 // as of the previous one, noIndex if there was none.
-func (s *insync) sending(id raft.ServerID, term, last uint64) (previous uint64) {
+func (s *insyncSet) sending(id raft.ServerID, term, last uint64) (previous uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if term > s.term {
-		s.roll(term)
+		s.resetTerm(term)
 	}
 	if term < s.term {
 		return noIndex
@@ -214,7 +214,7 @@ func (s *insync) sending(id raft.ServerID, term, last uint64) (previous uint64) 
 
 // acked notes that a replica has accepted a request of term, and so has stored everything up to index; 0: the request did
 // not say. previous is sending's result for it.
-func (s *insync) acked(id raft.ServerID, term, index, previous uint64, now time.Time) {
+func (s *insyncSet) acked(id raft.ServerID, term, index, previous uint64, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.replicas[id]
@@ -222,90 +222,90 @@ func (s *insync) acked(id raft.ServerID, term, index, previous uint64, now time.
 		return
 	}
 	if now.Sub(r.contact) > s.lease {
-		r.steady = now
+		r.steadySince = now
 	}
 	r.contact = now
 	if index == 0 {
 		return
 	}
 	r.match = max(r.match, index)
-	if r.in {
-		s.changed()
+	if r.inSync {
+		s.notify()
 		return
 	}
 	// noIndex as previous is never reached.
-	if r.match >= previous && !s.over && (s.members == nil || s.members[id]) && !now.Before(r.barred) {
-		r.in, r.since = true, now
-		s.present++
-		s.told = s.lowest()
+	if r.match >= previous && !s.termEnded && (s.members == nil || s.members[id]) && !now.Before(r.rejoinAt) {
+		r.inSync, r.since = true, now
+		s.size++
+		s.reported = s.minMatch()
 		s.logger.Info("replica is in sync", "node", id, "term", s.term)
 		if s.timer == nil && r.match < s.last {
-			s.arm(laggard + appendGrain)
+			s.arm(maxReplicaLag + appendTimeResolution)
 		}
 	}
 }
 
-// closed notes that a connection to a replica, used in term, has closed.
-func (s *insync) closed(id raft.ServerID, term uint64, now time.Time) {
+// connClosed notes that a connection to a replica, used in term, has closed.
+func (s *insyncSet) connClosed(id raft.ServerID, term uint64, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if term == s.term && !s.over {
-		s.leave(id, now, "its connection has closed")
+	if term == s.term && !s.termEnded {
+		s.remove(id, now, "its connection has closed")
 	}
 }
 
 // leaving notes that a replica has announced its exit.
-func (s *insync) leaving(id raft.ServerID, now time.Time) {
+func (s *insyncSet) leaving(id raft.ServerID, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.leave(id, now, "it is about to stop")
+	s.remove(id, now, "it is about to stop")
 }
 
 // configured notes a configuration that was appended to the log: only its members can be in sync.
-func (s *insync) configured(c raft.Configuration, now time.Time) {
+func (s *insyncSet) configured(c raft.Configuration, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.setMembers(c)
 	for id := range s.replicas {
 		if !s.members[id] {
-			s.leave(id, now, "it is no longer a member")
+			s.remove(id, now, "it is no longer a member")
 			delete(s.replicas, id)
 		}
 	}
 }
 
-func (s *insync) setMembers(c raft.Configuration) {
+func (s *insyncSet) setMembers(c raft.Configuration) {
 	s.members = make(map[raft.ServerID]bool, len(c.Servers))
 	for _, m := range c.Servers {
 		s.members[m.ID] = true
 	}
 }
 
-// leave removes an in-sync replica and bars it for a while.
-func (s *insync) leave(id raft.ServerID, now time.Time, why string) {
+// remove removes an in-sync replica and bars it for a while.
+func (s *insyncSet) remove(id raft.ServerID, now time.Time, why string) {
 	r := s.replicas[id]
-	if r == nil || !r.in {
+	if r == nil || !r.inSync {
 		return
 	}
-	if now.Sub(r.since) >= barMost {
-		r.bar = 0
+	if now.Sub(r.since) >= maxRejoinDelay {
+		r.rejoinDelay = 0
 	}
-	r.bar = min(max(2*r.bar, barFirst), barMost)
-	r.in, r.barred = false, now.Add(r.bar)
-	s.present--
-	s.logger.Info("replica is no longer in sync", "node", id, "term", s.term, "reason", why, "back_after", r.bar)
-	s.changed()
+	r.rejoinDelay = min(max(2*r.rejoinDelay, minRejoinDelay), maxRejoinDelay)
+	r.inSync, r.rejoinAt = false, now.Add(r.rejoinDelay)
+	s.size--
+	s.logger.Info("replica is no longer in sync", "node", id, "term", s.term, "reason", why, "back_after", r.rejoinDelay)
+	s.notify()
 }
 
-// check removes replicas that are too far behind, and returns when to call it again; zero: not before the next append.
-func (s *insync) check(now time.Time) (next time.Time) {
+// evictLagging removes replicas that are too far behind, and returns when to call it again; zero: not before the next append.
+func (s *insyncSet) evictLagging(now time.Time) (next time.Time) {
 	for id, r := range s.replicas {
-		if !r.in || r.match >= s.last || s.over {
+		if !r.inSync || r.match >= s.last || s.termEnded {
 			continue
 		}
-		due := s.appendedAt(r.match + 1).Add(laggard + appendGrain)
+		due := s.appendedAt(r.match + 1).Add(maxReplicaLag + appendTimeResolution)
 		if !now.Before(due) {
-			s.leave(id, now, "it has not stored an entry for too long")
+			s.remove(id, now, "it has not stored an entry for too long")
 		} else if next.IsZero() || due.Before(next) {
 			next = due
 		}
@@ -314,21 +314,21 @@ func (s *insync) check(now time.Time) (next time.Time) {
 }
 
 // arm schedules check.
-func (s *insync) arm(in time.Duration) {
+func (s *insyncSet) arm(in time.Duration) {
 	if !s.stopped {
 		s.timer = time.AfterFunc(in, s.tick)
 	}
 }
 
-func (s *insync) tick() {
+func (s *insyncSet) tick() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.timer = nil
 	if term, leading := s.leadership(); !leading || term != s.term {
-		s.over = true // the end of the term may take a while, and until then no replica is late
+		s.termEnded = true // the end of the term may take a while, and until then no replica is late
 	}
 	now := time.Now()
-	if next := s.check(now); !next.IsZero() {
+	if next := s.evictLagging(now); !next.IsZero() {
 		s.arm(next.Sub(now))
 	}
 }
@@ -337,7 +337,7 @@ func (s *insync) tick() {
 func (i replicaInfo) lag(last uint64) uint64 { return last - min(last, i.Match) }
 
 // match is how far a replica has stored our log; 0: unknown.
-func (s *insync) match(id raft.ServerID) uint64 {
+func (s *insyncSet) match(id raft.ServerID) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r := s.replicas[id]; r != nil {
@@ -347,11 +347,11 @@ func (s *insync) match(id raft.ServerID) uint64 {
 }
 
 // infos returns what is known of the other replicas, by id, and our last index.
-func (s *insync) infos() (last uint64, infos []replicaInfo) {
+func (s *insyncSet) infos() (last uint64, infos []replicaInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, r := range s.replicas {
-		infos = append(infos, replicaInfo{ID: id, Match: r.match, InSync: r.in && !s.over, Contact: r.contact, Steady: r.contact.Sub(r.steady)})
+		infos = append(infos, replicaInfo{ID: id, Match: r.match, InSync: r.inSync && !s.termEnded, Contact: r.contact, Steady: r.contact.Sub(r.steadySince)})
 	}
 	slices.SortFunc(infos, func(a, b replicaInfo) int { return cmp.Compare(a.ID, b.ID) })
 	return s.last, infos

@@ -12,7 +12,7 @@ import (
 // script drives an insync by hand: replica by replica, with a clock set by the test.
 type script struct {
 	*testing.T
-	*insync
+	*insyncSet
 	now  time.Time
 	prev map[raft.ServerID]uint64 // of the newest request
 }
@@ -22,9 +22,9 @@ func newScript(t *testing.T, members ...raft.ServerID) *script {
 	for _, id := range members {
 		c.Servers = append(c.Servers, raft.Server{ID: id})
 	}
-	s := &script{T: t, insync: newInsync(func() raft.Configuration { return c }, nil), now: time.Unix(1e9, 0), prev: map[raft.ServerID]uint64{}}
+	s := &script{T: t, insyncSet: newInsyncSet(func() raft.Configuration { return c }, nil), now: time.Unix(1e9, 0), prev: map[raft.ServerID]uint64{}}
 	s.stop() // check is called by hand
-	s.begin(1)
+	s.beginTerm(1)
 	return s
 }
 
@@ -55,7 +55,7 @@ func (s *script) enter(id raft.ServerID) {
 
 func (s *script) in(id raft.ServerID, want bool) {
 	s.Helper()
-	if r := s.replicas[id]; want != (r != nil && r.in) {
+	if r := s.replicas[id]; want != (r != nil && r.inSync) {
 		s.Fatalf("%s in sync: %v", id, !want)
 	}
 }
@@ -98,13 +98,13 @@ func TestATermBeginsWithTheLeaderAlone(t *testing.T) {
 	s.is(12)
 	s.told(true)
 
-	s.begin(2)
+	s.beginTerm(2)
 	s.in("b", false)
 	s.write(13)
 	s.is(13)
 	s.acked("b", 1, 13, 0, s.now) // an answer to a request of the term before
 	s.in("b", false)
-	s.begin(1)
+	s.beginTerm(1)
 	if term, _ := s.stored(); term != 2 {
 		t.Fatalf("back in term %d", term)
 	}
@@ -188,9 +188,9 @@ func TestAClosedConnectionTakesAReplicaOutAtOnce(t *testing.T) {
 	s.send("c")
 	s.ack("c", 11)
 	s.is(10)
-	s.closed("b", 0, s.now) // of another term
+	s.connClosed("b", 0, s.now) // of another term
 	s.in("b", true)
-	s.closed("b", 1, s.now)
+	s.connClosed("b", 1, s.now)
 	s.in("b", false)
 	s.is(11)
 	s.told(true)
@@ -205,10 +205,10 @@ func TestWhoLeavesIsBarredForTwiceAsLongEachTime(t *testing.T) {
 	s.write(10)
 	for _, bar := range []time.Duration{10 * time.Second, 20 * time.Second, 40 * time.Second, 80 * time.Second, 160 * time.Second, 5 * time.Minute, 5 * time.Minute} {
 		s.enter("b")
-		s.closed("b", s.term, s.now)
-		s.closed("b", s.term, s.now) // its other connections
+		s.connClosed("b", s.term, s.now)
+		s.connClosed("b", s.term, s.now) // its other connections
 		s.sleep(bar - time.Millisecond)
-		s.begin(s.term + 1) // a new term forgives nothing
+		s.beginTerm(s.term + 1) // a new term forgives nothing
 		s.send("b")
 		s.ack("b", s.last)
 		s.send("b")
@@ -217,9 +217,9 @@ func TestWhoLeavesIsBarredForTwiceAsLongEachTime(t *testing.T) {
 		s.sleep(time.Millisecond)
 	}
 	s.enter("b")
-	s.sleep(barMost) // a long sound time does
-	s.closed("b", s.term, s.now)
-	s.sleep(barFirst)
+	s.sleep(maxRejoinDelay) // a long sound time does
+	s.connClosed("b", s.term, s.now)
+	s.sleep(minRejoinDelay)
 	s.enter("b")
 }
 
@@ -229,24 +229,24 @@ func TestALaggardLeavesWhenItsOldestEntryIsASecondOld(t *testing.T) {
 	s.enter("b")
 	s.enter("c")
 	s.sleep(time.Hour) // nothing to store
-	if next := s.check(s.now); !next.IsZero() {
+	if next := s.evictLagging(s.now); !next.IsZero() {
 		t.Fatalf("asked to come back at %v", next)
 	}
 	s.in("b", true)
 	s.write(11)
-	began := s.now
+	startTime := s.now
 	for i := range 200 { // the log grows on; c keeps up, b stores nothing
 		s.sleep(10 * time.Millisecond)
 		s.write(s.last + 5)
 		s.send("c")
 		s.ack("c", s.last)
-		next := s.check(s.now)
-		if age := s.now.Sub(began); age < laggard {
+		next := s.evictLagging(s.now)
+		if age := s.now.Sub(startTime); age < maxReplicaLag {
 			s.in("b", true)
-			if next.Before(s.now) || next.Sub(began) > laggard+2*appendGrain {
-				t.Fatalf("step %d: next check at %v", i, next.Sub(began))
+			if next.Before(s.now) || next.Sub(startTime) > maxReplicaLag+2*appendTimeResolution {
+				t.Fatalf("step %d: next check at %v", i, next.Sub(startTime))
 			}
-		} else if age > laggard+2*appendGrain {
+		} else if age > maxReplicaLag+2*appendTimeResolution {
 			s.in("b", false)
 		}
 	}
@@ -264,7 +264,7 @@ func TestALaggardLeavesWhenItsOldestEntryIsASecondOld(t *testing.T) {
 			s.send("b")
 			s.ack("b", s.last-90) // 900 ms behind
 		}
-		s.check(s.now)
+		s.evictLagging(s.now)
 		s.in("b", true)
 	}
 }
@@ -293,13 +293,13 @@ func TestATermThatIsOverAdvancesNoMore(t *testing.T) {
 	s.write(10)
 	s.enter("b")
 	s.write(11)
-	s.end(0)
-	s.end(1)
+	s.endTerm(0)
+	s.endTerm(1)
 	s.send("b")
 	s.ack("b", 11)
 	s.told(false)
 	s.sleep(time.Minute)
-	if next := s.check(s.now); !next.IsZero() {
+	if next := s.evictLagging(s.now); !next.IsZero() {
 		t.Fatal("it goes on checking")
 	}
 }
@@ -342,16 +342,16 @@ func TestNothingCountsAsStoredThatAReplicaInTheSetLacks(t *testing.T) {
 				}
 			case 10:
 				s.sleep(time.Duration(rnd.IntN(3000)) * time.Millisecond)
-				s.check(s.now)
+				s.evictLagging(s.now)
 			case 11:
 				if rnd.IntN(5) == 0 {
-					s.closed(id, s.term, s.now)
+					s.connClosed(id, s.term, s.now)
 					flights[id], answers[id] = nil, nil
 				}
 			}
 			_, stored := s.stored()
 			for _, id := range ids {
-				if r := s.replicas[id]; r != nil && r.in && stored > has[id] {
+				if r := s.replicas[id]; r != nil && r.inSync && stored > has[id] {
 					t.Fatalf("%v: stored up to %d, but %s has %d", trace, stored, id, has[id])
 				}
 			}
@@ -412,7 +412,7 @@ func TestASlowReplicaHoldsUpForASecondOnly(t *testing.T) {
 				c.Fatal("it holds up for ever")
 			}
 		}
-		if took := time.Since(start); took > laggard+2*appendGrain {
+		if took := time.Since(start); took > maxReplicaLag+2*appendTimeResolution {
 			c.Errorf("it held up for %v", took)
 		}
 		if leader.insync(slow) {
@@ -420,7 +420,7 @@ func TestASlowReplicaHoldsUpForASecondOnly(t *testing.T) {
 		}
 		slow.log.open()
 		c.await("it is back", func() bool { return leader.insync(slow) })
-		if took := time.Since(start); took < barFirst {
+		if took := time.Since(start); took < minRejoinDelay {
 			c.Errorf("it was back after %v", took)
 		}
 	})

@@ -10,27 +10,27 @@ import (
 // leaver takes a node out of raft's configuration before it exits. It only asks, with a tag in gossip: the leader queues
 // leaving nodes, replaces them if it can, and hands its own leadership over first (see plan).
 type leaver struct {
-	node     string
-	members  func() []gossipMember
-	announce func() error // sets the tag
-	enlisted func() bool  // we are in the configuration, as far as we know
+	node            string
+	members         func() []gossipMember
+	announce        func() error // sets the tag
+	inConfiguration func() bool  // we are in the configuration, as far as we know
 }
 
 const (
 	leavePoll        = 10 * time.Millisecond
-	outlastElections = 3 // election time-outs without an active one
+	peerStopTimeouts = 3 // election time-outs without an active one
 )
 
 // leave returns when the node may exit: it is out, or no node is left to take its place. If ctx ends before, the others will
 // notice that the node is gone, and have a voter less until then.
 func (l leaver) leave(ctx context.Context) error {
-	if !l.enlisted() || !l.company() {
+	if !l.inConfiguration() || !l.hasReplacement() {
 		return nil
 	}
 	announced := l.announce() // an error may mean that it took long: the tag is set
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
-	for l.enlisted() && l.company() {
+	for l.inConfiguration() && l.hasReplacement() {
 		select {
 		case <-poll.C:
 		case <-ctx.Done():
@@ -45,12 +45,12 @@ func (l leaver) leave(ctx context.Context) error {
 // one after the other.
 func (n *Node) Outlast(ctx context.Context) {
 	m := n.membership
-	if m == nil || n.Status().Role != RoleVoter || (leaver{node: n.ID(), members: m.gossip.members}).company() {
+	if m == nil || n.Status().Role != RoleVoter || (leaver{node: n.ID(), members: m.gossip.members}).hasReplacement() {
 		return
 	}
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
-	for led := time.Now(); time.Since(led) < outlastElections*n.config.RaftTimeout; {
+	for led := time.Now(); time.Since(led) < peerStopTimeouts*n.config.RaftTimeout; {
 		if _, active, _ := n.Active(); active == n.ID() {
 			return
 		}
@@ -65,10 +65,10 @@ func (n *Node) Outlast(ctx context.Context) {
 	}
 }
 
-// company says whether a node stays that could have a copy. If all leave at once, the copies are kept as they are.
-func (l leaver) company() bool {
+// hasReplacement says whether a node stays that could have a copy. If all leave at once, the copies are kept as they are.
+func (l leaver) hasReplacement() bool {
 	for _, m := range l.members() {
-		if m.ID != l.node && m.State == gossipAlive && m.Tags[tagWish] != WishClient {
+		if m.ID != l.node && m.State == gossipAlive && m.Tags[tagRequestedRole] != WishClient {
 			return true
 		}
 	}

@@ -21,7 +21,7 @@ func (n *Node) Level() int {
 	_, _, told, _ := m.status.configuration()
 	for _, g := range m.gossip.members() {
 		hasCopy := slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == g.ID }) || len(servers) == 0 && slices.Contains(told, g.ID)
-		if g.Tags[tagWish] != WishClient && (g.alive() || hasCopy) {
+		if g.Tags[tagRequestedRole] != WishClient && (g.alive() || hasCopy) {
 			own, _ := strconv.Atoi(g.Tags[tagLevel]) // versions without the tag have 0
 			level = min(level, own)
 		}

@@ -25,9 +25,9 @@ func TestTheLevelIsTheLowestOfThoseThatCanBecomeActive(t *testing.T) {
 		{"as a forwarder is told", "1", "", gossipFailed, "status", 1},
 		{"one that is away without", "1", "", gossipFailed, "", 2},
 	} {
-		m := &membership{gossip: new(gossip), status: new(status)}
+		m := &membership{gossip: new(gossip), status: new(statusService)}
 		m.gossip.view.Store(&gossipView{members: []gossipMember{
-			{ID: "other", State: c.state, Tags: map[string]string{tagLevel: c.level, tagWish: c.wish}},
+			{ID: "other", State: c.state, Tags: map[string]string{tagLevel: c.level, tagRequestedRole: c.wish}},
 			{ID: "own", State: gossipAlive, Tags: map[string]string{tagLevel: "2"}},
 		}})
 		switch c.copies {

@@ -15,32 +15,32 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// raftRepeats is how often raft may repeat a message about a peer: it does at every attempt to reach a missing one.
-const raftRepeats = time.Minute
+// raftLogRepeatInterval is how often raft may repeat a message about a peer: it does at every attempt to reach a missing one.
+const raftLogRepeatInterval = time.Minute
 
-// raftRoutine are raft's warnings whenever a replica catches up, or after a hand-over.
-var raftRoutine = []string{"appendEntries rejected, sending older logs", "failed to get previous log", "peer has newer term, stopping replication"}
+// routineRaftWarnings are raft's warnings whenever a replica catches up, or after a hand-over.
+var routineRaftWarnings = []string{"appendEntries rejected, sending older logs", "failed to get previous log", "peer has newer term, stopping replication"}
 
 // raftLogger passes on raft's messages. Raft's info is an operator's debug; repeated warnings and errors are left out.
 type raftLogger struct {
-	log  *slog.Logger
-	name string
-	args []any
-	said *raftSaid
+	log     *slog.Logger
+	name    string
+	args    []any
+	limiter *logLimiter
 }
 
-// raftSaid is when each message was last logged; bounded by raft's vocabulary and the peers.
-type raftSaid struct {
-	mu   sync.Mutex
-	when map[string]time.Time
+// logLimiter is when each message was last logged; bounded by raft's vocabulary and the peers.
+type logLimiter struct {
+	mu         sync.Mutex
+	lastLogged map[string]time.Time
 }
 
 func newRaftLogger(log *slog.Logger) *raftLogger {
-	return &raftLogger{log: log, said: &raftSaid{when: map[string]time.Time{}}}
+	return &raftLogger{log: log, limiter: &logLimiter{lastLogged: map[string]time.Time{}}}
 }
 
-// again says whether this was said a moment ago.
-func (r *raftSaid) again(msg string, args []any) bool {
+// suppress says whether this was said a moment ago.
+func (r *logLimiter) suppress(msg string, args []any) bool {
 	key := msg
 	for i := 0; i+1 < len(args); i += 2 {
 		if name, _ := args[i].(string); name == "peer" || name == "server-id" || name == "id" {
@@ -53,10 +53,10 @@ func (r *raftSaid) again(msg string, args []any) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
-	if now.Sub(r.when[key]) < raftRepeats {
+	if now.Sub(r.lastLogged[key]) < raftLogRepeatInterval {
 		return true
 	}
-	r.when[key] = now
+	r.lastLogged[key] = now
 	return false
 }
 
@@ -72,8 +72,8 @@ func slogLevel(level hclog.Level) slog.Level {
 	return slog.LevelDebug
 }
 
-// closedByUs finds the error of a connection that we have closed, as each planned stop does.
-func closedByUs(arg any) bool {
+// isClosedConnError finds the error of a connection that we have closed, as each planned stop does.
+func isClosedConnError(arg any) bool {
 	err, _ := arg.(error)
 	return errors.Is(err, net.ErrClosed)
 }
@@ -82,7 +82,7 @@ func closedByUs(arg any) bool {
 func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 	ctx := context.Background()
 	at := slogLevel(level)
-	if at > slog.LevelDebug && (slices.Contains(raftRoutine, msg) || slices.ContainsFunc(args, closedByUs) || l.said.again(msg, args)) {
+	if at > slog.LevelDebug && (slices.Contains(routineRaftWarnings, msg) || slices.ContainsFunc(args, isClosedConnError) || l.limiter.suppress(msg, args)) {
 		at = slog.LevelDebug
 	}
 	if level > hclog.Debug && l.log.Enabled(ctx, at) {
@@ -111,11 +111,11 @@ func (l *raftLogger) ImpliedArgs() []any { return l.args }
 func (l *raftLogger) Name() string       { return l.name }
 
 func (l *raftLogger) With(args ...any) hclog.Logger {
-	return &raftLogger{said: l.said, log: l.log.With(args...), name: l.name, args: append(l.args[:len(l.args):len(l.args)], args...)}
+	return &raftLogger{limiter: l.limiter, log: l.log.With(args...), name: l.name, args: append(l.args[:len(l.args):len(l.args)], args...)}
 }
 
 func (l *raftLogger) Named(name string) hclog.Logger {
-	return &raftLogger{said: l.said, log: l.log, name: name, args: l.args}
+	return &raftLogger{limiter: l.limiter, log: l.log, name: name, args: l.args}
 }
 
 func (l *raftLogger) ResetNamed(name string) hclog.Logger { return l.Named(name) }

@@ -79,9 +79,9 @@ func (n *Node) Dial(ctx context.Context, node string) (net.Conn, error) {
 		return nil, err
 	}
 	m.mu.Lock()
-	m.forwarding = forwarding{conn, node}
+	m.forward = forwardConn{conn, node}
 	m.mu.Unlock()
-	if m.endStrayForwarding() {
+	if m.closeMismatchedForward() {
 		return nil, errOtherUpstream
 	}
 	return conn, nil
@@ -133,13 +133,13 @@ func (n *Node) Status() NodeStatus {
 	}
 	s.Role = m.roleLocked()
 	if s.Role == RoleForwarder {
-		s.Waiting = m.waiting
+		s.Waiting = m.waitReason
 	}
 	return s
 }
 
-// askActive limits how long TrackedMembers waits for the active sidecar.
-const askActive = time.Second
+// queryActiveTimeout limits how long TrackedMembers waits for the active sidecar.
+const queryActiveTimeout = time.Second
 
 // TrackedMembers are Members with what only the active sidecar knows: if that is another, it is asked. If it does not answer
 // within a second, the result is that of Members.
@@ -149,10 +149,10 @@ func (n *Node) TrackedMembers() []MemberInfo {
 	if active == "" || active == n.ID() {
 		return members
 	}
-	ctx, cancel := context.WithTimeout(n.membership.ctx, askActive)
+	ctx, cancel := context.WithTimeout(n.membership.ctx, queryActiveTimeout)
 	defer cancel()
-	if f, err := n.membership.status.ask(ctx, active); err == nil {
-		track(members, f.Replicas)
+	if f, err := n.membership.status.query(ctx, active); err == nil {
+		addReplicaInfo(members, f.Replicas)
 	}
 	return members
 }
@@ -176,7 +176,7 @@ func (n *Node) Members() []MemberInfo {
 	infos, own := map[string]*MemberInfo{}, m.tags()
 	for _, g := range m.gossip.members() {
 		infos[g.ID] = &MemberInfo{
-			ID: g.ID, State: g.State.String(), Role: g.Tags[tagRole], Wish: g.Tags[tagWish], Zone: g.Tags[tagZone], Machine: g.Tags[tagMachine],
+			ID: g.ID, State: g.State.String(), Role: g.Tags[tagRole], Wish: g.Tags[tagRequestedRole], Zone: g.Tags[tagZone], Machine: g.Tags[tagMachine],
 			Version: g.Tags[tagVersion], GossipAddr: g.GossipAddr, PeerAddr: g.PeerAddr, Upstream: upstreamOf(g.Tags, own),
 		}
 		if len(configuration.Servers) > 0 || len(told) > 0 && !slices.Contains(told, g.ID) { // newer than tags
@@ -187,19 +187,19 @@ func (n *Node) Members() []MemberInfo {
 		if infos[string(s.ID)] == nil {
 			infos[string(s.ID)] = &MemberInfo{ID: string(s.ID)}
 		}
-		infos[string(s.ID)].Role = suffrage(configuration, s.ID)
+		infos[string(s.ID)].Role = roleIn(configuration, s.ID)
 	}
 	all := make([]MemberInfo, 0, len(infos))
 	for _, id := range slices.Sorted(maps.Keys(infos)) {
 		infos[id].Active = id == active
 		all = append(all, *infos[id])
 	}
-	track(all, m.replicas())
+	addReplicaInfo(all, m.replicas())
 	return all
 }
 
-// track adds what the leader knows.
-func track(members []MemberInfo, replicas []replicaFacts) {
+// addReplicaInfo adds what the leader knows.
+func addReplicaInfo(members []MemberInfo, replicas []replicaStatus) {
 	for _, r := range replicas {
 		if i := slices.IndexFunc(members, func(m MemberInfo) bool { return m.ID == r.Node }); i >= 0 {
 			m := &members[i]

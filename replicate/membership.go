@@ -15,18 +15,18 @@ import (
 
 // Local keys of a member.
 const (
-	removedKey = "removed" // present: this node was taken out of raft's configuration
-	founderKey = "founder" // the node that says it founds a cluster (bootstrap)
+	removedKey       = "removed" // present: this node was taken out of raft's configuration
+	bootstrapNodeKey = "founder" // the node that says it founds a cluster (bootstrap)
 )
 
 const (
 	// rpcTimeout bounds a raft request to a peer. Raft's own time-outs notice a stopped peer long before; this is how long a
 	// lost request blocks the way to that peer.
 	rpcTimeout = 2 * time.Second
-	// raftPool is how many idle connections to each peer raft keeps: one replicates, one carries heartbeats.
-	raftPool = 3
-	// heardAfter is how many election time-outs a new replica has to hear from its leader that it belongs to the configuration.
-	heardAfter = 4
+	// raftPoolSize is how many idle connections to each peer raft keeps: one replicates, one carries heartbeats.
+	raftPoolSize = 3
+	// joinGraceTimeouts is how many election time-outs a new replica has to hear from its leader that it belongs to the configuration.
+	joinGraceTimeouts = 4
 )
 
 // membership is a node's way to the others, from opening to close: how it finds them, and its role in raft's configuration.
@@ -38,42 +38,42 @@ type membership struct {
 	node      *Node
 	config    ClusterConfig
 	port      *peerPort
-	status    *status
+	status    *statusService
 	gossip    *gossip
-	bootstrap *bootstrap
+	bootstrap *bootstrapper
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	// searching ends when this node has become a member, or is closed.
-	searching    context.Context
-	born         context.CancelFunc
-	workers      sync.WaitGroup
-	retag        chan struct{} // the tags have changed
-	reconfigured chan struct{} // the configuration has
-	enrolled     chan *replica // it ran long enough to have heard from its leader
-	opened       chan struct{} // closed when all above exists: peers may be early
+	// bootstrapCtx ends when this node has become a member, or is closed.
+	bootstrapCtx  context.Context
+	stopBootstrap context.CancelFunc
+	workers       sync.WaitGroup
+	retag         chan struct{} // the tags have changed
+	reconfigured  chan struct{} // the configuration has
+	graceExpired  chan *replica // it ran long enough to have heard from its leader
+	opened        chan struct{} // closed when all above exists: peers may be early
 
 	raftMu sync.Mutex // held while a replica is started or ended
 	stream *raftStream
 
 	mu            sync.Mutex
 	clusterID     uuid.UUID
-	reconciling   context.CancelFunc // ends reconcileRoles
-	reconciled    chan struct{}      // closed when it has ended
+	stopReconcile context.CancelFunc // ends reconcileRoles
+	reconcileDone chan struct{}      // closed when it has ended
 	leaving       bool
-	upstream      string     // see Serves
-	forwarding    forwarding // the newest
-	waiting       string     // why we are not a member
+	upstream      string      // see Serves
+	forward       forwardConn // the newest
+	waitReason    string      // why we are not a member
 	configuration raft.Configuration
-	index         uint64 // raft's, of configuration
-	counted       uint64 // raft's index of this replica's newest configuration that has us, 0: none
+	configIndex   uint64 // raft's, of configuration
+	memberIndex   uint64 // raft's index of this replica's newest configuration that has us, 0: none
 }
 
-// openMember opens the peer port and looks for the others.
-func (n *Node) openMember(c ClusterConfig) error {
-	m := &membership{node: n, config: c, retag: make(chan struct{}, 1), reconfigured: make(chan struct{}, 1), enrolled: make(chan *replica, 1), opened: make(chan struct{}), reconciling: func() {}}
+// openClustered opens the peer port and looks for the others.
+func (n *Node) openClustered(c ClusterConfig) error {
+	m := &membership{node: n, config: c, retag: make(chan struct{}, 1), reconfigured: make(chan struct{}, 1), graceExpired: make(chan *replica, 1), opened: make(chan struct{}), stopReconcile: func() {}}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
-	m.searching, m.born = context.WithCancel(m.ctx)
+	m.bootstrapCtx, m.stopBootstrap = context.WithCancel(m.ctx)
 	n.membership = m
 	defer close(m.opened)
 	fresh, err := n.store.Fresh()
@@ -92,53 +92,53 @@ func (n *Node) openMember(c ClusterConfig) error {
 		delete(accept, peerRaft)
 	}
 	m.port, err = openPeerPort(peerConfig{
-		bind: c.Peer, dial: c.seams.dial, identity: m.identity, resolve: m.resolve, security: c.Security, logger: n.log, metrics: n.config.Metrics,
+		bind: c.Peer, dial: c.hooks.dial, identity: m.identity, resolve: m.resolve, security: c.Security, logger: n.log, metrics: n.config.Metrics,
 		accept: accept,
 	})
 	if err != nil {
 		return fmt.Errorf("--peer %s: %w", c.Peer, err)
 	}
-	m.status = openStatus(m.port, m.facts, n.log)
-	hooks := storedHooks(n.store.Local(), n.config.Metrics, n.log)
-	hooks.parting = fmt.Sprintf("to keep that one, for instance after recovering its data: stop this sidecar, empty its data directory %s, and start it again", n.config.Dir)
+	m.status = openStatus(m.port, m.info, n.log)
+	hooks := newStoreHooks(n.store.Local(), n.config.Metrics, n.log)
+	hooks.splitClusterHint = fmt.Sprintf("to keep that one, for instance after recovering its data: stop this sidecar, empty its data directory %s, and start it again", n.config.Dir)
 	m.gossip, err = openGossip(c, string(n.id), m.peerAddr(), m.tags, n.log, hooks)
 	if err != nil {
 		return fmt.Errorf("--gossip %s: %w", c.Gossip, err)
 	}
-	m.bootstrap = &bootstrap{
+	m.bootstrap = &bootstrapper{
 		node: string(n.id), join: len(c.Join) > 0, expect: c.BootstrapExpect, arbiter: c.Arbiter,
-		existed: m.clusterID != (uuid.UUID{}) || n.store.Quarantined(), left: removed,
-		members: m.gossip.members, alone: m.gossip.whyAlone, changed: m.gossip.changed, ask: m.status.ask, found: m.found, note: m.noteFounder, waiting: m.wait,
+		wasMember: m.clusterID != (uuid.UUID{}) || n.store.Quarantined(), removed: removed,
+		members: m.gossip.members, joinError: m.gossip.lastJoinError, changed: m.gossip.changed, query: m.status.query, create: m.createCluster, saveBootstrapNode: m.saveBootstrapNode, setWaitReason: m.setWaitReason,
 		log: n.log, timing: defaultBootstrapTiming,
 	}
-	founder, err := n.store.Local().Get(founderKey)
+	bootstrapNode, err := n.store.Local().Get(bootstrapNodeKey)
 	if err != nil {
 		return err
 	}
-	m.bootstrap.founder = string(founder)
-	if c.seams.bootstrap != nil {
-		m.bootstrap.timing = *c.seams.bootstrap
+	m.bootstrap.bootstrapNode = string(bootstrapNode)
+	if c.hooks.bootstrap != nil {
+		m.bootstrap.timing = *c.hooks.bootstrap
 	}
 	m.workers.Go(m.followGossip)
-	m.workers.Go(m.keepTags)
+	m.workers.Go(m.publishTagsLoop)
 	if fresh || removed {
-		err = m.joinOrFound()
+		err = m.joinOrBootstrap()
 	} else {
-		err = m.enlist()
+		err = m.ensureReplica()
 	}
 	m.workers.Go(m.followConfiguration) // after enlist: it may already know that we are out
 	return err
 }
 
-// joinOrFound looks for a cluster, or founds one. A node that is alone has founded it on return.
-func (m *membership) joinOrFound() error {
+// joinOrBootstrap looks for a cluster, or founds one. A node that is alone has founded it on return.
+func (m *membership) joinOrBootstrap() error {
 	c := m.config
-	if alone := len(c.Join) == 0 && c.BootstrapExpect <= 1 && c.Arbiter == nil; alone && !m.bootstrap.existed {
-		_, _, err := m.found(unasked)
+	if alone := len(c.Join) == 0 && c.BootstrapExpect <= 1 && c.Arbiter == nil; alone && !m.bootstrap.wasMember {
+		_, _, err := m.createCluster(noAgreementNeeded)
 		return err
 	}
 	m.workers.Go(func() {
-		if err := m.bootstrap.run(m.searching); err != nil {
+		if err := m.bootstrap.run(m.bootstrapCtx); err != nil {
 			m.node.log.Error("founding a cluster", "err", err)
 		}
 	})
@@ -169,7 +169,7 @@ func (m *membership) load(fresh bool) (removed bool, err error) {
 	}
 	// Killed before it could note its removal, or before it got the entry that adds it: a leader knows.
 	newest, _, err := m.node.store.Membership()
-	return suffrage(newest, m.node.id) == "", err
+	return roleIn(newest, m.node.id) == "", err
 }
 
 func (m *membership) identity() peerIdentity {
@@ -191,16 +191,16 @@ func (m *membership) peerAddr() string {
 	return net.JoinHostPort(host, port)
 }
 
-// adopt takes the id of the cluster that has found us. Once known, ours never changes: peers of another are refused by their
+// adoptClusterID takes the id of the cluster that has found us. Once known, ours never changes: peers of another are refused by their
 // hello, or here if we have learnt it since.
-func (m *membership) adopt(id uuid.UUID) error {
+func (m *membership) adoptClusterID(id uuid.UUID) error {
 	m.raftMu.Lock()
 	defer m.raftMu.Unlock()
-	return m.adoptLocked(id)
+	return m.adoptClusterIDLocked(id)
 }
 
-// adoptLocked is adopt with raftMu held.
-func (m *membership) adoptLocked(id uuid.UUID) error {
+// adoptClusterIDLocked is adopt with raftMu held.
+func (m *membership) adoptClusterIDLocked(id uuid.UUID) error {
 	if own := uuid.UUID(m.identity().clusterID); id == own || id == (uuid.UUID{}) {
 		return nil
 	} else if own != (uuid.UUID{}) {
@@ -209,21 +209,21 @@ func (m *membership) adoptLocked(id uuid.UUID) error {
 	if err := m.node.store.Local().Put(clusterIDKey, []byte(id.String())); err != nil {
 		return fmt.Errorf("noting the cluster's id: %w", err)
 	}
-	m.is(id)
-	m.tell()
+	m.setClusterID(id)
+	m.tagsChanged()
 	return nil
 }
 
-// found makes this node's empty store a cluster of one, with its own id, unless another cluster has found us meanwhile, or
+// createCluster makes this node's empty store a cluster of one, with its own id, unless another cluster has found us meanwhile, or
 // not all agree; see bootstrap.
-func (m *membership) found(agreed func() (why string)) (founded bool, why string, err error) {
-	if founded, why, err = m.makeCluster(agreed); founded {
-		err = m.enlist()
+func (m *membership) createCluster(agreed func() (why string)) (created bool, why string, err error) {
+	if created, why, err = m.initStore(agreed); created {
+		err = m.ensureReplica()
 	}
-	return founded, why, err
+	return created, why, err
 }
 
-func (m *membership) makeCluster(agreed func() (why string)) (founded bool, why string, err error) {
+func (m *membership) initStore(agreed func() (why string)) (created bool, why string, err error) {
 	m.raftMu.Lock()
 	defer m.raftMu.Unlock()
 	if m.identity().clusterID != [16]byte{} {
@@ -234,47 +234,47 @@ func (m *membership) makeCluster(agreed func() (why string)) (founded bool, why 
 		return false, "", store.ErrNoSpace
 	}
 	id := uuid.New()
-	m.is(id)
+	m.setClusterID(id)
 	if why = agreed(); why == "" {
 		err = m.node.bootstrap(map[string][]byte{clusterIDKey: []byte(id.String())})
 	}
-	founded = why == "" && err == nil
-	if !founded {
-		m.is(uuid.Nil)
+	created = why == "" && err == nil
+	if !created {
+		m.setClusterID(uuid.Nil)
 	}
-	m.tell()
-	return founded, why, err
+	m.tagsChanged()
+	return created, why, err
 }
 
-// is sets the id of our cluster.
-func (m *membership) is(id uuid.UUID) {
+// setClusterID sets the id of our cluster.
+func (m *membership) setClusterID(id uuid.UUID) {
 	m.mu.Lock()
 	m.clusterID = id
 	m.mu.Unlock()
 }
 
-// noteFounder is bootstrap's.
-func (m *membership) noteFounder(founder string) error {
+// saveBootstrapNode is bootstrap's.
+func (m *membership) saveBootstrapNode(bootstrapNode string) error {
 	local := m.node.store.Local()
-	if noted, err := local.Get(founderKey); err != nil || string(noted) == founder {
+	if noted, err := local.Get(bootstrapNodeKey); err != nil || string(noted) == bootstrapNode {
 		return err
 	}
-	return local.Put(founderKey, []byte(founder))
+	return local.Put(bootstrapNodeKey, []byte(bootstrapNode))
 }
 
-// enlist starts the replica if there is none.
-func (m *membership) enlist() error {
-	_, err := m.enlisted()
+// ensureReplica starts the replica if there is none.
+func (m *membership) ensureReplica() error {
+	_, err := m.ensureReplicaStream()
 	return err
 }
 
-// enlisted is the way in of the running replica, which it starts if there is none.
-func (m *membership) enlisted() (*raftStream, error) {
+// ensureReplicaStream is the way in of the running replica, which it starts if there is none.
+func (m *membership) ensureReplicaStream() (*raftStream, error) {
 	m.raftMu.Lock()
 	defer m.raftMu.Unlock()
 	n := m.node
 	if m.ctx.Err() != nil {
-		return nil, errEnding
+		return nil, errClosing
 	}
 	if n.running.Load() != nil {
 		return m.stream, nil
@@ -282,9 +282,9 @@ func (m *membership) enlisted() (*raftStream, error) {
 	if err := n.store.Local().Put(removedKey, nil); err != nil {
 		return nil, err
 	}
-	stream := newRaftStream(m.port, string(n.id), func(from string) { m.ended(from) })
+	stream := newRaftStream(m.port, string(n.id), func(from string) { m.raftConnClosed(from) })
 	inner := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: stream, MaxPool: raftPool, Timeout: rpcTimeout, Logger: newRaftLogger(n.log), MsgpackUseNewTimeFormat: true,
+		Stream: stream, MaxPool: raftPoolSize, Timeout: rpcTimeout, Logger: newRaftLogger(n.log), MsgpackUseNewTimeFormat: true,
 	})
 	r, err := n.startReplica(inner, m)
 	if err != nil {
@@ -292,52 +292,52 @@ func (m *membership) enlisted() (*raftStream, error) {
 	}
 	m.stream = stream
 	n.running.Store(r)
-	time.AfterFunc(heardAfter*n.config.RaftTimeout, func() {
+	time.AfterFunc(joinGraceTimeouts*n.config.RaftTimeout, func() {
 		select {
-		case m.enrolled <- r:
+		case m.graceExpired <- r:
 		default:
 		}
 	})
-	m.born()
-	m.wait("")
-	m.tell()
+	m.stopBootstrap()
+	m.setWaitReason("")
+	m.tagsChanged()
 	return stream, nil
 }
 
-// wait notes why this node is not a member.
-func (m *membership) wait(why string) {
+// setWaitReason notes why this node is not a member.
+func (m *membership) setWaitReason(why string) {
 	m.mu.Lock()
-	m.waiting = why
+	m.waitReason = why
 	m.mu.Unlock()
 }
 
-// leads is told when this node's replica is active in a term, and 0 when it no longer is: meanwhile it keeps the roles.
-func (m *membership) leads(r *replica, term uint64) {
+// onLeadership is told when this node's replica is active in a term, and 0 when it no longer is: meanwhile it keeps the roles.
+func (m *membership) onLeadership(r *replica, term uint64) {
 	m.mu.Lock()
-	m.reconciling()
-	m.reconciling = func() {}
-	before := m.reconciled
+	m.stopReconcile()
+	m.stopReconcile = func() {}
+	before := m.reconcileDone
 	if term == 0 || m.ctx.Err() != nil {
 		m.mu.Unlock()
 		return
 	}
 	ctx, stop := context.WithCancel(m.ctx)
 	done := make(chan struct{})
-	m.reconciling, m.reconciled = stop, done
+	m.stopReconcile, m.reconcileDone = stop, done
 	m.mu.Unlock()
-	m.push(term)
+	m.pushConfiguration(term)
 	timing := defaultRoleTiming
-	if m.config.seams.roles != nil {
-		timing = *m.config.seams.roles
+	if m.config.hooks.roles != nil {
+		timing = *m.config.hooks.roles
 	}
 	go func() {
 		defer close(done)
 		if before != nil {
 			<-before
 		}
-		newRoles(rolesConfig{
-			node: string(m.node.id), maxVoters: m.config.MaxVoters, raft: rolesRaft{r.raft, r, term, m.stays}, configuration: m.committed,
-			members: m.gossip.members, changed: m.gossip.changed, progress: m.progress, answers: m.vet, log: m.node.log, timing: timing,
+		newRoleManager(roleManagerConfig{
+			node: string(m.node.id), maxVoters: m.config.MaxVoters, raft: rolesRaft{r.raft, r, term, m.isStaying}, configuration: m.committedConfiguration,
+			members: m.gossip.members, changed: m.gossip.changed, progress: m.progress, verifyPeer: m.verifyPeer, log: m.node.log, timing: timing,
 		}).reconcileRoles(ctx)
 	}()
 }
@@ -349,7 +349,7 @@ func (m *membership) leave(ctx context.Context) error {
 		m.mu.Lock()
 		m.leaving = true
 		m.mu.Unlock()
-		m.tell()
+		m.tagsChanged()
 		return nil
 	}
 	return leaver{
@@ -360,23 +360,23 @@ func (m *membership) leave(ctx context.Context) error {
 			m.mu.Unlock()
 			return m.gossip.setTags(m.tags())
 		},
-		enlisted: func() bool {
-			_, c := m.committed()
-			return m.node.running.Load() != nil && suffrage(c, m.node.id) != ""
+		inConfiguration: func() bool {
+			_, c := m.committedConfiguration()
+			return m.node.running.Load() != nil && roleIn(c, m.node.id) != ""
 		},
 	}.leave(ctx)
 }
 
-// ended reports an incoming raft connection closed by the other side.
-func (m *membership) ended(from string) {
+// raftConnClosed reports an incoming raft connection closed by the other side.
+func (m *membership) raftConnClosed(from string) {
 	if r := m.node.running.Load(); r != nil {
-		r.elections.ended(from)
+		r.elections.connClosed(from)
 	}
 }
 
-// dismiss ends the replica: the others have removed this node from the configuration. A voter that did not know would call
+// stopReplica ends the replica: the others have removed this node from the configuration. A voter that did not know would call
 // elections forever (hashicorp/raft#524).
-func (m *membership) dismiss(r *replica) {
+func (m *membership) stopReplica(r *replica) {
 	m.raftMu.Lock()
 	defer m.raftMu.Unlock()
 	n := m.node
@@ -387,31 +387,31 @@ func (m *membership) dismiss(r *replica) {
 	if err := n.store.Local().Put(removedKey, []byte{1}); err != nil {
 		n.log.Warn("noting the removal", "err", err)
 	}
-	if err := r.shut(n.waitsFor); err != nil {
+	if err := r.shutdown(n.setCloseStep); err != nil {
 		n.log.Warn("ending the replica", "err", err)
 	}
 	m.mu.Lock()
-	m.configuration, m.index, m.counted = raft.Configuration{}, 0, 0
+	m.configuration, m.configIndex, m.memberIndex = raft.Configuration{}, 0, 0
 	m.mu.Unlock()
-	m.tell()
+	m.tagsChanged()
 }
 
 // acceptRaft takes a raft connection, from a leader that counts us in, or from a candidate.
 func (m *membership) acceptRaft(conn net.Conn, from peerIdentity) {
 	<-m.opened
-	err := m.adopt(from.clusterID)
+	err := m.adoptClusterID(from.clusterID)
 	var stream *raftStream
 	if err == nil {
-		stream, err = m.enlisted()
+		stream, err = m.ensureReplicaStream()
 	}
 	if err != nil {
-		if !errors.Is(err, errEnding) {
+		if !errors.Is(err, errClosing) {
 			m.node.log.Error("becoming a member", "from", from.node, "err", err)
 		}
 		_ = conn.Close()
 		return
 	}
-	stream.take(conn, from)
+	stream.deliver(conn, from)
 }
 
 // acceptForward takes a connection with requests of another sidecar's clients.
@@ -423,18 +423,18 @@ func (m *membership) acceptForward(conn net.Conn, from peerIdentity) {
 	m.config.Forwarded(conn, from.node)
 }
 
-// retire prevents further replicas.
-func (m *membership) retire() {
+// beginClose prevents further replicas.
+func (m *membership) beginClose() {
 	m.cancel()
 	m.raftMu.Lock() // one being started has then started
 	defer m.raftMu.Unlock()
 }
 
 // close ends everything but the replica, which must already have ended. waitsFor gets each step.
-func (m *membership) close(waitsFor func(rung string)) error {
+func (m *membership) close(setStep func(step string)) error {
 	var err error
 	if m.gossip != nil {
-		waitsFor("gossip")
+		setStep("gossip")
 		m.mu.Lock()
 		leaving := m.leaving
 		m.mu.Unlock()
@@ -444,20 +444,20 @@ func (m *membership) close(waitsFor func(rung string)) error {
 		err = errors.Join(err, m.gossip.close())
 	}
 	if m.status != nil {
-		waitsFor("status streams")
+		setStep("status streams")
 		m.status.close()
 	}
 	if m.port != nil {
-		waitsFor("connections at the peer port")
+		setStep("connections at the peer port")
 		err = errors.Join(err, m.port.close())
 	}
-	waitsFor("updates of gossip and raft's configuration")
+	setStep("updates of gossip and raft's configuration")
 	m.workers.Wait()
 	m.mu.Lock()
-	reconciled := m.reconciled
+	reconciled := m.reconcileDone
 	m.mu.Unlock()
 	if reconciled != nil {
-		waitsFor("the keeper of the roles")
+		setStep("the keeper of the roles")
 		<-reconciled
 	}
 	return err

@@ -149,10 +149,10 @@ func TestOneClusterAtATime(t *testing.T) {
 	f := newFleet(t, 1, nil)
 	f.put("key", "value")
 	m := f.all[0].n.membership
-	if err := m.adopt(uuid.New()); err == nil {
+	if err := m.adoptClusterID(uuid.New()); err == nil {
 		t.Fatal("a connection welcomed before our cluster was born brings another one's log")
 	}
-	if err := m.adopt(uuid.UUID(m.identity().clusterID)); err != nil {
+	if err := m.adoptClusterID(uuid.UUID(m.identity().clusterID)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -162,11 +162,11 @@ func TestWhoWasFoundFoundsNothing(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1, func(_ int, c *Config) { c.Cluster.Join = []string{"127.0.0.1:1"} })
 	m := f.all[0].n.membership
-	if err := m.adopt(uuid.New()); err != nil {
+	if err := m.adoptClusterID(uuid.New()); err != nil {
 		t.Fatal(err)
 	}
-	if founded, _, err := m.found(unasked); founded || err != nil {
-		t.Fatal(founded, err)
+	if created, _, err := m.createCluster(noAgreementNeeded); created || err != nil {
+		t.Fatal(created, err)
 	}
 	if fresh, err := m.node.store.Fresh(); err != nil || !fresh {
 		t.Fatalf("it has made itself a voter in the log that it was to be given: %v %v", fresh, err)
@@ -273,17 +273,16 @@ func TestAHandOverToAnotherThanTheHeirHasFailed(t *testing.T) {
 	t.Parallel()
 	mute := make([]muted, 3)
 	f := newFleet(t, 3, func(i int, c *Config) {
-		c.Cluster.seams.faults = &mute[i]
-		c.Cluster.seams.handoverWait = time.Minute // the heir always responds to the offer in time
-		c.RaftTimeout = 2 * time.Second            // Close can take twice this, and must stay within closeTimeout
+		c.Cluster.hooks.faults = &mute[i]
+		c.RaftTimeout, c.Cluster.hooks.transferWait = time.Minute, time.Minute // no timeout may decide the outcome
 	})
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	leader := f.active()
 	at := slices.Index(f.all, leader)
-	heir, third := (at+1)%3, f.all[(at+2)%3].n.running.Load()
-	heard := f.all[heir].n.running.Load()
-	f.await("heir that has loaded", func() bool { return !f.all[heir].n.loading() && !third.transport.loading() })
-	mute[heir].Store(true)
+	transferee, third := (at+1)%3, f.all[(at+2)%3].n.running.Load()
+	heard := f.all[transferee].n.running.Load()
+	f.await("heir that has loaded", func() bool { return !f.all[transferee].n.loading() && !third.transport.loading() })
+	mute[transferee].Store(true)
 	go func() {
 		for heard.raft.State() != raft.Candidate && t.Context().Err() == nil {
 			time.Sleep(time.Millisecond)
@@ -292,10 +291,10 @@ func TestAHandOverToAnotherThanTheHeirHasFailed(t *testing.T) {
 	}()
 	r := leader.n.running.Load()
 	term, _ := r.leadership()
-	if err := r.handOver(term, heard.id); !errors.Is(err, errNotTaken) {
+	if err := r.transferLeadership(term, heard.id); !errors.Is(err, errTransferIncomplete) {
 		t.Errorf("%v", err)
 	}
-	mute[heir].Store(false)
+	mute[transferee].Store(false)
 }
 
 func TestTheOnlyVoterLeavesItsPlaceToTheStandby(t *testing.T) {
@@ -370,9 +369,9 @@ func TestOneCommandLineForAll(t *testing.T) {
 	for i, dir := range dirs {
 		start(i, dir)
 	}
-	founder := f.active()
-	at := slices.Index(f.all, founder)
-	f.stopped(founder, false)
+	bootstrapNode := f.active()
+	at := slices.Index(f.all, bootstrapNode)
+	f.stopped(bootstrapNode, false)
 	f.all[at] = start(at, dirs[at])
 	f.all = f.all[:3]
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 && len(f.configuration()) == 3 })

@@ -13,18 +13,18 @@ import (
 
 // Limits of a status stream.
 const (
-	maxMessage = 64 << 10 // bytes, without the length
-	maxMembers = 64       // of a configuration
+	maxMessageSize   = 64 << 10 // bytes, without the length
+	maxConfigMembers = 64       // of a configuration
 )
 
 // Messages on a status stream (docs/internals/formats.md); other kinds are skipped.
 const (
-	sayActive        = 1
-	sayNotActive     = 2
-	sayAlive         = 3
-	sayAsk           = 4
-	sayFacts         = 5
-	sayConfiguration = 6
+	msgActive        = 1
+	msgNotActive     = 2
+	msgHeartbeat     = 3
+	msgInfoRequest   = 4
+	msgInfoResponse  = 5
+	msgConfiguration = 6
 )
 
 // message is one of them; its kind decides which fields it has.
@@ -35,7 +35,7 @@ type message struct {
 	term      uint64
 	index     uint64
 	members   []string
-	facts     *facts
+	info      *nodeInfo
 }
 
 // append encodes m as sent by own.
@@ -43,23 +43,23 @@ func (m message) append(b []byte, own peerIdentity) []byte {
 	at := len(b)
 	b = append(b, 0, 0, 0, 0, m.kind)
 	switch m.kind {
-	case sayActive:
+	case msgActive:
 		node := uuid.MustParse(own.node) // openPeerPort has checked it
 		b = append(b, own.clusterID[:]...)
 		b = binary.BigEndian.AppendUint64(b, m.term)
 		b = append(b, node[:]...)
-	case sayNotActive:
+	case msgNotActive:
 		b = append(b, own.clusterID[:]...)
 		b = binary.BigEndian.AppendUint64(b, m.term)
-	case sayAlive:
+	case msgHeartbeat:
 		b = binary.BigEndian.AppendUint64(b, m.term)
-	case sayFacts:
-		about, err := json.Marshal(m.facts)
+	case msgInfoResponse:
+		about, err := json.Marshal(m.info)
 		if err != nil {
 			panic(err) // strings and numbers
 		}
 		b = append(b, about...)
-	case sayConfiguration:
+	case msgConfiguration:
 		b = append(b, own.clusterID[:]...)
 		b = binary.BigEndian.AppendUint64(b, m.term)
 		b = binary.BigEndian.AppendUint64(b, m.index)
@@ -73,43 +73,43 @@ func (m message) append(b []byte, own peerIdentity) []byte {
 	return b
 }
 
-var errMessage = errors.New("an unreadable status message")
+var errMalformedMessage = errors.New("an unreadable status message")
 
 // decodeMessage reads a message without its length. Later versions may add to the end of a body.
 func decodeMessage(b []byte) (message, error) {
 	if len(b) == 0 {
-		return message{}, errMessage
+		return message{}, errMalformedMessage
 	}
 	m := message{kind: b[0]}
 	b = b[1:]
 	switch m.kind {
-	case sayActive, sayNotActive, sayConfiguration:
+	case msgActive, msgNotActive, msgConfiguration:
 		if len(b) < 24 {
-			return m, errMessage
+			return m, errMalformedMessage
 		}
 		copy(m.clusterID[:], b)
 		m.term = binary.BigEndian.Uint64(b[16:])
 		b = b[24:]
-	case sayAlive:
+	case msgHeartbeat:
 		if len(b) < 8 {
-			return m, errMessage
+			return m, errMalformedMessage
 		}
 		m.term = binary.BigEndian.Uint64(b)
-	case sayFacts:
-		m.facts = new(facts)
-		if err := json.Unmarshal(b, m.facts); err != nil {
-			return m, fmt.Errorf("%w: %w", errMessage, err)
+	case msgInfoResponse:
+		m.info = new(nodeInfo)
+		if err := json.Unmarshal(b, m.info); err != nil {
+			return m, fmt.Errorf("%w: %w", errMalformedMessage, err)
 		}
 	}
 	switch m.kind {
-	case sayActive:
+	case msgActive:
 		if len(b) < 16 {
-			return m, errMessage
+			return m, errMalformedMessage
 		}
 		m.node = uuid.UUID(b[:16]).String()
-	case sayConfiguration:
-		if len(b) < 9 || b[8] > maxMembers || len(b) < 9+16*int(b[8]) {
-			return m, errMessage
+	case msgConfiguration:
+		if len(b) < 9 || b[8] > maxConfigMembers || len(b) < 9+16*int(b[8]) {
+			return m, errMalformedMessage
 		}
 		m.index = binary.BigEndian.Uint64(b)
 		for i := range int(b[8]) {
@@ -131,8 +131,8 @@ func (r messageReader) next() (message, error) {
 		return message{}, err
 	}
 	n := binary.BigEndian.Uint32(length[:])
-	if n > maxMessage {
-		return message{}, fmt.Errorf("%w: it has %d bytes, more than %d", errMessage, n, maxMessage)
+	if n > maxMessageSize {
+		return message{}, fmt.Errorf("%w: it has %d bytes, more than %d", errMalformedMessage, n, maxMessageSize)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r.r, b); err != nil {

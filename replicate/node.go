@@ -65,19 +65,19 @@ type Node struct {
 	events  chan Event
 	entries chan Entry
 
-	running    atomic.Pointer[replica] // nil on a forwarder
-	membership *membership             // nil: alone
-	aloneIn    uuid.UUID               // the cluster's id then
+	running      atomic.Pointer[replica] // nil on a forwarder
+	membership   *membership             // nil: alone
+	standaloneID uuid.UUID               // the cluster's id then
 
 	resets, loaded atomic.Uint64 // how many Reset were sent, and how many of them before the last successful Latest began
 
-	started chan struct{} // Open is done
-	stop    chan struct{}
-	ending  sync.Once
-	closing atomic.Pointer[string] // what dismantle waits for
-	gone    atomic.Bool            // dismantle is done
-	ended   chan struct{}
-	err     error // why it ended by itself; read after ended
+	started   chan struct{} // Open is done
+	stop      chan struct{}
+	stopOnce  sync.Once
+	closeStep atomic.Pointer[string] // what dismantle waits for
+	tornDown  atomic.Bool            // dismantle is done
+	ended     chan struct{}
+	err       error // why it ended by itself; read after ended
 }
 
 // Open opens the store and starts raft. An empty store becomes a cluster of one. The first event is Reset.
@@ -100,7 +100,7 @@ func Open(c Config) (*Node, error) {
 	opt := store.Options{Dir: c.Dir, Fsync: c.Fsync, MinFree: c.MinFree, Quarantine: c.quarantines(), Memory: c.Memory, Files: c.Files, Logger: c.Logger, OnFatal: n.fatal, Dated: c.Dated,
 		OnCompacted: func(took time.Duration) { c.Metrics.Took(tracing.CompactionTime, took) }}
 	if c.Cluster != nil {
-		opt.Space, opt.LocalOnly, opt.Idle = c.Cluster.seams.space, c.Cluster.Wish == WishClient, len(c.Cluster.Join) > 0
+		opt.Space, opt.LocalOnly, opt.Idle = c.Cluster.hooks.space, c.Cluster.Wish == WishClient, len(c.Cluster.Join) > 0
 	}
 	s, err := store.Open(opt)
 	if err != nil {
@@ -108,9 +108,9 @@ func Open(c Config) (*Node, error) {
 	}
 	n.store, n.id = s, raft.ServerID(s.ID())
 	if c.Cluster == nil {
-		err = n.openAlone()
+		err = n.openStandalone()
 	} else {
-		err = n.openMember(*c.Cluster)
+		err = n.openClustered(*c.Cluster)
 	}
 	close(n.started)
 	if err != nil {
@@ -125,8 +125,8 @@ func (c *Config) quarantines() bool {
 	return c.Quarantine || c.Cluster != nil && len(c.Cluster.Join) > 0
 }
 
-// openAlone runs a cluster of one that no other node can reach.
-func (n *Node) openAlone() error {
+// openStandalone runs a cluster of one that no other node can reach.
+func (n *Node) openStandalone() error {
 	if err := n.bootstrap(nil); err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (n *Node) openAlone() error {
 	if err != nil {
 		return err
 	}
-	if n.aloneIn, err = uuid.Parse(cmp.Or(string(noted), n.ID())); err != nil {
+	if n.standaloneID, err = uuid.Parse(cmp.Or(string(noted), n.ID())); err != nil {
 		return fmt.Errorf("the cluster's id in the store: %w", err)
 	}
 	_, inner := raft.NewInmemTransport(raft.ServerAddress(n.id))
@@ -143,7 +143,7 @@ func (n *Node) openAlone() error {
 		return err
 	}
 	n.running.Store(r)
-	if voters, own := voters(r.transport.configuration(), n.id); !own || voters > 1 {
+	if voters, own := countVoters(r.transport.configuration(), n.id); !own || voters > 1 {
 		n.log.Error("this sidecar's data belong to a cluster, but it was started alone: group requests are not answered; "+
 			"start it with --gossip and --peer on free ports, or see recover if the others are lost for good", "voters", voters)
 	}
@@ -199,7 +199,7 @@ func (n *Node) Follow(follower func(Placed)) { n.store.Follow(follower) }
 func (n *Node) LogID() [16]byte {
 	m := n.membership
 	if m == nil {
-		return n.aloneIn
+		return n.standaloneID
 	}
 	if id := m.identity().clusterID; id != uuid.Nil {
 		return id
@@ -221,7 +221,7 @@ func (n *Node) Fence(term uint64, done func(error)) {
 		done(ErrNotLeader)
 		return
 	}
-	r.transport.fences.fence(term, done)
+	r.transport.barriers.start(term, done)
 }
 
 // Resign ends this replica's leadership of term and forces a new term: the activation of the old one has failed.
@@ -257,7 +257,7 @@ func (n *Node) send(e Event) bool {
 // fatal ends the node by itself.
 func (n *Node) fatal(err error) {
 	<-n.started
-	_ = n.end(err)
+	_ = n.shutdown(err)
 }
 
 // Err is why the node ended, once Events is closed: nil after Close.
@@ -273,28 +273,28 @@ func (n *Node) Err() error {
 // Close flushes and stops, or gives up with ErrCloseHangs. Events not received are lost; what they reported is replayed at
 // the next Open.
 func (n *Node) Close() error {
-	err := n.end(nil)
+	err := n.shutdown(nil)
 	<-n.ended
 	return err
 }
 
 // Abandoned says, after Close, that something could not be waited for, as on a full disk. That is no error for a process that
 // ends; but while it lives the data directory must not be opened, nor its contents moved.
-func (n *Node) Abandoned() bool { return !n.gone.Load() || n.store.Abandoned() }
+func (n *Node) Abandoned() bool { return !n.tornDown.Load() || n.store.Abandoned() }
 
-// end stops everything, or what can be stopped in time.
-func (n *Node) end(cause error) (err error) {
-	n.ending.Do(func() {
+// shutdown stops everything, or what can be stopped in time.
+func (n *Node) shutdown(cause error) (err error) {
+	n.stopOnce.Do(func() {
 		close(n.stop)
 		timeout := closeTimeout
-		if c := n.config.Cluster; c != nil && c.seams.close > 0 {
-			timeout = c.seams.close
+		if c := n.config.Cluster; c != nil && c.hooks.closeTimeout > 0 {
+			timeout = c.hooks.closeTimeout
 		}
-		n.waitsFor("the store")
+		n.setCloseStep("the store")
 		closed := make(chan error, 1)
 		go func() {
-			err := n.dismantle()
-			n.gone.Store(true)
+			err := n.teardown()
+			n.tornDown.Store(true)
 			closed <- err
 		}()
 		late, look := time.After(timeout), time.NewTicker(time.Second)
@@ -308,9 +308,9 @@ func (n *Node) end(cause error) (err error) {
 					n.log.Warn("the disk is full: the store is not closed; the next start replays its log")
 				}
 			case <-late:
-				rung := *n.closing.Load()
-				n.log.Error("closing hangs and is given up", "waits_for", rung, "after", timeout)
-				err, waiting = fmt.Errorf("closing waits for %s: %w", rung, ErrCloseHangs), false
+				step := *n.closeStep.Load()
+				n.log.Error("closing hangs and is given up", "waits_for", step, "after", timeout)
+				err, waiting = fmt.Errorf("closing waits for %s: %w", step, ErrCloseHangs), false
 			}
 		}
 		n.err = cause
@@ -323,22 +323,22 @@ func (n *Node) end(cause error) (err error) {
 	return err
 }
 
-// waitsFor notes the next step of closing: if it hangs, it hangs there.
-func (n *Node) waitsFor(rung string) { n.closing.Store(&rung) }
+// setCloseStep notes the next step of closing: if it hangs, it hangs there.
+func (n *Node) setCloseStep(step string) { n.closeStep.Store(&step) }
 
-// dismantle stops everything, top first.
-func (n *Node) dismantle() (err error) {
+// teardown stops everything, top first.
+func (n *Node) teardown() (err error) {
 	n.store.Release()
 	if n.membership != nil {
-		n.waitsFor("a replica that is being started or dismissed")
-		n.membership.retire()
+		n.setCloseStep("a replica that is being started or dismissed")
+		n.membership.beginClose()
 	}
 	if r := n.running.Load(); r != nil {
-		err = r.shut(n.waitsFor)
+		err = r.shutdown(n.setCloseStep)
 	}
 	if n.membership != nil {
-		err = errors.Join(err, n.membership.close(n.waitsFor))
+		err = errors.Join(err, n.membership.close(n.setCloseStep))
 	}
-	n.waitsFor("the store, which flushes")
+	n.setCloseStep("the store, which flushes")
 	return errors.Join(err, n.store.Close())
 }

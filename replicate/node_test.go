@@ -342,8 +342,8 @@ func TestADiskThatHangsDoesNotKeepANodeFromClosing(t *testing.T) {
 	t.Parallel()
 	disk := new(chaosDisk)
 	f := newFleet(t, 1, func(_ int, c *Config) {
-		c.Cluster.seams.close = 300 * time.Millisecond
-		c.Cluster.seams.log = func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, disk} }
+		c.Cluster.hooks.closeTimeout = 300 * time.Millisecond
+		c.Cluster.hooks.log = func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, disk} }
 	})
 	f.put("key", "value")
 	s := f.active()
@@ -381,17 +381,17 @@ func TestWhatKeepsANodeFromClosingIsNamed(t *testing.T) {
 	t.Parallel()
 	log := new(lines)
 	f := newFleet(t, 1, func(_ int, c *Config) {
-		c.Cluster.seams.close = 300 * time.Millisecond
+		c.Cluster.hooks.closeTimeout = 300 * time.Millisecond
 		c.Logger = log.logger()
 	})
 	n := f.active().n
 	over := make(chan struct{})
 	n.membership.workers.Go(func() { <-over })
-	const rung = "updates of gossip and raft's configuration"
-	if err := n.Close(); !errors.Is(err, ErrCloseHangs) || !strings.Contains(err.Error(), rung) {
+	const step = "updates of gossip and raft's configuration"
+	if err := n.Close(); !errors.Is(err, ErrCloseHangs) || !strings.Contains(err.Error(), step) {
 		t.Errorf("closed with %v", err)
 	}
-	if log.count(rung) != 1 {
+	if log.count(step) != 1 {
 		t.Errorf("logged:\n%s", log.buf.String())
 	}
 	close(over)

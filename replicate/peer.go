@@ -20,12 +20,12 @@ import (
 
 // Limits of the peer port.
 const (
-	helloTimeout       = 5 * time.Second // for connecting, TLS, token and hello together
-	probeTimeout       = time.Second     // for the same, to learn whether a peer is there
-	maxPeerConnections = 4096            // incoming ones; more are closed
-	maxGreetings       = 256             // of them before the end of the hello; more wait to be accepted
-	greetingPatience   = time.Second / 2 // while they wait, a connection whose hello took longer is closed
-	unackedTimeout     = 30 * time.Second
+	helloTimeout         = 5 * time.Second // for connecting, TLS, token and hello together
+	probeTimeout         = time.Second     // for the same, to learn whether a peer is there
+	maxPeerConnections   = 4096            // incoming ones; more are closed
+	maxPendingHandshakes = 256             // of them before the end of the hello; more wait to be accepted
+	handshakeEvictAfter  = time.Second / 2 // while they wait, a connection whose hello took longer is closed
+	unackedTimeout       = 30 * time.Second
 )
 
 // keepAlive detects peers that have silently gone while nothing is sent to them.
@@ -48,20 +48,20 @@ type peerConfig struct {
 // peerPort is where sidecars meet: one listener, and the way to the others'. Every connection begins with a hello, so that
 // nothing is ever exchanged with a stranger, another cluster, or the wrong node.
 type peerPort struct {
-	config   peerConfig
-	warnings tracing.Warnings
-	guard    guard
-	listener net.Listener
-	greeting chan struct{} // a slot for each connection not yet welcomed, and for the next one
-	ctx      context.Context
-	cancel   context.CancelFunc
-	running  sync.WaitGroup // accept and the greetings
+	config         peerConfig
+	warnings       tracing.Warnings
+	auth           authenticator
+	listener       net.Listener
+	handshakeSlots chan struct{} // a slot for each connection not yet welcomed, and for the next one
+	ctx            context.Context
+	cancel         context.CancelFunc
+	running        sync.WaitGroup // accept and the greetings
 
-	mu       sync.Mutex
-	handlers map[peerKind]func(net.Conn, peerIdentity)
-	live     map[*incomingConn]struct{}
-	unheard  []*incomingConn // those holding a slot, oldest first
-	closed   bool
+	mu          sync.Mutex
+	handlers    map[peerKind]func(net.Conn, peerIdentity)
+	live        map[*incomingConn]struct{}
+	handshaking []*incomingConn // those holding a slot, oldest first
+	closed      bool
 }
 
 var (
@@ -74,7 +74,7 @@ var (
 
 // openPeerPort binds the port and takes connections.
 func openPeerPort(c peerConfig) (*peerPort, error) {
-	p := &peerPort{config: c, greeting: make(chan struct{}, maxGreetings), handlers: map[peerKind]func(net.Conn, peerIdentity){}, live: map[*incomingConn]struct{}{}}
+	p := &peerPort{config: c, handshakeSlots: make(chan struct{}, maxPendingHandshakes), handlers: map[peerKind]func(net.Conn, peerIdentity){}, live: map[*incomingConn]struct{}{}}
 	if p.config.logger == nil {
 		p.config.logger = slog.New(slog.DiscardHandler)
 	}
@@ -84,7 +84,7 @@ func openPeerPort(c peerConfig) (*peerPort, error) {
 		return nil, err
 	}
 	var err error
-	if p.guard, err = newGuard(c.security, own.cluster, p.complain); err != nil {
+	if p.auth, err = newAuthenticator(c.security, own.cluster, p.warn); err != nil {
 		return nil, err
 	}
 	if p.config.listen == nil {
@@ -144,15 +144,15 @@ func (p *peerPort) close() error {
 
 // accept takes connections until the listener is closed.
 func (p *peerPort) accept() {
-	for p.slot() {
+	for p.acquireSlot() {
 		conn, err := p.listener.Accept()
 		if err != nil {
-			<-p.greeting
+			<-p.handshakeSlots
 			if p.ctx.Err() != nil {
 				return
 			}
 			// Usually too many open files; the port must work again when that is over.
-			p.complain("accept", fmt.Sprintf("the peer port takes no connections: %v", err))
+			p.warn("accept", fmt.Sprintf("the peer port takes no connections: %v", err))
 			select {
 			case <-time.After(50 * time.Millisecond):
 			case <-p.ctx.Done():
@@ -163,38 +163,38 @@ func (p *peerPort) accept() {
 		incoming, err := p.track(conn)
 		if err != nil {
 			_ = conn.Close()
-			p.refused(conn, err)
-			<-p.greeting
+			p.reportRejected(conn, err)
+			<-p.handshakeSlots
 			continue
 		}
 		p.running.Add(1)
-		go p.greet(incoming)
+		go p.serveConn(incoming)
 	}
 }
 
-// slot waits until one more connection may be greeted; false: the port is closed. Silent strangers do not keep others out
+// acquireSlot waits until one more connection may be greeted; false: the port is closed. Silent strangers do not keep others out
 // for long: a peer says hello within milliseconds.
-func (p *peerPort) slot() bool {
+func (p *peerPort) acquireSlot() bool {
 	for p.ctx.Err() == nil {
 		select {
-		case p.greeting <- struct{}{}:
+		case p.handshakeSlots <- struct{}{}:
 			return true
 		default:
 		}
 		p.mu.Lock()
-		if len(p.unheard) == 0 { // all of them just now
+		if len(p.handshaking) == 0 { // all of them just now
 			p.mu.Unlock()
 			continue
 		}
-		oldest := p.unheard[0]
+		oldest := p.handshaking[0]
 		p.mu.Unlock()
-		timer := time.NewTimer(greetingPatience - time.Since(oldest.since))
+		timer := time.NewTimer(handshakeEvictAfter - time.Since(oldest.since))
 		select {
-		case p.greeting <- struct{}{}:
+		case p.handshakeSlots <- struct{}{}:
 			timer.Stop()
 			return true
 		case <-timer.C:
-			if p.heard(oldest) {
+			if p.releaseSlot(oldest) {
 				_ = oldest.raw.Close()
 			}
 		case <-p.ctx.Done():
@@ -204,16 +204,16 @@ func (p *peerPort) slot() bool {
 	return false
 }
 
-// heard frees the slot of a connection; false: it was already free.
-func (p *peerPort) heard(conn *incomingConn) bool {
+// releaseSlot frees the slot of a connection; false: it was already free.
+func (p *peerPort) releaseSlot(conn *incomingConn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	i := slices.Index(p.unheard, conn)
+	i := slices.Index(p.handshaking, conn)
 	if i < 0 {
 		return false
 	}
-	p.unheard = slices.Delete(p.unheard, i, i+1)
-	<-p.greeting // at once: it is in there
+	p.handshaking = slices.Delete(p.handshaking, i, i+1)
+	<-p.handshakeSlots // at once: it is in there
 	return true
 }
 
@@ -225,11 +225,11 @@ func (p *peerPort) track(conn net.Conn) (*incomingConn, error) {
 		return nil, errPortClosed
 	}
 	if len(p.live) >= maxPeerConnections {
-		return nil, strange(tracing.StrangerConnections, "there are already %d peer connections: is something opening them over and over?", maxPeerConnections)
+		return nil, failHandshakef(tracing.StrangerConnections, "there are already %d peer connections: is something opening them over and over?", maxPeerConnections)
 	}
-	tracked := &incomingConn{Conn: conn, port: p, raw: conn, since: time.Now(), gone: make(chan struct{})}
+	tracked := &incomingConn{Conn: conn, port: p, raw: conn, since: time.Now(), closed: make(chan struct{})}
 	p.live[tracked] = struct{}{}
-	p.unheard = append(p.unheard, tracked)
+	p.handshaking = append(p.handshaking, tracked)
 	p.config.metrics.Add(tracing.PeerConnections, 1)
 	return tracked, nil
 }
@@ -241,14 +241,14 @@ type incomingConn struct {
 	raw      net.Conn
 	since    time.Time
 	closing  sync.Once
-	gone     chan struct{} // closed with it
+	closed   chan struct{} // closed with it
 	err      error
 }
 
 // Close closes it, and forgets it.
 func (c *incomingConn) Close() error {
 	c.closing.Do(func() {
-		close(c.gone)
+		close(c.closed)
 		c.port.mu.Lock()
 		delete(c.port.live, c)
 		c.port.mu.Unlock()
@@ -258,17 +258,17 @@ func (c *incomingConn) Close() error {
 	return c.err
 }
 
-// greet reads the hello of a connection and hands it over.
-func (p *peerPort) greet(conn *incomingConn) {
-	from, handler, err := p.welcome(conn)
-	if !p.heard(conn) {
-		err = strange(tracing.StrangerSilent, "it sent no complete hello within %v while others waited: is something opening connections over and over?", greetingPatience)
+// serveConn reads the hello of a connection and hands it over.
+func (p *peerPort) serveConn(conn *incomingConn) {
+	from, handler, err := p.serverHandshake(conn)
+	if !p.releaseSlot(conn) {
+		err = failHandshakef(tracing.StrangerSilent, "it sent no complete hello within %v while others waited: is something opening connections over and over?", handshakeEvictAfter)
 	}
 	if err != nil || handler == nil {
 		_ = conn.Close()
 	}
 	if err != nil {
-		p.refused(conn.raw, err)
+		p.reportRejected(conn.raw, err)
 	}
 	p.running.Done()
 	if err == nil && handler != nil {
@@ -276,61 +276,61 @@ func (p *peerPort) greet(conn *incomingConn) {
 	}
 }
 
-// welcome does all that precedes the connection's purpose. The handler is nil for a probe.
-func (p *peerPort) welcome(conn *incomingConn) (from peerIdentity, handler func(net.Conn, peerIdentity), err error) {
-	if p.config.security.strangersPossible() && !isLoopback(conn.RemoteAddr()) {
-		return from, nil, strange(tracing.StrangerAddress, "%v", errUnsecured)
+// serverHandshake does all that precedes the connection's purpose. The handler is nil for a probe.
+func (p *peerPort) serverHandshake(conn *incomingConn) (from peerIdentity, handler func(net.Conn, peerIdentity), err error) {
+	if p.config.security.loopbackOnly() && !isLoopback(conn.RemoteAddr()) {
+		return from, nil, failHandshakef(tracing.StrangerAddress, "%v", errUnsecured)
 	}
-	tune(conn.raw)
+	setSocketOptions(conn.raw)
 	ctx, cancel := context.WithTimeout(p.ctx, helloTimeout)
 	defer cancel()
-	stop := context.AfterFunc(ctx, func() { _ = conn.raw.SetDeadline(past) })
+	stop := context.AfterFunc(ctx, func() { _ = conn.raw.SetDeadline(expiredDeadline) })
 	defer stop()
 	own := p.config.identity()
-	if conn.Conn, err = p.guard.shieldServer(ctx, conn.raw, own.cluster); err != nil {
+	if conn.Conn, err = p.auth.serverTLS(ctx, conn.raw, own.cluster); err != nil {
 		conn.Conn = conn.raw
 		return from, nil, err
 	}
-	body, reply, err := p.guard.hear(conn)
+	body, reply, err := p.auth.receiveHello(conn)
 	if err != nil {
 		return from, nil, err
 	}
 	h, err := decodeHello(body)
 	if err != nil {
-		return from, nil, strange(tracing.StrangerGarbage, "its hello cannot be read")
+		return from, nil, failHandshakef(tracing.StrangerGarbage, "its hello cannot be read")
 	}
-	handler, refused := p.judge(h, own)
-	if err := answerHello(own, refused, reply); err != nil {
-		return from, nil, unheard(err)
+	handler, refused := p.selectHandler(h, own)
+	if err := respondToHello(own, refused, reply); err != nil {
+		return from, nil, helloReadError(err)
 	}
 	if refused != nil {
-		return from, nil, strange(refused.kind, "node %s of cluster %q: %s", h.from.node, h.from.cluster, refused.message)
+		return from, nil, failHandshakef(refused.kind, "node %s of cluster %q: %s", h.from.node, h.from.cluster, refused.message)
 	}
 	if !stop() {
-		return from, nil, strange(tracing.StrangerSilent, "its hello came too late")
+		return from, nil, failHandshakef(tracing.StrangerSilent, "its hello came too late")
 	}
 	return h.from, handler, nil
 }
 
-// verdict is a refusal, seen from the side that answers.
-type verdict struct {
-	refusal
+// rejection is a refusal, seen from the side that answers.
+type rejection struct {
+	rejectedError
 	kind tracing.Stranger
 }
 
-// judge says what takes a connection, or why nothing does.
-func (p *peerPort) judge(h hello, own peerIdentity) (func(net.Conn, peerIdentity), *verdict) {
-	code, message := h.meet(own)
+// selectHandler says what takes a connection, or why nothing does.
+func (p *peerPort) selectHandler(h hello, own peerIdentity) (func(net.Conn, peerIdentity), *rejection) {
+	code, message := h.check(own)
 	switch code {
-	case codeWelcome:
+	case codeAccepted:
 	case codeOtherCluster:
-		return nil, &verdict{refusal{code, message}, tracing.StrangerCluster}
+		return nil, &rejection{rejectedError{code, message}, tracing.StrangerCluster}
 	case codeOtherClusterID:
-		return nil, &verdict{refusal{code, message}, tracing.StrangerClusterID}
+		return nil, &rejection{rejectedError{code, message}, tracing.StrangerClusterID}
 	case codeVersion:
-		return nil, &verdict{refusal{code, message}, tracing.StrangerVersion}
+		return nil, &rejection{rejectedError{code, message}, tracing.StrangerVersion}
 	default:
-		return nil, &verdict{refusal{code, message}, tracing.StrangerNode}
+		return nil, &rejection{rejectedError{code, message}, tracing.StrangerNode}
 	}
 	if h.kind == peerProbe {
 		return nil, nil
@@ -339,14 +339,14 @@ func (p *peerPort) judge(h hello, own peerIdentity) (func(net.Conn, peerIdentity
 	handler := p.handlers[h.kind]
 	p.mu.Unlock()
 	if handler == nil {
-		return nil, &verdict{refusal{codeRefused, fmt.Sprintf("nothing here takes connections for %v", h.kind)}, tracing.StrangerKind}
+		return nil, &rejection{rejectedError{codeNoHandler, fmt.Sprintf("nothing here takes connections for %v", h.kind)}, tracing.StrangerKind}
 	}
 	return handler, nil
 }
 
-// answerHello answers a hello. If it lacks the cluster's name, the peer learns nothing else.
-func answerHello(own peerIdentity, refused *verdict, reply func([]byte) error) error {
-	a := answer{version: helloVersion}
+// respondToHello answers a hello. If it lacks the cluster's name, the peer learns nothing else.
+func respondToHello(own peerIdentity, refused *rejection, reply func([]byte) error) error {
+	a := helloResponse{version: helloVersion}
 	if refused != nil {
 		a.code, a.message = refused.code, refused.message
 	}
@@ -361,9 +361,9 @@ func answerHello(own peerIdentity, refused *verdict, reply func([]byte) error) e
 	return reply(encoded)
 }
 
-// refused counts and logs why a connection was closed.
-func (p *peerPort) refused(conn net.Conn, err error) {
-	var why *stranger
+// reportRejected counts and logs why a connection was closed.
+func (p *peerPort) reportRejected(conn net.Conn, err error) {
+	var why *handshakeFailure
 	if !errors.As(err, &why) || p.ctx.Err() != nil {
 		return
 	}
@@ -372,16 +372,16 @@ func (p *peerPort) refused(conn net.Conn, err error) {
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
 	}
-	p.complain(fmt.Sprint(why.kind, " ", host), fmt.Sprintf("closed a connection from %v to the peer port: %s", conn.RemoteAddr(), why.text))
+	p.warn(fmt.Sprint(why.kind, " ", host), fmt.Sprintf("closed a connection from %v to the peer port: %s", conn.RemoteAddr(), why.message))
 }
 
-// complain logs a warning, unless one with that key was logged just now.
-func (p *peerPort) complain(key, text string) { p.warnings.WarnOf(key, 1, text) }
+// warn logs a warning, unless one with that key was logged just now.
+func (p *peerPort) warn(key, text string) { p.warnings.WarnOf(key, 1, text) }
 
 // dial connects to a node, for kind, and returns who answered: that node, with its cluster id.
 func (p *peerPort) dial(ctx context.Context, node string, kind peerKind) (net.Conn, peerIdentity, error) {
 	p.config.metrics.Add(tracing.PeerDials, 1)
-	conn, who, err := p.reach(ctx, node, kind)
+	conn, who, err := p.resolveAndConnect(ctx, node, kind)
 	if err != nil {
 		p.config.metrics.Add(tracing.PeerDialsFailed, 1)
 		return nil, peerIdentity{}, fmt.Errorf("dialling node %s for %v: %w", node, kind, err)
@@ -389,7 +389,7 @@ func (p *peerPort) dial(ctx context.Context, node string, kind peerKind) (net.Co
 	return conn, who, nil
 }
 
-func (p *peerPort) reach(ctx context.Context, node string, kind peerKind) (net.Conn, peerIdentity, error) {
+func (p *peerPort) resolveAndConnect(ctx context.Context, node string, kind peerKind) (net.Conn, peerIdentity, error) {
 	to, err := uuid.Parse(node)
 	if err != nil {
 		return nil, peerIdentity{}, fmt.Errorf("a node id is a UUID: %w", err)
@@ -409,44 +409,44 @@ func (p *peerPort) reach(ctx context.Context, node string, kind peerKind) (net.C
 }
 
 func (p *peerPort) connect(ctx context.Context, addr string, to uuid.UUID, kind peerKind) (net.Conn, peerIdentity, error) {
-	if ip := addressOf(addr); ip != nil && !ip.IsLoopback() && p.config.security.strangersPossible() {
-		p.disagree(addr, errUnsecured) // a name is checked once it is connected
+	if ip := hostIP(addr); ip != nil && !ip.IsLoopback() && p.config.security.loopbackOnly() {
+		p.reportDialError(addr, errUnsecured) // a name is checked once it is connected
 		return nil, peerIdentity{}, errUnsecured
 	}
 	raw, err := p.config.dial(ctx, "tcp", addr)
 	if err != nil {
 		return nil, peerIdentity{}, err
 	}
-	stop := context.AfterFunc(ctx, func() { _ = raw.SetDeadline(past) })
-	conn, who, err := p.introduce(ctx, raw, to, kind)
+	stop := context.AfterFunc(ctx, func() { _ = raw.SetDeadline(expiredDeadline) })
+	conn, who, err := p.clientHandshake(ctx, raw, to, kind)
 	if !stop() && err == nil {
 		err = ctx.Err()
 	}
 	if err != nil {
 		_ = raw.Close()
-		p.disagree(addr, err)
+		p.reportDialError(addr, err)
 		return nil, peerIdentity{}, err
 	}
 	return conn, who, nil
 }
 
-// disagree reports a peer that is there but cannot be used, unless neither side is at fault.
-func (p *peerPort) disagree(addr string, err error) {
-	var refused *refusal
-	if isSilence(err) || errors.Is(err, errOtherNode) || errors.As(err, &refused) && refused.code == codeRefused {
+// reportDialError reports a peer that is there but cannot be used, unless neither side is at fault.
+func (p *peerPort) reportDialError(addr string, err error) {
+	var refused *rejectedError
+	if isDisconnectOrTimeout(err) || errors.Is(err, errOtherNode) || errors.As(err, &refused) && refused.code == codeNoHandler {
 		return
 	}
-	p.complain("dialled "+addr, fmt.Sprintf("no connection with the sidecar at %s: %v", addr, err))
+	p.warn("dialled "+addr, fmt.Sprintf("no connection with the sidecar at %s: %v", addr, err))
 }
 
-// introduce sends a hello on a connection.
-func (p *peerPort) introduce(ctx context.Context, raw net.Conn, to uuid.UUID, kind peerKind) (net.Conn, peerIdentity, error) {
-	if p.config.security.strangersPossible() && !isLoopback(raw.RemoteAddr()) {
+// clientHandshake sends a hello on a connection.
+func (p *peerPort) clientHandshake(ctx context.Context, raw net.Conn, to uuid.UUID, kind peerKind) (net.Conn, peerIdentity, error) {
+	if p.config.security.loopbackOnly() && !isLoopback(raw.RemoteAddr()) {
 		return nil, peerIdentity{}, errUnsecured
 	}
-	tune(raw)
+	setSocketOptions(raw)
 	own := p.config.identity()
-	conn, err := p.guard.shieldClient(ctx, raw, own.cluster)
+	conn, err := p.auth.clientTLS(ctx, raw, own.cluster)
 	if err != nil {
 		return nil, peerIdentity{}, err
 	}
@@ -454,33 +454,33 @@ func (p *peerPort) introduce(ctx context.Context, raw net.Conn, to uuid.UUID, ki
 	if err != nil {
 		return nil, peerIdentity{}, err
 	}
-	body, err := p.guard.ask(conn, encoded)
+	body, err := p.auth.sendHello(conn, encoded)
 	if err != nil {
 		return nil, peerIdentity{}, err
 	}
-	a, err := decodeAnswer(body)
+	a, err := decodeHelloResponse(body)
 	if err != nil {
 		return nil, peerIdentity{}, err
 	}
 	switch {
-	case a.code == codeOtherNode, a.code == codeWelcome && a.node != to:
+	case a.code == codeOtherNode, a.code == codeAccepted && a.node != to:
 		return nil, peerIdentity{}, errOtherNode
-	case a.code != codeWelcome:
-		return nil, peerIdentity{}, &refusal{a.code, printable(a.message)}
+	case a.code != codeAccepted:
+		return nil, peerIdentity{}, &rejectedError{a.code, printable(a.message)}
 	case a.version != helloVersion:
-		return nil, peerIdentity{}, &refusal{codeVersion, fmt.Sprintf("it answers in peer protocol %d", a.version)}
+		return nil, peerIdentity{}, &rejectedError{codeVersion, fmt.Sprintf("it answers in peer protocol %d", a.version)}
 	}
 	return conn, peerIdentity{cluster: own.cluster, clusterID: a.clusterID, node: a.node.String()}, nil
 }
 
-// refuses dials a node's peer port and says whether it is certain that the node is not there: its host refuses or resets the
+// isDown dials a node's peer port and says whether it is certain that the node is not there: its host refuses or resets the
 // connection, or another node is at its address. Silence proves nothing.
-func (p *peerPort) refuses(node string) bool {
+func (p *peerPort) isDown(node string) bool {
 	ctx, cancel := context.WithTimeout(p.ctx, probeTimeout)
 	defer cancel()
 	for range 3 {
 		conn, _, err := p.dial(ctx, node, peerProbe)
-		var refused *refusal
+		var refused *rejectedError
 		switch {
 		case err == nil:
 			_ = conn.Close()
@@ -497,23 +497,23 @@ func (p *peerPort) refuses(node string) bool {
 	return false
 }
 
-// past is a deadline that ends all waiting on a connection.
-var past = time.Unix(1, 0)
+// expiredDeadline is a deadline that ends all waiting on a connection.
+var expiredDeadline = time.Unix(1, 0)
 
-// isSilence says that the other side has closed, or sent nothing in time.
-func isSilence(err error) bool {
+// isDisconnectOrTimeout says that the other side has closed, or sent nothing in time.
+func isDisconnectOrTimeout(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, os.ErrDeadlineExceeded) ||
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, net.ErrClosed) ||
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
 
 func isLoopback(addr net.Addr) bool {
-	ip := addressOf(addr.String())
+	ip := hostIP(addr.String())
 	return ip != nil && ip.IsLoopback()
 }
 
-// addressOf returns the IP of a host:port, nil if it is a name.
-func addressOf(addr string) net.IP {
+// hostIP returns the IP of a host:port, nil if it is a name.
+func hostIP(addr string) net.IP {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil

@@ -6,10 +6,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// tune sets what net does not. If a peer does not take sent data within unackedTimeout, its connection is closed; keep-alive
+// setSocketOptions sets what net does not. If a peer does not take sent data within unackedTimeout, its connection is closed; keep-alive
 // does not help while data is unacknowledged. Within this host the kernel must not pace: where BBR is the default, it would
 // pace loopback by its estimate of a path that has none, with a timer per segment.
-func tune(conn net.Conn) {
+func setSocketOptions(conn net.Conn) {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
 		return

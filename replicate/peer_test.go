@@ -218,14 +218,14 @@ func TestWhoDoesNotBelongIsToldWhy(t *testing.T) {
 	}{
 		{"another cluster", func(_ *peerConfig, id *peerIdentity) { id.cluster = "payments" }, peerForward, codeOtherCluster, tracing.StrangerCluster, "compare --cluster"},
 		{"founded apart", func(_ *peerConfig, id *peerIdentity) { id.clusterID = clusterB }, peerForward, codeOtherClusterID, tracing.StrangerClusterID, "was founded separately"},
-		{"a kind nobody takes", nil, peerKind(77), codeRefused, tracing.StrangerKind, "kind 77"},
+		{"a kind nobody takes", nil, peerKind(77), codeNoHandler, tracing.StrangerKind, "kind 77"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			d := &directory{}
 			a, b := openTestPeer(t, d, test.change), openTestPeer(t, d, nil)
 			for range 2 { // counted twice, logged once
 				_, _, err := a.dial(context.Background(), b.id.node, test.kind)
-				var refused *refusal
+				var refused *rejectedError
 				if !errors.As(err, &refused) || refused.code != test.code || !strings.Contains(refused.message, test.words) {
 					t.Fatalf("%v", err)
 				}
@@ -258,7 +258,7 @@ func TestAnotherNodeAtAnAddressIsNotMistakenForTheOldOne(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	b.refusedFor(tracing.StrangerNode)
-	if !a.refuses(old) {
+	if !a.isDown(old) {
 		t.Error("the old one is thought to be there")
 	}
 }
@@ -316,13 +316,13 @@ func TestVersionsMeetAtTheOneBothSpeak(t *testing.T) {
 	for _, test := range []struct {
 		version uint8
 		code    helloCode
-	}{{0, codeVersion}, {1, codeWelcome}, {200, codeWelcome}} {
+	}{{0, codeVersion}, {1, codeAccepted}, {200, codeAccepted}} {
 		b, err := hello{kind: peerProbe, version: test.version, from: from}.encode()
 		if err != nil {
 			t.Fatal(err)
 		}
-		b, _ = sealLength(append(b, "news of a later version"...), len(helloMagic))
-		a, err := decodeAnswer(talk(t, p, b)[2:])
+		b, _ = putLength(append(b, "news of a later version"...), len(helloMagic))
+		a, err := decodeHelloResponse(talk(t, p, b)[2:])
 		if err != nil || a.code != test.code || a.version != helloVersion || a.node.String() != p.id.node || a.clusterID != clusterA {
 			t.Errorf("version %d: %+v, %v", test.version, a, err)
 		}
@@ -337,7 +337,7 @@ func TestAnotherClusterLearnsNoIDs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a, err := decodeAnswer(talk(t, p, b)[2:])
+	a, err := decodeHelloResponse(talk(t, p, b)[2:])
 	if err != nil || a.code != codeOtherCluster || a.node != uuid.Nil || a.clusterID != uuid.Nil {
 		t.Errorf("%+v, %v", a, err)
 	}
@@ -346,7 +346,7 @@ func TestAnotherClusterLearnsNoIDs(t *testing.T) {
 func TestANodeThatIsGoneRefuses(t *testing.T) {
 	d := &directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
-	if a.refuses(b.id.node) {
+	if a.isDown(b.id.node) {
 		t.Error("a node that is there refuses")
 	}
 	if b.metrics.Strangers(tracing.StrangerKind) != 0 || len(b.taken) != 0 {
@@ -354,10 +354,10 @@ func TestANodeThatIsGoneRefuses(t *testing.T) {
 	}
 	waitFor(t, "the probe closed", func() bool { return b.metrics.Value(tracing.PeerConnections) == 0 })
 	_ = b.close()
-	if !a.refuses(b.id.node) {
+	if !a.isDown(b.id.node) {
 		t.Error("a node that is gone does not refuse")
 	}
-	if a.refuses(uuid.NewString()) {
+	if a.isDown(uuid.NewString()) {
 		t.Error("a node that nobody knows refuses")
 	}
 	if _, _, err := a.dial(context.Background(), uuid.NewString(), peerRaft); !errors.Is(err, errUnknownNode) {
@@ -456,12 +456,12 @@ func TestSilenceIsBounded(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			began := time.Now()
+			startTime := time.Now()
 			if said > 0 {
 				_, _ = conn.Write([]byte("OSP1\x00")[:said])
 			}
-			if _, err := io.ReadAll(conn); err != nil || time.Since(began) != helloTimeout {
-				t.Errorf("after %d bytes: closed after %v, %v", said, time.Since(began), err)
+			if _, err := io.ReadAll(conn); err != nil || time.Since(startTime) != helloTimeout {
+				t.Errorf("after %d bytes: closed after %v, %v", said, time.Since(startTime), err)
 			}
 			p.refusedFor(tracing.StrangerSilent)
 			_ = conn.Close()
@@ -486,13 +486,13 @@ func TestSilenceIsBounded(t *testing.T) {
 		}()
 		other := uuid.NewString()
 		d.set(other, "127.0.0.1:7948")
-		began := time.Now()
-		if _, _, err := p.dial(t.Context(), other, peerRaft); err == nil || time.Since(began) != helloTimeout {
-			t.Errorf("after %v: %v", time.Since(began), err)
+		startTime := time.Now()
+		if _, _, err := p.dial(t.Context(), other, peerRaft); err == nil || time.Since(startTime) != helloTimeout {
+			t.Errorf("after %v: %v", time.Since(startTime), err)
 		}
-		began = time.Now()
-		if p.refuses(other) || time.Since(began) != probeTimeout {
-			t.Errorf("a silent node refuses, or it took %v to know", time.Since(began))
+		startTime = time.Now()
+		if p.isDown(other) || time.Since(startTime) != probeTimeout {
+			t.Errorf("a silent node refuses, or it took %v to know", time.Since(startTime))
 		}
 		_ = silent.Close()
 		for conn := range held {
@@ -505,18 +505,18 @@ func TestStrangersWhoSayNothingKeepNobodyOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, d := &pipes{}, &directory{}
 		a, b := openTestPeer(t, d, network.on("127.0.0.1:7947")), openTestPeer(t, d, network.on("127.0.0.1:7948"))
-		for range maxGreetings {
+		for range maxPendingHandshakes {
 			conn, err := network.dial(t.Context(), "tcp", "127.0.0.1:7948")
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer conn.Close()
 		}
-		began := time.Now()
+		startTime := time.Now()
 		for range 3 { // the first waits, and then none: the others have been silent for as long
 			conn, _, err := a.dial(t.Context(), b.id.node, peerForward)
-			if err != nil || time.Since(began) > greetingPatience {
-				t.Fatalf("after %v: %v", time.Since(began), err)
+			if err != nil || time.Since(startTime) > handshakeEvictAfter {
+				t.Fatalf("after %v: %v", time.Since(startTime), err)
 			}
 			defer conn.Close()
 			exchange(t, conn, b.take().conn)
@@ -535,7 +535,7 @@ func TestWhoSaysHelloInTimeIsNotGivenUp(t *testing.T) {
 		network, d := &pipes{}, &directory{}
 		a, b := openTestPeer(t, d, network.on("127.0.0.1:7947")), openTestPeer(t, d, network.on("127.0.0.1:7948"))
 		var burst sync.WaitGroup
-		for range 3 * maxGreetings {
+		for range 3 * maxPendingHandshakes {
 			burst.Go(func() {
 				if conn, _, err := a.dial(t.Context(), b.id.node, peerProbe); err != nil {
 					t.Error(err)
@@ -588,7 +588,7 @@ func TestTooManyConnectionsAreClosed(t *testing.T) {
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	b.mu.Lock()
 	for range maxPeerConnections {
-		b.live[&incomingConn{raw: nowhere, Conn: nowhere, port: b.peerPort, gone: make(chan struct{})}] = struct{}{}
+		b.live[&incomingConn{raw: nowhere, Conn: nowhere, port: b.peerPort, closed: make(chan struct{})}] = struct{}{}
 	}
 	b.mu.Unlock()
 	if _, _, err := a.dial(context.Background(), b.id.node, peerForward); err == nil {

@@ -14,46 +14,46 @@ import (
 // set.
 type pipeline struct {
 	raft.AppendPipeline
-	t      *transport
-	id     raft.ServerID
-	ready  chan raft.AppendFuture
-	early  chan *raft.AppendEntriesRequest // to be sent ahead; at most one waits
-	nudged chan struct{}                   // a call may be complete without a further answer
-	stop   chan struct{}
+	t          *transport
+	id         raft.ServerID
+	ready      chan raft.AppendFuture
+	aheadQueue chan *raft.AppendEntriesRequest // to be sent ahead; at most one waits
+	wakeup     chan struct{}                   // a call may be complete without a further answer
+	stop       chan struct{}
 
 	// The sender has put a value in: requests go out in the order of sent. (Not a sync.Mutex: a test's faults and pipes hold
 	// it for as long as they delay, and synctest's clock stands still while a goroutine waits for a mutex.)
-	sending chan struct{}
-	term    uint64 // of what was sent: a pipeline lives within one
-	last    uint64 // what raft has not requested before, up to here, went ahead
+	sendLock chan struct{}
+	term     uint64 // of what was sent: a pipeline lives within one
+	lastSent uint64 // what raft has not requested before, up to here, went ahead
 
-	mu      sync.Mutex
-	sent    []sent                      // not yet answered, in order
-	calls   []*call                     // raft's, not yet passed on, in order
-	stored  uint64                      // the replica has accepted everything up to here
-	refused *raft.AppendEntriesResponse // the first answer to a request sent ahead that was not accepted, nil: none
-	closed  bool
+	mu       sync.Mutex
+	sent     []sentRequest               // not yet answered, in order
+	calls    []*pipelineCall             // raft's, not yet passed on, in order
+	match    uint64                      // the replica has accepted everything up to here
+	rejected *raft.AppendEntriesResponse // the first answer to a request sent ahead that was not accepted, nil: none
+	closed   bool
 }
 
-// call is a request made by raft. It is complete when its own answer is there, or, if its entries went ahead, when the
+// pipelineCall is a request made by raft. It is complete when its own answer is there, or, if its entries went ahead, when the
 // replica has them.
-type call struct {
-	start    time.Time
-	args     *raft.AppendEntriesRequest
-	resp     *raft.AppendEntriesResponse
-	ahead    bool // its entries went ahead
-	err      error
-	complete chan struct{} // closed when it is
+type pipelineCall struct {
+	start     time.Time
+	args      *raft.AppendEntriesRequest
+	resp      *raft.AppendEntriesResponse
+	sentAhead bool // its entries went ahead
+	err       error
+	complete  chan struct{} // closed when it is
 }
 
-var _ raft.AppendFuture = (*call)(nil)
+var _ raft.AppendFuture = (*pipelineCall)(nil)
 
-func (c *call) Start() time.Time                      { return c.start }
-func (c *call) Request() *raft.AppendEntriesRequest   { return c.args }
-func (c *call) Response() *raft.AppendEntriesResponse { return c.resp }
+func (c *pipelineCall) Start() time.Time                      { return c.start }
+func (c *pipelineCall) Request() *raft.AppendEntriesRequest   { return c.args }
+func (c *pipelineCall) Response() *raft.AppendEntriesResponse { return c.resp }
 
 // Error waits until the call is complete.
-func (c *call) Error() error {
+func (c *pipelineCall) Error() error {
 	<-c.complete
 	return c.err
 }
@@ -61,24 +61,24 @@ func (c *call) Error() error {
 func newPipeline(inner raft.AppendPipeline, t *transport, id raft.ServerID) *pipeline {
 	return &pipeline{
 		AppendPipeline: inner, t: t, id: id, ready: make(chan raft.AppendFuture),
-		sending: make(chan struct{}, 1),
-		early:   make(chan *raft.AppendEntriesRequest, 1), nudged: make(chan struct{}, 1), stop: make(chan struct{}),
+		sendLock:   make(chan struct{}, 1),
+		aheadQueue: make(chan *raft.AppendEntriesRequest, 1), wakeup: make(chan struct{}, 1), stop: make(chan struct{}),
 	}
 }
 
 // AppendEntries sends one request, unless its entries went ahead; it waits while too many are in flight.
 func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	if p.t.hung() {
-		p.t.abdicate()
+		p.t.transferOnHungWrite()
 		return nil, errHung
 	}
-	c := &call{start: time.Now(), args: args, resp: resp, complete: make(chan struct{})}
-	p.sending <- struct{}{}
-	defer func() { <-p.sending }()
-	rest := p.rest(args)
-	c.ahead = rest == nil
+	c := &pipelineCall{start: time.Now(), args: args, resp: resp, complete: make(chan struct{})}
+	p.sendLock <- struct{}{}
+	defer func() { <-p.sendLock }()
+	rest := p.unsent(args)
+	c.sentAhead = rest == nil
 	times := 1
-	if p.t.faults != nil && !c.ahead {
+	if p.t.faults != nil && !c.sentAhead {
 		if times = p.t.faults.request(p.id); times == 0 {
 			return nil, errDropped
 		}
@@ -86,8 +86,8 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 	p.mu.Lock()
 	p.calls = append(p.calls, c)
 	p.mu.Unlock()
-	if c.ahead {
-		p.nudge()
+	if c.sentAhead {
+		p.wake()
 		return c, nil
 	}
 	err := p.send(rest, resp, c)
@@ -99,61 +99,61 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 		err = p.send(&again, new(raft.AppendEntriesResponse), nil)
 	}
 	if err != nil {
-		p.broken(args.Term, err)
+		p.handleError(args.Term, err)
 		return nil, err
 	}
 	return c, nil
 }
 
-// rest returns what has not yet gone ahead of a request, nil if all has.
-func (p *pipeline) rest(args *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
+// unsent returns what has not yet gone ahead of a request, nil if all has.
+func (p *pipeline) unsent(args *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	n := len(args.Entries)
 	switch {
-	case n == 0 || args.Term != p.term || args.Entries[0].Index > p.last:
+	case n == 0 || args.Term != p.term || args.Entries[0].Index > p.lastSent:
 		return args
-	case args.Entries[n-1].Index <= p.last:
+	case args.Entries[n-1].Index <= p.lastSent:
 		return nil
 	}
-	ahead := p.last - args.PrevLogEntry
+	ahead := p.lastSent - args.PrevLogEntry
 	rest := *args
-	rest.PrevLogEntry, rest.PrevLogTerm = p.last, args.Entries[ahead-1].Term
+	rest.PrevLogEntry, rest.PrevLogTerm = p.lastSent, args.Entries[ahead-1].Term
 	rest.Entries = args.Entries[ahead:]
 	return &rest
 }
 
 // send puts a request on the wire. of is the call that its answer completes.
-func (p *pipeline) send(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, of *call) error {
-	s := p.t.begin(p.id, args)
-	s.of = of
+func (p *pipeline) send(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, of *pipelineCall) error {
+	s := p.t.beginRequest(p.id, args)
+	s.call = of
 	p.mu.Lock()
 	p.sent = append(p.sent, s)
 	p.mu.Unlock()
-	p.term, p.last = args.Term, max(stores(args), p.last)
+	p.term, p.lastSent = args.Term, max(matchIndexOf(args), p.lastSent)
 	_, err := p.AppendPipeline.AppendEntries(args, resp)
 	return err
 }
 
-// offer has a request sent ahead, unless one is already waiting. It does not block: raft's main goroutine calls it.
-func (p *pipeline) offer(args *raft.AppendEntriesRequest) {
+// queueAhead has a request sent ahead, unless one is already waiting. It does not block: raft's main goroutine calls it.
+func (p *pipeline) queueAhead(args *raft.AppendEntriesRequest) {
 	select {
-	case p.early <- args:
+	case p.aheadQueue <- args:
 	default:
 	}
 }
 
-// goAhead sends the offered request, if the one before it was sent here: anything else is left to raft.
-func (p *pipeline) goAhead() {
+// sendAheadLoop sends the offered request, if the one before it was sent here: anything else is left to raft.
+func (p *pipeline) sendAheadLoop() {
 	for {
 		select {
-		case args := <-p.early:
-			p.sending <- struct{}{}
-			if args.Term == p.term && args.PrevLogEntry == p.last && (p.t.faults == nil || p.t.faults.request(p.id) > 0) {
+		case args := <-p.aheadQueue:
+			p.sendLock <- struct{}{}
+			if args.Term == p.term && args.PrevLogEntry == p.lastSent && (p.t.faults == nil || p.t.faults.request(p.id) > 0) {
 				if err := p.send(args, new(raft.AppendEntriesResponse), nil); err != nil {
-					p.refuse(new(raft.AppendEntriesResponse)) // no answer comes
-					p.broken(args.Term, err)
+					p.rejectAhead(new(raft.AppendEntriesResponse)) // no answer comes
+					p.handleError(args.Term, err)
 				}
 			}
-			<-p.sending
+			<-p.sendLock
 		case <-p.stop:
 			return
 		}
@@ -167,7 +167,7 @@ func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.ready }
 // raft takes none: raft may be waiting in AppendEntries for room on the wire.
 func (p *pipeline) relay() {
 	for {
-		c := p.next()
+		c := p.nextComplete()
 		ready := p.ready
 		if c == nil {
 			ready = nil
@@ -178,64 +178,64 @@ func (p *pipeline) relay() {
 			p.calls = append(p.calls[:0], p.calls[1:]...)
 			p.mu.Unlock()
 		case f := <-p.AppendPipeline.Consumer():
-			p.answered(f)
-		case <-p.nudged:
+			p.handleResponse(f)
+		case <-p.wakeup:
 		case <-p.stop:
 			return
 		}
 	}
 }
 
-func (p *pipeline) nudge() {
+func (p *pipeline) wake() {
 	select {
-	case p.nudged <- struct{}{}:
+	case p.wakeup <- struct{}{}:
 	default:
 	}
 }
 
-// answered takes an answer from the wire.
-func (p *pipeline) answered(f raft.AppendFuture) {
-	s, known := p.take(f.Request())
+// handleResponse takes an answer from the wire.
+func (p *pipeline) handleResponse(f raft.AppendFuture) {
+	s, known := p.takeSent(f.Request())
 	if !known {
 		return
 	}
 	err, resp := f.Error(), f.Response() // raft never asks for the error: it takes a response without success as a failure
 	switch {
 	case err != nil:
-		p.broken(s.args.Term, err)
+		p.handleError(s.args.Term, err)
 	case p.t.faults != nil && !p.t.faults.response(p.id):
 		*resp = raft.AppendEntriesResponse{} // an answer lost on the way ends a stream
 	default:
-		p.t.answered(p.id, s, resp, nil)
+		p.t.handleResult(p.id, s, resp, nil)
 	}
 	accepted := err == nil && resp.Success
-	if s.of == nil && !accepted {
-		p.refuse(resp)
+	if s.call == nil && !accepted {
+		p.rejectAhead(resp)
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s.of != nil {
-		s.of.err = err
-		close(s.of.complete)
+	if s.call != nil {
+		s.call.err = err
+		close(s.call.complete)
 	}
 	if accepted {
-		p.stored = max(p.stored, stores(s.args))
+		p.match = max(p.match, matchIndexOf(s.args))
 	}
 }
 
-// refuse fails the calls whose entries went ahead but were not accepted; the first reason stands.
-func (p *pipeline) refuse(resp *raft.AppendEntriesResponse) {
+// rejectAhead fails the calls whose entries went ahead but were not accepted; the first reason stands.
+func (p *pipeline) rejectAhead(resp *raft.AppendEntriesResponse) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.refused == nil {
-		p.refused = resp
+	if p.rejected == nil {
+		p.rejected = resp
 	}
-	p.nudge()
+	p.wake()
 }
 
-// next is raft's first call, if it is complete.
-func (p *pipeline) next() *call {
+// nextComplete is raft's first call, if it is complete.
+func (p *pipeline) nextComplete() *pipelineCall {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.calls) == 0 {
@@ -248,12 +248,12 @@ func (p *pipeline) next() *call {
 	default:
 	}
 	switch {
-	case !c.ahead:
+	case !c.sentAhead:
 		return nil
-	case c.args.Entries[len(c.args.Entries)-1].Index <= p.stored:
+	case c.args.Entries[len(c.args.Entries)-1].Index <= p.match:
 		*c.resp = raft.AppendEntriesResponse{Term: c.args.Term, Success: true}
-	case p.refused != nil:
-		*c.resp = *p.refused
+	case p.rejected != nil:
+		*c.resp = *p.rejected
 	default:
 		return nil
 	}
@@ -261,8 +261,8 @@ func (p *pipeline) next() *call {
 	return c
 }
 
-// take finds what was noted when the request was sent.
-func (p *pipeline) take(args *raft.AppendEntriesRequest) (sent, bool) {
+// takeSent finds what was noted when the request was sent.
+func (p *pipeline) takeSent(args *raft.AppendEntriesRequest) (sentRequest, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, s := range p.sent {
@@ -271,16 +271,16 @@ func (p *pipeline) take(args *raft.AppendEntriesRequest) (sent, bool) {
 			return s, true
 		}
 	}
-	return sent{}, false
+	return sentRequest{}, false
 }
 
-// broken: the connection has failed, unless we closed it.
-func (p *pipeline) broken(term uint64, err error) {
+// handleError: the connection has failed, unless we closed it.
+func (p *pipeline) handleError(term uint64, err error) {
 	p.mu.Lock()
 	closed := p.closed
 	p.mu.Unlock()
 	if !closed {
-		p.t.failed(p.id, term, err)
+		p.t.handleError(p.id, term, err)
 	}
 }
 

@@ -127,7 +127,7 @@ func overPipes(t *testing.T, voters, standbys, maxInFlight int, test func(c *clu
 		})
 		for _, m := range c.members {
 			s := p.streams[string(m.id)]
-			s.ended = m.t.elections(nil, s.refuses, testLogger().With("at", m.id)).ended
+			s.ended = m.t.newElector(nil, s.refuses, testLogger().With("at", m.id)).connClosed
 		}
 		defer func() {
 			c.close()
@@ -174,7 +174,7 @@ func TestAKilledFollowerHoldsNothingUp(t *testing.T) {
 				c.Helper()
 				start := time.Now()
 				index := c.apply(leader)
-				c.await("all that are there have it", func() bool { return leader.t.insync.has(index) })
+				c.await("all that are there have it", func() bool { return leader.t.insync.allStored(index) })
 				if took := time.Since(start); took > within {
 					c.Errorf("an entry took %v", took)
 				}
@@ -258,7 +258,7 @@ func TestWhoStepsDownBarsNobody(t *testing.T) {
 				}
 				return n == 2
 			})
-			if took := time.Since(start); took > barFirst/2 {
+			if took := time.Since(start); took > minRejoinDelay/2 {
 				c.Errorf("it took %v", took)
 			}
 		}
@@ -280,7 +280,7 @@ func TestEntriesGoAheadOfTheLeadersOwnWrite(t *testing.T) {
 				return c.members[1].log.last() > before && c.members[2].log.last() > before && c.members[3].log.last() > before
 			})
 			synctest.Wait()
-			if leader.log.last() != before || leader.fsm.index.Load() != before || leader.raft.CommitIndex() != before || leader.t.insync.has(before+1) {
+			if leader.log.last() != before || leader.fsm.index.Load() != before || leader.raft.CommitIndex() != before || leader.t.insync.allStored(before+1) {
 				c.Error("the leader counts an entry that it has not written")
 			}
 			if last, infos := leader.t.insync.infos(); last != before || infos[0].Match != before+1 || infos[0].lag(last) != 0 {
@@ -290,7 +290,7 @@ func TestEntriesGoAheadOfTheLeadersOwnWrite(t *testing.T) {
 			if err := applied.Error(); err != nil {
 				c.Fatal(err)
 			}
-			c.await("all copies count", func() bool { return leader.t.insync.has(before + 1) })
+			c.await("all copies count", func() bool { return leader.t.insync.allStored(before + 1) })
 		}
 	})
 }
@@ -378,7 +378,7 @@ func TestWhatWentAheadIsNotSentAgain(t *testing.T) {
 		first := leader.log.last() + 1
 		for range 50 {
 			index := c.apply(leader)
-			c.await("all copies count", func() bool { return leader.t.insync.has(index) })
+			c.await("all copies count", func() bool { return leader.t.insync.allStored(index) })
 		}
 		counting.mu.Lock()
 		defer counting.mu.Unlock()
@@ -394,7 +394,7 @@ func TestWhatWentAheadIsNotSentAgain(t *testing.T) {
 type narrowPipeline struct{ answers chan raft.AppendFuture }
 
 func (n narrowPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	c := &call{args: args, resp: resp, complete: make(chan struct{})}
+	c := &pipelineCall{args: args, resp: resp, complete: make(chan struct{})}
 	resp.Success = true
 	close(c.complete)
 	n.answers <- c
@@ -428,13 +428,13 @@ func TestAPipelineTakesAnswersThatRaftLeaves(t *testing.T) {
 
 // handPipeline is a wire whose other side is the test.
 type handPipeline struct {
-	requests chan *call
+	requests chan *pipelineCall
 	answers  chan raft.AppendFuture
 	broken   error // of the next request
 }
 
 func (h *handPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	c := &call{args: args, resp: resp, complete: make(chan struct{})}
+	c := &pipelineCall{args: args, resp: resp, complete: make(chan struct{})}
 	close(c.complete)
 	h.requests <- c
 	return c, h.broken
@@ -448,16 +448,16 @@ func aheadOnce(t *testing.T, broken error) (p *pipeline, wire *handPipeline) {
 	t.Helper()
 	transport := newTransport(&nullTransport{})
 	t.Cleanup(func() { _ = transport.Close() })
-	wire = &handPipeline{requests: make(chan *call, 2), answers: make(chan raft.AppendFuture)}
+	wire = &handPipeline{requests: make(chan *pipelineCall, 2), answers: make(chan raft.AppendFuture)}
 	p = newPipeline(wire, transport, "other")
 	t.Cleanup(func() { _ = p.Close() })
 	go p.relay()
-	go p.goAhead()
+	go p.sendAheadLoop()
 	p.ask(t, 1)
 	wire.answer(true)
 	<-p.Consumer()
 	wire.broken = broken
-	p.offer(requestFor(2))
+	p.queueAhead(requestFor(2))
 	synctest.Wait()
 	return p, wire
 }
@@ -506,7 +506,7 @@ func TestTheAnswerToWhatWentAheadMayBeOld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, wire := aheadOnce(t, nil)
 		wire.answer(true)
-		time.Sleep(hungAfter) // the other side is silent, our own write goes on
+		time.Sleep(hungWriteTimeout) // the other side is silent, our own write goes on
 		asked := time.Now()
 		p.ask(t, 2)
 		if f := <-p.Consumer(); !f.Response().Success || !f.Start().Equal(asked) || time.Since(asked) > 0 || len(wire.requests) > 0 {

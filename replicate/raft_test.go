@@ -66,11 +66,11 @@ func TestRaftsLogIsCutByBytes(t *testing.T) {
 		_, bytes = h.n.store.RaftLog().Size()
 		return first, bytes
 	}
-	for i := range 3 * logBytes / EntryBytes {
+	for i := range 3 * maxLogBytes / EntryBytes {
 		h.commit(record(int32(i%50), fmt.Sprint(i%100), value))
 	}
 	late := time.Now().Add(time.Minute)
-	for first, bytes := size(); first == 1 || bytes > logBytes; first, bytes = size() {
+	for first, bytes := size(); first == 1 || bytes > maxLogBytes; first, bytes = size() {
 		if time.Now().After(late) {
 			t.Fatalf("raft's log holds %d bytes from %d on", bytes, first)
 		}

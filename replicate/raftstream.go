@@ -14,11 +14,11 @@ import (
 
 // raftStream carries raft's requests over the peer port. An address is a node id.
 type raftStream struct {
-	port     *peerPort
-	node     string
-	ended    func(from string)
-	incoming chan net.Conn
-	closed   chan struct{}
+	port        *peerPort
+	node        string
+	onPeerClose func(from string)
+	incoming    chan net.Conn
+	closed      chan struct{}
 
 	mu    sync.Mutex
 	conns map[*raftConn]struct{} // those accepted; nil once closed
@@ -29,11 +29,11 @@ var _ raft.StreamLayer = (*raftStream)(nil)
 // newRaftStream makes the stream layer of one run of raft. Its owner passes incoming connections to take. ended is called
 // once for each one that the other side ends, on the goroutine that reads it: it must not block, nor close it.
 func newRaftStream(p *peerPort, node string, ended func(from string)) *raftStream {
-	return &raftStream{port: p, node: node, ended: ended, incoming: make(chan net.Conn), closed: make(chan struct{}), conns: map[*raftConn]struct{}{}}
+	return &raftStream{port: p, node: node, onPeerClose: ended, incoming: make(chan net.Conn), closed: make(chan struct{}), conns: map[*raftConn]struct{}{}}
 }
 
-// take passes an incoming connection to raft; it returns when raft has it, or never will.
-func (s *raftStream) take(conn net.Conn, from peerIdentity) {
+// deliver passes an incoming connection to raft; it returns when raft has it, or never will.
+func (s *raftStream) deliver(conn net.Conn, from peerIdentity) {
 	c := &raftConn{Conn: conn, stream: s, from: from.node}
 	s.mu.Lock()
 	open := s.conns != nil
@@ -47,7 +47,7 @@ func (s *raftStream) take(conn net.Conn, from peerIdentity) {
 	}
 	var gone <-chan struct{}
 	if incoming, ok := conn.(*incomingConn); ok {
-		gone = incoming.gone
+		gone = incoming.closed
 	}
 	select {
 	case s.incoming <- c:
@@ -112,7 +112,7 @@ type raftConn struct {
 func (c *raftConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if err != nil {
-		c.lost(err)
+		c.reportError(err)
 	}
 	return n, err
 }
@@ -120,16 +120,16 @@ func (c *raftConn) Read(b []byte) (int, error) {
 func (c *raftConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
 	if err != nil {
-		c.lost(err)
+		c.reportError(err)
 	}
 	return n, err
 }
 
-func (c *raftConn) lost(err error) {
+func (c *raftConn) reportError(err error) {
 	if errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed) || errors.Is(err, io.ErrClosedPipe) {
 		return // our own doing
 	}
-	c.once.Do(func() { c.stream.ended(c.from) })
+	c.once.Do(func() { c.stream.onPeerClose(c.from) })
 }
 
 func (c *raftConn) Close() error {

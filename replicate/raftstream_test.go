@@ -28,7 +28,7 @@ func raftPair(t *testing.T, ended func(string)) (a, b *raft.NetworkTransport, fr
 				_ = c.Conn.Close()
 			}
 		}
-		p.handle(peerRaft, stream.take)
+		p.handle(peerRaft, stream.deliver)
 		transports[i] = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{Stream: stream, MaxPool: 2, Timeout: time.Minute, Logger: &raftLogger{log: slog.New(slog.DiscardHandler)}})
 		t.Cleanup(func() { _ = transports[i].Close() })
 		nodes[i] = transports[i].LocalAddr()
@@ -91,7 +91,7 @@ func TestAnEndIsToldOnce(t *testing.T) {
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	ends := make(chan string, 16)
 	stream := newRaftStream(b.peerPort, b.id.node, func(node string) { ends <- node })
-	b.handle(peerRaft, stream.take)
+	b.handle(peerRaft, stream.deliver)
 	dial := func() net.Conn {
 		t.Helper()
 		conn, err := newRaftStream(a.peerPort, a.id.node, nil).Dial(raft.ServerAddress(b.id.node), time.Minute)
@@ -140,7 +140,7 @@ func TestOurOwnCloseIsNobodysEnd(t *testing.T) {
 	d := &directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	stream := newRaftStream(b.peerPort, b.id.node, func(string) { t.Error("told of an end") })
-	b.handle(peerRaft, stream.take)
+	b.handle(peerRaft, stream.deliver)
 	var conns []net.Conn
 	for range 3 {
 		conn, _, err := a.dial(context.Background(), b.id.node, peerRaft)

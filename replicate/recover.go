@@ -46,8 +46,8 @@ type Survivor struct {
 // Inspect reports what a data directory holds. No sidecar may be using it, and it is not changed.
 func Inspect(dir string) (Survivor, error) {
 	var found Survivor
-	err := offline(dir, func(s *store.Store) (err error) {
-		found, err = survivor(dir, s)
+	err := withOfflineStore(dir, func(s *store.Store) (err error) {
+		found, err = inspectStore(dir, s)
 		return err
 	})
 	return found, err
@@ -58,8 +58,8 @@ func Inspect(dir string) (Survivor, error) {
 // commits everything in its log, and other sidecars can join. Its cluster has another id (nextCluster): the old members,
 // which may hold what is lost here, must be ignored, and must start empty.
 func Recover(dir string, agree func(Survivor) error) error {
-	return offline(dir, func(s *store.Store) error {
-		found, err := survivor(dir, s)
+	return withOfflineStore(dir, func(s *store.Store) error {
+		found, err := inspectStore(dir, s)
 		if err != nil {
 			return err
 		}
@@ -75,15 +75,15 @@ func Recover(dir string, agree func(Survivor) error) error {
 		if err != nil { // it was never told
 			lost = uuid.New()
 		}
-		if _, _, err := s.ForceMembership(alone, map[string][]byte{clusterIDKey: []byte(nextCluster(lost).String()), removedKey: nil}); err != nil {
+		if _, _, err := s.ForceMembership(alone, map[string][]byte{clusterIDKey: []byte(nextClusterID(lost).String()), removedKey: nil}); err != nil {
 			return fmt.Errorf("recovering data directory %s: %w", dir, err)
 		}
 		return nil
 	})
 }
 
-// offline opens the store of an existing directory, without raft.
-func offline(dir string, use func(*store.Store) error) error {
+// withOfflineStore opens the store of an existing directory, without raft.
+func withOfflineStore(dir string, use func(*store.Store) error) error {
 	if _, err := os.Stat(filepath.Join(dir, store.FormatName)); errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s is not a data directory: it has no file %s", dir, store.FormatName)
 	} else if err != nil {
@@ -96,7 +96,7 @@ func offline(dir string, use func(*store.Store) error) error {
 	return errors.Join(use(s), s.Close())
 }
 
-func survivor(dir string, s *store.Store) (Survivor, error) {
+func inspectStore(dir string, s *store.Store) (Survivor, error) {
 	found := Survivor{Dir: dir, NodeID: s.ID(), Applied: s.State().Index}
 	id, err := s.Local().Get(clusterIDKey)
 	if err != nil {
@@ -104,7 +104,7 @@ func survivor(dir string, s *store.Store) (Survivor, error) {
 	}
 	found.ClusterID = string(id)
 	if id, err := uuid.ParseBytes(id); err == nil {
-		found.Epoch = uint64(recoveries(id))
+		found.Epoch = uint64(recoveryCount(id))
 	}
 	if found.LastIndex, found.LastTerm, err = s.LastLog(); err != nil {
 		return found, err

@@ -17,43 +17,43 @@ import (
 const (
 	snapshotEntries = 8192
 	trailingEntries = 10240
-	logBytes        = 16 << 20
+	maxLogBytes     = 16 << 20
 	trailingBytes   = 4 << 20
-	trimEvery       = 2 * time.Second
+	trimInterval    = 2 * time.Second
 )
 
-// offerEvery is how often a leader whose disk is full asks the other voters whether theirs has room.
-const offerEvery = 2 * time.Second
+// diskTransferInterval is how often a leader whose disk is full asks the other voters whether theirs has room.
+const diskTransferInterval = 2 * time.Second
 
 // replica is one run of raft over the store: from the time this node is a member of the cluster's configuration, or about to
 // become one, until it is removed or the node ends. A node has at most one at a time; a forwarder has none.
 type replica struct {
-	log       *slog.Logger
-	store     *store.Store
-	raft      *raft.Raft
-	transport *transport
-	elections *elections
-	fsm       *fsm
-	id        raft.ServerID
-	retry     time.Duration
-	send      func(Event) bool // to the node's events; false: the node is ending
-	entries   <-chan Entry
-	leads     func(r *replica, term uint64) // told of a term in which we are active, and of its end, as 0; may be nil
-	roomy     func(node string) bool        // asks a voter whether there is room on its disk
+	log             *slog.Logger
+	store           *store.Store
+	raft            *raft.Raft
+	transport       *transport
+	elections       *elector
+	fsm             *fsm
+	id              raft.ServerID
+	electionTimeout time.Duration
+	send            func(Event) bool // to the node's events; false: the node is ending
+	entries         <-chan Entry
+	onLeadership    func(r *replica, term uint64) // told of a term in which we are active, and of its end, as 0; may be nil
+	hasSpace        func(node string) bool        // asks a voter whether there is room on its disk
 
-	inFlight chan pending
-	slots    chan struct{} // one for each entry in flight
-	turn     chan struct{} // has a value while raft is given an entry, or leadership is handed over
-	// unanswered are the entries in flight.
-	unanswered atomic.Int32
+	inFlight    chan pendingEntry
+	slots       chan struct{} // one for each entry in flight
+	proposeLock chan struct{} // has a value while raft is given an entry, or leadership is handed over
+	// pendingCount are the entries in flight.
+	pendingCount atomic.Int32
 
-	began      uint64        // the newest entry at its start
-	failedTerm atomic.Uint64 // an entry of it failed
-	resigned   atomic.Uint64 // the newest term to resign
-	wake       chan struct{} // resigned has changed
-	offering   atomic.Bool   // makeWay runs
+	startIndex          uint64        // the newest entry at its start
+	failedTerm          atomic.Uint64 // an entry of it failed
+	resignTerm          atomic.Uint64 // the newest term to resign
+	wake                chan struct{} // resigned has changed
+	diskTransferRunning atomic.Bool   // makeWay runs
 
-	handoverWait time.Duration // set by tests; 0 means the constant of that name
+	transferWait time.Duration // set by tests; 0 means the constant of that name
 
 	stop    chan struct{}
 	workers sync.WaitGroup
@@ -66,70 +66,70 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 		return nil, err
 	}
 	r := &replica{
-		log: n.log, store: n.store, id: n.id, retry: n.config.RaftTimeout, send: n.send, entries: n.entries,
-		inFlight: make(chan pending, EntriesInFlight),
-		slots:    make(chan struct{}, EntriesInFlight),
-		turn:     make(chan struct{}, 1),
-		wake:     make(chan struct{}, 1),
-		stop:     make(chan struct{}),
+		log: n.log, store: n.store, id: n.id, electionTimeout: n.config.RaftTimeout, send: n.send, entries: n.entries,
+		inFlight:    make(chan pendingEntry, EntriesInFlight),
+		slots:       make(chan struct{}, EntriesInFlight),
+		proposeLock: make(chan struct{}, 1),
+		wake:        make(chan struct{}, 1),
+		stop:        make(chan struct{}),
 	}
 	r.fsm = &fsm{store: n.store, send: n.send, fatal: func(err error) { go n.fatal(err) }}
 	if m != nil {
-		r.fsm.configured, r.leads, r.roomy = m.configured, m.leads, m.roomy
+		r.fsm.onConfiguration, r.onLeadership, r.hasSpace = m.onConfiguration, m.onLeadership, m.peerHasSpace
 	}
 	r.fsm.resume()
-	r.fsm.tellConfiguration()
+	r.fsm.notifyConfiguration()
 	if !n.send(Event{Kind: Reset}) {
-		return nil, errEnding
+		return nil, errClosing
 	}
 	r.transport = newTransport(inner)
 	r.transport.loading, r.transport.tracer = n.loading, n.config.Tracer
 	r.transport.insync.logger, r.transport.insync.lease = n.log, raftConfig(n.config, n.id).LeaderLeaseTimeout
 	if n.config.Acks == AcksAll {
-		r.fsm.stored = r.transport.insync.has
+		r.fsm.isStored = r.transport.insync.allStored
 	}
 	var inLog raft.LogStore = n.store.RaftLog()
 	if m != nil {
-		r.transport.faults, r.handoverWait = m.config.seams.faults, m.config.seams.handoverWait
-		if m.config.seams.log != nil {
-			inLog = m.config.seams.log(inLog)
+		r.transport.faults, r.transferWait = m.config.hooks.faults, m.config.hooks.transferWait
+		if m.config.hooks.log != nil {
+			inLog = m.config.hooks.log(inLog)
 		}
 	}
-	log := r.transport.watch(inLog)
+	log := r.transport.watchLog(inLog)
 	r.transport.log.metrics = n.config.Metrics
 	var err error
 	r.raft, err = raft.NewRaft(raftConfig(n.config, n.id), r.fsm, log, n.store.Stable(), n.store.Snapshots(), r.transport)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("starting raft: %w", err), r.transport.Close())
 	}
-	r.began = r.raft.LastIndex()
+	r.startIndex = r.raft.LastIndex()
 	r.transport.attach(r.raft)
 	if m != nil {
-		r.elections = r.transport.elections(m.alive, m.gone, n.log)
+		r.elections = r.transport.newElector(m.alive, m.leaderGone, n.log)
 	} else {
-		r.elections = r.transport.elections(nil, nil, n.log)
+		r.elections = r.transport.newElector(nil, nil, n.log)
 	}
-	go r.elections.lone() // returns when raft has taken it
-	r.workers.Go(r.lead)
-	r.workers.Go(r.acknowledge)
-	r.workers.Go(r.append)
-	r.workers.Go(r.settle)
-	r.workers.Go(r.trim)
+	go r.elections.campaignIfSoleVoter() // returns when raft has taken it
+	r.workers.Go(r.leadershipLoop)
+	r.workers.Go(r.reportStored)
+	r.workers.Go(r.appendLoop)
+	r.workers.Go(r.awaitResults)
+	r.workers.Go(r.trimLoop)
 	return r, nil
 }
 
-// shut ends the run. Raft continues until the workers have their answers: what is on its way to the fsm when raft is shut
+// shutdown ends the run. Raft continues until the workers have their answers: what is on its way to the fsm when raft is shut
 // down is never answered. Nor, while we lead, is what the others have no room for: so we soon stop leading. waitsFor is told
 // of each step.
-func (r *replica) shut(waitsFor func(rung string)) error {
-	waitsFor("raft to answer for pending entries, once its log is written")
+func (r *replica) shutdown(setStep func(step string)) error {
+	setStep("raft to answer for pending entries, once its log is written")
 	close(r.stop)
-	resign := time.AfterFunc(2*r.retry, func() { r.transport.ending.Store(true) })
+	resign := time.AfterFunc(2*r.electionTimeout, func() { r.transport.stopping.Store(true) })
 	r.workers.Wait()
 	resign.Stop()
-	waitsFor("raft to stop, once its disk reads and writes are done")
+	setStep("raft to stop, once its disk reads and writes are done")
 	err := r.raft.Shutdown().Error()
-	waitsFor("raft's pending requests")
+	setStep("raft's pending requests")
 	return errors.Join(err, r.transport.Close())
 }
 
@@ -166,7 +166,7 @@ func (r *replica) leadership() (term uint64, leading bool) { return r.transport.
 
 // resign is Node.Resign.
 func (r *replica) resign(term uint64) {
-	for old := r.resigned.Load(); old < term && !r.resigned.CompareAndSwap(old, term); old = r.resigned.Load() {
+	for old := r.resignTerm.Load(); old < term && !r.resignTerm.CompareAndSwap(old, term); old = r.resignTerm.Load() {
 	}
 	select {
 	case r.wake <- struct{}{}:
@@ -174,8 +174,8 @@ func (r *replica) resign(term uint64) {
 	}
 }
 
-// acknowledge reports how far the in-sync replicas are.
-func (r *replica) acknowledge() {
+// reportStored reports how far the in-sync replicas are.
+func (r *replica) reportStored() {
 	for {
 		select {
 		case <-r.transport.insync.advanced:
@@ -189,43 +189,43 @@ func (r *replica) acknowledge() {
 	}
 }
 
-// lead reports activations. LeaderCh is only a hint: raft drops unread values.
-func (r *replica) lead() {
-	again := time.NewTicker(r.retry)
+// leadershipLoop reports activations. LeaderCh is only a hint: raft drops unread values.
+func (r *replica) leadershipLoop() {
+	again := time.NewTicker(r.electionTimeout)
 	defer again.Stop()
 	var active, gaveUp uint64
 	for {
 		select {
 		case <-r.raft.LeaderCh():
 		case <-r.wake:
-			if term, leading := r.leadership(); leading && term == r.resigned.Load() && term != gaveUp {
+			if term, leading := r.leadership(); leading && term == r.resignTerm.Load() && term != gaveUp {
 				gaveUp = term
-				go r.giveUp(term) // a transfer may take long, and forever if a disk hangs
+				go r.stepDown(term) // a transfer may take long, and forever if a disk hangs
 			}
 		case <-again.C: // a barrier failed while we still led
-			if active != 0 && r.roomy != nil && r.store.Full() && r.offering.CompareAndSwap(false, true) {
-				go r.makeWay(active) // as giveUp
+			if active != 0 && r.hasSpace != nil && r.store.Full() && r.diskTransferRunning.CompareAndSwap(false, true) {
+				go r.transferOnFullDisk(active) // as giveUp
 			}
 		case <-r.stop:
 			if active != 0 {
-				r.over(active)
+				r.endTerm(active)
 				r.send(Event{Kind: Inactive, Term: active})
 			}
 			return
 		}
-		if active = r.follow(active); active == ended {
+		if active = r.syncLeadership(active); active == maxTerm {
 			return
 		}
 	}
 }
 
-func (r *replica) leadsIn(term uint64) bool {
+func (r *replica) isLeaderIn(term uint64) bool {
 	now, leading := r.leadership()
 	return leading && now == term
 }
 
-// await waits; false: the run is at its end.
-func (r *replica) await(d time.Duration) bool {
+// sleep waits; false: the run is at its end.
+func (r *replica) sleep(d time.Duration) bool {
 	select {
 	case <-time.After(d):
 		return true
@@ -234,24 +234,24 @@ func (r *replica) await(d time.Duration) bool {
 	}
 }
 
-// ended is no term.
-const ended = ^uint64(0)
+// maxTerm is no term.
+const maxTerm = ^uint64(0)
 
-// follow reports changes of raft's leadership since active, and returns its term, 0 for none.
-func (r *replica) follow(active uint64) uint64 {
+// syncLeadership reports changes of raft's leadership since active, and returns its term, 0 for none.
+func (r *replica) syncLeadership(active uint64) uint64 {
 	for {
 		term, leading := r.leadership()
 		if active != 0 && (!leading || term != active) {
-			r.over(active)
+			r.endTerm(active)
 			if !r.send(Event{Kind: Inactive, Term: active}) {
-				return ended
+				return maxTerm
 			}
 			active = 0
 		}
 		if !leading || term == active {
 			return active
 		}
-		r.transport.insync.begin(term)
+		r.transport.insync.beginTerm(term)
 		// The barrier passes through the fsm: when it returns, all earlier entries were passed on.
 		if err := r.raft.Barrier(0).Error(); err != nil {
 			r.log.Debug("barrier failed", "term", term, "err", err)
@@ -260,34 +260,34 @@ func (r *replica) follow(active uint64) uint64 {
 			}
 			continue
 		}
-		if r.fsm.ended.Load() {
-			return ended // the barrier passed through an fsm that has stopped applying
+		if r.fsm.stopped.Load() {
+			return maxTerm // the barrier passed through an fsm that has stopped applying
 		}
 		if now, still := r.leadership(); !still || now != term {
 			continue
 		}
 		if !r.send(Event{Kind: Active, Term: term}) {
-			return ended
+			return maxTerm
 		}
 		active = term
-		if r.leads != nil {
-			r.leads(r, term)
+		if r.onLeadership != nil {
+			r.onLeadership(r, term)
 		}
 	}
 }
 
-// over ends what needs our leadership in a term.
-func (r *replica) over(term uint64) {
-	r.transport.fences.over(term)
-	r.transport.insync.end(term)
-	if r.leads != nil {
-		r.leads(r, 0)
+// endTerm ends what needs our leadership in a term.
+func (r *replica) endTerm(term uint64) {
+	r.transport.barriers.endTerm(term)
+	r.transport.insync.endTerm(term)
+	if r.onLeadership != nil {
+		r.onLeadership(r, 0)
 	}
 }
 
-// trim keeps raft's log within logBytes: raft's own threshold counts only entries.
-func (r *replica) trim() {
-	tick := time.NewTicker(trimEvery)
+// trimLoop keeps raft's log within logBytes: raft's own threshold counts only entries.
+func (r *replica) trimLoop() {
+	tick := time.NewTicker(trimInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -297,7 +297,7 @@ func (r *replica) trim() {
 		}
 		entries, bytes := r.store.RaftLog().Size()
 		trailing := uint64(trailingEntries)
-		if bytes > logBytes {
+		if bytes > maxLogBytes {
 			trailing = max(64, entries*trailingBytes/uint64(bytes))
 		}
 		rc := r.raft.ReloadableConfig()
@@ -307,7 +307,7 @@ func (r *replica) trim() {
 				r.log.Warn("setting how much of raft's log is kept", "err", err)
 			}
 		}
-		if bytes <= logBytes {
+		if bytes <= maxLogBytes {
 			continue
 		}
 		if err := r.raft.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {

@@ -86,11 +86,11 @@ func (s *roleSim) view() roleView {
 		n := s.nodes[id]
 		v.nodes = append(v.nodes, &roleNode{
 			id: id, role: n.role, state: n.state, since: n.since, contact: n.contact, contactSince: n.contactSince,
-			ready: n.ready, readySince: n.readySince, steady: time.Hour, barred: s.now.Before(n.barred), zone: n.zone, machine: n.machine, version: n.version,
+			ready: n.ready, readySince: n.readySince, steady: time.Hour, excluded: s.now.Before(n.barred), zone: n.zone, machine: n.machine, version: n.version,
 			revision: n.revision, upstream: n.upstream, anchor: n.anchor, spot: n.spot, started: n.started.UnixMicro(),
 		})
 	}
-	v.arrange()
+	v.prepare()
 	return v
 }
 
@@ -144,9 +144,9 @@ func (s *roleSim) step() bool {
 	case removeServer:
 		n.role = forwarder
 		if n.unreachable {
-			n.barred = s.now.Add(defaultRoleTiming.barred)
+			n.barred = s.now.Add(defaultRoleTiming.exclusion)
 		}
-	case handLeadership:
+	case transferLeadership:
 		s.lead(c.id)
 	}
 	s.observe()

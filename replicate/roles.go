@@ -22,8 +22,8 @@ type peerProgress struct {
 	steady  time.Duration // for how long it has answered within raft's lease
 }
 
-// rolesConfig is what roles needs.
-type rolesConfig struct {
+// roleManagerConfig is what roles needs.
+type roleManagerConfig struct {
 	node      string
 	maxVoters int
 	raft      autopilot.Raft // raft.Raft is one
@@ -33,10 +33,10 @@ type rolesConfig struct {
 	members       func() []gossipMember
 	changed       func() <-chan struct{} // closed when members has changed; take it first
 	progress      func() map[string]peerProgress
-	// answers asks a node over the peer port, where both sides prove their identity, if it is in this cluster.
-	answers func(ctx context.Context, node string) error
-	log     *slog.Logger
-	timing  roleTiming
+	// verifyPeer asks a node over the peer port, where both sides prove their identity, if it is in this cluster.
+	verifyPeer func(ctx context.Context, node string) error
+	log        *slog.Logger
+	timing     roleTiming
 }
 
 // How often autopilot checks the servers' health, and asks the promoter.
@@ -45,60 +45,60 @@ const (
 	promoteInterval = 200 * time.Millisecond
 	rolesTick       = time.Second
 	enqueueTimeout  = 2 * time.Second // for a change that waits for the one before
-	vetTimeout      = 2 * time.Second // for a node to answer before it gets a role
+	verifyTimeout   = 2 * time.Second // for a node to answer before it gets a role
 )
 
-// roles keeps the voters and standbys of a cluster while this node leads it.
+// roleManager keeps the voters and standbys of a cluster while this node leads it.
 //
 // raft-autopilot judges the servers' health, and promotes, demotes and hands leadership over as its promoter says, which
 // names only plan's next change. Adding and removing servers, which autopilot leaves to its user, is done by reconcileRoles.
 // Both go through carryOut, which allows only the planned change, one at a time.
-type roles struct {
-	rolesConfig
+type roleManager struct {
+	roleManagerConfig
 	health atomic.Pointer[autopilot.State]
 	wake   chan struct{}
 
-	mu      sync.Mutex // held from planning a change until raft has committed it
-	seen    map[string]sighting
-	bars    map[string]bar
-	started time.Time
-	handed  int       // failed attempts to hand leadership over
-	offer   time.Time // the next one may begin
+	mu              sync.Mutex // held from planning a change until raft has committed it
+	contacts        map[string]contactState
+	exclusions      map[string]exclusion
+	started         time.Time
+	failedTransfers int       // failed attempts to hand leadership over
+	nextTransfer    time.Time // the next one may begin
 }
 
-// sighting is what is remembered of a server of the configuration.
-type sighting struct {
+// contactState is what is remembered of a server of the configuration.
+type contactState struct {
 	contact bool
 	since   time.Time // of contact
 	absent  time.Time // unknown to gossip since; zero: known
 }
 
-// bar keeps a node out for a while.
-type bar struct {
+// exclusion keeps a node out for a while.
+type exclusion struct {
 	process string // of the node; a restarted one has a clean slate
 	until   time.Time
-	silence time.Duration // how long it was barred for not answering, doubling
+	backoff time.Duration // how long it was barred for not answering, doubling
 }
 
 var errNotPlanned = errors.New("the roles' plan has changed")
 
-func newRoles(c rolesConfig) *roles {
+func newRoleManager(c roleManagerConfig) *roleManager {
 	if c.maxVoters < 5 { // 3 or 5: an even number is no better than the odd one below
 		c.maxVoters = 3
 	} else {
 		c.maxVoters = 5
 	}
-	return &roles{rolesConfig: c, wake: make(chan struct{}, 1)}
+	return &roleManager{roleManagerConfig: c, wake: make(chan struct{}, 1)}
 }
 
 // reconcileRoles keeps the roles until ctx ends. It should run while this node leads; if raft disagrees, its changes fail
 // and nothing happens.
-func (r *roles) reconcileRoles(ctx context.Context) {
+func (r *roleManager) reconcileRoles(ctx context.Context) {
 	r.mu.Lock()
-	r.seen, r.bars, r.started, r.handed = map[string]sighting{}, map[string]bar{}, time.Now(), 0
+	r.contacts, r.exclusions, r.started, r.failedTransfers = map[string]contactState{}, map[string]exclusion{}, time.Now(), 0
 	r.mu.Unlock()
 	r.health.Store(nil)
-	pilot := autopilot.New(pilotRaft{r}, pilotHost{r}, autopilot.WithPromoter(promoter{r}), autopilot.WithLogger(hclog.NewNullLogger()),
+	pilot := autopilot.New(autopilotRaft{r}, autopilotDelegate{r}, autopilot.WithPromoter(promoter{r}), autopilot.WithLogger(hclog.NewNullLogger()),
 		autopilot.WithUpdateInterval(healthInterval), autopilot.WithReconcileInterval(promoteInterval))
 	pilot.Start(ctx)
 	defer func() { <-pilot.Stop() }()
@@ -107,14 +107,14 @@ func (r *roles) reconcileRoles(ctx context.Context) {
 	for {
 		changed := r.changed()
 		for ctx.Err() == nil {
-			c := r.planned()
+			c := r.nextChange()
 			if c.kind != addStandby && c.kind != removeServer {
 				break
 			}
-			if c.newcomer != nil && !r.vetted(ctx, c.newcomer) {
+			if c.newcomer != nil && !r.verify(ctx, c.newcomer) {
 				continue // without it
 			}
-			if err := r.carryOut(c.kind, c.id); err != nil {
+			if err := r.apply(c.kind, c.id); err != nil {
 				break // the next tick tries again
 			}
 		}
@@ -128,34 +128,34 @@ func (r *roles) reconcileRoles(ctx context.Context) {
 	}
 }
 
-// vetted says whether a node known by gossip answers. Any gossip member can name any node; and an unreachable standby has no
+// verify says whether a node known by gossip answers. Any gossip member can name any node; and an unreachable standby has no
 // copy, but takes a place. Others wait while one is asked, so silent nodes are asked ever less often.
-func (r *roles) vetted(ctx context.Context, n *roleNode) bool {
-	asking, cancel := context.WithTimeout(ctx, vetTimeout)
+func (r *roleManager) verify(ctx context.Context, n *roleNode) bool {
+	asking, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
-	err := r.answers(asking, n.id)
+	err := r.verifyPeer(asking, n.id)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
-		delete(r.bars, n.id)
+		delete(r.exclusions, n.id)
 	} else if ctx.Err() == nil {
 		r.log.Debug("a sidecar known by gossip does not answer and gets no role", "node", n.id, "err", err)
-		silence := min(max(2*n.silence, r.timing.unanswered), r.timing.barred)
-		r.bars[n.id] = bar{process: n.process, until: time.Now().Add(silence), silence: silence}
+		silence := min(max(2*n.backoff, r.timing.minExclusion), r.timing.exclusion)
+		r.exclusions[n.id] = exclusion{process: n.process, until: time.Now().Add(silence), backoff: silence}
 	}
 	return err == nil
 }
 
-// planned is the plan as of now.
-func (r *roles) planned() roleChange {
+// nextChange is the plan as of now.
+func (r *roleManager) nextChange() roleChange {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	_, v := r.observe(time.Now())
 	return v.plan()
 }
 
-// carryOut makes a change, if it is planned, and waits until it is committed.
-func (r *roles) carryOut(kind changeKind, id string) error {
+// apply makes a change, if it is planned, and waits until it is committed.
+func (r *roleManager) apply(kind changeKind, id string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
@@ -175,14 +175,14 @@ func (r *roles) carryOut(kind changeKind, id string) error {
 		future = r.raft.DemoteVoter(server, index, enqueueTimeout)
 	case removeServer:
 		future = r.raft.RemoveServer(server, index, enqueueTimeout)
-	case handLeadership:
+	case transferLeadership:
 		future = r.raft.LeadershipTransferToServer(server, address)
 	}
 	if err := future.Error(); err != nil {
-		if kind == handLeadership {
-			r.offer = time.Now().Add(r.timing.handover << r.handed)
+		if kind == transferLeadership {
+			r.nextTransfer = time.Now().Add(r.timing.transferBackoff << r.failedTransfers)
 			if !errors.Is(err, errLoading) { // a loading heir will have loaded; until then no other leads better
-				r.handed++
+				r.failedTransfers++
 			}
 		}
 		r.log.Debug("changing roles", "change", kind, "node", id, "why", c.why, "err", err)
@@ -191,10 +191,10 @@ func (r *roles) carryOut(kind changeKind, id string) error {
 	r.log.Info("roles changed", "change", kind.String(), "node", id, "why", c.why)
 	switch kind {
 	case addStandby:
-		r.seen[id] = sighting{since: now}
+		r.contacts[id] = contactState{since: now}
 	case removeServer:
-		if n, _ := v.find(id); v.unreached(n) {
-			r.bars[id] = bar{process: n.process, until: now.Add(r.timing.barred)}
+		if n, _ := v.find(id); v.unreachable(n) {
+			r.exclusions[id] = exclusion{process: n.process, until: now.Add(r.timing.exclusion)}
 		}
 	}
 	select {
@@ -205,17 +205,17 @@ func (r *roles) carryOut(kind changeKind, id string) error {
 }
 
 // observe combines raft's configuration, gossip and health. The caller holds mu.
-func (r *roles) observe(now time.Time) (index uint64, v roleView) {
+func (r *roleManager) observe(now time.Time) (index uint64, v roleView) {
 	index, configuration := r.configuration()
 	progress, health := r.progress(), r.health.Load()
-	v = roleView{self: r.node, maxVoters: r.maxVoters, now: now, timing: r.timing, handed: r.handed, offer: r.offer}
+	v = roleView{self: r.node, maxVoters: r.maxVoters, now: now, timing: r.timing, failedTransfers: r.failedTransfers, nextTransfer: r.nextTransfer}
 	servers := map[string]raft.ServerSuffrage{}
 	for _, s := range configuration.Servers {
 		servers[string(s.ID)] = s.Suffrage
 	}
-	for id := range r.seen {
+	for id := range r.contacts {
 		if _, there := servers[id]; !there {
-			delete(r.seen, id)
+			delete(r.contacts, id)
 		}
 	}
 	members := r.members()
@@ -224,17 +224,17 @@ func (r *roles) observe(now time.Time) (index uint64, v roleView) {
 		own = members[i].Tags
 	}
 	for _, m := range members {
-		if m.Tags[tagWish] == WishClient {
+		if m.Tags[tagRequestedRole] == WishClient {
 			continue
 		}
 		n := &roleNode{
 			id: m.ID, process: m.Name, state: m.State, since: m.Since, started: m.started(),
-			anchor: m.Tags[tagWish] == WishAnchor, spot: m.Tags[tagSpot] != "",
+			anchor: m.Tags[tagRequestedRole] == WishAnchor, spot: m.Tags[tagSpot] != "",
 			revision: m.Tags[tagRevision], zone: m.Tags[tagZone], machine: m.Tags[tagMachine], version: m.Tags[tagVersion],
 			upstream: upstreamOf(m.Tags, own),
 		}
-		if b := r.bars[m.ID]; b.process == m.Name {
-			n.barred, n.silence = now.Before(b.until), b.silence
+		if b := r.exclusions[m.ID]; b.process == m.Name {
+			n.excluded, n.backoff = now.Before(b.until), b.backoff
 		}
 		if suffrage, there := servers[m.ID]; there {
 			r.observeServer(n, suffrage, progress[m.ID], health, now)
@@ -247,17 +247,17 @@ func (r *roles) observe(now time.Time) (index uint64, v roleView) {
 		r.observeServer(n, suffrage, progress[id], health, now)
 		v.nodes = append(v.nodes, n)
 	}
-	v.arrange()
+	v.prepare()
 	return index, v
 }
 
 // observeServer adds what is known of a server of the configuration.
-func (r *roles) observeServer(n *roleNode, suffrage raft.ServerSuffrage, p peerProgress, health *autopilot.State, now time.Time) {
+func (r *roleManager) observeServer(n *roleNode, suffrage raft.ServerSuffrage, p peerProgress, health *autopilot.State, now time.Time) {
 	n.role = standby
 	if suffrage == raft.Voter {
 		n.role = voter
 	}
-	s, there := r.seen[n.id]
+	s, there := r.contacts[n.id]
 	if contact := !p.contact.IsZero() && now.Sub(p.contact) <= maxContact; !there || contact != s.contact {
 		s.contact, s.since = contact, now
 	}
@@ -266,7 +266,7 @@ func (r *roles) observeServer(n *roleNode, suffrage raft.ServerSuffrage, p peerP
 	} else if s.absent.IsZero() {
 		s.absent = now
 	}
-	r.seen[n.id] = s
+	r.contacts[n.id] = s
 	n.contact, n.contactSince, n.match, n.steady = s.contact, s.since, p.match, p.steady
 	if n.state == 0 {
 		n.since = s.absent
@@ -282,51 +282,53 @@ func (r *roles) observeServer(n *roleNode, suffrage raft.ServerSuffrage, p peerP
 	}
 }
 
-// pilotRaft limits autopilot's use of raft to what is planned.
-type pilotRaft struct{ r *roles }
+// autopilotRaft limits autopilot's use of raft to what is planned.
+type autopilotRaft struct{ r *roleManager }
 
-var _ autopilot.Raft = pilotRaft{}
+var _ autopilot.Raft = autopilotRaft{}
 
-func (p pilotRaft) AddVoter(id raft.ServerID, _ raft.ServerAddress, _ uint64, _ time.Duration) raft.IndexFuture {
-	return done{p.r.carryOut(promote, string(id))}
+func (p autopilotRaft) AddVoter(id raft.ServerID, _ raft.ServerAddress, _ uint64, _ time.Duration) raft.IndexFuture {
+	return doneFuture{p.r.apply(promote, string(id))}
 }
 
 // DemoteVoter may be called twice in one round, the second time with old knowledge.
-func (p pilotRaft) DemoteVoter(id raft.ServerID, _ uint64, _ time.Duration) raft.IndexFuture {
-	return done{p.r.carryOut(demote, string(id))}
+func (p autopilotRaft) DemoteVoter(id raft.ServerID, _ uint64, _ time.Duration) raft.IndexFuture {
+	return doneFuture{p.r.apply(demote, string(id))}
 }
 
-func (p pilotRaft) LeadershipTransferToServer(id raft.ServerID, _ raft.ServerAddress) raft.Future {
-	return done{p.r.carryOut(handLeadership, string(id))}
+func (p autopilotRaft) LeadershipTransferToServer(id raft.ServerID, _ raft.ServerAddress) raft.Future {
+	return doneFuture{p.r.apply(transferLeadership, string(id))}
 }
 
 // AddNonvoter and RemoveServer are not autopilot's here.
-func (p pilotRaft) AddNonvoter(raft.ServerID, raft.ServerAddress, uint64, time.Duration) raft.IndexFuture {
-	return done{errNotPlanned}
+func (p autopilotRaft) AddNonvoter(raft.ServerID, raft.ServerAddress, uint64, time.Duration) raft.IndexFuture {
+	return doneFuture{errNotPlanned}
 }
 
-func (p pilotRaft) RemoveServer(raft.ServerID, uint64, time.Duration) raft.IndexFuture {
-	return done{errNotPlanned}
+func (p autopilotRaft) RemoveServer(raft.ServerID, uint64, time.Duration) raft.IndexFuture {
+	return doneFuture{errNotPlanned}
 }
 
-func (p pilotRaft) LastIndex() uint64                          { return p.r.raft.LastIndex() }
-func (p pilotRaft) Leader() raft.ServerAddress                 { return p.r.raft.Leader() }
-func (p pilotRaft) GetConfiguration() raft.ConfigurationFuture { return p.r.raft.GetConfiguration() }
-func (p pilotRaft) Stats() map[string]string                   { return p.r.raft.Stats() }
-func (p pilotRaft) State() raft.RaftState                      { return p.r.raft.State() }
+func (p autopilotRaft) LastIndex() uint64          { return p.r.raft.LastIndex() }
+func (p autopilotRaft) Leader() raft.ServerAddress { return p.r.raft.Leader() }
+func (p autopilotRaft) GetConfiguration() raft.ConfigurationFuture {
+	return p.r.raft.GetConfiguration()
+}
+func (p autopilotRaft) Stats() map[string]string { return p.r.raft.Stats() }
+func (p autopilotRaft) State() raft.RaftState    { return p.r.raft.State() }
 
-// done is a completed future.
-type done struct{ err error }
+// doneFuture is a completed future.
+type doneFuture struct{ err error }
 
-func (d done) Error() error  { return d.err }
-func (d done) Index() uint64 { return 0 }
+func (d doneFuture) Error() error  { return d.err }
+func (d doneFuture) Index() uint64 { return 0 }
 
-// pilotHost answers autopilot.
-type pilotHost struct{ r *roles }
+// autopilotDelegate answers autopilot.
+type autopilotDelegate struct{ r *roleManager }
 
-var _ autopilot.ApplicationIntegration = pilotHost{}
+var _ autopilot.ApplicationIntegration = autopilotDelegate{}
 
-func (h pilotHost) AutopilotConfig() *autopilot.Config {
+func (h autopilotDelegate) AutopilotConfig() *autopilot.Config {
 	return &autopilot.Config{
 		LastContactThreshold: maxContact, MaxTrailingLogs: maxTrailingLogs,
 		ServerStabilizationTime: h.r.timing.stable, MinQuorum: uint(min(3, h.r.maxVoters)),
@@ -334,10 +336,10 @@ func (h pilotHost) AutopilotConfig() *autopilot.Config {
 	}
 }
 
-func (h pilotHost) NotifyState(s *autopilot.State) { h.r.health.Store(s) }
+func (h autopilotDelegate) NotifyState(s *autopilot.State) { h.r.health.Store(s) }
 
 // FetchServerStats asks no server: its answers already show how much of our log it has stored.
-func (h pilotHost) FetchServerStats(_ context.Context, servers map[raft.ServerID]*autopilot.Server) map[raft.ServerID]*autopilot.ServerStats {
+func (h autopilotDelegate) FetchServerStats(_ context.Context, servers map[raft.ServerID]*autopilot.Server) map[raft.ServerID]*autopilot.ServerStats {
 	last := h.r.raft.LastIndex()
 	term, _ := strconv.ParseUint(h.r.raft.Stats()["last_log_term"], 10, 64)
 	progress, now := h.r.progress(), time.Now()
@@ -358,7 +360,7 @@ func (h pilotHost) FetchServerStats(_ context.Context, servers map[raft.ServerID
 	return stats
 }
 
-func (h pilotHost) KnownServers() map[raft.ServerID]*autopilot.Server {
+func (h autopilotDelegate) KnownServers() map[raft.ServerID]*autopilot.Server {
 	known := map[raft.ServerID]*autopilot.Server{}
 	for _, m := range h.r.members() {
 		status := autopilot.NodeAlive
@@ -376,20 +378,20 @@ func (h pilotHost) KnownServers() map[raft.ServerID]*autopilot.Server {
 	return known
 }
 
-func (h pilotHost) RemoveFailedServer(*autopilot.Server) {}
+func (h autopilotDelegate) RemoveFailedServer(*autopilot.Server) {}
 
 // promoter names what plan names.
-type promoter struct{ r *roles }
+type promoter struct{ r *roleManager }
 
 var _ autopilot.Promoter = promoter{}
 
 func (p promoter) CalculatePromotionsAndDemotions(*autopilot.Config, *autopilot.State) (changes autopilot.RaftChanges) {
-	switch c := p.r.planned(); c.kind {
+	switch c := p.r.nextChange(); c.kind {
 	case promote:
 		changes.Promotions = []raft.ServerID{raft.ServerID(c.id)}
 	case demote:
 		changes.Demotions = []raft.ServerID{raft.ServerID(c.id)}
-	case handLeadership:
+	case transferLeadership:
 		changes.Leader = raft.ServerID(c.id)
 	}
 	return changes

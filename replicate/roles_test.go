@@ -102,14 +102,14 @@ func (k *ranks) start(id string) {
 
 // lead keeps the roles while n leads.
 func (k *ranks) lead(ctx context.Context, n *rankNode) {
-	r := newRoles(rolesConfig{
+	r := newRoleManager(roleManagerConfig{
 		node: n.id, maxVoters: 3, raft: n.raft, configuration: n.configured, members: k.members,
 		changed: func() <-chan struct{} {
 			k.mu.Lock()
 			defer k.mu.Unlock()
 			return k.changed
 		},
-		progress: k.progress, answers: k.answers, log: slog.New(slog.DiscardHandler), timing: defaultRoleTiming,
+		progress: k.progress, verifyPeer: k.answers, log: slog.New(slog.DiscardHandler), timing: defaultRoleTiming,
 	})
 	var leading sync.WaitGroup
 	stop := func() {}
@@ -219,8 +219,8 @@ func (k *ranks) leave(id string) {
 	defer cancel()
 	err := leaver{
 		node: id, members: k.members,
-		announce: func() error { k.gossip(id, gossipLeaving); return nil },
-		enlisted: func() bool { return k.enlisted(id) },
+		announce:        func() error { k.gossip(id, gossipLeaving); return nil },
+		inConfiguration: func() bool { return k.enlisted(id) },
 	}.leave(ctx)
 	if err != nil {
 		k.t.Error(id, err)
@@ -235,7 +235,7 @@ func (k *ranks) leave(id string) {
 // enlisted says whether the leader's configuration has a node, as its push would tell.
 func (k *ranks) enlisted(id string) bool {
 	_, c := k.nodes[k.leader()].configured()
-	return suffrage(c, raft.ServerID(id)) != ""
+	return roleIn(c, raft.ServerID(id)) != ""
 }
 
 // leader waits until there is one.
@@ -255,7 +255,7 @@ func (k *ranks) leader() string {
 func (k *ranks) await(within time.Duration, want string) {
 	k.t.Helper()
 	got := ""
-	for began := time.Now(); time.Since(began) <= within; time.Sleep(50 * time.Millisecond) {
+	for startTime := time.Now(); time.Since(startTime) <= within; time.Sleep(50 * time.Millisecond) {
 		_, c := k.nodes[k.leader()].configured()
 		roles := map[raft.ServerSuffrage][]string{}
 		for _, s := range c.Servers {
@@ -416,7 +416,7 @@ func TestWhoDoesNotAnswerKeepsNobodyWaiting(t *testing.T) {
 		k.mu.Unlock()
 		time.Sleep(5 * time.Minute)
 		k.start("c")
-		k.await(2*vetTimeout, "a | c")
+		k.await(2*verifyTimeout, "a | c")
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		for id, n := range k.nodes {
@@ -446,7 +446,7 @@ func TestWhoDoesNotAnswerIsAskedEverLessOftenUntilItIsStartedAgain(t *testing.T)
 		k.nodes["b"].mute, k.nodes["b"].member.Name = false, "another process"
 		k.tell()
 		k.mu.Unlock()
-		k.await(vetTimeout, "a | b")
+		k.await(verifyTimeout, "a | b")
 	})
 }
 
@@ -493,13 +493,13 @@ func TestALeaderThatNobodyRelievesGivesUpItsVote(t *testing.T) {
 				k.start(id)
 			}
 			k.await(20*time.Second, map[int]string{2: "a | b", 3: "a b c |"}[len(all)])
-			refusing := k.refused("a", maxHandovers+1, raft.ErrLeadershipTransferInProgress)
-			for began := time.Now(); k.enlisted("a"); time.Sleep(50 * time.Millisecond) {
-				if time.Since(began) > 5*time.Second {
+			refusing := k.refused("a", maxTransferAttempts+1, raft.ErrLeadershipTransferInProgress)
+			for startTime := time.Now(); k.enlisted("a"); time.Sleep(50 * time.Millisecond) {
+				if time.Since(startTime) > 5*time.Second {
 					t.Fatal("a is still there")
 				}
 			}
-			if len(refusing.asked) != maxHandovers {
+			if len(refusing.asked) != maxTransferAttempts {
 				t.Errorf("%d attempts", len(refusing.asked))
 			}
 		})
@@ -515,13 +515,13 @@ func TestALeaderWhoseVoteIsNeededOffersItsLeadAgainAndAgain(t *testing.T) {
 		k.await(20*time.Second, "a b c |")
 		k.crash("c")
 		refusing := k.refused("a", 5, raft.ErrLeadershipTransferInProgress)
-		for began := time.Now(); k.leader() == "a"; time.Sleep(50 * time.Millisecond) {
-			if time.Since(began) > 20*time.Second {
+		for startTime := time.Now(); k.leader() == "a"; time.Sleep(50 * time.Millisecond) {
+			if time.Since(startTime) > 20*time.Second {
 				t.Fatalf("a still leads after %d attempts", len(refusing.asked))
 			}
 		}
 		for i := 1; i < len(refusing.asked); i++ {
-			if pause, least := refusing.asked[i].Sub(refusing.asked[i-1]), defaultRoleTiming.handover<<(i-1); pause < least {
+			if pause, least := refusing.asked[i].Sub(refusing.asked[i-1]), defaultRoleTiming.transferBackoff<<(i-1); pause < least {
 				t.Errorf("attempt %d comes %v after the one before", i+1, pause)
 			}
 		}
@@ -535,13 +535,13 @@ func TestALeaderStaysUntilAnHeirHasLoaded(t *testing.T) {
 			k.start(id)
 		}
 		k.await(20*time.Second, "a b c |")
-		refusing := k.refused("a", 3*maxHandovers, errLoading)
-		for began := time.Now(); k.leader() == "a"; time.Sleep(50 * time.Millisecond) {
-			if time.Since(began) > 20*time.Second {
+		refusing := k.refused("a", 3*maxTransferAttempts, errLoading)
+		for startTime := time.Now(); k.leader() == "a"; time.Sleep(50 * time.Millisecond) {
+			if time.Since(startTime) > 20*time.Second {
 				t.Fatalf("a still leads after %d attempts", len(refusing.asked))
 			}
 		}
-		if len(refusing.asked) != 3*maxHandovers+1 {
+		if len(refusing.asked) != 3*maxTransferAttempts+1 {
 			t.Errorf("%d attempts", len(refusing.asked))
 		}
 	})
@@ -552,9 +552,9 @@ func (k *ranks) refused(id string, times int, err error) *refusingRaft {
 	leader := k.nodes[id]
 	leader.cancel() // it stops keeping the roles
 	refusing := &refusingRaft{Raft: leader.raft, refusals: times, err: err}
-	r := newRoles(rolesConfig{
+	r := newRoleManager(roleManagerConfig{
 		node: id, maxVoters: 3, raft: refusing, configuration: leader.configured, members: k.members,
-		changed: func() <-chan struct{} { return make(chan struct{}) }, progress: k.progress, answers: k.answers,
+		changed: func() <-chan struct{} { return make(chan struct{}) }, progress: k.progress, verifyPeer: k.answers,
 		log: slog.New(slog.DiscardHandler), timing: defaultRoleTiming,
 	})
 	var ctx context.Context
@@ -574,7 +574,7 @@ type refusingRaft struct {
 func (r *refusingRaft) LeadershipTransferToServer(id raft.ServerID, address raft.ServerAddress) raft.Future {
 	r.asked = append(r.asked, time.Now())
 	if len(r.asked) <= r.refusals {
-		return done{r.err}
+		return doneFuture{r.err}
 	}
 	return r.Raft.LeadershipTransferToServer(id, address)
 }

@@ -49,11 +49,11 @@ func (s Security) files() [3]string { return [3]string{s.CertFile, s.KeyFile, s.
 
 func (s Security) tls() bool { return s.files() != [3]string{} }
 
-// strangersPossible says that only its address would tell a peer from a stranger.
-func (s Security) strangersPossible() bool { return !s.tls() && s.Token == "" && !s.Insecure }
+// loopbackOnly says that only its address would tell a peer from a stranger.
+func (s Security) loopbackOnly() bool { return !s.tls() && s.Token == "" && !s.Insecure }
 
 // gossipKey derives gossip's encryption key where no keyring is given.
-func gossipKey(token string) []byte { return derive(token, gossipPurpose) }
+func gossipKey(token string) []byte { return deriveKey(token, gossipPurpose) }
 
 // What keys derived from the token are for.
 const (
@@ -61,7 +61,7 @@ const (
 	peerPurpose   = "offset-sidecar peer 1"
 )
 
-func derive(token, purpose string) []byte {
+func deriveKey(token, purpose string) []byte {
 	key, err := hkdf.Key(sha256.New, []byte(token), nil, purpose, 32)
 	if err != nil {
 		panic(err) // only for a length that SHA-256 cannot give
@@ -70,87 +70,87 @@ func derive(token, purpose string) []byte {
 }
 
 // A stranger is why an incoming connection is closed: kind is counted, text is logged and says what to do.
-type stranger struct {
-	kind tracing.Stranger
-	text string
+type handshakeFailure struct {
+	kind    tracing.Stranger
+	message string
 }
 
-func (s *stranger) Error() string { return s.text }
+func (s *handshakeFailure) Error() string { return s.message }
 
-func strange(kind tracing.Stranger, format string, args ...any) error {
-	return &stranger{kind: kind, text: fmt.Sprintf(format, args...)}
+func failHandshakef(kind tracing.Stranger, format string, args ...any) error {
+	return &handshakeFailure{kind: kind, message: fmt.Sprintf(format, args...)}
 }
 
-// guard is what both sides need before, and around, the hello.
-type guard struct {
+// authenticator is what both sides need before, and around, the hello.
+type authenticator struct {
 	credentials *credentials // nil: no TLS
 	token       []byte       // nil: none
 }
 
-func newGuard(s Security, cluster string, complain func(key, text string)) (guard, error) {
+func newAuthenticator(s Security, cluster string, warn func(key, text string)) (authenticator, error) {
 	if err := s.validate(); err != nil {
-		return guard{}, err
+		return authenticator{}, err
 	}
-	g := guard{}
+	g := authenticator{}
 	if s.Token != "" {
-		g.token = derive(s.Token, peerPurpose)
+		g.token = deriveKey(s.Token, peerPurpose)
 	}
 	if !s.tls() {
 		return g, nil
 	}
-	g.credentials = &credentials{files: s.files(), complain: complain}
+	g.credentials = &credentials{files: s.files(), warn: warn}
 	pair, err := g.credentials.load()
 	if err != nil {
-		return guard{}, err
+		return authenticator{}, err
 	}
-	if err := pair.named(pair.cert.Leaf, cluster); err != nil {
-		return guard{}, fmt.Errorf("--peer-cert %s: %w", s.CertFile, err)
+	if err := pair.checkName(pair.cert.Leaf, cluster); err != nil {
+		return authenticator{}, fmt.Errorf("--peer-cert %s: %w", s.CertFile, err)
 	}
 	if err := pair.verify(pair.chain(), cluster); err != nil {
 		// Not fatal: client traffic works without peers, and the files are read again when they change.
-		complain("own certificate", fmt.Sprintf("peers will refuse the certificate of --peer-cert %s, by --peer-ca: %v", s.CertFile, err))
+		warn("own certificate", fmt.Sprintf("peers will refuse the certificate of --peer-cert %s, by --peer-ca: %v", s.CertFile, err))
 	}
 	return g, nil
 }
 
-// shieldClient wraps a dialled connection in TLS, where it is on.
-func (g guard) shieldClient(ctx context.Context, conn net.Conn, cluster string) (net.Conn, error) {
+// clientTLS wraps a dialled connection in TLS, where it is on.
+func (g authenticator) clientTLS(ctx context.Context, conn net.Conn, cluster string) (net.Conn, error) {
 	if g.credentials == nil {
 		return conn, nil
 	}
-	shielded := tls.Client(conn, g.credentials.config(cluster))
-	if err := shielded.HandshakeContext(ctx); err != nil {
+	tlsConn := tls.Client(conn, g.credentials.config(cluster))
+	if err := tlsConn.HandshakeContext(ctx); err != nil {
 		return nil, fmt.Errorf("TLS: %w", err)
 	}
-	return shielded, nil
+	return tlsConn, nil
 }
 
-// shieldServer does the same for an accepted one.
-func (g guard) shieldServer(ctx context.Context, conn net.Conn, cluster string) (net.Conn, error) {
+// serverTLS does the same for an accepted one.
+func (g authenticator) serverTLS(ctx context.Context, conn net.Conn, cluster string) (net.Conn, error) {
 	if g.credentials == nil {
 		return conn, nil
 	}
-	shielded := tls.Server(conn, g.credentials.config(cluster))
-	err := shielded.HandshakeContext(ctx)
+	tlsConn := tls.Server(conn, g.credentials.config(cluster))
+	err := tlsConn.HandshakeContext(ctx)
 	var record tls.RecordHeaderError
 	switch {
 	case err == nil:
-		return shielded, nil
+		return tlsConn, nil
 	case errors.As(err, &record):
-		return nil, strange(tracing.StrangerTLS, "it does not speak TLS: if it is a sidecar, give it --peer-cert, --peer-key and --peer-ca as well")
-	case isSilence(err):
-		return nil, strange(tracing.StrangerSilent, "TLS was not completed: %v", err)
+		return nil, failHandshakef(tracing.StrangerTLS, "it does not speak TLS: if it is a sidecar, give it --peer-cert, --peer-key and --peer-ca as well")
+	case isDisconnectOrTimeout(err):
+		return nil, failHandshakef(tracing.StrangerSilent, "TLS was not completed: %v", err)
 	}
-	return nil, strange(tracing.StrangerTLS, "%v: its --peer-cert must be signed by our --peer-ca, and ours by its, for node.%s", err, cluster)
+	return nil, failHandshakef(tracing.StrangerTLS, "%v: its --peer-cert must be signed by our --peer-ca, and ours by its, for node.%s", err, cluster)
 }
 
-// ask sends a hello and returns the answer's body.
-func (g guard) ask(conn net.Conn, hello []byte) ([]byte, error) {
+// sendHello sends a hello and returns the answer's body.
+func (g authenticator) sendHello(conn net.Conn, hello []byte) ([]byte, error) {
 	if g.token == nil {
 		if _, err := conn.Write(hello); err != nil {
 			return nil, err
 		}
-		whole, err := readSealed(conn)
+		whole, err := readFrame(conn)
 		if err != nil {
 			return nil, err
 		}
@@ -167,7 +167,7 @@ func (g guard) ask(conn net.Conn, hello []byte) ([]byte, error) {
 	if _, err := conn.Write(append(slices.Clone(hello), g.proof("dial", nonces, hello)...)); err != nil {
 		return nil, err
 	}
-	whole, err := readSealed(conn)
+	whole, err := readFrame(conn)
 	if err != nil {
 		return nil, handshakeError(err)
 	}
@@ -187,48 +187,48 @@ func handshakeError(err error) error {
 	switch {
 	case os.IsTimeout(err):
 		return fmt.Errorf("timed out waiting for the peer's handshake: %w", err)
-	case isSilence(err):
+	case isDisconnectOrTimeout(err):
 		return fmt.Errorf("the peer closed the connection during the handshake (if it rejected us, its log has the reason): %w", err)
 	}
 	return fmt.Errorf("invalid handshake from the peer: %w", err)
 }
 
-// hear reads a hello, and returns its body and a function that answers it. The dialling side has to prove first that it
+// receiveHello reads a hello, and returns its body and a function that answers it. The dialling side has to prove first that it
 // knows the token: otherwise a stranger would get something to test tokens on.
-func (g guard) hear(conn net.Conn) (body []byte, reply func(answer []byte) error, err error) {
+func (g authenticator) receiveHello(conn net.Conn) (body []byte, reply func(answer []byte) error, err error) {
 	magic := make([]byte, 4)
 	if _, err := io.ReadFull(conn, magic); err != nil {
-		return nil, nil, unheard(err)
+		return nil, nil, helloReadError(err)
 	}
 	nonces := make([]byte, 64)
 	switch {
 	case string(magic) == helloMagic && g.token == nil:
 	case string(magic) == helloMagic:
-		return nil, nil, strange(tracing.StrangerToken, "a sidecar without a join token: give it the --join-token of this one")
+		return nil, nil, failHandshakef(tracing.StrangerToken, "a sidecar without a join token: give it the --join-token of this one")
 	case string(magic) == tokenMagic && g.token == nil:
-		return nil, nil, strange(tracing.StrangerToken, "a sidecar with a join token, while this one has none: give both the same --join-token")
+		return nil, nil, failHandshakef(tracing.StrangerToken, "a sidecar with a join token, while this one has none: give both the same --join-token")
 	case string(magic) == tokenMagic:
 		if _, err := io.ReadFull(conn, nonces[:32]); err != nil {
-			return nil, nil, unheard(err)
+			return nil, nil, helloReadError(err)
 		}
 		_, _ = rand.Read(nonces[32:])
 		if _, err := conn.Write(nonces[32:]); err != nil {
-			return nil, nil, unheard(err)
+			return nil, nil, helloReadError(err)
 		}
 		if _, err := io.ReadFull(conn, magic); err != nil {
-			return nil, nil, unheard(err)
+			return nil, nil, helloReadError(err)
 		}
 		if string(magic) != helloMagic {
-			return nil, nil, strange(tracing.StrangerGarbage, "it then sends what no sidecar would")
+			return nil, nil, failHandshakef(tracing.StrangerGarbage, "it then sends what no sidecar would")
 		}
 	case magic[0] == 0x16 && magic[1] == 3: // a TLS handshake
-		return nil, nil, strange(tracing.StrangerTLS, "it speaks TLS: if it is a sidecar, give this one --peer-cert, --peer-key and --peer-ca as well")
+		return nil, nil, failHandshakef(tracing.StrangerTLS, "it speaks TLS: if it is a sidecar, give this one --peer-cert, --peer-key and --peer-ca as well")
 	default:
-		return nil, nil, strange(tracing.StrangerGarbage, "it does not speak like a sidecar")
+		return nil, nil, failHandshakef(tracing.StrangerGarbage, "it does not speak like a sidecar")
 	}
-	whole, err := readSealed(conn)
+	whole, err := readFrame(conn)
 	if err != nil {
-		return nil, nil, unheard(err)
+		return nil, nil, helloReadError(err)
 	}
 	if g.token == nil {
 		return whole[2:], func(answer []byte) error { _, err := conn.Write(answer); return err }, nil
@@ -236,10 +236,10 @@ func (g guard) hear(conn net.Conn) (body []byte, reply func(answer []byte) error
 	hello := append(magic, whole...)
 	proof := make([]byte, sha256.Size)
 	if _, err := io.ReadFull(conn, proof); err != nil {
-		return nil, nil, unheard(err)
+		return nil, nil, helloReadError(err)
 	}
 	if !hmac.Equal(proof, g.proof("dial", nonces, hello)) {
-		return nil, nil, strange(tracing.StrangerToken, "it does not know the join token: if it is a sidecar of this cluster, give it the same --join-token")
+		return nil, nil, failHandshakef(tracing.StrangerToken, "it does not know the join token: if it is a sidecar of this cluster, give it the same --join-token")
 	}
 	return whole[2:], func(answer []byte) error {
 		_, err := conn.Write(append(slices.Clone(answer), g.proof("answer", nonces, hello, answer)...))
@@ -249,7 +249,7 @@ func (g guard) hear(conn net.Conn) (body []byte, reply func(answer []byte) error
 
 // proof is what only a holder of the token can compute, for one role, about these bytes, once. All parts but the last
 // contain their length, or have a fixed one.
-func (g guard) proof(role string, parts ...[]byte) []byte {
+func (g authenticator) proof(role string, parts ...[]byte) []byte {
 	mac := hmac.New(sha256.New, g.token)
 	mac.Write(append([]byte(role), 0))
 	for _, part := range parts {
@@ -258,21 +258,21 @@ func (g guard) proof(role string, parts ...[]byte) []byte {
 	return mac.Sum(nil)
 }
 
-// unheard says why a hello could not be read.
-func unheard(err error) error {
+// helloReadError says why a hello could not be read.
+func helloReadError(err error) error {
 	if os.IsTimeout(err) {
-		return strange(tracing.StrangerSilent, "it sent no complete hello within %v: %v", helloTimeout, err)
+		return failHandshakef(tracing.StrangerSilent, "it sent no complete hello within %v: %v", helloTimeout, err)
 	}
-	if isSilence(err) {
-		return strange(tracing.StrangerSilent, "it closed the connection before its hello was complete: %v", err)
+	if isDisconnectOrTimeout(err) {
+		return failHandshakef(tracing.StrangerSilent, "it closed the connection before its hello was complete: %v", err)
 	}
-	return strange(tracing.StrangerGarbage, "it does not speak like a sidecar: %v", err)
+	return failHandshakef(tracing.StrangerGarbage, "it does not speak like a sidecar: %v", err)
 }
 
 // credentials are a node's certificate and its trusted authorities, as the files say now.
 type credentials struct {
-	files    [3]string
-	complain func(key, text string)
+	files [3]string
+	warn  func(key, text string)
 
 	mu    sync.Mutex
 	infos [3]os.FileInfo // of what was loaded, or tried last
@@ -300,7 +300,7 @@ func (p *keyPair) chain() []*x509.Certificate {
 func (c *credentials) config(cluster string) *tls.Config {
 	pair, err := c.load()
 	if err != nil {
-		c.complain("certificate files", fmt.Sprintf("keeping the previous certificate: %v", err))
+		c.warn("certificate files", fmt.Sprintf("keeping the previous certificate: %v", err))
 	}
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
@@ -371,11 +371,11 @@ func (p *keyPair) verify(chain []*x509.Certificate, cluster string) error {
 	if _, err := chain[0].Verify(options); err != nil {
 		return err
 	}
-	return p.named(chain[0], cluster)
+	return p.checkName(chain[0], cluster)
 }
 
-// named says whether a certificate is for the cluster's nodes: exactly, no wildcard.
-func (p *keyPair) named(leaf *x509.Certificate, cluster string) error {
+// checkName says whether a certificate is for the cluster's nodes: exactly, no wildcard.
+func (p *keyPair) checkName(leaf *x509.Certificate, cluster string) error {
 	want := "node." + cluster
 	if !slices.ContainsFunc(leaf.DNSNames, func(name string) bool { return strings.EqualFold(name, want) }) {
 		return fmt.Errorf("the certificate is not for the DNS name %s", want)

@@ -117,11 +117,11 @@ func TestPeersWithCertificatesMeet(t *testing.T) {
 	b := openTestPeer(t, d, secured(withToken))
 	meet(t, a, b)
 	meet(t, b, a)
-	if a.refuses(b.id.node) {
+	if a.isDown(b.id.node) {
 		t.Error("it refuses")
 	}
 	_ = b.close()
-	if !a.refuses(b.id.node) {
+	if !a.isDown(b.id.node) {
 		t.Error("it is gone")
 	}
 	if a.log.String() != "" || b.log.String() != "" {
@@ -279,7 +279,7 @@ func TestTheJoinTokenKeysGossip(t *testing.T) {
 	if got := fmt.Sprintf("%x", key); got != "e3bc38aab69c85e7722da985ff2b2e5aae1a29dcdd92d2e8a027b9f4e6772eac" {
 		t.Error(got)
 	}
-	if bytes.Equal(key, derive("correct horse", peerPurpose)) || bytes.Equal(key, gossipKey("correct horsf")) {
+	if bytes.Equal(key, deriveKey("correct horse", peerPurpose)) || bytes.Equal(key, gossipKey("correct horsf")) {
 		t.Error("keys are shared")
 	}
 }
@@ -289,7 +289,7 @@ func TestPeersWithTheSameJoinTokenMeet(t *testing.T) {
 	a, b := openTestPeer(t, d, secured(Security{Token: "correct horse"})), openTestPeer(t, d, secured(Security{Token: "correct horse"}))
 	meet(t, a, b)
 	meet(t, b, a)
-	if a.refuses(b.id.node) {
+	if a.isDown(b.id.node) {
 		t.Error("it refuses")
 	}
 	both := ca.issue(t.TempDir(), nil, "node.orders")
@@ -299,7 +299,7 @@ func TestPeersWithTheSameJoinTokenMeet(t *testing.T) {
 	// Who has proved itself is told what is wrong.
 	odd := openTestPeer(t, d, func(c *peerConfig, id *peerIdentity) { c.security, id.cluster = a.config.security, "payments" })
 	_, _, err := odd.dial(context.Background(), b.id.node, peerForward)
-	var refused *refusal
+	var refused *rejectedError
 	if !errors.As(err, &refused) || refused.code != codeOtherCluster {
 		t.Errorf("%v", err)
 	}
@@ -367,13 +367,13 @@ func TestAnAnswerMustProveTheJoinToken(t *testing.T) {
 			_, _ = io.ReadFull(conn, make([]byte, 36))
 			_, _ = conn.Write(make([]byte, 32))
 			_, _ = io.ReadFull(conn, make([]byte, 4))
-			_, _ = readSealed(conn)
+			_, _ = readFrame(conn)
 			proof := make([]byte, 32)
 			_, err = io.ReadFull(conn, proof)
 			if !reflect {
 				clear(proof)
 			}
-			a, _ := answer{version: 1, node: node, clusterID: clusterB}.encode()
+			a, _ := helloResponse{version: 1, node: node, clusterID: clusterB}.encode()
 			_, _ = conn.Write(append(a, proof...))
 			impostor <- err
 		}()
@@ -424,7 +424,7 @@ func TestWithoutSecurityOnlyLoopbackPeersAreAccepted(t *testing.T) {
 			network, d := &pipes{from: "192.0.2.1:999"}, &directory{}
 			a := openTestPeer(t, d, func(c *peerConfig, id *peerIdentity) { network.on("127.0.0.1:7947")(c, id); c.security = security })
 			b := openTestPeer(t, d, func(c *peerConfig, id *peerIdentity) { network.on("192.0.2.2:7947")(c, id); c.security = security })
-			open := !security.strangersPossible()
+			open := !security.loopbackOnly()
 			for _, node := range []string{a.id.node, b.id.node} {
 				conn, _, err := b.dial(t.Context(), node, peerForward)
 				if (err == nil) != open {
@@ -461,7 +461,7 @@ func TestRefusalNeedsNoHello(t *testing.T) {
 	node := uuid.NewString()
 	d.set(node, listener.Addr().String())
 	_ = listener.Close()
-	if !p.refuses(node) {
+	if !p.isDown(node) {
 		t.Error("it does not")
 	}
 	if _, _, err := p.dial(context.Background(), node, peerRaft); !errors.Is(err, syscall.ECONNREFUSED) {

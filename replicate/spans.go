@@ -7,18 +7,18 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// traceWithin is how old an entry may be to appear in its trace. A replica that was away gets older ones, for which no
+// maxTracedEntryAge is how old an entry may be to appear in its trace. A replica that was away gets older ones, for which no
 // client has waited.
-const traceWithin = time.Minute
+const maxTracedEntryAge = time.Minute
 
 // traceEntries makes a span, from began until now, in the trace of each entry that has one. An entry carries its trace in
 // raft's Extensions.
-func traceEntries(t *tracing.Tracer, name tracing.SpanName, entries []*raft.Log, began time.Time, attributes ...tracing.Attr) {
+func traceEntries(t *tracing.Tracer, name tracing.SpanName, entries []*raft.Log, startTime time.Time, attributes ...tracing.Attr) {
 	for _, e := range entries {
-		if len(e.Extensions) == 0 || time.Since(e.AppendedAt).Abs() > traceWithin {
+		if len(e.Extensions) == 0 || time.Since(e.AppendedAt).Abs() > maxTracedEntryAge {
 			continue
 		}
-		span := t.Continue(name, e.Extensions, began)
+		span := t.Continue(name, e.Extensions, startTime)
 		span.Set(tracing.AttrIndex.Int64(int64(e.Index)))
 		span.Set(attributes...)
 		span.End()

@@ -16,14 +16,14 @@ import (
 
 // How status streams are kept.
 const (
-	aliveEvery  = 2 * time.Second // the voter sends at least that often; each message wakes every sidecar
-	silentAfter = 5 * time.Second // then the other side dials again
-	backoffMin  = 50 * time.Millisecond
-	backoffMax  = 250 * time.Millisecond // a voter that comes back may soon be active
+	statusHeartbeatInterval = 2 * time.Second // the voter sends at least that often; each message wakes every sidecar
+	statusTimeout           = 5 * time.Second // then the other side dials again
+	backoffMin              = 50 * time.Millisecond
+	backoffMax              = 250 * time.Millisecond // a voter that comes back may soon be active
 )
 
-// facts are what a sidecar answers about itself.
-type facts struct {
+// nodeInfo are what a sidecar answers about itself.
+type nodeInfo struct {
 	ClusterID uuid.UUID `json:"cluster_id"` // zero: unknown
 	HasState  bool      `json:"has_state"`  // its store holds a cluster's state, or is about to
 	Term      uint64    `json:"term"`       // raft's
@@ -35,56 +35,56 @@ type facts struct {
 	Version   string    `json:"version"`
 	Room      bool      `json:"room"` // on its disk, to lead; also false where the version does not say
 
-	Replicas []replicaFacts `json:"replicas,omitempty"` // of the leader only, itself included
+	Replicas []replicaStatus `json:"replicas,omitempty"` // of the leader only, itself included
 }
 
-// replicaFacts are what a leader knows of a replica.
-type replicaFacts struct {
+// replicaStatus are what a leader knows of a replica.
+type replicaStatus struct {
 	Node    string `json:"node"`
 	Lag     uint64 `json:"lag"` // entries
 	InSync  bool   `json:"in_sync"`
 	Contact int64  `json:"contact_ms"` // since its last answer; -1: never in the leader's term
 }
 
-// status is how each sidecar knows who is active. It keeps one stream to every voter, on which that voter says at once when
+// statusService is how each sidecar knows who is active. It keeps one stream to every voter, on which that voter says at once when
 // it becomes active, or no longer is; the highest term wins. The active sidecar stays known when its stream ends: a new one
 // has a higher term.
-type status struct {
-	port    *peerPort
-	self    string // our node id
-	own     func(asker peerIdentity) facts
-	log     *slog.Logger
-	ctx     context.Context
-	cancel  context.CancelFunc
-	running sync.WaitGroup // a goroutine for each voter, two for each incoming stream
+type statusService struct {
+	port      *peerPort
+	self      string // our node id
+	localInfo func(asker peerIdentity) nodeInfo
+	log       *slog.Logger
+	ctx       context.Context
+	cancel    context.CancelFunc
+	running   sync.WaitGroup // a goroutine for each voter, two for each incoming stream
 
-	mu       sync.Mutex
-	closed   bool
-	voters   map[string]*voterStream
-	incoming map[*statusStream]struct{}
-	mine     message   // what we report: kind, term
-	said     uint64    // how often mine changed
-	term     uint64    // the highest with an active sidecar
-	node     string    // who is active in it; "" is nobody any more
-	cluster  uuid.UUID // of the last other sidecar that was active
-	changed  chan struct{}
-	members  configuration
+	mu         sync.Mutex
+	closed     bool
+	voters     map[string]*voterStream
+	incoming   map[*statusStream]struct{}
+	localState message   // what we report: kind, term
+	version    uint64    // how often mine changed
+	term       uint64    // the highest with an active sidecar
+	node       string    // who is active in it; "" is nobody any more
+	cluster    uuid.UUID // of the last other sidecar that was active
+	changed    chan struct{}
+	members    pushedConfiguration
 }
 
-// configuration is raft's members, as the leader says.
-type configuration struct {
+// pushedConfiguration is raft's members, as the leader says.
+type pushedConfiguration struct {
 	term, index uint64
 	members     []string
 	changed     chan struct{}
 }
 
 // openStatus starts to answer status streams; setVoters, to dial them.
-func openStatus(p *peerPort, own func(asker peerIdentity) facts, logger *slog.Logger) *status {
+func openStatus(p *peerPort, own func(asker peerIdentity) nodeInfo, logger *slog.Logger) *statusService {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
 	}
-	s := &status{port: p, self: p.config.identity().node, own: own, log: logger, voters: map[string]*voterStream{},
-		incoming: map[*statusStream]struct{}{}, mine: message{kind: sayNotActive}, said: 1, changed: make(chan struct{})}
+	s := &statusService{port: p, self: p.config.identity().node, localInfo: own, log: logger, voters: map[string]*voterStream{},
+		incoming: map[*statusStream]struct{}{}, localState: message{kind: msgNotActive}, version: 1, changed: make(chan struct{})}
 	s.members.changed = make(chan struct{})
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	p.handle(peerStatus, s.serve)
@@ -92,7 +92,7 @@ func openStatus(p *peerPort, own func(asker peerIdentity) facts, logger *slog.Lo
 }
 
 // close ends every stream.
-func (s *status) close() {
+func (s *statusService) close() {
 	s.mu.Lock()
 	s.closed = true
 	streams := make([]*statusStream, 0, len(s.incoming))
@@ -108,42 +108,42 @@ func (s *status) close() {
 }
 
 // publish tells all, at once, whether this sidecar is active.
-func (s *status) publish(active bool, term uint64) {
+func (s *statusService) publish(active bool, term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mine = message{kind: sayNotActive, term: term}
+	s.localState = message{kind: msgNotActive, term: term}
 	if active {
-		s.mine.kind = sayActive
+		s.localState.kind = msgActive
 	}
-	s.said++
-	s.learn(s.self, s.mine)
-	s.push()
+	s.version++
+	s.updateActive(s.self, s.localState)
+	s.wakeWriters()
 }
 
 // active returns the active sidecar, as far as known, perhaps ourselves; node "": unknown. changed is closed at the next
 // change.
-func (s *status) active() (term uint64, node string, changed <-chan struct{}) {
+func (s *statusService) active() (term uint64, node string, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.term, s.node, s.changed
 }
 
 // activeCluster is for a node that never had a copy, and so has no cluster id of its own.
-func (s *status) activeCluster() uuid.UUID {
+func (s *statusService) activeCluster() uuid.UUID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.cluster
 }
 
-// learn takes a node's message about itself. Its messages come in order: one that was active and says that it is not, is
+// updateActive takes a node's message about itself. Its messages come in order: one that was active and says that it is not, is
 // not, whatever term it knows of.
-func (s *status) learn(from string, m message) {
+func (s *statusService) updateActive(from string, m message) {
 	switch {
-	case m.kind == sayActive && m.term > s.term:
+	case m.kind == msgActive && m.term > s.term:
 		s.term, s.node = m.term, from
-	case m.kind == sayActive && m.term == s.term && s.node == "":
+	case m.kind == msgActive && m.term == s.term && s.node == "":
 		s.node = from
-	case m.kind == sayNotActive && s.node == from:
+	case m.kind == msgNotActive && s.node == from:
 		s.node = ""
 	default:
 		return
@@ -153,49 +153,49 @@ func (s *status) learn(from string, m message) {
 }
 
 // pushConfiguration is the leader's: raft's members in the configuration at index. Other sidecars hear of it too.
-func (s *status) pushConfiguration(term, index uint64, members []string) {
+func (s *statusService) pushConfiguration(term, index uint64, members []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(members) > maxMembers || slices.ContainsFunc(members, func(id string) bool { _, err := uuid.Parse(id); return err != nil }) {
+	if len(members) > maxConfigMembers || slices.ContainsFunc(members, func(id string) bool { _, err := uuid.Parse(id); return err != nil }) {
 		s.log.Error("the configuration cannot be sent to the others", "members", members)
 		return
 	}
-	s.adopt(term, index, members)
-	s.push()
+	s.updateConfiguration(term, index, members)
+	s.wakeWriters()
 }
 
 // configuration returns the newest one received; index 0: none. changed is closed at the next.
-func (s *status) configuration() (term, index uint64, members []string, changed <-chan struct{}) {
+func (s *statusService) configuration() (term, index uint64, members []string, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.members.term, s.members.index, s.members.members, s.members.changed
 }
 
-// adopt keeps the newer configuration: a later term may reuse an index.
-func (s *status) adopt(term, index uint64, members []string) {
+// updateConfiguration keeps the newer configuration: a later term may reuse an index.
+func (s *statusService) updateConfiguration(term, index uint64, members []string) {
 	if old := &s.members; term > old.term || term == old.term && index > old.index {
 		close(old.changed)
-		s.members = configuration{term: term, index: index, members: slices.Clone(members), changed: make(chan struct{})}
+		s.members = pushedConfiguration{term: term, index: index, members: slices.Clone(members), changed: make(chan struct{})}
 	}
 }
 
-// push wakes the writers of the incoming streams.
-func (s *status) push() {
+// wakeWriters wakes the writers of the incoming streams.
+func (s *statusService) wakeWriters() {
 	for stream := range s.incoming {
-		stream.nudge()
+		stream.wakeWriter()
 	}
 }
 
 // statusStream is an incoming stream. Its reader is its first goroutine.
 type statusStream struct {
-	conn  net.Conn
-	from  peerIdentity
-	wake  chan struct{}
-	done  chan struct{} // closed when the reader ends
-	asked bool          // facts are due; status.mu
+	conn          net.Conn
+	from          peerIdentity
+	wake          chan struct{}
+	done          chan struct{} // closed when the reader ends
+	infoRequested bool          // facts are due; status.mu
 }
 
-func (t *statusStream) nudge() {
+func (t *statusStream) wakeWriter() {
 	select {
 	case t.wake <- struct{}{}:
 	default:
@@ -203,7 +203,7 @@ func (t *statusStream) nudge() {
 }
 
 // serve answers a stream: our state now, then each change.
-func (s *status) serve(conn net.Conn, from peerIdentity) {
+func (s *statusService) serve(conn net.Conn, from peerIdentity) {
 	defer conn.Close()
 	t := &statusStream{conn: conn, from: from, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	s.mu.Lock()
@@ -215,17 +215,17 @@ func (s *status) serve(conn net.Conn, from peerIdentity) {
 	s.running.Add(2)
 	s.mu.Unlock()
 	defer s.running.Done()
-	go s.tell(t)
+	go s.writeLoop(t)
 	for r := newMessageReader(conn); ; {
 		m, err := r.next()
 		if err != nil {
 			break
 		}
-		if m.kind == sayAsk {
+		if m.kind == msgInfoRequest {
 			s.mu.Lock()
-			t.asked = true
+			t.infoRequested = true
 			s.mu.Unlock()
-			t.nudge()
+			t.wakeWriter()
 		}
 	}
 	close(t.done)
@@ -234,31 +234,31 @@ func (s *status) serve(conn net.Conn, from peerIdentity) {
 	s.mu.Unlock()
 }
 
-// tell writes what a stream has not yet been sent.
-func (s *status) tell(t *statusStream) {
+// writeLoop writes what a stream has not yet been sent.
+func (s *statusService) writeLoop(t *statusStream) {
 	defer s.running.Done()
 	defer t.conn.Close()
-	alive := time.NewTicker(aliveEvery)
+	alive := time.NewTicker(statusHeartbeatInterval)
 	defer alive.Stop()
 	var said, term, index uint64
 	for {
 		own := s.port.config.identity()
 		var out []byte
 		s.mu.Lock()
-		if s.said != said {
-			said = s.said
-			out = s.mine.append(out, own)
+		if s.version != said {
+			said = s.version
+			out = s.localState.append(out, own)
 		}
 		if c := s.members; c.term != term || c.index != index {
 			term, index = c.term, c.index
-			out = message{kind: sayConfiguration, term: term, index: index, members: c.members}.append(out, own)
+			out = message{kind: msgConfiguration, term: term, index: index, members: c.members}.append(out, own)
 		}
-		asked, now := t.asked, s.term
-		t.asked = false
+		asked, now := t.infoRequested, s.term
+		t.infoRequested = false
 		s.mu.Unlock()
 		if asked {
-			about := s.own(t.from)
-			out = message{kind: sayFacts, facts: &about}.append(out, own)
+			about := s.localInfo(t.from)
+			out = message{kind: msgInfoResponse, info: &about}.append(out, own)
 		}
 		if out == nil {
 			select {
@@ -267,10 +267,10 @@ func (s *status) tell(t *statusStream) {
 			case <-t.done:
 				return
 			case <-alive.C:
-				out = message{kind: sayAlive, term: now}.append(nil, own)
+				out = message{kind: msgHeartbeat, term: now}.append(nil, own)
 			}
 		}
-		_ = t.conn.SetWriteDeadline(time.Now().Add(silentAfter))
+		_ = t.conn.SetWriteDeadline(time.Now().Add(statusTimeout))
 		if _, err := t.conn.Write(out); err != nil {
 			return
 		}
@@ -281,7 +281,7 @@ func (s *status) tell(t *statusStream) {
 type voterStream struct {
 	node   string
 	cancel context.CancelFunc
-	again  chan struct{} // stop waiting
+	redial chan struct{} // stop waiting
 	addr   string        // the last one dialled; status.mu
 	abort  func()        // ends that dial or stream; status.mu
 	up     bool          // there is a stream; status.mu
@@ -289,7 +289,7 @@ type voterStream struct {
 
 // setVoters sets the voters to keep streams to. Call it again when an address may have changed: a voter that has moved is
 // dialled at once.
-func (s *status) setVoters(nodes []string) {
+func (s *statusService) setVoters(nodes []string) {
 	addrs := map[string]string{}
 	for _, node := range nodes {
 		if node != s.self {
@@ -314,7 +314,7 @@ func (s *status) setVoters(nodes []string) {
 		}
 		if moved || !v.up { // perhaps it has just come back
 			select {
-			case v.again <- struct{}{}:
+			case v.redial <- struct{}{}:
 			default:
 			}
 		}
@@ -322,7 +322,7 @@ func (s *status) setVoters(nodes []string) {
 	for node := range addrs {
 		if s.voters[node] == nil {
 			ctx, cancel := context.WithCancel(s.ctx)
-			v := &voterStream{node: node, cancel: cancel, abort: func() {}, again: make(chan struct{}, 1)}
+			v := &voterStream{node: node, cancel: cancel, abort: func() {}, redial: make(chan struct{}, 1)}
 			s.voters[node] = v
 			s.running.Go(func() { s.follow(ctx, v) })
 		}
@@ -330,12 +330,12 @@ func (s *status) setVoters(nodes []string) {
 }
 
 // follow keeps the stream to one voter.
-func (s *status) follow(ctx context.Context, v *voterStream) {
+func (s *statusService) follow(ctx context.Context, v *voterStream) {
 	var wait time.Duration
 	var lost time.Time // since when there is no stream
 	told := false
 	for {
-		began := time.Now()
+		startTime := time.Now()
 		err := s.listen(ctx, v, func() {
 			if told {
 				s.log.Info("the status stream is back", "voter", v.node)
@@ -348,18 +348,18 @@ func (s *status) follow(ctx context.Context, v *voterStream) {
 		if lost.IsZero() {
 			lost = time.Now()
 		}
-		if !told && time.Since(lost) > silentAfter {
+		if !told && time.Since(lost) > statusTimeout {
 			told = true
 			s.log.Warn("no status stream to a voter: if it becomes active, this is noticed late; retrying", "voter", v.node, "err", err)
 		}
-		if time.Since(began) > backoffMax {
+		if time.Since(startTime) > backoffMax {
 			wait = 0
 		}
 		wait = min(max(2*wait, backoffMin), backoffMax)
 		timer := time.NewTimer(wait/2 + rand.N(wait/2))
 		select {
 		case <-timer.C:
-		case <-v.again:
+		case <-v.redial:
 			timer.Stop()
 			wait = 0
 		case <-ctx.Done():
@@ -369,14 +369,14 @@ func (s *status) follow(ctx context.Context, v *voterStream) {
 	}
 }
 
-func (s *status) isUp(v *voterStream, up bool) {
+func (s *statusService) setUp(v *voterStream, up bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	v.up = up
 }
 
 // listen dials a voter and reads its messages until the stream ends.
-func (s *status) listen(ctx context.Context, v *voterStream, connected func()) error {
+func (s *statusService) listen(ctx context.Context, v *voterStream, connected func()) error {
 	addr, _ := s.port.config.resolve(v.node)
 	attempt, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -389,16 +389,16 @@ func (s *status) listen(ctx context.Context, v *voterStream, connected func()) e
 	}
 	defer conn.Close()
 	defer context.AfterFunc(attempt, func() { _ = conn.Close() })()
-	s.isUp(v, true)
-	defer s.isUp(v, false)
+	s.setUp(v, true)
+	defer s.setUp(v, false)
 	connected()
 	for r := newMessageReader(conn); ; {
-		_ = conn.SetReadDeadline(time.Now().Add(silentAfter))
+		_ = conn.SetReadDeadline(time.Now().Add(statusTimeout))
 		m, err := r.next()
 		if err != nil {
 			return err
 		}
-		if err := s.heard(ctx, who, m); err != nil {
+		if err := s.handleMessage(ctx, who, m); err != nil {
 			return err
 		}
 	}
@@ -406,53 +406,53 @@ func (s *status) listen(ctx context.Context, v *voterStream, connected func()) e
 
 var errOtherCluster = errors.New("it is in another cluster now")
 
-// heard takes a voter's message.
-func (s *status) heard(ctx context.Context, who peerIdentity, m message) error {
-	if m.kind != sayActive && m.kind != sayNotActive && m.kind != sayConfiguration {
+// handleMessage takes a voter's message.
+func (s *statusService) handleMessage(ctx context.Context, who peerIdentity, m message) error {
+	if m.kind != msgActive && m.kind != msgNotActive && m.kind != msgConfiguration {
 		return nil
 	}
 	// Either side may have learnt its cluster id since the hello: the next one will separate them.
 	if own := s.port.config.identity(); m.clusterID != own.clusterID && m.clusterID != uuid.Nil && own.clusterID != uuid.Nil {
 		return errOtherCluster
 	}
-	if m.kind == sayActive && m.node != who.node {
+	if m.kind == msgActive && m.node != who.node {
 		return fmt.Errorf("node %s says that %s is active", who.node, m.node)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case ctx.Err() != nil: // no longer a voter
-	case m.kind == sayConfiguration:
-		s.adopt(m.term, m.index, m.members)
+	case m.kind == msgConfiguration:
+		s.updateConfiguration(m.term, m.index, m.members)
 	default:
-		if s.learn(who.node, m); s.node == who.node {
+		if s.updateActive(who.node, m); s.node == who.node {
 			s.cluster = m.clusterID
 		}
 	}
 	return nil
 }
 
-// ask gives what a sidecar says of itself now.
-func (s *status) ask(ctx context.Context, node string) (facts, error) {
-	ctx, cancel := context.WithTimeout(ctx, silentAfter)
+// query gives what a sidecar says of itself now.
+func (s *statusService) query(ctx context.Context, node string) (nodeInfo, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	conn, _, err := s.port.dial(ctx, node, peerStatus)
 	if err != nil {
-		return facts{}, err
+		return nodeInfo{}, err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	if _, err := conn.Write(message{kind: sayAsk}.append(nil, peerIdentity{})); err != nil {
-		return facts{}, fmt.Errorf("asking node %s: %w", node, err)
+	if _, err := conn.Write(message{kind: msgInfoRequest}.append(nil, peerIdentity{})); err != nil {
+		return nodeInfo{}, fmt.Errorf("asking node %s: %w", node, err)
 	}
 	for r := newMessageReader(conn); ; {
 		m, err := r.next()
 		if err != nil {
-			return facts{}, fmt.Errorf("asking node %s: %w", node, errors.Join(err, ctx.Err()))
+			return nodeInfo{}, fmt.Errorf("asking node %s: %w", node, errors.Join(err, ctx.Err()))
 		}
-		if m.kind == sayFacts {
-			return *m.facts, nil
+		if m.kind == msgInfoResponse {
+			return *m.info, nil
 		}
 	}
 }

@@ -21,8 +21,8 @@ import (
 // statusPeer is a peer port with its status streams, on a network within a bubble.
 type statusPeer struct {
 	*testPeer
-	*status
-	about facts
+	*statusService
+	about nodeInfo
 }
 
 // statusNet makes them.
@@ -43,13 +43,13 @@ func (n *statusNet) open(changes ...func(*peerConfig, *peerIdentity)) *statusPee
 			change(c, id)
 		}
 	})
-	p.status = openStatus(p.peerPort, func(peerIdentity) facts { return p.about }, p.config.logger)
+	p.statusService = openStatus(p.peerPort, func(peerIdentity) nodeInfo { return p.about }, p.config.logger)
 	return p
 }
 
 // stop ends it as a process would.
 func (p *statusPeer) stop() {
-	p.status.close()
+	p.statusService.close()
 	_ = p.peerPort.close()
 }
 
@@ -81,7 +81,7 @@ func TestWhoIsActiveIsKnownAtOnce(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		began := time.Now()
+		startTime := time.Now()
 		_, _, changed := peers[4].active()
 		for term := uint64(1); term < 9; term += 2 {
 			a.publish(true, term)
@@ -102,7 +102,7 @@ func TestWhoIsActiveIsKnownAtOnce(t *testing.T) {
 		default:
 			t.Error("the change was not told")
 		}
-		if passed := time.Since(began); passed != 0 {
+		if passed := time.Since(startTime); passed != 0 {
 			t.Errorf("it took %v", passed)
 		}
 	})
@@ -204,14 +204,14 @@ func TestAVoterThatHasMovedIsDialledAtOnce(t *testing.T) {
 			f.setVoters([]string{node})
 			time.Sleep(2*time.Second + 345*time.Millisecond)
 			synctest.Wait()
-			began := time.Now()
+			startTime := time.Now()
 			a := n.open(func(_ *peerConfig, id *peerIdentity) { id.node = node })
 			defer a.stop()
 			a.publish(true, 1)
 			f.setVoters([]string{node})
 			f.says(1, node)
-			if time.Since(began) != 0 {
-				t.Errorf("after %v", time.Since(began))
+			if time.Since(startTime) != 0 {
+				t.Errorf("after %v", time.Since(startTime))
 			}
 		})
 	}
@@ -253,7 +253,7 @@ func TestASilentVoterIsDialledAgain(t *testing.T) {
 		v.handle(peerStatus, func(conn net.Conn, _ peerIdentity) { silent <- conn })
 		f.setVoters([]string{v.id.node})
 		synctest.Wait()
-		time.Sleep(silentAfter - time.Millisecond)
+		time.Sleep(statusTimeout - time.Millisecond)
 		synctest.Wait()
 		if len(silent) != 1 {
 			t.Errorf("dialled %d times", len(silent))
@@ -312,9 +312,9 @@ func TestASidecarAnswersForItself(t *testing.T) {
 		a, b := n.open(), n.open()
 		defer a.stop()
 		defer b.stop()
-		b.about = facts{ClusterID: clusterA, HasState: true, Term: 7, LastTerm: 6, LastIndex: 1 << 60, Role: "voter", Leader: a.id.node, Expect: 3, Version: "1.2.3"}
+		b.about = nodeInfo{ClusterID: clusterA, HasState: true, Term: 7, LastTerm: 6, LastIndex: 1 << 60, Role: "voter", Leader: a.id.node, Expect: 3, Version: "1.2.3"}
 		for range 3 {
-			got, err := a.ask(t.Context(), b.id.node)
+			got, err := a.query(t.Context(), b.id.node)
 			if err != nil || !reflect.DeepEqual(got, b.about) {
 				t.Errorf("%+v, %v", got, err)
 			}
@@ -323,13 +323,13 @@ func TestASidecarAnswersForItself(t *testing.T) {
 		if n := b.metrics.Value(tracing.PeerConnections); n != 0 {
 			t.Errorf("%d connections left", n)
 		}
-		if _, err := a.ask(t.Context(), uuid.NewString()); err == nil {
+		if _, err := a.query(t.Context(), uuid.NewString()); err == nil {
 			t.Error("an unknown node answered")
 		}
 		b.handle(peerStatus, func(conn net.Conn, _ peerIdentity) { _, _ = io.Copy(io.Discard, conn); _ = conn.Close() })
-		began := time.Now()
-		if _, err := a.ask(t.Context(), b.id.node); err == nil || time.Since(began) != silentAfter {
-			t.Errorf("after %v: %v", time.Since(began), err)
+		startTime := time.Now()
+		if _, err := a.query(t.Context(), b.id.node); err == nil || time.Since(startTime) != statusTimeout {
+			t.Errorf("after %v: %v", time.Since(startTime), err)
 		}
 	})
 }
@@ -359,7 +359,7 @@ func TestARemovedNodeLearnsOfIt(t *testing.T) {
 		_, _, _, changed = removed.configuration()
 		a.pushConfiguration(3, 44, []string{a.id.node, b.id.node})
 		b.pushConfiguration(2, 99, []string{removed.id.node}) // an old leader's
-		b.pushConfiguration(4, 42, slices.Repeat([]string{b.id.node}, maxMembers+1))
+		b.pushConfiguration(4, 42, slices.Repeat([]string{b.id.node}, maxConfigMembers+1))
 		b.pushConfiguration(4, 42, []string{"b"})
 		hears(3, 44, a.id.node, b.id.node)
 		select {
@@ -404,13 +404,13 @@ func TestAVoterOfAnotherClusterIsNotBelieved(t *testing.T) {
 func TestNonsenseEndsAStream(t *testing.T) {
 	stranger := peerIdentity{cluster: "orders", clusterID: clusterA, node: uuid.NewString()}
 	for name, say := range map[string][]byte{
-		"of somebody else":   message{kind: sayActive, term: 9}.append(nil, stranger),
+		"of somebody else":   message{kind: msgActive, term: 9}.append(nil, stranger),
 		"too long":           {0, 1, 0, 1, 1},
 		"empty":              {0, 0, 0, 0},
-		"cut off":            {0, 0, 0, 3, sayActive, 1, 2},
-		"members cut off":    append([]byte{0, 0, 0, 34, sayConfiguration}, append(make([]byte, 32), 1)...),
-		"too many members":   append([]byte{0, 0, 4, 0x32, sayConfiguration}, append(append(make([]byte, 32), maxMembers+1), make([]byte, 1040)...)...),
-		"facts of no object": {0, 0, 0, 3, sayFacts, '[', ']'},
+		"cut off":            {0, 0, 0, 3, msgActive, 1, 2},
+		"members cut off":    append([]byte{0, 0, 0, 34, msgConfiguration}, append(make([]byte, 32), 1)...),
+		"too many members":   append([]byte{0, 0, 4, 0x32, msgConfiguration}, append(append(make([]byte, 32), maxConfigMembers+1), make([]byte, 1040)...)...),
+		"facts of no object": {0, 0, 0, 3, msgInfoResponse, '[', ']'},
 	} {
 		inStatusNet(t, func(t *testing.T, n *statusNet) {
 			v, f := n.open(), n.open()
@@ -437,10 +437,10 @@ func TestNonsenseEndsAStream(t *testing.T) {
 func TestLaterVersionsMaySayMore(t *testing.T) {
 	own := peerIdentity{clusterID: clusterA, node: uuid.NewString()}
 	for _, m := range []message{
-		{kind: sayActive, clusterID: clusterA, term: 1 << 50, node: own.node},
-		{kind: sayNotActive, clusterID: clusterA, term: 4},
-		{kind: sayAlive, term: 5},
-		{kind: sayConfiguration, clusterID: clusterA, term: 6, index: 7, members: []string{own.node, uuid.NewString()}},
+		{kind: msgActive, clusterID: clusterA, term: 1 << 50, node: own.node},
+		{kind: msgNotActive, clusterID: clusterA, term: 4},
+		{kind: msgHeartbeat, term: 5},
+		{kind: msgConfiguration, clusterID: clusterA, term: 6, index: 7, members: []string{own.node, uuid.NewString()}},
 	} {
 		b := m.append(nil, own)
 		got, err := decodeMessage(append(b[4:], "more"...))
@@ -448,9 +448,9 @@ func TestLaterVersionsMaySayMore(t *testing.T) {
 			t.Errorf("%+v came as %+v, %v", m, got, err)
 		}
 	}
-	got, err := decodeMessage(append([]byte{sayFacts}, `{"role":"voter","later":[1,{"x":2}],"term":3}`...))
-	if err != nil || !reflect.DeepEqual(*got.facts, facts{Role: "voter", Term: 3}) {
-		t.Errorf("%+v, %v", got.facts, err)
+	got, err := decodeMessage(append([]byte{msgInfoResponse}, `{"role":"voter","later":[1,{"x":2}],"term":3}`...))
+	if err != nil || !reflect.DeepEqual(*got.info, nodeInfo{Role: "voter", Term: 3}) {
+		t.Errorf("%+v, %v", got.info, err)
 	}
 }
 
@@ -458,26 +458,26 @@ func TestLaterVersionsMaySayMore(t *testing.T) {
 func FuzzPeerBytes(f *testing.F) {
 	own := peerIdentity{cluster: "orders", clusterID: clusterA, node: uuid.NewString()}
 	h, _ := hello{kind: peerRaft, version: 1, from: own}.encode()
-	a, _ := answer{version: 1, node: uuid.New(), message: "no"}.encode()
+	a, _ := helloResponse{version: 1, node: uuid.New(), message: "no"}.encode()
 	f.Add(h[6:])
 	f.Add(a[2:])
-	f.Add(message{kind: sayActive, term: 3}.append(nil, own)[4:])
-	f.Add(message{kind: sayConfiguration, members: []string{own.node}}.append(nil, own)[4:])
-	f.Add(message{kind: sayFacts, facts: &facts{Role: "voter"}}.append(nil, own)[4:])
+	f.Add(message{kind: msgActive, term: 3}.append(nil, own)[4:])
+	f.Add(message{kind: msgConfiguration, members: []string{own.node}}.append(nil, own)[4:])
+	f.Add(message{kind: msgInfoResponse, info: &nodeInfo{Role: "voter"}}.append(nil, own)[4:])
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if h, err := decodeHello(b); err == nil && len(b) <= maxHello {
+		if h, err := decodeHello(b); err == nil && len(b) <= maxHelloSize {
 			again, err := h.encode()
 			if err != nil || !bytes.HasPrefix(b, again[6:]) {
 				t.Errorf("%x came from %x, %v", again, b, err)
 			}
 		}
-		if a, err := decodeAnswer(b); err == nil && len(b) <= maxHello {
+		if a, err := decodeHelloResponse(b); err == nil && len(b) <= maxHelloSize {
 			again, err := a.encode()
 			if err != nil || !bytes.HasPrefix(b, again[2:]) {
 				t.Errorf("%x came from %x, %v", again, b, err)
 			}
 		}
-		if m, err := decodeMessage(b); err == nil && m.kind == sayConfiguration {
+		if m, err := decodeMessage(b); err == nil && m.kind == msgConfiguration {
 			if again := m.append(nil, peerIdentity{clusterID: m.clusterID}); !bytes.HasPrefix(b, again[4:]) {
 				t.Errorf("%x came from %x", again, b)
 			}

@@ -18,16 +18,16 @@ import (
 //
 //	6 bytes of the first cluster's id, version 8 and 12 bits of count, 8 bytes at random
 
-// nextCluster returns the id for the successor of that cluster.
-func nextCluster(id uuid.UUID) uuid.UUID {
+// nextClusterID returns the id for the successor of that cluster.
+func nextClusterID(id uuid.UUID) uuid.UUID {
 	next := uuid.New()
 	copy(next[:6], id[:6])
-	binary.BigEndian.PutUint16(next[6:], 8<<12|min(recoveries(id)+1, 1<<12-1))
+	binary.BigEndian.PutUint16(next[6:], 8<<12|min(recoveryCount(id)+1, 1<<12-1))
 	return next
 }
 
-// recoveries is how often the cluster of that id was lost before.
-func recoveries(id uuid.UUID) uint16 {
+// recoveryCount is how often the cluster of that id was lost before.
+func recoveryCount(id uuid.UUID) uint16 {
 	if id.Version() != 8 {
 		return 0
 	}
@@ -39,7 +39,7 @@ func recoveries(id uuid.UUID) uint16 {
 func Supersedes(id, other string) bool {
 	a, errA := uuid.Parse(id)
 	b, errB := uuid.Parse(other)
-	return errA == nil && errB == nil && a != b && a.Version() == 8 && [6]byte(a[:6]) == [6]byte(b[:6]) && recoveries(a) >= recoveries(b)
+	return errA == nil && errB == nil && a != b && a.Version() == 8 && [6]byte(a[:6]) == [6]byte(b[:6]) && recoveryCount(a) >= recoveryCount(b)
 }
 
 // Led says that an active sidecar is known, and heard: gossip needs some ten seconds to give up a dead one.
@@ -57,7 +57,7 @@ func (n *Node) Led() bool {
 // Follows says whether the copy here has grown since it was opened, and so was not just lying idle.
 func (n *Node) Follows() bool {
 	r := n.running.Load()
-	return r != nil && r.raft.LastIndex() > r.began
+	return r != nil && r.raft.LastIndex() > r.startIndex
 }
 
 // Heir names the successor of a lost cluster.
@@ -74,26 +74,26 @@ type Heir struct {
 // Gossip takes up to a minute to give up most members at once, so their peer ports are asked.
 func (n *Node) Heir(ctx context.Context, impatient bool) Heir {
 	m := n.membership
-	own := m.facts(peerIdentity{})
+	own := m.info(peerIdentity{})
 	var servers []raft.Server
 	if r := n.running.Load(); r != nil {
 		newest := r.raft.GetConfiguration()
 		servers = newest.Configuration().Servers
 	}
 	others := slices.DeleteFunc(slices.Clone(m.gossip.members()), func(other gossipMember) bool {
-		return other.ID == n.ID() || other.State != gossipAlive || other.Tags[tagWish] == WishClient
+		return other.ID == n.ID() || other.State != gossipAlive || other.Tags[tagRequestedRole] == WishClient
 	})
 	holds := func(other gossipMember) bool {
 		return other.Tags[tagRole] == RoleVoter || other.Tags[tagRole] == RoleStandby
 	}
 	if own.LastIndex == 0 { // it is left to sidecars with a copy, else to lower ids
 		for _, other := range others {
-			if holds(other) && !m.port.refuses(other.ID) {
+			if holds(other) && !m.port.isDown(other.ID) {
 				return Heir{Node: other.ID, Copy: true}
 			}
 		}
 		for _, other := range others {
-			if other.ID < n.ID() && !m.port.refuses(other.ID) {
+			if other.ID < n.ID() && !m.port.isDown(other.ID) {
 				return Heir{Node: other.ID}
 			}
 		}
@@ -102,28 +102,28 @@ func (n *Node) Heir(ctx context.Context, impatient bool) Heir {
 			return !holds(other) && !slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == other.ID })
 		})
 	}
-	answers := slices.DeleteFunc(m.bootstrap.askAll(ctx, others), func(a bootstrapAnswer) bool { return a.facts == nil && m.port.refuses(a.id) })
+	answers := slices.DeleteFunc(m.bootstrap.queryAll(ctx, others), func(a queryResult) bool { return a.info == nil && m.port.isDown(a.id) })
 	voters, answering := 0, 0
 	for _, s := range servers {
 		if s.Suffrage != raft.Voter {
 			continue
 		}
 		voters++
-		if s.ID == n.id || slices.ContainsFunc(answers, func(a bootstrapAnswer) bool { return a.facts != nil && a.id == string(s.ID) }) {
+		if s.ID == n.id || slices.ContainsFunc(answers, func(a queryResult) bool { return a.info != nil && a.id == string(s.ID) }) {
 			answering++
 		}
 	}
 	if answering > voters/2 {
 		return Heir{Why: fmt.Sprintf("%d of %d voters answer: they can elect an active one", answering, voters)}
 	}
-	return inherit(bootstrapAnswer{n.ID(), &own}, answers, impatient)
+	return pickSuccessor(queryResult{n.ID(), &own}, answers, impatient)
 }
 
-// inherit chooses among them and ourselves.
-func inherit(own bootstrapAnswer, answers []bootstrapAnswer, impatient bool) Heir {
+// pickSuccessor chooses among them and ourselves.
+func pickSuccessor(own queryResult, answers []queryResult, impatient bool) Heir {
 	best := own
 	for _, a := range answers {
-		if a.facts == nil {
+		if a.info == nil {
 			if !impatient {
 				return Heir{Why: fmt.Sprintf("%s does not answer on its peer port, and may have more of the log", a.id)}
 			}
@@ -133,15 +133,15 @@ func inherit(own bootstrapAnswer, answers []bootstrapAnswer, impatient bool) Hei
 			best = a
 		}
 	}
-	return Heir{Node: best.id, Copy: best.facts.LastIndex > 0}
+	return Heir{Node: best.id, Copy: best.info.LastIndex > 0}
 }
 
 // compareLogs is below 0 if b has more of the log than a.
-func compareLogs(a, b bootstrapAnswer) int {
-	if c := int64(a.facts.LastTerm) - int64(b.facts.LastTerm); c != 0 {
+func compareLogs(a, b queryResult) int {
+	if c := int64(a.info.LastTerm) - int64(b.info.LastTerm); c != 0 {
 		return int(c)
 	}
-	return int(int64(a.facts.LastIndex) - int64(b.facts.LastIndex))
+	return int(int64(a.info.LastIndex) - int64(b.info.LastIndex))
 }
 
 // Found makes a data directory without a copy of the log a new cluster, the successor of the one of that id: for when no
@@ -152,7 +152,7 @@ func Found(dir, after string, term uint64) error {
 		return fmt.Errorf("the id of the cluster that was lost: %w", err)
 	}
 	var fresh bool
-	if err := offline(dir, func(s *store.Store) (err error) { fresh, err = s.Fresh(); return err }); err != nil {
+	if err := withOfflineStore(dir, func(s *store.Store) (err error) { fresh, err = s.Fresh(); return err }); err != nil {
 		return err
 	}
 	if !fresh { // it has left its cluster some time ago
@@ -165,7 +165,7 @@ func Found(dir, after string, term uint64) error {
 		return err
 	}
 	err = s.Bootstrap(raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(s.ID()), Address: raft.ServerAddress(s.ID())}}},
-		term+1, map[string][]byte{clusterIDKey: []byte(nextCluster(lost).String())})
+		term+1, map[string][]byte{clusterIDKey: []byte(nextClusterID(lost).String())})
 	return errors.Join(err, s.Close())
 }
 

@@ -11,8 +11,8 @@ import (
 
 func TestWhatGoesOnAfterALostClusterIsKnownByItsID(t *testing.T) {
 	first := uuid.New()
-	second := nextCluster(first)
-	third, rival := nextCluster(second), nextCluster(second)
+	second := nextClusterID(first)
+	third, rival := nextClusterID(second), nextClusterID(second)
 	for name, c := range map[string]struct {
 		id, other uuid.UUID
 		want      bool
@@ -20,7 +20,7 @@ func TestWhatGoesOnAfterALostClusterIsKnownByItsID(t *testing.T) {
 		"its follower": {second, first, true}, "a later one": {third, first, true}, "the next but one": {third, second, true},
 		"the one before": {first, second, false}, "itself": {second, second, false}, "the first itself": {first, first, false},
 		"another that went on": {rival, third, true}, "and the other way": {third, rival, true},
-		"a stranger": {nextCluster(uuid.New()), first, false}, "a new one": {uuid.New(), first, false},
+		"a stranger": {nextClusterID(uuid.New()), first, false}, "a new one": {uuid.New(), first, false},
 	} {
 		if got := Supersedes(c.id.String(), c.other.String()); got != c.want {
 			t.Errorf("%s: %v", name, got)
@@ -32,26 +32,26 @@ func TestWhatGoesOnAfterALostClusterIsKnownByItsID(t *testing.T) {
 }
 
 func TestTheOneWithTheMostOfTheLogInherits(t *testing.T) {
-	has := func(id string, term, index uint64) bootstrapAnswer {
-		return bootstrapAnswer{id, &facts{LastTerm: term, LastIndex: index}}
+	has := func(id string, term, index uint64) queryResult {
+		return queryResult{id, &nodeInfo{LastTerm: term, LastIndex: index}}
 	}
 	for name, c := range map[string]struct {
-		all       []bootstrapAnswer
+		all       []queryResult
 		impatient bool
 		want      Heir
 	}{
-		"the highest term": {all: []bootstrapAnswer{has("a", 2, 90), has("b", 3, 10), has("c", 3, 9)}, want: Heir{Node: "b", Copy: true}},
-		"the lowest id":    {all: []bootstrapAnswer{has("c", 3, 9), has("b", 3, 9), has("d", 3, 9)}, want: Heir{Node: "b", Copy: true}},
-		"nobody has any":   {all: []bootstrapAnswer{has("c", 0, 0), has("b", 0, 0)}, want: Heir{Node: "b"}},
-		"one is silent": {all: []bootstrapAnswer{has("c", 3, 9), {id: "b"}},
+		"the highest term": {all: []queryResult{has("a", 2, 90), has("b", 3, 10), has("c", 3, 9)}, want: Heir{Node: "b", Copy: true}},
+		"the lowest id":    {all: []queryResult{has("c", 3, 9), has("b", 3, 9), has("d", 3, 9)}, want: Heir{Node: "b", Copy: true}},
+		"nobody has any":   {all: []queryResult{has("c", 0, 0), has("b", 0, 0)}, want: Heir{Node: "b"}},
+		"one is silent": {all: []queryResult{has("c", 3, 9), {id: "b"}},
 			want: Heir{Why: "b does not answer on its peer port, and may have more of the log"}},
-		"one is silent for long": {all: []bootstrapAnswer{has("c", 3, 9), {id: "b"}}, impatient: true, want: Heir{Node: "c", Copy: true}},
+		"one is silent for long": {all: []queryResult{has("c", 3, 9), {id: "b"}}, impatient: true, want: Heir{Node: "c", Copy: true}},
 	} {
 		for i, own := range c.all { // all who can ask choose the same
-			if own.facts == nil {
+			if own.info == nil {
 				continue
 			}
-			if got := inherit(own, slices.Delete(slices.Clone(c.all), i, i+1), c.impatient); got != c.want {
+			if got := pickSuccessor(own, slices.Delete(slices.Clone(c.all), i, i+1), c.impatient); got != c.want {
 				t.Errorf("%s, asked by %s: %+v, not %+v", name, own.id, got, c.want)
 			}
 		}
@@ -83,20 +83,20 @@ func TestACopyOrAForwarderGoesOnAfterTheVoters(t *testing.T) {
 		}
 	}
 	copies, forwarders := f.living(RoleStandby), f.living(RoleForwarder)
-	var heir string
+	var transferee string
 	f.await("heir", func() bool {
-		heir = copies[0].n.Heir(context.Background(), false).Node
-		return heir != ""
+		transferee = copies[0].n.Heir(context.Background(), false).Node
+		return transferee != ""
 	})
 	for _, s := range copies {
-		if h := s.n.Heir(context.Background(), false); h != (Heir{Node: heir, Copy: true}) {
-			t.Errorf("%+v, not %s", h, heir)
+		if h := s.n.Heir(context.Background(), false); h != (Heir{Node: transferee, Copy: true}) {
+			t.Errorf("%+v, not %s", h, transferee)
 		}
 	}
 	for _, s := range forwarders { // gossip may be late to report copies; until then they wait for a lower id
 		f.await("forwarder that leaves it to a copy", func() bool { return s.n.Heir(context.Background(), false).Copy })
 	}
-	if copies[0].n.ID() != heir {
+	if copies[0].n.ID() != transferee {
 		slices.Reverse(copies)
 	}
 	copies[0].stop()
@@ -142,10 +142,13 @@ func TestACopyOrAForwarderGoesOnAfterTheVoters(t *testing.T) {
 	if err := Found(copies[0].dir, lost, term); err != nil { // an old copy is set aside
 		t.Fatal(err)
 	}
-	founder := f.add(last.dir, nil)
+	bootstrapNode := f.add(last.dir, nil)
 	f.put("key", "newest")
-	f.await("active one to be known", func() bool { newer, active, _ := bystander.n.Active(); return active == founder.n.ID() && newer > term })
-	if id := founder.n.Status().ClusterID; !Supersedes(id, lost) {
+	f.await("active one to be known", func() bool {
+		newer, active, _ := bystander.n.Active()
+		return active == bootstrapNode.n.ID() && newer > term
+	})
+	if id := bootstrapNode.n.Status().ClusterID; !Supersedes(id, lost) {
 		t.Errorf("%s after %s", id, lost)
 	}
 }

@@ -22,32 +22,32 @@ const raftProtocol = raft.ProtocolVersionMax
 // transport whose local address is the node id.
 type transport struct {
 	raft.Transport
-	id     raft.ServerID
-	fences *fences
-	insync *insync
-	raft   atomic.Pointer[raft.Raft] // nil until attach
-	log    *watchedLog               // nil: not watched
-	tracer *tracing.Tracer           // set before raft starts
-	ending atomic.Bool               // the replica is: we send nothing that would keep us leading
-	faults faults                    // nil: none; tests set it before raft starts
+	id       raft.ServerID
+	barriers *readBarriers
+	insync   *insyncSet
+	raft     atomic.Pointer[raft.Raft] // nil until attach
+	log      *watchedLog               // nil: not watched
+	tracer   *tracing.Tracer           // set before raft starts
+	stopping atomic.Bool               // the replica is: we send nothing that would keep us leading
+	faults   faultInjector             // nil: none; tests set it before raft starts
 	// loading says that we could lead, but not be active for some time; set before raft starts. Others then go first.
 	loading func() bool
 	peers   sync.Map // raft.ServerID → *peerState
 
 	pipelines sync.Map // *pipeline → nil: those that are open
 
-	refused  atomic.Pointer[func(*raft.RequestVoteRequest)] // told of votes refused by our raft
-	consumer chan raft.RPC
-	closing  sync.Once
-	stop     chan struct{}
+	onVoteRefused atomic.Pointer[func(*raft.RequestVoteRequest)] // told of votes refused by our raft
+	consumer      chan raft.RPC
+	closing       sync.Once
+	stop          chan struct{}
 
 	mu      sync.Mutex
 	closed  bool
 	workers sync.WaitGroup // relay, and what spawn has begun
 }
 
-// faults are what tests do to requests in flight. A method may sleep: that is a delay.
-type faults interface {
+// faultInjector are what tests do to requests in flight. A method may sleep: that is a delay.
+type faultInjector interface {
 	// request says, before a request leaves, how often it is sent: 0 never, 2 twice. A request that is never sent fails
 	// with errDropped.
 	request(to raft.ServerID) (times int)
@@ -82,8 +82,8 @@ func (droppedError) Temporary() bool { return true }
 // errLoading is why a loading node does not campaign. From a peer it is recognised by its text.
 var errLoading = errors.New("this sidecar still loads its state, and leaves the lead to others")
 
-// loadingPatience is for how many election time-outs a loading node lets others replace a silent leader.
-const loadingPatience = 4
+// loadingGraceTimeouts is for how many election time-outs a loading node lets others replace a silent leader.
+const loadingGraceTimeouts = 4
 
 func newTransport(inner raft.Transport) *transport {
 	t := &transport{
@@ -93,8 +93,8 @@ func newTransport(inner raft.Transport) *transport {
 		consumer:  make(chan raft.RPC),
 		stop:      make(chan struct{}),
 	}
-	t.insync = newInsync(t.configuration, t.leadership)
-	t.fences = &fences{id: t.id, leadership: t.leadership, configuration: t.configuration, hung: t.hung, kick: t.ping}
+	t.insync = newInsyncSet(t.configuration, t.leadership)
+	t.barriers = &readBarriers{id: t.id, leadership: t.leadership, configuration: t.configuration, hung: t.hung, sendHeartbeats: t.ping}
 	t.spawn(t.relay)
 	return t
 }
@@ -108,10 +108,10 @@ func (t *transport) spawn(f func()) {
 	}
 }
 
-// watch returns the log that raft must write through: from it the transport learns when entries were appended, the
+// watchLog returns the log that raft must write through: from it the transport learns when entries were appended, the
 // configuration's members, and whether a write hangs. It is called before raft starts.
-func (t *transport) watch(log raft.LogStore) raft.LogStore {
-	t.log = &watchedLog{LogStore: log, insync: t.insync, ahead: t.ahead, tracer: t.tracer, base: time.Now()}
+func (t *transport) watchLog(log raft.LogStore) raft.LogStore {
+	t.log = &watchedLog{LogStore: log, insync: t.insync, beforeWrite: t.sendAhead, tracer: t.tracer, base: time.Now()}
 	return t.log
 }
 
@@ -147,7 +147,7 @@ func (t *transport) lastIndex() uint64 {
 }
 
 // hung says whether our own log write hangs, or we are ending: then we must stop leading.
-func (t *transport) hung() bool { return t.ending.Load() || t.log != nil && t.log.hung() }
+func (t *transport) hung() bool { return t.stopping.Load() || t.log != nil && t.log.hung() }
 
 func (t *transport) peer(id raft.ServerID) *peerState {
 	if p, ok := t.peers.Load(id); ok {
@@ -157,19 +157,19 @@ func (t *transport) peer(id raft.ServerID) *peerState {
 	return p.(*peerState)
 }
 
-// sent is what is noted when the sending of a request begins.
-type sent struct {
+// sentRequest is what is noted when the sending of a request begins.
+type sentRequest struct {
 	args     *raft.AppendEntriesRequest
 	stamp    uint64 // of the fences' clock
 	previous uint64 // our last index when the replica's previous request went out, or noIndex
 	at       time.Time
-	of       *call // raft's, in a pipeline; nil: raft must not see the answer
+	call     *pipelineCall // raft's, in a pipeline; nil: raft must not see the answer
 }
 
-// begin notes that the sending of a request begins.
-func (t *transport) begin(id raft.ServerID, args *raft.AppendEntriesRequest) sent {
-	s := sent{args: args, stamp: t.fences.clock.Load(), previous: noIndex}
-	if !heartbeat(args) {
+// beginRequest notes that the sending of a request begins.
+func (t *transport) beginRequest(id raft.ServerID, args *raft.AppendEntriesRequest) sentRequest {
+	s := sentRequest{args: args, stamp: t.barriers.clock.Load(), previous: noIndex}
+	if !isHeartbeat(args) {
 		s.previous = t.insync.sending(id, args.Term, t.lastIndex())
 	}
 	if t.tracer != nil {
@@ -178,70 +178,70 @@ func (t *transport) begin(id raft.ServerID, args *raft.AppendEntriesRequest) sen
 	return s
 }
 
-// heartbeat says whether a request is empty (by the rule of raft's NetworkTransport): its answer says nothing about the log.
-func heartbeat(args *raft.AppendEntriesRequest) bool {
+// isHeartbeat says whether a request is empty (by the rule of raft's NetworkTransport): its answer says nothing about the log.
+func isHeartbeat(args *raft.AppendEntriesRequest) bool {
 	return args.PrevLogEntry == 0 && len(args.Entries) == 0 && args.LeaderCommitIndex == 0
 }
 
-// stores is the index up to which a replica that accepts the request has the leader's log on disk: followers answer after
+// matchIndexOf is the index up to which a replica that accepts the request has the leader's log on disk: followers answer after
 // StoreLogs. 0: unknown.
-func stores(args *raft.AppendEntriesRequest) uint64 {
+func matchIndexOf(args *raft.AppendEntriesRequest) uint64 {
 	if n := len(args.Entries); n > 0 {
 		return args.Entries[n-1].Index
 	}
 	return args.PrevLogEntry
 }
 
-// answered takes the outcome of a request.
-func (t *transport) answered(id raft.ServerID, s sent, resp *raft.AppendEntriesResponse, err error) {
+// handleResult takes the outcome of a request.
+func (t *transport) handleResult(id raft.ServerID, s sentRequest, resp *raft.AppendEntriesResponse, err error) {
 	if err != nil {
-		t.failed(id, s.args.Term, err)
+		t.handleError(id, s.args.Term, err)
 		return
 	}
 	if t.tracer != nil && resp.Success {
 		traceEntries(t.tracer, tracing.SpanReplicate, s.args.Entries, s.at, tracing.AttrPeer.String(string(id)))
 	}
-	t.accepted(id, s.args.Term, resp.Term, resp.Success, stores(s.args), s)
+	t.handleResponse(id, s.args.Term, resp.Term, resp.Success, matchIndexOf(s.args), s)
 }
 
-// accepted takes an answer to AppendEntries or InstallSnapshot of a term.
-func (t *transport) accepted(id raft.ServerID, term, theirs uint64, success bool, index uint64, s sent) {
+// handleResponse takes an answer to AppendEntries or InstallSnapshot of a term.
+func (t *transport) handleResponse(id raft.ServerID, term, theirs uint64, success bool, index uint64, s sentRequest) {
 	if p := t.peer(id); p.failed.Load() {
 		p.failed.Store(false)
 	}
 	if theirs > term {
-		t.fences.over(term)
+		t.barriers.endTerm(term)
 		return
 	}
 	if !success {
 		return // a log that does not fit yet
 	}
 	t.insync.acked(id, term, index, s.previous, time.Now())
-	t.fences.acked(id, term, s.stamp)
+	t.barriers.acked(id, term, s.stamp)
 }
 
-// failed takes an unanswered request. A time-out proves nothing yet; anything else is a closed connection.
-func (t *transport) failed(id raft.ServerID, term uint64, err error) {
+// handleError takes an unanswered request. A time-out proves nothing yet; anything else is a closed connection.
+func (t *transport) handleError(id raft.ServerID, term uint64, err error) {
 	t.peer(id).failed.Store(true)
 	if late, ok := errors.AsType[net.Error](err); !ok || !late.Timeout() {
-		t.insync.closed(id, term, time.Now())
+		t.insync.connClosed(id, term, time.Now())
 	}
 }
 
 // AppendEntries is raft's heartbeat, and its replication when it does not pipeline.
 func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if t.hung() {
-		t.abdicate()
+		t.transferOnHungWrite()
 		return errHung
 	}
-	s := t.begin(id, args)
-	err := t.faulty(id, func() error { return t.Transport.AppendEntries(id, target, args, resp) })
-	t.answered(id, s, resp, err)
+	s := t.beginRequest(id, args)
+	err := t.withFaults(id, func() error { return t.Transport.AppendEntries(id, target, args, resp) })
+	t.handleResult(id, s, resp, err)
 	return err
 }
 
-// faulty makes a call subject to the faults.
-func (t *transport) faulty(id raft.ServerID, call func() error) error {
+// withFaults makes a call subject to the faults.
+func (t *transport) withFaults(id raft.ServerID, call func() error) error {
 	if t.faults == nil {
 		return call()
 	}
@@ -270,14 +270,14 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	p := newPipeline(inner, t, id)
 	t.pipelines.Store(p, nil)
 	go p.relay()
-	go p.goAhead()
+	go p.sendAheadLoop()
 	return p, nil
 }
 
-// ahead sends entries that our own log is about to write to all replicas that have everything before them, if we lead: so
+// sendAhead sends entries that our own log is about to write to all replicas that have everything before them, if we lead: so
 // all disks write at the same time. Configurations are left to raft, which looks at its own copy first. It runs on raft's
 // main goroutine, which alone changes our state.
-func (t *transport) ahead(previous raft.Log, entries []*raft.Log) {
+func (t *transport) sendAhead(previous raft.Log, entries []*raft.Log) {
 	term, leading := t.leadership()
 	if !leading || previous.Index+1 != entries[0].Index {
 		return
@@ -295,7 +295,7 @@ func (t *transport) ahead(previous raft.Log, entries []*raft.Log) {
 				PrevLogEntry: previous.Index, PrevLogTerm: previous.Term, Entries: entries, LeaderCommitIndex: t.raft.Load().CommitIndex(),
 			}
 		}
-		p.(*pipeline).offer(args)
+		p.(*pipeline).queueAhead(args)
 		return true
 	})
 }
@@ -305,7 +305,7 @@ func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	if t.hung() {
 		return errHung
 	}
-	s := sent{stamp: t.fences.clock.Load(), previous: noIndex}
+	s := sentRequest{stamp: t.barriers.clock.Load(), previous: noIndex}
 	if t.faults != nil && t.faults.request(id) == 0 { // its data cannot be sent twice
 		return errDropped
 	}
@@ -314,19 +314,19 @@ func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 		err = errDropped
 	}
 	if err != nil {
-		t.failed(id, args.Term, err)
+		t.handleError(id, args.Term, err)
 		return err
 	}
-	t.accepted(id, args.Term, resp.Term, resp.Success, args.LastLogIndex, s)
+	t.handleResponse(id, args.Term, resp.Term, resp.Success, args.LastLogIndex, s)
 	return nil
 }
 
-// uncut repeats a call while the connection that raft had kept for it turns out to be closed: the other side may have been
+// retryOnStaleConn repeats a call while the connection that raft had kept for it turns out to be closed: the other side may have been
 // killed and restarted since. Raft asks each voter once per election, so a vote would be lost, and with it a whole election
 // time-out. Asking twice is harmless.
-func (t *transport) uncut(id raft.ServerID, call func() error) (err error) {
-	for range raftPool + 1 {
-		if err = t.faulty(id, call); !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
+func (t *transport) retryOnStaleConn(id raft.ServerID, call func() error) (err error) {
+	for range raftPoolSize + 1 {
+		if err = t.withFaults(id, call); !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
 			break
 		}
 	}
@@ -335,7 +335,7 @@ func (t *transport) uncut(id raft.ServerID, call func() error) (err error) {
 
 // RequestVote asks for a vote.
 func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return t.uncut(id, func() error { return t.Transport.RequestVote(id, target, args, resp) })
+	return t.retryOnStaleConn(id, func() error { return t.Transport.RequestVote(id, target, args, resp) })
 }
 
 // RequestPreVote keeps the inner transport's pre-vote. While we load we ask for none, unless a leader has long been missing:
@@ -345,15 +345,15 @@ func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	if !ok {
 		return raft.ErrUnsupportedProtocol
 	}
-	if r := t.raft.Load(); r != nil && t.loading() && time.Since(r.LastContact()) < loadingPatience*r.ReloadableConfig().ElectionTimeout {
+	if r := t.raft.Load(); r != nil && t.loading() && time.Since(r.LastContact()) < loadingGraceTimeouts*r.ReloadableConfig().ElectionTimeout {
 		return errLoading
 	}
-	return t.uncut(id, func() error { return p.RequestPreVote(id, target, args, resp) })
+	return t.retryOnStaleConn(id, func() error { return p.RequestPreVote(id, target, args, resp) })
 }
 
 // TimeoutNow asks another voter to campaign.
 func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return t.faulty(id, func() error { return t.Transport.TimeoutNow(id, target, args, resp) })
+	return t.withFaults(id, func() error { return t.Transport.TimeoutNow(id, target, args, resp) })
 }
 
 // SetHeartbeatHandler does nothing: heartbeats take the normal path. Raft's fast path runs beside its main goroutine and can
@@ -379,13 +379,13 @@ func (t *transport) ping(term uint64) {
 func (t *transport) pingOne(p *peerState, s raft.Server, term uint64) {
 	for {
 		args := &raft.AppendEntriesRequest{RPCHeader: t.header(), Term: term}
-		stamp := t.fences.clock.Load()
+		stamp := t.barriers.clock.Load()
 		err := t.AppendEntries(s.ID, s.Address, args, new(raft.AppendEntriesResponse))
-		if err == nil && t.fences.want(stamp) {
+		if err == nil && t.barriers.needsNewer(stamp) {
 			continue
 		}
 		p.pinging.Store(false)
-		if err != nil || !t.fences.want(stamp) || !p.pinging.CompareAndSwap(false, true) {
+		if err != nil || !t.barriers.needsNewer(stamp) || !p.pinging.CompareAndSwap(false, true) {
 			return
 		}
 	}
@@ -406,7 +406,7 @@ func (t *transport) relay() {
 		case rpc := <-t.Transport.Consumer():
 			switch request := rpc.Command.(type) {
 			case *raft.RequestVoteRequest:
-				rpc.RespChan = t.overhear(request, rpc.RespChan)
+				rpc.RespChan = t.watchVoteResponse(request, rpc.RespChan)
 			case *raft.TimeoutNowRequest:
 				if t.loading() {
 					rpc.Respond(&raft.TimeoutNowResponse{}, errLoading)
@@ -424,9 +424,9 @@ func (t *transport) relay() {
 	}
 }
 
-// overhear passes on raft's answer to a vote request, and reports a refusal.
-func (t *transport) overhear(vote *raft.RequestVoteRequest, to chan<- raft.RPCResponse) chan<- raft.RPCResponse {
-	refused := t.refused.Load()
+// watchVoteResponse passes on raft's answer to a vote request, and reports a refusal.
+func (t *transport) watchVoteResponse(vote *raft.RequestVoteRequest, to chan<- raft.RPCResponse) chan<- raft.RPCResponse {
+	refused := t.onVoteRefused.Load()
 	if refused == nil {
 		return to
 	}
@@ -464,7 +464,7 @@ func (t *transport) Close() (err error) {
 		t.mu.Lock()
 		t.closed = true
 		t.mu.Unlock()
-		t.fences.over(ended)
+		t.barriers.endTerm(maxTerm)
 		t.insync.stop()
 		if c, ok := t.Transport.(raft.WithClose); ok {
 			err = c.Close()

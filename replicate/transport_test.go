@@ -173,7 +173,7 @@ func startCluster(t *testing.T, voters, standbys int, connect func(*cluster, *ra
 			t.Fatal(err)
 		}
 		var err error
-		if m.raft, err = raft.NewRaft(rc, m.fsm, m.t.watch(m.log), m.log, snapshots, m.t); err != nil {
+		if m.raft, err = raft.NewRaft(rc, m.fsm, m.t.watchLog(m.log), m.log, snapshots, m.t); err != nil {
 			t.Fatal(err)
 		}
 		m.t.attach(m.raft)
@@ -243,7 +243,7 @@ func (c *cluster) apply(m *raftMember) uint64 {
 // fence begins one, and gives the channel with its outcome.
 func (m *raftMember) fence() <-chan error {
 	outcome := make(chan error, 2) // a second one would be seen
-	m.t.fences.fence(m.term(), func(err error) { outcome <- err })
+	m.t.barriers.start(m.term(), func(err error) { outcome <- err })
 	return outcome
 }
 
@@ -328,7 +328,7 @@ func TestAnInstalledSnapshotCountsAsStored(t *testing.T) {
 		m.t = newTransport(m.inner)
 		rc2 := raftConfig(Config{RaftTimeout: 500 * time.Millisecond, Logger: testLogger()}, m.id)
 		var err error
-		if m.raft, err = raft.NewRaft(rc2, m.fsm, m.t.watch(m.log), m.log, raft.NewInmemSnapshotStore(), m.t); err != nil {
+		if m.raft, err = raft.NewRaft(rc2, m.fsm, m.t.watchLog(m.log), m.log, raft.NewInmemSnapshotStore(), m.t); err != nil {
 			c.Fatal(err)
 		}
 		m.t.attach(m.raft)
@@ -421,7 +421,7 @@ func BenchmarkAppendEntriesThroughTheTransport(b *testing.B) {
 	inner := &nullTransport{consumer: make(chan raft.RPC)}
 	t := newTransport(inner)
 	b.Cleanup(func() { t.Close() })
-	log := t.watch(raft.NewInmemStore())
+	log := t.watchLog(raft.NewInmemStore())
 	args := &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 1, PrevLogTerm: 1, Entries: []*raft.Log{{Index: 2, Term: 1}}}
 	_ = log.StoreLogs([]*raft.Log{{Index: 2, Term: 1}})
 	var resp raft.AppendEntriesResponse

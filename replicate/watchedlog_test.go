@@ -18,12 +18,12 @@ func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 		start := time.Now()
 		old.log.shut()
 		stuck := old.raft.Apply([]byte("x"), 0)
-		time.Sleep(hungAfter / 2)
+		time.Sleep(hungWriteTimeout / 2)
 		if err := c.outcome(old.fence()); err != nil { // it leads, so far, and all know it
 			c.Fatal(err)
 		}
 		leader := c.another(old)
-		if took := time.Since(start); took > hungAfter+300*time.Millisecond {
+		if took := time.Since(start); took > hungWriteTimeout+300*time.Millisecond {
 			c.Errorf("a new leader after %v", took)
 		}
 		if old.term() != term || !old.leads() {
@@ -73,7 +73,7 @@ func TestAnyVoterThatAnswersIsOfferedLeadership(t *testing.T) {
 		start := time.Now()
 		stuck := old.raft.Apply([]byte("x"), 0)
 		leader := c.another(old)
-		if took := time.Since(start); took > hungAfter+time.Second {
+		if took := time.Since(start); took > hungWriteTimeout+time.Second {
 			c.Errorf("a new leader after %v", took)
 		}
 		c.apply(leader)
@@ -129,7 +129,7 @@ type failingLog struct{ *raft.InmemStore }
 func (failingLog) StoreLogs([]*raft.Log) error { return errors.New("no") }
 
 func TestWhatWasNotWrittenIsNotLearnt(t *testing.T) {
-	s := newInsync(func() raft.Configuration { return raft.Configuration{} }, nil)
+	s := newInsyncSet(func() raft.Configuration { return raft.Configuration{} }, nil)
 	l := &watchedLog{LogStore: failingLog{raft.NewInmemStore()}, insync: s, base: time.Now()}
 	if l.StoreLog(&raft.Log{Index: 1}) == nil || s.last != 0 {
 		t.Fatalf("last is %d", s.last)
