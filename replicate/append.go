@@ -6,19 +6,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ErrNotLeader is why an entry Failed or a fence is broken: this replica does not lead in that term, or an entry of
-// that term has failed before.
+// ErrNotLeader is the error of a failed entry or read barrier when this replica is not the leader in the given term, or
+// an earlier entry of that term has failed.
 var ErrNotLeader = errors.New("not the leader in that term")
 
-// pendingEntry is an entry in flight: raft answers, or err is the answer already.
+// pendingEntry is an entry in flight. Its result comes from future, unless err is already set.
 type pendingEntry struct {
 	term, sequence uint64
 	future         raft.ApplyFuture
 	err            error
 }
 
-// appendLoop takes entries as long as fewer than EntriesInFlight are in flight, and gives them to raft. No linger: the
-// coordinator gathers what arrives meanwhile into its next entry.
+// appendLoop receives entries and proposes them to raft, keeping at most EntriesInFlight in flight. It does not linger:
+// the coordinator batches whatever arrives in the meantime into its next entry.
 func (r *replica) appendLoop() {
 	defer close(r.inFlight)
 	var encoder entryEncoder
@@ -42,7 +42,7 @@ func (r *replica) appendLoop() {
 	}
 }
 
-// propose gives one entry to raft, unless its term is over or has failed.
+// propose submits one entry to raft, unless its term has ended or an earlier entry of that term has failed.
 func (r *replica) propose(encoder *entryEncoder, e *Entry) pendingEntry {
 	p := pendingEntry{term: e.Term, sequence: e.Sequence}
 	term, leading := r.leadership()
@@ -55,10 +55,11 @@ func (r *replica) propose(encoder *entryEncoder, e *Entry) pendingEntry {
 	var b []byte
 	if p.err == nil {
 		b = encoder.encode(e)
-		p.err = r.store.Room(int64(len(b))) // raft, whose log would fail, gives up leading for a whole time-out
+		// Check first: after a failed log write, raft steps down for a whole election timeout.
+		p.err = r.store.Room(int64(len(b)))
 	}
 	if p.err != nil {
-		// From here on, not only once settle has told: the next entry may already wait.
+		// Mark the term now rather than in awaitResults, because the next entry may already be waiting.
 		r.markTermFailed(e.Term)
 		return p
 	}
@@ -70,8 +71,8 @@ func (r *replica) propose(encoder *entryEncoder, e *Entry) pendingEntry {
 	return p
 }
 
-// awaitResults waits for raft's answers in the order of the entries. An answer comes after the fsm has handed the entry on,
-// so a Failed never overtakes an Applied.
+// awaitResults waits for raft's result for each entry, in order. A result arrives only after the fsm has emitted the
+// entry's event, so a Failed never overtakes an Applied.
 func (r *replica) awaitResults() {
 	for p := range r.inFlight {
 		err := p.err
@@ -87,7 +88,7 @@ func (r *replica) awaitResults() {
 	}
 }
 
-// markTermFailed prevents further appends of term.
+// markTermFailed prevents any further entries of term from being proposed.
 func (r *replica) markTermFailed(term uint64) {
 	for old := r.failedTerm.Load(); old < term && !r.failedTerm.CompareAndSwap(old, term); old = r.failedTerm.Load() {
 	}

@@ -14,60 +14,64 @@ import (
 	"github.com/google/uuid"
 )
 
-// bootstrapper decides whether a node without state founds a cluster. If not, it waits until a leader adds it.
+// bootstrapper decides whether a node without raft state creates a new cluster or waits for a leader to add it.
 //
-// Without --join, --bootstrap-expect and --bootstrap-arbiter the node is alone and founds at once. Otherwise it looks for
-// the others first, and never founds a cluster if it finds a sign of one: a member, alive or not, that has state or whose
-// tags name a cluster. No answer from a member proves nothing.
+// Without --join, --bootstrap-expect and --bootstrap-arbiter, the node bootstraps immediately. Otherwise it looks for
+// peers first, and never bootstraps if there is evidence of an existing cluster: a member, alive or not, that has raft
+// state or a cluster ID in its tags. A member that does not respond may have state.
 //
-//   - --bootstrap-expect N: of at least N members that have answered without state and with the same N, the one with the
-//     lowest node id founds, when N of them, itself included, endorse it. It asks them twice: before it writes anything it
-//     announces that it founds now; each member saves that on disk, and endorses no other until the founder itself
-//     withdraws. So the others know of a cluster whose founder is lost, and two can only be founded where 2N or more are
-//     started at once.
-//   - --bootstrap-arbiter: the node whose proposal the arbiter got first founds. The arbiter remembers it, and decides again
-//     only if that node is missing and nothing is left of its cluster.
-//   - --join alone: never.
+// The flags select the bootstrap node:
+//   - --bootstrap-expect N: once at least N members without state report the same N, the one with the lowest node ID
+//     bootstraps, provided that N of them (itself included) endorse it. It queries them twice. The second query, sent
+//     before it writes anything, announces the bootstrap: each member saves the announcement to disk and endorses no
+//     other node until the announcer withdraws. The members therefore know about the cluster even if the bootstrap
+//     node is lost, and two clusters can form only if 2N or more nodes start at once.
+//   - --bootstrap-arbiter: the node whose proposal reaches the arbiter first. The arbiter remembers the winner, and
+//     decides again only if the winner is missing and nothing is left of its cluster.
+//   - --join alone: the node never bootstraps.
 type bootstrapper struct {
 	node    string
-	join    bool // --join names an address
+	join    bool // --join has at least one address
 	expect  int
 	arbiter Arbiter
-	// wasMember: this node belonged to a cluster whose state it no longer has.
+	// wasMember is set if this node used to belong to a cluster but no longer has usable state.
 	wasMember bool
-	// removed: it left that cluster, and has a copy that may differ from the others'.
+	// removed is set if this node left that cluster. Its log may have diverged from the others'.
 	removed bool
 
 	members   func() []gossipMember
-	joinError func() string // what prevented joining others, "" for nothing; nil: unknown
+	joinError func() string // returns why joining failed, or ""; may be nil
 	changed   func() <-chan struct{}
 	query     func(ctx context.Context, node string) (nodeInfo, error)
-	// create makes our store a cluster of one voter, unless agreed, called once our questions carry its id, says why not.
-	// founded with an error: the cluster exists, but its start failed.
+	// create turns the store into a single-voter cluster. It calls agreed once our queries carry the new cluster ID,
+	// and gives up if agreed returns a reason. If created is true and err is set, the cluster exists but failed to
+	// start.
 	create            func(agreed func() (why string)) (created bool, why string, err error)
-	saveBootstrapNode func(bootstrapNode string) error // keeps it for the next start; "": none
-	setWaitReason     func(what string)                // shown to the operator; nil: not shown
+	saveBootstrapNode func(bootstrapNode string) error // persists bootstrapNode across restarts; "" clears it
+	setWaitReason     func(what string)                // reports progress to the operator; may be nil
 	log               *slog.Logger
 	timing            bootstrapTiming
 
-	winner            string    // the arbiter's, not us
-	decidedAt         time.Time // when it decided
-	reportedMissingAt time.Time // when it was last told that the winner is missing
+	winner            string    // the arbiter's choice, if it is another node
+	decidedAt         time.Time // when the arbiter last responded
+	reportedMissingAt time.Time // when we last reported the winner missing
 
-	mu            sync.Mutex
-	bootstrapNode string // the node that says it founds a cluster or belongs to one: no other is endorsed; "": none
-	announcements int    // how often
-	creating      bool   // we found the cluster, or have done so
+	mu sync.Mutex
+	// bootstrapNode is the node that announced a bootstrap or belongs to a cluster. While it is set, no other node is
+	// endorsed.
+	bootstrapNode string
+	announcements int  // number of announcements received
+	creating      bool // this node is bootstrapping, or already has
 }
 
-// bootstrapTiming holds bootstrap's waiting times.
+// bootstrapTiming holds the bootstrapper's delays and timeouts.
 type bootstrapTiming struct {
-	discovery time.Duration // before the arbiter is asked, or a cluster of one founded: others may appear
-	debounce  time.Duration // after a change in gossip
-	retry     time.Duration // between idle rounds
-	query     time.Duration // for an answer
-	report    time.Duration // between two log lines, and two questions to the arbiter
-	missing   time.Duration // between telling the arbiter that its winner is missing
+	discovery time.Duration // time for peers to appear before asking the arbiter or bootstrapping alone
+	debounce  time.Duration // delay after a gossip change
+	retry     time.Duration // interval between attempts when nothing changes
+	query     time.Duration // timeout for querying peers
+	report    time.Duration // interval between log messages, and between arbiter queries
+	missing   time.Duration // interval between reports to the arbiter that its winner is missing
 }
 
 var defaultBootstrapTiming = bootstrapTiming{
@@ -77,10 +81,11 @@ var defaultBootstrapTiming = bootstrapTiming{
 
 const maxConcurrentQueries = 8
 
-// endorseNone is endorsed by a node that was in a cluster, or cannot save its choice.
+// endorseNone is the endorsement of a node that used to belong to a cluster or cannot save its choice.
 const endorseNone = "nobody"
 
-// run returns once the node has founded a cluster, or when ctx ends: it was added to one, or is closed.
+// run returns when the node has bootstrapped a cluster or ctx is done. The context is canceled when the node is added
+// to a cluster or closed.
 func (b *bootstrapper) run(ctx context.Context) error {
 	if !b.join && b.expect <= 1 && b.arbiter == nil && !b.wasMember {
 		_, _, err := b.create(noAgreementNeeded)
@@ -95,7 +100,7 @@ func (b *bootstrapper) run(ctx context.Context) error {
 		again := b.timing.retry
 		why := ""
 		if exists, sign := b.findCluster(); exists {
-			again = b.timing.report // a forwarder may stay here forever
+			again = b.timing.report // a forwarder may remain in this state forever
 		} else if why = sign; why == "" {
 			var created bool
 			var err error
@@ -103,7 +108,7 @@ func (b *bootstrapper) run(ctx context.Context) error {
 			switch {
 			case ctx.Err() != nil || created && err == nil:
 				return nil
-			case err != nil: // perhaps a full disk
+			case err != nil: // for example, a full disk
 				if why = fmt.Sprintf("founding a cluster failed and will be retried: %v", err); why != last {
 					b.log.Error("founding a cluster failed, retrying", "err", err)
 				}
@@ -131,17 +136,17 @@ func (b *bootstrapper) run(ctx context.Context) error {
 	}
 }
 
-// others are all members but us.
+// others returns all gossip members except this node.
 func (b *bootstrapper) others() []gossipMember {
 	return slices.DeleteFunc(slices.Clone(b.members()), func(m gossipMember) bool { return m.ID == b.node })
 }
 
-// attempt tries once to found a cluster, where none is known. It says what is missing if none was founded.
+// attempt makes one attempt to bootstrap a cluster. If it does not create one, why is what it is waiting for.
 func (b *bootstrapper) attempt(ctx context.Context, ready bool) (created bool, why string, err error) {
 	others := b.others()
 	switch {
 	case b.isCreating():
-		return b.create(noAgreementNeeded) // it must be started
+		return b.create(noAgreementNeeded) // already created, but not yet started
 	case b.arbiter != nil:
 		if !ready {
 			return false, "looking for other sidecars", nil
@@ -159,8 +164,8 @@ func (b *bootstrapper) attempt(ctx context.Context, ready bool) (created bool, w
 	return false, fmt.Sprintf("none of %d other sidecars belongs to a cluster, and none here may found one: start with --bootstrap-expect or --bootstrap-arbiter, or the first without --join", len(others)), nil
 }
 
-// findCluster looks for a cluster in what gossip knows. If one exists we belong to it, and are added when needed; if one existed
-// before, why says what to do.
+// findCluster looks for a cluster in the gossip tags. If one exists, its leader adds this node when needed. If one used
+// to exist, why is advice for the operator.
 func (b *bootstrapper) findCluster() (exists bool, why string) {
 	var dead []string
 	for _, m := range b.others() {
@@ -168,7 +173,7 @@ func (b *bootstrapper) findCluster() (exists bool, why string) {
 		case m.Tags[tagClusterID] == "":
 		case m.alive():
 			b.mu.Lock()
-			b.bootstrapNode = m.ID // gossip forgets the dead after a while
+			b.bootstrapNode = m.ID // remember it, because gossip eventually forgets dead members
 			b.mu.Unlock()
 			return true, ""
 		default:
@@ -186,13 +191,13 @@ func (b *bootstrapper) findCluster() (exists bool, why string) {
 	return false, ""
 }
 
-// a member's answer; nil facts: none.
+// queryResult is one member's response to a query. info is nil if it did not respond.
 type queryResult struct {
 	id   string
 	info *nodeInfo
 }
 
-// queryAll asks all members that are alive.
+// queryAll queries all live members concurrently.
 func (b *bootstrapper) queryAll(ctx context.Context, others []gossipMember) []queryResult {
 	ctx, cancel := context.WithTimeout(ctx, b.timing.query)
 	defer cancel()
@@ -217,7 +222,7 @@ func (b *bootstrapper) queryAll(ctx context.Context, others []gossipMember) []qu
 	return alive
 }
 
-// findPeerWithState finds a member with state, or of a cluster that has some.
+// findPeerWithState returns a reason to wait if any member has raft state or a cluster ID, and "" otherwise.
 func (b *bootstrapper) findPeerWithState(answers []queryResult) string {
 	for _, a := range answers {
 		if a.info != nil && (a.info.HasState || a.info.ClusterID != (uuid.UUID{})) {
@@ -227,7 +232,7 @@ func (b *bootstrapper) findPeerWithState(answers []queryResult) string {
 	return ""
 }
 
-// bootstrapByCount is --bootstrap-expect.
+// bootstrapByCount implements --bootstrap-expect.
 func (b *bootstrapper) bootstrapByCount(ctx context.Context, others []gossipMember, ready bool) (created bool, why string, err error) {
 	if why := b.checkBootstrapNode(ctx); why != "" {
 		return false, why, nil
@@ -255,7 +260,8 @@ func (b *bootstrapper) bootstrapByCount(ctx context.Context, others []gossipMemb
 	return b.tryCreate(agreed)
 }
 
-// checkAgreement returns "" if all live members have answered and enough endorse us.
+// checkAgreement returns "" if all live members respond and enough of them endorse this node, and otherwise the reason
+// to wait.
 func (b *bootstrapper) checkAgreement(ctx context.Context, others []gossipMember) (why string) {
 	answers := b.queryAll(ctx, others)
 	if why := b.findPeerWithState(answers); why != "" {
@@ -266,7 +272,7 @@ func (b *bootstrapper) checkAgreement(ctx context.Context, others []gossipMember
 		switch {
 		case a.info == nil:
 			return fmt.Sprintf("%s does not answer on its peer port, and may have state: reach it, or stop it", a.id)
-		case a.info.Expect == 0: // it waits to be added
+		case a.info.Expect == 0: // it is waiting to be added
 			continue
 		case a.info.Expect != b.expect:
 			return fmt.Sprintf("%s was started with --bootstrap-expect %d, this sidecar with %d: they must be the same", a.id, a.info.Expect, b.expect)
@@ -282,11 +288,11 @@ func (b *bootstrapper) checkAgreement(ctx context.Context, others []gossipMember
 	return ""
 }
 
-// noAgreementNeeded is for when no agreement is needed.
+// noAgreementNeeded is an agreement check that always succeeds.
 func noAgreementNeeded() (why string) { return "" }
 
-// tryCreate founds the cluster, unless another node is at it, or not all agree. After a failure it starts again: the others may
-// have gone on.
+// tryCreate creates the cluster, unless another node is already doing so or the peers do not agree. After a failure the
+// process starts over, because the peers may have chosen another node.
 func (b *bootstrapper) tryCreate(agreed func() (why string)) (created bool, why string, err error) {
 	b.mu.Lock()
 	b.creating = b.bootstrapNode == "" || b.expect == 0
@@ -303,15 +309,15 @@ func (b *bootstrapper) tryCreate(agreed func() (why string)) (created bool, why 
 	return created, why, err
 }
 
-// isCreating says whether this node is about to have state.
+// isCreating reports whether this node is creating a cluster, or has created one.
 func (b *bootstrapper) isCreating() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.creating
 }
 
-// recordAnnouncement takes a node's word that it founds a cluster or belongs to one. The first such node is believed until it says
-// otherwise. The caller holds mu.
+// recordAnnouncement records that a node is bootstrapping a cluster or belongs to one. The first such node is trusted
+// until it withdraws. The caller must hold mu.
 func (b *bootstrapper) recordAnnouncement(bootstrapNode string) error {
 	b.announcements++
 	if b.bootstrapNode == "" && !b.creating {
@@ -323,7 +329,8 @@ func (b *bootstrapper) recordAnnouncement(bootstrapNode string) error {
 	return b.saveBootstrapNode(bootstrapNode)
 }
 
-// checkBootstrapNode asks the node that said it founds a cluster, when there is no sign of one. Only that node can say that it does not.
+// checkBootstrapNode queries the node that announced a bootstrap, when gossip shows no cluster. It returns a reason to
+// wait unless that node has withdrawn, which only the node itself can confirm.
 func (b *bootstrapper) checkBootstrapNode(ctx context.Context) (why string) {
 	b.mu.Lock()
 	bootstrapNode, told := b.bootstrapNode, b.announcements
@@ -342,7 +349,7 @@ func (b *bootstrapper) checkBootstrapNode(ctx context.Context) (why string) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.announcements != told { // it has started again
+	if b.announcements != told { // it has announced another attempt
 		return ""
 	}
 	if err := b.saveBootstrapNode(""); err != nil {
@@ -352,8 +359,9 @@ func (b *bootstrapper) checkBootstrapNode(ctx context.Context) (why string) {
 	return ""
 }
 
-// endorseLocked names the node that should found the cluster as far as we see: one that belongs to one, or founds one; else the
-// lowest node id that is alive and expects as many, ourselves included. The caller holds mu.
+// endorseLocked returns the node that should bootstrap. That is a node that belongs to a cluster or is creating one, if
+// there is one, and otherwise the lowest ID among this node and the live members with --bootstrap-expect. The caller
+// must hold mu.
 func (b *bootstrapper) endorseLocked(others []gossipMember) string {
 	switch {
 	case b.creating:
@@ -373,13 +381,14 @@ func (b *bootstrapper) endorseLocked(others []gossipMember) string {
 	return cmp.Or(b.bootstrapNode, lowest)
 }
 
-// endorsement is facts.Leader of a node without state. founder is the asking node, if it has a cluster's id.
+// endorsement returns the value of nodeInfo.Leader for a node without state. bootstrapNode is the querying node if its
+// hello carried a cluster ID, and "" otherwise.
 func (b *bootstrapper) endorsement(bootstrapNode string) string {
 	if b.expect == 0 {
 		return ""
 	}
 	others := b.others()
-	b.mu.Lock() // for both: an answer must be what was saved
+	b.mu.Lock() // held across both steps, so that the response matches what was saved
 	defer b.mu.Unlock()
 	if bootstrapNode != "" {
 		if err := b.recordAnnouncement(bootstrapNode); err != nil {
@@ -390,7 +399,7 @@ func (b *bootstrapper) endorsement(bootstrapNode string) string {
 	return b.endorseLocked(others)
 }
 
-// bootstrapByArbiter is --bootstrap-arbiter.
+// bootstrapByArbiter implements --bootstrap-arbiter.
 func (b *bootstrapper) bootstrapByArbiter(ctx context.Context, others []gossipMember) (created bool, why string, err error) {
 	if why := b.findPeerWithState(b.queryAll(ctx, others)); why != "" {
 		return false, why, nil
@@ -421,7 +430,7 @@ func (b *bootstrapper) bootstrapByArbiter(ctx context.Context, others []gossipMe
 	}
 	switch {
 	case b.winner == b.node:
-		b.winner = "" // after a failure it may decide again
+		b.winner = "" // ask the arbiter again if this attempt fails
 		b.log.Info("founding a cluster, as the arbiter says")
 		return b.tryCreate(noAgreementNeeded)
 	case here(b.winner):

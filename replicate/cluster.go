@@ -8,78 +8,82 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Acks says which copies a reply waits for (--commit-acks).
+// Acks selects the replicas that must store an entry before the client gets a response (--commit-acks).
 type Acks uint8
 
 const (
-	// AcksAll: a majority of the voters, and also every in-sync replica.
+	// AcksAll waits for a majority of the voters and for every in-sync replica.
 	AcksAll Acks = iota
-	// AcksQuorum: a majority of the voters.
+	// AcksQuorum waits for a majority of the voters.
 	AcksQuorum
 )
 
-// ClusterConfig is what a node needs to find the others and to be found.
+// ClusterConfig configures peer discovery and cluster membership.
 type ClusterConfig struct {
-	Name         string // compared before anything else is exchanged
-	Gossip, Peer string // host:port to bind; port 0 takes any free one
-	Advertise    string // host that peers are told; "": the bound one
-	// Join are gossip addresses, host:port, of other sidecars. A name stands for all its addresses.
+	Name         string // cluster name, checked before anything else is exchanged
+	Gossip, Peer string // host:port to bind; port 0 picks a free port
+	Advertise    string // host advertised to peers; defaults to the bound address
+	// Join lists the gossip addresses (host:port) of other sidecars. A DNS name expands to all of its addresses.
 	Join []string
-	// BootstrapExpect is how many sidecars without state must have found each other for one of them to found the cluster; 0:
-	// never by count.
+	// BootstrapExpect is the number of sidecars without state that must find each other before one of them bootstraps
+	// the cluster. Zero disables bootstrapping by count.
 	BootstrapExpect int
-	// Arbiter decides which node founds the cluster; nil: none.
+	// Arbiter, if set, chooses the node that bootstraps the cluster.
 	Arbiter   Arbiter
 	MaxVoters int // 3 or 5
-	// Superseded says that another cluster has replaced the one of that id, whose state is in the store; nil: none has. Open
-	// then gives ErrSuperseded, before a lost majority that has come back could elect an active one.
+	// Superseded, if set, reports whether the stored cluster with the given ID has been replaced by another. If so,
+	// Open returns ErrSuperseded, so that a lost majority that comes back cannot elect a leader.
 	Superseded func(clusterID string) bool
-	// Voters are spread over Zone and Machine; Version is shown.
+	// Voters are spread across values of Zone and Machine. Version is shown in the member list.
 	Zone, Machine, Version string
 	Security               Security
-	// Level grows with each version whose coordinator can do what older ones must not be asked for.
+	// Level is the feature level. It increases with each release that adds a coordinator feature which older releases
+	// cannot serve.
 	Level int
-	// Wish is what this node wants to be: "", WishClient or WishAnchor.
+	// Wish is the value of --role, or "" to let the leader decide.
 	Wish string
-	// Revision is a name shared by the sidecars of one revision of their deployment: in a rollout the newest become voters
-	// first.
+	// Revision identifies the deployment revision. During a rollout, sidecars of the newest revision are preferred as
+	// voters.
 	Revision string
-	// Spot: the machine may be taken away any time; others vote first.
+	// Spot marks a machine that can be reclaimed at any time. Other nodes are preferred as voters.
 	Spot bool
-	// Forwarded takes over an incoming connection for forwarded requests, from the node of that id.
+	// Forwarded takes ownership of an incoming connection that carries requests forwarded by the node with ID from.
 	Forwarded func(conn net.Conn, from string)
 
 	hooks testHooks
 }
 
-// Arbiter returns the first proposal it ever got, a node id. missing names a winner that is missing, else "": if the arbiter
-// knows that nothing of the cluster is left, it may decide again.
+// Arbiter chooses the bootstrap node: it returns the first node ID ever proposed to it. missing is a previous winner
+// that cannot be found, or "". In that case the arbiter may decide again if it knows that nothing is left of the
+// cluster.
 type Arbiter func(ctx context.Context, proposal, missing string) (winner string, err error)
 
-// testHooks let tests inject faults and shorter times; a real sidecar has none.
+// testHooks lets tests inject faults and shorten timeouts. It is zero in production.
 type testHooks struct {
-	dial         func(ctx context.Context, network, addr string) (net.Conn, error) // to peer ports
-	faults       faultInjector                                                     // of raft's requests
-	log          func(raft.LogStore) raft.LogStore                                 // wraps raft's log
+	dial         func(ctx context.Context, network, addr string) (net.Conn, error) // dials peer ports
+	faults       faultInjector                                                     // applied to raft RPCs
+	log          func(raft.LogStore) raft.LogStore                                 // wraps the raft log
 	gossip       *gossipTiming
 	bootstrap    *bootstrapTiming
 	roles        *roleTiming
-	closeTimeout time.Duration                                   // replaces closeTimeout
-	space        func(dir string) (free, total int64, err error) // on disk
+	closeTimeout time.Duration                                   // overrides the closeTimeout constant
+	space        func(dir string) (free, total int64, err error) // reports disk space
 
-	transferWait time.Duration // replaces the constant of that name
+	transferWait time.Duration // overrides the transferWait constant
 }
 
-// Security of gossip and of the peer port. Without any, peers are accepted on loopback addresses only, unless Insecure is
-// set.
+// Security configures authentication for gossip and the peer port. With none configured, only loopback peers are
+// accepted unless Insecure is set.
 type Security struct {
-	// Keyring holds keys for gossip, of 16, 24 or 32 bytes; the first encrypts, all decrypt.
+	// Keyring holds the gossip keys, each 16, 24 or 32 bytes long. The first encrypts, and all are tried for
+	// decryption.
 	Keyring [][]byte
-	// ReadKeyring returns the current keys; nil: they never change.
+	// ReadKeyring, if set, is polled for the current keys.
 	ReadKeyring func() ([][]byte, error)
-	// CertFile, KeyFile and CAFile (PEM) turn mutual TLS on; they are read again after changes.
+	// CertFile, KeyFile and CAFile are PEM files that enable mutual TLS. They are reloaded when they change.
 	CertFile, KeyFile, CAFile string
-	// Token is a secret that all sidecars of the cluster share; it authenticates, but does not encrypt the peer port.
+	// Token is a secret shared by all sidecars in the cluster. It authenticates peer connections but does not encrypt
+	// them.
 	Token    string
 	Insecure bool
 }

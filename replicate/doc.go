@@ -1,54 +1,53 @@
-// Package replicate makes records durable, puts them in one order, and keeps them the same on several sidecars. A record is
-// a partition, a key and a value, nothing more: the coordinator knows its meaning.
+// Package replicate is a durable, ordered log of records, replicated across sidecars with raft. A record is a partition,
+// a key and a value. Only the coordinator interprets them.
 //
-// # The flow
+// # Write path
 //
-//	Entries ─► append ─► raft.Apply ─► raft's log (one fsync) ─► fsm ─► tail of the compacted log
-//	                        └► settle ─► Failed                   └───► Events: Applied, Ignored
-//	                                            lead ───────────────► Events: Active, Inactive
-//	                       transport ─► insync ─────────────────────► Events: Stored
+//	Entries ─► appendLoop ─► raft.Apply ─► raft log (one fsync) ─► fsm ─► tail of the compacted log
+//	                             └► awaitResults ─► Failed          └───► Events: Applied, Ignored
+//	                                leadershipLoop ─────────────────────► Events: Active, Inactive
+//	                                transport ─► insyncSet ─────────────► Events: Stored
 //
-// An Entry names the term it was computed in and its sequence number there, from 1. raft.Apply is not bound to a term, and a
-// failed leadership transfer can lose an entry in the middle while the next is replicated; so all replicas alike ignore an
-// entry whose term differs from its term in raft's log, or whose number is not the next. After the first failure in a term
-// nothing more of that term is appended.
+// An Entry carries the term in which it was computed and its sequence number in that term, starting at 1. raft.Apply is
+// not tied to a term, and a failed leadership transfer can lose one entry while the next is replicated. Every replica
+// therefore ignores an entry that was logged in a different term or is out of sequence. After an entry fails, no more
+// entries of its term are appended.
 //
-// Events come in the order of the log. The first is Reset; entries replayed at the start follow as Applied; Active comes
-// after a barrier in its term, when all entries before it have been delivered, and leadership that was lost and won again
-// unnoticed yields Inactive(old), Active(new), whatever raft's LeaderCh dropped. The receiver may be slow: the log waits for
-// it. When the channel is closed the Node has ended; Err says why. Entries is no longer read then, so offer an entry only in
-// a select with Events.
+// Events are delivered in log order. The first is Reset, followed by Applied for each entry replayed at startup. Active
+// is sent once all entries of earlier terms have been delivered. Losing and regaining leadership always yields
+// Inactive(old) and Active(new), even if raft's LeaderCh dropped the change. A slow receiver blocks the log and loses
+// nothing. The channel is closed when the Node stops, and Err returns the cause. Entries is not read after that, so
+// send on it only in a select that also receives from Events.
 //
-// # What is promised
+// # Guarantees
 //
-// Applied means committed by raft: a majority of the voters has it on disk (Config.Fsync). A kill loses nothing applied.
-// Stored means that every in-sync replica has it as well (insync.go); with AcksQuorum, or alone, an Applied is Stored.
-// Failed means that the outcome is unknown: the entry may still come as Applied, before the next Active. Latest, at Reset,
-// gives the state on which all later events build.
+//   - Applied: raft has committed the entry, so a majority of the voters has it on disk (see Config.Fsync). It survives
+//     a crash.
+//   - Stored: every in-sync replica has it too. With AcksQuorum or a single node, Applied implies Stored.
+//   - Failed: the outcome is unknown. The entry may still be Applied before the next Active.
+//   - Reset: Latest returns the state on which all later events build.
 //
-// A Fence (fence.go) is complete once a majority of the voters has answered requests that were sent after it began; raft's
-// own VerifyLeader counts answers to older ones, and those of non-voters.
+// A read barrier completes once a majority of the voters has acknowledged requests sent after it started.
 //
-// # The cluster
+// # Clustering
 //
-//	gossip.go     who is there, and where (serf)
-//	peer.go       one port for raft, forwarded requests and status; hello.go and secure.go keep strangers out
-//	membership.go what this node is: a voter or standby with a replica (replica.go), or a forwarder without
-//	following.go  what it learns of the others, and tells them
-//	bootstrap.go  the cluster's founding
-//	roles.go      the leader's choice of voters and standbys (raft-autopilot)
-//	transport.go  round raft's own: match index of each replica, fences, elections by closed connection
-//	handover.go   leadership passes to another; entries wait meanwhile
-//	status.go     which one is active, told at once over open streams
+//	gossip.go            member discovery (serf)
+//	peer.go              one port for raft, forwarded requests and status; handshake in hello.go and auth.go
+//	membership.go        starts and stops the replica (replica.go) as the node's role changes
+//	membership_watch.go  tracks the other members and publishes this node's tags
+//	bootstrap.go         creates a new cluster
+//	roles.go             the leader's choice of voters and standbys (raft-autopilot)
+//	transport.go         wraps raft's transport for insync.go, readbarrier.go and fast elections (election.go)
+//	transfer.go          leadership transfer
+//	status.go            streams that announce the active sidecar
 //
-// Raft's id and address of a node are both its UUID, kept in the store; the address to dial comes from gossip, so a node may
-// come back with any address. A store without raft's state is always a new node.
+// A node's raft ID and raft address are both its UUID, which is kept in the store. The network address comes from
+// gossip, so a node can restart on any address. A store without raft state is always a new node.
 //
 // # Goroutines
 //
-// A Node has followGossip, followConfiguration, keepTags, and those of gossip, peer port and status streams. A replica has
-// lead (leadership, resignation), append (takes entries), settle (waits for raft's answers, in order), acknowledge (what the
-// in-sync replicas have stored), trim (size of raft's log), relay (the transport), and on the leader reconcileRoles; store's
-// keep and compact, raft's, serf's and badger's own. Close ends them all; so does a fatal error: an entry that cannot be
-// decoded, a store that cannot go on.
+// A Node runs followGossip, followConfiguration and publishTagsLoop, plus the goroutines of gossip, the peer port and
+// the status streams. A replica runs leadershipLoop, appendLoop, awaitResults, reportStored, trimLoop, the transport's
+// relay and, on the leader, reconcileRoles. The store, raft, serf and badger have their own. Close stops them all. So
+// does a fatal error, such as an entry that cannot be decoded or a failed store.
 package replicate

@@ -10,36 +10,38 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// electionStep is the delay between the voters' attempts, in the order of their ids: a vote takes a round trip and a few
-// disk writes, and two simultaneous candidates may have to wait for a whole time-out.
+// electionStep staggers the voters' campaigns, in ID order. A vote takes a round trip and a few disk writes, and a
+// split vote can cost a whole election timeout.
 const electionStep = 75 * time.Millisecond
 
-// elector starts an election as soon as the leader is known to be dead, not only after raft's time-out: a process that is
-// killed closes its connections, and its port refuses new ones, or a new process answers there that is not the leader. We
-// send ourselves a TimeoutNow request, so the other voters vote although they may still know the leader. A false alarm is
-// safe, since it is an election like any other, and costs a few milliseconds.
+// elector starts an election as soon as the leader is known to be dead, without waiting for raft's election timeout. A
+// killed process closes its connections, and afterwards its port either refuses new ones or is served by a new process
+// that is not the leader.
+//
+// The elector campaigns by sending itself a TimeoutNow request, so other voters grant their vote even if they still
+// recognize the old leader. A false alarm is safe: it is an ordinary election and costs a few milliseconds.
 type elector struct {
 	id            raft.ServerID
-	leader        func() raft.ServerID // "" when unknown
+	leader        func() raft.ServerID // returns "" if unknown
 	term          func() uint64
-	isFollower    func() bool // we are neither leader nor candidate
+	isFollower    func() bool
 	configuration func() raft.Configuration
-	lastEntry     func() (index, term uint64) // of our log
+	lastEntry     func() (index, term uint64) // of the local log
 	campaign      func()
-	loading       func() bool            // we could lead, but not be active for some time
-	alive         func(node string) bool // as far as is known
-	leaderGone    func(node string) bool // asks its peer port: it certainly leads no more
+	loading       func() bool            // the coordinator is still loading its state
+	alive         func(node string) bool // according to gossip
+	leaderGone    func(node string) bool // probes the peer port; true only if the node is certainly no longer leader
 	logger        *slog.Logger
 
 	mu          sync.Mutex
-	probing     map[string]bool // leaders that may be dead, being checked; true: another connection has closed meanwhile
-	refusedTerm uint64          // the newest term in which we follow up a refusal of ours
+	probing     map[string]bool // leaders being probed; true if another connection closed during the probe
+	refusedTerm uint64          // latest term in which refusing a vote made us campaign
 
 	stop  chan struct{}
 	spawn func(func()) // starts a goroutine
 }
 
-// newElector starts elections of the raft that the transport is attached to. alive may be nil: all are.
+// newElector returns an elector for the raft instance attached to t. If alive is nil, all nodes count as alive.
 func (t *transport) newElector(alive, gone func(node string) bool, logger *slog.Logger) *elector {
 	r := t.raft.Load()
 	if alive == nil {
@@ -62,7 +64,8 @@ func (t *transport) newElector(alive, gone func(node string) bool, logger *slog.
 	return e
 }
 
-// lastEntry is the last of raft's log, or of its snapshot. Raft shows the term only in its statistics.
+// lastEntry returns the index and term of the last entry in raft's log or snapshot. Raft exposes the term only through
+// Stats.
 func lastEntry(r *raft.Raft) (index, term uint64) {
 	stats := r.Stats()
 	get := func(key string) uint64 { n, _ := strconv.ParseUint(stats[key], 10, 64); return n }
@@ -72,14 +75,14 @@ func lastEntry(r *raft.Raft) (index, term uint64) {
 	return get("last_log_index"), get("last_log_term")
 }
 
-// campaignIfSoleVoter makes us the leader at once if we are the only voter: there is none to wait for.
+// campaignIfSoleVoter campaigns immediately if this node is the only voter.
 func (e *elector) campaignIfSoleVoter() {
 	if n, own := countVoters(e.configuration(), e.id); own && n == 1 {
 		e.campaign()
 	}
 }
 
-// connClosed notes that an incoming raft connection from a node has closed. It does not wait.
+// connClosed is called when an incoming raft connection from a node closes. It does not block.
 func (e *elector) connClosed(from string) {
 	if !e.isOurLeader(from) {
 		return
@@ -94,7 +97,7 @@ func (e *elector) connClosed(from string) {
 	e.spawn(func() { e.probeLeader(from) })
 }
 
-// isOurLeader says whether node leads us, and our vote counts.
+// isOurLeader reports whether node is the current leader and this node is one of the other voters.
 func (e *elector) isOurLeader(node string) bool {
 	if e.leader() != raft.ServerID(node) || raft.ServerID(node) == e.id {
 		return false
@@ -103,8 +106,8 @@ func (e *elector) isOurLeader(node string) bool {
 	return voter
 }
 
-// probeLeader checks whether a leader is dead, once for all connections that close meanwhile, and once more for those that have
-// closed since: one may have been cut while the process lived, the next not.
+// probeLeader checks whether the leader is dead and campaigns if it is. It probes again if more connections closed in
+// the meantime, because the first may have been cut while the process was still alive.
 func (e *elector) probeLeader(from string) {
 	for {
 		term := e.term()
@@ -123,8 +126,8 @@ func (e *elector) probeLeader(from string) {
 	}
 }
 
-// campaignInTurn campaigns when it is our turn among the voters but one, unless a newer term was seen before, or a leader other than
-// the lost one ("": none).
+// campaignInTurn waits for this node's turn among the voters other than except, then campaigns. It does nothing if by
+// then the term has changed or there is a leader other than gone, which may be "".
 func (e *elector) campaignInTurn(term uint64, gone, except raft.ServerID) {
 	wait := time.NewTimer(time.Duration(e.rank(except)) * electionStep)
 	defer wait.Stop()
@@ -138,8 +141,8 @@ func (e *elector) campaignInTurn(term uint64, gone, except raft.ServerID) {
 	}
 }
 
-// rank is how many live voters, but one, come before us: in the order of ids, and those still loading last. Which others are
-// loading is unknown.
+// rank returns the number of turns to wait: one for each live voter with a lower ID, not counting except. A node that
+// is still loading goes after all the others. It does not know which other nodes are loading.
 func (e *elector) rank(except raft.ServerID) (rank int) {
 	loading := e.loading()
 	for _, s := range e.configuration().Servers {
@@ -156,16 +159,16 @@ func (e *elector) rank(except raft.ServerID) (rank int) {
 	return rank
 }
 
-// voteRefused notes that our raft has refused a vote. If the candidate, which had not waited for its time-out, lacks entries
-// that we have, perhaps none can win this election: the killed leader had reached only some of us. Then we try ourselves, or
-// all would wait for another time-out.
+// voteRefused is called when the local raft refuses a vote. If the candidate skipped its election timeout and lacks
+// entries that we have, it may be unable to win: the dead leader replicated them to only some of the voters. This node
+// then campaigns itself, which saves everyone another election timeout.
 func (e *elector) voteRefused(vote *raft.RequestVoteRequest) {
 	if !vote.LeadershipTransfer || e.term() != vote.Term || e.leader() != "" {
-		return // for instance, it has won already, and our log is ahead only by what it has sent us since
+		return // for example, it has already won, and our log is ahead only by entries that it sent
 	}
 	index, term := e.lastEntry()
 	if cmp.Or(cmp.Compare(term, vote.LastLogTerm), cmp.Compare(index, vote.LastLogIndex)) <= 0 {
-		return // we have voted in this term, or campaign
+		return // refused for another reason: we already voted in this term, or are a candidate
 	}
 	if _, voter := countVoters(e.configuration(), e.id); !voter {
 		return

@@ -10,27 +10,27 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
-// The first byte of every entry is its version. A replica stops at an unknown one: skipping it would make the replicas
-// diverge.
+// The first byte of every entry is its format version. A replica stops at an unknown version, because skipping the
+// entry would make the replicas diverge.
 const (
 	entryPlain      = 1
-	entryCompressed = 2 // the rest of a plain one follows, in S2
+	entryCompressed = 2 // followed by the S2-compressed body of a plain entry
 
-	// minCompressSize is the size from which compressing is tried. The keys of a commit's records, and those of a group's
-	// commits, differ by a few bytes, and each byte of an entry is written three times and sent to each replica.
+	// minCompressSize is the smallest entry worth compressing. The keys in a commit, and in successive commits of a
+	// group, differ by only a few bytes, and every byte is written three times and sent to each replica.
 	minCompressSize = 512
-	// maxDecompressedSize bounds what a compressed entry may claim to be.
+	// maxDecompressedSize limits the size that a compressed entry may declare.
 	maxDecompressedSize = 2 << 20
 )
 
 var (
-	// ErrEntryTooLarge is why an entry beyond the limits Failed.
+	// ErrEntryTooLarge is the error of a Failed event for an entry that exceeds the size limits.
 	ErrEntryTooLarge = errors.New("entry is too large")
 
 	errMalformedEntry = errors.New("entry is malformed")
 )
 
-// check applies the limits that let the store flush an entry in one transaction.
+// check enforces the limits that let the store flush an entry in one transaction.
 func (e *Entry) check() error {
 	if len(e.Records) > MaxRecords {
 		return fmt.Errorf("%w: %d records, over the limit of %d", ErrEntryTooLarge, len(e.Records), MaxRecords)
@@ -43,7 +43,7 @@ func (e *Entry) check() error {
 		}
 		total += len(r.Key) + len(r.Value)
 	}
-	// The coordinator counts the sum of keys and values; an eighth is for the rest.
+	// The coordinator counts only keys and values. Allow an extra eighth for overhead.
 	limit := EntryBytes + EntryBytes/8
 	if len(e.Records) == 1 {
 		limit = MaxRecordBytes
@@ -54,12 +54,12 @@ func (e *Entry) check() error {
 	return nil
 }
 
-// encode gives the bytes of docs/internals/formats.md.
+// encode returns the entry in the format described in docs/formats.md.
 func (e *Entry) encode() []byte {
 	return new(entryEncoder).encode(e)
 }
 
-// entryEncoder keeps its buffers: raft retains the result of encode, which must be no larger than needed.
+// entryEncoder encodes entries using reusable buffers. It returns exact-size copies, because raft retains them.
 type entryEncoder struct{ plain, packed []byte }
 
 func (c *entryEncoder) encode(e *Entry) []byte {
@@ -75,7 +75,7 @@ func (c *entryEncoder) encode(e *Entry) []byte {
 	}
 	b := bytes.Clone(c.plain)
 	if cap(c.plain) > 2*EntryBytes {
-		*c = entryEncoder{} // a single large record
+		*c = entryEncoder{} // do not keep buffers grown by a single large record
 	}
 	return b
 }
@@ -100,7 +100,7 @@ func (e *Entry) appendPlain(b []byte) []byte {
 	return b
 }
 
-// decodeEntry reads what encode wrote. Keys and values alias b, or its decompressed form.
+// decodeEntry is the inverse of encode. Keys and values alias b or its decompressed form.
 func decodeEntry(b []byte) (Entry, error) {
 	if len(b) == 0 {
 		return Entry{}, errMalformedEntry

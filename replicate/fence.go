@@ -8,30 +8,34 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// barrierCheckInterval is how often waiting fences are looked at, should no answer come.
+// barrierCheckInterval is how often pending barriers are checked when no responses arrive.
 const barrierCheckInterval = 100 * time.Millisecond
 
-// readBarriers prove that we led after they were requested: a majority of the voters of the newest configuration has answered, as
-// followers of our term, requests sent after the fence began. raft.VerifyLeader is no such proof: it counts answers to older
-// requests, and those of non-voters. Nor is its lease: see raftConfig.
+// readBarriers confirms leadership for linearizable reads, like ReadIndex in etcd's raft. A barrier completes when a
+// majority of the voters in the latest configuration have acknowledged, in our term, requests sent after the barrier
+// started.
 //
-// "After" is told by a clock that counts fences: a fence moves it, a request notes it when its sending begins.
+// raft.VerifyLeader is not enough, because it counts responses to older requests and responses from non-voters. Neither
+// is the leader lease: see raftConfig.
+//
+// A logical clock orders barriers and requests. Each barrier increments it, and each request is stamped with its value
+// just before being sent.
 type readBarriers struct {
 	id             raft.ServerID
 	leadership     func() (term uint64, leading bool)
-	configuration  func() raft.Configuration // the newest, committed or not
-	hung           func() bool               // our own log write hangs
-	sendHeartbeats func(term uint64)         // has requests sent at once
+	configuration  func() raft.Configuration // latest, committed or not
+	hung           func() bool               // reports whether the local log write is stuck
+	sendHeartbeats func(term uint64)         // sends heartbeats immediately
 
-	clock atomic.Uint64 // the mark of the newest fence
-	count atomic.Int64  // of waiting; raised before the clock moves
+	clock atomic.Uint64 // stamp of the newest barrier
+	count atomic.Int64  // len(waiting); incremented before clock
 
 	mu         sync.Mutex
-	endedTerm  uint64 // the newest term that is known to be over
-	term       uint64 // of answered
+	endedTerm  uint64 // latest term known to have ended
+	term       uint64 // term that ackedStamp refers to
 	ackedStamp map[raft.ServerID]uint64
-	waiting    []readBarrier // by mark
-	armed      bool          // check is scheduled
+	waiting    []readBarrier // ordered by stamp
+	armed      bool          // a call to check is scheduled
 }
 
 type readBarrier struct {
@@ -39,15 +43,16 @@ type readBarrier struct {
 	done        func(error)
 }
 
-// start calls done once: with nil when it is certain that we led in term after the call, and else, at the latest when we
-// lead no more, with ErrNotLeader. With one voter it does so before it returns. It never waits for the in-sync set.
+// start begins a read barrier and calls done exactly once. The error is nil if this node was leader in term at some
+// point after the call. Otherwise it is ErrNotLeader, delivered no later than when leadership is lost. With a single
+// voter, done is called before start returns. Barriers never wait for the in-sync set.
 func (f *readBarriers) start(term uint64, done func(error)) {
 	if now, leading := f.leadership(); !leading || now != term {
 		done(ErrNotLeader)
 		return
 	}
 	if f.soleVoter() {
-		f.finish([]readBarrier{{term: term, done: done}}) // no other can have been elected
+		f.finish([]readBarrier{{term: term, done: done}}) // no other node can have been elected
 		return
 	}
 	if !f.enqueue(term, done) {
@@ -57,13 +62,13 @@ func (f *readBarriers) start(term uint64, done func(error)) {
 	f.sendHeartbeats(term)
 }
 
-// soleVoter says whether we are the only voter.
+// soleVoter reports whether this node is the only voter.
 func (f *readBarriers) soleVoter() bool {
 	voters, own := countVoters(f.configuration(), f.id)
 	return own && voters == 1
 }
 
-// countVoters counts those of a configuration, and says whether id is one.
+// countVoters returns the number of voters in c and whether id is one of them.
 func countVoters(c raft.Configuration, id raft.ServerID) (n int, member bool) {
 	for _, s := range c.Servers {
 		if s.Suffrage == raft.Voter {
@@ -74,7 +79,7 @@ func countVoters(c raft.Configuration, id raft.ServerID) (n int, member bool) {
 	return n, member
 }
 
-// enqueue makes a fence wait, unless its term is known to be over.
+// enqueue adds a pending barrier. It returns false if term is known to have ended.
 func (f *readBarriers) enqueue(term uint64, done func(error)) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -90,14 +95,14 @@ func (f *readBarriers) enqueue(term uint64, done func(error)) bool {
 	return true
 }
 
-// needsNewer says whether a request with this stamp is too old for a waiting fence.
+// needsNewer reports whether a pending barrier needs a request newer than stamp.
 func (f *readBarriers) needsNewer(stamp uint64) bool {
 	return f.count.Load() > 0 && f.clock.Load() > stamp
 }
 
-// acked: a replica has answered, as our follower in term, a request whose sending began at stamp.
+// acked records that a replica accepted a request of term that was sent at stamp.
 func (f *readBarriers) acked(id raft.ServerID, term, stamp uint64) {
-	// A request newer than a fence has seen its clock, so we see its count too: nothing useful is skipped here.
+	// count is incremented before clock, so if the request is newer than a pending barrier, count is nonzero here.
 	if f.count.Load() == 0 {
 		return
 	}
@@ -107,7 +112,7 @@ func (f *readBarriers) acked(id raft.ServerID, term, stamp uint64) {
 	f.finish(complete)
 }
 
-// recordAck records an answer, and returns the fences that it completes.
+// recordAck records an acknowledgement and returns the barriers that it completes.
 func (f *readBarriers) recordAck(id raft.ServerID, term, stamp uint64) []readBarrier {
 	if term < f.term {
 		return nil
@@ -122,15 +127,15 @@ func (f *readBarriers) recordAck(id raft.ServerID, term, stamp uint64) []readBar
 	return f.takeComplete()
 }
 
-// takeComplete removes and returns the fences that a majority of the newest configuration has answered.
+// takeComplete removes and returns the barriers acknowledged by a majority of the latest configuration.
 func (f *readBarriers) takeComplete() []readBarrier {
 	c := f.configuration()
 	n, _ := countVoters(c, "")
 	return f.take(func(w *readBarrier) bool { return f.countAcks(c, w) > n/2 })
 }
 
-// countAcks counts the voters that have answered requests sent after the fence began. We count too, if we are one: the term is
-// checked at the end, and ours never goes back.
+// countAcks returns the number of voters that acknowledged a request sent after w started. This node counts if it is a
+// voter: finish checks the term again, and terms never decrease.
 func (f *readBarriers) countAcks(c raft.Configuration, w *readBarrier) (n int) {
 	for _, s := range c.Servers {
 		if s.Suffrage == raft.Voter && (s.ID == f.id || f.term == w.term && f.ackedStamp[s.ID] >= w.stamp) {
@@ -140,7 +145,7 @@ func (f *readBarriers) countAcks(c raft.Configuration, w *readBarrier) (n int) {
 	return n
 }
 
-// take removes and returns the waiting fences that match which.
+// take removes and returns the pending barriers for which the predicate is true.
 func (f *readBarriers) take(which func(*readBarrier) bool) (taken []readBarrier) {
 	kept := f.waiting[:0]
 	for i := range f.waiting {
@@ -156,7 +161,7 @@ func (f *readBarriers) take(which func(*readBarrier) bool) (taken []readBarrier)
 	return taken
 }
 
-// finish reports fences that a majority has answered; called without locks.
+// finish runs the callbacks of barriers that reached a quorum. The caller must not hold mu.
 func (f *readBarriers) finish(complete []readBarrier) {
 	if len(complete) == 0 {
 		return
@@ -171,7 +176,7 @@ func (f *readBarriers) finish(complete []readBarrier) {
 	}
 }
 
-// endTerm fails all fences of term and before, now and later: we no longer lead in it.
+// endTerm fails all pending and future barriers of term and earlier terms.
 func (f *readBarriers) endTerm(term uint64) {
 	f.mu.Lock()
 	f.endedTerm = max(f.endedTerm, term)
@@ -182,8 +187,9 @@ func (f *readBarriers) endTerm(term uint64) {
 	}
 }
 
-// check ends fences that nothing else will. Raft steps down by its lease when no majority answers, and while our log write
-// hangs another is being elected. A voter that is removed never answers: the others may be a majority without it.
+// check resolves barriers that no response will resolve. It fails them if raft stepped down because its lease expired,
+// or if the local log write is stuck, in which case another leader is being elected. It completes them if removing an
+// unresponsive voter has left a quorum among the rest.
 func (f *readBarriers) check() {
 	term, leading := f.leadership()
 	hung := f.hung()

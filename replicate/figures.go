@@ -2,15 +2,16 @@ package replicate
 
 import "time"
 
-// Figures are what monitoring asks for besides Members and Status.
+// Figures holds the node's gauges for monitoring, in addition to Members and Status.
 type Figures struct {
-	Term       uint64        // raft's; 0 on a forwarder
-	Contact    time.Duration // since the leader was heard; 0 on the leader, on a forwarder, and at first
-	StoreBytes int64         // of the database; 0 in memory, as the next
-	DiskFree   int64         // that the data directory could take
+	Term uint64 // raft term; 0 on a forwarder
+	// time since last contact with the leader; 0 on the leader, on a forwarder, and before first contact
+	Contact    time.Duration
+	StoreBytes int64 // database size; 0 for an in-memory store
+	DiskFree   int64 // bytes available to the data directory; 0 for an in-memory store
 }
 
-// Figures are cheap enough for every scrape.
+// Figures returns the node's gauges. It is cheap enough to call on every scrape.
 func (n *Node) Figures() (f Figures) {
 	f.StoreBytes, f.DiskFree = n.store.Size()
 	r := n.running.Load()

@@ -12,12 +12,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file is what a node learns of the others, and tells them about itself: through gossip, and through the status streams
-// where gossip is too slow.
+// This file keeps a node's view of the cluster up to date and publishes its own state. It uses gossip, and the status
+// streams where gossip is too slow.
 
-// followGossip keeps status streams to all voters: by their own word in gossip, by our configuration, and by the newest that
-// a leader has sent. Gossip alone may need half a minute, until the next full exchange, to bring a change: meanwhile we
-// would not hear that a voter has become active.
+// followGossip maintains status streams to all voters. A node counts as a voter if its gossip tags or our configuration
+// say so, or if it is in the latest configuration pushed by a leader. Gossip alone can take 30 seconds (the next
+// push/pull) to deliver a change, during which we would miss a new voter becoming active.
 func (m *membership) followGossip() {
 	for {
 		changed := m.gossip.changed()
@@ -48,10 +48,13 @@ func (m *membership) followGossip() {
 	}
 }
 
-// followConfiguration ends our replica when a leader says that we are out, in a configuration newer than any here that has
-// us, or in any if none has had us for a while: the node that was adding us did not finish. If we learn so late that we are
-// in again, the leader's next connection restarts it. So does a late connection of raft's after our removal: then no more
-// news comes, and we look again ourselves.
+// followConfiguration stops the replica when a leader pushes a configuration without this node. The configuration must
+// be newer than the last local one that includes the node. If none ever did and the grace period has expired, any
+// configuration counts: the leader that was adding the node did not finish.
+//
+// If the node has been added again in the meantime, the leader's next connection restarts the replica. A late raft
+// connection after a removal restarts it too. No new configuration arrives in that case, so the end of the grace period
+// triggers another check.
 func (m *membership) followConfiguration() {
 	var settled *replica
 	for {
@@ -70,8 +73,9 @@ func (m *membership) followConfiguration() {
 	}
 }
 
-// lastIndexAsMember is the index of the newest configuration here that has us, committed or not; 0: none yet. A replica that has just
-// started meets the old ones in its log again, also those without it. (Raft itself does not tell the index.)
+// lastIndexAsMember returns the index of the latest local configuration, committed or not, that includes this node, or
+// 0 if there is none. A replica that has just started replays old configurations, including some without it. Raft
+// itself does not expose the index.
 func (m *membership) lastIndexAsMember() uint64 {
 	newest, index, err := m.node.store.Membership()
 	m.mu.Lock()
@@ -82,8 +86,8 @@ func (m *membership) lastIndexAsMember() uint64 {
 	return m.memberIndex
 }
 
-// onConfiguration receives each configuration that raft has committed, on the fsm's goroutine. If one lacks us that is no reason
-// to go: it may be an old one that a node added again is catching up with.
+// onConfiguration is called on the fsm goroutine for each committed configuration. A configuration without this node is
+// no reason to stop: a node that was added again replays old ones while it catches up.
 func (m *membership) onConfiguration(index uint64, c raft.Configuration) {
 	m.mu.Lock()
 	m.configuration, m.configIndex = c, index
@@ -103,14 +107,14 @@ func (m *membership) onConfiguration(index uint64, c raft.Configuration) {
 	}
 }
 
-// committedConfiguration is the newest configuration that raft has committed.
+// committedConfiguration returns the latest committed configuration and its index.
 func (m *membership) committedConfiguration() (index uint64, c raft.Configuration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.configIndex, m.configuration
 }
 
-// roleIn gives the role that a configuration gives to a node, "" for none.
+// roleIn returns the role of id in c, or "" if it is not a member.
 func roleIn(c raft.Configuration, id raft.ServerID) string {
 	for _, s := range c.Servers {
 		switch {
@@ -124,21 +128,21 @@ func roleIn(c raft.Configuration, id raft.ServerID) string {
 	return ""
 }
 
-// memberMatches says whether gossip knows a node, and this of it.
+// memberMatches reports whether gossip knows node and its entry satisfies the predicate.
 func (m *membership) memberMatches(node string, is func(gossipMember) bool) bool {
 	return slices.ContainsFunc(m.gossip.members(), func(other gossipMember) bool { return other.ID == node && is(other) })
 }
 
-// alive says whether gossip knows of no failure of a node.
+// alive reports whether gossip considers node to be running.
 func (m *membership) alive(node string) bool { return m.memberMatches(node, gossipMember.alive) }
 
-// isStaying says whether it also has not heard that the node will leave.
+// isStaying reports whether node is running and has not announced that it is leaving.
 func (m *membership) isStaying(node string) bool {
 	return m.memberMatches(node, func(other gossipMember) bool { return other.State == gossipAlive })
 }
 
-// leaderGone says whether it is certain that a node which led us no longer does: it does not run, or says so itself after a
-// restart.
+// leaderGone reports whether node is certainly no longer the leader: either it is down, or it has restarted and does
+// not name itself as leader.
 func (m *membership) leaderGone(node string) bool {
 	if m.port.isDown(node) {
 		return true
@@ -149,7 +153,7 @@ func (m *membership) leaderGone(node string) bool {
 	return err == nil && f.Leader != node
 }
 
-// verifyPeer asks a node whether it is in our cluster. One that knows no cluster yet joins ours.
+// verifyPeer returns an error unless node responds on its peer port and belongs to this cluster or to none yet.
 func (m *membership) verifyPeer(ctx context.Context, node string) error {
 	f, err := m.status.query(ctx, node)
 	if own := uuid.UUID(m.identity().clusterID); err == nil && f.ClusterID != own && f.ClusterID != uuid.Nil {
@@ -158,7 +162,7 @@ func (m *membership) verifyPeer(ctx context.Context, node string) error {
 	return err
 }
 
-// peerHasSpace asks a node whether its disk has room; no answer means no.
+// peerHasSpace reports whether node has free disk space. It returns false if the node does not respond.
 func (m *membership) peerHasSpace(node string) bool {
 	ctx, cancel := context.WithTimeout(m.ctx, verifyTimeout)
 	defer cancel()
@@ -166,7 +170,7 @@ func (m *membership) peerHasSpace(node string) bool {
 	return err == nil && f.Room
 }
 
-// progress is how far the configuration's servers have come, if this node leads.
+// progress returns the replication progress of the other servers. It is meaningful only on the leader.
 func (m *membership) progress() map[string]peerProgress {
 	r := m.node.running.Load()
 	if r == nil {
@@ -180,7 +184,7 @@ func (m *membership) progress() map[string]peerProgress {
 	return progress
 }
 
-// pushConfiguration tells all sidecars the configuration. A removed node no longer learns it through raft.
+// pushConfiguration sends the configuration to all sidecars, because a removed node no longer receives it through raft.
 func (m *membership) pushConfiguration(term uint64) {
 	m.mu.Lock()
 	index, ids := m.configIndex, make([]string, 0, len(m.configuration.Servers))
@@ -191,7 +195,7 @@ func (m *membership) pushConfiguration(term uint64) {
 	m.status.pushConfiguration(term, index, ids)
 }
 
-// tagsChanged has the tags sent.
+// tagsChanged wakes publishTagsLoop.
 func (m *membership) tagsChanged() {
 	select {
 	case m.retag <- struct{}{}:
@@ -200,8 +204,9 @@ func (m *membership) tagsChanged() {
 }
 
 const (
-	// upstreamPrefixLen is how much of the upstream's id is sent: there is little room for tags. Earlier versions
-	// compare only this prefix. Redpanda's ids all start with "redpanda.", so a hash of the whole id is sent too.
+	// upstreamPrefixLen is how much of the upstream cluster ID is gossiped, since space for tags is tight. Earlier
+	// versions compare only this prefix. Redpanda's IDs all start with "redpanda.", so a hash of the whole ID is sent
+	// too.
 	upstreamPrefixLen = 12
 	// initializingPrefix is that of "redpanda.initializing", the id of a new Redpanda cluster until it has chosen one.
 	initializingPrefix = "redpanda.ini"
@@ -229,7 +234,7 @@ func upstreamOf(tags, own map[string]string) string {
 	return prefix
 }
 
-// Serves tells the other sidecars what this one replicates for: the id of its upstream, which should be theirs too.
+// Serves publishes the ID of this sidecar's upstream cluster. All sidecars in a cluster should have the same one.
 func (n *Node) Serves(upstream string) {
 	m := n.membership
 	if m == nil {
@@ -244,13 +249,14 @@ func (n *Node) Serves(upstream string) {
 	}
 }
 
-// forwardConn is a connection that carries our clients' requests to another sidecar.
+// forwardConn is a connection that forwards our clients' requests to another sidecar.
 type forwardConn struct {
 	conn net.Conn
 	to   string
 }
 
-// closeMismatchedForward closes it if the other has another upstream, as far as both are known.
+// closeMismatchedForward closes the forwarding connection if the peer is known to use a different upstream cluster, and
+// reports whether it did.
 func (m *membership) closeMismatchedForward() (stray bool) {
 	m.mu.Lock()
 	f := m.forward
@@ -267,7 +273,8 @@ func (m *membership) closeMismatchedForward() (stray bool) {
 	return true
 }
 
-// publishTagsLoop sends the tags after changes: serf waits until another member has them.
+// publishTagsLoop gossips the tags whenever they change. It has its own goroutine because serf blocks until another
+// member has received them.
 func (m *membership) publishTagsLoop() {
 	for {
 		select {
@@ -281,7 +288,7 @@ func (m *membership) publishTagsLoop() {
 	}
 }
 
-// tags are what others see of us through gossip.
+// tags returns this node's dynamic gossip tags.
 func (m *membership) tags() map[string]string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -296,7 +303,7 @@ func (m *membership) tags() map[string]string {
 	return tags
 }
 
-// roleLocked is our role in the newest committed configuration; the caller holds mu.
+// roleLocked returns this node's role in the latest committed configuration. The caller must hold mu.
 func (m *membership) roleLocked() string {
 	if m.node.running.Load() == nil {
 		return RoleForwarder
@@ -307,7 +314,7 @@ func (m *membership) roleLocked() string {
 	return RoleForwarder
 }
 
-// info are what this node answers about itself.
+// info returns this node's response to a query from asker.
 func (m *membership) info(asker peerIdentity) nodeInfo {
 	<-m.opened
 	m.mu.Lock()
@@ -332,7 +339,7 @@ func (m *membership) info(asker peerIdentity) nodeInfo {
 	return f
 }
 
-// replicas is what only the leader knows; nil if we do not lead.
+// replicas returns the status of every replica, or nil if this node is not the leader.
 func (m *membership) replicas() []replicaStatus {
 	r := m.node.running.Load()
 	if r == nil {

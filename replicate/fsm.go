@@ -10,21 +10,21 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
-// fsm applies raft's committed entries: it decides which count, has the store place their records, and sends them on. All
-// its methods run on raft's FSM goroutine.
+// fsm applies committed raft entries: it filters out stale ones, appends the records of the rest to the store, and
+// emits an event for each. All methods run on raft's FSM goroutine.
 type fsm struct {
 	store *store.Store
-	send  func(Event) bool // false: the node is ending
+	send  func(Event) bool // returns false if the node is closing
 	fatal func(error)
-	// isStored says whether every in-sync replica has stored our log up to an index; nil: not needed.
+	// isStored, if set, reports whether every in-sync replica has stored the log up to index.
 	isStored func(index uint64) bool
-	// onConfiguration receives each applied configuration; nil: not needed.
+	// onConfiguration, if set, is called for each applied configuration.
 	onConfiguration func(index uint64, c raft.Configuration)
 
-	index      uint64 // of the last entry applied
-	term, next uint64 // of the next entry to count
-	// stopped: nothing more is applied, though raft keeps delivering entries; the rest will be replayed. Until the node has
-	// stopped, the store must not pass for what raft has committed: no snapshot, no activation.
+	index      uint64 // index of the last applied entry
+	term, next uint64 // term and sequence number expected of the next entry
+	// stopped is set once entries are no longer applied. Raft may keep delivering them, and they are replayed at the
+	// next start. The store is then behind raft, so there must be no snapshot and no activation.
 	stopped atomic.Bool
 }
 
@@ -33,20 +33,20 @@ var (
 	_ raft.ConfigurationStore = (*fsm)(nil)
 )
 
-// resume starts where the store is.
+// resume loads the apply position from the store.
 func (f *fsm) resume() {
 	state := f.store.State()
 	f.index, f.term, f.next = state.Index, state.EntryTerm, state.NextSequence
 }
 
-// notifyConfiguration sends the one that the store has.
+// notifyConfiguration passes the stored configuration to onConfiguration.
 func (f *fsm) notifyConfiguration() {
 	if state := f.store.State(); f.onConfiguration != nil && state.ConfigurationIndex > 0 {
 		f.onConfiguration(state.ConfigurationIndex, raft.DecodeConfiguration(state.Configuration))
 	}
 }
 
-// ApplyBatch is raft's way in: command entries and configurations.
+// ApplyBatch implements raft.BatchingFSM. The batch contains both commands and configurations.
 func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	for _, l := range logs {
 		f.Apply(l)
@@ -54,7 +54,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	return make([]any, len(logs))
 }
 
-// Apply applies one entry, once: what the store had at the start is skipped.
+// Apply implements raft.FSM. It skips entries that the store already has.
 func (f *fsm) Apply(l *raft.Log) any {
 	if f.stopped.Load() || l.Index <= f.index {
 		return nil
@@ -75,10 +75,10 @@ func (f *fsm) Apply(l *raft.Log) any {
 	return nil
 }
 
-// errClosing: the node is being closed.
+// errClosing is returned by operations interrupted because the node is closing.
 var errClosing = errors.New("the node is closing")
 
-// stop stops applying: a gap must never follow.
+// stop stops applying entries, so that none is applied after a gap.
 func (f *fsm) stop(err error) {
 	f.stopped.Store(true)
 	if !errors.Is(err, errClosing) && !errors.Is(err, store.ErrClosing) {
@@ -106,8 +106,8 @@ func (f *fsm) applyCommand(l *raft.Log) error {
 	return nil
 }
 
-// inSequence says whether an entry of this term and number belongs here: it was computed in the term of its place in the log,
-// based on everything before it.
+// inSequence reports whether e should be applied: it must have been computed in the term in which it was logged, and
+// must directly follow the previous entry of that term.
 func (f *fsm) inSequence(e *Entry, logTerm uint64) bool {
 	if e.Term != logTerm {
 		return false
@@ -118,15 +118,16 @@ func (f *fsm) inSequence(e *Entry, logTerm uint64) bool {
 	return e.Term > f.term && e.Sequence == 1
 }
 
-// StoreConfiguration makes raft deliver its configurations; they come through ApplyBatch.
+// StoreConfiguration implements raft.ConfigurationStore, which makes raft deliver configurations. In practice they
+// arrive through ApplyBatch.
 func (f *fsm) StoreConfiguration(index uint64, c raft.Configuration) {
 	f.Apply(&raft.Log{Index: index, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(c)})
 }
 
-// Snapshot only notes how far the tail must be flushed: the flush itself does not hold up Apply.
+// Snapshot implements raft.FSM. It only records the index to flush up to, so that the flush does not block Apply.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if f.stopped.Load() {
-		return nil, errClosing // raft's index is past what was applied
+		return nil, errClosing // raft's index is ahead of what was applied
 	}
 	return &fsmSnapshot{store: f.store, index: f.index}, nil
 }
@@ -136,7 +137,7 @@ type fsmSnapshot struct {
 	index uint64
 }
 
-// Persist flushes the tail: what is flushed is the snapshot.
+// Persist flushes the tail of the log. The flushed store is the snapshot.
 func (s *fsmSnapshot) Persist(sink raft.SnapshotSink) error {
 	if err := s.store.Flush(s.index); err != nil {
 		return errors.Join(err, sink.Cancel())
@@ -144,10 +145,10 @@ func (s *fsmSnapshot) Persist(sink raft.SnapshotSink) error {
 	return sink.Close()
 }
 
-// Release has nothing to release.
+// Release implements raft.FSMSnapshot.
 func (s *fsmSnapshot) Release() {}
 
-// Restore replaces everything by another replica's snapshot.
+// Restore replaces the store's contents with a snapshot from another replica.
 func (f *fsm) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	if err := f.store.Restore(r); err != nil {

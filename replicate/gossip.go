@@ -21,26 +21,25 @@ import (
 	"github.com/hashicorp/serf/serf"
 )
 
-// The tags that a sidecar tells the others through gossip. All of them together, with their names, take at most 512
-// bytes (memberlist's MetaMaxSize).
+// Gossip tags. Keys and values together must fit in 512 bytes (memberlist.MetaMaxSize).
 const (
 	tagPeer          = "peer"     // host:port of the peer port
 	tagZone          = "zone"     // --zone
 	tagMachine       = "machine"  // --machine
 	tagRevision      = "revision" // --revision
-	tagSpot          = "spot"     // 1: --spot
-	tagVersion       = "version"  // of the program
+	tagSpot          = "spot"     // "1" if --spot is set
+	tagVersion       = "version"  // program version
 	tagLevel         = "level"    // see Node.Level
 	tagExpect        = "expect"   // --bootstrap-expect
 	tagClusterID     = "cluster"  // the cluster's UUID, once known
 	tagRole          = "role"     // voter, standby or forwarder
 	tagRequestedRole = "wish"     // --role: client or anchor
 	tagUpstream      = "upstream" // see Node.Serves
-	tagUpstreamHash  = "uphash"   // of the whole id, of which tagUpstream has the start
-	tagLeaving       = "leaving"  // 1: it wants to be taken out of raft's configuration
+	tagUpstreamHash  = "uphash"   // hash of the whole upstream cluster ID; tagUpstream has only a prefix
+	tagLeaving       = "leaving"  // "1" if the node asks to be removed from the raft configuration
 )
 
-// gossipState is how gossip sees a member.
+// gossipState is a member's status in gossip.
 type gossipState uint8
 
 const (
@@ -54,30 +53,30 @@ func (s gossipState) String() string {
 	return [...]string{"unknown", "alive", "leaving", "left", "failed"}[s]
 }
 
-// gossipMember is one sidecar as gossip knows it.
+// gossipMember is a sidecar as seen by gossip.
 type gossipMember struct {
 	ID         string // node id
-	Name       string // serf's: the node id and when the process was started
+	Name       string // serf node name: the node ID and the process start time
 	GossipAddr string
 	PeerAddr   string
 	State      gossipState
-	Since      time.Time // when we learnt of State
+	Since      time.Time // when we learned of State
 	Tags       map[string]string
 }
 
-// alive says that the process runs, whether or not it is about to leave.
+// alive reports whether the process is running, even if it is about to leave.
 func (m gossipMember) alive() bool { return m.State == gossipAlive || m.State == gossipLeaving }
 
-// started is when the process was started, by its own clock, in microseconds; 0: not known.
+// started returns the process start time by the member's own clock, in Unix microseconds, or 0 if unknown.
 func (m gossipMember) started() int64 {
 	_, boot, _ := splitName(m.Name)
 	return boot
 }
 
-// gossipView is one state of the list. It never changes once published.
+// gossipView is an immutable snapshot of the member list.
 type gossipView struct {
 	members []gossipMember // ordered by ID
-	changed chan struct{}  // closed when there is a newer one
+	changed chan struct{}  // closed when a newer view is published
 }
 
 func (v *gossipView) find(id string) (gossipMember, bool) {
@@ -88,13 +87,13 @@ func (v *gossipView) find(id string) (gossipMember, bool) {
 	return v.members[i], true
 }
 
-// gossip keeps the list of the sidecars of one cluster, through serf.
+// gossip maintains the list of sidecars in a cluster, using serf.
 //
-// In serf a sidecar's name is its node id and the time of its start. With the node id alone, serf would refuse a sidecar
-// that came back with another address until the old one was declared dead (hashicorp/serf#167), and a restart would have to
-// outbid messages about the old process. Of several names of one node id the newest that is alive counts.
+// A sidecar's serf name is its node ID plus its start time. With the node ID alone, serf would reject a sidecar that
+// restarts on a new address until the old one is declared dead (hashicorp/serf#167), and a restarted process would have
+// to refute messages about its predecessor. If a node ID has several names, the newest live one is used.
 //
-// Goroutines: drain (serf's events), watch (publishes views), join, rekey; they end with close. The rest are serf's.
+// The goroutines drainEvents, watch, joinLoop and reloadKeysLoop run until close. All others belong to serf.
 type gossip struct {
 	node, name string
 	log        *slog.Logger
@@ -105,16 +104,16 @@ type gossip struct {
 	serf        *serf.Serf
 	transport   *gossipTransport
 	view        atomic.Pointer[gossipView]
-	clusterID   atomic.Pointer[string] // of ourselves; "" while unknown
+	clusterID   atomic.Pointer[string] // our own; "" while unknown
 	brokenConns atomic.Uint64          // connections that timed out or were closed early
-	rejections  atomic.Uint64          // refusals, see refuse
-	joinError   atomic.Pointer[string] // why the last attempt to join failed
+	rejections  atomic.Uint64          // counted by reject
+	joinError   atomic.Pointer[string] // why the last join attempt failed
 
 	tagsMu     sync.Mutex
-	staticTags map[string]string // of the configuration
+	staticTags map[string]string // derived from the configuration
 	sentTags   map[string]string
 
-	warned  map[string]bool // by watch: duplicates
+	warned  map[string]bool // duplicates already logged; owned by watch
 	events  chan serf.Event
 	dirty   chan struct{}
 	stop    chan struct{}
@@ -122,13 +121,13 @@ type gossip struct {
 	closing sync.Once
 }
 
-// gossipTiming is how often to do things. Tests are in a hurry.
+// gossipTiming holds the gossip intervals. Tests shorten them.
 type gossipTiming struct {
-	minJoinRetry, maxJoinRetry time.Duration // between attempts while no other sidecar is known, doubling
-	rejoin, rejoinAfterFailure time.Duration // later: between looks at --join; when a member is missing
-	coalesce                   time.Duration // how long changes are gathered before a view is published
-	probe                      time.Duration // serf's: each probes one member, which fails after three or four unanswered
-	keyReload                  time.Duration // between checks for changed keys
+	minJoinRetry, maxJoinRetry time.Duration // bounds of the join backoff while no other sidecar is known
+	rejoin, rejoinAfterFailure time.Duration // join interval once joined: normally, and while a member has failed
+	coalesce                   time.Duration // how long changes are batched before a view is published
+	probe                      time.Duration // serf's probe interval; a member fails after three or four missed probes
+	keyReload                  time.Duration // interval between checks for new keys
 }
 
 var defaultGossipTiming = gossipTiming{
@@ -136,24 +135,26 @@ var defaultGossipTiming = gossipTiming{
 	coalesce: 5 * time.Millisecond, probe: time.Second, keyReload: 10 * time.Second,
 }
 
-// gossipHooks connect gossip with the rest. All are optional.
+// gossipHooks connects gossip to the rest of the node. All fields are optional.
 type gossipHooks struct {
-	lookup           func(ctx context.Context, host string) ([]string, error) // the resolver, if not the system's
-	loadAddresses    func() []string                                          // gossip addresses saved by an earlier process
-	saveAddresses    func(addresses []string)                                 // saves them, at most rememberAddresses
-	onReject         func()                                                   // a node without the key or of another cluster was refused
-	splitClusterHint string                                                   // what to do about a second cluster of our name
+	lookup func(ctx context.Context, host string) ([]string, error) // overrides the system resolver
+	// returns the gossip addresses saved by an earlier process
+	loadAddresses func() []string
+	saveAddresses func(addresses []string) // persists at most maxSavedAddresses of them
+	// called when a node with the wrong key or cluster is rejected
+	onReject         func()
+	splitClusterHint string // advice for when another cluster has our name
 }
 
 const (
-	maxSavedAddresses  = 32 // gossip addresses kept for the next start
+	maxSavedAddresses  = 32 // gossip addresses saved for the next start
 	maxConcurrentJoins = 4
-	streamTimeout      = 3 * time.Second // of a full exchange of the list with one member
+	streamTimeout      = 3 * time.Second // timeout for a push/pull with one member
 	defaultGossipPort  = "7946"
 )
 
-// openGossip binds the gossip port and looks for the others, forever and in the background. peerAddr is the peer port's
-// address as peers see it; tags, which may be nil, gives the initial tags.
+// openGossip binds the gossip port and keeps looking for peers in the background. peerAddr is the advertised address of
+// the peer port. tags, which may be nil, returns the initial tags.
 func openGossip(c ClusterConfig, node, peerAddr string, tags func() map[string]string, logger *slog.Logger, hooks gossipHooks) (*gossip, error) {
 	timing := defaultGossipTiming
 	if c.hooks.gossip != nil {
@@ -214,13 +215,13 @@ func openGossipWith(c ClusterConfig, node, peerAddr string, tags func() map[stri
 	return g, nil
 }
 
-// serfConfig also binds the port.
+// serfConfig binds the gossip port and returns the serf configuration.
 func (g *gossip) serfConfig() (*serf.Config, error) {
 	keys := gossipKeys(g.cluster.Security)
 	logger := log.New(&gossipLog{g: g}, "", 0)
 	m := memberlist.DefaultLANConfig()
 	m.Logger, m.LogOutput = logger, nil
-	// Packets and streams with another label are dropped before anything else is checked.
+	// memberlist drops packets and streams with a different label before any other check.
 	m.Label = g.cluster.Name
 	if len(m.Label) > memberlist.LabelMaxSize {
 		return nil, fmt.Errorf("the cluster's name is longer than %d bytes", memberlist.LabelMaxSize)
@@ -236,12 +237,12 @@ func (g *gossip) serfConfig() (*serf.Config, error) {
 	m.ProbeInterval = g.timing.probe
 	m.ProbeTimeout = g.timing.probe / 2
 	m.GossipInterval = min(m.GossipInterval, g.timing.probe)
-	if g.cluster.Wish == WishClient { // there may be hundreds, with little to tell: as seldom as over a slow network
+	if g.cluster.Wish == WishClient { // There may be hundreds of clients with little to report, so use WAN intervals.
 		m.GossipInterval = min(memberlist.DefaultWANConfig().GossipInterval, g.timing.probe)
 		m.ProbeInterval *= 2
 	}
 	m.GossipToTheDeadTime = 30 * g.timing.probe
-	m.EnableCompression = false // LZW: more work than the few bytes are worth
+	m.EnableCompression = false // LZW costs more CPU than the few bytes are worth
 
 	bind, port, err := g.resolveBind()
 	if err != nil {
@@ -269,11 +270,11 @@ func (g *gossip) serfConfig() (*serf.Config, error) {
 	s.LeavePropagateDelay = min(300*time.Millisecond, g.timing.probe)
 	s.EnableNameConflictResolution = false // names are unique
 	s.DisableCoordinates = true
-	s.EventBuffer, s.QueryBuffer = 8, 8 // we use neither, and each is sent with every full exchange
+	s.EventBuffer, s.QueryBuffer = 8, 8 // unused, and both buffers are sent with every push/pull
 	return s, nil
 }
 
-// resolveBind returns the address to bind as an IP: memberlist would take a name as "all addresses".
+// resolveBind returns the bind address as an IP, because memberlist would treat a host name as "all addresses".
 func (g *gossip) resolveBind() (ip string, port int, err error) {
 	host, service, err := net.SplitHostPort(g.cluster.Gossip)
 	if err != nil {
@@ -289,8 +290,8 @@ func (g *gossip) resolveBind() (ip string, port int, err error) {
 	return ip, port, err
 }
 
-// advertise sets the IP that others use: --advertise, else the bound one, or a private one if all are bound. Without any
-// security it must be a loopback address, and so must everyone's.
+// advertise sets the advertised IP: --advertise if given, otherwise the bound address, or a private address when bound
+// to all. If no security is configured, this node and all its peers must use loopback addresses.
 func (g *gossip) advertise(m *memberlist.Config, bind string) (err error) {
 	if g.cluster.Advertise != "" {
 		if m.AdvertiseAddr, err = g.resolveOne(g.cluster.Advertise); err != nil {
@@ -314,7 +315,7 @@ func (g *gossip) advertise(m *memberlist.Config, bind string) (err error) {
 	return err
 }
 
-// resolveOne prefers IPv4: the other side is more likely to reach that of a name with both.
+// resolveOne resolves host to one IP. It prefers IPv4, which peers are more likely to be able to reach.
 func (g *gossip) resolveOne(host string) (string, error) {
 	if net.ParseIP(host) != nil {
 		return host, nil
@@ -336,7 +337,7 @@ func (g *gossip) resolveOne(host string) (string, error) {
 	return found[0], nil
 }
 
-// drainEvents takes serf's events at once: serf holds its lock while it sends them.
+// drainEvents consumes serf's events promptly, because serf holds its lock while sending them.
 func (g *gossip) drainEvents() {
 	for {
 		select {
@@ -360,7 +361,7 @@ func (g *gossip) watch() {
 			return
 		}
 		select {
-		case <-time.After(g.timing.coalesce * time.Duration(1+len(g.members())/10)): // the more members, the more a view costs
+		case <-time.After(g.timing.coalesce * time.Duration(1+len(g.members())/10)): // views cost more in larger clusters
 		case <-g.stop:
 			return
 		}
@@ -407,7 +408,7 @@ func sameMember(a, b gossipMember) bool {
 	return a.Name == b.Name && a.State == b.State && a.GossipAddr == b.GossipAddr && a.PeerAddr == b.PeerAddr && maps.Equal(a.Tags, b.Tags)
 }
 
-// checkDuplicate looks for a process started after us with our identity.
+// checkDuplicate logs an error if m is a newer process that uses our node ID.
 func (g *gossip) checkDuplicate(m gossipMember) {
 	if m.ID != g.node || m.Name == g.name || !m.alive() || g.warned[m.Name] {
 		return
@@ -419,7 +420,7 @@ func (g *gossip) checkDuplicate(m gossipMember) {
 	}
 }
 
-// convertMember translates serf's; false if it is not ours.
+// convertMember converts a serf member. It returns false if the member is not a sidecar.
 func (g *gossip) convertMember(m serf.Member) (gossipMember, bool) {
 	id, _, ok := splitName(m.Name)
 	if !ok {
@@ -445,7 +446,7 @@ func (g *gossip) convertMember(m serf.Member) (gossipMember, bool) {
 	return member, true
 }
 
-// preferred says which of two names of a node id counts.
+// preferred reports whether a should be used instead of b, where both have the same node ID.
 func (g *gossip) preferred(a, b gossipMember) bool {
 	if a.Name == g.name || b.Name == g.name {
 		return a.Name == g.name
@@ -458,33 +459,33 @@ func (g *gossip) preferred(a, b gossipMember) bool {
 	return bootA > bootB
 }
 
-// splitName splits a name in serf.
+// splitName splits a serf node name into the node ID and the process start time.
 func splitName(name string) (node string, boot int64, ok bool) {
 	node, at, found := strings.Cut(name, ".")
 	boot, err := strconv.ParseInt(at, 36, 64)
 	return node, boot, found && node != "" && err == nil && boot > 0
 }
 
-// members returns all, ourselves included, ordered by node id. The slice and its maps are shared: read only.
+// members returns all members, including this node, ordered by ID. The caller must not modify the slice or its maps.
 func (g *gossip) members() []gossipMember { return g.view.Load().members }
 
-// changed is closed when members would differ. Call it before members.
+// changed returns a channel that is closed when the member list changes. Call it before members.
 func (g *gossip) changed() <-chan struct{} { return g.view.Load().changed }
 
-// resolve returns a node's peer address, alive or not.
+// resolve returns the peer address of node, whether or not it is alive.
 func (g *gossip) resolve(node string) (peerAddr string, known bool) {
 	m, known := g.view.Load().find(node)
 	return m.PeerAddr, known && m.PeerAddr != ""
 }
 
-// addr is our gossip address.
+// addr returns this node's gossip address.
 func (g *gossip) addr() string {
 	local := g.serf.LocalMember()
 	return net.JoinHostPort(local.Addr.String(), strconv.Itoa(int(local.Port)))
 }
 
-// setTags replaces the tags that are not from the configuration. It returns when they were sent to some member, if there is
-// one, or when gossip is closed; after an error that is not about their size they may still spread later.
+// setTags replaces the dynamic tags. It blocks until they have been sent to another member, if there is one, or until
+// gossip is closed. After an error the tags may still propagate, unless they were too large.
 func (g *gossip) setTags(tags map[string]string) error {
 	g.tagsMu.Lock()
 	defer g.tagsMu.Unlock()
@@ -493,9 +494,9 @@ func (g *gossip) setTags(tags map[string]string) error {
 		return nil
 	}
 	g.noteClusterID(tags)
-	g.sentTags = nil // until known to be spread, anything is a change
+	g.sentTags = nil // until these are known to be sent, treat any tags as a change
 	told := make(chan error, 1)
-	go func() { told <- g.serf.SetTags(all) }() // waits for up to BroadcastTimeout, even if memberlist is shut down
+	go func() { told <- g.serf.SetTags(all) }() // blocks for up to BroadcastTimeout, even after memberlist is shut down
 	select {
 	case err := <-told:
 		if err != nil {
@@ -530,19 +531,19 @@ func (g *gossip) allTags(tags map[string]string) map[string]string {
 func (g *gossip) noteClusterID(tags map[string]string) {
 	id := tags[tagClusterID]
 	g.clusterID.Store(&id)
-	select { // foreign may now give other answers
+	select { // the result of isOtherCluster may have changed
 	case g.dirty <- struct{}{}:
 	default:
 	}
 }
 
-// isOtherCluster says that a member has another cluster's id than ours.
+// isOtherCluster reports whether tags carry a cluster ID that differs from ours.
 func (g *gossip) isOtherCluster(tags map[string]string) bool {
 	ours, theirs := *g.clusterID.Load(), tags[tagClusterID]
 	return ours != "" && theirs != "" && ours != theirs
 }
 
-// splitClusterHint says what to do about a second cluster of our name.
+// splitClusterHint returns advice for the operator about another cluster that has our name.
 func (g *gossip) splitClusterHint(theirs string) string {
 	if ours := *g.clusterID.Load(); g.cluster.Superseded != nil && (Supersedes(ours, theirs) || Supersedes(theirs, ours)) {
 		return "nothing needs doing: one went on when the other was lost, and the sidecars left of that will join by themselves"
@@ -550,7 +551,7 @@ func (g *gossip) splitClusterHint(theirs string) string {
 	return g.hooks.splitClusterHint
 }
 
-// leave tells all members that this is an exit, not a failure. The port stays open until close.
+// leave announces a graceful exit to all members. The port stays open until close.
 func (g *gossip) leave() error {
 	if err := g.serf.Leave(); err != nil {
 		return fmt.Errorf("leaving gossip: %w", err)
@@ -558,7 +559,7 @@ func (g *gossip) leave() error {
 	return nil
 }
 
-// close ends everything; without a leave before, the others have to notice.
+// close shuts gossip down. Unless leave was called first, the other members see a failure.
 func (g *gossip) close() (err error) {
 	g.closing.Do(func() {
 		g.transport.cancel()
@@ -570,11 +571,11 @@ func (g *gossip) close() (err error) {
 	return err
 }
 
-// gossipMerge keeps members of other clusters out.
+// gossipMerge is a serf.MergeDelegate that rejects members of other clusters.
 type gossipMerge struct{ g *gossip }
 
-// NotifyMerge is asked about each single member heard of, and before that about the list of a full exchange, where one wrong
-// entry must not keep out the rest. memberlist holds its lock.
+// NotifyMerge is called once with the whole list of a push/pull, and then for each member. Only single members are
+// checked, so that one bad entry does not reject the rest. memberlist holds its lock during the call.
 func (m gossipMerge) NotifyMerge(members []*serf.Member) error {
 	if len(members) != 1 {
 		return nil
@@ -591,7 +592,7 @@ func (m gossipMerge) NotifyMerge(members []*serf.Member) error {
 	return nil
 }
 
-// reject counts refusals, and logs the first and then ever fewer.
+// reject counts a rejected peer. It logs when the count is a power of two.
 func (g *gossip) reject(why string) {
 	if g.hooks.onReject != nil {
 		g.hooks.onReject()
@@ -601,10 +602,12 @@ func (g *gossip) reject(why string) {
 	}
 }
 
-// gossipLog passes on serf's and memberlist's messages, and finds in them what memberlist tells in no other way.
+// gossipLog forwards the log output of serf and memberlist. It also scans it for rejected peers, which memberlist
+// reports in no other way.
 type gossipLog struct{ g *gossip }
 
-// rejectionPatterns of memberlist: another cluster's label; a wrong key; no key, or a key where we have none; no gossip at all.
+// rejectionPatterns match memberlist's errors for a different cluster label, a wrong, missing or unexpected key, and
+// traffic that is not gossip.
 var rejectionPatterns = []string{
 	"unacceptable label", "Decrypt packet failed", "failed to receive: ", "stream label header", "double packet label", "not supported",
 }
@@ -633,14 +636,14 @@ func (l *gossipLog) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// warnBroken logs the first broken connection, and then ever fewer.
+// warnBroken counts a broken connection. It logs when the count is a power of two.
 func (l *gossipLog) warnBroken(message, text string) {
 	if n := l.g.brokenConns.Add(1); n&(n-1) == 0 {
 		l.g.log.Warn(message, "err", text, "count", n)
 	}
 }
 
-// shuffleAddresses is random, so that sidecars started together do not all ask the same one.
+// shuffleAddresses shuffles addresses in place, so that sidecars started together do not all join through the same one.
 func shuffleAddresses(addresses []string) []string {
 	rand.Shuffle(len(addresses), func(i, j int) { addresses[i], addresses[j] = addresses[j], addresses[i] })
 	return addresses

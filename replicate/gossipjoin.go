@@ -16,8 +16,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// joinLoop looks for the others as long as this runs: often while there are none, and later so that the halves of a partitioned
-// cluster find each other. Names are resolved again each time.
+// joinLoop keeps trying to join peers: frequently while there are none, and occasionally afterwards so that a
+// partitioned cluster heals. DNS names are resolved again on every attempt.
 func (g *gossip) joinLoop() {
 	delay := g.timing.minJoinRetry
 	for {
@@ -39,7 +39,7 @@ func (g *gossip) joinLoop() {
 			select {
 			case <-timer.C:
 				break waiting
-			case <-changed: // suddenly alone: no reason to wait long
+			case <-changed: // retry soon if we are suddenly alone
 				changed = g.changed()
 				if alone, _ := g.connectivity(); alone && g.hasSeeds() && wait > g.timing.maxJoinRetry {
 					wait = delay
@@ -55,7 +55,7 @@ func (g *gossip) joinLoop() {
 
 func (g *gossip) hasSeeds() bool { return len(g.cluster.Join) > 0 || g.hooks.loadAddresses != nil }
 
-// connectivity says whether no other sidecar is alive, and whether one has failed.
+// connectivity reports whether no other sidecar is alive, and whether any has failed.
 func (g *gossip) connectivity() (alone, lost bool) {
 	alone = true
 	for _, m := range g.members() {
@@ -67,7 +67,7 @@ func (g *gossip) connectivity() (alone, lost bool) {
 	return alone, lost
 }
 
-// liveAddresses returns the gossip addresses of the live members, ourselves included.
+// liveAddresses returns the gossip addresses of the live members, including this node.
 func (g *gossip) liveAddresses() map[string]bool {
 	known := map[string]bool{}
 	for _, m := range g.members() {
@@ -78,7 +78,7 @@ func (g *gossip) liveAddresses() map[string]bool {
 	return known
 }
 
-// joinOnce tries every address that is not a member's. The first success reveals most other members.
+// joinOnce tries every seed address that is not already a member. The first success discovers most other members.
 func (g *gossip) joinOnce() {
 	ctx, cancel := context.WithTimeout(g.transport.ctx, 2*streamTimeout)
 	defer cancel()
@@ -112,7 +112,7 @@ func (g *gossip) joinOnce() {
 	g.joinError.Store(&text)
 }
 
-// isMember asks serf itself: views are published a moment later.
+// isMember reports whether a live member has the address. It asks serf directly, because views lag slightly behind.
 func (g *gossip) isMember(address string) bool {
 	for _, m := range g.serf.Members() {
 		if member, ok := g.convertMember(m); ok && member.alive() && member.GossipAddr == address {
@@ -122,13 +122,13 @@ func (g *gossip) isMember(address string) bool {
 	return false
 }
 
-// lastLine: memberlist's errors are lists.
+// lastLine returns the last line of err. memberlist returns multi-line error lists.
 func lastLine(err error) string {
 	lines := strings.Split(strings.TrimSpace(err.Error()), "\n")
 	return strings.TrimLeft(lines[len(lines)-1], "\t* ")
 }
 
-// seeds resolves --join, without ourselves.
+// seeds resolves the --join addresses, excluding our own.
 func (g *gossip) seeds(ctx context.Context) (addresses, problems []string) {
 	own := g.addr()
 	for _, seed := range g.cluster.Join {
@@ -151,7 +151,7 @@ func (g *gossip) seeds(ctx context.Context) (addresses, problems []string) {
 	return addresses, problems
 }
 
-// lastJoinError says why the last attempt to join failed, "" for nothing.
+// lastJoinError returns why the last join attempt failed, or "" if it did not.
 func (g *gossip) lastJoinError() string {
 	if text := g.joinError.Load(); text != nil {
 		return *text
@@ -159,7 +159,7 @@ func (g *gossip) lastJoinError() string {
 	return ""
 }
 
-// saveAddresses saves the others' addresses for the next start, whose --join may lead nowhere.
+// saveAddresses persists the peers' addresses for the next start, when the --join addresses may be stale.
 func (g *gossip) saveAddresses() {
 	if g.hooks.saveAddresses == nil {
 		return
@@ -172,16 +172,16 @@ func (g *gossip) saveAddresses() {
 		}
 	}
 	if len(addresses) == 0 {
-		return // old ones are better than none
+		return // keep the old ones
 	}
 	slices.Sort(addresses)
 	g.hooks.saveAddresses(addresses[:min(len(addresses), maxSavedAddresses)])
 }
 
-// gossipAddressesKey is the local key for the others' gossip addresses, one per line.
+// gossipAddressesKey is the local key that holds the peers' gossip addresses, one per line.
 const gossipAddressesKey = "gossip-addresses"
 
-// newStoreHooks keep addresses in the store, and count strangers.
+// newStoreHooks returns hooks that persist addresses in the store and count rejected peers.
 func newStoreHooks(local *store.Local, metrics *tracing.Metrics, logger *slog.Logger) gossipHooks {
 	var noted string
 	return gossipHooks{
@@ -207,18 +207,18 @@ func newStoreHooks(local *store.Local, metrics *tracing.Metrics, logger *slog.Lo
 	}
 }
 
-// gossipTransport is memberlist's own, but its dials end with it; and tests cut it.
+// gossipTransport wraps memberlist's transport so that Shutdown cancels dials and tests can simulate partitions.
 type gossipTransport struct {
 	*memberlist.NetTransport
 	ctx    context.Context
 	cancel context.CancelFunc
-	cut    atomic.Pointer[func(addr string) bool] // true: unreachable
+	cut    atomic.Pointer[func(addr string) bool] // set by tests; reports whether addr is unreachable
 }
 
 func openGossipTransport(ip string, port int, logger *log.Logger) (*gossipTransport, error) {
 	var inner *memberlist.NetTransport
 	var err error
-	// Port 0 is found by TCP and may be taken for UDP.
+	// With port 0, memberlist picks a free TCP port, which may be in use for UDP.
 	for range 10 {
 		inner, err = memberlist.NewNetTransport(&memberlist.NetTransportConfig{BindAddrs: []string{ip}, BindPort: port, Logger: logger})
 		if err == nil || port != 0 {
@@ -238,12 +238,12 @@ func (t *gossipTransport) unreachable(addr string) bool {
 	return cut != nil && (*cut)(addr)
 }
 
-// WriteTo is memberlist.Transport's.
+// WriteTo implements memberlist.Transport.
 func (t *gossipTransport) WriteTo(b []byte, addr string) (time.Time, error) {
 	return t.WriteToAddress(b, memberlist.Address{Addr: addr})
 }
 
-// WriteToAddress is memberlist.NodeAwareTransport's.
+// WriteToAddress implements memberlist.NodeAwareTransport.
 func (t *gossipTransport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	if t.unreachable(a.Addr) {
 		return time.Now(), nil
@@ -251,12 +251,12 @@ func (t *gossipTransport) WriteToAddress(b []byte, a memberlist.Address) (time.T
 	return t.NetTransport.WriteToAddress(b, a)
 }
 
-// DialTimeout is memberlist.Transport's.
+// DialTimeout implements memberlist.Transport.
 func (t *gossipTransport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	return t.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)
 }
 
-// DialAddressTimeout is memberlist.NodeAwareTransport's.
+// DialAddressTimeout implements memberlist.NodeAwareTransport.
 func (t *gossipTransport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	if t.unreachable(a.Addr) {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: context.DeadlineExceeded}
@@ -265,7 +265,7 @@ func (t *gossipTransport) DialAddressTimeout(a memberlist.Address, timeout time.
 	return dialer.DialContext(t.ctx, "tcp", a.Addr)
 }
 
-// Shutdown is memberlist.Transport's.
+// Shutdown implements memberlist.Transport.
 func (t *gossipTransport) Shutdown() error {
 	t.cancel()
 	return t.NetTransport.Shutdown()

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// gossipKeys are the given ones, or one from the join token.
+// gossipKeys returns the configured keyring or, if it is empty, a key derived from the join token.
 func gossipKeys(s Security) [][]byte {
 	if len(s.Keyring) > 0 || s.Token == "" {
 		return s.Keyring
@@ -16,7 +16,7 @@ func gossipKeys(s Security) [][]byte {
 	return [][]byte{gossipKey(s.Token)}
 }
 
-// reloadKeysLoop updates the ring when the keys change. While they cannot be read it stays as it is.
+// reloadKeysLoop updates ring when the keys change. If they cannot be read, it keeps the previous keys.
 func (g *gossip) reloadKeysLoop(ring *memberlist.Keyring) {
 	look := time.NewTicker(g.timing.keyReload)
 	defer look.Stop()
@@ -41,7 +41,8 @@ func (g *gossip) reloadKeysLoop(ring *memberlist.Keyring) {
 	}
 }
 
-// rotateKeys always leaves the ring a key that is in both.
+// rotateKeys replaces the keys in ring. It adds the new keys before removing the old ones, so that ring stays usable
+// throughout.
 func rotateKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	for _, key := range keys {
 		if err := ring.AddKey(key); err != nil {

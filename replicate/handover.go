@@ -10,14 +10,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Leadership is handed over as raft would do it: no entry is appended until the heir has them all, and has been told to
-// campaign. Raft itself refuses entries meanwhile, and the first refusal ends the activation (fail), though the hand-over
-// may fail; and it may refuse them forever, if a hanging heir was tried twice (leadershipTransfer in raft.go waits for
-// triggerDeferErrorCh, and its flag outlives the term). Here append waits: if the hand-over fails, commits were only delayed
-// for a moment.
+// Leadership transfer follows raft's algorithm: stop appending, wait for the transferee to catch up, and send it
+// TimeoutNow. We do not use hashicorp/raft's implementation because it rejects entries during a transfer, and the first
+// rejection ends the activation (markTermFailed) even if the transfer then fails. It can also reject entries forever
+// after two transfers to an unresponsive node: leadershipTransfer in raft.go waits on triggerDeferErrorCh, and its flag
+// outlives the term. Here appendLoop blocks instead, so a failed transfer only delays commits briefly.
 
-// How long a voter may take to answer that it campaigns. One that answers later does so, too: nobody commits during the
-// first, and during the second nobody else shall campaign against it.
+// Timeouts for a voter's response to TimeoutNow. A voter that responds late still campaigns. transferWait is short
+// because commits are blocked during it. hungTransferWait is longer so that a second voter is not asked to campaign
+// against the first.
 const (
 	transferWait     = 250 * time.Millisecond
 	hungTransferWait = time.Second
@@ -28,7 +29,7 @@ var (
 	errTransferIncomplete = errors.New("the heir has not taken the lead in time")
 )
 
-// lockProposals waits until nothing else gives entries to raft or hands leadership over; false: the run is ending.
+// lockProposals acquires proposeLock. It returns false if the replica is shutting down.
 func (r *replica) lockProposals() bool {
 	select {
 	case r.proposeLock <- struct{}{}:
@@ -38,8 +39,8 @@ func (r *replica) lockProposals() bool {
 	}
 }
 
-// transferLeadership hands the leadership of term to another voter within raft's election time-out, or not at all, as far as it knows:
-// a slow heir may still take it.
+// transferLeadership transfers the leadership of term to another voter, and gives up after the election timeout. A slow
+// transferee may still win after an error was returned.
 func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) error {
 	if !r.lockProposals() {
 		return errClosing
@@ -57,7 +58,7 @@ func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) erro
 		}
 		return nil
 	}
-	// Raft's last index does not count what it is still writing; after all answers it writes nothing.
+	// LastIndex excludes entries still being written, so also wait until none are pending.
 	caughtUp := func() bool {
 		return r.pendingCount.Load() == 0 && r.transport.insync.match(transferee) >= r.raft.LastIndex()
 	}
@@ -70,7 +71,7 @@ func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) erro
 	if err := r.transport.sendTimeoutNow(transferee, cmp.Or(r.transferWait, transferWait)); err != nil {
 		return err
 	}
-	// The end of the term does not say which node leads next.
+	// Losing leadership does not mean that the transferee has won it.
 	var next raft.ServerID
 	err := until(func() bool {
 		if !r.isLeaderIn(term) {
@@ -84,8 +85,8 @@ func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) erro
 	return err
 }
 
-// stepDown hands leadership to the voter that has stored most, or, if that fails, forces a new term of our own. It does so
-// even on a full disk: whether another has room is for makeWay to find out.
+// stepDown transfers leadership to the most up-to-date voter or, failing that, campaigns to force a new term. With a
+// full disk it only forces the new term: transferOnFullDisk finds out whether another voter has space.
 func (r *replica) stepDown(term uint64) {
 	if transferees := r.transport.transferees(); len(transferees) > 0 && !r.store.Full() {
 		err := r.transferLeadership(term, transferees[0])
@@ -97,7 +98,7 @@ func (r *replica) stepDown(term uint64) {
 	}
 }
 
-// transferOnFullDisk hands leadership to a voter whose disk has room, if a majority's has.
+// transferOnFullDisk transfers leadership to a voter with free disk space, if a majority of the voters has space.
 func (r *replica) transferOnFullDisk(term uint64) {
 	defer r.diskTransferRunning.Store(false)
 	if to, found := pickTransfereeWithSpace(r.transport.transferees(), r.hasSpace); found {
@@ -111,9 +112,9 @@ func (r *replica) transferOnFullDisk(term uint64) {
 	r.sleep(diskTransferInterval)
 }
 
-// pickTransfereeWithSpace is the voter that may replace a leader whose disk is full: the first of the others that has room, if a majority of
-// all has room. Otherwise leadership would only wander between full disks, or to one whose entries no majority can store; while
-// a full one leads no entry is begun, and reads are answered.
+// pickTransfereeWithSpace returns the first transferee with free disk space, provided that a majority of all voters has
+// space. Otherwise leadership would bounce between full disks, or move to a node whose entries cannot reach a quorum. A
+// leader with a full disk proposes no entries but still serves reads.
 func pickTransfereeWithSpace(transferees []raft.ServerID, hasSpace func(node string) bool) (to raft.ServerID, found bool) {
 	room := 0
 	for _, transferee := range transferees {
@@ -127,15 +128,16 @@ func pickTransfereeWithSpace(transferees []raft.ServerID, hasSpace func(node str
 	return to, room > (len(transferees)+1)/2
 }
 
-// rolesRaft is raft as roles uses it in a term.
+// rolesRaft is the raft instance as used by roleManager in one term. It substitutes our own leadership transfer.
 type rolesRaft struct {
 	*raft.Raft
 	replica   *replica
 	term      uint64
-	isStaying func(node string) bool // it runs, and will not leave
+	isStaying func(node string) bool // reports whether node is running and not leaving
 }
 
-// LeadershipTransferToServer returns when it is over. If the heir is still loading, another staying voter may have taken it.
+// LeadershipTransferToServer blocks until the transfer has finished. If the transferee is still loading, it tries the
+// other voters that are not leaving.
 func (r rolesRaft) LeadershipTransferToServer(id raft.ServerID, _ raft.ServerAddress) raft.Future {
 	err := r.replica.transferLeadership(r.term, id)
 	for _, other := range r.replica.transport.transferees() {
@@ -146,7 +148,7 @@ func (r rolesRaft) LeadershipTransferToServer(id raft.ServerID, _ raft.ServerAdd
 	return doneFuture{err}
 }
 
-// transferees are the other voters, with the most stored first.
+// transferees returns the other voters, highest match index first.
 func (t *transport) transferees() (transferees []raft.ServerID) {
 	_, infos := t.insync.infos()
 	match := map[raft.ServerID]uint64{}
@@ -164,8 +166,8 @@ func (t *transport) transferees() (transferees []raft.ServerID) {
 	return transferees
 }
 
-// sendTimeoutNow asks another voter to campaign, though it knows a leader. One that has not answered within the wait is given up:
-// its connection would show only much later that it hangs.
+// sendTimeoutNow asks another voter to campaign immediately. It gives up after wait, because the connection would take
+// much longer to time out.
 func (t *transport) sendTimeoutNow(transferee raft.ServerID, wait time.Duration) error {
 	args := &raft.TimeoutNowRequest{RPCHeader: t.header()}
 	answered := make(chan error, 1)
@@ -177,7 +179,7 @@ func (t *transport) sendTimeoutNow(transferee raft.ServerID, wait time.Duration)
 	select {
 	case err := <-answered:
 		if err != nil && err.Error() == errLoading.Error() {
-			return errLoading // raft's transport brings its text alone
+			return errLoading // raft's transport carries only the error text
 		}
 		return err
 	case <-late.C:

@@ -9,21 +9,21 @@ import (
 	"github.com/google/uuid"
 )
 
-// A connection between peers begins with a hello and its answer (docs/internals/formats.md#handshake).
+// Every peer connection starts with a hello and its response. See "Peer preface and status" in docs/formats.md.
 const (
 	helloMagic   = "OSP1"
 	helloVersion = 1
-	maxHelloSize = 1024 // bytes of a hello or an answer, without magic and length
+	maxHelloSize = 1024 // in bytes, excluding magic and length; also applies to the response
 )
 
-// peerKind is what a connection between peers is for.
+// peerKind is the purpose of a peer connection.
 type peerKind uint8
 
 const (
 	peerRaft    peerKind = 1
 	peerForward peerKind = 2
 	peerStatus  peerKind = 3
-	// peerProbe ends with the answer: which node is there.
+	// peerProbe only identifies the node at an address. The connection closes after the response.
 	peerProbe peerKind = 4
 )
 
@@ -41,14 +41,14 @@ func (k peerKind) String() string {
 	return fmt.Sprintf("kind %d", uint8(k))
 }
 
-// peerIdentity is a sidecar's identity. A zero clusterID is not known yet.
+// peerIdentity identifies a sidecar. clusterID is zero until it is known.
 type peerIdentity struct {
 	cluster   string
 	clusterID [16]byte
 	node      string
 }
 
-// A helloCode is the answer to a hello.
+// helloCode is the result code of a helloResponse.
 type helloCode uint8
 
 const (
@@ -60,7 +60,7 @@ const (
 	codeOtherNode      helloCode = 5
 )
 
-// rejectedError is an answer other than welcome, as an error of the side that dialled.
+// rejectedError is returned to the dialer when the peer rejects its hello.
 type rejectedError struct {
 	code    helloCode
 	message string
@@ -68,15 +68,15 @@ type rejectedError struct {
 
 func (r *rejectedError) Error() string { return "refused: " + r.message }
 
-// hello is the dialling side's first message.
+// hello is the first message from the dialer.
 type hello struct {
 	kind    peerKind
 	version uint8
 	from    peerIdentity
-	to      uuid.UUID // the node it wants to reach
+	to      uuid.UUID // the node that the dialer expects to reach
 }
 
-// helloResponse is the reply. Only a peer that knows the cluster's name learns who answers.
+// helloResponse is the response to a hello. The IDs are sent only to a peer that knows the cluster name.
 type helloResponse struct {
 	version   uint8
 	code      helloCode
@@ -100,7 +100,7 @@ func (h hello) encode() ([]byte, error) {
 	return putLength(b, len(helloMagic))
 }
 
-// decodeHello reads the body of a hello of any version: later ones may only add to it.
+// decodeHello decodes the body of a hello of any version. Later versions may only append fields.
 func decodeHello(b []byte) (hello, error) {
 	if len(b) < 2 {
 		return hello{}, errMalformedHello
@@ -153,7 +153,7 @@ func cutString(b []byte) (s string, rest []byte, ok bool) {
 	return string(b[:n]), b[n:], true
 }
 
-// putLength writes at b[at:] how many bytes follow the two that it takes.
+// putLength writes, at b[at:], the number of bytes that follow the two-byte length field.
 func putLength(b []byte, at int) ([]byte, error) {
 	n := len(b) - at - 2
 	if n > maxHelloSize {
@@ -163,7 +163,7 @@ func putLength(b []byte, at int) ([]byte, error) {
 	return b, nil
 }
 
-// readFrame reads a length and so many bytes, not one more; whole is both.
+// readFrame reads a two-byte length and exactly that many bytes. The result includes the length.
 func readFrame(r io.Reader) (whole []byte, err error) {
 	length := make([]byte, 2, 256)
 	if _, err := io.ReadFull(r, length); err != nil {
@@ -180,8 +180,8 @@ func readFrame(r io.Reader) (whole []byte, err error) {
 	return whole, nil
 }
 
-// check compares a hello with ourselves, in the order in which a stranger may learn about us. The code is welcome or the
-// error, with a text for the dialling side that never names our cluster.
+// check validates a hello against our own identity, and returns a result code and a message for the dialer. The cluster
+// name is checked first, so that a peer without it learns nothing else. The message never includes the name.
 func (h hello) check(own peerIdentity) (helloCode, string) {
 	switch {
 	case h.from.cluster != own.cluster:

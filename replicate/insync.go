@@ -11,13 +11,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The in-sync set's limits. A replica that falls this far behind leaves; one that has left may come back after barFirst, and
-// each time after twice as long, up to barMost. After barMost in sync, it is forgiven.
+// Limits of the in-sync set. A replica that lags by maxReplicaLag is removed. It may rejoin after minRejoinDelay, which
+// doubles with each removal up to maxRejoinDelay. Staying in sync for maxRejoinDelay resets the delay.
 const (
 	maxReplicaLag  = time.Second
 	minRejoinDelay = 10 * time.Second
 	maxRejoinDelay = 5 * time.Minute
-	// The age of an entry need not be more exact than this; so many marks cover more than twice the laggard's time.
+	// Append times are recorded at this resolution. maxAppendTimes of them cover more than twice maxReplicaLag.
 	appendTimeResolution = 20 * time.Millisecond
 	maxAppendTimes       = 128
 )
@@ -25,58 +25,60 @@ const (
 // noIndex is an index that is never reached.
 const noIndex = uint64(math.MaxUint64)
 
-// insyncSet keeps the replicas whose copy commits need besides raft's majority, like a Kafka partition's in-sync replicas. A
-// term begins with only the leader. A replica, voter or standby, enters once it has acked the leader's last index as of the
-// previous AppendEntries to it: then it is at most a round trip behind. It leaves at once when its connection closes, and
-// otherwise when its oldest unacked entry is as old as laggard.
+// insyncSet tracks the replicas that commits wait for in addition to raft's quorum, like the ISR of a Kafka partition.
 //
-// It learns from the transport (requests sent, answers, errors) and from the log (entries appended). Its knowledge is of one
-// term, the newest in which we sent anything or called begin.
+// Each term starts with only the leader in the set. A voter or standby joins once it has acknowledged the index that
+// was the leader's last when the previous AppendEntries was sent to it, which means that it is at most one round trip
+// behind. It is removed when its connection closes, or when its oldest unacknowledged entry is maxReplicaLag old.
+//
+// The transport reports requests, responses and errors, and watchedLog reports appends. The state covers one term: the
+// latest in which a request was sent or beginTerm was called.
 type insyncSet struct {
-	configuration func() raft.Configuration          // read when a term begins
-	leadership    func() (term uint64, leading bool) // called before a replica is removed for being late
+	configuration func() raft.Configuration          // read at the start of a term
+	leadership    func() (term uint64, leading bool) // checked before evicting a lagging replica
 	logger        *slog.Logger
-	lease         time.Duration // raft's: its leader steps down when no majority has answered for so long
-	advanced      chan struct{} // has a value if stored has risen since it was last taken
+	lease         time.Duration // raft's leader lease timeout
+	advanced      chan struct{} // signaled when the result of stored increases
 
 	mu          sync.Mutex
 	term        uint64
-	termEnded   bool                   // that term is over: none enters
-	members     map[raft.ServerID]bool // of the newest configuration; nil: unknown
+	termEnded   bool                   // no replica joins once the term has ended
+	members     map[raft.ServerID]bool // servers in the latest configuration; nil if unknown
 	replicas    map[raft.ServerID]*replicaProgress
-	size        int    // replicas in sync
-	last        uint64 // our last index
-	reported    uint64 // stored when last reported, or when a replica entered
+	size        int    // number of in-sync replicas, excluding the leader
+	last        uint64 // the leader's last index
+	reported    uint64 // minMatch when advanced was last signaled or a replica joined
 	appendTimes []appendTime
-	timer       *time.Timer // check is due; nil: not armed
+	timer       *time.Timer // runs tick; nil if not armed
 	stopped     bool
 }
 
-// appendTime: the entries from first up to the next mark's were appended within appendGrain after at.
+// appendTime records that the entries from first up to the next appendTime were appended within appendTimeResolution of
+// at.
 type appendTime struct {
 	first uint64
 	at    time.Time
 }
 
-// replicaProgress is one other replica's.
+// replicaProgress is the leader's view of one other replica.
 type replicaProgress struct {
-	match       uint64 // it has stored everything up to here
-	sentLast    uint64 // our last index when the newest AppendEntries went out; noIndex: none did
+	match       uint64 // highest index known to be stored on the replica
+	sentLast    uint64 // our last index when the latest AppendEntries was sent; noIndex if none was
 	inSync      bool
-	since       time.Time     // in sync since then
-	rejoinDelay time.Duration // how long it was barred when it last left
-	rejoinAt    time.Time     // until
-	contact     time.Time     // it last answered in this process's time as leader
-	steadySince time.Time     // since when it has, never later than a lease after the previous answer
+	since       time.Time     // when it joined the set
+	rejoinDelay time.Duration // delay imposed at its last removal
+	rejoinAt    time.Time     // earliest time at which it may rejoin
+	contact     time.Time     // time of its last response, in any term that this process led
+	steadySince time.Time     // since this time, no gap between responses has exceeded the lease
 }
 
-// replicaInfo is what is known of a replica.
+// replicaInfo is a snapshot of a replica's progress.
 type replicaInfo struct {
 	ID      raft.ServerID
-	Match   uint64 // it may exceed our own last index: entries go ahead of our own write
+	Match   uint64 // may exceed our last index, because entries are sent before the local write finishes
 	InSync  bool
-	Contact time.Time // zero: never
-	// Steady is for how long it has answered within a voter's lease.
+	Contact time.Time // zero if it never responded
+	// Steady is how long the replica has kept responding within the leader lease.
 	Steady time.Duration
 }
 
@@ -87,7 +89,8 @@ func newInsyncSet(configuration func() raft.Configuration, leadership func() (ui
 	}
 }
 
-// beginTerm makes a term the current one, with only the leader in sync, unless it already is: raft sends before it tells.
+// beginTerm starts term with only the leader in sync. It does nothing if the term has already started, since raft sends
+// requests before it reports leadership.
 func (s *insyncSet) beginTerm(term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,7 +99,7 @@ func (s *insyncSet) beginTerm(term uint64) {
 	}
 }
 
-// resetTerm begins a term.
+// resetTerm resets the set for a new term.
 func (s *insyncSet) resetTerm(term uint64) {
 	s.term, s.termEnded, s.size, s.reported = term, false, 0, 0
 	s.members = nil
@@ -108,14 +111,14 @@ func (s *insyncSet) resetTerm(term uint64) {
 	}
 }
 
-// endTerm says that a term is over: stored no longer advances.
+// endTerm marks term as ended, after which no more progress is signaled.
 func (s *insyncSet) endTerm(term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.termEnded = s.termEnded || term >= s.term
 }
 
-// stop ends the timer.
+// stop stops the timer.
 func (s *insyncSet) stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -125,15 +128,15 @@ func (s *insyncSet) stop() {
 	}
 }
 
-// stored gives the current term and the index up to which every in-sync replica, ourselves among them, has stored it. It
-// falls when a replica enters that still lacks entries; stored ones remain so.
+// stored returns the current term and the highest index stored by all in-sync replicas, including the leader. The index
+// drops when a replica joins that is still missing entries, but entries already reported as stored stay so.
 func (s *insyncSet) stored() (term, index uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.term, s.minMatch()
 }
 
-// allStored says whether every in-sync replica has stored our log up to index.
+// allStored reports whether every in-sync replica has stored the log up to index.
 func (s *insyncSet) allStored(index uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -150,7 +153,7 @@ func (s *insyncSet) minMatch() uint64 {
 	return low
 }
 
-// notify says that stored may have risen.
+// notify signals advanced if minMatch has increased.
 func (s *insyncSet) notify() {
 	if low := s.minMatch(); low > s.reported && !s.termEnded {
 		s.reported = low
@@ -161,14 +164,14 @@ func (s *insyncSet) notify() {
 	}
 }
 
-// appended notes entries written to our log, by ourselves as the leader or as a follower.
+// appended records entries written to the local log, as leader or as follower.
 func (s *insyncSet) appended(first, last uint64, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.last = last
 	n := len(s.appendTimes)
 	for n > 0 && s.appendTimes[n-1].first >= first {
-		n-- // cut off: a conflict with a newer leader's log
+		n-- // truncated after a conflict with a newer leader's log
 	}
 	s.appendTimes = s.appendTimes[:n]
 	if n == 0 || now.Sub(s.appendTimes[n-1].at) >= appendTimeResolution {
@@ -182,7 +185,8 @@ func (s *insyncSet) appended(first, last uint64, now time.Time) {
 	}
 }
 
-// appendedAt is an entry's earliest append time; long ago if that is no longer known.
+// appendedAt returns the earliest time at which index can have been appended, or the zero time if that is no longer
+// recorded.
 func (s *insyncSet) appendedAt(index uint64) time.Time {
 	for _, m := range slices.Backward(s.appendTimes) {
 		if m.first <= index {
@@ -192,8 +196,8 @@ func (s *insyncSet) appendedAt(index uint64) time.Time {
 	return time.Time{}
 }
 
-// sending notes that an AppendEntries of term, not a heartbeat, goes out while last is our last index. It returns that index
-// as of the previous one, noIndex if there was none.
+// sending records that an AppendEntries other than a heartbeat is being sent while our last index is last. It returns
+// the value of last from the previous request to that replica, or noIndex if there was none.
 func (s *insyncSet) sending(id raft.ServerID, term, last uint64) (previous uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -212,8 +216,8 @@ func (s *insyncSet) sending(id raft.ServerID, term, last uint64) (previous uint6
 	return previous
 }
 
-// acked notes that a replica has accepted a request of term, and so has stored everything up to index; 0: the request did
-// not say. previous is sending's result for it.
+// acked records that a replica accepted a request of term and has stored the log up to index. index is 0 if the request
+// does not imply one. previous is what sending returned for the request.
 func (s *insyncSet) acked(id raft.ServerID, term, index, previous uint64, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -233,7 +237,7 @@ func (s *insyncSet) acked(id raft.ServerID, term, index, previous uint64, now ti
 		s.notify()
 		return
 	}
-	// noIndex as previous is never reached.
+	// If previous is noIndex, the comparison always fails.
 	if r.match >= previous && !s.termEnded && (s.members == nil || s.members[id]) && !now.Before(r.rejoinAt) {
 		r.inSync, r.since = true, now
 		s.size++
@@ -245,7 +249,7 @@ func (s *insyncSet) acked(id raft.ServerID, term, index, previous uint64, now ti
 	}
 }
 
-// connClosed notes that a connection to a replica, used in term, has closed.
+// connClosed removes a replica because a connection used in term has closed.
 func (s *insyncSet) connClosed(id raft.ServerID, term uint64, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -254,14 +258,14 @@ func (s *insyncSet) connClosed(id raft.ServerID, term uint64, now time.Time) {
 	}
 }
 
-// leaving notes that a replica has announced its exit.
+// leaving removes a replica that has announced its shutdown.
 func (s *insyncSet) leaving(id raft.ServerID, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.remove(id, now, "it is about to stop")
 }
 
-// configured notes a configuration that was appended to the log: only its members can be in sync.
+// configured records a configuration appended to the log. Only its members can be in sync.
 func (s *insyncSet) configured(c raft.Configuration, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -281,7 +285,7 @@ func (s *insyncSet) setMembers(c raft.Configuration) {
 	}
 }
 
-// remove removes an in-sync replica and bars it for a while.
+// remove takes a replica out of the set and delays its return.
 func (s *insyncSet) remove(id raft.ServerID, now time.Time, why string) {
 	r := s.replicas[id]
 	if r == nil || !r.inSync {
@@ -297,7 +301,8 @@ func (s *insyncSet) remove(id raft.ServerID, now time.Time, why string) {
 	s.notify()
 }
 
-// evictLagging removes replicas that are too far behind, and returns when to call it again; zero: not before the next append.
+// evictLagging removes replicas that are too far behind. It returns when to check again, or the zero time if no check
+// is needed until the next append.
 func (s *insyncSet) evictLagging(now time.Time) (next time.Time) {
 	for id, r := range s.replicas {
 		if !r.inSync || r.match >= s.last || s.termEnded {
@@ -313,7 +318,7 @@ func (s *insyncSet) evictLagging(now time.Time) (next time.Time) {
 	return next
 }
 
-// arm schedules check.
+// arm schedules tick.
 func (s *insyncSet) arm(in time.Duration) {
 	if !s.stopped {
 		s.timer = time.AfterFunc(in, s.tick)
@@ -325,7 +330,7 @@ func (s *insyncSet) tick() {
 	defer s.mu.Unlock()
 	s.timer = nil
 	if term, leading := s.leadership(); !leading || term != s.term {
-		s.termEnded = true // the end of the term may take a while, and until then no replica is late
+		s.termEnded = true // endTerm may not be called for a while; do not blame the replicas until then
 	}
 	now := time.Now()
 	if next := s.evictLagging(now); !next.IsZero() {
@@ -333,10 +338,10 @@ func (s *insyncSet) tick() {
 	}
 }
 
-// lag is how many of our entries, up to last, it lacks.
+// lag returns the number of entries up to last that the replica is missing.
 func (i replicaInfo) lag(last uint64) uint64 { return last - min(last, i.Match) }
 
-// match is how far a replica has stored our log; 0: unknown.
+// match returns a replica's match index, or 0 if it is unknown.
 func (s *insyncSet) match(id raft.ServerID) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -346,7 +351,7 @@ func (s *insyncSet) match(id raft.ServerID) uint64 {
 	return 0
 }
 
-// infos returns what is known of the other replicas, by id, and our last index.
+// infos returns our last index and the progress of the other replicas, ordered by ID.
 func (s *insyncSet) infos() (last uint64, infos []replicaInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -7,27 +7,28 @@ import (
 	"time"
 )
 
-// leaver takes a node out of raft's configuration before it exits. It only asks, with a tag in gossip: the leader queues
-// leaving nodes, replaces them if it can, and hands its own leadership over first (see plan).
+// leaver gets a node removed from the raft configuration before it exits. It only sets a gossip tag. The leader removes
+// leaving nodes one at a time, replaces them if it can, and transfers leadership first if it is leaving itself. See
+// roleView.plan.
 type leaver struct {
 	node            string
 	members         func() []gossipMember
-	announce        func() error // sets the tag
-	inConfiguration func() bool  // we are in the configuration, as far as we know
+	announce        func() error // sets the leaving tag
+	inConfiguration func() bool  // as far as this node knows
 }
 
 const (
 	leavePoll        = 10 * time.Millisecond
-	peerStopTimeouts = 3 // election time-outs without an active one
+	peerStopTimeouts = 3 // election timeouts without an active sidecar
 )
 
-// leave returns when the node may exit: it is out, or no node is left to take its place. If ctx ends before, the others will
-// notice that the node is gone, and have a voter less until then.
+// leave blocks until the node has been removed or no node remains that could replace it. If ctx is done first, the
+// cluster is one voter short until the others detect the exit.
 func (l leaver) leave(ctx context.Context) error {
 	if !l.inConfiguration() || !l.hasReplacement() {
 		return nil
 	}
-	announced := l.announce() // an error may mean that it took long: the tag is set
+	announced := l.announce() // the tag is set even if this times out
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
 	for l.inConfiguration() && l.hasReplacement() {
@@ -40,9 +41,9 @@ func (l leaver) leave(ctx context.Context) error {
 	return nil
 }
 
-// Outlast is for a sidecar that ends at the same time as all others with a copy: it returns once no other active one needs its
-// vote, and none has become active for a while, or it has itself; at the latest with ctx. So active sidecars can end in order,
-// one after the other.
+// Outlast keeps a voter available when all replicas are stopping at once, so that active sidecars can shut down cleanly
+// one after another. It returns when no sidecar has been active for a few election timeouts, when this node becomes
+// active, or when ctx is done.
 func (n *Node) Outlast(ctx context.Context) {
 	m := n.membership
 	if m == nil || n.Status().Role != RoleVoter || (leaver{node: n.ID(), members: m.gossip.members}).hasReplacement() {
@@ -65,7 +66,8 @@ func (n *Node) Outlast(ctx context.Context) {
 	}
 }
 
-// hasReplacement says whether a node stays that could have a copy. If all leave at once, the copies are kept as they are.
+// hasReplacement reports whether another node that can hold a replica is staying. If all nodes leave at once, the
+// configuration is left unchanged.
 func (l leaver) hasReplacement() bool {
 	for _, m := range l.members() {
 		if m.ID != l.node && m.State == gossipAlive && m.Tags[tagRequestedRole] != WishClient {

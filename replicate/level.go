@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Level is the lowest ClusterConfig.Level of the sidecars that can become active: those that run and may keep a copy, and those
-// with a copy that are away. A node without peers has the highest.
+// Level returns the lowest ClusterConfig.Level among the sidecars that could become active: running sidecars that may
+// hold a replica, and replicas that are down. A standalone node returns math.MaxInt.
 func (n *Node) Level() int {
 	level, m := math.MaxInt, n.membership
 	if m == nil {
@@ -22,7 +22,7 @@ func (n *Node) Level() int {
 	for _, g := range m.gossip.members() {
 		hasCopy := slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == g.ID }) || len(servers) == 0 && slices.Contains(told, g.ID)
 		if g.Tags[tagRequestedRole] != WishClient && (g.alive() || hasCopy) {
-			own, _ := strconv.Atoi(g.Tags[tagLevel]) // versions without the tag have 0
+			own, _ := strconv.Atoi(g.Tags[tagLevel]) // 0 for versions without the tag
 			level = min(level, own)
 		}
 	}

@@ -15,13 +15,15 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// raftLogRepeatInterval is how often raft may repeat a message about a peer: it does at every attempt to reach a missing one.
+// raftLogRepeatInterval limits how often a raft message about one peer is logged. Raft logs every failed attempt to
+// reach a peer.
 const raftLogRepeatInterval = time.Minute
 
-// routineRaftWarnings are raft's warnings whenever a replica catches up, or after a hand-over.
+// routineRaftWarnings are logged by raft whenever a replica catches up or leadership is transferred.
 var routineRaftWarnings = []string{"appendEntries rejected, sending older logs", "failed to get previous log", "peer has newer term, stopping replication"}
 
-// raftLogger passes on raft's messages. Raft's info is an operator's debug; repeated warnings and errors are left out.
+// raftLogger adapts slog to hclog.Logger. Raft's info messages, and its routine or repeated warnings and errors, are
+// logged at debug level.
 type raftLogger struct {
 	log     *slog.Logger
 	name    string
@@ -29,7 +31,8 @@ type raftLogger struct {
 	limiter *logLimiter
 }
 
-// logLimiter is when each message was last logged; bounded by raft's vocabulary and the peers.
+// logLimiter records when each message was last logged. Its size is bounded by raft's distinct messages times the
+// number of peers.
 type logLimiter struct {
 	mu         sync.Mutex
 	lastLogged map[string]time.Time
@@ -39,7 +42,7 @@ func newRaftLogger(log *slog.Logger) *raftLogger {
 	return &raftLogger{log: log, limiter: &logLimiter{lastLogged: map[string]time.Time{}}}
 }
 
-// suppress says whether this was said a moment ago.
+// suppress reports whether the same message about the same peer was logged recently.
 func (r *logLimiter) suppress(msg string, args []any) bool {
 	key := msg
 	for i := 0; i+1 < len(args); i += 2 {
@@ -72,13 +75,14 @@ func slogLevel(level hclog.Level) slog.Level {
 	return slog.LevelDebug
 }
 
-// isClosedConnError finds the error of a connection that we have closed, as each planned stop does.
+// isClosedConnError reports whether arg is the error of a locally closed connection, which occurs in every graceful
+// shutdown.
 func isClosedConnError(arg any) bool {
 	err, _ := arg.(error)
 	return errors.Is(err, net.ErrClosed)
 }
 
-// Log is hclog's only way in; others call it.
+// Log implements hclog.Logger. Info, Warn and Error call it.
 func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 	ctx := context.Background()
 	at := slogLevel(level)

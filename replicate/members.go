@@ -12,47 +12,48 @@ import (
 
 // Roles of a sidecar in its cluster.
 const (
-	RoleVoter     = "voter"     // its vote counts, and its copy is one of the majority that commits need
-	RoleStandby   = "standby"   // has a copy, and can replace a voter
-	RoleForwarder = "forwarder" // has no copy
+	RoleVoter     = "voter"     // votes, and counts toward the commit quorum
+	RoleStandby   = "standby"   // has a replica, and can replace a voter
+	RoleForwarder = "forwarder" // has no replica
 )
 
-// Wishes of a sidecar. Without one it becomes what the leader needs.
+// Roles that a sidecar can request with --role. By default the leader assigns whichever role is needed.
 const (
-	WishClient = "client" // always a forwarder: it needs no disk, runs no raft, and founds no cluster
-	WishAnchor = "anchor" // a voter: others only stand in while there are too few anchors
+	WishClient = "client" // always a forwarder: needs no disk, runs no raft and never bootstraps
+	WishAnchor = "anchor" // preferred as a voter: other nodes vote only while there are too few anchors
 )
 
-// MemberInfo is one sidecar of the cluster, as another sees it.
+// MemberInfo describes one sidecar in the cluster, as seen by this node.
 type MemberInfo struct {
 	ID     string // node id
-	State  string // gossip's view: alive, leaving, left, failed; "" when gossip does not know it
+	State  string // alive, leaving, left or failed; "" if unknown to gossip
 	Role   string // RoleVoter, RoleStandby, RoleForwarder; "" if unknown
-	Wish   string // WishClient, WishAnchor or ""
-	Active bool   // its coordinator answers, and it is heard
-	// Tracked says that the next three hold: only the active sidecar has them, of voters and standbys. See TrackedMembers.
+	Wish   string // the value of --role; "" for auto
+	Active bool   // it runs the coordinator and is reachable
+	// Tracked reports whether Lag, InSync and LastContact are set. Only the active sidecar knows them, and only for
+	// voters and standbys. See TrackedMembers.
 	Tracked     bool
-	Lag         uint64        // entries that it lacks
+	Lag         uint64        // number of entries behind the leader
 	InSync      bool          // commits wait for it
-	LastContact time.Duration // since it last answered the active sidecar; negative: never in its term
-	// Reported by itself; "" where gossip has not told it yet.
+	LastContact time.Duration // time since its last response to the active sidecar; negative if none in this term
+	// These come from the member's gossip, and are "" until it has arrived.
 	Zone, Machine, Version, GossipAddr, PeerAddr string
 	Upstream                                     string // see upstreamOf
 }
 
-// NodeStatus is a node's report on itself and its cluster.
+// NodeStatus describes this node and its view of the cluster.
 type NodeStatus struct {
 	ClusterID            string // UUID; "" until known
 	Role                 string // RoleVoter, RoleStandby, RoleForwarder
-	Term                 uint64 // of the known activation
+	Term                 uint64 // term of the latest known activation
 	Active               string // node id of the active sidecar; "" if unknown
-	GossipAddr, PeerAddr string // bound; "" without peers
-	// Waiting says why a node belongs to no cluster yet; "" for a member.
+	GossipAddr, PeerAddr string // "" on a standalone node
+	// Waiting is the reason why the node has not joined a cluster yet, or "" if it has.
 	Waiting string
 }
 
-// Active returns the active node as far as known, perhaps this one, and its term; node is "" if unknown. changed is closed
-// at the next change. A node that is alone never has one.
+// Active returns the last known active node, which may be this one, and its term. node is "" if unknown. changed is
+// closed when either changes. A standalone node always returns zero values.
 func (n *Node) Active() (term uint64, node string, changed <-chan struct{}) {
 	if n.membership == nil {
 		return 0, "", nil
@@ -60,15 +61,16 @@ func (n *Node) Active() (term uint64, node string, changed <-chan struct{}) {
 	return n.membership.status.active()
 }
 
-// Announce tells the other sidecars that this one's coordinator answers in term, or no longer does.
+// Announce notifies the other sidecars that the local coordinator has become active or inactive in term.
 func (n *Node) Announce(active bool, term uint64) {
 	if n.membership != nil {
 		n.membership.status.publish(active, term)
 	}
 }
 
-// Dial connects to another sidecar for forwarded requests, unless that one replicates for another upstream: its offsets mean
-// other records. If this becomes known later, the connection is closed.
+// Dial opens a connection for forwarding requests to another sidecar. It fails if that sidecar uses a different
+// upstream cluster, because its offsets refer to other records. If the mismatch is discovered later, the connection is
+// closed.
 func (n *Node) Dial(ctx context.Context, node string) (net.Conn, error) {
 	m := n.membership
 	if m == nil {
@@ -87,8 +89,9 @@ func (n *Node) Dial(ctx context.Context, node string) (net.Conn, error) {
 	return conn, nil
 }
 
-// Leave has this node taken out of raft's configuration before it exits: it hands over its leadership, and its vote if
-// another can take it. It continues to forward. Alone, or when all leave at once, there is nothing to do.
+// Leave removes this node from the raft configuration before it exits, transferring its leadership and, if possible,
+// its vote. The node keeps forwarding requests. Leave does nothing on a standalone node or when all nodes leave at
+// once.
 func (n *Node) Leave(ctx context.Context) error {
 	if n.membership == nil {
 		return nil
@@ -96,7 +99,7 @@ func (n *Node) Leave(ctx context.Context) error {
 	return n.membership.leave(ctx)
 }
 
-// GossipAddr is where others find this node, "" without peers.
+// GossipAddr returns the advertised gossip address, or "" on a standalone node.
 func (n *Node) GossipAddr() string {
 	if n.membership == nil {
 		return ""
@@ -104,7 +107,7 @@ func (n *Node) GossipAddr() string {
 	return n.membership.gossip.addr()
 }
 
-// PeerAddr is the peer port's address for others, "" without peers.
+// PeerAddr returns the advertised address of the peer port, or "" on a standalone node.
 func (n *Node) PeerAddr() string {
 	if n.membership == nil {
 		return ""
@@ -112,7 +115,7 @@ func (n *Node) PeerAddr() string {
 	return n.membership.peerAddr()
 }
 
-// Status says what this node is.
+// Status returns the node's role and its view of the cluster.
 func (n *Node) Status() NodeStatus {
 	m := n.membership
 	if m == nil {
@@ -141,8 +144,8 @@ func (n *Node) Status() NodeStatus {
 // queryActiveTimeout limits how long TrackedMembers waits for the active sidecar.
 const queryActiveTimeout = time.Second
 
-// TrackedMembers are Members with what only the active sidecar knows: if that is another, it is asked. If it does not answer
-// within a second, the result is that of Members.
+// TrackedMembers is like Members, but also fetches replication progress from the active sidecar. If that does not
+// respond within a second, the result is the same as that of Members.
 func (n *Node) TrackedMembers() []MemberInfo {
 	members := n.Members()
 	_, active, _ := n.Active()
@@ -157,7 +160,7 @@ func (n *Node) TrackedMembers() []MemberInfo {
 	return members
 }
 
-// Members are the sidecars of the cluster, by id: those that gossip knows and those of raft's configuration.
+// Members returns all sidecars known to gossip or in the raft configuration, ordered by ID.
 func (n *Node) Members() []MemberInfo {
 	m := n.membership
 	if m == nil {
@@ -165,13 +168,13 @@ func (n *Node) Members() []MemberInfo {
 		return []MemberInfo{{ID: n.ID(), State: gossipAlive.String(), Role: s.Role, Active: s.Active != "", Tracked: true, InSync: true}}
 	}
 	_, active, _ := n.Active()
-	if !n.Led() { // Active keeps the last one until there is another
+	if !n.Led() { // Active keeps returning the last active node until there is a new one
 		active = ""
 	}
 	m.mu.Lock()
 	configuration := m.configuration
 	m.mu.Unlock()
-	// A forwarder has the members from the leader; tags of the dead are from their lifetime.
+	// A forwarder relies on the configuration pushed by the leader, because the tags of dead members are stale.
 	_, _, told, _ := m.status.configuration()
 	infos, own := map[string]*MemberInfo{}, m.tags()
 	for _, g := range m.gossip.members() {
@@ -179,7 +182,7 @@ func (n *Node) Members() []MemberInfo {
 			ID: g.ID, State: g.State.String(), Role: g.Tags[tagRole], Wish: g.Tags[tagRequestedRole], Zone: g.Tags[tagZone], Machine: g.Tags[tagMachine],
 			Version: g.Tags[tagVersion], GossipAddr: g.GossipAddr, PeerAddr: g.PeerAddr, Upstream: upstreamOf(g.Tags, own),
 		}
-		if len(configuration.Servers) > 0 || len(told) > 0 && !slices.Contains(told, g.ID) { // newer than tags
+		if len(configuration.Servers) > 0 || len(told) > 0 && !slices.Contains(told, g.ID) { // more recent than the tags
 			infos[g.ID].Role = RoleForwarder
 		}
 	}
@@ -198,7 +201,7 @@ func (n *Node) Members() []MemberInfo {
 	return all
 }
 
-// addReplicaInfo adds what the leader knows.
+// addReplicaInfo merges the leader's replication progress into members.
 func addReplicaInfo(members []MemberInfo, replicas []replicaStatus) {
 	for _, r := range replicas {
 		if i := slices.IndexFunc(members, func(m MemberInfo) bool { return m.ID == r.Node }); i >= 0 {

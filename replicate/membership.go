@@ -13,27 +13,28 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
-// Local keys of a member.
+// Keys in the node's local store.
 const (
-	removedKey       = "removed" // present: this node was taken out of raft's configuration
-	bootstrapNodeKey = "founder" // the node that says it founds a cluster (bootstrap)
+	removedKey       = "removed" // present if this node was removed from the raft configuration
+	bootstrapNodeKey = "founder" // the node that announced a bootstrap; see bootstrapper
 )
 
 const (
-	// rpcTimeout bounds a raft request to a peer. Raft's own time-outs notice a stopped peer long before; this is how long a
-	// lost request blocks the way to that peer.
+	// rpcTimeout limits a raft RPC. Raft's own timeouts detect a stopped peer much sooner. This one bounds how long a
+	// lost request blocks replication to that peer.
 	rpcTimeout = 2 * time.Second
-	// raftPoolSize is how many idle connections to each peer raft keeps: one replicates, one carries heartbeats.
+	// raftPoolSize is the number of idle connections that raft keeps per peer. Replication and heartbeats each use one.
 	raftPoolSize = 3
-	// joinGraceTimeouts is how many election time-outs a new replica has to hear from its leader that it belongs to the configuration.
+	// joinGraceTimeouts is the number of election timeouts within which a new replica must learn that it is in the
+	// configuration.
 	joinGraceTimeouts = 4
 )
 
-// membership is a node's way to the others, from opening to close: how it finds them, and its role in raft's configuration.
-// following.go has what it learns of them, and tells them.
+// membership manages a node's place in the cluster: peer discovery, and starting and stopping the replica as the raft
+// configuration changes. The loops that track the cluster are in membership_watch.go.
 //
-// A node without state is a forwarder until the leader speaks raft to it; one that has been taken out of the configuration
-// becomes a forwarder again, and keeps its data in case it is needed again.
+// A node without state is a forwarder until the leader opens a raft connection to it. A node removed from the
+// configuration becomes a forwarder again, but keeps its data in case it is added back.
 type membership struct {
 	node      *Node
 	config    ClusterConfig
@@ -44,32 +45,32 @@ type membership struct {
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	// bootstrapCtx ends when this node has become a member, or is closed.
+	// bootstrapCtx is canceled when this node starts a replica or is closed.
 	bootstrapCtx  context.Context
 	stopBootstrap context.CancelFunc
 	workers       sync.WaitGroup
-	retag         chan struct{} // the tags have changed
-	reconfigured  chan struct{} // the configuration has
-	graceExpired  chan *replica // it ran long enough to have heard from its leader
-	opened        chan struct{} // closed when all above exists: peers may be early
+	retag         chan struct{} // signaled when the tags change
+	reconfigured  chan struct{} // signaled when the configuration changes
+	graceExpired  chan *replica // receives a replica joinGraceTimeouts after its start
+	opened        chan struct{} // closed once the fields above are set; peers may connect earlier
 
-	raftMu sync.Mutex // held while a replica is started or ended
+	raftMu sync.Mutex // held while starting or stopping a replica
 	stream *raftStream
 
 	mu            sync.Mutex
 	clusterID     uuid.UUID
-	stopReconcile context.CancelFunc // ends reconcileRoles
-	reconcileDone chan struct{}      // closed when it has ended
+	stopReconcile context.CancelFunc // cancels reconcileRoles
+	reconcileDone chan struct{}      // closed when reconcileRoles has returned
 	leaving       bool
-	upstream      string      // see Serves
-	forward       forwardConn // the newest
-	waitReason    string      // why we are not a member
+	upstream      string      // upstream cluster ID
+	forward       forwardConn // the most recent forwarding connection
+	waitReason    string      // why this node has not joined a cluster
 	configuration raft.Configuration
-	configIndex   uint64 // raft's, of configuration
-	memberIndex   uint64 // raft's index of this replica's newest configuration that has us, 0: none
+	configIndex   uint64 // raft index of configuration
+	memberIndex   uint64 // index of this replica's latest configuration that includes us; 0 if none
 }
 
-// openClustered opens the peer port and looks for the others.
+// openClustered opens the peer port, starts gossip, and joins or bootstraps a cluster.
 func (n *Node) openClustered(c ClusterConfig) error {
 	m := &membership{node: n, config: c, retag: make(chan struct{}, 1), reconfigured: make(chan struct{}, 1), graceExpired: make(chan *replica, 1), opened: make(chan struct{}), stopReconcile: func() {}}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
@@ -88,7 +89,7 @@ func (n *Node) openClustered(c ClusterConfig) error {
 		return ErrSuperseded
 	}
 	accept := map[peerKind]func(net.Conn, peerIdentity){peerRaft: m.acceptRaft, peerForward: m.acceptForward}
-	if c.Wish == WishClient { // the leader knows, or will
+	if c.Wish == WishClient { // the leader learns from gossip not to add this node
 		delete(accept, peerRaft)
 	}
 	m.port, err = openPeerPort(peerConfig{
@@ -126,11 +127,12 @@ func (n *Node) openClustered(c ClusterConfig) error {
 	} else {
 		err = m.ensureReplica()
 	}
-	m.workers.Go(m.followConfiguration) // after enlist: it may already know that we are out
+	m.workers.Go(m.followConfiguration) // after ensureReplica, because it may stop the replica right away
 	return err
 }
 
-// joinOrBootstrap looks for a cluster, or founds one. A node that is alone has founded it on return.
+// joinOrBootstrap runs the bootstrapper in the background. A node with no peers configured bootstraps before
+// joinOrBootstrap returns.
 func (m *membership) joinOrBootstrap() error {
 	c := m.config
 	if alone := len(c.Join) == 0 && c.BootstrapExpect <= 1 && c.Arbiter == nil; alone && !m.bootstrap.wasMember {
@@ -145,14 +147,14 @@ func (m *membership) joinOrBootstrap() error {
 	return nil
 }
 
-// load reads an earlier process's notes. removed: there is a state, and we do not belong to its configuration.
+// load reads the cluster ID from the store. removed is true if the node has raft state but is not in the configuration.
 func (m *membership) load(fresh bool) (removed bool, err error) {
 	local := m.node.store.Local()
 	id, err := local.Get(clusterIDKey)
 	if err != nil {
 		return false, err
 	}
-	if id == nil && !fresh { // it ran alone so far, and its log keeps its id
+	if id == nil && !fresh { // it has run standalone so far; keep the same log ID
 		id = []byte(m.node.id)
 		if err := local.Put(clusterIDKey, id); err != nil {
 			return false, err
@@ -167,7 +169,8 @@ func (m *membership) load(fresh bool) (removed bool, err error) {
 	if err != nil || mark != nil || fresh {
 		return mark != nil, err
 	}
-	// Killed before it could note its removal, or before it got the entry that adds it: a leader knows.
+	// The node may have been killed before it recorded its removal, or before it received the entry that adds it.
+	// Either way, wait for a leader.
 	newest, _, err := m.node.store.Membership()
 	return roleIn(newest, m.node.id) == "", err
 }
@@ -182,7 +185,7 @@ func (m *membership) resolve(node string) (string, bool) {
 	return m.gossip.resolve(node)
 }
 
-// peerAddr is the peer port's address for others.
+// peerAddr returns the advertised address of the peer port.
 func (m *membership) peerAddr() string {
 	host, port, _ := net.SplitHostPort(m.port.addr().String())
 	if m.config.Advertise != "" {
@@ -191,15 +194,15 @@ func (m *membership) peerAddr() string {
 	return net.JoinHostPort(host, port)
 }
 
-// adoptClusterID takes the id of the cluster that has found us. Once known, ours never changes: peers of another are refused by their
-// hello, or here if we have learnt it since.
+// adoptClusterID stores the ID of the cluster that is adding this node. The ID never changes once set. Peers of another
+// cluster are rejected in the handshake, or here if the ID was set after their handshake.
 func (m *membership) adoptClusterID(id uuid.UUID) error {
 	m.raftMu.Lock()
 	defer m.raftMu.Unlock()
 	return m.adoptClusterIDLocked(id)
 }
 
-// adoptClusterIDLocked is adopt with raftMu held.
+// adoptClusterIDLocked is like adoptClusterID, but the caller must hold raftMu.
 func (m *membership) adoptClusterIDLocked(id uuid.UUID) error {
 	if own := uuid.UUID(m.identity().clusterID); id == own || id == (uuid.UUID{}) {
 		return nil
@@ -214,8 +217,8 @@ func (m *membership) adoptClusterIDLocked(id uuid.UUID) error {
 	return nil
 }
 
-// createCluster makes this node's empty store a cluster of one, with its own id, unless another cluster has found us meanwhile, or
-// not all agree; see bootstrap.
+// createCluster turns the empty store into a single-voter cluster with a new ID and starts the replica. It does nothing
+// if another cluster has adopted this node or the peers do not agree. See bootstrapper.create.
 func (m *membership) createCluster(agreed func() (why string)) (created bool, why string, err error) {
 	if created, why, err = m.initStore(agreed); created {
 		err = m.ensureReplica()
@@ -230,7 +233,7 @@ func (m *membership) initStore(agreed func() (why string)) (created bool, why st
 		fresh, err := m.node.store.Fresh()
 		return err == nil && !fresh, "", err
 	}
-	if !m.node.store.Spare() { // the others would note a founder that cannot
+	if !m.node.store.Spare() { // do not announce a bootstrap that would fail
 		return false, "", store.ErrNoSpace
 	}
 	id := uuid.New()
@@ -246,14 +249,14 @@ func (m *membership) initStore(agreed func() (why string)) (created bool, why st
 	return created, why, err
 }
 
-// setClusterID sets the id of our cluster.
+// setClusterID sets the cluster ID in memory only.
 func (m *membership) setClusterID(id uuid.UUID) {
 	m.mu.Lock()
 	m.clusterID = id
 	m.mu.Unlock()
 }
 
-// saveBootstrapNode is bootstrap's.
+// saveBootstrapNode implements bootstrapper.saveBootstrapNode.
 func (m *membership) saveBootstrapNode(bootstrapNode string) error {
 	local := m.node.store.Local()
 	if noted, err := local.Get(bootstrapNodeKey); err != nil || string(noted) == bootstrapNode {
@@ -262,13 +265,13 @@ func (m *membership) saveBootstrapNode(bootstrapNode string) error {
 	return local.Put(bootstrapNodeKey, []byte(bootstrapNode))
 }
 
-// ensureReplica starts the replica if there is none.
+// ensureReplica starts the replica if it is not running.
 func (m *membership) ensureReplica() error {
 	_, err := m.ensureReplicaStream()
 	return err
 }
 
-// ensureReplicaStream is the way in of the running replica, which it starts if there is none.
+// ensureReplicaStream starts the replica if it is not running and returns its stream layer.
 func (m *membership) ensureReplicaStream() (*raftStream, error) {
 	m.raftMu.Lock()
 	defer m.raftMu.Unlock()
@@ -304,14 +307,14 @@ func (m *membership) ensureReplicaStream() (*raftStream, error) {
 	return stream, nil
 }
 
-// setWaitReason notes why this node is not a member.
+// setWaitReason records why this node has not joined a cluster.
 func (m *membership) setWaitReason(why string) {
 	m.mu.Lock()
 	m.waitReason = why
 	m.mu.Unlock()
 }
 
-// onLeadership is told when this node's replica is active in a term, and 0 when it no longer is: meanwhile it keeps the roles.
+// onLeadership starts the role manager when the replica becomes active in term, and stops it when term is 0.
 func (m *membership) onLeadership(r *replica, term uint64) {
 	m.mu.Lock()
 	m.stopReconcile()
@@ -342,8 +345,8 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 	}()
 }
 
-// leave has this node taken out of raft's configuration. One without a replica only tells the others, who then do not make
-// it a standby, and says goodbye in close: its end is no failure.
+// leave gets this node removed from the raft configuration. A node without a replica only sets the leaving tag, so that
+// it is not made a standby. It leaves gossip in close, so that its exit is not seen as a failure.
 func (m *membership) leave(ctx context.Context) error {
 	if m.node.running.Load() == nil {
 		m.mu.Lock()
@@ -367,15 +370,15 @@ func (m *membership) leave(ctx context.Context) error {
 	}.leave(ctx)
 }
 
-// raftConnClosed reports an incoming raft connection closed by the other side.
+// raftConnClosed is called when a peer closes an incoming raft connection.
 func (m *membership) raftConnClosed(from string) {
 	if r := m.node.running.Load(); r != nil {
 		r.elections.connClosed(from)
 	}
 }
 
-// stopReplica ends the replica: the others have removed this node from the configuration. A voter that did not know would call
-// elections forever (hashicorp/raft#524).
+// stopReplica stops r after this node was removed from the configuration. A removed voter that kept running would
+// campaign forever (hashicorp/raft#524).
 func (m *membership) stopReplica(r *replica) {
 	m.raftMu.Lock()
 	defer m.raftMu.Unlock()
@@ -396,7 +399,7 @@ func (m *membership) stopReplica(r *replica) {
 	m.tagsChanged()
 }
 
-// acceptRaft takes a raft connection, from a leader that counts us in, or from a candidate.
+// acceptRaft handles a raft connection from a candidate, or from a leader whose configuration includes this node.
 func (m *membership) acceptRaft(conn net.Conn, from peerIdentity) {
 	<-m.opened
 	err := m.adoptClusterID(from.clusterID)
@@ -414,7 +417,7 @@ func (m *membership) acceptRaft(conn net.Conn, from peerIdentity) {
 	stream.deliver(conn, from)
 }
 
-// acceptForward takes a connection with requests of another sidecar's clients.
+// acceptForward handles a connection that carries requests forwarded by another sidecar.
 func (m *membership) acceptForward(conn net.Conn, from peerIdentity) {
 	if m.config.Forwarded == nil {
 		_ = conn.Close()
@@ -423,14 +426,14 @@ func (m *membership) acceptForward(conn net.Conn, from peerIdentity) {
 	m.config.Forwarded(conn, from.node)
 }
 
-// beginClose prevents further replicas.
+// beginClose prevents new replicas from starting.
 func (m *membership) beginClose() {
 	m.cancel()
-	m.raftMu.Lock() // one being started has then started
+	m.raftMu.Lock() // wait for a start in progress
 	defer m.raftMu.Unlock()
 }
 
-// close ends everything but the replica, which must already have ended. waitsFor gets each step.
+// close stops everything except the replica, which must already be stopped. It calls setStep before each step.
 func (m *membership) close(setStep func(step string)) error {
 	var err error
 	if m.gossip != nil {

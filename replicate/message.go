@@ -13,11 +13,11 @@ import (
 
 // Limits of a status stream.
 const (
-	maxMessageSize   = 64 << 10 // bytes, without the length
-	maxConfigMembers = 64       // of a configuration
+	maxMessageSize   = 64 << 10 // in bytes, excluding the length
+	maxConfigMembers = 64       // servers in a configuration
 )
 
-// Messages on a status stream (docs/internals/formats.md); other kinds are skipped.
+// Kinds of status message, described in docs/formats.md. Unknown kinds are skipped.
 const (
 	msgActive        = 1
 	msgNotActive     = 2
@@ -27,24 +27,24 @@ const (
 	msgConfiguration = 6
 )
 
-// message is one of them; its kind decides which fields it has.
+// message is a status message. Its kind determines which fields are set.
 type message struct {
 	kind      uint8
-	clusterID [16]byte // of the sender
-	node      string   // active: the sender
+	clusterID [16]byte // the sender's cluster
+	node      string   // the sender; set for msgActive
 	term      uint64
 	index     uint64
 	members   []string
 	info      *nodeInfo
 }
 
-// append encodes m as sent by own.
+// append appends the encoding of m to b, with own as the sender.
 func (m message) append(b []byte, own peerIdentity) []byte {
 	at := len(b)
 	b = append(b, 0, 0, 0, 0, m.kind)
 	switch m.kind {
 	case msgActive:
-		node := uuid.MustParse(own.node) // openPeerPort has checked it
+		node := uuid.MustParse(own.node) // validated by openPeerPort
 		b = append(b, own.clusterID[:]...)
 		b = binary.BigEndian.AppendUint64(b, m.term)
 		b = append(b, node[:]...)
@@ -56,7 +56,7 @@ func (m message) append(b []byte, own peerIdentity) []byte {
 	case msgInfoResponse:
 		about, err := json.Marshal(m.info)
 		if err != nil {
-			panic(err) // strings and numbers
+			panic(err) // cannot happen: only strings and numbers
 		}
 		b = append(b, about...)
 	case msgConfiguration:
@@ -65,7 +65,7 @@ func (m message) append(b []byte, own peerIdentity) []byte {
 		b = binary.BigEndian.AppendUint64(b, m.index)
 		b = append(b, byte(len(m.members)))
 		for _, member := range m.members {
-			id := uuid.MustParse(member) // pushConfiguration and decode have checked them
+			id := uuid.MustParse(member) // validated by pushConfiguration or decodeMessage
 			b = append(b, id[:]...)
 		}
 	}
@@ -75,7 +75,7 @@ func (m message) append(b []byte, own peerIdentity) []byte {
 
 var errMalformedMessage = errors.New("an unreadable status message")
 
-// decodeMessage reads a message without its length. Later versions may add to the end of a body.
+// decodeMessage decodes a message without its length prefix. It ignores trailing bytes, which later versions may add.
 func decodeMessage(b []byte) (message, error) {
 	if len(b) == 0 {
 		return message{}, errMalformedMessage
@@ -122,7 +122,7 @@ func decodeMessage(b []byte) (message, error) {
 // messageReader reads a status stream.
 type messageReader struct{ r *bufio.Reader }
 
-// newMessageReader has a small buffer: there are many streams with few messages.
+// newMessageReader uses a small buffer, because there are many streams with few messages each.
 func newMessageReader(r io.Reader) messageReader { return messageReader{bufio.NewReaderSize(r, 256)} }
 
 func (r messageReader) next() (message, error) {

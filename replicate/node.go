@@ -15,46 +15,46 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// closeTimeout bounds Close: raft cannot be stopped while it writes, and a dead disk may block it forever.
+// closeTimeout limits Close. Raft cannot be stopped during a write, which can block forever on a failed disk.
 const closeTimeout = 15 * time.Second
 
-// ErrCloseHangs is what Close gives up with; the error that wraps it names what it waited for. What still runs must end with
-// the process, as after a kill.
+// ErrCloseHangs is returned by Close when it times out, wrapped in an error that names the stuck step. Whatever is
+// still running stops only when the process exits, as in a crash.
 var ErrCloseHangs = errors.New("given up; nothing acknowledged is lost: it is already on disk")
 
-// Config of a Node. Zero is not a default: DefaultConfig is.
+// Config configures a Node. Start from DefaultConfig, because zero values are not defaults.
 type Config struct {
-	// Dir is the data directory; "" keeps everything in memory.
+	// Dir is the data directory. If empty, everything is kept in memory.
 	Dir string
-	// Fsync false acknowledges what the operating system has, not the disk: safe against kill -9, not a power cut.
+	// Fsync syncs writes to disk before acknowledging them. Without it, data survives kill -9 but not a power failure.
 	Fsync bool
-	// RaftTimeout is raft's election time-out.
+	// RaftTimeout is raft's election timeout.
 	RaftTimeout time.Duration
-	// MinFree is how many bytes must stay free on the disk for entries to be accepted; 0: none.
+	// MinFree is the free disk space, in bytes, below which entries are rejected. Zero disables the check.
 	MinFree int64
-	// Memory is what the process may take; 0: as much as it needs.
+	// Memory is the memory limit of the process in bytes. Zero means unlimited.
 	Memory int64
-	// Files is how many the database may have open; 0: as many as it needs.
+	// Files limits the number of files that the database keeps open. Zero means unlimited.
 	Files int
-	// Quarantine: a damaged directory is moved aside, within itself, and the node starts empty. Otherwise Open fails.
+	// Quarantine moves a corrupt store into a subdirectory and starts the node empty, instead of failing Open.
 	Quarantine bool
-	// Dated says which records have a past worth keeping, and when they were made; nil: none has.
+	// Dated, if set, identifies the records whose history is kept and returns their timestamps.
 	Dated store.Dated
-	// Acks says which copies a reply waits for.
+	// Acks selects the replicas that a commit waits for.
 	Acks Acks
-	// Cluster is how this node finds others; nil: it is alone, and none can join it.
+	// Cluster configures clustering. If nil, the node is standalone and cannot be joined.
 	Cluster *ClusterConfig
 	Logger  *slog.Logger
 	Metrics *tracing.Metrics
-	Tracer  *tracing.Tracer // nil: nothing is traced
+	Tracer  *tracing.Tracer // nil disables tracing
 }
 
-// DefaultConfig keeps its data in dir.
+// DefaultConfig returns the default configuration for the data directory dir.
 func DefaultConfig(dir string) Config {
 	return Config{Dir: dir, Fsync: true, RaftTimeout: 500 * time.Millisecond, MinFree: 64 << 20}
 }
 
-// Node is this sidecar's part in the cluster: its store, its way to the others, and, while it is a member of raft's
+// Node is one sidecar's member of the cluster. It owns the store, the connections to peers and, while it is in the raft
 // configuration, a replica.
 type Node struct {
 	config Config
@@ -66,21 +66,22 @@ type Node struct {
 	entries chan Entry
 
 	running      atomic.Pointer[replica] // nil on a forwarder
-	membership   *membership             // nil: alone
-	standaloneID uuid.UUID               // the cluster's id then
+	membership   *membership             // nil on a standalone node
+	standaloneID uuid.UUID               // cluster ID of a standalone node
 
-	resets, loaded atomic.Uint64 // how many Reset were sent, and how many of them before the last successful Latest began
+	resets, loaded atomic.Uint64 // Reset events sent so far, and as of the start of the last successful Latest
 
-	started   chan struct{} // Open is done
+	started   chan struct{} // closed when Open has finished
 	stop      chan struct{}
 	stopOnce  sync.Once
-	closeStep atomic.Pointer[string] // what dismantle waits for
-	tornDown  atomic.Bool            // dismantle is done
+	closeStep atomic.Pointer[string] // what teardown is waiting for
+	tornDown  atomic.Bool            // teardown has finished
 	ended     chan struct{}
-	err       error // why it ended by itself; read after ended
+	err       error // the fatal error, if any; valid once ended is closed
 }
 
-// Open opens the store and starts raft. An empty store becomes a cluster of one. The first event is Reset.
+// Open opens the store and starts the node. With no peers configured, an empty store becomes a single-node cluster. The
+// first event is Reset.
 func Open(c Config) (*Node, error) {
 	if c.RaftTimeout < 10*time.Millisecond {
 		return nil, fmt.Errorf("raft time-out of %v is too short: at least 10ms", c.RaftTimeout)
@@ -119,13 +120,13 @@ func Open(c Config) (*Node, error) {
 	return n, nil
 }
 
-// quarantines says whether a damaged store is moved aside: with others the node may start anew and get the state from them;
-// alone it would silently lose everything.
+// quarantines reports whether a corrupt store is moved aside. A node with peers can start empty and catch up from them,
+// whereas a node without peers would silently lose everything.
 func (c *Config) quarantines() bool {
 	return c.Quarantine || c.Cluster != nil && len(c.Cluster.Join) > 0
 }
 
-// openStandalone runs a cluster of one that no other node can reach.
+// openStandalone starts a single-node cluster that no other node can reach.
 func (n *Node) openStandalone() error {
 	if err := n.bootstrap(nil); err != nil {
 		return err
@@ -150,8 +151,8 @@ func (n *Node) openStandalone() error {
 	return nil
 }
 
-// bootstrap makes a store without any state a cluster of one. The address is the id: a peer's real address is looked up at
-// each dial. Local keys are written with it.
+// bootstrap initializes an empty store as a single-voter cluster and writes the given local keys with it. The raft
+// address is the node ID, and the real address is resolved on each dial.
 func (n *Node) bootstrap(local map[string][]byte) error {
 	fresh, err := n.store.Fresh()
 	if err != nil || !fresh {
@@ -160,14 +161,14 @@ func (n *Node) bootstrap(local map[string][]byte) error {
 	return n.store.Bootstrap(raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: n.id, Address: raft.ServerAddress(n.id)}}}, 1, local)
 }
 
-// Events are what happens to the log, in its order. Closed when the node has ended.
+// Events returns the channel of log events, in log order. It is closed when the node stops.
 func (n *Node) Events() <-chan Event { return n.events }
 
-// Entries takes the next entry while fewer than EntriesInFlight are in flight.
+// Entries returns the channel for proposing entries. Sends block while EntriesInFlight entries are in flight.
 func (n *Node) Entries() chan<- Entry { return n.entries }
 
-// Latest returns the newest record of each key, without tombstones, in no particular order. It may include records whose
-// Applied event is still to come.
+// Latest calls yield with the newest record of each key, excluding tombstones, in no particular order. It may include
+// records whose Applied event has not been delivered yet.
 func (n *Node) Latest(yield func(Record) error) error {
 	resets := n.resets.Load()
 	err := n.store.Latest(yield)
@@ -177,25 +178,26 @@ func (n *Node) Latest(yield func(Record) error) error {
 	return err
 }
 
-// loading says that the events' receiver has not yet read the Latest that the last Reset requires. With many records that
-// takes seconds, in which this node could lead, but not be active.
+// loading reports whether the receiver of events has yet to finish Latest after the last Reset. With many records this
+// takes seconds, during which the node could win an election but not serve requests.
 func (n *Node) loading() bool { return n.loaded.Load() < n.resets.Load() }
 
-// Read returns a partition's records from an offset on; see store.Store.Read.
+// Read calls yield with a partition's records, starting at offset. See store.Store.Read.
 func (n *Node) Read(partition int32, offset int64, yield func(Placed) bool) error {
 	return n.store.Read(partition, offset, yield)
 }
 
-// Ends fills in the next offset of each partition from 0 on; false: this node has no copy of the log.
+// Ends sets ends[p] to the next offset of partition p, and reports whether this node has a replica.
 func (n *Node) Ends(ends []int64) bool {
 	n.store.Ends(ends)
 	return n.running.Load() != nil
 }
 
-// Follow has a function called for each new record with an offset; see store.Store.Follow.
+// Follow registers a function to be called for each new record that has an offset. See store.Store.Follow.
 func (n *Node) Follow(follower func(Placed)) { n.store.Follow(follower) }
 
-// LogID is the same wherever, and for as long as, an offset means the same record: it is the cluster's id. Zero: not known yet.
+// LogID returns the cluster ID, or zero if it is not known yet. On nodes with the same LogID, an offset always refers
+// to the same record.
 func (n *Node) LogID() [16]byte {
 	m := n.membership
 	if m == nil {
@@ -207,14 +209,14 @@ func (n *Node) LogID() [16]byte {
 	return m.status.activeCluster()
 }
 
-// Local keeps this node's own small keys.
+// Local returns the node's unreplicated key-value store.
 func (n *Node) Local() *store.Local { return n.store.Local() }
 
-// ID is this node's: a UUID kept in the store.
+// ID returns the node ID, a UUID kept in the store.
 func (n *Node) ID() string { return string(n.id) }
 
-// Fence calls done with nil once it is certain that this replica led in term after the call, otherwise with an error. With
-// one voter it does so before it returns.
+// Fence starts a read barrier. It calls done with nil once a quorum has confirmed that this replica was leader in term
+// after the call, and with an error otherwise. With a single voter, done is called synchronously.
 func (n *Node) Fence(term uint64, done func(error)) {
 	r := n.running.Load()
 	if r == nil {
@@ -224,23 +226,23 @@ func (n *Node) Fence(term uint64, done func(error)) {
 	r.transport.barriers.start(term, done)
 }
 
-// Resign ends this replica's leadership of term and forces a new term: the activation of the old one has failed.
-// It does nothing if that term is over, and does not wait.
+// Resign gives up the leadership of term and forces a new term. Call it when activation in term has failed. It does not
+// block, and does nothing if the term has already ended.
 func (n *Node) Resign(term uint64) {
 	if r := n.running.Load(); r != nil {
 		r.resign(term)
 	}
 }
 
-// Full says that the disk has no room for entries now, or soon will not: an entry offered may fail, and its term with it. A
-// leader meanwhile hands leadership over if a majority of the voters has room.
+// Full reports whether the disk is full or nearly so, in which case an entry may fail and end its term. A leader with a
+// full disk transfers leadership if a majority of the voters has space.
 func (n *Node) Full() bool { return n.store.Full() }
 
-// send delivers an event; false if the node is ending.
+// send delivers an event. It returns false if the node is closing.
 func (n *Node) send(e Event) bool {
 	select {
 	case <-n.stop:
-		return false // even where there is room
+		return false // even if the channel has capacity
 	default:
 	}
 	if e.Kind == Reset {
@@ -254,13 +256,13 @@ func (n *Node) send(e Event) bool {
 	}
 }
 
-// fatal ends the node by itself.
+// fatal shuts the node down because of err.
 func (n *Node) fatal(err error) {
 	<-n.started
 	_ = n.shutdown(err)
 }
 
-// Err is why the node ended, once Events is closed: nil after Close.
+// Err returns the error that stopped the node, or nil if Close did. It is valid once the Events channel is closed.
 func (n *Node) Err() error {
 	select {
 	case <-n.ended:
@@ -270,19 +272,19 @@ func (n *Node) Err() error {
 	}
 }
 
-// Close flushes and stops, or gives up with ErrCloseHangs. Events not received are lost; what they reported is replayed at
-// the next Open.
+// Close flushes the store and stops the node, or times out with ErrCloseHangs. Undelivered events are dropped, and
+// their entries are replayed by the next Open.
 func (n *Node) Close() error {
 	err := n.shutdown(nil)
 	<-n.ended
 	return err
 }
 
-// Abandoned says, after Close, that something could not be waited for, as on a full disk. That is no error for a process that
-// ends; but while it lives the data directory must not be opened, nor its contents moved.
+// Abandoned reports whether Close left something running, for example because the disk is full. That is harmless if the
+// process exits, but until it does, the data directory must not be reopened or moved.
 func (n *Node) Abandoned() bool { return !n.tornDown.Load() || n.store.Abandoned() }
 
-// shutdown stops everything, or what can be stopped in time.
+// shutdown stops the node, waiting at most closeTimeout.
 func (n *Node) shutdown(cause error) (err error) {
 	n.stopOnce.Do(func() {
 		close(n.stop)
@@ -318,15 +320,15 @@ func (n *Node) shutdown(cause error) (err error) {
 			n.log.Error("replication has ended", "err", cause)
 		}
 		close(n.ended)
-		close(n.events) // after ended: Err is final once this closes; nothing sends after stop
+		close(n.events) // after ended, so that Err is final; nothing sends once stop is closed
 	})
 	return err
 }
 
-// setCloseStep notes the next step of closing: if it hangs, it hangs there.
+// setCloseStep records the current step of closing, to be reported if it hangs.
 func (n *Node) setCloseStep(step string) { n.closeStep.Store(&step) }
 
-// teardown stops everything, top first.
+// teardown stops the replica, the membership and the store, in that order.
 func (n *Node) teardown() (err error) {
 	n.store.Release()
 	if n.membership != nil {

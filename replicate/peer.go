@@ -20,47 +20,47 @@ import (
 
 // Limits of the peer port.
 const (
-	helloTimeout         = 5 * time.Second // for connecting, TLS, token and hello together
-	probeTimeout         = time.Second     // for the same, to learn whether a peer is there
-	maxPeerConnections   = 4096            // incoming ones; more are closed
-	maxPendingHandshakes = 256             // of them before the end of the hello; more wait to be accepted
-	handshakeEvictAfter  = time.Second / 2 // while they wait, a connection whose hello took longer is closed
+	helloTimeout         = 5 * time.Second // covers the dial, TLS, the token exchange and the hello
+	probeTimeout         = time.Second     // the same for a probe
+	maxPeerConnections   = 4096            // incoming connections beyond this are closed
+	maxPendingHandshakes = 256             // further connections wait to be accepted
+	handshakeEvictAfter  = time.Second / 2 // while others wait, a handshake older than this is closed
 	unackedTimeout       = 30 * time.Second
 )
 
-// keepAlive detects peers that have silently gone while nothing is sent to them.
+// keepAlive detects dead peers on idle connections.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 4}
 
-// peerConfig of a peerPort.
+// peerConfig configures a peerPort.
 type peerConfig struct {
 	bind string // host:port
-	// listen and dial are net's own when nil.
+	// listen and dial default to those of package net.
 	listen   func(network, addr string) (net.Listener, error)
 	dial     func(ctx context.Context, network, addr string) (net.Conn, error)
-	identity func() peerIdentity                         // asked for each connection
-	resolve  func(node string) (addr string, known bool) // a node's peer address
+	identity func() peerIdentity                         // called for each connection
+	resolve  func(node string) (addr string, known bool) // returns a node's peer address
 	security Security                                    //
-	accept   map[peerKind]func(net.Conn, peerIdentity)   // takes over incoming connections; see handle
+	accept   map[peerKind]func(net.Conn, peerIdentity)   // handlers for incoming connections; see handle
 	logger   *slog.Logger                                //
 	metrics  *tracing.Metrics                            //
 }
 
-// peerPort is where sidecars meet: one listener, and the way to the others'. Every connection begins with a hello, so that
-// nothing is ever exchanged with a stranger, another cluster, or the wrong node.
+// peerPort accepts and dials connections between sidecars. Every connection starts with a handshake, so no data is
+// exchanged with an unauthenticated peer, another cluster or the wrong node.
 type peerPort struct {
 	config         peerConfig
 	warnings       tracing.Warnings
 	auth           authenticator
 	listener       net.Listener
-	handshakeSlots chan struct{} // a slot for each connection not yet welcomed, and for the next one
+	handshakeSlots chan struct{} // semaphore: one slot per pending handshake, plus one for the next Accept
 	ctx            context.Context
 	cancel         context.CancelFunc
-	running        sync.WaitGroup // accept and the greetings
+	running        sync.WaitGroup // the accept loop and pending handshakes
 
 	mu          sync.Mutex
 	handlers    map[peerKind]func(net.Conn, peerIdentity)
 	live        map[*incomingConn]struct{}
-	handshaking []*incomingConn // those holding a slot, oldest first
+	handshaking []*incomingConn // connections that hold a slot, oldest first
 	closed      bool
 }
 
@@ -72,7 +72,7 @@ var (
 	errUnsecured     = errors.New("it is not on this machine, and nothing secures the peer port: give all sidecars --peer-cert, --peer-key and --peer-ca, or the same --join-token, or else --insecure-peers")
 )
 
-// openPeerPort binds the port and takes connections.
+// openPeerPort binds the port and starts accepting connections.
 func openPeerPort(c peerConfig) (*peerPort, error) {
 	p := &peerPort{config: c, handshakeSlots: make(chan struct{}, maxPendingHandshakes), handlers: map[peerKind]func(net.Conn, peerIdentity){}, live: map[*incomingConn]struct{}{}}
 	if p.config.logger == nil {
@@ -108,19 +108,19 @@ func openPeerPort(c peerConfig) (*peerPort, error) {
 	return p, nil
 }
 
-// handle sets what takes over incoming connections of a kind. A handler runs on its own goroutine, and owns the connection:
-// it must close it, which the port also does when it is closed itself.
+// handle registers the handler for incoming connections of a kind. The handler runs on its own goroutine and must close
+// the connection. Closing the port also closes it.
 func (p *peerPort) handle(kind peerKind, handler func(conn net.Conn, from peerIdentity)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.handlers[kind] = handler
 }
 
-// addr is the bound one.
+// addr returns the bound address.
 func (p *peerPort) addr() net.Addr { return p.listener.Addr() }
 
-// close ends the listener, every incoming connection and every dial in progress. Dialled connections belong to their
-// callers.
+// close closes the listener and all incoming connections, and cancels pending dials. Established outgoing connections
+// belong to their callers.
 func (p *peerPort) close() error {
 	p.mu.Lock()
 	if p.closed {
@@ -136,13 +136,13 @@ func (p *peerPort) close() error {
 	live := slices.Collect(maps.Keys(p.live))
 	p.mu.Unlock()
 	for _, conn := range live {
-		_ = conn.raw.Close() // first: TLS would wait to say goodbye
+		_ = conn.raw.Close() // close this first, or TLS would block sending close_notify
 		_ = conn.Close()
 	}
 	return err
 }
 
-// accept takes connections until the listener is closed.
+// accept accepts connections until the listener is closed.
 func (p *peerPort) accept() {
 	for p.acquireSlot() {
 		conn, err := p.listener.Accept()
@@ -151,7 +151,7 @@ func (p *peerPort) accept() {
 			if p.ctx.Err() != nil {
 				return
 			}
-			// Usually too many open files; the port must work again when that is over.
+			// Usually too many open files. Keep retrying until that passes.
 			p.warn("accept", fmt.Sprintf("the peer port takes no connections: %v", err))
 			select {
 			case <-time.After(50 * time.Millisecond):
@@ -172,8 +172,8 @@ func (p *peerPort) accept() {
 	}
 }
 
-// acquireSlot waits until one more connection may be greeted; false: the port is closed. Silent strangers do not keep others out
-// for long: a peer says hello within milliseconds.
+// acquireSlot waits for a handshake slot, and returns false if the port is closed. If all slots are taken it evicts the
+// oldest slow handshake, so idle connections cannot lock out real peers, which need only milliseconds.
 func (p *peerPort) acquireSlot() bool {
 	for p.ctx.Err() == nil {
 		select {
@@ -182,7 +182,7 @@ func (p *peerPort) acquireSlot() bool {
 		default:
 		}
 		p.mu.Lock()
-		if len(p.handshaking) == 0 { // all of them just now
+		if len(p.handshaking) == 0 { // all slots were just released
 			p.mu.Unlock()
 			continue
 		}
@@ -204,7 +204,7 @@ func (p *peerPort) acquireSlot() bool {
 	return false
 }
 
-// releaseSlot frees the slot of a connection; false: it was already free.
+// releaseSlot releases the handshake slot of conn. It returns false if the slot was already released.
 func (p *peerPort) releaseSlot(conn *incomingConn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -213,11 +213,11 @@ func (p *peerPort) releaseSlot(conn *incomingConn) bool {
 		return false
 	}
 	p.handshaking = slices.Delete(p.handshaking, i, i+1)
-	<-p.handshakeSlots // at once: it is in there
+	<-p.handshakeSlots // never blocks, because conn held a slot
 	return true
 }
 
-// track counts a connection among the live ones until it is closed, and among the unheard.
+// track registers conn as live and as handshaking.
 func (p *peerPort) track(conn net.Conn) (*incomingConn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -236,16 +236,16 @@ func (p *peerPort) track(conn net.Conn) (*incomingConn, error) {
 
 // incomingConn is an accepted connection.
 type incomingConn struct {
-	net.Conn // wrapped in TLS, once that is done
+	net.Conn // wrapped in TLS after the TLS handshake
 	port     *peerPort
 	raw      net.Conn
 	since    time.Time
 	closing  sync.Once
-	closed   chan struct{} // closed with it
+	closed   chan struct{} // closed by Close
 	err      error
 }
 
-// Close closes it, and forgets it.
+// Close closes the connection and unregisters it from the port.
 func (c *incomingConn) Close() error {
 	c.closing.Do(func() {
 		close(c.closed)
@@ -258,7 +258,7 @@ func (c *incomingConn) Close() error {
 	return c.err
 }
 
-// serveConn reads the hello of a connection and hands it over.
+// serveConn performs the handshake and passes conn to its handler.
 func (p *peerPort) serveConn(conn *incomingConn) {
 	from, handler, err := p.serverHandshake(conn)
 	if !p.releaseSlot(conn) {
@@ -276,7 +276,7 @@ func (p *peerPort) serveConn(conn *incomingConn) {
 	}
 }
 
-// serverHandshake does all that precedes the connection's purpose. The handler is nil for a probe.
+// serverHandshake authenticates an incoming connection and responds to its hello. The handler is nil for a probe.
 func (p *peerPort) serverHandshake(conn *incomingConn) (from peerIdentity, handler func(net.Conn, peerIdentity), err error) {
 	if p.config.security.loopbackOnly() && !isLoopback(conn.RemoteAddr()) {
 		return from, nil, failHandshakef(tracing.StrangerAddress, "%v", errUnsecured)
@@ -312,13 +312,13 @@ func (p *peerPort) serverHandshake(conn *incomingConn) (from peerIdentity, handl
 	return h.from, handler, nil
 }
 
-// rejection is a refusal, seen from the side that answers.
+// rejection is the server's reason for rejecting a hello, with its metric label.
 type rejection struct {
 	rejectedError
 	kind tracing.Stranger
 }
 
-// selectHandler says what takes a connection, or why nothing does.
+// selectHandler returns the handler for a hello, or the reason for rejecting it.
 func (p *peerPort) selectHandler(h hello, own peerIdentity) (func(net.Conn, peerIdentity), *rejection) {
 	code, message := h.check(own)
 	switch code {
@@ -344,7 +344,7 @@ func (p *peerPort) selectHandler(h hello, own peerIdentity) (func(net.Conn, peer
 	return handler, nil
 }
 
-// respondToHello answers a hello. If it lacks the cluster's name, the peer learns nothing else.
+// respondToHello sends the hello response. It omits our IDs if the peer has the wrong cluster name.
 func respondToHello(own peerIdentity, refused *rejection, reply func([]byte) error) error {
 	a := helloResponse{version: helloVersion}
 	if refused != nil {
@@ -361,7 +361,7 @@ func respondToHello(own peerIdentity, refused *rejection, reply func([]byte) err
 	return reply(encoded)
 }
 
-// reportRejected counts and logs why a connection was closed.
+// reportRejected counts and logs a failed handshake.
 func (p *peerPort) reportRejected(conn net.Conn, err error) {
 	var why *handshakeFailure
 	if !errors.As(err, &why) || p.ctx.Err() != nil {
@@ -375,10 +375,10 @@ func (p *peerPort) reportRejected(conn net.Conn, err error) {
 	p.warn(fmt.Sprint(why.kind, " ", host), fmt.Sprintf("closed a connection from %v to the peer port: %s", conn.RemoteAddr(), why.message))
 }
 
-// warn logs a warning, unless one with that key was logged just now.
+// warn logs a warning, rate-limited by key.
 func (p *peerPort) warn(key, text string) { p.warnings.WarnOf(key, 1, text) }
 
-// dial connects to a node, for kind, and returns who answered: that node, with its cluster id.
+// dial opens a connection of the given kind to node and returns the peer's identity, including its cluster ID.
 func (p *peerPort) dial(ctx context.Context, node string, kind peerKind) (net.Conn, peerIdentity, error) {
 	p.config.metrics.Add(tracing.PeerDials, 1)
 	conn, who, err := p.resolveAndConnect(ctx, node, kind)
@@ -410,7 +410,7 @@ func (p *peerPort) resolveAndConnect(ctx context.Context, node string, kind peer
 
 func (p *peerPort) connect(ctx context.Context, addr string, to uuid.UUID, kind peerKind) (net.Conn, peerIdentity, error) {
 	if ip := hostIP(addr); ip != nil && !ip.IsLoopback() && p.config.security.loopbackOnly() {
-		p.reportDialError(addr, errUnsecured) // a name is checked once it is connected
+		p.reportDialError(addr, errUnsecured) // host names are checked after connecting
 		return nil, peerIdentity{}, errUnsecured
 	}
 	raw, err := p.config.dial(ctx, "tcp", addr)
@@ -430,7 +430,7 @@ func (p *peerPort) connect(ctx context.Context, addr string, to uuid.UUID, kind 
 	return conn, who, nil
 }
 
-// reportDialError reports a peer that is there but cannot be used, unless neither side is at fault.
+// reportDialError logs a failed handshake with a peer, unless the failure is routine.
 func (p *peerPort) reportDialError(addr string, err error) {
 	var refused *rejectedError
 	if isDisconnectOrTimeout(err) || errors.Is(err, errOtherNode) || errors.As(err, &refused) && refused.code == codeNoHandler {
@@ -439,7 +439,7 @@ func (p *peerPort) reportDialError(addr string, err error) {
 	p.warn("dialled "+addr, fmt.Sprintf("no connection with the sidecar at %s: %v", addr, err))
 }
 
-// clientHandshake sends a hello on a connection.
+// clientHandshake authenticates an outgoing connection and exchanges the hello.
 func (p *peerPort) clientHandshake(ctx context.Context, raw net.Conn, to uuid.UUID, kind peerKind) (net.Conn, peerIdentity, error) {
 	if p.config.security.loopbackOnly() && !isLoopback(raw.RemoteAddr()) {
 		return nil, peerIdentity{}, errUnsecured
@@ -473,8 +473,8 @@ func (p *peerPort) clientHandshake(ctx context.Context, raw net.Conn, to uuid.UU
 	return conn, peerIdentity{cluster: own.cluster, clusterID: a.clusterID, node: a.node.String()}, nil
 }
 
-// isDown dials a node's peer port and says whether it is certain that the node is not there: its host refuses or resets the
-// connection, or another node is at its address. Silence proves nothing.
+// isDown probes the peer port of node and reports whether the node is certainly not running: the connection is refused
+// or reset, or another node has its address. A timeout proves nothing.
 func (p *peerPort) isDown(node string) bool {
 	ctx, cancel := context.WithTimeout(p.ctx, probeTimeout)
 	defer cancel()
@@ -492,15 +492,15 @@ func (p *peerPort) isDown(node string) bool {
 		case !errors.Is(err, io.EOF):
 			return false
 		}
-		// Closed midway: a process that is dying refuses the next one.
+		// Closed during the handshake. If the process is dying, the next dial is refused.
 	}
 	return false
 }
 
-// expiredDeadline is a deadline that ends all waiting on a connection.
+// expiredDeadline is a deadline that interrupts all pending I/O on a connection.
 var expiredDeadline = time.Unix(1, 0)
 
-// isDisconnectOrTimeout says that the other side has closed, or sent nothing in time.
+// isDisconnectOrTimeout reports whether err means that the connection was closed or timed out.
 func isDisconnectOrTimeout(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, os.ErrDeadlineExceeded) ||
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, net.ErrClosed) ||
@@ -512,7 +512,7 @@ func isLoopback(addr net.Addr) bool {
 	return ip != nil && ip.IsLoopback()
 }
 
-// hostIP returns the IP of a host:port, nil if it is a name.
+// hostIP returns the IP of a host:port address, or nil if the host is a name.
 func hostIP(addr string) net.IP {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -521,7 +521,7 @@ func hostIP(addr string) net.IP {
 	return net.ParseIP(host)
 }
 
-// printable prevents text from others from writing its own lines into our log.
+// printable truncates and escapes text from a peer, to prevent log injection.
 func printable(s string) string {
 	if len(s) > 200 {
 		s = s[:200]

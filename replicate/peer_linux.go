@@ -6,9 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// setSocketOptions sets what net does not. If a peer does not take sent data within unackedTimeout, its connection is closed; keep-alive
-// does not help while data is unacknowledged. Within this host the kernel must not pace: where BBR is the default, it would
-// pace loopback by its estimate of a path that has none, with a timer per segment.
+// setSocketOptions sets the TCP options that package net does not expose. TCP_USER_TIMEOUT closes the connection if
+// sent data stays unacknowledged for unackedTimeout, a case that keep-alive does not cover. Loopback connections use
+// Reno, because where BBR is the default it would pace them needlessly, with a timer per segment.
 func setSocketOptions(conn net.Conn) {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
@@ -19,7 +19,7 @@ func setSocketOptions(conn net.Conn) {
 		return
 	}
 	local := isLoopback(tcp.RemoteAddr())
-	// The connection also works without any of it. Reno is in every kernel, and free to use.
+	// Best effort: the connection works without these. Reno is in every kernel and needs no privileges.
 	_ = raw.Control(func(fd uintptr) {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(unackedTimeout.Milliseconds()))
 		if local {

@@ -4,5 +4,5 @@ package replicate
 
 import "net"
 
-// tune has nothing to do here.
-func tune(net.Conn) {}
+// setSocketOptions does nothing on this platform.
+func setSocketOptions(net.Conn) {}

@@ -7,43 +7,44 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// pipeline decorates raft's pipeline to one replica. Besides raft's own requests it sends entries ahead: those that our own
-// log has just begun to write, so that all disks write at the same time (Ongaro's thesis, §10.2.1; raft itself sends an
-// entry when its own write is done). When raft then asks for the same entries, they are not sent again: the answer to the
-// early request counts. The leader still counts its own copy only when it is on disk, as raft does, and so does the in-sync
-// set.
+// pipeline wraps raft's AppendEntries pipeline to one replica. In addition to raft's requests it sends entries ahead,
+// as soon as the leader starts writing them, so that all disks write in parallel (Ongaro's thesis, §10.2.1).
+// hashicorp/raft sends an entry only after the local write.
+//
+// When raft later sends the same entries, they are not transmitted again, and the response to the early request is
+// used. Both raft and the in-sync set still count the leader's own copy only once it is on disk.
 type pipeline struct {
 	raft.AppendPipeline
 	t          *transport
 	id         raft.ServerID
 	ready      chan raft.AppendFuture
-	aheadQueue chan *raft.AppendEntriesRequest // to be sent ahead; at most one waits
-	wakeup     chan struct{}                   // a call may be complete without a further answer
+	aheadQueue chan *raft.AppendEntriesRequest // at most one request waiting to be sent ahead
+	wakeup     chan struct{}                   // signaled when a call may have completed without a new response
 	stop       chan struct{}
 
-	// The sender has put a value in: requests go out in the order of sent. (Not a sync.Mutex: a test's faults and pipes hold
-	// it for as long as they delay, and synctest's clock stands still while a goroutine waits for a mutex.)
+	// sendLock is held while sending, so that requests go out in the order of sent. It is a channel because tests hold
+	// it during injected delays, and synctest's clock stops while a goroutine waits for a sync.Mutex.
 	sendLock chan struct{}
-	term     uint64 // of what was sent: a pipeline lives within one
-	lastSent uint64 // what raft has not requested before, up to here, went ahead
+	term     uint64 // term of the requests sent; a pipeline never spans terms
+	lastSent uint64 // highest index sent, by raft or ahead of it
 
 	mu       sync.Mutex
-	sent     []sentRequest               // not yet answered, in order
-	calls    []*pipelineCall             // raft's, not yet passed on, in order
-	match    uint64                      // the replica has accepted everything up to here
-	rejected *raft.AppendEntriesResponse // the first answer to a request sent ahead that was not accepted, nil: none
+	sent     []sentRequest               // requests awaiting a response, in order
+	calls    []*pipelineCall             // raft's requests not yet returned to it, in order
+	match    uint64                      // highest index that the replica has accepted
+	rejected *raft.AppendEntriesResponse // first rejection of a request sent ahead, or nil
 	closed   bool
 }
 
-// pipelineCall is a request made by raft. It is complete when its own answer is there, or, if its entries went ahead, when the
-// replica has them.
+// pipelineCall is a request made by raft. It completes when its response arrives or, if its entries were sent ahead,
+// when the replica has accepted them.
 type pipelineCall struct {
 	start     time.Time
 	args      *raft.AppendEntriesRequest
 	resp      *raft.AppendEntriesResponse
-	sentAhead bool // its entries went ahead
+	sentAhead bool
 	err       error
-	complete  chan struct{} // closed when it is
+	complete  chan struct{} // closed on completion
 }
 
 var _ raft.AppendFuture = (*pipelineCall)(nil)
@@ -66,7 +67,7 @@ func newPipeline(inner raft.AppendPipeline, t *transport, id raft.ServerID) *pip
 	}
 }
 
-// AppendEntries sends one request, unless its entries went ahead; it waits while too many are in flight.
+// AppendEntries sends the part of a request that was not sent ahead. It blocks while too many requests are in flight.
 func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	if p.t.hung() {
 		p.t.transferOnHungWrite()
@@ -95,7 +96,7 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 		if err != nil {
 			break
 		}
-		again := *rest // a duplicate is known by its address
+		again := *rest // copy, because requests are identified by pointer
 		err = p.send(&again, new(raft.AppendEntriesResponse), nil)
 	}
 	if err != nil {
@@ -105,7 +106,7 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 	return c, nil
 }
 
-// unsent returns what has not yet gone ahead of a request, nil if all has.
+// unsent returns the part of args that was not sent ahead, or nil if all of it was.
 func (p *pipeline) unsent(args *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	n := len(args.Entries)
 	switch {
@@ -121,7 +122,7 @@ func (p *pipeline) unsent(args *raft.AppendEntriesRequest) *raft.AppendEntriesRe
 	return &rest
 }
 
-// send puts a request on the wire. of is the call that its answer completes.
+// send transmits a request. of is the call that its response completes, if any.
 func (p *pipeline) send(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, of *pipelineCall) error {
 	s := p.t.beginRequest(p.id, args)
 	s.call = of
@@ -133,7 +134,8 @@ func (p *pipeline) send(args *raft.AppendEntriesRequest, resp *raft.AppendEntrie
 	return err
 }
 
-// queueAhead has a request sent ahead, unless one is already waiting. It does not block: raft's main goroutine calls it.
+// queueAhead queues a request to be sent ahead, or drops it if one is already queued. It must not block, because it
+// runs on raft's main goroutine.
 func (p *pipeline) queueAhead(args *raft.AppendEntriesRequest) {
 	select {
 	case p.aheadQueue <- args:
@@ -141,7 +143,7 @@ func (p *pipeline) queueAhead(args *raft.AppendEntriesRequest) {
 	}
 }
 
-// sendAheadLoop sends the offered request, if the one before it was sent here: anything else is left to raft.
+// sendAheadLoop sends each queued request that directly follows the last one sent. Any others are left to raft.
 func (p *pipeline) sendAheadLoop() {
 	for {
 		select {
@@ -149,7 +151,7 @@ func (p *pipeline) sendAheadLoop() {
 			p.sendLock <- struct{}{}
 			if args.Term == p.term && args.PrevLogEntry == p.lastSent && (p.t.faults == nil || p.t.faults.request(p.id) > 0) {
 				if err := p.send(args, new(raft.AppendEntriesResponse), nil); err != nil {
-					p.rejectAhead(new(raft.AppendEntriesResponse)) // no answer comes
+					p.rejectAhead(new(raft.AppendEntriesResponse)) // there will be no response
 					p.handleError(args.Term, err)
 				}
 			}
@@ -160,11 +162,11 @@ func (p *pipeline) sendAheadLoop() {
 	}
 }
 
-// Consumer is where raft takes the answers from.
+// Consumer implements raft.AppendPipeline.
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.ready }
 
-// relay learns from each answer, and passes on the calls that are complete, in their order. It keeps taking answers while
-// raft takes none: raft may be waiting in AppendEntries for room on the wire.
+// relay processes responses and returns completed calls to raft in order. It keeps reading responses even when raft is
+// not consuming, because raft may be blocked in AppendEntries until the pipeline drains.
 func (p *pipeline) relay() {
 	for {
 		c := p.nextComplete()
@@ -193,18 +195,18 @@ func (p *pipeline) wake() {
 	}
 }
 
-// handleResponse takes an answer from the wire.
+// handleResponse processes a response from the inner pipeline.
 func (p *pipeline) handleResponse(f raft.AppendFuture) {
 	s, known := p.takeSent(f.Request())
 	if !known {
 		return
 	}
-	err, resp := f.Error(), f.Response() // raft never asks for the error: it takes a response without success as a failure
+	err, resp := f.Error(), f.Response() // Raft never checks the error. It treats a response without Success as a failure.
 	switch {
 	case err != nil:
 		p.handleError(s.args.Term, err)
 	case p.t.faults != nil && !p.t.faults.response(p.id):
-		*resp = raft.AppendEntriesResponse{} // an answer lost on the way ends a stream
+		*resp = raft.AppendEntriesResponse{} // a lost response ends the pipeline
 	default:
 		p.t.handleResult(p.id, s, resp, nil)
 	}
@@ -224,7 +226,7 @@ func (p *pipeline) handleResponse(f raft.AppendFuture) {
 	}
 }
 
-// rejectAhead fails the calls whose entries went ahead but were not accepted; the first reason stands.
+// rejectAhead fails the calls whose entries were sent ahead but not accepted. The first rejection is kept.
 func (p *pipeline) rejectAhead(resp *raft.AppendEntriesResponse) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -234,7 +236,7 @@ func (p *pipeline) rejectAhead(resp *raft.AppendEntriesResponse) {
 	p.wake()
 }
 
-// nextComplete is raft's first call, if it is complete.
+// nextComplete returns the oldest call if it is complete, and nil otherwise.
 func (p *pipeline) nextComplete() *pipelineCall {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -261,20 +263,20 @@ func (p *pipeline) nextComplete() *pipelineCall {
 	return c
 }
 
-// takeSent finds what was noted when the request was sent.
+// takeSent removes and returns the record of a sent request.
 func (p *pipeline) takeSent(args *raft.AppendEntriesRequest) (sentRequest, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, s := range p.sent {
 		if s.args == args {
-			p.sent = append(p.sent[:0], p.sent[i+1:]...) // answers come in order: none before it will come
+			p.sent = append(p.sent[:0], p.sent[i+1:]...) // responses arrive in order, so earlier requests will get none
 			return s, true
 		}
 	}
 	return sentRequest{}, false
 }
 
-// handleError: the connection has failed, unless we closed it.
+// handleError reports a connection failure to the transport, unless we closed the pipeline.
 func (p *pipeline) handleError(term uint64, err error) {
 	p.mu.Lock()
 	closed := p.closed
@@ -284,7 +286,7 @@ func (p *pipeline) handleError(term uint64, err error) {
 	}
 }
 
-// Close ends the pipeline; what was sent stays unanswered.
+// Close closes the pipeline. Requests in flight never complete.
 func (p *pipeline) Close() error {
 	p.mu.Lock()
 	first := !p.closed

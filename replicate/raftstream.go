@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raftStream carries raft's requests over the peer port. An address is a node id.
+// raftStream is a raft.StreamLayer on top of the peer port. Its addresses are node IDs.
 type raftStream struct {
 	port        *peerPort
 	node        string
@@ -21,18 +21,19 @@ type raftStream struct {
 	closed      chan struct{}
 
 	mu    sync.Mutex
-	conns map[*raftConn]struct{} // those accepted; nil once closed
+	conns map[*raftConn]struct{} // accepted connections; nil once closed
 }
 
 var _ raft.StreamLayer = (*raftStream)(nil)
 
-// newRaftStream makes the stream layer of one run of raft. Its owner passes incoming connections to take. ended is called
-// once for each one that the other side ends, on the goroutine that reads it: it must not block, nor close it.
+// newRaftStream returns the stream layer for one replica. The caller passes incoming connections to deliver. ended is
+// called once for each of them that the peer closes. It runs on the reading goroutine, and must not block or close the
+// connection.
 func newRaftStream(p *peerPort, node string, ended func(from string)) *raftStream {
 	return &raftStream{port: p, node: node, onPeerClose: ended, incoming: make(chan net.Conn), closed: make(chan struct{}), conns: map[*raftConn]struct{}{}}
 }
 
-// deliver passes an incoming connection to raft; it returns when raft has it, or never will.
+// deliver passes an incoming connection to raft. It blocks until raft accepts it, or the stream or connection closes.
 func (s *raftStream) deliver(conn net.Conn, from peerIdentity) {
 	c := &raftConn{Conn: conn, stream: s, from: from.node}
 	s.mu.Lock()
@@ -58,7 +59,7 @@ func (s *raftStream) deliver(conn net.Conn, from peerIdentity) {
 	}
 }
 
-// Accept returns the next incoming one.
+// Accept returns the next incoming connection.
 func (s *raftStream) Accept() (net.Conn, error) {
 	select {
 	case c := <-s.incoming:
@@ -76,10 +77,10 @@ func (s *raftStream) Dial(address raft.ServerAddress, timeout time.Duration) (ne
 	return conn, err
 }
 
-// Addr is our node id.
+// Addr returns the local node ID.
 func (s *raftStream) Addr() net.Addr { return nodeAddr(s.node) }
 
-// Close ends it, and the incoming connections, which raft's transport leaves to the other side.
+// Close closes the stream layer and all incoming connections, which raft's transport would leave open.
 func (s *raftStream) Close() error {
 	s.mu.Lock()
 	conns := s.conns
@@ -95,18 +96,18 @@ func (s *raftStream) Close() error {
 	return nil
 }
 
-// nodeAddr is a node id as an address.
+// nodeAddr is a node ID as a net.Addr.
 type nodeAddr string
 
 func (nodeAddr) Network() string  { return "peer" }
 func (a nodeAddr) String() string { return string(a) }
 
-// raftConn is an incoming connection that reports its other side's end.
+// raftConn is an incoming connection that reports when the peer closes it.
 type raftConn struct {
 	net.Conn
 	stream *raftStream
 	from   string
-	once   sync.Once // ended
+	once   sync.Once // guards the call to onPeerClose
 }
 
 func (c *raftConn) Read(b []byte) (int, error) {
@@ -127,7 +128,7 @@ func (c *raftConn) Write(b []byte) (int, error) {
 
 func (c *raftConn) reportError(err error) {
 	if errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed) || errors.Is(err, io.ErrClosedPipe) {
-		return // our own doing
+		return // caused locally
 	}
 	c.once.Do(func() { c.stream.onPeerClose(c.from) })
 }

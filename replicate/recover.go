@@ -14,36 +14,36 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
-// clusterIDKey is the local key that says which cluster a store belongs to.
+// clusterIDKey is the local key that holds the ID of the store's cluster.
 const clusterIDKey = "cluster-id"
 
-// SurvivorServer is one server of a survivor's newest configuration.
+// SurvivorServer is a server in a survivor's latest configuration.
 type SurvivorServer struct {
 	ID    string
 	Voter bool
 }
 
-// Survivor is what a data directory has kept of its cluster. Of several, the one with the highest LastTerm, then the highest
-// LastIndex, has everything that a majority it belonged to ever acknowledged.
+// Survivor describes the cluster state left in a data directory. Among several survivors, the one with the highest
+// LastTerm, then the highest LastIndex, has every entry acknowledged by a quorum that it was part of.
 type Survivor struct {
 	Dir string
-	// NodeID is this replica's; ClusterID is its cluster's, "" if it was never told.
+	// NodeID and ClusterID identify the replica. ClusterID is "" if the replica never learned it.
 	NodeID, ClusterID string
-	Epoch             uint64 // how often the cluster was recovered before
-	// LastTerm and LastIndex are those of the newest entry here, acknowledged or not. Applied is how far the compacted log
-	// had got; the rest is replayed.
+	Epoch             uint64 // number of earlier recoveries of the cluster
+	// LastTerm and LastIndex identify the last entry, committed or not. Applied is the last index in the compacted log.
+	// Later entries are replayed.
 	LastTerm, LastIndex, Applied uint64
-	// Newest is when the newest record was written, by its leader's clock: commits acknowledged later are not here.
-	// Zero: there is no record.
+	// Newest is when the newest record was written, by the leader's clock, or zero if there are no records. Commits
+	// acknowledged after that time are missing.
 	Newest time.Time
-	// Appended is the same for the newest entry of any kind; zero where only a snapshot is left.
+	// Appended is the same for the newest entry of any kind. It is zero if only a snapshot remains.
 	Appended time.Time
-	// Servers is the newest configuration, ConfigurationIndex its entry's.
+	// Servers is the latest configuration, and ConfigurationIndex is its log index.
 	Servers            []SurvivorServer
 	ConfigurationIndex uint64
 }
 
-// Inspect reports what a data directory holds. No sidecar may be using it, and it is not changed.
+// Inspect describes a data directory without changing it. The directory must not be in use.
 func Inspect(dir string) (Survivor, error) {
 	var found Survivor
 	err := withOfflineStore(dir, func(s *store.Store) (err error) {
@@ -53,10 +53,12 @@ func Inspect(dir string) (Survivor, error) {
 	return found, err
 }
 
-// Recover makes a data directory a cluster of one voter, atomically. First it calls agree with what will survive, under the
-// directory's lock; if that returns an error, it returns it and does nothing. At its next start the sidecar leads alone,
-// commits everything in its log, and other sidecars can join. Its cluster has another id (nextCluster): the old members,
-// which may hold what is lost here, must be ignored, and must start empty.
+// Recover atomically turns a data directory into a single-voter cluster. It first calls agree while holding the
+// directory lock. If agree returns an error, Recover returns it and changes nothing.
+//
+// On its next start the sidecar becomes leader, commits its whole log, and accepts new members. The cluster gets a new
+// ID (see nextClusterID), because old members may hold entries that were lost here: they are rejected until they start
+// empty.
 func Recover(dir string, agree func(Survivor) error) error {
 	return withOfflineStore(dir, func(s *store.Store) error {
 		found, err := inspectStore(dir, s)
@@ -72,7 +74,7 @@ func Recover(dir string, agree func(Survivor) error) error {
 		id := raft.ServerID(found.NodeID)
 		alone := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: id, Address: raft.ServerAddress(id)}}}
 		lost, err := uuid.Parse(found.ClusterID)
-		if err != nil { // it was never told
+		if err != nil { // the replica never learned the cluster ID
 			lost = uuid.New()
 		}
 		if _, _, err := s.ForceMembership(alone, map[string][]byte{clusterIDKey: []byte(nextClusterID(lost).String()), removedKey: nil}); err != nil {
@@ -82,7 +84,7 @@ func Recover(dir string, agree func(Survivor) error) error {
 	})
 }
 
-// withOfflineStore opens the store of an existing directory, without raft.
+// withOfflineStore opens the store in an existing data directory, without starting raft, and calls use.
 func withOfflineStore(dir string, use func(*store.Store) error) error {
 	if _, err := os.Stat(filepath.Join(dir, store.FormatName)); errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s is not a data directory: it has no file %s", dir, store.FormatName)

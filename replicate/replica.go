@@ -12,8 +12,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
-// Limits of raft's log: a snapshot, which flushes the tail, is taken after so many entries or bytes; as much of the log is
-// kept for followers that were away.
+// Limits of the raft log. A snapshot, which flushes the store's tail, is taken after snapshotEntries or maxLogBytes.
+// trailingEntries or trailingBytes of the log are kept for followers that fall behind.
 const (
 	snapshotEntries = 8192
 	trailingEntries = 10240
@@ -22,11 +22,11 @@ const (
 	trimInterval    = 2 * time.Second
 )
 
-// diskTransferInterval is how often a leader whose disk is full asks the other voters whether theirs has room.
+// diskTransferInterval is how often a leader with a full disk asks the other voters whether they have space.
 const diskTransferInterval = 2 * time.Second
 
-// replica is one run of raft over the store: from the time this node is a member of the cluster's configuration, or about to
-// become one, until it is removed or the node ends. A node has at most one at a time; a forwarder has none.
+// replica is one raft instance on top of the store. It runs from when the node joins the configuration, or is about to,
+// until the node is removed or closed. A node has at most one replica at a time, and a forwarder has none.
 type replica struct {
 	log             *slog.Logger
 	store           *store.Store
@@ -36,31 +36,31 @@ type replica struct {
 	fsm             *fsm
 	id              raft.ServerID
 	electionTimeout time.Duration
-	send            func(Event) bool // to the node's events; false: the node is ending
+	send            func(Event) bool // emits an event; returns false if the node is closing
 	entries         <-chan Entry
-	onLeadership    func(r *replica, term uint64) // told of a term in which we are active, and of its end, as 0; may be nil
-	hasSpace        func(node string) bool        // asks a voter whether there is room on its disk
+	onLeadership    func(r *replica, term uint64) // called with the term on activation and 0 on deactivation; may be nil
+	hasSpace        func(node string) bool        // asks a voter whether it has free disk space
 
 	inFlight    chan pendingEntry
-	slots       chan struct{} // one for each entry in flight
-	proposeLock chan struct{} // has a value while raft is given an entry, or leadership is handed over
-	// pendingCount are the entries in flight.
+	slots       chan struct{} // semaphore: one slot per entry in flight
+	proposeLock chan struct{} // held while proposing an entry or transferring leadership
+	// pendingCount is the number of entries in flight.
 	pendingCount atomic.Int32
 
-	startIndex          uint64        // the newest entry at its start
-	failedTerm          atomic.Uint64 // an entry of it failed
-	resignTerm          atomic.Uint64 // the newest term to resign
-	wake                chan struct{} // resigned has changed
-	diskTransferRunning atomic.Bool   // makeWay runs
+	startIndex          uint64        // last log index when the replica started
+	failedTerm          atomic.Uint64 // latest term in which an entry failed
+	resignTerm          atomic.Uint64 // latest term passed to resign
+	wake                chan struct{} // signaled when resignTerm changes
+	diskTransferRunning atomic.Bool   // transferOnFullDisk is running
 
-	transferWait time.Duration // set by tests; 0 means the constant of that name
+	transferWait time.Duration // set by tests to override the transferWait constant
 
 	stop    chan struct{}
 	workers sync.WaitGroup
 }
 
-// startReplica starts raft on the store's state, through the given transport. m, which may be nil, is told of its
-// configuration and leadership.
+// startReplica starts raft on the store, using the transport inner. m, which may be nil, is notified of configuration
+// and leadership changes.
 func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, error) {
 	if err := n.store.Wake(); err != nil {
 		return nil, err
@@ -109,7 +109,7 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	} else {
 		r.elections = r.transport.newElector(nil, nil, n.log)
 	}
-	go r.elections.campaignIfSoleVoter() // returns when raft has taken it
+	go r.elections.campaignIfSoleVoter() // blocks until raft has received the request
 	r.workers.Go(r.leadershipLoop)
 	r.workers.Go(r.reportStored)
 	r.workers.Go(r.appendLoop)
@@ -118,9 +118,9 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	return r, nil
 }
 
-// shutdown ends the run. Raft continues until the workers have their answers: what is on its way to the fsm when raft is shut
-// down is never answered. Nor, while we lead, is what the others have no room for: so we soon stop leading. waitsFor is told
-// of each step.
+// shutdown stops the replica, calling setStep before each step. Raft keeps running until the workers have their
+// results, because entries on their way to the fsm never get one after raft shuts down. Entries that followers have no
+// space for get none either while we lead, so after a short wait we give up leadership.
 func (r *replica) shutdown(setStep func(step string)) error {
 	setStep("raft to answer for pending entries, once its log is written")
 	close(r.stop)
@@ -138,33 +138,36 @@ func raftConfig(c Config, id raft.ServerID) *raft.Config {
 	rc.LocalID = id
 	rc.HeartbeatTimeout = c.RaftTimeout
 	rc.ElectionTimeout = c.RaftTimeout
-	// As long as the others wait for it: a shorter lease deposes a leader whose answers take that long (a quota of a tenth
-	// of a core delays each process on the way by 90 ms). Reads must not rely on it, only on a fence. The voters do not wait
-	// for it: they vote for a node told to campaign (a transfer, an election of ours) although they know a leader. Raft
-	// counts it from when answers arrive, not from its request. And it asks for what went ahead (pipeline) when its own
-	// write is done: it takes that for the time of an answer that may be older by the write's time.
+	// The lease equals the election timeout. A shorter one would depose a leader with slow responses: a CPU quota of
+	// 0.1 cores delays each process on the path by 90 ms.
+	//
+	// Reads must use a read barrier and never rely on the lease, for three reasons. Voters ignore it when a candidate
+	// was told to campaign (by a leadership transfer or by elector). Raft measures it from when a response arrives, not
+	// from when the request was sent. And for entries sent ahead (see pipeline), raft sees the response only after its
+	// own write, so the response may be older than raft thinks.
 	rc.LeaderLeaseTimeout = c.RaftTimeout
 	rc.CommitTimeout = min(rc.CommitTimeout, c.RaftTimeout/4)
 	rc.MaxAppendEntries = 64
-	if c.Memory > 0 && c.Memory < store.LittleMemory { // a lagging replica is sent three such requests at a time, of up to 128 KiB an entry
+	// A lagging replica has three requests in flight, with up to 128 KiB per entry.
+	if c.Memory > 0 && c.Memory < store.LittleMemory {
 		rc.MaxAppendEntries = 16
 	}
 	rc.SnapshotThreshold = snapshotEntries
 	rc.TrailingLogs = trailingEntries
 	rc.NoLegacyTelemetry = true
-	rc.ShutdownOnRemove = false        // the node ends raft, in its own order
-	rc.NoSnapshotRestoreOnStart = true // the store holds what the snapshot does
-	// BatchApplyCh gives raft a buffer whose entries are never answered after a shutdown. Our one appender has at most
-	// EntriesInFlight in flight and waits in Apply while raft writes, so raft gathers as much without it.
+	rc.ShutdownOnRemove = false        // the node controls the shutdown order
+	rc.NoSnapshotRestoreOnStart = true // the store already contains the snapshot
+	// With BatchApplyCh, buffered entries never get a result after shutdown. It would not improve batching either:
+	// appendLoop is the only proposer, has at most EntriesInFlight in flight, and blocks in Apply while raft writes.
 	rc.BatchApplyCh = false
 	rc.Logger = newRaftLogger(c.Logger)
 	return rc
 }
 
-// leadership returns the term, and whether we led in it at one moment between its two reads.
+// leadership returns the current term and whether this node is its leader.
 func (r *replica) leadership() (term uint64, leading bool) { return r.transport.leadership() }
 
-// resign is Node.Resign.
+// resign implements Node.Resign.
 func (r *replica) resign(term uint64) {
 	for old := r.resignTerm.Load(); old < term && !r.resignTerm.CompareAndSwap(old, term); old = r.resignTerm.Load() {
 	}
@@ -174,7 +177,7 @@ func (r *replica) resign(term uint64) {
 	}
 }
 
-// reportStored reports how far the in-sync replicas are.
+// reportStored emits a Stored event whenever the in-sync replicas advance.
 func (r *replica) reportStored() {
 	for {
 		select {
@@ -189,7 +192,7 @@ func (r *replica) reportStored() {
 	}
 }
 
-// leadershipLoop reports activations. LeaderCh is only a hint: raft drops unread values.
+// leadershipLoop emits Active and Inactive events. It treats LeaderCh only as a hint, because raft drops unread values.
 func (r *replica) leadershipLoop() {
 	again := time.NewTicker(r.electionTimeout)
 	defer again.Stop()
@@ -200,11 +203,11 @@ func (r *replica) leadershipLoop() {
 		case <-r.wake:
 			if term, leading := r.leadership(); leading && term == r.resignTerm.Load() && term != gaveUp {
 				gaveUp = term
-				go r.stepDown(term) // a transfer may take long, and forever if a disk hangs
+				go r.stepDown(term) // a transfer can be slow, and blocks forever if a disk hangs
 			}
-		case <-again.C: // a barrier failed while we still led
+		case <-again.C: // retry, in case a barrier failed while we were still leader
 			if active != 0 && r.hasSpace != nil && r.store.Full() && r.diskTransferRunning.CompareAndSwap(false, true) {
-				go r.transferOnFullDisk(active) // as giveUp
+				go r.transferOnFullDisk(active) // may block, like stepDown
 			}
 		case <-r.stop:
 			if active != 0 {
@@ -224,7 +227,7 @@ func (r *replica) isLeaderIn(term uint64) bool {
 	return leading && now == term
 }
 
-// sleep waits; false: the run is at its end.
+// sleep waits for d. It returns false if the replica shuts down first.
 func (r *replica) sleep(d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -234,10 +237,11 @@ func (r *replica) sleep(d time.Duration) bool {
 	}
 }
 
-// maxTerm is no term.
+// maxTerm is greater than any real term. syncLeadership returns it when the replica is stopping.
 const maxTerm = ^uint64(0)
 
-// syncLeadership reports changes of raft's leadership since active, and returns its term, 0 for none.
+// syncLeadership emits events for any leadership changes since the term active. It returns the term that is active now,
+// 0 if there is none, or maxTerm if the replica is stopping.
 func (r *replica) syncLeadership(active uint64) uint64 {
 	for {
 		term, leading := r.leadership()
@@ -252,7 +256,7 @@ func (r *replica) syncLeadership(active uint64) uint64 {
 			return active
 		}
 		r.transport.insync.beginTerm(term)
-		// The barrier passes through the fsm: when it returns, all earlier entries were passed on.
+		// The barrier passes through the fsm, so all earlier entries have been emitted when it returns.
 		if err := r.raft.Barrier(0).Error(); err != nil {
 			r.log.Debug("barrier failed", "term", term, "err", err)
 			if now, still := r.leadership(); !still || now == term {
@@ -261,7 +265,7 @@ func (r *replica) syncLeadership(active uint64) uint64 {
 			continue
 		}
 		if r.fsm.stopped.Load() {
-			return maxTerm // the barrier passed through an fsm that has stopped applying
+			return maxTerm // the fsm has stopped applying, so the barrier proves nothing
 		}
 		if now, still := r.leadership(); !still || now != term {
 			continue
@@ -276,7 +280,7 @@ func (r *replica) syncLeadership(active uint64) uint64 {
 	}
 }
 
-// endTerm ends what needs our leadership in a term.
+// endTerm stops everything that depends on being the leader of term.
 func (r *replica) endTerm(term uint64) {
 	r.transport.barriers.endTerm(term)
 	r.transport.insync.endTerm(term)
@@ -285,7 +289,7 @@ func (r *replica) endTerm(term uint64) {
 	}
 }
 
-// trimLoop keeps raft's log within logBytes: raft's own threshold counts only entries.
+// trimLoop keeps the raft log under maxLogBytes. Raft's own threshold counts only entries.
 func (r *replica) trimLoop() {
 	tick := time.NewTicker(trimInterval)
 	defer tick.Stop()

@@ -8,72 +8,74 @@ import (
 	"time"
 )
 
-// nodeRole is a node's role in raft's configuration.
+// nodeRole is a node's role in the raft configuration.
 type nodeRole uint8
 
 const (
-	forwarder nodeRole = iota // not in the configuration: it runs no raft
+	forwarder nodeRole = iota // not in the configuration; runs no raft
 	standby                   // a non-voter
 	voter
 )
 
 func (r nodeRole) String() string { return [...]string{RoleForwarder, RoleStandby, RoleVoter}[r] }
 
-// roleNode is everything known of one node: raft's configuration, gossip and health combined.
+// roleNode combines what the raft configuration, gossip and autopilot know about one node.
 type roleNode struct {
 	id      string
-	process string // gossip's name for this run of it
+	process string // serf name of the node's current process
 	role    nodeRole
-	state   gossipState // 0: gossip does not know it
-	since   time.Time   // of state, as far as this leader knows
+	state   gossipState // 0 if unknown to gossip
+	since   time.Time   // when state last changed, as seen by this leader
 
-	contact      bool          // it has answered raft within the last second
-	contactSince time.Time     // since when contact has its value
-	ready        bool          // autopilot calls it healthy: in contact, in our term, not far behind
-	readySince   time.Time     // since when ready has its value
-	match        uint64        // what it has of our log
-	steady       time.Duration // for how long it has answered within raft's lease
+	contact      bool          // it responded to raft within maxContact
+	contactSince time.Time     // when contact last changed
+	ready        bool          // healthy according to autopilot: in contact, in our term and not far behind
+	readySince   time.Time     // when ready last changed
+	match        uint64        // match index
+	steady       time.Duration // how long it has kept responding within the leader lease
 
 	anchor, spot                     bool   // --role anchor, --spot
 	revision, zone, machine, version string //
-	upstream                         string // the Kafka cluster that it serves; empty: not yet known
-	started                          int64  // when this run began, by its own clock
-	// Set by arrange: whether its revision is the newest, and what the voters would be worth with it; see worthWith.
+	upstream                         string // its upstream cluster; empty if not yet known
+	started                          int64  // process start time, by its own clock
+	// Set by prepare: whether the node has the newest revision, and the voters' scores with it (see scoreWith).
 	currentRevision   bool
 	score, scoreAdded placementScore
 
-	excluded bool          // it was unreachable as a standby, or did not answer when it was to become one
-	backoff  time.Duration // how long it was barred when it last did not answer; 0: it did, or was not asked
+	excluded bool          // it was an unreachable standby, or failed verification as a new one
+	backoff  time.Duration // length of its last exclusion for failing verification, or 0
 }
 
-// roleView is what plan looks at: every node of the configuration and of gossip, once, except those of --role client, which
-// are always forwarders.
+// roleView is the input to plan. It has one entry for each node in the configuration or in gossip, except nodes with
+// --role client, which are always forwarders.
 type roleView struct {
 	self            string
 	maxVoters       int
 	now             time.Time
 	nodes           []*roleNode // ordered by id
-	failedTransfers int         // how often leadership could not be handed over
-	nextTransfer    time.Time   // when that may be retried
+	failedTransfers int         // number of failed leadership transfers
+	nextTransfer    time.Time   // earliest time for the next transfer
 	timing          roleTiming
 }
 
-// roleTiming holds plan's times.
+// roleTiming holds the delays used by plan.
 type roleTiming struct {
-	stable          time.Duration // how long a standby must have been ready to grow beyond three voters, or to replace one
-	steady          time.Duration // how long a standby must have answered as a voter must, for one voter to become three at once
-	replacement     time.Duration // how long a standby must have been ready to take a dead voter's place
-	dead            time.Duration // how long a voter must be dead before a ready standby replaces it, or a standby to be dropped
-	deadUnreplaced  time.Duration // the same for a voter without a replacement; and how long a ready standby may be too slow to vote
-	absent          time.Duration // how long a standby must be unknown to gossip to be dropped
-	leaveGrace      time.Duration // how long a leaver is kept for its replacement
-	unreachable     time.Duration // how long a server that gossip calls alive may be out of contact
-	exclusion       time.Duration // how long an unreachable standby is not tried again
-	minExclusion    time.Duration // the same for a forwarder that did not answer when needed, doubling up to barred
-	transferBackoff time.Duration // for so long raft takes entries after a failed hand-over, doubling
+	// how long a standby must be ready before it replaces a live voter or grows the voters past three
+	stable      time.Duration
+	steady      time.Duration // how long standbys must respond within the lease before the voters grow by two
+	replacement time.Duration // how long a standby must be ready before it replaces a dead voter
+	dead        time.Duration // how long a voter must be dead to be replaced, or a standby to be removed
+	// the same for a voter with no replacement; also how long a slow standby waits for promotion
+	deadUnreplaced  time.Duration
+	absent          time.Duration // how long a standby must be unknown to gossip to be removed
+	leaveGrace      time.Duration // how long a leaving voter is kept while its replacement catches up
+	unreachable     time.Duration // how long a server that is alive in gossip may be out of raft contact
+	exclusion       time.Duration // how long an unreachable standby is excluded
+	minExclusion    time.Duration // first exclusion after a failed verification; doubles up to exclusion
+	transferBackoff time.Duration // delay after a failed leadership transfer, during which commits proceed; doubles each time
 }
 
-// In a fresh cluster only the standbys' catching up is waited for.
+// With these defaults, a new cluster waits only for its standbys to catch up.
 var defaultRoleTiming = roleTiming{
 	stable: 10 * time.Second, steady: time.Second, replacement: 2 * time.Second, dead: 5 * time.Second, deadUnreplaced: 30 * time.Second,
 	absent: 2 * time.Second, leaveGrace: 2 * time.Second, unreachable: 15 * time.Second, exclusion: time.Minute, minExclusion: 5 * time.Second, transferBackoff: 500 * time.Millisecond,
@@ -82,12 +84,12 @@ var defaultRoleTiming = roleTiming{
 // Limits of a configuration.
 const (
 	maxStandbys         = 2
-	maxTransferAttempts = 2           // attempts, if it is optional; raft takes no entries meanwhile
+	maxTransferAttempts = 2           // for an optional leadership transfer; each attempt blocks commits
 	maxTrailingLogs     = 250         // a standby this far behind may still become a voter
-	maxContact          = time.Second // 200 ms, autopilot's default, is too tight under a CPU quota
+	maxContact          = time.Second // autopilot's default of 200 ms is too tight under a CPU quota
 )
 
-// changeKind is what is done to one server.
+// changeKind is a kind of change to one server.
 type changeKind uint8
 
 const (
@@ -103,22 +105,22 @@ func (k changeKind) String() string {
 	return [...]string{"none", "add", "promote", "demote", "remove", "transfer"}[k]
 }
 
-// roleChange is one step. Why is for the log.
+// roleChange is one planned change. why is the reason that is logged.
 type roleChange struct {
 	kind changeKind
 	id   string
 	why  string
-	// newcomer is the forwarder that benefits from the change, if any. Being named by gossip proves little: it has to answer
-	// first.
+	// newcomer is the forwarder that this change adds or makes way for, if any. It must be verified first, because
+	// appearing in gossip proves little.
 	newcomer *roleNode
 }
 
-// unreachable says that gossip finds a server well, but raft has not heard it for too long.
+// unreachable reports whether a server has been out of raft contact for too long, even if gossip considers it alive.
 func (v *roleView) unreachable(n *roleNode) bool {
 	return n.id != v.self && n.role != forwarder && !n.contact && v.age(n.contactSince) >= v.timing.unreachable
 }
 
-// live says that a node runs. If it answers raft it does, whatever gossip says.
+// live reports whether a node is running. A node that responds to raft is live even if gossip considers it failed.
 func (v *roleView) live(n *roleNode) bool {
 	switch {
 	case n.id == v.self:
@@ -129,18 +131,18 @@ func (v *roleView) live(n *roleNode) bool {
 	return n.contact && n.state != gossipLeft
 }
 
-// staying says that a node runs and will not leave.
+// staying reports whether a node is running and not leaving.
 func (v *roleView) staying(n *roleNode) bool { return v.live(n) && !v.leaving(n) }
 
-// leaving says that a node has said it leaves.
+// leaving reports whether a node has announced that it is leaving, or has left.
 func (v *roleView) leaving(n *roleNode) bool {
 	return n.state == gossipLeaving || n.state == gossipLeft
 }
 
-// crashed says that a server is dead without notice.
+// crashed reports whether a server stopped without announcing it.
 func (v *roleView) crashed(n *roleNode) bool { return !v.live(n) && !v.leaving(n) }
 
-// deadFor is how long ago a server crashed.
+// deadFor returns how long ago a server crashed.
 func (v *roleView) deadFor(n *roleNode) time.Duration {
 	if v.unreachable(n) {
 		return v.age(n.contactSince)
@@ -159,7 +161,8 @@ func (v *roleView) filter(role nodeRole, is func(*roleNode) bool) (found []*role
 	return found
 }
 
-// votersFor is how many voters a cluster of n has. Two have no failover anyway; one voter at least does not need the other.
+// votersFor returns the number of voters for a cluster of n nodes. Two nodes get one voter: neither layout survives
+// every failure, but a single voter does not depend on the other node.
 func votersFor(n, most int) int {
 	switch {
 	case n <= 0:
@@ -172,31 +175,34 @@ func votersFor(n, most int) int {
 	return most
 }
 
-// plan gives the next change, one at a time: it reads the configuration again after each. Only the leader calls it.
+// plan returns the next change to make. The leader calls it again with the new configuration after each change.
 //
-//   - A leaver is taken out at once, after a replacement has become a voter if there is one; the voters then shrink with the
-//     cluster, down to one.
-//   - A voter that crashed is demoted when a ready standby can take its place, which is then promoted: the other order would
-//     raise the quorum while a voter is missing (as raft-autopilot does it). Without a replacement it stays, unless three
-//     voters remain; its death alone never makes the cluster smaller.
-//   - Growth goes by two, when both candidates have caught up and would have kept the lease. A lone voter leads however slow
-//     everything is; one of three has to hear from another in time, and elections cost a slow cluster the time it lacks.
-//   - The leader must serve the same Kafka as most voters: the offsets belong to one, and the others are refused.
-//   - Once all is calm, votes move to nodes that make the voters worth more, even the leader's.
+// The rules are:
+//   - A leaving node is removed right away, after its replacement, if there is one, has been promoted. The voters
+//     shrink with the cluster, down to one.
+//   - A crashed voter is demoted when a standby is ready, and then the standby is promoted. The opposite order, which
+//     raft-autopilot uses, would raise the quorum while a voter is down. Without a replacement the crashed voter
+//     stays, unless three voters would remain: a crash alone never shrinks the cluster.
+//   - Voters are added in pairs, once both candidates have caught up and respond within the lease. A single voter
+//     keeps leading however slow the cluster is, but with three the leader needs timely responses, and elections slow
+//     the cluster further.
+//   - The leader must use the same upstream cluster as most voters. The offsets belong to one upstream cluster, and
+//     sidecars of any other are rejected.
+//   - When the cluster is stable, votes move to nodes that improve the placementScore, even the leader's vote.
 //
-// No change is planned that would leave the answering voters without a majority.
+// plan never returns a change that would leave the responsive voters without a majority.
 func (v *roleView) plan() roleChange {
 	self, there := v.find(v.self)
 	if !there || self.role != voter || !v.hasQuorumAfter(noChange, "") {
 		return roleChange{}
 	}
 	if v.countStaying() == 0 {
-		return roleChange{} // all leave: the configuration is kept as it is
+		return roleChange{} // everyone is leaving, so keep the configuration
 	}
 	rules := []func() roleChange{v.planLeaderExit, v.planUpstream, v.planLostStandby, v.planLeavingVoter, v.planDeadVoter, v.planGrowth, v.planShrink, v.planStandbys, v.planRebalance}
 	for i, rule := range rules {
 		if i > 0 && v.leaving(self) {
-			break // the next leader continues
+			break // leave the rest to the next leader
 		}
 		if c := rule(); c.kind != noChange && v.hasQuorumAfter(c.kind, c.id) {
 			return c
@@ -205,12 +211,13 @@ func (v *roleView) plan() roleChange {
 	return roleChange{}
 }
 
-// prepare orders the nodes, and determines what decides preference.
+// prepare sorts the nodes and computes the fields that preference uses.
 //
-// The newest revision (--revision) is that of the sidecar started last. Pods of the others are about to be replaced. Names
-// have no order, and a roll-back makes an old one the newest again, some of whose pods may never have gone; so neither the
-// name nor the first start decides. Anchors have their own revisions. A wrong clock, or a restarted old pod, costs some
-// votes that move twice, no more: no change is made because of a revision alone.
+// The newest revision (--revision) is that of the most recently started sidecar, and pods of other revisions are about
+// to be replaced. Neither the name of a revision nor its first start can decide this: names are unordered, and a
+// rollback makes an old revision the newest again, possibly with some of its pods still running. Anchors are compared
+// separately. A wrong clock or a restarted old pod at worst makes a few votes move twice, because a revision alone
+// never triggers a change.
 func (v *roleView) prepare() {
 	slices.SortFunc(v.nodes, func(a, b *roleNode) int { return cmp.Compare(a.id, b.id) })
 	newest := map[bool]*roleNode{false: {}, true: {}}
@@ -234,7 +241,7 @@ func (v *roleView) find(id string) (*roleNode, bool) {
 	return v.nodes[i], true
 }
 
-// countStaying counts. A node that cannot be a standby cannot become a voter either.
+// countStaying returns the number of staying nodes. It skips excluded forwarders, which cannot become voters.
 func (v *roleView) countStaying() (count int) {
 	for _, n := range v.nodes {
 		if v.staying(n) && (n.role != forwarder || !n.excluded) {
@@ -244,7 +251,7 @@ func (v *roleView) countStaying() (count int) {
 	return count
 }
 
-// hasQuorumAfter says whether the answering voters are a majority after a change.
+// hasQuorumAfter reports whether the responsive voters would be a majority after the change.
 func (v *roleView) hasQuorumAfter(kind changeKind, id string) bool {
 	voters, answer := 0, 0
 	for _, n := range v.nodes {
@@ -267,14 +274,15 @@ func (v *roleView) hasQuorumAfter(kind changeKind, id string) bool {
 	return answer > voters/2
 }
 
-// targetVoters is how many voters there should be; the cluster does not shrink below keep, which counts the dead.
+// targetVoters returns the number of voters to grow to. retainedVoters, which also counts crashed voters, is the number
+// to shrink to.
 func (v *roleView) targetVoters() int { return votersFor(v.countStaying(), v.maxVoters) }
 func (v *roleView) retainedVoters() int {
 	return votersFor(v.countStaying()+len(v.filter(voter, v.crashed)), v.maxVoters)
 }
 
-// planLeaderExit: we ourselves want to leave. First another voter must lead, and before that there must be one. If none takes
-// over, we give up our vote, and so leadership: the others then elect a leader themselves, a time-out later.
+// planLeaderExit handles a leader that is leaving. It transfers leadership, first promoting another voter if there is
+// none. If the transfers fail, the leader demotes itself, and the others hold an election after their timeout.
 func (v *roleView) planLeaderExit() roleChange {
 	if self, _ := v.find(v.self); !v.leaving(self) {
 		return roleChange{}
@@ -294,7 +302,7 @@ func (v *roleView) planLeaderExit() roleChange {
 	return v.planStandbys()
 }
 
-// pickTransferee is the voter that can lead soonest, preferably one that serves the leader's Kafka.
+// pickTransferee returns the voter that can take over soonest, preferring those with the leader's upstream cluster.
 func (v *roleView) pickTransferee(transferees []*roleNode) string {
 	self, _ := v.find(v.self)
 	return slices.MaxFunc(transferees, func(a, b *roleNode) int {
@@ -302,8 +310,8 @@ func (v *roleView) pickTransferee(transferees []*roleNode) string {
 	}).id
 }
 
-// planUpstream: a stray sidecar of staging in this cluster, or the last sidecar of a replaced Kafka, must not lead the
-// others.
+// planUpstream transfers leadership if most voters use a different upstream cluster than the leader. That happens when
+// a staging sidecar joins by mistake, or when the upstream cluster is being replaced.
 func (v *roleView) planUpstream() roleChange {
 	self, _ := v.find(v.self)
 	if self.upstream == "" || v.failedTransfers >= maxTransferAttempts || v.now.Before(v.nextTransfer) {
@@ -325,7 +333,7 @@ func (v *roleView) planUpstream() roleChange {
 	return roleChange{}
 }
 
-// planLostStandby drops standbys that left or died.
+// planLostStandby removes standbys that have left, died or become unreachable.
 func (v *roleView) planLostStandby() roleChange {
 	idle := v.eligibleForwarders()
 	for _, n := range v.filter(standby, nil) {
@@ -344,7 +352,7 @@ func (v *roleView) planLostStandby() roleChange {
 	return roleChange{}
 }
 
-// planLeavingVoter removes voters that want to leave or are gone, by order of notice.
+// planLeavingVoter removes voters that are leaving or have left, in the order in which they announced it.
 func (v *roleView) planLeavingVoter() roleChange {
 	leavers := v.filter(voter, v.leaving)
 	if len(leavers) == 0 {
@@ -362,21 +370,21 @@ func (v *roleView) planLeavingVoter() roleChange {
 				return c
 			}
 			if len(v.filter(standby, v.staying)) > 0 {
-				return roleChange{} // it will have caught up soon
+				return roleChange{} // wait for the standby to catch up
 			}
 		}
 	}
 	if v.hasQuorumAfter(removeServer, leaver.id) {
 		return roleChange{kind: removeServer, id: leaver.id, why: "a voter leaves"}
 	}
-	// A dead voter is in the way. If the leaver went anyway the quorum would be lost.
+	// Removing the leaving voter would lose the quorum, so demote a dead voter first.
 	for _, n := range v.filter(voter, v.crashed) {
 		return roleChange{kind: demote, id: n.id, why: "a dead voter keeps others from leaving"}
 	}
 	return roleChange{}
 }
 
-// planDeadVoter replaces voters that crashed.
+// planDeadVoter replaces crashed voters.
 func (v *roleView) planDeadVoter() roleChange {
 	dead := v.filter(voter, v.crashed)
 	if len(dead) == 0 {
@@ -396,7 +404,7 @@ func (v *roleView) planDeadVoter() roleChange {
 	return roleChange{}
 }
 
-// minVoters: crashes leave no fewer.
+// minVoters returns the number of voters below which crashes never shrink the cluster.
 func (v *roleView) minVoters() int { return min(3, v.maxVoters) }
 
 // planGrowth promotes standbys.
@@ -406,14 +414,15 @@ func (v *roleView) planGrowth() roleChange {
 		return roleChange{}
 	}
 	stable, steady, needed := time.Duration(0), time.Duration(0), 1
-	if voters%2 == 1 { // to the next odd number, or not at all
+	if voters%2 == 1 { // grow to the next odd number or not at all
 		steady, needed = v.timing.steady, 2
 		if voters >= 3 {
 			stable = v.timing.stable
 		}
 	}
 	ready := slices.DeleteFunc(v.candidates(stable), func(n *roleNode) bool {
-		return n.steady < steady && v.age(n.readySince) < v.timing.deadUnreplaced // a slow voter is better than none
+		// eventually accept a slow voter, which is better than none
+		return n.steady < steady && v.age(n.readySince) < v.timing.deadUnreplaced
 	})
 	if len(ready) >= needed {
 		return roleChange{kind: promote, id: ready[0].id, why: "more voters are wanted"}
@@ -421,7 +430,7 @@ func (v *roleView) planGrowth() roleChange {
 	return roleChange{}
 }
 
-// planShrink demotes surplus voters: the one without which the others are worth most.
+// planShrink demotes a surplus voter, choosing the one whose removal leaves the best placementScore.
 func (v *roleView) planShrink() roleChange {
 	voters := v.filter(voter, nil)
 	if len(voters) <= v.retainedVoters() || len(v.filter(voter, v.crashed)) > 0 {
@@ -438,7 +447,7 @@ func (v *roleView) planShrink() roleChange {
 	return roleChange{kind: demote, id: worst.id, why: "fewer voters are wanted"}
 }
 
-// planStandbys keeps two standbys, if there are any.
+// planStandbys keeps maxStandbys standbys, if there are enough nodes.
 func (v *roleView) planStandbys() roleChange {
 	standbys := v.filter(standby, v.staying)
 	if len(standbys) > maxStandbys {
@@ -455,12 +464,13 @@ func (v *roleView) planStandbys() roleChange {
 	return roleChange{}
 }
 
-// eligibleForwarders are those who could become standbys.
+// eligibleForwarders returns the forwarders that could become standbys.
 func (v *roleView) eligibleForwarders() []*roleNode {
 	return v.filter(forwarder, func(n *roleNode) bool { return n.state == gossipAlive && !n.excluded })
 }
 
-// planRebalance moves a vote to an anchor, to a zone or machine without one, or away from a spot machine, once all is calm.
+// planRebalance improves voter placement once the cluster is stable. It moves a vote to an anchor, to a zone or machine
+// that has none, or off a spot machine.
 func (v *roleView) planRebalance() roleChange {
 	voters := v.filter(voter, nil)
 	if len(voters) != v.targetVoters() || len(v.filter(voter, v.staying)) != len(voters) {
@@ -489,7 +499,7 @@ func (v *roleView) planRebalance() roleChange {
 	if len(idle) == 0 {
 		return roleChange{}
 	}
-	// The preferred one gets the place: gains for others do not count, or both would take turns.
+	// Consider only the forwarder that would be added next. Otherwise two nodes could keep replacing each other.
 	best, worst := slices.MinFunc(idle, v.standbyPreference), slices.MaxFunc(standbys, v.preference)
 	if better(best) && v.preference(best, worst) < 0 && v.age(best.since) >= v.timing.stable {
 		return roleChange{kind: removeServer, id: worst.id, why: "another would be a better voter", newcomer: best}
@@ -497,7 +507,7 @@ func (v *roleView) planRebalance() roleChange {
 	return roleChange{}
 }
 
-// candidates are the standbys that may become voters, best first: ready for at least stable, and not leaving.
+// candidates returns the standbys that are not leaving and have been ready for at least stable, best first.
 func (v *roleView) candidates(stable time.Duration) []*roleNode {
 	found := v.filter(standby, func(n *roleNode) bool {
 		return n.state == gossipAlive && n.ready && v.age(n.readySince) >= stable
@@ -506,24 +516,24 @@ func (v *roleView) candidates(stable time.Duration) []*roleNode {
 	return found
 }
 
-// preference orders nodes, the best voter first: anchors, then the newest revision, then what the voters would be worth with
-// it, then the newest version, as older ones are about to be replaced, then the longest present.
+// preference orders nodes from best voter to worst. It prefers anchors, then the newest revision, the best
+// placementScore, the newest version (older ones are about to be replaced), and finally the longest-standing member.
 func (v *roleView) preference(a, b *roleNode) int {
 	return cmp.Or(boolCompare(b.anchor, a.anchor), boolCompare(b.currentRevision, a.currentRevision), b.score.compare(a.score), b.scoreAdded.compare(a.scoreAdded),
 		compareVersions(b.version, a.version), a.since.Compare(b.since), cmp.Compare(a.id, b.id))
 }
 
-// standbyPreference orders forwarders that may become standbys: those that were never silent are asked first, or an unreachable zone
-// would keep all others waiting.
+// standbyPreference orders forwarders from best standby to worst. Those that never failed verification come first, so
+// that an unreachable zone does not hold up the rest.
 func (v *roleView) standbyPreference(a, b *roleNode) int {
 	return cmp.Or(cmp.Compare(a.backoff, b.backoff), v.preference(a, b))
 }
 
-// placementScore says how good some voters are, most important first.
+// placementScore rates a set of voters. The fields are in order of importance, and higher is better.
 type placementScore struct {
-	anchors         int // of them
-	zones, machines int // they are spread over
-	nonSpot         int // of them not on a spot machine
+	anchors         int // voters that are anchors
+	zones, machines int // distinct zones and machines
+	nonSpot         int // voters not on spot machines
 }
 
 func (w placementScore) compare(o placementScore) int {
@@ -549,8 +559,8 @@ func scoreOf(voters []*roleNode) (w placementScore) {
 	return w
 }
 
-// scoreWith is what the voters would be worth with n: at best in place of another, if there are enough, and in addition to
-// all.
+// scoreWith returns two scores for making n a voter. onTop is the score with n added. best is the highest score with n
+// replacing another voter, or equal to onTop if more voters are wanted.
 func scoreWith(voters []*roleNode, n *roleNode, wanted int) (best, onTop placementScore) {
 	voters = append(without(voters, n.id), n)
 	onTop = scoreOf(voters)
@@ -568,7 +578,7 @@ func scoreWith(voters []*roleNode, n *roleNode, wanted int) (best, onTop placeme
 	return best, onTop
 }
 
-// without copies.
+// without returns a copy of nodes without id.
 func without(nodes []*roleNode, id string) []*roleNode {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n *roleNode) bool { return n.id == id })
 }
@@ -583,7 +593,7 @@ func boolCompare(a, b bool) int {
 	return -1
 }
 
-// compareVersions compares dotted numbers, and others as text.
+// compareVersions compares versions part by part: numerically where both parts are numbers, and otherwise as text.
 func compareVersions(a, b string) int {
 	return slices.CompareFunc(strings.FieldsFunc(a, isDot), strings.FieldsFunc(b, isDot), func(a, b string) int {
 		x, errX := strconv.Atoi(strings.TrimPrefix(a, "v"))

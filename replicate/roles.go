@@ -15,44 +15,44 @@ import (
 	autopilot "github.com/hashicorp/raft-autopilot"
 )
 
-// peerProgress is how far a server of the configuration is, as the leader sees it in its term.
+// peerProgress is the leader's view of another server's replication progress.
 type peerProgress struct {
-	match   uint64        // it has stored our log up to here
-	contact time.Time     // it last answered; zero: not in this term
-	steady  time.Duration // for how long it has answered within raft's lease
+	match   uint64        // match index
+	contact time.Time     // time of its last response; zero if none in this term
+	steady  time.Duration // how long it has kept responding within the leader lease
 }
 
-// roleManagerConfig is what roles needs.
+// roleManagerConfig holds the dependencies of a roleManager.
 type roleManagerConfig struct {
 	node      string
 	maxVoters int
-	raft      autopilot.Raft // raft.Raft is one
-	// configuration is the newest that raft has committed, with its index, the only one a change may build on. Index 0:
-	// unknown, any.
+	raft      autopilot.Raft // implemented by *raft.Raft
+	// configuration returns the latest committed configuration and its index. Changes are conditional on that index,
+	// unless it is 0 (unknown).
 	configuration func() (index uint64, c raft.Configuration)
 	members       func() []gossipMember
-	changed       func() <-chan struct{} // closed when members has changed; take it first
+	changed       func() <-chan struct{} // closed when members changes; call it before members
 	progress      func() map[string]peerProgress
-	// verifyPeer asks a node over the peer port, where both sides prove their identity, if it is in this cluster.
+	// verifyPeer checks, over the authenticated peer port, that node belongs to this cluster.
 	verifyPeer func(ctx context.Context, node string) error
 	log        *slog.Logger
 	timing     roleTiming
 }
 
-// How often autopilot checks the servers' health, and asks the promoter.
+// Intervals and timeouts of the role manager.
 const (
 	healthInterval  = 250 * time.Millisecond
 	promoteInterval = 200 * time.Millisecond
 	rolesTick       = time.Second
-	enqueueTimeout  = 2 * time.Second // for a change that waits for the one before
-	verifyTimeout   = 2 * time.Second // for a node to answer before it gets a role
+	enqueueTimeout  = 2 * time.Second // for a change queued behind another
+	verifyTimeout   = 2 * time.Second // for a node to respond before it is given a role
 )
 
-// roleManager keeps the voters and standbys of a cluster while this node leads it.
+// roleManager maintains the voters and standbys while this node is the leader.
 //
-// raft-autopilot judges the servers' health, and promotes, demotes and hands leadership over as its promoter says, which
-// names only plan's next change. Adding and removing servers, which autopilot leaves to its user, is done by reconcileRoles.
-// Both go through carryOut, which allows only the planned change, one at a time.
+// raft-autopilot tracks server health and performs promotions, demotions and leadership transfers, as directed by
+// promoter. It leaves adding and removing servers to the application, so reconcileRoles does that. Both go through
+// apply, which permits only the change that plan returns, one at a time.
 type roleManager struct {
 	roleManagerConfig
 	health atomic.Pointer[autopilot.State]
@@ -62,28 +62,28 @@ type roleManager struct {
 	contacts        map[string]contactState
 	exclusions      map[string]exclusion
 	started         time.Time
-	failedTransfers int       // failed attempts to hand leadership over
-	nextTransfer    time.Time // the next one may begin
+	failedTransfers int       // number of failed leadership transfers
+	nextTransfer    time.Time // earliest time for the next transfer
 }
 
-// contactState is what is remembered of a server of the configuration.
+// contactState tracks the reachability of a server in the configuration.
 type contactState struct {
 	contact bool
-	since   time.Time // of contact
-	absent  time.Time // unknown to gossip since; zero: known
+	since   time.Time // when contact last changed
+	absent  time.Time // when it disappeared from gossip; zero if it is present
 }
 
-// exclusion keeps a node out for a while.
+// exclusion temporarily keeps a node from becoming a standby.
 type exclusion struct {
-	process string // of the node; a restarted one has a clean slate
+	process string // serf name, so that a restart lifts the exclusion
 	until   time.Time
-	backoff time.Duration // how long it was barred for not answering, doubling
+	backoff time.Duration // length of the exclusion after a failed verification; doubles each time
 }
 
 var errNotPlanned = errors.New("the roles' plan has changed")
 
 func newRoleManager(c roleManagerConfig) *roleManager {
-	if c.maxVoters < 5 { // 3 or 5: an even number is no better than the odd one below
+	if c.maxVoters < 5 { // use 3 or 5: an even number tolerates no more failures
 		c.maxVoters = 3
 	} else {
 		c.maxVoters = 5
@@ -91,8 +91,8 @@ func newRoleManager(c roleManagerConfig) *roleManager {
 	return &roleManager{roleManagerConfig: c, wake: make(chan struct{}, 1)}
 }
 
-// reconcileRoles keeps the roles until ctx ends. It should run while this node leads; if raft disagrees, its changes fail
-// and nothing happens.
+// reconcileRoles manages roles until ctx is done. It should run only on the leader. On any other node raft rejects its
+// changes, which is harmless.
 func (r *roleManager) reconcileRoles(ctx context.Context) {
 	r.mu.Lock()
 	r.contacts, r.exclusions, r.started, r.failedTransfers = map[string]contactState{}, map[string]exclusion{}, time.Now(), 0
@@ -112,10 +112,10 @@ func (r *roleManager) reconcileRoles(ctx context.Context) {
 				break
 			}
 			if c.newcomer != nil && !r.verify(ctx, c.newcomer) {
-				continue // without it
+				continue // plan again without it
 			}
 			if err := r.apply(c.kind, c.id); err != nil {
-				break // the next tick tries again
+				break // retry on the next tick
 			}
 		}
 		select {
@@ -128,8 +128,9 @@ func (r *roleManager) reconcileRoles(ctx context.Context) {
 	}
 }
 
-// verify says whether a node known by gossip answers. Any gossip member can name any node; and an unreachable standby has no
-// copy, but takes a place. Others wait while one is asked, so silent nodes are asked ever less often.
+// verify reports whether a node found through gossip responds on its peer port. Any gossip member can advertise any
+// node, and an unreachable standby would take up a slot without holding a replica. Verification blocks other changes,
+// so unresponsive nodes are excluded with exponential backoff.
 func (r *roleManager) verify(ctx context.Context, n *roleNode) bool {
 	asking, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
@@ -146,7 +147,7 @@ func (r *roleManager) verify(ctx context.Context, n *roleNode) bool {
 	return err == nil
 }
 
-// nextChange is the plan as of now.
+// nextChange returns the change that is planned now.
 func (r *roleManager) nextChange() roleChange {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -154,7 +155,7 @@ func (r *roleManager) nextChange() roleChange {
 	return v.plan()
 }
 
-// apply makes a change, if it is planned, and waits until it is committed.
+// apply makes a change and waits until it is committed. It returns errNotPlanned if the plan has changed.
 func (r *roleManager) apply(kind changeKind, id string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -181,7 +182,8 @@ func (r *roleManager) apply(kind changeKind, id string) error {
 	if err := future.Error(); err != nil {
 		if kind == transferLeadership {
 			r.nextTransfer = time.Now().Add(r.timing.transferBackoff << r.failedTransfers)
-			if !errors.Is(err, errLoading) { // a loading heir will have loaded; until then no other leads better
+			// Not counted as a failure: the transferee will finish loading, and until then no node is a better leader.
+			if !errors.Is(err, errLoading) {
 				r.failedTransfers++
 			}
 		}
@@ -204,7 +206,7 @@ func (r *roleManager) apply(kind changeKind, id string) error {
 	return nil
 }
 
-// observe combines raft's configuration, gossip and health. The caller holds mu.
+// observe builds a roleView from the raft configuration, gossip and server health. The caller must hold mu.
 func (r *roleManager) observe(now time.Time) (index uint64, v roleView) {
 	index, configuration := r.configuration()
 	progress, health := r.progress(), r.health.Load()
@@ -251,7 +253,7 @@ func (r *roleManager) observe(now time.Time) (index uint64, v roleView) {
 	return index, v
 }
 
-// observeServer adds what is known of a server of the configuration.
+// observeServer fills in the fields of n that apply to servers in the configuration.
 func (r *roleManager) observeServer(n *roleNode, suffrage raft.ServerSuffrage, p peerProgress, health *autopilot.State, now time.Time) {
 	n.role = standby
 	if suffrage == raft.Voter {
@@ -272,7 +274,7 @@ func (r *roleManager) observeServer(n *roleNode, suffrage raft.ServerSuffrage, p
 		n.since = s.absent
 	}
 	if n.since.Before(r.started) {
-		n.since = r.started // a new leader gives all the same time again
+		n.since = r.started // a new leader restarts all timers
 	}
 	if health == nil {
 		return
@@ -282,7 +284,7 @@ func (r *roleManager) observeServer(n *roleNode, suffrage raft.ServerSuffrage, p
 	}
 }
 
-// autopilotRaft limits autopilot's use of raft to what is planned.
+// autopilotRaft restricts autopilot to planned changes.
 type autopilotRaft struct{ r *roleManager }
 
 var _ autopilot.Raft = autopilotRaft{}
@@ -291,7 +293,7 @@ func (p autopilotRaft) AddVoter(id raft.ServerID, _ raft.ServerAddress, _ uint64
 	return doneFuture{p.r.apply(promote, string(id))}
 }
 
-// DemoteVoter may be called twice in one round, the second time with old knowledge.
+// DemoteVoter may be called twice in one round, the second time based on stale state.
 func (p autopilotRaft) DemoteVoter(id raft.ServerID, _ uint64, _ time.Duration) raft.IndexFuture {
 	return doneFuture{p.r.apply(demote, string(id))}
 }
@@ -300,7 +302,7 @@ func (p autopilotRaft) LeadershipTransferToServer(id raft.ServerID, _ raft.Serve
 	return doneFuture{p.r.apply(transferLeadership, string(id))}
 }
 
-// AddNonvoter and RemoveServer are not autopilot's here.
+// AddNonvoter always fails, as does RemoveServer: reconcileRoles makes those changes.
 func (p autopilotRaft) AddNonvoter(raft.ServerID, raft.ServerAddress, uint64, time.Duration) raft.IndexFuture {
 	return doneFuture{errNotPlanned}
 }
@@ -317,13 +319,13 @@ func (p autopilotRaft) GetConfiguration() raft.ConfigurationFuture {
 func (p autopilotRaft) Stats() map[string]string { return p.r.raft.Stats() }
 func (p autopilotRaft) State() raft.RaftState    { return p.r.raft.State() }
 
-// doneFuture is a completed future.
+// doneFuture is a raft future that has already completed.
 type doneFuture struct{ err error }
 
 func (d doneFuture) Error() error  { return d.err }
 func (d doneFuture) Index() uint64 { return 0 }
 
-// autopilotDelegate answers autopilot.
+// autopilotDelegate implements autopilot.ApplicationIntegration.
 type autopilotDelegate struct{ r *roleManager }
 
 var _ autopilot.ApplicationIntegration = autopilotDelegate{}
@@ -332,13 +334,13 @@ func (h autopilotDelegate) AutopilotConfig() *autopilot.Config {
 	return &autopilot.Config{
 		LastContactThreshold: maxContact, MaxTrailingLogs: maxTrailingLogs,
 		ServerStabilizationTime: h.r.timing.stable, MinQuorum: uint(min(3, h.r.maxVoters)),
-		CleanupDeadServers: false, // plan says who goes
+		CleanupDeadServers: false, // plan decides on removals
 	}
 }
 
 func (h autopilotDelegate) NotifyState(s *autopilot.State) { h.r.health.Store(s) }
 
-// FetchServerStats asks no server: its answers already show how much of our log it has stored.
+// FetchServerStats derives the stats from replication progress, without contacting the servers.
 func (h autopilotDelegate) FetchServerStats(_ context.Context, servers map[raft.ServerID]*autopilot.Server) map[raft.ServerID]*autopilot.ServerStats {
 	last := h.r.raft.LastIndex()
 	term, _ := strconv.ParseUint(h.r.raft.Stats()["last_log_term"], 10, 64)
@@ -351,7 +353,7 @@ func (h autopilotDelegate) FetchServerStats(_ context.Context, servers map[raft.
 		}
 		p := progress[string(id)]
 		s := &autopilot.ServerStats{LastContact: now.Sub(p.contact), LastIndex: p.match}
-		// Its log is ours up to match. The last entries decide its last term; so near the end that is the same.
+		// Its log equals ours up to match. This close to the end, treat its last term as ours.
 		if p.match > 0 && p.match+maxTrailingLogs >= last {
 			s.LastTerm = term
 		}
@@ -380,7 +382,7 @@ func (h autopilotDelegate) KnownServers() map[raft.ServerID]*autopilot.Server {
 
 func (h autopilotDelegate) RemoveFailedServer(*autopilot.Server) {}
 
-// promoter names what plan names.
+// promoter is an autopilot.Promoter that returns the planned change.
 type promoter struct{ r *roleManager }
 
 var _ autopilot.Promoter = promoter{}

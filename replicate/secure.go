@@ -20,10 +20,10 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// tokenMagic starts a connection on which both sides prove that they know the join token.
+// tokenMagic starts a handshake in which both sides prove that they know the join token.
 const tokenMagic = "OSPT"
 
-// validate says what is wrong with s, in terms of the flags that set it.
+// validate checks s. Its errors name the command-line flags.
 func (s Security) validate() error {
 	for i, key := range s.Keyring {
 		if n := len(key); n != 16 && n != 24 && n != 32 {
@@ -49,13 +49,13 @@ func (s Security) files() [3]string { return [3]string{s.CertFile, s.KeyFile, s.
 
 func (s Security) tls() bool { return s.files() != [3]string{} }
 
-// loopbackOnly says that only its address would tell a peer from a stranger.
+// loopbackOnly reports whether peers must be on loopback because no authentication is configured.
 func (s Security) loopbackOnly() bool { return !s.tls() && s.Token == "" && !s.Insecure }
 
-// gossipKey derives gossip's encryption key where no keyring is given.
+// gossipKey derives the gossip encryption key from the join token. It is used when no keyring is configured.
 func gossipKey(token string) []byte { return deriveKey(token, gossipPurpose) }
 
-// What keys derived from the token are for.
+// HKDF info strings for the keys derived from the join token.
 const (
 	gossipPurpose = "offset-sidecar gossip 1"
 	peerPurpose   = "offset-sidecar peer 1"
@@ -64,12 +64,13 @@ const (
 func deriveKey(token, purpose string) []byte {
 	key, err := hkdf.Key(sha256.New, []byte(token), nil, purpose, 32)
 	if err != nil {
-		panic(err) // only for a length that SHA-256 cannot give
+		panic(err) // only if the key length is too large for SHA-256
 	}
 	return key
 }
 
-// A stranger is why an incoming connection is closed: kind is counted, text is logged and says what to do.
+// handshakeFailure is the reason for closing an incoming connection. kind is the metric label, and message is logged
+// and includes a hint.
 type handshakeFailure struct {
 	kind    tracing.Stranger
 	message string
@@ -81,10 +82,10 @@ func failHandshakef(kind tracing.Stranger, format string, args ...any) error {
 	return &handshakeFailure{kind: kind, message: fmt.Sprintf(format, args...)}
 }
 
-// authenticator is what both sides need before, and around, the hello.
+// authenticator performs the TLS and join token parts of the peer handshake.
 type authenticator struct {
-	credentials *credentials // nil: no TLS
-	token       []byte       // nil: none
+	credentials *credentials // nil without TLS
+	token       []byte       // nil without a join token
 }
 
 func newAuthenticator(s Security, cluster string, warn func(key, text string)) (authenticator, error) {
@@ -107,13 +108,13 @@ func newAuthenticator(s Security, cluster string, warn func(key, text string)) (
 		return authenticator{}, fmt.Errorf("--peer-cert %s: %w", s.CertFile, err)
 	}
 	if err := pair.verify(pair.chain(), cluster); err != nil {
-		// Not fatal: client traffic works without peers, and the files are read again when they change.
+		// Not fatal: client traffic works without peers, and the files are reloaded when they change.
 		warn("own certificate", fmt.Sprintf("peers will refuse the certificate of --peer-cert %s, by --peer-ca: %v", s.CertFile, err))
 	}
 	return g, nil
 }
 
-// clientTLS wraps a dialled connection in TLS, where it is on.
+// clientTLS wraps an outgoing connection in TLS, if TLS is enabled.
 func (g authenticator) clientTLS(ctx context.Context, conn net.Conn, cluster string) (net.Conn, error) {
 	if g.credentials == nil {
 		return conn, nil
@@ -125,7 +126,7 @@ func (g authenticator) clientTLS(ctx context.Context, conn net.Conn, cluster str
 	return tlsConn, nil
 }
 
-// serverTLS does the same for an accepted one.
+// serverTLS wraps an incoming connection in TLS, if TLS is enabled.
 func (g authenticator) serverTLS(ctx context.Context, conn net.Conn, cluster string) (net.Conn, error) {
 	if g.credentials == nil {
 		return conn, nil
@@ -144,7 +145,7 @@ func (g authenticator) serverTLS(ctx context.Context, conn net.Conn, cluster str
 	return nil, failHandshakef(tracing.StrangerTLS, "%v: its --peer-cert must be signed by our --peer-ca, and ours by its, for node.%s", err, cluster)
 }
 
-// sendHello sends a hello and returns the answer's body.
+// sendHello sends a hello and returns the body of the response.
 func (g authenticator) sendHello(conn net.Conn, hello []byte) ([]byte, error) {
 	if g.token == nil {
 		if _, err := conn.Write(hello); err != nil {
@@ -193,8 +194,8 @@ func handshakeError(err error) error {
 	return fmt.Errorf("invalid handshake from the peer: %w", err)
 }
 
-// receiveHello reads a hello, and returns its body and a function that answers it. The dialling side has to prove first that it
-// knows the token: otherwise a stranger would get something to test tokens on.
+// receiveHello reads a hello, and returns its body and a function that sends the response. The dialer must prove
+// knowledge of the token first, so that an unauthenticated peer gets no MAC to brute-force offline.
 func (g authenticator) receiveHello(conn net.Conn) (body []byte, reply func(answer []byte) error, err error) {
 	magic := make([]byte, 4)
 	if _, err := io.ReadFull(conn, magic); err != nil {
@@ -247,8 +248,8 @@ func (g authenticator) receiveHello(conn net.Conn) (body []byte, reply func(answ
 	}, nil
 }
 
-// proof is what only a holder of the token can compute, for one role, about these bytes, once. All parts but the last
-// contain their length, or have a fixed one.
+// proof returns the HMAC of role and parts under the token. The parts include fresh nonces, which prevents replay.
+// Every part except the last must be length-prefixed or of fixed size.
 func (g authenticator) proof(role string, parts ...[]byte) []byte {
 	mac := hmac.New(sha256.New, g.token)
 	mac.Write(append([]byte(role), 0))
@@ -258,7 +259,7 @@ func (g authenticator) proof(role string, parts ...[]byte) []byte {
 	return mac.Sum(nil)
 }
 
-// helloReadError says why a hello could not be read.
+// helloReadError converts an error from reading a hello into a handshakeFailure.
 func helloReadError(err error) error {
 	if os.IsTimeout(err) {
 		return failHandshakef(tracing.StrangerSilent, "it sent no complete hello within %v: %v", helloTimeout, err)
@@ -269,13 +270,13 @@ func helloReadError(err error) error {
 	return failHandshakef(tracing.StrangerGarbage, "it does not speak like a sidecar: %v", err)
 }
 
-// credentials are a node's certificate and its trusted authorities, as the files say now.
+// credentials holds the node's certificate and trusted CAs, and reloads them when their files change.
 type credentials struct {
 	files [3]string
 	warn  func(key, text string)
 
 	mu    sync.Mutex
-	infos [3]os.FileInfo // of what was loaded, or tried last
+	infos [3]os.FileInfo // of the files last loaded
 	pair  *keyPair
 }
 
@@ -284,7 +285,7 @@ type keyPair struct {
 	roots *x509.CertPool
 }
 
-// chain is what we show the others. X509KeyPair has already parsed the first.
+// chain returns our certificate chain. X509KeyPair has already parsed the leaf.
 func (p *keyPair) chain() []*x509.Certificate {
 	chain := []*x509.Certificate{p.cert.Leaf}
 	for _, der := range p.cert.Certificate[1:] {
@@ -295,8 +296,8 @@ func (p *keyPair) chain() []*x509.Certificate {
 	return chain
 }
 
-// config is for one handshake. Verification is our own: the certificate names the cluster, not a host; and the cluster's
-// name must not be sent in clear text, as server names are.
+// config returns the TLS configuration for one handshake. It uses custom verification because the certificate names the
+// cluster rather than a host, and the cluster name must not be sent in clear text as SNI.
 func (c *credentials) config(cluster string) *tls.Config {
 	pair, err := c.load()
 	if err != nil {
@@ -306,13 +307,14 @@ func (c *credentials) config(cluster string) *tls.Config {
 		MinVersion:             tls.VersionTLS13,
 		Certificates:           []tls.Certificate{*pair.cert},
 		ClientAuth:             tls.RequireAnyClientCert,
-		InsecureSkipVerify:     true, // VerifyConnection does it, on both sides
-		SessionTicketsDisabled: true, // each connection is verified by the current files
+		InsecureSkipVerify:     true, // VerifyConnection verifies instead, on both sides
+		SessionTicketsDisabled: true, // verify every connection against the current files
 		VerifyConnection:       func(s tls.ConnectionState) error { return pair.verify(s.PeerCertificates, cluster) },
 	}
 }
 
-// load reads the files if they have changed. With an error it still returns the previous ones, if any.
+// load returns the key pair, reloading it if the files have changed. On error it also returns the previous pair, if
+// any.
 func (c *credentials) load() (*keyPair, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -332,7 +334,7 @@ func (c *credentials) load() (*keyPair, error) {
 	}
 	pair, err := loadCredentials(c.files)
 	if err != nil {
-		return c.pair, err // a file may be half written: retried at the next handshake
+		return c.pair, err // a file may be half written; the next handshake retries
 	}
 	c.infos, c.pair = infos, pair
 	return pair, nil
@@ -358,8 +360,8 @@ func loadCredentials(files [3]string) (*keyPair, error) {
 	return &keyPair{cert: &cert, roots: roots}, nil
 }
 
-// verify accepts any certificate that the authority has signed for the cluster's nodes, whatever its usages: a node is both
-// server and client.
+// verify accepts any certificate that the CA has signed for the cluster's nodes. It ignores key usages, because a node
+// is both server and client.
 func (p *keyPair) verify(chain []*x509.Certificate, cluster string) error {
 	if len(chain) == 0 {
 		return errors.New("no certificate")
@@ -374,7 +376,7 @@ func (p *keyPair) verify(chain []*x509.Certificate, cluster string) error {
 	return p.checkName(chain[0], cluster)
 }
 
-// checkName says whether a certificate is for the cluster's nodes: exactly, no wildcard.
+// checkName returns an error unless leaf has the DNS name node.<cluster>. Wildcards do not match.
 func (p *keyPair) checkName(leaf *x509.Certificate, cluster string) error {
 	want := "node." + cluster
 	if !slices.ContainsFunc(leaf.DNSNames, func(name string) bool { return strings.EqualFold(name, want) }) {

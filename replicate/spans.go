@@ -7,12 +7,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// maxTracedEntryAge is how old an entry may be to appear in its trace. A replica that was away gets older ones, for which no
-// client has waited.
+// maxTracedEntryAge is the age beyond which entries are not traced. Older entries go to replicas that are catching up,
+// and no client is waiting for them.
 const maxTracedEntryAge = time.Minute
 
-// traceEntries makes a span, from began until now, in the trace of each entry that has one. An entry carries its trace in
-// raft's Extensions.
+// traceEntries records a span from startTime until now for each traced entry. The trace context is carried in
+// raft.Log.Extensions.
 func traceEntries(t *tracing.Tracer, name tracing.SpanName, entries []*raft.Log, startTime time.Time, attributes ...tracing.Attr) {
 	for _, e := range entries {
 		if len(e.Extensions) == 0 || time.Since(e.AppendedAt).Abs() > maxTracedEntryAge {

@@ -14,41 +14,41 @@ import (
 	"github.com/google/uuid"
 )
 
-// How status streams are kept.
+// Timing of status streams.
 const (
-	statusHeartbeatInterval = 2 * time.Second // the voter sends at least that often; each message wakes every sidecar
-	statusTimeout           = 5 * time.Second // then the other side dials again
+	statusHeartbeatInterval = 2 * time.Second // longest gap between a voter's messages; each one wakes every sidecar
+	statusTimeout           = 5 * time.Second // a stream that is silent for this long is redialed
 	backoffMin              = 50 * time.Millisecond
-	backoffMax              = 250 * time.Millisecond // a voter that comes back may soon be active
+	backoffMax              = 250 * time.Millisecond // short, because a restarted voter may soon become active
 )
 
-// nodeInfo are what a sidecar answers about itself.
+// nodeInfo is a sidecar's description of itself, sent in response to a query.
 type nodeInfo struct {
-	ClusterID uuid.UUID `json:"cluster_id"` // zero: unknown
-	HasState  bool      `json:"has_state"`  // its store holds a cluster's state, or is about to
-	Term      uint64    `json:"term"`       // raft's
-	LastTerm  uint64    `json:"last_term"`  // of the newest entry of raft's log
+	ClusterID uuid.UUID `json:"cluster_id"` // zero if unknown
+	HasState  bool      `json:"has_state"`  // its store has raft state, or is about to
+	Term      uint64    `json:"term"`       // raft term
+	LastTerm  uint64    `json:"last_term"`  // term of the last raft log entry
 	LastIndex uint64    `json:"last_index"`
 	Role      string    `json:"role"`
-	Leader    string    `json:"leader"` // node id, if known; without state see bootstrap.endorsement
+	Leader    string    `json:"leader"` // node ID, if known; for a node without state, see bootstrapper.endorsement
 	Expect    int       `json:"expect"` // --bootstrap-expect
 	Version   string    `json:"version"`
-	Room      bool      `json:"room"` // on its disk, to lead; also false where the version does not say
+	Room      bool      `json:"room"` // it has enough disk space to lead; false from versions without this field
 
-	Replicas []replicaStatus `json:"replicas,omitempty"` // of the leader only, itself included
+	Replicas []replicaStatus `json:"replicas,omitempty"` // set only by the leader; includes the leader
 }
 
-// replicaStatus are what a leader knows of a replica.
+// replicaStatus is the leader's view of one replica.
 type replicaStatus struct {
 	Node    string `json:"node"`
-	Lag     uint64 `json:"lag"` // entries
+	Lag     uint64 `json:"lag"` // in entries
 	InSync  bool   `json:"in_sync"`
-	Contact int64  `json:"contact_ms"` // since its last answer; -1: never in the leader's term
+	Contact int64  `json:"contact_ms"` // time since its last response; -1 if none in the leader's term
 }
 
-// statusService is how each sidecar knows who is active. It keeps one stream to every voter, on which that voter says at once when
-// it becomes active, or no longer is; the highest term wins. The active sidecar stays known when its stream ends: a new one
-// has a higher term.
+// statusService tracks which sidecar is active. Every sidecar keeps a stream to each voter, on which the voter reports
+// immediately when it becomes active or inactive. The highest term wins. The active sidecar is remembered when its
+// stream ends, since any successor will have a higher term.
 type statusService struct {
 	port      *peerPort
 	self      string // our node id
@@ -56,29 +56,29 @@ type statusService struct {
 	log       *slog.Logger
 	ctx       context.Context
 	cancel    context.CancelFunc
-	running   sync.WaitGroup // a goroutine for each voter, two for each incoming stream
+	running   sync.WaitGroup // one goroutine per voter, two per incoming stream
 
 	mu         sync.Mutex
 	closed     bool
 	voters     map[string]*voterStream
 	incoming   map[*statusStream]struct{}
-	localState message   // what we report: kind, term
-	version    uint64    // how often mine changed
-	term       uint64    // the highest with an active sidecar
-	node       string    // who is active in it; "" is nobody any more
-	cluster    uuid.UUID // of the last other sidecar that was active
+	localState message   // the kind and term that we report
+	version    uint64    // incremented when localState changes
+	term       uint64    // highest term known to have had an active sidecar
+	node       string    // the active sidecar in term; "" if it has stepped down
+	cluster    uuid.UUID // cluster ID of the last active peer
 	changed    chan struct{}
 	members    pushedConfiguration
 }
 
-// pushedConfiguration is raft's members, as the leader says.
+// pushedConfiguration lists the servers in the raft configuration, as pushed by the leader.
 type pushedConfiguration struct {
 	term, index uint64
 	members     []string
 	changed     chan struct{}
 }
 
-// openStatus starts to answer status streams; setVoters, to dial them.
+// openStatus starts serving status streams. Call setVoters to start dialing them.
 func openStatus(p *peerPort, own func(asker peerIdentity) nodeInfo, logger *slog.Logger) *statusService {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
@@ -91,7 +91,7 @@ func openStatus(p *peerPort, own func(asker peerIdentity) nodeInfo, logger *slog
 	return s
 }
 
-// close ends every stream.
+// close closes all streams and waits for their goroutines.
 func (s *statusService) close() {
 	s.mu.Lock()
 	s.closed = true
@@ -107,7 +107,7 @@ func (s *statusService) close() {
 	s.running.Wait()
 }
 
-// publish tells all, at once, whether this sidecar is active.
+// publish notifies all connected sidecars whether this one is active.
 func (s *statusService) publish(active bool, term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -120,7 +120,7 @@ func (s *statusService) publish(active bool, term uint64) {
 	s.wakeWriters()
 }
 
-// active returns the active sidecar, as far as known, perhaps ourselves; node "": unknown. changed is closed at the next
+// active returns the last known active sidecar, which may be this one, or "" if unknown. changed is closed at the next
 // change.
 func (s *statusService) active() (term uint64, node string, changed <-chan struct{}) {
 	s.mu.Lock()
@@ -128,15 +128,16 @@ func (s *statusService) active() (term uint64, node string, changed <-chan struc
 	return s.term, s.node, s.changed
 }
 
-// activeCluster is for a node that never had a copy, and so has no cluster id of its own.
+// activeCluster returns the cluster ID of the last active peer. A node that never had a replica has no cluster ID of
+// its own.
 func (s *statusService) activeCluster() uuid.UUID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.cluster
 }
 
-// updateActive takes a node's message about itself. Its messages come in order: one that was active and says that it is not, is
-// not, whatever term it knows of.
+// updateActive applies a node's report about itself. Reports arrive in order, so msgNotActive from the active node
+// applies regardless of its term.
 func (s *statusService) updateActive(from string, m message) {
 	switch {
 	case m.kind == msgActive && m.term > s.term:
@@ -152,7 +153,8 @@ func (s *statusService) updateActive(from string, m message) {
 	s.changed = make(chan struct{})
 }
 
-// pushConfiguration is the leader's: raft's members in the configuration at index. Other sidecars hear of it too.
+// pushConfiguration sends the members of the raft configuration at index to all connected sidecars. Only the leader
+// calls it.
 func (s *statusService) pushConfiguration(term, index uint64, members []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -164,14 +166,16 @@ func (s *statusService) pushConfiguration(term, index uint64, members []string) 
 	s.wakeWriters()
 }
 
-// configuration returns the newest one received; index 0: none. changed is closed at the next.
+// configuration returns the latest pushed configuration. index is 0 if there is none. changed is closed when a newer
+// one arrives.
 func (s *statusService) configuration() (term, index uint64, members []string, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.members.term, s.members.index, s.members.members, s.members.changed
 }
 
-// updateConfiguration keeps the newer configuration: a later term may reuse an index.
+// updateConfiguration stores a configuration if it is newer. Terms are compared first, because a later term may reuse
+// an index.
 func (s *statusService) updateConfiguration(term, index uint64, members []string) {
 	if old := &s.members; term > old.term || term == old.term && index > old.index {
 		close(old.changed)
@@ -179,20 +183,20 @@ func (s *statusService) updateConfiguration(term, index uint64, members []string
 	}
 }
 
-// wakeWriters wakes the writers of the incoming streams.
+// wakeWriters wakes the writers of all incoming streams.
 func (s *statusService) wakeWriters() {
 	for stream := range s.incoming {
 		stream.wakeWriter()
 	}
 }
 
-// statusStream is an incoming stream. Its reader is its first goroutine.
+// statusStream is an incoming stream. serve reads it and writeLoop writes it.
 type statusStream struct {
 	conn          net.Conn
 	from          peerIdentity
 	wake          chan struct{}
-	done          chan struct{} // closed when the reader ends
-	infoRequested bool          // facts are due; status.mu
+	done          chan struct{} // closed when the reader exits
+	infoRequested bool          // guarded by statusService.mu
 }
 
 func (t *statusStream) wakeWriter() {
@@ -202,7 +206,7 @@ func (t *statusStream) wakeWriter() {
 	}
 }
 
-// serve answers a stream: our state now, then each change.
+// serve handles an incoming stream, on which we send the current state and then every change.
 func (s *statusService) serve(conn net.Conn, from peerIdentity) {
 	defer conn.Close()
 	t := &statusStream{conn: conn, from: from, wake: make(chan struct{}, 1), done: make(chan struct{})}
@@ -234,7 +238,7 @@ func (s *statusService) serve(conn net.Conn, from peerIdentity) {
 	s.mu.Unlock()
 }
 
-// writeLoop writes what a stream has not yet been sent.
+// writeLoop sends state changes, query responses and heartbeats on t.
 func (s *statusService) writeLoop(t *statusStream) {
 	defer s.running.Done()
 	defer t.conn.Close()
@@ -277,18 +281,18 @@ func (s *statusService) writeLoop(t *statusStream) {
 	}
 }
 
-// voterStream is the stream that we keep to a voter.
+// voterStream is an outgoing stream to a voter.
 type voterStream struct {
 	node   string
 	cancel context.CancelFunc
-	redial chan struct{} // stop waiting
-	addr   string        // the last one dialled; status.mu
-	abort  func()        // ends that dial or stream; status.mu
-	up     bool          // there is a stream; status.mu
+	redial chan struct{} // cuts the backoff short
+	addr   string        // last address dialed; guarded by statusService.mu
+	abort  func()        // cancels the current dial or stream; guarded by statusService.mu
+	up     bool          // the stream is connected; guarded by statusService.mu
 }
 
-// setVoters sets the voters to keep streams to. Call it again when an address may have changed: a voter that has moved is
-// dialled at once.
+// setVoters sets the voters to keep streams to. Call it again when addresses may have changed: a voter with a new
+// address is redialed immediately.
 func (s *statusService) setVoters(nodes []string) {
 	addrs := map[string]string{}
 	for _, node := range nodes {
@@ -312,7 +316,7 @@ func (s *statusService) setVoters(nodes []string) {
 		if moved {
 			v.abort()
 		}
-		if moved || !v.up { // perhaps it has just come back
+		if moved || !v.up { // it may have just restarted
 			select {
 			case v.redial <- struct{}{}:
 			default:
@@ -329,10 +333,10 @@ func (s *statusService) setVoters(nodes []string) {
 	}
 }
 
-// follow keeps the stream to one voter.
+// follow maintains the stream to one voter, reconnecting with backoff.
 func (s *statusService) follow(ctx context.Context, v *voterStream) {
 	var wait time.Duration
-	var lost time.Time // since when there is no stream
+	var lost time.Time // when the stream was lost
 	told := false
 	for {
 		startTime := time.Now()
@@ -406,12 +410,12 @@ func (s *statusService) listen(ctx context.Context, v *voterStream, connected fu
 
 var errOtherCluster = errors.New("it is in another cluster now")
 
-// handleMessage takes a voter's message.
+// handleMessage processes a message from a voter.
 func (s *statusService) handleMessage(ctx context.Context, who peerIdentity, m message) error {
 	if m.kind != msgActive && m.kind != msgNotActive && m.kind != msgConfiguration {
 		return nil
 	}
-	// Either side may have learnt its cluster id since the hello: the next one will separate them.
+	// Either side may have learned its cluster ID since the handshake. The next handshake will then be rejected.
 	if own := s.port.config.identity(); m.clusterID != own.clusterID && m.clusterID != uuid.Nil && own.clusterID != uuid.Nil {
 		return errOtherCluster
 	}
@@ -432,7 +436,7 @@ func (s *statusService) handleMessage(ctx context.Context, who peerIdentity, m m
 	return nil
 }
 
-// query gives what a sidecar says of itself now.
+// query fetches the current nodeInfo of node.
 func (s *statusService) query(ctx context.Context, node string) (nodeInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()

@@ -13,12 +13,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
-// A cluster that continues after it was lost is a new one: the logs of members left behind are not its log. Its id shows
-// this: it begins like the old one, and counts the recoveries.
+// A recovered cluster is a new cluster, because the logs of members left behind may differ from its own. Its ID shares
+// a prefix with the lost cluster's ID and counts the recoveries:
 //
-//	6 bytes of the first cluster's id, version 8 and 12 bits of count, 8 bytes at random
+//	6 bytes of the original cluster's ID, UUID version 8, a 12-bit count, 8 random bytes
 
-// nextClusterID returns the id for the successor of that cluster.
+// nextClusterID returns a new ID for the successor of the cluster id.
 func nextClusterID(id uuid.UUID) uuid.UUID {
 	next := uuid.New()
 	copy(next[:6], id[:6])
@@ -26,7 +26,7 @@ func nextClusterID(id uuid.UUID) uuid.UUID {
 	return next
 }
 
-// recoveryCount is how often the cluster of that id was lost before.
+// recoveryCount returns the number of recoveries encoded in id.
 func recoveryCount(id uuid.UUID) uint16 {
 	if id.Version() != 8 {
 		return 0
@@ -34,17 +34,19 @@ func recoveryCount(id uuid.UUID) uint16 {
 	return binary.BigEndian.Uint16(id[6:]) & (1<<12 - 1)
 }
 
-// Supersedes says that the cluster of the first id has replaced that of the second, which may still have members: they must
-// start empty. If both have gone on it is true either way: the first to be active stays.
+// Supersedes reports whether the cluster id has replaced the cluster other, whose remaining members must then start
+// empty. For two independent recoveries of one cluster it is true in both directions, and the first to become active
+// wins.
 func Supersedes(id, other string) bool {
 	a, errA := uuid.Parse(id)
 	b, errB := uuid.Parse(other)
 	return errA == nil && errB == nil && a != b && a.Version() == 8 && [6]byte(a[:6]) == [6]byte(b[:6]) && recoveryCount(a) >= recoveryCount(b)
 }
 
-// Led says that an active sidecar is known, and heard: gossip needs some ten seconds to give up a dead one.
+// Led reports whether an active sidecar is known and reachable. It uses the status stream, because gossip takes about
+// ten seconds to declare a node dead.
 func (n *Node) Led() bool {
-	if n.membership == nil { // there is no other
+	if n.membership == nil { // standalone
 		return false
 	}
 	s := n.membership.status
@@ -54,24 +56,24 @@ func (n *Node) Led() bool {
 	return s.node == s.self || stream != nil && stream.up
 }
 
-// Follows says whether the copy here has grown since it was opened, and so was not just lying idle.
+// Follows reports whether the replica's log has grown since the replica started.
 func (n *Node) Follows() bool {
 	r := n.running.Load()
 	return r != nil && r.raft.LastIndex() > r.startIndex
 }
 
-// Heir names the successor of a lost cluster.
+// Heir is the node chosen to recover a cluster that has lost its quorum.
 type Heir struct {
-	Node string // its id; "" while undecided
-	Copy bool   // it has a copy of the log
-	Why  string // why there is none
+	Node string // node ID; "" if none was chosen
+	Copy bool   // the node has a replica
+	Why  string // why none was chosen
 }
 
-// Heir chooses, among the sidecars present, the one with the most of the log, or the lowest id if none has any. All that hear
-// each other choose the same. It returns none while a majority of the voters answers, which needs no heir, and, unless
-// impatient, while a silent one may have more.
+// Heir chooses the node that should recover the cluster: the reachable sidecar with the most up-to-date log, or the
+// lowest ID if none has a log. Nodes that can reach each other make the same choice. No node is chosen while a majority
+// of the voters responds or, unless impatient is set, while an unresponsive node might have a longer log.
 //
-// Gossip takes up to a minute to give up most members at once, so their peer ports are asked.
+// It queries the peer ports directly, because gossip can take a minute to detect that most members have failed.
 func (n *Node) Heir(ctx context.Context, impatient bool) Heir {
 	m := n.membership
 	own := m.info(peerIdentity{})
@@ -86,7 +88,7 @@ func (n *Node) Heir(ctx context.Context, impatient bool) Heir {
 	holds := func(other gossipMember) bool {
 		return other.Tags[tagRole] == RoleVoter || other.Tags[tagRole] == RoleStandby
 	}
-	if own.LastIndex == 0 { // it is left to sidecars with a copy, else to lower ids
+	if own.LastIndex == 0 { // defer to sidecars with a replica, then to lower IDs
 		for _, other := range others {
 			if holds(other) && !m.port.isDown(other.ID) {
 				return Heir{Node: other.ID, Copy: true}
@@ -119,7 +121,7 @@ func (n *Node) Heir(ctx context.Context, impatient bool) Heir {
 	return pickSuccessor(queryResult{n.ID(), &own}, answers, impatient)
 }
 
-// pickSuccessor chooses among them and ourselves.
+// pickSuccessor returns the node with the most up-to-date log among own and answers. Ties go to the lowest ID.
 func pickSuccessor(own queryResult, answers []queryResult, impatient bool) Heir {
 	best := own
 	for _, a := range answers {
@@ -136,7 +138,8 @@ func pickSuccessor(own queryResult, answers []queryResult, impatient bool) Heir 
 	return Heir{Node: best.id, Copy: best.info.LastIndex > 0}
 }
 
-// compareLogs is below 0 if b has more of the log than a.
+// compareLogs returns a negative number if b's log is more up to date than a's, a positive one if a's is, and otherwise
+// 0.
 func compareLogs(a, b queryResult) int {
 	if c := int64(a.info.LastTerm) - int64(b.info.LastTerm); c != 0 {
 		return int(c)
@@ -144,8 +147,8 @@ func compareLogs(a, b queryResult) int {
 	return int(int64(a.info.LastIndex) - int64(b.info.LastIndex))
 }
 
-// Found makes a data directory without a copy of the log a new cluster, the successor of the one of that id: for when no
-// copy is left. Terms begin above the given one, the last with an active sidecar.
+// Found bootstraps a successor to the cluster with ID after, in a data directory without a usable replica. It is for
+// when no replica has survived. The new cluster's terms start above term, the last one that had an active sidecar.
 func Found(dir, after string, term uint64) error {
 	lost, err := uuid.Parse(after)
 	if err != nil {
@@ -155,7 +158,7 @@ func Found(dir, after string, term uint64) error {
 	if err := withOfflineStore(dir, func(s *store.Store) (err error) { fresh, err = s.Fresh(); return err }); err != nil {
 		return err
 	}
-	if !fresh { // it has left its cluster some time ago
+	if !fresh { // stale state from before the node left the cluster
 		if _, err := store.SetAside(dir); err != nil {
 			return err
 		}
@@ -169,8 +172,9 @@ func Found(dir, after string, term uint64) error {
 	return errors.Join(err, s.Close())
 }
 
-// ErrSuperseded is why a node is not opened: its cluster has gone on without it. See Forsake.
+// ErrSuperseded is returned by Open if the stored cluster has been replaced by a recovered one. The data directory must
+// be set aside before the node can start.
 var ErrSuperseded = errors.New("the cluster has gone on without this data directory's state")
 
-// Forsake empties a data directory whose cluster has gone on without it, and returns where its data is kept.
+// Forsake moves aside the contents of a superseded data directory and returns their new location.
 func Forsake(dir string) (aside string, err error) { return store.SetAside(dir) }

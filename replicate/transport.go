@@ -13,51 +13,53 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// raftProtocol is the version in the headers of requests that we create ourselves.
+// raftProtocol is the protocol version of the RPCs that this package creates itself.
 const raftProtocol = raft.ProtocolVersionMax
 
-// transport decorates raft's transport. It learns from the answers of other replicas what each of them has stored (insync)
-// and whether they still took us for the leader (fences), which raft does not report; it sends nothing while our own log
-// write hangs (watchedLog); it puts requests into our own consumer, and has no heartbeat fast path. It needs an inner
-// transport whose local address is the node id.
+// transport wraps a raft transport, whose local address must be the node ID. It adds what hashicorp/raft does not
+// offer:
+//   - It observes responses to learn each replica's match index (insyncSet) and to confirm leadership (readBarriers).
+//   - It sends nothing while the local log write is stuck (watchedLog).
+//   - It can inject RPCs into the local raft instance (campaign).
+//   - It disables the heartbeat fast path.
 type transport struct {
 	raft.Transport
 	id       raft.ServerID
 	barriers *readBarriers
 	insync   *insyncSet
 	raft     atomic.Pointer[raft.Raft] // nil until attach
-	log      *watchedLog               // nil: not watched
+	log      *watchedLog               // nil until watchLog
 	tracer   *tracing.Tracer           // set before raft starts
-	stopping atomic.Bool               // the replica is: we send nothing that would keep us leading
-	faults   faultInjector             // nil: none; tests set it before raft starts
-	// loading says that we could lead, but not be active for some time; set before raft starts. Others then go first.
+	stopping atomic.Bool               // the replica is shutting down; send nothing that would keep us leader
+	faults   faultInjector             // set by tests before raft starts; otherwise nil
+	// loading reports whether the coordinator is still loading its state, in which case other voters campaign first. It
+	// is set before raft starts.
 	loading func() bool
 	peers   sync.Map // raft.ServerID → *peerState
 
-	pipelines sync.Map // *pipeline → nil: those that are open
+	pipelines sync.Map // set of open *pipeline
 
-	onVoteRefused atomic.Pointer[func(*raft.RequestVoteRequest)] // told of votes refused by our raft
+	onVoteRefused atomic.Pointer[func(*raft.RequestVoteRequest)] // called when the local raft refuses a vote
 	consumer      chan raft.RPC
 	closing       sync.Once
 	stop          chan struct{}
 
 	mu      sync.Mutex
 	closed  bool
-	workers sync.WaitGroup // relay, and what spawn has begun
+	workers sync.WaitGroup // goroutines started by spawn
 }
 
-// faultInjector are what tests do to requests in flight. A method may sleep: that is a delay.
+// faultInjector lets tests drop, duplicate and delay RPCs. A method delays an RPC by sleeping.
 type faultInjector interface {
-	// request says, before a request leaves, how often it is sent: 0 never, 2 twice. A request that is never sent fails
-	// with errDropped.
+	// request returns how many times to send a request. If it returns 0, the request fails with errDropped.
 	request(to raft.ServerID) (times int)
-	// response says whether a received answer is delivered.
+	// response reports whether to deliver a response.
 	response(from raft.ServerID) bool
 }
 
-// peerState is what the transport remembers of another replica.
+// peerState is the transport's state for one peer.
 type peerState struct {
-	pinging atomic.Bool // ping's goroutine runs
+	pinging atomic.Bool // pingOne is running
 	failed  atomic.Bool // the last request to it failed
 }
 
@@ -67,10 +69,11 @@ var (
 	_ raft.WithClose   = (*transport)(nil)
 )
 
-// errHung: our own log write has been running for longer than hungAfter, or the replica is ending.
+// errHung is returned instead of sending when a local log write has exceeded hungWriteTimeout or the replica is
+// shutting down.
 var errHung = errors.New("this sidecar's log write hangs, or it is about to stop")
 
-// errDropped is the error of a request dropped by faults: a time-out, not a closed connection.
+// errDropped is the error of a request dropped by a faultInjector. It counts as a timeout, not as a closed connection.
 var errDropped error = droppedError{}
 
 type droppedError struct{}
@@ -79,10 +82,11 @@ func (droppedError) Error() string   { return "dropped by a test" }
 func (droppedError) Timeout() bool   { return true }
 func (droppedError) Temporary() bool { return true }
 
-// errLoading is why a loading node does not campaign. From a peer it is recognised by its text.
+// errLoading is returned by a node that declines to campaign because it is still loading. Peers recognize it by its
+// text.
 var errLoading = errors.New("this sidecar still loads its state, and leaves the lead to others")
 
-// loadingGraceTimeouts is for how many election time-outs a loading node lets others replace a silent leader.
+// loadingGraceTimeouts is the number of election timeouts for which a loading node lets others replace a lost leader.
 const loadingGraceTimeouts = 4
 
 func newTransport(inner raft.Transport) *transport {
@@ -108,17 +112,19 @@ func (t *transport) spawn(f func()) {
 	}
 }
 
-// watchLog returns the log that raft must write through: from it the transport learns when entries were appended, the
-// configuration's members, and whether a write hangs. It is called before raft starts.
+// watchLog wraps the log store so that the transport learns of appends, configuration changes and stuck writes. Call it
+// before starting raft, and give raft the result.
 func (t *transport) watchLog(log raft.LogStore) raft.LogStore {
 	t.log = &watchedLog{LogStore: log, insync: t.insync, beforeWrite: t.sendAhead, tracer: t.tracer, base: time.Now()}
 	return t.log
 }
 
-// attach makes raft's state known, right after it has started. Until then no fence holds and no replica is in sync.
+// attach connects the transport to raft right after raft has started. Until then, read barriers fail and no replica is
+// in sync.
 func (t *transport) attach(r *raft.Raft) { t.raft.Store(r) }
 
-// leadership returns the term, and whether we led in it at one moment between its two reads.
+// leadership returns the current term and whether this node is its leader. It reads the term twice, so that the two
+// results are consistent.
 func (t *transport) leadership() (term uint64, leading bool) {
 	r := t.raft.Load()
 	if r == nil {
@@ -128,17 +134,17 @@ func (t *transport) leadership() (term uint64, leading bool) {
 	return term, r.State() == raft.Leader && r.CurrentTerm() == term
 }
 
-// configuration is raft's newest, committed or not. Raft publishes it right after it has appended it; any leader elected
-// meanwhile needed votes from a majority of it or of the one before, and those two overlap.
+// configuration returns the latest configuration, committed or not. Raft publishes it just after appending it. The gap
+// is safe: a leader elected during it needs a majority of the old or the new configuration, and those overlap.
 func (t *transport) configuration() raft.Configuration {
 	r := t.raft.Load()
 	if r == nil {
 		return raft.Configuration{}
 	}
-	return r.GetConfiguration().Configuration() // answered at once, from an atomic value
+	return r.GetConfiguration().Configuration() // does not block: it reads an atomic value
 }
 
-// lastIndex is the last of our log, noIndex if unknown.
+// lastIndex returns the last index of the local log, or noIndex if it is unknown.
 func (t *transport) lastIndex() uint64 {
 	if r := t.raft.Load(); r != nil {
 		return r.LastIndex()
@@ -146,7 +152,7 @@ func (t *transport) lastIndex() uint64 {
 	return noIndex
 }
 
-// hung says whether our own log write hangs, or we are ending: then we must stop leading.
+// hung reports whether this node must stop leading because its log write is stuck or it is shutting down.
 func (t *transport) hung() bool { return t.stopping.Load() || t.log != nil && t.log.hung() }
 
 func (t *transport) peer(id raft.ServerID) *peerState {
@@ -157,16 +163,16 @@ func (t *transport) peer(id raft.ServerID) *peerState {
 	return p.(*peerState)
 }
 
-// sentRequest is what is noted when the sending of a request begins.
+// sentRequest is the state captured just before a request is sent.
 type sentRequest struct {
 	args     *raft.AppendEntriesRequest
-	stamp    uint64 // of the fences' clock
-	previous uint64 // our last index when the replica's previous request went out, or noIndex
+	stamp    uint64 // value of readBarriers.clock
+	previous uint64 // our last index when the previous request to this replica was sent, or noIndex
 	at       time.Time
-	call     *pipelineCall // raft's, in a pipeline; nil: raft must not see the answer
+	call     *pipelineCall // the pipelined call to complete; nil if raft must not see the response
 }
 
-// beginRequest notes that the sending of a request begins.
+// beginRequest records that a request is about to be sent.
 func (t *transport) beginRequest(id raft.ServerID, args *raft.AppendEntriesRequest) sentRequest {
 	s := sentRequest{args: args, stamp: t.barriers.clock.Load(), previous: noIndex}
 	if !isHeartbeat(args) {
@@ -178,13 +184,14 @@ func (t *transport) beginRequest(id raft.ServerID, args *raft.AppendEntriesReque
 	return s
 }
 
-// isHeartbeat says whether a request is empty (by the rule of raft's NetworkTransport): its answer says nothing about the log.
+// isHeartbeat reports whether args is a heartbeat, by the same rule as raft's NetworkTransport. Its response implies
+// nothing about the follower's log.
 func isHeartbeat(args *raft.AppendEntriesRequest) bool {
 	return args.PrevLogEntry == 0 && len(args.Entries) == 0 && args.LeaderCommitIndex == 0
 }
 
-// matchIndexOf is the index up to which a replica that accepts the request has the leader's log on disk: followers answer after
-// StoreLogs. 0: unknown.
+// matchIndexOf returns the index up to which a follower that accepts args has the leader's log on disk, or 0 if
+// unknown. Followers respond only after StoreLogs.
 func matchIndexOf(args *raft.AppendEntriesRequest) uint64 {
 	if n := len(args.Entries); n > 0 {
 		return args.Entries[n-1].Index
@@ -192,7 +199,7 @@ func matchIndexOf(args *raft.AppendEntriesRequest) uint64 {
 	return args.PrevLogEntry
 }
 
-// handleResult takes the outcome of a request.
+// handleResult processes the response to an AppendEntries request, or its error.
 func (t *transport) handleResult(id raft.ServerID, s sentRequest, resp *raft.AppendEntriesResponse, err error) {
 	if err != nil {
 		t.handleError(id, s.args.Term, err)
@@ -204,7 +211,7 @@ func (t *transport) handleResult(id raft.ServerID, s sentRequest, resp *raft.App
 	t.handleResponse(id, s.args.Term, resp.Term, resp.Success, matchIndexOf(s.args), s)
 }
 
-// handleResponse takes an answer to AppendEntries or InstallSnapshot of a term.
+// handleResponse processes a response to an AppendEntries or InstallSnapshot request of term.
 func (t *transport) handleResponse(id raft.ServerID, term, theirs uint64, success bool, index uint64, s sentRequest) {
 	if p := t.peer(id); p.failed.Load() {
 		p.failed.Store(false)
@@ -214,13 +221,13 @@ func (t *transport) handleResponse(id raft.ServerID, term, theirs uint64, succes
 		return
 	}
 	if !success {
-		return // a log that does not fit yet
+		return // the follower's log does not match yet
 	}
 	t.insync.acked(id, term, index, s.previous, time.Now())
 	t.barriers.acked(id, term, s.stamp)
 }
 
-// handleError takes an unanswered request. A time-out proves nothing yet; anything else is a closed connection.
+// handleError processes a failed request. Any error other than a timeout counts as a closed connection.
 func (t *transport) handleError(id raft.ServerID, term uint64, err error) {
 	t.peer(id).failed.Store(true)
 	if late, ok := errors.AsType[net.Error](err); !ok || !late.Timeout() {
@@ -228,7 +235,7 @@ func (t *transport) handleError(id raft.ServerID, term uint64, err error) {
 	}
 }
 
-// AppendEntries is raft's heartbeat, and its replication when it does not pipeline.
+// AppendEntries implements raft.Transport. Raft uses it for heartbeats and for unpipelined replication.
 func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if t.hung() {
 		t.transferOnHungWrite()
@@ -240,7 +247,7 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	return err
 }
 
-// withFaults makes a call subject to the faults.
+// withFaults runs call, subject to the fault injector.
 func (t *transport) withFaults(id raft.ServerID, call func() error) error {
 	if t.faults == nil {
 		return call()
@@ -255,7 +262,7 @@ func (t *transport) withFaults(id raft.ServerID, call func() error) error {
 	return err
 }
 
-// AppendEntriesPipeline is raft's replication to a replica that has caught up.
+// AppendEntriesPipeline implements raft.Transport. Raft uses it for replicas that have caught up.
 func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
 	if t.hung() {
 		return nil, errHung
@@ -274,9 +281,9 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	return p, nil
 }
 
-// sendAhead sends entries that our own log is about to write to all replicas that have everything before them, if we lead: so
-// all disks write at the same time. Configurations are left to raft, which looks at its own copy first. It runs on raft's
-// main goroutine, which alone changes our state.
+// sendAhead sends entries that the leader is about to write to all replicas that are caught up, so that the disks write
+// in parallel. Configuration entries are left to raft, which processes its own copy first. sendAhead runs on raft's
+// main goroutine, so leadership cannot change during the call.
 func (t *transport) sendAhead(previous raft.Log, entries []*raft.Log) {
 	term, leading := t.leadership()
 	if !leading || previous.Index+1 != entries[0].Index {
@@ -300,13 +307,13 @@ func (t *transport) sendAhead(previous raft.Log, entries []*raft.Log) {
 	})
 }
 
-// InstallSnapshot sends a snapshot: a replica that accepts it has all up to its last index.
+// InstallSnapshot implements raft.Transport. A replica that accepts a snapshot has everything up to its last index.
 func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	if t.hung() {
 		return errHung
 	}
 	s := sentRequest{stamp: t.barriers.clock.Load(), previous: noIndex}
-	if t.faults != nil && t.faults.request(id) == 0 { // its data cannot be sent twice
+	if t.faults != nil && t.faults.request(id) == 0 { // never duplicated, because data can be read only once
 		return errDropped
 	}
 	err := t.Transport.InstallSnapshot(id, target, args, resp, data)
@@ -321,9 +328,9 @@ func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	return nil
 }
 
-// retryOnStaleConn repeats a call while the connection that raft had kept for it turns out to be closed: the other side may have been
-// killed and restarted since. Raft asks each voter once per election, so a vote would be lost, and with it a whole election
-// time-out. Asking twice is harmless.
+// retryOnStaleConn repeats call while it fails on a closed pooled connection, as happens after the peer restarts. Raft
+// asks each voter only once per election, so a lost vote could cost a whole election timeout. Vote requests are
+// idempotent.
 func (t *transport) retryOnStaleConn(id raft.ServerID, call func() error) (err error) {
 	for range raftPoolSize + 1 {
 		if err = t.withFaults(id, call); !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
@@ -333,13 +340,13 @@ func (t *transport) retryOnStaleConn(id raft.ServerID, call func() error) (err e
 	return err
 }
 
-// RequestVote asks for a vote.
+// RequestVote implements raft.Transport.
 func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	return t.retryOnStaleConn(id, func() error { return t.Transport.RequestVote(id, target, args, resp) })
 }
 
-// RequestPreVote keeps the inner transport's pre-vote. While we load we ask for none, unless a leader has long been missing:
-// so we vote for others, but do not campaign.
+// RequestPreVote implements raft.WithPreVote. A loading node sends no pre-votes until the leader has been missing for
+// loadingGraceTimeouts, so it votes for others but does not campaign.
 func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	p, ok := t.Transport.(raft.WithPreVote)
 	if !ok {
@@ -356,26 +363,26 @@ func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args
 	return t.withFaults(id, func() error { return t.Transport.TimeoutNow(id, target, args, resp) })
 }
 
-// SetHeartbeatHandler does nothing: heartbeats take the normal path. Raft's fast path runs beside its main goroutine and can
-// set the term back after a newer vote (raft.go, processHeartbeat).
+// SetHeartbeatHandler does nothing, so heartbeats take the normal path. Raft's fast path runs concurrently with its
+// main goroutine and can move the term backward after a newer vote (processHeartbeat in raft.go).
 func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// ping asks the other voters at once whether we still lead in term, by heartbeats like raft's own, which come only every
-// tenth of its time-out. (raft.VerifyLeader makes raft send its own at once, but through raft's main goroutine, which may be
-// writing to disk.) Each voter gets one at a time; calls made meanwhile share the next.
+// ping sends heartbeats to the other voters immediately, to confirm the leadership of term. Raft's own are sent only
+// every tenth of the election timeout, and raft.VerifyLeader goes through the main goroutine, which may be writing to
+// disk. Each voter has at most one ping in flight, and concurrent calls share the next one.
 func (t *transport) ping(term uint64) {
 	for _, s := range t.configuration().Servers {
 		if s.Suffrage != raft.Voter || s.ID == t.id {
 			continue
 		}
-		// A voter that does not answer is left to raft's heartbeats, whose intervals grow.
+		// Leave unresponsive voters to raft's heartbeats, which back off.
 		if p := t.peer(s.ID); !p.failed.Load() && p.pinging.CompareAndSwap(false, true) {
 			t.spawn(func() { t.pingOne(p, s, term) })
 		}
 	}
 }
 
-// pingOne sends heartbeats of term to one voter while fences wait that began after the last was sent.
+// pingOne sends heartbeats to one voter until no pending read barrier is newer than the last heartbeat.
 func (t *transport) pingOne(p *peerState, s raft.Server, term uint64) {
 	for {
 		args := &raft.AppendEntriesRequest{RPCHeader: t.header(), Term: term}
@@ -391,15 +398,15 @@ func (t *transport) pingOne(p *peerState, s raft.Server, term uint64) {
 	}
 }
 
-// header is for requests that we create ourselves.
+// header returns the header for RPCs that this package creates itself.
 func (t *transport) header() raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raftProtocol, ID: []byte(t.id), Addr: t.EncodePeer(t.id, t.LocalAddr())}
 }
 
-// Consumer is where raft takes its requests from.
+// Consumer implements raft.Transport.
 func (t *transport) Consumer() <-chan raft.RPC { return t.consumer }
 
-// relay passes incoming requests on.
+// relay passes incoming RPCs to raft. It declines TimeoutNow while the node is loading.
 func (t *transport) relay() {
 	for {
 		select {
@@ -424,7 +431,8 @@ func (t *transport) relay() {
 	}
 }
 
-// watchVoteResponse passes on raft's answer to a vote request, and reports a refusal.
+// watchVoteResponse returns a channel that forwards raft's response to a vote request, and calls onVoteRefused if the
+// vote was refused.
 func (t *transport) watchVoteResponse(vote *raft.RequestVoteRequest, to chan<- raft.RPCResponse) chan<- raft.RPCResponse {
 	refused := t.onVoteRefused.Load()
 	if refused == nil {
@@ -434,7 +442,7 @@ func (t *transport) watchVoteResponse(vote *raft.RequestVoteRequest, to chan<- r
 	t.spawn(func() {
 		select {
 		case a := <-answer:
-			to <- a // both transports have room for one answer
+			to <- a // both inner transports buffer one response
 			if resp, ok := a.Response.(*raft.RequestVoteResponse); ok && a.Error == nil && !resp.Granted {
 				(*refused)(vote)
 			}
@@ -444,8 +452,8 @@ func (t *transport) watchVoteResponse(vote *raft.RequestVoteRequest, to chan<- r
 	return answer
 }
 
-// campaign makes us a candidate at once, without a pre-vote, as a leader's TimeoutNow would. It returns when raft has taken
-// it.
+// campaign makes this node a candidate immediately, without a pre-vote, by injecting a TimeoutNow request. It returns
+// once raft has received the request.
 func (t *transport) campaign(id raft.ServerID) {
 	rpc := raft.RPC{
 		Command:  &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raftProtocol, ID: []byte(id), Addr: []byte(id)}},
@@ -457,7 +465,7 @@ func (t *transport) campaign(id raft.ServerID) {
 	}
 }
 
-// Close ends the relay and the inner transport, and waits for our own pending requests. Raft's Shutdown calls it.
+// Close closes the inner transport and waits for our goroutines. Raft's Shutdown calls it.
 func (t *transport) Close() (err error) {
 	t.closing.Do(func() {
 		close(t.stop)
@@ -470,7 +478,7 @@ func (t *transport) Close() (err error) {
 			err = c.Close()
 		}
 		if c, ok := t.Transport.(interface{ CloseStreams() }); ok {
-			c.CloseStreams() // those in raft's pool: its own Close leaves them open
+			c.CloseStreams() // the inner Close leaves pooled connections open
 		}
 		t.workers.Wait()
 	})

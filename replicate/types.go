@@ -5,14 +5,15 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// Record is one record of the compacted log. A nil Value is a tombstone. Partition -1 is private: it takes no offsets.
+// Record is a record in the compacted log. A nil Value is a tombstone. Records in partition -1 are private and are not
+// assigned offsets.
 type Record = store.Record
 
-// Placed is a Record with its place in the log.
+// Placed is a Record with its position in the log.
 type Placed = store.Stored
 
-// Limits of an entry. A single record larger than EntryBytes may go up to MaxRecordBytes in an entry of its own. An
-// entry beyond them is not appended: it Failed with ErrEntryTooLarge.
+// Limits of an entry. A record larger than EntryBytes, up to MaxRecordBytes, must be alone in its entry. An entry that
+// exceeds the limits fails with ErrEntryTooLarge.
 const (
 	EntryBytes      = 128 << 10
 	MaxRecordBytes  = 900 << 10
@@ -21,42 +22,43 @@ const (
 	EntriesInFlight = 2
 )
 
-// Entry is what one append to raft's log carries. It counts only in the term it was computed in, and only if its sequence
-// number is the next of that term (the first is 1); otherwise every replica ignores it.
+// Entry is the payload of one raft log entry. Replicas apply it only if it is logged in the term in which it was
+// computed and has the next sequence number of that term, starting at 1. Otherwise they all ignore it.
 type Entry struct {
 	Term, Sequence uint64
 	Records        []Record
-	Span           *tracing.Span // the span of its append; its context is sent to the other replicas
+	Span           *tracing.Span // span of the append; its context is propagated to the other replicas
 }
 
-// EventKind says what an Event is.
+// EventKind is the type of an Event.
 type EventKind uint8
 
 const (
-	// Reset: what follows builds on what Node.Latest returns now. The first event of a Node.
+	// Reset means that the receiver must reload its state from Node.Latest. It is always the first event.
 	Reset EventKind = iota + 1
-	// Applied: the entry is replicated, and its records hold.
+	// Applied means that the entry is committed and its records have taken effect.
 	Applied
-	// Ignored: the entry was of another term or out of sequence; no replica has applied it.
+	// Ignored means that the entry had the wrong term or sequence number. No replica applies it.
 	Ignored
-	// Failed: the entry offered for (Term, Sequence) was not appended, or this is unknown; Err says why.
+	// Failed means that the entry (Term, Sequence) was not appended or that its outcome is unknown. Err is the cause.
 	Failed
-	// Active: this replica is raft's leader in Term, and all earlier entries were delivered.
+	// Active means that this replica is the leader of Term and all earlier entries have been delivered.
 	Active
-	// Inactive: it no longer is; no entry of Term offered from here on will be appended.
+	// Inactive means that this replica no longer leads Term. Further entries of Term are not appended.
 	Inactive
-	// Stored: every in-sync replica has now stored everything of Term up to raft's Index. It may come before the Applied of
-	// that index.
+	// Stored means that every in-sync replica has stored the entries of Term up to Index. It may arrive before the
+	// Applied event for that index.
 	Stored
 )
 
-// Event is something that happened to the log, delivered in its order on Node.Events.
+// Event is a change to the log or to leadership. Node.Events delivers events in log order.
 type Event struct {
 	Kind           EventKind
 	Term, Sequence uint64
-	Index          uint64 // raft's index, for Applied, Ignored and Stored
+	Index          uint64 // raft index; set for Applied, Ignored and Stored
 	Records        []Record
-	// Stored on Applied: every replica whose copy is required already has the entry. If not, a Stored event follows.
+	// Stored is set on an Applied event if all required replicas already have the entry. Otherwise a Stored event
+	// follows.
 	Stored bool
 	Err    error
 }

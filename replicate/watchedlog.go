@@ -8,22 +8,24 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// hungWriteTimeout is how long a write to raft's log may take before this sidecar stops leading.
+// hungWriteTimeout is how long a raft log write may take before this sidecar gives up leadership.
 const hungWriteTimeout = time.Second
 
-// watchedLog is the log that raft writes through. A leader whose disk hangs keeps sending heartbeats, which have their own
-// goroutines, and would lead forever; so the transport asks here before it sends.
+// watchedLog wraps the raft log store to observe writes. Raft sends heartbeats from separate goroutines, so a leader
+// with a stuck disk would otherwise lead forever. The transport checks hung before it sends anything.
 type watchedLog struct {
 	raft.LogStore
 	insync      *insyncSet
 	tracer      *tracing.Tracer
-	beforeWrite func(previous raft.Log, entries []*raft.Log) // told of a write that begins; may be nil
-	metrics     *tracing.Metrics                             // of its writes
-	last        raft.Log                                     // last entry's index and term in the previous write, if that succeeded
-	base        time.Time                                    // origin of since, on the monotonic clock
-	since       atomic.Int64                                 // when the current write began, in nanoseconds after base; 0: none
+	beforeWrite func(previous raft.Log, entries []*raft.Log) // may be nil
+	metrics     *tracing.Metrics                             // records write latency
+	// index and term of the last entry written; zero if that write failed
+	last raft.Log
+	base time.Time // reference point for since, on the monotonic clock
+	// start of the current write, in nanoseconds after base; 0 if idle
+	since atomic.Int64
 
-	transferredFor atomic.Int64 // the since of the write for which leadership was offered
+	transferredFor atomic.Int64 // value of since for the last write that triggered a leadership transfer
 }
 
 var _ raft.MonotonicLogStore = (*watchedLog)(nil)
@@ -59,20 +61,20 @@ func (l *watchedLog) StoreLogs(entries []*raft.Log) error {
 	return nil
 }
 
-// IsMonotonic is the inner log's.
+// IsMonotonic implements raft.MonotonicLogStore by delegating to the wrapped store.
 func (l *watchedLog) IsMonotonic() bool {
 	m, ok := l.LogStore.(raft.MonotonicLogStore)
 	return ok && m.IsMonotonic()
 }
 
-// hung says whether a write has been running for too long.
+// hung reports whether the current write has exceeded hungWriteTimeout.
 func (l *watchedLog) hung() bool {
 	since := l.since.Load()
 	return since != 0 && time.Since(l.base)-time.Duration(since) > hungWriteTimeout
 }
 
-// transferOnHungWrite offers leadership to the others once for each hanging write: raft's main goroutine, which would hand it over, is
-// what hangs. Without it they would elect one of them after their own time-outs.
+// transferOnHungWrite asks another voter to take over, once per stuck write. Raft cannot transfer leadership itself,
+// because its main goroutine is the one that is stuck. Without this, the others would wait for their election timeouts.
 func (t *transport) transferOnHungWrite() {
 	since := t.log.since.Load()
 	if old := t.log.transferredFor.Load(); since == 0 || old == since || !t.log.transferredFor.CompareAndSwap(old, since) {
@@ -81,7 +83,7 @@ func (t *transport) transferOnHungWrite() {
 	t.spawn(t.offerLeadership)
 }
 
-// offerLeadership asks the other voters to start an election, until one has accepted.
+// offerLeadership sends TimeoutNow to the other voters in turn until one accepts.
 func (t *transport) offerLeadership() {
 	for _, transferee := range t.transferees() {
 		if t.sendTimeoutNow(transferee, hungTransferWait) == nil {
