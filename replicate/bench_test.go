@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// commitRecord has the size of an offset commit's.
+// commitRecord returns a record the size of an offset commit.
 func commitRecord(client, offset int) Record {
 	key := fmt.Appendf(nil, "\x00\x01\x00\x08group-%02d\x00\x08topic-%02d\x00\x00\x00\x01", client%100, client%100)
 	return Record{Partition: int32(client % 50), Key: key, Value: fmt.Appendf(nil, "value-%060d", offset)}
 }
 
-// BenchmarkAppend measures what a coordinator sees: clients in a closed loop, each with one pending record, which are
-// gathered into the next entry while others are in flight.
+// BenchmarkAppend measures appends as the coordinator makes them: closed-loop clients with one pending record each,
+// batched into the next entry while others are in flight.
 func BenchmarkAppend(b *testing.B) {
 	for _, fsync := range []bool{true, false} {
 		for _, clients := range []int{1, 64, 512} {

@@ -19,24 +19,24 @@ import (
 	"github.com/google/uuid"
 )
 
-// nursery is a network of nodes that want to be born, in a bubble of synctest.
-type nursery struct {
+// bootstrapNet simulates a network of bootstrapping nodes in a synctest bubble.
+type bootstrapNet struct {
 	t       *testing.T
 	mu      sync.Mutex
-	infants map[string]*infant
-	chosen  string // by the arbiter
+	infants map[string]*bootstrapPeer
+	chosen  string // the arbiter's winner
 	founded []string
 	workers sync.WaitGroup
-	delay   func() time.Duration // of a question, of its answer, and of a write
+	delay   func() time.Duration // applied to each query, response and write
 }
 
-type infant struct {
+type bootstrapPeer struct {
 	bootstrapper
-	n        *nursery
+	n        *bootstrapNet
 	cancel   context.CancelFunc
-	named    bool // its cluster has an id
+	named    bool // it has a cluster ID
 	state    bool
-	noted    string // the founder that it has heard of, on disk
+	noted    string // the bootstrap node saved on its disk
 	mute     bool
 	dead     bool
 	sees     map[string]gossipMember
@@ -44,13 +44,13 @@ type infant struct {
 	why      string
 }
 
-func newNursery(t *testing.T) *nursery {
-	return &nursery{t: t, infants: map[string]*infant{}, delay: func() time.Duration { return time.Millisecond / 2 }}
+func newBootstrapNet(t *testing.T) *bootstrapNet {
+	return &bootstrapNet{t: t, infants: map[string]*bootstrapPeer{}, delay: func() time.Duration { return time.Millisecond / 2 }}
 }
 
-// start runs a node; the options may change it before.
-func (n *nursery) start(id string, options ...func(*infant)) *infant {
-	i := &infant{n: n, sees: map[string]gossipMember{}, changing: make(chan struct{})}
+// start applies the options to a new node and runs it.
+func (n *bootstrapNet) start(id string, options ...func(*bootstrapPeer)) *bootstrapPeer {
+	i := &bootstrapPeer{n: n, sees: map[string]gossipMember{}, changing: make(chan struct{})}
 	i.node, i.log, i.timing = id, slog.New(slog.DiscardHandler), defaultBootstrapTiming
 	i.members = func() []gossipMember {
 		n.mu.Lock()
@@ -98,8 +98,8 @@ func (n *nursery) start(id string, options ...func(*infant)) *infant {
 	return i
 }
 
-// makeCluster is membership's, as the others see it.
-func (i *infant) makeCluster(agreed func() (why string)) (created bool, why string, err error) {
+// makeCluster simulates membership.initStore.
+func (i *bootstrapPeer) makeCluster(agreed func() (why string)) (created bool, why string, err error) {
 	i.n.mu.Lock()
 	i.named = true
 	i.n.mu.Unlock()
@@ -115,7 +115,7 @@ func (i *infant) makeCluster(agreed func() (why string)) (created bool, why stri
 	return created, why, nil
 }
 
-func (n *nursery) ask(ctx context.Context, asker *infant, node string) (nodeInfo, error) {
+func (n *bootstrapNet) ask(ctx context.Context, asker *bootstrapPeer, node string) (nodeInfo, error) {
 	n.mu.Lock()
 	bootstrapNode := ""
 	if asker.named || asker.state {
@@ -158,8 +158,8 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// meet lets a see b, in the given state and with b's tags.
-func (n *nursery) meet(a, b *infant, state gossipState) {
+// meet adds b to the gossip view of a, with the given state and b's current tags.
+func (n *bootstrapNet) meet(a, b *bootstrapPeer, state gossipState) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	tags := map[string]string{}
@@ -178,7 +178,7 @@ func (n *nursery) meet(a, b *infant, state gossipState) {
 	a.changing = make(chan struct{})
 }
 
-func (n *nursery) allMeet() {
+func (n *bootstrapNet) allMeet() {
 	for _, a := range n.infants {
 		for _, b := range n.infants {
 			if a != b {
@@ -188,14 +188,14 @@ func (n *nursery) allMeet() {
 	}
 }
 
-func (n *nursery) end() {
+func (n *bootstrapNet) end() {
 	for _, i := range n.infants {
 		i.cancel()
 	}
 	n.workers.Wait()
 }
 
-func (n *nursery) expect(want ...string) {
+func (n *bootstrapNet) expect(want ...string) {
 	n.t.Helper()
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -204,7 +204,7 @@ func (n *nursery) expect(want ...string) {
 	}
 }
 
-func (n *nursery) waits(i *infant, for_ string) {
+func (n *bootstrapNet) waits(i *bootstrapPeer, for_ string) {
 	n.t.Helper()
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -213,21 +213,21 @@ func (n *nursery) waits(i *infant, for_ string) {
 	}
 }
 
-func expecting(count int) func(*infant) {
-	return func(i *infant) { i.expect, i.join = count, true }
+func expecting(count int) func(*bootstrapPeer) {
+	return func(i *bootstrapPeer) { i.expect, i.join = count, true }
 }
-func joining(i *infant) { i.join = true }
+func joining(i *bootstrapPeer) { i.join = true }
 
-func inNursery(t *testing.T, story func(t *testing.T, n *nursery)) {
+func withBootstrapNet(t *testing.T, story func(t *testing.T, n *bootstrapNet)) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newNursery(t)
+		n := newBootstrapNet(t)
 		story(t, n)
 		n.end()
 	})
 }
 
-func TestAloneIsBornAtOnce(t *testing.T) {
-	inNursery(t, func(t *testing.T, n *nursery) {
+func TestNodeWithoutPeersBootstrapsImmediately(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		startTime := time.Now()
 		n.start("a")
 		synctest.Wait()
@@ -238,8 +238,8 @@ func TestAloneIsBornAtOnce(t *testing.T) {
 	})
 }
 
-func TestWithJoinAloneNobodyIsEverBorn(t *testing.T) {
-	inNursery(t, func(t *testing.T, n *nursery) {
+func TestJoinAloneNeverBootstraps(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		a := n.start("a", joining)
 		time.Sleep(time.Hour)
 		n.waits(a, "no other sidecar was found")
@@ -251,8 +251,8 @@ func TestWithJoinAloneNobodyIsEverBorn(t *testing.T) {
 	})
 }
 
-func TestOfTheExpectedTheLowestFounds(t *testing.T) {
-	inNursery(t, func(t *testing.T, n *nursery) {
+func TestLowestExpectedNodeBootstraps(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		for _, id := range []string{"c", "b"} {
 			n.start(id, expecting(3))
 		}
@@ -262,11 +262,11 @@ func TestOfTheExpectedTheLowestFounds(t *testing.T) {
 		n.waits(n.infants["b"], "2 of the 3 sidecars")
 		n.waits(n.infants["c"], "2 of the 3 sidecars")
 		n.start("d", expecting(3))
-		n.start("e", joining) // one more, that does not count
+		n.start("e", joining) // does not count toward --bootstrap-expect
 		n.allMeet()
 		time.Sleep(2 * time.Second)
 		n.expect("b")
-		n.allMeet() // now b's tags tell
+		n.allMeet() // b's tags now show the cluster
 		a := n.start("a", expecting(3))
 		n.allMeet()
 		time.Sleep(time.Hour)
@@ -277,11 +277,11 @@ func TestOfTheExpectedTheLowestFounds(t *testing.T) {
 	})
 }
 
-func TestAMemberThatDoesNotAnswerIsNoProofOfAbsence(t *testing.T) {
-	inNursery(t, func(t *testing.T, n *nursery) {
+func TestUnresponsiveMemberBlocksBootstrap(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		a := n.start("a", expecting(2))
 		b := n.start("b", expecting(2))
-		silent := n.start("x", joining, func(i *infant) { i.mute = true })
+		silent := n.start("x", joining, func(i *bootstrapPeer) { i.mute = true })
 		n.allMeet()
 		time.Sleep(time.Minute)
 		n.expect()
@@ -296,9 +296,9 @@ func TestAMemberThatDoesNotAnswerIsNoProofOfAbsence(t *testing.T) {
 	})
 }
 
-func TestAFoundingThatFailsIsTriedAgain(t *testing.T) {
-	inNursery(t, func(t *testing.T, n *nursery) {
-		a := n.start("a", expecting(2), func(i *infant) {
+func TestFailedBootstrapIsRetried(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
+		a := n.start("a", expecting(2), func(i *bootstrapPeer) {
 			full, found := time.Now().Add(time.Minute), i.create
 			i.create = func(agreed func() string) (bool, string, error) {
 				if time.Now().Before(full) {
@@ -311,7 +311,7 @@ func TestAFoundingThatFailsIsTriedAgain(t *testing.T) {
 		n.allMeet()
 		time.Sleep(50 * time.Second)
 		n.waits(a, "the disk is full")
-		n.meet(b, a, gossipFailed) // it continues with that anyway
+		n.meet(b, a, gossipFailed) // it bootstraps regardless
 		n.start("c", expecting(2))
 		n.allMeet()
 		time.Sleep(50 * time.Second)
@@ -319,11 +319,11 @@ func TestAFoundingThatFailsIsTriedAgain(t *testing.T) {
 	})
 }
 
-// Its data were damaged, or lost, and others may still have them.
-func TestWhoHasBelongedToAClusterEndorsesNobody(t *testing.T) {
-	inNursery(t, func(t *testing.T, n *nursery) {
+// The node's data was corrupted or lost, but other nodes may still have the cluster's state.
+func TestFormerMemberEndorsesNoNode(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		a := n.start("a", expecting(2))
-		n.start("b", expecting(2), func(i *infant) { i.wasMember = true })
+		n.start("b", expecting(2), func(i *bootstrapPeer) { i.wasMember = true })
 		n.allMeet()
 		time.Sleep(time.Minute)
 		n.expect()
@@ -331,8 +331,8 @@ func TestWhoHasBelongedToAClusterEndorsesNobody(t *testing.T) {
 	})
 }
 
-func TestDifferentExpectationsFoundNothing(t *testing.T) {
-	inNursery(t, func(t *testing.T, n *nursery) {
+func TestMismatchedBootstrapExpectBlocksBootstrap(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		a := n.start("a", expecting(2))
 		n.start("b", expecting(2))
 		n.start("c", expecting(3))
@@ -343,9 +343,9 @@ func TestDifferentExpectationsFoundNothing(t *testing.T) {
 	})
 }
 
-func TestThereIsNoSecondBirthWhileSomebodyRemembersTheFirst(t *testing.T) {
-	inNursery(t, func(t *testing.T, n *nursery) {
-		gone := &infant{state: true}
+func TestNoSecondBootstrapWhileFirstClusterIsKnown(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
+		gone := &bootstrapPeer{state: true}
 		gone.node = "z"
 		a := n.start("a", expecting(2))
 		b := n.start("b", expecting(2))
@@ -356,14 +356,14 @@ func TestThereIsNoSecondBirthWhileSomebodyRemembersTheFirst(t *testing.T) {
 		n.expect()
 		n.waits(a, "none of the cluster's sidecars is alive: start z again")
 	})
-	inNursery(t, func(t *testing.T, n *nursery) {
-		a := n.start("a", func(i *infant) { i.wasMember = true })
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
+		a := n.start("a", func(i *bootstrapPeer) { i.wasMember = true })
 		time.Sleep(time.Hour)
 		n.expect()
 		n.waits(a, "has no copy of its state")
 	})
-	inNursery(t, func(t *testing.T, n *nursery) {
-		a := n.start("a", expecting(1), func(i *infant) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
+		a := n.start("a", expecting(1), func(i *bootstrapPeer) {
 			i.query = func(context.Context, string) (nodeInfo, error) {
 				return nodeInfo{ClusterID: uuid.New(), Expect: 1}, nil
 			}
@@ -376,8 +376,8 @@ func TestThereIsNoSecondBirthWhileSomebodyRemembersTheFirst(t *testing.T) {
 	})
 }
 
-func TestTheArbiterChoosesOne(t *testing.T) {
-	arbiter := func(i *infant) {
+func TestArbiterChoosesOneBootstrapNode(t *testing.T) {
+	arbiter := func(i *bootstrapPeer) {
 		i.join = true
 		i.arbiter = func(_ context.Context, proposal, _ string) (string, error) {
 			time.Sleep(time.Duration(rand.IntN(50)) * time.Millisecond)
@@ -389,12 +389,12 @@ func TestTheArbiterChoosesOne(t *testing.T) {
 			return i.n.chosen, nil
 		}
 	}
-	inNursery(t, func(t *testing.T, n *nursery) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		for id := range 5 { // none knows of any other
 			n.start(fmt.Sprint("n", id), arbiter)
 		}
 		time.Sleep(2 * time.Second)
-		n.expect() // they look for others first
+		n.expect() // they wait for discovery first
 		time.Sleep(time.Hour)
 		n.expect(n.chosen)
 		for id, i := range n.infants {
@@ -403,9 +403,9 @@ func TestTheArbiterChoosesOne(t *testing.T) {
 			}
 		}
 	})
-	inNursery(t, func(t *testing.T, n *nursery) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		failing := 3
-		n.start("a", arbiter, func(i *infant) {
+		n.start("a", arbiter, func(i *bootstrapPeer) {
 			inner := i.arbiter
 			i.arbiter = func(ctx context.Context, proposal, missing string) (string, error) {
 				if failing--; failing >= 0 {
@@ -417,9 +417,9 @@ func TestTheArbiterChoosesOne(t *testing.T) {
 		time.Sleep(time.Minute)
 		n.expect("a")
 	})
-	inNursery(t, func(t *testing.T, n *nursery) { // one has state: the arbiter is not asked
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) { // a node has state, so the arbiter is not asked
 		n.start("a", arbiter)
-		n.start("b", joining, func(i *infant) { i.state = true })
+		n.start("b", joining, func(i *bootstrapPeer) { i.state = true })
 		n.allMeet()
 		time.Sleep(time.Hour)
 		n.expect()
@@ -429,13 +429,13 @@ func TestTheArbiterChoosesOne(t *testing.T) {
 	})
 }
 
-// No node founds instead of a winner that is only elsewhere; but one does once the arbiter knows that nothing is left of the
-// winner's cluster.
-func TestTheArbiterReplacesAWinnerWhoIsLost(t *testing.T) {
-	inNursery(t, func(t *testing.T, n *nursery) {
+// A winner that is merely unreachable is not replaced. It is replaced once the arbiter knows that nothing is left of
+// its cluster.
+func TestArbiterReplacesLostWinner(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		n.chosen = "lost"
 		alive := true
-		arbiter := func(i *infant) {
+		arbiter := func(i *bootstrapPeer) {
 			i.join = true
 			i.arbiter = func(_ context.Context, proposal, missing string) (string, error) {
 				n.mu.Lock()
@@ -467,10 +467,10 @@ func TestTheArbiterReplacesAWinnerWhoIsLost(t *testing.T) {
 	})
 }
 
-// Gossip spreads as it likes; each sees a part of the others for a while. Fewer than 2N have come.
-func TestExpectedSidecarsFoundOneClusterInAnyOrder(t *testing.T) {
+// Gossip spreads in random order, so each node has a partial view for a while. Fewer than 2N nodes start.
+func TestBootstrapCreatesOneClusterInAnyGossipOrder(t *testing.T) {
 	for seed := range 200 {
-		inNursery(t, func(t *testing.T, n *nursery) {
+		withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 			random := rand.New(rand.NewPCG(uint64(seed), 7))
 			count := 2 + random.IntN(3)
 			total := count + random.IntN(count)
@@ -496,12 +496,12 @@ func TestExpectedSidecarsFoundOneClusterInAnyOrder(t *testing.T) {
 	}
 }
 
-// Whatever is slow: gossip, questions, their answers, a disk; and whoever is killed, at any moment, and comes back with what
-// it had. Fewer than 2N are started.
-func TestExpectedSidecarsFoundOneClusterHoweverSlowAndRestless(t *testing.T) {
+// Gossip, queries, responses and disks are randomly slow, and nodes are killed at any point and restart with their
+// data. Fewer than 2N nodes start.
+func TestBootstrapCreatesOneClusterDespiteDelaysAndRestarts(t *testing.T) {
 	for seed := range 300 {
-		inNursery(t, func(t *testing.T, n *nursery) {
-			w := &restless{nursery: n, random: rand.New(rand.NewPCG(uint64(seed), 11)), died: map[string]time.Time{}}
+		withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
+			w := &churnNet{bootstrapNet: n, random: rand.New(rand.NewPCG(uint64(seed), 11)), died: map[string]time.Time{}}
 			count := 2 + w.below(3)
 			total := count + w.below(count)
 			var slow atomic.Int64
@@ -527,24 +527,24 @@ func TestExpectedSidecarsFoundOneClusterHoweverSlowAndRestless(t *testing.T) {
 	}
 }
 
-// restless is a nursery whose members come and go.
-type restless struct {
-	*nursery
+// churnNet is a bootstrapNet whose nodes crash and restart.
+type churnNet struct {
+	*bootstrapNet
 	chance sync.Mutex
 	random *rand.Rand
-	died   map[string]time.Time // under mu
+	died   map[string]time.Time // guarded by mu
 }
 
-func (w *restless) below(n int) int {
+func (w *churnNet) below(n int) int {
 	w.chance.Lock()
 	defer w.chance.Unlock()
 	return w.random.IntN(n)
 }
 
-func (w *restless) within(d time.Duration) time.Duration { return time.Duration(w.below(int(d))) }
+func (w *churnNet) within(d time.Duration) time.Duration { return time.Duration(w.below(int(d))) }
 
-// gossip tells some nodes the state of others: a death is known after four seconds.
-func (w *restless) gossip() {
+// gossip updates some nodes' views of others. A crash is detected after four seconds.
+func (w *churnNet) gossip() {
 	w.mu.Lock()
 	infants := slices.Collect(maps.Values(w.infants))
 	w.mu.Unlock()
@@ -565,34 +565,34 @@ func (w *restless) gossip() {
 	}
 }
 
-// live starts a sidecar, and perhaps kills and restarts it, several times.
-func (w *restless) live(id string, count int) {
+// live starts a node and may kill and restart it several times.
+func (w *churnNet) live(id string, count int) {
 	time.Sleep(w.within(3 * time.Second))
 	i := w.start(id, expecting(count))
 	for range w.below(4) {
 		time.Sleep(w.within(6 * time.Second))
 		w.kill(i)
 		time.Sleep(w.within([]time.Duration{time.Second, 15 * time.Second}[w.below(2)]))
-		i = w.start(id, expecting(count), func(next *infant) {
+		i = w.start(id, expecting(count), func(next *bootstrapPeer) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			next.state, next.noted, next.bootstrapNode = i.state, i.noted, i.noted
-			for _, other := range i.sees { // whose leader has added it
+			for _, other := range i.sees { // simulates that node's leader adding it
 				next.wasMember = next.wasMember || other.Tags[tagClusterID] != ""
 			}
 		})
 	}
 }
 
-func (w *restless) kill(i *infant) {
+func (w *churnNet) kill(i *bootstrapPeer) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	i.dead, w.died[i.node] = true, time.Now()
 	i.cancel()
 }
 
-// lose ends an infant for good, with its disk; the others only hear that it has gone.
-func (n *nursery) lose(i *infant) {
+// lose removes a node and its disk permanently. The others learn only that it is gone.
+func (n *bootstrapNet) lose(i *bootstrapPeer) {
 	n.mu.Lock()
 	i.dead, i.state = true, false
 	n.mu.Unlock()
@@ -604,16 +604,16 @@ func (n *nursery) lose(i *infant) {
 	}
 }
 
-// Gossip forgets the dead after a while.
-func TestAClusterThatGossipHasForgottenIsNotReplaced(t *testing.T) {
-	inNursery(t, func(t *testing.T, n *nursery) {
-		voter := n.start("v", func(i *infant) { i.state = true })
+// Gossip eventually forgets dead members.
+func TestClusterForgottenByGossipIsNotReplaced(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
+		voter := n.start("v", func(i *bootstrapPeer) { i.state = true })
 		a, b := n.start("a", expecting(2)), n.start("b", expecting(2))
 		n.allMeet()
 		time.Sleep(time.Minute)
 		n.lose(voter)
 		n.mu.Lock()
-		for _, i := range []*infant{a, b} {
+		for _, i := range []*bootstrapPeer{a, b} {
 			delete(i.sees, "v")
 			close(i.changing)
 			i.changing = make(chan struct{})
@@ -625,13 +625,13 @@ func TestAClusterThatGossipHasForgottenIsNotReplaced(t *testing.T) {
 	})
 }
 
-// A forwarder has no state either, and should not.
-func TestWhoBelongsToAClusterIsNotReportedAsWaiting(t *testing.T) {
-	inNursery(t, func(t *testing.T, n *nursery) {
+// A forwarder has no state either, which is normal.
+func TestForwarderIsNotReportedAsWaiting(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		var log strings.Builder
 		bootstrapNode := n.start("a")
 		synctest.Wait()
-		b := n.start("b", joining, func(i *infant) { i.log = slog.New(slog.NewTextHandler(&log, nil)) })
+		b := n.start("b", joining, func(i *bootstrapPeer) { i.log = slog.New(slog.NewTextHandler(&log, nil)) })
 		n.meet(b, bootstrapNode, gossipAlive)
 		time.Sleep(time.Hour)
 		synctest.Wait()

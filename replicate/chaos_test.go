@@ -15,20 +15,23 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The chaos test is a fleet, clients, and a nemesis driven by a seed: it cuts links, one way or both, breaks connections,
-// drops and repeats requests, slows the network and disks, lets disks hang, and stops sidecars, which come back with other
-// addresses, with their data or without. A seed fixes what is done, not how goroutines run: a failure may take a few
-// repetitions.
+// The chaos test runs a fleet, clients and a seeded nemesis. The nemesis cuts links in one or both directions, resets
+// connections, drops and duplicates requests, slows the network, slows or hangs disks, and stops sidecars, which
+// restart on new addresses with or without their data. A seed fixes the faults but not goroutine scheduling, so a
+// failure may take a few runs to reproduce:
 //
-//	CHAOS_SEED=7 go test -run Chaos -count 20 ./replicate   one seed again
-//	E2E_LONG=1 go test -run Chaos -timeout 1h ./replicate    more seeds, longer, and at the pace of a real cluster
+//	CHAOS_SEED=7 go test -run Chaos -count 20 ./replicate
+//
+// For more seeds, longer runs and production timing:
+//
+//	E2E_LONG=1 go test -run Chaos -timeout 1h ./replicate
 const (
 	chaosSeed    = "CHAOS_SEED"
-	chaosClients = 7 // each other one writes
+	chaosClients = 7 // every other client writes
 	chaosKeys    = 3
 )
 
-// quick is a cluster with short times; at the pace of a real one 2 s here take 15.
+// quick has shortened timing: what takes 2s with it takes 15s in production.
 var (
 	quickRoles = roleTiming{
 		stable: 500 * time.Millisecond, steady: 100 * time.Millisecond, replacement: 200 * time.Millisecond, dead: 700 * time.Millisecond, deadUnreplaced: 3 * time.Second,
@@ -57,20 +60,20 @@ func TestChaosLosesNothingAndHealsByItself(t *testing.T) {
 		seed := first + uint64(i)
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
-			// The size is the seed's too, so that a seed says all.
+			// The seed also determines the cluster size, so that it fully describes a run.
 			newChaos(t, seed, sizes[seed%uint64(len(sizes))], lasting, long && seed%3 == 0).run()
 		})
 	}
 }
 
-// chaos is one run.
+// chaos is one run of the chaos test.
 type chaos struct {
 	*fleet
 	check   *chaosCheck
 	seed    uint64
-	rnd     *rand.Rand // the nemesis's
+	rnd     *rand.Rand // used by the nemesis
 	lasting time.Duration
-	real    bool // the pace of a real cluster
+	real    bool // use production timing
 	net     *chaosNet
 	disks   []*chaosDisk
 	slots   []atomic.Pointer[sidecar]
@@ -124,7 +127,7 @@ func (c *chaos) run() {
 	c.check.linearizable()
 }
 
-// start starts the sidecar of a slot, with what is in its directory; the first founds the cluster.
+// start starts the sidecar of a slot on its existing directory. The first one bootstraps the cluster.
 func (c *chaos) start(slot int) {
 	c.Helper()
 	if c.dirs[slot] == "" {
@@ -133,9 +136,9 @@ func (c *chaos) start(slot int) {
 	startTime := time.Now()
 	c.all = slices.DeleteFunc(c.all, func(s *sidecar) bool { return s.ended() })
 	s := c.add(c.dirs[slot], func(_ int, config *Config) {
-		config.Fsync = c.real // nobody pulls the plug
+		config.Fsync = c.real // power failures are not simulated
 		if c.founded {
-			// Some address to join is named even if no sidecar is there, or one never added would found a cluster.
+			// Always give a join address, even a dead one. Otherwise a node that was never added would bootstrap.
 			config.Cluster.Join = append(config.Cluster.Join, "127.0.0.1:1")
 		}
 		config.RaftTimeout = 300 * time.Millisecond
@@ -158,7 +161,7 @@ func (c *chaos) start(slot int) {
 	c.note("started %d in %v", slot, time.Since(startTime).Round(time.Millisecond))
 }
 
-// living are those that run.
+// living returns the running sidecars.
 func (c *chaos) living() (all []*sidecar) {
 	for i := range c.slots {
 		if s := c.slots[i].Load(); s != nil && !s.ended() {
@@ -168,7 +171,7 @@ func (c *chaos) living() (all []*sidecar) {
 	return all
 }
 
-// by finds a running one.
+// by returns the running sidecar with the given ID.
 func (c *chaos) by(id raft.ServerID) *sidecar {
 	for _, s := range c.living() {
 		if s.n.ID() == string(id) {
@@ -178,8 +181,8 @@ func (c *chaos) by(id raft.ServerID) *sidecar {
 	return nil
 }
 
-// healthy says that the newest configuration has its full number of voters and standbys, and all of them run and answer.
-// Then one of them may be lost: none is about to be demoted.
+// healthy reports whether the latest configuration has all its voters and standbys, and all are running and responding.
+// One of them can then be lost safely, since none is about to be demoted.
 func (c *chaos) healthy() bool {
 	for _, s := range c.living() {
 		if r := s.n.running.Load(); s.active() && r != nil && c.healthyBy(s, r) {
@@ -207,8 +210,7 @@ func (c *chaos) healthyBy(s *sidecar, r *replica) bool {
 	return voters == 3 && len(servers) == len(c.slots)
 }
 
-// client writes or reads, one operation after the other, mostly through whoever believes to be active, be that true or
-// not.
+// client performs reads or writes sequentially, mostly through a sidecar that believes it is active, rightly or not.
 func (c *chaos) client(number int, stop <-chan struct{}) {
 	rnd := rand.New(rand.NewPCG(c.seed, uint64(number)+1))
 	for {
@@ -234,7 +236,7 @@ func (c *chaos) client(number int, stop <-chan struct{}) {
 	}
 }
 
-// settle makes a last write and reads by all, and waits until every replica has the active one's data.
+// settle performs a final write and reads, then waits until every replica has the active sidecar's data.
 func (c *chaos) settle() {
 	c.Helper()
 	c.await("last write", func() bool {
@@ -252,13 +254,13 @@ func (c *chaos) settle() {
 	}
 }
 
-// note writes a line of the script.
+// note adds a line to the record of the run.
 func (c *chaos) note(format string, args ...any) {
 	c.script = append(c.script, fmt.Sprintf("%8.3fs ", time.Since(c.check.began).Seconds())+fmt.Sprintf(format, args...))
 }
 
-// step is one action of the nemesis: a process or none, a network fault or none, a disk fault or none, all at once, for a
-// while; then all is well for a shorter one.
+// step is one round of the nemesis. It injects at most one process, network and disk fault each, all at once, and then
+// lets the cluster recover for a shorter time.
 func (c *chaos) step() {
 	n := len(c.slots)
 	process, network, disk := c.rnd.IntN(8), c.rnd.IntN(14), c.rnd.IntN(6)
@@ -277,7 +279,7 @@ func (c *chaos) step() {
 	}
 	time.Sleep(hold)
 	c.calmDisks()
-	if c.rnd.IntN(2) == 0 { // sometimes they come back into the fault
+	if c.rnd.IntN(2) == 0 { // sometimes restart them while the fault is still present
 		c.calm()
 	}
 	for _, slot := range stopped {
@@ -287,7 +289,7 @@ func (c *chaos) step() {
 	time.Sleep(pause)
 }
 
-// calm ends the faults of network and disks.
+// calm clears all network and disk faults.
 func (c *chaos) calm() {
 	c.net.mend()
 	c.calmDisks()
@@ -299,7 +301,7 @@ func (c *chaos) calmDisks() {
 	}
 }
 
-// process stops sidecars, and gives their slots.
+// process injects a process fault and returns the slots of the sidecars that it stopped.
 func (c *chaos) process(kind int) (stopped []int) {
 	n := len(c.slots)
 	victim := c.rnd.IntN(n)
@@ -311,13 +313,13 @@ func (c *chaos) process(kind int) (stopped []int) {
 		stopped = []int{victim}
 	case 1: // several, perhaps all
 		stopped = c.rnd.Perm(n)[:1+c.rnd.IntN(n)]
-	case 2, 3: // one for good: another starts in its place
+	case 2, 3: // one permanently, replaced by a new node
 		if !c.healthy() {
 			return nil
 		}
 		stopped = []int{victim}
 		c.dirs[victim] = ""
-	case 4: // the active one gives up its term
+	case 4: // the active sidecar resigns
 		if s := c.slots[victim].Load(); s != nil {
 			s.mu.Lock()
 			term := s.term
@@ -325,7 +327,7 @@ func (c *chaos) process(kind int) (stopped []int) {
 			c.note("%d resigns term %d", victim, term)
 			s.n.Resign(term)
 		}
-	case 5: // its log is cut: who lacks what was in it needs a snapshot
+	case 5: // compact its log, so that lagging replicas need a snapshot
 		c.snapshot(victim)
 	}
 	for _, slot := range stopped {
@@ -350,28 +352,28 @@ func (c *chaos) snapshot(slot int) {
 	c.note("snapshot on %d: %v", slot, err)
 }
 
-// network disturbs the links between two sidecars, or between one and all others.
+// network injects a fault between two sidecars, or between one and all others.
 func (c *chaos) network(kind, a, b int) {
-	lossy := wayFaults{drop: 5 + c.rnd.IntN(40), double: c.rnd.IntN(50)}
-	slow := wayFaults{delay: time.Duration(1+c.rnd.IntN(80)) * time.Millisecond}
-	cut := wayFaults{cut: true}
+	lossy := linkFaults{drop: 5 + c.rnd.IntN(40), double: c.rnd.IntN(50)}
+	slow := linkFaults{delay: time.Duration(1+c.rnd.IntN(80)) * time.Millisecond}
+	cut := linkFaults{cut: true}
 	switch kind {
 	case 0:
 		c.note("%d is cut off", a)
 		c.around(a, cut, cut)
 	case 1:
 		c.note("%d is heard by nobody", a)
-		c.around(a, cut, wayFaults{})
+		c.around(a, cut, linkFaults{})
 	case 2:
 		c.note("%d hears nobody", a)
-		c.around(a, wayFaults{}, cut)
+		c.around(a, linkFaults{}, cut)
 	case 3:
 		c.note("%d does not hear %d", b, a)
-		c.net.set(way{a, b}, cut)
+		c.net.set(slotLink{a, b}, cut)
 	case 4:
 		c.note("%d and %d are parted", a, b)
-		c.net.set(way{a, b}, cut)
-		c.net.set(way{b, a}, cut)
+		c.net.set(slotLink{a, b}, cut)
+		c.net.set(slotLink{b, a}, cut)
 	case 5:
 		c.note("%d is slow: %+v", a, slow)
 		c.around(a, slow, slow)
@@ -383,7 +385,7 @@ func (c *chaos) network(kind, a, b int) {
 	case 8:
 		c.note("connections between %d and %d are reset", a, b)
 		c.net.reset(a, b)
-	case 9, 10: // cut off while it is active, and another is elected before it has noticed
+	case 9, 10: // isolate the active sidecar, so that another is elected before it notices
 		c.usurp(b)
 	case 11: // a majority is cut off from the rest
 		side := c.rnd.Perm(len(c.slots))
@@ -391,8 +393,8 @@ func (c *chaos) network(kind, a, b int) {
 		c.note("%v and %v are parted", side[:half], side[half:])
 		for _, x := range side[:half] {
 			for _, y := range side[half:] {
-				c.net.set(way{x, y}, cut)
-				c.net.set(way{y, x}, cut)
+				c.net.set(slotLink{x, y}, cut)
+				c.net.set(slotLink{y, x}, cut)
 			}
 		}
 	}
@@ -403,25 +405,25 @@ func (c *chaos) usurp(transferee int) {
 	for i := range c.slots {
 		if old := c.slots[i].Load(); i != transferee && old.active() && !s.ended() {
 			c.note("%d, which is active, is cut off, and %d stands for election", i, transferee)
-			c.around(i, wayFaults{cut: true}, wayFaults{cut: true})
+			c.around(i, linkFaults{cut: true}, linkFaults{cut: true})
 			if r := s.n.running.Load(); r != nil {
-				go r.transport.campaign(r.id) // until raft hears it, which may be writing to a hanging disk
+				go r.transport.campaign(r.id) // may block while raft is writing to a hung disk
 			}
 		}
 	}
 }
 
-// around sets the faults of all ways from and to a slot.
-func (c *chaos) around(slot int, from, to wayFaults) {
+// around sets the faults on all links from and to a slot.
+func (c *chaos) around(slot int, from, to linkFaults) {
 	for other := range c.slots {
 		if other != slot {
-			c.net.set(way{slot, other}, from)
-			c.net.set(way{other, slot}, to)
+			c.net.set(slotLink{slot, other}, from)
+			c.net.set(slotLink{other, slot}, to)
 		}
 	}
 }
 
-// disk says whether it hangs.
+// disk injects a disk fault and reports whether the disk hangs.
 func (c *chaos) disk(kind, slot int) (hangs bool) {
 	switch kind {
 	case 0:

@@ -16,26 +16,26 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
-// chaosCheck watches all sidecars of a fleet, and keeps the history seen by clients.
+// chaosCheck observes all sidecars of a fleet and records the clients' history.
 type chaosCheck struct {
 	*testing.T
 	began time.Time
 
 	mu      sync.Mutex
-	active  map[uint64]string // term → who was active in it
-	entries map[uint64]string // raft's index → what was applied or ignored there
+	active  map[uint64]string // term → active node
+	entries map[uint64]string // raft index → entry applied or ignored there
 	at      map[*sidecar]uint64
 	ops     []chaosOp
 	refused map[string]bool // values that were certainly not appended
 }
 
-// chaosOp is one operation on the register of a key. A read has an outcome or is left out.
+// chaosOp is one operation on a key's register. Failed reads are omitted.
 type chaosOp struct {
 	client         int
 	key, value     string
 	write, known   bool
 	call, returned time.Duration
-	term, index    uint64 // of a write that was acknowledged
+	term, index    uint64 // set for an acknowledged write
 	node           string
 }
 
@@ -45,8 +45,8 @@ func newChaosCheck(t *testing.T) *chaosCheck {
 	}
 }
 
-// observe gets every event of every sidecar: no two are active in one term, and at one place of the log there is one entry,
-// which counts on all replicas or on none.
+// observe checks every event of every sidecar: each term has at most one active node, and each index has one entry,
+// which all replicas apply or all ignore.
 func (c *chaosCheck) observe(s *sidecar, e Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -84,7 +84,7 @@ func describeEntry(e Event) string {
 	return b.String()
 }
 
-// inSync gives the term in which a sidecar leads, and who is in sync there.
+// inSync returns the term that s leads and its in-sync replicas.
 func inSync(s *sidecar) (term uint64, ids []raft.ServerID) {
 	r := s.n.running.Load()
 	if r == nil {
@@ -106,8 +106,8 @@ func inSync(s *sidecar) (term uint64, ids []raft.ServerID) {
 	return term, ids
 }
 
-// write appends through a sidecar. What is acknowledged is on every replica that was in sync all the while: whoever
-// leaves the set stays out for seconds.
+// write appends through a sidecar. An acknowledged write must be on every replica that was in sync both before and
+// after it. Such a replica was in sync throughout, because rejoining takes seconds.
 func (c *chaosCheck) write(client int, s *sidecar, living func(id raft.ServerID) *sidecar, key, value string) {
 	records := []Record{{Partition: 0, Key: []byte(key), Value: []byte(value)}, {Partition: 1, Key: []byte(key), Value: []byte(value)}}
 	call := &appendCall{records: records, done: make(chan error, 1)}
@@ -136,7 +136,7 @@ func (c *chaosCheck) write(client int, s *sidecar, living func(id raft.ServerID)
 	c.ops = append(c.ops, op)
 }
 
-// has holds a replica to an acknowledgement.
+// has checks that a replica has an acknowledged write.
 func (c *chaosCheck) has(s *sidecar, index uint64, value string) {
 	if s == nil {
 		return
@@ -150,7 +150,7 @@ func (c *chaosCheck) has(s *sidecar, index uint64, value string) {
 	}
 }
 
-// read reads through a sidecar, behind a fence.
+// read reads through a sidecar and records the operation.
 func (c *chaosCheck) read(client int, s *sidecar, key string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
@@ -166,7 +166,7 @@ func (c *chaosCheck) read(client int, s *sidecar, key string) bool {
 	return true
 }
 
-// read gives what was applied, behind a fence.
+// read returns the applied value of key, after a read barrier.
 func (s *sidecar) read(ctx context.Context, key string) (string, error) {
 	s.mu.Lock()
 	term := s.term
@@ -192,7 +192,7 @@ func (s *sidecar) read(ctx context.Context, key string) (string, error) {
 	return s.state[key], nil
 }
 
-// registers is the model: one register for each key.
+// registers is the porcupine model: one register per key.
 var registers = porcupine.Model{
 	Partition: func(history []porcupine.Operation) (parts [][]porcupine.Operation) {
 		byKey := map[string][]porcupine.Operation{}
@@ -222,7 +222,7 @@ var registers = porcupine.Model{
 	},
 }
 
-// chaosCopy is a sidecar's data at the end.
+// chaosCopy is a replica's data at the end of a run.
 type chaosCopy struct {
 	latest map[string]string
 	log    map[int32][]store.Stored
@@ -240,7 +240,7 @@ func (c *chaosCheck) copyOf(s *sidecar) chaosCopy {
 	}
 	for _, p := range []int32{0, 1} {
 		err := s.n.Read(p, 0, func(r store.Stored) bool {
-			r.Time = time.Time{} // when this replica placed it
+			r.Time = time.Time{} // differs between replicas
 			held.log[p] = append(held.log[p], r)
 			return true
 		})
@@ -251,8 +251,8 @@ func (c *chaosCheck) copyOf(s *sidecar) chaosCopy {
 	return held
 }
 
-// compare checks the data of all replicas once they have caught up: the same records at the same positions, without a gap,
-// nothing twice, everything acknowledged, nothing refused.
+// compare checks all replicas once they have caught up. They must have the same records at the same offsets, with no
+// gaps or duplicates, including every acknowledged write and no rejected one.
 func (c *chaosCheck) compare(all []*sidecar) {
 	c.Helper()
 	var first chaosCopy
@@ -282,7 +282,7 @@ func (c *chaosCheck) compare(all []*sidecar) {
 	c.held(first)
 }
 
-// held holds one copy to what clients were told.
+// held checks one replica against the results that clients received.
 func (c *chaosCheck) held(copied chaosCopy) {
 	c.Helper()
 	c.mu.Lock()
@@ -309,19 +309,19 @@ func (c *chaosCheck) held(copied chaosCopy) {
 			c.Errorf("%s=%s was acknowledged by %s at entry %d of term %d, and is lost", op.key, op.value, op.node, op.index, op.term)
 		}
 		if op.write && !op.known && there == 0 && !c.seen(op.value) {
-			continue // it was never appended: the checker need not try to place it
+			continue // never appended, so the checker need not order it
 		}
 		kept = append(kept, op)
 	}
 	c.ops = kept
 }
 
-// seen says whether a read returned a value; mu is held.
+// seen reports whether any read returned value. The caller must hold mu.
 func (c *chaosCheck) seen(value string) bool {
 	return slices.ContainsFunc(c.ops, func(op chaosOp) bool { return !op.write && op.value == value })
 }
 
-// linearizable gives the history to porcupine.
+// linearizable checks the history with porcupine.
 func (c *chaosCheck) linearizable() {
 	c.Helper()
 	var history []porcupine.Operation

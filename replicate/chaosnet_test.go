@@ -10,40 +10,40 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// chaosNet is the network between the sidecars of a fleet. Each has a slot, which outlives it: its next sidecar, with any id
-// and address, has the same faults.
+// chaosNet is the network between the sidecars of a fleet. Faults apply to slots rather than sidecars, so a restarted
+// sidecar has the same faults whatever its ID and address.
 //
-// A cut way loses packets: written data arrives when it is mended, late but in order; the end of a connection goes
-// unnoticed; and no connection begins, which needs both ways. Gossip's packets are lost for good.
+// A cut link behaves like packet loss. TCP data arrives late but in order once it is restored, a close goes unnoticed,
+// and new connections, which need both directions, cannot be established. Gossip packets are dropped.
 type chaosNet struct {
 	stop chan struct{}
 
 	mu      sync.Mutex
-	changed chan struct{} // closed when any of the following has changed
+	changed chan struct{} // closed when any field below changes
 	slots   map[string]int
-	ways    map[way]wayFaults
+	ways    map[slotLink]linkFaults
 	open    map[*chaosConn]struct{}
 }
 
-type way struct{ from, to int }
+type slotLink struct{ from, to int }
 
-// wayFaults are the faults of one way. Drop and double are chances, of a raft request, of 100.
-type wayFaults struct {
+// linkFaults are the faults in one direction. drop and double are percentages of raft requests.
+type linkFaults struct {
 	cut          bool
 	delay        time.Duration
 	drop, double int
 }
 
-// chaosConn is one connection, with both ends in our hands.
+// chaosConn is a proxied connection.
 type chaosConn struct {
-	way       // of who has dialled
+	slotLink  // from the dialer to the listener
 	near, far net.Conn
 }
 
 func newChaosNet() *chaosNet {
 	return &chaosNet{
 		stop: make(chan struct{}), changed: make(chan struct{}),
-		slots: map[string]int{}, ways: map[way]wayFaults{}, open: map[*chaosConn]struct{}{},
+		slots: map[string]int{}, ways: map[slotLink]linkFaults{}, open: map[*chaosConn]struct{}{},
 	}
 }
 
@@ -63,8 +63,8 @@ func (c *chaosNet) slot(name string) (int, bool) {
 	return slot, known
 }
 
-// set changes the faults of a way; zero faults mend it.
-func (c *chaosNet) set(w way, f wayFaults) {
+// set changes the faults of a link. The zero value restores it.
+func (c *chaosNet) set(w slotLink, f linkFaults) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ways[w] = f
@@ -80,14 +80,14 @@ func (c *chaosNet) mend() {
 	c.changed = make(chan struct{})
 }
 
-func (c *chaosNet) faults(w way) (f wayFaults, changed <-chan struct{}) {
+func (c *chaosNet) faults(w slotLink) (f linkFaults, changed <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.ways[w], c.changed
 }
 
-// pass waits until a way is open; false: the test is over, or done is closed.
-func (c *chaosNet) pass(w way, done <-chan struct{}) bool {
+// pass waits until a link is open. It returns false if the test ends or done is closed.
+func (c *chaosNet) pass(w slotLink, done <-chan struct{}) bool {
 	for {
 		f, changed := c.faults(w)
 		if !f.cut {
@@ -103,23 +103,23 @@ func (c *chaosNet) pass(w way, done <-chan struct{}) bool {
 	}
 }
 
-// reset breaks every connection between two slots, as a device in the middle that has forgotten them would.
+// reset breaks every connection between two slots, like a middlebox that has lost its state.
 func (c *chaosNet) reset(a, b int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for conn := range c.open {
-		if conn.way == (way{a, b}) || conn.way == (way{b, a}) {
+		if conn.slotLink == (slotLink{a, b}) || conn.slotLink == (slotLink{b, a}) {
 			_ = conn.near.Close()
 			_ = conn.far.Close()
 		}
 	}
 }
 
-// dialer is how the sidecar in a slot dials.
+// dialer returns the dial function for a slot.
 func (c *chaosNet) dialer(from int) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		to, known := c.slot(addr)
-		there, back := way{from, to}, way{to, from}
+		there, back := slotLink{from, to}, slotLink{to, from}
 		if known && !(c.pass(there, ctx.Done()) && c.pass(back, ctx.Done())) {
 			return nil, &net.OpError{Op: "dial", Net: network, Err: context.DeadlineExceeded}
 		}
@@ -133,7 +133,7 @@ func (c *chaosNet) dialer(from int) func(ctx context.Context, network, addr stri
 			_ = far.Close()
 			return nil, err
 		}
-		conn := &chaosConn{way: there, near: ours, far: far}
+		conn := &chaosConn{slotLink: there, near: ours, far: far}
 		c.mu.Lock()
 		c.open[conn] = struct{}{}
 		c.mu.Unlock()
@@ -150,7 +150,7 @@ func (c *chaosNet) dialer(from int) func(ctx context.Context, network, addr stri
 	}
 }
 
-// loopbackPair is a connection with both its ends.
+// loopbackPair returns both ends of a loopback connection.
 func loopbackPair(ctx context.Context) (ours, theirs net.Conn, err error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -168,9 +168,10 @@ func loopbackPair(ctx context.Context) (ours, theirs net.Conn, err error) {
 	return ours, theirs, nil
 }
 
-// pump carries one direction. When its source ends, its sink is closed once the way is open, for both directions: half a
-// connection is of no use to a peer. A lost sink says nothing: the other pump notices it.
-func (c *chaosNet) pump(w way, from, to net.Conn) {
+// pump copies one direction of a connection. When the source ends, it waits for the link to be open and closes the sink
+// completely, since peers have no use for a half-open connection. Write errors are left for the opposite pump to
+// notice.
+func (c *chaosNet) pump(w slotLink, from, to net.Conn) {
 	defer to.Close()
 	defer c.pass(w, nil)
 	buf := make([]byte, 64<<10)
@@ -195,17 +196,17 @@ func (c *chaosNet) pump(w way, from, to net.Conn) {
 	}
 }
 
-// gossipCut is the fault of gossip in a slot.
+// gossipCut returns the gossip partition function for a slot.
 func (c *chaosNet) gossipCut(from int) func(addr string) bool {
 	return func(addr string) bool {
 		to, known := c.slot(addr)
-		f, _ := c.faults(way{from, to})
+		f, _ := c.faults(slotLink{from, to})
 		return known && f.cut
 	}
 }
 
-// chaosFaults are those of raft's requests in a slot: dropped, sent twice, or without an answer. Cuts and delays are on the
-// connections.
+// chaosFaults drops or duplicates a slot's raft requests and drops responses. Cuts and delays apply to connections
+// instead.
 type chaosFaults struct {
 	*chaosNet
 	from int
@@ -216,7 +217,7 @@ func (f chaosFaults) request(to raft.ServerID) int {
 	if !known {
 		return 1
 	}
-	faults, _ := f.chaosNet.faults(way{f.from, slot})
+	faults, _ := f.chaosNet.faults(slotLink{f.from, slot})
 	switch {
 	case rand.IntN(100) < faults.drop:
 		return 0
@@ -231,15 +232,15 @@ func (f chaosFaults) response(from raft.ServerID) bool {
 	if !known {
 		return true
 	}
-	faults, _ := f.chaosNet.faults(way{slot, f.from})
+	faults, _ := f.chaosNet.faults(slotLink{slot, f.from})
 	return rand.IntN(100) >= faults.drop
 }
 
-// chaosDisk is the disk of a slot, as raft's log sees it.
+// chaosDisk simulates the disk under a slot's raft log.
 type chaosDisk struct {
 	mu   sync.Mutex
-	slow time.Duration // each write
-	hung chan struct{} // writes wait until it is closed; nil: they do not
+	slow time.Duration // delay per write
+	hung chan struct{} // if set, writes block until it is closed
 }
 
 func (d *chaosDisk) set(slow time.Duration, hang bool) {

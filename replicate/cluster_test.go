@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// sidecar drives a Node like a coordinator, on its own goroutine: it takes events and, while active, appends what the test
-// requests.
+// sidecar drives a Node as the coordinator would, on its own goroutine. It receives events and, while active, appends
+// what the test requests.
 type sidecar struct {
 	*testing.T
 	dir     string
@@ -20,26 +20,26 @@ type sidecar struct {
 	n       *Node
 	appends chan *appendCall
 	done    chan struct{}
-	observe func(*sidecar, Event) // gets each event before it is handled; may be nil
+	observe func(*sidecar, Event) // if set, called before each event is handled
 
 	mu    sync.Mutex
-	term  uint64 // active in it; 0: not
+	term  uint64 // the term in which it is active, or 0
 	state map[string]string
 }
 
-// appendCall is one entry to be appended; done gets nil once it is applied and stored.
+// appendCall is a request to append one entry. done receives nil once the entry is applied and stored.
 type appendCall struct {
 	records []Record
 	done    chan error
-	index   uint64 // raft's, once done has got nil
+	index   uint64 // raft index; valid once done has received nil
 
 	sequence uint64
-	stored   bool // no Stored has to be waited for
+	stored   bool // no need to wait for a Stored event
 }
 
 var (
 	errNotActive = errors.New("not active")             // nothing was appended
-	errUnknown   = errors.New("the outcome is unknown") // it may have been
+	errUnknown   = errors.New("the outcome is unknown") // the entry may have been appended
 )
 
 func startSidecar(t *testing.T, c Config, observe func(*sidecar, Event)) *sidecar {
@@ -55,7 +55,7 @@ func startSidecar(t *testing.T, c Config, observe func(*sidecar, Event)) *sideca
 	return s
 }
 
-// stop ends it like a kill, as far as the others can see; the store is flushed.
+// stop stops the sidecar. Its peers see a crash, but the store is flushed.
 func (s *sidecar) stop() {
 	if err := s.n.Close(); err != nil {
 		s.Error(err)
@@ -91,12 +91,12 @@ func (s *sidecar) run() {
 	}
 }
 
-// activation is run's knowledge of its active term.
+// activation is run's state for the active term.
 type activation struct {
 	*sidecar
 	term, sequence, stored uint64
-	queue                  []*appendCall // those without an outcome, in their order
-	next                   *Entry        // to be offered
+	queue                  []*appendCall // pending calls, in order
+	next                   *Entry        // the next entry to propose
 }
 
 // fail ends the term.
@@ -152,7 +152,7 @@ func (a *activation) handle(e Event) {
 	}
 }
 
-// settle answers calls whose entries are applied and stored.
+// settle completes the calls whose entries are applied and stored.
 func (a *activation) settle() {
 	a.queue = slices.DeleteFunc(a.queue, func(call *appendCall) bool {
 		settled := call.index > 0 && (call.stored || call.index <= a.stored)
@@ -211,7 +211,7 @@ func (s *sidecar) append(ctx context.Context, key, value string) error {
 	return s.call(ctx, &appendCall{records: []Record{{Partition: 0, Key: []byte(key), Value: []byte(value)}}, done: make(chan error, 1)})
 }
 
-// call appends, and says what became of it: errNotActive is certainty that nothing did.
+// call appends an entry and returns the result. errNotActive guarantees that nothing was appended.
 func (s *sidecar) call(ctx context.Context, call *appendCall) error {
 	select {
 	case s.appends <- call:
@@ -228,8 +228,8 @@ func (s *sidecar) call(ctx context.Context, call *appendCall) error {
 	}
 }
 
-// inAHurry lets a fleet grow and heal in seconds. Only time-outs are shorter.
-var inAHurry = testHooks{
+// fastHooks shortens timeouts, and nothing else, so that a fleet grows and heals in seconds.
+var fastHooks = testHooks{
 	gossip: &gossipTiming{
 		minJoinRetry: 20 * time.Millisecond, maxJoinRetry: 200 * time.Millisecond, rejoin: time.Second, rejoinAfterFailure: time.Second,
 		coalesce: time.Millisecond, probe: 300 * time.Millisecond,
@@ -244,12 +244,12 @@ var inAHurry = testHooks{
 	},
 }
 
-// fleet is a cluster in this process, over loopback.
+// fleet is an in-process cluster that communicates over loopback.
 type fleet struct {
 	*testing.T
 	all     []*sidecar
 	observe func(*sidecar, Event)
-	log     lines // of all; shown if the test fails
+	log     lines // shared by all sidecars; printed if the test fails
 }
 
 func newFleet(t *testing.T, n int, change func(i int, c *Config)) *fleet {
@@ -266,15 +266,15 @@ func newFleet(t *testing.T, n int, change func(i int, c *Config)) *fleet {
 	return f
 }
 
-// add starts another one, which joins the existing ones; the first founds the cluster.
+// add starts a sidecar that joins the existing ones. The first one bootstraps the cluster.
 func (f *fleet) add(dir string, change func(i int, c *Config)) *sidecar {
 	f.Helper()
 	c := testConfig(dir)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.NewTextHandler(&f.log, &slog.HandlerOptions{Level: slog.LevelDebug})).With("sidecar", len(f.all))
 	}
-	// Its own name: the ports of one fleet may soon be another's.
-	c.Cluster = &ClusterConfig{Name: f.Name(), Gossip: "127.0.0.1:0", Peer: "127.0.0.1:0", MaxVoters: 3, hooks: inAHurry}
+	// Use a unique cluster name, because another fleet may reuse these ports.
+	c.Cluster = &ClusterConfig{Name: f.Name(), Gossip: "127.0.0.1:0", Peer: "127.0.0.1:0", MaxVoters: 3, hooks: fastHooks}
 	for _, s := range f.all {
 		if !s.ended() {
 			c.Cluster.Join = append(c.Cluster.Join, s.n.GossipAddr())
@@ -297,7 +297,7 @@ func (s *sidecar) ended() bool {
 	}
 }
 
-// await waits for a condition, generously: the machine may be slow.
+// await waits for a condition, with a generous timeout for slow machines.
 func (f *fleet) await(what string, ok func() bool) {
 	f.Helper()
 	for deadline := time.Now().Add(60 * time.Second); !ok(); time.Sleep(2 * time.Millisecond) {
@@ -314,7 +314,7 @@ func (f *fleet) await(what string, ok func() bool) {
 	}
 }
 
-// roles counts the living by role, as each reports.
+// roles counts the running sidecars by the role that each reports.
 func (f *fleet) roles() map[string]int {
 	roles := map[string]int{}
 	for _, s := range f.all {
@@ -325,7 +325,7 @@ func (f *fleet) roles() map[string]int {
 	return roles
 }
 
-// active returns the active one; it waits until there is one.
+// active waits for an active sidecar and returns it.
 func (f *fleet) active() *sidecar {
 	f.Helper()
 	var found *sidecar
@@ -341,7 +341,7 @@ func (f *fleet) active() *sidecar {
 	return found
 }
 
-// put appends on the active one, until it succeeds.
+// put appends through the active sidecar, retrying until it succeeds.
 func (f *fleet) put(key, value string) {
 	f.Helper()
 	f.await("append of "+key, func() bool {
@@ -351,7 +351,7 @@ func (f *fleet) put(key, value string) {
 	})
 }
 
-// stopped ends one of them, cleanly or as a crash would.
+// stopped stops s, gracefully if leave is set and otherwise like a crash.
 func (f *fleet) stopped(s *sidecar, leave bool) {
 	f.Helper()
 	if leave {
@@ -364,8 +364,8 @@ func (f *fleet) stopped(s *sidecar, leave bool) {
 	s.stop()
 }
 
-// ranked waits until so many of the living have each role.
-func (f *fleet) ranked(voters, standbys, forwarders int) {
+// awaitRoles waits until the running sidecars have the given role counts.
+func (f *fleet) awaitRoles(voters, standbys, forwarders int) {
 	f.Helper()
 	f.await(fmt.Sprintf("%d voters, %d standbys and %d forwarders", voters, standbys, forwarders), func() bool {
 		r := f.roles()
@@ -373,7 +373,7 @@ func (f *fleet) ranked(voters, standbys, forwarders int) {
 	})
 }
 
-// replaced ends a voter that is not active, like a crash, and waits until another has its place.
+// replaced crashes a voter that is not active and waits until it has been replaced.
 func (f *fleet) replaced() (victim *sidecar) {
 	f.Helper()
 	voters := f.roles()[RoleVoter]
@@ -389,7 +389,7 @@ func (f *fleet) replaced() (victim *sidecar) {
 	return victim
 }
 
-// configuration gives the roles by raft's configuration, as the active one knows it.
+// configuration returns the roles in the active sidecar's raft configuration.
 func (f *fleet) configuration() map[string]string {
 	found := map[string]string{}
 	for _, m := range f.active().n.Members() {
@@ -400,7 +400,7 @@ func (f *fleet) configuration() map[string]string {
 	return found
 }
 
-func TestThreeSidecarsBecomeThreeVotersByThemselves(t *testing.T) {
+func TestThreeSidecarsBecomeVoters(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
@@ -412,7 +412,7 @@ func TestThreeSidecarsBecomeThreeVotersByThemselves(t *testing.T) {
 	}
 }
 
-func TestKillOfTheActiveOneLosesNothingAndAnotherTakesOver(t *testing.T) {
+func TestFailoverLosesNothing(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
@@ -432,15 +432,15 @@ func TestTwoSidecarsAreAVoterAndAStandby(t *testing.T) {
 	f.await("copy on the standby", func() bool { return f.all[0].value("key") == "value" && f.all[1].value("key") == "value" })
 }
 
-// A replica that leaves waits for no client: none of them could take its place.
-func TestClientsOnlyForwardAndNobodyLeavesAnythingToThem(t *testing.T) {
+// A leaving replica does not wait for nodes with --role client, which cannot replace it.
+func TestClientRoleOnlyForwards(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 4, func(i int, c *Config) {
 		if i == 1 || i == 2 {
 			c.Dir, c.Cluster.Wish = "", WishClient
 		}
 	})
-	f.ranked(1, 1, 2) // the last to come is the standby
+	f.awaitRoles(1, 1, 2) // the last to join is the standby
 	f.put("key", "value")
 	f.await("clients to know who is active", func() bool {
 		_, one, _ := f.all[1].n.Active()
@@ -449,14 +449,14 @@ func TestClientsOnlyForwardAndNobodyLeavesAnythingToThem(t *testing.T) {
 	})
 	f.stopped(f.all[3], true)
 	f.stopped(f.all[0], true)
-	f.ranked(0, 0, 2)
+	f.awaitRoles(0, 0, 2)
 }
 
-// Also that of a leader who is none and wants to stay: it hands over.
-func TestAnchorsTakeTheVotesOfOthers(t *testing.T) {
+// This includes the vote of a leader that is not an anchor, which transfers leadership first.
+func TestAnchorsReplaceOtherVoters(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
-	f.ranked(3, 0, 0)
+	f.awaitRoles(3, 0, 0)
 	f.put("key", "value")
 	for range 3 {
 		f.add(t.TempDir(), func(_ int, c *Config) { c.Cluster.Wish = WishAnchor })
@@ -473,7 +473,7 @@ func TestAnchorsTakeTheVotesOfOthers(t *testing.T) {
 func TestSixSidecarsHaveThreeVotersTwoStandbysAndOneForwarder(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 6, nil)
-	f.ranked(3, 2, 1)
+	f.awaitRoles(3, 2, 1)
 	f.put("key", "value")
 	f.await("everyone to know who is active", func() bool {
 		active := f.active().n.ID()
@@ -485,10 +485,10 @@ func TestSixSidecarsHaveThreeVotersTwoStandbysAndOneForwarder(t *testing.T) {
 		return true
 	})
 	f.replaced()
-	f.ranked(3, 2, 0)
+	f.awaitRoles(3, 2, 0)
 }
 
-func TestExactlyOneOfThreeThatExpectEachOtherFoundsTheCluster(t *testing.T) {
+func TestExactlyOneExpectedNodeBootstraps(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, func(i int, c *Config) { c.Cluster.BootstrapExpect = 3 })
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
@@ -500,7 +500,7 @@ func TestExactlyOneOfThreeThatExpectEachOtherFoundsTheCluster(t *testing.T) {
 	}
 }
 
-func TestCleanExitsShrinkTheClusterToOneAndWhoComesBackIsTakenIn(t *testing.T) {
+func TestClusterShrinksToOneAndReadmitsNodes(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
@@ -538,7 +538,7 @@ func TestAWipedMemberComesBackAsANewNode(t *testing.T) {
 	f.await("copy", func() bool { return fresh.value("key") == "value" })
 }
 
-func TestAllRestartedWithOtherAddressesFindEachOther(t *testing.T) {
+func TestClusterReformsAfterRestartOnNewAddresses(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
@@ -548,7 +548,7 @@ func TestAllRestartedWithOtherAddressesFindEachOther(t *testing.T) {
 		f.stopped(s, false)
 	}
 	f.all = nil
-	for _, s := range old { // ports are new: each is bound to 0
+	for _, s := range old { // each binds port 0 and so gets new ports
 		f.add(s.dir, nil)
 	}
 	f.put("another", "value")

@@ -19,9 +19,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
-// The crash test kills a process with SIGKILL again and again. The child appends entries to one directory and writes a line
-// to its parent for each that was acknowledged; the parent kills it at a random moment, opens the directory itself, and
-// looks for everything that any child has acknowledged. CRASH_KILLS sets how many times.
+// The crash test repeatedly kills a child process with SIGKILL. The child appends entries to one directory and prints a
+// line for each acknowledged entry. The parent kills it at a random moment, opens the directory, and checks that
+// everything any child acknowledged is there. CRASH_KILLS sets the number of kills.
 const (
 	crashDir    = "REPLICATE_CRASH_DIR"
 	crashFirst  = "REPLICATE_CRASH_FIRST"
@@ -47,13 +47,13 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// crashValue is i, every other time a long one: so much is appended that kills come while badger's write-ahead log gets
-// blocks ahead of its use, and while badger starts the next.
+// crashValue returns the value for entry i. Every other value is long, so that kills also land while badger's
+// write-ahead log is being preallocated or rotated.
 func crashValue(i int) string {
 	return fmt.Sprintf("%0*d", i%2*(6<<10), i)
 }
 
-// crashRecords are the records of the i-th entry ever: three, so that an entry that was torn would be seen.
+// crashRecords returns the records of entry i. There are three, so that a torn entry is detected.
 func crashRecords(i int) []Record {
 	value := crashValue(i)
 	records := []Record{
@@ -102,7 +102,7 @@ func crashChild(dir string, first int, out io.Writer) error {
 			case e.Kind == Applied && e.Term == term:
 				fmt.Fprintln(out, number[e.Sequence])
 			case e.Kind == Failed, e.Kind == Inactive:
-				term = 0 // what was in flight is unknown: the parent takes it from the store
+				term = 0 // the outcome of entries in flight is unknown; the parent reads it from the store
 			}
 		}
 	}
@@ -150,13 +150,13 @@ func crashOnce(t *testing.T, dir string, first int, acked map[int]bool) {
 		defer timer.Stop()
 	}
 	for lines.Scan() {
-		if timer == nil { // from the first acknowledgement on; some kills come at once, some after flushes
+		if timer == nil { // start at the first acknowledgement; some kills come at once, some after flushes
 			timer = time.AfterFunc(time.Duration(rand.IntN(700))*time.Millisecond, kill)
 			defer timer.Stop()
 		}
 		n, err := strconv.Atoi(lines.Text())
 		if err != nil {
-			break // a line cut by the kill
+			break // a line truncated by the kill
 		}
 		acked[n] = true
 	}
@@ -166,8 +166,8 @@ func crashOnce(t *testing.T, dir string, first int, acked map[int]bool) {
 	}
 }
 
-// crashCheck opens the directory and returns the highest number of an entry in it. Every entry acknowledged must be
-// there, none twice, and whole; offsets have no gaps.
+// crashCheck opens the directory and returns the highest entry number in it. Every acknowledged entry must be present
+// exactly once and complete, and offsets must have no gaps.
 func crashCheck(t *testing.T, dir string, acked map[int]bool) int {
 	t.Helper()
 	h := openHarness(t, testConfig(dir))
@@ -230,7 +230,7 @@ func crashCheck(t *testing.T, dir string, acked map[int]bool) int {
 	return numbers[len(numbers)-1]
 }
 
-// The first start is also killed: the directory that it leaves must open, whatever was written by then.
+// A kill during the first start must leave a directory that opens, whatever had been written.
 func TestAKillDuringTheFirstStartLeavesADirectoryThatOpens(t *testing.T) {
 	rounds := 8
 	if v := os.Getenv(crashKills); v != "" {
@@ -243,7 +243,7 @@ func TestAKillDuringTheFirstStartLeavesADirectoryThatOpens(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		for wait := time.Now(); time.Since(wait) < 10*time.Second; { // from its first file on
+		for wait := time.Now(); time.Since(wait) < 10*time.Second; { // wait for its first file
 			if names, _ := os.ReadDir(dir); len(names) > 0 {
 				break
 			}

@@ -20,10 +20,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 )
 
-// A sidecar of --role client is a process of its own here, the others are no more than their gossip: 300 in all, or 40
-// unless E2E_LONG is set; two busy cores do not keep more alive in one process. What is measured is what they say at rest,
-// each, and what the one process takes.
-func TestAClientAmongHundredsCostsLittle(t *testing.T) {
+// This measures the idle gossip traffic per member and the resource use of one sidecar with --role client. That sidecar
+// runs as a separate process, and the other members run only gossip. There are 300 members with E2E_LONG and 40
+// without. Two busy cores cannot keep more alive in one process.
+func TestClientInLargeClusterCostsLittle(t *testing.T) {
 	size, rest := 40, 2*time.Second
 	if os.Getenv("E2E_LONG") != "" {
 		size, rest = 300, time.Minute
@@ -41,18 +41,18 @@ func TestAClientAmongHundredsCostsLittle(t *testing.T) {
 	if _, err := metrics.NewGlobal(config, said); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _, _ = metrics.NewGlobal(config, &metrics.BlackholeSink{}) }) // other tests have clocks of their own
+	t.Cleanup(func() { _, _ = metrics.NewGlobal(config, &metrics.BlackholeSink{}) }) // other tests use fake clocks
 	f := &fleet{T: t}
 	for range 3 {
 		f.add("", func(_ int, c *Config) { c.Cluster.Name, c.Cluster.hooks = "crowd", testHooks{} })
 	}
-	f.ranked(3, 0, 0)
+	f.awaitRoles(3, 0, 0)
 	known := f.all[0].n.GossipAddr()
 	timing := defaultGossipTiming
-	timing.coalesce = time.Second // nobody needs the list here
+	timing.coalesce = time.Second // the member list is not used here
 	var crowd []*gossip
 	t.Cleanup(func() {
-		var ending sync.WaitGroup // each takes a moment
+		var ending sync.WaitGroup // each close takes a moment
 		for _, g := range crowd {
 			ending.Go(func() { _ = g.close() })
 		}
@@ -66,7 +66,8 @@ func TestAClientAmongHundredsCostsLittle(t *testing.T) {
 			t.Fatal(err)
 		}
 		crowd = append(crowd, g)
-		f.await("newcomer to know the others", func() bool { return g.serf.NumNodes() > i }) // all at once would be too much for one machine
+		// starting all at once would overload the machine
+		f.await("newcomer to know the others", func() bool { return g.serf.NumNodes() > i })
 	}
 	kafka, err := kfake.NewCluster(kfake.NumBrokers(1))
 	if err != nil {
@@ -81,37 +82,38 @@ func TestAClientAmongHundredsCostsLittle(t *testing.T) {
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 	f.await("everybody to be known", func() bool { return len(f.all[0].n.Members()) == size })
 	if rest == time.Minute {
-		time.Sleep(100 * time.Second) // what is new is told on for a while, and the process gives back what its start took
+		time.Sleep(100 * time.Second) // let the join broadcasts die down and the process release its startup memory
 	}
 
-	// Each exchanges the whole list with another at intervals, and as often another with it: every 30 s, and 30 s more for each
-	// time that the members have doubled beyond 32 (memberlist's pushPullScale).
+	// Each member starts a push/pull every 30s, plus 30s for each doubling of the cluster beyond 32 members
+	// (memberlist's pushPullScale), and receives them at the same rate.
 	lists := math.MaxFloat64
-	for range 5 { // others may do so meanwhile
-		before := spoken(said, "tcp")
+	for range 5 { // other push/pulls may happen at the same time
+		before := gossipBytesSent(said, "tcp")
 		if _, err := crowd[0].serf.Memberlist().Join([]string{known}); err != nil {
-			t.Log(err) // hundreds in one process may be too busy to answer
+			t.Log(err) // with hundreds in one process, a member may be too busy to respond
 			continue
 		}
-		lists = min(lists, spoken(said, "tcp")-before)
+		lists = min(lists, gossipBytesSent(said, "tcp")-before)
 	}
-	lists *= 300 / float64(size) / (30 * (1 + math.Ceil(math.Log2(300./32)))) // if there were 300
+	lists *= 300 / float64(size) / (30 * (1 + math.Ceil(math.Log2(300./32)))) // extrapolate to 300 members
 
-	packetsBefore, startTime := spoken(said, "udp"), time.Now()
-	_, _, cpu := taken(t, cmd.Process.Pid)
+	packetsBefore, startTime := gossipBytesSent(said, "udp"), time.Now()
+	_, _, cpu := processUsage(t, cmd.Process.Pid)
 	time.Sleep(rest)
-	resident, own, used := taken(t, cmd.Process.Pid)
+	resident, own, used := processUsage(t, cmd.Process.Pid)
 	seconds := time.Since(startTime).Seconds()
-	packets, millicores := (spoken(said, "udp")-packetsBefore)/seconds/float64(size-1), (used-cpu).Seconds()*1000/seconds
+	packets, millicores := (gossipBytesSent(said, "udp")-packetsBefore)/seconds/float64(size-1), (used-cpu).Seconds()*1000/seconds
 	t.Logf("of %d sidecars each says %.0f bytes a second in packets, and of 300 each would say %.0f in lists (goal 2000); a client takes %.1f MB (goal 25), %.1f of them its own, and %.1f millicores (goal 3)",
 		size, packets, lists, float64(resident)/1e6, float64(own)/1e6, millicores)
-	if lists > 2000 || own > 15e6 || rest == time.Minute && millicores > 100 { // a busy machine is no reason to fail, and neither are the newest's news
+	// CPU is checked only in the long run, because a busy machine or recent joins inflate it
+	if lists > 2000 || own > 15e6 || rest == time.Minute && millicores > 100 {
 		t.Error("that is far too much")
 	}
 }
 
-// spoken is how many bytes all gossip of this process has sent.
-func spoken(sink *metrics.InmemSink, by string) (sum float64) {
+// gossipBytesSent returns the number of gossip bytes sent in this process.
+func gossipBytesSent(sink *metrics.InmemSink, by string) (sum float64) {
 	for _, interval := range sink.Data() {
 		for name, counter := range interval.Counters {
 			if strings.HasSuffix(name, "memberlist."+by+".sent") {
@@ -122,9 +124,9 @@ func spoken(sink *metrics.InmemSink, by string) (sum float64) {
 	return sum
 }
 
-// taken returns a process's bytes in memory, how many of them are no file pages, and its processor time. The kernel decides how
-// much of its program is in memory: megabytes more if the linker has just written it.
-func taken(t *testing.T, pid int) (resident, own int, cpu time.Duration) {
+// processUsage returns a process's resident memory, the part of it that is not file-backed, and its CPU time. The
+// file-backed part is up to the kernel, and is megabytes larger just after linking.
+func processUsage(t *testing.T, pid int) (resident, own int, cpu time.Duration) {
 	t.Helper()
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fakeElections is an elections with hands instead of raft; for use in a bubble.
-type fakeElections struct {
+// fakeElector is an elector with a fake raft, for use in a synctest bubble.
+type fakeElector struct {
 	elector
 	mu        sync.Mutex
 	leads     raft.ServerID
@@ -21,11 +21,11 @@ type fakeElections struct {
 	servers   []raft.Server
 	dead      []string
 	dials     int
-	campaigns []time.Duration // when
+	campaigns []time.Duration // when each campaign started
 }
 
-func newFakeElections(id raft.ServerID, voters ...raft.ServerID) *fakeElections {
-	f := &fakeElections{leads: "a", now: 7, follows: true}
+func newFakeElector(id raft.ServerID, voters ...raft.ServerID) *fakeElector {
+	f := &fakeElector{leads: "a", now: 7, follows: true}
 	for _, v := range voters {
 		f.servers = append(f.servers, raft.Server{ID: v})
 	}
@@ -58,7 +58,7 @@ func newFakeElections(id raft.ServerID, voters ...raft.ServerID) *fakeElections 
 	return f
 }
 
-func (f *fakeElections) is(t *testing.T, dials int, campaigns ...time.Duration) {
+func (f *fakeElector) is(t *testing.T, dials int, campaigns ...time.Duration) {
 	t.Helper()
 	time.Sleep(time.Second)
 	synctest.Wait()
@@ -67,30 +67,30 @@ func (f *fakeElections) is(t *testing.T, dials int, campaigns ...time.Duration) 
 	}
 }
 
-func TestVotersTryInTheOrderOfTheirIds(t *testing.T) {
+func TestVotersCampaignInIDOrder(t *testing.T) {
 	for id, rank := range map[raft.ServerID]time.Duration{"b": 0, "c": 1, "d": 2} {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFakeElections(id, "d", "c", "b", "a")
+			f := newFakeElector(id, "d", "c", "b", "a")
 			f.servers = append(f.servers, raft.Server{ID: "0", Suffrage: raft.Nonvoter})
 			f.dead = []string{"a"}
 			for range 3 { // all its connections close
 				f.connClosed("a")
 			}
-			f.is(t, 1, time.Millisecond+rank*electionStep) // a dial takes one
+			f.is(t, 1, time.Millisecond+rank*electionStep) // a dial takes 1ms
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		f := newFakeElections("d", "a", "b", "c", "d")
+		f := newFakeElector("d", "a", "b", "c", "d")
 		f.dead = []string{"a", "b", "c"} // missing voters are not waited for
 		f.connClosed("a")
 		f.is(t, 1, time.Millisecond)
 	})
 }
 
-// A voter that is still loading would lead, but not be active: it tries only after all others.
-func TestAVoterThatLoadsTriesLast(t *testing.T) {
+// A voter that is still loading could not serve requests, so it campaigns last.
+func TestLoadingVoterCampaignsLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFakeElections("b", "a", "b", "c", "d")
+		f := newFakeElector("b", "a", "b", "c", "d")
 		f.loading = func() bool { return true }
 		f.dead = []string{"a"}
 		f.connClosed("a")
@@ -98,8 +98,8 @@ func TestAVoterThatLoadsTriesLast(t *testing.T) {
 	})
 }
 
-func TestASilentLeaderIsReplacedByAVoterThatHasLoaded(t *testing.T) {
-	for range 10 { // by chance it would be either
+func TestSilentLeaderIsReplacedByLoadedVoter(t *testing.T) {
+	for range 10 { // repeat, since it could pass by chance
 		bubble(t, 3, 0, func(c *cluster) {
 			old, loads, loaded := c.members[0], c.members[1], c.members[2]
 			loads.loading.Store(true)
@@ -109,7 +109,7 @@ func TestASilentLeaderIsReplacedByAVoterThatHasLoaded(t *testing.T) {
 			}
 		})
 	}
-	bubble(t, 3, 0, func(c *cluster) { // if all load, one still leads
+	bubble(t, 3, 0, func(c *cluster) { // if all are loading, one is still elected
 		old := c.members[0]
 		for _, m := range c.members {
 			m.loading.Store(true)
@@ -123,19 +123,19 @@ func TestASilentLeaderIsReplacedByAVoterThatHasLoaded(t *testing.T) {
 	})
 }
 
-func TestNoElectionWithoutNeed(t *testing.T) {
-	for name, arrange := range map[string]func(f *fakeElections) (dials int){
-		"the process lives":         func(f *fakeElections) int { f.dead = nil; return 1 },
-		"not the leader's":          func(f *fakeElections) int { f.leads = "b"; return 0 },
-		"no leader is known":        func(f *fakeElections) int { f.leads = ""; return 0 },
-		"our own":                   func(f *fakeElections) int { f.leads, f.id = "a", "a"; return 0 },
-		"we do not vote":            func(f *fakeElections) int { f.servers[2].Suffrage = raft.Nonvoter; return 0 },
-		"we are no member any more": func(f *fakeElections) int { f.servers = f.servers[:2]; return 0 },
-		"we are a candidate":        func(f *fakeElections) int { f.follows = false; return 1 },
+func TestNoUnnecessaryElections(t *testing.T) {
+	for name, arrange := range map[string]func(f *fakeElector) (dials int){
+		"the process lives":         func(f *fakeElector) int { f.dead = nil; return 1 },
+		"not the leader's":          func(f *fakeElector) int { f.leads = "b"; return 0 },
+		"no leader is known":        func(f *fakeElector) int { f.leads = ""; return 0 },
+		"our own":                   func(f *fakeElector) int { f.leads, f.id = "a", "a"; return 0 },
+		"we do not vote":            func(f *fakeElector) int { f.servers[2].Suffrage = raft.Nonvoter; return 0 },
+		"we are no member any more": func(f *fakeElector) int { f.servers = f.servers[:2]; return 0 },
+		"we are a candidate":        func(f *fakeElector) int { f.follows = false; return 1 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFakeElections("c", "a", "b", "c")
+				f := newFakeElector("c", "a", "b", "c")
 				f.dead = []string{"a"}
 				dials := arrange(f)
 				f.connClosed("a")
@@ -143,13 +143,13 @@ func TestNoElectionWithoutNeed(t *testing.T) {
 			})
 		})
 	}
-	for name, happens := range map[string]func(f *fakeElections){
-		"a newer term was seen":   func(f *fakeElections) { f.now++ },
-		"a newer leader was seen": func(f *fakeElections) { f.leads = "b" },
+	for name, happens := range map[string]func(f *fakeElector){
+		"a newer term was seen":   func(f *fakeElector) { f.now++ },
+		"a newer leader was seen": func(f *fakeElector) { f.leads = "b" },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFakeElections("c", "a", "b", "c")
+				f := newFakeElector("c", "a", "b", "c")
 				f.dead = []string{"a"}
 				f.connClosed("a")
 				time.Sleep(20 * time.Millisecond)
@@ -162,15 +162,15 @@ func TestNoElectionWithoutNeed(t *testing.T) {
 	}
 }
 
-// A connection cut while the process lives, and right after it the process dies.
-func TestAConnectionThatClosesWhileWeLookIsLookedIntoToo(t *testing.T) {
+// A connection is cut while the leader is alive, and the leader dies right afterwards.
+func TestCloseDuringProbeTriggersAnotherProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFakeElections("b", "a", "b", "c")
+		f := newFakeElector("b", "a", "b", "c")
 		f.connClosed("a")
 		for range 5 {
 			f.connClosed("a")
 		}
-		time.Sleep(1500 * time.Microsecond) // the first look is over, the second is under way
+		time.Sleep(1500 * time.Microsecond) // the first probe has finished and the second is running
 		f.mu.Lock()
 		f.dead = []string{"a"}
 		f.mu.Unlock()
@@ -178,26 +178,26 @@ func TestAConnectionThatClosesWhileWeLookIsLookedIntoToo(t *testing.T) {
 	})
 }
 
-func TestARefusedCandidateIsFollowedByWhoeverRefusedIt(t *testing.T) {
+func TestVoterCampaignsAfterRefusingStaleCandidate(t *testing.T) {
 	behind := func(candidate string, term uint64) *raft.RequestVoteRequest {
 		return &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ID: []byte(candidate)}, Term: term, LastLogIndex: 99, LastLogTerm: 7, LeadershipTransfer: true}
 	}
 	for name, c := range map[string]struct {
-		arrange func(*fakeElections, *raft.RequestVoteRequest)
+		arrange func(*fakeElector, *raft.RequestVoteRequest)
 		tries   []time.Duration
 	}{
 		"its log lacks what ours has": {nil, []time.Duration{electionStep}},
-		"a stale one is told by term": {func(_ *fakeElections, v *raft.RequestVoteRequest) { v.LastLogIndex, v.LastLogTerm = 200, 6 }, []time.Duration{electionStep}},
-		"we had voted for another":    {func(_ *fakeElections, v *raft.RequestVoteRequest) { v.LastLogIndex = 100 }, nil},
-		"its log is longer":           {func(_ *fakeElections, v *raft.RequestVoteRequest) { v.LastLogTerm = 8 }, nil},
-		"it came by time-out":         {func(_ *fakeElections, v *raft.RequestVoteRequest) { v.LeadershipTransfer = false }, nil},
-		"it has won":                  {func(f *fakeElections, _ *raft.RequestVoteRequest) { f.leads = "b" }, nil},
-		"an older term":               {func(_ *fakeElections, v *raft.RequestVoteRequest) { v.Term = 6 }, nil},
-		"we do not vote":              {func(f *fakeElections, _ *raft.RequestVoteRequest) { f.servers[2].Suffrage = raft.Nonvoter }, nil},
+		"a stale one is told by term": {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.LastLogIndex, v.LastLogTerm = 200, 6 }, []time.Duration{electionStep}},
+		"we had voted for another":    {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.LastLogIndex = 100 }, nil},
+		"its log is longer":           {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.LastLogTerm = 8 }, nil},
+		"it came by time-out":         {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.LeadershipTransfer = false }, nil},
+		"it has won":                  {func(f *fakeElector, _ *raft.RequestVoteRequest) { f.leads = "b" }, nil},
+		"an older term":               {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.Term = 6 }, nil},
+		"we do not vote":              {func(f *fakeElector, _ *raft.RequestVoteRequest) { f.servers[2].Suffrage = raft.Nonvoter }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFakeElections("c", "a", "b", "c")
+				f := newFakeElector("c", "a", "b", "c")
 				f.leads, f.dead = "", []string{"zzz"}
 				v := behind("b", 7)
 				if c.arrange != nil {
@@ -211,9 +211,9 @@ func TestARefusedCandidateIsFollowedByWhoeverRefusedIt(t *testing.T) {
 	}
 }
 
-func TestARefusedCandidateThatWinsMeanwhileIsLeftAlone(t *testing.T) {
+func TestNoCampaignIfRefusedCandidateWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFakeElections("c", "a", "b", "c")
+		f := newFakeElector("c", "a", "b", "c")
 		f.leads = ""
 		f.voteRefused(&raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ID: []byte("b")}, Term: 7, LastLogIndex: 99, LastLogTerm: 7, LeadershipTransfer: true})
 		time.Sleep(electionStep / 2)
@@ -224,7 +224,7 @@ func TestARefusedCandidateThatWinsMeanwhileIsLeftAlone(t *testing.T) {
 	})
 }
 
-func TestALoneVoterDoesNotWait(t *testing.T) {
+func TestSoleVoterCampaignsImmediately(t *testing.T) {
 	bubble(t, 1, 2, func(c *cluster) {
 		start := time.Now()
 		m := c.members[0]
@@ -246,7 +246,7 @@ func TestALoneVoterDoesNotWait(t *testing.T) {
 	})
 }
 
-// kill ends a member like a killed process, and tells the others that its connections have closed.
+// kill stops a member like a killed process and notifies the others that its connections have closed.
 func (c *cluster) kill(m *raftMember) {
 	var others []*elector
 	for _, o := range c.members {
@@ -261,7 +261,7 @@ func (c *cluster) kill(m *raftMember) {
 	}
 }
 
-func TestAKilledLeaderIsReplacedAtOnce(t *testing.T) {
+func TestKilledLeaderIsReplacedImmediately(t *testing.T) {
 	for voters := 3; voters <= 5; voters++ {
 		bubble(t, voters, 2, func(c *cluster) {
 			old := c.members[0]
@@ -281,8 +281,8 @@ func TestAKilledLeaderIsReplacedAtOnce(t *testing.T) {
 	}
 }
 
-// The killed leader had reached only the last in the order: the first cannot win.
-func TestAKilledLeaderThatReachedOneOnlyIsReplacedAtOnce(t *testing.T) {
+// Only the last voter in campaign order has the leader's final entries, so the first cannot win.
+func TestKilledLeaderIsReplacedImmediatelyAfterPartialReplication(t *testing.T) {
 	for i := range 10 {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			bubble(t, 3, 0, func(c *cluster) {
@@ -308,7 +308,7 @@ func TestAKilledLeaderThatReachedOneOnlyIsReplacedAtOnce(t *testing.T) {
 	}
 }
 
-// A false alarm about a leader that lives and is heard: an election, and all continues.
+// A false alarm about a healthy leader causes an election and nothing worse.
 func TestAFalseAlarmIsSafe(t *testing.T) {
 	bubble(t, 3, 0, func(c *cluster) {
 		start := time.Now()

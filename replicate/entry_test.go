@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// The bytes of docs/internals/formats.md. They never change: raft's logs in the field are full of them.
-func TestEntryBytes(t *testing.T) {
+// This pins the encoding in docs/formats.md. It must never change, because existing raft logs contain it.
+func TestEntryEncodingIsStable(t *testing.T) {
 	e := Entry{Term: 300, Sequence: 2, Records: []Record{
 		{Partition: 7, Key: []byte("key"), Value: []byte("value")},
 		{Partition: -1, Key: []byte("k"), Value: []byte{}},
@@ -30,7 +30,7 @@ func TestEntryBytes(t *testing.T) {
 	}
 }
 
-func TestEntriesThatAreNotOursAreRefused(t *testing.T) {
+func TestMalformedEntriesAreRejected(t *testing.T) {
 	good := (&Entry{Term: 1, Sequence: 1, Records: []Record{record(0, "k", "v")}}).encode()
 	for i := range good {
 		if _, err := decodeEntry(good[:i]); err == nil {
@@ -64,9 +64,9 @@ func repetitive() *Entry {
 	return e
 }
 
-func TestEntriesThatRepeatThemselvesAreCompressed(t *testing.T) {
+func TestRepetitiveEntriesAreCompressed(t *testing.T) {
 	var c entryEncoder
-	for range 2 { // buffers are used again
+	for range 2 { // buffers are reused
 		e := repetitive()
 		plain := e.appendPlain(nil)
 		b := c.encode(e)

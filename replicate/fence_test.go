@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fakeFences is a fences with hands instead of raft.
-type fakeFences struct {
+// fakeBarriers is a readBarriers with a fake raft.
+type fakeBarriers struct {
 	readBarriers
 	now     atomic.Uint64
 	deposed atomic.Bool
@@ -21,8 +21,8 @@ type fakeFences struct {
 	kicks   int
 }
 
-func newFakeFences(voters ...raft.ServerID) *fakeFences {
-	f := &fakeFences{}
+func newFakeBarriers(voters ...raft.ServerID) *fakeBarriers {
+	f := &fakeBarriers{}
 	f.now.Store(5)
 	f.armed = true // check is not called
 	for _, id := range voters {
@@ -36,14 +36,14 @@ func newFakeFences(voters ...raft.ServerID) *fakeFences {
 	return f
 }
 
-// begun is a fence that the test watches.
-type begun struct {
+// startedBarrier is a read barrier whose result the test checks.
+type startedBarrier struct {
 	*testing.T
 	outcomes []error
 }
 
-func (f *fakeFences) begin(t *testing.T, term uint64) *begun {
-	b := &begun{T: t}
+func (f *fakeBarriers) begin(t *testing.T, term uint64) *startedBarrier {
+	b := &startedBarrier{T: t}
 	f.start(term, func(err error) {
 		if !f.mu.TryLock() {
 			t.Error("called with a lock held")
@@ -55,7 +55,7 @@ func (f *fakeFences) begin(t *testing.T, term uint64) *begun {
 	return b
 }
 
-func (b *begun) is(want ...error) {
+func (b *startedBarrier) is(want ...error) {
 	b.Helper()
 	if len(b.outcomes) != len(want) {
 		b.Fatalf("outcomes %v, want %v", b.outcomes, want)
@@ -67,8 +67,8 @@ func (b *begun) is(want ...error) {
 	}
 }
 
-func TestAFenceOfALoneVoterIsCompleteAtOnce(t *testing.T) {
-	f := newFakeFences("a")
+func TestReadBarrierOfSoleVoterCompletesImmediately(t *testing.T) {
+	f := newFakeBarriers("a")
 	f.servers = append(f.servers, raft.Server{ID: "s", Suffrage: raft.Nonvoter})
 	f.begin(t, 5).is(nil)
 	f.begin(t, 4).is(ErrNotLeader)
@@ -80,8 +80,8 @@ func TestAFenceOfALoneVoterIsCompleteAtOnce(t *testing.T) {
 	}
 }
 
-func TestAFenceCountsOnlyVotersAskedAfterItBegan(t *testing.T) {
-	f := newFakeFences("a", "b", "c")
+func TestReadBarrierCountsOnlyNewerRequestsToVoters(t *testing.T) {
+	f := newFakeBarriers("a", "b", "c")
 	f.servers = append(f.servers, raft.Server{ID: "s1", Suffrage: raft.Nonvoter}, raft.Server{ID: "s2", Suffrage: raft.Nonvoter})
 	old := f.clock.Load()
 	one := f.begin(t, 5)
@@ -93,10 +93,10 @@ func TestAFenceCountsOnlyVotersAskedAfterItBegan(t *testing.T) {
 	f.acked("s2", 5, now)
 	f.acked("stranger", 5, now)
 	one.is()
-	f.acked("b", 4, now) // of an older term
+	f.acked("b", 4, now) // from an older term
 	one.is()
 	two := f.begin(t, 5)
-	f.acked("c", 5, now) // was sent after the first, before the second
+	f.acked("c", 5, now) // sent after the first barrier and before the second
 	one.is(nil)
 	two.is()
 	f.acked("b", 5, f.clock.Load())
@@ -107,10 +107,10 @@ func TestAFenceCountsOnlyVotersAskedAfterItBegan(t *testing.T) {
 	}
 }
 
-func TestAFenceNeedsAMajorityOfTheNewestConfiguration(t *testing.T) {
-	f := newFakeFences("a", "b", "c")
+func TestReadBarrierNeedsQuorumOfLatestConfiguration(t *testing.T) {
+	f := newFakeBarriers("a", "b", "c")
 	one := f.begin(t, 5)
-	f.servers = append(f.servers, raft.Server{ID: "d"}, raft.Server{ID: "e"}) // grown meanwhile
+	f.servers = append(f.servers, raft.Server{ID: "d"}, raft.Server{ID: "e"}) // the configuration grows in the meantime
 	now := f.clock.Load()
 	f.acked("b", 5, now)
 	one.is()
@@ -118,7 +118,7 @@ func TestAFenceNeedsAMajorityOfTheNewestConfiguration(t *testing.T) {
 	one.is(nil)
 
 	// A leader that is being removed does not count itself.
-	f = newFakeFences("b", "c")
+	f = newFakeBarriers("b", "c")
 	two := f.begin(t, 5)
 	f.acked("b", 5, f.clock.Load())
 	two.is()
@@ -126,8 +126,8 @@ func TestAFenceNeedsAMajorityOfTheNewestConfiguration(t *testing.T) {
 	two.is(nil)
 }
 
-// The voters that a fence waits for may be removed: then no answer comes that would complete it.
-func TestAFenceOutlivesTheVotersThatItWaitsFor(t *testing.T) {
+// If the voters that a barrier waits for are removed, no response will arrive to complete it.
+func TestReadBarrierCompletesAfterVotersAreRemoved(t *testing.T) {
 	for name, c := range map[string]struct {
 		voters, answering []raft.ServerID
 		stay              int
@@ -136,7 +136,7 @@ func TestAFenceOutlivesTheVotersThatItWaitsFor(t *testing.T) {
 		"an answer becomes enough": {[]raft.ServerID{"a", "b", "c", "d"}, []raft.ServerID{"b"}, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newFakeFences(c.voters...)
+			f := newFakeBarriers(c.voters...)
 			one := f.begin(t, 5)
 			for _, id := range c.answering {
 				f.acked(id, 5, f.clock.Load())
@@ -149,8 +149,8 @@ func TestAFenceOutlivesTheVotersThatItWaitsFor(t *testing.T) {
 	}
 }
 
-func TestAFenceOfATermThatEndsFails(t *testing.T) {
-	f := newFakeFences("a", "b", "c")
+func TestReadBarrierFailsWhenTermEnds(t *testing.T) {
+	f := newFakeBarriers("a", "b", "c")
 	one := f.begin(t, 5)
 	f.now.Store(6)
 	f.acked("b", 5, f.clock.Load()) // a majority, but the term is over
@@ -161,21 +161,21 @@ func TestAFenceOfATermThatEndsFails(t *testing.T) {
 	two.is(ErrNotLeader)
 	f.acked("b", 5, f.clock.Load())
 	two.is(ErrNotLeader)
-	f.begin(t, 5).is(ErrNotLeader) // who leads in 5 no more never will again
+	f.begin(t, 5).is(ErrNotLeader) // a lost term is never led again
 	f.now.Store(7)
 	three := f.begin(t, 7)
 	f.acked("b", 7, f.clock.Load())
 	three.is(nil)
 }
 
-func TestAFenceNobodyFailsFailsByItself(t *testing.T) {
-	for name, lose := range map[string]func(*fakeFences){
-		"not leading": func(f *fakeFences) { f.deposed.Store(true) },
-		"hung":        func(f *fakeFences) { f.hanging.Store(true) },
+func TestPeriodicCheckFailsStuckReadBarrier(t *testing.T) {
+	for name, lose := range map[string]func(*fakeBarriers){
+		"not leading": func(f *fakeBarriers) { f.deposed.Store(true) },
+		"hung":        func(f *fakeBarriers) { f.hanging.Store(true) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFakeFences("a", "b", "c")
+				f := newFakeBarriers("a", "b", "c")
 				f.armed = false
 				one := f.begin(t, 5)
 				time.Sleep(10 * barrierCheckInterval)
@@ -193,7 +193,7 @@ func TestAFenceNobodyFailsFailsByItself(t *testing.T) {
 	}
 }
 
-func TestFencesComplete(t *testing.T) {
+func TestReadBarriersComplete(t *testing.T) {
 	for _, voters := range []int{1, 3, 5} {
 		bubble(t, voters, 0, func(c *cluster) {
 			leader := c.members[0]
@@ -203,7 +203,7 @@ func TestFencesComplete(t *testing.T) {
 					c.Fatal(err)
 				}
 			}
-			// In a bubble work without waiting takes no time.
+			// In a synctest bubble, time advances only when goroutines block.
 			if took := time.Since(start); took > 0 {
 				c.Errorf("%d voters: 100 fences waited %v: for raft's own heartbeats", voters, took)
 			}
@@ -216,8 +216,8 @@ func TestFencesComplete(t *testing.T) {
 	}
 }
 
-// raft.VerifyLeader says yes here: two non-voters answer.
-func TestNoFenceCompletesWithEveryOtherVoterCutOff(t *testing.T) {
+// raft.VerifyLeader would succeed here, because two non-voters respond.
+func TestNoReadBarrierCompletesWithoutOtherVoters(t *testing.T) {
 	bubble(t, 3, 2, func(c *cluster) {
 		leader := c.members[0]
 		if err := c.outcome(leader.fence()); err != nil {
@@ -241,8 +241,8 @@ func TestNoFenceCompletesWithEveryOtherVoterCutOff(t *testing.T) {
 	})
 }
 
-// The new leader is active before the old one knows: its fences fail, though a standby still answers it.
-func TestADeposedLeadersFencesFail(t *testing.T) {
+// A new leader is elected before the old one notices. The old one's barriers fail, although a standby still responds.
+func TestReadBarriersFailOnDeposedLeader(t *testing.T) {
 	bubble(t, 3, 1, func(c *cluster) {
 		old, b := c.members[0], c.members[1]
 		c.net.part(true, old, b, c.members[2])
@@ -267,8 +267,8 @@ func TestADeposedLeadersFencesFail(t *testing.T) {
 	})
 }
 
-// A failed transfer does not affect fences: the leader still leads.
-func TestFencesHoldThroughATransferThatFails(t *testing.T) {
+// A failed transfer does not affect barriers, since the leader is unchanged.
+func TestReadBarriersSurviveFailedTransfer(t *testing.T) {
 	bubble(t, 3, 0, func(c *cluster) {
 		leader, to := c.members[0], c.members[1]
 		c.net.part(true, leader, to)
@@ -288,8 +288,8 @@ func TestFencesHoldThroughATransferThatFails(t *testing.T) {
 	})
 }
 
-// fenceLoad reads and writes as fast as it can on every voter of a cluster.
-type fenceLoad struct {
+// barrierLoad reads and writes as fast as possible on every voter of a cluster.
+type barrierLoad struct {
 	*cluster
 	stop    chan struct{}
 	workers sync.WaitGroup
@@ -299,7 +299,7 @@ type fenceLoad struct {
 	newest uint64 // the highest term with a known leader
 }
 
-func (l *fenceLoad) until(work func() bool) {
+func (l *barrierLoad) until(work func() bool) {
 	l.workers.Go(func() {
 		for {
 			select {
@@ -314,14 +314,14 @@ func (l *fenceLoad) until(work func() bool) {
 	})
 }
 
-// read fences once, if m leads. What holds must not be of a term older than one in which a fence held before.
-func (l *fenceLoad) read(m *raftMember) (leading bool) {
+// read runs one barrier if m is the leader. A successful barrier must not have a lower term than an earlier one.
+func (l *barrierLoad) read(m *raftMember) (leading bool) {
 	term, leading := m.t.leadership()
 	if !leading {
 		return false
 	}
 	l.mu.Lock()
-	begun := l.newest
+	startedBarrier := l.newest
 	l.mu.Unlock()
 	outcome := make(chan error, 1)
 	m.t.barriers.start(term, func(err error) { outcome <- err })
@@ -329,8 +329,8 @@ func (l *fenceLoad) read(m *raftMember) (leading bool) {
 		return true
 	}
 	l.held.Add(1)
-	if term < begun {
-		l.Errorf("term %d held after somebody had led in %d", term, begun)
+	if term < startedBarrier {
+		l.Errorf("term %d held after somebody had led in %d", term, startedBarrier)
 	}
 	l.mu.Lock()
 	l.newest = max(l.newest, term)
@@ -338,12 +338,12 @@ func (l *fenceLoad) read(m *raftMember) (leading bool) {
 	return true
 }
 
-// Reads and writes at once, and leadership that moves: each fence is answered once, and one that holds never belongs to
-// a leader whose successor had begun before.
-func TestFencesUnderLoadNeverVouchForADeposedLeader(t *testing.T) {
+// With concurrent reads, writes and leadership changes, each barrier completes exactly once, and never succeeds on a
+// leader that had already been replaced when it started.
+func TestReadBarriersUnderLoadNeverConfirmDeposedLeader(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	defer c.close()
-	load := &fenceLoad{cluster: c, stop: make(chan struct{})}
+	load := &barrierLoad{cluster: c, stop: make(chan struct{})}
 	for _, m := range c.members[:3] {
 		load.until(func() bool { return load.read(m) })
 		load.until(func() bool { return m.raft.Apply([]byte("x"), 0).Error() == nil })

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// BenchmarkFloor measures the minimum of every commit: raft alone, three nodes on loopback TCP in one process, whose logs
-// are appended to a file and synced, and no state machine. No replicated commit can be faster on the machine.
+// BenchmarkFloor measures the lower bound for a replicated commit on this machine: bare raft with three in-process
+// nodes on loopback TCP, logs that append to a file and sync, and no state machine.
 func BenchmarkFloor(b *testing.B) {
 	b.Run("fdatasync", func(b *testing.B) {
 		f := syncedFile(b)
@@ -92,7 +92,7 @@ func bareCluster(b *testing.B) (nodes []*raft.Raft) {
 	return nodes
 }
 
-// syncedLog keeps its entries in memory, and writes and syncs as many bytes as they have.
+// syncedLog keeps entries in memory, but writes and syncs the same number of bytes to a file.
 type syncedLog struct {
 	*raft.InmemStore
 	file *synced
@@ -115,7 +115,7 @@ type synced struct {
 	p []byte
 }
 
-// syncedFile has its blocks, like a log made for this.
+// syncedFile returns a preallocated file, as a purpose-built log would use.
 func syncedFile(b *testing.B) *synced {
 	f, err := os.Create(filepath.Join(b.TempDir(), "log"))
 	if err != nil {

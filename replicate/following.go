@@ -167,7 +167,7 @@ func (m *membership) peerHasSpace(node string) bool {
 	ctx, cancel := context.WithTimeout(m.ctx, verifyTimeout)
 	defer cancel()
 	f, err := m.status.query(ctx, node)
-	return err == nil && f.Room
+	return err == nil && f.HasSpace
 }
 
 // progress returns the replication progress of the other servers. It is meaningful only on the leader.
@@ -322,7 +322,7 @@ func (m *membership) info(asker peerIdentity) nodeInfo {
 	m.mu.Unlock()
 	fresh, err := m.node.store.Fresh()
 	f.HasState = err != nil || !fresh
-	f.Room = m.node.store.Roomy()
+	f.HasSpace = m.node.store.Roomy()
 	f.Replicas = m.replicas()
 	if r := m.node.running.Load(); r != nil {
 		f.Term = r.raft.CurrentTerm()

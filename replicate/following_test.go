@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// A node that was removed and comes back finds its own removal in the log that it catches up with.
-func TestWhoComesBackIsNotDismissedByItsOwnPast(t *testing.T) {
+// A node that was removed and added again replays its own removal while catching up.
+func TestReaddedNodeIgnoresItsOldRemoval(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
@@ -32,11 +32,11 @@ func TestWhoComesBackIsNotDismissedByItsOwnPast(t *testing.T) {
 	}
 }
 
-// A leader that reads its log again meets the configurations without it.
-func TestOldConfigurationsDismissNobody(t *testing.T) {
+// A leader that replays its log sees configurations that do not include it.
+func TestOldConfigurationsStopNoReplica(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2, nil)
-	f.ranked(1, 1, 0)
+	f.awaitRoles(1, 1, 0)
 	m := f.active().n.membership
 	newest, _ := m.committedConfiguration()
 	m.mu.Lock()
@@ -47,13 +47,13 @@ func TestOldConfigurationsDismissNobody(t *testing.T) {
 	}
 }
 
-// Its replica is ended wrongly, say by a late configuration.
-func TestWhoIsDismissedWronglyIsTakenInAgain(t *testing.T) {
+// The replica is stopped by mistake, for example because of a delayed configuration.
+func TestWronglyStoppedReplicaRestarts(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	for range 3 {
-		for _, s := range f.all { // both others at once: no quorum until one is back
+		for _, s := range f.all { // stop both at once, so there is no quorum until one is back
 			if r := s.n.running.Load(); r != nil && !s.active() {
 				s.n.membership.stopReplica(r)
 			}
@@ -63,14 +63,14 @@ func TestWhoIsDismissedWronglyIsTakenInAgain(t *testing.T) {
 	}
 }
 
-// It was down when it was removed, and believes to be a voter until a leader says otherwise.
-func TestWhoWasRemovedWhileAwayLearnsOfIt(t *testing.T) {
+// The node was down when it was removed, and believes it is a voter until a leader corrects it.
+func TestNodeRemovedWhileDownLearnsOfRemoval(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 6, nil)
-	f.ranked(3, 2, 1)
+	f.awaitRoles(3, 2, 1)
 	victim := f.replaced()
-	f.ranked(3, 2, 0)
-	for range 2 { // the second time it knows
+	f.awaitRoles(3, 2, 0)
+	for range 2 { // the second time it already knows
 		again := f.add(victim.dir, nil)
 		f.await("forwarder", func() bool { return again.n.running.Load() == nil && again.n.Status().Role == RoleForwarder })
 		f.await("no word of what is missing", func() bool { return again.n.Status().Waiting == "" })
@@ -78,25 +78,25 @@ func TestWhoWasRemovedWhileAwayLearnsOfIt(t *testing.T) {
 	}
 }
 
-// Raft's leader may dial a removed node once more, which starts the replica there.
-func TestWhoIsOutStaysOut(t *testing.T) {
+// The leader may dial a removed node once more, which restarts its replica.
+func TestRemovedNodeStopsReplicaAfterLateDial(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 6, nil)
-	f.ranked(3, 2, 1)
+	f.awaitRoles(3, 2, 1)
 	victim := f.replaced()
-	f.ranked(3, 2, 0)
+	f.awaitRoles(3, 2, 0)
 	f.dialled(f.add(victim.dir, nil))
 }
 
-// A leader that ends while it adds a node may have dialled it, and no other knows.
-func TestWhoWasNeverInStaysOut(t *testing.T) {
+// A leader that dies while adding a node may already have dialed it, without any other node knowing.
+func TestNodeNeverAddedStopsReplicaAfterDial(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 6, nil)
-	f.ranked(3, 2, 1)
+	f.awaitRoles(3, 2, 1)
 	f.dialled(f.all[slices.IndexFunc(f.all, func(s *sidecar) bool { return s.n.Status().Role == RoleForwarder })])
 }
 
-// dialled has raft's leader connect to a forwarder, which starts a replica there, and waits until that has ended.
+// dialled makes the leader open a raft connection to a forwarder, and waits for the replica that this starts to stop.
 func (f *fleet) dialled(s *sidecar) {
 	f.Helper()
 	forwards := func() bool { return s.n.running.Load() == nil && s.n.Status().Role == RoleForwarder }
@@ -111,12 +111,12 @@ func (f *fleet) dialled(s *sidecar) {
 	f.await("forwarder again", forwards)
 }
 
-// The others look for it only when its next process is there.
-func TestALeaderThatIsBackAtOnceIsReplacedAtOnce(t *testing.T) {
+// The peers probe the leader only after it has already restarted.
+func TestQuicklyRestartedLeaderIsReplacedImmediately(t *testing.T) {
 	t.Parallel()
-	var unreachable atomic.Bool // by silence, which proves nothing
+	var unreachable atomic.Bool // dials time out, which proves nothing
 	patient := func(_ int, c *Config) {
-		c.RaftTimeout = time.Hour // waiting for raft's time-outs would take forever
+		c.RaftTimeout = time.Hour // only the elector can start an election
 		c.Cluster.hooks.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if unreachable.Load() {
 				return nil, os.ErrDeadlineExceeded
@@ -148,7 +148,7 @@ func TestALeaderThatIsBackAtOnceIsReplacedAtOnce(t *testing.T) {
 	f.put("after", "2")
 }
 
-// It has the key of gossip, and neither the token nor a certificate.
+// The impostor has the gossip key, but neither the token nor a certificate.
 func TestAnImpostorInGossipGetsNoRole(t *testing.T) {
 	t.Parallel()
 	keyed := func(token string) func(int, *Config) {
@@ -161,16 +161,16 @@ func TestAnImpostorInGossipGetsNoRole(t *testing.T) {
 	impostor := f.add(t.TempDir(), keyed("battery staple"))
 	f.await("impostor in gossip", func() bool { return leader.n.membership.alive(impostor.n.ID()) })
 	other := f.add(t.TempDir(), keyed("correct horse"))
-	f.await("standby", func() bool { return f.configuration()[other.n.ID()] == RoleStandby }) // it came later
+	f.await("standby", func() bool { return f.configuration()[other.n.ID()] == RoleStandby }) // it joined after the impostor
 	if role := f.configuration()[impostor.n.ID()]; role != "" {
 		t.Fatalf("the impostor is a %s", role)
 	}
 }
 
-func TestAForwarderThatLeavesHasNotFailed(t *testing.T) {
+func TestLeavingForwarderIsNotReportedAsFailed(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 6, nil)
-	f.ranked(3, 2, 1)
+	f.awaitRoles(3, 2, 1)
 	at := slices.IndexFunc(f.all, func(s *sidecar) bool { return s.n.Status().Role == RoleForwarder })
 	gone := f.all[at]
 	f.stopped(gone, true)
@@ -184,11 +184,11 @@ func TestAForwarderThatLeavesHasNotFailed(t *testing.T) {
 	})
 }
 
-// A user asks any sidecar, whatever its role.
-func TestEachSidecarKnowsHowTheReplicasAre(t *testing.T) {
+// Any sidecar can report it, whatever its role.
+func TestEverySidecarReportsReplicaProgress(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 6, nil)
-	f.ranked(3, 2, 1)
+	f.awaitRoles(3, 2, 1)
 	f.put("key", "value")
 	for _, s := range f.all {
 		f.await("five replicas in sync, as each sidecar tells it", func() bool {
@@ -206,8 +206,8 @@ func TestEachSidecarKnowsHowTheReplicasAre(t *testing.T) {
 	}
 }
 
-// Offsets belong to the records of one Kafka. Two sidecars may learn late that theirs differ.
-func TestNobodyForwardsToASidecarBeforeAnotherUpstream(t *testing.T) {
+// Offsets are valid for only one upstream cluster. Two sidecars may find out late that theirs differ.
+func TestNoForwardingToSidecarWithDifferentUpstream(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2, func(_ int, c *Config) {
 		c.Cluster.Forwarded = func(conn net.Conn, _ string) { _, _ = io.Copy(io.Discard, conn) }
@@ -228,7 +228,7 @@ func TestNobodyForwardsToASidecarBeforeAnotherUpstream(t *testing.T) {
 	f.await("word of it", func() bool {
 		return slices.ContainsFunc(other.n.Members(), func(m MemberInfo) bool { return m.ID == active.n.ID() && m.Upstream == "one" })
 	})
-	conn, err := dials() // its own is not known yet
+	conn, err := dials() // its own upstream cluster is not known yet
 	if err != nil {
 		t.Fatal(err)
 	}

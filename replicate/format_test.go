@@ -16,13 +16,13 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
-// testdata keeps a data directory of every format that was released, as a kill left it: with a flushed part, a part
-// that is only in raft's log, and several terms. This version must open each. A new format (store.FormatVersion, or an
-// entry's or block's version) gets a new archive:
+// testdata has a data directory for every released format, as left by a kill: partly flushed, partly only in the raft
+// log, and spanning several terms. The current version must open them all. After a format change (store.FormatVersion,
+// or the version of an entry or block), add an archive with:
 //
 //	go test ./replicate -run TestDirectoriesOfEveryReleasedFormatOpen -update
 //
-// which writes the newest one only, and only if it does not exist: a released archive is never written again.
+// This writes only the newest archive, and only if it is missing. Released archives are never rewritten.
 var update = flag.Bool("update", false, "write the archive of the newest format if it is missing")
 
 const fixtureWant = "map[-1/session:2 0/a:3 0/b:1 49/replayed:yes 7/big:65536]"
@@ -40,7 +40,7 @@ func TestDirectoriesOfEveryReleasedFormatOpen(t *testing.T) {
 		t.Run(filepath.Base(archive), func(t *testing.T) {
 			dir := t.TempDir()
 			unpack(t, archive, dir)
-			for range 2 { // what was opened once opens again
+			for range 2 { // it must also reopen
 				h := openHarness(t, testConfig(dir))
 				h.active()
 				got := h.latest()
@@ -76,7 +76,8 @@ func writeFixture(t *testing.T, archive string) {
 	h.close() // flushed up to here
 	h = openHarness(t, testConfig(dir))
 	h.active()
-	for newest := fmt.Sprintf("store %d\n", store.FormatVersion); ; time.Sleep(time.Millisecond) { // the journal is there within a second
+	// the journal is created within a second
+	for newest := fmt.Sprintf("store %d\n", store.FormatVersion); ; time.Sleep(time.Millisecond) {
 		if b, err := os.ReadFile(filepath.Join(dir, store.FormatName)); err != nil || strings.HasSuffix(string(b), newest) {
 			break
 		}

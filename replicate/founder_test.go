@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// Whoever founds a cluster says so first, and the others keep that on disk.
+// A node announces a bootstrap before performing it, and its peers save the announcement to disk.
 
-// It may have served clients meanwhile.
-func TestAFounderWhoIsLostBeforeGossipKnowsIsNotReplaced(t *testing.T) {
-	inNursery(t, func(t *testing.T, n *nursery) {
+// The lost node may already have served clients.
+func TestBootstrapNodeLostBeforeGossipIsNotReplaced(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		a, b := n.start("a", expecting(2)), n.start("b", expecting(2))
 		n.start("c", expecting(2))
 		n.allMeet()
@@ -27,16 +27,16 @@ func TestAFounderWhoIsLostBeforeGossipKnowsIsNotReplaced(t *testing.T) {
 	})
 }
 
-func (n *nursery) hasFounded() bool {
+func (n *bootstrapNet) hasFounded() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return len(n.founded) > 0
 }
 
-func TestWhoseDiskIsFullLeavesTheFoundingToOthers(t *testing.T) {
-	inNursery(t, func(t *testing.T, n *nursery) {
-		full := true // under n.mu
-		a := n.start("a", expecting(2), func(i *infant) {
+func TestNodeWithFullDiskLetsOthersBootstrap(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
+		full := true // guarded by n.mu
+		a := n.start("a", expecting(2), func(i *bootstrapPeer) {
 			found := i.create
 			i.create = func(agreed func() string) (bool, string, error) {
 				n.mu.Lock()
@@ -53,7 +53,7 @@ func TestWhoseDiskIsFullLeavesTheFoundingToOthers(t *testing.T) {
 		n.allMeet()
 		time.Sleep(10 * time.Second)
 		n.waits(a, "the disk is full")
-		for _, other := range []*infant{b, c} { // gossip is cut off
+		for _, other := range []*bootstrapPeer{b, c} { // gossip is cut off
 			n.meet(other, a, gossipFailed)
 			n.meet(a, other, gossipFailed)
 		}
@@ -67,10 +67,10 @@ func TestWhoseDiskIsFullLeavesTheFoundingToOthers(t *testing.T) {
 	})
 }
 
-// By then the others know of it only from their disks.
-func TestWhoIsStartedAgainRemembersTheFounder(t *testing.T) {
-	inNursery(t, func(t *testing.T, n *nursery) {
-		old := map[string]*infant{}
+// By then, the peers' disks are the only record of the bootstrap node.
+func TestRestartedNodeRemembersBootstrapNode(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
+		old := map[string]*bootstrapPeer{}
 		for _, id := range []string{"a", "b", "c"} {
 			old[id] = n.start(id, expecting(2))
 		}
@@ -84,8 +84,10 @@ func TestWhoIsStartedAgainRemembersTheFounder(t *testing.T) {
 		n.mu.Lock()
 		old["a"].dead = true
 		n.mu.Unlock()
-		again := func(id string) *infant {
-			return n.start(id, expecting(2), func(i *infant) { i.state, i.noted, i.bootstrapNode = old[id].state, old[id].noted, old[id].noted })
+		again := func(id string) *bootstrapPeer {
+			return n.start(id, expecting(2), func(i *bootstrapPeer) {
+				i.state, i.noted, i.bootstrapNode = old[id].state, old[id].noted, old[id].noted
+			})
 		}
 		b, c := again("b"), again("c")
 		n.meet(b, c, gossipAlive)
@@ -102,12 +104,12 @@ func TestWhoIsStartedAgainRemembersTheFounder(t *testing.T) {
 	})
 }
 
-// It has begun anew while it was asked about its last attempt.
-func TestWhoFoundsAnewIsNotForgotten(t *testing.T) {
+// The node announces a new attempt while it is being queried about the previous one.
+func TestRepeatedBootstrapAnnouncementIsKept(t *testing.T) {
 	noted := "a"
 	b := &bootstrapper{node: "b", expect: 2, bootstrapNode: "a", timing: defaultBootstrapTiming, members: func() []gossipMember { return nil }}
 	b.saveBootstrapNode = func(bootstrapNode string) error { noted = bootstrapNode; return nil }
-	b.query = func(context.Context, string) (nodeInfo, error) { // it had answered before
+	b.query = func(context.Context, string) (nodeInfo, error) { // this response predates the announcement
 		if b.endorsement("a") != "a" {
 			t.Error("it endorses another")
 		}
@@ -119,7 +121,7 @@ func TestWhoFoundsAnewIsNotForgotten(t *testing.T) {
 	}
 }
 
-func TestTheOthersHaveTheFounderOnDisk(t *testing.T) {
+func TestPeersPersistBootstrapNode(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, func(i int, c *Config) { c.Cluster.BootstrapExpect = 3 })
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })

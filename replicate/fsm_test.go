@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What an ended fsm skips is replayed later: nothing may count it as applied, not even a snapshot.
-func TestNoSnapshotOfWhatWasNotApplied(t *testing.T) {
+// Entries skipped by a stopped fsm are replayed later, so nothing, not even a snapshot, may treat them as applied.
+func TestNoSnapshotOfUnappliedEntries(t *testing.T) {
 	h := openHarness(t, testConfig(t.TempDir()))
 	defer h.close()
 	h.active()
@@ -22,13 +22,13 @@ func TestNoSnapshotOfWhatWasNotApplied(t *testing.T) {
 	}
 }
 
-func TestNotActiveUponAnEntryItCannotRead(t *testing.T) {
+func TestNoActivationAfterUndecodableEntry(t *testing.T) {
 	for range 5 {
 		c := testConfig(t.TempDir())
 		h := openHarness(t, c)
 		h.active()
 		h.commit(record(0, "k", "v"))
-		_ = h.n.running.Load().raft.Apply([]byte{99, 1, 2, 3}, 0).Error() // of a later version
+		_ = h.n.running.Load().raft.Apply([]byte{99, 1, 2, 3}, 0).Error() // an entry in a future format
 		for range h.n.Events() {
 		}
 		h.n.Close()

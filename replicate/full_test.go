@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// smallDisks gives each sidecar a disk of 10 GiB with free space set by the test.
+// smallDisks gives each sidecar a 10 GiB disk whose free space the test controls.
 func smallDisks(n int) (free []atomic.Int64, change func(i int, c *Config)) {
 	free = make([]atomic.Int64, n)
 	return free, func(i int, c *Config) {
@@ -27,8 +27,8 @@ const (
 	full  = 32 << 20
 )
 
-// A leader whose disk is full hands over to one that has room.
-func TestALeaderWhoseDiskIsFullMakesWay(t *testing.T) {
+// A leader with a full disk transfers leadership to a voter that has space.
+func TestLeaderWithFullDiskTransfersLeadership(t *testing.T) {
 	free, change := smallDisks(3)
 	f := newFleet(t, 3, change)
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
@@ -43,9 +43,9 @@ func TestALeaderWhoseDiskIsFullMakesWay(t *testing.T) {
 	f.put("a", "2")
 }
 
-// While a majority of the disks is full no leader could replicate anything, and none hands over, even after a failed entry;
-// as soon as a majority has room, one of those leads.
-func TestLeadershipDoesNotWanderBetweenFullDisks(t *testing.T) {
+// While a majority of the disks is full, no leader could commit, so leadership stays put even after a failed entry.
+// Once a majority has space, one of those voters takes over.
+func TestLeadershipDoesNotBounceBetweenFullDisks(t *testing.T) {
 	free, change := smallDisks(3)
 	said := &messages{said: map[string]bool{}}
 	f := newFleet(t, 3, func(i int, c *Config) {
@@ -77,8 +77,8 @@ func TestLeadershipDoesNotWanderBetweenFullDisks(t *testing.T) {
 	f.put("a", "3")
 }
 
-// A leader whose entries find no room on the others stops in time: it stops leading, or raft would never answer for them.
-func TestALeaderThatCannotReplicateEndsInTime(t *testing.T) {
+// A leader whose followers have no space must step down in order to close, or its pending entries would never complete.
+func TestLeaderThatCannotReplicateClosesInTime(t *testing.T) {
 	free, change := smallDisks(3)
 	f := newFleet(t, 3, change)
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
@@ -97,11 +97,11 @@ func TestALeaderThatCannotReplicateEndsInTime(t *testing.T) {
 	leader.stop()
 }
 
-func TestWhoTakesOverFromAFullDisk(t *testing.T) {
+func TestPickTransfereeWithSpace(t *testing.T) {
 	for _, c := range []struct {
 		heirs string
 		room  string
-		want  string // "": nobody
+		want  string // "" for none
 	}{
 		{"", "", ""}, {"B", "B", ""}, {"BC", "", ""}, {"BC", "B", ""}, {"BC", "BC", "B"}, {"CB", "BC", "C"},
 		{"BCDE", "BC", ""}, {"BCDE", "CDE", "C"},
@@ -117,13 +117,13 @@ func TestWhoTakesOverFromAFullDisk(t *testing.T) {
 	}
 }
 
-// messages keeps the log records' messages.
+// messages is a log handler that collects messages.
 type messages struct {
 	mu   sync.Mutex
 	said map[string]bool
 }
 
-// some says whether there was one that contains this.
+// some reports whether any message contains text.
 func (m *messages) some(text string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -145,8 +145,8 @@ func (m *messages) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// A lone voter has nobody to hand over to: it leads on a full disk, and refuses entries.
-func TestALoneVoterLeadsOnAFullDisk(t *testing.T) {
+// A sole voter cannot transfer leadership. It stays leader on a full disk and rejects entries.
+func TestSoleVoterStaysLeaderOnFullDisk(t *testing.T) {
 	free, change := smallDisks(1)
 	f := newFleet(t, 1, change)
 	f.put("a", "1")
@@ -168,8 +168,9 @@ func TestALoneVoterLeadsOnAFullDisk(t *testing.T) {
 	}
 }
 
-// Its end does not wait for space, but the database continues until the process ends: the directory must not be reopened.
-func TestWhatAFullDiskKeepsOpenIsNotClosed(t *testing.T) {
+// Close does not wait for space. The database keeps running until the process exits, so the directory must not be
+// reopened.
+func TestCloseAbandonsStoreOnFullDisk(t *testing.T) {
 	for left, abandoned := range map[int64]bool{roomy: false, 1 << 20: true} {
 		free, change := smallDisks(1)
 		f := newFleet(t, 1, change)

@@ -15,15 +15,15 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
-// hurried still suits a busy machine: a member is failed after five probes at the earliest.
-var hurried = gossipTiming{
+// fastGossip is short but still safe on a busy machine: a member fails after five probes at the earliest.
+var fastGossip = gossipTiming{
 	minJoinRetry: 20 * time.Millisecond, maxJoinRetry: 200 * time.Millisecond, rejoin: 300 * time.Millisecond, rejoinAfterFailure: 300 * time.Millisecond,
 	coalesce: time.Millisecond, probe: 200 * time.Millisecond, keyReload: 10 * time.Millisecond,
 }
 
-// unprobed finds no failure by itself.
+// unprobed returns timing with which failures are never detected.
 func unprobed() gossipTiming {
-	t := hurried
+	t := fastGossip
 	t.probe = time.Hour
 	return t
 }
@@ -88,9 +88,9 @@ func awaitAlive(t *testing.T, want string, all ...*gossip) {
 func TestSidecarsFindEachOtherThroughOneAddress(t *testing.T) {
 	c := gossipConfig()
 	c.Zone, c.Machine, c.Version, c.BootstrapExpect = "z1", "m1", "v1", 3
-	a := startGossip(t, c, "a", hurried, gossipHooks{})
-	b := startGossip(t, gossipConfig(a.addr()), "b", hurried, gossipHooks{})
-	d := startGossip(t, gossipConfig(a.addr(), "127.0.0.1:1"), "d", hurried, gossipHooks{})
+	a := startGossip(t, c, "a", fastGossip, gossipHooks{})
+	b := startGossip(t, gossipConfig(a.addr()), "b", fastGossip, gossipHooks{})
+	d := startGossip(t, gossipConfig(a.addr(), "127.0.0.1:1"), "d", fastGossip, gossipHooks{})
 	awaitAlive(t, "a b d", a, b, d)
 	for _, g := range []*gossip{a, b, d} {
 		for _, node := range []string{"a", "b", "d"} {
@@ -114,9 +114,9 @@ func TestSidecarsFindEachOtherThroughOneAddress(t *testing.T) {
 	})
 }
 
-// One name, several records, our own among them; at first there is none, and later they change.
-func TestNamesAreLookedUpAgainAndAgain(t *testing.T) {
-	a := startGossip(t, gossipConfig(), "a", hurried, gossipHooks{})
+// The name has no records at first, then several including our own, and later they change.
+func TestJoinNamesAreResolvedRepeatedly(t *testing.T) {
+	a := startGossip(t, gossipConfig(), "a", fastGossip, gossipHooks{})
 	_, port, _ := net.SplitHostPort(a.addr())
 	var asked atomic.Int32
 	lookup := func(_ context.Context, host string) ([]string, error) {
@@ -132,14 +132,14 @@ func TestNamesAreLookedUpAgainAndAgain(t *testing.T) {
 		return []string{"127.0.0.9", "127.0.0.2", "127.0.0.1"}, nil
 	}
 	c := ClusterConfig{Name: "test", Gossip: "127.0.0.2:" + port, Join: []string{"sidecars.test:" + port}}
-	b := startGossip(t, c, "b", hurried, gossipHooks{lookup: lookup})
+	b := startGossip(t, c, "b", fastGossip, gossipHooks{lookup: lookup})
 	awaitAlive(t, "a b", a, b)
 	if n := asked.Load(); n < 3 {
 		t.Errorf("%d lookups", n)
 	}
 }
 
-func TestAnotherNameOrKeyIsKeptOutAndCounted(t *testing.T) {
+func TestWrongClusterNameOrKeyIsRejectedAndCounted(t *testing.T) {
 	key, other := []byte("0123456789abcdef"), []byte("fedcba9876543210")
 	secured := func(name string, keys ...[]byte) ClusterConfig {
 		c := gossipConfig()
@@ -147,11 +147,11 @@ func TestAnotherNameOrKeyIsKeptOutAndCounted(t *testing.T) {
 		return c
 	}
 	var refused atomic.Int32
-	a := startGossip(t, secured("orders", key, other), "a", hurried, gossipHooks{onReject: func() { refused.Add(1) }})
+	a := startGossip(t, secured("orders", key, other), "a", fastGossip, gossipHooks{onReject: func() { refused.Add(1) }})
 	for i, c := range []ClusterConfig{secured("payments", key), secured("orders"), secured("orders", []byte("another key of 1"))} {
 		c.Join = []string{a.addr()}
 		before := refused.Load()
-		b := startGossip(t, c, fmt.Sprint("b", i), hurried, gossipHooks{})
+		b := startGossip(t, c, fmt.Sprint("b", i), fastGossip, gossipHooks{})
 		deadline := time.Now().Add(time.Minute)
 		for refused.Load() == before || b.lastJoinError() == "" {
 			if time.Now().After(deadline) {
@@ -165,18 +165,18 @@ func TestAnotherNameOrKeyIsKeptOutAndCounted(t *testing.T) {
 	}
 	c := secured("orders", other, key) // the keys are being rotated
 	c.Join = []string{a.addr()}
-	awaitAlive(t, "a d", a, startGossip(t, c, "d", hurried, gossipHooks{}))
+	awaitAlive(t, "a d", a, startGossip(t, c, "d", fastGossip, gossipHooks{}))
 }
 
-func TestAJoinTokenIsAGossipKey(t *testing.T) {
+func TestJoinTokenEncryptsGossip(t *testing.T) {
 	tokened := func(token string, join ...string) ClusterConfig {
 		c := gossipConfig(join...)
 		c.Security.Token = token
 		return c
 	}
-	a := startGossip(t, tokened("secret"), "a", hurried, gossipHooks{})
-	awaitAlive(t, "a b", a, startGossip(t, tokened("secret", a.addr()), "b", hurried, gossipHooks{}))
-	stranger := startGossip(t, tokened("guess", a.addr()), "c", hurried, gossipHooks{})
+	a := startGossip(t, tokened("secret"), "a", fastGossip, gossipHooks{})
+	awaitAlive(t, "a b", a, startGossip(t, tokened("secret", a.addr()), "b", fastGossip, gossipHooks{}))
+	stranger := startGossip(t, tokened("guess", a.addr()), "c", fastGossip, gossipHooks{})
 	for stranger.lastJoinError() == "" {
 		time.Sleep(5 * time.Millisecond)
 	}
@@ -207,17 +207,17 @@ func TestWithoutSecurityGossipStaysOnLoopback(t *testing.T) {
 
 func TestMembersOfAnotherClusterIDAreNotMerged(t *testing.T) {
 	var refused atomic.Int32
-	a := startGossip(t, gossipConfig(), "a", hurried, gossipHooks{onReject: func() { refused.Add(1) }})
+	a := startGossip(t, gossipConfig(), "a", fastGossip, gossipHooks{onReject: func() { refused.Add(1) }})
 	if err := a.setTags(map[string]string{tagClusterID: "one"}); err != nil {
 		t.Fatal(err)
 	}
 	tags := func() map[string]string { return map[string]string{tagClusterID: "two"} }
-	b, err := openGossipWith(gossipConfig(a.addr()), "b", "127.0.0.1:1b", tags, slog.New(slog.DiscardHandler), hurried, gossipHooks{})
+	b, err := openGossipWith(gossipConfig(a.addr()), "b", "127.0.0.1:1b", tags, slog.New(slog.DiscardHandler), fastGossip, gossipHooks{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer b.close()
-	fresh := startGossip(t, gossipConfig(a.addr()), "c", hurried, gossipHooks{})
+	fresh := startGossip(t, gossipConfig(a.addr()), "c", fastGossip, gossipHooks{})
 	awaitAlive(t, "a c", a)
 	deadline := time.Now().Add(time.Minute)
 	for refused.Load() == 0 {
@@ -226,7 +226,7 @@ func TestMembersOfAnotherClusterIDAreNotMerged(t *testing.T) {
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
-	// Whoever joined without an id and then says that it is another cluster's is dropped, too.
+	// A member that joined without a cluster ID and later reports a different one is dropped too.
 	if err := fresh.setTags(map[string]string{tagClusterID: "two"}); err != nil {
 		t.Fatal(err)
 	}
@@ -238,8 +238,8 @@ func TestMembersOfAnotherClusterIDAreNotMerged(t *testing.T) {
 	}
 }
 
-// After a split that --auto-recover heals nobody is told to empty the data that stays.
-func TestASecondClusterThatGoesByItselfIsLeftAlone(t *testing.T) {
+// When --auto-recover will heal a split, the operator must not be told to empty the surviving data directory.
+func TestSupersededClusterNeedsNoOperatorAction(t *testing.T) {
 	lost := uuid.New()
 	on, byItself := nextClusterID(lost).String(), func(string) bool { return false }
 	for _, c := range []struct {
@@ -261,7 +261,7 @@ func TestASecondClusterThatGoesByItselfIsLeftAlone(t *testing.T) {
 }
 
 // No failure is detected here, so the old address always looks alive.
-func TestARestartWithANewAddressIsResolvedAtOnce(t *testing.T) {
+func TestNewAddressIsResolvedImmediatelyAfterRestart(t *testing.T) {
 	a := startGossip(t, gossipConfig(), "a", unprobed(), gossipHooks{})
 	b := startGossip(t, gossipConfig(a.addr()), "b", unprobed(), gossipHooks{})
 	awaitAlive(t, "a b", a, b)
@@ -284,11 +284,11 @@ func TestARestartWithANewAddressIsResolvedAtOnce(t *testing.T) {
 	awaitAlive(t, "a b", again)
 }
 
-func TestALeaverIsToldFromAFailure(t *testing.T) {
+func TestGossipDistinguishesLeaveFromFailure(t *testing.T) {
 	t.Parallel()
-	a := startGossip(t, gossipConfig(), "a", hurried, gossipHooks{})
-	b := startGossip(t, gossipConfig(a.addr()), "b", hurried, gossipHooks{})
-	c := startGossip(t, gossipConfig(a.addr()), "c", hurried, gossipHooks{})
+	a := startGossip(t, gossipConfig(), "a", fastGossip, gossipHooks{})
+	b := startGossip(t, gossipConfig(a.addr()), "b", fastGossip, gossipHooks{})
+	c := startGossip(t, gossipConfig(a.addr()), "c", fastGossip, gossipHooks{})
 	awaitAlive(t, "a b c", a, b, c)
 	state := func(node string, want gossipState) func(map[string]gossipMember) bool {
 		return func(view map[string]gossipMember) bool { return view[node].State == want }
@@ -322,11 +322,11 @@ func cut(gs ...*gossip) (heal func()) {
 	return func() { healed.Store(true) }
 }
 
-func TestHalvesThatWereCutApartFindEachOtherAgain(t *testing.T) {
+func TestGossipHealsAfterPartition(t *testing.T) {
 	t.Parallel()
-	a := startGossip(t, gossipConfig(), "a", hurried, gossipHooks{})
-	b := startGossip(t, gossipConfig(a.addr()), "b", hurried, gossipHooks{})
-	c := startGossip(t, gossipConfig(a.addr()), "c", hurried, gossipHooks{})
+	a := startGossip(t, gossipConfig(), "a", fastGossip, gossipHooks{})
+	b := startGossip(t, gossipConfig(a.addr()), "b", fastGossip, gossipHooks{})
+	c := startGossip(t, gossipConfig(a.addr()), "c", fastGossip, gossipHooks{})
 	awaitAlive(t, "a b c", a, b, c)
 	healA, healB := cut(a, b), cut(c)
 	awaitAlive(t, "a b", a, b)
@@ -336,8 +336,8 @@ func TestHalvesThatWereCutApartFindEachOtherAgain(t *testing.T) {
 	awaitAlive(t, "a b c", a, b, c)
 }
 
-// Neither half has ever heard of the other; only one name in --join leads across, once it resolves.
-func TestHalvesThatStartedApartFindEachOther(t *testing.T) {
+// The halves have never met. Only one name in --join connects them, once it resolves.
+func TestSeparatelyStartedHalvesMerge(t *testing.T) {
 	var bridge atomic.Bool
 	lookup := func(_ context.Context, host string) ([]string, error) {
 		if !bridge.Load() {
@@ -345,18 +345,18 @@ func TestHalvesThatStartedApartFindEachOther(t *testing.T) {
 		}
 		return []string{"127.0.0.1"}, nil
 	}
-	a := startGossip(t, gossipConfig(), "a", hurried, gossipHooks{})
-	b := startGossip(t, gossipConfig(a.addr()), "b", hurried, gossipHooks{})
-	c := startGossip(t, gossipConfig(), "c", hurried, gossipHooks{})
+	a := startGossip(t, gossipConfig(), "a", fastGossip, gossipHooks{})
+	b := startGossip(t, gossipConfig(a.addr()), "b", fastGossip, gossipHooks{})
+	c := startGossip(t, gossipConfig(), "c", fastGossip, gossipHooks{})
 	_, port, _ := net.SplitHostPort(a.addr())
-	d := startGossip(t, gossipConfig(c.addr(), "a.test:"+port), "d", hurried, gossipHooks{lookup: lookup})
+	d := startGossip(t, gossipConfig(c.addr(), "a.test:"+port), "d", fastGossip, gossipHooks{lookup: lookup})
 	awaitAlive(t, "a b", a, b)
 	awaitAlive(t, "c d", c, d)
 	bridge.Store(true)
 	awaitAlive(t, "a b c d", a, b, c, d)
 }
 
-func TestAddressesOfThePastAreTriedWhileAlone(t *testing.T) {
+func TestSavedAddressesAreTriedWhileAlone(t *testing.T) {
 	var noted atomic.Pointer[[]string]
 	hooks := gossipHooks{
 		loadAddresses: func() []string {
@@ -367,7 +367,7 @@ func TestAddressesOfThePastAreTriedWhileAlone(t *testing.T) {
 		},
 		saveAddresses: func(addresses []string) { noted.Store(&addresses) },
 	}
-	a := startGossip(t, gossipConfig(), "a", unprobed(), hooks) // the founder: it has no --join
+	a := startGossip(t, gossipConfig(), "a", unprobed(), hooks) // the first node has no --join
 	b := startGossip(t, gossipConfig(a.addr()), "b", unprobed(), gossipHooks{})
 	awaitAlive(t, "a b", a, b)
 	if err := a.close(); err != nil {
@@ -380,8 +380,8 @@ func TestAddressesOfThePastAreTriedWhileAlone(t *testing.T) {
 	awaitAlive(t, "a b", again, b)
 }
 
-func TestTagsThatDoNotFitAreRefused(t *testing.T) {
-	g := startGossip(t, gossipConfig(), "a", hurried, gossipHooks{})
+func TestOversizedTagsAreRejected(t *testing.T) {
+	g := startGossip(t, gossipConfig(), "a", fastGossip, gossipHooks{})
 	if err := g.setTags(map[string]string{tagRole: strings.Repeat("x", 512)}); err == nil {
 		t.Error("accepted")
 	}
@@ -412,13 +412,13 @@ func TestTwoProcessesWithOneIdentityAreReported(t *testing.T) {
 			reported <- struct{}{}
 		}
 	}), nil))
-	first, err := openGossipWith(gossipConfig(), "a", "127.0.0.1:1", nil, logger, hurried, gossipHooks{})
+	first, err := openGossipWith(gossipConfig(), "a", "127.0.0.1:1", nil, logger, fastGossip, gossipHooks{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer first.close()
-	second := startGossip(t, gossipConfig(first.addr()), "a", hurried, gossipHooks{})
-	b := startGossip(t, gossipConfig(first.addr()), "b", hurried, gossipHooks{})
+	second := startGossip(t, gossipConfig(first.addr()), "a", fastGossip, gossipHooks{})
+	b := startGossip(t, gossipConfig(first.addr()), "b", fastGossip, gossipHooks{})
 	awaitGossip(t, b, "the newer of both", func(view map[string]gossipMember) bool { return view["a"].Name == second.name })
 	awaitAlive(t, "a b", first, second)
 	select {
@@ -428,7 +428,7 @@ func TestTwoProcessesWithOneIdentityAreReported(t *testing.T) {
 	}
 }
 
-func TestTheStoreKeepsTheOthersAddresses(t *testing.T) {
+func TestPeerAddressesArePersisted(t *testing.T) {
 	s, err := store.Open(store.Options{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// The steps of a rotation, without restarts; once the file is missing for a while.
-func TestTheKeysOfTheGossipChangeWhileItRuns(t *testing.T) {
+// This rotates keys without restarts. At one point the key file is temporarily missing.
+func TestGossipKeysRotateWithoutRestart(t *testing.T) {
 	old, next := []byte("0123456789abcdef"), []byte("fedcba9876543210")
-	var file atomic.Pointer[[][]byte] // nil: it is away
+	var file atomic.Pointer[[][]byte] // nil while the file is missing
 	file.Store(&[][]byte{old})
 	var log lines
 	secured := func(keys [][]byte, join ...string) ClusterConfig {
@@ -27,7 +27,7 @@ func TestTheKeysOfTheGossipChangeWhileItRuns(t *testing.T) {
 			}
 			return nil, errors.New("no such file")
 		}
-		g, err := openGossipWith(c, node, "127.0.0.1:1"+node, nil, log.logger(), hurried, gossipHooks{})
+		g, err := openGossipWith(c, node, "127.0.0.1:1"+node, nil, log.logger(), fastGossip, gossipHooks{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -54,8 +54,8 @@ func TestTheKeysOfTheGossipChangeWhileItRuns(t *testing.T) {
 		file.Store(&keys)
 		await("change at both", func() bool { return log.count("keys have changed") == 2*min(i+1, 3) })
 	}
-	awaitAlive(t, "a b c", a, b, startGossip(t, secured([][]byte{next}, a.addr()), "c", hurried, gossipHooks{}))
-	stranger := startGossip(t, secured([][]byte{old}, a.addr()), "d", hurried, gossipHooks{})
+	awaitAlive(t, "a b c", a, b, startGossip(t, secured([][]byte{next}, a.addr()), "c", fastGossip, gossipHooks{}))
+	stranger := startGossip(t, secured([][]byte{old}, a.addr()), "d", fastGossip, gossipHooks{})
 	await("refusal of the old key", func() bool { return stranger.lastJoinError() != "" })
 	if n := log.count("previous gossip keys"); n != 2 || slices.ContainsFunc(a.members(), func(m gossipMember) bool { return m.ID == "d" }) {
 		t.Errorf("%d complaints, members %v", n, a.members())

@@ -20,17 +20,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A planned hand-over with everything it involves: three nodes with their coordinators, which keep many offsets, over
-// loopback and disks. Its cost is what a client sees that commits one offset after another: the slowest commit.
+// These tests run a leadership transfer end to end: three nodes with coordinators and many offsets, over loopback and
+// real disks. The cost of a transfer is the slowest commit seen by a client that commits continuously.
 
-// keeper is a node with its coordinator.
-type keeper struct {
+// coordinatorNode is a node with its coordinator.
+type coordinatorNode struct {
 	node        *replicate.Node
 	coordinator *coordinator.Coordinator
 	end         func()
 }
 
-// anyTopic is an upstream that has every topic, of 1000 partitions.
+// anyTopic is a fake upstream cluster in which every topic exists and has 1000 partitions.
 type anyTopic struct{}
 
 func (anyTopic) Topic(string) ([16]byte, int32, bool)               { return [16]byte{1}, 1000, true }
@@ -38,10 +38,10 @@ func (anyTopic) TopicName([16]byte) (string, bool)                  { return "",
 func (anyTopic) Fresh(string, time.Duration) bool                   { return true }
 func (anyTopic) Refresh(_ []string, _ [][16]byte, done func(error)) { done(nil) }
 
-// lossyConn loses raft's requests that hand leadership over, while lose says so.
+// lossyConn drops TimeoutNow requests on demand.
 type lossyConn struct {
 	net.Conn
-	lost *atomic.Int64 // how many; negative: none is
+	lost *atomic.Int64 // number dropped; negative disables dropping
 }
 
 func (c lossyConn) Write(b []byte) (int, error) {
@@ -53,7 +53,7 @@ func (c lossyConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-func startKeeper(t *testing.T, lost *atomic.Int64, join ...string) *keeper {
+func startCoordinatorNode(t *testing.T, lost *atomic.Int64, join ...string) *coordinatorNode {
 	t.Helper()
 	c := replicate.DefaultConfig(t.TempDir())
 	c.MinFree = 0
@@ -71,7 +71,7 @@ func startKeeper(t *testing.T, lost *atomic.Int64, join ...string) *keeper {
 		t.Fatal(err)
 	}
 	config := coordinator.Config{Group: group.DefaultConfig(), CommitTimeout: 5 * time.Second, ElectionTimeout: c.RaftTimeout}
-	k := &keeper{node: n, coordinator: coordinator.New(config, n, anyTopic{}, c.Logger, nil)}
+	k := &coordinatorNode{node: n, coordinator: coordinator.New(config, n, anyTopic{}, c.Logger, nil)}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -101,19 +101,19 @@ func startKeeper(t *testing.T, lost *atomic.Int64, join ...string) *keeper {
 	return k
 }
 
-// keepers are a cluster of three voters.
-type keepers struct {
+// coordinatorCluster is a cluster of three voters.
+type coordinatorCluster struct {
 	*testing.T
-	all     []*keeper
+	all     []*coordinatorNode
 	session byte
 }
 
-func startKeepers(t *testing.T, lost *atomic.Int64) *keepers {
+func startCoordinatorCluster(t *testing.T, lost *atomic.Int64) *coordinatorCluster {
 	t.Helper()
-	ks := &keepers{T: t}
+	ks := &coordinatorCluster{T: t}
 	var join []string
 	for range 3 {
-		k := startKeeper(t, lost, join...)
+		k := startCoordinatorNode(t, lost, join...)
 		ks.all = append(ks.all, k)
 		join = append(join, k.node.GossipAddr())
 	}
@@ -128,7 +128,7 @@ func startKeepers(t *testing.T, lost *atomic.Int64) *keepers {
 	return ks
 }
 
-func (ks *keepers) await(what string, ok func() bool) {
+func (ks *coordinatorCluster) await(what string, ok func() bool) {
 	ks.Helper()
 	for late := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(late) {
@@ -137,13 +137,13 @@ func (ks *keepers) await(what string, ok func() bool) {
 	}
 }
 
-// client commits like a sidecar's client: requests returned because an activation has ended go to the next.
+// client commits like a client of a sidecar: a request requeued at the end of an activation goes to the next one.
 type client struct {
-	*keepers
+	*coordinatorCluster
 	group.Client
 }
 
-func (ks *keepers) client() *client {
+func (ks *coordinatorCluster) client() *client {
 	ks.session++
 	return &client{ks, group.Client{ID: "test", Host: "/127.0.0.1", Session: group.Session{ks.session}}}
 }
@@ -189,8 +189,8 @@ func (c *client) commit(name string, partitions int32, offset int64) (time.Durat
 	return 0, errors.New("not committed within 30 s")
 }
 
-// slowest commits all the time while something happens, and for a moment after, and gives the slowest.
-func (ks *keepers) slowest(happens func()) (slowest time.Duration) {
+// slowest commits continuously during and shortly after happens, and returns the longest commit latency.
+func (ks *coordinatorCluster) slowest(happens func()) (slowest time.Duration) {
 	ks.Helper()
 	over := make(chan struct{})
 	go func() {
@@ -213,8 +213,8 @@ func (ks *keepers) slowest(happens func()) (slowest time.Duration) {
 	return slowest
 }
 
-// fill commits so many offsets, 100 at a time.
-func (ks *keepers) fill(keys int) {
+// fill commits the given number of offsets, 100 at a time.
+func (ks *coordinatorCluster) fill(keys int) {
 	ks.Helper()
 	const partitions = 100
 	groups := make(chan int)
@@ -236,7 +236,7 @@ func (ks *keepers) fill(keys int) {
 	clients.Wait()
 }
 
-func (ks *keepers) active() (active *keeper) {
+func (ks *coordinatorCluster) active() (active *coordinatorNode) {
 	ks.Helper()
 	ks.await("active coordinator", func() bool {
 		for _, k := range ks.all {
@@ -249,16 +249,16 @@ func (ks *keepers) active() (active *keeper) {
 	return active
 }
 
-// An unanswered hand-over costs a moment, not the activation: with any number of offsets, nothing is undone or loaded. One
-// that succeeds costs less.
-func TestAHandOverThatFailsCostsAMoment(t *testing.T) {
+// A transfer that gets no response delays commits briefly but keeps the activation, so nothing is rolled back or
+// reloaded however many offsets there are. A successful transfer costs less.
+func TestFailedHandOverOnlyDelaysCommits(t *testing.T) {
 	t.Parallel()
 	keys, rounds := 20_000, 1
 	if os.Getenv("E2E_LONG") != "" {
 		keys, rounds = 1_000_000, 5
 	}
 	lost := new(atomic.Int64)
-	ks := startKeepers(t, lost)
+	ks := startCoordinatorCluster(t, lost)
 	startTime := time.Now()
 	ks.fill(keys)
 	t.Logf("%d offsets committed in %v", keys, time.Since(startTime))
@@ -290,9 +290,9 @@ func TestAHandOverThatFailsCostsAMoment(t *testing.T) {
 	t.Logf("slowest commit while the active one leaves, and none of its %d offers of the lead is answered: %v (goal 700ms)", lost.Load(), slowest)
 }
 
-// handOver tries until a hand-over by the active one ends as wanted, and returns the terms before and after it, and the
-// slowest commit meanwhile.
-func (ks *keepers) handOver(wanted func(error) bool) (before, after uint64, slowest time.Duration) {
+// handOver repeats a transfer until its result satisfies wanted. It returns the terms before and after, and the longest
+// commit latency during it.
+func (ks *coordinatorCluster) handOver(wanted func(error) bool) (before, after uint64, slowest time.Duration) {
 	ks.Helper()
 	for range 20 {
 		leader := ks.active()

@@ -10,23 +10,22 @@ import (
 	"time"
 )
 
-// A hundred sidecars (25 unless E2E_LONG is set) are three voters and two standbys; the others forward: they run no raft,
-// know which is active, and can replace a dead voter; three of them are enough to continue with all data. The cost of one
-// more at rest, for itself and all others, is the difference between a small fleet and a large one, by number.
-func TestAHundredSidecarsAreThreeVotersTwoStandbysAndForwardersAtRest(t *testing.T) {
-	size, timing := 25, inAHurry
+// 100 sidecars (25 without E2E_LONG) settle into three voters and two standbys. The rest are forwarders: they run no
+// raft, know the active sidecar, and can replace a dead voter. Any three of them can carry on with all the data. The
+// idle cost of one more sidecar is derived from the difference between a small and a large fleet.
+func TestHundredSidecarsSettleIntoVotersStandbysAndIdleForwarders(t *testing.T) {
+	size, timing := 25, fastHooks
 	if os.Getenv("E2E_LONG") != "" {
 		size, timing = 100, testHooks{}
 	}
 	f := &fleet{T: t}
 	grow := func(to int) {
 		for len(f.all) < to {
-			f.add("", func(i int, c *Config) { // in memory: nobody here comes back
+			f.add("", func(i int, c *Config) { // in memory, since none restarts
 				c.Cluster.Join = c.Cluster.Join[:min(3, len(c.Cluster.Join))]
 				c.Cluster.hooks = timing
 			})
-			// All in one process and at once, their full exchanges would keep two busy cores from raft for longer than its
-			// time-outs.
+			// Starting all at once would let the push/pulls starve raft past its timeouts on two cores.
 			if n := len(f.all); n == to || n > 5 && n%10 == 0 {
 				f.settled(3, 2, n-5)
 			}
@@ -34,9 +33,9 @@ func TestAHundredSidecarsAreThreeVotersTwoStandbysAndForwardersAtRest(t *testing
 	}
 	const small = 6
 	grow(small)
-	before := atRest(t)
+	before := idleCost(t)
 	grow(size)
-	after := atRest(t)
+	after := idleCost(t)
 	per := float64(size - small)
 	t.Logf("each of %d forwarders more costs %.2f millicores, %.1f goroutines, %.0f KiB of heap, %.0f KiB of stacks", size-small,
 		1000*(after.cpu-before.cpu)/per, float64(after.goroutines-before.goroutines)/per, (after.heap-before.heap)/per/1024, (after.stacks-before.stacks)/per/1024)
@@ -60,7 +59,7 @@ func TestAHundredSidecarsAreThreeVotersTwoStandbysAndForwardersAtRest(t *testing
 	f.put("another", "value")
 	f.settled(3, 2, size-7)
 
-	// Scaled down again: all but three go at once, and those have forwarded so far.
+	// Scale down: all leave at once except three that have been forwarders so far.
 	var leaving sync.WaitGroup
 	stay := 3
 	for _, s := range f.all {
@@ -87,7 +86,7 @@ func TestAHundredSidecarsAreThreeVotersTwoStandbysAndForwardersAtRest(t *testing
 	f.put("more", "value")
 }
 
-// settled waits until the fleet has its roles, only replicas run raft, and all know the active one.
+// settled waits until the roles are assigned, only replicas run raft, and all nodes know the active sidecar.
 func (f *fleet) settled(voters, standbys, forwarders int) {
 	f.Helper()
 	f.await("fleet with its roles", func() bool {
@@ -113,7 +112,7 @@ func (f *fleet) settled(voters, standbys, forwarders int) {
 	})
 }
 
-// voter gives one that is not active.
+// voter returns a voter that is not active.
 func (f *fleet) voter() *sidecar {
 	f.Helper()
 	for _, s := range f.all {
@@ -125,15 +124,15 @@ func (f *fleet) voter() *sidecar {
 	return nil
 }
 
-// cost of this process.
+// cost is the resource use of this process.
 type cost struct {
 	cpu          float64 // cores
 	goroutines   int
 	heap, stacks float64 // bytes
 }
 
-// atRest measures it, over the calmest of some moments.
-func atRest(t *testing.T) (c cost) {
+// idleCost samples the cost several times and returns the quietest sample.
+func idleCost(t *testing.T) (c cost) {
 	t.Helper()
 	var m runtime.MemStats
 	runtime.GC()

@@ -9,12 +9,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// script drives an insync by hand: replica by replica, with a clock set by the test.
+// script drives an insyncSet step by step, with a clock set by the test.
 type script struct {
 	*testing.T
 	*insyncSet
 	now  time.Time
-	prev map[raft.ServerID]uint64 // of the newest request
+	prev map[raft.ServerID]uint64 // result of sending for the latest request
 }
 
 func newScript(t *testing.T, members ...raft.ServerID) *script {
@@ -23,7 +23,7 @@ func newScript(t *testing.T, members ...raft.ServerID) *script {
 		c.Servers = append(c.Servers, raft.Server{ID: id})
 	}
 	s := &script{T: t, insyncSet: newInsyncSet(func() raft.Configuration { return c }, nil), now: time.Unix(1e9, 0), prev: map[raft.ServerID]uint64{}}
-	s.stop() // check is called by hand
+	s.stop() // the test calls evictLagging itself
 	s.beginTerm(1)
 	return s
 }
@@ -67,7 +67,7 @@ func (s *script) is(want uint64) {
 	}
 }
 
-// told says whether the rise of stored was told since the last look.
+// told checks whether advanced was signaled since the last call.
 func (s *script) told(want bool) {
 	s.Helper()
 	select {
@@ -82,7 +82,7 @@ func (s *script) told(want bool) {
 	}
 }
 
-func TestATermBeginsWithTheLeaderAlone(t *testing.T) {
+func TestTermStartsWithOnlyLeaderInSync(t *testing.T) {
 	s := newScript(t, "b", "c")
 	s.write(10)
 	s.is(10)
@@ -102,7 +102,7 @@ func TestATermBeginsWithTheLeaderAlone(t *testing.T) {
 	s.in("b", false)
 	s.write(13)
 	s.is(13)
-	s.acked("b", 1, 13, 0, s.now) // an answer to a request of the term before
+	s.acked("b", 1, 13, 0, s.now) // a response from the previous term
 	s.in("b", false)
 	s.beginTerm(1)
 	if term, _ := s.stored(); term != 2 {
@@ -114,19 +114,19 @@ func TestATermBeginsWithTheLeaderAlone(t *testing.T) {
 	}
 }
 
-func TestAReplicaEntersWhenItIsARoundTripBehind(t *testing.T) {
+func TestReplicaIsInSyncWithinOneRoundTrip(t *testing.T) {
 	s := newScript(t, "b")
 	s.write(1000)
-	s.send("b") // the first: nothing is known of one before
+	s.send("b") // the first request has no predecessor
 	s.ack("b", 1000)
 	s.in("b", false)
 	s.write(1100)
 	s.send("b")
-	s.ack("b", 900) // (an old answer)
-	s.in("b", true) // it has had 1000, our last when the request before went out
+	s.ack("b", 900) // a stale response
+	s.in("b", true) // it has 1000, our last index when the previous request was sent
 	s.is(1000)
 
-	// A replica far behind gets some of it with each request, and does not enter before it has all.
+	// A replica that is far behind catches up a little with each request, and joins only when it has everything.
 	s = newScript(t, "b")
 	s.write(1000)
 	have := uint64(0)
@@ -142,7 +142,7 @@ func TestAReplicaEntersWhenItIsARoundTripBehind(t *testing.T) {
 	s.in("b", true)
 }
 
-func TestAHeartbeatSaysNothingOfTheLog(t *testing.T) {
+func TestHeartbeatDoesNotAdvanceMatchIndex(t *testing.T) {
 	s := newScript(t, "b")
 	s.write(5)
 	s.enter("b")
@@ -156,7 +156,7 @@ func TestAHeartbeatSaysNothingOfTheLog(t *testing.T) {
 	}
 }
 
-func TestAnAnswerLaterThanTheLeaseBeginsAnew(t *testing.T) {
+func TestResponseLaterThanLeaseResetsSteadyTime(t *testing.T) {
 	s := newScript(t, "b")
 	s.lease = 250 * time.Millisecond
 	s.write(5)
@@ -179,7 +179,7 @@ func TestAnAnswerLaterThanTheLeaseBeginsAnew(t *testing.T) {
 	steady(s.lease)
 }
 
-func TestAClosedConnectionTakesAReplicaOutAtOnce(t *testing.T) {
+func TestClosedConnectionRemovesReplicaImmediately(t *testing.T) {
 	s := newScript(t, "b", "c")
 	s.write(10)
 	s.enter("b")
@@ -188,7 +188,7 @@ func TestAClosedConnectionTakesAReplicaOutAtOnce(t *testing.T) {
 	s.send("c")
 	s.ack("c", 11)
 	s.is(10)
-	s.connClosed("b", 0, s.now) // of another term
+	s.connClosed("b", 0, s.now) // from another term
 	s.in("b", true)
 	s.connClosed("b", 1, s.now)
 	s.in("b", false)
@@ -200,7 +200,7 @@ func TestAClosedConnectionTakesAReplicaOutAtOnce(t *testing.T) {
 	s.is(12)
 }
 
-func TestWhoLeavesIsBarredForTwiceAsLongEachTime(t *testing.T) {
+func TestRejoinDelayDoubles(t *testing.T) {
 	s := newScript(t, "b")
 	s.write(10)
 	for _, bar := range []time.Duration{10 * time.Second, 20 * time.Second, 40 * time.Second, 80 * time.Second, 160 * time.Second, 5 * time.Minute, 5 * time.Minute} {
@@ -208,7 +208,7 @@ func TestWhoLeavesIsBarredForTwiceAsLongEachTime(t *testing.T) {
 		s.connClosed("b", s.term, s.now)
 		s.connClosed("b", s.term, s.now) // its other connections
 		s.sleep(bar - time.Millisecond)
-		s.beginTerm(s.term + 1) // a new term forgives nothing
+		s.beginTerm(s.term + 1) // a new term does not reset the delay
 		s.send("b")
 		s.ack("b", s.last)
 		s.send("b")
@@ -217,13 +217,13 @@ func TestWhoLeavesIsBarredForTwiceAsLongEachTime(t *testing.T) {
 		s.sleep(time.Millisecond)
 	}
 	s.enter("b")
-	s.sleep(maxRejoinDelay) // a long sound time does
+	s.sleep(maxRejoinDelay) // a long time in sync does
 	s.connClosed("b", s.term, s.now)
 	s.sleep(minRejoinDelay)
 	s.enter("b")
 }
 
-func TestALaggardLeavesWhenItsOldestEntryIsASecondOld(t *testing.T) {
+func TestReplicaLaggingByOneSecondIsRemoved(t *testing.T) {
 	s := newScript(t, "b", "c")
 	s.write(10)
 	s.enter("b")
@@ -235,7 +235,7 @@ func TestALaggardLeavesWhenItsOldestEntryIsASecondOld(t *testing.T) {
 	s.in("b", true)
 	s.write(11)
 	startTime := s.now
-	for i := range 200 { // the log grows on; c keeps up, b stores nothing
+	for i := range 200 { // the log keeps growing; c keeps up and b stores nothing
 		s.sleep(10 * time.Millisecond)
 		s.write(s.last + 5)
 		s.send("c")
@@ -253,7 +253,7 @@ func TestALaggardLeavesWhenItsOldestEntryIsASecondOld(t *testing.T) {
 	s.in("c", true)
 	s.is(s.last)
 
-	// One that is always late, but never by a second, stays.
+	// A replica that always lags by less than a second stays in sync.
 	s = newScript(t, "b")
 	s.write(10)
 	s.enter("b")
@@ -269,7 +269,7 @@ func TestALaggardLeavesWhenItsOldestEntryIsASecondOld(t *testing.T) {
 	}
 }
 
-func TestWhoIsNoMemberIsNotInSync(t *testing.T) {
+func TestNonMemberIsNeverInSync(t *testing.T) {
 	s := newScript(t, "b", "c")
 	s.write(10)
 	s.enter("b")
@@ -280,7 +280,7 @@ func TestWhoIsNoMemberIsNotInSync(t *testing.T) {
 	s.send("c")
 	s.ack("c", 11)
 	s.is(11)
-	for range 3 { // raft sends it the news of its removal
+	for range 3 { // raft replicates its removal to it
 		s.send("b")
 		s.ack("b", 11)
 	}
@@ -288,7 +288,7 @@ func TestWhoIsNoMemberIsNotInSync(t *testing.T) {
 	s.enter("d")
 }
 
-func TestATermThatIsOverAdvancesNoMore(t *testing.T) {
+func TestEndedTermDoesNotAdvance(t *testing.T) {
 	s := newScript(t, "b")
 	s.write(10)
 	s.enter("b")
@@ -304,18 +304,18 @@ func TestATermThatIsOverAdvancesNoMore(t *testing.T) {
 	}
 }
 
-// In any case: what stored says is stored by every replica in the set, and all that wait for an index are told.
-func TestNothingCountsAsStoredThatAReplicaInTheSetLacks(t *testing.T) {
+// Under random events, every in-sync replica has the index that stored returns, and every waiter is notified.
+func TestStoredIndexIsOnEveryInSyncReplica(t *testing.T) {
 	for seed := range uint64(300) {
 		rnd := rand.New(rand.NewPCG(seed, 5))
 		ids := []raft.ServerID{"b", "c", "d"}
 		s := newScript(t, ids...)
 		has := map[raft.ServerID]uint64{}            // what it really has on disk
-		type flight struct{ upTo, prev uint64 }      // a request on its way
+		type flight struct{ upTo, prev uint64 }      // a request in flight
 		flights := map[raft.ServerID][]flight{}      // in order
-		answers := map[raft.ServerID][]flight{}      // stored, the answer on its way
-		var waiting []uint64                         // indexes whose reply waits for stored
-		trace := []string{fmt.Sprint("seed ", seed)} // what was done
+		answers := map[raft.ServerID][]flight{}      // stored, with the response in flight
+		var waiting []uint64                         // indexes waiting to be reported as stored
+		trace := []string{fmt.Sprint("seed ", seed)} // the steps so far
 		for range 400 {
 			id := ids[rnd.IntN(len(ids))]
 			op := rnd.IntN(12)
@@ -390,8 +390,8 @@ func TestAKilledLeaderDoesNotBlockTheNextTerm(t *testing.T) {
 	})
 }
 
-// A replica that stops storing delays replies by a second, no more, whatever the load.
-func TestASlowReplicaHoldsUpForASecondOnly(t *testing.T) {
+// A replica that stops storing entries delays responses by at most a second, under any load.
+func TestSlowReplicaDelaysCommitsByAtMostOneSecond(t *testing.T) {
 	bubble(t, 3, 1, func(c *cluster) {
 		leader, slow := c.members[0], c.members[3]
 		c.await("it is in sync", func() bool { return leader.insync(slow) })
@@ -407,7 +407,7 @@ func TestASlowReplicaHoldsUpForASecondOnly(t *testing.T) {
 		}
 		for _, stored := leader.t.insync.stored(); stored < index; _, stored = leader.t.insync.stored() {
 			select {
-			case <-leader.t.insync.advanced: // by itself: nothing else is written
+			case <-leader.t.insync.advanced: // signaled without any further write
 			case <-time.After(time.Minute):
 				c.Fatal("it holds up for ever")
 			}

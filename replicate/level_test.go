@@ -8,12 +8,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func TestTheLevelIsTheLowestOfThoseThatCanBecomeActive(t *testing.T) {
+func TestLevelIsMinimumOfNodesThatCanBecomeActive(t *testing.T) {
 	for _, c := range []struct {
 		what        string
 		level, wish string
 		state       gossipState
-		copies      string // who knows that it has a copy
+		copies      string // where its replica is recorded
 		want        int
 	}{
 		{"a newer one", "3", "", gossipAlive, "raft", 2},

@@ -22,7 +22,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// lines is a sidecar's log.
+// lines collects a sidecar's log output.
 type lines struct {
 	mu  sync.Mutex
 	buf bytes.Buffer
@@ -42,12 +42,12 @@ func (l *lines) count(text string) int {
 
 func (l *lines) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
 
-func TestRecoverTakesASurvivorThatHadLeft(t *testing.T) {
+func TestRecoverAcceptsSurvivorThatHadLeft(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("key", "value")
-	for _, s := range f.all { // all copies
+	for _, s := range f.all { // all replicas
 		f.await("copy", func() bool { return s.value("key") == "value" })
 	}
 	gone := f.all[2]
@@ -66,13 +66,12 @@ func TestRecoverTakesASurvivorThatHadLeft(t *testing.T) {
 	}
 }
 
-// The others of a recovered cluster are ignored, and told what to do; sidecars without a copy of its state belong to it at
-// once.
-func TestARecoveredClusterIsANewOne(t *testing.T) {
+// Old members of a recovered cluster are rejected and log a hint. Sidecars without a replica join it immediately.
+func TestRecoveredClusterRejectsOldMembers(t *testing.T) {
 	t.Parallel()
 	var logs [6]lines
 	f := newFleet(t, 6, func(i int, c *Config) { c.Logger = logs[i].logger() })
-	f.ranked(3, 2, 1)
+	f.awaitRoles(3, 2, 1)
 	f.put("key", "value")
 	var survivor, forwarder *sidecar
 	for _, s := range f.all {
@@ -120,8 +119,8 @@ func TestARecoveredClusterIsANewOne(t *testing.T) {
 	})
 }
 
-// The only copy is damaged: an empty cluster in its place would be silent loss.
-func TestAQuarantinedStoreIsNoReasonForASecondBirth(t *testing.T) {
+// The only replica is corrupt. Bootstrapping an empty cluster would lose data silently.
+func TestQuarantinedStoreDoesNotBootstrapAgain(t *testing.T) {
 	t.Parallel()
 	change := func(_ int, c *Config) {
 		c.Cluster.Join, c.Cluster.BootstrapExpect = []string{"127.0.0.1:1"}, 1
@@ -133,7 +132,7 @@ func TestAQuarantinedStoreIsNoReasonForASecondBirth(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "db", "MANIFEST"), []byte("rubbish"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // nor at the start after that
+	for range 2 { // nor on the next start
 		s := f.add(dir, change)
 		f.await("reason", func() bool { return s.n.Status().Waiting != "" || s.active() })
 		f.await("look for others", func() bool { return strings.Contains(s.n.Status().Waiting, "belonged to a cluster") || s.active() })
@@ -144,7 +143,7 @@ func TestAQuarantinedStoreIsNoReasonForASecondBirth(t *testing.T) {
 	}
 }
 
-func TestOneClusterAtATime(t *testing.T) {
+func TestNodeAdoptsOnlyOneClusterID(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1, nil)
 	f.put("key", "value")
@@ -157,8 +156,8 @@ func TestOneClusterAtATime(t *testing.T) {
 	}
 }
 
-// A leader has found us while we were about to found our own cluster.
-func TestWhoWasFoundFoundsNothing(t *testing.T) {
+// A leader adopts the node just as it is about to bootstrap its own cluster.
+func TestAdoptedNodeDoesNotBootstrap(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1, func(_ int, c *Config) { c.Cluster.Join = []string{"127.0.0.1:1"} })
 	m := f.all[0].n.membership
@@ -173,15 +172,15 @@ func TestWhoWasFoundFoundsNothing(t *testing.T) {
 	}
 }
 
-// Not parallel: it counts what the process has.
-func TestClosedNodesLeaveNothingBehind(t *testing.T) {
+// Not parallel, because it counts process-wide resources.
+func TestClosedNodesLeakNothing(t *testing.T) {
 	life := func() {
 		f := newFleet(t, 2, nil)
 		f.await("voter and standby", func() bool { r := f.roles(); return r[RoleVoter] == 1 && r[RoleStandby] == 1 })
 		f.put("key", "value")
 		f.stopped(f.active(), true)
 		f.put("key", "another")
-		f.add(t.TempDir(), nil).stop() // in the middle of its start
+		f.add(t.TempDir(), nil).stop() // stop it during startup
 		for _, s := range f.all {
 			s.stop()
 		}
@@ -193,9 +192,9 @@ func TestClosedNodesLeaveNothingBehind(t *testing.T) {
 		}
 		return len(open)
 	}
-	life() // what is made once and for all
+	life() // warm up one-time allocations
 	runtime.GC()
-	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // which closes what was forgotten
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // finalizers would close leaked files
 	goroutines, opened := runtime.NumGoroutine(), files()
 	life()
 	deadline := time.Now().Add(20 * time.Second)
@@ -208,7 +207,7 @@ func TestClosedNodesLeaveNothingBehind(t *testing.T) {
 	}
 }
 
-// All are told to stop at once: none waits for another, and all data is there again afterwards.
+// When all stop at once, none waits for another, and all data is present after a restart.
 func TestAllLeaveAtOnceAndComeBack(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
@@ -231,15 +230,16 @@ func TestAllLeaveAtOnceAndComeBack(t *testing.T) {
 	f.await("three voters again", func() bool { return f.roles()[RoleVoter] == 3 })
 }
 
-// A restarted voter could lead at once, but not be active before it has read all its data.
-func TestTheLeadIsNotLeftToAVoterThatStillLoads(t *testing.T) {
+// A restarted voter could win an election immediately, but cannot serve until it has loaded its data.
+func TestLeadershipIsNotTransferredToLoadingVoter(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("key", "value")
 	leader := f.active()
 	others := slices.DeleteFunc(slices.Clone(f.all), func(s *sidecar) bool { return s == leader })
-	again := slices.MinFunc(others, func(a, b *sidecar) int { return cmp.Compare(a.n.ID(), b.n.ID()) }) // whom the plan would name
+	// the one that plan would pick
+	again := slices.MinFunc(others, func(a, b *sidecar) int { return cmp.Compare(a.n.ID(), b.n.ID()) })
 	f.stopped(again, false)
 	load := make(chan struct{})
 	defer close(load)
@@ -257,7 +257,7 @@ func TestTheLeadIsNotLeftToAVoterThatStillLoads(t *testing.T) {
 	f.put("another", "value")
 }
 
-// muted loses its node's requests while it is set.
+// muted drops its node's requests while set.
 type muted struct{ atomic.Bool }
 
 func (m *muted) request(raft.ServerID) int {
@@ -268,8 +268,8 @@ func (m *muted) request(raft.ServerID) int {
 }
 func (m *muted) response(raft.ServerID) bool { return true }
 
-// The heir is told to campaign, but another gets the votes: the term is over, but the plan was not carried out.
-func TestAHandOverToAnotherThanTheHeirHasFailed(t *testing.T) {
+// The transferee campaigns but another voter wins. The term ends, but the transfer has failed.
+func TestHandOverFailsIfAnotherVoterWins(t *testing.T) {
 	t.Parallel()
 	mute := make([]muted, 3)
 	f := newFleet(t, 3, func(i int, c *Config) {
@@ -297,7 +297,7 @@ func TestAHandOverToAnotherThanTheHeirHasFailed(t *testing.T) {
 	mute[transferee].Store(false)
 }
 
-func TestTheOnlyVoterLeavesItsPlaceToTheStandby(t *testing.T) {
+func TestStandbyReplacesLeavingSoleVoter(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2, nil)
 	f.await("voter and standby", func() bool { r := f.roles(); return r[RoleVoter] == 1 && r[RoleStandby] == 1 })
@@ -311,9 +311,9 @@ func TestTheOnlyVoterLeavesItsPlaceToTheStandby(t *testing.T) {
 	f.await("cluster of one", func() bool { return len(f.configuration()) == 1 && f.configuration()[last.n.ID()] == RoleVoter })
 }
 
-func TestOneOfSeveralVotersSaysThatItIsAlone(t *testing.T) {
+func TestClusterMemberStartedStandaloneLogsError(t *testing.T) {
 	t.Parallel()
-	dir, _ := bereaved(t)
+	dir, _ := survivorDir(t)
 	var log lines
 	c := testConfig(dir)
 	c.Logger = log.logger()
@@ -342,12 +342,14 @@ func TestADamagedMemberComesBackAsANewNode(t *testing.T) {
 	f.await("copy", func() bool { return fresh.value("key") == "value" })
 }
 
-// All have the same command line, and each is named in its own --join. The founder is killed as soon as it has founded.
-func TestOneCommandLineForAll(t *testing.T) {
+// All nodes have the same command line, so each is in its own --join. The bootstrap node is killed right after
+// bootstrapping.
+func TestIdenticalCommandLinesFormOneCluster(t *testing.T) {
 	t.Parallel()
 	var seeds []string
 	for range 3 {
-		l, err := net.Listen("tcp", "127.66.0.1:0") // where no other takes the port before it is bound again
+		// an address on which no other test can take the port before it is rebound
+		l, err := net.Listen("tcp", "127.66.0.1:0")
 		if err != nil {
 			l, err = net.Listen("tcp", "127.0.0.1:0")
 		}

@@ -14,14 +14,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// harness drives a Node like the coordinator's loop: one goroutine that takes events and offers entries.
+// harness drives a Node as the coordinator's loop does: one goroutine receives events and proposes entries.
 type harness struct {
 	*testing.T
 	n      *Node
 	term   uint64
 	seq    uint64
-	queue  []Event // seen while an entry was offered
-	events []Event // everything taken
+	queue  []Event // received while proposing an entry
+	events []Event // all events consumed
 }
 
 func testConfig(dir string) Config {
@@ -44,7 +44,7 @@ func openHarness(t *testing.T, c Config) *harness {
 	return h
 }
 
-// next takes one event.
+// next returns the next event.
 func (h *harness) next() Event {
 	h.Helper()
 	if len(h.queue) > 0 {
@@ -66,7 +66,7 @@ func (h *harness) next() Event {
 	panic("unreachable")
 }
 
-// until takes events up to the first of a kind.
+// until consumes events up to the first of the given kind.
 func (h *harness) until(kind EventKind) Event {
 	h.Helper()
 	for {
@@ -82,7 +82,7 @@ func (h *harness) active() {
 	h.term, h.seq = e.Term, 0
 }
 
-// offer hands in an entry, taking events meanwhile.
+// offer proposes an entry, queueing any events that arrive in the meantime.
 func (h *harness) offer(e Entry) {
 	h.Helper()
 	for {
@@ -215,7 +215,7 @@ func testResignForcesANewTerm(t *testing.T) {
 		if took := time.Since(start); took > 400*time.Millisecond {
 			t.Errorf("a new term took %v: as long as an election", took)
 		}
-		h.n.Resign(old) // over: nothing happens
+		h.n.Resign(old) // no effect: the term has ended
 		h.commit(record(0, "a", fmt.Sprint(h.term)))
 	}
 	for _, e := range h.events {
@@ -228,7 +228,7 @@ func testResignForcesANewTerm(t *testing.T) {
 	}
 }
 
-func TestEntriesOfAnotherTermFailAndNothingFollowsThem(t *testing.T) {
+func TestFailedEntryFailsRestOfTerm(t *testing.T) {
 	h := openHarness(t, testConfig(""))
 	h.active()
 	h.commit(record(0, "a", "1"))
@@ -270,7 +270,7 @@ func TestEntriesOutOfSequenceAreIgnored(t *testing.T) {
 	}
 }
 
-func TestFenceHoldsInTheLeadersTermOnly(t *testing.T) {
+func TestReadBarrierSucceedsOnlyInLeadersTerm(t *testing.T) {
 	h := openHarness(t, testConfig(""))
 	h.active()
 	check := func(term uint64, want error) {
@@ -337,8 +337,8 @@ func TestCloseWhileEntriesAreInFlight(t *testing.T) {
 	}
 }
 
-// A dead disk that works again later, so that its data can be checked.
-func TestADiskThatHangsDoesNotKeepANodeFromClosing(t *testing.T) {
+// The disk recovers later, so that its data can be checked.
+func TestCloseReturnsWhenDiskHangs(t *testing.T) {
 	t.Parallel()
 	disk := new(chaosDisk)
 	f := newFleet(t, 1, func(_ int, c *Config) {
@@ -376,8 +376,8 @@ func TestADiskThatHangsDoesNotKeepANodeFromClosing(t *testing.T) {
 	}
 }
 
-// What hangs is named, not guessed: this one's disk works.
-func TestWhatKeepsANodeFromClosingIsNamed(t *testing.T) {
+// The error names the step that actually hangs. Here the disk is fine.
+func TestCloseErrorNamesStuckStep(t *testing.T) {
 	t.Parallel()
 	log := new(lines)
 	f := newFleet(t, 1, func(_ int, c *Config) {

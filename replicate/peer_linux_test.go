@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Both sides of a connection within this host avoid the kernel's pacing, and give up on a peer that takes nothing.
-func TestPeerConnectionsAreTuned(t *testing.T) {
+// Both ends of a loopback connection disable pacing and time out on unacknowledged data.
+func TestPeerSocketOptionsAreSet(t *testing.T) {
 	d := &directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	conn, _, err := a.dial(context.Background(), b.id.node, peerForward)

@@ -20,7 +20,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// directory is gossip's knowledge: each node's peer address.
+// directory maps nodes to peer addresses, in place of gossip.
 type directory struct {
 	mu   sync.Mutex
 	addr map[string]string
@@ -42,7 +42,7 @@ func (d *directory) resolve(node string) (string, bool) {
 	return addr, known
 }
 
-// testPeer is a peer port with what it was told.
+// testPeer is a peer port that records its connections, logs and metrics.
 type testPeer struct {
 	*peerPort
 	t       *testing.T
@@ -77,7 +77,7 @@ func (l *logLines) String() string {
 
 var clusterA, clusterB = uuid.MustParse("aaaaaaaa-0000-4000-8000-000000000000"), uuid.MustParse("bbbbbbbb-0000-4000-8000-000000000000")
 
-// openTestPeer opens a peer port of cluster orders that takes connections for forwarded requests.
+// openTestPeer opens a peer port in the cluster "orders" that accepts forwarding connections.
 func openTestPeer(t *testing.T, d *directory, change func(*peerConfig, *peerIdentity)) *testPeer {
 	t.Helper()
 	p := &testPeer{t: t, metrics: new(tracing.Metrics), log: new(logLines), taken: make(chan takenConn, 16)}
@@ -112,7 +112,7 @@ func (p *testPeer) take() takenConn {
 	}
 }
 
-// waitFor gives a condition a minute.
+// waitFor waits up to a minute for a condition.
 func waitFor(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(time.Millisecond) {
@@ -122,7 +122,7 @@ func waitFor(t *testing.T, what string, holds func() bool) {
 	}
 }
 
-// refusedFor waits until a connection was refused for only that reason, and logged with those words.
+// refusedFor waits until a connection has been rejected for that reason only, with a log message containing words.
 func (p *testPeer) refusedFor(why tracing.Stranger, words ...string) {
 	p.t.Helper()
 	waitFor(p.t, fmt.Sprintf("refused for reason %d", why), func() bool { return p.metrics.Strangers(why) == 1 })
@@ -152,7 +152,7 @@ func exchange(t *testing.T, a, b net.Conn) {
 	}
 }
 
-func TestPeersMeet(t *testing.T) {
+func TestPeersConnect(t *testing.T) {
 	d := &directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	conn, who, err := a.dial(context.Background(), b.id.node, peerForward)
@@ -181,8 +181,8 @@ func TestPeersMeet(t *testing.T) {
 	}
 }
 
-// A joining sidecar knows no cluster id yet: it learns that of the one that answers, which learns that it has none.
-func TestOneWithoutAClusterIDLearnsIt(t *testing.T) {
+// A joining sidecar has no cluster ID. It learns the peer's, and the peer learns that it has none.
+func TestJoiningPeerLearnsClusterID(t *testing.T) {
 	d := &directory{}
 	member := openTestPeer(t, d, nil)
 	joiner := openTestPeer(t, d, func(_ *peerConfig, id *peerIdentity) { id.clusterID = uuid.Nil })
@@ -207,10 +207,10 @@ func TestOneWithoutAClusterIDLearnsIt(t *testing.T) {
 	}
 }
 
-func TestWhoDoesNotBelongIsToldWhy(t *testing.T) {
+func TestRejectedPeerGetsReason(t *testing.T) {
 	for _, test := range []struct {
 		name   string
-		change func(*peerConfig, *peerIdentity) // of the one that dials
+		change func(*peerConfig, *peerIdentity) // applied to the dialer
 		kind   peerKind
 		code   helloCode
 		why    tracing.Stranger
@@ -237,7 +237,7 @@ func TestWhoDoesNotBelongIsToldWhy(t *testing.T) {
 				}
 			}
 			waitFor(t, "counted again", func() bool { return b.metrics.Strangers(test.why) == 2 })
-			_ = b.close() // it has logged what it will
+			_ = b.close() // flushes its log output
 			if n := strings.Count(b.log.String(), "\n"); n != 1 {
 				t.Errorf("%d lines:\n%s", n, b.log)
 			}
@@ -248,8 +248,8 @@ func TestWhoDoesNotBelongIsToldWhy(t *testing.T) {
 	}
 }
 
-// An address may now belong to another sidecar: a caller of the old one must not talk to the new one.
-func TestAnotherNodeAtAnAddressIsNotMistakenForTheOldOne(t *testing.T) {
+// An address can be reused by another sidecar, which must not receive connections meant for the old one.
+func TestDialDetectsDifferentNodeAtAddress(t *testing.T) {
 	d := &directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	old := uuid.NewString()
@@ -263,7 +263,7 @@ func TestAnotherNodeAtAnAddressIsNotMistakenForTheOldOne(t *testing.T) {
 	}
 }
 
-// talk sends bytes to a peer port like a stranger, and returns all it gets.
+// talk sends raw bytes to a peer port and returns everything it receives.
 func talk(t *testing.T, p *testPeer, say []byte) []byte {
 	t.Helper()
 	conn, err := net.Dial("tcp", p.addr().String())
@@ -282,7 +282,7 @@ func talk(t *testing.T, p *testPeer, say []byte) []byte {
 	return got
 }
 
-func TestAStrangerGetsNothing(t *testing.T) {
+func TestInvalidHelloGetsNoResponse(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		say  string
@@ -309,8 +309,8 @@ func TestAStrangerGetsNothing(t *testing.T) {
 	}
 }
 
-// Bytes after the known fields belong to a later version, and version 0 to none.
-func TestVersionsMeetAtTheOneBothSpeak(t *testing.T) {
+// Bytes after the known fields come from a later version. Version 0 is invalid.
+func TestPeersNegotiateProtocolVersion(t *testing.T) {
 	p := openTestPeer(t, &directory{}, nil)
 	from := peerIdentity{cluster: "orders", clusterID: clusterA, node: uuid.NewString()}
 	for _, test := range []struct {
@@ -330,7 +330,7 @@ func TestVersionsMeetAtTheOneBothSpeak(t *testing.T) {
 	p.refusedFor(tracing.StrangerVersion, "upgrade", from.node)
 }
 
-// Another cluster must not learn anything: neither its messages nor its ids name this one.
+// The response to another cluster reveals neither our name nor our IDs.
 func TestAnotherClusterLearnsNoIDs(t *testing.T) {
 	p := openTestPeer(t, &directory{}, nil)
 	b, err := hello{kind: peerProbe, version: 1, from: peerIdentity{cluster: "payments", node: uuid.NewString()}}.encode()
@@ -343,7 +343,7 @@ func TestAnotherClusterLearnsNoIDs(t *testing.T) {
 	}
 }
 
-func TestANodeThatIsGoneRefuses(t *testing.T) {
+func TestProbeDetectsStoppedNode(t *testing.T) {
 	d := &directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	if a.isDown(b.id.node) {
@@ -365,9 +365,9 @@ func TestANodeThatIsGoneRefuses(t *testing.T) {
 	}
 }
 
-// pipes is a network within a bubble, with virtual time.
+// pipes is an in-memory network for synctest bubbles.
 type pipes struct {
-	from      string // the address from which all dial; "" is a loopback one
+	from      string // source address of all dials; loopback if empty
 	mu        sync.Mutex
 	listeners map[string]*pipeListener
 }
@@ -441,13 +441,13 @@ func (l *pipeListener) Close() error {
 
 func (l *pipeListener) Addr() net.Addr { return nodeAddr(l.addr) }
 
-// on puts a test peer on such a network.
+// on attaches a test peer to the network at addr.
 func (n *pipes) on(addr string) func(*peerConfig, *peerIdentity) {
 	return func(c *peerConfig, _ *peerIdentity) { c.bind, c.listen, c.dial = addr, n.listen, n.dial }
 }
 
-// Both sides wait for each other for five seconds, whatever was sent before.
-func TestSilenceIsBounded(t *testing.T) {
+// Each side times out after five seconds, whatever was sent before.
+func TestHandshakeTimesOut(t *testing.T) {
 	for said := range 6 {
 		synctest.Test(t, func(t *testing.T) {
 			network, d := &pipes{}, &directory{}
@@ -501,7 +501,7 @@ func TestSilenceIsBounded(t *testing.T) {
 	})
 }
 
-func TestStrangersWhoSayNothingKeepNobodyOut(t *testing.T) {
+func TestIdleConnectionsDoNotLockOutPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, d := &pipes{}, &directory{}
 		a, b := openTestPeer(t, d, network.on("127.0.0.1:7947")), openTestPeer(t, d, network.on("127.0.0.1:7948"))
@@ -513,7 +513,7 @@ func TestStrangersWhoSayNothingKeepNobodyOut(t *testing.T) {
 			defer conn.Close()
 		}
 		startTime := time.Now()
-		for range 3 { // the first waits, and then none: the others have been silent for as long
+		for range 3 { // only the first waits; by then the other idle connections are old enough to evict
 			conn, _, err := a.dial(t.Context(), b.id.node, peerForward)
 			if err != nil || time.Since(startTime) > handshakeEvictAfter {
 				t.Fatalf("after %v: %v", time.Since(startTime), err)
@@ -522,15 +522,15 @@ func TestStrangersWhoSayNothingKeepNobodyOut(t *testing.T) {
 			exchange(t, conn, b.take().conn)
 		}
 		synctest.Wait()
-		// Two for each at most: a second while its hello is being read.
+		// At most two evictions each: the second happens while its hello is being read.
 		if n := b.metrics.Strangers(tracing.StrangerSilent); n == 0 || n > 7 || !strings.Contains(b.log.String(), "others waited") {
 			t.Errorf("%d were given up:\n%s", n, b.log)
 		}
 	})
 }
 
-// A burst of peers is served in its order.
-func TestWhoSaysHelloInTimeIsNotGivenUp(t *testing.T) {
+// A burst of peers is served in order.
+func TestTimelyHandshakeIsNotEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, d := &pipes{}, &directory{}
 		a, b := openTestPeer(t, d, network.on("127.0.0.1:7947")), openTestPeer(t, d, network.on("127.0.0.1:7948"))
@@ -551,8 +551,8 @@ func TestWhoSaysHelloInTimeIsNotGivenUp(t *testing.T) {
 	})
 }
 
-// A caller must not be held up by a closing port, which must leave nothing behind.
-func TestClosingEndsWhatIsOnItsWay(t *testing.T) {
+// Closing the port must not block callers or leak anything.
+func TestCloseCancelsPendingHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, d := &pipes{}, &directory{}
 		a, b := openTestPeer(t, d, network.on("127.0.0.1:7947")), openTestPeer(t, d, network.on("127.0.0.1:7948"))
@@ -597,5 +597,5 @@ func TestTooManyConnectionsAreClosed(t *testing.T) {
 	b.refusedFor(tracing.StrangerConnections, "over and over")
 }
 
-// nowhere is a connection closed long ago.
+// nowhere is a closed connection.
 var nowhere = func() net.Conn { c, _ := net.Pipe(); _ = c.Close(); return c }()

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// pipeNet is a network of pipes for raft's network transport, in one process: each member listens by its id.
+// pipeNet is an in-memory network for raft's NetworkTransport. Each member listens on its ID.
 type pipeNet struct {
 	mu      sync.Mutex
 	streams map[string]*pipeStream
@@ -28,7 +28,7 @@ type pipeStream struct {
 	ended    func(from string) // may be nil
 
 	mu     sync.Mutex
-	conns  []net.Conn // ours, of both directions
+	conns  []net.Conn // both incoming and outgoing
 	closed bool
 	stop   chan struct{}
 }
@@ -52,7 +52,7 @@ func (s *pipeStream) Accept() (net.Conn, error) {
 	}
 }
 
-// Close closes everything, as the end of a process does.
+// Close closes all connections, as a process exit would.
 func (s *pipeStream) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,7 +91,7 @@ func (s *pipeStream) Dial(address raft.ServerAddress, _ time.Duration) (net.Conn
 	}
 }
 
-// pipeEnd is an incoming connection: it tells when the other side has closed it.
+// pipeEnd is an incoming connection that reports when the peer closes it.
 type pipeEnd struct {
 	net.Conn
 	to   *pipeStream
@@ -114,7 +114,7 @@ func (s *pipeStream) refuses(node string) bool {
 	return err != nil
 }
 
-// overPipes runs a test of members whose connections close as those of processes do; elections are by them.
+// overPipes runs a test on a cluster whose connections close when a member is killed, which triggers elections.
 func overPipes(t *testing.T, voters, standbys, maxInFlight int, test func(c *cluster, kill func(*raftMember))) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -159,7 +159,7 @@ func (r *reasons) Handle(_ context.Context, rec slog.Record) error {
 	return nil
 }
 
-func TestAKilledFollowerHoldsNothingUp(t *testing.T) {
+func TestKilledFollowerDoesNotDelayCommits(t *testing.T) {
 	for _, inFlight := range []int{1, 2} { // without and with raft's pipeline
 		overPipes(t, 3, 1, inFlight, func(c *cluster, kill func(*raftMember)) {
 			leader := c.members[0]
@@ -198,7 +198,7 @@ func TestAKilledFollowerHoldsNothingUp(t *testing.T) {
 	}
 }
 
-func TestAKilledLeadersClosedConnectionsElectTheNext(t *testing.T) {
+func TestClosedLeaderConnectionsTriggerElection(t *testing.T) {
 	for _, inFlight := range []int{1, 2} {
 		overPipes(t, 3, 2, inFlight, func(c *cluster, kill func(*raftMember)) {
 			old := c.members[0]
@@ -229,8 +229,8 @@ func TestAKilledLeadersClosedConnectionsElectTheNext(t *testing.T) {
 	}
 }
 
-// Stepping down closes raft's connections: that is our doing, and bars nobody.
-func TestWhoStepsDownBarsNobody(t *testing.T) {
+// A leader that steps down closes its own connections, which must not delay any replica's return to the in-sync set.
+func TestSteppingDownImposesNoRejoinDelay(t *testing.T) {
 	overPipes(t, 3, 0, 2, func(c *cluster, _ func(*raftMember)) {
 		leader := c.members[0]
 		for range 6 {
@@ -265,8 +265,8 @@ func TestWhoStepsDownBarsNobody(t *testing.T) {
 	})
 }
 
-// The leader's disk and the others' write at the same time; the entry is committed when the leader has it too.
-func TestEntriesGoAheadOfTheLeadersOwnWrite(t *testing.T) {
+// The leader and followers write in parallel. The entry commits once the leader has written it too.
+func TestEntriesAreSentBeforeLeaderWriteFinishes(t *testing.T) {
 	bubble(t, 3, 1, func(c *cluster) {
 		leader := c.members[0]
 		c.await("all are in sync", func() bool {
@@ -295,9 +295,9 @@ func TestEntriesGoAheadOfTheLeadersOwnWrite(t *testing.T) {
 	})
 }
 
-// A leader is cut off with an entry that went ahead and that it has not written yet. Another replica has it, so none without
-// it can lead, and it is committed, by the next leader or by both.
-func TestAnEntryThatWentAheadSurvivesItsLeader(t *testing.T) {
+// The leader is partitioned after sending an entry ahead but before writing it. Another replica has the entry, so no
+// node without it can be elected, and it is committed by the next leader or by both.
+func TestEntrySentAheadSurvivesLeaderLoss(t *testing.T) {
 	bubble(t, 3, 0, func(c *cluster) {
 		old, follower := c.members[0], c.members[1]
 		c.net.set(c.net.cut, true, link{old.id, c.members[2].id})
@@ -332,11 +332,11 @@ func TestAnEntryThatWentAheadSurvivesItsLeader(t *testing.T) {
 	})
 }
 
-// countingTransport counts what raft's pipelines are given.
+// countingTransport counts the entries sent through raft's pipelines.
 type countingTransport struct {
 	*raft.InmemTransport
 	mu   sync.Mutex
-	sent map[uint64]int // by the index of an entry
+	sent map[uint64]int // by entry index
 }
 
 func (n *countingTransport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
@@ -358,7 +358,7 @@ func (p countingPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *r
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 
-func TestWhatWentAheadIsNotSentAgain(t *testing.T) {
+func TestEntrySentAheadIsNotResent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		counting := &countingTransport{sent: map[uint64]int{}} // the leader's
 		c := startCluster(t, 3, 0, func(c *cluster, m *raftMember) raft.Transport {
@@ -390,7 +390,7 @@ func TestWhatWentAheadIsNotSentAgain(t *testing.T) {
 	})
 }
 
-// narrowPipeline takes a request when the answer before it has been taken.
+// narrowPipeline accepts a request only after the previous response has been consumed.
 type narrowPipeline struct{ answers chan raft.AppendFuture }
 
 func (n narrowPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
@@ -404,8 +404,8 @@ func (n narrowPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raf
 func (n narrowPipeline) Consumer() <-chan raft.AppendFuture { return n.answers }
 func (n narrowPipeline) Close() error                       { return nil }
 
-// Raft's decoder ends at an answer that it rejects, while its sender may be waiting for room on the wire.
-func TestAPipelineTakesAnswersThatRaftLeaves(t *testing.T) {
+// Raft stops consuming responses after one that it rejects, while its sender may be blocked on a full pipeline.
+func TestPipelineDrainsResponsesRaftDoesNotConsume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		transport := newTransport(&nullTransport{})
 		defer transport.Close()
@@ -426,29 +426,29 @@ func TestAPipelineTakesAnswersThatRaftLeaves(t *testing.T) {
 	})
 }
 
-// handPipeline is a wire whose other side is the test.
-type handPipeline struct {
+// manualPipeline is a pipeline whose remote end is the test.
+type manualPipeline struct {
 	requests chan *pipelineCall
 	answers  chan raft.AppendFuture
-	broken   error // of the next request
+	broken   error // returned for the next request
 }
 
-func (h *handPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (h *manualPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	c := &pipelineCall{args: args, resp: resp, complete: make(chan struct{})}
 	close(c.complete)
 	h.requests <- c
 	return c, h.broken
 }
 
-func (h *handPipeline) Consumer() <-chan raft.AppendFuture { return h.answers }
-func (h *handPipeline) Close() error                       { return nil }
+func (h *manualPipeline) Consumer() <-chan raft.AppendFuture { return h.answers }
+func (h *manualPipeline) Close() error                       { return nil }
 
-// aheadOnce starts a pipeline over which entry 1 was sent and accepted, and 2 went ahead.
-func aheadOnce(t *testing.T, broken error) (p *pipeline, wire *handPipeline) {
+// aheadOnce returns a pipeline on which entry 1 was accepted and entry 2 was sent ahead.
+func aheadOnce(t *testing.T, broken error) (p *pipeline, wire *manualPipeline) {
 	t.Helper()
 	transport := newTransport(&nullTransport{})
 	t.Cleanup(func() { _ = transport.Close() })
-	wire = &handPipeline{requests: make(chan *pipelineCall, 2), answers: make(chan raft.AppendFuture)}
+	wire = &manualPipeline{requests: make(chan *pipelineCall, 2), answers: make(chan raft.AppendFuture)}
 	p = newPipeline(wire, transport, "other")
 	t.Cleanup(func() { _ = p.Close() })
 	go p.relay()
@@ -466,7 +466,7 @@ func requestFor(index uint64) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: index - 1, Entries: []*raft.Log{{Index: index, Term: 1}}}
 }
 
-// ask is raft's request for one entry.
+// ask makes raft's request for one entry.
 func (p *pipeline) ask(t *testing.T, index uint64) {
 	t.Helper()
 	if _, err := p.AppendEntries(requestFor(index), new(raft.AppendEntriesResponse)); err != nil {
@@ -474,14 +474,15 @@ func (p *pipeline) ask(t *testing.T, index uint64) {
 	}
 }
 
-func (h *handPipeline) answer(accepted bool) {
+func (h *manualPipeline) answer(accepted bool) {
 	c := <-h.requests
 	*c.resp = raft.AppendEntriesResponse{Term: 1, Success: accepted}
 	h.answers <- c
 }
 
-// Raft waits for the answer to what went ahead: it gets it even if that is a refusal, or none would ever come.
-func TestWhatWentAheadAndWasRefusedFailsRaftsRequest(t *testing.T) {
+// Raft waits for the result of entries sent ahead, so it must get one even if they were rejected or no response will
+// come.
+func TestRejectedEntrySentAheadFailsRaftRequest(t *testing.T) {
 	for _, broken := range []error{nil, errors.New("the connection is gone")} {
 		synctest.Test(t, func(t *testing.T) {
 			p, wire := aheadOnce(t, broken)
@@ -501,12 +502,12 @@ func TestWhatWentAheadAndWasRefusedFailsRaftsRequest(t *testing.T) {
 	}
 }
 
-// Why no read may rely on raft's lease: raft takes the present as the time of an old answer.
-func TestTheAnswerToWhatWentAheadMayBeOld(t *testing.T) {
+// This is why reads must not rely on the lease: raft treats an old response as if it had just arrived.
+func TestResponseToEntrySentAheadCanBeStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, wire := aheadOnce(t, nil)
 		wire.answer(true)
-		time.Sleep(hungWriteTimeout) // the other side is silent, our own write goes on
+		time.Sleep(hungWriteTimeout) // the follower is silent while the local write continues
 		asked := time.Now()
 		p.ask(t, 2)
 		if f := <-p.Consumer(); !f.Response().Success || !f.Start().Equal(asked) || time.Since(asked) > 0 || len(wire.requests) > 0 {

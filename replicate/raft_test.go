@@ -16,8 +16,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
-// A whole node in a bubble: nothing may still run after Close, or the bubble would report it.
-func TestANodeLeavesNothingBehind(t *testing.T) {
+// The node runs in a synctest bubble, which fails the test if any goroutine outlives Close.
+func TestNodeLeaksNoGoroutines(t *testing.T) {
 	for _, dir := range []string{"", t.TempDir()} {
 		synctest.Test(t, func(t *testing.T) {
 			h := openHarness(t, testConfig(dir))
@@ -34,7 +34,7 @@ func TestANodeLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-func TestAQuietLeaderStaysWhatItIs(t *testing.T) {
+func TestIdleLeaderStaysLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := openHarness(t, testConfig(""))
 		h.active()
@@ -50,15 +50,15 @@ func TestAQuietLeaderStaysWhatItIs(t *testing.T) {
 	})
 }
 
-// Raft's log is cut by bytes, not only by the number of entries, and a start does not need the removed part.
-func TestRaftsLogIsCutByBytes(t *testing.T) {
+// The raft log is compacted by size as well as by entry count, and a restart does not need the removed entries.
+func TestRaftLogIsCompactedBySize(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	c := testConfig(dir)
 	c.Fsync = false
 	h := openHarness(t, c)
 	h.active()
-	noise := make([]byte, EntryBytes-100) // which cannot be compressed
+	noise := make([]byte, EntryBytes-100) // incompressible
 	_, _ = rand.Read(noise)
 	value := string(noise)
 	size := func() (first uint64, bytes int64) {
@@ -86,7 +86,7 @@ func TestRaftsLogIsCutByBytes(t *testing.T) {
 	h.commit(record(0, "more", "1"))
 }
 
-func TestAnEntryOfAnUnknownVersionEndsTheNode(t *testing.T) {
+func TestUnknownEntryVersionStopsNode(t *testing.T) {
 	dir := t.TempDir()
 	h := openHarness(t, testConfig(dir))
 	h.active()
@@ -103,7 +103,7 @@ func TestAnEntryOfAnUnknownVersionEndsTheNode(t *testing.T) {
 	}
 }
 
-// bareReplica is a raft member made of this package's fsm and store, without a Node.
+// bareReplica is a raft member built from this package's fsm and store, without a Node.
 type bareReplica struct {
 	*testing.T
 	store  *store.Store
@@ -174,8 +174,8 @@ func (r *bareReplica) latest() map[string]string {
 	return m
 }
 
-// A newcomer whose leader has cut its log gets a snapshot, then the log; and it can be stopped and started with it.
-func TestANewcomerGetsASnapshotThroughRaft(t *testing.T) {
+// A node that joins after the leader has compacted its log gets a snapshot and then the log, and can restart from them.
+func TestNewNodeReceivesSnapshot(t *testing.T) {
 	a := openReplica(t, t.TempDir(), true)
 	defer a.close()
 	a.await("leadership", func() bool { return a.raft.State() == raft.Leader })
@@ -231,9 +231,9 @@ func TestANewcomerGetsASnapshotThroughRaft(t *testing.T) {
 	}
 }
 
-// Raft cuts off what a newer leader does not have, and then stores what that has. It goes on as if nothing had been cut off if
-// there is no room for it: with a log that it takes for longer than it is, to which nothing can be appended any more.
-func TestAFollowerWhoseDiskFillsUpAsItsLogIsCutGoesOn(t *testing.T) {
+// Raft truncates entries that conflict with a new leader's and then stores the leader's. If that write fails for lack
+// of space, raft forgets the truncation: it believes that its log is longer than it is, and could never append again.
+func TestFollowerRecoversFromFullDiskDuringTruncation(t *testing.T) {
 	var free atomic.Int64
 	free.Store(300 << 20)
 	f := openReplicaWith(t, store.Options{Dir: t.TempDir(), Fsync: true, MinFree: 64 << 20,
@@ -260,7 +260,7 @@ func TestAFollowerWhoseDiskFillsUpAsItsLogIsCutGoesOn(t *testing.T) {
 	}
 	for i, left := range []int64{63 << 20, 1 << 20} {
 		term := uint64(i + 2)
-		appends(term, 2, 1) // the term itself needs room
+		appends(term, 2, 1) // saving the term needs space too
 		free.Store(left)
 		appends(term, 2, 1, 3, 4)
 		free.Store(300 << 20)

@@ -12,7 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// raftPair is raft's own transport over the peer ports of two nodes. cut closes what b has accepted.
+// raftPair returns raft NetworkTransports over the peer ports of two nodes. cut closes the connections that b accepted.
 func raftPair(t *testing.T, ended func(string)) (a, b *raft.NetworkTransport, from, to raft.ServerAddress, cut func()) {
 	t.Helper()
 	d := &directory{}
@@ -39,7 +39,7 @@ func raftPair(t *testing.T, ended func(string)) (a, b *raft.NetworkTransport, fr
 	return transports[0], transports[1], nodes[0], nodes[1], cut
 }
 
-// answers makes a transport answer all requests, until the test ends.
+// answers makes b respond to all requests until the test ends.
 func answers(t *testing.T, b *raft.NetworkTransport, with func(raft.RPC) any) {
 	go func() {
 		for {
@@ -53,7 +53,7 @@ func answers(t *testing.T, b *raft.NetworkTransport, with func(raft.RPC) any) {
 	}()
 }
 
-func TestRaftSpeaksThroughThePeerPort(t *testing.T) {
+func TestRaftRunsOverPeerPort(t *testing.T) {
 	ends := make(chan string, 16)
 	a, b, from, to, _ := raftPair(t, func(node string) { ends <- node })
 	answers(t, b, func(rpc raft.RPC) any {
@@ -69,7 +69,7 @@ func TestRaftSpeaksThroughThePeerPort(t *testing.T) {
 	if len(ends) != 0 {
 		t.Fatal("a connection ended")
 	}
-	// The dialling side dies: reported once, for its one connection.
+	// The dialer dies, which is reported once for its one connection.
 	_ = a.Close()
 	a.CloseStreams()
 	select {
@@ -85,8 +85,8 @@ func TestRaftSpeaksThroughThePeerPort(t *testing.T) {
 	}
 }
 
-// However often a dead connection is tried, its end is told once; the port's own end, never.
-func TestAnEndIsToldOnce(t *testing.T) {
+// A close by the peer is reported once, however often the connection is used. Closing the port is never reported.
+func TestPeerCloseIsReportedOnce(t *testing.T) {
 	d := &directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	ends := make(chan string, 16)
@@ -124,19 +124,19 @@ func TestAnEndIsToldOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = b.close() // ends the one that raft never took as well, or its taker would stay
+	_ = b.close() // must also close the connection that raft never accepted, or deliver would leak
 	if _, err := open.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) || len(ends) != 0 {
 		t.Errorf("%v, %d ends", err, len(ends))
 	}
 	waitFor(t, "both forgotten", func() bool {
 		stream.mu.Lock()
 		defer stream.mu.Unlock()
-		return len(stream.conns) == 3 // those that raft has, and has not closed
+		return len(stream.conns) == 3 // accepted by raft and not yet closed
 	})
 }
 
-// Closing our own side proves no other's death.
-func TestOurOwnCloseIsNobodysEnd(t *testing.T) {
+// A local close says nothing about the peer.
+func TestLocalCloseIsNotReported(t *testing.T) {
 	d := &directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	stream := newRaftStream(b.peerPort, b.id.node, func(string) { t.Error("told of an end") })
@@ -175,9 +175,9 @@ func TestOurOwnCloseIsNobodysEnd(t *testing.T) {
 	}
 }
 
-// A voter that was killed and has started again has cut the connections in raft's pool: the next request for a vote must not
-// be lost to that, or two candidates wait for a whole time-out.
-func TestAVoteIsAskedForOverAnotherConnectionIfThePooledOnesWereCut(t *testing.T) {
+// After a voter restarts, the pooled connections to it are dead. A vote request must not be lost on one of them, or two
+// candidates wait for a whole election timeout.
+func TestVoteRequestIsRetriedOnStaleConnections(t *testing.T) {
 	a, b, from, to, cut := raftPair(t, func(string) {})
 	answers(t, b, func(raft.RPC) any { return &raft.RequestVoteResponse{Granted: true} })
 	ours := &transport{Transport: a}

@@ -15,9 +15,9 @@ import (
 
 const lostCluster = "0f5a3c1e-90a4-4e5b-8f53-1c7a1b2d3e4f"
 
-// bereaved is a directory with records whose cluster has two more voters, which are gone. The last entry was stored but
-// never committed.
-func bereaved(t *testing.T) (dir string, want map[string]string) {
+// survivorDir returns a data directory whose cluster has lost its two other voters. Its last entry is stored but not
+// committed.
+func survivorDir(t *testing.T) (dir string, want map[string]string) {
 	t.Helper()
 	dir = t.TempDir()
 	h := openHarness(t, testConfig(dir))
@@ -49,9 +49,9 @@ func bereaved(t *testing.T) (dir string, want map[string]string) {
 	return dir, want
 }
 
-func TestASurvivorIsInspectedAndBecomesAClusterOfOne(t *testing.T) {
-	dir, want := bereaved(t)
-	for range 2 { // to look changes nothing
+func TestInspectAndRecoverSurvivor(t *testing.T) {
+	dir, want := survivorDir(t)
+	for range 2 { // Inspect changes nothing
 		found, err := Inspect(dir)
 		if err != nil {
 			t.Fatal(err)
@@ -91,7 +91,7 @@ func TestASurvivorIsInspectedAndBecomesAClusterOfOne(t *testing.T) {
 	h.close()
 }
 
-func TestWhatIsNoSurvivorIsRefused(t *testing.T) {
+func TestRecoverRejectsInvalidDirectories(t *testing.T) {
 	dir := t.TempDir()
 	for _, err := range []error{Recover(dir, func(Survivor) error { return nil }), func() error { _, err := Inspect(dir); return err }()} {
 		if err == nil || !strings.Contains(err.Error(), "is not a data directory") {

@@ -14,7 +14,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// simNode is a sidecar's true state; the leader's knowledge is made from it.
+// simNode is a sidecar's actual state, from which the leader's view is derived.
 type simNode struct {
 	id, zone, machine, version string
 	revision, upstream         string
@@ -23,16 +23,16 @@ type simNode struct {
 	role                       nodeRole
 	state                      gossipState
 	since, contactSince        time.Time
-	joined                     time.Time // as a standby
+	joined                     time.Time // when it became a standby
 	unreachable                bool      // by raft, not by gossip
-	barred                     time.Time // until
+	barred                     time.Time // excluded until then
 	slow                       time.Duration
 	ready                      bool
 	readySince                 time.Time
 	contact                    bool
 }
 
-// roleSim carries out plans on a simulated cluster.
+// roleSim applies plans to a simulated cluster.
 type roleSim struct {
 	start, now time.Time
 	self       string
@@ -94,7 +94,7 @@ func (s *roleSim) view() roleView {
 	return v
 }
 
-// elect lets the running voters choose another leader if ours does not run.
+// elect picks a new leader among the running voters if the current one is down.
 func (s *roleSim) elect() {
 	if n := s.nodes[s.self]; n != nil && s.runs(n) && n.role == voter && !n.unreachable {
 		return
@@ -116,14 +116,14 @@ func (s *roleSim) elect() {
 
 func (s *roleSim) lead(id string) {
 	s.self = id
-	for _, n := range s.nodes { // a new leader has heard of nobody yet
+	for _, n := range s.nodes { // a new leader has had no contact yet
 		n.contact, n.contactSince, n.ready, n.readySince = false, s.now, false, s.now
 	}
 	fmt.Fprintf(&s.log, "%7s  %s leads\n", s.now.Sub(s.start), id)
 	s.observe()
 }
 
-// step carries out at most one change; false: none is planned.
+// step applies the next planned change. It returns false if there is none.
 func (s *roleSim) step() bool {
 	s.elect()
 	s.observe()
@@ -191,12 +191,12 @@ func (s *roleSim) roles() string {
 	return text
 }
 
-// Each script is a story of one cluster: which sidecars come, crash and leave, and how its leader reacts.
-//
-//	cluster [max=5]             a new one
-//	join IDs [zone=] [machine=] [version=] [revision=] [anchor=] [spot=] [slow=] [upstream=]   sidecars come; the first has given birth
-//	crash | back | leave | gone | forget | cut | heal IDs
-//	run 10s                     time passes; what is done is shown, and the roles at the end
+// Each script follows one cluster as sidecars join, crash and leave, and shows what the leader does. The commands are:
+//   - cluster [max=5]: start a new cluster.
+//   - join IDs [zone=] [machine=] [version=] [revision=] [anchor=] [spot=] [slow=] [upstream=]: add sidecars. The
+//     first one bootstraps.
+//   - crash, back, leave, gone, forget, cut or heal IDs: change the state of sidecars.
+//   - run 10s: advance time, then print the changes made and the resulting roles.
 func TestRolesFollowTheCluster(t *testing.T) {
 	datadriven.Walk(t, "testdata/roles", func(t *testing.T, path string) {
 		var s *roleSim
@@ -236,7 +236,7 @@ func TestRolesFollowTheCluster(t *testing.T) {
 	})
 }
 
-// expandIDs makes f01..f03 of "f01-03".
+// expandIDs expands "f01-03" to f01, f02 and f03.
 func expandIDs(ids []string) (all []string) {
 	for _, id := range ids {
 		first, last, found := strings.Cut(id, "-")
@@ -287,8 +287,8 @@ func simCommand(t *testing.T, s *roleSim, command, id string, args map[string]st
 	}
 }
 
-// In any order of events, no change destroys an existing majority, and once all is calm the roles are those of the table.
-func TestPlansNeverCostTheQuorum(t *testing.T) {
+// Under random events, no change loses an existing quorum, and the roles settle to the expected counts.
+func TestPlanNeverLosesQuorum(t *testing.T) {
 	rounds := 60
 	if os.Getenv("ROLES_SOAK") != "" {
 		rounds *= 50
@@ -366,7 +366,7 @@ func randomEvent(random *rand.Rand, s *roleSim, id *int) string {
 	return "-"
 }
 
-// lastMajority: without n the cluster would be lost, which is not tested here.
+// lastMajority reports whether losing n would lose the quorum, which this test avoids.
 func lastMajority(s *roleSim, n *simNode) bool {
 	voters, alive := 0, 0
 	for _, o := range s.nodes {
@@ -380,7 +380,7 @@ func lastMajority(s *roleSim, n *simNode) bool {
 	return alive <= voters/2
 }
 
-// calm lets the dead come back or be gone, and expects the roles of the table.
+// calm restarts or removes the dead nodes and checks the final role counts.
 func calm(t *testing.T, seed int, s *roleSim, story []string) {
 	t.Helper()
 	s.run(2 * time.Minute)

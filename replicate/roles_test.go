@@ -16,26 +16,26 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ranks is a cluster of bare raft nodes, in memory and in a bubble of synctest, whose leaders keep the roles. Gossip is a
-// list that the test writes.
-type ranks struct {
+// roleCluster is an in-memory cluster of bare raft nodes in a synctest bubble, whose leader runs a roleManager. The
+// test supplies the gossip member list.
+type roleCluster struct {
 	t       *testing.T
 	mu      sync.Mutex
-	nodes   map[string]*rankNode
+	nodes   map[string]*roleClusterNode
 	changed chan struct{}
 	workers sync.WaitGroup
 }
 
-type rankNode struct {
+type roleClusterNode struct {
 	id        string
 	raft      *raft.Raft
 	transport *raft.InmemTransport
 	store     *raft.InmemStore
 	member    gossipMember
 	up        bool
-	mute      bool // it does not answer on its peer port
-	asked     int  // to answer
-	late      bool // it answers raft too late for a voter
+	mute      bool // it does not respond on its peer port
+	asked     int  // number of verification attempts
+	late      bool // it responds to raft too slowly for a voter
 	cancel    context.CancelFunc
 
 	mu            sync.Mutex
@@ -43,33 +43,33 @@ type rankNode struct {
 	index         uint64
 }
 
-// Apply, Snapshot, Restore: there is no state but the configuration.
-func (n *rankNode) Apply(*raft.Log) any { return nil }
-func (n *rankNode) StoreConfiguration(index uint64, c raft.Configuration) {
+// Apply, Snapshot and Restore do nothing: the configuration is the only state.
+func (n *roleClusterNode) Apply(*raft.Log) any { return nil }
+func (n *roleClusterNode) StoreConfiguration(index uint64, c raft.Configuration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.index, n.configuration = index, c
 }
-func (n *rankNode) Snapshot() (raft.FSMSnapshot, error) { return n, nil }
-func (n *rankNode) Persist(s raft.SnapshotSink) error   { return s.Close() }
-func (n *rankNode) Release()                            {}
-func (n *rankNode) Restore(r io.ReadCloser) error       { return r.Close() }
+func (n *roleClusterNode) Snapshot() (raft.FSMSnapshot, error) { return n, nil }
+func (n *roleClusterNode) Persist(s raft.SnapshotSink) error   { return s.Close() }
+func (n *roleClusterNode) Release()                            {}
+func (n *roleClusterNode) Restore(r io.ReadCloser) error       { return r.Close() }
 
-func (n *rankNode) configured() (uint64, raft.Configuration) {
+func (n *roleClusterNode) configured() (uint64, raft.Configuration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.index, n.configuration
 }
 
-func newRanks(t *testing.T) *ranks {
-	return &ranks{t: t, nodes: map[string]*rankNode{}, changed: make(chan struct{})}
+func newRoleCluster(t *testing.T) *roleCluster {
+	return &roleCluster{t: t, nodes: map[string]*roleClusterNode{}, changed: make(chan struct{})}
 }
 
-// start runs a node; the first is a cluster of one, the others wait to be added.
-func (k *ranks) start(id string) {
+// start runs a node. The first bootstraps, and the others wait to be added.
+func (k *roleCluster) start(id string) {
 	k.t.Helper()
 	_, transport := raft.NewInmemTransportWithTimeout(raft.ServerAddress(id), 200*time.Millisecond)
-	n := &rankNode{id: id, transport: transport, store: raft.NewInmemStore(), up: true}
+	n := &roleClusterNode{id: id, transport: transport, store: raft.NewInmemStore(), up: true}
 	c := raft.DefaultConfig()
 	c.LocalID, c.LogOutput, c.LogLevel = raft.ServerID(id), io.Discard, "off"
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = 500*time.Millisecond, 500*time.Millisecond, 250*time.Millisecond
@@ -100,8 +100,8 @@ func (k *ranks) start(id string) {
 	k.workers.Go(func() { k.lead(ctx, n) })
 }
 
-// lead keeps the roles while n leads.
-func (k *ranks) lead(ctx context.Context, n *rankNode) {
+// lead runs a roleManager while n is the leader.
+func (k *roleCluster) lead(ctx context.Context, n *roleClusterNode) {
 	r := newRoleManager(roleManagerConfig{
 		node: n.id, maxVoters: 3, raft: n.raft, configuration: n.configured, members: k.members,
 		changed: func() <-chan struct{} {
@@ -131,12 +131,12 @@ func (k *ranks) lead(ctx context.Context, n *rankNode) {
 	}
 }
 
-func (k *ranks) tell() {
+func (k *roleCluster) tell() {
 	close(k.changed)
 	k.changed = make(chan struct{})
 }
 
-func (k *ranks) members() (all []gossipMember) {
+func (k *roleCluster) members() (all []gossipMember) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(k.nodes)) {
@@ -145,8 +145,8 @@ func (k *ranks) members() (all []gossipMember) {
 	return all
 }
 
-// progress: running nodes answer at once.
-func (k *ranks) progress() map[string]peerProgress {
+// progress reports running nodes as in contact.
+func (k *roleCluster) progress() map[string]peerProgress {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	all := map[string]peerProgress{}
@@ -162,8 +162,8 @@ func (k *ranks) progress() map[string]peerProgress {
 	return all
 }
 
-// answers: running nodes do, at once, unless mute.
-func (k *ranks) answers(ctx context.Context, id string) error {
+// answers implements verifyPeer. Running nodes respond immediately unless muted.
+func (k *roleCluster) answers(ctx context.Context, id string) error {
 	k.mu.Lock()
 	n := k.nodes[id]
 	n.asked++
@@ -175,28 +175,28 @@ func (k *ranks) answers(ctx context.Context, id string) error {
 	return ctx.Err()
 }
 
-// mute lets a node answer no longer, or again.
-func (k *ranks) mute(id string, mute bool) {
+// mute sets whether a node ignores verification.
+func (k *roleCluster) mute(id string, mute bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.nodes[id].mute = mute
 }
 
-func (k *ranks) gossip(id string, state gossipState) {
+func (k *roleCluster) gossip(id string, state gossipState) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.nodes[id].member.State, k.nodes[id].member.Since = state, time.Now()
 	k.tell()
 }
 
-// crash cuts a node off; gossip notices after a while.
-func (k *ranks) crash(id string) {
+// crash disconnects a node. Gossip notices after a delay.
+func (k *roleCluster) crash(id string) {
 	k.stop(id)
 	time.Sleep(5 * time.Second)
 	k.gossip(id, gossipFailed)
 }
 
-func (k *ranks) stop(id string) {
+func (k *roleCluster) stop(id string) {
 	k.mu.Lock()
 	n := k.nodes[id]
 	n.up = false
@@ -211,8 +211,8 @@ func (k *ranks) stop(id string) {
 	}
 }
 
-// leave is a clean exit.
-func (k *ranks) leave(id string) {
+// leave stops a node gracefully.
+func (k *roleCluster) leave(id string) {
 	k.t.Helper()
 	n := k.nodes[id]
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -232,14 +232,14 @@ func (k *ranks) leave(id string) {
 	k.gossip(id, gossipLeft)
 }
 
-// enlisted says whether the leader's configuration has a node, as its push would tell.
-func (k *ranks) enlisted(id string) bool {
+// enlisted reports whether a node is in the leader's configuration.
+func (k *roleCluster) enlisted(id string) bool {
 	_, c := k.nodes[k.leader()].configured()
 	return roleIn(c, raft.ServerID(id)) != ""
 }
 
-// leader waits until there is one.
-func (k *ranks) leader() string {
+// leader waits for a leader and returns its ID.
+func (k *roleCluster) leader() string {
 	for range 1000 {
 		for id, n := range k.nodes {
 			if n.up && n.raft.State() == raft.Leader {
@@ -252,7 +252,7 @@ func (k *ranks) leader() string {
 	return ""
 }
 
-func (k *ranks) await(within time.Duration, want string) {
+func (k *roleCluster) await(within time.Duration, want string) {
 	k.t.Helper()
 	got := ""
 	for startTime := time.Now(); time.Since(startTime) <= within; time.Sleep(50 * time.Millisecond) {
@@ -270,7 +270,7 @@ func (k *ranks) await(within time.Duration, want string) {
 	k.t.Fatalf("%q, not %q", got, want)
 }
 
-func (k *ranks) end() {
+func (k *roleCluster) end() {
 	for _, n := range k.nodes {
 		n.cancel()
 		if n.up {
@@ -282,16 +282,16 @@ func (k *ranks) end() {
 	k.workers.Wait()
 }
 
-func inRanks(t *testing.T, story func(k *ranks)) {
+func withRoleCluster(t *testing.T, story func(k *roleCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		k := newRanks(t)
+		k := newRoleCluster(t)
 		defer k.end()
 		story(k)
 	})
 }
 
-func TestThreeThatStartTogetherAreVotersWithinSeconds(t *testing.T) {
-	inRanks(t, func(k *ranks) {
+func TestThreeNodesBecomeVotersWithinSeconds(t *testing.T) {
+	withRoleCluster(t, func(k *roleCluster) {
 		for _, id := range []string{"a", "b", "c"} {
 			k.start(id)
 		}
@@ -300,9 +300,9 @@ func TestThreeThatStartTogetherAreVotersWithinSeconds(t *testing.T) {
 	})
 }
 
-// A lone voter leads however late the others answer; one of three does not.
-func TestOneVoterBecomesThreeOnlyWhenTheOthersKeepItsLease(t *testing.T) {
-	inRanks(t, func(k *ranks) {
+// A sole voter stays leader however slowly the others respond. One of three voters does not.
+func TestVotersGrowOnlyWhenStandbysRespondWithinLease(t *testing.T) {
+	withRoleCluster(t, func(k *roleCluster) {
 		k.start("a")
 		k.start("b")
 		k.mu.Lock()
@@ -320,9 +320,9 @@ func TestOneVoterBecomesThreeOnlyWhenTheOthersKeepItsLease(t *testing.T) {
 	})
 }
 
-// One that stays slow does not keep the cluster without a failover forever.
-func TestASlowStandbyVotesInTheEnd(t *testing.T) {
-	inRanks(t, func(k *ranks) {
+// A permanently slow standby must not leave the cluster without failover forever.
+func TestSlowStandbyIsEventuallyPromoted(t *testing.T) {
+	withRoleCluster(t, func(k *roleCluster) {
 		k.start("a")
 		k.start("b")
 		k.mu.Lock()
@@ -336,7 +336,7 @@ func TestASlowStandbyVotesInTheEnd(t *testing.T) {
 }
 
 func TestAHundredSidecarsHaveThreeVotersAndTwoStandbys(t *testing.T) {
-	inRanks(t, func(k *ranks) {
+	withRoleCluster(t, func(k *roleCluster) {
 		k.start("a")
 		for i := range 6 {
 			k.start("b" + string(rune('0'+i)))
@@ -344,7 +344,7 @@ func TestAHundredSidecarsHaveThreeVotersAndTwoStandbys(t *testing.T) {
 		k.mu.Lock()
 		for i := range 93 { // these run no raft: forwarders
 			id := "f" + string(rune('0'+i/10)) + string(rune('0'+i%10))
-			k.nodes[id] = &rankNode{id: id, member: gossipMember{ID: id, State: gossipAlive, Since: time.Now().Add(time.Hour)}, cancel: func() {}}
+			k.nodes[id] = &roleClusterNode{id: id, member: gossipMember{ID: id, State: gossipAlive, Since: time.Now().Add(time.Hour)}, cancel: func() {}}
 		}
 		k.tell()
 		k.mu.Unlock()
@@ -358,7 +358,7 @@ func TestAHundredSidecarsHaveThreeVotersAndTwoStandbys(t *testing.T) {
 }
 
 func TestADeadVoterIsReplaced(t *testing.T) {
-	inRanks(t, func(k *ranks) {
+	withRoleCluster(t, func(k *roleCluster) {
 		for _, id := range []string{"a", "b", "c", "d"} {
 			k.start(id)
 		}
@@ -371,7 +371,7 @@ func TestADeadVoterIsReplaced(t *testing.T) {
 }
 
 func TestCleanExitsShrinkTheClusterToOne(t *testing.T) {
-	inRanks(t, func(k *ranks) {
+	withRoleCluster(t, func(k *roleCluster) {
 		for _, id := range []string{"a", "b", "c", "d"} {
 			k.start(id)
 		}
@@ -382,13 +382,13 @@ func TestCleanExitsShrinkTheClusterToOne(t *testing.T) {
 		k.await(5*time.Second, map[string]string{"a": "a |", "c": "c |", "d": "d |"}[k.leader()]+" "+k.other())
 		k.leave(k.leader()) // the only voter: the standby is promoted first
 		k.await(5*time.Second, k.leader()+" |")
-		k.leave(k.leader()) // the last: it just goes
+		k.leave(k.leader()) // the last node exits without waiting
 	})
 }
 
-// Gossip names it, but it may be anything: a node that does not answer on the peer port takes no place.
-func TestWhoDoesNotAnswerGetsNoRoleUntilItDoes(t *testing.T) {
-	inRanks(t, func(k *ranks) {
+// A node that appears in gossip but does not respond on its peer port gets no role.
+func TestUnresponsiveNodeGetsNoRole(t *testing.T) {
+	withRoleCluster(t, func(k *roleCluster) {
 		k.start("a")
 		k.leader()
 		k.start("b")
@@ -401,16 +401,16 @@ func TestWhoDoesNotAnswerGetsNoRoleUntilItDoes(t *testing.T) {
 	})
 }
 
-// Such as a zone whose peer ports drop all packets, and whose sidecars would be the best by all else.
-func TestWhoDoesNotAnswerKeepsNobodyWaiting(t *testing.T) {
-	inRanks(t, func(k *ranks) {
+// For example, a zone whose sidecars would be the best choice but whose peer ports drop all packets.
+func TestUnresponsiveNodesDoNotStarveOthers(t *testing.T) {
+	withRoleCluster(t, func(k *roleCluster) {
 		k.start("a")
 		k.leader()
-		const silent = 40 // asking them all takes longer than any of them is barred
+		const silent = 40 // verifying them all takes longer than any one exclusion
 		k.mu.Lock()
 		for i := range silent {
 			id := fmt.Sprintf("b%02d", i)
-			k.nodes[id] = &rankNode{id: id, mute: true, member: gossipMember{ID: id, State: gossipAlive, Since: time.Now(), Tags: map[string]string{tagZone: "dark"}}, cancel: func() {}}
+			k.nodes[id] = &roleClusterNode{id: id, mute: true, member: gossipMember{ID: id, State: gossipAlive, Since: time.Now(), Tags: map[string]string{tagZone: "dark"}}, cancel: func() {}}
 		}
 		k.tell()
 		k.mu.Unlock()
@@ -427,8 +427,8 @@ func TestWhoDoesNotAnswerKeepsNobodyWaiting(t *testing.T) {
 	})
 }
 
-func TestWhoDoesNotAnswerIsAskedEverLessOftenUntilItIsStartedAgain(t *testing.T) {
-	inRanks(t, func(k *ranks) {
+func TestUnresponsiveNodeIsRetriedWithBackoffUntilRestart(t *testing.T) {
+	withRoleCluster(t, func(k *roleCluster) {
 		k.start("a")
 		k.leader()
 		k.start("b")
@@ -450,9 +450,9 @@ func TestWhoDoesNotAnswerIsAskedEverLessOftenUntilItIsStartedAgain(t *testing.T)
 	})
 }
 
-// Its own zone would make it the best of all.
-func TestWhoDoesNotAnswerPushesNobodyOut(t *testing.T) {
-	inRanks(t, func(k *ranks) {
+// Being alone in its zone would make it the best candidate.
+func TestUnresponsiveNodeDisplacesNoStandby(t *testing.T) {
+	withRoleCluster(t, func(k *roleCluster) {
 		for _, id := range []string{"a", "b", "c", "d", "e"} {
 			k.start(id)
 		}
@@ -469,12 +469,12 @@ func TestWhoDoesNotAnswerPushesNobodyOut(t *testing.T) {
 			t.Errorf("the configuration has changed: %v", c)
 		}
 		k.mute("f", false)
-		k.await(time.Minute, "a b f | c d") // who comes last by name makes room
+		k.await(time.Minute, "a b f | c d") // the last by name is removed
 	})
 }
 
-// other gives who is up and does not lead.
-func (k *ranks) other() string {
+// other returns a running node that is not the leader.
+func (k *roleCluster) other() string {
 	var others []string
 	for id, n := range k.nodes {
 		if n.up && id != k.leader() {
@@ -485,10 +485,10 @@ func (k *ranks) other() string {
 	return strings.Join(others, " ")
 }
 
-// A transfer that fails stops raft's entries for a while, and the leaver's vote may be half of all there are.
-func TestALeaderThatNobodyRelievesGivesUpItsVote(t *testing.T) {
+// Each failed transfer blocks commits briefly, and the leaving node may be one of only two voters.
+func TestLeavingLeaderDemotesItselfAfterFailedTransfers(t *testing.T) {
 	for _, all := range [][]string{{"a", "b"}, {"a", "b", "c"}} {
-		inRanks(t, func(k *ranks) {
+		withRoleCluster(t, func(k *roleCluster) {
 			for _, id := range all {
 				k.start(id)
 			}
@@ -506,9 +506,9 @@ func TestALeaderThatNobodyRelievesGivesUpItsVote(t *testing.T) {
 	}
 }
 
-// Without the leaver's vote the remaining one would be no majority.
-func TestALeaderWhoseVoteIsNeededOffersItsLeadAgainAndAgain(t *testing.T) {
-	inRanks(t, func(k *ranks) {
+// Without the leader's vote, the remaining voter would not be a majority.
+func TestLeavingLeaderNeededForQuorumRetriesTransfer(t *testing.T) {
+	withRoleCluster(t, func(k *roleCluster) {
 		for _, id := range []string{"a", "b", "c"} {
 			k.start(id)
 		}
@@ -528,9 +528,9 @@ func TestALeaderWhoseVoteIsNeededOffersItsLeadAgainAndAgain(t *testing.T) {
 	})
 }
 
-// Others that are still loading could lead no better: it keeps its vote, and leads on, until one has loaded.
-func TestALeaderStaysUntilAnHeirHasLoaded(t *testing.T) {
-	inRanks(t, func(k *ranks) {
+// The leader keeps its vote and its leadership until another voter has finished loading.
+func TestLeavingLeaderWaitsForTransfereeToLoad(t *testing.T) {
+	withRoleCluster(t, func(k *roleCluster) {
 		for _, id := range []string{"a", "b", "c"} {
 			k.start(id)
 		}
@@ -547,10 +547,10 @@ func TestALeaderStaysUntilAnHeirHasLoaded(t *testing.T) {
 	})
 }
 
-// refused lets the leader leave, with a raft that refuses the hand-over so many times.
-func (k *ranks) refused(id string, times int, err error) *refusingRaft {
+// refused makes the leader leave while the given number of leadership transfers fail with err.
+func (k *roleCluster) refused(id string, times int, err error) *refusingRaft {
 	leader := k.nodes[id]
-	leader.cancel() // it stops keeping the roles
+	leader.cancel() // stops its roleManager
 	refusing := &refusingRaft{Raft: leader.raft, refusals: times, err: err}
 	r := newRoleManager(roleManagerConfig{
 		node: id, maxVoters: 3, raft: refusing, configuration: leader.configured, members: k.members,
@@ -567,7 +567,7 @@ func (k *ranks) refused(id string, times int, err error) *refusingRaft {
 type refusingRaft struct {
 	*raft.Raft
 	refusals int
-	err      error // of each
+	err      error // returned by each failed transfer
 	asked    []time.Time
 }
 

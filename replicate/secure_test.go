@@ -27,7 +27,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// authority signs certificates.
+// authority is a test CA.
 type authority struct {
 	t    *testing.T
 	cert *x509.Certificate
@@ -53,7 +53,7 @@ func newAuthority(t *testing.T) *authority {
 	return &authority{t: t, cert: cert, key: key}
 }
 
-// issue writes the files of a node of the given DNS names into dir.
+// issue writes a certificate for the given DNS names into dir.
 func (a *authority) issue(dir string, change func(*x509.Certificate), names ...string) Security {
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -77,7 +77,7 @@ func (a *authority) issue(dir string, change func(*x509.Certificate), names ...s
 	for name, block := range map[string]*pem.Block{
 		s.CertFile: {Type: "CERTIFICATE", Bytes: der}, s.KeyFile: {Type: "PRIVATE KEY", Bytes: pkcs8}, s.CAFile: {Type: "CERTIFICATE", Bytes: a.cert.Raw},
 	} {
-		// As a mounted secret is changed: another file under the same name.
+		// Replace the file, as Kubernetes does when a mounted secret changes.
 		if err := os.WriteFile(name+".new", pem.EncodeToMemory(block), 0o600); err != nil {
 			a.t.Fatal(err)
 		}
@@ -110,10 +110,10 @@ func meet(t *testing.T, a, b *testPeer) {
 	exchange(t, conn, taken.conn)
 }
 
-func TestPeersWithCertificatesMeet(t *testing.T) {
+func TestPeersWithCertificatesConnect(t *testing.T) {
 	ca, d := newAuthority(t), &directory{}
 	a := openTestPeer(t, d, secured(ca.issue(t.TempDir(), nil, "node.orders")))
-	withToken := ca.issue(t.TempDir(), nil, "other.example", "NODE.Orders") // DNS knows no case
+	withToken := ca.issue(t.TempDir(), nil, "other.example", "NODE.Orders") // DNS names are case-insensitive
 	b := openTestPeer(t, d, secured(withToken))
 	meet(t, a, b)
 	meet(t, b, a)
@@ -129,13 +129,13 @@ func TestPeersWithCertificatesMeet(t *testing.T) {
 	}
 }
 
-// A certificate says which cluster its owner belongs to, and the authority confirms it. Both sides check.
+// Both sides check that the peer's certificate is signed by the CA and names the cluster.
 func TestWithoutTheRightCertificateNothingIsExchanged(t *testing.T) {
 	ca, other := newAuthority(t), newAuthority(t)
 	past := func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }
 	for _, test := range []struct {
 		name     string
-		cluster  string // of the one that does not belong
+		cluster  string // of the peer to be rejected
 		security Security
 	}{
 		{"of another authority", "orders", other.issue(t.TempDir(), nil, "node.orders")},
@@ -166,8 +166,8 @@ func TestWithoutTheRightCertificateNothingIsExchanged(t *testing.T) {
 	}
 }
 
-// TLS clients of all sorts: they see our certificate, as TLS requires, and not a byte more.
-func TestATLSStrangerGetsNothing(t *testing.T) {
+// Unauthenticated TLS clients see our certificate, as TLS requires, and nothing else.
+func TestUnauthenticatedTLSClientGetsNoData(t *testing.T) {
 	ca := newAuthority(t)
 	p := openTestPeer(t, &directory{}, secured(ca.issue(t.TempDir(), nil, "node.orders")))
 	wildcard := ca.issue(t.TempDir(), nil, "*.orders")
@@ -200,9 +200,8 @@ func TestATLSStrangerGetsNothing(t *testing.T) {
 	}
 }
 
-// Issued by a machine, certificates may last only hours: new files count from the next connection on, half-written ones do
-// not.
-func TestCertificatesAreReadAgainWhenTheyChange(t *testing.T) {
+// Certificates may be short-lived. New files take effect on the next connection, and half-written ones are ignored.
+func TestCertificatesAreReloaded(t *testing.T) {
 	old, dirs, d := newAuthority(t), [2]string{t.TempDir(), t.TempDir()}, &directory{}
 	a := openTestPeer(t, d, secured(old.issue(dirs[0], nil, "node.orders")))
 	b := openTestPeer(t, d, secured(old.issue(dirs[1], nil, "node.orders")))
@@ -236,7 +235,7 @@ func TestCertificatesAreReadAgainWhenTheyChange(t *testing.T) {
 	meet(t, a, b)
 }
 
-func TestSecurityIsValidatedInTermsOfItsFlags(t *testing.T) {
+func TestSecurityErrorsNameFlags(t *testing.T) {
 	ca := newAuthority(t)
 	good := ca.issue(t.TempDir(), nil, "node.orders")
 	noise := filepath.Join(t.TempDir(), "noise")
@@ -246,7 +245,7 @@ func TestSecurityIsValidatedInTermsOfItsFlags(t *testing.T) {
 	stranger := ca.issue(t.TempDir(), nil, "node.orders")
 	for _, test := range []struct {
 		s    Security
-		want string // "" is none
+		want string // "" for no error
 	}{
 		{Security{}, ""},
 		{Security{Insecure: true}, ""},
@@ -273,8 +272,8 @@ func TestSecurityIsValidatedInTermsOfItsFlags(t *testing.T) {
 	}
 }
 
-// The join token also gives gossip its key: not the one of the peer port, but the same everywhere.
-func TestTheJoinTokenKeysGossip(t *testing.T) {
+// The gossip key derived from the join token is deterministic and differs from the peer port's key.
+func TestGossipKeyIsDerivedFromJoinToken(t *testing.T) {
 	key := gossipKey("correct horse")
 	if got := fmt.Sprintf("%x", key); got != "e3bc38aab69c85e7722da985ff2b2e5aae1a29dcdd92d2e8a027b9f4e6772eac" {
 		t.Error(got)
@@ -284,7 +283,7 @@ func TestTheJoinTokenKeysGossip(t *testing.T) {
 	}
 }
 
-func TestPeersWithTheSameJoinTokenMeet(t *testing.T) {
+func TestPeersWithSameJoinTokenConnect(t *testing.T) {
 	ca, d := newAuthority(t), &directory{}
 	a, b := openTestPeer(t, d, secured(Security{Token: "correct horse"})), openTestPeer(t, d, secured(Security{Token: "correct horse"}))
 	meet(t, a, b)
@@ -296,7 +295,7 @@ func TestPeersWithTheSameJoinTokenMeet(t *testing.T) {
 	both.Token = "correct horse"
 	c, e := openTestPeer(t, d, secured(both)), openTestPeer(t, d, secured(both))
 	meet(t, c, e)
-	// Who has proved itself is told what is wrong.
+	// An authenticated peer gets the reason for its rejection.
 	odd := openTestPeer(t, d, func(c *peerConfig, id *peerIdentity) { c.security, id.cluster = a.config.security, "payments" })
 	_, _, err := odd.dial(context.Background(), b.id.node, peerForward)
 	var refused *rejectedError
@@ -306,7 +305,7 @@ func TestPeersWithTheSameJoinTokenMeet(t *testing.T) {
 	b.refusedFor(tracing.StrangerCluster, "payments")
 }
 
-// Without the token a peer learns nothing: no version, no name, not the error.
+// A peer without the token learns nothing: no version, name or error.
 func TestWithoutTheJoinTokenNothingIsExchanged(t *testing.T) {
 	for name, token := range map[string]string{"another token": "correct horsf", "no token": ""} {
 		t.Run(name, func(t *testing.T) {
@@ -332,7 +331,7 @@ func TestWithoutTheJoinTokenNothingIsExchanged(t *testing.T) {
 	opening := append([]byte(tokenMagic), make([]byte, 32)...)
 	for say, bytes := range map[string]int{
 		string(h): 0, "GET / HTTP/1.1\r\n\r\n": 0,
-		string(opening) + string(h) + strings.Repeat("p", 32):       32, // noise, to prove the token with
+		string(opening) + string(h) + strings.Repeat("p", 32):       32, // it receives only the nonce
 		string(opening) + string(opening) + strings.Repeat("p", 99): 32,
 	} {
 		if got := talk(t, p, []byte(say)); len(got) != bytes {
@@ -344,8 +343,8 @@ func TestWithoutTheJoinTokenNothingIsExchanged(t *testing.T) {
 	}
 }
 
-// The answering side must know the token too; repeating the other side's bytes does not help.
-func TestAnAnswerMustProveTheJoinToken(t *testing.T) {
+// The accepting side must know the token too. Echoing the dialer's bytes does not work.
+func TestHelloResponseMustProveJoinToken(t *testing.T) {
 	for _, reflect := range []bool{false, true} {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -386,7 +385,7 @@ func TestAnAnswerMustProveTheJoinToken(t *testing.T) {
 	}
 }
 
-// recorder keeps what is written to a connection.
+// recorder records the bytes written to a connection.
 type recorder struct {
 	net.Conn
 	said *bytes.Buffer
@@ -394,7 +393,7 @@ type recorder struct {
 
 func (r recorder) Write(b []byte) (int, error) { r.said.Write(b); return r.Conn.Write(b) }
 
-// Overheard bytes do not open the port a second time.
+// A recorded handshake cannot be replayed.
 func TestAJoinTokenCannotBeReplayed(t *testing.T) {
 	d, said := &directory{}, new(bytes.Buffer)
 	p := openTestPeer(t, d, secured(Security{Token: "correct horse"}))
@@ -417,7 +416,7 @@ func TestAJoinTokenCannotBeReplayed(t *testing.T) {
 	p.refusedFor(tracing.StrangerToken)
 }
 
-// Where nothing tells a stranger from a peer, only this machine's sidecars are peers.
+// Without authentication, only loopback peers are accepted.
 func TestWithoutSecurityOnlyLoopbackPeersAreAccepted(t *testing.T) {
 	for _, security := range []Security{{}, {Insecure: true}, {Token: "correct horse"}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -440,7 +439,7 @@ func TestWithoutSecurityOnlyLoopbackPeersAreAccepted(t *testing.T) {
 			}
 			a.refusedFor(tracing.StrangerAddress, "192.0.2.1", "--join-token", "--peer-cert", "--insecure-peers")
 			synctest.Wait()
-			if b.metrics.Strangers(tracing.StrangerAddress) != 0 { // it was left alone, and learnt nothing
+			if b.metrics.Strangers(tracing.StrangerAddress) != 0 { // it was never contacted
 				t.Error("the other side was spoken to")
 			}
 			if !strings.Contains(b.log.String(), "--insecure-peers") {
@@ -450,8 +449,8 @@ func TestWithoutSecurityOnlyLoopbackPeersAreAccepted(t *testing.T) {
 	}
 }
 
-// A port without a listener refuses whatever the security: no hello is needed for that.
-func TestRefusalNeedsNoHello(t *testing.T) {
+// A refused connection shows that a node is down, without any handshake.
+func TestProbeOfClosedPortNeedsNoHandshake(t *testing.T) {
 	d := &directory{}
 	p := openTestPeer(t, d, secured(Security{Token: "correct horse"}))
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

@@ -33,7 +33,7 @@ type nodeInfo struct {
 	Leader    string    `json:"leader"` // node ID, if known; for a node without state, see bootstrapper.endorsement
 	Expect    int       `json:"expect"` // --bootstrap-expect
 	Version   string    `json:"version"`
-	Room      bool      `json:"room"` // it has enough disk space to lead; false from versions without this field
+	HasSpace  bool      `json:"room"` // it has enough disk space to lead; false from versions without this field
 
 	Replicas []replicaStatus `json:"replicas,omitempty"` // set only by the leader; includes the leader
 }

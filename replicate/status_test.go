@@ -18,14 +18,14 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// statusPeer is a peer port with its status streams, on a network within a bubble.
+// statusPeer is a peer port with its statusService, on an in-memory network.
 type statusPeer struct {
 	*testPeer
 	*statusService
 	about nodeInfo
 }
 
-// statusNet makes them.
+// statusNet creates statusPeers.
 type statusNet struct {
 	pipes
 	directory
@@ -47,7 +47,7 @@ func (n *statusNet) open(changes ...func(*peerConfig, *peerIdentity)) *statusPee
 	return p
 }
 
-// stop ends it as a process would.
+// stop simulates a process exit.
 func (p *statusPeer) stop() {
 	p.statusService.close()
 	_ = p.peerPort.close()
@@ -69,8 +69,8 @@ func inStatusNet(t *testing.T, test func(*testing.T, *statusNet)) {
 	})
 }
 
-// No time passes between a sidecar's activation and all others' knowing it.
-func TestWhoIsActiveIsKnownAtOnce(t *testing.T) {
+// All peers learn of an activation without any fake time passing.
+func TestActivationIsPropagatedImmediately(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
 		a, b := n.open(), n.open()
 		peers := []*statusPeer{a, b, n.open(), n.open(), n.open()}
@@ -108,8 +108,8 @@ func TestWhoIsActiveIsKnownAtOnce(t *testing.T) {
 	})
 }
 
-// The old active sidecar may believe in itself for a while, and say so.
-func TestTheHighestTermHolds(t *testing.T) {
+// A deposed sidecar may keep reporting itself as active for a while.
+func TestHighestTermWins(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
 		a, b, f := n.open(), n.open(), n.open()
 		for _, p := range []*statusPeer{a, b, f} {
@@ -120,7 +120,7 @@ func TestTheHighestTermHolds(t *testing.T) {
 		f.says(8, b.id.node)
 		a.publish(true, 7)
 		f.says(8, b.id.node)
-		a.publish(false, 9) // it has heard of a term, in which none was active yet
+		a.publish(false, 9) // it knows of a term that has no active sidecar yet
 		f.says(8, b.id.node)
 		b.publish(false, 8)
 		f.says(8, "")
@@ -133,14 +133,14 @@ func TestTheHighestTermHolds(t *testing.T) {
 		if n := f.metrics.Value(tracing.PeerDials); n != 2 {
 			t.Errorf("%d dials, for two other voters", n)
 		}
-		a.says(10, a.id.node) // it keeps no stream to f
+		a.says(10, a.id.node) // it has no stream to f
 		f.publish(false, 11)
 		f.says(11, "")
 	})
 }
 
-// A newcomer knows as much as the others.
-func TestANewStreamIsToldWhatHolds(t *testing.T) {
+// A new stream starts with the current state.
+func TestNewStreamReceivesCurrentState(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
 		a := n.open()
 		defer a.stop()
@@ -157,7 +157,7 @@ func TestANewStreamIsToldWhatHolds(t *testing.T) {
 }
 
 // A sidecar that was active, died and came back is no longer considered active.
-func TestOneThatCameBackIsNotActive(t *testing.T) {
+func TestRestartedSidecarIsNotActive(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
 		a, f := n.open(), n.open()
 		defer f.stop()
@@ -166,7 +166,7 @@ func TestOneThatCameBackIsNotActive(t *testing.T) {
 		f.says(3, a.id.node)
 		a.stop()
 		time.Sleep(time.Minute)
-		f.says(3, a.id.node) // no other is known
+		f.says(3, a.id.node) // no other active sidecar is known
 		if !strings.Contains(f.testPeer.log.String(), "no status stream to a voter") || strings.Count(f.testPeer.log.String(), "\n") != 1 {
 			t.Errorf("log:\n%s", f.testPeer.log)
 		}
@@ -182,8 +182,8 @@ func TestOneThatCameBackIsNotActive(t *testing.T) {
 	})
 }
 
-func TestAVoterThatHasMovedIsDialledAtOnce(t *testing.T) {
-	for _, gone := range []bool{true, false} { // or silent: nothing listens to us there, and nothing says so
+func TestVoterWithNewAddressIsRedialedImmediately(t *testing.T) {
+	for _, gone := range []bool{true, false} { // the old address either refuses connections or is silent
 		inStatusNet(t, func(t *testing.T, n *statusNet) {
 			f := n.open()
 			defer f.stop()
@@ -218,7 +218,7 @@ func TestAVoterThatHasMovedIsDialledAtOnce(t *testing.T) {
 }
 
 // A former voter is ignored.
-func TestVotersComeAndGo(t *testing.T) {
+func TestStreamsFollowVoterSet(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
 		a, b, f := n.open(), n.open(), n.open()
 		for _, p := range []*statusPeer{a, b, f} {
@@ -243,8 +243,8 @@ func TestVotersComeAndGo(t *testing.T) {
 	})
 }
 
-// A voter that is stopped says nothing, and its sockets stay open.
-func TestASilentVoterIsDialledAgain(t *testing.T) {
+// A stopped (SIGSTOP) voter sends nothing, but its sockets stay open.
+func TestSilentVoterIsRedialed(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
 		f, v := n.open(), n.open()
 		defer f.stop()
@@ -274,8 +274,8 @@ type countedConn struct {
 
 func (c countedConn) Write(b []byte) (int, error) { c.writes.Add(1); return c.Conn.Write(b) }
 
-// In a quiet hour a forwarder only hears from each voter once a second that it is there.
-func TestAQuietHourCostsNextToNothing(t *testing.T) {
+// In an idle hour, a forwarder receives nothing but each voter's heartbeats.
+func TestIdleStreamsCarryOnlyHeartbeats(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
 		var voters []string
 		var peers []*statusPeer
@@ -296,7 +296,7 @@ func TestAQuietHourCostsNextToNothing(t *testing.T) {
 		f.setVoters(voters)
 		peers[1].publish(true, 1)
 		time.Sleep(time.Hour)
-		f.setVoters(voters) // an event of gossip that changes nothing
+		f.setVoters(voters) // a gossip event that changes nothing
 		f.says(1, peers[1].id.node)
 		if dialled.Load() != 3 || sent.Load() != 3 {
 			t.Errorf("%d dials, %d writes", dialled.Load(), sent.Load())
@@ -307,7 +307,7 @@ func TestAQuietHourCostsNextToNothing(t *testing.T) {
 	})
 }
 
-func TestASidecarAnswersForItself(t *testing.T) {
+func TestQueryReturnsNodeInfo(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
 		a, b := n.open(), n.open()
 		defer a.stop()
@@ -334,8 +334,8 @@ func TestASidecarAnswersForItself(t *testing.T) {
 	})
 }
 
-// A removed node no longer hears from raft; it learns it here.
-func TestARemovedNodeLearnsOfIt(t *testing.T) {
+// A removed node no longer hears from raft, so it relies on the status stream.
+func TestRemovedNodeReceivesConfiguration(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
 		a, b, removed := n.open(), n.open(), n.open()
 		for _, p := range []*statusPeer{a, b, removed} {
@@ -358,7 +358,7 @@ func TestARemovedNodeLearnsOfIt(t *testing.T) {
 		hears(3, 44, a.id.node, b.id.node)
 		_, _, _, changed = removed.configuration()
 		a.pushConfiguration(3, 44, []string{a.id.node, b.id.node})
-		b.pushConfiguration(2, 99, []string{removed.id.node}) // an old leader's
+		b.pushConfiguration(2, 99, []string{removed.id.node}) // from a deposed leader
 		b.pushConfiguration(4, 42, slices.Repeat([]string{b.id.node}, maxConfigMembers+1))
 		b.pushConfiguration(4, 42, []string{"b"})
 		hears(3, 44, a.id.node, b.id.node)
@@ -372,8 +372,8 @@ func TestARemovedNodeLearnsOfIt(t *testing.T) {
 	})
 }
 
-// Two that knew no cluster id may each adopt another one later.
-func TestAVoterOfAnotherClusterIsNotBelieved(t *testing.T) {
+// Two nodes that connected without cluster IDs may later adopt different ones.
+func TestVoterOfAnotherClusterIsIgnored(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
 		var adopted atomic.Bool
 		v := n.open(func(c *peerConfig, id *peerIdentity) {
@@ -400,8 +400,8 @@ func TestAVoterOfAnotherClusterIsNotBelieved(t *testing.T) {
 	})
 }
 
-// A voter's messages are checked: a stream with nonsense ends, and changes nothing.
-func TestNonsenseEndsAStream(t *testing.T) {
+// An invalid message closes the stream and has no effect.
+func TestInvalidMessageClosesStream(t *testing.T) {
 	stranger := peerIdentity{cluster: "orders", clusterID: clusterA, node: uuid.NewString()}
 	for name, say := range map[string][]byte{
 		"of somebody else":   message{kind: msgActive, term: 9}.append(nil, stranger),
@@ -418,7 +418,7 @@ func TestNonsenseEndsAStream(t *testing.T) {
 			defer v.stop()
 			ended := make(chan error, 8)
 			v.handle(peerStatus, func(conn net.Conn, _ peerIdentity) {
-				_, _ = conn.Write(append(message{kind: 99}.append(nil, stranger), say...)) // kinds not known are skipped
+				_, _ = conn.Write(append(message{kind: 99}.append(nil, stranger), say...)) // unknown kinds are skipped
 				_ = conn.SetReadDeadline(time.Now().Add(time.Second))
 				_, err := io.ReadAll(conn)
 				ended <- err
@@ -433,8 +433,8 @@ func TestNonsenseEndsAStream(t *testing.T) {
 	}
 }
 
-// Unknown fields and longer bodies are of a later version.
-func TestLaterVersionsMaySayMore(t *testing.T) {
+// Unknown fields and trailing bytes come from later versions and are ignored.
+func TestStatusMessagesAreForwardCompatible(t *testing.T) {
 	own := peerIdentity{clusterID: clusterA, node: uuid.NewString()}
 	for _, m := range []message{
 		{kind: msgActive, clusterID: clusterA, term: 1 << 50, node: own.node},
@@ -454,7 +454,7 @@ func TestLaterVersionsMaySayMore(t *testing.T) {
 	}
 }
 
-// Peers are trusted only so far: any bytes are read or refused.
+// Arbitrary bytes from a peer must either decode or return an error.
 func FuzzPeerBytes(f *testing.F) {
 	own := peerIdentity{cluster: "orders", clusterID: clusterA, node: uuid.NewString()}
 	h, _ := hello{kind: peerRaft, version: 1, from: own}.encode()

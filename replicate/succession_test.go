@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 )
 
-func TestWhatGoesOnAfterALostClusterIsKnownByItsID(t *testing.T) {
+func TestSuccessorClusterIsRecognizedByID(t *testing.T) {
 	first := uuid.New()
 	second := nextClusterID(first)
 	third, rival := nextClusterID(second), nextClusterID(second)
@@ -31,7 +31,7 @@ func TestWhatGoesOnAfterALostClusterIsKnownByItsID(t *testing.T) {
 	}
 }
 
-func TestTheOneWithTheMostOfTheLogInherits(t *testing.T) {
+func TestMostUpToDateNodeIsSuccessor(t *testing.T) {
 	has := func(id string, term, index uint64) queryResult {
 		return queryResult{id, &nodeInfo{LastTerm: term, LastIndex: index}}
 	}
@@ -47,7 +47,7 @@ func TestTheOneWithTheMostOfTheLogInherits(t *testing.T) {
 			want: Heir{Why: "b does not answer on its peer port, and may have more of the log"}},
 		"one is silent for long": {all: []queryResult{has("c", 3, 9), {id: "b"}}, impatient: true, want: Heir{Node: "c", Copy: true}},
 	} {
-		for i, own := range c.all { // all who can ask choose the same
+		for i, own := range c.all { // every node makes the same choice
 			if own.info == nil {
 				continue
 			}
@@ -58,12 +58,12 @@ func TestTheOneWithTheMostOfTheLogInherits(t *testing.T) {
 	}
 }
 
-// The voters are lost: one with a copy goes on, and the others join it empty. Then all copies are lost: a forwarder founds a
-// new cluster, which the last forwarder hears of.
-func TestACopyOrAForwarderGoesOnAfterTheVoters(t *testing.T) {
+// First the voters are lost: a remaining replica recovers the cluster, and the others join it empty. Then all replicas
+// are lost: a forwarder bootstraps a successor, which the last forwarder discovers.
+func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 7, nil)
-	f.ranked(3, 2, 2)
+	f.awaitRoles(3, 2, 2)
 	f.put("key", "value")
 	lost := f.all[0].n.Status().ClusterID
 	for _, s := range f.all {
@@ -77,7 +77,7 @@ func TestACopyOrAForwarderGoesOnAfterTheVoters(t *testing.T) {
 	}
 	orphaned := func() bool { return !slices.ContainsFunc(f.living(""), func(s *sidecar) bool { return s.n.Led() }) }
 	f.await("notice of the loss", orphaned)
-	for _, s := range f.living("") { // gossip may long believe that they live
+	for _, s := range f.living("") { // gossip may consider them alive for a long time
 		if slices.ContainsFunc(s.n.Members(), func(m MemberInfo) bool { return m.Active }) {
 			t.Errorf("a dead sidecar is active: %+v", s.n.Members())
 		}
@@ -93,7 +93,7 @@ func TestACopyOrAForwarderGoesOnAfterTheVoters(t *testing.T) {
 			t.Errorf("%+v, not %s", h, transferee)
 		}
 	}
-	for _, s := range forwarders { // gossip may be late to report copies; until then they wait for a lower id
+	for _, s := range forwarders { // until gossip reports the replicas, they defer to a lower ID
 		f.await("forwarder that leaves it to a copy", func() bool { return s.n.Heir(context.Background(), false).Copy })
 	}
 	if copies[0].n.ID() != transferee {
@@ -112,15 +112,15 @@ func TestACopyOrAForwarderGoesOnAfterTheVoters(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.add(copies[1].dir, nil)
-	f.ranked(3, 1, 0)
+	f.awaitRoles(3, 1, 0)
 	f.put("key", "newer")
 
-	// Nodes that left the configuration have an old copy at best.
+	// Nodes that left the configuration have at best a stale replica.
 	term, _, _ := on.n.Active()
 	lost = on.n.Status().ClusterID
 	last := f.add(t.TempDir(), nil)
 	other := f.add(t.TempDir(), nil)
-	f.ranked(3, 2, 1)
+	f.awaitRoles(3, 2, 1)
 	if last.n.Status().Role != RoleForwarder {
 		last, other = other, last
 	}
@@ -139,7 +139,7 @@ func TestACopyOrAForwarderGoesOnAfterTheVoters(t *testing.T) {
 	if err := Found(last.dir, lost, term); err != nil {
 		t.Fatal(err)
 	}
-	if err := Found(copies[0].dir, lost, term); err != nil { // an old copy is set aside
+	if err := Found(copies[0].dir, lost, term); err != nil { // the stale replica is set aside
 		t.Fatal(err)
 	}
 	bootstrapNode := f.add(last.dir, nil)
@@ -153,7 +153,7 @@ func TestACopyOrAForwarderGoesOnAfterTheVoters(t *testing.T) {
 	}
 }
 
-// living gives those of a role that run, "" for all.
+// living returns the running sidecars with the given role, or all of them if role is "".
 func (f *fleet) living(role string) (found []*sidecar) {
 	for _, s := range f.all {
 		if !s.ended() && (role == "" || s.n.Status().Role == role) {
@@ -163,7 +163,7 @@ func (f *fleet) living(role string) (found []*sidecar) {
 	return found
 }
 
-func TestWhatWasSupersededIsNotOpened(t *testing.T) {
+func TestSupersededStoreIsNotOpened(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1, nil)
 	f.put("key", "value")

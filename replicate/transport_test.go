@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// cluster is a few raft members in one process, each behind our transport, over raft's in-memory one.
+// cluster is an in-process raft cluster whose members use our transport on top of raft's in-memory one.
 type cluster struct {
 	*testing.T
 	net     *network
@@ -25,14 +25,14 @@ type raftMember struct {
 	id    raft.ServerID
 	raft  *raft.Raft
 	t     *transport
-	inner *raft.InmemTransport // nil over pipes
+	inner *raft.InmemTransport // nil when using pipeNet
 	log   *gatedLog
 	fsm   *countFSM
 
 	loading atomic.Bool
 }
 
-// countFSM notes the index of the last command.
+// countFSM records the index of the last command.
 type countFSM struct{ index atomic.Uint64 }
 
 func (f *countFSM) Apply(l *raft.Log) any               { f.index.Store(l.Index); return nil }
@@ -47,7 +47,7 @@ func (noSnapshot) Release()                             {}
 // gatedLog is a log whose writes can be made to hang.
 type gatedLog struct {
 	*raft.InmemStore
-	gate chan struct{} // the holder of its one value holds writes up
+	gate chan struct{} // writes block while its one token is taken
 }
 
 func newGatedLog() *gatedLog {
@@ -70,13 +70,13 @@ func (g *gatedLog) last() uint64 { i, _ := g.LastIndex(); return i }
 
 type link struct{ from, to raft.ServerID }
 
-// network has the faults of each link.
+// network holds the faults of each link.
 type network struct {
 	mu     sync.Mutex
 	cut    map[link]bool          // requests are lost
-	deaf   map[link]bool          // requests arrive, answers are lost
+	deaf   map[link]bool          // requests arrive, responses are lost
 	double map[link]bool          // requests arrive twice
-	delay  map[link]time.Duration // of requests
+	delay  map[link]time.Duration // applied to requests
 }
 
 // lostAfter is how long a lost request takes to fail.
@@ -119,7 +119,7 @@ func (n *network) set(which map[link]bool, on bool, links ...link) {
 	}
 }
 
-// part cuts or mends both ways between one member and others.
+// part cuts or restores both directions between one member and others.
 func (n *network) part(cut bool, one *raftMember, others ...*raftMember) {
 	for _, o := range others {
 		n.set(n.cut, cut, link{one.id, o.id}, link{o.id, one.id})
@@ -139,7 +139,7 @@ func newCluster(t *testing.T, voters, standbys int) *cluster {
 	return startCluster(t, voters, standbys, inMemory)
 }
 
-// inMemory connects a member to those before it.
+// inMemory connects a member to the earlier ones.
 func inMemory(c *cluster, m *raftMember) raft.Transport {
 	_, m.inner = raft.NewInmemTransportWithTimeout(raft.ServerAddress(m.id), 3*time.Second)
 	for _, o := range c.members {
@@ -149,7 +149,7 @@ func inMemory(c *cluster, m *raftMember) raft.Transport {
 	return m.inner
 }
 
-// startCluster starts members that talk through what connect makes for each.
+// startCluster starts members, using connect to create each one's transport.
 func startCluster(t *testing.T, voters, standbys int, connect func(*cluster, *raftMember) raft.Transport) *cluster {
 	t.Helper()
 	c := &cluster{T: t, net: &network{cut: map[link]bool{}, deaf: map[link]bool{}, double: map[link]bool{}, delay: map[link]time.Duration{}}}
@@ -201,7 +201,7 @@ func (c *cluster) close() {
 	}
 }
 
-// await waits for a condition; generously, since the machine may be busy.
+// await waits for a condition, with a generous timeout for busy machines.
 func (c *cluster) await(what string, ok func() bool) {
 	c.Helper()
 	for deadline := time.Now().Add(30 * time.Second); !ok(); time.Sleep(time.Millisecond) {
@@ -213,7 +213,7 @@ func (c *cluster) await(what string, ok func() bool) {
 
 func (m *raftMember) leads() bool { return m.raft.State() == raft.Leader }
 
-// another waits for another leader.
+// another waits for a leader other than the given one.
 func (c *cluster) another(than *raftMember) (leader *raftMember) {
 	c.Helper()
 	c.await("another leader", func() bool {
@@ -230,7 +230,7 @@ func (c *cluster) another(than *raftMember) (leader *raftMember) {
 
 func (m *raftMember) term() uint64 { return m.raft.CurrentTerm() }
 
-// apply commits an entry and gives its index.
+// apply commits an entry and returns its index.
 func (c *cluster) apply(m *raftMember) uint64 {
 	c.Helper()
 	f := m.raft.Apply([]byte("entry"), 0)
@@ -240,9 +240,9 @@ func (c *cluster) apply(m *raftMember) uint64 {
 	return f.Index()
 }
 
-// fence begins one, and gives the channel with its outcome.
+// fence starts a read barrier and returns a channel for its result.
 func (m *raftMember) fence() <-chan error {
-	outcome := make(chan error, 2) // a second one would be seen
+	outcome := make(chan error, 2) // capacity 2, so that a second result is detected
 	m.t.barriers.start(m.term(), func(err error) { outcome <- err })
 	return outcome
 }
@@ -268,7 +268,7 @@ func (c *cluster) outcome(f <-chan error) error {
 	}
 }
 
-// bubble runs a test of a cluster in a bubble, where time costs nothing.
+// bubble runs a test on a cluster in a synctest bubble.
 func bubble(t *testing.T, voters, standbys int, test func(*cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -304,7 +304,7 @@ func TestTheTransportLearnsWhatEachReplicaHasStored(t *testing.T) {
 	})
 }
 
-// A newcomer whose leader's log begins later gets a snapshot: that also says what it has.
+// A new node gets a snapshot if the leader's log is compacted, which also advances its match index.
 func TestAnInstalledSnapshotCountsAsStored(t *testing.T) {
 	bubble(t, 1, 0, func(c *cluster) {
 		leader := c.members[0]
@@ -344,8 +344,8 @@ func TestAnInstalledSnapshotCountsAsStored(t *testing.T) {
 	})
 }
 
-// A leader whose heartbeats and their answers are slow, since a quota delays each process, stays the leader.
-func TestSlowAnswersEndNoLeadership(t *testing.T) {
+// A leader stays leader when heartbeats and responses are slow, as under a CPU quota.
+func TestSlowResponsesDoNotDeposeLeader(t *testing.T) {
 	bubble(t, 3, 0, func(c *cluster) {
 		leader := c.members[0]
 		term := leader.term()
@@ -361,7 +361,7 @@ func TestSlowAnswersEndNoLeadership(t *testing.T) {
 	})
 }
 
-func TestDuplicatesAndDelaysHurtNobody(t *testing.T) {
+func TestDuplicatesAndDelaysAreHarmless(t *testing.T) {
 	bubble(t, 3, 0, func(c *cluster) {
 		leader := c.members[0]
 		for _, o := range c.members[1:] {
@@ -385,8 +385,8 @@ func TestDuplicatesAndDelaysHurtNobody(t *testing.T) {
 	})
 }
 
-// A link that works only one way: the follower hears the leader, the leader does not hear it.
-func TestAReplicaThatIsHeardNoMoreStopsCounting(t *testing.T) {
+// The follower receives the leader's requests, but its responses are lost.
+func TestUnresponsiveReplicaLeavesInSyncSet(t *testing.T) {
 	bubble(t, 3, 0, func(c *cluster) {
 		leader, b := c.members[0], c.members[2]
 		c.apply(leader)
@@ -416,7 +416,7 @@ func (n *nullTransport) AppendEntries(_ raft.ServerID, _ raft.ServerAddress, arg
 	return nil
 }
 
-// The decorator's cost for one AppendEntries.
+// This measures the transport's overhead per AppendEntries.
 func BenchmarkAppendEntriesThroughTheTransport(b *testing.B) {
 	inner := &nullTransport{consumer: make(chan raft.RPC)}
 	t := newTransport(inner)

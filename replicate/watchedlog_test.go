@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The leader's disk hangs: it stops leading, though raft itself would send heartbeats forever.
+// A leader whose disk hangs steps down, although raft alone would keep sending heartbeats.
 func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 	bubble(t, 3, 1, func(c *cluster) {
 		old := c.members[0]
@@ -19,7 +19,7 @@ func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 		old.log.shut()
 		stuck := old.raft.Apply([]byte("x"), 0)
 		time.Sleep(hungWriteTimeout / 2)
-		if err := c.outcome(old.fence()); err != nil { // it leads, so far, and all know it
+		if err := c.outcome(old.fence()); err != nil { // it is still the leader
 			c.Fatal(err)
 		}
 		leader := c.another(old)
@@ -64,8 +64,8 @@ func TestAFollowerWhoseDiskHangsChangesNothing(t *testing.T) {
 	})
 }
 
-// With whoever has stored most unreachable the next is asked.
-func TestAnyVoterThatAnswersIsOfferedLeadership(t *testing.T) {
+// If the most up-to-date voter is unreachable, the next one is asked.
+func TestHungLeaderTriesNextVoter(t *testing.T) {
 	bubble(t, 5, 0, func(c *cluster) {
 		old := c.members[0]
 		c.net.part(true, c.members[1], old, c.members[2], c.members[3], c.members[4])
@@ -82,24 +82,23 @@ func TestAnyVoterThatAnswersIsOfferedLeadership(t *testing.T) {
 	})
 }
 
-// handedOver notes the offers of leadership.
-type handedOver struct {
+// timeoutNowRecorder records TimeoutNow requests.
+type timeoutNowRecorder struct {
 	*raft.InmemTransport
 	to chan raft.ServerID
 }
 
-func (h handedOver) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+func (h timeoutNowRecorder) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	h.to <- id
 	return h.InmemTransport.TimeoutNow(id, target, args, resp)
 }
 
-// One of two others also has the entries that the leader is still writing: without that one's vote the other cannot be
-// elected.
-func TestWhoHasWhatTheLeaderHasNotWrittenIsOfferedLeadershipFirst(t *testing.T) {
+// One follower has the entries that the leader is still writing. The other cannot be elected without its vote.
+func TestHungLeaderTriesMostUpToDateVoterFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		offered := make(chan raft.ServerID, 2)
 		c := startCluster(t, 3, 0, func(c *cluster, m *raftMember) raft.Transport {
-			return handedOver{inMemory(c, m).(*raft.InmemTransport), offered}
+			return timeoutNowRecorder{inMemory(c, m).(*raft.InmemTransport), offered}
 		})
 		defer c.close()
 		old, behind, ahead := c.members[0], c.members[1], c.members[2]
@@ -128,7 +127,7 @@ type failingLog struct{ *raft.InmemStore }
 
 func (failingLog) StoreLogs([]*raft.Log) error { return errors.New("no") }
 
-func TestWhatWasNotWrittenIsNotLearnt(t *testing.T) {
+func TestFailedLogWriteIsNotRecorded(t *testing.T) {
 	s := newInsyncSet(func() raft.Configuration { return raft.Configuration{} }, nil)
 	l := &watchedLog{LogStore: failingLog{raft.NewInmemStore()}, insync: s, base: time.Now()}
 	if l.StoreLog(&raft.Log{Index: 1}) == nil || s.last != 0 {
