@@ -97,10 +97,10 @@ func (b *bootstrapper) run(ctx context.Context) error {
 	var last string
 	for {
 		changed := b.changed()
-		again := b.timing.retry
+		delay := b.timing.retry
 		why := ""
 		if exists, sign := b.findCluster(); exists {
-			again = b.timing.report // a forwarder may remain in this state forever
+			delay = b.timing.report // a forwarder may remain in this state forever
 		} else if why = sign; why == "" {
 			var created bool
 			var err error
@@ -129,7 +129,7 @@ func (b *bootstrapper) run(ctx context.Context) error {
 			case <-ctx.Done():
 				return nil
 			}
-		case <-time.After(again):
+		case <-time.After(delay):
 		case <-ctx.Done():
 			return nil
 		}
@@ -207,18 +207,18 @@ func (b *bootstrapper) queryAll(ctx context.Context, others []gossipMember) []qu
 			alive = append(alive, queryResult{id: m.ID})
 		}
 	}
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	slots := make(chan struct{}, maxConcurrentQueries)
 	for i := range alive {
 		slots <- struct{}{}
-		asking.Go(func() {
+		wg.Go(func() {
 			defer func() { <-slots }()
 			if f, err := b.query(ctx, alive[i].id); err == nil {
 				alive[i].info = &f
 			}
 		})
 	}
-	asking.Wait()
+	wg.Wait()
 	return alive
 }
 
@@ -237,14 +237,14 @@ func (b *bootstrapper) bootstrapByCount(ctx context.Context, others []gossipMemb
 	if why := b.checkBootstrapNode(ctx); why != "" {
 		return false, why, nil
 	}
-	here := 1
+	present := 1
 	for _, m := range others {
 		if m.alive() && m.Tags[tagExpect] != "" {
-			here++
+			present++
 		}
 	}
-	if here < b.expect {
-		return false, fmt.Sprintf("%d of the %d sidecars of --bootstrap-expect are here", here, b.expect), nil
+	if present < b.expect {
+		return false, fmt.Sprintf("%d of the %d sidecars of --bootstrap-expect are here", present, b.expect), nil
 	}
 	if candidate := b.endorsement(""); candidate != b.node {
 		return false, fmt.Sprintf("%s will found the cluster: it has the lowest node id", candidate), nil
@@ -256,7 +256,7 @@ func (b *bootstrapper) bootstrapByCount(ctx context.Context, others []gossipMemb
 	if why := agreed(); why != "" {
 		return false, why, nil
 	}
-	b.log.Info("founding a cluster", "expected", b.expect, "found", here)
+	b.log.Info("founding a cluster", "expected", b.expect, "found", present)
 	return b.tryCreate(agreed)
 }
 
@@ -333,7 +333,7 @@ func (b *bootstrapper) recordAnnouncement(bootstrapNode string) error {
 // wait unless that node has withdrawn, which only the node itself can confirm.
 func (b *bootstrapper) checkBootstrapNode(ctx context.Context) (why string) {
 	b.mu.Lock()
-	bootstrapNode, told := b.bootstrapNode, b.announcements
+	bootstrapNode, announcements := b.bootstrapNode, b.announcements
 	b.mu.Unlock()
 	if bootstrapNode == "" {
 		return ""
@@ -349,7 +349,7 @@ func (b *bootstrapper) checkBootstrapNode(ctx context.Context) (why string) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.announcements != told { // it has announced another attempt
+	if b.announcements != announcements { // it has announced another attempt
 		return ""
 	}
 	if err := b.saveBootstrapNode(""); err != nil {
@@ -404,7 +404,7 @@ func (b *bootstrapper) bootstrapByArbiter(ctx context.Context, others []gossipMe
 	if why := b.findPeerWithState(b.queryAll(ctx, others)); why != "" {
 		return false, why, nil
 	}
-	here := func(id string) bool {
+	present := func(id string) bool {
 		at, there := slices.BinarySearchFunc(others, id, func(m gossipMember, id string) int { return cmp.Compare(m.ID, id) })
 		return there && others[at].alive()
 	}
@@ -418,7 +418,7 @@ func (b *bootstrapper) bootstrapByArbiter(ctx context.Context, others []gossipMe
 	if b.winner == "" || time.Since(b.decidedAt) >= b.timing.report {
 		err = ask("")
 	}
-	if err == nil && b.winner != b.node && !here(b.winner) && time.Since(b.reportedMissingAt) >= b.timing.missing {
+	if err == nil && b.winner != b.node && !present(b.winner) && time.Since(b.reportedMissingAt) >= b.timing.missing {
 		b.reportedMissingAt = time.Now()
 		err = ask(b.winner)
 	}
@@ -433,7 +433,7 @@ func (b *bootstrapper) bootstrapByArbiter(ctx context.Context, others []gossipMe
 		b.winner = "" // ask the arbiter again if this attempt fails
 		b.log.Info("founding a cluster, as the arbiter says")
 		return b.tryCreate(noAgreementNeeded)
-	case here(b.winner):
+	case present(b.winner):
 		return false, fmt.Sprintf("%s founds the cluster, as the arbiter says", b.winner), nil
 	}
 	return false, fmt.Sprintf("the arbiter says that %s founds or has founded the cluster, but it is not here: start it, or another one of that cluster", b.winner), nil

@@ -174,10 +174,10 @@ func (e *elector) voteRefused(vote *raft.RequestVoteRequest) {
 		return
 	}
 	e.mu.Lock()
-	again := vote.Term <= e.refusedTerm
+	duplicate := vote.Term <= e.refusedTerm
 	e.refusedTerm = max(e.refusedTerm, vote.Term)
 	e.mu.Unlock()
-	if !again {
+	if !duplicate {
 		e.spawn(func() { e.campaignInTurn(vote.Term, "", raft.ServerID(vote.ID)) })
 	}
 }

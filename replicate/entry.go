@@ -54,7 +54,7 @@ func (e *Entry) check() error {
 	return nil
 }
 
-// encode returns the entry in the format described in docs/formats.md.
+// encode returns the entry in the format described in docs/internals/formats.md.
 func (e *Entry) encode() []byte {
 	return new(entryEncoder).encode(e)
 }

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// This pins the encoding in docs/formats.md. It must never change, because existing raft logs contain it.
+// This pins the encoding in docs/internals/formats.md. It must never change, because existing raft logs contain it.
 func TestEntryEncodingIsStable(t *testing.T) {
 	e := Entry{Term: 300, Sequence: 2, Records: []Record{
 		{Partition: 7, Key: []byte("key"), Value: []byte("value")},

@@ -495,10 +495,10 @@ func (g *gossip) setTags(tags map[string]string) error {
 	}
 	g.noteClusterID(tags)
 	g.sentTags = nil // until these are known to be sent, treat any tags as a change
-	told := make(chan error, 1)
-	go func() { told <- g.serf.SetTags(all) }() // blocks for up to BroadcastTimeout, even after memberlist is shut down
+	result := make(chan error, 1)
+	go func() { result <- g.serf.SetTags(all) }() // blocks for up to BroadcastTimeout, even after memberlist is shut down
 	select {
-	case err := <-told:
+	case err := <-result:
 		if err != nil {
 			return fmt.Errorf("setting gossip tags: %w", err)
 		}

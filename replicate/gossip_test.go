@@ -310,7 +310,7 @@ func TestGossipDistinguishesLeaveFromFailure(t *testing.T) {
 	}
 }
 
-// cut lets each of gs reach only the others of gs, until heal.
+// cut partitions gs from all other members until heal is called.
 func cut(gs ...*gossip) (heal func()) {
 	var healed atomic.Bool
 	for _, from := range gs {

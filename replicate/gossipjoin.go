@@ -183,7 +183,7 @@ const gossipAddressesKey = "gossip-addresses"
 
 // newStoreHooks returns hooks that persist addresses in the store and count rejected peers.
 func newStoreHooks(local *store.Local, metrics *tracing.Metrics, logger *slog.Logger) gossipHooks {
-	var noted string
+	var saved string
 	return gossipHooks{
 		loadAddresses: func() []string {
 			value, err := local.Get(gossipAddressesKey)
@@ -194,14 +194,14 @@ func newStoreHooks(local *store.Local, metrics *tracing.Metrics, logger *slog.Lo
 		},
 		saveAddresses: func(addresses []string) {
 			text := strings.Join(addresses, "\n")
-			if text == noted {
+			if text == saved {
 				return
 			}
 			if err := local.Put(gossipAddressesKey, []byte(text)); err != nil {
 				logger.Debug("noting the others' addresses", "err", err)
 				return
 			}
-			noted = text
+			saved = text
 		},
 		onReject: func() { metrics.Stranger(tracing.StrangerGossip) },
 	}

@@ -18,8 +18,8 @@ func gossipKeys(s Security) [][]byte {
 
 // reloadKeysLoop updates ring when the keys change. If they cannot be read, it keeps the previous keys.
 func (g *gossip) reloadKeysLoop(ring *memberlist.Keyring) {
-	look := time.NewTicker(g.timing.keyReload)
-	defer look.Stop()
+	ticker := time.NewTicker(g.timing.keyReload)
+	defer ticker.Stop()
 	known, failed := g.cluster.Security.Keyring, false
 	for {
 		keys, err := g.cluster.Security.ReadKeyring()
@@ -34,7 +34,7 @@ func (g *gossip) reloadKeysLoop(ring *memberlist.Keyring) {
 		}
 		failed = err != nil
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-g.stop:
 			return
 		}

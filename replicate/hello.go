@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// Every peer connection starts with a hello and its response. See "Peer preface and status" in docs/formats.md.
+// Every peer connection starts with a hello and its response. See docs/internals/formats.md#handshake.
 const (
 	helloMagic   = "OSP1"
 	helloVersion = 1

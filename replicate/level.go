@@ -18,10 +18,10 @@ func (n *Node) Level() int {
 	m.mu.Lock()
 	servers := m.configuration.Servers
 	m.mu.Unlock()
-	_, _, told, _ := m.status.configuration()
+	_, _, pushed, _ := m.status.configuration()
 	for _, g := range m.gossip.members() {
-		hasCopy := slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == g.ID }) || len(servers) == 0 && slices.Contains(told, g.ID)
-		if g.Tags[tagRequestedRole] != WishClient && (g.alive() || hasCopy) {
+		hasReplica := slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == g.ID }) || len(servers) == 0 && slices.Contains(pushed, g.ID)
+		if g.Tags[tagRequestedRole] != WishClient && (g.alive() || hasReplica) {
 			own, _ := strconv.Atoi(g.Tags[tagLevel]) // 0 for versions without the tag
 			level = min(level, own)
 		}

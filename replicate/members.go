@@ -175,14 +175,14 @@ func (n *Node) Members() []MemberInfo {
 	configuration := m.configuration
 	m.mu.Unlock()
 	// A forwarder relies on the configuration pushed by the leader, because the tags of dead members are stale.
-	_, _, told, _ := m.status.configuration()
+	_, _, pushed, _ := m.status.configuration()
 	infos, own := map[string]*MemberInfo{}, m.tags()
 	for _, g := range m.gossip.members() {
 		infos[g.ID] = &MemberInfo{
 			ID: g.ID, State: g.State.String(), Role: g.Tags[tagRole], Wish: g.Tags[tagRequestedRole], Zone: g.Tags[tagZone], Machine: g.Tags[tagMachine],
 			Version: g.Tags[tagVersion], GossipAddr: g.GossipAddr, PeerAddr: g.PeerAddr, Upstream: upstreamOf(g.Tags, own),
 		}
-		if len(configuration.Servers) > 0 || len(told) > 0 && !slices.Contains(told, g.ID) { // more recent than the tags
+		if len(configuration.Servers) > 0 || len(pushed) > 0 && !slices.Contains(pushed, g.ID) { // more recent than the tags
 			infos[g.ID].Role = RoleForwarder
 		}
 	}

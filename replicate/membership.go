@@ -259,7 +259,7 @@ func (m *membership) setClusterID(id uuid.UUID) {
 // saveBootstrapNode implements bootstrapper.saveBootstrapNode.
 func (m *membership) saveBootstrapNode(bootstrapNode string) error {
 	local := m.node.store.Local()
-	if noted, err := local.Get(bootstrapNodeKey); err != nil || string(noted) == bootstrapNode {
+	if saved, err := local.Get(bootstrapNodeKey); err != nil || string(saved) == bootstrapNode {
 		return err
 	}
 	return local.Put(bootstrapNodeKey, []byte(bootstrapNode))

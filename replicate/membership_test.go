@@ -274,7 +274,8 @@ func TestHandOverFailsIfAnotherVoterWins(t *testing.T) {
 	mute := make([]muted, 3)
 	f := newFleet(t, 3, func(i int, c *Config) {
 		c.Cluster.hooks.faults = &mute[i]
-		c.RaftTimeout, c.Cluster.hooks.transferWait = time.Minute, time.Minute // no timeout may decide the outcome
+		c.Cluster.hooks.transferWait = time.Minute // the transferee always responds in time
+		c.RaftTimeout = 2 * time.Second            // Close can take twice this, and must stay within closeTimeout
 	})
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	leader := f.active()

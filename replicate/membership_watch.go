@@ -21,7 +21,7 @@ import (
 func (m *membership) followGossip() {
 	for {
 		changed := m.gossip.changed()
-		_, _, told, pushedChanged := m.status.configuration()
+		_, _, pushed, pushedChanged := m.status.configuration()
 		m.mu.Lock()
 		configuration := m.configuration
 		m.mu.Unlock()
@@ -32,7 +32,7 @@ func (m *membership) followGossip() {
 				r.transport.insync.leaving(raft.ServerID(other.ID), time.Now())
 			}
 			if other.ID != string(m.node.id) && other.alive() && (other.Tags[tagRole] == RoleVoter ||
-				roleIn(configuration, raft.ServerID(other.ID)) == RoleVoter || slices.Contains(told, other.ID)) {
+				roleIn(configuration, raft.ServerID(other.ID)) == RoleVoter || slices.Contains(pushed, other.ID)) {
 				voters = append(voters, other.ID)
 			}
 		}

@@ -299,17 +299,17 @@ func (n *Node) shutdown(cause error) (err error) {
 			n.tornDown.Store(true)
 			closed <- err
 		}()
-		late, look := time.After(timeout), time.NewTicker(time.Second)
-		defer look.Stop()
+		deadline, ticker := time.After(timeout), time.NewTicker(time.Second)
+		defer ticker.Stop()
 		for waiting := true; waiting; {
 			select {
 			case err = <-closed:
 				waiting = false
-			case <-look.C:
+			case <-ticker.C:
 				if waiting = !n.store.Starved(); !waiting {
 					n.log.Warn("the disk is full: the store is not closed; the next start replays its log")
 				}
-			case <-late:
+			case <-deadline:
 				step := *n.closeStep.Load()
 				n.log.Error("closing hangs and is given up", "waits_for", step, "after", timeout)
 				err, waiting = fmt.Errorf("closing waits for %s: %w", step, ErrCloseHangs), false

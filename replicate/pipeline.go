@@ -96,8 +96,8 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 		if err != nil {
 			break
 		}
-		again := *rest // copy, because requests are identified by pointer
-		err = p.send(&again, new(raft.AppendEntriesResponse), nil)
+		duplicate := *rest // copy, because requests are identified by pointer
+		err = p.send(&duplicate, new(raft.AppendEntriesResponse), nil)
 	}
 	if err != nil {
 		p.handleError(args.Term, err)

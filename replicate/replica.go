@@ -194,18 +194,18 @@ func (r *replica) reportStored() {
 
 // leadershipLoop emits Active and Inactive events. It treats LeaderCh only as a hint, because raft drops unread values.
 func (r *replica) leadershipLoop() {
-	again := time.NewTicker(r.electionTimeout)
-	defer again.Stop()
-	var active, gaveUp uint64
+	retry := time.NewTicker(r.electionTimeout)
+	defer retry.Stop()
+	var active, steppedDown uint64
 	for {
 		select {
 		case <-r.raft.LeaderCh():
 		case <-r.wake:
-			if term, leading := r.leadership(); leading && term == r.resignTerm.Load() && term != gaveUp {
-				gaveUp = term
+			if term, leading := r.leadership(); leading && term == r.resignTerm.Load() && term != steppedDown {
+				steppedDown = term
 				go r.stepDown(term) // a transfer can be slow, and blocks forever if a disk hangs
 			}
-		case <-again.C: // retry, in case a barrier failed while we were still leader
+		case <-retry.C: // retry, in case a barrier failed while we were still leader
 			if active != 0 && r.hasSpace != nil && r.store.Full() && r.diskTransferRunning.CompareAndSwap(false, true) {
 				go r.transferOnFullDisk(active) // may block, like stepDown
 			}

@@ -163,7 +163,7 @@ func (v *roleView) filter(role nodeRole, is func(*roleNode) bool) (found []*role
 
 // votersFor returns the number of voters for a cluster of n nodes. Two nodes get one voter: neither layout survives
 // every failure, but a single voter does not depend on the other node.
-func votersFor(n, most int) int {
+func votersFor(n, maxVoters int) int {
 	switch {
 	case n <= 0:
 		return 0
@@ -172,7 +172,7 @@ func votersFor(n, most int) int {
 	case n <= 4:
 		return 3
 	}
-	return most
+	return maxVoters
 }
 
 // plan returns the next change to make. The leader calls it again with the new configuration after each change.
@@ -253,7 +253,7 @@ func (v *roleView) countStaying() (count int) {
 
 // hasQuorumAfter reports whether the responsive voters would be a majority after the change.
 func (v *roleView) hasQuorumAfter(kind changeKind, id string) bool {
-	voters, answer := 0, 0
+	voters, responsive := 0, 0
 	for _, n := range v.nodes {
 		votes := n.role == voter
 		if n.id == id {
@@ -267,11 +267,11 @@ func (v *roleView) hasQuorumAfter(kind changeKind, id string) bool {
 		if votes {
 			voters++
 			if n.contact || n.id == v.self {
-				answer++
+				responsive++
 			}
 		}
 	}
-	return answer > voters/2
+	return responsive > voters/2
 }
 
 // targetVoters returns the number of voters to grow to. retainedVoters, which also counts crashed voters, is the number

@@ -132,17 +132,17 @@ func (r *roleManager) reconcileRoles(ctx context.Context) {
 // node, and an unreachable standby would take up a slot without holding a replica. Verification blocks other changes,
 // so unresponsive nodes are excluded with exponential backoff.
 func (r *roleManager) verify(ctx context.Context, n *roleNode) bool {
-	asking, cancel := context.WithTimeout(ctx, verifyTimeout)
+	verifyCtx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
-	err := r.verifyPeer(asking, n.id)
+	err := r.verifyPeer(verifyCtx, n.id)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
 		delete(r.exclusions, n.id)
 	} else if ctx.Err() == nil {
 		r.log.Debug("a sidecar known by gossip does not answer and gets no role", "node", n.id, "err", err)
-		silence := min(max(2*n.backoff, r.timing.minExclusion), r.timing.exclusion)
-		r.exclusions[n.id] = exclusion{process: n.process, until: time.Now().Add(silence), backoff: silence}
+		backoff := min(max(2*n.backoff, r.timing.minExclusion), r.timing.exclusion)
+		r.exclusions[n.id] = exclusion{process: n.process, until: time.Now().Add(backoff), backoff: backoff}
 	}
 	return err == nil
 }

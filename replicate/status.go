@@ -244,13 +244,13 @@ func (s *statusService) writeLoop(t *statusStream) {
 	defer t.conn.Close()
 	alive := time.NewTicker(statusHeartbeatInterval)
 	defer alive.Stop()
-	var said, term, index uint64
+	var version, term, index uint64
 	for {
 		own := s.port.config.identity()
 		var out []byte
 		s.mu.Lock()
-		if s.version != said {
-			said = s.version
+		if s.version != version {
+			version = s.version
 			out = s.localState.append(out, own)
 		}
 		if c := s.members; c.term != term || c.index != index {
@@ -261,8 +261,8 @@ func (s *statusService) writeLoop(t *statusStream) {
 		t.infoRequested = false
 		s.mu.Unlock()
 		if asked {
-			about := s.localInfo(t.from)
-			out = message{kind: msgInfoResponse, info: &about}.append(out, own)
+			info := s.localInfo(t.from)
+			out = message{kind: msgInfoResponse, info: &info}.append(out, own)
 		}
 		if out == nil {
 			select {
@@ -337,14 +337,14 @@ func (s *statusService) setVoters(nodes []string) {
 func (s *statusService) follow(ctx context.Context, v *voterStream) {
 	var wait time.Duration
 	var lost time.Time // when the stream was lost
-	told := false
+	warned := false
 	for {
 		startTime := time.Now()
 		err := s.listen(ctx, v, func() {
-			if told {
+			if warned {
 				s.log.Info("the status stream is back", "voter", v.node)
 			}
-			lost, told = time.Time{}, false
+			lost, warned = time.Time{}, false
 		})
 		if ctx.Err() != nil {
 			return
@@ -352,8 +352,8 @@ func (s *statusService) follow(ctx context.Context, v *voterStream) {
 		if lost.IsZero() {
 			lost = time.Now()
 		}
-		if !told && time.Since(lost) > statusTimeout {
-			told = true
+		if !warned && time.Since(lost) > statusTimeout {
+			warned = true
 			s.log.Warn("no status stream to a voter: if it becomes active, this is noticed late; retrying", "voter", v.node, "err", err)
 		}
 		if time.Since(startTime) > backoffMax {

@@ -17,7 +17,7 @@ const (
 	maxConfigMembers = 64       // servers in a configuration
 )
 
-// Kinds of status message, described in docs/formats.md. Unknown kinds are skipped.
+// Kinds of status message, described in docs/internals/formats.md. Unknown kinds are skipped.
 const (
 	msgActive        = 1
 	msgNotActive     = 2
@@ -54,11 +54,11 @@ func (m message) append(b []byte, own peerIdentity) []byte {
 	case msgHeartbeat:
 		b = binary.BigEndian.AppendUint64(b, m.term)
 	case msgInfoResponse:
-		about, err := json.Marshal(m.info)
+		info, err := json.Marshal(m.info)
 		if err != nil {
 			panic(err) // cannot happen: only strings and numbers
 		}
-		b = append(b, about...)
+		b = append(b, info...)
 	case msgConfiguration:
 		b = append(b, own.clusterID[:]...)
 		b = binary.BigEndian.AppendUint64(b, m.term)

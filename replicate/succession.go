@@ -85,12 +85,12 @@ func (n *Node) Heir(ctx context.Context, impatient bool) Heir {
 	others := slices.DeleteFunc(slices.Clone(m.gossip.members()), func(other gossipMember) bool {
 		return other.ID == n.ID() || other.State != gossipAlive || other.Tags[tagRequestedRole] == WishClient
 	})
-	holds := func(other gossipMember) bool {
+	hasReplica := func(other gossipMember) bool {
 		return other.Tags[tagRole] == RoleVoter || other.Tags[tagRole] == RoleStandby
 	}
 	if own.LastIndex == 0 { // defer to sidecars with a replica, then to lower IDs
 		for _, other := range others {
-			if holds(other) && !m.port.isDown(other.ID) {
+			if hasReplica(other) && !m.port.isDown(other.ID) {
 				return Heir{Node: other.ID, Copy: true}
 			}
 		}
@@ -101,7 +101,7 @@ func (n *Node) Heir(ctx context.Context, impatient bool) Heir {
 		}
 	} else {
 		others = slices.DeleteFunc(others, func(other gossipMember) bool {
-			return !holds(other) && !slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == other.ID })
+			return !hasReplica(other) && !slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == other.ID })
 		})
 	}
 	answers := slices.DeleteFunc(m.bootstrap.queryAll(ctx, others), func(a queryResult) bool { return a.info == nil && m.port.isDown(a.id) })

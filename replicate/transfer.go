@@ -46,11 +46,11 @@ func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) erro
 		return errClosing
 	}
 	defer func() { <-r.proposeLock }()
-	late := time.Now().Add(r.electionTimeout)
+	deadline := time.Now().Add(r.electionTimeout)
 	until := func(ok func() bool) error {
 		for !ok() {
 			switch {
-			case time.Now().After(late):
+			case time.Now().After(deadline):
 				return errTransferIncomplete
 			case !r.sleep(time.Millisecond):
 				return errClosing
@@ -116,16 +116,16 @@ func (r *replica) transferOnFullDisk(term uint64) {
 // space. Otherwise leadership would bounce between full disks, or move to a node whose entries cannot reach a quorum. A
 // leader with a full disk proposes no entries but still serves reads.
 func pickTransfereeWithSpace(transferees []raft.ServerID, hasSpace func(node string) bool) (to raft.ServerID, found bool) {
-	room := 0
+	withSpace := 0
 	for _, transferee := range transferees {
 		if !hasSpace(string(transferee)) {
 			continue
 		}
-		if room++; room == 1 {
+		if withSpace++; withSpace == 1 {
 			to = transferee
 		}
 	}
-	return to, room > (len(transferees)+1)/2
+	return to, withSpace > (len(transferees)+1)/2
 }
 
 // rolesRaft is the raft instance as used by roleManager in one term. It substitutes our own leadership transfer.
@@ -174,15 +174,15 @@ func (t *transport) sendTimeoutNow(transferee raft.ServerID, wait time.Duration)
 	t.spawn(func() {
 		answered <- t.TimeoutNow(transferee, raft.ServerAddress(transferee), args, new(raft.TimeoutNowResponse))
 	})
-	late := time.NewTimer(wait)
-	defer late.Stop()
+	deadline := time.NewTimer(wait)
+	defer deadline.Stop()
 	select {
 	case err := <-answered:
 		if err != nil && err.Error() == errLoading.Error() {
 			return errLoading // raft's transport carries only the error text
 		}
 		return err
-	case <-late.C:
+	case <-deadline.C:
 	case <-t.stop:
 	}
 	return errTransferNoResponse

@@ -212,11 +212,11 @@ func (t *transport) handleResult(id raft.ServerID, s sentRequest, resp *raft.App
 }
 
 // handleResponse processes a response to an AppendEntries or InstallSnapshot request of term.
-func (t *transport) handleResponse(id raft.ServerID, term, theirs uint64, success bool, index uint64, s sentRequest) {
+func (t *transport) handleResponse(id raft.ServerID, term, respTerm uint64, success bool, index uint64, s sentRequest) {
 	if p := t.peer(id); p.failed.Load() {
 		p.failed.Store(false)
 	}
-	if theirs > term {
+	if respTerm > term {
 		t.barriers.endTerm(term)
 		return
 	}
@@ -230,7 +230,7 @@ func (t *transport) handleResponse(id raft.ServerID, term, theirs uint64, succes
 // handleError processes a failed request. Any error other than a timeout counts as a closed connection.
 func (t *transport) handleError(id raft.ServerID, term uint64, err error) {
 	t.peer(id).failed.Store(true)
-	if late, ok := errors.AsType[net.Error](err); !ok || !late.Timeout() {
+	if netErr, ok := errors.AsType[net.Error](err); !ok || !netErr.Timeout() {
 		t.insync.connClosed(id, term, time.Now())
 	}
 }
