@@ -44,7 +44,11 @@ type StatusError struct {
 }
 
 func (e *StatusError) Error() string {
-	return fmt.Sprintf("%d %s: %.1000s", e.Code, http.StatusText(e.Code), e.Text)
+	status := fmt.Sprintf("%d %s", e.Code, http.StatusText(e.Code))
+	if e.Text == "" {
+		return status
+	}
+	return fmt.Sprintf("%s: %.1000s", status, e.Text)
 }
 
 // NoSuchRoute reports whether the server lacks the path, as opposed to the group that the request names.

@@ -128,7 +128,7 @@ func askReady(ctx context.Context, way *http.Transport, addr string) error {
 	}
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("/readyz says %s", resp.Status)
+		return fmt.Errorf("/readyz says %w", &admin.StatusError{Code: resp.StatusCode})
 	}
 	return nil
 }
