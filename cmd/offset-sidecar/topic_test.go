@@ -239,9 +239,13 @@ func TestALookAtAReaderOfTheLogTakesNothingOver(t *testing.T) {
 func TestWithoutBrokersTheTopicsInUseAreListed(t *testing.T) {
 	kafka := kafkaWithOffsets(t)
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
-	lab.CommitAndFetch(t, s.Addr(), "g", "t", 3)
+	topicsAt(t, s.Addr()) // without an earlier list the request would wait, as a partial one denies topics that exist
+	if err := kafka.Cluster.CreateTopic("u", 1, nil); err != nil {
+		t.Fatal(err)
+	}
+	lab.CommitAndFetch(t, s.Addr(), "g", "u", 3)
 	kafka.Close()
-	if got := topicsAt(t, s.Addr()).Names(); !slices.Equal(got, []string{topic.Name, "t"}) {
+	if got := topicsAt(t, s.Addr()).Names(); !slices.Equal(got, []string{topic.Name, "t", "u"}) {
 		t.Errorf("the topics are %v", got)
 	}
 }
