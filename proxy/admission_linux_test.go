@@ -14,14 +14,14 @@ func (a *admission) queue() (used int64, waiting int) {
 }
 
 func TestWhoGivesUpMakesWayForThoseBehind(t *testing.T) {
-	a := admission{most: 10}
-	a.enter(5)
-	large, small := a.enter(8), a.enter(2)
-	if !a.giveUp(large) {
+	a := admission{limit: 10}
+	a.acquire(5)
+	large, small := a.acquire(8), a.acquire(2)
+	if !a.cancel(large) {
 		t.Fatal("a frame that does not fit was let in")
 	}
 	select {
-	case <-small.in:
+	case <-small.admitted:
 	default:
 		t.Error("a frame that fits waits on")
 	}
@@ -32,7 +32,7 @@ func TestAFrameWhoseClientHasGoneIsNotLetIn(t *testing.T) {
 	p := New(Config{CommitTimeout: time.Minute, MaxDecoded: 1}, nil, nil, nil, nil, nil)
 	near, far := ends(t)
 	c := newConn(p, &listener{}, near)
-	p.admission.enter(1)
+	p.admission.acquire(1)
 	outcome := make(chan error)
 	go func() {
 		_, err := c.admit(1)
@@ -41,7 +41,7 @@ func TestAFrameWhoseClientHasGoneIsNotLetIn(t *testing.T) {
 	soon(t, "a frame that waits", func() bool { _, waiting := p.admission.queue(); return waiting == 1 })
 	far.Close()
 	soon(t, "the client's end", func() bool { return hungUp(near) })
-	p.admission.leave(1)
+	p.admission.release(1)
 	if err := <-outcome; !errors.Is(err, net.ErrClosed) {
 		t.Errorf("it was let in: %v", err)
 	}

@@ -22,59 +22,60 @@ import (
 )
 
 const (
-	maxBrokers    = 1024                // listeners for brokers
-	maxTries      = 64                  // ports tried for one broker, where others hold them
-	spread        = 256                 // ports for a cluster whose ids do not clash
-	forgetAfter   = 24 * time.Hour      // how long a missing broker keeps its port
-	storedTable   = "proxy/brokers"     // JSON of storedBrokers
-	storedAnswers = "proxy/apiversions" // and the node id: ApiVersions responses, each after its two-byte version
-	anyNode       = int32(-1)           // the bootstrap listener's node, and a broker's with an unknown id
+	maxBrokers        = 1024                // limit on broker listeners
+	maxPortAttempts   = 64                  // ports tried for one broker when they are in use
+	portSpread        = 256                 // a broker's preferred port offset is its id modulo this
+	brokerRetention   = 24 * time.Hour      // how long a removed broker keeps its port
+	brokersKey        = "proxy/brokers"     // value: storedBrokers as JSON
+	versionsKeyPrefix = "proxy/apiversions" // plus "/" and node id; value: 2-byte version, ApiVersions response
+	anyNode           = int32(-1)           // node id of the bootstrap listener and of unidentified brokers
 )
 
-// Store keeps this sidecar's small values across restarts.
+// Store persists small values that are local to this sidecar.
 type Store interface {
-	// Get gives nil when there is no such value.
+	// Get returns nil if the key does not exist.
 	Get(key string) ([]byte, error)
 	Put(key string, value []byte) error
 }
 
-// table knows the upstream's brokers, and our address for each. An id keeps its port wherever its broker moves.
-type table struct {
+// brokerTable tracks the upstream brokers and the listener for each. A node id keeps its port even if the broker's
+// address changes.
+type brokerTable struct {
 	proxy *Proxy
 
-	mu       sync.RWMutex
-	brokers  map[int32]*broker
-	ports    map[int]int32 // of brokers
-	own      []*net.TCPAddr
-	current  []int32 // ids of the newest known non-empty set of brokers, ascending
-	cluster  string
-	control  int32
-	answers  map[int32]*kmsg.ApiVersionsResponse // by node id
-	common   *kmsg.ApiVersionsResponse           // what the answers of current have in common; nil if there are none
-	topicIDs bool                                // all of current have Metadata 10
-	byName   bool                                // and some find no topic by its id (byname.go)
+	mu             sync.RWMutex
+	brokers        map[int32]*broker
+	ports          map[int]int32 // node id by listener port
+	localAddrs     []*net.TCPAddr
+	current        []int32 // sorted ids of the latest non-empty broker list
+	clusterID      string
+	controller     int32
+	versions       map[int32]*kmsg.ApiVersionsResponse // by node id
+	commonVersions *kmsg.ApiVersionsResponse           // intersection over the current brokers; nil if none has responded
+	topicIDs       bool                                // all current brokers support Metadata v10
+	needsNames     bool                                // some of them cannot look up topics by id (byname.go)
 
-	list           []byte // of all topics (topiclist.go)
-	listWithoutIDs []byte
-	used           map[string]wire.ListedTopic // that clients have named (topiccache.go)
+	topicList           []byte // encoded list of all topics (topiclist.go)
+	topicListWithoutIDs []byte
+	usedTopics          map[string]wire.ListedTopic // topics that clients have requested (topiccache.go)
 
-	saved   []byte            // what storedTable is, or is to be
-	unsaved map[string][]byte // by key; nil removes it
-	saving  chan struct{}     // capacity 1: something is unsaved
+	saved      []byte            // latest value queued for brokersKey
+	unsaved    map[string][]byte // pending writes; a nil value deletes the key
+	saveNeeded chan struct{}     // capacity 1; wakes saveTableLoop
 }
 
 type broker struct {
-	id       int32
-	addr     string // the upstream's, host:port
-	rack     *string
-	port     int  // ours once there is a listener; 0: not yet chosen
-	told     bool // clients may know the port
-	seen     time.Time
-	listener *listener // nil while the port is not ours
+	id         int32
+	addr       string // upstream host:port
+	rack       *string
+	port       int  // listener port; 0 if not chosen yet
+	advertised bool // clients may know the port
+	lastSeen   time.Time
+	listener   *listener // nil while the port is not bound
 }
 
 type storedBrokers struct {
-	Listen  string         `json:"listen"` // ports count from here
+	Listen  string         `json:"listen"` // base of the port numbers
 	Cluster string         `json:"cluster"`
 	Control int32          `json:"controller"`
 	Current []int32        `json:"current"`
@@ -89,20 +90,20 @@ type storedBroker struct {
 	Seen time.Time `json:"seen"`
 }
 
-func (t *table) init(p *Proxy) {
+func (t *brokerTable) init(p *Proxy) {
 	t.proxy = p
 	t.brokers = map[int32]*broker{}
 	t.ports = map[int]int32{}
-	t.used = map[string]wire.ListedTopic{}
-	t.answers = map[int32]*kmsg.ApiVersionsResponse{}
+	t.usedTopics = map[string]wire.ListedTopic{}
+	t.versions = map[int32]*kmsg.ApiVersionsResponse{}
 	t.unsaved = map[string][]byte{}
-	t.saving = make(chan struct{}, 1)
-	t.control = -1
+	t.saveNeeded = make(chan struct{}, 1)
+	t.controller = -1
 }
 
-// load restores what an earlier run knew, and binds its ports: clients keep connecting to them.
-func (t *table) load() {
-	raw, err := t.proxy.store.Get(storedTable)
+// load restores the table from the previous run and binds the same ports, because clients still connect to them.
+func (t *brokerTable) load() {
+	raw, err := t.proxy.store.Get(brokersKey)
 	if err != nil || raw == nil {
 		return
 	}
@@ -113,21 +114,21 @@ func (t *table) load() {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.list, _ = t.proxy.store.Get(storedList)
-	used, _ := t.proxy.store.Get(storedUsed)
-	t.used, _ = parseTopics(used)
-	t.cluster, t.control, t.current = s.Cluster, s.Control, s.Current
+	t.topicList, _ = t.proxy.store.Get(topicListKey)
+	used, _ := t.proxy.store.Get(usedTopicsKey)
+	t.usedTopics, _ = parseTopics(used)
+	t.clusterID, t.controller, t.current = s.Cluster, s.Control, s.Current
 	for _, b := range s.Brokers {
 		switch {
 		case slices.Contains(s.Current, b.ID):
-			b.Seen = time.Now() // as far as we knew when we ended
-		case time.Since(b.Seen) > forgetAfter:
+			b.Seen = time.Now() // it was in the cluster when the previous run ended
+		case time.Since(b.Seen) > brokerRetention:
 			t.save(versionsKey(b.ID), nil)
 			continue
 		}
-		kept := &broker{id: b.ID, addr: b.Addr, rack: b.Rack, seen: b.Seen}
+		kept := &broker{id: b.ID, addr: b.Addr, rack: b.Rack, lastSeen: b.Seen}
 		if s.Listen == t.proxy.config.Listen && t.proxy.basePort != 0 {
-			kept.port, kept.told = b.Port, true
+			kept.port, kept.advertised = b.Port, true
 		}
 		t.brokers[b.ID] = kept
 		if kept.port != 0 {
@@ -139,46 +140,47 @@ func (t *table) load() {
 		t.bindBroker(t.brokers[id], false)
 	}
 	t.loadVersions(anyNode)
-	t.judgeVersions()
+	t.updateCommonVersions()
 }
 
-// saveBrokers is called with mu held.
-func (t *table) saveBrokers() {
-	s := storedBrokers{Listen: t.proxy.config.Listen, Cluster: t.cluster, Control: t.control, Current: t.current}
+// saveBrokers queues the table for saving if it has changed. The caller holds mu.
+func (t *brokerTable) saveBrokers() {
+	s := storedBrokers{Listen: t.proxy.config.Listen, Cluster: t.clusterID, Control: t.controller, Current: t.current}
 	for _, id := range slices.Sorted(maps.Keys(t.brokers)) {
 		b := t.brokers[id]
-		seen := b.seen.Truncate(time.Hour).Add(time.Hour) // so that most sightings change nothing
+		seen := b.lastSeen.Truncate(time.Hour).Add(time.Hour) // rounded to avoid a write per refresh
 		s.Brokers = append(s.Brokers, storedBroker{ID: b.id, Addr: b.addr, Rack: b.rack, Port: b.port, Seen: seen})
 	}
 	if raw, err := json.Marshal(s); err == nil && !bytes.Equal(raw, t.saved) {
 		t.saved = raw
-		t.save(storedTable, raw)
+		t.save(brokersKey, raw)
 	}
 }
 
-// save stores a value soon; nil removes it. It is called with mu held, and does not wait for a disk: clients wait for mu.
-func (t *table) save(key string, value []byte) {
+// save queues a write; a nil value deletes the key. The caller holds mu. Client requests need mu too, so the disk is
+// written in the background.
+func (t *brokerTable) save(key string, value []byte) {
 	t.unsaved[key] = value
 	select {
-	case t.saving <- struct{}{}:
+	case t.saveNeeded <- struct{}{}:
 	default:
 	}
 }
 
-// saveTable stores unsaved values until the proxy ends, and the rest then.
-func (p *Proxy) saveTable() {
+// saveTableLoop writes queued values until the proxy stops. Shutdown writes the remainder.
+func (p *Proxy) saveTableLoop() {
 	defer p.running.Done()
 	for {
 		select {
-		case <-p.table.saving:
-			p.table.store()
+		case <-p.table.saveNeeded:
+			p.table.flush()
 		case <-p.ctx.Done():
 			return
 		}
 	}
 }
 
-func (t *table) store() {
+func (t *brokerTable) flush() {
 	t.mu.Lock()
 	unsaved := t.unsaved
 	t.unsaved = map[string][]byte{}
@@ -190,8 +192,8 @@ func (t *table) store() {
 	}
 }
 
-// setBrokers takes the answer to our own client: it says which brokers exist.
-func (t *table) setBrokers(b upstream.Brokers) {
+// setBrokers updates the table from the sidecar's own upstream client, whose broker list is authoritative.
+func (t *brokerTable) setBrokers(b upstream.Brokers) {
 	if len(b.Brokers) == 0 {
 		return
 	}
@@ -202,13 +204,13 @@ func (t *table) setBrokers(b upstream.Brokers) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.add(endpoints, true, false)
-	t.cluster, t.control = b.ClusterID, b.ControllerID
+	t.clusterID, t.controller = b.ClusterID, b.ControllerID
 	t.setCurrent(endpoints)
 	t.saveBrokers()
 }
 
-// setCurrent is called with mu held.
-func (t *table) setCurrent(endpoints []wire.Endpoint) {
+// setCurrent replaces the list of current brokers. The caller holds mu.
+func (t *brokerTable) setCurrent(endpoints []wire.Endpoint) {
 	t.current = t.current[:0:0]
 	for _, e := range endpoints {
 		if t.brokers[e.ID] != nil {
@@ -216,22 +218,22 @@ func (t *table) setCurrent(endpoints []wire.Endpoint) {
 		}
 	}
 	slices.Sort(t.current)
-	t.judgeVersions()
+	t.updateCommonVersions()
 }
 
-// ownAge is how old our own client's answer may be to be preferred over those to others.
-const ownAge = 2 * time.Minute
+// maxOwnMetadataAge is how long the upstream client's broker list takes precedence over responses sent to clients.
+const maxOwnMetadataAge = 2 * time.Minute
 
-// learn takes brokers from a reply that is about to be written, so that the listeners it names exist first. all says that it
-// names every broker. If our own client gets no answers (it may lack the password that our clients have) these replies are
-// all we know.
-func (t *table) learn(endpoints []wire.Endpoint, all bool) {
-	if t.agrees(endpoints, all) {
+// learn opens listeners for the brokers in a response before the client receives it. all means that the response lists
+// every broker. If the sidecar's own client gets no metadata, for example because only the applications have
+// credentials, these responses are the only source.
+func (t *brokerTable) learn(endpoints []wire.Endpoint, all bool) {
+	if t.upToDate(endpoints, all) {
 		return
 	}
 	t.proxy.upstream.Nudge()
 	own := t.proxy.upstream.Brokers()
-	known := len(own.Brokers) > 0 && time.Since(own.At) < ownAge
+	known := len(own.Brokers) > 0 && time.Since(own.At) < maxOwnMetadataAge
 	if known {
 		t.setBrokers(own)
 	}
@@ -243,15 +245,15 @@ func (t *table) learn(endpoints []wire.Endpoint, all bool) {
 		t.setCurrent(endpoints)
 	case len(t.current) == 0:
 		t.current = slices.Sorted(maps.Keys(t.brokers))
-		t.judgeVersions()
+		t.updateCommonVersions()
 	case !changed:
 		return
 	}
 	t.saveBrokers()
 }
 
-// agrees says whether a reply has nothing new.
-func (t *table) agrees(endpoints []wire.Endpoint, all bool) bool {
+// upToDate reports whether the table already matches endpoints.
+func (t *brokerTable) upToDate(endpoints []wire.Endpoint, all bool) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	for _, e := range endpoints {
@@ -265,9 +267,9 @@ func (t *table) agrees(endpoints []wire.Endpoint, all bool) bool {
 
 func addrOf(e wire.Endpoint) string { return net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port))) }
 
-// add adds unknown brokers, and with move new addresses of known ones. named says that they are about to be named to a
-// client. It is called with mu held.
-func (t *table) add(endpoints []wire.Endpoint, move, named bool) (changed bool) {
+// add inserts unknown brokers. If move is set, it also updates the addresses of known ones. named means that the
+// brokers are about to be advertised to a client. The caller holds mu.
+func (t *brokerTable) add(endpoints []wire.Endpoint, move, named bool) (changed bool) {
 	if t.proxy.ctx.Err() != nil {
 		return false // shutting down: no more listeners
 	}
@@ -288,7 +290,7 @@ func (t *table) add(endpoints []wire.Endpoint, move, named bool) (changed bool) 
 			changed = changed || b.addr != addrOf(e)
 			b.addr, b.rack = addrOf(e), e.Rack
 		}
-		b.seen = now
+		b.lastSeen = now
 		if b.listener == nil {
 			t.bindBroker(b, named)
 			changed = true
@@ -297,10 +299,10 @@ func (t *table) add(endpoints []wire.Endpoint, move, named bool) (changed bool) 
 	return changed
 }
 
-// bindBroker opens the listener of a broker. A port held by another process is never named to a client. If no client knows
-// it, the next free one is used instead; if clients may remember it, it is waited for, unless the broker must be named now.
-// It is called with mu held.
-func (t *table) bindBroker(b *broker, named bool) {
+// bindBroker opens a broker's listener. A port that belongs to another process is never advertised, so if the port is
+// in use, the next free one is tried. The exception is a port that clients may remember: it is retried later, unless
+// the broker must be advertised now (named). The caller holds mu.
+func (t *brokerTable) bindBroker(b *broker, named bool) {
 	p := t.proxy
 	if p.ctx.Err() != nil {
 		return
@@ -318,51 +320,51 @@ func (t *table) bindBroker(b *broker, named bool) {
 			return
 		}
 		taken := errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, syscall.EACCES)
-		if p.basePort == 0 || !taken || b.told && !named || len(held) == maxTries {
+		if p.basePort == 0 || !taken || b.advertised && !named || len(held) == maxPortAttempts {
 			p.warnings.Warnf("port %d, for upstream broker %d, cannot be bound (%v): free it, or choose other ports with --listen; trying again every second", b.port, b.id, err)
-			p.wakeKeeper()
+			p.scheduleRebind()
 			return
 		}
 		p.warnings.Warnf("port %d, for upstream broker %d, is held by another process, so the next free one is taken; --listen moves them all", b.port, b.id)
 		held = append(held, b.port)
 		delete(t.ports, b.port)
-		b.port, b.told = 0, false
+		b.port, b.advertised = 0, false
 	}
 }
 
-func (t *table) listen(b *broker, lns []net.Listener) {
+func (t *brokerTable) listen(b *broker, lns []net.Listener) {
 	p := t.proxy
-	b.told = true
+	b.advertised = true
 	b.listener = &listener{node: b.id, lns: lns}
-	t.addOwn(lns)
+	t.addLocalAddrs(lns)
 	p.metrics.Add(tracing.BrokerListeners, 1)
 	p.logger.Info("listening for upstream broker", "node", b.id, "addr", net.JoinHostPort(p.advertiseHost, strconv.Itoa(b.port)), "upstream", b.addr)
 	p.accept(b.listener)
 }
 
-// freePort returns the port of a new broker: that of its id, or the next one that no other broker has and that was not found
-// taken.
-func (t *table) freePort(id int32, held []int) int {
+// freePort picks a port for a new broker. It starts at the port derived from the id, and skips other brokers' ports and
+// those in held.
+func (t *brokerTable) freePort(id int32, held []int) int {
 	first := t.proxy.basePort + 1
 	for i := range maxBrokers {
-		port := first + (int(id)%spread+i)%maxBrokers
+		port := first + (int(id)%portSpread+i)%maxBrokers
 		if _, taken := t.ports[port]; !taken && port < 1<<16 && !slices.Contains(held, port) {
 			return port
 		}
 	}
-	return first + int(id)%spread // more brokers than ports below 65,536: binding will report it
+	return first + int(id)%portSpread // no port left below 65536; the bind reports the error
 }
 
-func (t *table) addOwn(lns []net.Listener) {
+func (t *brokerTable) addLocalAddrs(lns []net.Listener) {
 	for _, ln := range lns {
 		if addr, ok := ln.Addr().(*net.TCPAddr); ok {
-			t.own = append(t.own, addr)
+			t.localAddrs = append(t.localAddrs, addr)
 		}
 	}
 }
 
-// isOwn says whether a connection that we dialled led to one of our own listeners.
-func (t *table) isOwn(remote, local net.Addr) bool {
+// isSelf reports whether an outgoing connection has reached one of this proxy's own listeners.
+func (t *brokerTable) isSelf(remote, local net.Addr) bool {
 	to, ok := remote.(*net.TCPAddr)
 	from, ok2 := local.(*net.TCPAddr)
 	if !ok || !ok2 {
@@ -370,13 +372,13 @@ func (t *table) isOwn(remote, local net.Addr) bool {
 	}
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return slices.ContainsFunc(t.own, func(own *net.TCPAddr) bool {
+	return slices.ContainsFunc(t.localAddrs, func(own *net.TCPAddr) bool {
 		return own.Port == to.Port && (own.IP.Equal(to.IP) || own.IP.IsUnspecified() && to.IP.Equal(from.IP))
 	})
 }
 
-// advertise returns our address for a node id, if its listener exists.
-func (t *table) advertise(node int32) (host string, port int32, ok bool) {
+// advertise returns the address of a node's listener. ok is false if it has none.
+func (t *brokerTable) advertise(node int32) (host string, port int32, ok bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	b := t.brokers[node]
@@ -386,8 +388,8 @@ func (t *table) advertise(node int32) (host string, port int32, ok bool) {
 	return t.proxy.advertiseHost, int32(b.port), true
 }
 
-// open binds the listener of a broker about to be named, if binding failed before.
-func (t *table) open(node int32) {
+// ensureListener retries a failed bind for a broker that is about to be advertised.
+func (t *brokerTable) ensureListener(node int32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if b := t.brokers[node]; b != nil && b.listener == nil {
@@ -396,28 +398,28 @@ func (t *table) open(node int32) {
 	}
 }
 
-// coordinatorOf returns the node that we name as a group's coordinator, and our address for it.
-func (t *table) coordinatorOf(group string) (node int32, host string, port int32, ok bool) {
+// coordinatorOf returns the node advertised as a group's coordinator, and the address of its listener.
+func (t *brokerTable) coordinatorOf(group string) (node int32, host string, port int32, ok bool) {
 	node, ok = coordinatorOf(group, t.nodes())
 	if !ok {
 		return -1, "", -1, false
 	}
 	if host, port, ok = t.advertise(node); !ok {
-		t.open(node)
+		t.ensureListener(node)
 		host, port, ok = t.advertise(node)
 	}
 	return node, host, port, ok
 }
 
-// nodes are the ids of the brokers; the slice must not be changed.
-func (t *table) nodes() []int32 {
+// nodes returns the ids of the current brokers. The caller must not modify the slice.
+func (t *brokerTable) nodes() []int32 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.current
 }
 
 // addrOf returns a node's upstream address, or "".
-func (t *table) addrOf(node int32) string {
+func (t *brokerTable) addrOf(node int32) string {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if b := t.brokers[node]; b != nil {
@@ -426,9 +428,9 @@ func (t *table) addrOf(node int32) string {
 	return ""
 }
 
-// others are addresses for requests that any broker can answer: the current brokers, starting some way into the list, then
-// the bootstrap servers; suspected ones come last.
-func (t *table) others(avoid string, start int) []string {
+// fallbackAddrs returns the addresses to try for a request that any broker can serve: the current brokers, rotated by
+// start, then the bootstrap servers. It omits avoid and puts suspected addresses last.
+func (t *brokerTable) fallbackAddrs(avoid string, start int) []string {
 	t.mu.RLock()
 	var all []string
 	for i := range t.current {
@@ -445,10 +447,11 @@ func (t *table) others(avoid string, start int) []string {
 	return t.healthyFirst(all)
 }
 
-// anyAddrs are the addresses for a connection to the bootstrap listener: the bootstrap servers, then all others.
-func (t *table) anyAddrs() []string {
+// bootstrapAddrs returns the addresses to try for a client of the bootstrap listener: the bootstrap servers, then the
+// brokers. Suspected addresses come last.
+func (t *brokerTable) bootstrapAddrs() []string {
 	all := slices.Clone(t.proxy.config.Upstream)
-	for _, addr := range t.others("", 0) {
+	for _, addr := range t.fallbackAddrs("", 0) {
 		if !slices.Contains(all, addr) {
 			all = append(all, addr)
 		}
@@ -456,7 +459,7 @@ func (t *table) anyAddrs() []string {
 	return t.healthyFirst(all)
 }
 
-func (t *table) healthyFirst(addrs []string) []string {
+func (t *brokerTable) healthyFirst(addrs []string) []string {
 	rank := func(addr string) int {
 		if t.proxy.health.suspected(addr) {
 			return 1
@@ -467,15 +470,15 @@ func (t *table) healthyFirst(addrs []string) []string {
 	return addrs
 }
 
-// wanted says whether an address is a broker's or a bootstrap server's.
-func (t *table) wanted(addr string) bool {
+// isKnownAddr reports whether addr belongs to a broker or a bootstrap server.
+func (t *brokerTable) isKnownAddr(addr string) bool {
 	if slices.Contains(t.proxy.config.Upstream, addr) {
 		return true
 	}
 	return t.nodeOf(addr) != anyNode
 }
 
-func (t *table) nodeOf(addr string) int32 {
+func (t *brokerTable) nodeOf(addr string) int32 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	for _, b := range t.brokers {
@@ -486,20 +489,20 @@ func (t *table) nodeOf(addr string) int32 {
 	return anyNode
 }
 
-// keep binds ports that could not be bound, and releases those of missing brokers. It returns when to call it again.
-func (t *table) keep(now time.Time) time.Duration {
+// maintain retries failed binds and releases the ports of expired brokers. It returns the delay until the next call.
+func (t *brokerTable) maintain(now time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	again := time.Hour
 	changed := false
 	for _, id := range t.current {
 		if b := t.brokers[id]; b != nil {
-			b.seen = now
+			b.lastSeen = now
 		}
 	}
 	for _, b := range t.brokers {
 		switch {
-		case now.Sub(b.seen) > forgetAfter:
+		case now.Sub(b.lastSeen) > brokerRetention:
 			t.forget(b)
 			changed = true
 		case b.listener == nil:
@@ -517,10 +520,10 @@ func (t *table) keep(now time.Time) time.Duration {
 	return again
 }
 
-func (t *table) forget(b *broker) {
+func (t *brokerTable) forget(b *broker) {
 	delete(t.brokers, b.id)
 	delete(t.ports, b.port)
-	delete(t.answers, b.id)
+	delete(t.versions, b.id)
 	t.save(versionsKey(b.id), nil)
 	if b.listener == nil {
 		return
@@ -528,10 +531,11 @@ func (t *table) forget(b *broker) {
 	t.proxy.logger.Info("upstream broker has been gone for a day; its port is released", "node", b.id, "port", b.port)
 	t.proxy.metrics.Add(tracing.BrokerListeners, -1)
 	b.listener.close()
-	t.own = slices.DeleteFunc(t.own, func(a *net.TCPAddr) bool { return a.Port == b.port })
+	t.localAddrs = slices.DeleteFunc(t.localAddrs, func(a *net.TCPAddr) bool { return a.Port == b.port })
 }
 
-// bind listens on a port of the configured host (0: any), on both loopback addresses if it is one of them.
+// bind listens on a port of the configured host, or on any port if port is 0. For the loopback host it listens on both
+// 127.0.0.1 and ::1.
 func (p *Proxy) bind(port int) ([]net.Listener, int, error) {
 	first, err := p.config.Listener("tcp", net.JoinHostPort(p.listenHost, strconv.Itoa(port)))
 	if err != nil {
@@ -550,14 +554,15 @@ func (p *Proxy) bind(port int) ([]net.Listener, int, error) {
 		lns = append(lns, second)
 	case errors.Is(err, syscall.EADDRINUSE):
 		p.warnings.Warnf("port %d is taken on ::1, so clients that use localhost should be given 127.0.0.1", port)
-	default: // no IPv6 here
+	default: // IPv6 is unavailable
 	}
 	return lns, port, nil
 }
 
-// ReadListen reads --listen and --advertise-clients: what to bind, and what clients are told. Without a host, and for
-// localhost, 127.0.0.1 and ::1, host is 127.0.0.1, which stands for both loopback addresses; any other address is bound as
-// it is. Clients are told 127.0.0.1, or the requested address in 127.0.0.0/8; otherwise they need a name.
+// ReadListen parses --listen and --advertise-clients, and returns the address to bind and the host to advertise.
+//
+// An empty host, localhost and ::1 all become 127.0.0.1, which stands for both loopback addresses. Any other host is
+// returned unchanged. A loopback address is advertised as it is by default; any other requires advertise.
 func ReadListen(listen, advertise string) (host string, port int, advertised string, err error) {
 	host, portText, err := net.SplitHostPort(listen)
 	if err != nil {

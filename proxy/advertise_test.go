@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func findGroup(c *client) *kmsg.FindCoordinatorResponse {
+func findGroupCoordinator(c *client) *kmsg.FindCoordinatorResponse {
 	find := versioned(kmsg.NewPtrFindCoordinatorRequest(), 2)
 	find.CoordinatorKey = "g"
 	return c.call(find).(*kmsg.FindCoordinatorResponse)
@@ -45,7 +45,7 @@ func TestPortOfAnotherProcessIsNotAdvertised(t *testing.T) {
 	for range 2 {
 		s := start(t, c, func(s *side) { s.store = store; s.brokers.set(b.broker()) })
 		client := dial(t, s.Addr().String())
-		m, f := client.call(metadata()).(*kmsg.MetadataResponse), findGroup(client)
+		m, f := client.call(metadata()).(*kmsg.MetadataResponse), findGroupCoordinator(client)
 		if want := portOf(c.Listen) + 2; int(m.Brokers[0].Port) != want || int(f.Port) != want {
 			t.Fatalf("Metadata names port %d, FindCoordinator %d, want %d", m.Brokers[0].Port, f.Port, want)
 		}
@@ -82,7 +82,7 @@ func TestRememberedPortThatIsHeldIsNotAdvertised(t *testing.T) {
 	holder(t, c.Listen)
 	for name, ask := range map[string]func(*client) int{
 		"Metadata":        func(cl *client) int { return int(cl.call(metadata()).(*kmsg.MetadataResponse).Brokers[0].Port) },
-		"FindCoordinator": func(cl *client) int { return int(findGroup(cl).Port) },
+		"FindCoordinator": func(cl *client) int { return int(findGroupCoordinator(cl).Port) },
 	} {
 		s := start(t, c, known)
 		if port := ask(dial(t, s.Addr().String())); port == portOf(c.Listen)+1 || port != portOf(s.Addrs()[0]) {

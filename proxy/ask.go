@@ -8,7 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Ask has the active coordinator, here or at a peer, answer a request of the sidecar's own like a client's.
+// Ask sends one of the sidecar's own requests to the active coordinator, local or remote, by the same path as a
+// client's request, and returns the response.
 func (p *Proxy) Ask(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	woken, name := make(chan struct{}, 1), "offset-sidecar"
 	wake := func() {

@@ -9,22 +9,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// With the consumer protocol clients ask for their assigned topics by id: librdkafka always, Java after a pattern. Both die if Metadata
-// has no version for that. Kafka 2.8 and 3.0 have ids, and not that version. So it is shown with the protocol, and its requests go
-// upstream in the version before, by name. Both versions have the same bytes: the reply needs no change.
+// KIP-848 clients look up their assigned topics by id: librdkafka always, Java after subscribing to a pattern. Both
+// fail fatally without Metadata v12. Kafka 2.8 and 3.0 have topic ids but stop at v11, so the proxy advertises v12
+// along with the protocol and sends such requests upstream as v11, by name. The two versions have the same encoding, so
+// the response needs no conversion.
 const (
-	lastByName = 11
-	firstByID  = 12
+	lastMetadataByName = 11
+	firstMetadataByID  = 12
 )
 
-// byName gives a Metadata request in version 11. An id that the upstream does not have is left out: its client asks again.
-// librdkafka takes that for a deleted topic, so the result is errUnsent if the upstream could not be asked.
-func (c *conn) byName(h wire.RequestHeader, frame []byte) ([]byte, error) {
+// downgradeMetadata converts a Metadata v12 request to v11. Ids unknown to the upstream are omitted, and the client
+// retries. librdkafka treats an omitted topic as deleted, so if the lookup itself failed, downgradeMetadata returns
+// errUpstreamUnreachable instead.
+func (c *conn) downgradeMetadata(h wire.RequestHeader, frame []byte) ([]byte, error) {
 	req, _ := request{RequestHeader: h, frame: frame[4:]}.decode().(*kmsg.MetadataRequest)
 	if req == nil {
-		return frame, nil // the broker judges it
+		return frame, nil // let the broker reject it
 	}
-	lookupErr, cache := c.learnNames(req.Topics), topicCache{table: &c.proxy.table}
+	lookupErr, cache := c.resolveTopicIDs(req.Topics), topicCache{table: &c.proxy.table}
 	for i := range req.Topics {
 		t := &req.Topics[i]
 		if asksByID(t) {
@@ -34,29 +36,29 @@ func (c *conn) byName(h wire.RequestHeader, frame []byte) ([]byte, error) {
 			} else if lookupErr != nil {
 				cached, known := cache.find(*t)
 				if !known {
-					return nil, errUnsent
+					return nil, errUpstreamUnreachable
 				}
 				t.Topic = &cached.Name
 			}
-			req.AllowAutoTopicCreation = false // it may have been deleted since
+			req.AllowAutoTopicCreation = false // the topic may have been deleted since
 		}
 		t.TopicID = [16]byte{}
 	}
 	req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.MetadataRequestTopic) bool { return t.Topic == nil })
-	req.Version = lastByName
+	req.Version = lastMetadataByName
 	older := req.AppendTo(slices.Clone(frame[:4+h.Length]))
 	binary.BigEndian.PutUint32(older, uint32(len(older)-4))
-	binary.BigEndian.PutUint16(older[6:], lastByName)
+	binary.BigEndian.PutUint16(older[6:], lastMetadataByName)
 	return older, nil
 }
 
-// asksByID: beside an id Java sends an empty name, others none.
+// asksByID reports whether t is requested by id. With an id, Java sends an empty name and other clients send null.
 func asksByID(t *kmsg.MetadataRequestTopic) bool {
 	return t.Topic == nil || *t.Topic == "" && t.TopicID != [16]byte{}
 }
 
-// learnNames has the upstream's client ask for the ids that it does not know, and waits a moment for that.
-func (c *conn) learnNames(topics []kmsg.MetadataRequestTopic) error {
+// resolveTopicIDs makes the upstream client look up the ids it does not know, and waits for the result.
+func (c *conn) resolveTopicIDs(topics []kmsg.MetadataRequestTopic) error {
 	var unknown [][16]byte
 	for _, t := range topics {
 		if _, known := c.proxy.upstream.TopicName(t.TopicID); asksByID(&t) && !known {
@@ -69,7 +71,7 @@ func (c *conn) learnNames(topics []kmsg.MetadataRequestTopic) error {
 	return c.refresh(nil, unknown)
 }
 
-// refresh waits for Upstream.Refresh, which gives up after 2 s. The client's later requests wait, too.
+// refresh calls Upstream.Refresh and waits for it, which takes at most 2s. It blocks the client's later requests.
 func (c *conn) refresh(names []string, ids [][16]byte) error {
 	done := make(chan error, 1)
 	c.proxy.upstream.Refresh(names, ids, func(err error) { done <- err })

@@ -35,7 +35,7 @@ func TestTopicIDIsNotOmittedIfItsLookupFailed(t *testing.T) {
 func TestKafkaWithoutMetadataByIDIsAskedByName(t *testing.T) {
 	known, unknown := [16]byte{1}, [16]byte{2}
 	asked := make(chan *kmsg.MetadataRequest, 1)
-	b := newBroker(t, 1, answer(func(req kmsg.Request) kmsg.Response {
+	b := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response {
 		asked <- req.(*kmsg.MetadataRequest)
 		return &kmsg.MetadataResponse{
 			Version: req.GetVersion(), Brokers: []kmsg.MetadataResponseBroker{{NodeID: 1, Host: "127.0.0.1", Port: 1}},

@@ -9,23 +9,23 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// learnVersions keeps a broker's versions, also for the next start.
-func (t *table) learnVersions(addr string, answer *kmsg.ApiVersionsResponse) {
+// learnVersions records and persists a broker's ApiVersions response.
+func (t *brokerTable) learnVersions(addr string, answer *kmsg.ApiVersionsResponse) {
 	node := t.nodeOf(addr)
 	raw := encodeVersions(answer)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if old := t.answers[node]; old != nil && bytes.Equal(encodeVersions(old), raw) {
+	if old := t.versions[node]; old != nil && bytes.Equal(encodeVersions(old), raw) {
 		return
 	}
-	t.answers[node] = answer
-	t.judgeVersions()
+	t.versions[node] = answer
+	t.updateCommonVersions()
 	t.save(versionsKey(node), raw)
 }
 
-// loadVersions is called with mu held.
-func (t *table) loadVersions(node int32) {
-	if t.answers[node] != nil {
+// loadVersions restores a broker's persisted ApiVersions response. The caller holds mu.
+func (t *brokerTable) loadVersions(node int32) {
+	if t.versions[node] != nil {
 		return
 	}
 	raw, err := t.proxy.store.Get(versionsKey(node))
@@ -35,41 +35,42 @@ func (t *table) loadVersions(node int32) {
 	answer := kmsg.NewPtrApiVersionsResponse()
 	answer.Version = int16(binary.BigEndian.Uint16(raw))
 	if answer.ReadFrom(raw[2:]) == nil {
-		t.answers[node] = answer
+		t.versions[node] = answer
 	}
 }
 
-func versionsKey(node int32) string { return storedAnswers + "/" + strconv.Itoa(int(node)) }
+func versionsKey(node int32) string { return versionsKeyPrefix + "/" + strconv.Itoa(int(node)) }
 
 func encodeVersions(answer *kmsg.ApiVersionsResponse) []byte {
 	return answer.AppendTo(binary.BigEndian.AppendUint16(nil, uint16(answer.Version)))
 }
 
-// judgeVersions finds what all brokers have in common. It is called with mu held. Brokers never reached are assumed to be
-// like the others.
-func (t *table) judgeVersions() {
-	t.topicIDs, t.common = false, nil
+// updateCommonVersions recomputes the versions that all brokers support. Brokers that have never responded are assumed
+// to match the others. The caller holds mu.
+func (t *brokerTable) updateCommonVersions() {
+	t.topicIDs, t.commonVersions = false, nil
 	for _, id := range append([]int32{anyNode}, t.current...) {
-		switch answer := t.answers[id]; {
+		switch answer := t.versions[id]; {
 		case answer == nil:
-		case t.common == nil:
-			t.common = answer
+		case t.commonVersions == nil:
+			t.commonVersions = answer
 		default:
-			t.common = inCommon(t.common, answer)
+			t.commonVersions = intersectVersions(t.commonVersions, answer)
 		}
 	}
-	if t.common == nil {
+	if t.commonVersions == nil {
 		return
 	}
-	for _, k := range t.common.ApiKeys {
+	for _, k := range t.commonVersions.ApiKeys {
 		if k.ApiKey == keyMetadata {
-			t.topicIDs, t.byName = k.MaxVersion >= 10, k.MaxVersion == lastByName
+			t.topicIDs, t.needsNames = k.MaxVersion >= 10, k.MaxVersion == lastMetadataByName
 		}
 	}
 }
 
-// inCommon returns what two brokers of one cluster share. Finalized features are the cluster's.
-func inCommon(a, b *kmsg.ApiVersionsResponse) *kmsg.ApiVersionsResponse {
+// intersectVersions returns the API versions and supported features that a and b share. Finalized features are
+// cluster-wide, so they are taken from a.
+func intersectVersions(a, b *kmsg.ApiVersionsResponse) *kmsg.ApiVersionsResponse {
 	both := *a
 	both.ApiKeys = nil
 	for _, k := range a.ApiKeys {
@@ -96,19 +97,19 @@ func inCommon(a, b *kmsg.ApiVersionsResponse) *kmsg.ApiVersionsResponse {
 	return &both
 }
 
-// known returns the basis of ApiVersions answers on a node's listener: that broker's answer; otherwise, and on the bootstrap
-// listener, which leads to any broker, what all brokers share.
-func (t *table) known(node int32) known {
+// versionInfo returns the input for ApiVersions responses on a node's listener. It uses that broker's versions if they
+// are known. Otherwise, and for the bootstrap listener, which may connect to any broker, it uses the common versions.
+func (t *brokerTable) versionInfo(node int32) versionInfo {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	k := known{upstream: t.common, topicIDs: t.topicIDs, byName: t.byName, clusterID: t.cluster, nodeID: node, ownTopic: t.proxy.config.Topic != nil}
-	if answer := t.answers[node]; answer != nil && node != anyNode {
+	k := versionInfo{upstream: t.commonVersions, topicIDs: t.topicIDs, needsNames: t.needsNames, clusterID: t.clusterID, nodeID: node, ownTopic: t.proxy.config.Topic != nil}
+	if answer := t.versions[node]; answer != nil && node != anyNode {
 		k.upstream = answer
 	}
 	return k
 }
 
-// cacheState is how well a request can be served from memory.
+// cacheState is the result of a cache lookup.
 type cacheState uint8
 
 const (
@@ -117,13 +118,13 @@ const (
 	cacheHit
 )
 
-// cached serves Metadata and DescribeCluster from memory while no broker can be asked. Topics have their last number of
-// partitions, but no leaders, which makes clients ask again. On a miss unknown topics have REQUEST_TIMED_OUT, and the response
-// to a request for all topics is nil.
-func (t *table) cached(req kmsg.Request) (kmsg.Response, cacheState) {
+// cachedResponse builds a Metadata or DescribeCluster response for use while no broker is reachable. Topics have their
+// last known partition count but no leaders, so clients retry. On a miss, unknown topics carry REQUEST_TIMED_OUT, and
+// the response is nil if the request was for all topics.
+func (t *brokerTable) cachedResponse(req kmsg.Request) (kmsg.Response, cacheState) {
 	for _, id := range t.nodes() {
 		if _, _, ok := t.advertise(id); !ok {
-			t.open(id)
+			t.ensureListener(id)
 		}
 	}
 	t.mu.RLock()
@@ -133,7 +134,7 @@ func (t *table) cached(req kmsg.Request) (kmsg.Response, cacheState) {
 			brokers = append(brokers, kmsg.MetadataResponseBroker{NodeID: id, Host: t.proxy.advertiseHost, Port: int32(b.port), Rack: b.rack})
 		}
 	}
-	cluster, controller := t.cluster, t.control
+	cluster, controller := t.clusterID, t.controller
 	t.mu.RUnlock()
 	if len(brokers) == 0 {
 		return nil, cacheUnusable

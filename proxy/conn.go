@@ -22,45 +22,45 @@ type conn struct {
 	cancel   context.CancelFunc
 	session  session
 	inflight inflight
-	ends     atomic.Int32 // how many goroutines have ended
+	exited   atomic.Int32 // how many of the two goroutines have exited
 
-	mu     sync.Mutex // guards legs
-	legs   []*leg     // to be closed with the connection
-	closed bool
-	left   bool // the client had closed it first
+	mu             sync.Mutex      // guards upstreams, closed and closedByClient
+	upstreams      []*upstreamConn // closed along with the connection
+	closed         bool
+	closedByClient bool // the client closed its end first
 
-	// The reader's.
-	in         frameReader
-	own, other *leg
-	attendance attendance
-	passed     bool // SASL went to our own broker: only that leg speaks for the client
+	// Owned by the reader goroutine.
+	in                frameReader
+	primary, fallback *upstreamConn
+	presence          presence
+	saslPassthrough   bool // the client logged in itself, so only primary is authenticated as it
 
-	silent atomic.Pointer[leg] // the newest on which a request without a reply was sent
-	shares atomic.Pointer[leg] // that of a share session (KIP-932), which ends with it, as the client's connection must
+	noAckConn atomic.Pointer[upstreamConn] // carried the latest Produce with acks=0
+	shareConn atomic.Pointer[upstreamConn] // carries a share session (KIP-932); if it closes, so must the client
 
-	misinformed atomic.Bool // it got a list of all topics from memory
+	gotCachedList atomic.Bool // was served the topic list from the cache
 
-	sawConsumers atomic.Bool // it was shown the consumer protocol
-	librdkafka   atomic.Bool // its ApiVersions request named that library
+	sawConsumers atomic.Bool // the consumer protocol was advertised to it
+	librdkafka   atomic.Bool // identified itself as librdkafka in ApiVersions
 
-	// The writer's.
-	readsTopic bool // it has fetched from our own topic
-	out        []byte
-	timer      *time.Timer
-	last       *leg // the newest slot's, if it had one
-	streak     int  // slots in a row that had it
+	// Owned by the writer goroutine.
+	readsTopic   bool // has fetched from the local offsets topic
+	out          []byte
+	timer        *time.Timer
+	lastUpstream *upstreamConn // used by the latest slot, if any
+	streak       int           // consecutive slots that used lastUpstream
 }
 
-// mistake is a client's error that ends its connection, with the text for the log.
-type mistake struct {
+// protocolError is a protocol violation that closes the connection. Its text is logged.
+type protocolError struct {
 	kind tracing.Mistake
 	text string
 }
 
-func (m *mistake) Error() string { return m.text }
+func (m *protocolError) Error() string { return m.text }
 
-func blame(kind tracing.Mistake, format string, args ...any) error {
-	return &mistake{kind, fmt.Sprintf(format, args...)}
+func protocolErrorf(kind tracing.Mistake, format string, args ...any) error {
+	return &protocolError{kind, fmt.Sprintf(format, args...)}
 }
 
 func newConn(p *Proxy, l *listener, client net.Conn) *conn {
@@ -73,28 +73,28 @@ func newConn(p *Proxy, l *listener, client net.Conn) *conn {
 		host = h
 	}
 	if p.config.Host != "" && net.ParseIP(host).IsLoopback() {
-		host = p.config.Host // the members of a group behind many sidecars would all be at 127.0.0.1
+		host = p.config.Host // otherwise members behind different sidecars would all show 127.0.0.1
 	}
 	c.session.init(p, l.node, "/"+host, c.inflight.signal, func() bool { return hungUp(client) })
 	return c
 }
 
-// close ends the connection from any goroutine: both of its own then end.
+// close closes the connection, which stops both of its goroutines. It may be called from any goroutine.
 func (c *conn) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
 		return
 	}
-	c.closed, c.left = true, hungUp(c.client)
+	c.closed, c.closedByClient = true, hungUp(c.client)
 	c.cancel()
 	_ = c.client.Close()
-	for _, l := range c.legs {
+	for _, l := range c.upstreams {
 		l.close()
 	}
 }
 
-// pause waits, but not beyond the connection's end.
+// pause sleeps for d or until the connection closes.
 func (c *conn) pause(d time.Duration) {
 	select {
 	case <-time.After(d):
@@ -102,59 +102,60 @@ func (c *conn) pause(d time.Duration) {
 	}
 }
 
-// ended is deferred by both goroutines. A panic closes only this connection.
-func (c *conn) ended(who string) {
-	if broken := recover(); broken != nil {
-		c.proxy.logger.Error("client connection closed after a panic", "in", who, "client", c.client.RemoteAddr(), "panic", broken, "stack", string(debug.Stack()))
+// onExit is deferred by both goroutines; the second to exit cleans up. A panic closes only this connection.
+func (c *conn) onExit(who string) {
+	if recovered := recover(); recovered != nil {
+		c.proxy.logger.Error("client connection closed after a panic", "in", who, "client", c.client.RemoteAddr(), "panic", recovered, "stack", string(debug.Stack()))
 		c.close()
 	}
-	if c.ends.Add(1) == 2 {
+	if c.exited.Add(1) == 2 {
 		c.session.end()
 		c.proxy.metrics.Add(tracing.RequestsInFlight, -int64(c.inflight.len()))
 		c.inflight.abandon()
-		c.proxy.gone(c)
+		c.proxy.removeConn(c)
 	}
 	c.proxy.running.Done()
 }
 
-// ownLeg returns the leg to the listener's broker, and dials it if needed. A leg opened by the client's own SASL cannot be
-// reopened without it; nor may a leg end unnoticed by the client if a request without a reply may have failed on it.
-func (c *conn) ownLeg() (*leg, error) {
-	switch l := c.own; {
+// primaryUpstream returns the connection to the listener's broker, and dials it if necessary. It returns an error
+// instead of redialing if the client has logged in on the old connection, or if a Produce with acks=0 may have failed
+// on it, which the client can only learn from a disconnect.
+func (c *conn) primaryUpstream() (*upstreamConn, error) {
+	switch l := c.primary; {
 	case l == nil:
 	case l.expired() && !l.failed():
-		c.awaitReplies(l) // on two legs at once the next request might overtake them
+		c.awaitResponses(l) // on a second connection the next request could overtake them
 	case !l.dead():
 		return l, nil
-	case c.passed || l.unsure():
+	case c.saslPassthrough || l.noAckMayFail():
 		if !l.up.Load() {
-			return nil, errUnsent
+			return nil, errUpstreamUnreachable
 		}
-		return nil, errLegEnded
+		return nil, errUpstreamClosed
 	}
-	return c.renewOwn()
+	return c.redialPrimary()
 }
 
-// renewOwn dials the listener's broker again. A client whose share session has ended with the old leg must notice: its
-// records go to others.
-func (c *conn) renewOwn() (*leg, error) {
-	if c.own != nil && c.own == c.shares.Load() {
-		return nil, errLegEnded
+// redialPrimary replaces the connection to the listener's broker. It fails if the old one carried a share session: the
+// broker reassigns that session's records, and the client must notice.
+func (c *conn) redialPrimary() (*upstreamConn, error) {
+	if c.primary != nil && c.primary == c.shareConn.Load() {
+		return nil, errUpstreamClosed
 	}
-	c.own = c.replace(c.own, c.ownAddrs(), true)
-	return c.own, nil
+	c.primary = c.replaceUpstream(c.primary, c.primaryAddrs(), true)
+	return c.primary, nil
 }
 
-// awaitReplies waits until no replies are due on a leg.
-func (c *conn) awaitReplies(l *leg) {
+// awaitResponses waits until no responses are outstanding on l.
+func (c *conn) awaitResponses(l *upstreamConn) {
 	for l.outstanding.Load() > 0 && !l.failed() && c.ctx.Err() == nil {
 		c.pause(time.Millisecond)
 	}
 }
 
-func (c *conn) ownAddrs() []string {
+func (c *conn) primaryAddrs() []string {
 	if c.listener.node == anyNode {
-		return c.proxy.table.anyAddrs()
+		return c.proxy.table.bootstrapAddrs()
 	}
 	if addr := c.proxy.table.addrOf(c.listener.node); addr != "" {
 		return []string{addr}
@@ -162,39 +163,41 @@ func (c *conn) ownAddrs() []string {
 	return nil
 }
 
-// anyLeg returns the leg for what any broker can answer: our own while it seems well, else one to another.
-func (c *conn) anyLeg() (*leg, error) {
+// anyUpstream returns a connection for a request that any broker can serve: the primary while its broker seems healthy,
+// otherwise a fallback.
+func (c *conn) anyUpstream() (*upstreamConn, error) {
 	own := c.proxy.table.addrOf(c.listener.node)
-	if c.passed || !c.suspectLeg(c.own) && !c.proxy.health.suspected(own) {
-		return c.ownLeg()
+	if c.saslPassthrough || !c.isSuspect(c.primary) && !c.proxy.health.suspected(own) {
+		return c.primaryUpstream()
 	}
 	if c.listener.node == anyNode {
-		return c.renewOwn()
+		return c.redialPrimary()
 	}
-	if c.other == nil || c.other.dead() || c.other.expired() || c.suspectLeg(c.other) {
-		others := c.proxy.table.others(own, int(c.session.client.Session[0]))
+	if c.fallback == nil || c.fallback.dead() || c.fallback.expired() || c.isSuspect(c.fallback) {
+		others := c.proxy.table.fallbackAddrs(own, int(c.session.client.Session[0]))
 		if len(others) == 0 {
-			return c.ownLeg()
+			return c.primaryUpstream()
 		}
-		c.other = c.replace(c.other, others, false)
+		c.fallback = c.replaceUpstream(c.fallback, others, false)
 	}
-	return c.other, nil
+	return c.fallback, nil
 }
 
-// suspectLeg says whether a leg leads to a broker suspected to be down.
-func (c *conn) suspectLeg(l *leg) bool {
+// isSuspect reports whether l has failed or its broker is suspected to be down.
+func (c *conn) isSuspect(l *upstreamConn) bool {
 	return l != nil && (l.failed() || l.up.Load() && c.proxy.health.suspected(l.addr))
 }
 
-// replace dials a new leg, to the listener's own broker or to another. Replies due on the old one are still read.
-func (c *conn) replace(old *leg, addrs []string, own bool) *leg {
+// replaceUpstream dials a new upstream connection and retires old, whose outstanding responses are still read. own
+// means that addrs belong to the listener's broker.
+func (c *conn) replaceUpstream(old *upstreamConn, addrs []string, own bool) *upstreamConn {
 	if old != nil {
 		old.retire()
 	}
-	l := c.newLeg(addrs, own)
+	l := c.newUpstreamConn(addrs, own)
 	c.mu.Lock()
-	c.legs = slices.DeleteFunc(c.legs, (*leg).finished)
-	c.legs = append(c.legs, l)
+	c.upstreams = slices.DeleteFunc(c.upstreams, (*upstreamConn).isClosed)
+	c.upstreams = append(c.upstreams, l)
 	closed := c.closed
 	c.mu.Unlock()
 	if closed {

@@ -14,24 +14,26 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A consumer that is restarted takes the place of its dead predecessor (coordinator/group/comeback.go). For that the coordinator is
-// told of members' connections whose client has gone. A live client closes its coordinator's connection, too, after an error, but
-// keeps the others. Connections do not show their process, only client id and host. So a member's client counts as gone if no other
-// connection may be its own, or if one of those was closed at the same moment. Another member's is no such sign: live consumers with one
-// client id get the same errors at the same time.
+// A restarted consumer takes over the membership of its dead predecessor (see package coordinator/group). For that the
+// coordinator must learn which members' processes have exited.
 //
-// That evidence can mislead when live consumers share a client id. So the coordinator is told only when a join for the
-// same group arrives on a connection that is newer than the departure, as that of a restarted process must be.
+// A closed coordinator connection is not proof: after an error, a live client closes that connection and keeps its
+// others. Connections can only be matched to a process by client id and host. A member therefore counts as departed if
+// no other connection could belong to it, or if such a connection closed at the same time. Other members' connections
+// are not evidence, because live consumers that share a client id get the same errors at the same time.
+//
+// Shared client ids can still cause false positives. So a departure is reported only when a join for the same group
+// arrives on a connection opened after it, as a restarted process's connection must be.
 const (
-	closedTogether = 250 * time.Millisecond
-	maxUnsure      = 16   // closed connections of members, for one client id and host
-	maxDeparted    = 1024 // departures that no join has followed yet; the oldest are dropped
+	closeWindow  = 250 * time.Millisecond
+	maxUndecided = 16   // closed member connections tracked per client id and host
+	maxDeparted  = 1024 // departures still waiting for a join; the oldest are dropped
 )
 
-// clientKey is what connections of one process have in common.
+// clientKey identifies a client process as closely as its connections allow.
 type clientKey struct{ id, host string }
 
-// departures are the open connections by client.
+// departures tracks open connections by client to detect members whose process has exited.
 type departures struct {
 	mu       sync.Mutex
 	clients  map[clientKey]*clientConns
@@ -39,10 +41,10 @@ type departures struct {
 }
 
 type clientConns struct {
-	members, others int       // open connections on which a member has spoken, and the rest
-	closedAt        time.Time // a client closed one of the rest last
-	unsure          []closedConn
-	sawConsumers    bool // one of its connections was shown the consumer protocol
+	members, others int       // open connections with and without member requests
+	closedAt        time.Time // when the client last closed a non-member connection
+	undecided       []closedConn
+	sawConsumers    bool // the consumer protocol was advertised on one of its connections
 }
 
 type closedConn struct {
@@ -51,16 +53,16 @@ type closedConn struct {
 	at      time.Time
 }
 
-// attendance is a connection's part in that. It belongs to its reader.
-type attendance struct {
-	key    clientKey
-	since  time.Time // of its first request
-	known  bool      // it has sent a request
-	member bool
-	group  string // of the member; the last one, if it has joined several
+// presence is the per-connection state of departures. It is owned by the reader goroutine.
+type presence struct {
+	key        clientKey
+	since      time.Time // time of the first request
+	registered bool      // has sent a request
+	member     bool
+	group      string // the member's group; the latest if it has joined several
 }
 
-func (d *departures) opened(a *attendance, key clientKey, now time.Time) {
+func (d *departures) opened(a *presence, key clientKey, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.clients == nil {
@@ -69,15 +71,15 @@ func (d *departures) opened(a *attendance, key clientKey, now time.Time) {
 	if d.clients[key] == nil {
 		d.clients[key] = &clientConns{}
 	}
-	a.key, a.since, a.known = key, now, true
+	a.key, a.since, a.registered = key, now, true
 	d.clients[key].others++
 }
 
-// spoke notes a request for the coordinator. For a join it returns the sessions of the group's members that departed
-// before the connection was opened.
-func (d *departures) spoke(a *attendance, req kmsg.Request) (gone []core.Session) {
+// observe records a group request. For a join, it returns the sessions of the group's members that departed before this
+// connection was opened.
+func (d *departures) observe(a *presence, req kmsg.Request) (gone []core.Session) {
 	joins, _ := api.Joins(req)
-	if a.member && !joins || !isOfMember(req) {
+	if a.member && !joins || !isMemberRequest(req) {
 		return nil
 	}
 	d.mu.Lock()
@@ -98,7 +100,7 @@ func (d *departures) spoke(a *attendance, req kmsg.Request) (gone []core.Session
 	return gone
 }
 
-func isOfMember(req kmsg.Request) bool {
+func isMemberRequest(req kmsg.Request) bool {
 	if commit, ok := req.(*kmsg.OffsetCommitRequest); ok {
 		return commit.MemberID != ""
 	}
@@ -106,20 +108,21 @@ func isOfMember(req kmsg.Request) bool {
 	return is.Beat || is.Waits
 }
 
-// endedByClient is given the reader's last error. That does not always tell: the writer may have noticed first and closed the
-// connection, or the client has ended within a header, which is a mistake. Then the socket knows.
+// endedByClient reports whether the client closed the connection, given the reader's last error. The error is
+// inconclusive if the writer noticed first and closed the socket, or if the client stopped within a header, which
+// yields a protocol error. In those cases the socket state decides.
 func (c *conn) endedByClient(err error) bool {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) {
 		return true
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.left || !c.closed && hungUp(c.client)
+	return c.closedByClient || !c.closed && hungUp(c.client)
 }
 
-// closed notes the end of a connection, and the departure of the members whose client has gone.
-func (d *departures) closed(a *attendance, session core.Session, byClient bool, now time.Time) {
-	if !a.known {
+// closed records that a connection has closed, and marks the members that now count as departed.
+func (d *departures) closed(a *presence, session core.Session, byClient bool, now time.Time) {
+	if !a.registered {
 		return
 	}
 	d.mu.Lock()
@@ -137,13 +140,13 @@ func (d *departures) closed(a *attendance, session core.Session, byClient bool, 
 		return
 	}
 	if a.member {
-		of.unsure = append(of.unsure[max(0, len(of.unsure)+1-maxUnsure):], closedConn{session, a.group, now})
+		of.undecided = append(of.undecided[max(0, len(of.undecided)+1-maxUndecided):], closedConn{session, a.group, now})
 	} else {
 		of.closedAt = now
 	}
-	together := now.Sub(of.closedAt) < closedTogether
-	of.unsure = slices.DeleteFunc(of.unsure, func(c closedConn) bool {
-		sure := of.others == 0 || together && now.Sub(c.at) < closedTogether
+	together := now.Sub(of.closedAt) < closeWindow
+	of.undecided = slices.DeleteFunc(of.undecided, func(c closedConn) bool {
+		sure := of.others == 0 || together && now.Sub(c.at) < closeWindow
 		if sure {
 			d.departed = append(d.departed[max(0, len(d.departed)+1-maxDeparted):], c)
 		}
@@ -151,7 +154,8 @@ func (d *departures) closed(a *attendance, session core.Session, byClient bool, 
 	})
 }
 
-// reportGone tells the active coordinator. If there is none now, the next one knows nothing of these connections anyway.
+// reportGone reports departed sessions to the active coordinator. Without one the report is dropped, as the next
+// coordinator will not know these sessions anyway.
 func (p *Proxy) reportGone(sessions []core.Session) {
 	for _, session := range sessions {
 		switch to := p.target(); {

@@ -31,16 +31,16 @@ func TestWhoseClientCountsAsGone(t *testing.T) {
 		{"nor in the way", "Az", "A", "A"},
 	} {
 		var d departures
-		all, now := map[byte]*attendance{}, time.Now()
+		all, now := map[byte]*presence{}, time.Now()
 		for _, name := range []byte(c.open) {
-			all[name] = new(attendance)
+			all[name] = new(presence)
 			key := clientKey{"one", "/h"}
 			if name == 'Z' || name == 'z' {
 				key.id = "another"
 			}
 			if d.opened(all[name], key, now); name <= 'Z' {
-				d.spoke(all[name], kmsg.NewPtrHeartbeatRequest())
-				d.spoke(all[name], kmsg.NewPtrHeartbeatRequest())
+				d.observe(all[name], kmsg.NewPtrHeartbeatRequest())
+				d.observe(all[name], kmsg.NewPtrHeartbeatRequest())
 			}
 		}
 		var gone []byte
@@ -54,19 +54,19 @@ func TestWhoseClientCountsAsGone(t *testing.T) {
 			delete(all, name)
 		}
 		for name, a := range all {
-			if name <= 'Z' && len(d.spoke(a, kmsg.NewPtrJoinGroupRequest())) > 0 {
+			if name <= 'Z' && len(d.observe(a, kmsg.NewPtrJoinGroupRequest())) > 0 {
 				t.Errorf("%s: %c may replace a member, although its connection is older than that member's departure", c.what, name)
 			}
 		}
-		all['N'] = new(attendance)
+		all['N'] = new(presence)
 		d.opened(all['N'], clientKey{"one", "/h"}, now.Add(time.Millisecond))
-		if len(d.spoke(all['N'], kmsg.NewPtrHeartbeatRequest())) > 0 {
+		if len(d.observe(all['N'], kmsg.NewPtrHeartbeatRequest())) > 0 {
 			t.Errorf("%s: a heartbeat has reported a departure", c.what)
 		}
-		if len(d.spoke(all['N'], &kmsg.JoinGroupRequest{Group: "other"})) > 0 {
+		if len(d.observe(all['N'], &kmsg.JoinGroupRequest{Group: "other"})) > 0 {
 			t.Errorf("%s: a join for another group has reported a departure", c.what)
 		}
-		for _, session := range d.spoke(all['N'], kmsg.NewPtrJoinGroupRequest()) {
+		for _, session := range d.observe(all['N'], kmsg.NewPtrJoinGroupRequest()) {
 			gone = append(gone, session[0])
 		}
 		if slices.Sort(gone); string(gone) != c.gone {
@@ -83,18 +83,18 @@ func TestWhoseClientCountsAsGone(t *testing.T) {
 
 func TestClosedConnectionsOfALiveClientAreForgotten(t *testing.T) {
 	var d departures
-	var stays attendance
+	var stays presence
 	now := time.Now()
 	d.opened(&stays, clientKey{}, now)
 	for i := range byte(100) {
-		var a attendance
+		var a presence
 		d.opened(&a, clientKey{}, now)
-		d.spoke(&a, kmsg.NewPtrHeartbeatRequest())
+		d.observe(&a, kmsg.NewPtrHeartbeatRequest())
 		d.closed(&a, core.Session{i}, true, now)
 		now = now.Add(time.Second)
 	}
 	d.closed(&stays, core.Session{}, true, now)
-	if gone := d.departed; len(gone) != maxUnsure || gone[maxUnsure-1].session[0] != 99 {
+	if gone := d.departed; len(gone) != maxUndecided || gone[maxUndecided-1].session[0] != 99 {
 		t.Errorf("%v have gone", gone)
 	}
 }
@@ -108,7 +108,7 @@ func TestRequestsThatShowAMember(t *testing.T) {
 		false: {&kmsg.OffsetCommitRequest{}, &kmsg.OffsetFetchRequest{}, &kmsg.DescribeGroupsRequest{}, &kmsg.LeaveGroupRequest{}},
 	} {
 		for _, req := range requests {
-			if isOfMember(req) != want {
+			if isMemberRequest(req) != want {
 				t.Errorf("%T is a member's: %v", req, !want)
 			}
 		}

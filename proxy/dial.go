@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	dialTimeout = 3 * time.Second        // connect and ApiVersions, all addresses together
-	dialStagger = 250 * time.Millisecond // before also trying the next address
-	maxPending  = 1 << 20                // bytes of small frames kept while a leg is dialled; more wait in the socket
-	idleCheck   = time.Second            // a leg unused for longer is checked before use
-	maxVersions = 1 << 20                // bytes of an ApiVersions response
-	rejectTime  = 3 * time.Second        // in which a broker closes after a failed Produce without acks; later it is idle
+	dialTimeout       = 3 * time.Second        // for connect and ApiVersions, across all addresses
+	dialStagger       = 250 * time.Millisecond // delay before trying the next address in parallel
+	maxPendingBytes   = 1 << 20                // buffered during a dial; further frames wait in the client socket
+	idleCheckAfter    = time.Second            // a connection idle for longer is checked before use
+	maxVersionsBytes  = 1 << 20                // size limit of an ApiVersions response
+	noAckRejectWindow = 3 * time.Second        // a close this soon after acks=0 is a rejection, a later one an idle close
 )
 
 var (
@@ -30,71 +30,73 @@ var (
 	errNoAddress = errors.New("no upstream address is known")
 )
 
-// leg is a client connection's own connection to an upstream broker. The connection's reader sends on it, its writer
-// reads the replies.
-type leg struct {
-	proxy *Proxy
-	owner *conn
-	addrs []string      // to be dialled
-	own   bool          // they are the listener's own broker's
-	login bool          // we log in; else the client does it itself
-	ready chan struct{} // closed when the dial has ended
-	up    atomic.Bool   // set before that on success: replies may be read
-	// flushed is closed when the frames kept meanwhile are sent, or never will be; open is set before if they were: then the
-	// reader writes directly.
+// upstreamConn is a connection to a broker, dedicated to one client connection. That client's reader goroutine sends
+// the requests, and its writer goroutine reads the responses.
+type upstreamConn struct {
+	proxy   *Proxy
+	owner   *conn
+	addrs   []string      // candidates to dial
+	primary bool          // addrs belong to the listener's broker
+	login   bool          // the sidecar logs in, not the client
+	ready   chan struct{} // closed when the dial has finished
+	up      atomic.Bool   // set before ready is closed if the dial succeeded
+	// flushed is closed once the frames buffered during the dial have been sent or abandoned. If they were sent, open
+	// is set first, and the reader writes to conn directly from then on.
 	flushed chan struct{}
 	open    atomic.Bool
 	// broken is set when reading or writing has failed.
 	broken atomic.Bool
-	// retired is set when the reader no longer needs the leg: the writer closes it with the last reply.
+	// retired is set when the reader is done with the connection. The writer closes it after the last response.
 	retired atomic.Bool
-	// For a leg that failed, set before ready is closed: why, and which address was to blame.
+	// err is the dial error, and addr is the address that was reached or failed. Both are set before ready is closed.
 	err  error
 	addr string
-	// until is when our login on it ends, zero: never; renewal is how long before that another leg is needed. Set before up.
-	until   time.Time
-	renewal time.Duration
+	// loginExpiry is when the sidecar's SASL session expires, or zero for never. The connection is replaced renewBefore
+	// earlier. Both are set before up.
+	loginExpiry time.Time
+	renewBefore time.Duration
 
-	mu          sync.Mutex // guards conn and pending until up, closed, and interrupted
+	mu          sync.Mutex // guards closed and interrupted, and conn and pending until up
 	conn        net.Conn
 	pending     []byte
 	closed      bool
 	interrupted bool // the read deadline was set to the past
 
-	// silent counts the requests without a reply that were sent, accepted those sent before an answered one. A broker
-	// reports the failure of such a request by closing the connection, and the client must learn of it.
-	silent      atomic.Uint32
-	accepted    atomic.Uint32
-	silentIn    atomic.Int32 // the newest one's version
-	blamed      atomic.Bool  // the reason of the broker's close was examined
-	outstanding atomic.Int32 // sent and not yet relayed
-	sent        atomic.Int64 // Unix nanoseconds of the last progress in sending
+	// noAckSent counts the Produce requests sent with acks=0. noAckConfirmed counts those followed by a request that
+	// got a response. A broker reports a failed acks=0 request only by closing the connection, and the client must see
+	// that.
+	noAckSent      atomic.Uint32
+	noAckConfirmed atomic.Uint32
+	noAckVersion   atomic.Int32 // API version of the latest one
+	closeDiagnosed atomic.Bool  // diagnoseRejection has run
+	outstanding    atomic.Int32 // requests whose response has not been relayed yet
+	lastSend       atomic.Int64 // time of the last send progress, in Unix nanoseconds
 
-	// The reader's.
-	writeBy deadline
-	used    time.Time
+	// Owned by the reader goroutine.
+	writeDeadline deadline
+	lastUsed      time.Time
 
-	// The writer's.
-	in     frameReader
-	readBy deadline
-	owed   int // replies that are no longer needed
+	// Owned by the writer goroutine.
+	in           frameReader
+	readDeadline deadline
+	abandoned    int // responses still to arrive that must be discarded
 }
 
-// newLeg starts to dial the first of these addresses that answers.
-func (c *conn) newLeg(addrs []string, own bool) *leg {
-	l := &leg{proxy: c.proxy, owner: c, addrs: addrs, own: own, login: !c.passed, ready: make(chan struct{}), flushed: make(chan struct{}), used: time.Now()}
+// newUpstreamConn starts dialing addrs in the background. The first address that responds is used.
+func (c *conn) newUpstreamConn(addrs []string, own bool) *upstreamConn {
+	l := &upstreamConn{proxy: c.proxy, owner: c, addrs: addrs, primary: own, login: !c.saslPassthrough, ready: make(chan struct{}), flushed: make(chan struct{}), lastUsed: time.Now()}
 	c.proxy.running.Add(1)
 	go l.dial()
 	return l
 }
 
-func (l *leg) dial() {
+func (l *upstreamConn) dial() {
 	c := l.owner
 	defer c.proxy.running.Done()
 	defer c.inflight.signal()
 	defer close(l.flushed)
 	err := l.tryDial()
-	if l.own && c.ctx.Err() == nil {
+	if l.primary && c.ctx.Err() == nil {
 		c.listener.dialed(err)
 	}
 	close(l.ready)
@@ -102,25 +104,25 @@ func (l *leg) dial() {
 	switch {
 	case err == nil:
 		l.flush()
-	case l.silent.Load() > 0:
+	case l.noAckSent.Load() > 0:
 		c.pause(c.listener.failureDelay())
 		c.close()
 	}
 }
 
-func (l *leg) tryDial() (err error) {
+func (l *upstreamConn) tryDial() (err error) {
 	defer func() {
-		if broken := recover(); broken != nil {
-			err = fmt.Errorf("panic: %v", broken)
-			l.proxy.logger.Error("dialling the upstream ended in a panic", "panic", broken, "stack", string(debug.Stack()))
+		if recovered := recover(); recovered != nil {
+			err = fmt.Errorf("panic: %v", recovered)
+			l.proxy.logger.Error("dialling the upstream ended in a panic", "panic", recovered, "stack", string(debug.Stack()))
 		}
 		l.err = err
 		l.up.Store(err == nil)
 	}()
 	reached, err := l.proxy.dialFirst(l.owner.ctx, l.addrs, l.login)
-	l.addr, l.until = reached.addr, reached.until
-	left := time.Until(l.until)
-	l.renewal = min(max(left/10, time.Second), left/2)
+	l.addr, l.loginExpiry = reached.addr, reached.loginExpiry
+	left := time.Until(l.loginExpiry)
+	l.renewBefore = min(max(left/10, time.Second), left/2)
 	if err != nil {
 		return err
 	}
@@ -133,15 +135,15 @@ func (l *leg) tryDial() (err error) {
 	}
 	l.conn = conn
 	l.in.conn = conn
-	l.writeBy.set, l.readBy.set = conn.SetWriteDeadline, conn.SetReadDeadline
-	l.sent.Store(time.Now().UnixNano())
+	l.writeDeadline.set, l.readDeadline.set = conn.SetWriteDeadline, conn.SetReadDeadline
+	l.lastSend.Store(time.Now().UnixNano())
 	l.proxy.metrics.Add(tracing.UpstreamConnections, 1)
 	return nil
 }
 
-// flush sends the frames kept so far and then lets the reader write directly. Replies are read all the while, so that a
-// broker that answers before it reads on cannot deadlock us.
-func (l *leg) flush() {
+// flush sends the frames buffered during the dial, then lets the reader write directly. Responses are read
+// concurrently, so a broker that responds before reading further cannot cause a deadlock.
+func (l *upstreamConn) flush() {
 	for {
 		l.mu.Lock()
 		pending := l.pending
@@ -157,38 +159,38 @@ func (l *leg) flush() {
 			l.broken.Store(true)
 			_ = l.conn.Close() // so that the writer notices
 			if l.unconfirmed() {
-				l.owner.close() // requests without a reply were not sent; nothing else tells
+				l.owner.close() // the only way to report lost acks=0 requests
 			}
 			return
 		}
 		_ = l.conn.SetWriteDeadline(time.Time{})
-		l.sent.Store(time.Now().UnixNano())
+		l.lastSend.Store(time.Now().UnixNano())
 	}
 }
 
-// send writes a whole small frame, or keeps it until the leg is up.
-func (l *leg) send(frame []byte, done <-chan struct{}) error {
+// send writes a small frame, or buffers it until the connection is up.
+func (l *upstreamConn) send(frame []byte, done <-chan struct{}) error {
 	for !l.open.Load() {
 		l.mu.Lock()
-		if !l.open.Load() && len(l.pending)+len(frame) <= maxPending {
+		if !l.open.Load() && len(l.pending)+len(frame) <= maxPendingBytes {
 			l.pending = append(l.pending, frame...)
 			l.mu.Unlock()
 			return nil
 		}
 		l.mu.Unlock()
-		if !l.wait(done) {
-			return nil // the writer will see why
+		if !l.awaitWritable(done) {
+			return nil // the writer handles the failure
 		}
 	}
-	l.used = time.Now()
-	l.writeBy.after(l.proxy.config.UpstreamTimeout)
+	l.lastUsed = time.Now()
+	l.writeDeadline.after(l.proxy.config.UpstreamTimeout)
 	_, err := l.conn.Write(frame)
-	l.sent.Store(l.used.UnixNano())
+	l.lastSend.Store(l.lastUsed.UnixNano())
 	return err
 }
 
-// wait waits until the reader may write; false when it never may.
-func (l *leg) wait(done <-chan struct{}) bool {
+// awaitWritable waits until the reader may write directly. It returns false if the connection failed or done is closed.
+func (l *upstreamConn) awaitWritable(done <-chan struct{}) bool {
 	select {
 	case <-l.flushed:
 		return l.open.Load()
@@ -197,60 +199,61 @@ func (l *leg) wait(done <-chan struct{}) bool {
 	}
 }
 
-// dead says whether a leg must not be used for a new request: it has failed, or the broker has closed it while nothing was
-// outstanding (connections.max.idle.ms).
-func (l *leg) dead() bool {
+// dead reports whether the connection is unusable for new requests, because it has failed or because the broker closed
+// it while it was idle (connections.max.idle.ms).
+func (l *upstreamConn) dead() bool {
 	if !l.up.Load() {
 		return l.failed()
 	}
-	if l.open.Load() && !l.broken.Load() && l.outstanding.Load() == 0 && time.Since(l.used) > idleCheck && l.closedByUpstream() {
+	if l.open.Load() && !l.broken.Load() && l.outstanding.Load() == 0 && time.Since(l.lastUsed) > idleCheckAfter && l.closedByUpstream() {
 		l.broken.Store(true)
 	}
 	return l.broken.Load()
 }
 
-// closedByUpstream reports whether the upstream has closed a leg on which no slot is waiting. Unread bytes count as that,
-// unless they may be a response to a Produce with acks=0.
-func (l *leg) closedByUpstream() bool {
+// closedByUpstream reports whether the broker has closed a connection on which no slot is waiting. Unread bytes count
+// as a close, unless they may be a response to a Produce with acks=0.
+func (l *upstreamConn) closedByUpstream() bool {
 	if l.unconfirmed() {
 		return hungUp(l.conn)
 	}
 	return ended(l.conn)
 }
 
-// expired says whether another leg must replace it, as our login on it is about to end: the broker closes it at the first
-// request after that. While there is time, it waits for a moment with nothing outstanding.
-func (l *leg) expired() bool {
-	if !l.up.Load() || l.until.IsZero() {
+// expired reports whether the connection must be replaced because its SASL session is about to expire. The broker would
+// close it on the first request after that. Until expiry is imminent, it waits for a moment with no outstanding
+// requests.
+func (l *upstreamConn) expired() bool {
+	if !l.up.Load() || l.loginExpiry.IsZero() {
 		return false
 	}
-	left := time.Until(l.until)
-	return left < l.renewal && l.outstanding.Load() == 0 || left < l.renewal/4
+	left := time.Until(l.loginExpiry)
+	return left < l.renewBefore && l.outstanding.Load() == 0 || left < l.renewBefore/4
 }
 
-// unsure says whether a request without a reply may still fail: then the client must learn of the leg's end.
-func (l *leg) unsure() bool {
+// noAckMayFail reports whether a Produce with acks=0 may still fail, in which case a close must reach the client.
+func (l *upstreamConn) noAckMayFail() bool {
 	if !l.unconfirmed() {
 		return false
 	}
-	return !l.up.Load() || time.Since(time.Unix(0, l.sent.Load())) < rejectTime
+	return !l.up.Load() || time.Since(time.Unix(0, l.lastSend.Load())) < noAckRejectWindow
 }
 
-// newestSilent names the newest request without a reply.
-func (l *leg) newestSilent() string {
-	return fmt.Sprintf("a Produce request without acks (api key %d, version %d)", keyProduce, l.silentIn.Load())
+// describeLastNoAck describes the latest Produce with acks=0 for an error message.
+func (l *upstreamConn) describeLastNoAck() string {
+	return fmt.Sprintf("a Produce request without acks (api key %d, version %d)", keyProduce, l.noAckVersion.Load())
 }
 
-// failed says whether a leg could not be opened, or has broken.
-func (l *leg) failed() bool {
+// failed reports whether the dial failed or the connection has broken.
+func (l *upstreamConn) failed() bool {
 	if l.up.Load() {
 		return l.broken.Load()
 	}
-	return l.settled() && !l.up.Load()
+	return l.dialDone() && !l.up.Load()
 }
 
-// settled says whether the dial has ended.
-func (l *leg) settled() bool {
+// dialDone reports whether the dial has finished, successfully or not.
+func (l *upstreamConn) dialDone() bool {
 	select {
 	case <-l.ready:
 		return true
@@ -259,9 +262,9 @@ func (l *leg) settled() bool {
 	}
 }
 
-// address is where a leg leads, or should lead.
-func (l *leg) address() string {
-	if l.settled() && l.addr != "" {
+// address returns the broker's address, or the first candidate while the dial is in progress.
+func (l *upstreamConn) address() string {
+	if l.dialDone() && l.addr != "" {
 		return l.addr
 	}
 	if len(l.addrs) > 0 {
@@ -270,49 +273,50 @@ func (l *leg) address() string {
 	return ""
 }
 
-// answered notes that a request no longer needs the leg.
-func (l *leg) answered() {
+// requestDone records that a request is no longer outstanding.
+func (l *upstreamConn) requestDone() {
 	if l.outstanding.Add(-1) == 0 && l.retired.Load() {
 		l.closeWhenDelivered()
 	}
 }
 
-// retire closes the leg once nothing is outstanding on it.
-func (l *leg) retire() {
+// retire closes the connection once no requests are outstanding.
+func (l *upstreamConn) retire() {
 	l.retired.Store(true)
 	if l.outstanding.Load() == 0 {
 		l.closeWhenDelivered()
 	}
 }
 
-// closeWhenDelivered closes the leg, after a delay if requests with acks=0 may be in transit (see drainUnconfirmed).
-func (l *leg) closeWhenDelivered() {
-	if l.unsure() && !l.failed() {
-		time.AfterFunc(endGrace, l.close)
+// closeWhenDelivered closes the connection, after a delay if requests with acks=0 may be in transit (see
+// drainUnconfirmed).
+func (l *upstreamConn) closeWhenDelivered() {
+	if l.noAckMayFail() && !l.failed() {
+		time.AfterFunc(closeGrace, l.close)
 		return
 	}
 	l.close()
 }
 
-// finished says whether there is nothing left to close.
-func (l *leg) finished() bool {
+// isClosed reports whether close has been called.
+func (l *upstreamConn) isClosed() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.closed
 }
 
-// interrupt ends a read by which the writer waits for the reply to a request that has not been read yet.
-func (l *leg) interrupt(q *inflight) {
+// interrupt wakes the writer if it is blocked in watchUpstream on this connection.
+func (l *upstreamConn) interrupt(q *inflight) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if q.listening.Load() == l && !l.interrupted {
+	if q.watched.Load() == l && !l.interrupted {
 		l.interrupted = true
 		_ = l.conn.SetReadDeadline(time.Unix(1, 0))
 	}
 }
 
 // close may be called from any goroutine, more than once.
-func (l *leg) close() {
+func (l *upstreamConn) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
@@ -325,24 +329,24 @@ func (l *leg) close() {
 	}
 }
 
-// reached is a new connection to a broker.
-type reached struct {
-	conn     net.Conn
-	addr     string // after an error, too: whose it is
-	versions *kmsg.ApiVersionsResponse
-	until    time.Time // end of our login on it; the zero time: never
+// dialResult is a newly established connection to a broker.
+type dialResult struct {
+	conn        net.Conn
+	addr        string // also set on error
+	versions    *kmsg.ApiVersionsResponse
+	loginExpiry time.Time // zero if the SASL session never expires
 }
 
-// dialFirst connects to the first of these addresses that answers ApiVersions; it also tries the next one when an earlier
-// one is slow. The address in an error is that of the last failure.
-func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login bool) (reached, error) {
+// dialFirst connects to the first of addrs that responds to ApiVersions. If an address is slow, the next is tried in
+// parallel. On error, the result holds the address that failed last, or the first one after a timeout.
+func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login bool) (dialResult, error) {
 	if len(addrs) == 0 {
-		return reached{}, errNoAddress
+		return dialResult{}, errNoAddress
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	type result struct {
-		reached
+		dialResult
 		err error
 	}
 	results := make(chan result)
@@ -373,10 +377,10 @@ func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login bool) (reac
 			if r.err == nil {
 				p.table.learnVersions(r.addr, r.versions)
 				p.health.clear(r.addr)
-				return r.reached, nil
+				return r.dialResult, nil
 			}
 			if failed++; failed == len(addrs) {
-				return r.reached, r.err
+				return r.dialResult, r.err
 			}
 			if started < len(addrs) {
 				stagger.Reset(0)
@@ -385,17 +389,17 @@ func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login bool) (reac
 			if p.ctx.Err() == nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 				p.suspect(addrs[0], fmt.Errorf("no answer in %v", dialTimeout))
 			}
-			return reached{addr: addrs[0]}, fmt.Errorf("dialling %s: %w", addrs[0], ctx.Err())
+			return dialResult{addr: addrs[0]}, fmt.Errorf("dialling %s: %w", addrs[0], ctx.Err())
 		}
 	}
 }
 
-// connect dials one address, logs in, if that is our task, and learns the broker's versions.
-func (p *Proxy) connect(ctx context.Context, addr string, login bool) (r reached, err error) {
+// connect dials addr, authenticates if login is set, and fetches the broker's API versions.
+func (p *Proxy) connect(ctx context.Context, addr string, login bool) (r dialResult, err error) {
 	r.addr = addr
 	p.metrics.Add(tracing.UpstreamDials, 1)
 	conn, err := p.config.Dial(ctx, "tcp", addr)
-	if err == nil && p.table.isOwn(conn.RemoteAddr(), conn.LocalAddr()) {
+	if err == nil && p.table.isSelf(conn.RemoteAddr(), conn.LocalAddr()) {
 		_ = conn.Close()
 		err = errSelfLoop
 	}
@@ -406,10 +410,10 @@ func (p *Proxy) connect(ctx context.Context, addr string, login bool) (r reached
 	unpaced(conn)
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	if login && p.config.Authenticate != nil {
-		r.until, err = p.config.Authenticate(ctx, conn, addr)
+		r.loginExpiry, err = p.config.Authenticate(ctx, conn, addr)
 	}
 	if err == nil {
-		r.versions, err = askVersions(conn)
+		r.versions, err = negotiateVersions(conn)
 	}
 	if !stop() && err == nil {
 		err = ctx.Err()
@@ -435,9 +439,9 @@ func (p *Proxy) dialFailed(ctx context.Context, addr string, err error) {
 	p.suspect(addr, err)
 }
 
-// askVersions exchanges ApiVersions. A broker that does not know our version answers in version 0 with error 35 (KIP-511),
-// and is asked again in its own.
-func askVersions(conn net.Conn) (*kmsg.ApiVersionsResponse, error) {
+// negotiateVersions fetches a broker's API versions. A broker that does not support the request's version responds in
+// v0 with UNSUPPORTED_VERSION (KIP-511), and the request is repeated in the broker's highest version.
+func negotiateVersions(conn net.Conn) (*kmsg.ApiVersionsResponse, error) {
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.ClientSoftwareName = "offset-sidecar"
 	req.ClientSoftwareVersion = "1"
@@ -464,7 +468,7 @@ func askVersions(conn net.Conn) (*kmsg.ApiVersionsResponse, error) {
 }
 
 func exchangeVersions(conn net.Conn, req *kmsg.ApiVersionsRequest) (*kmsg.ApiVersionsResponse, error) {
-	resp, err := upstream.Ask(conn, "offset-sidecar", req, maxVersions)
+	resp, err := upstream.Ask(conn, "offset-sidecar", req, maxVersionsBytes)
 	if other := (*upstream.NoReply)(nil); errors.As(err, &other) {
 		return nil, fmt.Errorf("this is no Kafka broker: %w", err)
 	}

@@ -1,82 +1,92 @@
-// Package proxy stands between Kafka clients and the upstream brokers: it owns the listeners, the client connections and
-// the order of their replies, and decides what becomes of each request.
+// Package proxy sits between Kafka clients and the upstream brokers. It owns the listeners and client connections,
+// routes each request, and keeps responses in order.
 //
-// What it promises:
+// # Guarantees
 //
-//   - A client needs one changed line, bootstrap.servers. There is one bootstrap listener and one for each upstream
-//     broker; node ids, cluster id and everything else are the upstream's own, only addresses are replaced by ours.
-//   - Requests with an unknown api key are passed on untouched, both ways.
-//   - Replies leave a connection in the order of its requests, whatever answers them. Group requests go to the coordinator
-//     when they are read, even while an older request waits for the upstream.
-//   - Requests of groups that live upstream (share groups, streams groups, offsets in transactions) also go to the
-//     coordinator, which relays them; ApiVersions shows clients as much of them as the upstream has.
-//   - The consumer protocol is shown only where it can be served for good (protocols.go). The coordinator hears of members
-//     whose client has gone (departures.go).
-//   - A client's own SASL login is passed to its broker. Nothing behind it is read until the broker has responded, and a
-//     rejection closes the connection (login.go).
-//   - Every listener answers ApiVersions, FindCoordinator of groups and all group requests while its broker is down, and
-//     asks another broker where any can answer.
-//   - While no broker responds, Metadata comes from a cache, or waits if its topics are not cached. The proxy never claims that
-//     a topic does not exist (outage.go).
+//   - Clients change only bootstrap.servers. There is one bootstrap listener and one listener per upstream broker.
+//     Broker addresses are rewritten; node ids, the cluster id and everything else come from the upstream.
+//   - Requests with an unknown API key, and their responses, are relayed unchanged.
+//   - Responses are written in request order, whatever their source. A group request goes to the coordinator as soon
+//     as it is read, even while an earlier request waits for the upstream.
+//   - Share groups, streams groups and transactional offsets live upstream. Their requests also go to the coordinator,
+//     which relays them, and are advertised as far as the upstream supports them.
+//   - The consumer protocol is advertised only if it can be served from then on (protocols.go).
+//   - The coordinator is told about members whose process has exited (departures.go).
+//   - A client's own SASL login is passed through to its broker. No later request is read until the broker has
+//     responded, and a rejection closes the connection (login.go).
+//   - While its broker is down, a listener still serves ApiVersions, group FindCoordinator and all group requests,
+//     and sends requests that any broker can serve to another broker.
+//   - While no broker responds, Metadata comes from a cache, or waits if its topics are not cached. The proxy never
+//     claims that a topic does not exist (outage.go).
 //
-// What it does not do: it decodes records only to find their traces (recordtraces.go), retries nothing that a broker may have
-// executed, and does not know raft or the store; it is given a [Store] for small values.
+// The proxy decodes records only to extract trace contexts (recordtraces.go), and never retries a write that a broker
+// may have executed. It knows nothing about raft or the storage engine, and persists small values through a [Store].
 //
-// # What becomes of a request
+// # Routing
 //
-// route.go says it, in a row for each api key: why, which versions, and who answers.
+// route.go has an entry for each API key, with its destination, its versions and the reason. The destinations are:
 //
-//   - A broker, which gets the same bytes (pass), or whose reply needs our addresses (rewrite): the listener's own broker, or, where
-//     the answer is the same everywhere, any that is well.
-//   - The active coordinator (coordinate), here or at another sidecar; the session sends the request there, and again if it comes
-//     back. For groups at home at the upstream, the coordinator asks the upstream's.
-//   - The proxy itself, from what it knows (local), or with an error (refuse).
-//   - Our own __consumer_offsets, for the part of a request that names it (topic.go). The rest goes its row's way.
+//   - A broker, with the response relayed unchanged (pass) or with its addresses replaced (rewrite). This is the
+//     listener's broker, or any healthy broker if all would give the same response.
+//   - The active coordinator (coordinate), in this sidecar or another. It relays the request if the upstream cluster
+//     owns the group.
+//   - The proxy itself, which responds from its own state (local) or with an error (refuse).
+//   - The sidecars' __consumer_offsets, for the part of a request that refers to it (topic.go). The rest of the
+//     request follows its normal route.
 //
-// Most rows need only the header. Where requests of one key go different ways, the row names a function that gets the request, and
-// whether a client or another sidecar has sent it.
+// Most routes depend only on the header. The others have an inspect function, which sees the body and whether the
+// sender is a client or a sidecar.
 //
-// # A connection
+// # Connections
 //
-// Two goroutines serve a connection. Only readRequests reads the client and writes to the legs, the connection's own
-// connections to the upstream. Only writeReplies writes to the client and reads the legs. Between them is inflight, a
-// bounded queue of slots, one for each request that will be answered:
+// Each client connection has two goroutines and its own upstream connections. The reader (readRequests) reads from
+// the client and writes upstream. The writer (writeResponses) reads from the upstream and writes to the client.
+// Between them is inflight, a bounded queue with one slot for each request that expects a response:
 //
-//	client ─► readRequests ─┬─► leg (the listener's broker, or any other) ─┐
+//	client ─► readRequests ─┬─► upstreamConn (primary or fallback) ────────┐
 //	                        ├─► session ─► coordinator ─────┐              │
 //	                        └─► inflight: ▢ ▢ ▢ ▢           ▼              ▼
-//	client ◄─────────────────────── writeReplies ◄── the oldest slot's answer
+//	client ◄───────────────────── writeResponses ◄── the oldest slot's response
 //
-// Group requests take ten times the memory of their frames once they are decoded, so only so many of all clients' are decoded
-// at a time (admission.go). Those of a rebalance never wait.
+// An upstream connection is dialed on first use, in its own goroutine, so a dead broker delays only the requests that
+// need it. A session queues the connection's group requests while no coordinator is active, and resends those that a
+// coordinator returns unanswered. A decoded group request takes ten times the memory of its frame, so admission.go
+// limits how many are decoded at a time. Rebalance requests are exempt.
 //
-// A leg is dialled when it is first needed, in its own goroutine, so that only its own requests wait for a dead broker. A
-// session holds the connection's group requests while no coordinator is active and sends them again when there is one.
-// Frames from 64 KiB on are moved by splice between TCP sockets; smaller ones go through one buffer, several in one write if
-// they are ready. On a connection that only talks to its broker writeReplies does not wait for news of a slot: it listens to
-// the leg, whose reply wakes it. It also does so after a Produce without acks, whose failure a broker reports by closing the
-// connection: then the client is closed. A broker that closes only seconds later has found the leg idle; the client does not
-// notice that, unless it had a share session on it (KIP-932): the broker has given its records to others, so the client is
-// closed, and begins another. Large replies to ShareFetch are read on their way, except their records, since they name new
-// leaders' addresses at their end (relayRecords). A response to a Produce with acks=0 is discarded (noacks.go).
+// Frames of 64 KiB or more are spliced between TCP sockets. Smaller ones are buffered, and ready responses share one
+// write. Large ShareFetch responses are scanned as they stream by, because they end with broker addresses
+// (relayShareFetch). A response to a Produce with acks=0 is discarded (noacks.go).
 //
-// # Peers
+// An idle writer blocks reading the upstream connection, instead of waiting for the reader's signal, in three cases:
 //
-// Where the active coordinator is another sidecar's, sessions send their requests over a link to it (forward.go), one
-// connection for all of them; the other end of a link is a peerConn (peers.go). Frames cross it unchanged, both ways. A link
-// lasts as long as its connection and its activation, whichever ends first; unanswered requests then come back to their
-// session, exactly as from our own coordinator when it ceases to be active, and go to the next active one under the same
-// ordinal, by which the coordinator knows what it has executed. Nothing waits for a link: its queue holds only frames that
-// the clients' own slots keep, and limit.
+//   - All recent requests went to that broker, so the next response is the cheapest wakeup.
+//   - A Produce with acks=0 was just sent. A broker reports its failure by closing the connection, so the client is
+//     disconnected too. A close that comes seconds later is an idle timeout, and is hidden from the client.
+//   - The connection carries a share session (KIP-932). If it closes, the broker reassigns the session's records, so
+//     the client is disconnected and starts a new session.
 //
-// The other end submits nothing that may be older than something already submitted: streams of another term are refused, a
-// session's newer stream ends its older one, and a sidecar's newer connection its older one, however much unread data is in
-// its socket.
+// # Forwarding
+//
+// If another sidecar is active, all sessions send their requests over one link to it (forward.go). The receiving end
+// is a peerConn (peers.go). Frames cross the link unchanged. A link ends with its connection or its term. Its
+// unanswered requests are then requeued in their sessions, just as when the local coordinator stops being active, and
+// are resent with the same ordinal so that the next coordinator can detect duplicates. Sending on a link never blocks:
+// its queue only references frames that the clients' slots already hold and limit.
+//
+// The receiver never submits a request that may be older than one it has already submitted. It rejects streams from
+// another term. A session's newer stream ends its older one, and a sidecar's newer connection ends its older one,
+// however much unread data that holds.
 //
 // # Goroutines
 //
-// accept (a listener) · readRequests, writeReplies (a connection) · dial (a leg, until it is up) · probe (a broker suspected
-// to be down, until it answers) · keepListeners, resumeSessions and followActive (one each) · keepLink (an activation
-// elsewhere), which reads the link; write and watch (a link) · ServePeer, which reads, and write (a peer's connection). All
-// end with Shutdown.
+//	per listening socket          acceptFrom
+//	per client connection         readRequests, writeResponses
+//	per upstream connection       dial, until it is up
+//	per suspected broker          probe, until it responds
+//	per remote active sidecar     maintainLink, which also reads the link
+//	per link                      write, watch
+//	per peer connection           ServePeer, which reads, and write
+//	per proxy                     saveTableLoop, maintainListeners, resumeSessions, followActive
+//
+// Shutdown stops them all.
 package proxy

@@ -56,7 +56,7 @@ func namesLeader(m *kmsg.MetadataResponse) bool { return m.ControllerID == 2 }
 // twoBrokers starts a proxy before two brokers of which the second answers Metadata with itself as controller.
 func twoBrokers(t *testing.T) (a, b *fakeBroker, s *side) {
 	var all []*fakeBroker
-	handle := answer(func(req kmsg.Request) kmsg.Response {
+	handle := outcome(func(req kmsg.Request) kmsg.Response {
 		resp := req.ResponseKind()
 		if m, ok := resp.(*kmsg.MetadataResponse); ok {
 			m.ControllerID = 2
@@ -413,7 +413,7 @@ func TestPausedClientIsLeftAlone(t *testing.T) {
 
 // A Metadata reply without brokers is not passed on: another broker is asked, or the connection closed.
 func TestMetadataWithoutBrokersIsNotPassedOn(t *testing.T) {
-	a := newBroker(t, 1, answer(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
+	a := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
 	b := newBroker(t, 2, metadataOf(a))
 	s := start(t, config(a.addr(), b.addr()), func(s *side) { s.brokers.set(a.broker(), b.broker()) })
 	if m := dial(t, s.Addrs()[1]).call(metadata()).(*kmsg.MetadataResponse); len(m.Brokers) != 1 {
@@ -611,7 +611,7 @@ func TestClientsWithSASLAreAnsweredByTheirBrokerAlone(t *testing.T) {
 		if r.APIKey != 3 {
 			return checkLogin(r)
 		}
-		time.Sleep(repeatAfter + 200*time.Millisecond)
+		time.Sleep(retryTimeout + 200*time.Millisecond)
 		return metadataOf(*all.Load()...)(r)
 	})
 	all.Store(&[]*fakeBroker{b, other})

@@ -184,8 +184,8 @@ func readFrame(c io.Reader) ([]byte, error) {
 // echoBody answers with the bytes of the request behind its header.
 func echoBody(r request) []byte { return r.reply(r.frame[r.Length:]) }
 
-// answer gives a handler that answers requests of known keys with a response made from them.
-func answer(f func(kmsg.Request) kmsg.Response) func(request) []byte {
+// outcome gives a handler that answers requests of known keys with a response made from them.
+func outcome(f func(kmsg.Request) kmsg.Response) func(request) []byte {
 	return func(r request) []byte {
 		req := kmsg.RequestForKey(r.APIKey)
 		req.SetVersion(r.APIVersion)
@@ -198,7 +198,7 @@ func answer(f func(kmsg.Request) kmsg.Response) func(request) []byte {
 
 // metadataOf names these brokers, and their addresses, only in Metadata.
 func metadataOf(all ...*fakeBroker) func(request) []byte {
-	return answer(func(req kmsg.Request) kmsg.Response {
+	return outcome(func(req kmsg.Request) kmsg.Response {
 		resp := req.ResponseKind()
 		if m, ok := resp.(*kmsg.MetadataResponse); ok {
 			for _, b := range all {

@@ -5,21 +5,21 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Kinds of coordinator in FindCoordinator requests (FindCoordinatorRequest.CoordinatorType).
+// Values of FindCoordinatorRequest.CoordinatorType.
 const (
 	coordinatorOfTransaction = 1
 	coordinatorOfShareGroup  = 2
 )
 
-// findsTransaction says that a FindCoordinator request must be forwarded: transactions are the upstream's. A request
-// asks for one kind only, so none is partly ours.
-func findsTransaction(req *kmsg.FindCoordinatorRequest) bool {
+// isTransactionLookup reports whether req asks for a transaction coordinator and so must go upstream. A request has a
+// single coordinator type, so it never needs splitting.
+func isTransactionLookup(req *kmsg.FindCoordinatorRequest) bool {
 	return req.CoordinatorType == coordinatorOfTransaction
 }
 
-// findGroup answers a FindCoordinator request of every other kind. coordinatorOf returns the node that is named
-// for a group, and our address for it; not ok while no broker is known. Every group has a coordinator, even "".
-func findGroup(req *kmsg.FindCoordinatorRequest, coordinatorOf func(group string) (nodeID int32, host string, port int32, ok bool)) *kmsg.FindCoordinatorResponse {
+// findGroupCoordinator responds to a FindCoordinator request of any type except transaction. coordinatorOf returns a
+// group's node and its listener address, or false while no broker is known. Every group has a coordinator, even "".
+func findGroupCoordinator(req *kmsg.FindCoordinatorRequest, coordinatorOf func(group string) (nodeID int32, host string, port int32, ok bool)) *kmsg.FindCoordinatorResponse {
 	resp := req.ResponseKind().(*kmsg.FindCoordinatorResponse)
 	one := func(key string) kmsg.FindCoordinatorResponseCoordinator {
 		c := kmsg.NewFindCoordinatorResponseCoordinator()
@@ -32,12 +32,12 @@ func findGroup(req *kmsg.FindCoordinatorRequest, coordinatorOf func(group string
 				c.NodeID, c.Host, c.Port, err = -1, "", -1, kerr.CoordinatorNotAvailable
 			}
 		default:
-			// Only brokers ask for the coordinator of a share partition: a share group's is that of any group. For Kafka its
-			// key is also invalid below version 6, and an unknown kind makes the whole request invalid.
+			// Only brokers look up share partition coordinators; share groups use the group type. Kafka also rejects
+			// the share type below v6, and fails the whole request for an unknown type.
 			err = kerr.InvalidRequest
 		}
-		// Below version 4 the message is the error's, even that of none; from 4 on it is empty unless the whole request has
-		// failed.
+		// As in Kafka: below v4 the message is the error's text, even for NONE. From v4 on it is empty unless the whole
+		// request failed.
 		text := ""
 		if err != nil {
 			c.ErrorCode = err.Code
@@ -63,7 +63,7 @@ func findGroup(req *kmsg.FindCoordinatorRequest, coordinatorOf func(group string
 	return resp
 }
 
-// kafkaMessage is the text in Kafka's Errors for FindCoordinator's two errors.
+// kafkaMessage returns Kafka's text for either of the two errors that FindCoordinator can return.
 func kafkaMessage(err *kerr.Error) string {
 	if err == kerr.CoordinatorNotAvailable {
 		return "The coordinator is not available."

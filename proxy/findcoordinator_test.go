@@ -42,10 +42,10 @@ func TestCoordinatorOfAGroupIsAnsweredAsKafkaDoes(t *testing.T) {
 		} else {
 			req.CoordinatorKeys = c.keys
 		}
-		if findsTransaction(req) {
+		if isTransactionLookup(req) {
 			t.Errorf("kind %d is forwarded", c.kind)
 		}
-		resp := findGroup(req, c.place)
+		resp := findGroupCoordinator(req, c.place)
 		code := func(code int16) string {
 			if err := kerr.TypedErrorForCode(code); err != nil {
 				return err.Message
@@ -71,7 +71,7 @@ func TestCoordinatorOfAGroupIsAnsweredAsKafkaDoes(t *testing.T) {
 func TestCoordinatorOfATransactionIsForwarded(t *testing.T) {
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.CoordinatorType = 1
-	if !findsTransaction(req) {
+	if !isTransactionLookup(req) {
 		t.Error("a transaction's coordinator is the upstream's")
 	}
 }

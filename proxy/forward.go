@@ -21,53 +21,54 @@ import (
 )
 
 const (
-	linkDial        = 3 * time.Second // to reach the active sidecar and be welcomed
-	linkBackoffMin  = 20 * time.Millisecond
-	linkBackoffMax  = time.Second
-	linkPauseMin    = 2 * time.Millisecond // after the active sidecar has said that it is not, or not yet
-	linkPauseMax    = 100 * time.Millisecond
-	linkTick        = time.Second
-	linkPingAfter   = 2         // silent ticks, while answers are outstanding, before it is asked for a sign of life
-	linkSilentTicks = 10        // before the connection is given up
-	peerWriteAt     = 64 << 10  // bytes gathered for one write between sidecars
-	peerKeepOut     = 128 << 10 // bytes of that buffer that are kept: the active sidecar has one for each peer
-	peerKeepQueue   = 4096      // messages that a queue keeps room for
-	maxPeerResponse = 256 << 20 // bytes of a response; a larger one becomes an error
+	linkDialTimeout   = 3 * time.Second // for connecting to the active sidecar, including the handshake
+	linkBackoffMin    = 20 * time.Millisecond
+	linkBackoffMax    = time.Second
+	linkPauseMin      = 2 * time.Millisecond // pause after the peer reports that it is not active
+	linkPauseMax      = 100 * time.Millisecond
+	linkTick          = time.Second
+	linkPingAfter     = 2         // silent ticks with requests outstanding before a ping
+	linkSilentTicks   = 10        // silent ticks before the link is closed
+	peerFlushBytes    = 64 << 10  // buffered bytes that trigger a write to a peer
+	peerMaxIdleBuffer = 128 << 10 // largest write buffer kept for reuse; the active sidecar has one per peer
+	peerMaxIdleQueue  = 4096      // largest queue capacity kept for reuse, in messages
+	maxPeerResponse   = 256 << 20 // bytes; a larger response becomes an error
 )
 
 var (
-	errLinkSilent  = errors.New("no sign of life")
-	errLinkAnswers = errors.New("an answer without a request")
+	errLinkSilent         = errors.New("no sign of life")
+	errUnexpectedResponse = errors.New("an answer without a request")
 )
 
-// forwarder keeps a link to the active sidecar, if that is another.
+// forwarder maintains a link to the active sidecar while another sidecar is active.
 type forwarder struct {
-	proxy   *Proxy
-	process [16]byte      // this run of the process
-	number  atomic.Uint64 // links so far
-	now     atomic.Pointer[toward]
+	proxy     *Proxy
+	process   [16]byte      // identifies this run of the process
+	linkCount atomic.Uint64 // links created so far
+	active    atomic.Pointer[activePeer]
 
-	mu   sync.Mutex // guards what now is set to
+	mu   sync.Mutex // serializes updates of active
 	stop context.CancelFunc
 }
 
-// toward is the active sidecar: the link, if up, leads to node.
-type toward struct {
-	term uint64
-	node string // "": none, or ourselves
-	turn uint64 // how often this has changed; a previously active sidecar may return
-	link *link
+// activePeer is an immutable snapshot of the active sidecar and the link to it, if one is up.
+type activePeer struct {
+	term       uint64
+	node       string // "" if this sidecar or none is active
+	generation uint64 // incremented on each change, since the same node may become active again
+	link       *link
 }
 
 func (f *forwarder) init(p *Proxy) {
 	f.proxy, f.process = p, uuid.New()
 	f.stop = func() {}
-	f.now.Store(&toward{})
+	f.active.Store(&activePeer{})
 }
 
-// target is our own coordinator unless the peers know of a higher term.
+// target returns the local coordinator if it is active and no peer has a higher term, otherwise the link if it is
+// usable.
 func (f *forwarder) target(own coordinator.Status) target {
-	now := f.now.Load()
+	now := f.active.Load()
 	switch {
 	case own.Active && own.Term >= now.term:
 		return target{term: own.Term}
@@ -77,19 +78,19 @@ func (f *forwarder) target(own coordinator.Status) target {
 	return target{}
 }
 
-// followActive turns to the active sidecar. A link to the previous one is given up at once, even if its socket looks open:
-// its requests come back to their sessions.
+// followActive tracks changes of the active sidecar. The link to the previous one is closed immediately, even if its
+// socket looks healthy, and its requests are requeued in their sessions.
 func (f *forwarder) followActive() {
 	p := f.proxy
 	defer p.running.Done()
-	defer func() { f.turn(toward{}) }()
+	defer func() { f.switchTo(activePeer{}) }()
 	for {
 		status := p.coordinator.Status()
 		term, node, changed := p.peers.Active()
 		if node == p.config.Node || status.Active && status.Term >= term {
 			node = ""
 		}
-		f.turn(toward{term: term, node: node})
+		f.switchTo(activePeer{term: term, node: node})
 		select {
 		case <-status.Changed:
 		case <-changed:
@@ -99,48 +100,49 @@ func (f *forwarder) followActive() {
 	}
 }
 
-func (f *forwarder) turn(to toward) {
+func (f *forwarder) switchTo(to activePeer) {
 	f.mu.Lock()
-	old := f.now.Load()
+	old := f.active.Load()
 	if old.term == to.term && old.node == to.node {
 		f.mu.Unlock()
 		return
 	}
 	f.stop()
 	f.stop = func() {}
-	to.turn = old.turn + 1
-	f.now.Store(&to)
+	to.generation = old.generation + 1
+	f.active.Store(&to)
 	if to.node != "" {
 		var ctx context.Context
 		ctx, f.stop = context.WithCancel(f.proxy.ctx)
 		f.proxy.running.Add(1)
-		go f.keepLink(ctx, to)
+		go f.maintainLink(ctx, to)
 	}
 	f.mu.Unlock()
 	if old.link != nil {
-		old.link.cut(fmt.Errorf("term %d has begun", to.term))
+		old.link.close(fmt.Errorf("term %d has begun", to.term))
 	}
-	f.proxy.held.look()
+	f.proxy.parked.notify()
 }
 
-// setLink notes that the link is up, or nil: none, unless another sidecar is active by now.
-func (f *forwarder) setLink(to toward, from, l *link) bool {
+// setLink replaces the link from with l, which may be nil. It returns false if the active sidecar or the link has
+// changed in the meantime.
+func (f *forwarder) setLink(to activePeer, from, l *link) bool {
 	f.mu.Lock()
-	now := f.now.Load()
-	ok := now.turn == to.turn && now.link == from
+	now := f.active.Load()
+	ok := now.generation == to.generation && now.link == from
 	if ok {
 		to.link = l
-		f.now.Store(&to)
+		f.active.Store(&to)
 	}
 	f.mu.Unlock()
 	if ok && l != nil {
-		f.proxy.held.look()
+		f.proxy.parked.notify()
 	}
 	return ok
 }
 
-// keepLink keeps a connection to the active sidecar until that changes, or Shutdown.
-func (f *forwarder) keepLink(ctx context.Context, to toward) {
+// maintainLink keeps a link to the active sidecar open, redialing with backoff, until ctx is canceled.
+func (f *forwarder) maintainLink(ctx context.Context, to activePeer) {
 	p := f.proxy
 	defer p.running.Done()
 	for delay, next := time.Duration(0), time.Duration(0); ; {
@@ -151,7 +153,7 @@ func (f *forwarder) keepLink(ctx context.Context, to toward) {
 		}
 		delay = max(next, linkBackoffMin)
 		next = min(2*delay, linkBackoffMax)
-		dialing, cancel := context.WithTimeout(ctx, linkDial)
+		dialing, cancel := context.WithTimeout(ctx, linkDialTimeout)
 		conn, err := p.peers.Dial(dialing, to.node)
 		cancel()
 		if err != nil {
@@ -167,48 +169,48 @@ func (f *forwarder) keepLink(ctx context.Context, to toward) {
 			return
 		}
 		l.run()
-		f.setLink(to, l, nil)  // the goroutine that has cut it may not have come that far, and the next link would not be taken
-		if l.answered.Load() { // it worked: retry at once
+		f.setLink(to, l, nil)  // a concurrent close may not have cleared it yet, which would block the next link
+		if l.answered.Load() { // the link worked, so redial immediately
 			delay, next = 0, 0
 		}
 	}
 }
 
-// link is a connection to the active sidecar, in one term. The streams of all sessions share it.
+// link is a connection to the active sidecar for one term. It multiplexes the streams of all sessions.
 type link struct {
 	forwarder *forwarder
-	to        toward
-	number    uint64 // of all links of this process
+	peer      activePeer
+	number    uint64 // sequence number within this process
 	conn      net.Conn
-	paused    atomic.Bool   // no new requests for a moment
-	heard     atomic.Bool   // since the last tick
-	answered  atomic.Bool   // at least one request
-	wake      chan struct{} // capacity 1: there is something to write
-	done      chan struct{} // closed when it is cut
+	paused    atomic.Bool   // temporarily accepts no new requests
+	received  atomic.Bool   // a message has arrived since the last tick
+	answered  atomic.Bool   // at least one request has succeeded
+	wake      chan struct{} // capacity 1; wakes the writer
+	done      chan struct{} // closed by close
 
-	// The reader's.
+	// Owned by the reader goroutine.
 	pause time.Duration
 
-	mu      sync.Mutex
-	dead    bool
-	streams map[uint32]*stream
-	last    uint32 // the newest stream's id
-	pending int    // requests sent and not yet answered
-	// queue has no bytes of its own: frames belong to their clients' slots, which limit them, and stop reading when full.
-	// Nothing ever waits for the link.
+	mu           sync.Mutex
+	dead         bool
+	streams      map[uint32]*stream
+	lastStreamID uint32
+	pending      int // requests sent and not yet answered
+	// queue only references frames. They belong to the clients' slots, which bound their total size and stop reading
+	// when full, so enqueueing never blocks.
 	queue []outgoing
 }
 
-// stream carries the requests of a session to the active sidecar, in one activation.
+// stream carries one session's requests to the active sidecar during one term.
 type stream struct {
 	link    *link
 	session *session
 	number  uint64
 
-	calls []*call // with the peer, in order; guarded by the session's mu
+	calls []*call // in flight, in order; guarded by session.mu
 
 	// Guarded by the link's mu.
-	id      uint32 // 0: not opened yet
+	id      uint32 // 0 until opened
 	closed  bool
 	pending int
 }
@@ -218,33 +220,33 @@ type outgoing struct {
 	kind   wire.PeerKind
 	stream *stream
 	call   *call
-	trace  []byte // the call's, for the other side; without a stream, the whole message
+	trace  []byte // the call's trace context; without a stream, the whole encoded message
 }
 
-func newLink(f *forwarder, to toward, conn net.Conn) *link {
+func newLink(f *forwarder, to activePeer, conn net.Conn) *link {
 	to.link = nil
 	return &link{
-		forwarder: f, to: to, number: f.number.Add(1), conn: conn,
+		forwarder: f, peer: to, number: f.linkCount.Add(1), conn: conn,
 		wake:    make(chan struct{}, 1),
 		done:    make(chan struct{}),
 		streams: map[uint32]*stream{},
 	}
 }
 
-// run serves the link until it is cut.
+// run serves the link until it is closed.
 func (l *link) run() {
 	p := l.forwarder.proxy
 	p.metrics.Add(tracing.ForwardLinks, 1)
-	p.logger.Debug("link to the active sidecar is up", "peer", l.to.node, "term", l.to.term)
+	p.logger.Debug("link to the active sidecar is up", "peer", l.peer.node, "term", l.peer.term)
 	p.running.Add(2)
 	go l.write()
 	go l.watch()
-	l.cut(l.read())
+	l.close(l.read())
 	p.metrics.Add(tracing.ForwardLinks, -1)
 }
 
-// cut ends the link, from any goroutine. Its requests come back to their sessions.
-func (l *link) cut(why error) {
+// close closes the link and requeues its requests in their sessions. It may be called from any goroutine.
+func (l *link) close(why error) {
 	l.mu.Lock()
 	if l.dead {
 		l.mu.Unlock()
@@ -256,18 +258,18 @@ func (l *link) cut(why error) {
 	close(l.done)
 	l.mu.Unlock()
 	_ = l.conn.Close()
-	l.forwarder.setLink(l.to, l, nil) // before anything comes back and asks where to go
+	l.forwarder.setLink(l.peer, l, nil) // first, so that requeued requests do not pick this link again
 	p := l.forwarder.proxy
-	if errors.Is(why, errLinkSilent) || errors.Is(why, errLinkAnswers) || errors.Is(why, errPeerMistake) || errors.Is(why, wire.ErrMalformed) || errors.Is(why, wire.ErrShort) {
-		p.warnings.WarnOf("link ended "+l.to.node, 1, fmt.Sprintf("the link to the active sidecar %s is given up: %v; trying another", l.to.node, why))
+	if errors.Is(why, errLinkSilent) || errors.Is(why, errUnexpectedResponse) || errors.Is(why, errPeerProtocol) || errors.Is(why, wire.ErrMalformed) || errors.Is(why, wire.ErrShort) {
+		p.warnings.WarnOf("link ended "+l.peer.node, 1, fmt.Sprintf("the link to the active sidecar %s is given up: %v; trying another", l.peer.node, why))
 	}
-	p.logger.Debug("link to the active sidecar ended", "peer", l.to.node, "term", l.to.term, "streams", len(streams), "err", why)
+	p.logger.Debug("link to the active sidecar ended", "peer", l.peer.node, "term", l.peer.term, "streams", len(streams), "err", why)
 	for _, st := range streams {
-		st.session.comeBack(st)
+		st.session.requeueStream(st)
 	}
 }
 
-// post queues a whole message that belongs to no stream. It is lost with the link.
+// post queues an encoded message that belongs to no stream. The message is lost if the link closes.
 func (l *link) post(kind wire.PeerKind, message []byte) {
 	l.mu.Lock()
 	if !l.dead {
@@ -277,7 +279,7 @@ func (l *link) post(kind wire.PeerKind, message []byte) {
 	l.wakeWriter()
 }
 
-// send queues calls of a stream, in the order of calls to send. If the link has ended they come back.
+// send queues a batch of a stream's calls, preserving order. If the link is closed, they are requeued in the session.
 func (l *link) send(st *stream, batch []*call) {
 	if len(batch) == 0 {
 		return
@@ -285,12 +287,12 @@ func (l *link) send(st *stream, batch []*call) {
 	l.mu.Lock()
 	if l.dead || st.closed {
 		l.mu.Unlock()
-		st.session.comeBack(st)
+		st.session.requeueStream(st)
 		return
 	}
 	if st.id == 0 {
-		l.last++
-		st.id = l.last
+		l.lastStreamID++
+		st.id = l.lastStreamID
 		l.streams[st.id] = st
 		l.queue = append(l.queue, outgoing{kind: wire.PeerOpen, stream: st})
 	}
@@ -304,7 +306,7 @@ func (l *link) send(st *stream, batch []*call) {
 	l.wakeWriter()
 }
 
-// close ends a stream, if there is one: its answers are no longer needed. Unwritten requests are dropped.
+// close ends the stream, drops its unwritten requests and ignores further responses. st may be nil.
 func (st *stream) close() {
 	if st == nil {
 		return
@@ -335,7 +337,7 @@ func (l *link) wakeWriter() {
 	}
 }
 
-// write writes the queue, as much as has gathered.
+// write sends queued messages in batches until the link closes.
 func (l *link) write() {
 	defer l.forwarder.proxy.running.Done()
 	out := wire.AppendPeer(nil, &wire.PeerMessage{Kind: wire.PeerBegin, Process: l.forwarder.process, Number: l.number})
@@ -346,26 +348,26 @@ func (l *link) write() {
 		l.mu.Unlock()
 		for _, o := range batch {
 			out = o.append(out)
-			if len(out) >= peerWriteAt {
+			if len(out) >= peerFlushBytes {
 				if _, err := l.conn.Write(out); err != nil {
-					l.cut(err)
+					l.close(err)
 					return
 				}
 				out = out[:0]
 			}
 		}
-		if clear(batch); cap(batch) > peerKeepQueue {
+		if clear(batch); cap(batch) > peerMaxIdleQueue {
 			batch = nil
 		}
 		if len(out) > 0 {
 			if _, err := l.conn.Write(out); err != nil {
-				l.cut(err)
+				l.close(err)
 				return
 			}
-			if out = out[:0]; cap(out) > peerKeepOut {
+			if out = out[:0]; cap(out) > peerMaxIdleBuffer {
 				out = nil
 			}
-			continue // perhaps there is more
+			continue // more may have been queued
 		}
 		select {
 		case <-l.wake:
@@ -375,7 +377,7 @@ func (l *link) write() {
 	}
 }
 
-// append appends the message's bytes. What it reads of the call and its session never changes.
+// append appends the encoded message to out. It takes no lock, as the call and session fields it reads do not change.
 func (o outgoing) append(out []byte) []byte {
 	if o.stream == nil && o.trace != nil {
 		return append(out, o.trace...)
@@ -384,11 +386,11 @@ func (o outgoing) append(out []byte) []byte {
 	switch o.kind {
 	case wire.PeerOpen:
 		s := o.stream.session
-		m.Term, m.Session, m.Number = o.stream.link.to.term, s.client.Session, o.stream.number
+		m.Term, m.Session, m.Number = o.stream.link.peer.term, s.client.Session, o.stream.number
 		m.Host, m.Listener = s.client.Host, s.listener
 	case wire.PeerRequest:
 		left := o.call.timeout
-		if !o.call.heldOnly {
+		if !o.call.queuedOnly {
 			left = max(0, time.Until(o.call.deadline))
 		}
 		m.Ordinal, m.Deadline, m.Trace, m.Frame = o.call.ordinal, uint32(left.Milliseconds()), o.trace, o.call.frame
@@ -399,13 +401,14 @@ func (o outgoing) append(out []byte) []byte {
 	return wire.AppendPeer(out, &m)
 }
 
-// watch gives the link up when the other side, which owes answers, is silent for too long: a vanished host, or a stopped
-// process without a successor. Its requests are then held, and have a deadline again.
+// watch closes the link if the peer stays silent too long while requests are outstanding. That happens if its host
+// vanishes, or its process is frozen and no other sidecar takes over. The requests are then requeued and get a deadline
+// again.
 func (l *link) watch() {
 	defer l.forwarder.proxy.running.Done()
 	ticker := time.NewTicker(linkTick)
 	defer ticker.Stop()
-	for silent := 0; ; {
+	for noAck := 0; ; {
 		select {
 		case <-ticker.C:
 		case <-l.done:
@@ -413,10 +416,10 @@ func (l *link) watch() {
 		}
 		l.mu.Lock()
 		due := l.pending > 0
-		if silent++; !due || l.heard.Swap(false) {
-			silent = 0
+		if noAck++; !due || l.received.Swap(false) {
+			noAck = 0
 		}
-		ping := silent >= linkPingAfter && !l.dead
+		ping := noAck >= linkPingAfter && !l.dead
 		if ping {
 			l.queue = append(l.queue, outgoing{kind: wire.PeerPing})
 		}
@@ -424,14 +427,14 @@ func (l *link) watch() {
 		if ping {
 			l.wakeWriter()
 		}
-		if silent >= linkSilentTicks {
-			l.cut(errLinkSilent)
+		if noAck >= linkSilentTicks {
+			l.close(errLinkSilent)
 			return
 		}
 	}
 }
 
-// read takes the answers.
+// read handles the peer's messages until the link fails.
 func (l *link) read() error {
 	in := newPeerReader(l.conn, maxPeerResponse+wire.PeerOverhead)
 	for {
@@ -439,8 +442,8 @@ func (l *link) read() error {
 		if err != nil {
 			return err
 		}
-		if !l.heard.Load() {
-			l.heard.Store(true)
+		if !l.received.Load() {
+			l.received.Store(true)
 		}
 		m, err := wire.ParsePeer(message)
 		if err != nil {
@@ -460,52 +463,54 @@ func (l *link) read() error {
 		}
 		l.mu.Unlock()
 		if st == nil {
-			continue // of a client that has gone
+			continue // the client has disconnected
 		}
-		m.Frame = in.keep(m.Frame)
-		if err := l.take(st, &m); err != nil {
+		m.Frame = in.retain(m.Frame)
+		if err := l.handleResponse(st, &m); err != nil {
 			return err
 		}
 	}
 }
 
-// take takes one answer.
-func (l *link) take(st *stream, m *wire.PeerMessage) error {
+// handleResponse processes one PeerResponse.
+func (l *link) handleResponse(st *stream, m *wire.PeerMessage) error {
 	switch m.Code {
 	case wire.PeerAnswered:
 		l.pause = 0
 		if !l.answered.Load() {
 			l.answered.Store(true)
 		}
-	case wire.PeerInactive: // its activation has ended, or has yet to begin: Peers will tell
+	case wire.PeerInactive: // no longer active, or not yet; Peers reports the change
 		if !l.paused.Load() {
 			l.pause = min(max(2*l.pause, linkPauseMin), linkPauseMax)
 			l.paused.Store(true)
 			time.AfterFunc(l.pause, func() {
 				l.paused.Store(false)
-				l.forwarder.proxy.held.look()
+				l.forwarder.proxy.parked.notify()
 			})
 		}
 	case wire.PeerRefused:
 		p := l.forwarder.proxy
-		if notYetServed(m) {
-			p.warnings.WarnOf("older "+l.to.node, 1, fmt.Sprintf("the active sidecar %s has an older version and cannot answer client %s: %s; upgrade it; until then the client retries", l.to.node, st.session.client.Host, m.Frame))
+		if peerTooOld(m) {
+			p.warnings.WarnOf("older "+l.peer.node, 1, fmt.Sprintf("the active sidecar %s has an older version and cannot answer client %s: %s; upgrade it; until then the client retries", l.peer.node, st.session.client.Host, m.Frame))
 			break
 		}
-		p.warnings.WarnOf("refused "+l.to.node, mistakeLines, fmt.Sprintf("the active sidecar %s refuses a request of client %s: %s", l.to.node, st.session.client.Host, m.Frame))
+		p.warnings.WarnOf("refused "+l.peer.node, maxErrorLogLines, fmt.Sprintf("the active sidecar %s refuses a request of client %s: %s", l.peer.node, st.session.client.Host, m.Frame))
 	}
 	return st.session.receive(st, m)
 }
 
-// notYetServed says whether the active sidecar has refused a request as not the coordinator's. We know better, so its
-// version is older than ours, and clients must retry until it is upgraded: COORDINATOR_LOAD_IN_PROGRESS makes them do so
-// after a pause, for each kind of request. After COORDINATOR_NOT_AVAILABLE Java's share and streams groups look for the
-// coordinator and retry at once (AbstractHeartbeatRequestManager), forever.
-func notYetServed(m *wire.PeerMessage) bool {
+// peerTooOld reports whether the active sidecar rejected a request as not meant for the coordinator. This sidecar
+// routed it there, so the peer runs an older version, and clients must retry until it is upgraded.
+//
+// They get COORDINATOR_LOAD_IN_PROGRESS, which makes them back off for every request type. After
+// COORDINATOR_NOT_AVAILABLE, Java's share and streams groups would rediscover the coordinator and retry in a tight loop
+// (AbstractHeartbeatRequestManager).
+func peerTooOld(m *wire.PeerMessage) bool {
 	return m.Error == kerr.UnknownServerError.Code && bytes.HasSuffix(m.Frame, []byte(notForCoordinator))
 }
 
-// receive takes a peer's answer to a call, unless the stream has ended meanwhile.
+// receive applies a peer's response to its call. It ignores responses on a stream that has ended.
 func (s *session) receive(st *stream, m *wire.PeerMessage) error {
 	s.mu.Lock()
 	if s.stream != st {
@@ -515,37 +520,37 @@ func (s *session) receive(st *stream, m *wire.PeerMessage) error {
 	i, found := slices.BinarySearchFunc(st.calls, m.Ordinal, func(c *call, ordinal uint64) int { return int(int64(c.ordinal - ordinal)) })
 	if !found {
 		s.mu.Unlock()
-		return errLinkAnswers
+		return errUnexpectedResponse
 	}
 	c := st.calls[i]
-	var a answer
+	var a outcome
 	switch m.Code {
 	case wire.PeerAnswered:
 		if len(m.Frame) < 4 || binary.BigEndian.Uint32(m.Frame) != binary.BigEndian.Uint32(c.frame[4:]) {
 			s.mu.Unlock()
-			return errLinkAnswers
+			return errUnexpectedResponse
 		}
 		a.frame = m.Frame
 	case wire.PeerRefused:
 		code := m.Error
-		if notYetServed(m) {
+		if peerTooOld(m) {
 			code = kerr.CoordinatorLoadInProgress.Code
 		}
 		a.response = api.ErrorResponse(c.request, code)
 	}
 	st.calls = slices.Delete(st.calls, i, i+1)
-	s.land(c, a, a.none())
-	again := s.again()
+	s.finishAttempt(c, a, a.empty())
+	again := s.needsResend()
 	s.mu.Unlock()
 	if again {
-		s.hold()
+		s.park()
 	}
 	s.wake()
 	return nil
 }
 
-// comeBack returns the requests of a stream without a link.
-func (s *session) comeBack(st *stream) {
+// requeueStream requeues the calls of a stream whose link has closed.
+func (s *session) requeueStream(st *stream) {
 	s.mu.Lock()
 	if s.stream != st {
 		s.mu.Unlock()
@@ -553,13 +558,13 @@ func (s *session) comeBack(st *stream) {
 	}
 	s.stream = nil
 	for _, c := range st.calls {
-		s.land(c, answer{}, true)
+		s.finishAttempt(c, outcome{}, true)
 	}
 	st.calls = nil
-	again := s.again()
+	again := s.needsResend()
 	s.mu.Unlock()
 	if again {
-		s.hold()
+		s.park()
 	}
 	s.wake()
 }

@@ -620,10 +620,10 @@ func changesOfTheActive(t *testing.T, seed uint64) {
 
 // commitAll makes a client commit the offsets from 0 to n-1, several of them in flight.
 func commitAll(all *sync.WaitGroup, cl *client, partition int32, n int32) {
-	room := make(chan struct{}, 16)
+	scratch := make(chan struct{}, 16)
 	all.Go(func() {
 		for i := range n {
-			room <- struct{}{}
+			scratch <- struct{}{}
 			if _, err := cl.Write(kmsg.NewRequestFormatter().AppendRequest(nil, commitOf(partition, int64(i)), i)); err != nil {
 				return // the reader says so, too
 			}
@@ -636,7 +636,7 @@ func commitAll(all *sync.WaitGroup, cl *client, partition int32, n int32) {
 			if err := resp.ReadFrom(body[1:]); err != nil || id != i || resp.Topics[0].Partitions[0].ErrorCode != 0 {
 				cl.t.Errorf("correlation id %d, not %d, or %+v, %v", id, i, resp, err)
 			}
-			<-room
+			<-scratch
 		}
 	})
 }

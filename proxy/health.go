@@ -8,8 +8,8 @@ import (
 
 const probeInterval = 500 * time.Millisecond
 
-// health remembers upstream addresses suspected to be down. A suspect gets no requests that others can answer; it is probed
-// until it answers again, so that clients do not have to find out.
+// health tracks the upstream addresses suspected to be down. A suspect gets no requests that another broker can serve.
+// It is probed in the background, so that client requests are not used to detect its recovery.
 type health struct {
 	mu       sync.Mutex
 	suspects map[string]struct{}
@@ -28,7 +28,7 @@ func (h *health) clear(addr string) {
 	h.mu.Unlock()
 }
 
-// suspect notes that an address refused, reset or did not answer, and begins to probe it.
+// suspect marks an address that refused, reset or timed out, and starts probing it.
 func (p *Proxy) suspect(addr string, why error) {
 	if addr == "" || p.ctx.Err() != nil {
 		return
@@ -51,10 +51,10 @@ func (p *Proxy) suspect(addr string, why error) {
 	go p.probe(addr)
 }
 
-// probe asks a suspect for its versions until it answers, or is no longer needed.
+// probe sends ApiVersions to addr until it responds or leaves the cluster.
 func (p *Proxy) probe(addr string) {
 	defer p.running.Done()
-	defer p.closeMisinformed()
+	defer p.closeCachedListClients()
 	defer p.health.clear(addr)
 	for {
 		ctx, cancel := context.WithTimeout(p.ctx, dialTimeout)
@@ -67,10 +67,10 @@ func (p *Proxy) probe(addr string) {
 			p.upstream.Nudge()
 			return
 		}
-		if !p.table.wanted(addr) {
+		if !p.table.isKnownAddr(addr) {
 			return
 		}
-		p.upstream.Nudge() // until its answer omits the broker: FindCoordinator must agree with Metadata
+		p.upstream.Nudge() // until the broker drops out of the list: FindCoordinator must agree with Metadata
 		select {
 		case <-time.After(probeInterval):
 		case <-p.ctx.Done():

@@ -8,121 +8,123 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maxKept limits the bytes of frames that a connection keeps in memory until they are answered (group requests, and those
-// that may go to another broker); further ones wait in its socket.
-const maxKept = 16 << 20
+// maxRetainedBytes limits the frames that a connection keeps in memory until they are answered: group requests, and
+// requests that may be retried on another broker. Further requests wait in the socket.
+const maxRetainedBytes = 16 << 20
 
-// epoch is the origin of times within the process: reading only the monotonic clock costs half of time.Now.
+// epoch is the reference for slot times. time.Since reads only the monotonic clock, at half the cost of time.Now.
 var epoch = time.Now()
 
-// slotKind says who answers a request.
+// slotKind identifies the source of a response.
 type slotKind uint8
 
 const (
-	slotAnswered slotKind = iota // response is the answer
-	slotCalled                   // the coordinator, through call
-	slotRelayed                  // a broker, through leg
-	slotVersions                 // we do, once leg knows the upstream's versions
-	slotTopic                    // our own topic
+	slotLocal       slotKind = iota // already in slot.response
+	slotCoordinator                 // the coordinator, through slot.call
+	slotRelayed                     // a broker, through slot.upstream
+	slotVersions                    // the proxy, once the dial has fetched the upstream's versions
+	slotTopic                       // the local offsets topic
 )
 
 // slot is a request that has been read and not yet answered. It belongs to the reader until it is pushed, then to the
 // writer.
 type slot struct {
 	kind        slotKind
-	rewrite     bool // the reply holds addresses
-	repeatable  bool // asking twice is harmless, so it need not wait long for one broker
-	txn         bool // for a transaction's coordinator, and no other broker; request is still kept
+	rewrite     bool // the response contains broker addresses
+	idempotent  bool // safe to retry on another broker after a short timeout
+	txn         bool // only for the transaction coordinator, although request is kept
 	key         int16
 	version     int16
 	correlation int32
-	began       time.Duration // when it was pushed, after epoch
-	wait        time.Duration // how long the request lets the broker wait
+	start       time.Duration // time of the push, since epoch
+	wait        time.Duration // how long the request allows the broker to wait
 	response    kmsg.Response
 	call        *call
-	parts       *parts // if it concerns our own topic
-	leg         *leg
-	silent      uint32 // requests without a reply sent before it on leg
-	bytes       int    // its bytes kept in memory until it is answered
-	request     []byte // the whole frame of a request that any broker can answer, and of an AddOffsetsToTxn; else nil
+	split       *splitRequest // set if the request involves the local offsets topic
+	upstream    *upstreamConn
+	noAckBefore uint32 // upstream.noAckSent when the request was sent
+	bytes       int    // memory retained until the response is written
+	request     []byte // the whole frame, if any broker can serve it or txn is set
 	span        *tracing.Span
 }
 
-// piece is the queue's unit of growth: most clients have few requests outstanding, and there are thousands of clients.
-type piece [8]slot
+// slotChunk is the ring's unit of allocation. There may be thousands of clients, most with few outstanding requests.
+type slotChunk [8]slot
 
-// pieces is their maximum number: a power of two, and enough that one is empty when the ring reaches it again.
-const pieces = 16
+// maxChunks is the ring's length in chunks. It is a power of two, and large enough that a chunk is empty before the
+// ring wraps around to it.
+const maxChunks = 16
 
-// inflight is the queue of a connection's slots: a ring with one writer (readRequests pushes) and one reader (writeReplies
-// takes). Its size limits a client's outstanding requests (--max-inflight).
+// inflight is a connection's queue of slots: a single-producer, single-consumer ring. readRequests pushes and
+// writeResponses pops. Its size limits the client's outstanding requests (--max-inflight).
 type inflight struct {
 	size       int // at most 64
-	ring       [pieces]*piece
-	spare      atomic.Pointer[piece] // an empty one, for the next
-	head, tail atomic.Uint32         // taken, pushed
-	kept       atomic.Int64          // bytes that the slots keep
-	ended      atomic.Bool           // nothing more will be pushed
+	ring       [maxChunks]*slotChunk
+	spare      atomic.Pointer[slotChunk] // an empty chunk for reuse
+	head, tail atomic.Uint32             // slots popped and pushed so far
+	retained   atomic.Int64              // sum of slot.bytes
+	ended      atomic.Bool               // nothing more will be pushed
 
-	writerWaits atomic.Bool
-	wakeWriter  chan struct{}       // capacity 1
-	listening   atomic.Pointer[leg] // the writer, with no slot to answer, waits for bytes of this leg
-	readerWaits atomic.Bool
-	wakeReader  chan struct{} // capacity 1
+	writerWaiting atomic.Bool
+	wakeWriter    chan struct{}                // capacity 1
+	watched       atomic.Pointer[upstreamConn] // the idle writer is blocked reading this connection
+	readerWaiting atomic.Bool
+	wakeReader    chan struct{} // capacity 1
 }
 
 func (q *inflight) init(size int) {
-	q.size = min(size, (pieces-1)*len(piece{}))
+	q.size = min(size, (maxChunks-1)*len(slotChunk{}))
 	q.wakeWriter = make(chan struct{}, 1)
 	q.wakeReader = make(chan struct{}, 1)
 }
 
-// at returns a slot's place, by the number pushed before it.
-func (q *inflight) at(n uint32) (of **piece, index int) {
-	return &q.ring[n/uint32(len(piece{}))%pieces], int(n % uint32(len(piece{})))
+// at returns the location of the nth slot ever pushed.
+func (q *inflight) at(n uint32) (of **slotChunk, index int) {
+	return &q.ring[n/uint32(len(slotChunk{}))%maxChunks], int(n % uint32(len(slotChunk{})))
 }
 
 func (q *inflight) len() int { return int(q.tail.Load() - q.head.Load()) }
 
-// room says whether one more slot that keeps so many bytes fits. One frame always fits.
-func (q *inflight) room(bytes int) bool {
+// hasCapacity reports whether another slot that retains the given bytes fits. A single frame of any size fits.
+func (q *inflight) hasCapacity(bytes int) bool {
 	if q.len() == q.size {
 		return false
 	}
-	kept := q.kept.Load()
-	return bytes == 0 || kept == 0 || kept+int64(bytes) <= maxKept
+	kept := q.retained.Load()
+	return bytes == 0 || kept == 0 || kept+int64(bytes) <= maxRetainedBytes
 }
 
-// push adds a slot that has room. It does not wake the writer: that can wait until the request is sent.
+// push adds a slot; the caller has checked hasCapacity. It does not wake the writer, which can wait until the request
+// has been sent.
 func (q *inflight) push(s slot) {
 	tail := q.tail.Load()
-	s.began = time.Since(epoch)
+	s.start = time.Since(epoch)
 	if s.bytes > 0 {
-		q.kept.Add(int64(s.bytes))
+		q.retained.Add(int64(s.bytes))
 	}
 	of, index := q.at(tail)
 	if *of == nil {
 		if *of = q.spare.Swap(nil); *of == nil {
-			*of = new(piece)
+			*of = new(slotChunk)
 		}
 	}
 	(*of)[index] = s
 	q.tail.Store(tail + 1)
 }
 
-// sent wakes the writer for a slot whose request was sent on l, unless it already waits for l's bytes.
-func (q *inflight) sent(l *leg) {
-	if q.listening.Load() != l {
+// sent wakes the writer after a request was sent on l, unless the writer is already reading from l.
+func (q *inflight) sent(l *upstreamConn) {
+	if q.watched.Load() != l {
 		q.signal()
 	}
 }
 
-// signal wakes the writer if it waits for a slot, an answer or a leg.
+// signal wakes the writer if it is waiting.
 func (q *inflight) signal() {
-	if l := q.listening.Load(); l != nil {
+	if l := q.watched.Load(); l != nil {
 		l.interrupt(q)
 	}
-	if q.writerWaits.Load() && q.writerWaits.Swap(false) {
+	if q.writerWaiting.Load() && q.writerWaiting.Swap(false) {
 		select {
 		case q.wakeWriter <- struct{}{}:
 		default:
@@ -130,7 +132,7 @@ func (q *inflight) signal() {
 	}
 }
 
-// end says that nothing more will be pushed.
+// end tells the writer that nothing more will be pushed.
 func (q *inflight) end() {
 	q.ended.Store(true)
 	q.signal()
@@ -149,7 +151,7 @@ func (q *inflight) oldest() *slot {
 // hasGroupRequest reports whether a request for the coordinator is in the queue. Only the writer may call it.
 func (q *inflight) hasGroupRequest() bool {
 	for n, tail := q.head.Load(), q.tail.Load(); n != tail; n++ {
-		if of, index := q.at(n); (*of)[index].kind == slotCalled {
+		if of, index := q.at(n); (*of)[index].kind == slotCoordinator {
 			return true
 		}
 	}
@@ -163,14 +165,14 @@ func (q *inflight) pop() {
 	s := &(*of)[index]
 	s.span.End()
 	if s.bytes > 0 {
-		q.kept.Add(-int64(s.bytes))
+		q.retained.Add(-int64(s.bytes))
 	}
-	if *s = (slot{}); index == len(piece{})-1 {
+	if *s = (slot{}); index == len(slotChunk{})-1 {
 		q.spare.Store(*of)
 		*of = nil
 	}
 	q.head.Store(head + 1)
-	if q.readerWaits.Load() && q.readerWaits.Swap(false) {
+	if q.readerWaiting.Load() && q.readerWaiting.Swap(false) {
 		select {
 		case q.wakeReader <- struct{}{}:
 		default:

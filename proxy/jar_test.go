@@ -147,10 +147,10 @@ func TestJarOurVersionsAreThoseOfKafka(t *testing.T) {
 		if ours := routes[key].versions; ours != nil && key != keyApiVersions && *ours != valid {
 			t.Errorf("%s: we read %v, Kafka has %v", m.Name, *ours, valid)
 		}
-		if newest, ok := wire.MaxRewritten(key); ok && newest < valid.max {
+		if newest, ok := wire.MaxRewriteVersion(key); ok && newest < valid.max {
 			t.Errorf("%s: we can rewrite up to version %d, Kafka has %d", m.Name, newest, valid.max)
 		}
-		if v, ok := assumed[key]; ok && (v.min < valid.min || v.max > valid.max) {
+		if v, ok := assumedVersions[key]; ok && (v.min < valid.min || v.max > valid.max) {
 			t.Errorf("%s: assumed %v, Kafka has %v", m.Name, v, valid)
 		}
 	}
@@ -207,7 +207,7 @@ func TestJarNoAddressInAResponseIsForgotten(t *testing.T) {
 				since := versionRange(t, f.Versions).min
 				switch {
 				case rewritten[path]:
-					if _, ok := wire.MaxRewritten(*m.Key); !ok {
+					if _, ok := wire.MaxRewriteVersion(*m.Key); !ok {
 						t.Errorf("%s: %s is said to be rewritten, and is not", path, f.Name)
 					}
 				case notAddresses[path] != "":
@@ -337,7 +337,7 @@ func TestJarGroupRequestsAreReadAsKafkaReadsThem(t *testing.T) {
 		key := *m.Key
 		var read versions
 		switch r := routes[key]; {
-		case r.own && key != keyApiVersions: // of which we know more than this jar
+		case r.alwaysAdvertised && key != keyApiVersions: // of which we know more than this jar
 			read = versions{m.valid(t).min, r.versions.max} // the jar lacks the fields of removed versions
 		case lookedInto[key]:
 			read = m.valid(t)
@@ -384,7 +384,7 @@ func TestJarGroupRequestsAreReadAsKafkaReadsThem(t *testing.T) {
 	}
 	want := len(lookedInto) - 1
 	for _, r := range routes {
-		if r.own {
+		if r.alwaysAdvertised {
 			want++
 		}
 	}

@@ -8,28 +8,28 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// A client's own SASL login is passed to the upstream. Group requests never go there, so the upstream's rejection alone
-// would not stop them: the proxy ends the connection, as a broker does.
+// A client's own SASL login is passed through to the upstream. Group requests are served locally, so the upstream's
+// rejection alone would not stop them. The proxy therefore closes the connection, as a broker does.
 
 var errLoginFailed = errors.New("the client's login failed")
 
 func isLogin(key int16) bool { return key == keySaslHandshake || key == keySaslAuthenticate }
 
-// awaitLogin keeps the reader from the requests behind a SASL request until the upstream has accepted that one. After a
-// rejection its slot is never released, and the connection closes.
+// awaitLogin blocks the reader until the upstream has accepted the SASL request just sent. After a rejection the slot
+// is never released, and the connection closes.
 func (c *conn) awaitLogin() error {
-	c.passed = true
+	c.saslPassthrough = true
 	if !c.awaitWriter(func() bool { return c.inflight.len() == 0 }) {
 		return net.ErrClosed
 	}
 	return nil
 }
 
-// relayLogin passes on the response to a SASL request, and returns errLoginFailed if that is a rejection.
+// relayLogin relays the response to a SASL request, and returns errLoginFailed if it is a rejection.
 func (c *conn) relayLogin(s *slot, frame []byte) error {
 	code, err := wire.SASLErrorCode(s.key, s.version, frame)
 	if err != nil {
-		return unpassable(err)
+		return badResponseError(err)
 	}
 	c.append(frame)
 	if code != 0 {

@@ -11,7 +11,7 @@ import (
 
 // checkLogin accepts the mechanism PLAIN with the token "secret". Unlike Kafka it leaves the connection open after a
 // failure, so the sidecar has to act on the error code.
-var checkLogin = answer(func(req kmsg.Request) kmsg.Response {
+var checkLogin = outcome(func(req kmsg.Request) kmsg.Response {
 	resp := req.ResponseKind()
 	switch req := req.(type) {
 	case *kmsg.SASLHandshakeRequest:

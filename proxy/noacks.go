@@ -10,19 +10,19 @@ import (
 // discards it. Counting is enough to recognize one: it does not belong to the oldest slot, and such a request is unconfirmed.
 
 // unconfirmed reports whether a Produce with acks=0 was sent that the upstream is not known to have read.
-func (l *leg) unconfirmed() bool { return l.silent.Load() != l.accepted.Load() }
+func (l *upstreamConn) unconfirmed() bool { return l.noAckSent.Load() != l.noAckConfirmed.Load() }
 
 // expectsUnwanted reports whether a response may arrive that no slot is waiting for. Only the writer may call it.
-func (l *leg) expectsUnwanted() bool { return l.owed > 0 || l.unconfirmed() }
+func (l *upstreamConn) expectsUnwanted() bool { return l.abandoned > 0 || l.unconfirmed() }
 
-// discardReply reads and drops the next response, which is one that expectsUnwanted has predicted.
-func (c *conn) discardReply(l *leg, timeout time.Duration) error {
-	if err := c.needReply(l, 4, timeout); err != nil {
+// discardResponse reads and drops the next response. The caller has checked expectsUnwanted.
+func (c *conn) discardResponse(l *upstreamConn, timeout time.Duration) error {
+	if err := c.fillResponse(l, 4, timeout); err != nil {
 		return err
 	}
 	left := 4 + int(binary.BigEndian.Uint32(l.in.buffered()))
 	for left > 0 {
-		if err := c.needReply(l, 1, timeout); err != nil {
+		if err := c.fillResponse(l, 1, timeout); err != nil {
 			l.broken.Store(true) // in the middle of a frame
 			return err
 		}
@@ -30,10 +30,10 @@ func (c *conn) discardReply(l *leg, timeout time.Duration) error {
 		l.in.take(n)
 		left -= n
 	}
-	if l.owed > 0 {
-		l.owed--
+	if l.abandoned > 0 {
+		l.abandoned--
 	} else {
-		l.accepted.Add(1)
+		l.noAckConfirmed.Add(1)
 	}
 	return nil
 }
@@ -42,12 +42,12 @@ func (c *conn) discardReply(l *leg, timeout time.Duration) error {
 // lose those that wait for the dial, and a response to a closed socket resets the connection while others are in transit.
 // It returns when the upstream closes, or after endGrace.
 func (c *conn) drainUnconfirmed() {
-	l := c.silent.Load()
-	if l == nil || !l.unconfirmed() || !l.wait(c.ctx.Done()) || l.failed() {
+	l := c.noAckConn.Load()
+	if l == nil || !l.unconfirmed() || !l.awaitWritable(c.ctx.Done()) || l.failed() {
 		return
 	}
 	if conn, ok := l.conn.(interface{ CloseWrite() error }); ok && conn.CloseWrite() == nil {
-		l.readBy.exactly(time.Time{})
+		l.readDeadline.exactly(time.Time{})
 		_, _ = io.Copy(io.Discard, l.conn)
 	}
 }

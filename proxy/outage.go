@@ -16,7 +16,7 @@ import (
 
 const outagePoll = 250 * time.Millisecond // how often a waiting request checks for a broker
 
-// respondInOutage handles a repeatable request that no broker has responded to.
+// respondInOutage handles an idempotent request that no broker has responded to.
 func (c *conn) respondInOutage(s *slot, cause error) error {
 	h, err := wire.ParseRequestHeader(s.request[4:])
 	if err != nil {
@@ -24,50 +24,50 @@ func (c *conn) respondInOutage(s *slot, cause error) error {
 	}
 	req, err := wire.DecodeRequest(h, s.request[4:])
 	if err != nil {
-		return c.afterDelay(cause)
+		return c.failAfterDelay(cause)
 	}
-	cached, state := c.proxy.table.cached(req)
+	cached, state := c.proxy.table.cachedResponse(req)
 	switch state {
 	case cacheHit:
-		return c.replyCached(s, cached)
+		return c.respondCached(s, cached)
 	case cacheMiss:
 		return c.awaitUpstream(s, cached, cause)
 	}
-	return c.afterDelay(cause)
+	return c.failAfterDelay(cause)
 }
 
 // awaitUpstream parks a Metadata request until a broker responds, for at most --upstream-timeout.
 //
-// Responses are ordered, so it must make way for a group request behind it: franz-go, sarama and kafkajs share a connection.
-// They get partial, in which uncached topics have REQUEST_TIMED_OUT, or are disconnected if partial is nil. librdkafka would
-// misread that error, and has a separate connection for its group.
+// Responses are ordered, so the request must not block a group request behind it: franz-go, sarama and kafkajs use one
+// connection for both. They get partial, in which uncached topics have REQUEST_TIMED_OUT, or are disconnected if
+// partial is nil. librdkafka would misread that error, and has a separate connection for its group.
 func (c *conn) awaitUpstream(s *slot, partial kmsg.Response, cause error) error {
-	deadline := epoch.Add(s.began + c.proxy.config.UpstreamTimeout)
+	deadline := epoch.Add(s.start + c.proxy.config.UpstreamTimeout)
 	for time.Now().Before(deadline) && c.ctx.Err() == nil {
 		if c.inflight.hasGroupRequest() && !c.librdkafka.Load() {
 			if partial == nil {
 				return cause
 			}
-			return c.replyCached(s, partial)
+			return c.respondCached(s, partial)
 		}
-		if c.pollLateReply(s.leg) {
-			s.leg.owed--
+		if c.pollLateResponse(s.upstream) {
+			s.upstream.abandoned--
 			return c.relay(s)
 		}
-		if frame, err := c.askHealthy(s, ""); err == nil {
+		if frame, err := c.tryHealthyBrokers(s, ""); err == nil {
 			return c.deliver(s, frame)
 		}
 	}
 	return cause
 }
 
-// pollLateReply waits for up to outagePoll, and reports whether a response that had timed out is arriving after all.
-func (c *conn) pollLateReply(l *leg) bool {
-	if !l.up.Load() || l.broken.Load() || l.owed == 0 {
+// pollLateResponse waits for up to outagePoll, and reports whether a response that had timed out is now arriving.
+func (c *conn) pollLateResponse(l *upstreamConn) bool {
+	if !l.up.Load() || l.broken.Load() || l.abandoned == 0 {
 		c.pause(outagePoll)
 		return false
 	}
-	l.readBy.exactly(time.Now().Add(outagePoll))
+	l.readDeadline.exactly(time.Now().Add(outagePoll))
 	err := l.in.need(8)
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		l.broken.Store(true)
@@ -75,14 +75,14 @@ func (c *conn) pollLateReply(l *leg) bool {
 	return err == nil
 }
 
-// replyCached responds with what is known of the upstream.
-func (c *conn) replyCached(s *slot, cached kmsg.Response) error {
-	if s.parts == nil {
+// respondCached writes a cached response, merged with the local offsets topic if the request includes it.
+func (c *conn) respondCached(s *slot, cached kmsg.Response) error {
+	if s.split == nil {
 		c.out = wire.AppendResponse(c.out, s.correlation, cached)
 		return nil
 	}
-	if req, ok := s.parts.theirs.(*kmsg.MetadataRequest); ok && topic.ListsAll(req) {
-		c.misinform()
+	if req, ok := s.split.upstream.(*kmsg.MetadataRequest); ok && topic.ListsAll(req) {
+		c.markCachedList()
 	}
-	return c.replyOurs(s, cached)
+	return c.respondLocal(s, cached)
 }

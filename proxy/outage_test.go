@@ -39,7 +39,7 @@ func inOutage(t *testing.T, test func(*testing.T, *outage)) {
 		}
 		config.Topic = topic.New(emptyLog{}, nil, discard, new(tracing.Metrics))
 		o := &outage{t: t, network: network, config: config, broker: &fakeBroker{id: 1, conns: map[net.Conn]struct{}{}}}
-		o.broker.handle.Store(new(answer(func(req kmsg.Request) kmsg.Response {
+		o.broker.handle.Store(new(outcome(func(req kmsg.Request) kmsg.Response {
 			resp := req.ResponseKind().(*kmsg.MetadataResponse)
 			resp.Brokers = []kmsg.MetadataResponseBroker{{NodeID: 1, Host: "127.0.0.1", Port: 9001}}
 			asked := req.(*kmsg.MetadataRequest).Topics

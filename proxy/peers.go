@@ -24,89 +24,89 @@ import (
 )
 
 const (
-	peerBuffer       = 16 << 10         // read from a peer at once; larger messages get their own memory
-	peerWriteTimeout = 30 * time.Second // for a peer to take sent data
-	maxPeerMessage   = 64 << 20         // from a peer; a frame over the limit for group requests is refused alone
-	maxPeerStreams   = 1 << 18          // on one connection; each is a client's
-	maxPeerRequests  = 1 << 18          // unanswered ones of one connection
-	maxPeerBytes     = 256 << 20        // of their frames
-	maxPeerNodes     = 4096             // whose newest connection is remembered
+	peerBuffer       = 16 << 10 // read buffer size; larger messages are allocated separately
+	peerWriteTimeout = 30 * time.Second
+	maxPeerMessage   = 64 << 20  // bytes; a smaller frame above MaxGroupFrame fails only its own stream
+	maxPeerStreams   = 1 << 18   // per connection; one per client connection
+	maxPeerRequests  = 1 << 18   // outstanding requests per connection
+	maxPeerBytes     = 256 << 20 // total size of their frames
+	maxPeerNodes     = 4096      // peers whose latest connection number is remembered
 )
 
-// notForCoordinator ends the text that refuses a request which only newer sidecars forward. They recognise it by this: it
-// must not change.
+// notForCoordinator is the suffix of the rejection for a request that only newer sidecars forward. They match on this
+// text, so it must not change.
 const notForCoordinator = " is not for the coordinator"
 
 var (
 	errNewerConnection = errors.New("the peer has a newer connection")
-	errPeerMistake     = errors.New("not what a sidecar sends")
+	errPeerProtocol    = errors.New("not what a sidecar sends")
 )
 
-// peerConns are the connections by which peers forward requests. Each peer has one; a newer one ends the older, whose unread
-// requests are then not executed.
+// peerConns tracks the connections on which peers forward requests. Each peer has one. A newer connection closes the
+// older one, whose unread requests are never executed.
 type peerConns struct {
 	mu    sync.Mutex
 	all   map[*peerConn]struct{}
 	nodes map[string]peerNode
-	bytes atomic.Int64 // of all peers' frames with the coordinator, except those of a rebalance
+	bytes atomic.Int64 // size of all peers' frames at the coordinator, excluding rebalance requests
 }
 
-// peerNode is the newest connection of a peer.
+// peerNode identifies a peer's latest connection.
 type peerNode struct {
 	process [16]byte
 	number  uint64
-	conn    *peerConn // nil: it has ended
+	conn    *peerConn // nil once closed
 }
 
-// peerConn is one such connection.
+// peerConn is the receiving end of a peer's link.
 type peerConn struct {
 	proxy    *Proxy
 	conn     net.Conn
 	from     string
-	requests atomic.Int64 // unanswered
-	bytes    atomic.Int64 // of their frames
+	requests atomic.Int64 // outstanding requests
+	bytes    atomic.Int64 // total size of their frames
 
 	submit sync.Mutex // held while a request is submitted
-	ended  bool       // nothing more is; guarded by submit
+	ended  bool       // no more requests may be submitted; guarded by submit
 
-	// The reader's.
+	// Owned by the reader goroutine.
 	in       peerReader
 	streams  map[uint32]*peerStream
 	sessions map[core.Session]*peerStream
 
-	mu      sync.Mutex
-	answers []peerAnswer
-	gone    bool          // nothing more is written
-	wake    chan struct{} // capacity 1
-	done    chan struct{} // closed when the reader has ended
+	mu         sync.Mutex
+	responses  []peerResponse
+	writerDone bool
+	wake       chan struct{} // capacity 1
+	done       chan struct{} // closed when the reader has exited
 }
 
-// peerStream is a session's requests in one activation, on the executing side.
+// peerStream is the receiving end of a stream: one session's requests during one term.
 type peerStream struct {
-	id     uint32
-	term   uint64
-	number uint64
-	client core.Client
-	over   wire.PeerCode // the answer to every further request; 0: execute it. The reader's
-	closed atomic.Bool   // its answers are not needed
+	id      uint32
+	term    uint64
+	number  uint64
+	client  core.Client
+	endCode wire.PeerCode // if not 0, the response to all further requests; owned by the reader
+	closed  atomic.Bool   // its responses are discarded
 }
 
-// peerAnswer is the outcome of a request.
-type peerAnswer struct {
-	stream      *peerStream // nil: a pong
+// peerResponse is a queued message for a peer, usually the result of a request.
+type peerResponse struct {
+	stream      *peerStream // nil for a pong
 	ordinal     uint64
 	correlation int32
-	size        int // of its frame
+	size        int // of the request frame
 	code        wire.PeerCode
 	err         int16
 	text        string
 	response    kmsg.Response
 	span        *tracing.Span
-	message     []byte // a whole one, not an answer
+	message     []byte // if set, an encoded message to send as is
 }
 
-// ServePeer executes the requests that a peer forwards, and returns when its connection has ended. from is the peer's node
-// id, already checked.
+// ServePeer executes the requests that a peer forwards, until the connection closes. from is the peer's node id, which
+// the caller has verified.
 func (p *Proxy) ServePeer(conn net.Conn, from string) {
 	c := &peerConn{
 		proxy: p, conn: conn, from: from,
@@ -117,11 +117,11 @@ func (p *Proxy) ServePeer(conn net.Conn, from string) {
 		done:     make(chan struct{}),
 	}
 	defer func() { _ = conn.Close() }()
-	if !p.serving.add(c) {
+	if !p.peerConns.add(c) {
 		return
 	}
 	defer p.running.Done()
-	defer p.serving.remove(c)
+	defer p.peerConns.remove(c)
 	unpaced(conn)
 	p.metrics.Add(tracing.ForwardPeers, 1)
 	defer p.metrics.Add(tracing.ForwardPeers, -1)
@@ -129,30 +129,30 @@ func (p *Proxy) ServePeer(conn net.Conn, from string) {
 	go c.write()
 	defer close(c.done)
 	defer c.closeAfterPanic()
-	c.report(c.read())
+	c.logClose(c.read())
 }
 
 // closeAfterPanic is deferred by both goroutines. A panic closes only this connection.
 func (c *peerConn) closeAfterPanic() {
-	if broken := recover(); broken != nil {
-		c.proxy.logger.Error("a peer's connection closed after a panic", "peer", c.from, "panic", broken, "stack", string(debug.Stack()))
+	if recovered := recover(); recovered != nil {
+		c.proxy.logger.Error("a peer's connection closed after a panic", "peer", c.from, "panic", recovered, "stack", string(debug.Stack()))
 		_ = c.conn.Close()
 	}
 }
 
-// report logs why the connection ended.
-func (c *peerConn) report(err error) {
+// logClose logs why the connection closed.
+func (c *peerConn) logClose(err error) {
 	p := c.proxy
 	switch {
-	case errors.Is(err, errPeerMistake) || errors.Is(err, wire.ErrShort) || errors.Is(err, wire.ErrMalformed):
+	case errors.Is(err, errPeerProtocol) || errors.Is(err, wire.ErrShort) || errors.Is(err, wire.ErrMalformed):
 		p.metrics.Add(tracing.ForwardMistakes, 1)
-		p.warnings.WarnOf("peer "+c.from, mistakeLines, fmt.Sprintf("peer %s at %s: %v; its connection is closed", c.from, c.conn.RemoteAddr(), err))
+		p.warnings.WarnOf("peer "+c.from, maxErrorLogLines, fmt.Sprintf("peer %s at %s: %v; its connection is closed", c.from, c.conn.RemoteAddr(), err))
 	case p.ctx.Err() == nil:
 		p.logger.Debug("a peer's connection ended", "peer", c.from, "err", err)
 	}
 }
 
-// add notes a connection, unless the proxy stops.
+// add registers c. It returns false if the proxy is shutting down.
 func (s *peerConns) add(c *peerConn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -167,7 +167,7 @@ func (s *peerConns) add(c *peerConn) bool {
 	return true
 }
 
-// remove forgets the connection but not its number: one dialled earlier may arrive later.
+// remove unregisters c but remembers its number, because a connection dialed earlier may still arrive.
 func (s *peerConns) remove(c *peerConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -178,9 +178,9 @@ func (s *peerConns) remove(c *peerConn) {
 	}
 }
 
-// begin makes c the newest connection of its peer, and ends the previous one: nothing of that is submitted after begin has
-// returned.
-func (s *peerConns) begin(c *peerConn, process [16]byte, number uint64) error {
+// supersede makes c its peer's current connection and closes the previous one. Once it returns, no request from the
+// previous connection is submitted.
+func (s *peerConns) supersede(c *peerConn, process [16]byte, number uint64) error {
 	s.mu.Lock()
 	old := s.nodes[c.from]
 	if old.process == process && old.number >= number {
@@ -203,7 +203,7 @@ func (s *peerConns) begin(c *peerConn, process [16]byte, number uint64) error {
 	return nil
 }
 
-// closeAll ends every connection; the proxy stops.
+// closeAll closes all connections at shutdown.
 func (s *peerConns) closeAll() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -212,7 +212,7 @@ func (s *peerConns) closeAll() {
 	}
 }
 
-// end ends the connection from another goroutine.
+// end closes the connection from another goroutine and waits for a submit in progress.
 func (c *peerConn) end() {
 	_ = c.conn.Close()
 	c.submit.Lock()
@@ -220,7 +220,7 @@ func (c *peerConn) end() {
 	c.submit.Unlock()
 }
 
-// read takes the peer's messages until the connection ends.
+// read handles the peer's messages until the connection closes.
 func (c *peerConn) read() error {
 	message, err := c.in.next()
 	if err != nil {
@@ -231,20 +231,20 @@ func (c *peerConn) read() error {
 		return err
 	}
 	if m.Kind != wire.PeerBegin {
-		return fmt.Errorf("%w: a message of kind %d comes first", errPeerMistake, m.Kind)
+		return fmt.Errorf("%w: a message of kind %d comes first", errPeerProtocol, m.Kind)
 	}
-	if err := c.proxy.serving.begin(c, m.Process, m.Number); err != nil {
+	if err := c.proxy.peerConns.supersede(c, m.Process, m.Number); err != nil {
 		return err
 	}
 	for group, left := range c.proxy.config.Tracer.Raised() {
-		c.answer(peerAnswer{message: traceMessage(group, left)})
+		c.respond(peerResponse{message: traceMessage(group, left)})
 	}
 	for {
 		if message, err = c.in.next(); err != nil {
 			return err
 		}
 		if m, err = wire.ParsePeer(message); err == nil {
-			err = c.take(&m)
+			err = c.handle(&m)
 		}
 		if err != nil {
 			return err
@@ -252,12 +252,12 @@ func (c *peerConn) read() error {
 	}
 }
 
-func (c *peerConn) take(m *wire.PeerMessage) error {
+func (c *peerConn) handle(m *wire.PeerMessage) error {
 	switch m.Kind {
 	case wire.PeerOpen:
 		return c.open(m)
 	case wire.PeerRequest:
-		return c.request(m)
+		return c.handleRequest(m)
 	case wire.PeerClose:
 		if st := c.streams[m.Stream]; st != nil {
 			c.forget(st)
@@ -265,32 +265,32 @@ func (c *peerConn) take(m *wire.PeerMessage) error {
 	case wire.PeerGone:
 		c.proxy.coordinator.Closed(m.Session)
 	case wire.PeerPing:
-		c.answer(peerAnswer{})
+		c.respond(peerResponse{})
 	case wire.PeerTrace:
-		if d := time.Duration(m.Deadline) * time.Millisecond; c.proxy.forward.now.Load().link == nil {
+		if d := time.Duration(m.Deadline) * time.Millisecond; c.proxy.forward.active.Load().link == nil {
 			c.proxy.TraceGroup(m.Group, d)
-		} else { // we are not active: it would loop
+		} else { // not the active sidecar: passing it on could loop
 			c.proxy.config.Tracer.Raise(m.Group, d)
 		}
 	case wire.PeerBegin:
-		return fmt.Errorf("%w: a second beginning", errPeerMistake)
+		return fmt.Errorf("%w: a second beginning", errPeerProtocol)
 	}
 	return nil
 }
 
-// open starts a stream, which ends the session's older one.
+// open starts a stream and ends the session's previous one.
 func (c *peerConn) open(m *wire.PeerMessage) error {
 	if m.Stream == 0 || c.streams[m.Stream] != nil {
-		return fmt.Errorf("%w: stream %d is opened twice", errPeerMistake, m.Stream)
+		return fmt.Errorf("%w: stream %d is opened twice", errPeerProtocol, m.Stream)
 	}
 	if len(c.streams) >= maxPeerStreams {
-		return fmt.Errorf("%w: more than %d streams", errPeerMistake, maxPeerStreams)
+		return fmt.Errorf("%w: more than %d streams", errPeerProtocol, maxPeerStreams)
 	}
 	st := &peerStream{id: m.Stream, term: m.Term, number: m.Number}
 	st.client.Host, st.client.Session, st.client.Via = m.Host, m.Session, c.from
 	if old := c.sessions[m.Session]; old != nil {
 		if old.number >= m.Number {
-			return fmt.Errorf("%w: stream number %d of a session after %d", errPeerMistake, m.Number, old.number)
+			return fmt.Errorf("%w: stream number %d of a session after %d", errPeerProtocol, m.Number, old.number)
 		}
 		c.forget(old)
 	}
@@ -298,7 +298,7 @@ func (c *peerConn) open(m *wire.PeerMessage) error {
 	return nil
 }
 
-// forget ends a stream: its answers are not sent.
+// forget ends a stream and discards its pending responses.
 func (c *peerConn) forget(st *peerStream) {
 	st.closed.Store(true)
 	delete(c.streams, st.id)
@@ -307,35 +307,35 @@ func (c *peerConn) forget(st *peerStream) {
 	}
 }
 
-// request gives a client's frame to the coordinator, or says why not.
-func (c *peerConn) request(m *wire.PeerMessage) error {
+// handleRequest submits a forwarded request to the coordinator, or queues a rejection.
+func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 	p := c.proxy
 	st := c.streams[m.Stream]
 	if st == nil {
-		return fmt.Errorf("%w: a request on stream %d, which is not open", errPeerMistake, m.Stream)
+		return fmt.Errorf("%w: a request on stream %d, which is not open", errPeerProtocol, m.Stream)
 	}
 	p.metrics.Add(tracing.PeerRequests, 1)
-	a := peerAnswer{stream: st, ordinal: m.Ordinal}
-	if status := p.coordinator.Status(); st.over == 0 && (!status.Active || status.Term != st.term) {
-		// Permanently, even if that activation is about to begin: later requests would overtake this one.
-		st.over = wire.PeerInactive
+	a := peerResponse{stream: st, ordinal: m.Ordinal}
+	if status := p.coordinator.Status(); st.endCode == 0 && (!status.Active || status.Term != st.term) {
+		// This is final even if that term is about to start, or later requests would overtake this one.
+		st.endCode = wire.PeerInactive
 	}
-	if st.over != 0 {
-		a.code = st.over
-		c.answer(a)
+	if st.endCode != 0 {
+		a.code = st.endCode
+		c.respond(a)
 		return nil
 	}
 	if c.requests.Load() >= maxPeerRequests || c.bytes.Load() >= maxPeerBytes {
 		a.code, a.err, a.text = wire.PeerRefused, kerr.CoordinatorNotAvailable.Code, "too many requests of this peer are unanswered"
-		c.answer(a)
+		c.respond(a)
 		return nil
 	}
-	frame := c.in.keep(m.Frame)
+	frame := c.in.retain(m.Frame)
 	h, r, req, err := p.decodeForwarded(frame)
 	if err != nil {
-		st.over = wire.PeerStreamEnd
+		st.endCode = wire.PeerStreamEnd
 		a.code, a.err, a.text = wire.PeerRefused, kerr.UnknownServerError.Code, err.Error()
-		c.answer(a)
+		c.respond(a)
 		return nil
 	}
 	if h.ClientID == nil {
@@ -344,10 +344,10 @@ func (c *peerConn) request(m *wire.PeerMessage) error {
 		st.client.ID = *h.ClientID
 	}
 	counted := int64(0)
-	if !r.rebalance { // parked joins must not keep out the commits that their members wait for
-		if most := p.admission.most; most > 0 && p.serving.bytes.Load() >= 2*most {
+	if !r.rebalance { // parked joins must not block the commits that their members wait for
+		if limit := p.admission.limit; limit > 0 && p.peerConns.bytes.Load() >= 2*limit {
 			a.code, a.err, a.text = wire.PeerRefused, api.TimeoutCode(req), "the active sidecar has no memory for more requests now"
-			c.answer(a)
+			c.respond(a)
 			return nil
 		}
 		counted = int64(len(frame))
@@ -359,31 +359,31 @@ func (c *peerConn) request(m *wire.PeerMessage) error {
 	client.Ordinal = m.Ordinal
 	c.requests.Add(1)
 	c.bytes.Add(int64(a.size))
-	p.serving.bytes.Add(counted)
+	p.peerConns.bytes.Add(counted)
 	submitted := &coordinator.Request{Body: req, Client: client, Term: st.term, Span: a.span, Done: func(response kmsg.Response, err error) {
-		p.serving.bytes.Add(-counted)
+		p.peerConns.bytes.Add(-counted)
 		if a.response = response; err != nil {
 			a.code = wire.PeerInactive
 			a.span.Fail("not_active")
 		}
-		c.answer(a)
+		c.respond(a)
 	}}
 	c.submit.Lock()
 	defer c.submit.Unlock()
 	if c.ended {
-		p.serving.bytes.Add(-counted)
+		p.peerConns.bytes.Add(-counted)
 		return errNewerConnection
 	}
 	p.submit(submitted)
 	return nil
 }
 
-// decodeForwarded reads a client's frame like the sidecar that forwarded it.
+// decodeForwarded routes and decodes a forwarded frame, with the same checks as for a client's.
 func (p *Proxy) decodeForwarded(frame []byte) (h wire.RequestHeader, r *route, req kmsg.Request, err error) {
-	defer func() { // otherwise it would be sent again, and end the next connection
-		if broken := recover(); broken != nil {
-			p.logger.Error("a forwarded request was not read", "api", kmsg.NameForKey(h.APIKey), "panic", broken, "stack", string(debug.Stack()))
-			err = fmt.Errorf("%s version %d: %v", kmsg.NameForKey(h.APIKey), h.APIVersion, broken)
+	defer func() { // an unrecovered panic would recur on every resend and close each new connection
+		if recovered := recover(); recovered != nil {
+			p.logger.Error("a forwarded request was not read", "api", kmsg.NameForKey(h.APIKey), "panic", recovered, "stack", string(debug.Stack()))
+			err = fmt.Errorf("%s version %d: %v", kmsg.NameForKey(h.APIKey), h.APIVersion, recovered)
 		}
 	}()
 	if len(frame) > int(p.config.MaxGroupFrame) {
@@ -393,22 +393,22 @@ func (p *Proxy) decodeForwarded(frame []byte) (h wire.RequestHeader, r *route, r
 	if err != nil {
 		return h, r, nil, fmt.Errorf("an unreadable request header: %w", err)
 	}
-	if r = p.fromPeer(h, frame); r.action != coordinate || !served(h.APIKey, h.APIVersion) {
+	if r = p.routeForwarded(h, frame); r.action != coordinate || !served(h.APIKey, h.APIVersion) {
 		return h, r, nil, fmt.Errorf("%s version %d%s", kmsg.NameForKey(h.APIKey), h.APIVersion, notForCoordinator)
 	}
 	req, err = wire.DecodeRequest(h, frame)
 	return h, r, req, err
 }
 
-// answer queues an answer. It is called by the coordinator's loop, among others, and never blocks.
-func (c *peerConn) answer(a peerAnswer) {
+// respond queues a message for the peer. It never blocks, because the coordinator's loop calls it.
+func (c *peerConn) respond(a peerResponse) {
 	c.mu.Lock()
-	if c.gone {
+	if c.writerDone {
 		c.mu.Unlock()
 		a.span.End()
 		return
 	}
-	c.answers = append(c.answers, a)
+	c.responses = append(c.responses, a)
 	c.mu.Unlock()
 	select {
 	case c.wake <- struct{}{}:
@@ -416,49 +416,49 @@ func (c *peerConn) answer(a peerAnswer) {
 	}
 }
 
-// abandon ends the spans of unwritten answers, of a batch and of later ones.
-func (c *peerConn) abandon(batch []peerAnswer) {
+// abandon ends the spans of batch and of all queued responses, and makes respond drop later ones.
+func (c *peerConn) abandon(batch []peerResponse) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.gone = true
-	for _, a := range slices.Concat(batch, c.answers) {
+	c.writerDone = true
+	for _, a := range slices.Concat(batch, c.responses) {
 		a.span.End()
 	}
-	c.answers = nil
+	c.responses = nil
 }
 
-// write writes the answers, as many as have gathered.
+// write sends queued responses in batches until the connection closes.
 func (c *peerConn) write() {
 	defer c.proxy.running.Done()
 	defer func() { _ = c.conn.Close() }()
-	var batch []peerAnswer
+	var batch []peerResponse
 	defer func() { c.abandon(batch) }()
 	defer c.closeAfterPanic()
 	var out []byte
 	for {
 		c.mu.Lock()
-		batch, c.answers = c.answers, batch[:0]
+		batch, c.responses = c.responses, batch[:0]
 		c.mu.Unlock()
 		for i := range batch {
 			out = c.append(out, &batch[i])
-			if len(out) >= peerWriteAt {
+			if len(out) >= peerFlushBytes {
 				if !c.flush(out) {
 					return
 				}
 				out = out[:0]
 			}
 		}
-		if clear(batch); cap(batch) > peerKeepQueue {
+		if clear(batch); cap(batch) > peerMaxIdleQueue {
 			batch = nil
 		}
 		if len(out) > 0 {
 			if !c.flush(out) {
 				return
 			}
-			if out = out[:0]; cap(out) > peerKeepOut {
+			if out = out[:0]; cap(out) > peerMaxIdleBuffer {
 				out = nil
 			}
-			continue // perhaps more has come
+			continue // more may have been queued
 		}
 		select {
 		case <-c.wake:
@@ -474,8 +474,8 @@ func (c *peerConn) flush(out []byte) bool {
 	return err == nil
 }
 
-// append appends an answer's bytes, if it is still needed.
-func (c *peerConn) append(out []byte, a *peerAnswer) []byte {
+// append appends the encoded response to out, unless its stream is closed.
+func (c *peerConn) append(out []byte, a *peerResponse) []byte {
 	if a.message != nil {
 		return append(out, a.message...)
 	}
@@ -506,46 +506,46 @@ func (c *peerConn) append(out []byte, a *peerAnswer) []byte {
 	return wire.EndPeer(out, start)
 }
 
-// peerReader reads messages of a connection between sidecars.
+// peerReader reads length-prefixed messages from a connection between sidecars.
 type peerReader struct {
-	buf   *bufio.Reader
-	limit int  // bytes of a message
-	held  int  // bytes of the buffer that are the newest message's
-	own   bool // it has its own memory
+	buf       *bufio.Reader
+	limit     int  // maximum message size
+	consumed  int  // buffered bytes that belong to the latest message
+	allocated bool // the latest message is not in the buffer
 }
 
 func newPeerReader(conn net.Conn, limit int) peerReader {
 	return peerReader{buf: bufio.NewReaderSize(conn, peerBuffer), limit: limit}
 }
 
-// next returns a message without its length. It is valid until the next call; see keep.
+// next returns the next message without its length prefix. The slice is valid until the next call; see retain.
 func (r *peerReader) next() ([]byte, error) {
-	_, _ = r.buf.Discard(r.held)
-	r.held, r.own = 0, false
+	_, _ = r.buf.Discard(r.consumed)
+	r.consumed, r.allocated = 0, false
 	head, err := r.buf.Peek(4)
 	if err != nil {
 		return nil, err
 	}
 	size := int64(binary.BigEndian.Uint32(head))
 	if size < 5 || size > int64(r.limit) {
-		return nil, fmt.Errorf("%w: a message of %d bytes, more than %d", errPeerMistake, size, r.limit)
+		return nil, fmt.Errorf("%w: a message of %d bytes, more than %d", errPeerProtocol, size, r.limit)
 	}
 	if n := 4 + int(size); n <= peerBuffer {
 		message, err := r.buf.Peek(n)
 		if err != nil {
 			return nil, err
 		}
-		r.held = n
+		r.consumed = n
 		return message[4:], nil
 	}
 	_, _ = r.buf.Discard(4)
-	r.own = true
+	r.allocated = true
 	return upstream.ReadBytes(r.buf, size)
 }
 
-// keep makes part of the newest message outlive it.
-func (r *peerReader) keep(part []byte) []byte {
-	if r.own {
+// retain returns part of the latest message in memory that stays valid, copying it if necessary.
+func (r *peerReader) retain(part []byte) []byte {
+	if r.allocated {
 		return part
 	}
 	return bytes.Clone(part)

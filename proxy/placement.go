@@ -4,15 +4,17 @@ import (
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// coordinatorOf returns the node that we name as a group's coordinator: by rendezvous hashing of the group's partition of
-// __consumer_offsets over the brokers, so that one that comes or goes moves only the groups of its own partitions. Any node
-// would do, as every listener serves every group; but all answers must agree, since franz-go looks the id up in Metadata and
-// librdkafka overwrites its broker table with the address. Not ok if there is no broker.
+// coordinatorOf returns the node advertised as a group's coordinator, or false if there are no nodes. It uses
+// rendezvous hashing on the group's __consumer_offsets partition, so adding or removing a broker moves only the groups
+// of that broker's partitions.
+//
+// Every listener serves every group, so any node would work, but all responses must agree: franz-go looks the id up in
+// Metadata, and librdkafka overwrites its broker table with the address.
 func coordinatorOf(groupID string, nodes []int32) (node int32, ok bool) {
 	return leaderOf(core.PartitionOf(groupID), nodes)
 }
 
-// leaderOf returns the node that we name as the leader of a partition of __consumer_offsets.
+// leaderOf returns the node advertised as the leader of a __consumer_offsets partition.
 func leaderOf(partition int32, nodes []int32) (node int32, ok bool) {
 	var best uint64
 	for _, n := range nodes {
@@ -23,7 +25,7 @@ func leaderOf(partition int32, nodes []int32) (node int32, ok bool) {
 	return node, ok
 }
 
-// Node returns the broker that clients see as a group's coordinator; -1 while none is known.
+// Node returns the broker that clients see as a group's coordinator, or -1 if no broker is known.
 func (p *Proxy) Node(group string) int32 {
 	node, ok := coordinatorOf(group, p.table.nodes())
 	if !ok {
@@ -32,8 +34,8 @@ func (p *Proxy) Node(group string) int32 {
 	return node
 }
 
-// weight mixes partition and node id (the finalizer of splitmix64, twice). It must never change: sidecars of different
-// versions have to agree.
+// weight returns the rendezvous hash of a partition and a node (the splitmix64 finalizer, applied twice). It must never
+// change, because sidecars of different versions have to agree.
 func weight(partition, node int32) uint64 {
 	return mix(mix(uint64(uint32(partition))) ^ uint64(uint32(node)))
 }

@@ -7,21 +7,22 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The consumer protocol (KIP-848) is shown only where it can be served for good: a client that has seen it dies of UNSUPPORTED_VERSION.
+// The consumer protocol (KIP-848) is advertised only if it can be served from then on: once a client has chosen it,
+// UNSUPPORTED_VERSION is fatal.
 
-// consumerFeature is Kafka's feature for that protocol. It is hidden with it.
+// consumerFeature is the Kafka feature flag of the consumer protocol. It is hidden whenever the protocol is.
 const consumerFeature = "group.version"
 
 const noTopicIDsHint = "set group.protocol=classic, or, if the upstream requires a login, give the sidecar one with --upstream-config"
 
-// maxLookedUp limits the topics that lookUpSubscription requests. One that exists is enough.
-const maxLookedUp = 100
+// maxLookupTopics limits the topics that lookUpSubscription requests. One that exists is enough.
+const maxLookupTopics = 100
 
-func isOfConsumerProtocol(key int16) bool {
+func isConsumerProtocolKey(key int16) bool {
 	return key == keyConsumerHeartbeat || key == keyConsumerDescribe
 }
 
-// servesConsumers says whether the protocol is served now. It needs topic ids.
+// servesConsumers reports whether the consumer protocol is currently served. It requires topic ids.
 func (p *Proxy) servesConsumers(topicIDs bool) bool {
 	return topicIDs && p.config.ConsumerProtocol != nil && p.config.ConsumerProtocol()
 }
@@ -32,20 +33,20 @@ func isLibrdkafka(req *kmsg.ApiVersionsRequest) bool {
 	return strings.Contains(name, "rdkafka") || strings.HasPrefix(name, "confluent-kafka")
 }
 
-// known gives the basis of the connection's ApiVersions answers.
-func (c *conn) known() known {
-	k := c.proxy.table.known(c.listener.node)
+// versionInfo returns the input for this connection's ApiVersions responses.
+func (c *conn) versionInfo() versionInfo {
+	k := c.proxy.table.versionInfo(c.listener.node)
 	if k.consumers = c.proxy.servesConsumers(k.topicIDs); k.consumers {
 		c.sawConsumers.Store(true)
 	}
 	// Clients learn topic ids with their own login. Ours may be missing, and then we could not resolve them.
 	k.topicIDs = k.topicIDs && len(c.proxy.upstream.Brokers().Brokers) > 0
 	// franz-go chooses the protocol on its first connection, and falls back only if another one rejects it instead of hiding it.
-	k.showRejected = c.proxy.departures.sawConsumers(c.attendance.key, k.consumers) && c.proxy.upstream.LacksTopicIDs()
+	k.advertiseHeartbeat = c.proxy.departures.sawConsumers(c.presence.key, k.consumers) && c.proxy.upstream.LacksTopicIDs()
 	return k
 }
 
-// sawConsumers records whether a connected client is shown the protocol now, and reports whether it ever was.
+// sawConsumers records whether the protocol is being advertised to a connected client, and reports whether it ever was.
 func (d *departures) sawConsumers(client clientKey, now bool) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -57,13 +58,15 @@ func (d *departures) sawConsumers(client clientKey, now bool) bool {
 	return conns.sawConsumers
 }
 
-// mayUse says whether a request for the coordinator is served. A client that was shown the protocol keeps it.
+// mayUse reports whether the client may use an API key. Once the consumer protocol has been advertised on a connection,
+// it stays available there.
 func (c *conn) mayUse(key int16) bool {
-	return !isOfConsumerProtocol(key) || c.sawConsumers.Load() || c.known().consumers
+	return !isConsumerProtocolKey(key) || c.sawConsumers.Load() || c.versionInfo().consumers
 }
 
-// explainHidden logs why a consumer was refused: its own error names no cause. Tools ask for descriptions in any case.
-func (c *conn) explainHidden(key int16) {
+// logHiddenProtocol logs why a consumer was rejected, because the client's own error gives no cause.
+// ConsumerGroupDescribe is not logged, since tools send it regardless.
+func (c *conn) logHiddenProtocol(key int16) {
 	if key == keyConsumerHeartbeat {
 		c.proxy.warnings.Warnf("a consumer with group.protocol=consumer was refused: --group-protocols hides that protocol, " +
 			"another sidecar is too old for it ('offset-sidecar members'), or the sidecar gets no topic ids from the upstream; " + noTopicIDsHint)
@@ -78,14 +81,15 @@ func (c *conn) lookUpSubscription(req kmsg.Request) {
 		return
 	}
 	names := beat.SubscribedTopicNames
-	if len(names) > 0 && c.refresh(names[:min(len(names), maxLookedUp)], nil) != nil {
+	if len(names) > 0 && c.refresh(names[:min(len(names), maxLookupTopics)], nil) != nil {
 		c.proxy.lookUpFailed.Store(true)
 	}
 }
 
-// rejectWithoutTopicIDs turns a ConsumerGroupHeartbeat into a leave that ends in UNSUPPORTED_VERSION, once the upstream is known
-// to lack topic ids. Its client was shown the protocol before that, and would never be assigned a partition. It runs on the active
-// sidecar, which describes every subscribed topic. The leave frees the group for classic members.
+// rejectWithoutTopicIDs turns a ConsumerGroupHeartbeat into a leave that ends in UNSUPPORTED_VERSION, once the upstream
+// is known to lack topic ids. The client chose the protocol before that was known, and would never be assigned a
+// partition. It runs on the active sidecar, which describes every subscribed topic. The leave frees the group for
+// classic members.
 func (p *Proxy) rejectWithoutTopicIDs(r *coordinator.Request) {
 	beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest)
 	if !ok || beat.MemberEpoch < 0 || !p.upstream.LacksTopicIDs() {

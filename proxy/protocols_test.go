@@ -36,11 +36,11 @@ func TestAConnectionThatWasShownTheConsumerProtocolKeepsIt(t *testing.T) {
 	conf := config(b.addr())
 	conf.ConsumerProtocol = served.Load
 	s := start(t, conf, func(s *side) { s.brokers.set(b.broker()) })
-	early, silent := dial(t, s.Addr().String()), dial(t, s.Addr().String())
+	early, noAck := dial(t, s.Addr().String()), dial(t, s.Addr().String())
 	if early.seesConsumerProtocol("kgo") || early.usesConsumerProtocol() {
 		t.Error("it is there too early")
 	}
-	if !silent.seesConsumerProtocol("librdkafka") || silent.usesConsumerProtocol() {
+	if !noAck.seesConsumerProtocol("librdkafka") || noAck.usesConsumerProtocol() {
 		t.Error("librdkafka is not shown it, or not refused")
 	}
 	if !strings.Contains(s.logs.String(), "--group-protocols") {
@@ -48,7 +48,7 @@ func TestAConnectionThatWasShownTheConsumerProtocolKeepsIt(t *testing.T) {
 	}
 	served.Store(true)
 	shown := dial(t, s.Addr().String())
-	if !shown.seesConsumerProtocol("kgo") || !silent.usesConsumerProtocol() {
+	if !shown.seesConsumerProtocol("kgo") || !noAck.usesConsumerProtocol() {
 		t.Error("it is not served")
 	}
 	served.Store(false)

@@ -20,42 +20,42 @@ import (
 
 const (
 	loopback = "127.0.0.1"
-	// A session's record has a bit for each of 64 requests, so no connection may have more outstanding.
-	mostInflight = 64
+	// A session's deduplication record has one bit for each of 64 requests, so no more may be outstanding.
+	maxInflightLimit = 64
 
 	acceptBackoffMin = 5 * time.Millisecond
 	acceptBackoffMax = time.Second
 
-	failureDelayMin = 250 * time.Millisecond // before a client is closed whose broker could not be dialled
+	failureDelayMin = 250 * time.Millisecond // delay before disconnecting a client whose broker is unreachable
 	failureDelayMax = 2 * time.Second
 
-	mistakeLines = 50 // warnings about one kind of mistake per client host in ten seconds
+	maxErrorLogLines = 50 // warnings per kind of protocol error and client host in 10s
 )
 
-// Config of a Proxy. Every field must be set, unless it says otherwise.
+// Config configures a Proxy. Fields are required unless noted otherwise.
 type Config struct {
 	Listen          string          // bootstrap listener, HOST:PORT; port 0 makes every listener ephemeral
-	AdvertiseHost   string          // the host for clients; may be empty if Listen is on loopback
+	AdvertiseHost   string          // host advertised to clients; optional if Listen is on loopback
 	Upstream        []string        // the upstream's bootstrap servers, HOST:PORT
-	MaxFrame        int32           // bytes of a request, and of a reply that must be read
-	MaxGroupFrame   int32           // bytes of a group or offset request
-	MaxDecoded      int64           // bytes of all clients' group request frames decoded at a time; 0: no limit
-	MaxInflight     int             // requests of a connection read but not answered, at most 64
-	MaxConnections  int             // client connections
-	UpstreamTimeout time.Duration   // without progress from the upstream, beyond the request's own wait
-	CommitTimeout   time.Duration   // a write of the coordinator is answered within this time
-	Node            string          // this sidecar's id among its peers; "" without any
-	Host            string          // its host for peers: clients on loopback are shown there; "" leaves them as they are
-	Topic           *topic.Topic    // nil: clients see the upstream's __consumer_offsets
-	Tracer          *tracing.Tracer // nil: nothing is traced
-	RecordLinks     bool            // with it: commits are linked to the traces of the records fetched here
-	// ConsumerProtocol says whether KIP-848 is to be served now; nil: never.
+	MaxFrame        int32           // size limit of a request, and of a response that must be buffered
+	MaxGroupFrame   int32           // size limit of a group or offset request
+	MaxDecoded      int64           // group request bytes decoded at a time across all clients; 0 means no limit
+	MaxInflight     int             // outstanding requests per connection, at most 64
+	MaxConnections  int             // limit on client connections
+	UpstreamTimeout time.Duration   // longest time without upstream progress, on top of the request's own wait
+	CommitTimeout   time.Duration   // deadline for the response to a coordinator write
+	Node            string          // this sidecar's node id; "" if it has no peers
+	Host            string          // optional host reported for loopback clients: the one that peers use
+	Topic           *topic.Topic    // if nil, clients see the upstream's __consumer_offsets
+	Tracer          *tracing.Tracer // nil disables tracing
+	RecordLinks     bool            // link commit spans to the traces of fetched records; requires Tracer
+	// ConsumerProtocol reports whether KIP-848 may currently be served. If it is nil, the protocol is never served.
 	ConsumerProtocol func() bool
 	Logger           *slog.Logger
-	Listener         func(network, addr string) (net.Listener, error) // nil: net.Listen
-	Dial             upstream.DialFunc                                // nil: a net.Dialer's
-	// Authenticate logs in on a new connection to a broker, and returns when that expires, the zero time: never. nil:
-	// brokers require no login.
+	Listener         func(network, addr string) (net.Listener, error) // defaults to net.Listen
+	Dial             upstream.DialFunc                                // defaults to net.Dialer.DialContext
+	// Authenticate logs in on a new broker connection. It returns when the SASL session expires, or the zero time for
+	// never. It is nil if the brokers require no login.
 	Authenticate func(ctx context.Context, conn net.Conn, addr string) (until time.Time, err error)
 }
 
@@ -63,24 +63,24 @@ type Config struct {
 type Coordinator interface {
 	Submit(*coordinator.Request)
 	Status() coordinator.Status
-	// Closed says that the client of a member's session has gone.
+	// Closed notifies the coordinator that the client of a member's session has exited.
 	Closed(core.Session)
-	// Transacts says whether a client may commit offsets of a group in transactions.
+	// Transacts reports whether a client may commit a group's offsets in transactions.
 	Transacts(id string, by core.Client) bool
-	// TransactionDenied reports that the upstream refuses that, with the error code of its reply to AddOffsetsToTxn.
+	// TransactionDenied notifies the coordinator that the upstream rejected the client's AddOffsetsToTxn with code.
 	TransactionDenied(id string, by core.Client, transactionalID string, code int16)
 }
 
-// Peers are the other sidecars (replicate.Node).
+// Peers provides access to the other sidecars (replicate.Node).
 type Peers interface {
-	// Active returns the node whose coordinator answers, as far as known, perhaps ours; "": none. The higher term counts.
-	// Changed is closed when this no longer holds.
+	// Active returns the sidecar believed to be active, which may be this one, or "" if there is none. If this
+	// disagrees with the local coordinator, the higher term wins. changed is closed when the result becomes stale.
 	Active() (term uint64, node string, changed <-chan struct{})
 	// Dial opens a connection for forwarded requests to a peer's ServePeer.
 	Dial(ctx context.Context, node string) (net.Conn, error)
 }
 
-// Upstream knows the upstream's brokers and topics (upstream.Client).
+// Upstream provides the upstream cluster's broker and topic metadata (upstream.Client).
 type Upstream interface {
 	Brokers() upstream.Brokers
 	OnBrokers(func(upstream.Brokers))
@@ -98,43 +98,43 @@ type Proxy struct {
 	coordinator Coordinator
 	upstream    Upstream
 	store       Store
-	peers       Peers // nil: alone
+	peers       Peers // nil for a standalone sidecar
 	metrics     *tracing.Metrics
 	logger      *slog.Logger
 	warnings    tracing.Warnings
 
 	listenHost    string
 	advertiseHost string
-	basePort      int // of the bootstrap listener; 0 if ports are ephemeral
+	basePort      int // port of the bootstrap listener; 0 if ports are ephemeral
 
 	ctx        context.Context
 	cancel     context.CancelFunc
-	running    sync.WaitGroup // every goroutine
+	running    sync.WaitGroup // counts all goroutines
 	bootstrap  *listener
-	table      table
+	table      brokerTable
 	health     health
-	held       heldSessions
+	parked     parkedSessions
 	forward    forwarder
-	serving    peerConns
+	peerConns  peerConns
 	mover      mover
 	admission  admission
 	departures departures
-	records    *recordTraces // nil: records are not examined
-	keeper     chan struct{} // capacity 1: there is something to bind again
+	records    *recordTraces // nil unless RecordLinks is in effect
+	rebind     chan struct{} // capacity 1; a bind has failed and must be retried
 
-	misinformed  atomic.Bool // some client is (topiclist.go)
-	lookUpFailed atomic.Bool // lookUpSubscription has failed, and must not delay further joins during an outage
+	servedCachedList atomic.Bool // some client has gotCachedList set (topiclist.go)
+	lookUpFailed     atomic.Bool // lookUpSubscription has failed, and must not delay further joins during an outage
 
-	mu    sync.Mutex
-	conns map[*conn]struct{}
-	left  chan struct{} // capacity 1: a client has gone
+	mu         sync.Mutex
+	conns      map[*conn]struct{}
+	connClosed chan struct{} // capacity 1; wakes drain
 }
 
-// listener accepts the connections meant for one broker, or for none (anyNode).
+// listener accepts client connections for one broker, or for bootstrapping if node is anyNode.
 type listener struct {
 	node     int32
 	lns      []net.Listener
-	failures atomic.Int32 // dials failed in a row
+	failures atomic.Int32 // consecutive failed dials
 }
 
 func (l *listener) close() {
@@ -143,7 +143,8 @@ func (l *listener) close() {
 	}
 }
 
-// New makes a Proxy; Start binds its listeners. Without peers (nil) group requests go only to our own coordinator.
+// New returns a Proxy. Call Start to bind its listeners. If peers is nil, group requests go only to the local
+// coordinator.
 func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, metrics *tracing.Metrics) *Proxy {
 	if config.Listener == nil {
 		config.Listener = net.Listen
@@ -151,35 +152,35 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 	if config.Dial == nil {
 		config.Dial = new(net.Dialer).DialContext
 	}
-	config.MaxInflight = min(max(config.MaxInflight, 1), mostInflight)
+	config.MaxInflight = min(max(config.MaxInflight, 1), maxInflightLimit)
 	p := &Proxy{
 		config: config, coordinator: c, upstream: u, store: store, peers: peers, metrics: metrics, logger: config.Logger,
-		warnings: tracing.Warnings{Logger: config.Logger},
-		conns:    map[*conn]struct{}{},
-		left:     make(chan struct{}, 1),
-		keeper:   make(chan struct{}, 1),
-		mover:    mover{splices: make(chan struct{}, maxSplices), metrics: metrics},
+		warnings:   tracing.Warnings{Logger: config.Logger},
+		conns:      map[*conn]struct{}{},
+		connClosed: make(chan struct{}, 1),
+		rebind:     make(chan struct{}, 1),
+		mover:      mover{splices: make(chan struct{}, maxSplices), metrics: metrics},
 	}
-	p.admission.most = config.MaxDecoded
+	p.admission.limit = config.MaxDecoded
 	if config.Tracer != nil && config.RecordLinks {
 		p.records = &recordTraces{tracer: config.Tracer}
 	}
-	p.held.added = make(chan struct{}, 1)
+	p.parked.wake = make(chan struct{}, 1)
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.table.init(p)
 	p.forward.init(p)
 	return p
 }
 
-// Start binds the bootstrap listener and those of brokers known from an earlier run, and serves. Listeners of other brokers
-// follow as they become known.
+// Start binds the bootstrap listener and the listeners of brokers known from the previous run, and starts serving.
+// Other brokers get listeners as they are discovered.
 func (p *Proxy) Start() error {
 	host, port, advertised, err := ReadListen(p.config.Listen, p.config.AdvertiseHost)
 	if err != nil {
 		return err
 	}
 	p.listenHost, p.advertiseHost, p.basePort = host, advertised, port
-	if err := p.refuseLoop(); err != nil {
+	if err := p.checkSelfLoop(); err != nil {
 		return err
 	}
 	lns, bound, err := p.bind(port)
@@ -188,14 +189,14 @@ func (p *Proxy) Start() error {
 	}
 	p.bootstrap = &listener{node: anyNode, lns: lns}
 	p.table.mu.Lock()
-	p.table.addOwn(lns)
+	p.table.addLocalAddrs(lns)
 	p.table.mu.Unlock()
 	p.table.load()
 	p.upstream.OnBrokers(p.table.setBrokers)
 	p.table.setBrokers(p.upstream.Brokers())
 	p.running.Add(3)
-	go p.saveTable()
-	go p.keepListeners()
+	go p.saveTableLoop()
+	go p.maintainListeners()
 	go p.resumeSessions()
 	if p.peers != nil {
 		p.running.Add(1)
@@ -206,8 +207,9 @@ func (p *Proxy) Start() error {
 	return nil
 }
 
-// refuseLoop finds an --upstream that is our own bootstrap listener. Other ports of ours are found when dialled.
-func (p *Proxy) refuseLoop() error {
+// checkSelfLoop returns an error if --upstream points at the bootstrap listener. Loops through broker listeners are
+// detected when dialing.
+func (p *Proxy) checkSelfLoop() error {
 	for _, seed := range p.config.Upstream {
 		host, port, err := net.SplitHostPort(seed)
 		if err != nil || p.basePort == 0 || port != strconv.Itoa(p.basePort) {
@@ -229,7 +231,7 @@ func (p *Proxy) refuseLoop() error {
 	return nil
 }
 
-// Addr is the address of the bootstrap listener; nil before Start.
+// Addr returns the address of the bootstrap listener, or nil before Start.
 func (p *Proxy) Addr() net.Addr {
 	if p.bootstrap == nil {
 		return nil
@@ -237,7 +239,7 @@ func (p *Proxy) Addr() net.Addr {
 	return p.bootstrap.lns[0].Addr()
 }
 
-// Addrs returns the address by which clients reach each broker with a bound listener, by node id.
+// Addrs returns the advertised address of each bound broker listener, by node id.
 func (p *Proxy) Addrs() map[int32]string {
 	p.table.mu.RLock()
 	defer p.table.mu.RUnlock()
@@ -250,16 +252,16 @@ func (p *Proxy) Addrs() map[int32]string {
 	return all
 }
 
-// Clients is the number of client connections.
+// Clients returns the number of open client connections.
 func (p *Proxy) Clients() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.conns)
 }
 
-// Shutdown continues to serve until the last client has gone or ctx is done: consumers commit and leave when told to stop,
-// which is often when we are. Then it closes everything and waits for all goroutines. The error is ctx's if clients were
-// still there.
+// Shutdown keeps serving until the last client has disconnected or ctx is done, because consumers often stop at the
+// same time as the sidecar and still need to commit and leave. It then closes everything and waits for all goroutines.
+// It returns an error that wraps ctx.Err() if clients were still connected.
 func (p *Proxy) Shutdown(ctx context.Context) error {
 	err := p.drain(ctx)
 	p.cancel()
@@ -278,9 +280,9 @@ func (p *Proxy) Shutdown(ctx context.Context) error {
 		c.close()
 	}
 	p.mu.Unlock()
-	p.serving.closeAll()
+	p.peerConns.closeAll()
 	p.running.Wait()
-	p.table.store()
+	p.table.flush()
 	return err
 }
 
@@ -291,7 +293,7 @@ func (p *Proxy) drain(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-p.left:
+		case <-p.connClosed:
 		case <-ctx.Done():
 			return fmt.Errorf("closing %d client connections: %w", n, ctx.Err())
 		}
@@ -318,7 +320,7 @@ func (p *Proxy) acceptFrom(l *listener, ln net.Listener) {
 			p.serve(l, client)
 		case errors.Is(err, net.ErrClosed) || p.ctx.Err() != nil || !isSyscall(err):
 			return
-		default: // out of file descriptors, or a client that has gone again
+		default: // out of file descriptors, or the client has already disconnected
 			p.warnings.Warnf("accepting on %s: %v; trying again", ln.Addr(), err)
 			select {
 			case <-time.After(backoff):
@@ -329,7 +331,7 @@ func (p *Proxy) acceptFrom(l *listener, ln net.Listener) {
 	}
 }
 
-// isSyscall distinguishes accept's temporary failures from the end of a listener.
+// isSyscall reports whether err is a network error, which may be temporary, as opposed to the end of a listener.
 func isSyscall(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op)
@@ -351,30 +353,30 @@ func (p *Proxy) serve(l *listener, client net.Conn) {
 	p.metrics.Add(tracing.Connections, 1)
 	p.metrics.Add(tracing.ConnectionsOpen, 1)
 	go c.readRequests()
-	go c.writeReplies()
+	go c.writeResponses()
 }
 
-// gone is called once both goroutines of a connection have ended.
-func (p *Proxy) gone(c *conn) {
+// removeConn unregisters a connection after both of its goroutines have exited.
+func (p *Proxy) removeConn(c *conn) {
 	p.mu.Lock()
 	delete(p.conns, c)
 	p.mu.Unlock()
 	p.metrics.Add(tracing.ConnectionsOpen, -1)
 	select {
-	case p.left <- struct{}{}:
+	case p.connClosed <- struct{}{}:
 	default:
 	}
 }
 
-// keepListeners binds ports once others free them, and releases those of brokers long gone.
-func (p *Proxy) keepListeners() {
+// maintainListeners retries failed binds and releases the ports of expired brokers until the proxy stops.
+func (p *Proxy) maintainListeners() {
 	defer p.running.Done()
 	again := time.Second
 	for {
 		timer := time.NewTimer(again)
 		select {
 		case <-timer.C:
-		case <-p.keeper:
+		case <-p.rebind:
 			timer.Stop()
 			again = time.Second
 			continue
@@ -382,19 +384,19 @@ func (p *Proxy) keepListeners() {
 			timer.Stop()
 			return
 		}
-		again = p.table.keep(time.Now())
+		again = p.table.maintain(time.Now())
 	}
 }
 
-func (p *Proxy) wakeKeeper() {
+func (p *Proxy) scheduleRebind() {
 	select {
-	case p.keeper <- struct{}{}:
+	case p.rebind <- struct{}{}:
 	default:
 	}
 }
 
-// failureDelay is how long to wait before closing a client whose broker cannot be reached; clients reset their own back-off
-// when a connection opens, so without it they would storm.
+// failureDelay returns how long to wait before disconnecting a client whose broker is unreachable. Clients reset their
+// backoff whenever a connection opens, so without the delay they would reconnect in a tight loop.
 func (l *listener) failureDelay() time.Duration {
 	return min(failureDelayMin<<min(max(l.failures.Load()-1, 0), 8), failureDelayMax)
 }

@@ -9,16 +9,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Limits of what is remembered of fetched records, some 10 MB in all.
+// Limits on the state kept for record links, about 10 MB in total.
 const (
-	tracedPartitions = 256  // partitions; with more, it starts again
-	tracedOfEach     = 512  // the newest records of each that belong to a trace
-	tracedGroups     = 4096 // groups' positions; with more, it starts again
-	tracesOfCommit   = 32   // that a commit's span is linked to, the newest
+	maxTracedPartitions   = 256  // all records are dropped when this is exceeded
+	maxTracedPerPartition = 512  // most recent traced records
+	maxTracedPositions    = 4096 // all positions are dropped when this is exceeded
+	maxCommitLinks        = 32   // links per commit span, newest first
 )
 
-// recordTraces remembers the traces of the records that clients have fetched (--trace-record-links): the span of a commit is
-// linked to those of the records it settles.
+// recordTraces remembers the trace contexts of fetched records (--trace-record-links), so that a commit's span can link
+// to the records it covers.
 type recordTraces struct {
 	tracer    *tracing.Tracer
 	mu        sync.Mutex
@@ -36,7 +36,7 @@ type position struct {
 	topicPartition
 }
 
-// tracedRecords is a ring.
+// tracedRecords is a ring buffer of one partition's traced records.
 type tracedRecords struct {
 	ring []tracedRecord
 	next int
@@ -47,7 +47,7 @@ type tracedRecord struct {
 	origin tracing.Origin
 }
 
-// learn looks for traces in a Fetch reply.
+// learn records the trace contexts found in a Fetch response.
 func (l *recordTraces) learn(response *kmsg.FetchResponse, topicName func([16]byte) (string, bool)) {
 	for i := range response.Topics {
 		t := &response.Topics[i]
@@ -57,34 +57,34 @@ func (l *recordTraces) learn(response *kmsg.FetchResponse, topicName func([16]by
 		for j := range t.Partitions {
 			upstream.Headers(&t.Partitions[j], tracing.Traceparent, func(offset int64, value []byte) {
 				if origin, ok := l.tracer.ParseOrigin(value); ok {
-					l.note(topicPartition{t.Topic, t.Partitions[j].Partition}, tracedRecord{offset, origin})
+					l.add(topicPartition{t.Topic, t.Partitions[j].Partition}, tracedRecord{offset, origin})
 				}
 			})
 		}
 	}
 }
 
-func (l *recordTraces) note(p topicPartition, r tracedRecord) {
+func (l *recordTraces) add(p topicPartition, r tracedRecord) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	of := l.records[p]
 	if of == nil {
-		if l.records == nil || len(l.records) >= tracedPartitions {
+		if l.records == nil || len(l.records) >= maxTracedPartitions {
 			l.records = map[topicPartition]*tracedRecords{}
 		}
 		of = new(tracedRecords)
 		l.records[p] = of
 	}
-	if len(of.ring) < tracedOfEach {
+	if len(of.ring) < maxTracedPerPartition {
 		of.ring = append(of.ring, r)
 		return
 	}
 	of.ring[of.next] = r
-	of.next = (of.next + 1) % tracedOfEach
+	of.next = (of.next + 1) % maxTracedPerPartition
 }
 
-// settle links the span of a commit to the traces of the records between the group's last commit here and this one.
-func (l *recordTraces) settle(span *tracing.Span, r *kmsg.OffsetCommitRequest, topicName func([16]byte) (string, bool)) {
+// linkCommit links span to the records between the group's previous commit through this sidecar and r.
+func (l *recordTraces) linkCommit(span *tracing.Span, r *kmsg.OffsetCommitRequest, topicName func([16]byte) (string, bool)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	seen := map[tracing.Origin]bool{}
@@ -96,7 +96,7 @@ func (l *recordTraces) settle(span *tracing.Span, r *kmsg.OffsetCommitRequest, t
 		for _, p := range r.Topics[i].Partitions {
 			at := position{r.Group, topicPartition{topic, p.Partition}}
 			from := l.committed[at]
-			if _, known := l.committed[at]; !known && len(l.committed) >= tracedGroups || l.committed == nil {
+			if _, known := l.committed[at]; !known && len(l.committed) >= maxTracedPositions || l.committed == nil {
 				l.committed = map[position]int64{}
 			}
 			l.committed[at] = p.Offset
@@ -107,9 +107,9 @@ func (l *recordTraces) settle(span *tracing.Span, r *kmsg.OffsetCommitRequest, t
 	}
 }
 
-// linkTo goes from the newest record back.
+// linkTo links span to the records with offsets in [from, to), newest first.
 func (t *tracedRecords) linkTo(span *tracing.Span, from, to int64, seen map[tracing.Origin]bool) {
-	for i := len(t.ring) - 1; i >= 0 && len(seen) < tracesOfCommit; i-- {
+	for i := len(t.ring) - 1; i >= 0 && len(seen) < maxCommitLinks; i-- {
 		r := t.ring[(t.next+i)%len(t.ring)]
 		if r.offset >= from && r.offset < to && !seen[r.origin] {
 			seen[r.origin] = true
@@ -118,14 +118,14 @@ func (t *tracedRecords) linkTo(span *tracing.Span, from, to int64, seen map[trac
 	}
 }
 
-// wantsRecords says whether to read a reply for its records' traces.
+// wantsRecords reports whether the slot's response must be decoded for trace contexts.
 func (p *Proxy) wantsRecords(s *slot) bool { return p.records != nil && s.key == keyFetch }
 
-// learnRecords reads it. The client gets it even if that fails.
+// learnRecords extracts trace contexts from a Fetch response. A failure does not affect the client.
 func (p *Proxy) learnRecords(s *slot, frame []byte) {
 	defer func() {
-		if broken := recover(); broken != nil {
-			p.warnings.Warnf("fetched records could not be read for their traces: %v", broken)
+		if recovered := recover(); recovered != nil {
+			p.warnings.Warnf("fetched records could not be read for their traces: %v", recovered)
 		}
 	}()
 	if response, err := wire.DecodeResponse(s.key, s.version, frame); err == nil {

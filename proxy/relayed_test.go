@@ -81,7 +81,7 @@ func TestAddOffsetsToTxnGoesToItsBroker(t *testing.T) {
 		"g": 0, "gone": kerr.CoordinatorNotAvailable.Code,
 		"denied": kerr.GroupAuthorizationFailed.Code, "no-transactions": kerr.TransactionalIDAuthorizationFailed.Code,
 	}
-	b := newBroker(t, 1, answer(func(req kmsg.Request) kmsg.Response {
+	b := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response {
 		resp := req.ResponseKind().(*kmsg.AddOffsetsToTxnResponse)
 		resp.ErrorCode, resp.ThrottleMillis = codes[req.(*kmsg.AddOffsetsToTxnRequest).Group], 5
 		return resp
@@ -118,7 +118,7 @@ func TestAddOffsetsToTxnGoesToItsBroker(t *testing.T) {
 
 // The largest that Kafka reads is neither spliced unchecked nor refused; a larger one is refused.
 func TestLongAddOffsetsToTxn(t *testing.T) {
-	b := newBroker(t, 1, answer(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
+	b := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
 	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
 	req := addOffsets(string(bytes.Repeat([]byte("g"), 32767)), 3)
@@ -174,10 +174,10 @@ type older struct{ t *testing.T }
 func (older) Active() (uint64, string, <-chan struct{}) { return 1, "older", nil }
 
 func (o older) Dial(context.Context, string) (net.Conn, error) {
-	ours, theirs := net.Pipe()
+	ours, remote := net.Pipe()
 	go func() {
 		for refused := map[uint32]bool{}; ; {
-			message, err := readFrame(theirs)
+			message, err := readFrame(remote)
 			if err != nil {
 				return
 			}
@@ -194,7 +194,7 @@ func (o older) Dial(context.Context, string) (net.Conn, error) {
 				refused[m.Stream] = true
 				a.Code, a.Error, a.Frame = wire.PeerRefused, kerr.UnknownServerError.Code, []byte("ShareGroupHeartbeat version 1 is not for the coordinator")
 			}
-			if _, err := theirs.Write(wire.AppendPeer(nil, &a)); err != nil {
+			if _, err := remote.Write(wire.AppendPeer(nil, &a)); err != nil {
 				return
 			}
 		}
@@ -229,7 +229,7 @@ func shareAcknowledge() *kmsg.ShareAcknowledgeRequest {
 // The new leaders named in replies to share consumers must be reachable through us.
 func TestShareRepliesNameOurAddresses(t *testing.T) {
 	var second *fakeBroker
-	b := newBroker(t, 1, answer(func(req kmsg.Request) kmsg.Response {
+	b := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response {
 		switch resp := req.ResponseKind().(type) {
 		case *kmsg.ShareFetchResponse:
 			e := kmsg.NewShareFetchResponseNodeEndpoint()
@@ -261,7 +261,7 @@ func TestShareRepliesNameOurAddresses(t *testing.T) {
 // A share session ends with its connection at the broker. The client must notice, and does so by losing its own: at once
 // while it is idle, and with any next request.
 func TestShareSessionEndsWithItsLeg(t *testing.T) {
-	b := newBroker(t, 1, answer(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
+	b := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
 	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
 	for name, req := range map[string]kmsg.Request{"ShareFetch": shareFetch(0), "ShareAcknowledge": shareAcknowledge()} {
 		for _, times := range []int{1, 10} {
@@ -406,7 +406,7 @@ func TestShareSessionEndsWithOurLogin(t *testing.T) {
 			t.Fatal(err)
 		}
 		b := &fakeBroker{id: 1, conns: map[net.Conn]struct{}{}}
-		handle := answer(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() })
+		handle := outcome(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() })
 		b.handle.Store(&handle)
 		b.accept(ln)
 		defer b.kill()

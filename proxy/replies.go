@@ -15,19 +15,20 @@ import (
 )
 
 const (
-	flushAt = 32 << 10 // bytes of replies gathered before a write, even if more are ready
-	keepOut = 64 << 10 // bytes of that buffer that a connection keeps
-	direct  = 4 << 10  // replies from this size on are written without copying
+	flushBytes       = 32 << 10 // buffered response bytes that force a write
+	maxIdleBuffer    = 64 << 10 // largest write buffer that a connection keeps for reuse
+	directWriteBytes = 4 << 10  // responses of this size or more bypass the write buffer
 
-	skimAtOnce = 32 << 10 // bytes of a large ShareFetch reply examined at a time
+	shareScanBytes = 32 << 10 // bytes of a large ShareFetch response scanned at a time
 
-	listenAfter = 4 // slots on one leg in a row, then the writer listens to it
+	watchAfter = 4 // consecutive slots on an upstream connection before the writer watches it
 
-	// A broker that takes longer than repeatAfter for a request that can be repeated is suspected, and another is asked. If
-	// no other is well it gets repeatAlone, or repeatDown if its probes also fail.
-	repeatAfter = 1500 * time.Millisecond
-	repeatAlone = 5 * time.Second
-	repeatDown  = 500 * time.Millisecond
+	// A broker that takes longer than retryTimeout for an idempotent request becomes a suspect, and another is tried.
+	// If no other broker is healthy, the limit is retryTimeoutAlone, or retryTimeoutDown if this one is already a
+	// suspect.
+	retryTimeout      = 1500 * time.Millisecond
+	retryTimeoutAlone = 5 * time.Second
+	retryTimeoutDown  = 500 * time.Millisecond
 )
 
 var (
@@ -36,9 +37,9 @@ var (
 	errCorrelation = errors.New("the upstream's reply is for another request")
 )
 
-// writeReplies answers the slots in order until the connection ends.
-func (c *conn) writeReplies() {
-	defer c.ended("writeReplies")
+// writeResponses is the writer goroutine. It responds to the slots in order until the connection closes.
+func (c *conn) writeResponses() {
+	defer c.onExit("writeReplies")
 	defer c.close()
 	err := c.write()
 	if flushErr := c.flush(); err == nil {
@@ -47,7 +48,7 @@ func (c *conn) writeReplies() {
 	if err == nil {
 		c.drainUnconfirmed()
 	}
-	if !c.report(err) && err != nil && c.ctx.Err() == nil {
+	if !c.logProtocolError(err) && err != nil && c.ctx.Err() == nil {
 		c.proxy.logger.Debug("client connection closed", "client", c.client.RemoteAddr(), "node", c.listener.node, "err", err)
 	}
 }
@@ -60,8 +61,8 @@ func (c *conn) write() error {
 				return nil
 			}
 			err := c.flush()
-			if l := c.heard(); err == nil && l != nil {
-				err = c.listen(l)
+			if l := c.upstreamToWatch(); err == nil && l != nil {
+				err = c.watchUpstream(l)
 			} else if err == nil {
 				err = c.sleep(nil, nil, time.Time{})
 			}
@@ -70,17 +71,17 @@ func (c *conn) write() error {
 			}
 			continue
 		}
-		if s.leg == nil || s.leg != c.last {
-			c.last, c.streak = s.leg, 0
+		if s.upstream == nil || s.upstream != c.lastUpstream {
+			c.lastUpstream, c.streak = s.upstream, 0
 		}
 		c.streak++
-		if err := c.reply(s); err != nil {
+		if err := c.respond(s); err != nil {
 			return err
 		}
-		c.proxy.metrics.Answered(s.key, time.Since(epoch)-s.began)
+		c.proxy.metrics.Answered(s.key, time.Since(epoch)-s.start)
 		c.inflight.pop()
 		c.proxy.metrics.Add(tracing.RequestsInFlight, -1)
-		if len(c.out) >= flushAt {
+		if len(c.out) >= flushBytes {
 			if err := c.flush(); err != nil {
 				return err
 			}
@@ -88,15 +89,15 @@ func (c *conn) write() error {
 	}
 }
 
-// flush writes the ready replies. Replies are awaited in between, so on failure the connection is closed at once: then no error
-// is taken for the broker's.
+// flush writes the buffered responses. It also runs during upstream reads, so on failure it closes the connection
+// immediately; otherwise the error would be attributed to the broker.
 func (c *conn) flush() error {
 	if len(c.out) == 0 {
 		return nil
 	}
 	_, err := c.client.Write(c.out)
 	c.out = c.out[:0]
-	if cap(c.out) > keepOut {
+	if cap(c.out) > maxIdleBuffer {
 		c.out = nil
 	}
 	if err != nil {
@@ -105,14 +106,14 @@ func (c *conn) flush() error {
 	return err
 }
 
-// sleep writes the ready replies and waits: for a slot's answer, or without one for a slot; for ready to be closed; or for a
-// time, whichever is first. It may also return without a reason.
+// sleep flushes, then blocks until s has a result (or, if s is nil, a slot is pushed), ready is closed, or until has
+// passed. A zero until means no deadline. It may return spuriously.
 func (c *conn) sleep(s *slot, ready <-chan struct{}, until time.Time) error {
 	if err := c.flush(); err != nil {
 		return err
 	}
-	c.inflight.writerWaits.Store(true)
-	if c.awake(s, !until.IsZero()) {
+	c.inflight.writerWaiting.Store(true)
+	if c.shouldWake(s, !until.IsZero()) {
 		return nil
 	}
 	var alarm <-chan time.Time
@@ -134,19 +135,19 @@ func (c *conn) sleep(s *slot, ready <-chan struct{}, until time.Time) error {
 	return nil
 }
 
-// heard returns the leg to listen to while there is no slot; nil: none. There are three reasons to listen to a leg. Its end reports
-// that a request without a reply has failed. Its end also ends a share session. And if all recent requests went to that leg, the next
-// reply wakes the writer without the reader's help.
-func (c *conn) heard() *leg {
-	l := c.silent.Load()
-	if l == nil || !l.unsure() {
-		l = c.shares.Load()
+// upstreamToWatch returns the upstream connection that the idle writer should read from, or nil. A connection is
+// watched if its close would signal a failed Produce with acks=0 or end a share session. It is also watched if it
+// carried all recent requests, because the next response then wakes the writer without a signal from the reader.
+func (c *conn) upstreamToWatch() *upstreamConn {
+	l := c.noAckConn.Load()
+	if l == nil || !l.noAckMayFail() {
+		l = c.shareConn.Load()
 	}
 	if l == nil {
-		if c.streak < listenAfter {
+		if c.streak < watchAfter {
 			return nil
 		}
-		l = c.last
+		l = c.lastUpstream
 	}
 	if !l.up.Load() || l.broken.Load() {
 		c.streak = 0
@@ -155,74 +156,74 @@ func (c *conn) heard() *leg {
 	return l
 }
 
-// listen waits for bytes of a leg although no reply is due on it. Any other slot interrupts it.
-func (c *conn) listen(l *leg) error {
-	timeout, shares := c.proxy.config.UpstreamTimeout, l == c.shares.Load()
-	if c.streak < listenAfter && !shares {
-		timeout = rejectTime
+// watchUpstream blocks reading from l while no response is outstanding. A slot for any other destination interrupts it.
+func (c *conn) watchUpstream(l *upstreamConn) error {
+	timeout, shares := c.proxy.config.UpstreamTimeout, l == c.shareConn.Load()
+	if c.streak < watchAfter && !shares {
+		timeout = noAckRejectWindow
 	}
-	l.readBy.after(timeout)
-	c.inflight.listening.Store(l)
+	l.readDeadline.after(timeout)
+	c.inflight.watched.Store(l)
 	var err error
 	if c.inflight.oldest() == nil && !c.inflight.ended.Load() {
 		err = l.in.need(8)
 	}
-	l.mu.Lock() // waits for a current interruption
-	c.inflight.listening.Store(nil)
+	l.mu.Lock() // wait for an interrupt in progress
+	c.inflight.watched.Store(nil)
 	if l.interrupted {
 		l.interrupted = false
-		l.readBy.at = time.Time{}
+		l.readDeadline.at = time.Time{}
 	}
 	l.mu.Unlock()
 	switch {
 	case c.ctx.Err() != nil:
 		return net.ErrClosed
 	case c.inflight.oldest() != nil:
-		return nil // the leg's error, if any, comes again
+		return nil // a read error will recur when the slot is handled
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		c.streak = 0
 		return nil
 	case err == nil && len(l.in.buffered()) == 0:
 		return nil
 	case err == nil && l.expectsUnwanted():
-		if err = c.discardReply(l, c.proxy.config.UpstreamTimeout); err == nil {
+		if err = c.discardResponse(l, c.proxy.config.UpstreamTimeout); err == nil {
 			return nil
 		}
 	}
-	// It has ended, or sends unrequested data.
+	// The broker has closed the connection or sent unsolicited data.
 	l.broken.Store(true)
 	c.streak = 0
 	if shares {
-		return errLegEnded
+		return errUpstreamClosed
 	}
-	if err == nil || !l.unsure() || l.finished() {
+	if err == nil || !l.noAckMayFail() || l.isClosed() {
 		return nil
 	}
 	c.close()
-	return c.rejected(l, errLegEnded, l.newestSilent())
+	return c.diagnoseRejection(l, errUpstreamClosed, l.describeLastNoAck())
 }
 
-// awake checks, after announcing that we sleep, whether the reason to wake us has already come.
-func (c *conn) awake(s *slot, alarmed bool) bool {
+// shouldWake rechecks the wait condition after writerWaiting is set, so that no wakeup is lost.
+func (c *conn) shouldWake(s *slot, alarmed bool) bool {
 	switch {
 	case s == nil:
-		return c.inflight.oldest() != nil || c.inflight.ended.Load() || c.heard() != nil
-	case s.kind == slotCalled:
+		return c.inflight.oldest() != nil || c.inflight.ended.Load() || c.upstreamToWatch() != nil
+	case s.kind == slotCoordinator:
 		return s.call.done(alarmed)
 	}
-	return false // all other events come by a channel
+	return false // all other events arrive on a channel
 }
 
-// reply answers one slot.
-func (c *conn) reply(s *slot) error {
+// respond waits for one slot's response and writes or buffers it.
+func (c *conn) respond(s *slot) error {
 	switch s.kind {
-	case slotCalled:
-		return c.replyCalled(s)
+	case slotCoordinator:
+		return c.respondFromCoordinator(s)
 	case slotTopic:
-		return c.replyOurs(s, nil)
+		return c.respondLocal(s, nil)
 	case slotVersions:
-		for !s.leg.settled() {
-			if err := c.sleep(s, s.leg.ready, time.Time{}); err != nil {
+		for !s.upstream.dialDone() {
+			if err := c.sleep(s, s.upstream.ready, time.Time{}); err != nil {
 				return err
 			}
 		}
@@ -230,25 +231,26 @@ func (c *conn) reply(s *slot) error {
 		if err != nil {
 			return err
 		}
-		response, err := apiVersions(h, s.request[4:], c.known())
+		response, err := apiVersions(h, s.request[4:], c.versionInfo())
 		if err != nil {
-			return blame(tracing.MistakeRequest, "a request that Kafka would not read either: %v", err)
+			return protocolErrorf(tracing.MistakeRequest, "a request that Kafka would not read either: %v", err)
 		}
 		s.response = response
 	case slotRelayed:
 		err := c.relay(s)
-		s.leg.answered()
+		s.upstream.requestDone()
 		return err
 	}
 	c.out = wire.AppendResponse(c.out, s.correlation, s.response)
 	return nil
 }
 
-// replyCalled waits for a coordinator's answer. A frame from a peer is passed on unchanged.
-func (c *conn) replyCalled(s *slot) error {
+// respondFromCoordinator waits for the coordinator's response. A peer's frame is relayed unchanged unless it needs
+// translating or filtering.
+func (c *conn) respondFromCoordinator(s *slot) error {
 	for {
 		a, until, err := s.call.result(time.Now())
-		if a.none() {
+		if a.empty() {
 			if err == nil {
 				err = c.sleep(s, nil, until)
 			}
@@ -262,21 +264,21 @@ func (c *conn) replyCalled(s *slot) error {
 			a.response, err = wire.DecodeResponse(s.key, s.version, a.frame)
 		}
 		if err != nil {
-			return blame(tracing.MistakeUpstream, "a peer's reply cannot be passed on: %v", err)
+			return protocolErrorf(tracing.MistakeUpstream, "a peer's reply cannot be passed on: %v", err)
 		}
-		c.proxy.traceAnswer(s, a)
+		c.proxy.traceOutcome(s, a)
 		if a.response == nil {
 			c.append(a.frame)
 		} else {
-			c.out = wire.AppendResponse(c.out, s.correlation, c.filter(a.response))
+			c.out = wire.AppendResponse(c.out, s.correlation, c.filterListGroups(a.response))
 		}
 		return nil
 	}
 }
 
-// filter reduces ListGroups, on a broker's listener, to the groups of that node: clients ask every broker and join the
-// answers, not all of them by group id. The bootstrap listener lists all.
-func (c *conn) filter(response kmsg.Response) kmsg.Response {
+// filterListGroups restricts a ListGroups response on a broker listener to that node's groups. Clients query every
+// broker and merge the results, and not all of them deduplicate. The bootstrap listener lists all groups.
+func (c *conn) filterListGroups(response kmsg.Response) kmsg.Response {
 	list, ok := response.(*kmsg.ListGroupsResponse)
 	nodes := c.proxy.table.nodes()
 	if !ok || c.listener.node == anyNode || len(nodes) == 0 {
@@ -289,40 +291,40 @@ func (c *conn) filter(response kmsg.Response) kmsg.Response {
 	return list
 }
 
-// relay passes the upstream's reply to the client.
+// relay relays the upstream's response to the client.
 func (c *conn) relay(s *slot) error {
-	l := s.leg
-	size, err := c.nextReply(s)
+	l := s.upstream
+	size, err := c.awaitResponseHeader(s)
 	if err != nil {
-		return c.unanswered(s, err)
+		return c.handleNoResponse(s, err)
 	}
-	l.accepted.Store(s.silent)
+	l.noAckConfirmed.Store(s.noAckBefore)
 	total := 4 + size
 	switch {
-	case s.key == keyShareFetch && total >= spliceFrom:
-		return c.relayRecords(s, total)
-	case s.parts != nil && s.key == keyFetch && !c.proxy.wantsRecords(s):
-		return c.relayJoined(s, total)
-	case s.rewrite || s.parts != nil || c.proxy.wantsRecords(s) || s.key == keyAddOffsetsToTxn || isLogin(s.key):
+	case s.key == keyShareFetch && total >= spliceThreshold:
+		return c.relayShareFetch(s, total)
+	case s.split != nil && s.key == keyFetch && !c.proxy.wantsRecords(s):
+		return c.relayMergedFetch(s, total)
+	case s.rewrite || s.split != nil || c.proxy.wantsRecords(s) || s.key == keyAddOffsetsToTxn || isLogin(s.key):
 		return c.relayRewritten(s, total)
 	}
-	return c.moveReply(l, total)
+	return c.moveResponse(l, total)
 }
 
-// moveReply moves n bytes of replies from a leg to the client.
-func (c *conn) moveReply(l *leg, n int) error {
-	if n >= spliceFrom {
+// moveResponse transfers n response bytes from l to the client.
+func (c *conn) moveResponse(l *upstreamConn, n int) error {
+	if n >= spliceThreshold {
 		if err := c.flush(); err != nil {
 			return err
 		}
-		return c.proxy.mover.move(c.client, &l.in, n, reply{c, l})
+		return c.proxy.mover.move(c.client, &l.in, n, download{c, l})
 	}
-	err := c.needReply(l, n, c.proxy.config.UpstreamTimeout)
+	err := c.fillResponse(l, n, c.proxy.config.UpstreamTimeout)
 	if err != nil {
 		return err
 	}
 	frame := l.in.buffered()[:n]
-	if n < direct {
+	if n < directWriteBytes {
 		c.out = append(c.out, frame...)
 	} else if err = c.flush(); err == nil {
 		_, err = c.client.Write(frame)
@@ -332,71 +334,72 @@ func (c *conn) moveReply(l *leg, n int) error {
 	return err
 }
 
-// relayRecords passes on a large reply to ShareFetch, except the new leaders named at its end.
-func (c *conn) relayRecords(s *slot, total int) error {
-	l := s.leg
+// relayShareFetch streams a large ShareFetch response, and blanks out the leader addresses at its end.
+func (c *conn) relayShareFetch(s *slot, total int) error {
+	l := s.upstream
 	const size = 4
-	if err := c.moveReply(l, size); err != nil {
+	if err := c.moveResponse(l, size); err != nil {
 		return err
 	}
-	skim := wire.SkimShareFetch(s.version)
-	for left, look := total-size, skimAtOnce; ; {
-		if err := c.needReply(l, min(left, look), c.proxy.config.UpstreamTimeout); err != nil {
+	scanner := wire.NewShareFetchScanner(s.version)
+	for left, look := total-size, shareScanBytes; ; {
+		if err := c.fillResponse(l, min(left, look), c.proxy.config.UpstreamTimeout); err != nil {
 			return err
 		}
 		ahead := l.in.buffered()
 		ahead = ahead[:min(left, len(ahead))]
-		pass, err := skim.Next(ahead)
+		pass, err := scanner.Next(ahead)
 		switch {
 		case errors.Is(err, wire.ErrShort) && len(ahead) < left:
 			look = 2 * len(ahead)
 			continue
 		case err == nil && pass == 0:
-			if err = c.needReply(l, left, c.proxy.config.UpstreamTimeout); err != nil {
+			if err = c.fillResponse(l, left, c.proxy.config.UpstreamTimeout); err != nil {
 				return err
 			}
 			if err = wire.HideLeaders(l.in.buffered()[:left]); err == nil {
-				return c.moveReply(l, left)
+				return c.moveResponse(l, left)
 			}
 		case pass > left:
 			err = wire.ErrShort
 		}
 		if err != nil {
-			return blame(tracing.MistakeUpstream, "the upstream's reply cannot be passed on: %s version %d: %v", kmsg.NameForKey(s.key), s.version, err)
+			return protocolErrorf(tracing.MistakeUpstream, "the upstream's reply cannot be passed on: %s version %d: %v", kmsg.NameForKey(s.key), s.version, err)
 		}
-		if err := c.moveReply(l, pass); err != nil {
+		if err := c.moveResponse(l, pass); err != nil {
 			return err
 		}
-		left, look = left-pass, skimAtOnce
+		left, look = left-pass, shareScanBytes
 	}
 }
 
-// reply is the way of a large reply. A client may read as slowly as it likes.
-type reply struct {
+// download is the transfer of a large response. The client may read arbitrarily slowly.
+type download struct {
 	c *conn
-	l *leg
+	l *upstreamConn
 }
 
-func (r reply) begin() { r.l.readBy.after(r.c.proxy.config.UpstreamTimeout) }
+func (r download) begin() { r.l.readDeadline.after(r.c.proxy.config.UpstreamTimeout) }
 
-func (r reply) moved(n int, err error) error {
+func (r download) moved(n int, err error) error {
 	if n > 0 && errors.Is(err, os.ErrDeadlineExceeded) {
-		return nil // the time ran out while the client did not read: not the broker's fault
+		return nil // the deadline passed because of a slow client, not the broker
 	}
 	return err
 }
 
-// nextReply waits until size and correlation id of the slot's reply are read, and leaves them in the buffer.
-func (c *conn) nextReply(s *slot) (size int, err error) {
-	l := s.leg
+// awaitResponseHeader waits until the size and correlation id of the slot's response are buffered, without consuming
+// them.
+func (c *conn) awaitResponseHeader(s *slot) (size int, err error) {
+	l := s.upstream
 	timeout := c.proxy.config.UpstreamTimeout + s.wait
-	if s.repeatable {
-		timeout = c.patience(l)
+	if s.idempotent {
+		timeout = c.idempotentTimeout(l)
 	}
 	begin := time.Now()
-	for !l.settled() {
+	for !l.dialDone() {
 		var until time.Time
-		if s.repeatable {
+		if s.idempotent {
 			if until = begin.Add(timeout); !time.Now().Before(until) {
 				return 0, errStalled
 			}
@@ -408,54 +411,54 @@ func (c *conn) nextReply(s *slot) (size int, err error) {
 	if !l.up.Load() {
 		return 0, l.err
 	}
-	l.in.idle = c.flush
+	l.in.beforeRead = c.flush
 	for {
-		if err := c.needReply(l, 8, timeout); err != nil {
+		if err := c.fillResponse(l, 8, timeout); err != nil {
 			return 0, err
 		}
 		head := l.in.buffered()
 		size = int(int32(binary.BigEndian.Uint32(head)))
 		switch got := int32(binary.BigEndian.Uint32(head[4:])); {
 		case size < 4:
-			return 0, blame(tracing.MistakeUpstream, "the upstream's reply to %s claims %d bytes", kmsg.NameForKey(s.key), size)
-		case got == s.correlation && l.owed == 0:
+			return 0, protocolErrorf(tracing.MistakeUpstream, "the upstream's reply to %s claims %d bytes", kmsg.NameForKey(s.key), size)
+		case got == s.correlation && l.abandoned == 0:
 			return size, nil
 		case !l.expectsUnwanted():
 			l.broken.Store(true)
-			return 0, blame(tracing.MistakeUpstream, "%v: correlation id %d instead of %d", errCorrelation, got, s.correlation)
+			return 0, protocolErrorf(tracing.MistakeUpstream, "%v: correlation id %d instead of %d", errCorrelation, got, s.correlation)
 		}
-		if err := c.discardReply(l, timeout); err != nil {
+		if err := c.discardResponse(l, timeout); err != nil {
 			return 0, err
 		}
 	}
 }
 
-// patience is how long a broker may take if others can answer.
-func (c *conn) patience(l *leg) time.Duration {
+// idempotentTimeout returns how long to wait for l's broker before trying another.
+func (c *conn) idempotentTimeout(l *upstreamConn) time.Duration {
 	addr := l.address()
-	for _, other := range c.proxy.table.others(addr, 0) {
+	for _, other := range c.proxy.table.fallbackAddrs(addr, 0) {
 		if !c.proxy.health.suspected(other) {
-			return repeatAfter
+			return retryTimeout
 		}
 	}
 	if c.proxy.health.suspected(addr) {
-		return repeatDown
+		return retryTimeoutDown
 	}
-	return repeatAlone
+	return retryTimeoutAlone
 }
 
-// needReply waits until n bytes of a reply are there. The time-out counts from the last progress: of the reply, or of the
-// request if that is still being sent.
-func (c *conn) needReply(l *leg, n int, timeout time.Duration) error {
+// fillResponse waits until n response bytes are buffered. The timeout restarts on any progress in receiving the
+// response or sending the request.
+func (c *conn) fillResponse(l *upstreamConn, n int, timeout time.Duration) error {
 	if len(l.in.buffered()) >= n {
 		return nil
 	}
 	since := time.Now()
 	if l.outstanding.Load() == 1 {
-		since = time.Unix(0, l.sent.Load())
+		since = time.Unix(0, l.lastSend.Load())
 	}
 	for have := len(l.in.buffered()); ; {
-		l.readBy.after(timeout)
+		l.readDeadline.after(timeout)
 		err := l.in.need(n)
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
@@ -463,29 +466,29 @@ func (c *conn) needReply(l *leg, n int, timeout time.Duration) error {
 		if now := len(l.in.buffered()); now > have {
 			have, since = now, time.Now()
 		}
-		if sent := time.Unix(0, l.sent.Load()); sent.After(since) {
+		if sent := time.Unix(0, l.lastSend.Load()); sent.After(since) {
 			since = sent
 		}
 		left := time.Until(since.Add(timeout))
 		if left <= 0 {
 			return errStalled
 		}
-		l.readBy.exactly(time.Now().Add(left))
+		l.readDeadline.exactly(time.Now().Add(left))
 	}
 }
 
-// relayRewritten puts our addresses into a reply. It is read whole: replies with records come here only if we need those
-// (--trace-record-links).
+// relayRewritten buffers a whole response, rewrites its broker addresses and relays it. Fetch responses take this path
+// only with --trace-record-links.
 func (c *conn) relayRewritten(s *slot, total int) error {
-	l := s.leg
+	l := s.upstream
 	if total-4 > int(c.proxy.config.MaxFrame) {
-		return blame(tracing.MistakeUpstream, "the upstream's reply to %s has %d bytes, more than %d (--max-frame)", kmsg.NameForKey(s.key), total-4, c.proxy.config.MaxFrame)
+		return protocolErrorf(tracing.MistakeUpstream, "the upstream's reply to %s has %d bytes, more than %d (--max-frame)", kmsg.NameForKey(s.key), total-4, c.proxy.config.MaxFrame)
 	}
-	l.readBy.after(c.proxy.config.UpstreamTimeout)
+	l.readDeadline.after(c.proxy.config.UpstreamTimeout)
 	var frame []byte
 	var err error
 	if total <= largeBuffer {
-		err = c.needReply(l, total, c.proxy.config.UpstreamTimeout)
+		err = c.fillResponse(l, total, c.proxy.config.UpstreamTimeout)
 		if err == nil {
 			frame = l.in.buffered()[:total]
 			l.in.take(total)
@@ -495,7 +498,7 @@ func (c *conn) relayRewritten(s *slot, total int) error {
 	}
 	if err != nil {
 		l.broken.Store(true)
-		return c.unanswered(s, err)
+		return c.handleNoResponse(s, err)
 	}
 	c.proxy.metrics.Add(tracing.CopiedBytes, int64(total))
 	if isLogin(s.key) {
@@ -505,17 +508,17 @@ func (c *conn) relayRewritten(s *slot, total int) error {
 		c.proxy.learnRecords(s, frame[4:])
 	}
 	if s.key == keyAddOffsetsToTxn {
-		c.learnDenied(s, frame[4:])
+		c.reportTxnDenied(s, frame[4:])
 	}
 	rewritten, err := c.proxy.rewrite(s, frame[4:])
 	if errors.Is(err, errNoBrokers) {
-		if s.request == nil { // nobody else knows the client
-			return c.afterDelay(err)
+		if s.request == nil { // the client is logged in on this broker only
+			return c.failAfterDelay(err)
 		}
-		return c.askElsewhere(s, l.addr, err)
+		return c.retryElsewhere(s, l.addr, err)
 	}
 	if err != nil {
-		return unpassable(err)
+		return badResponseError(err)
 	}
 	return c.deliver(s, rewritten)
 }
@@ -525,12 +528,12 @@ func (c *conn) append(frame []byte) {
 	c.out = append(c.out, frame...)
 }
 
-// learnDenied tells the coordinator if the upstream does not let a client commit offsets in a transaction: that client then
-// cannot commit them in any way, and only the coordinator knows its group's configuration.
-func (c *conn) learnDenied(s *slot, frame []byte) {
+// reportTxnDenied notifies the coordinator if the upstream denied an AddOffsetsToTxn request for lack of ACLs. Such a
+// client cannot commit offsets at all, and only the coordinator knows how its group is configured.
+func (c *conn) reportTxnDenied(s *slot, frame []byte) {
 	response, err := wire.DecodeResponse(s.key, s.version, frame)
 	if err != nil {
-		return // the client gets it as it is
+		return // relay it unchanged
 	}
 	code := response.(*kmsg.AddOffsetsToTxnResponse).ErrorCode
 	if code != kerr.GroupAuthorizationFailed.Code && code != kerr.TransactionalIDAuthorizationFailed.Code {
@@ -542,11 +545,11 @@ func (c *conn) learnDenied(s *slot, frame []byte) {
 	}
 	if req, err := wire.DecodeRequest(h, s.request[4:]); err == nil {
 		r := req.(*kmsg.AddOffsetsToTxnRequest)
-		c.proxy.coordinator.TransactionDenied(r.Group, c.asker(h), r.TransactionalID, code)
+		c.proxy.coordinator.TransactionDenied(r.Group, c.clientOf(h), r.TransactionalID, code)
 	}
 }
 
-// rewrite puts our addresses into a reply, after opening listeners for unknown brokers.
+// rewrite replaces the broker addresses in a response with listener addresses, opening listeners for new brokers first.
 func (p *Proxy) rewrite(s *slot, frame []byte) ([]byte, error) {
 	if !s.rewrite {
 		return frame, nil
@@ -557,7 +560,7 @@ func (p *Proxy) rewrite(s *slot, frame []byte) ([]byte, error) {
 			return nil, err
 		}
 		if len(endpoints) == 0 {
-			return nil, errNoBrokers // librdkafka never recovers from such a reply (librdkafka#5301)
+			return nil, errNoBrokers // librdkafka never recovers from such a response (librdkafka#5301)
 		}
 		p.table.learn(endpoints, true)
 	}

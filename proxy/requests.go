@@ -17,33 +17,33 @@ import (
 )
 
 const (
-	lookAtClient  = time.Second     // interval of checks on a client whose requests are not read
-	endGrace      = 2 * time.Second // for replies still due when a client has ended its side or made a mistake
-	maxHeader     = 1 << 17         // within which a request header must end: a client id has up to 32 KiB
-	maxLookedInto = 1 << 17         // bytes of a request for the upstream that is examined first
-	maxRepeatable = 1 << 20         // bytes of a request kept for asking another broker
+	hangupPollInterval = time.Second     // how often a blocked reader checks for a disconnect
+	closeGrace         = 2 * time.Second // time for outstanding responses after a half-close or protocol error
+	maxHeader          = 1 << 17         // size limit of a request header; a client id has up to 32 KiB
+	maxInspectBytes    = 1 << 17         // largest upstream request that is decoded for routing
+	maxRetryBytes      = 1 << 20         // largest request that is kept for a retry on another broker
 )
 
-// readRequests reads the client until it ends its side or makes a mistake. What is due is then still answered, within
-// reason.
+// readRequests is the reader goroutine. It runs until the client closes its side or violates the protocol. Outstanding
+// requests then have closeGrace to complete.
 func (c *conn) readRequests() {
-	defer c.ended("readRequests")
+	defer c.onExit("readRequests")
 	defer c.in.release()
 	err := c.read()
-	c.report(err)
+	c.logProtocolError(err)
 	c.session.drop()
-	c.proxy.departures.closed(&c.attendance, c.session.client.Session, c.endedByClient(err), time.Now())
-	if errors.Is(err, errUnsent) {
+	c.proxy.departures.closed(&c.presence, c.session.client.Session, c.endedByClient(err), time.Now())
+	if errors.Is(err, errUpstreamUnreachable) {
 		c.pause(c.listener.failureDelay())
 	}
 	c.inflight.end()
-	c.pause(endGrace)
+	c.pause(closeGrace)
 	c.close()
 }
 
-// report logs a mistake, if it is one.
-func (c *conn) report(err error) bool {
-	var m *mistake
+// logProtocolError logs and counts err if it is a protocolError, and reports whether it was.
+func (c *conn) logProtocolError(err error) bool {
+	var m *protocolError
 	if !errors.As(err, &m) {
 		return false
 	}
@@ -52,7 +52,7 @@ func (c *conn) report(err error) bool {
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
 	}
-	c.proxy.warnings.WarnOf(fmt.Sprint(m.kind, host), mistakeLines,
+	c.proxy.warnings.WarnOf(fmt.Sprint(m.kind, host), maxErrorLogLines,
 		fmt.Sprintf("client %s at %s: %s; its connection is closed", host, c.client.LocalAddr(), m.text))
 	return true
 }
@@ -65,33 +65,33 @@ func (c *conn) read() error {
 	}
 }
 
-// readRequest reads as much of a frame as it must, and sends it on.
+// readRequest reads as much of the next request as routing needs, and dispatches it.
 func (c *conn) readRequest() error {
 	if err := c.in.need(4); err != nil {
-		return c.cutShort(err)
+		return c.truncatedError(err)
 	}
 	size := int32(binary.BigEndian.Uint32(c.in.buffered()))
 	if size < 8 || size > c.proxy.config.MaxFrame {
-		return c.oddSize(size)
+		return c.badSizeError(size)
 	}
 	total := 4 + int(size)
-	h, err := c.header(total)
+	h, err := c.readHeader(total)
 	if err != nil {
 		return err
 	}
-	if !c.attendance.known {
-		by := c.asker(h)
-		c.proxy.departures.opened(&c.attendance, clientKey{by.ID, by.Host}, time.Now())
+	if !c.presence.registered {
+		by := c.clientOf(h)
+		c.proxy.departures.opened(&c.presence, clientKey{by.ID, by.Host}, time.Now())
 	}
-	r := decide(h)
-	if r.attended && hungUp(c.client) {
-		// It may have waited here while this process was stopped. The client has sent it again since, and would find it in its
-		// next transaction.
+	r := routeByHeader(h)
+	if r.dropIfGone && hungUp(c.client) {
+		// The request may have sat in the socket while this process was frozen. The client has retried it since, and
+		// this copy would take effect in its next transaction.
 		return net.ErrClosed
 	}
 	c.proxy.metrics.Request(h.APIKey)
-	if r.look != nil && r.toUpstream() {
-		if r, err = c.lookInto(h, r, total); err != nil {
+	if r.inspect != nil && r.toUpstream() {
+		if r, err = c.inspect(h, r, total); err != nil {
 			return err
 		}
 	}
@@ -102,7 +102,7 @@ func (c *conn) readRequest() error {
 	}
 	if r.toUpstream() {
 		kept := 0
-		if total <= maxRepeatable && (!r.bound || r.txn) {
+		if total <= maxRetryBytes && (!r.pinned || r.txn) {
 			kept = total
 		}
 		if !c.reserve(kept) {
@@ -114,7 +114,7 @@ func (c *conn) readRequest() error {
 		return c.awaitLogin()
 	}
 	if size > c.proxy.config.MaxGroupFrame {
-		return blame(tracing.MistakeFrameSize, "a %s request of %d bytes, more than the %d that group requests may have", kmsg.NameForKey(h.APIKey), size, c.proxy.config.MaxGroupFrame)
+		return protocolErrorf(tracing.MistakeFrameSize, "a %s request of %d bytes, more than the %d that group requests may have", kmsg.NameForKey(h.APIKey), size, c.proxy.config.MaxGroupFrame)
 	}
 	if !c.reserve(total) {
 		return net.ErrClosed
@@ -123,23 +123,23 @@ func (c *conn) readRequest() error {
 	if err != nil {
 		return err
 	}
-	return c.answer(h, r, frame)
+	return c.dispatch(h, r, frame)
 }
 
-// lookInto decides by a request itself, which stays in the buffer.
-func (c *conn) lookInto(h wire.RequestHeader, r *route, total int) (*route, error) {
-	q := request{RequestHeader: h, size: total, client: c.asker(h)}
-	if total <= maxLookedInto {
+// inspect routes a request by its body, without consuming it.
+func (c *conn) inspect(h wire.RequestHeader, r *route, total int) (*route, error) {
+	q := request{RequestHeader: h, size: total, client: c.clientOf(h)}
+	if total <= maxInspectBytes {
 		if err := c.in.need(total); err != nil {
 			return r, err
 		}
 		q.frame = c.in.buffered()[4:total]
 	}
-	return r.another(c.proxy, q)
+	return r.refine(c.proxy, q)
 }
 
-// asker is a request's client.
-func (c *conn) asker(h wire.RequestHeader) core.Client {
+// clientOf returns the client id and host of a request's sender.
+func (c *conn) clientOf(h wire.RequestHeader) core.Client {
 	by := core.Client{Host: c.session.client.Host}
 	if h.ClientID != nil {
 		by.ID = *h.ClientID
@@ -147,20 +147,21 @@ func (c *conn) asker(h wire.RequestHeader) core.Client {
 	return by
 }
 
-// reserve waits for room for a request that keeps so many bytes until it is answered.
+// reserve waits until the queue can take a slot that retains the given bytes. It returns false if the connection
+// closes.
 func (c *conn) reserve(bytes int) bool {
-	return c.inflight.room(bytes) || c.awaitWriter(func() bool { return c.inflight.room(bytes) })
+	return c.inflight.hasCapacity(bytes) || c.awaitWriter(func() bool { return c.inflight.hasCapacity(bytes) })
 }
 
-// awaitWriter waits until the writer has released enough slots for ready to hold, and reports false if the connection ends
-// first. A client that goes meanwhile is noticed only by checking, as its end is behind unread requests: its held requests
-// are dropped, and it gets as long as any that ends its side.
+// awaitWriter waits until the writer has released enough slots for ready to hold, and returns false if the connection
+// closes first. A disconnect is hidden behind unread requests, so it polls for one. It then drops the session's queued
+// requests and allows the usual closeGrace.
 func (c *conn) awaitWriter(ready func() bool) bool {
-	look := time.NewTicker(lookAtClient)
+	look := time.NewTicker(hangupPollInterval)
 	defer look.Stop()
 	var gone time.Time
 	for !ready() {
-		c.inflight.readerWaits.Store(true)
+		c.inflight.readerWaiting.Store(true)
 		if ready() {
 			break
 		}
@@ -173,7 +174,7 @@ func (c *conn) awaitWriter(ready func() bool) bool {
 			case gone.IsZero() && hungUp(c.client):
 				gone = now
 				c.session.drop()
-			case !gone.IsZero() && now.Sub(gone) >= endGrace:
+			case !gone.IsZero() && now.Sub(gone) >= closeGrace:
 				return false
 			}
 		}
@@ -181,38 +182,38 @@ func (c *conn) awaitWriter(ready func() bool) bool {
 	return true
 }
 
-func (c *conn) oddSize(size int32) error {
+func (c *conn) badSizeError(size int32) error {
 	first := c.in.buffered()[:4]
 	switch name := wire.Sniff(first); {
 	case name != "" && first[0] < ' ':
-		return blame(tracing.MistakeTLS, "speaks %s, but this port is plain: set security.protocol to PLAINTEXT", name)
+		return protocolErrorf(tracing.MistakeTLS, "speaks %s, but this port is plain: set security.protocol to PLAINTEXT", name)
 	case name != "":
-		return blame(tracing.MistakeHTTP, "speaks %s, but this is a Kafka port", name)
+		return protocolErrorf(tracing.MistakeHTTP, "speaks %s, but this is a Kafka port", name)
 	case size >= 0 && size < 8:
-		return blame(tracing.MistakeHeader, "a request of %d bytes, too short for a header", size)
+		return protocolErrorf(tracing.MistakeHeader, "a request of %d bytes, too short for a header", size)
 	}
-	return blame(tracing.MistakeFrameSize, "a request that claims %d bytes, more than %d (--max-frame)", size, c.proxy.config.MaxFrame)
+	return protocolErrorf(tracing.MistakeFrameSize, "a request that claims %d bytes, more than %d (--max-frame)", size, c.proxy.config.MaxFrame)
 }
 
-// cutShort names the mistake of a client that ends its side within a header. Ending within a body is none: a client killed
-// while sending does that.
-func (c *conn) cutShort(err error) error {
+// truncatedError converts an EOF within a request header to a protocol error. An EOF within a body is not one, since
+// that happens whenever a client is killed while sending.
+func (c *conn) truncatedError(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return blame(tracing.MistakeHeader, "it ended %d bytes into a request, within the header", len(c.in.buffered()))
+		return protocolErrorf(tracing.MistakeHeader, "it ended %d bytes into a request, within the header", len(c.in.buffered()))
 	}
 	return err
 }
 
-// header reads the request header, for which the frame's first bytes usually suffice.
-func (c *conn) header(total int) (wire.RequestHeader, error) {
+// readHeader parses the request header, reading no more of the frame than necessary.
+func (c *conn) readHeader(total int) (wire.RequestHeader, error) {
 	for need := 12; ; need = min(total, len(c.in.buffered())+1) {
 		if err := c.in.need(need); err != nil {
-			return wire.RequestHeader{}, c.cutShort(err)
+			return wire.RequestHeader{}, c.truncatedError(err)
 		}
 		have := c.in.buffered()
 		key, version := int16(binary.BigEndian.Uint16(have[4:])), int16(binary.BigEndian.Uint16(have[6:]))
-		if !served(key, version) { // in an unknown version the rest of the header may be anything
-			return wire.RequestHeader{}, blame(tracing.MistakeRequest, "%s version %d is not served", kmsg.NameForKey(key), version)
+		if !served(key, version) { // the rest of the header may differ in an unknown version
+			return wire.RequestHeader{}, protocolErrorf(tracing.MistakeRequest, "%s version %d is not served", kmsg.NameForKey(key), version)
 		}
 		whole := len(have) >= total
 		h, err := wire.ParseRequestHeader(have[4:min(len(have), total)])
@@ -220,28 +221,28 @@ func (c *conn) header(total int) (wire.RequestHeader, error) {
 		case err == nil:
 			return h, nil
 		case !errors.Is(err, wire.ErrShort):
-			return h, blame(tracing.MistakeHeader, "an unreadable request header: %v", err)
+			return h, protocolErrorf(tracing.MistakeHeader, "an unreadable request header: %v", err)
 		case whole || len(have) > maxHeader:
-			return h, blame(tracing.MistakeHeader, "a request of api key %d whose header does not end within the frame", h.APIKey)
+			return h, protocolErrorf(tracing.MistakeHeader, "a request of api key %d whose header does not end within the frame", h.APIKey)
 		}
 	}
 }
 
-// answer handles a request that goes upstream perhaps, or not.
-func (c *conn) answer(h wire.RequestHeader, r *route, frame []byte) error {
+// dispatch handles a fully read request that its header did not route upstream. Its body may still do so.
+func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 	s := slot{key: h.APIKey, version: h.APIVersion, correlation: h.CorrelationID, bytes: len(frame)}
 	if h.APIKey == keyApiVersions {
-		return c.answerVersions(h, s, frame)
+		return c.handleAPIVersions(h, s, frame)
 	}
-	if r.look != nil {
+	if r.inspect != nil {
 		var err error
-		if r, err = r.another(c.proxy, request{RequestHeader: h, frame: frame[4:], client: c.asker(h)}); err != nil {
+		if r, err = r.refine(c.proxy, request{RequestHeader: h, frame: frame[4:], client: c.clientOf(h)}); err != nil {
 			return err
 		}
 	}
 	if !c.mayUse(h.APIKey) {
-		r = &notShown
-		c.explainHidden(h.APIKey)
+		r = &hiddenProtocol
+		c.logHiddenProtocol(h.APIKey)
 	}
 	admitted, refused := 0, false
 	if r.action == coordinate && !r.rebalance {
@@ -255,26 +256,26 @@ func (c *conn) answer(h wire.RequestHeader, r *route, frame []byte) error {
 	}
 	req, err := wire.DecodeRequest(h, frame[4:])
 	if err != nil {
-		c.proxy.admission.leave(int64(admitted))
-		return blame(tracing.MistakeRequest, "a request that Kafka would not read either: %v", err)
+		c.proxy.admission.release(int64(admitted))
+		return protocolErrorf(tracing.MistakeRequest, "a request that Kafka would not read either: %v", err)
 	}
 	if r.action != refuse {
 		s.span = c.proxy.trace(h, req, c.session.client.Host, nil)
 	}
 	switch {
 	case refused:
-		s.response = c.crowded(req)
+		s.response = c.overloadResponse(req)
 	case r.action == coordinate:
-		s.kind = slotCalled
+		s.kind = slotCoordinator
 		c.lookUpSubscription(req)
-		c.proxy.reportGone(c.proxy.departures.spoke(&c.attendance, req))
+		c.proxy.reportGone(c.proxy.departures.observe(&c.presence, req))
 		s.call = c.session.submit(req, translate(h, req, frame[4:]), h.ClientID, admitted, s.span)
 	case r.action == refuse:
 		s.response = unsupported(req)
 	case r.toUpstream():
 		return c.sendToAny(h, r, s, frame)
 	default:
-		s.response = findGroup(req.(*kmsg.FindCoordinatorRequest), c.proxy.table.coordinatorOf)
+		s.response = findGroupCoordinator(req.(*kmsg.FindCoordinatorRequest), c.proxy.table.coordinatorOf)
 	}
 	c.push(s)
 	if h.APIKey == keySaslHandshake {
@@ -283,15 +284,15 @@ func (c *conn) answer(h wire.RequestHeader, r *route, frame []byte) error {
 	return nil
 }
 
-func (c *conn) answerVersions(h wire.RequestHeader, s slot, frame []byte) error {
+func (c *conn) handleAPIVersions(h wire.RequestHeader, s slot, frame []byte) error {
 	if req, ok := (request{RequestHeader: h, frame: frame[4:]}).decode().(*kmsg.ApiVersionsRequest); ok {
 		c.librdkafka.Store(isLibrdkafka(req))
 	}
-	k := c.known()
-	if k.upstream == nil { // never reached: wait for the dial, then use what we know
+	k := c.versionInfo()
+	if k.upstream == nil { // no broker reached yet: respond once the dial has finished or failed
 		s.kind, s.request = slotVersions, frame
 		var err error
-		if s.leg, err = c.ownLeg(); err != nil {
+		if s.upstream, err = c.primaryUpstream(); err != nil {
 			return err
 		}
 		c.push(s)
@@ -299,7 +300,7 @@ func (c *conn) answerVersions(h wire.RequestHeader, s slot, frame []byte) error 
 	}
 	resp, err := apiVersions(h, frame[4:], k)
 	if err != nil {
-		return blame(tracing.MistakeRequest, "a request that Kafka would not read either: %v", err)
+		return protocolErrorf(tracing.MistakeRequest, "a request that Kafka would not read either: %v", err)
 	}
 	s.response = resp
 	c.push(s)
@@ -318,17 +319,17 @@ func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
 		kind: slotRelayed, key: h.APIKey, version: h.APIVersion, correlation: h.CorrelationID,
 		rewrite: r.action == rewrite,
 	}
-	silent, err := c.readWait(h, total, &s)
+	noAck, err := c.readWait(h, total, &s)
 	if err != nil {
 		return err
 	}
-	if s.span = c.proxy.traceData(h); silent {
+	if s.span = c.proxy.traceData(h); noAck {
 		s.span.End()
 	}
-	if total > maxRepeatable || total >= spliceFrom && r.bound && !r.txn {
-		return c.relayLarge(s, total, silent)
+	if total > maxRetryBytes || total >= spliceThreshold && r.pinned && !r.txn {
+		return c.relayLarge(s, total, noAck)
 	}
-	if !r.bound {
+	if !r.pinned {
 		frame, err := c.in.readWhole(total)
 		if err != nil {
 			return err
@@ -341,40 +342,42 @@ func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
 	if r.txn {
 		s.txn, s.request, s.bytes = true, bytes.Clone(c.in.buffered()[:total]), total
 	}
-	if !tellsWait(h.APIKey) {
-		s.wait = ownWait(h, c.in.buffered()[4:total])
+	if !startsWithTimeout(h.APIKey) {
+		s.wait = adminTimeout(h, c.in.buffered()[4:total])
 	}
-	if h.APIKey == keySaslHandshake && !c.passed && c.proxy.config.Authenticate != nil {
-		c.passed = true
-		if _, err := c.renewOwn(); err != nil { // on the leg so far we have logged in
+	if h.APIKey == keySaslHandshake && !c.saslPassthrough && c.proxy.config.Authenticate != nil {
+		c.saslPassthrough = true
+		if _, err := c.redialPrimary(); err != nil { // the sidecar has already logged in on the current connection
 			return err
 		}
 	}
-	err = c.sendOwn(s, c.in.buffered()[:total], silent)
+	err = c.sendToPrimary(s, c.in.buffered()[:total], noAck)
 	c.in.take(total)
 	return err
 }
 
 func millis(n int32) time.Duration { return time.Duration(max(n, 0)) * time.Millisecond }
 
-// ownWait returns the time that an admin client's request gives the broker.
-func ownWait(h wire.RequestHeader, frame []byte) time.Duration {
+// adminTimeout returns the timeout field of an admin request, or 0 if it has none.
+func adminTimeout(h wire.RequestHeader, frame []byte) time.Duration {
 	if _, ok := kmsg.RequestForKey(h.APIKey).(kmsg.TimeoutRequest); !ok {
 		return 0
 	}
 	req, err := wire.DecodeRequest(h, frame)
 	if err != nil {
-		return 0 // the broker will tell, too
+		return 0 // the broker will reject it
 	}
 	return millis(req.(kmsg.TimeoutRequest).Timeout())
 }
 
-// tellsWait says whether requests of a key begin with the broker's time limit.
-func tellsWait(key int16) bool { return key == keyProduce || key == keyFetch || key == keyShareFetch }
+// startsWithTimeout reports whether requests with this key carry their timeout near the start of the body.
+func startsWithTimeout(key int16) bool {
+	return key == keyProduce || key == keyFetch || key == keyShareFetch
+}
 
-// readWait reads from a request how long the broker may take, and whether it will answer at all.
-func (c *conn) readWait(h wire.RequestHeader, total int, s *slot) (silent bool, err error) {
-	if !tellsWait(h.APIKey) {
+// readWait sets s.wait from the start of a request, and reports whether it is a Produce with acks=0.
+func (c *conn) readWait(h wire.RequestHeader, total int, s *slot) (noAck bool, err error) {
+	if !startsWithTimeout(h.APIKey) {
 		return false, nil
 	}
 	for need := min(total, 4+h.Length+8); ; need = min(total, 2*len(c.in.buffered())) {
@@ -385,7 +388,7 @@ func (c *conn) readWait(h wire.RequestHeader, total int, s *slot) (silent bool, 
 		whole := len(have) >= total
 		body := have[4+h.Length : min(len(have), total)]
 		if h.APIKey == keyFetch {
-			wait, _ := wire.FetchWait(h.APIVersion, body) // the broker judges a request without it
+			wait, _ := wire.FetchWait(h.APIVersion, body) // let the broker reject a truncated request
 			s.wait = millis(wait)
 			return false, nil
 		}
@@ -403,127 +406,128 @@ func (c *conn) readWait(h wire.RequestHeader, total int, s *slot) (silent bool, 
 			}
 			return acks == 0, nil
 		case !errors.Is(err, wire.ErrShort) || whole || len(have) > maxHeader:
-			return false, blame(tracing.MistakeRequest, "a %s request without %s: %v", kmsg.NameForKey(h.APIKey), missing, err)
+			return false, protocolErrorf(tracing.MistakeRequest, "a %s request without %s: %v", kmsg.NameForKey(h.APIKey), missing, err)
 		}
 	}
 }
 
-// sendOwn sends a small frame to the listener's broker.
-func (c *conn) sendOwn(s slot, frame []byte, silent bool) (err error) {
-	if s.leg, err = c.ownLeg(); err != nil {
+// sendToPrimary sends a small frame to the listener's broker.
+func (c *conn) sendToPrimary(s slot, frame []byte, noAck bool) (err error) {
+	if s.upstream, err = c.primaryUpstream(); err != nil {
 		return err
 	}
-	c.noteShares(s.leg, s.key)
-	return c.send(s, frame, silent)
+	c.trackShareSession(s.upstream, s.key)
+	return c.send(s, frame, noAck)
 }
 
-// sendToAny sends a request that any broker can answer to one likely to answer.
+// sendToAny sends a request that any broker can serve, preferring a healthy broker.
 func (c *conn) sendToAny(h wire.RequestHeader, r *route, s slot, frame []byte) (err error) {
 	s.kind, s.rewrite, s.bytes = slotRelayed, r.action == rewrite, max(s.bytes, len(frame))
-	s.wait = ownWait(h, frame[4:])
-	if h.APIKey == keyMetadata && h.APIVersion == firstByID && c.proxy.table.known(anyNode).byName {
-		if frame, err = c.byName(h, frame); err != nil {
+	s.wait = adminTimeout(h, frame[4:])
+	if h.APIKey == keyMetadata && h.APIVersion == firstMetadataByID && c.proxy.table.versionInfo(anyNode).needsNames {
+		if frame, err = c.downgradeMetadata(h, frame); err != nil {
 			s.span.End()
 			return err
 		}
 	}
-	if !c.passed { // other brokers do not know such a client
-		s.repeatable, s.request = r.repeatable, frame
+	if !c.saslPassthrough { // a client with its own login is not authenticated on other brokers
+		s.idempotent, s.request = r.idempotent, frame
 	}
-	if s.leg, err = c.anyLeg(); err != nil {
+	if s.upstream, err = c.anyUpstream(); err != nil {
 		return err
 	}
 	return c.send(s, frame, false)
 }
 
-func (c *conn) send(s slot, frame []byte, silent bool) error {
-	if silent {
-		return c.sendSilent(s.leg, frame)
+func (c *conn) send(s slot, frame []byte, noAck bool) error {
+	if noAck {
+		return c.sendNoAck(s.upstream, frame)
 	}
-	s.silent = s.leg.silent.Load()
-	s.leg.outstanding.Add(1)
+	s.noAckBefore = s.upstream.noAckSent.Load()
+	s.upstream.outstanding.Add(1)
 	c.proxy.metrics.Add(tracing.RequestsInFlight, 1)
 	c.inflight.push(s)
-	err := s.leg.send(frame, c.ctx.Done())
+	err := s.upstream.send(frame, c.ctx.Done())
 	c.proxy.metrics.Add(tracing.CopiedBytes, int64(len(frame)))
 	if err != nil {
-		s.leg.broken.Store(true)
+		s.upstream.broken.Store(true)
 	}
-	if err != nil || s.repeatable { // then the writer must know how long to wait
+	if err != nil || s.idempotent { // the writer must wake to apply the right timeout
 		c.inflight.signal()
 	} else {
-		c.inflight.sent(s.leg)
+		c.inflight.sent(s.upstream)
 	}
-	return nil // the writer will notice, and may know what to do
+	return nil // the writer handles the failure, and may retry
 }
 
-// sendSilent sends a request without a reply; if that fails, the client is told as by a broker, with a close.
-func (c *conn) sendSilent(l *leg, frame []byte) error {
+// sendNoAck sends a Produce with acks=0. A failure closes the client connection, as it would at a broker.
+func (c *conn) sendNoAck(l *upstreamConn, frame []byte) error {
 	c.proxy.metrics.Add(tracing.CopiedBytes, int64(len(frame)))
-	c.noteSilent(l, int16(binary.BigEndian.Uint16(frame[6:])))
+	c.trackNoAck(l, int16(binary.BigEndian.Uint16(frame[6:])))
 	if err := l.send(frame, c.ctx.Done()); err != nil {
 		return err
 	}
 	if l.failed() {
-		return errUnsent
+		return errUpstreamUnreachable
 	}
 	c.inflight.sent(l)
 	return nil
 }
 
-// noteShares is called before a request goes to the listener's broker: a share session stays on the leg where it began.
-func (c *conn) noteShares(l *leg, key int16) {
+// trackShareSession records that l carries a share session, which is tied to its connection. It is called before a
+// request is sent to the listener's broker.
+func (c *conn) trackShareSession(l *upstreamConn, key int16) {
 	if key == keyShareFetch || key == keyShareAcknowledge {
-		c.shares.Store(l)
+		c.shareConn.Store(l)
 	}
 }
 
-// noteSilent is called before a request without a reply is sent.
-func (c *conn) noteSilent(l *leg, version int16) {
-	l.silentIn.Store(int32(version))
-	l.silent.Add(1)
-	c.silent.Store(l)
+// trackNoAck records that a Produce with acks=0 is about to be sent on l.
+func (c *conn) trackNoAck(l *upstreamConn, version int16) {
+	l.noAckVersion.Store(int32(version))
+	l.noAckSent.Add(1)
+	c.noAckConn.Store(l)
 }
 
-// relayLarge moves a large request to the listener's broker.
-func (c *conn) relayLarge(s slot, total int, silent bool) error {
-	l, err := c.ownLeg()
+// relayLarge streams a large request to the listener's broker.
+func (c *conn) relayLarge(s slot, total int, noAck bool) error {
+	l, err := c.primaryUpstream()
 	if err != nil {
 		return err
 	}
-	s.leg = l
-	c.noteShares(l, s.key)
-	s.silent = l.silent.Load()
-	if silent {
-		c.noteSilent(l, s.version)
+	s.upstream = l
+	c.trackShareSession(l, s.key)
+	s.noAckBefore = l.noAckSent.Load()
+	if noAck {
+		c.trackNoAck(l, s.version)
 	} else {
 		l.outstanding.Add(1)
 		c.push(s)
 	}
-	if !l.wait(c.ctx.Done()) {
-		return errUnsent
+	if !l.awaitWritable(c.ctx.Done()) {
+		return errUpstreamUnreachable
 	}
 	err = c.proxy.mover.move(l.conn, &c.in, total, &upload{c: c, l: l})
 	_ = c.client.SetReadDeadline(time.Time{})
-	l.used = time.Now()
+	l.lastUsed = time.Now()
 	switch {
-	case err == nil && silent:
+	case err == nil && noAck:
 		c.inflight.sent(l)
 	case err != nil:
 		l.broken.Store(true)
-		if silent && c.ctx.Err() == nil && l.closedByUpstream() {
-			return c.rejected(l, err, l.newestSilent())
+		if noAck && c.ctx.Err() == nil && l.closedByUpstream() {
+			return c.diagnoseRejection(l, err, l.describeLastNoAck())
 		}
 	}
 	return err
 }
 
-// upload is the way of a large request. A client may take any time to send it: reading from it gives up a piece regularly,
-// with nothing in between the two sockets, so that the write deadline can be renewed. A broker has --upstream-timeout to
-// take a piece.
+// upload is the transfer of a large request. The client may send arbitrarily slowly, while the broker has
+// --upstream-timeout to accept each chunk. A short read deadline ends each chunk at a point where no data is between
+// the two sockets, so that the write deadline can be renewed.
 type upload struct {
 	c    *conn
-	l    *leg
+	l    *upstreamConn
 	read deadline
 }
 
@@ -533,25 +537,25 @@ func (u *upload) begin() {
 	}
 	timeout := u.c.proxy.config.UpstreamTimeout
 	u.read.after(timeout / 4)
-	u.l.writeBy.after(timeout + timeout/2)
+	u.l.writeDeadline.after(timeout + timeout/2)
 }
 
 func (u *upload) moved(n int, err error) error {
 	now := time.Now()
-	late := u.l.writeBy.at.Add(-u.c.proxy.config.UpstreamTimeout / 8) // deadlines may fire a little early
+	late := u.l.writeDeadline.at.Add(-u.c.proxy.config.UpstreamTimeout / 8) // deadlines may fire a little early
 	if errors.Is(err, os.ErrDeadlineExceeded) && now.Before(late) {
-		err = nil // the client's, then
+		err = nil // it was the client's read deadline
 		u.read.at = time.Time{}
 	}
 	if err == nil {
-		u.l.sent.Store(now.UnixNano())
+		u.l.lastSend.Store(now.UnixNano())
 	}
 	return err
 }
 
 var (
-	// errUnsent ends a connection whose broker cannot be reached, after the earlier replies.
-	errUnsent = errors.New("the upstream cannot be reached")
-	// errLegEnded ends one whose broker has closed the leg, which the client must know.
-	errLegEnded = errors.New("the upstream has closed the connection")
+	// errUpstreamUnreachable closes a client connection, after the earlier responses, if its broker cannot be reached.
+	errUpstreamUnreachable = errors.New("the upstream cannot be reached")
+	// errUpstreamClosed closes a client connection if the broker has closed its end and the client must notice.
+	errUpstreamClosed = errors.New("the upstream has closed the connection")
 )

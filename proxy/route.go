@@ -14,60 +14,63 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
 
-// What becomes of a request is decided in this file: by the row of its api key in routes, as soon as its header is read. Where
-// requests of one key go different ways, the row names a function that looks into the request. A new api of Kafka needs a row here;
-// one that the coordinator answers also needs its schema in wire/strict.go, and a row in coordinator/api.
+// This file holds all routing decisions. A request is routed by its API key's entry in routes as soon as its header is
+// read. If the destination depends on the body, the entry has an inspect function.
+//
+// A new Kafka API needs an entry here. One that the coordinator serves also needs a schema in wire/strict.go and an
+// entry in coordinator/api.
 
 // action is what the proxy does with a request.
 type action uint8
 
 const (
-	pass    action = iota // to the upstream and back, same bytes
-	rewrite               // to the upstream; the reply's addresses become ours (wire.RewriteResponse)
-	// coordinate: to the active coordinator, which is ours or, over a link, another sidecar's (Proxy.target). It answers, or relays
-	// the request to the upstream's group coordinator if the group is at home there.
+	pass    action = iota // relay to the upstream and back unchanged
+	rewrite               // relay, and replace broker addresses in the response (wire.RewriteResponse)
+	// coordinate sends the request to the active coordinator, local or remote (Proxy.target). The coordinator responds
+	// itself, or relays the request if the upstream cluster owns the group.
 	coordinate
-	local  // answered by the proxy from what it knows (answerVersions, findGroup)
-	refuse // answered by the proxy with an error (unsupported)
+	local  // respond from the proxy's own state (handleAPIVersions, findGroupCoordinator)
+	refuse // respond with an error (unsupported)
 )
 
-// route says what becomes of requests, and why.
+// route describes how a request is handled, and why.
 type route struct {
-	action action
-	reason string
-	look   look // if set, it finds those that go another way
+	action  action
+	reason  string
+	inspect inspectFunc // if set, may choose another route from the request body
 
-	// Of requests for the upstream.
-	bound      bool // only the broker that they were sent to may answer; else any live one may
-	txn        bool // that broker coordinates the transaction: while it is down, the client is told to look for another
-	repeatable bool // asking twice is harmless, so another broker is asked soon
+	// For requests relayed upstream.
+	pinned     bool // must go to the listener's broker; otherwise any live broker will do
+	txn        bool // for the transaction coordinator; while it is down, the client gets NOT_COORDINATOR
+	idempotent bool // safe to retry on another broker after a short timeout
 
-	// Of requests for the coordinator.
-	rebalance bool // they may wait for those of other members, or delay them, so they never wait for memory
-	attended  bool // they are dropped if their client has gone meanwhile
+	// For requests to the coordinator.
+	rebalance  bool // may wait for or delay other members' requests, so it bypasses admission control
+	dropIfGone bool // dropped if the client has already disconnected
 
-	// Of the api key's versions, which clients learn from ApiVersions.
-	hidden   bool      // none is shown, even if the upstream has some
-	versions *versions // that we can read; nil: we need not
-	own      bool      // these are shown whatever the upstream has; else only those that it has, too
-	until    int16     // newer ones are not served; 0: all are
-	since    int16     // older ones go another way
-	older    *route    // namely this one
+	// For the versions advertised in ApiVersions.
+	hidden           bool      // never advertised, even if the upstream supports it
+	versions         *versions // versions that the proxy can decode; nil if it does not need to
+	alwaysAdvertised bool      // advertise versions as is, instead of intersecting with the upstream's
+	maxVersion       int16     // highest version served; 0 means no limit
+	minVersion       int16     // lower versions use older
+	older            *route
 }
 
-// look examines a request and gives its route; nil: that of its row. An error is the client's mistake and ends its connection.
-type look func(*Proxy, request) (*route, error)
+// inspectFunc returns the route for a request, or nil to keep the API key's default. An error is a protocol error and
+// closes the connection.
+type inspectFunc func(*Proxy, request) (*route, error)
 
-// request is what a decision may depend on.
+// request is the input of an inspectFunc.
 type request struct {
 	wire.RequestHeader
-	frame  []byte      // nil if it is too large to look into
-	size   int         // of such a frame
-	client core.Client // unless it was forwarded
-	peer   bool        // another sidecar has forwarded it
+	frame  []byte      // nil if the request is too large to inspect
+	size   int         // frame size, for use if frame is nil
+	client core.Client // unset for forwarded requests
+	peer   bool        // forwarded by another sidecar
 }
 
-// decode gives the request, nil if it cannot be read: then its broker may judge it.
+// decode returns the decoded request, or nil if it cannot be decoded, which leaves it to the broker to reject.
 func (q request) decode() kmsg.Request {
 	if q.frame == nil {
 		return nil
@@ -80,162 +83,167 @@ func (q request) decode() kmsg.Request {
 }
 
 const (
-	ofNewLeaders    = "replies from version 10 on name new leaders' addresses (KIP-951)"
-	ofAllBrokers    = "names all brokers"
-	ofPlacement     = "groups are placed here; other kinds go upstream, and replies name brokers"
-	ofVersions      = "decides what clients send, and must work while the broker is down"
-	ofConfiguration = "a broker's own configuration; others any broker has"
-	ofPartition     = "a matter of the partitions' leader"
-	ofTransaction   = "a matter of the transaction's coordinator"
-	ofCluster       = "any broker answers it, or hands it to the controller"
-	ofConnection    = "a matter of this connection"
-	ofTokens        = "the client's tokens would follow without frames, and nobody could tell where requests begin again"
-	ofGroup         = "group and offset requests are for the coordinator, which relays those of groups that live upstream"
-	ofRelayed       = "transactions and these kinds of groups live upstream: the coordinator relays their requests"
-	ofDirectories   = "a matter of that broker's directories"
-	ofBrokers       = "only brokers and controllers send it"
-	ofTelemetry     = "KIP-714: a broker takes pushes for its own subscriptions; brokers have both or neither"
-	ofNextGroups    = "KIP-848 is not shown to clients (protocols.go)"
-	ofShare         = "a matter of the partitions' leader and of this connection; replies name new leaders' addresses"
+	reasonNewLeaders     = "replies from version 10 on name new leaders' addresses (KIP-951)"
+	reasonAllBrokers     = "names all brokers"
+	reasonPlacement      = "groups are placed here; other kinds go upstream, and replies name brokers"
+	reasonVersions       = "decides what clients send, and must work while the broker is down"
+	reasonConfiguration  = "a broker's own configuration; others any broker has"
+	reasonPartition      = "a matter of the partitions' leader"
+	reasonTransaction    = "a matter of the transaction's coordinator"
+	reasonCluster        = "any broker answers it, or hands it to the controller"
+	reasonConnection     = "a matter of this connection"
+	reasonRawTokens      = "the client's tokens would follow without frames, and nobody could tell where requests begin again"
+	reasonGroup          = "group and offset requests are for the coordinator, which relays those of groups that live upstream"
+	reasonRelayed        = "transactions and these kinds of groups live upstream: the coordinator relays their requests"
+	reasonLogDirs        = "a matter of that broker's directories"
+	reasonBrokersOnly    = "only brokers and controllers send it"
+	reasonTelemetry      = "KIP-714: a broker takes pushes for its own subscriptions; brokers have both or neither"
+	reasonHiddenProtocol = "KIP-848 is not shown to clients (protocols.go)"
+	reasonShare          = "a matter of the partitions' leader and of this connection; replies name new leaders' addresses"
 )
 
 func toAnyBroker(reason string) route  { return route{action: pass, reason: reason} }
-func toThisBroker(reason string) route { return route{action: pass, bound: true, reason: reason} }
-func toTransaction() route             { return route{action: pass, bound: true, txn: true, reason: ofTransaction} }
-func brokersOnly() route               { return route{action: pass, bound: true, hidden: true, reason: ofBrokers} }
-func refused(reason string) route      { return route{action: refuse, reason: reason} }
+func toThisBroker(reason string) route { return route{action: pass, pinned: true, reason: reason} }
+func toTransaction() route {
+	return route{action: pass, pinned: true, txn: true, reason: reasonTransaction}
+}
+func brokersOnly() route {
+	return route{action: pass, pinned: true, hidden: true, reason: reasonBrokersOnly}
+}
+func refused(reason string) route { return route{action: refuse, reason: reason} }
 
-// toCoordinator is for requests that our coordinator answers, in every version that a supported upstream serves (translate.go).
+// toCoordinator returns the route of an API that the sidecar's coordinator implements, in every version that a
+// supported upstream serves (translate.go).
 func toCoordinator(from, to int16) route {
-	return route{action: coordinate, reason: ofGroup, versions: &versions{from, to}, own: true}
+	return route{action: coordinate, reason: reasonGroup, versions: &versions{from, to}, alwaysAdvertised: true}
 }
 
-// relayed is for requests that only the upstream's coordinator executes. Kafka 4.4's versions.
+// relayed returns the route of an API that the coordinator relays to the upstream. The versions are those of Kafka 4.4.
 func relayed(from, to int16) route {
-	return route{action: coordinate, reason: ofRelayed, versions: &versions{from, to}}
+	return route{action: coordinate, reason: reasonRelayed, versions: &versions{from, to}}
 }
 
-// here is for requests that the proxy answers itself.
-func here(from, to int16, reason string) route {
-	return route{action: local, reason: reason, versions: &versions{from, to}, own: true}
+// answeredLocally returns the route of an API that the proxy serves itself.
+func answeredLocally(from, to int16, reason string) route {
+	return route{action: local, reason: reason, versions: &versions{from, to}, alwaysAdvertised: true}
 }
 
-func (r route) readIn(from, to int16) route { r.versions = &versions{from, to}; return r }
-func (r route) upTo(version int16) route    { r.until = version; return r }
-func (r route) repeated() route             { r.repeatable = true; return r }
-func (r route) ofRebalance() route          { r.rebalance = true; return r }
-func (r route) unlessGone() route           { r.attended = true; return r }
-func (r route) rewritten() route            { r.action = rewrite; return r }
-func (r route) except(f look) route         { r.look = f; return r }
+func (r route) decodes(from, to int16) route { r.versions = &versions{from, to}; return r }
+func (r route) upTo(version int16) route     { r.maxVersion = version; return r }
+func (r route) retried() route               { r.idempotent = true; return r }
+func (r route) forRebalance() route          { r.rebalance = true; return r }
+func (r route) unlessGone() route            { r.dropIfGone = true; return r }
+func (r route) rewritten() route             { r.action = rewrite; return r }
+func (r route) except(f inspectFunc) route   { r.inspect = f; return r }
 
-// before gives another route to older versions.
+// before returns r with a different route for versions below version.
 func (r route) before(version int16, older route) route {
-	r.since, r.older = version, &older
+	r.minVersion, r.older = version, &older
 	return r
 }
 
-// routes has every api key of Kafka up to 4.4. A test compares it with the message definitions of the kafka-clients jar: it
-// fails on a key that is missing here, and on a field that looks like a broker's address and is neither rewritten nor listed
-// there with a reason.
+// routes covers every API key up to Kafka 4.4. A test compares it with the message definitions in the kafka-clients
+// jar. It fails if a key is missing, or if a field looks like a broker address and is neither rewritten nor exempted in
+// the test.
 var routes = map[int16]route{
-	0:  toThisBroker(ofNewLeaders).rewritten().before(10, toThisBroker(ofPartition)), // Produce
-	1:  toThisBroker(ofPartition).upTo(maxFetch),                                     // Fetch; replies name addresses from 16 on
-	2:  toThisBroker(ofPartition),                                                    // ListOffsets
-	3:  toAnyBroker(ofAllBrokers).rewritten().repeated(),                             // Metadata; its topics are remembered for when no broker answers (rememberTopics)
-	4:  brokersOnly(),                                                                // LeaderAndIsr
-	5:  brokersOnly(),                                                                // StopReplica
-	6:  brokersOnly(),                                                                // UpdateMetadata
-	7:  brokersOnly(),                                                                // ControlledShutdown
-	8:  toCoordinator(1, 10),                                                         // OffsetCommit; v0 of this and the next is for offsets in ZooKeeper
-	9:  toCoordinator(1, 10),                                                         // OffsetFetch
-	10: here(0, 6, ofPlacement).except(forTransactions),                              // FindCoordinator
-	11: toCoordinator(0, 9).ofRebalance(),                                            // JoinGroup
-	12: toCoordinator(0, 4).ofRebalance(),                                            // Heartbeat
-	13: toCoordinator(0, 5).ofRebalance(),                                            // LeaveGroup
-	14: toCoordinator(0, 5).ofRebalance(),                                            // SyncGroup
-	15: toCoordinator(0, 6),                                                          // DescribeGroups
-	16: toCoordinator(0, 5),                                                          // ListGroups; a broker's listener shows those that we place there (filter)
-	17: toThisBroker(ofConnection).before(1, refused(ofTokens)),                      // SaslHandshake
-	18: here(0, 5, ofVersions),                                                       // ApiVersions; 5: KIP-1242
-	19: toAnyBroker(ofCluster),                                                       // CreateTopics
-	20: toAnyBroker(ofCluster),                                                       // DeleteTopics
-	21: toThisBroker(ofPartition),                                                    // DeleteRecords
-	22: toTransaction().except(withoutTransactions),                                  // InitProducerId
-	23: toThisBroker(ofPartition),                                                    // OffsetForLeaderEpoch
-	24: toTransaction(),                                                              // AddPartitionsToTxn
-	25: toTransaction().readIn(0, 4).except(offsetsRefused),                          // AddOffsetsToTxn; the coordinator learns of the upstream's refusal (learnDenied)
-	26: toTransaction().unlessGone(),                                                 // EndTxn
-	27: toThisBroker(ofPartition),                                                    // WriteTxnMarkers; the admin client aborts transactions with it
-	28: relayed(0, 6).unlessGone(),                                                   // TxnOffsetCommit
-	29: toAnyBroker(ofCluster),                                                       // DescribeAcls
-	30: toAnyBroker(ofCluster),                                                       // CreateAcls
-	31: toAnyBroker(ofCluster),                                                       // DeleteAcls
-	32: toThisBroker(ofConfiguration).except(otherResources),                         // DescribeConfigs
-	33: toThisBroker(ofConfiguration).except(otherResources),                         // AlterConfigs
-	34: toThisBroker(ofDirectories),                                                  // AlterReplicaLogDirs
-	35: toThisBroker(ofDirectories),                                                  // DescribeLogDirs
-	36: toThisBroker(ofConnection),                                                   // SaslAuthenticate
-	37: toAnyBroker(ofCluster),                                                       // CreatePartitions
-	38: toAnyBroker(ofCluster),                                                       // CreateDelegationToken
-	39: toAnyBroker(ofCluster),                                                       // RenewDelegationToken
-	40: toAnyBroker(ofCluster),                                                       // ExpireDelegationToken
-	41: toAnyBroker(ofCluster),                                                       // DescribeDelegationToken
-	42: toCoordinator(0, 3),                                                          // DeleteGroups
-	43: toAnyBroker(ofCluster),                                                       // ElectLeaders
-	44: toThisBroker(ofConfiguration).except(otherResources),                         // IncrementalAlterConfigs
-	45: toAnyBroker(ofCluster),                                                       // AlterPartitionReassignments
-	46: toAnyBroker(ofCluster),                                                       // ListPartitionReassignments
-	47: toCoordinator(0, 0),                                                          // OffsetDelete
-	48: toAnyBroker(ofCluster),                                                       // DescribeClientQuotas
-	49: toAnyBroker(ofCluster),                                                       // AlterClientQuotas
-	50: toAnyBroker(ofCluster),                                                       // DescribeUserScramCredentials
-	51: toAnyBroker(ofCluster),                                                       // AlterUserScramCredentials
-	52: brokersOnly(),                                                                // Vote
-	53: brokersOnly(),                                                                // BeginQuorumEpoch
-	54: brokersOnly(),                                                                // EndQuorumEpoch
-	55: toAnyBroker(ofCluster),                                                       // DescribeQuorum
-	56: brokersOnly(),                                                                // AlterPartition
-	57: toAnyBroker(ofCluster),                                                       // UpdateFeatures
-	58: brokersOnly(),                                                                // Envelope
-	59: brokersOnly(),                                                                // FetchSnapshot
-	60: toAnyBroker(ofAllBrokers).rewritten().repeated(),                             // DescribeCluster
-	61: toThisBroker(ofPartition),                                                    // DescribeProducers
-	62: brokersOnly(),                                                                // BrokerRegistration
-	63: brokersOnly(),                                                                // BrokerHeartbeat
-	64: toAnyBroker(ofCluster),                                                       // UnregisterBroker
-	65: toTransaction(),                                                              // DescribeTransactions
-	66: toTransaction(),                                                              // ListTransactions; each broker has those it coordinates
-	67: brokersOnly(),                                                                // AllocateProducerIds
-	68: toCoordinator(0, 1).ofRebalance(),                                            // ConsumerGroupHeartbeat
-	69: toCoordinator(0, 1),                                                          // ConsumerGroupDescribe
-	70: brokersOnly(),                                                                // ControllerRegistration
-	71: toThisBroker(ofTelemetry),                                                    // GetTelemetrySubscriptions
-	72: toThisBroker(ofTelemetry),                                                    // PushTelemetry
-	73: brokersOnly(),                                                                // AssignReplicasToDirs
-	74: toAnyBroker(ofCluster),                                                       // ListConfigResources
-	75: toAnyBroker(ofCluster).repeated(),                                            // DescribeTopicPartitions
-	76: relayed(1, 1).ofRebalance(),                                                  // ShareGroupHeartbeat
-	77: relayed(1, 1),                                                                // ShareGroupDescribe
-	78: toThisBroker(ofShare).rewritten(),                                            // ShareFetch
-	79: toThisBroker(ofShare).rewritten(),                                            // ShareAcknowledge
-	80: toAnyBroker(ofCluster),                                                       // AddRaftVoter
-	81: toAnyBroker(ofCluster),                                                       // RemoveRaftVoter
-	82: brokersOnly(),                                                                // UpdateRaftVoter
-	83: brokersOnly(),                                                                // InitializeShareGroupState
-	84: brokersOnly(),                                                                // ReadShareGroupState
-	85: brokersOnly(),                                                                // WriteShareGroupState
-	86: brokersOnly(),                                                                // DeleteShareGroupState
-	87: brokersOnly(),                                                                // ReadShareGroupStateSummary
-	88: relayed(0, 1).ofRebalance(),                                                  // StreamsGroupHeartbeat
-	89: relayed(0, 1),                                                                // StreamsGroupDescribe
-	90: relayed(0, 1),                                                                // DescribeShareGroupOffsets
-	91: relayed(0, 0),                                                                // AlterShareGroupOffsets
-	92: relayed(0, 0),                                                                // DeleteShareGroupOffsets
-	93: relayed(0, 0),                                                                // StreamsGroupTopologyDescriptionUpdate
-	94: toAnyBroker(ofCluster),                                                       // UnregisterController
+	0:  toThisBroker(reasonNewLeaders).rewritten().before(10, toThisBroker(reasonPartition)), // Produce
+	1:  toThisBroker(reasonPartition).upTo(maxFetch),                                         // Fetch; responses contain addresses from v16
+	2:  toThisBroker(reasonPartition),                                                        // ListOffsets
+	3:  toAnyBroker(reasonAllBrokers).rewritten().retried(),                                  // Metadata; topics are cached for outages (rememberTopics)
+	4:  brokersOnly(),                                                                        // LeaderAndIsr
+	5:  brokersOnly(),                                                                        // StopReplica
+	6:  brokersOnly(),                                                                        // UpdateMetadata
+	7:  brokersOnly(),                                                                        // ControlledShutdown
+	8:  toCoordinator(1, 10),                                                                 // OffsetCommit; v0 of this and the next is for offsets in ZooKeeper
+	9:  toCoordinator(1, 10),                                                                 // OffsetFetch
+	10: answeredLocally(0, 6, reasonPlacement).except(inspectFindCoordinator),                // FindCoordinator
+	11: toCoordinator(0, 9).forRebalance(),                                                   // JoinGroup
+	12: toCoordinator(0, 4).forRebalance(),                                                   // Heartbeat
+	13: toCoordinator(0, 5).forRebalance(),                                                   // LeaveGroup
+	14: toCoordinator(0, 5).forRebalance(),                                                   // SyncGroup
+	15: toCoordinator(0, 6),                                                                  // DescribeGroups
+	16: toCoordinator(0, 5),                                                                  // ListGroups; see filterListGroups
+	17: toThisBroker(reasonConnection).before(1, refused(reasonRawTokens)),                   // SaslHandshake
+	18: answeredLocally(0, 5, reasonVersions),                                                // ApiVersions; 5: KIP-1242
+	19: toAnyBroker(reasonCluster),                                                           // CreateTopics
+	20: toAnyBroker(reasonCluster),                                                           // DeleteTopics
+	21: toThisBroker(reasonPartition),                                                        // DeleteRecords
+	22: toTransaction().except(inspectInitProducerID),                                        // InitProducerId
+	23: toThisBroker(reasonPartition),                                                        // OffsetForLeaderEpoch
+	24: toTransaction(),                                                                      // AddPartitionsToTxn
+	25: toTransaction().decodes(0, 4).except(inspectAddOffsetsToTxn),                         // AddOffsetsToTxn; see reportTxnDenied
+	26: toTransaction().unlessGone(),                                                         // EndTxn
+	27: toThisBroker(reasonPartition),                                                        // WriteTxnMarkers; the admin client aborts transactions with it
+	28: relayed(0, 6).unlessGone(),                                                           // TxnOffsetCommit
+	29: toAnyBroker(reasonCluster),                                                           // DescribeAcls
+	30: toAnyBroker(reasonCluster),                                                           // CreateAcls
+	31: toAnyBroker(reasonCluster),                                                           // DeleteAcls
+	32: toThisBroker(reasonConfiguration).except(inspectConfigs),                             // DescribeConfigs
+	33: toThisBroker(reasonConfiguration).except(inspectConfigs),                             // AlterConfigs
+	34: toThisBroker(reasonLogDirs),                                                          // AlterReplicaLogDirs
+	35: toThisBroker(reasonLogDirs),                                                          // DescribeLogDirs
+	36: toThisBroker(reasonConnection),                                                       // SaslAuthenticate
+	37: toAnyBroker(reasonCluster),                                                           // CreatePartitions
+	38: toAnyBroker(reasonCluster),                                                           // CreateDelegationToken
+	39: toAnyBroker(reasonCluster),                                                           // RenewDelegationToken
+	40: toAnyBroker(reasonCluster),                                                           // ExpireDelegationToken
+	41: toAnyBroker(reasonCluster),                                                           // DescribeDelegationToken
+	42: toCoordinator(0, 3),                                                                  // DeleteGroups
+	43: toAnyBroker(reasonCluster),                                                           // ElectLeaders
+	44: toThisBroker(reasonConfiguration).except(inspectConfigs),                             // IncrementalAlterConfigs
+	45: toAnyBroker(reasonCluster),                                                           // AlterPartitionReassignments
+	46: toAnyBroker(reasonCluster),                                                           // ListPartitionReassignments
+	47: toCoordinator(0, 0),                                                                  // OffsetDelete
+	48: toAnyBroker(reasonCluster),                                                           // DescribeClientQuotas
+	49: toAnyBroker(reasonCluster),                                                           // AlterClientQuotas
+	50: toAnyBroker(reasonCluster),                                                           // DescribeUserScramCredentials
+	51: toAnyBroker(reasonCluster),                                                           // AlterUserScramCredentials
+	52: brokersOnly(),                                                                        // Vote
+	53: brokersOnly(),                                                                        // BeginQuorumEpoch
+	54: brokersOnly(),                                                                        // EndQuorumEpoch
+	55: toAnyBroker(reasonCluster),                                                           // DescribeQuorum
+	56: brokersOnly(),                                                                        // AlterPartition
+	57: toAnyBroker(reasonCluster),                                                           // UpdateFeatures
+	58: brokersOnly(),                                                                        // Envelope
+	59: brokersOnly(),                                                                        // FetchSnapshot
+	60: toAnyBroker(reasonAllBrokers).rewritten().retried(),                                  // DescribeCluster
+	61: toThisBroker(reasonPartition),                                                        // DescribeProducers
+	62: brokersOnly(),                                                                        // BrokerRegistration
+	63: brokersOnly(),                                                                        // BrokerHeartbeat
+	64: toAnyBroker(reasonCluster),                                                           // UnregisterBroker
+	65: toTransaction(),                                                                      // DescribeTransactions
+	66: toTransaction(),                                                                      // ListTransactions; each broker has those it coordinates
+	67: brokersOnly(),                                                                        // AllocateProducerIds
+	68: toCoordinator(0, 1).forRebalance(),                                                   // ConsumerGroupHeartbeat
+	69: toCoordinator(0, 1),                                                                  // ConsumerGroupDescribe
+	70: brokersOnly(),                                                                        // ControllerRegistration
+	71: toThisBroker(reasonTelemetry),                                                        // GetTelemetrySubscriptions
+	72: toThisBroker(reasonTelemetry),                                                        // PushTelemetry
+	73: brokersOnly(),                                                                        // AssignReplicasToDirs
+	74: toAnyBroker(reasonCluster),                                                           // ListConfigResources
+	75: toAnyBroker(reasonCluster).retried(),                                                 // DescribeTopicPartitions
+	76: relayed(1, 1).forRebalance(),                                                         // ShareGroupHeartbeat
+	77: relayed(1, 1),                                                                        // ShareGroupDescribe
+	78: toThisBroker(reasonShare).rewritten(),                                                // ShareFetch
+	79: toThisBroker(reasonShare).rewritten(),                                                // ShareAcknowledge
+	80: toAnyBroker(reasonCluster),                                                           // AddRaftVoter
+	81: toAnyBroker(reasonCluster),                                                           // RemoveRaftVoter
+	82: brokersOnly(),                                                                        // UpdateRaftVoter
+	83: brokersOnly(),                                                                        // InitializeShareGroupState
+	84: brokersOnly(),                                                                        // ReadShareGroupState
+	85: brokersOnly(),                                                                        // WriteShareGroupState
+	86: brokersOnly(),                                                                        // DeleteShareGroupState
+	87: brokersOnly(),                                                                        // ReadShareGroupStateSummary
+	88: relayed(0, 1).forRebalance(),                                                         // StreamsGroupHeartbeat
+	89: relayed(0, 1),                                                                        // StreamsGroupDescribe
+	90: relayed(0, 1),                                                                        // DescribeShareGroupOffsets
+	91: relayed(0, 0),                                                                        // AlterShareGroupOffsets
+	92: relayed(0, 0),                                                                        // DeleteShareGroupOffsets
+	93: relayed(0, 0),                                                                        // StreamsGroupTopologyDescriptionUpdate
+	94: toAnyBroker(reasonCluster),                                                           // UnregisterController
 }
 
-// Api keys that the code names.
+// API keys referenced in the code.
 const (
 	keyProduce           = 0
 	keyFetch             = 1
@@ -256,8 +264,8 @@ const (
 	keyShareAcknowledge  = 79
 )
 
-// rows are the routes by api key in a slice: every request looks for its own.
-var rows = func() []*route {
+// routesByKey is routes as a slice, because it is consulted for every request.
+var routesByKey = func() []*route {
 	all := make([]*route, slices.Max(slices.Collect(maps.Keys(routes)))+1)
 	for key, r := range routes {
 		all[key] = &r
@@ -266,110 +274,112 @@ var rows = func() []*route {
 }()
 
 var (
-	unknownKey = toThisBroker("unknown api key")
-	notShown   = refused(ofNextGroups)
+	unknownKey     = toThisBroker("unknown api key")
+	hiddenProtocol = refused(reasonHiddenProtocol)
 )
 
-// routeOf returns the row of an api key. Unknown ones pass untouched, and only their own broker answers them.
+// routeOf returns the route of an API key. Unknown keys are relayed unchanged to the listener's broker.
 func routeOf(key int16) *route {
-	if key >= 0 && int(key) < len(rows) && rows[key] != nil {
-		return rows[key]
+	if key >= 0 && int(key) < len(routesByKey) && routesByKey[key] != nil {
+		return routesByKey[key]
 	}
 	return &unknownKey
 }
 
-// served says whether a request may go on. For requests that we answer, rewrite or examine, we treat an unknown version like
-// Kafka: it closes the connection (except for ApiVersions, which has KIP-511). So does Fetch above the advertised version, as
-// its reply could name a real address. Other keys are for the upstream to judge.
+// served reports whether a request version is accepted. For APIs that the proxy serves, rewrites or inspects, an
+// unknown version closes the connection, as in Kafka; ApiVersions is the exception (KIP-511). So does a Fetch above the
+// advertised version, whose response could leak a broker address. Other APIs are left to the upstream.
 func served(key, version int16) bool {
 	r := routeOf(key)
 	if r.versions != nil {
 		return key == keyApiVersions || r.versions.has(version)
 	}
-	if newest, ok := wire.MaxRewritten(key); ok {
+	if newest, ok := wire.MaxRewriteVersion(key); ok {
 		return version <= newest
 	}
-	return r.until == 0 || version <= r.until
+	return r.maxVersion == 0 || version <= r.maxVersion
 }
 
-// decide says what becomes of a request, as far as its header tells.
-func decide(h wire.RequestHeader) *route {
+// routeByHeader returns the route for a request's key and version.
+func routeByHeader(h wire.RequestHeader) *route {
 	r := routeOf(h.APIKey)
-	if r.older != nil && h.APIVersion < r.since {
+	if r.older != nil && h.APIVersion < r.minVersion {
 		return r.older
 	}
 	return r
 }
 
-// toUpstream says whether a broker gets the request.
+// toUpstream reports whether the request is relayed to a broker.
 func (r *route) toUpstream() bool { return r.action == pass || r.action == rewrite }
 
-// mayNameTopic says whether a request for the upstream is searched for our own __consumer_offsets first (topic.go).
+// mayNameTopic reports whether an upstream request must first be checked for the local __consumer_offsets (topic.go).
 func (p *Proxy) mayNameTopic(h wire.RequestHeader, size int) bool {
 	return p.config.Topic != nil && topic.Concerns(h.APIKey) && size <= wire.MaxDecoded
 }
 
-// fromPeer is the route of a request that another sidecar has sent.
-func (p *Proxy) fromPeer(h wire.RequestHeader, frame []byte) *route {
-	r := decide(h)
+// routeForwarded returns the route of a request that another sidecar has forwarded.
+func (p *Proxy) routeForwarded(h wire.RequestHeader, frame []byte) *route {
+	r := routeByHeader(h)
 	if p.config.Topic != nil && topic.ReadsLog(h.APIKey) {
-		return &forOwnTopic
+		return &offsetsTopicRoute
 	}
-	if r.look != nil {
-		r, _ = r.another(p, request{RequestHeader: h, frame: frame, peer: true})
+	if r.inspect != nil {
+		r, _ = r.refine(p, request{RequestHeader: h, frame: frame, peer: true})
 	}
 	return r
 }
 
-// forOwnTopic: like requests of a rebalance they wait for long, and must not keep commits out.
-var forOwnTopic = route{action: coordinate, reason: "the active sidecar has the newest records of our own topic"}.ofRebalance()
+// offsetsTopicRoute is the route of forwarded reads of the offsets topic. Like rebalance requests they can wait a long
+// time, so they must not count against the memory limit for commits.
+var offsetsTopicRoute = route{action: coordinate, reason: "the active sidecar has the newest records of our own topic"}.forRebalance()
 
-// another is the route of a request whose row has a look function: the row itself, or the one that the function gives.
-func (r *route) another(p *Proxy, q request) (*route, error) {
-	other, err := r.look(p, q)
+// refine runs r.inspect and returns the route it chooses, or r if it chooses none.
+func (r *route) refine(p *Proxy, q request) (*route, error) {
+	other, err := r.inspect(p, q)
 	if other == nil {
 		return r, err
 	}
 	return other, err
 }
 
-// forTransactions: transactions are the upstream's, so any broker says who coordinates them.
-func forTransactions(_ *Proxy, q request) (*route, error) {
-	if req, _ := q.decode().(*kmsg.FindCoordinatorRequest); req != nil && findsTransaction(req) {
-		return new(toAnyBroker(ofPlacement).rewritten().repeated()), nil
+// inspectFindCoordinator sends transaction coordinator lookups to any broker, since the upstream owns transactions.
+func inspectFindCoordinator(_ *Proxy, q request) (*route, error) {
+	if req, _ := q.decode().(*kmsg.FindCoordinatorRequest); req != nil && isTransactionLookup(req) {
+		return new(toAnyBroker(reasonPlacement).rewritten().retried()), nil
 	}
 	return nil, nil
 }
 
-// withoutTransactions: a producer without transactions gets its id from any broker.
-func withoutTransactions(_ *Proxy, q request) (*route, error) {
+// inspectInitProducerID lets any broker serve a non-transactional producer.
+func inspectInitProducerID(_ *Proxy, q request) (*route, error) {
 	if req, _ := q.decode().(*kmsg.InitProducerIDRequest); req != nil && req.TransactionalID == nil {
-		return new(toAnyBroker(ofCluster)), nil
+		return new(toAnyBroker(reasonCluster)), nil
 	}
 	return nil, nil
 }
 
-// offsetsRefused: a producer announces that it will commit a group's offsets, which some groups may not.
-func offsetsRefused(p *Proxy, q request) (*route, error) {
+// inspectAddOffsetsToTxn rejects the request if the group may not commit offsets in transactions.
+func inspectAddOffsetsToTxn(p *Proxy, q request) (*route, error) {
 	if q.frame == nil {
-		return nil, blame(tracing.MistakeFrameSize, "an AddOffsetsToTxn request of %d bytes, more than %d", q.size, maxLookedInto)
+		return nil, protocolErrorf(tracing.MistakeFrameSize, "an AddOffsetsToTxn request of %d bytes, more than %d", q.size, maxInspectBytes)
 	}
 	req, err := wire.DecodeRequest(q.RequestHeader, q.frame)
 	switch {
 	case err != nil:
-		return nil, blame(tracing.MistakeRequest, "a request that Kafka would not read either: %v", err)
+		return nil, protocolErrorf(tracing.MistakeRequest, "a request that Kafka would not read either: %v", err)
 	case !p.coordinator.Transacts(req.(*kmsg.AddOffsetsToTxnRequest).Group, q.client):
-		return new(refused(ofTransaction)), nil
+		return new(refused(reasonTransaction)), nil
 	}
 	return nil, nil
 }
 
-// otherResources: a broker's own configuration only that broker has, others any. The coordinator gets what moves a group, what
-// names a group's configuration while the consumer protocol is served and, from another sidecar, what asks for its report.
-func otherResources(p *Proxy, q request) (*route, error) {
+// inspectConfigs routes configuration requests. The coordinator gets group migrations, group configuration while the
+// consumer protocol is served, and report requests from other sidecars. A broker's own configuration goes to that
+// broker, and everything else to any broker.
+func inspectConfigs(p *Proxy, q request) (*route, error) {
 	ours, groups, bound := false, false, false
 	named := func(t kmsg.ConfigResourceType, name string) {
-		groups, bound = groups || router.IsGroup(t), bound || ofOneBroker(t, name)
+		groups, bound = groups || router.IsGroup(t), bound || isBrokerResource(t, name)
 	}
 	switch req := q.decode().(type) {
 	case nil:
@@ -392,15 +402,16 @@ func otherResources(p *Proxy, q request) (*route, error) {
 		}
 	}
 	switch {
-	case ours || groups && (q.peer || p.servesConsumers(p.table.known(anyNode).topicIDs)):
-		return new(route{action: coordinate, reason: ofGroup}), nil
+	case ours || groups && (q.peer || p.servesConsumers(p.table.versionInfo(anyNode).topicIDs)):
+		return new(route{action: coordinate, reason: reasonGroup}), nil
 	case bound:
 		return nil, nil
 	}
-	return new(toAnyBroker(ofCluster)), nil
+	return new(toAnyBroker(reasonCluster)), nil
 }
 
-// ofOneBroker: the name of a broker resource is its node id; "" stands for the defaults of all brokers.
-func ofOneBroker(t kmsg.ConfigResourceType, name string) bool {
+// isBrokerResource reports whether a config resource belongs to one broker. A broker resource is named by node id, and
+// "" means the cluster-wide defaults.
+func isBrokerResource(t kmsg.ConfigResourceType, name string) bool {
 	return t == kmsg.ConfigResourceTypeBrokerLogger || t == kmsg.ConfigResourceTypeBroker && name != ""
 }

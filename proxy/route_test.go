@@ -12,28 +12,28 @@ import (
 )
 
 func TestUnknownKeysPassToTheirOwnBroker(t *testing.T) {
-	if r := routeOf(9999); r.action != pass || !r.bound || r.hidden {
+	if r := routeOf(9999); r.action != pass || !r.pinned || r.hidden {
 		t.Errorf("%+v", r)
 	}
 }
 
 func TestRewrittenRoutesAreThoseThatCanBeRewritten(t *testing.T) {
 	for key, r := range routes {
-		_, known := wire.MaxRewritten(key)
+		_, known := wire.MaxRewriteVersion(key)
 		if wanted := r.action == rewrite || key == keyFindCoordinator; wanted != known {
 			t.Errorf("api key %d: rewritten %v, known to wire %v", key, wanted, known)
 		}
 		if read := r.versions != nil; (read && key != keyAddOffsetsToTxn) != (r.action == coordinate || r.action == local) {
-			t.Errorf("api key %d: action %d, own versions %v, read %v", key, r.action, r.own, read)
+			t.Errorf("api key %d: action %d, own versions %v, read %v", key, r.action, r.alwaysAdvertised, read)
 		}
 	}
 }
 
 // decided is the route of a client's request that can be looked into.
 func decided(h wire.RequestHeader, frame []byte) *route {
-	r := decide(h)
-	if r.look != nil {
-		r, _ = r.another(nil, request{RequestHeader: h, frame: frame})
+	r := routeByHeader(h)
+	if r.inspect != nil {
+		r, _ = r.refine(nil, request{RequestHeader: h, frame: frame})
 	}
 	return r
 }
@@ -41,8 +41,8 @@ func decided(h wire.RequestHeader, frame []byte) *route {
 // The rows say what the coordinator does with its requests, and so does its own table.
 func TestRequestsAreRelayedThatOnlyTheUpstreamExecutes(t *testing.T) {
 	for key, r := range routes {
-		if there := api.Is(kmsg.RequestForKey(key)).There(); r.action == coordinate && there == r.own {
-			t.Errorf("api key %d: ours %v, only the upstream's %v", key, r.own, there)
+		if there := api.Is(kmsg.RequestForKey(key)).There(); r.action == coordinate && there == r.alwaysAdvertised {
+			t.Errorf("api key %d: ours %v, only the upstream's %v", key, r.alwaysAdvertised, there)
 		}
 	}
 }
@@ -93,7 +93,7 @@ func TestWhereRequestsOfOneKeyGoDependsOnThem(t *testing.T) {
 	report.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{coordinator.ReportConfig}}}
 	h, frame := frameOf(t, report, 4)
 	for peer, want := range map[bool]action{false: pass, true: coordinate} {
-		if r, err := decide(h).another(nil, request{RequestHeader: h, frame: frame, peer: peer}); err != nil || r.action != want {
+		if r, err := routeByHeader(h).refine(nil, request{RequestHeader: h, frame: frame, peer: peer}); err != nil || r.action != want {
 			t.Errorf("a report, forwarded %v: action %d, want %d", peer, r.action, want)
 		}
 	}
@@ -128,7 +128,7 @@ func TestAGroupsConfigurationIsForTheCoordinatorWhileTheConsumerProtocolIsServed
 		p.table.proxy, p.table.topicIDs = p, c.topicIDs
 		for _, req := range c.requests {
 			h, frame := frameOf(t, req, req.MaxVersion())
-			if r, err := decide(h).another(p, request{RequestHeader: h, frame: frame, peer: c.peer}); err != nil || r.action != c.want {
+			if r, err := routeByHeader(h).refine(p, request{RequestHeader: h, frame: frame, peer: c.peer}); err != nil || r.action != c.want {
 				t.Errorf("%s, %s: action %d, want %d (%v)", c.what, kmsg.NameForKey(req.Key()), r.action, c.want, err)
 			}
 		}
@@ -177,11 +177,11 @@ func TestOnlyItsOwnBrokerAnswersWhatIsBound(t *testing.T) {
 		{"changing a broker's configuration", alter(kmsg.ConfigResourceTypeBroker, "1"), true},
 	} {
 		h, frame := frameOf(t, c.req, c.req.MaxVersion())
-		if got := decided(h, frame).bound; got != c.bound {
+		if got := decided(h, frame).pinned; got != c.bound {
 			t.Errorf("%s: bound %v", c.what, got)
 		}
 	}
-	if h, frame := frameOf(t, transactional, 4); !decided(h, frame[:h.Length]).bound {
+	if h, frame := frameOf(t, transactional, 4); !decided(h, frame[:h.Length]).pinned {
 		t.Error("what cannot be read is for its own broker to judge")
 	}
 }

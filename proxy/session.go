@@ -14,70 +14,69 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// otherTimeout limits how long a group request is held that is neither a write nor part of a rebalance.
-const otherTimeout = 20 * time.Second
+// defaultRequestTimeout is the timeout of group requests that are neither writes nor part of a rebalance.
+const defaultRequestTimeout = 20 * time.Second
 
-// maxRebalance limits the rebalance time-out that clients may claim for held ones.
-const maxRebalance = 10 * time.Minute
+// maxRebalanceTimeout caps how long a client's rebalance timeout can keep a request queued.
+const maxRebalanceTimeout = 10 * time.Minute
 
-// target is where sessions send requests: to the coordinator active in term, ours or the one that a link leads to. The zero
-// target is none.
+// target is the coordinator that is active in term, either local or behind a link. The zero value means none.
 type target struct {
 	term uint64
-	link *link // nil: our own
+	link *link // nil for the local coordinator
 }
 
-// session is a client connection as the coordinator sees it: its group requests in their order. While no coordinator is
-// active it holds them; requests that came back unanswered are sent again, in order and before newer ones.
+// session is a client connection as the coordinator sees it: an ordered sequence of group requests. Requests are queued
+// while no coordinator is active. Those that a coordinator returns unanswered are resent in order, ahead of newer ones.
 type session struct {
 	proxy    *Proxy
-	wake     func()      // an answer has come
-	gone     func() bool // the client has closed its connection, perhaps unread
+	wake     func()      // called when a call may have a result
+	gone     func() bool // reports whether the client has disconnected, even with requests unread
 	listener int32       // the node id of the client's listener
 	client   core.Client
-	// rebalance is the rebalance time-out of the newest JoinGroup; it belongs to the reader.
-	rebalance time.Duration
+	// rebalanceTimeout comes from the latest JoinGroup. It is owned by the reader goroutine.
+	rebalanceTimeout time.Duration
 
-	// send is held while requests are given to their target, which keeps their order. Answers only need mu, so that the
-	// coordinator's loop, which gives them, never waits for its own queue.
+	// send is held while requests are submitted, to keep them in order. Responses need only mu, so the coordinator's
+	// loop, which delivers them, never blocks on its own full queue.
 	send sync.Mutex
 
-	mu         sync.Mutex
-	ordinal    uint64
-	unanswered []*call // in order
-	flying     int     // with the target; of the unanswered, but also those answered at their deadline
-	to         target  // where they are
-	returned   bool    // that target gave one back: its activation is over
-	closed     bool
-	stream     *stream // the newest; nil if it has ended
-	streams    uint64  // opened so far
+	mu       sync.Mutex
+	ordinal  uint64
+	pending  []*call // unanswered, oldest first
+	inFlight int     // calls at the target, including those that have timed out
+	to       target  // where they were sent
+	returned bool    // that target returned a call, so it is no longer active
+	closed   bool
+	stream   *stream // the current stream, if any
+	streams  uint64  // opened so far
 }
 
 // call is a pending group request. Its state is guarded by the session's mutex.
 type call struct {
-	session  *session
-	request  kmsg.Request
-	frame    []byte // the client's, without its size; only with peers
-	ordinal  uint64
-	timeout  time.Duration
-	deadline time.Time
-	heldOnly bool // the deadline counts only while the request is held: a parked join may take as long as its group
-	flying   bool // with the target
-	sent     bool // was with a target at least once
-	answered bool
-	answer   answer
-	admitted int // its bytes in the admission, until it is neither with its target nor to be sent
-	span     *tracing.Span
-	hop      *tracing.Span // while it is with another sidecar
+	session    *session
+	request    kmsg.Request
+	frame      []byte // without the size prefix; set only if there are peers
+	ordinal    uint64
+	timeout    time.Duration
+	deadline   time.Time
+	queuedOnly bool // the deadline applies only while queued: a parked join may last the whole rebalance
+	inFlight   bool // currently at the target
+	sent       bool // has been sent at least once
+	answered   bool
+	outcome    outcome
+	admitted   int // admission bytes, held until it is neither in flight nor queued
+	span       *tracing.Span
+	hop        *tracing.Span // span of the forward to another sidecar
 }
 
-// answer is a response, or a peer's response frame, without its size. The zero answer is none.
-type answer struct {
+// outcome is the response to a call: decoded, or a peer's frame without the size prefix. The zero value means none yet.
+type outcome struct {
 	response kmsg.Response
 	frame    []byte
 }
 
-func (a answer) none() bool { return a.response == nil && a.frame == nil }
+func (a outcome) empty() bool { return a.response == nil && a.frame == nil }
 
 func (s *session) init(p *Proxy, listener int32, host string, wake func(), gone func() bool) {
 	s.proxy, s.wake, s.gone = p, wake, gone
@@ -86,10 +85,10 @@ func (s *session) init(p *Proxy, listener int32, host string, wake func(), gone 
 	s.client.Session = core.Session(uuid.New())
 }
 
-// submit takes a newly read request, and its frame without the size. The caller ends its span.
+// submit queues a request and sends it if a coordinator is active. frame has no size prefix. The caller ends span.
 func (s *session) submit(req kmsg.Request, frame []byte, clientID *string, admitted int, span *tracing.Span) *call {
-	timeout, heldOnly := s.holdTime(req)
-	c := &call{session: s, request: req, admitted: admitted, timeout: timeout, deadline: time.Now().Add(timeout), heldOnly: heldOnly, span: span}
+	timeout, heldOnly := s.timeoutFor(req)
+	c := &call{session: s, request: req, admitted: admitted, timeout: timeout, deadline: time.Now().Add(timeout), queuedOnly: heldOnly, span: span}
 	if s.proxy.peers != nil {
 		c.frame = frame
 	}
@@ -103,59 +102,59 @@ func (s *session) submit(req kmsg.Request, frame []byte, clientID *string, admit
 	}
 	s.ordinal++
 	c.ordinal = s.ordinal
-	s.unanswered = append(s.unanswered, c)
+	s.pending = append(s.pending, c)
 	s.mu.Unlock()
-	s.sendHeld()
+	s.sendQueued()
 	return c
 }
 
-// holdTime is how long a request may wait for an answer, and whether that ends when a coordinator takes it.
-func (s *session) holdTime(req kmsg.Request) (timeout time.Duration, heldOnly bool) {
+// timeoutFor returns a request's timeout, and whether it applies only while the request is queued.
+func (s *session) timeoutFor(req kmsg.Request) (timeout time.Duration, heldOnly bool) {
 	switch r := req.(type) {
 	case *kmsg.JoinGroupRequest:
 		millis := r.RebalanceTimeoutMillis
-		if r.Version == 0 { // had none: Kafka takes the session time-out
+		if r.Version == 0 { // v0 has no rebalance timeout; Kafka uses the session timeout
 			millis = r.SessionTimeoutMillis
 		}
-		s.rebalance = min(max(time.Duration(millis)*time.Millisecond, time.Second), maxRebalance)
-		return s.rebalance, true
+		s.rebalanceTimeout = min(max(time.Duration(millis)*time.Millisecond, time.Second), maxRebalanceTimeout)
+		return s.rebalanceTimeout, true
 	case *kmsg.SyncGroupRequest:
-		return max(s.rebalance, otherTimeout), true
+		return max(s.rebalanceTimeout, defaultRequestTimeout), true
 	}
 	if is := api.Is(req); is.Once || is.Offsets {
 		return s.proxy.config.CommitTimeout, false
 	}
-	return otherTimeout, false
+	return defaultRequestTimeout, false
 }
 
-// sendHeld sends all held requests to the current target, if there is one and none is still with another. The caller holds
-// send.
-func (s *session) sendHeld() {
+// sendQueued sends all queued requests to the current target. It does nothing while requests are in flight to a
+// previous target, and parks the session if there is no target. The caller holds send.
+func (s *session) sendQueued() {
 	to := s.proxy.target()
 	if to == (target{}) {
-		s.hold()
+		s.park()
 		return
 	}
 	s.mu.Lock()
-	if s.closed || s.flying > 0 && (s.returned || s.to != to) {
-		s.mu.Unlock() // the last one to come back leads here again
+	if s.closed || s.inFlight > 0 && (s.returned || s.to != to) {
+		s.mu.Unlock() // the last call to return triggers another attempt
 		return
 	}
-	var over *stream
-	if s.returned || s.to != to { // its activation is over
-		over, s.stream = s.stream, nil
+	var stale *stream
+	if s.returned || s.to != to { // the previous target is no longer active
+		stale, s.stream = s.stream, nil
 	}
 	s.to = to
 	s.returned = false
-	var room [4]*call
-	batch := room[:0]
-	for _, c := range s.unanswered {
-		if !c.flying {
+	var scratch [4]*call
+	batch := scratch[:0]
+	for _, c := range s.pending {
+		if !c.inFlight {
 			if c.sent {
 				s.proxy.metrics.Add(tracing.ResentRequests, 1)
 			}
-			c.flying, c.sent = true, true
-			s.flying++
+			c.inFlight, c.sent = true, true
+			s.inFlight++
 			s.proxy.traceHop(c, to)
 			batch = append(batch, c)
 		}
@@ -168,186 +167,187 @@ func (s *session) sendHeld() {
 		st := s.stream
 		st.calls = append(st.calls, batch...)
 		s.mu.Unlock()
-		over.close()
+		stale.close()
 		to.link.send(st, batch)
 		return
 	}
 	client := s.client
 	s.mu.Unlock()
-	over.close()
+	stale.close()
 	for _, c := range batch {
 		client.Ordinal = c.ordinal
-		s.proxy.submit(&coordinator.Request{Body: c.request, Client: client, Term: to.term, Span: c.span, Done: c.take})
+		s.proxy.submit(&coordinator.Request{Body: c.request, Client: client, Term: to.term, Span: c.span, Done: c.onResponse})
 	}
 }
 
-// take takes our own coordinator's answer, on its loop.
-func (c *call) take(response kmsg.Response, err error) {
+// onResponse receives the local coordinator's response. It runs on the coordinator's loop.
+func (c *call) onResponse(response kmsg.Response, err error) {
 	s := c.session
 	s.mu.Lock()
-	s.land(c, answer{response: response}, err != nil)
-	again := s.again()
+	s.finishAttempt(c, outcome{response: response}, err != nil)
+	again := s.needsResend()
 	s.mu.Unlock()
 	if again {
-		s.hold()
+		s.park()
 	}
-	s.wake() // for the answer, or because there is a deadline again
+	s.wake() // there is a response, or the deadline applies again
 }
 
-// land notes the outcome of a call that was with a target: answered, or returned. The caller holds mu.
-func (s *session) land(c *call, a answer, cameBack bool) {
-	s.flying--
-	c.flying = false
-	if cameBack {
+// finishAttempt records that an in-flight call was answered, or returned unanswered. The caller holds mu.
+func (s *session) finishAttempt(c *call, a outcome, returned bool) {
+	s.inFlight--
+	c.inFlight = false
+	if returned {
 		c.hop.Fail("not_active")
 	}
 	c.hop.End()
-	if !cameBack {
-		s.settle(c, a)
+	if !returned {
+		s.complete(c, a)
 		return
 	}
 	s.returned = true
-	s.leave(c)
-	if c.heldOnly { // its time with the coordinator does not count
+	s.releaseAdmission(c)
+	if c.queuedOnly { // time spent at the coordinator does not count
 		c.deadline = time.Now().Add(c.timeout)
 	}
 }
 
-// again says whether there are requests to send, now that none is with a target. The caller holds mu.
-func (s *session) again() bool { return s.flying == 0 && !s.closed && len(s.unanswered) > 0 }
+// needsResend reports whether requests are queued and none is in flight. The caller holds mu.
+func (s *session) needsResend() bool { return s.inFlight == 0 && !s.closed && len(s.pending) > 0 }
 
-// hold has the session resumed when a coordinator is active, unless its client has gone.
-func (s *session) hold() {
-	s.proxy.held.add(s)
+// park registers the session to be resumed once a coordinator is active, unless it is closed.
+func (s *session) park() {
+	s.proxy.parked.add(s)
 	s.mu.Lock()
 	closed := s.closed
 	s.mu.Unlock()
-	if closed { // perhaps since before it was added
-		s.proxy.held.remove(s)
+	if closed { // drop may have run before the add
+		s.proxy.parked.remove(s)
 	}
 }
 
-// settle is called with mu held. The first answer counts.
-func (s *session) settle(c *call, a answer) {
+// complete stores a call's outcome, unless it already has one. The caller holds mu.
+func (s *session) complete(c *call, a outcome) {
 	if c.answered {
-		s.leave(c)
+		s.releaseAdmission(c)
 		return
 	}
 	c.answered = true
-	c.answer = a
-	s.leave(c)
-	if i := slices.Index(s.unanswered, c); i >= 0 {
-		s.unanswered = slices.Delete(s.unanswered, i, i+1)
+	c.outcome = a
+	s.releaseAdmission(c)
+	if i := slices.Index(s.pending, c); i >= 0 {
+		s.pending = slices.Delete(s.pending, i, i+1)
 	}
 }
 
-// leave releases a call's part of the admission, once its request will not be read again. An answer may be given before that: a
-// commit that has timed out is still with the coordinator. The caller holds mu.
-func (s *session) leave(c *call) {
-	if c.admitted > 0 && !c.flying && (c.answered || s.closed) {
-		s.proxy.admission.leave(int64(c.admitted))
+// releaseAdmission frees a call's admission bytes once nothing references its request. That can be later than the
+// response: a commit that has timed out is still at the coordinator. The caller holds mu.
+func (s *session) releaseAdmission(c *call) {
+	if c.admitted > 0 && !c.inFlight && (c.answered || s.closed) {
+		s.proxy.admission.release(int64(c.admitted))
 		c.admitted = 0
 	}
 }
 
-// done says whether the waiter must look at the call: there is an answer, or will never be one; or it is held, and the
-// waiter has no alarm.
+// done reports whether the waiter must call result again: the call is answered, will never be answered, or is queued
+// while the waiter has no timer running (alarmed is false).
 func (c *call) done(alarmed bool) bool {
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
-	return c.answered || !c.flying && (c.session.closed || !alarmed)
+	return c.answered || !c.inFlight && (c.session.closed || !alarmed)
 }
 
-// result gives the answer to a call if there is one, else by when there must be; a zero time: no limit. Late ones are
-// answered as Kafka does and not sent again; they may have been executed. An error means that no answer is needed.
-func (c *call) result(now time.Time) (answer, time.Time, error) {
+// result returns the call's outcome if it has one, and otherwise its deadline, which is zero if none applies. A call
+// past its deadline gets Kafka's timeout error and is not resent, although it may have been executed. An error means
+// that the session is closed and no response is needed.
+func (c *call) result(now time.Time) (outcome, time.Time, error) {
 	s := c.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case c.answered:
-		return c.answer, time.Time{}, nil
-	case s.closed && !c.flying:
-		return answer{}, time.Time{}, net.ErrClosed
-	case c.heldOnly && c.flying:
-		return answer{}, time.Time{}, nil
+		return c.outcome, time.Time{}, nil
+	case s.closed && !c.inFlight:
+		return outcome{}, time.Time{}, net.ErrClosed
+	case c.queuedOnly && c.inFlight:
+		return outcome{}, time.Time{}, nil
 	case now.Before(c.deadline):
-		return answer{}, c.deadline, nil
+		return outcome{}, c.deadline, nil
 	}
 	code := api.TimeoutCode(c.request)
 	s.proxy.metrics.Error(code)
-	s.settle(c, answer{response: api.ErrorResponse(c.request, code)})
-	return c.answer, time.Time{}, nil
+	s.complete(c, outcome{response: api.ErrorResponse(c.request, code)})
+	return c.outcome, time.Time{}, nil
 }
 
-// drop forgets held requests, which are no longer needed. Those with a target may still be answered.
+// drop closes the session and discards its queued requests. Requests in flight may still be answered.
 func (s *session) drop() {
 	s.mu.Lock()
 	s.closed = true
-	for _, c := range s.unanswered {
-		s.leave(c)
+	for _, c := range s.pending {
+		s.releaseAdmission(c)
 	}
-	s.unanswered = nil
-	var over *stream
-	if s.flying == 0 {
-		over, s.stream = s.stream, nil
+	s.pending = nil
+	var stale *stream
+	if s.inFlight == 0 {
+		stale, s.stream = s.stream, nil
 	}
 	s.mu.Unlock()
-	s.proxy.held.remove(s)
-	over.close()
+	s.proxy.parked.remove(s)
+	stale.close()
 	s.wake()
 }
 
-// end is the last call on a session: its client has gone for good.
+// end releases the session after its connection has closed. No other method may be called afterwards.
 func (s *session) end() {
 	s.drop()
 	s.mu.Lock()
-	over := s.stream
+	stale := s.stream
 	s.stream = nil
-	if over != nil {
-		for _, c := range over.calls { // whose answers are no longer taken
-			s.flying--
-			c.flying = false
-			s.leave(c)
+	if stale != nil {
+		for _, c := range stale.calls { // their responses are ignored from now on
+			s.inFlight--
+			c.inFlight = false
+			s.releaseAdmission(c)
 		}
-		over.calls = nil
+		stale.calls = nil
 	}
 	s.mu.Unlock()
-	over.close()
+	stale.close()
 }
 
-// heldSessions are the sessions that wait for an active coordinator.
-type heldSessions struct {
+// parkedSessions is the set of sessions that wait for an active coordinator.
+type parkedSessions struct {
 	mu       sync.Mutex
 	sessions map[*session]struct{}
-	added    chan struct{} // capacity 1
+	wake     chan struct{} // capacity 1
 }
 
-func (h *heldSessions) add(s *session) {
+func (h *parkedSessions) add(s *session) {
 	h.mu.Lock()
 	if h.sessions == nil {
 		h.sessions = map[*session]struct{}{}
 	}
 	h.sessions[s] = struct{}{}
 	h.mu.Unlock()
-	h.look()
+	h.notify()
 }
 
-// look wakes resumeSessions for a new check.
-func (h *heldSessions) look() {
+// notify wakes resumeSessions.
+func (h *parkedSessions) notify() {
 	select {
-	case h.added <- struct{}{}:
+	case h.wake <- struct{}{}:
 	default:
 	}
 }
 
-func (h *heldSessions) remove(s *session) {
+func (h *parkedSessions) remove(s *session) {
 	h.mu.Lock()
 	delete(h.sessions, s)
 	h.mu.Unlock()
 }
 
-func (h *heldSessions) takeAll() map[*session]struct{} {
+func (h *parkedSessions) takeAll() map[*session]struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	all := h.sessions
@@ -355,38 +355,39 @@ func (h *heldSessions) takeAll() map[*session]struct{} {
 	return all
 }
 
-// resumeSessions sends held requests whenever a coordinator is active again.
+// resumeSessions resumes the parked sessions whenever a coordinator is active, until the proxy stops.
 func (p *Proxy) resumeSessions() {
 	defer p.running.Done()
 	for {
 		status := p.coordinator.Status()
 		if p.target() != (target{}) {
-			for s := range p.held.takeAll() {
+			for s := range p.parked.takeAll() {
 				s.resume()
 			}
 		}
 		select {
 		case <-status.Changed:
-		case <-p.held.added:
+		case <-p.parked.wake:
 		case <-p.ctx.Done():
 			return
 		}
 	}
 }
 
-// resume sends the held requests, unless the client has gone meanwhile: it may have committed something newer through
-// another connection.
+// resume sends the queued requests. It drops them if the client has disconnected, because the client may since have
+// committed a newer offset through another connection.
 func (s *session) resume() {
 	if s.gone() {
 		s.drop()
 		return
 	}
 	s.send.Lock()
-	s.sendHeld()
+	s.sendQueued()
 	s.send.Unlock()
 }
 
-// target returns where requests go now. If our own coordinator and the peers disagree, the higher term counts.
+// target returns the current destination of group requests. If the local coordinator and the peers disagree, the higher
+// term wins.
 func (p *Proxy) target() target {
 	status := p.coordinator.Status()
 	if p.peers == nil {

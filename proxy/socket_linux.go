@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// control runs a function on a TCP connection's descriptor, and nothing on others (a test's pipe). An error means that we
-// have closed the connection ourselves.
+// control calls f with a TCP connection's file descriptor. It does nothing for other connections, such as a test's
+// pipe. An error means that the connection was closed locally.
 func control(conn net.Conn, f func(fd int)) error {
 	if secured, ok := conn.(*tls.Conn); ok {
 		conn = secured.NetConn()
@@ -24,8 +24,8 @@ func control(conn net.Conn, f func(fd int)) error {
 	return raw.Control(func(fd uintptr) { f(int(fd)) })
 }
 
-// ended says whether the other side has closed a connection on which nothing is expected: then there is an end or an error
-// to read, or bytes that belong to no request. It never waits.
+// ended reports whether an idle connection is unusable: a read would return EOF, an error or unsolicited bytes. It does
+// not block.
 func ended(conn net.Conn) bool {
 	gone := false
 	err := control(conn, func(fd int) {
@@ -36,8 +36,8 @@ func ended(conn net.Conn) bool {
 	return err != nil || gone
 }
 
-// hungUp says whether the other side has closed a connection, or its half of it, even with unread data before the end. It
-// never waits.
+// hungUp reports whether the remote end has closed or half-closed the connection, even if unread data remains. It does
+// not block.
 func hungUp(conn net.Conn) bool {
 	gone := false
 	err := control(conn, func(fd int) {
@@ -48,12 +48,12 @@ func hungUp(conn net.Conn) bool {
 	return err != nil || gone
 }
 
-// unpaced stops the kernel from pacing a connection within this host. Where BBR is the default, it would pace loopback by
-// its estimate of a path that has none, with a timer per segment: a third of the proxy's time. Elsewhere the system chooses.
+// unpaced turns off TCP pacing on a loopback connection. Where BBR is the default, it paces loopback traffic with a
+// timer per segment, which takes a third of the proxy's time. Other connections keep the system default.
 func unpaced(conn net.Conn) {
 	if remote, ok := conn.RemoteAddr().(*net.TCPAddr); !ok || !remote.IP.IsLoopback() {
 		return
 	}
-	// Reno is in every kernel, and free to use. The connection also works without it.
+	// Reno is in every kernel and needs no privileges. A failure only costs performance.
 	_ = control(conn, func(fd int) { _ = unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno") })
 }

@@ -4,11 +4,11 @@ package proxy
 
 import "net"
 
-// ended cannot tell here; a leg closed by the broker is noticed when its reply is missing.
+// ended always returns false on this platform. A closed upstream connection is noticed when its response is missing.
 func ended(net.Conn) bool { return false }
 
-// hungUp cannot tell here either; a client that has gone is noticed at the next write.
+// hungUp always returns false on this platform. A disconnected client is noticed at the next write.
 func hungUp(net.Conn) bool { return false }
 
-// unpaced has nothing to do here.
+// unpaced does nothing on this platform.
 func unpaced(net.Conn) {}

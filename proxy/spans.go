@@ -14,10 +14,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-var attributeRoom = sync.Pool{New: func() any { return new([16]tracing.Attr) }}
+var attributePool = sync.Pool{New: func() any { return new([16]tracing.Attr) }}
 
-// trace starts the span of a request that a sidecar answers, here or elsewhere. parent is the context sent by the sidecar
-// that forwarded it.
+// trace starts the span of a request served by a sidecar. parent is the trace context from the forwarding sidecar, if
+// any.
 func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, parent []byte) *tracing.Span {
 	if p.config.Tracer == nil {
 		return nil
@@ -27,12 +27,12 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 	if !span.Traced() {
 		return span
 	}
-	room := attributeRoom.Get().(*[16]tracing.Attr) // the span copies them
-	defer attributeRoom.Put(room)
-	attributes := append(room[:0],
+	scratch := attributePool.Get().(*[16]tracing.Attr) // the span copies the attributes
+	defer attributePool.Put(scratch)
+	attributes := append(scratch[:0],
 		tracing.AttrSystem.String("kafka"),
 		tracing.AttrOperation.String(span.Operation()),
-		tracing.AttrClientAddress.String(host[min(1, len(host)):]), // Kafka shows it with a slash
+		tracing.AttrClientAddress.String(host[min(1, len(host)):]), // without Kafka's leading slash
 		tracing.AttrAPIVersion.Int(int(h.APIVersion)),
 		tracing.AttrCorrelation.Int(int(h.CorrelationID)))
 	if h.ClientID != nil {
@@ -51,7 +51,7 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 		member(r.MemberID, r.Generation)
 		attributes = p.describeCommit(span, attributes, r)
 		if p.records != nil && parent == nil {
-			p.records.settle(span, r, p.upstream.TopicName)
+			p.records.linkCommit(span, r, p.upstream.TopicName)
 		}
 	case *kmsg.SyncGroupRequest:
 		member(r.MemberID, r.Generation)
@@ -68,7 +68,7 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 	return span
 }
 
-// traceData starts the span of a request that the upstream answers.
+// traceData starts the span of a request relayed upstream.
 func (p *Proxy) traceData(h wire.RequestHeader) *tracing.Span {
 	span := p.config.Tracer.Request(h.APIKey, nil, true, false)
 	if span.Traced() {
@@ -81,7 +81,7 @@ func (p *Proxy) traceData(h wire.RequestHeader) *tracing.Span {
 	return span
 }
 
-// describeCommit adds what is committed, if it is a single thing.
+// describeCommit appends a commit's attributes. The topic, partition and offset are included only if there is just one.
 func (p *Proxy) describeCommit(span *tracing.Span, attributes []tracing.Attr, r *kmsg.OffsetCommitRequest) []tracing.Attr {
 	partitions := 0
 	for i := range r.Topics {
@@ -92,7 +92,7 @@ func (p *Proxy) describeCommit(span *tracing.Span, attributes []tracing.Attr, r 
 		return attributes
 	}
 	topic := r.Topics[0].Topic
-	if topic == "" { // from version 10 on it has an id
+	if topic == "" { // v10 and later use topic ids
 		topic, _ = p.upstream.TopicName(r.Topics[0].TopicID)
 	}
 	span.Detail(topic)
@@ -104,7 +104,7 @@ func (p *Proxy) describeCommit(span *tracing.Span, attributes []tracing.Attr, r 
 	return attributes
 }
 
-// traceHop notes where a call goes: to our own coordinator, or with its own span to another sidecar's.
+// traceHop records a call's destination, and starts a child span if it is forwarded to another sidecar.
 func (p *Proxy) traceHop(c *call, to target) {
 	if !c.span.Traced() {
 		return
@@ -116,10 +116,10 @@ func (p *Proxy) traceHop(c *call, to target) {
 	}
 	c.span.Set(tracing.AttrRole.String(tracing.RoleForwarder))
 	c.hop = c.span.Child(tracing.SpanForward, time.Time{})
-	c.hop.Set(tracing.AttrPeer.String(to.link.to.node), tracing.AttrTerm.Int64(int64(to.term)))
+	c.hop.Set(tracing.AttrPeer.String(to.link.peer.node), tracing.AttrTerm.Int64(int64(to.term)))
 }
 
-// parent is what the other sidecar needs to continue the call's trace.
+// parent returns the trace context to send with a forwarded call.
 func (c *call) parent() []byte {
 	if c.hop != nil {
 		return c.hop.Parent()
@@ -127,19 +127,19 @@ func (c *call) parent() []byte {
 	return c.span.Parent()
 }
 
-// TraceGroup makes this sidecar, and all connected to the active one, trace all requests of a group for a while, whatever
-// the ratio. It returns the active one's node id, "" if it is this one or unknown.
+// TraceGroup traces every request of a group for d, regardless of the sampling ratio, on this sidecar and on all that
+// are connected to the active one. It returns the active sidecar's node id, or "" if that is this sidecar or unknown.
 func (p *Proxy) TraceGroup(group string, d time.Duration) (active string) {
 	p.config.Tracer.Raise(group, d)
 	message := traceMessage(group, d)
-	if l := p.forward.now.Load().link; l != nil {
+	if l := p.forward.active.Load().link; l != nil {
 		l.post(wire.PeerTrace, message)
-		return l.to.node
+		return l.peer.node
 	}
-	p.serving.mu.Lock()
-	defer p.serving.mu.Unlock()
-	for c := range p.serving.all {
-		c.answer(peerAnswer{message: message})
+	p.peerConns.mu.Lock()
+	defer p.peerConns.mu.Unlock()
+	for c := range p.peerConns.all {
+		c.respond(peerResponse{message: message})
 	}
 	return ""
 }
@@ -148,13 +148,13 @@ func traceMessage(group string, d time.Duration) []byte {
 	return wire.AppendPeer(nil, &wire.PeerMessage{Kind: wire.PeerTrace, Group: group, Deadline: uint32(min(d.Milliseconds(), math.MaxUint32))})
 }
 
-// traceAnswer notes the error in a client's answer.
-func (p *Proxy) traceAnswer(s *slot, a answer) {
+// traceOutcome records a response's error code on the slot's span.
+func (p *Proxy) traceOutcome(s *slot, a outcome) {
 	if !s.span.Traced() {
 		return
 	}
 	if a.response == nil {
-		a.response, _ = wire.DecodeResponse(s.key, s.version, a.frame) // an unreadable one has no error
+		a.response, _ = wire.DecodeResponse(s.key, s.version, a.frame) // an undecodable response counts as no error
 	}
 	s.span.Answer(api.FirstError(a.response))
 }

@@ -31,11 +31,11 @@ func TestTheSpansOfAnswersThatAreNotWrittenEnd(t *testing.T) {
 	conn, peer := net.Pipe()
 	_ = peer.Close()
 	c := &peerConn{proxy: new(Proxy), conn: conn, wake: make(chan struct{}, 1), done: make(chan struct{})}
-	c.answers = []peerAnswer{{message: make([]byte, peerWriteAt)}}
+	c.responses = []peerResponse{{message: make([]byte, peerFlushBytes)}}
 	for range 3 {
 		span := tracer.Request(8, nil, false, true)
 		span.Detail("unwritten")
-		c.answers = append(c.answers, peerAnswer{stream: new(peerStream), span: span})
+		c.responses = append(c.responses, peerResponse{stream: new(peerStream), span: span})
 	}
 	c.proxy.running.Add(1)
 	c.write()

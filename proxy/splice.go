@@ -10,40 +10,40 @@ import (
 )
 
 const (
-	smallBuffer = 4 << 10  // a connection's own buffer; the bytes that arrive with a large frame's header fit
-	largeBuffer = 64 << 10 // pooled, for larger frames
-	spliceFrom  = 64 << 10 // frames from this size on are spliced: below, the calls cost more than copying
-	splicePiece = 1 << 20  // Go's pipes take this much; each piece has its own deadline
-	maxSplices  = 32       // 1 MiB pipes in transit at once; a user's pipes shrink past pipe-user-pages-soft
+	smallBuffer     = 4 << 10  // per connection; holds the bytes that arrive with a large frame's header
+	largeBuffer     = 64 << 10 // pooled, for larger frames
+	spliceThreshold = 64 << 10 // below this frame size, splice costs more than copying
+	spliceChunk     = 1 << 20  // capacity of Go's splice pipes; each chunk has its own deadline
+	maxSplices      = 32       // concurrent 1 MiB pipes; beyond pipe-user-pages-soft, new pipes are smaller
 )
 
 var largeBuffers = sync.Pool{New: func() any { return new([largeBuffer]byte) }}
 
-// frameReader reads frames from a connection. The bytes from at on are read but not yet taken.
+// frameReader is a buffered reader for frames. buf[at:end] holds the bytes read but not yet consumed.
 type frameReader struct {
-	conn    net.Conn
-	buf     []byte
-	at, end int
-	small   []byte
-	pooled  *[largeBuffer]byte
-	idle    func() error // called before a read that may wait, if set
+	conn       net.Conn
+	buf        []byte
+	at, end    int
+	small      []byte
+	pooled     *[largeBuffer]byte
+	beforeRead func() error // if set, called before a read that may block
 }
 
 func (f *frameReader) buffered() []byte { return f.buf[f.at:f.end] }
 
-// take marks n buffered bytes as used. They stay valid until the next need.
+// take consumes n buffered bytes. They stay valid until the next call to need.
 func (f *frameReader) take(n int) { f.at += n }
 
-// need makes sure that at least n bytes are buffered; n may be up to largeBuffer, or more at the price of a separate buffer.
-// It fails with io.EOF only if nothing at all is buffered.
+// need reads until at least n bytes are buffered. An n above largeBuffer allocates. It returns io.EOF only if the
+// buffer is empty.
 func (f *frameReader) need(n int) error {
 	if f.end-f.at >= n {
 		return nil
 	}
-	f.makeRoom(n)
+	f.ensureCapacity(n)
 	for f.end-f.at < n {
-		if f.idle != nil {
-			if err := f.idle(); err != nil {
+		if f.beforeRead != nil {
+			if err := f.beforeRead(); err != nil {
 				return err
 			}
 		}
@@ -62,9 +62,9 @@ func (f *frameReader) need(n int) error {
 	return nil
 }
 
-// makeRoom moves the buffered bytes to the start of a buffer that holds n bytes. An empty reader returns to its small
-// buffer: a waiting connection holds no more.
-func (f *frameReader) makeRoom(n int) {
+// ensureCapacity moves the buffered bytes to the start of a buffer that can hold n. It switches back to the small
+// buffer when possible, so that idle connections use little memory.
+func (f *frameReader) ensureCapacity(n int) {
 	rest := f.buffered()
 	switch {
 	case n <= smallBuffer && len(rest) <= smallBuffer:
@@ -103,7 +103,8 @@ func (f *frameReader) release() {
 	f.buf = nil
 }
 
-// readWhole reads n bytes into their own memory. It grows with the received bytes, so that a false length costs nothing.
+// readWhole reads n bytes into a new slice. The slice grows as data arrives, so a bogus length cannot force a large
+// allocation.
 func (f *frameReader) readWhole(n int) ([]byte, error) {
 	have := min(n, f.end-f.at)
 	whole := make([]byte, have, min(n, max(have, largeBuffer)))
@@ -115,8 +116,8 @@ func (f *frameReader) readWhole(n int) ([]byte, error) {
 			copy(grown, whole)
 			whole = grown
 		}
-		if f.idle != nil {
-			if err := f.idle(); err != nil {
+		if f.beforeRead != nil {
+			if err := f.beforeRead(); err != nil {
 				return nil, err
 			}
 		}
@@ -132,20 +133,20 @@ func (f *frameReader) readWhole(n int) ([]byte, error) {
 	return whole, nil
 }
 
-// mover moves the rest of large frames from one connection to another.
+// mover streams large frames from one connection to another.
 type mover struct {
-	splices chan struct{} // capacity maxSplices
+	splices chan struct{} // semaphore of capacity maxSplices
 	metrics *tracing.Metrics
 }
 
-// way limits the duration of a move. A frame is moved in pieces.
-type way interface {
-	begin()                       // a piece: sets its deadlines
-	moved(n int, err error) error // bytes moved of a piece; returns the error that ends the move, if any
+// transfer manages the deadlines of a move, which proceeds in chunks.
+type transfer interface {
+	begin()                       // sets the deadlines for the next chunk
+	moved(n int, err error) error // reports a chunk's result; a non-nil return aborts the move
 }
 
-// move takes n bytes from src, of which some may be buffered, to dst.
-func (m *mover) move(dst net.Conn, src *frameReader, n int, by way) error {
+// move transfers n bytes from src to dst, starting with those that src has buffered.
+func (m *mover) move(dst net.Conn, src *frameReader, n int, by transfer) error {
 	if have := min(n, src.end-src.at); have > 0 {
 		by.begin()
 		if _, err := dst.Write(src.buf[src.at : src.at+have]); err != nil {
@@ -167,21 +168,21 @@ func (m *mover) move(dst net.Conn, src *frameReader, n int, by way) error {
 			if n, err = m.splice(to, from, n, by); err != nil {
 				return err
 			}
-		default: // enough of them under way
+		default: // too many splices in progress
 		}
 	}
 	return m.copy(dst, src.conn, n, by)
 }
 
-// splice moves n bytes, or gives up when a piece moved nothing: a sender that pauses must not keep others from splicing. It
-// returns how many are left.
-func (m *mover) splice(dst, src *net.TCPConn, n int, by way) (left int, err error) {
+// splice transfers up to n bytes and returns how many are left. It stops early if a chunk moves nothing, so that a
+// stalled sender does not occupy a pipe.
+func (m *mover) splice(dst, src *net.TCPConn, n int, by transfer) (left int, err error) {
 	defer func() { <-m.splices }()
 	m.metrics.Add(tracing.Splices, 1)
 	piece := io.LimitedReader{R: src}
 	for n > 0 {
 		by.begin()
-		piece.N = int64(min(n, splicePiece))
+		piece.N = int64(min(n, spliceChunk))
 		moved, err := dst.ReadFrom(&piece)
 		n -= int(moved)
 		m.metrics.Add(tracing.SplicedBytes, moved)
@@ -195,7 +196,7 @@ func (m *mover) splice(dst, src *net.TCPConn, n int, by way) (left int, err erro
 	return 0, nil
 }
 
-func (m *mover) copy(dst net.Conn, src net.Conn, n int, by way) error {
+func (m *mover) copy(dst net.Conn, src net.Conn, n int, by transfer) error {
 	if n == 0 {
 		return nil
 	}
@@ -208,7 +209,7 @@ func (m *mover) copy(dst net.Conn, src net.Conn, n int, by way) error {
 			if _, err := dst.Write(buf[:got]); err != nil {
 				return err
 			}
-			err = nil // it comes again, if there is more to read
+			err = nil // the next read returns the error again
 		} else if err == io.EOF {
 			err = io.ErrUnexpectedEOF
 		}
@@ -221,8 +222,8 @@ func (m *mover) copy(dst net.Conn, src net.Conn, n int, by way) error {
 	return nil
 }
 
-// deadline sets a connection's deadline only if it moves by more than a quarter of the time-out: setting one costs as much
-// as a small frame.
+// deadline caches a connection's deadline and updates it only if it moves by more than a quarter of the timeout.
+// Setting a deadline costs as much as relaying a small frame.
 type deadline struct {
 	set func(time.Time) error
 	at  time.Time

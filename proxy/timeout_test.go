@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-const repeatAfter = 1500 * time.Millisecond // the proxy's own
+const retryTimeout = 1500 * time.Millisecond // the proxy's own
 
 // --upstream-timeout counts beyond the time that a request itself gives the broker.
 func TestRequestsMayTakeTheTimeTheyGive(t *testing.T) {

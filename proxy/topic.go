@@ -17,22 +17,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The sidecars' own __consumer_offsets (coordinator/topic). The reader takes our part out of a request and sends the rest upstream.
-// The writer has our part answered when its turn has come, so a client that does not read holds one reply at most.
+// This file serves the sidecars' own __consumer_offsets (coordinator/topic). The reader splits a request into a local
+// part and an upstream part, and sends the latter. The writer executes the local part only when the slot's turn comes,
+// so a client that stops reading ties up at most one response.
 
 const (
-	decodedWeight = 8           // the memory of a split request, in sizes of its frame
-	readWeight    = maxKept / 5 // of one that reads the log, at least: a few are decoded at a time, the others wait in the socket
-	readerBuffer  = 64 << 10    // of a reader's socket: the kernel's own choice, up to 4 MiB, counts in the container's memory
-	fetchPrefix   = 1 << 10     // bytes of a reply to Fetch before its topics, at most
+	decodedWeight   = 8                    // memory of a split request, as a multiple of its frame size
+	readWeight      = maxRetainedBytes / 5 // minimum charge for a log read, so that few are decoded at a time
+	topicSendBuffer = 64 << 10             // socket send buffer; the default of up to 4 MiB counts as container memory
+	fetchPrefix     = 1 << 10              // upper bound on the bytes before the topics in a Fetch response
 )
 
 var errNoActive = errors.New("no other sidecar is active")
 
-// parts are those of a request that names our topic. Theirs may be nil.
-type parts struct{ ours, theirs kmsg.Request }
+// splitRequest is a request divided between the local offsets topic and the upstream. upstream may be nil.
+type splitRequest struct{ local, upstream kmsg.Request }
 
-// split sends a request on in parts if it concerns our topic, and says whether it did. Otherwise it stays in the buffer.
+// split dispatches a request in two parts if it involves the local offsets topic, and reports whether it did. Otherwise
+// the request stays in the buffer.
 func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
 	if err := c.in.need(total); err != nil {
 		return false, err
@@ -41,45 +43,45 @@ func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
 	if !t.MayConcern(h.APIKey, frame[4+h.Length:]) {
 		return false, nil
 	}
-	frame = bytes.Clone(frame) // the request points into it
+	frame = bytes.Clone(frame) // the decoded request aliases the frame
 	req := request{RequestHeader: h, frame: frame[4:]}.decode()
 	if req == nil {
 		return false, nil
 	}
-	ours, theirs := t.Split(req)
+	ours, remote := t.Split(req)
 	if ours == nil {
 		return false, nil
 	}
 	c.in.take(total)
-	s := slot{kind: slotTopic, key: h.APIKey, version: h.APIVersion, correlation: h.CorrelationID, parts: &parts{ours, theirs}, bytes: decodedWeight * total}
+	s := slot{kind: slotTopic, key: h.APIKey, version: h.APIVersion, correlation: h.CorrelationID, split: &splitRequest{ours, remote}, bytes: decodedWeight * total}
 	if topic.ReadsLog(s.key) {
 		s.bytes = max(s.bytes, readWeight)
 	}
 	if !c.reserve(s.bytes) {
 		return true, net.ErrClosed
 	}
-	if s.span = c.proxy.traceData(h); theirs == nil {
+	if s.span = c.proxy.traceData(h); remote == nil {
 		c.push(s)
 		return true, nil
 	}
-	switch theirs := theirs.(type) {
+	switch theirs := remote.(type) {
 	case *kmsg.FetchRequest:
 		t.Share(c.ctx, ours.(*kmsg.FetchRequest), theirs)
 		s.wait = millis(theirs.MaxWaitMillis)
 	case kmsg.TimeoutRequest:
 		s.wait = millis(theirs.Timeout())
 	}
-	rest := theirs.AppendTo(slices.Clone(frame[:4+h.Length]))
+	rest := remote.AppendTo(slices.Clone(frame[:4+h.Length]))
 	binary.BigEndian.PutUint32(rest, uint32(len(rest)-4))
-	if s.kind = slotRelayed; r.bound {
-		return true, c.sendOwn(s, rest, false)
+	if s.kind = slotRelayed; r.pinned {
+		return true, c.sendToPrimary(s, rest, false)
 	}
 	return true, c.sendToAny(h, r, s, rest)
 }
 
-// answerOurs has our part of a request answered. The nodes lead the partitions.
-func (c *conn) answerOurs(s *slot, nodes []int32) (_ kmsg.Response, done func()) {
-	return c.proxy.config.Topic.Answer(c.ctx, s.parts.ours, func(partition int32) int32 {
+// executeLocal executes the local part of a split request. Partition leaders are chosen from nodes.
+func (c *conn) executeLocal(s *slot, nodes []int32) (_ kmsg.Response, done func()) {
+	return c.proxy.config.Topic.Answer(c.ctx, s.split.local, func(partition int32) int32 {
 		if node, ok := leaderOf(partition, nodes); ok {
 			return node
 		}
@@ -87,35 +89,37 @@ func (c *conn) answerOurs(s *slot, nodes []int32) (_ kmsg.Response, done func())
 	})
 }
 
-// replyOurs answers a request without the upstream. Theirs stands for the upstream's answer, if there is such a part.
-func (c *conn) replyOurs(s *slot, theirs kmsg.Response) error {
-	if err := c.flush(); err != nil { // the answer may wait for records
+// respondLocal executes the local part of a split request and writes the response, merged with remote if that is not
+// nil.
+func (c *conn) respondLocal(s *slot, remote kmsg.Response) error {
+	if err := c.flush(); err != nil { // the local part may block waiting for records
 		return err
 	}
-	if tcp, ok := c.client.(*net.TCPConn); ok && s.key == keyFetch && theirs == nil && !c.readsTopic {
+	if tcp, ok := c.client.(*net.TCPConn); ok && s.key == keyFetch && remote == nil && !c.readsTopic {
 		c.readsTopic = true
-		_ = tcp.SetWriteBuffer(readerBuffer)
+		_ = tcp.SetWriteBuffer(topicSendBuffer)
 	}
-	response, done := c.answerOurs(s, c.proxy.table.nodes())
+	response, done := c.executeLocal(s, c.proxy.table.nodes())
 	defer done()
-	if theirs != nil {
-		response = c.proxy.config.Topic.Join(s.parts.ours, response, theirs)
+	if remote != nil {
+		response = c.proxy.config.Topic.Join(s.split.local, response, remote)
 	}
 	c.out = wire.AppendResponse(slices.Grow(c.out, topic.Size(response)), s.correlation, response)
-	return c.flushOurs()
+	return c.flushLocal()
 }
 
-// flushOurs writes a reply with our records. They take memory that all readers share, so the client has a limited time.
-func (c *conn) flushOurs() error {
+// flushLocal flushes with a write deadline, because records of the local topic use memory that all readers share.
+func (c *conn) flushLocal() error {
 	_ = c.client.SetWriteDeadline(time.Now().Add(c.proxy.config.UpstreamTimeout))
 	defer func() { _ = c.client.SetWriteDeadline(time.Time{}) }()
 	return c.flush()
 }
 
-// relayJoined passes on the upstream's reply to its part of a Fetch. Our records go first, so the rest is moved unread.
-func (c *conn) relayJoined(s *slot, total int) error {
-	l, prefix := s.leg, min(total, fetchPrefix)
-	if err := c.needReply(l, prefix, c.proxy.config.UpstreamTimeout); err != nil {
+// relayMergedFetch relays the response to a split Fetch. The local records go first, so that the upstream's can be
+// streamed without decoding.
+func (c *conn) relayMergedFetch(s *slot, total int) error {
+	l, prefix := s.upstream, min(total, fetchPrefix)
+	if err := c.fillResponse(l, prefix, c.proxy.config.UpstreamTimeout); err != nil {
 		return err
 	}
 	replaced, err := c.beginFetch(s, l.in.buffered()[4:prefix], total-4)
@@ -123,33 +127,34 @@ func (c *conn) relayJoined(s *slot, total int) error {
 		return err
 	}
 	l.in.take(4 + replaced)
-	return c.moveReply(l, total-4-replaced)
+	return c.moveResponse(l, total-4-replaced)
 }
 
-// beginFetch writes the beginning of a joined reply, and gives how many bytes of the upstream's, which has that size, it replaces.
+// beginFetch writes the start of a merged Fetch response, and returns how many leading bytes of the upstream's response
+// that replaces. size is the size of the upstream's response.
 func (c *conn) beginFetch(s *slot, prefix []byte, size int) (replaced int, err error) {
-	req := s.parts.ours.(*kmsg.FetchRequest)
+	req := s.split.local.(*kmsg.FetchRequest)
 	req.MaxBytes = int32(max(int(req.MaxBytes)-size, 0))
-	ours, done := c.answerOurs(s, nil)
+	ours, done := c.executeLocal(s, nil)
 	defer done()
 	start := len(c.out)
-	out, replaced, err := wire.JoinFetch(append(c.out, 0, 0, 0, 0), prefix, ours.(*kmsg.FetchResponse))
+	out, replaced, err := wire.MergeFetch(append(c.out, 0, 0, 0, 0), prefix, ours.(*kmsg.FetchResponse))
 	if err != nil {
-		return 0, unpassable(err)
+		return 0, badResponseError(err)
 	}
 	binary.BigEndian.PutUint32(out[start:], uint32(len(out)-start-4+size-replaced))
 	c.out = out
-	return replaced, c.flushOurs()
+	return replaced, c.flushLocal()
 }
 
-// deliver passes on a whole reply of the upstream, with the answer to our part of the request if it had one.
+// deliver relays a fully read upstream response, merged with the local part if the request was split.
 func (c *conn) deliver(s *slot, frame []byte) error {
 	if s.key == keyMetadata && s.request != nil {
 		c.proxy.rememberTopics(s.request[4:])
-		defer c.proxy.closeMisinformed()
+		defer c.proxy.closeCachedListClients()
 	}
 	switch {
-	case s.parts == nil:
+	case s.split == nil:
 		c.append(frame)
 		return nil
 	case s.key == keyMetadata:
@@ -161,42 +166,43 @@ func (c *conn) deliver(s *slot, frame []byte) error {
 		}
 		return err
 	}
-	theirs, err := wire.DecodeResponse(s.key, s.version, frame)
+	remote, err := wire.DecodeResponse(s.key, s.version, frame)
 	if err != nil {
-		return unpassable(err)
+		return badResponseError(err)
 	}
-	return c.replyOurs(s, theirs)
+	return c.respondLocal(s, remote)
 }
 
-// deliverMetadata names as leaders the brokers of this very reply: clients know no others.
+// deliverMetadata merges the local offsets topic into a Metadata response. Its leaders are chosen from the brokers in
+// that response, because the client knows no others.
 func (c *conn) deliverMetadata(s *slot, frame []byte) error {
 	brokers, err := wire.Endpoints(s.key, s.version, frame)
 	if err != nil {
-		return unpassable(err)
+		return badResponseError(err)
 	}
 	nodes := make([]int32, len(brokers))
 	for i, b := range brokers {
 		nodes[i] = b.ID
 	}
-	ours, done := c.answerOurs(s, nodes)
+	ours, done := c.executeLocal(s, nodes)
 	defer done()
 	var listed []wire.ListedTopic
-	frame, err = wire.JoinMetadata(frame, ours.(*kmsg.MetadataResponse), func(t wire.ListedTopic) bool {
+	frame, err = wire.MergeMetadata(frame, ours.(*kmsg.MetadataResponse), func(t wire.ListedTopic) bool {
 		listed = append(listed, t)
 		return t.Name != topic.Name
 	})
 	if err != nil {
-		return unpassable(err)
+		return badResponseError(err)
 	}
-	if s.request != nil && topic.ListsAll(s.parts.theirs.(*kmsg.MetadataRequest)) { // a client with its own login may see other topics
+	if s.request != nil && topic.ListsAll(s.split.upstream.(*kmsg.MetadataRequest)) { // a client with its own login may see other topics
 		c.proxy.table.rememberList(listed)
-		c.misinformed.Store(false)
+		c.gotCachedList.Store(false)
 	}
 	c.append(frame)
 	return nil
 }
 
-// submit gives a session's request to this sidecar's coordinator, or to its topic.
+// submit passes a request to the local coordinator, or to the offsets topic if it reads the log.
 func (p *Proxy) submit(r *coordinator.Request) {
 	if !topic.ReadsLog(r.Body.Key()) {
 		p.rejectWithoutTopicIDs(r)
@@ -206,8 +212,8 @@ func (p *Proxy) submit(r *coordinator.Request) {
 	p.running.Go(func() {
 		response, done := r.Body.ResponseKind(), func() {}
 		defer func() {
-			if broken := recover(); broken != nil {
-				p.logger.Error("a forwarded request ended in a panic", "panic", broken, "stack", string(debug.Stack()))
+			if recovered := recover(); recovered != nil {
+				p.logger.Error("a forwarded request ended in a panic", "panic", recovered, "stack", string(debug.Stack()))
 			}
 			r.Done(response, nil)
 			done()
@@ -216,7 +222,7 @@ func (p *Proxy) submit(r *coordinator.Request) {
 	})
 }
 
-// AskOther is Ask if another sidecar is active and can be reached. Otherwise it fails at once.
+// AskOther is like Ask, but fails immediately unless another sidecar is active and reachable.
 func (p *Proxy) AskOther(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	if p.target().link == nil {
 		return nil, errNoActive
@@ -224,6 +230,6 @@ func (p *Proxy) AskOther(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 	return p.Ask(ctx, req)
 }
 
-func unpassable(err error) error {
-	return blame(tracing.MistakeUpstream, "the upstream's reply cannot be passed on: %v", err)
+func badResponseError(err error) error {
+	return protocolErrorf(tracing.MistakeUpstream, "the upstream's reply cannot be passed on: %v", err)
 }

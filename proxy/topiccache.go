@@ -16,8 +16,8 @@ import (
 // one. A consumer that leads its group needs them to assign partitions.
 
 const (
-	storedUsed = "proxy/used-topics" // lines in the format of listLine
-	maxUsed    = 2048                // topics stored; the upstream client keeps more in memory
+	usedTopicsKey = "proxy/used-topics" // lines in topicLineFormat
+	maxUsedTopics = 2048                // topics stored; the upstream client keeps more in memory
 )
 
 // rememberTopics caches the topics of a Metadata request that the upstream has responded to.
@@ -60,7 +60,7 @@ func (p *Proxy) rememberTopics(frame []byte) {
 	})
 }
 
-// describedTopic returns a topic as the upstream client knows it.
+// describedTopic looks up a topic in the upstream client's metadata.
 func (p *Proxy) describedTopic(asked kmsg.MetadataRequestTopic) (t wire.ListedTopic, known bool) {
 	if !asksByID(&asked) {
 		t.Name = *asked.Topic
@@ -72,26 +72,26 @@ func (p *Proxy) describedTopic(asked kmsg.MetadataRequestTopic) (t wire.ListedTo
 }
 
 // rememberUsed stores these topics as the upstream client knows them, and removes those that it does not know.
-func (t *table) rememberUsed(names []string) {
+func (t *brokerTable) rememberUsed(names []string) {
 	if len(names) == 0 {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	changed := false
-	if len(t.used) >= maxUsed { // the upstream client forgets a topic after an hour without use
+	if len(t.usedTopics) >= maxUsedTopics { // the upstream client forgets a topic after an hour without use
 		recent := t.proxy.upstream.TopicNames()
 		slices.Sort(recent)
 		changed = t.keepUsed(func(name string) bool { _, found := slices.BinarySearch(recent, name); return found })
 	}
 	for _, name := range names {
-		old, stored := t.used[name]
+		old, stored := t.usedTopics[name]
 		switch current, known := t.proxy.describedTopic(kmsg.MetadataRequestTopic{Topic: &name}); {
 		case !known && stored:
-			delete(t.used, name)
+			delete(t.usedTopics, name)
 			changed = true
-		case known && current != old && (stored || len(t.used) < maxUsed):
-			t.used[name] = current
+		case known && current != old && (stored || len(t.usedTopics) < maxUsedTopics):
+			t.usedTopics[name] = current
 			changed = true
 		}
 	}
@@ -101,7 +101,7 @@ func (t *table) rememberUsed(names []string) {
 }
 
 // pruneUsed removes the topics that are missing from a sorted list of all topics. The caller holds mu.
-func (t *table) pruneUsed(all []wire.ListedTopic) {
+func (t *brokerTable) pruneUsed(all []wire.ListedTopic) {
 	listed := func(name string) bool {
 		_, found := slices.BinarySearchFunc(all, name, func(t wire.ListedTopic, name string) int { return strings.Compare(t.Name, name) })
 		return found
@@ -112,24 +112,24 @@ func (t *table) pruneUsed(all []wire.ListedTopic) {
 }
 
 // keepUsed removes the topics that keep rejects, and reports whether there were any. The caller holds mu.
-func (t *table) keepUsed(keep func(name string) bool) bool {
-	before := len(t.used)
-	maps.DeleteFunc(t.used, func(name string, _ wire.ListedTopic) bool { return !keep(name) })
-	return len(t.used) < before
+func (t *brokerTable) keepUsed(keep func(name string) bool) bool {
+	before := len(t.usedTopics)
+	maps.DeleteFunc(t.usedTopics, func(name string, _ wire.ListedTopic) bool { return !keep(name) })
+	return len(t.usedTopics) < before
 }
 
-// saveUsed is called with mu held.
-func (t *table) saveUsed() {
+// saveUsed queues usedTopics for saving. The caller holds mu.
+func (t *brokerTable) saveUsed() {
 	var raw []byte
-	for _, one := range t.used {
-		raw = fmt.Appendf(raw, listLine, one.Name, one.ID, one.Partitions, one.Internal)
+	for _, one := range t.usedTopics {
+		raw = fmt.Appendf(raw, topicLineFormat, one.Name, one.ID, one.Partitions, one.Internal)
 	}
-	t.save(storedUsed, raw)
+	t.save(usedTopicsKey, raw)
 }
 
 // topicCache looks up the topics of one request: in the upstream client, which has the newest data, then in what is stored.
 type topicCache struct {
-	table    *table
+	table    *brokerTable
 	byName   map[string]wire.ListedTopic // stored topics; nil until load
 	byID     map[[16]byte]wire.ListedTopic
 	complete bool // they include a list of all topics
@@ -140,7 +140,7 @@ func (c *topicCache) load() {
 		return
 	}
 	c.table.mu.RLock()
-	list, used := c.table.list, maps.Clone(c.table.used)
+	list, used := c.table.topicList, maps.Clone(c.table.usedTopics)
 	c.table.mu.RUnlock()
 	c.byName, c.complete = parseTopics(list)
 	c.complete = c.complete && list != nil
@@ -172,7 +172,7 @@ func (c *topicCache) find(asked kmsg.MetadataRequestTopic) (t wire.ListedTopic, 
 	return t, known
 }
 
-// describe adds the requested topics to resp. Its results are those of table.cached.
+// describe adds the requested topics to resp. Its results are those of brokerTable.cachedResponse.
 func (c *topicCache) describe(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) (kmsg.Response, cacheState) {
 	if topic.ListsAll(req) {
 		return c.describeAll(resp)
@@ -192,7 +192,7 @@ func (c *topicCache) describe(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 
 func (c *topicCache) describeAll(resp *kmsg.MetadataResponse) (kmsg.Response, cacheState) {
 	p := c.table.proxy
-	if c.load(); !c.complete || p.config.Topic == nil { // without our own topic no list is maintained
+	if c.load(); !c.complete || p.config.Topic == nil { // the list is maintained only if the local offsets topic is served
 		return nil, cacheMiss
 	}
 	for _, name := range p.upstream.TopicNames() {

@@ -9,33 +9,34 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
 
-// Many tools ask for all topics before they read ours, also while no broker answers. Subscribers of a pattern give up the topics
-// that such a list lacks, so it is the last one that a client got here, and the topics that this sidecar has met since.
-// If no client got one, the request waits for the upstream (outage.go).
+// Many tools list all topics before reading the offsets topic, so that request must also work during an upstream
+// outage. Pattern subscribers drop any topic missing from the list. The cached list is therefore the last full list
+// relayed to a client, plus the topics this sidecar has seen since. Without one, the request waits for the upstream
+// (outage.go).
 
 const (
-	storedList = "proxy/topics"
-	listLine   = "%q %x %d %t\n" // name, id, partitions, internal
-	maxList    = 512 << 10       // bytes: some 7,000 topics
+	topicListKey      = "proxy/topics"
+	topicLineFormat   = "%q %x %d %t\n" // name, id, partitions, internal
+	maxTopicListBytes = 512 << 10       // about 7,000 topics
 )
 
-// rememberList keeps the list of all topics, also for the next start.
-func (t *table) rememberList(all []wire.ListedTopic) {
+// rememberList caches and persists the list of all topics.
+func (t *brokerTable) rememberList(all []wire.ListedTopic) {
 	slices.SortFunc(all, func(a, b wire.ListedTopic) int { return strings.Compare(a.Name, b.Name) })
-	raw, withoutIDs := []byte{}, []byte{} // nil means that there has been no list
+	raw, withoutIDs := []byte{}, []byte{} // not nil, which would mean no list
 	for _, one := range all {
-		if raw = fmt.Appendf(raw, listLine, one.Name, one.ID, one.Partitions, one.Internal); len(raw) > maxList {
+		if raw = fmt.Appendf(raw, topicLineFormat, one.Name, one.ID, one.Partitions, one.Internal); len(raw) > maxTopicListBytes {
 			raw = []byte("too many\n")
 			break
 		}
-		withoutIDs = fmt.Appendf(withoutIDs, listLine, one.Name, [16]byte{}, one.Partitions, one.Internal)
+		withoutIDs = fmt.Appendf(withoutIDs, topicLineFormat, one.Name, [16]byte{}, one.Partitions, one.Internal)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.pruneUsed(all)
-	if t.list == nil || !bytes.Equal(raw, t.list) && !bytes.Equal(raw, t.listWithoutIDs) { // old and new clients may take turns
-		t.list, t.listWithoutIDs = raw, withoutIDs
-		t.save(storedList, raw)
+	if t.topicList == nil || !bytes.Equal(raw, t.topicList) && !bytes.Equal(raw, t.topicListWithoutIDs) { // clients with and without topic ids may alternate
+		t.topicList, t.topicListWithoutIDs = raw, withoutIDs
+		t.save(topicListKey, raw)
 	}
 }
 
@@ -44,7 +45,7 @@ func parseTopics(raw []byte) (map[string]wire.ListedTopic, bool) {
 	topics := map[string]wire.ListedTopic{}
 	for line := range strings.Lines(string(raw)) {
 		one, id := wire.ListedTopic{}, []byte(nil)
-		if _, err := fmt.Sscanf(line, listLine, &one.Name, &id, &one.Partitions, &one.Internal); err != nil {
+		if _, err := fmt.Sscanf(line, topicLineFormat, &one.Name, &id, &one.Partitions, &one.Internal); err != nil {
 			return topics, false
 		}
 		copy(one.ID[:], id)
@@ -53,21 +54,22 @@ func parseTopics(raw []byte) (map[string]wire.ListedTopic, bool) {
 	return topics, true
 }
 
-// misinform notes that a client gets a kept list.
-func (c *conn) misinform() {
-	c.misinformed.Store(true)
-	c.proxy.misinformed.Store(true)
+// markCachedList records that the client is being served the cached topic list.
+func (c *conn) markCachedList() {
+	c.gotCachedList.Store(true)
+	c.proxy.servedCachedList.Store(true)
 }
 
-// closeMisinformed closes those clients, now that a broker answers. Otherwise they would ask for the true list only after minutes.
-func (p *Proxy) closeMisinformed() {
-	if !p.misinformed.Swap(false) {
+// closeCachedListClients disconnects the clients that were served the cached topic list, now that a broker responds.
+// Otherwise they would not refresh it for minutes.
+func (p *Proxy) closeCachedListClients() {
+	if !p.servedCachedList.Swap(false) {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for c := range p.conns {
-		if c.misinformed.Load() {
+		if c.gotCachedList.Load() {
 			c.close()
 		}
 	}

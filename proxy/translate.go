@@ -29,7 +29,7 @@ func translate(h wire.RequestHeader, req kmsg.Request, frame []byte) []byte {
 }
 
 // translateBack converts the response to a translated request to the version that the client sent.
-func translateBack(s *slot, a answer) (_ answer, err error) {
+func translateBack(s *slot, a outcome) (_ outcome, err error) {
 	executed := s.call.request.GetVersion()
 	if executed == s.version {
 		return a, nil

@@ -15,52 +15,54 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// unanswered handles a request whose leg gave no reply: another broker is asked if any can answer and none may have executed
-// it, or repeating it is harmless. Otherwise the client is closed, as a broker would have done.
-func (c *conn) unanswered(s *slot, cause error) error {
-	l := s.leg
+// handleNoResponse handles a request that got no response from its broker. If any broker can serve the request, and it
+// was never sent or is idempotent, it is retried elsewhere. Otherwise the client is usually disconnected, as it would
+// be without the proxy.
+func (c *conn) handleNoResponse(s *slot, cause error) error {
+	l := s.upstream
 	if c.ctx.Err() != nil {
 		return cause
 	}
-	var m *mistake
+	var m *protocolError
 	if errors.As(cause, &m) {
 		return cause
 	}
-	settled := l.settled()
+	settled := l.dialDone()
 	sent := settled && l.up.Load()
 	switch {
 	case sent && errors.Is(cause, errStalled):
-		l.owed++
+		l.abandoned++
 		c.proxy.suspect(l.addr, cause)
 	case !settled:
-		l.owed++ // it is sent once the leg is up
+		l.abandoned++ // the request is still sent once the dial succeeds
 	case sent:
 		l.broken.Store(true)
-		if err := unreadable(s.request); err != nil { // nor may it close the other brokers' connections
-			return blame(tracing.MistakeRequest, "a request that Kafka would not read either: %v", err)
+		if err := checkReadable(s.request); err != nil { // a retry would make other brokers disconnect too
+			return protocolErrorf(tracing.MistakeRequest, "a request that Kafka would not read either: %v", err)
 		}
 	}
-	if s.request == nil || s.txn || sent && !s.repeatable {
+	if s.request == nil || s.txn || sent && !s.idempotent {
 		if !sent && s.txn {
-			return c.sendToItsCoordinator(s, cause)
+			return c.respondNotCoordinator(s, cause)
 		}
-		if !sent && s.parts != nil && topic.ReadsLog(s.key) {
+		if !sent && s.split != nil && topic.ReadsLog(s.key) {
 			c.pause(failureDelayMin)
-			return c.replyOurs(s, topic.Leaderless(s.parts.theirs))
+			return c.respondLocal(s, topic.Leaderless(s.split.upstream))
 		}
 		if !sent {
-			return c.afterDelay(cause)
+			return c.failAfterDelay(cause)
 		}
-		return c.closedOn(s, cause)
+		return c.diagnoseClose(s, cause)
 	}
 	if sent && !errors.Is(cause, errStalled) {
 		c.proxy.suspect(l.addr, cause)
 	}
-	return c.askElsewhere(s, l.address(), cause)
+	return c.retryElsewhere(s, l.address(), cause)
 }
 
-// unreadable says why a broker would not read a kept request. It is called once one has closed the connection.
-func unreadable(request []byte) error {
+// checkReadable returns the reason why a broker would fail to parse a retained request, or nil. It is called after a
+// broker has closed the connection.
+func checkReadable(request []byte) error {
 	if request == nil {
 		return nil
 	}
@@ -74,32 +76,33 @@ func unreadable(request []byte) error {
 	return nil
 }
 
-// closedOn names the client's mistake if the upstream has closed the connection on a request: Kafka's answer to an unknown
-// key or version, which are not in its ApiVersions, and to unreadable requests.
-func (c *conn) closedOn(s *slot, cause error) error {
-	upstream := c.proxy.table.known(c.listener.node).upstream
-	removed := s.key == keyProduce && s.version < 3 // which Kafka 4 shows for librdkafka's sake (KAFKA-18659)
+// diagnoseClose returns the error for a request on which the broker closed the connection. That is how Kafka rejects
+// malformed requests, and keys or versions that it does not advertise.
+func (c *conn) diagnoseClose(s *slot, cause error) error {
+	upstream := c.proxy.table.versionInfo(c.listener.node).upstream
+	removed := s.key == keyProduce && s.version < 3 // Kafka 4 advertises these only for librdkafka (KAFKA-18659)
 	if errors.Is(cause, errStalled) {
 		return cause
 	}
-	if upstream == nil || shows(upstream, s.key, s.version) && !(removed && !shows(upstream, keyFetch, 3)) {
+	if upstream == nil || advertises(upstream, s.key, s.version) && !(removed && !advertises(upstream, keyFetch, 3)) {
 		what := fmt.Sprintf("a %s request (api key %d, version %d)", kmsg.NameForKey(s.key), s.key, s.version)
-		if s.leg.accepted.Load() != s.silent {
-			what += " or, before it, " + s.leg.newestSilent()
+		if s.upstream.noAckConfirmed.Load() != s.noAckBefore {
+			what += " or, before it, " + s.upstream.describeLastNoAck()
 		}
 		if err := c.flush(); err != nil {
 			return err
 		}
 		c.close()
-		return c.rejected(s.leg, cause, what)
+		return c.diagnoseRejection(s.upstream, cause, what)
 	}
-	return blame(tracing.MistakeRequest, "api key %d (%s) version %d is not known to the upstream, which has closed the connection", s.key, kmsg.NameForKey(s.key), s.version)
+	return protocolErrorf(tracing.MistakeRequest, "api key %d (%s) version %d is not known to the upstream, which has closed the connection", s.key, kmsg.NameForKey(s.key), s.version)
 }
 
-// rejected names the request on which a broker has closed a leg, unless it did so because it is stopping: dialling it shows
-// that, and the client need not wait for it. Both of the connection's goroutines may come here.
-func (c *conn) rejected(l *leg, cause error, what string) error {
-	if l.blamed.Swap(true) || c.proxy.health.suspected(l.addr) {
+// diagnoseRejection returns a protocol error for the request described by what, unless the broker closed the connection
+// because it is shutting down. It dials the broker to find out, which the client need not wait for. Both of the
+// connection's goroutines may call it.
+func (c *conn) diagnoseRejection(l *upstreamConn, cause error, what string) error {
+	if l.closeDiagnosed.Swap(true) || c.proxy.health.suspected(l.addr) {
 		return cause
 	}
 	ctx, cancel := context.WithTimeout(c.proxy.ctx, dialTimeout)
@@ -109,17 +112,17 @@ func (c *conn) rejected(l *leg, cause error, what string) error {
 		return cause
 	}
 	_ = r.conn.Close()
-	return blame(tracing.MistakeRequest, "broker %s has closed the connection upon %s: it cannot read it, or refuses it", l.addr, what)
+	return protocolErrorf(tracing.MistakeRequest, "broker %s has closed the connection upon %s: it cannot read it, or refuses it", l.addr, what)
 }
 
-func shows(upstream *kmsg.ApiVersionsResponse, key, version int16) bool {
+func advertises(upstream *kmsg.ApiVersionsResponse, key, version int16) bool {
 	return slices.ContainsFunc(upstream.ApiKeys, func(a kmsg.ApiVersionsResponseApiKey) bool {
 		return a.ApiKey == key && versions{a.MinVersion, a.MaxVersion}.has(version)
 	})
 }
 
-// afterDelay makes the client wait a little before it is closed for an unreachable broker.
-func (c *conn) afterDelay(cause error) error {
+// failAfterDelay flushes, waits for failureDelay and returns cause, which disconnects the client.
+func (c *conn) failAfterDelay(cause error) error {
 	if err := c.flush(); err != nil {
 		return err
 	}
@@ -127,20 +130,21 @@ func (c *conn) afterDelay(cause error) error {
 	return cause
 }
 
-// sendToItsCoordinator answers a request for a transaction's unreachable coordinator: another broker soon takes over. Some
-// clients look for it only when told to, or if they cannot connect, but here they can (franz-go).
-func (c *conn) sendToItsCoordinator(s *slot, cause error) error {
+// respondNotCoordinator responds with NOT_COORDINATOR if a transaction coordinator is unreachable, since another broker
+// will soon take over. Some clients (franz-go) rediscover the coordinator only after that error or a failed connect,
+// and connecting to the proxy always succeeds.
+func (c *conn) respondNotCoordinator(s *slot, cause error) error {
 	h, err := wire.ParseRequestHeader(s.request[4:])
 	if err != nil {
 		return err
 	}
 	req, err := wire.DecodeRequest(h, s.request[4:])
 	if err != nil {
-		return c.afterDelay(cause)
+		return c.failAfterDelay(cause)
 	}
 	response := notCoordinator(req)
 	if response == nil {
-		return c.afterDelay(cause)
+		return c.failAfterDelay(cause)
 	}
 	if err := c.flush(); err != nil {
 		return err
@@ -150,37 +154,38 @@ func (c *conn) sendToItsCoordinator(s *slot, cause error) error {
 	return nil
 }
 
-// askElsewhere asks other brokers. While none is reachable, it answers from what is known.
-func (c *conn) askElsewhere(s *slot, avoid string, cause error) error {
+// retryElsewhere retries a request on other brokers. If none is reachable, an idempotent request falls back to the
+// cache.
+func (c *conn) retryElsewhere(s *slot, avoid string, cause error) error {
 	if err := c.flush(); err != nil {
 		return err
 	}
-	frame, err := c.askHealthy(s, avoid)
+	frame, err := c.tryHealthyBrokers(s, avoid)
 	var sent *sentError
 	switch {
 	case err == nil:
 		return c.deliver(s, frame)
-	case errors.As(err, &sent) && !s.repeatable:
+	case errors.As(err, &sent) && !s.idempotent:
 		return err
 	case !errors.Is(err, errNoAddress):
 		cause = err
 	}
-	if s.repeatable && c.ctx.Err() == nil {
+	if s.idempotent && c.ctx.Err() == nil {
 		return c.respondInOutage(s, cause)
 	}
-	return c.afterDelay(cause)
+	return c.failAfterDelay(cause)
 }
 
-// askHealthy sends the request to the brokers that are not suspected, one after the other, each on a connection of its own.
-// It returns the first response or the last error, which is errNoAddress if there was no broker to ask.
-func (c *conn) askHealthy(s *slot, avoid string) ([]byte, error) {
-	addrs := c.proxy.table.others(avoid, int(c.session.client.Session[0]))
-	addrs = slices.DeleteFunc(addrs, c.proxy.health.suspected) // probes have just asked them
+// tryHealthyBrokers sends the request to each broker that is not suspected in turn, on a new connection. It returns the
+// first response or the last error, which is errNoAddress if there was no broker to try.
+func (c *conn) tryHealthyBrokers(s *slot, avoid string) ([]byte, error) {
+	addrs := c.proxy.table.fallbackAddrs(avoid, int(c.session.client.Session[0]))
+	addrs = slices.DeleteFunc(addrs, c.proxy.health.suspected) // the probes cover those
 	for {
-		frame, addr, err := c.proxy.ask(c.ctx, addrs, s)
+		frame, addr, err := c.proxy.roundTrip(c.ctx, addrs, s)
 		addrs = slices.DeleteFunc(addrs, func(a string) bool { return a == addr })
 		var sent *sentError // any other error means that all of them were tried
-		if !errors.As(err, &sent) || !s.repeatable || len(addrs) == 0 || c.ctx.Err() != nil {
+		if !errors.As(err, &sent) || !s.idempotent || len(addrs) == 0 || c.ctx.Err() != nil {
 			return frame, err
 		}
 	}
@@ -192,9 +197,9 @@ type sentError struct{ err error }
 func (e *sentError) Error() string { return e.err.Error() }
 func (e *sentError) Unwrap() error { return e.err }
 
-// ask sends one request to the first of these addresses that can be dialled, and returns the reply for the client, without
-// its size.
-func (p *Proxy) ask(ctx context.Context, addrs []string, s *slot) (reply []byte, addr string, err error) {
+// roundTrip sends one request to the first of addrs that can be dialed, and returns the rewritten response without its
+// size prefix.
+func (p *Proxy) roundTrip(ctx context.Context, addrs []string, s *slot) (reply []byte, addr string, err error) {
 	r, err := p.dialFirst(ctx, addrs, true)
 	if err != nil {
 		return nil, r.addr, err
@@ -204,7 +209,7 @@ func (p *Proxy) ask(ctx context.Context, addrs []string, s *slot) (reply []byte,
 	defer stop()
 	defer func() { _ = conn.Close() }()
 	timeout := p.config.UpstreamTimeout
-	if s.repeatable {
+	if s.idempotent {
 		timeout = min(timeout, dialTimeout)
 	}
 	_ = conn.SetDeadline(time.Now().Add(timeout))

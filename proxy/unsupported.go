@@ -6,13 +6,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// unsupported answers refused requests, each in its own form.
+// unsupported returns the error response for a rejected request.
 //
-// A producer that may not commit offsets in transactions gets UNSUPPORTED_FOR_MESSAGE_FORMAT, which ends only that producer:
-// the Java client (TransactionManager's AddOffsetsToTxnHandler, like any unknown error), librdkafka
-// (rd_kafka_txn_handle_AddOffsetsToTxn, by name) and franz-go (failProducerID for non-retriable errors) make it fatal, while
-// other codes are retried or abort one transaction over and over. Other requests get UNSUPPORTED_VERSION: the
-// protocol of KIP-848, as from a Kafka that has it switched off, and SaslHandshake 0.
+// A producer that may not commit offsets in transactions gets UNSUPPORTED_FOR_MESSAGE_FORMAT. That code is fatal for
+// just that producer in Java (TransactionManager's AddOffsetsToTxnHandler, like any unknown error), librdkafka
+// (rd_kafka_txn_handle_AddOffsetsToTxn, explicitly) and franz-go (failProducerID for non-retriable errors). Other codes
+// cause endless retries or aborts.
+//
+// KIP-848 requests and SaslHandshake v0 get UNSUPPORTED_VERSION, as from a broker with the consumer protocol disabled.
 func unsupported(req kmsg.Request) kmsg.Response {
 	code := kerr.UnsupportedVersion.Code
 	resp := api.ErrorResponse(req, code)
@@ -25,7 +26,7 @@ func unsupported(req kmsg.Request) kmsg.Response {
 	return resp
 }
 
-// notCoordinator says that the transaction's coordinator is elsewhere; nil if a request has no such answer.
+// notCoordinator returns a NOT_COORDINATOR response to a transactional request, or nil if the API has none.
 func notCoordinator(req kmsg.Request) kmsg.Response {
 	code, resp := kerr.NotCoordinator.Code, req.ResponseKind()
 	switch resp := resp.(type) {

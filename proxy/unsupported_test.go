@@ -14,7 +14,7 @@ func TestRefusedRequestsGetAnErrorOfTheirOwnForm(t *testing.T) {
 		want := int16(35)
 		if key == keyAddOffsetsToTxn { // of some groups
 			want = 43
-		} else if r.action != refuse && !isOfConsumerProtocol(key) { // that is refused while it is not shown
+		} else if r.action != refuse && !isConsumerProtocolKey(key) { // that is refused while it is not shown
 			continue
 		}
 		for version := int16(0); version <= kmsg.RequestForKey(key).MaxVersion(); version++ {

@@ -11,21 +11,21 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
 
-// versions is a range of versions of an api key, both ends included.
+// versions is an inclusive range of API versions.
 type versions struct{ min, max int16 }
 
 func (v versions) has(version int16) bool { return version >= v.min && version <= v.max }
 
-// maxWithoutTopicIDs is the newest version of OffsetCommit and OffsetFetch that names topics: from 10 on both need
-// topic ids, which only brokers with Metadata 10 have (KIP-848, KIP-516).
+// maxWithoutTopicIDs is the highest OffsetCommit and OffsetFetch version that uses topic names. v10 needs topic ids,
+// which require Metadata v10 on the brokers (KIP-848, KIP-516).
 const maxWithoutTopicIDs = 9
 
-// maxFetch is the newest Fetch whose replies name no addresses (KIP-951); they are never parsed.
+// maxFetch is the highest Fetch version whose responses contain no broker addresses (KIP-951), and so need no parsing.
 const maxFetch = 15
 
-// assumed stands in for an upstream that has never been reached: the versions that Kafka 2.8 and 4.3 have in common, so that
-// a client that asked early can keep its connection whatever the upstream is.
-var assumed = map[int16]versions{
+// assumedVersions is advertised if no broker has ever been reached. It is the intersection of Kafka 2.8 and 4.3, so a
+// client that connects early can keep its connection whichever version the upstream runs.
+var assumedVersions = map[int16]versions{
 	keyProduce: {3, 9}, keyFetch: {4, 12}, 2: {1, 6}, 3: {0, 11}, 17: {1, 1}, 19: {2, 7}, 20: {1, 6}, 21: {0, 2},
 	22: {0, 4}, 23: {2, 4}, 24: {0, 3}, keyAddOffsetsToTxn: {0, 3}, 26: {0, 3}, keyTxnOffsetCommit: {0, 3}, 29: {1, 2}, 30: {1, 2}, 31: {1, 2},
 	32: {1, 4}, 33: {0, 2}, 34: {1, 2}, 35: {1, 2}, 36: {0, 2}, 37: {0, 3}, 38: {1, 2}, 39: {1, 2}, 40: {1, 2},
@@ -33,31 +33,31 @@ var assumed = map[int16]versions{
 	57: {0, 0}, 60: {0, 0}, 61: {0, 0},
 }
 
-// known is what the proxy knows when a client requests ApiVersions from a listener.
-type known struct {
-	// upstream is that broker's newest answer, to version 4 at least (features with minimum 0 are left out below); nil:
-	// never reached.
-	upstream     *kmsg.ApiVersionsResponse
-	topicIDs     bool   // every broker has Metadata >= 10
-	byName       bool   // and some find no topic by its id (byname.go)
-	consumers    bool   // the consumer protocol is served
-	showRejected bool   // if not, its heartbeat is advertised all the same
-	ownTopic     bool   // requests that may name __consumer_offsets have to be read
-	clusterID    string // "" if unknown
-	nodeID       int32  // of the listener; -1 for the bootstrap listener
+// versionInfo is the input for an ApiVersions response on one listener.
+type versionInfo struct {
+	// upstream is the broker's latest ApiVersions response, or nil if it has never been reached. It is requested in v4,
+	// because older versions omit features whose minimum is 0.
+	upstream           *kmsg.ApiVersionsResponse
+	topicIDs           bool   // every broker has Metadata >= 10
+	needsNames         bool   // some brokers cannot look up topics by id (byname.go)
+	consumers          bool   // the consumer protocol is served
+	advertiseHeartbeat bool   // advertise ConsumerGroupHeartbeat even if it is rejected
+	ownTopic           bool   // requests that may involve __consumer_offsets must be decoded
+	clusterID          string // "" if unknown
+	nodeID             int32  // of the listener; -1 for the bootstrap listener
 }
 
-// softwareName is the form of a client's name and version (KIP-511, ApiVersionsRequest.isValid).
+// softwareName matches a valid client software name or version (KIP-511, ApiVersionsRequest.isValid).
 var softwareName = regexp.MustCompile(`^[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?$`)
 
-// apiVersions answers an ApiVersions request of any version. An error means that it is unreadable, which Kafka answers by
-// closing the connection.
-func apiVersions(h wire.RequestHeader, frame []byte, k known) (*kmsg.ApiVersionsResponse, error) {
+// apiVersions returns the response to an ApiVersions request of any version. An error means that the request is
+// malformed, and the caller closes the connection as Kafka does.
+func apiVersions(h wire.RequestHeader, frame []byte, k versionInfo) (*kmsg.ApiVersionsResponse, error) {
 	if ours := *routeOf(keyApiVersions).versions; !ours.has(h.APIVersion) {
-		// KIP-511: any client can read version 0, and the range lets it ask again.
+		// KIP-511: every client can parse v0, and the range tells it which version to retry with.
 		resp := kmsg.NewPtrApiVersionsResponse()
 		resp.ErrorCode = kerr.UnsupportedVersion.Code
-		resp.ApiKeys = []kmsg.ApiVersionsResponseApiKey{shown(keyApiVersions, ours)}
+		resp.ApiKeys = []kmsg.ApiVersionsResponseApiKey{apiKeyEntry(keyApiVersions, ours)}
 		return resp, nil
 	}
 	decoded, err := wire.DecodeRequest(h, frame)
@@ -66,20 +66,21 @@ func apiVersions(h wire.RequestHeader, frame []byte, k known) (*kmsg.ApiVersions
 	}
 	req := decoded.(*kmsg.ApiVersionsRequest)
 	resp := req.ResponseKind().(*kmsg.ApiVersionsResponse)
-	if resp.ErrorCode = judge(req, k); resp.ErrorCode != 0 {
+	if resp.ErrorCode = validateAPIVersions(req, k); resp.ErrorCode != 0 {
 		return resp, nil
 	}
 	// librdkafka reports a rejected ConsumerGroupHeartbeat at once, but would wait forever, in silence, for a hidden one.
-	k.showRejected = k.showRejected || isLibrdkafka(req)
+	k.advertiseHeartbeat = k.advertiseHeartbeat || isLibrdkafka(req)
 	resp.ApiKeys = apiKeys(k)
 	if k.upstream != nil && req.Version >= 3 {
-		showFeatures(resp, k)
+		copyFeatures(resp, k)
 	}
 	return resp, nil
 }
 
-// judge checks what the client says about itself, and about its expected broker (KIP-1242).
-func judge(req *kmsg.ApiVersionsRequest, k known) int16 {
+// validateAPIVersions checks the client's software name and version and the broker it expects (KIP-1242), and returns
+// an error code.
+func validateAPIVersions(req *kmsg.ApiVersionsRequest, k versionInfo) int16 {
 	if req.Version >= 3 && !(softwareName.MatchString(req.ClientSoftwareName) && softwareName.MatchString(req.ClientSoftwareVersion)) {
 		return kerr.InvalidRequest.Code
 	}
@@ -92,7 +93,7 @@ func judge(req *kmsg.ApiVersionsRequest, k known) int16 {
 	if req.ClusterID == nil {
 		return 0
 	}
-	// What we do not know we cannot hold against the client.
+	// An id that the proxy does not know cannot be a mismatch.
 	otherCluster := k.clusterID != "" && *req.ClusterID != k.clusterID
 	otherNode := k.nodeID >= 0 && req.NodeID != k.nodeID
 	if otherCluster || otherNode {
@@ -101,15 +102,15 @@ func judge(req *kmsg.ApiVersionsRequest, k known) int16 {
 	return 0
 }
 
-func shown(key int16, v versions) kmsg.ApiVersionsResponseApiKey {
+func apiKeyEntry(key int16, v versions) kmsg.ApiVersionsResponseApiKey {
 	a := kmsg.NewApiVersionsResponseApiKey()
 	a.ApiKey, a.MinVersion, a.MaxVersion = key, v.min, v.max
 	return a
 }
 
-// apiKeys merges the upstream's table with ours, in ascending order.
-func apiKeys(k known) []kmsg.ApiVersionsResponseApiKey {
-	upstream := assumed
+// apiKeys returns the API versions to advertise, sorted by key: the upstream's merged with the proxy's own.
+func apiKeys(k versionInfo) []kmsg.ApiVersionsResponseApiKey {
+	upstream := assumedVersions
 	if k.upstream != nil {
 		upstream = make(map[int16]versions, len(k.upstream.ApiKeys))
 		for _, a := range k.upstream.ApiKeys {
@@ -119,23 +120,23 @@ func apiKeys(k known) []kmsg.ApiVersionsResponseApiKey {
 	var keys []kmsg.ApiVersionsResponseApiKey
 	for key, v := range upstream {
 		r := routeOf(key)
-		if r.own || r.hidden {
+		if r.alwaysAdvertised || r.hidden {
 			continue
 		}
-		if newest, ok := wire.MaxRewritten(key); ok {
+		if newest, ok := wire.MaxRewriteVersion(key); ok {
 			v.max = min(v.max, newest)
 		}
 		if r.versions != nil {
 			v = versions{max(v.min, r.versions.min), min(v.max, r.versions.max)}
 		}
-		if r.until != 0 {
-			v.max = min(v.max, r.until)
+		if r.maxVersion != 0 {
+			v.max = min(v.max, r.maxVersion)
 		}
 		if k.ownTopic && topic.Concerns(key) {
 			v.max = min(v.max, kmsg.RequestForKey(key).MaxVersion())
 		}
-		if key == keyMetadata && k.consumers && k.byName {
-			v.max = max(v.max, firstByID)
+		if key == keyMetadata && k.consumers && k.needsNames {
+			v.max = max(v.max, firstMetadataByID)
 		}
 		if key == keyProduce {
 			v.min = 0 // else old librdkafka turns compression off (KAFKA-18659)
@@ -144,11 +145,11 @@ func apiKeys(k known) []kmsg.ApiVersionsResponseApiKey {
 			v.min = 0 // v0 is rejected, but librdkafka up to 2.11 sends v1 only if v0 is advertised
 		}
 		if v.min <= v.max {
-			keys = append(keys, shown(key, v))
+			keys = append(keys, apiKeyEntry(key, v))
 		}
 	}
 	for key, r := range routes {
-		if !r.own || isOfConsumerProtocol(key) && !k.consumers && !(k.showRejected && key == keyConsumerHeartbeat) {
+		if !r.alwaysAdvertised || isConsumerProtocolKey(key) && !k.consumers && !(k.advertiseHeartbeat && key == keyConsumerHeartbeat) {
 			continue
 		}
 		v := *r.versions
@@ -158,19 +159,19 @@ func apiKeys(k known) []kmsg.ApiVersionsResponseApiKey {
 				v.max = min(v.max, maxWithoutTopicIDs)
 			}
 		case keyFindCoordinator:
-			// Lookups of transactions are forwarded unchanged, so the upstream must know the version.
+			// Transaction lookups are relayed unchanged, so the upstream must support the version.
 			if u, ok := upstream[key]; ok {
 				v = versions{max(v.min, u.min), min(v.max, u.max)}
 			}
 		}
-		keys = append(keys, shown(key, v))
+		keys = append(keys, apiKeyEntry(key, v))
 	}
 	slices.SortFunc(keys, func(a, b kmsg.ApiVersionsResponseApiKey) int { return int(a.ApiKey) - int(b.ApiKey) })
 	return keys
 }
 
-// showFeatures copies the upstream's features into a response of version 3 or newer, as far as we serve them.
-func showFeatures(resp *kmsg.ApiVersionsResponse, k known) {
+// copyFeatures copies the upstream's features, except hidden ones, into a response of v3 or later.
+func copyFeatures(resp *kmsg.ApiVersionsResponse, k versionInfo) {
 	upstream, hidden := k.upstream, func(name string) bool { return name == consumerFeature && !k.consumers }
 	for _, f := range upstream.SupportedFeatures {
 		if hidden(f.Name) {

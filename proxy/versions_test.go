@@ -69,7 +69,7 @@ func frameOf(t *testing.T, req kmsg.Request, version int16) (wire.RequestHeader,
 }
 
 // asked is the answer to a well-behaved client that asks in that version.
-func asked(t *testing.T, version int16, k known) *kmsg.ApiVersionsResponse {
+func asked(t *testing.T, version int16, k versionInfo) *kmsg.ApiVersionsResponse {
 	t.Helper()
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.ClientSoftwareName, req.ClientSoftwareVersion = "apache-kafka-java", "4.3.0"
@@ -93,26 +93,26 @@ func rangeOf(resp *kmsg.ApiVersionsResponse, key int16) (versions, bool) {
 func TestClientsSeeWhatIsServed(t *testing.T) {
 	for _, c := range []struct {
 		what string
-		k    known
+		k    versionInfo
 		want map[int16]versions // {0, -1}: not shown
 	}{
-		{"Kafka 4.3 behind", known{upstream: kafka43(), topicIDs: true, nodeID: -1}, map[int16]versions{
+		{"Kafka 4.3 behind", versionInfo{upstream: kafka43(), topicIDs: true, nodeID: -1}, map[int16]versions{
 			0: {0, 13}, 1: {4, 15}, 2: {0, 11}, 3: {0, 13}, 8: {1, 10}, 9: {1, 10}, 10: {0, 6}, 11: {0, 9}, 12: {0, 4},
 			13: {0, 5}, 14: {0, 5}, 15: {0, 6}, 16: {0, 5}, 18: {0, 5}, 42: {0, 3}, 47: {0, 0}, 60: {0, 2}, 75: {0, 0},
 			68: {0, -1}, 69: {0, -1}, 76: {1, 1}, 77: {1, 1}, 78: {1, 2}, 79: {1, 2}, 83: {0, -1}, 84: {0, -1},
 			85: {0, -1}, 86: {0, -1}, 87: {0, -1}, 88: {0, 0}, 89: {0, 0}, 90: {0, 1}, 91: {0, 0}, 92: {0, 0}, 93: {0, -1},
 			25: {0, 4}, 28: {0, 5}, 71: {0, 0},
 		}},
-		{"the consumer protocol before Kafka 4.3", known{upstream: kafka43(), topicIDs: true, consumers: true}, map[int16]versions{68: {0, 1}, 69: {0, 1}}},
-		{"and before Kafka 2.8, which lacks it", known{upstream: kafka28(), topicIDs: true, consumers: true}, map[int16]versions{68: {0, 1}, 69: {0, 1}}},
-		{"Kafka 2.8 behind", known{upstream: kafka28(), topicIDs: true, nodeID: 1}, map[int16]versions{
+		{"the consumer protocol before Kafka 4.3", versionInfo{upstream: kafka43(), topicIDs: true, consumers: true}, map[int16]versions{68: {0, 1}, 69: {0, 1}}},
+		{"and before Kafka 2.8, which lacks it", versionInfo{upstream: kafka28(), topicIDs: true, consumers: true}, map[int16]versions{68: {0, 1}, 69: {0, 1}}},
+		{"Kafka 2.8 behind", versionInfo{upstream: kafka28(), topicIDs: true, nodeID: 1}, map[int16]versions{
 			0: {0, 9}, 1: {0, 12}, 3: {0, 11}, 8: {1, 10}, 9: {1, 10}, 11: {0, 9}, 13: {0, 5}, 15: {0, 6}, 16: {0, 5},
 			42: {0, 3}, 47: {0, 0}, 4: {0, -1}, 5: {0, -1}, 6: {0, -1}, 7: {0, -1}, 56: {0, -1},
 			25: {0, 3}, 28: {0, 3}, 76: {0, -1}, 88: {0, -1},
 			10: {0, 3}, // what is not about a group goes upstream as it is
 		}},
-		{"a broker without topic ids somewhere", known{upstream: kafka43()}, map[int16]versions{8: {1, 9}, 9: {1, 9}}},
-		{"an upstream that was never reached", known{}, map[int16]versions{
+		{"a broker without topic ids somewhere", versionInfo{upstream: kafka43()}, map[int16]versions{8: {1, 9}, 9: {1, 9}}},
+		{"an upstream that was never reached", versionInfo{}, map[int16]versions{
 			0: {0, 9}, 1: {4, 12}, 3: {0, 11}, 8: {1, 9}, 9: {1, 9}, 10: {0, 6}, 11: {0, 9}, 18: {0, 5}, 25: {0, 3}, 28: {0, 3}, 76: {0, -1},
 		}},
 	} {
@@ -137,7 +137,7 @@ func TestKeysToComePassAndAKeyWeCannotRewriteIsHidden(t *testing.T) {
 		upstream.ApiKeys = slices.DeleteFunc(upstream.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == key })
 		upstream.ApiKeys = append(upstream.ApiKeys, k)
 	}
-	resp := asked(t, 4, known{upstream: upstream})
+	resp := asked(t, 4, versionInfo{upstream: upstream})
 	if v, shown := rangeOf(resp, 9999); !shown || v != (versions{2, 3}) {
 		t.Errorf("api key 9999 is shown as %v (%v)", v, shown)
 	}
@@ -148,7 +148,7 @@ func TestKeysToComePassAndAKeyWeCannotRewriteIsHidden(t *testing.T) {
 
 // Every version that is shown must be one that the proxy lets pass.
 func TestWhatIsShownIsServed(t *testing.T) {
-	for _, k := range []known{{upstream: kafka43(), topicIDs: true, consumers: true}, {upstream: kafka28()}, {}} {
+	for _, k := range []versionInfo{{upstream: kafka43(), topicIDs: true, consumers: true}, {upstream: kafka28()}, {}} {
 		for _, a := range asked(t, 4, k).ApiKeys {
 			for v := a.MinVersion; v <= a.MaxVersion; v++ {
 				if !served(a.ApiKey, v) {
@@ -178,7 +178,7 @@ func TestVersionsThatKafkaClosesTheConnectionForAreNotServed(t *testing.T) {
 
 func TestAssumedVersionsAreThoseOfKafka28AndNewer(t *testing.T) {
 	old, newest := kversion.V2_8_0(), kversion.V4_3_0()
-	for key, v := range assumed {
+	for key, v := range assumedVersions {
 		a, ok1 := old.LookupMaxKeyVersion(key)
 		b, ok2 := newest.LookupMaxKeyVersion(key)
 		if !ok1 || !ok2 || v.max != min(a, b) {
@@ -193,7 +193,7 @@ func TestFeaturesThatAreNotServedAreHidden(t *testing.T) {
 		3: {"metadata.version"}, // minimum 0 breaks older Java clients (KAFKA-17011)
 		4: {"eligible.leader.replicas.version", "kraft.version", "metadata.version", "share.version", "streams.version", "transaction.version"},
 	} {
-		resp := asked(t, version, known{upstream: kafka43()})
+		resp := asked(t, version, versionInfo{upstream: kafka43()})
 		var got []string
 		for _, f := range resp.SupportedFeatures {
 			got = append(got, f.Name)
@@ -225,7 +225,7 @@ func TestFeaturesThatAreNotServedAreHidden(t *testing.T) {
 
 func TestFeaturesAreTheUpstreamsWhileTheConsumerProtocolIsServed(t *testing.T) {
 	for _, upstream := range []*kmsg.ApiVersionsResponse{kafka43(), kafka28()} {
-		resp := asked(t, 4, known{upstream: upstream, topicIDs: true, consumers: true})
+		resp := asked(t, 4, versionInfo{upstream: upstream, topicIDs: true, consumers: true})
 		if !reflect.DeepEqual(resp.SupportedFeatures, upstream.SupportedFeatures) || !reflect.DeepEqual(resp.FinalizedFeatures, upstream.FinalizedFeatures) {
 			t.Errorf("the features are %+v and %+v", resp.SupportedFeatures, resp.FinalizedFeatures)
 		}
@@ -240,7 +240,7 @@ func TestLibrdkafkaIsShownTheHeartbeatThatItIsRefused(t *testing.T) {
 		req := kmsg.NewPtrApiVersionsRequest()
 		req.ClientSoftwareName, req.ClientSoftwareVersion = name, "1"
 		h, frame := frameOf(t, req, 3)
-		resp, err := apiVersions(h, frame, known{upstream: kafka43(), topicIDs: true})
+		resp, err := apiVersions(h, frame, versionInfo{upstream: kafka43(), topicIDs: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -255,7 +255,7 @@ func TestUpstreamsAnswerIsNotChanged(t *testing.T) {
 	upstream := kafka43()
 	before := upstream.AppendTo(nil)
 	for version := range int16(6) {
-		asked(t, version, known{upstream: upstream})
+		asked(t, version, versionInfo{upstream: upstream})
 	}
 	if string(upstream.AppendTo(nil)) != string(before) {
 		t.Error("the cached answer was changed")
@@ -270,7 +270,7 @@ func TestUnknownApiVersionsVersionIsAnsweredInVersion0(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		resp, err := apiVersions(h, []byte("not to be read"), known{upstream: kafka43()})
+		resp, err := apiVersions(h, []byte("not to be read"), versionInfo{upstream: kafka43()})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -295,25 +295,25 @@ func TestClientsNamesAreCheckedAsKafkaDoes(t *testing.T) {
 				req.ClientSoftwareVersion = name
 			}
 			h, frame := frameOf(t, req, 3)
-			resp, err := apiVersions(h, frame, known{})
+			resp, err := apiVersions(h, frame, versionInfo{})
 			if err != nil || (resp.ErrorCode == 0) != valid || !valid && (resp.ErrorCode != 42 || len(resp.ApiKeys) > 0) {
 				t.Errorf("%s %q: error code %d, %v", of, name, resp.ErrorCode, err)
 			}
 		}
 	}
-	if resp := asked(t, 2, known{}); resp.ErrorCode != 0 {
+	if resp := asked(t, 2, versionInfo{}); resp.ErrorCode != 0 {
 		t.Error("version 2 has no names to check")
 	}
 }
 
 // KIP-1242.
 func TestMisroutedConnectionsAreFound(t *testing.T) {
-	here := known{clusterID: "here", nodeID: 2}
+	here := versionInfo{clusterID: "here", nodeID: 2}
 	for _, c := range []struct {
 		what    string
 		cluster *string
 		node    int32
-		k       known
+		k       versionInfo
 		code    int16
 	}{
 		{"a client that bootstraps", nil, -1, here, 0},
@@ -322,8 +322,8 @@ func TestMisroutedConnectionsAreFound(t *testing.T) {
 		{"another node", kmsg.StringPtr("here"), 3, here, 129},
 		{"a node without a cluster", nil, 2, here, 42},
 		{"a cluster without a node", kmsg.StringPtr("here"), -1, here, 42},
-		{"any node on the bootstrap listener", kmsg.StringPtr("here"), 3, known{clusterID: "here", nodeID: -1}, 0},
-		{"a cluster not yet known", kmsg.StringPtr("here"), 2, known{nodeID: 2}, 0},
+		{"any node on the bootstrap listener", kmsg.StringPtr("here"), 3, versionInfo{clusterID: "here", nodeID: -1}, 0},
+		{"a cluster not yet known", kmsg.StringPtr("here"), 2, versionInfo{nodeID: 2}, 0},
 	} {
 		req := kmsg.NewPtrApiVersionsRequest()
 		req.ClientSoftwareName, req.ClientSoftwareVersion, req.ClusterID, req.NodeID = "x", "1", c.cluster, c.node
@@ -342,7 +342,7 @@ func TestBrokenApiVersionsIsAnError(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if resp, err := apiVersions(h, frame, known{}); err == nil {
+		if resp, err := apiVersions(h, frame, versionInfo{}); err == nil {
 			t.Errorf("%q was answered with %+v", body, resp)
 		}
 	}

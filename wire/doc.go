@@ -1,19 +1,19 @@
-// Package wire turns bytes into requests and responses into bytes, and puts our addresses into the upstream's replies.
+// Package wire parses Kafka requests, encodes responses and rewrites the broker addresses in upstream responses. It also
+// defines the messages with which sidecars forward requests to each other ([PeerMessage]).
 //
-// A frame here is what follows the four bytes of its size, unless a function says otherwise. Nothing is read from or
-// written to a socket, no function keeps a frame after it returned, and none changes the bytes it was given.
+// A frame excludes its four-byte size prefix unless a function says otherwise. The package does no I/O and retains no
+// frames. Only [HideLeaders] modifies its input.
 //
-// What it promises:
+// # Guarantees
 //
-//   - Requests are read as Kafka's own broker reads them ([DecodeRequest]): what Kafka answers by closing the connection
-//     (a null where the schema has none, an array longer than the frame) is an error. A claimed length never allocates
-//     more than the bytes that are really there call for.
-//   - Rewriting ([RewriteResponse]) copies everything that it need not change byte for byte: what comes after the last
-//     address is not even read, so new error codes, topics and tags pass through. A real address never survives: an
-//     unknown node id, an unknown version or a truncated reply is an error, and then the reply must not be sent.
-//   - Of keys and versions that it does not know, it reads the header as far as that is certain ([ParseRequestHeader]).
+//   - [DecodeRequest] is as strict as a Kafka broker. Whatever makes a broker close the connection, such as an illegal
+//     null or an array longer than the frame, is an error. Allocations are bounded by the bytes actually present, not
+//     by claimed lengths.
+//   - [RewriteResponse] copies everything but the addresses byte for byte, and does not read past the last address, so
+//     new error codes, topics and tags pass through. An upstream address never leaks: an unknown node id, an unknown
+//     version or a truncated response is an error, and the response must then not be sent.
+//   - For unknown keys and versions, [ParseRequestHeader] parses the part of the header that is the same for all.
 //
-// What it does not do: records are never decoded, and Fetch replies are never read beyond their first fields ([JoinFetch]).
-// They name brokers' addresses from
-// version 16 on only, which is why we let clients use 15 at most.
+// Records are never decoded, and Fetch responses are read only up to their topics ([MergeFetch]). They contain broker
+// addresses from v16 on, so the proxy advertises v15 at most.
 package wire

@@ -10,22 +10,22 @@ import (
 )
 
 var (
-	// ErrShort says that the bytes end before what was asked for. With a prefix of a frame: read more. With all of it:
-	// the frame is broken.
+	// ErrShort means that the input is truncated. Given a prefix of a frame, the caller should read more; given a whole
+	// frame, the frame is invalid.
 	ErrShort = errors.New("frame ends too early")
-	// ErrMalformed says that Kafka's schema does not allow these bytes, whatever comes after them.
+	// ErrMalformed means that the input violates Kafka's schema, regardless of what follows.
 	ErrMalformed = errors.New("malformed frame")
-	// ErrVersion says that the message is of an api key or version that this package does not know.
+	// ErrVersion means that this package does not know the API key or version.
 	ErrVersion = errors.New("unknown api key or version")
-	// ErrUnknownNode says that a reply names a node for which there is no address of ours.
+	// ErrUnknownNode means that a response contains a node with no advertised address.
 	ErrUnknownNode = errors.New("unknown node id")
 )
 
 const keyApiVersions = 18
 
-// AppendResponse appends a whole frame, its size in front, that answers the request with that correlation id. The
-// response's own version decides on its encoding and on its header: tags follow the correlation id in flexible
-// versions, but never in ApiVersions, which clients read before they know what the broker speaks (KIP-511).
+// AppendResponse appends resp as a frame with a size prefix. The encoding and header follow resp's version. Flexible
+// versions have tags after the correlation id, except for ApiVersions, which clients must parse before they know the
+// broker's versions (KIP-511).
 func AppendResponse(dst []byte, correlationID int32, resp kmsg.Response) []byte {
 	start := len(dst)
 	dst = AppendResponseFrame(append(dst, 0, 0, 0, 0), correlationID, resp)
@@ -33,7 +33,7 @@ func AppendResponse(dst []byte, correlationID int32, resp kmsg.Response) []byte 
 	return dst
 }
 
-// AppendResponseFrame appends what AppendResponse does, without the size in front.
+// AppendResponseFrame is like AppendResponse, but omits the size prefix.
 func AppendResponseFrame(dst []byte, correlationID int32, resp kmsg.Response) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, uint32(correlationID))
 	if resp.IsFlexible() && resp.Key() != keyApiVersions {
@@ -42,7 +42,7 @@ func AppendResponseFrame(dst []byte, correlationID int32, resp kmsg.Response) []
 	return resp.AppendTo(dst)
 }
 
-// DecodeResponse decodes a frame that answers a request of that key and version, as AppendResponseFrame writes it.
+// DecodeResponse decodes a response frame of the given key and version. It is the inverse of AppendResponseFrame.
 func DecodeResponse(key, version int16, frame []byte) (kmsg.Response, error) {
 	resp := kmsg.ResponseForKey(key)
 	if resp == nil {
@@ -61,10 +61,10 @@ func DecodeResponse(key, version int16, frame []byte) (kmsg.Response, error) {
 	return resp, nil
 }
 
-// otherProtocols are the first bytes of what people point at a Kafka port by mistake.
+// otherProtocols lists the opening bytes of protocols that are often sent to a Kafka port by accident.
 var otherProtocols = []struct{ first, name string }{
 	{"\x16\x03", "TLS"},       // a handshake record
-	{"\x15\x03", "TLS alert"}, // what a TLS port says to a plain client
+	{"\x15\x03", "TLS alert"}, // a TLS server's response to a plaintext client
 	{"GET ", "HTTP GET"},
 	{"HEAD", "HTTP HEAD"},
 	{"POST", "HTTP POST"},
@@ -79,9 +79,9 @@ var otherProtocols = []struct{ first, name string }{
 	{"SSH-", "SSH"},
 }
 
-// Sniff names the protocol that a connection's first four bytes belong to when it is not Kafka's: "TLS", "HTTP GET";
-// else it gives "". Read as the size of a Kafka frame these bytes would announce 336 MB and more, which is how such a
-// mistake ends in an OutOfMemoryError elsewhere (apache/kafka#5940).
+// Sniff returns the name of the non-Kafka protocol that a connection's first four bytes indicate, such as "TLS" or
+// "HTTP GET", or "" if there is none. Read as a frame size, these bytes mean 336 MB or more, which causes an
+// OutOfMemoryError in Kafka (apache/kafka#5940).
 func Sniff(first []byte) string {
 	for _, p := range otherProtocols {
 		if bytes.HasPrefix(first, []byte(p.first)) {

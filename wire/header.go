@@ -6,20 +6,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// RequestHeader is what every request begins with.
+// RequestHeader is a decoded Kafka request header.
 type RequestHeader struct {
 	APIKey, APIVersion int16
 	CorrelationID      int32
-	ClientID           *string // nil when null, and in ControlledShutdown 0, which has none
-	// Length counts the header's bytes in the frame. Of an api key that we do not know it counts those up to the client
-	// id: whether tags follow, only those who know the key can tell.
+	ClientID           *string // nil if null, and in ControlledShutdown v0, which has none
+	// Length is the size of the header in bytes. For an unknown API key it ends after the client id, because whether
+	// tags follow depends on the key.
 	Length int
 }
 
 // neverFlexible is the first flexible version of a key that has none.
 const neverFlexible = 1<<15 - 1
 
-// firstFlexible has the first version of each known key that has tags (KIP-482).
+// firstFlexible holds the first version with tagged fields (KIP-482) for each known API key.
 var firstFlexible = func() (first [kmsg.MaxKey + 1]int16) {
 	for key := range first {
 		first[key] = neverFlexible
@@ -37,14 +37,14 @@ var firstFlexible = func() (first [kmsg.MaxKey + 1]int16) {
 	return first
 }()
 
-// flexible says whether requests and responses of that key and version have tags. Versions newer than we know have
-// them if the newest that we know has.
+// flexible reports whether a key and version use tagged fields. Versions above the highest known one are assumed to
+// match it.
 func flexible(key, version int16) bool {
 	return key >= 0 && int(key) < len(firstFlexible) && version >= firstFlexible[key]
 }
 
-// ParseRequestHeader reads the header of a request, of whatever key and version. A prefix of the frame will do;
-// ErrShort asks for more of it, any other error means that nobody could read on.
+// ParseRequestHeader parses a request header of any key and version. frame may be a prefix: ErrShort means that more
+// bytes are needed. Any other error is final.
 func ParseRequestHeader(frame []byte) (RequestHeader, error) {
 	r := reader{b: frame}
 	h := RequestHeader{APIKey: r.int16(), APIVersion: r.int16(), CorrelationID: r.int32()}
@@ -55,7 +55,7 @@ func ParseRequestHeader(frame []byte) (RequestHeader, error) {
 		h.Length = r.at
 		return h, r.err
 	}
-	// A client id is an old-style string in header version 2, too, since ApiVersions is sent before versions are known.
+	// The client id is a non-compact string even in header v2, because ApiVersions is sent before versions are known.
 	n := r.stringLen()
 	r.skipLen(n, true)
 	if r.err == nil && n >= 0 {
@@ -68,8 +68,8 @@ func ParseRequestHeader(frame []byte) (RequestHeader, error) {
 	return h, r.err
 }
 
-// ProduceAcks reads the acks of a Produce request, and the milliseconds it lets the broker wait for them, from the
-// beginning of its body. With acks 0 there is no reply.
+// ProduceAcks returns the acks and the timeout in milliseconds from a prefix of a Produce request body. A request with
+// acks=0 gets no response.
 func ProduceAcks(version int16, body []byte) (acks int16, timeout int32, err error) {
 	r := reader{b: body, flexible: flexible(0, version)}
 	if version >= 3 {
@@ -80,7 +80,7 @@ func ProduceAcks(version int16, body []byte) (acks int16, timeout int32, err err
 	return acks, timeout, r.err
 }
 
-// FetchWait reads the milliseconds for which a Fetch request lets the broker wait for records, from the beginning of its body.
+// FetchWait returns the maximum wait in milliseconds from a prefix of a Fetch request body.
 func FetchWait(version int16, body []byte) (int32, error) {
 	r := reader{b: body}
 	if version < 15 {
@@ -89,8 +89,7 @@ func FetchWait(version int16, body []byte) (int32, error) {
 	return r.int32(), r.err
 }
 
-// ShareFetchWait reads the milliseconds for which a ShareFetch request lets the broker wait for records, from the beginning
-// of its body.
+// ShareFetchWait returns the maximum wait in milliseconds from a prefix of a ShareFetch request body.
 func ShareFetchWait(version int16, body []byte) (int32, error) {
 	r := reader{b: body, flexible: flexible(78, version)}
 	r.skipString(true) // group
@@ -108,27 +107,30 @@ func SASLErrorCode(key, version int16, frame []byte) (int16, error) {
 	return code, r.err
 }
 
-// Requests that are decoded although they do not end here have up to maxOther bytes; those with an entry for each partition that a
-// consumer reads, up to MaxDecoded.
+// Size limits for decoding requests other than group requests. MaxDecoded applies to those with an entry per consumed
+// partition, and maxDecodedOther to the rest.
 const (
-	maxOther   = 256 << 10
-	MaxDecoded = 1 << 20
+	maxDecodedOther = 256 << 10
+	MaxDecoded      = 1 << 20
 )
 
-func decodedAtMost(key int16) int {
+func decodeLimit(key int16) int {
 	switch kmsg.Key(key) {
 	case kmsg.Fetch, kmsg.ListOffsets, kmsg.OffsetForLeaderEpoch:
 		return MaxDecoded
 	}
-	return maxOther
+	return maxDecodedOther
 }
 
-// DecodeRequest decodes the body of a request; h is what ParseRequestHeader gave for this same frame. It is walked over
-// first, as strictly as Kafka reads it: [kmsg] reads null arrays and bytes as empty ones, and where tags are claimed that
-// are not there it counts them all, four thousand million for five bytes. So a version with tags whose schema we do not
-// have is ErrVersion. Byte slices in the request are parts of the frame, strings are not: the frame must not be written
-// to again, and who keeps such a slice for long should copy it. Bytes after the last field are ignored, as Kafka does.
-// Of requests that are not a group's, only small ones are decoded.
+// DecodeRequest decodes a request. h must be the result of ParseRequestHeader for the same frame. As in Kafka, bytes
+// after the last field are ignored. Requests other than group requests are subject to a size limit.
+//
+// The body is first validated as strictly as Kafka does, because [kmsg] reads null arrays and bytes as empty, and
+// iterates over every claimed tag: five bytes can claim four billion. A flexible version without a schema in this
+// package therefore yields ErrVersion.
+//
+// Byte slices in the result alias frame; strings do not. The caller must not modify frame afterwards, and should copy
+// any slice that it keeps for long.
 func DecodeRequest(h RequestHeader, frame []byte) (kmsg.Request, error) {
 	req := kmsg.RequestForKey(h.APIKey)
 	if req == nil || h.APIVersion > req.MaxVersion() {
@@ -137,8 +139,8 @@ func DecodeRequest(h RequestHeader, frame []byte) (kmsg.Request, error) {
 	body := frame[h.Length:]
 	layout, ours := groupRequests[h.APIKey]
 	if !ours {
-		if most := decodedAtMost(h.APIKey); len(body) > most {
-			return nil, fmt.Errorf("%s version %d: %d bytes, more than the %d that are decoded", kmsg.NameForKey(h.APIKey), h.APIVersion, len(body), most)
+		if limit := decodeLimit(h.APIKey); len(body) > limit {
+			return nil, fmt.Errorf("%s version %d: %d bytes, more than the %d that are decoded", kmsg.NameForKey(h.APIKey), h.APIVersion, len(body), limit)
 		}
 		layout = otherRequests[h.APIKey]
 	}

@@ -7,30 +7,31 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Our topics are added to the upstream's replies to Fetch and Metadata without decoding those: they may have many megabytes.
+// Local topics are merged into the upstream's Fetch and Metadata responses without decoding them, as those can be many
+// megabytes.
 
-// JoinFetch puts our topics before those of a reply to Fetch, of which a prefix will do. It appends to dst the bytes that replace
-// the reply's first ones, and gives how many those are.
-func JoinFetch(dst, prefix []byte, ours *kmsg.FetchResponse) (_ []byte, replaced int, err error) {
+// MergeFetch inserts the topics of ours ahead of those in a Fetch response, of which only a prefix is needed. It
+// appends the new start of the response to dst, and returns how many bytes of prefix that replaces.
+func MergeFetch(dst, prefix []byte, ours *kmsg.FetchResponse) (_ []byte, replaced int, err error) {
 	r := reader{b: prefix, flexible: ours.IsFlexible()}
-	r.toFetchTopics(ours.Version)
+	r.skipToFetchTopics(ours.Version)
 	before := r.at
-	theirs := r.elementsLen()
+	upstreamTopics := r.partialArrayLen()
 	if r.err != nil {
 		return dst, 0, fmt.Errorf("reading a reply to Fetch version %d: %w", ours.Version, r.err)
 	}
 	own := reader{b: AppendResponseFrame(nil, 0, ours), flexible: r.flexible}
-	own.toFetchTopics(ours.Version)
-	own.elementsLen()
+	own.skipToFetchTopics(ours.Version)
+	own.partialArrayLen()
 	topics := own.b[own.at:]
 	if r.flexible {
-		topics = topics[:len(topics)-1] // we send no tags
+		topics = topics[:len(topics)-1] // drop the empty top-level tag section
 	}
-	dst = appendArrayLen(append(dst, prefix[:before]...), theirs+len(ours.Topics), r.flexible)
+	dst = appendArrayLen(append(dst, prefix[:before]...), upstreamTopics+len(ours.Topics), r.flexible)
 	return append(dst, topics...), r.at, nil
 }
 
-func (r *reader) toFetchTopics(version int16) {
+func (r *reader) skipToFetchTopics(version int16) {
 	r.skip(4) // the correlation id
 	r.skipTags()
 	if version >= 1 {
@@ -48,7 +49,7 @@ func appendArrayLen(dst []byte, n int, flexible bool) []byte {
 	return binary.BigEndian.AppendUint32(dst, uint32(n))
 }
 
-// ListedTopic is a topic in a reply to Metadata.
+// ListedTopic summarizes a topic in a Metadata response.
 type ListedTopic struct {
 	Name       string
 	ID         [16]byte
@@ -56,14 +57,15 @@ type ListedTopic struct {
 	Partitions int32
 }
 
-// JoinMetadata gives a reply to Metadata with our topics, and of its own only those that keep accepts.
-func JoinMetadata(frame []byte, ours *kmsg.MetadataResponse, keep func(ListedTopic) bool) ([]byte, error) {
+// MergeMetadata returns a copy of a Metadata response that contains the topics of ours, plus the original topics that
+// keep accepts.
+func MergeMetadata(frame []byte, ours *kmsg.MetadataResponse, keep func(ListedTopic) bool) ([]byte, error) {
 	var topics [][]byte
 	own := AppendResponseFrame(nil, 0, ours)
-	if _, _, err := eachListed(own, ours.Version, func(_ ListedTopic, raw []byte) { topics = append(topics, raw) }); err != nil {
+	if _, _, err := forEachTopic(own, ours.Version, func(_ ListedTopic, raw []byte) { topics = append(topics, raw) }); err != nil {
 		return nil, err
 	}
-	before, after, err := eachListed(frame, ours.Version, func(t ListedTopic, raw []byte) {
+	before, after, err := forEachTopic(frame, ours.Version, func(t ListedTopic, raw []byte) {
 		if keep(t) {
 			topics = append(topics, raw)
 		}
@@ -79,11 +81,13 @@ func JoinMetadata(frame []byte, ours *kmsg.MetadataResponse, keep func(ListedTop
 	return append(out, frame[after:]...), nil
 }
 
-// listedPartition: error code, number, leader, its epoch, replicas, those in sync, those offline.
-var listedPartition = []field{num(2+4+4, 0), num(4, 7), ints(), ints(), ints().since(5)}
+// metadataPartition is the schema of a partition in a Metadata response: error code, index, leader, leader epoch,
+// replicas, ISR and offline replicas.
+var metadataPartition = []field{num(2+4+4, 0), num(4, 7), ints(), ints(), ints().since(5)}
 
-// eachListed walks the topics of a reply to Metadata, and gives where their array begins and ends.
-func eachListed(frame []byte, version int16, each func(t ListedTopic, raw []byte)) (before, after int, err error) {
+// forEachTopic calls each for every topic in a Metadata response, and returns the start and end offsets of the topic
+// array.
+func forEachTopic(frame []byte, version int16, each func(t ListedTopic, raw []byte)) (before, after int, err error) {
 	r := &reader{b: frame, flexible: flexible(3, version)}
 	r.skip(4) // the correlation id
 	r.skipTags()
@@ -105,8 +109,8 @@ func eachListed(frame []byte, version int16, each func(t ListedTopic, raw []byte
 		t.Internal = version >= 1 && r.int8() != 0
 		t.Partitions = int32(r.arrayLen(false))
 		for p := t.Partitions; p > 0 && r.err == nil; p-- {
-			r.tags = 0 // they are not decoded
-			r.checkStruct(listedPartition, version)
+			r.tags = 0 // these tags are never decoded, so maxTags need not apply
+			r.checkStruct(metadataPartition, version)
 		}
 		if version >= 8 {
 			r.skip(4) // authorized operations

@@ -32,10 +32,10 @@ func TestAJoinedFetchEqualsOneWithAllTopics(t *testing.T) {
 	for version := range int16(16) {
 		for _, n := range []int{0, 1, 126} { // with 127 the count needs another byte
 			names := slices.Repeat([]string{"theirs"}, n)
-			theirs := AppendResponseFrame(nil, 7, fetchedTopics(version, names...))
-			head, replaced, err := JoinFetch(nil, theirs[:min(len(theirs), 20)], fetchedTopics(version, "ours"))
+			upstreamTopics := AppendResponseFrame(nil, 7, fetchedTopics(version, names...))
+			head, replaced, err := MergeFetch(nil, upstreamTopics[:min(len(upstreamTopics), 20)], fetchedTopics(version, "ours"))
 			want := AppendResponseFrame(nil, 7, fetchedTopics(version, append([]string{"ours"}, names...)...))
-			if err != nil || !bytes.Equal(append(head, theirs[replaced:]...), want) {
+			if err != nil || !bytes.Equal(append(head, upstreamTopics[replaced:]...), want) {
 				t.Errorf("version %d, %d topics: %x, %v", version, n, head, err)
 			}
 		}
@@ -44,8 +44,8 @@ func TestAJoinedFetchEqualsOneWithAllTopics(t *testing.T) {
 
 func TestJoinedMetadataEqualsOneWithAllTopics(t *testing.T) {
 	for version := range int16(14) {
-		theirs := AppendResponseFrame(nil, 7, listedTopics(version, "a", "hidden", "b"))
-		got, err := JoinMetadata(theirs, listedTopics(version, "ours"), func(t ListedTopic) bool { return t.Name != "hidden" && t.Partitions == 2 })
+		upstreamTopics := AppendResponseFrame(nil, 7, listedTopics(version, "a", "hidden", "b"))
+		got, err := MergeMetadata(upstreamTopics, listedTopics(version, "ours"), func(t ListedTopic) bool { return t.Name != "hidden" && t.Partitions == 2 })
 		if want := AppendResponseFrame(nil, 7, listedTopics(version, "ours", "a", "b")); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("version %d: %x, %v", version, got, err)
 		}
@@ -69,14 +69,14 @@ func FuzzJoin(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, v uint8, frame []byte) {
 		version, before, after := int16(v%14), 0, 0
-		if _, replaced, _ := JoinFetch(nil, frame, fetchedTopics(version, "ours")); replaced > len(frame) {
+		if _, replaced, _ := MergeFetch(nil, frame, fetchedTopics(version, "ours")); replaced > len(frame) {
 			t.Errorf("%d of %d bytes are replaced", replaced, len(frame))
 		}
-		joined, err := JoinMetadata(frame, listedTopics(version, "ours"), func(ListedTopic) bool { before++; return true })
+		joined, err := MergeMetadata(frame, listedTopics(version, "ours"), func(ListedTopic) bool { before++; return true })
 		if err != nil {
 			return
 		}
-		if _, _, err := eachListed(joined, version, func(ListedTopic, []byte) { after++ }); err != nil || after != before+1 {
+		if _, _, err := forEachTopic(joined, version, func(ListedTopic, []byte) { after++ }); err != nil || after != before+1 {
 			t.Errorf("%d topics and ours make %d: %v", before, after, err)
 		}
 	})

@@ -5,48 +5,48 @@ import (
 	"fmt"
 )
 
-// PeerKind says what a message on a connection for forwarded requests is. Kinds that are not known are skipped.
+// PeerKind is the type of a message on a forwarding connection. Receivers skip unknown kinds.
 type PeerKind uint8
 
-// The kinds: docs/internals/formats.md#forwarded-requests.
+// Message kinds. The format is specified in docs/internals/formats.md#forwarded-requests.
 const (
-	PeerBegin    PeerKind = 1 + iota // the first message of the dialling side
-	PeerOpen                         // a session's stream begins
-	PeerRequest                      // a client's frame
-	PeerClose                        // the client has gone
-	PeerResponse                     // back: the answer to a request
+	PeerBegin    PeerKind = 1 + iota // first message from the dialing side
+	PeerOpen                         // opens a session's stream
+	PeerRequest                      // carries a client's request frame
+	PeerClose                        // closes a stream
+	PeerResponse                     // result of a PeerRequest
 	PeerPing                         // asks for a PeerPong
-	PeerPong                         // back
-	PeerTrace                        // both ways: a group's requests are to be traced for a while
-	PeerGone                         // the client of a session, a member, has ended
+	PeerPong                         // response to a PeerPing
+	PeerTrace                        // either direction: trace a group's requests for a while
+	PeerGone                         // the process behind a member's session has exited
 )
 
-// PeerCode says what became of a forwarded request.
+// PeerCode is the result of a forwarded request.
 type PeerCode uint8
 
-// The codes.
+// Result codes.
 const (
 	PeerAnswered  PeerCode = iota // Frame is the response
-	PeerInactive                  // given back: that activation is not, or no longer, the one that answers
-	PeerRefused                   // answered with Error; Frame is a text that says why
-	PeerStreamEnd                 // given back: an earlier request of the stream has ended it
+	PeerInactive                  // not executed: the receiver is not active in the stream's term
+	PeerRefused                   // rejected: Error is the Kafka error code and Frame the reason
+	PeerStreamEnd                 // not executed: an earlier request ended the stream
 )
 
-// PeerMessage is a message of any kind, with the fields of its kind set.
+// PeerMessage is a message of any kind. Only the fields for its Kind are set.
 type PeerMessage struct {
 	Kind   PeerKind
-	Stream uint32 // on this connection, chosen by the dialling side; 0 with PeerBegin, PeerPing, PeerPong, PeerTrace and PeerGone
+	Stream uint32 // chosen by the dialing side; 0 for PeerBegin, PeerPing, PeerPong, PeerTrace and PeerGone
 
-	Process [16]byte // PeerBegin: of the dialling side, a UUID for each run of it
-	Number  uint64   // PeerBegin: of the connection, in that process; PeerOpen: of the stream, in its session
+	Process [16]byte // PeerBegin: UUID of the dialing process
+	Number  uint64   // sequence number of the connection in its process (PeerBegin) or the stream in its session (PeerOpen)
 
-	Term      uint64   // PeerOpen: the activation meant; PeerResponse: the answering side's current one
-	Session   [16]byte // PeerOpen, PeerGone: of the client connection
+	Term      uint64   // PeerOpen: the intended term; PeerResponse: the responder's current term
+	Session   [16]byte // PeerOpen, PeerGone: identifies the client connection
 	Host      string   // PeerOpen: the client's address, as Kafka shows it
 	Principal string   // PeerOpen
-	Listener  int32    // PeerOpen: the node id whose listener the client came in by, -1: bootstrap
+	Listener  int32    // PeerOpen: node id of the client's listener; -1 for bootstrap
 
-	Ordinal  uint64 // PeerRequest, PeerResponse: of the request in its session
+	Ordinal  uint64 // PeerRequest, PeerResponse: sequence number of the request in its session
 	Deadline uint32 // PeerRequest, PeerTrace: milliseconds left
 	Trace    []byte // PeerRequest: W3C traceparent, at most 255 bytes
 
@@ -54,26 +54,26 @@ type PeerMessage struct {
 
 	Code  PeerCode // PeerResponse
 	Error int16    // PeerResponse with PeerRefused: Kafka's error code
-	Frame []byte   // PeerRequest, PeerResponse: the frame, or the text
+	Frame []byte   // PeerRequest, PeerResponse: the Kafka frame, or the reason for PeerRefused
 }
 
-// PeerOverhead bounds what a PeerRequest or PeerResponse has besides its frame, and a whole message of any other kind
-// but PeerOpen and PeerTrace, whose strings may take 64 KiB each.
+// PeerOverhead is an upper bound on the size of a message, excluding its frame. It does not cover the strings of
+// PeerOpen and PeerTrace, which may take 64 KiB each.
 const PeerOverhead = 512
 
-// Bounds of what is written; what is longer is cut.
+// Field size limits. Longer values are truncated when encoding.
 const (
 	maxPeerString = 1<<16 - 1 // the strings of a PeerOpen and a PeerTrace
 	maxPeerTrace  = 1<<8 - 1
 )
 
-// AppendPeer appends a whole message, its length in front.
+// AppendPeer appends m with a length prefix.
 func AppendPeer(dst []byte, m *PeerMessage) []byte {
 	dst, start := BeginPeer(dst, m)
 	return EndPeer(append(dst, m.Frame...), start)
 }
 
-// BeginPeer appends a message up to its frame. The caller appends the frame and calls EndPeer.
+// BeginPeer appends m without its frame. The caller appends the frame and then calls EndPeer.
 func BeginPeer(dst []byte, m *PeerMessage) (begun []byte, start int) {
 	start = len(dst)
 	dst = append(dst, 0, 0, 0, 0, byte(m.Kind))
@@ -111,7 +111,7 @@ func BeginPeer(dst []byte, m *PeerMessage) (begun []byte, start int) {
 	return dst, start
 }
 
-// EndPeer completes the message that BeginPeer began at start.
+// EndPeer fills in the length prefix of the message that BeginPeer started at start.
 func EndPeer(dst []byte, start int) []byte {
 	binary.BigEndian.PutUint32(dst[start:], uint32(len(dst)-start-4))
 	return dst
@@ -123,8 +123,8 @@ func appendPeerString(dst []byte, s string) []byte {
 	return append(dst, s...)
 }
 
-// ParsePeer reads a message without its length. Frame and Trace are parts of it. Of a kind that is not known only Kind
-// and Stream are set, without an error.
+// ParsePeer parses a message without its length prefix. Frame and Trace alias message. An unknown kind is not an error;
+// only Kind and Stream are set.
 func ParsePeer(message []byte) (PeerMessage, error) {
 	r := reader{b: message}
 	m := PeerMessage{Kind: PeerKind(r.int8()), Stream: uint32(r.int32())}

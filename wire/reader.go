@@ -2,24 +2,24 @@ package wire
 
 import "encoding/binary"
 
-// reader walks a message without decoding it: it only finds out where things are. After the first error it stays at
-// the same place and gives zeros; err says which.
+// reader scans a message without decoding it. Errors are sticky: after the first, which is kept in err, the position
+// stays fixed and all methods return zero.
 type reader struct {
 	b        []byte
 	at       int
 	flexible bool
 	tags     int                // unknown tags seen so far
-	elements int                // of arrays that checkStruct has walked over
-	tagged   map[uint32][]field // the tags that hold a struct
+	elements int                // array elements that checkStruct has seen
+	tagged   map[uint32][]field // schemas of the tags that hold a struct
 	err      error
 }
 
-// maxTags bounds the unknown tags of one message, as each becomes a map entry when it is decoded. Unlike Kafka, which
-// bounds them by the size of the frame only.
+// maxTags limits the unknown tags in a message, because each becomes a map entry when decoded. Unlike Kafka: a broker
+// limits only the frame size.
 const maxTags = 1024
 
-// maxElements bounds the strings and structs in the arrays of one group request, as they take far more memory than
-// bytes on the wire. A frame of 8 MiB full of committed partitions has fewer. Unlike Kafka, which bounds the frame only.
+// maxElements limits the strings and structs in a group request's arrays, which take far more memory decoded than on
+// the wire. An 8 MiB commit stays below it. Unlike Kafka: a broker limits only the frame size.
 const maxElements = 1 << 19
 
 // maxString is the longest string that Kafka's generated readers accept, compact ones included.
@@ -44,7 +44,7 @@ func (r *reader) skip(n int) {
 	r.at += n
 }
 
-// bytes gives the next n bytes.
+// bytes returns the next n bytes.
 func (r *reader) bytes(n int) []byte {
 	r.skip(n)
 	if r.err != nil {
@@ -110,7 +110,7 @@ func (r *reader) uvarint() uint32 {
 	return 0
 }
 
-// stringLen reads the length of a string: -1 for null.
+// stringLen reads the length of a string, which is -1 for null.
 func (r *reader) stringLen() int {
 	if !r.flexible {
 		return max(int(r.int16()), -1)
@@ -123,21 +123,21 @@ func (r *reader) stringLen() int {
 	return n
 }
 
-// sizeLen reads the length of bytes or of an array: -1 for null.
-func (r *reader) sizeLen() int {
+// length reads the length of a bytes field or an array, which is -1 for null.
+func (r *reader) length() int {
 	if !r.flexible {
 		return max(int(r.int32()), -1)
 	}
 	return int(r.uvarint()) - 1
 }
 
-// skipLen skips as many bytes as a length says, -1 for null; null is an error unless it is allowed.
-func (r *reader) skipLen(n int, null bool) {
+// skipLen skips n bytes. A negative n means null, which is an error unless nullable is set.
+func (r *reader) skipLen(n int, nullable bool) {
 	if r.err != nil {
 		return
 	}
 	if n < 0 {
-		if !null {
+		if !nullable {
 			r.fail(ErrMalformed)
 		}
 		return
@@ -145,29 +145,29 @@ func (r *reader) skipLen(n int, null bool) {
 	r.skip(n)
 }
 
-func (r *reader) skipString(null bool) { r.skipLen(r.stringLen(), null) }
+func (r *reader) skipString(nullable bool) { r.skipLen(r.stringLen(), nullable) }
 
-func (r *reader) skipBytes(null bool) { r.skipLen(r.sizeLen(), null) }
+func (r *reader) skipBytes(nullable bool) { r.skipLen(r.length(), nullable) }
 
-// string gives the bytes of a string, which may be null only if it says so.
-func (r *reader) string(null bool) []byte {
+// string returns the bytes of a string. Null is an error unless nullable is set.
+func (r *reader) string(nullable bool) []byte {
 	n := r.stringLen()
-	r.skipLen(n, null)
+	r.skipLen(n, nullable)
 	if r.err != nil || n < 0 {
 		return nil
 	}
 	return r.b[r.at-n : r.at]
 }
 
-// arrayLen reads the length of an array: 0 for null, which is an error unless it is allowed. Each element takes a
-// byte at least, so a longer array cannot be whole: Kafka refuses it before it makes room for it, and so do we.
-func (r *reader) arrayLen(null bool) int {
-	n := r.sizeLen()
+// arrayLen reads the length of an array. Null yields 0, and is an error unless nullable is set. Like Kafka, it rejects
+// a length above the remaining bytes before anything is allocated, since each element takes at least one byte.
+func (r *reader) arrayLen(nullable bool) int {
+	n := r.length()
 	switch {
 	case r.err != nil:
 		return 0
 	case n < 0:
-		if !null {
+		if !nullable {
 			r.fail(ErrMalformed)
 		}
 		return 0
@@ -178,9 +178,9 @@ func (r *reader) arrayLen(null bool) int {
 	return n
 }
 
-// elementsLen reads the length of an array that must not be null and may end beyond what is there.
-func (r *reader) elementsLen() int {
-	n := r.sizeLen()
+// partialArrayLen reads the length of a non-null array that may extend beyond the available bytes.
+func (r *reader) partialArrayLen() int {
+	n := r.length()
 	if r.err == nil && n < 0 {
 		r.fail(ErrMalformed)
 	}
@@ -190,7 +190,7 @@ func (r *reader) elementsLen() int {
 	return n
 }
 
-// count counts the elements of an array before they are walked over.
+// count adds n to the element total, fails if that exceeds maxElements, and returns n.
 func (r *reader) count(n int) int {
 	if r.elements += n; r.elements > maxElements {
 		r.fail(ErrMalformed)
@@ -210,7 +210,7 @@ func (r *reader) skipTags() {
 		}
 		layout := r.tagged[r.uvarint()]
 		content := reader{b: r.bytes(int(r.uvarint())), flexible: true}
-		if layout != nil && len(content.b) > 8 { // else a number: in a partition of a Fetch the tag means another field
+		if layout != nil && len(content.b) > 8 { // a shorter value is a number: Fetch partitions reuse the tag
 			content.checkStruct(layout, 0)
 			r.fail(content.err)
 		}

@@ -5,37 +5,38 @@ import (
 	"fmt"
 )
 
-// Advertise gives the address under which clients reach a broker through us; not ok if there is none.
+// Advertise returns the address at which clients reach a broker through the proxy. ok is false if there is none.
 type Advertise func(nodeID int32) (host string, port int32, ok bool)
 
-// Endpoint is a broker as a reply of the upstream names it.
+// Endpoint is a broker's address as the upstream reports it.
 type Endpoint struct {
 	ID   int32
 	Host string
 	Port int32
-	Rack *string // nil where there is none, or where the reply has no such field
+	Rack *string // nil if null or absent from the response
 }
 
-// address is one in a reply: a broker's id, then host and port, in a row in all replies that name any.
+// address locates a broker address in a response. Every response encodes one as consecutive id, host and port fields.
 type address struct {
 	id       int32
-	at, end  int // host and port, the host's length included
+	at, end  int // byte range of host and port, including the host's length prefix
 	host     []byte
 	port     int32
 	rack     []byte // nil for none
 	flexible bool
 }
 
-// addresses is what there is to change in a reply.
+// addresses holds everything that must be rewritten in a response.
 type addresses struct {
 	all []address
-	// In Produce they lie in a tag whose size changes with them: its bytes in the frame, and where the tag ends.
+	// In Produce the addresses are inside a tag, whose size changes with them. These are the byte range of the size
+	// field and the end of the tag.
 	sizeAt, sizeEnd, tagEnd int
 }
 
-// MaxRewritten gives the newest version of the responses of an api key that RewriteResponse knows; known is false
-// for keys whose replies it does not rewrite.
-func MaxRewritten(key int16) (version int16, known bool) {
+// MaxRewriteVersion returns the highest version of an API that RewriteResponse supports. known is false if the API's
+// responses are not rewritten.
+func MaxRewriteVersion(key int16) (version int16, known bool) {
 	switch key {
 	case 0, 3:
 		return 13, true
@@ -47,8 +48,9 @@ func MaxRewritten(key int16) (version int16, known bool) {
 	return 0, false
 }
 
-// RewriteResponse replaces each broker's address in a reply by ours. The frame begins with the response header; it is
-// not changed, and is itself returned when it names no broker. On any error the reply must not be sent.
+// RewriteResponse returns frame with every broker address replaced by the result of adv. frame starts at the response
+// header and is not modified; it is returned as is if it contains no addresses. After an error the response must not be
+// sent.
 func RewriteResponse(key, version int16, frame []byte, adv Advertise) ([]byte, error) {
 	var found addresses
 	if err := found.find(key, version, frame); err != nil {
@@ -58,7 +60,7 @@ func RewriteResponse(key, version int16, frame []byte, adv Advertise) ([]byte, e
 		return frame, nil
 	}
 	out := make([]byte, 0, len(frame)+32*len(found.all))
-	done := found.sizeEnd // what comes before is put in front at the end
+	done := found.sizeEnd // the bytes before this are prepended below
 	for i := range found.all {
 		b := &found.all[i]
 		host, port, ok := adv(b.id)
@@ -85,8 +87,8 @@ func RewriteResponse(key, version int16, frame []byte, adv Advertise) ([]byte, e
 	return append(whole, frame[found.tagEnd:]...), nil
 }
 
-// Endpoints lists the brokers that a reply names, as the upstream sees them, of the same keys and versions as
-// [RewriteResponse]: listeners for them can be opened before the reply is sent.
+// Endpoints returns the brokers in a response, with their upstream addresses, so that listeners can be opened before
+// the response is sent. It supports the same keys and versions as [RewriteResponse].
 func Endpoints(key, version int16, frame []byte) ([]Endpoint, error) {
 	var found addresses
 	if err := found.find(key, version, frame); err != nil {
@@ -105,7 +107,7 @@ func Endpoints(key, version int16, frame []byte) ([]Endpoint, error) {
 }
 
 func (a *addresses) find(key, version int16, frame []byte) error {
-	newest, known := MaxRewritten(key)
+	newest, known := MaxRewriteVersion(key)
 	if !known || version < 0 || version > newest {
 		return ErrVersion
 	}
@@ -114,7 +116,7 @@ func (a *addresses) find(key, version int16, frame []byte) error {
 	r.skipTags()
 	switch key {
 	case 0:
-		if version >= 9 { // KIP-951 has them from 10 on, but kmsg reads and writes the tag in 9 as well
+		if version >= 9 { // KIP-951 adds them in v10, but kmsg also reads and writes the tag in v9
 			a.findProduce(r, version)
 		}
 	case 3:
@@ -129,8 +131,8 @@ func (a *addresses) find(key, version int16, frame []byte) error {
 	return r.err
 }
 
-// read reads a broker's id, host and port, and its rack if there is one. An empty host names no broker: that is how a coordinator is
-// given that cannot be found.
+// read reads a broker's id, host, port and, if rack is set, rack. It ignores an empty host, which is how Kafka encodes
+// a coordinator that was not found.
 func (a *addresses) read(r *reader, rack bool) {
 	b := address{id: r.int32(), at: r.at, flexible: r.flexible}
 	b.host = r.string(false)
@@ -186,7 +188,7 @@ func (a *addresses) findCluster(r *reader, version int16) {
 	r.skip(4)           // the controller
 	for n := r.arrayLen(false); n > 0 && r.err == nil; n-- {
 		if endpoints != 1 {
-			// Controllers, which a broker's listener does not name: their ids are no brokers', nor may they leak.
+			// These are controllers. Their ids are not broker ids, and their addresses must not leak.
 			r.fail(ErrUnknownNode)
 			return
 		}
@@ -198,8 +200,8 @@ func (a *addresses) findCluster(r *reader, version int16) {
 	}
 }
 
-// findProduce looks for NodeEndpoints, tag 0 at the very end. Its absence cannot be read off the last byte: that is 0
-// as well when the last endpoint ends with no tags of its own.
+// findProduce finds NodeEndpoints, which is tag 0 at the very end. The whole response must be scanned: a final 0 byte
+// may mean either no tags or a last endpoint without tags.
 func (a *addresses) findProduce(r *reader, version int16) {
 	for topics := r.arrayLen(false); topics > 0 && r.err == nil; topics-- {
 		if version <= 12 {

@@ -202,7 +202,7 @@ var rewrittenKeys = []int16{0, 3, 10, 60, 78, 79}
 func eachRewritten(t *testing.T, fn func(key, version int16, frame []byte)) {
 	t.Helper()
 	for _, key := range rewrittenKeys {
-		newest, known := wire.MaxRewritten(key)
+		newest, known := wire.MaxRewriteVersion(key)
 		if !known {
 			t.Fatalf("api key %d is not rewritten", key)
 		}
@@ -213,7 +213,7 @@ func eachRewritten(t *testing.T, fn func(key, version int16, frame []byte)) {
 		}
 	}
 	for _, f := range fixtures(t) {
-		if _, known := wire.MaxRewritten(f.key); known && f.response {
+		if _, known := wire.MaxRewriteVersion(f.key); known && f.response {
 			fn(f.key, f.version, f.frame)
 		}
 	}
@@ -347,7 +347,7 @@ func mayClaimTags(frame []byte) bool {
 
 func FuzzRewriteResponse(f *testing.F) {
 	for _, key := range rewrittenKeys {
-		newest, _ := wire.MaxRewritten(key)
+		newest, _ := wire.MaxRewriteVersion(key)
 		for version := int16(0); version <= newest; version++ {
 			for _, resp := range replies(key) {
 				f.Add(key, version, response(resp, version))
@@ -355,7 +355,7 @@ func FuzzRewriteResponse(f *testing.F) {
 		}
 	}
 	for _, x := range fixtures(f) {
-		if _, known := wire.MaxRewritten(x.key); known && x.response {
+		if _, known := wire.MaxRewriteVersion(x.key); known && x.response {
 			f.Add(x.key, x.version, x.frame)
 		}
 	}

@@ -5,44 +5,47 @@ import (
 	"errors"
 )
 
-// findShare reads a reply to ShareFetch or ShareAcknowledge, which names the new leaders at its end.
+// findShare finds the new leaders' addresses at the end of a ShareFetch or ShareAcknowledge response.
 func (a *addresses) findShare(r *reader, version int16, fetch bool) {
-	for topics := shareHead(r, version, fetch); topics > 0 && r.err == nil; topics-- {
+	for topics := skipShareHeader(r, version, fetch); topics > 0 && r.err == nil; topics-- {
 		r.skip(16)
-		for partitions := r.elementsLen(); partitions > 0 && r.err == nil; partitions-- {
-			sharePartitionHead(r, fetch)
+		for partitions := r.partialArrayLen(); partitions > 0 && r.err == nil; partitions-- {
+			skipSharePartitionHeader(r, fetch)
 			if fetch {
 				r.skipBytes(true)
-				acquiredRecords(r)
+				skipAcquiredRecords(r)
 			}
 			r.skipTags()
 		}
 		r.skipTags()
 	}
-	for n := r.elementsLen(); n > 0 && r.err == nil; n-- {
+	for n := r.partialArrayLen(); n > 0 && r.err == nil; n-- {
 		a.read(r, true)
 		r.skipTags()
 	}
 }
 
-// Skim walks over a reply to ShareFetch while it passes, up to the new leaders that it names at its end (KIP-951): behind
-// all its records, so that a reply of many megabytes would else have to be kept whole. It begins behind the frame's size.
-type Skim struct {
-	version    int16
-	begun      bool
-	topics     int
-	partitions int  // of the first of these topics
-	passed     bool // the records of the first of these partitions
+// ShareFetchScanner scans a ShareFetch response incrementally, starting after the size prefix, to find the new leaders'
+// addresses (KIP-951). They follow all the records, so without it a response of many megabytes would have to be
+// buffered.
+type ShareFetchScanner struct {
+	version        int16
+	started        bool
+	topics         int
+	partitions     int  // partitions left in the current topic
+	recordsSkipped bool // the current partition's records have been skipped
 }
 
-// SkimShareFetch begins to walk over a reply of that version.
-func SkimShareFetch(version int16) *Skim { return &Skim{version: version} }
+// NewShareFetchScanner returns a scanner for a response of the given version.
+func NewShareFetchScanner(version int16) *ShareFetchScanner {
+	return &ShareFetchScanner{version: version}
+}
 
-// Next reads on where the last call has ended, and says how many bytes may pass: perhaps more than there are ahead, as
-// nobody has to look at records. ErrShort asks for more to be ahead. 0 says that what is left is for [HideLeaders].
-func (s *Skim) Next(ahead []byte) (pass int, err error) {
+// Next continues the scan and returns how many bytes can be relayed. That may exceed len(ahead), because records need
+// no inspection. ErrShort means that ahead must be longer. 0 means that the rest of the response is for [HideLeaders].
+func (s *ShareFetchScanner) Next(ahead []byte) (pass int, err error) {
 	r := &reader{b: ahead, flexible: true}
-	for !s.begun || s.topics > 0 {
+	for !s.started || s.topics > 0 {
 		next := *s
 		records := next.step(r)
 		if errors.Is(r.err, ErrShort) && pass > 0 {
@@ -60,26 +63,26 @@ func (s *Skim) Next(ahead []byte) (pass int, err error) {
 	return pass, nil
 }
 
-// step reads up to the next records, whose length it gives, or from them to the end of their partition.
-func (s *Skim) step(r *reader) (records int) {
+// step advances by one element. If it stops at a partition's records, it returns their length.
+func (s *ShareFetchScanner) step(r *reader) (records int) {
 	switch {
-	case !s.begun:
+	case !s.started:
 		r.skip(4) // the correlation id
 		r.skipTags()
-		s.begun, s.topics = true, shareHead(r, s.version, true)
+		s.started, s.topics = true, skipShareHeader(r, s.version, true)
 	case s.partitions == 0:
 		r.skip(16)
-		if s.partitions = r.elementsLen(); s.partitions == 0 {
+		if s.partitions = r.partialArrayLen(); s.partitions == 0 {
 			s.endTopic(r)
 		}
-	case !s.passed:
-		sharePartitionHead(r, true)
-		s.passed = true
-		return max(r.sizeLen(), 0)
+	case !s.recordsSkipped:
+		skipSharePartitionHeader(r, true)
+		s.recordsSkipped = true
+		return max(r.length(), 0)
 	default:
-		acquiredRecords(r)
+		skipAcquiredRecords(r)
 		r.skipTags()
-		s.passed = false
+		s.recordsSkipped = false
 		if s.partitions--; s.partitions == 0 {
 			s.endTopic(r)
 		}
@@ -87,48 +90,49 @@ func (s *Skim) step(r *reader) (records int) {
 	return 0
 }
 
-func (s *Skim) endTopic(r *reader) {
+func (s *ShareFetchScanner) endTopic(r *reader) {
 	r.skipTags()
 	s.topics--
 }
 
-// shareHead reads up to the topics, and gives their number.
-func shareHead(r *reader, version int16, fetch bool) (topics int) {
+// skipShareHeader skips to the topics and returns their number.
+func skipShareHeader(r *reader, version int16, fetch bool) (topics int) {
 	r.skip(4 + 2) // throttle time, error code
 	r.skipString(true)
 	if version >= 2 || fetch && version == 1 {
-		r.skip(4) // how long records are locked
+		r.skip(4) // acquisition lock timeout
 	}
-	return r.elementsLen()
+	return r.partialArrayLen()
 }
 
-// sharePartitionHead reads what comes before the records of a partition, or before the end of one that has none.
-func sharePartitionHead(r *reader, fetch bool) {
+// skipSharePartitionHeader skips the fields of a partition that precede its records or, in ShareAcknowledge, its tags.
+func skipSharePartitionHeader(r *reader, fetch bool) {
 	r.skip(4 + 2) // partition, error code
 	r.skipString(true)
 	if fetch {
-		r.skip(2) // error code of what was acknowledged
+		r.skip(2) // acknowledge error code
 		r.skipString(true)
 	}
-	r.skip(4 + 4) // leader, its epoch
+	r.skip(4 + 4) // leader id, leader epoch
 	r.skipTags()
 }
 
-func acquiredRecords(r *reader) {
-	for n := r.elementsLen(); n > 0 && r.err == nil; n-- {
+func skipAcquiredRecords(r *reader) {
+	for n := r.partialArrayLen(); n > 0 && r.err == nil; n-- {
 		r.skip(8 + 8 + 2)
 		r.skipTags()
 	}
 }
 
-// hiddenTag is a tag that no reply has.
-const hiddenTag = 0x7f
+// paddingTag is a tag number that no response uses.
+const paddingTag = 0x7f
 
-// HideLeaders takes the leaders from the end of a reply, in place: a tag that clients skip fills their room, as the size of
-// the frame has been sent. Clients find the leaders by their ids, which the partitions have.
+// HideLeaders removes the leaders' addresses from the end of a response, in place. The frame size has already been
+// sent, so it fills the space with a tag that clients skip. Clients still find the new leaders by the ids in the
+// partitions.
 func HideLeaders(end []byte) error {
 	r := &reader{b: end, flexible: true}
-	leaders := r.elementsLen()
+	leaders := r.partialArrayLen()
 	if r.err != nil {
 		return r.err
 	}
@@ -138,13 +142,13 @@ func HideLeaders(end []byte) error {
 	if len(end) < 4 {
 		return ErrShort
 	}
-	hidden := append(end[:0], 1, 1) // no leader, one tag
-	tag := uint64(hiddenTag)
+	hidden := append(end[:0], 1, 1) // empty leader array, one tag
+	tag := uint64(paddingTag)
 	size := len(end) - 2 - 1 - 1
 	for 2+uvarintLen(tag)+uvarintLen(uint64(size))+size > len(end) {
 		size--
 	}
-	if 2+uvarintLen(tag)+uvarintLen(uint64(size))+size < len(end) { // a longer size would be too long by one byte
+	if 2+uvarintLen(tag)+uvarintLen(uint64(size))+size < len(end) { // one byte short, and a larger size would overshoot: use a two-byte tag
 		tag += 1 << 7
 	}
 	hidden = binary.AppendUvarint(hidden, tag)

@@ -14,10 +14,10 @@ import (
 // skimmed lets a reply pass as the proxy does, which sees so many bytes of it at first and twice as many when it has to.
 func skimmed(version int16, frame []byte, window int) ([]byte, error) {
 	frame = bytes.Clone(frame)
-	skim := wire.SkimShareFetch(version)
+	scanner := wire.NewShareFetchScanner(version)
 	for at, look := 0, window; ; {
 		ahead := frame[at:min(len(frame), at+look)]
-		pass, err := skim.Next(ahead)
+		pass, err := scanner.Next(ahead)
 		switch {
 		case errors.Is(err, wire.ErrShort) && at+len(ahead) < len(frame):
 			look *= 2
@@ -79,7 +79,7 @@ func TestLeadersAreHiddenAtTheEndOfAReplyThatPasses(t *testing.T) {
 }
 
 // What can be rewritten can pass, and names nobody afterwards.
-func FuzzSkim(f *testing.F) {
+func FuzzShareFetchScanner(f *testing.F) {
 	for _, resp := range replies(78) {
 		f.Add(int16(2), uint8(64), response(resp, 2))
 		f.Add(int16(1), uint8(1), response(resp, 1))

@@ -1,6 +1,6 @@
 package wire
 
-// kind is how a field is encoded.
+// kind is the encoding of a field.
 type kind uint8
 
 const (
@@ -14,34 +14,36 @@ const (
 	numbers // of size bytes each
 )
 
-// field is one field of a request: what has to be known to walk over it and to say where a null is not allowed.
+// field describes a request field in enough detail to skip it and to detect an illegal null.
 type field struct {
-	kind     kind
-	size     int
-	from, to int16   // versions that have it
-	null     int16   // the first version in which it may be null
-	of       []field // of a list or struct
+	kind         kind
+	size         int
+	from, to     int16   // inclusive range of versions that have the field
+	nullableFrom int16   // the first version in which it may be null
+	fields       []field // members of a struct or list element
 }
 
 const (
-	always = neverFlexible // as "to": the newest version
-	never  = neverFlexible // as "null"
+	always = neverFlexible // for to: no upper bound
+	never  = neverFlexible // for nullableFrom
 )
 
-func num(size int, from int16) field   { return field{kind: fixed, size: size, from: from, to: always} }
-func str(from, to int16) field         { return field{kind: text, from: from, to: to, null: never} }
-func nullStr(from int16) field         { return field{kind: text, from: from, to: always, null: from} }
-func data() field                      { return field{kind: blob, to: always, null: never} }
-func strs(from int16) field            { return field{kind: texts, from: from, to: always, null: never} }
-func structs(of ...field) field        { return field{kind: list, to: always, null: never, of: of} }
-func maybe(of ...field) field          { return field{kind: option, to: always, of: of} }
-func one(of ...field) field            { return field{kind: inner, to: always, of: of} }
+func num(size int, from int16) field { return field{kind: fixed, size: size, from: from, to: always} }
+func str(from, to int16) field       { return field{kind: text, from: from, to: to, nullableFrom: never} }
+func nullStr(from int16) field       { return field{kind: text, from: from, to: always, nullableFrom: from} }
+func data() field                    { return field{kind: blob, to: always, nullableFrom: never} }
+func strs(from int16) field          { return field{kind: texts, from: from, to: always, nullableFrom: never} }
+func structs(of ...field) field {
+	return field{kind: list, to: always, nullableFrom: never, fields: of}
+}
+func maybe(of ...field) field          { return field{kind: option, to: always, fields: of} }
+func one(of ...field) field            { return field{kind: inner, to: always, fields: of} }
 func (f field) until(to int16) field   { f.to = to; return f }
 func (f field) since(from int16) field { f.from = from; return f }
-func (f field) nullFrom(v int16) field { f.null = v; return f }
+func (f field) nullFrom(v int16) field { f.nullableFrom = v; return f }
 
-// groupRequests has the schemas of the requests that are for the coordinator, as in Kafka's message definitions. A test
-// holds them against those of the kafka-clients jar.
+// groupRequests holds the schemas of the requests that go to the coordinator. A test compares them with the message
+// definitions in the kafka-clients jar.
 var groupRequests = map[int16][]field{
 	8: { // OffsetCommit
 		str(0, always), num(4, 1), str(1, always), nullStr(7), num(8, 2).until(4),
@@ -94,7 +96,7 @@ var groupRequests = map[int16][]field{
 	},
 }
 
-// Parts of the requests of streams groups.
+// Shared parts of the streams group schemas.
 var (
 	streamsTopics  = structs(str(0, always), num(4, 0), num(2, 0), structs(str(0, always), str(0, always)))
 	streamsTasks   = structs(str(0, always), ints()).nullFrom(0)
@@ -102,8 +104,8 @@ var (
 	streamsNode    = []field{str(0, always), num(1, 0), strs(0), nullStr(0), strs(0), strs(0)}
 )
 
-// otherRequests has the schemas of the other requests that are looked into: what to answer, how long a broker may take,
-// whether another may answer, what is refused by name. Large ones are not decoded.
+// otherRequests holds the schemas of the other requests that the proxy decodes in order to respond, route, reject or
+// read a timeout. See decodeLimit for their size limits.
 var otherRequests = map[int16][]field{
 	1: { // Fetch
 		num(4, 0).until(14), num(4, 0), num(4, 0), num(4, 3), num(1, 4), num(4, 7), num(4, 7),
@@ -145,48 +147,48 @@ var otherRequests = map[int16][]field{
 	80: {nullStr(0), num(4, 0), num(4, 0), num(16, 0), structs(str(0, always), str(0, always), num(2, 0)), num(1, 1)}, // AddRaftVoter
 }
 
-// taggedStructs has, by api key, the tags that kmsg decodes as a struct with tags of its own.
+// taggedStructs holds, by API key, the tags that kmsg decodes as structs with tags of their own.
 var taggedStructs = map[int16]map[uint32][]field{
 	1: {1: {num(4, 0), num(8, 0)}}, // ReplicaState
 }
 
-func ints() field   { return field{kind: numbers, size: 4, to: always, null: never} }
-func shorts() field { return field{kind: numbers, size: 2, to: always, null: never} }
+func ints() field   { return field{kind: numbers, size: 4, to: always, nullableFrom: never} }
+func shorts() field { return field{kind: numbers, size: 2, to: always, nullableFrom: never} }
 
-// checkStruct walks over the fields of a struct and its tags, and fails where Kafka's reader would.
+// checkStruct skips a struct's fields and tags, and fails where Kafka's parser would.
 func (r *reader) checkStruct(fields []field, version int16) {
 	for i := range fields {
 		f := &fields[i]
 		if version < f.from || version > f.to {
 			continue
 		}
-		null := version >= f.null
+		nullable := version >= f.nullableFrom
 		switch f.kind {
 		case fixed:
 			r.skip(f.size)
 		case text:
-			r.skipString(null)
+			r.skipString(nullable)
 		case blob:
-			r.skipBytes(null)
+			r.skipBytes(nullable)
 		case numbers:
-			r.skip(r.arrayLen(null) * f.size)
+			r.skip(r.arrayLen(nullable) * f.size)
 		case texts:
-			for n := r.count(r.arrayLen(null)); n > 0 && r.err == nil; n-- {
+			for n := r.count(r.arrayLen(nullable)); n > 0 && r.err == nil; n-- {
 				r.skipString(false)
 			}
 		case list:
-			for n := r.count(r.arrayLen(null)); n > 0 && r.err == nil; n-- {
-				r.checkStruct(f.of, version)
+			for n := r.count(r.arrayLen(nullable)); n > 0 && r.err == nil; n-- {
+				r.checkStruct(f.fields, version)
 			}
 		case option:
 			switch present := r.int8(); {
 			case present >= 0:
-				r.checkStruct(f.of, version)
-			case present < -1: // null to Kafka, and a struct to kmsg; nobody writes it
+				r.checkStruct(f.fields, version)
+			case present < -1: // Kafka reads this as null, kmsg as a struct; no client sends it
 				r.fail(ErrMalformed)
 			}
 		case inner:
-			r.checkStruct(f.of, version)
+			r.checkStruct(f.fields, version)
 		}
 	}
 	r.skipTags()
