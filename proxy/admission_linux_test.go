@@ -13,7 +13,7 @@ func (a *admission) queue() (used int64, waiting int) {
 	return a.used, len(a.waiting)
 }
 
-func TestWhoGivesUpMakesWayForThoseBehind(t *testing.T) {
+func TestCanceledWaiterUnblocksLaterWaiters(t *testing.T) {
 	a := admission{limit: 10}
 	a.acquire(5)
 	large, small := a.acquire(8), a.acquire(2)
@@ -28,7 +28,7 @@ func TestWhoGivesUpMakesWayForThoseBehind(t *testing.T) {
 }
 
 // Its client may have committed something newer through another sidecar since.
-func TestAFrameWhoseClientHasGoneIsNotLetIn(t *testing.T) {
+func TestFrameOfDisconnectedClientIsNotAdmitted(t *testing.T) {
 	p := New(Config{CommitTimeout: time.Minute, MaxDecoded: 1}, nil, nil, nil, nil, nil)
 	near, far := ends(t)
 	c := newConn(p, &listener{}, near)

@@ -21,7 +21,7 @@ func oneCommit() *kmsg.OffsetCommitRequest {
 
 // With as many commits in progress as fit in memory the next one waits as a frame, from any client, then is refused with an
 // error that is retried. One answered at its deadline still counts while the coordinator has it. Rebalances do not wait.
-func TestCommitsOfAllClientsTogetherAreBounded(t *testing.T) {
+func TestDecodedCommitsAreBoundedAcrossClients(t *testing.T) {
 	p := &park{}
 	b := newBroker(t, 1, echoBody)
 	conf := config(b.addr())
@@ -50,7 +50,7 @@ func TestCommitsOfAllClientsTogetherAreBounded(t *testing.T) {
 }
 
 // What is held for a client that has gone, or comes back from a coordinator, makes room.
-func TestWhoeverGoesMakesRoomForCommits(t *testing.T) {
+func TestDisconnectReleasesAdmissionForCommits(t *testing.T) {
 	p := &park{}
 	b := newBroker(t, 1, echoBody)
 	conf := config(b.addr())
@@ -91,7 +91,7 @@ func bounded(node string) func(*proxy.Config) {
 }
 
 // If a client goes while its commit is with the active sidecar, that is never answered, but still makes room.
-func TestWhoeverGoesMakesRoomForForwardedCommits(t *testing.T) {
+func TestDisconnectReleasesAdmissionForForwardedCommits(t *testing.T) {
 	c := startCluster(t, 2, bounded("b"))
 	client := c.all[1]
 	c.lead(c.all[0])

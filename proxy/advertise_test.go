@@ -55,7 +55,7 @@ func TestPortOfAnotherProcessIsNotAdvertised(t *testing.T) {
 }
 
 // A port that clients may remember from an earlier run is waited for, and taken when it is free.
-func TestRememberedPortIsNamedAndTriedAgain(t *testing.T) {
+func TestRememberedPortInUseIsReportedAndRetried(t *testing.T) {
 	c := config("127.0.0.1:1")
 	c.Listen = "127.0.0.1:" + freePorts(t)
 	store := &memory{}
@@ -71,7 +71,7 @@ func TestRememberedPortIsNamedAndTriedAgain(t *testing.T) {
 }
 
 // If its broker has to be named before that, it moves.
-func TestRememberedPortThatIsHeldIsNotAdvertised(t *testing.T) {
+func TestRememberedPortInUseIsNotAdvertised(t *testing.T) {
 	var b *fakeBroker
 	b = newBroker(t, 0, func(r request) []byte { return metadataOf(b)(r) })
 	c := config(b.addr())
@@ -115,7 +115,7 @@ func TestBrokerThatIsDownAfterARestartKeepsItsListener(t *testing.T) {
 }
 
 // While our own client gets no answers, clients' Metadata replies show which brokers exist and where.
-func TestBrokersAreLearntFromClientsReplies(t *testing.T) {
+func TestBrokersAreLearnedFromRelayedResponses(t *testing.T) {
 	var list atomic.Pointer[[]*fakeBroker]
 	handle := func(r request) []byte {
 		if r.APIKey == 3 {
@@ -167,7 +167,7 @@ func (m *slowStore) Put(key string, value []byte) error {
 }
 
 // A disk that hangs delays no client, and the unsaved values are stored in the end.
-func TestHangingStoreKeepsNobodyWaiting(t *testing.T) {
+func TestHangingStoreDoesNotBlockClients(t *testing.T) {
 	var a, b *fakeBroker
 	handle := func(r request) []byte {
 		if r.APIKey == 3 {
@@ -224,7 +224,7 @@ func TestVersionsAreForgottenWithTheirBroker(t *testing.T) {
 }
 
 // The bootstrap listener leads to any broker, so it shows what all of them share.
-func TestBootstrapListenerShowsWhatAllBrokersHave(t *testing.T) {
+func TestBootstrapListenerAdvertisesCommonVersions(t *testing.T) {
 	limited := func(newest int16, keys ...int16) func(request) []byte {
 		return func(r request) []byte {
 			resp := kmsg.NewPtrApiVersionsResponse()
@@ -291,7 +291,7 @@ func TestReadListen(t *testing.T) {
 }
 
 // Listeners that become free while the proxy ends are no longer bound.
-func TestNothingIsBoundOnceTheProxyEnds(t *testing.T) {
+func TestNoListenerIsBoundAfterShutdown(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))
 	ctx, cancel := context.WithCancel(context.Background())

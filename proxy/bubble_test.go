@@ -15,7 +15,7 @@ import (
 
 // A real client produces to and consumes from a fake Kafka of three brokers through the proxy, in a bubble with its own
 // clock, and sees only our addresses. (The network is one of pipes: splice and half-close have tests on sockets.)
-func TestFranzGoInABubble(t *testing.T) {
+func TestFranzGoUnderSynctest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := &kfake.VirtualNetwork{}
 		cluster, err := kfake.NewCluster(kfake.NumBrokers(3), kfake.SeedTopics(6, "t"), kfake.Ports(9001, 9002, 9003), kfake.ListenFn(network.Listen))
@@ -70,7 +70,7 @@ func TestFranzGoInABubble(t *testing.T) {
 }
 
 // A broker that is gone for a day gives its port back; one that is only down does not.
-func TestPortOfABrokerLongGoneIsGivenBack(t *testing.T) {
+func TestPortOfExpiredBrokerIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := &kfake.VirtualNetwork{}
 		c := config("127.0.0.1:9001")

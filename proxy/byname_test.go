@@ -32,7 +32,7 @@ func TestTopicIDIsNotOmittedIfItsLookupFailed(t *testing.T) {
 	c.closed()
 }
 
-func TestKafkaWithoutMetadataByIDIsAskedByName(t *testing.T) {
+func TestMetadataByIDIsDowngradedForOldBrokers(t *testing.T) {
 	known, unknown := [16]byte{1}, [16]byte{2}
 	asked := make(chan *kmsg.MetadataRequest, 1)
 	b := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response {

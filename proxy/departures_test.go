@@ -12,7 +12,7 @@ import (
 
 // In a story capital letters are connections of members, small ones are others; all have one client id and host, except Z and z.
 // "A" is closed by its client, "!A" by the sidecar, and "." is a second.
-func TestWhoseClientCountsAsGone(t *testing.T) {
+func TestDepartureDetection(t *testing.T) {
 	for _, c := range []struct{ what, open, story, gone string }{
 		{"its only connection", "A", "A", "A"},
 		{"the sidecar closes it", "A", "!A", ""},
@@ -99,7 +99,7 @@ func TestClosedConnectionsOfALiveClientAreForgotten(t *testing.T) {
 	}
 }
 
-func TestRequestsThatShowAMember(t *testing.T) {
+func TestMemberRequestsAreRecognized(t *testing.T) {
 	for want, requests := range map[bool][]kmsg.Request{
 		true: {
 			&kmsg.JoinGroupRequest{}, &kmsg.SyncGroupRequest{}, &kmsg.HeartbeatRequest{}, &kmsg.ConsumerGroupHeartbeatRequest{},

@@ -200,7 +200,7 @@ func freePorts(t testing.TB) string {
 }
 
 // A request that is bound to an unreachable broker ends the connection, after a delay, and earlier requests are answered.
-func TestBoundRequestToADeadBrokerClosesAfterADelay(t *testing.T) {
+func TestPinnedRequestToDeadBrokerClosesAfterDelay(t *testing.T) {
 	a, _, s := twoBrokers(t)
 	a.kill()
 	c := dial(t, s.Addrs()[1])
@@ -222,7 +222,7 @@ func TestBoundRequestToADeadBrokerClosesAfterADelay(t *testing.T) {
 
 // A leg that the broker closes while nothing is outstanding on it (connections.max.idle.ms) does not end the client's
 // connection, neither one that only made group calls nor one that keeps asking.
-func TestIdleLegIsReplaced(t *testing.T) {
+func TestIdleUpstreamConnectionIsReplaced(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
@@ -272,7 +272,7 @@ func TestRejectedProduceWithoutAcksClosesTheClient(t *testing.T) {
 
 // A broker that has answered since, or that closes only much later, has not failed the request without a reply: it has
 // found the connection idle (connections.max.idle.ms), and the client goes on.
-func TestLegThatEndsIdleAfterAProduceWithoutAcks(t *testing.T) {
+func TestIdleCloseAfterProduceWithoutAcksKeepsTheClient(t *testing.T) {
 	handle := func(r request) []byte {
 		if r.APIKey == 0 {
 			return nil
@@ -320,7 +320,7 @@ func TestLegThatEndsIdleAfterAProduceWithoutAcks(t *testing.T) {
 }
 
 // A broker that stops closes the connection with requests outstanding: that is no client's mistake.
-func TestClientsAreNotBlamedForABrokerThatGoes(t *testing.T) {
+func TestBrokerShutdownIsNotAClientError(t *testing.T) {
 	b := newBroker(t, 1, func(request) []byte { return nil })
 	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
@@ -335,7 +335,7 @@ func TestClientsAreNotBlamedForABrokerThatGoes(t *testing.T) {
 }
 
 // Clients that reset their connections while requests are unanswered show nothing about their broker, and have made no mistake.
-func TestClientsThatGoBlameNobody(t *testing.T) {
+func TestClientDisconnectIsNotLoggedAsAnError(t *testing.T) {
 	const connections, requests = 50, 50
 	for name, req := range map[string]kmsg.Request{"any broker's": metadata(), "its own broker's": versioned(kmsg.NewPtrListOffsetsRequest(), 4)} {
 		t.Run(name, func(t *testing.T) {
@@ -396,7 +396,7 @@ func TestStalledUpstreamClosesTheConnection(t *testing.T) {
 }
 
 // A client that does not read for longer than any time-out is no error.
-func TestPausedClientIsLeftAlone(t *testing.T) {
+func TestPausedClientIsNotDisconnected(t *testing.T) {
 	const size = 32 << 20
 	large := request{RequestHeader: wire.RequestHeader{CorrelationID: 1}}.reply(make([]byte, size))
 	b := newBroker(t, 1, func(request) []byte { return large })
@@ -412,7 +412,7 @@ func TestPausedClientIsLeftAlone(t *testing.T) {
 }
 
 // A Metadata reply without brokers is not passed on: another broker is asked, or the connection closed.
-func TestMetadataWithoutBrokersIsNotPassedOn(t *testing.T) {
+func TestMetadataWithoutBrokersIsNotRelayed(t *testing.T) {
 	a := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
 	b := newBroker(t, 2, metadataOf(a))
 	s := start(t, config(a.addr(), b.addr()), func(s *side) { s.brokers.set(a.broker(), b.broker()) })
@@ -426,7 +426,7 @@ func TestMetadataWithoutBrokersIsNotPassedOn(t *testing.T) {
 }
 
 // An unknown node id gets its listener before the reply that names it is written, and no real address ever reaches a client.
-func TestNewBrokerHasAListenerBeforeItIsNamed(t *testing.T) {
+func TestNewBrokerHasAListenerBeforeItIsAdvertised(t *testing.T) {
 	c := newBroker(t, 3, echoBody)
 	var a *fakeBroker
 	a = newBroker(t, 1, func(r request) []byte { return metadataOf(a, c)(r) })
@@ -447,7 +447,7 @@ func TestNewBrokerHasAListenerBeforeItIsNamed(t *testing.T) {
 }
 
 // Ports follow from the node ids: the same after a restart with nothing kept, in ascending order where ids clash.
-func TestPortsAreTheSameWithAnEmptiedDirectory(t *testing.T) {
+func TestPortsAreStableAfterDataDirectoryIsWiped(t *testing.T) {
 	c := config("127.0.0.1:1")
 	c.Listen = "127.0.0.1:" + freePorts(t)
 	base := portOf(c.Listen)
@@ -547,7 +547,7 @@ func TestShutdownWaitsForClients(t *testing.T) {
 }
 
 // An address that is not on loopback needs a name by which clients reach it.
-func TestListeningElsewhereNeedsAName(t *testing.T) {
+func TestNonLoopbackListenRequiresAdvertisedHost(t *testing.T) {
 	c := config("127.0.0.1:1")
 	c.Listen = "0.0.0.0:0"
 	if err := newProxy(c).Start(); err == nil || !strings.Contains(err.Error(), "--advertise-clients") {
@@ -568,7 +568,7 @@ func TestListeningElsewhereNeedsAName(t *testing.T) {
 
 // The more often a broker could not be dialled, the later a client that needs it is closed; answers by other brokers do not
 // count.
-func TestDelayBeforeTheCloseGrows(t *testing.T) {
+func TestFailureDelayGrows(t *testing.T) {
 	a, _, s := twoBrokers(t)
 	a.kill()
 	var took time.Duration
@@ -604,7 +604,7 @@ func TestClientsWithSASLDoNotStormWhileUpstreamIsDown(t *testing.T) {
 
 // Requests of a client that authenticated itself cannot go elsewhere: its broker gets all the time it may have, and if it
 // gives no answer the client is closed.
-func TestClientsWithSASLAreAnsweredByTheirBrokerAlone(t *testing.T) {
+func TestSASLClientsUseOnlyTheirOwnBroker(t *testing.T) {
 	var all atomic.Pointer[[]*fakeBroker]
 	other := newBroker(t, 2, func(r request) []byte { return metadataOf(*all.Load()...)(r) })
 	b := newBroker(t, 1, func(r request) []byte {

@@ -9,7 +9,7 @@ import (
 )
 
 // Texts and codes are Kafka 4.3's (oracle: find-group, find-batch, find-kinds, find-share).
-func TestCoordinatorOfAGroupIsAnsweredAsKafkaDoes(t *testing.T) {
+func TestGroupCoordinatorLookupMatchesKafka(t *testing.T) {
 	placed := func(group string) (int32, string, int32, bool) { return int32(len(group)), "127.0.0.1", 19093, true }
 	nowhere := func(string) (int32, string, int32, bool) { return 7, "unused", 7, false }
 	const invalid = "This most likely occurs because of a request being malformed by the client library or the message was sent to an incompatible broker. See the broker logs for more details."
@@ -68,7 +68,7 @@ func TestCoordinatorOfAGroupIsAnsweredAsKafkaDoes(t *testing.T) {
 	}
 }
 
-func TestCoordinatorOfATransactionIsForwarded(t *testing.T) {
+func TestTransactionCoordinatorLookupIsRelayed(t *testing.T) {
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.CoordinatorType = 1
 	if !isTransactionLookup(req) {

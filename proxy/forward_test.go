@@ -116,7 +116,7 @@ func TestRequestsAreForwardedToTheActiveSidecar(t *testing.T) {
 }
 
 // The active one turns from link to itself and back, and a client notices nothing.
-func TestActiveSidecarMovesToAndFro(t *testing.T) {
+func TestForwardingFollowsTheActiveSidecar(t *testing.T) {
 	c := startCluster(t, 2)
 	cl := c.all[0].client()
 	var want []int64
@@ -347,7 +347,7 @@ func TestParkedRequestsOfAConnectionThatIsCut(t *testing.T) {
 }
 
 // A client that goes while its requests are held, at a sidecar that is not active, takes them along.
-func TestHeldRequestsOfAGoneClientAreNeverForwarded(t *testing.T) {
+func TestQueuedRequestsOfDisconnectedClientAreNotForwarded(t *testing.T) {
 	c := startCluster(t, 2)
 	a, b := c.all[0], c.all[1]
 	cl := a.client()
@@ -441,7 +441,7 @@ func (c *slowToClose) Close() error {
 }
 
 // A link that is given up may be dialled anew before whoever gave it up has finished: on a busy machine, or after a partition.
-func TestALinkIsDialledAnewWhileTheOldOneEnds(t *testing.T) {
+func TestLinkIsRedialedWhileTheOldOneCloses(t *testing.T) {
 	c := startCluster(t, 2)
 	a, b := c.all[0], c.all[1]
 	old := &slowToClose{letGo: make(chan struct{})}

@@ -17,7 +17,7 @@ import (
 )
 
 // A client's mistake ends its own connection, with one line in the log that names it; a client beside it notices nothing.
-func TestMistakesEndTheirOwnConnectionWithOneLine(t *testing.T) {
+func TestProtocolErrorClosesOneConnectionAndLogsOnce(t *testing.T) {
 	size := func(n uint32, rest ...byte) []byte { return append(binary.BigEndian.AppendUint32(nil, n), rest...) }
 	join := kmsg.NewRequestFormatter().AppendRequest(nil, versioned(kmsg.NewPtrJoinGroupRequest(), 5), 1)
 	for name, m := range map[string]struct {
@@ -96,7 +96,7 @@ func withoutOldFetch(r request) []byte {
 
 // A client that ends its side within a header has made a mistake, one that ends it within a body may have been killed,
 // and one that ends it between requests has all its answers coming.
-func TestEndsWithinAHeaderAreNamed(t *testing.T) {
+func TestTruncatedHeaderIsLogged(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))
 	whole := frame(12, 0, 1, []byte{0, 1, 'g', 0, 0, 0, 1, 0, 1, 'm'})
@@ -123,7 +123,7 @@ func TestEndsWithinAHeaderAreNamed(t *testing.T) {
 }
 
 // Random bytes hurt nobody else, and every connection they come on ends.
-func TestRandomBytesHurtNobodyElse(t *testing.T) {
+func TestRandomBytesDoNotAffectOtherClients(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))
 	beside := dial(t, s.Addr().String())
@@ -218,7 +218,7 @@ func (f *flaky) Accept() (net.Conn, error) {
 	return f.Listener.Accept()
 }
 
-func TestAcceptingSurvivesARunOutOfFileDescriptors(t *testing.T) {
+func TestAcceptSurvivesFileDescriptorExhaustion(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	c := config(b.addr())
 	c.Listener = func(network, addr string) (net.Listener, error) {
@@ -236,7 +236,7 @@ func TestAcceptingSurvivesARunOutOfFileDescriptors(t *testing.T) {
 }
 
 // An upstream that speaks no Kafka is named as such, and clients are closed.
-func TestUpstreamThatSpeaksNoKafka(t *testing.T) {
+func TestUpstreamThatIsNotKafka(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -262,7 +262,7 @@ func TestUpstreamThatSpeaksNoKafka(t *testing.T) {
 }
 
 // A reply with another correlation id than the request's ends the connection.
-func TestForeignCorrelationIDClosesTheConnection(t *testing.T) {
+func TestWrongCorrelationIDClosesTheConnection(t *testing.T) {
 	b := newBroker(t, 1, func(r request) []byte {
 		r.CorrelationID++
 		return echoBody(r)
@@ -277,7 +277,7 @@ func TestForeignCorrelationIDClosesTheConnection(t *testing.T) {
 }
 
 // Each mistake has its own line, but a client that repeats them does not fill the log.
-func TestAFloodOfMistakesIsCutShort(t *testing.T) {
+func TestProtocolErrorLogsAreRateLimited(t *testing.T) {
 	const mistakeLines = 50
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))
@@ -328,7 +328,7 @@ func TestMemoryOfAConnectionIsBounded(t *testing.T) {
 }
 
 // A client that goes with its maximum of requests outstanding is noticed.
-func TestClientThatGoesWithAllItsRequestsOutstanding(t *testing.T) {
+func TestDisconnectIsNoticedWhileQueueIsFull(t *testing.T) {
 	s := alone(t, func(s *side) { s.echo = newEcho(false) })
 	c := dial(t, s.Addrs()[1])
 	for id := range int32(80) {

@@ -135,7 +135,7 @@ func TestJarEveryKeyOfKafkaHasARoute(t *testing.T) {
 // removed has the oldest versions that Kafka served until 4.0 (KIP-896) and that the sidecar still advertises.
 var removed = map[int16]int16{keyOffsetCommit: 1}
 
-func TestJarOurVersionsAreThoseOfKafka(t *testing.T) {
+func TestJarVersionsMatchKafka(t *testing.T) {
 	for _, m := range kafkaMessages(t) {
 		if m.Type != "request" {
 			continue
@@ -191,7 +191,7 @@ var notAddresses = map[string]string{
 	"ShareGroupDescribeResponse/Groups/Members":              "where a member connects from",
 }
 
-func TestJarNoAddressInAResponseIsForgotten(t *testing.T) {
+func TestJarEveryAddressFieldIsHandled(t *testing.T) {
 	for _, m := range kafkaMessages(t) {
 		if m.Type != "response" {
 			continue
@@ -328,7 +328,7 @@ var lookedInto = map[int16]bool{
 
 // Clients' requests are read as Kafka reads them: every version whole, and with a null in each place that can hold one; cut
 // short anywhere it is an error.
-func TestJarGroupRequestsAreReadAsKafkaReadsThem(t *testing.T) {
+func TestJarRequestSchemasMatchKafka(t *testing.T) {
 	checked := 0
 	for _, m := range kafkaMessages(t) {
 		if m.Type != "request" {

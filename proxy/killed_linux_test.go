@@ -22,7 +22,7 @@ func goneAtNextJoin(t *testing.T, s *side) []group.Session {
 
 // The kernel closes the sockets of a killed process: with a reset where there is unread data, else in order. The sidecar may
 // notice that anywhere.
-func TestAKilledClientIsNoticedWhateverItsConnectionDoes(t *testing.T) {
+func TestKilledClientIsDetectedInEveryConnectionState(t *testing.T) {
 	const inflight = 4
 	fetch := func(c *client, wait int32) {
 		req := versioned(kmsg.NewPtrFetchRequest(), 11)
@@ -87,7 +87,7 @@ func TestAKilledClientIsNoticedWhateverItsConnectionDoes(t *testing.T) {
 	}
 }
 
-func TestAConnectionThatTheSidecarClosesSaysNothingOfItsClient(t *testing.T) {
+func TestCloseBySidecarIsNotADeparture(t *testing.T) {
 	for what, ends := range map[string][]byte{
 		"a mistake":          frame(12, 99, 1, nil),
 		"a broker closes it": frame(2, 1, 1, nil),
@@ -107,7 +107,7 @@ func TestAConnectionThatTheSidecarClosesSaysNothingOfItsClient(t *testing.T) {
 
 // The active sidecar learns of a killed member from its own connections and from its peers'. Only a successor behind the same
 // sidecar gets the place: elsewhere the same client id and address are another machine's.
-func TestARestartedConsumerTakesItsPlaceThroughAnySidecar(t *testing.T) {
+func TestRestartedConsumerResumesMembershipThroughAnySidecar(t *testing.T) {
 	for at := range 2 {
 		c := startCluster(t, 2)
 		c.lead(c.all[0])

@@ -11,7 +11,7 @@ import (
 
 // A sidecar that was stopped finds requests of clients that have gone meanwhile, and have continued over another: requests of
 // their transactions would arrive in later ones.
-func TestWhatWasLeftOfATransactionIsNotPassedOn(t *testing.T) {
+func TestTransactionRequestsOfDisconnectedClientAreDropped(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))
 	commit := kmsg.NewPtrTxnOffsetCommitRequest()

@@ -20,7 +20,7 @@ import (
 // Replies leave in the order of the requests with their own correlation ids, whoever answers them and whenever: the
 // coordinator (at once, late), the proxy, one broker or another; and Produce with acks 0 has none. ORDER_SEED repeats a
 // seed that failed.
-func TestRepliesLeaveInRequestOrder(t *testing.T) {
+func TestResponsesAreWrittenInRequestOrder(t *testing.T) {
 	seeds := []uint64{rand.Uint64(), rand.Uint64(), rand.Uint64()}
 	if s := os.Getenv("ORDER_SEED"); s != "" {
 		seed, err := strconv.ParseUint(s, 10, 64)
@@ -184,7 +184,7 @@ func randomRequest(rng *rand.Rand, id int32) ([]byte, *expected) {
 
 // A heartbeat on a connection whose fetch is stuck reaches the coordinator when it is read (sarama and kafkajs share one
 // connection); only its reply waits.
-func TestGroupWorkStartsWhenRead(t *testing.T) {
+func TestGroupRequestIsSubmittedAsSoonAsItIsRead(t *testing.T) {
 	release := make(chan struct{})
 	b := newBroker(t, 1, func(r request) []byte {
 		<-release
@@ -220,7 +220,7 @@ func TestUnknownAPIKeyPasses(t *testing.T) {
 }
 
 // A group request in an unknown version closes the connection, as in Kafka; earlier replies are still sent.
-func TestUnsupportedGroupVersionClosesAfterEarlierReplies(t *testing.T) {
+func TestUnsupportedGroupVersionClosesAfterEarlierResponses(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))
 	c := dial(t, s.Addr().String())
@@ -236,7 +236,7 @@ func TestUnsupportedGroupVersionClosesAfterEarlierReplies(t *testing.T) {
 }
 
 // A client that ends its side gets its replies, in order, and then the end.
-func TestHalfCloseAnswersWhatIsOutstanding(t *testing.T) {
+func TestOutstandingRequestsCompleteAfterHalfClose(t *testing.T) {
 	b := newBroker(t, 1, func(r request) []byte {
 		time.Sleep(50 * time.Millisecond)
 		return echoBody(r)
@@ -259,7 +259,7 @@ func TestHalfCloseAnswersWhatIsOutstanding(t *testing.T) {
 
 // A reply that comes after its request was answered by another broker, because the dial took so long, is not taken for
 // the next one's.
-func TestReplyOfASlowDialIsNotTakenForAnothers(t *testing.T) {
+func TestLateResponseAfterSlowDialIsNotMismatched(t *testing.T) {
 	var all []*fakeBroker
 	handle := func(r request) []byte {
 		if r.APIKey == 3 {

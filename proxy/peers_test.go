@@ -31,7 +31,7 @@ func peerRequest(stream uint32, ordinal uint64, frame []byte) []byte {
 }
 
 // Bytes from a stranger, or an incompatible peer, harm only its own connection.
-func TestGarbageFromAPeerHarmsNobodyElse(t *testing.T) {
+func TestGarbageFromAPeerDoesNotAffectOthers(t *testing.T) {
 	c := startCluster(t, 2)
 	a, b := c.all[0], c.all[1]
 	c.lead(b)
@@ -71,7 +71,7 @@ func TestGarbageFromAPeerHarmsNobodyElse(t *testing.T) {
 }
 
 // An unreadable frame ends only its own stream, and the answer says why.
-func TestBrokenFrameFromAPeerEndsItsStreamAlone(t *testing.T) {
+func TestMalformedFrameFromAPeerEndsOnlyItsStream(t *testing.T) {
 	c := startCluster(t, 2)
 	b := c.all[1]
 	c.lead(b)

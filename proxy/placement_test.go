@@ -7,7 +7,7 @@ import (
 )
 
 // When a broker goes, only the groups that were on it move; and every broker has some.
-func TestABrokersBounceMovesOnlyItsOwnGroups(t *testing.T) {
+func TestBrokerRestartMovesOnlyItsOwnGroups(t *testing.T) {
 	nodes := []int32{0, 1, 2, 7, 1000}
 	for _, gone := range nodes {
 		rest := slices.DeleteFunc(slices.Clone(nodes), func(n int32) bool { return n == gone })

@@ -30,7 +30,7 @@ func (c *client) usesConsumerProtocol() bool {
 	return beat == 0
 }
 
-func TestAConnectionThatWasShownTheConsumerProtocolKeepsIt(t *testing.T) {
+func TestConsumerProtocolStaysAvailableOnceAdvertised(t *testing.T) {
 	var served atomic.Bool
 	b := newBroker(t, 1, echoBody)
 	conf := config(b.addr())

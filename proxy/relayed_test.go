@@ -50,7 +50,7 @@ func relayed() []kmsg.Request {
 }
 
 // The request says enough about them: even if the upstream was never reached they go to the coordinator.
-func TestRequestsOfGroupsUpstreamGoToTheCoordinator(t *testing.T) {
+func TestUpstreamGroupRequestsGoToTheCoordinator(t *testing.T) {
 	s := start(t, config("127.0.0.1:1"))
 	c := dial(t, s.Addr().String())
 	all := relayed()
@@ -203,7 +203,7 @@ func (o older) Dial(context.Context, string) (net.Conn, error) {
 }
 
 // While the active sidecar has an older version, which does not serve such groups, clients are told to retry.
-func TestOlderActiveSidecarHasClientsTryAgain(t *testing.T) {
+func TestClientsRetryIfActiveSidecarIsTooOld(t *testing.T) {
 	s := start(t, config("127.0.0.1:1"), func(s *side) { s.echo, s.peers = newEcho(false), older{t} })
 	c := dial(t, s.Addr().String())
 	for _, req := range relayed() {
@@ -227,7 +227,7 @@ func shareAcknowledge() *kmsg.ShareAcknowledgeRequest {
 }
 
 // The new leaders named in replies to share consumers must be reachable through us.
-func TestShareRepliesNameOurAddresses(t *testing.T) {
+func TestShareResponsesAreRewritten(t *testing.T) {
 	var second *fakeBroker
 	b := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response {
 		switch resp := req.ResponseKind().(type) {
@@ -260,7 +260,7 @@ func TestShareRepliesNameOurAddresses(t *testing.T) {
 
 // A share session ends with its connection at the broker. The client must notice, and does so by losing its own: at once
 // while it is idle, and with any next request.
-func TestShareSessionEndsWithItsLeg(t *testing.T) {
+func TestShareSessionEndsWithItsUpstreamConnection(t *testing.T) {
 	b := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
 	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
 	for name, req := range map[string]kmsg.Request{"ShareFetch": shareFetch(0), "ShareAcknowledge": shareAcknowledge()} {
@@ -280,7 +280,7 @@ func TestShareSessionEndsWithItsLeg(t *testing.T) {
 
 // Records pass unread, even if new leaders are named after them: those are removed on the way, and the client knows them by
 // their ids.
-func TestLargeShareFetchReplyPasses(t *testing.T) {
+func TestLargeShareFetchResponseIsRelayed(t *testing.T) {
 	full := versioned(shareFetch(0), 2).ResponseKind().(*kmsg.ShareFetchResponse)
 	topic := kmsg.NewShareFetchResponseTopic()
 	random := rand.NewChaCha8([32]byte{1})
@@ -306,7 +306,7 @@ func TestLargeShareFetchReplyPasses(t *testing.T) {
 			}
 			cl.call(heartbeat("m"))
 		}
-		if copied := s.metrics.Value(copiedBytes); t.Name() == "TestLargeShareFetchReplyPasses/spliced" && copied > 2<<20 {
+		if copied := s.metrics.Value(copiedBytes); t.Name() == "TestLargeShareFetchResponseIsRelayed/spliced" && copied > 2<<20 {
 			t.Errorf("%d bytes were copied", copied)
 		}
 	})
@@ -399,7 +399,7 @@ func TestFranzGoInAShareGroup(t *testing.T) {
 }
 
 // Nor does a share session move to another leg when our login on the old one ends.
-func TestShareSessionEndsWithOurLogin(t *testing.T) {
+func TestShareSessionEndsWhenSidecarLoginExpires(t *testing.T) {
 	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
 		ln, err := network.Listen("tcp", config.Upstream[0])
 		if err != nil {

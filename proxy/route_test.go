@@ -17,7 +17,7 @@ func TestUnknownKeysPassToTheirOwnBroker(t *testing.T) {
 	}
 }
 
-func TestRewrittenRoutesAreThoseThatCanBeRewritten(t *testing.T) {
+func TestRewriteRoutesMatchWirePackage(t *testing.T) {
 	for key, r := range routes {
 		_, known := wire.MaxRewriteVersion(key)
 		if wanted := r.action == rewrite || key == keyFindCoordinator; wanted != known {
@@ -39,7 +39,7 @@ func decided(h wire.RequestHeader, frame []byte) *route {
 }
 
 // The rows say what the coordinator does with its requests, and so does its own table.
-func TestRequestsAreRelayedThatOnlyTheUpstreamExecutes(t *testing.T) {
+func TestUpstreamOnlyRequestsAreRelayed(t *testing.T) {
 	for key, r := range routes {
 		if there := api.Is(kmsg.RequestForKey(key)).There(); r.action == coordinate && there == r.alwaysAdvertised {
 			t.Errorf("api key %d: ours %v, only the upstream's %v", key, r.alwaysAdvertised, there)
@@ -62,7 +62,7 @@ func TestLargeRequestsForTheCoordinatorAreDecoded(t *testing.T) {
 	}
 }
 
-func TestWhereRequestsOfOneKeyGoDependsOnThem(t *testing.T) {
+func TestRouteDependsOnRequestBody(t *testing.T) {
 	find := func(kind int8) kmsg.Request {
 		req := kmsg.NewPtrFindCoordinatorRequest()
 		req.CoordinatorType = kind
@@ -100,7 +100,7 @@ func TestWhereRequestsOfOneKeyGoDependsOnThem(t *testing.T) {
 }
 
 // Without the consumer protocol a group has no configuration here. A peer that forwards it has shown the protocol.
-func TestAGroupsConfigurationIsForTheCoordinatorWhileTheConsumerProtocolIsServed(t *testing.T) {
+func TestGroupConfigsGoToCoordinatorIfConsumerProtocolIsServed(t *testing.T) {
 	naming := func(kind kmsg.ConfigResourceType) []kmsg.Request {
 		const topic = kmsg.ConfigResourceTypeTopic
 		return []kmsg.Request{
@@ -135,7 +135,7 @@ func TestAGroupsConfigurationIsForTheCoordinatorWhileTheConsumerProtocolIsServed
 	}
 }
 
-func TestOnlyItsOwnBrokerAnswersWhatIsBound(t *testing.T) {
+func TestPinnedRequestsGoOnlyToTheirBroker(t *testing.T) {
 	configs := func(kind kmsg.ConfigResourceType, name string) *kmsg.DescribeConfigsRequest {
 		req := kmsg.NewPtrDescribeConfigsRequest()
 		r := kmsg.NewDescribeConfigsRequestResource()

@@ -57,7 +57,7 @@ func alone(t *testing.T, change ...func(*side)) *side {
 }
 
 // While no coordinator is active requests are held, and sent in their order when one is.
-func TestRequestsAreHeldWhileNobodyIsActive(t *testing.T) {
+func TestRequestsAreQueuedWhileNoSidecarIsActive(t *testing.T) {
 	s := alone(t, func(s *side) { s.echo = newEcho(false) })
 	c := dial(t, s.Addrs()[1])
 	for id := range int32(5) {
@@ -119,7 +119,7 @@ func TestUnansweredRequestsAreResentInOrder(t *testing.T) {
 }
 
 // Each request is answered by its deadline, with the error that its clients retry.
-func TestHeldRequestsAreAnsweredByTheirDeadline(t *testing.T) {
+func TestQueuedRequestsAreAnsweredByTheirDeadline(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	conf := config(b.addr())
 	conf.CommitTimeout = 200 * time.Millisecond
@@ -147,7 +147,7 @@ func TestHeldRequestsAreAnsweredByTheirDeadline(t *testing.T) {
 }
 
 // Requests held for a client that has gone are never executed.
-func TestHeldRequestsOfAClosedClientAreDropped(t *testing.T) {
+func TestQueuedRequestsOfAClosedClientAreDropped(t *testing.T) {
 	s := alone(t, func(s *side) { s.echo = newEcho(false) })
 	gone, stays := dial(t, s.Addrs()[1]), dial(t, s.Addrs()[1])
 	gone.send(1, heartbeat("gone"))
@@ -163,7 +163,7 @@ func TestHeldRequestsOfAClosedClientAreDropped(t *testing.T) {
 }
 
 // Each session has its own id, and names the client.
-func TestSessionNamesTheClient(t *testing.T) {
+func TestSessionIdentifiesTheClient(t *testing.T) {
 	s := alone(t)
 	a, b := dial(t, s.Addrs()[1]), dial(t, s.Addr().String())
 	a.call(heartbeat("m"))

@@ -39,7 +39,7 @@ func soon(t *testing.T, what string, now func() bool) {
 	}
 }
 
-func TestConnectionsWithinTheHostAreNotPaced(t *testing.T) {
+func TestLoopbackConnectionsAreNotPaced(t *testing.T) {
 	conn, _ := ends(t)
 	unpaced(conn)
 	var name string
@@ -54,7 +54,7 @@ func TestConnectionsWithinTheHostAreNotPaced(t *testing.T) {
 	}
 }
 
-func TestAnEndIsSeenWithoutReading(t *testing.T) {
+func TestCloseIsDetectedWithoutReading(t *testing.T) {
 	near, far := ends(t)
 	if ended(near) || hungUp(near) {
 		t.Error("a connection that is open and idle counts as ended")
@@ -79,7 +79,7 @@ func TestAnEndIsSeenWithoutReading(t *testing.T) {
 	}
 }
 
-func TestOtherConnectionsNeverSeemEnded(t *testing.T) {
+func TestNonTCPConnectionsNeverAppearClosed(t *testing.T) {
 	near, far := net.Pipe()
 	defer near.Close()
 	far.Close()

@@ -15,7 +15,7 @@ import (
 
 // A peer cut off in the middle of a batch gets no more answers. Its requests were still executed, which the collector is
 // told.
-func TestTheSpansOfAnswersThatAreNotWrittenEnd(t *testing.T) {
+func TestSpansOfUnwrittenResponsesAreEnded(t *testing.T) {
 	exported := make(chan []byte, 10)
 	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)

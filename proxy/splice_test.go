@@ -45,7 +45,7 @@ func TestLargeFramesAreSpliced(t *testing.T) {
 }
 
 // More large replies at once than there may be splices are all delivered.
-func TestMoreLargeRepliesThanSplices(t *testing.T) {
+func TestMoreLargeResponsesThanSplices(t *testing.T) {
 	body := bytes.Repeat([]byte("0123456789abcdef"), 1<<14)
 	b := newBroker(t, 1, func(r request) []byte { return r.reply(body) })
 	s := start(t, config(b.addr()))

@@ -16,7 +16,7 @@ import (
 const retryTimeout = 1500 * time.Millisecond // the proxy's own
 
 // --upstream-timeout counts beyond the time that a request itself gives the broker.
-func TestRequestsMayTakeTheTimeTheyGive(t *testing.T) {
+func TestRequestWaitExtendsUpstreamTimeout(t *testing.T) {
 	b := newBroker(t, 1, func(r request) []byte {
 		time.Sleep(700 * time.Millisecond)
 		if r.APIKey == 78 {

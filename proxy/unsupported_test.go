@@ -9,7 +9,7 @@ import (
 )
 
 // Every refused key has an answer that carries an error, in each version that can be decoded.
-func TestRefusedRequestsGetAnErrorOfTheirOwnForm(t *testing.T) {
+func TestRejectedRequestsGetAPISpecificErrors(t *testing.T) {
 	for key, r := range routes {
 		want := int16(35)
 		if key == keyAddOffsetsToTxn { // of some groups

@@ -90,7 +90,7 @@ func rangeOf(resp *kmsg.ApiVersionsResponse, key int16) (versions, bool) {
 	return versions{}, false
 }
 
-func TestClientsSeeWhatIsServed(t *testing.T) {
+func TestAdvertisedVersions(t *testing.T) {
 	for _, c := range []struct {
 		what string
 		k    versionInfo
@@ -129,7 +129,7 @@ func TestClientsSeeWhatIsServed(t *testing.T) {
 	}
 }
 
-func TestKeysToComePassAndAKeyWeCannotRewriteIsHidden(t *testing.T) {
+func TestFutureKeysAreAdvertisedAndUnrewritableKeysHidden(t *testing.T) {
 	upstream := kafka43()
 	for key, v := range map[int16]versions{9999: {2, 3}, 3: {14, 15}} {
 		k := kmsg.NewApiVersionsResponseApiKey()
@@ -147,7 +147,7 @@ func TestKeysToComePassAndAKeyWeCannotRewriteIsHidden(t *testing.T) {
 }
 
 // Every version that is shown must be one that the proxy lets pass.
-func TestWhatIsShownIsServed(t *testing.T) {
+func TestAdvertisedVersionsAreServed(t *testing.T) {
 	for _, k := range []versionInfo{{upstream: kafka43(), topicIDs: true, consumers: true}, {upstream: kafka28()}, {}} {
 		for _, a := range asked(t, 4, k).ApiKeys {
 			for v := a.MinVersion; v <= a.MaxVersion; v++ {
@@ -160,7 +160,7 @@ func TestWhatIsShownIsServed(t *testing.T) {
 }
 
 // oracle: wire-unsupported-versions.
-func TestVersionsThatKafkaClosesTheConnectionForAreNotServed(t *testing.T) {
+func TestUnknownVersionsAreNotServed(t *testing.T) {
 	for _, c := range []struct{ key, version int16 }{
 		{11, 10}, {14, 6}, {12, 5}, {13, 6}, {8, 0}, {8, 11}, {9, 0}, {9, 11}, {10, 7}, {15, 7}, {16, 6}, {42, 4}, {47, 1},
 		{3, 14}, {0, 14}, {60, 3}, {1, 16}, {25, 5}, {28, 7}, {68, 2}, {69, 2}, {76, 0}, {76, 2}, {78, 3}, {79, 3}, {88, 2},
@@ -223,7 +223,7 @@ func TestFeaturesThatAreNotServedAreHidden(t *testing.T) {
 	}
 }
 
-func TestFeaturesAreTheUpstreamsWhileTheConsumerProtocolIsServed(t *testing.T) {
+func TestFeaturesMatchUpstreamIfConsumerProtocolIsServed(t *testing.T) {
 	for _, upstream := range []*kmsg.ApiVersionsResponse{kafka43(), kafka28()} {
 		resp := asked(t, 4, versionInfo{upstream: upstream, topicIDs: true, consumers: true})
 		if !reflect.DeepEqual(resp.SupportedFeatures, upstream.SupportedFeatures) || !reflect.DeepEqual(resp.FinalizedFeatures, upstream.FinalizedFeatures) {
@@ -233,7 +233,7 @@ func TestFeaturesAreTheUpstreamsWhileTheConsumerProtocolIsServed(t *testing.T) {
 }
 
 // librdkafka waits for ever for a heartbeat that is not shown. Its admin client does without ConsumerGroupDescribe.
-func TestLibrdkafkaIsShownTheHeartbeatThatItIsRefused(t *testing.T) {
+func TestRejectedHeartbeatIsAdvertisedToLibrdkafka(t *testing.T) {
 	for name, want := range map[string]bool{
 		"librdkafka": true, "confluent-kafka-python": true, "confluent-kafka-go": true, "rust-rdkafka": true, "apache-kafka-java": false, "kgo": false,
 	} {
@@ -251,7 +251,7 @@ func TestLibrdkafkaIsShownTheHeartbeatThatItIsRefused(t *testing.T) {
 	}
 }
 
-func TestUpstreamsAnswerIsNotChanged(t *testing.T) {
+func TestUpstreamVersionsAreNotModified(t *testing.T) {
 	upstream := kafka43()
 	before := upstream.AppendTo(nil)
 	for version := range int16(6) {
@@ -281,7 +281,7 @@ func TestUnknownApiVersionsVersionIsAnsweredInVersion0(t *testing.T) {
 	}
 }
 
-func TestClientsNamesAreCheckedAsKafkaDoes(t *testing.T) {
+func TestClientSoftwareNameValidationMatchesKafka(t *testing.T) {
 	for name, valid := range map[string]bool{
 		"apache-kafka-java": true, "x": true, "1": true, "a.b": true, "": false, "-x": false, "x-": false, "x y": false,
 		"ü": false, "x\n": false, ".": false, "a_b": false,
@@ -307,7 +307,7 @@ func TestClientsNamesAreCheckedAsKafkaDoes(t *testing.T) {
 }
 
 // KIP-1242.
-func TestMisroutedConnectionsAreFound(t *testing.T) {
+func TestMisroutedConnectionsAreDetected(t *testing.T) {
 	here := versionInfo{clusterID: "here", nodeID: 2}
 	for _, c := range []struct {
 		what    string

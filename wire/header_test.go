@@ -100,7 +100,7 @@ func TestHeaderOf(t *testing.T) {
 	}
 }
 
-func TestProduceAcksAreReadFromTheBeginning(t *testing.T) {
+func TestProduceAcksAreReadFromAPrefix(t *testing.T) {
 	long := string(make([]byte, 300))
 	for _, transactional := range []*string{nil, new(string), kmsg.StringPtr("tx"), &long} {
 		for _, acks := range []int16{0, 1, -1} {
@@ -128,7 +128,7 @@ func TestProduceAcksAreReadFromTheBeginning(t *testing.T) {
 	}
 }
 
-func TestGroupRequestsThatKafkaDoesNotReadAreRefused(t *testing.T) {
+func TestMalformedGroupRequestsAreRejected(t *testing.T) {
 	for _, c := range []struct {
 		what         string
 		key, version int16
@@ -256,7 +256,7 @@ func TestClaimedLengthsDoNotAllocate(t *testing.T) {
 	}
 }
 
-func TestMoreElementsThanAnybodyNeedsAreRefused(t *testing.T) {
+func TestTooManyArrayElementsAreRejected(t *testing.T) {
 	describe := kmsg.NewPtrDescribeGroupsRequest()
 	describe.Groups = make([]string, 1<<19)
 	for _, c := range []struct {
@@ -303,7 +303,7 @@ func full(v reflect.Value) {
 
 // What is decoded is walked over before, field by field: to the last byte of every version, or else a client could have
 // kmsg read what was not looked at.
-func TestWholeRequestsAreWalkedOver(t *testing.T) {
+func TestSchemasCoverWholeRequests(t *testing.T) {
 	for _, key := range wire.Decoded() {
 		for version := int16(0); version <= kmsg.RequestForKey(key).MaxVersion(); version++ {
 			want := kmsg.RequestForKey(key)
@@ -331,7 +331,7 @@ func TestWholeRequestsAreWalkedOver(t *testing.T) {
 }
 
 // Five bytes can claim four thousand million tags, and kmsg counts them all. The fuzz target for acks found that.
-func TestClaimedTagsAreNotCounted(t *testing.T) {
+func TestBogusTagCountFailsFast(t *testing.T) {
 	began := time.Now()
 	for key := int16(0); key <= kmsg.MaxKey; key++ {
 		req := kmsg.RequestForKey(key)
@@ -451,7 +451,7 @@ func FuzzDecodeRequest(f *testing.F) {
 	})
 }
 
-func TestWaitsAreReadFromTheBeginning(t *testing.T) {
+func TestWaitsAreReadFromAPrefix(t *testing.T) {
 	for version := int16(4); version <= 17; version++ {
 		req := kmsg.NewPtrFetchRequest()
 		req.Version, req.MaxWaitMillis = version, 500

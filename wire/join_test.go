@@ -28,7 +28,7 @@ func listedTopics(version int16, names ...string) *kmsg.MetadataResponse {
 	return resp
 }
 
-func TestAJoinedFetchEqualsOneWithAllTopics(t *testing.T) {
+func TestMergedFetchEqualsOneWithAllTopics(t *testing.T) {
 	for version := range int16(16) {
 		for _, n := range []int{0, 1, 126} { // with 127 the count needs another byte
 			names := slices.Repeat([]string{"theirs"}, n)
@@ -42,7 +42,7 @@ func TestAJoinedFetchEqualsOneWithAllTopics(t *testing.T) {
 	}
 }
 
-func TestJoinedMetadataEqualsOneWithAllTopics(t *testing.T) {
+func TestMergedMetadataEqualsOneWithAllTopics(t *testing.T) {
 	for version := range int16(14) {
 		upstreamTopics := AppendResponseFrame(nil, 7, listedTopics(version, "a", "hidden", "b"))
 		got, err := MergeMetadata(upstreamTopics, listedTopics(version, "ours"), func(t ListedTopic) bool { return t.Name != "hidden" && t.Partitions == 2 })
@@ -53,7 +53,7 @@ func TestJoinedMetadataEqualsOneWithAllTopics(t *testing.T) {
 }
 
 // kmsg would count to four thousand million.
-func TestTagsClaimedWithinATagAreRefused(t *testing.T) {
+func TestBogusNestedTagCountIsRejected(t *testing.T) {
 	req := kmsg.NewPtrFetchRequest()
 	req.Version = 15
 	req.UnknownTags.Set(1, append(make([]byte, 12), 0xff, 0xff, 0xff, 0xff, 0x0f))

@@ -34,7 +34,7 @@ var messages = []struct {
 }
 
 // The bytes are those of docs/internals/formats.md.
-func TestPeerMessagesHaveTheirFormat(t *testing.T) {
+func TestPeerMessageEncoding(t *testing.T) {
 	for _, m := range messages {
 		got := wire.AppendPeer([]byte{1}, &m.PeerMessage)
 		if hex.EncodeToString(got[1:]) != m.hex {
@@ -71,7 +71,7 @@ func TestPeerMessagesAreReadWhole(t *testing.T) {
 	}
 }
 
-func TestPeerStringsAreCut(t *testing.T) {
+func TestPeerStringsAreTruncated(t *testing.T) {
 	m := wire.PeerMessage{Kind: wire.PeerOpen, Stream: 1, Host: strings.Repeat("h", 70_000)}
 	read, err := wire.ParsePeer(wire.AppendPeer(nil, &m)[4:])
 	if err != nil || len(read.Host) != 65_535 {

@@ -219,7 +219,7 @@ func eachRewritten(t *testing.T, fn func(key, version int16, frame []byte)) {
 	}
 }
 
-func TestAddressesBecomeOursAndNothingElseChanges(t *testing.T) {
+func TestRewriteChangesOnlyAddresses(t *testing.T) {
 	eachRewritten(t, func(key, version int16, frame []byte) {
 		kept := bytes.Clone(frame)
 		got, err := wire.RewriteResponse(key, version, frame, ours)
@@ -238,7 +238,7 @@ func TestAddressesBecomeOursAndNothingElseChanges(t *testing.T) {
 	})
 }
 
-func TestSameAddressesGiveTheSameBytes(t *testing.T) {
+func TestIdentityRewritePreservesBytes(t *testing.T) {
 	eachRewritten(t, func(key, version int16, frame []byte) {
 		endpoints, err := wire.Endpoints(key, version, frame)
 		if err != nil {
@@ -265,7 +265,7 @@ func TestUnknownNodeIsNeverRelayed(t *testing.T) {
 	})
 }
 
-func TestTruncatedRepliesAreErrors(t *testing.T) {
+func TestTruncatedResponsesAreErrors(t *testing.T) {
 	eachRewritten(t, func(key, version int16, frame []byte) {
 		whole, err := wire.Endpoints(key, version, frame)
 		if err != nil {
@@ -280,7 +280,7 @@ func TestTruncatedRepliesAreErrors(t *testing.T) {
 	})
 }
 
-func TestEndpointsAreTheUpstreamsOwn(t *testing.T) {
+func TestEndpointsReturnsUpstreamAddresses(t *testing.T) {
 	resp := replies(3)[0]
 	got, err := wire.Endpoints(3, 13, response(resp, 13))
 	if err != nil || len(got) != 3 {
@@ -300,7 +300,7 @@ func TestControllersAreNotBrokers(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotKnownIsNotRewritten(t *testing.T) {
+func TestUnknownKeysAndVersionsAreNotRewritten(t *testing.T) {
 	for key, version := range map[int16]int16{0: 14, 3: 14, 10: 7, 60: 3, 78: 3, 79: 3, 1: 12, 9999: 0} {
 		if _, err := wire.RewriteResponse(key, version, make([]byte, 100), ours); !errors.Is(err, wire.ErrVersion) {
 			t.Errorf("api key %d, version %d: %v", key, version, err)

@@ -34,7 +34,7 @@ func skimmed(version int16, frame []byte, window int) ([]byte, error) {
 }
 
 // A reply whose records pass unread loses the addresses of the new leaders and nothing else, in the room that it has.
-func TestLeadersAreHiddenAtTheEndOfAReplyThatPasses(t *testing.T) {
+func TestLeadersAreHiddenInStreamedResponse(t *testing.T) {
 	var frames [][]byte
 	for _, resp := range replies(78) {
 		frames = append(frames, response(resp, 2), response(resp, 1))

@@ -117,7 +117,7 @@ func TestResponseSizeIsThatOfTheFrame(t *testing.T) {
 	}
 }
 
-func TestOtherProtocolsAreNamed(t *testing.T) {
+func TestSniffRecognizesOtherProtocols(t *testing.T) {
 	for first, want := range map[string]string{
 		"\x16\x03\x01\x02":   "TLS",
 		"\x16\x03\x03\x00":   "TLS",
