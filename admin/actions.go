@@ -14,8 +14,8 @@ import (
 // fetch a URL can seldom make it send a header too. Web pages of other origins are also refused.
 const AskedHeader = "Offset-Sidecar"
 
-// farewellTimeout is for a client that waits for the end to take the answer.
-const farewellTimeout = time.Second
+// shutdownResponseTimeout is for a client that waits for the end to take the answer.
+const shutdownResponseTimeout = time.Second
 
 // LongestTrace is the longest time for which a group is traced.
 const LongestTrace = 24 * time.Hour
@@ -32,9 +32,9 @@ type Actions struct {
 	Quit bool
 }
 
-func (s *Server) actionPages(mux *http.ServeMux) {
+func (s *Server) registerActions(mux *http.ServeMux) {
 	do := s.probe.Actions
-	mux.Handle("POST /handover", s.asked(func(w http.ResponseWriter, r *http.Request) {
+	mux.Handle("POST /handover", s.requireActionHeader(func(w http.ResponseWriter, r *http.Request) {
 		text, err := do.Handover(r.Context())
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -42,8 +42,8 @@ func (s *Server) actionPages(mux *http.ServeMux) {
 		}
 		_, _ = io.WriteString(w, text+"\n")
 	}))
-	mux.Handle("POST /shutdown", s.asked(s.shutdown))
-	mux.Handle("POST /trace", s.asked(func(w http.ResponseWriter, r *http.Request) {
+	mux.Handle("POST /shutdown", s.requireActionHeader(s.shutdown))
+	mux.Handle("POST /trace", s.requireActionHeader(func(w http.ResponseWriter, r *http.Request) {
 		group := r.FormValue("group")
 		d, err := time.ParseDuration(r.FormValue("for"))
 		if !r.Form.Has("group") || err != nil || d <= 0 {
@@ -62,26 +62,26 @@ func (s *Server) actionPages(mux *http.ServeMux) {
 			http.Error(w, "the sidecar was not started with --quitquitquit", http.StatusForbidden)
 			return
 		}
-		s.note(r)
+		s.logAction(r)
 		do.Shutdown()
 		_, _ = io.WriteString(w, "the sidecar ends when its clients have gone\n")
 	})
 }
 
-// asked admits a request that has the header, and logs it.
-func (s *Server) asked(act http.HandlerFunc) http.Handler {
+// requireActionHeader admits a request that has the header, and logs it.
+func (s *Server) requireActionHeader(act http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get(AskedHeader) == "" {
 			http.Error(w, "a request that changes something needs the header "+AskedHeader+", with any value", http.StatusForbidden)
 			return
 		}
-		s.note(r)
+		s.logAction(r)
 		act(w, r)
 	})
 }
 
-// note logs who has requested what.
-func (s *Server) note(r *http.Request) {
+// logAction logs who has requested what.
+func (s *Server) logAction(r *http.Request) {
 	s.logger.Info("asked at --admin", "request", r.Method+" "+r.URL.Path, "from", r.RemoteAddr, "by", r.UserAgent())
 }
 
@@ -93,7 +93,7 @@ func (s *Server) shutdown(w http.ResponseWriter, _ *http.Request) {
 		return
 	}
 	s.mu.Lock()
-	s.waiting = append(s.waiting, conn)
+	s.shutdownWaiters = append(s.shutdownWaiters, conn)
 	s.mu.Unlock()
 	s.probe.Actions.Shutdown()
 }
@@ -102,16 +102,16 @@ func (s *Server) shutdown(w http.ResponseWriter, _ *http.Request) {
 func (s *Server) Farewell(failed error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, conn := range s.waiting {
-		sayFarewell(conn, failed)
+	for _, conn := range s.shutdownWaiters {
+		writeShutdownResponse(conn, failed)
 	}
-	s.waiting = nil
+	s.shutdownWaiters = nil
 }
 
-func sayFarewell(conn net.Conn, failed error) {
+func writeShutdownResponse(conn net.Conn, failed error) {
 	answer := http.Response{StatusCode: http.StatusOK, ProtoMajor: 1, ProtoMinor: 1, Close: true, ContentLength: -1, Body: io.NopCloser(strings.NewReader("stopped\n"))}
 	if failed != nil {
 		answer.StatusCode, answer.Body = http.StatusInternalServerError, io.NopCloser(strings.NewReader(failed.Error()+"\n"))
 	}
-	_ = errors.Join(conn.SetDeadline(time.Now().Add(farewellTimeout)), answer.Write(conn), conn.Close()) // whoever has gone is not waiting
+	_ = errors.Join(conn.SetDeadline(time.Now().Add(shutdownResponseTimeout)), answer.Write(conn), conn.Close()) // whoever has gone is not waiting
 }

@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-// viewTimeout is how long a running sidecar may take to answer a verb that looks at it.
-const viewTimeout = 10 * time.Second
+// fetchTimeout is how long a running sidecar may take to answer a verb that looks at it.
+const fetchTimeout = 10 * time.Second
 
-// maxViewBytes of an answer; one sidecar of a cluster takes some 400.
-const maxViewBytes = 64 << 20
+// maxResponseBytes of an answer; one sidecar of a cluster takes some 400.
+const maxResponseBytes = 64 << 20
 
 // Fetch gives a page of a running sidecar.
 func Fetch(url string) ([]byte, error) {
-	client := http.Client{Timeout: viewTimeout, Transport: Direct}
+	client := http.Client{Timeout: fetchTimeout, Transport: Direct}
 	resp, err := client.Get(url)
 	if err != nil {
 		return nil, err
@@ -60,7 +60,7 @@ func (e *StatusError) NoSuchRoute() bool {
 // ReadAnswer reads and closes a response body. A status other than 200 is a *StatusError.
 func ReadAnswer(resp *http.Response) ([]byte, error) {
 	defer func() { _ = resp.Body.Close() }()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxViewBytes))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if err == nil && resp.StatusCode != http.StatusOK {
 		text, _, _ := strings.Cut(string(body), "\n")
 		err = &StatusError{Code: resp.StatusCode, Text: text}

@@ -127,7 +127,7 @@ func events(t *testing.T, conn net.Conn) <-chan string {
 
 func TestADashboardIsToldOfChangesAndCostsNothingWithoutViewers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := pipes{accepted: make(chan net.Conn), closed: make(chan struct{})}
+		l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
 		var looks atomic.Int64
 		var worse atomic.Bool
 		probe := healthy()
@@ -164,7 +164,7 @@ func TestADashboardIsToldOfChangesAndCostsNothingWithoutViewers(t *testing.T) {
 				t.Errorf("%s, too", <-told)
 			}
 		}
-		first, second := l.ask(t, "/live"), l.ask(t, "/live")
+		first, second := l.request(t, "/live"), l.request(t, "/live")
 		defer second.Close()
 		one, other := events(t, first), events(t, second)
 		expect(one, `sidecars: "well"`, `groups: {`)
@@ -193,7 +193,7 @@ func TestADashboardIsToldOfChangesAndCostsNothingWithoutViewers(t *testing.T) {
 
 func TestWhatAPageWillShowIsLookedAtWhileTheBrowserReadsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := pipes{accepted: make(chan net.Conn), closed: make(chan struct{})}
+		l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
 		var looks atomic.Int64
 		probe := healthy()
 		probe.Glance = func() any { return "well" }
@@ -204,7 +204,7 @@ func TestWhatAPageWillShowIsLookedAtWhileTheBrowserReadsIt(t *testing.T) {
 		}
 		s := admin.Serve(nil, l, probe, slog.New(slog.DiscardHandler))
 		defer s.Close()
-		page := l.ask(t, "/", "Accept: text/html")
+		page := l.request(t, "/", "Accept: text/html")
 		resp, err := http.ReadResponse(bufio.NewReader(page), nil)
 		if err != nil {
 			t.Fatal(err)
@@ -212,7 +212,7 @@ func TestWhatAPageWillShowIsLookedAtWhileTheBrowserReadsIt(t *testing.T) {
 		_, _ = io.Copy(io.Discard, resp.Body)
 		page.Close()
 		time.Sleep(200 * time.Millisecond)
-		began, live := time.Now(), l.ask(t, "/live")
+		began, live := time.Now(), l.request(t, "/live")
 		told := events(t, live)
 		<-told
 		if got := <-told; !strings.HasPrefix(got, "groups: ") || time.Since(began) > 0 || looks.Load() != 1 {
@@ -241,10 +241,10 @@ func TestOfManyGroupsTheWorstAreToldFirst(t *testing.T) {
 		}
 		return all, nil
 	}
-	l := pipes{accepted: make(chan net.Conn), closed: make(chan struct{})}
+	l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
 	s := admin.Serve(nil, l, probe, slog.New(slog.DiscardHandler))
 	defer s.Close()
-	conn := l.ask(t, "/live")
+	conn := l.request(t, "/live")
 	defer conn.Close()
 	told := events(t, conn)
 	<-told
@@ -267,19 +267,19 @@ func TestOfManyGroupsTheWorstAreToldFirst(t *testing.T) {
 
 func TestDashboardsAreLimitedAndEndWithTheSidecar(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := pipes{accepted: make(chan net.Conn), closed: make(chan struct{})}
+		l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
 		probe := healthy()
 		probe.Glance = func() any { return "well" }
 		probe.Groups = func(context.Context) (*coordinator.Reports, error) { return &coordinator.Reports{}, nil }
 		s := admin.Serve(nil, l, probe, slog.New(slog.DiscardHandler))
 		var all []<-chan string
 		for range admin.MaxViewers {
-			conn := l.ask(t, "/live")
+			conn := l.request(t, "/live")
 			defer conn.Close()
 			all = append(all, events(t, conn))
 			synctest.Wait()
 		}
-		late := l.ask(t, "/live")
+		late := l.request(t, "/live")
 		defer late.Close()
 		if got := <-events(t, late); got != "full: 1" {
 			t.Errorf("%s", got)

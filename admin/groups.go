@@ -29,27 +29,27 @@ func (s *Server) listGroups(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), groupsTimeout)
 	defer cancel()
 	all, err := s.probe.Groups(ctx)
-	s.show(w, r, all, err, func(w io.Writer) { _ = WriteGroups(w, all) })
+	s.respond(w, r, all, err, func(w io.Writer) { _ = WriteGroups(w, all) })
 }
 
 // showGroup is GET /groups/G. A name that is no path may be given as ?group=.
 func (s *Server) showGroup(w http.ResponseWriter, r *http.Request) {
-	id, ok := named(w, r)
+	id, ok := groupParam(w, r)
 	if !ok {
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), groupsTimeout)
 	defer cancel()
 	report, err := s.probe.Group(ctx, id)
-	s.show(w, r, report, err, func(w io.Writer) {
+	s.respond(w, r, report, err, func(w io.Writer) {
 		WriteExplanation(w, report)
 		fmt.Fprintln(w)
 		_ = WriteGroup(w, report)
 	})
 }
 
-// named returns the requested group.
-func named(w http.ResponseWriter, r *http.Request) (id string, ok bool) {
+// groupParam returns the requested group.
+func groupParam(w http.ResponseWriter, r *http.Request) (id string, ok bool) {
 	if id = cmp.Or(r.PathValue("group"), r.URL.Query().Get("group")); id == "" && !r.URL.Query().Has("group") { // a group may be called ""
 		http.Error(w, "name a group, as in /groups/orders", http.StatusBadRequest)
 		return "", false
@@ -57,15 +57,15 @@ func named(w http.ResponseWriter, r *http.Request) (id string, ok bool) {
 	return id, true
 }
 
-// show writes text, or JSON if requested.
-func (s *Server) show(w http.ResponseWriter, r *http.Request, value any, err error, text func(io.Writer)) {
+// respond writes text, or JSON if requested.
+func (s *Server) respond(w http.ResponseWriter, r *http.Request, value any, err error, text func(io.Writer)) {
 	switch {
 	case errors.Is(err, ErrNoGroup):
 		http.Error(w, phrase.Escape(err.Error()), http.StatusNotFound)
 	case err != nil:
 		http.Error(w, phrase.Escape(err.Error()), http.StatusServiceUnavailable)
 	case r.URL.Query().Get("format") == "json" || strings.Contains(r.Header.Get("Accept"), "application/json"):
-		write(w, http.StatusOK, value)
+		writeJSON(w, http.StatusOK, value)
 	default:
 		var page bytes.Buffer
 		text(&page)
@@ -75,16 +75,16 @@ func (s *Server) show(w http.ResponseWriter, r *http.Request, value any, err err
 	}
 }
 
-// widest is how many characters of a group's name a table shows: one long name would widen all rows.
-const widest = 80
+// maxNameWidth is how many characters of a group's name a table shows: one long name would widen all rows.
+const maxNameWidth = 80
 
-// short keeps the beginning and the end of a long name, which distinguish it. An empty one is made visible.
-func short(name string) string {
+// abbreviate keeps the beginning and the end of a long name, which distinguish it. An empty one is made visible.
+func abbreviate(name string) string {
 	if name == "" {
 		return `""`
 	}
-	if all := []rune(name); len(all) > widest {
-		return string(all[:widest/2]) + "…" + string(all[len(all)-widest/2:])
+	if all := []rune(name); len(all) > maxNameWidth {
+		return string(all[:maxNameWidth/2]) + "…" + string(all[len(all)-maxNameWidth/2:])
 	}
 	return name
 }
@@ -118,7 +118,7 @@ func WriteGroups(w io.Writer, all *coordinator.Reports) error {
 			state += "/consumer"
 		}
 		members, partitions := int64(g.Members), int64(g.Offsets)
-		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", short(g.Group), state, cmp.Or(g.Status, "-"), known(&members), known(&partitions), known(g.Lag), seconds(g.Behind), place(g.Home, g.Reason), Clock(g.LastRebalance))
+		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", abbreviate(g.Group), state, cmp.Or(g.Status, "-"), formatOptional(&members), formatOptional(&partitions), formatOptional(g.Lag), formatSeconds(g.Behind), formatOwner(g.Home, g.Reason), Clock(g.LastRebalance))
 		if g.Refused != nil {
 			phrase.Fprintf(t, "\t%s", g.Refused.Briefly())
 		}
@@ -167,7 +167,7 @@ func WriteExplanation(w io.Writer, r *coordinator.Report) {
 	}
 	var rebalances []string
 	for _, b := range r.Rebalances {
-		text := fmt.Sprintf("%s  %s %d", Clock(b.Ended), generationIn(b.Type), b.Generation)
+		text := fmt.Sprintf("%s  %s %d", Clock(b.Ended), generationLabel(b.Type), b.Generation)
 		switch b.Outcome {
 		case group.Emptied:
 			text += ", without members"
@@ -184,16 +184,16 @@ func WriteExplanation(w io.Writer, r *coordinator.Report) {
 	}
 }
 
-// generationIn is Kafka's word for it in a group of that type.
-func generationIn(groupType string) string {
+// generationLabel is Kafka's word for it in a group of that type.
+func generationLabel(groupType string) string {
 	if groupType == group.ConsumerType {
 		return "epoch"
 	}
 	return "generation"
 }
 
-// consumerMembers names the type of a group with the consumer protocol, and says how far its upgrade has come.
-func consumerMembers(all []group.MemberLook) string {
+// describeConsumerType names the type of a group with the consumer protocol, and says how far its upgrade has come.
+func describeConsumerType(all []group.MemberLook) string {
 	text, classic := "consumer (KIP-848)", 0
 	for i := range all {
 		if all[i].Type == group.ClassicType {
@@ -219,10 +219,10 @@ func WriteGroup(w io.Writer, r *coordinator.Report) error {
 	if !r.StatusSince.IsZero() {
 		status += " since " + Clock(r.StatusSince)
 	}
-	phrase.Fprintf(w, "group       %s\nstatus      %s\nstate       %s\n%-11s %d\nprotocol    %s\nhome        %s\n", phrase.Group(r.Group), status, state, generationIn(r.Type), r.Generation,
-		cmp.Or(strings.TrimSpace(r.ProtocolType+" "+r.Protocol), "none"), place(r.Home, r.Reason))
+	phrase.Fprintf(w, "group       %s\nstatus      %s\nstate       %s\n%-11s %d\nprotocol    %s\nhome        %s\n", phrase.Group(r.Group), status, state, generationLabel(r.Type), r.Generation,
+		cmp.Or(strings.TrimSpace(r.ProtocolType+" "+r.Protocol), "none"), formatOwner(r.Home, r.Reason))
 	if r.Type == group.ConsumerType {
-		phrase.Fprintf(w, "type        %s\n", consumerMembers(r.Members))
+		phrase.Fprintf(w, "type        %s\n", describeConsumerType(r.Members))
 	}
 	if len(r.MissingTopics) > 0 {
 		phrase.Fprintf(w, "no topic    %s\n", strings.Join(r.MissingTopics, ", "))
@@ -249,28 +249,28 @@ func WriteGroup(w io.Writer, r *coordinator.Report) error {
 		fmt.Fprintln(t, "\nTOPIC\tPARTITION\tOFFSET\tEND\tLAG\tBEHIND\tCOMMITTED\tMEMBER\tSTATUS")
 	}
 	for _, o := range r.Offsets {
-		phrase.Fprintf(t, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", o.Topic, o.Partition, known(&o.Offset), known(o.End), known(o.Lag), seconds(o.Behind), Clock(o.Committed),
+		phrase.Fprintf(t, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", o.Topic, o.Partition, formatOptional(&o.Offset), formatOptional(o.End), formatOptional(o.Lag), formatSeconds(o.Behind), Clock(o.Committed),
 			cmp.Or(owners[fmt.Sprintf("%s/%d", o.Topic, o.Partition)], "-"), cmp.Or(o.Status, "-"))
 	}
 	return t.Flush()
 }
 
-// place is where a group is coordinated, and why there.
-func place(home, reason string) string {
+// formatOwner is where a group is coordinated, and why there.
+func formatOwner(home, reason string) string {
 	if reason == "" {
 		return home
 	}
 	return home + " (" + reason + ")"
 }
 
-func seconds(n *float64) string {
+func formatSeconds(n *float64) string {
 	if n == nil {
 		return "-"
 	}
 	return time.Duration(*n * float64(time.Second)).Round(time.Second).String()
 }
 
-func known(n *int64) string {
+func formatOptional(n *int64) string {
 	if n == nil || *n < 0 {
 		return "-"
 	}

@@ -24,7 +24,7 @@ const (
 	headerTimeout   = 5 * time.Second  // to send one
 	aliveTimeout    = 2 * time.Second  // for the process to answer itself
 	idleTimeout     = 60 * time.Second // of a kept-alive connection
-	takeTimeout     = 30 * time.Second // for a scraper or a probe to take its answer
+	writeTimeout    = 30 * time.Second // for a scraper or a probe to take its answer
 	shutdownTimeout = time.Second      // for pending answers when closed
 )
 
@@ -75,30 +75,30 @@ type Server struct {
 	alive  chan struct{} // holds a token while an alive check runs
 
 	viewers chan struct{}   // holds a token for each dashboard
-	sights  []*sight        // that they see
-	open    context.Context // until Close
+	feeds   []*feed         // that they see
+	ctx     context.Context // until Close
 
-	mu      sync.Mutex
-	waiting []net.Conn // of clients that wait for the end
+	mu              sync.Mutex
+	shutdownWaiters []net.Conn // of clients that wait for the end
 }
 
 // Serve starts serving health on one listener and the admin pages on the other; either may be nil.
 func Serve(health, admin net.Listener, probe Probe, logger *slog.Logger) *Server {
 	s := &Server{probe: probe, logger: logger, alive: make(chan struct{}, 1), viewers: make(chan struct{}, MaxViewers)}
 	if health != nil {
-		s.health = newServer(s.healthPages())
-		s.health.WriteTimeout = takeTimeout // the other server has pages that take longer on purpose
+		s.health = newServer(s.healthHandler())
+		s.health.WriteTimeout = writeTimeout // the other server has pages that take longer on purpose
 		go s.serve(s.health, health)
 	}
 	if admin != nil {
-		s.sights = []*sight{
-			{event: "sidecars", ask: func(context.Context) (any, error) { return probe.Glance(), nil }},
-			{event: "groups", ask: func(ctx context.Context) (any, error) { return probe.Groups(ctx) }},
+		s.feeds = []*feed{
+			{event: "sidecars", load: func(context.Context) (any, error) { return probe.Glance(), nil }},
+			{event: "groups", load: func(ctx context.Context) (any, error) { return probe.Groups(ctx) }},
 		}
-		s.admin = newServer(onlyLoopback(http.NewCrossOriginProtection().Handler(s.adminPages())))
-		var shut func()
-		s.open, shut = context.WithCancel(context.Background())
-		s.admin.RegisterOnShutdown(shut) // which waits for the dashboards' streams
+		s.admin = newServer(onlyLoopback(http.NewCrossOriginProtection().Handler(s.adminHandler())))
+		var cancel func()
+		s.ctx, cancel = context.WithCancel(context.Background())
+		s.admin.RegisterOnShutdown(cancel) // which waits for the dashboards' streams
 		go s.serve(s.admin, admin)
 	}
 	return s
@@ -113,7 +113,7 @@ func newServer(pages http.Handler) *http.Server {
 
 // serve runs one server until Close.
 func (s *Server) serve(server *http.Server, l net.Listener) {
-	if err := server.Serve(&limited{Listener: l, free: make(chan struct{}, MaxConnections)}); !errors.Is(err, http.ErrServerClosed) {
+	if err := server.Serve(&limitListener{Listener: l, slots: make(chan struct{}, MaxConnections)}); !errors.Is(err, http.ErrServerClosed) {
 		s.logger.Error("HTTP server ended", "addr", l.Addr().String(), "err", err)
 	}
 }
@@ -129,31 +129,31 @@ func (s *Server) Close() {
 	}
 }
 
-func (s *Server) healthPages() http.Handler {
+func (s *Server) healthHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /startup", func(w http.ResponseWriter, _ *http.Request) { answer(w, s.probe.Started()) })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { answer(w, s.probe.Ready()) })
-	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { answer(w, []Check{s.checkAlive()}) })
+	mux.HandleFunc("GET /startup", func(w http.ResponseWriter, _ *http.Request) { writeChecks(w, s.probe.Started()) })
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { writeChecks(w, s.probe.Ready()) })
+	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { writeChecks(w, []Check{s.checkAlive()}) })
 	mux.Handle("GET /metrics", s.probe.Metrics)
 	mux.Handle("GET /{$}", index("/startup", "/readyz", "/livez", "/metrics"))
 	return mux
 }
 
-func (s *Server) adminPages() http.Handler {
+func (s *Server) adminHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { write(w, http.StatusOK, s.probe.Status()) })
-	mux.HandleFunc("GET /members", func(w http.ResponseWriter, _ *http.Request) { write(w, http.StatusOK, s.probe.Members()) })
+	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, s.probe.Status()) })
+	mux.HandleFunc("GET /members", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, s.probe.Members()) })
 	mux.HandleFunc("GET /groups", s.listGroups)
 	mux.HandleFunc("GET /groups/{group...}", s.showGroup)
 	mux.HandleFunc("GET /history/{group...}", s.showHistory)
-	mux.HandleFunc("GET /lag/{group...}", s.showTrail)
+	mux.HandleFunc("GET /lag/{group...}", s.showLagHistory)
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/cmdline", s.showCommandLine)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
-	s.dashboardPages(mux, index("/status", "/members", "/groups", "/groups/GROUP", "/history/GROUP", "/lag/GROUP", "/debug/pprof/"))
-	s.actionPages(mux)
+	s.registerDashboard(mux, index("/status", "/members", "/groups", "/groups/GROUP", "/history/GROUP", "/lag/GROUP", "/debug/pprof/"))
+	s.registerActions(mux)
 	return mux
 }
 
@@ -197,21 +197,21 @@ func (s *Server) checkAlive() Check {
 	return check
 }
 
-// answer writes the checks: 200 when all that decide pass, else 503.
-func answer(w http.ResponseWriter, checks []Check) {
+// writeChecks writes the checks: 200 when all that decide pass, else 503.
+func writeChecks(w http.ResponseWriter, checks []Check) {
 	status, code := "ok", http.StatusOK
 	for _, c := range checks {
 		if c.Decides && !c.OK {
 			status, code = "failing", http.StatusServiceUnavailable
 		}
 	}
-	write(w, code, struct {
+	writeJSON(w, code, struct {
 		Status string  `json:"status"`
 		Checks []Check `json:"checks"`
 	}{status, checks})
 }
 
-func write(w http.ResponseWriter, code int, value any) {
+func writeJSON(w http.ResponseWriter, code int, value any) {
 	body, err := json.MarshalIndent(value, "", "  ")
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)

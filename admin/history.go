@@ -13,12 +13,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
-// maxLines of a history are shown to humans.
-const maxLines = 1000
+// maxHistoryRows of a history are shown to humans.
+const maxHistoryRows = 1000
 
 // showHistory is GET /history/G, the newest commit first; ?topic=, ?partition= and ?since= (RFC 3339) choose among them.
 func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
-	id, ok := named(w, r)
+	id, ok := groupParam(w, r)
 	if !ok {
 		return
 	}
@@ -41,7 +41,7 @@ func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		past.Only(query.Get("topic"), int32(partition), since)
 	}
-	s.show(w, r, past, err, func(w io.Writer) { _ = WriteHistory(w, past) })
+	s.respond(w, r, past, err, func(w io.Writer) { _ = WriteHistory(w, past) })
 }
 
 // WriteHistory writes a table of what a group has committed.
@@ -52,17 +52,17 @@ func WriteHistory(w io.Writer, past *coordinator.CommitHistory) error {
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "COMMITTED\tTOPIC\tPARTITION\tOFFSET\tMETADATA")
-	for _, c := range past.Commits[:min(len(past.Commits), maxLines)] {
+	for _, c := range past.Commits[:min(len(past.Commits), maxHistoryRows)] {
 		offset, metadata := fmt.Sprint(c.Offset), ""
 		if c.Metadata != "" {
-			metadata = short(c.Metadata)
+			metadata = abbreviate(c.Metadata)
 		}
 		if c.Offset < 0 {
 			offset = "deleted"
 		}
 		phrase.Fprintf(t, "%s\t%s\t%d\t%s\t%s\n", Clock(c.At), c.Topic, c.Partition, offset, metadata)
 	}
-	if more := len(past.Commits) - maxLines + past.More; more > 0 && len(past.Commits) > maxLines {
+	if more := len(past.Commits) - maxHistoryRows + past.More; more > 0 && len(past.Commits) > maxHistoryRows {
 		phrase.Fprintf(t, "and %d more\n", more)
 	}
 	return t.Flush()

@@ -5,20 +5,20 @@ import (
 	"sync"
 )
 
-// limited accepts a connection only while fewer than cap(free) are open.
-type limited struct {
+// limitListener accepts a connection only while fewer than cap(free) are open.
+type limitListener struct {
 	net.Listener
-	free chan struct{}
+	slots chan struct{}
 }
 
-func (l *limited) Accept() (net.Conn, error) {
-	l.free <- struct{}{}
+func (l *limitListener) Accept() (net.Conn, error) {
+	l.slots <- struct{}{}
 	c, err := l.Listener.Accept()
 	if err != nil {
-		<-l.free
+		<-l.slots
 		return nil, err
 	}
-	return &limitedConn{Conn: c, release: sync.OnceFunc(func() { <-l.free })}, nil
+	return &limitedConn{Conn: c, release: sync.OnceFunc(func() { <-l.slots })}, nil
 }
 
 type limitedConn struct {

@@ -14,13 +14,13 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/admin"
 )
 
-// pipes is a listener whose connections are in memory: a writer waits until the other side has read.
-type pipes struct {
+// pipeListener is a listener whose connections are in memory: a writer waits until the other side has read.
+type pipeListener struct {
 	accepted chan net.Conn
 	closed   chan struct{}
 }
 
-func (p pipes) Accept() (net.Conn, error) {
+func (p pipeListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-p.accepted:
 		return c, nil
@@ -29,11 +29,11 @@ func (p pipes) Accept() (net.Conn, error) {
 	}
 }
 
-func (p pipes) Close() error   { close(p.closed); return nil }
-func (p pipes) Addr() net.Addr { return &net.TCPAddr{} }
+func (p pipeListener) Close() error   { close(p.closed); return nil }
+func (p pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// ask connects, which waits until the server takes one more connection, and sends a request.
-func (p pipes) ask(t *testing.T, path string, headers ...string) net.Conn {
+// request connects, which waits until the server takes one more connection, and sends a request.
+func (p pipeListener) request(t *testing.T, path string, headers ...string) net.Conn {
 	t.Helper()
 	client, server := net.Pipe()
 	p.accepted <- server
@@ -46,14 +46,14 @@ func (p pipes) ask(t *testing.T, path string, headers ...string) net.Conn {
 // A kubelet's probe finds room even if all connections are taken by scrapers that never read their answers.
 func TestScrapersThatHangAreCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := pipes{accepted: make(chan net.Conn), closed: make(chan struct{})}
+		l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
 		s := admin.Serve(l, nil, healthy(), slog.New(slog.DiscardHandler))
 		defer s.Close()
 		for range admin.MaxConnections {
-			defer l.ask(t, "/metrics").Close()
+			defer l.request(t, "/metrics").Close()
 		}
 		began := time.Now()
-		probe := l.ask(t, "/livez")
+		probe := l.request(t, "/livez")
 		defer probe.Close()
 		resp, err := http.ReadResponse(bufio.NewReader(probe), nil)
 		if err != nil {

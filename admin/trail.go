@@ -16,20 +16,20 @@ import (
 
 // Defaults of /lag/G.
 const (
-	trailSpan = time.Hour
-	trailStep = time.Minute
+	defaultLagRange = time.Hour
+	defaultLagStep  = time.Minute
 )
 
-// showTrail is GET /lag/G: ?since= and ?until= (RFC 3339) are its ends, ?step= is the interval.
-func (s *Server) showTrail(w http.ResponseWriter, r *http.Request) {
-	id, ok := named(w, r)
+// showLagHistory is GET /lag/G: ?since= and ?until= (RFC 3339) are its ends, ?step= is the interval.
+func (s *Server) showLagHistory(w http.ResponseWriter, r *http.Request) {
+	id, ok := groupParam(w, r)
 	if !ok {
 		return
 	}
 	query := r.URL.Query()
-	until, err := moment(query.Get("until"), time.Now())
-	since, err1 := moment(query.Get("since"), until.Add(-trailSpan))
-	step, err2 := time.ParseDuration(cmp.Or(query.Get("step"), trailStep.String()))
+	until, err := parseTimeParam(query.Get("until"), time.Now())
+	since, err1 := parseTimeParam(query.Get("since"), until.Add(-defaultLagRange))
+	step, err2 := time.ParseDuration(cmp.Or(query.Get("step"), defaultLagStep.String()))
 	if err = errors.Join(err, err1, err2); err == nil && !since.Before(until) {
 		err = errors.New("since must be before until")
 	}
@@ -39,23 +39,23 @@ func (s *Server) showTrail(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), groupsTimeout)
 	defer cancel()
-	trail, err := s.probe.Trail(ctx, id, since, until, step)
-	s.show(w, r, trail, err, func(w io.Writer) { writeTrail(w, trail) })
+	history, err := s.probe.Trail(ctx, id, since, until, step)
+	s.respond(w, r, history, err, func(w io.Writer) { writeLagHistory(w, history) })
 }
 
-func moment(text string, otherwise time.Time) (time.Time, error) {
+func parseTimeParam(text string, fallback time.Time) (time.Time, error) {
 	if text == "" {
-		return otherwise, nil
+		return fallback, nil
 	}
 	return time.Parse(time.RFC3339, text)
 }
 
-// writeTrail writes a table of a group's lag over time, the newest last.
-func writeTrail(w io.Writer, c *coordinator.Trail) {
+// writeLagHistory writes a table of a group's lag over time, the newest last.
+func writeLagHistory(w io.Writer, c *coordinator.Trail) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "AT\tLAG")
 	for i, at := range c.Moments {
-		phrase.Fprintf(t, "%s\t%s\n", Clock(at), known(c.Lag[i]))
+		phrase.Fprintf(t, "%s\t%s\n", Clock(at), formatOptional(c.Lag[i]))
 	}
 	_ = t.Flush()
 	if c.Trouble != "" {

@@ -15,72 +15,72 @@ const MomentHelp = "14:05 (the last one), yesterday 14:05, 2h30m ago, 2026-01-31
 
 // How a moment may be written with its zone, and by the clock here.
 var (
-	zoned = []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02 15:04:05Z07:00", "2006-01-02 15:04Z07:00"}
-	dated = []string{"2006-01-02T15:04:05", "2006-01-02T15:04", time.DateTime, "2006-01-02 15:04", "2006-01-02 3:04PM", "2006-01-02 3:04:05PM", time.DateOnly}
-	daily = []string{"15:04", time.TimeOnly, "3:04PM", "3:04:05PM"}
+	zonedLayouts     = []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02 15:04:05Z07:00", "2006-01-02 15:04Z07:00"}
+	localLayouts     = []string{"2006-01-02T15:04:05", "2006-01-02T15:04", time.DateTime, "2006-01-02 15:04", "2006-01-02 3:04PM", "2006-01-02 3:04:05PM", time.DateOnly}
+	timeOfDayLayouts = []string{"15:04", time.TimeOnly, "3:04PM", "3:04:05PM"}
 )
 
 var (
-	elapsed   = regexp.MustCompile(`(?i)^(?:now)? ?-? ?(.*?)(?: ago)?$`)
-	units     = regexp.MustCompile(`(?i)^(\d+) ?(d|days?|hours?|hrs?|min|minutes?|sec|seconds?)$`)
-	sinceUnix = regexp.MustCompile(`^@?(\d{10}(?:\d{3}){0,3})(?:\.\d+)?$`) // seconds to nanoseconds: so many digits have those of 2001 to 2286
-	utc       = regexp.MustCompile(`(:\d\d(?:[.,]\d+)?) ?(?:UTC|GMT|Z)$`)
-	farOff    = regexp.MustCompile(`(:\d\d(?:[.,]\d+)?) ?([+-]\d\d):?(\d\d)?$`)
-	zoneName  = regexp.MustCompile(`:\d\d(?:[.,]\d+)? ?([A-Z]{3,5})$`)
-	halfDay   = regexp.MustCompile(`(?i) ?([ap]m)$`)
-	dayMonth  = regexp.MustCompile(`^(\d{1,2})([./-])(\d{1,2})[./-](\d{4})(.*)$`)
+	relativeTime = regexp.MustCompile(`(?i)^(?:now)? ?-? ?(.*?)(?: ago)?$`)
+	unitDuration = regexp.MustCompile(`(?i)^(\d+) ?(d|days?|hours?|hrs?|min|minutes?|sec|seconds?)$`)
+	unixTime     = regexp.MustCompile(`^@?(\d{10}(?:\d{3}){0,3})(?:\.\d+)?$`) // seconds to nanoseconds: so many digits have those of 2001 to 2286
+	utcSuffix    = regexp.MustCompile(`(:\d\d(?:[.,]\d+)?) ?(?:UTC|GMT|Z)$`)
+	offsetSuffix = regexp.MustCompile(`(:\d\d(?:[.,]\d+)?) ?([+-]\d\d):?(\d\d)?$`)
+	zoneName     = regexp.MustCompile(`:\d\d(?:[.,]\d+)? ?([A-Z]{3,5})$`)
+	amPMSuffix   = regexp.MustCompile(`(?i) ?([ap]m)$`)
+	dayMonth     = regexp.MustCompile(`^(\d{1,2})([./-])(\d{1,2})[./-](\d{4})(.*)$`)
 )
 
 // ParseMoment reads a moment of the past: a time, or how long ago it was, with or without a minus or the word.
 func ParseMoment(text string, now time.Time) (time.Time, error) {
 	text = strings.Join(strings.Fields(text), " ")
-	if ago, ok := timeSpan(elapsed.FindStringSubmatch(text)[1]); ok {
+	if ago, ok := parseAgo(relativeTime.FindStringSubmatch(text)[1]); ok {
 		return ago(now), nil
 	}
-	if digits := sinceUnix.FindStringSubmatch(text); digits != nil {
+	if digits := unixTime.FindStringSubmatch(text); digits != nil {
 		n, err := strconv.ParseInt(digits[1]+strings.Repeat("0", 19-len(digits[1])), 10, 64)
-		return past(time.Unix(0, n).In(now.Location()), now, err)
+		return rejectFuture(time.Unix(0, n).In(now.Location()), now, err)
 	}
-	text, err := plainDate(text, now)
+	text, err := normalizeDate(text, now)
 	if err != nil {
 		return time.Time{}, err
 	}
 	at, found := time.Time{}, false
-	for _, layout := range zoned {
+	for _, layout := range zonedLayouts {
 		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
 			at, found = t, true
 		}
 	}
-	for _, layout := range dated {
+	for _, layout := range localLayouts {
 		if t, err := time.Parse(layout, text); err == nil {
-			at, found = shownAt(t, now.Location())[0], true // of two the first: what is read again does less harm than what is left out
+			at, found = resolveWallClock(t, now.Location())[0], true // of two the first: what is read again does less harm than what is left out
 		}
 	}
-	for _, layout := range daily {
+	for _, layout := range timeOfDayLayouts {
 		if t, err := time.Parse(layout, text); err == nil {
-			at, found = lastShown(t, now), true
+			at, found = lastOccurrence(t, now), true
 		}
 	}
 	if !found {
 		return at, fmt.Errorf("%q is no time: write %s", text, MomentHelp)
 	}
-	return past(at, now, nil)
+	return rejectFuture(at, now, nil)
 }
 
-// past refuses what is to come.
-func past(at, now time.Time, err error) (time.Time, error) {
+// rejectFuture refuses what is to come.
+func rejectFuture(at, now time.Time, err error) (time.Time, error) {
 	if err == nil && at.After(now) {
 		err = fmt.Errorf("%s has yet to come", at.Format(time.RFC3339))
 	}
 	return at, err
 }
 
-// timeSpan reads how long ago something was: as programs write it, and with the units of people. A day back is the same time of day.
-func timeSpan(text string) (ago func(time.Time) time.Time, ok bool) {
+// parseAgo reads how long ago something was: as programs write it, and with the units of people. A day back is the same time of day.
+func parseAgo(text string) (ago func(time.Time) time.Time, ok bool) {
 	if d, err := time.ParseDuration(text); err == nil && d >= 0 {
 		return func(now time.Time) time.Time { return now.Add(-d) }, true
 	}
-	parts := units.FindStringSubmatch(text)
+	parts := unitDuration.FindStringSubmatch(text)
 	if parts == nil {
 		return nil, false
 	}
@@ -94,8 +94,8 @@ func timeSpan(text string) (ago func(time.Time) time.Time, ok bool) {
 	}, err == nil && n < 1e6
 }
 
-// plainDate writes a date and a zone as the layouts have them. Where two could be meant it says both.
-func plainDate(text string, now time.Time) (string, error) {
+// normalizeDate writes a date and a zone as the layouts have them. Where two could be meant it says both.
+func normalizeDate(text string, now time.Time) (string, error) {
 	day, clock, _ := strings.Cut(text, " ")
 	if back, named := map[string]int{"today": 0, "yesterday": 1}[strings.ToLower(day)]; named {
 		if clock = strings.TrimPrefix(clock, "at "); clock == "" {
@@ -103,9 +103,9 @@ func plainDate(text string, now time.Time) (string, error) {
 		}
 		text = now.AddDate(0, 0, -back).Format(time.DateOnly) + " " + clock
 	}
-	text = utc.ReplaceAllString(strings.Replace(text, ", ", " ", 1), "$1+00:00")
-	text = halfDay.ReplaceAllStringFunc(text, func(half string) string { return strings.ToUpper(strings.TrimSpace(half)) })
-	if off := farOff.FindStringSubmatch(text); off != nil {
+	text = utcSuffix.ReplaceAllString(strings.Replace(text, ", ", " ", 1), "$1+00:00")
+	text = amPMSuffix.ReplaceAllStringFunc(text, func(half string) string { return strings.ToUpper(strings.TrimSpace(half)) })
+	if off := offsetSuffix.FindStringSubmatch(text); off != nil {
 		text = strings.TrimSuffix(text, off[0]) + off[1] + off[2] + ":" + cmp.Or(off[3], "00")
 	}
 	if zone := zoneName.FindStringSubmatch(text); zone != nil {
@@ -130,11 +130,11 @@ func plainDate(text string, now time.Time) (string, error) {
 	return "", fmt.Errorf("%s%s%s%s%s may be %s or %s: write it so", parts[1], parts[2], parts[3], parts[2], parts[4], dayFirst, monthFirst)
 }
 
-// lastShown gives the last moment at which the clock has shown a time of day.
-func lastShown(clock, now time.Time) time.Time {
+// lastOccurrence gives the last moment at which the clock has shown a time of day.
+func lastOccurrence(clock, now time.Time) time.Time {
 	for day := now.Day(); ; day-- {
 		date := time.Date(now.Year(), now.Month(), day, clock.Hour(), clock.Minute(), clock.Second(), 0, time.UTC)
-		for _, at := range slices.Backward(shownAt(date, now.Location())) {
+		for _, at := range slices.Backward(resolveWallClock(date, now.Location())) {
 			if !at.After(now) {
 				return at
 			}
@@ -142,25 +142,25 @@ func lastShown(clock, now time.Time) time.Time {
 	}
 }
 
-// shownAt gives the moments at which a clock in a zone shows what another shows in UTC: two, in order, where it was put back over
+// resolveWallClock gives the moments at which a clock in a zone shows what another shows in UTC: two, in order, where it was put back over
 // that. Where it was put forward over it there is none, and what is meant is the moment when that was done.
-func shownAt(shown time.Time, zone *time.Location) (moments []time.Time) {
+func resolveWallClock(wall time.Time, zone *time.Location) (instants []time.Time) {
 	const day = 24 * time.Hour // no zone is that far from UTC, and none changes twice in two of them
 	var at time.Time
-	for _, near := range []time.Time{shown.Add(day), shown.Add(-day)} {
+	for _, near := range []time.Time{wall.Add(day), wall.Add(-day)} {
 		_, offset := near.In(zone).Zone()
-		at = shown.Add(-time.Duration(offset) * time.Second).In(zone)
-		if _, then := at.Zone(); then == offset && !slices.ContainsFunc(moments, at.Equal) {
-			moments = append(moments, at)
+		at = wall.Add(-time.Duration(offset) * time.Second).In(zone)
+		if _, then := at.Zone(); then == offset && !slices.ContainsFunc(instants, at.Equal) {
+			instants = append(instants, at)
 		}
 	}
-	if len(moments) == 0 { // the last one was reckoned by the old offset, and so is past the change
+	if len(instants) == 0 { // the last one was reckoned by the old offset, and so is past the change
 		at, _ = at.ZoneBounds()
 		return []time.Time{at}
 	}
-	slices.SortFunc(moments, time.Time.Compare)
-	return moments
+	slices.SortFunc(instants, time.Time.Compare)
+	return instants
 }
 
 // IsUnixTime says whether ParseMoment takes a text for a time since 1970.
-func IsUnixTime(text string) bool { return sinceUnix.MatchString(text) }
+func IsUnixTime(text string) bool { return unixTime.MatchString(text) }

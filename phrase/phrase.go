@@ -30,9 +30,9 @@ func Group(name string) string {
 
 // Some names the first few of many, and how many more there are, after " and " or a comma.
 func Some(names []string, before string) string {
-	const most = 5
-	if len(names) > most {
-		return fmt.Sprintf("%s%s%d more", Escape(strings.Join(names[:most], ", ")), before, len(names)-most)
+	const maxNames = 5
+	if len(names) > maxNames {
+		return fmt.Sprintf("%s%s%d more", Escape(strings.Join(names[:maxNames], ", ")), before, len(names)-maxNames)
 	}
 	return Escape(strings.Join(names, ", "))
 }
@@ -52,11 +52,11 @@ func LastWords(groups ...string) string {
 	return text
 }
 
-var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+var shellSafe = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 
 // Quoted is a word as a shell takes it.
 func Quoted(word string) string {
-	if plainWord.MatchString(word) {
+	if shellSafe.MatchString(word) {
 		return word
 	}
 	if Escape(word) != word { // bash and zsh understand escapes in $'...'

@@ -4,10 +4,10 @@ import "strings"
 
 // DidYouMean names what a mistyped name may have been meant for, "" if nothing is like it.
 func DidYouMean(name string, known []string) string {
-	best, least := "", min(len([]rune(name))/3, 3)+1
+	best, bestDistance := "", min(len([]rune(name))/3, 3)+1
 	for _, other := range known {
-		if d := edits(name, other, least); d < least && other != name {
-			best, least = other, d
+		if d := editDistance(name, other, bestDistance); d < bestDistance && other != name {
+			best, bestDistance = other, d
 		}
 	}
 	if best == "" {
@@ -16,9 +16,9 @@ func DidYouMean(name string, known []string) string {
 	return "; did you mean " + Escape(best) + "?"
 }
 
-// edits is how many characters have to be put in, taken out, replaced or exchanged with the next to make b of a; limit if they are as many
+// editDistance is how many characters have to be put in, taken out, replaced or exchanged with the next to make b of a; limit if they are as many
 // or more.
-func edits(a, b string, limit int) int {
+func editDistance(a, b string, limit int) int {
 	from, to := []rune(strings.ToLower(a)), []rune(strings.ToLower(b))
 	if len(from)-len(to) >= limit || len(to)-len(from) >= limit {
 		return limit
@@ -46,23 +46,23 @@ func edits(a, b string, limit int) int {
 	return min(row[len(to)], limit)
 }
 
-// otherNames are those that other programs have for commands and flags.
-var otherNames = map[string]string{
+// commonAliases are those that other programs have for commands and flags.
+var commonAliases = map[string]string{
 	"start": "run", "serve": "run", "stop": "shutdown", "lag": "groups list",
 	"broker": "upstream", "brokers": "upstream", "bootstrap-server": "upstream", "bootstrap-servers": "upstream",
 }
 
 // Meant asks whether a mistyped word was to be one that is known, "" if none is near.
 func Meant(typed string, known []string, before, after string) string {
-	best, least := "", 2+len(typed)/4
+	best, bestDistance := "", 2+len(typed)/4
 	for _, name := range known {
 		last := name[strings.LastIndex(name, " ")+1:] // of 'groups list' that is enough
-		d := edits(typed, last, least)
-		if name == otherNames[typed] || len(last) > 3 && strings.HasPrefix(typed, last) || len(typed) > 3 && strings.HasPrefix(last, typed) {
+		d := editDistance(typed, last, bestDistance)
+		if name == commonAliases[typed] || len(last) > 3 && strings.HasPrefix(typed, last) || len(typed) > 3 && strings.HasPrefix(last, typed) {
 			d = 1
 		}
-		if d < least {
-			best, least = name, d
+		if d < bestDistance {
+			best, bestDistance = name, d
 		}
 	}
 	if best == "" {

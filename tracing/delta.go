@@ -8,44 +8,44 @@ import (
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
 )
 
-// deltas are of the metrics that a collector gets as changes since it last took them, not as totals:
+// deltaState are of the metrics that a collector gets as changes since it last took them, not as totals:
 // OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE.
-type deltas struct {
-	own        taken // nil: totals
-	groups     taken // the same
-	activation int64 // that groups is of
+type deltaState struct {
+	sidecar    baseline // nil: totals
+	groups     baseline // the same
+	activation int64    // that groups is of
 }
 
-// newDeltas takes the preference. With lowmemory, metrics counted as events happen are deltas too; the groups' commits are read
+// newDeltaState takes the preference. With lowmemory, metrics counted as events happen are deltas too; the groups' commits are read
 // at each look at the groups, like an asynchronous counter, and stay totals.
-func newDeltas(preference string) (d deltas) {
+func newDeltaState(preference string) (d deltaState) {
 	if preference == "delta" || preference == "lowmemory" {
-		d.own = taken{}
+		d.sidecar = baseline{}
 	}
 	if preference == "delta" {
-		d.groups = taken{}
+		d.groups = baseline{}
 	}
 	return d
 }
 
-// ofGroups returns what was taken of the groups' counters, which restart with each activation.
-func (d *deltas) ofGroups(activation int64) taken {
+// groupBaseline returns what was taken of the groups' counters, which restart with each activation.
+func (d *deltaState) groupBaseline(activation int64) baseline {
 	if d.groups != nil && d.activation != activation {
-		d.groups, d.activation = taken{}, activation
+		d.groups, d.activation = baseline{}, activation
 	}
 	return d.groups
 }
 
-// taken is what a collector has taken of each counter and histogram. The rest comes with the next message, so nothing is lost
+// baseline is what a collector has taken of each counter and histogram. The rest comes with the next message, so nothing is lost
 // while it is away. A nil one is for a collector that wants totals.
-type taken map[countedSeries]total
+type baseline map[seriesKey]exportedTotal
 
 type (
-	countedSeries struct {
-		name string
-		of   attribute.Distinct
+	seriesKey struct {
+		name  string
+		attrs attribute.Distinct
 	}
-	total struct {
+	exportedTotal struct {
 		at      time.Time
 		value   float64
 		count   uint64
@@ -53,8 +53,8 @@ type (
 	}
 )
 
-// rest returns the new part of metrics.
-func (t taken) rest(all []metricdata.Metrics) []metricdata.Metrics {
+// subtractFrom returns the new part of metrics.
+func (t baseline) subtractFrom(all []metricdata.Metrics) []metricdata.Metrics {
 	if t == nil {
 		return all
 	}
@@ -65,8 +65,8 @@ func (t taken) rest(all []metricdata.Metrics) []metricdata.Metrics {
 			data.Temporality, data.DataPoints = metricdata.DeltaTemporality, slices.Clone(data.DataPoints)
 			for j := range data.DataPoints {
 				p := &data.DataPoints[j]
-				before := t[countedSeries{all[i].Name, p.Attributes.Equivalent()}]
-				if p.StartTime = before.since(p.StartTime); p.Value >= before.value { // else it has restarted: the group was deleted
+				before := t[seriesKey{all[i].Name, p.Attributes.Equivalent()}]
+				if p.StartTime = before.deltaStart(p.StartTime); p.Value >= before.value { // else it has restarted: the group was deleted
 					p.Value -= before.value
 				}
 			}
@@ -75,8 +75,8 @@ func (t taken) rest(all []metricdata.Metrics) []metricdata.Metrics {
 			data.Temporality, data.DataPoints = metricdata.DeltaTemporality, slices.Clone(data.DataPoints)
 			for j := range data.DataPoints {
 				p := &data.DataPoints[j]
-				before := t[countedSeries{all[i].Name, p.Attributes.Equivalent()}]
-				p.StartTime, p.Sum, p.Count, p.BucketCounts = before.since(p.StartTime), p.Sum-before.value, p.Count-before.count, slices.Clone(p.BucketCounts)
+				before := t[seriesKey{all[i].Name, p.Attributes.Equivalent()}]
+				p.StartTime, p.Sum, p.Count, p.BucketCounts = before.deltaStart(p.StartTime), p.Sum-before.value, p.Count-before.count, slices.Clone(p.BucketCounts)
 				for b, n := range before.buckets {
 					p.BucketCounts[b] -= n
 				}
@@ -87,16 +87,16 @@ func (t taken) rest(all []metricdata.Metrics) []metricdata.Metrics {
 	return all
 }
 
-// since is when the rest began.
-func (t total) since(began time.Time) time.Time {
+// deltaStart is when the rest began.
+func (t exportedTotal) deltaStart(began time.Time) time.Time {
 	if t.at.IsZero() {
 		return began
 	}
 	return t.at
 }
 
-// add notes that a collector has taken these metrics, as they were before rest.
-func (t taken) add(all []metricdata.Metrics) {
+// advance notes that a collector has taken these metrics, as they were before rest.
+func (t baseline) advance(all []metricdata.Metrics) {
 	if t == nil {
 		return
 	}
@@ -104,11 +104,11 @@ func (t taken) add(all []metricdata.Metrics) {
 		switch data := m.Data.(type) {
 		case metricdata.Sum[float64]:
 			for _, p := range data.DataPoints {
-				t[countedSeries{m.Name, p.Attributes.Equivalent()}] = total{at: p.Time, value: p.Value}
+				t[seriesKey{m.Name, p.Attributes.Equivalent()}] = exportedTotal{at: p.Time, value: p.Value}
 			}
 		case metricdata.Histogram[float64]:
 			for _, p := range data.DataPoints {
-				t[countedSeries{m.Name, p.Attributes.Equivalent()}] = total{p.Time, p.Sum, p.Count, p.BucketCounts}
+				t[seriesKey{m.Name, p.Attributes.Equivalent()}] = exportedTotal{p.Time, p.Sum, p.Count, p.BucketCounts}
 			}
 		}
 	}

@@ -43,18 +43,18 @@ func table() string {
 		}
 		rows = append(rows, fmt.Sprintf("| `%s` | %s | %s |\n", name, kind, help))
 	}
-	kinds := map[kind]string{counter: "counter", gauge: "gauge", age: "gauge"}
+	kinds := map[kind]string{counter: "counter", gauge: "gauge", durationGauge: "gauge"}
 	for _, s := range series {
 		row(s.name, "", kinds[s.kind], s.help)
 	}
 	for _, h := range timings {
 		row(h.name, "", "histogram", h.help)
 	}
-	row(nameAnswers, labelAPI, "histogram", helpAnswers)
+	row(nameLatency, labelAPI, "histogram", helpLatency)
 	row(nameRequests, labelAPI, "counter", helpRequests)
 	row(nameErrors, labelError, "counter", helpErrors)
-	row(nameMistakes, labelMistake, "counter", helpMistakes)
-	row(nameStrangers, labelReason, "counter", helpStrangers)
+	row(nameProtocolErrors, labelProtocolError, "counter", helpProtocolErrors)
+	row(namePeerRejections, labelReason, "counter", helpPeerRejections)
 	row(nameRefusals, labelReason, "counter", helpRefusals)
 	row(nameReady, labelCheck, "gauge", helpReady)
 	row(nameBuild, labelVersion+", "+labelCluster, "gauge", helpBuild)

@@ -46,22 +46,22 @@ func (e environment) choices(name string, known ...string) (all []string) {
 }
 
 // number returns the first variable that is a whole number of at least least, or otherwise.
-func (e environment) number(names []string, least, otherwise int) int {
+func (e environment) number(names []string, minimum, fallback int) int {
 	for _, name := range names {
 		value := e.text(name)
 		if value == "" {
 			continue
 		}
-		if n, err := strconv.Atoi(value); err == nil && n >= least {
+		if n, err := strconv.Atoi(value); err == nil && n >= minimum {
 			return n
 		}
-		e.ignore(name, value, "a whole number, at least "+strconv.Itoa(least))
+		e.ignore(name, value, "a whole number, at least "+strconv.Itoa(minimum))
 	}
-	return otherwise
+	return fallback
 }
 
-// truth returns the first variable that is set. Anything but true is false.
-func (e environment) truth(names ...string) bool {
+// boolean returns the first variable that is set. Anything but true is false.
+func (e environment) boolean(names ...string) bool {
 	for _, name := range names {
 		if value := strings.ToLower(e.text(name)); value != "" {
 			if value != "true" && value != "false" {

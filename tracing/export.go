@@ -21,14 +21,14 @@ import (
 
 // The time for the remaining spans when the sidecar ends: to a collector that takes them, and to one that does not.
 const (
-	lastSpans   = 2 * time.Second
-	lastAttempt = 100 * time.Millisecond
+	flushTimeout        = 2 * time.Second
+	failingFlushTimeout = 100 * time.Millisecond
 )
 
-// source makes spans once our identity is known.
-type source struct {
+// tracerPair makes spans once our identity is known.
+type tracerPair struct {
 	sampled trace.Tracer // roots, by OTEL_TRACES_SAMPLER
-	all     trace.Tracer // for traces already decided
+	always  trace.Tracer // for traces already decided
 }
 
 // NewTracer returns a Tracer as the standard OTEL_ variables request: nil if they do not, or if their settings for the
@@ -43,15 +43,15 @@ func NewTracer(c TracerConfig) *Tracer {
 	if exporter == nil {
 		return nil
 	}
-	t := &Tracer{config: c, exporter: &watched{SpanExporter: exporter, to: to, logger: c.Logger}}
-	t.exporter.ended, t.exporter.end = context.WithCancel(context.Background())
+	t := &Tracer{config: c, exporter: &retryingExporter{SpanExporter: exporter, to: to, logger: c.Logger}}
+	t.exporter.stopped, t.exporter.stop = context.WithCancel(context.Background())
 	propagators := env.choices("OTEL_PROPAGATORS", "tracecontext", "baggage", "b3", "b3multi", "jaeger", "xray", "ottrace", "none")
-	t.alone = len(propagators) > 0 && !slices.Contains(propagators, "tracecontext")
+	t.noPropagation = len(propagators) > 0 && !slices.Contains(propagators, "tracecontext")
 	env.checkSampler()
 	t.batching = env.batching()
 	t.untraced = &Span{tracer: t}
 	for key := range t.requests {
-		t.requests[key] = spanName(requestSpan(named(c.APIName, key, apiKeys, "unknown")), trace.SpanKindServer)
+		t.requests[key] = spanName(requestSpan(nameOf(c.APIName, key, apiKeys, "unknown")), trace.SpanKindServer)
 	}
 	return t
 }
@@ -59,21 +59,21 @@ func NewTracer(c TracerConfig) *Tracer {
 // newExporter returns the exporter that the environment selects, nil for none, and its destination. Unlike OpenTelemetry's
 // own rule nothing is sent if nothing is set: most have no collector at localhost.
 func newExporter(env environment) (sdktrace.SpanExporter, string, error) {
-	if env.truth("OTEL_SDK_DISABLED") {
+	if env.boolean("OTEL_SDK_DISABLED") {
 		return nil, "", nil
 	}
 	kinds := env.choices("OTEL_TRACES_EXPORTER", "otlp", "console", "none")
 	if len(kinds) == 0 && env.text("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")+env.text("OTEL_EXPORTER_OTLP_ENDPOINT") != "" {
 		kinds = []string{"otlp"}
 	}
-	var all exporters
+	var all multiExporter
 	var names []string
 	if slices.Contains(kinds, "otlp") { // first: what it does not take is sent again, and the console shows it once
 		to, err := newCollector(env, "traces")
 		if err != nil {
 			return nil, "", err
 		}
-		exporter, err := to.spans(context.Background()) // it connects when it has data to send
+		exporter, err := to.newSpanExporter(context.Background()) // it connects when it has data to send
 		if err != nil {
 			return nil, "", err
 		}
@@ -92,10 +92,10 @@ func newExporter(env environment) (sdktrace.SpanExporter, string, error) {
 	return all, strings.Join(names, " and "), nil
 }
 
-// exporters send spans one after the other, and stop at the first that fails.
-type exporters []sdktrace.SpanExporter
+// multiExporter send spans one after the other, and stop at the first that fails.
+type multiExporter []sdktrace.SpanExporter
 
-func (all exporters) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
+func (all multiExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
 	for _, e := range all {
 		if err := e.ExportSpans(ctx, spans); err != nil {
 			return err
@@ -104,7 +104,7 @@ func (all exporters) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlyS
 	return nil
 }
 
-func (all exporters) Shutdown(ctx context.Context) (err error) {
+func (all multiExporter) Shutdown(ctx context.Context) (err error) {
 	for _, e := range all {
 		err = errors.Join(err, e.Shutdown(ctx))
 	}
@@ -126,8 +126,8 @@ func (e environment) batching() []sdktrace.BatchSpanProcessorOption {
 		"OTEL_SPAN_EVENT_COUNT_LIMIT", "OTEL_SPAN_LINK_COUNT_LIMIT", "OTEL_EVENT_ATTRIBUTE_COUNT_LIMIT", "OTEL_LINK_ATTRIBUTE_COUNT_LIMIT"} {
 		e.number([]string{limit}, -1, -1) // the SDK ignores them silently
 	}
-	number := func(name string, least, otherwise int) int {
-		return e.number([]string{"OTEL_BSP_" + name}, least, otherwise)
+	number := func(name string, minimum, fallback int) int {
+		return e.number([]string{"OTEL_BSP_" + name}, minimum, fallback)
 	}
 	queue := number("MAX_QUEUE_SIZE", 1, sdktrace.DefaultMaxQueueSize)
 	return []sdktrace.BatchSpanProcessorOption{
@@ -143,20 +143,20 @@ func (t *Tracer) Open(node string) {
 	if t == nil {
 		return
 	}
-	who, err := identity(t.config.Version, node)
+	res, err := newResource(t.config.Version, node)
 	if err != nil {
 		t.config.Logger.Warn("OTEL_RESOURCE_ATTRIBUTES is not understood in full", "err", err)
 	}
 	t.processor = sdktrace.NewBatchSpanProcessor(t.exporter, t.batching...)
 	tracer := func(options ...sdktrace.TracerProviderOption) trace.Tracer {
-		options = append(options, sdktrace.WithResource(who), sdktrace.WithSpanProcessor(t.processor))
+		options = append(options, sdktrace.WithResource(res), sdktrace.WithSpanProcessor(t.processor))
 		return sdktrace.NewTracerProvider(options...).Tracer(scope, trace.WithInstrumentationVersion(t.config.Version))
 	}
-	t.source.Store(&source{sampled: tracer(), all: tracer(sdktrace.WithSampler(sdktrace.AlwaysSample()))})
+	t.tracers.Store(&tracerPair{sampled: tracer(), always: tracer(sdktrace.WithSampler(sdktrace.AlwaysSample()))})
 }
 
-// identity tells sidecars apart in a collector.
-func identity(version, node string) (*resource.Resource, error) {
+// newResource tells sidecars apart in a collector.
+func newResource(version, node string) (*resource.Resource, error) {
 	return resource.New(context.Background(), resource.WithTelemetrySDK(), resource.WithHost(), resource.WithAttributes(
 		semconv.ServiceName("offset-sidecar"), semconv.ServiceVersion(version), semconv.ServiceInstanceID(node),
 	), resource.WithFromEnv())
@@ -167,49 +167,49 @@ func (t *Tracer) Destination() string { return t.exporter.to }
 
 // Close sends the rest, if the collector takes it.
 func (t *Tracer) Close() {
-	if t == nil || t.source.Swap(nil) == nil {
+	if t == nil || t.tracers.Swap(nil) == nil {
 		return
 	}
-	timeout := lastSpans
+	timeout := flushTimeout
 	if t.exporter.failing.Load() {
-		timeout = lastAttempt
+		timeout = failingFlushTimeout
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	_ = t.processor.Shutdown(ctx)
-	t.exporter.end()
+	t.exporter.stop()
 }
 
-// watched logs once that a collector does not take spans, and once that it does again.
-type watched struct {
+// retryingExporter logs once that a collector does not take spans, and once that it does again.
+type retryingExporter struct {
 	sdktrace.SpanExporter
 	to      string
 	logger  *slog.Logger
 	failing atomic.Bool
-	ended   context.Context // they are no longer needed
-	end     context.CancelFunc
+	stopped context.Context // they are no longer needed
+	stop    context.CancelFunc
 }
 
 // ExportSpans sends spans. Those that the collector does not take are lost.
-func (w *watched) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
+func (w *retryingExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(w.ended, cancel)()
+	defer context.AfterFunc(w.stopped, cancel)()
 	switch err := w.export(ctx, spans); {
 	case err == nil && w.failing.Swap(false):
 		w.logger.Info("traces are sent again", "to", w.to)
-	case err != nil && w.ended.Err() == nil && !w.failing.Swap(true):
-		w.logger.Warn("traces cannot be sent and are dropped for now; groups and data are not affected", "to", w.to, "err", brief(err))
+	case err != nil && w.stopped.Err() == nil && !w.failing.Swap(true):
+		w.logger.Warn("traces cannot be sent and are dropped for now; groups and data are not affected", "to", w.to, "err", truncateError(err))
 	}
 	return nil
 }
 
 // export sends spans again while there is no connection, or until giveUp. Over HTTP OpenTelemetry's exporter does that only if a
 // collector answers that it is busy.
-func (w *watched) export(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
-	for began, wait := time.Now(), onceMore; ; wait *= 2 {
+func (w *retryingExporter) export(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
+	for began, wait := time.Now(), initialBackoff; ; wait *= 2 {
 		err := w.SpanExporter.ExportSpans(ctx, spans)
-		if !errors.As(err, new(*url.Error)) || time.Since(began)+wait > giveUp {
+		if !errors.As(err, new(*url.Error)) || time.Since(began)+wait > maxRetryTime {
 			return err
 		}
 		select {

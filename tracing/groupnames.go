@@ -41,7 +41,7 @@ const (
 	perGroup
 	perTopic     // of a group
 	perPartition // of a group
-	perLog       // of a topic, whoever reads it
+	perTopicLog  // of a topic, whoever reads it
 	perLogPartition
 )
 
@@ -52,10 +52,10 @@ type groupLabel struct {
 	number func(*row) int64
 }
 
-func text(name string, value func(*row) string) groupLabel {
+func textLabel(name string, value func(*row) string) groupLabel {
 	return groupLabel{name: name, text: value}
 }
-func number(name string, value func(*row) int64) groupLabel {
+func numberLabel(name string, value func(*row) int64) groupLabel {
 	return groupLabel{name: name, number: value}
 }
 
@@ -71,8 +71,8 @@ func partition(r *row) int64     { return int64(r.partition.Partition) }
 func logName(r *row) string      { return r.log.Name }
 func logPartition(r *row) int64  { return int64(r.number) }
 
-// owner returns something of the partition's member, or kafka-lag-exporter's value if there is none.
-func owner(of func(*Member) string) func(*row) string {
+// ownerLabel returns something of the partition's member, or kafka-lag-exporter's value if there is none.
+func ownerLabel(of func(*Member) string) func(*row) string {
 	return func(r *row) string {
 		if r.partition.Owner < 0 {
 			return "unknown"
@@ -83,83 +83,83 @@ func owner(of func(*Member) string) func(*row) string {
 
 // Labels that several series share.
 var (
-	byGroup     = []groupLabel{text("group", groupName)}
-	byTopic     = []groupLabel{text("group", groupName), text("topic", topicName)}
-	byPartition = []groupLabel{text("group", groupName), text("topic", topicName), number("partition", partition)}
-	byLog       = []groupLabel{text("topic", logName), number("partition", logPartition)}
+	byGroup     = []groupLabel{textLabel("group", groupName)}
+	byTopic     = []groupLabel{textLabel("group", groupName), textLabel("topic", topicName)}
+	byPartition = []groupLabel{textLabel("group", groupName), textLabel("topic", topicName), numberLabel("partition", partition)}
+	byLog       = []groupLabel{textLabel("topic", logName), numberLabel("partition", logPartition)}
 
-	exporterGroup     = []groupLabel{text("consumergroup", groupName)}
-	exporterTopic     = []groupLabel{text("consumergroup", groupName), text("topic", topicName)}
-	exporterPartition = []groupLabel{text("consumergroup", groupName), text("topic", topicName), number("partition", partition)}
+	exporterGroup     = []groupLabel{textLabel("consumergroup", groupName)}
+	exporterTopic     = []groupLabel{textLabel("consumergroup", groupName), textLabel("topic", topicName)}
+	exporterPartition = []groupLabel{textLabel("consumergroup", groupName), textLabel("topic", topicName), numberLabel("partition", partition)}
 
-	minionGroup     = []groupLabel{text("group_id", groupName)}
-	minionInfo      = []groupLabel{text("group_id", groupName), text("protocol", protocol), text("protocol_type", protocolType), text("state", groupState), number("coordinator_id", node)}
-	minionTopic     = []groupLabel{text("group_id", groupName), text("topic_name", topicName)}
-	minionPartition = []groupLabel{text("group_id", groupName), text("topic_name", topicName), number("partition_id", partition)}
-	minionLog       = []groupLabel{text("topic_name", logName), number("partition_id", logPartition)}
+	minionGroup     = []groupLabel{textLabel("group_id", groupName)}
+	minionInfo      = []groupLabel{textLabel("group_id", groupName), textLabel("protocol", protocol), textLabel("protocol_type", protocolType), textLabel("state", groupState), numberLabel("coordinator_id", node)}
+	minionTopic     = []groupLabel{textLabel("group_id", groupName), textLabel("topic_name", topicName)}
+	minionPartition = []groupLabel{textLabel("group_id", groupName), textLabel("topic_name", topicName), numberLabel("partition_id", partition)}
+	minionLog       = []groupLabel{textLabel("topic_name", logName), numberLabel("partition_id", logPartition)}
 
-	burrowGroup     = []groupLabel{text("cluster", clusterName), text("consumer_group", groupName)}
-	burrowPartition = []groupLabel{text("cluster", clusterName), text("consumer_group", groupName), text("topic", topicName), number("partition", partition)}
-	burrowLog       = []groupLabel{text("cluster", clusterName), text("topic", logName), number("partition", logPartition)}
+	burrowGroup     = []groupLabel{textLabel("cluster", clusterName), textLabel("consumer_group", groupName)}
+	burrowPartition = []groupLabel{textLabel("cluster", clusterName), textLabel("consumer_group", groupName), textLabel("topic", topicName), numberLabel("partition", partition)}
+	burrowLog       = []groupLabel{textLabel("cluster", clusterName), textLabel("topic", logName), numberLabel("partition", logPartition)}
 
-	lagGroup     = []groupLabel{text("cluster_name", clusterName), text("group", groupName)}
-	lagTopic     = []groupLabel{text("cluster_name", clusterName), text("group", groupName), text("topic", topicName)}
-	lagLog       = []groupLabel{text("cluster_name", clusterName), text("topic", logName), number("partition", logPartition)}
+	lagGroup     = []groupLabel{textLabel("cluster_name", clusterName), textLabel("group", groupName)}
+	lagTopic     = []groupLabel{textLabel("cluster_name", clusterName), textLabel("group", groupName), textLabel("topic", topicName)}
+	lagLog       = []groupLabel{textLabel("cluster_name", clusterName), textLabel("topic", logName), numberLabel("partition", logPartition)}
 	lagPartition = []groupLabel{
-		text("cluster_name", clusterName), text("group", groupName), text("topic", topicName), number("partition", partition),
-		text("member_host", owner(func(m *Member) string { return m.Host })),
-		text("consumer_id", owner(func(m *Member) string { return m.ID })),
-		text("client_id", owner(func(m *Member) string { return m.ClientID })),
+		textLabel("cluster_name", clusterName), textLabel("group", groupName), textLabel("topic", topicName), numberLabel("partition", partition),
+		textLabel("member_host", ownerLabel(func(m *Member) string { return m.Host })),
+		textLabel("consumer_id", ownerLabel(func(m *Member) string { return m.ID })),
+		textLabel("client_id", ownerLabel(func(m *Member) string { return m.ClientID })),
 	}
 )
 
-var none = math.NaN() // the value of a missing line
+var noSample = math.NaN() // the value of a missing line
 
-// when is a number, or no line.
-func when(there bool, v float64) float64 {
-	if there {
+// valueIf is a number, or no line.
+func valueIf(present bool, v float64) float64 {
+	if present {
 		return v
 	}
-	return none
+	return noSample
 }
 
 func commits(r *row) float64       { return float64(r.group.Commits) }
 func members(r *row) float64       { return float64(r.group.Members) }
-func offset(r *row) float64        { return when(r.partition.Offset >= 0, float64(r.partition.Offset)) }
-func lag(r *row) float64           { return when(r.partition.Lag >= 0, float64(r.partition.Lag)) }
+func offset(r *row) float64        { return valueIf(r.partition.Offset >= 0, float64(r.partition.Offset)) }
+func lag(r *row) float64           { return valueIf(r.partition.Lag >= 0, float64(r.partition.Lag)) }
 func lagSeconds(r *row) float64    { return r.partition.Seconds }
-func offsetSum(r *row) float64     { return when(r.topic.Committed > 0, float64(r.topic.Offset)) }
-func lagSum(r *row) float64        { return when(r.topic.LagKnown, float64(r.topic.Lag)) }
-func lagSecondsMax(r *row) float64 { return when(r.topic.LagKnown, r.topic.SecondsMax) }
+func offsetSum(r *row) float64     { return valueIf(r.topic.Committed > 0, float64(r.topic.Offset)) }
+func lagSum(r *row) float64        { return valueIf(r.topic.LagKnown, float64(r.topic.Lag)) }
+func lagSecondsMax(r *row) float64 { return valueIf(r.topic.LagKnown, r.topic.SecondsMax) }
 func logCount(r *row) float64      { return float64(r.log.Count) }
 
 func logStart(r *row) float64 {
 	start := r.log.Partitions[r.number].Start
-	return when(start >= 0, float64(start))
+	return valueIf(start >= 0, float64(start))
 }
 
 func logEnd(r *row) float64 {
 	end := r.log.Partitions[r.number].End
-	return when(end >= 0, float64(end))
+	return valueIf(end >= 0, float64(end))
 }
 
 // offsetOrNone is -1 where a group has committed nothing, in a topic where it has other commits.
-func offsetOrNone(r *row) float64 { return when(r.topic.Committed > 0, float64(r.partition.Offset)) }
+func offsetOrNone(r *row) float64 { return valueIf(r.topic.Committed > 0, float64(r.partition.Offset)) }
 
 func lagOrNone(r *row) float64 {
 	if r.partition.Offset < 0 {
-		return when(r.topic.Committed > 0, -1)
+		return valueIf(r.topic.Committed > 0, -1)
 	}
 	return lag(r)
 }
 
-// owned omits what no member has, if there are members.
-func owned(value func(*row) float64) func(*row) float64 {
-	return func(r *row) float64 { return when(r.partition.Owner >= 0 || r.group.Members == 0, value(r)) }
+// assignedOnly omits what no member has, if there are members.
+func assignedOnly(value func(*row) float64) func(*row) float64 {
+	return func(r *row) float64 { return valueIf(r.partition.Owner >= 0 || r.group.Members == 0, value(r)) }
 }
 
-// overTopics sums up a group, or takes its largest; no line if nothing of it is known.
-func overTopics(add func(sum float64, t *GroupTopic) float64) func(*row) float64 {
+// reduceTopics sums up a group, or takes its largest; no line if nothing of it is known.
+func reduceTopics(add func(sum float64, t *GroupTopic) float64) func(*row) float64 {
 	return func(r *row) float64 {
 		sum, known := 0.0, false
 		for i := range r.group.Topics {
@@ -167,18 +167,18 @@ func overTopics(add func(sum float64, t *GroupTopic) float64) func(*row) float64
 				sum, known = add(sum, t), true
 			}
 		}
-		return when(known, sum)
+		return valueIf(known, sum)
 	}
 }
 
 func groupStatus(r *row) float64 {
-	return when(r.group.Status > StatusUnknown, float64(r.group.Status))
+	return valueIf(r.group.Status > StatusUnknown, float64(r.group.Status))
 }
 
-func plusLag(sum float64, t *GroupTopic) float64 { return sum + float64(t.Lag) }
+func addLag(sum float64, t *GroupTopic) float64 { return sum + float64(t.Lag) }
 
 func partitionVerdict(r *row) float64 {
-	return when(r.partition.Verdict > 0, float64(r.partition.Verdict))
+	return valueIf(r.partition.Verdict > 0, float64(r.partition.Verdict))
 }
 
 func groupVerdict(r *row) float64 {
@@ -186,7 +186,7 @@ func groupVerdict(r *row) float64 {
 	for i := range r.group.Topics {
 		worst = max(worst, r.group.Topics[i].Verdict)
 	}
-	return when(worst > 0, float64(worst))
+	return valueIf(worst > 0, float64(worst))
 }
 
 // kindOf separates counters of commits from the rest, gauges.
@@ -206,14 +206,14 @@ var groupSeries = []struct {
 	value  func(*row) float64
 	help   string
 }{
-	{"", "offset_sidecar_group_state", perGroup, []groupLabel{text("group", groupName), text("state", groupState)}, func(*row) float64 { return 1 },
+	{"", "offset_sidecar_group_state", perGroup, []groupLabel{textLabel("group", groupName), textLabel("state", groupState)}, func(*row) float64 { return 1 },
 		"1, with the state of the group as a label."},
-	{"", "offset_sidecar_group_type", perGroup, []groupLabel{text("group", groupName), text("type", groupType)}, func(r *row) float64 { return when(r.group.Type != "", 1) },
+	{"", "offset_sidecar_group_type", perGroup, []groupLabel{textLabel("group", groupName), textLabel("type", groupType)}, func(r *row) float64 { return valueIf(r.group.Type != "", 1) },
 		"1, with the protocol of the group as a label: classic or consumer."},
 	{"", "offset_sidecar_group_members", perGroup, byGroup, members, "Members of the group."},
 	{"", "offset_sidecar_group_status", perGroup, byGroup, groupStatus,
 		"Progress of the group in its worst partition. 1: idle, nothing to read; 2: moving; 3: behind, and falling further; 4: uncommitted, a member never commits; 5: unread, nobody reads it; 6: stalled."},
-	{"", "offset_sidecar_group_unprotected", perGroup, byGroup, func(r *row) float64 { return when(r.group.Unprotected, 1) },
+	{"", "offset_sidecar_group_unprotected", perGroup, byGroup, func(r *row) float64 { return valueIf(r.group.Unprotected, 1) },
 		"1 for a group that has members and is not held at the upstream: a consumer that bypasses the sidecars could join there as well."},
 	{"", "offset_sidecar_group_commits_total", perGroup, byGroup, commits, "Offsets that the group has committed, one for each partition, since this sidecar became active."},
 	{"", "offset_sidecar_group_offset", perPartition, byPartition, offset, "Offset that the group has committed."},
@@ -236,16 +236,16 @@ var groupSeries = []struct {
 	{kafkaExporter, "kafka_consumergroup_current_offset_sum", perTopic, exporterTopic, offsetSum, "Sum of the consumer group's committed offsets in the topic."},
 	{kafkaExporter, "kafka_consumergroup_lag", perPartition, exporterPartition, lagOrNone, "Lag of the consumer group; -1: nothing committed yet."},
 	{kafkaExporter, "kafka_consumergroup_lag_sum", perTopic, exporterTopic, lagSum, "Sum of the consumer group's lag in the topic."},
-	{kafkaExporter, "kafka_topic_partitions", perLog, byLog[:1], logCount, "Partitions of the topic."},
+	{kafkaExporter, "kafka_topic_partitions", perTopicLog, byLog[:1], logCount, "Partitions of the topic."},
 	{kafkaExporter, "kafka_topic_partition_current_offset", perLogPartition, byLog, logEnd, "End of the partition's log."},
 	{kafkaExporter, "kafka_topic_partition_oldest_offset", perLogPartition, byLog, logStart, "Beginning of the partition's log."},
 
 	{kminion, "kminion_kafka_consumer_group_info", perGroup, minionInfo,
 		func(r *row) float64 { return map[bool]float64{true: 1}[r.group.State == "Stable"] }, "1 if the consumer group is stable."},
 	{kminion, "kminion_kafka_consumer_group_members", perGroup, minionGroup, members, "Members of the consumer group."},
-	{kminion, "kminion_kafka_consumer_group_empty_members", perGroup, minionGroup, func(r *row) float64 { return when(r.group.Idle > 0, float64(r.group.Idle)) }, "Members without partitions."},
-	{kminion, "kminion_kafka_consumer_group_topic_members", perTopic, minionTopic, func(r *row) float64 { return when(r.topic.Members > 0, float64(r.topic.Members)) }, "Members with partitions of the topic."},
-	{kminion, "kminion_kafka_consumer_group_topic_assigned_partitions", perTopic, minionTopic, func(r *row) float64 { return when(r.topic.Members > 0, float64(r.topic.Assigned)) }, "Partitions of the topic that members have."},
+	{kminion, "kminion_kafka_consumer_group_empty_members", perGroup, minionGroup, func(r *row) float64 { return valueIf(r.group.Idle > 0, float64(r.group.Idle)) }, "Members without partitions."},
+	{kminion, "kminion_kafka_consumer_group_topic_members", perTopic, minionTopic, func(r *row) float64 { return valueIf(r.topic.Members > 0, float64(r.topic.Members)) }, "Members with partitions of the topic."},
+	{kminion, "kminion_kafka_consumer_group_topic_assigned_partitions", perTopic, minionTopic, func(r *row) float64 { return valueIf(r.topic.Members > 0, float64(r.topic.Assigned)) }, "Partitions of the topic that members have."},
 	{kminion, "kminion_kafka_consumer_group_topic_offset_sum", perTopic, minionTopic, offsetSum, "Sum of the consumer group's committed offsets in the topic."},
 	{kminion, "kminion_kafka_consumer_group_topic_partition_lag", perPartition, minionPartition, lag, "Lag of the consumer group."},
 	{kminion, "kminion_kafka_consumer_group_topic_lag", perTopic, minionTopic, lagSum, "Sum of the consumer group's lag in the topic."},
@@ -253,19 +253,19 @@ var groupSeries = []struct {
 	{kminion, "kminion_kafka_topic_partition_low_water_mark", perLogPartition, minionLog, logStart, "Beginning of the partition's log."},
 	{kminion, "kminion_kafka_topic_partition_high_water_mark", perLogPartition, minionLog, logEnd, "End of the partition's log."},
 
-	{burrow, "burrow_kafka_consumer_lag_total", perGroup, burrowGroup, overTopics(plusLag), "Sum of the consumer group's lag."},
+	{burrow, "burrow_kafka_consumer_lag_total", perGroup, burrowGroup, reduceTopics(addLag), "Sum of the consumer group's lag."},
 	{burrow, "burrow_kafka_consumer_status", perGroup, burrowGroup, groupVerdict, "1: fine, 2: falls behind, 3: a partition's consumer has stopped, stalled or gone back."},
 	{burrow, "burrow_kafka_consumer_partition_lag", perPartition, burrowPartition, lag, "Lag of the consumer group."},
 	{burrow, "burrow_kafka_consumer_current_offset", perPartition, burrowPartition, offset, "Committed offset of the consumer group."},
 	{burrow, "burrow_kafka_topic_partition_status", perPartition, burrowPartition, partitionVerdict, "1: fine, 2: falls behind, 4: has stopped, 5: stalls, 6: has gone back."},
 	{burrow, "burrow_kafka_topic_partition_offset", perLogPartition, burrowLog, logEnd, "End of the partition's log."},
 
-	{lagExporter, "kafka_consumergroup_group_offset", perPartition, lagPartition, owned(offset), "Committed offset of the consumer group."},
-	{lagExporter, "kafka_consumergroup_group_lag", perPartition, lagPartition, owned(lag), "Lag of the consumer group."},
-	{lagExporter, "kafka_consumergroup_group_lag_seconds", perPartition, lagPartition, owned(lagSeconds), "Lag of the consumer group in seconds."},
-	{lagExporter, "kafka_consumergroup_group_max_lag", perGroup, lagGroup, overTopics(func(most float64, t *GroupTopic) float64 { return max(most, float64(t.LagMax)) }), "Largest lag in a partition."},
-	{lagExporter, "kafka_consumergroup_group_max_lag_seconds", perGroup, lagGroup, overTopics(func(most float64, t *GroupTopic) float64 { return max(most, t.SecondsMax) }), "Largest lag in seconds in a partition."},
-	{lagExporter, "kafka_consumergroup_group_sum_lag", perGroup, lagGroup, overTopics(plusLag), "Sum of the consumer group's lag."},
+	{lagExporter, "kafka_consumergroup_group_offset", perPartition, lagPartition, assignedOnly(offset), "Committed offset of the consumer group."},
+	{lagExporter, "kafka_consumergroup_group_lag", perPartition, lagPartition, assignedOnly(lag), "Lag of the consumer group."},
+	{lagExporter, "kafka_consumergroup_group_lag_seconds", perPartition, lagPartition, assignedOnly(lagSeconds), "Lag of the consumer group in seconds."},
+	{lagExporter, "kafka_consumergroup_group_max_lag", perGroup, lagGroup, reduceTopics(func(limit float64, t *GroupTopic) float64 { return max(limit, float64(t.LagMax)) }), "Largest lag in a partition."},
+	{lagExporter, "kafka_consumergroup_group_max_lag_seconds", perGroup, lagGroup, reduceTopics(func(limit float64, t *GroupTopic) float64 { return max(limit, t.SecondsMax) }), "Largest lag in seconds in a partition."},
+	{lagExporter, "kafka_consumergroup_group_sum_lag", perGroup, lagGroup, reduceTopics(addLag), "Sum of the consumer group's lag."},
 	{lagExporter, "kafka_consumergroup_group_topic_sum_lag", perTopic, lagTopic, lagSum, "Sum of the consumer group's lag in the topic."},
 	{lagExporter, "kafka_partition_latest_offset", perLogPartition, lagLog, logEnd, "End of the partition's log."},
 	{lagExporter, "kafka_partition_earliest_offset", perLogPartition, lagLog, logStart, "Beginning of the partition's log."},

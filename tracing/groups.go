@@ -10,8 +10,8 @@ import (
 	"unicode/utf8"
 )
 
-// flushLines is how many bytes of lines are written at a time.
-const flushLines = 64 << 10
+// flushBytes is how many bytes of lines are written at a time.
+const flushBytes = 64 << 10
 
 // Groups is what is known of consumer groups at a moment. Once shown it never changes.
 type Groups struct {
@@ -111,16 +111,16 @@ type row struct {
 	number    int // of log's partition
 }
 
-// rows visits everything of a level.
-func (g *Groups) rows(l level, cluster string, yield func(*row)) {
+// visitRows visits everything of a level.
+func (g *Groups) visitRows(l level, cluster string, yield func(*row)) {
 	r := row{cluster: cluster, groups: g}
 	switch l {
 	case perCluster:
 		yield(&r)
-	case perLog, perLogPartition:
+	case perTopicLog, perLogPartition:
 		for i := range g.Logs {
 			r.log = &g.Logs[i]
-			if l == perLog {
+			if l == perTopicLog {
 				yield(&r)
 				continue
 			}
@@ -134,13 +134,13 @@ func (g *Groups) rows(l level, cluster string, yield func(*row)) {
 				return
 			}
 			r.group = &g.Groups[i]
-			r.under(l, yield)
+			r.visitGroup(l, yield)
 		}
 	}
 }
 
-// under visits everything of a level in the row's group.
-func (r *row) under(l level, yield func(*row)) {
+// visitGroup visits everything of a level in the row's group.
+func (r *row) visitGroup(l level, yield func(*row)) {
 	if l == perGroup {
 		yield(r)
 		return
@@ -164,7 +164,7 @@ func (g *Groups) write(w io.Writer, cluster string, families []string) (err erro
 	if g == nil {
 		return nil
 	}
-	out := make([]byte, 0, flushLines+4096)
+	out := make([]byte, 0, flushBytes+4096)
 	for i := range groupSeries {
 		s := &groupSeries[i]
 		if s.family != "" && !slices.Contains(families, s.family) {
@@ -172,7 +172,7 @@ func (g *Groups) write(w io.Writer, cluster string, families []string) (err erro
 		}
 		out = append(append(append(append(out, "# HELP "...), s.name...), ' '), s.help...)
 		out = append(append(append(out, "\n# TYPE "...), s.name...), map[kind]string{counter: " counter\n", gauge: " gauge\n"}[kindOf(s.name)]...)
-		g.rows(s.level, cluster, func(r *row) {
+		g.visitRows(s.level, cluster, func(r *row) {
 			v := s.value(r)
 			if math.IsNaN(v) || err != nil {
 				return
@@ -182,14 +182,14 @@ func (g *Groups) write(w io.Writer, cluster string, families []string) (err erro
 			for _, l := range s.labels {
 				out = append(append(append(out, separator), l.name...), '=', '"')
 				if l.text != nil {
-					out = appendText(out, l.text(r))
+					out = appendLabelValue(out, l.text(r))
 				} else {
 					out = strconv.AppendInt(out, l.number(r), 10)
 				}
 				out, separator = append(out, '"'), ','
 			}
 			out = append(appendValue(append(out, '}', ' '), v), '\n')
-			if len(out) >= flushLines {
+			if len(out) >= flushBytes {
 				_, err = w.Write(out)
 				out = out[:0]
 			}
@@ -209,14 +209,14 @@ func appendValue(dst []byte, v float64) []byte {
 	return strconv.AppendFloat(dst, v, 'f', 3, 64)
 }
 
-// appendText writes a label's value. A scraper refuses everything if one of them is not UTF-8, as group ids may be.
-func appendText(dst []byte, s string) []byte {
+// appendLabelValue writes a label's value. A scraper refuses everything if one of them is not UTF-8, as group ids may be.
+func appendLabelValue(dst []byte, s string) []byte {
 	for i := range len(s) {
 		if c := s[i]; c == '"' || c == '\\' || c == '\n' || c >= utf8.RuneSelf {
-			return append(dst, escape.Replace(readable(s))...)
+			return append(dst, labelEscaper.Replace(sanitizeUTF8(s))...)
 		}
 	}
 	return append(dst, s...)
 }
 
-var escape = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
+var labelEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)

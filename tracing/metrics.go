@@ -12,8 +12,8 @@ const apiKeys = 100
 // errorCodes is one more than the largest error code with its own counter; others share one.
 const errorCodes = 150
 
-// padded keeps two hot counters off one cache line.
-type padded struct {
+// paddedCounter keeps two hot counters off one cache line.
+type paddedCounter struct {
 	atomic.Int64
 	_ [56]byte
 }
@@ -21,15 +21,15 @@ type padded struct {
 // Metrics are a sidecar's counters and gauges. The zero value counts; a nil *Metrics counts nothing. All methods may be
 // called from any goroutine.
 type Metrics struct {
-	series   [seriesCount]padded
-	requests [apiKeys + 1]atomic.Int64
-	errors   [errorCodes + 1]atomic.Int64
-	mistakes [mistakeCount]atomic.Int64
-	refused  [strangerCount]atomic.Int64
-	refusals [len(refusals)]atomic.Int64
-	groups   atomic.Pointer[Groups]
-	answers  [apiKeys + 1]histogram
-	timings  [timingCount]histogram
+	series         [seriesCount]paddedCounter
+	requests       [apiKeys + 1]atomic.Int64
+	errors         [errorCodes + 1]atomic.Int64
+	protocolErrors [protocolErrorCount]atomic.Int64
+	peerRejections [peerRejectionCount]atomic.Int64
+	refusals       [len(refusalLabels)]atomic.Int64
+	groups         atomic.Pointer[Groups]
+	latencies      [apiKeys + 1]histogram
+	timings        [timingCount]histogram
 }
 
 // Add moves a counter or gauge by n.
@@ -57,14 +57,14 @@ func (m *Metrics) Value(s Series) int64 {
 // Request counts a request read from a client.
 func (m *Metrics) Request(apiKey int16) {
 	if m != nil {
-		m.requests[known(apiKey)].Add(1)
+		m.requests[apiKeyIndex(apiKey)].Add(1)
 	}
 }
 
 // Answered records how long a client has waited for a reply.
 func (m *Metrics) Answered(apiKey int16, took time.Duration) {
 	if m != nil {
-		m.answers[known(apiKey)].observe(took)
+		m.latencies[apiKeyIndex(apiKey)].observe(took)
 	}
 }
 
@@ -75,8 +75,8 @@ func (m *Metrics) Took(t Timing, took time.Duration) {
 	}
 }
 
-// known returns the place of an api key with its own counter, or the shared one.
-func known(apiKey int16) int16 {
+// apiKeyIndex returns the place of an api key with its own counter, or the shared one.
+func apiKeyIndex(apiKey int16) int16 {
 	if apiKey < 0 || apiKey >= apiKeys {
 		return apiKeys
 	}
@@ -96,30 +96,30 @@ func (m *Metrics) Error(code int16) {
 
 // Mistake counts a client connection closed for invalid data.
 func (m *Metrics) Mistake(k Mistake) {
-	if m != nil && k < mistakeCount {
-		m.mistakes[k].Add(1)
+	if m != nil && k < protocolErrorCount {
+		m.protocolErrors[k].Add(1)
 	}
 }
 
 // Stranger counts a connection to the peer port that was closed before anything was exchanged.
 func (m *Metrics) Stranger(why Stranger) {
-	if m != nil && why < strangerCount {
-		m.refused[why].Add(1)
+	if m != nil && why < peerRejectionCount {
+		m.peerRejections[why].Add(1)
 	}
 }
 
 // Strangers is how many connections to the peer port were closed for that reason.
 func (m *Metrics) Strangers(why Stranger) int64 {
-	if m == nil || why >= strangerCount {
+	if m == nil || why >= peerRejectionCount {
 		return 0
 	}
-	return m.refused[why].Load()
+	return m.peerRejections[why].Load()
 }
 
 // Refused counts a client's request that was refused for that reason.
 func (m *Metrics) Refused(reason string) {
 	if m != nil {
-		m.refusals[refusalOf(reason)].Add(1)
+		m.refusals[refusalIndex(reason)].Add(1)
 	}
 }
 
@@ -128,20 +128,20 @@ func (m *Metrics) Refusals(reason string) int64 {
 	if m == nil {
 		return 0
 	}
-	return m.refusals[refusalOf(reason)].Load()
+	return m.refusals[refusalIndex(reason)].Load()
 }
 
-func refusalOf(reason string) int {
-	if i := slices.Index(refusals[:], reason); i >= 0 {
+func refusalIndex(reason string) int {
+	if i := slices.Index(refusalLabels[:], reason); i >= 0 {
 		return i
 	}
-	return len(refusals) - 1
+	return len(refusalLabels) - 1
 }
 
-// shown is a series' value in the unit of its name.
-func (m *Metrics) shown(s Series) float64 {
+// exportedValue is a series' value in the unit of its name.
+func (m *Metrics) exportedValue(s Series) float64 {
 	value := m.Value(s)
-	if series[s].kind == age {
+	if series[s].kind == durationGauge {
 		return time.Duration(value).Seconds()
 	}
 	return float64(value)
@@ -154,7 +154,7 @@ func (m *Metrics) Snapshot() map[string]float64 {
 	}
 	all := make(map[string]float64, seriesCount)
 	for s := range Series(seriesCount) {
-		all[series[s].name] = m.shown(s)
+		all[series[s].name] = m.exportedValue(s)
 	}
 	return all
 }

@@ -70,7 +70,7 @@ type kind uint8
 const (
 	counter kind = iota
 	gauge
-	age // a gauge that holds nanoseconds and shows seconds
+	durationGauge // a gauge that holds nanoseconds and shows seconds
 )
 
 // series names each Series exactly as a scraper sees it.
@@ -113,7 +113,7 @@ var series = [seriesCount]struct {
 	PeerConnections:       {"offset_sidecar_peer_connections", gauge, "Incoming connections of other sidecars open now."},
 	PeerDials:             {"offset_sidecar_peer_dials_total", counter, "Connections to other sidecars tried."},
 	PeerDialsFailed:       {"offset_sidecar_peer_dials_failed_total", counter, "Connections to other sidecars that could not be made or were refused."},
-	MirrorLag:             {"offset_sidecar_mirror_lag_seconds", age, "Age of the oldest commit that the upstream does not have yet."},
+	MirrorLag:             {"offset_sidecar_mirror_lag_seconds", durationGauge, "Age of the oldest commit that the upstream does not have yet."},
 	MirroredOffsets:       {"offset_sidecar_mirrored_offsets_total", counter, "Offsets written to the upstream."},
 	MirrorConflicts:       {"offset_sidecar_mirror_conflicts", gauge, "Groups whose offsets the upstream does not take, because members there use them."},
 	GroupsDenied:          {"offset_sidecar_groups_denied", gauge, "Groups without their upstream offsets, for lack of rights."},
@@ -133,7 +133,7 @@ var series = [seriesCount]struct {
 	VotersAlive:           {"offset_sidecar_voters_alive", gauge, "Sidecars that vote and are alive, as this one sees it."},
 	InSyncReplicas:        {"offset_sidecar_in_sync_replicas", gauge, "On the active sidecar: copies that commits wait for, its own included. Else 0."},
 	RaftTerm:              {"offset_sidecar_raft_term", gauge, "Raft's term, which rises with each election; 0 on a sidecar without a copy."},
-	RaftContact:           {"offset_sidecar_raft_last_contact_seconds", age, "Time since a sidecar with a copy heard from the active one, where it is 0."},
+	RaftContact:           {"offset_sidecar_raft_last_contact_seconds", durationGauge, "Time since a sidecar with a copy heard from the active one, where it is 0."},
 	StoreBytes:            {"offset_sidecar_store_bytes", gauge, "Bytes of the database in the data directory."},
 	DiskFree:              {"offset_sidecar_disk_free_bytes", gauge, "Bytes free for the data directory. Below 72 MiB commits are refused."},
 }
@@ -166,20 +166,20 @@ const (
 	helpRequests = "Requests read from clients, by api."
 	labelAPI     = "api"
 
-	nameAnswers = "offset_sidecar_request_duration_seconds"
-	helpAnswers = "Time from reading a client's request to its reply, by api. Fetch, JoinGroup and SyncGroup wait on purpose."
+	nameLatency = "offset_sidecar_request_duration_seconds"
+	helpLatency = "Time from reading a client's request to its reply, by api. Fetch, JoinGroup and SyncGroup wait on purpose."
 
 	nameErrors = "offset_sidecar_errors_total"
 	helpErrors = "Kafka errors in group replies, by error."
 	labelError = "error"
 
-	nameMistakes = "offset_sidecar_client_mistakes_total"
-	helpMistakes = "Client connections closed for invalid data, by kind of mistake."
-	labelMistake = "mistake"
+	nameProtocolErrors = "offset_sidecar_client_mistakes_total"
+	helpProtocolErrors = "Client connections closed for invalid data, by kind of mistake."
+	labelProtocolError = "mistake"
 
-	nameStrangers = "offset_sidecar_peers_refused_total"
-	helpStrangers = "Connections to the peer port closed before anything was exchanged, and gossip refused, by reason."
-	labelReason   = "reason"
+	namePeerRejections = "offset_sidecar_peers_refused_total"
+	helpPeerRejections = "Connections to the peer port closed before anything was exchanged, and gossip refused, by reason."
+	labelReason        = "reason"
 
 	nameRefusals = "offset_sidecar_refusals_total"
 	helpRefusals = "Requests to join, commit or fetch offsets refused to clients, by reason; they stay refused until something is changed."
@@ -205,10 +205,10 @@ const (
 	MistakeHeader                   // a frame too short or invalid for a request header
 	MistakeRequest                  // a request that does not decode
 	MistakeUpstream                 // the upstream's answer could not be read or placed
-	mistakeCount
+	protocolErrorCount
 )
 
-var mistakes = [mistakeCount]string{"tls", "http", "frame_size", "header", "request", "upstream_reply"}
+var protocolErrorLabels = [protocolErrorCount]string{"tls", "http", "frame_size", "header", "request", "upstream_reply"}
 
 // Stranger is why a connection to the peer port was closed before anything was exchanged, or gossip was refused.
 type Stranger uint8
@@ -227,11 +227,11 @@ const (
 	StrangerKind                        // wants what nothing here takes
 	StrangerConnections                 // there are too many
 	StrangerGossip                      // at the gossip port: without the key, or of another cluster
-	strangerCount
+	peerRejectionCount
 )
 
-var strangers = [strangerCount]string{"address", "tls", "token", "silent", "garbage", "cluster", "cluster_id", "version", "node", "kind", "connections", "gossip"}
+var peerRejectionLabels = [peerRejectionCount]string{"address", "tls", "token", "silent", "garbage", "cluster", "cluster_id", "version", "node", "kind", "connections", "gossip"}
 
-// refusals are the reasons for refusing clients, as the coordinator names them; others count as the last.
-var refusals = [...]string{"assignor", "group_full", "session_timeout", "instance_id", "metadata", "partition", "not_a_member", "lost_place",
+// refusalLabels are the reasons for refusing clients, as the coordinator names them; others count as the last.
+var refusalLabels = [...]string{"assignor", "group_full", "session_timeout", "instance_id", "metadata", "partition", "not_a_member", "lost_place",
 	"other_kind", "held_upstream", "memory", "transactions", "other"}

@@ -29,8 +29,8 @@ import (
 // An unreachable collector is tried again, first after onceMore, and after giveUp the message is dropped: then this is
 // logged.
 const (
-	onceMore = time.Second
-	giveUp   = 10 * time.Second
+	initialBackoff = time.Second
+	maxRetryTime   = 10 * time.Second
 )
 
 // collector is the destination of spans or metrics in the OTEL_EXPORTER_OTLP_ variables. The exporters read them too;
@@ -44,13 +44,13 @@ type collector struct {
 	timeout  time.Duration // of a message; 0: none
 }
 
-// messageTimeout is how long a message may take, in milliseconds, unless OTEL_EXPORTER_OTLP_TIMEOUT says otherwise.
-const messageTimeout = 10000
+// defaultExportTimeoutMillis is how long a message may take, in milliseconds, unless OTEL_EXPORTER_OTLP_TIMEOUT says otherwise.
+const defaultExportTimeoutMillis = 10000
 
 // newCollector reads the variables for a signal (traces, metrics), whose own ones have priority.
 func newCollector(env environment, signal string) (c collector, err error) {
-	alone := "OTEL_EXPORTER_OTLP_" + strings.ToUpper(signal) + "_"
-	names := func(name string) []string { return []string{alone + name, "OTEL_EXPORTER_OTLP_" + name} }
+	signalPrefix := "OTEL_EXPORTER_OTLP_" + strings.ToUpper(signal) + "_"
+	names := func(name string) []string { return []string{signalPrefix + name, "OTEL_EXPORTER_OTLP_" + name} }
 	get := func(name string) (value, from string) {
 		for _, from = range names(name) {
 			if value = env.text(from); value != "" {
@@ -59,7 +59,7 @@ func newCollector(env environment, signal string) (c collector, err error) {
 		}
 		return value, from
 	}
-	c.timeout = time.Duration(env.number(names("TIMEOUT"), 0, messageTimeout)) * time.Millisecond
+	c.timeout = time.Duration(env.number(names("TIMEOUT"), 0, defaultExportTimeoutMillis)) * time.Millisecond
 	c.gzip = env.choice(names("COMPRESSION"), "gzip", "none") == "gzip"
 	c.grpc = env.choice(names("PROTOCOL"), "http/protobuf", "grpc") == "grpc"
 	headers, from := get("HEADERS")
@@ -80,13 +80,13 @@ func newCollector(env environment, signal string) (c collector, err error) {
 	case endpoint == "":
 		c.url = "http://localhost:4318/v1/" + signal
 	case c.grpc && !hasScheme:
-		c.insecure = env.truth(names("INSECURE")...)
-		if !c.name(endpoint) {
+		c.insecure = env.boolean(names("INSECURE")...)
+		if !c.setGRPCEndpoint(endpoint) {
 			return c, fmt.Errorf("%s is %q: HOST:PORT, or a URL such as http://collector:4317", from, endpoint)
 		}
 	case !hasScheme:
 		return c, fmt.Errorf("%s is %q: a URL such as http://collector:4318", from, endpoint)
-	case !c.grpc && !strings.HasPrefix(from, alone): // that is the whole URL
+	case !c.grpc && !strings.HasPrefix(from, signalPrefix): // that is the whole URL
 		c.url = u.JoinPath("v1", signal).String()
 	default:
 		c.url = u.String()
@@ -94,9 +94,9 @@ func newCollector(env environment, signal string) (c collector, err error) {
 	return c, nil
 }
 
-// name takes an endpoint in gRPC's form: HOST:PORT, with port 443 by default, or a name for one of its resolvers. It says
+// setGRPCEndpoint takes an endpoint in gRPC's form: HOST:PORT, with port 443 by default, or a name for one of its resolvers. It says
 // whether it is one.
-func (c *collector) name(endpoint string) bool {
+func (c *collector) setGRPCEndpoint(endpoint string) bool {
 	if resolver, _, _ := strings.Cut(endpoint, ":"); slices.Contains([]string{"dns", "passthrough", "unix", "unix-abstract"}, resolver) && strings.Contains(endpoint, "/") {
 		c.url, c.target, c.insecure = endpoint, true, c.insecure || strings.HasPrefix(resolver, "unix")
 		return true
@@ -105,7 +105,7 @@ func (c *collector) name(endpoint string) bool {
 		endpoint += ":443"
 	}
 	host, port, err := net.SplitHostPort(endpoint)
-	if _, notANumber := strconv.ParseUint(port, 10, 16); err != nil || notANumber != nil || host == "" || strings.ContainsAny(host, "/ ") {
+	if _, portErr := strconv.ParseUint(port, 10, 16); err != nil || portErr != nil || host == "" || strings.ContainsAny(host, "/ ") {
 		return false
 	}
 	c.url = map[bool]string{true: "http://", false: "https://"}[c.insecure] + endpoint
@@ -134,44 +134,46 @@ func checkCertificates(get func(string) (value, from string)) error {
 
 // LogTo sends OpenTelemetry's messages, of the whole process, to our log.
 func LogTo(logger *slog.Logger) {
-	otel.SetLogger(logr.FromSlogHandler(unheard{logger.Handler()}))
+	otel.SetLogger(logr.FromSlogHandler(filteringHandler{logger.Handler()}))
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
-		if !toldAlready(err.Error()) {
-			logger.Warn("OpenTelemetry", "err", brief(err))
+		if !isRedundant(err.Error()) {
+			logger.Warn("OpenTelemetry", "err", truncateError(err))
 		}
 	}))
 }
 
-// toldAlready says whether OpenTelemetry complains about a variable that we have already reported by name, or does not
+// isRedundant says whether OpenTelemetry complains about a variable that we have already reported by name, or does not
 // understand one that we do: an endpoint such as 10.0.0.5:4317.
-func toldAlready(text string) bool {
+func isRedundant(text string) bool {
 	return slices.ContainsFunc([]string{"parse url", "parse duration", "unsupported sampler: ", "parsing sampler argument: ", "invalid trace ID ratio: "},
-		func(begins string) bool { return strings.HasPrefix(text, begins) })
+		func(prefix string) bool { return strings.HasPrefix(text, prefix) })
 }
 
-// unheard leaves out repeated messages.
-type unheard struct{ slog.Handler }
+// filteringHandler leaves out repeated messages.
+type filteringHandler struct{ slog.Handler }
 
-func (u unheard) Handle(ctx context.Context, r slog.Record) error {
-	if toldAlready(r.Message) {
+func (u filteringHandler) Handle(ctx context.Context, r slog.Record) error {
+	if isRedundant(r.Message) {
 		return nil
 	}
 	return u.Handler.Handle(ctx, r)
 }
 
-func (u unheard) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return unheard{u.Handler.WithAttrs(attrs)}
+func (u filteringHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return filteringHandler{u.Handler.WithAttrs(attrs)}
 }
-func (u unheard) WithGroup(name string) slog.Handler { return unheard{u.Handler.WithGroup(name)} }
+func (u filteringHandler) WithGroup(name string) slog.Handler {
+	return filteringHandler{u.Handler.WithGroup(name)}
+}
 
-// brief shortens an error for the log: exporters include the whole page of a strange server.
-func brief(err error) string {
+// truncateError shortens an error for the log: exporters include the whole page of a strange server.
+func truncateError(err error) string {
 	return strings.ToValidUTF8(err.Error()[:min(len(err.Error()), 300)], "")
 }
 
-// readable makes a text valid for scrapers and protobuf, which refuse everything if one is not UTF-8. Clients may send any:
+// sanitizeUTF8 makes a text valid for scrapers and protobuf, which refuse everything if one is not UTF-8. Clients may send any:
 // different texts stay different, as each invalid byte becomes U+FFFD followed by its value.
-func readable(text string) string {
+func sanitizeUTF8(text string) string {
 	if !strings.ContainsRune(text, utf8.RuneError) {
 		return text
 	}
@@ -189,17 +191,17 @@ func readable(text string) string {
 	return all.String()
 }
 
-func (c collector) spans(ctx context.Context) (sdktrace.SpanExporter, error) {
+func (c collector) newSpanExporter(ctx context.Context) (sdktrace.SpanExporter, error) {
 	if !c.grpc {
 		options := []otlptracehttp.Option{otlptracehttp.WithEndpointURL(c.url), otlptracehttp.WithTimeout(c.timeout),
-			otlptracehttp.WithRetry(otlptracehttp.RetryConfig{Enabled: true, InitialInterval: onceMore, MaxInterval: giveUp, MaxElapsedTime: giveUp})}
+			otlptracehttp.WithRetry(otlptracehttp.RetryConfig{Enabled: true, InitialInterval: initialBackoff, MaxInterval: maxRetryTime, MaxElapsedTime: maxRetryTime})}
 		if c.gzip {
 			options = append(options, otlptracehttp.WithCompression(otlptracehttp.GzipCompression))
 		}
 		return otlptracehttp.New(ctx, options...)
 	}
 	options := []otlptracegrpc.Option{otlptracegrpc.WithTimeout(c.timeout),
-		otlptracegrpc.WithRetry(otlptracegrpc.RetryConfig{Enabled: true, InitialInterval: onceMore, MaxInterval: giveUp, MaxElapsedTime: giveUp})}
+		otlptracegrpc.WithRetry(otlptracegrpc.RetryConfig{Enabled: true, InitialInterval: initialBackoff, MaxInterval: maxRetryTime, MaxElapsedTime: maxRetryTime})}
 	if !c.target {
 		options = append(options, otlptracegrpc.WithEndpointURL(c.url))
 	} else if options = append(options, otlptracegrpc.WithEndpoint(c.url)); c.insecure {
@@ -211,8 +213,8 @@ func (c collector) spans(ctx context.Context) (sdktrace.SpanExporter, error) {
 	return otlptracegrpc.New(ctx, options...)
 }
 
-// metrics are soon sent again anyway.
-func (c collector) metrics(ctx context.Context) (sdkmetric.Exporter, error) {
+// newMetricExporter are soon sent again anyway.
+func (c collector) newMetricExporter(ctx context.Context) (sdkmetric.Exporter, error) {
 	if !c.grpc {
 		options := []otlpmetrichttp.Option{otlpmetrichttp.WithEndpointURL(c.url), otlpmetrichttp.WithTimeout(c.timeout), otlpmetrichttp.WithRetry(otlpmetrichttp.RetryConfig{})}
 		if c.gzip {

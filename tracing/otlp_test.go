@@ -102,11 +102,11 @@ func TestACollectorIsReachedByGRPCWithoutAScheme(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	spans, err := to.spans(t.Context())
+	spans, err := to.newSpanExporter(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	metrics, err := to.metrics(t.Context())
+	metrics, err := to.newMetricExporter(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,7 +132,7 @@ func TestOpenTelemetryWritesToOurLog(t *testing.T) {
 	otel.Handle(errors.New("one"))
 	t.Setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "not a second time") // newCollector reports it
 	t.Setenv("OTEL_EXPORTER_OTLP_CERTIFICATE", "two")
-	if _, err := (collector{url: "http://localhost"}).spans(t.Context()); err != nil {
+	if _, err := (collector{url: "http://localhost"}).newSpanExporter(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	for _, word := range []string{"one", "two"} {

@@ -17,15 +17,15 @@ func (t *Telemetry) Produce(context.Context) ([]metricdata.ScopeMetrics, error) 
 	if t.config.Before != nil {
 		t.config.Before()
 	}
-	m, r := t.metrics, reading{began: t.began, now: time.Now()}
+	m, r := t.metrics, metricSet{start: t.start, now: time.Now()}
 	for s, def := range series {
-		r.add(def.kind, def.name, def.help, point{value: m.shown(Series(s))})
+		r.add(def.kind, def.name, def.help, point{value: m.exportedValue(Series(s))})
 	}
-	r.add(counter, nameRequests, helpRequests, counted(m.requests[:], labelAPI, t.apiName, false)...)
-	r.add(counter, nameErrors, helpErrors, counted(m.errors[:], labelError, t.errorName, false)...)
-	r.add(counter, nameMistakes, helpMistakes, counted(m.mistakes[:], labelMistake, func(k int) string { return mistakes[k] }, true)...)
-	r.add(counter, nameStrangers, helpStrangers, counted(m.refused[:], labelReason, func(why int) string { return strangers[why] }, true)...)
-	r.add(counter, nameRefusals, helpRefusals, counted(m.refusals[:], labelReason, func(why int) string { return refusals[why] }, true)...)
+	r.add(counter, nameRequests, helpRequests, counterPoints(m.requests[:], labelAPI, t.apiName, false)...)
+	r.add(counter, nameErrors, helpErrors, counterPoints(m.errors[:], labelError, t.errorName, false)...)
+	r.add(counter, nameProtocolErrors, helpProtocolErrors, counterPoints(m.protocolErrors[:], labelProtocolError, func(k int) string { return protocolErrorLabels[k] }, true)...)
+	r.add(counter, namePeerRejections, helpPeerRejections, counterPoints(m.peerRejections[:], labelReason, func(why int) string { return peerRejectionLabels[why] }, true)...)
+	r.add(counter, nameRefusals, helpRefusals, counterPoints(m.refusals[:], labelReason, func(why int) string { return refusalLabels[why] }, true)...)
 	var points []point
 	if t.config.Checks != nil {
 		t.config.Checks(func(check string, ok bool) {
@@ -36,20 +36,20 @@ func (t *Telemetry) Produce(context.Context) ([]metricdata.ScopeMetrics, error) 
 	r.add(gauge, nameBuild, helpBuild, point{attribute.NewSet(attribute.String(labelVersion, t.config.Version), attribute.String(labelCluster, t.config.Cluster)), 1})
 
 	for k, def := range timings {
-		r.addHistogram(def.name, def.help, spread{taken: &m.timings[k]})
+		r.addHistogram(def.name, def.help, labeledHistogram{histogram: &m.timings[k]})
 	}
-	var spreads []spread
-	for key := range m.answers {
-		if m.answers[key].count() > 0 {
-			spreads = append(spreads, spread{label(labelAPI, t.apiName(key)), &m.answers[key]})
+	var histograms []labeledHistogram
+	for key := range m.latencies {
+		if m.latencies[key].count() > 0 {
+			histograms = append(histograms, labeledHistogram{label(labelAPI, t.apiName(key)), &m.latencies[key]})
 		}
 	}
-	r.addHistogram(nameAnswers, helpAnswers, spreads...)
+	r.addHistogram(nameLatency, helpLatency, histograms...)
 	return []metricdata.ScopeMetrics{{Scope: instrumentation.Scope{Name: scope, Version: t.config.Version}, Metrics: r.metrics}}, nil
 }
 
-// counted returns counters that differ by a label; zeros only if wanted.
-func counted(counters []atomic.Int64, by string, name func(int) string, zeros bool) (points []point) {
+// counterPoints returns counters that differ by a label; zeros only if wanted.
+func counterPoints(counters []atomic.Int64, by string, name func(int) string, zeros bool) (points []point) {
 	for i := range counters {
 		if n := counters[i].Load(); n != 0 || zeros {
 			points = append(points, point{label(by, name(i)), float64(n)})
@@ -58,32 +58,32 @@ func counted(counters []atomic.Int64, by string, name func(int) string, zeros bo
 	return points
 }
 
-// reading is one look at all metrics.
-type reading struct {
-	began, now time.Time
+// metricSet is one look at all metrics.
+type metricSet struct {
+	start, now time.Time
 	metrics    []metricdata.Metrics
 }
 
 // point is a value, and spread a histogram, with the label that sets it apart from its namesakes.
 type (
 	point struct {
-		of    attribute.Set
+		attrs attribute.Set
 		value float64
 	}
-	spread struct {
-		of    attribute.Set
-		taken *histogram
+	labeledHistogram struct {
+		attrs     attribute.Set
+		histogram *histogram
 	}
 )
 
 // add shows a metric; one without points is left out.
-func (r *reading) add(k kind, name, help string, points ...point) {
+func (r *metricSet) add(k kind, name, help string, points ...point) {
 	if len(points) == 0 {
 		return
 	}
 	data := make([]metricdata.DataPoint[float64], len(points))
 	for i, p := range points {
-		data[i] = metricdata.DataPoint[float64]{Attributes: p.of, StartTime: r.began, Time: r.now, Value: p.value}
+		data[i] = metricdata.DataPoint[float64]{Attributes: p.attrs, StartTime: r.start, Time: r.now, Value: p.value}
 	}
 	shown := metricdata.Metrics{Name: name, Description: help, Data: metricdata.Gauge[float64]{DataPoints: data}}
 	if k == counter {
@@ -92,14 +92,14 @@ func (r *reading) add(k kind, name, help string, points ...point) {
 	r.metrics = append(r.metrics, shown)
 }
 
-func (r *reading) addHistogram(name, help string, spreads ...spread) {
-	if len(spreads) == 0 {
+func (r *metricSet) addHistogram(name, help string, histograms ...labeledHistogram) {
+	if len(histograms) == 0 {
 		return
 	}
-	data := make([]metricdata.HistogramDataPoint[float64], len(spreads))
-	for i, s := range spreads {
-		data[i] = s.taken.read()
-		data[i].Attributes, data[i].StartTime, data[i].Time = s.of, r.began, r.now
+	data := make([]metricdata.HistogramDataPoint[float64], len(histograms))
+	for i, s := range histograms {
+		data[i] = s.histogram.read()
+		data[i].Attributes, data[i].StartTime, data[i].Time = s.attrs, r.start, r.now
 	}
 	r.metrics = append(r.metrics, metricdata.Metrics{Name: name, Description: help, Unit: "s",
 		Data: metricdata.Histogram[float64]{DataPoints: data, Temporality: metricdata.CumulativeTemporality}})
@@ -107,14 +107,14 @@ func (r *reading) addHistogram(name, help string, spreads ...spread) {
 
 func label(name, value string) attribute.Set { return attribute.NewSet(attribute.String(name, value)) }
 
-func (t *Telemetry) apiName(key int) string { return named(t.config.APIName, key, apiKeys, "unknown") }
+func (t *Telemetry) apiName(key int) string { return nameOf(t.config.APIName, key, apiKeys, "unknown") }
 
 func (t *Telemetry) errorName(code int) string {
-	return named(t.config.ErrorName, code, errorCodes, "UNKNOWN_SERVER_ERROR")
+	return nameOf(t.config.ErrorName, code, errorCodes, "UNKNOWN_SERVER_ERROR")
 }
 
-// named returns the name of a key, the number itself if it has none, and other for the shared counter.
-func named(name func(int16) string, key, others int, other string) string {
+// nameOf returns the name of a key, the number itself if it has none, and other for the shared counter.
+func nameOf(name func(int16) string, key, others int, other string) string {
 	if key == others {
 		return other
 	}

@@ -17,42 +17,42 @@ import (
 )
 
 const (
-	pushEvery  = time.Minute // unless OTEL_METRIC_EXPORT_INTERVAL is set; also the limit of a push, unless OTEL_METRIC_EXPORT_TIMEOUT is set
-	mostPoints = 5000        // of a metric in a message: about 1 MB
+	defaultPushInterval = time.Minute // unless OTEL_METRIC_EXPORT_INTERVAL is set; also the limit of a push, unless OTEL_METRIC_EXPORT_TIMEOUT is set
+	maxPointsPerExport  = 5000        // of a metric in a message: about 1 MB
 )
 
-// lastPush limits the last push when the sidecar ends; tests have more time.
-var lastPush = time.Second
+// finalPushTimeout limits the last push when the sidecar ends; tests have more time.
+var finalPushTimeout = time.Second
 
 // Push sends all metrics to a collector repeatedly until ctx is done, if the standard OTEL_ variables ask for it. node is this
 // sidecar's id.
 func (t *Telemetry) Push(ctx context.Context, node string, logger *slog.Logger) {
-	p, err := newPush(environment{os.Getenv, logger})
+	p, err := newPusher(environment{os.Getenv, logger})
 	if err == nil && p == nil {
 		return
 	}
 	if err == nil {
-		p.exporter, err = p.to.metrics(ctx)
+		p.exporter, err = p.to.newMetricExporter(ctx)
 	}
 	if err != nil {
 		logger.Error("metrics are not sent", "err", err)
 		return
 	}
 	defer func() { _ = p.exporter.Shutdown(context.WithoutCancel(ctx)) }()
-	p.who, _ = identity(t.config.Version, node) // the sender of spans has reported any error
-	said := allSent
+	p.resource, _ = newResource(t.config.Version, node) // the sender of spans has reported any error
+	lastOutcome := allSent
 	send := func(ctx context.Context) {
 		outcome, err := t.push(ctx, p)
-		if outcome == said || ctx.Err() != nil {
+		if outcome == lastOutcome || ctx.Err() != nil {
 			return
 		}
-		if said = outcome; outcome == allSent {
+		if lastOutcome = outcome; outcome == allSent {
 			logger.Info(allSent, "to", p.to.url)
 		} else {
-			logger.Warn(outcome, "to", p.to.url, "err", brief(err))
+			logger.Warn(outcome, "to", p.to.url, "err", truncateError(err))
 		}
 	}
-	tick := time.NewTicker(p.every)
+	tick := time.NewTicker(p.interval)
 	defer tick.Stop()
 	for {
 		select {
@@ -61,8 +61,8 @@ func (t *Telemetry) Push(ctx context.Context, node string, logger *slog.Logger) 
 			continue
 		case <-ctx.Done():
 		}
-		if said != noneSent {
-			last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastPush)
+		if lastOutcome != noneSent {
+			last, cancel := context.WithTimeout(context.WithoutCancel(ctx), finalPushTimeout)
 			defer cancel()
 			send(last)
 		}
@@ -77,39 +77,39 @@ const (
 	noneSent = "metrics cannot be sent for now; groups and data are not affected"
 )
 
-// push has the environment's settings for metrics.
-type push struct {
-	to            collector
-	every, within time.Duration // within 0: no limit
-	exporter      sdkmetric.Exporter
-	who           *resource.Resource
-	deltas        deltas
+// pusher has the environment's settings for metrics.
+type pusher struct {
+	to                collector
+	interval, timeout time.Duration // within 0: no limit
+	exporter          sdkmetric.Exporter
+	resource          *resource.Resource
+	deltas            deltaState
 }
 
 // push sends all metrics once: our own together, those of groups in parts, since collectors refuse messages of more than 4 MiB.
 // It continues after a refused one, and returns the first error.
-func (t *Telemetry) push(ctx context.Context, p *push) (outcome string, err error) {
-	if p.within > 0 {
+func (t *Telemetry) push(ctx context.Context, p *pusher) (outcome string, err error) {
+	if p.timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, p.within) // without an answer, each part takes its time
+		ctx, cancel = context.WithTimeout(ctx, p.timeout) // without an answer, each part takes its time
 		defer cancel()
 	}
 	all, _ := t.Produce(ctx) // it never fails
 	outcome = noneSent
-	send := func(part []metricdata.Metrics, before taken) {
-		all[0].Metrics = before.rest(part)
-		refused := p.exporter.Export(ctx, &metricdata.ResourceMetrics{Resource: p.who, ScopeMetrics: all})
-		if err = cmp.Or(err, refused); refused == nil {
+	send := func(part []metricdata.Metrics, before baseline) {
+		all[0].Metrics = before.subtractFrom(part)
+		exportErr := p.exporter.Export(ctx, &metricdata.ResourceMetrics{Resource: p.resource, ScopeMetrics: all})
+		if err = cmp.Or(err, exportErr); exportErr == nil {
 			outcome = someSent
 		}
-		if refused == nil || strings.Contains(refused.Error(), partlyTaken) {
-			before.add(part)
+		if exportErr == nil || strings.Contains(exportErr.Error(), partialSuccessPrefix) {
+			before.advance(part)
 		}
 	}
 	activation := t.metrics.Value(Activations)
-	send(all[0].Metrics, p.deltas.own)
+	send(all[0].Metrics, p.deltas.sidecar)
 	for part := range slices.Chunk(t.groupMetrics(), 1) {
-		send(part, p.deltas.ofGroups(activation))
+		send(part, p.deltas.groupBaseline(activation))
 	}
 	if err == nil {
 		outcome = allSent
@@ -117,21 +117,21 @@ func (t *Telemetry) push(ctx context.Context, p *push) (outcome string, err erro
 	return outcome, err
 }
 
-// partlyTaken begins the exporters' error when a collector has taken a message except some points, which it never will.
-const partlyTaken = "OTLP partial success"
+// partialSuccessPrefix begins the exporters' error when a collector has taken a message except some points, which it never will.
+const partialSuccessPrefix = "OTLP partial success"
 
-// newPush says where to send metrics, how often and in which form; nil: nowhere.
-func newPush(env environment) (p *push, err error) {
+// newPusher says where to send metrics, how often and in which form; nil: nowhere.
+func newPusher(env environment) (p *pusher, err error) {
 	// For prometheus there is /metrics in any case.
-	if env.truth("OTEL_SDK_DISABLED") || !slices.Contains(env.choices("OTEL_METRICS_EXPORTER", "otlp", "prometheus", "none"), "otlp") {
+	if env.boolean("OTEL_SDK_DISABLED") || !slices.Contains(env.choices("OTEL_METRICS_EXPORTER", "otlp", "prometheus", "none"), "otlp") {
 		return nil, nil
 	}
-	millis := func(name string, least int) time.Duration {
-		return time.Duration(env.number([]string{name}, least, int(pushEvery/time.Millisecond))) * time.Millisecond
+	millis := func(name string, minimum int) time.Duration {
+		return time.Duration(env.number([]string{name}, minimum, int(defaultPushInterval/time.Millisecond))) * time.Millisecond
 	}
-	p = &push{every: millis("OTEL_METRIC_EXPORT_INTERVAL", 1), within: millis("OTEL_METRIC_EXPORT_TIMEOUT", 0)}
+	p = &pusher{interval: millis("OTEL_METRIC_EXPORT_INTERVAL", 1), timeout: millis("OTEL_METRIC_EXPORT_TIMEOUT", 0)}
 	env.choice([]string{"OTEL_EXPORTER_OTLP_METRICS_DEFAULT_HISTOGRAM_AGGREGATION"}, "explicit_bucket_histogram")
-	p.deltas = newDeltas(env.choice([]string{"OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE"}, "cumulative", "delta", "lowmemory"))
+	p.deltas = newDeltaState(env.choice([]string{"OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE"}, "cumulative", "delta", "lowmemory"))
 	p.to, err = newCollector(env, "metrics")
 	return p, err
 }
@@ -143,14 +143,14 @@ func (t *Telemetry) groupMetrics() (metrics []metricdata.Metrics) {
 	if groups == nil || t.metrics.Value(Active) == 0 {
 		return nil
 	}
-	r := reading{began: t.began, now: time.Now()}
+	r := metricSet{start: t.start, now: time.Now()}
 	for i := range groupSeries {
 		s := &groupSeries[i]
 		if s.family != "" {
 			continue
 		}
 		var points []point
-		groups.rows(s.level, t.config.Cluster, func(of *row) {
+		groups.visitRows(s.level, t.config.Cluster, func(of *row) {
 			value := s.value(of)
 			if math.IsNaN(value) {
 				return
@@ -158,7 +158,7 @@ func (t *Telemetry) groupMetrics() (metrics []metricdata.Metrics) {
 			labels := make([]attribute.KeyValue, len(s.labels))
 			for i, l := range s.labels {
 				if l.text != nil {
-					labels[i] = attribute.String(l.name, readable(l.text(of)))
+					labels[i] = attribute.String(l.name, sanitizeUTF8(l.text(of)))
 				} else {
 					labels[i] = attribute.Int64(l.name, l.number(of))
 				}
@@ -169,7 +169,7 @@ func (t *Telemetry) groupMetrics() (metrics []metricdata.Metrics) {
 		if rest, theirs := strings.CutPrefix(name, "kafka_consumer_group_"); theirs {
 			name = "kafka.consumer_group." + rest
 		}
-		for part := range slices.Chunk(points, mostPoints) {
+		for part := range slices.Chunk(points, maxPointsPerExport) {
 			r.add(kindOf(s.name), name, s.help, part...)
 		}
 	}

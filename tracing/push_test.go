@@ -42,8 +42,8 @@ func pushTo(t *testing.T, collector http.HandlerFunc, config Config, m *Metrics,
 	return stop, ended
 }
 
-// sent reads a message; nil if its sender has stopped midway.
-func sent(t *testing.T, r *http.Request) *metricspb.MetricsData {
+// decodeExport reads a message; nil if its sender has stopped midway.
+func decodeExport(t *testing.T, r *http.Request) *metricspb.MetricsData {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return nil
@@ -59,7 +59,7 @@ func sent(t *testing.T, r *http.Request) *metricspb.MetricsData {
 func TestMetricsHaveOpenTelemetrysFormat(t *testing.T) {
 	got := make(chan *metricspb.MetricsData, 16)
 	collector := func(_ http.ResponseWriter, r *http.Request) {
-		data := sent(t, r)
+		data := decodeExport(t, r)
 		if data == nil {
 			return
 		}
@@ -77,12 +77,12 @@ func TestMetricsHaveOpenTelemetrysFormat(t *testing.T) {
 	defer stop()
 
 	of := (<-got).ResourceMetrics[0]
-	who := map[string]string{}
+	res := map[string]string{}
 	for _, a := range of.Resource.Attributes {
-		who[a.Key] = a.Value.GetStringValue()
+		res[a.Key] = a.Value.GetStringValue()
 	}
-	if who["service.name"] != "offset-sidecar" || who["service.instance.id"] != "a-node" {
-		t.Errorf("from %v", who)
+	if res["service.name"] != "offset-sidecar" || res["service.instance.id"] != "a-node" {
+		t.Errorf("from %v", res)
 	}
 	metrics := map[string]*metricspb.Metric{}
 	for metrics["kafka.consumer_group.members"] == nil || metrics["offset_sidecar_group_commits_total"] == nil {
@@ -96,7 +96,7 @@ func TestMetricsHaveOpenTelemetrysFormat(t *testing.T) {
 		commits.DataPoints[0].GetAsDouble() != 7 {
 		t.Errorf("commits: %v", commits)
 	}
-	took := metrics[nameAnswers].GetHistogram().GetDataPoints()
+	took := metrics[nameLatency].GetHistogram().GetDataPoints()
 	if len(took) != 1 || took[0].Count != 1 || len(took[0].BucketCounts) != len(took[0].ExplicitBounds)+1 || took[0].BucketCounts[3] != 1 ||
 		took[0].Attributes[0].Value.GetStringValue() != "OffsetCommit" {
 		t.Errorf("requests: %v", took)
@@ -148,12 +148,12 @@ func TestTheEnvironmentDecidesWhetherMetricsAreSent(t *testing.T) {
 	} {
 		var log strings.Builder
 		env := map[string]string{"OTEL_METRICS_EXPORTER": c.exporter, "OTEL_METRIC_EXPORT_INTERVAL": c.interval, "OTEL_EXPORTER_OTLP_ENDPOINT": "http://collector:4318"}
-		p, err := newPush(environment{func(name string) string { return env[name] }, slog.New(slog.NewTextHandler(&log, nil))})
-		if err != nil || (p != nil) != (c.every != 0) || p != nil && p.every != c.every {
+		p, err := newPusher(environment{func(name string) string { return env[name] }, slog.New(slog.NewTextHandler(&log, nil))})
+		if err != nil || (p != nil) != (c.every != 0) || p != nil && p.interval != c.every {
 			t.Errorf("%+v: %+v, %v", c, p, err)
 		}
-		if told := log.String(); strings.Count(told, "\n") != min(1, len(c.ignored)) || !strings.Contains(told, c.ignored) {
-			t.Errorf("%+v: %s", c, told)
+		if decided := log.String(); strings.Count(decided, "\n") != min(1, len(c.ignored)) || !strings.Contains(decided, c.ignored) {
+			t.Errorf("%+v: %s", c, decided)
 		}
 	}
 }
@@ -167,11 +167,11 @@ func TestACollectorMayWantWhatIsNew(t *testing.T) {
 		"sometimes":  {metricdata.CumulativeTemporality, metricdata.CumulativeTemporality},
 	} {
 		env := map[string]string{"OTEL_METRICS_EXPORTER": "otlp", "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE": preference}
-		p, err := newPush(environment{func(name string) string { return env[name] }, slog.New(slog.DiscardHandler)})
+		p, err := newPusher(environment{func(name string) string { return env[name] }, slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		sum := &adder{t: t, sums: map[string]float64{}, until: map[string]time.Time{}, of: map[string]metricdata.Temporality{}}
+		sum := &summingExporter{t: t, sums: map[string]float64{}, until: map[string]time.Time{}, of: map[string]metricdata.Temporality{}}
 		p.exporter = sum
 		m := new(Metrics)
 		telemetry, err := New(Config{}, m)
@@ -195,19 +195,19 @@ func TestACollectorMayWantWhatIsNew(t *testing.T) {
 		if want.ofGroups == metricdata.DeltaTemporality {
 			ofGroup = 9 + 2 + 5 // after a restart shown by a lower number or by another activation
 		}
-		for name, value := range map[string]float64{"offset_sidecar_commits_total": 1 + 2 + 3 + 4 + 5 + 6, nameAnswers: 12, nameAnswers + " slow": 6, nameAnswers + " sum": 6.000006, "offset_sidecar_group_commits_total": ofGroup} {
+		for name, value := range map[string]float64{"offset_sidecar_commits_total": 1 + 2 + 3 + 4 + 5 + 6, nameLatency: 12, nameLatency + " slow": 6, nameLatency + " sum": 6.000006, "offset_sidecar_group_commits_total": ofGroup} {
 			if math.Abs(sum.sums[name]-value) > 1e-9 {
 				t.Errorf("%s: %s is %v in all, not %v", preference, name, sum.sums[name], value)
 			}
 		}
-		if sum.of["offset_sidecar_commits_total"] != want.own || sum.of[nameAnswers] != want.own || sum.of["offset_sidecar_group_commits_total"] != want.ofGroups {
+		if sum.of["offset_sidecar_commits_total"] != want.own || sum.of[nameLatency] != want.own || sum.of["offset_sidecar_group_commits_total"] != want.ofGroups {
 			t.Errorf("%s: %v", preference, sum.of)
 		}
 	}
 }
 
-// adder is a collector that keeps sums.
-type adder struct {
+// summingExporter is a collector that keeps sums.
+type summingExporter struct {
 	t     *testing.T
 	err   error // with which it answers
 	sums  map[string]float64
@@ -215,8 +215,8 @@ type adder struct {
 	of    map[string]metricdata.Temporality
 }
 
-func (a *adder) Export(_ context.Context, all *metricdata.ResourceMetrics) error {
-	if a.err != nil && !strings.HasPrefix(a.err.Error(), partlyTaken) {
+func (a *summingExporter) Export(_ context.Context, all *metricdata.ResourceMetrics) error {
+	if a.err != nil && !strings.HasPrefix(a.err.Error(), partialSuccessPrefix) {
 		return a.err
 	}
 	for _, m := range all.ScopeMetrics[0].Metrics {
@@ -240,7 +240,7 @@ func (a *adder) Export(_ context.Context, all *metricdata.ResourceMetrics) error
 			}
 		case metricdata.Histogram[float64]:
 			p := data.DataPoints[0]
-			if m.Name == nameAnswers {
+			if m.Name == nameLatency {
 				add(m.Name, data.Temporality, float64(p.Count))
 				add(m.Name+" slow", data.Temporality, float64(p.BucketCounts[8]))
 				add(m.Name+" sum", data.Temporality, p.Sum)
@@ -251,20 +251,20 @@ func (a *adder) Export(_ context.Context, all *metricdata.ResourceMetrics) error
 	return a.err
 }
 
-func (*adder) Temporality(sdkmetric.InstrumentKind) metricdata.Temporality { return 0 }
-func (*adder) Aggregation(sdkmetric.InstrumentKind) sdkmetric.Aggregation  { return nil }
-func (*adder) ForceFlush(context.Context) error                            { return nil }
-func (*adder) Shutdown(context.Context) error                              { return nil }
+func (*summingExporter) Temporality(sdkmetric.InstrumentKind) metricdata.Temporality { return 0 }
+func (*summingExporter) Aggregation(sdkmetric.InstrumentKind) sdkmetric.Aggregation  { return nil }
+func (*summingExporter) ForceFlush(context.Context) error                            { return nil }
+func (*summingExporter) Shutdown(context.Context) error                              { return nil }
 
 // A collector may refuse a part, for its size or for an odd value in it. Later parts are still sent, even when the sidecar
 // ends.
 func TestWhatACollectorRefusesHoldsUpNothingElse(t *testing.T) {
-	defer func(d time.Duration) { lastPush = d }(lastPush)
-	lastPush = time.Minute
+	defer func(d time.Duration) { finalPushTimeout = d }(finalPushTimeout)
+	finalPushTimeout = time.Minute
 	var mu sync.Mutex
 	got, commits := map[string]bool{}, 0.0
 	collector := func(w http.ResponseWriter, r *http.Request) {
-		data := sent(t, r)
+		data := decodeExport(t, r)
 		if data == nil {
 			return
 		}
@@ -283,7 +283,7 @@ func TestWhatACollectorRefusesHoldsUpNothingElse(t *testing.T) {
 	m := new(Metrics)
 	m.Set(Active, 1)
 	m.ShowGroups(&Groups{Groups: []Group{{Name: "orders", Members: 3}}})
-	log := make(told, 16)
+	log := make(logChan, 16)
 	stop, ended := pushTo(t, collector, Config{}, m, log)
 	if line := <-log; !strings.Contains(line, "does not take all metrics") || !strings.Contains(line, "413") {
 		t.Error(line)
@@ -298,10 +298,10 @@ func TestWhatACollectorRefusesHoldsUpNothingElse(t *testing.T) {
 	}
 }
 
-// told sends on the log's text.
-type told chan string
+// logChan sends on the log's text.
+type logChan chan string
 
-func (l told) Write(line []byte) (int, error) {
+func (l logChan) Write(line []byte) (int, error) {
 	l <- string(line)
 	return len(line), nil
 }
@@ -310,7 +310,7 @@ func (l told) Write(line []byte) (int, error) {
 func TestMetricsOfManyGroupsAreSentInParts(t *testing.T) {
 	m := new(Metrics)
 	m.Set(Active, 1)
-	m.ShowGroups(&Groups{Groups: make([]Group, 2*mostPoints+1)})
+	m.ShowGroups(&Groups{Groups: make([]Group, 2*maxPointsPerExport+1)})
 	telemetry, err := New(Config{}, m)
 	if err != nil {
 		t.Fatal(err)
@@ -322,11 +322,11 @@ func TestMetricsOfManyGroupsAreSentInParts(t *testing.T) {
 			continue
 		}
 		points := part.Data.(metricdata.Gauge[float64]).DataPoints
-		if members += len(points); len(points) > mostPoints {
+		if members += len(points); len(points) > maxPointsPerExport {
 			t.Errorf("%d at once", len(points))
 		}
 	}
-	if members != 2*mostPoints+1 {
+	if members != 2*maxPointsPerExport+1 {
 		t.Errorf("%d groups", members)
 	}
 }

@@ -22,31 +22,31 @@ import (
 // slow clients down. Whole traces are left out, instead of single spans that do not fit into a queue; those begun elsewhere
 // have more room, since the active sidecar has a part in all.
 const (
-	mostBegun  = 50  // 500 a second
-	mostTraced = 200 // with those of others
-	moment     = 100 * time.Millisecond
+	maxRootSpans    = 50  // 500 a second
+	maxRequestSpans = 200 // with those of others
+	rateWindow      = 100 * time.Millisecond
 )
 
-// maxRaised is how many groups may be traced by [Tracer.Raise] at a time.
-const maxRaised = 1000
+// maxForcedGroups is how many groups may be traced by [Tracer.Raise] at a time.
+const maxForcedGroups = 1000
 
 // Tracer makes spans. A nil *Tracer makes none: while off, tracing costs only a comparison. All methods may be called from
 // any goroutine.
 type Tracer struct {
-	config    TracerConfig
-	exporter  *watched
-	processor sdktrace.SpanProcessor
-	batching  []sdktrace.BatchSpanProcessorOption
-	alone     bool // OTEL_PROPAGATORS keeps our traces from others, and theirs from us
-	untraced  *Span
-	requests  [apiKeys + 1]SpanName // by api key
-	source    atomic.Pointer[source]
+	config        TracerConfig
+	exporter      *retryingExporter
+	processor     sdktrace.SpanProcessor
+	batching      []sdktrace.BatchSpanProcessorOption
+	noPropagation bool // OTEL_PROPAGATORS keeps our traces from others, and theirs from us
+	untraced      *Span
+	requests      [apiKeys + 1]SpanName // by api key
+	tracers       atomic.Pointer[tracerPair]
 
-	now    atomic.Int64 // the current moment's number
+	window atomic.Int64 // the current moment's number
 	traced atomic.Int64 // requests in it
 
-	raising sync.Mutex
-	raised  atomic.Pointer[map[string]time.Time] // groups that are always traced, and until when; nil: none
+	forcedMu sync.Mutex
+	forced   atomic.Pointer[map[string]time.Time] // groups that are always traced, and until when; nil: none
 }
 
 // TracerConfig is what a Tracer needs and this room must not look up.
@@ -76,21 +76,21 @@ var untracedParent = []byte("00-ffffffffffffffffffffffffffffffff-fffffffffffffff
 // Request starts the span of a client's request. parent is what another sidecar has sent with it ([Span.Parent]), if the
 // client is connected to that one: it has decided whether to trace this. Otherwise OTEL_TRACES_SAMPLER does, or the
 // OftenRatio for frequent requests, such as heartbeats and fetches. forced: always trace it.
-func (t *Tracer) Request(key int16, parent []byte, often, forced bool) *Span {
+func (t *Tracer) Request(key int16, parent []byte, frequent, forced bool) *Span {
 	if t == nil {
 		return nil
 	}
-	from, told := t.parse(parent)
-	most := int64(mostTraced)
+	from, decided := t.parse(parent)
+	limit := int64(maxRequestSpans)
 	if !from.IsSampled() {
 		from = trace.SpanContext{} // nobody would find it
-		forced = forced || often && !told && rand.Float64() < t.config.OftenRatio
-		if !forced && (told || often) {
+		forced = forced || frequent && !decided && rand.Float64() < t.config.OftenRatio
+		if !forced && (decided || frequent) {
 			return t.untraced
 		}
-		most = mostBegun
+		limit = maxRootSpans
 	}
-	if t.tracedNow() >= most {
+	if t.tracedInWindow() >= limit {
 		return t.untraced
 	}
 	if key < 0 || key >= apiKeys {
@@ -104,7 +104,7 @@ func (t *Tracer) Request(key int16, parent []byte, often, forced bool) *Span {
 }
 
 // Continue starts a span, now or then, in a trace that began in another process, if parent names one.
-func (t *Tracer) Continue(name SpanName, parent []byte, then time.Time) *Span {
+func (t *Tracer) Continue(name SpanName, parent []byte, at time.Time) *Span {
 	if t == nil {
 		return nil
 	}
@@ -112,29 +112,29 @@ func (t *Tracer) Continue(name SpanName, parent []byte, then time.Time) *Span {
 	if !from.IsSampled() {
 		return nil
 	}
-	return t.start(name, from, then, true)
+	return t.start(name, from, at, true)
 }
 
 // Begin starts a new trace, by OTEL_TRACES_SAMPLER unless it is forced.
-func (t *Tracer) Begin(name SpanName, then time.Time, forced bool) *Span {
+func (t *Tracer) Begin(name SpanName, at time.Time, forced bool) *Span {
 	if t == nil {
 		return nil
 	}
-	return t.start(name, trace.SpanContext{}, then, forced)
+	return t.start(name, trace.SpanContext{}, at, forced)
 }
 
-// tracedNow counts the requests traced in this moment.
-func (t *Tracer) tracedNow() int64 {
-	if now := time.Now().UnixNano() / int64(moment); t.now.Load() != now {
-		t.now.Store(now)
+// tracedInWindow counts the requests traced in this moment.
+func (t *Tracer) tracedInWindow() int64 {
+	if now := time.Now().UnixNano() / int64(rateWindow); t.window.Load() != now {
+		t.window.Store(now)
 		t.traced.Store(0)
 	}
 	return t.traced.Load()
 }
 
 // start starts a span. The trace's first process decided whether it is one.
-func (t *Tracer) start(name SpanName, parent trace.SpanContext, then time.Time, forced bool) *Span {
-	from := t.source.Load()
+func (t *Tracer) start(name SpanName, parent trace.SpanContext, at time.Time, forced bool) *Span {
+	from := t.tracers.Load()
 	if from == nil {
 		return nil
 	}
@@ -143,11 +143,11 @@ func (t *Tracer) start(name SpanName, parent trace.SpanContext, then time.Time, 
 		ctx = trace.ContextWithSpanContext(ctx, parent)
 	}
 	if forced || parent.IsSampled() {
-		tracer = from.all
+		tracer = from.always
 	}
 	options := name.options
-	if !then.IsZero() {
-		options = []trace.SpanStartOption{options[0], trace.WithTimestamp(then)}
+	if !at.IsZero() {
+		options = []trace.SpanStartOption{options[0], trace.WithTimestamp(at)}
 	}
 	_, span := tracer.Start(ctx, name.name, options...)
 	if !span.SpanContext().IsSampled() {
@@ -160,11 +160,11 @@ func (t *Tracer) start(name SpanName, parent trace.SpanContext, then time.Time, 
 func (s *Span) Traced() bool { return s != nil && s.span != nil }
 
 // Child starts a span within this one, now or then.
-func (s *Span) Child(name SpanName, then time.Time) *Span {
+func (s *Span) Child(name SpanName, at time.Time) *Span {
 	if !s.Traced() {
 		return nil
 	}
-	return s.tracer.start(name, s.span.SpanContext(), then, false)
+	return s.tracer.start(name, s.span.SpanContext(), at, false)
 }
 
 // Set gives the span attributes.
@@ -174,7 +174,7 @@ func (s *Span) Set(attributes ...Attr) {
 	}
 	for i, a := range attributes {
 		if a.Value.Type() == attribute.STRING && !utf8.ValidString(a.Value.AsString()) {
-			attributes[i].Value = attribute.StringValue(readable(a.Value.AsString()))
+			attributes[i].Value = attribute.StringValue(sanitizeUTF8(a.Value.AsString()))
 		}
 	}
 	s.span.SetAttributes(attributes...)
@@ -186,7 +186,7 @@ func (s *Span) Operation() string { return s.operation }
 // Detail adds a word to the span's name.
 func (s *Span) Detail(word string) {
 	if s.Traced() {
-		s.span.SetName(s.operation + " " + readable(word))
+		s.span.SetName(s.operation + " " + sanitizeUTF8(word))
 	}
 }
 
@@ -217,9 +217,9 @@ func (s *Span) LinkTo(o Origin) {
 }
 
 // Event notes that something happened then.
-func (s *Span) Event(name string, then time.Time, attributes ...Attr) {
+func (s *Span) Event(name string, at time.Time, attributes ...Attr) {
 	if s.Traced() {
-		s.span.AddEvent(name, trace.WithTimestamp(then), trace.WithAttributes(attributes...))
+		s.span.AddEvent(name, trace.WithTimestamp(at), trace.WithAttributes(attributes...))
 	}
 }
 
@@ -258,21 +258,21 @@ func (s *Span) End() {
 }
 
 // EndAt ends it as of then.
-func (s *Span) EndAt(then time.Time) {
+func (s *Span) EndAt(at time.Time) {
 	if s.Traced() {
-		s.span.End(trace.WithTimestamp(then))
+		s.span.End(trace.WithTimestamp(at))
 	}
 }
 
 // Parent returns what another process needs to continue this trace, or not to: a W3C traceparent. Nil where tracing is off.
 func (s *Span) Parent() []byte {
 	switch {
-	case s == nil || s.tracer.alone:
+	case s == nil || s.tracer.noPropagation:
 		return nil
 	case s.span == nil:
 		return untracedParent
 	}
-	var h header
+	var h traceparentCarrier
 	propagation.TraceContext{}.Inject(trace.ContextWithSpanContext(context.Background(), s.span.SpanContext()), &h)
 	return []byte(h)
 }
@@ -287,28 +287,28 @@ func (s *Span) Logger(l *slog.Logger) *slog.Logger {
 }
 
 // parse reads Parent's result; told is false if there is none.
-func (t *Tracer) parse(parent []byte) (from trace.SpanContext, told bool) {
-	if len(parent) == 0 || t.alone {
+func (t *Tracer) parse(parent []byte) (from trace.SpanContext, decided bool) {
+	if len(parent) == 0 || t.noPropagation {
 		return from, false
 	}
 	if bytes.Equal(parent, untracedParent) { // most are, where traces are few
 		return from, true
 	}
-	h := header(parent)
+	h := traceparentCarrier(parent)
 	from = trace.SpanContextFromContext(propagation.TraceContext{}.Extract(context.Background(), &h))
 	return from, from.IsValid()
 }
 
-// header is the only header sent between sidecars.
-type header string
+// traceparentCarrier is the only header sent between sidecars.
+type traceparentCarrier string
 
-var _ propagation.TextMapCarrier = (*header)(nil)
+var _ propagation.TextMapCarrier = (*traceparentCarrier)(nil)
 
 // Traceparent is the name of the W3C header.
 const Traceparent = "traceparent"
 
 // Get gives the header by its name.
-func (h *header) Get(key string) string {
+func (h *traceparentCarrier) Get(key string) string {
 	if key != Traceparent {
 		return ""
 	}
@@ -316,14 +316,14 @@ func (h *header) Get(key string) string {
 }
 
 // Set sets it; others are left out.
-func (h *header) Set(key, value string) {
+func (h *traceparentCarrier) Set(key, value string) {
 	if key == Traceparent {
-		*h = header(value)
+		*h = traceparentCarrier(value)
 	}
 }
 
 // Keys names it.
-func (h *header) Keys() []string { return []string{Traceparent} }
+func (h *traceparentCarrier) Keys() []string { return []string{Traceparent} }
 
 // Raise traces all requests of a group for a while, whatever the ratio. For more than maxRaised groups at a time it does
 // nothing.
@@ -331,24 +331,24 @@ func (t *Tracer) Raise(group string, d time.Duration) {
 	if t == nil {
 		return
 	}
-	t.raising.Lock()
-	defer t.raising.Unlock()
+	t.forcedMu.Lock()
+	defer t.forcedMu.Unlock()
 	all, now := map[string]time.Time{}, time.Now()
-	if old := t.raised.Load(); old != nil {
+	if old := t.forced.Load(); old != nil {
 		maps.Copy(all, *old)
 	}
 	maps.DeleteFunc(all, func(_ string, until time.Time) bool { return !until.After(now) })
-	if _, known := all[group]; known || len(all) < maxRaised {
+	if _, known := all[group]; known || len(all) < maxForcedGroups {
 		all[group] = now.Add(d)
 	}
-	t.raised.Store(&all)
+	t.forced.Store(&all)
 }
 
 // Raised returns these groups, and how long that will last.
 func (t *Tracer) Raised() map[string]time.Duration {
 	all := map[string]time.Duration{}
 	if t.Raises() {
-		for group, until := range *t.raised.Load() {
+		for group, until := range *t.forced.Load() {
 			if left := time.Until(until); left > 0 {
 				all[group] = left
 			}
@@ -358,9 +358,9 @@ func (t *Tracer) Raised() map[string]time.Duration {
 }
 
 // Raises says whether any group is, or was, raised.
-func (t *Tracer) Raises() bool { return t != nil && t.raised.Load() != nil }
+func (t *Tracer) Raises() bool { return t != nil && t.forced.Load() != nil }
 
 // IsRaised says whether this one is raised.
 func (t *Tracer) IsRaised(group string) bool {
-	return t.Raises() && time.Now().Before((*t.raised.Load())[group])
+	return t.Raises() && time.Now().Before((*t.forced.Load())[group])
 }

@@ -53,15 +53,15 @@ func TestSpansReachACollector(t *testing.T) {
 	t.Setenv("OTEL_RESOURCE_ATTRIBUTES", "deployment.environment.name=test")
 	tracer := NewTracer(config(t.Output()))
 	tracer.Open("node-1")
-	then := time.Unix(1000, 5)
-	root := tracer.Begin(SpanRebalance, then, false)
+	at := time.Unix(1000, 5)
+	root := tracer.Begin(SpanRebalance, at, false)
 	span := tracer.Request(8, root.Parent(), false, false)
 	span.Detail("orders")
 	span.Set(attribute.Bool("b", true), attribute.Int64("i", -1), attribute.Float64("f", 1.5), attribute.String("s", "text"), attribute.StringSlice("l", []string{"x"}))
-	span.Event(EventUpstream, then, AttrPartitions.Int(300))
+	span.Event(EventUpstream, at, AttrPartitions.Int(300))
 	span.Link(root)
 	span.Answer(16)
-	span.EndAt(then.Add(time.Hour * 1e6))
+	span.EndAt(at.Add(time.Hour * 1e6))
 	tracer.Close()
 
 	head, body, _ := bytes.Cut(<-bodies, []byte("\n"))
@@ -74,7 +74,7 @@ func TestSpansReachACollector(t *testing.T) {
 	}
 	s := got.ResourceSpans[0].ScopeSpans[0].Spans[0]
 	if fmt.Sprintf("%x", s.ParentSpanId) != root.span.SpanContext().SpanID().String() || !bytes.Equal(s.TraceId, s.Links[0].TraceId) ||
-		s.Name != "commit orders" || s.EndTimeUnixNano != uint64(then.Add(time.Hour*1e6).UnixNano()) || s.Flags != 0x301 || len(got.ProtoReflect().GetUnknown()) != 0 {
+		s.Name != "commit orders" || s.EndTimeUnixNano != uint64(at.Add(time.Hour*1e6).UnixNano()) || s.Flags != 0x301 || len(got.ProtoReflect().GetUnknown()) != 0 {
 		t.Errorf("%v", s)
 	}
 	all := strings.Join(strings.Fields(prototext.MarshalOptions{Multiline: false}.Format(got)), " ")
@@ -133,7 +133,7 @@ func TestTheEnvironmentDecidesWhetherThereAreTraces(t *testing.T) {
 			defer LogTo(slog.New(slog.DiscardHandler))
 			tracer, got := NewTracer(config(&log)), ""
 			if tracer != nil {
-				tracer.exporter.SpanExporter = new(nowhere)
+				tracer.exporter.SpanExporter = new(recordingExporter)
 				tracer.Open("n")
 				if s := tracer.Request(8, nil, false, false); !s.Traced() && !strings.Contains(env, "=0.5") || s.Parent() == nil {
 					t.Error("it is not traced")
@@ -252,17 +252,17 @@ func TestEveryNameIsDocumented(t *testing.T) {
 func TestTracedRequestsAreLimited(t *testing.T) {
 	url, _ := receive(t)
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", url)
-	for most, parent := range map[int]string{mostBegun: "", mostTraced: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"} {
+	for limit, parent := range map[int]string{maxRootSpans: "", maxRequestSpans: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"} {
 		tracer := NewTracer(config(t.Output()))
 		tracer.Open("n")
 		defer tracer.Close()
 		traced, began := 0, time.Now()
-		for range 10 * most {
+		for range 10 * limit {
 			if tracer.Request(8, []byte(parent), false, true).Traced() {
 				traced++
 			}
 		}
-		if moments := int(time.Since(began)/moment) + 2; traced < most || traced > moments*most {
+		if moments := int(time.Since(began)/rateWindow) + 2; traced < limit || traced > moments*limit {
 			t.Errorf("%d in at most %d moments", traced, moments)
 		}
 	}
@@ -278,29 +278,29 @@ func TestARatioIsKeptHoweverManyRequestsThereAre(t *testing.T) {
 	tracer.Open("n")
 	defer tracer.Close()
 	traced := 0
-	for range 100 * mostBegun {
+	for range 100 * maxRootSpans {
 		if tracer.Request(8, nil, false, false).Traced() {
 			traced++
 		}
 	}
-	if traced < mostBegun { // the most that may begin in one moment, and a fifth of the ratio's
-		t.Errorf("%d of %d", traced, 100*mostBegun)
+	if traced < maxRootSpans { // the most that may begin in one moment, and a fifth of the ratio's
+		t.Errorf("%d of %d", traced, 100*maxRootSpans)
 	}
 }
 
-// nowhere takes spans for a benchmark.
-type nowhere struct{ spans []sdktrace.ReadOnlySpan }
+// recordingExporter takes spans for a benchmark.
+type recordingExporter struct{ spans []sdktrace.ReadOnlySpan }
 
-func (n *nowhere) ExportSpans(_ context.Context, spans []sdktrace.ReadOnlySpan) error {
+func (n *recordingExporter) ExportSpans(_ context.Context, spans []sdktrace.ReadOnlySpan) error {
 	n.spans = append(n.spans[:0], spans...)
 	return nil
 }
-func (n *nowhere) Shutdown(context.Context) error { return nil }
+func (n *recordingExporter) Shutdown(context.Context) error { return nil }
 
 // BenchmarkSpan is what the span of a commit costs: to make it, and to write it for a collector.
 func BenchmarkSpan(b *testing.B) {
 	b.Setenv("OTEL_TRACES_EXPORTER", "otlp")
-	to := new(nowhere)
+	to := new(recordingExporter)
 	tracer := NewTracer(config(io.Discard))
 	tracer.exporter.SpanExporter = to
 	tracer.Open("n")

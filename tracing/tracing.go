@@ -38,7 +38,7 @@ type Config struct {
 type Telemetry struct {
 	metrics  *Metrics
 	config   Config
-	began    time.Time
+	start    time.Time
 	provider *sdkmetric.MeterProvider
 	handler  http.Handler
 }
@@ -47,7 +47,7 @@ type Telemetry struct {
 func New(config Config, m *Metrics) (*Telemetry, error) {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	t := &Telemetry{metrics: m, config: config, began: time.Now()}
+	t := &Telemetry{metrics: m, config: config, start: time.Now()}
 	exporter, err := prometheusexporter.New(
 		prometheusexporter.WithProducer(t),
 		prometheusexporter.WithRegisterer(registry),
@@ -75,19 +75,19 @@ func (t *Telemetry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	plain := r.Clone(r.Context())
 	plain.Header = http.Header{} // no other format and no compression of its own: text that can go on
-	t.handler.ServeHTTP(rest{w, out}, plain)
+	t.handler.ServeHTTP(bodyWriter{w, out}, plain)
 	if t.metrics.Value(Active) != 0 {
 		_ = t.metrics.Groups().write(out, t.config.Cluster, t.config.Families) // the scraper has gone
 	}
 }
 
-// rest is a response whose body goes elsewhere.
-type rest struct {
+// bodyWriter is a response whose body goes elsewhere.
+type bodyWriter struct {
 	http.ResponseWriter
 	body io.Writer
 }
 
-func (r rest) Write(b []byte) (int, error) { return r.body.Write(b) }
+func (r bodyWriter) Write(b []byte) (int, error) { return r.body.Write(b) }
 
 // Close ends the export.
 func (t *Telemetry) Close() error { return t.provider.Shutdown(context.Background()) }

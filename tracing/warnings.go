@@ -8,20 +8,20 @@ import (
 )
 
 const (
-	warnEvery   = 10 * time.Second
-	maxWarnings = 256 // different ones remembered; with more, it starts again
+	warnInterval = 10 * time.Second
+	maxWarnings  = 256 // different ones remembered; with more, it starts again
 )
 
 // Warnings logs warnings that may come again and again, each only every ten seconds. Its methods may be called from any goroutine.
 type Warnings struct {
 	Logger *slog.Logger
 
-	mu     sync.Mutex
-	logged map[string]logged // by key
+	mu      sync.Mutex
+	windows map[string]warnWindow // by key
 }
 
-// logged counts the lines of one key since its first one.
-type logged struct {
+// warnWindow counts the lines of one key since its first one.
+type warnWindow struct {
 	since time.Time
 	lines int
 }
@@ -34,23 +34,23 @@ func (w *Warnings) Warnf(format string, args ...any) { w.Warn(fmt.Sprintf(format
 
 // WarnOf logs a text, unless most lines were logged under that key in the last ten seconds. Where several are allowed, the last one
 // says that more are left out.
-func (w *Warnings) WarnOf(key string, most int, text string, args ...any) {
+func (w *Warnings) WarnOf(key string, limit int, text string, args ...any) {
 	now := time.Now()
 	w.mu.Lock()
-	l := w.logged[key]
-	if now.Sub(l.since) >= warnEvery {
-		l = logged{since: now}
+	l := w.windows[key]
+	if now.Sub(l.since) >= warnInterval {
+		l = warnWindow{since: now}
 	}
 	l.lines++
-	if w.logged == nil || len(w.logged) >= maxWarnings {
-		w.logged = map[string]logged{}
+	if w.windows == nil || len(w.windows) >= maxWarnings {
+		w.windows = map[string]warnWindow{}
 	}
-	w.logged[key] = l
+	w.windows[key] = l
 	w.mu.Unlock()
-	if l.lines > most {
+	if l.lines > limit {
 		return
 	}
-	if l.lines == most && most > 1 {
+	if l.lines == limit && limit > 1 {
 		text += "; similar messages are suppressed for ten seconds"
 	}
 	w.Logger.Warn(text, args...)

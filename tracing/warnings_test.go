@@ -31,7 +31,7 @@ func TestAWarningThatComesAgainIsLoggedEveryTenSeconds(t *testing.T) {
 		}
 		lines("mistake", 3)
 		lines("mistake 2; similar messages are suppressed", 1)
-		time.Sleep(warnEvery)
+		time.Sleep(warnInterval)
 		w.Warn("full")
 		w.WarnOf("client", 3, "mistake 5")
 		lines("msg=full", 2)
@@ -39,8 +39,8 @@ func TestAWarningThatComesAgainIsLoggedEveryTenSeconds(t *testing.T) {
 		for i := range 2 * maxWarnings { // as many as somebody likes to cause
 			w.Warnf("another %d", i)
 		}
-		if len(w.logged) > maxWarnings {
-			t.Errorf("%d are remembered", len(w.logged))
+		if len(w.windows) > maxWarnings {
+			t.Errorf("%d are remembered", len(w.windows))
 		}
 	})
 }

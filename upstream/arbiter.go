@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// standsFor is the header with the milliseconds for which a decision cannot be replaced.
-const standsFor = "stands_ms"
+// leaseHeader is the header with the milliseconds for which a decision cannot be replaced.
+const leaseHeader = "stands_ms"
 
 // Decision is the chosen one of several proposals.
 type Decision struct {
@@ -32,7 +32,7 @@ type Decision struct {
 // it asks again it may or may not be chosen.
 //
 // It needs the rights to describe, read, write and, once, create the topic. An error says nothing about the decision.
-func (c *Client) Decide(ctx context.Context, topic, proposal string, stands time.Duration, anew bool) (Decision, error) {
+func (c *Client) Decide(ctx context.Context, topic, proposal string, lease time.Duration, replace bool) (Decision, error) {
 	// A separate client: it consumes, and gives up only with ctx.
 	kafka, err := kgo.NewClient(append(c.opts[:len(c.opts):len(c.opts)],
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().At(0)}}),
@@ -42,29 +42,29 @@ func (c *Client) Decide(ctx context.Context, topic, proposal string, stands time
 		return Decision{}, fmt.Errorf("configuring the client of the upstream: %w", err)
 	}
 	defer kafka.Close()
-	decision, err := decide(ctx, kafka, topic, proposal, stands, anew)
+	decision, err := decide(ctx, kafka, topic, proposal, lease, replace)
 	if err != nil {
 		return Decision{}, fmt.Errorf("deciding by the topic %s of the upstream: %w", topic, err)
 	}
 	return decision, nil
 }
 
-func decide(ctx context.Context, kafka *kgo.Client, topic, proposal string, stands time.Duration, anew bool) (Decision, error) {
-	end, err := decisions(ctx, kafka, topic)
+func decide(ctx context.Context, kafka *kgo.Client, topic, proposal string, lease time.Duration, replace bool) (Decision, error) {
+	end, err := prepareDecisionTopic(ctx, kafka, topic)
 	if err != nil {
 		return Decision{}, err
 	}
 	var newest *kgo.Record
 	if end > 0 {
-		if newest, err = follow(ctx, kafka, nil, end-1); err != nil {
+		if newest, err = readDecisions(ctx, kafka, nil, end-1); err != nil {
 			return Decision{}, err
 		}
-		if winner := string(newest.Value); !anew && winner != proposal {
+		if winner := string(newest.Value); !replace && winner != proposal {
 			return Decision{Winner: winner}, nil
 		}
 	}
 	own := &kgo.Record{Topic: topic, Value: []byte(proposal), Headers: []kgo.RecordHeader{
-		{Key: standsFor, Value: strconv.AppendInt(nil, stands.Milliseconds(), 10)},
+		{Key: leaseHeader, Value: strconv.AppendInt(nil, lease.Milliseconds(), 10)},
 	}}
 	if newest != nil {
 		own.Key = strconv.AppendInt(nil, newest.Offset, 10)
@@ -72,16 +72,16 @@ func decide(ctx context.Context, kafka *kgo.Client, topic, proposal string, stan
 	if err := kafka.ProduceSync(ctx, own).FirstErr(); err != nil {
 		return Decision{}, err
 	}
-	if newest, err = follow(ctx, kafka, newest, own.Offset); err != nil {
+	if newest, err = readDecisions(ctx, kafka, newest, own.Offset); err != nil {
 		return Decision{}, err
 	}
 	return Decision{Winner: string(newest.Value), New: newest.Offset == own.Offset}, nil
 }
 
-// decisions returns the topic's end, and creates it if needed.
-func decisions(ctx context.Context, kafka *kgo.Client, topic string) (end int64, err error) {
+// prepareDecisionTopic returns the topic's end, and creates it if needed.
+func prepareDecisionTopic(ctx context.Context, kafka *kgo.Client, topic string) (end int64, err error) {
 	admin := kadm.NewClient(kafka)
-	if err := createArbiter(ctx, admin, topic); err != nil {
+	if err := createDecisionTopic(ctx, admin, topic); err != nil {
 		return 0, err
 	}
 	var starts, ends kadm.ListedOffsets
@@ -97,7 +97,7 @@ func decisions(ctx context.Context, kafka *kgo.Client, topic string) (end int64,
 		if err == nil {
 			break
 		}
-		if !kerr.IsRetriable(err) || !pause(ctx, firstPause) {
+		if !kerr.IsRetriable(err) || !sleepContext(ctx, initialBackoff) {
 			return 0, err
 		}
 	}
@@ -112,8 +112,8 @@ func decisions(ctx context.Context, kafka *kgo.Client, topic string) (end int64,
 	return last.Offset, nil
 }
 
-// follow reads up to an offset and returns the newest decision; newest is that of the records before.
-func follow(ctx context.Context, kafka *kgo.Client, newest *kgo.Record, last int64) (*kgo.Record, error) {
+// readDecisions reads up to an offset and returns the newest decision; newest is that of the records before.
+func readDecisions(ctx context.Context, kafka *kgo.Client, newest *kgo.Record, last int64) (*kgo.Record, error) {
 	for {
 		fetches := kafka.PollRecords(ctx, 1)
 		if err := fetches.Err0(); err != nil {
@@ -123,7 +123,7 @@ func follow(ctx context.Context, kafka *kgo.Client, newest *kgo.Record, last int
 			switch {
 			case newest == nil && record.Offset != 0:
 				return nil, fmt.Errorf("its first record is missing: it begins with offset %d", record.Offset)
-			case newest == nil, string(record.Key) == strconv.FormatInt(newest.Offset, 10) && !record.Timestamp.Before(standsUntil(newest)):
+			case newest == nil, string(record.Key) == strconv.FormatInt(newest.Offset, 10) && !record.Timestamp.Before(leaseExpiry(newest)):
 				newest = record
 			}
 			if record.Offset >= last {
@@ -136,18 +136,18 @@ func follow(ctx context.Context, kafka *kgo.Client, newest *kgo.Record, last int
 	}
 }
 
-func standsUntil(decision *kgo.Record) time.Time {
+func leaseExpiry(decision *kgo.Record) time.Time {
 	for _, h := range decision.Headers {
-		if ms, err := strconv.ParseInt(string(h.Value), 10, 32); h.Key == standsFor && err == nil {
+		if ms, err := strconv.ParseInt(string(h.Value), 10, 32); h.Key == leaseHeader && err == nil {
 			return decision.Timestamp.Add(time.Duration(ms) * time.Millisecond)
 		}
 	}
 	return decision.Timestamp
 }
 
-// createArbiter creates the topic if it is missing. Compaction or a retention time would change the decisions, as could the
+// createDecisionTopic creates the topic if it is missing. Compaction or a retention time would change the decisions, as could the
 // writers' clocks, so the broker's is used; a broker that is cut off must not decide alone, where there are others.
-func createArbiter(ctx context.Context, admin *kadm.Client, topic string) error {
+func createDecisionTopic(ctx context.Context, admin *kadm.Client, topic string) error {
 	config := map[string]*string{}
 	for key, value := range map[string]string{"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1", "message.timestamp.type": "LogAppendTime"} {
 		config[key] = &value
@@ -175,8 +175,8 @@ func createArbiter(ctx context.Context, admin *kadm.Client, topic string) error 
 	return fmt.Errorf("creating it (one partition, retention.ms and retention.bytes -1, not compacted, message.timestamp.type LogAppendTime): %w", err)
 }
 
-// pause waits, and says whether there is time left.
-func pause(ctx context.Context, wait time.Duration) bool {
+// sleepContext waits, and says whether there is time left.
+func sleepContext(ctx context.Context, wait time.Duration) bool {
 	select {
 	case <-time.After(wait):
 		return true

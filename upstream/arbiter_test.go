@@ -14,19 +14,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-const stands = 15 * time.Second
+const decisionLease = 15 * time.Second
 
 // decide asks with a deadline of some seconds.
-func (w *world) decide(proposal string) (string, error) {
+func (w *fixture) decide(proposal string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	decision, err := w.client.Decide(ctx, "births", proposal, stands, false)
+	decision, err := w.client.Decide(ctx, "births", proposal, decisionLease, false)
 	return decision.Winner, err
 }
 
 func TestTheFirstProposalWins(t *testing.T) {
-	bubble(t, nil, []string{"127.0.0.1:9092"}, func(w *world) {
-		w.with(3)
+	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
+		w.startCluster(3)
 		const candidates = 5
 		winners := make(chan string, candidates)
 		for i := range candidates {
@@ -53,8 +53,8 @@ func TestTheFirstProposalWins(t *testing.T) {
 // When nothing is left of a decision's result, one of the sidecars that know it replaces the chosen one; and none does
 // before a decision has had time to show.
 func TestADecisionIsReplacedByOneOther(t *testing.T) {
-	bubble(t, nil, []string{"127.0.0.1:9092"}, func(w *world) {
-		w.with(3)
+	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
+		w.startCluster(3)
 		last, err := w.decide("first")
 		if err != nil {
 			t.Fatal(err)
@@ -65,7 +65,7 @@ func TestADecisionIsReplacedByOneOther(t *testing.T) {
 				decisions := make(chan upstream.Decision, candidates)
 				for i := range candidates {
 					go func() {
-						d, err := w.client.Decide(context.Background(), "births", fmt.Sprint("node-", round, at, i), stands, true)
+						d, err := w.client.Decide(context.Background(), "births", fmt.Sprint("node-", round, at, i), decisionLease, true)
 						if err != nil {
 							t.Error(err)
 						}
@@ -87,7 +87,7 @@ func TestADecisionIsReplacedByOneOther(t *testing.T) {
 					t.Fatalf("%s %v, not %v", last, err, winners)
 				}
 				if at == 0 {
-					time.Sleep(stands)
+					time.Sleep(decisionLease)
 				}
 			}
 		}
@@ -96,10 +96,10 @@ func TestADecisionIsReplacedByOneOther(t *testing.T) {
 
 // If the chosen one asks again after a restart, it may be about to be replaced: one of the two is chosen.
 func TestADecisionThatStandsNoLongerIsNotReliedOn(t *testing.T) {
-	bubble(t, nil, []string{"127.0.0.1:9092"}, func(w *world) {
-		w.with(3)
-		ask := func(who string, anew bool) upstream.Decision {
-			d, err := w.client.Decide(context.Background(), "births", who, stands, anew)
+	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
+		w.startCluster(3)
+		ask := func(who string, replace bool) upstream.Decision {
+			d, err := w.client.Decide(context.Background(), "births", who, decisionLease, replace)
 			if err != nil {
 				t.Error(err)
 			}
@@ -112,7 +112,7 @@ func TestADecisionThatStandsNoLongerIsNotReliedOn(t *testing.T) {
 			t.Errorf("chosen anew although that was a moment ago: %+v", d)
 		}
 		for range 20 {
-			time.Sleep(stands)
+			time.Sleep(decisionLease)
 			other := make(chan upstream.Decision)
 			go func() { other <- ask("other", true) }()
 			one, two := ask("first", false), <-other
@@ -120,7 +120,7 @@ func TestADecisionThatStandsNoLongerIsNotReliedOn(t *testing.T) {
 				t.Fatalf("%+v, %+v", one, two)
 			}
 			if one.Winner == "other" { // back to the beginning
-				time.Sleep(stands)
+				time.Sleep(decisionLease)
 				ask("first", true)
 			}
 		}
@@ -128,8 +128,8 @@ func TestADecisionThatStandsNoLongerIsNotReliedOn(t *testing.T) {
 }
 
 func TestATopicOfManyPartitionsDecidesNothing(t *testing.T) {
-	bubble(t, nil, []string{"127.0.0.1:9092"}, func(w *world) {
-		w.with(1, kfake.SeedTopics(2, "births"))
+	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(2, "births"))
 		if winner, err := w.decide("me"); err == nil || !strings.Contains(err.Error(), "2 partitions") {
 			t.Errorf("%s %v", winner, err)
 		}
@@ -138,8 +138,8 @@ func TestATopicOfManyPartitionsDecidesNothing(t *testing.T) {
 
 // The decision must not change when retention has eaten it.
 func TestALostDecisionIsNotTakenAnew(t *testing.T) {
-	bubble(t, nil, []string{"127.0.0.1:9092"}, func(w *world) {
-		w.with(1)
+	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
+		w.startCluster(1)
 		if _, err := w.decide("first"); err != nil {
 			t.Fatal(err)
 		}
@@ -160,12 +160,12 @@ func TestALostDecisionIsNotTakenAnew(t *testing.T) {
 // Without the right to create topics an existing one is used, and the error for a missing one says how to create it.
 func TestAnOperatorMayCreateTheTopic(t *testing.T) {
 	for _, there := range []bool{true, false} {
-		bubble(t, nil, []string{"127.0.0.1:9092"}, func(w *world) {
+		runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
 			opts := []kfake.Opt{}
 			if there {
 				opts = append(opts, kfake.SeedTopics(1, "births"))
 			}
-			w.with(1, opts...)
+			w.startCluster(1, opts...)
 			w.kafka.ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
 				resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
 				denied := kmsg.NewCreateTopicsResponseTopic()
@@ -183,7 +183,7 @@ func TestAnOperatorMayCreateTheTopic(t *testing.T) {
 
 func TestAnArbiterThatIsDownIsAnError(t *testing.T) {
 	dial := func(context.Context, string, string) (net.Conn, error) { return nil, fmt.Errorf("nobody there") }
-	bubble(t, dial, []string{"127.0.0.1:9092"}, func(w *world) {
+	runFixture(t, dial, []string{"127.0.0.1:9092"}, func(w *fixture) {
 		if winner, err := w.decide("me"); err == nil || winner != "" {
 			t.Errorf("%s %v", winner, err)
 		}

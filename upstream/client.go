@@ -21,19 +21,19 @@ import (
 var ErrClosed = errors.New("the client of the upstream is closed")
 
 const (
-	refreshEvery  = 30 * time.Second
-	nudgedAfter   = 250 * time.Millisecond // between two requests, however often Nudge is called
-	firstPause    = 250 * time.Millisecond // after an error; doubles
-	longestPause  = 5 * time.Second
-	dialTimeout   = 3 * time.Second
-	askTimeout    = 5 * time.Second
-	hedgeAfter    = 200 * time.Millisecond // without a reply another broker is also asked
-	maxHedges     = 8
-	retries       = 16              // of one request, if a broker refuses the connection: each asks another broker
-	remindEvery   = 5 * time.Minute // between two log lines while the upstream is down
-	maxReplyBytes = 64 << 20
+	brokerRefreshInterval = 30 * time.Second
+	minRefreshInterval    = 250 * time.Millisecond // between two requests, however often Nudge is called
+	initialBackoff        = 250 * time.Millisecond // after an error; doubles
+	maxBackoff            = 5 * time.Second
+	dialTimeout           = 3 * time.Second
+	requestTimeout        = 5 * time.Second
+	hedgeDelay            = 200 * time.Millisecond // without a reply another broker is also asked
+	maxHedges             = 8
+	requestRetries        = 16              // of one request, if a broker refuses the connection: each asks another broker
+	failureLogInterval    = 5 * time.Minute // between two log lines while the upstream is down
+	maxResponseBytes      = 64 << 20
 
-	decodeShownFor = 15 * time.Minute // longer than the mirror waits before it tries a group again
+	decodeErrorTTL = 15 * time.Minute // longer than the mirror waits before it tries a group again
 )
 
 const noBroker = math.MaxInt32
@@ -68,30 +68,30 @@ type Brokers struct {
 
 // Client learns the upstream's brokers and topics. Its methods may be called from any goroutine.
 type Client struct {
-	log      *slog.Logger
-	config   Config
-	seeds    []string
-	kafka    *kgo.Client
-	opts     []kgo.Opt // of kafka
-	groups   groupClients
-	security *Security
-	dial     DialFunc
-	relays   relays
-	nudge    chan struct{}
-	closed   chan struct{}
+	log        *slog.Logger
+	config     Config
+	seeds      []string
+	kafka      *kgo.Client
+	opts       []kgo.Opt // of kafka
+	groups     groupClients
+	security   *Security
+	dial       DialFunc
+	relays     relayPool
+	refreshNow chan struct{}
+	closed     chan struct{}
 
 	brokers   atomic.Pointer[Brokers]
 	mu        sync.Mutex // guards onBrokers
 	onBrokers []func(Brokers)
-	once      sync.Once // closes closed
+	closeOnce sync.Once // closes closed
 
 	metadataVersion atomic.Int32 // of the last reply; -1 before
-	answered        atomic.Int32 // the last broker that has answered, by kgo's numbers; noBroker after a failure
-	turn            atomic.Uint32
+	lastResponder   atomic.Int32 // the last broker that has answered, by kgo's numbers; noBroker after a failure
+	roundRobin      atomic.Uint32
 	failure         atomic.Pointer[error]     // of the last request for the brokers; nil if it was answered
 	diagnosis       atomic.Pointer[Diagnosis] // of the current failure; nil if there is none
-	topics          table
-	asking          asking
+	topics          topicCache
+	refreshQueue    refreshQueue
 	watches         watches
 
 	decodeMu       sync.Mutex
@@ -126,12 +126,12 @@ func New(c Config) (*Client, error) {
 		kgo.SoftwareNameAndVersion("offset-sidecar", "1"),
 		kgo.DisableClientMetrics(),
 		kgo.MetadataMaxAge(time.Hour), // kgo's own refresh; ours is Run
-		kgo.MetadataMinAge(nudgedAfter),
-		kgo.RequestRetries(max(retries, 2*len(c.Seeds))),
-		kgo.RetryTimeout(askTimeout),
+		kgo.MetadataMinAge(minRefreshInterval),
+		kgo.RequestRetries(max(requestRetries, 2*len(c.Seeds))),
+		kgo.RetryTimeout(requestTimeout),
 		kgo.RetryBackoffFn(func(tries int) time.Duration { return time.Duration(tries) * 10 * time.Millisecond }),
 		kgo.RequestTimeoutOverhead(dialTimeout),
-		kgo.BrokerMaxReadBytes(maxReplyBytes),
+		kgo.BrokerMaxReadBytes(maxResponseBytes),
 	)
 	kafka, err := kgo.NewClient(opts...)
 	if err != nil {
@@ -145,27 +145,27 @@ func New(c Config) (*Client, error) {
 		c.Security.log = log
 	}
 	client := &Client{
-		log:      log,
-		config:   c,
-		seeds:    slices.Clone(c.Seeds),
-		kafka:    kafka,
-		opts:     opts,
-		security: c.Security,
-		dial:     c.Security.Dialer(bounded),
-		nudge:    make(chan struct{}, 1),
-		closed:   make(chan struct{}),
-		asking:   asking{wake: make(chan struct{}, 1)},
+		log:          log,
+		config:       c,
+		seeds:        slices.Clone(c.Seeds),
+		kafka:        kafka,
+		opts:         opts,
+		security:     c.Security,
+		dial:         c.Security.Dialer(bounded),
+		refreshNow:   make(chan struct{}, 1),
+		closed:       make(chan struct{}),
+		refreshQueue: refreshQueue{wake: make(chan struct{}, 1)},
 
 		decodeFailures: map[int16]decodeFailure{},
 		loggedAt:       map[cause]time.Time{},
 	}
 	client.groups.opts = append(slices.Clone(opts), kgo.MaxVersions(groupVersions()), kgo.WithHooks(&client.groups))
-	if err := client.groups.renew(); err != nil {
+	if err := client.groups.rotate(); err != nil {
 		return nil, fmt.Errorf("configuring the client of the upstream: %w", err)
 	}
 	client.brokers.Store(&Brokers{ControllerID: -1})
 	client.metadataVersion.Store(-1)
-	client.answered.Store(noBroker)
+	client.lastResponder.Store(noBroker)
 	return client, nil
 }
 
@@ -183,7 +183,7 @@ func (c *Client) OnBrokers(fn func(Brokers)) {
 // Nudge reports a failure or an unknown node id: the brokers are requested now, but at most every 250 ms. It never blocks.
 func (c *Client) Nudge() {
 	select {
-	case c.nudge <- struct{}{}:
+	case c.refreshNow <- struct{}{}:
 	default:
 	}
 }
@@ -192,38 +192,38 @@ func (c *Client) Nudge() {
 func (c *Client) Run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stop := context.AfterFunc(ctx, c.asking.fail)
+	stop := context.AfterFunc(ctx, c.refreshQueue.close)
 	defer stop()
 	var topics sync.WaitGroup
-	topics.Go(func() { c.askTopics(ctx) })
+	topics.Go(func() { c.refreshTopicsLoop(ctx) })
 	defer topics.Wait()
 	defer cancel()
 
-	pause := firstPause
+	backoff := initialBackoff
 	for {
-		next := refreshEvery
-		err := c.askBrokers(ctx)
+		next := brokerRefreshInterval
+		err := c.fetchBrokers(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			c.failed(ctx, err)
-			next, pause = pause, min(2*pause, longestPause)
+			c.recordFailure(ctx, err)
+			next, backoff = backoff, min(2*backoff, maxBackoff)
 		default:
-			c.succeeded()
-			pause = firstPause
-			c.asking.renew(c.topics.wanted(time.Now()))
+			c.recordSuccess()
+			backoff = initialBackoff
+			c.refreshQueue.enqueue(c.topics.evictUnused(time.Now()))
 		}
-		if !c.rest(ctx, next) {
+		if !c.waitForRefresh(ctx, next) {
 			return
 		}
 	}
 }
 
-// rest waits for the given time, or for a nudge; it says whether to go on.
-func (c *Client) rest(ctx context.Context, wait time.Duration) bool {
-	least := time.NewTimer(nudgedAfter)
-	defer least.Stop()
+// waitForRefresh waits for the given time, or for a nudge; it says whether to go on.
+func (c *Client) waitForRefresh(ctx context.Context, wait time.Duration) bool {
+	minDelay := time.NewTimer(minRefreshInterval)
+	defer minDelay.Stop()
 	whole := time.NewTimer(wait)
 	defer whole.Stop()
 	select {
@@ -231,7 +231,7 @@ func (c *Client) rest(ctx context.Context, wait time.Duration) bool {
 		return false
 	case <-c.closed:
 		return false
-	case <-least.C:
+	case <-minDelay.C:
 	}
 	select {
 	case <-ctx.Done():
@@ -239,14 +239,14 @@ func (c *Client) rest(ctx context.Context, wait time.Duration) bool {
 	case <-c.closed:
 		return false
 	case <-whole.C:
-	case <-c.nudge:
+	case <-c.refreshNow:
 	}
 	return true
 }
 
-// askBrokers requests the brokers and no topics. In Metadata 0, which no broker since 0.10 needs, an empty list would mean
+// fetchBrokers requests the brokers and no topics. In Metadata 0, which no broker since 0.10 needs, an empty list would mean
 // all topics; from 1 on it means none.
-func (c *Client) askBrokers(ctx context.Context) error {
+func (c *Client) fetchBrokers(ctx context.Context) error {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{}
 	_, err := c.metadata(ctx, req)
@@ -255,11 +255,11 @@ func (c *Client) askBrokers(ctx context.Context) error {
 
 // metadata asks any broker, and learns the cluster from the reply.
 func (c *Client) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.MetadataResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	req.AllowAutoTopicCreation = false
-	asked := time.Now()
-	resp, err := c.hedge(ctx, req)
+	requested := time.Now()
+	resp, err := c.hedgedMetadata(ctx, req)
 	if err != nil {
 		return nil, c.classify(ctx, req, err)
 	}
@@ -270,18 +270,18 @@ func (c *Client) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg
 		return nil, errors.New("it named no brokers")
 	}
 	c.metadataVersion.Store(int32(resp.Version))
-	c.learn(resp, asked)
+	c.updateBrokers(resp, requested)
 	return resp, nil
 }
 
-// hedge asks the broker that has answered last, and another whenever one fails or none has answered for a while: a broker
+// hedgedMetadata asks the broker that has answered last, and another whenever one fails or none has answered for a while: a broker
 // may be silent (its host gone, its packets dropped) where a dead process would refuse. An abandoned request ends by itself:
 // kgo gives it up when its broker's dial or read times out, or the client closes.
-func (c *Client) hedge(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.MetadataResponse, error) {
+func (c *Client) hedgedMetadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.MetadataResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	replies := make(chan kgo.ResponseShard, maxHedges)
-	waiting, left := 0, c.targets(len(req.Topics) == 0)
+	responses := make(chan kgo.ResponseShard, maxHedges)
+	waiting, left := 0, c.hedgeTargets(len(req.Topics) == 0)
 	ask := func() {
 		if len(left) == 0 || ctx.Err() != nil {
 			return
@@ -289,24 +289,24 @@ func (c *Client) hedge(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.Me
 		own, broker := *req, left[0] // kgo writes its version into the request
 		left = left[1:]
 		waiting++
-		go func() { replies <- c.askOne(ctx, broker, &own) }()
+		go func() { responses <- c.metadataFrom(ctx, broker, &own) }()
 	}
 	ask()
-	again := time.NewTicker(hedgeAfter)
-	defer again.Stop()
+	hedgeTicker := time.NewTicker(hedgeDelay)
+	defer hedgeTicker.Stop()
 	for {
 		select {
-		case r := <-replies:
+		case r := <-responses:
 			if r.Err == nil {
-				c.answered.Store(r.Meta.NodeID)
+				c.lastResponder.Store(r.Meta.NodeID)
 				return r.Resp.(*kmsg.MetadataResponse), nil
 			}
-			c.answered.CompareAndSwap(r.Meta.NodeID, noBroker)
+			c.lastResponder.CompareAndSwap(r.Meta.NodeID, noBroker)
 			waiting--
 			if ask(); waiting == 0 {
 				return nil, r.Err
 			}
-		case <-again.C:
+		case <-hedgeTicker.C:
 			ask()
 		case <-ctx.Done():
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
@@ -317,11 +317,11 @@ func (c *Client) hedge(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.Me
 	}
 }
 
-// targets lists the brokers to ask, in order: the last that has answered, some others, and kgo's next one, which includes
+// hedgeTargets lists the brokers to ask, in order: the last that has answered, some others, and kgo's next one, which includes
 // the seeds. Only if that is first, as for the list of brokers, does kgo update its own list.
-func (c *Client) targets(kgoFirst bool) []int32 {
+func (c *Client) hedgeTargets(kgoFirst bool) []int32 {
 	targets := make([]int32, 0, maxHedges)
-	last := c.answered.Load()
+	last := c.lastResponder.Load()
 	if kgoFirst || last == noBroker {
 		targets = append(targets, noBroker)
 	}
@@ -329,7 +329,7 @@ func (c *Client) targets(kgoFirst bool) []int32 {
 		targets = append(targets, last)
 	}
 	known := c.brokers.Load().Brokers
-	turn := int(c.turn.Add(1))
+	turn := int(c.roundRobin.Add(1))
 	for i := range known {
 		if id := known[(turn+i)%len(known)].ID; id != last && len(targets) < maxHedges-2 {
 			targets = append(targets, id)
@@ -341,8 +341,8 @@ func (c *Client) targets(kgoFirst bool) []int32 {
 	return targets
 }
 
-// askOne asks that broker, or kgo's next one: then kgo tries others until one does not refuse.
-func (c *Client) askOne(ctx context.Context, broker int32, req *kmsg.MetadataRequest) kgo.ResponseShard {
+// metadataFrom asks that broker, or kgo's next one: then kgo tries others until one does not refuse.
+func (c *Client) metadataFrom(ctx context.Context, broker int32, req *kmsg.MetadataRequest) kgo.ResponseShard {
 	if broker == noBroker {
 		return c.kafka.RequestSharded(ctx, req)[0]
 	}
@@ -350,10 +350,10 @@ func (c *Client) askOne(ctx context.Context, broker int32, req *kmsg.MetadataReq
 	return kgo.ResponseShard{Meta: kgo.BrokerMetadata{NodeID: broker}, Resp: resp, Err: err}
 }
 
-// learn keeps the brokers of a reply and reports a change. Replies may come out of order, as two goroutines request brokers
+// updateBrokers keeps the brokers of a reply and reports a change. Replies may come out of order, as two goroutines request brokers
 // and topics.
-func (c *Client) learn(resp *kmsg.MetadataResponse, asked time.Time) {
-	now := Brokers{ControllerID: resp.ControllerID, At: asked}
+func (c *Client) updateBrokers(resp *kmsg.MetadataResponse, requested time.Time) {
+	now := Brokers{ControllerID: resp.ControllerID, At: requested}
 	if resp.Version < 1 {
 		now.ControllerID = -1
 	}
@@ -367,10 +367,10 @@ func (c *Client) learn(resp *kmsg.MetadataResponse, asked time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	before := c.brokers.Load()
-	if asked.Before(before.At) {
+	if requested.Before(before.At) {
 		return
 	}
-	if now.ClusterID != before.ClusterID || !slices.EqualFunc(now.Brokers, before.Brokers, same) {
+	if now.ClusterID != before.ClusterID || !slices.EqualFunc(now.Brokers, before.Brokers, equalBrokers) {
 		for _, fn := range c.onBrokers {
 			fn(now)
 		}
@@ -378,7 +378,7 @@ func (c *Client) learn(resp *kmsg.MetadataResponse, asked time.Time) {
 	c.brokers.Store(&now)
 }
 
-func same(a, b Broker) bool {
+func equalBrokers(a, b Broker) bool {
 	if a.ID != b.ID || a.Host != b.Host || a.Port != b.Port || (a.Rack == nil) != (b.Rack == nil) {
 		return false
 	}
@@ -387,8 +387,8 @@ func same(a, b Broker) bool {
 
 // Close ends Run and fails all waiters.
 func (c *Client) Close() {
-	c.once.Do(func() { close(c.closed) })
-	c.asking.fail()
+	c.closeOnce.Do(func() { close(c.closed) })
+	c.refreshQueue.close()
 	c.kafka.Close()
 	c.groups.close()
 	c.relays.close()

@@ -22,11 +22,11 @@ func (e *NoReply) Error() string {
 	return fmt.Sprintf("it answered with %q, or %d bytes", e.First, binary.BigEndian.Uint32(e.First[:]))
 }
 
-var errOtherReply = errors.New("an answer to another request")
+var errCorrelationMismatch = errors.New("an answer to another request")
 
 // Exchange sends the frame of a request, its size in front, on a connection without other requests, and gives that of the reply,
 // without its size.
-func Exchange(conn io.ReadWriter, request []byte, most int) ([]byte, error) {
+func Exchange(conn io.ReadWriter, request []byte, limit int) ([]byte, error) {
 	if _, err := conn.Write(request); err != nil {
 		return nil, err
 	}
@@ -35,7 +35,7 @@ func Exchange(conn io.ReadWriter, request []byte, most int) ([]byte, error) {
 		return nil, err
 	}
 	size := int64(int32(binary.BigEndian.Uint32(head[:])))
-	if size < 4 || size > int64(most) {
+	if size < 4 || size > int64(limit) {
 		return nil, &NoReply{head}
 	}
 	return ReadBytes(conn, size)
@@ -53,18 +53,18 @@ func ReadBytes(from io.Reader, size int64) ([]byte, error) {
 
 // Ask exchanges a request of our own. Client id "" is none. A broker that does not know our version of ApiVersions answers in version 0
 // (KIP-511).
-func Ask(conn io.ReadWriter, clientID string, req kmsg.Request, most int) (kmsg.Response, error) {
+func Ask(conn io.ReadWriter, clientID string, req kmsg.Request, limit int) (kmsg.Response, error) {
 	const correlation = 1
 	var opts []kmsg.RequestFormatterOpt
 	if clientID != "" {
 		opts = append(opts, kmsg.FormatterClientID(clientID))
 	}
-	frame, err := Exchange(conn, kmsg.NewRequestFormatter(opts...).AppendRequest(nil, req, correlation), most)
+	frame, err := Exchange(conn, kmsg.NewRequestFormatter(opts...).AppendRequest(nil, req, correlation), limit)
 	if err != nil {
 		return nil, err
 	}
 	if binary.BigEndian.Uint32(frame) != correlation {
-		return nil, errOtherReply
+		return nil, errCorrelationMismatch
 	}
 	version := req.GetVersion()
 	if _, asksVersions := req.(*kmsg.ApiVersionsRequest); asksVersions && len(frame) >= 6 && int16(binary.BigEndian.Uint16(frame[4:])) == kerr.UnsupportedVersion.Code {

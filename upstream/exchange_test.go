@@ -11,10 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// canned is the other side of a connection: it says what it was given, whatever it is asked.
-type canned struct{ io.Reader }
+// cannedConn is the other side of a connection: it says what it was given, whatever it is asked.
+type cannedConn struct{ io.Reader }
 
-func (canned) Write(b []byte) (int, error) { return len(b), nil }
+func (cannedConn) Write(b []byte) (int, error) { return len(b), nil }
 
 func TestAnswersOfWhoeverListens(t *testing.T) {
 	versions := kmsg.NewPtrApiVersionsRequest()
@@ -27,7 +27,7 @@ func TestAnswersOfWhoeverListens(t *testing.T) {
 		long.ApiKeys = append(long.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key})
 	}
 	for name, answer := range map[string][]byte{"an old broker": wire.AppendResponse(nil, 1, old), "a long answer": wire.AppendResponse(nil, 1, long)} {
-		resp, err := Ask(canned{bytes.NewReader(answer)}, "", versions, 1<<20)
+		resp, err := Ask(cannedConn{bytes.NewReader(answer)}, "", versions, 1<<20)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 		} else if got := resp.(*kmsg.ApiVersionsResponse); got.ErrorCode == 0 && len(got.ApiKeys) != len(long.ApiKeys) {
@@ -40,13 +40,13 @@ func TestAnswersOfWhoeverListens(t *testing.T) {
 		"\xff\xff\xff\xff":                       func(err error) bool { return errors.As(err, &other) },
 		"\x00\x00\x00\x10half":                   func(err error) bool { return errors.Is(err, io.ErrUnexpectedEOF) },
 		"":                                       func(err error) bool { return errors.Is(err, io.EOF) },
-		string(wire.AppendResponse(nil, 2, old)): func(err error) bool { return errors.Is(err, errOtherReply) },
+		string(wire.AppendResponse(nil, 2, old)): func(err error) bool { return errors.Is(err, errCorrelationMismatch) },
 	} {
-		if _, err := Ask(canned{bytes.NewReader([]byte(text))}, "", versions, 1<<20); !want(err) {
+		if _, err := Ask(cannedConn{bytes.NewReader([]byte(text))}, "", versions, 1<<20); !want(err) {
 			t.Errorf("%.30q: %v", text, err)
 		}
 	}
-	if _, err := Ask(canned{bytes.NewReader(wire.AppendResponse(nil, 1, long))}, "", versions, 1000); !errors.As(err, &other) {
+	if _, err := Ask(cannedConn{bytes.NewReader(wire.AppendResponse(nil, 1, long))}, "", versions, 1000); !errors.As(err, &other) {
 		t.Errorf("a long answer where a short one is due: %v", err)
 	}
 }

@@ -20,7 +20,7 @@ import (
 var (
 	// ErrLoginRequired means that the upstream requires SASL and the sidecar has no login. It matches
 	// kerr.SaslAuthenticationFailed.
-	ErrLoginRequired error = loginRequired{}
+	ErrLoginRequired error = loginRequiredError{}
 	// ErrLoginRejected means that the upstream rejected the sidecar's credentials or SASL mechanism. It matches no Kafka
 	// error: groups must wait for a corrected password, not start without their offsets.
 	ErrLoginRejected = errors.New("the upstream cluster rejected the sidecar's login")
@@ -31,12 +31,12 @@ var (
 	errTruncated = kmsg.NewPtrHeartbeatResponse().ReadFrom(nil)
 )
 
-type loginRequired struct{}
+type loginRequiredError struct{}
 
-func (loginRequired) Error() string {
+func (loginRequiredError) Error() string {
 	return "the upstream cluster requires a SASL login and the sidecar has none"
 }
-func (loginRequired) Unwrap() error { return kerr.SaslAuthenticationFailed }
+func (loginRequiredError) Unwrap() error { return kerr.SaslAuthenticationFailed }
 
 // A cause is a kind of failure, with its log message and its fix.
 type cause struct{ message, hint string }
@@ -77,7 +77,7 @@ func causeOf(err error) cause {
 
 // Hint returns the fix for an error of a Client.
 func Hint(err error) string {
-	if found := (*diagnosed)(nil); errors.As(err, &found) {
+	if found := (*diagnosedError)(nil); errors.As(err, &found) {
 		return found.Hint
 	}
 	return causeOf(err).hint
@@ -94,20 +94,20 @@ func (c *Client) classify(ctx context.Context, req kmsg.Request, err error) erro
 	switch {
 	case err == nil, errors.Is(err, api.ErrUndecodable), errors.Is(err, errNoToken): // the cause is known
 	case errors.Is(err, errTruncated), errors.Is(err, kbin.ErrNotEnoughData), errors.Is(err, wire.ErrShort), errors.Is(err, wire.ErrMalformed):
-		return c.undecodable(req, err)
+		return c.recordDecodeFailure(req, err)
 	case c.security.LogsIn():
 		if IsLoginRejection(err) {
 			return fmt.Errorf("%w: %v", ErrLoginRejected, err)
 		}
-	case (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) && c.wantsSASL(ctx):
+	case (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) && c.requiresSASL(ctx):
 		return ErrLoginRequired
 	}
 	return err
 }
 
-// wantsSASL distinguishes a broker that closes unauthenticated connections from one that is going down: it lists its login
+// requiresSASL distinguishes a broker that closes unauthenticated connections from one that is going down: it lists its login
 // mechanisms, while one without authentication calls the request illegal.
-func (c *Client) wantsSASL(ctx context.Context) bool {
+func (c *Client) requiresSASL(ctx context.Context) bool {
 	response, err := c.groups.get().Request(ctx, kmsg.NewPtrSASLHandshakeRequest())
 	return err == nil && response.(*kmsg.SASLHandshakeResponse).ErrorCode == kerr.UnsupportedSaslMechanism.Code
 }
@@ -118,14 +118,14 @@ type decodeFailure struct {
 	at, logged time.Time
 }
 
-// undecodable records a response that could not be decoded, and logs it at most every remindEvery for each API.
-func (c *Client) undecodable(req kmsg.Request, err error) error {
+// recordDecodeFailure records a response that could not be decoded, and logs it at most every remindEvery for each API.
+func (c *Client) recordDecodeFailure(req kmsg.Request, err error) error {
 	name, now := kmsg.NameForKey(req.Key()), time.Now()
 	err = fmt.Errorf("%w for %s: %v", api.ErrUndecodable, name, err)
 	c.decodeMu.Lock()
 	defer c.decodeMu.Unlock()
 	logged := c.decodeFailures[req.Key()].logged
-	if now.Sub(logged) >= remindEvery {
+	if now.Sub(logged) >= failureLogInterval {
 		logged = now
 		c.log.Warn(causeUndecodable.message, "request", name, "upstream", strings.Join(c.seeds, ","),
 			"err", err, "hint", causeUndecodable.hint)
@@ -138,7 +138,7 @@ func (c *Client) undecodable(req kmsg.Request, err error) error {
 func (c *Client) DecodeErr() error {
 	c.decodeMu.Lock()
 	defer c.decodeMu.Unlock()
-	last := decodeFailure{at: time.Now().Add(-decodeShownFor)}
+	last := decodeFailure{at: time.Now().Add(-decodeErrorTTL)}
 	for _, f := range c.decodeFailures {
 		if f.at.After(last.at) {
 			last = f
@@ -153,14 +153,14 @@ type Diagnosis struct {
 	OtherProtocol bool   // the server responded in another protocol than Kafka's
 }
 
-// diagnosed is an error with the diagnosis that explains it.
-type diagnosed struct {
+// diagnosedError is an error with the diagnosis that explains it.
+type diagnosedError struct {
 	Diagnosis
 	err error
 }
 
-func (d *diagnosed) Error() string { return fmt.Sprintf("%s (%v)", d.Cause, d.err) }
-func (d *diagnosed) Unwrap() error { return d.err }
+func (d *diagnosedError) Error() string { return fmt.Sprintf("%s (%v)", d.Cause, d.err) }
+func (d *diagnosedError) Unwrap() error { return d.err }
 
 // Err returns why the last request for the brokers failed, or nil if it succeeded. That request is sent every 30 s and after
 // any failure.
@@ -170,19 +170,19 @@ func (c *Client) Err() error {
 		return nil
 	}
 	if found := c.diagnosis.Load(); found != nil && causeOf(*err) == causeOther {
-		return &diagnosed{*found, *err}
+		return &diagnosedError{*found, *err}
 	}
 	return *err
 }
 
-// failed records a failed request for the brokers. During one outage it logs each cause at most every remindEvery.
-func (c *Client) failed(ctx context.Context, err error) {
+// recordFailure records a failed request for the brokers. During one outage it logs each cause at most every remindEvery.
+func (c *Client) recordFailure(ctx context.Context, err error) {
 	c.failure.Store(&err)
 	now, why := time.Now(), causeOf(err)
 	if c.failingSince.IsZero() {
 		c.failingSince = now
 	}
-	if why == causeUndecodable || now.Sub(c.loggedAt[why]) < remindEvery { // classify has logged the former
+	if why == causeUndecodable || now.Sub(c.loggedAt[why]) < failureLogInterval { // classify has logged the former
 		return
 	}
 	c.loggedAt[why] = now
@@ -210,7 +210,7 @@ func (c *Client) identify(ctx context.Context) {
 	}
 }
 
-func (c *Client) succeeded() {
+func (c *Client) recordSuccess() {
 	c.failure.Store(nil)
 	c.diagnosis.Store(nil)
 	if !c.failingSince.IsZero() {

@@ -14,7 +14,7 @@ import (
 // id at each start. There is no way to make it forget, so a new client takes the place of one that has looked up many.
 const (
 	maxLookups   = 1 << 13
-	lastRequests = time.Minute // of a client that was replaced
+	drainTimeout = time.Minute // of a client that was replaced
 )
 
 // groupClients is the client for group requests, and those before it that may still wait for an answer.
@@ -37,13 +37,13 @@ func (g *groupClients) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, 
 
 func (g *groupClients) get() *kgo.Client {
 	if g.lookups.Load() >= maxLookups {
-		_ = g.renew() // the options have been right before
+		_ = g.rotate() // the options have been right before
 	}
 	return g.client.Load()
 }
 
-// renew replaces the client if it has looked up many coordinators, or if there is none.
-func (g *groupClients) renew() error {
+// rotate replaces the client if it has looked up many coordinators, or if there is none.
+func (g *groupClients) rotate() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	old := g.client.Load()
@@ -58,13 +58,13 @@ func (g *groupClients) renew() error {
 	g.lookups.Store(0)
 	if old != nil {
 		g.retired = append(g.retired, old)
-		time.AfterFunc(lastRequests, func() { g.end(old) })
+		time.AfterFunc(drainTimeout, func() { g.closeRetired(old) })
 	}
 	return nil
 }
 
-// end closes a client that was replaced.
-func (g *groupClients) end(old *kgo.Client) {
+// closeRetired closes a client that was replaced.
+func (g *groupClients) closeRetired(old *kgo.Client) {
 	g.mu.Lock()
 	i := slices.Index(g.retired, old)
 	if i >= 0 {

@@ -10,18 +10,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ended counts closed clients.
-type ended struct{ atomic.Int32 }
+// closeCounter counts closed clients.
+type closeCounter struct{ atomic.Int32 }
 
-func (e *ended) OnClientClosed(*kgo.Client) { e.Add(1) }
+func (e *closeCounter) OnClientClosed(*kgo.Client) { e.Add(1) }
 
 // What a client remembers of each group goes with it, but not before its last requests are answered.
 func TestAClientThatHasLookedUpManyGroupsIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		closed := new(ended)
+		closed := new(closeCounter)
 		var g groupClients
 		g.opts = []kgo.Opt{kgo.SeedBrokers("nowhere:9092"), kgo.DisableClientMetrics(), kgo.WithHooks(&g, closed)}
-		if err := g.renew(); err != nil {
+		if err := g.rotate(); err != nil {
 			t.Fatal(err)
 		}
 		first := g.get()
@@ -39,7 +39,7 @@ func TestAClientThatHasLookedUpManyGroupsIsReplaced(t *testing.T) {
 		if second == first || g.get() != second || closed.Load() != 0 {
 			t.Errorf("after many lookups: replaced is %v, %d closed", second != first, closed.Load())
 		}
-		time.Sleep(lastRequests + time.Second)
+		time.Sleep(drainTimeout + time.Second)
 		if synctest.Wait(); closed.Load() != 1 {
 			t.Errorf("later %d are closed", closed.Load())
 		}

@@ -48,7 +48,7 @@ func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 
 func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	if api.Is(req).Served == api.Relay || req.Key() == int16(kmsg.ConsumerGroupDescribe) { // newer than groupVersions
-		return c.askCoordinator(ctx, "", req)
+		return c.requestCoordinator(ctx, "", req)
 	}
 	if join, joins := req.(*kmsg.JoinGroupRequest); joins {
 		return c.join(ctx, join)
@@ -65,15 +65,15 @@ func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 
 // join sends a JoinGroup over a connection that it has for itself: it may be answered after seconds, and would delay others.
 func (c *Client) join(ctx context.Context, req *kmsg.JoinGroupRequest) (kmsg.Response, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(req.RebalanceTimeoutMillis)*time.Millisecond+askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(req.RebalanceTimeoutMillis)*time.Millisecond+requestTimeout)
 	defer cancel()
 	req.Version = joinVersion
-	return c.askCoordinator(ctx, c.config.ClientID, req)
+	return c.requestCoordinator(ctx, c.config.ClientID, req)
 }
 
-// askCoordinator sends a request for one group to its coordinator. That broker's versions are requested at each connection, as
+// requestCoordinator sends a request for one group to its coordinator. That broker's versions are requested at each connection, as
 // others may have other ones.
-func (c *Client) askCoordinator(ctx context.Context, clientID string, req kmsg.Request) (kmsg.Response, error) {
+func (c *Client) requestCoordinator(ctx context.Context, clientID string, req kmsg.Request) (kmsg.Response, error) {
 	id := api.GroupsOf(req)[0]
 	response, err := c.Relay(ctx, clientID, id, req, time.Time{})
 	if err != nil {

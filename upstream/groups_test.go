@@ -14,8 +14,8 @@ import (
 // The last sidecar runs out of time for its groups, and has thousands left. A search for each one's coordinator would take
 // more memory than the sidecar has.
 func TestNothingIsAskedForACallerThatHasGivenUp(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1)
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1)
 		var searches atomic.Int32
 		w.kafka.ControlKey(int16(kmsg.FindCoordinator), func(kmsg.Request) (kmsg.Response, error, bool) {
 			w.kafka.KeepControl()

@@ -14,12 +14,12 @@ var errJAAS = errors.New("it is not MODULE required NAME=\"VALUE\" …; througho
 // some clear texts that Java refuses: without the semicolon, without a module, in the section of a JAAS file, and unquoted
 // values with / or =.
 func parseJAAS(text string) (module string, options map[string]string, err error) {
-	s := &jaasText{rest: text}
+	s := &jaasScanner{rest: text}
 	var before []string // the options: [SECTION {] MODULE FLAG
 	options = map[string]string{}
 	for {
 		kind, name := s.next()
-		if kind == jaasEnd || kind == ';' && s.closed() {
+		if kind == jaasEnd || kind == ';' && s.atEnd() {
 			if len(before) > 0 {
 				module = before[max(0, len(before)-2)]
 			}
@@ -43,41 +43,41 @@ func parseJAAS(text string) (module string, options map[string]string, err error
 
 // kinds of the next token; others are the character
 const (
-	jaasEnd  = -1 - iota
-	jaasWord // with or without quotes
-	jaasOpen // a quote without an end
+	jaasEnd           = -1 - iota
+	jaasWord          // with or without quotes
+	jaasUnclosedQuote // a quote without an end
 )
 
-// jaasText is the unread text.
-type jaasText struct{ rest string }
+// jaasScanner is the unread text.
+type jaasScanner struct{ rest string }
 
 // next returns the next word, or other character.
-func (s *jaasText) next() (kind rune, text string) {
+func (s *jaasScanner) next() (kind rune, text string) {
 	if s.skip(); s.rest == "" {
 		return jaasEnd, ""
 	}
 	c, size := utf8.DecodeRuneInString(s.rest)
 	if c == '"' || c == '\'' {
 		return s.quoted()
-	} else if !inWord(c) {
+	} else if !isWordChar(c) {
 		s.rest = s.rest[size:]
 		return c, ""
 	}
-	return jaasWord, s.while(inWord)
+	return jaasWord, s.takeWhile(isWordChar)
 }
 
 // value is next, but characters that Java would refuse belong to the word: = and, within a line, the comment that / begins.
-func (s *jaasText) value() (kind rune, text string) {
+func (s *jaasScanner) value() (kind rune, text string) {
 	s.skip()
-	if c, _ := utf8.DecodeRuneInString(s.rest); s.rest == "" || !inWord(c) {
+	if c, _ := utf8.DecodeRuneInString(s.rest); s.rest == "" || !isWordChar(c) {
 		return s.next()
 	}
 	comments := strings.ContainsAny(s.rest, "\r\n") || strings.Contains(s.rest, "/*")
-	return jaasWord, s.while(func(c rune) bool { return inWord(c) || c == '=' || c == '/' && !comments })
+	return jaasWord, s.takeWhile(func(c rune) bool { return isWordChar(c) || c == '=' || c == '/' && !comments })
 }
 
-// while cuts off the characters that belong.
-func (s *jaasText) while(belongs func(rune) bool) string {
+// takeWhile cuts off the characters that belong.
+func (s *jaasScanner) takeWhile(belongs func(rune) bool) string {
 	end := strings.IndexFunc(s.rest, func(c rune) bool { return !belongs(c) })
 	if end < 0 {
 		end = len(s.rest)
@@ -87,27 +87,27 @@ func (s *jaasText) while(belongs func(rune) bool) string {
 	return text
 }
 
-// inWord says which characters form a word without quotes; Kafka omits 129 to 159.
-func inWord(c rune) bool {
+// isWordChar says which characters form a word without quotes; Kafka omits 129 to 159.
+func isWordChar(c rune) bool {
 	return c > ' ' && !strings.ContainsRune(`;="'/`, c) && (c <= 128 || c >= 160)
 }
 
 // skip skips white space and comments, of which there are three kinds: /* … */, // … and / ….
-func (s *jaasText) skip() {
-	for s.rest = strings.TrimLeftFunc(s.rest, blank); strings.HasPrefix(s.rest, "/"); s.rest = strings.TrimLeftFunc(s.rest, blank) {
+func (s *jaasScanner) skip() {
+	for s.rest = strings.TrimLeftFunc(s.rest, isBlank); strings.HasPrefix(s.rest, "/"); s.rest = strings.TrimLeftFunc(s.rest, isBlank) {
 		if after, block := strings.CutPrefix(s.rest, "/*"); block {
 			_, s.rest, _ = strings.Cut(after, "*/")
 			continue
 		}
 		s.rest = s.rest[min(2, len(s.rest)):]
-		s.while(func(c rune) bool { return c != '\n' && c != '\r' })
+		s.takeWhile(func(c rune) bool { return c != '\n' && c != '\r' })
 	}
 }
 
-func blank(c rune) bool { return c <= ' ' }
+func isBlank(c rune) bool { return c <= ' ' }
 
-// closed says whether only the ends of a section follow.
-func (s *jaasText) closed() bool {
+// atEnd says whether only the ends of a section follow.
+func (s *jaasScanner) atEnd() bool {
 	for {
 		if kind, text := s.next(); kind == jaasEnd {
 			return true
@@ -118,7 +118,7 @@ func (s *jaasText) closed() bool {
 }
 
 // quoted reads a string with the escapes of Java's StreamTokenizer: \n and similar, \101, and else the character itself.
-func (s *jaasText) quoted() (kind rune, text string) {
+func (s *jaasScanner) quoted() (kind rune, text string) {
 	var out strings.Builder
 	for i := 1; i < len(s.rest); i++ {
 		switch c := s.rest[i]; {
@@ -132,7 +132,7 @@ func (s *jaasText) quoted() (kind rune, text string) {
 			out.WriteByte(c)
 		default:
 			i++
-			if digits := octal(s.rest[i:]); digits != "" {
+			if digits := octalPrefix(s.rest[i:]); digits != "" {
 				code, _ := strconv.ParseUint(digits, 8, 8)
 				out.WriteRune(rune(code))
 				i += len(digits) - 1
@@ -144,15 +144,15 @@ func (s *jaasText) quoted() (kind rune, text string) {
 		}
 	}
 	s.rest = ""
-	return jaasOpen, ""
+	return jaasUnclosedQuote, ""
 }
 
-// octal returns the one to three digits that start s, up to 377.
-func octal(s string) string {
-	most := 2
+// octalPrefix returns the one to three digits that start s, up to 377.
+func octalPrefix(s string) string {
+	limit := 2
 	if s[0] <= '3' {
-		most = 3
+		limit = 3
 	}
-	s = s[:min(most, len(s))]
+	s = s[:min(limit, len(s))]
 	return s[:len(s)-len(strings.TrimLeft(s, "01234567"))]
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// login finds the mechanism, and the name and password in sasl.jaas.config or in librdkafka's sasl.username and sasl.password.
-func (c *clientConfig) login(now *credentials) error {
+// loadSASL finds the mechanism, and the name and password in sasl.jaas.config or in librdkafka's sasl.username and sasl.password.
+func (c *clientConfig) loadSASL(now *credentials) error {
 	mechanism := strings.ToUpper(c.get("sasl.mechanism", "sasl.mechanisms"))
 	switch mechanism {
 	case "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER":
@@ -21,29 +21,29 @@ func (c *clientConfig) login(now *credentials) error {
 	default:
 		return fmt.Errorf("sasl.mechanism is %q: give the sidecar a login by PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER", mechanism)
 	}
-	if err := c.ownCode(mechanism); err != nil {
+	if err := c.rejectCustomLogin(mechanism); err != nil {
 		return err
 	}
-	module, jaas, err := parseJAAS(c.exactly("sasl.jaas.config"))
+	module, jaas, err := parseJAAS(c.getUntrimmed("sasl.jaas.config"))
 	if err != nil {
 		return fmt.Errorf("sasl.jaas.config: %w", err)
 	}
-	doubt := "" // a custom module may do no more than Kafka's with the same options: then the login works
+	moduleNote := "" // a custom module may do no more than Kafka's with the same options: then the login works
 	if module != "" && !slices.Contains([]string{"PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule"}, simpleName(module)) {
-		doubt = fmt.Sprintf(" (sasl.jaas.config has the login module %s; only Kafka's own are known)", module)
+		moduleNote = fmt.Sprintf(" (sasl.jaas.config has the login module %s; only Kafka's own are known)", module)
 	}
 	if mechanism == "OAUTHBEARER" {
-		if now.mechanism, err = c.oauth(jaas); err != nil {
-			return fmt.Errorf("%w%s", err, doubt)
+		if now.mechanism, err = c.oauthMechanism(jaas); err != nil {
+			return fmt.Errorf("%w%s", err, moduleNote)
 		}
-		now.user = "the token" + doubt
+		now.user = "the token" + moduleNote
 		return nil
 	}
-	user, password := cmp.Or(jaas["username"], c.get("sasl.username")), cmp.Or(jaas["password"], c.exactly("sasl.password"))
+	user, password := cmp.Or(jaas["username"], c.get("sasl.username")), cmp.Or(jaas["password"], c.getUntrimmed("sasl.password"))
 	if user == "" || password == "" {
-		return errors.New("the name or password is missing: sasl.jaas.config has them as username=\"…\" password=\"…\", or sasl.username and sasl.password do" + doubt)
+		return errors.New("the name or password is missing: sasl.jaas.config has them as username=\"…\" password=\"…\", or sasl.username and sasl.password do" + moduleNote)
 	}
-	now.user = user + doubt
+	now.user = user + moduleNote
 	token := scram.Auth{User: user, Pass: password, IsToken: strings.EqualFold(jaas["tokenauth"], "true")} // KIP-48
 	switch mechanism {
 	case "PLAIN":
@@ -59,8 +59,8 @@ func (c *clientConfig) login(now *credentials) error {
 // simpleName is a class without its package, which tools that bundle Kafka's client rename.
 func simpleName(class string) string { return class[strings.LastIndexAny(class, ".$")+1:] }
 
-// ownCode refuses settings by which a Java client would use a custom login, and librdkafka one that we lack.
-func (c *clientConfig) ownCode(mechanism string) error {
+// rejectCustomLogin refuses settings by which a Java client would use a custom login, and librdkafka one that we lack.
+func (c *clientConfig) rejectCustomLogin(mechanism string) error {
 	for _, setting := range []struct {
 		key   string
 		known []string

@@ -15,33 +15,33 @@ import (
 )
 
 const (
-	maxTopics       = 65536           // names kept; those unused for longest are dropped first
-	keepUnused      = time.Hour       // how long a name is updated after its last use
-	refreshDeadline = 2 * time.Second // of a Refresh
-	topicsPerAsk    = 2000            // names and ids in one request
-	firstWithIDs    = 10              // Metadata version that gives topic ids (KIP-516)
-	firstByID       = 12              // Metadata version that can be asked by topic id
-	firstNoCreate   = 4               // Metadata version that can be told not to create topics (KIP-4)
+	maxTopics              = 65536           // names kept; those unused for longest are dropped first
+	unusedTopicTTL         = time.Hour       // how long a name is updated after its last use
+	refreshTimeout         = 2 * time.Second // of a Refresh
+	maxTopicsPerRequest    = 2000            // names and ids in one request
+	minVersionTopicIDs     = 10              // Metadata version that gives topic ids (KIP-516)
+	minVersionLookupByID   = 12              // Metadata version that can be asked by topic id
+	minVersionNoAutoCreate = 4               // Metadata version that can be told not to create topics (KIP-4)
 )
 
-var errDeadline = errors.New("the upstream did not answer in time")
+var errRefreshTimeout = errors.New("the upstream did not answer in time")
 
 // topic is one topic as the upstream last described it. Only used and renewed change later.
 type topic struct {
-	name       string
-	id         [16]byte
-	partitions int32
-	snapshot   *api.TopicSnapshot
-	racks      [][]string  // by partition
-	requested  time.Time   // when the request was sent
-	at         time.Time   // when the upstream said so
-	renewed    atomic.Bool // it has been asked again since
-	usedAt     time.Time   // when used was last seen, guarded by the table's lock
-	used       atomic.Bool // since then
+	name          string
+	id            [16]byte
+	partitions    int32
+	snapshot      *api.TopicSnapshot
+	racks         [][]string  // by partition
+	requested     time.Time   // when the request was sent
+	updatedAt     time.Time   // when the upstream said so
+	refreshQueued atomic.Bool // it has been asked again since
+	usedAt        time.Time   // when used was last seen, guarded by the table's lock
+	used          atomic.Bool // since then
 }
 
-// table holds the known topics. Reading it is cheap: every offset commit does.
-type table struct {
+// topicCache holds the known topics. Reading it is cheap: every offset commit does.
+type topicCache struct {
 	mu     sync.RWMutex
 	byName map[string]*topic
 	byID   map[[16]byte]*topic
@@ -50,7 +50,7 @@ type table struct {
 }
 
 // get gives a topic, nil if it is not known, and notes its use.
-func (t *table) get(name string) *topic {
+func (t *topicCache) get(name string) *topic {
 	t.mu.RLock()
 	found := t.byName[name]
 	t.mu.RUnlock()
@@ -61,7 +61,7 @@ func (t *table) get(name string) *topic {
 }
 
 // snapshot returns a topic's snapshot without counting as a use, or nil.
-func (t *table) snapshot(name string) *api.TopicSnapshot {
+func (t *topicCache) snapshot(name string) *api.TopicSnapshot {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if found := t.byName[name]; found != nil {
@@ -90,12 +90,12 @@ func (c *Client) Fresh(name string, within time.Duration) bool {
 	if t == nil || c.Err() != nil {
 		return true
 	}
-	age := time.Since(t.at)
+	age := time.Since(t.updatedAt)
 	if age >= within || t.snapshot.Cluster != c.ClusterHash() {
 		return false
 	}
-	if age > within/5 && t.renewed.CompareAndSwap(false, true) {
-		c.asking.renew([]string{name})
+	if age > within/5 && t.refreshQueued.CompareAndSwap(false, true) {
+		c.refreshQueue.enqueue([]string{name})
 	}
 	return true
 }
@@ -126,7 +126,7 @@ func (t *topic) touch() {
 }
 
 // put adds or replaces a topic; one that was deleted and recreated has a new id.
-func (t *table) put(name string, snapshot *api.TopicSnapshot, partitions int32, racks [][]string, requested, now time.Time) {
+func (t *topicCache) put(name string, snapshot *api.TopicSnapshot, partitions int32, racks [][]string, requested, now time.Time) {
 	id := snapshot.ID
 	t.lacksIDs.Store(id == [16]byte{})
 	t.mu.Lock()
@@ -134,7 +134,7 @@ func (t *table) put(name string, snapshot *api.TopicSnapshot, partitions int32, 
 	if t.byName == nil {
 		t.byName, t.byID = make(map[string]*topic), make(map[[16]byte]*topic)
 	}
-	fresh := &topic{name: name, id: id, snapshot: snapshot, partitions: partitions, racks: racks, requested: requested, at: now, usedAt: now}
+	fresh := &topic{name: name, id: id, snapshot: snapshot, partitions: partitions, racks: racks, requested: requested, updatedAt: now, usedAt: now}
 	if old := t.byName[name]; old != nil {
 		if requested.Before(old.requested) { // a list of all topics was overtaken by a request for this one
 			return
@@ -145,7 +145,7 @@ func (t *table) put(name string, snapshot *api.TopicSnapshot, partitions int32, 
 			delete(t.byID, old.id)
 		}
 	} else if len(t.byName) >= maxTopics {
-		t.dropOldest(maxTopics / 16)
+		t.evictOldest(maxTopics / 16)
 	}
 	t.byName[name] = fresh
 	if id != ([16]byte{}) {
@@ -156,8 +156,8 @@ func (t *table) put(name string, snapshot *api.TopicSnapshot, partitions int32, 
 	}
 }
 
-// dropOldest makes room; the lock is held.
-func (t *table) dropOldest(n int) {
+// evictOldest makes room; the lock is held.
+func (t *topicCache) evictOldest(n int) {
 	all := make([]*topic, 0, len(t.byName))
 	for _, topic := range t.byName {
 		all = append(all, topic)
@@ -176,14 +176,14 @@ func (t *table) dropOldest(n int) {
 	}
 }
 
-func (t *table) drop(topic *topic) {
+func (t *topicCache) drop(topic *topic) {
 	delete(t.byName, topic.name)
 	if t.byID[topic.id] == topic {
 		delete(t.byID, topic.id)
 	}
 }
 
-func (t *table) removeName(name string) {
+func (t *topicCache) removeName(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if topic := t.byName[name]; topic != nil {
@@ -191,7 +191,7 @@ func (t *table) removeName(name string) {
 	}
 }
 
-func (t *table) removeID(id [16]byte) {
+func (t *topicCache) removeID(id [16]byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if topic := t.byID[id]; topic != nil {
@@ -199,8 +199,8 @@ func (t *table) removeID(id [16]byte) {
 	}
 }
 
-// wanted lists the names used within the last hour, and forgets the others.
-func (t *table) wanted(now time.Time) []string {
+// evictUnused lists the names used within the last hour, and forgets the others.
+func (t *topicCache) evictUnused(now time.Time) []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	names := make([]string, 0, len(t.byName))
@@ -208,7 +208,7 @@ func (t *table) wanted(now time.Time) []string {
 		if topic.used.Swap(false) {
 			topic.usedAt = now
 		}
-		if now.Sub(topic.usedAt) > keepUnused {
+		if now.Sub(topic.usedAt) > unusedTopicTTL {
 			t.drop(topic)
 			continue
 		}
@@ -217,63 +217,63 @@ func (t *table) wanted(now time.Time) []string {
 	return names
 }
 
-// waiter is one call of Refresh.
-type waiter struct {
+// refreshWaiter is one call of Refresh.
+type refreshWaiter struct {
 	done     func(error)
-	answered atomic.Bool
+	finished atomic.Bool
 	deadline *time.Timer // answers too
 }
 
-func (w *waiter) answer(err error) {
-	if w.answered.CompareAndSwap(false, true) {
+func (w *refreshWaiter) finish(err error) {
+	if w.finished.CompareAndSwap(false, true) {
 		w.done(err)
 	}
 }
 
-// asking gathers the next request to the upstream: all Refreshes that come while a request is in flight share the next one.
-type asking struct {
+// refreshQueue gathers the next request to the upstream: all Refreshes that come while a request is in flight share the next one.
+type refreshQueue struct {
 	wake chan struct{}
 
 	mu      sync.Mutex
 	names   map[string]struct{}
 	ids     map[[16]byte]struct{}
-	waiters []*waiter
-	over    bool
+	waiters []*refreshWaiter
+	closed  bool
 }
 
 // Refresh requests these topics and calls done once, from any goroutine: with nil when the table holds the upstream's
 // answer, with an error when the upstream could not be asked within 2 s. It never blocks, nor does it call done before it
 // has returned.
 func (c *Client) Refresh(names []string, ids [][16]byte, done func(error)) {
-	c.asking.mu.Lock()
-	defer c.asking.mu.Unlock()
+	c.refreshQueue.mu.Lock()
+	defer c.refreshQueue.mu.Unlock()
 	switch {
-	case c.asking.over:
+	case c.refreshQueue.closed:
 		time.AfterFunc(0, func() { done(ErrClosed) })
 		return
 	case len(names)+len(ids) == 0:
 		time.AfterFunc(0, func() { done(nil) })
 		return
 	}
-	w := &waiter{done: done}
-	w.deadline = time.AfterFunc(refreshDeadline, func() { w.answer(errDeadline) })
-	c.asking.add(names, ids)
-	c.asking.waiters = append(c.asking.waiters, w)
+	w := &refreshWaiter{done: done}
+	w.deadline = time.AfterFunc(refreshTimeout, func() { w.finish(errRefreshTimeout) })
+	c.refreshQueue.add(names, ids)
+	c.refreshQueue.waiters = append(c.refreshQueue.waiters, w)
 }
 
-// renew requests known topics again, without a waiting caller.
-func (a *asking) renew(names []string) {
+// enqueue requests known topics again, without a waiting caller.
+func (a *refreshQueue) enqueue(names []string) {
 	if len(names) == 0 {
 		return
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.over {
+	if !a.closed {
 		a.add(names, nil)
 	}
 }
 
-func (a *asking) add(names []string, ids [][16]byte) {
+func (a *refreshQueue) add(names []string, ids [][16]byte) {
 	if a.names == nil {
 		a.names, a.ids = make(map[string]struct{}), make(map[[16]byte]struct{})
 	}
@@ -289,7 +289,7 @@ func (a *asking) add(names []string, ids [][16]byte) {
 	}
 }
 
-func (a *asking) take() (names []string, ids [][16]byte, waiters []*waiter) {
+func (a *refreshQueue) take() (names []string, ids [][16]byte, waiters []*refreshWaiter) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for name := range a.names {
@@ -303,69 +303,69 @@ func (a *asking) take() (names []string, ids [][16]byte, waiters []*waiter) {
 	return names, ids, waiters
 }
 
-// fail ends all waiting, now and in future.
-func (a *asking) fail() {
+// close ends all waiting, now and in future.
+func (a *refreshQueue) close() {
 	a.mu.Lock()
-	a.over = true
+	a.closed = true
 	waiters := a.waiters
 	a.waiters = nil
 	a.mu.Unlock()
 	for _, w := range waiters {
 		w.deadline.Stop()
-		w.answer(ErrClosed)
+		w.finish(ErrClosed)
 	}
 }
 
-// askTopics is the goroutine that requests topics, one request at a time.
-func (c *Client) askTopics(ctx context.Context) {
+// refreshTopicsLoop is the goroutine that requests topics, one request at a time.
+func (c *Client) refreshTopicsLoop(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-c.closed:
 			return
-		case <-c.asking.wake:
+		case <-c.refreshQueue.wake:
 		}
-		names, ids, waiters := c.asking.take()
-		err := c.ask(ctx, names, ids)
+		names, ids, waiters := c.refreshQueue.take()
+		err := c.fetchTopics(ctx, names, ids)
 		if err != nil && ctx.Err() == nil {
 			c.failure.Store(&err) // until the brokers have answered
 			c.Nudge()
 		}
 		for _, w := range waiters {
 			w.deadline.Stop()
-			w.answer(err)
+			w.finish(err)
 		}
 	}
 }
 
-// ask requests topics by name and by id, in as many requests as needed.
-func (c *Client) ask(ctx context.Context, names []string, ids [][16]byte) error {
-	ctx, cancel := context.WithTimeout(ctx, refreshDeadline)
+// fetchTopics requests topics by name and by id, in as many requests as needed.
+func (c *Client) fetchTopics(ctx context.Context, names []string, ids [][16]byte) error {
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	if c.metadataVersion.Load() < 0 {
-		if err := c.askBrokers(ctx); err != nil {
+		if err := c.fetchBrokers(ctx); err != nil {
 			return err
 		}
 	}
 	version := c.metadataVersion.Load()
-	if version < firstWithIDs {
+	if version < minVersionTopicIDs {
 		ids = nil // no client of such a cluster can know one
 	}
-	if version < firstNoCreate && len(names) > 0 || version < firstByID && len(ids) > 0 {
-		return c.askAll(ctx, names, ids)
+	if version < minVersionNoAutoCreate && len(names) > 0 || version < minVersionLookupByID && len(ids) > 0 {
+		return c.fetchAllTopics(ctx, names, ids)
 	}
 	for len(names)+len(ids) > 0 {
-		someNames, someIDs := names[:min(len(names), topicsPerAsk)], ids[:min(len(ids), topicsPerAsk)]
+		someNames, someIDs := names[:min(len(names), maxTopicsPerRequest)], ids[:min(len(ids), maxTopicsPerRequest)]
 		names, ids = names[len(someNames):], ids[len(someIDs):]
-		if err := c.askSome(ctx, someNames, someIDs); err != nil {
+		if err := c.fetchTopicBatch(ctx, someNames, someIDs); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *Client) askSome(ctx context.Context, names []string, ids [][16]byte) error {
+func (c *Client) fetchTopicBatch(ctx context.Context, names []string, ids [][16]byte) error {
 	req := kmsg.NewPtrMetadataRequest()
 	for _, name := range names {
 		t := kmsg.NewMetadataRequestTopic()
@@ -374,7 +374,7 @@ func (c *Client) askSome(ctx context.Context, names []string, ids [][16]byte) er
 	}
 	// Kafka requires that all topics of a request have a name, or all an id (KafkaApis.handleTopicMetadataRequest).
 	if len(names) > 0 && len(ids) > 0 {
-		if err := c.askSome(ctx, nil, ids); err != nil {
+		if err := c.fetchTopicBatch(ctx, nil, ids); err != nil {
 			return err
 		}
 		ids = nil
@@ -389,13 +389,13 @@ func (c *Client) askSome(ctx context.Context, names []string, ids [][16]byte) er
 	if err != nil {
 		return err
 	}
-	c.take(ctx, resp, requested, func(*kmsg.MetadataResponseTopic) bool { return true })
+	c.storeTopics(ctx, resp, requested, func(*kmsg.MetadataResponseTopic) bool { return true })
 	return nil
 }
 
-// askAll lists all topics and picks the requested ones. Brokers before 0.11 would create a topic requested by name, and
+// fetchAllTopics lists all topics and picks the requested ones. Brokers before 0.11 would create a topic requested by name, and
 // those before 3.1 do not know requests by id.
-func (c *Client) askAll(ctx context.Context, names []string, ids [][16]byte) error {
+func (c *Client) fetchAllTopics(ctx context.Context, names []string, ids [][16]byte) error {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = nil
 	requested := time.Now()
@@ -410,7 +410,7 @@ func (c *Client) askAll(ctx context.Context, names []string, ids [][16]byte) err
 	for _, id := range ids {
 		byID[id] = true
 	}
-	c.take(ctx, resp, requested, func(t *kmsg.MetadataResponseTopic) bool {
+	c.storeTopics(ctx, resp, requested, func(t *kmsg.MetadataResponseTopic) bool {
 		wanted := t.Topic != nil && (byName[*t.Topic] || byID[t.TopicID])
 		if wanted {
 			delete(byName, *t.Topic)
@@ -420,7 +420,7 @@ func (c *Client) askAll(ctx context.Context, names []string, ids [][16]byte) err
 	})
 	for name := range byName {
 		c.topics.removeName(name)
-		c.watches.heard(name, false)
+		c.watches.recordExistence(name, false)
 	}
 	for id := range byID {
 		c.topics.removeID(id)
@@ -428,14 +428,14 @@ func (c *Client) askAll(ctx context.Context, names []string, ids [][16]byte) err
 	return nil
 }
 
-// take stores the wanted topics of a response to a request that was sent at the given time.
-func (c *Client) take(ctx context.Context, resp *kmsg.MetadataResponse, requested time.Time, wanted func(*kmsg.MetadataResponseTopic) bool) {
+// storeTopics stores the wanted topics of a response to a request that was sent at the given time.
+func (c *Client) storeTopics(ctx context.Context, resp *kmsg.MetadataResponse, requested time.Time, wanted func(*kmsg.MetadataResponseTopic) bool) {
 	var existing []*kmsg.MetadataResponseTopic
 	for i := range resp.Topics {
 		switch t := &resp.Topics[i]; {
 		case !wanted(t):
 		case t.ErrorCode != 0 && t.ErrorCode != kerr.LeaderNotAvailable.Code:
-			c.takeError(t)
+			c.handleTopicError(t)
 		case t.Topic != nil && len(t.Partitions) > 0:
 			existing = append(existing, t)
 		}
@@ -447,17 +447,17 @@ func (c *Client) take(ctx context.Context, resp *kmsg.MetadataResponse, requeste
 	for i, snapshot := range c.snapshots(ctx, cluster, existing, requested) {
 		t := existing[i]
 		c.topics.put(*t.Topic, snapshot, int32(len(t.Partitions)), racksOf(t, c.Brokers().Brokers), requested, time.Now())
-		c.watches.heard(*t.Topic, true)
+		c.watches.recordExistence(*t.Topic, true)
 	}
 }
 
-// takeError handles a topic for which the upstream returned an error.
-func (c *Client) takeError(t *kmsg.MetadataResponseTopic) {
+// handleTopicError handles a topic for which the upstream returned an error.
+func (c *Client) handleTopicError(t *kmsg.MetadataResponseTopic) {
 	switch t.ErrorCode {
 	case kerr.UnknownTopicOrPartition.Code, kerr.InvalidTopicException.Code, kerr.UnknownTopicID.Code, kerr.TopicAuthorizationFailed.Code:
 		if t.Topic != nil {
 			c.topics.removeName(*t.Topic)
-			c.watches.heard(*t.Topic, false)
+			c.watches.recordExistence(*t.Topic, false)
 		} else {
 			c.topics.removeID(t.TopicID)
 		}

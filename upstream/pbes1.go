@@ -15,8 +15,8 @@ import (
 	"unicode/utf16"
 )
 
-// keyInfo is an EncryptedPrivateKeyInfo.
-type keyInfo struct {
+// encryptedKeyInfo is an EncryptedPrivateKeyInfo.
+type encryptedKeyInfo struct {
 	How  pkix.AlgorithmIdentifier
 	Data []byte
 }
@@ -24,7 +24,7 @@ type keyInfo struct {
 // decryptPBES1 decrypts a key made by 'openssl pkcs8 -topk8 -v1 PBE-SHA1-3DES'. Kafka's Java client accepts only these old
 // schemes in PEM (seen with 4.3 on Java 17), and the libraries for PKCS#8 know only the later ones. A wrong password gives an
 // error, or an invalid key.
-func decryptPBES1(info keyInfo, password string) ([]byte, error) {
+func decryptPBES1(info encryptedKeyInfo, password string) ([]byte, error) {
 	var params struct {
 		Salt       []byte
 		Iterations int

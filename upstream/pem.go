@@ -46,9 +46,9 @@ func pemBlocks(text string) (found []*pem.Block, err error) {
 			body = strings.Replace(body, old[0], "", 1)
 		}
 		body = strings.Join(strings.Fields(pemHeader.ReplaceAllString(body, "")), "")
-		der, damaged := base64.StdEncoding.DecodeString(body)
-		if damaged != nil {
-			err = fmt.Errorf("the %s in PEM is damaged: %w", block.Type, damaged)
+		der, decodeErr := base64.StdEncoding.DecodeString(body)
+		if decodeErr != nil {
+			err = fmt.Errorf("the %s in PEM is damaged: %w", block.Type, decodeErr)
 			continue
 		}
 		block.Bytes = der
@@ -60,8 +60,8 @@ func pemBlocks(text string) (found []*pem.Block, err error) {
 	return found, err
 }
 
-func (s *store) addPEM(text, password string) error {
-	s.pem = true
+func (s *keyStore) addPEM(text, password string) error {
+	s.hasPEM = true
 	blocks, err := pemBlocks(text)
 	if err != nil {
 		return err
@@ -70,11 +70,11 @@ func (s *store) addPEM(text, password string) error {
 }
 
 // addBlocks takes the certificates and keys.
-func (s *store) addBlocks(blocks []*pem.Block, password string) error {
+func (s *keyStore) addBlocks(blocks []*pem.Block, password string) error {
 	for _, block := range blocks {
 		if strings.HasSuffix(block.Type, "CERTIFICATE") {
-			s.certify(block.Bytes)
-		} else if strings.HasSuffix(block.Type, "PRIVATE KEY") && !s.trusted {
+			s.addCertificate(block.Bytes)
+		} else if strings.HasSuffix(block.Type, "PRIVATE KEY") && !s.certsOnly {
 			key, err := decryptKey(block, password)
 			if err != nil {
 				return err
@@ -102,7 +102,7 @@ func decryptKey(block *pem.Block, password string) (crypto.PrivateKey, error) {
 		}
 		return parseKey(der)
 	}
-	var info keyInfo
+	var info encryptedKeyInfo
 	if _, err := asn1.Unmarshal(block.Bytes, &info); err != nil {
 		return nil, fmt.Errorf("the encrypted key is damaged: %w", err)
 	}
@@ -156,9 +156,9 @@ func init() {
 func (p *pbkdf2Params) DeriveKey(password []byte, size int) ([]byte, error) {
 	const hmac = "1.2.840.113549.2."
 	hashes := map[string]func() hash.Hash{hmac + "7": sha1.New, hmac + "8": sha256.New224, hmac + "9": sha256.New, hmac + "10": sha512.New384, hmac + "11": sha512.New}
-	made, known := hashes[cmp.Or(p.Hash.Algorithm.String(), hmac+"7")]
+	newHash, known := hashes[cmp.Or(p.Hash.Algorithm.String(), hmac+"7")]
 	if !known {
 		return nil, fmt.Errorf("the sidecar does not know the hash %s", p.Hash.Algorithm)
 	}
-	return pbkdf2.Key(made, string(password), p.Salt, p.Iterations, size)
+	return pbkdf2.Key(newHash, string(password), p.Salt, p.Iterations, size)
 }

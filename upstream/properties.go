@@ -19,7 +19,7 @@ func parseProperties(file []byte) (map[string]string, error) {
 		if line == "" {
 			continue
 		}
-		end := unescaped(line, "=: \t\f")
+		end := indexUnescaped(line, "=: \t\f")
 		value := strings.TrimLeft(line[end:], " \t\f")
 		if value != "" && (value[0] == '=' || value[0] == ':') {
 			value = strings.TrimLeft(value[1:], " \t\f")
@@ -91,8 +91,8 @@ func logicalLine(text string) (line, rest string) {
 	}
 }
 
-// unescaped finds the first of these characters that has no backslash before it, or the end.
-func unescaped(line, chars string) int {
+// indexUnescaped finds the first of these characters that has no backslash before it, or the end.
+func indexUnescaped(line, chars string) int {
 	for i := 0; i < len(line); i++ {
 		if line[i] == '\\' {
 			i++

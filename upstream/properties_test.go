@@ -97,6 +97,6 @@ func FuzzPEM(f *testing.F) {
 	f.Add("-----BEGIN EC PRIVATE KEY-----Proc-Type: 4,ENCRYPTED DEK-Info: DES-EDE3-CBC,E7D7E9D2054A54FBjCSWAdr2EiOs-----END EC PRIVATE KEY-----")
 	f.Add("-----BEGIN CERTIFICATE-----\\nMIIB\n-----END CERTIFICATE-----")
 	f.Fuzz(func(_ *testing.T, text string) {
-		_ = new(store).addPEM(text, "")
+		_ = new(keyStore).addPEM(text, "")
 	})
 }

@@ -9,16 +9,16 @@ import (
 	"strings"
 )
 
-// variable is ${PROVIDER:KEY} or ${PROVIDER:PATH:KEY}, as Kafka's ConfigTransformer finds it.
-var variable = regexp.MustCompile(`\$\{([^}]*?):(([^}]*?):)?([^}]*?)\}`)
+// variablePattern is ${PROVIDER:KEY} or ${PROVIDER:PATH:KEY}, as Kafka's ConfigTransformer finds it.
+var variablePattern = regexp.MustCompile(`\$\{([^}]*?):(([^}]*?):)?([^}]*?)\}`)
 
-// resolve replaces the variables of a value by config.providers (KIP-297, KIP-421). Those of an unnamed provider stay as text.
+// expandVariables replaces the variables of a value by config.providers (KIP-297, KIP-421). Those of an unnamed provider stay as text.
 // Unlike Kafka: variables missing in a provider are errors, since no real password is "${env:PASSWORD}".
-func (c *clientConfig) resolve(value string) (string, error) {
+func (c *clientConfig) expandVariables(value string) (string, error) {
 	var failed error
-	resolved := variable.ReplaceAllStringFunc(value, func(text string) string {
-		parts := variable.FindStringSubmatch(text)
-		found, err := c.lookUp(parts[1], parts[3], parts[4])
+	resolved := variablePattern.ReplaceAllStringFunc(value, func(text string) string {
+		parts := variablePattern.FindStringSubmatch(text)
+		found, err := c.lookupVariable(parts[1], parts[3], parts[4])
 		if errors.Is(err, errNoProvider) {
 			return text
 		}
@@ -32,8 +32,8 @@ func (c *clientConfig) resolve(value string) (string, error) {
 
 var errNoProvider = errors.New("config.providers does not name it")
 
-// lookUp asks the provider of that name.
-func (c *clientConfig) lookUp(provider, path, key string) (string, error) {
+// lookupVariable asks the provider of that name.
+func (c *clientConfig) lookupVariable(provider, path, key string) (string, error) {
 	named := false
 	for name := range strings.SplitSeq(c.values["config.providers"], ",") {
 		named = named || strings.TrimSpace(name) == provider
@@ -45,21 +45,21 @@ func (c *clientConfig) lookUp(provider, path, key string) (string, error) {
 	}
 	switch class[strings.LastIndexByte(class, '.')+1:] {
 	case "EnvVarConfigProvider":
-		return environment(path, key, c.values[settings+".param.allowlist.pattern"])
+		return lookupEnv(path, key, c.values[settings+".param.allowlist.pattern"])
 	case "FileConfigProvider", "DirectoryConfigProvider":
-		path, err := c.allowed(path, settings+".param.allowed.paths")
+		path, err := c.resolveAllowedPath(path, settings+".param.allowed.paths")
 		if err != nil {
 			return "", err
 		}
 		if strings.HasSuffix(class, "DirectoryConfigProvider") {
-			return c.secretFile(path, key)
+			return c.readSecretFile(path, key)
 		}
-		return c.property(path, key)
+		return c.readProperty(path, key)
 	}
 	return "", fmt.Errorf("%s.class is %s: the sidecar knows EnvVarConfigProvider, FileConfigProvider and DirectoryConfigProvider", settings, class)
 }
 
-func environment(path, name, pattern string) (string, error) {
+func lookupEnv(path, name, pattern string) (string, error) {
 	if path != "" {
 		return "", errors.New("an environment variable has no path: it is ${env:NAME}")
 	}
@@ -79,13 +79,13 @@ func environment(path, name, pattern string) (string, error) {
 	return value, nil
 }
 
-// allowed resolves a path, if that is in one of allowed.paths.
-func (c *clientConfig) allowed(path, setting string) (string, error) {
+// resolveAllowedPath resolves a path, if that is in one of allowed.paths.
+func (c *clientConfig) resolveAllowedPath(path, setting string) (string, error) {
 	if path == "" {
 		return "", errors.New("it has no path: it is ${file:/PATH:KEY}")
 	}
-	c.note(path)
-	path = c.at(path)
+	c.recordPath(path)
+	path = c.resolvePath(path)
 	if c.values[setting] == "" {
 		return path, nil
 	}
@@ -105,9 +105,9 @@ func (c *clientConfig) allowed(path, setting string) (string, error) {
 	return "", fmt.Errorf("%s does not allow %s", setting, path)
 }
 
-// property is one in another properties file.
-func (c *clientConfig) property(path, key string) (string, error) {
-	text, err := c.file(path)
+// readProperty is one in another properties file.
+func (c *clientConfig) readProperty(path, key string) (string, error) {
+	text, err := c.readFile(path)
 	if err != nil {
 		return "", err
 	}
@@ -122,11 +122,11 @@ func (c *clientConfig) property(path, key string) (string, error) {
 	return value, nil
 }
 
-// secretFile is the content of a file in a folder. Unlike Kafka: without the final line end, which most editors add.
-func (c *clientConfig) secretFile(folder, name string) (string, error) {
+// readSecretFile is the content of a file in a folder. Unlike Kafka: without the final line end, which most editors add.
+func (c *clientConfig) readSecretFile(folder, name string) (string, error) {
 	if name != filepath.Base(name) {
 		return "", fmt.Errorf("%s is not the name of a file in %s", name, folder)
 	}
-	text, err := c.file(filepath.Join(folder, name))
+	text, err := c.readFile(filepath.Join(folder, name))
 	return strings.TrimRight(decodeText(text), "\r\n"), err
 }

@@ -17,55 +17,55 @@ import (
 
 // Limits of relaying.
 const (
-	relayIdle    = 30 * time.Second // how long an unused connection is kept
-	maxRelayIdle = 256
-	relayKnows   = 5 * time.Second // for how long a group's coordinator is remembered
+	relayIdleTimeout    = 30 * time.Second // how long an unused connection is kept
+	maxIdleRelayConns   = 256
+	coordinatorCacheTTL = 5 * time.Second // for how long a group's coordinator is remembered
 )
 
-// errLate: nothing was sent.
-var errLate = fmt.Errorf("it is too late to send it: %w", os.ErrDeadlineExceeded)
+// errSendDeadline: nothing was sent.
+var errSendDeadline = fmt.Errorf("it is too late to send it: %w", os.ErrDeadlineExceeded)
 
-// relays are connections to the upstream's group coordinators. A broker answers a connection's requests one after the other,
+// relayPool are connections to the upstream's group coordinators. A broker answers a connection's requests one after the other,
 // and a JoinGroup or SyncGroup only when others have come; so each connection has one request at a time.
-type relays struct {
-	mu     sync.Mutex
-	idle   []*relayed                  // the last used one is last
-	found  map[string]foundCoordinator // by group
-	closed bool
+type relayPool struct {
+	mu           sync.Mutex
+	idle         []*relayConn                 // the last used one is last
+	coordinators map[string]cachedCoordinator // by group
+	closed       bool
 }
 
-// foundCoordinator is where a group's coordinator was.
-type foundCoordinator struct {
+// cachedCoordinator is where a group's coordinator was.
+type cachedCoordinator struct {
 	addr  string
 	until time.Time
 }
 
-// relayed is one such connection.
-type relayed struct {
+// relayConn is one such connection.
+type relayConn struct {
 	net.Conn
 	addr     string
 	versions map[int16]int16 // the newest that the broker knows, by api key
-	used     time.Time
+	lastUsed time.Time
 }
 
 // Relay passes a request on to the coordinator of its group, in its own version and with its client's id; an upstream that
 // does not know the version gets its newest one, and the response is converted back.
 //
 // If it is not sent by then it never is, which gives os.ErrDeadlineExceeded; the zero time is never.
-func (c *Client) Relay(ctx context.Context, clientID, group string, req kmsg.Request, by time.Time) (kmsg.Response, error) {
+func (c *Client) Relay(ctx context.Context, clientID, group string, req kmsg.Request, sendBy time.Time) (kmsg.Response, error) {
 	addr, err := c.coordinatorOf(ctx, group)
 	if err != nil {
 		return nil, fmt.Errorf("finding the group's coordinator: %w", err)
 	}
 	for {
-		conn, fresh, err := c.relayTo(ctx, addr)
+		conn, fresh, err := c.relayConnTo(ctx, addr)
 		if err != nil {
 			c.relays.forget(group)
 			return nil, err
 		}
-		response, err := c.relayOver(ctx, conn, clientID, req, by)
-		if unsent := (*kerr.Error)(nil); err == nil || errors.As(err, &unsent) || errors.Is(err, errLate) {
-			c.relays.keep(conn)
+		response, err := c.relayOnConn(ctx, conn, clientID, req, sendBy)
+		if unsent := (*kerr.Error)(nil); err == nil || errors.As(err, &unsent) || errors.Is(err, errSendDeadline) {
+			c.relays.put(conn)
 			return response, err
 		}
 		_ = conn.Close()
@@ -79,7 +79,7 @@ func (c *Client) Relay(ctx context.Context, clientID, group string, req kmsg.Req
 
 func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error) {
 	c.relays.mu.Lock()
-	at, known := c.relays.found[group]
+	at, known := c.relays.coordinators[group]
 	c.relays.mu.Unlock()
 	if known && time.Now().Before(at.until) {
 		return at.addr, nil
@@ -102,29 +102,29 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 	c.relays.mu.Lock()
 	defer c.relays.mu.Unlock()
 	now := time.Now()
-	for id, p := range c.relays.found {
+	for id, p := range c.relays.coordinators {
 		if !now.Before(p.until) {
-			delete(c.relays.found, id)
+			delete(c.relays.coordinators, id)
 		}
 	}
-	if c.relays.found == nil {
-		c.relays.found = map[string]foundCoordinator{}
+	if c.relays.coordinators == nil {
+		c.relays.coordinators = map[string]cachedCoordinator{}
 	}
-	c.relays.found[group] = foundCoordinator{addr, now.Add(relayKnows)}
+	c.relays.coordinators[group] = cachedCoordinator{addr, now.Add(coordinatorCacheTTL)}
 	return addr, nil
 }
 
 // Forget reports that a group's coordinator is not the one that answered.
 func (c *Client) Forget(group string) { c.relays.forget(group) }
 
-func (r *relays) forget(group string) {
+func (r *relayPool) forget(group string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.found, group)
+	delete(r.coordinators, group)
 }
 
-// keep takes back an intact connection, and closes those unused for long.
-func (r *relays) keep(conn *relayed) {
+// put takes back an intact connection, and closes those unused for long.
+func (r *relayPool) put(conn *relayConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {
@@ -132,20 +132,20 @@ func (r *relays) keep(conn *relayed) {
 		return
 	}
 	now := time.Now()
-	conn.used = now
+	conn.lastUsed = now
 	r.idle = append(r.idle, conn)
-	for len(r.idle) > maxRelayIdle || now.Sub(r.idle[0].used) > relayIdle {
+	for len(r.idle) > maxIdleRelayConns || now.Sub(r.idle[0].lastUsed) > relayIdleTimeout {
 		_ = r.idle[0].Close()
 		r.idle = slices.Delete(r.idle, 0, 1)
 	}
 }
 
-// take returns the last used connection to that address, nil if there is none.
-func (r *relays) take(addr string) *relayed {
+// get returns the last used connection to that address, nil if there is none.
+func (r *relayPool) get(addr string) *relayConn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i, conn := range slices.Backward(r.idle) {
-		if conn.addr == addr && time.Since(conn.used) <= relayIdle {
+		if conn.addr == addr && time.Since(conn.lastUsed) <= relayIdleTimeout {
 			r.idle = slices.Delete(r.idle, i, i+1)
 			return conn
 		}
@@ -153,7 +153,7 @@ func (r *relays) take(addr string) *relayed {
 	return nil
 }
 
-func (r *relays) close() {
+func (r *relayPool) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, conn := range r.idle {
@@ -162,9 +162,9 @@ func (r *relays) close() {
 	r.idle, r.closed = nil, true
 }
 
-// relayTo returns an unshared connection.
-func (c *Client) relayTo(ctx context.Context, addr string) (conn *relayed, fresh bool, err error) {
-	if conn = c.relays.take(addr); conn != nil {
+// relayConnTo returns an unshared connection.
+func (c *Client) relayConnTo(ctx context.Context, addr string) (conn *relayConn, fresh bool, err error) {
+	if conn = c.relays.get(addr); conn != nil {
 		return conn, false, nil
 	}
 	raw, err := c.dial(ctx, "tcp", addr)
@@ -175,9 +175,9 @@ func (c *Client) relayTo(ctx context.Context, addr string) (conn *relayed, fresh
 		_ = raw.Close()
 		return nil, true, err
 	}
-	conn = &relayed{Conn: raw, addr: addr}
-	asked := kmsg.NewPtrApiVersionsRequest() // of version 0, which all brokers know
-	response, err := conn.ask(ctx, "", asked, time.Time{})
+	conn = &relayConn{Conn: raw, addr: addr}
+	requested := kmsg.NewPtrApiVersionsRequest() // of version 0, which all brokers know
+	response, err := conn.roundTrip(ctx, "", requested, time.Time{})
 	if err != nil {
 		_ = conn.Close()
 		return nil, true, err
@@ -189,35 +189,35 @@ func (c *Client) relayTo(ctx context.Context, addr string) (conn *relayed, fresh
 	return conn, true, nil
 }
 
-func (c *Client) relayOver(ctx context.Context, conn *relayed, clientID string, req kmsg.Request, by time.Time) (kmsg.Response, error) {
+func (c *Client) relayOnConn(ctx context.Context, conn *relayConn, clientID string, req kmsg.Request, sendBy time.Time) (kmsg.Response, error) {
 	newest, known := conn.versions[req.Key()]
 	version := req.GetVersion()
 	if !known {
 		return nil, kerr.UnsupportedVersion
 	}
 	if newest >= version {
-		return conn.ask(ctx, clientID, req, by)
+		return conn.roundTrip(ctx, clientID, req, sendBy)
 	}
-	older, err := c.lower(req, newest)
+	older, err := c.downgradeRequest(req, newest)
 	if err != nil {
 		return nil, err
 	}
-	response, err := conn.ask(ctx, clientID, older, by)
+	response, err := conn.roundTrip(ctx, clientID, older, sendBy)
 	if err != nil {
 		return nil, err
 	}
-	c.raise(response, req)
+	c.upgradeResponse(response, req)
 	return response, nil
 }
 
-// ask sends a request and waits for its response.
-func (r *relayed) ask(ctx context.Context, clientID string, req kmsg.Request, by time.Time) (kmsg.Response, error) {
+// roundTrip sends a request and waits for its response.
+func (r *relayConn) roundTrip(ctx context.Context, clientID string, req kmsg.Request, sendBy time.Time) (kmsg.Response, error) {
 	stop := context.AfterFunc(ctx, func() { _ = r.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	if !by.IsZero() && !time.Now().Before(by) {
-		return nil, errLate
+	if !sendBy.IsZero() && !time.Now().Before(sendBy) {
+		return nil, errSendDeadline
 	}
-	response, err := Ask(r, clientID, req, maxReplyBytes)
+	response, err := Ask(r, clientID, req, maxResponseBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -227,8 +227,8 @@ func (r *relayed) ask(ctx context.Context, clientID string, req kmsg.Request, by
 	return response, nil
 }
 
-// lower converts a request for an older broker: topics have names, and a fetch is of one group.
-func (c *Client) lower(req kmsg.Request, version int16) (kmsg.Request, error) {
+// downgradeRequest converts a request for an older broker: topics have names, and a fetch is of one group.
+func (c *Client) downgradeRequest(req kmsg.Request, version int16) (kmsg.Request, error) {
 	older := kmsg.RequestForKey(req.Key())
 	older.SetVersion(req.GetVersion())
 	if err := older.ReadFrom(req.AppendTo(nil)); err != nil {
@@ -273,8 +273,8 @@ func (c *Client) lower(req kmsg.Request, version int16) (kmsg.Request, error) {
 	return older, err
 }
 
-// raise converts the response to lower's request back.
-func (c *Client) raise(response kmsg.Response, req kmsg.Request) {
+// upgradeResponse converts the response to lower's request back.
+func (c *Client) upgradeResponse(response kmsg.Response, req kmsg.Request) {
 	version := response.GetVersion()
 	response.SetVersion(req.GetVersion())
 	switch r := response.(type) {

@@ -15,7 +15,7 @@ import (
 )
 
 // relay hands a request on, in the version given.
-func (w *world) relay(req kmsg.Request, version int16) kmsg.Response {
+func (w *fixture) relay(req kmsg.Request, version int16) kmsg.Response {
 	w.t.Helper()
 	req.SetVersion(version)
 	response, err := w.client.Relay(w.t.Context(), "somebody", "g", req, time.Time{})
@@ -31,8 +31,8 @@ func (w *world) relay(req kmsg.Request, version int16) kmsg.Response {
 // A client uses the versions that we have shown it, whatever is behind us.
 func TestAnOlderUpstreamGetsWhatItKnows(t *testing.T) {
 	for name, versions := range map[string]*kversion.Versions{"2.8": kversion.V2_8_0(), "newest": kversion.Stable()} {
-		bubble(t, nil, []string{seed}, func(w *world) {
-			w.with(3, kfake.SeedTopics(3, "orders"), kfake.MaxVersions(versions))
+		runFixture(t, nil, []string{seed}, func(w *fixture) {
+			w.startCluster(3, kfake.SeedTopics(3, "orders"), kfake.MaxVersions(versions))
 			w.run()
 			if _, err := w.refresh([]string{"orders"}); err != nil {
 				t.Fatal(err)
@@ -67,8 +67,8 @@ func TestAnOlderUpstreamGetsWhatItKnows(t *testing.T) {
 
 // A broker answers one request of a connection after the other, and a join only when all have joined.
 func TestAJoinKeepsNobodyWaiting(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(3)
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(3)
 		w.run()
 		join := func(member string) *kmsg.JoinGroupResponse {
 			req := kmsg.NewPtrJoinGroupRequest()
@@ -86,8 +86,8 @@ func TestAJoinKeepsNobodyWaiting(t *testing.T) {
 		if code := w.relay(beat, 4).(*kmsg.HeartbeatResponse).ErrorCode; code != kerr.RebalanceInProgress.Code {
 			t.Errorf("a heartbeat meanwhile was answered %v", kerr.ErrorForCode(code))
 		}
-		if again := join(first.MemberID).Generation; again != first.Generation+1 || <-second != again {
-			t.Errorf("generation %d after %d", again, first.Generation)
+		if hedgeTicker := join(first.MemberID).Generation; hedgeTicker != first.Generation+1 || <-second != hedgeTicker {
+			t.Errorf("generation %d after %d", hedgeTicker, first.Generation)
 		}
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("it took %v", took)
@@ -95,20 +95,20 @@ func TestAJoinKeepsNobodyWaiting(t *testing.T) {
 	})
 }
 
-// counted is a connection that is counted while it is open.
-type counted struct {
+// countedConn is a connection that is counted while it is open.
+type countedConn struct {
 	net.Conn
 	once sync.Once
 	open *atomic.Int32
 }
 
-func (c *counted) Close() error {
+func (c *countedConn) Close() error {
 	c.once.Do(func() { c.open.Add(-1) })
 	return c.Conn.Close()
 }
 
 func TestARelayedRequestThatOutlivesTheClientLeavesNoConnection(t *testing.T) {
-	var all *world
+	var all *fixture
 	var open atomic.Int32
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := all.network.DialContext(ctx, network, addr)
@@ -116,11 +116,11 @@ func TestARelayedRequestThatOutlivesTheClientLeavesNoConnection(t *testing.T) {
 			return nil, err
 		}
 		open.Add(1)
-		return &counted{Conn: conn, open: &open}, nil
+		return &countedConn{Conn: conn, open: &open}, nil
 	}
-	bubble(t, dial, []string{seed}, func(w *world) {
+	runFixture(t, dial, []string{seed}, func(w *fixture) {
 		all = w
-		w.with(1)
+		w.startCluster(1)
 		w.kafka.ControlKey(int16(kmsg.Heartbeat), func(kmsg.Request) (kmsg.Response, error, bool) {
 			time.Sleep(time.Second)
 			return nil, nil, false

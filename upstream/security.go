@@ -18,8 +18,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 )
 
-// readAgainAfter is the maximum age of the files' contents at a new connection: passwords and certificates change.
-const readAgainAfter = 10 * time.Second
+// reloadInterval is the maximum age of the files' contents at a new connection: passwords and certificates change.
+const reloadInterval = 10 * time.Second
 
 // ErrNoTLS means that the server responded to a TLS handshake in plain text.
 var ErrNoTLS = errors.New("it has no TLS")
@@ -33,20 +33,20 @@ type Security struct {
 	path string
 	log  *slog.Logger // of the client that it is given to
 
-	mu     sync.Mutex
-	at     time.Time
-	failed bool // to read it again
-	now    *credentials
+	mu           sync.Mutex
+	loadedAt     time.Time
+	reloadFailed bool // to read it again
+	creds        *credentials
 }
 
 // credentials are the contents of the file, when read.
 type credentials struct {
-	tls       *tls.Config    // nil: security.protocol is plain
-	trust     trust          // in a broker's certificate
-	mechanism sasl.Mechanism // nil: no login
-	user      string         // for messages
-	sum       [sha256.Size]byte
-	files     []string
+	tls        *tls.Config    // nil: security.protocol is plain
+	verifyMode verifyMode     // in a broker's certificate
+	mechanism  sasl.Mechanism // nil: no login
+	user       string         // for messages
+	sum        [sha256.Size]byte
+	files      []string
 }
 
 // ReadSecurity reads a properties file (security.protocol, sasl.*, ssl.*; see readCredentials). An error names the line's key.
@@ -55,7 +55,7 @@ func ReadSecurity(path string) (*Security, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return &Security{path: path, log: slog.New(slog.DiscardHandler), at: time.Now(), now: now}, nil
+	return &Security{path: path, log: slog.New(slog.DiscardHandler), loadedAt: time.Now(), creds: now}, nil
 }
 
 // Files gives the files and folders that the properties file names, without itself.
@@ -65,21 +65,21 @@ func (s *Security) Files() []string { return s.current().files }
 func (s *Security) current() *credentials {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.at) < readAgainAfter {
-		return s.now
+	if time.Since(s.loadedAt) < reloadInterval {
+		return s.creds
 	}
-	s.at = time.Now()
+	s.loadedAt = time.Now()
 	now, err := readCredentials(s.path)
-	if err == nil && ((now.mechanism == nil) != (s.now.mechanism == nil) || (now.tls == nil) != (s.now.tls == nil)) {
+	if err == nil && ((now.mechanism == nil) != (s.creds.mechanism == nil) || (now.tls == nil) != (s.creds.tls == nil)) {
 		err = errors.New("TLS and login cannot be turned on or off after the start") // or half of the file is written
 	}
-	if err == nil && now.sum != s.now.sum {
-		s.now = now
-	} else if err != nil && !s.failed {
+	if err == nil && now.sum != s.creds.sum {
+		s.creds = now
+	} else if err != nil && !s.reloadFailed {
 		s.log.Warn("the properties of --upstream-config cannot be read again: the previous ones remain in use", "file", s.path, "err", err)
 	}
-	s.failed = err != nil
-	return s.now
+	s.reloadFailed = err != nil
+	return s.creds
 }
 
 // Dialer returns a dialer like next, with TLS if that is configured.
@@ -99,12 +99,12 @@ func (s *Security) Dialer(next DialFunc) DialFunc {
 		config.ServerName, _, _ = net.SplitHostPort(addr)
 		config.InsecureSkipVerify = true // trust.verify does it
 		config.VerifyConnection = func(state tls.ConnectionState) error {
-			return now.trust.verify(state.PeerCertificates, config.RootCAs, config.ServerName)
+			return now.verifyMode.verify(state.PeerCertificates, config.RootCAs, config.ServerName)
 		}
 		secured := tls.Client(conn, config)
 		if err := secured.HandshakeContext(ctx); err != nil {
 			_ = conn.Close()
-			if odd := (tls.RecordHeaderError{}); errors.As(err, &odd) {
+			if headerErr := (tls.RecordHeaderError{}); errors.As(err, &headerErr) {
 				err = fmt.Errorf("%w, but security.protocol in %s asks for it", ErrNoTLS, s.path)
 			}
 			return nil, err
@@ -132,25 +132,25 @@ func (s *Security) Authenticate(ctx context.Context, conn net.Conn, addr string)
 		return until, nil
 	}
 	now := s.current()
-	over := &relayed{Conn: conn}
+	over := &relayConn{Conn: conn}
 	handshake := kmsg.NewPtrSASLHandshakeRequest()
 	handshake.Version, handshake.Mechanism = 1, now.mechanism.Name()
-	response, err := over.ask(ctx, "", handshake, time.Time{})
+	response, err := over.roundTrip(ctx, "", handshake, time.Time{})
 	if err != nil {
 		return until, fmt.Errorf("logging in: %w", err)
 	}
-	if shaken := response.(*kmsg.SASLHandshakeResponse); shaken.ErrorCode == kerr.IllegalSaslState.Code {
+	if handshakeResp := response.(*kmsg.SASLHandshakeResponse); handshakeResp.ErrorCode == kerr.IllegalSaslState.Code {
 		return until, fmt.Errorf("%w: it wants no login, but security.protocol in %s has one", kerr.IllegalSaslState, s.path)
-	} else if shaken.ErrorCode != 0 {
+	} else if handshakeResp.ErrorCode != 0 {
 		return until, fmt.Errorf("%w: it offers %s, and sasl.mechanism in %s is %s",
-			kerr.ErrorForCode(shaken.ErrorCode), strings.Join(shaken.SupportedMechanisms, ", "), s.path, handshake.Mechanism)
+			kerr.ErrorForCode(handshakeResp.ErrorCode), strings.Join(handshakeResp.SupportedMechanisms, ", "), s.path, handshake.Mechanism)
 	}
 	session, write, err := now.mechanism.Authenticate(ctx, addr)
 	for done := false; err == nil && (!done || len(write) > 0); {
 		request := kmsg.NewPtrSASLAuthenticateRequest()
 		request.Version, request.SASLAuthBytes = 1, write
-		asked := time.Now()
-		if response, err = over.ask(ctx, "", request, time.Time{}); err != nil {
+		requested := time.Now()
+		if response, err = over.roundTrip(ctx, "", request, time.Time{}); err != nil {
 			break
 		}
 		answer := response.(*kmsg.SASLAuthenticateResponse)
@@ -162,7 +162,7 @@ func (s *Security) Authenticate(ctx context.Context, conn net.Conn, addr string)
 			return until, fmt.Errorf("%w for %s of %s%s", kerr.ErrorForCode(answer.ErrorCode), now.user, s.path, why)
 		}
 		if until = (time.Time{}); answer.SessionLifetimeMillis > 0 {
-			until = asked.Add(time.Duration(min(answer.SessionLifetimeMillis, longestSession.Milliseconds())) * time.Millisecond)
+			until = requested.Add(time.Duration(min(answer.SessionLifetimeMillis, maxSessionLifetime.Milliseconds())) * time.Millisecond)
 		}
 		if write = nil; !done {
 			done, write, err = session.Challenge(answer.SASLAuthBytes)
@@ -174,23 +174,23 @@ func (s *Security) Authenticate(ctx context.Context, conn net.Conn, addr string)
 	return until, nil
 }
 
-const longestSession = 365 * 24 * time.Hour // more may not fit into a Duration
+const maxSessionLifetime = 365 * 24 * time.Hour // more may not fit into a Duration
 
 // Opts are the options of a client that connects so.
 func (s *Security) Opts(next DialFunc) []kgo.Opt {
 	opts := []kgo.Opt{kgo.Dialer(s.Dialer(next))}
 	if s.LogsIn() {
-		opts = append(opts, kgo.SASL(latest{s}))
+		opts = append(opts, kgo.SASL(currentMechanism{s}))
 	}
 	return opts
 }
 
-// latest is the mechanism of the newest credentials.
-type latest struct{ *Security }
+// currentMechanism is the mechanism of the newest credentials.
+type currentMechanism struct{ *Security }
 
-func (l latest) Name() string { return l.current().mechanism.Name() }
+func (l currentMechanism) Name() string { return l.current().mechanism.Name() }
 
-func (l latest) Authenticate(ctx context.Context, host string) (sasl.Session, []byte, error) {
+func (l currentMechanism) Authenticate(ctx context.Context, host string) (sasl.Session, []byte, error) {
 	session, write, err := l.current().mechanism.Authenticate(ctx, host)
 	if err != nil { // it has not talked to the broker yet
 		return nil, nil, fmt.Errorf("%w: %w", errNoToken, err)

@@ -43,8 +43,8 @@ func TestEachLoginOverTLS(t *testing.T) {
 	const librdkafka = "security.protocol=sasl_ssl\nssl.ca.location=%s\nsasl.mechanisms=%s\nsasl.username=app\nsasl.password=%s\nssl.endpoint.identification.algorithm=none\n"
 	for mechanism, text := range map[string]string{"PLAIN": java, "SCRAM-SHA-256": librdkafka, "SCRAM-SHA-512": java} {
 		file := write(t, "client.properties", fmt.Sprintf(text, ca, mechanism, "s3=cr;et"))
-		bubble(t, nil, []string{seed}, func(w *world) {
-			w.with(1, kfake.EnableSASL(), kfake.Superuser(mechanism, "app", "s3=cr;et"), kfake.TLS(server.TLS), kfake.SeedTopics(1, "orders"))
+		runFixture(t, nil, []string{seed}, func(w *fixture) {
+			w.startCluster(1, kfake.EnableSASL(), kfake.Superuser(mechanism, "app", "s3=cr;et"), kfake.TLS(server.TLS), kfake.SeedTopics(1, "orders"))
 			security, err := upstream.ReadSecurity(file)
 			if err != nil {
 				t.Fatal(err)
@@ -127,10 +127,10 @@ func login(t *testing.T, file string) string {
 		t.Errorf("%s: %v", file, err)
 		return ""
 	}
-	return tell(t, security)
+	return sentAuthBytes(t, security)
 }
 
-func tell(t *testing.T, security *upstream.Security) string {
+func sentAuthBytes(t *testing.T, security *upstream.Security) string {
 	t.Helper()
 	ours, theirs := net.Pipe()
 	said := make(chan string, 1)
@@ -188,7 +188,7 @@ func TestAFileBehindTheFileIsReadAgain(t *testing.T) {
 		for _, password := range []string{"old", "new"} {
 			write(t, secrets, "password="+password)
 			time.Sleep(time.Minute)
-			if told := tell(t, security); !strings.HasSuffix(told, "\x00app\x00"+password) {
+			if told := sentAuthBytes(t, security); !strings.HasSuffix(told, "\x00app\x00"+password) {
 				t.Errorf("the broker is told %q, not %q", told, password)
 			}
 		}

@@ -14,14 +14,14 @@ import (
 // Without a topic id, only the logs tell a topic from a deleted one of the same name. So the first record and the end
 // of each partition are requested together with such a topic's metadata.
 const (
-	boundsTimeout = 800 * time.Millisecond // a hanging broker must not use up the deadline of a Refresh
-	boundsTries   = 10                     // a new topic is in the metadata before its leaders are ready
-	boundsBackoff = 50 * time.Millisecond
+	boundsTimeout     = 800 * time.Millisecond // a hanging broker must not use up the deadline of a Refresh
+	maxBoundsAttempts = 10                     // a new topic is in the metadata before its leaders are ready
+	boundsBackoff     = 50 * time.Millisecond
 
 	// A lookup by timestamp reads the log, so wide topics are looked up less often.
-	freePartitions    = 16
-	pausePerPartition = 10 * time.Millisecond
-	longestBoundPause = 5 * time.Second
+	unthrottledPartitions      = 16
+	boundsIntervalPerPartition = 10 * time.Millisecond
+	maxBoundsInterval          = 5 * time.Second
 
 	latestTimestamp = -1
 )
@@ -49,13 +49,13 @@ func (c *Client) snapshots(ctx context.Context, cluster uint32, topics []*kmsg.M
 		all[i] = next
 		last := c.topics.snapshot(*t.Topic)
 		same := last != nil && last.ID == next.ID && last.Cluster == next.Cluster
-		switch pause := min(time.Duration(len(t.Partitions)-freePartitions)*pausePerPartition, longestBoundPause); {
+		switch backoff := min(time.Duration(len(t.Partitions)-unthrottledPartitions)*boundsIntervalPerPartition, maxBoundsInterval); {
 		case next.ID != [16]byte{} && last == nil:
 			continue
 		case next.ID != [16]byte{} && same:
 			next.Logs = last.Logs
 			continue
-		case same && len(last.Logs) == len(t.Partitions) && requested.Sub(time.UnixMilli(last.Time)).Abs() < pause:
+		case same && len(last.Logs) == len(t.Partitions) && requested.Sub(time.UnixMilli(last.Time)).Abs() < backoff:
 			all[i] = last
 			continue
 		}
@@ -109,7 +109,7 @@ func (c *Client) fillBounds(ctx context.Context, leader int32, query boundsQuery
 			*query[at] = bounds
 			delete(query, at)
 		}
-		if len(query) == 0 || !retryEnds && !retryFirsts || try == boundsTries {
+		if len(query) == 0 || !retryEnds && !retryFirsts || try == maxBoundsAttempts {
 			return
 		}
 		select {

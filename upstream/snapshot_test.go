@@ -14,13 +14,13 @@ import (
 )
 
 // runUntilIdle starts the client and waits for its first round, which would refresh topics concurrently with a test.
-func (w *world) runUntilIdle() {
+func (w *fixture) runUntilIdle() {
 	w.run()
 	time.Sleep(time.Second)
 }
 
 // produce appends a record to partition 0 of orders.
-func (w *world) produce(timestamp int64) {
+func (w *fixture) produce(timestamp int64) {
 	w.t.Helper()
 	cl, err := kgo.NewClient(kgo.SeedBrokers(seed), kgo.Dialer(w.network.DialContext), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
@@ -33,7 +33,7 @@ func (w *world) produce(timestamp int64) {
 }
 
 // firstLog refreshes orders and returns the bounds of partition 0.
-func (w *world) firstLog() *api.LogBounds {
+func (w *fixture) firstLog() *api.LogBounds {
 	w.t.Helper()
 	if _, err := w.refresh([]string{"orders"}); err != nil {
 		w.t.Fatal(err)
@@ -41,7 +41,7 @@ func (w *world) firstLog() *api.LogBounds {
 	return w.client.Snapshot("orders").Log(0)
 }
 
-func (w *world) wantLog(first, timestamp, end int64) {
+func (w *fixture) wantLog(first, timestamp, end int64) {
 	w.t.Helper()
 	want := api.LogBounds{First: api.FirstRecord{Offset: first, Timestamp: timestamp}, End: end}
 	if got := w.firstLog(); got == nil || *got != want {
@@ -49,7 +49,7 @@ func (w *world) wantLog(first, timestamp, end int64) {
 	}
 }
 
-func (w *world) recreate(partitions int32) {
+func (w *fixture) recreate(partitions int32) {
 	w.t.Helper()
 	if err := w.kafka.DeleteTopic("orders"); err != nil {
 		w.t.Fatal(err)
@@ -60,7 +60,7 @@ func (w *world) recreate(partitions int32) {
 }
 
 // failListOffsets answers the next n ListOffsets requests with an error for partition 0 of orders.
-func (w *world) failListOffsets(n int, code int16) {
+func (w *fixture) failListOffsets(n int, code int16) {
 	for range n {
 		w.kafka.ControlKey(int16(kmsg.ListOffsets), func(req kmsg.Request) (kmsg.Response, error, bool) {
 			resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)
@@ -71,8 +71,8 @@ func (w *world) failListOffsets(n int, code int16) {
 }
 
 func TestTopicWithoutIDIsIdentifiedByItsFirstRecord(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(3, kfake.SeedTopics(3, "orders"), kfake.MaxVersions(kversion.V2_7_0()))
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(3, kfake.SeedTopics(3, "orders"), kfake.MaxVersions(kversion.V2_7_0()))
 		w.runUntilIdle()
 		w.wantLog(0, -1, 0)
 		w.produce(1000)
@@ -90,8 +90,8 @@ func TestTopicWithoutIDIsIdentifiedByItsFirstRecord(t *testing.T) {
 }
 
 func TestLogsOfTopicWithIDAreRequestedOnlyWhenItChanges(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1, kfake.SeedTopics(1, "orders"))
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(1, "orders"))
 		w.runUntilIdle()
 		for range 2 {
 			if log := w.firstLog(); log != nil {
@@ -107,8 +107,8 @@ func TestLogsOfTopicWithIDAreRequestedOnlyWhenItChanges(t *testing.T) {
 }
 
 func TestLogsOfWideTopicAreRequestedLessOften(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1, kfake.SeedTopics(316, "orders"), kfake.MaxVersions(kversion.V2_7_0()))
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(316, "orders"), kfake.MaxVersions(kversion.V2_7_0()))
 		w.runUntilIdle()
 		w.wantLog(0, -1, 0)
 		w.produce(1000)
@@ -119,8 +119,8 @@ func TestLogsOfWideTopicAreRequestedLessOften(t *testing.T) {
 }
 
 func TestHangingLeaderDoesNotFailARefresh(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1, kfake.SeedTopics(1, "orders"), kfake.MaxVersions(kversion.V2_7_0()))
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(1, "orders"), kfake.MaxVersions(kversion.V2_7_0()))
 		w.kafka.ControlKey(int16(kmsg.ListOffsets), func(kmsg.Request) (kmsg.Response, error, bool) {
 			w.kafka.KeepControl()
 			return nil, nil, true

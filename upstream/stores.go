@@ -16,13 +16,13 @@ import (
 	"software.sslmate.com/src/go-pkcs12"
 )
 
-// store has the certificates and keys found in files. Each file's content shows its format, since Java also opens a PKCS12
+// keyStore has the certificates and keys found in files. Each file's content shows its format, since Java also opens a PKCS12
 // declared as JKS.
-type store struct {
+type keyStore struct {
 	certificates []*x509.Certificate
 	keys         []crypto.PrivateKey
-	pem          bool // some of it was
-	trusted      bool // only for its certificates: keys stay closed
+	hasPEM       bool // some of it was
+	certsOnly    bool // only for its certificates: keys stay closed
 }
 
 // passwords are for the whole store and for a key; by default a key has the store's.
@@ -34,7 +34,7 @@ var (
 	errFormat        = errors.New("it is neither PEM nor readable as JKS or PKCS12")
 )
 
-func (s *store) add(file []byte, open passwords) error {
+func (s *keyStore) add(file []byte, open passwords) error {
 	if open.key == "" {
 		open.key = open.store
 	}
@@ -47,7 +47,7 @@ func (s *store) add(file []byte, open passwords) error {
 	return s.addPKCS12(file, open)
 }
 
-func (s *store) addJKS(file []byte, open passwords) error {
+func (s *keyStore) addJKS(file []byte, open passwords) error {
 	password, err := latin1(open.store)
 	if err != nil {
 		return err
@@ -67,7 +67,7 @@ func (s *store) addJKS(file []byte, open passwords) error {
 	}
 	for _, alias := range jks.Aliases() {
 		var found []keystore.Certificate
-		if chain, err := jks.GetPrivateKeyEntryCertificateChain(alias); err == nil && s.trusted {
+		if chain, err := jks.GetPrivateKeyEntryCertificateChain(alias); err == nil && s.certsOnly {
 			found = chain
 		} else if err == nil {
 			entry, err := jks.GetPrivateKeyEntry(alias, password)
@@ -83,14 +83,14 @@ func (s *store) addJKS(file []byte, open passwords) error {
 			found = append(found, entry.Certificate)
 		}
 		for _, c := range found {
-			s.certify(c.Content)
+			s.addCertificate(c.Content)
 		}
 	}
 	return nil
 }
 
-// certify adds a certificate. One that Go cannot use is left out, as x509.CertPool does.
-func (s *store) certify(der []byte) {
+// addCertificate adds a certificate. One that Go cannot use is left out, as x509.CertPool does.
+func (s *keyStore) addCertificate(der []byte) {
 	if c, err := x509.ParseCertificate(der); err == nil {
 		s.certificates = append(s.certificates, c)
 	}
@@ -108,10 +108,10 @@ func latin1(password string) ([]byte, error) {
 	return out, nil
 }
 
-func (s *store) addPKCS12(file []byte, open passwords) error {
+func (s *keyStore) addPKCS12(file []byte, open passwords) error {
 	own, err := decodePKCS12(file, open.store)
 	if err != nil && open.store != "" { // stores that come with a JDK have none, and open with any
-		if open, unsigned := decodePKCS12(file, ""); unsigned == nil {
+		if open, noPasswordErr := decodePKCS12(file, ""); noPasswordErr == nil {
 			own, err = open, nil
 		}
 	}
@@ -125,24 +125,24 @@ func (s *store) addPKCS12(file []byte, open passwords) error {
 }
 
 // decodePKCS12 reads a store of a key, of trusted certificates, or of several keys: the library has a way for each.
-func decodePKCS12(file []byte, password string) (found store, err error) {
+func decodePKCS12(file []byte, password string) (found keyStore, err error) {
 	key, certificate, others, err := pkcs12.DecodeChain(file, password)
 	if err == nil {
-		return store{certificates: append(others, certificate), keys: []crypto.PrivateKey{key}}, nil
+		return keyStore{certificates: append(others, certificate), keys: []crypto.PrivateKey{key}}, nil
 	}
 	if others, trusted := pkcs12.DecodeTrustStore(file, password); trusted == nil {
-		return store{certificates: others}, nil
+		return keyStore{certificates: others}, nil
 	}
 	//lint:ignore SA1019 what it returns is wrong as PEM; it is not used as that
-	blocks, several := pkcs12.ToPEM(file, password)
-	if several == nil && found.addBlocks(blocks, "") == nil {
+	blocks, pemErr := pkcs12.ToPEM(file, password)
+	if pemErr == nil && found.addBlocks(blocks, "") == nil {
 		return found, nil
 	}
 	return found, err
 }
 
-// pairs returns each key that has a certificate with that and its chain.
-func (s *store) pairs() (pairs []tls.Certificate, err error) {
+// keyPairs returns each key that has a certificate with that and its chain.
+func (s *keyStore) keyPairs() (pairs []tls.Certificate, err error) {
 	for _, key := range s.keys {
 		pair := tls.Certificate{PrivateKey: key}
 		signer, ok := key.(crypto.Signer)

@@ -21,7 +21,7 @@ func read(t *testing.T, name string) []byte {
 // key returns the one in all of testdata.
 func key(t *testing.T) *ecdsa.PrivateKey {
 	t.Helper()
-	var own store
+	var own keyStore
 	if err := own.add(read(t, "key.p12"), passwords{store: "changeit"}); err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func TestEncryptedKeysOpen(t *testing.T) {
 		`with \n for them`:     strings.ReplaceAll(text, "\n", `\n`),
 		"of Windows":           strings.ReplaceAll(text, "\n", "\r\n"),
 	} {
-		var own store
+		var own keyStore
 		if err := own.addPEM(lines, "changeit"); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -52,7 +52,7 @@ func TestEncryptedKeysOpen(t *testing.T) {
 	}
 	for block := range strings.SplitAfterSeq(text, "PRIVATE KEY-----\n\n") {
 		for _, password := range []string{"", "guessed"} {
-			if err := new(store).addPEM(block, password); !errors.Is(err, errKeyPassword) {
+			if err := new(keyStore).addPEM(block, password); !errors.Is(err, errKeyPassword) {
 				t.Errorf("with the password %q: %v", password, err)
 			}
 		}
@@ -76,24 +76,24 @@ func TestStoresOfKeytoolOpen(t *testing.T) {
 		{"trust.p12", passwords{"changeit", ""}, 1, false, nil},
 		{"trust.p12", passwords{}, 0, false, errStorePassword},
 	} {
-		var found store
+		var found keyStore
 		err := found.add(read(t, test.file), test.open)
 		if !errors.Is(err, test.err) || len(found.certificates) != test.certificates || (len(found.keys) == 1) != test.key {
 			t.Errorf("%s with %v: %d certificates, %d keys, %v", test.file, test.open, len(found.certificates), len(found.keys), err)
 		}
-		pairs, err := found.pairs()
+		pairs, err := found.keyPairs()
 		if err != nil || test.key && pairs[0].Leaf.Subject.CommonName != "app" {
 			t.Errorf("%s: the key's certificate: %v", test.file, err)
 		}
 	}
-	trusted := store{trusted: true}
+	trusted := keyStore{certsOnly: true}
 	if err := trusted.add(read(t, "key.jks"), passwords{}); err != nil || len(trusted.certificates) != 2 || len(trusted.keys) != 0 {
 		t.Errorf("as a trust store key.jks gives %d certificates and %d keys: %v", len(trusted.certificates), len(trusted.keys), err)
 	}
 	whole := read(t, "key.jks")
-	for _, damaged := range [][]byte{whole[:100], whole[:5], []byte("no store"), {0x30}} {
-		if err := new(store).add(damaged, passwords{"changeit", ""}); !errors.Is(err, errFormat) {
-			t.Errorf("%q: %v", damaged, err)
+	for _, decodeErr := range [][]byte{whole[:100], whole[:5], []byte("no store"), {0x30}} {
+		if err := new(keyStore).add(decodeErr, passwords{"changeit", ""}); !errors.Is(err, errFormat) {
+			t.Errorf("%q: %v", decodeErr, err)
 		}
 	}
 }

@@ -12,8 +12,8 @@ import (
 
 // The most that is fetched to find out whether records follow. A transaction's mark takes 78 bytes; more means records.
 const (
-	tailBytes     = 16 << 10 // of a partition
-	allTailsBytes = 4 << 20
+	maxTailPartitionBytes = 16 << 10 // of a partition
+	maxTailFetchBytes     = 4 << 20
 )
 
 // Tails reads partitions of a topic, each from an offset to its end, and returns the offset after the last record that a
@@ -29,19 +29,19 @@ func (c *Client) Tails(ctx context.Context, topic string, from map[int32]int64, 
 	byLeader := map[int32]*kmsg.FetchRequest{}
 	for _, t := range known.Topics {
 		for _, p := range t.Partitions {
-			offset, asked := from[p.Partition]
-			if !asked || p.Leader < 0 {
+			offset, requested := from[p.Partition]
+			if !requested || p.Leader < 0 {
 				continue
 			}
 			req := byLeader[p.Leader]
 			if req == nil {
 				req = kmsg.NewPtrFetchRequest()
-				req.ReplicaID, req.SessionEpoch, req.MaxBytes, req.IsolationLevel = -1, -1, allTailsBytes, 1
+				req.ReplicaID, req.SessionEpoch, req.MaxBytes, req.IsolationLevel = -1, -1, maxTailFetchBytes, 1
 				req.Topics = []kmsg.FetchRequestTopic{{Topic: topic}}
 				byLeader[p.Leader] = req
 			}
 			of := kmsg.NewFetchRequestTopicPartition()
-			of.Partition, of.FetchOffset, of.PartitionMaxBytes = p.Partition, offset, tailBytes
+			of.Partition, of.FetchOffset, of.PartitionMaxBytes = p.Partition, offset, maxTailPartitionBytes
 			req.Topics[0].Partitions = append(req.Topics[0].Partitions, of)
 		}
 	}
@@ -54,7 +54,7 @@ func (c *Client) Tails(ctx context.Context, topic string, from map[int32]int64, 
 		for _, t := range response.(*kmsg.FetchResponse).Topics {
 			for i := range t.Partitions {
 				p := &t.Partitions[i]
-				if after, whole := tail(p, from[p.Partition]); whole {
+				if after, whole := parseTail(p, from[p.Partition]); whole {
 					yield(p.Partition, after, p.HighWatermark)
 				}
 			}
@@ -63,8 +63,8 @@ func (c *Client) Tails(ctx context.Context, topic string, from map[int32]int64, 
 	return err
 }
 
-// tail returns the offset after the last record from an offset on, and whether the fetch reached the end of the log.
-func tail(p *kmsg.FetchResponseTopicPartition, from int64) (after int64, whole bool) {
+// parseTail returns the offset after the last record from an offset on, and whether the fetch reached the end of the log.
+func parseTail(p *kmsg.FetchResponseTopicPartition, from int64) (after int64, whole bool) {
 	if kerr.ErrorForCode(p.ErrorCode) != nil {
 		return 0, false
 	}

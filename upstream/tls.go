@@ -11,11 +11,11 @@ import (
 	"strings"
 )
 
-// tls gives whom to trust and who we are.
-func (c *clientConfig) tls() (*tls.Config, error) {
+// tlsConfig gives whom to trust and who we are.
+func (c *clientConfig) tlsConfig() (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
-	trusted := store{trusted: true}
-	named, err := c.open(&trusted, passwords{store: c.exactly("ssl.truststore.password")}, "ssl.truststore.location", "ssl.ca.location")
+	trusted := keyStore{certsOnly: true}
+	named, err := c.loadStore(&trusted, passwords{store: c.getUntrimmed("ssl.truststore.password")}, "ssl.truststore.location", "ssl.ca.location")
 	if err != nil {
 		return nil, err
 	}
@@ -33,16 +33,16 @@ func (c *clientConfig) tls() (*tls.Config, error) {
 			config.RootCAs.AddCert(ca)
 		}
 	}
-	config.Certificates, err = c.identity()
+	config.Certificates, err = c.clientCertificates()
 	return config, err
 }
 
-// identity returns the client's own certificates, if any.
-func (c *clientConfig) identity() ([]tls.Certificate, error) {
-	var own store
-	open := passwords{c.exactly("ssl.keystore.password"), c.exactly("ssl.key.password")}
+// clientCertificates returns the client's own certificates, if any.
+func (c *clientConfig) clientCertificates() ([]tls.Certificate, error) {
+	var own keyStore
+	open := passwords{c.getUntrimmed("ssl.keystore.password"), c.getUntrimmed("ssl.key.password")}
 	for _, key := range []string{"ssl.keystore.location", "ssl.certificate.location", "ssl.key.location"} {
-		if _, err := c.open(&own, open, key); err != nil {
+		if _, err := c.loadStore(&own, open, key); err != nil {
 			return nil, err
 		}
 	}
@@ -53,8 +53,8 @@ func (c *clientConfig) identity() ([]tls.Certificate, error) {
 			}
 		}
 	}
-	pairs, err := own.pairs()
-	if err == nil && own.pem && len(pairs) == 0 { // other stores may have only trusted certificates
+	pairs, err := own.keyPairs()
+	if err == nil && own.hasPEM && len(pairs) == 0 { // other stores may have only trusted certificates
 		err = errors.New("there is no key")
 	}
 	if err != nil {
@@ -63,26 +63,26 @@ func (c *clientConfig) identity() ([]tls.Certificate, error) {
 	return pairs, nil
 }
 
-// open adds the file, or each file of the folder, named by the first of these settings.
-func (c *clientConfig) open(s *store, with passwords, keys ...string) (found bool, err error) {
+// loadStore adds the file, or each file of the folder, named by the first of these settings.
+func (c *clientConfig) loadStore(s *keyStore, with passwords, keys ...string) (found bool, err error) {
 	for _, key := range keys {
 		path := c.get(key)
 		if path == "" || key == "ssl.ca.location" && path == "probe" { // librdkafka's word for the system's
 			continue
 		}
-		c.note(path)
-		if entries, err := os.ReadDir(c.at(path)); err == nil {
-			c.openFolder(s, path, entries)
+		c.recordPath(path)
+		if entries, err := os.ReadDir(c.resolvePath(path)); err == nil {
+			c.loadCertDir(s, path, entries)
 			return true, nil
 		}
-		text, err := c.file(path)
+		text, err := c.readFile(path)
 		if err != nil {
 			return true, fmt.Errorf("%s: %w", key, err)
 		}
 		switch err = s.add(text, with); {
 		case errors.Is(err, errStorePassword):
 			password := "ssl.keystore.password"
-			if s.trusted {
+			if s.certsOnly {
 				password = "ssl.truststore.password"
 			}
 			if strings.TrimSpace(with.store) != with.store {
@@ -90,11 +90,11 @@ func (c *clientConfig) open(s *store, with passwords, keys ...string) (found boo
 			}
 			err = fmt.Errorf("%w: it is %s", err, password)
 		case errors.Is(err, errFormat):
-			way := "keytool -exportcert -rfc -keystore %s -alias ALIAS' makes PEM of a certificate in it"
+			hint := "keytool -exportcert -rfc -keystore %s -alias ALIAS' makes PEM of a certificate in it"
 			if key == "ssl.keystore.location" {
-				way = "keytool -importkeystore -srckeystore %s -srcalias ALIAS -destkeystore NEW -deststoretype PKCS12' makes a store of a key in it"
+				hint = "keytool -importkeystore -srckeystore %s -srcalias ALIAS -destkeystore NEW -deststoretype PKCS12' makes a store of a key in it"
 			}
-			err = fmt.Errorf("%w; '"+way, err, path)
+			err = fmt.Errorf("%w; '"+hint, err, path)
 		}
 		if err != nil {
 			return true, fmt.Errorf("%s: %s: %w", key, path, err)
@@ -104,52 +104,52 @@ func (c *clientConfig) open(s *store, with passwords, keys ...string) (found boo
 	return false, nil
 }
 
-// openFolder reads the certificates of a folder like /etc/ssl/certs. It ignores other files, as OpenSSL does.
-func (c *clientConfig) openFolder(s *store, path string, entries []os.DirEntry) {
+// loadCertDir reads the certificates of a folder like /etc/ssl/certs. It ignores other files, as OpenSSL does.
+func (c *clientConfig) loadCertDir(s *keyStore, path string, entries []os.DirEntry) {
 	for _, entry := range entries {
 		file := filepath.Join(path, entry.Name())
-		if info, err := os.Stat(c.at(file)); err != nil || !info.Mode().IsRegular() {
+		if info, err := os.Stat(c.resolvePath(file)); err != nil || !info.Mode().IsRegular() {
 			continue
 		}
-		if text, err := c.file(file); err == nil {
+		if text, err := c.readFile(file); err == nil {
 			_ = s.addPEM(decodeText(text), "")
 		}
 	}
 }
 
-// trust is what is checked of a broker's certificate.
-type trust int
+// verifyMode is what is checked of a broker's certificate.
+type verifyMode int
 
 const (
-	trustName  trust = iota // its signer, and the name in it
-	trustChain              // its signer
-	trustAll                // nothing
+	verifyFull  verifyMode = iota // its signer, and the name in it
+	verifyChain                   // its signer
+	verifyNone                    // nothing
 )
 
-func (c *clientConfig) trust() trust {
+func (c *clientConfig) verifyMode() verifyMode {
 	if strings.EqualFold(c.get("enable.ssl.certificate.verification"), "false") {
-		return trustAll
+		return verifyNone
 	}
 	const setting = "ssl.endpoint.identification.algorithm"
 	if _, set := c.values[setting]; set && (c.get(setting) == "" || strings.EqualFold(c.get(setting), "none")) {
-		return trustChain
+		return verifyChain
 	}
-	return trustName
+	return verifyFull
 }
 
 // verify says whether a broker's certificates are those of a host. Like Java and OpenSSL, and unlike Go, it accepts a common
 // name as the host's if there is no other; the chain must always be valid.
-func (t trust) verify(certificates []*x509.Certificate, roots *x509.CertPool, host string) error {
-	if t == trustAll {
+func (t verifyMode) verify(certificates []*x509.Certificate, roots *x509.CertPool, host string) error {
+	if t == verifyNone {
 		return nil
 	}
-	between := x509.NewCertPool()
+	intermediates := x509.NewCertPool()
 	for _, c := range certificates[1:] {
-		between.AddCert(c)
+		intermediates.AddCert(c)
 	}
 	own := certificates[0]
-	_, err := own.Verify(x509.VerifyOptions{Roots: roots, Intermediates: between})
-	if err == nil && t == trustName {
+	_, err := own.Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates})
+	if err == nil && t == verifyFull {
 		if len(own.DNSNames) == 0 && own.Subject.CommonName != "" && net.ParseIP(host) == nil {
 			own = &x509.Certificate{DNSNames: []string{own.Subject.CommonName}}
 		}

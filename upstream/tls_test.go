@@ -23,14 +23,14 @@ import (
 	"software.sslmate.com/src/go-pkcs12"
 )
 
-// certified is a key and its certificate.
-type certified struct {
+// testCert is a key and its certificate.
+type testCert struct {
 	*x509.Certificate
 	key crypto.Signer
 }
 
 // sign makes a certificate for a common name and DNS names; without a signer it is one that may sign.
-func (ca *certified) sign(t *testing.T, name string, dns ...string) *certified {
+func (ca *testCert) sign(t *testing.T, name string, dns ...string) *testCert {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -39,24 +39,24 @@ func (ca *certified) sign(t *testing.T, name string, dns ...string) *certified {
 	template := &x509.Certificate{SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name}, DNSNames: dns,
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IsCA: ca == nil, BasicConstraintsValid: true}
 	if ca == nil {
-		ca = &certified{template, key}
+		ca = &testCert{template, key}
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, ca.Certificate, key.Public(), ca.key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	made, err := x509.ParseCertificate(der)
+	newHash, err := x509.ParseCertificate(der)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &certified{made, key}
+	return &testCert{newHash, key}
 }
 
-func (c *certified) pem() string {
+func (c *testCert) pem() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw}))
 }
 
-func (c *certified) pkcs8(t *testing.T) []byte {
+func (c *testCert) pkcs8(t *testing.T) []byte {
 	t.Helper()
 	der, err := x509.MarshalPKCS8PrivateKey(c.key)
 	if err != nil {
@@ -65,8 +65,8 @@ func (c *certified) pkcs8(t *testing.T) []byte {
 	return der
 }
 
-// greet connects a client with these properties to a broker at an address. The broker says who the client is, "" for none.
-func greet(t *testing.T, properties, addr string, broker *certified) (who string, err error) {
+// handshakeWith connects a client with these properties to a broker at an address. The broker says who the client is, "" for none.
+func handshakeWith(t *testing.T, properties, addr string, broker *testCert) (who string, err error) {
 	t.Helper()
 	security, err := upstream.ReadSecurity(write(t, "client.properties", "security.protocol=SSL\n"+properties))
 	if err != nil {
@@ -105,7 +105,7 @@ func greet(t *testing.T, properties, addr string, broker *certified) (who string
 
 // Java and OpenSSL accept a common name as the host's if there is no DNS name.
 func TestABrokersCertificateCountsAsInJava(t *testing.T) {
-	var root, stranger *certified
+	var root, stranger *testCert
 	root, stranger = root.sign(t, "root"), stranger.sign(t, "stranger")
 	folder := filepath.Dir(write(t, "root.pem", root.pem()))
 	write(t, filepath.Join(folder, "readme"), "no certificate")
@@ -113,8 +113,8 @@ func TestABrokersCertificateCountsAsInJava(t *testing.T) {
 	trust := "ssl.ca.location=" + folder + "\n"
 	for _, test := range []struct {
 		name, properties, addr string
-		broker                 *certified
-		says                   string // "" where it counts
+		broker                 *testCert
+		wantErr                string // "" where it counts
 	}{
 		{"common name", trust, "kafka-1:9092", root.sign(t, "kafka-1"), ""},
 		{"common name with a star", trust, "a.kafka.test:9092", root.sign(t, "*.kafka.test"), ""},
@@ -128,8 +128,8 @@ func TestABrokersCertificateCountsAsInJava(t *testing.T) {
 		{"any name, by a stranger", trust + "ssl.endpoint.identification.algorithm=none\n", "kafka-1:9092", stranger.sign(t, "kafka-1"), "unknown authority"},
 		{"unverified", trust + "enable.ssl.certificate.verification=false\n", "kafka-2:9092", stranger.sign(t, "kafka-1"), ""},
 	} {
-		_, err := greet(t, test.properties, test.addr, test.broker)
-		if (err == nil) != (test.says == "") || err != nil && !strings.Contains(err.Error(), test.says) {
+		_, err := handshakeWith(t, test.properties, test.addr, test.broker)
+		if (err == nil) != (test.wantErr == "") || err != nil && !strings.Contains(err.Error(), test.wantErr) {
 			t.Errorf("%s: %v", test.name, err)
 		}
 	}
@@ -137,21 +137,21 @@ func TestABrokersCertificateCountsAsInJava(t *testing.T) {
 
 // A client is known by its certificate, however it stores that and its trusted ones.
 func TestEachStoreIsTaken(t *testing.T) {
-	var root *certified
+	var root *testCert
 	root = root.sign(t, "root")
 	broker, client := root.sign(t, "kafka"), root.sign(t, "client")
 
-	jks := func(of *certified, key []byte) string {
-		made := keystore.New()
+	jks := func(of *testCert, key []byte) string {
+		newHash := keystore.New()
 		found := keystore.Certificate{Type: "X509", Content: of.Raw}
-		err := made.SetTrustedCertificateEntry("ca", keystore.TrustedCertificateEntry{CreationTime: time.Now(), Certificate: found})
+		err := newHash.SetTrustedCertificateEntry("ca", keystore.TrustedCertificateEntry{CreationTime: time.Now(), Certificate: found})
 		if key != nil {
 			chain := []keystore.Certificate{found, {Type: "X509", Content: root.Raw}}
-			err = made.SetPrivateKeyEntry("own", keystore.PrivateKeyEntry{CreationTime: time.Now(), PrivateKey: key, CertificateChain: chain}, []byte("gr\xfcn"))
+			err = newHash.SetPrivateKeyEntry("own", keystore.PrivateKeyEntry{CreationTime: time.Now(), PrivateKey: key, CertificateChain: chain}, []byte("gr\xfcn"))
 		}
 		var file bytes.Buffer
 		if err == nil {
-			err = made.Store(&file, []byte("changeit"))
+			err = newHash.Store(&file, []byte("changeit"))
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -180,7 +180,7 @@ func TestEachStoreIsTaken(t *testing.T) {
 		"librdkafka": {"ssl.ca.pem=" + strings.ReplaceAll(root.pem(), "\n", `\n`) + "\nssl.certificate.location=" + write(t, "own.crt", client.pem()) +
 			"\nssl.key.location=" + write(t, "own.key", key), "client"},
 	} {
-		if who, err := greet(t, test.properties, "kafka:9092", broker); err != nil || who != test.who {
+		if who, err := handshakeWith(t, test.properties, "kafka:9092", broker); err != nil || who != test.who {
 			t.Errorf("%s: the broker sees %q, not %q (%v)", name, who, test.who, err)
 		}
 	}
@@ -193,7 +193,7 @@ func TestEachStoreIsTaken(t *testing.T) {
 		"ssl.ca.location=" + t.TempDir():                                             "there is no certificate in",
 		"ssl.keystore.location=" + write(t, "store.bks", "\x00\x00\x00\x02\x00\x00"): "keytool -importkeystore",
 	} {
-		if _, err := greet(t, properties, "kafka:9092", broker); err == nil || !strings.Contains(err.Error(), says) {
+		if _, err := handshakeWith(t, properties, "kafka:9092", broker); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: %v, which does not say %q", properties, err, says)
 		}
 	}

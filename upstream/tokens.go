@@ -21,13 +21,13 @@ import (
 
 const tokenTimeout = 3 * time.Second
 
-// oauth returns SASL/OAUTHBEARER with its extensions, which tell Confluent Cloud the intended cluster (KIP-342).
-func (c *clientConfig) oauth(jaas map[string]string) (sasl.Mechanism, error) {
+// oauthMechanism returns SASL/OAUTHBEARER with its extensions, which tell Confluent Cloud the intended cluster (KIP-342).
+func (c *clientConfig) oauthMechanism(jaas map[string]string) (sasl.Mechanism, error) {
 	extensions, err := c.extensions(jaas)
 	if err != nil {
 		return nil, err
 	}
-	tokens, err := c.tokens(jaas)
+	tokens, err := c.tokenSource(jaas)
 	if err != nil {
 		return nil, err
 	}
@@ -69,9 +69,9 @@ func (c *clientConfig) extensions(jaas map[string]string) (map[string]string, er
 	return found, nil
 }
 
-// tokens returns the source of SASL/OAUTHBEARER tokens: from the file of a file: URL each time, as its owner renews it, or by
+// tokenSource returns the source of SASL/OAUTHBEARER tokens: from the file of a file: URL each time, as its owner renews it, or by
 // OAuth 2.0 client credentials, kept until it expires (KIP-768).
-func (c *clientConfig) tokens(jaas map[string]string) (func() (string, error), error) {
+func (c *clientConfig) tokenSource(jaas map[string]string) (func() (string, error), error) {
 	const where = "sasl.oauthbearer.token.endpoint.url"
 	from, err := url.Parse(c.get(where))
 	if err != nil {
@@ -79,7 +79,7 @@ func (c *clientConfig) tokens(jaas map[string]string) (func() (string, error), e
 	}
 	switch from.Scheme {
 	case "file":
-		c.note(from.Path)
+		c.recordPath(from.Path)
 		return func() (string, error) {
 			token, err := os.ReadFile(from.Path)
 			return strings.TrimSpace(string(token)), err
@@ -118,8 +118,8 @@ func (c *clientConfig) endpointClient(jaas map[string]string) (*http.Client, err
 	of := *c
 	of.values = maps.Clone(jaas)
 	of.values["ssl.ca.location"], of.values["ssl.ca.pem"] = c.get("https.ca.location"), c.get("https.ca.pem")
-	config, err := of.tls()
-	c.named = of.named
+	config, err := of.tlsConfig()
+	c.paths = of.paths
 	if err != nil {
 		return nil, fmt.Errorf("the token endpoint's TLS: %w", err)
 	}

@@ -24,8 +24,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 )
 
-// world is a cluster in a bubble, a client of it, and the client's requests and log.
-type world struct {
+// fixture is a cluster in a bubble, a client of it, and the client's requests and log.
+type fixture struct {
 	t       *testing.T
 	network kfake.VirtualNetwork
 	kafka   *kfake.Cluster
@@ -38,20 +38,20 @@ type world struct {
 	asks []*kmsg.MetadataRequest
 }
 
-func (w *world) Write(p []byte) (int, error) {
+func (w *fixture) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.log.Write(p)
 }
 
-func (w *world) logged() string {
+func (w *fixture) logged() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.log.String()
 }
 
-// asked returns the Metadata requests since its last call.
-func (w *world) asked() []*kmsg.MetadataRequest {
+// takeRequests returns the Metadata requests since its last call.
+func (w *fixture) takeRequests() []*kmsg.MetadataRequest {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	asks := w.asks
@@ -59,11 +59,11 @@ func (w *world) asked() []*kmsg.MetadataRequest {
 	return asks
 }
 
-// bubble runs a test in virtual time, with a client of the seeds given that has not begun to ask.
-func bubble(t *testing.T, dial func(context.Context, string, string) (net.Conn, error), seeds []string, test func(*world)) {
+// runFixture runs a test in virtual time, with a client of the seeds given that has not begun to ask.
+func runFixture(t *testing.T, dial func(context.Context, string, string) (net.Conn, error), seeds []string, test func(*fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, ended: make(chan struct{})}
+		w := &fixture{t: t, ended: make(chan struct{})}
 		if dial == nil {
 			dial = w.network.DialContext
 		}
@@ -89,8 +89,8 @@ func bubble(t *testing.T, dial func(context.Context, string, string) (net.Conn, 
 	})
 }
 
-// with starts the cluster, on the ports from 9092 on.
-func (w *world) with(brokers int, opts ...kfake.Opt) {
+// startCluster starts the cluster, on the ports from 9092 on.
+func (w *fixture) startCluster(brokers int, opts ...kfake.Opt) {
 	w.t.Helper()
 	ports := []int{9092, 9093, 9094}[:brokers]
 	kafka, err := kfake.NewCluster(append([]kfake.Opt{
@@ -109,7 +109,7 @@ func (w *world) with(brokers int, opts ...kfake.Opt) {
 	w.kafka = kafka
 }
 
-func (w *world) run() {
+func (w *fixture) run() {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	w.stop = cancel
 	go func() {
@@ -119,7 +119,7 @@ func (w *world) run() {
 }
 
 // refresh waits for a Refresh, and says how long it took.
-func (w *world) refresh(names []string, ids ...[16]byte) (time.Duration, error) {
+func (w *fixture) refresh(names []string, ids ...[16]byte) (time.Duration, error) {
 	began := time.Now()
 	done := make(chan error, 2)
 	w.client.Refresh(names, ids, func(err error) { done <- err })
@@ -137,8 +137,8 @@ func ids(b upstream.Brokers) (all []int32) {
 const seed = "127.0.0.1:9092"
 
 func TestBrokersAreLearntAndTopicsAreNotAskedFor(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(3, kfake.SeedTopics(2, "orders"))
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(3, kfake.SeedTopics(2, "orders"))
 		var told []upstream.Brokers
 		w.client.OnBrokers(func(b upstream.Brokers) {
 			if len(w.client.Brokers().Brokers) > 0 {
@@ -155,7 +155,7 @@ func TestBrokersAreLearntAndTopicsAreNotAskedFor(t *testing.T) {
 		if since := time.Since(got.At); since > 30*time.Second {
 			t.Errorf("%v old", since)
 		}
-		asks := w.asked()
+		asks := w.takeRequests()
 		if len(asks) < 10 || len(asks) > 12 {
 			t.Errorf("asked %d times in 5 minutes", len(asks))
 		}
@@ -171,8 +171,8 @@ func TestBrokersAreLearntAndTopicsAreNotAskedFor(t *testing.T) {
 }
 
 func TestNewBrokerIsSeenAtOnceWhenNudged(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1)
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1)
 		w.run()
 		time.Sleep(time.Second)
 		var told []int32
@@ -189,19 +189,19 @@ func TestNewBrokerIsSeenAtOnceWhenNudged(t *testing.T) {
 		if got := ids(w.client.Brokers()); !slices.Equal(got, []int32{0, 7}) || !slices.Equal(told, got) {
 			t.Errorf("%v, told %v", got, told)
 		}
-		w.asked()
+		w.takeRequests()
 		for range 1000 {
 			w.client.Nudge()
 			time.Sleep(time.Millisecond)
 		}
-		if n := len(w.asked()); n > 5 {
+		if n := len(w.takeRequests()); n > 5 {
 			t.Errorf("asked %d times in a second", n)
 		}
 	})
 }
 
 func TestUpstreamThatIsDownAtStartIsAwaited(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.run()
 		time.Sleep(time.Minute)
 		if n := strings.Count(w.logged(), "\n"); n != 1 || !strings.Contains(w.logged(), seed) {
@@ -213,7 +213,7 @@ func TestUpstreamThatIsDownAtStartIsAwaited(t *testing.T) {
 		if took, err := w.refresh([]string{"orders"}); err == nil || took > 2*time.Second {
 			t.Errorf("refreshed after %v: %v", took, err)
 		}
-		w.with(1)
+		w.startCluster(1)
 		time.Sleep(7 * time.Second)
 		if got := ids(w.client.Brokers()); !slices.Equal(got, []int32{0}) {
 			t.Errorf("%v", got)
@@ -226,8 +226,8 @@ func TestUpstreamThatIsDownAtStartIsAwaited(t *testing.T) {
 }
 
 func TestBrokersStayKnownWhenTheUpstreamGoes(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(2, kfake.SeedTopics(2, "orders"))
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(2, kfake.SeedTopics(2, "orders"))
 		w.run()
 		if _, err := w.refresh([]string{"orders"}); err != nil {
 			t.Fatal(err)
@@ -248,7 +248,7 @@ func TestBrokersStayKnownWhenTheUpstreamGoes(t *testing.T) {
 }
 
 func TestAllSeedsAreTriedThoughTheFirstIsSilent(t *testing.T) {
-	var w *world
+	var w *fixture
 	dial := func(ctx context.Context, network, host string) (net.Conn, error) {
 		switch host {
 		case "silent:9092":
@@ -259,9 +259,9 @@ func TestAllSeedsAreTriedThoughTheFirstIsSilent(t *testing.T) {
 		}
 		return w.network.DialContext(ctx, network, host)
 	}
-	bubble(t, dial, []string{"silent:9092", "refused:9092", seed}, func(world *world) {
+	runFixture(t, dial, []string{"silent:9092", "refused:9092", seed}, func(world *fixture) {
 		w = world
-		w.with(1)
+		w.startCluster(1)
 		w.run()
 		time.Sleep(4 * time.Second)
 		if got := ids(w.client.Brokers()); !slices.Equal(got, []int32{0}) {
@@ -286,7 +286,7 @@ func TestUpstreamThatSpeaksNoKafkaIsNamedOnce(t *testing.T) {
 				}()
 				return ours, nil
 			}
-			bubble(t, dial, []string{seed}, func(w *world) {
+			runFixture(t, dial, []string{seed}, func(w *fixture) {
 				w.run()
 				time.Sleep(time.Minute)
 				if n := strings.Count(w.logged(), "\n"); n != 1 || !strings.Contains(w.logged(), seed) {
@@ -298,8 +298,8 @@ func TestUpstreamThatSpeaksNoKafkaIsNamedOnce(t *testing.T) {
 }
 
 func TestEmptyListOfBrokersIsNotBelieved(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(2)
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(2)
 		w.run()
 		time.Sleep(time.Second)
 		w.kafka.ControlKey(3, func(req kmsg.Request) (kmsg.Response, error, bool) {
@@ -314,8 +314,8 @@ func TestEmptyListOfBrokersIsNotBelieved(t *testing.T) {
 }
 
 func TestTopicsAreKnownByNameAndId(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1, kfake.SeedTopics(3, "orders"), kfake.SeedTopics(2, "payments"), kfake.AllowAutoTopicCreation())
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(3, "orders"), kfake.SeedTopics(2, "payments"), kfake.AllowAutoTopicCreation())
 		w.run()
 		if _, _, known := w.client.Topic("orders"); known {
 			t.Error("known before anybody asked")
@@ -345,8 +345,8 @@ func TestTopicsAreKnownByNameAndId(t *testing.T) {
 }
 
 func TestDeletedAndRecreatedTopicsAreNoticed(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1, kfake.SeedTopics(3, "orders"))
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(3, "orders"))
 		w.run()
 		if _, err := w.refresh([]string{"orders"}); err != nil {
 			t.Fatal(err)
@@ -391,8 +391,8 @@ func TestDeletedAndRecreatedTopicsAreNoticed(t *testing.T) {
 
 // Frequent callers always find it fresh, without waiting; one that comes back later does not.
 func TestWhatIsKnownOfATopicIsKeptFresh(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1, kfake.SeedTopics(3, "orders"))
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(3, "orders"))
 		w.run()
 		if _, err := w.refresh([]string{"orders"}); err != nil {
 			t.Fatal(err)
@@ -415,8 +415,8 @@ func TestWhatIsKnownOfATopicIsKeptFresh(t *testing.T) {
 }
 
 func TestTopicsThatNobodyNeedsAreForgotten(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1, kfake.SeedTopics(3, "orders", "payments"))
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(3, "orders", "payments"))
 		w.run()
 		if _, err := w.refresh([]string{"orders", "payments"}); err != nil {
 			t.Fatal(err)
@@ -427,9 +427,9 @@ func TestTopicsThatNobodyNeedsAreForgotten(t *testing.T) {
 				t.Fatal("forgotten although it is used")
 			}
 		}
-		w.asked()
+		w.takeRequests()
 		time.Sleep(time.Minute)
-		for _, ask := range w.asked() {
+		for _, ask := range w.takeRequests() {
 			for _, topic := range ask.Topics {
 				if *topic.Topic != "orders" {
 					t.Errorf("still asks for %s", *topic.Topic)
@@ -443,11 +443,11 @@ func TestTopicsThatNobodyNeedsAreForgotten(t *testing.T) {
 }
 
 func TestManyRefreshesShareAFewRequests(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1, kfake.SeedTopics(1, "orders"))
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(1, "orders"))
 		w.run()
 		time.Sleep(time.Second)
-		w.asked()
+		w.takeRequests()
 		var answered atomic.Int32
 		for i := range 1000 {
 			w.client.Refresh([]string{"orders", fmt.Sprint("nope-", i)}, nil, func(err error) {
@@ -457,19 +457,19 @@ func TestManyRefreshesShareAFewRequests(t *testing.T) {
 			})
 		}
 		time.Sleep(time.Second)
-		if n, asks := answered.Load(), len(w.asked()); n != 1000 || asks > 100 {
+		if n, asks := answered.Load(), len(w.takeRequests()); n != 1000 || asks > 100 {
 			t.Errorf("%d answered, by %d requests", n, asks)
 		}
 	})
 }
 
-// mute is a connection whose other end gets nothing once it is muted.
-type mute struct {
+// mutableConn is a connection whose other end gets nothing once it is muted.
+type mutableConn struct {
 	net.Conn
 	muted *atomic.Bool
 }
 
-func (m mute) Write(p []byte) (int, error) {
+func (m mutableConn) Write(p []byte) (int, error) {
 	if m.muted.Load() {
 		return len(p), nil
 	}
@@ -477,15 +477,15 @@ func (m mute) Write(p []byte) (int, error) {
 }
 
 func TestRefreshGivesUpAfterTwoSeconds(t *testing.T) {
-	var w *world
+	var w *fixture
 	var muted atomic.Bool
 	dial := func(ctx context.Context, network, host string) (net.Conn, error) {
 		conn, err := w.network.DialContext(ctx, network, host)
-		return mute{conn, &muted}, err
+		return mutableConn{conn, &muted}, err
 	}
-	bubble(t, dial, []string{seed}, func(world *world) {
+	runFixture(t, dial, []string{seed}, func(world *fixture) {
 		w = world
-		w.with(1, kfake.SeedTopics(1, "orders"))
+		w.startCluster(1, kfake.SeedTopics(1, "orders"))
 		w.run()
 		time.Sleep(time.Second)
 		muted.Store(true)
@@ -504,7 +504,7 @@ func TestRefreshGivesUpAfterTwoSeconds(t *testing.T) {
 
 // Two of three brokers are silent, then refuse: a request still gets an answer, and soon.
 func TestOneLiveBrokerIsEnough(t *testing.T) {
-	var w *world
+	var w *fixture
 	var muted, refused atomic.Bool
 	dial := func(ctx context.Context, network, host string) (net.Conn, error) {
 		lives := strings.HasSuffix(host, ":9094")
@@ -515,11 +515,11 @@ func TestOneLiveBrokerIsEnough(t *testing.T) {
 		if err != nil || lives {
 			return conn, err
 		}
-		return mute{conn, &muted}, nil
+		return mutableConn{conn, &muted}, nil
 	}
-	bubble(t, dial, []string{seed, "127.0.0.1:9093"}, func(world *world) {
+	runFixture(t, dial, []string{seed, "127.0.0.1:9093"}, func(world *fixture) {
 		w = world
-		w.with(3, kfake.SeedTopics(1, "orders"))
+		w.startCluster(3, kfake.SeedTopics(1, "orders"))
 		w.run()
 		for range 5 { // until each broker has a connection
 			if _, err := w.refresh([]string{"orders"}); err != nil {
@@ -541,8 +541,8 @@ func TestOneLiveBrokerIsEnough(t *testing.T) {
 }
 
 func TestErrorOfOneTopicLeavesWhatWasKnown(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1, kfake.SeedTopics(1, "orders"))
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(1, "orders"))
 		w.run()
 		if _, err := w.refresh([]string{"orders"}); err != nil {
 			t.Fatal(err)
@@ -585,10 +585,10 @@ func TestOldBrokersAreAskedForAllTopics(t *testing.T) {
 		{metadata: 12, names: true, byID: true, hasIDs: true},
 	} {
 		t.Run(fmt.Sprintf("Metadata %d, names %v, ids %v", c.metadata, c.names, c.byID), func(t *testing.T) {
-			bubble(t, nil, []string{seed}, func(w *world) {
+			runFixture(t, nil, []string{seed}, func(w *fixture) {
 				old := kversion.V4_3_0()
 				old.SetMaxKeyVersion(3, c.metadata)
-				w.with(1, kfake.SeedTopics(3, "orders", "payments"), kfake.MaxVersions(old), kfake.AllowAutoTopicCreation())
+				w.startCluster(1, kfake.SeedTopics(3, "orders", "payments"), kfake.MaxVersions(old), kfake.AllowAutoTopicCreation())
 				w.run()
 				var names []string
 				var byID [][16]byte
@@ -612,7 +612,7 @@ func TestOldBrokersAreAskedForAllTopics(t *testing.T) {
 					t.Error("a topic was made by asking for it")
 				}
 				listed := false
-				for _, ask := range w.asked() {
+				for _, ask := range w.takeRequests() {
 					listed = listed || ask.Topics == nil
 				}
 				if listed != c.listed {
@@ -624,10 +624,10 @@ func TestOldBrokersAreAskedForAllTopics(t *testing.T) {
 }
 
 func TestCloseEndsRunAndAllWaiting(t *testing.T) {
-	bubble(t, func(ctx context.Context, _, _ string) (net.Conn, error) {
+	runFixture(t, func(ctx context.Context, _, _ string) (net.Conn, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
-	}, []string{seed}, func(w *world) {
+	}, []string{seed}, func(w *fixture) {
 		w.run()
 		var errs [3]error
 		var answers atomic.Int32
@@ -648,8 +648,8 @@ func TestCloseEndsRunAndAllWaiting(t *testing.T) {
 }
 
 func TestEndOfContextEndsRun(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1)
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1)
 		w.run()
 		time.Sleep(time.Second)
 		w.stop()
@@ -707,7 +707,7 @@ func TestConcurrentUse(t *testing.T) {
 // A broker that is about to stop says nothing about Kafka's abilities: to take it for an old one would overlook the members
 // of groups of KIP-848.
 func TestABrokerThatHangsUpIsNoOldKafka(t *testing.T) {
-	var w *world
+	var w *fixture
 	var stopping atomic.Bool
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := w.network.DialContext(ctx, network, addr)
@@ -722,9 +722,9 @@ func TestABrokerThatHangsUpIsNoOldKafka(t *testing.T) {
 		}()
 		return near, nil
 	}
-	bubble(t, dial, []string{"127.0.0.1:9092", "127.0.0.1:9093"}, func(now *world) {
+	runFixture(t, dial, []string{"127.0.0.1:9092", "127.0.0.1:9093"}, func(now *fixture) {
 		w = now
-		w.with(2)
+		w.startCluster(2)
 		w.run()
 		time.Sleep(time.Second)
 		stopping.Store(true)

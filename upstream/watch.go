@@ -14,11 +14,11 @@ import (
 // Groups of the consumer protocol get their partitions from the coordinator, which must notice when topics come, grow or go. Kafka
 // tells nobody, so topics and patterns are asked for again and again, as long as some group asks for them here.
 const (
-	watchEvery  = 3 * time.Second  // a topic that exists
-	missedEvery = time.Second      // one that does not: its consumers wait for it
-	listEvery   = 5 * time.Second  // all topics, for patterns
-	certainFor  = 20 * time.Second // an older answer may be from before another sidecar's newer one
-	watchedFor  = time.Minute      // after the last question
+	watchInterval        = 3 * time.Second  // a topic that exists
+	missingTopicInterval = time.Second      // one that does not: its consumers wait for it
+	listInterval         = 5 * time.Second  // all topics, for patterns
+	maxCertainAge        = 20 * time.Second // an older answer may be from before another sidecar's newer one
+	watchTTL             = time.Minute      // after the last question
 
 	maxPatterns = 4096
 )
@@ -29,28 +29,28 @@ const offsetsTopic = "__consumer_offsets"
 // watches are the topics and patterns that groups have asked for lately.
 type watches struct {
 	mu       sync.Mutex
-	topics   map[string]*watched
-	patterns map[string]*pattern
+	topics   map[string]*topicWatch
+	patterns map[string]*patternWatch
 	swept    time.Time
 
-	listing  bool // all topics are being requested
-	listAt   time.Time
-	listedAt time.Time
-	listed   []string // sorted
+	listing    bool // all topics are being requested
+	nextListAt time.Time
+	listedAt   time.Time
+	listed     []string // sorted
 }
 
-type watched struct {
-	wanted, asked time.Time
-	missed        time.Time // the upstream said that it has no such topic
+type topicWatch struct {
+	lastUsed, requestedAt time.Time
+	missingAt             time.Time // the upstream said that it has no such topic
 }
 
-type pattern struct {
-	wanted   time.Time
-	matching bool // a goroutine has the next three
-	re       *regexp.Regexp
-	among    []string  // the topics that it was matched against
-	names    []string  // those that match
-	at       time.Time // of their list
+type patternWatch struct {
+	lastUsed   time.Time
+	matching   bool // a goroutine has the next three
+	re         *regexp.Regexp
+	candidates []string  // the topics that it was matched against
+	names      []string  // those that match
+	listedAt   time.Time // of their list
 }
 
 // Watch gives a topic's id and its number of partitions, 0 if none is known, and has them kept up to date. Certain: the upstream
@@ -63,22 +63,22 @@ func (c *Client) Watch(name string) (id [16]byte, partitions int32, certain bool
 	w.sweep(now)
 	of := w.topics[name]
 	if of == nil {
-		if of = new(watched); len(w.topics) < maxTopics {
+		if of = new(topicWatch); len(w.topics) < maxTopics {
 			w.topics[name] = of
 		} else {
-			of.asked = now
+			of.requestedAt = now
 		}
 	}
-	of.wanted = now
-	heard, every := of.missed, missedEvery
+	of.lastUsed = now
+	updatedAt, every := of.missingAt, missingTopicInterval
 	if t != nil {
-		id, partitions, heard, every = t.id, t.partitions, t.at, watchEvery
+		id, partitions, updatedAt, every = t.id, t.partitions, t.updatedAt, watchInterval
 	}
-	if now.Sub(heard) >= every && now.Sub(of.asked) >= every {
-		of.asked = now
-		c.asking.renew([]string{name})
+	if now.Sub(updatedAt) >= every && now.Sub(of.requestedAt) >= every {
+		of.requestedAt = now
+		c.refreshQueue.enqueue([]string{name})
 	}
-	return id, partitions, now.Sub(heard) < certainFor
+	return id, partitions, now.Sub(updatedAt) < maxCertainAge
 }
 
 // Racks gives the racks of each partition's replicas, nil if brokers have none. Callers must not change it.
@@ -97,18 +97,18 @@ func (c *Client) LacksTopicIDs() bool {
 
 // sweep forgets what nobody asks for any more. The caller holds mu.
 func (w *watches) sweep(now time.Time) {
-	if now.Sub(w.swept) < watchedFor {
+	if now.Sub(w.swept) < watchTTL {
 		return
 	}
 	w.swept = now
-	topics, patterns := map[string]*watched{}, map[string]*pattern{} // new maps: old ones do not shrink
+	topics, patterns := map[string]*topicWatch{}, map[string]*patternWatch{} // new maps: old ones do not shrink
 	for name, of := range w.topics {
-		if now.Sub(of.wanted) < watchedFor {
+		if now.Sub(of.lastUsed) < watchTTL {
 			topics[name] = of
 		}
 	}
 	for text, p := range w.patterns {
-		if now.Sub(p.wanted) < watchedFor {
+		if now.Sub(p.lastUsed) < watchTTL {
 			patterns[text] = p
 		}
 	}
@@ -117,13 +117,13 @@ func (w *watches) sweep(now time.Time) {
 	}
 }
 
-// heard notes whether the upstream has a topic.
-func (w *watches) heard(name string, exists bool) {
+// recordExistence notes whether the upstream has a topic.
+func (w *watches) recordExistence(name string, exists bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if of := w.topics[name]; of != nil {
-		if of.missed = (time.Time{}); !exists {
-			of.missed = time.Now()
+		if of.missingAt = (time.Time{}); !exists {
+			of.missingAt = time.Now()
 		}
 	}
 }
@@ -140,20 +140,20 @@ func (c *Client) Matching(text string) (names []string, certain bool) {
 		if len(w.patterns) >= maxPatterns {
 			return nil, false
 		}
-		p = new(pattern)
+		p = new(patternWatch)
 		w.patterns[text] = p
-		w.listAt = time.Time{} // its topics may have been created a moment ago
+		w.nextListAt = time.Time{} // its topics may have been created a moment ago
 	}
-	p.wanted = now
-	if !w.listing && !now.Before(w.listAt) {
-		w.listing, w.listAt = true, now.Add(listEvery)
-		go c.list()
+	p.lastUsed = now
+	if !w.listing && !now.Before(w.nextListAt) {
+		w.listing, w.nextListAt = true, now.Add(listInterval)
+		go c.listTopics()
 	}
-	return p.names, now.Sub(p.at) < certainFor
+	return p.names, now.Sub(p.listedAt) < maxCertainAge
 }
 
-// list requests all topics, and has each pattern matched by itself: a slow one delays no other.
-func (c *Client) list() {
+// listTopics requests all topics, and has each pattern matched by itself: a slow one delays no other.
+func (c *Client) listTopics() {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = nil
 	requested := time.Now()
@@ -178,13 +178,13 @@ func (c *Client) list() {
 	for text, p := range w.patterns {
 		if !p.matching {
 			p.matching = true
-			go c.match(text, p, w.listed, w.listedAt, resp)
+			go c.matchPattern(text, p, w.listed, w.listedAt, resp)
 		}
 	}
 }
 
-// match finds a pattern's topics in a list, and keeps what the upstream has said of them.
-func (c *Client) match(text string, p *pattern, listed []string, at time.Time, resp *kmsg.MetadataResponse) {
+// matchPattern finds a pattern's topics in a list, and keeps what the upstream has said of them.
+func (c *Client) matchPattern(text string, p *patternWatch, listed []string, at time.Time, resp *kmsg.MetadataResponse) {
 	if p.re == nil {
 		if p.re, _ = regexp.Compile(text); p.re != nil { // the coordinator has checked it
 			p.re.Longest() // so a match of the whole name is found if there is one
@@ -192,7 +192,7 @@ func (c *Client) match(text string, p *pattern, listed []string, at time.Time, r
 	}
 	var names []string
 	for _, name := range listed {
-		_, before := slices.BinarySearch(p.among, name)
+		_, before := slices.BinarySearch(p.candidates, name)
 		_, matches := slices.BinarySearch(p.names, name)
 		if !before && p.re != nil {
 			at := p.re.FindStringIndex(name)
@@ -202,7 +202,7 @@ func (c *Client) match(text string, p *pattern, listed []string, at time.Time, r
 			names = append(names, name)
 		}
 	}
-	c.take(context.Background(), resp, at, func(t *kmsg.MetadataResponseTopic) (matches bool) {
+	c.storeTopics(context.Background(), resp, at, func(t *kmsg.MetadataResponseTopic) (matches bool) {
 		if t.Topic != nil {
 			_, matches = slices.BinarySearch(names, *t.Topic)
 		}
@@ -210,7 +210,7 @@ func (c *Client) match(text string, p *pattern, listed []string, at time.Time, r
 	})
 	c.watches.mu.Lock()
 	defer c.watches.mu.Unlock()
-	p.matching, p.among, p.names, p.at = false, listed, names, at
+	p.matching, p.candidates, p.names, p.listedAt = false, listed, names, at
 }
 
 // racksOf gives the racks of each partition's replicas, nil if no broker has one. Equal lists are shared.

@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// changes lets an admin change topics.
-func (w *world) changes(f func(*kadm.Client) error) {
+// withAdmin lets an admin change topics.
+func (w *fixture) withAdmin(f func(*kadm.Client) error) {
 	w.t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(seed), kgo.Dialer(w.network.DialContext))
 	if err != nil {
@@ -26,60 +26,60 @@ func (w *world) changes(f func(*kadm.Client) error) {
 	}
 }
 
-func (w *world) creates(name string, partitions int32) {
+func (w *fixture) createTopic(name string, partitions int32) {
 	w.t.Helper()
-	w.changes(func(a *kadm.Client) error {
+	w.withAdmin(func(a *kadm.Client) error {
 		_, err := a.CreateTopic(w.t.Context(), partitions, 1, nil, name)
 		return err
 	})
 }
 
-func (w *world) deletes(name string) {
+func (w *fixture) deleteTopic(name string) {
 	w.t.Helper()
-	w.changes(func(a *kadm.Client) error { _, err := a.DeleteTopic(w.t.Context(), name); return err })
+	w.withAdmin(func(a *kadm.Client) error { _, err := a.DeleteTopic(w.t.Context(), name); return err })
 }
 
-// sees looks as a group does, once a second, and must see that after so many.
-func (w *world) sees(seconds int, look func() string, want string) {
+// expectAfter looks as a group does, once a second, and must see that after so many.
+func (w *fixture) expectAfter(seconds int, poll func() string, want string) {
 	w.t.Helper()
 	for range seconds {
-		look()
+		poll()
 		time.Sleep(time.Second)
 	}
-	if synctest.Wait(); look() != want {
-		w.t.Errorf("after %d s it is %q, want %q", seconds, look(), want)
+	if synctest.Wait(); poll() != want {
+		w.t.Errorf("after %d s it is %q, want %q", seconds, poll(), want)
 	}
 }
 
-func (w *world) watching(name string) func() string {
+func (w *fixture) watching(name string) func() string {
 	return func() string {
 		_, partitions, certain := w.client.Watch(name)
 		return fmt.Sprint(partitions, certain)
 	}
 }
 
-func (w *world) matching(pattern string) func() string {
+func (w *fixture) matching(pattern string) func() string {
 	return func() string { return fmt.Sprint(w.client.Matching(pattern)) }
 }
 
 func TestAWatchedTopicComesGrowsAndGoes(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1, kfake.AllowAutoTopicCreation())
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.AllowAutoTopicCreation())
 		w.run()
 		orders := w.watching("orders")
 		if got := orders(); got != "0 false" {
 			t.Errorf("before any answer it is %q", got)
 		}
-		w.sees(60, orders, "0 true")
-		w.creates("orders", 2)
-		w.sees(2, orders, "2 true")
+		w.expectAfter(60, orders, "0 true")
+		w.createTopic("orders", 2)
+		w.expectAfter(2, orders, "2 true")
 		first, _, _ := w.client.Watch("orders")
-		w.changes(func(a *kadm.Client) error { _, err := a.UpdatePartitions(w.t.Context(), 5, "orders"); return err })
-		w.sees(4, orders, "5 true")
-		w.deletes("orders")
-		w.sees(4, orders, "0 true")
-		w.creates("orders", 1)
-		w.sees(2, orders, "1 true")
+		w.withAdmin(func(a *kadm.Client) error { _, err := a.UpdatePartitions(w.t.Context(), 5, "orders"); return err })
+		w.expectAfter(4, orders, "5 true")
+		w.deleteTopic("orders")
+		w.expectAfter(4, orders, "0 true")
+		w.createTopic("orders", 1)
+		w.expectAfter(2, orders, "1 true")
 		if second, _, _ := w.client.Watch("orders"); second == first || second == [16]byte{} {
 			t.Errorf("its id was %x, and is %x", first, second)
 		}
@@ -87,8 +87,8 @@ func TestAWatchedTopicComesGrowsAndGoes(t *testing.T) {
 }
 
 func TestManyGroupsWatchWithFewRequests(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1, kfake.SeedTopics(2, "orders"))
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(2, "orders"))
 		w.run()
 		for range 600 {
 			w.client.Watch("orders")
@@ -97,7 +97,7 @@ func TestManyGroupsWatchWithFewRequests(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		count := func() (named, all int) {
-			for _, ask := range w.asked() {
+			for _, ask := range w.takeRequests() {
 				if ask.Topics == nil {
 					all++
 				} else if len(ask.Topics) > 0 {
@@ -113,31 +113,31 @@ func TestManyGroupsWatchWithFewRequests(t *testing.T) {
 		if _, all := count(); all > 0 {
 			t.Errorf("all topics were listed %d times for nobody", all)
 		}
-		w.sees(1, w.matching("o.*"), "[orders] true")
+		w.expectAfter(1, w.matching("o.*"), "[orders] true")
 	})
 }
 
 // Groups then keep their topics.
 func TestWithoutTheUpstreamNothingIsCertain(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1, kfake.SeedTopics(2, "orders"))
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(2, "orders"))
 		w.run()
 		all := func() string {
 			return w.watching("orders")() + ", " + w.watching("none")() + ", " + w.matching("o.*")()
 		}
-		w.sees(2, all, "2 true, 0 true, [orders] true")
+		w.expectAfter(2, all, "2 true, 0 true, [orders] true")
 		w.kafka.Close()
 		w.kafka = nil
-		w.sees(21, all, "2 false, 0 false, [orders] false")
-		w.sees(180, all, "2 false, 0 false, [orders] false")
-		w.with(1, kfake.SeedTopics(3, "orders", "other"))
-		w.sees(30, all, "3 true, 0 true, [orders other] true")
+		w.expectAfter(21, all, "2 false, 0 false, [orders] false")
+		w.expectAfter(180, all, "2 false, 0 false, [orders] false")
+		w.startCluster(1, kfake.SeedTopics(3, "orders", "other"))
+		w.expectAfter(30, all, "3 true, 0 true, [orders other] true")
 	})
 }
 
 func TestAPatternMatchesWholeNames(t *testing.T) {
-	bubble(t, nil, []string{seed}, func(w *world) {
-		w.with(1, kfake.SeedTopics(2, "a", "ab", "ba", "abc"))
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(2, "a", "ab", "ba", "abc"))
 		w.run()
 		for pattern, want := range map[string]string{
 			"a": "[a]", "a|ab": "[a ab]", "a.*?": "[a ab abc]", "b": "[]", "^ab$": "[ab]", "(?i)AB.": "[abc]", "(": "[]",
@@ -146,7 +146,7 @@ func TestAPatternMatchesWholeNames(t *testing.T) {
 			if _, certain := w.client.Matching(pattern); certain {
 				t.Errorf("%s is known at once", pattern)
 			}
-			w.sees(1, w.matching(pattern), want+" true")
+			w.expectAfter(1, w.matching(pattern), want+" true")
 		}
 		if got := w.watching("abc")(); got != "2 true" {
 			t.Errorf("a topic that has just matched is %q", got)
@@ -154,14 +154,14 @@ func TestAPatternMatchesWholeNames(t *testing.T) {
 		if _, _, known := w.client.Topic("ba"); known {
 			t.Error("a topic is kept that no pattern matches")
 		}
-		w.creates("ax", 1)
-		w.deletes("ab")
-		w.sees(6, w.matching("a.*?"), "[a abc ax] true")
+		w.createTopic("ax", 1)
+		w.deleteTopic("ab")
+		w.expectAfter(6, w.matching("a.*?"), "[a abc ax] true")
 	})
 }
 
-// describes makes the cluster answer with three brokers in these racks, and a topic with replicas on 0 and 1, on 1 and 2, and on 2.
-func (w *world) describes(id [16]byte, racks ...*string) {
+// fakeMetadata makes the cluster answer with three brokers in these racks, and a topic with replicas on 0 and 1, on 1 and 2, and on 2.
+func (w *fixture) fakeMetadata(id [16]byte, racks ...*string) {
 	w.kafka.ControlKey(3, func(req kmsg.Request) (kmsg.Response, error, bool) {
 		w.kafka.KeepControl()
 		resp := req.ResponseKind().(*kmsg.MetadataResponse)
@@ -186,11 +186,11 @@ func TestPartitionsHaveTheRacksOfTheirReplicas(t *testing.T) {
 		{[]*string{new("x"), nil, nil}, [][]string{{"x"}, nil, nil}},
 		{[]*string{nil, nil, nil}, nil},
 	} {
-		bubble(t, nil, []string{seed}, func(w *world) {
-			w.with(3)
-			w.describes([16]byte{1}, c.brokers...)
+		runFixture(t, nil, []string{seed}, func(w *fixture) {
+			w.startCluster(3)
+			w.fakeMetadata([16]byte{1}, c.brokers...)
 			w.run()
-			w.sees(1, w.watching("orders"), "3 true")
+			w.expectAfter(1, w.watching("orders"), "3 true")
 			if got := w.client.Racks("orders"); !slices.EqualFunc(got, c.want, slices.Equal) || w.client.Racks("unknown") != nil {
 				t.Errorf("the racks are %q, want %q", got, c.want)
 			}
@@ -201,14 +201,14 @@ func TestPartitionsHaveTheRacksOfTheirReplicas(t *testing.T) {
 // Kafka 2.8 with an older inter.broker.protocol.version has the field, and leaves it empty.
 func TestATopicWithoutAnIDShowsThatTheUpstreamLacksThem(t *testing.T) {
 	for id, want := range map[[16]byte]bool{{}: true, {1}: false} {
-		bubble(t, nil, []string{seed}, func(w *world) {
-			w.with(1)
-			w.describes(id, nil)
+		runFixture(t, nil, []string{seed}, func(w *fixture) {
+			w.startCluster(1)
+			w.fakeMetadata(id, nil)
 			w.run()
 			if time.Sleep(time.Second); w.client.LacksTopicIDs() {
 				t.Error("it lacks them before it has described a topic")
 			}
-			if w.sees(1, w.watching("orders"), "3 true"); w.client.LacksTopicIDs() != want {
+			if w.expectAfter(1, w.watching("orders"), "3 true"); w.client.LacksTopicIDs() != want {
 				t.Errorf("with the id %x it lacks them: %v", id, !want)
 			}
 		})
