@@ -1,5 +1,5 @@
-// Package offsetsidecar_test holds the rules of the house that a machine can check: which room may import what
-// (ARCHITECTURE.md), what the pure core may not do, and the versions that are pinned.
+// Package offsetsidecar_test enforces the structural rules of the module: which package may import what
+// (ARCHITECTURE.md), what the pure core may not do, and which dependency versions are pinned.
 package offsetsidecar_test
 
 import (
@@ -19,13 +19,13 @@ import (
 
 const module = "github.com/offset-sidecar/offset-sidecar"
 
-// room is a row of the table of rooms.
-type room struct {
-	may   []string // imports beyond the standard library: rooms of ours, or prefixes of modules
-	never []string // imports of the standard library that it may not have, directly
-	// ground rooms need none of these either through others; what lies behind their own modules is not looked into,
-	// except for kmsg, which needs none.
-	ground bool
+// importRule restricts the imports of one package.
+type importRule struct {
+	allow []string // allowed imports outside the standard library: our packages, or module path prefixes
+	deny  []string // standard library packages that must not be imported directly
+	// lowLevel packages must not depend on anything in lowLevelForbidden, even transitively. The dependencies of their
+	// allowed imports are not checked, except those of kmsg and kerr.
+	lowLevel bool
 }
 
 const (
@@ -44,46 +44,46 @@ const (
 	program = "cmd/offset-sidecar"
 )
 
-var rooms = map[string]room{
-	"admin":           {may: []string{"coordinator", "coordinator/group", "replicate", "tracing", "phrase"}},
-	"proxy":           {may: []string{"wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/router", "coordinator/topic", "upstream", "tracing", kmsg, kerr, uuid, sys}},
-	"wire":            {may: []string{kmsg, kerr}, never: []string{"net"}, ground: true},
-	"coordinator":     {may: []string{"coordinator/api", "coordinator/group", "coordinator/line", "coordinator/mirror", "coordinator/router", "replicate", "phrase", "tracing", kmsg, kerr, uuid}, never: []string{"net"}},
-	"coordinator/api": {may: []string{kmsg, kerr}, never: []string{"net", "sync", "time"}, ground: true},
-	"coordinator/group": {may: []string{"coordinator/api", kmsg, kerr, "github.com/klauspost/compress/s2"}, ground: true,
-		never: []string{"net", "os", "log", "log/slog", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand", "context"}},
-	"coordinator/line": {may: []string{"coordinator/group", "tracing", kmsg}, never: []string{"net", "sync"}},
-	"coordinator/router": {may: []string{"coordinator/api", "coordinator/group", "coordinator/line", "coordinator/mirror", "replicate", "phrase", "tracing", kmsg, kerr, uuid},
-		never: []string{"net", "sync"}},
-	"coordinator/topic": {may: []string{"coordinator/api", "coordinator/group", "coordinator/router", "replicate", "tracing", kmsg, kerr}, never: []string{"net"}},
-	"coordinator/mirror": {may: []string{"coordinator/api", "coordinator/group", "replicate", "phrase", "tracing", kmsg, kerr},
-		never: []string{"net"}},
-	"replicate":                {may: []string{"replicate/store", "tracing", raft, "github.com/klauspost/compress", "github.com/hashicorp/serf", "github.com/hashicorp/memberlist", "github.com/hashicorp/raft-autopilot", hclog, uuid, sys}},
-	"replicate/store":          {may: []string{"github.com/dgraph-io/badger/v4", "replicate/store/badgerdb", raft}, never: []string{"net"}, ground: true},
-	"replicate/store/badgerdb": {may: []string{"github.com/dgraph-io/badger/v4", "github.com/dgraph-io/ristretto/v2", sys}, never: []string{"net"}, ground: true},
-	"upstream": {may: []string{"wire", "coordinator/api", "tracing", kgo, kvers, kadm, kmsg, kerr, "github.com/twmb/franz-go/pkg/sasl", "golang.org/x/oauth2",
+var importRules = map[string]importRule{
+	"admin":           {allow: []string{"coordinator", "coordinator/group", "replicate", "tracing", "phrase"}},
+	"proxy":           {allow: []string{"wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/router", "coordinator/topic", "upstream", "tracing", kmsg, kerr, uuid, sys}},
+	"wire":            {allow: []string{kmsg, kerr}, deny: []string{"net"}, lowLevel: true},
+	"coordinator":     {allow: []string{"coordinator/api", "coordinator/group", "coordinator/line", "coordinator/mirror", "coordinator/router", "replicate", "phrase", "tracing", kmsg, kerr, uuid}, deny: []string{"net"}},
+	"coordinator/api": {allow: []string{kmsg, kerr}, deny: []string{"net", "sync", "time"}, lowLevel: true},
+	"coordinator/group": {allow: []string{"coordinator/api", kmsg, kerr, "github.com/klauspost/compress/s2"}, lowLevel: true,
+		deny: []string{"net", "os", "log", "log/slog", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand", "context"}},
+	"coordinator/line": {allow: []string{"coordinator/group", "tracing", kmsg}, deny: []string{"net", "sync"}},
+	"coordinator/router": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/line", "coordinator/mirror", "replicate", "phrase", "tracing", kmsg, kerr, uuid},
+		deny: []string{"net", "sync"}},
+	"coordinator/topic": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/router", "replicate", "tracing", kmsg, kerr}, deny: []string{"net"}},
+	"coordinator/mirror": {allow: []string{"coordinator/api", "coordinator/group", "replicate", "phrase", "tracing", kmsg, kerr},
+		deny: []string{"net"}},
+	"replicate":                {allow: []string{"replicate/store", "tracing", raft, "github.com/klauspost/compress", "github.com/hashicorp/serf", "github.com/hashicorp/memberlist", "github.com/hashicorp/raft-autopilot", hclog, uuid, sys}},
+	"replicate/store":          {allow: []string{"github.com/dgraph-io/badger/v4", "replicate/store/badgerdb", raft}, deny: []string{"net"}, lowLevel: true},
+	"replicate/store/badgerdb": {allow: []string{"github.com/dgraph-io/badger/v4", "github.com/dgraph-io/ristretto/v2", sys}, deny: []string{"net"}, lowLevel: true},
+	"upstream": {allow: []string{"wire", "coordinator/api", "tracing", kgo, kvers, kadm, kmsg, kerr, "github.com/twmb/franz-go/pkg/sasl", "golang.org/x/oauth2",
 		"github.com/twmb/franz-go/pkg/kbin", "github.com/pavlo-v-chernykh/keystore-go", "software.sslmate.com/src/go-pkcs12", "github.com/youmark/pkcs8"}},
-	"phrase":  {never: []string{"net", "os"}, ground: true},
-	"tracing": {may: []string{"go.opentelemetry.io/otel", "github.com/prometheus", "github.com/go-logr/logr"}},
+	"phrase":  {deny: []string{"net", "os"}, lowLevel: true},
+	"tracing": {allow: []string{"go.opentelemetry.io/otel", "github.com/prometheus", "github.com/go-logr/logr"}},
 
-	program: {may: []string{program + "/ctl", program + "/daemon", program + "/devkafka", program + "/manifest", program + "/verb", program + "/settings", program + "/exit", cli, kerr}},
-	program + "/daemon": {may: []string{program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
+	program: {allow: []string{program + "/ctl", program + "/daemon", program + "/devkafka", program + "/manifest", program + "/verb", program + "/settings", program + "/exit", cli, kerr}},
+	program + "/daemon": {allow: []string{program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/router", "coordinator/topic", "replicate", "upstream", "tracing", kadm, kmsg, kerr, sys}},
-	program + "/ctl": {may: []string{program + "/verb", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
+	program + "/ctl": {allow: []string{program + "/verb", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/router", "replicate", "replicate/store", "upstream", kgo, kvers, kadm, kmsg, kerr,
 		"github.com/hashicorp/memberlist", "golang.org/x/text", cli, yaml}},
-	program + "/manifest": {may: []string{program + "/verb", program + "/settings", program + "/exit", "replicate", cli, yaml}, never: []string{"net/http"}},
-	program + "/devkafka": {may: []string{"github.com/twmb/franz-go/pkg/kfake", kgo, kvers, kmsg}},
-	program + "/verb":     {may: []string{program + "/settings", "phrase", program + "/exit", "coordinator", "replicate", cli}, never: []string{"net", "net/http"}},
-	program + "/identify": {may: []string{"admin", "upstream", kmsg, kerr}},
-	program + "/status":   {may: []string{"phrase", "coordinator", "coordinator/mirror", "replicate"}, never: []string{"net", "net/http"}},
-	program + "/settings": {may: []string{"phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "replicate", "upstream", "tracing", yaml}, never: []string{"net/http"}},
-	program + "/exit":     {never: []string{"os"}, ground: true},
-	program + "/lab":      {may: []string{program + "/devkafka", kgo, kvers, kmsg, kerr}}, // in no row: it is for tests
+	program + "/manifest": {allow: []string{program + "/verb", program + "/settings", program + "/exit", "replicate", cli, yaml}, deny: []string{"net/http"}},
+	program + "/devkafka": {allow: []string{"github.com/twmb/franz-go/pkg/kfake", kgo, kvers, kmsg}},
+	program + "/verb":     {allow: []string{program + "/settings", "phrase", program + "/exit", "coordinator", "replicate", cli}, deny: []string{"net", "net/http"}},
+	program + "/identify": {allow: []string{"admin", "upstream", kmsg, kerr}},
+	program + "/status":   {allow: []string{"phrase", "coordinator", "coordinator/mirror", "replicate"}, deny: []string{"net", "net/http"}},
+	program + "/settings": {allow: []string{"phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "replicate", "upstream", "tracing", yaml}, deny: []string{"net/http"}},
+	program + "/exit":     {deny: []string{"os"}, lowLevel: true},
+	program + "/lab":      {allow: []string{program + "/devkafka", kgo, kvers, kmsg, kerr}}, // for tests only, so no rule allows importing it
 }
 
-// groundNever is what no ground room may need, however indirectly.
-var groundNever = []string{"net", "net/http", "github.com/hashicorp/serf", "go.opentelemetry.io"}
+// lowLevelForbidden lists what a low-level package must not depend on, directly or transitively.
+var lowLevelForbidden = []string{"net", "net/http", "github.com/hashicorp/serf", "go.opentelemetry.io"}
 
 type goPackage struct {
 	ImportPath string
@@ -93,7 +93,7 @@ type goPackage struct {
 	Dir        string
 }
 
-// listPackages gives all packages of the module and everything they need, by import path, without tests.
+// listPackages returns the module's packages and all their non-test dependencies, keyed by import path.
 func listPackages(t *testing.T) map[string]goPackage {
 	t.Helper()
 	cmd := exec.Command("go", "list", "-deps", "-json=ImportPath,Standard,Imports,GoFiles,Dir", "./...")
@@ -116,48 +116,49 @@ func listPackages(t *testing.T) map[string]goPackage {
 
 func under(path, prefix string) bool { return path == prefix || strings.HasPrefix(path, prefix+"/") }
 
-// allowed says whether a room may import a path that is not of the standard library.
-func (r room) allowed(path string) bool {
+// allowed reports whether the rule permits importing path, which is not in the standard library.
+func (r importRule) allowed(path string) bool {
 	if name, ours := strings.CutPrefix(path, module+"/"); ours {
-		return slices.Contains(r.may, name)
+		return slices.Contains(r.allow, name)
 	}
-	return slices.ContainsFunc(r.may, func(prefix string) bool { return under(path, prefix) })
+	return slices.ContainsFunc(r.allow, func(prefix string) bool { return under(path, prefix) })
 }
 
-func TestEachRoomImportsOnlyWhatItsRowAllows(t *testing.T) {
+func TestPackagesFollowImportRules(t *testing.T) {
 	all := listPackages(t)
 	for path, p := range all {
 		name, ours := strings.CutPrefix(path, module+"/")
 		if !ours || under(name, "e2e") || under(name, "bench") || under(name, "examples") {
 			continue
 		}
-		r, known := rooms[name]
+		r, known := importRules[name]
 		if !known {
-			t.Errorf("%s is no room: a new one must earn its wall by an import rule", name)
+			t.Errorf("%s has no import rule: add one to importRules in structure_test.go", name)
 			continue
 		}
 		for _, imported := range p.Imports {
 			if standard := all[imported].Standard || imported == "unsafe" || imported == "C"; standard {
-				if slices.Contains(r.never, imported) {
-					t.Errorf("%s imports %s", name, imported)
+				if slices.Contains(r.deny, imported) {
+					t.Errorf("%s imports %s, which its import rule forbids", name, imported)
 				}
 			} else if !r.allowed(imported) {
-				t.Errorf("%s imports %s", name, imported)
+				t.Errorf("%s imports %s, which its import rule forbids", name, imported)
 			}
 		}
-		if r.ground {
-			checkGround(t, all, name, r)
+		if r.lowLevel {
+			checkLowLevel(t, all, name, r)
 		}
 	}
-	for name := range rooms {
-		if _, there := all[module+"/"+name]; !there {
-			t.Errorf("room %s is gone", name)
+	for name := range importRules {
+		if _, ok := all[module+"/"+name]; !ok {
+			t.Errorf("package %s has an import rule but does not exist", name)
 		}
 	}
 }
 
-// checkGround looks through everything a ground room needs, up to the modules that its row names.
-func checkGround(t *testing.T, all map[string]goPackage, name string, r room) {
+// checkLowLevel checks the transitive dependencies of a low-level package, stopping at the imports that its rule
+// allows.
+func checkLowLevel(t *testing.T, all map[string]goPackage, name string, r importRule) {
 	t.Helper()
 	seen := map[string]bool{}
 	var walk func(path, via string)
@@ -166,13 +167,13 @@ func checkGround(t *testing.T, all map[string]goPackage, name string, r room) {
 			return
 		}
 		seen[path] = true
-		for _, banned := range groundNever {
+		for _, banned := range lowLevelForbidden {
 			if under(path, banned) {
-				t.Errorf("%s needs %s, through %s", name, path, via)
+				t.Errorf("%s depends on %s, via %s", name, path, via)
 			}
 		}
 		if strings.HasPrefix(path, module) && path != module+"/"+name && !r.allowed(path) {
-			t.Errorf("%s needs the room %s, through %s", name, path, via)
+			t.Errorf("%s depends on package %s, via %s", name, path, via)
 		}
 		if !all[path].Standard && path != module+"/"+name && !under(path, kmsg) && !under(path, kerr) && r.allowed(path) {
 			return
@@ -184,7 +185,7 @@ func checkGround(t *testing.T, all map[string]goPackage, name string, r room) {
 	walk(module+"/"+name, "itself")
 }
 
-func TestNobodyImportsTheProgram(t *testing.T) {
+func TestLibrariesDoNotImportCmd(t *testing.T) {
 	for path, p := range listPackages(t) {
 		for _, imported := range p.Imports {
 			if under(imported, module+"/cmd") && !under(path, module+"/cmd") {
@@ -194,19 +195,19 @@ func TestNobodyImportsTheProgram(t *testing.T) {
 	}
 }
 
-func TestNoRoomIsAMiscellany(t *testing.T) {
+func TestNoCatchAllPackages(t *testing.T) {
 	for path := range listPackages(t) {
 		name, ours := strings.CutPrefix(path, module+"/")
 		for _, part := range strings.Split(name, "/") {
 			if ours && slices.Contains([]string{"internal", "pkg", "util", "utils", "common", "helpers"}, part) {
-				t.Errorf("%s", name)
+				t.Errorf("%s is a catch-all package: name it for its one job", name)
 			}
 		}
 	}
 }
 
-// The core is told the time, the id and the topics. It never asks, and nothing in it runs beside anything else.
-func TestTheCoreHasNoClockGoroutineOrChannel(t *testing.T) {
+// The core is given the time, ids and topics as input. It never looks them up and has no concurrency.
+func TestCoreHasNoClockGoroutineOrChannel(t *testing.T) {
 	clock := []string{"Now", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick", "Sleep", "Since", "Until"}
 	files, err := filepath.Glob("coordinator/group/*.go")
 	if err != nil || len(files) == 0 {
@@ -245,7 +246,7 @@ func TestTheCoreHasNoClockGoroutineOrChannel(t *testing.T) {
 	}
 }
 
-// What is on disk and on the wire depends on these; a new version is a decision, not a side effect.
+// The disk and wire formats depend on these modules, so upgrading one must be deliberate.
 func TestPinnedVersions(t *testing.T) {
 	content, err := os.ReadFile("go.mod")
 	if err != nil {
@@ -253,7 +254,7 @@ func TestPinnedVersions(t *testing.T) {
 	}
 	for _, pin := range []struct {
 		path, version string
-		optional      bool // needed by clusters of sidecars only
+		optional      bool // only needed for clustering
 	}{
 		{raft, "v1.8.0", false},
 		{"github.com/hashicorp/raft-autopilot", "v0.3.0", true},
@@ -275,9 +276,9 @@ func TestPinnedVersions(t *testing.T) {
 	}
 }
 
-// A skipped test must not pass for a test that ran. A function may skip only because E2E_LONG is not set, or for a
-// missing prerequisite outside CI, so it must mention E2E_LONG or "CI".
-func TestTestsSkipOnlyTheLongFormOrOutsideCI(t *testing.T) {
+// A skipped test must not be mistaken for one that passed. A function may skip only because E2E_LONG is not set, or for
+// a missing prerequisite outside CI, so it must mention E2E_LONG or "CI".
+func TestSkipsRequireLongModeOrNonCI(t *testing.T) {
 	skips := regexp.MustCompile(`\b(t|tb|b|f)\.Skip(f|Now)?\(`)
 	justified := regexp.MustCompile(`E2E_LONG|"CI"`)
 	err := filepath.WalkDir(".", func(path string, d os.DirEntry, err error) error {
@@ -297,8 +298,8 @@ func TestTestsSkipOnlyTheLongFormOrOutsideCI(t *testing.T) {
 	}
 }
 
-// A series that nobody moves would show a zero that means nothing.
-func TestEveryMetricIsMovedBySomeRoom(t *testing.T) {
+// A metric that nothing updates would export a misleading zero.
+func TestEveryMetricIsUsed(t *testing.T) {
 	names, err := os.ReadFile("tracing/names.go")
 	if err != nil {
 		t.Fatal(err)
@@ -315,13 +316,13 @@ func TestEveryMetricIsMovedBySomeRoom(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	moved := 0
+	checked := 0
 	for _, found := range regexp.MustCompile(`(?m)^\t([A-Z]\w+)\s.*//`).FindAllSubmatch(names, -1) {
-		if moved++; !regexp.MustCompile(`\btracing\.` + string(found[1]) + `\b`).MatchString(source.String()) {
-			t.Errorf("tracing.%s is used by no room", found[1])
+		if checked++; !regexp.MustCompile(`\btracing\.` + string(found[1]) + `\b`).MatchString(source.String()) {
+			t.Errorf("tracing.%s is not used by any other package", found[1])
 		}
 	}
-	if moved < 20 {
-		t.Errorf("only %d names were found in names.go", moved)
+	if checked < 20 {
+		t.Errorf("only %d names were found in names.go", checked)
 	}
 }

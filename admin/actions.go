@@ -10,25 +10,25 @@ import (
 	"time"
 )
 
-// AskedHeader must be in every request that changes something, with any value: an attacker who can make a local program
-// fetch a URL can seldom make it send a header too. Web pages of other origins are also refused.
+// AskedHeader must be present, with any value, in every request that changes state. An attacker who can make a local
+// program fetch a URL can rarely make it add a header. Cross-origin browser requests are rejected as well.
 const AskedHeader = "Offset-Sidecar"
 
-// shutdownResponseTimeout is for a client that waits for the end to take the answer.
+// shutdownResponseTimeout limits writing the response to POST /shutdown.
 const shutdownResponseTimeout = time.Second
 
-// LongestTrace is the longest time for which a group is traced.
+// LongestTrace is the maximum duration of forced tracing for a group.
 const LongestTrace = 24 * time.Hour
 
-// Actions are the admin pages' POST requests.
+// Actions implements the admin server's POST routes.
 type Actions struct {
-	// Handover gives this sidecar's duties to the others, and reports the result in a sentence.
+	// Handover transfers this sidecar's leadership and vote to its peers, and returns a message for the user.
 	Handover func(ctx context.Context) (string, error)
-	// Shutdown starts the sidecar's end and returns at once.
+	// Shutdown starts a graceful shutdown and returns immediately.
 	Shutdown func()
-	// Trace traces a group for a while, and says what that means.
+	// Trace forces tracing of a group for the duration d, and returns a message for the user.
 	Trace func(group string, d time.Duration) (string, error)
-	// Quit says that /quitquitquit may do the same, without the header.
+	// Quit enables /quitquitquit, which calls Shutdown without requiring the header.
 	Quit bool
 }
 
@@ -68,7 +68,7 @@ func (s *Server) registerActions(mux *http.ServeMux) {
 	})
 }
 
-// requireActionHeader admits a request that has the header, and logs it.
+// requireActionHeader rejects requests without the action header and logs the others.
 func (s *Server) requireActionHeader(act http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get(AskedHeader) == "" {
@@ -80,12 +80,13 @@ func (s *Server) requireActionHeader(act http.HandlerFunc) http.Handler {
 	})
 }
 
-// logAction logs who has requested what.
+// logAction logs a state-changing request and its sender.
 func (s *Server) logAction(r *http.Request) {
 	s.logger.Info("asked at --admin", "request", r.Method+" "+r.URL.Path, "from", r.RemoteAddr, "by", r.UserAgent())
 }
 
-// shutdown starts the end. The answer comes when the end has: the connection outlives the server, see Farewell.
+// shutdown handles POST /shutdown. The response is sent only when the shutdown is complete, so the connection is
+// hijacked to outlive the server.
 func (s *Server) shutdown(w http.ResponseWriter, _ *http.Request) {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
@@ -98,7 +99,8 @@ func (s *Server) shutdown(w http.ResponseWriter, _ *http.Request) {
 	s.probe.Actions.Shutdown()
 }
 
-// Farewell answers the clients that wait for the end: a sidecar's last act, long after Close.
+// Farewell responds to the clients waiting on POST /shutdown, with failed as the result. Call it after Close, as the
+// last step before the process exits.
 func (s *Server) Farewell(failed error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,5 +115,5 @@ func writeShutdownResponse(conn net.Conn, failed error) {
 	if failed != nil {
 		answer.StatusCode, answer.Body = http.StatusInternalServerError, io.NopCloser(strings.NewReader(failed.Error()+"\n"))
 	}
-	_ = errors.Join(conn.SetDeadline(time.Now().Add(shutdownResponseTimeout)), answer.Write(conn), conn.Close()) // whoever has gone is not waiting
+	_ = errors.Join(conn.SetDeadline(time.Now().Add(shutdownResponseTimeout)), answer.Write(conn), conn.Close()) // the client may have disconnected
 }

@@ -31,7 +31,7 @@ func post(t *testing.T, url string, header ...string) (int, string) {
 	return resp.StatusCode, string(body)
 }
 
-func TestActionsAreRefusedToWhoeverMayHaveBeenTricked(t *testing.T) {
+func TestActionsRejectForgedRequests(t *testing.T) {
 	probe, done := healthy(), 0
 	probe.Actions = admin.Actions{Quit: true, Shutdown: func() { done++ }, Handover: func(context.Context) (string, error) { done++; return "", nil }}
 	_, pages := serve(t, probe)
@@ -56,7 +56,7 @@ func TestActionsAreRefusedToWhoeverMayHaveBeenTricked(t *testing.T) {
 	}
 }
 
-func TestHandoverSaysWhatHasComeOfIt(t *testing.T) {
+func TestHandoverReportsItsResult(t *testing.T) {
 	probe := healthy()
 	var failed error
 	probe.Actions.Handover = func(context.Context) (string, error) { return "done", failed }
@@ -70,7 +70,7 @@ func TestHandoverSaysWhatHasComeOfIt(t *testing.T) {
 	}
 }
 
-func TestShutdownIsAnsweredWhenAllIsOver(t *testing.T) {
+func TestShutdownRespondsWhenComplete(t *testing.T) {
 	for want, failed := range map[int]error{200: nil, 500: errors.New("the disk is gone")} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {

@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// fetchTimeout is how long a running sidecar may take to answer a verb that looks at it.
+// fetchTimeout limits a read-only request to a running sidecar.
 const fetchTimeout = 10 * time.Second
 
-// maxResponseBytes of an answer; one sidecar of a cluster takes some 400.
+// maxResponseBytes limits a response body. Each sidecar in a cluster adds about 400 bytes.
 const maxResponseBytes = 64 << 20
 
-// Fetch gives a page of a running sidecar.
+// Fetch sends a GET request to a running sidecar and returns the response body.
 func Fetch(url string) ([]byte, error) {
 	client := http.Client{Timeout: fetchTimeout, Transport: Direct}
 	resp, err := client.Get(url)
@@ -25,7 +25,7 @@ func Fetch(url string) ([]byte, error) {
 	return ReadAnswer(resp)
 }
 
-// FetchJSON reads a page of a running sidecar.
+// FetchJSON fetches a path from the sidecar at addr and decodes the JSON response.
 func FetchJSON(addr, page string, into any) error {
 	body, err := Fetch("http://" + addr + page)
 	if err != nil {
@@ -34,7 +34,7 @@ func FetchJSON(addr, page string, into any) error {
 	return json.Unmarshal(body, into)
 }
 
-// Direct is the way to a sidecar, without the proxy that the environment may name.
+// Direct is the transport for requests to a sidecar. It ignores the proxy environment variables.
 var Direct = &http.Transport{Proxy: nil, DisableKeepAlives: true}
 
 // StatusError is an HTTP response other than 200.

@@ -16,22 +16,22 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 )
 
-// Limits of the dashboard. Without viewers it reads nothing.
+// Dashboard limits. Nothing is polled while there are no viewers.
 const (
-	MaxViewers        = 16               // pages that are kept up to date at a time
-	minPollInterval   = time.Second      // as often at most, for all viewers together
-	pollCostFactor    = 20               // after a look the pause is this many times as long,
-	maxPollInterval   = 10 * time.Second // but not for longer
-	keepAliveInterval = 10 * time.Second // a viewer hears something, to notice a sidecar that hangs
-	previewRows       = 24               // groups that it gets before all others,
-	previewDelay      = time.Second / 4  // which come when those are drawn: a browser does not do both at once
+	MaxViewers        = 16               // concurrent dashboard streams
+	minPollInterval   = time.Second      // all viewers share one poll
+	pollCostFactor    = 20               // the pause after a poll is this many times its duration
+	maxPollInterval   = 10 * time.Second // upper limit of that pause
+	keepAliveInterval = 10 * time.Second // lets a viewer detect a hung sidecar
+	previewRows       = 24               // groups sent ahead of the full list
+	previewDelay      = time.Second / 4  // time for the browser to render the preview first
 )
 
-// contentSecurityPolicy lets the page load only what is embedded here, and not make HTML from text.
+// contentSecurityPolicy allows only the embedded assets and forbids building HTML from strings.
 const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; " +
 	"form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-// web has the page, its styles, its start (dashboard.js), and a module for each task.
+// web holds the dashboard: its HTML, its styles, the entry point dashboard.js, and the other JavaScript modules.
 //
 //go:embed web
 var web embed.FS
@@ -66,7 +66,7 @@ func serveEmbedded(kind, file string) http.Handler {
 		h := w.Header()
 		h.Set("Content-Type", kind+"; charset=utf-8")
 		h.Set("Content-Length", strconv.Itoa(len(text)))
-		h.Set("Cache-Control", "no-cache") // the next version's page is another
+		h.Set("Cache-Control", "no-cache") // assets change with each release
 		h.Set("Content-Security-Policy", contentSecurityPolicy)
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Referrer-Policy", "no-referrer")
@@ -75,18 +75,18 @@ func serveEmbedded(kind, file string) http.Handler {
 	})
 }
 
-// feed is something that viewers see, as JSON. One reads it for all.
+// feed is a JSON document that is streamed to the dashboard. It is polled once for all viewers.
 type feed struct {
 	event string
 	load  func(context.Context) (any, error)
 
 	mu      sync.Mutex
-	next    time.Time // when to read it again
+	next    time.Time // when text expires
 	text    []byte
-	preview []byte // what a new viewer gets before that, if it is large
+	preview []byte // sent to a new viewer before text, if text is large
 }
 
-// poll returns the current state, or the last one if that is recent.
+// poll returns the feed's JSON, reloading it if the cached copy has expired.
 func (s *feed) poll(ctx context.Context) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,7 +98,7 @@ func (s *feed) poll(ctx context.Context) []byte {
 	defer cancel()
 	value, err := s.load(ctx)
 	delay := pollCostFactor * time.Since(began)
-	if err != nil { // it was waited for, not worked on
+	if err != nil { // the time was spent waiting, not working, so do not back off
 		value, delay = map[string]string{"error": err.Error()}, 0
 	}
 	s.text, _ = json.Marshal(value)
@@ -110,27 +110,27 @@ func (s *feed) poll(ctx context.Context) []byte {
 	return s.text
 }
 
-// lastPreview is the part of the last state to send first; nil: all of it.
+// lastPreview returns the preview from the last poll, or nil if the document is small enough to need none.
 func (s *feed) lastPreview() []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.preview
 }
 
-// groupsPreview has the groups that a page shows first, and the number of each status.
+// groupsPreview holds the groups that the dashboard shows first, and the number of groups with each status.
 type groupsPreview struct {
 	coordinator.Reports
 	Counts map[string]int `json:"counts"`
 }
 
-// newGroupsPreview keeps the groups in the worst state, in the page's order.
+// newGroupsPreview selects the previewRows least healthy groups, in the dashboard's order.
 func newGroupsPreview(all *coordinator.Reports) groupsPreview {
 	first := groupsPreview{*all, map[string]int{}}
 	first.Groups = make([]coordinator.ShortEntry, 0, previewRows)
 	for i := range all.Groups {
 		first.Counts[all.Groups[i].Trouble()]++
 	}
-	for badness := coordinator.Worst; len(first.Groups) < previewRows; badness-- { // there are more groups than that
+	for badness := coordinator.Worst; len(first.Groups) < previewRows; badness-- { // terminates: there are more than previewRows groups
 		for i := range all.Groups {
 			if all.Groups[i].Badness() == badness && len(first.Groups) < previewRows {
 				first.Groups = append(first.Groups, all.Groups[i])
@@ -141,21 +141,21 @@ func newGroupsPreview(all *coordinator.Reports) groupsPreview {
 	return first
 }
 
-// prefetch reads what a page will show while a browser still loads it.
+// prefetch polls the feeds while the browser is still loading the dashboard.
 func (s *Server) prefetch() {
 	for _, f := range s.feeds {
 		f.poll(s.ctx)
 	}
-	time.AfterFunc(maxPollInterval, s.dropCachedFeeds) // if no viewer comes
+	time.AfterFunc(maxPollInterval, s.dropCachedFeeds) // in case no viewer connects
 }
 
-// removeViewer makes room for another viewer.
+// removeViewer releases a viewer slot.
 func (s *Server) removeViewer() {
 	<-s.viewers
 	s.dropCachedFeeds()
 }
 
-// dropCachedFeeds drops the last state, which may be large, if there are no viewers.
+// dropCachedFeeds frees the cached documents, which may be large, if there are no viewers.
 func (s *Server) dropCachedFeeds() {
 	if len(s.viewers) > 0 {
 		return
@@ -167,9 +167,9 @@ func (s *Server) dropCachedFeeds() {
 	}
 }
 
-// streamEvents is a stream of events (text/event-stream) for a dashboard: its first state, and each change.
+// streamEvents handles GET /live. It sends each feed as a server-sent event, at first and whenever it changes.
 func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
-	// Others could not read it, but would take the places.
+	// Other origins could not read the stream, but could use up the viewer slots.
 	if site := r.Header.Get("Sec-Fetch-Site"); site != "" && site != "same-origin" && site != "none" {
 		http.Error(w, "only for the page at / here", http.StatusForbidden)
 		return
@@ -189,14 +189,14 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 		send("full", []byte("1"))
 		return
 	}
-	seen, told := make([][]byte, len(s.feeds)), time.Now()
+	seen, lastSent := make([][]byte, len(s.feeds)), time.Now()
 	ticker := time.NewTicker(minPollInterval)
 	defer ticker.Stop()
 	for {
 		for i, f := range s.feeds {
-			// A viewer reads for the others too, who may stay when it goes.
-			now := f.poll(s.ctx)
-			if bytes.Equal(now, seen[i]) {
+			// Use the server's context: the result is shared with viewers that may outlast this one.
+			current := f.poll(s.ctx)
+			if bytes.Equal(current, seen[i]) {
 				continue
 			}
 			if first := f.lastPreview(); seen[i] == nil && first != nil {
@@ -204,16 +204,16 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 					return
 				}
 			}
-			if !send(f.event, now) {
+			if !send(f.event, current) {
 				return
 			}
-			seen[i], told = now, time.Now()
+			seen[i], lastSent = current, time.Now()
 		}
-		if time.Since(told) >= keepAliveInterval {
+		if time.Since(lastSent) >= keepAliveInterval {
 			if !send("alive", []byte("1")) {
 				return
 			}
-			told = time.Now()
+			lastSent = time.Now()
 		}
 		if !s.waitConnected(r, ticker.C) {
 			return
@@ -221,7 +221,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// waitConnected waits, and says whether the viewer and the server are still there.
+// waitConnected waits for until. It returns false if the viewer disconnects or the server shuts down first.
 func (s *Server) waitConnected(r *http.Request, until <-chan time.Time) bool {
 	select {
 	case <-until:

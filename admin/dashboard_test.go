@@ -44,8 +44,8 @@ func getAs(t *testing.T, url string, header ...string) (*http.Response, string) 
 	return resp, string(body)
 }
 
-// The whole page is here: it loads nothing from elsewhere, makes no HTML of names, and is small.
-func TestBrowsersGetADashboardAndOthersAList(t *testing.T) {
+// The dashboard is small and self-contained, and never builds HTML from names.
+func TestRootServesDashboardToBrowsersAndIndexToOthers(t *testing.T) {
 	_, pages := serve(t, healthy())
 	if _, body := getAs(t, pages+"/"); !strings.Contains(body, "\n/groups\n") || strings.Contains(body, "<") {
 		t.Errorf("%s", body)
@@ -77,11 +77,11 @@ func TestBrowsersGetADashboardAndOthersAList(t *testing.T) {
 		}
 		size += len(part)
 		for _, other := range regexp.MustCompile(`(?m)^import .* from '(.*)'$`).FindAllStringSubmatch(part, -1) {
-			if first[at] && !first[other[1]] { // it would be requested only when this one is read
+			if first[at] && !first[other[1]] { // otherwise it costs an extra round trip
 				t.Errorf("the page does not name %s, which %s needs", other[1], at)
 			}
 		}
-		part = strings.ReplaceAll(part, "http://www.w3.org/2000/svg", "") // a name, not an address
+		part = strings.ReplaceAll(part, "http://www.w3.org/2000/svg", "") // an XML namespace, never fetched
 		if found := regexp.MustCompile(`innerHTML|insertAdjacent|document\.write|https?://|@import|url\(`).FindString(part); found != "" {
 			t.Errorf("%s has %s", at, found)
 		}
@@ -91,9 +91,9 @@ func TestBrowsersGetADashboardAndOthersAList(t *testing.T) {
 	}
 }
 
-func TestTheDashboardsStreamIsForItsOwnPageOnly(t *testing.T) {
+func TestDashboardStreamRejectsOtherOrigins(t *testing.T) {
 	_, pages := serve(t, healthy())
-	for _, site := range []string{"cross-site", "same-site"} { // such as another port of this machine
+	for _, site := range []string{"cross-site", "same-site"} { // for example, another port on this machine
 		if resp, _ := getAs(t, pages+"/live", "Sec-Fetch-Site", site); resp.StatusCode != 403 {
 			t.Errorf("%s: %d", site, resp.StatusCode)
 		}
@@ -125,7 +125,7 @@ func events(t *testing.T, conn net.Conn) <-chan string {
 	return told
 }
 
-func TestADashboardIsToldOfChangesAndCostsNothingWithoutViewers(t *testing.T) {
+func TestDashboardStreamsChangesAndIdlesWithoutViewers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
 		var looks atomic.Int64
@@ -191,7 +191,7 @@ func TestADashboardIsToldOfChangesAndCostsNothingWithoutViewers(t *testing.T) {
 	})
 }
 
-func TestWhatAPageWillShowIsLookedAtWhileTheBrowserReadsIt(t *testing.T) {
+func TestDashboardDataIsPrefetched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
 		var looks atomic.Int64
@@ -226,7 +226,7 @@ func TestWhatAPageWillShowIsLookedAtWhileTheBrowserReadsIt(t *testing.T) {
 	})
 }
 
-func TestOfManyGroupsTheWorstAreToldFirst(t *testing.T) {
+func TestDashboardSendsLeastHealthyGroupsFirst(t *testing.T) {
 	probe := healthy()
 	probe.Groups = func(context.Context) (*coordinator.Reports, error) {
 		all := &coordinator.Reports{More: 5}
@@ -265,7 +265,7 @@ func TestOfManyGroupsTheWorstAreToldFirst(t *testing.T) {
 	}
 }
 
-func TestDashboardsAreLimitedAndEndWithTheSidecar(t *testing.T) {
+func TestDashboardStreamsAreLimitedAndCloseWithServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
 		probe := healthy()

@@ -1,19 +1,19 @@
-// Package admin is the sidecar's HTTP: for a kubelet, a scraper and an operator.
+// Package admin implements the sidecar's two HTTP servers, and the client that the CLI uses to call them (client.go).
 //
-// The health server (/startup /livez /readyz /metrics) only reads and may listen anywhere. The admin server (/status, /members
-// and /debug/pprof) is for loopback only, and answers only requests whose Host header is a loopback name too, so that a web
-// page cannot reach it through its own name. Pages that change something (/handover, /shutdown, /quitquitquit) take a POST,
-// never one from a web page of another origin, and log it.
+// The health server (/startup, /livez, /readyz, /metrics) is read-only and may listen on any address. The admin server
+// (/status, /members, /groups, /debug/pprof and others) is for loopback only. It also requires a loopback Host header,
+// which defeats DNS rebinding. Routes that change state (/handover, /shutdown, /trace, /quitquitquit) require POST,
+// reject cross-origin browser requests, and are logged.
 //
-// A browser that opens the admin server gets the dashboard: the files in web, as they are, each with one job. It gets changes
-// on a stream (/live), and requests single groups like any client (/groups/G, /lag/G). While no such page is visible nothing is
-// read for it.
+// A browser that opens the admin server gets the dashboard, which is served from the web directory without a build
+// step. The dashboard receives updates from an event stream (/live) and fetches single groups like any other client
+// (/groups/G, /lag/G). Nothing is polled while no dashboard is visible.
 //
-// Health never causes an outage: /readyz follows client listeners, never the upstream or the other sidecars, which are shown as
-// checks that do not decide (unless --strict-ready is set). /livez fails only when the process no longer answers itself.
+// Health checks must not cause an outage. /readyz depends only on the client listeners. The upstream cluster and the
+// other sidecars appear as informational checks, unless --strict-ready is set. /livez fails only if the process is
+// unresponsive.
 //
-// Commands reach these pages by the functions in client.go.
-//
-// The room calls the functions it is given and holds no state except what dashboards got last. Goroutines: serve (one a
-// server, ended by Close) and net/http's own, at most [MaxConnections] a server; one alive check at a time.
+// The package gets its data from the callbacks in [Probe] and caches only the dashboard feeds. Each server runs one
+// goroutine until Close, plus net/http's goroutines for at most [MaxConnections] connections. At most one liveness
+// check runs at a time.
 package admin

@@ -1,4 +1,4 @@
 package admin
 
-// CheckAlive is what /livez asks.
+// CheckAlive runs the check behind /livez.
 func (s *Server) CheckAlive() Check { return s.checkAlive() }

@@ -18,13 +18,13 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
-// groupsTimeout limits the active sidecar's answer.
+// groupsTimeout limits a query to the active sidecar.
 const groupsTimeout = 5 * time.Second
 
-// ErrNoGroup is a Probe's answer for an unknown group.
+// ErrNoGroup is returned by Probe callbacks for an unknown group.
 var ErrNoGroup = errors.New("there is no such group")
 
-// listGroups is GET /groups.
+// listGroups handles GET /groups.
 func (s *Server) listGroups(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), groupsTimeout)
 	defer cancel()
@@ -32,7 +32,7 @@ func (s *Server) listGroups(w http.ResponseWriter, r *http.Request) {
 	s.respond(w, r, all, err, func(w io.Writer) { _ = WriteGroups(w, all) })
 }
 
-// showGroup is GET /groups/G. A name that is no path may be given as ?group=.
+// showGroup handles GET /groups/G. A group id that cannot be written as a path may be passed as ?group=.
 func (s *Server) showGroup(w http.ResponseWriter, r *http.Request) {
 	id, ok := groupParam(w, r)
 	if !ok {
@@ -48,16 +48,16 @@ func (s *Server) showGroup(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// groupParam returns the requested group.
+// groupParam returns the group id from the path or the query. If there is none, it responds with 400 and returns false.
 func groupParam(w http.ResponseWriter, r *http.Request) (id string, ok bool) {
-	if id = cmp.Or(r.PathValue("group"), r.URL.Query().Get("group")); id == "" && !r.URL.Query().Has("group") { // a group may be called ""
+	if id = cmp.Or(r.PathValue("group"), r.URL.Query().Get("group")); id == "" && !r.URL.Query().Has("group") { // "" is a valid group id
 		http.Error(w, "name a group, as in /groups/orders", http.StatusBadRequest)
 		return "", false
 	}
 	return id, true
 }
 
-// respond writes text, or JSON if requested.
+// respond writes err if it is not nil, value as JSON if the client asked for that, and text otherwise.
 func (s *Server) respond(w http.ResponseWriter, r *http.Request, value any, err error, text func(io.Writer)) {
 	switch {
 	case errors.Is(err, ErrNoGroup):
@@ -75,10 +75,11 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, value any, err 
 	}
 }
 
-// maxNameWidth is how many characters of a group's name a table shows: one long name would widen all rows.
+// maxNameWidth limits the characters of a name in a table, because one long name would widen every row.
 const maxNameWidth = 80
 
-// abbreviate keeps the beginning and the end of a long name, which distinguish it. An empty one is made visible.
+// abbreviate shortens a long name, keeping its start and end, which tend to distinguish it. An empty name becomes "" in
+// quotes.
 func abbreviate(name string) string {
 	if name == "" {
 		return `""`
@@ -89,14 +90,14 @@ func abbreviate(name string) string {
 	return name
 }
 
-// worstFirst gives the groups in the order of their troubles, those that are alike by name.
+// worstFirst returns a copy of all with the least healthy groups first. Ties keep their order, which is by name.
 func worstFirst(all []coordinator.ShortEntry) []coordinator.ShortEntry {
 	sorted := slices.Clone(all)
 	slices.SortStableFunc(sorted, func(a, b coordinator.ShortEntry) int { return cmp.Compare(b.Badness(), a.Badness()) })
 	return sorted
 }
 
-// WriteGroups writes a table of groups, the worst first. Refused clients have a last column, if there are any.
+// WriteGroups writes a table of groups, least healthy first. It adds a REFUSED column if any group has refused clients.
 func WriteGroups(w io.Writer, all *coordinator.Reports) error {
 	if len(all.Groups) == 0 {
 		_, err := fmt.Fprintln(w, "There are no groups yet. One appears as soon as a consumer uses it through a sidecar.")
@@ -130,8 +131,8 @@ func WriteGroups(w io.Writer, all *coordinator.Reports) error {
 	return t.Flush()
 }
 
-// Clock shows a time to a human, by this machine's clock, and with its zone: the sidecar, its groups' consumers and the reader
-// may be in three. --to and --since accept it as it is. "-" is none.
+// Clock formats t in local time, or returns "-" for the zero time. It includes the zone offset, because the sidecar,
+// the consumers and the reader may be in different zones. --to and --since accept this format.
 func Clock(t time.Time) string {
 	if t.IsZero() {
 		return "-"
@@ -139,7 +140,7 @@ func Clock(t time.Time) string {
 	return t.Local().Format("2006-01-02 15:04:05Z07:00")
 }
 
-// WriteExplanation writes a report's sentences.
+// WriteExplanation writes the prose part of a report: the summary, advice and recent events.
 func WriteExplanation(w io.Writer, r *coordinator.Report) {
 	phrase.Fprintf(w, "%s: %s\n", phrase.Group(r.Group), r.Summary)
 	if r.Status != "" {
@@ -184,7 +185,7 @@ func WriteExplanation(w io.Writer, r *coordinator.Report) {
 	}
 }
 
-// generationLabel is Kafka's word for it in a group of that type.
+// generationLabel returns Kafka's term for the generation in a group of the given type.
 func generationLabel(groupType string) string {
 	if groupType == group.ConsumerType {
 		return "epoch"
@@ -192,7 +193,7 @@ func generationLabel(groupType string) string {
 	return "generation"
 }
 
-// describeConsumerType names the type of a group with the consumer protocol, and says how far its upgrade has come.
+// describeConsumerType describes a KIP-848 group, including how many members still use the classic protocol.
 func describeConsumerType(all []group.MemberLook) string {
 	text, classic := "consumer (KIP-848)", 0
 	for i := range all {
@@ -206,7 +207,7 @@ func describeConsumerType(all []group.MemberLook) string {
 	return text
 }
 
-// WriteGroup writes everything known of a group as tables.
+// WriteGroup writes a group's state, members and offsets as tables.
 func WriteGroup(w io.Writer, r *coordinator.Report) error {
 	state := cmp.Or(r.State, "-")
 	if r.Occupied {
@@ -255,7 +256,7 @@ func WriteGroup(w io.Writer, r *coordinator.Report) error {
 	return t.Flush()
 }
 
-// formatOwner is where a group is coordinated, and why there.
+// formatOwner formats a group's owner, followed by the reason if there is one.
 func formatOwner(home, reason string) string {
 	if reason == "" {
 		return home

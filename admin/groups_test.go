@@ -14,7 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-func TestGroupsAreTextToHumansAndJSONToPrograms(t *testing.T) {
+func TestGroupsAreServedAsTextOrJSON(t *testing.T) {
 	probe, at := healthy(), time.Now()
 	probe.Groups = func(context.Context) (*coordinator.Reports, error) {
 		return &coordinator.Reports{Groups: []coordinator.ShortEntry{{Summary: group.Summary{Group: "a/b", State: "Stable", Members: 2}, Home: "here"}}}, nil
@@ -63,7 +63,7 @@ func TestGroupsAreTextToHumansAndJSONToPrograms(t *testing.T) {
 	}
 }
 
-func TestAGroupOfBothProtocolsSaysHowFarItsUpgradeHasCome(t *testing.T) {
+func TestMixedProtocolGroupShowsClassicMemberCount(t *testing.T) {
 	r := &coordinator.Report{Known: true, Home: "here", Rebalances: []group.Rebalance{
 		{Type: group.ClassicType, Generation: 3, Outcome: group.Assigned}, {Type: group.ConsumerType, Generation: 4, Outcome: group.Assigned},
 	}}
@@ -81,7 +81,7 @@ func TestAGroupOfBothProtocolsSaysHowFarItsUpgradeHasCome(t *testing.T) {
 	}
 }
 
-func TestAHistoryIsToldFromTheNewestCommitOn(t *testing.T) {
+func TestHistoryListsNewestCommitFirst(t *testing.T) {
 	probe, at := healthy(), time.Now()
 	probe.History = func(_ context.Context, id string) (*coordinator.CommitHistory, error) {
 		return &coordinator.CommitHistory{Group: id, Commits: []group.Commit{
@@ -108,7 +108,7 @@ func TestAHistoryIsToldFromTheNewestCommitOn(t *testing.T) {
 	}
 }
 
-func TestTheLagOverTimeIsThatOfTheLastHourUnlessAskedOtherwise(t *testing.T) {
+func TestLagHistoryDefaultsToLastHour(t *testing.T) {
 	probe, lag := healthy(), int64(42)
 	probe.Trail = func(_ context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.Trail, error) {
 		if id != "a/b" {
@@ -131,7 +131,7 @@ func TestTheLagOverTimeIsThatOfTheLastHourUnlessAskedOtherwise(t *testing.T) {
 	}
 }
 
-func TestTheTableOfGroupsBearsAnyNumberAndLengthOfNames(t *testing.T) {
+func TestGroupTableHandlesManyAndLongNames(t *testing.T) {
 	var none, some strings.Builder
 	if err := admin.WriteGroups(&none, &coordinator.Reports{}); err != nil || !strings.Contains(none.String(), "no groups yet") {
 		t.Errorf("%v %s", err, none.String())
@@ -151,7 +151,7 @@ func TestTheTableOfGroupsBearsAnyNumberAndLengthOfNames(t *testing.T) {
 	}
 }
 
-func TestTheGroupsInTroubleAreListedFirst(t *testing.T) {
+func TestUnhealthyGroupsAreListedFirst(t *testing.T) {
 	all := &coordinator.Reports{}
 	for id, status := range map[string]string{"b": "moving", "c": "stalled", "d": "idle", "e": "unread"} {
 		all.Groups = append(all.Groups, coordinator.ShortEntry{Summary: group.Summary{Group: id, State: "Stable"}, Home: "here", Status: status})
@@ -171,7 +171,7 @@ func TestTheGroupsInTroubleAreListedFirst(t *testing.T) {
 	}
 }
 
-func TestWithoutAnActiveSidecarGroupsCannotBeShown(t *testing.T) {
+func TestGroupsAreUnavailableWithoutActiveSidecar(t *testing.T) {
 	probe := healthy()
 	probe.Groups = func(context.Context) (*coordinator.Reports, error) { return nil, errors.New("none is active") }
 	_, pages := serve(t, probe)

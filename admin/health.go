@@ -19,75 +19,75 @@ import (
 
 // Limits of each server.
 const (
-	MaxConnections  = 128              // open at a time; more wait in the kernel's queue
-	maxHeaderBytes  = 16 << 10         // of a request
-	headerTimeout   = 5 * time.Second  // to send one
-	aliveTimeout    = 2 * time.Second  // for the process to answer itself
-	idleTimeout     = 60 * time.Second // of a kept-alive connection
-	writeTimeout    = 30 * time.Second // for a scraper or a probe to take its answer
-	shutdownTimeout = time.Second      // for pending answers when closed
+	MaxConnections  = 128              // concurrent connections; more wait in the listen backlog
+	maxHeaderBytes  = 16 << 10         // per request
+	headerTimeout   = 5 * time.Second  // for reading request headers
+	aliveTimeout    = 2 * time.Second  // for the liveness check
+	idleTimeout     = 60 * time.Second // for keep-alive connections
+	writeTimeout    = 30 * time.Second // for a client to read its response
+	shutdownTimeout = time.Second      // for in-flight requests at Close
 )
 
-// Check is one line of a health answer.
+// Check is the result of one health check.
 type Check struct {
 	Name string `json:"name"`
 	OK   bool   `json:"ok"`
-	// Decides: it affects the status code. Other checks are only shown.
+	// Decides reports whether the check affects the HTTP status code. Other checks are informational.
 	Decides bool   `json:"decides"`
 	Detail  string `json:"detail,omitempty"`
 }
 
-// Probe is what the servers call. All functions may be called any time from any goroutine.
+// Probe holds the callbacks that supply the servers' data. They must be safe for concurrent use at any time.
 type Probe struct {
-	// Started lists what must exist once: valid configuration, bound listeners.
+	// Started returns the startup checks: the configuration is valid and the listeners are bound.
 	Started func() []Check
-	// Ready lists what a client needs, and more for an operator.
+	// Ready returns the readiness checks, including informational ones.
 	Ready func() []Check
-	// Alive returns when the process has answered itself. It may block if it is wedged.
+	// Alive checks that the process is responsive. It may block if the process is stuck.
 	Alive func() error
 	// Status returns the value of /status.
 	Status func() any
 	// Members returns the value of /members.
 	Members func() any
-	// Glance returns what the dashboard shows besides the groups: the more constant part of the status.
+	// Glance returns the dashboard's data other than groups: the part of the status that rarely changes.
 	Glance func() any
-	// Groups returns the value of /groups, Group that of /groups/G.
+	// Groups returns the value of /groups, and Group that of /groups/G.
 	Groups func(context.Context) (*coordinator.Reports, error)
 	Group  func(ctx context.Context, id string) (*coordinator.Report, error)
 	// History returns the value of /history/G.
 	History func(ctx context.Context, id string) (*coordinator.CommitHistory, error)
-	// Trail returns the value of /lag/G: a group's offsets and lag at moments that are step apart.
+	// Trail returns the value of /lag/G: a group's offsets and lag, sampled every step.
 	Trail func(ctx context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.Trail, error)
 	// CommandLine is the value of /debug/pprof/cmdline. The caller removes secrets.
 	CommandLine []string
-	// Metrics answers a scraper.
+	// Metrics serves /metrics.
 	Metrics http.Handler
-	// Actions are the POST requests.
+	// Actions implements the POST routes.
 	Actions Actions
 }
 
-// Server serves health and admin pages until closed.
+// Server runs the health server and the admin server.
 type Server struct {
 	probe  Probe
 	logger *slog.Logger
 	health *http.Server
 	admin  *http.Server
-	alive  chan struct{} // holds a token while an alive check runs
+	alive  chan struct{} // semaphore: one liveness check at a time
 
-	viewers chan struct{}   // holds a token for each dashboard
-	feeds   []*feed         // that they see
-	ctx     context.Context // until Close
+	viewers chan struct{}   // semaphore: one slot per dashboard stream
+	feeds   []*feed         // streamed to every viewer
+	ctx     context.Context // canceled by Close
 
 	mu              sync.Mutex
-	shutdownWaiters []net.Conn // of clients that wait for the end
+	shutdownWaiters []net.Conn // clients waiting for the response to POST /shutdown
 }
 
-// Serve starts serving health on one listener and the admin pages on the other; either may be nil.
+// Serve starts the health server and the admin server on the given listeners. Either listener may be nil.
 func Serve(health, admin net.Listener, probe Probe, logger *slog.Logger) *Server {
 	s := &Server{probe: probe, logger: logger, alive: make(chan struct{}, 1), viewers: make(chan struct{}, MaxViewers)}
 	if health != nil {
 		s.health = newServer(s.healthHandler())
-		s.health.WriteTimeout = writeTimeout // the other server has pages that take longer on purpose
+		s.health.WriteTimeout = writeTimeout // not for the admin server, which has long-running routes
 		go s.serve(s.health, health)
 	}
 	if admin != nil {
@@ -98,7 +98,7 @@ func Serve(health, admin net.Listener, probe Probe, logger *slog.Logger) *Server
 		s.admin = newServer(onlyLoopback(http.NewCrossOriginProtection().Handler(s.adminHandler())))
 		var cancel func()
 		s.ctx, cancel = context.WithCancel(context.Background())
-		s.admin.RegisterOnShutdown(cancel) // which waits for the dashboards' streams
+		s.admin.RegisterOnShutdown(cancel) // Shutdown would otherwise wait for the dashboard streams
 		go s.serve(s.admin, admin)
 	}
 	return s
@@ -107,7 +107,7 @@ func Serve(health, admin net.Listener, probe Probe, logger *slog.Logger) *Server
 func newServer(pages http.Handler) *http.Server {
 	return &http.Server{
 		Handler: pages, ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
-		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug), // a scanner's garbage is not ours to report
+		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug), // do not log noise from port scanners
 	}
 }
 
@@ -118,7 +118,7 @@ func (s *Server) serve(server *http.Server, l net.Listener) {
 	}
 }
 
-// Close ends both servers: pending answers get a second.
+// Close stops both servers. In-flight requests get up to a second to finish.
 func (s *Server) Close() {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
@@ -164,13 +164,13 @@ func (s *Server) showCommandLine(w http.ResponseWriter, _ *http.Request) {
 	_, _ = io.WriteString(w, strings.Join(s.probe.CommandLine, "\x00"))
 }
 
-// index lists the pages, for a browser.
+// index returns a handler that lists the given routes.
 func index(pages ...string) http.Handler {
 	text := "offset-sidecar has these pages here:\n\n" + strings.Join(pages, "\n") + "\n"
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, text) })
 }
 
-// checkAlive asks the process to answer itself. A check that never returned stays the only one.
+// checkAlive runs the liveness check with a timeout. It does not start a new check while an earlier one is still stuck.
 func (s *Server) checkAlive() Check {
 	check := Check{Name: "process", Decides: true}
 	timeout := time.NewTimer(aliveTimeout)
@@ -197,7 +197,7 @@ func (s *Server) checkAlive() Check {
 	return check
 }
 
-// writeChecks writes the checks: 200 when all that decide pass, else 503.
+// writeChecks writes the checks as JSON, with status 503 if a check that affects the status fails, and 200 otherwise.
 func writeChecks(w http.ResponseWriter, checks []Check) {
 	status, code := "ok", http.StatusOK
 	for _, c := range checks {
@@ -223,7 +223,8 @@ func writeJSON(w http.ResponseWriter, code int, value any) {
 	_, _ = w.Write(append(phrase.EscapeJSON(body), '\n'))
 }
 
-// onlyLoopback refuses requests made for another host name: DNS rebinding would turn any web page into a local client.
+// onlyLoopback rejects requests whose Host is not a loopback name. Without it, DNS rebinding would let any web page act
+// as a local client.
 func onlyLoopback(pages http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host := r.Host

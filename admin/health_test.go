@@ -17,7 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 )
 
-// serve starts both servers on ephemeral ports and gives their addresses.
+// serve starts both servers on ephemeral ports and returns their addresses.
 func serve(t *testing.T, probe admin.Probe) (health, pages string) {
 	t.Helper()
 	var listeners [2]net.Listener
@@ -82,7 +82,7 @@ func TestUpstreamOutageIsShownButDoesNotMakeTheSidecarUnready(t *testing.T) {
 	}
 }
 
-func TestDecidingCheckMakesItUnready(t *testing.T) {
+func TestFailedCriticalCheckMakesSidecarUnready(t *testing.T) {
 	probe := healthy()
 	probe.Ready = func() []admin.Check { return []admin.Check{{Name: "listeners", Decides: true, Detail: "draining"}} }
 	health, _ := serve(t, probe)
@@ -106,7 +106,7 @@ func TestLivezFailsForAWedgedProcessOnly(t *testing.T) {
 	}
 }
 
-// The check that hangs is never started a second time: probes every few seconds must not pile up goroutines.
+// A stuck check is not started again, so periodic probes do not leak goroutines.
 func TestLivezAnswersWhileItsCheckHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		probe, release := healthy(), make(chan struct{})
@@ -127,7 +127,7 @@ func TestLivezAnswersWhileItsCheckHangs(t *testing.T) {
 	})
 }
 
-func TestAdminPagesAnswerLoopbackNamesOnly(t *testing.T) {
+func TestAdminServerAcceptsOnlyLoopbackHosts(t *testing.T) {
 	_, pages := serve(t, healthy())
 	if code, body := get(t, pages+"/status"); code != 200 || !strings.Contains(body, `"term": 3`) {
 		t.Errorf("%d %s", code, body)

@@ -13,10 +13,11 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
-// maxHistoryRows of a history are shown to humans.
+// maxHistoryRows limits the commit history in text output.
 const maxHistoryRows = 1000
 
-// showHistory is GET /history/G, the newest commit first; ?topic=, ?partition= and ?since= (RFC 3339) choose among them.
+// showHistory handles GET /history/G, which lists commits newest first. ?topic=, ?partition= and ?since= (RFC 3339)
+// filter them.
 func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 	id, ok := groupParam(w, r)
 	if !ok {
@@ -44,7 +45,7 @@ func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 	s.respond(w, r, past, err, func(w io.Writer) { _ = WriteHistory(w, past) })
 }
 
-// WriteHistory writes a table of what a group has committed.
+// WriteHistory writes a group's commit history as a table.
 func WriteHistory(w io.Writer, past *coordinator.CommitHistory) error {
 	if len(past.Commits) == 0 {
 		_, err := fmt.Fprintln(w, "There is no such commit, or it is too long ago.")

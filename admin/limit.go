@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// limitListener accepts a connection only while fewer than cap(free) are open.
+// limitListener blocks in Accept while cap(slots) connections are open.
 type limitListener struct {
 	net.Listener
 	slots chan struct{}

@@ -14,7 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/admin"
 )
 
-// pipeListener is a listener whose connections are in memory: a writer waits until the other side has read.
+// pipeListener is a listener with unbuffered in-memory connections: a write blocks until the other side reads.
 type pipeListener struct {
 	accepted chan net.Conn
 	closed   chan struct{}
@@ -32,7 +32,7 @@ func (p pipeListener) Accept() (net.Conn, error) {
 func (p pipeListener) Close() error   { close(p.closed); return nil }
 func (p pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// request connects, which waits until the server takes one more connection, and sends a request.
+// request waits for the server to accept a connection and sends a request on it.
 func (p pipeListener) request(t *testing.T, path string, headers ...string) net.Conn {
 	t.Helper()
 	client, server := net.Pipe()
@@ -43,7 +43,7 @@ func (p pipeListener) request(t *testing.T, path string, headers ...string) net.
 	return client
 }
 
-// A kubelet's probe finds room even if all connections are taken by scrapers that never read their answers.
+// A kubelet probe gets through even if all connections are held by scrapers that never read their responses.
 func TestScrapersThatHangAreCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}

@@ -20,7 +20,7 @@ const (
 	defaultLagStep  = time.Minute
 )
 
-// showLagHistory is GET /lag/G: ?since= and ?until= (RFC 3339) are its ends, ?step= is the interval.
+// showLagHistory handles GET /lag/G. ?since= and ?until= (RFC 3339) set the range, and ?step= the sampling interval.
 func (s *Server) showLagHistory(w http.ResponseWriter, r *http.Request) {
 	id, ok := groupParam(w, r)
 	if !ok {
@@ -50,7 +50,7 @@ func parseTimeParam(text string, fallback time.Time) (time.Time, error) {
 	return time.Parse(time.RFC3339, text)
 }
 
-// writeLagHistory writes a table of a group's lag over time, the newest last.
+// writeLagHistory writes a group's lag over time as a table, oldest first.
 func writeLagHistory(w io.Writer, c *coordinator.Trail) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "AT\tLAG")

@@ -1,3 +1,3 @@
-// Package phrase has the turns that logs, reports, errors and tables share: numbers of things, names of groups and partitions, words as
-// a shell takes them, times as people write them, and the guess what a mistyped word was meant for.
+// Package phrase formats and parses the human-readable text that logs, reports, errors and tables share: plurals, group
+// and partition names, escaping, shell quoting, times typed by users, and "did you mean" suggestions.
 package phrase

@@ -42,7 +42,7 @@ func EscapeLines(text string) string {
 func EscapeJSON(json []byte) []byte {
 	out := make([]byte, 0, len(json))
 	for _, r := range string(json) {
-		if r < ' ' || unicode.IsPrint(r) { // below the space there is only whitespace between values
+		if r < ' ' || unicode.IsPrint(r) { // raw control characters can only be whitespace between values
 			out = utf8.AppendRune(out, r)
 			continue
 		}

@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// MomentHelp says how a moment may be written.
+// MomentHelp describes the accepted time formats, for help and error messages.
 const MomentHelp = "14:05 (the last one), yesterday 14:05, 2h30m ago, 2026-01-31T14:05 by this machine's clock, with a zone as 2026-01-31T14:05:00+01:00, or seconds or milliseconds since 1970"
 
-// How a moment may be written with its zone, and by the clock here.
+// Accepted layouts: with a zone offset, in local time, and as a time of day.
 var (
 	zonedLayouts     = []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02 15:04:05Z07:00", "2006-01-02 15:04Z07:00"}
 	localLayouts     = []string{"2006-01-02T15:04:05", "2006-01-02T15:04", time.DateTime, "2006-01-02 15:04", "2006-01-02 3:04PM", "2006-01-02 3:04:05PM", time.DateOnly}
@@ -23,7 +23,7 @@ var (
 var (
 	relativeTime = regexp.MustCompile(`(?i)^(?:now)? ?-? ?(.*?)(?: ago)?$`)
 	unitDuration = regexp.MustCompile(`(?i)^(\d+) ?(d|days?|hours?|hrs?|min|minutes?|sec|seconds?)$`)
-	unixTime     = regexp.MustCompile(`^@?(\d{10}(?:\d{3}){0,3})(?:\.\d+)?$`) // seconds to nanoseconds: so many digits have those of 2001 to 2286
+	unixTime     = regexp.MustCompile(`^@?(\d{10}(?:\d{3}){0,3})(?:\.\d+)?$`) // seconds, ms, µs or ns; these lengths cover 2001 to 2286
 	utcSuffix    = regexp.MustCompile(`(:\d\d(?:[.,]\d+)?) ?(?:UTC|GMT|Z)$`)
 	offsetSuffix = regexp.MustCompile(`(:\d\d(?:[.,]\d+)?) ?([+-]\d\d):?(\d\d)?$`)
 	zoneName     = regexp.MustCompile(`:\d\d(?:[.,]\d+)? ?([A-Z]{3,5})$`)
@@ -31,7 +31,8 @@ var (
 	dayMonth     = regexp.MustCompile(`^(\d{1,2})([./-])(\d{1,2})[./-](\d{4})(.*)$`)
 )
 
-// ParseMoment reads a moment of the past: a time, or how long ago it was, with or without a minus or the word.
+// ParseMoment parses a time in the past. It accepts an absolute time or a duration before now, such as "2h", "-2h" or
+// "2h ago". Times without a zone are in now's location.
 func ParseMoment(text string, now time.Time) (time.Time, error) {
 	text = strings.Join(strings.Fields(text), " ")
 	if ago, ok := parseAgo(relativeTime.FindStringSubmatch(text)[1]); ok {
@@ -53,7 +54,7 @@ func ParseMoment(text string, now time.Time) (time.Time, error) {
 	}
 	for _, layout := range localLayouts {
 		if t, err := time.Parse(layout, text); err == nil {
-			at, found = resolveWallClock(t, now.Location())[0], true // of two the first: what is read again does less harm than what is left out
+			at, found = resolveWallClock(t, now.Location())[0], true // if ambiguous, the earlier: rereading records is safer than skipping them
 		}
 	}
 	for _, layout := range timeOfDayLayouts {
@@ -67,7 +68,7 @@ func ParseMoment(text string, now time.Time) (time.Time, error) {
 	return rejectFuture(at, now, nil)
 }
 
-// rejectFuture refuses what is to come.
+// rejectFuture returns at and err, or an error if at is after now.
 func rejectFuture(at, now time.Time, err error) (time.Time, error) {
 	if err == nil && at.After(now) {
 		err = fmt.Errorf("%s has yet to come", at.Format(time.RFC3339))
@@ -75,7 +76,8 @@ func rejectFuture(at, now time.Time, err error) (time.Time, error) {
 	return at, err
 }
 
-// parseAgo reads how long ago something was: as programs write it, and with the units of people. A day back is the same time of day.
+// parseAgo parses a Go duration, or a number with a unit such as "3 days". It returns a function that subtracts the
+// duration from a time. Days are calendar days, so the time of day is preserved.
 func parseAgo(text string) (ago func(time.Time) time.Time, ok bool) {
 	if d, err := time.ParseDuration(text); err == nil && d >= 0 {
 		return func(now time.Time) time.Time { return now.Add(-d) }, true
@@ -94,7 +96,8 @@ func parseAgo(text string) (ago func(time.Time) time.Time, ok bool) {
 	}, err == nil && n < 1e6
 }
 
-// normalizeDate writes a date and a zone as the layouts have them. Where two could be meant it says both.
+// normalizeDate rewrites the date and zone in text to match the layouts. If the order of day and month is ambiguous,
+// the error shows both readings.
 func normalizeDate(text string, now time.Time) (string, error) {
 	day, clock, _ := strings.Cut(text, " ")
 	if back, named := map[string]int{"today": 0, "yesterday": 1}[strings.ToLower(day)]; named {
@@ -130,7 +133,7 @@ func normalizeDate(text string, now time.Time) (string, error) {
 	return "", fmt.Errorf("%s%s%s%s%s may be %s or %s: write it so", parts[1], parts[2], parts[3], parts[2], parts[4], dayFirst, monthFirst)
 }
 
-// lastOccurrence gives the last moment at which the clock has shown a time of day.
+// lastOccurrence returns the latest instant, no later than now, at which the wall clock showed the given time of day.
 func lastOccurrence(clock, now time.Time) time.Time {
 	for day := now.Day(); ; day-- {
 		date := time.Date(now.Year(), now.Month(), day, clock.Hour(), clock.Minute(), clock.Second(), 0, time.UTC)
@@ -142,10 +145,11 @@ func lastOccurrence(clock, now time.Time) time.Time {
 	}
 }
 
-// resolveWallClock gives the moments at which a clock in a zone shows what another shows in UTC: two, in order, where it was put back over
-// that. Where it was put forward over it there is none, and what is meant is the moment when that was done.
+// resolveWallClock returns the instants at which the wall clock in zone shows the date and time of wall, which is given
+// in UTC. There are two, in order, if a clock change repeated that time. If a clock change skipped it, the result is
+// the instant of the change.
 func resolveWallClock(wall time.Time, zone *time.Location) (instants []time.Time) {
-	const day = 24 * time.Hour // no zone is that far from UTC, and none changes twice in two of them
+	const day = 24 * time.Hour // exceeds any zone offset, and no zone changes twice in two days
 	var at time.Time
 	for _, near := range []time.Time{wall.Add(day), wall.Add(-day)} {
 		_, offset := near.In(zone).Zone()
@@ -154,7 +158,7 @@ func resolveWallClock(wall time.Time, zone *time.Location) (instants []time.Time
 			instants = append(instants, at)
 		}
 	}
-	if len(instants) == 0 { // the last one was reckoned by the old offset, and so is past the change
+	if len(instants) == 0 { // at was computed with the old offset, so it lies after the change
 		at, _ = at.ZoneBounds()
 		return []time.Time{at}
 	}
@@ -162,5 +166,5 @@ func resolveWallClock(wall time.Time, zone *time.Location) (instants []time.Time
 	return instants
 }
 
-// IsUnixTime says whether ParseMoment takes a text for a time since 1970.
+// IsUnixTime reports whether text would be parsed as a Unix timestamp.
 func IsUnixTime(text string) bool { return unixTime.MatchString(text) }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestAMomentMayBeWrittenInManyWays(t *testing.T) {
+func TestTimeFormats(t *testing.T) {
 	zone := time.FixedZone("here", 3600)
 	now := time.Date(2026, 3, 2, 9, 30, 0, 0, zone)
 	for text, want := range map[string]string{
@@ -51,15 +51,15 @@ func TestAMomentMayBeWrittenInManyWays(t *testing.T) {
 	}
 }
 
-func TestAMomentThatMayBeTwoIsAsked(t *testing.T) {
+func TestAmbiguousTimeIsRejected(t *testing.T) {
 	_, err := ParseMoment("03/04/2026 14:05", time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC))
 	if err == nil || !strings.Contains(err.Error(), "may be 2026-04-03 or 2026-03-04") {
 		t.Error(err)
 	}
 }
 
-// On the nights when clocks are changed a time of day is there twice, or not at all, and a day has 23 or 25 hours.
-func TestAMomentIsReadByTheClockOnTheWall(t *testing.T) {
+// When daylight saving time changes, a time of day occurs twice or not at all, and the day has 23 or 25 hours.
+func TestTimesAcrossDaylightSavingChanges(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {
 		t.Fatal(err)
@@ -74,12 +74,12 @@ func TestAMomentIsReadByTheClockOnTheWall(t *testing.T) {
 	}{
 		{berlin, "2026-03-29T09:00:00+02:00", "14:05", "2026-03-28T14:05:00+01:00"}, // 18 hours ago, not 19
 		{berlin, "2026-10-25T09:00:00+01:00", "14:05", "2026-10-24T14:05:00+02:00"},
-		{berlin, "2026-10-25T09:00:00+01:00", "09:05", "2026-10-24T09:05:00+02:00"}, // 25 hours ago but for 5 minutes
-		// 02:30 was left out: it is when the clock went from 02:00 to 03:00.
+		{berlin, "2026-10-25T09:00:00+01:00", "09:05", "2026-10-24T09:05:00+02:00"}, // 24 h 55 min ago
+		// 02:30 was skipped, so it resolves to the jump from 02:00 to 03:00.
 		{berlin, "2026-03-29T09:00:00+02:00", "02:30", "2026-03-29T03:00:00+02:00"},
 		{berlin, "2026-04-01T09:00:00+02:00", "2026-03-29T02:30", "2026-03-29T03:00:00+02:00"},
 		{beirut, "2026-04-01T09:00:00+03:00", "2026-03-29", "2026-03-29T01:00:00+03:00"},
-		// 02:30 was there twice.
+		// 02:30 occurred twice.
 		{berlin, "2026-10-25T02:45:00+02:00", "02:30", "2026-10-25T02:30:00+02:00"},
 		{berlin, "2026-10-25T02:15:00+01:00", "02:30", "2026-10-25T02:30:00+02:00"},
 		{berlin, "2026-10-25T02:45:00+01:00", "02:30", "2026-10-25T02:30:00+01:00"},

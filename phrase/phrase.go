@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Quantity is a number of things: 1 group, 2 groups.
+// Quantity formats a count with a noun: "1 group", "2 groups".
 func Quantity(n int, what string) string {
 	if n == 1 {
 		return "1 " + what
@@ -15,12 +15,12 @@ func Quantity(n int, what string) string {
 	return fmt.Sprintf("%d %ss", n, what)
 }
 
-// Partition is what Kafka calls a partition: orders-2.
+// Partition formats a topic partition as Kafka does: "orders-2".
 func Partition(topic string, partition int32) string {
 	return fmt.Sprintf("%s-%d", Escape(topic), partition)
 }
 
-// Group gives a group's name for a sentence, or a table whose cells may not be empty.
+// Group formats a group id for display. It escapes the id, and shows an empty one as "" in quotes.
 func Group(name string) string {
 	if name == "" {
 		return `""`
@@ -28,7 +28,8 @@ func Group(name string) string {
 	return Escape(name)
 }
 
-// Some names the first few of many, and how many more there are, after " and " or a comma.
+// Some joins the first five names with commas. If there are more, it appends before, which is " and " or ", ", and "N
+// more".
 func Some(names []string, before string) string {
 	const maxNames = 5
 	if len(names) > maxNames {
@@ -37,7 +38,8 @@ func Some(names []string, before string) string {
 	return Escape(strings.Join(names, ", "))
 }
 
-// LastWords are the names of groups as a command ends with them: one like a flag has to stand behind a "--".
+// LastWords formats group ids as the final arguments of a shell command. It puts "--" first if any id looks like a
+// flag.
 func LastWords(groups ...string) string {
 	text := ""
 	if slices.ContainsFunc(groups, func(group string) bool { return strings.HasPrefix(group, "-") }) {
@@ -54,7 +56,7 @@ func LastWords(groups ...string) string {
 
 var shellSafe = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 
-// Quoted is a word as a shell takes it.
+// Quoted quotes word for a shell, if necessary.
 func Quoted(word string) string {
 	if shellSafe.MatchString(word) {
 		return word

@@ -4,7 +4,7 @@ import (
 	"testing"
 )
 
-func TestNamesStandWhereACommandTakesThem(t *testing.T) {
+func TestGroupIDsAreQuotedAsCommandArguments(t *testing.T) {
 	for want, groups := range map[string][]string{"orders": {"orders"}, "'two words' ''": {"two words", ""}, "-- a -b": {"a", "-b"}} {
 		if got := LastWords(groups...); got != want {
 			t.Errorf("%s, not %s", got, want)
@@ -12,7 +12,7 @@ func TestNamesStandWhereACommandTakesThem(t *testing.T) {
 	}
 }
 
-func TestAMistypedNameIsLikeAKnownOne(t *testing.T) {
+func TestMistypedNameGetsSuggestion(t *testing.T) {
 	known := []string{"a", "orders", "orders-eu", "Payments", "größe", "hangs"}
 	for name, want := range map[string]string{
 		"ordesr": "orders", "order": "orders", "orders-ue": "orders-eu", "payments": "Payments", "hnags": "hangs", "grösse": "größe",

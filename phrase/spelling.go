@@ -2,7 +2,7 @@ package phrase
 
 import "strings"
 
-// DidYouMean names what a mistyped name may have been meant for, "" if nothing is like it.
+// DidYouMean returns "; did you mean X?" for the known name closest to name, or "" if none is close.
 func DidYouMean(name string, known []string) string {
 	best, bestDistance := "", min(len([]rune(name))/3, 3)+1
 	for _, other := range known {
@@ -16,8 +16,8 @@ func DidYouMean(name string, known []string) string {
 	return "; did you mean " + Escape(best) + "?"
 }
 
-// editDistance is how many characters have to be put in, taken out, replaced or exchanged with the next to make b of a; limit if they are as many
-// or more.
+// editDistance returns the number of insertions, deletions, substitutions and adjacent transpositions that turn a into
+// b, ignoring case. The result is capped at limit.
 func editDistance(a, b string, limit int) int {
 	from, to := []rune(strings.ToLower(a)), []rune(strings.ToLower(b))
 	if len(from)-len(to) >= limit || len(to)-len(from) >= limit {
@@ -46,17 +46,18 @@ func editDistance(a, b string, limit int) int {
 	return min(row[len(to)], limit)
 }
 
-// commonAliases are those that other programs have for commands and flags.
+// commonAliases maps command and flag names that other tools use to ours.
 var commonAliases = map[string]string{
 	"start": "run", "serve": "run", "stop": "shutdown", "lag": "groups list",
 	"broker": "upstream", "brokers": "upstream", "bootstrap-server": "upstream", "bootstrap-servers": "upstream",
 }
 
-// Meant asks whether a mistyped word was to be one that is known, "" if none is near.
+// Meant returns ": did you mean X?" for the known command or flag closest to typed, or "" if none is close. X is
+// wrapped in before and after. Prefixes and commonAliases count as close.
 func Meant(typed string, known []string, before, after string) string {
 	best, bestDistance := "", 2+len(typed)/4
 	for _, name := range known {
-		last := name[strings.LastIndex(name, " ")+1:] // of 'groups list' that is enough
+		last := name[strings.LastIndex(name, " ")+1:] // "list" is enough to match "groups list"
 		d := editDistance(typed, last, bestDistance)
 		if name == commonAliases[typed] || len(last) > 3 && strings.HasPrefix(typed, last) || len(typed) > 3 && strings.HasPrefix(last, typed) {
 			d = 1

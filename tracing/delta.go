@@ -8,16 +8,16 @@ import (
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
 )
 
-// deltaState are of the metrics that a collector gets as changes since it last took them, not as totals:
-// OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE.
+// deltaState tracks what has been exported to a collector that wants delta temporality
+// (OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE).
 type deltaState struct {
-	sidecar    baseline // nil: totals
-	groups     baseline // the same
-	activation int64    // that groups is of
+	sidecar    baseline // for the sidecar's own metrics; nil if cumulative
+	groups     baseline // for consumer group metrics; nil if cumulative
+	activation int64    // the activation that groups belongs to
 }
 
-// newDeltaState takes the preference. With lowmemory, metrics counted as events happen are deltas too; the groups' commits are read
-// at each look at the groups, like an asynchronous counter, and stay totals.
+// newDeltaState returns the state for a temporality preference. With "lowmemory", only metrics that are counted as
+// events happen become deltas. Group commit counts are polled, like an asynchronous counter, and stay cumulative.
 func newDeltaState(preference string) (d deltaState) {
 	if preference == "delta" || preference == "lowmemory" {
 		d.sidecar = baseline{}
@@ -28,7 +28,7 @@ func newDeltaState(preference string) (d deltaState) {
 	return d
 }
 
-// groupBaseline returns what was taken of the groups' counters, which restart with each activation.
+// groupBaseline returns the baseline of the group counters, which restart from zero with each activation.
 func (d *deltaState) groupBaseline(activation int64) baseline {
 	if d.groups != nil && d.activation != activation {
 		d.groups, d.activation = baseline{}, activation
@@ -36,8 +36,9 @@ func (d *deltaState) groupBaseline(activation int64) baseline {
 	return d.groups
 }
 
-// baseline is what a collector has taken of each counter and histogram. The rest comes with the next message, so nothing is lost
-// while it is away. A nil one is for a collector that wants totals.
+// baseline holds the total of each counter and histogram as of the last export that the collector accepted. The next
+// export covers everything since, so nothing is lost while the collector is down. A nil baseline means cumulative
+// temporality.
 type baseline map[seriesKey]exportedTotal
 
 type (
@@ -53,7 +54,7 @@ type (
 	}
 )
 
-// subtractFrom returns the new part of metrics.
+// subtractFrom converts cumulative metrics to deltas against the baseline. It does not modify its argument.
 func (t baseline) subtractFrom(all []metricdata.Metrics) []metricdata.Metrics {
 	if t == nil {
 		return all
@@ -66,7 +67,7 @@ func (t baseline) subtractFrom(all []metricdata.Metrics) []metricdata.Metrics {
 			for j := range data.DataPoints {
 				p := &data.DataPoints[j]
 				before := t[seriesKey{all[i].Name, p.Attributes.Equivalent()}]
-				if p.StartTime = before.deltaStart(p.StartTime); p.Value >= before.value { // else it has restarted: the group was deleted
+				if p.StartTime = before.deltaStart(p.StartTime); p.Value >= before.value { // otherwise the counter was reset: the group was deleted
 					p.Value -= before.value
 				}
 			}
@@ -87,7 +88,7 @@ func (t baseline) subtractFrom(all []metricdata.Metrics) []metricdata.Metrics {
 	return all
 }
 
-// deltaStart is when the rest began.
+// deltaStart returns the start time of the next delta: the time of the last export, or began if there was none.
 func (t exportedTotal) deltaStart(began time.Time) time.Time {
 	if t.at.IsZero() {
 		return began
@@ -95,7 +96,7 @@ func (t exportedTotal) deltaStart(began time.Time) time.Time {
 	return t.at
 }
 
-// advance notes that a collector has taken these metrics, as they were before rest.
+// advance moves the baseline to the given cumulative metrics, after the collector has accepted them.
 func (t baseline) advance(all []metricdata.Metrics) {
 	if t == nil {
 		return

@@ -1,20 +1,19 @@
-// Package tracing is the sidecar's observability: every metric, span and attribute by name, once; the counters, and the
-// set-up of OpenTelemetry that shows them as Prometheus text and sends spans to a collector.
+// Package tracing implements the sidecar's metrics and traces. It defines the name of every metric, span and attribute,
+// serves metrics in the Prometheus text format, and exports metrics and spans to an OpenTelemetry collector.
 //
-// The counters are plain atomics, since the data path touches them for every frame; OpenTelemetry reads them at each request
-// for /metrics. Everything here may be called on a nil *Metrics, which counts nothing, so that rooms and their tests need no
-// second path for "not measured".
+// Counters are plain atomics, because the data path updates them for every frame. OpenTelemetry reads them on each
+// scrape. A nil *Metrics is valid and counts nothing, so other packages and their tests need no nil checks.
 //
-// There may be many consumer groups: their figures are passed as a whole ([Groups]) and written only by groups.go, under our
-// own names and those that dashboards made for other tools expect (groupnames.go).
+// Consumer group metrics can be very numerous. They are published as one snapshot ([Groups]) and rendered by groups.go,
+// both under our own names and under the names that dashboards for other tools expect (groupnames.go).
 //
-// The same holds for a nil *Tracer, used unless the standard OTEL_ variables ask for traces (export.go), and for its nil
-// *Span. The sidecar that a client is connected to decides whether a request is traced; it tells the others in a W3C
-// traceparent ([Span.Parent]), in forwarded requests and in entries of raft's log. Work for many requests at once has one
-// span, to which the others are linked. Spans wait in a bounded queue for the collector; those not taken in time are
-// dropped.
+// Tracing is off unless the standard OTEL_ variables enable it (export.go). A nil *Tracer and a nil *Span are valid and
+// do nothing. The sidecar that a client is connected to makes the sampling decision. It passes the decision to other
+// sidecars as a W3C traceparent ([Span.Parent]) in forwarded requests and Raft log entries. Work that serves several
+// requests has one span, which the others link to. Spans wait in a bounded queue and are dropped if the collector does
+// not accept them in time.
 //
-// Warnings that could fill the log go through [Warnings].
+// [Warnings] rate-limits warnings that could flood the log.
 //
-// This room imports no other room of ours.
+// This package imports no other package of this module.
 package tracing

@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write the tables of docs/reference/metrics.md anew")
+var update = flag.Bool("update", false, "regenerate the table in docs/reference/metrics.md")
 
-// The table of docs/reference/metrics.md is made from names.go.
+// The table in docs/reference/metrics.md is generated from names.go and groupnames.go.
 func TestDocumentationHasEveryMetric(t *testing.T) {
 	const page = "../docs/reference/metrics.md"
 	text, err := os.ReadFile(page)

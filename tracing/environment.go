@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// environment reads the standard OTEL_ variables by OpenTelemetry's specification: an empty one counts as unset, and an invalid
-// one is logged and ignored, as if it were unset.
+// environment reads the standard OTEL_ variables as the OpenTelemetry specification requires: an empty variable counts
+// as unset, and an invalid one is logged and ignored.
 type environment struct {
 	get func(name string) string
 	log *slog.Logger
@@ -20,7 +20,7 @@ func (e environment) ignore(name, value, want string) {
 	e.log.Warn("an environment variable is not understood and is ignored", "variable", name, "value", value, "want", want)
 }
 
-// choice returns the first variable's value that is known, in lower case; "": none is.
+// choice returns the lower-cased value of the first variable that is set to one of known, or "" if there is none.
 func (e environment) choice(names []string, known ...string) string {
 	for _, name := range names {
 		switch value := strings.ToLower(e.text(name)); {
@@ -33,7 +33,7 @@ func (e environment) choice(names []string, known ...string) string {
 	return ""
 }
 
-// choices returns all known values of a variable with several.
+// choices returns the elements of a comma-separated variable that are in known.
 func (e environment) choices(name string, known ...string) (all []string) {
 	for _, value := range strings.Split(strings.ToLower(e.get(name)), ",") {
 		if value = strings.TrimSpace(value); slices.Contains(known, value) {
@@ -45,7 +45,7 @@ func (e environment) choices(name string, known ...string) (all []string) {
 	return all
 }
 
-// number returns the first variable that is a whole number of at least least, or otherwise.
+// number returns the value of the first variable that is an integer of at least minimum, or fallback if there is none.
 func (e environment) number(names []string, minimum, fallback int) int {
 	for _, name := range names {
 		value := e.text(name)
@@ -60,7 +60,7 @@ func (e environment) number(names []string, minimum, fallback int) int {
 	return fallback
 }
 
-// boolean returns the first variable that is set. Anything but true is false.
+// boolean reports whether the first variable that is set has the value "true".
 func (e environment) boolean(names ...string) bool {
 	for _, name := range names {
 		if value := strings.ToLower(e.text(name)); value != "" {

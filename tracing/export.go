@@ -19,20 +19,20 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// The time for the remaining spans when the sidecar ends: to a collector that takes them, and to one that does not.
+// How long Close waits for the remaining spans to be exported, with a healthy and with a failing collector.
 const (
 	flushTimeout        = 2 * time.Second
 	failingFlushTimeout = 100 * time.Millisecond
 )
 
-// tracerPair makes spans once our identity is known.
+// tracerPair holds the OpenTelemetry tracers, which Open creates once the node id is known.
 type tracerPair struct {
-	sampled trace.Tracer // roots, by OTEL_TRACES_SAMPLER
-	always  trace.Tracer // for traces already decided
+	sampled trace.Tracer // for root spans; follows OTEL_TRACES_SAMPLER
+	always  trace.Tracer // for spans whose sampling is already decided
 }
 
-// NewTracer returns a Tracer as the standard OTEL_ variables request: nil if they do not, or if their settings for the
-// collector are invalid, which is logged. It makes no spans before Open.
+// NewTracer returns a Tracer configured by the standard OTEL_ variables. It returns nil if they do not enable tracing,
+// or if the collector settings are invalid, which it logs. The Tracer creates no spans until Open is called.
 func NewTracer(c TracerConfig) *Tracer {
 	env := environment{os.Getenv, c.Logger}
 	exporter, to, err := newExporter(env)
@@ -56,8 +56,9 @@ func NewTracer(c TracerConfig) *Tracer {
 	return t
 }
 
-// newExporter returns the exporter that the environment selects, nil for none, and its destination. Unlike OpenTelemetry's
-// own rule nothing is sent if nothing is set: most have no collector at localhost.
+// newExporter returns the exporter that the environment selects, or nil, and a description of its destination. Unlike
+// the OpenTelemetry default, nothing is exported if no variable is set, because most users have no collector on
+// localhost.
 func newExporter(env environment) (sdktrace.SpanExporter, string, error) {
 	if env.boolean("OTEL_SDK_DISABLED") {
 		return nil, "", nil
@@ -68,12 +69,12 @@ func newExporter(env environment) (sdktrace.SpanExporter, string, error) {
 	}
 	var all multiExporter
 	var names []string
-	if slices.Contains(kinds, "otlp") { // first: what it does not take is sent again, and the console shows it once
+	if slices.Contains(kinds, "otlp") { // must come first, or retries would print spans to the console twice
 		to, err := newCollector(env, "traces")
 		if err != nil {
 			return nil, "", err
 		}
-		exporter, err := to.newSpanExporter(context.Background()) // it connects when it has data to send
+		exporter, err := to.newSpanExporter(context.Background()) // connects lazily
 		if err != nil {
 			return nil, "", err
 		}
@@ -92,7 +93,7 @@ func newExporter(env environment) (sdktrace.SpanExporter, string, error) {
 	return all, strings.Join(names, " and "), nil
 }
 
-// multiExporter send spans one after the other, and stop at the first that fails.
+// multiExporter passes spans to each exporter in turn and stops at the first error.
 type multiExporter []sdktrace.SpanExporter
 
 func (all multiExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
@@ -111,7 +112,8 @@ func (all multiExporter) Shutdown(ctx context.Context) (err error) {
 	return err
 }
 
-// checkSampler reports what the SDK, which reads these variables itself, ignores: then all is traced.
+// checkSampler logs invalid sampler settings. The SDK reads these variables itself, and traces everything if they are
+// invalid.
 func (e environment) checkSampler() {
 	known := []string{"always_on", "always_off", "traceidratio", "parentbased_always_on", "parentbased_always_off", "parentbased_traceidratio"}
 	name, arg := e.choice([]string{"OTEL_TRACES_SAMPLER"}, known...), e.text("OTEL_TRACES_SAMPLER_ARG")
@@ -120,11 +122,12 @@ func (e environment) checkSampler() {
 	}
 }
 
-// batching has the span queue's OTEL_BSP_ settings. The SDK reads them too, and panics on a negative queue length.
+// batching returns the span queue options from the OTEL_BSP_ variables. They are validated here because the SDK, which
+// also reads them, panics on a negative queue size.
 func (e environment) batching() []sdktrace.BatchSpanProcessorOption {
 	for _, limit := range []string{"OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT", "OTEL_ATTRIBUTE_COUNT_LIMIT", "OTEL_SPAN_ATTRIBUTE_VALUE_LENGTH_LIMIT", "OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT",
 		"OTEL_SPAN_EVENT_COUNT_LIMIT", "OTEL_SPAN_LINK_COUNT_LIMIT", "OTEL_EVENT_ATTRIBUTE_COUNT_LIMIT", "OTEL_LINK_ATTRIBUTE_COUNT_LIMIT"} {
-		e.number([]string{limit}, -1, -1) // the SDK ignores them silently
+		e.number([]string{limit}, -1, -1) // only to log invalid values, which the SDK ignores silently
 	}
 	number := func(name string, minimum, fallback int) int {
 		return e.number([]string{"OTEL_BSP_" + name}, minimum, fallback)
@@ -138,7 +141,7 @@ func (e environment) batching() []sdktrace.BatchSpanProcessorOption {
 	}
 }
 
-// Open starts making spans, as those of the sidecar with this node id.
+// Open enables span creation. node identifies this sidecar in the spans.
 func (t *Tracer) Open(node string) {
 	if t == nil {
 		return
@@ -155,17 +158,17 @@ func (t *Tracer) Open(node string) {
 	t.tracers.Store(&tracerPair{sampled: tracer(), always: tracer(sdktrace.WithSampler(sdktrace.AlwaysSample()))})
 }
 
-// newResource tells sidecars apart in a collector.
+// newResource returns the OpenTelemetry resource that identifies this sidecar.
 func newResource(version, node string) (*resource.Resource, error) {
 	return resource.New(context.Background(), resource.WithTelemetrySDK(), resource.WithHost(), resource.WithAttributes(
 		semconv.ServiceName("offset-sidecar"), semconv.ServiceVersion(version), semconv.ServiceInstanceID(node),
 	), resource.WithFromEnv())
 }
 
-// Destination says where spans are sent.
+// Destination describes where spans are sent.
 func (t *Tracer) Destination() string { return t.exporter.to }
 
-// Close sends the rest, if the collector takes it.
+// Close flushes the remaining spans, waiting at most flushTimeout.
 func (t *Tracer) Close() {
 	if t == nil || t.tracers.Swap(nil) == nil {
 		return
@@ -180,17 +183,17 @@ func (t *Tracer) Close() {
 	t.exporter.stop()
 }
 
-// retryingExporter logs once that a collector does not take spans, and once that it does again.
+// retryingExporter retries failed exports. It logs once when exports start to fail and once when they recover.
 type retryingExporter struct {
 	sdktrace.SpanExporter
 	to      string
 	logger  *slog.Logger
 	failing atomic.Bool
-	stopped context.Context // they are no longer needed
+	stopped context.Context // canceled by Tracer.Close to abort exports
 	stop    context.CancelFunc
 }
 
-// ExportSpans sends spans. Those that the collector does not take are lost.
+// ExportSpans exports spans and drops them on failure. It always returns nil.
 func (w *retryingExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -204,8 +207,8 @@ func (w *retryingExporter) ExportSpans(ctx context.Context, spans []sdktrace.Rea
 	return nil
 }
 
-// export sends spans again while there is no connection, or until giveUp. Over HTTP OpenTelemetry's exporter does that only if a
-// collector answers that it is busy.
+// export retries connection errors for up to maxRetryTime. OpenTelemetry's HTTP exporter retries only if the collector
+// responds that it is busy.
 func (w *retryingExporter) export(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
 	for began, wait := time.Now(), initialBackoff; ; wait *= 2 {
 		err := w.SpanExporter.ExportSpans(ctx, spans)

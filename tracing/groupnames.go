@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Families are the names of consumer group metrics in dashboards and alerts made for other tools. They are shown besides our
-// own and those of the OpenTelemetry collector's Kafka receiver.
+// Families lists the tools whose consumer group metric names can be emulated, for existing dashboards and alerts. Our
+// own names, and those of the OpenTelemetry Collector's Kafka receiver, are always exported.
 var Families = []string{kafkaExporter, kminion, burrow, lagExporter}
 
 const (
@@ -17,35 +17,35 @@ const (
 	lagExporter   = "lag_exporter"
 )
 
-// NeedsVerdicts says whether one of the families shows them.
+// NeedsVerdicts reports whether any of the families exports a [Verdict].
 func NeedsVerdicts(families []string) bool { return slices.Contains(families, burrow) }
 
-// Verdict is Burrow's status of a consumer, with its numbers.
+// Verdict is a consumer status as Burrow defines it, with Burrow's numeric values.
 type Verdict uint8
 
-// The verdicts. Failing is a whole group's, instead of the three after it.
+// Verdict values. A group reports VerdictFailing in place of the three verdicts that follow it.
 const (
 	VerdictFine    Verdict = iota + 1
-	VerdictSlow            // it falls further and further behind
-	VerdictFailing         // one of those that follow
-	VerdictStopped         // it commits no more, and is behind
-	VerdictStalled         // it commits the same offset again and again, and is behind
-	VerdictRewound         // it has gone back, and not caught up
+	VerdictSlow            // lag keeps growing
+	VerdictFailing         // a partition is stopped, stalled or rewound
+	VerdictStopped         // has lag and no longer commits
+	VerdictStalled         // has lag and keeps committing the same offset
+	VerdictRewound         // moved backwards and has not caught up
 )
 
-// level is what has one line.
+// level is the granularity of a metric: what each of its samples describes.
 type level uint8
 
 const (
 	perCluster level = iota
 	perGroup
-	perTopic     // of a group
-	perPartition // of a group
-	perTopicLog  // of a topic, whoever reads it
+	perTopic     // a topic within a group
+	perPartition // a partition within a group
+	perTopicLog  // a topic, regardless of group
 	perLogPartition
 )
 
-// groupLabel is a label, and its value: a text or a number.
+// groupLabel is a label name and a function that returns its value. Exactly one of text and number is set.
 type groupLabel struct {
 	name   string
 	text   func(*row) string
@@ -71,7 +71,8 @@ func partition(r *row) int64     { return int64(r.partition.Partition) }
 func logName(r *row) string      { return r.log.Name }
 func logPartition(r *row) int64  { return int64(r.number) }
 
-// ownerLabel returns something of the partition's member, or kafka-lag-exporter's value if there is none.
+// ownerLabel returns a label function for a field of the member that a partition is assigned to. Like
+// kafka-lag-exporter, it uses "unknown" for unassigned partitions.
 func ownerLabel(of func(*Member) string) func(*row) string {
 	return func(r *row) string {
 		if r.partition.Owner < 0 {
@@ -113,9 +114,9 @@ var (
 	}
 )
 
-var noSample = math.NaN() // the value of a missing line
+var noSample = math.NaN() // a value that omits the sample
 
-// valueIf is a number, or no line.
+// valueIf returns v if present is true, and noSample otherwise.
 func valueIf(present bool, v float64) float64 {
 	if present {
 		return v
@@ -143,7 +144,7 @@ func logEnd(r *row) float64 {
 	return valueIf(end >= 0, float64(end))
 }
 
-// offsetOrNone is -1 where a group has committed nothing, in a topic where it has other commits.
+// offsetOrNone returns the committed offset, or -1 for a partition without one. It omits topics without any commits.
 func offsetOrNone(r *row) float64 { return valueIf(r.topic.Committed > 0, float64(r.partition.Offset)) }
 
 func lagOrNone(r *row) float64 {
@@ -153,12 +154,12 @@ func lagOrNone(r *row) float64 {
 	return lag(r)
 }
 
-// assignedOnly omits what no member has, if there are members.
+// assignedOnly omits the samples of unassigned partitions, unless the group is empty.
 func assignedOnly(value func(*row) float64) func(*row) float64 {
 	return func(r *row) float64 { return valueIf(r.partition.Owner >= 0 || r.group.Members == 0, value(r)) }
 }
 
-// reduceTopics sums up a group, or takes its largest; no line if nothing of it is known.
+// reduceTopics folds add over a group's topics whose lag is known. It omits the sample if there are none.
 func reduceTopics(add func(sum float64, t *GroupTopic) float64) func(*row) float64 {
 	return func(r *row) float64 {
 		sum, known := 0.0, false
@@ -189,7 +190,7 @@ func groupVerdict(r *row) float64 {
 	return valueIf(worst > 0, float64(worst))
 }
 
-// kindOf separates counters of commits from the rest, gauges.
+// kindOf returns the kind of a group metric. Commit counts are counters and all others are gauges.
 func kindOf(name string) kind {
 	if strings.HasSuffix(name, "_commits_total") {
 		return counter
@@ -197,7 +198,7 @@ func kindOf(name string) kind {
 	return gauge
 }
 
-// groupSeries are all metrics of consumer groups, each exactly as a scraper sees it. Those without a family are always shown.
+// groupSeries defines all consumer group metrics by their exported names. Those without a family are always exported.
 var groupSeries = []struct {
 	family string
 	name   string

@@ -10,14 +10,14 @@ import (
 	"unicode/utf8"
 )
 
-// flushBytes is how many bytes of lines are written at a time.
+// flushBytes is how much output is buffered between writes.
 const flushBytes = 64 << 10
 
-// Groups is what is known of consumer groups at a moment. Once shown it never changes.
+// Groups is a snapshot of the consumer groups. It must not be modified once it has been published.
 type Groups struct {
-	Groups []Group    // in the order of their names
-	Many   bool       // too many to show: Groups has the first ones, for requests by name
-	Logs   []TopicLog // of the topics that they have committed offsets of, in order
+	Groups []Group    // sorted by name
+	Many   bool       // too many to export; Groups holds only the first ones, for lookups by name
+	Logs   []TopicLog // topics in which the groups have committed offsets, sorted
 	Took   time.Duration
 }
 
@@ -27,14 +27,14 @@ type Group struct {
 	Type                          string // classic or consumer
 	State, ProtocolType, Protocol string
 	Members                       int
-	Commits                       uint32 // offsets committed since this sidecar is active
-	Unprotected                   bool   // a consumer that bypasses the sidecars could join besides its members
-	Node                          int32  // the broker that stands for it; -1: none
+	Commits                       uint32 // offsets committed since this sidecar became active
+	Unprotected                   bool   // a consumer that bypasses the sidecars could join the same group upstream
+	Node                          int32  // broker id reported as the group's coordinator; -1 if none
 	Status                        Status
-	StatusSince                   time.Time    // since when it is worse than moving
+	StatusSince                   time.Time    // when Status became worse than StatusMoving
 	Idle                          int          // members without partitions
-	Owners                        []Member     // all members, by the numbers in GroupPartition
-	Topics                        []GroupTopic // in order
+	Owners                        []Member     // all members, indexed by GroupPartition.Owner
+	Topics                        []GroupTopic // sorted by name
 }
 
 // Member is a member of a group.
@@ -45,38 +45,38 @@ type GroupTopic struct {
 	Name       string
 	Committed  int              // partitions with a committed offset
 	Offset     int64            // sum of these offsets
-	LagKnown   bool             // of any partition; the rest is about those
-	Lag        int64            // sum
-	LagMax     int64            // of a partition
-	SecondsMax float64          // of a partition
-	Status     Status           // the worst of a partition
-	Verdict    Verdict          // the same; 0: not needed
-	Members    int              // with partitions of it
-	Assigned   int              // partitions that they have
-	Partitions []GroupPartition // all of the topic, in order; nil when there are too many to show
+	LagKnown   bool             // lag is known for some partition; the lag fields cover only those
+	Lag        int64            // sum over partitions
+	LagMax     int64            // largest lag of a partition
+	SecondsMax float64          // largest lag of a partition, in seconds
+	Status     Status           // worst status of a partition
+	Verdict    Verdict          // worst verdict of a partition; 0 if not computed
+	Members    int              // members assigned partitions of this topic
+	Assigned   int              // partitions assigned to members
+	Partitions []GroupPartition // all partitions, in order; nil if there are too many to export
 }
 
 // GroupPartition is a group's progress in a partition.
 type GroupPartition struct {
 	Partition int32
-	Owner     int32   // in Group.Owners; -1: none
-	Offset    int64   // committed; -1: none
-	Lag       int64   // records from there to the end of the log; -1: unknown
-	Seconds   float64 // since the first of them was written; NaN: unknown
+	Owner     int32   // index into Group.Owners; -1 if unassigned
+	Offset    int64   // committed offset; -1 if none
+	Lag       int64   // records between Offset and the log end; -1 if unknown
+	Seconds   float64 // age of the first of those records; NaN if unknown
 	Verdict   Verdict
 }
 
-// TopicLog is where the logs of a topic begin and end.
+// TopicLog holds the start and end offsets of a topic's partitions.
 type TopicLog struct {
 	Name       string
-	Count      int            // of its partitions
-	Partitions []PartitionLog // by number; nil when there are too many to show
+	Count      int            // number of partitions
+	Partitions []PartitionLog // indexed by partition; nil if there are too many to export
 }
 
-// PartitionLog is where a log begins and ends; -1: unknown.
+// PartitionLog holds a partition's log start and end offsets. An unknown offset is -1.
 type PartitionLog struct{ Start, End int64 }
 
-// Topic returns the entry of a topic, or a new one. It is valid until the next new one.
+// Topic returns the entry for a topic, adding it if needed. The pointer is valid until another topic is added.
 func (g *Group) Topic(name string) *GroupTopic {
 	i, found := slices.BinarySearchFunc(g.Topics, name, func(t GroupTopic, name string) int { return strings.Compare(t.Name, name) })
 	if !found {
@@ -85,14 +85,14 @@ func (g *Group) Topic(name string) *GroupTopic {
 	return &g.Topics[i]
 }
 
-// ShowGroups makes /metrics show these groups from now on, while this sidecar is active; nil: none.
+// ShowGroups publishes the snapshot that /metrics exports while this sidecar is active. nil clears it.
 func (m *Metrics) ShowGroups(g *Groups) {
 	if m != nil {
 		m.groups.Store(g)
 	}
 }
 
-// Groups returns the last value of ShowGroups.
+// Groups returns the most recently published snapshot, or nil.
 func (m *Metrics) Groups() *Groups {
 	if m == nil {
 		return nil
@@ -100,7 +100,7 @@ func (m *Metrics) Groups() *Groups {
 	return m.groups.Load()
 }
 
-// row is the subject of one line. Fields outside its level are unset.
+// row is what one sample describes. Fields that do not apply at its level are unset.
 type row struct {
 	cluster   string
 	groups    *Groups
@@ -108,10 +108,10 @@ type row struct {
 	topic     *GroupTopic
 	partition *GroupPartition
 	log       *TopicLog
-	number    int // of log's partition
+	number    int // index into log.Partitions
 }
 
-// visitRows visits everything of a level.
+// visitRows calls yield for each row at level l. The row is reused between calls.
 func (g *Groups) visitRows(l level, cluster string, yield func(*row)) {
 	r := row{cluster: cluster, groups: g}
 	switch l {
@@ -139,7 +139,7 @@ func (g *Groups) visitRows(l level, cluster string, yield func(*row)) {
 	}
 }
 
-// visitGroup visits everything of a level in the row's group.
+// visitGroup calls yield for each row at level l within r.group.
 func (r *row) visitGroup(l level, yield func(*row)) {
 	if l == perGroup {
 		yield(r)
@@ -158,8 +158,8 @@ func (r *row) visitGroup(l level, yield func(*row)) {
 	}
 }
 
-// write writes all series of the families as Prometheus text. All libraries for that take several microseconds a line, and
-// there may be a hundred thousand.
+// write renders the group metrics, including the given families, in the Prometheus text format. It formats them
+// directly because the client libraries take several microseconds per line, and there may be 100,000 lines.
 func (g *Groups) write(w io.Writer, cluster string, families []string) (err error) {
 	if g == nil {
 		return nil
@@ -201,7 +201,7 @@ func (g *Groups) write(w io.Writer, cluster string, families []string) (err erro
 	return err
 }
 
-// appendValue writes whole numbers with all digits, and others to the thousandth.
+// appendValue appends an integer in full, and any other value with three decimals.
 func appendValue(dst []byte, v float64) []byte {
 	if v == math.Trunc(v) && math.Abs(v) < 1<<63 {
 		return strconv.AppendInt(dst, int64(v), 10)
@@ -209,7 +209,8 @@ func appendValue(dst []byte, v float64) []byte {
 	return strconv.AppendFloat(dst, v, 'f', 3, 64)
 }
 
-// appendLabelValue writes a label's value. A scraper refuses everything if one of them is not UTF-8, as group ids may be.
+// appendLabelValue appends an escaped label value. Group ids need not be UTF-8, and one invalid value would fail the
+// whole scrape.
 func appendLabelValue(dst []byte, s string) []byte {
 	for i := range len(s) {
 		if c := s[i]; c == '"' || c == '\\' || c == '\n' || c >= utf8.RuneSelf {

@@ -13,8 +13,8 @@ import (
 	"unicode/utf8"
 )
 
-// twoGroups are a consumer that is 60 records behind in one partition, has read all of the next and committed nothing in the
-// third, and a group without members, of a topic unknown to the upstream.
+// twoGroups returns two groups. The first lags by 60 records in one partition, is caught up in the second, and has no
+// commit in the third. The second is empty, and its topic does not exist upstream.
 func twoGroups() *Groups {
 	nan := math.NaN()
 	return &Groups{
@@ -38,8 +38,7 @@ func twoGroups() *Groups {
 	}
 }
 
-// What each family looks like, line by line, is what the tool of that name gives for the same groups: its names and labels,
-// -1 where it says so.
+// familyLines holds what each emulated tool exports for twoGroups, including its labels and its use of -1.
 var familyLines = map[string]string{
 	"": `
 offset_sidecar_group_state{group="a\"b�ff",state="Empty"} 1
@@ -139,7 +138,7 @@ kafka_partition_earliest_offset{cluster_name="prod",topic="orders",partition="1"
 kafka_consumergroup_poll_time_ms{cluster_name="prod"} 12`,
 }
 
-// lines are those with values.
+// lines returns the sample lines of text.
 func lines(text string) (all []string) {
 	for _, line := range strings.Split(strings.TrimSpace(text), "\n") {
 		if !strings.HasPrefix(line, "#") {
@@ -149,7 +148,7 @@ func lines(text string) (all []string) {
 	return all
 }
 
-func TestEachFamilyIsWhatItsToolShows(t *testing.T) {
+func TestFamiliesMatchEmulatedTools(t *testing.T) {
 	if len(familyLines) != len(Families)+1 {
 		t.Errorf("%d families are looked at", len(familyLines))
 	}
@@ -173,8 +172,8 @@ func TestEachFamilyIsWhatItsToolShows(t *testing.T) {
 	}
 }
 
-// Names are bytes, and may be none at all. If two lines had the same labels a scraper would refuse all of them.
-func TestGroupsWhoseNamesDifferInAnyByteAreSeriesOfTheirOwn(t *testing.T) {
+// Group ids are arbitrary bytes and may be empty. Two samples with identical labels would fail the whole scrape.
+func TestDistinctGroupIDsGetDistinctSeries(t *testing.T) {
 	g := &Groups{}
 	for _, name := range []string{"", "a", "a\xfe", "a\xff", "a\xff\xfe", "a\uFFFD", "a\uFFFDff", "ä"} {
 		g.Groups = append(g.Groups, Group{Name: name, Members: 1})
@@ -204,8 +203,9 @@ func TestEachGroupSeriesIsNamedOnceAndDescribed(t *testing.T) {
 	}
 }
 
-// The groups follow the other metrics in one text, however the scraper wants it, and only while this sidecar is active.
-func TestScraperGetsGroupsOfTheActiveSidecar(t *testing.T) {
+// Group metrics follow the other metrics in the same response, whatever the scraper accepts, and appear only while this
+// sidecar is active.
+func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
 	m := new(Metrics)
 	telemetry, err := New(Config{Families: []string{kafkaExporter}}, m)
 	if err != nil {
@@ -244,7 +244,7 @@ func TestScraperGetsGroupsOfTheActiveSidecar(t *testing.T) {
 	}
 }
 
-// BenchmarkScrape is of 10,000 groups, each with a partition.
+// BenchmarkScrape scrapes 10,000 groups with one partition each.
 func BenchmarkScrape(b *testing.B) {
 	g := &Groups{Logs: twoGroups().Logs}
 	for range 10000 {

@@ -7,14 +7,14 @@ import (
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
 )
 
-// bucketBounds are where the buckets of every histogram end: two per power of ten distinguish memory, a disk and a pause, and cost a
-// scraper little.
+// bucketBounds are the upper bounds of the buckets of every histogram. Two per power of ten are enough to tell memory
+// access, disk writes and stalls apart, and keep scrapes small.
 var bucketBounds = [...]time.Duration{
 	100 * time.Microsecond, 300 * time.Microsecond, time.Millisecond, 3 * time.Millisecond, 10 * time.Millisecond,
 	30 * time.Millisecond, 100 * time.Millisecond, 300 * time.Millisecond, time.Second, 3 * time.Second, 10 * time.Second,
 }
 
-// bucketBoundsSeconds are the same in OpenTelemetry's form.
+// bucketBoundsSeconds is bucketBounds in the form that OpenTelemetry needs.
 var bucketBoundsSeconds = func() (seconds []float64) {
 	for _, end := range bucketBounds {
 		seconds = append(seconds, end.Seconds())
@@ -22,10 +22,10 @@ var bucketBoundsSeconds = func() (seconds []float64) {
 	return seconds
 }()
 
-// histogram counts how often something took how long. It is read while it is written, so its parts may differ by events just
-// being counted.
+// histogram is a lock-free histogram of durations. A read may see a concurrent observation in the buckets but not yet
+// in the sum.
 type histogram struct {
-	buckets [len(bucketBounds) + 1]atomic.Uint64 // the last is for all that took longer
+	buckets [len(bucketBounds) + 1]atomic.Uint64 // the last bucket is +Inf
 	sum     atomic.Int64                         // nanoseconds
 }
 

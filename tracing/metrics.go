@@ -6,20 +6,20 @@ import (
 	"time"
 )
 
-// apiKeys is one more than the largest api key with its own counter; unknown keys share one.
+// apiKeys is the number of API keys that have their own counter. All other keys share one.
 const apiKeys = 100
 
-// errorCodes is one more than the largest error code with its own counter; others share one.
+// errorCodes is the number of error codes that have their own counter. All other codes share one.
 const errorCodes = 150
 
-// paddedCounter keeps two hot counters off one cache line.
+// paddedCounter fills a cache line, to avoid false sharing between hot counters.
 type paddedCounter struct {
 	atomic.Int64
 	_ [56]byte
 }
 
-// Metrics are a sidecar's counters and gauges. The zero value counts; a nil *Metrics counts nothing. All methods may be
-// called from any goroutine.
+// Metrics holds a sidecar's counters, gauges and histograms. The zero value is ready to use, and a nil *Metrics counts
+// nothing. It is safe for concurrent use.
 type Metrics struct {
 	series         [seriesCount]paddedCounter
 	requests       [apiKeys + 1]atomic.Int64
@@ -32,21 +32,21 @@ type Metrics struct {
 	timings        [timingCount]histogram
 }
 
-// Add moves a counter or gauge by n.
+// Add adds n to a counter or gauge.
 func (m *Metrics) Add(s Series, n int64) {
 	if m != nil {
 		m.series[s].Add(n)
 	}
 }
 
-// Set puts a gauge to v.
+// Set sets a gauge to v.
 func (m *Metrics) Set(s Series, v int64) {
 	if m != nil {
 		m.series[s].Store(v)
 	}
 }
 
-// Value reads a series; 0 on nil.
+// Value returns the current value of a series, or 0 if m is nil.
 func (m *Metrics) Value(s Series) int64 {
 	if m == nil {
 		return 0
@@ -61,21 +61,21 @@ func (m *Metrics) Request(apiKey int16) {
 	}
 }
 
-// Answered records how long a client has waited for a reply.
+// Answered records how long a client waited for a response.
 func (m *Metrics) Answered(apiKey int16, took time.Duration) {
 	if m != nil {
 		m.latencies[apiKeyIndex(apiKey)].observe(took)
 	}
 }
 
-// Took records how long something took.
+// Took adds a duration to a histogram.
 func (m *Metrics) Took(t Timing, took time.Duration) {
 	if m != nil {
 		m.timings[t].observe(took)
 	}
 }
 
-// apiKeyIndex returns the place of an api key with its own counter, or the shared one.
+// apiKeyIndex returns the counter index for an API key.
 func apiKeyIndex(apiKey int16) int16 {
 	if apiKey < 0 || apiKey >= apiKeys {
 		return apiKeys
@@ -83,7 +83,7 @@ func apiKeyIndex(apiKey int16) int16 {
 	return apiKey
 }
 
-// Error counts a Kafka error in a group reply; 0 is none.
+// Error counts a Kafka error code in a group response. It ignores code 0.
 func (m *Metrics) Error(code int16) {
 	if m == nil || code == 0 {
 		return
@@ -101,14 +101,14 @@ func (m *Metrics) Mistake(k Mistake) {
 	}
 }
 
-// Stranger counts a connection to the peer port that was closed before anything was exchanged.
+// Stranger counts a rejected peer connection or gossip message.
 func (m *Metrics) Stranger(why Stranger) {
 	if m != nil && why < peerRejectionCount {
 		m.peerRejections[why].Add(1)
 	}
 }
 
-// Strangers is how many connections to the peer port were closed for that reason.
+// Strangers returns the number of peer rejections for the given reason.
 func (m *Metrics) Strangers(why Stranger) int64 {
 	if m == nil || why >= peerRejectionCount {
 		return 0
@@ -116,14 +116,14 @@ func (m *Metrics) Strangers(why Stranger) int64 {
 	return m.peerRejections[why].Load()
 }
 
-// Refused counts a client's request that was refused for that reason.
+// Refused counts a client request that was refused for the given reason.
 func (m *Metrics) Refused(reason string) {
 	if m != nil {
 		m.refusals[refusalIndex(reason)].Add(1)
 	}
 }
 
-// Refusals is how many were refused for that reason.
+// Refusals returns the number of client requests refused for the given reason.
 func (m *Metrics) Refusals(reason string) int64 {
 	if m == nil {
 		return 0
@@ -138,7 +138,7 @@ func refusalIndex(reason string) int {
 	return len(refusalLabels) - 1
 }
 
-// exportedValue is a series' value in the unit of its name.
+// exportedValue returns the value of a series in its exported unit.
 func (m *Metrics) exportedValue(s Series) float64 {
 	value := m.Value(s)
 	if series[s].kind == durationGauge {
@@ -147,7 +147,7 @@ func (m *Metrics) exportedValue(s Series) float64 {
 	return float64(value)
 }
 
-// Snapshot returns every series by its exported name, as in /metrics.
+// Snapshot returns the value of every series, keyed by its name in /metrics.
 func (m *Metrics) Snapshot() map[string]float64 {
 	if m == nil {
 		return nil

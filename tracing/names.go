@@ -1,66 +1,66 @@
 package tracing
 
-// Series is a metric that has no labels of its own; see the table below for its name.
+// Series identifies a counter or gauge without labels. The series table has its exported name.
 type Series uint8
 
-// The series, each with its room.
+// The series. Each comment starts with the package that updates it.
 const (
-	SplicedBytes          Series = iota // proxy: bytes of replies moved by splice, never in our memory
-	CopiedBytes                         // proxy: bytes of requests and replies moved through our memory
-	Splices                             // proxy: replies moved by splice
+	SplicedBytes          Series = iota // proxy: response bytes moved by splice(2), without a copy
+	CopiedBytes                         // proxy: request and response bytes copied through user space
+	Splices                             // proxy: responses moved by splice(2)
 	Connections                         // proxy: client connections accepted
-	ConnectionsOpen                     // proxy: client connections now
+	ConnectionsOpen                     // proxy: open client connections
 	ConnectionsRefused                  // proxy: client connections closed because of --max-connections
-	RequestsInFlight                    // proxy: requests read and not yet answered
-	UpstreamConnections                 // proxy: connections to the upstream now
-	UpstreamDials                       // proxy: dials of the upstream
-	UpstreamDialsFailed                 // proxy: those that failed
+	RequestsInFlight                    // proxy: requests awaiting a response
+	UpstreamConnections                 // proxy: open upstream connections
+	UpstreamDials                       // proxy: upstream connection attempts
+	UpstreamDialsFailed                 // proxy: failed upstream connection attempts
 	BrokerListeners                     // proxy: listeners bound for upstream brokers
-	ResentRequests                      // proxy: group requests submitted again after the coordinator was inactive
-	ForwardedRequests                   // proxy: group requests sent to the active sidecar, each time
-	ForwardLinks                        // proxy: connections to the active sidecar now
+	ResentRequests                      // proxy: group requests retried because the coordinator was inactive
+	ForwardedRequests                   // proxy: group requests sent to the active sidecar, including retries
+	ForwardLinks                        // proxy: open connections to the active sidecar
 	PeerRequests                        // proxy: group requests received from peers
-	ForwardPeers                        // proxy: connections that carry them now
-	ForwardMistakes                     // proxy: those closed for invalid data
-	TopicFetches                        // topic: fetches of __consumer_offsets that wait or are being written
-	Active                              // coordinator: 1 while it answers
+	ForwardPeers                        // proxy: open forwarding connections from peers
+	ForwardMistakes                     // proxy: forwarding connections closed for invalid data
+	TopicFetches                        // topic: fetches of __consumer_offsets in progress
+	Active                              // coordinator: 1 while this sidecar is active
 	Activations                         // coordinator: terms in which it became active
-	Term                                // coordinator: the term of the newest activation
-	ParkedReplies                       // coordinator: replies that wait for something
+	Term                                // coordinator: Raft term of the latest activation
+	ParkedReplies                       // coordinator: parked responses
 	Steps                               // coordinator: requests executed
-	Fences                              // coordinator: read fences
-	Commits                             // coordinator: offsets committed, one for each partition
-	Rebalances                          // coordinator: rebalances that have ended
+	Fences                              // coordinator: read barriers
+	Commits                             // coordinator: offsets committed, one per partition
+	Rebalances                          // coordinator: completed rebalances
 	RaftAppends                         // coordinator: entries replicated
-	RaftAppendRecords                   // coordinator: records in them
-	CommitTimeouts                      // coordinator: replies that missed --commit-timeout
-	MemoryRefusals                      // coordinator: requests refused for lack of memory for more groups and offsets
-	UpstreamBrokers                     // the program: brokers in the upstream's newest answer
-	PeerConnections                     // replicate: incoming connections of peers now
-	PeerDials                           // replicate: connections to peers tried
-	PeerDialsFailed                     // replicate: those that failed, or were refused
-	MirrorLag                           // coordinator: seconds since the oldest change that the upstream does not have
+	RaftAppendRecords                   // coordinator: records in replicated entries
+	CommitTimeouts                      // coordinator: requests that exceeded --commit-timeout
+	MemoryRefusals                      // coordinator: requests refused at the memory limit for groups and offsets
+	UpstreamBrokers                     // daemon: brokers in the latest upstream metadata
+	PeerConnections                     // replicate: open inbound peer connections
+	PeerDials                           // replicate: peer connection attempts
+	PeerDialsFailed                     // replicate: failed or rejected peer connection attempts
+	MirrorLag                           // coordinator: age of the oldest change not yet mirrored
 	MirroredOffsets                     // coordinator: offsets written to the upstream
-	MirrorConflicts                     // coordinator: groups whose offsets the upstream refuses, as members there use them
-	GroupsDenied                        // coordinator: groups without our rights at the upstream
-	GroupsRefused                       // coordinator: groups not served, as they have members at the upstream
-	ImportedGroups                      // coordinator: groups whose offsets were taken over from the upstream
-	Claims                              // coordinator: groups held at the upstream by a placeholder
-	ClaimsLost                          // coordinator: times that one was lost
-	GroupsUnprotected                   // coordinator: groups with members that are not held there
-	RelayedRequests                     // coordinator: requests for groups at home at the upstream, each sent there
-	StoreKeys                           // coordinator: records kept, one for each key
-	Sidecars                            // the program: sidecars that gossip finds alive
-	Voters                              // the program: those of the cluster's configuration
-	VotersAlive                         // the program: those of them that gossip finds alive
-	InSyncReplicas                      // the program: copies that commits wait for
-	RaftTerm                            // the program: raft's term
-	RaftContact                         // the program: nanoseconds since the leader was heard
-	StoreBytes                          // the program: bytes of the database's files
-	DiskFree                            // the program: bytes that the data directory can still take
-	GroupCount                          // coordinator: groups that it coordinates
-	GroupsHidden                        // coordinator: those of them without series
-	GroupPartitionsHidden               // coordinator: partitions without series, as there are too many
+	MirrorConflicts                     // coordinator: groups that cannot be mirrored because they have upstream members
+	GroupsDenied                        // coordinator: groups for which the sidecar lacks upstream ACLs
+	GroupsRefused                       // coordinator: groups not served because they have upstream members
+	ImportedGroups                      // coordinator: groups whose offsets were imported
+	Claims                              // coordinator: groups claimed upstream
+	ClaimsLost                          // coordinator: claims lost
+	GroupsUnprotected                   // coordinator: groups with members but no claim
+	RelayedRequests                     // coordinator: requests relayed for groups that the upstream owns
+	StoreKeys                           // coordinator: stored records, one per key
+	Sidecars                            // daemon: sidecars that gossip reports alive
+	Voters                              // daemon: voters in the Raft configuration
+	VotersAlive                         // daemon: voters that gossip reports alive
+	InSyncReplicas                      // daemon: replicas that commits wait for
+	RaftTerm                            // daemon: current Raft term
+	RaftContact                         // daemon: nanoseconds since the last contact with the Raft leader
+	StoreBytes                          // daemon: size of the database files
+	DiskFree                            // daemon: free bytes in the data directory
+	GroupCount                          // coordinator: groups coordinated
+	GroupsHidden                        // coordinator: groups omitted from per-group metrics
+	GroupPartitionsHidden               // coordinator: partitions omitted from per-partition metrics
 	LogOffsetsAge                       // coordinator: age of the upstream's log end offsets, in seconds
 	seriesCount
 )
@@ -70,10 +70,10 @@ type kind uint8
 const (
 	counter kind = iota
 	gauge
-	durationGauge // a gauge that holds nanoseconds and shows seconds
+	durationGauge // stored in nanoseconds and exported in seconds
 )
 
-// series names each Series exactly as a scraper sees it.
+// series holds the exported name, kind and help text of each Series.
 var series = [seriesCount]struct {
 	name string
 	kind kind
@@ -138,20 +138,20 @@ var series = [seriesCount]struct {
 	DiskFree:              {"offset_sidecar_disk_free_bytes", gauge, "Bytes free for the data directory. Below 72 MiB commits are refused."},
 }
 
-// Timing is a histogram of how long something takes.
+// Timing identifies a histogram of durations.
 type Timing uint8
 
-// The timings, each with its room.
+// The timings. Each comment starts with the package that updates it.
 const (
-	ReplicateTime  Timing = iota // coordinator: an entry, from its offer until a majority of the voters has it
-	FenceTime                    // coordinator: a read fence
-	RebalanceTime                // coordinator: a rebalance, from its cause to its end
-	FsyncTime                    // replicate: a write of our own log, until it is on disk
-	CompactionTime               // replicate: a pass of the store's compaction
+	ReplicateTime  Timing = iota // coordinator: from proposing an entry until a quorum has it
+	FenceTime                    // coordinator: one read barrier
+	RebalanceTime                // coordinator: one rebalance, from trigger to completion
+	FsyncTime                    // replicate: one write to the local log, including the sync
+	CompactionTime               // replicate: one compaction pass of the store
 	timingCount
 )
 
-// timings names each Timing exactly as a scraper sees it.
+// timings holds the exported name and help text of each Timing.
 var timings = [timingCount]struct{ name, help string }{
 	ReplicateTime:  {"offset_sidecar_replicate_duration_seconds", "Time until a majority of the voters has an entry on disk."},
 	FenceTime:      {"offset_sidecar_fence_duration_seconds", "Time until a majority of the voters has confirmed that this sidecar is active; replies wait for this."},
@@ -160,7 +160,7 @@ var timings = [timingCount]struct{ name, help string }{
 	CompactionTime: {"offset_sidecar_compaction_duration_seconds", "Time of a compaction of the store."},
 }
 
-// Metrics with one label, and the labels.
+// Names, help texts and label names of the labeled metrics.
 const (
 	nameRequests = "offset_sidecar_requests_total"
 	helpRequests = "Requests read from clients, by api."
@@ -194,44 +194,44 @@ const (
 	labelCluster = "cluster"
 )
 
-// Mistake is why a client's connection was closed: something only that client did.
+// Mistake is the kind of protocol error for which a client connection was closed. It affects only that client.
 type Mistake uint8
 
-// The mistakes.
+// The kinds of protocol error.
 const (
-	MistakeTLS       Mistake = iota // TLS on a plain port
+	MistakeTLS       Mistake = iota // TLS on a plaintext port
 	MistakeHTTP                     // HTTP on a Kafka port
-	MistakeFrameSize                // a frame with a negative length or over the limit
-	MistakeHeader                   // a frame too short or invalid for a request header
-	MistakeRequest                  // a request that does not decode
-	MistakeUpstream                 // the upstream's answer could not be read or placed
+	MistakeFrameSize                // a frame size that is negative or over the limit
+	MistakeHeader                   // a truncated or invalid request header
+	MistakeRequest                  // a request that cannot be decoded
+	MistakeUpstream                 // an upstream response that cannot be read or matched to a request
 	protocolErrorCount
 )
 
 var protocolErrorLabels = [protocolErrorCount]string{"tls", "http", "frame_size", "header", "request", "upstream_reply"}
 
-// Stranger is why a connection to the peer port was closed before anything was exchanged, or gossip was refused.
+// Stranger is the reason why a peer connection was rejected during the handshake, or a gossip message was rejected.
 type Stranger uint8
 
-// The reasons.
+// The reasons for rejecting a peer.
 const (
-	StrangerAddress     Stranger = iota // not on this machine, and nothing secures the port
-	StrangerTLS                         // no TLS, or no certificate of a node of this cluster
-	StrangerToken                       // does not know the join token
-	StrangerSilent                      // closed or silent before its hello was complete
-	StrangerGarbage                     // anything but a hello
-	StrangerCluster                     // a sidecar of another cluster
-	StrangerClusterID                   // of a separately founded cluster of the same name
-	StrangerVersion                     // speaks no version that we do
-	StrangerNode                        // looks for another node
-	StrangerKind                        // wants what nothing here takes
-	StrangerConnections                 // there are too many
-	StrangerGossip                      // at the gossip port: without the key, or of another cluster
+	StrangerAddress     Stranger = iota // a remote address, while the peer port has no authentication
+	StrangerTLS                         // no TLS, or a certificate that is not from this cluster
+	StrangerToken                       // wrong or missing join token
+	StrangerSilent                      // closed or timed out before completing its hello
+	StrangerGarbage                     // sent something other than a hello
+	StrangerCluster                     // different cluster name
+	StrangerClusterID                   // same cluster name, but bootstrapped separately
+	StrangerVersion                     // no protocol version in common
+	StrangerNode                        // meant to reach another node
+	StrangerKind                        // unsupported connection kind
+	StrangerConnections                 // too many connections
+	StrangerGossip                      // gossip without the right key, or from another cluster
 	peerRejectionCount
 )
 
 var peerRejectionLabels = [peerRejectionCount]string{"address", "tls", "token", "silent", "garbage", "cluster", "cluster_id", "version", "node", "kind", "connections", "gossip"}
 
-// refusalLabels are the reasons for refusing clients, as the coordinator names them; others count as the last.
+// refusalLabels are the coordinator's reasons for refusing a client request. Unknown reasons are counted as "other".
 var refusalLabels = [...]string{"assignor", "group_full", "session_timeout", "instance_id", "metadata", "partition", "not_a_member", "lost_place",
 	"other_kind", "held_upstream", "memory", "transactions", "other"}

@@ -26,28 +26,29 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 )
 
-// An unreachable collector is tried again, first after onceMore, and after giveUp the message is dropped: then this is
-// logged.
+// An export to an unreachable collector is retried, first after initialBackoff. After maxRetryTime the data is dropped
+// and the failure is logged.
 const (
 	initialBackoff = time.Second
 	maxRetryTime   = 10 * time.Second
 )
 
-// collector is the destination of spans or metrics in the OTEL_EXPORTER_OTLP_ variables. The exporters read them too;
-// problems that they would only log are reported here, as errors where sending would be pointless or unwanted.
+// collector is the destination for spans or metrics that the OTEL_EXPORTER_OTLP_ variables describe. The SDK's
+// exporters read the same variables but only log problems. Parsing them here lets us fail when exporting would be
+// futile or unintended.
 type collector struct {
 	grpc     bool
 	url      string
-	target   bool // url is a gRPC name (dns:///collector:4317), not a URL
-	insecure bool // without TLS; a URL's scheme decides that
+	target   bool // url is a gRPC target such as dns:///collector:4317
+	insecure bool // no TLS; for a URL, the scheme decides instead
 	gzip     bool
-	timeout  time.Duration // of a message; 0: none
+	timeout  time.Duration // per export; 0 means no limit
 }
 
-// defaultExportTimeoutMillis is how long a message may take, in milliseconds, unless OTEL_EXPORTER_OTLP_TIMEOUT says otherwise.
+// defaultExportTimeoutMillis is the default of OTEL_EXPORTER_OTLP_TIMEOUT.
 const defaultExportTimeoutMillis = 10000
 
-// newCollector reads the variables for a signal (traces, metrics), whose own ones have priority.
+// newCollector reads the variables for a signal, "traces" or "metrics". Signal-specific variables take precedence.
 func newCollector(env environment, signal string) (c collector, err error) {
 	signalPrefix := "OTEL_EXPORTER_OTLP_" + strings.ToUpper(signal) + "_"
 	names := func(name string) []string { return []string{signalPrefix + name, "OTEL_EXPORTER_OTLP_" + name} }
@@ -66,7 +67,7 @@ func newCollector(env environment, signal string) (c collector, err error) {
 	for _, h := range strings.Split(headers, ",") {
 		_, value, found := strings.Cut(h, "=")
 		if _, err := url.PathUnescape(value); strings.TrimSpace(h) != "" && (!found || err != nil) {
-			return c, fmt.Errorf("%s must be NAME=VALUE[,…]", from) // the values are secrets
+			return c, fmt.Errorf("%s must be NAME=VALUE[,…]", from) // do not quote the value, which holds secrets
 		}
 	}
 	if err := checkCertificates(get); err != nil {
@@ -86,7 +87,7 @@ func newCollector(env environment, signal string) (c collector, err error) {
 		}
 	case !hasScheme:
 		return c, fmt.Errorf("%s is %q: a URL such as http://collector:4318", from, endpoint)
-	case !c.grpc && !strings.HasPrefix(from, signalPrefix): // that is the whole URL
+	case !c.grpc && !strings.HasPrefix(from, signalPrefix): // a signal-specific endpoint is used as is
 		c.url = u.JoinPath("v1", signal).String()
 	default:
 		c.url = u.String()
@@ -94,8 +95,8 @@ func newCollector(env environment, signal string) (c collector, err error) {
 	return c, nil
 }
 
-// setGRPCEndpoint takes an endpoint in gRPC's form: HOST:PORT, with port 443 by default, or a name for one of its resolvers. It says
-// whether it is one.
+// setGRPCEndpoint sets the destination from HOST[:PORT], where the port defaults to 443, or from a gRPC target with a
+// resolver prefix. It reports whether endpoint is valid.
 func (c *collector) setGRPCEndpoint(endpoint string) bool {
 	if resolver, _, _ := strings.Cut(endpoint, ":"); slices.Contains([]string{"dns", "passthrough", "unix", "unix-abstract"}, resolver) && strings.Contains(endpoint, "/") {
 		c.url, c.target, c.insecure = endpoint, true, c.insecure || strings.HasPrefix(resolver, "unix")
@@ -112,7 +113,7 @@ func (c *collector) setGRPCEndpoint(endpoint string) bool {
 	return true
 }
 
-// checkCertificates checks the collector's authorities, and our own certificate.
+// checkCertificates checks that the configured CA file and client key pair can be loaded.
 func checkCertificates(get func(string) (value, from string)) error {
 	if file, from := get("CERTIFICATE"); file != "" {
 		pem, err := os.ReadFile(file)
@@ -132,7 +133,7 @@ func checkCertificates(get func(string) (value, from string)) error {
 	return nil
 }
 
-// LogTo sends OpenTelemetry's messages, of the whole process, to our log.
+// LogTo routes OpenTelemetry's process-wide log output and errors to logger.
 func LogTo(logger *slog.Logger) {
 	otel.SetLogger(logr.FromSlogHandler(filteringHandler{logger.Handler()}))
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
@@ -142,14 +143,14 @@ func LogTo(logger *slog.Logger) {
 	}))
 }
 
-// isRedundant says whether OpenTelemetry complains about a variable that we have already reported by name, or does not
-// understand one that we do: an endpoint such as 10.0.0.5:4317.
+// isRedundant reports whether an OpenTelemetry message is about a variable that we have already reported by name, or
+// one that only we can parse, such as the endpoint 10.0.0.5:4317.
 func isRedundant(text string) bool {
 	return slices.ContainsFunc([]string{"parse url", "parse duration", "unsupported sampler: ", "parsing sampler argument: ", "invalid trace ID ratio: "},
 		func(prefix string) bool { return strings.HasPrefix(text, prefix) })
 }
 
-// filteringHandler leaves out repeated messages.
+// filteringHandler drops the messages for which isRedundant is true.
 type filteringHandler struct{ slog.Handler }
 
 func (u filteringHandler) Handle(ctx context.Context, r slog.Record) error {
@@ -166,13 +167,14 @@ func (u filteringHandler) WithGroup(name string) slog.Handler {
 	return filteringHandler{u.Handler.WithGroup(name)}
 }
 
-// truncateError shortens an error for the log: exporters include the whole page of a strange server.
+// truncateError shortens an error for logging. Exporter errors include the whole response body of an unexpected server.
 func truncateError(err error) string {
 	return strings.ToValidUTF8(err.Error()[:min(len(err.Error()), 300)], "")
 }
 
-// sanitizeUTF8 makes a text valid for scrapers and protobuf, which refuse everything if one is not UTF-8. Clients may send any:
-// different texts stay different, as each invalid byte becomes U+FFFD followed by its value.
+// sanitizeUTF8 returns text as valid UTF-8. Clients can send arbitrary bytes, and scrapers and protobuf reject a whole
+// message for one invalid string. Each invalid byte becomes U+FFFD followed by its hex value, so distinct inputs stay
+// distinct.
 func sanitizeUTF8(text string) string {
 	if !strings.ContainsRune(text, utf8.RuneError) {
 		return text
@@ -184,7 +186,7 @@ func sanitizeUTF8(text string) string {
 			all.WriteRune(r)
 			continue
 		}
-		for _, b := range []byte(text[i : i+size]) { // three, if the text itself has U+FFFD
+		for _, b := range []byte(text[i : i+size]) { // three bytes for a literal U+FFFD
 			fmt.Fprintf(&all, "\uFFFD%02x", b)
 		}
 	}
@@ -213,7 +215,7 @@ func (c collector) newSpanExporter(ctx context.Context) (sdktrace.SpanExporter, 
 	return otlptracegrpc.New(ctx, options...)
 }
 
-// newMetricExporter are soon sent again anyway.
+// newMetricExporter returns an exporter that does not retry, because the next push follows soon.
 func (c collector) newMetricExporter(ctx context.Context) (sdkmetric.Exporter, error) {
 	if !c.grpc {
 		options := []otlpmetrichttp.Option{otlpmetrichttp.WithEndpointURL(c.url), otlpmetrichttp.WithTimeout(c.timeout), otlpmetrichttp.WithRetry(otlpmetrichttp.RetryConfig{})}

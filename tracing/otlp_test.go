@@ -21,11 +21,11 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// A restarting collector gives no answers for some seconds.
-func TestSpansOutliveARestartOfTheCollector(t *testing.T) {
+// A restarting collector is unreachable for a few seconds.
+func TestSpansSurviveCollectorRestart(t *testing.T) {
 	var asked atomic.Int32
 	collector := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Connection", "close") // so that nothing is left in the bubble
+		w.Header().Set("Connection", "close") // leave no goroutine in the synctest bubble
 		if asked.Add(1) < 3 {
 			panic(http.ErrAbortHandler)
 		}
@@ -41,7 +41,7 @@ func TestSpansOutliveARestartOfTheCollector(t *testing.T) {
 	})
 }
 
-func TestAMessageNamesThePortOfTheProtocol(t *testing.T) {
+func TestEndpointErrorSuggestsProtocolPort(t *testing.T) {
 	for protocol, port := range map[string]string{"grpc": "4317", "http/protobuf": "4318"} {
 		t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", protocol)
 		t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "ftp://collector")
@@ -51,8 +51,8 @@ func TestAMessageNamesThePortOfTheProtocol(t *testing.T) {
 	}
 }
 
-// gRPC's own addresses are valid, and without a scheme a variable says whether there is TLS.
-func TestAnEndpointOfGRPCNeedsNoScheme(t *testing.T) {
+// gRPC targets are valid endpoints. Without a scheme, the INSECURE variable selects TLS.
+func TestGRPCEndpointNeedsNoScheme(t *testing.T) {
 	for _, c := range []struct {
 		endpoint, insecure, want string
 		plain                    bool
@@ -61,7 +61,7 @@ func TestAnEndpointOfGRPCNeedsNoScheme(t *testing.T) {
 		{"collector:4317", "true", "http://collector:4317", true},
 		{"10.0.0.5:4317", "TRUE", "http://10.0.0.5:4317", true},
 		{"[::1]:4317", "false", "https://[::1]:4317", false},
-		{"collector", "yes", "https://collector:443", false}, // which is no boolean
+		{"collector", "yes", "https://collector:443", false}, // not a valid boolean
 		{"http://collector:4317", "false", "http://collector:4317", false},
 		{"https://collector:4317", "true", "https://collector:4317", false},
 		{"dns:///collector:4317", "true", "dns:///collector:4317", true},
@@ -78,8 +78,8 @@ func TestAnEndpointOfGRPCNeedsNoScheme(t *testing.T) {
 	}
 }
 
-// Both signals reach a collector with a gRPC name, and no log line complains that it is no URL.
-func TestACollectorIsReachedByGRPCWithoutAScheme(t *testing.T) {
+// Traces and metrics both reach a collector given as a gRPC target, without a warning that it is not a URL.
+func TestExportToGRPCEndpointWithoutScheme(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -88,7 +88,7 @@ func TestACollectorIsReachedByGRPCWithoutAScheme(t *testing.T) {
 	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		method, _ := grpc.MethodFromServerStream(stream)
 		got <- method
-		return stream.SendMsg(new(emptypb.Empty)) // on the wire an answer without complaints
+		return stream.SendMsg(new(emptypb.Empty)) // encodes like a successful response
 	}))
 	go func() { _ = server.Serve(l) }()
 	defer server.Stop()
@@ -124,7 +124,7 @@ func TestACollectorIsReachedByGRPCWithoutAScheme(t *testing.T) {
 	}
 }
 
-// A log in JSON must not contain lines in another format.
+// A JSON log must not contain lines in another format.
 func TestOpenTelemetryWritesToOurLog(t *testing.T) {
 	var log bytes.Buffer
 	LogTo(slog.New(slog.NewJSONHandler(&log, nil)))

@@ -11,8 +11,8 @@ import (
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
 )
 
-// Produce reads every metric, for any exporter (it is a producer of OpenTelemetry's SDK). The SDK's instruments would cost
-// each request a lock and memory.
+// Produce implements the OpenTelemetry SDK's Producer interface and returns all metrics except those of consumer
+// groups. The SDK's own instruments would add a lock and an allocation to every request.
 func (t *Telemetry) Produce(context.Context) ([]metricdata.ScopeMetrics, error) {
 	if t.config.Before != nil {
 		t.config.Before()
@@ -48,7 +48,8 @@ func (t *Telemetry) Produce(context.Context) ([]metricdata.ScopeMetrics, error) 
 	return []metricdata.ScopeMetrics{{Scope: instrumentation.Scope{Name: scope, Version: t.config.Version}, Metrics: r.metrics}}, nil
 }
 
-// counterPoints returns counters that differ by a label; zeros only if wanted.
+// counterPoints returns one point per counter, with the label by set to name(i). Counters at zero are omitted unless
+// zeros is set.
 func counterPoints(counters []atomic.Int64, by string, name func(int) string, zeros bool) (points []point) {
 	for i := range counters {
 		if n := counters[i].Load(); n != 0 || zeros {
@@ -58,13 +59,13 @@ func counterPoints(counters []atomic.Int64, by string, name func(int) string, ze
 	return points
 }
 
-// metricSet is one look at all metrics.
+// metricSet accumulates the metrics of one collection.
 type metricSet struct {
 	start, now time.Time
 	metrics    []metricdata.Metrics
 }
 
-// point is a value, and spread a histogram, with the label that sets it apart from its namesakes.
+// A point is one value of a metric and a labeledHistogram is one histogram, each with its labels.
 type (
 	point struct {
 		attrs attribute.Set
@@ -76,7 +77,7 @@ type (
 	}
 )
 
-// add shows a metric; one without points is left out.
+// add appends a metric, unless it has no points.
 func (r *metricSet) add(k kind, name, help string, points ...point) {
 	if len(points) == 0 {
 		return
@@ -113,7 +114,8 @@ func (t *Telemetry) errorName(code int) string {
 	return nameOf(t.config.ErrorName, code, errorCodes, "UNKNOWN_SERVER_ERROR")
 }
 
-// nameOf returns the name of a key, the number itself if it has none, and other for the shared counter.
+// nameOf returns the label value for an API key or error code: its name, or its number if it has none. For the shared
+// counter at index others, it returns other.
 func nameOf(name func(int16) string, key, others int, other string) string {
 	if key == others {
 		return other

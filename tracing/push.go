@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	defaultPushInterval = time.Minute // unless OTEL_METRIC_EXPORT_INTERVAL is set; also the limit of a push, unless OTEL_METRIC_EXPORT_TIMEOUT is set
-	maxPointsPerExport  = 5000        // of a metric in a message: about 1 MB
+	defaultPushInterval = time.Minute // default of both OTEL_METRIC_EXPORT_INTERVAL and OTEL_METRIC_EXPORT_TIMEOUT
+	maxPointsPerExport  = 5000        // about 1 MB
 )
 
-// finalPushTimeout limits the last push when the sidecar ends; tests have more time.
+// finalPushTimeout limits the push at shutdown. Tests raise it.
 var finalPushTimeout = time.Second
 
-// Push sends all metrics to a collector repeatedly until ctx is done, if the standard OTEL_ variables ask for it. node is this
-// sidecar's id.
+// Push periodically exports all metrics to a collector until ctx is done. It returns at once unless the standard OTEL_
+// variables enable the export. node is this sidecar's id.
 func (t *Telemetry) Push(ctx context.Context, node string, logger *slog.Logger) {
 	p, err := newPusher(environment{os.Getenv, logger})
 	if err == nil && p == nil {
@@ -39,7 +39,7 @@ func (t *Telemetry) Push(ctx context.Context, node string, logger *slog.Logger) 
 		return
 	}
 	defer func() { _ = p.exporter.Shutdown(context.WithoutCancel(ctx)) }()
-	p.resource, _ = newResource(t.config.Version, node) // the sender of spans has reported any error
+	p.resource, _ = newResource(t.config.Version, node) // Tracer.Open logs this error
 	lastOutcome := allSent
 	send := func(ctx context.Context) {
 		outcome, err := t.push(ctx, p)
@@ -77,24 +77,24 @@ const (
 	noneSent = "metrics cannot be sent for now; groups and data are not affected"
 )
 
-// pusher has the environment's settings for metrics.
+// pusher holds the settings and state of the metrics export.
 type pusher struct {
 	to                collector
-	interval, timeout time.Duration // within 0: no limit
+	interval, timeout time.Duration // a timeout of 0 means no limit
 	exporter          sdkmetric.Exporter
 	resource          *resource.Resource
 	deltas            deltaState
 }
 
-// push sends all metrics once: our own together, those of groups in parts, since collectors refuse messages of more than 4 MiB.
-// It continues after a refused one, and returns the first error.
+// push exports all metrics once. The sidecar's own metrics go in one message. Group metrics are split, because
+// collectors reject messages over 4 MiB. push continues after a rejected message and returns the first error.
 func (t *Telemetry) push(ctx context.Context, p *pusher) (outcome string, err error) {
 	if p.timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, p.timeout) // without an answer, each part takes its time
+		ctx, cancel = context.WithTimeout(ctx, p.timeout) // otherwise a hung collector costs one timeout per message
 		defer cancel()
 	}
-	all, _ := t.Produce(ctx) // it never fails
+	all, _ := t.Produce(ctx) // never fails
 	outcome = noneSent
 	send := func(part []metricdata.Metrics, before baseline) {
 		all[0].Metrics = before.subtractFrom(part)
@@ -117,12 +117,13 @@ func (t *Telemetry) push(ctx context.Context, p *pusher) (outcome string, err er
 	return outcome, err
 }
 
-// partialSuccessPrefix begins the exporters' error when a collector has taken a message except some points, which it never will.
+// partialSuccessPrefix marks an exporter error for a message that was accepted except for some points. Resending those
+// would not help.
 const partialSuccessPrefix = "OTLP partial success"
 
-// newPusher says where to send metrics, how often and in which form; nil: nowhere.
+// newPusher reads the metrics export settings. It returns nil if the export is disabled.
 func newPusher(env environment) (p *pusher, err error) {
-	// For prometheus there is /metrics in any case.
+	// "prometheus" needs no action, because /metrics is always served.
 	if env.boolean("OTEL_SDK_DISABLED") || !slices.Contains(env.choices("OTEL_METRICS_EXPORTER", "otlp", "prometheus", "none"), "otlp") {
 		return nil, nil
 	}
@@ -136,8 +137,8 @@ func newPusher(env environment) (p *pusher, err error) {
 	return p, err
 }
 
-// groupMetrics returns the metrics of consumer groups, without those named for other tools, in parts small enough for a
-// message. Those that the collector's Kafka receiver also has go by its names.
+// groupMetrics returns the consumer group metrics, without the emulated families, split so that each element fits in
+// one message. Metrics that the OpenTelemetry Collector's Kafka receiver also has use its names.
 func (t *Telemetry) groupMetrics() (metrics []metricdata.Metrics) {
 	groups := t.metrics.Groups()
 	if groups == nil || t.metrics.Value(Active) == 0 {

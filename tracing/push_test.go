@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// pushTo sends m to a collector repeatedly, until stop; then ended is closed.
+// pushTo pushes m to a collector until stop is called. ended is closed when Push has returned.
 func pushTo(t *testing.T, collector http.HandlerFunc, config Config, m *Metrics, log io.Writer) (stop func(), ended chan struct{}) {
 	t.Helper()
 	server := httptest.NewServer(collector)
@@ -42,21 +42,21 @@ func pushTo(t *testing.T, collector http.HandlerFunc, config Config, m *Metrics,
 	return stop, ended
 }
 
-// decodeExport reads a message; nil if its sender has stopped midway.
+// decodeExport decodes an export request. It returns nil if the sender aborted it.
 func decodeExport(t *testing.T, r *http.Request) *metricspb.MetricsData {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return nil
 	}
-	data := new(metricspb.MetricsData) // on the wire the same as a request
+	data := new(metricspb.MetricsData) // encodes like an export request
 	if err := proto.Unmarshal(body, data); err != nil || r.URL.Path != "/v1/metrics" {
 		t.Errorf("%s: %d bytes, %v", r.URL, len(body), err)
 	}
 	return data
 }
 
-// A collector reads exactly what names.go says, also for histograms and consumer groups.
-func TestMetricsHaveOpenTelemetrysFormat(t *testing.T) {
+// The collector receives exactly the names in names.go, including histograms and group metrics.
+func TestPushedMetricsUseOTLPFormat(t *testing.T) {
 	got := make(chan *metricspb.MetricsData, 16)
 	collector := func(_ http.ResponseWriter, r *http.Request) {
 		data := decodeExport(t, r)
@@ -65,7 +65,7 @@ func TestMetricsHaveOpenTelemetrysFormat(t *testing.T) {
 		}
 		select {
 		case got <- data:
-		default: // they come again
+		default: // the next push repeats them
 		}
 	}
 	m := new(Metrics)
@@ -89,7 +89,7 @@ func TestMetricsHaveOpenTelemetrysFormat(t *testing.T) {
 		for _, metric := range of.ScopeMetrics[0].Metrics {
 			metrics[metric.Name] = metric
 		}
-		of = (<-got).ResourceMetrics[0] // those of groups come one by one
+		of = (<-got).ResourceMetrics[0] // each group metric has its own message
 	}
 	commits := metrics["offset_sidecar_commits_total"].GetSum()
 	if !commits.GetIsMonotonic() || commits.AggregationTemporality != metricspb.AggregationTemporality_AGGREGATION_TEMPORALITY_CUMULATIVE ||
@@ -110,7 +110,7 @@ func TestMetricsHaveOpenTelemetrysFormat(t *testing.T) {
 	}
 }
 
-func TestACollectorThatTakesNothingIsNamedOnce(t *testing.T) {
+func TestFailingCollectorIsLoggedOnce(t *testing.T) {
 	asked := make(chan struct{})
 	collector := func(w http.ResponseWriter, _ *http.Request) {
 		asked <- struct{}{}
@@ -124,7 +124,7 @@ func TestACollectorThatTakesNothingIsNamedOnce(t *testing.T) {
 	stop()
 	for {
 		select {
-		case <-asked: // one more may have been on its way
+		case <-asked: // one more may have been in flight
 			continue
 		case <-ended:
 		}
@@ -136,10 +136,10 @@ func TestACollectorThatTakesNothingIsNamedOnce(t *testing.T) {
 }
 
 // Invalid values are reported, and ignored.
-func TestTheEnvironmentDecidesWhetherMetricsAreSent(t *testing.T) {
+func TestEnvironmentConfiguresMetricsExport(t *testing.T) {
 	for _, c := range []struct {
 		exporter, interval string
-		every              time.Duration // 0: none are sent
+		every              time.Duration // 0 if the export is disabled
 		ignored            string
 	}{
 		{"", "", 0, ""}, {"none", "", 0, ""}, {"prometheus", "", 0, ""}, {"otlp", "", time.Minute, ""}, {"OTLP", "500", 500 * time.Millisecond, ""},
@@ -158,8 +158,8 @@ func TestTheEnvironmentDecidesWhetherMetricsAreSent(t *testing.T) {
 	}
 }
 
-// A collector's sums equal our counters, even if it refuses messages, takes them in part or is away.
-func TestACollectorMayWantWhatIsNew(t *testing.T) {
+// The deltas add up to our counters, even if the collector rejects messages, accepts them in part or is down.
+func TestDeltaTemporalityLosesNoCounts(t *testing.T) {
 	for preference, want := range map[string]struct{ own, ofGroups metricdata.Temporality }{
 		"Delta":      {metricdata.DeltaTemporality, metricdata.DeltaTemporality},
 		"lowmemory":  {metricdata.DeltaTemporality, metricdata.CumulativeTemporality},
@@ -180,7 +180,7 @@ func TestACollectorMayWantWhatIsNew(t *testing.T) {
 		}
 		defer telemetry.Close()
 		m.Set(Active, 1)
-		commits := []uint32{3, 0, 4, 9, 2, 5} // of a group, which is deleted before the fifth
+		commits := []uint32{3, 0, 4, 9, 2, 5} // one group, deleted before the fifth push
 		activations := []int64{1, 1, 1, 1, 1, 2}
 		for round, err := range []error{nil, errors.New("it is away"), errors.New("it is away"), nil, errors.New("OTLP partial success: bad (1 metric data points rejected)"), nil} {
 			m.Add(Commits, int64(round+1))
@@ -193,7 +193,7 @@ func TestACollectorMayWantWhatIsNew(t *testing.T) {
 		}
 		ofGroup := 5.0
 		if want.ofGroups == metricdata.DeltaTemporality {
-			ofGroup = 9 + 2 + 5 // after a restart shown by a lower number or by another activation
+			ofGroup = 9 + 2 + 5 // a lower value or a new activation signals a reset
 		}
 		for name, value := range map[string]float64{"offset_sidecar_commits_total": 1 + 2 + 3 + 4 + 5 + 6, nameLatency: 12, nameLatency + " slow": 6, nameLatency + " sum": 6.000006, "offset_sidecar_group_commits_total": ofGroup} {
 			if math.Abs(sum.sums[name]-value) > 1e-9 {
@@ -206,10 +206,10 @@ func TestACollectorMayWantWhatIsNew(t *testing.T) {
 	}
 }
 
-// summingExporter is a collector that keeps sums.
+// summingExporter is a fake collector that adds up deltas.
 type summingExporter struct {
 	t     *testing.T
-	err   error // with which it answers
+	err   error // returned by Export
 	sums  map[string]float64
 	until map[string]time.Time
 	of    map[string]metricdata.Temporality
@@ -256,9 +256,8 @@ func (*summingExporter) Aggregation(sdkmetric.InstrumentKind) sdkmetric.Aggregat
 func (*summingExporter) ForceFlush(context.Context) error                            { return nil }
 func (*summingExporter) Shutdown(context.Context) error                              { return nil }
 
-// A collector may refuse a part, for its size or for an odd value in it. Later parts are still sent, even when the sidecar
-// ends.
-func TestWhatACollectorRefusesHoldsUpNothingElse(t *testing.T) {
+// A collector may reject one message for its size or for a bad value. Later messages are still sent, even at shutdown.
+func TestRejectedMessageDoesNotBlockOthers(t *testing.T) {
 	defer func(d time.Duration) { finalPushTimeout = d }(finalPushTimeout)
 	finalPushTimeout = time.Minute
 	var mu sync.Mutex
@@ -298,7 +297,7 @@ func TestWhatACollectorRefusesHoldsUpNothingElse(t *testing.T) {
 	}
 }
 
-// logChan sends on the log's text.
+// logChan sends each log line to a channel.
 type logChan chan string
 
 func (l logChan) Write(line []byte) (int, error) {
@@ -306,7 +305,7 @@ func (l logChan) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// Each part of the metrics of a hundred thousand groups fits into a message.
+// With 100,000 groups, every message stays within the size limit.
 func TestMetricsOfManyGroupsAreSentInParts(t *testing.T) {
 	m := new(Metrics)
 	m.Set(Active, 1)

@@ -8,61 +8,62 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// SpanName is a span that is not a client's request, with its kind.
+// SpanName is the name and kind of a span.
 type SpanName struct {
 	name    string
-	options []trace.SpanStartOption // its kind
+	options []trace.SpanStartOption // the span kind
 }
 
 func spanName(name string, kind trace.SpanKind) SpanName {
 	return SpanName{name, []trace.SpanStartOption{trace.WithSpanKind(kind)}}
 }
 
-// The spans besides those of requests (see requestSpan), each with its room.
+// The spans other than request spans (see requestSpan). Each comment starts with the package that creates the span.
 var (
-	SpanForward    = spanName("forward", trace.SpanKindClient)       // proxy: a request is with the active sidecar
-	SpanAppend     = spanName("raft append", trace.SpanKindInternal) // coordinator: records of one or more requests, until they are replicated
-	SpanFence      = spanName("read fence", trace.SpanKindInternal)  // coordinator: the voters confirm that this sidecar still leads
-	SpanReplicate  = spanName("replicate", trace.SpanKindClient)     // replicate: records go to another sidecar, until that has them on disk
-	SpanStoreWrite = spanName("store write", trace.SpanKindInternal) // replicate: records are written, and synced unless --fsync never
-	SpanRebalance  = spanName("rebalance", trace.SpanKindInternal)   // coordinator: a generation of a group, from its cause to its assignment
+	SpanForward    = spanName("forward", trace.SpanKindClient)       // proxy: forwarding a request to the active sidecar
+	SpanAppend     = spanName("raft append", trace.SpanKindInternal) // coordinator: replicating the records of one or more requests
+	SpanFence      = spanName("read fence", trace.SpanKindInternal)  // coordinator: a read barrier, in which the voters confirm leadership
+	SpanReplicate  = spanName("replicate", trace.SpanKindClient)     // replicate: sending records to a peer, until they are on its disk
+	SpanStoreWrite = spanName("store write", trace.SpanKindInternal) // replicate: writing records, and syncing them unless --fsync is never
+	SpanRebalance  = spanName("rebalance", trace.SpanKindInternal)   // coordinator: one rebalance, from trigger to assignment
 )
 
-// The attributes, each with its spans. Those that begin with messaging are the semantic conventions'.
+// The span attributes. Each comment starts with the spans that have it. The messaging.* keys come from the
+// OpenTelemetry semantic conventions.
 const (
 	AttrSystem        = attribute.Key("messaging.system")                   // requests: always kafka
-	AttrOperation     = attribute.Key("messaging.operation.name")           // requests: the span's name without a topic
+	AttrOperation     = attribute.Key("messaging.operation.name")           // requests: the span name without the topic
 	AttrOperationType = attribute.Key("messaging.operation.type")           // commits: always settle
 	AttrGroup         = attribute.Key("messaging.consumer.group.name")      // requests, rebalances
 	AttrClient        = attribute.Key("messaging.client.id")                // requests: the client.id
 	AttrTopic         = attribute.Key("messaging.destination.name")         // commits of a single topic
 	AttrPartition     = attribute.Key("messaging.destination.partition.id") // commits of a single partition
 	AttrOffset        = attribute.Key("messaging.kafka.offset")             // commits of a single partition
-	AttrError         = attribute.Key("error.type")                         // any failure: Kafka's name of the error
+	AttrError         = attribute.Key("error.type")                         // failed spans: the Kafka error name
 	AttrClientAddress = attribute.Key("client.address")                     // requests: the client's host
 	AttrAPIVersion    = attribute.Key("kafka.api.version")                  // requests
-	AttrCorrelation   = attribute.Key("kafka.correlation_id")               // requests: to find them in the client's log
-	AttrPartitions    = attribute.Key("offset_sidecar.partitions")          // commits: how many
+	AttrCorrelation   = attribute.Key("kafka.correlation_id")               // requests: matches the client's log
+	AttrPartitions    = attribute.Key("offset_sidecar.partitions")          // commits: number of partitions
 	AttrGeneration    = attribute.Key("offset_sidecar.generation")          // requests of members, rebalances
 	AttrMember        = attribute.Key("offset_sidecar.member_id")           // requests of members
-	AttrRole          = attribute.Key("offset_sidecar.role")                // requests: active or forwarder, this sidecar's part
-	AttrWait          = attribute.Key("offset_sidecar.wait_ms")             // join_group and sync_group: the wait for other members
+	AttrRole          = attribute.Key("offset_sidecar.role")                // requests: this sidecar's role, active or forwarder
+	AttrWait          = attribute.Key("offset_sidecar.wait_ms")             // join_group, sync_group: time spent waiting for other members
 	AttrPeer          = attribute.Key("offset_sidecar.peer")                // forward, replicate: the other sidecar's node id
 	AttrTerm          = attribute.Key("offset_sidecar.raft.term")           // raft append
-	AttrIndex         = attribute.Key("offset_sidecar.raft.index")          // raft append, replicate, store write: place in the log
+	AttrIndex         = attribute.Key("offset_sidecar.raft.index")          // raft append, replicate, store write: the log index
 	AttrRecords       = attribute.Key("offset_sidecar.records")             // raft append
-	AttrMembers       = attribute.Key("offset_sidecar.members")             // rebalances: of the new generation
+	AttrMembers       = attribute.Key("offset_sidecar.members")             // rebalances: size of the new generation
 	AttrAssignor      = attribute.Key("offset_sidecar.assignor")            // rebalances: chosen by the members
 	AttrOutcome       = attribute.Key("offset_sidecar.outcome")             // rebalances: assigned, emptied or interrupted
 	AttrCause         = attribute.Key("offset_sidecar.cause")               // rebalances: the trigger
-	AttrWords         = attribute.Key("offset_sidecar.words")               // the causes of a rebalance: who did what
-	AttrRequests      = attribute.Key("offset_sidecar.requests")            // raft append: how many share it
+	AttrWords         = attribute.Key("offset_sidecar.words")               // rebalance cause events: a description of the cause
+	AttrRequests      = attribute.Key("offset_sidecar.requests")            // raft append: number of requests in the batch
 )
 
-// The events within spans. Those of a rebalance are also its causes, by their own names.
+// The span events. A rebalance span also has one event per cause, named after the cause.
 const (
-	EventUpstream  = "upstream asked" // requests: then they wait for its topics, or the group's offsets there
-	EventAllJoined = "all joined"     // rebalances: now the leader assigns
+	EventUpstream  = "upstream asked" // requests: started waiting for upstream topic metadata or offsets
+	EventAllJoined = "all joined"     // rebalances: the group leader can now assign partitions
 )
 
 // Values of AttrRole.
@@ -71,7 +72,7 @@ const (
 	RoleForwarder = "forwarder"
 )
 
-// requestSpan names the span of a request: Kafka's name of the api, in lower case, except for two with better names.
+// requestSpan returns the span name for a Kafka API: its name in snake case, except for OffsetCommit and OffsetFetch.
 func requestSpan(api string) string {
 	switch api {
 	case "OffsetCommit":

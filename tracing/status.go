@@ -2,24 +2,25 @@ package tracing
 
 import "slices"
 
-// Status is a group's progress in a partition, in a topic or in everything it reads. The largest is the worst, and stands for several.
+// Status describes a group's progress in a partition, in a topic, or overall. Larger values are worse, and an aggregate
+// takes the worst value.
 type Status uint8
 
-// All values.
+// Status values, from best to worst.
 const (
-	StatusUnknown     Status = iota // not yet
-	StatusIdle                      // there is nothing to read
-	StatusMoving                    // it reads, and keeps up or comes nearer
-	StatusBehind                    // it reads, and falls further and further behind
-	StatusUncommitted               // a member has the partition, and has never committed in it
-	StatusUnread                    // no member has it, nobody commits in it, and there are records
-	StatusStalled                   // a member has it, and there are records, but it stays where it is
+	StatusUnknown     Status = iota // not determined yet
+	StatusIdle                      // nothing to consume
+	StatusMoving                    // consuming, with steady or shrinking lag
+	StatusBehind                    // consuming, with growing lag
+	StatusUncommitted               // assigned to a member that has never committed in it
+	StatusUnread                    // has records, but no assigned member and no commits
+	StatusStalled                   // assigned and has records, but the offset does not advance
 )
 
 var statusNames = [...]string{"", "idle", "moving", "behind", "uncommitted", "unread", "stalled"}
 
-// String returns the word shown everywhere; empty: not known yet.
+// String returns the name used in all output, or "" for StatusUnknown.
 func (s Status) String() string { return statusNames[s] }
 
-// StatusOf is the status for a word.
+// StatusOf returns the Status with the given name, or StatusUnknown.
 func StatusOf(word string) Status { return Status(max(0, slices.Index(statusNames[:], word))) }

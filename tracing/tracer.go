@@ -18,64 +18,67 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// A sidecar traces at most so many requests in a moment, whatever the ratio: a trace costs as much as its commit, and must not
-// slow clients down. Whole traces are left out, instead of single spans that do not fit into a queue; those begun elsewhere
-// have more room, since the active sidecar has a part in all.
+// The number of traced requests per rateWindow is capped regardless of the sampling ratio, because tracing a commit
+// costs as much as the commit itself and must not slow clients down. The cap drops whole traces, whereas a full queue
+// would drop arbitrary spans. Traces started by other sidecars have a higher cap, because the active sidecar takes part
+// in all of them.
 const (
-	maxRootSpans    = 50  // 500 a second
-	maxRequestSpans = 200 // with those of others
+	maxRootSpans    = 50  // 500 per second
+	maxRequestSpans = 200 // including traces started by other sidecars
 	rateWindow      = 100 * time.Millisecond
 )
 
-// maxForcedGroups is how many groups may be traced by [Tracer.Raise] at a time.
+// maxForcedGroups is how many groups can have tracing forced at the same time.
 const maxForcedGroups = 1000
 
-// Tracer makes spans. A nil *Tracer makes none: while off, tracing costs only a comparison. All methods may be called from
-// any goroutine.
+// Tracer creates spans. A nil *Tracer creates none, so disabled tracing costs only a nil check. It is safe for
+// concurrent use.
 type Tracer struct {
 	config        TracerConfig
 	exporter      *retryingExporter
 	processor     sdktrace.SpanProcessor
 	batching      []sdktrace.BatchSpanProcessorOption
-	noPropagation bool // OTEL_PROPAGATORS keeps our traces from others, and theirs from us
+	noPropagation bool // OTEL_PROPAGATORS disables sending and accepting trace context
 	untraced      *Span
-	requests      [apiKeys + 1]SpanName // by api key
+	requests      [apiKeys + 1]SpanName // by API key
 	tracers       atomic.Pointer[tracerPair]
 
-	window atomic.Int64 // the current moment's number
-	traced atomic.Int64 // requests in it
+	window atomic.Int64 // number of the current rateWindow
+	traced atomic.Int64 // requests traced in that window
 
 	forcedMu sync.Mutex
-	forced   atomic.Pointer[map[string]time.Time] // groups that are always traced, and until when; nil: none
+	forced   atomic.Pointer[map[string]time.Time] // expiry time for each group with forced tracing; may be nil
 }
 
-// TracerConfig is what a Tracer needs and this room must not look up.
+// TracerConfig configures a [Tracer]. The name functions are injected so that this package need not import the Kafka
+// protocol.
 type TracerConfig struct {
 	Version   string
 	APIName   func(key int16) string  // "Fetch" for 1, "" for a key without a name
 	ErrorName func(code int16) string // "NOT_COORDINATOR" for 16
-	// OftenRatio is the traced share of frequent requests: see [Tracer.Request].
+	// OftenRatio is the sampling ratio for frequent requests. See [Tracer.Request].
 	OftenRatio float64
 	Logger     *slog.Logger
 }
 
-// Attr is an attribute of a span; spans.go has their names.
+// Attr is a span attribute. The keys are defined in spans.go.
 type Attr = attribute.KeyValue
 
-// Span is a traced piece of work. A nil *Span is an untraced one: all its methods do nothing. All methods may be called from
-// any goroutine.
+// Span is a traced operation. All methods that record something do nothing on a nil *Span. It is safe for concurrent
+// use.
 type Span struct {
 	tracer    *Tracer
-	operation string     // its name without details
-	span      trace.Span // nil: it was decided not to trace this, which others are told
+	operation string     // the name without the suffix that Detail adds
+	span      trace.Span // nil if not sampled; Parent propagates that decision
 }
 
-// untracedParent is how others are told: a W3C traceparent without the flag for sampled. It never changes.
+// untracedParent is a W3C traceparent without the sampled flag. It tells other sidecars not to trace a request and must
+// not be modified.
 var untracedParent = []byte("00-ffffffffffffffffffffffffffffffff-ffffffffffffffff-00")
 
-// Request starts the span of a client's request. parent is what another sidecar has sent with it ([Span.Parent]), if the
-// client is connected to that one: it has decided whether to trace this. Otherwise OTEL_TRACES_SAMPLER does, or the
-// OftenRatio for frequent requests, such as heartbeats and fetches. forced: always trace it.
+// Request starts the span for a client request. If another sidecar forwarded the request, parent is its [Span.Parent]
+// and carries the sampling decision. Otherwise OTEL_TRACES_SAMPLER decides or, for frequent requests such as heartbeats
+// and fetches, the ratio in [TracerConfig]. forced overrides the sampling decision, but not the rate limit.
 func (t *Tracer) Request(key int16, parent []byte, frequent, forced bool) *Span {
 	if t == nil {
 		return nil
@@ -83,7 +86,7 @@ func (t *Tracer) Request(key int16, parent []byte, frequent, forced bool) *Span 
 	from, decided := t.parse(parent)
 	limit := int64(maxRequestSpans)
 	if !from.IsSampled() {
-		from = trace.SpanContext{} // nobody would find it
+		from = trace.SpanContext{} // do not refer to a parent that was never exported
 		forced = forced || frequent && !decided && rand.Float64() < t.config.OftenRatio
 		if !forced && (decided || frequent) {
 			return t.untraced
@@ -103,7 +106,8 @@ func (t *Tracer) Request(key int16, parent []byte, frequent, forced bool) *Span 
 	return span
 }
 
-// Continue starts a span, now or then, in a trace that began in another process, if parent names one.
+// Continue starts a span in a trace from another process. It returns nil unless parent is a sampled traceparent. A zero
+// start time means now.
 func (t *Tracer) Continue(name SpanName, parent []byte, at time.Time) *Span {
 	if t == nil {
 		return nil
@@ -115,7 +119,7 @@ func (t *Tracer) Continue(name SpanName, parent []byte, at time.Time) *Span {
 	return t.start(name, from, at, true)
 }
 
-// Begin starts a new trace, by OTEL_TRACES_SAMPLER unless it is forced.
+// Begin starts a new trace, subject to OTEL_TRACES_SAMPLER unless forced is set.
 func (t *Tracer) Begin(name SpanName, at time.Time, forced bool) *Span {
 	if t == nil {
 		return nil
@@ -123,7 +127,7 @@ func (t *Tracer) Begin(name SpanName, at time.Time, forced bool) *Span {
 	return t.start(name, trace.SpanContext{}, at, forced)
 }
 
-// tracedInWindow counts the requests traced in this moment.
+// tracedInWindow returns the number of requests traced in the current rateWindow.
 func (t *Tracer) tracedInWindow() int64 {
 	if now := time.Now().UnixNano() / int64(rateWindow); t.window.Load() != now {
 		t.window.Store(now)
@@ -132,7 +136,7 @@ func (t *Tracer) tracedInWindow() int64 {
 	return t.traced.Load()
 }
 
-// start starts a span. The trace's first process decided whether it is one.
+// start starts a span. The sampler is bypassed if forced is set or the parent is sampled.
 func (t *Tracer) start(name SpanName, parent trace.SpanContext, at time.Time, forced bool) *Span {
 	from := t.tracers.Load()
 	if from == nil {
@@ -156,10 +160,10 @@ func (t *Tracer) start(name SpanName, parent trace.SpanContext, at time.Time, fo
 	return &Span{t, name.name, span}
 }
 
-// Traced says whether attributes are worth gathering.
+// Traced reports whether the span is recorded. Use it to avoid computing attributes needlessly.
 func (s *Span) Traced() bool { return s != nil && s.span != nil }
 
-// Child starts a span within this one, now or then.
+// Child starts a child span. A zero start time means now.
 func (s *Span) Child(name SpanName, at time.Time) *Span {
 	if !s.Traced() {
 		return nil
@@ -167,7 +171,7 @@ func (s *Span) Child(name SpanName, at time.Time) *Span {
 	return s.tracer.start(name, s.span.SpanContext(), at, false)
 }
 
-// Set gives the span attributes.
+// Set sets attributes on the span.
 func (s *Span) Set(attributes ...Attr) {
 	if !s.Traced() {
 		return
@@ -180,50 +184,50 @@ func (s *Span) Set(attributes ...Attr) {
 	s.span.SetAttributes(attributes...)
 }
 
-// Operation is the span's name without Detail.
+// Operation returns the span's name without the suffix that Detail adds.
 func (s *Span) Operation() string { return s.operation }
 
-// Detail adds a word to the span's name.
+// Detail sets the span's name to its operation followed by word.
 func (s *Span) Detail(word string) {
 	if s.Traced() {
 		s.span.SetName(s.operation + " " + sanitizeUTF8(word))
 	}
 }
 
-// Link points to a related span of another trace.
+// Link adds a link to a span in another trace.
 func (s *Span) Link(to *Span) {
 	if s.Traced() && to.Traced() {
 		s.span.AddLink(trace.Link{SpanContext: to.span.SpanContext()})
 	}
 }
 
-// Origin is a span of another program, as a record names it.
+// Origin identifies a span of another program, taken from a record header.
 type Origin struct {
 	trace trace.TraceID
 	span  trace.SpanID
 }
 
-// ParseOrigin reads a W3C traceparent.
+// ParseOrigin parses a W3C traceparent and reports whether it is valid.
 func (t *Tracer) ParseOrigin(parent []byte) (Origin, bool) {
 	from, ok := t.parse(parent)
 	return Origin{from.TraceID(), from.SpanID()}, ok
 }
 
-// LinkTo points to a span of another program.
+// LinkTo adds a link to a span of another program.
 func (s *Span) LinkTo(o Origin) {
 	if s.Traced() {
 		s.span.AddLink(trace.Link{SpanContext: trace.NewSpanContext(trace.SpanContextConfig{TraceID: o.trace, SpanID: o.span, Remote: true})})
 	}
 }
 
-// Event notes that something happened then.
+// Event adds an event with the given timestamp.
 func (s *Span) Event(name string, at time.Time, attributes ...Attr) {
 	if s.Traced() {
 		s.span.AddEvent(name, trace.WithTimestamp(at), trace.WithAttributes(attributes...))
 	}
 }
 
-// Fail notes an error by its name.
+// Fail marks the span as failed and records the error name.
 func (s *Span) Fail(name string) {
 	if s.Traced() {
 		s.span.SetAttributes(AttrError.String(name))
@@ -231,13 +235,13 @@ func (s *Span) Fail(name string) {
 	}
 }
 
-// These errors only tell members what to do next: nothing has failed.
+// These error codes are part of the normal group protocol and do not mark a span as failed.
 const (
 	rebalanceInProgress = 27
 	memberIDRequired    = 79
 )
 
-// Answer notes the Kafka error in a request's answer; 0 is none.
+// Answer records the Kafka error code of the response. It ignores code 0.
 func (s *Span) Answer(code int16) {
 	if !s.Traced() || code == 0 {
 		return
@@ -250,21 +254,22 @@ func (s *Span) Answer(code int16) {
 	s.Fail(name)
 }
 
-// End ends the span; only the first End counts.
+// End ends the span. Later calls have no effect.
 func (s *Span) End() {
 	if s.Traced() {
 		s.span.End()
 	}
 }
 
-// EndAt ends it as of then.
+// EndAt ends the span with the given timestamp.
 func (s *Span) EndAt(at time.Time) {
 	if s.Traced() {
 		s.span.End(trace.WithTimestamp(at))
 	}
 }
 
-// Parent returns what another process needs to continue this trace, or not to: a W3C traceparent. Nil where tracing is off.
+// Parent returns the W3C traceparent that passes the trace, or the decision not to sample it, to another process. It
+// returns nil if tracing or propagation is off.
 func (s *Span) Parent() []byte {
 	switch {
 	case s == nil || s.tracer.noPropagation:
@@ -277,7 +282,7 @@ func (s *Span) Parent() []byte {
 	return []byte(h)
 }
 
-// Logger gives a logger whose lines name the span.
+// Logger returns l with the trace and span ids added, if the span is recorded.
 func (s *Span) Logger(l *slog.Logger) *slog.Logger {
 	if !s.Traced() {
 		return l
@@ -286,12 +291,12 @@ func (s *Span) Logger(l *slog.Logger) *slog.Logger {
 	return l.With("trace_id", c.TraceID().String(), "span_id", c.SpanID().String())
 }
 
-// parse reads Parent's result; told is false if there is none.
+// parse parses a traceparent. decided reports whether it carries a sampling decision.
 func (t *Tracer) parse(parent []byte) (from trace.SpanContext, decided bool) {
 	if len(parent) == 0 || t.noPropagation {
 		return from, false
 	}
-	if bytes.Equal(parent, untracedParent) { // most are, where traces are few
+	if bytes.Equal(parent, untracedParent) { // the common case at low sampling ratios
 		return from, true
 	}
 	h := traceparentCarrier(parent)
@@ -299,7 +304,7 @@ func (t *Tracer) parse(parent []byte) (from trace.SpanContext, decided bool) {
 	return from, from.IsValid()
 }
 
-// traceparentCarrier is the only header sent between sidecars.
+// traceparentCarrier is a propagation.TextMapCarrier for traceparent, the only header that sidecars exchange.
 type traceparentCarrier string
 
 var _ propagation.TextMapCarrier = (*traceparentCarrier)(nil)
@@ -307,7 +312,7 @@ var _ propagation.TextMapCarrier = (*traceparentCarrier)(nil)
 // Traceparent is the name of the W3C header.
 const Traceparent = "traceparent"
 
-// Get gives the header by its name.
+// Get implements propagation.TextMapCarrier.
 func (h *traceparentCarrier) Get(key string) string {
 	if key != Traceparent {
 		return ""
@@ -315,18 +320,18 @@ func (h *traceparentCarrier) Get(key string) string {
 	return string(*h)
 }
 
-// Set sets it; others are left out.
+// Set implements propagation.TextMapCarrier. It ignores other headers.
 func (h *traceparentCarrier) Set(key, value string) {
 	if key == Traceparent {
 		*h = traceparentCarrier(value)
 	}
 }
 
-// Keys names it.
+// Keys implements propagation.TextMapCarrier.
 func (h *traceparentCarrier) Keys() []string { return []string{Traceparent} }
 
-// Raise traces all requests of a group for a while, whatever the ratio. For more than maxRaised groups at a time it does
-// nothing.
+// Raise forces tracing of a group's requests for the duration d, regardless of the sampling ratio. It ignores a new
+// group if maxForcedGroups are already forced.
 func (t *Tracer) Raise(group string, d time.Duration) {
 	if t == nil {
 		return
@@ -344,7 +349,7 @@ func (t *Tracer) Raise(group string, d time.Duration) {
 	t.forced.Store(&all)
 }
 
-// Raised returns these groups, and how long that will last.
+// Raised returns the groups with forced tracing and the time left for each.
 func (t *Tracer) Raised() map[string]time.Duration {
 	all := map[string]time.Duration{}
 	if t.Raises() {
@@ -357,10 +362,10 @@ func (t *Tracer) Raised() map[string]time.Duration {
 	return all
 }
 
-// Raises says whether any group is, or was, raised.
+// Raises reports whether tracing has ever been forced for a group.
 func (t *Tracer) Raises() bool { return t != nil && t.forced.Load() != nil }
 
-// IsRaised says whether this one is raised.
+// IsRaised reports whether tracing is currently forced for group.
 func (t *Tracer) IsRaised(group string) bool {
 	return t.Raises() && time.Now().Before((*t.forced.Load())[group])
 }

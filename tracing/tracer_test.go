@@ -30,21 +30,21 @@ func config(log io.Writer) TracerConfig {
 	}
 }
 
-// receive returns a collector's address and its messages.
+// receive starts a collector and returns its address and the messages that it receives.
 func receive(t testing.TB) (string, <-chan []byte) {
 	bodies := make(chan []byte, 100)
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		select {
 		case bodies <- append([]byte(r.URL.Path+" "+r.Header.Get("Key")+"\n"), body...):
-		default: // nobody looks
+		default: // the test is not reading
 		}
 	}))
 	t.Cleanup(server.Close)
 	return server.URL, bodies
 }
 
-// A collector gets our spans, with the identity from the environment.
+// The collector receives spans with the resource attributes from the environment.
 func TestSpansReachACollector(t *testing.T) {
 	url, bodies := receive(t)
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", url)
@@ -90,9 +90,9 @@ func TestSpansReachACollector(t *testing.T) {
 	}
 }
 
-// Unset means nothing. An invalid value gives one line that names the variable, and is ignored (+); if spans would then go
-// elsewhere, or in another way, none are sent (!).
-func TestTheEnvironmentDecidesWhetherThereAreTraces(t *testing.T) {
+// Tracing is off by default. An invalid value is logged once with the variable's name and ignored (+). If ignoring it
+// would change where or how spans are sent, tracing is disabled instead (!).
+func TestEnvironmentConfiguresTracing(t *testing.T) {
 	const local = "http://localhost:4318/v1/traces"
 	for env, want := range map[string]string{
 		"": "", "OTEL_TRACES_EXPORTER=none OTEL_EXPORTER_OTLP_ENDPOINT=http://c:4318": "", "OTEL_SDK_DISABLED=true OTEL_TRACES_EXPORTER=otlp": "",
@@ -163,8 +163,8 @@ func TestTheEnvironmentDecidesWhetherThereAreTraces(t *testing.T) {
 	}
 }
 
-// The first sidecar decides for all, even that there is no trace.
-func TestTheFirstSidecarDecides(t *testing.T) {
+// The first sidecar's sampling decision applies to all others, including a decision not to sample.
+func TestFirstSidecarMakesSamplingDecision(t *testing.T) {
 	url, _ := receive(t)
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", url)
 	open := func(sampler string) *Tracer {
@@ -195,7 +195,7 @@ func TestTheFirstSidecarDecides(t *testing.T) {
 	}
 }
 
-func TestANilTracerMakesNoSpans(t *testing.T) {
+func TestNilTracerCreatesNoSpans(t *testing.T) {
 	var tracer *Tracer
 	tracer.Open("n")
 	tracer.Raise("g", time.Minute)
@@ -212,8 +212,8 @@ func TestANilTracerMakesNoSpans(t *testing.T) {
 	tracer.Close()
 }
 
-// The conventions' names are typed by hand in spans.go; here they meet OpenTelemetry's own.
-func TestNamesAreThoseOfTheConventions(t *testing.T) {
+// spans.go spells out the semantic convention keys. They must match OpenTelemetry's constants.
+func TestAttributesMatchSemanticConventions(t *testing.T) {
 	for ours, theirs := range map[attribute.Key]attribute.Key{
 		AttrSystem: semconv.MessagingSystemKey, AttrOperation: semconv.MessagingOperationNameKey, AttrOperationType: semconv.MessagingOperationTypeKey,
 		AttrGroup: semconv.MessagingConsumerGroupNameKey, AttrClient: semconv.MessagingClientIDKey, AttrTopic: semconv.MessagingDestinationNameKey,
@@ -230,7 +230,7 @@ func TestNamesAreThoseOfTheConventions(t *testing.T) {
 	}
 }
 
-// docs/guides/tracing.md tells what each name means.
+// docs/guides/tracing.md must explain every span, attribute and event name.
 func TestEveryNameIsDocumented(t *testing.T) {
 	names, err := os.ReadFile("spans.go")
 	page, pageErr := os.ReadFile("../docs/guides/tracing.md")
@@ -248,7 +248,7 @@ func TestEveryNameIsDocumented(t *testing.T) {
 	}
 }
 
-// However many requests there are, no more are traced than the collector and the clients can bear.
+// The number of traced requests is capped, to protect the collector and the clients.
 func TestTracedRequestsAreLimited(t *testing.T) {
 	url, _ := receive(t)
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", url)
@@ -268,8 +268,8 @@ func TestTracedRequestsAreLimited(t *testing.T) {
 	}
 }
 
-// The limit is for what is traced, not for what a ratio has left out already.
-func TestARatioIsKeptHoweverManyRequestsThereAre(t *testing.T) {
+// Requests that the sampler drops do not count toward the cap.
+func TestUnsampledRequestsDoNotCountTowardLimit(t *testing.T) {
 	url, _ := receive(t)
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", url)
 	t.Setenv("OTEL_TRACES_SAMPLER", "traceidratio")
@@ -283,12 +283,12 @@ func TestARatioIsKeptHoweverManyRequestsThereAre(t *testing.T) {
 			traced++
 		}
 	}
-	if traced < maxRootSpans { // the most that may begin in one moment, and a fifth of the ratio's
+	if traced < maxRootSpans { // one window's cap, and a fifth of what the ratio selects
 		t.Errorf("%d of %d", traced, 100*maxRootSpans)
 	}
 }
 
-// recordingExporter takes spans for a benchmark.
+// recordingExporter collects spans for a benchmark.
 type recordingExporter struct{ spans []sdktrace.ReadOnlySpan }
 
 func (n *recordingExporter) ExportSpans(_ context.Context, spans []sdktrace.ReadOnlySpan) error {
@@ -297,7 +297,7 @@ func (n *recordingExporter) ExportSpans(_ context.Context, spans []sdktrace.Read
 }
 func (n *recordingExporter) Shutdown(context.Context) error { return nil }
 
-// BenchmarkSpan is what the span of a commit costs: to make it, and to write it for a collector.
+// BenchmarkSpan measures creating a commit span and encoding it for a collector.
 func BenchmarkSpan(b *testing.B) {
 	b.Setenv("OTEL_TRACES_EXPORTER", "otlp")
 	to := new(recordingExporter)
@@ -312,7 +312,7 @@ func BenchmarkSpan(b *testing.B) {
 	b.Run("make", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			s := tracer.Begin(SpanRebalance, time.Time{}, true) // of requests there is a limit
+			s := tracer.Begin(SpanRebalance, time.Time{}, true) // request spans are rate-limited
 			s.Set(attributes...)
 			s.End()
 		}

@@ -17,24 +17,25 @@ import (
 	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
 )
 
-// scope is the common name of our spans and metrics.
+// scope is the instrumentation scope of all spans and metrics.
 const scope = "github.com/offset-sidecar/offset-sidecar"
 
-// Config is what the set-up needs and this room must not look up: names that belong to the protocol.
+// Config configures [Telemetry]. The name functions are injected so that this package need not import the Kafka
+// protocol.
 type Config struct {
 	Version   string
 	APIName   func(key int16) string  // "Fetch" for 1, "" for a key without a name
 	ErrorName func(code int16) string // "NOT_COORDINATOR" for 16
-	Cluster   string                  // the name of these sidecars, as a label where other tools have such one
-	Families  []string                // of Families: those shown besides our own
-	// Before is called before each reading, to set what is not counted continuously; may be nil.
+	Cluster   string                  // the sidecar cluster's name, used as a label value
+	Families  []string                // the subset of Families to export
+	// Before is called before each collection, to update gauges that are computed on demand. It may be nil.
 	Before func()
-	// Checks reports each check of /readyz; may be nil.
+	// Checks calls yield for each /readyz check. It may be nil.
 	Checks func(yield func(check string, ok bool))
 }
 
-// Telemetry is OpenTelemetry, set up: a reader of [Metrics] that a Prometheus scraper asks. It has no goroutine and
-// registers nothing globally, so one process can have several.
+// Telemetry exports [Metrics] through OpenTelemetry. It starts no goroutines and registers nothing globally, so a
+// process can have several.
 type Telemetry struct {
 	metrics  *Metrics
 	config   Config
@@ -43,7 +44,7 @@ type Telemetry struct {
 	handler  http.Handler
 }
 
-// New sets up the export of m.
+// New returns a Telemetry that exports m.
 func New(config Config, m *Metrics) (*Telemetry, error) {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -51,7 +52,7 @@ func New(config Config, m *Metrics) (*Telemetry, error) {
 	exporter, err := prometheusexporter.New(
 		prometheusexporter.WithProducer(t),
 		prometheusexporter.WithRegisterer(registry),
-		// A scraper sees exactly the names of names.go.
+		// Export the names in names.go unchanged.
 		prometheusexporter.WithTranslationStrategy(otlptranslator.NoTranslation),
 		prometheusexporter.WithoutScopeInfo(),
 		prometheusexporter.WithoutTargetInfo(),
@@ -64,7 +65,7 @@ func New(config Config, m *Metrics) (*Telemetry, error) {
 	return t, nil
 }
 
-// ServeHTTP answers a scraper with all metrics as Prometheus text, those of the groups last.
+// ServeHTTP serves all metrics in the Prometheus text format, with the consumer group metrics last.
 func (t *Telemetry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	out := io.Writer(w)
 	if strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
@@ -74,14 +75,14 @@ func (t *Telemetry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		out = zipped
 	}
 	plain := r.Clone(r.Context())
-	plain.Header = http.Header{} // no other format and no compression of its own: text that can go on
+	plain.Header = http.Header{} // force uncompressed text, so that group metrics can be appended
 	t.handler.ServeHTTP(bodyWriter{w, out}, plain)
 	if t.metrics.Value(Active) != 0 {
-		_ = t.metrics.Groups().write(out, t.config.Cluster, t.config.Families) // the scraper has gone
+		_ = t.metrics.Groups().write(out, t.config.Cluster, t.config.Families) // fails only if the scraper disconnected
 	}
 }
 
-// bodyWriter is a response whose body goes elsewhere.
+// bodyWriter is an http.ResponseWriter that redirects the body to another writer.
 type bodyWriter struct {
 	http.ResponseWriter
 	body io.Writer
@@ -89,5 +90,5 @@ type bodyWriter struct {
 
 func (r bodyWriter) Write(b []byte) (int, error) { return r.body.Write(b) }
 
-// Close ends the export.
+// Close shuts down the meter provider.
 func (t *Telemetry) Close() error { return t.provider.Shutdown(context.Background()) }

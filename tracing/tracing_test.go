@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Operators' alerts name these series: a scraper reads the names of names.go, with no suffix added or lost.
+// Alerts depend on these names, so a scraper must see exactly those in names.go, with no suffix added or removed.
 func TestScraperSeesEverySeriesByItsName(t *testing.T) {
 	m := new(Metrics)
 	telemetry, err := New(Config{Version: "1.2.3", APIName: func(int16) string { return "Fetch" }}, m)

@@ -9,10 +9,10 @@ import (
 
 const (
 	warnInterval = 10 * time.Second
-	maxWarnings  = 256 // different ones remembered; with more, it starts again
+	maxWarnings  = 256 // distinct keys tracked; all are forgotten when this is reached
 )
 
-// Warnings logs warnings that may come again and again, each only every ten seconds. Its methods may be called from any goroutine.
+// Warnings rate-limits repeated warnings to one every ten seconds. It is safe for concurrent use.
 type Warnings struct {
 	Logger *slog.Logger
 
@@ -20,20 +20,20 @@ type Warnings struct {
 	windows map[string]warnWindow // by key
 }
 
-// warnWindow counts the lines of one key since its first one.
+// warnWindow counts the warnings for one key in the current interval.
 type warnWindow struct {
 	since time.Time
 	lines int
 }
 
-// Warn logs a text, unless it did so just now.
+// Warn logs text, unless it was already logged in the current interval.
 func (w *Warnings) Warn(text string, args ...any) { w.WarnOf(text, 1, text, args...) }
 
-// Warnf is like Warn, with a formatted text.
+// Warnf is like Warn but formats the message.
 func (w *Warnings) Warnf(format string, args ...any) { w.Warn(fmt.Sprintf(format, args...)) }
 
-// WarnOf logs a text, unless most lines were logged under that key in the last ten seconds. Where several are allowed, the last one
-// says that more are left out.
+// WarnOf logs text, allowing at most limit messages per key in each ten-second interval. If limit is greater than 1,
+// the last allowed message says that further ones are suppressed.
 func (w *Warnings) WarnOf(key string, limit int, text string, args ...any) {
 	now := time.Now()
 	w.mu.Lock()

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestAWarningThatComesAgainIsLoggedEveryTenSeconds(t *testing.T) {
+func TestRepeatedWarningIsLoggedEveryTenSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		w := Warnings{Logger: slog.New(slog.NewTextHandler(&log, nil))}
@@ -36,7 +36,7 @@ func TestAWarningThatComesAgainIsLoggedEveryTenSeconds(t *testing.T) {
 		w.WarnOf("client", 3, "mistake 5")
 		lines("msg=full", 2)
 		lines("mistake", 4)
-		for i := range 2 * maxWarnings { // as many as somebody likes to cause
+		for i := range 2 * maxWarnings { // clients can cause any number of distinct warnings
 			w.Warnf("another %d", i)
 		}
 		if len(w.windows) > maxWarnings {

@@ -12,28 +12,30 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// leaseHeader is the header with the milliseconds for which a decision cannot be replaced.
+// leaseHeader is the record header that holds a decision's lease: the milliseconds during which it cannot be replaced.
 const leaseHeader = "stands_ms"
 
-// Decision is the chosen one of several proposals.
+// Decision is the result of [Client.Decide].
 type Decision struct {
 	Winner string
-	// New says that the proposal just made was chosen, just now.
+	// New reports whether this call's proposal has just won.
 	New bool
 }
 
-// Decide returns the choice made under a name: the first proposal ever made, or its latest replacement. With anew the caller
-// knows that nothing is left of the last decision's results, and proposes itself instead.
+// Decide uses an upstream topic to choose one of several competing proposals. It returns the first proposal ever made,
+// or its latest replacement. A caller sets replace if it knows that nothing remains of the previous winner's state, to
+// offer its own proposal as the replacement.
 //
-// The decisions are records of a topic of that name with one partition, which never expire: all read the same. The first
-// record decides. A later one replaces the newest decision if its key is that one's offset, and if it was appended when that
-// one no longer stood; so of several simultaneous proposals only one is chosen. A decision stands until the chosen one has
-// started, and the upstream knows of it: for the time given in its proposal. Later another may be about to replace it; so if
-// it asks again it may or may not be chosen.
+// The topic has one partition and unlimited retention, so every caller reads the same records. The first record wins. A
+// later record replaces the current decision if its key is that decision's offset and it was appended after that
+// decision's lease expired. At most one of several concurrent proposals can therefore win. The lease gives the winner
+// time to start and to become visible upstream. Once it has expired, another caller may be about to replace the winner,
+// so a winner that calls Decide again may lose.
 //
-// It needs the rights to describe, read, write and, once, create the topic. An error says nothing about the decision.
+// Decide needs the Describe, Read and Write ACLs on the topic, and Create on first use. After an error the outcome is
+// unknown.
 func (c *Client) Decide(ctx context.Context, topic, proposal string, lease time.Duration, replace bool) (Decision, error) {
-	// A separate client: it consumes, and gives up only with ctx.
+	// Use a separate client, because this one consumes and must keep retrying until ctx is done.
 	kafka, err := kgo.NewClient(append(c.opts[:len(c.opts):len(c.opts)],
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().At(0)}}),
 		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.ProducerBatchCompression(kgo.NoCompression()),
@@ -78,14 +80,14 @@ func decide(ctx context.Context, kafka *kgo.Client, topic, proposal string, leas
 	return Decision{Winner: string(newest.Value), New: newest.Offset == own.Offset}, nil
 }
 
-// prepareDecisionTopic returns the topic's end, and creates it if needed.
+// prepareDecisionTopic creates the topic if needed, checks that it is usable, and returns its end offset.
 func prepareDecisionTopic(ctx context.Context, kafka *kgo.Client, topic string) (end int64, err error) {
 	admin := kadm.NewClient(kafka)
 	if err := createDecisionTopic(ctx, admin, topic); err != nil {
 		return 0, err
 	}
 	var starts, ends kadm.ListedOffsets
-	for { // a topic just created is not known everywhere at once
+	for { // a new topic takes a moment to reach all brokers
 		if starts, err = admin.ListStartOffsets(ctx, topic); err == nil {
 			err = starts.Error()
 		}
@@ -112,7 +114,8 @@ func prepareDecisionTopic(ctx context.Context, kafka *kgo.Client, topic string) 
 	return last.Offset, nil
 }
 
-// readDecisions reads up to an offset and returns the newest decision; newest is that of the records before.
+// readDecisions consumes through offset last and returns the decision in force at that point. newest is the decision in
+// force after the records already consumed, or nil.
 func readDecisions(ctx context.Context, kafka *kgo.Client, newest *kgo.Record, last int64) (*kgo.Record, error) {
 	for {
 		fetches := kafka.PollRecords(ctx, 1)
@@ -145,8 +148,9 @@ func leaseExpiry(decision *kgo.Record) time.Time {
 	return decision.Timestamp
 }
 
-// createDecisionTopic creates the topic if it is missing. Compaction or a retention time would change the decisions, as could the
-// writers' clocks, so the broker's is used; a broker that is cut off must not decide alone, where there are others.
+// createDecisionTopic creates the topic if it does not exist. Compaction and retention are off, because they would
+// change the outcome. Timestamps come from the broker, so that the writers' clocks do not matter. With three or more
+// brokers, min.insync.replicas=2 keeps an isolated broker from deciding alone.
 func createDecisionTopic(ctx context.Context, admin *kadm.Client, topic string) error {
 	config := map[string]*string{}
 	for key, value := range map[string]string{"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1", "message.timestamp.type": "LogAppendTime"} {
@@ -158,7 +162,7 @@ func createDecisionTopic(ctx context.Context, admin *kadm.Client, topic string) 
 	if err == nil {
 		err = created.Err
 	}
-	if errors.Is(err, kerr.InvalidReplicationFactor) { // fewer brokers
+	if errors.Is(err, kerr.InvalidReplicationFactor) { // fewer than three brokers
 		delete(config, "min.insync.replicas")
 		if created, err = admin.CreateTopic(ctx, 1, -1, config, topic); err == nil {
 			err = created.Err
@@ -167,7 +171,7 @@ func createDecisionTopic(ctx context.Context, admin *kadm.Client, topic string) 
 	if err == nil || errors.Is(err, kerr.TopicAlreadyExists) {
 		return nil
 	}
-	// Without the right to create it we may still use an existing one.
+	// Without the Create ACL we can still use an existing topic.
 	topics, listErr := admin.ListTopics(ctx, topic)
 	if listErr == nil && topics.Error() == nil && len(topics[topic].Partitions) > 0 {
 		return nil
@@ -175,7 +179,7 @@ func createDecisionTopic(ctx context.Context, admin *kadm.Client, topic string) 
 	return fmt.Errorf("creating it (one partition, retention.ms and retention.bytes -1, not compacted, message.timestamp.type LogAppendTime): %w", err)
 }
 
-// sleepContext waits, and says whether there is time left.
+// sleepContext waits for the given time. It returns false if ctx is done first.
 func sleepContext(ctx context.Context, wait time.Duration) bool {
 	select {
 	case <-time.After(wait):

@@ -16,7 +16,7 @@ import (
 
 const decisionLease = 15 * time.Second
 
-// decide asks with a deadline of some seconds.
+// decide calls Decide with a deadline of a few seconds.
 func (w *fixture) decide(proposal string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
@@ -24,7 +24,7 @@ func (w *fixture) decide(proposal string) (string, error) {
 	return decision.Winner, err
 }
 
-func TestTheFirstProposalWins(t *testing.T) {
+func TestFirstProposalWins(t *testing.T) {
 	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
 		w.startCluster(3)
 		const candidates = 5
@@ -50,9 +50,9 @@ func TestTheFirstProposalWins(t *testing.T) {
 	})
 }
 
-// When nothing is left of a decision's result, one of the sidecars that know it replaces the chosen one; and none does
-// before a decision has had time to show.
-func TestADecisionIsReplacedByOneOther(t *testing.T) {
+// When the winner's state is lost, exactly one of the sidecars that notice replaces it, and only after its lease
+// expires.
+func TestExactlyOneProposalReplacesDecision(t *testing.T) {
 	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
 		w.startCluster(3)
 		last, err := w.decide("first")
@@ -60,7 +60,7 @@ func TestADecisionIsReplacedByOneOther(t *testing.T) {
 			t.Fatal(err)
 		}
 		for round := range 3 {
-			for at := range 2 { // too soon, then in time
+			for at := range 2 { // during the lease, then after it
 				const candidates = 5
 				decisions := make(chan upstream.Decision, candidates)
 				for i := range candidates {
@@ -94,8 +94,8 @@ func TestADecisionIsReplacedByOneOther(t *testing.T) {
 	})
 }
 
-// If the chosen one asks again after a restart, it may be about to be replaced: one of the two is chosen.
-func TestADecisionThatStandsNoLongerIsNotReliedOn(t *testing.T) {
+// A winner that calls Decide again after a restart may race with its replacement. Exactly one of them wins.
+func TestExpiredDecisionIsContestedAgain(t *testing.T) {
 	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
 		w.startCluster(3)
 		ask := func(who string, replace bool) upstream.Decision {
@@ -119,7 +119,7 @@ func TestADecisionThatStandsNoLongerIsNotReliedOn(t *testing.T) {
 			if one.Winner != two.Winner || one.New == two.New {
 				t.Fatalf("%+v, %+v", one, two)
 			}
-			if one.Winner == "other" { // back to the beginning
+			if one.Winner == "other" { // restore the initial state
 				time.Sleep(decisionLease)
 				ask("first", true)
 			}
@@ -127,7 +127,7 @@ func TestADecisionThatStandsNoLongerIsNotReliedOn(t *testing.T) {
 	})
 }
 
-func TestATopicOfManyPartitionsDecidesNothing(t *testing.T) {
+func TestDecideRejectsMultiPartitionTopic(t *testing.T) {
 	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
 		w.startCluster(1, kfake.SeedTopics(2, "births"))
 		if winner, err := w.decide("me"); err == nil || !strings.Contains(err.Error(), "2 partitions") {
@@ -136,8 +136,8 @@ func TestATopicOfManyPartitionsDecidesNothing(t *testing.T) {
 	})
 }
 
-// The decision must not change when retention has eaten it.
-func TestALostDecisionIsNotTakenAnew(t *testing.T) {
+// The decision must not change after retention has deleted its record.
+func TestDecideFailsIfFirstRecordWasDeleted(t *testing.T) {
 	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
 		w.startCluster(1)
 		if _, err := w.decide("first"); err != nil {
@@ -157,8 +157,8 @@ func TestALostDecisionIsNotTakenAnew(t *testing.T) {
 	})
 }
 
-// Without the right to create topics an existing one is used, and the error for a missing one says how to create it.
-func TestAnOperatorMayCreateTheTopic(t *testing.T) {
+// Without the Create ACL, an existing topic is used. If there is none, the error explains how to create it.
+func TestDecideUsesExistingTopicWithoutCreateACL(t *testing.T) {
 	for _, there := range []bool{true, false} {
 		runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
 			opts := []kfake.Opt{}
@@ -181,7 +181,7 @@ func TestAnOperatorMayCreateTheTopic(t *testing.T) {
 	}
 }
 
-func TestAnArbiterThatIsDownIsAnError(t *testing.T) {
+func TestDecideFailsWhileUpstreamIsDown(t *testing.T) {
 	dial := func(context.Context, string, string) (net.Conn, error) { return nil, fmt.Errorf("nobody there") }
 	runFixture(t, dial, []string{"127.0.0.1:9092"}, func(w *fixture) {
 		if winner, err := w.decide("me"); err == nil || winner != "" {

@@ -17,40 +17,40 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ErrClosed is what waiting callers get if the client closes.
+// ErrClosed is returned to waiting callers when the client is closed.
 var ErrClosed = errors.New("the client of the upstream is closed")
 
 const (
 	brokerRefreshInterval = 30 * time.Second
-	minRefreshInterval    = 250 * time.Millisecond // between two requests, however often Nudge is called
-	initialBackoff        = 250 * time.Millisecond // after an error; doubles
+	minRefreshInterval    = 250 * time.Millisecond // between broker refreshes, however often Nudge is called
+	initialBackoff        = 250 * time.Millisecond // doubles with each consecutive error
 	maxBackoff            = 5 * time.Second
 	dialTimeout           = 3 * time.Second
 	requestTimeout        = 5 * time.Second
-	hedgeDelay            = 200 * time.Millisecond // without a reply another broker is also asked
+	hedgeDelay            = 200 * time.Millisecond // time without a response before another broker is tried too
 	maxHedges             = 8
-	requestRetries        = 16              // of one request, if a broker refuses the connection: each asks another broker
-	failureLogInterval    = 5 * time.Minute // between two log lines while the upstream is down
+	requestRetries        = 16              // per request; each retry goes to another broker
+	failureLogInterval    = 5 * time.Minute // between repeated log lines during an outage
 	maxResponseBytes      = 64 << 20
 
-	decodeErrorTTL = 15 * time.Minute // longer than the mirror waits before it tries a group again
+	decodeErrorTTL = 15 * time.Minute // longer than the mirror's delay before it retries a group
 )
 
 const noBroker = math.MaxInt32
 
-// Config says where the upstream is.
+// Config configures a [Client].
 type Config struct {
-	Seeds    []string // host:port; all are tried, and their names resolved each time
+	Seeds    []string // host:port; all are tried, and names are resolved on every dial
 	ClientID string
 	Logger   *slog.Logger
-	Security *Security // what its brokers ask for; nil: nothing
+	Security *Security // TLS and SASL settings; nil for plaintext without a login
 	// Identify probes an address after a failure whose error does not name a cause. It may be nil.
 	Identify func(ctx context.Context, addr string) Diagnosis
-	// Dialer replaces the network; nil for the real one.
+	// Dialer opens connections. If it is nil, a net.Dialer is used.
 	Dialer DialFunc
 }
 
-// Broker is one upstream broker at its own address.
+// Broker is an upstream broker and its advertised address.
 type Broker struct {
 	ID   int32
 	Host string
@@ -58,21 +58,21 @@ type Broker struct {
 	Rack *string
 }
 
-// Brokers is what is known of the cluster. It is shared: never change it.
+// Brokers describes the upstream cluster. Values are shared and must not be modified.
 type Brokers struct {
 	ClusterID    string
-	ControllerID int32     // -1 if unknown; a KRaft cluster names any live broker
-	Brokers      []Broker  // in ascending order of their ids
-	At           time.Time // when this was requested
+	ControllerID int32     // -1 if unknown; a KRaft cluster reports an arbitrary live broker
+	Brokers      []Broker  // sorted by ID
+	At           time.Time // when the request was sent
 }
 
-// Client learns the upstream's brokers and topics. Its methods may be called from any goroutine.
+// Client tracks the upstream cluster's brokers and topics and sends requests to it. It is safe for concurrent use.
 type Client struct {
 	log        *slog.Logger
 	config     Config
 	seeds      []string
 	kafka      *kgo.Client
-	opts       []kgo.Opt // of kafka
+	opts       []kgo.Opt // the options that kafka was created with
 	groups     groupClients
 	security   *Security
 	dial       DialFunc
@@ -85,11 +85,11 @@ type Client struct {
 	onBrokers []func(Brokers)
 	closeOnce sync.Once // closes closed
 
-	metadataVersion atomic.Int32 // of the last reply; -1 before
-	lastResponder   atomic.Int32 // the last broker that has answered, by kgo's numbers; noBroker after a failure
+	metadataVersion atomic.Int32 // version of the last Metadata response; -1 before the first
+	lastResponder   atomic.Int32 // kgo node id of the last broker to respond; noBroker after a failure
 	roundRobin      atomic.Uint32
-	failure         atomic.Pointer[error]     // of the last request for the brokers; nil if it was answered
-	diagnosis       atomic.Pointer[Diagnosis] // of the current failure; nil if there is none
+	failure         atomic.Pointer[error]     // error of the last broker refresh; nil if it succeeded
+	diagnosis       atomic.Pointer[Diagnosis] // explains the current failure; may be nil
 	topics          topicCache
 	refreshQueue    refreshQueue
 	watches         watches
@@ -97,11 +97,11 @@ type Client struct {
 	decodeMu       sync.Mutex
 	decodeFailures map[int16]decodeFailure // by API key
 
-	failingSince time.Time // Run's own, like the next
+	failingSince time.Time // this field and loggedAt are used only by Run
 	loggedAt     map[cause]time.Time
 }
 
-// New makes a client, which does nothing before Run. It fails only for an impossible configuration.
+// New returns a client, which is idle until Run is called. It fails only if the configuration is invalid.
 func New(c Config) (*Client, error) {
 	if len(c.Seeds) == 0 {
 		return nil, errors.New("no address of an upstream broker")
@@ -125,7 +125,7 @@ func New(c Config) (*Client, error) {
 		kgo.ClientID(c.ClientID),
 		kgo.SoftwareNameAndVersion("offset-sidecar", "1"),
 		kgo.DisableClientMetrics(),
-		kgo.MetadataMaxAge(time.Hour), // kgo's own refresh; ours is Run
+		kgo.MetadataMaxAge(time.Hour), // Run does the refreshing, not kgo
 		kgo.MetadataMinAge(minRefreshInterval),
 		kgo.RequestRetries(max(requestRetries, 2*len(c.Seeds))),
 		kgo.RetryTimeout(requestTimeout),
@@ -169,18 +169,19 @@ func New(c Config) (*Client, error) {
 	return client, nil
 }
 
-// Brokers returns the last known non-empty list of brokers; before that, an empty one.
+// Brokers returns the last non-empty broker list, or an empty one if none has been received yet.
 func (c *Client) Brokers() Brokers { return *c.brokers.Load() }
 
-// OnBrokers has fn called whenever the cluster id or a broker changes, by one goroutine at a time and before Brokers shows
-// the change: fn's work (opening listeners) is done by then. A new controller does not count as a change.
+// OnBrokers registers fn to be called when the cluster id or a broker changes, but not when only the controller does.
+// Calls are serialized and finish before Brokers returns the new value, so fn can open listeners first.
 func (c *Client) OnBrokers(fn func(Brokers)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.onBrokers = append(c.onBrokers, fn)
 }
 
-// Nudge reports a failure or an unknown node id: the brokers are requested now, but at most every 250 ms. It never blocks.
+// Nudge requests an early broker refresh, for example after a failure or on seeing an unknown node id. Refreshes are at
+// least 250 ms apart. Nudge never blocks.
 func (c *Client) Nudge() {
 	select {
 	case c.refreshNow <- struct{}{}:
@@ -188,7 +189,7 @@ func (c *Client) Nudge() {
 	}
 }
 
-// Run requests brokers and topics until ctx ends or the client closes.
+// Run refreshes brokers and topics until ctx is done or the client is closed.
 func (c *Client) Run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -220,7 +221,8 @@ func (c *Client) Run(ctx context.Context) {
 	}
 }
 
-// waitForRefresh waits for the given time, or for a nudge; it says whether to go on.
+// waitForRefresh waits for the given time or until Nudge is called, but at least minRefreshInterval. It reports whether
+// Run should continue.
 func (c *Client) waitForRefresh(ctx context.Context, wait time.Duration) bool {
 	minDelay := time.NewTimer(minRefreshInterval)
 	defer minDelay.Stop()
@@ -244,8 +246,8 @@ func (c *Client) waitForRefresh(ctx context.Context, wait time.Duration) bool {
 	return true
 }
 
-// fetchBrokers requests the brokers and no topics. In Metadata 0, which no broker since 0.10 needs, an empty list would mean
-// all topics; from 1 on it means none.
+// fetchBrokers requests the broker list without any topics. An empty topic list means "none" from Metadata v1 on. In v0
+// it means "all", but every broker since 0.10 supports v1.
 func (c *Client) fetchBrokers(ctx context.Context) error {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{}
@@ -253,7 +255,7 @@ func (c *Client) fetchBrokers(ctx context.Context) error {
 	return err
 }
 
-// metadata asks any broker, and learns the cluster from the reply.
+// metadata sends req to any broker and updates the broker list from the response.
 func (c *Client) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.MetadataResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -274,9 +276,9 @@ func (c *Client) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg
 	return resp, nil
 }
 
-// hedgedMetadata asks the broker that has answered last, and another whenever one fails or none has answered for a while: a broker
-// may be silent (its host gone, its packets dropped) where a dead process would refuse. An abandoned request ends by itself:
-// kgo gives it up when its broker's dial or read times out, or the client closes.
+// hedgedMetadata sends req to the broker that responded last, and to one more broker after each failure or hedgeDelay.
+// Hedging is needed because a broker whose host is gone, or whose packets are dropped, does not refuse connections as a
+// dead process does. Abandoned requests end when their dial or read times out in kgo, or when the client is closed.
 func (c *Client) hedgedMetadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.MetadataResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -286,7 +288,7 @@ func (c *Client) hedgedMetadata(ctx context.Context, req *kmsg.MetadataRequest) 
 		if len(left) == 0 || ctx.Err() != nil {
 			return
 		}
-		own, broker := *req, left[0] // kgo writes its version into the request
+		own, broker := *req, left[0] // copy, because kgo sets the request's version
 		left = left[1:]
 		waiting++
 		go func() { responses <- c.metadataFrom(ctx, broker, &own) }()
@@ -317,8 +319,9 @@ func (c *Client) hedgedMetadata(ctx context.Context, req *kmsg.MetadataRequest) 
 	}
 }
 
-// hedgeTargets lists the brokers to ask, in order: the last that has answered, some others, and kgo's next one, which includes
-// the seeds. Only if that is first, as for the list of brokers, does kgo update its own list.
+// hedgeTargets returns the brokers to try, in order: the last one to respond, some other known brokers, and then
+// noBroker, which lets kgo choose among all brokers and the seeds. kgoFirst puts noBroker first. Broker refreshes need
+// that, because kgo updates its own broker list only from requests that it routes.
 func (c *Client) hedgeTargets(kgoFirst bool) []int32 {
 	targets := make([]int32, 0, maxHedges)
 	last := c.lastResponder.Load()
@@ -341,7 +344,7 @@ func (c *Client) hedgeTargets(kgoFirst bool) []int32 {
 	return targets
 }
 
-// metadataFrom asks that broker, or kgo's next one: then kgo tries others until one does not refuse.
+// metadataFrom sends req to the given broker. For noBroker, kgo tries brokers until one accepts the connection.
 func (c *Client) metadataFrom(ctx context.Context, broker int32, req *kmsg.MetadataRequest) kgo.ResponseShard {
 	if broker == noBroker {
 		return c.kafka.RequestSharded(ctx, req)[0]
@@ -350,32 +353,32 @@ func (c *Client) metadataFrom(ctx context.Context, broker int32, req *kmsg.Metad
 	return kgo.ResponseShard{Meta: kgo.BrokerMetadata{NodeID: broker}, Resp: resp, Err: err}
 }
 
-// updateBrokers keeps the brokers of a reply and reports a change. Replies may come out of order, as two goroutines request brokers
-// and topics.
+// updateBrokers stores the brokers in resp and calls the OnBrokers callbacks if they changed. It ignores a response to
+// an older request: brokers and topics are refreshed by different goroutines, so responses can arrive out of order.
 func (c *Client) updateBrokers(resp *kmsg.MetadataResponse, requested time.Time) {
-	now := Brokers{ControllerID: resp.ControllerID, At: requested}
+	next := Brokers{ControllerID: resp.ControllerID, At: requested}
 	if resp.Version < 1 {
-		now.ControllerID = -1
+		next.ControllerID = -1
 	}
 	if resp.ClusterID != nil {
-		now.ClusterID = *resp.ClusterID
+		next.ClusterID = *resp.ClusterID
 	}
 	for _, b := range resp.Brokers {
-		now.Brokers = append(now.Brokers, Broker{ID: b.NodeID, Host: b.Host, Port: b.Port, Rack: b.Rack})
+		next.Brokers = append(next.Brokers, Broker{ID: b.NodeID, Host: b.Host, Port: b.Port, Rack: b.Rack})
 	}
-	slices.SortFunc(now.Brokers, func(a, b Broker) int { return int(a.ID) - int(b.ID) })
+	slices.SortFunc(next.Brokers, func(a, b Broker) int { return int(a.ID) - int(b.ID) })
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	before := c.brokers.Load()
 	if requested.Before(before.At) {
 		return
 	}
-	if now.ClusterID != before.ClusterID || !slices.EqualFunc(now.Brokers, before.Brokers, equalBrokers) {
+	if next.ClusterID != before.ClusterID || !slices.EqualFunc(next.Brokers, before.Brokers, equalBrokers) {
 		for _, fn := range c.onBrokers {
-			fn(now)
+			fn(next)
 		}
 	}
-	c.brokers.Store(&now)
+	c.brokers.Store(&next)
 }
 
 func equalBrokers(a, b Broker) bool {
@@ -385,7 +388,7 @@ func equalBrokers(a, b Broker) bool {
 	return a.Rack == nil || *a.Rack == *b.Rack
 }
 
-// Close ends Run and fails all waiters.
+// Close stops Run and fails all pending Refresh calls with ErrClosed.
 func (c *Client) Close() {
 	c.closeOnce.Do(func() { close(c.closed) })
 	c.refreshQueue.close()

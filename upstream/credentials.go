@@ -11,16 +11,16 @@ import (
 	"strings"
 )
 
-// clientConfig is the configuration of a Kafka client, in the names of the Java client or of librdkafka, if they differ.
+// clientConfig is a parsed Kafka client properties file. Both the Java client's and librdkafka's keys are accepted.
 type clientConfig struct {
 	values map[string]string
-	dir    string    // relative paths start here
-	digest hash.Hash // of all files
-	paths  []string  // files and folders
-	err    error     // the first value that was unreadable
+	dir    string    // base of relative paths
+	digest hash.Hash // over all files read, to detect changes
+	paths  []string  // files and directories that the properties refer to
+	err    error     // first error from expanding a value
 }
 
-// readCredentials reads a properties file and the files that it names.
+// readCredentials reads a properties file and the files that it refers to.
 func readCredentials(path string) (*credentials, error) {
 	c := &clientConfig{dir: filepath.Dir(path), digest: sha256.New()}
 	text, err := c.readFile(filepath.Base(path))
@@ -30,37 +30,37 @@ func readCredentials(path string) (*credentials, error) {
 	if c.values, err = parseProperties(text); err != nil {
 		return nil, err
 	}
-	now, err := parseCredentials(c)
+	creds, err := parseCredentials(c)
 	if err = cmp.Or(c.err, err); err != nil {
 		return nil, err
 	}
-	now.sum, now.files = [sha256.Size]byte(c.digest.Sum(nil)), c.paths
-	return now, nil
+	creds.sum, creds.files = [sha256.Size]byte(c.digest.Sum(nil)), c.paths
+	return creds, nil
 }
 
-// parseCredentials understands security.protocol (PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL), certificates (see tls), and names and
-// passwords (see login). It ignores the rest of the file.
+// parseCredentials interprets security.protocol (PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL), the TLS settings (see
+// tlsConfig) and the SASL settings (see loadSASL). Other properties are ignored.
 func parseCredentials(c *clientConfig) (*credentials, error) {
-	now := new(credentials)
+	creds := new(credentials)
 	protocol := strings.ToUpper(cmp.Or(c.get("security.protocol"), "PLAINTEXT"))
 	var err error
 	switch protocol {
 	case "PLAINTEXT", "SASL_PLAINTEXT":
 	case "SSL", "SASL_SSL":
-		if now.tls, err = c.tlsConfig(); err != nil {
+		if creds.tls, err = c.tlsConfig(); err != nil {
 			return nil, err
 		}
-		now.verifyMode = c.verifyMode()
+		creds.verifyMode = c.verifyMode()
 	default:
 		return nil, fmt.Errorf("security.protocol is %q: it is one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL", protocol)
 	}
 	if strings.HasPrefix(protocol, "SASL_") {
-		err = c.loadSASL(now)
+		err = c.loadSASL(creds)
 	}
-	return now, err
+	return creds, err
 }
 
-// get returns the first of these that is set, without surrounding spaces.
+// get returns the value of the first key that is set, with surrounding whitespace removed.
 func (c *clientConfig) get(keys ...string) string {
 	for _, key := range keys {
 		if v := strings.TrimSpace(c.getUntrimmed(key)); v != "" {
@@ -70,7 +70,8 @@ func (c *clientConfig) get(keys ...string) string {
 	return ""
 }
 
-// getUntrimmed returns a value with its spaces, which count in a password, and with its variables replaced.
+// getUntrimmed returns the value of key with variables expanded. It keeps whitespace, which is significant in
+// passwords.
 func (c *clientConfig) getUntrimmed(key string) string {
 	value, err := c.expandVariables(c.values[key])
 	if err != nil && c.err == nil {
@@ -79,7 +80,7 @@ func (c *clientConfig) getUntrimmed(key string) string {
 	return value
 }
 
-// resolvePath resolves a path: relative ones start at the properties file.
+// resolvePath resolves a relative path against the directory of the properties file.
 func (c *clientConfig) resolvePath(path string) string {
 	if filepath.IsAbs(path) {
 		return path
@@ -87,14 +88,14 @@ func (c *clientConfig) resolvePath(path string) string {
 	return filepath.Join(c.dir, path)
 }
 
-// recordPath keeps a path that the configuration names, for [Security.Files].
+// recordPath adds path to the list that [Security.Files] returns.
 func (c *clientConfig) recordPath(path string) {
 	if path = c.resolvePath(path); !slices.Contains(c.paths, path) {
 		c.paths = append(c.paths, path)
 	}
 }
 
-// readFile reads a file, and includes it in the comparison with earlier contents.
+// readFile reads a file and adds its contents to the digest.
 func (c *clientConfig) readFile(path string) ([]byte, error) {
 	text, err := os.ReadFile(c.resolvePath(path))
 	c.digest.Write(text)

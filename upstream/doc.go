@@ -1,17 +1,21 @@
-// Package upstream is the sidecar's own client of the Kafka cluster behind it: its brokers, its topics, and what groups have
-// committed there ([Client.Request]). Clients' data does not pass through here.
+// Package upstream is the sidecar's own client for the upstream Kafka cluster. It tracks brokers and topics and sends
+// group and offset requests ([Client.Request], [Client.Relay]). Applications' produce and fetch traffic does not pass
+// through it.
 //
-// One goroutine, [Client.Run], requests the brokers every 30 s, after errors and when nudged; one that it starts requests
-// topics when the coordinator needs them. Both end with Run's context. The answers stay when the upstream goes:
-// [Client.Brokers] gives the last list that was not empty, [Client.Topic] the last answer for that topic.
+// [Client.Run] refreshes the broker list every 30 s, after errors, and on [Client.Nudge]. It starts a second goroutine
+// that fetches topic metadata when the coordinator needs it. Both stop with Run's context. Results stay cached during
+// an outage: [Client.Brokers] returns the last non-empty list, and [Client.Topic] the last metadata of a topic.
 //
-// [Client.Snapshot] identifies a topic: by its id or, if the upstream has none, by the first record of each partition.
+// [Client.Snapshot] distinguishes a topic from an earlier one with the same name, by its topic id or, if the cluster
+// has no ids, by the first record of each partition.
 //
-// Groups of the consumer protocol have their topics and patterns requested again and again ([Client.Watch], [Client.Matching]).
+// The topics and patterns that KIP-848 groups subscribe to are polled ([Client.Watch], [Client.Matching]).
 //
-// The upstream may be down, may never have been up, may not be a Kafka: none of this is an error to the caller. It is logged
-// once when it begins and once when it ends, and retried with growing pauses.
+// Run tolerates an upstream that is down, has never been up, or is not Kafka. It logs the start and the end of an
+// outage and retries with backoff.
 //
-// What it promises about the upstream: asking for a topic never creates it, topics are requested only when needed here, and
-// all of them only while some group has a pattern.
+// Looking up a topic never creates it. Topics are requested only when needed. All topics are listed only while a group
+// subscribes to a pattern, or as a fallback for brokers that cannot handle a narrower request.
+//
+// [Security] holds the TLS and SASL settings, which come from a Kafka client properties file.
 package upstream

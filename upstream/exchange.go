@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// NoReply says that the first bytes of an answer announce no frame, or one that is too large.
+// NoReply is returned when the first four bytes of a response are not a valid frame size, or exceed the limit.
 type NoReply struct{ First [4]byte }
 
 func (e *NoReply) Error() string {
@@ -24,8 +24,8 @@ func (e *NoReply) Error() string {
 
 var errCorrelationMismatch = errors.New("an answer to another request")
 
-// Exchange sends the frame of a request, its size in front, on a connection without other requests, and gives that of the reply,
-// without its size.
+// Exchange writes a size-prefixed request frame and returns the response frame without its size prefix. The response
+// may be up to limit bytes long. No other request may be in flight on conn.
 func Exchange(conn io.ReadWriter, request []byte, limit int) ([]byte, error) {
 	if _, err := conn.Write(request); err != nil {
 		return nil, err
@@ -41,7 +41,8 @@ func Exchange(conn io.ReadWriter, request []byte, limit int) ([]byte, error) {
 	return ReadBytes(conn, size)
 }
 
-// ReadBytes reads as many bytes as a length has announced. Their memory grows as they come, so that a false length costs nothing.
+// ReadBytes reads exactly size bytes. The buffer grows as data arrives, so a bogus size cannot cause a large
+// allocation.
 func ReadBytes(from io.Reader, size int64) ([]byte, error) {
 	var whole bytes.Buffer
 	_, err := io.CopyN(&whole, from, size)
@@ -51,8 +52,8 @@ func ReadBytes(from io.Reader, size int64) ([]byte, error) {
 	return whole.Bytes(), err
 }
 
-// Ask exchanges a request of our own. Client id "" is none. A broker that does not know our version of ApiVersions answers in version 0
-// (KIP-511).
+// Ask sends req on conn and returns the decoded response. An empty clientID is sent as null. A broker that does not
+// support the version of an ApiVersions request responds in version 0 (KIP-511), which is handled here.
 func Ask(conn io.ReadWriter, clientID string, req kmsg.Request, limit int) (kmsg.Response, error) {
 	const correlation = 1
 	var opts []kmsg.RequestFormatterOpt

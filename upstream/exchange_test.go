@@ -11,15 +11,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// cannedConn is the other side of a connection: it says what it was given, whatever it is asked.
+// cannedConn discards writes and returns a fixed response.
 type cannedConn struct{ io.Reader }
 
 func (cannedConn) Write(b []byte) (int, error) { return len(b), nil }
 
-func TestAnswersOfWhoeverListens(t *testing.T) {
+func TestUnexpectedResponses(t *testing.T) {
 	versions := kmsg.NewPtrApiVersionsRequest()
 	versions.Version = 4
-	old := kmsg.NewPtrApiVersionsResponse() // of a broker that does not know version 4
+	old := kmsg.NewPtrApiVersionsResponse() // from a broker without version 4
 	old.ErrorCode = kerr.UnsupportedVersion.Code
 	long := kmsg.NewPtrApiVersionsResponse()
 	long.Version = 4

@@ -105,8 +105,9 @@ func (c *Client) classify(ctx context.Context, req kmsg.Request, err error) erro
 	return err
 }
 
-// requiresSASL distinguishes a broker that closes unauthenticated connections from one that is going down: it lists its login
-// mechanisms, while one without authentication calls the request illegal.
+// requiresSASL reports whether the upstream expects a SASL login. It distinguishes a broker that closes unauthenticated
+// connections from one that is shutting down. Given an empty SaslHandshake, a broker with SASL lists its mechanisms,
+// while one without returns ILLEGAL_SASL_STATE.
 func (c *Client) requiresSASL(ctx context.Context) bool {
 	response, err := c.groups.get().Request(ctx, kmsg.NewPtrSASLHandshakeRequest())
 	return err == nil && response.(*kmsg.SASLHandshakeResponse).ErrorCode == kerr.UnsupportedSaslMechanism.Code
@@ -118,7 +119,8 @@ type decodeFailure struct {
 	at, logged time.Time
 }
 
-// recordDecodeFailure records a response that could not be decoded, and logs it at most every remindEvery for each API.
+// recordDecodeFailure records and returns the error for a response that could not be decoded. It logs at most once per
+// failureLogInterval for each API.
 func (c *Client) recordDecodeFailure(req kmsg.Request, err error) error {
 	name, now := kmsg.NameForKey(req.Key()), time.Now()
 	err = fmt.Errorf("%w for %s: %v", api.ErrUndecodable, name, err)
@@ -134,7 +136,7 @@ func (c *Client) recordDecodeFailure(req kmsg.Request, err error) error {
 	return err
 }
 
-// DecodeErr returns the error of the last response that could not be decoded, or nil if there was none for decodeShownFor.
+// DecodeErr returns the most recent error from decoding a response, or nil if there was none within decodeErrorTTL.
 func (c *Client) DecodeErr() error {
 	c.decodeMu.Lock()
 	defer c.decodeMu.Unlock()
@@ -162,7 +164,7 @@ type diagnosedError struct {
 func (d *diagnosedError) Error() string { return fmt.Sprintf("%s (%v)", d.Cause, d.err) }
 func (d *diagnosedError) Unwrap() error { return d.err }
 
-// Err returns why the last request for the brokers failed, or nil if it succeeded. That request is sent every 30 s and after
+// Err returns the error of the last broker refresh, or nil if it succeeded. Brokers are refreshed every 30 s and after
 // any failure.
 func (c *Client) Err() error {
 	err := c.failure.Load()
@@ -175,21 +177,22 @@ func (c *Client) Err() error {
 	return *err
 }
 
-// recordFailure records a failed request for the brokers. During one outage it logs each cause at most every remindEvery.
+// recordFailure records a failed broker refresh. During one outage it logs each cause at most once per
+// failureLogInterval.
 func (c *Client) recordFailure(ctx context.Context, err error) {
 	c.failure.Store(&err)
 	now, why := time.Now(), causeOf(err)
 	if c.failingSince.IsZero() {
 		c.failingSince = now
 	}
-	if why == causeUndecodable || now.Sub(c.loggedAt[why]) < failureLogInterval { // classify has logged the former
+	if why == causeUndecodable || now.Sub(c.loggedAt[why]) < failureLogInterval { // classify logs decode failures
 		return
 	}
 	c.loggedAt[why] = now
 	c.log.Warn(why.message, "upstream", strings.Join(c.seeds, ","), "since", c.failingSince.Format(time.RFC3339),
 		"error", err, "hint", why.hint)
 	if why == causeOther && c.config.Identify != nil {
-		go c.identify(ctx) // it may take longer than the upstream needs to come back
+		go c.identify(ctx) // probing can outlast the outage
 	}
 }
 

@@ -10,25 +10,25 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// kgo remembers the coordinator of every group that it was ever asked for, some 250 bytes each, and programs may take a new group
-// id at each start. There is no way to make it forget, so a new client takes the place of one that has looked up many.
+// kgo caches the coordinator of every group that it has looked up, at about 250 bytes each, and cannot evict entries.
+// Some applications use a new group id on every start, so the client is replaced after maxLookups lookups.
 const (
 	maxLookups   = 1 << 13
-	drainTimeout = time.Minute // of a client that was replaced
+	drainTimeout = time.Minute // time for a replaced client to finish its requests
 )
 
-// groupClients is the client for group requests, and those before it that may still wait for an answer.
+// groupClients holds the kgo client for group requests, and replaced clients that may still have requests in flight.
 type groupClients struct {
 	opts    []kgo.Opt
 	client  atomic.Pointer[kgo.Client]
-	lookups atomic.Int32 // of client
+	lookups atomic.Int32 // FindCoordinator requests sent by client
 
 	mu      sync.Mutex
 	retired []*kgo.Client
 	closed  bool
 }
 
-// OnBrokerWrite is kgo's hook for requests.
+// OnBrokerWrite implements kgo.HookBrokerWrite. It counts coordinator lookups.
 func (g *groupClients) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
 	if key == int16(kmsg.FindCoordinator) {
 		g.lookups.Add(1)
@@ -37,12 +37,12 @@ func (g *groupClients) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, 
 
 func (g *groupClients) get() *kgo.Client {
 	if g.lookups.Load() >= maxLookups {
-		_ = g.rotate() // the options have been right before
+		_ = g.rotate() // cannot fail: the same options worked in New
 	}
 	return g.client.Load()
 }
 
-// rotate replaces the client if it has looked up many coordinators, or if there is none.
+// rotate creates a new client if there is none or the current one has reached maxLookups.
 func (g *groupClients) rotate() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -63,7 +63,7 @@ func (g *groupClients) rotate() error {
 	return nil
 }
 
-// closeRetired closes a client that was replaced.
+// closeRetired closes a replaced client, unless close has already done so.
 func (g *groupClients) closeRetired(old *kgo.Client) {
 	g.mu.Lock()
 	i := slices.Index(g.retired, old)

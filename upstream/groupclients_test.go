@@ -15,8 +15,8 @@ type closeCounter struct{ atomic.Int32 }
 
 func (e *closeCounter) OnClientClosed(*kgo.Client) { e.Add(1) }
 
-// What a client remembers of each group goes with it, but not before its last requests are answered.
-func TestAClientThatHasLookedUpManyGroupsIsReplaced(t *testing.T) {
+// Replacing a client frees its coordinator cache, but only after its last requests have had time to finish.
+func TestGroupClientIsReplacedAfterManyLookups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		closed := new(closeCounter)
 		var g groupClients

@@ -11,12 +11,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-// joinVersion is that of groupVersions.
+// joinVersion is the JoinGroup version in groupVersions.
 const joinVersion = 7
 
-// groupVersions are those of requests to the upstream's group coordinator: Kafka 2.8's, which all later ones know, with offsets
-// by topic name and one group per request; the list of groups with types; and the answers of Kafka 3.0 and later about
-// transactions.
+// groupVersions returns the maximum API versions for group requests. They are those of Kafka 2.8, which all later
+// brokers support, and in which offset requests use topic names and cover one group. Two additions are ListGroups v5,
+// for group types, and the transaction listing APIs of Kafka 3.0.
 func groupVersions() *kversion.Versions {
 	v := kversion.V2_8_0()
 	v.SetMaxKeyVersion(int16(kmsg.ListGroups), 5)
@@ -25,11 +25,11 @@ func groupVersions() *kversion.Versions {
 	return v
 }
 
-// Request sends a request to the right broker: group and offset requests go to the group's coordinator. The response may
-// hold Kafka errors. Without a usable response there is an error: [ErrLoginRequired], [ErrLoginRejected],
-// [api.ErrUndecodable], UNSUPPORTED_VERSION if the upstream does not know the request, or a network error.
+// Request sends req to the appropriate broker: group and offset requests go to the group's coordinator. The response
+// may contain Kafka error codes. If there is no usable response, the error is [ErrLoginRequired], [ErrLoginRejected],
+// [api.ErrUndecodable], UNSUPPORTED_VERSION if the upstream lacks the API, or a network error.
 func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
-	if err := ctx.Err(); err != nil { // kgo would still search for the coordinator, with goroutines that outlive the call
+	if err := ctx.Err(); err != nil { // kgo would still look up the coordinator, in goroutines that outlive the call
 		return nil, err
 	}
 	response, err := c.send(ctx, req)
@@ -38,10 +38,10 @@ func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 		if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && fetch.Topics == nil && len(fetch.Groups) == 0 {
 			return c.fetchByName(ctx, fetch)
 		}
-		return nil, err // kgo also returns the part that it has decoded
+		return nil, err // drop kgo's partly decoded response
 	}
 	if answered := (*kerr.Error)(nil); err != nil && !errors.As(err, &answered) {
-		c.Nudge() // status should soon show it
+		c.Nudge() // so that Err reports the failure soon
 	}
 	return response, err
 }
@@ -63,7 +63,7 @@ func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 	return response, err
 }
 
-// join sends a JoinGroup over a connection that it has for itself: it may be answered after seconds, and would delay others.
+// join sends a JoinGroup on a dedicated connection. Its response can take seconds and would delay other requests.
 func (c *Client) join(ctx context.Context, req *kmsg.JoinGroupRequest) (kmsg.Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(req.RebalanceTimeoutMillis)*time.Millisecond+requestTimeout)
 	defer cancel()
@@ -71,8 +71,8 @@ func (c *Client) join(ctx context.Context, req *kmsg.JoinGroupRequest) (kmsg.Res
 	return c.requestCoordinator(ctx, c.config.ClientID, req)
 }
 
-// requestCoordinator sends a request for one group to its coordinator. That broker's versions are requested at each connection, as
-// others may have other ones.
+// requestCoordinator sends a single-group request to that group's coordinator. API versions are negotiated per
+// connection, because brokers may run different releases.
 func (c *Client) requestCoordinator(ctx context.Context, clientID string, req kmsg.Request) (kmsg.Response, error) {
 	id := api.GroupsOf(req)[0]
 	response, err := c.Relay(ctx, clientID, id, req, time.Time{})

@@ -11,9 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The last sidecar runs out of time for its groups, and has thousands left. A search for each one's coordinator would take
-// more memory than the sidecar has.
-func TestNothingIsAskedForACallerThatHasGivenUp(t *testing.T) {
+// The last sidecar to stop can run out of time with thousands of groups left. Looking up all their coordinators would
+// exhaust its memory.
+func TestRequestWithCanceledContextSendsNothing(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(1)
 		var searches atomic.Int32

@@ -7,15 +7,15 @@ import (
 	"unicode/utf8"
 )
 
-// errJAAS quotes no part of the text: any may be a password's.
+// errJAAS does not quote the input, because any part of it could be a password.
 var errJAAS = errors.New("it is not MODULE required NAME=\"VALUE\" …; throughout (a quote ends its value; within one, write \\\\\")")
 
-// parseJAAS reads sasl.jaas.config as Kafka's JaasConfig does, which splits it with Java's StreamTokenizer. It also accepts
-// some clear texts that Java refuses: without the semicolon, without a module, in the section of a JAAS file, and unquoted
-// values with / or =.
+// parseJAAS parses sasl.jaas.config like Kafka's JaasConfig, which uses Java's StreamTokenizer. It also accepts some
+// unambiguous input that Java rejects: a missing semicolon or module, an entry inside a JAAS file section, and unquoted
+// values that contain / or =.
 func parseJAAS(text string) (module string, options map[string]string, err error) {
 	s := &jaasScanner{rest: text}
-	var before []string // the options: [SECTION {] MODULE FLAG
+	var before []string // words before the options: [SECTION {] MODULE FLAG
 	options = map[string]string{}
 	for {
 		kind, name := s.next()
@@ -41,17 +41,17 @@ func parseJAAS(text string) (module string, options map[string]string, err error
 	}
 }
 
-// kinds of the next token; others are the character
+// Token kinds. For any other token, the kind is the character itself.
 const (
-	jaasEnd           = -1 - iota
-	jaasWord          // with or without quotes
-	jaasUnclosedQuote // a quote without an end
+	jaasEnd  = -1 - iota
+	jaasWord // quoted or unquoted
+	jaasUnclosedQuote
 )
 
-// jaasScanner is the unread text.
+// jaasScanner tokenizes a JAAS configuration. rest is the unread input.
 type jaasScanner struct{ rest string }
 
-// next returns the next word, or other character.
+// next returns the next token: a word or a single character.
 func (s *jaasScanner) next() (kind rune, text string) {
 	if s.skip(); s.rest == "" {
 		return jaasEnd, ""
@@ -66,7 +66,8 @@ func (s *jaasScanner) next() (kind rune, text string) {
 	return jaasWord, s.takeWhile(isWordChar)
 }
 
-// value is next, but characters that Java would refuse belong to the word: = and, within a line, the comment that / begins.
+// value is like next, but lets an unquoted word contain characters that Java rejects: =, and in single-line input also
+// /, which would otherwise start a comment.
 func (s *jaasScanner) value() (kind rune, text string) {
 	s.skip()
 	if c, _ := utf8.DecodeRuneInString(s.rest); s.rest == "" || !isWordChar(c) {
@@ -76,7 +77,7 @@ func (s *jaasScanner) value() (kind rune, text string) {
 	return jaasWord, s.takeWhile(func(c rune) bool { return isWordChar(c) || c == '=' || c == '/' && !comments })
 }
 
-// takeWhile cuts off the characters that belong.
+// takeWhile consumes and returns the leading characters for which belongs is true.
 func (s *jaasScanner) takeWhile(belongs func(rune) bool) string {
 	end := strings.IndexFunc(s.rest, func(c rune) bool { return !belongs(c) })
 	if end < 0 {
@@ -87,7 +88,7 @@ func (s *jaasScanner) takeWhile(belongs func(rune) bool) string {
 	return text
 }
 
-// isWordChar says which characters form a word without quotes; Kafka omits 129 to 159.
+// isWordChar reports whether c may appear in an unquoted word. Like Kafka, it excludes 129 to 159.
 func isWordChar(c rune) bool {
 	return c > ' ' && !strings.ContainsRune(`;="'/`, c) && (c <= 128 || c >= 160)
 }
@@ -106,7 +107,7 @@ func (s *jaasScanner) skip() {
 
 func isBlank(c rune) bool { return c <= ' ' }
 
-// atEnd says whether only the ends of a section follow.
+// atEnd reports whether the remaining input consists only of semicolons and closing braces.
 func (s *jaasScanner) atEnd() bool {
 	for {
 		if kind, text := s.next(); kind == jaasEnd {
@@ -117,7 +118,8 @@ func (s *jaasScanner) atEnd() bool {
 	}
 }
 
-// quoted reads a string with the escapes of Java's StreamTokenizer: \n and similar, \101, and else the character itself.
+// quoted reads a quoted string with the escapes of Java's StreamTokenizer: \n and the like, and octal such as \101. Any
+// other escaped character stands for itself.
 func (s *jaasScanner) quoted() (kind rune, text string) {
 	var out strings.Builder
 	for i := 1; i < len(s.rest); i++ {
@@ -147,7 +149,7 @@ func (s *jaasScanner) quoted() (kind rune, text string) {
 	return jaasUnclosedQuote, ""
 }
 
-// octalPrefix returns the one to three digits that start s, up to 377.
+// octalPrefix returns the leading octal digits of s: at most three, with a value of at most 0377.
 func octalPrefix(s string) string {
 	limit := 2
 	if s[0] <= '3' {

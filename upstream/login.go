@@ -11,8 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// loadSASL finds the mechanism, and the name and password in sasl.jaas.config or in librdkafka's sasl.username and sasl.password.
-func (c *clientConfig) loadSASL(now *credentials) error {
+// loadSASL sets the SASL mechanism and user. The user name and password come from sasl.jaas.config, or from
+// librdkafka's sasl.username and sasl.password.
+func (c *clientConfig) loadSASL(creds *credentials) error {
 	mechanism := strings.ToUpper(c.get("sasl.mechanism", "sasl.mechanisms"))
 	switch mechanism {
 	case "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER":
@@ -28,38 +29,39 @@ func (c *clientConfig) loadSASL(now *credentials) error {
 	if err != nil {
 		return fmt.Errorf("sasl.jaas.config: %w", err)
 	}
-	moduleNote := "" // a custom module may do no more than Kafka's with the same options: then the login works
+	moduleNote := "" // a custom module may behave like Kafka's, so try it and mention it only in errors
 	if module != "" && !slices.Contains([]string{"PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule"}, simpleName(module)) {
 		moduleNote = fmt.Sprintf(" (sasl.jaas.config has the login module %s; only Kafka's own are known)", module)
 	}
 	if mechanism == "OAUTHBEARER" {
-		if now.mechanism, err = c.oauthMechanism(jaas); err != nil {
+		if creds.mechanism, err = c.oauthMechanism(jaas); err != nil {
 			return fmt.Errorf("%w%s", err, moduleNote)
 		}
-		now.user = "the token" + moduleNote
+		creds.user = "the token" + moduleNote
 		return nil
 	}
 	user, password := cmp.Or(jaas["username"], c.get("sasl.username")), cmp.Or(jaas["password"], c.getUntrimmed("sasl.password"))
 	if user == "" || password == "" {
 		return errors.New("the name or password is missing: sasl.jaas.config has them as username=\"…\" password=\"…\", or sasl.username and sasl.password do" + moduleNote)
 	}
-	now.user = user + moduleNote
+	creds.user = user + moduleNote
 	token := scram.Auth{User: user, Pass: password, IsToken: strings.EqualFold(jaas["tokenauth"], "true")} // KIP-48
 	switch mechanism {
 	case "PLAIN":
-		now.mechanism = plain.Auth{User: user, Pass: password}.AsMechanism()
+		creds.mechanism = plain.Auth{User: user, Pass: password}.AsMechanism()
 	case "SCRAM-SHA-256":
-		now.mechanism = token.AsSha256Mechanism()
+		creds.mechanism = token.AsSha256Mechanism()
 	case "SCRAM-SHA-512":
-		now.mechanism = token.AsSha512Mechanism()
+		creds.mechanism = token.AsSha512Mechanism()
 	}
 	return nil
 }
 
-// simpleName is a class without its package, which tools that bundle Kafka's client rename.
+// simpleName returns a Java class name without its package, which differs in shaded builds of the Kafka client.
 func simpleName(class string) string { return class[strings.LastIndexAny(class, ".$")+1:] }
 
-// rejectCustomLogin refuses settings by which a Java client would use a custom login, and librdkafka one that we lack.
+// rejectCustomLogin returns an error if the properties select a custom Java login class, or a librdkafka login method
+// that is not supported.
 func (c *clientConfig) rejectCustomLogin(mechanism string) error {
 	for _, setting := range []struct {
 		key   string

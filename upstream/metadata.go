@@ -15,18 +15,18 @@ import (
 )
 
 const (
-	maxTopics              = 65536           // names kept; those unused for longest are dropped first
-	unusedTopicTTL         = time.Hour       // how long a name is updated after its last use
-	refreshTimeout         = 2 * time.Second // of a Refresh
-	maxTopicsPerRequest    = 2000            // names and ids in one request
-	minVersionTopicIDs     = 10              // Metadata version that gives topic ids (KIP-516)
-	minVersionLookupByID   = 12              // Metadata version that can be asked by topic id
-	minVersionNoAutoCreate = 4               // Metadata version that can be told not to create topics (KIP-4)
+	maxTopics              = 65536           // cache size; the least recently used are evicted
+	unusedTopicTTL         = time.Hour       // how long a topic is refreshed after its last use
+	refreshTimeout         = 2 * time.Second // for one call of Refresh
+	maxTopicsPerRequest    = 2000            // names or ids
+	minVersionTopicIDs     = 10              // first Metadata version that returns topic ids (KIP-516)
+	minVersionLookupByID   = 12              // first Metadata version that looks up topics by id
+	minVersionNoAutoCreate = 4               // first Metadata version that can disable auto-creation (KIP-4)
 )
 
 var errRefreshTimeout = errors.New("the upstream did not answer in time")
 
-// topic is one topic as the upstream last described it. Only used and renewed change later.
+// topic is the cached metadata of one topic. Only refreshQueued, usedAt and used change after it is stored.
 type topic struct {
 	name          string
 	id            [16]byte
@@ -34,22 +34,22 @@ type topic struct {
 	snapshot      *api.TopicSnapshot
 	racks         [][]string  // by partition
 	requested     time.Time   // when the request was sent
-	updatedAt     time.Time   // when the upstream said so
-	refreshQueued atomic.Bool // it has been asked again since
-	usedAt        time.Time   // when used was last seen, guarded by the table's lock
-	used          atomic.Bool // since then
+	updatedAt     time.Time   // when the response arrived
+	refreshQueued atomic.Bool // Fresh has queued a refresh of this entry
+	usedAt        time.Time   // when used was last found set; guarded by topicCache.mu
+	used          atomic.Bool // looked up since usedAt
 }
 
-// topicCache holds the known topics. Reading it is cheap: every offset commit does.
+// topicCache holds the known topics. Lookups must be cheap, because every offset commit does one.
 type topicCache struct {
 	mu     sync.RWMutex
 	byName map[string]*topic
 	byID   map[[16]byte]*topic
 
-	lacksIDs atomic.Bool // the topic described last had none
+	lacksIDs atomic.Bool // the most recently stored topic had no id
 }
 
-// get gives a topic, nil if it is not known, and notes its use.
+// get returns a topic and marks it as used. It returns nil if the topic is unknown.
 func (t *topicCache) get(name string) *topic {
 	t.mu.RLock()
 	found := t.byName[name]
@@ -60,7 +60,7 @@ func (t *topicCache) get(name string) *topic {
 	return found
 }
 
-// snapshot returns a topic's snapshot without counting as a use, or nil.
+// snapshot returns a topic's snapshot, or nil. It does not mark the topic as used.
 func (t *topicCache) snapshot(name string) *api.TopicSnapshot {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -70,8 +70,8 @@ func (t *topicCache) snapshot(name string) *api.TopicSnapshot {
 	return nil
 }
 
-// Topic returns a topic's id (zero if the upstream has none) and its partition count; known is false for topics that the
-// upstream does not have or that were never requested with Refresh.
+// Topic returns a topic's id (zero if the upstream has no ids) and partition count. known is false if the topic does
+// not exist upstream or has not been requested with Refresh.
 func (c *Client) Topic(name string) (id [16]byte, partitions int32, known bool) {
 	t := c.topics.get(name)
 	if t == nil {
@@ -80,9 +80,13 @@ func (c *Client) Topic(name string) (id [16]byte, partitions int32, known bool) 
 	return t.id, t.partitions, true
 }
 
-// Fresh says whether the upstream has described a topic within that time (never within 0), or cannot say anything newer: it
-// does not answer. A topic may have been created again since, which makes its old offsets meaningless.
-// Frequent callers always get true, as a fifth of that time triggers a new request; after false, call Refresh.
+// Fresh reports whether the cached metadata of a topic is younger than within. Stale metadata matters because the topic
+// may have been recreated, which invalidates its offsets. If Fresh returns false, call Refresh. It returns true if the
+// topic is not cached, or if the upstream is down and nothing newer can be had. Otherwise it is always false if within
+// is 0.
+//
+// Once the metadata is older than a fifth of within, Fresh queues a background refresh, so frequent callers always get
+// true.
 func (c *Client) Fresh(name string, within time.Duration) bool {
 	c.topics.mu.RLock()
 	t := c.topics.byName[name]
@@ -100,7 +104,7 @@ func (c *Client) Fresh(name string, within time.Duration) bool {
 	return true
 }
 
-// TopicName gives the name of a topic id, on the same terms as Topic.
+// TopicName returns the name for a topic id. Like Topic, it only consults the cache.
 func (c *Client) TopicName(id [16]byte) (string, bool) {
 	c.topics.mu.RLock()
 	t := c.topics.byID[id]
@@ -112,7 +116,7 @@ func (c *Client) TopicName(id [16]byte) (string, bool) {
 	return t.name, true
 }
 
-// TopicNames lists the topics that Topic knows.
+// TopicNames returns the names of all cached topics.
 func (c *Client) TopicNames() []string {
 	c.topics.mu.RLock()
 	defer c.topics.mu.RUnlock()
@@ -120,12 +124,12 @@ func (c *Client) TopicNames() []string {
 }
 
 func (t *topic) touch() {
-	if !t.used.Load() { // many readers, one cache line
+	if !t.used.Load() { // avoid writing to a cache line that many readers share
 		t.used.Store(true)
 	}
 }
 
-// put adds or replaces a topic; one that was deleted and recreated has a new id.
+// put adds or replaces a topic. A topic that was deleted and recreated has a new id.
 func (t *topicCache) put(name string, snapshot *api.TopicSnapshot, partitions int32, racks [][]string, requested, now time.Time) {
 	id := snapshot.ID
 	t.lacksIDs.Store(id == [16]byte{})
@@ -136,7 +140,7 @@ func (t *topicCache) put(name string, snapshot *api.TopicSnapshot, partitions in
 	}
 	fresh := &topic{name: name, id: id, snapshot: snapshot, partitions: partitions, racks: racks, requested: requested, updatedAt: now, usedAt: now}
 	if old := t.byName[name]; old != nil {
-		if requested.Before(old.requested) { // a list of all topics was overtaken by a request for this one
+		if requested.Before(old.requested) { // a newer single-topic request overtook this listing
 			return
 		}
 		fresh.usedAt = old.usedAt
@@ -156,7 +160,7 @@ func (t *topicCache) put(name string, snapshot *api.TopicSnapshot, partitions in
 	}
 }
 
-// evictOldest makes room; the lock is held.
+// evictOldest removes the n least recently used topics. t.mu must be held.
 func (t *topicCache) evictOldest(n int) {
 	all := make([]*topic, 0, len(t.byName))
 	for _, topic := range t.byName {
@@ -199,7 +203,7 @@ func (t *topicCache) removeID(id [16]byte) {
 	}
 }
 
-// evictUnused lists the names used within the last hour, and forgets the others.
+// evictUnused removes the topics that have not been used for unusedTopicTTL and returns the names of the rest.
 func (t *topicCache) evictUnused(now time.Time) []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -217,11 +221,11 @@ func (t *topicCache) evictUnused(now time.Time) []string {
 	return names
 }
 
-// refreshWaiter is one call of Refresh.
+// refreshWaiter is a pending call of Refresh.
 type refreshWaiter struct {
 	done     func(error)
 	finished atomic.Bool
-	deadline *time.Timer // answers too
+	deadline *time.Timer // finishes the call with errRefreshTimeout
 }
 
 func (w *refreshWaiter) finish(err error) {
@@ -230,7 +234,7 @@ func (w *refreshWaiter) finish(err error) {
 	}
 }
 
-// refreshQueue gathers the next request to the upstream: all Refreshes that come while a request is in flight share the next one.
+// refreshQueue batches topic refreshes. All calls of Refresh made while a request is in flight share the next request.
 type refreshQueue struct {
 	wake chan struct{}
 
@@ -241,9 +245,9 @@ type refreshQueue struct {
 	closed  bool
 }
 
-// Refresh requests these topics and calls done once, from any goroutine: with nil when the table holds the upstream's
-// answer, with an error when the upstream could not be asked within 2 s. It never blocks, nor does it call done before it
-// has returned.
+// Refresh fetches metadata for the given topics and calls done exactly once, from another goroutine: with nil when the
+// cache is updated, or with an error if that fails or takes more than 2 s. Refresh never blocks and never calls done
+// synchronously.
 func (c *Client) Refresh(names []string, ids [][16]byte, done func(error)) {
 	c.refreshQueue.mu.Lock()
 	defer c.refreshQueue.mu.Unlock()
@@ -261,7 +265,7 @@ func (c *Client) Refresh(names []string, ids [][16]byte, done func(error)) {
 	c.refreshQueue.waiters = append(c.refreshQueue.waiters, w)
 }
 
-// enqueue requests known topics again, without a waiting caller.
+// enqueue queues a refresh that no caller waits for.
 func (a *refreshQueue) enqueue(names []string) {
 	if len(names) == 0 {
 		return
@@ -303,7 +307,7 @@ func (a *refreshQueue) take() (names []string, ids [][16]byte, waiters []*refres
 	return names, ids, waiters
 }
 
-// close ends all waiting, now and in future.
+// close fails all pending and future calls of Refresh with ErrClosed.
 func (a *refreshQueue) close() {
 	a.mu.Lock()
 	a.closed = true
@@ -316,7 +320,7 @@ func (a *refreshQueue) close() {
 	}
 }
 
-// refreshTopicsLoop is the goroutine that requests topics, one request at a time.
+// refreshTopicsLoop serves the refresh queue, one batch at a time.
 func (c *Client) refreshTopicsLoop(ctx context.Context) {
 	for {
 		select {
@@ -329,7 +333,7 @@ func (c *Client) refreshTopicsLoop(ctx context.Context) {
 		names, ids, waiters := c.refreshQueue.take()
 		err := c.fetchTopics(ctx, names, ids)
 		if err != nil && ctx.Err() == nil {
-			c.failure.Store(&err) // until the brokers have answered
+			c.failure.Store(&err) // cleared by the next successful broker refresh
 			c.Nudge()
 		}
 		for _, w := range waiters {
@@ -339,7 +343,7 @@ func (c *Client) refreshTopicsLoop(ctx context.Context) {
 	}
 }
 
-// fetchTopics requests topics by name and by id, in as many requests as needed.
+// fetchTopics fetches topics by name and by id, in as many requests as needed.
 func (c *Client) fetchTopics(ctx context.Context, names []string, ids [][16]byte) error {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
@@ -350,7 +354,7 @@ func (c *Client) fetchTopics(ctx context.Context, names []string, ids [][16]byte
 	}
 	version := c.metadataVersion.Load()
 	if version < minVersionTopicIDs {
-		ids = nil // no client of such a cluster can know one
+		ids = nil // clients of such a cluster cannot know any ids
 	}
 	if version < minVersionNoAutoCreate && len(names) > 0 || version < minVersionLookupByID && len(ids) > 0 {
 		return c.fetchAllTopics(ctx, names, ids)
@@ -372,7 +376,7 @@ func (c *Client) fetchTopicBatch(ctx context.Context, names []string, ids [][16]
 		t.Topic = kmsg.StringPtr(name)
 		req.Topics = append(req.Topics, t)
 	}
-	// Kafka requires that all topics of a request have a name, or all an id (KafkaApis.handleTopicMetadataRequest).
+	// Kafka does not allow names and ids in the same request (KafkaApis.handleTopicMetadataRequest).
 	if len(names) > 0 && len(ids) > 0 {
 		if err := c.fetchTopicBatch(ctx, nil, ids); err != nil {
 			return err
@@ -393,8 +397,8 @@ func (c *Client) fetchTopicBatch(ctx context.Context, names []string, ids [][16]
 	return nil
 }
 
-// fetchAllTopics lists all topics and picks the requested ones. Brokers before 0.11 would create a topic requested by name, and
-// those before 3.1 do not know requests by id.
+// fetchAllTopics lists all topics and stores the requested ones. It is the fallback for brokers before 0.11, which
+// would create a topic requested by name, and brokers before 3.1, which cannot look up a topic by id.
 func (c *Client) fetchAllTopics(ctx context.Context, names []string, ids [][16]byte) error {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = nil
@@ -428,7 +432,7 @@ func (c *Client) fetchAllTopics(ctx context.Context, names []string, ids [][16]b
 	return nil
 }
 
-// storeTopics stores the wanted topics of a response to a request that was sent at the given time.
+// storeTopics caches the topics in resp for which wanted returns true. requested is when the request was sent.
 func (c *Client) storeTopics(ctx context.Context, resp *kmsg.MetadataResponse, requested time.Time, wanted func(*kmsg.MetadataResponseTopic) bool) {
 	var existing []*kmsg.MetadataResponseTopic
 	for i := range resp.Topics {
@@ -461,7 +465,7 @@ func (c *Client) handleTopicError(t *kmsg.MetadataResponseTopic) {
 		} else {
 			c.topics.removeID(t.TopicID)
 		}
-	default: // it says nothing about the topic: the old answer still holds
+	default: // the error says nothing about whether the topic exists, so keep the cached entry
 		if t.Topic != nil {
 			if old := c.topics.get(*t.Topic); old != nil {
 				c.topics.put(old.name, old.snapshot, old.partitions, old.racks, old.requested, time.Now())

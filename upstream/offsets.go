@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// fetchByName gets the result of an OffsetFetch for all topics by naming every partition of the cluster. It is the fallback
-// for an upstream whose response to the short form cannot be decoded (Tansu 0.6.0).
+// fetchByName emulates an OffsetFetch for all topics by naming every partition in the cluster. It is the fallback for
+// an upstream whose response to a null topic list cannot be decoded (Tansu 0.6.0).
 func (c *Client) fetchByName(ctx context.Context, all *kmsg.OffsetFetchRequest) (kmsg.Response, error) {
 	cluster, err := c.metadata(ctx, kmsg.NewPtrMetadataRequest())
 	if err != nil {
@@ -31,7 +31,7 @@ func (c *Client) fetchByName(ctx context.Context, all *kmsg.OffsetFetchRequest) 
 	if err != nil {
 		return nil, err
 	}
-	// The short form leaves out partitions without an offset, and topics that we may not see.
+	// A fetch of all topics omits partitions without an offset and topics that we are not authorized to see.
 	fetched := response.(*kmsg.OffsetFetchResponse)
 	for i := range fetched.Topics {
 		t := &fetched.Topics[i]

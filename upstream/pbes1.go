@@ -15,32 +15,32 @@ import (
 	"unicode/utf16"
 )
 
-// encryptedKeyInfo is an EncryptedPrivateKeyInfo.
+// encryptedKeyInfo is a PKCS#8 EncryptedPrivateKeyInfo.
 type encryptedKeyInfo struct {
-	How  pkix.AlgorithmIdentifier
-	Data []byte
+	Algorithm pkix.AlgorithmIdentifier
+	Data      []byte
 }
 
-// decryptPBES1 decrypts a key made by 'openssl pkcs8 -topk8 -v1 PBE-SHA1-3DES'. Kafka's Java client accepts only these old
-// schemes in PEM (seen with 4.3 on Java 17), and the libraries for PKCS#8 know only the later ones. A wrong password gives an
-// error, or an invalid key.
+// decryptPBES1 decrypts a key such as 'openssl pkcs8 -topk8 -v1 PBE-SHA1-3DES' produces. Kafka's Java client accepts
+// only these legacy schemes in PEM (observed with 4.3 on Java 17), while the PKCS#8 libraries support only the newer
+// ones. A wrong password results in an error or an invalid key.
 func decryptPBES1(info encryptedKeyInfo, password string) ([]byte, error) {
 	var params struct {
 		Salt       []byte
 		Iterations int
 	}
-	if _, err := asn1.Unmarshal(info.How.Parameters.FullBytes, &params); err != nil || len(params.Salt) == 0 || params.Iterations < 1 {
+	if _, err := asn1.Unmarshal(info.Algorithm.Parameters.FullBytes, &params); err != nil || len(params.Salt) == 0 || params.Iterations < 1 {
 		return nil, errors.New("it does not say how the key is encrypted")
 	}
 	derive := func(use byte, size int) []byte { return pkcs12Key(use, password, params.Salt, params.Iterations, size) }
 	var block cipher.Block
 	var iv []byte
 	var err error
-	switch how := info.How.Algorithm.String(); how {
-	case "1.2.840.113549.1.5.3", "1.2.840.113549.1.5.10": // MD5 or SHA-1, and DES: PBKDF1 of RFC 8018
+	switch oid := info.Algorithm.Algorithm.String(); oid {
+	case "1.2.840.113549.1.5.3", "1.2.840.113549.1.5.10": // MD5 or SHA-1 with DES: PBKDF1 of RFC 8018
 		sum := append([]byte(password), params.Salt...)
 		for range params.Iterations {
-			if how == "1.2.840.113549.1.5.3" {
+			if oid == "1.2.840.113549.1.5.3" {
 				next := md5.Sum(sum)
 				sum = next[:]
 			} else {
@@ -50,8 +50,8 @@ func decryptPBES1(info encryptedKeyInfo, password string) ([]byte, error) {
 		}
 		iv = sum[8:16]
 		block, err = des.NewCipher(sum[:8])
-	case "1.2.840.113549.1.12.1.1", "1.2.840.113549.1.12.1.2": // SHA-1, and RC4 with 128 or 40 bits
-		size := map[string]int{"1.2.840.113549.1.12.1.1": 16, "1.2.840.113549.1.12.1.2": 5}[how]
+	case "1.2.840.113549.1.12.1.1", "1.2.840.113549.1.12.1.2": // SHA-1 with 128-bit or 40-bit RC4
+		size := map[string]int{"1.2.840.113549.1.12.1.1": 16, "1.2.840.113549.1.12.1.2": 5}[oid]
 		stream, err := rc4.NewCipher(derive(1, size))
 		if err != nil {
 			return nil, err
@@ -59,11 +59,11 @@ func decryptPBES1(info encryptedKeyInfo, password string) ([]byte, error) {
 		out := make([]byte, len(info.Data))
 		stream.XORKeyStream(out, info.Data)
 		return out, nil
-	case "1.2.840.113549.1.12.1.3": // SHA-1, and DES three times
+	case "1.2.840.113549.1.12.1.3": // SHA-1 with triple DES
 		iv = derive(2, des.BlockSize)
 		block, err = des.NewTripleDESCipher(derive(1, 24))
 	default:
-		return nil, fmt.Errorf("the sidecar does not know how the key is encrypted (%s): 'openssl pkcs8 -in KEY | openssl pkcs8 -topk8' converts it", how)
+		return nil, fmt.Errorf("the sidecar does not know how the key is encrypted (%s): 'openssl pkcs8 -in KEY | openssl pkcs8 -topk8' converts it", oid)
 	}
 	if err != nil || len(info.Data) == 0 || len(info.Data)%des.BlockSize != 0 {
 		return nil, errKeyPassword
@@ -77,11 +77,11 @@ func decryptPBES1(info encryptedKeyInfo, password string) ([]byte, error) {
 	return out[:len(out)-padding], nil
 }
 
-// pkcs12Key makes a key (use 1) or an initial vector (use 2) of a password, by SHA-1: RFC 7292, appendix B.2.
-func pkcs12Key(use byte, password string, salt []byte, iterations, size int) (out []byte) {
-	const whole = 64 // bytes that SHA-1 takes at a time
+// pkcs12Key derives a key (purpose 1) or an IV (purpose 2) from a password with SHA-1, as in RFC 7292, appendix B.2.
+func pkcs12Key(purpose byte, password string, salt []byte, iterations, size int) (out []byte) {
+	const blockSize = 64 // SHA-1 block size
 	fill := func(b []byte) []byte {
-		length := (len(b) + whole - 1) / whole * whole
+		length := (len(b) + blockSize - 1) / blockSize * blockSize
 		return bytes.Repeat(b, length/len(b)+1)[:length]
 	}
 	var text []byte
@@ -90,15 +90,15 @@ func pkcs12Key(use byte, password string, salt []byte, iterations, size int) (ou
 	}
 	in := append(fill(salt), fill(text)...)
 	for len(out) < size {
-		sum := sha1.Sum(append(bytes.Repeat([]byte{use}, whole), in...))
+		sum := sha1.Sum(append(bytes.Repeat([]byte{purpose}, blockSize), in...))
 		for range iterations - 1 {
 			sum = sha1.Sum(sum[:])
 		}
 		out = append(out, sum[:]...)
 		plus := fill(sum[:])
-		for part := in; len(part) > 0; part = part[whole:] { // each plus the sum plus one
+		for part := in; len(part) > 0; part = part[blockSize:] { // add the hash plus one to each block
 			carry := 1
-			for i := whole - 1; i >= 0; i-- {
+			for i := blockSize - 1; i >= 0; i-- {
 				carry += int(part[i]) + int(plus[i])
 				part[i] = byte(carry)
 				carry >>= 8

@@ -22,14 +22,15 @@ import (
 
 var (
 	pemBlock = regexp.MustCompile(`(?s)-----BEGIN ([^-]+)-----(.*?)-----END [^-]+-----`)
-	// The two headers of a key encrypted the old way. How long the second is tells where the key begins, without a line end.
+	// pemEncrypted matches the two headers of a legacy encrypted key. The IV has a fixed length, which shows where the
+	// key starts even if line breaks were lost.
 	pemEncrypted = regexp.MustCompile(`Proc-Type:\s*4,\s*ENCRYPTED\s*DEK-Info:\s*((?:AES-\d+-CBC,[0-9A-Fa-f]{32})|(?:DES(?:-EDE3)?-CBC,[0-9A-Fa-f]{16}))`)
 	pemHeader    = regexp.MustCompile(`(?m)^[^\r\n:]*:.*$`)
 	pemLineEnds  = strings.NewReplacer(`\r`, "", `\n`, "\n")
 )
 
-// pemBlocks finds what encoding/pem does, or else blocks that lost their line ends, as in a properties file, or have them as
-// \n. A damaged block is left out if there is another.
+// pemBlocks returns the PEM blocks in text. Unlike encoding/pem, it also accepts blocks whose line breaks were removed,
+// as happens in properties files, or written as \n. A damaged block is skipped if there is a valid one.
 func pemBlocks(text string) (found []*pem.Block, err error) {
 	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
 		found = append(found, block)
@@ -69,7 +70,7 @@ func (s *keyStore) addPEM(text, password string) error {
 	return s.addBlocks(blocks, password)
 }
 
-// addBlocks takes the certificates and keys.
+// addBlocks adds the certificates and keys in blocks to the store.
 func (s *keyStore) addBlocks(blocks []*pem.Block, password string) error {
 	for _, block := range blocks {
 		if strings.HasSuffix(block.Type, "CERTIFICATE") {
@@ -86,7 +87,7 @@ func (s *keyStore) addBlocks(blocks []*pem.Block, password string) error {
 }
 
 func decryptKey(block *pem.Block, password string) (crypto.PrivateKey, error) {
-	//lint:ignore SA1019 it is how the key was made, and the file is its owner's
+	//lint:ignore SA1019 users have keys in this legacy format, and the file is trusted input
 	old := x509.IsEncryptedPEMBlock(block)
 	if block.Type != "ENCRYPTED PRIVATE KEY" && !old {
 		return parseKey(block.Bytes)
@@ -106,7 +107,7 @@ func decryptKey(block *pem.Block, password string) (crypto.PrivateKey, error) {
 	if _, err := asn1.Unmarshal(block.Bytes, &info); err != nil {
 		return nil, fmt.Errorf("the encrypted key is damaged: %w", err)
 	}
-	if !info.How.Algorithm.Equal(pbes2) {
+	if !info.Algorithm.Algorithm.Equal(pbes2) {
 		der, err := decryptPBES1(info, password)
 		if err != nil {
 			return nil, err
@@ -126,7 +127,7 @@ func decryptKey(block *pem.Block, password string) (crypto.PrivateKey, error) {
 
 var pbes2 = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 5, 13}
 
-// parseKey reads what is in a PRIVATE KEY, an RSA PRIVATE KEY or an EC PRIVATE KEY.
+// parseKey parses the DER of a PRIVATE KEY, RSA PRIVATE KEY or EC PRIVATE KEY block.
 func parseKey(der []byte) (crypto.PrivateKey, error) {
 	key, err := x509.ParsePKCS8PrivateKey(der)
 	if err == nil {
@@ -141,7 +142,8 @@ func parseKey(der []byte) (crypto.PrivateKey, error) {
 	return nil, err
 }
 
-// pbkdf2Params are those of RFC 8018. The library's own lack the length, which Java writes, and all hashes but two.
+// pbkdf2Params are the PBKDF2 parameters of RFC 8018. They replace the pkcs8 library's own, which lack the key length
+// that Java writes and support only two hashes.
 type pbkdf2Params struct {
 	Salt       []byte
 	Iterations int

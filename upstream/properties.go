@@ -10,7 +10,8 @@ import (
 	"unicode/utf8"
 )
 
-// parseProperties reads a file as java.util.Properties does: the same comments, escapes, continued lines and line ends.
+// parseProperties parses a file like java.util.Properties, with the same comments, escapes, continuation lines and line
+// endings.
 func parseProperties(file []byte) (map[string]string, error) {
 	found := map[string]string{}
 	for text := decodeText(file); text != ""; {
@@ -35,8 +36,8 @@ func parseProperties(file []byte) (map[string]string, error) {
 	return found, nil
 }
 
-// decodeText reads a line as UTF-8 if it is valid, else as Latin-1, as Java reads all properties files. A byte order mark of
-// Windows tools takes precedence: it is not part of the first key.
+// decodeText converts a file to a string. Each line is read as UTF-8 if it is valid, and otherwise as Latin-1, which
+// Java uses for all properties files. A byte order mark, as Windows tools write, selects the encoding and is removed.
 func decodeText(file []byte) string {
 	for mark, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
 		if rest, wide := bytes.CutPrefix(file, []byte(mark)); wide {
@@ -63,7 +64,7 @@ func decodeText(file []byte) string {
 	return text.String()
 }
 
-// logicalLine cuts off the first line with its continuations. A comment is an empty one.
+// logicalLine splits off the first line, joined with its continuation lines. A comment is returned as an empty line.
 func logicalLine(text string) (line, rest string) {
 	for {
 		text = strings.TrimLeft(text, " \t\f")
@@ -91,7 +92,7 @@ func logicalLine(text string) (line, rest string) {
 	}
 }
 
-// indexUnescaped finds the first of these characters that has no backslash before it, or the end.
+// indexUnescaped returns the index of the first unescaped byte of line that is in chars, or len(line).
 func indexUnescaped(line, chars string) int {
 	for i := 0; i < len(line); i++ {
 		if line[i] == '\\' {
@@ -103,12 +104,12 @@ func indexUnescaped(line, chars string) int {
 	return len(line)
 }
 
-// unescapeProperty removes the backslashes from a key or a value.
+// unescapeProperty decodes the backslash escapes in a key or value.
 func unescapeProperty(s string) (string, error) {
 	if !strings.Contains(s, `\`) {
 		return s, nil
 	}
-	var out []uint16 // Java's characters: a pair of \u may be one of ours
+	var out []uint16 // UTF-16, because two \u escapes may form a surrogate pair
 	for escaped := false; s != ""; {
 		c, size := utf8.DecodeRuneInString(s)
 		s = s[size:]

@@ -6,15 +6,15 @@ import (
 	"testing"
 )
 
-// Each of these is java.util.Properties' result for the text.
+// The expected values are what java.util.Properties returns.
 func TestPropertiesAreReadAsInJava(t *testing.T) {
 	for text, want := range map[string]map[string]string{
 		"a=1\r\nb : 2\rc 3\n\n  # no\n!=no\n":    {"a": "1", "b": "2", "c": "3"},
 		"a=1 \\\r\n  2\\\r\t3\\\\\nb=4 ":         {"a": `1 23\`, "b": "4 "},
 		"a==b=\nc\\=\\ d=e\n\\#f=\\g\\t\\:":      {"a": "=b=", "c= d": "e", "#f": "g\t:"},
 		"a=gr\xfcn\nb=gr\\u00fcn \\ud83d\\uDE00": {"a": "grün", "b": "grün 😀"},
-		"\ufeffa=grün\n# Stra\xdfe\nb=ü":         {"a": "grün", "b": "ü"}, // and not Latin-1, as Java has it
-		"\xff\xfea\x00=\x00\xfc\x00\n\x00":       {"a": "ü"},              // nor is this, of PowerShell
+		"\ufeffa=grün\n# Stra\xdfe\nb=ü":         {"a": "grün", "b": "ü"}, // Java would read Latin-1
+		"\xff\xfea\x00=\x00\xfc\x00\n\x00":       {"a": "ü"},              // UTF-16, as PowerShell writes
 		"a=1\\":                                  {"a": "1"},
 		"a":                                      {"a": ""},
 	} {
@@ -30,7 +30,8 @@ func TestPropertiesAreReadAsInJava(t *testing.T) {
 	}
 }
 
-// Texts with a module and a final semicolon are read as by org.apache.kafka.common.security.JaasContext. It refuses the others.
+// Input with a module and a final semicolon parses as in org.apache.kafka.common.security.JaasContext, which rejects
+// the other cases.
 func TestJAASIsReadAsInJava(t *testing.T) {
 	for text, want := range map[string]string{
 		`x.Module required a="1" b='2' c=3;`:                     "x.Module a:1 b:2 c:3",
@@ -65,7 +66,7 @@ func TestJAASIsReadAsInJava(t *testing.T) {
 	}
 }
 
-// Whatever the text, a value in quotes comes out as it was, and an error shows nothing of it.
+// Any quoted value survives parsing unchanged, and errors never reveal the input.
 func FuzzJAAS(f *testing.F) {
 	f.Add(`x.Module required a="1" b='\101' /* c */ c=3;`, "a$b\tc")
 	f.Add("x / c\n required = \"", `\"`)

@@ -9,11 +9,14 @@ import (
 	"strings"
 )
 
-// variablePattern is ${PROVIDER:KEY} or ${PROVIDER:PATH:KEY}, as Kafka's ConfigTransformer finds it.
+// variablePattern matches ${PROVIDER:KEY} and ${PROVIDER:PATH:KEY}, like Kafka's ConfigTransformer.
 var variablePattern = regexp.MustCompile(`\$\{([^}]*?):(([^}]*?):)?([^}]*?)\}`)
 
-// expandVariables replaces the variables of a value by config.providers (KIP-297, KIP-421). Those of an unnamed provider stay as text.
-// Unlike Kafka: variables missing in a provider are errors, since no real password is "${env:PASSWORD}".
+// expandVariables replaces the variables in value using config.providers (KIP-297, KIP-421). Variables of undeclared
+// providers are left as they are.
+//
+// Unlike Kafka: a variable that its provider cannot resolve is an error, because "${env:PASSWORD}" is never the
+// intended password.
 func (c *clientConfig) expandVariables(value string) (string, error) {
 	var failed error
 	resolved := variablePattern.ReplaceAllStringFunc(value, func(text string) string {
@@ -32,7 +35,7 @@ func (c *clientConfig) expandVariables(value string) (string, error) {
 
 var errNoProvider = errors.New("config.providers does not name it")
 
-// lookupVariable asks the provider of that name.
+// lookupVariable returns the value of a variable from the named config provider.
 func (c *clientConfig) lookupVariable(provider, path, key string) (string, error) {
 	named := false
 	for name := range strings.SplitSeq(c.values["config.providers"], ",") {
@@ -79,7 +82,7 @@ func lookupEnv(path, name, pattern string) (string, error) {
 	return value, nil
 }
 
-// resolveAllowedPath resolves a path, if that is in one of allowed.paths.
+// resolveAllowedPath resolves path and checks it against the provider's allowed.paths, if that is set.
 func (c *clientConfig) resolveAllowedPath(path, setting string) (string, error) {
 	if path == "" {
 		return "", errors.New("it has no path: it is ${file:/PATH:KEY}")
@@ -105,7 +108,7 @@ func (c *clientConfig) resolveAllowedPath(path, setting string) (string, error) 
 	return "", fmt.Errorf("%s does not allow %s", setting, path)
 }
 
-// readProperty is one in another properties file.
+// readProperty returns the value of key in another properties file.
 func (c *clientConfig) readProperty(path, key string) (string, error) {
 	text, err := c.readFile(path)
 	if err != nil {
@@ -122,7 +125,8 @@ func (c *clientConfig) readProperty(path, key string) (string, error) {
 	return value, nil
 }
 
-// readSecretFile is the content of a file in a folder. Unlike Kafka: without the final line end, which most editors add.
+// readSecretFile returns the contents of a file in a directory. Unlike Kafka: it strips the trailing newline that most
+// editors add.
 func (c *clientConfig) readSecretFile(folder, name string) (string, error) {
 	if name != filepath.Base(name) {
 		return "", fmt.Errorf("%s is not the name of a file in %s", name, folder)

@@ -15,43 +15,43 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Limits of relaying.
+// Limits of the relay connection pool.
 const (
 	relayIdleTimeout    = 30 * time.Second // how long an unused connection is kept
 	maxIdleRelayConns   = 256
-	coordinatorCacheTTL = 5 * time.Second // for how long a group's coordinator is remembered
+	coordinatorCacheTTL = 5 * time.Second // how long a group's coordinator is cached
 )
 
-// errSendDeadline: nothing was sent.
+// errSendDeadline means that the send deadline had passed, so the request was not sent.
 var errSendDeadline = fmt.Errorf("it is too late to send it: %w", os.ErrDeadlineExceeded)
 
-// relayPool are connections to the upstream's group coordinators. A broker answers a connection's requests one after the other,
-// and a JoinGroup or SyncGroup only when others have come; so each connection has one request at a time.
+// relayPool pools connections to upstream group coordinators. A broker handles the requests on a connection in order,
+// and JoinGroup and SyncGroup block until other members arrive, so each connection carries one request at a time.
 type relayPool struct {
 	mu           sync.Mutex
-	idle         []*relayConn                 // the last used one is last
+	idle         []*relayConn                 // most recently used last
 	coordinators map[string]cachedCoordinator // by group
 	closed       bool
 }
 
-// cachedCoordinator is where a group's coordinator was.
+// cachedCoordinator is the address of a group's coordinator, with its expiry time.
 type cachedCoordinator struct {
 	addr  string
 	until time.Time
 }
 
-// relayConn is one such connection.
+// relayConn is a connection to a broker that carries one request at a time.
 type relayConn struct {
 	net.Conn
 	addr     string
-	versions map[int16]int16 // the newest that the broker knows, by api key
+	versions map[int16]int16 // the broker's maximum version, by API key
 	lastUsed time.Time
 }
 
-// Relay passes a request on to the coordinator of its group, in its own version and with its client's id; an upstream that
-// does not know the version gets its newest one, and the response is converted back.
+// Relay forwards a client's request to the group's upstream coordinator, keeping its version and client id. If the
+// broker does not support that version, the request is downgraded and the response is converted back.
 //
-// If it is not sent by then it never is, which gives os.ErrDeadlineExceeded; the zero time is never.
+// A request that has not been sent by sendBy is dropped with os.ErrDeadlineExceeded. The zero time means no deadline.
 func (c *Client) Relay(ctx context.Context, clientID, group string, req kmsg.Request, sendBy time.Time) (kmsg.Response, error) {
 	addr, err := c.coordinatorOf(ctx, group)
 	if err != nil {
@@ -73,7 +73,7 @@ func (c *Client) Relay(ctx context.Context, clientID, group string, req kmsg.Req
 			c.relays.forget(group)
 			return nil, c.classify(ctx, req, err)
 		}
-		// The broker may have closed a kept connection meanwhile.
+		// The broker may have closed the pooled connection while it was idle, so retry on another.
 	}
 }
 
@@ -114,7 +114,7 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 	return addr, nil
 }
 
-// Forget reports that a group's coordinator is not the one that answered.
+// Forget drops a group's cached coordinator. Call it when that broker turns out not to be the coordinator.
 func (c *Client) Forget(group string) { c.relays.forget(group) }
 
 func (r *relayPool) forget(group string) {
@@ -123,7 +123,7 @@ func (r *relayPool) forget(group string) {
 	delete(r.coordinators, group)
 }
 
-// put takes back an intact connection, and closes those unused for long.
+// put returns a healthy connection to the pool, and closes connections that are surplus or have been idle too long.
 func (r *relayPool) put(conn *relayConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -140,7 +140,7 @@ func (r *relayPool) put(conn *relayConn) {
 	}
 }
 
-// get returns the last used connection to that address, nil if there is none.
+// get removes and returns the most recently used connection to addr, or nil if there is none.
 func (r *relayPool) get(addr string) *relayConn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -162,7 +162,7 @@ func (r *relayPool) close() {
 	r.idle, r.closed = nil, true
 }
 
-// relayConnTo returns an unshared connection.
+// relayConnTo returns a connection to addr for the caller's exclusive use. fresh reports whether it was newly dialed.
 func (c *Client) relayConnTo(ctx context.Context, addr string) (conn *relayConn, fresh bool, err error) {
 	if conn = c.relays.get(addr); conn != nil {
 		return conn, false, nil
@@ -176,7 +176,7 @@ func (c *Client) relayConnTo(ctx context.Context, addr string) (conn *relayConn,
 		return nil, true, err
 	}
 	conn = &relayConn{Conn: raw, addr: addr}
-	requested := kmsg.NewPtrApiVersionsRequest() // of version 0, which all brokers know
+	requested := kmsg.NewPtrApiVersionsRequest() // version 0, which all brokers support
 	response, err := conn.roundTrip(ctx, "", requested, time.Time{})
 	if err != nil {
 		_ = conn.Close()
@@ -222,12 +222,13 @@ func (r *relayConn) roundTrip(ctx context.Context, clientID string, req kmsg.Req
 		return nil, err
 	}
 	if !stop() {
-		return nil, ctx.Err() // the connection has a deadline now
+		return nil, ctx.Err() // cancellation has set a deadline, so the connection cannot be reused
 	}
 	return response, nil
 }
 
-// downgradeRequest converts a request for an older broker: topics have names, and a fetch is of one group.
+// downgradeRequest returns a copy of req in an older version. It replaces topic ids with names and, if needed, converts
+// an OffsetFetch to the single-group form.
 func (c *Client) downgradeRequest(req kmsg.Request, version int16) (kmsg.Request, error) {
 	older := kmsg.RequestForKey(req.Key())
 	older.SetVersion(req.GetVersion())
@@ -273,7 +274,7 @@ func (c *Client) downgradeRequest(req kmsg.Request, version int16) (kmsg.Request
 	return older, err
 }
 
-// upgradeResponse converts the response to lower's request back.
+// upgradeResponse converts the response to a downgraded request back to the version of req.
 func (c *Client) upgradeResponse(response kmsg.Response, req kmsg.Request) {
 	version := response.GetVersion()
 	response.SetVersion(req.GetVersion())

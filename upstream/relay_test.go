@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-// relay hands a request on, in the version given.
+// relay relays req in the given version.
 func (w *fixture) relay(req kmsg.Request, version int16) kmsg.Response {
 	w.t.Helper()
 	req.SetVersion(version)
@@ -28,8 +28,8 @@ func (w *fixture) relay(req kmsg.Request, version int16) kmsg.Response {
 	return response
 }
 
-// A client uses the versions that we have shown it, whatever is behind us.
-func TestAnOlderUpstreamGetsWhatItKnows(t *testing.T) {
+// Clients use the versions that the sidecar advertises, even if the upstream is older.
+func TestRelayDowngradesForOlderUpstream(t *testing.T) {
 	for name, versions := range map[string]*kversion.Versions{"2.8": kversion.V2_8_0(), "newest": kversion.Stable()} {
 		runFixture(t, nil, []string{seed}, func(w *fixture) {
 			w.startCluster(3, kfake.SeedTopics(3, "orders"), kfake.MaxVersions(versions))
@@ -65,8 +65,8 @@ func TestAnOlderUpstreamGetsWhatItKnows(t *testing.T) {
 	}
 }
 
-// A broker answers one request of a connection after the other, and a join only when all have joined.
-func TestAJoinKeepsNobodyWaiting(t *testing.T) {
+// A broker handles a connection's requests in order, and a JoinGroup blocks until all members have joined.
+func TestPendingJoinDoesNotBlockOtherRequests(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(3)
 		w.run()
@@ -80,7 +80,7 @@ func TestAJoinKeepsNobodyWaiting(t *testing.T) {
 		first := join(join("").MemberID)
 		began, second := time.Now(), make(chan int32)
 		go func() { second <- join(join("").MemberID).Generation }()
-		time.Sleep(100 * time.Millisecond) // it waits for the first to join again
+		time.Sleep(100 * time.Millisecond) // the second member waits for the first to rejoin
 		beat := kmsg.NewPtrHeartbeatRequest()
 		beat.Group, beat.MemberID, beat.Generation = "g", first.MemberID, first.Generation
 		if code := w.relay(beat, 4).(*kmsg.HeartbeatResponse).ErrorCode; code != kerr.RebalanceInProgress.Code {
@@ -95,7 +95,7 @@ func TestAJoinKeepsNobodyWaiting(t *testing.T) {
 	})
 }
 
-// countedConn is a connection that is counted while it is open.
+// countedConn keeps a count of open connections.
 type countedConn struct {
 	net.Conn
 	once sync.Once
@@ -107,7 +107,7 @@ func (c *countedConn) Close() error {
 	return c.Conn.Close()
 }
 
-func TestARelayedRequestThatOutlivesTheClientLeavesNoConnection(t *testing.T) {
+func TestRelayDoesNotLeakConnectionAfterClose(t *testing.T) {
 	var all *fixture
 	var open atomic.Int32
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {

@@ -18,50 +18,53 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 )
 
-// reloadInterval is the maximum age of the files' contents at a new connection: passwords and certificates change.
+// reloadInterval is how stale the credentials of a new connection may be. Reloading picks up rotated passwords and
+// certificates.
 const reloadInterval = 10 * time.Second
 
 // ErrNoTLS means that the server responded to a TLS handshake in plain text.
 var ErrNoTLS = errors.New("it has no TLS")
 
-// DialFunc is like a net.Dialer's DialContext.
+// DialFunc has the signature of [net.Dialer.DialContext].
 type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// Security is how to connect to a Kafka with TLS, a login, or both: from a properties file like those of Kafka's own tools
-// and clients. A nil one needs neither. Its methods may be called from any goroutine.
+// Security holds the TLS and SASL settings for a Kafka cluster, read from a properties file like those of Kafka's own
+// tools and clients. A nil *Security means plaintext without a login. It is safe for concurrent use.
 type Security struct {
 	path string
-	log  *slog.Logger // of the client that it is given to
+	log  *slog.Logger // set by New
 
 	mu           sync.Mutex
 	loadedAt     time.Time
-	reloadFailed bool // to read it again
+	reloadFailed bool // the last reload failed, and that has been logged
 	creds        *credentials
 }
 
-// credentials are the contents of the file, when read.
+// credentials are the result of reading the properties file once.
 type credentials struct {
-	tls        *tls.Config    // nil: security.protocol is plain
-	verifyMode verifyMode     // in a broker's certificate
-	mechanism  sasl.Mechanism // nil: no login
-	user       string         // for messages
+	tls        *tls.Config    // nil without TLS
+	verifyMode verifyMode     // how broker certificates are checked
+	mechanism  sasl.Mechanism // nil without SASL
+	user       string         // for error messages
 	sum        [sha256.Size]byte
 	files      []string
 }
 
-// ReadSecurity reads a properties file (security.protocol, sasl.*, ssl.*; see readCredentials). An error names the line's key.
+// ReadSecurity reads security.protocol and the sasl.* and ssl.* settings from a properties file. Errors name the
+// offending property.
 func ReadSecurity(path string) (*Security, error) {
-	now, err := readCredentials(path)
+	creds, err := readCredentials(path)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return &Security{path: path, log: slog.New(slog.DiscardHandler), loadedAt: time.Now(), creds: now}, nil
+	return &Security{path: path, log: slog.New(slog.DiscardHandler), loadedAt: time.Now(), creds: creds}, nil
 }
 
-// Files gives the files and folders that the properties file names, without itself.
+// Files returns the files and directories that the properties file refers to.
 func (s *Security) Files() []string { return s.current().files }
 
-// current reads the files again if it is time. While they are unreadable, the previous contents apply.
+// current returns the credentials, reloading them if they are older than reloadInterval. If a reload fails, the
+// previous credentials stay in use.
 func (s *Security) current() *credentials {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -69,12 +72,12 @@ func (s *Security) current() *credentials {
 		return s.creds
 	}
 	s.loadedAt = time.Now()
-	now, err := readCredentials(s.path)
-	if err == nil && ((now.mechanism == nil) != (s.creds.mechanism == nil) || (now.tls == nil) != (s.creds.tls == nil)) {
-		err = errors.New("TLS and login cannot be turned on or off after the start") // or half of the file is written
+	creds, err := readCredentials(s.path)
+	if err == nil && ((creds.mechanism == nil) != (s.creds.mechanism == nil) || (creds.tls == nil) != (s.creds.tls == nil)) {
+		err = errors.New("TLS and login cannot be turned on or off after the start") // also catches a half-written file
 	}
-	if err == nil && now.sum != s.creds.sum {
-		s.creds = now
+	if err == nil && creds.sum != s.creds.sum {
+		s.creds = creds
 	} else if err != nil && !s.reloadFailed {
 		s.log.Warn("the properties of --upstream-config cannot be read again: the previous ones remain in use", "file", s.path, "err", err)
 	}
@@ -82,24 +85,24 @@ func (s *Security) current() *credentials {
 	return s.creds
 }
 
-// Dialer returns a dialer like next, with TLS if that is configured.
+// Dialer returns a dialer that adds TLS to next, if TLS is configured.
 func (s *Security) Dialer(next DialFunc) DialFunc {
 	if s == nil {
 		return next
 	}
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		ctx, cancel := context.WithTimeout(ctx, dialTimeout) // servers that hang also accept
+		ctx, cancel := context.WithTimeout(ctx, dialTimeout) // a hung server still accepts connections
 		defer cancel()
 		conn, err := next(ctx, network, addr)
-		now := s.current()
-		if err != nil || now.tls == nil {
+		creds := s.current()
+		if err != nil || creds.tls == nil {
 			return conn, err
 		}
-		config := now.tls.Clone()
+		config := creds.tls.Clone()
 		config.ServerName, _, _ = net.SplitHostPort(addr)
-		config.InsecureSkipVerify = true // trust.verify does it
+		config.InsecureSkipVerify = true // VerifyConnection does the verification
 		config.VerifyConnection = func(state tls.ConnectionState) error {
-			return now.verifyMode.verify(state.PeerCertificates, config.RootCAs, config.ServerName)
+			return creds.verifyMode.verify(state.PeerCertificates, config.RootCAs, config.ServerName)
 		}
 		secured := tls.Client(conn, config)
 		if err := secured.HandshakeContext(ctx); err != nil {
@@ -113,7 +116,7 @@ func (s *Security) Dialer(next DialFunc) DialFunc {
 	}
 }
 
-// LogsIn says whether connections need a login.
+// LogsIn reports whether connections authenticate with SASL.
 func (s *Security) LogsIn() bool { return s != nil && s.current().mechanism != nil }
 
 // HasCredentials reports whether the sidecar authenticates to the upstream, by SASL or with a client certificate.
@@ -121,20 +124,21 @@ func (s *Security) HasCredentials() bool {
 	if s == nil {
 		return false
 	}
-	now := s.current()
-	return now.mechanism != nil || now.tls != nil && len(now.tls.Certificates) > 0
+	creds := s.current()
+	return creds.mechanism != nil || creds.tls != nil && len(creds.tls.Certificates) > 0
 }
 
-// Authenticate logs in on a new connection, if configured, and returns when that expires (KIP-368); the zero time: never. A
-// refusal is kerr.SaslAuthenticationFailed, a login that the broker does not offer kerr.UnsupportedSaslMechanism.
+// Authenticate performs the SASL login on a new connection, if one is configured. It returns when the session expires
+// (KIP-368), or the zero time if it does not. The error matches kerr.SaslAuthenticationFailed if the credentials are
+// rejected, and kerr.UnsupportedSaslMechanism if the broker does not offer the mechanism.
 func (s *Security) Authenticate(ctx context.Context, conn net.Conn, addr string) (until time.Time, err error) {
 	if !s.LogsIn() {
 		return until, nil
 	}
-	now := s.current()
+	creds := s.current()
 	over := &relayConn{Conn: conn}
 	handshake := kmsg.NewPtrSASLHandshakeRequest()
-	handshake.Version, handshake.Mechanism = 1, now.mechanism.Name()
+	handshake.Version, handshake.Mechanism = 1, creds.mechanism.Name()
 	response, err := over.roundTrip(ctx, "", handshake, time.Time{})
 	if err != nil {
 		return until, fmt.Errorf("logging in: %w", err)
@@ -145,7 +149,7 @@ func (s *Security) Authenticate(ctx context.Context, conn net.Conn, addr string)
 		return until, fmt.Errorf("%w: it offers %s, and sasl.mechanism in %s is %s",
 			kerr.ErrorForCode(handshakeResp.ErrorCode), strings.Join(handshakeResp.SupportedMechanisms, ", "), s.path, handshake.Mechanism)
 	}
-	session, write, err := now.mechanism.Authenticate(ctx, addr)
+	session, write, err := creds.mechanism.Authenticate(ctx, addr)
 	for done := false; err == nil && (!done || len(write) > 0); {
 		request := kmsg.NewPtrSASLAuthenticateRequest()
 		request.Version, request.SASLAuthBytes = 1, write
@@ -159,7 +163,7 @@ func (s *Security) Authenticate(ctx context.Context, conn net.Conn, addr string)
 			if answer.ErrorMessage != nil {
 				why = ": " + *answer.ErrorMessage
 			}
-			return until, fmt.Errorf("%w for %s of %s%s", kerr.ErrorForCode(answer.ErrorCode), now.user, s.path, why)
+			return until, fmt.Errorf("%w for %s of %s%s", kerr.ErrorForCode(answer.ErrorCode), creds.user, s.path, why)
 		}
 		if until = (time.Time{}); answer.SessionLifetimeMillis > 0 {
 			until = requested.Add(time.Duration(min(answer.SessionLifetimeMillis, maxSessionLifetime.Milliseconds())) * time.Millisecond)
@@ -169,14 +173,14 @@ func (s *Security) Authenticate(ctx context.Context, conn net.Conn, addr string)
 		}
 	}
 	if err != nil {
-		return until, fmt.Errorf("logging in as %s of %s: %w", now.user, s.path, err)
+		return until, fmt.Errorf("logging in as %s of %s: %w", creds.user, s.path, err)
 	}
 	return until, nil
 }
 
-const maxSessionLifetime = 365 * 24 * time.Hour // more may not fit into a Duration
+const maxSessionLifetime = 365 * 24 * time.Hour // keeps a broker's value from overflowing a Duration
 
-// Opts are the options of a client that connects so.
+// Opts returns the kgo options that apply these TLS and SASL settings.
 func (s *Security) Opts(next DialFunc) []kgo.Opt {
 	opts := []kgo.Opt{kgo.Dialer(s.Dialer(next))}
 	if s.LogsIn() {
@@ -185,14 +189,14 @@ func (s *Security) Opts(next DialFunc) []kgo.Opt {
 	return opts
 }
 
-// currentMechanism is the mechanism of the newest credentials.
+// currentMechanism is a sasl.Mechanism that always uses the most recently loaded credentials.
 type currentMechanism struct{ *Security }
 
 func (l currentMechanism) Name() string { return l.current().mechanism.Name() }
 
 func (l currentMechanism) Authenticate(ctx context.Context, host string) (sasl.Session, []byte, error) {
 	session, write, err := l.current().mechanism.Authenticate(ctx, host)
-	if err != nil { // it has not talked to the broker yet
+	if err != nil { // a local failure: nothing has been sent to the broker yet
 		return nil, nil, fmt.Errorf("%w: %w", errNoToken, err)
 	}
 	return session, write, nil

@@ -21,7 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// write makes a file in a folder of the test's.
+// write writes a file for the test and returns its path.
 func write(t *testing.T, name, text string) string {
 	t.Helper()
 	if !filepath.IsAbs(name) {
@@ -33,9 +33,9 @@ func write(t *testing.T, name, text string) string {
 	return name
 }
 
-// Both the client's own connections and those of relayed requests log in, and follow later changes of the file.
-func TestEachLoginOverTLS(t *testing.T) {
-	server := httptest.NewTLSServer(nil) // has a certificate for 127.0.0.1
+// The client's own connections and relay connections both log in, and both pick up changes to the file.
+func TestSASLMechanismsOverTLS(t *testing.T) {
+	server := httptest.NewTLSServer(nil) // its certificate is valid for 127.0.0.1
 	defer server.Close()
 	ca := write(t, "ca.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
 	const java = "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location=%s\nsasl.mechanism=%s\n" +
@@ -68,7 +68,7 @@ func TestEachLoginOverTLS(t *testing.T) {
 			if err := ask(); err == nil {
 				t.Errorf("%s: a wrong password is not used", mechanism)
 			}
-			write(t, file, "security.protocol=SASL_SSL\n") // half of it
+			write(t, file, "security.protocol=SASL_SSL\n") // a half-written file
 			for range 2 {
 				time.Sleep(time.Minute)
 				if !security.LogsIn() {
@@ -82,7 +82,7 @@ func TestEachLoginOverTLS(t *testing.T) {
 	}
 }
 
-func TestPropertiesThatCannotWork(t *testing.T) {
+func TestInvalidPropertiesAreRejected(t *testing.T) {
 	certificates := write(t, "store.jks", "\xfe\xed\xfe\xed")
 	const sasl = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n"
 	const providers = sasl + "sasl.username=app\nconfig.providers=p\nconfig.providers.p.class=org.apache.kafka.common.config.provider."
@@ -119,7 +119,7 @@ func TestPropertiesThatCannotWork(t *testing.T) {
 	}
 }
 
-// login gives what a broker is told by somebody with these properties.
+// login returns the SASL bytes that a broker receives from a client with this properties file.
 func login(t *testing.T, file string) string {
 	t.Helper()
 	security, err := upstream.ReadSecurity(file)
@@ -135,12 +135,12 @@ func sentAuthBytes(t *testing.T, security *upstream.Security) string {
 	ours, theirs := net.Pipe()
 	said := make(chan string, 1)
 	go func() { said <- authenticator(theirs) }()
-	_, _ = security.Authenticate(t.Context(), ours, "broker:9092") // of SCRAM that is the first half
+	_, _ = security.Authenticate(t.Context(), ours, "broker:9092") // for SCRAM, only the first message
 	return <-said
 }
 
-// Each file is one that a Java client or librdkafka reads. What a Java client tells the broker by it was seen with Kafka 4.3.
-func TestAnyClientsPropertiesLogIn(t *testing.T) {
+// Each file is valid for the Java client or librdkafka. The Java client's expected bytes were observed with Kafka 4.3.
+func TestLoginWithJavaAndLibrdkafkaProperties(t *testing.T) {
 	t.Setenv("KAFKA_PASSWORD", `s3c\"ret`)
 	t.Setenv("OTHER_PASSWORD", "other")
 	secrets := write(t, "secrets.properties", "password=gr\\u00fcn\nkey\\:2=two\n")
@@ -160,7 +160,7 @@ func TestAnyClientsPropertiesLogIn(t *testing.T) {
 		"escapes":              {plain + "sasl.jaas.config=" + module + `username='a' password="a\\$b\\tc";`, "\x00a\x00a$b\tc"},
 		"librdkafka, spaces":   {plain + "sasl.username=a \nsasl.password=b ", "\x00a\x00b "},
 		"environment":          {providers + `username="a" password="${env:OTHER_PASSWORD}";`, "\x00a\x00other"},
-		"a value is JAAS":      {providers + `username="a" password="${env:KAFKA_PASSWORD}";`, "\x00a\x00s3c\"ret"}, // so it is in Java
+		"a value is JAAS":      {providers + `username="a" password="${env:KAFKA_PASSWORD}";`, "\x00a\x00s3c\"ret"}, // as in Java
 		"a file's property":    {providers + `username="${file:` + secrets + `:key:2}" password="${file:` + secrets + `:password}";`, "\x00two\x00grün"},
 		"a file of a folder":   {providers + `username="a" password="${dir:` + folder + `:password}";`, "\x00a\x00of-a-file"},
 		"no such provider":     {providers + `username="a" password="${vault:x:y}";`, "\x00a\x00${vault:x:y}"},
@@ -175,8 +175,8 @@ func TestAnyClientsPropertiesLogIn(t *testing.T) {
 	}
 }
 
-// A password that the properties name in another file changes with that.
-func TestAFileBehindTheFileIsReadAgain(t *testing.T) {
+// A password stored in a separate file is reloaded when that file changes.
+func TestReferencedPasswordFileIsReloaded(t *testing.T) {
 	secrets := write(t, "secrets", "password=old")
 	file := write(t, "client.properties", "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=app\nsasl.password=${file:"+secrets+":password}\n"+
 		"config.providers=file\nconfig.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider\n")
@@ -195,8 +195,8 @@ func TestAFileBehindTheFileIsReadAgain(t *testing.T) {
 	})
 }
 
-// A broker that says for how long a login holds gets the token of the endpoint, or of a file.
-func TestTokens(t *testing.T) {
+// Tokens come from an endpoint or a file. The broker limits the session's lifetime.
+func TestOAuthTokens(t *testing.T) {
 	give := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if id, secret, _ := r.BasicAuth(); id != "app" || secret != "secret" || r.FormValue("scope") != "kafka" {
 			w.WriteHeader(http.StatusUnauthorized)
@@ -236,7 +236,7 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-// authenticator takes any login, for a minute, and gives what it was told.
+// authenticator accepts any login with a one-minute session, and returns the SASL bytes that it received.
 func authenticator(conn net.Conn) string {
 	defer func() { _ = conn.Close() }()
 	told := ""

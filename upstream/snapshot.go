@@ -11,14 +11,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Without a topic id, only the logs tell a topic from a deleted one of the same name. So the first record and the end
-// of each partition are requested together with such a topic's metadata.
+// Without topic ids, only its log contents distinguish a topic from a deleted one with the same name. For such topics,
+// the first record and the end offset of each partition are fetched along with the metadata.
 const (
-	boundsTimeout     = 800 * time.Millisecond // a hanging broker must not use up the deadline of a Refresh
-	maxBoundsAttempts = 10                     // a new topic is in the metadata before its leaders are ready
+	boundsTimeout     = 800 * time.Millisecond // a hung broker must not use up refreshTimeout
+	maxBoundsAttempts = 10                     // a new topic appears in metadata before its leaders are ready
 	boundsBackoff     = 50 * time.Millisecond
 
-	// A lookup by timestamp reads the log, so wide topics are looked up less often.
+	// A lookup by timestamp reads the log, so topics with many partitions are looked up less often.
 	unthrottledPartitions      = 16
 	boundsIntervalPerPartition = 10 * time.Millisecond
 	maxBoundsInterval          = 5 * time.Second
@@ -29,7 +29,7 @@ const (
 // InitializingClusterID is the cluster id that a new Redpanda cluster reports until it has chosen one.
 const InitializingClusterID = api.InitializingClusterID
 
-// Snapshot returns the last answer for a topic, or nil if Topic does not know it.
+// Snapshot returns the latest snapshot of a topic, or nil if the topic is not cached.
 func (c *Client) Snapshot(name string) *api.TopicSnapshot {
 	if t := c.topics.get(name); t != nil {
 		return t.snapshot
@@ -61,7 +61,7 @@ func (c *Client) snapshots(ctx context.Context, cluster uint32, topics []*kmsg.M
 		}
 		next.Logs = make([]*api.LogBounds, len(t.Partitions))
 		if same {
-			copy(next.Logs, last.Logs) // for partitions without an answer
+			copy(next.Logs, last.Logs) // keep the old bounds of partitions whose lookup fails
 		}
 		for _, p := range t.Partitions {
 			if p.Leader < 0 || p.Partition < 0 || int(p.Partition) >= len(next.Logs) {
@@ -88,13 +88,14 @@ type topicPartition struct {
 	partition int32
 }
 
-// boundsQuery has the partitions of one leader, each with the place for its result.
+// boundsQuery maps the partitions of one leader to where their results are stored.
 type boundsQuery map[topicPartition]**api.LogBounds
 
 // fillBounds stores the bounds that the leader reports, and removes their partitions from the query.
 func (c *Client) fillBounds(ctx context.Context, leader int32, query boundsQuery) {
 	for try := 1; ; try++ {
-		// The end comes first: a record that is appended in between must not count as deleted from an empty log.
+		// Fetch the end offset first, so that a record appended between the two requests is not mistaken for one
+		// deleted from an empty log.
 		ends, retryEnds := c.listOffsets(ctx, leader, query, latestTimestamp)
 		firsts, retryFirsts := c.listOffsets(ctx, leader, query, 0)
 		for at, first := range firsts {
@@ -120,8 +121,8 @@ func (c *Client) fillBounds(ctx context.Context, leader int32, query boundsQuery
 	}
 }
 
-// listOffsets returns the first record at or after the timestamp, for each partition that the broker answers for.
-// retry reports that the broker is not the leader of some partition yet.
+// listOffsets returns the first record at or after timestamp in each partition for which the broker has a result. retry
+// reports whether the broker is not yet ready to lead some partition.
 func (c *Client) listOffsets(ctx context.Context, leader int32, query boundsQuery, timestamp int64) (found map[topicPartition]api.FirstRecord, retry bool) {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.ReplicaID = -1
@@ -141,7 +142,8 @@ func (c *Client) listOffsets(ctx context.Context, leader int32, query boundsQuer
 	go func() {
 		response, err := c.kafka.Broker(int(leader)).RetriableRequest(ctx, req)
 		if err != nil {
-			// A broker refuses this client while it names another cluster in ApiVersions v5. The client for groups uses v3.
+			// A broker rejects this client while its ApiVersions v5 request carries another cluster's id. The group
+			// client uses v3.
 			response, err = c.groups.get().Request(ctx, req)
 		}
 		if err != nil {

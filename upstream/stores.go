@@ -16,16 +16,16 @@ import (
 	"software.sslmate.com/src/go-pkcs12"
 )
 
-// keyStore has the certificates and keys found in files. Each file's content shows its format, since Java also opens a PKCS12
-// declared as JKS.
+// keyStore collects certificates and private keys. A file's format is detected from its contents, because Java also
+// opens a PKCS12 file that is declared as JKS.
 type keyStore struct {
 	certificates []*x509.Certificate
 	keys         []crypto.PrivateKey
-	hasPEM       bool // some of it was
-	certsOnly    bool // only for its certificates: keys stay closed
+	hasPEM       bool // some of the input was PEM
+	certsOnly    bool // a trust store: private keys are not decrypted
 }
 
-// passwords are for the whole store and for a key; by default a key has the store's.
+// passwords holds the store password and the key password. The key password defaults to the store password.
 type passwords struct{ store, key string }
 
 var (
@@ -52,7 +52,8 @@ func (s *keyStore) addJKS(file []byte, open passwords) error {
 	if err != nil {
 		return err
 	}
-	// Like Java, do not check for changes in a store whose password is unknown: here it is signed with none.
+	// Like Java, skip the integrity check if no store password is given. The library always checks, so load a copy
+	// whose checksum is recomputed for the empty password.
 	content := file[:max(0, len(file)-sha1.Size)]
 	sum := sha1.Sum(append([]byte("Mighty Aphrodite"), content...))
 	jks := keystore.New(keystore.WithCaseExactAliases(), keystore.WithOrderedAliases())
@@ -89,14 +90,14 @@ func (s *keyStore) addJKS(file []byte, open passwords) error {
 	return nil
 }
 
-// addCertificate adds a certificate. One that Go cannot use is left out, as x509.CertPool does.
+// addCertificate adds a certificate. Like x509.CertPool, it skips one that Go cannot parse.
 func (s *keyStore) addCertificate(der []byte) {
 	if c, err := x509.ParseCertificate(der); err == nil {
 		s.certificates = append(s.certificates, c)
 	}
 }
 
-// latin1 returns a password as the JKS library wants it: a byte a character.
+// latin1 encodes a password as the JKS library expects it, with one byte per character.
 func latin1(password string) ([]byte, error) {
 	var out []byte
 	for _, c := range password {
@@ -110,7 +111,7 @@ func latin1(password string) ([]byte, error) {
 
 func (s *keyStore) addPKCS12(file []byte, open passwords) error {
 	own, err := decodePKCS12(file, open.store)
-	if err != nil && open.store != "" { // stores that come with a JDK have none, and open with any
+	if err != nil && open.store != "" { // a JDK's own stores have no password and open with any
 		if open, noPasswordErr := decodePKCS12(file, ""); noPasswordErr == nil {
 			own, err = open, nil
 		}
@@ -124,7 +125,8 @@ func (s *keyStore) addPKCS12(file []byte, open passwords) error {
 	return nil
 }
 
-// decodePKCS12 reads a store of a key, of trusted certificates, or of several keys: the library has a way for each.
+// decodePKCS12 decodes a store that holds one key, trusted certificates, or several keys. The library has a separate
+// function for each case.
 func decodePKCS12(file []byte, password string) (found keyStore, err error) {
 	key, certificate, others, err := pkcs12.DecodeChain(file, password)
 	if err == nil {
@@ -133,7 +135,7 @@ func decodePKCS12(file []byte, password string) (found keyStore, err error) {
 	if others, trusted := pkcs12.DecodeTrustStore(file, password); trusted == nil {
 		return keyStore{certificates: others}, nil
 	}
-	//lint:ignore SA1019 what it returns is wrong as PEM; it is not used as that
+	//lint:ignore SA1019 the blocks are not valid PEM, but we only use their DER
 	blocks, pemErr := pkcs12.ToPEM(file, password)
 	if pemErr == nil && found.addBlocks(blocks, "") == nil {
 		return found, nil
@@ -141,7 +143,7 @@ func decodePKCS12(file []byte, password string) (found keyStore, err error) {
 	return found, err
 }
 
-// keyPairs returns each key that has a certificate with that and its chain.
+// keyPairs returns a certificate chain for each key that has a matching certificate.
 func (s *keyStore) keyPairs() (pairs []tls.Certificate, err error) {
 	for _, key := range s.keys {
 		pair := tls.Certificate{PrivateKey: key}
@@ -149,7 +151,7 @@ func (s *keyStore) keyPairs() (pairs []tls.Certificate, err error) {
 		if !ok {
 			return nil, fmt.Errorf("a key of type %T cannot be used for TLS", key)
 		}
-		public := signer.Public().(interface{ Equal(crypto.PublicKey) bool }) // all of the standard library's are
+		public := signer.Public().(interface{ Equal(crypto.PublicKey) bool }) // true of all standard library keys
 		own := slices.IndexFunc(s.certificates, func(c *x509.Certificate) bool { return public.Equal(c.PublicKey) })
 		if own < 0 {
 			continue

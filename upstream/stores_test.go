@@ -18,7 +18,7 @@ func read(t *testing.T, name string) []byte {
 	return file
 }
 
-// key returns the one in all of testdata.
+// key returns the private key that all files in testdata contain.
 func key(t *testing.T) *ecdsa.PrivateKey {
 	t.Helper()
 	var own keyStore
@@ -28,7 +28,7 @@ func key(t *testing.T) *ecdsa.PrivateKey {
 	return own.keys[0].(*ecdsa.PrivateKey)
 }
 
-func TestEncryptedKeysOpen(t *testing.T) {
+func TestEncryptedKeysAreDecrypted(t *testing.T) {
 	text := string(read(t, "encrypted-keys.pem"))
 	for name, lines := range map[string]string{
 		"as they are":          text,
@@ -59,7 +59,7 @@ func TestEncryptedKeysOpen(t *testing.T) {
 	}
 }
 
-func TestStoresOfKeytoolOpen(t *testing.T) {
+func TestKeytoolStoresAreLoaded(t *testing.T) {
 	for _, test := range []struct {
 		file         string
 		open         passwords

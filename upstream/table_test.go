@@ -8,14 +8,14 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 )
 
-func TestTableIsBoundedAndDropsTheOldest(t *testing.T) {
+func TestTopicCacheEvictsLeastRecentlyUsed(t *testing.T) {
 	var c Client
 	start := time.Now()
 	for i := range maxTopics + 1 {
 		name := fmt.Sprint("topic-", i)
 		c.topics.put(name, &api.TopicSnapshot{ID: [16]byte{byte(i), byte(i >> 8), byte(i >> 16), 1}}, 1, nil, start, start.Add(time.Duration(i)))
 		if i == 5 {
-			c.Topic("topic-0") // used since, although the oldest
+			c.Topic("topic-0") // the oldest entry, but recently used
 		}
 	}
 	if n := len(c.topics.byName); n > maxTopics || n < maxTopics*9/10 || n != len(c.topics.byID) {

@@ -10,15 +10,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The most that is fetched to find out whether records follow. A transaction's mark takes 78 bytes; more means records.
+// Fetch limits for Tails. A transaction control record takes 78 bytes, so a longer tail contains data records.
 const (
-	maxTailPartitionBytes = 16 << 10 // of a partition
+	maxTailPartitionBytes = 16 << 10 // per partition
 	maxTailFetchBytes     = 4 << 20
 )
 
-// Tails reads partitions of a topic, each from an offset to its end, and returns the offset after the last record that a
-// consumer gets there: the offset itself if there is none. Transactions leave marks in a log, and aborted ones also records.
-// Partitions too long to read, or unknown, are left out.
+// Tails reads partitions of a topic from the given offsets to their ends. For each, it calls yield with the end offset
+// and the offset after the last record that a read-committed consumer would receive, which is the starting offset if
+// there is none. The two differ when a log ends in control records or aborted records. Partitions that are unknown, or
+// whose tail is too long to read, are skipped.
 func (c *Client) Tails(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error {
 	ask := kmsg.NewPtrMetadataRequest()
 	ask.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
@@ -46,7 +47,7 @@ func (c *Client) Tails(ctx context.Context, topic string, from map[int32]int64, 
 		}
 	}
 	for leader, req := range byLeader {
-		response, failed := c.groups.get().Broker(int(leader)).Request(ctx, req) // its versions have topics' names
+		response, failed := c.groups.get().Broker(int(leader)).Request(ctx, req) // this client's Fetch version uses topic names
 		if failed != nil {
 			err = errors.Join(err, fmt.Errorf("fetching from broker %d: %w", leader, c.classify(ctx, req, failed)))
 			continue
@@ -63,7 +64,8 @@ func (c *Client) Tails(ctx context.Context, topic string, from map[int32]int64, 
 	return err
 }
 
-// parseTail returns the offset after the last record from an offset on, and whether the fetch reached the end of the log.
+// parseTail returns the offset after the last committed record at or after from, and whether the fetch reached the end
+// of the log.
 func parseTail(p *kmsg.FetchResponseTopicPartition, from int64) (after int64, whole bool) {
 	if kerr.ErrorForCode(p.ErrorCode) != nil {
 		return 0, false

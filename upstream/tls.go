@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// tlsConfig gives whom to trust and who we are.
+// tlsConfig returns a TLS configuration with the trusted CAs and the client certificates.
 func (c *clientConfig) tlsConfig() (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	trusted := keyStore{certsOnly: true}
@@ -37,7 +37,7 @@ func (c *clientConfig) tlsConfig() (*tls.Config, error) {
 	return config, err
 }
 
-// clientCertificates returns the client's own certificates, if any.
+// clientCertificates returns the client certificates, if any are configured.
 func (c *clientConfig) clientCertificates() ([]tls.Certificate, error) {
 	var own keyStore
 	open := passwords{c.getUntrimmed("ssl.keystore.password"), c.getUntrimmed("ssl.key.password")}
@@ -54,7 +54,7 @@ func (c *clientConfig) clientCertificates() ([]tls.Certificate, error) {
 		}
 	}
 	pairs, err := own.keyPairs()
-	if err == nil && own.hasPEM && len(pairs) == 0 { // other stores may have only trusted certificates
+	if err == nil && own.hasPEM && len(pairs) == 0 { // a JKS or PKCS12 store may hold only trusted certificates
 		err = errors.New("there is no key")
 	}
 	if err != nil {
@@ -63,11 +63,11 @@ func (c *clientConfig) clientCertificates() ([]tls.Certificate, error) {
 	return pairs, nil
 }
 
-// loadStore adds the file, or each file of the folder, named by the first of these settings.
+// loadStore adds to s the file or directory named by the first of keys that is set. found reports whether one was set.
 func (c *clientConfig) loadStore(s *keyStore, with passwords, keys ...string) (found bool, err error) {
 	for _, key := range keys {
 		path := c.get(key)
-		if path == "" || key == "ssl.ca.location" && path == "probe" { // librdkafka's word for the system's
+		if path == "" || key == "ssl.ca.location" && path == "probe" { // librdkafka's value for the system CAs
 			continue
 		}
 		c.recordPath(path)
@@ -104,7 +104,7 @@ func (c *clientConfig) loadStore(s *keyStore, with passwords, keys ...string) (f
 	return false, nil
 }
 
-// loadCertDir reads the certificates of a folder like /etc/ssl/certs. It ignores other files, as OpenSSL does.
+// loadCertDir adds the certificates in a directory such as /etc/ssl/certs. Like OpenSSL, it ignores other files.
 func (c *clientConfig) loadCertDir(s *keyStore, path string, entries []os.DirEntry) {
 	for _, entry := range entries {
 		file := filepath.Join(path, entry.Name())
@@ -117,13 +117,13 @@ func (c *clientConfig) loadCertDir(s *keyStore, path string, entries []os.DirEnt
 	}
 }
 
-// verifyMode is what is checked of a broker's certificate.
+// verifyMode selects how a broker's certificate is verified.
 type verifyMode int
 
 const (
-	verifyFull  verifyMode = iota // its signer, and the name in it
-	verifyChain                   // its signer
-	verifyNone                    // nothing
+	verifyFull  verifyMode = iota // chain and host name
+	verifyChain                   // chain only
+	verifyNone                    // no verification
 )
 
 func (c *clientConfig) verifyMode() verifyMode {
@@ -137,8 +137,8 @@ func (c *clientConfig) verifyMode() verifyMode {
 	return verifyFull
 }
 
-// verify says whether a broker's certificates are those of a host. Like Java and OpenSSL, and unlike Go, it accepts a common
-// name as the host's if there is no other; the chain must always be valid.
+// verify checks a broker's certificate chain and host name, as far as the mode requires. Like Java and OpenSSL, and
+// unlike Go, it matches the host against the common name if the certificate has no DNS names.
 func (t verifyMode) verify(certificates []*x509.Certificate, roots *x509.CertPool, host string) error {
 	if t == verifyNone {
 		return nil

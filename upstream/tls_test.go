@@ -23,13 +23,13 @@ import (
 	"software.sslmate.com/src/go-pkcs12"
 )
 
-// testCert is a key and its certificate.
+// testCert is a private key and its certificate.
 type testCert struct {
 	*x509.Certificate
 	key crypto.Signer
 }
 
-// sign makes a certificate for a common name and DNS names; without a signer it is one that may sign.
+// sign issues a certificate for a common name and DNS names. With a nil receiver it creates a CA.
 func (ca *testCert) sign(t *testing.T, name string, dns ...string) *testCert {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -65,7 +65,8 @@ func (c *testCert) pkcs8(t *testing.T) []byte {
 	return der
 }
 
-// handshakeWith connects a client with these properties to a broker at an address. The broker says who the client is, "" for none.
+// handshakeWith connects a client with the given properties to a TLS broker at addr. It returns the client's identity
+// as the broker sees it, or "" if there is none.
 func handshakeWith(t *testing.T, properties, addr string, broker *testCert) (who string, err error) {
 	t.Helper()
 	security, err := upstream.ReadSecurity(write(t, "client.properties", "security.protocol=SSL\n"+properties))
@@ -104,7 +105,7 @@ func handshakeWith(t *testing.T, properties, addr string, broker *testCert) (who
 }
 
 // Java and OpenSSL accept a common name as the host's if there is no DNS name.
-func TestABrokersCertificateCountsAsInJava(t *testing.T) {
+func TestBrokerCertificateIsVerifiedAsInJava(t *testing.T) {
 	var root, stranger *testCert
 	root, stranger = root.sign(t, "root"), stranger.sign(t, "stranger")
 	folder := filepath.Dir(write(t, "root.pem", root.pem()))
@@ -114,7 +115,7 @@ func TestABrokersCertificateCountsAsInJava(t *testing.T) {
 	for _, test := range []struct {
 		name, properties, addr string
 		broker                 *testCert
-		wantErr                string // "" where it counts
+		wantErr                string // "" if the certificate is accepted
 	}{
 		{"common name", trust, "kafka-1:9092", root.sign(t, "kafka-1"), ""},
 		{"common name with a star", trust, "a.kafka.test:9092", root.sign(t, "*.kafka.test"), ""},
@@ -135,8 +136,8 @@ func TestABrokersCertificateCountsAsInJava(t *testing.T) {
 	}
 }
 
-// A client is known by its certificate, however it stores that and its trusted ones.
-func TestEachStoreIsTaken(t *testing.T) {
+// The client presents its certificate with every supported key store and trust store format.
+func TestAllKeyStoreFormatsAreAccepted(t *testing.T) {
 	var root *testCert
 	root = root.sign(t, "root")
 	broker, client := root.sign(t, "kafka"), root.sign(t, "client")

@@ -21,7 +21,8 @@ import (
 
 const tokenTimeout = 3 * time.Second
 
-// oauthMechanism returns SASL/OAUTHBEARER with its extensions, which tell Confluent Cloud the intended cluster (KIP-342).
+// oauthMechanism returns the SASL/OAUTHBEARER mechanism, including extensions (KIP-342). Confluent Cloud uses those to
+// select the cluster.
 func (c *clientConfig) oauthMechanism(jaas map[string]string) (sasl.Mechanism, error) {
 	extensions, err := c.extensions(jaas)
 	if err != nil {
@@ -31,7 +32,7 @@ func (c *clientConfig) oauthMechanism(jaas map[string]string) (sasl.Mechanism, e
 	if err != nil {
 		return nil, err
 	}
-	one := make(chan struct{}, 1) // one request at a time; others have their own time-outs
+	one := make(chan struct{}, 1) // a lock that waiters can abandon when their context is done
 	return oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {
 		select {
 		case one <- struct{}{}:
@@ -44,10 +45,11 @@ func (c *clientConfig) oauthMechanism(jaas map[string]string) (sasl.Mechanism, e
 	}), nil
 }
 
-// Kafka's broker takes no others (OAuthBearerClientInitialResponse).
+// The extension names and values that Kafka brokers accept (OAuthBearerClientInitialResponse).
 var extensionName, extensionValue = regexp.MustCompile(`^[A-Za-z]+$`), regexp.MustCompile(`^[\x21-\x7E \t\r\n]+$`)
 
-// extensions are in sasl.jaas.config, as extension_NAME="VALUE", or in librdkafka's sasl.oauthbearer.extensions, as NAME=VALUE,….
+// extensions returns the OAUTHBEARER extensions from sasl.jaas.config (extension_NAME="VALUE") and from librdkafka's
+// sasl.oauthbearer.extensions (NAME=VALUE,…).
 func (c *clientConfig) extensions(jaas map[string]string) (map[string]string, error) {
 	found := map[string]string{}
 	for option, value := range jaas {
@@ -69,8 +71,9 @@ func (c *clientConfig) extensions(jaas map[string]string) (map[string]string, er
 	return found, nil
 }
 
-// tokenSource returns the source of SASL/OAUTHBEARER tokens: from the file of a file: URL each time, as its owner renews it, or by
-// OAuth 2.0 client credentials, kept until it expires (KIP-768).
+// tokenSource returns a function that supplies OAUTHBEARER tokens (KIP-768). A file: URL is read on every call, because
+// another process renews the file. An HTTP endpoint is called with OAuth 2.0 client credentials, and its token is
+// cached until it expires.
 func (c *clientConfig) tokenSource(jaas map[string]string) (func() (string, error), error) {
 	const where = "sasl.oauthbearer.token.endpoint.url"
 	from, err := url.Parse(c.get(where))
@@ -113,7 +116,8 @@ func (c *clientConfig) tokenSource(jaas map[string]string) (func() (string, erro
 	}, nil
 }
 
-// endpointClient trusts whom the ssl options in sasl.jaas.config name, or librdkafka's https.ca: the endpoint is not a broker.
+// endpointClient returns the HTTP client for the token endpoint. The endpoint is not a broker, so its TLS settings come
+// from the ssl options inside sasl.jaas.config, or from librdkafka's https.ca settings.
 func (c *clientConfig) endpointClient(jaas map[string]string) (*http.Client, error) {
 	of := *c
 	of.values = maps.Clone(jaas)

@@ -24,7 +24,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 )
 
-// fixture is a cluster in a bubble, a client of it, and the client's requests and log.
+// fixture is a fake cluster in a synctest bubble and a Client for it. It records the client's requests and log.
 type fixture struct {
 	t       *testing.T
 	network kfake.VirtualNetwork
@@ -50,7 +50,7 @@ func (w *fixture) logged() string {
 	return w.log.String()
 }
 
-// takeRequests returns the Metadata requests since its last call.
+// takeRequests returns the Metadata requests received since its last call.
 func (w *fixture) takeRequests() []*kmsg.MetadataRequest {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -59,7 +59,7 @@ func (w *fixture) takeRequests() []*kmsg.MetadataRequest {
 	return asks
 }
 
-// runFixture runs a test in virtual time, with a client of the seeds given that has not begun to ask.
+// runFixture runs test in virtual time, with a client for the given seeds that has not been started.
 func runFixture(t *testing.T, dial func(context.Context, string, string) (net.Conn, error), seeds []string, test func(*fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -89,7 +89,7 @@ func runFixture(t *testing.T, dial func(context.Context, string, string) (net.Co
 	})
 }
 
-// startCluster starts the cluster, on the ports from 9092 on.
+// startCluster starts the fake cluster on ports 9092 and up.
 func (w *fixture) startCluster(brokers int, opts ...kfake.Opt) {
 	w.t.Helper()
 	ports := []int{9092, 9093, 9094}[:brokers]
@@ -118,7 +118,7 @@ func (w *fixture) run() {
 	}()
 }
 
-// refresh waits for a Refresh, and says how long it took.
+// refresh calls Refresh, waits for it, and returns how long it took.
 func (w *fixture) refresh(names []string, ids ...[16]byte) (time.Duration, error) {
 	began := time.Now()
 	done := make(chan error, 2)
@@ -136,7 +136,7 @@ func ids(b upstream.Brokers) (all []int32) {
 
 const seed = "127.0.0.1:9092"
 
-func TestBrokersAreLearntAndTopicsAreNotAskedFor(t *testing.T) {
+func TestBrokerRefreshRequestsNoTopics(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(3, kfake.SeedTopics(2, "orders"))
 		var told []upstream.Brokers
@@ -200,7 +200,7 @@ func TestNewBrokerIsSeenAtOnceWhenNudged(t *testing.T) {
 	})
 }
 
-func TestUpstreamThatIsDownAtStartIsAwaited(t *testing.T) {
+func TestRunWaitsForUpstreamThatIsDownAtStartup(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.run()
 		time.Sleep(time.Minute)
@@ -225,7 +225,7 @@ func TestUpstreamThatIsDownAtStartIsAwaited(t *testing.T) {
 	})
 }
 
-func TestBrokersStayKnownWhenTheUpstreamGoes(t *testing.T) {
+func TestBrokersStayCachedDuringOutage(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(2, kfake.SeedTopics(2, "orders"))
 		w.run()
@@ -247,7 +247,7 @@ func TestBrokersStayKnownWhenTheUpstreamGoes(t *testing.T) {
 	})
 }
 
-func TestAllSeedsAreTriedThoughTheFirstIsSilent(t *testing.T) {
+func TestOtherSeedsAreTriedIfFirstHangs(t *testing.T) {
 	var w *fixture
 	dial := func(ctx context.Context, network, host string) (net.Conn, error) {
 		switch host {
@@ -270,7 +270,7 @@ func TestAllSeedsAreTriedThoughTheFirstIsSilent(t *testing.T) {
 	})
 }
 
-func TestUpstreamThatSpeaksNoKafkaIsNamedOnce(t *testing.T) {
+func TestNonKafkaUpstreamIsLoggedOnce(t *testing.T) {
 	for what, reply := range map[string]string{
 		"HTTP": "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n", "TLS": "\x15\x03\x03\x00\x02\x02\x46", "closes": "", "short": "\x00\x00\x00\x01x",
 	} {
@@ -297,7 +297,7 @@ func TestUpstreamThatSpeaksNoKafkaIsNamedOnce(t *testing.T) {
 	}
 }
 
-func TestEmptyListOfBrokersIsNotBelieved(t *testing.T) {
+func TestEmptyBrokerListIsIgnored(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(2)
 		w.run()
@@ -389,8 +389,8 @@ func TestDeletedAndRecreatedTopicsAreNoticed(t *testing.T) {
 	})
 }
 
-// Frequent callers always find it fresh, without waiting; one that comes back later does not.
-func TestWhatIsKnownOfATopicIsKeptFresh(t *testing.T) {
+// Frequent callers always find the metadata fresh without waiting. A caller that returns after a long pause does not.
+func TestFreshRefreshesInBackground(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(1, kfake.SeedTopics(3, "orders"))
 		w.run()
@@ -414,7 +414,7 @@ func TestWhatIsKnownOfATopicIsKeptFresh(t *testing.T) {
 	})
 }
 
-func TestTopicsThatNobodyNeedsAreForgotten(t *testing.T) {
+func TestUnusedTopicsAreEvicted(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(1, kfake.SeedTopics(3, "orders", "payments"))
 		w.run()
@@ -463,13 +463,13 @@ func TestManyRefreshesShareAFewRequests(t *testing.T) {
 	})
 }
 
-// mutableConn is a connection whose other end gets nothing once it is muted.
-type mutableConn struct {
+// mutingConn drops all writes once it is muted.
+type mutingConn struct {
 	net.Conn
 	muted *atomic.Bool
 }
 
-func (m mutableConn) Write(p []byte) (int, error) {
+func (m mutingConn) Write(p []byte) (int, error) {
 	if m.muted.Load() {
 		return len(p), nil
 	}
@@ -481,7 +481,7 @@ func TestRefreshGivesUpAfterTwoSeconds(t *testing.T) {
 	var muted atomic.Bool
 	dial := func(ctx context.Context, network, host string) (net.Conn, error) {
 		conn, err := w.network.DialContext(ctx, network, host)
-		return mutableConn{conn, &muted}, err
+		return mutingConn{conn, &muted}, err
 	}
 	runFixture(t, dial, []string{seed}, func(world *fixture) {
 		w = world
@@ -502,7 +502,7 @@ func TestRefreshGivesUpAfterTwoSeconds(t *testing.T) {
 	})
 }
 
-// Two of three brokers are silent, then refuse: a request still gets an answer, and soon.
+// Two of three brokers first hang and then refuse connections. Requests still succeed quickly.
 func TestOneLiveBrokerIsEnough(t *testing.T) {
 	var w *fixture
 	var muted, refused atomic.Bool
@@ -515,7 +515,7 @@ func TestOneLiveBrokerIsEnough(t *testing.T) {
 		if err != nil || lives {
 			return conn, err
 		}
-		return mutableConn{conn, &muted}, nil
+		return mutingConn{conn, &muted}, nil
 	}
 	runFixture(t, dial, []string{seed, "127.0.0.1:9093"}, func(world *fixture) {
 		w = world
@@ -540,7 +540,7 @@ func TestOneLiveBrokerIsEnough(t *testing.T) {
 	})
 }
 
-func TestErrorOfOneTopicLeavesWhatWasKnown(t *testing.T) {
+func TestTopicErrorKeepsCachedMetadata(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(1, kfake.SeedTopics(1, "orders"))
 		w.run()
@@ -567,8 +567,8 @@ func TestErrorOfOneTopicLeavesWhatWasKnown(t *testing.T) {
 	})
 }
 
-// Below Metadata 4 a request for a topic creates it, below 12 it cannot use the id: then all topics are listed, which needs
-// neither.
+// Before Metadata v4, requesting a topic creates it. Before v12, topics cannot be requested by id. Listing all topics
+// avoids both problems.
 func TestOldBrokersAreAskedForAllTopics(t *testing.T) {
 	for _, c := range []struct {
 		metadata       int16
@@ -623,7 +623,7 @@ func TestOldBrokersAreAskedForAllTopics(t *testing.T) {
 	}
 }
 
-func TestCloseEndsRunAndAllWaiting(t *testing.T) {
+func TestCloseStopsRunAndFailsWaiters(t *testing.T) {
 	runFixture(t, func(ctx context.Context, _, _ string) (net.Conn, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -647,7 +647,7 @@ func TestCloseEndsRunAndAllWaiting(t *testing.T) {
 	})
 }
 
-func TestEndOfContextEndsRun(t *testing.T) {
+func TestCanceledContextStopsRun(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(1)
 		w.run()
@@ -660,7 +660,7 @@ func TestEndOfContextEndsRun(t *testing.T) {
 	})
 }
 
-func TestConfigurationThatCannotWorkIsRefused(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	for _, seeds := range [][]string{nil, {""}, {"broker"}, {"broker:9092", "b:1:2"}} {
 		if _, err := upstream.New(upstream.Config{Seeds: seeds}); err == nil {
 			t.Errorf("%q was accepted", seeds)
@@ -668,7 +668,7 @@ func TestConfigurationThatCannotWorkIsRefused(t *testing.T) {
 	}
 }
 
-// Real sockets and no virtual time: for the race detector.
+// This test uses real sockets and real time, for the race detector.
 func TestConcurrentUse(t *testing.T) {
 	kafka, err := kfake.NewCluster(kfake.NumBrokers(3), kfake.SeedTopics(2, "orders", "payments"))
 	if err != nil {
@@ -704,9 +704,9 @@ func TestConcurrentUse(t *testing.T) {
 	run.Wait()
 }
 
-// A broker that is about to stop says nothing about Kafka's abilities: to take it for an old one would overlook the members
-// of groups of KIP-848.
-func TestABrokerThatHangsUpIsNoOldKafka(t *testing.T) {
+// A broker that disconnects while shutting down must not be mistaken for an old one, or members of KIP-848 groups would
+// be overlooked.
+func TestDisconnectIsNotMistakenForUnsupportedVersion(t *testing.T) {
 	var w *fixture
 	var stopping atomic.Bool
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {

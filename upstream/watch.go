@@ -11,29 +11,30 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Groups of the consumer protocol get their partitions from the coordinator, which must notice when topics come, grow or go. Kafka
-// tells nobody, so topics and patterns are asked for again and again, as long as some group asks for them here.
+// With KIP-848 the coordinator assigns partitions, so it must notice when topics are created, expanded or deleted.
+// Kafka sends no notifications, so topics and patterns are polled for as long as a local group keeps asking about them.
 const (
-	watchInterval        = 3 * time.Second  // a topic that exists
-	missingTopicInterval = time.Second      // one that does not: its consumers wait for it
-	listInterval         = 5 * time.Second  // all topics, for patterns
-	maxCertainAge        = 20 * time.Second // an older answer may be from before another sidecar's newer one
-	watchTTL             = time.Minute      // after the last question
+	watchInterval        = 3 * time.Second  // for a topic that exists
+	missingTopicInterval = time.Second      // shorter, because consumers are waiting for the topic
+	listInterval         = 5 * time.Second  // for listing all topics, which patterns need
+	maxCertainAge        = 20 * time.Second // older metadata may predate what another sidecar has seen
+	watchTTL             = time.Minute      // since the last call of Watch or Matching
 
 	maxPatterns = 4096
 )
 
-// offsetsTopic is matched against patterns even before Kafka has created it: the sidecars have one of that name.
+// offsetsTopic is matched against patterns even if it does not exist upstream yet, because the sidecars serve a topic
+// of that name.
 const offsetsTopic = "__consumer_offsets"
 
-// watches are the topics and patterns that groups have asked for lately.
+// watches holds the topics and patterns that groups have recently asked about.
 type watches struct {
 	mu       sync.Mutex
 	topics   map[string]*topicWatch
 	patterns map[string]*patternWatch
 	swept    time.Time
 
-	listing    bool // all topics are being requested
+	listing    bool // a listing of all topics is in flight
 	nextListAt time.Time
 	listedAt   time.Time
 	listed     []string // sorted
@@ -41,47 +42,48 @@ type watches struct {
 
 type topicWatch struct {
 	lastUsed, requestedAt time.Time
-	missingAt             time.Time // the upstream said that it has no such topic
+	missingAt             time.Time // when the upstream reported the topic missing
 }
 
 type patternWatch struct {
 	lastUsed   time.Time
-	matching   bool // a goroutine has the next three
+	matching   bool // a matchPattern goroutine owns the next three fields
 	re         *regexp.Regexp
-	candidates []string  // the topics that it was matched against
-	names      []string  // those that match
-	listedAt   time.Time // of their list
+	candidates []string  // the topics last matched against
+	names      []string  // the candidates that match
+	listedAt   time.Time // when candidates was requested
 }
 
-// Watch gives a topic's id and its number of partitions, 0 if none is known, and has them kept up to date. Certain: the upstream
-// has said so a moment ago. It never blocks.
+// Watch returns a topic's id and partition count, or a count of 0 if the topic is unknown, and keeps its metadata
+// refreshed. certain reports whether the upstream confirmed the result within maxCertainAge. Watch never blocks.
 func (c *Client) Watch(name string) (id [16]byte, partitions int32, certain bool) {
 	t, now := c.topics.get(name), time.Now()
 	w := &c.watches
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.sweep(now)
-	of := w.topics[name]
-	if of == nil {
-		if of = new(topicWatch); len(w.topics) < maxTopics {
-			w.topics[name] = of
+	watch := w.topics[name]
+	if watch == nil {
+		if watch = new(topicWatch); len(w.topics) < maxTopics {
+			w.topics[name] = watch
 		} else {
-			of.requestedAt = now
+			watch.requestedAt = now
 		}
 	}
-	of.lastUsed = now
-	updatedAt, every := of.missingAt, missingTopicInterval
+	watch.lastUsed = now
+	updatedAt, every := watch.missingAt, missingTopicInterval
 	if t != nil {
 		id, partitions, updatedAt, every = t.id, t.partitions, t.updatedAt, watchInterval
 	}
-	if now.Sub(updatedAt) >= every && now.Sub(of.requestedAt) >= every {
-		of.requestedAt = now
+	if now.Sub(updatedAt) >= every && now.Sub(watch.requestedAt) >= every {
+		watch.requestedAt = now
 		c.refreshQueue.enqueue([]string{name})
 	}
 	return id, partitions, now.Sub(updatedAt) < maxCertainAge
 }
 
-// Racks gives the racks of each partition's replicas, nil if brokers have none. Callers must not change it.
+// Racks returns the racks of each partition's replicas, or nil if the brokers have no racks. The caller must not modify
+// the result.
 func (c *Client) Racks(name string) [][]string {
 	if t := c.topics.get(name); t != nil {
 		return t.racks
@@ -89,22 +91,23 @@ func (c *Client) Racks(name string) [][]string {
 	return nil
 }
 
-// LacksTopicIDs reports whether topic ids are unavailable for good. Either the upstream has described a topic without one,
-// as Kafka 2.8 does with an older inter.broker.protocol.version, or it has never let us in because we have no login.
+// LacksTopicIDs reports whether topic ids are permanently unavailable. Either the upstream has described a topic
+// without one, as Kafka 2.8 does with an older inter.broker.protocol.version, or it has rejected every connection
+// because the sidecar has no login.
 func (c *Client) LacksTopicIDs() bool {
 	return c.topics.lacksIDs.Load() || len(c.Brokers().Brokers) == 0 && errors.Is(c.Err(), ErrLoginRequired)
 }
 
-// sweep forgets what nobody asks for any more. The caller holds mu.
+// sweep removes the watches that have not been used for watchTTL. w.mu must be held.
 func (w *watches) sweep(now time.Time) {
 	if now.Sub(w.swept) < watchTTL {
 		return
 	}
 	w.swept = now
-	topics, patterns := map[string]*topicWatch{}, map[string]*patternWatch{} // new maps: old ones do not shrink
-	for name, of := range w.topics {
-		if now.Sub(of.lastUsed) < watchTTL {
-			topics[name] = of
+	topics, patterns := map[string]*topicWatch{}, map[string]*patternWatch{} // rebuild, because Go maps do not shrink
+	for name, watch := range w.topics {
+		if now.Sub(watch.lastUsed) < watchTTL {
+			topics[name] = watch
 		}
 	}
 	for text, p := range w.patterns {
@@ -117,19 +120,19 @@ func (w *watches) sweep(now time.Time) {
 	}
 }
 
-// recordExistence notes whether the upstream has a topic.
+// recordExistence records whether a watched topic exists upstream.
 func (w *watches) recordExistence(name string, exists bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if of := w.topics[name]; of != nil {
-		if of.missingAt = (time.Time{}); !exists {
-			of.missingAt = time.Now()
+	if watch := w.topics[name]; watch != nil {
+		if watch.missingAt = (time.Time{}); !exists {
+			watch.missingAt = time.Now()
 		}
 	}
 }
 
-// Matching gives the topics whose whole name matches a pattern, sorted, and has them kept up to date. It never blocks. Callers must
-// not change the names.
+// Matching returns the sorted names of the topics that fully match a regular expression, and keeps the list refreshed.
+// certain is as for Watch. Matching never blocks. The caller must not modify the result.
 func (c *Client) Matching(text string) (names []string, certain bool) {
 	w, now := &c.watches, time.Now()
 	w.mu.Lock()
@@ -142,7 +145,7 @@ func (c *Client) Matching(text string) (names []string, certain bool) {
 		}
 		p = new(patternWatch)
 		w.patterns[text] = p
-		w.nextListAt = time.Time{} // its topics may have been created a moment ago
+		w.nextListAt = time.Time{} // list now: matching topics may just have been created
 	}
 	p.lastUsed = now
 	if !w.listing && !now.Before(w.nextListAt) {
@@ -152,12 +155,13 @@ func (c *Client) Matching(text string) (names []string, certain bool) {
 	return p.names, now.Sub(p.listedAt) < maxCertainAge
 }
 
-// listTopics requests all topics, and has each pattern matched by itself: a slow one delays no other.
+// listTopics lists all topics and matches each pattern in its own goroutine, so that a slow pattern does not delay
+// others.
 func (c *Client) listTopics() {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = nil
 	requested := time.Now()
-	resp, err := c.metadata(context.Background(), req) // which has a limit of its own, and ends with the client
+	resp, err := c.metadata(context.Background(), req) // has its own timeout, and fails when the client is closed
 	w := &c.watches
 	names := []string{offsetsTopic}
 	for i := 0; err == nil && i < len(resp.Topics); i++ {
@@ -183,11 +187,11 @@ func (c *Client) listTopics() {
 	}
 }
 
-// matchPattern finds a pattern's topics in a list, and keeps what the upstream has said of them.
+// matchPattern updates p from a topic listing and caches the metadata of the matching topics.
 func (c *Client) matchPattern(text string, p *patternWatch, listed []string, at time.Time, resp *kmsg.MetadataResponse) {
 	if p.re == nil {
-		if p.re, _ = regexp.Compile(text); p.re != nil { // the coordinator has checked it
-			p.re.Longest() // so a match of the whole name is found if there is one
+		if p.re, _ = regexp.Compile(text); p.re != nil { // the coordinator has validated it
+			p.re.Longest() // prefer a match of the whole name
 		}
 	}
 	var names []string
@@ -213,7 +217,7 @@ func (c *Client) matchPattern(text string, p *patternWatch, listed []string, at 
 	p.matching, p.candidates, p.names, p.listedAt = false, listed, names, at
 }
 
-// racksOf gives the racks of each partition's replicas, nil if no broker has one. Equal lists are shared.
+// racksOf returns the racks of each partition's replicas, or nil if no broker has a rack. Equal lists share memory.
 func racksOf(t *kmsg.MetadataResponseTopic, brokers []Broker) [][]string {
 	if !slices.ContainsFunc(brokers, func(b Broker) bool { return b.Rack != nil }) {
 		return nil

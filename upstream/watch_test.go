@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// withAdmin lets an admin change topics.
+// withAdmin calls f with an admin client for the cluster.
 func (w *fixture) withAdmin(f func(*kadm.Client) error) {
 	w.t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(seed), kgo.Dialer(w.network.DialContext))
@@ -39,7 +39,7 @@ func (w *fixture) deleteTopic(name string) {
 	w.withAdmin(func(a *kadm.Client) error { _, err := a.DeleteTopic(w.t.Context(), name); return err })
 }
 
-// expectAfter looks as a group does, once a second, and must see that after so many.
+// expectAfter polls once a second, as a group does, and expects want after the given number of seconds.
 func (w *fixture) expectAfter(seconds int, poll func() string, want string) {
 	w.t.Helper()
 	for range seconds {
@@ -62,7 +62,7 @@ func (w *fixture) matching(pattern string) func() string {
 	return func() string { return fmt.Sprint(w.client.Matching(pattern)) }
 }
 
-func TestAWatchedTopicComesGrowsAndGoes(t *testing.T) {
+func TestWatchSeesTopicCreatedExpandedAndDeleted(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(1, kfake.AllowAutoTopicCreation())
 		w.run()
@@ -117,8 +117,8 @@ func TestManyGroupsWatchWithFewRequests(t *testing.T) {
 	})
 }
 
-// Groups then keep their topics.
-func TestWithoutTheUpstreamNothingIsCertain(t *testing.T) {
+// Groups keep their topics while the metadata is uncertain.
+func TestWatchIsUncertainDuringOutage(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(1, kfake.SeedTopics(2, "orders"))
 		w.run()
@@ -135,7 +135,7 @@ func TestWithoutTheUpstreamNothingIsCertain(t *testing.T) {
 	})
 }
 
-func TestAPatternMatchesWholeNames(t *testing.T) {
+func TestPatternMatchesWholeNames(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(1, kfake.SeedTopics(2, "a", "ab", "ba", "abc"))
 		w.run()
@@ -160,7 +160,8 @@ func TestAPatternMatchesWholeNames(t *testing.T) {
 	})
 }
 
-// fakeMetadata makes the cluster answer with three brokers in these racks, and a topic with replicas on 0 and 1, on 1 and 2, and on 2.
+// fakeMetadata makes the cluster report three brokers in the given racks, and a topic whose partitions have replicas on
+// brokers {0, 1}, {1, 2} and {2}.
 func (w *fixture) fakeMetadata(id [16]byte, racks ...*string) {
 	w.kafka.ControlKey(3, func(req kmsg.Request) (kmsg.Response, error, bool) {
 		w.kafka.KeepControl()
@@ -198,8 +199,8 @@ func TestPartitionsHaveTheRacksOfTheirReplicas(t *testing.T) {
 	}
 }
 
-// Kafka 2.8 with an older inter.broker.protocol.version has the field, and leaves it empty.
-func TestATopicWithoutAnIDShowsThatTheUpstreamLacksThem(t *testing.T) {
+// Kafka 2.8 with an older inter.broker.protocol.version sends the topic id field but leaves it zero.
+func TestZeroTopicIDMeansUpstreamLacksIDs(t *testing.T) {
 	for id, want := range map[[16]byte]bool{{}: true, {1}: false} {
 		runFixture(t, nil, []string{seed}, func(w *fixture) {
 			w.startCluster(1)
