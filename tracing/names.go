@@ -79,63 +79,63 @@ var series = [seriesCount]struct {
 	kind kind
 	help string
 }{
-	SplicedBytes:          {"offset_sidecar_spliced_bytes_total", counter, "Bytes of upstream replies moved to clients by splice."},
+	SplicedBytes:          {"offset_sidecar_spliced_bytes_total", counter, "Bytes of upstream responses moved to clients with splice(2)."},
 	CopiedBytes:           {"offset_sidecar_copied_bytes_total", counter, "Bytes relayed between clients and the upstream through the sidecar's memory."},
-	Splices:               {"offset_sidecar_splices_total", counter, "Upstream replies moved by splice."},
+	Splices:               {"offset_sidecar_splices_total", counter, "Upstream responses moved to clients with splice(2)."},
 	Connections:           {"offset_sidecar_connections_total", counter, "Client connections accepted."},
-	ConnectionsOpen:       {"offset_sidecar_connections", gauge, "Client connections open now."},
+	ConnectionsOpen:       {"offset_sidecar_connections", gauge, "Open client connections."},
 	ConnectionsRefused:    {"offset_sidecar_connections_refused_total", counter, "Client connections closed because --max-connections was reached."},
-	RequestsInFlight:      {"offset_sidecar_requests_in_flight", gauge, "Requests read and not yet answered."},
-	UpstreamConnections:   {"offset_sidecar_upstream_connections", gauge, "Connections to upstream brokers open now."},
-	UpstreamDials:         {"offset_sidecar_upstream_dials_total", counter, "Connections to upstream brokers tried."},
-	UpstreamDialsFailed:   {"offset_sidecar_upstream_dials_failed_total", counter, "Connections to upstream brokers that could not be made."},
+	RequestsInFlight:      {"offset_sidecar_requests_in_flight", gauge, "Client requests awaiting a response."},
+	UpstreamConnections:   {"offset_sidecar_upstream_connections", gauge, "Open connections to upstream brokers."},
+	UpstreamDials:         {"offset_sidecar_upstream_dials_total", counter, "Connection attempts to upstream brokers."},
+	UpstreamDialsFailed:   {"offset_sidecar_upstream_dials_failed_total", counter, "Failed connection attempts to upstream brokers."},
 	BrokerListeners:       {"offset_sidecar_broker_listeners", gauge, "Listeners bound for upstream brokers."},
-	ResentRequests:        {"offset_sidecar_resent_requests_total", counter, "Group requests submitted again because the coordinator was inactive."},
-	ForwardedRequests:     {"offset_sidecar_forwarded_requests_total", counter, "Group requests sent to the active sidecar."},
-	ForwardLinks:          {"offset_sidecar_forward_links", gauge, "Open connections to the active sidecar for group requests."},
-	TopicFetches:          {"offset_sidecar_offsets_topic_fetches", gauge, "Fetches of __consumer_offsets that wait for records, or for their client to read the reply."},
-	PeerRequests:          {"offset_sidecar_peer_requests_total", counter, "Group requests that other sidecars have sent to this one."},
-	ForwardPeers:          {"offset_sidecar_forward_peers", gauge, "Open connections by which other sidecars send group requests."},
-	ForwardMistakes:       {"offset_sidecar_forward_mistakes_total", counter, "Connections of other sidecars closed for invalid data."},
-	Active:                {"offset_sidecar_active", gauge, "1 while this sidecar's coordinator answers."},
-	Activations:           {"offset_sidecar_activations_total", counter, "Times the coordinator became active."},
-	Term:                  {"offset_sidecar_term", gauge, "Raft term of the newest activation."},
-	ParkedReplies:         {"offset_sidecar_parked_replies", gauge, "Group replies that wait for something."},
+	ResentRequests:        {"offset_sidecar_resent_requests_total", counter, "Group requests retried because the coordinator was inactive."},
+	ForwardedRequests:     {"offset_sidecar_forwarded_requests_total", counter, "Group requests forwarded to the active sidecar."},
+	ForwardLinks:          {"offset_sidecar_forward_links", gauge, "Open connections for forwarding group requests to the active sidecar."},
+	TopicFetches:          {"offset_sidecar_offsets_topic_fetches", gauge, "Fetches of __consumer_offsets that are waiting for records or for the client to read the response."},
+	PeerRequests:          {"offset_sidecar_peer_requests_total", counter, "Group requests forwarded to this sidecar by other sidecars."},
+	ForwardPeers:          {"offset_sidecar_forward_peers", gauge, "Open connections on which other sidecars forward group requests to this one."},
+	ForwardMistakes:       {"offset_sidecar_forward_mistakes_total", counter, "Forwarding connections from other sidecars closed because of a protocol error."},
+	Active:                {"offset_sidecar_active", gauge, "1 if this is the active sidecar, otherwise 0."},
+	Activations:           {"offset_sidecar_activations_total", counter, "Times this sidecar became active."},
+	Term:                  {"offset_sidecar_term", gauge, "Raft term in which this sidecar last became active."},
+	ParkedReplies:         {"offset_sidecar_parked_replies", gauge, "Group responses that the coordinator is holding until they can be sent."},
 	Steps:                 {"offset_sidecar_group_requests_total", counter, "Group and offset requests executed."},
-	Fences:                {"offset_sidecar_fences_total", counter, "Read fences made."},
-	Commits:               {"offset_sidecar_commits_total", counter, "Offsets committed, one for each partition."},
-	Rebalances:            {"offset_sidecar_rebalances_total", counter, "Rebalances that have ended, except those that left a group without members."},
-	RaftAppends:           {"offset_sidecar_raft_appends_total", counter, "Entries replicated."},
-	RaftAppendRecords:     {"offset_sidecar_raft_append_records_total", counter, "Records in replicated entries."},
+	Fences:                {"offset_sidecar_fences_total", counter, "Read barriers, in which the voters confirm that this sidecar is still active."},
+	Commits:               {"offset_sidecar_commits_total", counter, "Offsets committed, counted per partition."},
+	Rebalances:            {"offset_sidecar_rebalances_total", counter, "Completed rebalances, excluding those that left the group empty."},
+	RaftAppends:           {"offset_sidecar_raft_appends_total", counter, "Raft log entries replicated."},
+	RaftAppendRecords:     {"offset_sidecar_raft_append_records_total", counter, "Records in replicated Raft log entries."},
 	CommitTimeouts:        {"offset_sidecar_commit_timeouts_total", counter, "Requests not replicated within --commit-timeout."},
-	MemoryRefusals:        {"offset_sidecar_memory_refusals_total", counter, "Requests for new groups or partitions refused because the existing ones take all the memory for them."},
-	UpstreamBrokers:       {"offset_sidecar_upstream_brokers", gauge, "Upstream brokers in the newest answer."},
-	PeerConnections:       {"offset_sidecar_peer_connections", gauge, "Incoming connections of other sidecars open now."},
-	PeerDials:             {"offset_sidecar_peer_dials_total", counter, "Connections to other sidecars tried."},
-	PeerDialsFailed:       {"offset_sidecar_peer_dials_failed_total", counter, "Connections to other sidecars that could not be made or were refused."},
-	MirrorLag:             {"offset_sidecar_mirror_lag_seconds", durationGauge, "Age of the oldest commit that the upstream does not have yet."},
-	MirroredOffsets:       {"offset_sidecar_mirrored_offsets_total", counter, "Offsets written to the upstream."},
-	MirrorConflicts:       {"offset_sidecar_mirror_conflicts", gauge, "Groups whose offsets the upstream does not take, because members there use them."},
-	GroupsDenied:          {"offset_sidecar_groups_denied", gauge, "Groups without their upstream offsets, for lack of rights."},
-	GroupsRefused:         {"offset_sidecar_groups_refused", gauge, "Groups that are not served because they have members at the upstream."},
-	ImportedGroups:        {"offset_sidecar_imported_groups_total", counter, "Groups whose offsets were taken over from the upstream."},
-	Claims:                {"offset_sidecar_claims", gauge, "Groups held at the upstream by a placeholder member."},
-	ClaimsLost:            {"offset_sidecar_claims_lost_total", counter, "Times that a group held at the upstream was lost."},
-	GroupsUnprotected:     {"offset_sidecar_groups_unprotected", gauge, "Groups that have members and are not held at the upstream: a consumer that bypasses the sidecars could join there as well."},
+	MemoryRefusals:        {"offset_sidecar_memory_refusals_total", counter, "Requests for new groups or partitions refused because the memory limit for groups and offsets was reached."},
+	UpstreamBrokers:       {"offset_sidecar_upstream_brokers", gauge, "Brokers in the latest metadata from the upstream cluster."},
+	PeerConnections:       {"offset_sidecar_peer_connections", gauge, "Open inbound connections from other sidecars."},
+	PeerDials:             {"offset_sidecar_peer_dials_total", counter, "Connection attempts to other sidecars."},
+	PeerDialsFailed:       {"offset_sidecar_peer_dials_failed_total", counter, "Connection attempts to other sidecars that failed or were rejected."},
+	MirrorLag:             {"offset_sidecar_mirror_lag_seconds", durationGauge, "Age of the oldest commit not yet mirrored to the upstream cluster."},
+	MirroredOffsets:       {"offset_sidecar_mirrored_offsets_total", counter, "Offsets mirrored to the upstream cluster."},
+	MirrorConflicts:       {"offset_sidecar_mirror_conflicts", gauge, "Groups whose offsets cannot be mirrored because the group has members in the upstream cluster."},
+	GroupsDenied:          {"offset_sidecar_groups_denied", gauge, "Groups whose upstream offsets are inaccessible because the sidecar lacks ACLs."},
+	GroupsRefused:         {"offset_sidecar_groups_refused", gauge, "Groups not served because they have members in the upstream cluster."},
+	ImportedGroups:        {"offset_sidecar_imported_groups_total", counter, "Groups whose offsets were imported from the upstream cluster."},
+	Claims:                {"offset_sidecar_claims", gauge, "Groups claimed in the upstream cluster by a placeholder member."},
+	ClaimsLost:            {"offset_sidecar_claims_lost_total", counter, "Times a claim on an upstream group was lost."},
+	GroupsUnprotected:     {"offset_sidecar_groups_unprotected", gauge, "Groups with members but no claim. A consumer that bypasses the sidecars could join the same group upstream."},
 	GroupCount:            {"offset_sidecar_groups", gauge, "Groups that this sidecar coordinates."},
-	GroupsHidden:          {"offset_sidecar_groups_hidden", gauge, "Groups without series of their own: a random name, no members and no commits for 10 minutes; or all, if they have more topics than --metrics-max-partitions, and more than 10,000."},
-	GroupPartitionsHidden: {"offset_sidecar_group_partitions_hidden", gauge, "Partitions without series of their own, because there are more than --metrics-max-partitions."},
-	LogOffsetsAge:         {"offset_sidecar_log_offsets_age_seconds", gauge, "Age of the upstream's log end offsets, from which lag is computed."},
-	RelayedRequests:       {"offset_sidecar_relayed_requests_total", counter, "Requests for groups that are at home at the upstream, passed on to its coordinator."},
-	StoreKeys:             {"offset_sidecar_store_keys", gauge, "Records kept: one for each committed offset, a few for each group with members and each connection."},
-	Sidecars:              {"offset_sidecar_sidecars", gauge, "Sidecars of the cluster that are alive, as this one sees it."},
-	Voters:                {"offset_sidecar_voters", gauge, "Sidecars that vote, alive or not. Commits need more than half of them."},
-	VotersAlive:           {"offset_sidecar_voters_alive", gauge, "Sidecars that vote and are alive, as this one sees it."},
-	InSyncReplicas:        {"offset_sidecar_in_sync_replicas", gauge, "On the active sidecar: copies that commits wait for, its own included. Else 0."},
-	RaftTerm:              {"offset_sidecar_raft_term", gauge, "Raft's term, which rises with each election; 0 on a sidecar without a copy."},
-	RaftContact:           {"offset_sidecar_raft_last_contact_seconds", durationGauge, "Time since a sidecar with a copy heard from the active one, where it is 0."},
-	StoreBytes:            {"offset_sidecar_store_bytes", gauge, "Bytes of the database in the data directory."},
-	DiskFree:              {"offset_sidecar_disk_free_bytes", gauge, "Bytes free for the data directory. Below 72 MiB commits are refused."},
+	GroupsHidden:          {"offset_sidecar_groups_hidden", gauge, "Groups omitted from per-group metrics: those with a random name, no members and no commits for 10 minutes. All groups are omitted if their total number of topics exceeds both --metrics-max-partitions and 10,000."},
+	GroupPartitionsHidden: {"offset_sidecar_group_partitions_hidden", gauge, "Partitions omitted from per-partition metrics because their number exceeds --metrics-max-partitions."},
+	LogOffsetsAge:         {"offset_sidecar_log_offsets_age_seconds", gauge, "Age of the upstream log end offsets used to compute lag."},
+	RelayedRequests:       {"offset_sidecar_relayed_requests_total", counter, "Requests relayed to the upstream coordinator for groups that the upstream cluster owns."},
+	StoreKeys:             {"offset_sidecar_store_keys", gauge, "Stored records: one per committed offset, and a few per non-empty group and per connection."},
+	Sidecars:              {"offset_sidecar_sidecars", gauge, "Live sidecars in the sidecar cluster, as seen by this sidecar."},
+	Voters:                {"offset_sidecar_voters", gauge, "Configured voters, live or not. Commits need a majority of them."},
+	VotersAlive:           {"offset_sidecar_voters_alive", gauge, "Live voters, as seen by this sidecar."},
+	InSyncReplicas:        {"offset_sidecar_in_sync_replicas", gauge, "In-sync replicas that commits wait for, including the active sidecar. 0 on all other sidecars."},
+	RaftTerm:              {"offset_sidecar_raft_term", gauge, "Current Raft term, which increases with each election. 0 on a forwarder."},
+	RaftContact:           {"offset_sidecar_raft_last_contact_seconds", durationGauge, "Time since this voter or standby last heard from the active sidecar. 0 on the active sidecar."},
+	StoreBytes:            {"offset_sidecar_store_bytes", gauge, "Size of the database in the data directory, in bytes."},
+	DiskFree:              {"offset_sidecar_disk_free_bytes", gauge, "Free disk space for the data directory, in bytes. Commits are refused below 72 MiB."},
 }
 
 // Timing identifies a histogram of durations.
@@ -153,43 +153,43 @@ const (
 
 // timings holds the exported name and help text of each Timing.
 var timings = [timingCount]struct{ name, help string }{
-	ReplicateTime:  {"offset_sidecar_replicate_duration_seconds", "Time until a majority of the voters has an entry on disk."},
-	FenceTime:      {"offset_sidecar_fence_duration_seconds", "Time until a majority of the voters has confirmed that this sidecar is active; replies wait for this."},
-	RebalanceTime:  {"offset_sidecar_rebalance_duration_seconds", "Time of a rebalance, from its cause until the members have their partitions."},
-	FsyncTime:      {"offset_sidecar_fsync_duration_seconds", "Time of a write to this sidecar's own log, until it is on disk."},
-	CompactionTime: {"offset_sidecar_compaction_duration_seconds", "Time of a compaction of the store."},
+	ReplicateTime:  {"offset_sidecar_replicate_duration_seconds", "Time until a majority of the voters has a Raft log entry on disk."},
+	FenceTime:      {"offset_sidecar_fence_duration_seconds", "Duration of a read barrier: the time until a majority of the voters confirms that this sidecar is active. Responses wait for it."},
+	RebalanceTime:  {"offset_sidecar_rebalance_duration_seconds", "Duration of a rebalance, from its trigger until the members have their assignments."},
+	FsyncTime:      {"offset_sidecar_fsync_duration_seconds", "Time to write to this sidecar's log and sync it to disk."},
+	CompactionTime: {"offset_sidecar_compaction_duration_seconds", "Duration of a store compaction."},
 }
 
 // Names, help texts and label names of the labeled metrics.
 const (
 	nameRequests = "offset_sidecar_requests_total"
-	helpRequests = "Requests read from clients, by api."
+	helpRequests = "Requests received from clients, by API."
 	labelAPI     = "api"
 
 	nameLatency = "offset_sidecar_request_duration_seconds"
-	helpLatency = "Time from reading a client's request to its reply, by api. Fetch, JoinGroup and SyncGroup wait on purpose."
+	helpLatency = "Time from receiving a client request to its response, by API. Fetch, JoinGroup and SyncGroup block by design."
 
 	nameErrors = "offset_sidecar_errors_total"
-	helpErrors = "Kafka errors in group replies, by error."
+	helpErrors = "Kafka errors in group responses, by error name."
 	labelError = "error"
 
 	nameProtocolErrors = "offset_sidecar_client_mistakes_total"
-	helpProtocolErrors = "Client connections closed for invalid data, by kind of mistake."
+	helpProtocolErrors = "Client connections closed because of a protocol error, by kind of error."
 	labelProtocolError = "mistake"
 
 	namePeerRejections = "offset_sidecar_peers_refused_total"
-	helpPeerRejections = "Connections to the peer port closed before anything was exchanged, and gossip refused, by reason."
+	helpPeerRejections = "Peer connections rejected during the handshake and gossip messages rejected, by reason."
 	labelReason        = "reason"
 
 	nameRefusals = "offset_sidecar_refusals_total"
-	helpRefusals = "Requests to join, commit or fetch offsets refused to clients, by reason; they stay refused until something is changed."
+	helpRefusals = "Client requests to join, commit or fetch offsets that were refused, by reason. Retrying does not help until the cause is fixed."
 
 	nameReady  = "offset_sidecar_ready"
-	helpReady  = "1 while a check of /readyz passes, by check."
+	helpReady  = "1 if the /readyz check passes, otherwise 0, by check."
 	labelCheck = "check"
 
 	nameBuild    = "offset_sidecar_build_info"
-	helpBuild    = "1, with the version and --cluster as labels."
+	helpBuild    = "Always 1. The labels are the version and the --cluster name."
 	labelVersion = "version"
 	labelCluster = "cluster"
 )
