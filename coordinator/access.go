@@ -8,11 +8,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The state belongs to the loop. Other goroutines read it with look, and change it with change, which waits for the records.
+// Only the event loop touches group state. Other goroutines read it with readState and modify it with changeState,
+// which waits until the resulting records are replicated.
 
-var errNotDone = errors.New("the records of a change were not replicated")
+var errNotReplicated = errors.New("the records of a change were not replicated")
 
-// onLoop runs a function on the loop, and says whether it did.
+// onLoop runs f on the event loop and waits for it. It reports false if the loop has stopped.
 func (c *Coordinator) onLoop(f func()) bool {
 	done := make(chan struct{})
 	select {
@@ -24,69 +25,72 @@ func (c *Coordinator) onLoop(f func()) bool {
 	}
 }
 
-// look runs a function that only reads on the loop, and says whether it did.
-func (c *Coordinator) look(f func(*group.State)) bool { return c.onLoop(func() { f(c.state) }) }
+// readState runs f, which must not modify the state, on the event loop. It reports false if the loop has stopped.
+func (c *Coordinator) readState(f func(*group.State)) bool { return c.onLoop(func() { f(c.state) }) }
 
-// change lets the state yield records in one activation, and waits until they are replicated.
-func (c *Coordinator) change(term uint64, f func(now time.Time, s *group.State) group.Effects) error {
+// changeState runs f on the event loop and waits until its records are replicated. It fails unless this sidecar is
+// active in term.
+func (c *Coordinator) changeState(term uint64, f func(now time.Time, s *group.State) group.Effects) error {
 	done := make(chan error, 1)
 	ran := c.onLoop(func() {
 		now := time.Now()
 		if c.activation == nil || c.activation.term != term || c.diskIsFull(now) {
-			done <- errNotDone
+			done <- errNotReplicated
 			return
 		}
 		c.lastCall++
 		call := c.lastCall
 		c.calls[call] = &Request{Body: kmsg.NewPtrHeartbeatRequest(), Done: func(r kmsg.Response, err error) {
 			if err == nil && r.(*kmsg.HeartbeatResponse).ErrorCode != 0 {
-				err = errNotDone
+				err = errNotReplicated
 			}
 			done <- err
 		}}
-		err := c.guard(func() {
+		err := c.catchPanic(func() {
 			effects := f(now, c.state)
 			effects.Replies = append(effects.Replies, group.Reply{Call: call, Response: kmsg.NewPtrHeartbeatResponse(), Fence: true})
-			c.perform(now, call, effects)
+			c.applyEffects(now, call, effects)
 		})
 		if err != nil {
 			delete(c.calls, call)
-			c.breakDown(err)
-			done <- errNotDone
+			c.abortAndRebuild(err)
+			done <- errNotReplicated
 		}
 	})
 	if !ran {
-		return errNotDone
+		return errNotReplicated
 	}
 	return <-done
 }
 
-// start lets the loop run a function, without waiting for its end.
-func (c *Coordinator) start(f func()) {
+// post hands f to the event loop without waiting for it to finish.
+func (c *Coordinator) post(f func()) {
 	select {
 	case c.tasks <- f:
 	case <-c.stopped:
 	}
 }
 
-// record lets the state yield records that no request waits for. It says whether the activation goes on.
-func (c *Coordinator) record(now time.Time, f func() group.Effects) bool {
-	err := c.guard(func() { c.perform(now, 0, f()) })
+// emitRecords queues the records that f produces outside any request. It reports whether the activation survived.
+func (c *Coordinator) emitRecords(now time.Time, f func() group.Effects) bool {
+	err := c.catchPanic(func() { c.applyEffects(now, 0, f()) })
 	if err != nil {
-		c.breakDown(err)
+		c.abortAndRebuild(err)
 	}
 	return err == nil
 }
 
-// confirm answers a request that was not executed by a Step, once it is certain that this sidecar was allowed to.
-func (c *Coordinator) confirm(now time.Time, r *Request, reply group.Reply) {
+// confirmAndReply sends a reply that no Step produced. The reply waits for replication and read barriers like any
+// other.
+func (c *Coordinator) confirmAndReply(now time.Time, r *Request, reply group.Reply) {
 	c.lastCall++
 	reply.Call = c.lastCall
 	c.calls[reply.Call] = r
-	c.perform(now, reply.Call, group.Effects{Replies: []group.Reply{reply}})
+	c.applyEffects(now, reply.Call, group.Effects{Replies: []group.Reply{reply}})
 }
 
-// Barrier returns nil once it is certain that this sidecar was active after the call, and that its log has all earlier records.
+// Barrier returns nil once a quorum has confirmed that this sidecar was active after the call began and its log
+// contains all earlier records.
 func (c *Coordinator) Barrier() error {
-	return c.change(c.Status().Term, func(time.Time, *group.State) group.Effects { return group.Effects{} })
+	return c.changeState(c.Status().Term, func(time.Time, *group.State) group.Effects { return group.Effects{} })
 }

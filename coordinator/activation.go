@@ -11,79 +11,83 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// entryRequests limits the Steps with records in one entry, besides replicate.EntryBytes.
-const entryRequests = 1024
+// maxEntryRequests limits how many Steps add records to one entry. replicate.EntryBytes also applies.
+const maxEntryRequests = 1024
 
-// The clients that an entry has answered come back at once, or never soon. Without a wait for them, two halves of a crowd
-// would take turns, each with an entry of its own, and an entry costs as much as ten commits. From lingerCrowd requests on,
-// the next entry is kept open for half of the time of the last one, at most lingerMost, or until as many requests have come
-// as before; smaller crowds gain nothing. Measured with 64 connections: a fifth more commits a second, a fifth less CPU each.
+// Clients whose commits an entry has just acknowledged tend to send the next one either immediately or much later.
+// Without a short wait for them, the clients split into two alternating batches with an entry each, and an entry costs
+// as much as ten commits. So once lingerMinRequests requests are involved, the next entry stays open until that many
+// have arrived, for at most half the previous entry's replication time and at most maxLinger. Smaller batches gain
+// nothing. With 64 connections this measured 20% more commits per second and 20% less CPU per commit.
 const (
-	lingerCrowd = 8
-	lingerMost  = time.Millisecond
+	lingerMinRequests = 8
+	maxLinger         = time.Millisecond
 )
 
-// activation is one term in which this sidecar's coordinator answers.
+// activation is the state of one raft term in which this sidecar's coordinator serves requests.
 type activation struct {
-	term     uint64
-	began    time.Time
-	sequence uint64 // of the newest entry in flight
-	// flight holds the unreplicated entries in order: the appender has the first `offered`, and the last one may still grow.
-	flight  []*entry
-	offered int
-	bytes   int // of their records, with overhead (backlog.go)
-	// The next entry is kept open until it has this many requests, or until then; 0: it is not (see lingerCrowd).
-	crowd       int
-	lingerUntil time.Time
-	// storing holds replicated entries that some in-sync replica may not have stored yet, in order, if a reply waits for
-	// that. They can no longer be undone.
-	storing []*entry
-	stored  uint64 // raft's index up to which every in-sync replica has stored this term's entries
-	doubt   uint64 // the entry that says that others may have used the groups, until it is replicated; 0: there is none
+	term      uint64
+	startedAt time.Time
+	sequence  uint64 // sequence number of the newest entry in flight
+	// inflight holds the unreplicated entries in order. The appender has taken the first `offered` of them; the last
+	// one may still grow.
+	inflight []*entry
+	offered  int
+	bytes    int // size of their records, including recordOverhead
+	// The next entry stays open until it has lingerTarget requests or until lingerUntil. A target of 0 disables the
+	// wait.
+	lingerTarget int
+	lingerUntil  time.Time
+	// storing holds, in order, the replicated entries whose replies still wait for an in-sync replica to store them.
+	// These entries can no longer be undone.
+	storing       []*entry
+	stored        uint64 // raft index up to which every in-sync replica has stored this term's entries
+	staleSequence uint64 // the entry that marks the groups as stale, until it is replicated; otherwise 0
 
-	fencing   []*held // wait for the current fence
-	fenceNext []*held // wait for the next fence
-	fence     bool    // a fence is under way
-	// The start of the last fence, the start of the last successful one, and when to retry after a failure.
-	fenceBegan, fenced, fenceAt time.Time
+	barrierWaiters     []*parkedReply // replies waiting for the current read barrier
+	nextBarrierWaiters []*parkedReply // replies waiting for the next one
+	barrierPending     bool           // a read barrier is in progress
+	// When the last barrier started, when the last successful one started, and when to retry a failed one.
+	barrierStart, confirmedAt, barrierRetryAt time.Time
 
-	held []*held // every reply held back, by deadline; answered ones are dropped when they come first
+	parked []*parkedReply // all parked replies, by deadline; answered ones are dropped on reaching the front
 }
 
-// entry is a replicate.Entry that is being filled or in flight, with the data to undo it and the replies that wait for it.
+// entry is a replicate.Entry that is being filled or is in flight, with its undo records and the replies waiting for
+// it.
 type entry struct {
 	sequence uint64
-	index    uint64 // raft's, once it is replicated
+	index    uint64 // raft index, set once replicated
 	records  []replicate.Record
 	previous []group.Record
-	calls    []uint64 // the requests of its records
-	replies  []*held
+	calls    []uint64 // the requests that produced the records
+	replies  []*parkedReply
 	bytes    int
 	requests int
-	offered  time.Time       // when the appender took it
-	traced   []*tracing.Span // of its requests
-	span     *tracing.Span   // the entry's own, within the first of them
+	takenAt  time.Time       // when the appender took it
+	traced   []*tracing.Span // spans of those requests
+	span     *tracing.Span   // the entry's own span, a child of traced[0]
 }
 
-// held is a reply that waits for conditions to come true.
-type held struct {
-	reply      group.Reply
-	deadline   time.Time
-	conditions int
-	copies     bool // what it acknowledges must also be stored by every in-sync replica
-	answered   bool
+// parkedReply is a reply that is sent once all of its conditions (replication, a read barrier) are met.
+type parkedReply struct {
+	reply         group.Reply
+	deadline      time.Time
+	conditions    int
+	needsReplicas bool // every in-sync replica must first store the records it acknowledges
+	answered      bool
 }
 
-// add puts the records of a Step for call (0: of a Tick) into the last entry in flight, or into new ones. If they span
-// entries, the replies wait for the last.
+// add appends the records of a Step (or of a Tick, if call is 0) to the open entry, starting new entries as needed. If
+// the records span several entries, the replies wait for the last one.
 func (a *activation) add(call uint64, effects group.Effects) {
 	for i, r := range effects.Records {
 		size := len(r.Key) + len(r.Value)
-		e := a.open()
-		if e == nil || e.requests >= entryRequests || e.bytes+size > replicate.EntryBytes || len(e.records) >= replicate.MaxRecords {
+		e := a.openEntry()
+		if e == nil || e.requests >= maxEntryRequests || e.bytes+size > replicate.EntryBytes || len(e.records) >= replicate.MaxRecords {
 			a.sequence++
 			e = &entry{sequence: a.sequence}
-			a.flight = append(a.flight, e)
+			a.inflight = append(a.inflight, e)
 		}
 		if n := len(e.calls); n == 0 || e.calls[n-1] != call {
 			e.calls = append(e.calls, call)
@@ -92,80 +96,80 @@ func (a *activation) add(call uint64, effects group.Effects) {
 			e.requests++
 		}
 		e.bytes += size
-		a.bytes += size + recordRoom
+		a.bytes += size + recordOverhead
 		e.records = append(e.records, replicate.Record(r))
 		e.previous = append(e.previous, effects.Previous[i])
 	}
 }
 
-// open is the entry that may still grow, or nil.
-func (a *activation) open() *entry {
-	if len(a.flight) == a.offered {
+// openEntry returns the entry that can still take records, or nil.
+func (a *activation) openEntry() *entry {
+	if len(a.inflight) == a.offered {
 		return nil
 	}
-	return a.flight[len(a.flight)-1]
+	return a.inflight[len(a.inflight)-1]
 }
 
-// deadline is the earliest deadline of the held replies, or zero.
+// deadline returns the earliest deadline of any parked reply, or the zero time.
 func (a *activation) deadline() time.Time {
-	for len(a.held) > 0 && a.held[0].answered {
-		a.held[0] = nil
-		a.held = a.held[1:]
+	for len(a.parked) > 0 && a.parked[0].answered {
+		a.parked[0] = nil
+		a.parked = a.parked[1:]
 	}
-	if len(a.held) == 0 {
+	if len(a.parked) == 0 {
 		return time.Time{}
 	}
-	return a.held[0].deadline
+	return a.parked[0].deadline
 }
 
-// expired removes and gives the replies whose deadline has passed.
-func (a *activation) expired(now time.Time) []*held {
-	var due []*held
+// popExpired removes and returns the parked replies whose deadline has passed.
+func (a *activation) popExpired(now time.Time) []*parkedReply {
+	var due []*parkedReply
 	for d := a.deadline(); !d.IsZero() && !d.After(now); d = a.deadline() {
-		due = append(due, a.held[0])
-		a.held[0].answered = true
+		due = append(due, a.parked[0])
+		a.parked[0].answered = true
 	}
 	return due
 }
 
-// nextEntry is the current offer to the appender: a nil channel when there is none. While an entry is in flight, the
-// next one grows until it is full: each costs a sync, and half as many of twice the size help 64 clients most (measured:
-// a third more commits a second, a sixth less CPU each).
+// nextEntry returns the entry to offer to the appender and the channel to send it on, which is nil if there is nothing
+// to offer. While one entry is in flight, the next keeps growing until it is full, because each entry costs an fsync.
+// With 64 clients this measured a third more commits per second and a sixth less CPU per commit.
 func (c *Coordinator) nextEntry() (chan<- replicate.Entry, replicate.Entry) {
 	a := c.activation
-	if a == nil || a.offered == len(a.flight) || a.offered > 0 && len(a.flight)-a.offered == 1 || a.lingering(time.Now()) {
+	if a == nil || a.offered == len(a.inflight) || a.offered > 0 && len(a.inflight)-a.offered == 1 || a.lingering(time.Now()) {
 		return nil, replicate.Entry{}
 	}
-	e := a.flight[a.offered]
-	e.begin()
+	e := a.inflight[a.offered]
+	e.startSpan()
 	return c.log.Entries(), replicate.Entry{Term: a.term, Sequence: e.sequence, Records: e.records, Span: e.span}
 }
 
-// taken notes that the appender has taken the offered entry.
-func (a *activation) taken(now time.Time) {
-	a.flight[a.offered].offered = now
+// markTaken records that the appender has taken the offered entry.
+func (a *activation) markTaken(now time.Time) {
+	a.inflight[a.offered].takenAt = now
 	a.offered++
-	a.crowd = 0
+	a.lingerTarget = 0
 }
 
-// expect keeps the next entry open for the clients that e, just replicated, has answered.
-func (a *activation) expect(e *entry, now time.Time) {
+// startLinger keeps the next entry open for the clients that the newly replicated entry e has acknowledged.
+func (a *activation) startLinger(e *entry, now time.Time) {
 	waiting := 0
-	if next := a.open(); next != nil {
+	if next := a.openEntry(); next != nil {
 		waiting = next.requests
 	}
-	if a.crowd = e.requests + waiting; a.crowd < lingerCrowd {
-		a.crowd = 0
+	if a.lingerTarget = e.requests + waiting; a.lingerTarget < lingerMinRequests {
+		a.lingerTarget = 0
 	}
-	a.lingerUntil = now.Add(min(now.Sub(e.offered)/2, lingerMost))
+	a.lingerUntil = now.Add(min(now.Sub(e.takenAt)/2, maxLinger))
 }
 
-// lingering says that the only entry, not yet taken, is kept open; once closed, it stays so.
+// lingering reports whether the only entry, not yet taken, is still being kept open. Once false, it stays false.
 func (a *activation) lingering(now time.Time) bool {
-	if len(a.flight) > 1 || a.flight[0].requests >= a.crowd || !now.Before(a.lingerUntil) {
-		a.crowd = 0
+	if len(a.inflight) > 1 || a.inflight[0].requests >= a.lingerTarget || !now.Before(a.lingerUntil) {
+		a.lingerTarget = 0
 	}
-	return a.crowd > 0
+	return a.lingerTarget > 0
 }
 
 func (c *Coordinator) handleEvent(event replicate.Event) error {
@@ -175,7 +179,7 @@ func (c *Coordinator) handleEvent(event replicate.Event) error {
 		return c.rebuild()
 	case replicate.Applied:
 		c.handleApplied(event)
-		c.catchUp()
+		c.runPostponed()
 	case replicate.Stored:
 		if a := c.activation; a != nil && a.term == event.Term {
 			c.handleStored(event.Index)
@@ -188,7 +192,7 @@ func (c *Coordinator) handleEvent(event replicate.Event) error {
 		if a := c.activation; a != nil && a.term == event.Term {
 			c.logger.Warn("an entry could not be appended", "term", event.Term, "sequence", event.Sequence, "err", event.Err)
 			if errors.Is(event.Err, replicate.ErrEntryTooLarge) {
-				c.refuseEntry(event.Sequence)
+				c.rejectEntry(event.Sequence)
 			}
 			c.endActivation("an entry could not be appended")
 		}
@@ -202,10 +206,10 @@ func (c *Coordinator) handleEvent(event replicate.Event) error {
 	return nil
 }
 
-// refuseEntry answers the requests of an entry that can never be appended. Given back, they would come again and end
-// every later activation. The core keeps to the log's limits, so this is the last resort.
-func (c *Coordinator) refuseEntry(sequence uint64) {
-	for _, e := range c.activation.flight {
+// rejectEntry fails the requests of an entry that can never be appended. If they were requeued, they would end every
+// later activation too. Package group stays within the log's limits, so this is a last resort.
+func (c *Coordinator) rejectEntry(sequence uint64) {
+	for _, e := range c.activation.inflight {
 		if e.sequence != sequence {
 			continue
 		}
@@ -218,43 +222,43 @@ func (c *Coordinator) refuseEntry(sequence uint64) {
 	}
 }
 
-// handleApplied removes the replicated entry from the head of the queue: it can no longer be undone, and its replies are
-// released or wait only for its copies. All other records of the log are applied. If such records come while this
-// coordinator is active, its state was not the log's, and the activation ends.
+// handleApplied processes an entry that raft has committed. If it is our oldest entry in flight, it can no longer be
+// undone, and its replies are released or left waiting for the in-sync replicas. Any other entry is applied to the
+// state. Receiving such an entry while active means that the state has diverged from the log, so the activation ends.
 func (c *Coordinator) handleApplied(event replicate.Event) {
 	if a := c.activation; a != nil {
-		if a.offered > 0 && event.Term == a.term && event.Sequence == a.flight[0].sequence &&
-			len(event.Records) == len(a.flight[0].records) {
-			e := a.flight[0]
-			a.flight[0] = nil
-			a.flight = a.flight[1:]
+		if a.offered > 0 && event.Term == a.term && event.Sequence == a.inflight[0].sequence &&
+			len(event.Records) == len(a.inflight[0].records) {
+			e := a.inflight[0]
+			a.inflight[0] = nil
+			a.inflight = a.inflight[1:]
 			a.offered--
-			a.bytes -= e.bytes + len(e.records)*recordRoom
+			a.bytes -= e.bytes + len(e.records)*recordOverhead
 			c.metrics.Add(tracing.RaftAppends, 1)
 			c.metrics.Add(tracing.RaftAppendRecords, int64(len(e.records)))
 			c.router.Replicated(e.records)
-			if e.sequence == a.doubt {
-				a.doubt = 0
+			if e.sequence == a.staleSequence {
+				a.staleSequence = 0
 			}
-			e.end(event)
-			c.replicated(e, event)
+			e.endSpan(event)
+			c.releaseReplies(e, event)
 			now := time.Now()
-			c.metrics.Took(tracing.ReplicateTime, now.Sub(e.offered))
-			a.expect(e, now)
+			c.metrics.Took(tracing.ReplicateTime, now.Sub(e.takenAt))
+			a.startLinger(e, now)
 			return
 		}
 		c.logger.Error("an unexpected entry was applied", "term", event.Term, "sequence", event.Sequence)
 		c.endActivation("the log differs from what was computed")
 	}
 	for _, r := range event.Records {
-		if err := c.guard(func() { c.state.Apply(group.Record(r)) }); err != nil {
+		if err := c.catchPanic(func() { c.state.Apply(group.Record(r)) }); err != nil {
 			c.logger.Error("applying a record", "index", event.Index, "err", err)
 		}
 	}
 }
 
-// replicated releases an entry's replies that only wait for raft, and the others too if its copies are stored.
-func (c *Coordinator) replicated(e *entry, event replicate.Event) {
+// releaseReplies releases the replies of a replicated entry, except those that must wait for the in-sync replicas.
+func (c *Coordinator) releaseReplies(e *entry, event replicate.Event) {
 	a := c.activation
 	if event.Stored {
 		c.handleStored(event.Index)
@@ -262,10 +266,10 @@ func (c *Coordinator) replicated(e *entry, event replicate.Event) {
 	stored := event.Stored || event.Index <= a.stored
 	waiting := e.replies[:0]
 	for _, h := range e.replies {
-		if h.copies && !stored {
+		if h.needsReplicas && !stored {
 			waiting = append(waiting, h)
 		} else {
-			c.met(h)
+			c.conditionMet(h)
 		}
 	}
 	if len(waiting) > 0 {
@@ -273,7 +277,7 @@ func (c *Coordinator) replicated(e *entry, event replicate.Event) {
 	}
 }
 
-// handleStored releases the replies of the entries up to raft's index: their copies are stored.
+// handleStored releases the replies of all entries up to the raft index that every in-sync replica has now stored.
 func (c *Coordinator) handleStored(index uint64) {
 	a := c.activation
 	a.stored = max(a.stored, index)
@@ -282,7 +286,7 @@ func (c *Coordinator) handleStored(index uint64) {
 		a.storing[0] = nil
 		a.storing = a.storing[1:]
 		for _, h := range e.replies {
-			c.met(h)
+			c.conditionMet(h)
 		}
 	}
 }
@@ -292,64 +296,65 @@ func (c *Coordinator) activate(term uint64) {
 		c.deactivate("a newer term has begun")
 	}
 	now := time.Now()
-	c.activation = &activation{term: term, began: now}
-	c.beat = now.Add(beatEvery)
-	c.full, c.fullAsked = false, time.Time{} // an earlier activation's answer is old
-	if !c.record(now, func() group.Effects { return c.state.Activate(now, term) }) {
+	c.activation = &activation{term: term, startedAt: now}
+	c.watchdogAt = now.Add(watchdogInterval)
+	c.diskFull, c.diskCheckedAt = false, time.Time{} // discard the previous activation's result
+	if !c.emitRecords(now, func() group.Effects { return c.state.Activate(now, term) }) {
 		return
 	}
 	if c.router.Began(now) {
-		if !c.record(now, func() group.Effects { return c.state.Doubt(now) }) {
+		if !c.emitRecords(now, func() group.Effects { return c.state.Doubt(now) }) {
 			return
 		}
-		c.activation.doubt = c.activation.sequence
+		c.activation.staleSequence = c.activation.sequence
 	}
 	c.logger.Info("coordinator is active", "term", term)
-	c.publish(true, term)
+	c.publishStatus(true, term)
 }
 
-// endActivation ends the activation while raft may still lead: it must not be resumed in that term. If activations end
-// soon after each other (a full disk, a fault of our own), each end takes longer.
+// endActivation ends the activation while this sidecar may still be the raft leader, and resigns so that the term is
+// never resumed. If activations keep ending quickly (a full disk, a bug), resigning is delayed with exponential
+// backoff.
 func (c *Coordinator) endActivation(why string) {
 	a := c.activation
 	now := time.Now()
-	if now.Sub(a.began) > resignReset {
+	if now.Sub(a.startedAt) > resignResetAfter {
 		c.resignDelay = 0
 	}
 	c.deactivate(why)
-	c.resign, c.resignAt = a.term, now.Add(c.resignDelay)
-	c.resignDelay = min(max(2*c.resignDelay, resignFirst), resignSlowest)
+	c.resignTerm, c.resignAt = a.term, now.Add(c.resignDelay)
+	c.resignDelay = min(max(2*c.resignDelay, minResignDelay), maxResignDelay)
 	c.resignIfDue(now)
 }
 
 func (c *Coordinator) resignIfDue(now time.Time) {
-	if c.resign == 0 || now.Before(c.resignAt) {
+	if c.resignTerm == 0 || now.Before(c.resignAt) {
 		return
 	}
-	term := c.resign
-	c.resign, c.resignAt = 0, time.Time{}
+	term := c.resignTerm
+	c.resignTerm, c.resignAt = 0, time.Time{}
 	c.leader.Resign(term)
 }
 
-// deactivate undoes unreplicated records, drops soft state and gives every unanswered request back.
+// deactivate undoes unreplicated records, drops soft state and requeues every unanswered request.
 func (c *Coordinator) deactivate(why string) {
 	a := c.activation
 	if a == nil {
 		return
 	}
 	c.activation = nil
-	c.publish(false, a.term)
-	c.router.Ended(a.doubt == 0) // else the next activation has to say it
+	c.publishStatus(false, a.term)
+	c.router.Ended(a.staleSequence == 0) // otherwise the next activation must mark the groups as stale
 	c.logger.Info("coordinator is inactive", "term", a.term, "why", why, "unanswered", len(c.calls))
-	c.giveBack() // first: others may be active already, and many groups take their time
-	if err := c.guard(func() { c.undo(a) }); err != nil {
+	c.requeueAll() // before undo, which is slow with many groups: another sidecar may already be active
+	if err := c.catchPanic(func() { c.undo(a) }); err != nil {
 		c.logger.Error("undoing unreplicated records failed; the state is rebuilt", "err", err)
 		c.failure = c.rebuild()
 	}
 }
 
 func (c *Coordinator) undo(a *activation) {
-	for _, e := range slices.Backward(a.flight) {
+	for _, e := range slices.Backward(a.inflight) {
 		e.span.Fail("not_replicated")
 		e.span.End()
 		for _, r := range slices.Backward(e.previous) {
@@ -359,7 +364,7 @@ func (c *Coordinator) undo(a *activation) {
 	c.state.Deactivate()
 }
 
-func (c *Coordinator) giveBack() {
+func (c *Coordinator) requeueAll() {
 	calls := c.calls
 	c.calls = map[uint64]*Request{}
 	for _, r := range calls {
@@ -368,34 +373,35 @@ func (c *Coordinator) giveBack() {
 	c.lines.GiveBack()
 }
 
-// startFence begins a read fence for all waiting replies, unless one is under way: that began before some of their requests came.
-func (c *Coordinator) startFence(now time.Time) {
+// startBarrier starts one read barrier for all waiting replies. If one is already in progress they wait for the next,
+// because it started before some of their requests arrived.
+func (c *Coordinator) startBarrier(now time.Time) {
 	a := c.activation
-	if a == nil || a.fence || len(a.fenceNext) == 0 || now.Before(a.fenceAt) {
+	if a == nil || a.barrierPending || len(a.nextBarrierWaiters) == 0 || now.Before(a.barrierRetryAt) {
 		return
 	}
-	a.fence, a.fenceBegan, a.fenceAt = true, now, time.Time{}
+	a.barrierPending, a.barrierStart, a.barrierRetryAt = true, now, time.Time{}
 	c.metrics.Add(tracing.Fences, 1)
-	a.fencing, a.fenceNext = a.fenceNext, nil
+	a.barrierWaiters, a.nextBarrierWaiters = a.nextBarrierWaiters, nil
 	term := a.term
 	c.leader.Fence(term, func(err error) {
 		select {
-		case c.fenceDone <- fenced{term, err}: // the buffer of one is enough: one fence at a time and activation
+		case c.barrierDone <- barrierResult{term, err}: // an activation runs one barrier at a time, so a buffer of one is enough
 		default:
-			go c.sendFenced(fenced{term, err})
+			go c.sendBarrierResult(barrierResult{term, err})
 		}
 	})
 }
 
-// sendFenced hands a finished fence to the loop while that of an ended activation still lies in the buffer.
-func (c *Coordinator) sendFenced(f fenced) {
+// sendBarrierResult delivers a result to the loop when the buffer still holds one from an earlier activation.
+func (c *Coordinator) sendBarrierResult(f barrierResult) {
 	select {
-	case c.fenceDone <- f:
+	case c.barrierDone <- f:
 	case <-c.stopped:
 	}
 }
 
-func (c *Coordinator) handleFenced(f fenced) {
+func (c *Coordinator) handleBarrierResult(f barrierResult) {
 	a := c.activation
 	if a == nil || a.term != f.term {
 		return
@@ -404,28 +410,28 @@ func (c *Coordinator) handleFenced(f fenced) {
 		c.endActivation("a read fence failed: " + f.err.Error())
 		return
 	}
-	a.fence = false
+	a.barrierPending = false
 	now := time.Now()
 	if f.err != nil {
-		// Some voters cannot be reached now. If the term is over, the log will say so; replies that wait too long end
-		// at their deadline.
+		// Some voters are unreachable. If the term is over the log will report it, and replies that wait too long
+		// expire at their deadline.
 		c.logger.Debug("a read fence failed", "term", f.term, "err", f.err)
-		waiting := slices.DeleteFunc(a.fencing, func(h *held) bool { return h.answered })
-		a.fencing, a.fenceNext = nil, append(waiting, a.fenceNext...)
-		if len(a.fenceNext) > 0 {
-			a.fenceAt = now.Add(fenceRetry)
+		waiting := slices.DeleteFunc(a.barrierWaiters, func(h *parkedReply) bool { return h.answered })
+		a.barrierWaiters, a.nextBarrierWaiters = nil, append(waiting, a.nextBarrierWaiters...)
+		if len(a.nextBarrierWaiters) > 0 {
+			a.barrierRetryAt = now.Add(barrierRetryDelay)
 		}
 		return
 	}
-	c.metrics.Took(tracing.FenceTime, now.Sub(a.fenceBegan))
-	a.fenced = a.fenceBegan
-	fencing := a.fencing
-	a.fencing = nil
+	c.metrics.Took(tracing.FenceTime, now.Sub(a.barrierStart))
+	a.confirmedAt = a.barrierStart
+	waiters := a.barrierWaiters
+	a.barrierWaiters = nil
 	if c.config.Tracer != nil {
-		c.traceFence(fencing, a.fenceBegan)
+		c.traceBarrier(waiters, a.barrierStart)
 	}
-	for _, h := range fencing {
-		c.met(h)
+	for _, h := range waiters {
+		c.conditionMet(h)
 	}
-	c.startFence(now)
+	c.startBarrier(now)
 }

@@ -5,40 +5,40 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// admit says whether a request can be executed now. Otherwise it is answered in another way or has to wait, and so do those behind
-// it. Asked says that its topics have just been asked for.
+// admit reports whether r can be executed now. If not, r has been answered some other way or is waiting, and the
+// requests behind it are taken care of too. asked is true if r's topics have just been looked up.
 func (c *Coordinator) admit(r *Request, behind []*Request, asked bool) bool {
 	switch {
-	case c.answerApart(r, behind), // its row says so
-		c.router.Diverts(r, behind), // its group is at home at the upstream, or moving
-		c.overflows(r, behind),      // there is no memory for it
-		c.router.Imports(r, behind), // its group has yet to be taken over
-		!asked && c.lookUp(r, behind),
-		c.postpone(r, behind): // the log is behind
+	case c.serveOffLoop(r, behind), // it covers many groups or asks for a report
+		c.router.Diverts(r, behind),   // its group is owned by the upstream cluster or is migrating
+		c.rejectIfNoMemory(r, behind), // it would exceed the memory limit
+		c.router.Imports(r, behind),   // its group's offsets must be imported first
+		!asked && c.lookUpTopics(r, behind),
+		c.postpone(r, behind): // too many records are waiting for the log
 		return false
 	}
 	return true
 }
 
-// answerApart serves a request that looks at many groups or asks for a report, and says whether it did.
-func (c *Coordinator) answerApart(r *Request, behind []*Request) bool {
+// serveOffLoop handles requests that cover many groups or ask for a report. It reports whether it took r.
+func (c *Coordinator) serveOffLoop(r *Request, behind []*Request) bool {
 	switch api.Is(r.Body).Served {
 	case api.Pieces:
-		return c.inPieces(r, behind)
+		return c.serveInPieces(r, behind)
 	case api.List:
-		return c.list(r, behind)
+		return c.serveListGroups(r, behind)
 	case api.Config:
 		if req, _ := r.Body.(*kmsg.DescribeConfigsRequest); req == nil || !IsReport(req) {
 			return false
 		}
-		c.report(r, behind)
+		c.serveReport(r, behind)
 	default:
 		return false
 	}
 	return true
 }
 
-// resume continues the waiting requests of a session, up to the next that has to wait.
+// resume executes a session's queued requests in order, until one of them has to wait again.
 func (c *Coordinator) resume(queue []*Request) {
 	for i, r := range queue {
 		if c.activation == nil {
@@ -48,6 +48,6 @@ func (c *Coordinator) resume(queue []*Request) {
 		if !c.admit(r, queue[i+1:], false) {
 			return
 		}
-		c.step(r, c.blind())
+		c.step(r, c.upstreamUnreachable())
 	}
 }

@@ -8,81 +8,81 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// The results of a Step are kept until they are replicated: records, the values that they replaced, requests and replies. While
-// the log is slower than the clients, that would grow without limit. So above a certain size, requests that may write wait for
-// the log, in their order, and are refused after the commit time-out. All others are executed.
+// A Step's records, undo records, requests and replies stay in memory until they are replicated. That backlog would
+// grow without bound if clients wrote faster than the log. Above a size limit, requests that may write therefore wait
+// in order, and are rejected after the commit timeout. Read-only requests are still executed.
 
-// Half of the process's memory (Config.Memory) is for groups and offsets, and a 64th for records that are not replicated yet: a
-// second or two of a slow disk. A single request may add more.
+// Groups and offsets may use half of Config.Memory. Unreplicated records may use 1/64, which covers a second or two on
+// a slow disk. A single request may exceed the limit.
 const (
-	stateShare, backlogShare    = 2, 64
-	backlogLeast, backlogAtMost = 1 << 20, 64 << 20
+	stateShare, backlogShare         = 2, 64
+	minBacklogBytes, maxBacklogBytes = 1 << 20, 64 << 20
 
-	recordRoom = 200 // memory for a record in flight beside its bytes
+	recordOverhead = 200 // bytes of memory per record in flight, beyond its key and value
 )
 
-const logIsSlow = "commits are refused, and clients retry them: they come faster than the log stores them; check the disk and the other sidecars"
+const slowLogWarning = "commits are refused, and clients retry them: they come faster than the log stores them; check the disk and the other sidecars"
 
-// isBehind says that the log is slower than the clients.
-func (c *Coordinator) isBehind() bool {
-	most := int64(backlogAtMost)
+// backlogFull reports whether the unreplicated records have reached their size limit.
+func (c *Coordinator) backlogFull() bool {
+	limit := int64(maxBacklogBytes)
 	if c.config.Memory > 0 {
-		most = min(max(c.config.Memory/backlogShare, backlogLeast), most)
+		limit = min(max(c.config.Memory/backlogShare, minBacklogBytes), limit)
 	}
-	return int64(c.activation.bytes) >= most
+	return int64(c.activation.bytes) >= limit
 }
 
-// postpone lets a request that may write wait if the log is behind or others wait already, and says whether it did. Later
-// requests of its session wait, too.
+// postpone queues a request that may write if the backlog is full or others are already queued, and reports whether it
+// did. The session's later requests wait behind it.
 func (c *Coordinator) postpone(r *Request, behind []*Request) bool {
-	if c.activation == nil || !c.isBehind() && (c.postponed.Len() == 0 || c.catching) {
+	if c.activation == nil || !c.backlogFull() && (c.postponed.Len() == 0 || c.runningPostponed) {
 		return false
 	}
 	writes := false
-	if c.guard(func() { writes = c.state.MayWrite(&group.Input{Request: r.Body, Client: r.Client}) }) != nil || !writes {
-		return false // the step will show the fault
+	if c.catchPanic(func() { writes = c.state.MayWrite(&group.Input{Request: r.Body, Client: r.Client}) }) != nil || !writes {
+		return false // after a panic, step will hit it again and handle it
 	}
 	c.postponed.Wait(r, behind)
 	c.router.CommitsWait(time.Now())
 	return true
 }
 
-// catchUp executes postponed requests until the log is behind again.
-func (c *Coordinator) catchUp() {
-	c.catching = true
-	defer func() { c.catching = false }()
-	for c.postponed.Len() > 0 && c.activation != nil && !c.isBehind() {
+// runPostponed executes postponed requests until none are left or the backlog is full again.
+func (c *Coordinator) runPostponed() {
+	c.runningPostponed = true
+	defer func() { c.runningPostponed = false }()
+	for c.postponed.Len() > 0 && c.activation != nil && !c.backlogFull() {
 		c.resume(c.postponed.First())
 	}
 }
 
-// refuseOverdue refuses a request that has waited too long in a queue.
-func (c *Coordinator) refuseOverdue(queue []*Request, warning string) {
+// rejectOverdue fails queue[0], which has waited too long, and resumes the rest of its session.
+func (c *Coordinator) rejectOverdue(queue []*Request, warning string) {
 	c.metrics.Add(tracing.CommitTimeouts, 1)
 	c.warnings.Warn(warning)
 	c.fail(queue[0], api.TimeoutCode(queue[0].Body))
 	c.resume(queue[1:])
 }
 
-// isCrowded says that the state has used its share of the memory.
-func (c *Coordinator) isCrowded() bool {
+// stateMemoryFull reports whether groups and offsets have used up their share of memory.
+func (c *Coordinator) stateMemoryFull() bool {
 	return c.config.Memory > 0 && c.state.Bytes() >= c.config.Memory/stateShare
 }
 
-// overflows refuses a request that would make the state larger when its share of the memory is used up, and says whether it did.
+// rejectIfNoMemory rejects a request that would grow the state beyond its share of memory, and reports whether it did.
 // Existing offsets can still be committed, deleted and fetched.
-func (c *Coordinator) overflows(r *Request, behind []*Request) bool {
-	if c.activation == nil || r.Own || !c.isCrowded() {
+func (c *Coordinator) rejectIfNoMemory(r *Request, behind []*Request) bool {
+	if c.activation == nil || r.Own || !c.stateMemoryFull() {
 		return false
 	}
 	grows := false
-	if c.guard(func() { grows = c.state.Grows(&group.Input{Request: r.Body, Client: r.Client, Topics: c.topics}) }) != nil || !grows {
+	if c.catchPanic(func() { grows = c.state.Grows(&group.Input{Request: r.Body, Client: r.Client, Topics: c.topics}) }) != nil || !grows {
 		return false
 	}
 	c.metrics.Add(tracing.MemoryRefusals, 1)
 	c.warnings.Warn("there is no memory for more groups and offsets: new ones are refused, and clients retry; give the container more, or delete groups",
 		"groups", c.state.Groups(), "keys", c.state.Keys(), "bytes", c.state.Bytes())
-	c.turnAway(r, api.TimeoutCode(r.Body), group.NoMemory, "there is no memory for more groups and offsets", "give the container more, or delete groups")
+	c.reject(r, api.TimeoutCode(r.Body), group.NoMemory, "there is no memory for more groups and offsets", "give the container more, or delete groups")
 	c.resume(behind)
 	return true
 }

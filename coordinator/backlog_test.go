@@ -21,7 +21,7 @@ func slow(c *Coordinator) {
 func flood(offset int64) kmsg.Request {
 	r := commit("t", offset).(*kmsg.OffsetCommitRequest)
 	r.Group = "many"
-	for i := range int32(flooding / recordRoom) {
+	for i := range int32(flooding / recordOverhead) {
 		r.Topics[0].Partitions = append(r.Topics[0].Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: 1 + i, Offset: offset})
 	}
 	return r
@@ -48,7 +48,7 @@ func TestCommitsWaitForALogThatIsBehind(t *testing.T) {
 		heartbeat := joined(t, s, h)
 		flooded := newSession(c, 3).submit(flood(1))
 		synctest.Wait()
-		records := len(c.activationOf(t).flight)
+		records := len(c.activationOf(t).inflight)
 		own := commit("orders", 7).(*kmsg.OffsetCommitRequest)
 		own.Generation, own.MemberID = heartbeat.Generation, heartbeat.MemberID
 		first, then, beat := other.submit(flood(2)), other.submit(flood(3)), s.submit(heartbeat)
@@ -56,14 +56,14 @@ func TestCommitsWaitForALogThatIsBehind(t *testing.T) {
 		for _, a := range []*answer{flooded, first, then, mine, after} {
 			a.is(t, "parked")
 		}
-		if now := len(c.activationOf(t).flight); now != records {
+		if now := len(c.activationOf(t).inflight); now != records {
 			t.Errorf("%d entries are kept, after %d", now, records)
 		}
 		drain(h)
 		for _, a := range []*answer{flooded, first, then, beat, mine, after} {
 			a.is(t, "NONE")
 		}
-		if n := len(c.activationOf(t).flight) + c.activationOf(t).bytes + c.postponed.Len() + c.lines.Len(); n != 0 {
+		if n := len(c.activationOf(t).inflight) + c.activationOf(t).bytes + c.postponed.Len() + c.lines.Len(); n != 0 {
 			t.Errorf("%d are left", n)
 		}
 	})
@@ -140,7 +140,7 @@ func TestNothingNewIsTakenWithoutMemory(t *testing.T) {
 // activationOf gives the loop's activation, while the loop waits.
 func (c *Coordinator) activationOf(t *testing.T) (a *activation) {
 	t.Helper()
-	c.look(func(*group.State) { a = c.activation })
+	c.readState(func(*group.State) { a = c.activation })
 	return a
 }
 

@@ -9,23 +9,23 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
-// HistoryConfig is the name of a group's configuration, beside [ReportConfig], whose value are the group's commits: a [CommitHistory] as
-// JSON.
+// HistoryConfig is the name of a group config whose value is the group's [CommitHistory] as JSON. See also
+// [ReportConfig].
 const HistoryConfig = "offset-sidecar.past"
 
-// maxHistory is how many commits of a group are reported at once.
+// maxHistory limits the number of commits in one CommitHistory.
 const maxHistory = 100_000
 
-// CommitHistory is a group's commits, as far as the log still has them.
+// CommitHistory lists the commits of a group that are still in the log.
 type CommitHistory struct {
 	Group   string         `json:"group"`
 	Now     time.Time      `json:"now"`
-	Commits []group.Commit `json:"commits"` // the newest first
-	More    int            `json:"more"`    // older commits that are left out
+	Commits []group.Commit `json:"commits"` // newest first
+	More    int            `json:"more"`    // number of older commits omitted
 }
 
-// commitsOf reads them from the replicated log. It shares nothing with the loop.
-func (c *Coordinator) commitsOf(id string) (*CommitHistory, error) {
+// commitHistory reads a group's commits from the replicated log. It is safe to call from any goroutine.
+func (c *Coordinator) commitHistory(id string) (*CommitHistory, error) {
 	p := &CommitHistory{Group: id, Now: time.Now(), Commits: []group.Commit{}}
 	err := c.log.Read(group.PartitionOf(id), 0, func(r replicate.Placed) bool {
 		commit, ok := group.ReadCommit(id, group.Record(r.Record))
@@ -50,24 +50,25 @@ func (c *Coordinator) commitsOf(id string) (*CommitHistory, error) {
 		commit := &p.Commits[i]
 		at := topicPartition{commit.Topic, commit.Partition}
 		if after, ok := next[at]; ok && commit.Offset < 0 && commit.At.After(after) {
-			commit.At = after // it was stored later than what came after it was committed
+			commit.At = after // a deletion's storage time can be later than the next commit's timestamp
 		}
 		next[at] = commit.At
 	}
 	return p, err
 }
 
-// Only keeps the commits of a topic ("": any) and partition (-1: any) that are not older than since.
+// Only removes commits that are older than since or belong to another topic or partition. An empty topic or a partition
+// of -1 matches any.
 func (p *CommitHistory) Only(topic string, partition int32, since time.Time) {
 	p.Commits = slices.DeleteFunc(p.Commits, func(c group.Commit) bool {
 		return topic != "" && c.Topic != topic || partition >= 0 && c.Partition != partition || c.At.Before(since)
 	})
 }
 
-// AsOf gives the group's offsets at a moment: in each partition the newest commit up to then, ordered by name. Unknown are
-// partitions of which only later commits are left, or that had none yet.
+// AsOf returns the group's offsets at the given time: the newest commit up to then in each partition, sorted by topic
+// and partition. unknown lists the partitions for which only later commits are available.
 func (p *CommitHistory) AsOf(then time.Time) (known, unknown []group.Commit) {
-	found := map[topicPartition]bool{} // whether its commit at that moment was found
+	found := map[topicPartition]bool{} // whether a commit at or before then was found
 	for _, c := range p.Commits {
 		at := topicPartition{c.Topic, c.Partition}
 		if !found[at] {

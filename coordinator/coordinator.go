@@ -20,22 +20,22 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Limits of the loop.
+// Limits and intervals of the event loop.
 const (
-	inputQueue  = 1024                   // requests submitted and not yet taken; more make Submit wait
-	drainInputs = 1024                   // requests taken in one go before the next entry is offered
-	beatEvery   = time.Second            // an active loop wakes at least this often, to notice a pause
-	pauseGap    = 2 * time.Second        // a beat this late means a paused process, not failed members
-	blindTime   = 5 * time.Second        // how long topics are accepted unchecked after the upstream could not be asked
-	renewWithin = 250 * time.Millisecond // for the upstream to report a topic's changes; after that the known state will do
+	inputQueueSize   = 1024                   // submitted requests; Submit blocks when the queue is full
+	maxInputBatch    = 1024                   // requests handled before the next entry is offered
+	watchdogInterval = time.Second            // an active loop wakes at least this often, to detect pauses
+	pauseThreshold   = 2 * time.Second        // waking this late means that the process was paused
+	lookupBackoff    = 5 * time.Second        // how long topics are accepted unchecked after a failed lookup
+	refreshTimeout   = 250 * time.Millisecond // wait for fresh topic metadata before using the cached copy
 
-	fullEvery = 5 * time.Millisecond // between two checks whether the disk is full
-	fullFor   = time.Second          // a full disk counts as full for this long: it may hover at the limit
+	diskCheckInterval = 5 * time.Millisecond // minimum time between checks for a full disk
+	diskFullHoldTime  = time.Second          // a full disk stays marked full this long, to avoid flapping
 
-	fenceRetry = 50 * time.Millisecond // between failed read fences of one term
+	barrierRetryDelay = 50 * time.Millisecond // before retrying a failed read barrier
 
-	resignFirst, resignSlowest = 50 * time.Millisecond, 2 * time.Second // between activations that end by themselves
-	resignReset                = 10 * time.Second                       // an activation that lasted this long was sound
+	minResignDelay, maxResignDelay = 50 * time.Millisecond, 2 * time.Second // backoff when activations keep failing
+	resignResetAfter               = 10 * time.Second                       // an activation this long resets the backoff
 )
 
 // Log is the part of the replicated log that the coordinator uses (replicate.Node).
@@ -48,84 +48,85 @@ type Log interface {
 
 // Leadership controls the term in which a coordinator is active (replicate.Node).
 type Leadership interface {
-	// Fence calls done once, perhaps at once. Nil means that this replica certainly led in term after Fence was called:
-	// everything read before then was the newest state. replicate.ErrNotLeader means that the term is over; after any
-	// other error the caller may try again.
+	// Fence starts a read barrier and calls done once, possibly before returning. A nil error means that this replica
+	// was still the leader in term after the call, so everything read before the call was current.
+	// replicate.ErrNotLeader means that the term is over. Any other error can be retried.
 	Fence(term uint64, done func(error))
-	// Resign ends the leadership of this term, if it is not over yet.
+	// Resign gives up the leadership of term, unless that term is already over.
 	Resign(term uint64)
-	// Full says that the disk has no room for an entry; one that is offered may fail.
+	// Full reports whether the disk is too full to append an entry safely.
 	Full() bool
 }
 
-// Config of a Coordinator.
+// Config configures a Coordinator.
 type Config struct {
 	Group  group.Config
-	Tracer *tracing.Tracer // nil: nothing is traced
-	// CommitTimeout limits the time for which a reply waits for its records to be replicated
-	// (offsets.commit.timeout.ms). After it the client gets COORDINATOR_NOT_AVAILABLE, and the outcome is unknown.
+	Tracer *tracing.Tracer // nil disables tracing
+	// CommitTimeout is how long a reply waits for its records to be replicated (offsets.commit.timeout.ms). After that
+	// the client gets COORDINATOR_NOT_AVAILABLE and the outcome is unknown.
 	CommitTimeout time.Duration
-	// ElectionTimeout is raft's: a read fence serves heartbeats for this long after it began. 0: each needs a new one.
+	// ElectionTimeout is raft's election timeout. A read barrier covers heartbeats for this long after it started. If
+	// it is 0, every heartbeat needs a new barrier.
 	ElectionTimeout time.Duration
-	// Memory is the process's limit in bytes; 0: none. See backlog.go for the effects beyond its shares.
+	// Memory is the process's memory limit in bytes, or 0 for none. backlog.go describes how it is divided.
 	Memory int64
-	// Catalog has the topics for groups of the consumer protocol; nil: they get no partitions.
+	// Catalog provides the topics for KIP-848 groups. If it is nil, they are assigned no partitions.
 	Catalog group.Catalog
-	// Starts give positions to groups without an offset (start.go).
+	// Starts sets the initial position of groups that have no committed offset (see startrules.go).
 	Starts []StartRule
 }
 
-// Coordinator is this sidecar's group coordinator. It answers while it is active.
+// Coordinator is this sidecar's group coordinator. It serves requests only while it is active.
 type Coordinator struct {
-	config  Config
-	log     Log
-	leader  Leadership
-	topics  Topics
-	logger  *slog.Logger
-	metrics *tracing.Metrics
-	router  upstreamSide
-	there   standings
-	producers
+	config     Config
+	log        Log
+	leader     Leadership
+	topics     Topics
+	logger     *slog.Logger
+	metrics    *tracing.Metrics
+	router     upstreamRouter
+	mirrorView mirrorStatus
+	producerHooks
 
-	upstream Upstream // nil: no group is at home there
-	refusals refusals // of clients
+	upstream Upstream       // nil if no group can be owned by the upstream cluster
+	refusals refusalHistory // recently refused clients
 
-	inputs    chan *Request
-	fenceDone chan fenced
-	tasks     chan func()
-	stopped   chan struct{} // closed when Run has returned
-	status    atomic.Pointer[publishedStatus]
-	courses   atomic.Pointer[courses] // the groups' progress at the last look; nil: there was none
-	missing   atomic.Pointer[missing] // the topics that the upstream did not have at the last look; nil: there was none
+	inputs        chan *Request
+	barrierDone   chan barrierResult
+	tasks         chan func()
+	stopped       chan struct{} // closed when Run has returned
+	status        atomic.Pointer[publishedStatus]
+	progress      atomic.Pointer[progressByGroup] // from the last lag scan; nil before the first
+	missingTopics atomic.Pointer[missingTopics]   // likewise
 
-	// The rest belongs to the loop.
-	state         *group.State
-	activation    *activation // nil while inactive
-	lastCall      uint64
-	calls         map[uint64]*Request
-	lines         *line.Lines
-	postponed     *line.Queue                // sessions that wait for the log, in order
-	catching      bool                       // postponed ones are being executed
-	warnings      tracing.Warnings           // about requests that are refused
-	rebalances    rebalances                 // the last ones
-	latest        []group.Rebalance          // the last ones of all groups, the newest last
-	joining       map[string][]*tracing.Span // by group: traced requests of its members in the current rebalance
-	blindUntil    time.Time                  // the upstream could not be asked a moment ago
-	slowUntil     time.Time                  // it was slow to report changes of known topics
-	slowLogsUntil time.Time                  // the same for topics without ids, in an OffsetFetch
-	verifier      verifier
-	beat          time.Time // when the loop must next be awake; set while active
-	full          bool      // the disk is full: nothing that may write is executed
-	fullAsked     time.Time // when the disk was asked last
-	foundFull     time.Time // when it was last found full
-	failure       error     // the state can neither be trusted nor rebuilt: the loop ends
+	// The remaining fields belong to the event loop.
+	state            *group.State
+	activation       *activation // nil while inactive
+	lastCall         uint64
+	calls            map[uint64]*Request
+	lines            *line.Lines
+	postponed        *line.Queue                // sessions waiting for the backlog to shrink
+	runningPostponed bool                       // runPostponed is on the stack
+	warnings         tracing.Warnings           // rate-limits warnings about rejected requests
+	rebalances       rebalanceHistory           // recent rebalances, by group
+	recentRebalances []group.Rebalance          // recent rebalances of all groups, newest last
+	joinSpans        map[string][]*tracing.Span // spans of the requests in each group's current rebalance
+	unreachableUntil time.Time                  // set when a topic lookup fails
+	slowUntil        time.Time                  // set when a refresh of known topics is slow
+	slowLogsUntil    time.Time                  // likewise, for an OffsetFetch of topics without IDs
+	verifier         verifier
+	watchdogAt       time.Time // when the loop must next wake; set while active
+	diskFull         bool      // while set, no request that may write is executed
+	diskCheckedAt    time.Time // when the disk was last checked
+	diskFullAt       time.Time // when it was last found full
+	failure          error     // set if the state cannot be rebuilt; stops the loop
 
-	resign      uint64    // a term to resign from
-	resignAt    time.Time // and when
+	resignTerm  uint64    // term to resign from, or 0
+	resignAt    time.Time // when to do so
 	resignDelay time.Duration
 
-	timer *time.Timer
-	wake  time.Time // what timer is set to; zero when it has fired
+	timer  *time.Timer
+	wakeAt time.Time // when timer fires; zero once it has
 }
 
 type publishedStatus struct {
@@ -133,39 +134,39 @@ type publishedStatus struct {
 	changed chan struct{}
 }
 
-type fenced struct {
+type barrierResult struct {
 	term uint64
 	err  error
 }
 
-// New makes a Coordinator that is inactive until Run learns from the log that it leads.
+// New returns a Coordinator. It stays inactive until Run learns from the log that this sidecar is the leader.
 func New(config Config, log interface {
 	Log
 	Leadership
 }, topics Topics, logger *slog.Logger, metrics *tracing.Metrics) *Coordinator {
 	c := &Coordinator{
 		config: config, log: log, leader: log, topics: topics, logger: logger, metrics: metrics,
-		warnings:   tracing.Warnings{Logger: logger},
-		inputs:     make(chan *Request, inputQueue),
-		fenceDone:  make(chan fenced, 1),
-		tasks:      make(chan func()),
-		stopped:    make(chan struct{}),
-		calls:      map[uint64]*Request{},
-		rebalances: rebalances{},
+		warnings:    tracing.Warnings{Logger: logger},
+		inputs:      make(chan *Request, inputQueueSize),
+		barrierDone: make(chan barrierResult, 1),
+		tasks:       make(chan func()),
+		stopped:     make(chan struct{}),
+		calls:       map[uint64]*Request{},
+		rebalances:  rebalanceHistory{},
 	}
-	c.lines = line.New(c.start)
-	c.postponed = c.lines.NewQueue(config.CommitTimeout, logIsSlow)
+	c.lines = line.New(c.post)
+	c.postponed = c.lines.NewQueue(config.CommitTimeout, slowLogWarning)
 	c.RelayTo(nil)
 	c.state = c.newState()
 	c.status.Store(&publishedStatus{changed: make(chan struct{})})
 	return c
 }
 
-// Submit hands a request to the coordinator and waits while its queue is full. The requests of one session must be
-// submitted in their order. Done is called in any case.
+// Submit queues a request, blocking while the input queue is full. A session's requests must be submitted in order.
+// r.Done is always called.
 func (c *Coordinator) Submit(r *Request) {
 	if fetch, ok := r.Body.(*kmsg.OffsetFetchRequest); ok && len(c.config.Starts) > 0 && !r.Own {
-		c.startByRule(r, fetch)
+		c.applyStartRules(r, fetch)
 	}
 	select {
 	case c.inputs <- r:
@@ -174,23 +175,23 @@ func (c *Coordinator) Submit(r *Request) {
 		return
 	}
 	select {
-	case <-c.stopped: // perhaps after the loop's last look
-		c.refuseInputs()
+	case <-c.stopped: // the loop may have drained the queue before r was added
+		c.requeueInputs()
 	default:
 	}
 }
 
-// Closed says that the client of a session has gone, which was a member's: a new one may take its place.
+// Closed notifies the coordinator that a member's connection has closed, so a new client may take that member's place.
 func (c *Coordinator) Closed(session group.Session) {
-	c.start(func() {
+	c.post(func() {
 		if c.activation != nil {
 			c.state.Closed(session)
 		}
 	})
 }
 
-// refuseInputs gives back the requests that the loop will no longer take.
-func (c *Coordinator) refuseInputs() {
+// requeueInputs fails all queued requests with ErrInactive after the loop has stopped.
+func (c *Coordinator) requeueInputs() {
 	for {
 		select {
 		case r := <-c.inputs:
@@ -201,13 +202,13 @@ func (c *Coordinator) refuseInputs() {
 	}
 }
 
-// Status says whether this coordinator is active.
+// Status returns whether this coordinator is active, and in which term.
 func (c *Coordinator) Status() Status {
 	p := c.status.Load()
 	return Status{Active: p.Active, Term: p.Term, Changed: p.changed}
 }
 
-func (c *Coordinator) publish(active bool, term uint64) {
+func (c *Coordinator) publishStatus(active bool, term uint64) {
 	old := c.status.Swap(&publishedStatus{Status: Status{Active: active, Term: term}, changed: make(chan struct{})})
 	close(old.changed)
 	if !active {
@@ -219,7 +220,7 @@ func (c *Coordinator) publish(active bool, term uint64) {
 	c.metrics.Add(tracing.Activations, 1)
 }
 
-// Run is the loop. It returns when ctx is done, or with an error when the log has ended or its state cannot be read.
+// Run runs the event loop. It returns nil when ctx is done, or an error if the log closes or cannot be read.
 func (c *Coordinator) Run(ctx context.Context) error {
 	c.timer = time.NewTimer(time.Hour)
 	c.timer.Stop()
@@ -240,13 +241,13 @@ func (c *Coordinator) Run(ctx context.Context) error {
 			}
 			c.metrics.Set(tracing.StoreKeys, int64(c.state.Keys()))
 		case entries <- next:
-			c.activation.taken(time.Now())
+			c.activation.markTaken(time.Now())
 		case r := <-c.inputs:
 			c.takeInputs(r)
 		case task := <-c.tasks:
 			task()
-		case f := <-c.fenceDone:
-			c.handleFenced(f)
+		case f := <-c.barrierDone:
+			c.handleBarrierResult(f)
 		case <-c.timer.C:
 			c.handleTimer()
 		}
@@ -256,17 +257,17 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	}
 }
 
-// stop gives back unanswered requests when the loop ends.
+// stop requeues all unanswered requests when the loop exits.
 func (c *Coordinator) stop() {
 	c.timer.Stop()
 	c.deactivate("the sidecar stops")
 	close(c.stopped)
-	c.refuseInputs()
+	c.requeueInputs()
 }
 
-// takeInputs handles r and all other waiting requests, so that one entry carries them all.
+// takeInputs handles r and the requests queued after it, so that their records share one entry.
 func (c *Coordinator) takeInputs(r *Request) {
-	for range drainInputs {
+	for range maxInputBatch {
 		c.handleRequest(r)
 		select {
 		case r = <-c.inputs:
@@ -283,13 +284,13 @@ func (c *Coordinator) handleRequest(r *Request) {
 		return
 	}
 	if !c.lines.Join(r) && c.admit(r, nil, false) {
-		c.step(r, c.blind())
+		c.step(r, c.upstreamUnreachable())
 	}
 }
 
 // step executes a request in the current activation.
 func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
-	if isOffsetFetch(r) { // it must not miss a commit whose stamp is about to be corrected
+	if isOffsetFetch(r) { // it must see commits whose topic stamp is about to be corrected
 		c.applySnapshots(time.Now(), nil)
 	}
 	if c.activation == nil {
@@ -307,9 +308,9 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 	if joins, _ := api.Joins(r.Body); joins {
 		in.NewID = uuid.NewString()
 	}
-	err := c.guard(func() {
+	err := c.catchPanic(func() {
 		if c.diskIsFull(now) && c.state.MayWrite(&in) {
-			c.refuse(call)
+			c.failRetriable(call)
 			return
 		}
 		c.metrics.Add(tracing.Steps, 1)
@@ -317,7 +318,7 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 			c.traceStep(r, now)
 		}
 		effects := c.state.Step(now, in)
-		c.perform(now, call, effects)
+		c.applyEffects(now, call, effects)
 		c.verifyCommits(now)
 		if len(effects.Records) > 0 && r.Span.Traced() {
 			c.traceRecords(r.Span)
@@ -326,60 +327,60 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 	if err == nil {
 		return
 	}
-	// A request that breaks the core is not given back: sent again, it would break the next activation as well.
+	// Do not requeue a request that caused a panic: it would break the next activation too.
 	delete(c.calls, call)
-	c.breakDown(err)
+	c.abortAndRebuild(err)
 	c.fail(r, kerr.UnknownServerError.Code)
 }
 
-// diskIsFull says whether there is no room for the records of a Step. An entry that cannot be stored ends the term and delays
-// readers. So while the disk is full, nothing is executed that might lead to one, and time stands still for the members.
+// diskIsFull reports whether the disk has no space for more records. A failed append ends the term and delays readers,
+// so while the disk is full nothing that may write is executed and members' timers are frozen.
 func (c *Coordinator) diskIsFull(now time.Time) bool {
-	if now.Sub(c.fullAsked) < fullEvery {
-		return c.full
+	if now.Sub(c.diskCheckedAt) < diskCheckInterval {
+		return c.diskFull
 	}
-	c.fullAsked = now
+	c.diskCheckedAt = now
 	switch full := c.leader.Full(); {
 	case full:
-		if !c.full {
+		if !c.diskFull {
 			c.logger.Error("there is no room on disk: changes of groups and offsets are refused until there is")
 		}
-		c.full, c.foundFull = true, now
-	case c.full && now.Sub(c.foundFull) >= fullFor:
-		c.full = false
+		c.diskFull, c.diskFullAt = true, now
+	case c.diskFull && now.Sub(c.diskFullAt) >= diskFullHoldTime:
+		c.diskFull = false
 		c.logger.Info("there is room on disk again")
 		c.state.Rearm(now)
 	}
-	return c.full
+	return c.diskFull
 }
 
-// perform queues the records of a Step for the log, and its replies behind them. Call is the request's, 0 for a Tick.
-func (c *Coordinator) perform(now time.Time, call uint64, effects group.Effects) {
+// applyEffects queues the records of a Step for the log and parks its replies. call is 0 for a Tick.
+func (c *Coordinator) applyEffects(now time.Time, call uint64, effects group.Effects) {
 	a := c.activation
 	a.add(call, effects)
 	for _, r := range effects.Rebalances {
-		c.rebalanced(r)
+		c.recordRebalance(r)
 	}
 	for _, r := range effects.Refusals {
-		if asked := c.calls[call]; call == 0 || asked != nil && !asked.Own { // 0: a timer has found it
-			c.refused(r)
+		if asked := c.calls[call]; call == 0 || asked != nil && !asked.Own { // call is 0 if a timer caused it
+			c.recordRefusal(r)
 		}
 	}
 	for _, reply := range effects.Replies {
-		c.hold(now, reply, len(effects.Records) > 0 || reply.Again)
+		c.park(now, reply, len(effects.Records) > 0 || reply.Again)
 	}
 	if effects.Replies != nil {
-		c.startFence(now)
+		c.startBarrier(now)
 	}
 }
 
-// hold keeps a reply until everything that it asserts is replicated, and everything that it acknowledges is also
-// stored by every in-sync replica; and, if it needs one, until a fence is complete.
-func (c *Coordinator) hold(now time.Time, reply group.Reply, acknowledges bool) {
+// park holds a reply back until the state it reports is replicated, the records it acknowledges are stored by every
+// in-sync replica, and a read barrier has completed if it needs one.
+func (c *Coordinator) park(now time.Time, reply group.Reply, acknowledges bool) {
 	a := c.activation
-	h := &held{reply: reply, copies: acknowledges}
-	if n := len(a.flight); n > 0 {
-		last := a.flight[n-1]
+	h := &parkedReply{reply: reply, needsReplicas: acknowledges}
+	if n := len(a.inflight); n > 0 {
+		last := a.inflight[n-1]
 		last.replies = append(last.replies, h)
 		h.conditions++
 	} else if n := len(a.storing); n > 0 && acknowledges {
@@ -387,26 +388,26 @@ func (c *Coordinator) hold(now time.Time, reply group.Reply, acknowledges bool) 
 		last.replies = append(last.replies, h)
 		h.conditions++
 	}
-	if reply.Fence && !(reply.Recent && now.Sub(a.fenced) < c.config.ElectionTimeout) {
-		a.fenceNext = append(a.fenceNext, h)
+	if reply.Fence && !(reply.Recent && now.Sub(a.confirmedAt) < c.config.ElectionTimeout) {
+		a.nextBarrierWaiters = append(a.nextBarrierWaiters, h)
 		h.conditions++
 	}
 	if h.conditions == 0 {
-		c.answer(h)
+		c.respond(h)
 		return
 	}
 	h.deadline = now.Add(c.config.CommitTimeout)
-	a.held = append(a.held, h)
+	a.parked = append(a.parked, h)
 }
 
-// met notes that one condition of a held reply is fulfilled.
-func (c *Coordinator) met(h *held) {
+// conditionMet records that one of a parked reply's conditions holds, and sends the reply after the last.
+func (c *Coordinator) conditionMet(h *parkedReply) {
 	if h.conditions--; h.conditions == 0 {
-		c.answer(h)
+		c.respond(h)
 	}
 }
 
-func (c *Coordinator) answer(h *held) {
+func (c *Coordinator) respond(h *parkedReply) {
 	h.answered = true
 	r, live := c.calls[h.reply.Call]
 	if !live {
@@ -416,12 +417,12 @@ func (c *Coordinator) answer(h *held) {
 	if r.Span.Traced() {
 		traceWait(r)
 	}
-	c.count(h.reply.Response)
+	c.countResponse(h.reply.Response)
 	r.Done(h.reply.Response, nil)
 	c.metrics.Set(tracing.ParkedReplies, int64(len(c.calls)))
 }
 
-// setTimer sets the timer to the earliest of: a deadline of the state or of a held reply, the next beat, a term to resign from.
+// setTimer arms the timer for the earliest pending deadline.
 func (c *Coordinator) setTimer() {
 	wake := c.resignAt
 	earliest := func(t time.Time) {
@@ -430,28 +431,28 @@ func (c *Coordinator) setTimer() {
 		}
 	}
 	if c.activation != nil {
-		if !c.full && !c.isBehind() {
+		if !c.diskFull && !c.backlogFull() {
 			earliest(c.state.Deadline())
 		}
 		earliest(c.lines.Deadline())
 		earliest(c.activation.deadline())
-		earliest(c.beat)
-		earliest(c.activation.fenceAt)
-		if a := c.activation; a.crowd > 0 && a.offered == 0 && len(a.flight) > 0 {
+		earliest(c.watchdogAt)
+		earliest(c.activation.barrierRetryAt)
+		if a := c.activation; a.lingerTarget > 0 && a.offered == 0 && len(a.inflight) > 0 {
 			earliest(a.lingerUntil)
 		}
 	}
-	if wake.IsZero() || !c.wake.IsZero() && !wake.Before(c.wake) {
-		return // a timer that fires early does no harm, and need not be reset at each request
+	if wake.IsZero() || !c.wakeAt.IsZero() && !wake.Before(c.wakeAt) {
+		return // firing early is harmless and avoids a reset on every request
 	}
-	c.wake = wake
+	c.wakeAt = wake
 	c.timer.Reset(time.Until(wake))
 }
 
-// handleTimer runs what is due. Inputs come before timers: a member whose heartbeat waits in the queue has not
-// failed, this loop was late.
+// handleTimer runs whatever is due. It handles queued requests first, so that a member does not expire while its
+// heartbeat is waiting in the queue.
 func (c *Coordinator) handleTimer() {
-	c.wake = time.Time{}
+	c.wakeAt = time.Time{}
 	select {
 	case r := <-c.inputs:
 		c.takeInputs(r)
@@ -462,56 +463,56 @@ func (c *Coordinator) handleTimer() {
 	if c.activation == nil {
 		return
 	}
-	late := now.Sub(c.beat)
+	late := now.Sub(c.watchdogAt)
 	if late >= 0 {
-		c.beat = now.Add(beatEvery)
+		c.watchdogAt = now.Add(watchdogInterval)
 	}
-	if late > pauseGap {
-		c.logger.Warn("the process was paused; every session gets its full time again", "for", late+beatEvery)
+	if late > pauseThreshold {
+		c.logger.Warn("the process was paused; every session gets its full time again", "for", late+watchdogInterval)
 		c.state.Rearm(now)
 	}
-	c.expireHeld(now)
-	c.lines.Expire(now, c.refuseOverdue)
-	if c.activation == nil { // a continued request has broken it
+	c.expireParked(now)
+	c.lines.Expire(now, c.rejectOverdue)
+	if c.activation == nil { // a resumed request ended the activation
 		return
 	}
-	c.startFence(now)                      // again, if the last one has failed
-	if c.diskIsFull(now) || c.isBehind() { // time stands still for members whose requests wait
+	c.startBarrier(now)                       // retry if the last one failed
+	if c.diskIsFull(now) || c.backlogFull() { // do not expire members whose requests are held up
 		return
 	}
 	deadline := c.state.Deadline()
 	if deadline.IsZero() || deadline.After(now) {
 		return
 	}
-	c.record(now, func() group.Effects { return c.state.Tick(now) })
+	c.emitRecords(now, func() group.Effects { return c.state.Tick(now) })
 }
 
-// expireHeld answers replies that have waited for the commit time-out. Their records may still be replicated later: as
-// in Kafka, the client does not know the outcome.
-func (c *Coordinator) expireHeld(now time.Time) {
-	for _, h := range c.activation.expired(now) {
+// expireParked fails the replies that have waited for the commit timeout. Their records may still be replicated later;
+// as in Kafka, the client does not know the outcome.
+func (c *Coordinator) expireParked(now time.Time) {
+	for _, h := range c.activation.popExpired(now) {
 		c.metrics.Add(tracing.CommitTimeouts, 1)
-		c.refuse(h.reply.Call)
+		c.failRetriable(h.reply.Call)
 	}
 }
 
-// refuse answers a request, if that has not been done, with an error that its client retries.
-func (c *Coordinator) refuse(call uint64) {
+// failRetriable fails a request with a retriable error, unless it has already been answered.
+func (c *Coordinator) failRetriable(call uint64) {
 	if r, live := c.calls[call]; live {
 		delete(c.calls, call)
 		c.fail(r, api.TimeoutCode(r.Body))
 	}
 }
 
-// fail answers a whole request with an error.
+// fail responds to r with an error code for the whole request.
 func (c *Coordinator) fail(r *Request, code int16) {
 	c.metrics.Error(code)
 	r.Done(api.ErrorResponse(r.Body, code), nil)
 }
 
-// guard turns a panic of the core into an error: a broken invariant makes the coordinator inactive, loudly, and leaves
-// the data traffic alone.
-func (c *Coordinator) guard(f func()) (err error) {
+// catchPanic runs f and converts a panic into an error, so that a broken invariant in package group deactivates the
+// coordinator without stopping data traffic.
+func (c *Coordinator) catchPanic(f func()) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("broken invariant: %v\n%s", p, debug.Stack())
@@ -521,11 +522,11 @@ func (c *Coordinator) guard(f func()) (err error) {
 	return nil
 }
 
-// breakDown ends the activation after a broken invariant and builds the state anew from the log.
-func (c *Coordinator) breakDown(cause error) {
+// abortAndRebuild ends the activation after a broken invariant and rebuilds the state from the log.
+func (c *Coordinator) abortAndRebuild(cause error) {
 	c.logger.Error("the coordinator gives up its term", "err", cause)
 	if a := c.activation; a != nil {
-		a.flight = nil // the state is too broken to be undone
+		a.inflight = nil // the state is too broken to undo
 		c.endActivation("a broken invariant")
 	}
 	c.failure = c.rebuild()
@@ -533,7 +534,7 @@ func (c *Coordinator) breakDown(cause error) {
 
 func (c *Coordinator) newState() *group.State {
 	s := group.NewState(c.config.Group)
-	s.Mirror(func(id string) bool { return c.there.Mode(id) >= mirror.MirrorOffsets })
+	s.Mirror(func(id string) bool { return c.mirrorView.Mode(id) >= mirror.MirrorOffsets })
 	if c.config.Catalog != nil {
 		s.Consult(c.config.Catalog)
 	}
@@ -543,8 +544,8 @@ func (c *Coordinator) newState() *group.State {
 	return s
 }
 
-// rebuild loads the newest record of each key. Some may be records that the log has yet to deliver; they come again
-// in their order, so the state ends up the same.
+// rebuild reloads the state from the newest record of each key. The log may deliver some of those records again later;
+// they arrive in order, so the result is the same.
 func (c *Coordinator) rebuild() error {
 	c.state = c.newState() // drop the old one first: there may not be memory for both
 	err := c.log.Latest(func(r replicate.Record) error {

@@ -388,9 +388,9 @@ func TestACrowdIsWaitedFor(t *testing.T) {
 		// One round: the first half is in flight for 1 ms, the second half comes meanwhile.
 		round := func() (half int) {
 			h.applied(h.mustTake()) // the first request, alone
-			send(lingerCrowd)
+			send(lingerMinRequests)
 			first := h.mustTake()
-			send(lingerCrowd)
+			send(lingerMinRequests)
 			time.Sleep(time.Millisecond)
 			h.applied(first)
 			if _, ok := h.take(); ok {
@@ -400,7 +400,7 @@ func TestACrowdIsWaitedFor(t *testing.T) {
 		}
 		send(1)
 		half := round()
-		send(lingerCrowd)
+		send(lingerMinRequests)
 		e := h.mustTake()
 		if len(e.Records) <= half {
 			t.Errorf("the entry has %d records, want those of both halves", len(e.Records))

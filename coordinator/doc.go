@@ -1,48 +1,49 @@
-// Package coordinator makes the pure rules of coordinator/group a running group coordinator: it owns the clock, the order of
-// requests, the batching of records into entries, and the replies that wait for them to be replicated.
+// Package coordinator runs the state machine of package group as a consumer group coordinator. It owns the clock,
+// orders requests, batches records into raft entries, and parks replies until their records are replicated.
 //
-// One goroutine, [Coordinator.Run], alone touches group.State. It takes requests, events of the log, finished read fences and
-// refreshed topics, and never blocks: it offers the appender its next entry in the same select, and Request.Done must not block.
+// # The event loop
 //
-// An activation is one term of raft (activation.go). Steps apply their records at once; only replies wait. Each waits until the
-// entry with the last record stepped before it is replicated. A reply that acknowledges records also waits until every in-sync
-// replica has stored them. One that reports group state without having appended waits for a read fence that began after the
-// request came; for a successful heartbeat, the fence may have begun an election time-out earlier.
+// Only one goroutine, [Coordinator.Run], touches group.State. It receives requests, log events, read barrier results
+// and topic lookups. It never blocks: the next entry is offered to the appender in the same select, and Request.Done
+// must not block. Other goroutines reach the state through the loop (access.go). Requests that cover many groups are
+// served a few groups at a time, so that reports never delay a commit (turns.go).
 //
-// An activation that ends, for whatever reason, is undone: the previous record of each key in flight is applied in reverse, soft
-// state is dropped, and every unanswered request is given back with [ErrInactive], to be sent again in its session's order to the
-// next active sidecar. That includes requests that only wait for copies: their records stand, and the next activation answers
-// from the session's record. An activation that ends while raft still leads is never resumed in that term (Leadership.Resign).
+// # Activations
 //
-// While there is no room on disk (Leadership.Full), requests that may yield records (group.State.MayWrite) are refused at once
-// with an error that clients retry. Timers stand still, and other requests are answered.
+// An activation is one raft term (activation.go). A Step applies its records immediately, and only its reply waits.
+// Every reply waits until all records produced before it are replicated. A reply that acknowledges records also waits
+// until every in-sync replica has stored them. A reply that reports group state without writing waits for a read
+// barrier that started after the request arrived; for a successful heartbeat, the barrier may be up to one election
+// timeout older.
 //
-// While too many records wait for the log, requests that may yield more wait too, and are refused after the commit time-out. New
-// groups and offsets are refused once they have used their share of the memory (backlog.go).
+// When an activation ends, unreplicated records are undone in reverse order and soft state is dropped. Every unanswered
+// request fails with [ErrInactive], and the caller resubmits it, in session order, to the next active sidecar. This
+// includes requests that were only waiting for in-sync replicas: their records remain, and the next activation responds
+// from the session's record. An activation is never resumed within the same term (Leadership.Resign).
 //
-// A request's row in coordinator/api says how it is served. Whether it is executed now is decided in one place (admission.go): it may
-// wait for its topics (lookup.go), for the log (backlog.go), or for the upstream, which has a group coordinator of its own.
-// Later requests of its session wait behind it (coordinator/line).
+// # Admission
 //
-// Two rooms below this one deal with the upstream's coordinator. coordinator/router takes the requests that involve it: a group's
-// first, and those of groups that are at home there or moving. The loop knows only the router, by a small interface (forrouter.go).
-// coordinator/mirror keeps the upstream's copy of the offsets up to date, on goroutines of its own (formirror.go).
+// The table in package api says how each request type is served, and admission.go decides whether a request runs now.
+// It may wait for topic metadata (topiclookup.go), for the log (backlog.go) or for the upstream cluster. The later requests
+// of its session wait behind it (package line).
 //
-// Rules give a position to groups without an offset (start.go). Clients read the log as a topic without the loop (coordinator/topic).
+// While the disk is full, requests that may write get a retriable error, timers are frozen, and other requests are
+// served. While too many records are unreplicated, writes wait for up to the commit timeout. New groups and offsets are
+// rejected once the state has used its share of memory.
 //
-// Other goroutines read the state by one call and change it by another (access.go).
+// # The upstream coordinator
 //
-// Requests for many groups are answered a few groups at a time, and the loop does its other work in between (turns.go): reports
-// never delay a commit.
+// Package router handles the requests that involve the upstream coordinator: a group's first request, and those of
+// groups that are owned upstream or migrating (routerloop.go). Package mirror writes offsets upstream on its own
+// goroutines (mirrorloop.go). Groups without an offset can get an initial position from --start (startrules.go).
 //
-// Reports describe groups (report.go, explain.go, refused.go), with the upstream's data on groups that are at home there
-// (remotereport.go), on transactions that they wait for (hanging.go) and on topics that it does not have (missing.go). They name
-// members that poll too rarely (late.go) and offsets that are not in the log (outofrange.go). The log has a sentence on each
-// rebalance (rebalances.go). None of that is replicated: it ends with the process.
+// # Reports and lag
 //
-// From time to time, [Lag.Run] finds out how far groups are behind the logs that they read, and whether they make progress
+// A [Report] describes a group and suggests fixes (report.go, explain.go). It covers groups owned upstream, open
+// transactions, missing topics, poll timeouts, out-of-range offsets, refused clients and recent rebalances. This
+// diagnostic state is not replicated and is lost on restart. A background poller computes each group's lag and progress
 // (lag.go, progress.go, groupmetrics.go).
 //
-// What the package does not do: sockets and frames (proxy), who is leader (replicate), what a request means (coordinator/group),
-// the upstream's copy of the offsets (coordinator/mirror).
+// Connections and framing belong to package proxy, leader election to replicate, and serving the log as
+// __consumer_offsets to coordinator/topic.
 package coordinator

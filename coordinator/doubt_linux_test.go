@@ -74,7 +74,7 @@ func BenchmarkUnguarded(b *testing.B) {
 		loop := <-thread
 		log.events <- replicate.Event{Kind: replicate.Reset}
 		for there := 0; there < groups; {
-			c.look(func(s *group.State) { there = s.Groups() })
+			c.readState(func(s *group.State) { there = s.Groups() })
 		}
 		runtime.GC()
 		before, began := threadTime(loop), time.Now()
@@ -87,7 +87,7 @@ func BenchmarkUnguarded(b *testing.B) {
 		running.Go(func() { m.Run(ctx) })
 		for marked := 0; marked < groups; time.Sleep(time.Millisecond) {
 			at := threadTime(loop)
-			c.look(func(*group.State) { longest = max(longest, threadTime(loop)-at) })
+			c.readState(func(*group.State) { longest = max(longest, threadTime(loop)-at) })
 			marked = int(c.metrics.Value(tracing.RaftAppendRecords))
 		}
 		b.ReportMetric(float64(longest.Microseconds())/1000, "ms-longest")

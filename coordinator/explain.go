@@ -12,29 +12,29 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
-// Explanation is a [Report] in sentences.
+// Explanation is the human-readable part of a [Report].
 type Explanation struct {
-	Summary    string   `json:"summary"`                     // the reason for the group's state
-	Notes      []string `json:"notes"`                       // one for each member: what it does or waits for
-	Committers []string `json:"committers"`                  // the members that commit, the busiest first
-	Advice     []string `json:"advice"`                      // how to solve problems, if there are any
-	Open       []string `json:"open_transactions,omitempty"` // partitions with an offset in a transaction, and these transactions
+	Summary    string   `json:"summary"`                     // why the group is in its current state
+	Notes      []string `json:"notes"`                       // what each member is doing or waiting for
+	Committers []string `json:"committers"`                  // members that commit, most active first
+	Advice     []string `json:"advice"`                      // suggested fixes, if there are problems
+	Open       []string `json:"open_transactions,omitempty"` // partitions with pending offsets, and their transactions
 }
 
 const (
-	oftenTimes = 3 // a client that caused this many of the remembered rebalances is in trouble
-	often      = 10 * time.Minute
+	repeatThreshold = 3 // this many recent rebalances or refusals indicate a problem
+	recentWindow    = 10 * time.Minute
 )
 
 // Explain fills in the Explanation.
 func (r *Report) Explain() {
-	r.findStatus()
-	r.checkMissing()
-	r.Explanation = Explanation{Summary: r.summary() + r.notBegun() + r.whatIsMissing() + r.outside(), Notes: []string{}, Committers: []string{}, Advice: []string{}}
+	r.computeStatus()
+	r.pruneMissing()
+	r.Explanation = Explanation{Summary: r.summary() + r.notStartedSummary() + r.missingSummary() + r.outOfRangeSummary(), Notes: []string{}, Committers: []string{}, Advice: []string{}}
 	for i := range r.Members {
-		r.Notes = append(r.Notes, r.note(&r.Members[i]))
+		r.Notes = append(r.Notes, r.memberNote(&r.Members[i]))
 	}
-	r.committers()
+	r.explainCommitters()
 	r.advise()
 	explainRebalances(r.Rebalances)
 	r.explainRefusals()
@@ -46,7 +46,7 @@ func explainRebalances(all []group.Rebalance) {
 	}
 }
 
-// ShowUnread adds the members' partitions without a committed offset, with the offset -1.
+// ShowUnread adds the assigned partitions that have no committed offset to r.Offsets, with offset -1.
 func (r *Report) ShowUnread() {
 	committed := map[topicPartition]bool{}
 	for _, o := range r.Offsets {
@@ -66,12 +66,12 @@ func (r *Report) ShowUnread() {
 	})
 }
 
-// ago gives the time since then, in whole seconds.
+// ago returns the time elapsed since then, rounded to seconds.
 func (r *Report) ago(then time.Time) time.Duration { return max(0, r.Now.Sub(then)).Round(time.Second) }
 
-// by names the time until which something lasts.
-func (r *Report) by(then time.Time) string {
-	return fmt.Sprintf("until %s (%s from now)", then.Format("15:04:05Z07:00"), inWords(then.Sub(r.Now)))
+// formatDeadline formats a deadline as "until TIME (DURATION from now)".
+func (r *Report) formatDeadline(then time.Time) string {
+	return fmt.Sprintf("until %s (%s from now)", then.Format("15:04:05Z07:00"), formatDuration(then.Sub(r.Now)))
 }
 
 func (r *Report) summary() string {
@@ -79,14 +79,14 @@ func (r *Report) summary() string {
 	case r.Held:
 		return fmt.Sprintf("Other sidecars hold the group at your Kafka: they are outside this cluster, or were killed and have lost their data. In the latter case it is served again %v after their end.", mirror.ClaimSession)
 	case r.Home == group.Upstream.String():
-		return r.there()
+		return r.upstreamSummary()
 	case r.Home != group.Here.String():
 		text := strings.TrimSuffix(fmt.Sprintf("The group is moving to another home: %s, and waits for %s", r.Home, r.Awaits), ", and waits for ") + "."
 		switch back := r.Home == group.Adopting.String(); {
 		case r.Reason == ByTransactions && back:
 			text += " But it commits in transactions: the next one moves it back to your Kafka."
-		case becauseOf[r.Reason] != "" && !back:
-			text += " It moves to your Kafka, since " + becauseOf[r.Reason] + "."
+		case ownerReasonText[r.Reason] != "" && !back:
+			text += " It moves to your Kafka, since " + ownerReasonText[r.Reason] + "."
 		}
 		return text
 	case r.Refused != "":
@@ -102,30 +102,30 @@ func (r *Report) summary() string {
 	}
 	switch r.State {
 	case "Stable":
-		return r.stable()
+		return r.stableSummary()
 	case "PreparingRebalance":
-		return r.joining()
+		return r.joiningSummary()
 	case "Assigning", "Reconciling":
-		return r.reconciling()
+		return r.reconcilingSummary()
 	case "CompletingRebalance":
 		return fmt.Sprintf("The group has been rebalancing for %s, because %s. All have joined; now the leader, %s, assigns the partitions. A member that does not ask for them %s is removed.",
-			r.inWords(r.Began), r.because(), r.leader(), strings.Replace(r.by(r.Until), "until", "by", 1))
+			r.formatSince(r.Began), r.rebalanceCause(), r.leaderName(), strings.Replace(r.formatDeadline(r.Until), "until", "by", 1))
 	}
 	if r.ProtocolType == "" && len(r.Rebalances) == 0 {
-		return fmt.Sprintf("The group has never had members: clients that commit in it (%s) choose their partitions.", phrase.Quantity(r.committed(), "partition"))
+		return fmt.Sprintf("The group has never had members: clients that commit in it (%s) choose their partitions.", phrase.Quantity(r.committedCount(), "partition"))
 	}
 	text := "The group has no members"
 	if !r.Since.IsZero() {
-		text = fmt.Sprintf("The group has had no members for %s", r.inWords(r.Since))
+		text = fmt.Sprintf("The group has had no members for %s", r.formatSince(r.Since))
 	}
-	if text += r.sinceWhat(); r.committed() == 0 {
+	if text += r.emptyReason(); r.committedCount() == 0 {
 		return text + "; it has no committed offsets, so its next members begin where their auto.offset.reset says."
 	}
-	return text + fmt.Sprintf("; its offsets in %s are kept.", phrase.Quantity(r.committed(), "partition"))
+	return text + fmt.Sprintf("; its offsets in %s are kept.", phrase.Quantity(r.committedCount(), "partition"))
 }
 
-// committed is the number of partitions with a committed offset.
-func (r *Report) committed() (n int) {
+// committedCount returns the number of partitions with a committed offset.
+func (r *Report) committedCount() (n int) {
 	for i := range r.Offsets {
 		if r.Offsets[i].Offset >= 0 {
 			n++
@@ -134,8 +134,8 @@ func (r *Report) committed() (n int) {
 	return n
 }
 
-// becauseOf gives the reason why a group is at home at the upstream.
-var becauseOf = map[string]string{
+// ownerReasonText explains each reason why the upstream cluster may own a group.
+var ownerReasonText = map[string]string{
 	ByHandover:     "somebody has handed it over ('offset-sidecar handover')",
 	ByPassthrough:  "--upstream-offsets passthrough starts it there",
 	ByTransactions: "it commits in transactions (exactly once), and only your Kafka knows whether they commit",
@@ -144,10 +144,10 @@ var becauseOf = map[string]string{
 	ByConsumer:     "it had group.protocol=consumer there, and consumers that bypass the sidecars would end if it were taken from them",
 }
 
-// there gives the summary of a group that is at home at the upstream.
-func (r *Report) there() string {
+// upstreamSummary returns the summary of a group owned by the upstream cluster.
+func (r *Report) upstreamSummary() string {
 	text := "The group is at home at your Kafka"
-	if why := becauseOf[r.Reason]; why != "" {
+	if why := ownerReasonText[r.Reason]; why != "" {
 		text += ", since " + why
 	}
 	text += ". The sidecars relay its requests"
@@ -164,21 +164,21 @@ func (r *Report) there() string {
 	return text
 }
 
-func (r *Report) stable() string {
+func (r *Report) stableSummary() string {
 	have := map[bool]string{true: "has had its", false: "have had their"}[len(r.Members) == 1]
-	text := fmt.Sprintf("The group is %s: %s %s partitions for %s.", r.howWell(), phrase.Quantity(len(r.Members), "member"), have, r.inWords(r.Since))
+	text := fmt.Sprintf("The group is %s: %s %s partitions for %s.", r.describeHealth(), phrase.Quantity(len(r.Members), "member"), have, r.formatSince(r.Since))
 	for i := range r.Members {
-		if m := &r.Members[i]; r.quiet(m) {
+		if m := &r.Members[i]; r.missedHeartbeat(m) {
 			return fmt.Sprintf("The group has been stable for %s, but %s was last heard from %s ago: unless it is heard from again, it is removed in %s.",
-				r.inWords(r.Since), m, r.inWords(m.Heard), inWords(millis(m.SessionTimeout)-r.Now.Sub(m.Heard)))
+				r.formatSince(r.Since), m, r.formatSince(m.Heard), formatDuration(millis(m.SessionTimeout)-r.Now.Sub(m.Heard)))
 		}
 	}
 	return text
 }
 
-func (r *Report) joining() string {
+func (r *Report) joiningSummary() string {
 	if r.First {
-		return fmt.Sprintf("The group has just begun: it waits for more members %s (--group-initial-rebalance-delay), so that it does not rebalance for each.", r.by(r.Until))
+		return fmt.Sprintf("The group has just begun: it waits for more members %s (--group-initial-rebalance-delay), so that it does not rebalance for each.", r.formatDeadline(r.Until))
 	}
 	var missing []string
 	for i := range r.Members {
@@ -190,11 +190,11 @@ func (r *Report) joining() string {
 		missing = append(missing, "a new client that was given the member id "+p.Member)
 	}
 	return fmt.Sprintf("The group has been rebalancing for %s, because %s. %d of %s have joined; they wait for %s, %s at most, then go on without them.",
-		r.inWords(r.Began), r.because(), len(r.Members)+len(r.Pending)-len(missing), phrase.Quantity(len(r.Members)+len(r.Pending), "member"), phrase.Some(missing, ", "), r.by(r.Until))
+		r.formatSince(r.Began), r.rebalanceCause(), len(r.Members)+len(r.Pending)-len(missing), phrase.Quantity(len(r.Members)+len(r.Pending), "member"), phrase.Some(missing, ", "), r.formatDeadline(r.Until))
 }
 
-// reconciling is for a group of the consumer protocol whose members do not all have their partitions yet.
-func (r *Report) reconciling() string {
+// reconcilingSummary returns the summary of a KIP-848 group whose members do not all have their partitions yet.
+func (r *Report) reconcilingSummary() string {
 	doing := map[group.Doing][]string{}
 	for i := range r.Members {
 		doing[r.Members[i].Doing] = append(doing[r.Members[i].Doing], r.Members[i].String())
@@ -212,15 +212,15 @@ func (r *Report) reconciling() string {
 	if r.Began.IsZero() {
 		return "The group is not complete. " + text
 	}
-	return fmt.Sprintf("The group has been rebalancing for %s, because %s. %s", r.inWords(r.Began), r.because(), text)
+	return fmt.Sprintf("The group has been rebalancing for %s, because %s. %s", r.formatSince(r.Began), r.rebalanceCause(), text)
 }
 
-func (r *Report) because() string {
+func (r *Report) rebalanceCause() string {
 	why := (&group.Rebalance{Causes: r.Causes}).Why()
 	return cmp.Or(why, "it was told to")
 }
 
-func (r *Report) leader() string {
+func (r *Report) leaderName() string {
 	for i := range r.Members {
 		if r.Members[i].ID == r.Leader {
 			return r.Members[i].String()
@@ -229,13 +229,14 @@ func (r *Report) leader() string {
 	return r.Leader
 }
 
-// quiet says that a member has probably missed a heartbeat: clients send at least three in a session time-out.
-func (r *Report) quiet(m *group.MemberLook) bool {
+// missedHeartbeat reports whether a member has probably missed a heartbeat. Clients send at least three per session
+// timeout.
+func (r *Report) missedHeartbeat(m *group.MemberLook) bool {
 	return !m.Heard.IsZero() && r.Now.Sub(m.Heard) > millis(m.SessionTimeout)/2
 }
 
-// note says what a member does or waits for.
-func (r *Report) note(m *group.MemberLook) string {
+// memberNote describes what a member is doing or waiting for.
+func (r *Report) memberNote(m *group.MemberLook) string {
 	who := m.String()
 	if m.ID == r.Leader {
 		who += " (leader)"
@@ -243,7 +244,7 @@ func (r *Report) note(m *group.MemberLook) string {
 	if r.Type == group.ConsumerType && m.Type == group.ClassicType {
 		who += " (classic protocol)"
 	}
-	since := r.inWords(m.Since)
+	since := r.formatSince(m.Since)
 	switch m.Doing {
 	case group.Waiting:
 		return fmt.Sprintf("%s joined %v ago and waits for the others", who, since)
@@ -251,8 +252,8 @@ func (r *Report) note(m *group.MemberLook) string {
 		if m.Heard.After(r.Began) {
 			return fmt.Sprintf("the others have waited for %s for %s: it sends heartbeats, so it runs, and is busy with the records of its last poll", who, since)
 		}
-		return fmt.Sprintf("the others have waited for %s for %s, and it was last heard from %s ago: it may be gone; its session ends in %s", who, since, r.inWords(m.Heard),
-			inWords(millis(m.SessionTimeout)-r.Now.Sub(m.Heard)))
+		return fmt.Sprintf("the others have waited for %s for %s, and it was last heard from %s ago: it may be gone; its session ends in %s", who, since, r.formatSince(m.Heard),
+			formatDuration(millis(m.SessionTimeout)-r.Now.Sub(m.Heard)))
 	case group.Assigning:
 		return fmt.Sprintf("%s has been assigning the partitions for %s", who, since)
 	case group.Synced:
@@ -260,31 +261,31 @@ func (r *Report) note(m *group.MemberLook) string {
 	case group.Unsynced:
 		return fmt.Sprintf("%s has joined but not yet asked for its partitions", who)
 	case group.Untold:
-		return fmt.Sprintf("%s has %s, and hears of the change at its next heartbeat; its last was %s ago", who, assigned(m.Partitions), r.inWords(m.Heard))
+		return fmt.Sprintf("%s has %s, and hears of the change at its next heartbeat; its last was %s ago", who, formatAssignment(m.Partitions), r.formatSince(m.Heard))
 	case group.Revoking:
-		return fmt.Sprintf("%s has had to give up %s for %s, and was last heard from %s ago; it keeps %s", who, assigned(m.Moving), since, r.inWords(m.Heard), assigned(m.Partitions))
+		return fmt.Sprintf("%s has had to give up %s for %s, and was last heard from %s ago; it keeps %s", who, formatAssignment(m.Moving), since, r.formatSince(m.Heard), formatAssignment(m.Partitions))
 	case group.Expecting:
-		return fmt.Sprintf("%s has %s, and has waited for %s for %s, which others give up", who, assigned(m.Partitions), since, assigned(m.Moving))
+		return fmt.Sprintf("%s has %s, and has waited for %s for %s, which others give up", who, formatAssignment(m.Partitions), since, formatAssignment(m.Moving))
 	case group.Away:
-		return fmt.Sprintf("%s has left; %s wait for its return for another %s", who, assigned(m.Partitions), inWords(millis(m.SessionTimeout)-r.Now.Sub(m.Heard)))
+		return fmt.Sprintf("%s has left; %s wait for its return for another %s", who, formatAssignment(m.Partitions), formatDuration(millis(m.SessionTimeout)-r.Now.Sub(m.Heard)))
 	}
-	text := fmt.Sprintf("%s has %s", who, assigned(m.Partitions))
+	text := fmt.Sprintf("%s has %s", who, formatAssignment(m.Partitions))
 	if !m.Heard.IsZero() {
-		text += fmt.Sprintf(", heard from %s ago", r.inWords(m.Heard))
+		text += fmt.Sprintf(", heard from %s ago", r.formatSince(m.Heard))
 	}
 	return text
 }
 
-// assigned names partitions: "orders 0-3, payments 1 2".
-func assigned(all []group.TopicPartitions) string {
+// formatAssignment formats partitions as in "orders 0-3, payments 1 3".
+func formatAssignment(all []group.TopicPartitions) string {
 	var parts []string
 	for _, t := range all {
-		parts = append(parts, t.Topic+" "+ranges(t.Partitions))
+		parts = append(parts, t.Topic+" "+formatRanges(t.Partitions))
 	}
 	return cmp.Or(strings.Join(parts, ", "), "no partitions")
 }
 
-func ranges(partitions []int32) string {
+func formatRanges(partitions []int32) string {
 	sorted := slices.Sorted(slices.Values(partitions))
 	var parts []string
 	for i := 0; i < len(sorted); {
@@ -302,7 +303,7 @@ func ranges(partitions []int32) string {
 	return strings.Join(parts, " ")
 }
 
-func (r *Report) committers() {
+func (r *Report) explainCommitters() {
 	members := slices.Clone(r.Members)
 	slices.SortStableFunc(members, func(a, b group.MemberLook) int { return cmp.Compare(b.Commits, a.Commits) })
 	for i := range members {
@@ -311,7 +312,7 @@ func (r *Report) committers() {
 		case m.Commits == 0:
 			continue
 		case m.Commits == 1:
-			r.Committers = append(r.Committers, fmt.Sprintf("%s: once, %s ago", m, r.inWords(m.LastCommit)))
+			r.Committers = append(r.Committers, fmt.Sprintf("%s: once, %s ago", m, r.formatSince(m.LastCommit)))
 		default:
 			every := m.LastCommit.Sub(m.FirstCommit) / time.Duration(m.Commits-1)
 			if every >= time.Second {
@@ -319,20 +320,20 @@ func (r *Report) committers() {
 			} else {
 				every = every.Round(time.Millisecond)
 			}
-			r.Committers = append(r.Committers, fmt.Sprintf("%s: %d times, every %v on average, last %s ago", m, m.Commits, every, r.inWords(m.LastCommit)))
+			r.Committers = append(r.Committers, fmt.Sprintf("%s: %d times, every %v on average, last %s ago", m, m.Commits, every, r.formatSince(m.LastCommit)))
 		}
 	}
 }
 
-// pollsSlowly is the time in which a live member usually rejoins a rebalance: it has to poll and send a heartbeat.
-const pollsSlowly = 10 * time.Second
+// slowPollThreshold is the time within which a healthy member normally rejoins: one poll and one heartbeat.
+const slowPollThreshold = 10 * time.Second
 
-// keepsWaiting says that a member runs, and has not done its part of a rebalance for long.
-func (r *Report) keepsWaiting(m *group.MemberLook) bool {
-	return (m.Doing == group.Awaited || m.Doing == group.Revoking) && m.Heard.After(m.Since) && r.ago(m.Since) >= pollsSlowly && (m.Doing == group.Awaited || !r.quiet(m))
+// delaysRebalance reports whether a member is alive but has been holding up a rebalance for too long.
+func (r *Report) delaysRebalance(m *group.MemberLook) bool {
+	return (m.Doing == group.Awaited || m.Doing == group.Revoking) && m.Heard.After(m.Since) && r.ago(m.Since) >= slowPollThreshold && (m.Doing == group.Awaited || !r.missedHeartbeat(m))
 }
 
-// advise suggests how to solve the problems that it finds.
+// advise adds a suggested fix for each problem it finds.
 func (r *Report) advise() {
 	add := func(format string, args ...any) { r.Advice = append(r.Advice, fmt.Sprintf(format, args...)) }
 	if r.Occupied && !r.Held {
@@ -341,10 +342,10 @@ func (r *Report) advise() {
 	if r.Trouble != "" {
 		add("%s", r.Trouble)
 	}
-	r.transactions(add)
+	r.explainTransactions(add)
 	r.adviseOnMissing(add)
-	r.adviseOnOutside(add)
-	r.adviseOnOften(add)
+	r.adviseOnOutOfRange(add)
+	r.adviseOnFrequentRebalances(add)
 	r.adviseOnStatus(add)
 	if r.NoLogin {
 		add("the upstream cluster requires a login and the sidecar has none, so the group ignores its existing offsets and its " +
@@ -353,7 +354,7 @@ func (r *Report) advise() {
 		add("the sidecar has no right to the group at your Kafka (READ): its offsets are kept only here; grant it to have them there, too")
 	}
 	for i := range r.Members {
-		if m := &r.Members[i]; r.keepsWaiting(m) {
+		if m := &r.Members[i]; r.delaysRebalance(m) {
 			add("%s polls too rarely, and the others wait: have it process less at a time (max.poll.records), or lower its max.poll.interval.ms (now %v)", m, millis(m.RebalanceTimeout))
 		}
 	}
@@ -368,19 +369,19 @@ func (r *Report) advise() {
 	}
 }
 
-// adviseOnOften finds clients that make the group rebalance again and again.
-func (r *Report) adviseOnOften(add func(string, ...any)) {
+// adviseOnFrequentRebalances adds advice about clients that repeatedly cause rebalances.
+func (r *Report) adviseOnFrequentRebalances(add func(string, ...any)) {
 	type trouble struct {
 		who   string
 		times int
 		why   map[group.Why]int
 		since time.Time
-		slow  bool  // it has left for that reason, or others waited for it in vain
+		slow  bool  // it exceeded max.poll.interval.ms or the rebalance timeout
 		limit int32 // its max.poll.interval.ms, if known
 	}
 	var all []*trouble
 	for i, rebalance := range r.Rebalances {
-		if r.Now.Sub(rebalance.Ended) > often && !(i == len(r.Rebalances)-1 && r.endedLate()) {
+		if r.Now.Sub(rebalance.Ended) > recentWindow && !(i == len(r.Rebalances)-1 && r.emptiedByPollTimeout()) {
 			continue
 		}
 		for _, c := range rebalance.Causes {
@@ -400,22 +401,23 @@ func (r *Report) adviseOnOften(add func(string, ...any)) {
 	for _, t := range all {
 		switch {
 		case t.slow:
-			adviseOnLate(t.who, t.limit, add)
+			adviseOnPollTimeout(t.who, t.limit, add)
 		case t.why[group.SessionExpired]+t.why[group.CameBack] >= 2:
-			add("%s is lost again and again without leaving the group: see whether it crashes, is killed for its memory or pauses for longer than its session.timeout.ms%s", t.who, r.standsSince(t.since))
-		case t.why[group.Joined] >= oftenTimes && t.why[group.Left] >= oftenTimes-1:
-			add("%s leaves and comes back again and again: see its own log; usually its process restarts, or it exceeds max.poll.interval.ms%s", t.who, r.standsSince(t.since))
-		case t.times >= oftenTimes && t.why[group.Resubscribed] >= oftenTimes:
+			add("%s is lost again and again without leaving the group: see whether it crashes, is killed for its memory or pauses for longer than its session.timeout.ms%s", t.who, r.stuckOffsetsHint(t.since))
+		case t.why[group.Joined] >= repeatThreshold && t.why[group.Left] >= repeatThreshold-1:
+			add("%s leaves and comes back again and again: see its own log; usually its process restarts, or it exceeds max.poll.interval.ms%s", t.who, r.stuckOffsetsHint(t.since))
+		case t.times >= repeatThreshold && t.why[group.Resubscribed] >= repeatThreshold:
 			add("%s changes its subscription again and again: do consumers with this group.id want different topics?", t.who)
 		}
 	}
 }
 
-// standsSince names the records at which the group has stood for all that time: one of them may be the cause.
-func (r *Report) standsSince(then time.Time) string {
+// stuckOffsetsHint names the offsets that have not advanced since then. One of those records may be crashing the
+// consumer.
+func (r *Report) stuckOffsetsHint(then time.Time) string {
 	var at []string
 	for i := range r.Offsets {
-		if o := &r.Offsets[i]; o.Offset >= 0 && lagOf(o) > 0 && !o.Committed.After(then) {
+		if o := &r.Offsets[i]; o.Offset >= 0 && totalLag(o) > 0 && !o.Committed.After(then) {
 			at = append(at, fmt.Sprintf("%d of %s", o.Offset, partitionName(o)))
 		}
 	}

@@ -51,7 +51,7 @@ func TestWhoIsNotLetInIsToldOf(t *testing.T) {
 			}
 		}
 		report := (*Report)(nil)
-		c.look(func(*group.State) { report = c.reportOn("g") })
+		c.readState(func(*group.State) { report = c.newReport("g") })
 		if n := strings.Count(said.String(), "900 KiB"); refused < 2 || n != 1 || len(report.Refusals) != 1 || report.Refusals[0].Count != refused || !strings.Contains(report.Refusals[0].Why, "900 KiB") {
 			h.t.Errorf("%d are refused, the log says so %d times, the report %+v", refused, n, report.Refusals)
 		}
@@ -186,15 +186,15 @@ func TestWhoComesBackOnceIsInNoTrouble(t *testing.T) {
 }
 
 func TestTheLastRebalancesOfTheLastGroupsAreRemembered(t *testing.T) {
-	all, now := rebalances{}, time.Unix(1, 0)
-	for i := range 2 * maxRemembered {
+	all, now := rebalanceHistory{}, time.Unix(1, 0)
+	for i := range 2 * maxRememberedGroups {
 		for generation := range int32(maxRebalances + 3) {
 			now = now.Add(time.Second)
 			all.add(group.Rebalance{Group: fmt.Sprint("g", i), Generation: generation, Ended: now})
 		}
 	}
-	last := all[fmt.Sprint("g", 2*maxRemembered-1)]
-	if len(all) != maxRemembered || len(last) != maxRebalances || last[0].Generation != 3 || all["g0"] != nil {
+	last := all[fmt.Sprint("g", 2*maxRememberedGroups-1)]
+	if len(all) != maxRememberedGroups || len(last) != maxRebalances || last[0].Generation != 3 || all["g0"] != nil {
 		t.Errorf("%d groups, the last: %+v", len(all), last)
 	}
 }

@@ -405,7 +405,7 @@ func (c *rider) process() {
 // partition, the newer generation wins (KAFKA-12984).
 func (k kind) distribute(members []kmsg.JoinGroupResponseMember) (all []kmsg.SyncGroupRequestGroupAssignment) {
 	slices.SortFunc(members, func(a, b kmsg.JoinGroupResponseMember) int { return strings.Compare(a.MemberID, b.MemberID) })
-	owner, most := map[int32]int{}, (fleetPartitions+len(members)-1)/len(members)
+	owner, limit := map[int32]int{}, (fleetPartitions+len(members)-1)/len(members)
 	shares, newest := make([][]int32, len(members)), map[int32]int32{}
 	for i, m := range members {
 		subscription := kmsg.NewConsumerMemberMetadata()
@@ -419,7 +419,7 @@ func (k kind) distribute(members []kmsg.JoinGroupResponseMember) (all []kmsg.Syn
 		}
 	}
 	for p := range int32(fleetPartitions) {
-		if i, owned := owner[p]; owned && len(shares[i]) < most {
+		if i, owned := owner[p]; owned && len(shares[i]) < limit {
 			shares[i] = append(shares[i], p)
 		}
 	}

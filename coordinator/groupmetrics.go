@@ -12,45 +12,45 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maxShown groups, and topics of theirs, are shown individually, whatever the limit for partitions is; if there are more, they
-// are only counted.
-const maxShown = 10_000
+// maxMetricGroups is the number of group and topic pairs that get their own series even if MaxPartitions is lower.
+// Beyond both limits, groups are only counted.
+const maxMetricGroups = 10_000
 
-// round is one look at all groups.
-type round struct {
+// scan is one pass over all groups that computes their lag metrics.
+type scan struct {
 	*Lag
-	now     time.Time
-	topics  map[string]struct{} // topics in which groups have committed offsets
-	commits map[groupPartition]commits
-	courses courses
-	tails   map[string]map[int32]int64
-	watched int // partitions in courses
-	asks    int // in tails
-	remote  []string
+	now            time.Time
+	topics         map[string]struct{} // topics in which groups have committed offsets
+	commits        map[groupPartition]commitWindow
+	progress       progressByGroup
+	tails          map[string]map[int32]int64
+	tracked        int // number of partitions in progress
+	tailQueries    int // number of partitions in tails
+	upstreamGroups []string
 
-	all           tracing.Groups
-	count, hidden int // groups
-	lines         int // partitions to show
-	sums          int // groups and their topics, which have sums
+	all             tracing.Groups
+	count, hidden   int // groups seen, and groups omitted from the metrics
+	partitionSeries int // partitions that would get a series
+	topicSeries     int // group and topic pairs that would get a series
 }
 
-func (l *Lag) newRound(now time.Time) *round {
-	r := &round{Lag: l, now: now, topics: map[string]struct{}{}, commits: map[groupPartition]commits{}, courses: courses{}, tails: map[string]map[int32]int64{}}
-	r.all.Groups = make([]tracing.Group, 0, l.shown+l.shown/16) // growing by itself it would take twice as much
+func (l *Lag) newScan(now time.Time) *scan {
+	r := &scan{Lag: l, now: now, topics: map[string]struct{}{}, commits: map[groupPartition]commitWindow{}, progress: progressByGroup{}, tails: map[string]map[int32]int64{}}
+	r.all.Groups = make([]tracing.Group, 0, l.lastGroupCount+l.lastGroupCount/16) // growing by append would allocate twice as much
 	for _, name := range slices.Sorted(maps.Keys(l.logs)) {
 		logs := l.logs[name]
 		t := tracing.TopicLog{Name: name, Count: len(logs), Partitions: make([]tracing.PartitionLog, len(logs))}
 		for i := range logs {
 			t.Partitions[i] = tracing.PartitionLog{Start: logs[i].start, End: logs[i].end}
 		}
-		r.lines += len(logs)
+		r.partitionSeries += len(logs)
 		r.all.Logs = append(r.all.Logs, t)
 	}
 	return r
 }
 
-// newTopics says whether the upstream has yet to be asked about some topics.
-func (r *round) newTopics() bool {
+// hasNewTopics reports whether the scan found topics whose log offsets have not been polled yet.
+func (r *scan) hasNewTopics() bool {
 	for name := range r.topics {
 		if _, known := r.Lag.topics[name]; !known {
 			return true
@@ -59,53 +59,54 @@ func (r *round) newTopics() bool {
 	return false
 }
 
-// add adds a group.
-func (r *round) add(o *group.Overview) {
+// add counts a local group and computes its metrics.
+func (r *scan) add(o *group.Overview) {
 	o.Read()
 	r.count++
-	r.show(o)
+	r.addMetrics(o)
 }
 
-func (r *round) show(o *group.Overview) {
+func (r *scan) addMetrics(o *group.Overview) {
 	switch {
-	case isForgotten(o, r.now):
+	case isAbandoned(o, r.now):
 		r.hidden++
 	default:
-		g := r.group(o)
-		r.sums += max(1, len(g.Topics))
-		if r.all.Groups = append(r.all.Groups, g); r.sums > r.mostSums() && len(r.all.Groups) >= 2*maxReports {
-			r.cut()
+		g := r.groupMetrics(o)
+		r.topicSeries += max(1, len(g.Topics))
+		if r.all.Groups = append(r.all.Groups, g); r.topicSeries > r.maxTopicSeries() && len(r.all.Groups) >= 2*maxReports {
+			r.truncate()
 		}
 	}
 }
 
-func (r *round) mostSums() int { return max(maxShown, r.config.MaxPartitions) }
+func (r *scan) maxTopicSeries() int { return max(maxMetricGroups, r.config.MaxPartitions) }
 
-// cut keeps the groups that reports show, the first by name.
-func (r *round) cut() {
+// truncate keeps only the first maxReports groups by name, which reports need.
+func (r *scan) truncate() {
 	slices.SortFunc(r.all.Groups, func(a, b tracing.Group) int { return strings.Compare(a.Name, b.Name) })
 	rest := r.all.Groups[min(len(r.all.Groups), maxReports):]
 	clear(rest)
 	r.all.Groups = r.all.Groups[:len(r.all.Groups)-len(rest)]
 }
 
-// figures are the figures of all groups, collected since began.
-func (r *round) figures(began time.Time) *tracing.Groups {
-	r.limit()
+// finish applies the cardinality limits and returns the metrics of all groups. began is when the poll started.
+func (r *scan) finish(began time.Time) *tracing.Groups {
+	r.limitCardinality()
 	slices.SortFunc(r.all.Groups, func(a, b tracing.Group) int { return strings.Compare(a.Name, b.Name) })
-	r.all.Groups = slices.CompactFunc(r.all.Groups, func(a, b tracing.Group) bool { return a.Name == b.Name }) // recreated meanwhile
+	r.all.Groups = slices.CompactFunc(r.all.Groups, func(a, b tracing.Group) bool { return a.Name == b.Name }) // a group recreated during the scan appears twice
 	metrics := r.coordinator.metrics
 	metrics.Set(tracing.GroupCount, int64(r.count))
 	metrics.Set(tracing.GroupsHidden, int64(r.hidden))
-	if !r.asked.IsZero() {
-		metrics.Set(tracing.LogOffsetsAge, int64(r.now.Sub(r.asked)/time.Second))
+	if !r.polledAt.IsZero() {
+		metrics.Set(tracing.LogOffsetsAge, int64(r.now.Sub(r.polledAt)/time.Second))
 	}
 	r.all.Took = time.Since(began)
 	return &r.all
 }
 
-// isForgotten says that a group with a random name was used once: each such group would be a series for ever.
-func isForgotten(o *group.Overview, now time.Time) bool {
+// isAbandoned reports whether a group has a random name and is no longer used. Each such group would otherwise keep its
+// series forever.
+func isAbandoned(o *group.Overview, now time.Time) bool {
 	if len(o.Members) > 0 || !randomName.MatchString(o.ID) {
 		return false
 	}
@@ -113,41 +114,41 @@ func isForgotten(o *group.Overview, now time.Time) bool {
 	for i := range o.Offsets {
 		last = max(last, o.Offsets[i].Committed)
 	}
-	return now.Sub(time.UnixMilli(last)) >= idleAfter
+	return now.Sub(time.UnixMilli(last)) >= abandonedAfter
 }
 
-// crowd says how much is too much to show.
-type crowd uint8
+// overflow says which cardinality limit the metrics exceed.
+type overflow uint8
 
 const (
-	fits crowd = iota
-	manyPartitions
-	manyGroups
+	noOverflow overflow = iota
+	tooManyPartitions
+	tooManyGroups
 )
 
-// limit leaves out what would be too many metrics lines: the single partitions first.
-func (r *round) limit() {
-	crowded, most, sums := fits, r.config.MaxPartitions, r.mostSums()
-	if r.crowded != fits {
-		most, sums = most-most/10, sums-sums/10 // or it would change all the time
+// limitCardinality drops series if there are too many, starting with the per-partition ones.
+func (r *scan) limitCardinality() {
+	level, limit, sums := noOverflow, r.config.MaxPartitions, r.maxTopicSeries()
+	if r.overflow != noOverflow {
+		limit, sums = limit-limit/10, sums-sums/10 // hysteresis
 	}
 	switch {
-	case r.sums > sums:
-		crowded = manyGroups
-	case r.lines > most:
-		crowded = manyPartitions
+	case r.topicSeries > sums:
+		level = tooManyGroups
+	case r.partitionSeries > limit:
+		level = tooManyPartitions
 	}
-	if crowded != r.crowded {
-		r.crowded = crowded
+	if level != r.overflow {
+		r.overflow = level
 		r.coordinator.logger.Warn([...]string{
-			fits:           "/metrics shows each partition of the groups again",
-			manyPartitions: "groups have committed offsets of too many partitions to show each: /metrics has sums for each group and topic; --metrics-max-partitions raises the limit",
-			manyGroups:     "there are too many groups and topics to show each: /metrics only counts them; --metrics-max-partitions raises the limit",
-		}[crowded], "partitions", r.lines, "groups_and_topics", r.sums, "limit", r.config.MaxPartitions, "groups", r.count)
+			noOverflow:        "/metrics shows each partition of the groups again",
+			tooManyPartitions: "groups have committed offsets of too many partitions to show each: /metrics has sums for each group and topic; --metrics-max-partitions raises the limit",
+			tooManyGroups:     "there are too many groups and topics to show each: /metrics only counts them; --metrics-max-partitions raises the limit",
+		}[level], "partitions", r.partitionSeries, "groups_and_topics", r.topicSeries, "limit", r.config.MaxPartitions, "groups", r.count)
 	}
 	hidden := 0
-	if crowded != fits {
-		hidden = r.lines
+	if level != noOverflow {
+		hidden = r.partitionSeries
 		for i := range r.all.Groups {
 			for j := range r.all.Groups[i].Topics {
 				r.all.Groups[i].Topics[j].Partitions = nil
@@ -157,66 +158,66 @@ func (r *round) limit() {
 			r.all.Logs[i].Partitions = nil
 		}
 	}
-	if crowded == manyGroups {
-		r.cut()
+	if level == tooManyGroups {
+		r.truncate()
 		r.all.Many, r.hidden = true, r.count
 	}
 	r.coordinator.metrics.Set(tracing.GroupPartitionsHidden, int64(hidden))
 }
 
-// group gives the figures of one group.
-func (r *round) group(o *group.Overview) tracing.Group {
+// groupMetrics computes the metrics of one group.
+func (r *scan) groupMetrics(o *group.Overview) tracing.Group {
 	g := tracing.Group{
 		Name: o.ID, Type: o.Type, State: o.State, ProtocolType: o.ProtocolType, Protocol: o.Protocol, Members: len(o.Members), Commits: o.Commits, Node: -1,
-		Unprotected: r.coordinator.there.IsUnprotected(o.ID),
+		Unprotected: r.coordinator.mirrorView.IsUnprotected(o.ID),
 	}
 	if r.config.Node != nil {
 		g.Node = r.config.Node(o.ID)
 	}
-	owners := r.ownersOf(o, &g)
+	owners := r.partitionOwners(o, &g)
 	for i := range o.Offsets {
 		if i == 0 || o.Offsets[i].Topic != o.Offsets[i-1].Topic {
 			g.Topic(o.Offsets[i].Topic)
 		}
 	}
 	if len(owners) == 0 {
-		for _, c := range r.Lag.courses[o.ID] {
-			if c.offset < 0 { // members had it, and never committed there
+		for _, c := range r.Lag.progress[o.ID] {
+			if c.offset < 0 { // it was assigned, but never committed
 				g.Topic(c.topic)
 			}
 		}
 	}
-	w := r.watch(o, owners)
+	w := r.newEvaluator(o, owners)
 	rest := o.Offsets
 	for i := range g.Topics {
 		n := 0
 		for n < len(rest) && rest[n].Topic == g.Topics[i].Name {
 			n++
 		}
-		r.topic(&g.Topics[i], w, rest[:n])
+		r.fillTopic(&g.Topics[i], w, rest[:n])
 		rest = rest[n:]
 	}
 	g.Status, g.StatusSince = w.result(&g)
 	return g
 }
 
-// topic gives a group's progress in one topic, from its committed offsets there. Partitions without one are included
-// once the upstream has reported them.
-func (r *round) topic(t *tracing.GroupTopic, w *watch, offsets []group.OverviewOffset) {
+// fillTopic computes a group's lag and status in one topic from its committed offsets. Partitions without an offset are
+// included once the upstream has reported them.
+func (r *scan) fillTopic(t *tracing.GroupTopic, w *evaluator, offsets []group.OverviewOffset) {
 	r.topics[t.Name] = struct{}{}
 	logs, owners := r.logs[t.Name], w.owners[t.Name]
 	t.Committed = len(offsets)
-	if t.Committed > 0 && r.lines <= r.config.MaxPartitions {
+	if t.Committed > 0 && r.partitionSeries <= r.config.MaxPartitions {
 		t.Partitions = make([]tracing.GroupPartition, 0, max(len(offsets), len(logs)))
 	}
-	sparse := t.Committed > 0 && w.judgesOnlyCommitted(t)
-	for next := 0; len(offsets) > 0 || next < len(logs); next++ { // beyond int32 after its last number
-		if sparse && r.lines >= r.config.MaxPartitions && next < len(logs) { // partitions without an offset are only counted
+	sparse := t.Committed > 0 && w.skipsUncommitted(t)
+	for next := 0; len(offsets) > 0 || next < len(logs); next++ { // next is an int because it can pass MaxInt32
+		if sparse && r.partitionSeries >= r.config.MaxPartitions && next < len(logs) { // partitions without an offset are only counted
 			to := len(logs)
 			if len(offsets) > 0 {
 				to = max(next, min(to, int(offsets[0].Partition)))
 			}
-			if r.lines, next = r.lines+to-next, to; len(offsets) == 0 {
+			if r.partitionSeries, next = r.partitionSeries+to-next, to; len(offsets) == 0 {
 				break
 			}
 		}
@@ -224,26 +225,26 @@ func (r *round) topic(t *tracing.GroupTopic, w *watch, offsets []group.OverviewO
 		var committed int64
 		if len(offsets) > 0 && (next >= len(logs) || next == int(offsets[0].Partition)) {
 			next = int(offsets[0].Partition)
-			p, committed = r.partition(t, w.id, &offsets[0]), offsets[0].Committed
+			p, committed = r.partitionMetrics(t, w.id, &offsets[0]), offsets[0].Committed
 			offsets = offsets[1:]
 		}
 		if p.Owner = -1; next < len(owners) {
 			p.Owner = owners[next] - 1
 		}
 		if next < len(logs) && logs[next].end >= 0 {
-			t.Status = max(t.Status, w.judge(t, &p, committed, &logs[next]))
+			t.Status = max(t.Status, w.evaluate(t, &p, committed, &logs[next]))
 		}
 		if t.Committed == 0 {
-			continue // it has no lines
+			continue // the topic gets no per-partition series
 		}
-		if r.lines++; r.lines <= r.config.MaxPartitions {
+		if r.partitionSeries++; r.partitionSeries <= r.config.MaxPartitions {
 			t.Partitions = append(t.Partitions, p)
 		}
 	}
 }
 
-// partition gives a group's lag in a partition, and adds it to the topic's.
-func (r *round) partition(t *tracing.GroupTopic, id string, o *group.OverviewOffset) tracing.GroupPartition {
+// partitionMetrics returns a group's lag in one partition and adds it to the topic's totals.
+func (r *scan) partitionMetrics(t *tracing.GroupTopic, id string, o *group.OverviewOffset) tracing.GroupPartition {
 	p := tracing.GroupPartition{Partition: o.Partition, Offset: o.Offset, Lag: -1, Seconds: math.NaN()}
 	t.Offset += o.Offset
 	logs := r.logs[t.Name]
@@ -253,7 +254,7 @@ func (r *round) partition(t *tracing.GroupTopic, id string, o *group.OverviewOff
 	log := &logs[o.Partition]
 	behind := time.Duration(0)
 	if p.Lag = log.lag(o.Offset); p.Lag > 0 {
-		behind = log.ends.behind(o.Offset, r.now)
+		behind = log.ends.age(o.Offset, r.now)
 	}
 	p.Seconds = behind.Seconds()
 	t.LagKnown = true
@@ -261,16 +262,17 @@ func (r *round) partition(t *tracing.GroupTopic, id string, o *group.OverviewOff
 	t.LagMax, t.SecondsMax = max(t.LagMax, p.Lag), max(t.SecondsMax, p.Seconds)
 	if r.config.Verdicts {
 		at := groupPartition{id, topicPartition{t.Name, o.Partition}}
-		seen := r.Lag.commits[at].with(commitSeen{o.Committed, o.Offset, p.Lag})
+		seen := r.Lag.commits[at].with(commitSample{o.Committed, o.Offset, p.Lag})
 		r.commits[at] = seen
-		p.Verdict = seen.judge(p.Lag, behind, maxCommits*r.config.Every, r.now)
+		p.Verdict = seen.verdict(p.Lag, behind, maxCommits*r.config.Every, r.now)
 		t.Verdict = max(t.Verdict, min(p.Verdict, tracing.VerdictFailing))
 	}
 	return p
 }
 
-// ownersOf notes the owners of partitions, if the members are consumers: by topic and partition the member's number, from 1 on.
-func (r *round) ownersOf(o *group.Overview, g *tracing.Group) map[string][]int32 {
+// partitionOwners returns, by topic and partition, the 1-based index of the assigned member, or 0. Only the assignments
+// of consumers can be decoded. It also fills in g's members and assignment counts.
+func (r *scan) partitionOwners(o *group.Overview, g *tracing.Group) map[string][]int32 {
 	if len(o.Members) == 0 {
 		return nil
 	}

@@ -13,8 +13,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// findStatus gives the group the worst status of its partitions that agrees with their current lag, and the reason.
-func (r *Report) findStatus() {
+// computeStatus corrects each partition's status for its current lag, then sets the group's status to the worst of
+// them.
+func (r *Report) computeStatus() {
 	worst := tracing.StatusUnknown
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
@@ -26,7 +27,7 @@ func (r *Report) findStatus() {
 		case idle && o.Lag != nil:
 			o.Status = tracing.StatusMoving.String()
 		case idle:
-			o.Status = "" // the end of its log is not known
+			o.Status = "" // the log end offset is unknown
 		}
 		worst = max(worst, tracing.StatusOf(o.Status))
 	}
@@ -34,27 +35,27 @@ func (r *Report) findStatus() {
 	if worst == tracing.StatusUnknown {
 		return
 	}
-	all := r.having(worst)
+	all := r.partitionsWithStatus(worst)
 	for _, o := range all {
 		if !o.StatusSince.IsZero() && (r.StatusSince.IsZero() || o.StatusSince.Before(r.StatusSince)) {
 			r.StatusSince = o.StatusSince
 		}
 	}
-	r.StatusWhy = r.whyStatus(worst, all)
+	r.StatusWhy = r.statusReason(worst, all)
 }
 
-// having gives the partitions with a status, the one with the most unread records first.
-func (r *Report) having(status tracing.Status) (all []*group.OffsetLook) {
+// partitionsWithStatus returns the partitions that have a status, highest lag first.
+func (r *Report) partitionsWithStatus(status tracing.Status) (all []*group.OffsetLook) {
 	for i := range r.Offsets {
 		if r.Offsets[i].Status == status.String() {
 			all = append(all, &r.Offsets[i])
 		}
 	}
-	slices.SortStableFunc(all, func(a, b *group.OffsetLook) int { return cmp.Compare(lagOf(b), lagOf(a)) })
+	slices.SortStableFunc(all, func(a, b *group.OffsetLook) int { return cmp.Compare(totalLag(b), totalLag(a)) })
 	return all
 }
 
-func lagOf(all ...*group.OffsetLook) (sum int64) {
+func totalLag(all ...*group.OffsetLook) (sum int64) {
 	for _, o := range all {
 		if o.Lag != nil {
 			sum += *o.Lag
@@ -63,10 +64,10 @@ func lagOf(all ...*group.OffsetLook) (sum int64) {
 	return sum
 }
 
-// whyStatus explains the status in a sentence, by the first of its partitions.
-func (r *Report) whyStatus(status tracing.Status, all []*group.OffsetLook) string {
+// statusReason explains a status in one sentence, using the first of the partitions as the example.
+func (r *Report) statusReason(status tracing.Status, all []*group.OffsetLook) string {
 	first := all[0]
-	at, waiting := partitionName(first), records(lagOf(first))
+	at, waiting := partitionName(first), recordsWaiting(totalLag(first))
 	others := ""
 	if n := len(all) - 1; n > 0 {
 		others = fmt.Sprintf("; the same in %s", phrase.Quantity(n, "other partition"))
@@ -74,17 +75,17 @@ func (r *Report) whyStatus(status tracing.Status, all []*group.OffsetLook) strin
 	owner := r.ownerOf(first)
 	switch status {
 	case tracing.StatusStalled:
-		text := fmt.Sprintf("%s has stood at %s for %s while %s", at, thousands(first.Offset), r.inWords(first.StatusSince), waiting)
+		text := fmt.Sprintf("%s has stood at %s for %s while %s", at, formatThousands(first.Offset), r.formatSince(first.StatusSince), waiting)
 		if owner != nil {
 			text += "; its member is " + owner.String()
 			if until := r.busyUntil(owner, first); !until.IsZero() {
-				text += fmt.Sprintf(", which may be busy with the records of one poll %s, as its max.poll.interval.ms is %v", r.by(until), millis(owner.RebalanceTimeout))
+				text += fmt.Sprintf(", which may be busy with the records of one poll %s, as its max.poll.interval.ms is %v", r.formatDeadline(until), millis(owner.RebalanceTimeout))
 			}
 		}
 		return text + others
 	case tracing.StatusUnread:
-		if len(r.Members) > 0 && (owner != nil || r.State != "Stable") && first.Offset >= 0 { // it may be read again from now on
-			return fmt.Sprintf("%s has stood at %s for %s while %s%s", at, thousands(first.Offset), r.inWords(first.StatusSince), waiting, others)
+		if len(r.Members) > 0 && (owner != nil || r.State != "Stable") && first.Offset >= 0 { // a member may be about to read it
+			return fmt.Sprintf("%s has stood at %s for %s while %s%s", at, formatThousands(first.Offset), r.formatSince(first.StatusSince), waiting, others)
 		}
 		if len(r.Members) > 0 {
 			return fmt.Sprintf("no member has %s, and nobody commits there, though there are records to read%s", at, others)
@@ -93,7 +94,7 @@ func (r *Report) whyStatus(status tracing.Status, all []*group.OffsetLook) strin
 			return r.neverCommitted(at, others)
 		}
 		return fmt.Sprintf("%s in %s, and nobody reads them: the group has no members, and has committed nothing for %s",
-			records(lagOf(all...)), phrase.Quantity(len(all), "partition"), r.inWords(lastCommit(all)))
+			recordsWaiting(totalLag(all...)), phrase.Quantity(len(all), "partition"), r.formatSince(lastCommit(all)))
 	case tracing.StatusUncommitted:
 		if len(r.Members) == 0 {
 			return r.neverCommitted(at, others)
@@ -102,18 +103,18 @@ func (r *Report) whyStatus(status tracing.Status, all []*group.OffsetLook) strin
 		if owner != nil {
 			who = owner.String()
 		}
-		return fmt.Sprintf("%s has had %s for %s and has never committed there, though there are records%s", who, at, r.inWords(first.StatusSince), others)
+		return fmt.Sprintf("%s has had %s for %s and has never committed there, though there are records%s", who, at, r.formatSince(first.StatusSince), others)
 	case tracing.StatusBehind:
 		text := fmt.Sprintf("more is written to %s than the group reads: %s", at, waiting)
 		if first.Behind != nil {
-			text += ", the first of them for " + inWords(time.Duration(*first.Behind*float64(time.Second)))
+			text += ", the first of them for " + formatDuration(time.Duration(*first.Behind*float64(time.Second)))
 		}
 		return text + others
 	case tracing.StatusMoving:
-		if r.isLeft() {
-			return fmt.Sprintf("it read until a short while ago, and %s", records(lagOf(all...)))
+		if r.membersGone() {
+			return fmt.Sprintf("it read until a short while ago, and %s", recordsWaiting(totalLag(all...)))
 		}
-		return fmt.Sprintf("it reads, and %s", records(lagOf(all...)))
+		return fmt.Sprintf("it reads, and %s", recordsWaiting(totalLag(all...)))
 	}
 	return "there is nothing left to read"
 }
@@ -122,17 +123,17 @@ func (r *Report) neverCommitted(at, others string) string {
 	return fmt.Sprintf("nobody reads %s now, and those who did have never committed there, though there are records%s", at, others)
 }
 
-// isLeft says that the group's members have gone, or that none has been heard of lately.
-func (r *Report) isLeft() bool {
+// membersGone reports whether all members have left or stopped sending heartbeats.
+func (r *Report) membersGone() bool {
 	for i := range r.Members {
-		if !r.quiet(&r.Members[i]) {
+		if !r.missedHeartbeat(&r.Members[i]) {
 			return false
 		}
 	}
 	return len(r.Members) > 0 || r.ProtocolType != ""
 }
 
-// lastCommit gives the time of the newest commit; where no times are known, the start of the newest status.
+// lastCommit returns the time of the newest commit. Where that is unknown, it uses the time of the last status change.
 func lastCommit(all []*group.OffsetLook) (last time.Time) {
 	for _, o := range all {
 		if at := o.Committed; at.After(last) {
@@ -144,8 +145,8 @@ func lastCommit(all []*group.OffsetLook) (last time.Time) {
 	return last
 }
 
-// howWell describes the progress of a group whose members have their partitions.
-func (r *Report) howWell() string {
+// describeHealth describes the progress of a stable group.
+func (r *Report) describeHealth() string {
 	status := tracing.StatusOf(r.Status)
 	how := map[tracing.Status]string{
 		tracing.StatusStalled:     "it stands still in %s",
@@ -154,35 +155,35 @@ func (r *Report) howWell() string {
 		tracing.StatusBehind:      "it falls behind in %s",
 	}[status]
 	if how == "" && len(r.MissingTopics) > 0 {
-		return "stable" // whether it needs them is not known
+		return "stable" // the group may not need the missing topics
 	}
-	if how == "" && r.late() {
+	if how == "" && r.hadPollTimeout() {
 		return "not well, as a member has not polled in time lately"
 	}
 	if how == "" {
 		return "well"
 	}
-	n := len(r.having(status))
+	n := len(r.partitionsWithStatus(status))
 	return "not well, as " + fmt.Sprintf(how, fmt.Sprintf("%d of %s", n, phrase.Quantity(len(r.Offsets), "partition")))
 }
 
-// adviseOnStatus gives advice on partitions in which the group makes no good progress.
+// adviseOnStatus adds advice for partitions that are stalled, unread, uncommitted or falling behind.
 func (r *Report) adviseOnStatus(add func(string, ...any)) {
-	stalled := r.having(tracing.StatusStalled)
+	stalled := r.partitionsWithStatus(tracing.StatusStalled)
 	if len(stalled) > 0 && !r.refusesCommitsIn(stalled[0]) {
 		r.adviseOnStalled(stalled[0], add)
 	}
-	if unread := r.having(tracing.StatusUnread); len(unread) > 0 {
+	if unread := r.partitionsWithStatus(tracing.StatusUnread); len(unread) > 0 {
 		r.adviseOnUnread(unread[0], add)
 	}
-	if uncommitted := r.having(tracing.StatusUncommitted); len(uncommitted) > 0 && len(stalled) == 0 && !r.late() && !r.refusesCommitsIn(uncommitted[0]) { // a stalled member may not have reached them
+	if uncommitted := r.partitionsWithStatus(tracing.StatusUncommitted); len(uncommitted) > 0 && len(stalled) == 0 && !r.hadPollTimeout() && !r.refusesCommitsIn(uncommitted[0]) { // a stalled member may not have reached them
 		who := "the member"
 		if owner := r.ownerOf(uncommitted[0]); owner != nil {
 			who = owner.String()
 		}
 		add("have %s commit what it has processed, by enable.auto.commit or in its own code: otherwise it restarts where auto.offset.reset says", who)
 	}
-	if behind := r.having(tracing.StatusBehind); len(behind) > 0 && len(r.Members) > 0 && !r.late() {
+	if behind := r.partitionsWithStatus(tracing.StatusBehind); len(behind) > 0 && len(r.Members) > 0 && !r.hadPollTimeout() {
 		if busy := len(r.Members); busy < len(r.Offsets) {
 			add("start more members (now %d, for %s), or have them do less for each record", busy, phrase.Quantity(len(r.Offsets), "partition"))
 		} else {
@@ -193,17 +194,17 @@ func (r *Report) adviseOnStatus(add func(string, ...any)) {
 
 func (r *Report) adviseOnUnread(o *group.OffsetLook, add func(string, ...any)) {
 	switch {
-	case r.endedLate():
+	case r.emptiedByPollTimeout():
 		add("the group's consumers join again as soon as they poll: if they do not, see in their logs where they hang, and restart them")
 	case len(r.Members) == 0:
-		if r.committed() == 0 {
+		if r.committedCount() == 0 {
 			add("have its consumers commit what they have processed, by enable.auto.commit or in their own code: otherwise they begin where auto.offset.reset says each time")
 		}
-		if who := r.lost(); who != "" {
+		if who := r.expiredMember(); who != "" {
 			add("see whether %s still runs: if it hangs, it has to be restarted", who)
 		}
 		add("start the group's consumers; or if nobody needs it any more, delete it: 'offset-sidecar groups delete %s --execute'", phrase.Quoted(r.Group))
-	case r.State != "Stable" || r.ownerOf(o) != nil: // somebody is about to read it
+	case r.State != "Stable" || r.ownerOf(o) != nil: // a member is about to read it
 	case o.Offset < 0:
 		add("%s is probably new: the members notice new partitions within metadata.max.age.ms (librdkafka: topic.metadata.refresh.interval.ms), or when they are restarted", partitionName(o))
 	default:
@@ -220,7 +221,7 @@ func (r *Report) adviseOnStalled(o *group.OffsetLook, add func(string, ...any)) 
 		who = "the group's last member"
 	}
 	switch stands := r.Now.Sub(o.StatusSince); {
-	case owner != nil && r.quiet(owner):
+	case owner != nil && r.missedHeartbeat(owner):
 		add("see whether %s still runs, and what it did with the record at offset %d of %s", who, o.Offset, at)
 		return
 	case r.Now.Sub(o.Committed) < stands/2:
@@ -230,7 +231,7 @@ func (r *Report) adviseOnStalled(o *group.OffsetLook, add func(string, ...any)) 
 		return
 	default:
 		if owner != nil && !owner.Heard.IsZero() {
-			heard = fmt.Sprintf(", but was heard from %s ago", r.inWords(owner.Heard))
+			heard = fmt.Sprintf(", but was heard from %s ago", r.formatSince(owner.Heard))
 		}
 		add("see the log of %s, and what it does with the record at offset %d of %s: it has committed nothing there since%s", who, o.Offset, at, heard)
 	}
@@ -238,7 +239,7 @@ func (r *Report) adviseOnStalled(o *group.OffsetLook, add func(string, ...any)) 
 		phrase.Quoted(r.Group), o.Topic, o.Partition, o.Offset+1)
 }
 
-// ownerOf gives the member that has a partition, nil if there is none.
+// ownerOf returns the member that a partition is assigned to, or nil.
 func (r *Report) ownerOf(o *group.OffsetLook) *group.MemberLook {
 	for i := range r.Members {
 		for _, t := range r.Members[i].Partitions {
@@ -252,19 +253,19 @@ func (r *Report) ownerOf(o *group.OffsetLook) *group.MemberLook {
 
 func partitionName(o *group.OffsetLook) string { return fmt.Sprintf("%s-%d", o.Topic, o.Partition) }
 
-// records is how many wait; a Kafka that is away does not say.
-func records(n int64) string {
+// recordsWaiting formats a number of unread records. 0 means unknown, as when the upstream is unreachable.
+func recordsWaiting(n int64) string {
 	switch n {
 	case 0:
 		return "records wait"
 	case 1:
 		return "1 record waits"
 	}
-	return thousands(n) + " records wait"
+	return formatThousands(n) + " records wait"
 }
 
-// thousands separates the thousands of a number: 16,000.
-func thousands(n int64) string {
+// formatThousands formats n with thousands separators, as in "16,000".
+func formatThousands(n int64) string {
 	text := strconv.FormatInt(n, 10)
 	for i := len(text) - 3; i > 0 && text[i-1] != '-'; i -= 3 {
 		text = text[:i] + "," + text[i:]
@@ -272,10 +273,10 @@ func thousands(n int64) string {
 	return text
 }
 
-// inWords gives the time since then in words: 21 minutes.
-func (r *Report) inWords(then time.Time) string { return inWords(r.Now.Sub(then)) }
+// formatSince formats the time elapsed since then, as in "21 minutes".
+func (r *Report) formatSince(then time.Time) string { return formatDuration(r.Now.Sub(then)) }
 
-func inWords(d time.Duration) string {
+func formatDuration(d time.Duration) string {
 	for _, unit := range []struct {
 		of   time.Duration
 		name string

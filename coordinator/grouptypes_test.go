@@ -50,7 +50,7 @@ func TestTheIDOfAShareGroupThatIsGone(t *testing.T) {
 			w.there.set(func() { w.there.other = mirror.Occupants{} })
 			w.is(w.ask(commit("orders", 7), time.Second), "NONE")
 			w.is(w.ask(fetch(), time.Second), "7")
-			if w.look(func(s *group.State) {
+			if w.readState(func(s *group.State) {
 				if s.Moved() {
 					t.Error("the group is at home at the upstream")
 				}
@@ -116,7 +116,7 @@ func TestAMoveThatNobodyGoesOnWith(t *testing.T) {
 			w.stop()
 			<-w.ended
 			w.onLoop(func() {
-				w.perform(time.Now(), 0, w.state.MoveFor(time.Now(), "g", home, group.IsStreams))
+				w.applyEffects(time.Now(), 0, w.state.MoveFor(time.Now(), "g", home, group.IsStreams))
 				w.RelayTo(w.there)
 			})
 			if home < group.Vacating {

@@ -12,64 +12,64 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Limits and times of the groups' figures.
+// Timing of the lag poller.
 const (
-	figuresAfter = time.Second      // after an activation began: clients come first
-	restLooks    = 20               // the pause between two looks at all groups, as a multiple of a look's duration
-	askEndsFor   = 15 * time.Second // the upstream's time to report the ends of its logs
-	askOnceFor   = 2 * time.Second  // for one request: a hanging broker delays the others' answers by this much
-	idleAfter    = 10 * time.Minute // a group with a random name is left out after this time without members and commits
+	firstScanDelay     = time.Second      // after activation, so that clients are served first
+	scanPauseFactor    = 20               // minimum pause between scans, as a multiple of a scan's duration
+	pollTimeout        = 15 * time.Second // for all upstream requests of one poll
+	listOffsetsTimeout = 2 * time.Second  // for one request; a hung broker delays the other results this long
+	abandonedAfter     = 10 * time.Minute // time without members or commits before a randomly named group is hidden
 )
 
-// formerly are the times before now for which the upstream is asked about the end of a log that is new to us: records
-// from before this sidecar became active have an age, too.
-var formerly = []time.Duration{6 * time.Hour, time.Hour, 10 * time.Minute, time.Minute}
+// backfillAges are the points in the past at which a newly seen log's end offset is looked up, so that records written
+// before this activation have an age too.
+var backfillAges = []time.Duration{6 * time.Hour, time.Hour, 10 * time.Minute, time.Minute}
 
-// randomName is a UUID, as programs use it in the name of a group for a single use.
+// randomName matches the UUID that applications put in the names of single-use groups.
 var randomName = regexp.MustCompile(`[0-9a-fA-F]{8}-([0-9a-fA-F]{4}-){3}[0-9a-fA-F]{12}`)
 
-// LagConfig of a Lag.
+// LagConfig configures the lag poller.
 type LagConfig struct {
-	Every         time.Duration // between two looks at all groups; 0: no looks
-	MaxPartitions int           // with more partitions than this, only sums are shown
+	Every         time.Duration // interval between scans; 0 disables them
+	MaxPartitions int           // above this many partitions, only per-topic sums are exported
 	Verdicts      bool          // also report Burrow's status of each partition
-	// Node gives the broker that clients see as a group's coordinator.
+	// Node returns the ID of the broker that clients see as a group's coordinator.
 	Node func(group string) int32
-	// Tails finds the last readable offsets in a topic's partitions, as upstream.Client does; nil: they are not known.
+	// Tails finds the last readable offsets in a topic's partitions (see upstream.Client). It may be nil.
 	Tails func(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error
 }
 
-// Lag finds out how far the groups are behind the logs that they read, and shows it as [tracing.Groups]. It works while the
-// coordinator is active, so that each group is shown by one sidecar. It asks the upstream with our own client, for all
-// partitions at once, and keeps the last answer while there is no new one. Nobody waits for any of it.
+// Lag periodically computes the lag of all groups and publishes it as [tracing.Groups]. It runs only while the
+// coordinator is active, so each group is reported by one sidecar. It requests the log offsets of all partitions at
+// once with the sidecar's own client, and keeps the previous values if that fails. No client request waits for it.
 type Lag struct {
 	config      LagConfig
 	coordinator *Coordinator
 	upstream    Upstream
 
-	// Run's own; the first four are of one activation.
-	topics  map[string]struct{}       // topics in which groups have committed offsets
-	logs    map[string][]partitionLog // by topic and partition
-	commits map[groupPartition]commits
-	courses courses
-	tails   map[string]map[int32]int64 // offsets of groups shortly before the end of a log
-	remote  []string                   // groups that are at home at the upstream
-	asked   time.Time                  // the time of the upstream's last answer
-	trouble bool                       // the log was told that there is no answer
-	crowded crowd                      // what is too much to show, as last logged
-	shown   int                        // groups at the last look
-	silent  silence                    // the topics whose logs the upstream does not report
+	// The remaining fields belong to Run. Those up to polledAt are reset on each activation.
+	topics         map[string]struct{}       // topics in which groups have committed offsets
+	logs           map[string][]partitionLog // by topic and partition
+	commits        map[groupPartition]commitWindow
+	progress       progressByGroup
+	tails          map[string]map[int32]int64 // committed offsets near a log's end, for pollTails
+	upstreamGroups []string                   // groups owned by the upstream cluster
+	polledAt       time.Time                  // time of the last successful poll
+	warned         bool                       // a polling failure has been logged
+	overflow       overflow                   // the cardinality state that was last logged
+	lastGroupCount int                        // groups exported by the last scan
+	failures       pollFailures               // topics whose log offsets could not be fetched
 }
 
-// partitionLog is our data on one partition's log.
+// partitionLog is what the poller knows about one partition's log.
 type partitionLog struct {
-	start, end int64 // -1: not known
-	looks      int   // the number of looks at which the end was known
-	ends       logEnds
-	tail       struct{ after, end int64 } // when the log ended at end, no record followed after
+	start, end int64 // -1 if unknown
+	polls      int   // number of polls that returned the end offset
+	ends       endHistory
+	tail       struct{ after, end int64 } // while the log ends at end, there is nothing to read from after on
 }
 
-// lag is the number of records from an offset on.
+// lag returns the number of records from offset to the end of the log, or 0 if none of them is readable.
 func (p *partitionLog) lag(offset int64) int64 {
 	if from := max(offset, p.start); from >= p.end || p.tail.end == p.end && from >= p.tail.after {
 		return 0
@@ -77,12 +77,12 @@ func (p *partitionLog) lag(offset int64) int64 {
 	return p.end - max(0, offset)
 }
 
-// NewLag connects a coordinator with the upstream whose logs its groups read.
+// NewLag returns a lag poller for the groups of c.
 func NewLag(c *Coordinator, config LagConfig, upstream Upstream) *Lag {
 	return &Lag{config: config, coordinator: c, upstream: upstream}
 }
 
-// Run works until ctx is done.
+// Run polls whenever the coordinator is active, until ctx is done.
 func (l *Lag) Run(ctx context.Context) {
 	if l.config.Every <= 0 {
 		return
@@ -90,7 +90,7 @@ func (l *Lag) Run(ctx context.Context) {
 	for {
 		status := l.coordinator.Status()
 		if status.Active {
-			l.follow(ctx, status)
+			l.runWhileActive(ctx, status)
 		}
 		select {
 		case <-ctx.Done():
@@ -100,20 +100,20 @@ func (l *Lag) Run(ctx context.Context) {
 	}
 }
 
-// follow updates the figures of all groups from time to time, for one activation.
-func (l *Lag) follow(ctx context.Context, status Status) {
+// runWhileActive updates the group metrics periodically until the activation ends.
+func (l *Lag) runWhileActive(ctx context.Context, status Status) {
 	metrics := l.coordinator.metrics
-	l.topics, l.logs, l.commits, l.courses, l.tails, l.remote, l.asked = nil, map[string][]partitionLog{}, nil, nil, nil, nil, time.Time{}
+	l.topics, l.logs, l.commits, l.progress, l.tails, l.upstreamGroups, l.polledAt = nil, map[string][]partitionLog{}, nil, nil, nil, nil, time.Time{}
 	defer func() {
-		l.topics, l.logs, l.commits, l.courses, l.tails, l.remote = nil, nil, nil, nil, nil, nil
-		l.coordinator.courses.Store(nil)
-		l.coordinator.missing.Store(nil)
+		l.topics, l.logs, l.commits, l.progress, l.tails, l.upstreamGroups = nil, nil, nil, nil, nil, nil
+		l.coordinator.progress.Store(nil)
+		l.coordinator.missingTopics.Store(nil)
 		metrics.ShowGroups(nil)
 		for _, s := range []tracing.Series{tracing.GroupCount, tracing.GroupsHidden, tracing.GroupPartitionsHidden, tracing.LogOffsetsAge} {
 			metrics.Set(s, 0)
 		}
 	}()
-	next := time.NewTimer(min(figuresAfter, l.config.Every))
+	next := time.NewTimer(min(firstScanDelay, l.config.Every))
 	defer next.Stop()
 	for {
 		select {
@@ -124,35 +124,35 @@ func (l *Lag) follow(ctx context.Context, status Status) {
 		case <-next.C:
 		}
 		began := time.Now()
-		err := l.askEnds(ctx)
-		l.coordinator.missing.Store(l.silent.missing())
-		l.report(err)
-		remote := l.lookAtRemote(ctx)
+		err := l.pollLogOffsets(ctx)
+		l.coordinator.missingTopics.Store(l.failures.missingTopics())
+		l.logFailures(err)
+		remote := l.pollUpstreamGroups(ctx)
 		asked, wait := time.Now(), l.config.Every
-		if r := l.newRound(asked); r.lookAtAll(ctx) {
+		if r := l.newScan(asked); r.scanGroups(ctx) {
 			for i := range remote {
-				r.show(&remote[i])
+				r.addMetrics(&remote[i])
 			}
-			metrics.ShowGroups(r.figures(began))
-			l.shown = len(r.all.Groups)
-			if wait = max(wait-time.Since(began), restLooks*time.Since(asked)); r.newTopics() {
-				wait = turnPause // the ends of their logs are needed as well
+			metrics.ShowGroups(r.finish(began))
+			l.lastGroupCount = len(r.all.Groups)
+			if wait = max(wait-time.Since(began), scanPauseFactor*time.Since(asked)); r.hasNewTopics() {
+				wait = turnPause // poll the new topics right away
 			}
-			l.topics, l.commits, l.courses, l.tails, l.remote = r.topics, r.commits, r.courses, r.tails, r.remote
-			l.coordinator.courses.Store(&r.courses)
+			l.topics, l.commits, l.progress, l.tails, l.upstreamGroups = r.topics, r.commits, r.progress, r.tails, r.upstreamGroups
+			l.coordinator.progress.Store(&r.progress)
 		}
 		next.Reset(wait)
 	}
 }
 
-// lookAtAll looks at all groups. It gives up if the state is replaced before the end.
-func (r *round) lookAtAll(ctx context.Context) bool {
+// scanGroups visits all groups. It reports false if the state was replaced before it finished.
+func (r *scan) scanGroups(ctx context.Context) bool {
 	var groups []group.Overview
 	return r.coordinator.eachGroup(ctx, func(s *group.State, id string) {
 		if o, ok := s.Overview(id, r.coordinator.topics); ok {
 			groups = append(groups, o)
-		} else if c := r.coordinator; len(r.remote) <= maxRemote && c.upstream != nil && c.homeOf(id) == group.Upstream && c.reasonOf(id) != ByShare {
-			r.remote = append(r.remote, id)
+		} else if c := r.coordinator; len(r.upstreamGroups) <= maxUpstreamGroups && c.upstream != nil && c.groupOwner(id) == group.Upstream && c.ownerReason(id) != ByShare {
+			r.upstreamGroups = append(r.upstreamGroups, id)
 		}
 	}, func() {
 		for i := range groups {
@@ -162,9 +162,9 @@ func (r *round) lookAtAll(ctx context.Context) bool {
 	})
 }
 
-// askEnds asks the upstream for the start and end of all logs in which groups have committed offsets.
-func (l *Lag) askEnds(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, askEndsFor)
+// pollLogOffsets fetches the start and end offsets of all topics in which groups have committed offsets.
+func (l *Lag) pollLogOffsets(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	named := l.topics
 	for name := range l.logs {
@@ -173,40 +173,40 @@ func (l *Lag) askEnds(ctx context.Context) error {
 		}
 	}
 	if len(named) == 0 {
-		l.asked = time.Now()
+		l.polledAt = time.Now()
 		return nil
 	}
-	fresh, missing, err := l.learnTopics(ctx, named)
+	fresh, missing, err := l.syncTopics(ctx, named)
 	if err != nil {
 		return err
 	}
 	if len(fresh) > 0 {
-		err = l.lookBack(ctx, fresh)
+		err = l.backfill(ctx, fresh)
 	}
 	all := make([]string, 0, len(l.logs))
 	for name := range l.logs {
 		all = append(all, name)
 	}
 	now := time.Now()
-	err = cmp.Or(err, l.ask(ctx, all, Latest, func(p *partitionLog, told answered) {
+	err = cmp.Or(err, l.listOffsets(ctx, all, Latest, func(p *partitionLog, told listedOffset) {
 		p.end = told.Offset
-		p.looks++
+		p.polls++
 		p.ends.add(now, told.Offset)
 	}))
-	err = cmp.Or(err, l.ask(ctx, all, Earliest, func(p *partitionLog, told answered) {
+	err = cmp.Or(err, l.listOffsets(ctx, all, Earliest, func(p *partitionLog, told listedOffset) {
 		p.start = told.Offset
-		p.ends.forget(told.Offset)
+		p.ends.trimBefore(told.Offset)
 	}))
 	if err == nil {
-		l.asked = now
+		l.polledAt = now
 	}
-	l.askTails(ctx)
+	l.pollTails(ctx)
 	return cmp.Or(err, missing)
 }
 
-// askTails asks whether groups that stand shortly before the end of a log have records left to read: often only a transaction's
-// marker follows. Until that is known, records are assumed.
-func (l *Lag) askTails(ctx context.Context) {
+// pollTails checks whether groups just short of a log's end have anything left to read; often only a transaction marker
+// remains. Until that is known, the remaining offsets count as lag.
+func (l *Lag) pollTails(ctx context.Context) {
 	if l.config.Tails == nil {
 		return
 	}
@@ -221,20 +221,20 @@ func (l *Lag) askTails(ctx context.Context) {
 			continue
 		}
 		for partition := range from {
-			if int(partition) < len(logs) && logs[partition].tail.end != logs[partition].end { // there was too much to read, so there are records
+			if int(partition) < len(logs) && logs[partition].tail.end != logs[partition].end { // too much to read, so there must be records
 				found(partition, logs[partition].end, logs[partition].end)
 			}
 		}
 	}
 }
 
-// lookBack gives logs that are new to us a history: the upstream knows the first record after a moment, and its time.
-func (l *Lag) lookBack(ctx context.Context, fresh []string) error {
-	err := l.ask(ctx, fresh, Latest, func(p *partitionLog, told answered) { p.end = told.Offset })
+// backfill seeds the end offset history of newly seen logs, using ListOffsets by timestamp.
+func (l *Lag) backfill(ctx context.Context, fresh []string) error {
+	err := l.listOffsets(ctx, fresh, Latest, func(p *partitionLog, told listedOffset) { p.end = told.Offset })
 	now := time.Now()
-	for _, ago := range formerly {
+	for _, ago := range backfillAges {
 		since := now.Add(-ago)
-		err = cmp.Or(err, l.ask(ctx, fresh, since.UnixMilli(), func(p *partitionLog, told answered) {
+		err = cmp.Or(err, l.listOffsets(ctx, fresh, since.UnixMilli(), func(p *partitionLog, told listedOffset) {
 			if told.Offset >= 0 {
 				p.ends.add(time.UnixMilli(min(told.Timestamp, now.UnixMilli())), told.Offset)
 			} else if p.end >= 0 { // no record was written since
@@ -245,25 +245,25 @@ func (l *Lag) lookBack(ctx context.Context, fresh []string) error {
 	return err
 }
 
-// learnTopics makes room for the logs of the upstream's topics, and gives the topics that are new to us. Missing is the
-// error for topics that do not exist or are hidden from us.
-func (l *Lag) learnTopics(ctx context.Context, named map[string]struct{}) (fresh []string, missing, err error) {
+// syncTopics sizes l.logs to the partition counts of the named topics and returns the newly seen ones. missing is
+// non-nil if a topic does not exist or is hidden by ACLs.
+func (l *Lag) syncTopics(ctx context.Context, named map[string]struct{}) (fresh []string, missing, err error) {
 	var unknown []string
 	for name := range named {
 		if _, _, known := l.coordinator.topics.Topic(name); !known {
 			unknown = append(unknown, name)
 		}
 	}
-	var unheard error
+	var failed error
 	if len(unknown) > 0 {
-		unheard = refresh(ctx, l.coordinator.topics, unknown, nil)
+		failed = refreshTopics(ctx, l.coordinator.topics, unknown, nil)
 	}
 	for name := range named {
 		_, partitions, known := l.coordinator.topics.Topic(name)
 		logs := l.logs[name]
 		if !known {
 			delete(l.logs, name)
-			missing = l.silent.note(name, cmp.Or(unheard, errNoTopic))
+			missing = l.failures.add(name, cmp.Or(failed, errNoTopic))
 			continue
 		}
 		for len(logs) < int(partitions) {
@@ -276,10 +276,10 @@ func (l *Lag) learnTopics(ctx context.Context, named map[string]struct{}) (fresh
 	return fresh, missing, nil
 }
 
-type answered = *kmsg.ListOffsetsResponseTopicPartition
+type listedOffset = *kmsg.ListOffsetsResponseTopicPartition
 
-// ask asks for the offsets of all partitions of the topics at a time, and hands over each answer.
-func (l *Lag) ask(ctx context.Context, topics []string, timestamp int64, take func(*partitionLog, answered)) error {
+// listOffsets requests the offset at timestamp for every partition of the topics, and calls take for each result.
+func (l *Lag) listOffsets(ctx context.Context, topics []string, timestamp int64, take func(*partitionLog, listedOffset)) error {
 	if len(topics) == 0 {
 		return nil
 	}
@@ -295,11 +295,11 @@ func (l *Lag) ask(ctx context.Context, topics []string, timestamp int64, take fu
 		}
 		req.Topics = append(req.Topics, t)
 	}
-	ctx, cancel := context.WithTimeout(ctx, askOnceFor)
+	ctx, cancel := context.WithTimeout(ctx, listOffsetsTimeout)
 	defer cancel()
-	response, err := l.upstream.Request(ctx, req) // some brokers may have answered, and others not
+	response, err := l.upstream.Request(ctx, req) // an error may come with a partial response
 	listed, _ := response.(*kmsg.ListOffsetsResponse)
-	if err = l.silent.heard(req, listed, err); listed == nil {
+	if err = l.failures.checkResponse(req, listed, err); listed == nil {
 		return err
 	}
 	for i := range listed.Topics {

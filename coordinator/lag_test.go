@@ -73,7 +73,7 @@ type measured struct {
 	there   *steady
 	session *session
 	log     bytes.Buffer
-	crowd   crowd // as the last round found it
+	crowd   overflow // as the last round found it
 }
 
 func withLag(t *testing.T, config LagConfig, test func(m *measured)) {
@@ -203,7 +203,7 @@ func TestGroupsThatWereUsedOnceAreLeftOut(t *testing.T) {
 		{group.Overview{ID: "orders", Offsets: offsets}, 10, false},
 		{group.Overview{ID: once}, 0, true},
 	} {
-		if got := isForgotten(&test.overview, after(60*test.minutes)); got != test.want {
+		if got := isAbandoned(&test.overview, after(60*test.minutes)); got != test.want {
 			t.Errorf("%+v after %d minutes: %v", test.overview, test.minutes, got)
 		}
 	}
@@ -212,11 +212,11 @@ func TestGroupsThatWereUsedOnceAreLeftOut(t *testing.T) {
 // A group that is deleted and recreated during a look may be seen twice, but /metrics must not show a series twice.
 func TestAGroupIsShownOnce(t *testing.T) {
 	withLag(t, LagConfig{MaxPartitions: 100}, func(m *measured) {
-		r := NewLag(m.Coordinator, LagConfig{MaxPartitions: 100}, m.there).newRound(time.Now())
+		r := NewLag(m.Coordinator, LagConfig{MaxPartitions: 100}, m.there).newScan(time.Now())
 		for _, id := range []string{"b", "a", "b"} {
 			r.add(&group.Overview{ID: id})
 		}
-		if shown := r.figures(time.Now()).Groups; len(shown) != 2 {
+		if shown := r.finish(time.Now()).Groups; len(shown) != 2 {
 			t.Errorf("%+v", shown)
 		}
 	})
@@ -227,15 +227,15 @@ func TestFarTooManyGroupsAreOnlyCounted(t *testing.T) {
 		for _, test := range []struct {
 			groups int
 			many   bool
-		}{{maxShown, false}, {maxShown + 1, true}, {maxShown, true}, {maxShown * 9 / 10, false}, {3 * maxShown, true}} {
+		}{{maxMetricGroups, false}, {maxMetricGroups + 1, true}, {maxMetricGroups, true}, {maxMetricGroups * 9 / 10, false}, {3 * maxMetricGroups, true}} {
 			lag := NewLag(m.Coordinator, LagConfig{MaxPartitions: 100}, m.there)
-			lag.crowded = m.crowd
-			r := lag.newRound(time.Now())
+			lag.overflow = m.crowd
+			r := lag.newScan(time.Now())
 			for i := range test.groups {
 				r.add(&group.Overview{ID: fmt.Sprintf("%07d", i)})
 			}
-			shown := r.figures(time.Now())
-			m.crowd = lag.crowded
+			shown := r.finish(time.Now())
+			m.crowd = lag.overflow
 			if hidden := m.metrics.Value(tracing.GroupsHidden); shown.Many != test.many || (hidden == int64(test.groups)) != test.many {
 				t.Errorf("of %d groups %d are hidden", test.groups, hidden)
 			}

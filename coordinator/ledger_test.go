@@ -314,7 +314,7 @@ func (s *session) again(r *sent) *sent {
 // fill fills the growing entry to its limit, so that the log is offered it while one is in flight.
 func (r *replica) fill() (all []*sent) {
 	s := newSession(r.c, 202)
-	for range entryRequests + 1 {
+	for range maxEntryRequests + 1 {
 		other := commit("orders", 1).(*kmsg.OffsetCommitRequest)
 		other.Group = "filler"
 		all = append(all, s.send(other))

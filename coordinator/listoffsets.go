@@ -11,16 +11,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Timestamps that ask ListOffsets for the ends of a log.
+// Special ListOffsets timestamps for the end and the start of a log.
 const (
 	Latest   = -1
 	Earliest = -2
 )
 
-// Its isolation levels.
+// Isolation levels of ListOffsets.
 const readUncommitted, readCommitted = 0, 1
 
-// listOffsets asks for the offset at a timestamp in each partition. It leaves out those without an answer, and gives the first error.
+// listOffsets returns the offset at the given timestamp in each partition. Partitions that fail are omitted, and the
+// first error is returned.
 func listOffsets(ctx context.Context, upstream Upstream, when map[topicPartition]int64, isolation int8) (map[topicPartition]int64, error) {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.ReplicaID, req.IsolationLevel = -1, isolation
@@ -38,7 +39,7 @@ func listOffsets(ctx context.Context, upstream Upstream, when map[topicPartition
 	if len(req.Topics) == 0 {
 		return nil, nil
 	}
-	response, err := upstream.Request(ctx, req) // some brokers may have answered, and others not
+	response, err := upstream.Request(ctx, req) // an error may come with a partial response
 	listed, ok := response.(*kmsg.ListOffsetsResponse)
 	if !ok || listed == nil {
 		return nil, err

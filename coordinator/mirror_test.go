@@ -452,7 +452,7 @@ func withMirror(t *testing.T, modes mirror.Modes, test func(w *mirrored)) {
 				select {
 				case e := <-h.entries:
 					if h.fails.Load() {
-						h.events <- replicate.Event{Kind: replicate.Failed, Term: e.Term, Sequence: e.Sequence, Err: errNotDone}
+						h.events <- replicate.Event{Kind: replicate.Failed, Term: e.Term, Sequence: e.Sequence, Err: errNotReplicated}
 						continue
 					}
 					h.keep(e.Records)
@@ -885,7 +885,7 @@ func takenOver(t *testing.T, w *mirrored, soon bool) {
 	}
 	w.upstreamHas(5)
 	troubled := func() (is bool) {
-		w.look(func(*group.State) { is = w.reportOn("g").Trouble != "" })
+		w.readState(func(*group.State) { is = w.newReport("g").Trouble != "" })
 		return is
 	}
 	w.is(fmt.Sprint(troubled()), "true")

@@ -79,7 +79,7 @@ func TestAGroupOfAnotherKindIsJoinedOnlyWhereKafkaAllowsIt(t *testing.T) {
 				t.Errorf("%v: joined there: %v", c.other, joined)
 			}
 			var report *Report
-			w.look(func(*group.State) { report = w.reportOn("g") })
+			w.readState(func(*group.State) { report = w.newReport("g") })
 			if report.Explain(); c.want[0] != 'N' && !strings.Contains(report.Summary, string(c.other.Type)) {
 				t.Errorf("%v: explained as %q", c.other, report.Summary)
 			}
@@ -213,9 +213,9 @@ func TestAnUpstreamThatHidesItsTopicOfOffsetsIsMirrored(t *testing.T) {
 }
 
 func TestLargeMetadataIsWrittenInPieces(t *testing.T) {
-	for _, most := range []int{8_100, 4_100, 3_000} {
+	for _, limit := range []int{8_100, 4_100, 3_000} {
 		withMirror(t, always, func(w *mirrored) {
-			w.there.set(func() { w.there.batch = most })
+			w.there.set(func() { w.there.batch = limit })
 			text := strings.Repeat("x", 4000)
 			for p := range int32(3) {
 				c := commit("orders", 5).(*kmsg.OffsetCommitRequest)
@@ -340,7 +340,7 @@ func TestTheReportOnAGroupNamesWhatIsMissing(t *testing.T) {
 				w.ask(joinOrders(), 6*time.Second)
 			}
 			var r *Report
-			w.look(func(*group.State) { r = w.reportOn("g") })
+			w.readState(func(*group.State) { r = w.newReport("g") })
 			if r.Explain(); len(r.Advice) != 1 || !strings.Contains(r.Advice[0], want) {
 				t.Errorf("the advice is %q, want one with %s", r.Advice, want)
 			}

@@ -10,7 +10,7 @@ import (
 )
 
 func TestOffsetsThatAreNotInTheLogAreNamed(t *testing.T) {
-	figures := &tracing.Groups{Logs: []tracing.TopicLog{{Name: "t", Partitions: []tracing.PartitionLog{{Start: 500, End: 900}, {Start: -1, End: -1}}}}}
+	groupMetrics := &tracing.Groups{Logs: []tracing.TopicLog{{Name: "t", Partitions: []tracing.PartitionLog{{Start: 500, End: 900}, {Start: -1, End: -1}}}}}
 	for name, test := range map[string]struct {
 		partition   int32
 		offset, end int64
@@ -24,7 +24,7 @@ func TestOffsetsThatAreNotInTheLogAreNamed(t *testing.T) {
 	} {
 		got := reported(func(r *Report, _ time.Time) {
 			r.Offsets = []group.OffsetLook{{Topic: "t", Partition: test.partition, Offset: test.offset, End: &test.end}}
-			r.addStarts(figures)
+			r.addLogStarts(groupMetrics)
 		})
 		for _, want := range test.want {
 			if !strings.Contains(got, want) {

@@ -16,7 +16,7 @@ func TestTheUpstreamWaitsWhileCommitsDo(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		const groups, partitions, rounds = 10, 4000, 16
 		w.there.set(func() { w.there.topics = &wide{partitions: partitions} })
-		w.look(func(*group.State) { w.topics = &wide{partitions: partitions} })
+		w.readState(func(*group.State) { w.topics = &wide{partitions: partitions} })
 		slow(w.Coordinator) // for all groups at once
 		s, written, joins := make([]*session, groups), int64(0), 0
 		for i := range s {
@@ -38,7 +38,7 @@ func TestTheUpstreamWaitsWhileCommitsDo(t *testing.T) {
 		}
 		took := 3 * time.Second * (rounds - rounds/4)
 		written = w.metrics.Value(tracing.MirroredOffsets) - written
-		if most := int64(5000 * (took + 2*time.Second).Seconds()); written > most || written < most/2 {
+		if limit := int64(5000 * (took + 2*time.Second).Seconds()); written > limit || written < limit/2 {
 			t.Errorf("%d offsets were written in %v", written, took)
 		}
 		w.there.set(func() {

@@ -6,152 +6,153 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// Each look at all groups judges their progress in each partition, from the look's data and what is remembered of earlier ones.
-// The idea is Burrow's, and like there nobody sets a threshold: a slow consumer gets as much time as it took before, and a group
-// falls behind if it has read less than was written over a span that is long enough to tell.
+// Each scan evaluates a group's progress in every partition from the current offsets and the previous scan's state. As
+// in Burrow, there are no thresholds to configure: a slow consumer is allowed as much time as it took before, and a
+// group is falling behind if it read less than was written over a long enough period.
 
 const (
-	leastWindow = 30 * time.Second // a group stands still for longer than that before it counts as stalled
-	longestWait = 15 * time.Minute // the longest remembered time between two commits: after a night's absence a consumer does not get as much again
-	longestSpan = time.Hour        // in which a group that is behind has to lose ground, or it keeps up
-	restless    = 3                // members that have come, one after the other, and not got on: the last of them gets no time to settle
+	minStallWindow  = 30 * time.Second // minimum time without progress before a partition is stalled
+	maxCommitGap    = 15 * time.Minute // cap on the remembered time between commits, so a long outage does not become the norm
+	maxTrendSpan    = time.Hour        // a lagging group that has not lost ground in this time is keeping up
+	maxOwnerChanges = 3                // after this many owners without progress, a new one gets no grace period
 )
 
-// sight is one look's data on a partition that a group reads. Times are in milliseconds.
-type sight struct {
-	now       int64
-	offset    int64 // the group's committed offset; -1: none
-	committed int64 // the time of that commit; 0: not known
-	end       int64 // of the log
-	waiting   int64 // records that the group has yet to read
-	waited    int64 // the age of the first of them
-	owned     bool  // a member has the partition
-	uncertain bool  // the owner is not known: the group rebalances, or its members are no consumers
+// observation is what one scan sees of a group in one partition. Times are in milliseconds.
+type observation struct {
+	now          int64
+	offset       int64 // committed offset, or -1
+	committedAt  int64 // time of that commit, or 0 if unknown
+	end          int64 // log end offset
+	lag          int64 // number of unread records
+	lagAge       int64 // age of the oldest unread record
+	owned        bool  // the partition is assigned to a member
+	ownerUnknown bool  // the group is rebalancing, or its members are not consumers
 }
 
-// course is what one look remembers of a partition for the next.
-type course struct {
-	topic     string
-	partition int32
-	status    tracing.Status
-	owned     bool
-	since     int64 // the start of that status, or the offset where it stands
-	owns      int64 // since when a member has the partition, or none
-	came      uint8 // how often one has got it since the offset moved
-	offset    int64
-	moved     int64 // when the offset was first committed
-	stands    int64 // how long it has stood there, with records to read
-	pause     int64 // how long it stood before, recently
-	from      span
-	// No record lies between the offset and this one, though the log ends there; 0: the log ends at the offset, or there are
-	// records.
-	nothingUntil int64
+// partitionProgress is the state that one scan keeps about a partition for the next. Times are in milliseconds.
+type partitionProgress struct {
+	topic        string
+	partition    int32
+	status       tracing.Status
+	owned        bool
+	since        int64 // when the status began
+	ownedSince   int64 // when owned last changed
+	ownerChanges uint8 // times the partition was assigned since the offset last moved
+	offset       int64
+	movedAt      int64 // when the offset was first committed
+	stalledFor   int64 // how long the offset has been unchanged with records to read
+	commitGap    int64 // recent values of stalledFor when the offset moved, as a decaying maximum
+	baseline     position
+	// emptyUntil is the log end offset if it is past the committed offset but nothing readable lies between them.
+	// Otherwise it is 0.
+	emptyUntil int64
 }
 
-// span is the position of a group and its log when it was last decided whether the group keeps up.
-type span struct{ at, offset, end int64 }
+// position is the committed offset and log end offset at one time. It is the baseline for deciding whether a group
+// keeps up.
+type position struct{ at, offset, end int64 }
 
-// after gives the group's progress after one more look. The zero course is for a partition that is seen for the first time.
-func (c course) after(s sight, window time.Duration) course {
-	enough, here := window.Milliseconds(), span{s.now, s.offset, s.end}
-	first, moved, had := c.owns == 0, c.offset != s.offset, c.owned
-	committed := s.committed
+// update returns the progress after one more observation. c is the zero value for a newly seen partition.
+func (c partitionProgress) update(s observation, window time.Duration) partitionProgress {
+	windowMs, here := window.Milliseconds(), position{s.now, s.offset, s.end}
+	first, moved, had := c.ownedSince == 0, c.offset != s.offset, c.owned
+	committed := s.committedAt
 	if committed == 0 {
 		committed = s.now
 	}
 	switch {
 	case first:
-		c.owned, c.owns, c.moved, c.from = s.owned || s.uncertain, s.now, committed, here
+		c.owned, c.ownedSince, c.movedAt, c.baseline = s.owned || s.ownerUnknown, s.now, committed, here
 	case moved:
-		c.came = 0
+		c.ownerChanges = 0
 		if c.owned {
-			c.came = 1
+			c.ownerChanges = 1
 		}
-		c.moved, c.pause = committed, max(c.pause/2, min(c.stands, longestWait.Milliseconds()))
+		c.movedAt, c.commitGap = committed, max(c.commitGap/2, min(c.stalledFor, maxCommitGap.Milliseconds()))
 		if s.offset < c.offset || c.offset < 0 {
-			c.from = here
+			c.baseline = here
 		}
 	}
 	c.offset = s.offset
-	if !s.uncertain && s.owned != c.owned {
-		c.owned, c.owns = s.owned, s.now
+	if !s.ownerUnknown && s.owned != c.owned {
+		c.owned, c.ownedSince = s.owned, s.now
 	}
 	if c.owned && !had {
-		c.came = min(c.came+1, restless)
+		c.ownerChanges = min(c.ownerChanges+1, maxOwnerChanges)
 	}
-	if s.offset < 0 && s.end == c.from.end {
-		c.from.at = s.now // who begins at the end has nothing to commit until a record comes
+	if s.offset < 0 && s.end == c.baseline.end {
+		c.baseline.at = s.now // a consumer that starts at the end has nothing to commit until a record arrives
 	}
-	if c.stands = 0; s.waiting > 0 && s.offset >= 0 {
-		c.stands = max(0, min(s.now-c.moved, s.waited))
+	if c.stalledFor = 0; s.lag > 0 && s.offset >= 0 {
+		c.stalledFor = max(0, min(s.now-c.movedAt, s.lagAge))
 	}
-	settled, long := s.now-c.owns >= enough || c.owned && c.came == restless, c.stands >= max(enough, 2*c.pause)
+	settled, long := s.now-c.ownedSince >= windowMs || c.owned && c.ownerChanges == maxOwnerChanges, c.stalledFor >= max(windowMs, 2*c.commitGap)
 	before := c.status
 	switch {
-	case s.waiting == 0:
-		c.status, c.from = tracing.StatusIdle, here
+	case s.lag == 0:
+		c.status, c.baseline = tracing.StatusIdle, here
 	case s.offset < 0 && !settled && !c.owned && before == tracing.StatusUncommitted: // its member may come back
-	case s.offset < 0 && (!settled || s.waited < enough || c.came > 0 && s.now-c.from.at < enough):
+	case s.offset < 0 && (!settled || s.lagAge < windowMs || c.ownerChanges > 0 && s.now-c.baseline.at < windowMs):
 		c.status = tracing.StatusUnknown
 	case s.offset < 0 && c.owned:
 		c.status = tracing.StatusUncommitted
 	case s.offset < 0:
 		c.status = tracing.StatusUnread
 	case moved && !first:
-		c.status = c.keepsUp(here, s.waited, enough)
+		c.status = c.trend(here, s.lagAge, windowMs)
 	case long && settled && c.owned:
 		c.status = tracing.StatusStalled
 	case long && settled:
 		c.status = tracing.StatusUnread
-	case c.owned && (before == tracing.StatusIdle || before == tracing.StatusUnknown && s.now-s.committed < enough):
+	case c.owned && (before == tracing.StatusIdle || before == tracing.StatusUnknown && s.now-s.committedAt < windowMs):
 		c.status = tracing.StatusMoving
-	case c.owned && before == tracing.StatusUnread, // somebody begins to read it
-		!c.owned && (before == tracing.StatusIdle || before <= tracing.StatusBehind && c.stands >= enough/3): // nobody may be there to read it
+	case c.owned && before == tracing.StatusUnread, // a member is starting to read it
+		!c.owned && (before == tracing.StatusIdle || before <= tracing.StatusBehind && c.stalledFor >= windowMs/3): // the group may have no consumer
 		c.status = tracing.StatusUnknown
 	}
 	if c.status != before {
 		if c.since = s.now; c.status == tracing.StatusStalled || c.status == tracing.StatusUnread && s.offset >= 0 {
-			c.since -= c.stands
+			c.since -= c.stalledFor
 		} else if c.status >= tracing.StatusUncommitted {
-			c.since = c.owns
+			c.since = c.ownedSince
 		}
 	}
 	return c
 }
 
-// isWell says that nothing need be remembered: the group has read all, or a member is about to.
-func (c *course) isWell(s sight, window time.Duration) bool {
-	enough := window.Milliseconds()
-	well := c.status == tracing.StatusIdle || c.status == tracing.StatusMoving && c.owned && s.waited < enough/2
-	return well && c.offset >= 0 && 2*c.pause <= enough
+// isHealthy reports whether the group has read everything or is about to, so that no state needs to be kept.
+func (c *partitionProgress) isHealthy(s observation, window time.Duration) bool {
+	windowMs := window.Milliseconds()
+	well := c.status == tracing.StatusIdle || c.status == tracing.StatusMoving && c.owned && s.lagAge < windowMs/2
+	return well && c.offset >= 0 && 2*c.commitGap <= windowMs
 }
 
-// wasWell is the course of a partition that was well at the last look.
-func (s sight) wasWell(window time.Duration) course {
-	c := course{status: tracing.StatusIdle, owned: s.owned || s.uncertain, owns: s.now - window.Milliseconds(), offset: s.offset, moved: s.committed, from: span{s.now, s.offset, s.end}}
-	if c.moved == 0 {
-		c.moved = s.now
+// healthyProgress reconstructs the state of a partition that was healthy at the last scan.
+func (s observation) healthyProgress(window time.Duration) partitionProgress {
+	c := partitionProgress{status: tracing.StatusIdle, owned: s.owned || s.ownerUnknown, ownedSince: s.now - window.Milliseconds(), offset: s.offset, movedAt: s.committedAt, baseline: position{s.now, s.offset, s.end}}
+	if c.movedAt == 0 {
+		c.movedAt = s.now
 	}
 	return c
 }
 
-// keepsUp says whether a moving group falls behind. The status stays until that is certain: records written between two of its
-// commits, or two looks, make no difference.
-func (c *course) keepsUp(here span, waited, enough int64) tracing.Status {
-	took := here.at - c.from.at
-	written, read := here.end-c.from.end, here.offset-c.from.offset
-	blur := written * (c.pause + enough/maxCommits) / max(1, took)
+// trend returns whether a group whose offset is moving keeps up or falls behind. The status only changes once the
+// difference exceeds what is written between two commits or two scans.
+func (c *partitionProgress) trend(here position, waited, windowMs int64) tracing.Status {
+	took := here.at - c.baseline.at
+	written, read := here.end-c.baseline.end, here.offset-c.baseline.offset
+	tolerance := written * (c.commitGap + windowMs/maxCommits) / max(1, took)
 	switch {
-	case waited <= enough:
-	case took < enough, written-read <= blur && read-written <= blur && took < longestSpan.Milliseconds():
+	case waited <= windowMs:
+	case took < windowMs, written-read <= tolerance && read-written <= tolerance && took < maxTrendSpan.Milliseconds():
 		if c.status == tracing.StatusBehind {
 			return tracing.StatusBehind
 		}
 		return tracing.StatusMoving
-	case written-read > blur:
-		c.from = here
+	case written-read > tolerance:
+		c.baseline = here
 		return tracing.StatusBehind
 	}
-	c.from = here
+	c.baseline = here
 	return tracing.StatusMoving
 }

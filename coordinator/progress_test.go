@@ -21,7 +21,7 @@ type scene struct {
 
 // tell gives the result of a look each 10 s: each new status, with the second of its first look.
 func (s scene) tell(until int) string {
-	var c course
+	var c partitionProgress
 	var told []string
 	ago := func(now int, since func(at int) bool) int64 { // how many seconds ago that became so
 		at := now
@@ -32,14 +32,14 @@ func (s scene) tell(until int) string {
 	}
 	for now := 0; now <= until; now += 10 {
 		offset, end := s.offset(now), s.end(now)
-		look := sight{now: after(now).UnixMilli(), offset: offset, end: end, waiting: end - max(0, offset),
+		look := observation{now: after(now).UnixMilli(), offset: offset, end: end, lag: end - max(0, offset),
 			owned: !s.alone && (now < s.absent[0] || now >= s.absent[1]) && (s.crashes == 0 || now/s.crashes%2 == 0)}
-		look.waited = 1000 * ago(now, func(at int) bool { return s.end(at) > max(0, offset) })
-		if look.committed = look.now; !s.again {
-			look.committed -= 1000 * ago(now, func(at int) bool { return s.offset(at) == offset })
+		look.lagAge = 1000 * ago(now, func(at int) bool { return s.end(at) > max(0, offset) })
+		if look.committedAt = look.now; !s.again {
+			look.committedAt -= 1000 * ago(now, func(at int) bool { return s.offset(at) == offset })
 		}
 		before := c.status
-		if c = c.after(look, 100*time.Second); c.status != before || now == 0 {
+		if c = c.update(look, 100*time.Second); c.status != before || now == 0 {
 			told = append(told, strings.TrimSpace(fmt.Sprint(now, " ", c.status)))
 		}
 	}
@@ -92,9 +92,9 @@ func TestHowAGroupGetsOnInAPartition(t *testing.T) {
 
 // A group that stands still is shown with the time since when, also by a sidecar that has become active later.
 func TestSinceWhenAGroupStandsStill(t *testing.T) {
-	var c course
+	var c partitionProgress
 	for now := 0; now <= 100; now += 10 {
-		c = c.after(sight{now: after(now).UnixMilli(), offset: 1200, committed: after(-1260).UnixMilli(), end: 17200, waiting: 16000, waited: 1_250_000, owned: true}, 100*time.Second)
+		c = c.update(observation{now: after(now).UnixMilli(), offset: 1200, committedAt: after(-1260).UnixMilli(), end: 17200, lag: 16000, lagAge: 1_250_000, owned: true}, 100*time.Second)
 	}
 	if since := time.UnixMilli(c.since); c.status != tracing.StatusStalled || !since.Equal(after(-1150)) {
 		t.Errorf("%v since %v", c.status, since)

@@ -8,30 +8,30 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// Limits for remembered rebalances.
+// Limits on the rebalance history.
 const (
-	maxRebalances = 10  // of a group
-	maxLatest     = 30  // of all groups together
-	maxRemembered = 500 // groups; beyond that, the one with the oldest last rebalance is forgotten
+	maxRebalances       = 10  // per group
+	maxRecentRebalances = 30  // across all groups
+	maxRememberedGroups = 500 // beyond this, the least recently updated group is evicted
 )
 
-// rebalances are the last ones that this sidecar's coordinator has seen, by group, the newest last. They are for humans, and
-// end with the process.
-type rebalances map[string][]group.Rebalance
+// rebalanceHistory holds each group's recent rebalances on this sidecar, newest last. It is only used in reports and is
+// not persisted.
+type rebalanceHistory map[string][]group.Rebalance
 
-func (all rebalances) add(r group.Rebalance) {
+func (all rebalanceHistory) add(r group.Rebalance) {
 	if _, known := all[r.Group]; !known {
-		forgetOldest(all, func(of []group.Rebalance) time.Time { return of[len(of)-1].Ended })
+		evictOldest(all, func(of []group.Rebalance) time.Time { return of[len(of)-1].Ended })
 	}
 	of := append(all[r.Group], r)
 	all[r.Group] = slices.Delete(of, 0, max(0, len(of)-maxRebalances))
 }
 
-// rebalanced handles each rebalance that has ended, whatever becomes of its records.
-func (c *Coordinator) rebalanced(r group.Rebalance) {
-	c.checkLate(&r)
+// recordRebalance logs, counts and remembers a finished rebalance, whether or not its records get replicated.
+func (c *Coordinator) recordRebalance(r group.Rebalance) {
+	c.checkPollTimeoutGuess(&r)
 	c.rebalances.add(r)
-	c.latest = append(slices.Delete(c.latest, 0, max(0, len(c.latest)+1-maxLatest)), r)
+	c.recentRebalances = append(slices.Delete(c.recentRebalances, 0, max(0, len(c.recentRebalances)+1-maxRecentRebalances)), r)
 	if r.Outcome != group.Emptied {
 		c.metrics.Add(tracing.Rebalances, 1)
 		c.metrics.Took(tracing.RebalanceTime, r.Ended.Sub(r.Began))

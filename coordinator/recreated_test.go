@@ -86,7 +86,7 @@ func withOrders(t *testing.T, mode mirror.Mode, id byte, test func(w *mirrored, 
 	withMirror(t, mirror.Modes{Other: mode}, func(w *mirrored) {
 		orders := &cachedOrders{}
 		orders.create("one", id, 100)
-		w.look(func(s *group.State) { w.topics = orders; s.UseSnapshots(orders) })
+		w.readState(func(s *group.State) { w.topics = orders; s.UseSnapshots(orders) })
 		conn := newSession(w.Coordinator, 200)
 		commits := func(offset int64) {
 			w.t.Helper()
@@ -194,7 +194,7 @@ func TestVerificationIsRateLimited(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		orders.set(func() {
-			if limit := int(10*time.Second/verifyEvery) + verifyBurst + 2; orders.lookups > limit {
+			if limit := int(10*time.Second/verifyInterval) + verifyBurst + 2; orders.lookups > limit {
 				w.t.Errorf("%d lookups, want at most %d", orders.lookups, limit)
 			}
 		})
@@ -236,10 +236,10 @@ func TestOffsetWithoutStampIsHiddenInAnotherCluster(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		orders := &cachedOrders{}
 		orders.create("one", 0, 100)
-		w.look(func(*group.State) { w.topics = orders }) // without snapshots, like an earlier version
+		w.readState(func(*group.State) { w.topics = orders }) // without snapshots, like an earlier version
 		w.is(w.ask(commit("orders", 100), time.Second), "NONE")
 		w.restart(func() {
-			w.look(func(s *group.State) { s.UseSnapshots(orders) })
+			w.readState(func(s *group.State) { s.UseSnapshots(orders) })
 			w.there.deleteOffset()
 			w.kafka.Store(new("two"))
 			orders.create("two", 0, 150)

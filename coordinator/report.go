@@ -17,53 +17,53 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ReportConfig is the name of a group's configuration (of Kafka's resource type GROUP) whose value is a [Report] on the group
-// as JSON. For the group "" it is a [Reports] on all groups.
+// ReportConfig is the name of a config (of resource type GROUP) whose value is the group's [Report] as JSON. For the
+// group "", the value is the [Reports] on all groups.
 const ReportConfig = "offset-sidecar.report"
 
-// OneReportConfig is the same, but the group "" is the one with that name.
+// OneReportConfig is like ReportConfig, but treats "" as an ordinary group name.
 const OneReportConfig = "offset-sidecar.report-on-one"
 
-// UnknownState is Kafka's name for the state of groups that are at home at the upstream and otherwise unknown here.
+// UnknownState is Kafka's state name used for upstream-owned groups about which nothing is known locally.
 const UnknownState = "Unknown"
 
-// NoState is Kafka's name for the state of a group that there is not.
+// NoState is Kafka's state name for a group that does not exist.
 const NoState = "Dead"
 
-// maxReports is how many groups are reported at once.
+// maxReports limits the number of groups in one Reports.
 const maxReports = 10_000
 
-// Report is the active sidecar's knowledge of a group.
+// Report is everything the active sidecar knows about a group.
 type Report struct {
 	group.Look
 	Now   time.Time `json:"now"`
-	Known bool      `json:"known"` // false: there is no such group here
-	// Home is where the group is coordinated: here, upstream, or moving; Awaits is what a move waits for.
+	Known bool      `json:"known"` // whether the group exists
+	// Home is the group's owner or migration step. Awaits is what the migration is waiting for.
 	Home   string `json:"home"`
 	Awaits string `json:"awaits,omitempty"`
-	Reason string `json:"home_reason,omitempty"` // why it is not, or was not, at home here: one of the words below
-	// Offsets in a transaction at the upstream, and data missing from there. A group that is at home here has them if it came
-	// with them.
-	Unsettled *Unsettled `json:"unsettled,omitempty"`
-	Unheard   string     `json:"unheard,omitempty"`
-	awaited   map[string][]int32
-	// How the group's offsets at the upstream are used, by --upstream-offsets.
+	Reason string `json:"home_reason,omitempty"` // why the upstream owns or owned it, such as "handover"
+	// Offsets pending in upstream transactions, and the error if the upstream could not be queried. A local group has
+	// pending offsets only if it was imported with them.
+	Unsettled         *Unsettled `json:"unsettled,omitempty"`
+	Unheard           string     `json:"unheard,omitempty"`
+	pendingPartitions map[string][]int32
+	// Mode is the group's --upstream-offsets mode.
 	Mode string `json:"upstream_offsets"`
 	mirror.Standing
 
-	// Topics that the upstream does not have, or hides from us, though the group has committed offsets there or subscribes to them.
+	// MissingTopics are the group's committed or subscribed topics that do not exist upstream or are hidden by ACLs.
 	MissingTopics []string `json:"missing_topics,omitempty"`
 
-	Refusals []Refused `json:"refusals"` // refused clients, the newest last; each sidecar that is asked adds its own
+	Refusals []Refused `json:"refusals"` // newest last; the sidecar that serves the report adds its own
 
-	// The group's progress: the worst status of its partitions, its start if worse than moving, and the reason in a sentence.
-	Status      string    `json:"status"` // one of tracing.Status; empty: not known yet
+	// The worst status of any partition, when it began (if worse than moving), and a sentence that explains it.
+	Status      string    `json:"status"` // a tracing.Status, or empty if not known yet
 	StatusSince time.Time `json:"status_since,omitzero"`
 	StatusWhy   string    `json:"status_why,omitempty"`
 
-	ActiveSince time.Time         `json:"active_since"` // another sidecar saw earlier events
-	Rebalances  []group.Rebalance `json:"rebalances"`   // the last ones, the newest last
-	Sidecars    string            `json:"sidecars"`     // the state of their cluster; added by the sidecar that is asked
+	ActiveSince time.Time         `json:"active_since"` // earlier events are not included
+	Rebalances  []group.Rebalance `json:"rebalances"`   // recent ones, newest last
+	Sidecars    string            `json:"sidecars"`     // state of the sidecar cluster, added by the sidecar that serves the report
 
 	Explanation
 }
@@ -71,13 +71,13 @@ type Report struct {
 // Reports is a summary of all groups.
 type Reports struct {
 	ActiveSince time.Time    `json:"active_since"`
-	Groups      []ShortEntry `json:"groups"`    // by name
-	More        int          `json:"more"`      // groups that are left out
-	Elsewhere   bool         `json:"elsewhere"` // there may be other groups at the upstream
+	Groups      []ShortEntry `json:"groups"`    // sorted by name
+	More        int          `json:"more"`      // number of groups omitted
+	Elsewhere   bool         `json:"elsewhere"` // the upstream cluster may have other groups
 
-	Rebalances []group.Rebalance `json:"rebalances"`       // the last ones of all groups, the newest last
-	Upstream   string            `json:"upstream_offsets"` // the state of the groups' offsets there
-	Refusals   []Refused         `json:"refusals"`         // the last ones of all groups, also of unknown ones, the newest last
+	Rebalances []group.Rebalance `json:"rebalances"`       // recent ones across all groups, newest last
+	Upstream   string            `json:"upstream_offsets"` // summary of the mirror's state
+	Refusals   []Refused         `json:"refusals"`         // recent ones, newest last; includes nonexistent groups
 }
 
 // ShortEntry is the summary of one group.
@@ -86,14 +86,14 @@ type ShortEntry struct {
 	Home          string    `json:"home"`
 	Reason        string    `json:"home_reason,omitempty"`
 	LastRebalance time.Time `json:"last_rebalance,omitzero"`
-	Lag           *int64    `json:"lag"`            // records, of all partitions; null: not known
-	Behind        *float64  `json:"behind_seconds"` // of the partition that is furthest behind
+	Lag           *int64    `json:"lag"`            // total across partitions, in records; null if unknown
+	Behind        *float64  `json:"behind_seconds"` // the largest lag of any partition, in seconds
 	Status        string    `json:"status"`         // as in a Report
 	StatusSince   time.Time `json:"status_since,omitzero"`
-	Refused       *Refused  `json:"refused,omitempty"` // the last client that was refused, if somebody should act
+	Refused       *Refused  `json:"refused,omitempty"` // the last refusal, if it needs attention
 }
 
-// Trouble is the word for the group's worst trouble: its status, or "refused" if clients are.
+// Trouble returns "refused" if the group's clients are being refused, and otherwise its status.
 func (e *ShortEntry) Trouble() string {
 	if e.Refused != nil {
 		return "refused"
@@ -101,10 +101,10 @@ func (e *ShortEntry) Trouble() string {
 	return e.Status
 }
 
-// Worst is the largest Badness.
+// Worst is the highest severity that a group can have.
 const Worst = int(tracing.StatusStalled) + 1
 
-// Badness puts groups in the order of their troubles.
+// Badness returns a severity for sorting groups. Higher is worse.
 func (e *ShortEntry) Badness() int {
 	if e.Refused != nil {
 		return Worst
@@ -112,19 +112,20 @@ func (e *ShortEntry) Badness() int {
 	return int(tracing.StatusOf(e.Status))
 }
 
-// Reasons why a group is not at home here.
+// Reasons why the upstream cluster owns a group.
 const (
-	ByHandover     = "handover"     // somebody has asked for it
-	ByPassthrough  = "passthrough"  // the configuration starts it at the upstream
-	ByTransactions = "transactions" // it commits in them
+	ByHandover     = "handover"     // an operator migrated it
+	ByPassthrough  = "passthrough"  // its mode is passthrough
+	ByTransactions = "transactions" // it commits offsets in transactions
 	ByShare        = "share"        // it is a share group
 	ByStreams      = "streams"      // it is a streams group
-	ByConsumer     = "consumer"     // it had the consumer protocol there
+	ByConsumer     = "consumer"     // it used the KIP-848 protocol upstream
 )
 
-// reasonOf says why a group is not, or was not until now, at home here; empty: it is, or the reason is not known.
-func (c *Coordinator) reasonOf(id string) string {
-	home, why := c.homeOf(id), c.state.Reason(id)
+// ownerReason returns why the upstream cluster owns, or until now owned, a group. It returns "" for a local group or if
+// the reason is unknown.
+func (c *Coordinator) ownerReason(id string) string {
+	home, why := c.groupOwner(id), c.state.Reason(id)
 	switch {
 	case home == group.Here:
 		return ""
@@ -144,7 +145,7 @@ func (c *Coordinator) reasonOf(id string) string {
 	return ByHandover
 }
 
-// IsReport says whether a request asks only for a report.
+// IsReport reports whether a DescribeConfigs request asks only for a report or a commit history.
 func IsReport(req *kmsg.DescribeConfigsRequest) bool {
 	if len(req.Resources) != 1 || len(req.Resources[0].ConfigNames) != 1 {
 		return false
@@ -153,45 +154,46 @@ func IsReport(req *kmsg.DescribeConfigsRequest) bool {
 	return name == ReportConfig || name == OneReportConfig || name == HistoryConfig
 }
 
-// report answers with the current data. It waits for no fence: the client may want to know why there is none.
-func (c *Coordinator) report(r *Request, behind []*Request) {
+// serveReport responds to a report request. It skips the read barrier, because the client may be investigating why
+// barriers fail.
+func (c *Coordinator) serveReport(r *Request, behind []*Request) {
 	defer c.resume(behind)
-	req, relaying := r.Body.(*kmsg.DescribeConfigsRequest), c.lines.Context()
+	req, activeCtx := r.Body.(*kmsg.DescribeConfigsRequest), c.lines.Context()
 	var one *Report
 	var all *Reports
 	switch resource := &req.Resources[0]; {
 	case resource.ConfigNames[0] == HistoryConfig: // read below
 	case resource.ResourceName == "" && resource.ConfigNames[0] == ReportConfig:
-		all = c.beginReports()
+		all = c.newReports()
 	default:
-		one = c.reportOn(resource.ResourceName)
+		one = c.newReport(resource.ResourceName)
 	}
-	go func() { // the rest takes time
+	go func() { // the rest is too slow for the event loop
 		var value any
 		var err error
 		resource := &req.Resources[0]
 		switch {
 		case one != nil:
 			one.Read()
-			if c.upstream != nil && (one.Home == group.Upstream.String() || len(one.awaited) > 0) {
-				one.askThere(relaying, c.upstream)
+			if c.upstream != nil && (one.Home == group.Upstream.String() || len(one.pendingPartitions) > 0) {
+				one.addUpstreamDetails(activeCtx, c.upstream)
 			}
-			one.askSubscribed(relaying, c.topics)
-			one.addMissing(c.missing.Load())
-			one.addStarts(c.metrics.Groups())
-			if figures := figuresOf(c.metrics.Groups(), one.Group); figures != nil {
-				one.addAge(figures)
-				one.addStatus(c.courses.Load())
+			one.addMissingSubscriptions(activeCtx, c.topics)
+			one.addMissing(c.missingTopics.Load())
+			one.addLogStarts(c.metrics.Groups())
+			if groupMetrics := findGroupMetrics(c.metrics.Groups(), one.Group); groupMetrics != nil {
+				one.addAge(groupMetrics)
+				one.addStatus(c.progress.Load())
 			}
 			value = one
 		case all != nil:
-			if !c.reportAll(relaying, all) { // the activation has ended
+			if !c.fillReports(activeCtx, all) { // the activation has ended
 				r.Done(nil, ErrInactive)
 				return
 			}
 			value = all
 		default:
-			value, err = c.commitsOf(resource.ResourceName)
+			value, err = c.commitHistory(resource.ResourceName)
 		}
 		answer := kmsg.DescribeConfigsResponseResource{ResourceType: resource.ResourceType, ResourceName: resource.ResourceName}
 		text, jerr := json.Marshal(value)
@@ -207,33 +209,33 @@ func (c *Coordinator) report(r *Request, behind []*Request) {
 	}()
 }
 
-// reportOn gives the loop's data on a group; its Look is yet to be read.
-func (c *Coordinator) reportOn(id string) *Report {
-	r := &Report{Now: time.Now(), Home: c.homeOf(id).String(), Reason: c.reasonOf(id), Refusals: c.Refusals(id),
-		Awaits: c.there.Awaited(id), Mode: c.there.Mode(id).String(), Standing: c.there.Standing(id),
-		ActiveSince: c.activation.began, Rebalances: slices.Clone(c.rebalances[id])}
-	r.awaited = c.there.PendingIn(r.Now, id)
+// newReport collects the event loop's data on a group. The caller must then call Read on the result, off the loop.
+func (c *Coordinator) newReport(id string) *Report {
+	r := &Report{Now: time.Now(), Home: c.groupOwner(id).String(), Reason: c.ownerReason(id), Refusals: c.Refusals(id),
+		Awaits: c.mirrorView.Awaited(id), Mode: c.mirrorView.Mode(id).String(), Standing: c.mirrorView.Standing(id),
+		ActiveSince: c.activation.startedAt, Rebalances: slices.Clone(c.rebalances[id])}
+	r.pendingPartitions = c.mirrorView.PendingIn(r.Now, id)
 	r.Look, r.Known = c.state.Look(id, c.topics)
 	r.Group = id
 	return r
 }
 
-// beginReports gives the data besides the groups themselves.
-func (c *Coordinator) beginReports() *Reports {
-	return &Reports{ActiveSince: c.activation.began, Elsewhere: c.moves(),
-		Groups: []ShortEntry{}, Rebalances: slices.Clone(c.latest), Refusals: c.refusals.latest()}
+// newReports returns a Reports with everything but the groups.
+func (c *Coordinator) newReports() *Reports {
+	return &Reports{ActiveSince: c.activation.startedAt, Elsewhere: c.mayHaveUpstreamGroups(),
+		Groups: []ShortEntry{}, Rebalances: slices.Clone(c.recentRebalances), Refusals: c.refusals.latest()}
 }
 
-// reportAll adds the groups, outside the loop, and says whether it finished.
-func (c *Coordinator) reportAll(ctx context.Context, all *Reports) bool {
+// fillReports adds the groups to all and reports whether it finished. It must not run on the event loop.
+func (c *Coordinator) fillReports(ctx context.Context, all *Reports) bool {
 	groups := 0
-	c.look(func(s *group.State) { groups = s.Groups() })
-	all.Groups = make([]ShortEntry, 0, min(groups, turnGroups)) // the loop should not have to make room
-	known, last := 0, ""                                        // the groups, and the last one to report if there are too many
+	c.readState(func(s *group.State) { groups = s.Groups() })
+	all.Groups = make([]ShortEntry, 0, min(groups, maxTurnGroups)) // allocate off the loop
+	known, last := 0, ""                                           // the group count, and the last name to keep if there are too many
 	done := c.eachGroup(ctx, func(s *group.State, id string) {
 		sum, exists := s.Summary(id)
 		if !exists {
-			if c.homeOf(id) == group.Here {
+			if c.groupOwner(id) == group.Here {
 				return
 			}
 			sum = group.Summary{Group: id, State: UnknownState, Members: -1, Offsets: -1}
@@ -241,39 +243,39 @@ func (c *Coordinator) reportAll(ctx context.Context, all *Reports) bool {
 		if known++; last != "" && id > last {
 			return
 		}
-		entry := ShortEntry{Summary: sum, Home: c.homeOf(id).String(), Reason: c.reasonOf(id)}
+		entry := ShortEntry{Summary: sum, Home: c.groupOwner(id).String(), Reason: c.ownerReason(id)}
 		if of := c.rebalances[id]; len(of) > 0 {
 			entry.LastRebalance = of[len(of)-1].Ended
 		}
 		all.Groups = append(all.Groups, entry)
 	}, func() {
 		if len(all.Groups) >= 2*maxReports {
-			last = all.cut()
+			last = all.truncate()
 		}
-		all.Groups = slices.Grow(all.Groups, min(groups, turnGroups))
+		all.Groups = slices.Grow(all.Groups, min(groups, maxTurnGroups))
 	})
 	if !done {
 		return false
 	}
-	all.cut()
+	all.truncate()
 	recent, homes := c.refusals.recent(time.Now()), map[string]string{}
-	c.look(func(*group.State) {
+	c.readState(func(*group.State) {
 		for id := range recent {
-			homes[id] = c.homeOf(id).String()
+			homes[id] = c.groupOwner(id).String()
 		}
 	})
 	known += all.addRefused(recent, homes)
 	all.More, all.Upstream = known-len(all.Groups), c.OffsetsUpstream()
-	figures := c.metrics.Groups()
+	groupMetrics := c.metrics.Groups()
 	for i := range all.Groups {
-		all.Groups[i].addLag(figuresOf(figures, all.Groups[i].Group))
+		all.Groups[i].addLag(findGroupMetrics(groupMetrics, all.Groups[i].Group))
 	}
 	explainRebalances(all.Rebalances)
 	return true
 }
 
-// addRefused adds the refused clients to their groups. It also adds the groups that there are not, as all their clients are refused,
-// and gives the number of these.
+// addRefused attaches recent refusals to their groups. It adds entries for groups that do not exist because all of
+// their clients were refused, and returns how many it added.
 func (r *Reports) addRefused(recent map[string]Refused, homes map[string]string) (added int) {
 	full := len(r.Groups) == maxReports
 	for i := range r.Groups {
@@ -285,30 +287,30 @@ func (r *Reports) addRefused(recent map[string]Refused, homes map[string]string)
 		}
 	}
 	if full {
-		return 0 // the others may be groups that are left out
+		return 0 // the rest may belong to omitted groups
 	}
 	for id, f := range recent {
 		r.Groups = append(r.Groups, ShortEntry{Summary: group.Summary{Group: id, State: NoState}, Home: cmp.Or(homes[id], group.Here.String()), Refused: &f})
 	}
-	r.cut()
+	r.truncate()
 	return len(recent)
 }
 
-// cut keeps the first groups by name, and gives the last of them.
-func (r *Reports) cut() (last string) {
+// truncate keeps the first maxReports groups by name and returns the last name kept.
+func (r *Reports) truncate() (last string) {
 	slices.SortFunc(r.Groups, func(a, b ShortEntry) int { return strings.Compare(a.Group, b.Group) })
-	r.Groups = slices.CompactFunc(r.Groups, func(a, b ShortEntry) bool { return a.Group == b.Group }) // recreated meanwhile
+	r.Groups = slices.CompactFunc(r.Groups, func(a, b ShortEntry) bool { return a.Group == b.Group }) // a group recreated during the scan appears twice
 	if r.Groups = r.Groups[:min(len(r.Groups), maxReports)]; len(r.Groups) == 0 {
 		return ""
 	}
 	return r.Groups[len(r.Groups)-1].Group
 }
 
-// OffsetsUpstream describes the state of the groups' offsets at the upstream.
-func (c *Coordinator) OffsetsUpstream() string { return c.there.Summary() }
+// OffsetsUpstream returns a summary of the mirror's state.
+func (c *Coordinator) OffsetsUpstream() string { return c.mirrorView.Summary() }
 
-// figuresOf finds the last figures of a group, nil if there are none.
-func figuresOf(all *tracing.Groups, id string) *tracing.Group {
+// findGroupMetrics returns a group's metrics from the last scan, or nil.
+func findGroupMetrics(all *tracing.Groups, id string) *tracing.Group {
 	if all == nil {
 		return nil
 	}

@@ -41,7 +41,7 @@ func (w *mirrored) heldThere(id string) bool {
 
 // rests says whether the group rests.
 func (w *mirrored) rests(id string) (yes bool) {
-	w.look(func(s *group.State) { yes = s.Resting(id) > 0 })
+	w.readState(func(s *group.State) { yes = s.Resting(id) > 0 })
 	return yes
 }
 
@@ -186,7 +186,7 @@ func TestTheOffsetsOfAGroupThatRestsDoNotExpireAtTheUpstream(t *testing.T) {
 		w.is(w.ask(fetch(), time.Second), "-1")
 		w.there.members(t)
 		w.upstreamHas(-1)
-		w.look(func(s *group.State) {
+		w.readState(func(s *group.State) {
 			for id := range s.IDs() {
 				t.Errorf("something is left of %s", id)
 			}
@@ -366,7 +366,7 @@ func TestMetadataThatTheUpstreamDoesNotTakeIsKept(t *testing.T) {
 		w.is(w.ask(req, time.Second), "NONE")
 		w.mustRest("g")
 		w.joinHere("g")
-		w.look(func(s *group.State) {
+		w.readState(func(s *group.State) {
 			for _, r := range s.Offsets("g") {
 				if _, o, _ := group.ParseOffset(r); o.Offset != 500 || o.Metadata != long {
 					t.Errorf("%+v is left", o)

@@ -307,14 +307,14 @@ func (s *simulation) hear(r *simReplica) {
 
 // store reports copies, perhaps before raft has committed their entries.
 func (s *simulation) store(r *simReplica) {
-	most := uint64(r.applied)
+	limit := uint64(r.applied)
 	if s.leader == r.replica {
-		most = uint64(len(s.log) + len(r.tail))
+		limit = uint64(len(s.log) + len(r.tail))
 	}
-	if most <= r.stored {
+	if limit <= r.stored {
 		return
 	}
-	r.stored += 1 + s.Uint64N(most-r.stored)
+	r.stored += 1 + s.Uint64N(limit-r.stored)
 	s.note("%s hears that %d is stored", s.name(r.replica), r.stored)
 	r.event(replicate.Event{Kind: replicate.Stored, Term: r.told, Index: r.stored})
 }
@@ -401,7 +401,7 @@ func (s *simulation) checkStates() {
 	s.t.Helper()
 	synctest.Wait()
 	for _, r := range s.sims {
-		if a := r.c.activation; a != nil && len(a.flight) > 0 {
+		if a := r.c.activation; a != nil && len(a.inflight) > 0 {
 			continue
 		}
 		for key, record := range s.newest(r.applied) {

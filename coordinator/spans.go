@@ -9,42 +9,43 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// Requests share an entry or a fence. Its span is within that of the first traced request; the others have a link to it.
+// Several requests share one entry or read barrier. Its span is a child of the first traced request, and the others
+// link to it.
 
-// Limits for data on a current rebalance.
+// Limits on the spans remembered for rebalances in progress.
 const (
-	joinLinks  = 64  // requests of members, of a group
-	joinGroups = 500 // groups; beyond that, all are forgotten
+	maxJoinLinks  = 64  // requests per group
+	maxJoinGroups = 500 // groups; beyond this, all are dropped
 )
 
-// traceStep notes a request that is about to be executed.
+// traceStep records when a traced request is executed, and remembers its span for the group's rebalance.
 func (c *Coordinator) traceStep(r *Request, now time.Time) {
 	r.Took = now
 	if !api.Is(r.Body).Waits {
 		return
 	}
 	id := api.GroupsOf(r.Body)[0]
-	if c.joining == nil || len(c.joining) >= joinGroups {
-		c.joining = map[string][]*tracing.Span{}
+	if c.joinSpans == nil || len(c.joinSpans) >= maxJoinGroups {
+		c.joinSpans = map[string][]*tracing.Span{}
 	}
-	if of := c.joining[id]; len(of) < joinLinks {
-		c.joining[id] = append(of, r.Span)
+	if of := c.joinSpans[id]; len(of) < maxJoinLinks {
+		c.joinSpans[id] = append(of, r.Span)
 	}
 }
 
-// traceRecords shows the entry with a request's records in the request's trace.
+// traceRecords attaches a request's span to the entry that holds its records.
 func (c *Coordinator) traceRecords(span *tracing.Span) {
 	if a := c.activation; a != nil {
-		last := a.flight[len(a.flight)-1]
+		last := a.inflight[len(a.inflight)-1]
 		last.traced = append(last.traced, span)
 	}
 }
 
-// traceRebalance makes the span of a rebalance that has ended: a trace of its own, linked to the requests of its members.
+// traceRebalance emits the span of a finished rebalance as a separate trace, linked to the members' requests.
 func (c *Coordinator) traceRebalance(r *group.Rebalance) *tracing.Span {
 	span := c.config.Tracer.Begin(tracing.SpanRebalance, r.Began, c.config.Tracer.IsRaised(r.Group))
-	joining := c.joining[r.Group]
-	delete(c.joining, r.Group)
+	joining := c.joinSpans[r.Group]
+	delete(c.joinSpans, r.Group)
 	if !span.Traced() {
 		return span
 	}
@@ -66,15 +67,15 @@ func (c *Coordinator) traceRebalance(r *group.Rebalance) *tracing.Span {
 	return span
 }
 
-// begin begins the entry's span when it is first offered.
-func (e *entry) begin() {
+// startSpan starts the entry's span when it is first offered.
+func (e *entry) startSpan() {
 	if e.span == nil && len(e.traced) > 0 {
 		e.span = e.traced[0].Child(tracing.SpanAppend, time.Time{})
 	}
 }
 
-// end ends it: the entry is replicated.
-func (e *entry) end(event replicate.Event) {
+// endSpan ends the span of a replicated entry.
+func (e *entry) endSpan(event replicate.Event) {
 	if e.span == nil {
 		return
 	}
@@ -86,10 +87,10 @@ func (e *entry) end(event replicate.Event) {
 	e.span.End()
 }
 
-// traceFence makes the span of a completed fence.
-func (c *Coordinator) traceFence(fencing []*held, began time.Time) {
+// traceBarrier emits the span of a completed read barrier.
+func (c *Coordinator) traceBarrier(waiters []*parkedReply, began time.Time) {
 	var span *tracing.Span
-	for _, h := range fencing {
+	for _, h := range waiters {
 		r := c.calls[h.reply.Call]
 		switch {
 		case r == nil || !r.Span.Traced():
@@ -102,7 +103,7 @@ func (c *Coordinator) traceFence(fencing []*held, began time.Time) {
 	span.End()
 }
 
-// traceWait shows how long a member has waited for the others.
+// traceWait records on the span how long a member waited for the rest of its group.
 func traceWait(r *Request) {
 	if api.Is(r.Body).Waits {
 		r.Span.Set(tracing.AttrWait.Int64(time.Since(r.Took).Milliseconds()))

@@ -313,7 +313,7 @@ func TestWhatATransactionHasCommittedIsToldAtOnce(t *testing.T) {
 				w.there.set(func() { w.there.txns.end(1, epoch, true) })
 				w.is(w.ask(fetch(), time.Second), fmt.Sprint(next))
 			}
-			w.look(func(s *group.State) {
+			w.readState(func(s *group.State) {
 				if s.Home("g") != group.Returning {
 					t.Errorf("the group is %v", s.Home("g"))
 				}
@@ -457,7 +457,7 @@ func TestGroupsStayWhereTheyAreWhileTheDiskIsFull(t *testing.T) {
 		w.is(w.ask(shareBeat(), time.Second), "NONE")
 		w.there.set(func() { w.there.other = mirror.Occupants{} }) // and its id is free
 		w.log.full.Store(true)
-		time.Sleep(fullEvery)
+		time.Sleep(diskCheckInterval)
 		written := func() int {
 			w.log.mu.Lock()
 			defer w.log.mu.Unlock()
@@ -472,10 +472,10 @@ func TestGroupsStayWhereTheyAreWhileTheDiskIsFull(t *testing.T) {
 			t.Errorf("%d records were written", n)
 		}
 		w.log.full.Store(false)
-		time.Sleep(fullFor + fullEvery)
+		time.Sleep(diskFullHoldTime + diskCheckInterval)
 		w.is(w.ask(commit("orders", 7), time.Second), "NONE")
 		w.is(w.ask(unused, time.Second), "NONE")
-		w.look(func(s *group.State) {
+		w.readState(func(s *group.State) {
 			if s.Home("h") != group.Upstream {
 				t.Error("its home is not known")
 			}
@@ -490,7 +490,7 @@ func TestGroupsThatAClientMakesUpLeaveNothing(t *testing.T) {
 			made.Group = fmt.Sprint("group-", i)
 			w.is(w.ask(made, time.Second), "INVALID_PRODUCER_EPOCH")
 		}
-		w.look(func(s *group.State) {
+		w.readState(func(s *group.State) {
 			if n := len(s.Homes()); n != 0 {
 				t.Errorf("%d groups are known", n)
 			}
@@ -502,14 +502,14 @@ func TestGroupsThatAClientMakesUpLeaveNothing(t *testing.T) {
 func TestTheLogIsNotFloodedByTransactionsThatAreRefused(t *testing.T) {
 	withMirror(t, mirror.Modes{Other: mirror.Off}, func(w *mirrored) {
 		for range 2 {
-			for i := range 2 * maxLines {
+			for i := range 2 * maxRefusalLogLines {
 				w.Transacts(fmt.Sprint("group-", i), group.Client{})
 			}
 		}
-		if n := strings.Count(w.said.String(), "cannot be committed in transactions"); n != maxLines {
+		if n := strings.Count(w.said.String(), "cannot be committed in transactions"); n != maxRefusalLogLines {
 			t.Errorf("the log has %d lines of it", n)
 		}
-		time.Sleep(toldAgain)
+		time.Sleep(refusalLogInterval)
 		w.Transacts("another", group.Client{})
 		if len(w.Refusals("another")) != 1 || !strings.Contains(w.said.String(), "group=another") {
 			t.Error("nobody is told why")

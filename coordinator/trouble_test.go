@@ -353,7 +353,7 @@ func TestAnUpstreamThatHangsIsHardlyNoticed(t *testing.T) {
 			w.is(w.ask(commit("orders", offset), 5*time.Second), "NONE")
 			w.is(w.ask(fetch(), 5*time.Second), fmt.Sprint(offset))
 		}
-		if took := time.Since(began); took > 2*renewWithin {
+		if took := time.Since(began); took > 2*refreshTimeout {
 			t.Errorf("it took %v", took)
 		}
 	})
@@ -369,7 +369,7 @@ func TestATopicMadeAnewIsNoticedBeforeItsOffsetsAre(t *testing.T) {
 		w.is(w.ask(commit("orders", 20), time.Second), "NONE")
 		orders.anew.Add(1)
 		w.is(w.ask(fetched, time.Second), "-1")
-		w.look(func(s *group.State) {
+		w.readState(func(s *group.State) {
 			look, ok := s.Look("g", w.topics)
 			if look.Read(); !ok || len(look.Offsets) > 0 {
 				t.Errorf("what humans are shown is not what clients are: %v", look.Offsets)

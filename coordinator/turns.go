@@ -15,26 +15,26 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Looks at many groups do not delay commits: the loop handles a few groups at a time, with its own work in between. Each group is
-// seen whole, at one moment; all of them together are not.
+// Reading many groups must not delay commits, so the event loop handles a few groups per turn and does its other work
+// in between. Each group is seen consistently, but the result as a whole is not a snapshot.
 
 const (
-	turnTime   = 2 * time.Millisecond // the loop handles groups for this long in one go,
-	turnGroups = 4000                 // at most this many,
-	turnPause  = time.Millisecond     // and then has this much time for itself
+	maxTurnTime   = 2 * time.Millisecond // time limit of one turn
+	maxTurnGroups = 4000                 // groups per turn
+	turnPause     = time.Millisecond     // between turns
 
-	// Of the groups that a request names, a piece is answered in one go. Each group weighs its members and offsets, and a bit more.
-	// While Go's collector works, it takes its share from whoever needs memory, here the loop, and a piece takes many times as long:
-	// then the next ones are smaller, down to one group.
-	pieceMost   = 500
-	pieceLeast  = 1
-	groupWeight = 10
-	pieceTime   = time.Millisecond
+	// A request that names many groups is served in pieces. A group's weight is its members and offsets plus
+	// groupWeight. During garbage collection the loop is charged assist work and a piece takes many times longer, so
+	// the following pieces shrink, down to one group.
+	maxPieceWeight  = 500
+	minPieceWeight  = 1
+	groupWeight     = 10
+	targetPieceTime = time.Millisecond
 )
 
-// inTurns lets the loop call look until that says that there is no more, and calls rest in between, which shares nothing with the
-// loop. It gives up, and says so, if the state is replaced before the end.
-func (c *Coordinator) inTurns(ctx context.Context, look func(*group.State) (more bool), rest func()) bool {
+// runInTurns calls look on the event loop until it returns false, and calls rest off the loop after each turn. It
+// reports false if the state was replaced, the loop stopped or ctx ended first.
+func (c *Coordinator) runInTurns(ctx context.Context, look func(*group.State) (more bool), rest func()) bool {
 	var state *group.State
 	for more := true; more; {
 		broken := false
@@ -46,16 +46,16 @@ func (c *Coordinator) inTurns(ctx context.Context, look func(*group.State) (more
 				return
 			}
 			began := time.Now()
-			err := c.guard(func() {
-				for n := 0; more && n < turnGroups && time.Since(began) < turnTime; n++ {
+			err := c.catchPanic(func() {
+				for n := 0; more && n < maxTurnGroups && time.Since(began) < maxTurnTime; n++ {
 					more = look(s)
 				}
 			})
 			if broken = err != nil; broken {
-				c.breakDown(err)
+				c.abortAndRebuild(err)
 			}
 		}
-		if !c.look(turn) || broken || ctx.Err() != nil {
+		if !c.readState(turn) || broken || ctx.Err() != nil {
 			return false
 		}
 		if rest(); more {
@@ -65,10 +65,10 @@ func (c *Coordinator) inTurns(ctx context.Context, look func(*group.State) (more
 	return true
 }
 
-// eachGroup is inTurns for all groups.
+// eachGroup calls look for every group, using runInTurns.
 func (c *Coordinator) eachGroup(ctx context.Context, look func(s *group.State, id string), rest func()) bool {
 	var all *group.Walk
-	return c.inTurns(ctx, func(s *group.State) bool {
+	return c.runInTurns(ctx, func(s *group.State) bool {
 		if all == nil {
 			all = s.Walk()
 		}
@@ -80,37 +80,37 @@ func (c *Coordinator) eachGroup(ctx context.Context, look func(s *group.State, i
 	}, rest)
 }
 
-// list answers a ListGroups for many groups, or also with the upstream's groups that are at home there, and says whether it does.
-// While the upstream does not answer, it lists ours alone. Later requests of the session wait.
-func (c *Coordinator) list(r *Request, behind []*Request) bool {
+// serveListGroups handles a ListGroups request that covers many groups or must include upstream-owned ones, and reports
+// whether it took r. If the upstream does not respond, only local groups are listed. The session's later requests wait.
+func (c *Coordinator) serveListGroups(r *Request, behind []*Request) bool {
 	req := r.Body.(*kmsg.ListGroupsRequest)
-	there := c.upstream != nil && (c.moves() || listsOthers(req))
-	if !there && c.state.Groups() <= turnGroups {
+	there := c.upstream != nil && (c.mayHaveUpstreamGroups() || listsUpstreamOnlyTypes(req))
+	if !there && c.state.Groups() <= maxTurnGroups {
 		return false
 	}
 	response := req.ResponseKind().(*kmsg.ListGroupsResponse)
-	c.lines.Aside(r, behind, func(ctx context.Context) { c.listInto(ctx, response, req, there) }, func(queue []*Request) {
+	c.lines.Aside(r, behind, func(ctx context.Context) { c.collectGroups(ctx, response, req, there) }, func(queue []*Request) {
 		c.metrics.Add(tracing.Steps, 1)
-		c.confirm(time.Now(), r, group.Reply{Response: response, Fence: true})
+		c.confirmAndReply(time.Now(), r, group.Reply{Response: response, Fence: true})
 		c.resume(queue[1:])
 	})
 	return true
 }
 
-// listInto gives up if the activation ends.
-func (c *Coordinator) listInto(relaying context.Context, all *kmsg.ListGroupsResponse, req *kmsg.ListGroupsRequest, there bool) {
+// collectGroups fills in a ListGroups response. It gives up if the activation ends.
+func (c *Coordinator) collectGroups(activeCtx context.Context, all *kmsg.ListGroupsResponse, req *kmsg.ListGroupsRequest, there bool) {
 	var theirs *kmsg.ListGroupsResponse
 	if there {
-		ctx, cancel := context.WithTimeout(relaying, c.config.CommitTimeout)
+		ctx, cancel := context.WithTimeout(activeCtx, c.config.CommitTimeout)
 		asked := *req
 		response, _ := c.upstream.Request(ctx, &asked)
 		cancel()
 		theirs, _ = response.(*kmsg.ListGroupsResponse)
 	}
-	left := func(id string) bool { return theirs != nil && c.homeOf(id) >= group.Vacating }
-	var some []kmsg.ListGroupsResponseGroup // the whole list is copied as it grows
+	left := func(id string) bool { return theirs != nil && c.groupOwner(id) >= group.Vacating }
+	var some []kmsg.ListGroupsResponseGroup // keeps the copying of the growing list off the loop
 	rest := func() { all.Groups, some = append(all.Groups, some...), some[:0] }
-	if !c.eachGroup(relaying, func(s *group.State, id string) {
+	if !c.eachGroup(activeCtx, func(s *group.State, id string) {
 		if g, ok := s.Listed(id, req); ok && !left(id) {
 			some = append(some, g)
 		}
@@ -118,14 +118,14 @@ func (c *Coordinator) listInto(relaying context.Context, all *kmsg.ListGroupsRes
 		return
 	}
 	slices.SortFunc(all.Groups, func(a, b kmsg.ListGroupsResponseGroup) int { return strings.Compare(a.Group, b.Group) })
-	all.Groups = slices.CompactFunc(all.Groups, func(a, b kmsg.ListGroupsResponseGroup) bool { return a.Group == b.Group }) // recreated meanwhile
+	all.Groups = slices.CompactFunc(all.Groups, func(a, b kmsg.ListGroupsResponseGroup) bool { return a.Group == b.Group }) // a group recreated during the scan appears twice
 	if theirs == nil || len(theirs.Groups) == 0 {
 		return
 	}
 	next := 0
-	c.inTurns(relaying, func(s *group.State) bool {
+	c.runInTurns(activeCtx, func(s *group.State) bool {
 		g := theirs.Groups[next]
-		if exists, _ := s.Exists(g.Group); left(g.Group) || isOtherType(g.GroupType) && !exists {
+		if exists, _ := s.Exists(g.Group); left(g.Group) || isUpstreamOnlyType(g.GroupType) && !exists {
 			g.GroupType = cmp.Or(g.GroupType, group.ClassicType) // Kafka before 3.8 has no other type
 			some = append(some, g)
 		}
@@ -134,10 +134,10 @@ func (c *Coordinator) listInto(relaying context.Context, all *kmsg.ListGroupsRes
 	}, rest)
 }
 
-// inPieces answers a request for many groups, or much data, a few groups at a time, and says whether it does. Later requests of
-// the session wait.
-func (c *Coordinator) inPieces(r *Request, behind []*Request) bool {
-	if _, next := portion(c.state, r.Body, 0, pieceMost); next == 0 {
+// serveInPieces handles a request for many groups or much data a few groups at a time, and reports whether it took r.
+// The session's later requests wait.
+func (c *Coordinator) serveInPieces(r *Request, behind []*Request) bool {
+	if _, next := nextPiece(c.state, r.Body, 0, maxPieceWeight); next == 0 {
 		return false
 	}
 	whole, room, began := r.Body.ResponseKind(), r.Room, time.Now()
@@ -145,36 +145,36 @@ func (c *Coordinator) inPieces(r *Request, behind []*Request) bool {
 		room = group.NewRoom()
 	}
 	c.lines.Aside(r, behind, func(context.Context) {
-		most := pieceMost / 2
+		limit := maxPieceWeight / 2
 		for from, more := 0, true; more; more = from > 0 {
 			piece := *r
 			piece.Room = room
 			piece.Client.Session = group.Session(uuid.New())
 			if from > 0 {
-				piece.Client.Ordinal = 0 // the topics learnt for the first piece will do
+				piece.Client.Ordinal = 0 // reuse the topic metadata fetched for the first piece
 			}
 			if r.Kept.IsZero() {
-				piece.Kept = began // its client waits for all of them
+				piece.Kept = began // the client's wait covers all pieces
 			}
 			answer := make(chan kmsg.Response, 1)
 			piece.Done = func(response kmsg.Response, _ error) { answer <- response }
 			took := time.Duration(0)
-			if !c.look(func(s *group.State) {
+			if !c.readState(func(s *group.State) {
 				began := time.Now()
-				piece.Body, from = portion(s, r.Body, from, most)
+				piece.Body, from = nextPiece(s, r.Body, from, limit)
 				c.handleRequest(&piece)
 				took = time.Since(began)
 			}) {
 				return
 			}
-			if took > pieceTime {
-				most = max(most/2, pieceLeast)
-			} else if took < pieceTime/4 {
-				most = min(2*most, pieceMost)
+			if took > targetPieceTime {
+				limit = max(limit/2, minPieceWeight)
+			} else if took < targetPieceTime/4 {
+				limit = min(2*limit, maxPieceWeight)
 			}
 			response := <-answer
 			if response == nil {
-				return // the activation is over, and has given the request back
+				return // the activation ended and requeued the request
 			}
 			api.Gather(whole, response)
 		}
@@ -185,8 +185,9 @@ func (c *Coordinator) inPieces(r *Request, behind []*Request) bool {
 	return true
 }
 
-// portion gives a request for its groups from one on that weigh no more than most, at least one, and the next; 0: there is none.
-func portion(s *group.State, req kmsg.Request, from, most int) (piece kmsg.Request, next int) {
+// nextPiece returns a request for the groups from index from on, up to a total weight of limit but at least one. next
+// is the index of the following group, or 0 if there is none.
+func nextPiece(s *group.State, req kmsg.Request, from, limit int) (piece kmsg.Request, next int) {
 	weight := 0
 	return api.Piece(req, from, func(id string, partitions int) bool {
 		if partitions < 0 {
@@ -194,15 +195,16 @@ func portion(s *group.State, req kmsg.Request, from, most int) (piece kmsg.Reque
 		}
 		first := weight == 0
 		weight += groupWeight + partitions
-		return first || weight <= most
+		return first || weight <= limit
 	})
 }
 
-// listsOthers says whether a request lists share or streams groups: then groups that no sidecar has seen are listed, too.
-func listsOthers(list *kmsg.ListGroupsRequest) bool {
-	return slices.ContainsFunc(list.TypesFilter, isOtherType)
+// listsUpstreamOnlyTypes reports whether a request asks for share or streams groups, which the sidecars may never have
+// seen.
+func listsUpstreamOnlyTypes(list *kmsg.ListGroupsRequest) bool {
+	return slices.ContainsFunc(list.TypesFilter, isUpstreamOnlyType)
 }
 
-func isOtherType(name string) bool {
+func isUpstreamOnlyType(name string) bool {
 	return strings.EqualFold(name, string(mirror.ShareGroup)) || strings.EqualFold(name, string(mirror.StreamsGroup))
 }

@@ -53,7 +53,7 @@ func BenchmarkLooks(b *testing.B) {
 	for _, n := range []int{100_000, 1_000_000} {
 		c, stop := fill(b, n)
 		thread := 0
-		c.look(func(*group.State) { thread = unix.Gettid() })
+		c.readState(func(*group.State) { thread = unix.Gettid() })
 		describe.Groups, fetch.Groups = names(n), nil
 		for _, id := range describe.Groups {
 			fetch.Groups = append(fetch.Groups, kmsg.OffsetFetchRequestGroup{Group: id})
@@ -80,7 +80,7 @@ func BenchmarkLooks(b *testing.B) {
 					}
 					for waits := true; waits; {
 						began := threadTime(thread)
-						c.look(func(*group.State) { longest = max(longest, threadTime(thread)-began) })
+						c.readState(func(*group.State) { longest = max(longest, threadTime(thread)-began) })
 						select {
 						case <-answered:
 							waits = false

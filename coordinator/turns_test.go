@@ -98,7 +98,7 @@ var aboutAll = map[string]struct {
 func TestNobodyWhoLooksHoldsUpACommit(t *testing.T) {
 	for name, question := range aboutAll {
 		t.Run(name, func(t *testing.T) {
-			crowded(t, 2*turnGroups, func(c *Coordinator, h *hand, ids []string) {
+			crowded(t, 2*maxTurnGroups, func(c *Coordinator, h *hand, ids []string) {
 				order := make(chan string, 2)
 				ask := func(id byte, what string, req kmsg.Request) (told chan kmsg.Response) {
 					told = make(chan kmsg.Response, 1)
@@ -127,7 +127,7 @@ func TestNobodyWhoLooksHoldsUpACommit(t *testing.T) {
 func TestALookEndsWithItsActivation(t *testing.T) {
 	for name, question := range aboutAll {
 		t.Run(name, func(t *testing.T) {
-			crowded(t, 2*turnGroups, func(c *Coordinator, h *hand, ids []string) {
+			crowded(t, 2*maxTurnGroups, func(c *Coordinator, h *hand, ids []string) {
 				h.hold = true // no fence ends
 				a := newSession(c, 1).submit(question.ask(ids))
 				if name != "report" { // which waits for none
@@ -146,7 +146,7 @@ func TestALookEndsWithItsActivation(t *testing.T) {
 func TestAReportTellsOfTheFirstGroupsByName(t *testing.T) {
 	crowded(t, 2*maxReports+5000, func(c *Coordinator, h *hand, ids []string) {
 		all := &Reports{}
-		if !c.reportAll(t.Context(), all) {
+		if !c.fillReports(t.Context(), all) {
 			h.t.Fatal("it did not come to the end")
 		}
 		if len(all.Groups) != maxReports || all.More != len(ids)-maxReports || all.Groups[maxReports-1].Group != ids[maxReports-1] {

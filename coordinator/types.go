@@ -6,24 +6,24 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 )
 
-// Request is one decoded group or offset request of a client.
+// Request is a decoded group or offset request from a client.
 type Request = line.Request
 
-// ErrInactive gives a request back, to be submitted again.
+// ErrInactive means that the request must be resubmitted to the active sidecar.
 var ErrInactive = line.ErrInactive
 
-// Status says whether this sidecar's coordinator answers, and in which term.
+// Status describes whether this sidecar's coordinator is active, and in which term.
 type Status struct {
 	Active  bool
 	Term    uint64
-	Changed <-chan struct{} // closed when this Status no longer holds
+	Changed <-chan struct{} // closed when the status changes
 }
 
-// Topics is the coordinator's source for the upstream's topics.
+// Topics is the coordinator's cache of upstream topic metadata.
 type Topics interface {
 	group.Topics
-	// Refresh asks the upstream for these topics and calls done once, from any goroutine: with nil when the table now
-	// holds the upstream's answer, with an error when the upstream could not be asked in time.
+	// Refresh fetches the given topics and calls done once, from any goroutine. The error is nil if the cache was
+	// updated, and non-nil if the upstream did not respond in time.
 	Refresh(names []string, ids [][16]byte, done func(error))
 }
 

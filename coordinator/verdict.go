@@ -6,31 +6,31 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// maxCommits is how many commits of a partition are remembered, as by Burrow (storage.intervals).
+// maxCommits is the number of commits remembered per partition, as in Burrow (storage.intervals).
 const maxCommits = 10
 
-// commits are a group's recent commits in a partition, as seen from time to time.
-type commits []commitSeen
+// commitWindow holds a group's recent commits in one partition, as sampled by the scans.
+type commitWindow []commitSample
 
-type commitSeen struct {
-	at          int64 // milliseconds
+type commitSample struct {
+	at          int64 // Unix milliseconds
 	offset, lag int64
 }
 
-// topicPartition is the partition of an offset.
+// topicPartition identifies a partition.
 type topicPartition struct {
 	Topic     string
 	Partition int32
 }
 
-// groupPartition names the group and partition of commits.
+// groupPartition identifies a partition as consumed by one group.
 type groupPartition struct {
 	group string
 	topicPartition
 }
 
-// with adds the current commit, unless it has been seen.
-func (c commits) with(now commitSeen) commits {
+// with returns the window with the commit appended, unless it is already the last one.
+func (c commitWindow) with(now commitSample) commitWindow {
 	if n := len(c); n > 0 && c[n-1].at == now.at {
 		return c
 	}
@@ -40,9 +40,9 @@ func (c commits) with(now commitSeen) commits {
 	return append(c, now)
 }
 
-// judge rates a consumer that is this far behind, by the rules in Burrow's wiki (Consumer Lag Evaluation Rules). A
-// consumer that had read everything until shortly before has not stopped.
-func (c commits) judge(lag int64, behind, recently time.Duration, now time.Time) tracing.Verdict {
+// verdict rates a consumer by Burrow's Consumer Lag Evaluation Rules. A consumer that was caught up until recently does
+// not count as stopped.
+func (c commitWindow) verdict(lag int64, behind, recently time.Duration, now time.Time) tracing.Verdict {
 	if lag <= 0 || len(c) == 0 {
 		return tracing.VerdictFine
 	}

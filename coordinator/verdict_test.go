@@ -31,18 +31,18 @@ func TestVerdictsAreBurrows(t *testing.T) {
 		"went back, and on":    {seen{{50, 1}, {40, 21}, {60, 11}}, 5, tracing.VerdictFine},
 		"too few to tell":      {seen{{7, 100}, {7, 101}}, 5, tracing.VerdictFine},
 	} {
-		var c commits
+		var c commitWindow
 		for i, s := range test.seen {
 			for range 2 { // a commit that is seen twice is still one
-				c = c.with(commitSeen{at: after(10 * i).UnixMilli(), offset: s[0], lag: s[1]})
+				c = c.with(commitSample{at: after(10 * i).UnixMilli(), offset: s[0], lag: s[1]})
 			}
 		}
 		last := c[len(c)-1]
 		now := time.UnixMilli(last.at).Add(time.Duration(test.now) * time.Second)
-		if got := c.judge(last.lag, time.Hour, time.Minute, now); got != test.want {
+		if got := c.verdict(last.lag, time.Hour, time.Minute, now); got != test.want {
 			t.Errorf("%s: %d, not %d", name, got, test.want)
 		}
-		if got := c.judge(last.lag, time.Second, time.Minute, now); got == tracing.VerdictStopped {
+		if got := c.verdict(last.lag, time.Second, time.Minute, now); got == tracing.VerdictStopped {
 			t.Errorf("%s: what has come a second ago makes it stopped", name)
 		}
 	}

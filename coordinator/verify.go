@@ -6,15 +6,15 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// After a commit its topics are looked up in the background, in case one was just recreated (group.State.Verify). The
-// sooner that happens, the more certain the result. So occasional commits are verified at once, and a steady stream
+// After a commit, its topics are looked up in the background in case one was just recreated (group.State.Verify). The
+// sooner the lookup, the more reliable the result, so occasional commits are verified immediately and a steady stream
 // at a fixed rate.
 const (
-	verifyEvery = 500 * time.Millisecond
-	verifyBurst = 8
+	verifyInterval = 500 * time.Millisecond
+	verifyBurst    = 8
 )
 
-// verifier paces these lookups. It belongs to the loop.
+// verifier rate-limits those lookups. It belongs to the event loop.
 type verifier struct {
 	busy bool      // a lookup is scheduled or in flight
 	next time.Time // the earliest start of the next one; up to verifyBurst intervals in the past
@@ -28,33 +28,33 @@ func (c *Coordinator) verifyCommits(now time.Time) {
 	}
 	v.busy = true
 	if wait := v.next.Sub(now); wait > 0 {
-		time.AfterFunc(wait, func() { c.start(func() { c.finishVerifying(nil, nil) }) })
+		time.AfterFunc(wait, func() { c.post(func() { c.finishVerifying(nil, nil) }) })
 		return
 	}
-	if oldest := now.Add(-verifyBurst * verifyEvery); v.next.Before(oldest) {
+	if oldest := now.Add(-verifyBurst * verifyInterval); v.next.Before(oldest) {
 		v.next = oldest
 	}
-	v.next = v.next.Add(verifyEvery)
+	v.next = v.next.Add(verifyInterval)
 	names := c.state.UnverifiedTopics()
 	c.topics.Refresh(names, nil, func(err error) {
-		go c.start(func() { c.finishVerifying(names, err) }) // done may be called by the loop itself
+		go c.post(func() { c.finishVerifying(names, err) }) // this callback may run on the event loop
 	})
 }
 
-// finishVerifying continues after a lookup of the topics, or after a pause.
+// finishVerifying applies the result of a lookup, if there was one, and starts the next.
 func (c *Coordinator) finishVerifying(names []string, err error) {
 	now := time.Now()
 	c.verifier.busy = false
 	if err != nil {
-		names, c.verifier.next = nil, now.Add(verifyEvery)
+		names, c.verifier.next = nil, now.Add(verifyInterval)
 	}
 	c.applySnapshots(now, names)
 	c.verifyCommits(now)
 }
 
-// applySnapshots corrects the unverified commits for which the upstream's last answers suffice.
+// applySnapshots verifies, and corrects if necessary, the commits for which the cached topic metadata is sufficient.
 func (c *Coordinator) applySnapshots(now time.Time, refreshed []string) {
 	if c.activation != nil && c.state.HasUnverified() && !c.diskIsFull(now) {
-		c.record(now, func() group.Effects { return c.state.Verify(now, refreshed) })
+		c.emitRecords(now, func() group.Effects { return c.state.Verify(now, refreshed) })
 	}
 }

@@ -1,6 +1,8 @@
-// Package line has the coordinator's requests, and keeps those of a session in order while the first one waits: for the upstream,
-// for the log, or for some time. The loop and the router share it; all of it belongs to the loop's goroutine.
+// Package line defines the coordinator's [Request] and keeps a session's requests in order while the first one waits
+// for the upstream cluster, the log or a timer. The event loop and the router share it, and use it only on the event
+// loop's goroutine.
 //
-// A function that lets a request wait takes the later requests of its session as behind. Its continuation gets them all back as
-// queue, the waiting one first, unless the activation has ended meanwhile: then [Lines.GiveBack] has answered them.
+// A function that makes a request wait takes the session's later requests as its behind parameter. The continuation
+// receives all of them as queue, starting with the one that waited. If the activation ends first, the continuation is
+// not called and the requests fail with [ErrInactive].
 package line

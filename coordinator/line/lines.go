@@ -8,33 +8,33 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// Lines are the sessions whose first request waits.
+// Lines tracks the sessions whose first request is waiting.
 type Lines struct {
-	onLoop func(func())
-	of     map[group.Session]*line
-	queues []*Queue
+	onLoop    func(func())
+	bySession map[group.Session]*line
+	queues    []*Queue
 
-	ctx context.Context // of work beside the loop; nil: there was none in this activation
-	end context.CancelFunc
+	ctx    context.Context // for background work; created on first use in each activation
+	cancel context.CancelFunc
 }
 
-// line is a session's waiting request, and those behind it.
+// line is a session's waiting request, followed by its later requests.
 type line struct {
 	session  group.Session
 	requests []*Request
 }
 
-// New makes the Lines of a loop. With onLoop another goroutine lets the loop run a function.
+// New returns an empty Lines. Other goroutines call onLoop to run a function on the event loop.
 func New(onLoop func(func())) *Lines {
-	return &Lines{onLoop: onLoop, of: map[group.Session]*line{}}
+	return &Lines{onLoop: onLoop, bySession: map[group.Session]*line{}}
 }
 
-// Len is the number of waiting sessions.
-func (all *Lines) Len() int { return len(all.of) }
+// Len returns the number of waiting sessions.
+func (ls *Lines) Len() int { return len(ls.bySession) }
 
-// Join puts a request behind the waiting ones of its session, and says whether there are any.
-func (all *Lines) Join(r *Request) bool {
-	l := all.of[r.Client.Session]
+// Join queues r behind its session's waiting requests and reports true. If the session has none, it reports false.
+func (ls *Lines) Join(r *Request) bool {
+	l := ls.bySession[r.Client.Session]
 	if l != nil {
 		r.since = time.Now()
 		l.requests = append(l.requests, r)
@@ -42,67 +42,67 @@ func (all *Lines) Join(r *Request) bool {
 	return l != nil
 }
 
-func (all *Lines) open(r *Request, behind []*Request) *line {
+func (ls *Lines) open(r *Request, behind []*Request) *line {
 	l := &line{r.Client.Session, append([]*Request{r}, behind...)}
-	all.of[l.session] = l
+	ls.bySession[l.session] = l
 	return l
 }
 
-// close ends a line and gives its requests; none if it has ended before.
-func (all *Lines) close(l *line) (requests []*Request) {
-	if all.of[l.session] != l {
+// close removes l and returns its requests, or nil if it was already closed.
+func (ls *Lines) close(l *line) (requests []*Request) {
+	if ls.bySession[l.session] != l {
 		return nil
 	}
-	delete(all.of, l.session)
+	delete(ls.bySession, l.session)
 	requests, l.requests = l.requests, nil
 	return requests
 }
 
-// Await lets a request wait for the upstream. It gives the function by which another goroutine lets the loop go on; only its first
-// call counts.
-func (all *Lines) Await(r *Request, behind []*Request) (goOn func(with func(queue []*Request))) {
+// Await makes r wait for the upstream cluster. Another goroutine calls the returned function to run a continuation on
+// the event loop. Only the first call has an effect.
+func (ls *Lines) Await(r *Request, behind []*Request) (resume func(with func(queue []*Request))) {
 	r.Span.Event(tracing.EventUpstream, time.Now())
-	l := all.open(r, behind)
+	l := ls.open(r, behind)
 	return func(with func(queue []*Request)) {
-		all.onLoop(func() {
-			if queue := all.close(l); queue != nil {
+		ls.onLoop(func() {
+			if queue := ls.close(l); queue != nil {
 				with(queue)
 			}
 		})
 	}
 }
 
-// Aside lets a request wait while work runs beside the loop.
-func (all *Lines) Aside(r *Request, behind []*Request, work func(context.Context), then func(queue []*Request)) {
-	goOn, ctx := all.Await(r, behind), all.Context()
+// Aside makes r wait while work runs in a new goroutine, and afterwards calls then on the event loop.
+func (ls *Lines) Aside(r *Request, behind []*Request, work func(context.Context), then func(queue []*Request)) {
+	resume, ctx := ls.Await(r, behind), ls.Context()
 	go func() {
 		work(ctx)
-		goOn(then)
+		resume(then)
 	}()
 }
 
-// Later lets a request wait for some time.
-func (all *Lines) Later(r *Request, behind []*Request, wait time.Duration, then func(queue []*Request)) {
-	goOn := all.Await(r, behind)
-	time.AfterFunc(wait, func() { goOn(then) })
+// Later makes r wait for the given duration, and afterwards calls then on the event loop.
+func (ls *Lines) Later(r *Request, behind []*Request, wait time.Duration, then func(queue []*Request)) {
+	resume := ls.Await(r, behind)
+	time.AfterFunc(wait, func() { resume(then) })
 }
 
-// Context is for work beside the loop. It ends with the activation.
-func (all *Lines) Context() context.Context {
-	if all.ctx == nil {
-		all.ctx, all.end = context.WithCancel(context.Background())
+// Context returns a context for background work that is canceled when the activation ends.
+func (ls *Lines) Context() context.Context {
+	if ls.ctx == nil {
+		ls.ctx, ls.cancel = context.WithCancel(context.Background())
 	}
-	return all.ctx
+	return ls.ctx
 }
 
-// GiveBack ends all work, and answers all waiting requests with ErrInactive.
-func (all *Lines) GiveBack() {
-	if all.end != nil {
-		all.end()
+// GiveBack cancels all background work and fails all waiting requests with ErrInactive.
+func (ls *Lines) GiveBack() {
+	if ls.cancel != nil {
+		ls.cancel()
 	}
-	lines := all.of
-	all.of, all.ctx, all.end = map[group.Session]*line{}, nil, nil
-	for _, q := range all.queues {
+	lines := ls.bySession
+	ls.bySession, ls.ctx, ls.cancel = map[group.Session]*line{}, nil, nil
+	for _, q := range ls.queues {
 		q.waiting = nil
 	}
 	for _, l := range lines {

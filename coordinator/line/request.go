@@ -9,27 +9,28 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ErrInactive: the request was not executed, or the activation that was to answer it has ended. It may be submitted
-// again, in its session's order, once this sidecar or another is active.
+// ErrInactive means that the request was not executed, or that the activation ended before responding. The caller may
+// resubmit it, in session order, once any sidecar is active.
 var ErrInactive = errors.New("coordinator is not active")
 
-// Request is one decoded group or offset request of a client.
+// Request is a decoded group or offset request from a client.
 type Request struct {
 	Body   kmsg.Request
 	Client group.Client
-	// Term is the activation for which the request is meant (Status.Term when it was submitted). Any other answers
-	// ErrInactive, so that no newer request of a session is executed before those that have to be sent again.
+	// Term is the activation that the request is meant for (Status.Term at submission). Any other activation returns
+	// ErrInactive, so that a session's newer requests cannot overtake those that must be resubmitted.
 	Term uint64
-	// Span is the request's; its owner ends it, and not before Done.
+	// Span is the request's span. The submitter ends it, after Done has been called.
 	Span *tracing.Span
-	// Done is called once, from any goroutine, also the coordinator's loop: it must not block. The error is nil or ErrInactive.
+	// Done is called exactly once, from any goroutine including the event loop, so it must not block. The error is nil
+	// or ErrInactive.
 	Done func(kmsg.Response, error)
 
-	// The rest is for the coordinator's rooms.
-	Own   bool      // our own request: answered here wherever its group is at home
-	Aside bool      // the upstream is to answer it, though its group has no home yet
-	Kept  time.Time // since when it waits for a moving group
-	Took  time.Time // when it was executed, if it is traced
-	Room  *int      // what is left for the answers to all parts of a request; nil: this is no part
-	since time.Time // when it began to wait in a queue, or for others of its session
+	// The remaining fields are for the coordinator's own packages.
+	Own   bool      // sent by the sidecar itself, and served locally whoever owns the group
+	Aside bool      // to be answered by the upstream cluster, although the group has no owner yet
+	Kept  time.Time // when it began waiting for a migrating group
+	Took  time.Time // when it was executed; set only if traced
+	Room  *int      // size budget shared by the responses to all pieces of a split request; nil if not split
+	since time.Time // when it began waiting in a queue or behind its session
 }

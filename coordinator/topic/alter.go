@@ -6,71 +6,72 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Nobody alters the topic. Passed on, these requests would change or delete the upstream's, which the client does not even see.
+// The topic is read-only. Forwarding these requests would change or delete the upstream's topic, which the client
+// cannot even see.
 
 var (
-	invalid  = kerr.InvalidRequest.Code
-	readOnly = Name + " is the sidecars' own log and cannot be altered; for your Kafka's topic of that name, connect to your Kafka"
+	invalidRequest  = kerr.InvalidRequest.Code
+	readOnlyMessage = Name + " is the sidecars' own log and cannot be altered; for your Kafka's topic of that name, connect to your Kafka"
 )
 
-func create(_ *asking, _ *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
+func createTopic(_ *call, _ *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
 	t := kmsg.NewCreateTopicsResponseTopic()
 	t.Topic, t.ErrorCode, t.ErrorMessage = Name, kerr.TopicAlreadyExists.Code, new("Topic '"+Name+"' already exists.")
 	resp.Topics = append(resp.Topics, t)
 }
 
-// divideDeletions is divide for a request that has another list up to version 5.
+// divideDeletions is divide for DeleteTopics, which uses a different list up to version 5.
 func divideDeletions(t *Topic, ours, theirs *kmsg.DeleteTopicsRequest) (_, _ int) {
 	ours.TopicNames, theirs.TopicNames = api.Partition(ours.TopicNames, func(name *string) bool { return *name == Name })
-	ours.Topics, theirs.Topics = api.Partition(ours.Topics, func(e *kmsg.DeleteTopicsRequestTopic) bool { return t.is(text(e.Topic), e.TopicID) })
+	ours.Topics, theirs.Topics = api.Partition(ours.Topics, func(e *kmsg.DeleteTopicsRequestTopic) bool { return t.matches(stringValue(e.Topic), e.TopicID) })
 	return len(ours.TopicNames) + len(ours.Topics), len(theirs.TopicNames) + len(theirs.Topics)
 }
 
-func deleteTopic(a *asking, _ *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
-	resp.Topics = []kmsg.DeleteTopicsResponseTopic{{Topic: new(Name), TopicID: a.ID(), ErrorCode: invalid, ErrorMessage: &readOnly}}
+func deleteTopic(a *call, _ *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
+	resp.Topics = []kmsg.DeleteTopicsResponseTopic{{Topic: new(Name), TopicID: a.ID(), ErrorCode: invalidRequest, ErrorMessage: &readOnlyMessage}}
 }
 
-func deleteRecords(_ *asking, req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRecordsResponse) {
+func deleteRecords(_ *call, req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRecordsResponse) {
 	resp.Topics = []kmsg.DeleteRecordsResponseTopic{{Topic: Name}}
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			resp.Topics[0].Partitions = append(resp.Topics[0].Partitions, kmsg.DeleteRecordsResponseTopicPartition{Partition: p.Partition, LowWatermark: -1, ErrorCode: invalid})
+			resp.Topics[0].Partitions = append(resp.Topics[0].Partitions, kmsg.DeleteRecordsResponseTopicPartition{Partition: p.Partition, LowWatermark: -1, ErrorCode: invalidRequest})
 		}
 	}
 }
 
-func alterConfigs(_ *asking, _ *kmsg.AlterConfigsRequest, resp *kmsg.AlterConfigsResponse) {
-	resp.Resources = []kmsg.AlterConfigsResponseResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: Name, ErrorCode: invalid, ErrorMessage: &readOnly}}
+func alterConfigs(_ *call, _ *kmsg.AlterConfigsRequest, resp *kmsg.AlterConfigsResponse) {
+	resp.Resources = []kmsg.AlterConfigsResponseResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: Name, ErrorCode: invalidRequest, ErrorMessage: &readOnlyMessage}}
 }
 
-func alterSomeConfigs(_ *asking, _ *kmsg.IncrementalAlterConfigsRequest, resp *kmsg.IncrementalAlterConfigsResponse) {
-	resp.Resources = []kmsg.IncrementalAlterConfigsResponseResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: Name, ErrorCode: invalid, ErrorMessage: &readOnly}}
+func incrementalAlterConfigs(_ *call, _ *kmsg.IncrementalAlterConfigsRequest, resp *kmsg.IncrementalAlterConfigsResponse) {
+	resp.Resources = []kmsg.IncrementalAlterConfigsResponseResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: Name, ErrorCode: invalidRequest, ErrorMessage: &readOnlyMessage}}
 }
 
-func createPartitions(_ *asking, _ *kmsg.CreatePartitionsRequest, resp *kmsg.CreatePartitionsResponse) {
-	resp.Topics = []kmsg.CreatePartitionsResponseTopic{{Topic: Name, ErrorCode: invalid, ErrorMessage: &readOnly}}
+func createPartitions(_ *call, _ *kmsg.CreatePartitionsRequest, resp *kmsg.CreatePartitionsResponse) {
+	resp.Topics = []kmsg.CreatePartitionsResponseTopic{{Topic: Name, ErrorCode: invalidRequest, ErrorMessage: &readOnlyMessage}}
 }
 
-func electLeaders(_ *asking, req *kmsg.ElectLeadersRequest, resp *kmsg.ElectLeadersResponse) {
+func electLeaders(_ *call, req *kmsg.ElectLeadersRequest, resp *kmsg.ElectLeadersResponse) {
 	for _, t := range req.Topics {
 		of := kmsg.ElectLeadersResponseTopic{Topic: Name}
 		for _, p := range t.Partitions {
-			of.Partitions = append(of.Partitions, kmsg.ElectLeadersResponseTopicPartition{Partition: p, ErrorCode: invalid, ErrorMessage: &readOnly})
+			of.Partitions = append(of.Partitions, kmsg.ElectLeadersResponseTopicPartition{Partition: p, ErrorCode: invalidRequest, ErrorMessage: &readOnlyMessage})
 		}
 		resp.Topics = append(resp.Topics, of)
 	}
 }
 
-func reassign(_ *asking, req *kmsg.AlterPartitionAssignmentsRequest, resp *kmsg.AlterPartitionAssignmentsResponse) {
+func alterReassignments(_ *call, req *kmsg.AlterPartitionAssignmentsRequest, resp *kmsg.AlterPartitionAssignmentsResponse) {
 	resp.Topics = []kmsg.AlterPartitionAssignmentsResponseTopic{{Topic: Name}}
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			resp.Topics[0].Partitions = append(resp.Topics[0].Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{Partition: p.Partition, ErrorCode: invalid, ErrorMessage: &readOnly})
+			resp.Topics[0].Partitions = append(resp.Topics[0].Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{Partition: p.Partition, ErrorCode: invalidRequest, ErrorMessage: &readOnlyMessage})
 		}
 	}
 }
 
-// divideDirs is divide for a request that has a list of topics for each directory.
+// divideDirs is divide for AlterReplicaLogDirs, which has one list of topics per directory.
 func divideDirs(_ *Topic, ours, theirs *kmsg.AlterReplicaLogDirsRequest) (own, others int) {
 	dirs := ours.Dirs
 	ours.Dirs, theirs.Dirs = nil, nil
@@ -83,12 +84,12 @@ func divideDirs(_ *Topic, ours, theirs *kmsg.AlterReplicaLogDirsRequest) (own, o
 	return own, others
 }
 
-func moveReplicas(_ *asking, req *kmsg.AlterReplicaLogDirsRequest, resp *kmsg.AlterReplicaLogDirsResponse) {
+func alterReplicaLogDirs(_ *call, req *kmsg.AlterReplicaLogDirsRequest, resp *kmsg.AlterReplicaLogDirsResponse) {
 	resp.Topics = []kmsg.AlterReplicaLogDirsResponseTopic{{Topic: Name}}
 	for _, dir := range req.Dirs {
 		for _, t := range dir.Topics {
 			for _, p := range t.Partitions {
-				resp.Topics[0].Partitions = append(resp.Topics[0].Partitions, kmsg.AlterReplicaLogDirsResponseTopicPartition{Partition: p, ErrorCode: invalid})
+				resp.Topics[0].Partitions = append(resp.Topics[0].Partitions, kmsg.AlterReplicaLogDirsResponseTopicPartition{Partition: p, ErrorCode: invalidRequest})
 			}
 		}
 	}

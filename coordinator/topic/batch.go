@@ -10,52 +10,53 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A record batch of magic 2 (DefaultRecordBatch).
+// Layout of a record batch with magic 2 (DefaultRecordBatch).
 const (
 	batchHeader = 61
-	lengthEnd   = 12 // its length counts from here
-	crcEnd      = 21 // its checksum covers the bytes from here
+	lengthEnd   = 12 // the length field counts the bytes from here
+	crcEnd      = 21 // the checksum covers the bytes from here
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// public gives a record's value and time as readers get them. The value is in buf, or nil for a tombstone.
-func public(buf []byte, r *replicate.Placed) (value []byte, made int64) {
+// publicValue returns a record's value and timestamp as clients see them. The value is built in buf, and is nil for a
+// tombstone.
+func publicValue(buf []byte, r *replicate.Placed) (value []byte, timestampMs int64) {
 	if r.Value == nil {
 		return nil, r.Time.UnixMilli()
 	}
 	return group.AppendPublic(buf[:0], r.Key, r.Value)
 }
 
-// encoder makes one batch after the other.
+// encoder builds record batches, reusing its buffers.
 type encoder struct {
 	batch  kmsg.RecordBatch
 	value  [256]byte
 	record []byte
 }
 
-// add adds a partition's next record, unless the batch would then be larger than room.
-func (e *encoder) add(r *replicate.Placed, room int) bool {
+// add appends a partition's next record and reports true, unless the batch would then exceed space bytes.
+func (e *encoder) add(r *replicate.Placed, space int) bool {
 	b := &e.batch
-	value, made := public(e.value[:], r)
+	value, timestampMs := publicValue(e.value[:], r)
 	if b.NumRecords == 0 {
-		b.FirstOffset, b.FirstTimestamp, b.MaxTimestamp = r.Offset, made, made
+		b.FirstOffset, b.FirstTimestamp, b.MaxTimestamp = r.Offset, timestampMs, timestampMs
 	}
-	record := kmsg.Record{TimestampDelta64: made - b.FirstTimestamp, OffsetDelta: int32(r.Offset - b.FirstOffset), Key: r.Key, Value: value}
+	record := kmsg.Record{TimestampDelta64: timestampMs - b.FirstTimestamp, OffsetDelta: int32(r.Offset - b.FirstOffset), Key: r.Key, Value: value}
 	e.record = record.AppendTo(e.record[:0])
-	body := e.record[1:] // without the length, which is only known now
+	body := e.record[1:] // drop the placeholder length; the real one is only known now
 	with := binary.AppendVarint(b.Records, int64(len(body)))
-	if batchHeader+len(with)+len(body) > room || r.Offset-b.FirstOffset > math.MaxInt32 {
+	if batchHeader+len(with)+len(body) > space || r.Offset-b.FirstOffset > math.MaxInt32 {
 		return false
 	}
 	b.Records = append(with, body...)
-	b.NumRecords, b.LastOffsetDelta, b.MaxTimestamp = b.NumRecords+1, record.OffsetDelta, max(b.MaxTimestamp, made)
+	b.NumRecords, b.LastOffsetDelta, b.MaxTimestamp = b.NumRecords+1, record.OffsetDelta, max(b.MaxTimestamp, timestampMs)
 	return true
 }
 
 func (e *encoder) empty() bool { return e.batch.NumRecords == 0 }
 
-// finish gives the batch, nil if it has no records, and begins the next.
+// finish returns the encoded batch, or nil if it is empty, and resets the encoder.
 func (e *encoder) finish() []byte {
 	if e.empty() {
 		return nil

@@ -9,18 +9,18 @@ import (
 )
 
 const (
-	// allowed are the operations that every client may do with the topic.
-	allowed = 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDescribeConfigs
-	// pageAtMost is Kafka's max.request.partition.size.limit.
-	pageAtMost = 2000
+	// authorizedOperations are the operations that every client may perform on the topic.
+	authorizedOperations = 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDescribeConfigs
+	// maxPagePartitions is Kafka's max.request.partition.size.limit.
+	maxPagePartitions = 2000
 )
 
-// ListsAll says that a request asks for all topics.
+// ListsAll reports whether a Metadata request asks for all topics.
 func ListsAll(req *kmsg.MetadataRequest) bool {
 	return req.Topics == nil || req.Version == 0 && len(req.Topics) == 0
 }
 
-// splitMetadata always leaves a request to the upstream, which names the brokers.
+// splitMetadata always keeps an upstream request, because its response lists the brokers.
 func splitMetadata(ours, theirs *kmsg.MetadataRequest) (_, _ *kmsg.MetadataRequest) {
 	if theirs == nil {
 		theirs = new(*ours)
@@ -32,11 +32,11 @@ func splitMetadata(ours, theirs *kmsg.MetadataRequest) (_, _ *kmsg.MetadataReque
 }
 
 // available reports whether this sidecar knows its cluster and a broker.
-func (a *asking) available() bool { return a.ID() != [16]byte{} && a.leader(0) >= 0 }
+func (a *call) available() bool { return a.ID() != [16]byte{} && a.leader(0) >= 0 }
 
 // placement returns a partition's leader, replicas and error. While the topic is unavailable its partitions have no leader:
 // librdkafka and sarama take a topic without partitions for one that does not exist.
-func (a *asking) placement(partition int32) (leader int32, replicas []int32, code int16) {
+func (a *call) placement(partition int32) (leader int32, replicas []int32, code int16) {
 	if !a.available() {
 		return -1, []int32{}, kerr.LeaderNotAvailable.Code
 	}
@@ -44,14 +44,14 @@ func (a *asking) placement(partition int32) (leader int32, replicas []int32, cod
 	return leader, []int32{leader}, 0
 }
 
-func metadata(a *asking, req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+func metadata(a *call, req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	if !a.available() && ListsAll(req) {
-		return // some clients fail for one topic's error, though they do not need it
+		return // some clients fail on any topic's error, even one they do not use
 	}
 	t := kmsg.NewMetadataResponseTopic()
 	t.Topic, t.TopicID, t.IsInternal = new(Name), a.ID(), true
 	if req.IncludeTopicAuthorizedOperations {
-		t.AuthorizedOperations = allowed
+		t.AuthorizedOperations = authorizedOperations
 	}
 	for p := range int32(Partitions) {
 		leader, replicas, code := a.placement(p)
@@ -62,7 +62,8 @@ func metadata(a *asking, req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse)
 	resp.Topics = append(resp.Topics, t)
 }
 
-// splitPage handles the cursor of DescribeTopicPartitions (KIP-966). Kafka refuses one whose topic the request does not name.
+// splitPage adjusts the cursor of DescribeTopicPartitions (KIP-966). Kafka rejects a cursor whose topic is not in the
+// request.
 func splitPage(ours, theirs *kmsg.DescribeTopicPartitionsRequest) (_, _ *kmsg.DescribeTopicPartitionsRequest) {
 	if ours.Cursor == nil {
 		return ours, theirs
@@ -70,10 +71,10 @@ func splitPage(ours, theirs *kmsg.DescribeTopicPartitionsRequest) (_, _ *kmsg.De
 	cursor := ours.Cursor
 	switch {
 	case cursor.Topic > Name || cursor.Partition < 0 || cursor.Topic < Name && theirs == nil:
-		return nil, nil // the page is behind this topic, or Kafka refuses it
+		return nil, nil // the page starts after this topic, or Kafka will reject the cursor
 	case cursor.Topic < Name || theirs == nil:
 	case len(theirs.Topics) == 0:
-		theirs.Cursor = &kmsg.DescribeTopicPartitionsRequestCursor{Topic: Name + "-"} // the next name there can be
+		theirs.Cursor = &kmsg.DescribeTopicPartitionsRequestCursor{Topic: Name + "-"} // the next possible topic name
 	default:
 		theirs.Cursor = nil
 		theirs.Topics = slices.DeleteFunc(theirs.Topics, func(t kmsg.DescribeTopicPartitionsRequestTopic) bool { return t.Topic < Name })
@@ -84,8 +85,8 @@ func splitPage(ours, theirs *kmsg.DescribeTopicPartitionsRequest) (_, _ *kmsg.De
 	return ours, theirs
 }
 
-func page(a *asking, req *kmsg.DescribeTopicPartitionsRequest, resp *kmsg.DescribeTopicPartitionsResponse) {
-	t := kmsg.DescribeTopicPartitionsResponseTopic{Topic: new(Name), TopicID: a.ID(), IsInternal: true, AuthorizedOperations: allowed}
+func describeTopicPartitions(a *call, req *kmsg.DescribeTopicPartitionsRequest, resp *kmsg.DescribeTopicPartitionsResponse) {
+	t := kmsg.DescribeTopicPartitionsResponseTopic{Topic: new(Name), TopicID: a.ID(), IsInternal: true, AuthorizedOperations: authorizedOperations}
 	p := int32(0)
 	if req.Cursor != nil && req.Cursor.Topic == Name {
 		p = req.Cursor.Partition
@@ -98,43 +99,43 @@ func page(a *asking, req *kmsg.DescribeTopicPartitionsRequest, resp *kmsg.Descri
 		})
 	}
 	resp.Topics = append(resp.Topics, t)
-	cutPage(req, resp)
+	truncatePage(req, resp)
 }
 
-// joinPages puts the topic at its place among the upstream's, if their page reaches it.
+// joinPages inserts this topic into the upstream's page in sorted order, if the page extends that far.
 func joinPages(req *kmsg.DescribeTopicPartitionsRequest, ours, theirs *kmsg.DescribeTopicPartitionsResponse) {
 	switch next := theirs.NextCursor; {
 	case next != nil && next.Topic < Name:
 		return
 	case ours.NextCursor != nil:
 		theirs.NextCursor = ours.NextCursor
-	case next != nil && next.Topic == Name: // within the upstream's own
+	case next != nil && next.Topic == Name: // the page ends inside the upstream's own __consumer_offsets
 		theirs.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: Name + "-"}
 	}
 	theirs.Topics = append(slices.DeleteFunc(theirs.Topics, func(t kmsg.DescribeTopicPartitionsResponseTopic) bool {
-		return text(t.Topic) == Name || text(t.Topic) > Name && ours.NextCursor != nil
+		return stringValue(t.Topic) == Name || stringValue(t.Topic) > Name && ours.NextCursor != nil
 	}), ours.Topics...)
 	slices.SortStableFunc(theirs.Topics, func(a, b kmsg.DescribeTopicPartitionsResponseTopic) int {
-		return strings.Compare(text(a.Topic), text(b.Topic))
+		return strings.Compare(stringValue(a.Topic), stringValue(b.Topic))
 	})
-	cutPage(req, theirs)
+	truncatePage(req, theirs)
 }
 
-// cutPage ends a page at the request's limit.
-func cutPage(req *kmsg.DescribeTopicPartitionsRequest, resp *kmsg.DescribeTopicPartitionsResponse) {
-	room := int(min(max(req.ResponsePartitionLimit, 1), pageAtMost))
+// truncatePage cuts a page to the request's partition limit and sets the next cursor.
+func truncatePage(req *kmsg.DescribeTopicPartitionsRequest, resp *kmsg.DescribeTopicPartitionsResponse) {
+	space := int(min(max(req.ResponsePartitionLimit, 1), maxPagePartitions))
 	for i := range resp.Topics {
 		t := &resp.Topics[i]
-		if len(t.Partitions) > room {
-			resp.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: text(t.Topic), Partition: t.Partitions[room].Partition}
-			t.Partitions, resp.Topics = t.Partitions[:room], resp.Topics[:i+min(room, 1)]
+		if len(t.Partitions) > space {
+			resp.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: stringValue(t.Topic), Partition: t.Partitions[space].Partition}
+			t.Partitions, resp.Topics = t.Partitions[:space], resp.Topics[:i+min(space, 1)]
 			return
 		}
-		room -= len(t.Partitions)
+		space -= len(t.Partitions)
 	}
 }
 
-// configs say in Kafka's words how the log is kept.
+// configs describes the log's behavior as Kafka topic configs.
 var configs = []struct {
 	name, value string
 	of          kmsg.ConfigType
@@ -150,7 +151,7 @@ var configs = []struct {
 	{"retention.ms", "-1", kmsg.ConfigTypeLong},
 }
 
-func describeConfigs(_ *asking, req *kmsg.DescribeConfigsRequest, resp *kmsg.DescribeConfigsResponse) {
+func describeConfigs(_ *call, req *kmsg.DescribeConfigsRequest, resp *kmsg.DescribeConfigsResponse) {
 	for _, asked := range req.Resources {
 		r := kmsg.DescribeConfigsResponseResource{ResourceType: asked.ResourceType, ResourceName: Name}
 		for _, c := range configs {
@@ -167,18 +168,19 @@ func describeConfigs(_ *asking, req *kmsg.DescribeConfigsRequest, resp *kmsg.Des
 	}
 }
 
-// describeProducers has none to name: the log has no transactions.
-func describeProducers(_ *asking, req *kmsg.DescribeProducersRequest, resp *kmsg.DescribeProducersResponse) {
+// describeProducers returns no producers, because the log has no transactions.
+func describeProducers(_ *call, req *kmsg.DescribeProducersRequest, resp *kmsg.DescribeProducersResponse) {
 	of := kmsg.DescribeProducersResponseTopic{Topic: Name}
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			of.Partitions = append(of.Partitions, kmsg.DescribeProducersResponseTopicPartition{Partition: p, ErrorCode: check(p, leaderEpoch)})
+			of.Partitions = append(of.Partitions, kmsg.DescribeProducersResponseTopicPartition{Partition: p, ErrorCode: checkPartition(p, leaderEpoch)})
 		}
 	}
 	resp.Topics = append(resp.Topics, of)
 }
 
-// splitLogDirs always asks the broker: Java's client takes an answer without directories for a missing right.
+// splitLogDirs always keeps an upstream request, because the Java client treats a response without directories as an
+// authorization failure.
 func splitLogDirs(ours, theirs *kmsg.DescribeLogDirsRequest) (_, _ *kmsg.DescribeLogDirsRequest) {
 	if theirs == nil {
 		return ours, ours
@@ -186,14 +188,14 @@ func splitLogDirs(ours, theirs *kmsg.DescribeLogDirsRequest) (_, _ *kmsg.Describ
 	return ours, theirs
 }
 
-// hideInLogDirs leaves the topic in no broker's directory.
+// hideInLogDirs removes the topic from the broker's directories.
 func hideInLogDirs(_ *kmsg.DescribeLogDirsRequest, _, theirs *kmsg.DescribeLogDirsResponse) {
 	for i := range theirs.Dirs {
 		theirs.Dirs[i].Topics = slices.DeleteFunc(theirs.Dirs[i].Topics, func(t kmsg.DescribeLogDirsResponseDirTopic) bool { return t.Topic == Name })
 	}
 }
 
-func text(s *string) string {
+func stringValue(s *string) string {
 	if s == nil {
 		return ""
 	}

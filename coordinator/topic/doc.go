@@ -1,24 +1,26 @@
-// Package topic shows the compacted log to clients as the topic __consumer_offsets, in the place of the upstream's.
+// Package topic serves the compacted log to clients as __consumer_offsets, hiding the upstream topic of that name.
 //
-// The upstream's brokers are named as its leaders, so a request may name it beside their own topics. [Topic.Split] divides such a
-// request, [Topic.Answer] answers our part, and [Topic.Join] puts that together with the upstream's answer. rows.go has a row for
-// each api that names topics. Replies to Fetch and Metadata are too large to decode: the proxy joins their bytes (wire/join.go).
+// Upstream brokers are advertised as its partition leaders, so one request may name both this topic and upstream ones.
+// [Topic.Split] divides such a request, [Topic.Answer] serves the local part, and [Topic.Join] merges the two
+// responses. rows.go has one row for each API that names topics. Fetch and Metadata responses are too large to decode,
+// so the proxy merges them as bytes (package wire).
 //
-// # Who answers
+// # Which sidecar responds
 //
-// An offset means the same record in every copy of the log, but a follower learns of a commit up to 100 ms late. So a sidecar reads
-// its own copy as long as that has records for the reader. To wait for new ones, and for the ends of partitions, it asks the active
-// sidecar; if none answers, its own copy does. Only the active sidecar says that an offset is out of range.
+// An offset refers to the same record on every replica, but a follower learns of a commit up to 100 ms late. A sidecar
+// therefore reads its own replica as long as that has records for the reader. It asks the active sidecar when it must
+// wait for new records or report end offsets, and falls back to its own replica if that fails. Only the active sidecar
+// reports an offset as out of range.
 //
-// # The head
+// # The head cache
 //
-// While there are readers, one dispatcher gets each new record from the store, encodes it once and wakes them all (head.go). Readers
-// further behind read the store, one at a time. Without readers a commit costs nothing more.
+// While the topic has readers, each new record is encoded once, cached, and shared by all of them (head.go). Readers
+// that are further behind take turns reading the store. Without readers, the topic adds no cost to a commit.
 //
 // # Limits
 //
-// Fetches share a budget of memory, so replies get smaller as readers get more. No fetch session is ever made. The leader epoch
-// is always 0: an offset is never given out twice under one topic id.
+// Fetches share a memory budget, so responses shrink as the number of readers grows. Fetch sessions are never created.
+// The leader epoch is always 0, because an offset is never reused under the same topic ID.
 //
-// All methods may be called from any goroutine. The package has no goroutine but the dispatcher's timers.
+// All methods are safe for concurrent use. The package starts no goroutines other than the head cache's timers.
 package topic

@@ -13,27 +13,27 @@ import (
 )
 
 const (
-	firstFetch = 4 // older versions need message formats before record batches
+	minFetchVersion = 4 // older versions need message formats before record batches
 
-	// All fetches share replyBudget, each within these bounds. A first record is sent whatever its size (KIP-74), unless replies
-	// that clients have not read hold heldAtMost.
-	replyBudget           = 4 << 20
-	replyLeast, replyMost = 32 << 10, 1 << 20
-	heldAtMost            = 16 << 20
+	// Concurrent fetches share responseBudget, each within the minimum and maximum. The first record is sent whatever
+	// its size (KIP-74), unless unread responses already hold maxBufferedBytes.
+	responseBudget                     = 4 << 20
+	minResponseBytes, maxResponseBytes = 32 << 10, 1 << 20
+	maxBufferedBytes                   = 16 << 20
 
-	waitThere   = 5 * time.Second        // at the active sidecar, at a time
-	lookAgain   = 250 * time.Millisecond // for an active sidecar, and for records that came in a snapshot
-	readyWithin = 100 * time.Millisecond // see Share
+	maxActiveWait   = 5 * time.Second        // per fetch forwarded to the active sidecar
+	recheckInterval = 250 * time.Millisecond // while waiting for an active sidecar, or for records from a snapshot
+	probeTimeout    = 100 * time.Millisecond // see Share
 
-	noSession = -1 // the epoch of a fetch that ends its session, or has none (KIP-227)
+	noSession = -1 // the epoch of a fetch that closes its session or has none (KIP-227)
 )
 
 func isIncremental(req *kmsg.FetchRequest) bool {
 	return req.Version >= 7 && req.SessionEpoch != 0 && req.SessionEpoch != noSession
 }
 
-// splitFetch leaves the upstream a full fetch, so that its reply names every partition. A fetch within the upstream's session is
-// ours alone, to be refused: the client then begins anew.
+// splitFetch makes the upstream part a full fetch, so that its response lists every partition. An incremental fetch is
+// kept local and rejected, which makes the client start over with a full one.
 func splitFetch(ours, theirs *kmsg.FetchRequest) (_, _ *kmsg.FetchRequest) {
 	if theirs == nil || isIncremental(ours) {
 		return ours, nil
@@ -42,23 +42,24 @@ func splitFetch(ours, theirs *kmsg.FetchRequest) (_, _ *kmsg.FetchRequest) {
 	return ours, theirs
 }
 
-// Share adapts the parts of a mixed fetch to each other. Only the upstream waits for records, and only while we have none.
+// Share adjusts the wait and size limits of the two parts of a mixed fetch. Only the upstream part waits for records,
+// and only if there are none locally.
 func (t *Topic) Share(ctx context.Context, ours, theirs *kmsg.FetchRequest) {
 	ours.MaxWaitMillis = 0
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	probe := *ours
 	probe.MaxBytes = 1
 	response, done := t.Answer(ctx, &probe, nil)
 	defer done()
-	if bytes, failed := weigh(response.(*kmsg.FetchResponse)); bytes > 0 || failed {
+	if bytes, failed := measureFetch(response.(*kmsg.FetchResponse)); bytes > 0 || failed {
 		theirs.MaxWaitMillis = 0
-		theirs.MaxBytes -= min(max(theirs.MaxBytes, 0)/2, replyMost)
+		theirs.MaxBytes -= min(max(theirs.MaxBytes, 0)/2, maxResponseBytes)
 	}
 }
 
-// weigh gives the bytes of a response's records, and says whether it has an error that waiting does not mend.
-func weigh(resp *kmsg.FetchResponse) (bytes int, failed bool) {
+// measureFetch returns the size of a response's records, and whether it has an error that waiting will not fix.
+func measureFetch(resp *kmsg.FetchResponse) (bytes int, failed bool) {
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
@@ -69,16 +70,16 @@ func weigh(resp *kmsg.FetchResponse) (bytes int, failed bool) {
 	return bytes, failed
 }
 
-// Size is about the length of an answer's frame, if that is large.
+// Size returns the approximate encoded size of a Fetch response, and 0 for other responses, which are small.
 func Size(response kmsg.Response) (bytes int) {
 	if resp, ok := response.(*kmsg.FetchResponse); ok {
-		bytes, _ = weigh(resp)
+		bytes, _ = measureFetch(resp)
 		bytes += 64 * Partitions
 	}
 	return bytes
 }
 
-// failFetch gives each partition of a fetch an error.
+// failFetch sets an error code on every partition of a fetch.
 func failFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse, code int16) {
 	for _, t := range req.Topics {
 		of := kmsg.FetchResponseTopic{Topic: t.Topic, TopicID: t.TopicID, Partitions: make([]kmsg.FetchResponseTopicPartition, len(t.Partitions))}
@@ -91,59 +92,60 @@ func failFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse, code int16) {
 	}
 }
 
-// fetching is a fetch in progress. It gathers records until it has enough, or its time is over.
-type fetching struct {
-	*asking
-	req     *kmsg.FetchRequest
-	resp    *kmsg.FetchResponse
-	cursors []cursor
-	ends    [Partitions]int64
-	limit   int  // of all records
-	bytes   int  // so far
-	over    bool // a partition has an error, or more records than fit
-	encoder encoder
+// fetchState is a fetch in progress. It gathers records until it has enough or its wait time is over.
+type fetchState struct {
+	*call
+	req      *kmsg.FetchRequest
+	resp     *kmsg.FetchResponse
+	cursors  []cursor
+	ends     [Partitions]int64
+	limit    int  // maximum bytes of records
+	bytes    int  // bytes gathered so far
+	finished bool // a partition has an error, or more records than fit
+	encoder  encoder
 }
 
-// cursor is a partition of a fetch.
+// cursor is a fetch's position in one partition.
 type cursor struct {
 	*kmsg.FetchResponseTopicPartition
 	offset int64 // of the next record
 	limit  int
 }
 
-// fetch is KafkaApis.handleFetchRequest for a consumer. There are no transactions in the log, so both isolation levels read the same.
-func fetch(a *asking, req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+// fetch implements KafkaApis.handleFetchRequest for consumers. The log has no transactions, so the isolation level is
+// ignored.
+func fetch(a *call, req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	switch {
-	case req.Version < firstFetch:
+	case req.Version < minFetchVersion:
 		failFetch(req, resp, kerr.UnsupportedVersion.Code)
 		return
 	case isIncremental(req):
 		resp.ErrorCode = kerr.FetchSessionIDNotFound.Code
 		return
 	}
-	share := min(max(replyBudget/a.fetches.Add(1), replyLeast), replyMost)
-	f := &fetching{asking: a, req: req, resp: resp, limit: int(min(int64(req.MaxBytes), share))}
+	share := min(max(responseBudget/a.fetches.Add(1), minResponseBytes), maxResponseBytes)
+	f := &fetchState{call: a, req: req, resp: resp, limit: int(min(int64(req.MaxBytes), share))}
 	a.metrics.Add(tracing.TopicFetches, 1)
 	f.open()
 	f.run(time.Now().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond))
 	t, bytes := a.Topic, int64(f.bytes)
 	a.done = func() {
 		t.fetches.Add(-1)
-		t.held.Add(-bytes)
+		t.bufferedBytes.Add(-bytes)
 		t.metrics.Add(tracing.TopicFetches, -1)
 	}
 }
 
-// open makes a cursor for each partition that can be read. One that is named twice is read once.
-func (f *fetching) open() {
+// open creates a cursor for each readable partition. A partition that is listed twice is read once.
+func (f *fetchState) open() {
 	failFetch(f.req, f.resp, 0)
 	var named [Partitions]bool
 	for i, t := range f.req.Topics {
-		ours := f.is(t.Topic, t.TopicID) // a peer may know another id
+		ours := f.matches(t.Topic, t.TopicID) // a peer may have a different topic ID
 		f.cursors = slices.Grow(f.cursors, min(len(t.Partitions), Partitions))
 		for j := range t.Partitions {
 			asked, p := &t.Partitions[j], &f.resp.Topics[i].Partitions[j]
-			switch p.ErrorCode = check(asked.Partition, asked.CurrentLeaderEpoch); {
+			switch p.ErrorCode = checkPartition(asked.Partition, asked.CurrentLeaderEpoch); {
 			case !ours:
 				p.ErrorCode = kerr.UnknownTopicID.Code
 			case p.ErrorCode != 0:
@@ -153,113 +155,114 @@ func (f *fetching) open() {
 				named[p.Partition] = true
 				f.cursors = append(f.cursors, cursor{p, asked.FetchOffset, int(asked.PartitionMaxBytes)})
 			}
-			f.over = f.over || p.ErrorCode != 0
+			f.finished = f.finished || p.ErrorCode != 0
 		}
 	}
 }
 
-func (f *fetching) enough() bool {
-	return f.over || len(f.cursors) == 0 || f.bytes >= int(f.req.MinBytes)
+func (f *fetchState) enough() bool {
+	return f.finished || len(f.cursors) == 0 || f.bytes >= int(f.req.MinBytes)
 }
 
-func (f *fetching) run(deadline time.Time) {
+func (f *fetchState) run(deadline time.Time) {
 	f.head.follow()
 	for {
 		left := max(time.Until(deadline), 0)
 		last := left == 0 || f.enough() || f.ctx.Err() != nil
 		f.head.publish(last)
-		changed, kept := f.head.next(), f.log.Ends(f.ends[:])
-		if kept {
+		changed, hasLog := f.head.next(), f.log.Ends(f.ends[:])
+		if hasLog {
 			f.gather()
 		}
-		if f.asksActive() && (f.bytes == 0 || f.isAhead()) {
-			if answered, final := f.fetchThere(left); final {
+		if f.shouldAskActive() && (f.bytes == 0 || f.isAhead()) {
+			if answered, final := f.fetchFromActive(left); final {
 				return
 			} else if answered {
 				continue
 			}
-		} else if kept && f.isAhead() {
-			f.judgeAhead()
+		} else if hasLog && f.isAhead() {
+			f.rejectOutOfRange()
 		}
 		if last || f.enough() {
-			for i := 0; !kept && i < len(f.cursors); i++ {
+			for i := 0; !hasLog && i < len(f.cursors); i++ {
 				f.cursors[i].ErrorCode = kerr.NotLeaderForPartition.Code
 			}
 			return
 		}
 		select {
 		case <-changed:
-		case <-time.After(min(time.Until(deadline), lookAgain)):
+		case <-time.After(min(time.Until(deadline), recheckInterval)):
 		case <-f.ctx.Done():
 		}
 	}
 }
 
-// fetchThere asks the active sidecar. Its answer is final unless there is time left to wait for more.
-func (f *fetching) fetchThere(left time.Duration) (answered, final bool) {
-	req, wait := *f.req, min(left, waitThere)
+// fetchFromActive forwards the fetch to the active sidecar. The response is final unless there is time left to wait for
+// records.
+func (f *fetchState) fetchFromActive(left time.Duration) (answered, final bool) {
+	req, wait := *f.req, min(left, maxActiveWait)
 	req.MaxWaitMillis, req.MaxBytes = int32((wait + time.Millisecond - 1).Milliseconds()), int32(f.limit)
 	resp, answered := f.askActive(&req, wait).(*kmsg.FetchResponse)
 	if !answered {
 		return false, false
 	}
-	bytes, failed := weigh(resp)
-	if bytes > f.limit && f.held.Load() > heldAtMost {
+	bytes, failed := measureFetch(resp)
+	if bytes > f.limit && f.bufferedBytes.Load() > maxBufferedBytes {
 		return false, false
 	}
 	if final = bytes > 0 || failed || wait == left || f.enough(); final {
 		f.resp.Topics = resp.Topics
-		f.count(bytes - f.bytes)
+		f.addBytes(bytes - f.bytes)
 	}
 	return true, final
 }
 
-// isAhead says that the reader is beyond the end of this copy in some partition.
-func (f *fetching) isAhead() bool {
+// isAhead reports whether the reader is past the end of the local replica in any partition.
+func (f *fetchState) isAhead() bool {
 	return slices.ContainsFunc(f.cursors, func(c cursor) bool { return c.offset > f.ends[c.Partition] })
 }
 
-// judgeAhead refuses such offsets if it is certain that no other copy has them.
-func (f *fetching) judgeAhead() {
+// rejectOutOfRange fails offsets past the end of the log, once a read barrier proves that no other replica has them.
+func (f *fetchState) rejectOutOfRange() {
 	var ends [Partitions]int64
 	if f.active.Barrier() != nil || !f.log.Ends(ends[:]) {
 		return
 	}
 	for _, c := range f.cursors {
 		if c.offset > ends[c.Partition] {
-			c.ErrorCode, c.HighWatermark, c.LastStableOffset, c.LogStartOffset, f.over = kerr.OffsetOutOfRange.Code, -1, -1, -1, true
+			c.ErrorCode, c.HighWatermark, c.LastStableOffset, c.LogStartOffset, f.finished = kerr.OffsetOutOfRange.Code, -1, -1, -1, true
 		}
 	}
 }
 
-// gather adds the records that are there.
-func (f *fetching) gather() {
+// gather adds the records that are available now.
+func (f *fetchState) gather() {
 	for i := range f.cursors {
 		c := &f.cursors[i]
 		for c.offset < f.ends[c.Partition] && f.advance(c) {
 		}
-		end := max(f.ends[c.Partition], c.offset) // a reader may come from a copy that is further
+		end := max(f.ends[c.Partition], c.offset) // the reader may come from a replica that is further ahead
 		c.HighWatermark, c.LastStableOffset, c.LogStartOffset = end, end, 0
 	}
 }
 
-// advance adds one batch, and says whether another may follow.
-func (f *fetching) advance(c *cursor) (more bool) {
-	room := min(c.limit-len(c.RecordBatches), f.limit-f.bytes)
-	if f.bytes > 0 && room < 2*batchHeader { // not worth a look
-		f.over = true
+// advance adds one batch and reports whether another may follow.
+func (f *fetchState) advance(c *cursor) (more bool) {
+	space := min(c.limit-len(c.RecordBatches), f.limit-f.bytes)
+	if f.bytes > 0 && space < 2*batchHeader { // too little space to be worth reading
+		f.finished = true
 		return false
 	}
 	more = true
 	add := func(r replicate.Placed) bool {
-		first := f.bytes == 0 && f.encoder.empty() && f.held.Load() <= heldAtMost
-		if more = f.encoder.add(&r, room) || first && f.encoder.add(&r, math.MaxInt); more {
+		first := f.bytes == 0 && f.encoder.empty() && f.bufferedBytes.Load() <= maxBufferedBytes
+		if more = f.encoder.add(&r, space) || first && f.encoder.add(&r, math.MaxInt); more {
 			c.offset = r.Offset + 1
 		}
 		return more
 	}
 	switch recent, stored := f.head.at(c.Partition, c.offset); {
-	case recent != nil && recent.first() == c.offset && len(recent.batch) <= room:
+	case recent != nil && recent.first() == c.offset && len(recent.batch) <= space:
 		c.offset = recent.next()
 		f.append(c, recent.batch)
 	case recent != nil:
@@ -271,25 +274,25 @@ func (f *fetching) advance(c *cursor) (more bool) {
 		stored = min(stored, f.ends[c.Partition])
 		c.ErrorCode = f.scan(c.Partition, c.offset, func(r replicate.Placed) bool { return r.Offset < stored && add(r) })
 		if more = more && c.ErrorCode == 0; more {
-			c.offset = stored // over a gap
+			c.offset = stored // skip a gap left by compaction
 		}
 	}
 	f.append(c, f.encoder.finish())
-	f.over = f.over || !more && (f.bytes > 0 || c.ErrorCode != 0)
+	f.finished = f.finished || !more && (f.bytes > 0 || c.ErrorCode != 0)
 	return more
 }
 
-// append adds a batch, which other readers may share.
-func (f *fetching) append(c *cursor, batch []byte) {
+// append adds a batch to the response. The batch may be shared with other readers and is not modified.
+func (f *fetchState) append(c *cursor, batch []byte) {
 	if len(c.RecordBatches) == 0 && batch != nil {
 		c.RecordBatches = slices.Clip(batch)
 	} else {
 		c.RecordBatches = append(c.RecordBatches, batch...)
 	}
-	f.count(len(batch))
+	f.addBytes(len(batch))
 }
 
-func (f *fetching) count(bytes int) {
+func (f *fetchState) addBytes(bytes int) {
 	f.bytes += bytes
-	f.held.Add(int64(bytes))
+	f.bufferedBytes.Add(int64(bytes))
 }

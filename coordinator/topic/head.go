@@ -11,51 +11,52 @@ import (
 )
 
 const (
-	headBytes  = 8 << 20     // of the newest records: some 25,000 commits
-	recordRoom = 192         // memory of one of them beside its bytes
-	chunkBytes = 16 << 10    // of a batch
-	followFor  = time.Minute // after the last fetch, at least
+	maxHeadBytes      = 8 << 20     // cache size: about 25,000 commits
+	recordOverhead    = 192         // bytes of memory per cached record, beyond its contents
+	maxChunkBytes     = 16 << 10    // size of one cached batch
+	followIdleTimeout = time.Minute // minimum time the cache stays active after the last fetch
 
-	// Waking a reader costs as much as several commits. So under load the dispatcher pauses between two rounds: by pausePerReader
-	// at busyRate records a second, by less at lower rates.
+	// Waking a reader costs as much as several commits, so publishing pauses under load: pausePerReader for each reader
+	// at busyRate records per second, and proportionally less at lower rates.
 	pausePerReader = 4 * time.Millisecond
 	busyRate       = 20_000
-	pauseAtMost    = 100 * time.Millisecond
-	rateOver       = 100 * time.Millisecond
+	maxPause       = 100 * time.Millisecond
+	rateWindow     = 100 * time.Millisecond
 )
 
-// head is the dispatcher. It keeps the newest records, also those that a flush of the store leaves out as superseded.
+// head caches the newest records and wakes the readers that wait for them. It includes superseded records, which the
+// store drops when it flushes.
 type head struct {
 	log     Log
 	readers *atomic.Int64
 
-	following sync.Mutex // held while Follow is called, which must not be under mu
-	followed  bool
-	used      bool // since the last check
+	followMu sync.Mutex // held while calling Follow, which must not be called under mu
+	followed bool
+	used     bool // a fetch has arrived since the last idle check
 
-	publishing sync.Mutex // guards the next four, and keeps rounds in order
-	encoder    encoder
-	counted    int // records since then
-	since      time.Time
-	rate       float64
+	publishMu sync.Mutex // serializes publish and guards the next four fields
+	encoder   encoder
+	counted   int // records published in the current rate window
+	since     time.Time
+	rate      float64
 
-	mu         sync.Mutex // the log waits for it
-	partitions [Partitions]recent
-	order      []int32 // the partitions of all chunks, the oldest first
-	bytes      int
-	due        bool      // there are fresh records, and a timer for them
-	paused     time.Time // until then
-	changed    chan struct{}
+	mu          sync.Mutex // feed blocks the log on this lock
+	partitions  [Partitions]partitionHead
+	order       []int32 // the partition of each chunk, oldest first
+	bytes       int
+	due         bool      // there are unpublished records and a timer is set
+	pausedUntil time.Time // end of the current pause
+	changed     chan struct{}
 }
 
-// recent is the end of a partition: all records with offsets from from to next.
-type recent struct {
-	from, next int64
-	chunks     []*chunk
-	fresh      []replicate.Placed // not yet published
+// partitionHead is the cached end of one partition: all records with offsets in [from, next).
+type partitionHead struct {
+	from, next  int64
+	chunks      []*chunk
+	unpublished []replicate.Placed // not yet encoded into chunks
 }
 
-// chunk is records with consecutive offsets, and their batch. It never changes.
+// chunk is an immutable run of records with consecutive offsets, and their encoded batch.
 type chunk struct {
 	records []replicate.Placed
 	batch   []byte
@@ -63,37 +64,37 @@ type chunk struct {
 
 func (c *chunk) first() int64 { return c.records[0].Offset }
 func (c *chunk) next() int64  { return c.first() + int64(len(c.records)) }
-func (c *chunk) size() int    { return 2*len(c.batch) + recordRoom*len(c.records) }
+func (c *chunk) size() int    { return 2*len(c.batch) + recordOverhead*len(c.records) }
 
-// follow makes sure that new records arrive.
+// follow subscribes to the log's new records, unless it already has.
 func (h *head) follow() {
-	h.following.Lock()
-	defer h.following.Unlock()
+	h.followMu.Lock()
+	defer h.followMu.Unlock()
 	if h.used = true; !h.followed {
 		h.followed = true
 		h.log.Follow(h.feed)
-		time.AfterFunc(followFor, h.stopIfUnused)
+		time.AfterFunc(followIdleTimeout, h.stopIfUnused)
 	}
 }
 
 func (h *head) stopIfUnused() {
-	h.following.Lock()
-	defer h.following.Unlock()
+	h.followMu.Lock()
+	defer h.followMu.Unlock()
 	if h.used || h.readers.Load() > 0 {
 		h.used = false
-		time.AfterFunc(followFor, h.stopIfUnused)
+		time.AfterFunc(followIdleTimeout, h.stopIfUnused)
 		return
 	}
 	h.followed = false
 	h.log.Follow(nil)
-	h.publishing.Lock()
-	defer h.publishing.Unlock()
+	h.publishMu.Lock()
+	defer h.publishMu.Unlock()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.partitions, h.order, h.bytes, h.encoder = [Partitions]recent{}, nil, 0, encoder{}
+	h.partitions, h.order, h.bytes, h.encoder = [Partitions]partitionHead{}, nil, 0, encoder{}
 }
 
-// feed takes a new record, on the log's goroutine.
+// feed receives a new record. It runs on the log's goroutine.
 func (h *head) feed(r replicate.Placed) {
 	if r.Partition >= Partitions {
 		return
@@ -101,21 +102,21 @@ func (h *head) feed(r replicate.Placed) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	p := &h.partitions[r.Partition]
-	if r.Offset != p.next { // the first, or the first after a snapshot
-		p.from, p.fresh = r.Offset, nil
+	if r.Offset != p.next { // the first record, or the first after a snapshot
+		p.from, p.unpublished = r.Offset, nil
 	}
-	p.next, p.fresh = r.Offset+1, append(p.fresh, r)
+	p.next, p.unpublished = r.Offset+1, append(p.unpublished, r)
 	if !h.due {
 		h.due = true
-		time.AfterFunc(time.Until(h.paused), func() { h.publish(false) })
+		time.AfterFunc(time.Until(h.pausedUntil), func() { h.publish(false) })
 	}
 }
 
-// publish encodes the fresh records and wakes the readers. During a pause it only does so for a reader that cannot wait.
-func (h *head) publish(hurry bool) {
-	h.publishing.Lock()
-	defer h.publishing.Unlock()
-	fresh, some := h.takeFresh(hurry)
+// publish encodes the unpublished records and wakes the readers. During a pause it does nothing unless urgent is set.
+func (h *head) publish(urgent bool) {
+	h.publishMu.Lock()
+	defer h.publishMu.Unlock()
+	fresh, some := h.takeUnpublished(urgent)
 	if !some {
 		return
 	}
@@ -123,36 +124,36 @@ func (h *head) publish(hurry bool) {
 	for _, records := range fresh {
 		for len(records) > 0 {
 			n := 1
-			for h.encoder.add(&records[0], math.MaxInt); n < len(records) && h.encoder.add(&records[n], chunkBytes); n++ {
+			for h.encoder.add(&records[0], math.MaxInt); n < len(records) && h.encoder.add(&records[n], maxChunkBytes); n++ {
 			}
 			chunks, records = append(chunks, &chunk{records[:n], h.encoder.finish()}), records[n:]
 		}
 	}
-	h.keep(chunks)
+	h.addChunks(chunks)
 }
 
-// takeFresh begins a round, and sets the pause after it.
-func (h *head) takeFresh(hurry bool) (fresh [Partitions][]replicate.Placed, some bool) {
+// takeUnpublished removes and returns the records to publish, and schedules the next pause.
+func (h *head) takeUnpublished(urgent bool) (fresh [Partitions][]replicate.Placed, some bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
-	if !h.due || !hurry && now.Before(h.paused) {
+	if !h.due || !urgent && now.Before(h.pausedUntil) {
 		return fresh, false
 	}
 	for i := range h.partitions {
-		fresh[i], h.partitions[i].fresh = h.partitions[i].fresh, nil
+		fresh[i], h.partitions[i].unpublished = h.partitions[i].unpublished, nil
 		h.counted += len(fresh[i])
 	}
-	if over := now.Sub(h.since); over >= rateOver {
+	if over := now.Sub(h.since); over >= rateWindow {
 		h.rate, h.counted, h.since = float64(h.counted)/over.Seconds(), 0, now
 	}
 	pause := time.Duration(float64(h.readers.Load()) * float64(pausePerReader) * min(1, h.rate/busyRate))
-	h.due, h.paused = false, now.Add(min(pause, pauseAtMost))
+	h.due, h.pausedUntil = false, now.Add(min(pause, maxPause))
 	return fresh, true
 }
 
-// keep ends a round: new chunks push out the oldest.
-func (h *head) keep(chunks []*chunk) {
+// addChunks caches new chunks, evicts the oldest ones and wakes the readers.
+func (h *head) addChunks(chunks []*chunk) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, c := range chunks {
@@ -160,7 +161,7 @@ func (h *head) keep(chunks []*chunk) {
 		h.partitions[at].chunks = append(h.partitions[at].chunks, c)
 		h.order, h.bytes = append(h.order, at), h.bytes+c.size()
 	}
-	for ; h.bytes > headBytes; h.order = h.order[1:] {
+	for ; h.bytes > maxHeadBytes; h.order = h.order[1:] {
 		p := &h.partitions[h.order[0]]
 		p.from, h.bytes = max(p.from, p.chunks[0].next()), h.bytes-p.chunks[0].size()
 		p.chunks[0], p.chunks = nil, p.chunks[1:]
@@ -169,15 +170,15 @@ func (h *head) keep(chunks []*chunk) {
 	h.changed = make(chan struct{})
 }
 
-// next gives a channel that is closed by the next round.
+// next returns a channel that is closed when more records are published.
 func (h *head) next() <-chan struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.changed
 }
 
-// at gives the chunk with an offset. Without one, the store has to be read up to stored; if that is the offset itself, its record
-// comes with the next round.
+// at returns the cached chunk that contains offset. If there is none, the caller must read the store up to stored. If
+// stored equals offset, the record is about to be published.
 func (h *head) at(partition int32, offset int64) (_ *chunk, stored int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

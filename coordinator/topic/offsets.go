@@ -8,21 +8,21 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Timestamps of ListOffsets with another meaning.
+// Special ListOffsets timestamps.
 const (
 	latest        = -1
 	earliest      = -2
-	newestTime    = -3 // KIP-734
+	maxTimestamp  = -3 // KIP-734
 	earliestLocal = -4 // KIP-405
 	latestTiered  = -5 // KIP-1005
 	pendingUpload = -6 // KIP-1023
 )
 
-// knownSince has the first version of each.
-var knownSince = map[int64]int16{latest: 0, earliest: 0, newestTime: 7, earliestLocal: 8, latestTiered: 9, pendingUpload: 11}
+// minVersionFor maps each special timestamp to the first request version that supports it.
+var minVersionFor = map[int64]int16{latest: 0, earliest: 0, maxTimestamp: 7, earliestLocal: 8, latestTiered: 9, pendingUpload: 11}
 
-// searchWithin is the active sidecar's time to look through its log.
-const searchWithin = 3 * time.Second
+// searchTimeout is how long the active sidecar may take to search its log.
+const searchTimeout = 3 * time.Second
 
 func failListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse, code int16) {
 	for _, t := range req.Topics {
@@ -34,10 +34,10 @@ func failListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsRespons
 	}
 }
 
-// listOffsets is ReplicaManager.fetchOffset.
-func listOffsets(a *asking, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
-	if a.asksActive() {
-		if there, ok := a.askActive(req, searchWithin).(*kmsg.ListOffsetsResponse); ok {
+// listOffsets implements ReplicaManager.fetchOffset.
+func listOffsets(a *call, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+	if a.shouldAskActive() {
+		if there, ok := a.askActive(req, searchTimeout).(*kmsg.ListOffsetsResponse); ok {
 			*resp = *there
 			return
 		}
@@ -55,21 +55,21 @@ func listOffsets(a *asking, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsets
 	for i, t := range req.Topics {
 		for j, asked := range t.Partitions {
 			p := &resp.Topics[i].Partitions[j]
-			since, special := knownSince[asked.Timestamp]
-			switch p.ErrorCode = check(p.Partition, asked.CurrentLeaderEpoch); {
+			since, special := minVersionFor[asked.Timestamp]
+			switch p.ErrorCode = checkPartition(p.Partition, asked.CurrentLeaderEpoch); {
 			case named[p.Partition] > 1:
 				p.ErrorCode = kerr.InvalidRequest.Code
 			case asked.Timestamp < 0 && (!special || req.Version < since):
 				p.ErrorCode = kerr.UnsupportedVersion.Code
 			case p.ErrorCode == 0:
-				a.find(p, asked.Timestamp, ends[p.Partition])
+				a.findOffset(p, asked.Timestamp, ends[p.Partition])
 			}
 		}
 	}
 }
 
-// find fills in the offset for a timestamp. Records are not in the order of their times, so a search reads the partition.
-func (a *asking) find(p *kmsg.ListOffsetsResponseTopicPartition, timestamp, end int64) {
+// findOffset fills in the offset for a timestamp. Records are not sorted by time, so a search scans the partition.
+func (a *call) findOffset(p *kmsg.ListOffsetsResponseTopicPartition, timestamp, end int64) {
 	switch timestamp {
 	case latest:
 		p.Offset = end
@@ -79,10 +79,10 @@ func (a *asking) find(p *kmsg.ListOffsetsResponseTopicPartition, timestamp, end 
 	default:
 		var buf [256]byte
 		p.ErrorCode = a.scan(p.Partition, 0, func(r replicate.Placed) bool {
-			if _, made := public(buf[:], &r); made >= timestamp && made > p.Timestamp {
-				p.Offset, p.Timestamp = r.Offset, made
+			if _, timestampMs := publicValue(buf[:], &r); timestampMs >= timestamp && timestampMs > p.Timestamp {
+				p.Offset, p.Timestamp = r.Offset, timestampMs
 			}
-			return timestamp == newestTime || p.Offset < 0
+			return timestamp == maxTimestamp || p.Offset < 0
 		})
 	}
 	if p.Offset >= 0 {
@@ -100,10 +100,10 @@ func failEpochs(req *kmsg.OffsetForLeaderEpochRequest, resp *kmsg.OffsetForLeade
 	}
 }
 
-// endsOfEpochs is ReplicaManager.lastOffsetForLeaderEpoch. Only the active sidecar answers: after the end of a copy that is behind,
-// clients would take the log for truncated (KIP-320).
-func endsOfEpochs(a *asking, req *kmsg.OffsetForLeaderEpochRequest, resp *kmsg.OffsetForLeaderEpochResponse) {
-	if a.asksActive() {
+// offsetForLeaderEpoch implements ReplicaManager.lastOffsetForLeaderEpoch. Only the active sidecar responds, because a
+// lagging replica's end offset would look like log truncation to clients (KIP-320).
+func offsetForLeaderEpoch(a *call, req *kmsg.OffsetForLeaderEpochRequest, resp *kmsg.OffsetForLeaderEpochResponse) {
+	if a.shouldAskActive() {
 		if there, ok := a.askActive(req, 0).(*kmsg.OffsetForLeaderEpochResponse); ok {
 			*resp = *there
 			return
@@ -116,7 +116,7 @@ func endsOfEpochs(a *asking, req *kmsg.OffsetForLeaderEpochRequest, resp *kmsg.O
 	for i, t := range req.Topics {
 		for j, asked := range t.Partitions {
 			p := &resp.Topics[i].Partitions[j]
-			if p.ErrorCode = check(p.Partition, asked.CurrentLeaderEpoch); p.ErrorCode == 0 && asked.LeaderEpoch == leaderEpoch {
+			if p.ErrorCode = checkPartition(p.Partition, asked.CurrentLeaderEpoch); p.ErrorCode == 0 && asked.LeaderEpoch == leaderEpoch {
 				p.LeaderEpoch, p.EndOffset = leaderEpoch, ends[p.Partition]
 			}
 		}

@@ -5,30 +5,30 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// row is an api's, whatever its types.
+// row is the type-erased form of an entry.
 type row struct {
-	lists  bool // a request may mean the topic without naming it
+	lists  bool // a request can include the topic without naming it
 	split  func(*Topic, kmsg.Request) (ours, theirs kmsg.Request)
-	answer func(*asking, kmsg.Request) kmsg.Response
+	answer func(*call, kmsg.Request) kmsg.Response
 	join   func(req kmsg.Request, ours, theirs kmsg.Response)
 	fail   func(kmsg.Request, int16) kmsg.Response // nil unless the request reads the log
-	empty  func(kmsg.Response) bool                // the same
+	empty  func(kmsg.Response) bool                // likewise
 }
 
-// entry describes an api by the types of its request and response. Only divide and join are needed.
+// entry describes how to handle one API with request type Q and response type R. Only divide and join are required.
 type entry[Q, R any] struct {
-	all    func(*Q) bool                                     // the request is for all topics
-	divide func(t *Topic, ours, theirs *Q) (own, others int) // leaves each of two copies its topics, and counts them
-	adapt  func(ours, theirs *Q) (_, _ *Q)                   // changes the parts, of which theirs may be nil
-	answer func(*asking, *Q, *R)
-	join   func(req *Q, ours, theirs *R) // into theirs
-	fail   func(*Q, *R, int16)           // gives each partition an error
+	all    func(*Q) bool                                     // reports whether the request is for all topics
+	divide func(t *Topic, ours, theirs *Q) (own, others int) // filters two copies of the request, and counts their topics
+	adapt  func(ours, theirs *Q) (_, _ *Q)                   // adjusts the two parts; theirs may be nil
+	answer func(*call, *Q, *R)
+	join   func(req *Q, ours, theirs *R) // merges ours into theirs
+	fail   func(*Q, *R, int16)           // sets an error code on every partition
 	empty  func(*R) bool
 }
 
 func (e entry[Q, R]) row() *row {
 	r := &row{lists: e.all != nil, split: e.split}
-	r.answer = func(a *asking, req kmsg.Request) kmsg.Response {
+	r.answer = func(a *call, req kmsg.Request) kmsg.Response {
 		resp := req.ResponseKind()
 		if e.answer != nil {
 			e.answer(a, any(req).(*Q), any(resp).(*R))
@@ -72,7 +72,7 @@ func (e entry[Q, R]) split(t *Topic, req kmsg.Request) (_, _ kmsg.Request) {
 	return any(ours).(kmsg.Request), any(theirs).(kmsg.Request)
 }
 
-// divide is entry.divide for one list of topics.
+// divide implements entry.divide for a request with a single list of topics.
 func divide[T any](ours, theirs *[]T, is func(*T) bool) (own, others int) {
 	*ours, *theirs = api.Partition(*ours, is)
 	return len(*ours), len(*theirs)

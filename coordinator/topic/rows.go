@@ -6,15 +6,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// rows has the apis that name topics, by key. Produce is not here, as the upstream refuses it for this name; nor are the apis of
-// groups, which the coordinator answers.
+// rows lists the APIs that name topics, by API key. It omits Produce, which the upstream rejects for this topic, and
+// the group APIs, which the coordinator serves.
 var rows [kmsg.MaxKey + 1]*row
 
 // Requests that read the log.
 func init() {
 	rows[kmsg.Fetch] = entry[kmsg.FetchRequest, kmsg.FetchResponse]{
 		divide: func(t *Topic, ours, theirs *kmsg.FetchRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.FetchRequestTopic) bool { return t.is(e.Topic, e.TopicID) })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.FetchRequestTopic) bool { return t.matches(e.Topic, e.TopicID) })
 		},
 		adapt: splitFetch, answer: fetch, fail: failFetch,
 		empty: func(r *kmsg.FetchResponse) bool { return len(r.Topics) == 0 },
@@ -36,7 +36,7 @@ func init() {
 		divide: func(_ *Topic, ours, theirs *kmsg.OffsetForLeaderEpochRequest) (_, _ int) {
 			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.OffsetForLeaderEpochRequestTopic) bool { return e.Topic == Name })
 		},
-		answer: endsOfEpochs, fail: failEpochs,
+		answer: offsetForLeaderEpoch, fail: failEpochs,
 		empty: func(r *kmsg.OffsetForLeaderEpochResponse) bool { return len(r.Topics) == 0 },
 		join: func(_ *kmsg.OffsetForLeaderEpochRequest, ours, theirs *kmsg.OffsetForLeaderEpochResponse) {
 			theirs.Topics = append(theirs.Topics, ours.Topics...)
@@ -49,11 +49,11 @@ func init() {
 	rows[kmsg.Metadata] = entry[kmsg.MetadataRequest, kmsg.MetadataResponse]{
 		all: ListsAll,
 		divide: func(t *Topic, ours, theirs *kmsg.MetadataRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.MetadataRequestTopic) bool { return t.is(text(e.Topic), e.TopicID) })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.MetadataRequestTopic) bool { return t.matches(stringValue(e.Topic), e.TopicID) })
 		},
 		adapt: splitMetadata, answer: metadata,
 		join: func(_ *kmsg.MetadataRequest, ours, theirs *kmsg.MetadataResponse) {
-			theirs.Topics = append(slices.DeleteFunc(theirs.Topics, func(e kmsg.MetadataResponseTopic) bool { return text(e.Topic) == Name }), ours.Topics...)
+			theirs.Topics = append(slices.DeleteFunc(theirs.Topics, func(e kmsg.MetadataResponseTopic) bool { return stringValue(e.Topic) == Name }), ours.Topics...)
 		},
 	}.row()
 	rows[kmsg.DescribeTopicPartitions] = entry[kmsg.DescribeTopicPartitionsRequest, kmsg.DescribeTopicPartitionsResponse]{
@@ -61,7 +61,7 @@ func init() {
 		divide: func(_ *Topic, ours, theirs *kmsg.DescribeTopicPartitionsRequest) (_, _ int) {
 			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DescribeTopicPartitionsRequestTopic) bool { return e.Topic == Name })
 		},
-		adapt: splitPage, answer: page,
+		adapt: splitPage, answer: describeTopicPartitions,
 		join: joinPages,
 	}.row()
 	rows[kmsg.DescribeConfigs] = entry[kmsg.DescribeConfigsRequest, kmsg.DescribeConfigsResponse]{
@@ -107,7 +107,7 @@ func init() {
 		divide: func(_ *Topic, ours, theirs *kmsg.CreateTopicsRequest) (_, _ int) {
 			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.CreateTopicsRequestTopic) bool { return e.Topic == Name })
 		},
-		answer: create,
+		answer: createTopic,
 		join: func(_ *kmsg.CreateTopicsRequest, ours, theirs *kmsg.CreateTopicsResponse) {
 			theirs.Topics = append(theirs.Topics, ours.Topics...)
 		},
@@ -143,7 +143,7 @@ func init() {
 				return isResource(e.ResourceType, e.ResourceName)
 			})
 		},
-		answer: alterSomeConfigs,
+		answer: incrementalAlterConfigs,
 		join: func(_ *kmsg.IncrementalAlterConfigsRequest, ours, theirs *kmsg.IncrementalAlterConfigsResponse) {
 			theirs.Resources = append(theirs.Resources, ours.Resources...)
 		},
@@ -175,14 +175,14 @@ func init() {
 		divide: func(_ *Topic, ours, theirs *kmsg.AlterPartitionAssignmentsRequest) (_, _ int) {
 			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.AlterPartitionAssignmentsRequestTopic) bool { return e.Topic == Name })
 		},
-		answer: reassign,
+		answer: alterReassignments,
 		join: func(_ *kmsg.AlterPartitionAssignmentsRequest, ours, theirs *kmsg.AlterPartitionAssignmentsResponse) {
 			theirs.Topics = append(theirs.Topics, ours.Topics...)
 		},
 	}.row()
 	rows[kmsg.AlterReplicaLogDirs] = entry[kmsg.AlterReplicaLogDirsRequest, kmsg.AlterReplicaLogDirsResponse]{
 		divide: divideDirs,
-		answer: moveReplicas,
+		answer: alterReplicaLogDirs,
 		join: func(_ *kmsg.AlterReplicaLogDirsRequest, ours, theirs *kmsg.AlterReplicaLogDirsResponse) {
 			theirs.Topics = append(theirs.Topics, ours.Topics...)
 		},

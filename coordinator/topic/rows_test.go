@@ -81,13 +81,13 @@ func upstreamPage(t *testing.T, topics map[string]int32, req *kmsg.DescribeTopic
 			t.Fatalf("Kafka refuses the cursor %v for %v", cursor, req.Topics)
 		}
 	}
-	resp, room := &kmsg.DescribeTopicPartitionsResponse{}, req.ResponsePartitionLimit
+	resp, space := &kmsg.DescribeTopicPartitionsResponse{}, req.ResponsePartitionLimit
 	for _, name := range slices.Sorted(maps.Keys(topics)) {
 		for p := range topics[name] {
 			if !asked(name) || name < cursor.Topic || name == cursor.Topic && p < cursor.Partition {
 				continue
 			}
-			if room--; room < 0 {
+			if space--; space < 0 {
 				resp.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: name, Partition: p}
 				return resp
 			}

@@ -22,77 +22,77 @@ const (
 	leaderEpoch = 0
 )
 
-// activeWithin is the active sidecar's time for an answer, beyond the request's own wait.
-const activeWithin = 2 * time.Second
+// activeTimeout is how long the active sidecar may take to respond, beyond the request's own wait time.
+const activeTimeout = 2 * time.Second
 
-// Log is this sidecar's copy of the compacted log (replicate.Node).
+// Log is this sidecar's replica of the compacted log (replicate.Node).
 type Log interface {
 	LogID() [16]byte
-	Ends(ends []int64) (kept bool)
+	Ends(ends []int64) (hasLog bool)
 	Read(partition int32, offset int64, yield func(replicate.Placed) bool) error
 	Follow(func(replicate.Placed))
 }
 
 // Active is the active sidecar, which may be this one.
 type Active interface {
-	// IsHere says that it is.
+	// IsHere reports whether this sidecar is the active one.
 	IsHere() bool
-	// Barrier returns nil once that is certain, and the log here has all earlier records.
+	// Barrier returns nil once a quorum has confirmed that this sidecar is active and its log has all earlier records.
 	Barrier() error
-	// Ask has another sidecar answer, by [Topic.AnswerPeer]. It fails at once while none is active.
+	// Ask forwards a request to the active sidecar's [Topic.AnswerPeer]. It fails immediately if none is active.
 	Ask(ctx context.Context, req kmsg.Request) (kmsg.Response, error)
 }
 
-// Leader gives the node id of the broker that clients see as a partition's leader; -1: none is known.
+// Leader returns the ID of the broker that clients see as a partition's leader, or -1 if none is known.
 type Leader func(partition int32) int32
 
-// Topic answers requests for __consumer_offsets.
+// Topic serves requests for __consumer_offsets.
 type Topic struct {
 	log      Log
 	active   Active
 	metrics  *tracing.Metrics
 	warnings tracing.Warnings
 	head     head
-	store    chan struct{} // capacity 1: readers of the store take turns, and leave the other cores to commits
+	storeSem chan struct{} // allows one store reader at a time, leaving the other cores to commits
 	id       atomic.Pointer[derivedID]
 
-	fetches atomic.Int64 // begun, and not yet written to their clients
-	held    atomic.Int64 // bytes of their records
+	fetches       atomic.Int64 // fetches started and not yet written to their clients
+	bufferedBytes atomic.Int64 // size of their records
 }
 
 type derivedID struct{ log, topic [16]byte }
 
-// New makes a Topic, which does nothing until it is asked.
+// New returns a Topic. It does no work until it receives a request.
 func New(log Log, active Active, logger *slog.Logger, metrics *tracing.Metrics) *Topic {
-	t := &Topic{log: log, active: active, metrics: metrics, warnings: tracing.Warnings{Logger: logger}, store: make(chan struct{}, 1)}
+	t := &Topic{log: log, active: active, metrics: metrics, warnings: tracing.Warnings{Logger: logger}, storeSem: make(chan struct{}, 1)}
 	t.head.log, t.head.readers, t.head.changed = log, &t.fetches, make(chan struct{})
 	t.id.Store(&derivedID{})
 	return t
 }
 
-// ID is the topic's id; zero while this sidecar knows no cluster. Sidecars of all versions must derive the same.
+// ID returns the topic ID, or zero until this sidecar knows its cluster. All versions must derive the same ID.
 func (t *Topic) ID() [16]byte {
 	known := t.id.Load()
 	if log := t.log.LogID(); log != known.log {
 		known = &derivedID{log: log}
 		if sum := sha256.Sum256(append([]byte(Name), log[:]...)); log != [16]byte{} {
 			known.topic = [16]byte(sum[:16])
-			known.topic[0] &= 0x7f // Kafka has no id whose text begins with a dash (KAFKA-13741)
+			known.topic[0] &= 0x7f // Kafka avoids IDs whose text form starts with a dash (KAFKA-13741)
 		}
 		t.id.Store(known)
 	}
 	return known.topic
 }
 
-// is says whether a request means this topic by a name, or else by an id.
-func (t *Topic) is(name string, id [16]byte) bool {
+// matches reports whether a name, or an ID if the name is empty, refers to this topic.
+func (t *Topic) matches(name string, id [16]byte) bool {
 	return name == Name || name == "" && id != [16]byte{} && id == t.ID()
 }
 
-// Concerns says whether requests of an api key may need Split.
+// Concerns reports whether requests with this API key may need Split.
 func Concerns(key int16) bool { return key >= 0 && int(key) < len(rows) && rows[key] != nil }
 
-// MayConcern says, without decoding a request of such a key, whether it may need Split.
+// MayConcern reports, without decoding it, whether a request may need Split. Concerns(key) must be true.
 func (t *Topic) MayConcern(key int16, body []byte) bool {
 	if rows[key].lists || bytes.Contains(body, []byte(Name)) {
 		return true
@@ -101,7 +101,8 @@ func (t *Topic) MayConcern(key int16, body []byte) bool {
 	return id != [16]byte{} && bytes.Contains(body, id[:])
 }
 
-// Split divides a request. Ours is nil if it has nothing to do with this topic, theirs if the upstream need not be asked.
+// Split divides a request into a local and an upstream part. ours is nil if the request does not involve this topic,
+// and theirs is nil if it involves no other.
 func (t *Topic) Split(req kmsg.Request) (ours, theirs kmsg.Request) {
 	if !Concerns(req.Key()) {
 		return nil, req
@@ -109,51 +110,52 @@ func (t *Topic) Split(req kmsg.Request) (ours, theirs kmsg.Request) {
 	return rows[req.Key()].split(t, req)
 }
 
-// asking is one call of Answer.
-type asking struct {
+// call is the state of one call to Answer or AnswerPeer.
+type call struct {
 	*Topic
 	ctx    context.Context
 	leader Leader
-	peer   bool   // another sidecar asks, and the request goes no further
-	done   func() // gives back the answer's memory
+	peer   bool   // the request came from another sidecar and must not be forwarded again
+	done   func() // releases the response's share of the memory budget
 }
 
-// Answer answers our part of a request. The caller calls done when the answer no longer takes memory.
+// Answer serves the local part of a request. The caller must call done once it has released the response.
 func (t *Topic) Answer(ctx context.Context, ours kmsg.Request, leader Leader) (_ kmsg.Response, done func()) {
-	return (&asking{Topic: t, ctx: ctx, leader: leader}).answer(ours)
+	return (&call{Topic: t, ctx: ctx, leader: leader}).answer(ours)
 }
 
-// ReadsLog says whether requests of an api key read the log. With those, sidecars ask the active one.
+// ReadsLog reports whether requests with this API key read the log. Only those are forwarded to the active sidecar.
 func ReadsLog(key int16) bool { return Concerns(key) && rows[key].fail != nil }
 
-// AnswerPeer is Answer for such a request.
+// AnswerPeer is like Answer, for a request that another sidecar has forwarded.
 func (t *Topic) AnswerPeer(ctx context.Context, ours kmsg.Request) (_ kmsg.Response, done func()) {
-	return (&asking{Topic: t, ctx: ctx, peer: true}).answer(ours)
+	return (&call{Topic: t, ctx: ctx, peer: true}).answer(ours)
 }
 
-func (a *asking) answer(req kmsg.Request) (kmsg.Response, func()) {
+func (a *call) answer(req kmsg.Request) (kmsg.Response, func()) {
 	a.done = func() {}
 	response := rows[req.Key()].answer(a, req)
 	return response, a.done
 }
 
-// Join puts our answer and the upstream's together, without the upstream's own topic of this name.
+// Join merges the local and upstream responses, dropping the upstream's own __consumer_offsets.
 func (t *Topic) Join(req kmsg.Request, ours, theirs kmsg.Response) kmsg.Response {
 	rows[req.Key()].join(req, ours, theirs)
 	return theirs
 }
 
-// Leaderless answers a request that reads logs whose leader cannot be reached.
+// Leaderless returns the response to a log-reading request whose partition leader is unreachable.
 func Leaderless(req kmsg.Request) kmsg.Response {
 	return rows[req.Key()].fail(req, kerr.NotLeaderForPartition.Code)
 }
 
-// asksActive says that another sidecar knows more.
-func (a *asking) asksActive() bool { return !a.peer && !a.active.IsHere() }
+// shouldAskActive reports whether the request can be forwarded to a sidecar with a more current log.
+func (a *call) shouldAskActive() bool { return !a.peer && !a.active.IsHere() }
 
-// askActive gives the active sidecar's answer, nil if there is none. One of an older version answers without topics.
-func (a *asking) askActive(req kmsg.Request, wait time.Duration) kmsg.Response {
-	ctx, cancel := context.WithTimeout(a.ctx, wait+activeWithin)
+// askActive returns the active sidecar's response, or nil if there is none. A response without topics comes from an
+// older version and counts as none.
+func (a *call) askActive(req kmsg.Request, wait time.Duration) kmsg.Response {
+	ctx, cancel := context.WithTimeout(a.ctx, wait+activeTimeout)
 	defer cancel()
 	response, err := a.active.Ask(ctx, req)
 	if err != nil || rows[req.Key()].empty(response) {
@@ -162,11 +164,11 @@ func (a *asking) askActive(req kmsg.Request, wait time.Duration) kmsg.Response {
 	return response
 }
 
-// scan reads the store, in its turn. It gives Kafka's error code.
-func (a *asking) scan(partition int32, offset int64, yield func(replicate.Placed) bool) int16 {
+// scan reads the store, waiting for other readers first. It returns a Kafka error code.
+func (a *call) scan(partition int32, offset int64, yield func(replicate.Placed) bool) int16 {
 	select {
-	case a.store <- struct{}{}:
-		defer func() { <-a.store }()
+	case a.storeSem <- struct{}{}:
+		defer func() { <-a.storeSem }()
 	case <-a.ctx.Done():
 		return kerr.RequestTimedOut.Code
 	}
@@ -177,8 +179,8 @@ func (a *asking) scan(partition int32, offset int64, yield func(replicate.Placed
 	return 0
 }
 
-// check gives Kafka's error for a partition, and the leader epoch that the client knows for it.
-func check(partition, epoch int32) int16 {
+// checkPartition validates a partition number and the client's leader epoch, and returns a Kafka error code.
+func checkPartition(partition, epoch int32) int16 {
 	switch {
 	case partition < 0 || partition >= Partitions:
 		return kerr.UnknownTopicOrPartition.Code

@@ -262,7 +262,7 @@ func TestReadersAtTheHeadNeverReadTheStore(t *testing.T) {
 		if n := s.reads.Load(); n > 0 {
 			t.Errorf("the store was read %d times", n)
 		}
-		time.Sleep(2 * followFor)
+		time.Sleep(2 * followIdleTimeout)
 		synctest.Wait()
 		if s.follower != nil || s.head.bytes > 0 {
 			t.Error("without readers the log is still followed")
@@ -284,7 +284,7 @@ func TestAReaderGoesFromTheStoreToTheHeadWithoutLosingARecord(t *testing.T) {
 				next++
 			}
 		}
-		if synctest.Wait(); s.head.bytes > headBytes || s.head.partitions[0].from == 0 {
+		if synctest.Wait(); s.head.bytes > maxHeadBytes || s.head.partitions[0].from == 0 {
 			t.Errorf("the head has %d bytes, from offset %d", s.head.bytes, s.head.partitions[0].from)
 		}
 	})
@@ -329,14 +329,14 @@ func TestRepliesThatNobodyReadsTakeBoundedMemory(t *testing.T) {
 				_, done := s.Answer(t.Context(), from(0), nil)
 				dones = append(dones, done)
 			}
-			if held := s.held.Load(); held > 24<<20 || held < replyBudget {
+			if held := s.bufferedBytes.Load(); held > 24<<20 || held < responseBudget {
 				t.Errorf("%s records: 200 replies hold %d bytes", name, held)
 			}
 			for _, done := range dones {
 				done()
 			}
-			if s.held.Load() != 0 || s.fetches.Load() != 0 {
-				t.Errorf("%s records: %d fetches with %d bytes are left", name, s.fetches.Load(), s.held.Load())
+			if s.bufferedBytes.Load() != 0 || s.fetches.Load() != 0 {
+				t.Errorf("%s records: %d fetches with %d bytes are left", name, s.fetches.Load(), s.bufferedBytes.Load())
 			}
 		})
 	}
@@ -348,7 +348,7 @@ func TestOffsetsAreFoundByTime(t *testing.T) {
 	active.commit(50, 100, 300, 200, 300)
 	active.compact(0)
 	for timestamp, want := range map[int64]string{
-		earliest: "0 at -1", earliestLocal: "0 at -1", latest: "5 at -1", newestTime: "2 at 300", latestTiered: "-1 at -1",
+		earliest: "0 at -1", earliestLocal: "0 at -1", latest: "5 at -1", maxTimestamp: "2 at 300", latestTiered: "-1 at -1",
 		0: "1 at 100", 100: "1 at 100", 150: "2 at 300", 301: "-1 at -1", pendingUpload: "UNSUPPORTED_VERSION", -99: "UNSUPPORTED_VERSION",
 	} {
 		req := &kmsg.ListOffsetsRequest{Version: 9, Topics: []kmsg.ListOffsetsRequestTopic{{Topic: Name, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: timestamp}}}}}
@@ -385,7 +385,7 @@ func TestTheIDFollowsTheCluster(t *testing.T) {
 	if s.cluster = 2; s.ID() == first {
 		t.Error("another cluster has the same id")
 	}
-	if s.cluster = 0; s.ID() != [16]byte{} || s.is("", [16]byte{}) {
+	if s.cluster = 0; s.ID() != [16]byte{} || s.matches("", [16]byte{}) {
 		t.Error("there is an id without a cluster")
 	}
 }

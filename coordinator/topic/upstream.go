@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Upstream is the sidecar's own client of the upstream (upstream.Client).
+// Upstream is the sidecar's own Kafka client (upstream.Client).
 type Upstream interface {
 	router.Upstream
 	group.Topics
@@ -21,62 +21,62 @@ type Upstream interface {
 	Tails(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error
 }
 
-// Before gives the upstream with this topic's id and ends in the place of its own, for the groups that read it. Other questions, as
-// about transactions, are still about the upstream's.
-func (t *Topic) Before(u Upstream) Upstream { return before{u, t} }
+// Before wraps u so that __consumer_offsets has this topic's ID and offsets, for the groups that consume it. Other
+// requests, such as those about transactions, still refer to the upstream's topic.
+func (t *Topic) Before(u Upstream) Upstream { return overlay{u, t} }
 
-type before struct {
+type overlay struct {
 	Upstream
 	own *Topic
 }
 
-func (b before) Topic(name string) (id [16]byte, partitions int32, known bool) {
+func (b overlay) Topic(name string) (id [16]byte, partitions int32, known bool) {
 	if name == Name {
 		return b.own.ID(), Partitions, true
 	}
 	return b.Upstream.Topic(name)
 }
 
-func (b before) TopicName(id [16]byte) (string, bool) {
+func (b overlay) TopicName(id [16]byte) (string, bool) {
 	if name, known := b.Upstream.TopicName(id); known && name != Name {
 		return name, true
 	}
-	if b.own.is("", id) {
+	if b.own.matches("", id) {
 		return Name, true
 	}
 	return "", false
 }
 
-func (b before) Watch(name string) (id [16]byte, partitions int32, certain bool) {
+func (b overlay) Watch(name string) (id [16]byte, partitions int32, certain bool) {
 	if name == Name {
 		return b.own.ID(), Partitions, true
 	}
 	return b.Upstream.Watch(name)
 }
 
-func (b before) Snapshot(name string) *api.TopicSnapshot {
+func (b overlay) Snapshot(name string) *api.TopicSnapshot {
 	if name == Name {
 		return nil
 	}
 	return b.Upstream.Snapshot(name)
 }
 
-func (b before) Fresh(name string, within time.Duration) bool {
+func (b overlay) Fresh(name string, within time.Duration) bool {
 	return name == Name || b.Upstream.Fresh(name, within)
 }
 
-func (b before) Refresh(names []string, ids [][16]byte, done func(error)) {
+func (b overlay) Refresh(names []string, ids [][16]byte, done func(error)) {
 	b.Upstream.Refresh(slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == Name }), ids, done)
 }
 
-func (b before) Tails(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error {
-	if topic == Name { // its partitions end with a record
+func (b overlay) Tails(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error {
+	if topic == Name { // it has no transaction markers
 		return nil
 	}
 	return b.Upstream.Tails(ctx, topic, from, yield)
 }
 
-func (b before) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+func (b overlay) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	if req.Key() != int16(kmsg.ListOffsets) {
 		return b.Upstream.Request(ctx, req)
 	}
@@ -84,21 +84,21 @@ func (b before) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, e
 	if ours == nil {
 		return b.Upstream.Request(ctx, req)
 	}
-	ours.SetVersion(knownSince[newestTime]) // callers leave the version to the client
+	ours.SetVersion(minVersionFor[maxTimestamp]) // callers leave the version to the client
 	own, done := b.own.Answer(ctx, ours, nil)
 	defer done()
 	if theirs == nil {
 		return own, nil
 	}
 	response, err := b.Upstream.Request(ctx, theirs)
-	if listed, _ := response.(*kmsg.ListOffsetsResponse); listed != nil { // some brokers may have answered
+	if listed, _ := response.(*kmsg.ListOffsetsResponse); listed != nil { // an error may come with a partial response
 		own = b.own.Join(req, own, listed)
 	}
 	return own, err
 }
 
-// Relay leaves out a group's offsets in the upstream's topic of this name.
-func (b before) Relay(ctx context.Context, clientID, group string, req kmsg.Request, by time.Time) (kmsg.Response, error) {
+// Relay forwards a request, and removes the upstream's __consumer_offsets from OffsetFetch responses.
+func (b overlay) Relay(ctx context.Context, clientID, group string, req kmsg.Request, by time.Time) (kmsg.Response, error) {
 	response, err := b.Upstream.Relay(ctx, clientID, group, req, by)
 	fetched, ok := response.(*kmsg.OffsetFetchResponse)
 	if !ok || err != nil {
@@ -116,8 +116,8 @@ func (b before) Relay(ctx context.Context, clientID, group string, req kmsg.Requ
 	return fetched, nil
 }
 
-// learnNames asks the upstream for topics of which only the id is known.
-func (b before) learnNames(ctx context.Context, topics []kmsg.OffsetFetchResponseGroupTopic) {
+// learnNames looks up the names of topics that are only known by ID.
+func (b overlay) learnNames(ctx context.Context, topics []kmsg.OffsetFetchResponseGroupTopic) {
 	var ids [][16]byte
 	for _, t := range topics {
 		if _, known := b.Upstream.TopicName(t.TopicID); t.Topic == "" && !known {

@@ -12,19 +12,19 @@ import (
 )
 
 func TestTheLastRefusalsOfTheLastGroupsAreRemembered(t *testing.T) {
-	var all refusals
+	var all refusalHistory
 	now := time.Unix(1, 0)
-	for i := range 2 * maxRemembered {
+	for i := range 2 * maxRememberedGroups {
 		for client := range maxRefusals + 3 {
 			for range 2 {
 				now = now.Add(time.Second)
-				all.note(now, group.Refusal{Group: fmt.Sprint("g", i), Client: fmt.Sprint(client), Reason: group.OtherAssignor})
+				all.add(now, group.Refusal{Group: fmt.Sprint("g", i), Client: fmt.Sprint(client), Reason: group.OtherAssignor})
 			}
 		}
 	}
-	last := all.of[fmt.Sprint("g", 2*maxRemembered-1)]
-	if len(all.of) != maxRemembered || len(last) != maxRefusals || last[0].Client != "3" || last[0].Count != 2 || all.of["g0"] != nil {
-		t.Errorf("%d groups, the last: %+v", len(all.of), last)
+	last := all.byGroup[fmt.Sprint("g", 2*maxRememberedGroups-1)]
+	if len(all.byGroup) != maxRememberedGroups || len(last) != maxRefusals || last[0].Client != "3" || last[0].Count != 2 || all.byGroup["g0"] != nil {
+		t.Errorf("%d groups, the last: %+v", len(all.byGroup), last)
 	}
 	if latest := all.latest(); len(latest) != maxRefusals || latest[maxRefusals-1] != last[maxRefusals-1] {
 		t.Errorf("%+v", latest)
@@ -32,10 +32,10 @@ func TestTheLastRefusalsOfTheLastGroupsAreRemembered(t *testing.T) {
 }
 
 func TestTheLogIsToldOfARefusalOnceInAWhile(t *testing.T) {
-	var all refusals
+	var all refusalHistory
 	now, lines := time.Unix(1, 0), 0
 	for end := now.Add(time.Hour); now.Before(end); now = now.Add(time.Second) {
-		if all.note(now, group.Refusal{Group: "g", Client: fmt.Sprint(now.Unix() % 7), Reason: group.OtherAssignor}) {
+		if all.add(now, group.Refusal{Group: "g", Client: fmt.Sprint(now.Unix() % 7), Reason: group.OtherAssignor}) {
 			lines++
 		}
 	}
@@ -110,7 +110,7 @@ func TestWhoIsRefusedIsNamed(t *testing.T) {
 // A member that was late once has joined again since: that is no trouble, but repeated delays are. So it is in the list with a process
 // that was replaced.
 func TestWhoLosesItsPlaceOnceIsInNoTrouble(t *testing.T) {
-	for count, advised := range map[int]bool{1: false, oftenTimes: true} {
+	for count, advised := range map[int]bool{1: false, repeatThreshold: true} {
 		got := reported(func(r *Report, now time.Time) {
 			f := refusedAt(now, group.LostPlace)
 			f.Count = count
@@ -123,11 +123,11 @@ func TestWhoLosesItsPlaceOnceIsInNoTrouble(t *testing.T) {
 		for _, why := range []group.Ground{group.LostPlace, group.SharedInstance} {
 			f := refusedAt(now.Add(-time.Minute), why)
 			f.Count = count
-			all := refusals{of: map[string][]Refused{"orders": {f}}}
+			all := refusalHistory{byGroup: map[string][]Refused{"orders": {f}}}
 			if recent := all.recent(now); (len(recent) == 1) != advised {
 				t.Errorf("%d times: the list has %+v", count, recent)
 			}
-			if recent := all.recent(now.Add(often)); len(recent) > 0 {
+			if recent := all.recent(now.Add(recentWindow)); len(recent) > 0 {
 				t.Errorf("long after, the list still has %+v", recent)
 			}
 		}
@@ -144,7 +144,7 @@ func TestASidecarAddsTheRefusalsThatItAloneKnows(t *testing.T) {
 	}
 	later := at("b", time.Second)
 	all := &Reports{Groups: []ShortEntry{{Summary: group.Summary{Group: "b"}, Refused: &later}, {Summary: group.Summary{Group: "c"}}}, Refusals: []Refused{later}}
-	c := &Coordinator{refusals: refusals{of: map[string][]Refused{"a": {at("a", time.Minute)}, "b": {at("b", time.Minute)}, "c": {at("c", time.Hour), at("c", time.Minute)}, "d": {at("d", time.Hour)}}}}
+	c := &Coordinator{refusals: refusalHistory{byGroup: map[string][]Refused{"a": {at("a", time.Minute)}, "b": {at("b", time.Minute)}, "c": {at("c", time.Hour), at("c", time.Minute)}, "d": {at("d", time.Hour)}}}}
 	c.AddRefused(all)
 	var got []string
 	for _, g := range all.Groups {
@@ -169,7 +169,7 @@ func TestWhoseCommitsAreRefusedIsToldWhy(t *testing.T) {
 			}
 			committed.is(t, []string{"OFFSET_METADATA_TOO_LARGE", "NONE"}[i])
 			report := (*Report)(nil)
-			c.look(func(*group.State) { report = c.reportOn("g") })
+			c.readState(func(*group.State) { report = c.newReport("g") })
 			if report.Explain(); report.Members[0].Commits != int64(i) || len(report.Committers) != i {
 				t.Errorf("after %d good ones: %+v, %q", i, report.Members[0], report.Committers)
 			}

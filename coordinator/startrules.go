@@ -16,57 +16,57 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Where the answer to an offset fetch has no offset, a rule may give one (--start). That is done to the finished answer, so offsets
-// here and at the upstream come first. A group with members here keeps the position as a commit: otherwise "latest" would move
-// with each rebalance. A mere look makes no group.
+// A --start rule supplies an offset where an OffsetFetch response has none. Rules are applied to the finished response,
+// so local and upstream offsets take precedence. If the group has local members, the position is also committed;
+// otherwise "latest" would move with every rebalance. A fetch alone never creates a group.
 
-// StartRule says where groups begin in topics. Both are patterns.
+// StartRule sets the initial position of groups in topics. Group and Topic are patterns.
 type StartRule struct {
 	Group, Topic string
-	Position     string // as it was written
-	Offset       int64  // -1: by Timestamp
-	// Timestamp gives the question for ListOffsets: Earliest, Latest, or Unix ms.
+	Position     string // as the user wrote it
+	Offset       int64  // -1 to use Timestamp
+	// Timestamp returns the ListOffsets timestamp: Earliest, Latest or Unix milliseconds.
 	Timestamp func(now time.Time) int64
 }
 
-// start is a partition without an offset in an answer.
-type start struct {
+// startPartition is a partition that has no offset in a response and matches a rule.
+type startPartition struct {
 	rule  *StartRule
 	group string
 	topicPartition
-	offset *int64 // in the answer
+	offset *int64 // points into the response
 }
 
-// startByRule lets the rules complete the answer to a request.
-func (c *Coordinator) startByRule(r *Request, req *kmsg.OffsetFetchRequest) {
+// applyStartRules wraps r.Done so that the rules fill in the response's missing offsets.
+func (c *Coordinator) applyStartRules(r *Request, req *kmsg.OffsetFetchRequest) {
 	done, term := r.Done, r.Term
 	r.Done = func(response kmsg.Response, err error) {
 		resp, _ := response.(*kmsg.OffsetFetchResponse)
-		unnamed := group.UnnamedTopics(req, c.topics)
-		if err != nil || len(unnamed)+len(c.startsIn(req, resp)) == 0 {
+		unresolved := group.UnnamedTopics(req, c.topics)
+		if err != nil || len(unresolved)+len(c.matchStartRules(req, resp)) == 0 {
 			done(response, err)
 			return
 		}
 		go func() {
 			ctx, cancel := context.WithTimeout(context.Background(), c.config.CommitTimeout)
 			defer cancel()
-			_ = refresh(ctx, c.topics, nil, unnamed) // without the upstream, such a topic has offsets here or an error
-			starts := c.startsIn(req, resp)
+			_ = refreshTopics(ctx, c.topics, nil, unresolved) // on failure, such a topic has local offsets or an error
+			starts := c.matchStartRules(req, resp)
 			if err := c.fillStarts(ctx, term, slices.Clone(starts)); err != nil {
 				c.warnings.Warn("a group waits for its position by --start, and its clients retry", "group", starts[0].group, "err", err)
-				response = withoutStarts(req, resp, starts)
+				response = retryResponse(req, resp, starts)
 			}
 			done(response, nil)
 		}()
 	}
 }
 
-// fillStarts does that beside the loop. Exporters of lag ask for every topic, so the topics that a group's consumers do not read
-// get no position.
-func (c *Coordinator) fillStarts(ctx context.Context, term uint64, starts []start) error {
+// fillStarts resolves the positions and commits them where needed. It must not run on the event loop. Lag exporters
+// fetch every topic, so topics that the group's consumers do not subscribe to get no position.
+func (c *Coordinator) fillStarts(ctx context.Context, term uint64, starts []startPartition) error {
 	keeps := false
-	c.look(func(state *group.State) {
-		starts = slices.DeleteFunc(starts, func(s start) bool {
+	c.readState(func(state *group.State) {
+		starts = slices.DeleteFunc(starts, func(s startPartition) bool {
 			consumers, subscribed := state.Subscribes(s.group, s.Topic)
 			keeps = keeps || consumers && subscribed
 			return consumers && !subscribed
@@ -75,14 +75,14 @@ func (c *Coordinator) fillStarts(ctx context.Context, term uint64, starts []star
 	if len(starts) == 0 {
 		return nil
 	}
-	if err := c.findStarts(ctx, starts); err != nil || !keeps {
+	if err := c.resolveStarts(ctx, starts); err != nil || !keeps {
 		return err
 	}
-	return c.change(term, func(now time.Time, s *group.State) group.Effects { return c.keepStarts(now, s, starts) })
+	return c.changeState(term, func(now time.Time, s *group.State) group.Effects { return c.commitStarts(now, s, starts) })
 }
 
-// withoutStarts has the clients of those groups ask again: after "no offset" they would begin elsewhere.
-func withoutStarts(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse, starts []start) kmsg.Response {
+// retryResponse makes the affected groups' clients retry. Given no offset, they would fall back to auto.offset.reset.
+func retryResponse(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse, starts []startPartition) kmsg.Response {
 	if len(resp.Groups) == 0 {
 		return api.ErrorResponse(req, kerr.CoordinatorLoadInProgress.Code)
 	}
@@ -98,14 +98,14 @@ func withoutStarts(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse,
 	return resp
 }
 
-// startsIn finds the partitions for which a rule holds: the first that matches.
-func (c *Coordinator) startsIn(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) (starts []start) {
+// matchStartRules returns the partitions that have no offset, each with the first rule that matches it.
+func (c *Coordinator) matchStartRules(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) (starts []startPartition) {
 	add := func(id, topic string, partition int32, offset *int64, code int16) {
 		if *offset != -1 || code != 0 || topic == "" {
 			return
 		}
 		if i := slices.IndexFunc(c.config.Starts, func(r StartRule) bool { return mirror.Matches(r.Group, id) && mirror.Matches(r.Topic, topic) }); i >= 0 {
-			starts = append(starts, start{&c.config.Starts[i], id, topicPartition{topic, partition}, offset})
+			starts = append(starts, startPartition{&c.config.Starts[i], id, topicPartition{topic, partition}, offset})
 		}
 	}
 	for _, t := range resp.Topics {
@@ -126,10 +126,10 @@ func (c *Coordinator) startsIn(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFe
 	return starts
 }
 
-// findStarts fills in the offsets. Partitions that do not exist get none.
-func (c *Coordinator) findStarts(ctx context.Context, starts []start) error {
+// resolveStarts fills in the offsets. Partitions that do not exist get none.
+func (c *Coordinator) resolveStarts(ctx context.Context, starts []startPartition) error {
 	var unknown []string
-	exists := func(s start) bool {
+	exists := func(s startPartition) bool {
 		_, partitions, _ := c.topics.Topic(s.Topic)
 		return s.Partition >= 0 && s.Partition < partitions
 	}
@@ -138,10 +138,10 @@ func (c *Coordinator) findStarts(ctx context.Context, starts []start) error {
 			unknown = append(unknown, s.Topic)
 		}
 	}
-	if err := refresh(ctx, c.topics, slices.Compact(unknown), nil); err != nil {
+	if err := refreshTopics(ctx, c.topics, slices.Compact(unknown), nil); err != nil {
 		return err
 	}
-	now, byTime := time.Now(), map[int64][]start{}
+	now, byTime := time.Now(), map[int64][]startPartition{}
 	for _, s := range starts {
 		switch {
 		case !exists(s):
@@ -153,7 +153,7 @@ func (c *Coordinator) findStarts(ctx context.Context, starts []start) error {
 		}
 	}
 	for at, starts := range byTime {
-		if at >= 0 { // the end stands where no record is that new; asked first, it skips none
+		if at >= 0 { // the end is the fallback if no record is that new; fetching it first avoids skipping any
 			if err := c.listStarts(ctx, Latest, starts); err != nil {
 				return err
 			}
@@ -165,8 +165,8 @@ func (c *Coordinator) findStarts(ctx context.Context, starts []start) error {
 	return nil
 }
 
-// listStarts fills in the offsets that the upstream has for a timestamp. An open transaction's records count as yet to come.
-func (c *Coordinator) listStarts(ctx context.Context, timestamp int64, starts []start) error {
+// listStarts fills in the upstream's offsets for a timestamp. Records of open transactions count as not yet written.
+func (c *Coordinator) listStarts(ctx context.Context, timestamp int64, starts []startPartition) error {
 	when := map[topicPartition]int64{}
 	for _, s := range starts {
 		when[s.topicPartition] = timestamp
@@ -184,11 +184,11 @@ func (c *Coordinator) listStarts(ctx context.Context, timestamp int64, starts []
 	return nil
 }
 
-// keepStarts commits the positions of groups with members. An offset that was committed meanwhile replaces the rule's.
-func (c *Coordinator) keepStarts(now time.Time, state *group.State, starts []start) group.Effects {
+// commitStarts commits the positions of groups that have members. An offset committed in the meantime takes precedence.
+func (c *Coordinator) commitStarts(now time.Time, state *group.State, starts []startPartition) group.Effects {
 	var kept []group.Start
 	for i, s := range starts {
-		if consumers, subscribed := state.Subscribes(s.group, s.Topic); *s.offset < 0 || !consumers || !subscribed || c.homeOf(s.group) != group.Here || c.isCrowded() {
+		if consumers, subscribed := state.Subscribes(s.group, s.Topic); *s.offset < 0 || !consumers || !subscribed || c.groupOwner(s.group) != group.Here || c.stateMemoryFull() {
 			continue
 		}
 		kept = append(kept, group.Start{Group: s.group, Topic: s.Topic, Partition: s.Partition, Offset: s.offset})

@@ -13,14 +13,14 @@ import (
 )
 
 func TestMissingTopicsAreNamedWithTheWayOut(t *testing.T) {
-	all := &missing{"gone": true, "old": true, "of-another-group": true}
+	all := &missingTopics{"gone": true, "old": true, "of-another-group": true}
 	end := int64(9)
 	at := func(topic string, offset int64, end *int64) group.OffsetLook {
 		return group.OffsetLook{Topic: topic, Offset: offset, End: end}
 	}
 	for name, test := range map[string]struct {
 		members bool
-		all     *missing
+		all     *missingTopics
 		offsets []group.OffsetLook
 		want    string
 	}{
@@ -72,7 +72,7 @@ func TestATopicThatMembersWantAndThereIsNotIsMissing(t *testing.T) {
 		reported(func(of *Report, _ time.Time) {
 			r = of
 			r.Members[2].Topics, r.Members[2].Partitions = test.topics, nil
-			r.askSubscribed(t.Context(), &onlyOrders{refresh: func(done func(error)) { done(test.err) }})
+			r.addMissingSubscriptions(t.Context(), &onlyOrders{refresh: func(done func(error)) { done(test.err) }})
 		})
 		if got := r.Summary + "\n" + strings.Join(r.Advice, "\n"); !strings.Contains(got, test.want) {
 			t.Errorf("%+v: %s", test, got)
@@ -89,9 +89,9 @@ func TestOnlyATopicThatTheUpstreamDeniesIsMissing(t *testing.T) {
 		topics := &onlyOrders{refresh: func(done func(error)) { done(test.err) }}
 		l := &Lag{coordinator: &Coordinator{topics: topics, logger: slog.New(slog.DiscardHandler)}, upstream: partly{silent: topicPartition{"orders", 1}}, logs: map[string][]partitionLog{}}
 		l.topics = map[string]struct{}{"orders": {}, "gone": {}}
-		err := l.askEnds(t.Context())
-		if got := slices.Sorted(maps.Keys(*l.silent.missing())); err == nil || len(l.silent.now) != 2 || !slices.Equal(got, test.want) {
-			t.Errorf("after %v: %v of %v are missing", test.err, got, l.silent.now)
+		err := l.pollLogOffsets(t.Context())
+		if got := slices.Sorted(maps.Keys(*l.failures.missingTopics())); err == nil || len(l.failures.byTopic) != 2 || !slices.Equal(got, test.want) {
+			t.Errorf("after %v: %v of %v are missing", test.err, got, l.failures.byTopic)
 		}
 	}
 }
@@ -99,12 +99,12 @@ func TestOnlyATopicThatTheUpstreamDeniesIsMissing(t *testing.T) {
 func TestAReportNamesADeletedTopicUntilItIsThereAgain(t *testing.T) {
 	withLag(t, LagConfig{MaxPartitions: 100}, func(m *measured) {
 		m.commits(3500)
-		topics, asking := m.topics.(*onlyOrders), &mirrored{Coordinator: m.Coordinator, t: m.t, client: 8}
+		topics, wg := m.topics.(*onlyOrders), &mirrored{Coordinator: m.Coordinator, t: m.t, client: 8}
 		for _, gone := range []bool{false, true, false} {
 			topics.gone.Store(gone)
 			time.Sleep(time.Minute)
 			r := &Report{}
-			if asking.report("g", r); slices.Contains(r.MissingTopics, "orders") != gone {
+			if wg.report("g", r); slices.Contains(r.MissingTopics, "orders") != gone {
 				m.t.Errorf("deleted: %v, but missing are %q", gone, r.MissingTopics)
 			}
 		}

@@ -11,7 +11,7 @@ var noon = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 func after(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
 
 func TestAgeOfARecordIsInterpolated(t *testing.T) {
-	var h logEnds
+	var h endHistory
 	for _, m := range []struct {
 		second int
 		end    int64
@@ -30,43 +30,43 @@ func TestAgeOfARecordIsInterpolated(t *testing.T) {
 		{300, 0}, // is not there yet
 		{999, 0},
 	} {
-		if got := h.behind(want.offset, after(60)); got != want.behind {
+		if got := h.age(want.offset, after(60)); got != want.behind {
 			t.Errorf("record %d: %v ago, not %v", want.offset, got, want.behind)
 		}
 	}
-	if got := logEnds(nil).behind(5, noon); got != 0 {
+	if got := endHistory(nil).age(5, noon); got != 0 {
 		t.Errorf("without a history: %v", got)
 	}
 }
 
 func TestHistoryIsBoundedAndGoesFarBack(t *testing.T) {
-	var h logEnds
+	var h endHistory
 	const day = 24 * 360 // looks, each 10 s after the last
 	for i := range day {
 		h.add(after(10*i), int64(1000*i))
 	}
-	if len(h) > maxMarks {
+	if len(h) > maxEndSamples {
 		t.Errorf("%d marks", len(h))
 	}
 	for _, ago := range []int{1, 10, 100, 1000, day - 2} {
 		want := time.Duration(10*ago) * time.Second
-		if got := h.behind(int64(1000*(day-1-ago)), after(10*(day-1))); got != want {
+		if got := h.age(int64(1000*(day-1-ago)), after(10*(day-1))); got != want {
 			t.Errorf("a record written %v ago is taken for one of %v", want, got)
 		}
 	}
-	h.forget(1000 * (day - 3))
-	if len(h) > 4 || h.behind(1000*(day-2), after(10*(day-1))) != 10*time.Second {
+	h.trimBefore(1000 * (day - 3))
+	if len(h) > 4 || h.age(1000*(day-2), after(10*(day-1))) != 10*time.Second {
 		t.Errorf("after the log was trimmed: %v", h)
 	}
 }
 
 func TestHistoryOfATopicMadeAnewBeginsAnew(t *testing.T) {
-	var h logEnds
+	var h endHistory
 	h.add(after(0), 1000)
 	h.add(after(10), 2000)
 	h.add(after(20), 5)
 	h.add(after(30), 15)
-	if got := h.behind(10, after(40)); got != 15*time.Second {
+	if got := h.age(10, after(40)); got != 15*time.Second {
 		t.Errorf("%v: %v", h, got)
 	}
 }

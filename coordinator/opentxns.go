@@ -15,39 +15,39 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// An offset in a transaction counts once the transaction has ended. Until then no member learns where to continue in its
-// partition. Kafka ends transactions that exceed their time-out. One that it has lost track of hangs until somebody aborts it
-// (KIP-664). Its markers are in the group's partition of __consumer_offsets.
+// An offset committed in a transaction takes effect when the transaction ends. Until then, members cannot fetch the
+// partition's offset. Kafka aborts transactions that exceed their timeout, but one that it has lost track of hangs
+// until an operator aborts it (KIP-664). The transaction markers are in the group's partition of __consumer_offsets.
 
-// Unsettled are a group's offsets in transactions that have not ended.
+// Unsettled describes a group's offsets that are pending in open transactions.
 type Unsettled struct {
 	Partitions   []group.TopicPartitions `json:"partitions"`
 	Log          int32                   `json:"offsets_partition"` // the group's partition of __consumer_offsets
-	Transactions []Transaction           `json:"transactions"`      // open in that partition, the oldest first; some may belong to other groups
-	Unheard      string                  `json:"unheard,omitempty"` // why more is not known
+	Transactions []Transaction           `json:"transactions"`      // open in that partition, oldest first; may include other groups'
+	Unheard      string                  `json:"unheard,omitempty"` // what the upstream failed to report
 }
 
-// Transaction is an open transaction, as far as the upstream describes it.
+// Transaction is an open transaction, as reported by the upstream cluster.
 type Transaction struct {
-	ID          string    `json:"transactional_id"` // empty: not known
+	ID          string    `json:"transactional_id"` // empty if unknown
 	Producer    int64     `json:"producer_id"`
-	State       string    `json:"state"`                  // Kafka's name; empty: not known
-	Since       time.Time `json:"since,omitzero"`         // its start, or its producer's last write to that partition
-	Timeout     int32     `json:"timeout_ms"`             // 0: not known
-	StartOffset *int64    `json:"start_offset,omitempty"` // of its first record there
+	State       string    `json:"state"`                  // Kafka's name for it; empty if unknown
+	Since       time.Time `json:"since,omitzero"`         // its start, or the producer's last write to the partition
+	Timeout     int32     `json:"timeout_ms"`             // 0 if unknown
+	StartOffset *int64    `json:"start_offset,omitempty"` // offset of its first record in the partition
 }
 
 const (
-	longest    = 15 * time.Minute // a transaction without a known time-out (transaction.max.timeout.ms)
-	endsWithin = time.Minute      // after its time-out; Kafka looks every 10 s
-	maxOpen    = 1000             // transactions to ask about
-	mostOpen   = 5                // transactions to describe in sentences
-	// usualPartitions is Kafka's default number of partitions of __consumer_offsets.
-	usualPartitions = 50
+	defaultMaxTxnTimeout = 15 * time.Minute // Kafka's default transaction.max.timeout.ms
+	txnAbortGrace        = time.Minute      // added to the timeout; Kafka checks every 10s
+	maxDescribedTxns     = 1000             // limit for one DescribeTransactions request
+	maxExplainedTxns     = 5                // limit for an Explanation
+	// defaultOffsetsPartitions is Kafka's default number of partitions of __consumer_offsets.
+	defaultOffsetsPartitions = 50
 )
 
-// pendingOf gives those of the partitions in which the group has an offset in a transaction.
-func pendingOf(ctx context.Context, upstream Upstream, id string, of map[string][]int32) (pending []group.TopicPartitions, err error) {
+// unstablePartitions returns those of the given partitions in which the group has a pending transactional offset.
+func unstablePartitions(ctx context.Context, upstream Upstream, id string, of map[string][]int32) (pending []group.TopicPartitions, err error) {
 	if len(of) == 0 {
 		return nil, nil
 	}
@@ -75,27 +75,28 @@ func pendingOf(ctx context.Context, upstream Upstream, id string, of map[string]
 	return pending, nil
 }
 
-// findUnsettled adds those of these partitions, by topic, that have an offset in a transaction, and looks for the transactions.
-func (r *Report) findUnsettled(ctx context.Context, upstream Upstream, of map[string][]int32) error {
-	pending, err := pendingOf(ctx, upstream, r.Group, of)
+// addPendingOffsets checks the given partitions for pending offsets, and adds them and their transactions to the
+// report.
+func (r *Report) addPendingOffsets(ctx context.Context, upstream Upstream, of map[string][]int32) error {
+	pending, err := unstablePartitions(ctx, upstream, r.Group, of)
 	if err != nil || len(pending) == 0 {
 		return err
 	}
 	r.Unsettled = &Unsettled{Partitions: pending, Transactions: []Transaction{}}
-	r.Unsettled.find(ctx, upstream, r.Group)
+	r.Unsettled.findTransactions(ctx, upstream, r.Group)
 	return nil
 }
 
-// find looks for the transactions that may have the offsets. Their coordinators know their names. The partition's leader knows
-// which are open there, even where the coordinators are wrong.
-func (u *Unsettled) find(ctx context.Context, upstream Upstream, id string) {
+// findTransactions looks for the transactions that may hold the offsets. The transaction coordinators know their IDs.
+// The partition leader knows which are really open, even if a coordinator has lost track of one.
+func (u *Unsettled) findTransactions(ctx context.Context, upstream Upstream, id string) {
 	u.Log = group.PartitionIn(id, offsetsPartitions(ctx, upstream))
 	var named, open []Transaction
-	var unnamed, unopened error
-	var asking sync.WaitGroup
-	asking.Go(func() { named, unnamed = transactionsIn(ctx, upstream, u.Log) })
-	asking.Go(func() { open, unopened = producersIn(ctx, upstream, u.Log) })
-	asking.Wait()
+	var unresolved, producersErr error
+	var wg sync.WaitGroup
+	wg.Go(func() { named, unresolved = describeOpenTxns(ctx, upstream, u.Log) })
+	wg.Go(func() { open, producersErr = describeActiveProducers(ctx, upstream, u.Log) })
+	wg.Wait()
 	u.Transactions = append(u.Transactions, open...)
 	if len(open) == 0 {
 		u.Transactions = append(u.Transactions, named...)
@@ -110,17 +111,17 @@ func (u *Unsettled) find(ctx context.Context, upstream Upstream, id string) {
 		}
 	}
 	slices.SortStableFunc(u.Transactions, func(a, b Transaction) int { return a.Since.Compare(b.Since) })
-	var unheard []string
-	if unnamed != nil {
-		unheard = append(unheard, "the names of transactions ("+unnamed.Error()+")")
+	var failed []string
+	if unresolved != nil {
+		failed = append(failed, "the names of transactions ("+unresolved.Error()+")")
 	}
-	if unopened != nil {
-		unheard = append(unheard, fmt.Sprintf("the producers of %s-%d (%v)", group.OffsetsTopic, u.Log, unopened))
+	if producersErr != nil {
+		failed = append(failed, fmt.Sprintf("the producers of %s-%d (%v)", group.OffsetsTopic, u.Log, producersErr))
 	}
-	u.Unheard = strings.Join(unheard, ", ")
+	u.Unheard = strings.Join(failed, ", ")
 }
 
-// offsetsPartitions gives the number of partitions of __consumer_offsets.
+// offsetsPartitions returns the partition count of the upstream's __consumer_offsets.
 func offsetsPartitions(ctx context.Context, upstream Upstream) int32 {
 	req := kmsg.NewPtrMetadataRequest()
 	topic, name := kmsg.NewMetadataRequestTopic(), group.OffsetsTopic
@@ -128,15 +129,15 @@ func offsetsPartitions(ctx context.Context, upstream Upstream) int32 {
 	req.Topics = append(req.Topics, topic)
 	if response, err := upstream.Request(ctx, req); err == nil {
 		for _, t := range response.(*kmsg.MetadataResponse).Topics {
-			return cmp.Or(int32(len(t.Partitions)), usualPartitions)
+			return cmp.Or(int32(len(t.Partitions)), defaultOffsetsPartitions)
 		}
 	}
-	return usualPartitions
+	return defaultOffsetsPartitions
 }
 
-// transactionsIn gives open transactions with offsets in a partition of __consumer_offsets, as their coordinators know them. It
-// needs Kafka 3.0 and the right to describe them.
-func transactionsIn(ctx context.Context, upstream Upstream, partition int32) ([]Transaction, error) {
+// describeOpenTxns asks the transaction coordinators for the open transactions in a partition of __consumer_offsets. It
+// requires Kafka 3.0 and the Describe ACL on the transactional IDs.
+func describeOpenTxns(ctx context.Context, upstream Upstream, partition int32) ([]Transaction, error) {
 	list := kmsg.NewPtrListTransactionsRequest()
 	list.StateFilters = []string{"Ongoing", "PrepareCommit", "PrepareAbort"}
 	response, err := upstream.Request(ctx, list)
@@ -145,12 +146,12 @@ func transactionsIn(ctx context.Context, upstream Upstream, partition int32) ([]
 		return nil, err
 	}
 	describe := kmsg.NewPtrDescribeTransactionsRequest()
-	for _, t := range listed.TransactionStates[:min(len(listed.TransactionStates), maxOpen)] {
+	for _, t := range listed.TransactionStates[:min(len(listed.TransactionStates), maxDescribedTxns)] {
 		describe.TransactionalIDs = append(describe.TransactionalIDs, t.TransactionalID)
 	}
-	response, unsaid := upstream.Request(ctx, describe)
+	response, describeErr := upstream.Request(ctx, describe)
 	described, _ := response.(*kmsg.DescribeTransactionsResponse)
-	if err = cmp.Or(err, unsaid); described == nil {
+	if err = cmp.Or(err, describeErr); described == nil {
 		return nil, err
 	}
 	var all []Transaction
@@ -158,7 +159,7 @@ func transactionsIn(ctx context.Context, upstream Upstream, partition int32) ([]
 		if t.ErrorCode != 0 || !slices.ContainsFunc(t.Topics, func(in kmsg.DescribeTransactionsResponseTransactionStateTopic) bool {
 			return in.Topic == group.OffsetsTopic && slices.Contains(in.Partitions, partition)
 		}) {
-			continue // it has ended meanwhile, or has no offsets there
+			continue // it has ended, or does not involve the partition
 		}
 		found := Transaction{ID: t.TransactionalID, Producer: t.ProducerID, State: t.State, Timeout: t.TimeoutMillis}
 		if t.StartTimestamp > 0 {
@@ -169,9 +170,9 @@ func transactionsIn(ctx context.Context, upstream Upstream, partition int32) ([]
 	return all, err
 }
 
-// producersIn gives the transactions that are open in a partition of __consumer_offsets, as its leader knows them, from
-// Kafka 2.8 on.
-func producersIn(ctx context.Context, upstream Upstream, partition int32) ([]Transaction, error) {
+// describeActiveProducers asks the leader of a partition of __consumer_offsets for its open transactions. It requires
+// Kafka 2.8.
+func describeActiveProducers(ctx context.Context, upstream Upstream, partition int32) ([]Transaction, error) {
 	req := kmsg.NewPtrDescribeProducersRequest()
 	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: group.OffsetsTopic, Partitions: []int32{partition}}}
 	response, err := upstream.Request(ctx, req)
@@ -194,10 +195,10 @@ func producersIn(ctx context.Context, upstream Upstream, partition int32) ([]Tra
 	return all, nil
 }
 
-// hangs says that a transaction has exceeded its time limit.
-func (t *Transaction) hangs(now time.Time) bool {
-	limit := cmp.Or(millis(t.Timeout), longest)
-	return !t.Since.IsZero() && now.Sub(t.Since) > limit+endsWithin
+// isHanging reports whether Kafka should have aborted the transaction by now.
+func (t *Transaction) isHanging(now time.Time) bool {
+	limit := cmp.Or(millis(t.Timeout), defaultMaxTxnTimeout)
+	return !t.Since.IsZero() && now.Sub(t.Since) > limit+txnAbortGrace
 }
 
 func (t *Transaction) String() string {
@@ -207,31 +208,32 @@ func (t *Transaction) String() string {
 	return "the transaction of " + group.Readable(t.ID)
 }
 
-// transactions names the partitions in which a group waits for transactions to end, and says how to end those that hang.
-func (r *Report) transactions(add func(string, ...any)) {
+// explainTransactions lists the partitions with pending offsets and their transactions, and adds advice for those that
+// hang.
+func (r *Report) explainTransactions(add func(string, ...any)) {
 	u := r.Unsettled
 	if u == nil {
 		return
 	}
-	r.Open = append(r.Open, assigned(u.Partitions)+": an offset is in an open transaction, and the next member that gets the partition waits for it to end")
+	r.Open = append(r.Open, formatAssignment(u.Partitions)+": an offset is in an open transaction, and the next member that gets the partition waits for it to end")
 	for i := range u.Transactions {
 		t := &u.Transactions[i]
-		if t.hangs(r.Now) {
-			add("%s", t.wayOut(r.ago(t.Since), u.Log))
+		if t.isHanging(r.Now) {
+			add("%s", t.abortHint(r.ago(t.Since), u.Log))
 		}
-		if i >= mostOpen {
+		if i >= maxExplainedTxns {
 			continue
 		}
 		text := t.String()
 		if !t.Since.IsZero() {
-			text += fmt.Sprintf(", open for %s", r.inWords(t.Since))
+			text += fmt.Sprintf(", open for %s", r.formatSince(t.Since))
 		}
 		if t.Timeout > 0 {
 			text += fmt.Sprintf(", of %v allowed", millis(t.Timeout))
 		}
 		r.Open = append(r.Open, text)
 	}
-	if more := len(u.Transactions) - mostOpen; more > 0 {
+	if more := len(u.Transactions) - maxExplainedTxns; more > 0 {
 		r.Open = append(r.Open, fmt.Sprintf("and %d more", more))
 	}
 	if len(u.Transactions) > 1 {
@@ -242,15 +244,15 @@ func (r *Report) transactions(add func(string, ...any)) {
 	}
 }
 
-// wayOut says how to end a hanging transaction.
-func (t *Transaction) wayOut(lasts time.Duration, partition int32) string {
+// abortHint returns instructions for ending a hanging transaction.
+func (t *Transaction) abortHint(lasts time.Duration, partition int32) string {
 	text, tool := fmt.Sprintf("%s hangs: it has been open for %v, longer than Kafka allows. ", t, lasts), "kafka-transactions.sh --bootstrap-server HOST:PORT "
 	switch {
-	case strings.HasPrefix(t.State, "Prepare"): // it is decided: aborting a part of it would lose the rest
+	case strings.HasPrefix(t.State, "Prepare"): // the outcome is decided, so aborting one partition would break atomicity
 		return text + "It is decided, and waits for brokers that do not answer: see whether all are up"
 	case t.ID != "":
 		return text + "Start its producer again, which ends it, or: " + tool + "forceTerminateTransaction --transactionalId '" +
-			strings.ReplaceAll(group.Readable(t.ID), "'", `'\''`) + "'" // somebody will paste it into a shell
+			strings.ReplaceAll(group.Readable(t.ID), "'", `'\''`) + "'" // quoted for pasting into a shell
 	case t.StartOffset != nil:
 		return text + fmt.Sprintf("Abort it, at your Kafka's own address: %sabort --topic %s --partition %d --start-offset %d", tool, group.OffsetsTopic, partition, *t.StartOffset)
 	}

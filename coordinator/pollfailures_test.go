@@ -44,7 +44,7 @@ func TestALogThatTheUpstreamSaysNothingOfIsOne(t *testing.T) {
 		logs:        map[string][]partitionLog{"a": {unknown, unknown}, "b": {unknown, unknown}},
 	}
 	ask := func(topics ...string) {
-		l.report(l.ask(t.Context(), topics, Latest, func(p *partitionLog, told answered) { p.end = told.Offset }))
+		l.logFailures(l.listOffsets(t.Context(), topics, Latest, func(p *partitionLog, told listedOffset) { p.end = told.Offset }))
 	}
 	for range 2 {
 		ask("a", "b")
@@ -62,7 +62,7 @@ func TestALogThatTheUpstreamSaysNothingOfIsOne(t *testing.T) {
 	if strings.Count(text, "logs again") != 1 {
 		t.Errorf("it does not say that it is over, or too early:\n%s", text)
 	}
-	if err := l.ask(t.Context(), []string{"b"}, time.Now().UnixMilli(), func(*partitionLog, answered) {}); err != nil {
+	if err := l.listOffsets(t.Context(), []string{"b"}, time.Now().UnixMilli(), func(*partitionLog, listedOffset) {}); err != nil {
 		t.Errorf("a part of the answer is an answer: %v", err)
 	}
 }

@@ -152,7 +152,7 @@ func TestTheUpstreamIsNotAskedForTooMuch(t *testing.T) {
 	upstream := &clockwork{began: past.Now.Add(-time.Hour), now: past.Now}
 	c := past.TrailBetween(past.Now.Add(-30*24*time.Hour), past.Now, time.Second, nil)
 	c.FindLag(t.Context(), upstream)
-	if looks := int(upstream.requests.Load()) * len(c.Partitions); looks > maxLooks+3*maxTrails || c.More != 200 || len(c.Moments) < 5 {
+	if looks := int(upstream.requests.Load()) * len(c.Partitions); looks > maxHistoryLookups+3*maxHistoryPartitions || c.More != 200 || len(c.Moments) < 5 {
 		t.Errorf("%d looks at %d moments, %d more", looks, len(c.Moments), c.More)
 	}
 }

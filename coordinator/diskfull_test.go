@@ -73,7 +73,7 @@ func TestADiskAtItsLimitIsFull(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			s.submit(commit("orders", 7)).is(t, "COORDINATOR_NOT_AVAILABLE")
 			h.full.Store(false)
-			time.Sleep(fullFor - 10*time.Millisecond)
+			time.Sleep(diskFullHoldTime - 10*time.Millisecond)
 			s.submit(commit("orders", 8)).is(t, "COORDINATOR_NOT_AVAILABLE")
 		}
 		time.Sleep(10 * time.Millisecond)

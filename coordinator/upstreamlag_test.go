@@ -13,7 +13,7 @@ func TestAGroupThatIsAtHomeThereIsJudgedToo(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.mustAsk(t, commit("orders", 5))
 		w.onLoop(func() {
-			w.perform(time.Now(), 0, w.state.MoveFor(time.Now(), "g", group.Upstream, group.Transacts))
+			w.applyEffects(time.Now(), 0, w.state.MoveFor(time.Now(), "g", group.Upstream, group.Transacts))
 		})
 		lag := NewLag(w.Coordinator, LagConfig{Every: 10 * time.Second, MaxPartitions: 100}, w.there)
 		lag.logs = map[string][]partitionLog{"orders": make([]partitionLog, 1)}
@@ -21,19 +21,19 @@ func TestAGroupThatIsAtHomeThereIsJudgedToo(t *testing.T) {
 		for range 13 {
 			time.Sleep(10 * time.Second)
 			log.end += 100
-			log.looks++
+			log.polls++
 			log.ends.add(time.Now(), log.end)
-			abroad := lag.lookAtRemote(w.t.Context())
-			r := lag.newRound(time.Now())
-			if !r.lookAtAll(w.t.Context()) {
+			abroad := lag.pollUpstreamGroups(w.t.Context())
+			r := lag.newScan(time.Now())
+			if !r.scanGroups(w.t.Context()) {
 				t.Fatal("it is not active")
 			}
 			for i := range abroad {
-				r.show(&abroad[i])
+				r.addMetrics(&abroad[i])
 			}
-			w.metrics.ShowGroups(r.figures(time.Now()))
-			lag.courses, lag.remote = r.courses, r.remote
-			w.courses.Store(&r.courses)
+			w.metrics.ShowGroups(r.finish(time.Now()))
+			lag.progress, lag.upstreamGroups = r.progress, r.upstreamGroups
+			w.progress.Store(&r.progress)
 			if listed := w.reportedAll().Groups; len(listed) == 1 {
 				status += listed[0].Status + " "
 			}
@@ -45,7 +45,7 @@ func TestAGroupThatIsAtHomeThereIsJudgedToo(t *testing.T) {
 			t.Errorf("%s: %s %s", r.Summary, r.Status, r.StatusWhy)
 		}
 		w.there.set(func() { w.there.down = true })
-		if abroad := lag.lookAtRemote(w.t.Context()); len(abroad) != 0 {
+		if abroad := lag.pollUpstreamGroups(w.t.Context()); len(abroad) != 0 {
 			t.Errorf("nobody answers, but %+v", abroad)
 		}
 	})

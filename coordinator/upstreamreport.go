@@ -14,35 +14,35 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// reportsIn is the time for all questions to the upstream about one group: clients wait 5 s for the report.
-const reportsIn = 3 * time.Second
+// upstreamReportTimeout limits all upstream requests for one report. Clients wait 5s for the report.
+const upstreamReportTimeout = 3 * time.Second
 
-// askThere adds the upstream's data on a group that is at home there, or that came from there with offsets in a transaction, and
-// notes what is missing.
-func (r *Report) askThere(ctx context.Context, upstream Upstream) {
-	ctx, cancel := context.WithTimeout(ctx, reportsIn)
+// addUpstreamDetails adds what the upstream cluster knows about a group that it owns, or about a local group that was
+// imported with pending offsets. Failures are noted in the report.
+func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
+	ctx, cancel := context.WithTimeout(ctx, upstreamReportTimeout)
 	defer cancel()
 	if r.Home != group.Upstream.String() {
-		if err := r.findUnsettled(ctx, upstream, r.awaited); err != nil {
+		if err := r.addPendingOffsets(ctx, upstream, r.pendingPartitions); err != nil {
 			r.Unheard = err.Error()
 		}
 		return
 	}
-	err := r.describeThere(ctx, upstream)
+	err := r.describeUpstream(ctx, upstream)
 	switch {
 	case err != nil || !r.Known:
 	case r.Reason == ByShare:
-		err = r.fetchShared(ctx, upstream)
+		err = r.fetchShareOffsets(ctx, upstream)
 	default:
-		err = r.fetchThere(ctx, upstream)
+		err = r.fetchUpstreamOffsets(ctx, upstream)
 	}
 	if err != nil {
 		r.Unheard = err.Error()
 	}
 }
 
-// describeThere replaces the data from before the group left.
-func (r *Report) describeThere(ctx context.Context, upstream Upstream) error {
+// describeUpstream replaces the local description of the group, which predates its migration, with the upstream's.
+func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error {
 	id := r.Group
 	found, err := mirror.DescribeClassic(ctx, upstream, id)
 	if err != nil {
@@ -78,7 +78,7 @@ func (r *Report) addMember(id, client, host string, instance *string, partitions
 
 func (r *Report) describeShare(ctx context.Context, upstream Upstream) error {
 	req := kmsg.NewPtrShareGroupDescribeRequest()
-	req.Version, req.GroupIDs = 1, []string{r.Group} // 0 was a preview's
+	req.Version, req.GroupIDs = 1, []string{r.Group} // version 0 was only in a preview release
 	response, err := upstream.Request(ctx, req)
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ func (r *Report) describeShare(ctx context.Context, upstream Upstream) error {
 	return nil
 }
 
-// describeStreams shows members' tasks as partitions of the topics that the tasks read.
+// describeStreams describes a streams group, showing each member's tasks as partitions of their source topics.
 func (r *Report) describeStreams(ctx context.Context, upstream Upstream) error {
 	req := kmsg.NewPtrStreamsGroupDescribeRequest()
 	req.Groups = []string{r.Group}
@@ -158,8 +158,8 @@ func (r *Report) describeConsumer(ctx context.Context, upstream Upstream) error 
 	return nil
 }
 
-// fetchShared adds a share group's start offsets: all records before them are done.
-func (r *Report) fetchShared(ctx context.Context, upstream Upstream) error {
+// fetchShareOffsets adds a share group's start offsets. All records before them have been processed.
+func (r *Report) fetchShareOffsets(ctx context.Context, upstream Upstream) error {
 	req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
 	req.Version, req.Groups = 1, []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: r.Group}}
 	response, err := upstream.Relay(ctx, "", r.Group, req, time.Time{})
@@ -173,7 +173,7 @@ func (r *Report) fetchShared(ctx context.Context, upstream Upstream) error {
 		for _, t := range g.Topics {
 			for _, p := range t.Partitions {
 				o := group.OffsetLook{Topic: t.Topic, Partition: p.Partition, Offset: p.StartOffset}
-				if p.Lag >= 0 { // from Kafka 4.2 on
+				if p.Lag >= 0 { // reported since Kafka 4.2
 					o.Lag = &p.Lag
 				}
 				r.Offsets = append(r.Offsets, o)
@@ -183,9 +183,9 @@ func (r *Report) fetchShared(ctx context.Context, upstream Upstream) error {
 	return nil
 }
 
-// fetchThere adds the group's committed offsets, and finds those in a transaction. An answer for all topics omits partitions with
-// nothing else (OffsetMetadataManager.fetchAllOffsets), so the members' partitions are asked for by name.
-func (r *Report) fetchThere(ctx context.Context, upstream Upstream) error {
+// fetchUpstreamOffsets adds the group's committed and pending offsets. A fetch for all topics omits partitions that
+// only have a pending offset (OffsetMetadataManager.fetchAllOffsets), so the assigned partitions are requested by name.
+func (r *Report) fetchUpstreamOffsets(ctx context.Context, upstream Upstream) error {
 	if err := r.fetchCommitted(ctx, upstream); err != nil {
 		return err
 	}
@@ -198,7 +198,7 @@ func (r *Report) fetchThere(ctx context.Context, upstream Upstream) error {
 			byName[t.Topic] = append(byName[t.Topic], t.Partitions...)
 		}
 	}
-	return r.findUnsettled(ctx, upstream, byName)
+	return r.addPendingOffsets(ctx, upstream, byName)
 }
 
 func (r *Report) fetchCommitted(ctx context.Context, upstream Upstream) error {
@@ -215,7 +215,7 @@ func (r *Report) fetchCommitted(ctx context.Context, upstream Upstream) error {
 	return err
 }
 
-// There describes a group at the upstream; empty: there is none, or it cannot be found out.
+// There returns a short description of the upstream group with this ID, or "" if there is none or the lookup fails.
 func (c *Coordinator) There(ctx context.Context, id string) string {
 	if c.upstream == nil {
 		return ""

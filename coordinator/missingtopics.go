@@ -11,13 +11,14 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
-// missing has the topics that the upstream does not have, or hides from us.
-type missing map[string]bool
+// missingTopics is the set of topics that do not exist upstream or are hidden by ACLs.
+type missingTopics map[string]bool
 
-// missing gives those of the last look. Where the upstream did not answer, or a broker is down, a topic may well be there.
-func (s *silence) missing() *missing {
-	all := missing{}
-	for topic, err := range s.now {
+// missingTopics returns the topics that the last poll found missing. Topics that failed for other reasons, such as a
+// broker being down, may well exist and are not included.
+func (s *pollFailures) missingTopics() *missingTopics {
+	all := missingTopics{}
+	for topic, err := range s.byTopic {
 		if errors.Is(err, errNoTopic) {
 			all[topic] = true
 		}
@@ -25,8 +26,8 @@ func (s *silence) missing() *missing {
 	return &all
 }
 
-// addMissing names the missing topics in which the group has committed offsets.
-func (r *Report) addMissing(all *missing) {
+// addMissing adds the missing topics in which the group has committed offsets.
+func (r *Report) addMissing(all *missingTopics) {
 	for _, o := range r.Offsets {
 		if all != nil && o.Offset >= 0 && (*all)[o.Topic] {
 			r.MissingTopics = append(r.MissingTopics, o.Topic)
@@ -36,8 +37,9 @@ func (r *Report) addMissing(all *missing) {
 	r.MissingTopics = slices.Compact(r.MissingTopics)
 }
 
-// askSubscribed adds missing topics to which members subscribe: nobody can have partitions of them.
-func (r *Report) askSubscribed(ctx context.Context, topics Topics) {
+// addMissingSubscriptions adds the missing topics that members subscribe to. Only topics with no assigned partition are
+// checked.
+func (r *Report) addMissingSubscriptions(ctx context.Context, topics Topics) {
 	if r.State != "Stable" {
 		return
 	}
@@ -52,7 +54,7 @@ func (r *Report) askSubscribed(ctx context.Context, topics Topics) {
 			delete(unread, t.Topic)
 		}
 	}
-	if len(unread) == 0 || refresh(ctx, topics, slices.Collect(maps.Keys(unread)), nil) != nil {
+	if len(unread) == 0 || refreshTopics(ctx, topics, slices.Collect(maps.Keys(unread)), nil) != nil {
 		return
 	}
 	for topic := range unread {
@@ -62,8 +64,8 @@ func (r *Report) askSubscribed(ctx context.Context, topics Topics) {
 	}
 }
 
-// checkMissing leaves out topics that are there again: the upstream has just told where their logs end.
-func (r *Report) checkMissing() {
+// pruneMissing removes the topics that exist again, as shown by a known log end offset.
+func (r *Report) pruneMissing() {
 	if len(r.MissingTopics) == 0 {
 		return
 	}
@@ -74,8 +76,8 @@ func (r *Report) checkMissing() {
 	r.MissingTopics = slices.DeleteFunc(r.MissingTopics, func(topic string) bool { return there[topic] })
 }
 
-// whatIsMissing is a sentence for the summary; empty: no topic is missing.
-func (r *Report) whatIsMissing() string {
+// missingSummary returns a sentence about the missing topics, or "" if there are none.
+func (r *Report) missingSummary() string {
 	switch names := phrase.Some(r.MissingTopics, ", "); len(r.MissingTopics) {
 	case 0:
 		return ""
@@ -104,8 +106,8 @@ func (r *Report) adviseOnMissing(add func(string, ...any)) {
 	add("%s", text)
 }
 
-// refresh makes the table ask the upstream for topics, and waits for the answer.
-func refresh(ctx context.Context, topics Topics, names []string, ids [][16]byte) error {
+// refreshTopics fetches the topics' metadata from the upstream and waits for the result.
+func refreshTopics(ctx context.Context, topics Topics, names []string, ids [][16]byte) error {
 	refreshed := make(chan error, 1)
 	topics.Refresh(names, ids, func(err error) { refreshed <- err })
 	select {

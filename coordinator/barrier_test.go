@@ -99,7 +99,7 @@ func TestAFenceThatFailsIsTriedAgainWhileTheTermGoesOn(t *testing.T) {
 		h.fenced(errors.New("no majority answers"))
 		second := s.submit(fetch())
 		h.noFence() // not at once
-		time.Sleep(fenceRetry)
+		time.Sleep(barrierRetryDelay)
 		first.is(t, "parked")
 		h.fenced(nil)
 		first.is(t, "-1")
@@ -120,10 +120,10 @@ func TestAFenceThatFailsForLongAnswersInTime(t *testing.T) {
 		fetched, beat := s.submit(fetch()), s.submit(heartbeat)
 		for range 99 {
 			h.fenced(errors.New("no majority answers"))
-			time.Sleep(fenceRetry)
+			time.Sleep(barrierRetryDelay)
 		}
 		fetched.is(t, "parked")
-		time.Sleep(fenceRetry)
+		time.Sleep(barrierRetryDelay)
 		fetched.is(t, "NOT_COORDINATOR")
 		beat.is(t, "COORDINATOR_NOT_AVAILABLE")
 		h.fenced(errors.New("no majority answers"))

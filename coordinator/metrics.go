@@ -6,8 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// count counts a reply's committed offsets and errors.
-func (c *Coordinator) count(resp kmsg.Response) {
+// countResponse updates the commit and error metrics for a response.
+func (c *Coordinator) countResponse(resp kmsg.Response) {
 	committed := int64(0)
 	api.EachError(resp, func(code int16) bool {
 		c.metrics.Error(code)

@@ -9,22 +9,22 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maxRemote limits the groups at home at the upstream that are watched. Each needs its own requests, so if there are more, none
-// is.
-const maxRemote = 100
+// maxUpstreamGroups limits lag polling for groups owned by the upstream cluster. Each needs its own requests, so above
+// this number none are polled.
+const maxUpstreamGroups = 100
 
-// lookAtRemote gives the upstream's data on the groups that the last look has found there. It lacks the times of commits: they are
-// inferred from one look to the next.
-func (l *Lag) lookAtRemote(ctx context.Context) (all []group.Overview) {
-	if len(l.remote) > maxRemote {
+// pollUpstreamGroups fetches the members and offsets of the upstream-owned groups that the last scan found. Kafka does
+// not report commit times, so they are inferred from successive scans.
+func (l *Lag) pollUpstreamGroups(ctx context.Context) (all []group.Overview) {
+	if len(l.upstreamGroups) > maxUpstreamGroups {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, askEndsFor)
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	for _, id := range l.remote {
+	for _, id := range l.upstreamGroups {
 		r := &Report{}
 		r.Group = id
-		err := r.describeThere(ctx, l.upstream)
+		err := r.describeUpstream(ctx, l.upstream)
 		if err == nil && r.Known && r.Reason != ByShare {
 			if err = r.fetchCommitted(ctx, l.upstream); err == nil {
 				all = append(all, r.overview())
@@ -48,7 +48,7 @@ func (r *Report) overview() group.Overview {
 	}
 	for _, c := range r.Offsets {
 		if c.Offset < 0 {
-			continue // its offset is in a transaction
+			continue // its offset is pending in a transaction
 		}
 		o.Offsets = append(o.Offsets, group.OverviewOffset{Topic: c.Topic, Partition: c.Partition, Offset: c.Offset})
 	}

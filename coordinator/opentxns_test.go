@@ -168,8 +168,8 @@ func TestAReportDoesNotWaitForTheUpstream(t *testing.T) {
 func TestWhyAGroupIsNotHereIsSaid(t *testing.T) {
 	withMirror(t, mirror.Modes{Other: mirror.MirrorOffsets, Rules: []mirror.ModeRule{{Pattern: "p*", Mode: mirror.Passthrough}}}, func(w *mirrored) {
 		why := func(id string) (short, long string) {
-			w.look(func(s *group.State) {
-				r := w.reportOn(id)
+			w.readState(func(s *group.State) {
+				r := w.newReport(id)
 				r.Explain()
 				long = r.Summary
 			})
@@ -193,7 +193,7 @@ func TestWhyAGroupIsNotHereIsSaid(t *testing.T) {
 			{group.Upstream, group.IsStreams, ByStreams, "a streams group"},
 			{group.Upstream, group.Asked, ByHandover, "'offset-sidecar adopt g --execute' takes it over"},
 		} {
-			w.onLoop(func() { w.perform(time.Now(), 0, w.state.MoveFor(time.Now(), "g", c.to, c.as)) })
+			w.onLoop(func() { w.applyEffects(time.Now(), 0, w.state.MoveFor(time.Now(), "g", c.to, c.as)) })
 			if short, long := why("g"); short != c.short || !strings.Contains(long, c.long) {
 				t.Errorf("%v %v: %s, %s", c.to, c.as, short, long)
 			}
@@ -207,7 +207,7 @@ func TestWhyAGroupIsNotHereIsSaid(t *testing.T) {
 // A client may have sent any id.
 func TestTheCommandThatEndsATransactionIsOneCommand(t *testing.T) {
 	hangs := &Transaction{ID: "it's; reboot"}
-	if said := hangs.wayOut(time.Hour, 7); !strings.HasSuffix(said, `--transactionalId 'it'\''s; reboot'`) {
+	if said := hangs.abortHint(time.Hour, 7); !strings.HasSuffix(said, `--transactionalId 'it'\''s; reboot'`) {
 		t.Error(said)
 	}
 }

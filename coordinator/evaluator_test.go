@@ -24,7 +24,7 @@ type watched struct {
 
 func newWatched(partitions int, config LagConfig) *watched {
 	config.Every, config.MaxPartitions = 10*time.Second, 1000
-	c := &Coordinator{there: mirror.None(), metrics: new(tracing.Metrics), logger: slog.New(slog.DiscardHandler)}
+	c := &Coordinator{mirrorView: mirror.None(), metrics: new(tracing.Metrics), logger: slog.New(slog.DiscardHandler)}
 	w := &watched{Lag: NewLag(c, config, nil), ends: make([]int64, partitions)}
 	w.logs = map[string][]partitionLog{"t": make([]partitionLog, partitions)}
 	return w
@@ -35,17 +35,17 @@ func (w *watched) look(groups ...group.Overview) {
 	for i := range w.ends {
 		log := &w.logs["t"][i]
 		log.end = w.ends[i]
-		log.looks++
+		log.polls++
 		log.ends.add(after(w.seconds), log.end)
 	}
-	w.askTails(context.Background())
-	r := w.newRound(after(w.seconds))
+	w.pollTails(context.Background())
+	r := w.newScan(after(w.seconds))
 	for i := range groups {
 		r.add(&groups[i])
 	}
-	w.shown = r.figures(time.Now())
-	w.topics, w.courses, w.tails = r.topics, r.courses, r.tails
-	w.coordinator.courses.Store(&r.courses)
+	w.shown = r.finish(time.Now())
+	w.topics, w.progress, w.tails = r.topics, r.progress, r.tails
+	w.coordinator.progress.Store(&r.progress)
 }
 
 func (w *watched) status() string { return w.shown.Groups[0].Status.String() }
@@ -82,8 +82,8 @@ func TestAGroupIsAsWellAsItsWorstPartition(t *testing.T) {
 		lag := w.ends[i] - offset
 		r.Offsets = append(r.Offsets, group.OffsetLook{Topic: "t", Partition: int32(i), Offset: offset, Lag: &lag})
 	}
-	r.addStatus(w.coordinator.courses.Load())
-	r.findStatus()
+	r.addStatus(w.coordinator.progress.Load())
+	r.computeStatus()
 	for i, want := range []string{"moving", "stalled", "idle"} {
 		if r.Offsets[i].Status != want {
 			t.Errorf("partition %d: %q, not %q", i, r.Offsets[i].Status, want)
@@ -108,13 +108,13 @@ func TestAGroupThatNeverCommitsIsSeen(t *testing.T) {
 	}
 	r := &Report{Home: "here"}
 	r.Group = "g"
-	if r.addStatus(w.coordinator.courses.Load()); len(r.Offsets) != 2 || r.Offsets[1].Status != "uncommitted" || r.Offsets[1].Offset != -1 {
+	if r.addStatus(w.coordinator.progress.Load()); len(r.Offsets) != 2 || r.Offsets[1].Status != "uncommitted" || r.Offsets[1].Offset != -1 {
 		t.Errorf("%+v", r.Offsets)
 	}
 	for i := range 12 { // its members stop
 		w.look(consumers(0))
 		r.Offsets = nil
-		r.addStatus(w.coordinator.courses.Load())
+		r.addStatus(w.coordinator.progress.Load())
 		if want := map[bool]string{true: "uncommitted", false: "unread"}[i < 10]; w.status() != want || len(r.Offsets) != 2 || r.Offsets[1].Status != want {
 			t.Errorf("%d looks after its members have gone: %s, %+v", i+1, w.status(), r.Offsets)
 		}
@@ -134,7 +134,7 @@ func TestAMemberWaitsForTheNextRecordOnlyUntilItComes(t *testing.T) {
 		}
 		got := reported(func(r *Report, _ time.Time) {
 			r.Group = "g"
-			r.addStatus(w.coordinator.courses.Load())
+			r.addStatus(w.coordinator.progress.Load())
 			r.Offsets[0].End = &w.ends[0]
 		})
 		if strings.Contains(got, "it waits for the next record") != waits {
@@ -203,7 +203,7 @@ func TestATransactionsMarkIsNothingToRead(t *testing.T) {
 	}
 	r := &Report{Home: "here"}
 	r.Group, r.Offsets = "g", []group.OffsetLook{{Topic: "t", Offset: 100}}
-	if r.addStatus(w.coordinator.courses.Load()); r.Offsets[0].NothingUntil != 101 || r.Offsets[0].Status != "idle" {
+	if r.addStatus(w.coordinator.progress.Load()); r.Offsets[0].NothingUntil != 101 || r.Offsets[0].Status != "idle" {
 		t.Errorf("%+v", r.Offsets[0])
 	}
 	w.ends[0] = 105

@@ -1,0 +1,222 @@
+package coordinator
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Refused clients are remembered for reports. Like the rebalance history, this is not persisted.
+
+const (
+	maxRefusals        = 10               // kept per group, and reported across all groups
+	refusalLogInterval = 10 * time.Minute // between log lines for the same group and reason
+	maxRefusalLogLines = 256              // per interval, because clients can invent any number of group names
+)
+
+// Refused records why and how often a client was refused.
+type Refused struct {
+	group.Refusal
+	Since time.Time `json:"since"` // first occurrence
+	At    time.Time `json:"at"`    // last occurrence
+	Count int       `json:"count"`
+}
+
+// refusalHistory holds recent refusals. It is safe for concurrent use, because the proxy adds refused producers.
+type refusalHistory struct {
+	mu       sync.Mutex
+	byGroup  map[string][]Refused // newest last; at most maxRememberedGroups groups
+	loggedAt map[refusalLogKey]time.Time
+}
+
+// refusalLogKey is the key by which log lines about refusals are rate-limited.
+type refusalLogKey struct {
+	group string
+	why   group.Ground
+}
+
+// add remembers a refusal and reports whether it should be logged.
+func (all *refusalHistory) add(now time.Time, r group.Refusal) (shouldLog bool) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.byGroup == nil {
+		all.byGroup, all.loggedAt = map[string][]Refused{}, map[refusalLogKey]time.Time{}
+	}
+	of, known := all.byGroup[r.Group]
+	if !known {
+		evictOldest(all.byGroup, func(of []Refused) time.Time { return of[len(of)-1].At })
+	}
+	this := Refused{r, now, now, 1}
+	if i := slices.IndexFunc(of, func(f Refused) bool {
+		return f.Client == r.Client && f.Host == r.Host && f.Asked == r.Asked && f.Reason == r.Reason
+	}); i >= 0 {
+		this.Since, this.Count = of[i].Since, of[i].Count+1
+		of = slices.Delete(of, i, i+1)
+	}
+	of = append(of, this)
+	all.byGroup[r.Group] = slices.Delete(of, 0, max(0, len(of)-maxRefusals))
+
+	maps.DeleteFunc(all.loggedAt, func(_ refusalLogKey, at time.Time) bool { return now.Sub(at) >= refusalLogInterval })
+	about := refusalLogKey{r.Group, r.Reason}
+	if _, told := all.loggedAt[about]; told || len(all.loggedAt) >= maxRefusalLogLines {
+		return false
+	}
+	all.loggedAt[about] = now
+	return true
+}
+
+// evictOldest deletes the least recently updated group if the map has reached maxRememberedGroups.
+func evictOldest[V any](all map[string]V, at func(V) time.Time) {
+	if len(all) < maxRememberedGroups {
+		return
+	}
+	oldest, least := "", time.Time{}
+	for id, of := range all {
+		if at := at(of); least.IsZero() || at.Before(least) {
+			oldest, least = id, at
+		}
+	}
+	delete(all, oldest)
+}
+
+// Refusals returns the refusals that this sidecar has recorded for a group, newest last.
+func (c *Coordinator) Refusals(id string) []Refused {
+	c.refusals.mu.Lock()
+	defer c.refusals.mu.Unlock()
+	return append([]Refused{}, c.refusals.byGroup[id]...)
+}
+
+// recent returns each group's last refusal that needs an operator's attention. It ignores the one or two refusals that
+// a replaced process or a badly timed tool causes.
+func (all *refusalHistory) recent(now time.Time) map[string]Refused {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	recent := map[string]Refused{}
+	for id, of := range all.byGroup {
+		for _, f := range slices.Backward(of) {
+			passing := f.Reason == group.SharedInstance || f.Reason == group.NoMember
+			if f.needsAttention(now) && (f.Count >= repeatThreshold || !passing) {
+				recent[id] = f
+				break
+			}
+		}
+	}
+	return recent
+}
+
+// needsAttention reports whether an operator should act on the refusal. A member that lost its place simply rejoins, so
+// that only counts if it repeats.
+func (f *Refused) needsAttention(now time.Time) bool {
+	return now.Sub(f.At) < recentWindow && (f.Reason != group.LostPlace || f.Count >= repeatThreshold)
+}
+
+// latest returns the most recent refusals across all groups, newest last.
+func (all *refusalHistory) latest() []Refused {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	latest := []Refused{}
+	for _, of := range all.byGroup {
+		latest = append(latest, of...)
+	}
+	slices.SortFunc(latest, byTime)
+	return latest[max(0, len(latest)-maxRefusals):]
+}
+
+func byTime(a, b Refused) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.Group, b.Group)) }
+
+// recordRefusal counts, remembers and logs a refusal.
+func (c *Coordinator) recordRefusal(r group.Refusal) {
+	c.metrics.Refused(string(r.Reason))
+	if !c.refusals.add(time.Now(), r) || r.Reason == group.HeldThere { // groups claimed upstream are logged elsewhere
+		return
+	}
+	text := "a client is refused (" + r.Error + "): " + r.Why
+	if r.WayOut != "" {
+		text += "; " + r.WayOut
+	}
+	c.logger.Warn(text, "group", r.Group, "client", r.Client, "host", r.Host, "wanted", r.Asked)
+}
+
+// reject fails a request and records the refusal. It is for errors that persist until an operator acts.
+func (c *Coordinator) reject(r *Request, code int16, reason group.Ground, why, hint string) {
+	if !r.Own {
+		refusal := group.Refused(r.Body, &r.Client, code, reason)
+		refusal.Why, refusal.WayOut = why, hint
+		c.recordRefusal(refusal)
+	}
+	c.fail(r, code)
+}
+
+// AddRefused merges this sidecar's refusals into the active sidecar's report on all groups.
+func (c *Coordinator) AddRefused(all *Reports) {
+	all.addRefused(c.refusals.recent(time.Now()), nil)
+	all.Refusals = append(all.Refusals, c.refusals.latest()...)
+	slices.SortStableFunc(all.Refusals, byTime)
+	all.Refusals = all.Refusals[max(0, len(all.Refusals)-maxRefusals):]
+}
+
+// AddRefusals merges another sidecar's refusals into the report.
+func (r *Report) AddRefusals(more []Refused) {
+	r.Refusals = append(r.Refusals, more...)
+	slices.SortStableFunc(r.Refusals, byTime)
+}
+
+// explainRefusals adds the most recently refused client to the summary, and one hint per reason to the advice. It
+// ignores old refusals.
+func (r *Report) explainRefusals() {
+	said := map[group.Ground]bool{}
+	for _, f := range slices.Backward(r.Refusals) {
+		known := f.Reason == group.HeldThere && r.Occupied || f.Reason == group.OtherKind && r.Refused != "" // already in the summary
+		if known || said[f.Reason] || !f.needsAttention(r.Now) {
+			continue
+		}
+		if len(said) == 0 {
+			r.Summary += fmt.Sprintf(" But %s was refused %s, last %s ago: %s.", f.Who(), formatTimes(f.Count), r.formatSince(f.At), f.Why)
+		}
+		if said[f.Reason] = true; f.WayOut != "" {
+			r.Advice = append(r.Advice, fmt.Sprintf("%s was refused (%s): %s", f.Who(), f.Error, f.WayOut))
+		}
+	}
+}
+
+// refusesCommitsIn reports whether the partition's member has had a commit refused since its last successful one. The
+// refusal's hint is then the relevant advice.
+func (r *Report) refusesCommitsIn(o *group.OffsetLook) bool {
+	owner, commits := r.ownerOf(o), api.Is(kmsg.NewPtrOffsetCommitRequest()).Asks
+	return owner != nil && slices.ContainsFunc(r.Refusals, func(f Refused) bool {
+		return f.Asked == commits && f.Client == owner.Client && f.Host == owner.Host && f.At.After(o.Committed) && f.needsAttention(r.Now)
+	})
+}
+
+// Who returns the client's ID and host for display.
+func (f *Refused) Who() string {
+	return group.MemberName{Client: cmp.Or(f.Client, "a client"), Host: f.Host}.String()
+}
+
+// Briefly returns who was refused, how often and why.
+func (f *Refused) Briefly() string {
+	return fmt.Sprintf("%s, %s: %s", f.Who(), formatTimes(f.Count), f.Why)
+}
+
+// String returns the refusal as a sentence, including the hint.
+func (f *Refused) String() string {
+	text := fmt.Sprintf("%s wanted %s, %s: %s (%s)", f.Who(), f.Asked, formatTimes(f.Count), f.Why, f.Error)
+	if f.WayOut != "" {
+		text += "; " + f.WayOut
+	}
+	return text
+}
+
+func formatTimes(n int) string {
+	if n == 1 {
+		return "once"
+	}
+	return fmt.Sprintf("%d times", n)
+}

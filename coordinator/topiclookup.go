@@ -1,0 +1,103 @@
+package coordinator
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// logRefreshTimeout replaces refreshTimeout for an OffsetFetch if the upstream has no topic IDs, because that lookup
+// takes three requests.
+const logRefreshTimeout = time.Second
+
+// errSlow means that the upstream did not respond within refreshTimeout.
+var errSlow = errors.New("the upstream is slow")
+
+// upstreamUnreachable reports whether a topic lookup failed recently. Topics are then accepted unverified instead of
+// being looked up for every request, which would delay the heartbeats queued behind them.
+func (c *Coordinator) upstreamUnreachable() bool {
+	return !c.unreachableUntil.IsZero() && time.Now().Before(c.unreachableUntil)
+}
+
+// lookUpTopics starts a lookup of the request's unknown topics and reports whether it did. The response depends on the
+// result, because Kafka rejects commits for unknown topics. The session's later requests wait.
+func (c *Coordinator) lookUpTopics(r *Request, behind []*Request) bool {
+	// Two kinds of request look topics up even after a failure. The sidecar's own requests are written upstream, where
+	// stale metadata could refer to another topic's records. An OffsetFetch must notice if the upstream came back as a
+	// new cluster.
+	unreachable, topics := c.upstreamUnreachable() && !r.Own, group.Topics(c.topics)
+	if isOffsetFetch(r) {
+		topics = strictTopics{topics, c.state}
+	} else if unreachable {
+		return false
+	}
+	var names []string
+	var ids [][16]byte
+	onlyOld := false
+	if c.catchPanic(func() { names, ids, onlyOld = c.state.UnknownTopics(r.Body, r.Client, topics) }) != nil || len(names)+len(ids) == 0 {
+		return false // after a panic, step will hit it again and handle it
+	}
+	optional, timeout, slowUntil := onlyOld && !r.Own || unreachable, refreshTimeout, &c.slowUntil
+	if isOffsetFetch(r) && slices.ContainsFunc(names, c.lacksID) {
+		timeout, slowUntil = logRefreshTimeout, &c.slowLogsUntil
+	}
+	if optional && time.Now().Before(*slowUntil) {
+		return false
+	}
+	resume := c.lines.Await(r, behind)
+	answered := func(err error) { resume(func(queue []*Request) { c.handleRefreshed(queue, err, slowUntil) }) }
+	var slow *time.Timer // with cached metadata to fall back on, do not wait long
+	if optional {
+		slow = time.AfterFunc(timeout, func() { answered(errSlow) })
+	}
+	c.topics.Refresh(names, ids, func(err error) {
+		if slow != nil {
+			slow.Stop()
+		}
+		go answered(err) // this callback may run on the event loop
+	})
+	return true
+}
+
+func isOffsetFetch(r *Request) bool { return r.Body.Key() == int16(kmsg.OffsetFetch) }
+
+func (c *Coordinator) lacksID(topic string) bool {
+	id, _, known := c.topics.Topic(topic)
+	return known && id == [16]byte{}
+}
+
+// strictTopics does not treat stale metadata as fresh just because the last upstream request failed.
+type strictTopics struct {
+	group.Topics
+	state *group.State
+}
+
+func (t strictTopics) Fresh(name string, within time.Duration) bool {
+	return t.Topics.Fresh(name, within) && t.state.StaleTopics([]string{name}, time.Now().Add(-within)) == nil
+}
+
+// handleRefreshed resumes a session after the topic lookup for its first request has succeeded or failed.
+func (c *Coordinator) handleRefreshed(queue []*Request, err error, slowUntil *time.Time) {
+	switch {
+	case errors.Is(err, errSlow):
+		*slowUntil = time.Now().Add(lookupBackoff)
+	case err != nil:
+		c.unreachableUntil = time.Now().Add(lookupBackoff)
+	default:
+		c.unreachableUntil = time.Time{}
+	}
+	first, behind := queue[0], queue[1:]
+	if first.Own && err != nil {
+		c.fail(first, api.TimeoutCode(first.Body))
+		c.resume(behind)
+		return
+	}
+	if c.admit(first, behind, true) { // the group's owner or the upstream cluster may have changed
+		c.step(first, err != nil)
+		c.resume(behind)
+	}
+}
