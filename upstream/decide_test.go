@@ -81,7 +81,7 @@ func TestExactlyOneProposalReplacesDecision(t *testing.T) {
 					}
 				}
 				if chosen != at || len(winners) != 1 || winners[last] == (at == 1) {
-					t.Fatalf("round %d, %d: %d chosen anew after %s: %v", round, at, chosen, last, winners)
+					t.Fatalf("round %d, %d: %d new winners after %s: %v", round, at, chosen, last, winners)
 				}
 				if last, err = w.decide("bystander"); err != nil || !winners[last] {
 					t.Fatalf("%s %v, not %v", last, err, winners)
@@ -109,7 +109,7 @@ func TestExpiredDecisionIsContestedAgain(t *testing.T) {
 			t.Errorf("%+v", d)
 		}
 		if d := ask("first", false); d.New || d.Winner != "first" {
-			t.Errorf("chosen anew although that was a moment ago: %+v", d)
+			t.Errorf("won again during the lease: %+v", d)
 		}
 		for range 20 {
 			time.Sleep(decisionLease)

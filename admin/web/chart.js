@@ -1,4 +1,4 @@
-// The picture of a lag over time, as SVG. It knows nothing of where its points come from.
+// Draws lag over time as an SVG chart. Fetching the data is up to the caller.
 import { draw } from '/dashboard/dom.js'
 import { short } from '/dashboard/words.js'
 
@@ -7,15 +7,15 @@ const minute = 60e3, hour = 60 * minute, day = 24 * hour
 const ticks = [minute, 2 * minute, 5 * minute, 10 * minute, 15 * minute, 30 * minute, hour, 3 * hour, 6 * hour, 12 * hour, day, 2 * day, 5 * day, 10 * day]
 const clock = new Intl.DateTimeFormat([], { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' }), date = new Intl.DateTimeFormat([], { day: 'numeric', month: 'short' })
 
-// nice is the next round number from there on.
+// nice rounds n up to a round number.
 export function nice(n) {
   if (n <= 4) return 4
   const ten = 10 ** Math.floor(Math.log10(n))
   return [1, 2, 4, 5, 8, 10].map(m => m * ten).find(m => m >= n)
 }
 
-// chart draws points {at, lag} (lag null: not known) between two times into an SVG that is so wide. Marks {at, text} are lines, and
-// chosen is the point that somebody looks at.
+// chart draws points {at, lag} between from and to; a null lag is unknown. Each mark {at, text} becomes a line. chosen
+// is the selected point.
 export function chart(svg, { from, to, width, points, marks, chosen }) {
   const x = at => (at - from) / (to - from) * width, floor = height - bottom
   const high = nice(points.reduce((n, p) => Math.max(n, p.lag ?? 0), 0)), y = lag => floor - lag / high * (floor - top)
@@ -31,7 +31,7 @@ export function chart(svg, { from, to, width, points, marks, chosen }) {
     inside.push(draw('line', { class: 'axis', x1: x(at), x2: x(at), y1: floor, y2: floor + 4 }))
     if (x(at) > 16 && x(at) < width - 16) inside.push(draw('text', { class: 'tick', x: x(at), y: height - 6 }, name))
   }
-  // A gap where nothing is known.
+  // Leave gaps where the lag is unknown.
   const runs = [[]]
   for (const p of points) p.lag == null ? runs.push([]) : runs.at(-1).push(p)
   for (const run of runs.filter(r => r.length)) {

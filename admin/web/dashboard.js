@@ -1,12 +1,12 @@
-// What is open, and the stream on which the sidecar tells of the whole.
+// Entry point: switches between views and manages the event stream.
 import { $, fill, set } from '/dashboard/dom.js'
 import { rowOf, showGroups } from '/dashboard/groups.js'
 import { rebalances, refusals } from '/dashboard/lately.js'
 import { showSidecars } from '/dashboard/sidecars.js'
 
-let told, groups, failing = '' // the last that the sidecar has told, and whether there is nothing newer of groups
+let told, groups, failing = '' // the latest events, and the error if groups is stale
 
-// One group has the page for itself; its address can be kept. What it takes is loaded after the first view, which is sooner there for that.
+// The group detail view has its own URL. Its modules load lazily, to speed up the first render.
 let open = null
 const one = () => import('/dashboard/one.js')
 
@@ -31,7 +31,7 @@ function route() {
 
 const entitle = () => { document.title = (open || $('headline').textContent) + ' – offset-sidecar' }
 
-// The stream. A page that nobody sees has none; a sidecar that is gone is tried again until it is back.
+// The event stream is closed while the tab is hidden, and reconnects until the sidecar is back.
 let stream, again, silent, since, last = new Date()
 const trouble = text => {
   $('trouble').hidden = !text
@@ -70,7 +70,7 @@ function connect() {
   on('alive', () => { })
   on('full', () => lost('Too many of these pages are open. Close one; trying again …', 10000))
   on('sidecars', now => {
-    if (told && told.version !== now.version) return location.reload() // so is this page, perhaps
+    if (told && told.version !== now.version) return location.reload() // the dashboard may have changed too
     if (since) one().then(o => o.ask())
     since = null
     told = now

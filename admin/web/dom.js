@@ -1,4 +1,4 @@
-// Making elements. What comes from the sidecar gets into the page as text, never as HTML; the page's policy sees to that, too.
+// DOM helpers. Data from the sidecar is inserted as text, never as HTML. The Content-Security-Policy enforces this too.
 export const $ = id => document.getElementById(id)
 
 export const make = (tag, is, ...inside) => {
@@ -16,7 +16,8 @@ export const draw = (tag, is, ...inside) => {
 
 export const set = (e, text) => { if (e.textContent !== text) e.textContent = text }
 
-// fill makes what is in an element like this, and leaves alone what is the same: focus, selection and a screen reader stay.
+// fill updates e's children to match inside. It keeps unchanged nodes, to preserve focus, selection and screen reader
+// position.
 export function fill(e, inside) {
   const old = [...e.childNodes], now = [...make('p', {}, ...inside).childNodes]
   now.forEach((n, i) => {
@@ -25,7 +26,7 @@ export function fill(e, inside) {
     if (o.nodeName !== n.nodeName) return o.replaceWith(n)
     if (o.nodeType !== 1) return o.data === n.data || (o.data = n.data)
     for (const a of new Set([...o.getAttributeNames(), ...n.getAttributeNames()])) {
-      if (o.getAttribute(a) === n.getAttribute(a) || a === 'open' || o.dateTime && a === 'title') continue // what somebody has opened or points at stays so
+      if (o.getAttribute(a) === n.getAttribute(a) || a === 'open' || o.dateTime && a === 'title') continue // keep expanded details and tooltips
       if (a === 'style') o.style.cssText = n.style.cssText
       else n.hasAttribute(a) ? o.setAttribute(a, n.getAttribute(a)) : o.removeAttribute(a)
     }

@@ -1,14 +1,14 @@
-// One group: how it gets on, what to do, its partitions and members, and who was refused.
+// Renders one group: status, advice, partitions, members and refused clients.
 import { make } from '/dashboard/dom.js'
 import { rebalances, refusals } from '/dashboard/lately.js'
 import { badge, count, number, part, rank, span, time, worst } from '/dashboard/words.js'
 
-const mostPartitions = 1000 // of a topic
+const mostPartitions = 1000 // per topic
 
 const section = (title, ...inside) => [make('h3', {}, title), ...inside]
 const list = (title, all) => all?.length ? section(title, make('ul', { className: 'who' }, ...all.map(x => make('li', {}, x)))) : []
 
-// about is what there is to say first.
+// about renders the summary at the top.
 export function about(g) {
   const out = []
   if (g.status) out.push(make('p', { className: 'how' }, badge(g.status), ' ', g.status_since ? time(g.status_since, true) : '', g.status_why && ' · ' + g.status_why))
@@ -17,12 +17,12 @@ export function about(g) {
   return out
 }
 
-// parts are its members and partitions, and what became of them.
+// parts renders the group's members, partitions and recent events.
 export function parts(g) {
   const owner = new Map(), topics = new Map(), out = []
   g.members?.forEach((m, i) => m.partitions?.forEach(t => t.partitions?.forEach(p => owner.set(t.topic + '/' + p, i))))
   for (const o of g.offsets ?? []) topics.has(o.topic) ? topics.get(o.topic).push(o) : topics.set(o.topic, [o])
-  const highest = Math.max(...(g.offsets ?? []).map(o => o.lag ?? 0), 0) // one scale for all: bars are there to be compared
+  const highest = Math.max(...(g.offsets ?? []).map(o => o.lag ?? 0), 0) // one scale, so that bars are comparable
   for (const [name, offsets] of [...topics].sort(([, a], [, b]) => rank(worst(a.map(o => o.status))) - rank(worst(b.map(o => o.status))))) out.push(...topic(g, name, offsets, owner, highest))
   if (g.refusals?.length) out.push(...section('Refused', make('ul', { className: 'refusals' }, ...refusals(g.refusals))))
   if (g.notes?.length) out.push(...section('Members', make('ul', { className: 'who members' }, ...g.notes.map((n, i) => make('li', {}, make('i', { className: colour(i) }), make('span', {}, n))))))
@@ -44,7 +44,7 @@ function topic(g, name, offsets, owner, highest) {
     tds[2].style.setProperty('--part', part(o.lag, highest))
     return make('tr', { role: 'row' }, ...tds.filter((_, i) => !head[i][2]))
   }
-  const bad = o => Math.min(rank(o.status), rank('behind')) // what is in trouble comes first; the others stay where they are, however they change
+  const bad = o => Math.min(rank(o.status), rank('behind')) // unhealthy partitions first; the rest keep their order
   const out = section(make('span', {}, name, ' ', lag == null ? '' : make('span', { className: 'soft' }, `lag\u00a0${number(lag)}`)), make('table', { className: 'partitions', role: 'table', ariaLabel: 'Partitions of ' + name },
     make('thead', { role: 'rowgroup' }, make('tr', { role: 'row' }, ...head.filter(h => !h[2]).map(([h, c]) => make('th', { scope: 'col', role: 'columnheader', className: c }, h)))),
     make('tbody', { role: 'rowgroup' }, ...offsets.toSorted((a, b) => bad(a) - bad(b)).slice(0, mostPartitions).map(row))))

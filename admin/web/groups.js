@@ -1,15 +1,15 @@
-// The headline, and the list of all groups: filtered, sorted, a page at a time.
+// The headline and the group table, with filtering, sorting and paging.
 import { $, fill, make, set } from '/dashboard/dom.js'
 import { badge, how, number, part, rank, span, statuses, time } from '/dashboard/words.js'
 
-const step = 50 // rows that are shown at first, and more at a time
+const step = 50 // rows per page
 const rows = new Map() // by group
-let groups, sidecar, by = 'status', down = false, most = step, only = null // the last that was told, and what is chosen of it
+let groups, sidecar, by = 'status', down = false, most = step, only = null // the latest data, and the sort, paging and filter settings
 
 export const rowOf = id => rows.get(id)
 export const link = id => make('a', { href: '#group=' + encodeURIComponent(id), title: id }, id || '""')
 
-// showGroups shows them; told is what the sidecar says of itself.
+// showGroups renders the groups. told is the sidecar's status.
 export function showGroups(now, told) {
   groups = now
   sidecar = told
@@ -52,7 +52,7 @@ function row(g, highest) {
   return r
 }
 
-// order gives those that are wanted, sorted. They came by name, and stay so where all else is the same: no row moves without need.
+// order filters and sorts the groups. Ties stay in name order, so rows do not move needlessly.
 function order(all, wanted) {
   const some = all.filter(g => (only == null || rank(how(g)) === only) &&
     (!wanted || g.group.toLowerCase().includes(wanted) || g.state.toLowerCase().includes(wanted) || g.home.includes(wanted)))
@@ -62,14 +62,14 @@ function order(all, wanted) {
     for (const g of some) alike[rank(how(g))].push(g)
     return (down ? alike.reverse() : alike).flat()
   }
-  const before = (x, y) => x === y ? 0 : x == null ? 1 : y == null ? -1 : (x < y ? -1 : 1) * (down ? -1 : 1) // what is not known comes last
+  const before = (x, y) => x === y ? 0 : x == null ? 1 : y == null ? -1 : (x < y ? -1 : 1) * (down ? -1 : 1) // unknown values last
   return some.sort((a, b) => before(a[by], b[by]))
 }
 
 function show() {
   if (!groups) return
   const all = groups.groups ?? [], wanted = $('filter').value.trim().toLowerCase(), total = all.length + groups.more
-  const counts = statuses.map(s => groups.counts?.[s.name] ?? 0) // that are told if not all groups are yet
+  const counts = statuses.map(s => groups.counts?.[s.name] ?? 0) // present in a preview, which has only some groups
   if (!groups.counts) for (const g of all) counts[rank(how(g))]++
   const text = headline(counts, total)
   set($('headline'), text)
@@ -107,7 +107,7 @@ $('groups').onclick = e => {
   const key = e.target.dataset.by, r = e.target.closest('tbody tr')
   if (r && e.target.tagName !== 'A' && !getSelection().toString()) location.hash = r.querySelector('a').hash
   if (!key) return
-  down = key === by ? !down : !['group', 'state', 'status'].includes(key) // the most comes first
+  down = key === by ? !down : !['group', 'state', 'status'].includes(key) // numbers start in descending order
   by = key
   for (const th of $('groups').tHead.rows[0].cells) th.ariaSort = th.firstChild.dataset.by === by ? down ? 'descending' : 'ascending' : null
   show()

@@ -1,4 +1,4 @@
-// What became of groups lately: rebalances, and clients that were refused.
+// Recent events: rebalances and refused clients.
 import { make } from '/dashboard/dom.js'
 import { link } from '/dashboard/groups.js'
 import { count, number, span, time } from '/dashboard/words.js'
@@ -8,10 +8,10 @@ const rebalance = (r, named) => make('li', { className: r.outcome },
   named ? make('b', {}, link(r.group)) : '', named ? ' ' : '', make('span', { className: 'soft' }, time(r.ended)),
   make('div', {}, r.because || 'no cause is known'),
   make('small', {}, `${r.group_type === 'consumer' ? 'epoch' : 'generation'} ${r.generation}${outcomes[r.outcome]?.(r) ?? ''}, took ${span(Math.round((new Date(r.ended) - new Date(r.began)) / 100) / 10)}`))
-// rebalances are a list of the last ones, the newest first.
+// rebalances renders list items, newest first.
 export const rebalances = (all, named) => all?.length ? all.toReversed().map(r => rebalance(r, named)) : [make('li', { className: 'emptied soft' }, 'None since the active sidecar began.')]
 
-// refusals are a list of the last ones, the newest first.
+// refusals renders list items, newest first.
 export const refusals = (all, named) => all.toReversed().map(r => make('li', {},
   named ? make('b', {}, link(r.group)) : '', named ? ' ' : '', make('span', { className: 'soft' }, time(r.at), r.count > 1 ? `, ${number(r.count)} times` : ''),
   make('div', {}, make('b', {}, r.client_id || 'A client'), r.host ? ` at ${r.host}` : '', ` wanted ${r.asked}: ${r.why} (${r.error})`),

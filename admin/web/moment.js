@@ -1,10 +1,10 @@
-// Where a group was at a moment, and the command that puts it back there.
+// Shows a group's offsets at a point in time, and the command that resets the group to them.
 import { $, fill, make } from '/dashboard/dom.js'
 import { ago, count, date, number } from '/dashboard/words.js'
 
 const mostPartitions = 200
 
-// written is a time as the command line takes it, by the clock here and with its zone.
+// written formats a time for the CLI, in local time with the zone offset.
 function written(at) {
   const zone = -new Date(at).getTimezoneOffset(), two = n => String(Math.trunc(Math.abs(n))).padStart(2, '0')
   return new Date(at + zone * 60e3).toISOString().slice(0, 19) + (zone < 0 ? '-' : '+') + two(zone / 60) + ':' + two(zone % 60)
@@ -19,13 +19,13 @@ async function copy(e) {
     await navigator.clipboard.writeText(text.textContent)
     button.textContent = 'Copied'
     setTimeout(() => { button.textContent = 'Copy' }, 2000)
-  } catch { // not allowed here: one key is left to press
+  } catch { // no clipboard access: select the text for manual copying
     getSelection().selectAllChildren(text)
   }
 }
 
-// showMoment shows a point of the trail: when it was, the lag, the partitions' offsets then, and the command's parts. Members are
-// how many the group has now, rebalances those of about that time, and release lets the point go, if it stays.
+// showMoment renders a point of the lag history: its time, lag and offsets, and the reset command. members is the
+// current member count, rebalances are those near that time, and release unpins the point if it is pinned.
 export function showMoment(point, { members, rebalances, release }) {
   if (!point) return fill($('moment'), [make('p', { className: 'soft' }, 'Point at a moment, or go there with the arrow keys, to see where the group was and how to put it back there.')])
   const known = point.partitions.filter(p => p.offset != null), topics = Map.groupBy(known, p => p.topic)

@@ -1,4 +1,4 @@
-// The group that has the page for itself: the sidecar is asked for it now and then.
+// The group detail view, which polls the sidecar for the open group.
 import { $, fill, set } from '/dashboard/dom.js'
 import { about, parts } from '/dashboard/group.js'
 import { openTrail, showTrail } from '/dashboard/trail.js'
@@ -7,7 +7,7 @@ const every = 3000 // ms
 
 let open = null, asked, shown
 
-// openGroup shows a group, or none for null.
+// openGroup opens a group, or closes the view if id is null.
 export function openGroup(id) {
   if (id === open) return
   open = id
@@ -30,10 +30,10 @@ export async function ask() {
       const report = answer.ok && JSON.parse(text)
       fill($('about'), report ? about(report) : [text])
       fill($('parts'), report ? parts(report) : [])
-      if (report || answer.status === 404) showTrail(report || { now: new Date().toISOString(), home: 'here' }) // a deleted group has a past, too
+      if (report || answer.status === 404) showTrail(report || { now: new Date().toISOString(), home: 'here' }) // a deleted group still has a lag history
     }
     shown = text
-  } catch { } // the stream's end says so
+  } catch { } // the event stream reports connection errors
   clearTimeout(asked)
   asked = setTimeout(ask, every)
 }

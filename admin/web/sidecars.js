@@ -1,10 +1,10 @@
-// The line about the sidecars and the Kafka behind them, and what it opens.
+// The summary line for the sidecars and the upstream cluster, and its expandable details.
 import { $, fill, make, set } from '/dashboard/dom.js'
 import { count, number } from '/dashboard/words.js'
 
 const most = 12
 
-// showSidecars shows what the sidecar has told of itself and the others; offsets is how the groups' copy in the Kafka stands.
+// showSidecars renders the sidecar cluster's status. offsets describes the state of offset mirroring.
 export function showSidecars(told, offsets = told.upstream.offsets) {
   const up = told.upstream, all = told.members.filter(m => m.state !== 'left' || m.role === 'voter')
   const alive = m => m.state === 'alive' || m.state === 'leaving'

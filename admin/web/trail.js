@@ -1,4 +1,4 @@
-// A group's lag over time: ten minutes or an hour at a glance, thirty days to scroll. What is in sight is asked for, a span at a time.
+// A group's lag history, scrollable over thirty days. Only the visible range is fetched, one span at a time.
 import { $, fill, make, set } from '/dashboard/dom.js'
 import { chart } from '/dashboard/chart.js'
 import { showMoment } from '/dashboard/moment.js'
@@ -6,14 +6,14 @@ import { ago, count, date, number } from '/dashboard/words.js'
 
 const minute = 60e3, hour = 60 * minute, day = 24 * hour, all = 30 * day
 const zooms = { minutes: { span: 10 * minute, step: 10e3 }, hour: { span: hour, step: minute }, day: { span: day, step: 20 * minute }, month: { span: all, step: 6 * hour } }
-const again = [30e3, 10 * minute] // the newest span is asked for once a step, but not more or less often than that
-const rest = 150 // ms without scrolling, until something is asked for
+const again = [30e3, 10 * minute] // the newest span is refetched once per step, within these bounds
+const rest = 150 // ms without scrolling before fetching
 
-let id = null, report, spans, oldest, zoom, zoomed, to, follows, which, hovered, picked, held, asked // of the group that is open; to, hovered and picked are times, held is what is known of the last
+let id = null, report, spans, oldest, zoom, zoomed, to, follows, which, hovered, picked, held, asked // state of the open group; to, hovered and picked are times, and held is the data at picked
 
 const box = $('scroller'), picture = $('picture')
 
-// openTrail begins anew, with no group or with one.
+// openTrail resets the view for a group, or for none.
 export function openTrail(group) {
   clearTimeout(asked)
   id = group
@@ -21,13 +21,13 @@ export function openTrail(group) {
   spans = new Map()
   follows = true
   which = ''
-  $('which').hidden = true // its partitions are another group's, until some are told
+  $('which').hidden = true // it still lists the previous group's partitions
   $('trail').hidden = true
   zoomed = false
   choose('hour')
 }
 
-// showTrail takes the group's report of this moment.
+// showTrail updates the view with the group's current report.
 export function showTrail(now) {
   report = now
   reveal()
@@ -36,7 +36,8 @@ export function showTrail(now) {
   show()
 }
 
-// reveal shows the trail as soon as there is one: a group that is not known may have been deleted, or has never been.
+// reveal shows the chart once there is something to show. An unknown group may have been deleted, or may never have
+// existed.
 function reveal() {
   if (!$('trail').hidden || !report.known && report.home === 'here' && !oldest) return
   $('trail').hidden = false
@@ -53,11 +54,11 @@ function choose(name) {
 
 const begin = () => Math.min(Date.now() - zoom.span, Math.max(Date.now() - all, oldest ?? Infinity))
 
-// place scrolls to the time that is to be seen.
+// place scrolls to the selected time range.
 function place() {
   const now = Date.now(), total = now - begin()
   if (follows && !picked) to = now
-  $('long').style.width = Math.round(total / zoom.span * box.clientWidth) + 'px' // not in %: a resized window would scroll
+  $('long').style.width = Math.round(total / zoom.span * box.clientWidth) + 'px' // with %, resizing the window would scroll
   box.scrollLeft = (to - zoom.span - begin()) / total * box.scrollWidth
 }
 
@@ -70,7 +71,7 @@ box.onscroll = () => {
   show()
 }
 
-// ask gets the spans that are in sight, and the last one again when there is more of it.
+// ask fetches the visible spans, and refetches the newest one as it grows.
 async function ask() {
   clearTimeout(asked)
   if (id == null || document.hidden) return
@@ -89,7 +90,7 @@ async function ask() {
         oldest = Date.parse(next.told.oldest) || null
         next.failed = ''
       } else next.failed = await answer.text()
-    } catch { next.until = 0 } // it is tried again; the stream's end says why
+    } catch { next.until = 0 } // retry later; the event stream reports the error
     next.asking = false
     if (id !== group) return
     reveal()
@@ -106,7 +107,7 @@ async function ask() {
   }
 }
 
-// options are the partitions to choose from.
+// options fills the partition selector.
 function options() {
   const told = [...spans.values()].findLast(s => s.told)?.told
   if (!told) return
@@ -120,7 +121,7 @@ function options() {
 const wanted = p => !which || p.topic === which || p.topic + ':' + p.partition === which
 const sum = lags => lags.reduce((n, lag) => lag == null ? n : n + lag, null)
 
-// points are what is known of the time in sight, the newest last.
+// points returns the loaded points in the visible range, oldest first.
 function points() {
   const from = to - zoom.span, found = []
   for (let n = Math.floor(from / zoom.span); n <= Math.floor(to / zoom.span); n++) {
@@ -140,7 +141,7 @@ function show() {
   if (id == null || !report) return
   const seen = points(), width = Math.max(box.clientWidth, 200), waits = [...spans.values()].some(s => s.asking)
   if (held?.picked !== picked || held.which !== which) held = null
-  if (picked && !held) { // what was found stays, also where the picture is coarser
+  if (picked && !held) { // keep the picked point at coarser zoom levels
     const found = near(seen, picked, waits)
     held = found && { ...found, picked, which }
   }
@@ -163,14 +164,15 @@ function show() {
 
 const say = p => `${date(p.at)}, ${ago(p.at)}: ${p.lag == null ? 'not known' : count(p.lag, 'record') + ' behind'}`
 
-// near is the point next to a time, if there is one, and rather one that is known. While others are yet to come it has to be very near.
+// near returns the point closest to a time, preferring one with a known lag. While data is still loading, the point
+// must be very close.
 function near(points, at, waits) {
   const far = p => Math.abs(p.at - at) + (p.lag == null ? .9 * zoom.step : 0)
   const next = at && points.reduce((best, p) => !best || far(p) < far(best) ? p : best, null)
   return next && Math.abs(next.at - at) < (waits ? zoom.step : zoom.span / 6) ? next : null
 }
 
-// pointed is the time at a place in the picture.
+// pointed returns the time under the pointer.
 const pointed = e => to - zoom.span + (e.clientX - picture.getBoundingClientRect().left) / picture.clientWidth * zoom.span
 
 picture.onpointermove = e => {
