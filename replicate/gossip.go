@@ -34,7 +34,7 @@ const (
 	tagClusterID     = "cluster"  // the cluster's UUID, once known
 	tagRole          = "role"     // voter, standby or forwarder
 	tagRequestedRole = "wish"     // --role: client or anchor
-	tagUpstream      = "upstream" // see Node.Serves
+	tagUpstream      = "upstream" // prefix of the upstream cluster ID
 	tagUpstreamHash  = "uphash"   // hash of the whole upstream cluster ID; tagUpstream has only a prefix
 	tagLeaving       = "leaving"  // "1" if the node asks to be removed from the raft configuration
 )

@@ -83,20 +83,20 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 		}
 	}
 	copies, forwarders := f.living(RoleStandby), f.living(RoleForwarder)
-	var transferee string
+	var chosen string
 	f.await("heir", func() bool {
-		transferee = copies[0].n.Heir(context.Background(), false).Node
-		return transferee != ""
+		chosen = copies[0].n.Heir(context.Background(), false).Node
+		return chosen != ""
 	})
 	for _, s := range copies {
-		if h := s.n.Heir(context.Background(), false); h != (Heir{Node: transferee, Copy: true}) {
-			t.Errorf("%+v, not %s", h, transferee)
+		if h := s.n.Heir(context.Background(), false); h != (Heir{Node: chosen, Copy: true}) {
+			t.Errorf("%+v, not %s", h, chosen)
 		}
 	}
 	for _, s := range forwarders { // until gossip reports the replicas, they defer to a lower ID
 		f.await("forwarder that leaves it to a copy", func() bool { return s.n.Heir(context.Background(), false).Copy })
 	}
-	if copies[0].n.ID() != transferee {
+	if copies[0].n.ID() != chosen {
 		slices.Reverse(copies)
 	}
 	copies[0].stop()
