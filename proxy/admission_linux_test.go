@@ -27,10 +27,10 @@ func TestCanceledWaiterUnblocksLaterWaiters(t *testing.T) {
 	}
 }
 
-// Its client may have committed something newer through another sidecar since.
+// The client may since have committed a newer offset through another sidecar.
 func TestFrameOfDisconnectedClientIsNotAdmitted(t *testing.T) {
 	p := New(Config{CommitTimeout: time.Minute, MaxDecoded: 1}, nil, nil, nil, nil, nil)
-	near, far := ends(t)
+	near, far := socketPair(t)
 	c := newConn(p, &listener{}, near)
 	p.admission.acquire(1)
 	outcome := make(chan error)

@@ -19,14 +19,14 @@ func oneCommit() *kmsg.OffsetCommitRequest {
 	return commit
 }
 
-// With as many commits in progress as fit in memory the next one waits as a frame, from any client, then is refused with an
-// error that is retried. One answered at its deadline still counts while the coordinator has it. Rebalances do not wait.
+// At the memory limit, the next commit from any client waits undecoded and is then rejected with a retriable error. A
+// commit that has timed out still counts while the coordinator has it. Rebalance requests bypass the limit.
 func TestDecodedCommitsAreBoundedAcrossClients(t *testing.T) {
 	p := &park{}
 	b := newBroker(t, 1, echoBody)
 	conf := config(b.addr())
 	conf.MaxDecoded, conf.CommitTimeout = 1, 300*time.Millisecond // one at a time
-	s := start(t, conf, func(s *side) { s.echo.answer = p.keep })
+	s := start(t, conf, func(s *testProxy) { s.echo.answer = p.keep })
 	first, second, member := dial(t, s.Addr().String()), dial(t, s.Addr().String()), dial(t, s.Addr().String())
 	first.send(1, oneCommit())
 	until(t, "the first is with the coordinator", func() bool { return p.len() == 1 })
@@ -35,7 +35,7 @@ func TestDecodedCommitsAreBoundedAcrossClients(t *testing.T) {
 	if code := refused.Topics[0].Partitions[0].ErrorCode; code != kerr.CoordinatorNotAvailable.Code || time.Since(begin) < conf.CommitTimeout {
 		t.Fatalf("error %d after %v", code, time.Since(begin))
 	}
-	first.receive() // its time is over, too
+	first.receive() // it has timed out too
 	member.send(1, heartbeat("m"))
 	until(t, "a heartbeat is let in", func() bool { return p.len() == 2 })
 	second.send(2, oneCommit())
@@ -49,13 +49,13 @@ func TestDecodedCommitsAreBoundedAcrossClients(t *testing.T) {
 	member.receive()
 }
 
-// What is held for a client that has gone, or comes back from a coordinator, makes room.
+// A disconnected client's commits release their memory, whether they are queued or returned by a coordinator.
 func TestDisconnectReleasesAdmissionForCommits(t *testing.T) {
 	p := &park{}
 	b := newBroker(t, 1, echoBody)
 	conf := config(b.addr())
 	conf.MaxDecoded = 1
-	s := start(t, conf, func(s *side) { s.echo = newEcho(false); s.echo.answer = p.keep })
+	s := start(t, conf, func(s *testProxy) { s.echo = newEcho(false); s.echo.answer = p.keep })
 	for range 3 {
 		gone := dial(t, s.Addr().String())
 		gone.send(1, oneCommit())
@@ -81,7 +81,7 @@ func TestDisconnectReleasesAdmissionForCommits(t *testing.T) {
 	stays.receive()
 }
 
-// bounded has one sidecar of a cluster take one commit at a time.
+// bounded limits one sidecar of a cluster to one commit at a time.
 func bounded(node string) func(*proxy.Config) {
 	return func(c *proxy.Config) {
 		if c.Node == node {
@@ -90,7 +90,7 @@ func bounded(node string) func(*proxy.Config) {
 	}
 }
 
-// If a client goes while its commit is with the active sidecar, that is never answered, but still makes room.
+// A forwarded commit whose client disconnects is never answered, but still releases its memory.
 func TestDisconnectReleasesAdmissionForForwardedCommits(t *testing.T) {
 	c := startCluster(t, 2, bounded("b"))
 	client := c.all[1]
@@ -108,8 +108,8 @@ func TestDisconnectReleasesAdmissionForForwardedCommits(t *testing.T) {
 	stays.committedAs(1, 0)
 }
 
-// The active sidecar refuses requests forwarded beyond its memory, with the errors that clients retry. Joins that wait for
-// other members do not count: those commit before they join.
+// The active sidecar rejects forwarded requests beyond its memory limit with retriable errors. Parked joins do not
+// count, because the members they wait for commit before they join.
 func TestForwardedCommitsAreBounded(t *testing.T) {
 	c := startCluster(t, 2, bounded("a"))
 	a, client := c.all[0], c.all[1]

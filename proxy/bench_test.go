@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// echoServer answers ApiVersions, and any other request with a reply of some bytes, with as little work as it can.
+// echoServer responds to ApiVersions, and to any other request with size bytes, as cheaply as possible.
 func echoServer(b *testing.B, size int, sendBuffer ...int) string {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -67,8 +67,8 @@ func cpu() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkProduce is the round trip of a Produce of 100 bytes, one after the other: the proxy's share is the difference of
-// the medians.
+// BenchmarkProduce measures sequential round trips of a 100-byte Produce. The proxy's overhead is the difference
+// between the medians.
 func BenchmarkProduce(b *testing.B) {
 	addr := echoServer(b, 50)
 	request := frame(0, 3, 1, append([]byte{255, 255, 0, 1}, make([]byte, 100)...))
@@ -104,15 +104,15 @@ func BenchmarkProduce(b *testing.B) {
 	}
 }
 
-// BenchmarkFetch reads replies of 1 MiB (and of other sizes) with two requests outstanding. The CPU time is the whole
-// process's: with client and server, which the direct case shows alone.
+// BenchmarkFetch reads responses of 1 MiB and other sizes with two requests outstanding. The CPU time covers the whole
+// process; the direct case shows the share of client and server.
 func BenchmarkFetch(b *testing.B) {
 	for _, size := range []int{1 << 10, 16 << 10, 60 << 10, 100 << 10, 1 << 20} {
 		addr := echoServer(b, size)
 		for _, way := range []string{"direct", "proxy"} {
 			b.Run(fmt.Sprintf("%dKiB/%s", size>>10, way), func(b *testing.B) {
 				to := addr
-				var s *side
+				var s *testProxy
 				if way == "proxy" {
 					s = start(b, config(addr))
 					to = s.Addr().String()
@@ -147,8 +147,8 @@ func BenchmarkFetch(b *testing.B) {
 	}
 }
 
-// BenchmarkFetchInParallel reads replies of 1 MiB on six connections at once from a server whose sockets take as little
-// at a time as Kafka's (socket.send.buffer.bytes), so that replies come in parts.
+// BenchmarkFetchInParallel reads 1 MiB responses on six connections. The server's send buffer is as small as Kafka's
+// (socket.send.buffer.bytes), so responses arrive in pieces.
 func BenchmarkFetchInParallel(b *testing.B) {
 	const size, connections = 1 << 20, 6
 	addr := echoServer(b, size, 100<<10)

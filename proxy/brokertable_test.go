@@ -23,8 +23,8 @@ func findGroupCoordinator(c *client) *kmsg.FindCoordinatorResponse {
 	return c.call(find).(*kmsg.FindCoordinatorResponse)
 }
 
-// holder takes the port after a bootstrap listener's, like a sidecar of another cluster.
-func holder(t *testing.T, listen string) net.Listener {
+// occupyNextPort binds the port after the bootstrap listener's, as a sidecar of another cluster might.
+func occupyNextPort(t *testing.T, listen string) net.Listener {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:"+itoa(portOf(listen)+1))
 	if err != nil {
@@ -34,16 +34,16 @@ func holder(t *testing.T, listen string) net.Listener {
 	return ln
 }
 
-// A port that another process holds is never told to a client: a new broker gets the next free one, and keeps it.
+// A new broker gets the next free port instead, and keeps it.
 func TestPortOfAnotherProcessIsNotAdvertised(t *testing.T) {
 	var b *fakeBroker
 	b = newBroker(t, 0, func(r request) []byte { return metadataOf(b)(r) })
 	c := config(b.addr())
 	c.Listen = "127.0.0.1:" + freePorts(t)
-	other := holder(t, c.Listen)
+	other := occupyNextPort(t, c.Listen)
 	store := &memory{}
 	for range 2 {
-		s := start(t, c, func(s *side) { s.store = store; s.brokers.set(b.broker()) })
+		s := start(t, c, func(s *testProxy) { s.store = store; s.brokers.set(b.broker()) })
 		client := dial(t, s.Addr().String())
 		m, f := client.call(metadata()).(*kmsg.MetadataResponse), findGroupCoordinator(client)
 		if want := portOf(c.Listen) + 2; int(m.Brokers[0].Port) != want || int(f.Port) != want {
@@ -54,14 +54,14 @@ func TestPortOfAnotherProcessIsNotAdvertised(t *testing.T) {
 	}
 }
 
-// A port that clients may remember from an earlier run is waited for, and taken when it is free.
+// A port that clients may remember from the previous run is retried until it is free.
 func TestRememberedPortInUseIsReportedAndRetried(t *testing.T) {
 	c := config("127.0.0.1:1")
 	c.Listen = "127.0.0.1:" + freePorts(t)
 	store := &memory{}
-	known := func(s *side) { s.store = store; s.brokers.set(upstream.Broker{ID: 0, Host: "127.0.0.1", Port: 1}) }
+	known := func(s *testProxy) { s.store = store; s.brokers.set(upstream.Broker{ID: 0, Host: "127.0.0.1", Port: 1}) }
 	start(t, c, known).stop()
-	other := holder(t, c.Listen)
+	other := occupyNextPort(t, c.Listen)
 	s := start(t, c, known)
 	if len(s.Addrs()) != 0 || !strings.Contains(s.logs.String(), "--listen") {
 		t.Fatalf("%v, %s", s.Addrs(), s.logs)
@@ -70,16 +70,16 @@ func TestRememberedPortInUseIsReportedAndRetried(t *testing.T) {
 	until(t, "the port is taken", func() bool { return portOf(s.Addrs()[0]) == portOf(c.Listen)+1 })
 }
 
-// If its broker has to be named before that, it moves.
+// If the broker must be advertised before its remembered port is free, it moves to another port.
 func TestRememberedPortInUseIsNotAdvertised(t *testing.T) {
 	var b *fakeBroker
 	b = newBroker(t, 0, func(r request) []byte { return metadataOf(b)(r) })
 	c := config(b.addr())
 	c.Listen = "127.0.0.1:" + freePorts(t)
 	store := &memory{}
-	known := func(s *side) { s.store = store; s.brokers.set(b.broker()) }
+	known := func(s *testProxy) { s.store = store; s.brokers.set(b.broker()) }
 	start(t, c, known).stop()
-	holder(t, c.Listen)
+	occupyNextPort(t, c.Listen)
 	for name, ask := range map[string]func(*client) int{
 		"Metadata":        func(cl *client) int { return int(cl.call(metadata()).(*kmsg.MetadataResponse).Brokers[0].Port) },
 		"FindCoordinator": func(cl *client) int { return int(findGroupCoordinator(cl).Port) },
@@ -97,10 +97,10 @@ func TestBrokerThatIsDownAfterARestartKeepsItsListener(t *testing.T) {
 	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, c proxy.Config) {
 		broker := func(id int32) upstream.Broker { return upstream.Broker{ID: id, Host: "127.0.0.1", Port: 9000 + id} }
 		store := &memory{}
-		first := start(t, c, func(s *side) { s.store = store; s.brokers.set(broker(1), broker(2)) })
+		first := start(t, c, func(s *testProxy) { s.store = store; s.brokers.set(broker(1), broker(2)) })
 		first.stop()
 		time.Sleep(48 * time.Hour)
-		s := start(t, c, func(s *side) { s.store = store })
+		s := start(t, c, func(s *testProxy) { s.store = store })
 		s.brokers.set(broker(1))
 		time.Sleep(23 * time.Hour)
 		if len(s.Addrs()) != 2 {
@@ -114,7 +114,7 @@ func TestBrokerThatIsDownAfterARestartKeepsItsListener(t *testing.T) {
 	})
 }
 
-// While our own client gets no answers, clients' Metadata replies show which brokers exist and where.
+// While the sidecar's own client gets no metadata, brokers are learned from the Metadata responses relayed to clients.
 func TestBrokersAreLearnedFromRelayedResponses(t *testing.T) {
 	var list atomic.Pointer[[]*fakeBroker]
 	handle := func(r request) []byte {
@@ -155,7 +155,7 @@ func TestBrokersAreLearnedFromRelayedResponses(t *testing.T) {
 	c.receive()
 }
 
-// slowStore is a disk that hangs.
+// slowStore is a Store whose writes hang.
 type slowStore struct {
 	memory
 	until chan struct{}
@@ -166,7 +166,7 @@ func (m *slowStore) Put(key string, value []byte) error {
 	return m.memory.Put(key, value)
 }
 
-// A disk that hangs delays no client, and the unsaved values are stored in the end.
+// The values are still saved once the store recovers.
 func TestHangingStoreDoesNotBlockClients(t *testing.T) {
 	var a, b *fakeBroker
 	handle := func(r request) []byte {
@@ -177,7 +177,7 @@ func TestHangingStoreDoesNotBlockClients(t *testing.T) {
 	}
 	a, b = newBroker(t, 1, handle), newBroker(t, 2, handle)
 	store := &slowStore{until: make(chan struct{})}
-	s := &side{brokers: &brokers{}, echo: newEcho(true)}
+	s := &testProxy{brokers: &brokers{}, echo: newEcho(true)}
 	s.brokers.set(a.broker(), b.broker())
 	c := config(a.addr())
 	c.Logger = discard
@@ -199,7 +199,6 @@ func TestHangingStoreDoesNotBlockClients(t *testing.T) {
 	}
 }
 
-// A broker's versions are forgotten with it.
 func TestVersionsAreForgottenWithTheirBroker(t *testing.T) {
 	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, c proxy.Config) {
 		cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9002), kfake.ListenFn(network.Listen))
@@ -208,7 +207,7 @@ func TestVersionsAreForgottenWithTheirBroker(t *testing.T) {
 		}
 		defer cluster.Close()
 		broker := func(id int32) upstream.Broker { return upstream.Broker{ID: id, Host: "127.0.0.1", Port: 9000 + id} }
-		s := start(t, c, func(s *side) { s.brokers.set(broker(1), broker(2)) })
+		s := start(t, c, func(s *testProxy) { s.brokers.set(broker(1), broker(2)) })
 		dialIn(t, network, s.Addrs()[2]).call(versioned(kmsg.NewPtrApiVersionsRequest(), 2))
 		synctest.Wait()
 		if raw, _ := s.store.Get("proxy/apiversions/2"); len(raw) == 0 {
@@ -223,7 +222,7 @@ func TestVersionsAreForgottenWithTheirBroker(t *testing.T) {
 	})
 }
 
-// The bootstrap listener leads to any broker, so it shows what all of them share.
+// The bootstrap listener may connect to any broker, so it advertises only what all of them support.
 func TestBootstrapListenerAdvertisesCommonVersions(t *testing.T) {
 	limited := func(newest int16, keys ...int16) func(request) []byte {
 		return func(r request) []byte {
@@ -241,7 +240,7 @@ func TestBootstrapListenerAdvertisesCommonVersions(t *testing.T) {
 	oldVersions, newVersions := limited(9, 0, 1, 3), limited(12, 0, 1, 3, 75)
 	older.versions.Store(&oldVersions)
 	newer.versions.Store(&newVersions)
-	s := start(t, config(newer.addr()), func(s *side) { s.brokers.set(older.broker(), newer.broker()) })
+	s := start(t, config(newer.addr()), func(s *testProxy) { s.brokers.set(older.broker(), newer.broker()) })
 	shown := func(addr string) map[int16]int16 {
 		c := dial(t, addr)
 		c.sendBytes(frame(2, 0, 1, nil)) // so that its broker is reached
@@ -264,12 +263,12 @@ func TestBootstrapListenerAdvertisesCommonVersions(t *testing.T) {
 	}
 }
 
-// --listen without a host is the default's two loopback addresses; 127.0.0.0/8 is all loopback, and any other address is
-// bound as it is.
+// Without a host, --listen binds both loopback addresses. All of 127.0.0.0/8 counts as loopback, and any other address
+// is bound unchanged.
 func TestReadListen(t *testing.T) {
 	for _, c := range []struct {
 		listen, advertise string
-		host, advertised  string // no host: an error
+		host, advertised  string // an empty host means that an error is expected
 	}{
 		{":0", "", "127.0.0.1", "127.0.0.1"},
 		{":19092", "", "127.0.0.1", "127.0.0.1"},
@@ -290,7 +289,7 @@ func TestReadListen(t *testing.T) {
 	}
 }
 
-// Listeners that become free while the proxy ends are no longer bound.
+// A port that becomes free during shutdown is not bound.
 func TestNoListenerIsBoundAfterShutdown(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))

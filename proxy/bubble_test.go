@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// A real client produces to and consumes from a fake Kafka of three brokers through the proxy, in a bubble with its own
-// clock, and sees only our addresses. (The network is one of pipes: splice and half-close have tests on sockets.)
+// A real client produces to and consumes from three fake brokers through the proxy, and sees only the proxy's
+// addresses. The network consists of pipes; splice and half-close are tested on sockets elsewhere.
 func TestFranzGoUnderSynctest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := &kfake.VirtualNetwork{}
@@ -69,7 +69,7 @@ func TestFranzGoUnderSynctest(t *testing.T) {
 	})
 }
 
-// A broker that is gone for a day gives its port back; one that is only down does not.
+// A broker's port is released a day after it left the cluster, but not if the broker is only down.
 func TestPortOfExpiredBrokerIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := &kfake.VirtualNetwork{}
@@ -77,7 +77,7 @@ func TestPortOfExpiredBrokerIsReleased(t *testing.T) {
 		c.Listen = "127.0.0.1:19092"
 		c.Listener, c.Dial = network.Listen, network.DialContext
 		broker := func(id int32) upstream.Broker { return upstream.Broker{ID: id, Host: "127.0.0.1", Port: 9000 + id} }
-		s := start(t, c, func(s *side) { s.brokers.set(broker(1), broker(2), broker(258)) })
+		s := start(t, c, func(s *testProxy) { s.brokers.set(broker(1), broker(2), broker(258)) })
 		if got := s.Addrs(); got[258] != "127.0.0.1:19096" {
 			t.Fatalf("%v", got)
 		}
@@ -98,7 +98,7 @@ func TestPortOfExpiredBrokerIsReleased(t *testing.T) {
 	})
 }
 
-// inBubble runs a test with a network and a clock of its own, and a configuration for them.
+// inBubble runs f in a synctest bubble, with a virtual network and a matching configuration.
 func inBubble(t *testing.T, f func(*testing.T, *kfake.VirtualNetwork, proxy.Config)) {
 	synctest.Test(t, func(t *testing.T) {
 		network := &kfake.VirtualNetwork{}

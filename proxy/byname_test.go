@@ -18,12 +18,12 @@ func kafka28Versions(r request) []byte {
 	return wire.AppendResponse(nil, r.CorrelationID, resp)
 }
 
-// librdkafka takes a topic that is missing from the response for a deleted one.
+// librdkafka treats a topic that is missing from the response as deleted.
 func TestTopicIDIsNotOmittedIfItsLookupFailed(t *testing.T) {
 	b := newBroker(t, 1, nil)
 	b.handle.Store(new(metadataOf(b)))
 	b.versions.Store(new(kafka28Versions))
-	c := dial(t, start(t, config(b.addr()), func(s *side) {
+	c := dial(t, start(t, config(b.addr()), func(s *testProxy) {
 		s.brokers.set(b.broker())
 		s.brokers.refreshErr = os.ErrDeadlineExceeded
 	}).Addr().String())
@@ -35,7 +35,7 @@ func TestTopicIDIsNotOmittedIfItsLookupFailed(t *testing.T) {
 func TestMetadataByIDIsDowngradedForOldBrokers(t *testing.T) {
 	known, unknown := [16]byte{1}, [16]byte{2}
 	asked := make(chan *kmsg.MetadataRequest, 1)
-	b := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response {
+	b := newBroker(t, 1, decodingHandler(func(req kmsg.Request) kmsg.Response {
 		asked <- req.(*kmsg.MetadataRequest)
 		return &kmsg.MetadataResponse{
 			Version: req.GetVersion(), Brokers: []kmsg.MetadataResponseBroker{{NodeID: 1, Host: "127.0.0.1", Port: 1}},
@@ -45,7 +45,7 @@ func TestMetadataByIDIsDowngradedForOldBrokers(t *testing.T) {
 	b.versions.Store(new(kafka28Versions))
 	conf := config(b.addr())
 	conf.ConsumerProtocol = func() bool { return true }
-	c := dial(t, start(t, conf, func(s *side) {
+	c := dial(t, start(t, conf, func(s *testProxy) {
 		s.brokers.set(b.broker())
 		s.brokers.names = map[[16]byte]string{known: "orders"}
 	}).Addr().String())

@@ -16,9 +16,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
-// trunk is a replicated log in memory, with a replica for each sidecar of a test. The test chooses the leader, which no real
-// election allows.
-type trunk struct {
+// sharedLog is an in-memory replicated log with one replica per sidecar. Unlike in a real election, the test picks the
+// leader.
+type sharedLog struct {
 	mu       sync.Mutex
 	moved    sync.Cond // a queue has grown, or a replica has thawed or stopped
 	term     uint64
@@ -26,31 +26,31 @@ type trunk struct {
 	index    uint64
 	leader   *replica
 	records  []replicate.Record // all that were replicated, in order
-	blocked  bool               // entries are taken but get no result, until it ends
+	blocked  bool               // entries are accepted but get no result until this is cleared
 	stopped  bool
 }
 
 // replica is the log as one sidecar's coordinator sees it.
 type replica struct {
-	*trunk
+	*sharedLog
 	events  chan replicate.Event
 	entries chan replicate.Entry
 	queue   []replicate.Event
 	frozen  bool // like a stopped process: nothing reaches its coordinator
-	deaf    bool // its coordinator does not hear of replicated entries
+	deaf    bool // its coordinator is not notified of replicated entries
 }
 
 var errNotLeader = errors.New("not the leader")
 
-func newTrunk() *trunk {
-	l := &trunk{}
+func newSharedLog() *sharedLog {
+	l := &sharedLog{}
 	l.moved.L = &l.mu
 	return l
 }
 
-func (l *trunk) replica() *replica {
+func (l *sharedLog) replica() *replica {
 	return &replica{
-		trunk: l, events: make(chan replicate.Event), entries: make(chan replicate.Entry),
+		sharedLog: l, events: make(chan replicate.Event), entries: make(chan replicate.Entry),
 		queue: []replicate.Event{{Kind: replicate.Reset}},
 	}
 }
@@ -62,7 +62,7 @@ func (r *replica) Read(int32, int64, func(replicate.Placed) bool) error { return
 func (r *replica) Resign(uint64)                                        {}
 func (r *replica) Full() bool                                           { return false }
 func (r *replica) push(e replicate.Event)                               { r.queue = append(r.queue, e); r.moved.Broadcast() }
-func (l *trunk) locked(f func())                                        { l.mu.Lock(); defer l.mu.Unlock(); f(); l.moved.Broadcast() }
+func (l *sharedLog) locked(f func())                                    { l.mu.Lock(); defer l.mu.Unlock(); f(); l.moved.Broadcast() }
 func (r *replica) freeze(frozen bool)                                   { r.locked(func() { r.frozen = frozen }) }
 
 func (r *replica) Fence(term uint64, done func(error)) {
@@ -76,7 +76,7 @@ func (r *replica) Fence(term uint64, done func(error)) {
 	done(errNotLeader)
 }
 
-// deliver hands the events to the coordinator.
+// deliver passes queued events to the coordinator.
 func (r *replica) deliver(ctx context.Context) {
 	for {
 		r.mu.Lock()
@@ -98,7 +98,7 @@ func (r *replica) deliver(ctx context.Context) {
 	}
 }
 
-// append takes the coordinator's entries.
+// append consumes the entries that the coordinator proposes.
 func (r *replica) append(ctx context.Context, all []*sidecar) {
 	for {
 		var e replicate.Entry
@@ -126,7 +126,7 @@ func (r *replica) append(ctx context.Context, all []*sidecar) {
 }
 
 // committed returns all offsets committed for a partition of topic t by group g, in order.
-func (l *trunk) committed(partition int32) (offsets []int64) {
+func (l *sharedLog) committed(partition int32) (offsets []int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range l.records {
@@ -145,23 +145,23 @@ func (l *trunk) committed(partition int32) (offsets []int64) {
 
 // sidecar is a proxy with a real coordinator, on a shared log.
 type sidecar struct {
-	*side
+	*testProxy
 	id    string
 	coord *coordinator.Coordinator
 	log   *replica
 	ln    net.Listener // its peer port
-	peers *board
+	peers *fakePeers
 }
 
-// cluster is some sidecars that forward to the one that leads.
+// cluster is a set of sidecars that forward to the leader.
 type cluster struct {
-	*trunk
+	*sharedLog
 	t   testing.TB
 	all []*sidecar
 }
 
-// board is what a sidecar knows of who is active, and its way to the others.
-type board struct {
+// fakePeers implements proxy.Peers for one sidecar.
+type fakePeers struct {
 	cluster *cluster
 	own     string
 
@@ -169,19 +169,19 @@ type board struct {
 	term    uint64
 	node    string
 	changed chan struct{}
-	conns   []net.Conn              // dialled
-	gate    *gate                   // of what the next connections read; nil: none
-	wrap    func(net.Conn) net.Conn // the next connections; nil: they stay as they are
+	conns   []net.Conn              // dialed so far
+	gate    *gate                   // if set, gates reads on new connections
+	wrap    func(net.Conn) net.Conn // if set, wraps new connections
 }
 
-func (b *board) Active() (uint64, string, <-chan struct{}) {
+func (b *fakePeers) Active() (uint64, string, <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.term, b.node, b.changed
 }
 
-// tell is a status message: the highest term wins, and in it who is active over nobody.
-func (b *board) tell(term uint64, node string) {
+// tell delivers a status update. The highest term wins, and within a term an active node wins over none.
+func (b *fakePeers) tell(term uint64, node string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if term < b.term || term == b.term && node == "" {
@@ -192,7 +192,7 @@ func (b *board) tell(term uint64, node string) {
 	b.changed = make(chan struct{})
 }
 
-func (b *board) Dial(ctx context.Context, node string) (net.Conn, error) {
+func (b *fakePeers) Dial(ctx context.Context, node string) (net.Conn, error) {
 	for _, s := range b.cluster.all {
 		if s.id != node {
 			continue
@@ -216,7 +216,7 @@ func (b *board) Dial(ctx context.Context, node string) (net.Conn, error) {
 }
 
 // cut closes every connection that this sidecar has dialled.
-func (b *board) cut() {
+func (b *fakePeers) cut() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, c := range b.conns {
@@ -225,11 +225,11 @@ func (b *board) cut() {
 	b.conns = nil
 }
 
-// gate stops data read through it: bytes that have arrived are neither lost nor delivered until it opens.
+// gate blocks reads while it is shut. Bytes that have arrived are delivered when it opens.
 type gate struct {
 	mu     sync.Mutex
-	open   chan struct{} // nil: it is open
-	caught int           // bytes, since it was shut
+	open   chan struct{} // nil while open
+	caught int           // bytes blocked since it was shut
 }
 
 func (g *gate) untilCaught(t testing.TB) {
@@ -285,10 +285,10 @@ func (anyTopic) TopicName([16]byte) (string, bool)                  { return "",
 func (anyTopic) Fresh(string, time.Duration) bool                   { return true }
 func (anyTopic) Refresh(_ []string, _ [][16]byte, done func(error)) { done(nil) }
 
-// startCluster runs sidecars named "a", "b"… that know no leader yet.
+// startCluster starts sidecars named "a", "b" and so on, without a leader.
 func startCluster(t testing.TB, n int, change ...func(*proxy.Config)) *cluster {
 	t.Helper()
-	c := &cluster{trunk: newTrunk(), t: t}
+	c := &cluster{sharedLog: newSharedLog(), t: t}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	t.Cleanup(func() {
@@ -298,7 +298,7 @@ func startCluster(t testing.TB, n int, change ...func(*proxy.Config)) *cluster {
 	})
 	for i := range n {
 		s := &sidecar{id: string(rune('a' + i)), log: c.replica()}
-		s.peers = &board{cluster: c, own: s.id, changed: make(chan struct{}), gate: &gate{}}
+		s.peers = &fakePeers{cluster: c, own: s.id, changed: make(chan struct{}), gate: &gate{}}
 		c.all = append(c.all, s)
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -314,7 +314,7 @@ func startCluster(t testing.TB, n int, change ...func(*proxy.Config)) *cluster {
 		for _, f := range change {
 			f(&conf2)
 		}
-		s.side = start(t, conf2, func(x *side) { x.peers, x.coordinator = s.peers, s.coord })
+		s.testProxy = start(t, conf2, func(x *testProxy) { x.peers, x.coordinator = s.peers, s.coord })
 	}
 	for _, s := range c.all {
 		running.Go(func() { _ = s.coord.Run(ctx) })
@@ -345,7 +345,7 @@ func (s *sidecar) acceptPeers() {
 	}
 }
 
-// elect makes s the leader of a new term, without telling the others; nil: no leader.
+// elect makes s the leader of a new term without notifying the others. A nil s means no leader.
 func (c *cluster) elect(s *sidecar) (term uint64) {
 	c.locked(func() {
 		c.term++
@@ -362,7 +362,7 @@ func (c *cluster) elect(s *sidecar) (term uint64) {
 	return term
 }
 
-// lead makes s the leader and tells all sidecars.
+// lead makes s the leader and notifies all sidecars.
 func (c *cluster) lead(s *sidecar) {
 	c.tell(c.elect(s), s)
 }

@@ -10,8 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// In a story capital letters are connections of members, small ones are others; all have one client id and host, except Z and z.
-// "A" is closed by its client, "!A" by the sidecar, and "." is a second.
+// In each script, uppercase letters are member connections and lowercase letters are other connections. All share one
+// client id and host, except Z and z. "A" means that the client closes A, "!A" that the sidecar does, and "." that a
+// second passes.
 func TestDepartureDetection(t *testing.T) {
 	for _, c := range []struct{ what, open, story, gone string }{
 		{"its only connection", "A", "A", "A"},

@@ -17,8 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// groupCalls sends one of each kind of group call on a fresh connection, like a newly connected client.
-func groupCalls(t *testing.T, addr string) {
+// sendGroupRequests sends one group request of each kind on a new connection.
+func sendGroupRequests(t *testing.T, addr string) {
 	t.Helper()
 	c := dial(t, addr)
 	v := c.call(versioned(kmsg.NewPtrApiVersionsRequest(), 2)).(*kmsg.ApiVersionsResponse)
@@ -41,7 +41,7 @@ func groupCalls(t *testing.T, addr string) {
 	}
 }
 
-// quickly fails if f takes as long as a dial may.
+// quickly fails the test if f takes as long as a dial timeout.
 func quickly(t *testing.T, what string, f func()) {
 	t.Helper()
 	begin := time.Now()
@@ -53,10 +53,10 @@ func quickly(t *testing.T, what string, f func()) {
 
 func namesLeader(m *kmsg.MetadataResponse) bool { return m.ControllerID == 2 }
 
-// twoBrokers starts a proxy before two brokers of which the second answers Metadata with itself as controller.
-func twoBrokers(t *testing.T) (a, b *fakeBroker, s *side) {
+// twoBrokers starts a proxy in front of two brokers. The second reports itself as the controller in Metadata.
+func twoBrokers(t *testing.T) (a, b *fakeBroker, s *testProxy) {
 	var all []*fakeBroker
-	handle := outcome(func(req kmsg.Request) kmsg.Response {
+	handle := decodingHandler(func(req kmsg.Request) kmsg.Response {
 		resp := req.ResponseKind()
 		if m, ok := resp.(*kmsg.MetadataResponse); ok {
 			m.ControllerID = 2
@@ -70,18 +70,18 @@ func twoBrokers(t *testing.T) (a, b *fakeBroker, s *side) {
 	})
 	a, b = newBroker(t, 1, handle), newBroker(t, 2, handle)
 	all = []*fakeBroker{a, b}
-	s = start(t, config(a.addr(), b.addr()), func(s *side) { s.brokers.set(a.broker(), b.broker()) })
+	s = start(t, config(a.addr(), b.addr()), func(s *testProxy) { s.brokers.set(a.broker(), b.broker()) })
 	for _, addr := range s.Addrs() { // so that each was reached once
 		dial(t, addr).call(metadata())
 	}
 	return a, b, s
 }
 
-// The listener of a broker that was killed takes every group call, and asks another broker for Metadata.
+// A killed broker's listener serves all group requests, and gets Metadata from another broker.
 func TestKilledBroker(t *testing.T) {
 	a, _, s := twoBrokers(t)
 	a.kill()
-	quickly(t, "group calls", func() { groupCalls(t, s.Addrs()[1]) })
+	quickly(t, "group calls", func() { sendGroupRequests(t, s.Addrs()[1]) })
 	quickly(t, "Metadata", func() {
 		m := dial(t, s.Addrs()[1]).call(metadata()).(*kmsg.MetadataResponse)
 		if !namesLeader(m) || len(m.Brokers) != 2 || m.Brokers[0].Host != "127.0.0.1" {
@@ -95,14 +95,13 @@ func TestKilledBroker(t *testing.T) {
 	})
 }
 
-// So does that of a broker that takes connections and says nothing (SIGSTOP): the first question waits a little, later
-// ones do not.
+// The same holds for a broker that accepts connections but never responds (SIGSTOP). Only the first request is delayed.
 func TestStoppedBroker(t *testing.T) {
 	a, _, s := twoBrokers(t)
 	open := dial(t, s.Addrs()[1])
 	open.call(metadata())
 	a.deaf.Store(true)
-	quickly(t, "group calls", func() { groupCalls(t, s.Addrs()[1]) })
+	quickly(t, "group calls", func() { sendGroupRequests(t, s.Addrs()[1]) })
 	quickly(t, "Metadata on an open connection", func() { open.call(metadata()) })
 	quickly(t, "Metadata on a new connection", func() { dial(t, s.Addrs()[1]).call(metadata()) })
 	before := a.dials.Load()
@@ -112,21 +111,21 @@ func TestStoppedBroker(t *testing.T) {
 		dial(t, s.Addrs()[1]).call(metadata())
 		return a.dials.Load() > before && len(a.requests()) > n
 	})
-	// The late reply is not taken for another's.
+	// The late response is not matched to another request.
 	for range 3 {
 		open.call(metadata())
 	}
 }
 
-// After a restart with all brokers down the listeners are the same, every one takes all group calls, and Metadata names the
-// brokers as they were.
+// After a restart with all brokers down, the same listeners serve all group requests, and Metadata lists the same
+// brokers.
 func TestRestartWhileUpstreamIsDown(t *testing.T) {
 	for _, stopped := range []bool{false, true} {
 		a, b := newBroker(t, 1, echoBody), newBroker(t, 2, echoBody)
 		store := &memory{}
 		c := config(a.addr(), b.addr())
 		c.Listen = net.JoinHostPort("127.0.0.1", freePorts(t))
-		first := start(t, c, func(s *side) { s.store = store; s.brokers.set(a.broker(), b.broker()) })
+		first := start(t, c, func(s *testProxy) { s.store = store; s.brokers.set(a.broker(), b.broker()) })
 		for _, addr := range first.Addrs() {
 			cl := dial(t, addr)
 			cl.sendBytes(frame(2, 0, 1, nil))
@@ -140,12 +139,12 @@ func TestRestartWhileUpstreamIsDown(t *testing.T) {
 				x.kill()
 			}
 		}
-		second := start(t, c, func(s *side) { s.store = store })
+		second := start(t, c, func(s *testProxy) { s.store = store })
 		for id, addr := range addrs {
 			if second.Addrs()[id] != addr {
 				t.Fatalf("broker %d was at %s and is at %s", id, addr, second.Addrs()[id])
 			}
-			quickly(t, "group calls", func() { groupCalls(t, addr) })
+			quickly(t, "group calls", func() { sendGroupRequests(t, addr) })
 		}
 		if m := dial(t, addrs[1]).call(metadata()).(*kmsg.MetadataResponse); len(m.Brokers) != 2 {
 			t.Fatalf("%+v", m)
@@ -154,8 +153,8 @@ func TestRestartWhileUpstreamIsDown(t *testing.T) {
 	}
 }
 
-// A consumer that leads its group assigns what Metadata names: no member must lose its partitions because a rebalance comes
-// while no broker can be asked.
+// A group leader assigns the partitions listed in Metadata, so a rebalance during an outage must not make members lose
+// theirs.
 func TestTopicsThatClientsUseKeepTheirPartitionsWhileUpstreamIsDown(t *testing.T) {
 	a, b, s := twoBrokers(t)
 	req := metadata()
@@ -174,7 +173,7 @@ func TestTopicsThatClientsUseKeepTheirPartitionsWhileUpstreamIsDown(t *testing.T
 	}
 }
 
-// freePorts finds a port that is free with the next few.
+// freePorts finds the first of several consecutive free ports.
 func freePorts(t testing.TB) string {
 	t.Helper()
 	for {
@@ -199,7 +198,7 @@ func freePorts(t testing.TB) string {
 	}
 }
 
-// A request that is bound to an unreachable broker ends the connection, after a delay, and earlier requests are answered.
+// Earlier requests still get their responses.
 func TestPinnedRequestToDeadBrokerClosesAfterDelay(t *testing.T) {
 	a, _, s := twoBrokers(t)
 	a.kill()
@@ -220,11 +219,11 @@ func TestPinnedRequestToDeadBrokerClosesAfterDelay(t *testing.T) {
 	}
 }
 
-// A leg that the broker closes while nothing is outstanding on it (connections.max.idle.ms) does not end the client's
-// connection, neither one that only made group calls nor one that keeps asking.
+// If the broker closes an idle connection (connections.max.idle.ms), the client stays connected, whether it sent only
+// group requests or keeps sending upstream requests.
 func TestIdleUpstreamConnectionIsReplaced(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
-	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
 	for id := range int32(3) {
 		c.sendBytes(frame(2, 0, id, []byte("x")))
@@ -232,7 +231,7 @@ func TestIdleUpstreamConnectionIsReplaced(t *testing.T) {
 			t.Fatalf("correlation id %d", got)
 		}
 		b.closeConns()
-		time.Sleep(1100 * time.Millisecond) // what counts as idle
+		time.Sleep(1100 * time.Millisecond) // longer than idleCheckAfter
 		c.call(heartbeat("m"))
 	}
 	if b.dials.Load() != 3 {
@@ -240,8 +239,8 @@ func TestIdleUpstreamConnectionIsReplaced(t *testing.T) {
 	}
 }
 
-// A broker reports the failure of a request without a reply by closing the connection. Then the client is closed, not only
-// at its next request: it must look for the new leader.
+// A broker reports a failed acks=0 request by closing the connection. The client must be disconnected immediately, not
+// at its next request, so that it looks up the new leader.
 func TestRejectedProduceWithoutAcksClosesTheClient(t *testing.T) {
 	b := newBroker(t, 1, func(r request) []byte {
 		if r.APIKey == 0 {
@@ -249,11 +248,11 @@ func TestRejectedProduceWithoutAcksClosesTheClient(t *testing.T) {
 		}
 		return echoBody(r)
 	})
-	eachWay(t, config(b.addr()), func(t *testing.T, c proxy.Config) {
+	splicedAndCopied(t, config(b.addr()), func(t *testing.T, c proxy.Config) {
 		for name, before := range map[string]int{"first": 0, "after another": 1, "after many": 10} {
 			for size, produce := range map[string][]byte{"small": largeProduce(0, 100), "large": largeProduce(0, 1<<20)} {
 				t.Run(name+", "+size, func(t *testing.T) {
-					s := start(t, c, func(s *side) { s.brokers.set(b.broker()) })
+					s := start(t, c, func(s *testProxy) { s.brokers.set(b.broker()) })
 					c := dial(t, s.Addrs()[1])
 					for id := range before {
 						c.sendBytes(frame(2, 0, int32(id), nil))
@@ -270,8 +269,8 @@ func TestRejectedProduceWithoutAcksClosesTheClient(t *testing.T) {
 	})
 }
 
-// A broker that has answered since, or that closes only much later, has not failed the request without a reply: it has
-// found the connection idle (connections.max.idle.ms), and the client goes on.
+// If the broker has responded since the acks=0 request, or closes much later, the close is an idle timeout
+// (connections.max.idle.ms) and the client stays connected.
 func TestIdleCloseAfterProduceWithoutAcksKeepsTheClient(t *testing.T) {
 	handle := func(r request) []byte {
 		if r.APIKey == 0 {
@@ -281,13 +280,13 @@ func TestIdleCloseAfterProduceWithoutAcksKeepsTheClient(t *testing.T) {
 	}
 	t.Run("answered since", func(t *testing.T) {
 		b := newBroker(t, 1, handle)
-		s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
+		s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 		c := dial(t, s.Addrs()[1])
 		c.sendBytes(largeProduce(0, 100))
 		c.sendBytes(frame(2, 0, 1, nil))
 		c.receive()
 		b.closeConns()
-		time.Sleep(1100 * time.Millisecond) // what counts as idle
+		time.Sleep(1100 * time.Millisecond) // longer than idleCheckAfter
 		c.sendBytes(frame(2, 0, 2, nil))
 		c.receive()
 	})
@@ -319,10 +318,10 @@ func TestIdleCloseAfterProduceWithoutAcksKeepsTheClient(t *testing.T) {
 	})
 }
 
-// A broker that stops closes the connection with requests outstanding: that is no client's mistake.
+// A stopping broker closes connections that have requests outstanding.
 func TestBrokerShutdownIsNotAClientError(t *testing.T) {
 	b := newBroker(t, 1, func(request) []byte { return nil })
-	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
 	c.sendBytes(frame(1, 4, 1, make([]byte, 30)))
 	until(t, "the request arrives", func() bool { return len(b.requests()) == 1 })
@@ -334,7 +333,8 @@ func TestBrokerShutdownIsNotAClientError(t *testing.T) {
 	}
 }
 
-// Clients that reset their connections while requests are unanswered show nothing about their broker, and have made no mistake.
+// A client that resets its connection with requests outstanding neither makes its broker a suspect nor causes a
+// protocol error.
 func TestClientDisconnectIsNotLoggedAsAnError(t *testing.T) {
 	const connections, requests = 50, 50
 	for name, req := range map[string]kmsg.Request{"any broker's": metadata(), "its own broker's": versioned(kmsg.NewPtrListOffsetsRequest(), 4)} {
@@ -352,7 +352,7 @@ func TestClientDisconnectIsNotLoggedAsAnError(t *testing.T) {
 				return reply(r)
 			}
 			b.handle.Store(&handle)
-			s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
+			s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 			for range connections {
 				c := dial(t, s.Addrs()[1])
 				for id := range int32(requests) {
@@ -373,12 +373,12 @@ func TestClientDisconnectIsNotLoggedAsAnError(t *testing.T) {
 	}
 }
 
-// An upstream that makes no progress for --upstream-timeout beyond the request's own wait ends the connection.
+// The connection closes if the upstream makes no progress for --upstream-timeout beyond the request's own wait.
 func TestStalledUpstreamClosesTheConnection(t *testing.T) {
 	b := newBroker(t, 1, func(request) []byte { return nil })
 	c := config(b.addr())
 	c.UpstreamTimeout = 300 * time.Millisecond
-	s := start(t, c, func(s *side) { s.brokers.set(b.broker()) })
+	s := start(t, c, func(s *testProxy) { s.brokers.set(b.broker()) })
 	begin := time.Now()
 	plain := dial(t, s.Addrs()[1])
 	plain.sendBytes(frame(2, 0, 1, nil))
@@ -395,14 +395,14 @@ func TestStalledUpstreamClosesTheConnection(t *testing.T) {
 	}
 }
 
-// A client that does not read for longer than any time-out is no error.
+// A client may stop reading for longer than any timeout.
 func TestPausedClientIsNotDisconnected(t *testing.T) {
 	const size = 32 << 20
 	large := request{RequestHeader: wire.RequestHeader{CorrelationID: 1}}.reply(make([]byte, size))
 	b := newBroker(t, 1, func(request) []byte { return large })
 	c := config(b.addr())
 	c.UpstreamTimeout = time.Second
-	s := start(t, c, func(s *side) { s.brokers.set(b.broker()) })
+	s := start(t, c, func(s *testProxy) { s.brokers.set(b.broker()) })
 	cl := dial(t, s.Addrs()[1])
 	cl.sendBytes(frame(2, 0, 1, nil))
 	time.Sleep(2500 * time.Millisecond) // the pause
@@ -411,11 +411,11 @@ func TestPausedClientIsNotDisconnected(t *testing.T) {
 	}
 }
 
-// A Metadata reply without brokers is not passed on: another broker is asked, or the connection closed.
+// Instead, another broker is asked or the connection is closed.
 func TestMetadataWithoutBrokersIsNotRelayed(t *testing.T) {
-	a := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
+	a := newBroker(t, 1, decodingHandler(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
 	b := newBroker(t, 2, metadataOf(a))
-	s := start(t, config(a.addr(), b.addr()), func(s *side) { s.brokers.set(a.broker(), b.broker()) })
+	s := start(t, config(a.addr(), b.addr()), func(s *testProxy) { s.brokers.set(a.broker(), b.broker()) })
 	if m := dial(t, s.Addrs()[1]).call(metadata()).(*kmsg.MetadataResponse); len(m.Brokers) != 1 {
 		t.Fatalf("%+v", m)
 	}
@@ -425,7 +425,7 @@ func TestMetadataWithoutBrokersIsNotRelayed(t *testing.T) {
 	c.closed()
 }
 
-// An unknown node id gets its listener before the reply that names it is written, and no real address ever reaches a client.
+// The listener exists before the response is written, and no upstream address reaches the client.
 func TestNewBrokerHasAListenerBeforeItIsAdvertised(t *testing.T) {
 	c := newBroker(t, 3, echoBody)
 	var a *fakeBroker
@@ -446,7 +446,7 @@ func TestNewBrokerHasAListenerBeforeItIsAdvertised(t *testing.T) {
 	}
 }
 
-// Ports follow from the node ids: the same after a restart with nothing kept, in ascending order where ids clash.
+// Ports are derived from node ids, and assigned in ascending id order where they collide.
 func TestPortsAreStableAfterDataDirectoryIsWiped(t *testing.T) {
 	c := config("127.0.0.1:1")
 	c.Listen = "127.0.0.1:" + freePorts(t)
@@ -458,7 +458,7 @@ func TestPortsAreStableAfterDataDirectoryIsWiped(t *testing.T) {
 		return all
 	}
 	for range 2 {
-		s := start(t, c, func(s *side) { s.brokers.set(named(257, 1, 0)...) })
+		s := start(t, c, func(s *testProxy) { s.brokers.set(named(257, 1, 0)...) })
 		for id, want := range map[int32]int{0: base + 1, 1: base + 2, 257: base + 3} {
 			if got := portOf(s.Addrs()[id]); got != want {
 				t.Fatalf("broker %d has port %d, not %d", id, got, want)
@@ -482,8 +482,8 @@ func TestBootstrapPortInUseIsAnError(t *testing.T) {
 	}
 }
 
-// An upstream that is this sidecar itself is refused: at the start if it is the bootstrap listener, else when it is
-// dialled.
+// An upstream address that leads back to this sidecar is rejected: at startup if it is the bootstrap listener,
+// otherwise when it is dialed.
 func TestSelfLoopIsRefused(t *testing.T) {
 	c := config()
 	port := freePorts(t)
@@ -493,7 +493,7 @@ func TestSelfLoopIsRefused(t *testing.T) {
 		t.Fatalf("%v", err)
 	}
 	c.Upstream = []string{"127.0.0.1:" + itoa(portOf(c.Listen)+1)}
-	s := start(t, c, func(s *side) {
+	s := start(t, c, func(s *testProxy) {
 		s.brokers.set(upstream.Broker{ID: 0, Host: "127.0.0.1", Port: int32(portOf(c.Listen) + 1)})
 	})
 	cl := dial(t, s.Addrs()[0])
@@ -507,22 +507,22 @@ func TestSelfLoopIsRefused(t *testing.T) {
 // Clients on ::1 are served as well, where there is IPv6.
 func TestBothLoopbackAddresses(t *testing.T) {
 	if ln, err := net.Listen("tcp", "[::1]:0"); err != nil {
-		return // no IPv6 here
+		return // IPv6 is unavailable
 	} else {
 		_ = ln.Close()
 	}
 	b := newBroker(t, 1, echoBody)
-	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	for _, addr := range []string{s.Addr().String(), s.Addrs()[1]} {
 		c := dial(t, net.JoinHostPort("::1", itoa(portOf(addr))))
 		c.call(heartbeat("m"))
 	}
 }
 
-// Shutdown serves clients until the last one has gone.
+// Shutdown serves clients until the last one has disconnected.
 func TestShutdownWaitsForClients(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
-	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
 	c.call(heartbeat("m"))
 	done := make(chan error, 1)
@@ -546,7 +546,6 @@ func TestShutdownWaitsForClients(t *testing.T) {
 	}
 }
 
-// An address that is not on loopback needs a name by which clients reach it.
 func TestNonLoopbackListenRequiresAdvertisedHost(t *testing.T) {
 	c := config("127.0.0.1:1")
 	c.Listen = "0.0.0.0:0"
@@ -554,7 +553,7 @@ func TestNonLoopbackListenRequiresAdvertisedHost(t *testing.T) {
 		t.Fatalf("%v", err)
 	}
 	c.AdvertiseHost = "sidecar.example"
-	s := start(t, c, func(s *side) { s.brokers.set(upstream.Broker{ID: 5, Host: "127.0.0.1", Port: 1}) })
+	s := start(t, c, func(s *testProxy) { s.brokers.set(upstream.Broker{ID: 5, Host: "127.0.0.1", Port: 1}) })
 	if addr := s.Addrs()[5]; !strings.HasPrefix(addr, "sidecar.example:") {
 		t.Fatal(addr)
 	}
@@ -566,8 +565,8 @@ func TestNonLoopbackListenRequiresAdvertisedHost(t *testing.T) {
 	}
 }
 
-// The more often a broker could not be dialled, the later a client that needs it is closed; answers by other brokers do not
-// count.
+// The delay before a disconnect grows with each failed dial of the broker. Responses from other brokers do not reset
+// it.
 func TestFailureDelayGrows(t *testing.T) {
 	a, _, s := twoBrokers(t)
 	a.kill()
@@ -589,7 +588,7 @@ func saslHandshake(correlation int32) []byte {
 	return frame(17, 1, correlation, []byte{0, 5, 'P', 'L', 'A', 'I', 'N'})
 }
 
-// A client that authenticates is also not closed at once while no broker can be reached.
+// The failure delay also applies to clients that log in themselves.
 func TestClientsWithSASLDoNotStormWhileUpstreamIsDown(t *testing.T) {
 	s := start(t, config("127.0.0.1:1"))
 	c := dial(t, s.Addr().String())
@@ -602,8 +601,8 @@ func TestClientsWithSASLDoNotStormWhileUpstreamIsDown(t *testing.T) {
 	}
 }
 
-// Requests of a client that authenticated itself cannot go elsewhere: its broker gets all the time it may have, and if it
-// gives no answer the client is closed.
+// Requests from a client with its own login cannot go to another broker. Its broker gets the full timeout, after which
+// the client is disconnected.
 func TestSASLClientsUseOnlyTheirOwnBroker(t *testing.T) {
 	var all atomic.Pointer[[]*fakeBroker]
 	other := newBroker(t, 2, func(r request) []byte { return metadataOf(*all.Load()...)(r) })
@@ -615,7 +614,7 @@ func TestSASLClientsUseOnlyTheirOwnBroker(t *testing.T) {
 		return metadataOf(*all.Load()...)(r)
 	})
 	all.Store(&[]*fakeBroker{b, other})
-	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker(), other.broker()) })
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker(), other.broker()) })
 	c := dial(t, s.Addrs()[1])
 	c.sendBytes(saslHandshake(1))
 	c.receive()

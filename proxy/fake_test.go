@@ -18,8 +18,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// fakeBroker is a server that speaks just enough Kafka: it answers ApiVersions and hands every other request to its
-// handler, one after the other on each connection.
+// fakeBroker is a minimal Kafka server. It responds to ApiVersions and passes all other requests to its handler, in
+// order on each connection.
 type fakeBroker struct {
 	id       int32
 	ln       net.Listener
@@ -33,13 +33,13 @@ type fakeBroker struct {
 	seen  []request
 }
 
-// request is a frame without its size, with its header.
+// request is a frame without its size prefix, and its parsed header.
 type request struct {
 	wire.RequestHeader
 	frame []byte
 }
 
-// reply is the frame, size in front, that answers r with some bytes.
+// reply returns a size-prefixed response to r with the given body.
 func (r request) reply(body []byte) []byte {
 	b := binary.BigEndian.AppendUint32(nil, uint32(4+len(body)))
 	b = binary.BigEndian.AppendUint32(b, uint32(r.CorrelationID))
@@ -142,7 +142,7 @@ func (b *fakeBroker) serve(c net.Conn) {
 		if reply == nil {
 			continue
 		}
-		if len(reply) == 0 { // it closes the connection, like Kafka on unknown requests
+		if len(reply) == 0 { // close the connection, as Kafka does on unknown requests
 			return
 		}
 		if _, err := c.Write(reply); err != nil {
@@ -181,11 +181,11 @@ func readFrame(c io.Reader) ([]byte, error) {
 	return frame, err
 }
 
-// echoBody answers with the bytes of the request behind its header.
+// echoBody responds with the request's body.
 func echoBody(r request) []byte { return r.reply(r.frame[r.Length:]) }
 
-// outcome gives a handler that answers requests of known keys with a response made from them.
-func outcome(f func(kmsg.Request) kmsg.Response) func(request) []byte {
+// decodingHandler returns a handler that decodes each request and responds with the result of f.
+func decodingHandler(f func(kmsg.Request) kmsg.Response) func(request) []byte {
 	return func(r request) []byte {
 		req := kmsg.RequestForKey(r.APIKey)
 		req.SetVersion(r.APIVersion)
@@ -196,9 +196,9 @@ func outcome(f func(kmsg.Request) kmsg.Response) func(request) []byte {
 	}
 }
 
-// metadataOf names these brokers, and their addresses, only in Metadata.
+// metadataOf returns a handler that lists these brokers in Metadata responses.
 func metadataOf(all ...*fakeBroker) func(request) []byte {
-	return outcome(func(req kmsg.Request) kmsg.Response {
+	return decodingHandler(func(req kmsg.Request) kmsg.Response {
 		resp := req.ResponseKind()
 		if m, ok := resp.(*kmsg.MetadataResponse); ok {
 			for _, b := range all {
@@ -211,11 +211,11 @@ func metadataOf(all ...*fakeBroker) func(request) []byte {
 	})
 }
 
-// client is a raw one: it sends frames and reads frames.
+// client sends and receives raw frames.
 type client struct {
 	net.Conn
-	t        testing.TB
-	patience time.Duration // for each step; 0: in a bubble all time there is
+	t       testing.TB
+	timeout time.Duration // timeout of each step; 0 means none, for synctest
 }
 
 func dial(t testing.TB, addr string) *client {
@@ -226,7 +226,7 @@ func dial(t testing.TB, addr string) *client {
 	}
 	t.Cleanup(func() { _ = c.Close() })
 	cl := &client{c, t, 20 * time.Second}
-	cl.patiently()
+	cl.resetDeadline()
 	return cl
 }
 
@@ -243,17 +243,17 @@ func (c *client) sendBytes(b []byte) {
 	}
 }
 
-// patiently gives the next step its time.
-func (c *client) patiently() {
-	if c.patience > 0 {
-		_ = c.SetDeadline(time.Now().Add(c.patience))
+// resetDeadline sets the deadline for the next step.
+func (c *client) resetDeadline() {
+	if c.timeout > 0 {
+		_ = c.SetDeadline(time.Now().Add(c.timeout))
 	}
 }
 
-// receive reads a reply: its correlation id and the rest.
+// receive reads a response and returns its correlation id and the remaining bytes.
 func (c *client) receive() (int32, []byte) {
 	c.t.Helper()
-	c.patiently()
+	c.resetDeadline()
 	frame, err := readFrame(c)
 	if err != nil {
 		c.t.Fatalf("reading a reply: %v", err)
@@ -279,10 +279,10 @@ func (c *client) call(req kmsg.Request) kmsg.Response {
 	return resp
 }
 
-// closed waits for the end of the connection.
+// closed waits until the proxy closes the connection.
 func (c *client) closed() {
 	c.t.Helper()
-	c.patiently()
+	c.resetDeadline()
 	if n, err := c.Read(make([]byte, 1)); n > 0 || err == nil || isTimeout(err) {
 		c.t.Fatalf("the connection was to be closed, read %d bytes, %v", n, err)
 	}
@@ -326,7 +326,7 @@ func heartbeat(member string) *kmsg.HeartbeatRequest {
 	return req
 }
 
-// metadata asks for brokers only.
+// metadata returns a request for brokers only.
 func metadata() *kmsg.MetadataRequest {
 	req := versioned(kmsg.NewPtrMetadataRequest(), 9)
 	req.Topics = []kmsg.MetadataRequestTopic{}

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Texts and codes are Kafka 4.3's (oracle: find-group, find-batch, find-kinds, find-share).
+// The messages and codes are those of Kafka 4.3 (oracle: find-group, find-batch, find-kinds, find-share).
 func TestGroupCoordinatorLookupMatchesKafka(t *testing.T) {
 	placed := func(group string) (int32, string, int32, bool) { return int32(len(group)), "127.0.0.1", 19093, true }
 	nowhere := func(string) (int32, string, int32, bool) { return 7, "unused", 7, false }

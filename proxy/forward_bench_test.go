@@ -20,8 +20,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// benchPair starts a sidecar with a coordinator on a log in memory, and one that forwards to it; it gives the addresses
-// of their bootstrap listeners. Both trace with the tracer; nil: neither does.
+// benchPair starts an active sidecar with an in-memory log and a sidecar that forwards to it, and returns their
+// bootstrap addresses. Both use tracer, which may be nil.
 func benchPair(b *testing.B, tracer *tracing.Tracer) (active, forwarding string) {
 	b.Helper()
 	node, err := replicate.Open(replicate.Config{RaftTimeout: 500 * time.Millisecond, Tracer: tracer})
@@ -44,14 +44,14 @@ func benchPair(b *testing.B, tracer *tracing.Tracer) (active, forwarding string)
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { _ = ln.Close() })
-	one := &sidecar{id: "a", coord: coord, ln: ln, peers: &board{}}
+	one := &sidecar{id: "a", coord: coord, ln: ln, peers: &fakePeers{}}
 	conf := config("127.0.0.1:1")
 	conf.Tracer = tracer
-	one.side = start(b, conf, func(x *side) { x.coordinator = coord })
+	one.testProxy = start(b, conf, func(x *testProxy) { x.coordinator = coord })
 	c.all = []*sidecar{one}
 	go one.acceptPeers()
-	peers := &board{cluster: c, own: "b", changed: make(chan struct{}), term: coord.Status().Term, node: "a"}
-	two := start(b, conf, func(x *side) { x.peers, x.echo = peers, newEcho(false) })
+	peers := &fakePeers{cluster: c, own: "b", changed: make(chan struct{}), term: coord.Status().Term, node: "a"}
+	two := start(b, conf, func(x *testProxy) { x.peers, x.echo = peers, newEcho(false) })
 	return one.Addr().String(), two.Addr().String()
 }
 
@@ -83,8 +83,8 @@ func commitLoop(b *testing.B, addr string, partition int32, more func() bool, to
 	}
 }
 
-// BenchmarkCommit is an OffsetCommit to the active sidecar and by way of another, one after the other and on 64
-// connections at once. The CPU time is that of the whole process: the clients' and both sidecars'.
+// BenchmarkCommit measures OffsetCommit on the active sidecar and through a forwarding one, sequentially and on 64
+// connections. The CPU time covers the clients and both sidecars.
 func BenchmarkCommit(b *testing.B) {
 	active, forwarding := benchPair(b, nil)
 	for _, way := range []struct{ name, addr string }{{"active", active}, {"forwarded", forwarding}} {
@@ -94,7 +94,7 @@ func BenchmarkCommit(b *testing.B) {
 	}
 }
 
-// BenchmarkTracedCommit is what traces cost a commit on 64 connections: none, one in a hundred, and as many as may be.
+// BenchmarkTracedCommit measures the cost of tracing commits on 64 connections: off, at 1%, and at the maximum rate.
 func BenchmarkTracedCommit(b *testing.B) {
 	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) }))
 	b.Cleanup(collector.Close)

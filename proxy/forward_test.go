@@ -43,7 +43,7 @@ func fetchOf(partition int32) *kmsg.OffsetFetchRequest {
 	return req
 }
 
-// decoded reads a response to a request of that kind.
+// decoded decodes body as the response to like.
 func decoded[R kmsg.Response](t testing.TB, like kmsg.Request, body []byte) R {
 	t.Helper()
 	resp := like.ResponseKind()
@@ -56,7 +56,7 @@ func decoded[R kmsg.Response](t testing.TB, like kmsg.Request, body []byte) R {
 	return resp.(R)
 }
 
-// committedAs reads the answer to a commit with this correlation id.
+// committedAs reads a commit response and checks its correlation id and error code.
 func (c *client) committedAs(id int32, want int16) {
 	c.t.Helper()
 	got, body := c.receive()
@@ -79,7 +79,7 @@ func (s *sidecar) untilActive() {
 	})
 }
 
-// untilWaiting waits until so many requests of a sidecar's clients are read but unanswered.
+// untilWaiting waits until n client requests are outstanding on the sidecar.
 func (s *sidecar) untilWaiting(n int64) {
 	s.logs.t.Helper()
 	until(s.logs.t, fmt.Sprintf("%d requests wait", n), func() bool { return s.metrics.Value(tracing.RequestsInFlight) == n })
@@ -90,12 +90,12 @@ func untilSame(t testing.TB, what string, got func() []int64, want ...int64) {
 	until(t, what, func() bool { return slices.Equal(got(), want) })
 }
 
-// A sidecar that is not active sends its clients' frames to the one that is, and passes the answers on.
+// A sidecar that is not active forwards its clients' frames to the active one and relays the responses.
 func TestRequestsAreForwardedToTheActiveSidecar(t *testing.T) {
 	c := startCluster(t, 2)
 	a, b := c.all[0], c.all[1]
 	cl := a.client()
-	cl.send(1, commitOf(3, 41)) // held: none is active
+	cl.send(1, commitOf(3, 41)) // queued: no sidecar is active
 	a.untilWaiting(1)
 	c.lead(b)
 	cl.committedAs(1, 0)
@@ -115,7 +115,7 @@ func TestRequestsAreForwardedToTheActiveSidecar(t *testing.T) {
 	}
 }
 
-// The active one turns from link to itself and back, and a client notices nothing.
+// The client notices nothing when its sidecar switches between forwarding and being active.
 func TestForwardingFollowsTheActiveSidecar(t *testing.T) {
 	c := startCluster(t, 2)
 	cl := c.all[0].client()
@@ -129,8 +129,8 @@ func TestForwardingFollowsTheActiveSidecar(t *testing.T) {
 	untilSame(t, "each was executed once", func() []int64 { return c.committed(0) }, want...)
 }
 
-// (c): a commit lies unread in the socket of an active sidecar that is stopped; another takes over, and a newer commit is
-// acknowledged; the stopped one leads again and reads on. The newer commit stands.
+// A commit sits unread in the socket of a frozen active sidecar. Another sidecar takes over and acknowledges a newer
+// commit. The first becomes active again and resumes reading. The newer commit must stand.
 func TestCommitFrozenInASocketNeverOverwritesANewerOne(t *testing.T) {
 	c := startCluster(t, 3)
 	a, b, client := c.all[0], c.all[1], c.all[2]
@@ -157,8 +157,7 @@ func TestCommitFrozenInASocketNeverOverwritesANewerOne(t *testing.T) {
 	untilSame(t, "the frozen one was executed once, by the new active sidecar", func() []int64 { return c.committed(0) }, 1, 2, 3)
 }
 
-// (d): two pipelined commits of one connection whose entries are lost, or whose answers are, with the active sidecar:
-// both are executed once, in their order.
+// A failover loses the log entries, or the responses, of two pipelined commits. Both are executed once, in order.
 func TestPipelinedCommitsOverAFailover(t *testing.T) {
 	for _, lost := range []string{"entries", "answers"} {
 		t.Run(lost, func(t *testing.T) {
@@ -188,8 +187,8 @@ func TestPipelinedCommitsOverAFailover(t *testing.T) {
 	}
 }
 
-// (f): the client of an unanswered commit closes, and commits something newer through another connection. The next active
-// one never executes the old one.
+// A client closes its connection with a commit outstanding, then commits a newer offset on another connection. The next
+// active sidecar never executes the old commit.
 func TestCommitOfAClosedClientIsNotResent(t *testing.T) {
 	c := startCluster(t, 3)
 	a, b, client := c.all[0], c.all[1], c.all[2]
@@ -198,7 +197,8 @@ func TestCommitOfAClosedClientIsNotResent(t *testing.T) {
 	a.log.freeze(true)
 	old := client.client()
 	old.send(1, commitOf(0, 1))
-	// Not just the greeting of a link: a commit read after its client has gone counts like any other, as with Kafka.
+	// Wait for the commit, not just the link's first message. As in Kafka, a commit that is read after its client has
+	// disconnected is executed like any other.
 	until(t, "the commit is on its way", func() bool { return client.metrics.Value(tracing.ForwardedRequests) == 1 })
 	a.peers.gate.untilCaught(t)
 	_ = old.Close()
@@ -224,8 +224,8 @@ func joinOf(member string) *kmsg.JoinGroupRequest {
 	return req
 }
 
-// (l): a JoinGroup is parked at the active sidecar, and a commit waits behind it on the same connection. After a failover
-// both are answered rightly, and the resent join leaves no phantom member.
+// A JoinGroup is parked at the active sidecar, with a commit behind it on the same connection. After a failover both
+// get correct responses, and the resent join leaves no phantom member.
 func TestParkedJoinWithACommitBehindItOverAFailover(t *testing.T) {
 	c := startCluster(t, 3)
 	a, b, client := c.all[0], c.all[1], c.all[2]
@@ -246,7 +246,7 @@ func TestParkedJoinWithACommitBehindItOverAFailover(t *testing.T) {
 	second.send(2, commitOf(0, 7))
 	untilSame(t, "the commit was executed", func() []int64 { return c.committed(0) }, 7)
 	term := c.elect(b)
-	b.untilActive() // else both might come back once more, and the first join before them
+	b.untilActive() // otherwise both could be requeued again, and the first member could join ahead of them
 	c.tell(term, b)
 	until(t, "both are sent to the new one", func() bool { return b.metrics.Value(tracing.PeerRequests) >= 2 })
 	again := first.call(joinOf(led.MemberID)).(*kmsg.JoinGroupResponse)
@@ -259,8 +259,8 @@ func TestParkedJoinWithACommitBehindItOverAFailover(t *testing.T) {
 	untilSame(t, "it was executed once", func() []int64 { return c.committed(0) }, 7)
 }
 
-// (m): the connection between two sidecars is cut while frames are queued on it, and the activation goes on: they are sent
-// again on another, and executed once.
+// The link breaks with frames queued on it, while the same sidecar stays active. They are resent on a new link and
+// executed once.
 func TestConnectionCutWithinAnActivation(t *testing.T) {
 	c := startCluster(t, 2)
 	a, client := c.all[0], c.all[1]
@@ -298,8 +298,8 @@ func TestConnectionCutWithinAnActivation(t *testing.T) {
 	}
 }
 
-// (m), for what is safe to repeat: a JoinGroup and a SyncGroup that are parked at the active sidecar are sent again when
-// the connection is cut, and answered once; the join that has no member id yet leaves no phantom.
+// A parked JoinGroup and SyncGroup are resent when the link breaks, and answered once. A join without a member id
+// leaves no phantom member.
 func TestParkedRequestsOfAConnectionThatIsCut(t *testing.T) {
 	c := startCluster(t, 2)
 	a, client := c.all[0], c.all[1]
@@ -346,7 +346,6 @@ func TestParkedRequestsOfAConnectionThatIsCut(t *testing.T) {
 	}
 }
 
-// A client that goes while its requests are held, at a sidecar that is not active, takes them along.
 func TestQueuedRequestsOfDisconnectedClientAreNotForwarded(t *testing.T) {
 	c := startCluster(t, 2)
 	a, b := c.all[0], c.all[1]
@@ -359,14 +358,14 @@ func TestQueuedRequestsOfDisconnectedClientAreNotForwarded(t *testing.T) {
 	other := a.client()
 	other.send(1, commitOf(1, 1))
 	other.committedAs(1, 0)
-	// The other client's commit is sent again if it reaches b before b's coordinator is active.
+	// The other client's commit is resent if it reaches b before b's coordinator is active.
 	n, again := b.metrics.Value(tracing.PeerRequests), a.metrics.Value(tracing.ResentRequests)
 	if n-again != 1 || len(c.committed(0)) != 0 {
 		t.Fatalf("%d requests were forwarded, %d of them again; %v were executed", n, again, c.committed(0))
 	}
 }
 
-// Frames larger than any buffer, both ways.
+// The request and the response are both larger than any buffer.
 func TestLargeFramesAreForwarded(t *testing.T) {
 	c := startCluster(t, 2)
 	a, b := c.all[0], c.all[1]
@@ -393,7 +392,7 @@ func TestLargeFramesAreForwarded(t *testing.T) {
 	}
 }
 
-// A broker's listener shows its own groups also when the list comes from a peer.
+// A broker listener filters ListGroups even if the response comes from a peer.
 func TestForwardedListGroupsShowsEachGroupOnItsNode(t *testing.T) {
 	c := startCluster(t, 2)
 	a, b := c.all[0], c.all[1]
@@ -417,8 +416,8 @@ func TestForwardedListGroupsShowsEachGroupOnItsNode(t *testing.T) {
 	}
 }
 
-// slowToClose is a connection on which writing fails when it is broken, and whose closing then takes until it is let go, though
-// its reader learns of it at once.
+// slowToClose is a connection whose writes fail once it is broken. Its Close unblocks the reader immediately, but does
+// not return until the test releases it.
 type slowToClose struct {
 	net.Conn
 	broken atomic.Bool
@@ -440,7 +439,7 @@ func (c *slowToClose) Close() error {
 	return err
 }
 
-// A link that is given up may be dialled anew before whoever gave it up has finished: on a busy machine, or after a partition.
+// On a busy machine or after a partition, a link may be redialed before the goroutine that closed it has finished.
 func TestLinkIsRedialedWhileTheOldOneCloses(t *testing.T) {
 	c := startCluster(t, 2)
 	a, b := c.all[0], c.all[1]
@@ -470,15 +469,15 @@ func TestLinkIsRedialedWhileTheOldOneCloses(t *testing.T) {
 	cl.committedAs(2, 0)
 }
 
-// wall is a peer that can be reached, takes everything, and answers nothing but signs of life, if any.
-type wall struct {
+// silentPeer is a reachable peer that reads everything and responds to nothing, except optionally pings.
+type silentPeer struct {
 	alive bool
 	dials atomic.Int32
 }
 
-func (w *wall) Active() (uint64, string, <-chan struct{}) { return 1, "wall", nil }
+func (w *silentPeer) Active() (uint64, string, <-chan struct{}) { return 1, "wall", nil }
 
-func (w *wall) Dial(context.Context, string) (net.Conn, error) {
+func (w *silentPeer) Dial(context.Context, string) (net.Conn, error) {
 	if w.dials.Add(1) > 1 {
 		return nil, errNotLeader
 	}
@@ -498,13 +497,13 @@ func (w *wall) Dial(context.Context, string) (net.Conn, error) {
 	return near, nil
 }
 
-// A join waits for its group at the active sidecar as long as that shows signs of life; if it shows none, and none replaces
-// it, the join is answered when a rebalance has had its time.
+// A join stays parked at the active sidecar as long as that responds to pings. If it falls silent and no other takes
+// over, the join is answered after the rebalance timeout.
 func TestJoinAtASilentPeerIsAnsweredInTime(t *testing.T) {
 	for _, alive := range []bool{true, false} {
 		inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, c proxy.Config) {
-			w := &wall{alive: alive}
-			s := start(t, c, func(s *side) { s.peers, s.echo = w, newEcho(false) })
+			w := &silentPeer{alive: alive}
+			s := start(t, c, func(s *testProxy) { s.peers, s.echo = w, newEcho(false) })
 			cl := dialIn(t, network, c.Listen)
 			begin := time.Now()
 			cl.send(1, joinOf(""))
@@ -521,7 +520,7 @@ func TestJoinAtASilentPeerIsAnsweredInTime(t *testing.T) {
 	}
 }
 
-// An unanswered commit is answered by its deadline; later, when it could be executed, it is not.
+// A commit that has timed out is not executed later.
 func TestForwardedCommitIsAnsweredByItsDeadline(t *testing.T) {
 	c := startCluster(t, 2, func(c *proxy.Config) { c.CommitTimeout = 300 * time.Millisecond })
 	a, b := c.all[0], c.all[1]
@@ -544,8 +543,8 @@ func TestForwardedCommitIsAnsweredByItsDeadline(t *testing.T) {
 	}
 }
 
-// Clients commit through every sidecar, pipelined, while the active one changes, is stopped, or loses its connections.
-// Each commit is answered in its order, and the log has each once, in order. FORWARD_SEED repeats a seed that failed.
+// Clients pipeline commits through every sidecar while the active one changes, freezes or loses its connections.
+// Responses arrive in order, and the log has each commit once, in order. Set FORWARD_SEED to repeat a failure.
 func TestEachCommitIsExecutedOnceAndInOrder(t *testing.T) {
 	seeds := []uint64{rand.Uint64(), rand.Uint64()}
 	if s := os.Getenv("FORWARD_SEED"); s != "" {
@@ -591,7 +590,7 @@ func changesOfTheActive(t *testing.T, seed uint64) {
 		switch what {
 		case 0, 1:
 			c.lead(pick)
-		case 2: // told late, and one after the other
+		case 2: // sidecars are notified late, one at a time
 			term := c.elect(pick)
 			for _, i := range rng.Perm(3) {
 				time.Sleep(time.Duration(rng.IntN(2000)) * time.Microsecond)
@@ -599,7 +598,7 @@ func changesOfTheActive(t *testing.T, seed uint64) {
 			}
 		case 3:
 			pick.peers.cut()
-		case 5: // stopped, and another takes over
+		case 5: // frozen, and another takes over
 			stopped = pick
 			pick.peers.gate.shut()
 			pick.log.freeze(true)
@@ -625,7 +624,7 @@ func commitAll(all *sync.WaitGroup, cl *client, partition int32, n int32) {
 		for i := range n {
 			scratch <- struct{}{}
 			if _, err := cl.Write(kmsg.NewRequestFormatter().AppendRequest(nil, commitOf(partition, int64(i)), i)); err != nil {
-				return // the reader says so, too
+				return // the reader reports the error
 			}
 		}
 	})

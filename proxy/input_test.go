@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A client's mistake ends its own connection, with one line in the log that names it; a client beside it notices nothing.
+// Other clients are unaffected.
 func TestProtocolErrorClosesOneConnectionAndLogsOnce(t *testing.T) {
 	size := func(n uint32, rest ...byte) []byte { return append(binary.BigEndian.AppendUint32(nil, n), rest...) }
 	join := kmsg.NewRequestFormatter().AppendRequest(nil, versioned(kmsg.NewPtrJoinGroupRequest(), 5), 1)
@@ -79,7 +79,7 @@ func TestProtocolErrorClosesOneConnectionAndLogsOnce(t *testing.T) {
 	}
 }
 
-// withoutOldFetch shows Kafka 4's versions of Fetch, and of Produce also 0 to 2, which Kafka 4 no longer has.
+// withoutOldFetch advertises Kafka 4's Fetch versions, and Produce v0 to v2, which Kafka 4 no longer serves.
 func withoutOldFetch(r request) []byte {
 	decoded, err := wire.DecodeResponse(18, r.APIVersion, versionsOf(r)[4:])
 	if err != nil {
@@ -94,8 +94,8 @@ func withoutOldFetch(r request) []byte {
 	return wire.AppendResponse(nil, r.CorrelationID, resp)
 }
 
-// A client that ends its side within a header has made a mistake, one that ends it within a body may have been killed,
-// and one that ends it between requests has all its answers coming.
+// A half-close within a header is a protocol error. One within a body is not, as the client may have been killed. After
+// one between requests, the client still gets all its responses.
 func TestTruncatedHeaderIsLogged(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))
@@ -122,7 +122,7 @@ func TestTruncatedHeaderIsLogged(t *testing.T) {
 	}
 }
 
-// Random bytes hurt nobody else, and every connection they come on ends.
+// Every connection that sends random bytes is closed.
 func TestRandomBytesDoNotAffectOtherClients(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))
@@ -153,7 +153,7 @@ func TestRandomBytesDoNotAffectOtherClients(t *testing.T) {
 	}
 }
 
-// Connections over --max-connections are closed at once; there is room again when one has gone.
+// Connections beyond --max-connections are closed immediately, until a client disconnects.
 func TestMaxConnections(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	c := config(b.addr())
@@ -185,14 +185,14 @@ func TestMaxInflightStopsReading(t *testing.T) {
 	})
 	c := config(b.addr())
 	c.MaxInflight = 4
-	s := start(t, c, func(s *side) { s.brokers.set(b.broker()) })
+	s := start(t, c, func(s *testProxy) { s.brokers.set(b.broker()) })
 	cl := dial(t, s.Addrs()[1])
 	cl.sendBytes(frame(2, 0, 0, nil))
 	for i := range int32(20) {
 		cl.send(1+i, heartbeat("m"))
 	}
 	until(t, "three heartbeats were read", func() bool { return len(s.echo.requests()) == 3 })
-	time.Sleep(20 * time.Millisecond) // time to do what it must not
+	time.Sleep(20 * time.Millisecond) // give a bug time to show
 	if n := len(s.echo.requests()); n != 3 {
 		t.Fatalf("%d heartbeats were read", n)
 	}
@@ -204,7 +204,7 @@ func TestMaxInflightStopsReading(t *testing.T) {
 	}
 }
 
-// flaky is a listener that has no file descriptors left for a while.
+// flaky is a listener that temporarily runs out of file descriptors.
 type flaky struct {
 	net.Listener
 	failures int
@@ -235,7 +235,7 @@ func TestAcceptSurvivesFileDescriptorExhaustion(t *testing.T) {
 	}
 }
 
-// An upstream that speaks no Kafka is named as such, and clients are closed.
+// The log says that the upstream is not a Kafka broker, and clients are disconnected.
 func TestUpstreamThatIsNotKafka(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -261,7 +261,6 @@ func TestUpstreamThatIsNotKafka(t *testing.T) {
 	}
 }
 
-// A reply with another correlation id than the request's ends the connection.
 func TestWrongCorrelationIDClosesTheConnection(t *testing.T) {
 	b := newBroker(t, 1, func(r request) []byte {
 		r.CorrelationID++
@@ -276,7 +275,7 @@ func TestWrongCorrelationIDClosesTheConnection(t *testing.T) {
 	}
 }
 
-// Each mistake has its own line, but a client that repeats them does not fill the log.
+// Each protocol error is logged, but a client that repeats them cannot flood the log.
 func TestProtocolErrorLogsAreRateLimited(t *testing.T) {
 	const mistakeLines = 50
 	b := newBroker(t, 1, echoBody)
@@ -297,7 +296,7 @@ func TestProtocolErrorLogsAreRateLimited(t *testing.T) {
 // A connection keeps 16 MiB of requests in memory; further ones wait in its socket and are answered later.
 func TestMemoryOfAConnectionIsBounded(t *testing.T) {
 	p := &park{}
-	s := alone(t, func(s *side) { s.echo.answer = p.keep })
+	s := alone(t, func(s *testProxy) { s.echo.answer = p.keep })
 	c := dial(t, s.Addrs()[1])
 	commit := versioned(kmsg.NewPtrSyncGroupRequest(), 3)
 	commit.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberAssignment: make([]byte, 3<<20)}}
@@ -311,7 +310,7 @@ func TestMemoryOfAConnectionIsBounded(t *testing.T) {
 		}
 	}()
 	until(t, "five were read", func() bool { return p.len() == 5 })
-	time.Sleep(50 * time.Millisecond) // time to do what it must not
+	time.Sleep(50 * time.Millisecond) // give a bug time to show
 	if n := p.len(); n != 5 {
 		t.Fatalf("%d requests of 3 MiB were read", n)
 	}
@@ -327,9 +326,8 @@ func TestMemoryOfAConnectionIsBounded(t *testing.T) {
 	<-sent
 }
 
-// A client that goes with its maximum of requests outstanding is noticed.
 func TestDisconnectIsNoticedWhileQueueIsFull(t *testing.T) {
-	s := alone(t, func(s *side) { s.echo = newEcho(false) })
+	s := alone(t, func(s *testProxy) { s.echo = newEcho(false) })
 	c := dial(t, s.Addrs()[1])
 	for id := range int32(80) {
 		c.send(id, heartbeat("m"))

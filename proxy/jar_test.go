@@ -2,8 +2,8 @@
 
 package proxy
 
-// These tests hold our tables against Kafka's own message definitions, the JSON files in the kafka-clients jar. They fail
-// first when a new Kafka brings a key, a version or an address that we have not considered.
+// These tests compare the proxy's tables with Kafka's message definitions, the JSON files in the kafka-clients jar.
+// They are the first to fail when a Kafka release adds a key, a version or an address field.
 
 import (
 	"archive/zip"
@@ -67,7 +67,7 @@ func versionRange(t *testing.T, text string) versions {
 	return versions{number(text), number(text)}
 }
 
-// valid gives the versions that a broker shows by default.
+// valid returns the versions that a broker advertises by default.
 func (m *message) valid(t *testing.T) versions {
 	v := versionRange(t, m.Valid)
 	if m.Unstable {
@@ -156,7 +156,7 @@ func TestJarVersionsMatchKafka(t *testing.T) {
 	}
 }
 
-// looksLikeAddress matches names of fields that may be addresses. It is wide on purpose.
+// looksLikeAddress matches field names that may hold addresses. It is deliberately broad.
 var looksLikeAddress = regexp.MustCompile(`(?i)host|(^|[a-z])port$|endpoint|listener|address`)
 
 // rewritten has the fields whose addresses wire.RewriteResponse replaces; "" is the response itself.
@@ -213,7 +213,7 @@ func TestJarEveryAddressFieldIsHandled(t *testing.T) {
 				case notAddresses[path] != "":
 				case *m.Key == keyFetch && since > maxFetch:
 				case r.action == refuse:
-				case r.hidden: // only controllers' listeners answer these, or brokers ask them of one another
+				case r.hidden: // served only by controllers, or sent only between brokers
 				default:
 					t.Errorf("%s names %s from version %d on: is it a broker's address? Rewrite it, or say in notAddresses why not", path, f.Name, since)
 				}
@@ -232,7 +232,7 @@ type body struct {
 	m        *message
 	version  int16
 	flexible bool
-	nullAt   int // which place gets the null; -1 for none
+	nullAt   int // index of the position that gets the null; -1 for none
 	places   int
 	allowed  bool // a null is allowed there
 	out      []byte
@@ -249,7 +249,7 @@ func (b *body) length(n int, wide bool) {
 	}
 }
 
-// null writes a null if this is the place for it.
+// null writes a null if the current position is nullAt.
 func (b *body) null(f messageField, wide bool) bool {
 	b.places++
 	if b.places-1 != b.nullAt {
@@ -296,7 +296,7 @@ func (b *body) field(f messageField, kind string) {
 			b.length(3, wide)
 			b.out = append(b.out, "abc"...)
 		}
-	case f.Nullable != "": // a struct that has a byte of its own to say that it is there
+	case f.Nullable != "": // a nullable struct starts with a presence byte
 		b.places++
 		if b.places-1 == b.nullAt {
 			b.allowed = versionRange(b.t, f.Nullable).has(b.version)
@@ -310,7 +310,7 @@ func (b *body) field(f messageField, kind string) {
 	}
 }
 
-// of gives the fields of a struct, which may be defined at the end of the message.
+// of returns the fields of a struct, which may be defined at the end of the message.
 func (b *body) of(f messageField, kind string) []messageField {
 	for _, s := range b.m.Structs {
 		if s.Name == kind {
@@ -320,14 +320,14 @@ func (b *body) of(f messageField, kind string) []messageField {
 	return f.Fields
 }
 
-// lookedInto are the requests, except ApiVersions, that we decode but do not answer.
-var lookedInto = map[int16]bool{
+// inspectedKeys are the APIs, other than ApiVersions, that the proxy decodes but does not serve.
+var inspectedKeys = map[int16]bool{
 	2: true, 3: true, keyApiVersions: true, 19: true, 20: true, 21: true, 22: true, 25: true, 28: true, 32: true, 33: true, 37: true, 43: true, 44: true,
 	45: true, 46: true, 57: true, 60: true, 75: true, 76: true, 77: true, 80: true, 88: true, 89: true, 90: true, 91: true, 92: true, 93: true,
 }
 
-// Clients' requests are read as Kafka reads them: every version whole, and with a null in each place that can hold one; cut
-// short anywhere it is an error.
+// Every version is decoded as Kafka does: complete, with a null in each possible position, and truncated at every byte,
+// which must fail.
 func TestJarRequestSchemasMatchKafka(t *testing.T) {
 	checked := 0
 	for _, m := range kafkaMessages(t) {
@@ -337,9 +337,9 @@ func TestJarRequestSchemasMatchKafka(t *testing.T) {
 		key := *m.Key
 		var read versions
 		switch r := routes[key]; {
-		case r.alwaysAdvertised && key != keyApiVersions: // of which we know more than this jar
+		case r.alwaysAdvertised && key != keyApiVersions: // the proxy knows newer versions than this jar
 			read = versions{m.valid(t).min, r.versions.max} // the jar lacks the fields of removed versions
-		case lookedInto[key]:
+		case inspectedKeys[key]:
 			read = m.valid(t)
 		default:
 			continue
@@ -382,7 +382,7 @@ func TestJarRequestSchemasMatchKafka(t *testing.T) {
 			}
 		}
 	}
-	want := len(lookedInto) - 1
+	want := len(inspectedKeys) - 1
 	for _, r := range routes {
 		if r.alwaysAdvertised {
 			want++

@@ -11,17 +11,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// goneAtNextJoin joins on a new connection, as a restarted consumer does, and returns the sessions that the coordinator
-// has been told are gone.
-func goneAtNextJoin(t *testing.T, s *side) []group.Session {
+// goneAtNextJoin joins on a new connection, as a restarted consumer does, and returns the sessions that have been
+// reported to the coordinator as departed.
+func goneAtNextJoin(t *testing.T, s *testProxy) []group.Session {
 	join := versioned(kmsg.NewPtrJoinGroupRequest(), 5)
 	join.Group = heartbeat("m").Group
 	dial(t, s.Addr().String()).call(join)
 	return s.echo.gone()
 }
 
-// The kernel closes the sockets of a killed process: with a reset where there is unread data, else in order. The sidecar may
-// notice that anywhere.
+// The kernel closes a killed process's sockets, with a reset if they have unread data and a FIN otherwise. The sidecar
+// may notice that in any state.
 func TestKilledClientIsDetectedInEveryConnectionState(t *testing.T) {
 	const inflight = 4
 	fetch := func(c *client, wait int32) {
@@ -31,18 +31,18 @@ func TestKilledClientIsDetectedInEveryConnectionState(t *testing.T) {
 	}
 	for _, c := range []struct {
 		what    string
-		does    func(s *side, c *client)
+		does    func(s *testProxy, c *client)
 		orderly bool // also without a reset
 	}{
-		{"nothing", func(*side, *client) {}, true},
-		{"it sends a header", func(_ *side, c *client) { c.sendBytes(frame(1, 11, 1, nil)[:7]) }, true},
-		{"it sends a body", func(_ *side, c *client) { c.sendBytes(frame(0, 7, 1, make([]byte, 1000))[:500]) }, true},
-		{"it sends a large body", func(_ *side, c *client) { c.sendBytes(frame(0, 7, 1, make([]byte, 2<<20))[:1<<20]) }, true},
-		{"it waits for records", func(s *side, c *client) {
+		{"nothing", func(*testProxy, *client) {}, true},
+		{"it sends a header", func(_ *testProxy, c *client) { c.sendBytes(frame(1, 11, 1, nil)[:7]) }, true},
+		{"it sends a body", func(_ *testProxy, c *client) { c.sendBytes(frame(0, 7, 1, make([]byte, 1000))[:500]) }, true},
+		{"it sends a large body", func(_ *testProxy, c *client) { c.sendBytes(frame(0, 7, 1, make([]byte, 2<<20))[:1<<20]) }, true},
+		{"it waits for records", func(s *testProxy, c *client) {
 			fetch(c, 60_000)
 			until(c.t, "it waits", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 1 })
 		}, true},
-		{"only the writer can notice", func(s *side, c *client) { // the reader waits for room
+		{"only the writer can notice", func(s *testProxy, c *client) { // the reader is blocked on a full queue
 			for range inflight + 1 {
 				fetch(c, 0)
 			}
@@ -105,8 +105,8 @@ func TestCloseBySidecarIsNotADeparture(t *testing.T) {
 	}
 }
 
-// The active sidecar learns of a killed member from its own connections and from its peers'. Only a successor behind the same
-// sidecar gets the place: elsewhere the same client id and address are another machine's.
+// The active sidecar learns of a killed member from its own connections and from its peers. Only a successor behind the
+// same sidecar takes over the membership: behind another, the same client id and address mean a different machine.
 func TestRestartedConsumerResumesMembershipThroughAnySidecar(t *testing.T) {
 	for at := range 2 {
 		c := startCluster(t, 2)
@@ -122,7 +122,7 @@ func TestRestartedConsumerResumesMembershipThroughAnySidecar(t *testing.T) {
 		_ = killed.Close()
 		until(t, "it has ended", func() bool { return own.Clients() == 0 })
 		back := own.client()
-		if members(back) != 1 { // behind the word of its end
+		if members(back) != 1 { // ordered after the departure report
 			t.Fatal("a closed connection has removed a member")
 		}
 		other.client().send(1, joinOf(""))

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A sidecar that was stopped finds requests of clients that have gone meanwhile, and have continued over another: requests of
-// their transactions would arrive in later ones.
+// A sidecar that was frozen reads requests from clients that have since moved to another sidecar. Relaying their
+// transactional requests would affect later transactions.
 func TestTransactionRequestsOfDisconnectedClientAreDropped(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))
@@ -23,7 +23,7 @@ func TestTransactionRequestsOfDisconnectedClientAreDropped(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := raw.Control(func(fd uintptr) { // the end comes with the request
+		if err := raw.Control(func(fd uintptr) { // send the FIN together with the request
 			if err := unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_CORK, 1); err != nil {
 				t.Error(err)
 			}
@@ -34,11 +34,11 @@ func TestTransactionRequestsOfDisconnectedClientAreDropped(t *testing.T) {
 		if err := conn.CloseWrite(); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := io.Copy(io.Discard, conn); err != nil { // until the proxy has done with it
+		if _, err := io.Copy(io.Discard, conn); err != nil { // until the proxy closes it
 			t.Fatal(err)
 		}
 	}
-	if seen := s.echo.requests(); len(seen) != 1 || seen[0].Body.Key() != 13 { // LeaveGroup is as good as ever
+	if seen := s.echo.requests(); len(seen) != 1 || seen[0].Body.Key() != 13 { // LeaveGroup is still valid
 		t.Errorf("the coordinator got %d requests", len(seen))
 	}
 	if seen := b.requests(); len(seen) != 0 {

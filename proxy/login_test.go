@@ -11,7 +11,7 @@ import (
 
 // checkLogin accepts the mechanism PLAIN with the token "secret". Unlike Kafka it leaves the connection open after a
 // failure, so the sidecar has to act on the error code.
-var checkLogin = outcome(func(req kmsg.Request) kmsg.Response {
+var checkLogin = decodingHandler(func(req kmsg.Request) kmsg.Response {
 	resp := req.ResponseKind()
 	switch req := req.(type) {
 	case *kmsg.SASLHandshakeRequest:
@@ -56,7 +56,7 @@ func TestFailedLoginClosesTheConnection(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBroker(t, 1, checkLogin)
-			s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
+			s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 			c := dial(t, s.Addrs()[1])
 			c.pipeline(slices.Concat(login, []kmsg.Request{commitOf(0, 1)})...)
 			for range login {
@@ -76,7 +76,7 @@ func TestFailedLoginClosesTheConnection(t *testing.T) {
 
 func TestRequestsPipelinedBehindASuccessfulLoginAreServed(t *testing.T) {
 	b := newBroker(t, 1, checkLogin)
-	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
 	login := []kmsg.Request{handshake(1, "PLAIN"), authenticate(2, "secret"), commitOf(0, 1)}
 	c.pipeline(slices.Concat(login, login)...)

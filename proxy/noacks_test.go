@@ -16,7 +16,7 @@ func respondsToAll(n int) func(request) []byte {
 }
 
 func TestResponseToProduceWithoutAcksIsDiscarded(t *testing.T) {
-	eachWay(t, config(), func(t *testing.T, conf proxy.Config) {
+	splicedAndCopied(t, config(), func(t *testing.T, conf proxy.Config) {
 		for name, c := range map[string]struct{ request, response, count int }{
 			"small":                        {100, 50, 300},
 			"large requests":               {200 << 10, 50, 30},
@@ -25,7 +25,7 @@ func TestResponseToProduceWithoutAcksIsDiscarded(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				b := newBroker(t, 1, respondsToAll(c.response))
 				conf.Upstream = []string{b.addr()}
-				s := start(t, conf, func(s *side) { s.brokers.set(b.broker()) })
+				s := start(t, conf, func(s *testProxy) { s.brokers.set(b.broker()) })
 				cl := dial(t, s.Addrs()[1])
 				for round := range 3 {
 					cl.sendBytes(bytes.Repeat(largeProduce(0, c.request), c.count))
@@ -43,7 +43,8 @@ func TestResponseToProduceWithoutAcksIsDiscarded(t *testing.T) {
 	})
 }
 
-// A response that arrives when the sidecar no longer listens must not be mistaken for the end of an idle connection.
+// A response that arrives after the writer has stopped watching must not be mistaken for the close of an idle
+// connection.
 func TestLateResponseToProduceWithoutAcksKeepsTheConnection(t *testing.T) {
 	t.Parallel()
 	var responded atomic.Bool
@@ -54,7 +55,7 @@ func TestLateResponseToProduceWithoutAcksKeepsTheConnection(t *testing.T) {
 		}
 		return r.reply(nil)
 	})
-	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
 	c.sendBytes(largeProduce(0, 100))
 	until(t, "the broker responds", responded.Load)
@@ -73,7 +74,7 @@ func TestProduceWithoutAcksArrivesAfterTheClientHasClosed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			const count = 300
 			b := newBroker(t, 1, handle)
-			s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
+			s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 			c := dial(t, s.Addrs()[1])
 			c.sendBytes(bytes.Repeat(largeProduce(0, 100), count))
 			_ = c.Conn.(*net.TCPConn).CloseWrite()

@@ -17,9 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Replies leave in the order of the requests with their own correlation ids, whoever answers them and whenever: the
-// coordinator (at once, late), the proxy, one broker or another; and Produce with acks 0 has none. ORDER_SEED repeats a
-// seed that failed.
+// Responses keep request order and their correlation ids, whether they come from the coordinator (immediately or late),
+// the proxy or any broker. A Produce with acks=0 gets none. Set ORDER_SEED to repeat a failure.
 func TestResponsesAreWrittenInRequestOrder(t *testing.T) {
 	seeds := []uint64{rand.Uint64(), rand.Uint64(), rand.Uint64()}
 	if s := os.Getenv("ORDER_SEED"); s != "" {
@@ -50,7 +49,7 @@ func replyOrder(t *testing.T, seed uint64) {
 	}
 	a = newBroker(t, 1, handle)
 	b = newBroker(t, 2, handle)
-	s := start(t, config(a.addr()), func(s *side) {
+	s := start(t, config(a.addr()), func(s *testProxy) {
 		s.brokers.set(a.broker(), b.broker())
 		s.echo.answer = func(r *coordinator.Request) {
 			d := time.Duration(delays.IntN(1500)) * time.Microsecond
@@ -117,7 +116,7 @@ func TestPipelinedResponsesWaitForNoTimer(t *testing.T) {
 		b.handle.Store(&handle)
 		b.accept(ln)
 		defer b.kill()
-		s := start(t, config, func(s *side) { s.brokers.set(upstream.Broker{ID: 1, Host: "127.0.0.1", Port: 9001}) })
+		s := start(t, config, func(s *testProxy) { s.brokers.set(upstream.Broker{ID: 1, Host: "127.0.0.1", Port: 9001}) })
 		defer s.stop()
 		c := dialIn(t, network, s.Addrs()[1])
 		defer c.Close()
@@ -144,13 +143,13 @@ func TestPipelinedResponsesWaitForNoTimer(t *testing.T) {
 	})
 }
 
-// expected is the reply to a request: its body, if that is known.
+// expected describes a response, including its body if that is known.
 type expected struct {
 	id   int32
 	body []byte
 }
 
-// randomRequest makes a request of one of many kinds, and says what must answer it; nil: nothing.
+// randomRequest returns a random request and its expected response, which is nil if there is none.
 func randomRequest(rng *rand.Rand, id int32) ([]byte, *expected) {
 	random := func(n int) []byte {
 		body := make([]byte, n)
@@ -168,7 +167,7 @@ func randomRequest(rng *rand.Rand, id int32) ([]byte, *expected) {
 		body := append([]byte{0, 0}, random([]int{20, 20, 100000}[rng.IntN(3)])...)
 		return frame(0, 0, id, append(body, 0xac, 0)), nil
 	case 3: // acks 1
-		body := append(append([]byte{0, 1}, random(200)...), 0xac, 1) // not the end by which handle knows acks 0
+		body := append(append([]byte{0, 1}, random(200)...), 0xac, 1) // not the suffix by which the handler recognizes acks=0
 		return frame(0, 0, id, body), &expected{id, body}
 	case 4:
 		return known(heartbeat("m"))
@@ -182,15 +181,15 @@ func randomRequest(rng *rand.Rand, id int32) ([]byte, *expected) {
 	return known(req)
 }
 
-// A heartbeat on a connection whose fetch is stuck reaches the coordinator when it is read (sarama and kafkajs share one
-// connection); only its reply waits.
+// A heartbeat behind a stuck Fetch reaches the coordinator immediately; only its response waits. sarama and kafkajs
+// send both on one connection.
 func TestGroupRequestIsSubmittedAsSoonAsItIsRead(t *testing.T) {
 	release := make(chan struct{})
 	b := newBroker(t, 1, func(r request) []byte {
 		<-release
 		return echoBody(r)
 	})
-	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
 	c.sendBytes(frame(1, 4, 1, make([]byte, 30)))
 	c.send(2, heartbeat("m"))
@@ -203,7 +202,7 @@ func TestGroupRequestIsSubmittedAsSoonAsItIsRead(t *testing.T) {
 	}
 }
 
-// An unknown api key passes untouched, there and back.
+// The request and its response are relayed unchanged.
 func TestUnknownAPIKeyPasses(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))
@@ -219,7 +218,7 @@ func TestUnknownAPIKeyPasses(t *testing.T) {
 	}
 }
 
-// A group request in an unknown version closes the connection, as in Kafka; earlier replies are still sent.
+// A group request in an unknown version closes the connection, as in Kafka.
 func TestUnsupportedGroupVersionClosesAfterEarlierResponses(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))
@@ -235,7 +234,7 @@ func TestUnsupportedGroupVersionClosesAfterEarlierResponses(t *testing.T) {
 	}
 }
 
-// A client that ends its side gets its replies, in order, and then the end.
+// The client gets its responses in order, followed by EOF.
 func TestOutstandingRequestsCompleteAfterHalfClose(t *testing.T) {
 	b := newBroker(t, 1, func(r request) []byte {
 		time.Sleep(50 * time.Millisecond)
@@ -257,8 +256,8 @@ func TestOutstandingRequestsCompleteAfterHalfClose(t *testing.T) {
 	until(t, "the leg is closed too", func() bool { return s.metrics.Value(upstreamConnections) == 0 })
 }
 
-// A reply that comes after its request was answered by another broker, because the dial took so long, is not taken for
-// the next one's.
+// A dial is so slow that another broker serves the request. The first broker's late response must not be matched to the
+// next request.
 func TestLateResponseAfterSlowDialIsNotMismatched(t *testing.T) {
 	var all []*fakeBroker
 	handle := func(r request) []byte {
@@ -277,7 +276,7 @@ func TestLateResponseAfterSlowDialIsNotMismatched(t *testing.T) {
 		}
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
-	s := start(t, c, func(s *side) { s.brokers.set(slow.broker(), b.broker()) })
+	s := start(t, c, func(s *testProxy) { s.brokers.set(slow.broker(), b.broker()) })
 	cl := dial(t, s.Addrs()[1])
 	cl.call(metadata())
 	close(dialled)

@@ -16,9 +16,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// outage is a sidecar on a fake clock, in front of one broker that has every topic it is asked for, and "listed".
+// outage is a sidecar on a fake clock in front of one broker, which has the topic "listed" and any topic that is
+// requested.
 type outage struct {
-	*side
+	*testProxy
 	t       *testing.T
 	network *kfake.VirtualNetwork
 	config  proxy.Config
@@ -39,7 +40,7 @@ func inOutage(t *testing.T, test func(*testing.T, *outage)) {
 		}
 		config.Topic = topic.New(emptyLog{}, nil, discard, new(tracing.Metrics))
 		o := &outage{t: t, network: network, config: config, broker: &fakeBroker{id: 1, conns: map[net.Conn]struct{}{}}}
-		o.broker.handle.Store(new(outcome(func(req kmsg.Request) kmsg.Response {
+		o.broker.handle.Store(new(decodingHandler(func(req kmsg.Request) kmsg.Response {
 			resp := req.ResponseKind().(*kmsg.MetadataResponse)
 			resp.Brokers = []kmsg.MetadataResponseBroker{{NodeID: 1, Host: "127.0.0.1", Port: 9001}}
 			asked := req.(*kmsg.MetadataRequest).Topics
@@ -54,7 +55,7 @@ func inOutage(t *testing.T, test func(*testing.T, *outage)) {
 			return resp
 		})))
 		o.broker.accept(ln)
-		o.side = start(t, config, func(s *side) { s.brokers.set(upstream.Broker{ID: 1, Host: "127.0.0.1", Port: 9001}) })
+		o.testProxy = start(t, config, func(s *testProxy) { s.brokers.set(upstream.Broker{ID: 1, Host: "127.0.0.1", Port: 9001}) })
 		defer func() {
 			o.stop()
 			o.broker.kill()
@@ -148,7 +149,7 @@ func TestWaitingMetadataDoesNotBlockGroupRequests(t *testing.T) {
 			t.Errorf("response %d came after %v", id, time.Since(began))
 		}
 
-		c.pipeline(metadataFor(), heartbeat("m")) // a list has no place for that error
+		c.pipeline(metadataFor(), heartbeat("m")) // a list of all topics cannot carry that error
 		c.closed()
 	})
 }
@@ -171,7 +172,7 @@ func TestCachedTopicsSurviveARestartDuringAnOutage(t *testing.T) {
 		synctest.Wait()
 		o.stop()
 		o.broker.kill()
-		o.side = start(t, o.config, func(s *side) { s.store = o.store })
+		o.testProxy = start(t, o.config, func(s *testProxy) { s.store = o.store })
 		for _, req := range []*kmsg.MetadataRequest{metadataFor("listed", "used", topic.Name), metadataFor()} {
 			got := o.connect().call(req).(*kmsg.MetadataResponse).Topics
 			if len(got) != 3 {

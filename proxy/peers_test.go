@@ -14,10 +14,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maker makes what the dialling side of a link sends.
-type maker struct{ connections uint64 }
+// linkStarter builds the first message of successive links.
+type linkStarter struct{ connections uint64 }
 
-func (m *maker) begin() []byte {
+func (m *linkStarter) begin() []byte {
 	m.connections++
 	return wire.AppendPeer(nil, &wire.PeerMessage{Kind: wire.PeerBegin, Process: [16]byte{1}, Number: m.connections})
 }
@@ -30,7 +30,7 @@ func peerRequest(stream uint32, ordinal uint64, frame []byte) []byte {
 	return wire.AppendPeer(nil, &wire.PeerMessage{Kind: wire.PeerRequest, Stream: stream, Ordinal: ordinal, Frame: frame})
 }
 
-// Bytes from a stranger, or an incompatible peer, harm only its own connection.
+// Bytes from an unknown or incompatible sender close only its own connection.
 func TestGarbageFromAPeerDoesNotAffectOthers(t *testing.T) {
 	c := startCluster(t, 2)
 	a, b := c.all[0], c.all[1]
@@ -39,7 +39,7 @@ func TestGarbageFromAPeerDoesNotAffectOthers(t *testing.T) {
 	cl.send(1, commitOf(0, 1))
 	cl.committedAs(1, 0)
 	resent := a.metrics.Value(tracing.ResentRequests)
-	var m maker
+	var m linkStarter
 	for i, x := range []struct {
 		what string
 		sent []byte
@@ -70,13 +70,13 @@ func TestGarbageFromAPeerDoesNotAffectOthers(t *testing.T) {
 	}
 }
 
-// An unreadable frame ends only its own stream, and the answer says why.
+// The response includes the reason.
 func TestMalformedFrameFromAPeerEndsOnlyItsStream(t *testing.T) {
 	c := startCluster(t, 2)
 	b := c.all[1]
 	c.lead(b)
 	b.untilActive()
-	var m maker
+	var m linkStarter
 	conn := b.dialPeer(t, "x")
 	good := kmsg.NewRequestFormatter(kmsg.FormatterClientID("raw")).AppendRequest(nil, heartbeat("m"), 9)[4:]
 	_, _ = conn.Write(slices.Concat(m.begin(), openStream(1, 1, 1), openStream(2, 2, 1), openStream(3, 3, 99),

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// When a broker goes, only the groups that were on it move; and every broker has some.
+// Removing a broker moves only its groups, and every broker has some.
 func TestBrokerRestartMovesOnlyItsOwnGroups(t *testing.T) {
 	nodes := []int32{0, 1, 2, 7, 1000}
 	for _, gone := range nodes {

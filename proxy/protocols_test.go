@@ -13,14 +13,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-// seesConsumerProtocol says whether a client of that name is shown the heartbeat.
+// seesConsumerProtocol reports whether ConsumerGroupHeartbeat is advertised to a client with this software name.
 func (c *client) seesConsumerProtocol(software string) bool {
 	req := versioned(kmsg.NewPtrApiVersionsRequest(), 3)
 	req.ClientSoftwareName, req.ClientSoftwareVersion = software, "1"
 	return slices.ContainsFunc(c.call(req).(*kmsg.ApiVersionsResponse).ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == 68 })
 }
 
-// usesConsumerProtocol says whether both its requests are served; else both must be refused.
+// usesConsumerProtocol reports whether both KIP-848 requests are served. Otherwise both must be rejected.
 func (c *client) usesConsumerProtocol() bool {
 	c.t.Helper()
 	beat := api.FirstError(c.call(&kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g"}))
@@ -35,7 +35,7 @@ func TestConsumerProtocolStaysAvailableOnceAdvertised(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	conf := config(b.addr())
 	conf.ConsumerProtocol = served.Load
-	s := start(t, conf, func(s *side) { s.brokers.set(b.broker()) })
+	s := start(t, conf, func(s *testProxy) { s.brokers.set(b.broker()) })
 	early, noAck := dial(t, s.Addr().String()), dial(t, s.Addr().String())
 	if early.seesConsumerProtocol("kgo") || early.usesConsumerProtocol() {
 		t.Error("it is there too early")
@@ -75,7 +75,7 @@ func TestTheConsumerProtocolNeedsTopicIDs(t *testing.T) {
 		}))
 		conf := config(b.addr())
 		conf.ConsumerProtocol = func() bool { return true }
-		c := dial(t, start(t, conf, func(s *side) { s.brokers.set(b.broker()) }).Addr().String())
+		c := dial(t, start(t, conf, func(s *testProxy) { s.brokers.set(b.broker()) }).Addr().String())
 		if shown, served := c.seesConsumerProtocol("kgo"), c.usesConsumerProtocol(); shown != want || served != want {
 			t.Errorf("before Kafka %s it is shown: %v, served: %v", release.VersionGuess(), shown, served)
 		}
@@ -89,7 +89,7 @@ func TestFirstConsumerIsRejectedIfTopicsTurnOutToHaveNoIDs(t *testing.T) {
 	upstream := &brokers{withoutIDs: true}
 	upstream.set(b.broker())
 	conf.ConsumerProtocol = func() bool { return !upstream.LacksTopicIDs() }
-	s := start(t, conf, func(s *side) { s.brokers = upstream })
+	s := start(t, conf, func(s *testProxy) { s.brokers = upstream })
 	c := dial(t, s.Addr().String())
 	beat := func(epoch int32, topics ...string) int16 {
 		return api.FirstError(c.call(&kmsg.ConsumerGroupHeartbeatRequest{

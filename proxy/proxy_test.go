@@ -15,16 +15,16 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 )
 
-// echo stands in for the coordinator: it answers each request with its empty response, when it is told to. It is no mock of
-// the coordinator's behaviour: these tests need only that and returned requests.
+// echo is a stub coordinator. It responds to each request with an empty response, or as the test directs. It does not
+// model group behavior.
 type echo struct {
 	mu      sync.Mutex
 	status  coordinator.Status
 	changed chan struct{}
 	seen    []*coordinator.Request
-	answer  func(*coordinator.Request) // nil: at once
-	denied  []string                   // what TransactionDenied was told
-	closed  []group.Session            // and Closed
+	answer  func(*coordinator.Request) // if nil, respond immediately
+	denied  []string                   // calls of TransactionDenied
+	closed  []group.Session            // calls of Closed
 }
 
 func (e *echo) Closed(session group.Session) {
@@ -39,7 +39,7 @@ func (e *echo) gone() []group.Session {
 	return append([]group.Session(nil), e.closed...)
 }
 
-// Transacts: all groups but one may commit offsets in transactions.
+// Transacts allows transactional commits for all groups but one.
 func (e *echo) Transacts(id string, _ group.Client) bool { return id != "kept-here" }
 
 func (e *echo) TransactionDenied(id string, by group.Client, transactionalID string, code int16) {
@@ -91,8 +91,7 @@ func (e *echo) requests() []*coordinator.Request {
 	return append([]*coordinator.Request(nil), e.seen...)
 }
 
-// brokers stands in for the sidecar's own client of the upstream: a list of brokers that tests change. Each topic has six
-// partitions, once requested.
+// brokers is a fake upstream client with a broker list that tests can change. Every requested topic has six partitions.
 type brokers struct {
 	mu    sync.Mutex
 	now   upstream.Brokers
@@ -150,7 +149,7 @@ func (b *brokers) Refresh(names []string, _ [][16]byte, done func(error)) {
 	done(b.refreshErr)
 }
 
-// memory is a Store without a disk.
+// memory is an in-memory Store.
 type memory struct{ m sync.Map }
 
 func (m *memory) Get(key string) ([]byte, error) {
@@ -185,8 +184,8 @@ func (l *logs) String() string {
 	return string(l.b)
 }
 
-// side is a proxy with stand-ins for its neighbours.
-type side struct {
+// testProxy is a proxy with fake dependencies.
+type testProxy struct {
 	*proxy.Proxy
 	echo    *echo
 	brokers *brokers
@@ -206,9 +205,9 @@ func config(upstreams ...string) proxy.Config {
 }
 
 // start runs a proxy until the test ends.
-func start(t testing.TB, c proxy.Config, change ...func(*side)) *side {
+func start(t testing.TB, c proxy.Config, change ...func(*testProxy)) *testProxy {
 	t.Helper()
-	s := &side{echo: newEcho(true), brokers: &brokers{}, store: &memory{}, metrics: &tracing.Metrics{}, logs: &logs{t: t}}
+	s := &testProxy{echo: newEcho(true), brokers: &brokers{}, store: &memory{}, metrics: &tracing.Metrics{}, logs: &logs{t: t}}
 	for _, f := range change {
 		f(s)
 	}
@@ -236,7 +235,7 @@ func newProxy(c proxy.Config) *proxy.Proxy {
 	return proxy.New(c, newEcho(true), &brokers{}, &memory{}, nil, nil)
 }
 
-func (s *side) stop() {
+func (s *testProxy) stop() {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	_ = s.Shutdown(ctx)

@@ -23,7 +23,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// relayed gives a request of each kind that the coordinator relays, about one group.
+// relayed returns one request of each kind that the coordinator relays, all for the same group.
 func relayed() []kmsg.Request {
 	txn := kmsg.NewPtrTxnOffsetCommitRequest()
 	topic := kmsg.NewTxnOffsetCommitRequestTopic()
@@ -49,7 +49,7 @@ func relayed() []kmsg.Request {
 	return all
 }
 
-// The request says enough about them: even if the upstream was never reached they go to the coordinator.
+// Routing depends only on the request, so it works even if the upstream has never been reached.
 func TestUpstreamGroupRequestsGoToTheCoordinator(t *testing.T) {
 	s := start(t, config("127.0.0.1:1"))
 	c := dial(t, s.Addr().String())
@@ -74,19 +74,18 @@ func addOffsets(group string, version int16) *kmsg.AddOffsetsToTxnRequest {
 	return req
 }
 
-// A producer's announcement that it will commit a group's offsets goes to the transaction's coordinator, if such a group may
-// do that.
+// AddOffsetsToTxn goes to the transaction coordinator if the group may commit offsets in transactions.
 func TestAddOffsetsToTxnGoesToItsBroker(t *testing.T) {
 	codes := map[string]int16{
 		"g": 0, "gone": kerr.CoordinatorNotAvailable.Code,
 		"denied": kerr.GroupAuthorizationFailed.Code, "no-transactions": kerr.TransactionalIDAuthorizationFailed.Code,
 	}
-	b := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response {
+	b := newBroker(t, 1, decodingHandler(func(req kmsg.Request) kmsg.Response {
 		resp := req.ResponseKind().(*kmsg.AddOffsetsToTxnResponse)
 		resp.ErrorCode, resp.ThrottleMillis = codes[req.(*kmsg.AddOffsetsToTxnRequest).Group], 5
 		return resp
 	}))
-	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
 	for version := range int16(5) {
 		for _, group := range []string{"g", "kept-here", "gone", "denied", "no-transactions"} {
@@ -116,10 +115,10 @@ func TestAddOffsetsToTxnGoesToItsBroker(t *testing.T) {
 	}
 }
 
-// The largest that Kafka reads is neither spliced unchecked nor refused; a larger one is refused.
+// The largest request that Kafka accepts is inspected, not spliced or rejected. A larger one is rejected.
 func TestLongAddOffsetsToTxn(t *testing.T) {
-	b := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
-	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
+	b := newBroker(t, 1, decodingHandler(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
 	req := addOffsets(string(bytes.Repeat([]byte("g"), 32767)), 3)
 	req.TransactionalID = req.Group
@@ -131,12 +130,11 @@ func TestLongAddOffsetsToTxn(t *testing.T) {
 	c.closed()
 }
 
-// No other broker is asked when a transaction's coordinator is down: the client is told to look for a new one, and continues on
-// its connection.
+// No other broker is tried. The client gets NOT_COORDINATOR and stays connected.
 func TestATransactionWhoseCoordinatorIsDown(t *testing.T) {
 	first := newBroker(t, 1, echoBody)
 	second := newBroker(t, 2, echoBody)
-	s := start(t, config(second.addr()), func(s *side) { s.brokers.set(first.broker(), second.broker()) })
+	s := start(t, config(second.addr()), func(s *testProxy) { s.brokers.set(first.broker(), second.broker()) })
 	first.kill()
 	c, id := dial(t, s.Addrs()[1]), "tx"
 	begin := versioned(kmsg.NewPtrInitProducerIDRequest(), 4)
@@ -202,9 +200,8 @@ func (o older) Dial(context.Context, string) (net.Conn, error) {
 	return ours, nil
 }
 
-// While the active sidecar has an older version, which does not serve such groups, clients are told to retry.
 func TestClientsRetryIfActiveSidecarIsTooOld(t *testing.T) {
-	s := start(t, config("127.0.0.1:1"), func(s *side) { s.echo, s.peers = newEcho(false), older{t} })
+	s := start(t, config("127.0.0.1:1"), func(s *testProxy) { s.echo, s.peers = newEcho(false), older{t} })
 	c := dial(t, s.Addr().String())
 	for _, req := range relayed() {
 		if text := fmt.Sprintf("%+v", c.call(req)); !strings.Contains(text, fmt.Sprintf("ErrorCode:%d ", kerr.CoordinatorLoadInProgress.Code)) {
@@ -226,10 +223,10 @@ func shareAcknowledge() *kmsg.ShareAcknowledgeRequest {
 	return versioned(kmsg.NewPtrShareAcknowledgeRequest(), 2)
 }
 
-// The new leaders named in replies to share consumers must be reachable through us.
+// New leaders in responses to share consumers must be reachable through the proxy.
 func TestShareResponsesAreRewritten(t *testing.T) {
 	var second *fakeBroker
-	b := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response {
+	b := newBroker(t, 1, decodingHandler(func(req kmsg.Request) kmsg.Response {
 		switch resp := req.ResponseKind().(type) {
 		case *kmsg.ShareFetchResponse:
 			e := kmsg.NewShareFetchResponseNodeEndpoint()
@@ -245,7 +242,7 @@ func TestShareResponsesAreRewritten(t *testing.T) {
 		return req.ResponseKind()
 	}))
 	second = newBroker(t, 2, echoBody)
-	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) }) // it has yet to learn of the second
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) }) // the second broker is still unknown
 	c := dial(t, s.Addrs()[1])
 	fetched := c.call(shareFetch(0)).(*kmsg.ShareFetchResponse).NodeEndpoints
 	acknowledged := c.call(shareAcknowledge()).(*kmsg.ShareAcknowledgeResponse).NodeEndpoints
@@ -258,11 +255,11 @@ func TestShareResponsesAreRewritten(t *testing.T) {
 	}
 }
 
-// A share session ends with its connection at the broker. The client must notice, and does so by losing its own: at once
-// while it is idle, and with any next request.
+// A share session ends with its broker connection. The client must notice, so it is disconnected: immediately if it is
+// idle, otherwise on its next request.
 func TestShareSessionEndsWithItsUpstreamConnection(t *testing.T) {
-	b := newBroker(t, 1, outcome(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
-	s := start(t, config(b.addr()), func(s *side) { s.brokers.set(b.broker()) })
+	b := newBroker(t, 1, decodingHandler(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	for name, req := range map[string]kmsg.Request{"ShareFetch": shareFetch(0), "ShareAcknowledge": shareAcknowledge()} {
 		for _, times := range []int{1, 10} {
 			t.Run(fmt.Sprint(name, " ", times), func(t *testing.T) {
@@ -270,7 +267,7 @@ func TestShareSessionEndsWithItsUpstreamConnection(t *testing.T) {
 				for range times {
 					c.call(req)
 				}
-				c.call(heartbeat("m")) // the coordinator's answers are unrelated
+				c.call(heartbeat("m")) // coordinator responses are unaffected
 				b.closeConns()
 				c.closed()
 			})
@@ -278,8 +275,8 @@ func TestShareSessionEndsWithItsUpstreamConnection(t *testing.T) {
 	}
 }
 
-// Records pass unread, even if new leaders are named after them: those are removed on the way, and the client knows them by
-// their ids.
+// Records are streamed without decoding even if leader addresses follow them. The addresses are removed, and the client
+// finds the leaders by id.
 func TestLargeShareFetchResponseIsRelayed(t *testing.T) {
 	full := versioned(shareFetch(0), 2).ResponseKind().(*kmsg.ShareFetchResponse)
 	topic := kmsg.NewShareFetchResponseTopic()
@@ -293,8 +290,8 @@ func TestLargeShareFetchResponseIsRelayed(t *testing.T) {
 	}
 	full.Topics = append(full.Topics, topic)
 	b := newBroker(t, 1, func(r request) []byte { return wire.AppendResponse(nil, r.CorrelationID, full) })
-	eachWay(t, config(b.addr()), func(t *testing.T, c proxy.Config) {
-		s := start(t, c, func(s *side) { s.brokers.set(b.broker()) })
+	splicedAndCopied(t, config(b.addr()), func(t *testing.T, c proxy.Config) {
+		s := start(t, c, func(s *testProxy) { s.brokers.set(b.broker()) })
 		cl := dial(t, s.Addrs()[1])
 		for _, leaders := range [][]kmsg.ShareFetchResponseNodeEndpoint{nil, {{NodeID: 2, Host: "a-broker.example.org", Port: 9092}}} {
 			full.NodeEndpoints = leaders
@@ -312,13 +309,13 @@ func TestLargeShareFetchResponseIsRelayed(t *testing.T) {
 	})
 }
 
-// legs are the proxy's connections to the brokers.
-type legs struct {
+// upstreamConns records the proxy's connections to the brokers.
+type upstreamConns struct {
 	mu  sync.Mutex
 	all []net.Conn
 }
 
-func (l *legs) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+func (l *upstreamConns) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	c, err := new(net.Dialer).DialContext(ctx, network, addr)
 	if err == nil {
 		l.mu.Lock()
@@ -328,7 +325,7 @@ func (l *legs) dial(ctx context.Context, network, addr string) (net.Conn, error)
 	return c, err
 }
 
-func (l *legs) cut() {
+func (l *upstreamConns) cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.all {
@@ -337,8 +334,8 @@ func (l *legs) cut() {
 	l.all = nil
 }
 
-// A real client of a share group gets each record through the proxy, large ones too. When it loses its share sessions, what
-// it held comes again.
+// A real share consumer receives every record through the proxy, including large ones. If it loses its share sessions,
+// the records it had acquired are redelivered.
 func TestFranzGoInAShareGroup(t *testing.T) {
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(3), kfake.SeedTopics(6, "t"))
 	if err != nil {
@@ -359,10 +356,10 @@ func TestFranzGoInAShareGroup(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	var upstream legs
+	var upstream upstreamConns
 	conf := config(cluster.ListenAddrs()...)
 	conf.Dial = upstream.dial
-	s := start(t, conf, func(s *side) {
+	s := start(t, conf, func(s *testProxy) {
 		s.echo.answer = func(r *coordinator.Request) { // as the coordinator relays it
 			go func() {
 				resp, err := direct.Request(ctx, r.Body)
@@ -398,7 +395,7 @@ func TestFranzGoInAShareGroup(t *testing.T) {
 	}
 }
 
-// Nor does a share session move to another leg when our login on the old one ends.
+// A share session also does not move to a new upstream connection when the sidecar's SASL session expires.
 func TestShareSessionEndsWhenSidecarLoginExpires(t *testing.T) {
 	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
 		ln, err := network.Listen("tcp", config.Upstream[0])
@@ -406,7 +403,7 @@ func TestShareSessionEndsWhenSidecarLoginExpires(t *testing.T) {
 			t.Fatal(err)
 		}
 		b := &fakeBroker{id: 1, conns: map[net.Conn]struct{}{}}
-		handle := outcome(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() })
+		handle := decodingHandler(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() })
 		b.handle.Store(&handle)
 		b.accept(ln)
 		defer b.kill()

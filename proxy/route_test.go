@@ -29,7 +29,7 @@ func TestRewriteRoutesMatchWirePackage(t *testing.T) {
 	}
 }
 
-// decided is the route of a client's request that can be looked into.
+// decided returns the route of a client request, including inspection of its body.
 func decided(h wire.RequestHeader, frame []byte) *route {
 	r := routeByHeader(h)
 	if r.inspect != nil {
@@ -38,7 +38,7 @@ func decided(h wire.RequestHeader, frame []byte) *route {
 	return r
 }
 
-// The rows say what the coordinator does with its requests, and so does its own table.
+// The routing table must agree with the coordinator's own API table.
 func TestUpstreamOnlyRequestsAreRelayed(t *testing.T) {
 	for key, r := range routes {
 		if there := api.Is(kmsg.RequestForKey(key)).There(); r.action == coordinate && there == r.alwaysAdvertised {
@@ -47,7 +47,7 @@ func TestUpstreamOnlyRequestsAreRelayed(t *testing.T) {
 	}
 }
 
-// Other requests are only decoded if they are small (wire.DecodeRequest). These have their schemas among those of the groups.
+// wire.DecodeRequest limits the size of all but group requests, so these must have their schemas in groupRequests.
 func TestLargeRequestsForTheCoordinatorAreDecoded(t *testing.T) {
 	for key, r := range routes {
 		if r.action != coordinate {
@@ -99,7 +99,8 @@ func TestRouteDependsOnRequestBody(t *testing.T) {
 	}
 }
 
-// Without the consumer protocol a group has no configuration here. A peer that forwards it has shown the protocol.
+// Without the consumer protocol, groups have no local configuration. A peer that forwards such a request has advertised
+// the protocol.
 func TestGroupConfigsGoToCoordinatorIfConsumerProtocolIsServed(t *testing.T) {
 	naming := func(kind kmsg.ConfigResourceType) []kmsg.Request {
 		const topic = kmsg.ConfigResourceTypeTopic
@@ -166,7 +167,7 @@ func TestPinnedRequestsGoOnlyToTheirBroker(t *testing.T) {
 		{"DescribeCluster", kmsg.NewPtrDescribeClusterRequest(), false},
 		{"CreateTopics", kmsg.NewPtrCreateTopicsRequest(), false},
 		{"FindCoordinator", kmsg.NewPtrFindCoordinatorRequest(), false},
-		{"PushTelemetry", kmsg.NewPtrPushTelemetryRequest(), true}, // it gave out the subscription
+		{"PushTelemetry", kmsg.NewPtrPushTelemetryRequest(), true}, // that broker issued the subscription
 		{"InitProducerId of a transaction", transactional, true},
 		{"InitProducerId without one", kmsg.NewPtrInitProducerIDRequest(), false},
 		{"a topic's configuration", configs(kmsg.ConfigResourceTypeTopic, "t"), false},

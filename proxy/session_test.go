@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// park keeps requests until the test answers or returns them.
+// park collects requests until the test responds to or returns them.
 type park struct {
 	mu   sync.Mutex
 	kept []*coordinator.Request
@@ -50,15 +50,15 @@ func ordinals(all []*coordinator.Request) (n []uint64) {
 	return n
 }
 
-func alone(t *testing.T, change ...func(*side)) *side {
+func alone(t *testing.T, change ...func(*testProxy)) *testProxy {
 	b := newBroker(t, 1, echoBody)
-	change = append(change, func(s *side) { s.brokers.set(b.broker()) })
+	change = append(change, func(s *testProxy) { s.brokers.set(b.broker()) })
 	return start(t, config(b.addr()), change...)
 }
 
-// While no coordinator is active requests are held, and sent in their order when one is.
+// They are sent in order once a coordinator is active.
 func TestRequestsAreQueuedWhileNoSidecarIsActive(t *testing.T) {
-	s := alone(t, func(s *side) { s.echo = newEcho(false) })
+	s := alone(t, func(s *testProxy) { s.echo = newEcho(false) })
 	c := dial(t, s.Addrs()[1])
 	for id := range int32(5) {
 		c.send(id, heartbeat("m"))
@@ -79,11 +79,11 @@ func TestRequestsAreQueuedWhileNoSidecarIsActive(t *testing.T) {
 	}
 }
 
-// What comes back unanswered when an activation ends is sent again in order, before anything newer, and not before all
-// of it is back.
+// Requests returned by a coordinator that is no longer active are resent in order, ahead of newer ones, and only after
+// all of them have been returned.
 func TestUnansweredRequestsAreResentInOrder(t *testing.T) {
 	p := &park{}
-	s := alone(t, func(s *side) { s.echo.answer = p.keep })
+	s := alone(t, func(s *testProxy) { s.echo.answer = p.keep })
 	c := dial(t, s.Addrs()[1])
 	for id := range int32(4) {
 		c.send(id, heartbeat("m"))
@@ -118,12 +118,12 @@ func TestUnansweredRequestsAreResentInOrder(t *testing.T) {
 	}
 }
 
-// Each request is answered by its deadline, with the error that its clients retry.
+// Each gets an error that clients retry.
 func TestQueuedRequestsAreAnsweredByTheirDeadline(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	conf := config(b.addr())
 	conf.CommitTimeout = 200 * time.Millisecond
-	s := start(t, conf, func(s *side) { s.echo = newEcho(false) })
+	s := start(t, conf, func(s *testProxy) { s.echo = newEcho(false) })
 	commit := versioned(kmsg.NewPtrOffsetCommitRequest(), 7)
 	topic := kmsg.NewOffsetCommitRequestTopic()
 	topic.Topic = "t"
@@ -140,15 +140,14 @@ func TestQueuedRequestsAreAnsweredByTheirDeadline(t *testing.T) {
 		t.Fatalf("error %d", resp.ErrorCode)
 	}
 	s.echo.set(true, 2)
-	time.Sleep(20 * time.Millisecond) // time to do what it must not
+	time.Sleep(20 * time.Millisecond) // give a bug time to show
 	if n := len(s.echo.requests()); n != 0 {
 		t.Fatalf("%d requests were executed after they had been answered", n)
 	}
 }
 
-// Requests held for a client that has gone are never executed.
 func TestQueuedRequestsOfAClosedClientAreDropped(t *testing.T) {
-	s := alone(t, func(s *side) { s.echo = newEcho(false) })
+	s := alone(t, func(s *testProxy) { s.echo = newEcho(false) })
 	gone, stays := dial(t, s.Addrs()[1]), dial(t, s.Addrs()[1])
 	gone.send(1, heartbeat("gone"))
 	stays.send(1, heartbeat("stays"))
@@ -162,7 +161,7 @@ func TestQueuedRequestsOfAClosedClientAreDropped(t *testing.T) {
 	}
 }
 
-// Each session has its own id, and names the client.
+// Each session has a unique id and carries the client's identity.
 func TestSessionIdentifiesTheClient(t *testing.T) {
 	s := alone(t)
 	a, b := dial(t, s.Addrs()[1]), dial(t, s.Addr().String())
@@ -178,14 +177,13 @@ func TestSessionIdentifiesTheClient(t *testing.T) {
 	}
 }
 
-// ListGroups shows each group on the listener of the node that FindCoordinator names for it, and all on the bootstrap
-// listener.
+// A broker listener lists the groups that FindCoordinator places on its node. The bootstrap listener lists all groups.
 func TestListGroupsShowsEachGroupOnItsNode(t *testing.T) {
 	var all []upstream.Broker
 	for id := range int32(3) {
 		all = append(all, upstream.Broker{ID: id, Host: "127.0.0.1", Port: 1})
 	}
-	s := start(t, config("127.0.0.1:1"), func(s *side) {
+	s := start(t, config("127.0.0.1:1"), func(s *testProxy) {
 		s.brokers.set(all...)
 		s.echo.answer = func(r *coordinator.Request) {
 			resp := r.Body.ResponseKind().(*kmsg.ListGroupsResponse)
@@ -224,17 +222,17 @@ func TestListGroupsShowsEachGroupOnItsNode(t *testing.T) {
 	}
 }
 
-// A join that comes back unanswered, however long its group has kept it, is held no longer than a rebalance may take.
+// A join that is returned unanswered is queued for at most the rebalance timeout, however long it was parked before.
 func TestJoinWhoseActivationEndsIsAnsweredByItsDeadline(t *testing.T) {
 	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, c proxy.Config) {
 		p := &park{}
-		s := start(t, c, func(s *side) { s.echo.answer = p.keep })
+		s := start(t, c, func(s *testProxy) { s.echo.answer = p.keep })
 		cl := dialIn(t, network, c.Listen)
 		join := versioned(kmsg.NewPtrJoinGroupRequest(), 5)
 		join.RebalanceTimeoutMillis = 300_000
 		cl.send(1, join)
 		synctest.Wait()
-		time.Sleep(time.Hour) // parked: a group may take as long as it likes
+		time.Sleep(time.Hour) // a parked join has no deadline
 		s.echo.set(false, 1)
 		begin := time.Now()
 		p.take()[0].Done(nil, coordinator.ErrInactive)

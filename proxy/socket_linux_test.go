@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ends are the two ends of a connection over loopback.
-func ends(t *testing.T) (near, far *net.TCPConn) {
+// socketPair returns both ends of a loopback connection.
+func socketPair(t *testing.T) (near, far *net.TCPConn) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -40,7 +40,7 @@ func soon(t *testing.T, what string, now func() bool) {
 }
 
 func TestLoopbackConnectionsAreNotPaced(t *testing.T) {
-	conn, _ := ends(t)
+	conn, _ := socketPair(t)
 	unpaced(conn)
 	var name string
 	var err error
@@ -55,7 +55,7 @@ func TestLoopbackConnectionsAreNotPaced(t *testing.T) {
 }
 
 func TestCloseIsDetectedWithoutReading(t *testing.T) {
-	near, far := ends(t)
+	near, far := socketPair(t)
 	if ended(near) || hungUp(near) {
 		t.Error("a connection that is open and idle counts as ended")
 	}

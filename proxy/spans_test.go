@@ -13,8 +13,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// A peer cut off in the middle of a batch gets no more answers. Its requests were still executed, which the collector is
-// told.
+// A peer that is disconnected in the middle of a batch gets no more responses. Its requests were executed, so their
+// spans must still be exported.
 func TestSpansOfUnwrittenResponsesAreEnded(t *testing.T) {
 	exported := make(chan []byte, 10)
 	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// Large frames are spliced, both ways, and none of their bytes is lost or changed; at most the first few kilobytes of
-// each pass through our memory.
+// Large frames are spliced intact in both directions. At most the first few kilobytes of each are copied.
 func TestLargeFramesAreSpliced(t *testing.T) {
 	const size, frames = 1 << 20, 16
 	body := make([]byte, size)
@@ -44,7 +43,7 @@ func TestLargeFramesAreSpliced(t *testing.T) {
 	until(t, "requests are spliced", func() bool { return s.metrics.Value(splicedBytes) >= spliced+frames*size*95/100 })
 }
 
-// More large replies at once than there may be splices are all delivered.
+// All responses are delivered even if more than maxSplices are in transit.
 func TestMoreLargeResponsesThanSplices(t *testing.T) {
 	body := bytes.Repeat([]byte("0123456789abcdef"), 1<<14)
 	b := newBroker(t, 1, func(r request) []byte { return r.reply(body) })

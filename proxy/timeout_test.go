@@ -15,7 +15,7 @@ import (
 
 const retryTimeout = 1500 * time.Millisecond // the proxy's own
 
-// --upstream-timeout counts beyond the time that a request itself gives the broker.
+// --upstream-timeout applies on top of the request's own wait.
 func TestRequestWaitExtendsUpstreamTimeout(t *testing.T) {
 	b := newBroker(t, 1, func(r request) []byte {
 		time.Sleep(700 * time.Millisecond)
@@ -26,7 +26,7 @@ func TestRequestWaitExtendsUpstreamTimeout(t *testing.T) {
 	})
 	c := config(b.addr())
 	c.UpstreamTimeout = 200 * time.Millisecond
-	s := start(t, c, func(s *side) { s.brokers.set(b.broker()) })
+	s := start(t, c, func(s *testProxy) { s.brokers.set(b.broker()) })
 	produce := versioned(kmsg.NewPtrProduceRequest(), 8)
 	produce.Acks, produce.TimeoutMillis = -1, 5000
 	create := versioned(kmsg.NewPtrCreateTopicsRequest(), 4)
@@ -42,13 +42,13 @@ func TestRequestWaitExtendsUpstreamTimeout(t *testing.T) {
 	for _, cl := range waiting {
 		cl.receive()
 	}
-	produce.Acks = 1 // is answered without a wait
+	produce.Acks = 1 // the broker does not wait for replicas
 	impatient := dial(t, s.Addrs()[1])
 	impatient.send(1, produce)
 	impatient.closed()
 }
 
-// largeProduce is a Produce request with n bytes of records.
+// largeProduce returns a Produce request with n bytes of records.
 func largeProduce(acks int16, n int) []byte {
 	p := versioned(kmsg.NewPtrProduceRequest(), 8)
 	p.Acks, p.TimeoutMillis = acks, 100
@@ -60,7 +60,7 @@ func largeProduce(acks int16, n int) []byte {
 	return kmsg.NewRequestFormatter(kmsg.FormatterClientID("raw")).AppendRequest(nil, p, 9)
 }
 
-// unspliced hides from the proxy that its clients are on TCP, so that it has to copy.
+// unspliced hides the TCP type of client connections, which forces the proxy to copy.
 type unspliced struct{ net.Listener }
 
 func (l unspliced) Accept() (net.Conn, error) {
@@ -71,8 +71,8 @@ func (l unspliced) Accept() (net.Conn, error) {
 	return struct{ net.Conn }{c}, nil
 }
 
-// eachWay runs a test with large frames spliced and with large frames copied.
-func eachWay(t *testing.T, c proxy.Config, f func(*testing.T, proxy.Config)) {
+// splicedAndCopied runs f twice: with large frames spliced, and with them copied.
+func splicedAndCopied(t *testing.T, c proxy.Config, f func(*testing.T, proxy.Config)) {
 	t.Run("spliced", func(t *testing.T) { f(t, c) })
 	c.Listener = func(network, addr string) (net.Listener, error) {
 		ln, err := net.Listen(network, addr)
@@ -84,16 +84,16 @@ func eachWay(t *testing.T, c proxy.Config, f func(*testing.T, proxy.Config)) {
 	t.Run("copied", func(t *testing.T) { f(t, c) })
 }
 
-// A client may take any time to send a large request, in small parts or with a pause longer than any time-out, and its
-// broker is not blamed.
+// A client may send a large request arbitrarily slowly, in small parts or with a pause longer than any timeout, without
+// its broker becoming a suspect.
 func TestSlowUpload(t *testing.T) {
 	b := newBroker(t, 1, func(r request) []byte {
 		return r.reply(binary.BigEndian.AppendUint32(nil, uint32(len(r.frame))))
 	})
 	c := config(b.addr())
 	c.UpstreamTimeout = 600 * time.Millisecond
-	eachWay(t, c, func(t *testing.T, c proxy.Config) {
-		s := start(t, c, func(s *side) { s.brokers.set(b.broker()) })
+	splicedAndCopied(t, c, func(t *testing.T, c proxy.Config) {
+		s := start(t, c, func(s *testProxy) { s.brokers.set(b.broker()) })
 		cl := dial(t, s.Addrs()[1])
 		all := largeProduce(1, 400<<10)
 		for rest := all; len(rest) > 0; rest = rest[min(20<<10, len(rest)):] {
@@ -108,7 +108,7 @@ func TestSlowUpload(t *testing.T) {
 		cl.sendBytes(all[100<<10:])
 		cl.receive()
 		cl.sendBytes(frame(2, 0, 1, nil))
-		time.Sleep(2 * c.UpstreamTimeout) // nor does a deadline stay behind
+		time.Sleep(2 * c.UpstreamTimeout) // no stale deadline remains
 		cl.receive()
 		cl.sendBytes(frame(2, 0, 1, nil))
 		cl.receive()
@@ -118,14 +118,14 @@ func TestSlowUpload(t *testing.T) {
 	})
 }
 
-// A broker that does not take a large request ends the client's connection, even if no reply is due.
+// If a broker stops reading a large request, the client is disconnected, even with acks=0.
 func TestUploadToAStoppedBrokerEnds(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	go func() { // says which versions it has, and stops reading
+	go func() { // respond to ApiVersions, then stop reading
 		for {
 			c, err := ln.Accept()
 			if err != nil {
@@ -141,8 +141,8 @@ func TestUploadToAStoppedBrokerEnds(t *testing.T) {
 	}()
 	c := config(ln.Addr().String())
 	c.UpstreamTimeout = 300 * time.Millisecond
-	eachWay(t, c, func(t *testing.T, c proxy.Config) {
-		s := start(t, c, func(s *side) {
+	splicedAndCopied(t, c, func(t *testing.T, c proxy.Config) {
+		s := start(t, c, func(s *testProxy) {
 			s.brokers.set(upstream.Broker{ID: 1, Host: "127.0.0.1", Port: int32(portOf(ln.Addr().String()))})
 		})
 		for _, acks := range []int16{1, 0} {

@@ -8,17 +8,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Every refused key has an answer that carries an error, in each version that can be decoded.
+// Every rejected API has a response that carries an error, in every version that can be decoded.
 func TestRejectedRequestsGetAPISpecificErrors(t *testing.T) {
 	for key, r := range routes {
 		want := int16(35)
-		if key == keyAddOffsetsToTxn { // of some groups
+		if key == keyAddOffsetsToTxn { // rejected for some groups
 			want = 43
-		} else if r.action != refuse && !isConsumerProtocolKey(key) { // that is refused while it is not shown
+		} else if r.action != refuse && !isConsumerProtocolKey(key) { // rejected while hidden
 			continue
 		}
 		for version := int16(0); version <= kmsg.RequestForKey(key).MaxVersion(); version++ {
-			resp := unsupported(asking(key, version))
+			resp := unsupported(requestFor(key, version))
 			if resp.Key() != key || resp.GetVersion() != version {
 				t.Fatalf("api key %d, version %d: answered as %d, %d", key, version, resp.Key(), resp.GetVersion())
 			}
@@ -34,8 +34,8 @@ func TestRejectedRequestsGetAPISpecificErrors(t *testing.T) {
 	}
 }
 
-// asking makes a request of that key about one group.
-func asking(key, version int16) kmsg.Request {
+// requestFor returns a request of the given key for one group.
+func requestFor(key, version int16) kmsg.Request {
 	req := kmsg.RequestForKey(key)
 	req.SetVersion(version)
 	switch req := req.(type) {

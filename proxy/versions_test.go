@@ -12,7 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
 
-// kafka43 is what Kafka 4.3.0 answers to ApiVersions 4, all features at their newest level.
+// kafka43 returns Kafka 4.3.0's response to ApiVersions v4, with all features at their highest level.
 func kafka43() *kmsg.ApiVersionsResponse {
 	resp := kmsg.NewPtrApiVersionsResponse()
 	resp.Version = 4
@@ -68,7 +68,7 @@ func frameOf(t *testing.T, req kmsg.Request, version int16) (wire.RequestHeader,
 	return h, frame
 }
 
-// asked is the answer to a well-behaved client that asks in that version.
+// asked returns the response to a valid ApiVersions request of the given version.
 func asked(t *testing.T, version int16, k versionInfo) *kmsg.ApiVersionsResponse {
 	t.Helper()
 	req := kmsg.NewPtrApiVersionsRequest()
@@ -94,7 +94,7 @@ func TestAdvertisedVersions(t *testing.T) {
 	for _, c := range []struct {
 		what string
 		k    versionInfo
-		want map[int16]versions // {0, -1}: not shown
+		want map[int16]versions // {0, -1} means not advertised
 	}{
 		{"Kafka 4.3 behind", versionInfo{upstream: kafka43(), topicIDs: true, nodeID: -1}, map[int16]versions{
 			0: {0, 13}, 1: {4, 15}, 2: {0, 11}, 3: {0, 13}, 8: {1, 10}, 9: {1, 10}, 10: {0, 6}, 11: {0, 9}, 12: {0, 4},
@@ -109,7 +109,7 @@ func TestAdvertisedVersions(t *testing.T) {
 			0: {0, 9}, 1: {0, 12}, 3: {0, 11}, 8: {1, 10}, 9: {1, 10}, 11: {0, 9}, 13: {0, 5}, 15: {0, 6}, 16: {0, 5},
 			42: {0, 3}, 47: {0, 0}, 4: {0, -1}, 5: {0, -1}, 6: {0, -1}, 7: {0, -1}, 56: {0, -1},
 			25: {0, 3}, 28: {0, 3}, 76: {0, -1}, 88: {0, -1},
-			10: {0, 3}, // what is not about a group goes upstream as it is
+			10: {0, 3}, // non-group lookups are relayed unchanged
 		}},
 		{"a broker without topic ids somewhere", versionInfo{upstream: kafka43()}, map[int16]versions{8: {1, 9}, 9: {1, 9}}},
 		{"an upstream that was never reached", versionInfo{}, map[int16]versions{
@@ -146,7 +146,6 @@ func TestFutureKeysAreAdvertisedAndUnrewritableKeysHidden(t *testing.T) {
 	}
 }
 
-// Every version that is shown must be one that the proxy lets pass.
 func TestAdvertisedVersionsAreServed(t *testing.T) {
 	for _, k := range []versionInfo{{upstream: kafka43(), topicIDs: true, consumers: true}, {upstream: kafka28()}, {}} {
 		for _, a := range asked(t, 4, k).ApiKeys {
@@ -232,7 +231,7 @@ func TestFeaturesMatchUpstreamIfConsumerProtocolIsServed(t *testing.T) {
 	}
 }
 
-// librdkafka waits for ever for a heartbeat that is not shown. Its admin client does without ConsumerGroupDescribe.
+// librdkafka waits forever if the heartbeat is not advertised. Its admin client works without ConsumerGroupDescribe.
 func TestRejectedHeartbeatIsAdvertisedToLibrdkafka(t *testing.T) {
 	for name, want := range map[string]bool{
 		"librdkafka": true, "confluent-kafka-python": true, "confluent-kafka-go": true, "rust-rdkafka": true, "apache-kafka-java": false, "kgo": false,
@@ -262,7 +261,7 @@ func TestUpstreamVersionsAreNotModified(t *testing.T) {
 	}
 }
 
-// KIP-511. The bytes are Kafka 4.3's answer, except for our one version more.
+// KIP-511. The bytes match Kafka 4.3's response, except that the proxy supports one more version.
 func TestUnknownApiVersionsVersionIsAnsweredInVersion0(t *testing.T) {
 	for _, version := range []string{"0063", "ffff"} { // 99, -1
 		frame, _ := hex.DecodeString("0012" + version + "00000007" + "ffff" + "00")

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Decoded lists the keys of the requests that DecodeRequest walks over.
+// Decoded returns the API keys for which DecodeRequest has a schema.
 func Decoded() []int16 {
 	keys := slices.Concat(slices.Collect(maps.Keys(groupRequests)), slices.Collect(maps.Keys(otherRequests)))
 	slices.Sort(keys)

@@ -275,16 +275,16 @@ func TestTooManyArrayElementsAreRejected(t *testing.T) {
 	}
 }
 
-// full gives a value in each field of a message, two in each array, and an unknown tag at the end of each struct.
-func full(v reflect.Value) {
+// fill sets every field of a message, puts two elements in each array and adds an unknown tag to each struct.
+func fill(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
-		full(v.Elem())
+		fill(v.Elem())
 	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 2, 2))
 		for i := range 2 {
-			full(v.Index(i))
+			fill(v.Index(i))
 		}
 	case reflect.String:
 		v.SetString("ab")
@@ -295,19 +295,18 @@ func full(v reflect.Value) {
 		}
 		for i := range v.NumField() {
 			if v.Type().Field(i).Name != "Version" {
-				full(v.Field(i))
+				fill(v.Field(i))
 			}
 		}
 	}
 }
 
-// What is decoded is walked over before, field by field: to the last byte of every version, or else a client could have
-// kmsg read what was not looked at.
+// Validation must reach the last byte in every version. Otherwise a client could make kmsg decode unchecked input.
 func TestSchemasCoverWholeRequests(t *testing.T) {
 	for _, key := range wire.Decoded() {
 		for version := int16(0); version <= kmsg.RequestForKey(key).MaxVersion(); version++ {
 			want := kmsg.RequestForKey(key)
-			full(reflect.ValueOf(want).Elem())
+			fill(reflect.ValueOf(want).Elem())
 			frame := request(want, version)
 			h, err := wire.ParseRequestHeader(frame)
 			if err != nil {
@@ -330,7 +329,7 @@ func TestSchemasCoverWholeRequests(t *testing.T) {
 	}
 }
 
-// Five bytes can claim four thousand million tags, and kmsg counts them all. The fuzz target for acks found that.
+// Five bytes can claim four billion tags, and kmsg iterates over all of them.
 func TestBogusTagCountFailsFast(t *testing.T) {
 	began := time.Now()
 	for key := int16(0); key <= kmsg.MaxKey; key++ {
@@ -342,13 +341,13 @@ func TestBogusTagCountFailsFast(t *testing.T) {
 		if req.SetVersion(version); !req.IsFlexible() {
 			continue
 		}
-		full(reflect.ValueOf(req).Elem())
+		fill(reflect.ValueOf(req).Elem())
 		frame := request(req, version)
 		h, err := wire.ParseRequestHeader(frame)
 		if err != nil {
 			t.Fatal(err)
 		}
-		// In the place of every byte once, that of the tags among them.
+		// Try it at every position, which includes those of the tag counts.
 		for at := h.Length; at < len(frame); at++ {
 			_, _ = wire.DecodeRequest(h, append(frame[:at:at], 0xff, 0xff, 0xff, 0xff, 0x0f))
 		}
@@ -438,7 +437,7 @@ func FuzzDecodeRequest(f *testing.F) {
 		if err != nil {
 			return
 		}
-		// What was read means the same when it is written and read again.
+		// A decoded request must survive a round trip.
 		body := req.AppendTo(nil)
 		again := kmsg.RequestForKey(h.APIKey)
 		again.SetVersion(h.APIVersion)

@@ -52,7 +52,7 @@ func TestMergedMetadataEqualsOneWithAllTopics(t *testing.T) {
 	}
 }
 
-// kmsg would count to four thousand million.
+// kmsg would iterate four billion times.
 func TestBogusNestedTagCountIsRejected(t *testing.T) {
 	req := kmsg.NewPtrFetchRequest()
 	req.Version = 15

@@ -15,11 +15,11 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
 
-// ours is where this test's clients reach the brokers 0 to 99.
-func ours(id int32) (string, int32, bool) { return "127.0.0.1", 19093 + id, id >= 0 && id < 100 }
+// proxyAddr is the advertised address of brokers 0 to 99 in these tests.
+func proxyAddr(id int32) (string, int32, bool) { return "127.0.0.1", 19093 + id, id >= 0 && id < 100 }
 
-// theirs gives back the addresses that the upstream has named itself.
-func theirs(endpoints []wire.Endpoint) wire.Advertise {
+// upstreamAddrs returns an Advertise that leaves the upstream's addresses unchanged.
+func upstreamAddrs(endpoints []wire.Endpoint) wire.Advertise {
 	return func(id int32) (string, int32, bool) {
 		for _, e := range endpoints {
 			if e.ID == id {
@@ -30,22 +30,22 @@ func theirs(endpoints []wire.Endpoint) wire.Advertise {
 	}
 }
 
-// hosts are the upstream's, of different lengths: the last one's needs a varint of two bytes.
+// hosts are upstream host names of different lengths. The last needs a two-byte varint.
 var hosts = []string{"broker-1.example.org", "10.0.0.2", strings.Repeat("long.", 50) + "example.org"}
 
 var rack = kmsg.StringPtr("rack-a")
 
-// unknownTags are tags that nobody knows.
+// unknownTags returns tags that no schema defines.
 func unknownTags() (tags kmsg.Tags) {
 	tags.Set(7, []byte("unknown"))
 	return tags
 }
 
-// replies gives replies of each rewritten kind, full of everything and empty.
-func replies(key int16) []kmsg.Response {
+// sampleResponses returns fully populated and empty responses for a rewritten API.
+func sampleResponses(key int16) []kmsg.Response {
 	switch key {
 	case 0:
-		return produceReplies()
+		return produceResponses()
 	case 3:
 		full := kmsg.NewPtrMetadataResponse()
 		full.ClusterID, full.UnknownTags = kmsg.StringPtr("cluster"), unknownTags()
@@ -89,7 +89,7 @@ func replies(key int16) []kmsg.Response {
 		}
 		return []kmsg.Response{full, kmsg.NewPtrDescribeClusterResponse()}
 	case 78:
-		return shareFetchReplies()
+		return shareFetchResponses()
 	case 79:
 		full := kmsg.NewPtrShareAcknowledgeResponse()
 		full.ErrorMessage, full.UnknownTags = kmsg.StringPtr("some failed"), unknownTags()
@@ -109,7 +109,7 @@ func replies(key int16) []kmsg.Response {
 	panic("no such key")
 }
 
-func shareFetchReplies() []kmsg.Response {
+func shareFetchResponses() []kmsg.Response {
 	full := kmsg.NewPtrShareFetchResponse()
 	full.AcquisitionLockTimeoutMillis = 30_000
 	for i, host := range hosts {
@@ -134,7 +134,7 @@ func shareFetchReplies() []kmsg.Response {
 	return []kmsg.Response{full, plain, kmsg.NewPtrShareFetchResponse()}
 }
 
-func produceReplies() []kmsg.Response {
+func produceResponses() []kmsg.Response {
 	full := kmsg.NewPtrProduceResponse()
 	for i, host := range hosts {
 		t := kmsg.NewProduceResponseTopic()
@@ -152,18 +152,18 @@ func produceReplies() []kmsg.Response {
 		}
 		full.Brokers = append(full.Brokers, b)
 	}
-	one := kmsg.NewPtrProduceResponse() // ends in a zero byte although it names a broker
+	one := kmsg.NewPtrProduceResponse() // ends in a zero byte although it contains a broker
 	one.Brokers = full.Brokers[:1]
 	tail := kmsg.NewPtrProduceResponse()
 	tail.Brokers, tail.UnknownTags = full.Brokers[:2], unknownTags()
 	return []kmsg.Response{full, one, tail, kmsg.NewPtrProduceResponse()}
 }
 
-// moved does to a decoded reply what RewriteResponse does to its bytes.
-func moved(resp kmsg.Response) kmsg.Response {
+// rewriteDecoded does to a decoded response what RewriteResponse does to its bytes.
+func rewriteDecoded(resp kmsg.Response) kmsg.Response {
 	move := func(id int32, host *string, port *int32) {
 		if *host != "" {
-			*host, *port, _ = ours(id)
+			*host, *port, _ = proxyAddr(id)
 		}
 	}
 	switch r := resp.(type) {
@@ -196,7 +196,7 @@ func moved(resp kmsg.Response) kmsg.Response {
 	return resp
 }
 
-// rewrittenKeys are those whose replies name brokers.
+// rewrittenKeys are the APIs whose responses contain broker addresses.
 var rewrittenKeys = []int16{0, 3, 10, 60, 78, 79}
 
 func eachRewritten(t *testing.T, fn func(key, version int16, frame []byte)) {
@@ -207,7 +207,7 @@ func eachRewritten(t *testing.T, fn func(key, version int16, frame []byte)) {
 			t.Fatalf("api key %d is not rewritten", key)
 		}
 		for version := int16(0); version <= newest; version++ {
-			for _, resp := range replies(key) {
+			for _, resp := range sampleResponses(key) {
 				fn(key, version, response(resp, version))
 			}
 		}
@@ -222,14 +222,14 @@ func eachRewritten(t *testing.T, fn func(key, version int16, frame []byte)) {
 func TestRewriteChangesOnlyAddresses(t *testing.T) {
 	eachRewritten(t, func(key, version int16, frame []byte) {
 		kept := bytes.Clone(frame)
-		got, err := wire.RewriteResponse(key, version, frame, ours)
+		got, err := wire.RewriteResponse(key, version, frame, proxyAddr)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(frame, kept) {
 			t.Fatalf("api key %d, version %d: the frame itself was changed", key, version)
 		}
-		if want := moved(decode(t, key, version, frame)); !reflect.DeepEqual(decode(t, key, version, got), want) {
+		if want := rewriteDecoded(decode(t, key, version, frame)); !reflect.DeepEqual(decode(t, key, version, got), want) {
 			t.Errorf("api key %d, version %d: %+v, want %+v", key, version, decode(t, key, version, got), want)
 		}
 		if bytes.Contains(got, []byte("example.org")) {
@@ -244,7 +244,7 @@ func TestIdentityRewritePreservesBytes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := wire.RewriteResponse(key, version, frame, theirs(endpoints))
+		got, err := wire.RewriteResponse(key, version, frame, upstreamAddrs(endpoints))
 		if err != nil || !bytes.Equal(got, frame) {
 			t.Errorf("api key %d, version %d: %v\n%x\n%x", key, version, err, frame, got)
 		}
@@ -281,7 +281,7 @@ func TestTruncatedResponsesAreErrors(t *testing.T) {
 }
 
 func TestEndpointsReturnsUpstreamAddresses(t *testing.T) {
-	resp := replies(3)[0]
+	resp := sampleResponses(3)[0]
 	got, err := wire.Endpoints(3, 13, response(resp, 13))
 	if err != nil || len(got) != 3 {
 		t.Fatalf("%v, %v", got, err)
@@ -293,16 +293,16 @@ func TestEndpointsReturnsUpstreamAddresses(t *testing.T) {
 }
 
 func TestControllersAreNotBrokers(t *testing.T) {
-	resp := replies(60)[0].(*kmsg.DescribeClusterResponse)
+	resp := sampleResponses(60)[0].(*kmsg.DescribeClusterResponse)
 	resp.EndpointType = 2
-	if got, err := wire.RewriteResponse(60, 2, response(resp, 2), ours); err == nil {
+	if got, err := wire.RewriteResponse(60, 2, response(resp, 2), proxyAddr); err == nil {
 		t.Errorf("controllers' addresses were relayed: %x", got)
 	}
 }
 
 func TestUnknownKeysAndVersionsAreNotRewritten(t *testing.T) {
 	for key, version := range map[int16]int16{0: 14, 3: 14, 10: 7, 60: 3, 78: 3, 79: 3, 1: 12, 9999: 0} {
-		if _, err := wire.RewriteResponse(key, version, make([]byte, 100), ours); !errors.Is(err, wire.ErrVersion) {
+		if _, err := wire.RewriteResponse(key, version, make([]byte, 100), proxyAddr); !errors.Is(err, wire.ErrVersion) {
 			t.Errorf("api key %d, version %d: %v", key, version, err)
 		}
 	}
@@ -316,7 +316,7 @@ func TestProduceWithoutLeadersIsNotCopied(t *testing.T) {
 	resp.Topics = append(resp.Topics, topic)
 	frame := response(resp, 12)
 	if n := testing.AllocsPerRun(100, func() {
-		if got, err := wire.RewriteResponse(0, 12, frame, ours); err != nil || &got[0] != &frame[0] {
+		if got, err := wire.RewriteResponse(0, 12, frame, proxyAddr); err != nil || &got[0] != &frame[0] {
 			t.Fatal("copied", err)
 		}
 	}); n > 0 {
@@ -325,17 +325,17 @@ func TestProduceWithoutLeadersIsNotCopied(t *testing.T) {
 }
 
 func BenchmarkRewriteMetadata(b *testing.B) {
-	frame := response(replies(3)[0], 13)
+	frame := response(sampleResponses(3)[0], 13)
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := wire.RewriteResponse(3, 13, frame, ours); err != nil {
+		if _, err := wire.RewriteResponse(3, 13, frame, proxyAddr); err != nil {
 			b.Fatal(err)
 		}
 	}
 }
 
-// mayClaimTags says whether somewhere a count of more than 16 million could be read: kmsg counts that many tags although
-// they are not there, for longer than a fuzzing process may take.
+// mayClaimTags reports whether frame could contain a count above 16 million. kmsg would iterate over that many missing
+// tags for longer than the fuzzer allows.
 func mayClaimTags(frame []byte) bool {
 	for i := range frame {
 		if n, size := binary.Uvarint(frame[i:]); size > 0 && n > 1<<24 && n <= math.MaxUint32 {
@@ -349,7 +349,7 @@ func FuzzRewriteResponse(f *testing.F) {
 	for _, key := range rewrittenKeys {
 		newest, _ := wire.MaxRewriteVersion(key)
 		for version := int16(0); version <= newest; version++ {
-			for _, resp := range replies(key) {
+			for _, resp := range sampleResponses(key) {
 				f.Add(key, version, response(resp, version))
 			}
 		}
@@ -360,7 +360,7 @@ func FuzzRewriteResponse(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, key, version int16, frame []byte) {
-		got, err := wire.RewriteResponse(key, version, frame, ours)
+		got, err := wire.RewriteResponse(key, version, frame, proxyAddr)
 		if err != nil {
 			return
 		}
@@ -369,11 +369,11 @@ func FuzzRewriteResponse(f *testing.F) {
 			t.Fatalf("what was written cannot be read: %v", err)
 		}
 		for _, e := range endpoints {
-			if host, port, ok := ours(e.ID); !ok || e.Host != host || e.Port != port {
+			if host, port, ok := proxyAddr(e.ID); !ok || e.Host != host || e.Port != port {
 				t.Fatalf("a real address was relayed: %+v", e)
 			}
 		}
-		again, err := wire.RewriteResponse(key, version, got, ours)
+		again, err := wire.RewriteResponse(key, version, got, proxyAddr)
 		if err != nil || !bytes.Equal(again, got) {
 			t.Fatalf("an untouched message changes: %v\n%x\n%x", err, got, again)
 		}
@@ -387,9 +387,9 @@ func FuzzRewriteResponse(f *testing.F) {
 			header = 5
 		}
 		if resp.IsFlexible() && mayClaimTags(frame) || resp.ReadFrom(frame[header:]) != nil {
-			return // what lies behind the addresses is not looked at
+			return // bytes after the addresses are not validated
 		}
-		if want := moved(resp); !reflect.DeepEqual(decode(t, key, version, got), want) {
+		if want := rewriteDecoded(resp); !reflect.DeepEqual(decode(t, key, version, got), want) {
 			t.Fatalf("%+v, want %+v", decode(t, key, version, got), want)
 		}
 	})

@@ -11,8 +11,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
 
-// skimmed lets a reply pass as the proxy does, which sees so many bytes of it at first and twice as many when it has to.
-func skimmed(version int16, frame []byte, window int) ([]byte, error) {
+// scanShareFetch streams a response as the proxy does. It starts with window bytes of lookahead and doubles that when
+// needed.
+func scanShareFetch(version int16, frame []byte, window int) ([]byte, error) {
 	frame = bytes.Clone(frame)
 	scanner := wire.NewShareFetchScanner(version)
 	for at, look := 0, window; ; {
@@ -33,13 +34,13 @@ func skimmed(version int16, frame []byte, window int) ([]byte, error) {
 	}
 }
 
-// A reply whose records pass unread loses the addresses of the new leaders and nothing else, in the room that it has.
+// A streamed response loses the new leaders' addresses and nothing else, and keeps its size.
 func TestLeadersAreHiddenInStreamedResponse(t *testing.T) {
 	var frames [][]byte
-	for _, resp := range replies(78) {
+	for _, resp := range sampleResponses(78) {
 		frames = append(frames, response(resp, 2), response(resp, 1))
 	}
-	for host := range 600 { // each length that the end can have, around where its size takes a byte more
+	for host := range 600 { // covers the lengths at which the size varint grows by a byte
 		resp := kmsg.NewPtrShareFetchResponse()
 		e := kmsg.NewShareFetchResponseNodeEndpoint()
 		e.NodeID, e.Host = 1, string(bytes.Repeat([]byte("h"), host))
@@ -54,11 +55,11 @@ func TestLeadersAreHiddenInStreamedResponse(t *testing.T) {
 	}
 	for i, frame := range frames {
 		version := int16(2)
-		if i < 2*len(replies(78)) && i%2 == 1 {
+		if i < 2*len(sampleResponses(78)) && i%2 == 1 {
 			version = 1
 		}
 		for _, window := range []int{1, 7, 64, 1 << 20} {
-			got, err := skimmed(version, frame, window)
+			got, err := scanShareFetch(version, frame, window)
 			if err != nil || len(got) != len(frame) {
 				t.Fatalf("frame %d, window %d: %d bytes of %d, %v", i, window, len(got), len(frame), err)
 			}
@@ -78,9 +79,9 @@ func TestLeadersAreHiddenInStreamedResponse(t *testing.T) {
 	}
 }
 
-// What can be rewritten can pass, and names nobody afterwards.
+// Any response that can be rewritten can also be streamed, and then contains no addresses.
 func FuzzShareFetchScanner(f *testing.F) {
-	for _, resp := range replies(78) {
+	for _, resp := range sampleResponses(78) {
 		f.Add(int16(2), uint8(64), response(resp, 2))
 		f.Add(int16(1), uint8(1), response(resp, 1))
 	}
@@ -88,7 +89,7 @@ func FuzzShareFetchScanner(f *testing.F) {
 		if _, err := wire.Endpoints(78, version, frame); err != nil {
 			return
 		}
-		got, err := skimmed(version, frame, int(window)+1)
+		got, err := scanShareFetch(version, frame, int(window)+1)
 		if err != nil || len(got) != len(frame) {
 			t.Fatalf("%d bytes of %d, %v", len(got), len(frame), err)
 		}

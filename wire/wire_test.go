@@ -16,7 +16,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
 
-// fixture is a frame that a real client or a real broker has sent.
+// fixture is a frame captured from a real client or broker.
 type fixture struct {
 	from         string
 	key, version int16
@@ -55,13 +55,13 @@ func fixtures(t testing.TB) []fixture {
 	return all
 }
 
-// request gives the frame, without its size, of a request with a client id.
+// request encodes a request with a client id, without the size prefix.
 func request(r kmsg.Request, version int16) []byte {
 	r.SetVersion(version)
 	return kmsg.NewRequestFormatter(kmsg.FormatterClientID("client")).AppendRequest(nil, r, 7)[4:]
 }
 
-// response gives the frame, without its size, of a response with correlation id 7.
+// response encodes a response with correlation id 7, without the size prefix.
 func response(r kmsg.Response, version int16) []byte {
 	r.SetVersion(version)
 	return wire.AppendResponse(nil, 7, r)[4:]
