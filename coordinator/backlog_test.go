@@ -12,12 +12,12 @@ import (
 
 const flooding = 4 << 20
 
-// slow puts the log behind with a flood.
+// slow fills the backlog with one flood commit.
 func slow(c *Coordinator) {
 	c.onLoop(func() { c.config.Memory = flooding * backlogShare })
 }
 
-// flood is a commit in so many partitions that the log has to catch up.
+// flood returns a commit of enough partitions to fill the backlog.
 func flood(offset int64) kmsg.Request {
 	r := commit("t", offset).(*kmsg.OffsetCommitRequest)
 	r.Group = "many"
@@ -28,7 +28,7 @@ func flood(offset int64) kmsg.Request {
 }
 
 // drain replicates all offered entries.
-func drain(h *hand) (entries int) {
+func drain(h *manualLog) (entries int) {
 	for e, more := h.take(); more; e, more = h.take() {
 		h.applied(e)
 		entries++
@@ -40,9 +40,9 @@ func blindly() *onlyOrders {
 	return &onlyOrders{refresh: func(done func(error)) { done(errors.New("connection refused")) }}
 }
 
-// While the log is behind, writing requests wait for it, in their session's order, and heartbeats do not. Then all are executed.
-func TestCommitsWaitForALogThatIsBehind(t *testing.T) {
-	bubble(t, blindly(), func(c *Coordinator, h *hand) {
+// While the backlog is full, writes wait in session order but heartbeats do not. Afterwards all are executed.
+func TestCommitsWaitWhileBacklogIsFull(t *testing.T) {
+	bubble(t, blindly(), func(c *Coordinator, h *manualLog) {
 		slow(c)
 		s, other := newSession(c, 1), newSession(c, 2)
 		heartbeat := joined(t, s, h)
@@ -69,10 +69,9 @@ func TestCommitsWaitForALogThatIsBehind(t *testing.T) {
 	})
 }
 
-// Requests that have waited for the commit time-out are refused, with an error that clients retry; an activation that ends
-// gives all back.
-func TestCommitsDoNotWaitForEverForTheLog(t *testing.T) {
-	bubble(t, blindly(), func(c *Coordinator, h *hand) {
+// Requests that have waited for the commit timeout get a retriable error. Deactivation requeues all waiting requests.
+func TestPostponedCommitsTimeOut(t *testing.T) {
+	bubble(t, blindly(), func(c *Coordinator, h *manualLog) {
 		slow(c)
 		newSession(c, 1).submit(flood(1))
 		s := newSession(c, 2)
@@ -89,9 +88,10 @@ func TestCommitsDoNotWaitForEverForTheLog(t *testing.T) {
 	})
 }
 
-// Requests behind a refused one have waited, too: a client may have many commits on their way, and its heartbeats behind them.
-func TestNobodyWaitsForOneTimeOutAfterAnother(t *testing.T) {
-	bubble(t, blindly(), func(c *Coordinator, h *hand) {
+// Time spent behind a rejected request counts as waiting: a client may have many commits in flight, with its heartbeats
+// behind them.
+func TestTimeoutsDoNotAddUpWithinSession(t *testing.T) {
+	bubble(t, blindly(), func(c *Coordinator, h *manualLog) {
 		slow(c)
 		newSession(c, 1).submit(flood(1))
 		synctest.Wait()
@@ -105,14 +105,14 @@ func TestNobodyWaitsForOneTimeOutAfterAnother(t *testing.T) {
 		for _, a := range append(commits, last) {
 			a.is(t, "COORDINATOR_NOT_AVAILABLE")
 		}
-		time.Sleep(5 * time.Second) // it waits for what is in the log
+		time.Sleep(5 * time.Second) // it waits for the entries already in the log
 		asked.is(t, "NOT_COORDINATOR")
 	})
 }
 
-// When the memory is used up, new groups and partitions are refused, and existing ones are served as ever.
-func TestNothingNewIsTakenWithoutMemory(t *testing.T) {
-	bubble(t, blindly(), func(c *Coordinator, h *hand) {
+// When memory is used up, new groups and partitions are rejected, and existing ones are still served.
+func TestNewOffsetsAreRejectedWhenMemoryIsFull(t *testing.T) {
+	bubble(t, blindly(), func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		answer := s.submit(flood(1))
 		drain(h)
@@ -137,7 +137,7 @@ func TestNothingNewIsTakenWithoutMemory(t *testing.T) {
 	})
 }
 
-// activationOf gives the loop's activation, while the loop waits.
+// activationOf returns the current activation. The loop must be idle.
 func (c *Coordinator) activationOf(t *testing.T) (a *activation) {
 	t.Helper()
 	c.readState(func(*group.State) { a = c.activation })

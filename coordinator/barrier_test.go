@@ -10,10 +10,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// fenced ends the oldest open fence.
-func (h *hand) fenced(err error) {
+// finishBarrier completes the oldest pending read barrier.
+func (h *manualLog) finishBarrier(err error) {
 	h.t.Helper()
-	done := h.underWay()
+	done := h.pendingBarriers()
 	if len(done) == 0 {
 		h.t.Fatal("no fence is under way")
 	}
@@ -24,24 +24,24 @@ func (h *hand) fenced(err error) {
 	synctest.Wait()
 }
 
-// underWay are the fences that have begun and not ended.
-func (h *hand) underWay() []func(error) {
+// pendingBarriers returns the read barriers that have started but not completed.
+func (h *manualLog) pendingBarriers() []func(error) {
 	synctest.Wait()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.fences
 }
 
-// noFence checks that no fence is open.
-func (h *hand) noFence() {
+// expectNoBarrier checks that no read barrier is pending.
+func (h *manualLog) expectNoBarrier() {
 	h.t.Helper()
-	if len(h.underWay()) > 0 {
+	if len(h.pendingBarriers()) > 0 {
 		h.t.Error("a fence is under way")
 	}
 }
 
-func TestAHeartbeatNeedsAFenceOfTheLastElectionTimeout(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestHeartbeatNeedsBarrierWithinElectionTimeout(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		heartbeat := joined(t, s, h)
 		time.Sleep(time.Second)
@@ -49,22 +49,22 @@ func TestAHeartbeatNeedsAFenceOfTheLastElectionTimeout(t *testing.T) {
 		first := s.submit(heartbeat)
 		first.is(t, "parked")
 		time.Sleep(100 * time.Millisecond)
-		h.fenced(nil)
+		h.finishBarrier(nil)
 		first.is(t, "NONE")
-		time.Sleep(399 * time.Millisecond) // the start of the fence counts
+		time.Sleep(399 * time.Millisecond) // measured from the start of the barrier
 		s.submit(heartbeat).is(t, "NONE")
-		h.noFence()
+		h.expectNoBarrier()
 		time.Sleep(time.Millisecond)
 		late := s.submit(heartbeat)
 		late.is(t, "parked")
-		h.fenced(nil)
+		h.finishBarrier(nil)
 		late.is(t, "NONE")
 	})
 }
 
-// An error sends a client into a rebalance, or makes it join anew: only the active sidecar may give it.
-func TestAHeartbeatThatFailsNeedsAFenceOfItsOwn(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+// An error makes a client rebalance or rejoin, so only the active sidecar may return one.
+func TestFailingHeartbeatNeedsItsOwnBarrier(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		heartbeat := joined(t, s, h)
 		s.submit(heartbeat).is(t, "NONE")
@@ -73,13 +73,13 @@ func TestAHeartbeatThatFailsNeedsAFenceOfItsOwn(t *testing.T) {
 		stranger.MemberID = "nobody"
 		failed := s.submit(&stranger)
 		failed.is(t, "parked")
-		h.fenced(nil)
+		h.finishBarrier(nil)
 		failed.is(t, "UNKNOWN_MEMBER_ID")
 	})
 }
 
-func TestAFenceOfTheTermBeforeIsNone(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestBarrierFromPreviousTermIsIgnored(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		heartbeat := joined(t, s, h)
 		s.submit(heartbeat).is(t, "NONE")
@@ -87,58 +87,58 @@ func TestAFenceOfTheTermBeforeIsNone(t *testing.T) {
 		h.event(replicate.Event{Kind: replicate.Active, Term: 2})
 		h.hold = true
 		s.submit(heartbeat).is(t, "parked")
-		h.fenced(nil)
+		h.finishBarrier(nil)
 	})
 }
 
-func TestAFenceThatFailsIsTriedAgainWhileTheTermGoesOn(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestFailedBarrierIsRetriedWithinTerm(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		h.hold = true
 		s := newSession(c, 1)
 		first := s.submit(fetch())
-		h.fenced(errors.New("no majority answers"))
+		h.finishBarrier(errors.New("no majority answers"))
 		second := s.submit(fetch())
-		h.noFence() // not at once
+		h.expectNoBarrier() // not immediately
 		time.Sleep(barrierRetryDelay)
 		first.is(t, "parked")
-		h.fenced(nil)
+		h.finishBarrier(nil)
 		first.is(t, "-1")
 		second.is(t, "-1")
-		h.noFence()
+		h.expectNoBarrier()
 		if len(h.resignations()) != 0 {
 			t.Errorf("resigned %v", h.resignations())
 		}
 	})
 }
 
-func TestAFenceThatFailsForLongAnswersInTime(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestRepliesTimeOutWhileBarriersFail(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		h.hold = true
 		s := newSession(c, 1)
 		heartbeat := kmsg.NewPtrHeartbeatRequest()
 		heartbeat.Version, heartbeat.Group = 3, "g"
 		fetched, beat := s.submit(fetch()), s.submit(heartbeat)
 		for range 99 {
-			h.fenced(errors.New("no majority answers"))
+			h.finishBarrier(errors.New("no majority answers"))
 			time.Sleep(barrierRetryDelay)
 		}
 		fetched.is(t, "parked")
 		time.Sleep(barrierRetryDelay)
 		fetched.is(t, "NOT_COORDINATOR")
 		beat.is(t, "COORDINATOR_NOT_AVAILABLE")
-		h.fenced(errors.New("no majority answers"))
+		h.finishBarrier(errors.New("no majority answers"))
 		time.Sleep(time.Minute)
-		h.noFence() // nobody waits
+		h.expectNoBarrier() // no reply is waiting
 		s.submit(fetch())
-		h.fenced(nil)
+		h.finishBarrier(nil)
 	})
 }
 
-func TestAFenceThatSaysTheTermIsOverEndsTheActivation(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestNotLeaderFromBarrierEndsActivation(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		h.hold = true
 		fetched := newSession(c, 1).submit(fetch())
-		h.fenced(replicate.ErrNotLeader)
+		h.finishBarrier(replicate.ErrNotLeader)
 		fetched.is(t, ErrInactive.Error())
 		if c.Status().Active {
 			t.Error("still active")

@@ -13,28 +13,28 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// instant is a log that replicates each entry as soon as it is offered.
-type instant struct {
+// instantLog is a log that replicates each entry as soon as it is offered.
+type instantLog struct {
 	events  chan replicate.Event
 	entries chan replicate.Entry
 }
 
-func (i *instant) Events() <-chan replicate.Event                       { return i.events }
-func (i *instant) Entries() chan<- replicate.Entry                      { return i.entries }
-func (i *instant) Latest(func(replicate.Record) error) error            { return nil }
-func (i *instant) Read(int32, int64, func(replicate.Placed) bool) error { return nil }
-func (i *instant) Fence(_ uint64, done func(error))                     { done(nil) }
-func (i *instant) Resign(uint64)                                        {}
-func (i *instant) Full() bool                                           { return false }
+func (i *instantLog) Events() <-chan replicate.Event                       { return i.events }
+func (i *instantLog) Entries() chan<- replicate.Entry                      { return i.entries }
+func (i *instantLog) Latest(func(replicate.Record) error) error            { return nil }
+func (i *instantLog) Read(int32, int64, func(replicate.Placed) bool) error { return nil }
+func (i *instantLog) Fence(_ uint64, done func(error))                     { done(nil) }
+func (i *instantLog) Resign(uint64)                                        {}
+func (i *instantLog) Full() bool                                           { return false }
 
-// replicate applies offered entries; the replicas have them at once, or are told of them one event later.
-func (i *instant) replicate(ctx context.Context, stored bool) {
+// replicate applies offered entries, and reports them as stored either immediately or one event later.
+func (i *instantLog) replicate(ctx context.Context, stored bool) {
 	i.events <- replicate.Event{Kind: replicate.Reset}
 	i.events <- replicate.Event{Kind: replicate.Active, Term: 1}
 	i.apply(ctx, stored)
 }
 
-func (i *instant) apply(ctx context.Context, stored bool) {
+func (i *instantLog) apply(ctx context.Context, stored bool) {
 	for index := uint64(1); ; index++ {
 		select {
 		case e := <-i.entries:
@@ -48,14 +48,15 @@ func (i *instant) apply(ctx context.Context, stored bool) {
 	}
 }
 
-// BenchmarkCommit measures 64 clients in a closed loop: the cost of a commit in the coordinator and its core, without the log.
+// BenchmarkCommit measures the cost of a commit in the coordinator and package group, without the log, using 64 clients
+// in a closed loop.
 func BenchmarkCommit(b *testing.B) {
 	b.Run("alone", func(b *testing.B) { benchmarkCommit(b, true) })
 	b.Run("replicated", func(b *testing.B) { benchmarkCommit(b, false) })
 }
 
 func benchmarkCommit(b *testing.B, stored bool) {
-	i := &instant{events: make(chan replicate.Event, 16), entries: make(chan replicate.Entry)}
+	i := &instantLog{events: make(chan replicate.Event, 16), entries: make(chan replicate.Entry)}
 	c := New(Config{Group: group.DefaultConfig(), CommitTimeout: 5 * time.Second}, i, &onlyOrders{}, slog.New(slog.DiscardHandler), new(tracing.Metrics))
 	ctx, cancel := context.WithCancel(b.Context())
 	var running sync.WaitGroup

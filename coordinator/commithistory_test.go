@@ -8,10 +8,10 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-func TestWhereAGroupWasAtAMoment(t *testing.T) {
+func TestAsOfReturnsOffsetsAtGivenTime(t *testing.T) {
 	began := time.Now()
 	at := func(minute int) time.Time { return began.Add(time.Duration(minute) * time.Minute) }
-	past := &CommitHistory{Commits: []group.Commit{ // the newest first
+	past := &CommitHistory{Commits: []group.Commit{ // newest first
 		{Topic: "t", Partition: 1, Offset: 90, At: at(9)},
 		{Topic: "t", Partition: 2, Offset: 80, At: at(8)},
 		{Topic: "t", Partition: 2, Offset: -1, At: at(6)},

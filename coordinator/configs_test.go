@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Configurations of groups. In these tests "g" is a group, and "orders" a topic.
+// Tests of group configs. "g" is a group and "orders" is a topic.
 
 const (
 	sessionConfig   = "consumer.session.timeout.ms"
@@ -21,7 +21,7 @@ const (
 	shareConfig     = "share.auto.offset.reset"
 )
 
-// configure refuses the value "wrong", and groups unless it has configs.
+// configure rejects the value "wrong". It also rejects group resources unless the fake upstream supports group configs.
 func (e *fakeUpstream) configure(req kmsg.Request) kmsg.Response {
 	set := func(resource string, values map[string]*string, only bool) int16 {
 		for _, value := range values {
@@ -39,7 +39,7 @@ func (e *fakeUpstream) configure(req kmsg.Request) kmsg.Response {
 	switch req := req.(type) {
 	case *kmsg.IncrementalAlterConfigsRequest:
 		resp := &kmsg.IncrementalAlterConfigsResponse{}
-		for _, r := range slices.Backward(req.Resources) { // Kafka keeps no order
+		for _, r := range slices.Backward(req.Resources) { // Kafka does not preserve the order
 			values := map[string]*string{}
 			for _, c := range r.Configs {
 				values[c.Name] = c.Value
@@ -81,7 +81,7 @@ func resourceType(name string) kmsg.ConfigResourceType {
 	return kmsg.ConfigResourceTypeGroupConfig
 }
 
-// altering takes resources as "g name=value name": a name alone is deleted.
+// altering builds a request from resources written as "g name=value name". A name without a value is deleted.
 func altering(resources ...string) *kmsg.IncrementalAlterConfigsRequest {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	for _, text := range resources {
@@ -104,7 +104,7 @@ func (w *mirrored) answered(req kmsg.Request) kmsg.Response {
 	return (&rider{fleet: &fleet{mirrored: w}, session: newSession(w.Coordinator, w.client)}).ask(req)
 }
 
-// alters gives the outcome for each resource.
+// alters returns the outcome for each resource.
 func (w *mirrored) alters(req kmsg.Request) string {
 	var all []string
 	switch resp := w.answered(req).(type) {
@@ -120,7 +120,7 @@ func (w *mirrored) alters(req kmsg.Request) string {
 	return strings.Join(all, " ")
 }
 
-// configured gives the errors, and the entries that are no defaults.
+// configured returns the errors and the non-default entries.
 func (w *mirrored) configured(resources ...string) string {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, name := range resources {
@@ -145,10 +145,10 @@ func (w *mirrored) configuredThere() (all string) {
 	return all
 }
 
-func TestAGroupsConfigurationIsKeptHereAndThere(t *testing.T) {
+func TestGroupConfigIsStoredLocallyAndUpstream(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.set(func() { w.there.configs = map[string]string{"g " + sessionConfig: "1"} })
-		w.is(w.configured("g"), "") // that one has no effect here
+		w.is(w.configured("g"), "") // that config has no local effect
 		req := altering("g "+heartbeatConfig+"=700 "+shareConfig+"=earliest", "orders retention.ms=5")
 		req.ValidateOnly = true
 		w.is(w.alters(req), "NONE NONE")
@@ -168,7 +168,7 @@ func TestAGroupsConfigurationIsKeptHereAndThere(t *testing.T) {
 	})
 }
 
-func TestAResourceIsAlteredWhollyOrNotAtAll(t *testing.T) {
+func TestResourceIsAlteredAtomically(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.set(func() { w.there.configs = map[string]string{} })
 		share := " " + shareConfig + "=earliest"
@@ -190,7 +190,7 @@ func TestAResourceIsAlteredWhollyOrNotAtAll(t *testing.T) {
 	})
 }
 
-func TestAlterConfigsReplacesAGroupsConfiguration(t *testing.T) {
+func TestAlterConfigsReplacesGroupConfig(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.set(func() { w.there.configs = map[string]string{} })
 		w.is(w.alters(altering("g "+heartbeatConfig+"=700")), "NONE")
@@ -204,13 +204,13 @@ func TestAlterConfigsReplacesAGroupsConfiguration(t *testing.T) {
 	})
 }
 
-func TestAGroupsOwnConfigurationNeedsNoUpstream(t *testing.T) {
+func TestLocalGroupConfigNeedsNoUpstream(t *testing.T) {
 	for want, breaks := range map[string]func(e *fakeUpstream){
 		"REQUEST_TIMED_OUT": func(e *fakeUpstream) { e.down = true },
 		"REQUEST_TIMED_OUT ": func(e *fakeUpstream) {
 			e.slow = map[string]time.Duration{"DescribeConfigs": time.Hour, "IncrementalAlterConfigs": time.Hour}
 		},
-		"INVALID_REQUEST": func(*fakeUpstream) {}, // a Kafka before 4.0
+		"INVALID_REQUEST": func(*fakeUpstream) {}, // Kafka before 4.0
 	} {
 		withMirror(t, always, func(w *mirrored) {
 			want = strings.TrimSpace(want)
@@ -222,29 +222,29 @@ func TestAGroupsOwnConfigurationNeedsNoUpstream(t *testing.T) {
 	}
 }
 
-func TestAGroupAtHomeAtTheUpstreamHasItsConfigurationThere(t *testing.T) {
+func TestUpstreamOwnedGroupUsesUpstreamConfig(t *testing.T) {
 	withMirror(t, passing, func(w *mirrored) {
 		w.there.set(func() { w.there.configs = map[string]string{} })
-		w.is(w.alters(altering("g "+sessionConfig+"=1")), "NONE") // by its limits
+		w.is(w.alters(altering("g "+sessionConfig+"=1")), "NONE") // validated against the upstream's limits
 		w.is(w.configuredThere(), "map[g "+sessionConfig+":1]")
 		w.is(w.configured("g"), sessionConfig+"=1")
 	})
 }
 
-func TestAGroupsConfigurationOutlivesItsSidecar(t *testing.T) {
+func TestGroupConfigSurvivesFailover(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.alters(altering("g "+sessionConfig+"=50000")), "NONE")
 		w.log.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		w.log.mu.Lock()
 		w.log.stored = w.log.past
 		w.log.mu.Unlock()
-		w.log.event(replicate.Event{Kind: replicate.Reset}) // all that the next one has is the log
+		w.log.event(replicate.Event{Kind: replicate.Reset}) // the next coordinator has only the log
 		w.log.event(replicate.Event{Kind: replicate.Active, Term: 2})
 		w.is(w.configured("g"), sessionConfig+"=50000")
 	})
 }
 
-func TestAConfigurationThatIsNotReplicatedIsNotAcknowledged(t *testing.T) {
+func TestUnreplicatedConfigIsNotAcknowledged(t *testing.T) {
 	withReplicas(t, 2, func(l *ledger) {
 		a, b := l.replicas[0], l.replicas[1]
 		altered := newSession(a.c, 1).submit(altering("g " + sessionConfig + "=50000"))

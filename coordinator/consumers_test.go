@@ -118,7 +118,7 @@ func (f *fleet) loseResponse(k int, twice bool) {
 }
 
 // Whichever coordinator owns the group, and whichever response is lost, each partition ends up with one reader.
-func TestALostHeartbeatResponseLeavesNoPartitionUnread(t *testing.T) {
+func TestLostHeartbeatResponseLeavesNoPartitionUnread(t *testing.T) {
 	for from, to := range map[string]string{"here": "upstream", "upstream": "here"} {
 		for k := range 28 {
 			t.Run(fmt.Sprint(from, " ", k), func(t *testing.T) {
@@ -146,7 +146,7 @@ func TestALostHeartbeatResponseLeavesNoPartitionUnread(t *testing.T) {
 }
 
 // Nobody has asked for passthrough: a placeholder would end the consumers that have yet to move.
-func TestAFleetOfTheConsumerProtocolMovesBehindTheSidecars(t *testing.T) {
+func TestKIP848FleetMigratesToSidecars(t *testing.T) {
 	withFleetOf(t, consumerKinds, always, func(f *fleet) {
 		old := []*rider{f.start("a", true), f.start("b", true), f.start("c", true)}
 		f.works()
@@ -182,7 +182,7 @@ func TestAFleetOfTheConsumerProtocolMovesBehindTheSidecars(t *testing.T) {
 }
 
 // Its consumers may be about to start again, past the sidecars.
-func TestWhereAnEmptyGroupOfTheConsumerProtocolBegins(t *testing.T) {
+func TestInitialOwnerOfEmptyKIP848Group(t *testing.T) {
 	for mode, want := range map[mirror.Mode]string{mirror.MirrorOffsets: "upstream", mirror.Passthrough: "upstream", mirror.ImportOffsets: "here"} {
 		for _, join := range []kmsg.Request{consumerBeat("new", 0), joinOrders()} {
 			withMirror(t, mirror.Modes{Other: mode}, func(w *mirrored) {
@@ -203,7 +203,7 @@ func TestWhereAnEmptyGroupOfTheConsumerProtocolBegins(t *testing.T) {
 	}
 }
 
-func TestAnImportedGroupWithConsumersAtTheUpstreamIsNotJoined(t *testing.T) {
+func TestImportedGroupWithUpstreamConsumersIsNotJoined(t *testing.T) {
 	withMirror(t, importing, func(w *mirrored) {
 		w.there.set(func() { w.there.consumers = true })
 		w.there.mustAsk(t, consumerBeat("old", 0))
@@ -213,7 +213,7 @@ func TestAnImportedGroupWithConsumersAtTheUpstreamIsNotJoined(t *testing.T) {
 	})
 }
 
-func TestConsumersMoveOnAfterTheActiveSidecarHasEnded(t *testing.T) {
+func TestKIP848MigrationResumesAfterFailover(t *testing.T) {
 	for at := time.Duration(0); at < 3*time.Second; at += 350 * time.Millisecond {
 		withFleetOf(t, consumerKinds, passing, func(f *fleet) {
 			for _, name := range []string{"a", "b", "c", "d"} { // one has no partition
@@ -232,7 +232,7 @@ func TestConsumersMoveOnAfterTheActiveSidecarHasEnded(t *testing.T) {
 }
 
 // Members that were sent away get partitions again, also from a sidecar that has not sent them away.
-func TestAMoveOfConsumersCanBeCalledOff(t *testing.T) {
+func TestKIP848MigrationCanBeCanceled(t *testing.T) {
 	for from, to := range map[string]string{"here": "upstream", "upstream": "here"} {
 		for _, fails := range []bool{false, true} {
 			for at := time.Duration(0); at < 1500*time.Millisecond; at += 230 * time.Millisecond {
@@ -258,7 +258,7 @@ func TestAMoveOfConsumersCanBeCalledOff(t *testing.T) {
 
 // A member rejoins with the id that it had. If our LeaveGroup arrived after that, the upstream would give the partitions
 // that it reads to others.
-func TestAMemberRejoinsOnlyAfterItsLeaveGroupHasArrived(t *testing.T) {
+func TestMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
 	for _, comes := range []*kmsg.ConsumerGroupHeartbeatRequest{consumerBeat("m", 2), consumerBeat("m", 0)} {
 		for _, late := range []int{2, 8, 40} { // seconds
 			withMirror(t, passing, func(w *mirrored) {
@@ -284,7 +284,7 @@ func TestAMemberRejoinsOnlyAfterItsLeaveGroupHasArrived(t *testing.T) {
 }
 
 // The same holds for a classic static member: the LeaveGroup matches its instance id.
-func TestAStaticMemberRejoinsOnlyAfterItsLeaveGroupHasArrived(t *testing.T) {
+func TestStaticMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
 	withMirror(t, passing, func(w *mirrored) {
 		f, join := &fleet{mirrored: w}, joinOrders()
 		join.Version, join.InstanceID = 5, new("pod-0")
@@ -305,7 +305,7 @@ func TestAStaticMemberRejoinsOnlyAfterItsLeaveGroupHasArrived(t *testing.T) {
 }
 
 // The last response before a failover may be lost, or may have revoked everything for a migration that was cancelled.
-func TestARelayedMemberGetsItsAssignmentAgainAfterAFailover(t *testing.T) {
+func TestRelayedMemberGetsAssignmentAgainAfterFailover(t *testing.T) {
 	withMirror(t, passing, func(w *mirrored) {
 		f := &fleet{mirrored: w}
 		w.there.set(func() { w.there.consumers = true })
@@ -327,7 +327,7 @@ func TestARelayedMemberGetsItsAssignmentAgainAfterAFailover(t *testing.T) {
 }
 
 // A client that does not react to NOT_COORDINATOR with a full heartbeat keeps its session.
-func TestAFullHeartbeatIsNotDemandedTwiceInARow(t *testing.T) {
+func TestFullHeartbeatIsNotDemandedTwiceInARow(t *testing.T) {
 	withMirror(t, passing, func(w *mirrored) {
 		w.there.set(func() { w.there.consumers = true })
 		w.there.mustAsk(t, consumerBeat("a", 0))
@@ -340,7 +340,7 @@ func TestAFullHeartbeatIsNotDemandedTwiceInARow(t *testing.T) {
 	})
 }
 
-func TestAnAdoptionWaitsForConsumersWhoGoPastTheSidecars(t *testing.T) {
+func TestAdoptionWaitsForDirectKIP848Consumers(t *testing.T) {
 	withFleetOf(t, consumerKinds, always, func(f *fleet) {
 		past := f.start("past", true)
 		f.works()
@@ -358,7 +358,7 @@ func TestAnAdoptionWaitsForConsumersWhoGoPastTheSidecars(t *testing.T) {
 }
 
 // The steps of a member that is slow to give up its partitions.
-func TestAConsumerIsSentAwayOnlyWhenItHasNothing(t *testing.T) {
+func TestConsumerIsEvictedOnlyAfterRevokingPartitions(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f := &fleet{mirrored: w}
 		w.there.set(func() { w.there.consumers = true })
@@ -383,7 +383,7 @@ func TestAConsumerIsSentAwayOnlyWhenItHasNothing(t *testing.T) {
 }
 
 // Kafka's own answer, GROUP_ID_NOT_FOUND, ends Java's consumer.
-func TestAConsumerThatMissesTheMoveJoinsAgain(t *testing.T) {
+func TestConsumerThatMissesMigrationRejoins(t *testing.T) {
 	withMirror(t, passing, func(w *mirrored) {
 		w.there.set(func() {
 			w.there.consumers, w.there.other.Type = true, mirror.ClassicGroup
@@ -394,7 +394,7 @@ func TestAConsumerThatMissesTheMoveJoinsAgain(t *testing.T) {
 }
 
 // Kafka before 3.7 does not know the requests; 3.7 to 3.9 refuse them.
-func TestConsumersAreNotHandedToAKafkaThatLacksTheirProtocol(t *testing.T) {
+func TestKIP848GroupIsNotMigratedToUpstreamWithoutSupport(t *testing.T) {
 	for _, replies := range []func(kmsg.Request) (int16, bool){nil, func(kmsg.Request) (int16, bool) { return kerr.UnsupportedVersion.Code, true }} {
 		withMirror(t, always, func(w *mirrored) {
 			f := &fleet{mirrored: w, kind: consumerKinds[0]}
@@ -416,7 +416,7 @@ func TestConsumersAreNotHandedToAKafkaThatLacksTheirProtocol(t *testing.T) {
 	}
 }
 
-func TestAGroupOfTheConsumerProtocolIsReported(t *testing.T) {
+func TestKIP848GroupIsReported(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		explained := func(state string, want ...string) {
 			t.Helper()

@@ -17,9 +17,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// hand is a log that the test controls: it takes the offered entries and decides what becomes of them. A real log
-// cannot produce the schedules below on demand.
-type hand struct {
+// manualLog is a log that the test controls: the test takes each offered entry and decides its fate. A real log cannot
+// produce these schedules on demand.
+type manualLog struct {
 	t        *testing.T
 	events   chan replicate.Event
 	entries  chan replicate.Entry
@@ -27,30 +27,30 @@ type hand struct {
 	mu       sync.Mutex
 	past     []replicate.Record // returned by Read
 	resigned []uint64
-	fences   []func(error) // under way; nil in openFence mode
-	hold     bool          // whether fences wait for the test
-	full     atomic.Bool   // the disk
-	fails    atomic.Bool   // to append anything
-	forgets  bool          // Read gives nothing
+	fences   []func(error) // pending read barriers, if hold is set
+	hold     bool          // read barriers wait for the test
+	full     atomic.Bool   // the disk is full
+	fails    atomic.Bool   // every append fails
+	forgets  bool          // Read returns nothing
 }
 
-func (h *hand) Events() <-chan replicate.Event  { return h.events }
-func (h *hand) Entries() chan<- replicate.Entry { return h.entries }
-func (h *hand) Full() bool                      { return h.full.Load() }
-func (h *hand) Resign(term uint64) {
+func (h *manualLog) Events() <-chan replicate.Event  { return h.events }
+func (h *manualLog) Entries() chan<- replicate.Entry { return h.entries }
+func (h *manualLog) Full() bool                      { return h.full.Load() }
+func (h *manualLog) Resign(term uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.resigned = append(h.resigned, term)
 }
 
-// resignations are the terms resigned from so far.
-func (h *hand) resignations() []uint64 {
+// resignations returns the terms resigned from so far.
+func (h *manualLog) resignations() []uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.resigned
 }
 
-func (h *hand) Latest(yield func(replicate.Record) error) error {
+func (h *manualLog) Latest(yield func(replicate.Record) error) error {
 	for _, r := range h.stored {
 		if err := yield(r); err != nil {
 			return err
@@ -58,7 +58,7 @@ func (h *hand) Latest(yield func(replicate.Record) error) error {
 	}
 	return nil
 }
-func (h *hand) Read(_ int32, _ int64, f func(replicate.Placed) bool) error {
+func (h *manualLog) Read(_ int32, _ int64, f func(replicate.Placed) bool) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, r := range h.past {
@@ -67,8 +67,8 @@ func (h *hand) Read(_ int32, _ int64, f func(replicate.Placed) bool) error {
 	return nil
 }
 
-// keep adds these records to those that Read gives.
-func (h *hand) keep(records []replicate.Record) {
+// keep adds records to those that Read returns.
+func (h *manualLog) keep(records []replicate.Record) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !h.forgets {
@@ -76,7 +76,7 @@ func (h *hand) keep(records []replicate.Record) {
 	}
 }
 
-func (h *hand) Fence(_ uint64, done func(error)) {
+func (h *manualLog) Fence(_ uint64, done func(error)) {
 	if !h.hold {
 		done(nil)
 		return
@@ -86,8 +86,8 @@ func (h *hand) Fence(_ uint64, done func(error)) {
 	h.fences = append(h.fences, done)
 }
 
-// take takes the entry that is offered now; ok is false if there is none.
-func (h *hand) take() (e replicate.Entry, ok bool) {
+// take takes the entry currently offered. ok is false if there is none.
+func (h *manualLog) take() (e replicate.Entry, ok bool) {
 	synctest.Wait()
 	select {
 	case e = <-h.entries:
@@ -98,7 +98,7 @@ func (h *hand) take() (e replicate.Entry, ok bool) {
 	}
 }
 
-func (h *hand) mustTake() replicate.Entry {
+func (h *manualLog) mustTake() replicate.Entry {
 	h.t.Helper()
 	e, ok := h.take()
 	if !ok {
@@ -107,26 +107,26 @@ func (h *hand) mustTake() replicate.Entry {
 	return e
 }
 
-func (h *hand) event(e replicate.Event) {
+func (h *manualLog) event(e replicate.Event) {
 	h.events <- e
 	synctest.Wait()
 }
 
-func (h *hand) applied(e replicate.Entry) {
+func (h *manualLog) applied(e replicate.Entry) {
 	h.event(replicate.Event{Kind: replicate.Applied, Term: e.Term, Sequence: e.Sequence, Records: e.Records, Stored: true})
 }
 
-// onlyOrders is an upstream that has one topic, orders, with three partitions; late is learnt by a Refresh.
+// onlyOrders is an upstream with one topic, "orders", of three partitions. The topic "late" appears after a Refresh.
 type onlyOrders struct {
-	late    map[string]bool
-	refresh func(done func(error)) // nil: at once
-	anew    atomic.Int32           // how often orders was deleted and made again
-	gone    atomic.Bool            // it is deleted
+	late        map[string]bool
+	refresh     func(done func(error)) // nil completes immediately
+	recreations atomic.Int32           // how many times orders was recreated
+	gone        atomic.Bool            // orders is deleted
 }
 
 func (o *onlyOrders) Topic(name string) ([16]byte, int32, bool) {
 	if name == "orders" && !o.gone.Load() || o.late[name] {
-		return [16]byte{1, byte(o.anew.Load())}, 3, true
+		return [16]byte{1, byte(o.recreations.Load())}, 3, true
 	}
 	return [16]byte{}, 0, false
 }
@@ -140,7 +140,7 @@ func (o *onlyOrders) Refresh(_ []string, _ [][16]byte, done func(error)) {
 	o.refresh(done)
 }
 
-// ordersCatalog is the same upstream for groups of the consumer protocol.
+// ordersCatalog is the same upstream, for KIP-848 groups.
 type ordersCatalog struct{}
 
 var ordersID = [16]byte{1}
@@ -155,17 +155,17 @@ func (ordersCatalog) Matching(string) ([]string, bool)     { return nil, true }
 func (ordersCatalog) Racks(string) [][]string              { return nil }
 func (ordersCatalog) TopicName(id [16]byte) (string, bool) { return "orders", id == ordersID }
 
-// remembered has the upstream's topic as it was when last asked for.
-type remembered struct {
+// cachedTopics holds the upstream's topic as of the last refresh.
+type cachedTopics struct {
 	*onlyOrders
 	id    [16]byte
 	at    time.Time
 	hangs bool
 }
 
-func (r *remembered) Topic(name string) ([16]byte, int32, bool) { return r.id, 3, name == "orders" }
-func (r *remembered) Fresh(_ string, within time.Duration) bool { return time.Since(r.at) < within }
-func (r *remembered) Refresh(_ []string, _ [][16]byte, done func(error)) {
+func (r *cachedTopics) Topic(name string) ([16]byte, int32, bool) { return r.id, 3, name == "orders" }
+func (r *cachedTopics) Fresh(_ string, within time.Duration) bool { return time.Since(r.at) < within }
+func (r *cachedTopics) Refresh(_ []string, _ [][16]byte, done func(error)) {
 	if r.hangs {
 		time.AfterFunc(2*time.Second, func() { done(errors.New("no answer")) })
 		return
@@ -175,11 +175,11 @@ func (r *remembered) Refresh(_ []string, _ [][16]byte, done func(error)) {
 	done(nil)
 }
 
-// bubble runs a test with a coordinator that is active in term 1 and whose log the test controls.
-func bubble(t *testing.T, topics *onlyOrders, test func(c *Coordinator, h *hand)) {
+// bubble runs a test with a coordinator that is active in term 1, on a manualLog.
+func bubble(t *testing.T, topics *onlyOrders, test func(c *Coordinator, h *manualLog)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		h := &hand{t: t, events: make(chan replicate.Event), entries: make(chan replicate.Entry)}
+		h := &manualLog{t: t, events: make(chan replicate.Event), entries: make(chan replicate.Entry)}
 		config := Config{Group: group.DefaultConfig(), CommitTimeout: 5 * time.Second, ElectionTimeout: 500 * time.Millisecond}
 		config.Group.InitialRebalanceDelay = 0
 		c := New(config, h, topics, slog.New(slog.DiscardHandler), nil)
@@ -196,7 +196,7 @@ func bubble(t *testing.T, topics *onlyOrders, test func(c *Coordinator, h *hand)
 	})
 }
 
-// answer has the arguments of Done; while Done has not been called, the request is parked.
+// answer holds the arguments of Done. Until Done is called, the request is parked.
 type answer struct {
 	mu       sync.Mutex
 	response kmsg.Response
@@ -316,7 +316,7 @@ func fetch() kmsg.Request {
 }
 
 func TestCommitIsAnsweredOnceReplicated(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		committed := s.submit(commit("orders", 5))
 		e := h.mustTake()
@@ -329,8 +329,8 @@ func TestCommitIsAnsweredOnceReplicated(t *testing.T) {
 	})
 }
 
-func TestFetchShowsNothingThatIsNotReplicated(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestFetchOmitsUnreplicatedOffsets(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s, other := newSession(c, 1), newSession(c, 2)
 		s.submit(commit("orders", 5))
 		fetched := other.submit(fetch())
@@ -341,24 +341,24 @@ func TestFetchShowsNothingThatIsNotReplicated(t *testing.T) {
 	})
 }
 
-func TestFetchWaitsForAFenceThatBeganAfterIt(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestFetchWaitsForBarrierStartedAfterIt(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		h.hold = true
 		s := newSession(c, 1)
 		first := s.submit(fetch())
 		synctest.Wait()
 		second := s.submit(fetch())
 		second.is(t, "parked")
-		h.underWay()[0](nil)
+		h.pendingBarriers()[0](nil)
 		first.is(t, "-1")
 		second.is(t, "parked")
-		h.underWay()[1](nil)
+		h.pendingBarriers()[1](nil)
 		second.is(t, "-1")
 	})
 }
 
-func TestRequestsThatComeMeanwhileShareAnEntry(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestConcurrentRequestsShareEntry(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		s.submit(commit("orders", 1))
 		synctest.Wait()
@@ -375,9 +375,9 @@ func TestRequestsThatComeMeanwhileShareAnEntry(t *testing.T) {
 	})
 }
 
-// Clients that an entry has answered share the next one with waiting clients, if they come back in time.
-func TestACrowdIsWaitedFor(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+// Clients that an entry has acknowledged share the next entry with the waiting clients, if they commit again in time.
+func TestEntryLingersForManyClients(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		send := func(n int) {
 			for range n {
@@ -385,7 +385,7 @@ func TestACrowdIsWaitedFor(t *testing.T) {
 			}
 			synctest.Wait()
 		}
-		// One round: the first half is in flight for 1 ms, the second half comes meanwhile.
+		// One round: the first half is in flight for 1 ms, during which the second half arrives.
 		round := func() (half int) {
 			h.applied(h.mustTake()) // the first request, alone
 			send(lingerMinRequests)
@@ -408,7 +408,7 @@ func TestACrowdIsWaitedFor(t *testing.T) {
 		h.applied(e)
 
 		send(1)
-		half = round() // nobody comes back
+		half = round() // no client commits again
 		time.Sleep(time.Millisecond/2 + time.Microsecond)
 		if e := h.mustTake(); len(e.Records) > half {
 			t.Errorf("the entry has %d records, want those of one half", len(e.Records))
@@ -416,9 +416,9 @@ func TestACrowdIsWaitedFor(t *testing.T) {
 	})
 }
 
-// A few clients do not have to wait for each other.
-func TestAFewAreNotWaitedFor(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+// A small number of clients do not wait for each other.
+func TestEntryDoesNotLingerForFewClients(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		s.submit(commit("orders", 1))
 		first := h.mustTake()
@@ -430,8 +430,8 @@ func TestAFewAreNotWaitedFor(t *testing.T) {
 }
 
 // Appends are blocked, 100 commits are speculative, and the coordinator is deposed.
-func TestAnEndedActivationLeavesNothingBehind(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestDeactivationUndoesUnreplicatedRecords(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		s.submit(commit("orders", 5))
 		h.applied(h.mustTake())
@@ -450,12 +450,12 @@ func TestAnEndedActivationLeavesNothingBehind(t *testing.T) {
 		h.event(replicate.Event{Kind: replicate.Active, Term: 2})
 		again := newSession(c, 2).submit(fetch())
 		again.is(t, "5")
-		// The next leader replicates the entry that was on its way after all: it counts as on every replica.
+		// The next leader replicates the in-flight entry after all, so it is applied as on any other replica.
 	})
 }
 
-func TestAFailedAppendEndsTheTermForGood(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestFailedAppendEndsTerm(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		committed := s.submit(commit("orders", 5))
 		e := h.mustTake()
@@ -471,8 +471,8 @@ func TestAFailedAppendEndsTheTermForGood(t *testing.T) {
 	})
 }
 
-func TestARequestThatCannotBeAppendedIsNotResent(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestUnappendableRequestIsNotRequeued(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		tooLarge := s.submit(commit("orders", 5))
 		e := h.mustTake()
@@ -484,14 +484,14 @@ func TestARequestThatCannotBeAppendedIsNotResent(t *testing.T) {
 	})
 }
 
-func TestAResentCommitIsExecutedOnce(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestResentCommitIsExecutedOnce(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s, newer := newSession(c, 1), newSession(c, 2)
 		lost := s.submit(commit("orders", 5))
 		e := h.mustTake()
 		h.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		lost.is(t, ErrInactive.Error())
-		h.applied(e) // it was replicated, only its answer was lost
+		h.applied(e) // it was replicated; only its response was lost
 		h.event(replicate.Event{Kind: replicate.Active, Term: 2})
 		newer.submit(commit("orders", 7))
 		h.applied(h.mustTake())
@@ -501,8 +501,8 @@ func TestAResentCommitIsExecutedOnce(t *testing.T) {
 	})
 }
 
-func TestAnEntryOfSomebodyElseEndsTheActivation(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestForeignEntryEndsActivation(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		committed := s.submit(commit("orders", 5))
 		e := h.mustTake()
@@ -515,8 +515,8 @@ func TestAnEntryOfSomebodyElseEndsTheActivation(t *testing.T) {
 	})
 }
 
-func TestARequestForAnotherTermIsGivenBack(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestRequestForAnotherTermIsRequeued(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		h.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		h.event(replicate.Event{Kind: replicate.Active, Term: 2})
@@ -527,7 +527,7 @@ func TestARequestForAnotherTermIsGivenBack(t *testing.T) {
 }
 
 func TestCommitTimeoutIsRetriable(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		committed, fetched := s.submit(commit("orders", 5)), s.submit(fetch())
 		e := h.mustTake()
@@ -536,17 +536,17 @@ func TestCommitTimeoutIsRetriable(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		committed.is(t, "COORDINATOR_NOT_AVAILABLE")
 		fetched.is(t, "NOT_COORDINATOR")
-		h.applied(e) // late: the outcome was unknown to the client, and is no second answer
+		h.applied(e) // too late: the client has already had a timeout and gets no second response
 		committed.is(t, "COORDINATOR_NOT_AVAILABLE")
 		s.submit(fetch()).is(t, "5")
 	})
 }
 
-func TestASessionWaitsForItsTopicsAloneAndInOrder(t *testing.T) {
+func TestTopicLookupBlocksOnlyItsSessionAndKeepsOrder(t *testing.T) {
 	var pending []func(error)
 	topics := &onlyOrders{late: map[string]bool{}}
 	topics.refresh = func(done func(error)) { pending = append(pending, done) }
-	bubble(t, topics, func(c *Coordinator, h *hand) {
+	bubble(t, topics, func(c *Coordinator, h *manualLog) {
 		s, other := newSession(c, 1), newSession(c, 2)
 		first, second := s.submit(commit("new", 1)), s.submit(commit("orders", 2))
 		bystander := other.submit(commit("orders", 3))
@@ -565,9 +565,9 @@ func TestASessionWaitsForItsTopicsAloneAndInOrder(t *testing.T) {
 	})
 }
 
-func TestAnUnknownTopicIsRefusedUnlessTheUpstreamIsDown(t *testing.T) {
+func TestUnknownTopicIsRejectedUnlessUpstreamIsDown(t *testing.T) {
 	topics := &onlyOrders{}
-	bubble(t, topics, func(c *Coordinator, h *hand) {
+	bubble(t, topics, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		s.submit(commit("nope", 1)).is(t, "UNKNOWN_TOPIC_OR_PARTITION")
 		topics.refresh = func(done func(error)) { done(errors.New("connection refused")) }
@@ -577,7 +577,7 @@ func TestAnUnknownTopicIsRefusedUnlessTheUpstreamIsDown(t *testing.T) {
 	})
 }
 
-// join is the JoinGroup of a new member.
+// join returns the JoinGroup request of a new member.
 func join() kmsg.Request {
 	r := kmsg.NewPtrJoinGroupRequest()
 	r.Version, r.Group, r.ProtocolType = 3, "g", "consumer"
@@ -586,8 +586,8 @@ func join() kmsg.Request {
 	return r
 }
 
-// joined makes a Stable group of one member with a session time-out of 10 s, and gives its heartbeat.
-func joined(t *testing.T, s *session, h *hand) *kmsg.HeartbeatRequest {
+// joined creates a Stable group of one member with a session timeout of 10s, and returns its heartbeat request.
+func joined(t *testing.T, s *session, h *manualLog) *kmsg.HeartbeatRequest {
 	t.Helper()
 	answer := s.submit(join())
 	h.applied(h.mustTake())
@@ -604,14 +604,14 @@ func joined(t *testing.T, s *session, h *hand) *kmsg.HeartbeatRequest {
 	return heartbeat
 }
 
-// However long the process was paused: the session of a member that was well before begins anew.
-func TestAPausedProcessExpelsNobody(t *testing.T) {
+// After a process pause of any length, a previously healthy member gets a full session timeout again.
+func TestProcessPauseExpiresNoMembers(t *testing.T) {
 	for _, pause := range []time.Duration{4 * time.Second, 9500 * time.Millisecond, time.Minute} {
-		bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+		bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 			s := newSession(c, 1)
 			heartbeat := joined(t, s, h)
-			time.Sleep(time.Second) // the next heartbeat is due in two
-			// The loop is paused, as in a stopped process: here by a Done that blocks it.
+			time.Sleep(time.Second) // the next heartbeat is due in two seconds
+			// Simulate a stopped process by blocking the loop in Done.
 			c.Submit(&Request{Body: fetch(), Client: newSession(c, 2).client, Term: 1, Done: func(kmsg.Response, error) { time.Sleep(pause) }})
 			time.Sleep(pause + 9*time.Second)
 			s.submit(heartbeat).is(t, "NONE")
@@ -624,11 +624,11 @@ func TestAPausedProcessExpelsNobody(t *testing.T) {
 	}
 }
 
-func TestASilentUpstreamHoldsASessionUpOnce(t *testing.T) {
+func TestUnresponsiveUpstreamDelaysSessionOnlyOnce(t *testing.T) {
 	topics := &onlyOrders{refresh: func(done func(error)) {
 		time.AfterFunc(2*time.Second, func() { done(errors.New("no answer")) })
 	}}
-	bubble(t, topics, func(c *Coordinator, h *hand) {
+	bubble(t, topics, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		for range 10 {
 			s.submit(commit("new", 1))
@@ -644,7 +644,7 @@ func TestASilentUpstreamHoldsASessionUpOnce(t *testing.T) {
 
 func TestManySmallRecordsSpanEntries(t *testing.T) {
 	topics := &onlyOrders{refresh: func(done func(error)) { done(errors.New("connection refused")) }}
-	bubble(t, topics, func(c *Coordinator, h *hand) {
+	bubble(t, topics, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		many := commit("t", 1).(*kmsg.OffsetCommitRequest)
 		for i := range int32(12_000) {
@@ -673,8 +673,8 @@ func TestManySmallRecordsSpanEntries(t *testing.T) {
 	})
 }
 
-func TestWhatEndsItselfAgainAndAgainDoesSoSlowly(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestRepeatedDeactivationsBackOff(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		began := time.Now()
 		for term := uint64(1); term <= 10; term++ {
 			newSession(c, 1).submit(commit("orders", 5))
@@ -693,9 +693,9 @@ func TestWhatEndsItselfAgainAndAgainDoesSoSlowly(t *testing.T) {
 	})
 }
 
-func TestEveryRequestIsAnsweredThoughTheLoopEnds(t *testing.T) {
+func TestEveryRequestCompletesWhenLoopStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &hand{t: t, events: make(chan replicate.Event), entries: make(chan replicate.Entry)}
+		h := &manualLog{t: t, events: make(chan replicate.Event), entries: make(chan replicate.Entry)}
 		c := New(Config{Group: group.DefaultConfig(), CommitTimeout: time.Second}, h, &onlyOrders{}, slog.New(slog.DiscardHandler), nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -708,12 +708,12 @@ func TestEveryRequestIsAnsweredThoughTheLoopEnds(t *testing.T) {
 	})
 }
 
-func TestABrokenInvariantEndsTheActivationAndKeepsTheLoop(t *testing.T) {
+func TestBrokenInvariantEndsActivationButNotLoop(t *testing.T) {
 	topics := &onlyOrders{}
-	bubble(t, topics, func(c *Coordinator, h *hand) {
+	bubble(t, topics, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		broken := commit("orders", 1).(*kmsg.OffsetCommitRequest)
-		c.state = nil // as broken as it can be; the loop is parked in its select
+		c.state = nil // break the state while the loop is idle in its select
 		a := s.submit(broken)
 		a.is(t, "UNKNOWN_SERVER_ERROR")
 		if len(h.resignations()) != 1 {

@@ -9,10 +9,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// While there is no room on disk, requests that may write are refused at once with an error that clients retry. Others
-// are answered, no session expires, and once there is room all continues by itself.
-func TestAFullDiskRefusesWhatWritesAndNothingElse(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+// While the disk is full, requests that may write get a retriable error immediately. Other requests are served and no
+// session expires. Normal operation resumes once there is free space.
+func TestFullDiskRejectsOnlyWrites(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		heartbeat := joined(t, s, h)
 		commit := func(offset int64) kmsg.Request {
@@ -20,7 +20,7 @@ func TestAFullDiskRefusesWhatWritesAndNothingElse(t *testing.T) {
 			r.Generation, r.MemberID = heartbeat.Generation, heartbeat.MemberID
 			return r
 		}
-		sync := kmsg.NewPtrSyncGroupRequest() // sent again: the group is stable
+		sync := kmsg.NewPtrSyncGroupRequest() // resent to the stable group
 		sync.Version, sync.Group, sync.Generation, sync.MemberID = 3, "g", heartbeat.Generation, heartbeat.MemberID
 		kept := s.submit(commit(7))
 		first := s.ordinal
@@ -44,7 +44,7 @@ func TestAFullDiskRefusesWhatWritesAndNothingElse(t *testing.T) {
 			quiet()
 			time.Sleep(9 * time.Second)
 		}
-		time.Sleep(time.Minute) // no heartbeat for so long
+		time.Sleep(time.Minute) // without heartbeats
 		quiet()
 		h.full.Store(false)
 		time.Sleep(2 * time.Second)
@@ -57,16 +57,16 @@ func TestAFullDiskRefusesWhatWritesAndNothingElse(t *testing.T) {
 		h.applied(h.mustTake())
 		taken.is(t, "NONE")
 		s.submit(fetch()).is(t, "9")
-		time.Sleep(11 * time.Second) // and sessions expire again
+		time.Sleep(11 * time.Second) // sessions expire again
 		h.applied(h.mustTake())
 		s.submit(heartbeat).is(t, "UNKNOWN_MEMBER_ID")
 		synctest.Wait()
 	})
 }
 
-// A disk that hovers at its limit counts as full: refusals do not change from one request to the next.
-func TestADiskAtItsLimitIsFull(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+// A disk that hovers around its limit counts as full, so that rejections do not flap.
+func TestDiskNearItsLimitStaysFull(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		for range 20 {
 			h.full.Store(true)
@@ -80,7 +80,7 @@ func TestADiskAtItsLimitIsFull(t *testing.T) {
 		taken := s.submit(commit("orders", 9))
 		h.applied(h.mustTake())
 		taken.is(t, "NONE")
-		// An earlier activation's knowledge is old.
+		// A new activation discards the previous one's result.
 		h.full.Store(true)
 		time.Sleep(10 * time.Millisecond)
 		s.submit(commit("orders", 10)).is(t, "COORDINATOR_NOT_AVAILABLE")

@@ -20,7 +20,7 @@ import (
 
 // abandoned is a log of groups that were taken over from the upstream; then all sidecars ended.
 type abandoned struct {
-	instant
+	instantLog
 	groups int
 }
 
@@ -55,7 +55,7 @@ func (unreachable) Forget(string) {}
 func BenchmarkUnguarded(b *testing.B) {
 	const groups = 300_000
 	for b.Loop() {
-		log := &abandoned{instant{events: make(chan replicate.Event, 16), entries: make(chan replicate.Entry)}, groups}
+		log := &abandoned{instantLog{events: make(chan replicate.Event, 16), entries: make(chan replicate.Entry)}, groups}
 		c := New(Config{Group: group.DefaultConfig(), CommitTimeout: 5 * time.Second}, log, &onlyOrders{}, slog.New(slog.DiscardHandler), new(tracing.Metrics))
 		m := NewMirror(c, mirror.Config{
 			Modes: mirror.Modes{Other: mirror.MirrorOffsets}, Every: time.Hour, Cluster: "shop", Led: func() bool { return true }, Until: func() time.Time { return time.Time{} },

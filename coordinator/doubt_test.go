@@ -10,7 +10,7 @@ import (
 )
 
 // The first sidecar to be active after a long time may end before anybody else knows that others may have used the groups.
-func TestADoubtThatWasNotReplicatedIsRepeated(t *testing.T) {
+func TestUnreplicatedStaleMarkIsRepeated(t *testing.T) {
 	for name, first := range map[string]func(w *mirrored){
 		"this sidecar": func(w *mirrored) {
 			w.log.fails.Store(true)

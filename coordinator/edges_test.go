@@ -14,7 +14,7 @@ import (
 // Groups in extreme cases: after a crash, with a slow or missing upstream, and among thousands of others.
 
 // Somebody describes the group meanwhile, or another sidecar becomes active.
-func TestATopicThatWasNotToBeSeenIsNotForgotten(t *testing.T) {
+func TestTemporarilyHiddenTopicIsNotForgotten(t *testing.T) {
 	for _, how := range []string{"describe", "failover"} {
 		withMirror(t, always, func(w *mirrored) {
 			hide := w.joinsUnseen()
@@ -36,7 +36,7 @@ func TestATopicThatWasNotToBeSeenIsNotForgotten(t *testing.T) {
 	}
 }
 
-func TestAGroupThatIsDeletedAndUsedAgainIsMirrored(t *testing.T) {
+func TestRecreatedGroupIsMirrored(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
 		remove := kmsg.NewPtrDeleteGroupsRequest()
@@ -53,7 +53,7 @@ func TestAGroupThatIsDeletedAndUsedAgainIsMirrored(t *testing.T) {
 	})
 }
 
-func TestAGroupThatIsDeletedAfterACrashDoesNotComeBack(t *testing.T) {
+func TestGroupDeletedAfterCrashStaysDeleted(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
@@ -71,7 +71,7 @@ func TestAGroupThatIsDeletedAfterACrashDoesNotComeBack(t *testing.T) {
 }
 
 // The upstream answers late, and has earlier commits of others.
-func TestASeekBackAfterACrashStands(t *testing.T) {
+func TestRewindAfterCrashIsKept(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)
@@ -88,7 +88,7 @@ func TestASeekBackAfterACrashStands(t *testing.T) {
 	})
 }
 
-func TestADeletionBeforeACrashLeavesOthersTheirs(t *testing.T) {
+func TestDeletionBeforeCrashKeepsOtherClientsOffsets(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
@@ -103,7 +103,7 @@ func TestADeletionBeforeACrashLeavesOthersTheirs(t *testing.T) {
 	})
 }
 
-func TestAFarUpstreamIsMirroredAfterACrash(t *testing.T) {
+func TestHighLatencyUpstreamIsMirroredAfterCrash(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)
@@ -128,7 +128,7 @@ func TestAFarUpstreamIsMirroredAfterACrash(t *testing.T) {
 }
 
 // Their marks stay for ever where offsets are not written to the upstream.
-func TestDeletedGroupsDoNotHoldUpClaims(t *testing.T) {
+func TestDeletedGroupsDoNotDelayClaims(t *testing.T) {
 	withMirror(t, mirror.Modes{Other: mirror.ImportOffsets}, func(w *mirrored) {
 		s := newSession(w.Coordinator, 200)
 		remove := kmsg.NewPtrDeleteGroupsRequest()
@@ -152,7 +152,7 @@ func TestDeletedGroupsDoNotHoldUpClaims(t *testing.T) {
 	})
 }
 
-func TestARequestOfManyGroupsIsAnsweredInTime(t *testing.T) {
+func TestRequestForManyGroupsIsAnsweredInTime(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		all := fetchMany(400)
 		w.there.set(func() { w.there.down = true })
@@ -169,7 +169,7 @@ func TestARequestOfManyGroupsIsAnsweredInTime(t *testing.T) {
 }
 
 // After ten minutes the log no longer has every commit: one that it lacks may still be ours.
-func TestASeekBackStandsThoughTheHistoryIsThin(t *testing.T) {
+func TestRewindIsKeptWithThinnedHistory(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 5000), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
@@ -193,7 +193,7 @@ func TestASeekBackStandsThoughTheHistoryIsThin(t *testing.T) {
 	})
 }
 
-func TestARequestForAllGroupsTakesLittleMemory(t *testing.T) {
+func TestRequestForAllGroupsUsesLittleMemory(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		all := fetchMany(4000)
 		var before, after runtime.MemStats
@@ -217,7 +217,7 @@ func TestARequestForAllGroupsTakesLittleMemory(t *testing.T) {
 }
 
 // The upstream is silent at the group's first use after a crash.
-func TestWhatOthersHaveCommittedIsNotOverwrittenLater(t *testing.T) {
+func TestDirectCommitsAreNotOverwrittenLater(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)

@@ -7,10 +7,10 @@ import (
 
 var noon = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 
-// after gives a time so many seconds after noon.
+// after returns the time that many seconds after noon.
 func after(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
 
-func TestAgeOfARecordIsInterpolated(t *testing.T) {
+func TestRecordAgeIsInterpolated(t *testing.T) {
 	var h endHistory
 	for _, m := range []struct {
 		second int
@@ -22,12 +22,12 @@ func TestAgeOfARecordIsInterpolated(t *testing.T) {
 		offset int64
 		behind time.Duration
 	}{
-		{50, 60 * time.Second},  // from before noon: a minute at least
-		{100, 60 * time.Second}, // the first that was written after it
+		{50, 60 * time.Second},  // written before noon: at least a minute old
+		{100, 60 * time.Second}, // the first record after noon
 		{150, 55 * time.Second},
-		{200, 30 * time.Second}, // nothing came from 12:00:10 to 12:00:30
+		{200, 30 * time.Second}, // nothing was written from 12:00:10 to 12:00:30
 		{250, 25 * time.Second},
-		{300, 0}, // is not there yet
+		{300, 0}, // not written yet
 		{999, 0},
 	} {
 		if got := h.age(want.offset, after(60)); got != want.behind {
@@ -41,7 +41,7 @@ func TestAgeOfARecordIsInterpolated(t *testing.T) {
 
 func TestHistoryIsBoundedAndGoesFarBack(t *testing.T) {
 	var h endHistory
-	const day = 24 * 360 // looks, each 10 s after the last
+	const day = 24 * 360 // samples, 10s apart
 	for i := range day {
 		h.add(after(10*i), int64(1000*i))
 	}
@@ -60,7 +60,7 @@ func TestHistoryIsBoundedAndGoesFarBack(t *testing.T) {
 	}
 }
 
-func TestHistoryOfATopicMadeAnewBeginsAnew(t *testing.T) {
+func TestHistoryResetsWhenTopicIsRecreated(t *testing.T) {
 	var h endHistory
 	h.add(after(0), 1000)
 	h.add(after(10), 2000)

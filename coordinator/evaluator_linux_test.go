@@ -10,15 +10,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// BenchmarkLookAtAllGroups measures 10,000 groups of three members, each with four partitions that are read all the time. It
-// reports the share of a core that looks take at the default --lag-every, including garbage collection.
+// BenchmarkLookAtAllGroups scans 10,000 groups of three members, each with four partitions that are read continuously.
+// It reports the share of a core that scans use at the default --lag-every, including garbage collection.
 func BenchmarkLookAtAllGroups(b *testing.B) {
 	b.Run("keeping up", func(b *testing.B) { benchmarkLook(b, 10) })
 	b.Run("far behind", func(b *testing.B) { benchmarkLook(b, 30_000) })
 }
 
 func benchmarkLook(b *testing.B, lag int64) {
-	w := newWatched(12, LagConfig{})
+	w := newScanHarness(12, LagConfig{})
 	groups := make([]group.Overview, 10_000)
 	for i := range groups {
 		groups[i] = consumers(3)

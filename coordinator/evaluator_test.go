@@ -14,23 +14,23 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// watched looks each 10 s, from noon on, at groups that read the topic "t", to whose logs the test writes.
-type watched struct {
+// scanHarness scans, every 10s from noon, groups that read the topic "t". The test writes to that topic's logs.
+type scanHarness struct {
 	*Lag
 	seconds int
 	ends    []int64
 	shown   *tracing.Groups
 }
 
-func newWatched(partitions int, config LagConfig) *watched {
+func newScanHarness(partitions int, config LagConfig) *scanHarness {
 	config.Every, config.MaxPartitions = 10*time.Second, 1000
 	c := &Coordinator{mirrorView: mirror.None(), metrics: new(tracing.Metrics), logger: slog.New(slog.DiscardHandler)}
-	w := &watched{Lag: NewLag(c, config, nil), ends: make([]int64, partitions)}
+	w := &scanHarness{Lag: NewLag(c, config, nil), ends: make([]int64, partitions)}
 	w.logs = map[string][]partitionLog{"t": make([]partitionLog, partitions)}
 	return w
 }
 
-func (w *watched) look(groups ...group.Overview) {
+func (w *scanHarness) look(groups ...group.Overview) {
 	w.seconds += 10
 	for i := range w.ends {
 		log := &w.logs["t"][i]
@@ -48,9 +48,9 @@ func (w *watched) look(groups ...group.Overview) {
 	w.coordinator.progress.Store(&r.progress)
 }
 
-func (w *watched) status() string { return w.shown.Groups[0].Status.String() }
+func (w *scanHarness) status() string { return w.shown.Groups[0].Status.String() }
 
-// consumers are a stable group with these members, each with a partition of "t" by its number.
+// consumers returns a stable group with these members. Member i is assigned partition i of "t".
 func consumers(members int, offsets ...int64) group.Overview {
 	o := group.Overview{ID: "g", State: "Stable", ProtocolType: "consumer"}
 	for i := range int32(members) {
@@ -65,8 +65,8 @@ func consumers(members int, offsets ...int64) group.Overview {
 	return o
 }
 
-func TestAGroupIsAsWellAsItsWorstPartition(t *testing.T) {
-	w := newWatched(3, LagConfig{})
+func TestGroupStatusIsWorstPartitionStatus(t *testing.T) {
+	w := newScanHarness(3, LagConfig{})
 	for range 30 {
 		for i := range w.ends {
 			w.ends[i] += 100
@@ -96,8 +96,8 @@ func TestAGroupIsAsWellAsItsWorstPartition(t *testing.T) {
 }
 
 // Only the members' assignments show its topic.
-func TestAGroupThatNeverCommitsIsSeen(t *testing.T) {
-	w := newWatched(2, LagConfig{})
+func TestGroupThatNeverCommitsIsDetected(t *testing.T) {
+	w := newScanHarness(2, LagConfig{})
 	w.ends[0], w.ends[1] = 10, 10
 	for range 12 {
 		w.ends[0], w.ends[1] = w.ends[0]+1, w.ends[1]+1
@@ -124,9 +124,10 @@ func TestAGroupThatNeverCommitsIsSeen(t *testing.T) {
 	}
 }
 
-// Who began at the end has nothing to commit until a record comes. After that it is not said to wait for one.
-func TestAMemberWaitsForTheNextRecordOnlyUntilItComes(t *testing.T) {
-	w := newWatched(1, LagConfig{})
+// A consumer that starts at the end has nothing to commit until a record arrives. After that it is no longer reported
+// as waiting.
+func TestMemberWaitsForNextRecordOnlyUntilItArrives(t *testing.T) {
+	w := newScanHarness(1, LagConfig{})
 	w.ends[0] = 10
 	for _, waits := range []bool{true, false} {
 		for range 4 {
@@ -145,8 +146,8 @@ func TestAMemberWaitsForTheNextRecordOnlyUntilItComes(t *testing.T) {
 }
 
 // While a group rebalances the owners of partitions are not known, so no status changes.
-func TestARebalanceChangesNoStatus(t *testing.T) {
-	w := newWatched(1, LagConfig{})
+func TestRebalanceDoesNotChangeStatus(t *testing.T) {
+	w := newScanHarness(1, LagConfig{})
 	for i := range 60 {
 		w.ends[0] += 100
 		o := consumers(1, 50)
@@ -159,9 +160,10 @@ func TestARebalanceChangesNoStatus(t *testing.T) {
 	}
 }
 
-// Offsets of a topic that nobody reads any more do not matter, but partitions without any may have been left out on purpose.
-func TestWhatNobodyReads(t *testing.T) {
-	w := newWatched(3, LagConfig{})
+// Offsets of a topic that is no longer read do not matter, and partitions without offsets may have been skipped on
+// purpose.
+func TestStatusOfUnreadPartitions(t *testing.T) {
+	w := newScanHarness(3, LagConfig{})
 	for range 15 {
 		w.ends[0], w.ends[1] = w.ends[0]+100, w.ends[1]+100
 		w.look(consumers(0, w.ends[0]-1))
@@ -178,9 +180,9 @@ func TestWhatNobodyReads(t *testing.T) {
 	}
 }
 
-// A transaction's marker is no record, so a group that stands before it has read everything. The upstream is asked for it only
-// where a group stands still.
-func TestATransactionsMarkIsNothingToRead(t *testing.T) {
+// A transaction marker is not a record, so a group just before one has read everything. The upstream is only asked
+// about it when a group has stopped advancing.
+func TestTransactionMarkerIsNotLag(t *testing.T) {
 	asked := 0
 	config := LagConfig{Tails: func(_ context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error {
 		asked++
@@ -189,7 +191,7 @@ func TestATransactionsMarkIsNothingToRead(t *testing.T) {
 		}
 		return nil
 	}}
-	w := newWatched(2, config)
+	w := newScanHarness(2, config)
 	w.ends[0], w.ends[1] = 101, 9000
 	for range 30 {
 		w.look(consumers(2, 100, 8950))
@@ -214,8 +216,8 @@ func TestATransactionsMarkIsNothingToRead(t *testing.T) {
 }
 
 // Records that retention has deleted cannot be read.
-func TestDeletedRecordsAreNothingToRead(t *testing.T) {
-	w := newWatched(1, LagConfig{})
+func TestDeletedRecordsAreNotLag(t *testing.T) {
+	w := newScanHarness(1, LagConfig{})
 	w.ends[0], w.logs["t"][0].start = 500, 500
 	for range 15 {
 		w.look(consumers(1, 100))
@@ -225,9 +227,9 @@ func TestDeletedRecordsAreNothingToRead(t *testing.T) {
 	}
 }
 
-// Beyond the limit of lines, partitions without an offset are skipped. The sums and the count stay the same.
+// Beyond the series limit, partitions without an offset are skipped. The sums and the count stay the same.
 func TestGroupsWithFewOffsetsInALargeTopic(t *testing.T) {
-	w := newWatched(600, LagConfig{})
+	w := newScanHarness(600, LagConfig{})
 	for i := range w.ends {
 		w.ends[i] = 100
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// reported is a group of three members that has been stable for five minutes, apart from the change.
+// reported returns a report on a group of three members that has been stable for five minutes, with the change applied.
 func reported(change func(r *Report, now time.Time)) string {
 	now := time.Date(2030, 1, 2, 15, 4, 5, 0, time.UTC)
 	r := &Report{Now: now, Known: true, Home: "here"}
@@ -30,9 +30,9 @@ func reported(change func(r *Report, now time.Time)) string {
 	return strings.Join([]string{r.Summary, strings.Join(r.Notes, "\n"), strings.Join(r.Committers, "\n"), strings.Join(r.Advice, "\n")}, "\n")
 }
 
-// Members that do not fit into a group are told so; the log says it once, and reports say it, too.
-func TestWhoIsNotLetInIsToldOf(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+// Members that do not fit into a group get an error. It is logged once and shown in reports.
+func TestRejectedMembersAreReported(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		var said bytes.Buffer
 		c.logger = slog.New(slog.NewTextHandler(&said, nil))
 		refused := 0
@@ -62,7 +62,7 @@ func refusedAt(at time.Time, why group.Ground) Refused {
 	return Refused{Refusal: group.Refusal{Group: "orders", Client: "d", Host: "10.0.0.4", Asked: "to join", Error: "AN_ERROR", Reason: why, Why: "why", WayOut: "the way out"}, At: at, Count: 7}
 }
 
-func TestAGroupIsExplained(t *testing.T) {
+func TestGroupExplanations(t *testing.T) {
 	why := func(w group.Why, client, reason string) group.Cause {
 		return group.Cause{Why: w, Timeout: 10_000, Count: 1, Members: []group.MemberName{{ID: "id-" + client, Client: client, Host: "10.0.0.1", Reason: reason}}}
 	}
@@ -172,7 +172,7 @@ func TestAGroupIsExplained(t *testing.T) {
 }
 
 // This happens when a user tries things out, or restarts an application.
-func TestWhoComesBackOnceIsInNoTrouble(t *testing.T) {
+func TestSingleRejoinGetsNoAdvice(t *testing.T) {
 	got := reported(func(r *Report, now time.Time) {
 		for i := range 4 {
 			r.Rebalances = append(r.Rebalances, group.Rebalance{Ended: now, Causes: []group.Cause{{
@@ -185,7 +185,7 @@ func TestWhoComesBackOnceIsInNoTrouble(t *testing.T) {
 	}
 }
 
-func TestTheLastRebalancesOfTheLastGroupsAreRemembered(t *testing.T) {
+func TestRebalanceHistoryIsBounded(t *testing.T) {
 	all, now := rebalanceHistory{}, time.Unix(1, 0)
 	for i := range 2 * maxRememberedGroups {
 		for generation := range int32(maxRebalances + 3) {

@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Leadership is lost between a Step and its append, and regained. Another coordinator has been active meanwhile, and
-// earlier results must not overwrite its work, wherever the entry got stuck.
+// Leadership is lost between a Step and its append, then regained. Another coordinator was active in between, and the
+// stale entry must not overwrite its work, wherever that entry got stuck.
 func TestLeadershipLostAndRegainedBetweenStepAndAppend(t *testing.T) {
 	for _, stuck := range []string{"with the coordinator", "with the appender"} {
 		t.Run(stuck, func(t *testing.T) {
@@ -34,7 +34,7 @@ func TestLeadershipLostAndRegainedBetweenStepAndAppend(t *testing.T) {
 				newer.is(t, "NONE")
 				l.start(a, 0)
 				if stuck == "with the appender" {
-					a.replicate(1) // in a term that it was not computed in
+					a.replicate(1) // in a later term than it was computed in
 				}
 				l.activate()
 				old.is(t, ErrInactive.Error())
@@ -50,9 +50,9 @@ func TestLeadershipLostAndRegainedBetweenStepAndAppend(t *testing.T) {
 	}
 }
 
-// hashicorp/raft refuses entries while it transfers leadership, and takes them again when that has failed: that leaves a
-// hole, which must end the activation.
-func TestAHoleInTheAppendsEndsTheActivation(t *testing.T) {
+// hashicorp/raft rejects entries during a leadership transfer, and accepts them again if the transfer fails. The
+// resulting gap must end the activation.
+func TestGapInAppendsEndsActivation(t *testing.T) {
 	for _, order := range []string{"refusal first", "entry first"} {
 		t.Run(order, func(t *testing.T) {
 			withReplicas(t, 2, func(l *ledger) {
@@ -96,7 +96,7 @@ func TestAHoleInTheAppendsEndsTheActivation(t *testing.T) {
 }
 
 // Two pipelined commits of one connection, of which the next coordinator finds none, the first or both.
-func TestPipelinedCommitsOverAFailover(t *testing.T) {
+func TestPipelinedCommitsAcrossFailover(t *testing.T) {
 	for live := range 3 {
 		t.Run(fmt.Sprint(live, " replicated"), func(t *testing.T) {
 			withReplicas(t, 2, func(l *ledger) {
@@ -130,8 +130,8 @@ func TestPipelinedCommitsOverAFailover(t *testing.T) {
 	}
 }
 
-// The first of two pipelined commits is the older one, whatever was acknowledged for a third connection in between.
-func TestAResentCommitDoesNotOverwriteANewerOne(t *testing.T) {
+// A resent pipelined commit must not overwrite a newer commit from another connection.
+func TestResentCommitDoesNotOverwriteNewerOne(t *testing.T) {
 	withReplicas(t, 2, func(l *ledger) {
 		a, b := l.replicas[0], l.replicas[1]
 		s, newer := newSession(a.c, 1), newSession(b.c, 2)
@@ -154,8 +154,8 @@ func deleteGroup() *kmsg.DeleteGroupsRequest {
 	return r
 }
 
-// DeleteGroups was executed and its answer lost; before it came again the group was recreated, by commits or by members.
-func TestAResentDeleteSparesTheGroupBornAnew(t *testing.T) {
+// DeleteGroups was executed but its response was lost. Before it is resent, commits or members recreate the group.
+func TestResentDeleteSparesRecreatedGroup(t *testing.T) {
 	for _, born := range []string{"of commits", "of members"} {
 		t.Run(born, func(t *testing.T) {
 			withReplicas(t, 2, func(l *ledger) {
@@ -195,9 +195,9 @@ func TestAResentDeleteSparesTheGroupBornAnew(t *testing.T) {
 	}
 }
 
-// Appends are blocked, a hundred commits and a new group are speculative, then the coordinator is deposed: no client ever
-// saw them, and no log holds them.
-func TestNoSurfaceShowsWhatIsNotReplicated(t *testing.T) {
+// Appends are blocked while a hundred commits and a new group are unreplicated, then the coordinator is deposed. No
+// client may have seen them, and no log may hold them.
+func TestNoResponseExposesUnreplicatedState(t *testing.T) {
 	withReplicas(t, 2, func(l *ledger) {
 		a, b := l.replicas[0], l.replicas[1]
 		s, reader := newSession(a.c, 1), newSession(a.c, 2)
@@ -223,7 +223,7 @@ func TestNoSurfaceShowsWhatIsNotReplicated(t *testing.T) {
 			r.is(t, "parked")
 		}
 		l.elect(b, 0)
-		for range 3 { // nor to later clients, and the log has yet to report
+		for range 3 { // later clients must not see them either, while the log has yet to report
 			shown = append(shown, reader.send(fetch()), reader.send(list), reader.send(describe))
 		}
 		a.fail()
@@ -246,8 +246,8 @@ func TestNoSurfaceShowsWhatIsNotReplicated(t *testing.T) {
 	})
 }
 
-// As above, but the commit time-out ends the wait: clients may only see an error.
-func TestWhatTimesOutShowsNothing(t *testing.T) {
+// As above, but the commit timeout ends the wait. Clients must see only an error.
+func TestTimedOutRequestsExposeNoState(t *testing.T) {
 	withReplicas(t, 2, func(l *ledger) {
 		a := l.replicas[0]
 		s, reader := newSession(a.c, 1), newSession(a.c, 2)
@@ -263,9 +263,9 @@ func TestWhatTimesOutShowsNothing(t *testing.T) {
 	})
 }
 
-// An activation ends by a fault of its own while its sidecar still leads: that term answers nothing more, and the next
-// active sidecar, this one or a peer, continues from the log.
-func TestAnActivationThatEndsWhileItsSidecarLeads(t *testing.T) {
+// An activation fails while its sidecar is still the leader. Nothing more is served in that term, and the next active
+// sidecar, this one or a peer, continues from the log.
+func TestActivationEndsWhileSidecarStillLeads(t *testing.T) {
 	for next := range 2 {
 		t.Run([]string{"no peer takes over", "a peer takes over"}[next], func(t *testing.T) {
 			withReplicas(t, 2, func(l *ledger) {
@@ -311,8 +311,8 @@ func (b *brokenTopics) Topic(name string) ([16]byte, int32, bool) {
 	return b.onlyOrders.Topic(name)
 }
 
-// The same with the real log of a sidecar that has no peers: it is active again in a new term.
-func TestAnActivationThatEndsIsFollowedByAnother(t *testing.T) {
+// The same with the real log of a single sidecar, which becomes active again in a new term.
+func TestEndedActivationIsFollowedByNewTerm(t *testing.T) {
 	node, err := replicate.Open(replicate.DefaultConfig(""))
 	if err != nil {
 		t.Fatal(err)

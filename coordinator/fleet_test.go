@@ -509,8 +509,8 @@ func withFleetOf(t *testing.T, kinds []kind, modes mirror.Modes, test func(f *fl
 
 var passing = mirror.Modes{Other: mirror.Passthrough}
 
-// TestAFleetMovesBehindTheSidecars pod by pod; then the group is taken over, given back, and taken over again.
-func TestAFleetMovesBehindTheSidecars(t *testing.T) {
+// TestFleetMigratesToSidecars pod by pod; then the group is taken over, given back, and taken over again.
+func TestFleetMigratesToSidecars(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
 		old := []*rider{f.start("a", true), f.start("b", true), f.start("c", true)}
 		f.works()

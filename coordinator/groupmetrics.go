@@ -117,7 +117,7 @@ func isAbandoned(o *group.Overview, now time.Time) bool {
 	return now.Sub(time.UnixMilli(last)) >= abandonedAfter
 }
 
-// overflow says which cardinality limit the metrics exceed.
+// overflow identifies the cardinality limit that the metrics exceed.
 type overflow uint8
 
 const (

@@ -8,8 +8,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// These are explanations of groups with trouble in their partitions. Users read them first, so they are written out in full.
-func TestAGroupThatDoesNotGetOnIsExplained(t *testing.T) {
+// These explanations cover groups with unhealthy partitions. They are the first thing users read, so they are spelled
+// out in full.
+func TestGroupWithoutProgressIsExplained(t *testing.T) {
 	now := time.Date(2030, 1, 2, 15, 4, 5, 0, time.UTC)
 	ago := func(minutes int) time.Time { return now.Add(-time.Duration(minutes) * time.Minute) }
 	at := func(partition int32, status string, offset, lag int64, since int) group.OffsetLook {

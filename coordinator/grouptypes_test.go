@@ -24,8 +24,8 @@ func streamsBeat() *kmsg.StreamsGroupHeartbeatRequest {
 	return req
 }
 
-// TestAShareGroupLivesAtTheUpstream whatever the mode, and keeps its id until it is deleted.
-func TestAShareGroupLivesAtTheUpstream(t *testing.T) {
+// TestShareGroupIsOwnedByUpstream whatever the mode, and keeps its id until it is deleted.
+func TestShareGroupIsOwnedByUpstream(t *testing.T) {
 	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.ImportOffsets, mirror.Off, mirror.Passthrough} {
 		withMirror(t, mirror.Modes{Other: mode}, func(w *mirrored) {
 			w.is(w.ask(shareBeat(), time.Second), "NONE")
@@ -43,7 +43,7 @@ func TestAShareGroupLivesAtTheUpstream(t *testing.T) {
 }
 
 // A share group that was deleted at the upstream has left its id free.
-func TestTheIDOfAShareGroupThatIsGone(t *testing.T) {
+func TestIDOfDeletedShareGroup(t *testing.T) {
 	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.Off} {
 		withMirror(t, mirror.Modes{Other: mode}, func(w *mirrored) {
 			w.is(w.ask(shareBeat(), time.Second), "NONE")
@@ -61,8 +61,8 @@ func TestTheIDOfAShareGroupThatIsGone(t *testing.T) {
 	}
 }
 
-// TestAStreamsApplicationChangesItsProtocol and continues where it was, once its members have gone.
-func TestAStreamsApplicationChangesItsProtocol(t *testing.T) {
+// TestStreamsApplicationChangesProtocol and continues where it was, once its members have gone.
+func TestStreamsApplicationChangesProtocol(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f := &fleet{mirrored: w, kind: kinds[0]}
 		c := f.start("a", false)
@@ -88,7 +88,7 @@ func TestAStreamsApplicationChangesItsProtocol(t *testing.T) {
 	})
 }
 
-func TestQuestionsAboutSeveralShareGroups(t *testing.T) {
+func TestRequestsForSeveralShareGroups(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(shareBeat(), time.Second), "NONE")
 		asker := &rider{fleet: &fleet{mirrored: w}, session: newSession(w.Coordinator, 200)}
@@ -108,8 +108,8 @@ func TestQuestionsAboutSeveralShareGroups(t *testing.T) {
 	})
 }
 
-// TestAMoveThatNobodyGoesOnWith as the configuration has been changed to --upstream-offsets off in the middle.
-func TestAMoveThatNobodyGoesOnWith(t *testing.T) {
+// TestAbandonedMigration as the configuration has been changed to --upstream-offsets off in the middle.
+func TestAbandonedMigration(t *testing.T) {
 	for home := group.Returning; home <= group.Claiming; home++ {
 		withMirror(t, always, func(w *mirrored) {
 			w.is(w.ask(commit("orders", 70), time.Second), "NONE")
@@ -130,7 +130,7 @@ func TestAMoveThatNobodyGoesOnWith(t *testing.T) {
 	}
 }
 
-func TestABrokenInvariantEndsTheActivationAlone(t *testing.T) {
+func TestBrokenInvariantEndsOnlyTheActivation(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.onLoop(func() { *w.state = group.State{} })
 		late := newSession(w.Coordinator, 100).submit(shareBeat())
@@ -142,7 +142,7 @@ func TestABrokenInvariantEndsTheActivationAlone(t *testing.T) {
 }
 
 // The member may be started again and again.
-func TestAMemberThatIsRefusedIsToldOfOnce(t *testing.T) {
+func TestRefusedMemberIsLoggedOnce(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 7), time.Second), "NONE")
 		for range 10 {

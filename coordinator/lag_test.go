@@ -20,17 +20,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// steady is an upstream whose partitions get a record each second, since an hour before the test.
-type steady struct {
+// steadyUpstream is an upstream whose partitions have received one record per second since an hour before the test.
+type steadyUpstream struct {
 	since time.Time
 	down  atomic.Bool
 	codes atomic.Int32 // an error for each partition
 	asked atomic.Int32
 }
 
-func (s *steady) end(at time.Time) int64 { return max(0, int64(at.Sub(s.since)/time.Second)) }
+func (s *steadyUpstream) end(at time.Time) int64 { return max(0, int64(at.Sub(s.since)/time.Second)) }
 
-func (s *steady) Request(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
+func (s *steadyUpstream) Request(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
 	s.asked.Add(1)
 	if s.down.Load() {
 		return nil, errors.New("connection refused")
@@ -59,28 +59,28 @@ func (s *steady) Request(_ context.Context, req kmsg.Request) (kmsg.Response, er
 	return resp, nil
 }
 
-func (s *steady) Forget(string) {}
+func (s *steadyUpstream) Forget(string) {}
 
-func (s *steady) Relay(context.Context, string, string, kmsg.Request, time.Time) (kmsg.Response, error) {
+func (s *steadyUpstream) Relay(context.Context, string, string, kmsg.Request, time.Time) (kmsg.Response, error) {
 	return nil, errDown
 }
 
-// measured is a coordinator, active in term 1, whose groups are looked at every 10 s.
-type measured struct {
+// lagHarness is a coordinator, active in term 1, whose groups are scanned every 10s.
+type lagHarness struct {
 	*Coordinator
 	t       *testing.T
-	hand    *hand
-	there   *steady
+	hand    *manualLog
+	there   *steadyUpstream
 	session *session
 	log     bytes.Buffer
-	crowd   overflow // as the last round found it
+	crowd   overflow // as of the last scan
 }
 
-func withLag(t *testing.T, config LagConfig, test func(m *measured)) {
+func withLag(t *testing.T, config LagConfig, test func(m *lagHarness)) {
 	t.Helper()
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		t := h.t
-		m := &measured{Coordinator: c, t: t, hand: h, there: &steady{since: time.Now().Add(-time.Hour)}, session: newSession(c, 1)}
+		m := &lagHarness{Coordinator: c, t: t, hand: h, there: &steadyUpstream{since: time.Now().Add(-time.Hour)}, session: newSession(c, 1)}
 		c.metrics, c.logger = new(tracing.Metrics), slog.New(slog.NewTextHandler(&m.log, nil))
 		config.Every = 10 * time.Second
 		ctx, stop := context.WithCancel(t.Context())
@@ -98,15 +98,15 @@ func withLag(t *testing.T, config LagConfig, test func(m *measured)) {
 	})
 }
 
-func (m *measured) commits(offset int64) {
+func (m *lagHarness) commits(offset int64) {
 	m.t.Helper()
 	answer := m.session.submit(commit("orders", offset))
 	m.hand.applied(m.hand.mustTake())
 	answer.is(m.t, "NONE")
 }
 
-// first gives the figures of the group's first partition after that time.
-func (m *measured) first(wait time.Duration) tracing.GroupPartition {
+// first waits for the given time and returns the metrics of the group's first partition.
+func (m *lagHarness) first(wait time.Duration) tracing.GroupPartition {
 	m.t.Helper()
 	time.Sleep(wait)
 	synctest.Wait()
@@ -117,9 +117,9 @@ func (m *measured) first(wait time.Duration) tracing.GroupPartition {
 	return groups.Groups[0].Topics[0].Partitions[0]
 }
 
-// Records from before the sidecar became active have an age too, since the upstream knows it.
+// Records written before the activation have an age too, backfilled from the upstream.
 func TestLagInRecordsAndSeconds(t *testing.T) {
-	withLag(t, LagConfig{MaxPartitions: 100}, func(m *measured) {
+	withLag(t, LagConfig{MaxPartitions: 100}, func(m *lagHarness) {
 		m.commits(3600 - 300)
 		if p := m.first(2 * time.Second); p.Offset != 3300 || p.Lag < 300 || p.Lag > 302 || math.Abs(p.Seconds-float64(p.Lag)) > 2 {
 			t.Errorf("at first: %+v", p)
@@ -134,8 +134,8 @@ func TestLagInRecordsAndSeconds(t *testing.T) {
 	})
 }
 
-func TestLagGoesOnWithWhatTheUpstreamSaidLast(t *testing.T) {
-	withLag(t, LagConfig{MaxPartitions: 100}, func(m *measured) {
+func TestLagUsesLastKnownLogOffsets(t *testing.T) {
+	withLag(t, LagConfig{MaxPartitions: 100}, func(m *lagHarness) {
 		m.there.down.Store(true)
 		m.commits(3500)
 		if p := m.first(2 * time.Second); p.Offset != 3500 || p.Lag != -1 {
@@ -159,8 +159,8 @@ func TestLagGoesOnWithWhatTheUpstreamSaidLast(t *testing.T) {
 	})
 }
 
-func TestTooManyPartitionsLeaveTheSums(t *testing.T) {
-	withLag(t, LagConfig{MaxPartitions: 5}, func(m *measured) {
+func TestTooManyPartitionsExportsOnlySums(t *testing.T) {
+	withLag(t, LagConfig{MaxPartitions: 5}, func(m *lagHarness) {
 		m.commits(3500)
 		time.Sleep(time.Minute)
 		synctest.Wait()
@@ -174,8 +174,8 @@ func TestTooManyPartitionsLeaveTheSums(t *testing.T) {
 	})
 }
 
-func TestOnlyTheActiveSidecarShowsGroups(t *testing.T) {
-	withLag(t, LagConfig{MaxPartitions: 100}, func(m *measured) {
+func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
+	withLag(t, LagConfig{MaxPartitions: 100}, func(m *lagHarness) {
 		m.commits(3500)
 		m.first(2 * time.Second)
 		m.hand.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
@@ -189,7 +189,7 @@ func TestOnlyTheActiveSidecarShowsGroups(t *testing.T) {
 	})
 }
 
-func TestGroupsThatWereUsedOnceAreLeftOut(t *testing.T) {
+func TestSingleUseGroupsAreOmitted(t *testing.T) {
 	const once = "chat-3f2b8f6e-1c1d-4b52-9a50-6c1d3a7f9e21"
 	offsets := []group.OverviewOffset{{Committed: noon.UnixMilli()}}
 	for _, test := range []struct {
@@ -209,9 +209,9 @@ func TestGroupsThatWereUsedOnceAreLeftOut(t *testing.T) {
 	}
 }
 
-// A group that is deleted and recreated during a look may be seen twice, but /metrics must not show a series twice.
-func TestAGroupIsShownOnce(t *testing.T) {
-	withLag(t, LagConfig{MaxPartitions: 100}, func(m *measured) {
+// A group that is deleted and recreated during a scan may be seen twice, but /metrics must not repeat a series.
+func TestGroupIsExportedOnce(t *testing.T) {
+	withLag(t, LagConfig{MaxPartitions: 100}, func(m *lagHarness) {
 		r := NewLag(m.Coordinator, LagConfig{MaxPartitions: 100}, m.there).newScan(time.Now())
 		for _, id := range []string{"b", "a", "b"} {
 			r.add(&group.Overview{ID: id})
@@ -222,8 +222,8 @@ func TestAGroupIsShownOnce(t *testing.T) {
 	})
 }
 
-func TestFarTooManyGroupsAreOnlyCounted(t *testing.T) {
-	withLag(t, LagConfig{MaxPartitions: 100}, func(m *measured) {
+func TestTooManyGroupsAreOnlyCounted(t *testing.T) {
+	withLag(t, LagConfig{MaxPartitions: 100}, func(m *lagHarness) {
 		for _, test := range []struct {
 			groups int
 			many   bool

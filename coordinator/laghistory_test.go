@@ -14,13 +14,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// clockwork is an upstream whose logs all get a record each second, from began on. Records before start are deleted.
+// clockwork is an upstream whose logs all receive one record per second from began on. Records before start are
+// deleted.
 type clockwork struct {
 	Upstream
 	began    time.Time
 	now      time.Time
 	start    int64
-	leader   map[int32]bool // partitions without one
+	leader   map[int32]bool // partitions without a leader
 	down     error
 	requests atomic.Int64
 }
@@ -54,8 +55,8 @@ func (u *clockwork) Request(_ context.Context, req kmsg.Request) (kmsg.Response,
 	return resp, nil
 }
 
-// told writes a trail as text: each partition's lag at each moment, and the sum.
-func told(c *Trail) string {
+// formatLagHistory formats each partition's lag at each sample, and the total.
+func formatLagHistory(c *Trail) string {
 	text := func(all []*int64) string {
 		var parts []string
 		for _, n := range all {
@@ -74,9 +75,9 @@ func told(c *Trail) string {
 	return strings.Join(append(lines, "all "+text(c.Lag)), "\n")
 }
 
-// Partition 0 is read up to the end at each commit. Partition 1 stands still from the second minute on, so its lag grows, and is
-// set to the end in the fifth. Partition 2 has no leader; 3 was deleted.
-func TestTheLagOverTimeIsThatAfterEachCommitAndGrowsWithoutOne(t *testing.T) {
+// Partition 0 is read to the end at each commit. Partition 1 stalls from the second minute, so its lag grows, and is
+// reset to the end in the fifth. Partition 2 has no leader, and partition 3 was deleted.
+func TestLagIsMeasuredAtCommitsAndGrowsWithoutThem(t *testing.T) {
 	began := time.Unix(1_800_000_000, 0).Truncate(time.Hour)
 	at := func(s int64) time.Time { return began.Add(time.Duration(s) * time.Second) }
 	past := &CommitHistory{Group: "g", Now: at(330)}
@@ -96,7 +97,7 @@ t/1 at 58 113 113 113 268 268 lag 2 2 67 127 2 62
 t/2 at 7 7 7 7 7 7 lag - - - - - -
 t/3 at 7 - - - - - lag 3 - - - - -
 all 5 2 67 127 2 62`
-	if got := told(c); got != want || !strings.Contains(c.Trouble, "t-2: LEADER_NOT_AVAILABLE") || !c.Oldest.Equal(at(5)) || c.Moments[5] != past.Now {
+	if got := formatLagHistory(c); got != want || !strings.Contains(c.Trouble, "t-2: LEADER_NOT_AVAILABLE") || !c.Oldest.Equal(at(5)) || c.Moments[5] != past.Now {
 		t.Errorf("%s\n%s %v", got, c.Trouble, c.Oldest)
 	}
 }
@@ -107,9 +108,8 @@ func newestFirst(p *CommitHistory) {
 	}
 }
 
-// If space is scarce, the log keeps one commit in five minutes of a group that commits all the time. The group has not stood
-// still in between.
-func TestCommitsThatWereNotKeptAreNoLag(t *testing.T) {
+// When space is short, the log keeps one commit per five minutes for a busy group. The gaps must not look like stalls.
+func TestThinnedCommitsDoNotShowAsLag(t *testing.T) {
 	began := time.Unix(1_800_000_000, 0).Truncate(time.Hour)
 	past := &CommitHistory{Now: began.Add(2 * time.Hour)}
 	for s := int64(3); s < 7200; s += 300 {
@@ -118,12 +118,12 @@ func TestCommitsThatWereNotKeptAreNoLag(t *testing.T) {
 	newestFirst(past)
 	c := past.TrailBetween(began, began.Add(time.Hour), time.Minute, nil)
 	c.FindLag(t.Context(), &clockwork{began: began, now: past.Now})
-	if got := told(c); !strings.HasSuffix(got, "all 0 0 0 0 0 0 0 0 0 0 0 0") {
+	if got := formatLagHistory(c); !strings.HasSuffix(got, "all 0 0 0 0 0 0 0 0 0 0 0 0") {
 		t.Error(got)
 	}
 }
 
-func TestWhatTheUpstreamDoesNotKnowIsNoLag(t *testing.T) {
+func TestLagIsUnknownWithoutUpstreamData(t *testing.T) {
 	began := time.Unix(1_800_000_000, 0).Truncate(time.Hour)
 	past := &CommitHistory{Now: began.Add(5 * time.Minute), Commits: []group.Commit{{Topic: "t", Offset: 10, At: began.Add(10 * time.Second)}}}
 	for name, of := range map[string]struct {
@@ -138,13 +138,13 @@ func TestWhatTheUpstreamDoesNotKnowIsNoLag(t *testing.T) {
 		of.upstream.began, of.upstream.now = began, past.Now
 		c := past.TrailBetween(began, past.Now, time.Minute, of.now)
 		c.FindLag(t.Context(), of.upstream)
-		if got := told(c); got != of.want || (c.Trouble == "") != (of.upstream.down == nil) {
+		if got := formatLagHistory(c); got != of.want || (c.Trouble == "") != (of.upstream.down == nil) {
 			t.Errorf("%s: %s %s", name, got, c.Trouble)
 		}
 	}
 }
 
-func TestTheUpstreamIsNotAskedForTooMuch(t *testing.T) {
+func TestLagHistoryLimitsUpstreamLookups(t *testing.T) {
 	past := &CommitHistory{Now: time.Now()}
 	for p := range int32(1200) {
 		past.Commits = append(past.Commits, group.Commit{Topic: "t", Partition: p, At: past.Now.Add(-time.Hour)})

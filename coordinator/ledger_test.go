@@ -14,38 +14,38 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ledger is one replicated log that the test controls, with a coordinator on each of its replicas. The test decides
-// which replica leads, which entries are appended and replicated, and when a replica learns of it. The rules are those
-// of raft and of replicate's fsm, so that only possible events happen.
+// ledger is a replicated log that the test controls, with a coordinator on each replica. The test decides which replica
+// leads, which entries are appended and replicated, and when a replica learns of them. It follows the rules of raft and
+// of replicate's FSM, so only possible schedules occur.
 type ledger struct {
 	t        testing.TB
 	log      []logged
-	term     uint64 // the newest
+	term     uint64 // the newest term
 	leader   *replica
 	replicas []*replica
 }
 
-// logged is an entry with the term of its place in the log; its index is its position, from 1.
+// logged is an entry with the raft term in which it was appended. Its index is its 1-based position.
 type logged struct {
 	term  uint64
 	entry replicate.Entry
 }
 
-// replica is one sidecar: its coordinator, and its knowledge of the log.
+// replica is one sidecar: its coordinator and its view of the log.
 type replica struct {
 	*ledger
-	c        *Coordinator
-	events   chan replicate.Event
-	entries  chan replicate.Entry
-	told     uint64            // the term its coordinator was told to be active in, 0: none
-	tail     []replicate.Entry // appended in the term it leads in, not replicated
-	applied  int               // how much of the log it has delivered
-	last     uint64            // the term whose entries count, and
-	next     uint64            // the number of the next one
-	fences   []pendingFence
-	hold     bool // fences wait for the test; else they are answered correctly at once
-	late     bool // only the test reports copies
-	resigned []uint64
+	c          *Coordinator
+	events     chan replicate.Event
+	entries    chan replicate.Entry
+	activeTerm uint64            // the term in which its coordinator was activated, or 0
+	tail       []replicate.Entry // appended as leader, but not replicated
+	applied    int               // number of entries delivered
+	last       uint64            // the term whose entries the FSM accepts
+	next       uint64            // the sequence number that it expects next
+	fences     []pendingFence
+	hold       bool // read barriers wait for the test instead of completing immediately
+	late       bool // only the test reports entries as stored
+	resigned   []uint64
 }
 
 type pendingFence struct {
@@ -66,13 +66,13 @@ func (r *replica) Fence(term uint64, done func(error)) {
 	done(r.leads(term))
 }
 
-// holdFences makes fences wait for the test, or no longer.
+// holdFences sets whether read barriers wait for the test.
 func (r *replica) holdFences(hold bool) {
 	synctest.Wait()
 	r.hold = hold
 }
 
-// leads is the correct result of a fence.
+// leads returns the correct result of a read barrier.
 func (r *replica) leads(term uint64) error {
 	if r.leader != r || r.term() != term {
 		return replicate.ErrNotLeader
@@ -93,7 +93,7 @@ func (r *replica) Latest(yield func(replicate.Record) error) error {
 	return nil
 }
 
-// Read yields the applied records, in order; offsets are those of all partitions together.
+// Read yields the applied records in order. Offsets are counted across all partitions.
 func (r *replica) Read(partition int32, _ int64, yield func(replicate.Placed) bool) error {
 	offset := int64(0)
 	for _, records := range r.counted(r.applied) {
@@ -107,7 +107,7 @@ func (r *replica) Read(partition int32, _ int64, yield func(replicate.Placed) bo
 	return nil
 }
 
-// newest gives the newest record of each key in the first n places of the log.
+// newest returns the newest record of each key in the first n entries.
 func (l *ledger) newest(n int) map[string]replicate.Record {
 	newest := map[string]replicate.Record{}
 	for _, records := range l.counted(n) {
@@ -118,7 +118,7 @@ func (l *ledger) newest(n int) map[string]replicate.Record {
 	return newest
 }
 
-// counted gives the records of those entries among the first n that count, by their index less one.
+// counted returns the records of the accepted entries among the first n, by 0-based index.
 func (l *ledger) counted(n int) [][]replicate.Record {
 	records := make([][]replicate.Record, n)
 	term, next := uint64(0), uint64(0)
@@ -131,7 +131,7 @@ func (l *ledger) counted(n int) [][]replicate.Record {
 	return records
 }
 
-// counts is the fsm's rule.
+// counts implements the FSM's rule for accepting an entry.
 func counts(e logged, term, next uint64) bool {
 	switch {
 	case e.entry.Term != e.term:
@@ -174,7 +174,7 @@ func (r *replica) event(e replicate.Event) {
 	synctest.Wait()
 }
 
-// append takes the offered entry, if there is one and few enough are in flight, into r's own log.
+// append moves the offered entry into r's local log, if there is one and not too many are in flight.
 func (r *replica) append() bool {
 	synctest.Wait()
 	if len(r.tail) >= replicate.EntriesInFlight {
@@ -239,7 +239,7 @@ func (r *replica) work() {
 	}
 }
 
-// fail reports all entries in r's own log as lost, as raft does to a former leader.
+// fail reports all entries in r's local log as lost, as raft does to a former leader.
 func (r *replica) fail() {
 	tail := r.tail
 	r.tail = nil
@@ -248,16 +248,16 @@ func (r *replica) fail() {
 	}
 }
 
-// depose tells r's coordinator that its term is over.
+// depose notifies r's coordinator that its term is over.
 func (r *replica) depose() {
-	if r.told != 0 {
-		r.event(replicate.Event{Kind: replicate.Inactive, Term: r.told})
-		r.told = 0
+	if r.activeTerm != 0 {
+		r.event(replicate.Event{Kind: replicate.Inactive, Term: r.activeTerm})
+		r.activeTerm = 0
 	}
 }
 
-// elect begins a term, in which r leads and its coordinator is active. The first entries of the former leader's own log
-// live on in r's, as many as live says. The former leader is not told.
+// elect starts a term in which r leads and its coordinator is active. The first `live` unreplicated entries of the
+// former leader survive in r's log. The former leader is not notified.
 func (l *ledger) elect(r *replica, live int) {
 	l.start(r, live)
 	l.activate()
@@ -273,16 +273,16 @@ func (l *ledger) start(r *replica, live int) {
 	l.leader = r
 }
 
-// activate tells the leader, which has delivered everything before.
+// activate activates the leader's coordinator, after all earlier entries have been delivered.
 func (l *ledger) activate() {
 	r := l.leader
 	r.deliver()
 	r.depose()
-	r.told = l.term
+	r.activeTerm = l.term
 	r.event(replicate.Event{Kind: replicate.Active, Term: l.term})
 }
 
-// failover makes r take over from the former leader, which is told.
+// failover makes r the leader and notifies the former one.
 func (l *ledger) failover(r *replica, live int) {
 	l.t.Helper()
 	before := l.leader
@@ -294,7 +294,7 @@ func (l *ledger) failover(r *replica, live int) {
 	}
 }
 
-// sent is a request with its answer.
+// sent is a request and its response.
 type sent struct {
 	*answer
 	body    kmsg.Request
@@ -306,12 +306,12 @@ func (s *session) send(body kmsg.Request) *sent {
 	return &sent{a, body, s.ordinal}
 }
 
-// again sends a request once more, to the coordinator that the session is with now.
+// again resends a request to the session's current coordinator.
 func (s *session) again(r *sent) *sent {
 	return &sent{s.resubmit(r.body, r.ordinal), r.body, r.ordinal}
 }
 
-// fill fills the growing entry to its limit, so that the log is offered it while one is in flight.
+// fill fills the open entry to its limit, so that it is offered while another is in flight.
 func (r *replica) fill() (all []*sent) {
 	s := newSession(r.c, 202)
 	for range maxEntryRequests + 1 {
@@ -322,7 +322,7 @@ func (r *replica) fill() (all []*sent) {
 	return all
 }
 
-// consumer is a member of group g, or is to become one.
+// consumer is a current or future member of group g.
 type consumer struct {
 	*session
 	version    int16 // of JoinGroup
@@ -330,7 +330,7 @@ type consumer struct {
 	instance   *string
 	generation int32
 	leader     bool
-	members    []string // that the leader was told of
+	members    []string // the member list that it received as leader
 }
 
 func newConsumer(r *replica, id byte, version int16) *consumer {
@@ -346,7 +346,7 @@ func (m *consumer) join() *sent {
 	return m.send(join)
 }
 
-// joined takes the answer to a join, if it is one that a member needs.
+// joined records a JoinGroup response, if it is one that a member acts on.
 func (m *consumer) joined(a *sent) {
 	r, ok := a.response.(*kmsg.JoinGroupResponse)
 	if !ok {
@@ -391,7 +391,7 @@ func (m *consumer) isAssigned(t testing.TB, a *sent) {
 	}
 }
 
-// join lets all of them join the group, at the leading replica, until they are members of one generation.
+// join makes all the consumers join at the leading replica, until they are members of one generation.
 func (l *ledger) join(members ...*consumer) {
 	l.t.Helper()
 	joins := map[*consumer]*sent{}
@@ -429,7 +429,7 @@ func (m *consumer) heartbeatIsRebalance() bool {
 	return a.String() == "REBALANCE_IN_PROGRESS"
 }
 
-// stable lets them join and sync.
+// stable makes the consumers join and sync.
 func (l *ledger) stable(members ...*consumer) {
 	l.t.Helper()
 	l.join(members...)
@@ -443,7 +443,7 @@ func (l *ledger) stable(members ...*consumer) {
 	}
 }
 
-// described gives the group's state and members; only the members know its generation.
+// described returns the group's state and members. The generation is not included, because only members see it.
 func (l *ledger) described() string {
 	l.t.Helper()
 	describe := kmsg.NewPtrDescribeGroupsRequest()
@@ -464,7 +464,7 @@ func (l *ledger) isDescribed(want string) {
 	}
 }
 
-// offset gives the active coordinator's committed offset.
+// offset returns the active coordinator's committed offset.
 func (l *ledger) offset() string {
 	a := newSession(l.leader.c, 201).submit(fetch())
 	synctest.Wait()

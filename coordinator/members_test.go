@@ -9,9 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A coordinator is paused with a SyncGroup in its queue, and resumed when another one has led the group through a
-// rebalance: no follower or leader may get an assignment of the old generation.
-func TestADeposedCoordinatorGivesOutNoAssignment(t *testing.T) {
+// A coordinator is paused with a SyncGroup in its queue, and resumes after another one has rebalanced the group. No
+// member may get an assignment of the old generation.
+func TestDeposedCoordinatorReturnsNoAssignment(t *testing.T) {
 	for _, state := range []string{"Stable", "CompletingRebalance"} {
 		t.Run(state, func(t *testing.T) {
 			withReplicas(t, 2, func(l *ledger) {
@@ -19,7 +19,7 @@ func TestADeposedCoordinatorGivesOutNoAssignment(t *testing.T) {
 				m, other := newConsumer(a, 1, 3), newConsumer(b, 2, 3)
 				if state == "Stable" {
 					l.stable(m)
-					m.heartbeat().is(t, "NONE") // with a fence that is a moment old when the coordinator is deposed
+					m.heartbeat().is(t, "NONE") // so that a recent read barrier exists when the coordinator is deposed
 				} else {
 					l.join(m)
 				}
@@ -43,9 +43,9 @@ func TestADeposedCoordinatorGivesOutNoAssignment(t *testing.T) {
 	}
 }
 
-// The active sidecar dies between Join and Sync: the round was replicated before members learnt of it, so the rebalance
-// continues.
-func TestARebalanceGoesOnAfterAFailover(t *testing.T) {
+// The active sidecar dies between JoinGroup and SyncGroup. The generation was replicated before members learned of it,
+// so the rebalance continues.
+func TestRebalanceContinuesAfterFailover(t *testing.T) {
 	for _, lost := range []string{"nothing", "the followers' syncs", "the answers to the joins"} {
 		t.Run(lost, func(t *testing.T) {
 			withReplicas(t, 2, func(l *ledger) {
@@ -54,7 +54,7 @@ func TestARebalanceGoesOnAfterAFailover(t *testing.T) {
 				l.join(one)
 				joins := []*sent{two.join()}
 				a.work()
-				joins = append(joins, one.join()) // told by its heartbeat
+				joins = append(joins, one.join()) // prompted by its heartbeat
 				a.mustAppend()
 				var syncs []*sent
 				if lost == "the answers to the joins" {
@@ -99,16 +99,16 @@ func TestARebalanceGoesOnAfterAFailover(t *testing.T) {
 	}
 }
 
-// A member id was handed out (KIP-394) and not used when the active sidecar died: the client that comes with it learns
-// that it is unknown, and joins anew.
-func TestAFailoverBetweenTheStepsOfAJoinLeavesNoPhantom(t *testing.T) {
+// A member ID was issued (KIP-394) but not yet used when the active sidecar died. The client learns that the ID is
+// unknown and joins again.
+func TestFailoverDuringJoinLeavesNoPhantomMember(t *testing.T) {
 	for _, step := range []string{"first answer lost", "second join on its way", "second join executed"} {
 		t.Run(step, func(t *testing.T) {
 			withReplicas(t, 2, func(l *ledger) {
 				a, b := l.replicas[0], l.replicas[1]
 				m := newConsumer(a, 1, 9)
 				join := m.join()
-				a.mustAppend() // the group's birth
+				a.mustAppend() // the record that creates the group
 				if step == "first answer lost" {
 					l.failover(b, 1)
 					m.c = b.c
@@ -148,8 +148,8 @@ func TestAFailoverBetweenTheStepsOfAJoinLeavesNoPhantom(t *testing.T) {
 	}
 }
 
-// A join without a member id comes again, executed or not: it makes one member.
-func TestAResentJoinLeavesNoPhantom(t *testing.T) {
+// A resent join without a member ID creates exactly one member, whether or not the original was executed.
+func TestResentJoinLeavesNoPhantomMember(t *testing.T) {
 	instance := "i"
 	for _, instanceID := range []*string{nil, &instance} {
 		for live := range 2 {
@@ -188,8 +188,8 @@ func TestAResentJoinLeavesNoPhantom(t *testing.T) {
 	}
 }
 
-// A static member comes back while the sidecar dies: its place is one place, and the others do not rebalance.
-func TestAStaticMemberThatComesBackOverAFailoverKeepsItsPlace(t *testing.T) {
+// A static member returns during a failover. It is not duplicated, and the others do not rebalance.
+func TestStaticMemberKeepsItsPlaceAcrossFailover(t *testing.T) {
 	instance := "i"
 	for live := range 2 {
 		t.Run(fmt.Sprint("executed ", live == 1), func(t *testing.T) {
@@ -229,8 +229,8 @@ func (m *consumer) isAssignedAs(l *ledger, assignment string) {
 	}
 }
 
-// Whichever sidecar dies: stable groups keep their members and their generation, and no heartbeat fails.
-func TestAStableGroupOutlivesFailovers(t *testing.T) {
+// Whichever sidecar dies, stable groups keep their members and generation, and no heartbeat fails.
+func TestStableGroupSurvivesFailovers(t *testing.T) {
 	withReplicas(t, 3, func(l *ledger) {
 		instance := "i"
 		members := []*consumer{newConsumer(l.leader, 1, 3), newConsumer(l.leader, 2, 9), newConsumer(l.leader, 3, 9)}
@@ -241,7 +241,7 @@ func TestAStableGroupOutlivesFailovers(t *testing.T) {
 			r := l.replicas[(i+1)%3]
 			var before []*sent
 			if i%2 == 1 {
-				l.leader.holdFences(true) // they are on their way when the sidecar dies
+				l.leader.holdFences(true) // the heartbeats are in flight when the sidecar dies
 				for _, m := range members {
 					before = append(before, m.heartbeat())
 				}
@@ -264,22 +264,22 @@ func TestAStableGroupOutlivesFailovers(t *testing.T) {
 				r.work()
 				committed.is(t, "NONE")
 			}
-			time.Sleep(8 * time.Second) // each coordinator gives sessions their full time of 10 s
+			time.Sleep(8 * time.Second) // each new coordinator restarts the 10s session timeout
 			l.isDescribed("Stable 3")
-			time.Sleep(time.Second) // no fence is recent
+			time.Sleep(time.Second) // no read barrier is recent
 		}
 	})
 }
 
-// A process that is stopped for longer than the session time-out, active or not, costs nobody its membership.
-func TestAPausedSidecarAmongPeersExpelsNobody(t *testing.T) {
+// Pausing a sidecar, active or not, for longer than the session timeout does not expire any member.
+func TestPausedSidecarWithPeersExpiresNoMembers(t *testing.T) {
 	withReplicas(t, 2, func(l *ledger) {
 		a, b := l.replicas[0], l.replicas[1]
 		m := newConsumer(a, 1, 3)
 		l.stable(m)
 		wake := make(chan struct{})
 		a.c.Submit(&Request{Body: fetch(), Client: newSession(a.c, 9).client, Term: 1, Done: func(kmsg.Response, error) { <-wake }})
-		synctest.Wait() // a's loop stands still
+		synctest.Wait() // a's loop is blocked
 		l.start(b, 0)
 		l.activate()
 		m.c = b.c
@@ -289,7 +289,7 @@ func TestAPausedSidecarAmongPeersExpelsNobody(t *testing.T) {
 		}
 		close(wake)
 		synctest.Wait()
-		a.append() // if it were to expel the member now, the entry would be lost
+		a.append() // if it expired the member now, the entry would be lost
 		a.fail()
 		a.depose()
 		l.failover(a, 0) // it leads again
@@ -302,7 +302,7 @@ func TestAPausedSidecarAmongPeersExpelsNobody(t *testing.T) {
 }
 
 // A join is parked and a commit waits behind it on one connection when the sidecar dies: both get correct answers.
-func TestACommitBehindAParkedJoinOverAFailover(t *testing.T) {
+func TestCommitBehindParkedJoinSurvivesFailover(t *testing.T) {
 	for live := range 2 {
 		t.Run(fmt.Sprint("commit replicated ", live == 1), func(t *testing.T) {
 			withReplicas(t, 2, func(l *ledger) {
@@ -310,7 +310,7 @@ func TestACommitBehindAParkedJoinOverAFailover(t *testing.T) {
 				one, two := newConsumer(a, 1, 3), newConsumer(a, 2, 3)
 				l.stable(one, two)
 				three := newConsumer(a, 3, 3)
-				joining := []*sent{three.join(), two.join()} // one has yet to come
+				joining := []*sent{three.join(), two.join()} // the third member has not joined yet
 				synctest.Wait()
 				c := commit("orders", 7).(*kmsg.OffsetCommitRequest)
 				c.Generation, c.MemberID = two.generation, two.member

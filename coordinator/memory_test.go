@@ -22,10 +22,10 @@ type wide struct {
 func (w *wide) Topic(string) ([16]byte, int32, bool) { return [16]byte{15: 1}, w.partitions, true }
 func (*wide) TopicName([16]byte) (string, bool)      { return "orders", true }
 
-// This measures the memory for a million offsets that are written to the upstream, and the peak meanwhile, both with the groups'
-// state here and in the simulated upstream. MIRROR_MEMORY=1000x1000 or 100000x10 runs it, groups x partitions; MIRROR_PROFILE
-// names a heap profile.
-func TestTheMemoryOfAMillionOffsets(t *testing.T) {
+// This measures steady and peak memory while a million offsets are mirrored, including the simulated upstream's state.
+// Set MIRROR_MEMORY to groups x partitions (1000x1000 or 100000x10) to run it, and MIRROR_PROFILE to write a heap
+// profile.
+func TestMemoryUsageOfMillionOffsets(t *testing.T) {
 	groups, partitions := 1000, 1000
 	if n, _ := fmt.Sscanf(os.Getenv("MIRROR_MEMORY"), "%dx%d", &groups, &partitions); n != 2 && os.Getenv("E2E_LONG") == "" {
 		t.Skip("E2E_LONG is not set, nor MIRROR_MEMORY: this is a measurement")

@@ -415,7 +415,7 @@ type mirrored struct {
 	*Coordinator
 	mirror *mirror.Mirror
 	t      *testing.T
-	log    *hand
+	log    *manualLog
 	there  *fakeUpstream
 	stop   context.CancelFunc // of the mirror
 	ended  chan struct{}
@@ -431,7 +431,7 @@ type mirrored struct {
 func withMirror(t *testing.T, modes mirror.Modes, test func(w *mirrored)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		h := &hand{t: t, events: make(chan replicate.Event), entries: make(chan replicate.Entry)}
+		h := &manualLog{t: t, events: make(chan replicate.Event), entries: make(chan replicate.Entry)}
 		config := Config{Group: group.DefaultConfig(), CommitTimeout: 5 * time.Second, ElectionTimeout: 500 * time.Millisecond, Catalog: ordersCatalog{}}
 		config.Group.InitialRebalanceDelay = 0
 		w := &mirrored{t: t, log: h, there: newFakeUpstream(), ended: make(chan struct{})}
@@ -519,7 +519,7 @@ func (w *mirrored) upstreamHas(want int64) {
 
 var always = mirror.Modes{Other: mirror.MirrorOffsets}
 
-func TestAGroupGoesOnFromWhereItWasAtTheUpstream(t *testing.T) {
+func TestGroupResumesFromUpstreamOffsets(t *testing.T) {
 	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.ImportOffsets, mirror.Off} {
 		withMirror(t, mirror.Modes{Other: mode}, func(w *mirrored) {
 			w.there.mustAsk(t, commit("orders", 7))
@@ -533,7 +533,7 @@ func TestAGroupGoesOnFromWhereItWasAtTheUpstream(t *testing.T) {
 }
 
 // A consumer that gets "no offset" begins anew, or skips records.
-func TestNobodyIsToldOfNoOffsetWhileTheUpstreamIsAway(t *testing.T) {
+func TestFetchNeverReportsNoOffsetWhileUpstreamIsDown(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.mustAsk(t, commit("orders", 7))
 		w.there.set(func() { w.there.down = true })
@@ -549,7 +549,7 @@ func TestNobodyIsToldOfNoOffsetWhileTheUpstreamIsAway(t *testing.T) {
 	})
 }
 
-func TestACommitThatRacesTheImportStands(t *testing.T) {
+func TestCommitRacingImportIsKept(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.mustAsk(t, commit("orders", 7))
 		w.there.set(func() { w.there.down = true })
@@ -569,7 +569,7 @@ func TestACommitThatRacesTheImportStands(t *testing.T) {
 	})
 }
 
-func TestWhatIsDeletedHereDoesNotComeBackFromTheUpstream(t *testing.T) {
+func TestLocalDeletionIsNotReimported(t *testing.T) {
 	withMirror(t, mirror.Modes{Other: mirror.ImportOffsets}, func(w *mirrored) {
 		w.there.mustAsk(t, commit("orders", 7))
 		remove := kmsg.NewPtrDeleteGroupsRequest()
@@ -580,7 +580,7 @@ func TestWhatIsDeletedHereDoesNotComeBackFromTheUpstream(t *testing.T) {
 	})
 }
 
-func TestTheUpstreamIsKeptUpToDate(t *testing.T) {
+func TestCommitsAreMirroredUpstream(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		for _, offset := range []int64{5, 9, 3} { // seeks back, too
 			w.is(w.ask(commit("orders", offset), time.Second), "NONE")
@@ -605,7 +605,7 @@ func TestTheUpstreamIsKeptUpToDate(t *testing.T) {
 	})
 }
 
-func TestAConsumerThatGoesPastTheSidecarsIsRefusedByTheUpstream(t *testing.T) {
+func TestUpstreamRejectsDirectConsumerOfClaimedGroup(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
@@ -622,7 +622,7 @@ func TestAConsumerThatGoesPastTheSidecarsIsRefusedByTheUpstream(t *testing.T) {
 }
 
 // Else every mistyped name would be a group there.
-func TestAGroupThatIsOnlyAskedForIsNotClaimed(t *testing.T) {
+func TestFetchAloneDoesNotClaimGroup(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(fetch(), time.Second), "-1")
 		time.Sleep(5 * time.Minute)
@@ -636,7 +636,7 @@ func TestAGroupThatIsOnlyAskedForIsNotClaimed(t *testing.T) {
 	})
 }
 
-func TestAGroupWithMembersAtTheUpstreamIsNotServed(t *testing.T) {
+func TestGroupWithUpstreamMembersIsNotServed(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		member := w.there.joins(t, "").MemberID
 		w.is(w.ask(fetch(), 6*time.Second), "NOT_COORDINATOR")
@@ -655,7 +655,7 @@ func TestAGroupWithMembersAtTheUpstreamIsNotServed(t *testing.T) {
 	})
 }
 
-func TestTheLastCommitIsAtTheUpstreamWhenTheLastSidecarHasEnded(t *testing.T) {
+func TestLastSidecarMirrorsLastCommitBeforeExit(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(3500 * time.Millisecond) // the claim is being made
@@ -667,7 +667,7 @@ func TestTheLastCommitIsAtTheUpstreamWhenTheLastSidecarHasEnded(t *testing.T) {
 	})
 }
 
-func TestANewActivationWritesWhatTheOneBeforeHadNot(t *testing.T) {
+func TestNewActivationMirrorsRemainingOffsets(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
@@ -683,7 +683,7 @@ func TestANewActivationWritesWhatTheOneBeforeHadNot(t *testing.T) {
 	})
 }
 
-func TestWithoutRightsAtTheUpstreamAGroupIsPrivate(t *testing.T) {
+func TestGroupWithoutUpstreamACLsIsPrivate(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.set(func() { w.there.fail["DescribeGroups"] = kerr.GroupAuthorizationFailed.Code })
 		w.is(w.ask(fetch(), time.Second), "-1")
@@ -696,7 +696,7 @@ func TestWithoutRightsAtTheUpstreamAGroupIsPrivate(t *testing.T) {
 }
 
 // The log reports each change, and when the right is back the upstream gets the missing offsets.
-func TestARightIsLostAndComesBack(t *testing.T) {
+func TestACLIsRevokedAndRestored(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		denied := func(groups int64, times int) {
 			t.Helper()
@@ -746,7 +746,7 @@ func TestARightIsLostAndComesBack(t *testing.T) {
 }
 
 // There are rights to the application's groups alone, or none to the topic in which the sidecars' own group has an offset.
-func TestWithoutTheRightToTheMarkerGroupsAreMirrored(t *testing.T) {
+func TestGroupsAreMirroredWithoutMarkerACL(t *testing.T) {
 	for _, code := range []int16{kerr.GroupAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code} {
 		for _, life := range []time.Duration{0, 20 * time.Second} {
 			withMirror(t, always, func(w *mirrored) {
@@ -778,7 +778,7 @@ func TestWithoutTheRightToTheMarkerGroupsAreMirrored(t *testing.T) {
 }
 
 // A broker may end while the placeholder's first join waits there: until the next one others could join.
-func TestAClaimIsMadeAgainSoonAfterItsConnectionBroke(t *testing.T) {
+func TestClaimIsRenewedSoonAfterDisconnect(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.set(func() { w.there.cut = 1 })
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
@@ -788,7 +788,7 @@ func TestAClaimIsMadeAgainSoonAfterItsConnectionBroke(t *testing.T) {
 }
 
 // Whatever the upstream answers, clients do not notice, and it gets the newest offsets once it accepts them.
-func TestNoErrorOfTheUpstreamHarmsAGroup(t *testing.T) {
+func TestNoUpstreamErrorHarmsGroup(t *testing.T) {
 	for _, request := range []string{"OffsetCommit", "JoinGroup", "SyncGroup", "Heartbeat"} {
 		for code := int16(-1); code < 140; code++ {
 			if kerr.TypedErrorForCode(code) == nil || request != "OffsetCommit" && code > kerr.RebalanceInProgress.Code+5 {
@@ -811,7 +811,7 @@ func TestNoErrorOfTheUpstreamHarmsAGroup(t *testing.T) {
 	}
 }
 
-func TestTheUpstreamKnowsWhetherAnySidecarIsActive(t *testing.T) {
+func TestUpstreamShowsWhetherAnySidecarIsActive(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		alone := func(want string) {
 			t.Helper()
@@ -835,7 +835,7 @@ func TestTheUpstreamKnowsWhetherAnySidecarIsActive(t *testing.T) {
 
 // An activation of a cluster that has continued elsewhere leaves the sidecars' own group as it is; not so after a cluster
 // of another origin.
-func TestWhoWasGivenUpLeavesTheMarker(t *testing.T) {
+func TestDeposedSidecarLeavesMarker(t *testing.T) {
 	for there, given := range map[string]bool{
 		"0f5a3c1e-90a4-8001-8f53-1c7a1b2d3e4f": true,
 		"6a1f2c3d-90a4-8001-8f53-1c7a1b2d3e4f": false,
@@ -856,7 +856,7 @@ func TestWhoWasGivenUpLeavesTheMarker(t *testing.T) {
 
 // Two fleets of one name share a group: the last to come holds it, and they do not take turns. Once it has gone the other
 // continues: after a while, or when it ends.
-func TestAGroupThatAnotherSidecarHasTakenOverIsLeftToIt(t *testing.T) {
+func TestGroupClaimedByAnotherSidecarIsLeftAlone(t *testing.T) {
 	for _, soon := range []bool{false, true} {
 		withMirror(t, always, func(w *mirrored) { takenOver(t, w, soon) })
 	}
@@ -906,7 +906,7 @@ func takenOver(t *testing.T, w *mirrored, soon bool) {
 }
 
 // Its disk may be lost with it.
-func TestTheLastSidecarWaitsForAnUpstreamThatDoesNotAnswer(t *testing.T) {
+func TestLastSidecarWaitsForUnresponsiveUpstream(t *testing.T) {
 	for i, waits := range []time.Duration{0, 20 * time.Second, 20 * time.Second} {
 		withMirror(t, always, func(w *mirrored) {
 			w.is(w.ask(commit("orders", 5), time.Second), "NONE")
@@ -933,7 +933,7 @@ func TestTheLastSidecarWaitsForAnUpstreamThatDoesNotAnswer(t *testing.T) {
 	}
 }
 
-func TestADeletionThatTheUpstreamMissedIsMadeUpFor(t *testing.T) {
+func TestMissedUpstreamDeletionIsRetried(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
@@ -954,7 +954,7 @@ func TestADeletionThatTheUpstreamMissedIsMadeUpFor(t *testing.T) {
 }
 
 // A user who stops the sidecars may continue without them, and come back.
-func TestWhatWasCommittedWhileNoSidecarRanCounts(t *testing.T) {
+func TestCommitsMadeWhileNoSidecarRanAreImported(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
@@ -969,7 +969,7 @@ func TestWhatWasCommittedWhileNoSidecarRanCounts(t *testing.T) {
 	})
 }
 
-func TestAGroupThatWasPrivateLeavesTheUpstreamAlone(t *testing.T) {
+func TestFormerlyPrivateGroupLeavesUpstreamUnchanged(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.mustAsk(t, commit("orders", 900))
 		w.there.set(func() { w.there.fail["DescribeGroups"] = kerr.GroupAuthorizationFailed.Code })
@@ -983,7 +983,7 @@ func TestAGroupThatWasPrivateLeavesTheUpstreamAlone(t *testing.T) {
 	})
 }
 
-func TestTheLeaseDoesNotWaitForOtherClaims(t *testing.T) {
+func TestLeaseDoesNotWaitForOtherClaims(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		s := newSession(w.Coordinator, 200)
 		for i := range 500 {
@@ -999,7 +999,7 @@ func TestTheLeaseDoesNotWaitForOtherClaims(t *testing.T) {
 }
 
 // Commits from a group's private time are newer than the upstream's offsets, also where no more follow.
-func TestAGroupThatIsPrivateNoMoreIsMirroredWhole(t *testing.T) {
+func TestFormerlyPrivateGroupIsMirroredInFull(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.mustAsk(t, commit("orders", 900))
 		w.there.set(func() { w.there.fail["DescribeGroups"] = kerr.GroupAuthorizationFailed.Code })
@@ -1016,7 +1016,7 @@ func TestAGroupThatIsPrivateNoMoreIsMirroredWhole(t *testing.T) {
 
 // A sidecar that is cut off from the others continues alone when the upstream knows of nobody else: that must not
 // happen because the upstream itself was away.
-func TestTheLeaseIsBackAsSoonAsTheUpstreamIs(t *testing.T) {
+func TestLeaseIsRestoredWhenUpstreamReturns(t *testing.T) {
 	for _, outage := range []time.Duration{6 * time.Second, time.Minute, 10 * time.Minute} {
 		withMirror(t, always, func(w *mirrored) {
 			w.is(w.ask(commit("orders", 5), time.Second), "NONE")
@@ -1039,7 +1039,7 @@ func TestTheLeaseIsBackAsSoonAsTheUpstreamIs(t *testing.T) {
 	}
 }
 
-func TestALeaseThatChangesHandsIsNoSignThatNobodyIsActive(t *testing.T) {
+func TestLeaseTransferDoesNotImplyNoActiveSidecar(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.set(func() { w.there.slow = map[string]time.Duration{"JoinGroup": 300 * time.Millisecond} })
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
@@ -1069,7 +1069,7 @@ func TestALeaseThatChangesHandsIsNoSignThatNobodyIsActive(t *testing.T) {
 }
 
 // When everything is started at once some may begin at the upstream while others do so here.
-func TestAGroupIsClaimedAtOnce(t *testing.T) {
+func TestGroupIsClaimedImmediately(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.mustAsk(t, commit("orders", 5))
 		time.Sleep(time.Minute + 300*time.Millisecond)

@@ -22,7 +22,7 @@ import (
 // runs others use the groups at the upstream while no sidecar is there, or while the groups rest, perhaps in a transaction that
 // ends later. After quiet time both sides have the last acknowledged offsets. MIRROR_SEED=N repeats a failed run, MIRROR_SEEDS=N
 // runs as many.
-func TestBothSidesAgreeInTheEnd(t *testing.T) {
+func TestLocalAndUpstreamOffsetsConverge(t *testing.T) {
 	from, to := uint64(0), uint64(24)
 	if seed, err := strconv.ParseUint(os.Getenv("MIRROR_SEED"), 10, 64); err == nil {
 		from, to = seed, seed+1
@@ -228,8 +228,8 @@ func (w *mirrored) lives(t *testing.T, seed uint64, log *[]string) {
 				})
 			case x < 98 && r.IntN(2) == 0:
 				time.Sleep(mirror.ClaimIdle + 2*time.Minute)
-				say("hours go by; %s rests: %v", id, w.rests(id))
-				if up(); others && w.rests(id) && !begin(id, p) {
+				say("hours go by; %s rests: %v", id, w.isIdle(id))
+				if up(); others && w.isIdle(id) && !begin(id, p) {
 					at := next + 10
 					if next = at; r.IntN(2) == 0 {
 						at = int64(r.IntN(100))

@@ -12,7 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-func TestMissingTopicsAreNamedWithTheWayOut(t *testing.T) {
+func TestMissingTopicsAreReportedWithHint(t *testing.T) {
 	all := &missingTopics{"gone": true, "old": true, "of-another-group": true}
 	end := int64(9)
 	at := func(topic string, offset int64, end *int64) group.OffsetLook {
@@ -58,7 +58,7 @@ The group is well: 3 members have had their partitions for 5 minutes.
 }
 
 // Some clients join a group though the topic that they subscribe to does not exist.
-func TestATopicThatMembersWantAndThereIsNotIsMissing(t *testing.T) {
+func TestNonexistentSubscribedTopicIsMissing(t *testing.T) {
 	for _, test := range []struct {
 		topics []string
 		err    error
@@ -80,14 +80,14 @@ func TestATopicThatMembersWantAndThereIsNotIsMissing(t *testing.T) {
 	}
 }
 
-// An upstream that does not answer has not said that it has no such topic.
-func TestOnlyATopicThatTheUpstreamDeniesIsMissing(t *testing.T) {
+// An upstream that does not respond is no evidence that a topic is missing.
+func TestTopicIsMissingOnlyIfUpstreamSaysSo(t *testing.T) {
 	for _, test := range []struct {
 		err  error
 		want []string
 	}{{nil, []string{"gone"}}, {errors.New("no answer"), nil}} {
 		topics := &onlyOrders{refresh: func(done func(error)) { done(test.err) }}
-		l := &Lag{coordinator: &Coordinator{topics: topics, logger: slog.New(slog.DiscardHandler)}, upstream: partly{silent: topicPartition{"orders", 1}}, logs: map[string][]partitionLog{}}
+		l := &Lag{coordinator: &Coordinator{topics: topics, logger: slog.New(slog.DiscardHandler)}, upstream: partialUpstream{silent: topicPartition{"orders", 1}}, logs: map[string][]partitionLog{}}
 		l.topics = map[string]struct{}{"orders": {}, "gone": {}}
 		err := l.pollLogOffsets(t.Context())
 		if got := slices.Sorted(maps.Keys(*l.failures.missingTopics())); err == nil || len(l.failures.byTopic) != 2 || !slices.Equal(got, test.want) {
@@ -96,8 +96,8 @@ func TestOnlyATopicThatTheUpstreamDeniesIsMissing(t *testing.T) {
 	}
 }
 
-func TestAReportNamesADeletedTopicUntilItIsThereAgain(t *testing.T) {
-	withLag(t, LagConfig{MaxPartitions: 100}, func(m *measured) {
+func TestDeletedTopicIsReportedUntilRecreated(t *testing.T) {
+	withLag(t, LagConfig{MaxPartitions: 100}, func(m *lagHarness) {
 		m.commits(3500)
 		topics, wg := m.topics.(*onlyOrders), &mirrored{Coordinator: m.Coordinator, t: m.t, client: 8}
 		for _, gone := range []bool{false, true, false} {

@@ -23,8 +23,8 @@ func (f *fleet) fails(after time.Duration) {
 	f.log.event(replicate.Event{Kind: replicate.Active, Term: term + 1})
 }
 
-// TestAMoveGoesOnAfterTheActiveSidecarHasEnded, wherever it was.
-func TestAMoveGoesOnAfterTheActiveSidecarHasEnded(t *testing.T) {
+// TestMigrationResumesAfterFailover, wherever it was.
+func TestMigrationResumesAfterFailover(t *testing.T) {
 	for at := time.Duration(0); at < 12*time.Second; at += 700 * time.Millisecond {
 		withFleet(t, passing, func(f *fleet) {
 			f.start("a", false)
@@ -46,8 +46,8 @@ func TestAMoveGoesOnAfterTheActiveSidecarHasEnded(t *testing.T) {
 	}
 }
 
-// TestATakeOverWaitsForThoseWhoGoPastTheSidecars also checks that their names are shown, and that the move can be called off.
-func TestATakeOverWaitsForThoseWhoGoPastTheSidecars(t *testing.T) {
+// TestAdoptionWaitsForDirectConsumers also checks that their names are shown, and that the move can be called off.
+func TestAdoptionWaitsForDirectConsumers(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
 		f.start("a", false)
 		past := f.start("past", true)
@@ -67,8 +67,8 @@ func TestATakeOverWaitsForThoseWhoGoPastTheSidecars(t *testing.T) {
 	})
 }
 
-// TestWhoIsCutOffKeepsNothing: its session ends where it was a member, and its later commits are refused.
-func TestWhoIsCutOffKeepsNothing(t *testing.T) {
+// TestCutOffMemberKeepsNoPartitions: its session ends where it was a member, and its later commits are refused.
+func TestCutOffMemberKeepsNoPartitions(t *testing.T) {
 	for _, to := range []string{"here", "upstream"} {
 		withFleet(t, passing, func(f *fleet) {
 			f.start("a", false)
@@ -94,8 +94,8 @@ func TestWhoIsCutOffKeepsNothing(t *testing.T) {
 	}
 }
 
-// TestAGroupHasOneSetOfOffsets: those of its home. Offsets left at an earlier home are old.
-func TestAGroupHasOneSetOfOffsets(t *testing.T) {
+// TestGroupHasOneSetOfOffsets: those of its home. Offsets left at an earlier home are old.
+func TestGroupHasOneSetOfOffsets(t *testing.T) {
 	for mode, last := range map[mirror.Mode]int64{mirror.MirrorOffsets: 9, mirror.ImportOffsets: 4} {
 		withMirror(t, mirror.Modes{Other: mode}, func(w *mirrored) { oneSetOfOffsets(t, w, last) })
 	}
@@ -147,7 +147,7 @@ func oneSetOfOffsets(t *testing.T, w *mirrored, last int64) {
 	w.upstreamHas(last)
 }
 
-func TestWhatCannotMoveIsSaid(t *testing.T) {
+func TestImpossibleMigrationIsReported(t *testing.T) {
 	withMirror(t, mirror.Modes{Other: mirror.Off}, func(w *mirrored) {
 		f := &fleet{mirrored: w}
 		w.is(f.home("upstream", false), "INVALID_REQUEST its offsets are private (--upstream-offsets off)")
@@ -160,8 +160,8 @@ func TestWhatCannotMoveIsSaid(t *testing.T) {
 	})
 }
 
-// TestAHandOverCanBeCalledOff while all offsets are still here: members that were sent away get partitions again.
-func TestAHandOverCanBeCalledOff(t *testing.T) {
+// TestHandOverCanBeCanceled while all offsets are still here: members that were sent away get partitions again.
+func TestHandOverCanBeCanceled(t *testing.T) {
 	for at := time.Duration(0); at < 3*time.Second; at += 300 * time.Millisecond {
 		withFleet(t, always, func(f *fleet) {
 			f.start("a", false)
@@ -180,7 +180,7 @@ func TestAHandOverCanBeCalledOff(t *testing.T) {
 }
 
 // A SyncGroup during a migration gets no assignment. If the migration is cancelled, the member is told to rejoin until it has.
-func TestAMemberWithoutItsAssignmentRejoinsAfterACancelledMigration(t *testing.T) {
+func TestMemberWithoutAssignmentRejoinsAfterCanceledMigration(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f := &fleet{mirrored: w, kind: kinds[0]}
 		c := &rider{fleet: f, name: "a", session: newSession(w.Coordinator, 100), owned: map[int32]int64{}}
@@ -207,7 +207,7 @@ func TestAMemberWithoutItsAssignmentRejoinsAfterACancelledMigration(t *testing.T
 }
 
 // The last sidecar gives all groups back when it ends, also one that is on its way there: then the upstream's offsets count.
-func TestAHandOverThatARestartHasCutShort(t *testing.T) {
+func TestHandOverInterruptedByRestart(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f := &fleet{mirrored: w, kind: kinds[0]}
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
@@ -223,9 +223,9 @@ func TestAHandOverThatARestartHasCutShort(t *testing.T) {
 	})
 }
 
-// TestATakenOverGroupGoesBackWhenAllSidecarsAreLost: new ones, which do not know the group, find the placeholder of the killed
+// TestAdoptedGroupReturnsUpstreamWhenAllSidecarsAreLost: new ones, which do not know the group, find the placeholder of the killed
 // ones, and wait until it has ended.
-func TestATakenOverGroupGoesBackWhenAllSidecarsAreLost(t *testing.T) {
+func TestAdoptedGroupReturnsUpstreamWhenAllSidecarsAreLost(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
 		f.start("a", false)
 		f.start("b", false)
@@ -244,8 +244,8 @@ func TestATakenOverGroupGoesBackWhenAllSidecarsAreLost(t *testing.T) {
 	})
 }
 
-// TestWhoHasWaitedForATopicFindsTheGroupsNewHome: the answer may come when the group has moved.
-func TestWhoHasWaitedForATopicFindsTheGroupsNewHome(t *testing.T) {
+// TestRequestWaitingForTopicReachesNewOwner: the answer may come when the group has moved.
+func TestRequestWaitingForTopicReachesNewOwner(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f := &fleet{mirrored: w, kind: kinds[0]}
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
@@ -267,7 +267,7 @@ func TestWhoHasWaitedForATopicFindsTheGroupsNewHome(t *testing.T) {
 }
 
 // A hand-over that is called off leaves the group here, with a copy at the upstream that is kept up to date.
-func TestAfterAHandOverWasCalledOffTheUpstreamIsUpToDate(t *testing.T) {
+func TestUpstreamIsCurrentAfterCanceledHandOver(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f := &fleet{mirrored: w, kind: kinds[0]}
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
@@ -291,7 +291,7 @@ func TestAfterAHandOverWasCalledOffTheUpstreamIsUpToDate(t *testing.T) {
 }
 
 // Two sidecars with one --cluster that did not join each other: a group that one of them has taken over is not the other's.
-func TestAGroupThatOtherSidecarsHoldIsLeftToThem(t *testing.T) {
+func TestGroupClaimedByOtherSidecarsIsNotMigrated(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
 		instance := f.mirror.Instance()
 		ask := func(req kmsg.Request) kmsg.Response { return f.there.mustAsk(t, req) }
@@ -332,7 +332,7 @@ func TestAGroupThatOtherSidecarsHoldIsLeftToThem(t *testing.T) {
 }
 
 // Its member here owns partitions until it comes back to be sent away: nobody may get them at the upstream before.
-func TestASlowHandOverKeepsOthersOut(t *testing.T) {
+func TestSlowHandOverKeepsDirectConsumersOut(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f := &fleet{mirrored: w, kind: kinds[0]}
 		c := &rider{fleet: f, name: "a", session: newSession(w.Coordinator, 100), owned: map[int32]int64{}}
@@ -358,7 +358,7 @@ func TestASlowHandOverKeepsOthersOut(t *testing.T) {
 }
 
 // The consumer gets no error that its client considers final.
-func TestWhoCommitsWithoutBeingAMemberNoticesNoTakeOver(t *testing.T) {
+func TestAdoptionIsTransparentToNonMemberCommits(t *testing.T) {
 	withMirror(t, passing, func(w *mirrored) {
 		f := &fleet{mirrored: w, kind: kinds[0]}
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
@@ -373,7 +373,7 @@ func TestWhoCommitsWithoutBeingAMemberNoticesNoTakeOver(t *testing.T) {
 }
 
 // Nobody can commit during a hand-over, so it ends if the upstream accepts nothing, or is down.
-func TestAHandOverThatIsRefusedIsCalledOff(t *testing.T) {
+func TestRefusedHandOverIsCanceled(t *testing.T) {
 	for how, refuses := range map[string]func(*fakeUpstream){
 		"does not accept the group's offsets: INVALID_COMMIT_OFFSET_SIZE": func(e *fakeUpstream) { e.refuses("g", kerr.InvalidCommitOffsetSize.Code, isCommit) },
 		"connection refused": func(e *fakeUpstream) { e.set(func() { e.down = true }) },
@@ -401,7 +401,7 @@ func TestAHandOverThatIsRefusedIsCalledOff(t *testing.T) {
 	}
 }
 
-func TestNoGroupStopsForAnUpstreamThatDoesNotAnswer(t *testing.T) {
+func TestUnresponsiveUpstreamStopsNoGroup(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f := &fleet{mirrored: w, kind: kinds[0]}
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
@@ -417,7 +417,7 @@ func TestNoGroupStopsForAnUpstreamThatDoesNotAnswer(t *testing.T) {
 }
 
 // One group is deleted at once, the other after a hand-over that the upstream refuses.
-func TestADeleteOfTwoGroupsDeletesBothWhereverTheyAre(t *testing.T) {
+func TestDeleteGroupsCoversBothOwners(t *testing.T) {
 	for at := time.Duration(0); at < 3*time.Second; at += 200 * time.Millisecond {
 		withMirror(t, always, func(w *mirrored) {
 			f := &fleet{mirrored: w, kind: kinds[0]}
@@ -443,7 +443,7 @@ func TestADeleteOfTwoGroupsDeletesBothWhereverTheyAre(t *testing.T) {
 }
 
 // The upstream refuses the placeholder, not the consumers.
-func TestAnAdoptionThatCannotEndIsCalledOff(t *testing.T) {
+func TestAdoptionThatCannotFinishIsCanceled(t *testing.T) {
 	for _, code := range []int16{kerr.GroupAuthorizationFailed.Code, kerr.UnknownServerError.Code} {
 		withFleet(t, passing, func(f *fleet) {
 			f.start("a", false)
@@ -461,7 +461,7 @@ func TestAnAdoptionThatCannotEndIsCalledOff(t *testing.T) {
 	}
 }
 
-func TestPassingErrorsDoNotCallAnAdoptionOff(t *testing.T) {
+func TestTransientErrorsDoNotCancelAdoption(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
 		f.start("a", false)
 		past := f.start("past", true)
@@ -481,7 +481,7 @@ func TestPassingErrorsDoNotCallAnAdoptionOff(t *testing.T) {
 
 // A member's commits before it gives up its partitions belong to the generation that it is told, also by a sidecar that has just
 // become active: another would be refused, which ends Java's consumer.
-func TestAMemberThatIsSentAwayKeepsItsGeneration(t *testing.T) {
+func TestEvictedMemberKeepsItsGeneration(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f := &fleet{mirrored: w, kind: kinds[0]}
 		c := &rider{fleet: f, name: "a", session: newSession(w.Coordinator, 100), owned: map[int32]int64{}}
@@ -504,7 +504,7 @@ func TestAMemberThatIsSentAwayKeepsItsGeneration(t *testing.T) {
 }
 
 // A member that was away while its group moved to the upstream may claim partitions in a generation from here, which is higher.
-func TestAMemberThatMissesTheMoveLetsGo(t *testing.T) {
+func TestMemberThatMissesMigrationRevokesPartitions(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
 		f.start("a", false)
 		time.Sleep(10 * time.Second)

@@ -24,7 +24,7 @@ func joinOrders() *kmsg.JoinGroupRequest {
 }
 
 // Kafka 3.8 and 3.9 list ConsumerGroupDescribe, and refuse it for each group while the new coordinator is off.
-func TestAnErrorForEachGroupMeansThatThereIsNone(t *testing.T) {
+func TestPerGroupErrorMeansGroupDoesNotExist(t *testing.T) {
 	for _, code := range []int16{kerr.UnsupportedVersion.Code, kerr.GroupIDNotFound.Code} {
 		withMirror(t, always, func(w *mirrored) {
 			w.there.set(func() { w.there.replies = func(kmsg.Request) (int16, bool) { return code, true } })
@@ -35,7 +35,7 @@ func TestAnErrorForEachGroupMeansThatThereIsNone(t *testing.T) {
 	}
 }
 
-func TestWhoAsksForAnotherKindOfGroupIsToldWhatItHas(t *testing.T) {
+func TestGroupTypeMismatchReportsActualType(t *testing.T) {
 	for _, other := range []mirror.Occupants{{Type: mirror.ConsumerGroup, Members: nil}, {Type: mirror.ConsumerGroup, Members: []string{"a"}}, {Type: mirror.ShareGroup, Members: nil}, {Type: mirror.StreamsGroup, Members: []string{"a"}}} {
 		withMirror(t, always, func(w *mirrored) {
 			w.there.mustAsk(t, commit("orders", 7))
@@ -52,7 +52,7 @@ func TestWhoAsksForAnotherKindOfGroupIsToldWhatItHas(t *testing.T) {
 }
 
 // A group of the consumer protocol comes here only if its offsets are just imported: else it stays there (consumers_test.go).
-func TestAGroupOfAnotherKindIsJoinedOnlyWhereKafkaAllowsIt(t *testing.T) {
+func TestGroupOfAnotherTypeIsJoinedOnlyIfKafkaAllows(t *testing.T) {
 	for _, c := range []struct {
 		modes mirror.Modes
 		other mirror.Occupants
@@ -91,7 +91,7 @@ func TestAGroupOfAnotherKindIsJoinedOnlyWhereKafkaAllowsIt(t *testing.T) {
 }
 
 // A group that is used here, and has become another one there while nobody held it, is left to its users there.
-func TestAGroupThatHasBecomeAnotherOneIsNotClaimed(t *testing.T) {
+func TestGroupThatChangedTypeIsNotClaimed(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.refuses("g", kerr.CoordinatorNotAvailable.Code, func(req kmsg.Request) bool { _, join := req.(*kmsg.JoinGroupRequest); return join })
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
@@ -109,7 +109,7 @@ func TestAGroupThatHasBecomeAnotherOneIsNotClaimed(t *testing.T) {
 
 // Even if an upstream answers for ever with an error, for a group or a part of its offsets, the group is served in the end, and
 // the log, the status and the report on the group name the error.
-func TestAGroupIsServedWhateverTheUpstreamAnswers(t *testing.T) {
+func TestGroupIsServedWhateverUpstreamResponds(t *testing.T) {
 	for code := int16(-1); code < 200; code++ {
 		if code == 0 {
 			continue
@@ -147,7 +147,7 @@ func TestAGroupIsServedWhateverTheUpstreamAnswers(t *testing.T) {
 }
 
 // A Kafka with fewer brokers than replicas of its topic of offsets never has a coordinator.
-func TestAKafkaThatCannotHaveGroupsDoesNotHoldThemUp(t *testing.T) {
+func TestUpstreamWithoutGroupSupportDoesNotBlockGroups(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.set(func() { w.there.empty = true })
 		began, got := time.Now(), ""
@@ -166,7 +166,7 @@ func TestAKafkaThatCannotHaveGroupsDoesNotHoldThemUp(t *testing.T) {
 }
 
 // If an upstream accepts the placeholder but no offsets, the log says so once.
-func TestOffsetsThatAreRefusedForEverAreToldOnce(t *testing.T) {
+func TestPermanentlyRejectedOffsetsAreLoggedOnce(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.refuses("g", kerr.InvalidRequest.Code, isCommit)
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
@@ -178,7 +178,7 @@ func TestOffsetsThatAreRefusedForEverAreToldOnce(t *testing.T) {
 }
 
 // The topic of committed offsets is hidden: groups' offsets are still found, and the mark is an offset of another topic.
-func TestAnUpstreamThatHidesItsTopicOfOffsetsIsMirrored(t *testing.T) {
+func TestUpstreamThatHidesOffsetsTopicIsMirrored(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.mirror.Config.Peers = true
 		w.there.set(func() {
@@ -230,7 +230,7 @@ func TestLargeMetadataIsWrittenInPieces(t *testing.T) {
 }
 
 // If a transaction was about to commit when the group was taken over, its offset is neither lost nor in the way of new members.
-func TestATransactionThatEndsLaterCounts(t *testing.T) {
+func TestTransactionThatEndsLaterIsImported(t *testing.T) {
 	stable := func() kmsg.Request {
 		f := fetch().(*kmsg.OffsetFetchRequest)
 		f.RequireStable = true
@@ -275,7 +275,7 @@ func TestATransactionThatEndsLaterCounts(t *testing.T) {
 }
 
 // It was used here before, and given back.
-func TestAGroupThatCameBackAsAnotherOneIsTheUpstreams(t *testing.T) {
+func TestGroupRecreatedAsAnotherTypeIsOwnedByUpstream(t *testing.T) {
 	for _, other := range []mirror.Occupants{{Type: mirror.ConsumerGroup, Members: nil}, {Type: mirror.ConsumerGroup, Members: []string{"a"}}, {Type: mirror.ShareGroup, Members: nil}} {
 		withMirror(t, always, func(w *mirrored) {
 			w.is(w.ask(commit("orders", 5), time.Second), "NONE")
@@ -297,7 +297,7 @@ func TestAGroupThatCameBackAsAnotherOneIsTheUpstreams(t *testing.T) {
 }
 
 // After a failover it is asked again for the outcome of transactions.
-func TestAGroupThatIsUsedHereIsServedWhateverItIsThere(t *testing.T) {
+func TestLocalGroupIsServedWhateverItsUpstreamType(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.mustAsk(t, commit("orders", 7))
 		w.there.refuses("g", kerr.CoordinatorNotAvailable.Code, func(req kmsg.Request) bool { _, join := req.(*kmsg.JoinGroupRequest); return join })
@@ -310,7 +310,7 @@ func TestAGroupThatIsUsedHereIsServedWhateverItIsThere(t *testing.T) {
 	})
 }
 
-func TestAnErrorThatStaysIsToldOnce(t *testing.T) {
+func TestPersistentErrorIsLoggedOnce(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.set(func() { w.there.fail["OffsetFetch"] = kerr.UnknownServerError.Code })
 		for range 100 {
@@ -323,7 +323,7 @@ func TestAnErrorThatStaysIsToldOnce(t *testing.T) {
 	})
 }
 
-func TestTheReportOnAGroupNamesWhatIsMissing(t *testing.T) {
+func TestReportNamesWhatIsMissing(t *testing.T) {
 	for want, says := range map[string]func(e *fakeUpstream){
 		"UNKNOWN_SERVER_ERROR":               func(e *fakeUpstream) { e.fail["OffsetFetch"] = kerr.UnknownServerError.Code },
 		"(READ)":                             func(e *fakeUpstream) { e.fail["OffsetFetch"] = kerr.GroupAuthorizationFailed.Code },

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// reported is the report on group g.
+// reported returns the report on group g.
 func (w *mirrored) reported() *Report {
 	w.t.Helper()
 	r := &Report{}
@@ -22,7 +22,7 @@ func (w *mirrored) reported() *Report {
 	return r
 }
 
-// reportedAll is the report on all groups.
+// reportedAll returns the report on all groups.
 func (w *mirrored) reportedAll() *Reports {
 	w.t.Helper()
 	r := &Reports{}
@@ -52,8 +52,9 @@ func (w *mirrored) report(id string, r any) {
 	}
 }
 
-// tells answers like Kafka for one transaction with offsets of group g, whose partition of __consumer_offsets is number 3.
-func tells(since time.Time, names, leads bool, state string) func(kmsg.Request) (kmsg.Response, error) {
+// txnResponses responds like Kafka with one transaction that has offsets of group g, in partition 3 of
+// __consumer_offsets.
+func txnResponses(since time.Time, names, leads bool, state string) func(kmsg.Request) (kmsg.Response, error) {
 	return func(req kmsg.Request) (kmsg.Response, error) {
 		switch req := req.(type) {
 		case *kmsg.ListTransactionsRequest:
@@ -85,7 +86,7 @@ func tells(since time.Time, names, leads bool, state string) func(kmsg.Request) 
 	}
 }
 
-func TestOffsetsInAnOpenTransactionAreExplained(t *testing.T) {
+func TestPendingOffsetsAreExplained(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.mustAsk(t, commit("orders", 1))
 		epoch, since := int16(0), time.Now()
@@ -103,12 +104,12 @@ func TestOffsetsInAnOpenTransactionAreExplained(t *testing.T) {
 			advice string // none if empty
 		}{
 			{nil, 0, "your Kafka did not report the names of transactions (UNSUPPORTED_VERSION", ""},
-			{tells(since, true, true, "Ongoing"), 0, "the transaction of copier, open for ", ""},
-			{tells(since, true, false, "Ongoing"), 0, "the transaction of copier, open for ", ""},
-			{tells(since, true, true, "Ongoing"), 3 * time.Minute, "of 1m0s allowed", "forceTerminateTransaction --transactionalId 'copier'"},
-			{tells(since, true, true, "PrepareCommit"), 0, "the transaction of copier", "see whether all are up"},
-			{tells(since, false, true, ""), 0, "a transaction of producer 1 (its transactional id is not known), open for 3 minutes", ""},
-			{tells(since, false, true, ""), 14 * time.Minute, "a transaction of producer 1", "abort --topic __consumer_offsets --partition 3 --start-offset 42"},
+			{txnResponses(since, true, true, "Ongoing"), 0, "the transaction of copier, open for ", ""},
+			{txnResponses(since, true, false, "Ongoing"), 0, "the transaction of copier, open for ", ""},
+			{txnResponses(since, true, true, "Ongoing"), 3 * time.Minute, "of 1m0s allowed", "forceTerminateTransaction --transactionalId 'copier'"},
+			{txnResponses(since, true, true, "PrepareCommit"), 0, "the transaction of copier", "see whether all are up"},
+			{txnResponses(since, false, true, ""), 0, "a transaction of producer 1 (its transactional id is not known), open for 3 minutes", ""},
+			{txnResponses(since, false, true, ""), 14 * time.Minute, "a transaction of producer 1", "abort --topic __consumer_offsets --partition 3 --start-offset 42"},
 		} {
 			time.Sleep(c.later)
 			w.there.set(func() { w.there.txns.told = c.told })
@@ -128,13 +129,13 @@ func TestOffsetsInAnOpenTransactionAreExplained(t *testing.T) {
 	})
 }
 
-// A group that came with an offset in a transaction waits for the transaction here, too.
-func TestAnOpenTransactionIsExplainedOfAGroupThatIsHere(t *testing.T) {
+// A group imported with a pending offset still waits for that transaction.
+func TestOpenTransactionOfLocalGroupIsExplained(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.mustAsk(t, commit("orders", 1))
 		w.there.set(func() {
 			w.there.pending = map[int32]bool{0: true}
-			w.there.txns.told = tells(time.Now(), true, true, "Ongoing")
+			w.there.txns.told = txnResponses(time.Now(), true, true, "Ongoing")
 		})
 		w.is(w.ask(joinOrders(), time.Second), "NONE generation 1")
 		if r := w.reported(); r.Home != "here" || len(r.Open) != 2 || !strings.Contains(r.Open[1], "copier") {
@@ -148,7 +149,7 @@ func TestAnOpenTransactionIsExplainedOfAGroupThatIsHere(t *testing.T) {
 }
 
 // Reports are answered in time, whatever the upstream does.
-func TestAReportDoesNotWaitForTheUpstream(t *testing.T) {
+func TestReportDoesNotWaitForUpstream(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		epoch := int16(0)
 		w.there.set(func() { epoch = w.there.txns.begin(1) })
@@ -165,7 +166,7 @@ func TestAReportDoesNotWaitForTheUpstream(t *testing.T) {
 	})
 }
 
-func TestWhyAGroupIsNotHereIsSaid(t *testing.T) {
+func TestReportExplainsUpstreamOwnership(t *testing.T) {
 	withMirror(t, mirror.Modes{Other: mirror.MirrorOffsets, Rules: []mirror.ModeRule{{Pattern: "p*", Mode: mirror.Passthrough}}}, func(w *mirrored) {
 		why := func(id string) (short, long string) {
 			w.readState(func(s *group.State) {
@@ -204,8 +205,8 @@ func TestWhyAGroupIsNotHereIsSaid(t *testing.T) {
 	})
 }
 
-// A client may have sent any id.
-func TestTheCommandThatEndsATransactionIsOneCommand(t *testing.T) {
+// The transactional ID comes from a client and may contain anything.
+func TestAbortCommandIsShellQuoted(t *testing.T) {
 	hangs := &Transaction{ID: "it's; reboot"}
 	if said := hangs.abortHint(time.Hour, 7); !strings.HasSuffix(said, `--transactionalId 'it'\''s; reboot'`) {
 		t.Error(said)

@@ -9,12 +9,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-func TestOffsetsThatAreNotInTheLogAreNamed(t *testing.T) {
+func TestOutOfRangeOffsetsAreReported(t *testing.T) {
 	groupMetrics := &tracing.Groups{Logs: []tracing.TopicLog{{Name: "t", Partitions: []tracing.PartitionLog{{Start: 500, End: 900}, {Start: -1, End: -1}}}}}
 	for name, test := range map[string]struct {
 		partition   int32
 		offset, end int64
-		want        []string // none: all is well
+		want        []string // empty if there is no problem
 	}{
 		"deleted":           {0, 100, 900, []string{"Records of t-0 from offset 100 on were deleted before the group had read them: the log begins at 500 now.", "retention.ms"}},
 		"beyond the end":    {0, 5000, 900, []string{"Its offset in t-0 is 5,000, but the log ends at 900.", "groups seek orders --topic t:0 --to latest --execute"}},

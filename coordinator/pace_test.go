@@ -12,7 +12,7 @@ import (
 
 // While commits wait for the log, the upstream gets few offsets in a second, though each group's in its turn, and no claim is lost.
 // Afterwards it soon has all.
-func TestTheUpstreamWaitsWhileCommitsDo(t *testing.T) {
+func TestMirrorYieldsWhileCommitsWait(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		const groups, partitions, rounds = 10, 4000, 16
 		w.there.set(func() { w.there.topics = &wide{partitions: partitions} })

@@ -12,13 +12,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// partly is an upstream that reports nothing for one partition: its broker is down.
-type partly struct {
+// partialUpstream is an upstream that reports nothing for one partition, as if its broker were down.
+type partialUpstream struct {
 	Upstream
 	silent topicPartition
 }
 
-func (p partly) Request(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
+func (p partialUpstream) Request(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
 	resp := kmsg.NewPtrListOffsetsResponse()
 	for _, t := range req.(*kmsg.ListOffsetsRequest).Topics {
 		rt := kmsg.NewListOffsetsResponseTopic()
@@ -35,12 +35,12 @@ func (p partly) Request(_ context.Context, req kmsg.Request) (kmsg.Response, err
 	return resp, errors.New("connection refused")
 }
 
-func TestALogThatTheUpstreamSaysNothingOfIsOne(t *testing.T) {
+func TestUnreportedPartitionDoesNotAffectOthers(t *testing.T) {
 	var said bytes.Buffer
 	unknown := partitionLog{start: -1, end: -1}
 	l := &Lag{
 		coordinator: &Coordinator{logger: slog.New(slog.NewTextHandler(&said, nil))},
-		upstream:    partly{silent: topicPartition{"b", 1}},
+		upstream:    partialUpstream{silent: topicPartition{"b", 1}},
 		logs:        map[string][]partitionLog{"a": {unknown, unknown}, "b": {unknown, unknown}},
 	}
 	ask := func(topics ...string) {
@@ -52,7 +52,7 @@ func TestALogThatTheUpstreamSaysNothingOfIsOne(t *testing.T) {
 	if l.logs["a"][0].end != 7 || l.logs["a"][1].end != 7 || l.logs["b"][0].end != 7 || l.logs["b"][1].end != -1 {
 		t.Errorf("%+v", l.logs)
 	}
-	l.upstream = partly{silent: topicPartition{"a", 0}}
+	l.upstream = partialUpstream{silent: topicPartition{"a", 0}}
 	ask("a", "b")
 	ask("b")
 	text := said.String()

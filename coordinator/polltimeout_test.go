@@ -8,11 +8,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// A consumer that is closed after a quiet hour leaves without having committed for long, too.
-func TestOnlyWhoLeavesWhileRecordsWaitIsSaidToPollTooRarely(t *testing.T) {
+// A consumer that is closed after an hour without records has not committed for a long time either, but did not time
+// out.
+func TestPollTimeoutIsAssumedOnlyIfRecordsWereWaiting(t *testing.T) {
 	for _, test := range []struct {
 		reason string
-		waited float64 // seconds; -1: not known
+		waited float64 // seconds, or -1 if unknown
 		late   bool
 	}{{"", 200, true}, {"", 3, false}, {"", 0, false}, {"", -1, false}, {"consumer poll timeout has expired.", -1, true}} {
 		c := &Coordinator{metrics: new(tracing.Metrics)}

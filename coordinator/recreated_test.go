@@ -16,7 +16,7 @@ import (
 // cachedOrders is the topic orders at the upstream, and the upstream client's copy, which only Refresh updates.
 type cachedOrders struct {
 	mu      sync.Mutex
-	actual  *api.TopicSnapshot // nil: it is deleted
+	actual  *api.TopicSnapshot // nil if deleted
 	cached  *api.TopicSnapshot
 	cluster uint32
 	down    bool
@@ -25,7 +25,7 @@ type cachedOrders struct {
 
 func (o *cachedOrders) set(f func()) { o.mu.Lock(); defer o.mu.Unlock(); f() }
 
-// create replaces the topic with one that has records from now on. id 0 is none.
+// create replaces the topic with one whose records start now. An id of 0 means no topic ID.
 func (o *cachedOrders) create(cluster string, id byte, records int64) {
 	log := &api.LogBounds{First: api.FirstRecord{Timestamp: time.Now().UnixMilli()}, End: records}
 	if records == 0 {
@@ -244,12 +244,12 @@ func TestOffsetWithoutStampIsHiddenInAnotherCluster(t *testing.T) {
 			w.kafka.Store(new("two"))
 			orders.create("two", 0, 150)
 		})
-		w.is(w.ask(commit("other", 1), time.Second), "UNKNOWN_TOPIC_OR_PARTITION") // which imports the group
+		w.is(w.ask(commit("other", 1), time.Second), "UNKNOWN_TOPIC_OR_PARTITION") // this imports the group
 		w.is(w.ask(fetch(), time.Second), "-1")
 	})
 }
 
-// deleteOffset removes the offset of group g at the upstream, and leaves its members alone.
+// deleteOffset removes group g's upstream offset without affecting its members.
 func (e *fakeUpstream) deleteOffset() {
 	e.set(func() { e.state.DeleteOffsetsBefore(time.Now(), "g", "orders", time.Now()) })
 }

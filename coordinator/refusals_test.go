@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func TestTheLastRefusalsOfTheLastGroupsAreRemembered(t *testing.T) {
+func TestRefusalHistoryIsBounded(t *testing.T) {
 	var all refusalHistory
 	now := time.Unix(1, 0)
 	for i := range 2 * maxRememberedGroups {
@@ -31,7 +31,7 @@ func TestTheLastRefusalsOfTheLastGroupsAreRemembered(t *testing.T) {
 	}
 }
 
-func TestTheLogIsToldOfARefusalOnceInAWhile(t *testing.T) {
+func TestRefusalLoggingIsRateLimited(t *testing.T) {
 	var all refusalHistory
 	now, lines := time.Unix(1, 0), 0
 	for end := now.Add(time.Hour); now.Before(end); now = now.Add(time.Second) {
@@ -44,7 +44,7 @@ func TestTheLogIsToldOfARefusalOnceInAWhile(t *testing.T) {
 	}
 }
 
-func TestEachReasonIsCountedByItself(t *testing.T) {
+func TestRefusalsAreCountedByReason(t *testing.T) {
 	m := new(tracing.Metrics)
 	for _, why := range group.Grounds {
 		m.Refused(string(why))
@@ -56,8 +56,8 @@ func TestEachReasonIsCountedByItself(t *testing.T) {
 	}
 }
 
-// Reports name refused clients, the reason and the way out, also if there is no such group.
-func TestWhoIsRefusedIsNamed(t *testing.T) {
+// Reports include refused clients with the reason and a hint, even if the group does not exist.
+func TestRefusedClientIsReported(t *testing.T) {
 	ask := func(w *mirrored, of func(*kmsg.JoinGroupRequest), want string) {
 		join := joinOrders()
 		join.Version = 3
@@ -67,7 +67,7 @@ func TestWhoIsRefusedIsNamed(t *testing.T) {
 	for name, c := range map[string]struct {
 		refused func(w *mirrored)
 		why     group.Ground
-		said    []string // in the explanation and the log
+		said    []string // expected in the explanation and the log
 	}{
 		"another assignor": {func(w *mirrored) {
 			w.is(w.ask(joinOrders(), time.Second), "NONE generation 1")
@@ -107,9 +107,9 @@ func TestWhoIsRefusedIsNamed(t *testing.T) {
 	}
 }
 
-// A member that was late once has joined again since: that is no trouble, but repeated delays are. So it is in the list with a process
-// that was replaced.
-func TestWhoLosesItsPlaceOnceIsInNoTrouble(t *testing.T) {
+// A member that lost its place once and rejoined needs no attention, but repeated losses do. The group list treats a
+// replaced process the same way.
+func TestSingleLostMembershipNeedsNoAttention(t *testing.T) {
 	for count, advised := range map[int]bool{1: false, repeatThreshold: true} {
 		got := reported(func(r *Report, now time.Time) {
 			f := refusedAt(now, group.LostPlace)
@@ -134,8 +134,9 @@ func TestWhoLosesItsPlaceOnceIsInNoTrouble(t *testing.T) {
 	}
 }
 
-// A producer is refused by the sidecar beside it, and after a failover the one before has the earlier refusals.
-func TestASidecarAddsTheRefusalsThatItAloneKnows(t *testing.T) {
+// A producer's refusal is recorded by its own sidecar, and after a failover the previously active sidecar holds the
+// earlier refusals.
+func TestSidecarMergesItsOwnRefusals(t *testing.T) {
 	now := time.Now()
 	at := func(id string, ago time.Duration) Refused {
 		f := refusedAt(now.Add(-ago), group.OtherAssignor)
@@ -155,16 +156,16 @@ func TestASidecarAddsTheRefusalsThatItAloneKnows(t *testing.T) {
 	}
 }
 
-// A member whose commits are all refused has committed nothing, and needs no advice to commit, nor to skip the record where it stands.
-func TestWhoseCommitsAreRefusedIsToldWhy(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+// A member whose commits are all refused must not be advised to commit, or to skip its current record.
+func TestRefusedCommitsAreExplained(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		member := joined(t, s, h)
 		for i, metadata := range []string{strings.Repeat("x", 5000), "x"} {
 			req := commit("orders", 5).(*kmsg.OffsetCommitRequest)
 			req.Generation, req.MemberID, req.Topics[0].Partitions[0].Metadata = member.Generation, member.MemberID, &metadata
 			committed := s.submit(req)
-			if e, ok := h.take(); ok { // else nothing is to be kept
+			if e, ok := h.take(); ok { // there may be no records to replicate
 				h.applied(e)
 			}
 			committed.is(t, []string{"OFFSET_METADATA_TOO_LARGE", "NONE"}[i])

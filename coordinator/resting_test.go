@@ -39,15 +39,15 @@ func (w *mirrored) heldThere(id string) bool {
 	return err == nil && len(described.Members) == 1 && described.Members[0].InstanceID != nil
 }
 
-// rests says whether the group rests.
-func (w *mirrored) rests(id string) (yes bool) {
+// isIdle says whether the group rests.
+func (w *mirrored) isIdle(id string) (yes bool) {
 	w.readState(func(s *group.State) { yes = s.Resting(id) > 0 })
 	return yes
 }
 
 func (w *mirrored) mustRest(id string) {
 	w.t.Helper()
-	for began := time.Now(); !w.rests(id); time.Sleep(time.Second) {
+	for began := time.Now(); !w.isIdle(id); time.Sleep(time.Second) {
 		if time.Since(began) > 3*mirror.ClaimIdle {
 			w.t.Fatal(id, "does not come to rest")
 		}
@@ -58,7 +58,7 @@ func (w *mirrored) mustRest(id string) {
 	}
 }
 
-func TestAGroupWithMembersIsHeldAtOnceAmongHundredsThatNobodyUses(t *testing.T) {
+func TestGroupWithMembersIsClaimedFirstAmongHundredsOfIdleOnes(t *testing.T) {
 	holds(t, 400)
 	withMirror(t, always, func(w *mirrored) {
 		w.commitAll("dead-", 600, 5)
@@ -83,7 +83,7 @@ func TestAGroupWithMembersIsHeldAtOnceAmongHundredsThatNobodyUses(t *testing.T) 
 }
 
 // Commits at the upstream while a group rested count when it is used again, also a reset to an older offset.
-func TestWhatOthersLeaveInAGroupThatRestsCounts(t *testing.T) {
+func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 	for _, offset := range []int64{900, 3} {
 		for _, how := range []string{"fetch", "join", "commit elsewhere", "failover", "restart", "a day"} {
 			withMirror(t, always, func(w *mirrored) {
@@ -125,7 +125,7 @@ func TestWhatOthersLeaveInAGroupThatRestsCounts(t *testing.T) {
 	}
 }
 
-func TestAGroupThatRestsIsNotServedWhileOthersAreInIt(t *testing.T) {
+func TestIdleGroupWithDirectMembersIsNotServed(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
 		w.mustRest("g")
@@ -143,7 +143,7 @@ func TestAGroupThatRestsIsNotServedWhileOthersAreInIt(t *testing.T) {
 }
 
 // A consumer that is back begins while the claim is being given up, or commits at that moment.
-func TestNothingIsLostWhereAGroupIsUsedAsItComesToRest(t *testing.T) {
+func TestNothingIsLostWhenGroupIsUsedWhileGoingIdle(t *testing.T) {
 	for _, slow := range []string{"DescribeGroups", "LeaveGroup"} {
 		for late := time.Duration(0); late < 12*time.Second; late += 1500 * time.Millisecond {
 			withMirror(t, always, func(w *mirrored) {
@@ -165,7 +165,7 @@ func TestNothingIsLostWhereAGroupIsUsedAsItComesToRest(t *testing.T) {
 }
 
 // The upstream keeps offsets for 36 hours, and these sidecars for 7 days.
-func TestTheOffsetsOfAGroupThatRestsDoNotExpireAtTheUpstream(t *testing.T) {
+func TestIdleGroupOffsetsDoNotExpireUpstream(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		config := group.DefaultConfig()
 		config.OffsetsRetention = 36 * time.Hour
@@ -195,7 +195,7 @@ func TestTheOffsetsOfAGroupThatRestsDoNotExpireAtTheUpstream(t *testing.T) {
 }
 
 // An application reads with a group that it seldom commits to.
-func TestAGroupThatIsAskedForDoesNotExpire(t *testing.T) {
+func TestFetchedGroupDoesNotExpire(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
 		w.mustRest("g")
@@ -203,12 +203,12 @@ func TestAGroupThatIsAskedForDoesNotExpire(t *testing.T) {
 			time.Sleep(24 * time.Hour)
 			w.is(w.ask(fetch(), time.Second), "500")
 		}
-		w.is(fmt.Sprint(w.rests("g")), "true")
+		w.is(fmt.Sprint(w.isIdle("g")), "true")
 		w.upstreamHas(500)
 	})
 }
 
-func TestAGroupThatRestsIsDeletedOnBothSides(t *testing.T) {
+func TestIdleGroupIsDeletedOnBothSides(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
 		w.mustRest("g")
@@ -222,7 +222,7 @@ func TestAGroupThatRestsIsDeletedOnBothSides(t *testing.T) {
 }
 
 // Earlier sidecars were ended while thousands of unused groups had no claim: others may have used one of them.
-func TestWhatOthersHaveReadInAGroupThatWasNeverHeldCounts(t *testing.T) {
+func TestDirectCommitsToNeverClaimedGroupAreImported(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)
@@ -241,7 +241,7 @@ func TestWhatOthersHaveReadInAGroupThatWasNeverHeldCounts(t *testing.T) {
 	})
 }
 
-func TestGroupsForWhichThereIsNoClaimAreNamed(t *testing.T) {
+func TestUnclaimedGroupsAreReported(t *testing.T) {
 	holds(t, 400)
 	withMirror(t, always, func(w *mirrored) {
 		for i := range mirror.MaxClaims + 30 {
@@ -263,7 +263,7 @@ func TestGroupsForWhichThereIsNoClaimAreNamed(t *testing.T) {
 }
 
 // More offsets change at once than are remembered.
-func TestACrowdOfChangesReachesTheUpstream(t *testing.T) {
+func TestBurstOfChangesIsMirrored(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		const groups, partitions = 300, 1000 // more than maxChanged and maxPending
 		w.there.set(func() { w.there.topics = &wide{partitions: partitions} })
@@ -303,7 +303,7 @@ func commitWide(id string, partitions int, offset int64) kmsg.Request {
 
 // A coordinator of the upstream moves, and commits of all groups fail for a moment. Groups without room for their claims are
 // written after it, too.
-func TestGroupsWithoutAClaimAreWrittenAfterAFailure(t *testing.T) {
+func TestUnclaimedGroupsAreMirroredAfterFailure(t *testing.T) {
 	holds(t, 8)
 	withMirror(t, always, func(w *mirrored) {
 		const groups = 20
@@ -330,7 +330,7 @@ func TestGroupsWithoutAClaimAreWrittenAfterAFailure(t *testing.T) {
 }
 
 // The sidecars may not read one of its topics, or an answer is an error: consumers are kept out there all the same.
-func TestAGroupIsHeldWhileTheUpstreamDoesNotTakeItsOffsets(t *testing.T) {
+func TestClaimIsKeptWhileUpstreamRejectsOffsets(t *testing.T) {
 	for _, code := range []int16{kerr.TopicAuthorizationFailed.Code, kerr.UnknownTopicOrPartition.Code} {
 		withMirror(t, always, func(w *mirrored) {
 			w.there.refuses("g", code, isCommit)
@@ -355,7 +355,7 @@ func TestAGroupIsHeldWhileTheUpstreamDoesNotTakeItsOffsets(t *testing.T) {
 }
 
 // Its offset.metadata.max.bytes is lower than ours.
-func TestMetadataThatTheUpstreamDoesNotTakeIsKept(t *testing.T) {
+func TestMetadataRejectedUpstreamIsKeptLocally(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		said := func(req kmsg.Request) string {
 			return *req.(*kmsg.OffsetCommitRequest).Topics[0].Partitions[0].Metadata
@@ -377,7 +377,7 @@ func TestMetadataThatTheUpstreamDoesNotTakeIsKept(t *testing.T) {
 }
 
 // With --upstream-offsets import, too.
-func TestClaimsAreGivenUpWhereOffsetsStayHere(t *testing.T) {
+func TestClaimsAreReleasedWhenOffsetsStayLocal(t *testing.T) {
 	holds(t, 8)
 	withMirror(t, mirror.Modes{Other: mirror.ImportOffsets}, func(w *mirrored) {
 		w.commitAll("seldom-", 20, 5)
@@ -399,7 +399,7 @@ func TestClaimsAreGivenUpWhereOffsetsStayHere(t *testing.T) {
 }
 
 // Groups that never come to rest, as their offsets stay here or the upstream does not accept them, do not delay others.
-func TestGroupsThatCannotRestDoNotHoldUpThoseThatDo(t *testing.T) {
+func TestBusyGroupsDoNotBlockOthersFromGoingIdle(t *testing.T) {
 	before := mirror.LaterAtOnce
 	mirror.LaterAtOnce = 8
 	t.Cleanup(func() { mirror.LaterAtOnce = before })
@@ -425,7 +425,7 @@ func TestGroupsThatCannotRestDoNotHoldUpThoseThatDo(t *testing.T) {
 }
 
 // Its first commit came from a member that had not joined yet, or waited until its topic was known.
-func TestAGroupThatWasClaimedBeforeItWasThereComesToRest(t *testing.T) {
+func TestGroupClaimedBeforeCreationGoesIdle(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		early := commit("orders", 5).(*kmsg.OffsetCommitRequest)
 		early.MemberID, early.Generation = "somebody", 3
@@ -437,7 +437,7 @@ func TestAGroupThatWasClaimedBeforeItWasThereComesToRest(t *testing.T) {
 }
 
 // For a while the sidecars had no right to it, and it was served without the upstream's offsets.
-func TestACommitCountsThatAGroupHasMadeWithoutTheUpstream(t *testing.T) {
+func TestCommitMadeWhileUpstreamIsDownIsKept(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
 		withMirror(t, always, func(w *mirrored) {
 			w.is(w.ask(commit("orders", 500), time.Second), "NONE")
@@ -461,7 +461,7 @@ func TestACommitCountsThatAGroupHasMadeWithoutTheUpstream(t *testing.T) {
 
 // The upstream did not answer for a moment, so a group is served here for a minute without asking it. That does not hold for a
 // group that has come to rest since.
-func TestACommitCountsThatComesAfterAnOutageAndARest(t *testing.T) {
+func TestCommitAfterOutageAndIdlePeriodIsKept(t *testing.T) {
 	holds(t, 0)
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 500), time.Second), "NONE")

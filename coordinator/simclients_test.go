@@ -14,13 +14,13 @@ import (
 
 // simClient is a client of the simulation.
 type simClient interface {
-	step()       // does something
-	rest()       // does all that is needed to come to rest
-	rests() bool // nothing is left to do
+	step()        // performs one random action
+	rest()        // does what is needed to become idle
+	isIdle() bool // reports whether it is idle
 }
 
-// conn is a client connection with its sidecar's session: unanswered requests that come back are sent again, in order
-// and before newer ones, to the sidecar that seems to be active.
+// conn is a client connection and its sidecar's session. Requeued requests are resent, in order and before newer ones,
+// to the sidecar that appears to be active.
 type conn struct {
 	*simulation
 	name       string
@@ -28,7 +28,7 @@ type conn struct {
 	unanswered []*simCall
 	flying     int
 	returned   bool
-	stream     int // answers to an older one are not read
+	stream     int // responses on older streams are ignored
 	with       *simReplica
 	term       uint64
 }
@@ -38,7 +38,7 @@ type simCall struct {
 	body    kmsg.Request
 	ordinal uint64
 	flying  bool
-	floor   int // when it was sent
+	floor   int // the simulation's floor when it was sent
 	answer  func(kmsg.Response)
 }
 
@@ -76,11 +76,11 @@ func (c *conn) sendHeld() {
 			defer c.mu.Unlock()
 			c.answers = append(c.answers, simAnswer{call, stream, with, response, err})
 		}})
-		synctest.Wait() // so that a seed always does the same
+		synctest.Wait() // keeps each seed deterministic
 	}
 }
 
-// look finds the active sidecar: a newer one ends the stream to the older, whatever is still on its way.
+// look finds the active sidecar. A newer one ends the stream to the older, even with requests in flight.
 func (c *conn) look() {
 	synctest.Wait()
 	for _, r := range c.sims {
@@ -120,13 +120,13 @@ func (c *conn) take(a simAnswer) {
 	a.call.answer(a.response)
 }
 
-// close is the client's: requests on their way may still be executed.
+// close closes the connection from the client's side. Requests in flight may still be executed.
 func (c *conn) close() {
 	c.unanswered, c.flying = nil, 0
 	c.stream++
 }
 
-// simCommit is a commit of a value that nobody else commits.
+// simCommit is a commit of a unique value.
 type simCommit struct {
 	conn         *conn
 	ordinal      uint64
@@ -165,7 +165,7 @@ func (c *conn) check(a simAnswer) {
 		switch {
 		case index == 0:
 			c.t.Errorf("commit %d is acknowledged, and not replicated", value)
-		case c.log[index-1].term == c.term && a.replica.told == c.term && uint64(index) > a.replica.stored:
+		case c.log[index-1].term == c.term && a.replica.activeTerm == c.term && uint64(index) > a.replica.stored:
 			c.t.Errorf("commit %d at %d is acknowledged, and not stored beyond %d", value, index, a.replica.stored)
 		}
 		c.simulation.floor = max(c.floor, place)
@@ -193,7 +193,8 @@ func (c *conn) check(a simAnswer) {
 	}
 }
 
-// find gives the index of the entry that commits a value, 0 if there is none, and the place where its request ends.
+// find returns the index of the entry that commits a value (0 if none does) and the log position at which its request
+// ends.
 func (s *simulation) find(value int64) (index, place int) {
 	for i, records := range s.counted(len(s.log)) {
 		for _, record := range records {
@@ -209,8 +210,8 @@ func (s *simulation) find(value int64) (index, place int) {
 	return 0, 0
 }
 
-// checkFetch: the offsets read are the state at a place in the log where a request ends, and no older than the state known
-// when the request was sent.
+// checkFetch checks that the fetched offsets match the log at some request boundary, no older than the state known when
+// the fetch was sent.
 func (c *conn) checkFetch(call *simCall, r *kmsg.OffsetFetchResponse) {
 	want := map[int32]int64{0: -1, 1: -1}
 	for _, t := range r.Groups[0].Topics {
@@ -241,8 +242,7 @@ func (c *conn) checkFetch(call *simCall, r *kmsg.OffsetFetchResponse) {
 	c.t.Errorf("%s read %v, which is the state of no place from %d to %d", c.name, want, call.floor, place)
 }
 
-// committer commits offsets of a group without members, and of groups that are still unknown, several at once; now and
-// then it deletes the group.
+// committer sends concurrent commits for a group without members and for new groups. It occasionally deletes the group.
 type committer struct {
 	*conn
 	born int
@@ -267,8 +267,8 @@ func (c *committer) step() {
 
 func (c *committer) rest() {}
 
-// rests is every client's: nothing is unanswered.
-func (c *conn) rests() bool { return len(c.unanswered) == 0 }
+// isIdle reports whether all requests have been answered.
+func (c *conn) isIdle() bool { return len(c.unanswered) == 0 }
 
 // reader reads the committed offsets.
 type reader struct{ *conn }
@@ -329,7 +329,7 @@ func (m *simMember) step() {
 	}
 }
 
-// proceed takes the next step of the membership.
+// proceed takes the member's next protocol step.
 func (m *simMember) proceed() {
 	switch m.state {
 	case memberOut, memberRejoins:
@@ -344,7 +344,7 @@ func (m *simMember) proceed() {
 
 func (m *simMember) rest() { m.proceed() }
 
-func (m *simMember) rests() bool { return m.state == memberStable && m.conn.rests() }
+func (m *simMember) isIdle() bool { return m.state == memberStable && m.conn.isIdle() }
 
 func (m *simMember) join() {
 	r := kmsg.NewPtrJoinGroupRequest()
@@ -371,7 +371,7 @@ func (m *simMember) join() {
 	})
 }
 
-// sync brings the assignment if it leads: partitions 0 to 3, dealt out in some order.
+// sync sends a SyncGroup. As leader, it assigns partitions 0 to 3 in random order.
 func (m *simMember) sync() {
 	r := kmsg.NewPtrSyncGroupRequest()
 	r.Version, r.Group, r.Generation, r.MemberID, r.InstanceID = 3, "g", m.generation, m.id, m.instance
@@ -425,7 +425,7 @@ func (m *simMember) commitOne() {
 	generation, id := m.generation, m.id
 	m.commit("g", id, generation, func(code int16) {
 		if code == kerr.CoordinatorNotAvailable.Code {
-			return // perhaps it had been refused, and a newer one had not
+			return // it may have been rejected while a newer one succeeded
 		}
 		if m.state == memberStable && code != 0 && m.generation == generation && m.id == id {
 			m.failed(code, true)
@@ -455,7 +455,7 @@ func (m *simMember) restart() {
 	m.id, m.generation, m.state, m.restarted = "", 0, memberOut, true
 }
 
-// failed handles an error like clients do. A membership must not be forgotten while no time passes.
+// failed handles an error as real clients do. A membership must not be lost unless time passes.
 func (m *simMember) failed(code int16, wasMember bool) {
 	switch code {
 	case kerr.RebalanceInProgress.Code:
@@ -476,7 +476,7 @@ func (m *simMember) failed(code int16, wasMember bool) {
 	m.state = memberRejoins
 }
 
-// person gives the owner of a member id: a static member has many.
+// person returns the client behind a member ID. A static member has many IDs.
 func (s *simulation) person(id string) string {
 	if strings.HasPrefix(id, "static-") {
 		return "static"
@@ -484,7 +484,7 @@ func (s *simulation) person(id string) string {
 	return id
 }
 
-// checkRound: a generation has one leader and one list of members.
+// checkRound checks that a generation has one leader and one member list.
 func (m *simMember) checkRound(r *kmsg.JoinGroupResponse) {
 	if len(r.Members) == 0 {
 		return

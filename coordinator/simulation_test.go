@@ -21,23 +21,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// TestFailoversKeepThePromises lets a seed decide what becomes of three coordinators over one log, and of their clients:
-// leadership is lost and regained, entries are refused, get stuck and land too late, or live on without their sidecar;
-// events come late, fences fail, copies lag, snapshots are installed; a deposed coordinator goes on as if nothing had
-// happened. Connections send again what came back unanswered, as proxy/session.go does. Meanwhile:
+// TestFailoversKeepGuarantees is a seeded simulation of three coordinators on one log, and their clients. Leadership is
+// lost and regained. Entries are rejected, get stuck and land late, or outlive their sidecar. Events are delayed, read
+// barriers fail, replicas lag, snapshots are installed, and a deposed coordinator keeps running unaware. Connections
+// resend requeued requests, as the proxy's sessions do. Throughout:
 //
-//   - what is acknowledged is in the log, and stored wherever it must be;
-//   - the effects of a connection's requests are in the log in their order, each once;
-//   - whatever is read is the state at some place of the log that is no older than anything known when it was asked for;
-//   - the state of every coordinator is that of its records;
-//   - a generation is told of one round, and no partition has two owners in it;
-//   - unless time passed, no heartbeat, sync or commit of a member fails for want of the membership it was told of, and in
-//     the end the group has those members who think so, and no other;
-//   - in a second group, which has members of both protocols, no partition has two owners at any moment; unless time passed nobody
-//     is fenced, and the epoch has moved no more often than members came and went; in the end each partition is read.
+//   - Everything acknowledged is in the log and stored by every in-sync replica.
+//   - A connection's requests take effect in order, once each.
+//   - Every read returns the state at some log position no older than anything known when it was sent.
+//   - Every coordinator's state matches its records.
+//   - Each generation has one join result, in which no partition has two owners.
+//   - Unless time has passed, no heartbeat, sync or commit fails because a confirmed membership was lost. In the end,
+//     the group's members are exactly the clients that believe they are members.
+//   - In a second group, with members of both protocols, no partition ever has two owners. Unless time has passed, no
+//     member is fenced and the epoch changes no more often than members join and leave. In the end, every partition
+//     is read.
 //
-// A failure prints the seed, which is the name of its subtest, and what happened.
-func TestFailoversKeepThePromises(t *testing.T) {
+// A failure prints the seed, which is also the subtest's name, and a trace of events.
+func TestFailoversKeepGuarantees(t *testing.T) {
 	seeds, steps := 100, 4000
 	if os.Getenv("E2E_LONG") != "" {
 		seeds, steps = 2000, 5000
@@ -60,10 +61,10 @@ type simulation struct {
 	t     *testing.T
 	trace strings.Builder
 	slow  bool          // time passes: requests and members may time out
-	slept time.Duration // of the time that may pass
+	slept time.Duration // simulated time used so far
 
 	sims    []*simReplica
-	pending bool // the leader has not been told
+	pending bool // the leader has not been activated yet
 
 	conns   []*conn
 	clients []simClient
@@ -71,22 +72,22 @@ type simulation struct {
 	answers []simAnswer
 
 	values  int64            // handed out to commits
-	commits []*simCommit     // by the value less one
+	commits []*simCommit     // indexed by value minus one
 	groups  map[string]bool  // names that were used
-	floor   int              // so many records of the log are known of to somebody
+	floor   int              // number of log records that some client has observed
 	rounds  map[int32]string // by generation: leader and members
 	owners  map[string]string
 	mixed   mixedFacts
 }
 
-// simReplica is the log's work behind a replica's back.
+// simReplica is the state of a replica's log that its coordinator cannot see.
 type simReplica struct {
 	*replica
-	stuck  *replicate.Entry  // with the appender
+	stuck  *replicate.Entry  // held by the appender
 	lost   []replicate.Entry // to be reported as failed
-	failed uint64            // the term of which an entry has failed
-	stored uint64            // stored index that it was told, for the term that it was told
-	cut    int               // for so many steps it hears nothing, and nobody of it
+	failed uint64            // the term in which an entry failed
+	stored uint64            // stored index last reported to it in its active term
+	cut    int               // remaining steps for which it is partitioned from the others
 }
 
 type simAnswer struct {
@@ -179,7 +180,7 @@ func (s *simulation) sleep() {
 	s.pass(d)
 }
 
-// pass lets time pass. Timers take effect after this goroutine's earlier reads; an event without a meaning shows that
+// pass advances time. Timers take effect after this goroutine's earlier reads; a no-op event makes that order visible
 // to the race detector.
 func (s *simulation) pass(d time.Duration) {
 	for _, r := range s.sims {
@@ -188,7 +189,7 @@ func (s *simulation) pass(d time.Duration) {
 	time.Sleep(d)
 }
 
-// stepLog makes the log of one replica do one thing.
+// stepLog performs one random action on a replica's log.
 func (s *simulation) stepLog() {
 	r := s.sims[s.IntN(len(s.sims))]
 	if s.IntN(3) > 0 {
@@ -199,7 +200,7 @@ func (s *simulation) stepLog() {
 	}
 	switch n := s.IntN(20); {
 	case s.pending && n < 4:
-		s.tell()
+		s.activateLeader()
 	case n < 5:
 		s.take(r)
 	case r.cut > 0:
@@ -212,9 +213,9 @@ func (s *simulation) stepLog() {
 		r.replicate(n)
 	case n < 14:
 		s.hear(r)
-	case n < 16 && r.told != 0 && s.leader != r.replica:
+	case n < 16 && r.activeTerm != 0 && s.leader != r.replica:
 		s.dethrone(r)
-	case n < 17 && r.told != 0:
+	case n < 17 && r.activeTerm != 0:
 		s.store(r)
 	case n < 18 && len(r.fences) > 0:
 		err := r.leads(r.fences[0].term)
@@ -222,7 +223,7 @@ func (s *simulation) stepLog() {
 			err = errors.New("no majority answers")
 		}
 		s.endFence(r, err)
-	case n == 18 && s.IntN(10) == 0 && (s.leader != r.replica || !s.pending && r.told == 0):
+	case n == 18 && s.IntN(10) == 0 && (s.leader != r.replica || !s.pending && r.activeTerm == 0):
 		s.note("%s is restored from a snapshot of %d", s.name(r.replica), len(s.log))
 		r.applied = len(s.log)
 		r.last, r.next = s.counter()
@@ -233,7 +234,7 @@ func (s *simulation) stepLog() {
 	}
 }
 
-// counter gives the term and number that count at the end of the log.
+// counter returns the term and sequence number that the FSM accepts at the end of the log.
 func (s *simulation) counter() (term, next uint64) {
 	for _, e := range s.log {
 		if counts(e, term, next) {
@@ -243,12 +244,12 @@ func (s *simulation) counter() (term, next uint64) {
 	return term, next
 }
 
-// take is the appender: an offered entry gets into the replica's own log, or is refused, or gets stuck between the two.
+// take simulates the appender: an offered entry is appended to the replica's local log, is rejected, or gets stuck.
 func (s *simulation) take(r *simReplica) {
 	if r.stuck != nil {
 		e := *r.stuck
 		r.stuck = nil
-		if s.leader == r.replica && (s.ledger.term != e.Term || r.failed < e.Term) { // nothing in between looked at the term
+		if s.leader == r.replica && (s.ledger.term != e.Term || r.failed < e.Term) { // nothing in between checks the term
 			s.note("%s appends %d/%d in term %d", s.name(r.replica), e.Term, e.Sequence, s.ledger.term)
 			r.tail = append(r.tail, e)
 		} else {
@@ -273,7 +274,7 @@ func (s *simulation) take(r *simReplica) {
 		r.stuck = &e
 	case n == 1 || !leads || r.failed >= e.Term && len(r.lost) == 0:
 		s.refuse(r, e)
-	default: // perhaps behind one that was refused
+	default: // possibly after one that was rejected
 		s.note("%s appends %d/%d, %d records", s.name(r.replica), e.Term, e.Sequence, len(e.Records))
 		r.tail = append(r.tail, e)
 	}
@@ -288,7 +289,7 @@ func (s *simulation) refuse(r *simReplica, e replicate.Entry) {
 func (s *simulation) hear(r *simReplica) {
 	if r.deliverOne() {
 		s.note("%s hears of %d", s.name(r.replica), r.applied)
-		if !r.late && s.log[r.applied-1].term == r.told {
+		if !r.late && s.log[r.applied-1].term == r.activeTerm {
 			r.stored = max(r.stored, uint64(r.applied))
 		}
 		return
@@ -296,7 +297,7 @@ func (s *simulation) hear(r *simReplica) {
 	for len(r.lost) > 0 {
 		e := r.lost[0]
 		if slices.ContainsFunc(r.tail, func(other replicate.Entry) bool { return other.Term == e.Term && other.Sequence < e.Sequence }) {
-			return // answers come in order
+			return // results arrive in order
 		}
 		r.lost = r.lost[1:]
 		s.note("%s hears that %d/%d failed", s.name(r.replica), e.Term, e.Sequence)
@@ -305,7 +306,7 @@ func (s *simulation) hear(r *simReplica) {
 	}
 }
 
-// store reports copies, perhaps before raft has committed their entries.
+// store reports entries as stored, possibly before raft has committed them.
 func (s *simulation) store(r *simReplica) {
 	limit := uint64(r.applied)
 	if s.leader == r.replica {
@@ -316,7 +317,7 @@ func (s *simulation) store(r *simReplica) {
 	}
 	r.stored += 1 + s.Uint64N(limit-r.stored)
 	s.note("%s hears that %d is stored", s.name(r.replica), r.stored)
-	r.event(replicate.Event{Kind: replicate.Stored, Term: r.told, Index: r.stored})
+	r.event(replicate.Event{Kind: replicate.Stored, Term: r.activeTerm, Index: r.stored})
 }
 
 func (s *simulation) endFence(r *simReplica, err error) {
@@ -327,7 +328,7 @@ func (s *simulation) endFence(r *simReplica, err error) {
 	synctest.Wait()
 }
 
-// election begins a term. The new leader is told when it has delivered everything, the old one at any time.
+// election starts a term. The new leader is notified once it has delivered all entries, the old one at any time.
 func (s *simulation) election() {
 	synctest.Wait()
 	old := s.sim(s.leader)
@@ -350,11 +351,11 @@ func (s *simulation) election() {
 	}
 }
 
-// tell makes the leader's coordinator active.
-func (s *simulation) tell() {
+// activateLeader activates the leader's coordinator.
+func (s *simulation) activateLeader() {
 	r := s.sim(s.leader)
 	for r.deliverOne() {
-		if !r.late && s.log[r.applied-1].term == r.told {
+		if !r.late && s.log[r.applied-1].term == r.activeTerm {
 			r.stored = max(r.stored, uint64(r.applied))
 		}
 	}
@@ -363,13 +364,13 @@ func (s *simulation) tell() {
 	r.stored, s.pending = 0, false
 }
 
-// dethrone tells a replica that it no longer leads.
+// dethrone notifies a replica that it is no longer the leader.
 func (s *simulation) dethrone(r *simReplica) {
 	s.note("%s hears that it leads no longer", s.name(r.replica))
 	r.depose()
 }
 
-// settle takes the answers that have come.
+// settle collects the responses that have arrived.
 func (s *simulation) settle() {
 	for range 1000 {
 		synctest.Wait()
@@ -380,7 +381,7 @@ func (s *simulation) settle() {
 		if len(answers) == 0 {
 			return
 		}
-		slices.SortStableFunc(answers, func(a, b simAnswer) int { // those given back come in the order of a map
+		slices.SortStableFunc(answers, func(a, b simAnswer) int { // requeued requests come in map order
 			if a.err == nil || b.err == nil {
 				return 0
 			}
@@ -396,7 +397,7 @@ func (s *simulation) settle() {
 	s.t.Error("answers without end")
 }
 
-// checkStates: the state is that of the records, where nothing is speculative.
+// checkStates checks that each coordinator without unreplicated entries has the state that its records produce.
 func (s *simulation) checkStates() {
 	s.t.Helper()
 	synctest.Wait()
@@ -412,7 +413,7 @@ func (s *simulation) checkStates() {
 	}
 }
 
-// calm heals everything, lets the clients come to rest, and checks the result.
+// calm heals all faults, lets the clients become idle, and checks the result.
 func (s *simulation) calm() {
 	s.note("calm")
 	for round, calm := 0, 0; calm < 2 || s.slow && round < 40; round++ {
@@ -430,13 +431,13 @@ func (s *simulation) calm() {
 		}
 		s.heal()
 		calm++
-		if slices.ContainsFunc(s.clients, func(c simClient) bool { return !c.rests() }) {
+		if slices.ContainsFunc(s.clients, func(c simClient) bool { return !c.isIdle() }) {
 			calm = 0
 		}
 		if s.slow {
-			s.pass(time.Second) // for whatever has to time out
+			s.pass(time.Second) // let pending timeouts expire
 		} else {
-			s.pass(20 * time.Millisecond) // a coordinator may take its time to resign
+			s.pass(20 * time.Millisecond) // resigning may be delayed
 		}
 	}
 	s.checkMembers()
@@ -471,7 +472,7 @@ func (s *simulation) heal() {
 				s.refuse(r, *r.stuck)
 				r.stuck = nil
 			}
-			if r.told != 0 && (s.leader != r.replica || r.told != s.ledger.term && !s.pending) {
+			if r.activeTerm != 0 && (s.leader != r.replica || r.activeTerm != s.ledger.term && !s.pending) {
 				s.dethrone(r)
 			}
 			for r.applied < len(s.log) || len(r.lost) > 0 {
@@ -484,7 +485,7 @@ func (s *simulation) heal() {
 			}
 		}
 		if s.pending {
-			s.tell()
+			s.activateLeader()
 			busy = true
 		}
 		if leader.append() {
@@ -494,9 +495,9 @@ func (s *simulation) heal() {
 			leader.replicate(len(leader.tail))
 			busy = true
 		}
-		if leader.told == s.ledger.term && leader.stored < uint64(leader.applied) {
+		if leader.activeTerm == s.ledger.term && leader.stored < uint64(leader.applied) {
 			leader.stored = uint64(leader.applied)
-			leader.event(replicate.Event{Kind: replicate.Stored, Term: leader.told, Index: leader.stored})
+			leader.event(replicate.Event{Kind: replicate.Stored, Term: leader.activeTerm, Index: leader.stored})
 		}
 		s.settle()
 		if !busy {
@@ -506,7 +507,7 @@ func (s *simulation) heal() {
 	s.t.Error("the log does not come to rest")
 }
 
-// checkSurfaces compares the active coordinator's answers with a state that is made of the log alone.
+// checkSurfaces compares the active coordinator's responses with a state rebuilt from the log.
 func (s *simulation) checkSurfaces(r *simReplica) {
 	s.t.Helper()
 	config := r.c.config.Group
@@ -536,7 +537,7 @@ func (s *simulation) checkSurfaces(r *simReplica) {
 	}
 }
 
-// checkMembers: the members of the group are the clients that think so.
+// checkMembers checks that the group's members are exactly the clients that believe they are members.
 func (s *simulation) checkMembers() {
 	s.t.Helper()
 	describe := kmsg.NewPtrDescribeGroupsRequest()
@@ -559,7 +560,7 @@ func (s *simulation) checkMembers() {
 	}
 }
 
-// checkLog: each request had its effect once, and those of a connection in their order.
+// checkLog checks that each request took effect once, in its connection's order.
 func (s *simulation) checkLog() {
 	s.t.Helper()
 	sessions := map[group.Session]map[uint64]bool{}
@@ -608,7 +609,7 @@ func readSession(r replicate.Record) (id group.Session, highest, done uint64, ok
 	return id, binary.BigEndian.Uint64(r.Value[2:]), binary.BigEndian.Uint64(r.Value[10:]), true
 }
 
-// readOffset gives the offset of an OffsetCommitValue.
+// readOffset returns the offset in an OffsetCommitValue.
 func readOffset(r replicate.Record) (int64, bool) {
 	if len(r.Key) < 2 || binary.BigEndian.Uint16(r.Key) != 1 || len(r.Value) < 10 {
 		return 0, false

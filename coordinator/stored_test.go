@@ -7,22 +7,22 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
-// replicated says that an entry is committed by raft, but may not be stored by every in-sync replica.
-func (h *hand) replicated(e replicate.Entry, index uint64) {
+// replicated reports an entry as committed by raft, but not yet stored by every in-sync replica.
+func (h *manualLog) replicated(e replicate.Entry, index uint64) {
 	h.event(replicate.Event{Kind: replicate.Applied, Term: e.Term, Sequence: e.Sequence, Index: index, Records: e.Records})
 }
 
-func (h *hand) storedUpTo(term, index uint64) {
+func (h *manualLog) storedUpTo(term, index uint64) {
 	h.event(replicate.Event{Kind: replicate.Stored, Term: term, Index: index})
 }
 
-func TestCommitIsAnsweredOnceEveryInSyncReplicaHasIt(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestCommitIsAnsweredOnceEveryInSyncReplicaStoresIt(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		first := s.submit(commit("orders", 5))
 		h.replicated(h.mustTake(), 10)
 		first.is(t, "parked")
-		second := s.submit(commit("orders", 6)) // the next entry does not wait for the copies of the one before
+		second := s.submit(commit("orders", 6)) // the next entry does not wait for replicas to store the previous one
 		h.replicated(h.mustTake(), 12)
 		h.storedUpTo(1, 9)
 		h.storedUpTo(7, 99) // of another term
@@ -35,8 +35,8 @@ func TestCommitIsAnsweredOnceEveryInSyncReplicaHasIt(t *testing.T) {
 	})
 }
 
-func TestCopiesMayBeThereBeforeRaftHasCommitted(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestReplicasMayStoreEntryBeforeRaftCommits(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		committed := newSession(c, 1).submit(commit("orders", 5))
 		e := h.mustTake()
 		h.storedUpTo(1, 10)
@@ -46,8 +46,8 @@ func TestCopiesMayBeThereBeforeRaftHasCommitted(t *testing.T) {
 	})
 }
 
-func TestAnEntryThatIsStoredTellsOfThoseBefore(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestStoredEntryImpliesEarlierOnesAreStored(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		first := s.submit(commit("orders", 5))
 		h.replicated(h.mustTake(), 10)
@@ -59,8 +59,8 @@ func TestAnEntryThatIsStoredTellsOfThoseBefore(t *testing.T) {
 	})
 }
 
-func TestAReplyThatAppendedNothingWaitsForRaftAlone(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestReadOnlyReplyWaitsOnlyForRaft(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		committed, fetched := newSession(c, 1).submit(commit("orders", 5)), newSession(c, 2).submit(fetch())
 		e := h.mustTake()
 		fetched.is(t, "parked")
@@ -70,9 +70,9 @@ func TestAReplyThatAppendedNothingWaitsForRaftAlone(t *testing.T) {
 	})
 }
 
-// A request that is sent again over a new stream of its session is acknowledged no earlier than the first one would be.
-func TestAResentCommitWaitsForTheCopiesOfTheFirst(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+// A request resent over a new stream of its session is acknowledged no earlier than the original would be.
+func TestResentCommitWaitsForReplicasToStoreOriginal(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		s.submit(commit("orders", 5))
 		e := h.mustTake()
@@ -87,8 +87,8 @@ func TestAResentCommitWaitsForTheCopiesOfTheFirst(t *testing.T) {
 	})
 }
 
-func TestCommitTimeoutCountsTheCopies(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+func TestCommitTimeoutIncludesWaitForReplicas(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		committed := newSession(c, 1).submit(commit("orders", 5))
 		e := h.mustTake()
 		time.Sleep(4 * time.Second)
@@ -102,9 +102,9 @@ func TestCommitTimeoutCountsTheCopies(t *testing.T) {
 	})
 }
 
-// Replicated records stand, but the next activation tells the client so, as it has its own in-sync set.
-func TestAnActivationThatEndsGivesBackWhatWaitsForCopies(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+// Replicated records remain, but it is the next activation that acknowledges them, because it has its own in-sync set.
+func TestDeactivationRequeuesRequestsWaitingForReplicas(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		committed := s.submit(commit("orders", 5))
 		h.replicated(h.mustTake(), 10)

@@ -41,7 +41,7 @@ func (w *mirrored) leaves(member string) {
 }
 
 // Somebody mistypes a name, or an exporter asks for all groups.
-func TestAGroupThatWasOnlyLookedAtIsNotDeletedAtTheUpstream(t *testing.T) {
+func TestFetchedOnlyGroupIsNotDeletedUpstream(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(fetch(), time.Second), "-1")
 		time.Sleep(time.Hour)
@@ -51,7 +51,7 @@ func TestAGroupThatWasOnlyLookedAtIsNotDeletedAtTheUpstream(t *testing.T) {
 	})
 }
 
-func TestAGroupThatWasLookedAtIsTakenOverWhenItIsUsed(t *testing.T) {
+func TestFetchedGroupIsImportedOnFirstUse(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(fetch(), time.Second), "-1")
 		time.Sleep(mirror.AskedFor)
@@ -66,12 +66,12 @@ func (w *mirrored) otherKafka(id string) {
 		w.there.state = group.NewState(group.DefaultConfig())
 		w.there.state.Activate(time.Now(), 1)
 	})
-	w.topics.(*onlyOrders).anew.Add(1)
+	w.topics.(*onlyOrders).recreations.Add(1)
 	w.kafka.Store(&id)
 }
 
 // After a move to another Kafka with the same offsets, groups continue from them; a sidecar with the wrong Kafka leaves it alone.
-func TestAnotherKafkaKeepsItsOffsets(t *testing.T) {
+func TestDifferentUpstreamClusterKeepsItsOffsets(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
@@ -116,7 +116,7 @@ func (w *mirrored) joinsUnseen() (hide func(yes bool)) {
 }
 
 // Kafka leaves out topics that we may not describe. Once there is a right the group continues in them, too.
-func TestATopicThatWasNotToBeSeenIsTakenOverLater(t *testing.T) {
+func TestHiddenTopicIsImportedLater(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		hide := w.joinsUnseen()
 		time.Sleep(time.Minute)
@@ -127,7 +127,7 @@ func TestATopicThatWasNotToBeSeenIsTakenOverLater(t *testing.T) {
 }
 
 // One of them has members that bypass the sidecars. A request for many groups still gets the others.
-func TestAGroupThatIsRefusedDoesNotHoldUpOthers(t *testing.T) {
+func TestRefusedGroupDoesNotDelayOthers(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		for i := range 2 {
 			c := commit("orders", 5).(*kmsg.OffsetCommitRequest)
@@ -156,7 +156,7 @@ func TestAGroupThatIsRefusedDoesNotHoldUpOthers(t *testing.T) {
 }
 
 // The sidecar was active all the time, but cut off from the upstream, where another one has recovered the cluster meanwhile.
-func TestTheMarkerOfASuccessorIsNotOverwritten(t *testing.T) {
+func TestSuccessorsMarkerIsNotOverwritten(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
@@ -182,7 +182,7 @@ func TestTheMarkerOfASuccessorIsNotOverwritten(t *testing.T) {
 	})
 }
 
-func TestAKafkaThatHasJustBegunIsNotBelievedToHaveNoOffsets(t *testing.T) {
+func TestImportWaitsWhileUpstreamIsStarting(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.mustAsk(t, commit("orders", 7))
 		w.there.set(func() { w.there.boots = true })
@@ -193,7 +193,7 @@ func TestAKafkaThatHasJustBegunIsNotBelievedToHaveNoOffsets(t *testing.T) {
 }
 
 // A commit without an answer may arrive late, when the group has gone back to older records.
-func TestAMirroredOffsetThatArrivesLateIsNotTaken(t *testing.T) {
+func TestLateMirroredOffsetIsNotImported(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
@@ -232,7 +232,7 @@ func (w *mirrored) crashes(down time.Duration, between func()) {
 }
 
 // Without sidecars nobody keeps consumers out at the upstream: the records that they have read there count.
-func TestWhatOthersHaveReadWhileNoSidecarWasThereCounts(t *testing.T) {
+func TestDirectProgressWhileNoSidecarRanIsImported(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		goes := func(what string, down time.Duration, between func(), want string) {
 			t.Helper()

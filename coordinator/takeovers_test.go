@@ -42,7 +42,7 @@ func (w *mirrored) stably() string {
 }
 
 // The mirror writes all offsets anew each day, and compares them after each failover.
-func TestTheMirrorDoesNotUndoATransaction(t *testing.T) {
+func TestMirrorDoesNotUndoTransaction(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		time.Sleep(mirror.RefreshEvery - time.Minute)
 		w.there.mustAsk(t, commit("orders", 7))
@@ -61,7 +61,7 @@ func TestTheMirrorDoesNotUndoATransaction(t *testing.T) {
 }
 
 // It had been taken over before, when nothing was pending.
-func TestAnAdoptedGroupWaitsForATransaction(t *testing.T) {
+func TestAdoptedGroupWaitsForTransaction(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f := &fleet{mirrored: w, kind: kinds[0]}
 		w.there.mustAsk(t, commit("orders", 7))
@@ -77,7 +77,7 @@ func TestAnAdoptedGroupWaitsForATransaction(t *testing.T) {
 }
 
 // The coordinator there moves just when it is asked.
-func TestAnErrorDoesNotSayThatNothingIsPending(t *testing.T) {
+func TestErrorDoesNotMeanNothingIsPending(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.mustAsk(t, commit("orders", 7))
 		w.begins()
@@ -91,7 +91,7 @@ func TestAnErrorDoesNotSayThatNothingIsPending(t *testing.T) {
 	})
 }
 
-func TestNoOffsetIsPendingForEver(t *testing.T) {
+func TestNoOffsetStaysPendingForever(t *testing.T) {
 	for _, code := range []int16{kerr.GroupAuthorizationFailed.Code, kerr.UnknownServerError.Code} {
 		withMirror(t, always, func(w *mirrored) {
 			w.there.mustAsk(t, commit("orders", 7))
@@ -108,7 +108,7 @@ func TestNoOffsetIsPendingForEver(t *testing.T) {
 }
 
 // A deleted offset is not the outcome of a transaction, even if the upstream still has it, or keeps it.
-func TestWhatWasDeletedHereDoesNotComeBack(t *testing.T) {
+func TestLocallyDeletedOffsetStaysDeleted(t *testing.T) {
 	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.ImportOffsets} {
 		withMirror(t, mirror.Modes{Other: mode}, func(w *mirrored) {
 			w.there.mustAsk(t, commit("orders", 7))
@@ -132,7 +132,7 @@ func TestWhatWasDeletedHereDoesNotComeBack(t *testing.T) {
 }
 
 // Others have used the group at the upstream, from its offset here, and their transaction ends when it is here again.
-func TestATransactionCountsThatBeganWhileNoSidecarWasThere(t *testing.T) {
+func TestTransactionStartedWhileNoSidecarRanIsImported(t *testing.T) {
 	for name, without := range map[string]func(w *mirrored, between func()){
 		"restart": func(w *mirrored, between func()) { w.restart(between) },
 		"crash":   func(w *mirrored, between func()) { w.crashes(time.Hour, between) },

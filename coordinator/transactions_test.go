@@ -91,8 +91,8 @@ func (f *fleet) exact(atMost int) {
 	}
 }
 
-// TestAGroupThatCommitsInTransactionsMovesToTheUpstream at its first such commit, whatever its commits here before.
-func TestAGroupThatCommitsInTransactionsMovesToTheUpstream(t *testing.T) {
+// TestTransactionalGroupMigratesUpstream at its first such commit, whatever its commits here before.
+func TestTransactionalGroupMigratesUpstream(t *testing.T) {
 	withFleet(t, always, func(f *fleet) {
 		f.is(f.ask(commit("orders", 9), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
@@ -121,8 +121,8 @@ func TestAGroupThatCommitsInTransactionsMovesToTheUpstream(t *testing.T) {
 	})
 }
 
-// TestNothingIsWrittenTwiceWhileTheActiveSidecarEnds wherever the move is.
-func TestNothingIsWrittenTwiceWhileTheActiveSidecarEnds(t *testing.T) {
+// TestNothingIsWrittenTwiceDuringFailover wherever the move is.
+func TestNothingIsWrittenTwiceDuringFailover(t *testing.T) {
 	for at := time.Duration(0); at < 18*time.Second; at += 600 * time.Millisecond {
 		withFleet(t, always, func(f *fleet) {
 			f.exactly, f.anonymous = true, at >= 9*time.Second
@@ -142,7 +142,7 @@ func TestNothingIsWrittenTwiceWhileTheActiveSidecarEnds(t *testing.T) {
 }
 
 // A consumer ends without leaving the group, in the middle of a transaction, together with the active sidecar.
-func TestAConsumerAndTheActiveSidecarEndTogether(t *testing.T) {
+func TestConsumerAndActiveSidecarStopTogether(t *testing.T) {
 	for at := time.Second; at < 12*time.Second; at += time.Second {
 		withFleet(t, always, func(f *fleet) {
 			f.exactly = true
@@ -170,7 +170,7 @@ func TestAConsumerAndTheActiveSidecarEndTogether(t *testing.T) {
 	}
 }
 
-func TestTransactionsOfAGroupWithoutMembersWaitForTheMove(t *testing.T) {
+func TestTransactionsOfEmptyGroupWaitForMigration(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f := &fleet{mirrored: w, kind: kinds[0]}
 		epoch := int16(0)
@@ -188,7 +188,7 @@ func TestTransactionsOfAGroupWithoutMembersWaitForTheMove(t *testing.T) {
 	})
 }
 
-func TestWhereTransactionsCannotCommitOffsets(t *testing.T) {
+func TestWhenTransactionsCannotCommitOffsets(t *testing.T) {
 	for _, mode := range []mirror.Mode{mirror.Off, mirror.ImportOffsets} {
 		withMirror(t, mirror.Modes{Other: mode}, func(w *mirrored) {
 			w.is(w.ask(commit("orders", 7), time.Second), "NONE")
@@ -218,9 +218,9 @@ func TestWhereTransactionsCannotCommitOffsets(t *testing.T) {
 	})
 }
 
-// TestOnlyTheUpstreamDecides the fate of an offset if its client has died before the end, its answer was lost, or its producer
+// TestOnlyUpstreamDecides the fate of an offset if its client has died before the end, its answer was lost, or its producer
 // was fenced.
-func TestOnlyTheUpstreamDecides(t *testing.T) {
+func TestOnlyUpstreamDecides(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		x, epoch := w.there.txns, int16(0)
 		end := func(commit bool) { w.there.set(func() { x.end(1, epoch, commit) }) }
@@ -255,8 +255,8 @@ func TestOnlyTheUpstreamDecides(t *testing.T) {
 	})
 }
 
-// TestWhoCommitsForNoMemberNoticesNothing when its group moves: clients before KIP-447 know no error that tells them to abort.
-func TestWhoCommitsForNoMemberNoticesNothing(t *testing.T) {
+// TestMigrationIsTransparentToNonMemberTransactions when its group moves: clients before KIP-447 know no error that tells them to abort.
+func TestMigrationIsTransparentToNonMemberTransactions(t *testing.T) {
 	withFleet(t, always, func(f *fleet) {
 		f.exactly, f.anonymous = true, true
 		f.is(f.ask(commit("orders", 9), time.Second), "NONE")
@@ -274,9 +274,9 @@ func TestWhoCommitsForNoMemberNoticesNothing(t *testing.T) {
 	})
 }
 
-// TestWhoAbortsByItselfGoesOnFromItsLastCommit while the group moves, and if it stays because the upstream is away or the move is
+// TestAbortingClientResumesFromLastCommit while the group moves, and if it stays because the upstream is away or the move is
 // called off.
-func TestWhoAbortsByItselfGoesOnFromItsLastCommit(t *testing.T) {
+func TestAbortingClientResumesFromLastCommit(t *testing.T) {
 	for at := 3 * time.Second; at < 4500*time.Millisecond; at += 200 * time.Millisecond {
 		for _, away := range []time.Duration{0, 14 * time.Second} {
 			withFleet(t, always, func(f *fleet) {
@@ -298,8 +298,8 @@ func TestWhoAbortsByItselfGoesOnFromItsLastCommit(t *testing.T) {
 	}
 }
 
-// TestWhatATransactionHasCommittedIsToldAtOnce also before the group has left, and where its offsets are not shared with the upstream (dev).
-func TestWhatATransactionHasCommittedIsToldAtOnce(t *testing.T) {
+// TestCommittedTransactionOffsetsAreVisibleImmediately also before the group has left, and where its offsets are not shared with the upstream (dev).
+func TestCommittedTransactionOffsetsAreVisibleImmediately(t *testing.T) {
 	for _, modes := range []mirror.Modes{always, {}} {
 		withMirror(t, modes, func(w *mirrored) {
 			w.mirror.Config.Transactions = true
@@ -324,7 +324,7 @@ func TestWhatATransactionHasCommittedIsToldAtOnce(t *testing.T) {
 
 // A new reader would otherwise read records again that a transaction is about to commit, as another partition's offset is
 // committed here.
-func TestWhatATransactionHasPendingIsToldAtOnce(t *testing.T) {
+func TestPendingTransactionOffsetsAreVisibleImmediately(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		c, epoch := &rider{fleet: &fleet{mirrored: w, kind: kinds[0]}, session: newSession(w.Coordinator, 100), owned: map[int32]int64{}}, int16(0)
 		for _, ok := c.join(); !ok; _, ok = c.join() {
@@ -345,7 +345,7 @@ func TestWhatATransactionHasPendingIsToldAtOnce(t *testing.T) {
 }
 
 // Offsets deleted here are deleted there, but not a transaction's later commits.
-func TestADeletionDoesNotTakeWhatATransactionHasCommitted(t *testing.T) {
+func TestDeletionKeepsOffsetsCommittedByTransaction(t *testing.T) {
 	for _, before := range []bool{true, false} {
 		withMirror(t, always, func(w *mirrored) {
 			f, epoch := &fleet{mirrored: w, kind: kinds[0]}, int16(0)
@@ -377,7 +377,7 @@ func TestADeletionDoesNotTakeWhatATransactionHasCommitted(t *testing.T) {
 }
 
 // If its transaction is aborted, the earlier commits count.
-func TestATransactionOfNoMemberIsAborted(t *testing.T) {
+func TestTransactionOfUnknownMemberIsAborted(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f, epoch := &fleet{mirrored: w, kind: kinds[0]}, int16(0)
 		c := &rider{fleet: f, name: "a", session: newSession(w.Coordinator, 100), owned: map[int32]int64{}}
@@ -401,7 +401,7 @@ func TestATransactionOfNoMemberIsAborted(t *testing.T) {
 }
 
 // A member that aborted before it knows that it has to join again would begin the same transaction again and again.
-func TestAMemberDoesNotAbortAgainAndAgain(t *testing.T) {
+func TestMemberDoesNotAbortRepeatedly(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f := &fleet{mirrored: w, kind: kinds[0]}
 		c := &rider{fleet: f, name: "a", session: newSession(w.Coordinator, 100), owned: map[int32]int64{}}
@@ -423,7 +423,7 @@ func TestAMemberDoesNotAbortAgainAndAgain(t *testing.T) {
 
 // If a commit is given to another sidecar because this one was paused, it must not arrive later, in the client's next
 // transaction.
-func TestACommitIsNotRelayedOnceAnotherSidecarMayBeActive(t *testing.T) {
+func TestCommitIsNotRelayedOnceAnotherSidecarMayBeActive(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		epoch := int16(0)
 		w.there.set(func() { epoch = w.there.txns.begin(1) })
@@ -443,7 +443,7 @@ func TestACommitIsNotRelayedOnceAnotherSidecarMayBeActive(t *testing.T) {
 }
 
 // Kafka accepts no offsets of a group without an id in transactions (GroupCoordinatorService.commitTransactionalOffsets).
-func TestATransactionOfNoGroupIsRefused(t *testing.T) {
+func TestTransactionWithoutGroupIsRefused(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		nobody := transactional(1, 0, 8)
 		nobody.Group = ""
@@ -452,7 +452,7 @@ func TestATransactionOfNoGroupIsRefused(t *testing.T) {
 }
 
 // A move that has to be recorded first waits until there is room.
-func TestGroupsStayWhereTheyAreWhileTheDiskIsFull(t *testing.T) {
+func TestGroupsDoNotMigrateWhileDiskIsFull(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(shareBeat(), time.Second), "NONE")
 		w.there.set(func() { w.there.other = mirror.Occupants{} }) // and its id is free
@@ -483,7 +483,7 @@ func TestGroupsStayWhereTheyAreWhileTheDiskIsFull(t *testing.T) {
 	})
 }
 
-func TestGroupsThatAClientMakesUpLeaveNothing(t *testing.T) {
+func TestBogusGroupNamesLeaveNoState(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		for i := range 10 {
 			made := transactional(1, 7, 8) // nor is there such a producer
@@ -499,7 +499,7 @@ func TestGroupsThatAClientMakesUpLeaveNothing(t *testing.T) {
 }
 
 // A client may make up names.
-func TestTheLogIsNotFloodedByTransactionsThatAreRefused(t *testing.T) {
+func TestRefusedTransactionsDoNotFloodLog(t *testing.T) {
 	withMirror(t, mirror.Modes{Other: mirror.Off}, func(w *mirrored) {
 		for range 2 {
 			for i := range 2 * maxRefusalLogLines {
@@ -518,7 +518,7 @@ func TestTheLogIsNotFloodedByTransactionsThatAreRefused(t *testing.T) {
 }
 
 // Else one commit would make others think that the sidecars are gone.
-func TestNobodyTakesTheSidecarsOwnGroupAway(t *testing.T) {
+func TestSidecarsOwnGroupCannotBeMigrated(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 7), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
@@ -538,7 +538,7 @@ func TestNobodyTakesTheSidecarsOwnGroupAway(t *testing.T) {
 }
 
 // The missing right may only show when the members have been sent away.
-func TestAGroupThatMayNotJoinThereGoesOnHere(t *testing.T) {
+func TestGroupDeniedUpstreamContinuesLocally(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		time.Sleep(5 * time.Second)
 		w.there.set(func() { w.there.slow = map[string]time.Duration{"JoinGroup": 2 * time.Second} })
@@ -551,7 +551,7 @@ func TestAGroupThatMayNotJoinThereGoesOnHere(t *testing.T) {
 }
 
 // A commit that arrives at the upstream when the group's offsets have just been read there would be missing here.
-func TestACommitThatArrivesAsItsGroupLeavesIsMadeAgain(t *testing.T) {
+func TestCommitDuringMigrationIsRetried(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		f, epoch := &fleet{mirrored: w, kind: kinds[0]}, int16(0)
 		w.there.set(func() { epoch = w.there.txns.begin(1) })
@@ -584,7 +584,7 @@ func TestACommitThatArrivesAsItsGroupLeavesIsMadeAgain(t *testing.T) {
 }
 
 // A client's sidecar may end, and the client continue over another, while its earlier requests are still on their way.
-func TestCommitsOfAProducerArriveInTheirOrder(t *testing.T) {
+func TestProducerCommitsArriveInOrder(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		epoch := int16(0)
 		w.there.set(func() { epoch = w.there.txns.begin(1) })
@@ -604,7 +604,7 @@ func TestCommitsOfAProducerArriveInTheirOrder(t *testing.T) {
 }
 
 // Kafka's clients ask for many groups at once, whose coordinators are several brokers there; one of these may not answer.
-func TestGroupsAtTheUpstreamAreAskedForSideBySide(t *testing.T) {
+func TestUpstreamGroupsAreQueriedConcurrently(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 7), time.Second), "NONE")
 		describe, all := kmsg.NewPtrDescribeGroupsRequest(), kmsg.NewPtrShareGroupDescribeRequest()
@@ -631,7 +631,7 @@ func TestGroupsAtTheUpstreamAreAskedForSideBySide(t *testing.T) {
 }
 
 // While no sidecar was there others may have used the group at the upstream, and the first request may need its move.
-func TestWhatOthersHaveReadIsKeptWhenAGroupMovesAtOnce(t *testing.T) {
+func TestDirectProgressSurvivesImmediateMigration(t *testing.T) {
 	for _, asks := range []string{"a transaction", "somebody"} {
 		withMirror(t, always, func(w *mirrored) {
 			w.is(w.ask(commit("orders", 7), time.Second), "NONE")
@@ -647,7 +647,7 @@ func TestWhatOthersHaveReadIsKeptWhenAGroupMovesAtOnce(t *testing.T) {
 	}
 }
 
-func TestATransactionalIDDoesNoHarmWhereItIsShown(t *testing.T) {
+func TestTransactionalIDIsSafeToDisplay(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.TransactionDenied("g", group.Client{}, "a\x1b[2Jb", kerr.TransactionalIDAuthorizationFailed.Code)
 		if all := w.Refusals("g"); len(all) != 1 || !strings.HasSuffix(all[0].WayOut, "a?[2Jb") {
@@ -657,7 +657,7 @@ func TestATransactionalIDDoesNoHarmWhereItIsShown(t *testing.T) {
 }
 
 // By then its client has been told to try again, and may have given the transaction up.
-func TestACommitDoesNotArriveAfterItsTime(t *testing.T) {
+func TestCommitDoesNotArriveAfterItsDeadline(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 7), time.Second), "NONE")
 		time.Sleep(10 * time.Second)

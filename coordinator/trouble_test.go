@@ -16,7 +16,7 @@ import (
 
 // The mirror with an upstream that refuses, is slow, or recreates a topic.
 
-func TestWhateverTheUpstreamAnswersItHasTheOffsetsInTheEnd(t *testing.T) {
+func TestOffsetsAreEventuallyMirroredDespiteUpstreamErrors(t *testing.T) {
 	for code := int16(-1); code < 140; code++ {
 		if kerr.TypedErrorForCode(code) == nil {
 			continue
@@ -37,19 +37,19 @@ func TestWhateverTheUpstreamAnswersItHasTheOffsetsInTheEnd(t *testing.T) {
 	}
 }
 
-func TestImportedOffsetsEndWithTheirTopic(t *testing.T) {
+func TestImportedOffsetsAreDeletedWithTheirTopic(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.mustAsk(t, commit("orders", 7))
 		w.is(w.ask(joinOrders(), time.Second), "NONE generation 1")
 		w.is(w.ask(fetch(), time.Second), "7")
 		time.Sleep(time.Minute)
-		w.topics.(*onlyOrders).anew.Store(1)
+		w.topics.(*onlyOrders).recreations.Store(1)
 		w.is(w.ask(fetch(), time.Second), "-1")
 	})
 }
 
 // Its offsets are deleted there all the same, and it is not asked for again and again.
-func TestAGroupThatMayNotBeDeletedAtTheUpstreamIsEmptied(t *testing.T) {
+func TestGroupThatCannotBeDeletedUpstreamIsEmptied(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.refuses("g", kerr.GroupAuthorizationFailed.Code, isDelete)
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
@@ -67,7 +67,7 @@ func TestAGroupThatMayNotBeDeletedAtTheUpstreamIsEmptied(t *testing.T) {
 	})
 }
 
-func TestASlowUpstreamIsHeardInTheEnd(t *testing.T) {
+func TestSlowUpstreamEventuallySucceeds(t *testing.T) {
 	for _, slow := range []time.Duration{500 * time.Millisecond, 3 * time.Second} {
 		withMirror(t, always, func(w *mirrored) {
 			w.there.mustAsk(t, commit("orders", 7))
@@ -83,7 +83,7 @@ func TestASlowUpstreamIsHeardInTheEnd(t *testing.T) {
 	}
 }
 
-func TestAGroupIsMirroredOnceThereIsARight(t *testing.T) {
+func TestGroupIsMirroredOnceACLIsGranted(t *testing.T) {
 	refused := func(w *mirrored) {
 		w.is(w.ask(commit("orders", 3), time.Second), "NONE")
 		time.Sleep(40 * time.Second)
@@ -116,7 +116,7 @@ func (w *mirrored) commitAll(names string, n int, offset int64) {
 	}
 }
 
-func TestGroupsThatHangDoNotHoldUpTheOthers(t *testing.T) {
+func TestHangingGroupsDoNotDelayOthers(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.commitAll("hangs-", 2000, 5)
 		w.is(w.ask(commit("orders", 3), time.Second), "NONE")
@@ -138,7 +138,7 @@ func TestGroupsThatHangDoNotHoldUpTheOthers(t *testing.T) {
 	})
 }
 
-func TestRefusedGroupsAreForgottenWhenNobodyAsksForThem(t *testing.T) {
+func TestUnusedRefusedGroupsAreForgotten(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.set(func() {
 			w.there.rule = func(req kmsg.Request) int16 {
@@ -167,7 +167,7 @@ func TestRefusedGroupsAreForgottenWhenNobodyAsksForThem(t *testing.T) {
 }
 
 // Commits to the old topic do not count in the new one, even if they had yet to be written to the upstream.
-func TestOffsetsOfATopicMadeAnewAreNotWritten(t *testing.T) {
+func TestOffsetsOfRecreatedTopicAreNotMirrored(t *testing.T) {
 	for at := 200 * time.Millisecond; at < 6*time.Second; at += time.Second {
 		for _, gone := range []time.Duration{0, 4 * time.Second} { // for so long there is no such topic
 			withMirror(t, always, func(w *mirrored) {
@@ -182,7 +182,7 @@ func TestOffsetsOfATopicMadeAnewAreNotWritten(t *testing.T) {
 				orders := w.topics.(*onlyOrders)
 				orders.gone.Store(true)
 				time.Sleep(gone)
-				orders.anew.Store(1)
+				orders.recreations.Store(1)
 				orders.gone.Store(false)
 				time.Sleep(time.Minute)
 				w.upstreamHas(-1)
@@ -192,7 +192,7 @@ func TestOffsetsOfATopicMadeAnewAreNotWritten(t *testing.T) {
 }
 
 // The upstream has an old offset, which would be taken for the newest.
-func TestOffsetsThatTheUpstreamDoesNotTakeStayHere(t *testing.T) {
+func TestOffsetsRejectedUpstreamStayLocal(t *testing.T) {
 	for how, goes := range map[string]func(f *fleet){
 		"restart": func(f *fleet) { f.restart(func() {}) },
 		"hand-over": func(f *fleet) {
@@ -218,7 +218,7 @@ func TestOffsetsThatTheUpstreamDoesNotTakeStayHere(t *testing.T) {
 	}
 }
 
-func TestADeletedGroupOfWhichTheUpstreamTakesNothingIsDeletedThere(t *testing.T) {
+func TestDeletedGroupWithRejectedOffsetsIsDeletedUpstream(t *testing.T) {
 	for _, mayDelete := range []bool{true, false} {
 		withMirror(t, always, func(w *mirrored) {
 			w.there.mustAsk(t, commit("orders", 3))
@@ -253,7 +253,7 @@ func TestADeletedGroupOfWhichTheUpstreamTakesNothingIsDeletedThere(t *testing.T)
 }
 
 // A failed heartbeat or a lost answer is no reason to ask again and again for unchanged data.
-func TestTheUpstreamIsLeftAloneAfterAnOutage(t *testing.T) {
+func TestUpstreamIsLeftAloneAfterOutage(t *testing.T) {
 	for how, is := range map[string]func(e *fakeUpstream, on bool){
 		"nobody answers":   func(e *fakeUpstream, on bool) { e.down = on },
 		"answers are lost": func(e *fakeUpstream, on bool) { e.lost = map[bool]string{true: "OffsetCommit"}[on] },
@@ -277,7 +277,7 @@ func TestTheUpstreamIsLeftAloneAfterAnOutage(t *testing.T) {
 	}
 }
 
-func TestGroupsWithoutARightDoNotHoldUpTheEnd(t *testing.T) {
+func TestGroupsWithoutACLDoNotDelayShutdown(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.set(func() {
 			w.there.rule = func(req kmsg.Request) int16 {
@@ -302,13 +302,13 @@ func TestGroupsWithoutARightDoNotHoldUpTheEnd(t *testing.T) {
 	})
 }
 
-func TestClaimsAreCountedWhereARightIsLost(t *testing.T) {
+func TestClaimsAreCountedWhenACLIsRevoked(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		for range 3 {
 			w.there.refuses("g", kerr.GroupAuthorizationFailed.Code, isFetch)
-			w.topics.(*onlyOrders).anew.Add(1) // compares the group
+			w.topics.(*onlyOrders).recreations.Add(1) // compares the group
 			time.Sleep(10 * time.Second)
 			w.is(fmt.Sprint(w.metrics.Value(tracing.Claims)), "0")
 			w.there.set(func() { w.there.rule = nil })
@@ -321,7 +321,7 @@ func TestClaimsAreCountedWhereARightIsLost(t *testing.T) {
 }
 
 // The group always has offsets to write.
-func TestABusyGroupIsClaimedToo(t *testing.T) {
+func TestBusyGroupIsClaimed(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		commits := func(d time.Duration) {
 			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
@@ -342,12 +342,12 @@ func TestABusyGroupIsClaimedToo(t *testing.T) {
 }
 
 // A client that connects then waits for a moment, once; the others do not even wait that long.
-func TestAnUpstreamThatHangsIsHardlyNoticed(t *testing.T) {
+func TestHangingUpstreamBarelyAffectsClients(t *testing.T) {
 	withMirror(t, mirror.Modes{Other: mirror.Off}, func(w *mirrored) {
 		orders := w.topics.(*onlyOrders)
-		w.topics = &remembered{onlyOrders: orders, id: [16]byte{1}, at: time.Now()}
+		w.topics = &cachedTopics{onlyOrders: orders, id: [16]byte{1}, at: time.Now()}
 		w.is(w.ask(commit("orders", 1), time.Second), "NONE")
-		w.topics.(*remembered).hangs = true
+		w.topics.(*cachedTopics).hangs = true
 		began := time.Now()
 		for offset := int64(2); offset < 10; offset++ {
 			w.is(w.ask(commit("orders", offset), 5*time.Second), "NONE")
@@ -360,14 +360,14 @@ func TestAnUpstreamThatHangsIsHardlyNoticed(t *testing.T) {
 }
 
 // The data on a topic may be old when it is recreated: its first commits belong to the new one, and earlier ones do not.
-func TestATopicMadeAnewIsNoticedBeforeItsOffsetsAre(t *testing.T) {
+func TestRecreatedTopicIsDetectedBeforeItsOffsets(t *testing.T) {
 	withMirror(t, mirror.Modes{Other: mirror.Off}, func(w *mirrored) {
 		orders := w.topics.(*onlyOrders)
-		w.topics = &remembered{onlyOrders: orders}
+		w.topics = &cachedTopics{onlyOrders: orders}
 		fetched := fetch() // without a join, as consumers do that choose their partitions
 		w.is(w.ask(fetched, time.Second), "-1")
 		w.is(w.ask(commit("orders", 20), time.Second), "NONE")
-		orders.anew.Add(1)
+		orders.recreations.Add(1)
 		w.is(w.ask(fetched, time.Second), "-1")
 		w.readState(func(s *group.State) {
 			look, ok := s.Look("g", w.topics)
@@ -375,7 +375,7 @@ func TestATopicMadeAnewIsNoticedBeforeItsOffsetsAre(t *testing.T) {
 				t.Errorf("what humans are shown is not what clients are: %v", look.Offsets)
 			}
 		})
-		orders.anew.Add(1)
+		orders.recreations.Add(1)
 		w.is(w.ask(commit("orders", 1), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		w.is(w.ask(fetched, time.Second), "1")
@@ -386,7 +386,7 @@ func TestATopicMadeAnewIsNoticedBeforeItsOffsetsAre(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 		time.Sleep(5 * time.Second)
-		orders.anew.Add(1)
+		orders.recreations.Add(1)
 		goesOn.submit(commit("orders", 3)).is(t, "NONE")
 		time.Sleep(time.Minute)
 		w.is(w.ask(fetched, time.Second), "3")
@@ -394,7 +394,7 @@ func TestATopicMadeAnewIsNoticedBeforeItsOffsetsAre(t *testing.T) {
 }
 
 // After an outage no group waits for the long delay that its last attempts have led to.
-func TestAfterAnOutageAllGroupsAreWrittenSoon(t *testing.T) {
+func TestAllGroupsAreMirroredSoonAfterOutage(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.commitAll("many-", 200, 5)
 		w.is(w.ask(commit("orders", 3), time.Second), "NONE")
@@ -425,7 +425,7 @@ func TestAfterAnOutageAllGroupsAreWrittenSoon(t *testing.T) {
 }
 
 // A group that commits all the time is written, and held, again after an outage.
-func TestABusyGroupOutlivesAnOutage(t *testing.T) {
+func TestBusyGroupSurvivesOutage(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		offset, client := int64(0), newSession(w.Coordinator, 201)
 		works := func(d time.Duration) {

@@ -18,7 +18,7 @@ import (
 
 // filled is a log that holds one offset for each of many groups.
 type filled struct {
-	instant
+	instantLog
 	groups int
 }
 
@@ -37,8 +37,8 @@ func (f *filled) Latest(yield func(replicate.Record) error) error {
 	return nil
 }
 
-// BenchmarkLooks asks for all groups, and reports the longest time for which the loop kept others waiting meanwhile. That is
-// measured by its thread's processor time, which a busy machine does not prolong.
+// BenchmarkLooks requests all groups and reports the longest time for which that blocked the loop. It measures the
+// thread's CPU time, which load on the machine does not inflate.
 func BenchmarkLooks(b *testing.B) {
 	names := func(n int) (all []string) {
 		for i := range n {
@@ -97,7 +97,7 @@ func BenchmarkLooks(b *testing.B) {
 
 // fill runs a coordinator with that many groups.
 func fill(b *testing.B, groups int) (c *Coordinator, stop func()) {
-	log := &filled{instant{events: make(chan replicate.Event, 16), entries: make(chan replicate.Entry)}, groups}
+	log := &filled{instantLog{events: make(chan replicate.Event, 16), entries: make(chan replicate.Entry)}, groups}
 	c = New(Config{Group: group.DefaultConfig(), CommitTimeout: 5 * time.Second}, log, &onlyOrders{}, slog.New(slog.DiscardHandler), new(tracing.Metrics))
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup

@@ -13,10 +13,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// crowded runs a test with n groups, each with an offset.
-func crowded(t *testing.T, n int, test func(c *Coordinator, h *hand, ids []string)) {
+// withManyGroups runs a test with n groups that have one offset each.
+func withManyGroups(t *testing.T, n int, test func(c *Coordinator, h *manualLog, ids []string)) {
 	t.Helper()
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		ids := make([]string, n)
 		for i := range ids {
 			ids[i] = fmt.Sprintf("group-%05d", i)
@@ -40,7 +40,7 @@ func commitTo(id string, offset int64) kmsg.Request {
 	return req
 }
 
-// aboutAll are the requests for all groups, with the ids in an answer.
+// aboutAll lists the requests that cover all groups, each with a way to get the group IDs from its response.
 var aboutAll = map[string]struct {
 	ask  func(ids []string) kmsg.Request
 	told func(kmsg.Response) []string
@@ -94,11 +94,11 @@ var aboutAll = map[string]struct {
 	}},
 }
 
-// A request for all groups gets all, and a commit that comes after it is executed before its answer.
-func TestNobodyWhoLooksHoldsUpACommit(t *testing.T) {
+// A request for all groups returns all of them, and a later commit is executed before it completes.
+func TestReadingAllGroupsDoesNotDelayCommits(t *testing.T) {
 	for name, question := range aboutAll {
 		t.Run(name, func(t *testing.T) {
-			crowded(t, 2*maxTurnGroups, func(c *Coordinator, h *hand, ids []string) {
+			withManyGroups(t, 2*maxTurnGroups, func(c *Coordinator, h *manualLog, ids []string) {
 				order := make(chan string, 2)
 				ask := func(id byte, what string, req kmsg.Request) (told chan kmsg.Response) {
 					told = make(chan kmsg.Response, 1)
@@ -123,14 +123,14 @@ func TestNobodyWhoLooksHoldsUpACommit(t *testing.T) {
 	}
 }
 
-// An answer in pieces ends with the activation that began it, and is asked for again.
-func TestALookEndsWithItsActivation(t *testing.T) {
+// A response that is built in pieces is abandoned when its activation ends, and the request is requeued.
+func TestReadingAllGroupsEndsWithActivation(t *testing.T) {
 	for name, question := range aboutAll {
 		t.Run(name, func(t *testing.T) {
-			crowded(t, 2*maxTurnGroups, func(c *Coordinator, h *hand, ids []string) {
-				h.hold = true // no fence ends
+			withManyGroups(t, 2*maxTurnGroups, func(c *Coordinator, h *manualLog, ids []string) {
+				h.hold = true // no read barrier completes
 				a := newSession(c, 1).submit(question.ask(ids))
-				if name != "report" { // which waits for none
+				if name != "report" { // reports need no read barrier
 					synctest.Wait()
 					time.Sleep(time.Second)
 					a.is(h.t, "parked")
@@ -143,8 +143,8 @@ func TestALookEndsWithItsActivation(t *testing.T) {
 	}
 }
 
-func TestAReportTellsOfTheFirstGroupsByName(t *testing.T) {
-	crowded(t, 2*maxReports+5000, func(c *Coordinator, h *hand, ids []string) {
+func TestReportListsFirstGroupsByName(t *testing.T) {
+	withManyGroups(t, 2*maxReports+5000, func(c *Coordinator, h *manualLog, ids []string) {
 		all := &Reports{}
 		if !c.fillReports(t.Context(), all) {
 			h.t.Fatal("it did not come to the end")
@@ -155,9 +155,9 @@ func TestAReportTellsOfTheFirstGroupsByName(t *testing.T) {
 	})
 }
 
-// The parts of an answer together have the same size limit as a whole one.
-func TestAnAnswerInPiecesKeepsItsMeasure(t *testing.T) {
-	bubble(t, &onlyOrders{}, func(c *Coordinator, h *hand) {
+// The pieces of a response share the size limit of an unsplit one.
+func TestSplitResponseKeepsSizeLimit(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		req := commit("orders", 7).(*kmsg.OffsetCommitRequest)
 		note := string(make([]byte, 4096))
 		req.Topics[0].Partitions[0].Metadata = &note

@@ -8,8 +8,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// A group that is at home at the upstream is judged like any other, by the upstream's data.
-func TestAGroupThatIsAtHomeThereIsJudgedToo(t *testing.T) {
+// A group owned by the upstream cluster gets a status like any other, based on the upstream's data.
+func TestUpstreamOwnedGroupGetsStatus(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.there.mustAsk(t, commit("orders", 5))
 		w.onLoop(func() {

@@ -7,8 +7,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// A commit each 10 s, from noon on: its offset, and the number of later records in the log.
-func TestVerdictsAreBurrows(t *testing.T) {
+// Each case has one commit every 10s from noon, given as its offset and its lag.
+func TestVerdictsMatchBurrow(t *testing.T) {
 	type seen [][2]int64
 	full := func(f func(i int64) [2]int64) (s seen) {
 		for i := range int64(maxCommits) {

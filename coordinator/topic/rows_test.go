@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// naming fills a request: each list has two entries, and of two topics the first is ours.
+// naming fills in a request so that each list has two entries, and the first of two topics is ours.
 func naming(v reflect.Value, field string, ours bool, id [16]byte) {
 	names := field == "Topic" || field == "TopicNames" || field == "ResourceName"
 	switch {
@@ -38,7 +38,7 @@ func naming(v reflect.Value, field string, ours bool, id [16]byte) {
 	}
 }
 
-func TestNoRequestTakesTheTopicToTheUpstream(t *testing.T) {
+func TestRequestsForTheTopicAreNeverForwarded(t *testing.T) {
 	s := newSidecar(t)
 	id := s.ID()
 	hasOurs := func(b []byte) bool { return bytes.Contains(b, []byte(Name)) || bytes.Contains(b, id[:]) }
@@ -70,7 +70,7 @@ func TestNoRequestTakesTheTopicToTheUpstream(t *testing.T) {
 	}
 }
 
-// upstreamPage is DescribeTopicPartitionsRequestHandler, for topics with so many partitions.
+// upstreamPage imitates DescribeTopicPartitionsRequestHandler for topics with the given partition counts.
 func upstreamPage(t *testing.T, topics map[string]int32, req *kmsg.DescribeTopicPartitionsRequest) *kmsg.DescribeTopicPartitionsResponse {
 	asked := func(name string) bool {
 		return len(req.Topics) == 0 || slices.ContainsFunc(req.Topics, func(t kmsg.DescribeTopicPartitionsRequestTopic) bool { return t.Topic == name })
@@ -101,7 +101,7 @@ func upstreamPage(t *testing.T, topics map[string]int32, req *kmsg.DescribeTopic
 	return resp
 }
 
-// pages follows the cursor, and gives all partitions with their leaders.
+// pages follows the cursor and returns all partitions with their leaders.
 func (s *sidecar) pages(topics map[string]int32, req *kmsg.DescribeTopicPartitionsRequest) (all []string) {
 	for range 100 {
 		var response kmsg.Response
@@ -130,7 +130,7 @@ func (s *sidecar) pages(topics map[string]int32, req *kmsg.DescribeTopicPartitio
 	return all
 }
 
-func TestPagesHaveEachPartitionOnceAndInOrder(t *testing.T) {
+func TestPagesListEachPartitionOnceInOrder(t *testing.T) {
 	s := newSidecar(t)
 	for _, names := range [][]string{nil, {Name}, {"A", Name}, {Name, "z"}, {"A", Name, "z"}} {
 		req, want := &kmsg.DescribeTopicPartitionsRequest{}, []string(nil)

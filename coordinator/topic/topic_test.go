@@ -20,11 +20,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// sidecar is a Topic with a log in memory, which a test fills and compacts as it likes.
+// sidecar is a Topic with an in-memory log that the test fills and compacts.
 type sidecar struct {
 	*Topic
 	t       *testing.T
-	leader  *sidecar // the active one, as this one believes; nil: none
+	leader  *sidecar // the sidecar that this one believes is active, or nil
 	deposed bool
 	noCopy  bool
 	cluster byte
@@ -116,7 +116,7 @@ func (s *sidecar) ask(req kmsg.Request) kmsg.Response {
 	return response
 }
 
-// from fetches partitions from 0 on, at these offsets, and waits a second.
+// from returns a fetch of partitions 0, 1, ... at the given offsets, with a wait of one second.
 func from(offsets ...int64) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.Version, req.MinBytes, req.MaxWaitMillis, req.Topics = 12, 1, 1000, []kmsg.FetchRequestTopic{{Topic: Name}}
@@ -140,8 +140,8 @@ func recordsOf(t *testing.T, p *kmsg.FetchResponseTopicPartition) []*kgo.Record 
 
 func errorName(code int16) string { return kerr.TypedErrorForCode(code).Message }
 
-// gives checks a fetch: each partition's offsets and high watermark, or its error; then how long it took.
-func (s *sidecar) gives(req *kmsg.FetchRequest, want string) {
+// expectFetch checks each partition's offsets and high watermark, or its error, and how long the fetch took.
+func (s *sidecar) expectFetch(req *kmsg.FetchRequest, want string) {
 	s.t.Helper()
 	began := time.Now()
 	resp := s.ask(req).(*kmsg.FetchResponse)
@@ -171,17 +171,17 @@ func inBubble(t *testing.T, test func(t *testing.T, s *sidecar)) {
 	synctest.Test(t, func(t *testing.T) { test(t, newSidecar(t)) })
 }
 
-func TestRecordsKeepTheirOffsetsOverGaps(t *testing.T) {
+func TestRecordsKeepOffsetsAcrossGaps(t *testing.T) {
 	inBubble(t, func(_ *testing.T, s *sidecar) {
 		s.commit(1, 2, 3, 4, 5, 6)
 		s.compact(0, 2, 3)
-		s.gives(from(0, 0), "[1 4 5] to 6, [] to 0 after 0s")
-		s.gives(from(2), "[4 5] to 6 after 0s")
-		s.gives(from(6), "[] to 6 after 1s")
+		s.expectFetch(from(0, 0), "[1 4 5] to 6, [] to 0 after 0s")
+		s.expectFetch(from(2), "[4 5] to 6 after 0s")
+		s.expectFetch(from(6), "[] to 6 after 1s")
 	})
 }
 
-func TestRecordsAreShownAsKafkaWritesThem(t *testing.T) {
+func TestRecordsUseKafkasFormat(t *testing.T) {
 	inBubble(t, func(t *testing.T, s *sidecar) {
 		value := kmsg.OffsetCommitValue{Version: 4, Offset: 7, LeaderEpoch: 3, Metadata: strings.Repeat("m", 300), CommitTimestamp: 5000, TopicID: [16]byte{1}}
 		s.put(0, value.AppendTo(nil))
@@ -200,7 +200,7 @@ func TestRecordsAreShownAsKafkaWritesThem(t *testing.T) {
 	})
 }
 
-func TestOddFetchesGetKafkasAnswers(t *testing.T) {
+func TestInvalidFetchesGetKafkasErrors(t *testing.T) {
 	type request = *kmsg.FetchRequest
 	type partition = *kmsg.FetchRequestTopicPartition
 	for _, c := range []struct {
@@ -227,29 +227,29 @@ func TestOddFetchesGetKafkasAnswers(t *testing.T) {
 			s.put(1, nil)
 			req := from(0, 0)
 			c.change(req, &req.Topics[0].Partitions[0])
-			s.gives(req, c.want+" after 0s")
+			s.expectFetch(req, c.want+" after 0s")
 		})
 	}
 }
 
-func TestAFetchWaitsForItsMinBytes(t *testing.T) {
+func TestFetchWaitsForMinBytes(t *testing.T) {
 	inBubble(t, func(_ *testing.T, s *sidecar) {
 		for i := range 3 {
 			time.AfterFunc(time.Duration(i+1)*110*time.Millisecond, func() { s.commit(1) })
 		}
-		s.gives(from(0), "[0] to 1 after 110ms")
+		s.expectFetch(from(0), "[0] to 1 after 110ms")
 		req := from(1)
 		req.MinBytes = 150
-		s.gives(req, "[1 2] to 3 after 220ms")
+		s.expectFetch(req, "[1 2] to 3 after 220ms")
 	})
 }
 
-// Under load a flush leaves out superseded records. Readers that keep up get them all the same.
-func TestReadersAtTheHeadNeverReadTheStore(t *testing.T) {
+// Under load a flush drops superseded records. Readers that keep up still receive them.
+func TestReadersAtHeadNeverReadStore(t *testing.T) {
 	inBubble(t, func(t *testing.T, s *sidecar) {
 		var readers sync.WaitGroup
 		for range 20 {
-			readers.Go(func() { s.gives(from(0), "[0] to 1 after 0s") })
+			readers.Go(func() { s.expectFetch(from(0), "[0] to 1 after 0s") })
 		}
 		synctest.Wait()
 		s.commit(1)
@@ -258,7 +258,7 @@ func TestReadersAtTheHeadNeverReadTheStore(t *testing.T) {
 		s.commit(2, 3, 4)
 		s.compact(0, 1, 2)
 		time.Sleep(time.Second)
-		s.gives(from(2), "[2 3] to 4 after 0s")
+		s.expectFetch(from(2), "[2 3] to 4 after 0s")
 		if n := s.reads.Load(); n > 0 {
 			t.Errorf("the store was read %d times", n)
 		}
@@ -267,14 +267,14 @@ func TestReadersAtTheHeadNeverReadTheStore(t *testing.T) {
 		if s.follower != nil || s.head.bytes > 0 {
 			t.Error("without readers the log is still followed")
 		}
-		s.gives(from(0), "[3] to 4 after 0s")
+		s.expectFetch(from(0), "[3] to 4 after 0s")
 	})
 }
 
-func TestAReaderGoesFromTheStoreToTheHeadWithoutLosingARecord(t *testing.T) {
+func TestReaderMovesFromStoreToHeadWithoutLosingRecords(t *testing.T) {
 	inBubble(t, func(t *testing.T, s *sidecar) {
 		const many = 40_000
-		s.gives(from(0), "[] to 0 after 1s")
+		s.expectFetch(from(0), "[] to 0 after 1s")
 		s.commit(make([]int64, many)...)
 		for next := int64(0); next < many; {
 			for _, r := range recordsOf(t, &s.ask(from(next)).(*kmsg.FetchResponse).Topics[0].Partitions[0]) {
@@ -290,37 +290,37 @@ func TestAReaderGoesFromTheStoreToTheHeadWithoutLosingARecord(t *testing.T) {
 	})
 }
 
-func TestOnlyTheActiveSidecarSaysOutOfRange(t *testing.T) {
+func TestOnlyActiveSidecarReportsOutOfRange(t *testing.T) {
 	inBubble(t, func(t *testing.T, active *sidecar) {
 		behind := newSidecar(t)
 		behind.leader = active
 		active.commit(1, 2, 3, 4)
 		behind.commit(1, 2)
-		behind.gives(from(0), "[0 1] to 2 after 0s") // its own copy
-		behind.gives(from(2), "[2 3] to 4 after 0s")
-		behind.gives(from(3), "[3] to 4 after 0s")
-		behind.gives(from(5), "OFFSET_OUT_OF_RANGE after 0s")
+		behind.expectFetch(from(0), "[0 1] to 2 after 0s") // from its own replica
+		behind.expectFetch(from(2), "[2 3] to 4 after 0s")
+		behind.expectFetch(from(3), "[3] to 4 after 0s")
+		behind.expectFetch(from(5), "OFFSET_OUT_OF_RANGE after 0s")
 		long := from(4)
 		long.MaxWaitMillis = 12_000
-		behind.gives(long, "[] to 4 after 12s")
+		behind.expectFetch(long, "[] to 4 after 12s")
 
 		active.deposed = true
-		behind.gives(from(5), "[] to 5 after 1s")
+		behind.expectFetch(from(5), "[] to 5 after 1s")
 		behind.leader = nil
-		behind.gives(from(3), "[] to 3 after 1s")
-		behind.gives(from(1), "[1] to 2 after 0s")
+		behind.expectFetch(from(3), "[] to 3 after 1s")
+		behind.expectFetch(from(1), "[1] to 2 after 0s")
 
 		behind.noCopy = true
-		behind.gives(from(0), "NOT_LEADER_FOR_PARTITION after 1s")
+		behind.expectFetch(from(0), "NOT_LEADER_FOR_PARTITION after 1s")
 		behind.leader = active
-		behind.gives(from(0), "[0 1 2 3] to 4 after 0s")
+		behind.expectFetch(from(0), "[0 1 2 3] to 4 after 0s")
 	})
 }
 
-func TestRepliesThatNobodyReadsTakeBoundedMemory(t *testing.T) {
+func TestUnreadResponsesUseBoundedMemory(t *testing.T) {
 	for name, value := range map[string][]byte{"small": make([]byte, 1<<10), "large": make([]byte, 800<<10)} {
 		inBubble(t, func(t *testing.T, s *sidecar) {
-			value[0] = 0xff // no version of an offset: shown as it is
+			value[0] = 0xff // not a known offset value version, so it is served unchanged
 			for range 2000 {
 				s.put(0, value)
 			}
@@ -342,7 +342,7 @@ func TestRepliesThatNobodyReadsTakeBoundedMemory(t *testing.T) {
 	}
 }
 
-func TestOffsetsAreFoundByTime(t *testing.T) {
+func TestListOffsetsByTimestamp(t *testing.T) {
 	active, client := newSidecar(t), newSidecar(t)
 	client.leader, client.noCopy = active, true
 	active.commit(50, 100, 300, 200, 300)
@@ -363,7 +363,7 @@ func TestOffsetsAreFoundByTime(t *testing.T) {
 	}
 }
 
-func TestACopyThatIsBehindNeverEndsAnEpoch(t *testing.T) {
+func TestLaggingReplicaNeverReportsEpochEnd(t *testing.T) {
 	active, behind := newSidecar(t), newSidecar(t)
 	active.commit(1, 2)
 	req := &kmsg.OffsetForLeaderEpochRequest{Version: 4, Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: Name, Partitions: make([]kmsg.OffsetForLeaderEpochRequestTopicPartition, 1)}}}
@@ -375,8 +375,8 @@ func TestACopyThatIsBehindNeverEndsAnEpoch(t *testing.T) {
 	}
 }
 
-// Sidecars of other versions must find the same id.
-func TestTheIDFollowsTheCluster(t *testing.T) {
+// All sidecar versions must derive the same ID.
+func TestTopicIDFollowsCluster(t *testing.T) {
 	s := newSidecar(t)
 	first := s.ID()
 	if got := fmt.Sprintf("%x", first); got != "3287e21d4d844b3d4b282bf56fa1c030" {
