@@ -14,11 +14,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// The check changes nothing: a sidecar that is asked for the group would take it over.
-func TestAdoptionIsCheckedWithoutATrace(t *testing.T) {
+// The check must not fetch the group's offsets from a sidecar, which could trigger an import.
+func TestAdoptCheckHasNoSideEffects(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	upstream := kafka.Addrs()[0]
-	fill(t, upstream, "t")
+	fillTopic(t, upstream, "t")
 	commit(t, upstream, "t", 5, "idle")
 	_, s := run(t, t.TempDir(), kafka.Addrs())
 	check := func(group string) (code int, status ctl.AdoptionStatus) {
@@ -49,18 +49,18 @@ func TestAdoptionIsCheckedWithoutATrace(t *testing.T) {
 	if code, found := check("idel"); code != exit.Failed || !strings.Contains(found.Verdict, "no such group") {
 		t.Errorf("%d %+v", code, found)
 	}
-	if code, _, stderr := call(t, nil, "adopt", "--check", "idle", "--execute", "--upstream", upstream); code != exit.Misused || !strings.Contains(stderr, "--check GROUP only asks") {
+	if code, _, stderr := call(t, nil, "adopt", "--check", "idle", "--execute", "--upstream", upstream); code != exit.Usage || !strings.Contains(stderr, "--check GROUP only asks") {
 		t.Errorf("%d %s", code, stderr)
 	}
-	if code, _, stderr := call(t, nil, "adopt", "--check", "idle"); code != exit.Misused || !strings.Contains(stderr, "--upstream HOST:PORT is missing") {
+	if code, _, stderr := call(t, nil, "adopt", "--check", "idle"); code != exit.Usage || !strings.Contains(stderr, "--upstream HOST:PORT is missing") {
 		t.Errorf("%d %s", code, stderr)
 	}
 }
 
-// A group that commits in transactions goes back to the upstream with the next one, and who would adopt it is told so.
-func TestWhoAdoptsAGroupThatCommitsInTransactionsIsToldWhatItCosts(t *testing.T) {
+// The next transaction migrates such a group back upstream, so adopt warns about it.
+func TestAdoptWarnsAboutTransactionalGroup(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
-	fill(t, kafka.Addrs()[0], "t")
+	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs())
 	client, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(s.Addr()), kgo.ConsumerGroup("copiers"), kgo.ConsumeTopics("t"), kgo.TransactionalID("copier"),
 		kgo.FetchMaxWait(50*time.Millisecond), kgo.HeartbeatInterval(100*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))

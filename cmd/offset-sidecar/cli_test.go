@@ -18,7 +18,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
 )
 
-// invocation is one call of the program within this process.
+// invocation is one in-process run of the program.
 type invocation struct {
 	stdout, stderr lab.Output
 	signals        chan os.Signal
@@ -40,10 +40,10 @@ func start(t *testing.T, env []string, args ...string) *invocation {
 	l := &launcher{daemon.Process{
 		Signals: i.signals,
 		Exit:    func(code int) { i.code <- code },
-		Started: func(s *daemon.Sidecar) { i.ready <- s },
+		OnReady: func(s *daemon.Sidecar) { i.ready <- s },
 	}}
 	p := &verb.Program{
-		Version: versionText(), Verbs: l.verbs, Stdout: &i.stdout, Stderr: &i.stderr, Signals: i.signals,
+		Version: versionText(), Subcommands: l.commands, Stdout: &i.stdout, Stderr: &i.stderr, Signals: i.signals,
 		Lookup:  func(name string) (string, bool) { v, ok := vars[name]; return v, ok },
 		Environ: func() []string { return env },
 	}
@@ -51,7 +51,7 @@ func start(t *testing.T, env []string, args ...string) *invocation {
 	return i
 }
 
-// call runs the program to its end.
+// call runs the program until it exits.
 func call(t *testing.T, env []string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	i := start(t, env, args...)
@@ -70,7 +70,7 @@ func (i *invocation) wait(t *testing.T) int {
 	}
 }
 
-// sidecar waits until it is ready, and has it stopped when the test ends.
+// sidecar waits until the sidecar is ready, and stops it when the test ends.
 func (i *invocation) sidecar(t *testing.T) *daemon.Sidecar {
 	t.Helper()
 	select {
@@ -90,7 +90,7 @@ func (i *invocation) terminate() {
 	i.once.Do(func() { i.signals <- syscall.SIGTERM })
 }
 
-// stop terminates and waits for a clean end.
+// stop sends SIGTERM and waits for a clean exit.
 func (i *invocation) stop(t *testing.T) {
 	t.Helper()
 	if i.terminate(); i.ended {
@@ -102,7 +102,7 @@ func (i *invocation) stop(t *testing.T) {
 	}
 }
 
-// ephemeral are the flags that keep a sidecar out of everybody's way.
+// ephemeral returns args plus flags that avoid port conflicts with other tests.
 func ephemeral(args ...string) []string {
 	if args[0] == "run" {
 		args = append(args, "--gossip", "127.0.0.1:0", "--peer", "127.0.0.1:0")
@@ -110,7 +110,7 @@ func ephemeral(args ...string) []string {
 	return append(args, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--admin", "127.0.0.1:0")
 }
 
-// The order of sources is what the README says: flag, environment, file, default.
+// The order of precedence is flag, environment, file, default.
 func TestConfigPrintShowsEachValueAndWhereItComesFrom(t *testing.T) {
 	file := lab.File(t, "sidecar.yaml", "upstream:\n  - a:9092\n  - b:9092\ncommit-timeout: 7s\nmax-inflight: 3\nlog-level: warn\n")
 	code, out, stderr := call(t, []string{"OFFSET_SIDECAR_MAX_INFLIGHT=4", "OFFSET_SIDECAR_LOG_LEVEL=error"},
@@ -130,15 +130,15 @@ func TestConfigPrintShowsEachValueAndWhereItComesFrom(t *testing.T) {
 			t.Errorf("no %s in\n%s", want, out)
 		}
 	}
-	// What it prints is a file it reads.
+	// The output is a valid --config file.
 	again := lab.File(t, "again.yaml", out)
 	if code, _, stderr := call(t, nil, "config", "print", "--config", again); code != 0 {
 		t.Errorf("%d %s\n%s", code, stderr, out)
 	}
 }
 
-// Flags may stand anywhere among a verb's arguments, which keep their order.
-func TestFlagsMayStandBetweenArguments(t *testing.T) {
+// Flags may appear anywhere among the positional arguments, which keep their order.
+func TestFlagsMayAppearBetweenArguments(t *testing.T) {
 	for _, args := range []string{"trace orders --admin 127.0.0.1:1 60s", "trace --admin 127.0.0.1:1 orders 60s", "trace orders 60s --admin=127.0.0.1:1"} {
 		if code, _, stderr := call(t, nil, strings.Fields(args)...); code != exit.Failed || !strings.Contains(stderr, "no sidecar answers at --admin 127.0.0.1:1") {
 			t.Errorf("%s: %d %s", args, code, stderr)
@@ -156,13 +156,13 @@ func TestConfigFileMayComeFromTheEnvironment(t *testing.T) {
 	}
 }
 
-// peers are the arguments of a sidecar with others, but for what is wrong with them.
-func peers(more ...string) []string {
+// peerArgs returns the base arguments of a clustered sidecar, followed by more.
+func peerArgs(more ...string) []string {
 	return append([]string{"run", "--upstream", "a:1", "--cluster", "c"}, more...)
 }
 
-// Each mistake is one line that names the place to mend and the way out, with exit code 2 and nothing touched.
-func TestMistakesInTheConfigurationAreNamed(t *testing.T) {
+// Each error is one line that names the source and the fix. The exit code is 2 and nothing is changed.
+func TestConfigurationErrorsNameSourceAndFix(t *testing.T) {
 	for name, c := range map[string]struct {
 		args, env []string
 		file      string
@@ -214,35 +214,35 @@ func TestMistakesInTheConfigurationAreNamed(t *testing.T) {
 		"negative":               {args: []string{"run", "--upstream", "a:1", "--commit-timeout", "-5s"}, want: []string{"--commit-timeout", "between"}},
 		"session bounds crossed": {args: []string{"run", "--upstream", "a:1", "--group-min-session-timeout", "1h"}, want: []string{"--group-min-session-timeout", "--group-max-session-timeout"}},
 		"join without a cluster": {args: []string{"run", "--upstream", "a:1", "--join", "127.0.0.1:1"}, want: []string{"--join", "--cluster NAME", `"default"`}},
-		"join elsewhere":         {args: peers("--join", "192.0.2.1:7946"), want: []string{"--join 192.0.2.1:7946", "--gossip 127.0.0.1:7946", "--gossip 10.0.0.5:7946", "--peer", "POD_IP"}},
-		"join a name elsewhere":  {args: peers("--join", "nowhere.invalid"), want: []string{"--join nowhere.invalid:7946", "loopback"}},
-		"peer stays at home":     {args: peers("--join", "192.0.2.1", "--gossip", "192.0.2.2:1", "--insecure-peers"), want: []string{"--join 192.0.2.1:7946", "--peer 127.0.0.1:7947"}},
-		"advertised loopback":    {args: peers("--join", "192.0.2.1", "--gossip", "0.0.0.0:1", "--peer", "0.0.0.0:2", "--advertise", "localhost", "--insecure-peers"), want: []string{"--advertise localhost is on loopback"}},
-		"open gossip":            {args: peers("--gossip", "192.0.2.1:1"), want: []string{"--gossip 192.0.2.1:1", "--peer-cert", "--join-token", "--insecure-peers"}},
-		"open peer port":         {args: peers("--peer", "0.0.0.0:1"), want: []string{"--peer 0.0.0.0:1", "--peer-ca", "--join-token-file", "--insecure-peers"}},
-		"gossip keys alone":      {args: peers("--peer", "0.0.0.0:1", "--gossip-key-file", lab.File(t, "k", "AAAAAAAAAAAAAAAAAAAAAA==\n")), want: []string{"--peer 0.0.0.0:1", "--insecure-peers"}},
-		"mTLS, open gossip":      {args: peers("--gossip", "192.0.2.1:1", "--peer", "192.0.2.1:2", "--peer-cert", "c.pem", "--peer-key", "k.pem", "--peer-ca", "ca.pem"), want: []string{"--gossip 192.0.2.1:1", "--gossip-key-file", "--insecure-peers"}},
-		"half of mTLS":           {args: peers("--peer-cert", "c.pem", "--peer-ca", "ca.pem"), want: []string{"--peer-key is missing"}},
-		"pod without security":   {args: peers("--join", "192.0.2.1"), env: []string{"POD_IP=192.0.2.7"}, want: []string{"--gossip 192.0.2.7:7946", "--join-token"}},
-		"two births":             {args: peers("--join", "127.0.0.1", "--bootstrap-expect", "3", "--bootstrap-arbiter", "upstream"), want: []string{"--bootstrap-expect", "--bootstrap-arbiter", "leave one out"}},
-		"recovering alone":       {args: peers("--auto-recover"), want: []string{"--auto-recover needs --join"}},
-		"recovering unwitnessed": {args: peers("--auto-recover", "--join", "127.0.0.1", "--upstream-offsets", "off"), want: []string{"--auto-recover needs --upstream-offsets"}},
-		"expecting nobody":       {args: peers("--bootstrap-expect", "3"), want: []string{"--bootstrap-expect 3 needs --join"}},
-		"arbiter":                {args: peers("--bootstrap-arbiter", "me"), want: []string{"--bootstrap-arbiter", "upstream"}},
-		"role":                   {args: peers("--role", "voter"), want: []string{"--role", "auto, client, anchor"}},
-		"client of nobody":       {args: peers("--role", "client"), want: []string{"--role client needs --join"}},
-		"client with a disk":     {args: peers("--role", "client", "--join", "127.0.0.1", "--data-dir", "d"), want: []string{"--role client", "--data-dir d", "leave one out"}},
-		"founding client":        {args: peers("--role", "client", "--join", "127.0.0.1", "--bootstrap-expect", "3"), want: []string{"--role client", "--bootstrap-expect"}},
-		"voters":                 {args: peers("--max-voters", "4"), want: []string{"--max-voters", "3, 5"}},
-		"acks":                   {args: peers("--commit-acks", "1"), want: []string{"--commit-acks", "all, quorum"}},
-		"join a port":            {args: peers("--join", "a:b"), want: []string{`--join "a:b"`, "1 to 65535"}},
-		"two tokens":             {args: peers("--join-token", "x", "--join-token-file", "y"), want: []string{"--join-token", "leave one out"}},
-		"no token file":          {args: peers("--join-token-file", "/nowhere/t"), want: []string{"--join-token-file", "/nowhere/t"}},
-		"empty token file":       {args: peers("--join-token-file", lab.File(t, "t", " \n")), want: []string{"--join-token-file", "is empty"}},
-		"bad gossip key":         {args: peers("--gossip-key-file", lab.File(t, "k", "AAAA\n")), want: []string{"--gossip-key-file", "line 1", "base64"}},
-		"no gossip key":          {args: peers("--gossip-key-file", lab.File(t, "k", "\n")), want: []string{"--gossip-key-file", "no key"}},
-		"long zone":              {args: peers("--zone", strings.Repeat("z", 64)), want: []string{"--zone", "63 bytes"}},
-		"gossip on the peer's":   {args: peers("--gossip", "127.0.0.1:7947"), want: []string{"--gossip", "--peer", "same port"}},
+		"join elsewhere":         {args: peerArgs("--join", "192.0.2.1:7946"), want: []string{"--join 192.0.2.1:7946", "--gossip 127.0.0.1:7946", "--gossip 10.0.0.5:7946", "--peer", "POD_IP"}},
+		"join a name elsewhere":  {args: peerArgs("--join", "nowhere.invalid"), want: []string{"--join nowhere.invalid:7946", "loopback"}},
+		"peer stays at home":     {args: peerArgs("--join", "192.0.2.1", "--gossip", "192.0.2.2:1", "--insecure-peers"), want: []string{"--join 192.0.2.1:7946", "--peer 127.0.0.1:7947"}},
+		"advertised loopback":    {args: peerArgs("--join", "192.0.2.1", "--gossip", "0.0.0.0:1", "--peer", "0.0.0.0:2", "--advertise", "localhost", "--insecure-peers"), want: []string{"--advertise localhost is on loopback"}},
+		"open gossip":            {args: peerArgs("--gossip", "192.0.2.1:1"), want: []string{"--gossip 192.0.2.1:1", "--peer-cert", "--join-token", "--insecure-peers"}},
+		"open peer port":         {args: peerArgs("--peer", "0.0.0.0:1"), want: []string{"--peer 0.0.0.0:1", "--peer-ca", "--join-token-file", "--insecure-peers"}},
+		"gossip keys alone":      {args: peerArgs("--peer", "0.0.0.0:1", "--gossip-key-file", lab.File(t, "k", "AAAAAAAAAAAAAAAAAAAAAA==\n")), want: []string{"--peer 0.0.0.0:1", "--insecure-peers"}},
+		"mTLS, open gossip":      {args: peerArgs("--gossip", "192.0.2.1:1", "--peer", "192.0.2.1:2", "--peer-cert", "c.pem", "--peer-key", "k.pem", "--peer-ca", "ca.pem"), want: []string{"--gossip 192.0.2.1:1", "--gossip-key-file", "--insecure-peers"}},
+		"half of mTLS":           {args: peerArgs("--peer-cert", "c.pem", "--peer-ca", "ca.pem"), want: []string{"--peer-key is missing"}},
+		"pod without security":   {args: peerArgs("--join", "192.0.2.1"), env: []string{"POD_IP=192.0.2.7"}, want: []string{"--gossip 192.0.2.7:7946", "--join-token"}},
+		"two births":             {args: peerArgs("--join", "127.0.0.1", "--bootstrap-expect", "3", "--bootstrap-arbiter", "upstream"), want: []string{"--bootstrap-expect", "--bootstrap-arbiter", "leave one out"}},
+		"recovering alone":       {args: peerArgs("--auto-recover"), want: []string{"--auto-recover needs --join"}},
+		"recovering unwitnessed": {args: peerArgs("--auto-recover", "--join", "127.0.0.1", "--upstream-offsets", "off"), want: []string{"--auto-recover needs --upstream-offsets"}},
+		"expecting nobody":       {args: peerArgs("--bootstrap-expect", "3"), want: []string{"--bootstrap-expect 3 needs --join"}},
+		"arbiter":                {args: peerArgs("--bootstrap-arbiter", "me"), want: []string{"--bootstrap-arbiter", "upstream"}},
+		"role":                   {args: peerArgs("--role", "voter"), want: []string{"--role", "auto, client, anchor"}},
+		"client of nobody":       {args: peerArgs("--role", "client"), want: []string{"--role client needs --join"}},
+		"client with a disk":     {args: peerArgs("--role", "client", "--join", "127.0.0.1", "--data-dir", "d"), want: []string{"--role client", "--data-dir d", "leave one out"}},
+		"founding client":        {args: peerArgs("--role", "client", "--join", "127.0.0.1", "--bootstrap-expect", "3"), want: []string{"--role client", "--bootstrap-expect"}},
+		"voters":                 {args: peerArgs("--max-voters", "4"), want: []string{"--max-voters", "3, 5"}},
+		"acks":                   {args: peerArgs("--commit-acks", "1"), want: []string{"--commit-acks", "all, quorum"}},
+		"join a port":            {args: peerArgs("--join", "a:b"), want: []string{`--join "a:b"`, "1 to 65535"}},
+		"two tokens":             {args: peerArgs("--join-token", "x", "--join-token-file", "y"), want: []string{"--join-token", "leave one out"}},
+		"no token file":          {args: peerArgs("--join-token-file", "/nowhere/t"), want: []string{"--join-token-file", "/nowhere/t"}},
+		"empty token file":       {args: peerArgs("--join-token-file", lab.File(t, "t", " \n")), want: []string{"--join-token-file", "is empty"}},
+		"bad gossip key":         {args: peerArgs("--gossip-key-file", lab.File(t, "k", "AAAA\n")), want: []string{"--gossip-key-file", "line 1", "base64"}},
+		"no gossip key":          {args: peerArgs("--gossip-key-file", lab.File(t, "k", "\n")), want: []string{"--gossip-key-file", "no key"}},
+		"long zone":              {args: peerArgs("--zone", strings.Repeat("z", 64)), want: []string{"--zone", "63 bytes"}},
+		"gossip on the peer's":   {args: peerArgs("--gossip", "127.0.0.1:7947"), want: []string{"--gossip", "--peer", "same port"}},
 		"dev has no peers":       {args: []string{"dev", "--join", "a:1"}, want: []string{"unknown flag --join"}},
 		"no home":                {args: []string{"config", "print", "--upstream", "a:1", "--data-dir", "", "--cluster", "\x00"}, want: []string{"--cluster"}},
 	} {
@@ -252,7 +252,7 @@ func TestMistakesInTheConfigurationAreNamed(t *testing.T) {
 				args = append(args, "--config", lab.File(t, "s.yaml", c.file))
 			}
 			code, _, stderr := call(t, c.env, args...)
-			if code != exit.Misused || strings.Count(strings.TrimSpace(stderr), "\n") != 0 {
+			if code != exit.Usage || strings.Count(strings.TrimSpace(stderr), "\n") != 0 {
 				t.Errorf("exit code %d\n%s", code, stderr)
 			}
 			for _, want := range c.want {
@@ -281,8 +281,8 @@ func TestHelpAndVersionGoToStdout(t *testing.T) {
 	}
 }
 
-// What a YAML file, a Docker env_file and people write for off, and for false.
-func TestOffHasManyWords(t *testing.T) {
+// YAML files, Docker env files and people spell "off" and "false" in different ways.
+func TestOffAcceptsCommonSpellings(t *testing.T) {
 	for _, off := range []string{"off", "false", "no", "Off", `"off"`, "'false'"} {
 		env := []string{"OFFSET_SIDECAR_UPSTREAM=a:1", "OFFSET_SIDECAR_HTTP=" + off, "OFFSET_SIDECAR_UPSTREAM_OFFSETS=" + off, "OFFSET_SIDECAR_STRICT_READY=" + off}
 		file := lab.File(t, "s.yaml", fmt.Sprintf("upstream: a:1\nhttp: %[1]s\nupstream-offsets: %[1]s\nstrict-ready: %[1]s\n", off))
@@ -294,7 +294,7 @@ func TestOffHasManyWords(t *testing.T) {
 	}
 }
 
-func TestHelpIsFoundWhereverItIsAskedFor(t *testing.T) {
+func TestHelpWorksInEveryPosition(t *testing.T) {
 	for asked, want := range map[string]string{
 		"help": "COMMANDS", "help run": "offset-sidecar run", "run --help": "offset-sidecar run", "help groups": "offset-sidecar groups", "groups help": "offset-sidecar groups",
 		"help groups seek": "offset-sidecar groups seek", "groups help seek": "offset-sidecar groups seek", "config help print": "offset-sidecar config print",
@@ -304,17 +304,17 @@ func TestHelpIsFoundWhereverItIsAskedFor(t *testing.T) {
 			t.Errorf("%s: %d %s%s", asked, code, out, stderr)
 		}
 	}
-	if code, _, stderr := call(t, nil, "help", "rum"); code != exit.Misused || !strings.Contains(stderr, "did you mean 'offset-sidecar run'?") {
+	if code, _, stderr := call(t, nil, "help", "rum"); code != exit.Usage || !strings.Contains(stderr, "did you mean 'offset-sidecar run'?") {
 		t.Errorf("%d %s", code, stderr)
 	}
 }
 
-// The flags that most people need stand first, the rest below headings.
-func TestHelpBeginsWithWhatMostPeopleNeed(t *testing.T) {
+// Common flags come first, and the rest follow under headings.
+func TestHelpListsCommonFlagsFirst(t *testing.T) {
 	_, out, _ := call(t, nil, "run", "--help")
 	first, rest, _ := strings.Cut(out, "\n\n   "+settings.Sections[0].Title+"\n")
 	for i := range settings.All {
-		in := map[bool]string{true: first, false: "\n" + rest}[settings.All[i].Often]
+		in := map[bool]string{true: first, false: "\n" + rest}[settings.All[i].Common]
 		if !strings.Contains(in, "\n   --"+settings.All[i].Name+" ") {
 			t.Errorf("--%s is in the other part of\n%s", settings.All[i].Name, out)
 		}
@@ -324,7 +324,7 @@ func TestHelpBeginsWithWhatMostPeopleNeed(t *testing.T) {
 	}
 }
 
-func TestPortInUseNamesTheFlagAndTheWayOut(t *testing.T) {
+func TestPortInUseNamesFlagAndFix(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -11,14 +11,14 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 )
 
-// alone are the flags of a sidecar that has, for now, no Kafka behind it.
-func alone(t *testing.T, more ...string) []string {
+// standaloneArgs returns the arguments of a sidecar whose upstream cluster is unreachable.
+func standaloneArgs(t *testing.T, more ...string) []string {
 	t.Helper()
 	return append(ephemeral("run", "--upstream", "127.0.0.1:1", "--data-dir", t.TempDir()), more...)
 }
 
-func TestACommandRunsBesideTheReadySidecarAndGivesItsStatus(t *testing.T) {
-	i := start(t, nil, alone(t, "--", "sh", "-c", `echo "at $KAFKA_BOOTSTRAP_SERVERS"; exit 3`)...)
+func TestChildStartsWhenReadyAndSetsExitCode(t *testing.T) {
+	i := start(t, nil, standaloneArgs(t, "--", "sh", "-c", `echo "at $KAFKA_BOOTSTRAP_SERVERS"; exit 3`)...)
 	addr := (<-i.ready).Addr()
 	if code := i.wait(t); code != 3 {
 		t.Errorf("exit code %d", code)
@@ -31,7 +31,7 @@ func TestACommandRunsBesideTheReadySidecarAndGivesItsStatus(t *testing.T) {
 	}
 }
 
-func TestACommandThatCannotBeStartedIsSaidBeforeAnythingIs(t *testing.T) {
+func TestMissingChildExecutableFailsBeforeStartup(t *testing.T) {
 	for name, c := range map[string]struct {
 		command string
 		code    int
@@ -41,10 +41,10 @@ func TestACommandThatCannotBeStartedIsSaidBeforeAnythingIs(t *testing.T) {
 		"no such file":      {"./no/such/file", 127, "no such file"},
 		"not executable":    {lab.File(t, "script", "echo"), 126, "permission denied"},
 		"a directory":       {t.TempDir(), 126, "directory"},
-		"nothing behind --": {"", exit.Misused, "no command follows"},
+		"nothing behind --": {"", exit.Usage, "no command follows"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			args := alone(t, "--")
+			args := standaloneArgs(t, "--")
 			if c.command != "" {
 				args = append(args, c.command, "--flag")
 			}
@@ -56,20 +56,20 @@ func TestACommandThatCannotBeStartedIsSaidBeforeAnythingIs(t *testing.T) {
 	}
 }
 
-// Its interpreter is missing: that shows only when it is started.
-func TestACommandThatFailsToStartEndsTheSidecar(t *testing.T) {
+// A missing interpreter is detected only when the command starts.
+func TestChildStartFailureStopsSidecar(t *testing.T) {
 	script := lab.File(t, "script", "#!/no/such/interpreter\n")
 	if err := syscall.Chmod(script, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	code, _, stderr := call(t, nil, alone(t, "--", script)...)
+	code, _, stderr := call(t, nil, standaloneArgs(t, "--", script)...)
 	if code != 127 || strings.Count(stderr, "cannot be started") != 1 {
 		t.Errorf("%d %s", code, stderr)
 	}
 }
 
-func TestACommandIsToldToStopAndAwaited(t *testing.T) {
-	i := start(t, nil, alone(t, "--", "sh", "-c", `trap 'echo told; exit 0' TERM; echo runs; while :; do sleep 0.01; done`)...)
+func TestChildIsSignaledAndAwaited(t *testing.T) {
+	i := start(t, nil, standaloneArgs(t, "--", "sh", "-c", `trap 'echo told; exit 0' TERM; echo runs; while :; do sleep 0.01; done`)...)
 	lab.Eventually(t, "the command", func() bool { return i.stdout.String() == "runs\n" })
 	i.terminate()
 	if code := i.wait(t); code != 0 || i.stdout.String() != "runs\ntold\n" {
@@ -77,8 +77,8 @@ func TestACommandIsToldToStopAndAwaited(t *testing.T) {
 	}
 }
 
-func TestACommandThatIgnoresTheSignalIsKilledAfterMaxDrain(t *testing.T) {
-	i := start(t, nil, alone(t, "--max-drain", "50ms", "--", "sh", "-c", `trap '' TERM; echo runs; while :; do sleep 0.01; done`)...)
+func TestChildIgnoringSignalIsKilledAfterMaxDrain(t *testing.T) {
+	i := start(t, nil, standaloneArgs(t, "--max-drain", "50ms", "--", "sh", "-c", `trap '' TERM; echo runs; while :; do sleep 0.01; done`)...)
 	lab.Eventually(t, "the command", func() bool { return i.stdout.String() == "runs\n" })
 	i.terminate()
 	if code, log := i.wait(t), i.stderr.String(); code != 128+int(syscall.SIGKILL) || strings.Count(log, "the command has not ended") != 1 {
@@ -86,17 +86,17 @@ func TestACommandThatIgnoresTheSignalIsKilledAfterMaxDrain(t *testing.T) {
 	}
 }
 
-func TestASecondSignalEndsTheCommandAtOnce(t *testing.T) {
-	i := start(t, nil, alone(t, "--", "sh", "-c", `trap 'echo told' TERM; echo runs; while :; do sleep 0.01; done`)...)
+func TestSecondSignalKillsChild(t *testing.T) {
+	i := start(t, nil, standaloneArgs(t, "--", "sh", "-c", `trap 'echo told' TERM; echo runs; while :; do sleep 0.01; done`)...)
 	lab.Eventually(t, "the command", func() bool { return i.stdout.String() == "runs\n" })
 	i.terminate()
 	lab.Eventually(t, "the first signal", func() bool { return i.stdout.String() == "runs\ntold\n" })
-	time.Sleep(daemon.SameSignal)
+	time.Sleep(daemon.DuplicateSignalWindow)
 	i.signals <- syscall.SIGTERM
 	if code := i.wait(t); code != exit.Failed {
 		t.Errorf("exit code %d", code)
 	}
-	if code := i.wait(t); code != 128+int(syscall.SIGKILL) { // the real end, which a test must wait for
+	if code := i.wait(t); code != 128+int(syscall.SIGKILL) { // Exit is stubbed, so wait for Run to return
 		t.Errorf("exit code %d", code)
 	}
 }

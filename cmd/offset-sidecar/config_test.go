@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Addresses that validate takes: --listen without a host is on loopback, and its ports clash with no others there.
+// --listen without a host binds loopback, so it does not conflict with the same port on other addresses.
 func TestListenOnLoopback(t *testing.T) {
 	for _, listen := range []string{":0", ":19092", "127.0.0.2:19092", "[::1]:19092"} {
 		code, _, stderr := call(t, nil, "config", "print", "--upstream", "127.0.0.3:19092", "--listen", listen, "--data-dir", t.TempDir())
@@ -15,10 +15,10 @@ func TestListenOnLoopback(t *testing.T) {
 	}
 }
 
-// What Kubernetes sets for a Service called offset-sidecar is nobody's mistake.
-func TestVariablesThatAreNoSettingsAreNamed(t *testing.T) {
+// The variables that Kubernetes sets for a Service named offset-sidecar are not reported.
+func TestUnknownVariablesAreReported(t *testing.T) {
 	i := start(t, []string{"OFFSET_SIDECAR_UPSTREEM=a:1", "OFFSET_SIDECAR_LOG_LEVEL=info", "OFFSET_SIDECAR_SERVICE_HOST=10.0.0.1", "OFFSET_SIDECAR_PORT=tcp://10.0.0.1:1",
-		"OFFSET_SIDECAR_PORT_19092_TCP_ADDR=10.0.0.1", "OFFSET_SIDECAR_SERVICE_PORT_KAFKA=1"}, alone(t)...)
+		"OFFSET_SIDECAR_PORT_19092_TCP_ADDR=10.0.0.1", "OFFSET_SIDECAR_SERVICE_PORT_KAFKA=1"}, standaloneArgs(t)...)
 	i.sidecar(t)
 	if log := i.stderr.String(); strings.Count(log, "no settings") != 1 || !strings.Contains(log, `"names":"OFFSET_SIDECAR_UPSTREEM"`) {
 		t.Error(log)

@@ -17,21 +17,21 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// inImage is the environment of a container of the image, for this test alone.
-func inImage(t *testing.T, more ...string) []string {
+// imageEnv returns the environment of the container image, with a socket name unique to this test.
+func imageEnv(t *testing.T, more ...string) []string {
 	return append(more, fmt.Sprintf("%s=%s-%d", settings.ContainerVariable, t.Name(), os.Getpid()))
 }
 
-// What the health check does not know is how the container was started: with --http elsewhere, at any free port, or off.
-func TestTheImagesHealthCheckFindsItsSidecarWhereverHTTPIs(t *testing.T) {
+// The health check does not know the container's --http, which may be another address, a dynamic port, or off.
+func TestImageHealthCheckWorksWithAnyHTTPSetting(t *testing.T) {
 	for name, args := range map[string][]string{
-		"any port": alone(t),
-		"off":      append(alone(t), "--http", "off"),
+		"any port": standaloneArgs(t),
+		"off":      append(standaloneArgs(t), "--http", "off"),
 		"dev":      append(ephemeral("dev"), "--http", "off"),
 	} {
 		t.Run(name, func(t *testing.T) {
-			env := inImage(t, "OFFSET_SIDECAR_HTTP=off")
-			if code, _, stderr := call(t, env, "wait", "--timeout", "0s"); code != exit.Misused || !strings.Contains(stderr, "--http") {
+			env := imageEnv(t, "OFFSET_SIDECAR_HTTP=off")
+			if code, _, stderr := call(t, env, "wait", "--timeout", "0s"); code != exit.Usage || !strings.Contains(stderr, "--http") {
 				t.Errorf("before it runs: %d %s", code, stderr)
 			}
 			s := start(t, env, args...).sidecar(t)
@@ -48,16 +48,16 @@ func TestTheImagesHealthCheckFindsItsSidecarWhereverHTTPIs(t *testing.T) {
 	}
 }
 
-// Containers of one pod share a network: another sidecar may be where this one would be by default.
-func TestAnotherSidecarsHealthIsNotTakenForOnesOwn(t *testing.T) {
+// Containers in a pod share a network namespace, so another sidecar may be on the default port.
+func TestImageHealthCheckIgnoresOtherSidecars(t *testing.T) {
 	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer other.Close()
 	addr := other.Listener.Addr().String()
-	env := inImage(t, "OFFSET_SIDECAR_HTTP="+addr)
+	env := imageEnv(t, "OFFSET_SIDECAR_HTTP="+addr)
 	if code, _, stderr := call(t, env, "wait", "--timeout", "0s"); code != exit.OK {
 		t.Errorf("a container that only waits: %d %s", code, stderr)
 	}
-	if err := start(t, env, alone(t)...).sidecar(t).Leave(); err != nil {
+	if err := start(t, env, standaloneArgs(t)...).sidecar(t).Leave(); err != nil {
 		t.Error(err)
 	}
 	if code, _, _ := call(t, env, "wait", "--timeout", "0s"); code != exit.Failed {
@@ -68,20 +68,20 @@ func TestAnotherSidecarsHealthIsNotTakenForOnesOwn(t *testing.T) {
 	}
 }
 
-func TestAContainerThatIsGivenFlagsAloneRuns(t *testing.T) {
-	start(t, inImage(t), alone(t)[1:]...).sidecar(t)
-	if code, _, stderr := call(t, nil, alone(t)[1:]...); code != exit.Misused {
+func TestContainerDefaultsToRun(t *testing.T) {
+	start(t, imageEnv(t), standaloneArgs(t)[1:]...).sidecar(t)
+	if code, _, stderr := call(t, nil, standaloneArgs(t)[1:]...); code != exit.Usage {
 		t.Errorf("outside the image: %d %s", code, stderr)
 	}
 	for _, flag := range []string{"--help", "--version"} {
-		if code, out, _ := call(t, inImage(t), flag); code != exit.OK || strings.Contains(out, "offset-sidecar run") {
+		if code, out, _ := call(t, imageEnv(t), flag); code != exit.OK || strings.Contains(out, "offset-sidecar run") {
 			t.Errorf("%s: %d %s", flag, code, out)
 		}
 	}
 }
 
-// The program and the image have to mean the same.
-func TestTheImageSaysThatItIsOne(t *testing.T) {
+// The Dockerfile and the program must agree on the variable.
+func TestDockerfileSetsContainerVariable(t *testing.T) {
 	dockerfile, err := os.ReadFile("../../Dockerfile")
 	if err != nil {
 		t.Fatal(err)
@@ -93,7 +93,7 @@ func TestTheImageSaysThatItIsOne(t *testing.T) {
 	}
 }
 
-// podContainer is what a pod says of a container, as far as it has to fit the arguments.
+// podContainer holds the fields of a container spec that must match the sidecar's arguments.
 type podContainer struct {
 	Image        string
 	Args         []string
@@ -132,8 +132,8 @@ func sidecarsIn(t *testing.T, node *yaml.Node) (found []podContainer) {
 	return found
 }
 
-// The patch of 'manifest' says the same as these files.
-func TestPodsAskWhereTheirSidecarAnswersAndLetItWriteItsDataAlone(t *testing.T) {
+// These examples match the patch that 'manifest' prints.
+func TestExamplePodProbesAndVolumesMatchSidecarArguments(t *testing.T) {
 	files, err := filepath.Glob("../../examples/kubernetes/*.yaml")
 	if err != nil {
 		t.Fatal(err)

@@ -13,21 +13,21 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// dev is the verb: a sidecar in front of an embedded Kafka.
-func (l *launcher) dev(c *verb.Line) error {
+// dev implements 'dev': a sidecar in front of an embedded broker.
+func (l *launcher) dev(c *verb.Invocation) error {
 	config, err := c.Config("dev")
 	if err != nil {
 		return err
 	}
-	beside, err := commandAfter(c)
+	child, err := childCommand(c)
 	if err != nil {
 		return err
 	}
 	if err := config.Validate(false); err != nil {
-		return exit.Misuse(err)
+		return exit.UsageError(err)
 	}
 	logger, kafkaDir := newLogger(c.Stderr, config), ""
-	if config.DataDir != "" { // one directory for both, each with a room of its own in it
+	if config.DataDir != "" { // the broker and the sidecar each get a subdirectory
 		kafkaDir = filepath.Join(config.DataDir, "kafka")
 		config.DataDir = filepath.Join(config.DataDir, "offsets")
 	}
@@ -36,38 +36,38 @@ func (l *launcher) dev(c *verb.Line) error {
 		return err
 	}
 	defer kafka.Close()
-	// It stays empty: a mirror looks for it, to know whether there may be groups.
+	// The topic stays empty. The mirror checks for it to learn whether upstream groups can exist.
 	if err := kafka.Cluster.CreateTopic("__consumer_offsets", 1, map[string]string{"kfake.is_internal": "true"}); err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
 		return fmt.Errorf("starting the embedded Kafka: %w", err)
 	}
 	config.Upstream.Seeds = kafka.Addrs()
-	config.Mirror.Transactions, config.Mirror.Every = true, time.Second // nobody else uses its groups
-	return l.serve(c, beside, config, logger, func(s *daemon.Sidecar) {
-		if beside == nil { // whose output it would be mixed with
-			fmt.Fprintf(c.Stdout, firstThings, s.Addr(), keptWhere(kafkaDir), seenWhere(s.Status().Admin))
+	config.Mirror.Transactions, config.Mirror.Every = true, time.Second // nothing else uses the embedded broker's groups
+	return l.serve(c, child, config, logger, func(s *daemon.Sidecar) {
+		if child == nil { // do not mix the banner into the child's output
+			fmt.Fprintf(c.Stdout, devBanner, s.Addr(), storageNote(kafkaDir), dashboardNote(s.Status().Admin))
 		}
-		if l.process.Started != nil {
-			l.process.Started(s)
+		if l.process.OnReady != nil {
+			l.process.OnReady(s)
 		}
 	})
 }
 
-func keptWhere(kafkaDir string) string {
+func storageNote(kafkaDir string) string {
 	if kafkaDir == "" {
 		return "Everything is in memory and gone when you stop this with Ctrl-C; --data-dir DIR keeps it."
 	}
 	return "Topics and offsets are kept in " + filepath.Dir(kafkaDir) + "."
 }
 
-func seenWhere(admin string) string {
+func dashboardNote(admin string) string {
 	if admin == "off" {
 		return ""
 	}
 	return "Your groups in a browser, live: http://" + admin + "\n"
 }
 
-// firstThings is what dev prints: the address, and something to try with whatever is at hand.
-const firstThings = `
+// devBanner is what dev prints at startup: its address and examples for common clients.
+const devBanner = `
 A Kafka for trying things out is ready:
 
     bootstrap.servers = %[1]s

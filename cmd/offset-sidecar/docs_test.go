@@ -29,7 +29,7 @@ func TestConfigurationReferenceIsUpToDate(t *testing.T) {
 }
 
 func TestCLIReferenceIsUpToDate(t *testing.T) {
-	app := (&verb.Program{Verbs: (&launcher{}).verbs}).Application()
+	app := (&verb.Program{Subcommands: (&launcher{}).commands}).Application()
 	checkGenerated(t, "docs/reference/cli.md", commandSections(leafCommands("", app.Commands)))
 }
 
@@ -75,11 +75,11 @@ func settingsTables() string {
 
 // settingRow returns a setting's table row.
 func settingRow(s *settings.Setting) string {
-	value, usage := s.Empty["run"], s.Usage
-	if s.Value != "" {
-		value = "`" + s.Value + "`"
+	value, usage := s.EmptyMeans["run"], s.Usage
+	if s.Default != "" {
+		value = "`" + s.Default + "`"
 	}
-	if dev, differs := s.Verbs["dev"]; differs {
+	if dev, differs := s.CommandDefaults["dev"]; differs {
 		usage += fmt.Sprintf(" (`dev`: `%s`)", dev)
 	}
 	return tableRow("`"+strings.TrimSpace("--"+s.Name+" "+s.Arg)+"`", value, usage)
@@ -193,7 +193,7 @@ func TestReadmeShowsTheCommonSettings(t *testing.T) {
 	}
 	var want, shown []string
 	for i := range settings.All {
-		if settings.All[i].Often {
+		if settings.All[i].Common {
 			want = append(want, settingRow(&settings.All[i]))
 		}
 	}
@@ -205,7 +205,7 @@ func TestReadmeShowsTheCommonSettings(t *testing.T) {
 	if got, want := strings.Join(shown, "\n"), strings.Join(want, "\n"); got != want {
 		t.Errorf("README.md has\n%s\nwant\n%s", got, want)
 	}
-	if first, _, _ := strings.Cut(firstThings, "Kafka's own tools"); !strings.Contains(string(readme), strings.Split(strings.TrimSpace(first), "\n")[0]) {
+	if first, _, _ := strings.Cut(devBanner, "Kafka's own tools"); !strings.Contains(string(readme), strings.Split(strings.TrimSpace(first), "\n")[0]) {
 		t.Error("README.md does not show the first line that dev prints")
 	}
 }

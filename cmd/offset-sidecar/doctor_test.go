@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// examined calls the doctor for an upstream, with ports of its own.
-func examined(t *testing.T, upstream string, more ...string) (code int, d ctl.Diagnosis, text string) {
+// runDoctor runs 'doctor' against upstream, using free ports.
+func runDoctor(t *testing.T, upstream string, more ...string) (code int, d ctl.Diagnosis, text string) {
 	t.Helper()
 	args := append(ephemeral("run", "--upstream", upstream, "--data-dir", t.TempDir()), more...)
 	args[0] = "doctor"
@@ -28,7 +28,7 @@ func examined(t *testing.T, upstream string, more ...string) (code int, d ctl.Di
 	return code, d, out
 }
 
-func TestTheDoctorNamesWhatIsNoKafka(t *testing.T) {
+func TestDoctorIdentifiesNonKafkaServers(t *testing.T) {
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -46,15 +46,15 @@ func TestTheDoctorNamesWhatIsNoKafka(t *testing.T) {
 		"kafka.invalid:9092":            "the name kafka.invalid",
 	} {
 		t.Run(want, func(t *testing.T) {
-			if code, d, text := examined(t, addr); code != exit.Failed || d.OK || !strings.Contains(text, want) {
+			if code, d, text := runDoctor(t, addr); code != exit.Failed || d.OK || !strings.Contains(text, want) {
 				t.Errorf("%s: no %q: %d %s", addr, want, code, text)
 			}
 		})
 	}
 }
 
-// In a shell in its container the flags of a sidecar are not known.
-func TestTheDoctorTakesSettingsFromTheRunningSidecar(t *testing.T) {
+// A shell in the sidecar's container does not know the sidecar's flags.
+func TestDoctorUsesSettingsOfRunningSidecar(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	other, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "orders", "--join-token", "secret")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "orders", "--join-token", "secret", "--join", first.Status().Gossip)
@@ -78,37 +78,37 @@ func TestTheDoctorTakesSettingsFromTheRunningSidecar(t *testing.T) {
 	}
 }
 
-func TestTheDoctorIsContentWithDev(t *testing.T) {
+func TestDoctorPassesForDev(t *testing.T) {
 	s := start(t, nil, ephemeral("dev")...).sidecar(t)
 	if code, out, stderr := call(t, nil, "doctor", "--admin", s.Status().Admin); code != 0 || !strings.Contains(out, "this is 'dev'") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 }
 
-func TestTheDoctorFindsNothingWrong(t *testing.T) {
+func TestDoctorPassesForHealthySetup(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
-	code, d, text := examined(t, kafka.Addrs()[0])
+	code, d, text := runDoctor(t, kafka.Addrs()[0])
 	if code != 0 || !d.OK || strings.Contains(text, `"fail"`) {
 		t.Errorf("%d %s", code, text)
 	}
-	// Beside a sidecar that runs its ports are its own.
+	// The running sidecar's ports are not reported as conflicts.
 	_, s := run(t, t.TempDir(), kafka.Addrs())
-	code, _, text = examined(t, kafka.Addrs()[0], "--admin", s.Status().Admin, "--listen", s.Addr(), "--http", s.Status().HTTP)
+	code, _, text = runDoctor(t, kafka.Addrs()[0], "--admin", s.Status().Admin, "--listen", s.Addr(), "--http", s.Status().HTTP)
 	if code != 0 || !strings.Contains(text, "of the running sidecar: "+s.Addr()) {
 		t.Errorf("%d %s", code, text)
 	}
-	code, _, text = examined(t, kafka.Addrs()[0], "--listen", s.Addr())
+	code, _, text = runDoctor(t, kafka.Addrs()[0], "--listen", s.Addr())
 	if code != exit.Failed || !strings.Contains(text, "in use by another process") {
 		t.Errorf("%d %s", code, text)
 	}
 }
 
-// What it advises can be typed as it is.
-func TestTheDoctorQuotesNamesForTheShell(t *testing.T) {
+// Suggested commands can be pasted into a shell.
+func TestDoctorQuotesNamesForTheShell(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
-	fill(t, kafka.Addrs()[0], "t")
+	fillTopic(t, kafka.Addrs()[0], "t")
 	lab.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup("two words"), kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())).PollRecords(t.Context(), 1)
-	_, d, text := examined(t, kafka.Addrs()[0])
+	_, d, text := runDoctor(t, kafka.Addrs()[0])
 	if !slices.ContainsFunc(d.Findings, func(f ctl.Finding) bool { return strings.Contains(f.Fix, "'offset-sidecar adopt --check 'two words''") }) {
 		t.Error(text)
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// commit has groups commit the same offset in both partitions of a topic.
+// commit commits offset in both partitions of a topic for each group.
 func commit(t *testing.T, addr, topic string, offset int64, groups ...string) {
 	t.Helper()
 	admin := kadm.NewClient(lab.Client(t, addr))
@@ -30,8 +30,8 @@ func commit(t *testing.T, addr, topic string, offset int64, groups ...string) {
 	}
 }
 
-// fill writes some records to each partition of a new topic.
-func fill(t *testing.T, addr, topic string) {
+// fillTopic writes some records to each partition of a new topic.
+func fillTopic(t *testing.T, addr, topic string) {
 	t.Helper()
 	client := lab.Client(t, addr, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	for i := range int32(4 * 10) {
@@ -41,18 +41,18 @@ func fill(t *testing.T, addr, topic string) {
 	}
 }
 
-// apart starts a sidecar that leaves the upstream's offsets alone, in front of a Kafka with a topic.
-func apart(t *testing.T) (upstream, sidecar string) {
+// startUnmirrored starts a broker with one topic, and a sidecar that ignores the upstream offsets.
+func startUnmirrored(t *testing.T) (upstream, sidecar string) {
 	t.Helper()
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
-	fill(t, kafka.Addrs()[0], "t")
+	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	return kafka.Addrs()[0], s.Addr()
 }
 
-func TestOffsetsAreTakenOutAndIn(t *testing.T) {
-	upstream, sidecar := apart(t)
-	commit(t, upstream, "t", 5, "orders-1", "orders-2", "other", "__offset_sidecar.orders") // the last is what sidecars leave there
+func TestOffsetsExportAndImport(t *testing.T) {
+	upstream, sidecar := startUnmirrored(t)
+	commit(t, upstream, "t", 5, "orders-1", "orders-2", "other", "__offset_sidecar.orders") // the last is the sidecars' internal group
 	file := filepath.Join(t.TempDir(), "offsets.csv")
 	code, out, stderr := call(t, nil, "groups", "export", "--group", "orders-*", "--output", file, "--bootstrap", upstream)
 	if code != 0 || !strings.Contains(out, "4 positions of 2 groups") {
@@ -63,7 +63,7 @@ func TestOffsetsAreTakenOutAndIn(t *testing.T) {
 		t.Errorf("%v %s", err, content)
 	}
 
-	env := []string{"OFFSET_SIDECAR_LISTEN=" + sidecar} // as beside the sidecar, where --bootstrap may be left out
+	env := []string{"OFFSET_SIDECAR_LISTEN=" + sidecar} // makes --bootstrap optional
 	exported := func() string {
 		t.Helper()
 		code, out, stderr := call(t, env, "groups", "export")
@@ -76,12 +76,12 @@ func TestOffsetsAreTakenOutAndIn(t *testing.T) {
 	if code != 0 || !strings.Contains(out, "4 positions to change") || !strings.Contains(out, "--execute does it") || exported() != "" {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
-	stdin(t, file)
+	setStdin(t, file)
 	code, out, stderr = call(t, env, "groups", "import", "-")
 	if code != 0 || !strings.Contains(out, "4 positions to change") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
-	code, out, stderr = call(t, env, "groups", "import", file, "--group", "orders-1", "--execute") // flags after the file count
+	code, out, stderr = call(t, env, "groups", "import", file, "--group", "orders-1", "--execute") // flags may follow the file
 	if code != 0 || !strings.Contains(out, "2 positions changed and read back, 0 already as requested") || exported() != "orders-1,t,0,5\norders-1,t,1,5\n" {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
@@ -95,8 +95,8 @@ func TestOffsetsAreTakenOutAndIn(t *testing.T) {
 	}
 }
 
-// stdin is a file until the test ends.
-func stdin(t *testing.T, path string) {
+// setStdin replaces stdin with a file until the test ends.
+func setStdin(t *testing.T, path string) {
 	t.Helper()
 	file, err := os.Open(path)
 	if err != nil {
@@ -110,10 +110,10 @@ func stdin(t *testing.T, path string) {
 	})
 }
 
-// What a group has committed in a topic that is gone cannot be taken along. The rest is, and the exit status says so.
-func TestOffsetsOfADeletedTopicAreLeftOut(t *testing.T) {
-	upstream, sidecar := apart(t)
-	fill(t, upstream, "gone")
+// Offsets in a deleted topic are skipped. The rest are copied, and the exit code reports partial success.
+func TestOffsetsOfDeletedTopicAreSkipped(t *testing.T) {
+	upstream, sidecar := startUnmirrored(t)
+	fillTopic(t, upstream, "gone")
 	commit(t, sidecar, "t", 5, "g")
 	commit(t, sidecar, "gone", 5, "g", "lost")
 	if _, err := kadm.NewClient(lab.Client(t, upstream)).DeleteTopics(context.Background(), "gone"); err != nil {
@@ -142,8 +142,8 @@ func TestOffsetsOfADeletedTopicAreLeftOut(t *testing.T) {
 	}
 }
 
-func TestImportLeavesWhatCannotBe(t *testing.T) {
-	upstream, sidecar := apart(t)
+func TestImportSkipsInvalidPositions(t *testing.T) {
+	upstream, sidecar := startUnmirrored(t)
 	commit(t, sidecar, "t", 5, "idle")
 	consumer := lab.Client(t, sidecar, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
@@ -204,9 +204,9 @@ func TestImportLeavesWhatCannotBe(t *testing.T) {
 }
 
 // Kafka lets consumers without a group.id commit, as the group "".
-func TestTheGroupWithoutANameIsOne(t *testing.T) {
+func TestEmptyGroupIDIsSupported(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
-	fill(t, kafka.Addrs()[0], "t")
+	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 	commit(t, s.Addr(), "t", 5, "", "second")
@@ -253,8 +253,8 @@ func TestTheGroupWithoutANameIsOne(t *testing.T) {
 	}
 }
 
-func TestAPatternThatNoGroupFitsIsNamed(t *testing.T) {
-	_, sidecar := apart(t)
+func TestUnmatchedGroupPatternIsReported(t *testing.T) {
+	_, sidecar := startUnmirrored(t)
 	commit(t, sidecar, "t", 5, "orders", "billing")
 	file := lab.File(t, "o.csv", "orders,t,0,6\nbilling,t,0,6\n")
 	for _, c := range []struct {

@@ -20,10 +20,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A group begins at the upstream, is taken over, and is given back, by commands; its consumer reads on.
-func TestAGroupMovesByCommand(t *testing.T) {
+// A group starts upstream, is adopted, and is handed back, while its consumer keeps reading.
+func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
-	fill(t, kafka.Addrs()[0], "t")
+	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "passthrough")
 	consumer := lab.Client(t, s.Addr(), kgo.ConsumerGroup("orders"), kgo.ConsumeTopics("t"), kgo.FetchMaxWait(50*time.Millisecond),
 		kgo.HeartbeatInterval(100*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
@@ -43,7 +43,7 @@ func TestAGroupMovesByCommand(t *testing.T) {
 			t.Errorf("%v: %d %s%s", args, code, out, stderr)
 		}
 	}
-	said("orders: yes: its 1 member may move", "adopt", "--check", "orders", "--upstream", kafka.Addrs()[0]) // whose own --upstream-offsets is mirror
+	said("orders: yes: its 1 member may move", "adopt", "--check", "orders", "--upstream", kafka.Addrs()[0]) // this command's own --upstream-offsets is mirror
 	said("orders: upstream\nNothing was changed; --execute does it.\n", "adopt", "orders")
 	said("orders: here\n", "adopt", "orders", "--execute")
 	reads()
@@ -52,7 +52,7 @@ func TestAGroupMovesByCommand(t *testing.T) {
 	said("orders: upstream\n", "handover", "orders")
 	reads()
 
-	// The list agrees with what 'describe' says of each.
+	// 'groups list' agrees with 'groups describe'.
 	lab.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t")).PollRecords(t.Context(), 1)
 	moved, err := router.HomesRequest("here", []string{"busy"}, false).RequestWith(t.Context(), lab.Client(t, s.Addr()))
 	if err != nil || moved.Resources[0].ErrorCode != 0 {
@@ -71,7 +71,7 @@ func TestAGroupMovesByCommand(t *testing.T) {
 		t.Errorf("%v", homes)
 	}
 
-	// Its direct consumer is waited for until somebody calls it off, or the command is interrupted, for which one signal is enough.
+	// adopt waits for the direct consumer until the migration is canceled or a single signal interrupts the command.
 	for want, end := range map[string]func(*invocation){
 		"group busy: somebody has called it off": func(*invocation) { said("busy: upstream\n", "handover", "busy", "--execute") },
 		"the sidecars go on with it":             func(i *invocation) { i.signals <- syscall.SIGINT },
@@ -89,10 +89,10 @@ func TestAGroupMovesByCommand(t *testing.T) {
 	}
 }
 
-// The group stays here when the upstream does not take its offsets, and whoever has asked is told.
-func TestAHandOverThatCannotBeSaysSo(t *testing.T) {
+// If the upstream cluster rejects the offsets, the sidecars keep the group and the command reports why.
+func TestFailedHandoverIsReported(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
-	fill(t, kafka.Addrs()[0], "t")
+	fillTopic(t, kafka.Addrs()[0], "t")
 	kafka.Cluster.ControlKey(int16(kmsg.OffsetCommit), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		kafka.Cluster.KeepControl()
 		return api.ErrorResponse(req, kerr.TopicAuthorizationFailed.Code), nil, req.(*kmsg.OffsetCommitRequest).Group == "orders"

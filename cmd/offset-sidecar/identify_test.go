@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 )
 
-// The ports of a sidecar are next to each other, and easily taken for one another.
-func TestAWrongPortIsNamed(t *testing.T) {
+// A sidecar's ports are adjacent and easy to confuse.
+func TestWrongPortIsIdentified(t *testing.T) {
 	s := start(t, nil, ephemeral("dev")...).sidecar(t)
 	listen, health, pages := s.Addr(), s.Status().HTTP, s.Status().Admin
 	for asked, want := range map[string]string{
@@ -26,7 +26,7 @@ func TestAWrongPortIsNamed(t *testing.T) {
 	}
 }
 
-func TestAKafkaThatWantsALoginIsNoSilentOne(t *testing.T) {
+func TestBrokerRequiringLoginIsNotReportedAsSilent(t *testing.T) {
 	kafka, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.EnableSASL(), kfake.Superuser("PLAIN", "u", "p"))
 	if err != nil {
 		t.Fatal(err)

@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// gone is a member that has ended without a word, as a killed one does: static members do not leave.
-func gone(t *testing.T, addr, group string, session time.Duration) {
+// addKilledMember leaves behind a member that looks killed. It uses a static member, which sends no LeaveGroup.
+func addKilledMember(t *testing.T, addr, group string, session time.Duration) {
 	t.Helper()
 	consumer := lab.Client(t, addr, kgo.ConsumerGroup(group), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.InstanceID("i"), kgo.SessionTimeout(session),
 		kgo.HeartbeatInterval(session/10), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
@@ -24,26 +24,26 @@ func gone(t *testing.T, addr, group string, session time.Duration) {
 	consumer.Close()
 }
 
-func TestAGroupWhoseConsumerWasKilledIsWaitedFor(t *testing.T) {
+func TestWaitFlagWaitsForKilledConsumer(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
-	fill(t, kafka.Addrs()[0], "t")
+	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off", "--group-min-session-timeout", "1s")
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
-	gone(t, s.Addr(), "g", time.Minute)
+	addKilledMember(t, s.Addr(), "g", time.Minute)
 	told := regexp.MustCompile(`g: it has 1 member, worker-7 at 127\.0\.0\.1 \(last heard from \d+s ago\): stop its consumers first\. ` +
 		`If they were killed, they are removed by \d\d:\d\d:\d\d\S+, in (1m0s|5\ds): try again then, or now with --execute --wait 1m(\d0s)?\n`)
 	if code, _, stderr := call(t, env, "groups", "seek", "g", "--topic", "t", "--to", "3", "--execute"); code != exit.Failed || !told.MatchString(stderr) {
 		t.Errorf("%d %s", code, stderr)
 	}
 	for _, verb := range []string{"seek w --topic t --to 3", "delete w"} {
-		gone(t, s.Addr(), "w", time.Second)
+		addKilledMember(t, s.Addr(), "w", time.Second)
 		code, out, stderr := call(t, env, append([]string{"groups"}, strings.Fields(verb+" --execute --wait 20s")...)...)
 		if code != exit.OK || !strings.Contains(stderr, "waiting for up to 20s until w has no members; now it has 1 member, worker-7 at 127.0.0.1\n") {
 			t.Errorf("%s: %d %s%s", verb, code, out, stderr)
 		}
 	}
 
-	// Who was heard from meanwhile runs, so to wait longer is no help.
+	// A member that heartbeats during the wait is alive, so a longer wait is not suggested.
 	consumer := lab.Client(t, s.Addr(), kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.HeartbeatInterval(50*time.Millisecond), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
@@ -51,8 +51,8 @@ func TestAGroupWhoseConsumerWasKilledIsWaitedFor(t *testing.T) {
 	if code, _, stderr := call(t, env, "groups", "seek", "busy", "--topic", "t", "--to", "3", "--execute", "--wait", "300ms"); code != exit.Failed || !strings.HasSuffix(stderr, "stop its consumers first\n") {
 		t.Errorf("%d %s", code, stderr)
 	}
-	// A Kafka does not say when it last heard from a member.
-	gone(t, kafka.Addrs()[0], "there", time.Minute)
+	// A plain broker does not report a member's last heartbeat.
+	addKilledMember(t, kafka.Addrs()[0], "there", time.Minute)
 	if code, _, stderr := call(t, nil, "groups", "delete", "there", "--bootstrap", kafka.Addrs()[0]); code != exit.Failed || !strings.Contains(stderr, "One that was killed is removed when its session.timeout.ms is over, mostly after 45s") {
 		t.Errorf("%d %s", code, stderr)
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// scrape gives what a sidecar shows at /metrics.
+// scrape returns the sidecar's /metrics response.
 func scrape(t *testing.T, s *daemon.Sidecar) string {
 	t.Helper()
 	response, err := http.Get("http://" + s.Status().HTTP + "/metrics")
@@ -29,8 +29,8 @@ func scrape(t *testing.T, s *daemon.Sidecar) string {
 	return string(text)
 }
 
-// Whoever adds up what all sidecars show must not find a lag twice.
-func TestEachGroupIsShownByOneOfTheSidecars(t *testing.T) {
+// Summing the metrics of all sidecars must not count a group's lag twice.
+func TestEachGroupIsExportedByOneSidecar(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	flags := []string{"--cluster", "seen", "--lag-every", "100ms", "--metrics-compat", "kafka_exporter,kminion,burrow,lag_exporter"}
 	_, first := run(t, t.TempDir(), kafka.Addrs(), flags...)
@@ -72,7 +72,7 @@ func TestEachGroupIsShownByOneOfTheSidecars(t *testing.T) {
 	}
 }
 
-func TestAFamilyThatNobodyKnowsIsRefusedWithTheList(t *testing.T) {
+func TestUnknownMetricFamilyListsValidOnes(t *testing.T) {
 	for value, ok := range map[string]bool{"none": true, "kminion, burrow": true, "prometheus": false, "none,burrow": false, "": false} {
 		code, _, stderr := call(t, nil, "config", "print", "--upstream", "a:1", "--data-dir", t.TempDir(), "--metrics-compat", value)
 		if (code == 0) != ok || !ok && !strings.Contains(stderr, "kafka_exporter, kminion, burrow, lag_exporter") {

@@ -26,7 +26,7 @@ func TestWaitReturnsWhenTheSidecarIsReady(t *testing.T) {
 	if code, _, stderr := call(t, nil, "wait", "--http", addr, "--timeout", "0s"); code != exit.Failed || !strings.Contains(stderr, addr+" is not ready") {
 		t.Errorf("nobody answers: %d %s", code, stderr)
 	}
-	i := start(t, nil, alone(t)...)
+	i := start(t, nil, standaloneArgs(t)...)
 	if code, _, stderr := call(t, nil, "wait", "--timeout", "0s", "--http", i.sidecar(t).Status().HTTP); code != exit.OK {
 		t.Errorf("%d %s", code, stderr)
 	}
@@ -34,7 +34,7 @@ func TestWaitReturnsWhenTheSidecarIsReady(t *testing.T) {
 
 // A client is connected: the sidecar serves it, and shutdown waits.
 func TestShutdownReturnsWhenTheSidecarHasStopped(t *testing.T) {
-	i := start(t, nil, alone(t)...)
+	i := start(t, nil, standaloneArgs(t)...)
 	s := i.sidecar(t)
 	conn, err := net.Dial("tcp", s.Addr())
 	if err != nil {
@@ -59,9 +59,9 @@ func TestShutdownReturnsWhenTheSidecarHasStopped(t *testing.T) {
 	}
 }
 
-func TestQuitQuitQuitEndsTheSidecarWhereItWasAllowed(t *testing.T) {
+func TestQuitQuitQuitStopsSidecarOnlyIfEnabled(t *testing.T) {
 	for _, allowed := range []bool{false, true} {
-		args := alone(t)
+		args := standaloneArgs(t)
 		if allowed {
 			args = append(args, "--quitquitquit")
 		}
@@ -82,15 +82,15 @@ func TestQuitQuitQuitEndsTheSidecarWhereItWasAllowed(t *testing.T) {
 	}
 }
 
-func TestHandoverTellsItsTwoMeaningsApart(t *testing.T) {
-	i := start(t, nil, alone(t)...)
+func TestHandoverDistinguishesRoleFromGroups(t *testing.T) {
+	i := start(t, nil, standaloneArgs(t)...)
 	s := i.sidecar(t)
 	code, out, stderr := call(t, nil, "handover", "--admin", s.Status().Admin)
 	if code != exit.OK || !strings.Contains(out, "no other sidecar") || s.Status().Draining {
 		t.Errorf("alone: %d %s%s", code, out, stderr)
 	}
 	for _, args := range [][]string{{"handover", "--execute"}, {"handover", "--bootstrap", "127.0.0.1:1"}, {"handover", "orders", "--admin", "127.0.0.1:1"}} {
-		if code, _, stderr := call(t, nil, args...); code != exit.Misused || !strings.Contains(stderr, "GROUP") {
+		if code, _, stderr := call(t, nil, args...); code != exit.Usage || !strings.Contains(stderr, "GROUP") {
 			t.Errorf("%v: %d %s", args, code, stderr)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 )
 
-func TestVerbsThatLookAtASidecar(t *testing.T) {
+func TestStatusAndMembersCommands(t *testing.T) {
 	i := start(t, nil, ephemeral("dev")...)
 	s := i.sidecar(t)
 	admin := s.Status().Admin
@@ -27,10 +27,10 @@ func TestVerbsThatLookAtASidecar(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &m); code != 0 || err != nil || len(m.Members) != 1 || m.Members[0].ID != s.Status().NodeID {
 		t.Errorf("%d %v %s%s", code, err, out, stderr)
 	}
-	if code, _, stderr := call(t, nil, "members", "-o", "xml"); code != exit.Misused || !strings.Contains(stderr, "table, json") {
+	if code, _, stderr := call(t, nil, "members", "-o", "xml"); code != exit.Usage || !strings.Contains(stderr, "table, json") {
 		t.Errorf("%d %s", code, stderr)
 	}
-	if code, _, stderr := call(t, nil, "status", "--admin", "off"); code != exit.Misused || !strings.Contains(stderr, "--admin") {
+	if code, _, stderr := call(t, nil, "status", "--admin", "off"); code != exit.Usage || !strings.Contains(stderr, "--admin") {
 		t.Errorf("%d %s", code, stderr)
 	}
 	free, err := net.Listen("tcp", "127.0.0.1:0")
@@ -41,7 +41,7 @@ func TestVerbsThatLookAtASidecar(t *testing.T) {
 	if code, _, stderr := call(t, nil, "status", "--admin", free.Addr().String()); code != exit.Failed || !strings.Contains(stderr, "no sidecar answers at --admin "+free.Addr().String()) {
 		t.Errorf("%d %s", code, stderr)
 	}
-	// Health is served at --http, and so is no /status.
+	// --http serves health checks but not /status.
 	if code, _, stderr := call(t, nil, "status", "--admin", s.Status().HTTP); code != exit.Failed || !strings.Contains(stderr, "404") {
 		t.Errorf("%d %s", code, stderr)
 	}

@@ -37,7 +37,7 @@ func TestPastedYAMLGetsItsLineAndCause(t *testing.T) {
 			args = []string{"manifest", "--upstream", "a:9092", file}
 		}
 		code, _, stderr := call(t, nil, args...)
-		if c.want == "" && code != exit.OK || c.want != "" && (code != exit.Misused || !strings.Contains(stderr, c.want)) {
+		if c.want == "" && code != exit.OK || c.want != "" && (code != exit.Usage || !strings.Contains(stderr, c.want)) {
 			t.Errorf("%q: exit code %d, %s; want %q", c.text, code, stderr, c.want)
 		}
 	}

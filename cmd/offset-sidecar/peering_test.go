@@ -14,9 +14,9 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// Several sidecars on one machine, each alone with the default ports, must go on working.
+// Several unclustered sidecars on one machine must work with the default peer ports.
 func TestTheSecondSidecarOnDefaultPortsStaysAlone(t *testing.T) {
-	if l, err := net.Listen("tcp", settings.DefaultOf("gossip")); err == nil { // else somebody else has it, which is as good
+	if l, err := net.Listen("tcp", settings.DefaultOf("gossip")); err == nil { // if another process holds the port, the test works too
 		defer l.Close()
 	}
 	i := start(t, nil, "run", "--upstream", "127.0.0.1:1", "--data-dir", t.TempDir(), "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--admin", "127.0.0.1:0")
@@ -26,7 +26,7 @@ func TestTheSecondSidecarOnDefaultPortsStaysAlone(t *testing.T) {
 	}
 }
 
-func TestSidecarsThatJoinAreOne(t *testing.T) {
+func TestJoinedSidecarsFormOneCluster(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one")
 	lab.Produce(t, first.Addr(), "numbers", 0, 1)
@@ -56,7 +56,7 @@ func TestSidecarsThatJoinAreOne(t *testing.T) {
 	}
 }
 
-// The example's command line is one that the program takes: in a container with one address.
+// The example's command line must be valid in a container with one address.
 func TestTheComposeExampleIsValid(t *testing.T) {
 	content, err := os.ReadFile("../../examples/docker-compose/compose.yaml")
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func TestTheConsumerProtocolIsShownUnlessItIsSwitchedOff(t *testing.T) {
+func TestConsumerProtocolIsAdvertisedUnlessDisabled(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	for protocols, want := range map[string]bool{"classic": false, "classic,consumer": true} {
 		_, s := run(t, t.TempDir(), kafka.Addrs(), "--group-protocols", protocols)
@@ -27,8 +27,8 @@ func TestTheConsumerProtocolIsShownUnlessItIsSwitchedOff(t *testing.T) {
 	}
 }
 
-// The member has a pattern, and comes through a sidecar that is not the active one.
-func TestAGroupOfTheConsumerProtocolIsSeenEverywhere(t *testing.T) {
+// The member subscribes by pattern and connects through a sidecar that is not active.
+func TestConsumerProtocolGroupIsVisibleEverywhere(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	flags := []string{"--cluster", "next", "--lag-every", "100ms", "--max-drain", "100ms"}
 	_, first := run(t, t.TempDir(), kafka.Addrs(), flags...)

@@ -14,8 +14,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 )
 
-// What may be lost, and since when, is said before anything is done.
-func TestRecoverSaysWhatMayBeLostBeforeItDoesIt(t *testing.T) {
+// recover prints which commits may be lost before it changes anything.
+func TestRecoverReportsPossibleLossFirst(t *testing.T) {
 	kafka, dir := lab.Kafka(t, "", devkafka.DataLimit), t.TempDir()
 	began := time.Now().Add(-time.Second)
 	i, s := run(t, dir, kafka.Addrs())
@@ -59,7 +59,7 @@ func TestRecoverSaysWhatMayBeLostBeforeItDoesIt(t *testing.T) {
 	}
 }
 
-func TestRecoverTakesNoOtherDirectory(t *testing.T) {
+func TestRecoverRejectsUnrelatedDirectory(t *testing.T) {
 	empty := t.TempDir()
 	for _, dir := range []string{empty, filepath.Join(empty, "nowhere")} {
 		if code, _, stderr := call(t, nil, "recover", "--data-dir", dir, "--execute"); code != exit.Failed || !strings.Contains(stderr, "is not a data directory") {
@@ -69,7 +69,7 @@ func TestRecoverTakesNoOtherDirectory(t *testing.T) {
 	if left, err := os.ReadDir(empty); err != nil || len(left) != 0 {
 		t.Errorf("%v %v", left, err)
 	}
-	if code, _, stderr := call(t, nil, "recover", "--data-dir", empty, "-o", "xml"); code != exit.Misused || !strings.Contains(stderr, "table, json") {
+	if code, _, stderr := call(t, nil, "recover", "--data-dir", empty, "-o", "xml"); code != exit.Usage || !strings.Contains(stderr, "table, json") {
 		t.Errorf("%d %s", code, stderr)
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// Any sidecar of a cluster says what the active one knows.
+// Every sidecar returns the active sidecar's reports.
 func TestEachSidecarExplainsTheGroups(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one", "--group-initial-rebalance-delay", "0s")

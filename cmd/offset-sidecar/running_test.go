@@ -12,11 +12,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// What one types beside a running sidecar needs no address, and says what there is.
-func TestARunningSidecarIsAskedForWhatIsNotGiven(t *testing.T) {
+// Commands take the upstream address from the running sidecar, and report what exists upstream.
+func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	there := kafka.Addrs()[0]
-	fill(t, there, "t")
+	fillTopic(t, there, "t")
 	commit(t, there, "t", 5, "orders")
 	_, s := run(t, t.TempDir(), kafka.Addrs())
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
@@ -70,9 +70,9 @@ func TestARunningSidecarIsAskedForWhatIsNotGiven(t *testing.T) {
 	}
 }
 
-func TestAnExplanationSaysThatKafkaIsAway(t *testing.T) {
+func TestExplainReportsUnreachableUpstream(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
-	fill(t, kafka.Addrs()[0], "t")
+	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	commit(t, s.Addr(), "t", 5, "invoices")
 	explained := func() string {

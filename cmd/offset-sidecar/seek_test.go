@@ -11,16 +11,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// Every verb is a dry run first; each line here is one with --execute, and where the groups are after it.
-func TestAGroupIsPutBackAndElsewhere(t *testing.T) {
+// Each case runs as a dry run and then with --execute, and checks the groups' offsets afterwards.
+func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
-	fill(t, kafka.Addrs()[0], "t")
+	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 	commit(t, s.Addr(), "t", 5, "g")
 	now := func() string {
 		then := time.Now()
-		for !time.Now().Truncate(time.Millisecond).After(then) { // the times of commits are whole milliseconds
+		for !time.Now().Truncate(time.Millisecond).After(then) { // commit times have millisecond precision
 		}
 		return then.Format(time.RFC3339Nano)
 	}
@@ -77,8 +77,8 @@ func TestAGroupIsPutBackAndElsewhere(t *testing.T) {
 		}
 	}
 
-	// A topic that was made anew has other records at those offsets, or none yet.
-	fill(t, kafka.Addrs()[0], "u")
+	// In a recreated topic, the old offsets refer to different records or to none.
+	fillTopic(t, kafka.Addrs()[0], "u")
 	commit(t, s.Addr(), "u", 5, "g")
 	moment = now()
 	commit(t, s.Addr(), "u", 9, "g")

@@ -61,17 +61,17 @@ func TestConsumerResumesAtItsCommitAfterARestartOfTheSidecar(t *testing.T) {
 	lab.Produce(t, s.Addr(), "numbers", 20, 10)
 	sameSet(t, lab.Consume(t, s.Addr(), "numbers", "readers", 10), 20, 10)
 
-	// The upstream has seen none of it.
+	// The upstream cluster has not seen the group.
 	groups, err := kadm.NewClient(lab.Client(t, kafka.Addrs()[0])).ListGroups(context.Background())
 	if err != nil || len(groups) != 0 {
 		t.Errorf("groups upstream: %v %v", groups.Groups(), err)
 	}
 }
 
-// Once the brokers' ids are known, groups and offsets need no broker, not even after a restart of the sidecar.
+// Once the broker ids are known, groups and offsets work without a broker, even after the sidecar restarts.
 func TestGroupsWorkWhileEveryBrokerIsDown(t *testing.T) {
 	kafka, dir := lab.Kafka(t, "", devkafka.DataLimit), t.TempDir()
-	i, s := run(t, dir, kafka.Addrs(), "--max-drain", "100ms") // it would wait that long to write its last offsets
+	i, s := run(t, dir, kafka.Addrs(), "--max-drain", "100ms") // limits the wait for the final mirror write
 	lab.Produce(t, s.Addr(), "t", 0, 10)
 	lab.CommitAndFetch(t, s.Addr(), "g", "t", 3)
 	addrs := kafka.Addrs()
@@ -82,7 +82,7 @@ func TestGroupsWorkWhileEveryBrokerIsDown(t *testing.T) {
 	lab.CommitAndFetch(t, s.Addr(), "g", "t", 7)
 }
 
-func TestThreeSidecarsLiveInOneProcess(t *testing.T) {
+func TestThreeSidecarsRunInOneProcess(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	for range 3 {
 		_, s := run(t, t.TempDir(), kafka.Addrs())
@@ -128,7 +128,7 @@ func TestReadyLineHasEveryAddress(t *testing.T) {
 	}
 }
 
-// An upstream that is away is shown, and is no reason to take the sidecar out of service.
+// An unreachable upstream cluster is reported, but does not make the sidecar unready.
 func TestHealthAndStatusWithoutAnUpstream(t *testing.T) {
 	_, s := run(t, t.TempDir(), []string{"127.0.0.1:1"})
 	for _, page := range []string{"/startup", "/livez", "/readyz"} {
@@ -152,7 +152,7 @@ func TestHealthAndStatusWithoutAnUpstream(t *testing.T) {
 }
 
 // The last commit and LeaveGroup of a consumer come after SIGTERM.
-func TestStoppingSidecarServesItsClientsUntilTheLastHasGone(t *testing.T) {
+func TestDrainServesClientsUntilTheyDisconnect(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	i, s := run(t, t.TempDir(), kafka.Addrs())
 	lab.Produce(t, s.Addr(), "t", 0, 3)
@@ -199,7 +199,7 @@ func TestStoppingSidecarCutsClientsOffAfterMaxDrain(t *testing.T) {
 	}
 }
 
-func TestSecondSignalEndsTheProcessAtOnce(t *testing.T) {
+func TestSecondSignalExitsImmediately(t *testing.T) {
 	i, s := run(t, t.TempDir(), []string{"127.0.0.1:1"})
 	conn, err := net.Dial("tcp", s.Addr())
 	if err != nil {
@@ -209,21 +209,21 @@ func TestSecondSignalEndsTheProcessAtOnce(t *testing.T) {
 	lab.Eventually(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
 	i.terminate()
 	lab.Eventually(t, "draining", func() bool { return s.Status().Draining })
-	i.signals <- syscall.SIGTERM // of the first, as timeout(1) sends it
-	time.Sleep(daemon.SameSignal)
+	i.signals <- syscall.SIGTERM // a duplicate, as timeout(1) sends
+	time.Sleep(daemon.DuplicateSignalWindow)
 	i.signals <- syscall.SIGTERM
 	if code := i.wait(t); code != exit.Failed {
 		t.Errorf("exit code %d", code)
 	}
-	conn.Close() // and the real end, which a test must wait for
+	conn.Close() // Exit is stubbed, so let Run return
 	if code := i.wait(t); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
 	i.ended = true
 }
 
-// A directory that cannot be used ends the start with one line that names it, before anything is bound or changed.
-func TestUnusableDataDirectoriesAreNamed(t *testing.T) {
+// An unusable directory fails startup with one line that names it, before anything is bound or changed.
+func TestUnusableDataDirectoriesAreReported(t *testing.T) {
 	occupied := t.TempDir()
 	run(t, occupied, []string{"127.0.0.1:1"})
 	file := lab.File(t, "file", "x")
@@ -270,7 +270,8 @@ func TestDevKeepsItsTopicsAndOffsets(t *testing.T) {
 	sameSet(t, lab.Consume(t, s.Addr(), "kept", "g", 5), 5, 5)
 }
 
-// As the README has it, where no Kafka is at hand: sidecars before dev go on where its groups are, and leave them where they were.
+// dev can serve as the upstream cluster of other sidecars, which import its groups' offsets and mirror their commits to
+// it.
 func TestDevIsAnUpstreamForOtherSidecars(t *testing.T) {
 	there := start(t, nil, ephemeral("dev")...).sidecar(t)
 	lab.Produce(t, there.Addr(), "t", 0, 1)
@@ -281,7 +282,7 @@ func TestDevIsAnUpstreamForOtherSidecars(t *testing.T) {
 		client := lab.Client(t, s.Addr())
 		defer client.Close()
 		var all kadm.OffsetResponses
-		lab.Eventually(t, "it answers", func() (answered bool) { // that client does not try again while a sidecar has yet to hear of its brokers
+		lab.Eventually(t, "it answers", func() (answered bool) { // this client does not retry while the sidecar has no broker metadata yet
 			var err error
 			all, err = kadm.NewClient(client).FetchOffsets(t.Context(), "g")
 			return err == nil

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-func TestGroupsWithoutOffsetsBeginWhereARuleSays(t *testing.T) {
+func TestStartRulesApplyToGroupsWithoutOffsets(t *testing.T) {
 	kafka, now := lab.Kafka(t, "", devkafka.DataLimit), time.Now()
 	if err := kafka.Cluster.CreateTopic("t", 1, nil); err != nil {
 		t.Fatal(err)
@@ -47,7 +47,7 @@ func TestGroupsWithoutOffsetsBeginWhereARuleSays(t *testing.T) {
 	}
 }
 
-func TestAWrongStartRuleIsNamed(t *testing.T) {
+func TestInvalidStartRuleIsReported(t *testing.T) {
 	for rule, want := range map[string]string{
 		"g=earliest": "GROUP/TOPIC=POSITION", "g/t": "GROUP/TOPIC=POSITION", "g/t=soon": `"soon" is no time`, "g/t=-5": "an offset or a time",
 		"g/t=2999-01-01": "has yet to come", "*/*=latest,g/t=3": "leaves nothing to it",

@@ -18,7 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-// kafkaWithOffsets has a __consumer_offsets of one partition, and ten records in the topic t.
+// kafkaWithOffsets starts a broker with a one-partition __consumer_offsets and ten records in topic t.
 func kafkaWithOffsets(t *testing.T) *devkafka.Kafka {
 	t.Helper()
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
@@ -31,8 +31,8 @@ func kafkaWithOffsets(t *testing.T) *devkafka.Kafka {
 	return kafka
 }
 
-// told puts a record into words.
-func told(r *kgo.Record) string {
+// formatRecord returns a readable form of an offsets topic record.
+func formatRecord(r *kgo.Record) string {
 	var key kmsg.OffsetCommitKey
 	var group kmsg.GroupMetadataKey
 	var value kmsg.OffsetCommitValue
@@ -49,8 +49,9 @@ func told(r *kgo.Record) string {
 	return "unreadable"
 }
 
-// reads polls until all of these records have come, and gives the places and times of all that came.
-func reads(t *testing.T, reader *kgo.Client, want ...string) (places []string) {
+// awaitRecords polls until all wanted records have arrived, and returns the positions and timestamps of all records
+// received.
+func awaitRecords(t *testing.T, reader *kgo.Client, want ...string) (places []string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -60,7 +61,7 @@ func reads(t *testing.T, reader *kgo.Client, want ...string) (places []string) {
 			t.Fatalf("waiting for %q: %v", want, err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
-			want = slices.DeleteFunc(want, func(w string) bool { return w == told(r) })
+			want = slices.DeleteFunc(want, func(w string) bool { return w == formatRecord(r) })
 			places = append(places, fmt.Sprintf("%d/%d at %d", r.Partition, r.Offset, r.Timestamp.UnixMilli()))
 		})
 	}
@@ -78,7 +79,7 @@ func topicsAt(t *testing.T, addr string, names ...string) kadm.TopicDetails {
 	return all
 }
 
-// positions gives all offsets of a group, by topic.
+// positions returns a group's offsets, by topic.
 func positions(t *testing.T, addr, group string) string {
 	t.Helper()
 	client := lab.Client(t, addr, kgo.MaxVersions(kversion.V3_0_0()))
@@ -91,29 +92,29 @@ func positions(t *testing.T, addr, group string) string {
 	return strings.Join(each, ", ")
 }
 
-func TestOneConsumerReadsTheLogBesideOtherTopics(t *testing.T) {
+func TestOneConsumerReadsOffsetsTopicAndOtherTopics(t *testing.T) {
 	kafka := kafkaWithOffsets(t)
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	for i, versions := range []*kversion.Versions{kversion.V0_11_0(), kversion.V2_4_0(), kversion.V2_8_0(), kversion.Stable()} {
 		group := fmt.Sprint("g", i)
 		reader := lab.Client(t, s.Addr(), kgo.MaxVersions(versions), kgo.ConsumeTopics("t"), kgo.FetchMaxWait(50*time.Millisecond), kgo.MetadataMinAge(10*time.Millisecond))
-		reads(t, reader, "t 9")
+		awaitRecords(t, reader, "t 9")
 		reader.AddConsumeTopics(topic.Name) // within the upstream's fetch session
 		lab.CommitAndFetch(t, s.Addr(), group, "t", 3)
-		reads(t, reader, group+" commits t at 3")
-		large := strings.Repeat(group, 100_000) // it is spliced
+		awaitRecords(t, reader, group+" commits t at 3")
+		large := strings.Repeat(group, 100_000) // large enough to be spliced
 		if err := lab.Client(t, s.Addr(), kgo.ProducerBatchCompression(kgo.NoCompression())).ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte(large)}).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := kadm.NewClient(lab.Client(t, s.Addr())).DeleteGroup(t.Context(), group); err != nil {
 			t.Fatal(err)
 		}
-		reads(t, reader, "t "+large, group+" deletes t", "group "+group+", deleted true")
+		awaitRecords(t, reader, "t "+large, group+" deletes t", "group "+group+", deleted true")
 		reader.Close()
 	}
 }
 
-func TestASettingShowsTheUpstreamsTopic(t *testing.T) {
+func TestOffsetsTopicSettingExposesUpstreamTopic(t *testing.T) {
 	kafka := kafkaWithOffsets(t)
 	for whose, want := range map[string]int{"sidecar": 50, "upstream": 1} {
 		_, s := run(t, t.TempDir(), kafka.Addrs(), "--offsets-topic", whose, "--upstream-offsets", "off")
@@ -126,7 +127,7 @@ func TestASettingShowsTheUpstreamsTopic(t *testing.T) {
 }
 
 // The reader's group is new, and no broker can be asked for its offsets.
-func TestTheLogIsReadWhileEveryBrokerIsDown(t *testing.T) {
+func TestOffsetsTopicIsReadableWhileBrokersAreDown(t *testing.T) {
 	kafka, dir := kafkaWithOffsets(t), t.TempDir()
 	i, s := run(t, dir, kafka.Addrs(), "--max-drain", "100ms")
 	lab.CommitAndFetch(t, s.Addr(), "g", "t", 3)
@@ -138,15 +139,15 @@ func TestTheLogIsReadWhileEveryBrokerIsDown(t *testing.T) {
 		t.Errorf("the topics are %v, and were %v", now, before)
 	}
 	reader := lab.Client(t, s.Addr(), kgo.ConsumerGroup("reader"), kgo.ConsumeTopics(topic.Name))
-	reads(t, reader, "g commits t at 3", "group reader, deleted false")
+	awaitRecords(t, reader, "g commits t at 3", "group reader, deleted false")
 	lab.CommitAndFetch(t, s.Addr(), "g", "t", 4)
-	reads(t, reader, "g commits t at 4")
+	awaitRecords(t, reader, "g commits t at 4")
 	if err := reader.CommitUncommittedOffsets(t.Context()); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestEverySidecarShowsTheSameLog(t *testing.T) {
+func TestEverySidecarServesTheSameOffsetsTopic(t *testing.T) {
 	kafka := kafkaWithOffsets(t)
 	_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "log", "--upstream-offsets", "off")
 	all := []*daemon.Sidecar{first}
@@ -160,7 +161,7 @@ func TestEverySidecarShowsTheSameLog(t *testing.T) {
 	}
 	var want []string
 	for i, s := range all {
-		got := reads(t, lab.Client(t, s.Addr(), kgo.ConsumeTopics(topic.Name)), "group my-group, deleted true")
+		got := awaitRecords(t, lab.Client(t, s.Addr(), kgo.ConsumeTopics(topic.Name)), "group my-group, deleted true")
 		if got = append(got, topicsAt(t, s.Addr())[topic.Name].ID.String()); i == 0 {
 			want = got
 		}
@@ -170,7 +171,7 @@ func TestEverySidecarShowsTheSameLog(t *testing.T) {
 	}
 }
 
-func TestOffsetsInTheLogStayWithTheSidecars(t *testing.T) {
+func TestCommitsForOffsetsTopicAreNotMirrored(t *testing.T) {
 	for _, mode := range []string{"mirror", "passthrough"} {
 		t.Run(mode, func(t *testing.T) {
 			kafka := kafkaWithOffsets(t)
@@ -202,7 +203,7 @@ func TestOffsetsInTheLogStayWithTheSidecars(t *testing.T) {
 	}
 }
 
-func TestAGroupAtTheUpstreamOnlyKeepsItsOffsetsInTheLogHere(t *testing.T) {
+func TestUpstreamGroupStoresOnlyOffsetsTopicCommitsLocally(t *testing.T) {
 	kafka, dir := kafkaWithOffsets(t), t.TempDir()
 	lab.CommitAndFetch(t, kafka.Addrs()[0], "g", topic.Name, 777)
 	i, s := run(t, dir, kafka.Addrs(), "--upstream-offsets", "passthrough", "--max-drain", "100ms")
@@ -224,7 +225,7 @@ func TestAGroupAtTheUpstreamOnlyKeepsItsOffsetsInTheLogHere(t *testing.T) {
 	}
 }
 
-func TestALookAtAReaderOfTheLogTakesNothingOver(t *testing.T) {
+func TestInspectingOffsetsTopicReaderImportsNothing(t *testing.T) {
 	kafka := kafkaWithOffsets(t)
 	_, s := run(t, t.TempDir(), kafka.Addrs())
 	lab.CommitAndFetch(t, s.Addr(), "g", topic.Name, 4)

@@ -24,16 +24,16 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// collector takes spans as any OpenTelemetry collector does, by OTLP over HTTP.
+// collector is an OTLP/HTTP trace collector.
 type collector struct {
 	mu    sync.Mutex
 	spans []*span
 }
 
-// span is one that has arrived.
+// span is a span received by the collector.
 type span struct {
 	*tracepb.Span
-	node string // that made it
+	node string // the sidecar that sent it
 }
 
 func (s *span) get(attribute string) string {
@@ -52,8 +52,8 @@ func attributeOf(all []*common.KeyValue, key string) string {
 	return ""
 }
 
-// collect starts a collector and points the environment at it.
-func collect(t *testing.T) *collector {
+// startCollector starts a collector and points the environment at it.
+func startCollector(t *testing.T) *collector {
 	t.Helper()
 	c := new(collector)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -62,7 +62,7 @@ func collect(t *testing.T) *collector {
 			body, _ = gzip.NewReader(body)
 		}
 		content, err := io.ReadAll(body)
-		request := new(tracepb.TracesData) // has the bytes of an ExportTraceServiceRequest
+		request := new(tracepb.TracesData) // wire-compatible with ExportTraceServiceRequest
 		if err != nil || r.URL.Path != "/v1/traces" || proto.Unmarshal(content, request) != nil {
 			t.Errorf("%s: %d bytes, %v", r.URL, len(content), err)
 		}
@@ -82,14 +82,14 @@ func collect(t *testing.T) *collector {
 	return c
 }
 
-// find gives the spans that have arrived and fit.
+// find returns the received spans that match.
 func (c *collector) find(fits func(*span) bool) []*span {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(c.spans), func(s *span) bool { return !fits(s) })
 }
 
-// await waits until at least n have.
+// await waits for at least n matching spans.
 func (c *collector) await(t *testing.T, what string, n int, fits func(*span) bool) (found []*span) {
 	t.Helper()
 	deadline := time.Now().Add(30 * time.Second)
@@ -110,7 +110,7 @@ func (c *collector) children(t *testing.T, of *span, name string, n int) []*span
 	return c.await(t, name+" in "+of.Name, n, func(s *span) bool { return bytes.Equal(s.ParentSpanId, of.SpanId) && s.Name == name })
 }
 
-// cluster starts three sidecars that vote, the active one first.
+// cluster starts three voters and returns them with the active one first.
 func cluster(t *testing.T, kafka []string, more ...string) (all []*daemon.Sidecar) {
 	t.Helper()
 	more = append([]string{"--cluster", "one", "--upstream-offsets", "off"}, more...)
@@ -135,9 +135,9 @@ func cluster(t *testing.T, kafka []string, more ...string) (all []*daemon.Sideca
 	return all
 }
 
-// What a newcomer looks for: where a commit's time goes, from the sidecar beside the client to every disk.
+// One trace shows where a commit spends its time, from the client's sidecar to every replica's disk.
 func TestACommitIsOneTraceAcrossSidecars(t *testing.T) {
-	c := collect(t)
+	c := startCollector(t)
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	all := cluster(t, kafka.Addrs())
 	lab.Produce(t, all[1].Addr(), "numbers", 0, 1)
@@ -192,9 +192,9 @@ func TestACommitIsOneTraceAcrossSidecars(t *testing.T) {
 	}
 }
 
-// A producer that is traced leaves its trace in the records. The commit that settles them says so.
+// A traced producer puts its trace context in the records. The span of the commit that covers them links to it.
 func TestACommitIsLinkedToTheTracesOfItsRecords(t *testing.T) {
-	c := collect(t)
+	c := startCollector(t)
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--trace-record-links", "--trace-data-ratio", "1")
 	client := lab.Client(t, s.Addr(), kgo.ProducerBatchCompression(kgo.SnappyCompression()))
@@ -219,7 +219,7 @@ func TestACommitIsLinkedToTheTracesOfItsRecords(t *testing.T) {
 }
 
 func TestTraceRaisesTheRatioOfOneGroup(t *testing.T) {
-	c := collect(t)
+	c := startCollector(t)
 	t.Setenv("OTEL_TRACES_SAMPLER", "parentbased_always_off")
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	all := cluster(t, kafka.Addrs())
@@ -228,7 +228,7 @@ func TestTraceRaisesTheRatioOfOneGroup(t *testing.T) {
 	if code != 0 || !strings.Contains(stdout, "every request of group orders is traced here, at the active sidecar "+status.ShortID(all[0].Status().NodeID)) {
 		t.Fatalf("%d %s%s", code, stdout, stderr)
 	}
-	// Whichever sidecar its clients use.
+	// This works whichever sidecar the group's clients use.
 	for _, s := range all {
 		node := s.Status().NodeID
 		lab.Eventually(t, "it is known to all", func() bool {
@@ -249,8 +249,8 @@ func TestTraceRaisesTheRatioOfOneGroup(t *testing.T) {
 	}
 }
 
-// A collector that is away, or no collector at all, is said once and costs nobody anything.
-func TestACollectorThatTakesNothingIsSaidOnce(t *testing.T) {
+// An unreachable or invalid collector is logged once and does not affect clients.
+func TestFailingCollectorIsLoggedOnce(t *testing.T) {
 	broken := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusTeapot)
 		_, _ = w.Write([]byte("\x00garbage"))
@@ -276,9 +276,9 @@ func TestACollectorThatTakesNothingIsSaidOnce(t *testing.T) {
 	}
 }
 
-// A rebalance is a trace of its own, with what caused it, and leads to the requests of the members that were in it.
+// A rebalance has its own trace, which records the cause and links to the members' requests.
 func TestARebalanceIsASpanLinkedToItsMembers(t *testing.T) {
-	c := collect(t)
+	c := startCollector(t)
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	i, s := run(t, t.TempDir(), kafka.Addrs())
 	lab.Produce(t, s.Addr(), "orders", 0, 1)

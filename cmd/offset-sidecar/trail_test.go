@@ -14,10 +14,10 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 )
 
-// The page shows where a group was, and the command that puts it back. It works as typed, whatever the group is called.
-func TestTheCommandThatThePageShowsWorksAsTyped(t *testing.T) {
+// The undo command that the dashboard shows can be pasted into a shell, whatever the group's name.
+func TestDashboardUndoCommandWorksAsTyped(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
-	fill(t, kafka.Addrs()[0], "t")
+	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	for _, name := range []string{"orders", "it's $HOME; a \"group\"", "--execute"} {
 		commit(t, s.Addr(), "t", 5, name)

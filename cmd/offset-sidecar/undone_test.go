@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// withoutLeader has the Kafka say that a partition of a topic has none, as when the only broker that has it is down.
+// withoutLeader makes the broker report a partition as leaderless, as if its only replica were down.
 func withoutLeader(k *devkafka.Kafka, topic string, partition int32) {
 	info, addr := k.Cluster.TopicInfo(topic), k.Addrs()[0]
 	host, port, _ := strings.Cut(addr, ":")
@@ -46,17 +46,17 @@ func withoutLeader(k *devkafka.Kafka, topic string, partition int32) {
 	})
 }
 
-func TestTheTroubleOfOnePartitionIsNotThatOfOthers(t *testing.T) {
+func TestFailingPartitionDoesNotBlockOthers(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	addr := kafka.Addrs()[0]
-	fill(t, addr, "t")
+	fillTopic(t, addr, "t")
 	commit(t, addr, "t", 5, "a", "b")
 	withoutLeader(kafka, "t", 1)
 	for _, step := range []struct {
 		args, file string
 		code       int
 		told       []string
-		then       string // where the groups are
+		then       string // the groups' offsets afterwards
 	}{
 		{"seek a --topic t --to 3", "", exit.Partial, []string{"a in t-1: no broker leads it now"}, "a,t,0,3 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,5 b,t,1,5 "},
 		{"seek a --topic t:1 --to earliest", "", exit.Failed, []string{"a in t-1: no broker leads it now"}, "a,t,0,3 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,5 b,t,1,5 "},
@@ -81,10 +81,10 @@ func TestTheTroubleOfOnePartitionIsNotThatOfOthers(t *testing.T) {
 	}
 }
 
-func TestAGroupThatIsNotTellableIsLeftOutOfTheExport(t *testing.T) {
+func TestExportSkipsUnreadableGroup(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	addr := kafka.Addrs()[0]
-	fill(t, addr, "t")
+	fillTopic(t, addr, "t")
 	commit(t, addr, "t", 5, "open", "secret")
 	kafka.Cluster.ControlKey(int16(kmsg.OffsetFetch), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		kafka.Cluster.KeepControl()

@@ -15,12 +15,12 @@ func TestDoctorDoesNotGuessAKafkaVersionForOtherBrokers(t *testing.T) {
 		versions.SetMaxKeyVersion(int16(key), newest)
 	}
 	for id, want := range map[string]string{"redpanda.0c5e1f6a": "answers, Redpanda", "other": "answers, a Kafka-compatible broker"} {
-		_, _, text := examined(t, fakeKafka(t, kfake.ClusterID(id), kfake.MaxVersions(versions)).ListenAddrs()[0])
+		_, _, text := runDoctor(t, fakeKafka(t, kfake.ClusterID(id), kfake.MaxVersions(versions)).ListenAddrs()[0])
 		if !strings.Contains(text, want) || !strings.Contains(text, "no topic ids") {
 			t.Errorf("cluster id %s: %s", id, text)
 		}
 	}
-	if _, _, text := examined(t, fakeKafka(t).ListenAddrs()[0]); strings.Contains(text, "no topic ids") {
+	if _, _, text := runDoctor(t, fakeKafka(t).ListenAddrs()[0]); strings.Contains(text, "no topic ids") {
 		t.Error(text)
 	}
 }

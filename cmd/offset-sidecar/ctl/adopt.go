@@ -23,29 +23,29 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// errNotNow is the exit status of a check that ends with no; what is wrong has been said.
-var errNotNow = errors.New("the group should not move as it is")
+// errCheckFailed makes a failed adoption check exit with 1. The details have already been printed.
+var errCheckFailed = errors.New("the group should not move as it is")
 
-// AdoptionStatus is what 'adopt --check' finds of a group: what would happen if its consumers moved behind the sidecars.
+// AdoptionStatus is the result of 'adopt --check': what would happen if a group's consumers switched to the sidecars.
 type AdoptionStatus struct {
-	Group     string           `json:"group"`
-	OK        bool             `json:"ok"`
-	Verdict   string           `json:"verdict"`
-	Upstream  string           `json:"upstream"`             // its version
-	Sidecar   string           `json:"sidecar"`              // the version it is to clients; "" if there is none yet
-	Home      string           `json:"home"`                 // where the sidecars have the group; "" if they do not say
-	ComesBack bool             `json:"comes_back,omitempty"` // it commits in transactions, so that it would not stay here
-	Protocol  string           `json:"protocol"`             // classic, consumer (that of KIP-848), share or streams; "" if there is no such group
-	Unserved  bool             `json:"-"`                    // the sidecars do not show that protocol (--group-protocols)
-	Nowhere   bool             `json:"-"`                    // the upstream has no such group, and the sidecars no position of it
-	Alike     string           `json:"-"`                    // then the question whether another was meant
-	at        string           // the upstream's addresses
-	Members   []member         `json:"members"` // at the upstream
-	Missing   []string         `json:"missing_rights"`
-	Positions []PositionStatus `json:"positions"`
+	Group            string `json:"group"`
+	OK               bool   `json:"ok"`
+	Verdict          string `json:"verdict"`
+	Upstream         string `json:"upstream"`             // version of the upstream cluster
+	Sidecar          string `json:"sidecar"`              // version that the sidecar presents to clients; "" if none is running
+	Owner            string `json:"home"`                 // "" if the sidecars do not report one
+	Transactional    bool   `json:"comes_back,omitempty"` // its next transaction would migrate it back upstream
+	Protocol         string `json:"protocol"`             // classic, consumer (KIP-848), share or streams; "" if the group does not exist
+	ProtocolDisabled bool   `json:"-"`                    // --group-protocols excludes its protocol
+	NotFound         bool   `json:"-"`                    // neither the upstream cluster nor the sidecars know the group
+	Suggestion       string `json:"-"`                    // "did you mean" hint for that case
+	upstreamAddrs    string
+	Members          []member         `json:"members"` // members of the upstream group
+	MissingACLs      []string         `json:"missing_rights"`
+	Positions        []PositionStatus `json:"positions"`
 }
 
-// PositionStatus compares a partition's committed offset at the upstream and at the sidecars; null: there is none.
+// PositionStatus compares a partition's committed offset upstream and in the sidecars. Null means no offset.
 type PositionStatus struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
@@ -53,136 +53,137 @@ type PositionStatus struct {
 	Sidecar   *int64 `json:"sidecar"`
 }
 
-// CheckFlag has Adopt only ask.
+// CheckFlag is the --check flag of 'adopt'.
 var CheckFlag = []cli.Flag{&cli.StringFlag{Name: "check", Usage: "check whether `GROUP` can be migrated, without changing anything; exits with 0 if it can"}}
 
-// Adopt is the verb. With --check it only asks, and a sidecar nothing that would have it take the group over.
-func Adopt(c *verb.Line) error {
+// Adopt implements 'adopt'. With --check it changes nothing, and avoids requests that would make a sidecar import the
+// group.
+func Adopt(c *verb.Invocation) error {
 	group := c.String("check")
 	if !c.IsSet("check") && len(c.Args) > 0 {
-		return adoptFree(c)
+		return adoptEligible(c)
 	} else if !c.IsSet("check") {
-		return move("here")(c) // which says what is missing
+		return migrate("here")(c) // reports the missing argument
 	}
 	if c.Bool("execute") || len(c.Args) > 0 {
-		return exit.Misuse(fmt.Errorf("--check GROUP only asks: leave it out to have groups adopted ('offset-sidecar adopt --execute %s')", phrase.LastWords(group)))
+		return exit.UsageError(fmt.Errorf("--check GROUP only asks: leave it out to have groups adopted ('offset-sidecar adopt --execute %s')", phrase.LastWords(group)))
 	}
-	output, err := verb.OutputOf(c, "table", "json")
+	output, err := verb.OutputFormat(c, "table", "json")
 	if err != nil {
 		return err
 	}
-	config, err := withUpstream(c)
+	config, err := configWithUpstream(c)
 	if err != nil {
 		return err
 	}
 	ctx, stop := c.Interruptible()
 	defer stop()
-	here, err := bootstrap(ctx, c)
+	sidecarClient, err := bootstrap(ctx, c)
 	if err == nil {
-		defer here.Close()
+		defer sidecarClient.Close()
 	} else if c.String("bootstrap") != "" {
 		return err
-	} // else there is no sidecar yet
-	status, err := checkAdoption(ctx, config, here, group)
+	} // otherwise no sidecar is running yet
+	status, err := checkAdoption(ctx, config, sidecarClient, group)
 	if err != nil {
 		return err
 	}
 	err = c.Show(output, status, status.write)
 	if err == nil && !status.OK {
-		err = errNotNow
+		err = errCheckFailed
 	}
 	return err
 }
 
-// checkAdoption asks the upstream, and a sidecar if there is one, whether a group may move.
-func checkAdoption(ctx context.Context, config *settings.Config, here *kafkaClient, group string) (*AdoptionStatus, error) {
-	there, err := connect(ctx, "--upstream", strings.Join(config.Upstream.Seeds, ","), config.Upstream.Security)
+// checkAdoption determines whether a group can be migrated to the sidecars. sidecarClient may be nil.
+func checkAdoption(ctx context.Context, config *settings.Config, sidecarClient *kafkaClient, group string) (*AdoptionStatus, error) {
+	upstreamClient, err := connect(ctx, "--upstream", strings.Join(config.Upstream.Seeds, ","), config.Upstream.Security)
 	if err != nil {
 		return nil, err
 	}
-	defer there.Close()
-	status := &AdoptionStatus{Group: group, at: strings.Join(config.Upstream.Seeds, ","), Members: []member{}, Missing: []string{}, Positions: []PositionStatus{}}
-	if err := status.ask(ctx, there, here); err != nil {
+	defer upstreamClient.Close()
+	status := &AdoptionStatus{Group: group, upstreamAddrs: strings.Join(config.Upstream.Seeds, ","), Members: []member{}, MissingACLs: []string{}, Positions: []PositionStatus{}}
+	if err := status.collect(ctx, upstreamClient, sidecarClient); err != nil {
 		return nil, err
 	}
-	status.judge(config.Mirror.Modes.Of(group))
+	status.setVerdict(config.Mirror.Modes.Of(group))
 	return status, nil
 }
 
-// ask collects the facts. here is nil where there is no sidecar.
-func (s *AdoptionStatus) ask(ctx context.Context, there, here *kafkaClient) (err error) {
-	info, err := there.brokerInfo(ctx)
+// collect fills in s from the upstream cluster and, unless sidecarClient is nil, from the sidecar.
+func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarClient *kafkaClient) (err error) {
+	info, err := upstreamClient.brokerInfo(ctx)
 	if err != nil {
 		return err
 	}
 	s.Upstream = info.version()
 	served := false
-	if here != nil {
-		if info, err = here.brokerInfo(ctx); err != nil {
+	if sidecarClient != nil {
+		if info, err = sidecarClient.brokerInfo(ctx); err != nil {
 			return err
 		}
 		s.Sidecar, served = info.version(), info.consumerProtocol
 	}
-	listed, complete, err := there.groups(ctx, &skipped{})
+	listed, complete, err := upstreamClient.listGroups(ctx, &skipped{})
 	if err != nil {
 		return err
 	}
-	topics, err := s.askGroup(ctx, there)
-	if err != nil || slices.Contains(s.Missing, "to describe the group") {
+	topics, err := s.checkGroupACLs(ctx, upstreamClient)
+	if err != nil || slices.Contains(s.MissingACLs, "to describe the group") {
 		return err
 	}
 	names := listed.Groups()
 	upstream, sidecar := kadm.OffsetResponses{}, kadm.OffsetResponses{}
 	if group, known := listed[s.Group]; known || !complete {
 		group.Group = s.Group
-		if kind := there.kind(ctx, s.Group); kind != "" {
+		if kind := upstreamClient.groupType(ctx, s.Group); kind != "" {
 			s.Protocol = kind
 		}
-		s.Unserved = s.Protocol == "consumer" && here != nil && !served
-		members, err := there.members(ctx, group)
+		s.ProtocolDisabled = s.Protocol == "consumer" && sidecarClient != nil && !served
+		members, err := upstreamClient.members(ctx, group)
 		if err != nil {
 			return err
 		}
 		s.Members = append(s.Members, members...)
-		if upstream, err = there.committed(ctx, s.Group); err != nil {
+		if upstream, err = upstreamClient.committedOffsets(ctx, s.Group); err != nil {
 			return err
 		}
 	} else {
 		s.Protocol = ""
 	}
-	if here != nil {
-		listed, err := here.ListGroups(ctx)
+	if sidecarClient != nil {
+		listed, err := sidecarClient.ListGroups(ctx)
 		if err != nil {
-			return here.failed("listing groups", err)
+			return sidecarClient.wrapErr("listing groups", err)
 		}
 		names = append(names, listed.Groups()...)
-		if _, known := listed[s.Group]; known { // to ask for one that is not would have it taken over
-			if sidecar, err = here.committed(ctx, s.Group); err != nil {
+		if _, known := listed[s.Group]; known { // do not trigger an import of an unknown group
+			if sidecar, err = sidecarClient.committedOffsets(ctx, s.Group); err != nil {
 				return err
 			}
 		}
-		homes, err := here.homes(ctx, "here", []string{s.Group}, true)
-		if err != nil && !errors.Is(err, kerr.InvalidRequest) { // that one is about groups that cannot move
+		owners, err := sidecarClient.requestOwners(ctx, "here", []string{s.Group}, true)
+		if err != nil && !errors.Is(err, kerr.InvalidRequest) { // InvalidRequest only means that the group cannot migrate
 			return err
 		}
-		s.Home, s.ComesBack = homes[s.Group], here.comesBack(ctx, s.Group)
+		s.Owner, s.Transactional = owners[s.Group], sidecarClient.isTransactional(ctx, s.Group)
 	}
-	s.Alike = phrase.DidYouMean(s.Group, names)
+	s.Suggestion = phrase.DidYouMean(s.Group, names)
 	s.compare(upstream, sidecar)
 	for topic := range upstream {
 		topics = append(topics, topic)
 	}
-	return s.askTopics(ctx, there, topics)
+	return s.checkTopicACLs(ctx, upstreamClient, topics)
 }
 
-// askGroup notes rights to the group that are missing, and gives the topics that its members read.
-func (s *AdoptionStatus) askGroup(ctx context.Context, there *kafkaClient) (topics []string, err error) {
-	described, err := there.DescribeGroups(ctx, s.Group)
+// checkGroupACLs records missing ACLs on the group, and returns the topics that its members subscribe to.
+func (s *AdoptionStatus) checkGroupACLs(ctx context.Context, upstreamClient *kafkaClient) (topics []string, err error) {
+	described, err := upstreamClient.DescribeGroups(ctx, s.Group)
 	if errors.Is(err, kerr.GroupAuthorizationFailed) {
-		s.Missing = append(s.Missing, "to describe the group")
+		s.MissingACLs = append(s.MissingACLs, "to describe the group")
 		return nil, nil
 	} else if err != nil {
-		return nil, there.failed("describing "+s.Group, err)
+		return nil, upstreamClient.wrapErr("describing "+s.Group, err)
 	}
 	group := described[s.Group]
 	s.Protocol = string(mirror.ClassicGroup)
@@ -190,21 +191,21 @@ func (s *AdoptionStatus) askGroup(ctx context.Context, there *kafkaClient) (topi
 		s.Protocol = "consumer"
 	}
 	if allowed := group.AuthorizedOperations; len(allowed) > 0 && !slices.Contains(allowed, kmsg.ACLOperationRead) {
-		s.Missing = append(s.Missing, "to read the group")
+		s.MissingACLs = append(s.MissingACLs, "to read the group")
 	}
 	return group.JoinTopics(), nil
 }
 
-// askTopics notes topics that may not be read.
-func (s *AdoptionStatus) askTopics(ctx context.Context, there *kafkaClient, topics []string) error {
-	found, err := there.topicsNamed(kadm.WithAuthorizedOps(ctx), topics)
+// checkTopicACLs records the topics that lack a Read ACL.
+func (s *AdoptionStatus) checkTopicACLs(ctx context.Context, upstreamClient *kafkaClient, topics []string) error {
+	found, err := upstreamClient.describeTopics(kadm.WithAuthorizedOps(ctx), topics)
 	if err != nil {
 		return err
 	}
 	for _, topic := range found.Sorted() {
 		if errors.Is(topic.Err, kerr.TopicAuthorizationFailed) ||
 			len(topic.AuthorizedOperations) > 0 && !slices.Contains(topic.AuthorizedOperations, kmsg.ACLOperationRead) {
-			s.Missing = append(s.Missing, "to read the topic "+topic.Topic)
+			s.MissingACLs = append(s.MissingACLs, "to read the topic "+topic.Topic)
 		}
 	}
 	return nil
@@ -216,10 +217,10 @@ func (s *AdoptionStatus) compare(upstream, sidecar kadm.OffsetResponses) {
 	for _, topic := range both.Sorted() {
 		for _, partition := range topic.Partitions {
 			position := PositionStatus{Topic: topic.Topic, Partition: partition}
-			if o, there := upstream.Lookup(topic.Topic, partition); there {
+			if o, exists := upstream.Lookup(topic.Topic, partition); exists {
 				position.Upstream = &o.At
 			}
-			if o, there := sidecar.Lookup(topic.Topic, partition); there {
+			if o, exists := sidecar.Lookup(topic.Topic, partition); exists {
 				position.Sidecar = &o.At
 			}
 			s.Positions = append(s.Positions, position)
@@ -227,11 +228,12 @@ func (s *AdoptionStatus) compare(upstream, sidecar kadm.OffsetResponses) {
 	}
 }
 
-// judge makes one sentence of the facts. mode is that of the settings here: where the sidecars have the group counts more.
-func (s *AdoptionStatus) judge(mode mirror.Mode) {
-	if s.Home == group.Upstream.String() {
+// setVerdict sets OK and Verdict from the collected facts. mode is the locally configured mode. The owner that the
+// sidecars report overrides it.
+func (s *AdoptionStatus) setVerdict(mode mirror.Mode) {
+	if s.Owner == group.Upstream.String() {
 		mode = mirror.Passthrough
-	} else if s.Home != "" && mode == mirror.Passthrough {
+	} else if s.Owner != "" && mode == mirror.Passthrough {
 		mode = mirror.MirrorOffsets
 	}
 	at, known, differ := 0, false, 0
@@ -244,53 +246,53 @@ func (s *AdoptionStatus) judge(mode mirror.Mode) {
 			differ++
 		}
 	}
-	holders := placeholders(s.Members)
+	claimants := claimingClusters(s.Members)
 	switch {
-	case len(holders) > 0 && len(holders) == len(s.Members):
-		s.OK, s.Verdict = true, fmt.Sprintf("yes: the sidecars of the cluster %s hold the group already", holders[0])
+	case len(claimants) > 0 && len(claimants) == len(s.Members):
+		s.OK, s.Verdict = true, fmt.Sprintf("yes: the sidecars of the cluster %s hold the group already", claimants[0])
 	case s.Group == "" && at > 0 && differ > 0:
-		s.Verdict = fmt.Sprintf("no: the sidecars do not take over the offsets of the group without a name; %s brings them those of the upstream", s.importing())
-	case router.ParseOwnership(&s.Home).Home == group.Adopting.String():
-		s.OK, s.Verdict = true, "yes: the sidecars are taking it over: "+s.Home
+		s.Verdict = fmt.Sprintf("no: the sidecars do not take over the offsets of the group without a name; %s brings them those of the upstream", s.importCommand())
+	case router.ParseOwnership(&s.Owner).Home == group.Adopting.String():
+		s.OK, s.Verdict = true, "yes: the sidecars are taking it over: "+s.Owner
 	case s.Protocol == "share" || s.Protocol == "streams":
 		s.Verdict = fmt.Sprintf("no: it is a %s group, which only your Kafka can serve. It stays at home there, and its members may use a sidecar as they are", s.Protocol)
-	case s.ComesBack:
-		s.OK, s.Verdict = true, "yes, but there is no need: it commits in transactions, so it is at home at your Kafka, and its members may move behind the sidecars one by one; "+transactsCost
+	case s.Transactional:
+		s.OK, s.Verdict = true, "yes, but there is no need: it commits in transactions, so it is at home at your Kafka, and its members may move behind the sidecars one by one; "+transactionalWarning
 	case len(s.Members) > 0 && (mode == mirror.Passthrough || mode == mirror.MirrorOffsets && s.Protocol == group.ConsumerType):
 		s.OK, s.Verdict = true, fmt.Sprintf("yes: its %s may move behind the sidecars one by one%s, and stay in the group; once all are there 'offset-sidecar adopt --execute %s' takes it over",
-			phrase.Quantity(len(s.Members), "member"), map[bool]string{true: ", each with group.protocol=classic"}[s.Unserved], phrase.LastWords(s.Group))
+			phrase.Quantity(len(s.Members), "member"), map[bool]string{true: ", each with group.protocol=classic"}[s.ProtocolDisabled], phrase.LastWords(s.Group))
 	case len(s.Members) > 0:
 		s.Verdict = fmt.Sprintf("not yet: it has %s at the upstream, and the sidecars refuse it until those have gone: stop them, then start them with a sidecar as their bootstrap.servers; "+
 			"or move them one by one, with --upstream-offsets passthrough", phrase.Quantity(len(s.Members), "member"))
-	case slices.Contains(s.Missing, "to describe the group"):
+	case slices.Contains(s.MissingACLs, "to describe the group"):
 		s.Verdict = "no: without the right to describe the group its positions cannot be taken over, and its consumers would begin at their auto.offset.reset"
 	case known && differ > 0:
-		s.Verdict = fmt.Sprintf("no: the sidecars know the group, and go on from their own positions, of which %d differ; %s brings them those of the upstream", differ, s.importing())
+		s.Verdict = fmt.Sprintf("no: the sidecars know the group, and go on from their own positions, of which %d differ; %s brings them those of the upstream", differ, s.importCommand())
 	case known && at < len(s.Positions):
 		s.OK, s.Verdict = true, fmt.Sprintf("yes: the sidecars know the group, and go on from their own positions; the upstream has none in %s", phrase.Quantity(len(s.Positions)-at, "partition"))
 	case known:
 		s.OK, s.Verdict = true, "yes: the sidecars know the group, and are where the upstream is"
-	case at == 0 && s.Protocol == "" && len(s.Missing) == 0:
-		s.Nowhere = mode != mirror.Passthrough // there a group may be adopted before its first consumer starts
-		s.Verdict = "no: there is no such group at the upstream" + cmp.Or(s.Alike, ": is its name right?") + " One that is new has nothing to bring, and its consumers begin at their auto.offset.reset"
+	case at == 0 && s.Protocol == "" && len(s.MissingACLs) == 0:
+		s.NotFound = mode != mirror.Passthrough // in passthrough mode, a group can be adopted before its first consumer starts
+		s.Verdict = "no: there is no such group at the upstream" + cmp.Or(s.Suggestion, ": is its name right?") + " One that is new has nothing to bring, and its consumers begin at their auto.offset.reset"
 	case at == 0:
 		s.OK, s.Verdict = true, "yes: it has committed nothing at the upstream that we may see, so its consumers begin at their auto.offset.reset"
 	case mode == mirror.Off:
-		s.Verdict = fmt.Sprintf("no: --upstream-offsets is off, so its consumers would begin at their auto.offset.reset; %s brings the sidecars the positions of the upstream", s.importing())
+		s.Verdict = fmt.Sprintf("no: --upstream-offsets is off, so its consumers would begin at their auto.offset.reset; %s brings the sidecars the positions of the upstream", s.importCommand())
 	default:
 		s.OK, s.Verdict = true, fmt.Sprintf("yes: its consumers would go on where they were, in %s", phrase.Quantity(at, "partition"))
-		if len(s.Missing) > 0 {
+		if len(s.MissingACLs) > 0 {
 			s.Verdict += "; without all rights their positions would be kept by the sidecars alone"
 		}
 	}
-	if s.OK && s.Unserved && len(s.Members) == 0 {
+	if s.OK && s.ProtocolDisabled && len(s.Members) == 0 {
 		s.Verdict += "; behind a sidecar they need group.protocol=classic"
 	}
 }
 
-// importing is the command that has the sidecars take over the upstream's positions.
-func (s *AdoptionStatus) importing() string {
-	return fmt.Sprintf("'offset-sidecar groups import --from %s --group %s --execute'", s.at, phrase.Quoted(s.Group))
+// importCommand returns the command line that imports the group's upstream offsets.
+func (s *AdoptionStatus) importCommand() string {
+	return fmt.Sprintf("'offset-sidecar groups import --from %s --group %s --execute'", s.upstreamAddrs, phrase.Quoted(s.Group))
 }
 
 func (s *AdoptionStatus) write(w io.Writer) error {
@@ -302,7 +304,7 @@ func (s *AdoptionStatus) write(w io.Writer) error {
 		sidecar = "running"
 	}
 	phrase.Fprintf(w, "%s: %s\n\nupstream        %s\nsidecar         %s\nmembers there   %s\nmissing rights  %s\n", phrase.Group(s.Group), s.Verdict, productName(s.Upstream),
-		sidecar, cmp.Or(nameMembers(s.Members), "none"), cmp.Or(strings.Join(s.Missing, ", "), "none"))
+		sidecar, cmp.Or(formatMembers(s.Members), "none"), cmp.Or(strings.Join(s.MissingACLs, ", "), "none"))
 	if len(s.Positions) == 0 {
 		return nil
 	}
@@ -320,8 +322,8 @@ func (s *AdoptionStatus) write(w io.Writer) error {
 	return t.Flush()
 }
 
-// kind says what a group is, where the Kafka tells (3.8 and later).
-func (k *kafkaClient) kind(ctx context.Context, group string) string {
+// groupType returns the group's type in lower case, or "" if the cluster does not report it (before Kafka 3.8).
+func (k *kafkaClient) groupType(ctx context.Context, group string) string {
 	for _, shard := range k.raw.RequestSharded(ctx, kmsg.NewPtrListGroupsRequest()) {
 		listed, _ := shard.Resp.(*kmsg.ListGroupsResponse)
 		if shard.Err != nil || listed == nil {

@@ -34,15 +34,15 @@ import (
 )
 
 const (
-	scarce     = 1 << 30         // bytes free from which on nothing is said about the disk
-	skewed     = 5 * time.Second // between two clocks, from which on it is told
-	maxChecked = 20              // groups, peers and brokers that are looked at by name
+	lowDiskBytes = 1 << 30         // warn below this much free space
+	maxClockSkew = 5 * time.Second // warn at this clock difference
+	maxChecked   = 20              // brokers, or addresses of one --join name, to probe
 )
 
-// errUnwell is the exit status of a doctor who found something; what it is has been said.
-var errUnwell = errors.New("something is wrong, see above")
+// errChecksFailed makes 'doctor' exit with 1. The findings have already been printed.
+var errChecksFailed = errors.New("something is wrong, see above")
 
-// Finding is a line of 'offset-sidecar doctor'.
+// Finding is one line of output of 'offset-sidecar doctor'.
 type Finding struct {
 	Check  string `json:"check"`
 	Result string `json:"result"` // ok, warn or fail
@@ -50,13 +50,13 @@ type Finding struct {
 	Fix    string `json:"fix,omitempty"`
 }
 
-// Diagnosis is all of them.
+// Diagnosis is the complete result of 'offset-sidecar doctor'.
 type Diagnosis struct {
 	OK       bool      `json:"ok"` // nothing failed
 	Findings []Finding `json:"findings"`
 }
 
-// doctor looks at what a sidecar with that configuration needs, whether or not it runs.
+// doctor checks the prerequisites of a sidecar with a given configuration, whether or not it is running.
 type doctor struct {
 	config  *settings.Config
 	running *status.Sidecar // of the sidecar at --admin, nil if there is none
@@ -79,9 +79,9 @@ func (d *doctor) fail(check, fix, format string, args ...any) {
 	d.add(check, "fail", fix, format, args...)
 }
 
-// Doctor is the verb. It changes nothing.
-func Doctor(c *verb.Line) error {
-	output, err := verb.OutputOf(c, "table", "json")
+// Doctor implements 'doctor'. It changes nothing.
+func Doctor(c *verb.Invocation) error {
+	output, err := verb.OutputFormat(c, "table", "json")
 	if err != nil {
 		return err
 	}
@@ -92,19 +92,19 @@ func Doctor(c *verb.Line) error {
 	ctx, stop := c.Interruptible()
 	defer stop()
 	d := &doctor{config: config, Diagnosis: Diagnosis{OK: true}}
-	d.running, d.statusErr = runningAt(config.Admin.Admin)
-	if s := d.running; s != nil && c.String("config") == "" && (!config.Given("cluster") || config.Cluster == s.Cluster) {
-		// Beside it, as in a shell in its container, nobody knows the flags that it was started with.
+	d.running, d.statusErr = fetchStatus(config.Admin.Admin)
+	if s := d.running; s != nil && c.String("config") == "" && (!config.IsSet("cluster") || config.Cluster == s.Cluster) {
+		// Use the running sidecar's settings: a shell in its container does not know its flags.
 		if complete, err := c.Config("run", settingsOf(s)); err == nil {
 			d.config = complete
 		} else {
 			d.warn("settings", "run the doctor where the sidecar runs, as the same user", "the running sidecar's settings cannot be used: %v", err)
 		}
 	}
-	d.examine(ctx)
+	d.runChecks(ctx)
 	err = c.Show(output, d.Diagnosis, d.write)
 	if err == nil && !d.OK {
-		err = errUnwell
+		err = errChecksFailed
 	}
 	return err
 }
@@ -119,16 +119,16 @@ func (d *Diagnosis) write(w io.Writer) error {
 	return nil
 }
 
-func (d *doctor) examine(ctx context.Context) {
+func (d *doctor) runChecks(ctx context.Context) {
 	d.checkSidecar()
-	if isDev(d.running) && !d.config.Given("upstream") {
+	if isDev(d.running) && !d.config.IsSet("upstream") {
 		d.ok("settings", "this is 'dev', with a Kafka of its own: it needs nothing else")
 		return
 	}
 	if err := d.config.Validate(true); err != nil {
 		d.fail("settings", "", "%v", err)
 	} else {
-		d.ok("settings", "fit together%s", d.whose())
+		d.ok("settings", "fit together%s", d.settingsOriginNote())
 	}
 	if d.config.ExposesLogin() {
 		d.warn("settings", settings.ExposedLoginHint,
@@ -147,8 +147,8 @@ func (d *doctor) examine(ctx context.Context) {
 	d.checkPeers(ctx)
 }
 
-// runningAt finds the sidecar that runs beside us; nil if none does.
-func runningAt(addr string) (*status.Sidecar, error) {
+// fetchStatus returns the status of the sidecar at the admin address addr, or nil if there is none.
+func fetchStatus(addr string) (*status.Sidecar, error) {
 	if addr == "" || settings.PortOf(addr) == "0" {
 		return nil, nil
 	}
@@ -161,7 +161,7 @@ func runningAt(addr string) (*status.Sidecar, error) {
 
 const fromRunning = "the running sidecar"
 
-// settingsOf gives what a running sidecar was started with, where that is not the default.
+// settingsOf returns a Source for a running sidecar's non-default settings.
 func settingsOf(s *status.Sidecar) settings.Source {
 	return settings.Source{
 		From: func(*settings.Setting) string { return fromRunning },
@@ -172,7 +172,7 @@ func settingsOf(s *status.Sidecar) settings.Source {
 	}
 }
 
-// isDev says that it is 'dev'.
+// isDev reports whether s was started with 'dev'.
 func isDev(s *status.Sidecar) bool {
 	if s == nil {
 		return false
@@ -181,8 +181,8 @@ func isDev(s *status.Sidecar) bool {
 	return !known
 }
 
-// whose says where settings come from that nobody has given here.
-func (d *doctor) whose() string {
+// settingsOriginNote returns a message suffix that lists the settings taken from the running sidecar.
+func (d *doctor) settingsOriginNote() string {
 	var taken []string
 	for i := range settings.All {
 		if name := settings.All[i].Name; d.config.Origins[name].From == fromRunning {
@@ -195,7 +195,7 @@ func (d *doctor) whose() string {
 	return "; taken from " + fromRunning + ": " + strings.Join(taken, " ")
 }
 
-// checkSidecar tells of the sidecar that runs beside us, if one does.
+// checkSidecar reports on the local sidecar, if one is running.
 func (d *doctor) checkSidecar() {
 	addr, s := d.config.Admin.Admin, d.running
 	switch {
@@ -218,7 +218,7 @@ func (d *doctor) checkSidecar() {
 	d.checkMirror(s)
 }
 
-// checkMirror tells how the groups' offsets at the upstream stand, if this sidecar sees to them.
+// checkMirror reports the state of offset mirroring, which only the active sidecar knows.
 func (d *doctor) checkMirror(s *status.Sidecar) {
 	if !s.Active {
 		return
@@ -233,34 +233,34 @@ func (d *doctor) checkMirror(s *status.Sidecar) {
 	d.ok("mirror", "offsets at the upstream: %s", s.Upstream.Offsets)
 }
 
-// checkUpstream finds out who answers at each address of --upstream.
+// checkUpstream identifies the server at each --upstream address.
 func (d *doctor) checkUpstream(ctx context.Context) {
-	var well []string
+	var reachable []string
 	var sasl []string
 	found := make([]identify.Identity, len(d.config.Upstream.Seeds))
 	for i, addr := range d.config.Upstream.Seeds {
 		if found[i] = identify.At(ctx, addr, d.config.Upstream.Security); found[i].Kafka {
-			well, sasl = append(well, addr), append(sasl, found[i].SASL...)
+			reachable, sasl = append(reachable, addr), append(sasl, found[i].SASL...)
 		}
 	}
-	for i, who := range found {
-		if say := d.fail; !who.Kafka {
-			if len(well) > 0 { // one is enough
-				say = d.warn
+	for i, server := range found {
+		if report := d.fail; !server.Kafka {
+			if len(reachable) > 0 { // one reachable broker is enough
+				report = d.warn
 			}
-			say("upstream", who.Fix, "%s: %s", d.config.Upstream.Seeds[i], who.Fault)
+			report("upstream", server.Fix, "%s: %s", d.config.Upstream.Seeds[i], server.Problem)
 		}
 	}
-	if len(well) == 0 {
+	if len(reachable) == 0 {
 		return
 	}
 	if len(sasl) > 0 {
 		slices.Sort(sasl)
 		d.fail("upstream", "give --upstream-config the properties file of a client with a login", "%s wants a login (SASL %s), and the sidecar has none: groups ignore their existing offsets",
-			well[0], strings.Join(slices.Compact(sasl), ", "))
+			reachable[0], strings.Join(slices.Compact(sasl), ", "))
 		return
 	}
-	kafka, err := connect(ctx, "--upstream", strings.Join(well, ","), d.config.Upstream.Security)
+	kafka, err := connect(ctx, "--upstream", strings.Join(reachable, ","), d.config.Upstream.Security)
 	if err != nil {
 		d.fail("upstream", "see the broker's own log", "%v", err)
 		return
@@ -271,28 +271,28 @@ func (d *doctor) checkUpstream(ctx context.Context) {
 		d.fail("upstream", "see the broker's own log", "%v", err)
 		return
 	}
-	d.ok("upstream", "%s answers, %s", strings.Join(well, ", "), productName(d.brokers.version()))
+	d.ok("upstream", "%s answers, %s", strings.Join(reachable, ", "), productName(d.brokers.version()))
 	if len(d.brokers.versions) > 1 {
 		d.warn("upstream", "", "its brokers have several versions; clients get what all of them support")
 	}
 }
 
-// checkBrokers finds brokers whose advertised addresses cannot be reached from here, which is where data comes from.
+// checkBrokers checks that the brokers' advertised addresses, which carry the data, are reachable.
 func (d *doctor) checkBrokers(ctx context.Context) {
 	meta, err := d.kafka.BrokerMetadata(ctx)
 	if err != nil {
-		d.fail("brokers", "", "%v", d.kafka.failed("asking for the brokers", err))
+		d.fail("brokers", "", "%v", d.kafka.wrapErr("asking for the brokers", err))
 		return
 	}
 	bad := false
 	for _, b := range meta.Brokers[:min(len(meta.Brokers), maxChecked)] {
 		addr := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
-		if who := identify.At(ctx, addr, d.config.Upstream.Security); !who.Kafka {
+		if server := identify.At(ctx, addr, d.config.Upstream.Security); !server.Kafka {
 			bad = true
-			if !who.LoginFailed {
-				who.Fix = "its advertised.listeners must name an address that this machine reaches; " + who.Fix
+			if !server.LoginFailed {
+				server.Fix = "its advertised.listeners must name an address that this machine reaches; " + server.Fix
 			}
-			d.fail("brokers", who.Fix, "broker %d says that it is at %s: %s", b.NodeID, addr, who.Fault)
+			d.fail("brokers", server.Fix, "broker %d says that it is at %s: %s", b.NodeID, addr, server.Problem)
 		}
 	}
 	if !bad {
@@ -300,11 +300,11 @@ func (d *doctor) checkBrokers(ctx context.Context) {
 	}
 }
 
-// checkTopics looks for topics that may not be read.
+// checkTopics looks for topics that lack a Read ACL.
 func (d *doctor) checkTopics(ctx context.Context) {
 	meta, err := d.kafka.Metadata(kadm.WithAuthorizedOps(ctx))
 	if err != nil {
-		d.fail("topics", "", "%v", d.kafka.failed("asking for the topics", err))
+		d.fail("topics", "", "%v", d.kafka.wrapErr("asking for the topics", err))
 		return
 	}
 	d.checkTopicIDs(meta.Topics)
@@ -343,13 +343,13 @@ func (d *doctor) checkTopicIDs(topics kadm.TopicDetails) {
 	}
 }
 
-// checkGroups looks at what --upstream-offsets needs: the right to groups, and that nobody else is in them.
+// checkGroups checks the prerequisites of --upstream-offsets: group ACLs, and no direct consumers in the groups.
 func (d *doctor) checkGroups(ctx context.Context) {
 	if !d.config.Mirror.Modes.Any() {
 		d.ok("groups", "no right to groups is needed (--upstream-offsets off)")
 		return
 	}
-	own := settings.OwnGroups + d.config.Cluster
+	own := settings.InternalGroupPrefix + d.config.Cluster
 	described, err := d.kafka.DescribeGroups(kadm.WithAuthorizedOps(ctx), own)
 	allowed := described[own].AuthorizedOperations
 	if errors.Is(err, kerr.GroupAuthorizationFailed) || errors.Is(described[own].Err, kerr.GroupAuthorizationFailed) || err == nil && len(allowed) > 0 && !slices.Contains(allowed, kmsg.ACLOperationRead) {
@@ -364,46 +364,47 @@ func (d *doctor) checkGroups(ctx context.Context) {
 			fix = "if it has just started, wait a minute; else see its log: often offsets.topic.replication.factor is higher than the number of brokers"
 		}
 		d.warn("groups", fix,
-			"your Kafka does not answer for them, so a group that is new here waits for its offsets from there: %v", d.kafka.failed("describing one", err))
+			"your Kafka does not answer for them, so a group that is new here waits for its offsets from there: %v", d.kafka.wrapErr("describing one", err))
 		return
 	}
 	var silent skipped
-	listed, complete, err := d.kafka.groups(ctx, &silent)
+	listed, complete, err := d.kafka.listGroups(ctx, &silent)
 	if !complete {
 		d.warn("groups", "", "%v", cmp.Or(err, silent.err(false)))
 	}
 	var used []string
-	holders, relayed := map[string]int{}, d.relayed()
+	claimants, relayed := map[string]int{}, d.relayedGroups()
 	for _, name := range listed.Groups() {
 		mode := d.config.Mirror.Modes.Of(name)
-		if g := listed[name]; strings.HasPrefix(name, settings.OwnGroups) || g.State == "Empty" || g.State == "Dead" || g.ProtocolType != "consumer" || mode == mirror.Off || mode == mirror.Passthrough || relayed[name] || len(used) == maxChecked {
+		if g := listed[name]; strings.HasPrefix(name, settings.InternalGroupPrefix) || g.State == "Empty" || g.State == "Dead" || g.ProtocolType != "consumer" || mode == mirror.Off || mode == mirror.Passthrough || relayed[name] || len(used) == maxChecked {
 			continue
 		}
 		members, err := d.kafka.members(ctx, listed[name])
-		held := placeholders(members)
+		held := claimingClusters(members)
 		for _, cluster := range held {
-			holders[cluster]++
+			claimants[cluster]++
 		}
 		if err == nil && len(members) > len(held) {
 			used = append(used, name)
 		}
 	}
-	for _, cluster := range slices.Sorted(maps.Keys(holders)) {
+	for _, cluster := range slices.Sorted(maps.Keys(claimants)) {
 		if cluster == d.config.Cluster {
-			d.ok("groups", "%s held in your Kafka by the sidecars of this cluster", phrase.Quantity(holders[cluster], "group"))
+			d.ok("groups", "%s held in your Kafka by the sidecars of this cluster", phrase.Quantity(claimants[cluster], "group"))
 		} else {
-			d.warn("groups", "two clusters of sidecars must not share a group: only the last one to use it writes its offsets", "%s held in your Kafka by the sidecars of the cluster %s", phrase.Quantity(holders[cluster], "group"), cluster)
+			d.warn("groups", "two clusters of sidecars must not share a group: only the last one to use it writes its offsets", "%s held in your Kafka by the sidecars of the cluster %s", phrase.Quantity(claimants[cluster], "group"), cluster)
 		}
 	}
 	if len(used) > 0 {
 		d.warn("groups", "stop those consumers, or move them one by one: 'offset-sidecar adopt --check "+phrase.Quoted(used[0])+"' says how", "used by consumers that connect to Kafka directly; the sidecars do not serve them until those consumers have gone: %s", phrase.Some(used, " and "))
-	} else if len(holders) == 0 {
+	} else if len(claimants) == 0 {
 		d.ok("groups", "may be read and written in your Kafka, and have no other users")
 	}
 }
 
-// relayed are the groups that the running sidecar leaves with the upstream: who is in them there may be behind a sidecar.
-func (d *doctor) relayed() map[string]bool {
+// relayedGroups returns the groups that the running sidecar relays upstream. Their upstream members may be connected
+// through a sidecar.
+func (d *doctor) relayedGroups() map[string]bool {
 	relayed := map[string]bool{}
 	if d.running == nil {
 		return relayed
@@ -417,7 +418,8 @@ func (d *doctor) relayed() map[string]bool {
 	return relayed
 }
 
-// checkClock compares our clock with that of the controller, which says of itself that it is up to date this moment.
+// checkClock compares the local clock with the KRaft leader's, which reports its current time as its own last fetch
+// time.
 func (d *doctor) checkClock(ctx context.Context) {
 	req := kmsg.NewPtrDescribeQuorumRequest()
 	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: "__cluster_metadata", Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}}}}
@@ -440,7 +442,7 @@ func (d *doctor) checkClock(ctx context.Context) {
 		} else if theirs.After(answered) {
 			skew = answered.Sub(theirs)
 		}
-		if skew = skew.Round(time.Millisecond); skew.Abs() >= skewed {
+		if skew = skew.Round(time.Millisecond); skew.Abs() >= maxClockSkew {
 			d.warn("clock", "set both by NTP: the times of commits and the retention of offsets depend on it", "ours is %v %s Kafka's", skew.Abs(), map[bool]string{true: "ahead of", false: "behind"}[skew > 0])
 		} else {
 			d.ok("clock", "as Kafka's, within %v", max(skew.Abs(), answered.Sub(asked)).Round(time.Millisecond))
@@ -450,45 +452,45 @@ func (d *doctor) checkClock(ctx context.Context) {
 	d.ok("clock", "not compared: this Kafka does not tell its own")
 }
 
-// checkDisk looks at the data directory, or where it would be made.
+// checkDisk checks the data directory, or its nearest existing ancestor.
 func (d *doctor) checkDisk() {
 	dir := d.config.DataDir
 	if dir == "" {
 		d.ok("disk", "none is needed (--role client)")
 		return
 	}
-	there := dir
+	existing := dir
 	for {
-		if info, err := os.Stat(there); err == nil && info.IsDir() {
+		if info, err := os.Stat(existing); err == nil && info.IsDir() {
 			break
 		} else if err == nil {
-			d.fail("disk", "choose another --data-dir", "%s is no directory", there)
+			d.fail("disk", "choose another --data-dir", "%s is no directory", existing)
 			return
-		} else if !errors.Is(err, os.ErrNotExist) || there == filepath.Dir(there) {
+		} else if !errors.Is(err, os.ErrNotExist) || existing == filepath.Dir(existing) {
 			d.fail("disk", "choose another --data-dir", "%v", err)
 			return
 		}
-		there = filepath.Dir(there)
+		existing = filepath.Dir(existing)
 	}
-	if err := settings.Writable(there); err != nil {
-		d.fail("disk", fmt.Sprintf("let user %d write there, or choose another --data-dir", os.Geteuid()), "%s cannot be written: %v", there, err)
+	if err := settings.CheckWritable(existing); err != nil {
+		d.fail("disk", fmt.Sprintf("let user %d write there, or choose another --data-dir", os.Geteuid()), "%s cannot be written: %v", existing, err)
 		return
 	}
-	free, total, err := store.Space(there)
-	floor := store.Floor(settings.MinFree, total) + store.FullAhead
+	free, total, err := store.Space(existing)
+	floor := store.Floor(settings.MinFreeBytes, total) + store.FullAhead
 	switch text := fmt.Sprintf("%s can be written, %d MiB are free", dir, free>>20); {
 	case err != nil:
-		d.warn("disk", "", "%s: %v", there, err)
+		d.warn("disk", "", "%s: %v", existing, err)
 	case free < floor:
 		d.fail("disk", fmt.Sprintf("make room, or choose another --data-dir: with less than %d MiB free, commits are refused", floor>>20), "%s", text)
-	case free < scarce:
+	case free < lowDiskBytes:
 		d.warn("disk", "make room before it is full", "%s", text)
 	default:
 		d.ok("disk", "%s", text)
 	}
 }
 
-// checkPorts finds ports that other processes hold.
+// checkPorts looks for ports that other processes hold.
 func (d *doctor) checkPorts() {
 	ours, free := []string{}, []string{}
 	check := func(flag, addr, network string, running string) {
@@ -502,7 +504,7 @@ func (d *doctor) checkPorts() {
 		switch {
 		case err == nil:
 			free = append(free, addr)
-		case errors.Is(err, syscall.EADDRINUSE) && len(d.config.Peers.Join) == 0 && !d.config.Given(strings.TrimPrefix(flag, "--")) && (flag == "--gossip" || flag == "--peer"):
+		case errors.Is(err, syscall.EADDRINUSE) && len(d.config.Peers.Join) == 0 && !d.config.IsSet(strings.TrimPrefix(flag, "--")) && (flag == "--gossip" || flag == "--peer"):
 			d.warn("ports", "set --gossip and --peer if other sidecars are to join this one", "%s %s is in use, perhaps by another sidecar: this one would run alone", flag, addr)
 		default:
 			d.fail("ports", "", "%v", settings.BindError(flag, addr, err))
@@ -519,7 +521,7 @@ func (d *doctor) checkPorts() {
 	check("--listen", listen, "tcp", s.Listen)
 	check("--http", d.config.Admin.HTTP, "tcp", s.HTTP)
 	check("--admin", d.config.Admin.Admin, "tcp", s.Admin)
-	if d.config.Peers.Wish == "" || len(d.config.Peers.Join) > 0 {
+	if d.config.Peers.Role == "" || len(d.config.Peers.Join) > 0 {
 		check("--gossip", d.config.Peers.Gossip, "tcp", s.Gossip)
 		check("--gossip", d.config.Peers.Gossip, "udp", s.Gossip)
 		check("--peer", d.config.Peers.Peer, "tcp", s.Peer)
@@ -547,7 +549,7 @@ func bindOnce(network, addr string) error {
 	return err
 }
 
-// checkPeers looks up the names in --join, and sees whether the sidecars there answer.
+// checkPeers resolves the names in --join and checks that the peers accept connections.
 func (d *doctor) checkPeers(ctx context.Context) {
 	if len(d.config.Peers.Join) == 0 {
 		d.ok("peers", "none: a single sidecar has no failover (--join)")
@@ -560,8 +562,8 @@ func (d *doctor) checkPeers(ctx context.Context) {
 		found, err := net.DefaultResolver.LookupHost(looking, host)
 		cancel()
 		if err != nil {
-			who := identify.Unreachable(host, err)
-			d.fail("peers", who.Fix+"; a headless Service has a name only once a pod is there (publishNotReadyAddresses)", "--join %s: %s", join, who.Fault)
+			server := identify.Unreachable(host, err)
+			d.fail("peers", server.Fix+"; a headless Service has a name only once a pod is there (publishNotReadyAddresses)", "--join %s: %s", join, server.Problem)
 			continue
 		}
 		for _, ip := range found[:min(len(found), maxChecked)] {
@@ -570,11 +572,11 @@ func (d *doctor) checkPeers(ctx context.Context) {
 				continue // ourselves
 			}
 			if conn, err := identify.Dial(ctx, addr, nil); err == nil {
-				_ = memberlist.AddLabelHeaderToStream(conn, d.config.Cluster) // who says nothing is logged as a stranger
+				_ = memberlist.AddLabelHeaderToStream(conn, d.config.Cluster) // without the label, the peer would log an unknown client
 				_ = conn.Close()
 				answered = append(answered, addr)
 			} else {
-				silent = append(silent, fmt.Sprintf("%s (%s)", addr, identify.Unreachable(ip, err).Fault))
+				silent = append(silent, fmt.Sprintf("%s (%s)", addr, identify.Unreachable(ip, err).Problem))
 			}
 		}
 	}

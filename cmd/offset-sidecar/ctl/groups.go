@@ -22,8 +22,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Groups has the verbs about groups. Those that look at them ask the sidecar at --admin, whichever of a cluster. Those that
-// take offsets out and in speak Kafka's own protocol, so either side may be a sidecar or any Kafka.
+// Groups returns the 'groups' subcommands. Those that inspect groups use the admin API of any sidecar in the cluster.
+// Those that export or change offsets use the Kafka protocol, so they work with a sidecar or a plain broker.
 func Groups(p *verb.Program) *cli.Command {
 	patterns := &cli.StringSliceFlag{Name: "group", Usage: "select groups that match `PATTERN`, where * matches any text and ? one character; may be repeated"}
 	format := &cli.StringFlag{Name: "format", Usage: "output `FORMAT`: csv, which kafka-consumer-groups can read, or json, which includes commit metadata", DefaultText: "json for FILE.json, otherwise csv"}
@@ -32,45 +32,45 @@ func Groups(p *verb.Program) *cli.Command {
 	from := &cli.StringFlag{Name: "from", Usage: "read offsets from the Kafka cluster or sidecar at `HOST:PORT` instead of FILE"}
 	since := []cli.Flag{&cli.StringFlag{Name: "since", Usage: "show only commits at or after `TIME`: " + phrase.MomentHelp}}
 	to := func(usage string) []cli.Flag { return []cli.Flag{&cli.StringFlag{Name: "to", Usage: usage}} }
-	return verb.Family("groups", "inspect groups, and reset, export or import their offsets",
-		p.Verb("list", "list groups and their states", groupsList, verb.ViewFlags()),
-		p.Verb("describe GROUP", "show a group's members, partitions, offsets and lag", groupsDescribe, verb.ViewFlags()),
-		p.Verb("explain GROUP", "diagnose a group: its status, recent rebalances and suggested fixes", groupsExplain, verb.ViewFlags()),
-		p.Verb("history GROUP", "show a group's commit history, newest first", groupsHistory, topicFlag, since, verb.ViewFlags()),
-		tellsRest(p.Verb("undo GROUP", "restore a group's offsets as of an earlier time (dry run without --execute)",
+	return verb.CommandGroup("groups", "inspect groups, and reset, export or import their offsets",
+		p.NewCommand("list", "list groups and their states", groupsList, verb.ViewFlags()),
+		p.NewCommand("describe GROUP", "show a group's members, partitions, offsets and lag", groupsDescribe, verb.ViewFlags()),
+		p.NewCommand("explain GROUP", "diagnose a group: its status, recent rebalances and suggested fixes", groupsExplain, verb.ViewFlags()),
+		p.NewCommand("history GROUP", "show a group's commit history, newest first", groupsHistory, topicFlag, since, verb.ViewFlags()),
+		withPartialSuccessHelp(p.NewCommand("undo GROUP", "restore a group's offsets as of an earlier time (dry run without --execute)",
 			groupsUndo, to("`TIME` to restore: "+phrase.MomentHelp), verb.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, waitFlag)),
-		tellsRest(p.Verb("seek GROUP", "reset a group's offsets in a topic (dry run without --execute)",
+		withPartialSuccessHelp(p.NewCommand("seek GROUP", "reset a group's offsets in a topic (dry run without --execute)",
 			groupsSeek, topicFlag, to("target: an `OFFSET`, earliest, latest, +N or -N from the current offset, or the first record at or after a time: "+phrase.MomentHelp), BootstrapFlag, ExecuteFlag, waitFlag)),
-		tellsRest(p.Verb("clone FROM TO", "copy the offsets of group FROM to group TO, as for a blue/green deployment (dry run without --execute)",
+		withPartialSuccessHelp(p.NewCommand("clone FROM TO", "copy the offsets of group FROM to group TO, as for a blue/green deployment (dry run without --execute)",
 			groupsClone, BootstrapFlag, ExecuteFlag, waitFlag)),
-		p.Verb("delete GROUP", "delete a group and its offsets (dry run without --execute)", groupsDelete, BootstrapFlag, ExecuteFlag, waitFlag),
-		tellsRest(p.Verb("export", "export committed offsets to a file or stdout", groupsExport, []cli.Flag{patterns, file, format}, BootstrapFlag)),
-		tellsRest(p.Verb("import [FILE|-]", "import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
+		p.NewCommand("delete GROUP", "delete a group and its offsets (dry run without --execute)", groupsDelete, BootstrapFlag, ExecuteFlag, waitFlag),
+		withPartialSuccessHelp(p.NewCommand("export", "export committed offsets to a file or stdout", groupsExport, []cli.Flag{patterns, file, format}, BootstrapFlag)),
+		withPartialSuccessHelp(p.NewCommand("import [FILE|-]", "import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
 			groupsImport, []cli.Flag{patterns, from, read}, BootstrapFlag, ExecuteFlag, waitFlag)),
 	)
 }
 
-// tellsRest has a verb's help say what happens if only a part can be done.
-func tellsRest(verb *cli.Command) *cli.Command {
-	verb.Description = "Groups and partitions that fail are skipped and listed with the reason; the rest are processed.\n" +
+// withPartialSuccessHelp adds a description of partial success to a subcommand's help.
+func withPartialSuccessHelp(cmd *cli.Command) *cli.Command {
+	cmd.Description = "Groups and partitions that fail are skipped and listed with the reason; the rest are processed.\n" +
 		"Exit codes: 0 success, 1 failure, 2 invalid usage, 3 partial success."
-	return verb
+	return cmd
 }
 
-func groupsExport(c *verb.Line) error {
+func groupsExport(c *verb.Invocation) error {
 	format, err := formatOf(c, c.String("output"))
 	if err != nil {
 		return err
 	}
-	ctx, kafka, done, err := connected(c)
+	ctx, kafka, done, err := connectBootstrap(c)
 	if err != nil {
 		return err
 	}
 	defer done()
-	var left skipped
-	all, err := kafka.positions(ctx, c.StringSlice("group"), &left, c.Progress("groups read"))
+	var skips skipped
+	all, err := kafka.fetchPositions(ctx, c.StringSlice("group"), &skips, c.Progress("groups read"))
 	if err == nil {
-		all, err = kafka.present(ctx, all, &left) // a sidecar keeps the offsets of a deleted topic for a while
+		all, err = kafka.dropMissingPartitions(ctx, all, &skips) // a sidecar keeps the offsets of a deleted topic for a while
 	}
 	if err != nil {
 		return err
@@ -80,12 +80,12 @@ func groupsExport(c *verb.Line) error {
 			if utf8.ValidString(p.Group) {
 				return false
 			}
-			left.partition(p, "the group's name is no UTF-8, which JSON does not have: take --format csv")
+			skips.addPartition(p, "the group's name is no UTF-8, which JSON does not have: take --format csv")
 			return true
 		})
 	}
 	if c.String("output") == "" {
-		return cmp.Or(writePositions(c.DataOutput(), format, all), left.err(len(all) > 0))
+		return cmp.Or(writePositions(c.DataOutput(), format, all), skips.err(len(all) > 0))
 	}
 	var content bytes.Buffer
 	if err := writePositions(&content, format, all); err != nil {
@@ -95,30 +95,30 @@ func groupsExport(c *verb.Line) error {
 		return fmt.Errorf("--output: %w", err)
 	}
 	phrase.Fprintf(c.Stdout, "%s of %s written to %s\n", phrase.Quantity(len(all), "position"), phrase.Quantity(len(byGroup(all)), "group"), c.String("output"))
-	return left.err(len(all) > 0)
+	return skips.err(len(all) > 0)
 }
 
-// formatOf gives the format of a file, by --format or its name.
-func formatOf(c *verb.Line, path string) (string, error) {
+// formatOf returns --format, or else the format that the file name implies.
+func formatOf(c *verb.Invocation, path string) (string, error) {
 	format := c.String("format")
 	if format == "" {
 		return map[bool]string{true: "json", false: "csv"}[strings.HasSuffix(path, ".json")], nil
 	}
 	if err := settings.OneOf(format, "csv", "json"); err != nil {
-		return "", exit.Misuse(fmt.Errorf("--format %q: %w", format, err))
+		return "", exit.UsageError(fmt.Errorf("--format %q: %w", format, err))
 	}
 	return format, nil
 }
 
-// groupsImport commits positions. A file in which anything is unclear changes nothing.
-func groupsImport(c *verb.Line) error {
+// groupsImport implements 'groups import'. If any part of the file is ambiguous, nothing is changed.
+func groupsImport(c *verb.Invocation) error {
 	if (len(c.Args) == 1) == (c.String("from") != "") || len(c.Args) > 1 {
-		return exit.Misuse(fmt.Errorf("give one FILE, or --from HOST:PORT (see '%s --help')", c.CommandPath()))
+		return exit.UsageError(fmt.Errorf("give one FILE, or --from HOST:PORT (see '%s --help')", c.CommandPath()))
 	}
 	ctx, stop := c.Interruptible()
 	defer stop()
-	var left skipped
-	wanted, err := readWanted(ctx, c, &left)
+	var skips skipped
+	wanted, err := readImportSource(ctx, c, &skips)
 	if err != nil {
 		return err
 	}
@@ -128,18 +128,18 @@ func groupsImport(c *verb.Line) error {
 	}
 	defer kafka.Close()
 	if c.String("from") != "" {
-		if wanted, err = kafka.present(ctx, wanted, &left); err != nil {
+		if wanted, err = kafka.dropMissingPartitions(ctx, wanted, &skips); err != nil {
 			return err
 		}
 	}
-	if err := awaitEmpty(ctx, c, kafka, slices.Sorted(maps.Keys(byGroup(wanted)))...); err != nil {
+	if err := waitUntilEmpty(ctx, c, kafka, slices.Sorted(maps.Keys(byGroup(wanted)))...); err != nil {
 		return err
 	}
-	return commitAll(ctx, c, kafka, wanted, true, &left)
+	return applyPositions(ctx, c, kafka, wanted, true, &skips)
 }
 
-// readWanted reads the positions to import.
-func readWanted(ctx context.Context, c *verb.Line, left *skipped) ([]position, error) {
+// readImportSource reads the positions to import from --from or from FILE.
+func readImportSource(ctx context.Context, c *verb.Invocation, skips *skipped) ([]position, error) {
 	patterns := c.StringSlice("group")
 	if from := c.String("from"); from != "" {
 		source, err := connect(ctx, "--from", from, nil)
@@ -147,62 +147,62 @@ func readWanted(ctx context.Context, c *verb.Line, left *skipped) ([]position, e
 			return nil, err
 		}
 		defer source.Close()
-		return source.positions(ctx, patterns, left, c.Progress("groups read"))
+		return source.fetchPositions(ctx, patterns, skips, c.Progress("groups read"))
 	}
 	path, format := c.Args[0], c.String("format")
 	if format == "" && strings.HasSuffix(path, ".json") {
 		format = "json"
 	}
 	if err := settings.OneOf(format, "", "csv", "json", "bytes"); err != nil {
-		return nil, exit.Misuse(fmt.Errorf("--format %q: must be csv, json or bytes", format))
+		return nil, exit.UsageError(fmt.Errorf("--format %q: must be csv, json or bytes", format))
 	}
 	path, content, err := c.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	only := ""
+	defaultGroup := ""
 	if len(patterns) == 1 && !strings.ContainsAny(patterns[0], "*?") {
-		only = patterns[0]
+		defaultGroup = patterns[0]
 	}
-	all, without, err := readPositions(path, content, format, only)
+	all, uncommittedRows, err := readPositions(path, content, format, defaultGroup)
 	if err != nil {
 		return nil, err
 	}
 	phrase.Fprintf(c.Stdout, "%s: %s of %s", path, phrase.Quantity(len(all), "row"), phrase.Quantity(len(byGroup(all)), "group"))
-	if without > 0 {
-		phrase.Fprintf(c.Stdout, ", and %d without an offset", without)
+	if uncommittedRows > 0 {
+		phrase.Fprintf(c.Stdout, ", and %d without an offset", uncommittedRows)
 	}
 	before := len(all)
-	if all = slices.DeleteFunc(all, func(p position) bool { return strings.HasPrefix(p.Group, settings.OwnGroups) }); len(all) < before {
-		phrase.Fprintf(c.Stdout, ", of which %d of the sidecars' own mark are left out", before-len(all)) // Kafka's tools list it
+	if all = slices.DeleteFunc(all, func(p position) bool { return strings.HasPrefix(p.Group, settings.InternalGroupPrefix) }); len(all) < before {
+		phrase.Fprintf(c.Stdout, ", of which %d of the sidecars' own mark are left out", before-len(all)) // Kafka's tools include the internal groups
 	}
-	mistyped := unfitting(patterns, slices.Collect(maps.Keys(byGroup(all))), path, "")
-	if all = slices.DeleteFunc(all, func(p position) bool { return !fits(patterns, p.Group) }); len(patterns) > 0 {
+	unmatched := unmatchedPatterns(patterns, slices.Collect(maps.Keys(byGroup(all))), path, "")
+	if all = slices.DeleteFunc(all, func(p position) bool { return !matchesAny(patterns, p.Group) }); len(patterns) > 0 {
 		phrase.Fprintf(c.Stdout, "; %d of such a --group", len(all))
 	}
 	fmt.Fprintln(c.Stdout)
 	if len(all) == 0 {
-		return nil, cmp.Or(mistyped.err(false), fmt.Errorf("%s has no positions", path))
+		return nil, cmp.Or(unmatched.err(false), fmt.Errorf("%s has no positions", path))
 	}
-	*left = append(*left, mistyped...)
+	*skips = append(*skips, unmatched...)
 	return all, nil
 }
 
-func fits(patterns []string, group string) bool {
+func matchesAny(patterns []string, group string) bool {
 	return len(patterns) == 0 || slices.ContainsFunc(patterns, func(p string) bool { return mirror.Matches(p, group) })
 }
 
-// unfitting tells of patterns that no group fits: one may be mistyped, or else there is a hint.
-func unfitting(patterns, groups []string, where, hint string) (told skipped) {
+// unmatchedPatterns reports the patterns that match no group, each with a spelling suggestion or else with hint.
+func unmatchedPatterns(patterns, groups []string, where, hint string) (reported skipped) {
 	for _, pattern := range patterns {
 		if !slices.ContainsFunc(groups, func(name string) bool { return mirror.Matches(pattern, name) }) {
-			told.add("--group "+phrase.Quoted(pattern), fmt.Errorf("%s has no group that fits%s", where, cmp.Or(phrase.DidYouMean(pattern, groups), hint)))
+			reported.add("--group "+phrase.Quoted(pattern), fmt.Errorf("%s has no group that fits%s", where, cmp.Or(phrase.DidYouMean(pattern, groups), hint)))
 		}
 	}
-	return told
+	return reported
 }
 
-// byGroup sorts positions out by their groups.
+// byGroup returns the positions keyed by group.
 func byGroup(all []position) map[string][]position {
 	groups := map[string][]position{}
 	for _, p := range all {
@@ -211,40 +211,40 @@ func byGroup(all []position) map[string][]position {
 	return groups
 }
 
-// groups lists all groups; complete is false if a broker has not told its own, which is added to left.
-func (k *kafkaClient) groups(ctx context.Context, left *skipped) (listed kadm.ListedGroups, complete bool, err error) {
+// listGroups lists all groups. If some brokers fail, it records them in skips and returns complete as false.
+func (k *kafkaClient) listGroups(ctx context.Context, skips *skipped) (listed kadm.ListedGroups, complete bool, err error) {
 	listed, err = k.ListGroups(ctx)
 	if shards := (*kadm.ShardErrors)(nil); errors.As(err, &shards) && !shards.AllFailed {
 		for _, s := range shards.Errs {
-			left.add(fmt.Sprintf("the groups of broker %d", s.Broker.NodeID), s.Err)
+			skips.add(fmt.Sprintf("the groups of broker %d", s.Broker.NodeID), s.Err)
 		}
 		return listed, false, nil
 	}
 	if err != nil {
-		return nil, false, k.failed("listing groups", err)
+		return nil, false, k.wrapErr("listing groups", err)
 	}
 	return listed, true, nil
 }
 
-// positions reads what the groups that fit have committed.
-func (k *kafkaClient) positions(ctx context.Context, patterns []string, left *skipped, progress func(done, of int)) (all []position, err error) {
-	listed, complete, err := k.groups(ctx, left)
+// fetchPositions returns the committed offsets of the groups that match patterns.
+func (k *kafkaClient) fetchPositions(ctx context.Context, patterns []string, skips *skipped, progress func(done, of int)) (all []position, err error) {
+	listed, complete, err := k.listGroups(ctx, skips)
 	if err != nil {
 		return nil, err
 	}
 	maps.DeleteFunc(listed, func(name string, g kadm.ListedGroup) bool {
-		return g.ProtocolType == "share" || strings.HasPrefix(name, settings.OwnGroups) // the second is the sidecars' own mark
+		return g.ProtocolType == "share" || strings.HasPrefix(name, settings.InternalGroupPrefix)
 	})
 	if complete {
-		mistyped := unfitting(patterns, listed.Groups(), k.name, "; a sidecar does not list those that nobody has used through one yet")
-		if len(patterns) > 0 && len(mistyped) == len(patterns) {
-			return nil, mistyped.err(false)
+		unmatched := unmatchedPatterns(patterns, listed.Groups(), k.name, "; a sidecar does not list those that nobody has used through one yet")
+		if len(patterns) > 0 && len(unmatched) == len(patterns) {
+			return nil, unmatched.err(false)
 		}
-		*left = append(*left, mistyped...)
+		*skips = append(*skips, unmatched...)
 	}
-	maps.DeleteFunc(listed, func(name string, _ kadm.ListedGroup) bool { return !fits(patterns, name) })
-	err = eachGroup(ctx, listed.Groups(), left, progress, func(name string) error {
-		committed, err := k.committed(ctx, name)
+	maps.DeleteFunc(listed, func(name string, _ kadm.ListedGroup) bool { return !matchesAny(patterns, name) })
+	err = eachGroup(ctx, listed.Groups(), skips, progress, func(name string) error {
+		committed, err := k.committedOffsets(ctx, name)
 		for _, o := range committed.Sorted() {
 			all = append(all, position{Group: name, Topic: o.Topic, Partition: o.Partition, Offset: o.At, Metadata: o.Metadata})
 		}
@@ -253,8 +253,8 @@ func (k *kafkaClient) positions(ctx context.Context, patterns []string, left *sk
 	return all, err
 }
 
-// committed reads a group's offsets.
-func (k *kafkaClient) committed(ctx context.Context, group string) (kadm.OffsetResponses, error) {
+// committedOffsets returns a group's committed offsets.
+func (k *kafkaClient) committedOffsets(ctx context.Context, group string) (kadm.OffsetResponses, error) {
 	committed, err := k.FetchOffsets(ctx, group)
 	if err == nil {
 		err = committed.Error()
@@ -263,27 +263,27 @@ func (k *kafkaClient) committed(ctx context.Context, group string) (kadm.OffsetR
 		return kadm.OffsetResponses{}, nil
 	}
 	if errors.Is(err, kerr.NotCoordinator) {
-		return nil, fmt.Errorf("%w A sidecar answers so for a group that has members in its Kafka: 'offset-sidecar adopt --check %s' tells", k.failed("reading the offsets of "+phrase.Group(group), err), phrase.Quoted(group))
+		return nil, fmt.Errorf("%w A sidecar answers so for a group that has members in its Kafka: 'offset-sidecar adopt --check %s' tells", k.wrapErr("reading the offsets of "+phrase.Group(group), err), phrase.Quoted(group))
 	}
 	if err != nil {
-		return nil, k.failed("reading the offsets of "+phrase.Group(group), err)
+		return nil, k.wrapErr("reading the offsets of "+phrase.Group(group), err)
 	}
 	committed.DeleteFunc(func(o kadm.OffsetResponse) bool { return o.At < 0 })
 	return committed, nil
 }
 
-// topics describes those that positions are in; one that there is not has an error.
-func (k *kafkaClient) topics(ctx context.Context, all []position) (kadm.TopicDetails, error) {
+// describeTopicsOf describes the topics of the given positions. A missing topic has its Err set.
+func (k *kafkaClient) describeTopicsOf(ctx context.Context, all []position) (kadm.TopicDetails, error) {
 	names := map[string]bool{}
 	for _, p := range all {
 		names[p.Topic] = true
 	}
-	return k.topicsNamed(ctx, slices.Sorted(maps.Keys(names)))
+	return k.describeTopics(ctx, slices.Sorted(maps.Keys(names)))
 }
 
-// topicsNamed is topics for these. One that may not be seen has an error, too.
-func (k *kafkaClient) topicsNamed(ctx context.Context, names []string) (kadm.TopicDetails, error) {
-	if len(names) == 0 { // none would mean all
+// describeTopics describes the named topics. A missing or unauthorized topic has its Err set.
+func (k *kafkaClient) describeTopics(ctx context.Context, names []string) (kadm.TopicDetails, error) {
+	if len(names) == 0 { // an empty list would request all topics
 		return nil, nil
 	}
 	topics, err := k.ListTopics(ctx, names...)
@@ -292,8 +292,8 @@ func (k *kafkaClient) topicsNamed(ctx context.Context, names []string) (kadm.Top
 			return kadm.TopicDetails{names[0]: {Topic: names[0], Err: denied.Err}}, nil
 		}
 		topics = kadm.TopicDetails{}
-		for _, name := range names { // it does not say which
-			one, err := k.topicsNamed(ctx, []string{name})
+		for _, name := range names { // the error does not name the topic
+			one, err := k.describeTopics(ctx, []string{name})
 			if err != nil {
 				return nil, err
 			}
@@ -302,28 +302,29 @@ func (k *kafkaClient) topicsNamed(ctx context.Context, names []string) (kadm.Top
 		return topics, nil
 	}
 	if err != nil {
-		return nil, k.failed("looking for the topics", err)
+		return nil, k.wrapErr("looking for the topics", err)
 	}
 	return topics, nil
 }
 
-// present leaves out positions in partitions that there are not, or not any more. Many groups may have some there, so it is told once.
-func (k *kafkaClient) present(ctx context.Context, all []position, left *skipped) ([]position, error) {
-	topics, err := k.topics(ctx, all)
+// dropMissingPartitions removes the positions in partitions that do not exist. It reports each partition once, however
+// many groups have offsets in it.
+func (k *kafkaClient) dropMissingPartitions(ctx context.Context, all []position, skips *skipped) ([]position, error) {
+	topics, err := k.describeTopicsOf(ctx, all)
 	if err != nil {
 		return nil, err
 	}
 	gone := map[string]bool{}
 	all = slices.DeleteFunc(all, func(p position) bool {
 		topic, name := topics[p.Topic], phrase.Partition(p.Topic, p.Partition)
-		if _, there := topic.Partitions[p.Partition]; there || topic.Err != nil && !errors.Is(topic.Err, kerr.UnknownTopicOrPartition) {
+		if _, exists := topic.Partitions[p.Partition]; exists || topic.Err != nil && !errors.Is(topic.Err, kerr.UnknownTopicOrPartition) {
 			return false
 		}
 		gone[name] = true
 		return true
 	})
 	if len(gone) > 0 {
-		left.add(strings.Join(slices.Sorted(maps.Keys(gone)), ", "), fmt.Errorf("there is no such partition at %s", k.name))
+		skips.add(strings.Join(slices.Sorted(maps.Keys(gone)), ", "), fmt.Errorf("there is no such partition at %s", k.name))
 	}
 	return all, nil
 }

@@ -20,10 +20,10 @@ import (
 
 var topicFlag = []cli.Flag{&cli.StringFlag{Name: "topic", Usage: "limit the command to `TOPIC[:PARTITION]`"}}
 
-// groupsHistory is the verb: what a group has committed.
-func groupsHistory(c *verb.Line) error {
+// groupsHistory implements 'groups history'.
+func groupsHistory(c *verb.Invocation) error {
 	query := url.Values{"format": {"json"}}
-	topic, partition, err := topicOf(c)
+	topic, partition, err := parseTopicFlag(c)
 	if err != nil {
 		return err
 	}
@@ -36,60 +36,60 @@ func groupsHistory(c *verb.Line) error {
 	var since time.Time
 	if text := c.String("since"); text != "" {
 		if since, err = phrase.ParseMoment(text, time.Now()); err != nil {
-			return exit.Misuse(fmt.Errorf("--since: %w", err))
+			return exit.UsageError(fmt.Errorf("--since: %w", err))
 		}
 		query.Set("since", since.Format(time.RFC3339))
 	}
-	var past coordinator.CommitHistory
-	return viewHistory(c, query, &past, func(w io.Writer) error {
+	var history coordinator.CommitHistory
+	return showHistory(c, query, &history, func(w io.Writer) error {
 		if !since.IsZero() {
-			phrase.Fprintf(c.Stderr, "since %s:\n", admin.Clock(since)) // beside the table, which scripts may read
+			phrase.Fprintf(c.Stderr, "since %s:\n", admin.Clock(since)) // on stderr, because scripts may parse the table
 		}
-		if hint := asPartition(topic); hint != "" && len(past.Commits) == 0 {
+		if hint := partitionHint(topic); hint != "" && len(history.Commits) == 0 {
 			phrase.Fprintf(c.Stderr, "%s\n", hint)
 		}
-		return admin.WriteHistory(w, &past)
+		return admin.WriteHistory(w, &history)
 	}, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "committed", "topic", "partition", "offset"})
-		for _, o := range past.Commits {
-			_ = w.Write([]string{past.Group, o.At.Format(time.RFC3339Nano), o.Topic, strconv.Itoa(int(o.Partition)), cell(&o.Offset)})
+		for _, o := range history.Commits {
+			_ = w.Write([]string{history.Group, o.At.Format(time.RFC3339Nano), o.Topic, strconv.Itoa(int(o.Partition)), csvInt(&o.Offset)})
 		}
 	})
 }
 
-func viewHistory(c *verb.Line, query url.Values, into *coordinator.CommitHistory, table func(io.Writer) error, rows func(*csv.Writer)) error {
-	group, err := oneGroup(c)
+func showHistory(c *verb.Invocation, query url.Values, into *coordinator.CommitHistory, table func(io.Writer) error, rows func(*csv.Writer)) error {
+	group, err := groupArg(c)
 	if err != nil {
 		return err
 	}
 	query.Set("group", group)
-	return view(c, "/history/?"+query.Encode(), into, table, rows)
+	return showAdminResource(c, "/history/?"+query.Encode(), into, table, rows)
 }
 
-// likePartition is a topic's name that may be meant for a partition, as it is shown.
-var likePartition = regexp.MustCompile(`^(.+)-(\d+)$`)
+// partitionName matches TOPIC-N, the form in which partitions are printed.
+var partitionName = regexp.MustCompile(`^(.+)-(\d+)$`)
 
-// asPartition says how --topic names the partition that was perhaps meant by the name of a topic that there is not; else "".
-func asPartition(topic string) string {
-	parts := likePartition.FindStringSubmatch(topic)
+// partitionHint returns the --topic syntax for a name that looks like TOPIC-N, and "" for other names.
+func partitionHint(topic string) string {
+	parts := partitionName.FindStringSubmatch(topic)
 	if parts == nil {
 		return ""
 	}
 	return fmt.Sprintf("partition %s of %s is --topic %s:%s", parts[2], parts[1], parts[1], parts[2])
 }
 
-// topicOf reads --topic; without a partition that is -1.
-func topicOf(c *verb.Line) (topic string, partition int32, err error) {
-	topic, number, one := strings.Cut(c.String("topic"), ":") // no topic's name has a colon
-	if strings.ContainsAny(topic, ", *?") {                   // which no topic's name has
-		return "", -1, exit.Misuse(fmt.Errorf("--topic %q is not the name of one topic", topic))
+// parseTopicFlag parses --topic. The partition is -1 if none is given.
+func parseTopicFlag(c *verb.Invocation) (topic string, partition int32, err error) {
+	topic, number, one := strings.Cut(c.String("topic"), ":") // topic names cannot contain a colon
+	if strings.ContainsAny(topic, ", *?") {                   // nor these characters
+		return "", -1, exit.UsageError(fmt.Errorf("--topic %q is not the name of one topic", topic))
 	}
 	if !one {
 		return topic, -1, nil
 	}
 	n, err := strconv.ParseInt(number, 10, 32)
 	if err != nil || n < 0 || topic == "" {
-		return "", -1, exit.Misuse(fmt.Errorf("--topic %q is not TOPIC or TOPIC:PARTITION", c.String("topic")))
+		return "", -1, exit.UsageError(fmt.Errorf("--topic %q is not TOPIC or TOPIC:PARTITION", c.String("topic")))
 	}
 	return topic, int32(n), nil
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
-// What a table shows can be given back as it is.
-func TestAMomentIsTakenAsItIsShown(t *testing.T) {
+// A time printed in a table is valid input.
+func TestPrintedTimeIsValidInput(t *testing.T) {
 	at := time.Now().Truncate(time.Second)
 	if got, err := phrase.ParseMoment(admin.Clock(at), at); err != nil || !got.Equal(at) {
 		t.Errorf("%s is read as %s (%v)", admin.Clock(at), got, err)

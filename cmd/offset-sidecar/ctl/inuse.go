@@ -15,66 +15,68 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// A group that has members is not put elsewhere. One that was killed is a member until its session time-out is over.
+// Offsets can be changed only while a group is empty. A killed consumer remains a member until its session times out.
 
-const askMembersEvery = 250 * time.Millisecond
+const memberPollInterval = 250 * time.Millisecond
 
 var waitFlag = []cli.Flag{&cli.DurationFlag{Name: "wait", Usage: "with --execute, wait up to `TIME`, such as 1m, for the group to become empty; killed consumers remain members until their session times out"}}
 
-// awaitEmpty returns when groups have no members, or --wait is over: who is left then is told by what comes next.
-func awaitEmpty(ctx context.Context, c *verb.Line, k *kafkaClient, groups ...string) error {
+// waitUntilEmpty waits until the groups have no members or --wait expires. Expiry is not an error: the next step
+// reports the remaining members.
+func waitUntilEmpty(ctx context.Context, c *verb.Invocation, k *kafkaClient, groups ...string) error {
 	if k.waited = c.Duration("wait"); k.waited <= 0 || !c.Bool("execute") {
 		k.waited = 0
 		return nil
 	}
-	listed, _, err := k.groups(ctx, &skipped{})
+	listed, _, err := k.listGroups(ctx, &skipped{})
 	if err != nil {
 		return err
 	}
 	until := time.Now().Add(k.waited)
 	for _, name := range groups {
-		group, told := listed[name], false
+		group, reported := listed[name], false
 		for group.Group = name; time.Now().Before(until); {
 			members, err := k.members(ctx, group)
-			if err != nil || len(members) == 0 || len(placeholders(members)) == len(members) {
+			if err != nil || len(members) == 0 || len(claimingClusters(members)) == len(members) {
 				break
 			}
-			if !told {
-				told = true
-				phrase.Fprintf(c.Stderr, "waiting for up to %v until %s has no members; now it has %s, %s\n", k.waited, phrase.Group(name), phrase.Quantity(len(members), "member"), nameMembers(members))
+			if !reported {
+				reported = true
+				phrase.Fprintf(c.Stderr, "waiting for up to %v until %s has no members; now it has %s, %s\n", k.waited, phrase.Group(name), phrase.Quantity(len(members), "member"), formatMembers(members))
 			}
 			select {
 			case <-ctx.Done():
 				return errors.New("interrupted; nothing was changed")
-			case <-time.After(askMembersEvery):
+			case <-time.After(memberPollInterval):
 			}
 		}
 	}
 	return nil
 }
 
-// whyInUse says who keeps a group from being put elsewhere. If they were killed that has an end.
-func (k *kafkaClient) whyInUse(id string, members []member) error {
-	if holders := placeholders(members); len(holders) == len(members) {
-		return fmt.Errorf("it is held by the sidecars of the cluster %s, which write its offsets here: do it there instead (--bootstrap, with the address of one of them)", phrase.Escape(holders[0]))
+// inUseError returns an error that names a group's members and, if they may have been killed, when they will expire.
+func (k *kafkaClient) inUseError(id string, members []member) error {
+	if claimants := claimingClusters(members); len(claimants) == len(members) {
+		return fmt.Errorf("it is held by the sidecars of the cluster %s, which write its offsets here: do it there instead (--bootstrap, with the address of one of them)", phrase.Escape(claimants[0]))
 	}
-	runs, left := k.listen(id, members)
-	text := fmt.Sprintf("it has %s, %s: stop its consumers first", phrase.Quantity(len(members), "member"), nameMembers(members))
+	alive, expiresIn := k.memberLiveness(id, members)
+	text := fmt.Sprintf("it has %s, %s: stop its consumers first", phrase.Quantity(len(members), "member"), formatMembers(members))
 	switch {
-	case runs:
-	case left == 0:
+	case alive:
+	case expiresIn == 0:
 		text += ". One that was killed is removed when its session.timeout.ms is over, mostly after 45s: try again then, or now with --execute --wait 1m"
 	default:
-		enough := (left.Truncate(10*time.Second) + 20*time.Second).String()
+		enough := (expiresIn.Truncate(10*time.Second) + 20*time.Second).String()
 		text += fmt.Sprintf(". If they were killed, they are removed by %s, in %v: try again then, or now with --execute --wait %s",
-			time.Now().Add(left).Format("15:04:05Z07:00"), left.Round(time.Second), strings.Replace(enough, "m0s", "m", 1))
+			time.Now().Add(expiresIn).Format("15:04:05Z07:00"), expiresIn.Round(time.Second), strings.Replace(enough, "m0s", "m", 1))
 	}
 	return errors.New(text)
 }
 
-// listen has the sidecar of this environment say when it last heard from members, if they are its own: Kafka's protocol has no word for
-// that. Runs says that one was heard from while we waited, left is the time until all are removed if they are silent.
-func (k *kafkaClient) listen(id string, members []member) (runs bool, left time.Duration) {
+// memberLiveness asks the local sidecar's admin API for the members' last heartbeats, which the Kafka protocol does not
+// expose, and sets their lastHeardNote. It reports whether any member was heard from during --wait, and how long it
+// takes until all of them expire if they stay silent.
+func (k *kafkaClient) memberLiveness(id string, members []member) (alive bool, expiresIn time.Duration) {
 	r := coordinator.Report{}
 	if admin.FetchJSON(k.admin, "/groups/?format=json&group="+url.QueryEscape(id), &r) != nil {
 		return false, 0
@@ -85,10 +87,10 @@ func (k *kafkaClient) listen(id string, members []member) (runs bool, left time.
 				continue
 			}
 			silent := max(0, r.Now.Sub(m.Heard))
-			members[i].silent = fmt.Sprintf(" (last heard from %v ago)", silent.Round(time.Second))
-			runs = runs || silent < k.waited
-			left = max(left, time.Duration(m.SessionTimeout)*time.Millisecond-silent)
+			members[i].lastHeardNote = fmt.Sprintf(" (last heard from %v ago)", silent.Round(time.Second))
+			alive = alive || silent < k.waited
+			expiresIn = max(expiresIn, time.Duration(m.SessionTimeout)*time.Millisecond-silent)
 		}
 	}
-	return runs, left
+	return alive, expiresIn
 }

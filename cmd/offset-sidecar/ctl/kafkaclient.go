@@ -25,32 +25,32 @@ import (
 
 const (
 	connectTimeout = 5 * time.Second
-	retryTimeout   = 15 * time.Second // of one question, while its broker or the coordinator is away
+	retryTimeout   = 15 * time.Second // per request, while its broker or coordinator is unavailable
 )
 
-// BootstrapFlag is for verbs that speak Kafka's protocol.
+// BootstrapFlag is --bootstrap, for subcommands that use the Kafka protocol.
 var BootstrapFlag = []cli.Flag{&cli.StringFlag{Name: "bootstrap", Usage: "`HOST:PORT` of a sidecar or a Kafka broker", DefaultText: "the --listen address"}}
 
-// kafkaClient asks a Kafka, or a sidecar, for a verb.
+// kafkaClient is an admin client for a Kafka cluster or a sidecar.
 type kafkaClient struct {
 	*kadm.Client
 	raw  *kgo.Client
 	name string // "--bootstrap 127.0.0.1:19092"
 
-	admin  string        // the pages of the sidecar of this environment, which may be another
-	waited time.Duration // for members to leave a group, by --wait
+	admin  string        // admin address of the local sidecar, which may not be the one connected to
+	waited time.Duration // the effective --wait
 }
 
-// connect makes sure that a Kafka answers, which asks for security; nil: for nothing.
+// connect returns a client after checking that a broker responds at addrs. A nil security means no TLS and no SASL.
 func connect(ctx context.Context, flag, addrs string, security *upstream.Security) (*kafkaClient, error) {
 	var seeds []string
-	if err := settings.HostPorts(&seeds, addrs); err != nil {
-		return nil, exit.Misuse(fmt.Errorf("%s: %w", flag, err))
+	if err := settings.ParseHostPorts(&seeds, addrs); err != nil {
+		return nil, exit.UsageError(fmt.Errorf("%s: %w", flag, err))
 	}
 	if len(seeds) == 0 {
-		return nil, exit.Misuse(fmt.Errorf("%s HOST:PORT is missing", flag))
+		return nil, exit.UsageError(fmt.Errorf("%s HOST:PORT is missing", flag))
 	}
-	byName := kversion.Stable() // with the topics' ids in place of names the offsets of a deleted topic could not be told
+	byName := kversion.Stable() // later versions use topic ids, and cannot name a deleted topic's offsets
 	byName.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 9)
 	byName.SetMaxKeyVersion(int16(kmsg.OffsetFetch), 9)
 	dialer := &net.Dialer{Timeout: connectTimeout}
@@ -64,24 +64,24 @@ func connect(ctx context.Context, flag, addrs string, security *upstream.Securit
 	defer cancel()
 	if err := client.Ping(pinging); err != nil {
 		client.Close()
-		switch who := identify.At(ctx, seeds[0], security); {
+		switch server := identify.At(ctx, seeds[0], security); {
 		case ctx.Err() != nil:
-		case len(who.SASL) > 0 && flag == "--upstream":
-			return nil, fmt.Errorf("%s wants a login (SASL %s): give --upstream-config the properties file of a client that has one", k.name, strings.Join(who.SASL, ", "))
-		case len(who.SASL) > 0:
-			return nil, fmt.Errorf("%s wants a login (SASL %s), which %s cannot give: ask a sidecar in front of it", k.name, strings.Join(who.SASL, ", "), flag)
-		case who.LoginFailed:
-			return nil, fmt.Errorf("cannot log in at %s: %s; %s", k.name, who.Fault, who.Fix)
-		case !who.Kafka:
-			return nil, fmt.Errorf("no Kafka answers at %s: %s; %s", k.name, who.Fault, who.Fix)
+		case len(server.SASL) > 0 && flag == "--upstream":
+			return nil, fmt.Errorf("%s wants a login (SASL %s): give --upstream-config the properties file of a client that has one", k.name, strings.Join(server.SASL, ", "))
+		case len(server.SASL) > 0:
+			return nil, fmt.Errorf("%s wants a login (SASL %s), which %s cannot give: ask a sidecar in front of it", k.name, strings.Join(server.SASL, ", "), flag)
+		case server.LoginFailed:
+			return nil, fmt.Errorf("cannot log in at %s: %s; %s", k.name, server.Problem, server.Fix)
+		case !server.Kafka:
+			return nil, fmt.Errorf("no Kafka answers at %s: %s; %s", k.name, server.Problem, server.Fix)
 		}
-		return nil, k.failed("connecting", err)
+		return nil, k.wrapErr("connecting", err)
 	}
 	return k, nil
 }
 
-// bootstrap connects to --bootstrap, which is where the sidecar of this environment listens.
-func bootstrap(ctx context.Context, c *verb.Line) (*kafkaClient, error) {
+// bootstrap connects to --bootstrap, which defaults to the local sidecar's --listen.
+func bootstrap(ctx context.Context, c *verb.Invocation) (*kafkaClient, error) {
 	config, err := c.Config("run")
 	if err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func bootstrap(ctx context.Context, c *verb.Line) (*kafkaClient, error) {
 	if addrs == "" {
 		host, port, _ := net.SplitHostPort(config.Proxy.Listen)
 		if port == "0" {
-			return nil, exit.Misuse(errors.New("--bootstrap is missing: the sidecar's log line \"ready\" has its address, as listen"))
+			return nil, exit.UsageError(errors.New("--bootstrap is missing: the sidecar's log line \"ready\" has its address, as listen"))
 		}
 		addrs = net.JoinHostPort(cmp.Or(host, "127.0.0.1"), port)
 	}
@@ -101,8 +101,8 @@ func bootstrap(ctx context.Context, c *verb.Line) (*kafkaClient, error) {
 	return k, err
 }
 
-// connected gives the Kafka at --bootstrap, for a verb that asks it until the first signal. Done ends both.
-func connected(c *verb.Line) (ctx context.Context, k *kafkaClient, done func(), err error) {
+// connectBootstrap is like bootstrap, and also returns a context that the first signal cancels. done releases both.
+func connectBootstrap(c *verb.Invocation) (ctx context.Context, k *kafkaClient, done func(), err error) {
 	ctx, stop := c.Interruptible()
 	if k, err = bootstrap(ctx, c); err != nil {
 		stop()
@@ -111,10 +111,10 @@ func connected(c *verb.Line) (ctx context.Context, k *kafkaClient, done func(), 
 	return ctx, k, func() { k.Close(); stop() }, nil
 }
 
-// failed names the Kafka that something failed at.
-func (k *kafkaClient) failed(what string, err error) error {
+// wrapErr adds the client's address and the failed operation to err.
+func (k *kafkaClient) wrapErr(what string, err error) error {
 	if shards := (*kadm.ShardErrors)(nil); errors.As(err, &shards) && len(shards.Errs) == 1 {
-		err = shards.Errs[0].Err // without the number of brokers that were asked
+		err = shards.Errs[0].Err // drop the count of failed brokers
 	}
 	switch {
 	case errors.Is(err, context.Canceled):
@@ -125,16 +125,16 @@ func (k *kafkaClient) failed(what string, err error) error {
 	return fmt.Errorf("%s, %s: %w", k.name, phrase.Escape(what), err)
 }
 
-// member is a consumer in a group, as its coordinator knows it.
+// member is a member of a consumer group.
 type member struct {
-	ClientID string `json:"client_id"`
-	Host     string `json:"host"`
-	id       string
-	silent   string // for how long, where that is known and matters
+	ClientID      string `json:"client_id"`
+	Host          string `json:"host"`
+	id            string
+	lastHeardNote string // suffix for messages; set by memberLiveness
 }
 
-// placeholders gives the clusters of sidecars that hold a group at their upstream, each with a member that consumes nothing.
-func placeholders(members []member) (clusters []string) {
+// claimingClusters returns the sidecar cluster name of each placeholder member in members.
+func claimingClusters(members []member) (clusters []string) {
 	for _, m := range members {
 		if name, ok := strings.CutPrefix(m.ClientID, "offset-sidecar/"); ok {
 			cluster, _, _ := strings.Cut(name, "@")
@@ -144,24 +144,24 @@ func placeholders(members []member) (clusters []string) {
 	return clusters
 }
 
-// members gives those of a group, of the classic protocol or KIP-848's.
+// members returns the members of a classic or KIP-848 group.
 func (k *kafkaClient) members(ctx context.Context, group kadm.ListedGroup) (all []member, err error) {
 	if group.State == "Empty" || group.State == "Dead" {
 		return nil, nil
 	}
 	classic, err := k.DescribeGroups(ctx, group.Group)
 	if err != nil {
-		return nil, k.failed("describing "+group.Group, err)
+		return nil, k.wrapErr("describing "+group.Group, err)
 	}
 	for _, m := range classic[group.Group].Members {
 		all = append(all, member{id: m.MemberID, ClientID: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/")})
 	}
-	if len(all) > 0 || classic[group.Group].State == "Empty" || group.State == "" { // Kafka before 2.6 lists no states, and has none of the newer groups
+	if len(all) > 0 || classic[group.Group].State == "Empty" || group.State == "" { // Kafka before 2.6 lists no states and has only classic groups
 		return all, nil
 	}
 	newer, err := k.DescribeConsumerGroups(ctx, group.Group)
 	if err != nil {
-		return nil, k.failed("describing "+group.Group, err)
+		return nil, k.wrapErr("describing "+group.Group, err)
 	}
 	for _, m := range newer[group.Group].Members {
 		all = append(all, member{id: m.MemberID, ClientID: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/")})
@@ -169,15 +169,15 @@ func (k *kafkaClient) members(ctx context.Context, group kadm.ListedGroup) (all 
 	return all, nil
 }
 
-// nameMembers names some of them.
-func nameMembers(all []member) string {
-	const most = 5
+// formatMembers lists the first few members for a message.
+func formatMembers(all []member) string {
+	const maxShown = 5
 	var names []string
-	for _, m := range all[:min(len(all), most)] {
-		names = append(names, m.ClientID+" at "+m.Host+m.silent)
+	for _, m := range all[:min(len(all), maxShown)] {
+		names = append(names, m.ClientID+" at "+m.Host+m.lastHeardNote)
 	}
-	if len(all) > most {
-		names = append(names, fmt.Sprintf("and %d more", len(all)-most))
+	if len(all) > maxShown {
+		names = append(names, fmt.Sprintf("and %d more", len(all)-maxShown))
 	}
 	return phrase.Escape(strings.Join(names, ", "))
 }

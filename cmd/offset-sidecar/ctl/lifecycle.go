@@ -18,25 +18,25 @@ import (
 )
 
 const (
-	askEvery   = 50 * time.Millisecond // whether the sidecar is ready
-	askTimeout = 2 * time.Second       // for one answer
+	readyPollInterval   = 50 * time.Millisecond
+	readyRequestTimeout = 2 * time.Second
 )
 
-// Wait is 'wait'.
+// Wait returns the 'wait' subcommand.
 func Wait(p *verb.Program) *cli.Command {
 	timeout := []cli.Flag{&cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "exit with 1 if the sidecar is not ready within `TIME`; 0s checks once"}}
-	return p.Verb("wait", "wait until the local sidecar is ready; use it before starting an application or as a health check",
+	return p.NewCommand("wait", "wait until the local sidecar is ready; use it before starting an application or as a health check",
 		wait, verb.Flags("run", "http"), timeout)
 }
 
-// Shutdown is 'shutdown'.
+// Shutdown returns the 'shutdown' subcommand.
 func Shutdown(p *verb.Program) *cli.Command {
-	return p.Verb("shutdown", "stop the local sidecar gracefully, like SIGTERM, and wait for it to exit", shutdown, verb.Flags("run", "admin"))
+	return p.NewCommand("shutdown", "stop the local sidecar gracefully, like SIGTERM, and wait for it to exit", shutdown, verb.Flags("run", "admin"))
 }
 
-// Handover is 'handover', for a sidecar or for groups.
+// Handover returns the 'handover' subcommand.
 func Handover(p *verb.Program) *cli.Command {
-	c := p.Verb("handover [GROUP…]", "transfer the local sidecar's role to its peers; with GROUP, migrate groups to the upstream cluster",
+	c := p.NewCommand("handover [GROUP…]", "transfer the local sidecar's role to its peers; with GROUP, migrate groups to the upstream cluster",
 		handover, verb.Flags("run", "admin"), ExecuteFlag, BootstrapFlag)
 	c.Description = "Without GROUP, the local sidecar gives up its leadership and its vote until it restarts, but keeps serving\n" +
 		"its clients. Use this in a preStop hook.\n\n" +
@@ -45,9 +45,9 @@ func Handover(p *verb.Program) *cli.Command {
 	return c
 }
 
-// wait is the verb: it returns when /readyz says yes.
-func wait(c *verb.Line) error {
-	ask, err := readiness(c)
+// wait polls /readyz until it succeeds or --timeout expires.
+func wait(c *verb.Invocation) error {
+	probe, err := readinessCheck(c)
 	if err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func wait(c *verb.Line) error {
 	timeout := c.Duration("timeout")
 	deadline := time.Now().Add(timeout)
 	for {
-		err := ask(ctx)
+		err := probe(ctx)
 		switch {
 		case err == nil:
 			return nil
@@ -67,34 +67,35 @@ func wait(c *verb.Line) error {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(min(askEvery, time.Until(deadline))):
+		case <-time.After(min(readyPollInterval, time.Until(deadline))):
 		}
 	}
 }
 
-// readiness gives the question whether the sidecar is ready: the one at --http or, unless that is given, in this container.
-func readiness(c *verb.Line) (func(context.Context) error, error) {
+// readinessCheck returns a function that checks whether the sidecar is ready. In the container image it uses the
+// container's socket, unless --http is set.
+func readinessCheck(c *verb.Invocation) (func(context.Context) error, error) {
 	addr, unknown := healthAddr(c)
 	atHTTP := func(ctx context.Context) error {
 		if unknown != nil {
 			return unknown
 		}
-		if err := askReady(ctx, admin.Direct, addr); err != nil {
-			if what := misplaced("--http", addr, err); what != nil {
+		if err := checkReady(ctx, admin.Direct, addr); err != nil {
+			if what := wrongPortError("--http", addr, err); what != nil {
 				return what
 			}
 			return fmt.Errorf("the sidecar at --http %s is not ready: %w", addr, err)
 		}
 		return nil
 	}
-	socket := settings.OwnSocket(c.Lookup)
+	socket := settings.ContainerSocket(c.Lookup)
 	if socket == "" || c.IsSet("http") {
 		return atHTTP, unknown
 	}
 	return func(ctx context.Context) error {
-		err := askReady(ctx, wayTo(socket), "container")
+		err := checkReady(ctx, unixTransport(socket), "container")
 		if unreached := (*net.OpError)(nil); errors.As(err, &unreached) && unreached.Op == "dial" {
-			return atHTTP(ctx) // this container has none, and waits for that of another in the same network
+			return atHTTP(ctx) // no sidecar in this container; try one in the same network namespace
 		}
 		if err != nil {
 			err = fmt.Errorf("the sidecar in this container is not ready: %w", err)
@@ -103,26 +104,26 @@ func readiness(c *verb.Line) (func(context.Context) error, error) {
 	}, nil
 }
 
-// healthAddr is where the running sidecar has its health, by the settings that are known here.
-func healthAddr(c *verb.Line) (string, error) {
-	config, err := c.Values("run")
+// healthAddr returns the address to dial for the configured --http.
+func healthAddr(c *verb.Invocation) (string, error) {
+	config, err := c.LoadSettings("run")
 	if err != nil {
 		return "", err
 	}
 	if _, port, _ := net.SplitHostPort(config.Admin.HTTP); config.Admin.HTTP == "" || port == "0" {
-		return "", exit.Misuse(errors.New("--http must be the address of the sidecar's health pages; its log line \"ready\" names it"))
+		return "", exit.UsageError(errors.New("--http must be the address of the sidecar's health pages; its log line \"ready\" names it"))
 	}
-	return settings.Near(config.Admin.HTTP), nil
+	return settings.DialAddr(config.Admin.HTTP), nil
 }
 
-func askReady(ctx context.Context, way *http.Transport, addr string) error {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func checkReady(ctx context.Context, transport *http.Transport, addr string) error {
+	ctx, cancel := context.WithTimeout(ctx, readyRequestTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/readyz", nil)
 	if err != nil {
 		return err
 	}
-	resp, err := way.RoundTrip(req)
+	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return err
 	}
@@ -133,31 +134,31 @@ func askReady(ctx context.Context, way *http.Transport, addr string) error {
 	return nil
 }
 
-// shutdown is the verb: the answer comes when the sidecar has stopped.
-func shutdown(c *verb.Line) error { return act(c, "/shutdown") }
+// shutdown implements 'shutdown'. The sidecar responds once it has stopped.
+func shutdown(c *verb.Invocation) error { return adminPost(c, "/shutdown") }
 
-// handover is the verb, or rather two.
-func handover(c *verb.Line) error {
+// handover migrates the named groups upstream. Without arguments, it transfers the sidecar's role to its peers.
+func handover(c *verb.Invocation) error {
 	switch {
 	case len(c.Args) > 0 && c.IsSet("admin"):
-		return exit.Misuse(errors.New("--admin is for a handover without a GROUP; with a GROUP use --bootstrap, with the --listen of any sidecar of the cluster"))
+		return exit.UsageError(errors.New("--admin is for a handover without a GROUP; with a GROUP use --bootstrap, with the --listen of any sidecar of the cluster"))
 	case len(c.Args) > 0:
-		return move("upstream")(c)
+		return migrate("upstream")(c)
 	case c.Bool("execute") || c.IsSet("bootstrap"):
-		return exit.Misuse(fmt.Errorf("name a GROUP to give back to your Kafka, or leave out --execute and --bootstrap to hand over this sidecar's tasks (see '%s --help')", c.CommandPath()))
+		return exit.UsageError(fmt.Errorf("name a GROUP to give back to your Kafka, or leave out --execute and --bootstrap to hand over this sidecar's tasks (see '%s --help')", c.CommandPath()))
 	}
-	return act(c, "/handover")
+	return adminPost(c, "/handover")
 }
 
-// act has the running sidecar do something and prints what it says when that is done.
-func act(c *verb.Line, page string) error {
+// adminPost sends a POST request to the admin API and prints the response.
+func adminPost(c *verb.Invocation, route string) error {
 	addr, err := adminAddr(c)
 	if err != nil {
 		return err
 	}
 	ctx, stop := c.Interruptible()
 	defer stop()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+addr+page, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+addr+route, nil)
 	if err != nil {
 		return err
 	}
@@ -168,18 +169,18 @@ func act(c *verb.Line, page string) error {
 	case ctx.Err() != nil:
 		return errors.New("interrupted; the sidecar goes on with it")
 	case err != nil:
-		return unanswered(addr, err)
+		return adminError(addr, err)
 	}
 	body, err := admin.ReadAnswer(resp)
 	if err != nil {
-		return unanswered(addr, err)
+		return adminError(addr, err)
 	}
 	phrase.Fprintf(c.Stdout, "%s\n", strings.TrimSpace(string(body)))
 	return nil
 }
 
-// wayTo is the way to a socket, whatever address is asked.
-func wayTo(socket string) *http.Transport {
+// unixTransport returns a transport that sends every request to a Unix socket.
+func unixTransport(socket string) *http.Transport {
 	return &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
 	}}

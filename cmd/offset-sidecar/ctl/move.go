@@ -18,108 +18,110 @@ import (
 )
 
 const (
-	moveEvery  = 250 * time.Millisecond // between two looks at how far groups are
-	moveIsSlow = 10 * time.Second       // then its user is told what to do
+	migrationPollInterval = 250 * time.Millisecond
+	slowMigrationAfter    = 10 * time.Second // when to print a hint
 )
 
-// errNameless is about the group whose name is empty. Kafka lets clients commit in it, but not join it.
-var errNameless = errors.New(`group "": it does not move, as nobody can join a group without a name; 'offset-sidecar groups import --help' says how to take its offsets from one side to the other`)
+// errEmptyGroupID rejects the migration of the group "". Kafka lets clients commit to that group but not join it.
+var errEmptyGroupID = errors.New(`group "": it does not move, as nobody can join a group without a name; 'offset-sidecar groups import --help' says how to take its offsets from one side to the other`)
 
-// move has groups be at home here, or at the upstream, and waits until they are. Any sidecar of the cluster may be asked.
-func move(to string) func(*verb.Line) error {
-	return func(c *verb.Line) error {
+// migrate returns a subcommand that migrates groups to the owner to, "here" or "upstream", and waits for the result. It
+// works through any sidecar of the cluster.
+func migrate(to string) func(*verb.Invocation) error {
+	return func(c *verb.Invocation) error {
 		if len(c.Args) == 0 {
-			return exit.Misuse(fmt.Errorf("name a GROUP (see '%s --help')", c.CommandPath()))
+			return exit.UsageError(fmt.Errorf("name a GROUP (see '%s --help')", c.CommandPath()))
 		}
-		var refused error // of some groups: the others move
+		var refused error // refusals do not stop the other groups
 		groups := slices.DeleteFunc(slices.Clone(c.Args), func(group string) bool { return group == "" })
 		if len(groups) < len(c.Args) {
-			refused = errNameless
+			refused = errEmptyGroupID
 		}
 		if len(groups) == 0 {
 			return refused
 		}
-		ctx, kafka, done, err := connected(c)
+		ctx, kafka, done, err := connectBootstrap(c)
 		if err != nil {
 			return err
 		}
 		defer done()
-		var costs []string
+		var warnings []string
 		if to == "here" {
 			var stay error
-			groups, costs, stay = kafka.costs(ctx, groups)
+			groups, warnings, stay = kafka.checkAdoptable(ctx, groups)
 			if refused = errors.Join(refused, stay); len(groups) == 0 {
 				return refused
 			}
 		}
-		homes, err := kafka.homes(ctx, to, groups, !c.Bool("execute"))
-		if refused, groups = errors.Join(refused, err), moving(groups, homes); len(groups) == 0 {
+		owners, err := kafka.requestOwners(ctx, to, groups, !c.Bool("execute"))
+		if refused, groups = errors.Join(refused, err), acceptedGroups(groups, owners); len(groups) == 0 {
 			return refused
 		}
-		for _, cost := range costs {
+		for _, cost := range warnings {
 			phrase.Fprintf(c.Stderr, "%s\n", cost)
 		}
 		if known, err := kafka.ListGroups(ctx); err == nil {
 			for _, group := range groups {
-				if _, there := known[group]; !there {
-					phrase.Fprintf(c.Stderr, "%s%s\n", sayUnused(ctx, c, kafka, group), phrase.DidYouMean(group, known.Groups()))
+				if _, exists := known[group]; !exists {
+					phrase.Fprintf(c.Stderr, "%s%s\n", describeUnusedGroup(ctx, c, kafka, group), phrase.DidYouMean(group, known.Groups()))
 				}
 			}
 		}
 		origin := map[string]string{"here": "upstream", "upstream": "here"}[to]
-		told, began, advised := map[string]string{}, time.Now(), false
+		reported, started, hinted := map[string]string{}, time.Now(), false
 		for {
 			arrived := true
 			for _, group := range slices.Sorted(slices.Values(groups)) {
-				if arrived = arrived && homes[group] == to; told[group] != homes[group] {
-					if homes[group] == origin && told[group] != "" && c.Bool("execute") {
+				if arrived = arrived && owners[group] == to; reported[group] != owners[group] {
+					if owners[group] == origin && reported[group] != "" && c.Bool("execute") {
 						return fmt.Errorf("group %s: somebody has called it off, or it commits in transactions: it is at home %s again", phrase.Group(group), map[string]string{"here": "here", "upstream": "at the upstream"}[origin])
 					}
-					told[group] = homes[group]
-					phrase.Fprintf(c.Stdout, "%s: %s\n", group, homes[group])
+					reported[group] = owners[group]
+					phrase.Fprintf(c.Stdout, "%s: %s\n", group, owners[group])
 				}
 			}
 			switch {
 			case !c.Bool("execute"):
 				phrase.Fprintf(c.Stdout, "Nothing was changed%s.\n", map[bool]string{false: "; --execute does it"}[arrived])
-				return exit.Partly(refused)
+				return exit.PartialError(refused)
 			case arrived:
-				return exit.Partly(refused)
+				return exit.PartialError(refused)
 			}
-			if !advised && time.Since(began) >= moveIsSlow && to == "here" {
-				advised = true
+			if !hinted && time.Since(started) >= slowMigrationAfter && to == "here" {
+				hinted = true
 				phrase.Fprintf(c.Stderr, "Meanwhile its consumers behind the sidecars get no partitions: have those that are waited for connect to a sidecar, or stop them. "+
-					"'offset-sidecar handover --execute %s' calls it off.\n", phrase.LastWords(slices.DeleteFunc(slices.Clone(groups), func(group string) bool { return homes[group] == to })...))
+					"'offset-sidecar handover --execute %s' calls it off.\n", phrase.LastWords(slices.DeleteFunc(slices.Clone(groups), func(group string) bool { return owners[group] == to })...))
 			}
 			select {
 			case <-ctx.Done():
 				return errors.New("the sidecars go on with it")
-			case <-time.After(moveEvery):
+			case <-time.After(migrationPollInterval):
 			}
-			switch next, err := kafka.homes(ctx, to, groups, true); {
+			switch next, err := kafka.requestOwners(ctx, to, groups, true); {
 			case err == nil:
-				homes = next
-			case errors.Is(err, kerr.InvalidRequest): // what it takes turned out to be missing: it stays
-				if refused, groups, homes = errors.Join(refused, err), moving(groups, next), next; len(groups) == 0 {
+				owners = next
+			case errors.Is(err, kerr.InvalidRequest): // a precondition failed during the migration, so the group keeps its owner
+				if refused, groups, owners = errors.Join(refused, err), acceptedGroups(groups, next), next; len(groups) == 0 {
 					return refused
 				}
-			case ctx.Err() == nil: // that has taken a while: another sidecar may be asked, too
+			case ctx.Err() == nil: // transient: the migration continues without us
 				phrase.Fprintf(c.Stderr, "%v; asking again, the sidecars go on with it\n", err)
 			}
 		}
 	}
 }
 
-// moving leaves out the groups that are refused: no home is told of them.
-func moving(groups []string, homes map[string]string) []string {
-	return slices.DeleteFunc(slices.Clone(groups), func(group string) bool { _, there := homes[group]; return !there })
+// acceptedGroups returns the groups that have an entry in owners. Refused groups have none.
+func acceptedGroups(groups []string, owners map[string]string) []string {
+	return slices.DeleteFunc(slices.Clone(groups), func(group string) bool { _, exists := owners[group]; return !exists })
 }
 
-// costs says what adopting groups costs that commit in transactions. Those that cannot leave the upstream are left out, with an error.
-func (k *kafkaClient) costs(ctx context.Context, groups []string) (adoptable, costs []string, err error) {
-	listed, _, unheard := k.groups(ctx, &skipped{})
-	if unheard != nil {
-		return groups, nil, nil // what is asked next says so
+// checkAdoptable returns the groups that can be adopted, a warning for each transactional one, and an error for the
+// share and streams groups, which must stay upstream.
+func (k *kafkaClient) checkAdoptable(ctx context.Context, groups []string) (adoptable, warnings []string, err error) {
+	listed, _, listErr := k.listGroups(ctx, &skipped{})
+	if listErr != nil {
+		return groups, nil, nil // the next request will report the error
 	}
 	for _, id := range groups {
 		if kind := listed[id].ProtocolType; kind == coordinator.ByShare || kind == coordinator.ByStreams {
@@ -127,55 +129,57 @@ func (k *kafkaClient) costs(ctx context.Context, groups []string) (adoptable, co
 			continue
 		}
 		adoptable = append(adoptable, id)
-		if k.comesBack(ctx, id) {
-			costs = append(costs, fmt.Sprintf("%s commits in transactions: %s.", id, transactsCost))
+		if k.isTransactional(ctx, id) {
+			warnings = append(warnings, fmt.Sprintf("%s commits in transactions: %s.", id, transactionalWarning))
 		}
 	}
-	return adoptable, costs, err
+	return adoptable, warnings, err
 }
 
-// transactsCost is what comes of adopting a group that commits in transactions.
-const transactsCost = "adopted, it is here only until the next one, which takes it back to your Kafka; its members join again both times, and a transaction that is under way then is aborted"
+// transactionalWarning describes the effect of adopting a transactional group.
+const transactionalWarning = "adopted, it is here only until the next one, which takes it back to your Kafka; its members join again both times, and a transaction that is under way then is aborted"
 
-// comesBack says whether a group is at the upstream since it commits in transactions.
-func (k *kafkaClient) comesBack(ctx context.Context, id string) bool {
+// isTransactional reports whether the upstream cluster owns the group because it commits offsets in transactions.
+func (k *kafkaClient) isTransactional(ctx context.Context, id string) bool {
 	resp, err := router.HomesRequest("here", []string{id}, true).RequestWith(ctx, k.raw)
 	return err == nil && len(resp.Resources) == 1 && router.ParseOwnership(resp.Resources[0].ErrorMessage).Transactional
 }
 
-// saidError is one whose reason the sidecar gives, instead of what Kafka's code means in general.
-type saidError struct {
+// sidecarError is a Kafka error code with the sidecar's own message in place of the generic one.
+type sidecarError struct {
 	reason string
 	code   error
 }
 
-func (e saidError) Error() string { return cmp.Or(e.reason, e.code.Error()) }
-func (e saidError) Unwrap() error { return e.code }
+func (e sidecarError) Error() string { return cmp.Or(e.reason, e.code.Error()) }
+func (e sidecarError) Unwrap() error { return e.code }
 
-// homes says where groups are, and has them move unless it is only asked. There is an error, too, for those that are refused.
-func (k *kafkaClient) homes(ctx context.Context, to string, groups []string, only bool) (homes map[string]string, refused error) {
-	resp, err := router.HomesRequest(to, groups, only).RequestWith(ctx, k.raw)
+// requestOwners returns each group's owner or migration state and, unless queryOnly is set, starts migrating the
+// groups. Refused groups are reported in the error, and the map still holds the others.
+func (k *kafkaClient) requestOwners(ctx context.Context, to string, groups []string, queryOnly bool) (owners map[string]string, refused error) {
+	resp, err := router.HomesRequest(to, groups, queryOnly).RequestWith(ctx, k.raw)
 	if err != nil {
-		return nil, k.failed("moving groups", err)
+		return nil, k.wrapErr("moving groups", err)
 	}
-	homes = map[string]string{}
+	owners = map[string]string{}
 	for _, r := range resp.Resources {
 		text := ""
 		if r.ErrorMessage != nil {
 			text = *r.ErrorMessage
 		}
 		if err := kerr.ErrorForCode(r.ErrorCode); err != nil {
-			// Kafka 4 knows other configurations of groups, those before none of any; a sidecar has reasons of its own.
+			// Kafka 4 rejects the configuration name, and older versions the resource type. A sidecar's errors have
+			// other messages.
 			if errors.Is(err, kerr.InvalidConfig) || errors.Is(err, kerr.InvalidRequest) && (text == "" || strings.Contains(text, "resource type")) {
 				return nil, fmt.Errorf("%s is a Kafka, and no sidecar: --bootstrap has to be where a sidecar listens", k.name)
 			}
-			refused = errors.Join(refused, k.failed("group "+r.ResourceName, saidError{phrase.Escape(text), err}))
+			refused = errors.Join(refused, k.wrapErr("group "+r.ResourceName, sidecarError{phrase.Escape(text), err}))
 			continue
 		}
 		if home := router.ParseOwnership(r.ErrorMessage).Home; home == "here" || home == "upstream" {
-			text = home // what it waited for on its way there may still follow
+			text = home // drop any leftover details of the migration
 		}
-		homes[r.ResourceName] = text
+		owners[r.ResourceName] = text
 	}
-	return homes, refused
+	return owners, refused
 }

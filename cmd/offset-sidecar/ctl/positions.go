@@ -13,37 +13,37 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
-// maxFaults is how many mistakes of a file are told at once.
-const maxFaults = 10
+// maxParseErrors is the number of errors to list for one file.
+const maxParseErrors = 10
 
-// position is what a group has committed in a partition.
+// position is a group's committed offset in a partition.
 type position struct {
 	Group     string `json:"group"`
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Offset    int64  `json:"offset"`
-	Metadata  string `json:"metadata,omitempty"` // the consumer's own; a CSV file does not have it
+	Metadata  string `json:"metadata,omitempty"` // commit metadata; not included in CSV
 
-	at      string // file:line; "": it is from no file
-	topicID []byte // of the topic that it was committed in; nil: of any
-	barred  error  // why a group cannot be put there, if it is elsewhere; nil: it can
+	source      string // file:line, or "" if not read from a file
+	topicID     []byte // id of the topic at the time of the commit; nil matches any
+	unavailable error  // if set, the offset cannot be changed to this position
 }
 
-// writePositions writes CSV as kafka-consumer-groups reads it (--reset-offsets --from-file): group, topic, partition,
-// offset, without a header. Or JSON, a list with a line for each.
+// writePositions writes a JSON array with one position per line, or the headerless CSV that kafka-consumer-groups reads
+// with --reset-offsets --from-file: group, topic, partition, offset.
 func writePositions(w io.Writer, format string, all []position) error {
 	if format == "json" {
 		return writeJSONLines(w, all)
 	}
 	out := bufio.NewWriter(w)
 	for _, p := range all {
-		fmt.Fprintf(out, "%s,%s,%d,%d\n", inCSV(p.Group), inCSV(p.Topic), p.Partition, p.Offset)
+		fmt.Fprintf(out, "%s,%s,%d,%d\n", quoteCSV(p.Group), quoteCSV(p.Topic), p.Partition, p.Offset)
 	}
 	return out.Flush()
 }
 
-// inCSV puts a name in quotes that would be read as another without.
-func inCSV(name string) string {
+// quoteCSV quotes name if it would otherwise be read back differently.
+func quoteCSV(name string) string {
 	if name == "" || name[0] == '#' || strings.TrimSpace(name) != name || strings.ContainsAny(name, "\",\r\n") {
 		return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
 	}
@@ -66,23 +66,24 @@ func writeJSONLines(w io.Writer, all []position) error {
 	return err
 }
 
-// jsonList is how a list of positions begins, or one of them.
+// jsonList matches the start of a JSON array or object.
 var jsonList = regexp.MustCompile(`^\s*(\[\s*[{\]]|\{\s*["}])`)
 
-// readPositions reads what writePositions wrote, and other tables of positions. In one without groups, as Kafka's tool and rpk write them
-// for a single one, group is meant. All mistakes are told, each with its line. Without says of how many partitions no offset is in it.
-func readPositions(path string, content []byte, format, group string) (all []position, without int, err error) {
-	faults := faults{path: path}
+// readPositions parses the output of writePositions and other offset tables. group applies to tables without a group
+// column, which Kafka's tool and rpk write for a single group. It also returns the number of rows without an offset.
+// The error lists every problem with its line number.
+func readPositions(path string, content []byte, format, group string) (all []position, uncommittedRows int, err error) {
+	errs := parseErrors{path: path}
 	text := string(content)
 	if format != "bytes" {
-		text = decode(content, &faults)
+		text = decodeText(content, &errs)
 	}
 	switch {
-	case len(faults.lines) > 0:
+	case len(errs.lines) > 0:
 	case format == "json", format == "" && jsonList.MatchString(text):
-		all = readJSON([]byte(text), &faults)
+		all = readJSON([]byte(text), &errs)
 	default:
-		all, without = readTable(text, group, &faults)
+		all, uncommittedRows = readTable(text, group, &errs)
 	}
 	type key struct {
 		group, topic string
@@ -93,66 +94,66 @@ func readPositions(path string, content []byte, format, group string) (all []pos
 		k := key{p.Group, p.Topic, p.Partition}
 		switch before, twice := first[k]; {
 		case p.Topic == "":
-			faults.add(p.at, "no topic")
+			errs.add(p.source, "no topic")
 		case p.Partition < 0 || p.Offset < 0:
-			faults.add(p.at, "partition and offset must be there, and 0 or more")
+			errs.add(p.source, "partition and offset must be there, and 0 or more")
 		case twice:
-			faults.add(p.at, "%s of group %s is at %s already", phrase.Partition(p.Topic, p.Partition), phrase.Group(p.Group), before)
+			errs.add(p.source, "%s of group %s is at %s already", phrase.Partition(p.Topic, p.Partition), phrase.Group(p.Group), before)
 		}
-		first[k] = p.at
+		first[k] = p.source
 	}
-	return all, without, faults.err()
+	return all, uncommittedRows, errs.err()
 }
 
-// onePosition shows how JSON has it.
-const onePosition = `{"group":"g","topic":"t","partition":0,"offset":12}`
+// exampleJSON shows the JSON format in error messages.
+const exampleJSON = `{"group":"g","topic":"t","partition":0,"offset":12}`
 
-func readJSON(content []byte, faults *faults) (all []position) {
+func readJSON(content []byte, errs *parseErrors) (all []position) {
 	in := json.NewDecoder(bytes.NewReader(content))
 	in.DisallowUnknownFields()
-	at := func() string { return faults.line(1 + bytes.Count(content[:in.InputOffset()], []byte("\n"))) }
+	at := func() string { return errs.location(1 + bytes.Count(content[:in.InputOffset()], []byte("\n"))) }
 	if start, err := in.Token(); err != nil || start != json.Delim('[') {
-		faults.add(at(), "not a list of positions, which is as [%s]", onePosition)
+		errs.add(at(), "not a list of positions, which is as [%s]", exampleJSON)
 		return nil
 	}
 	for in.More() {
 		row := struct {
-			Group *string `json:"group"` // which may be ""
+			Group *string `json:"group"` // a pointer, because "" is a valid group
 			position
 		}{position: position{Partition: -1, Offset: -1}}
 		switch err, wrong := in.Decode(&row), (*json.UnmarshalTypeError)(nil); {
 		case errors.As(err, &wrong):
-			faults.add(at(), `the %s is a %s: a position is as %s`, wrong.Field[strings.LastIndex(wrong.Field, ".")+1:], wrong.Value, onePosition)
+			errs.add(at(), `the %s is a %s: a position is as %s`, wrong.Field[strings.LastIndex(wrong.Field, ".")+1:], wrong.Value, exampleJSON)
 			return all
 		case err != nil:
-			faults.add(at(), "%v", err)
+			errs.add(at(), "%v", err)
 			return all
 		}
 		if row.Group == nil {
-			faults.add(at(), "no group")
+			errs.add(at(), "no group")
 			continue
 		}
-		row.position.Group, row.at = *row.Group, at()
+		row.position.Group, row.source = *row.Group, at()
 		all = append(all, row.position)
 	}
 	if _, err := in.Token(); err != nil {
-		faults.add(at(), "the end of the list is missing")
+		errs.add(at(), "the end of the list is missing")
 	}
 	return all
 }
 
-// faults are the mistakes of a file, or of positions from elsewhere.
-type faults struct {
-	path  string
-	lines []string
-	more  int
+// parseErrors collects the errors in one input.
+type parseErrors struct {
+	path    string
+	lines   []string
+	omitted int
 }
 
-func (f *faults) line(n int) string { return fmt.Sprintf("%s:%d", f.path, n) }
+func (f *parseErrors) location(n int) string { return fmt.Sprintf("%s:%d", f.path, n) }
 
-func (f *faults) add(at, format string, args ...any) {
-	if len(f.lines) == maxFaults {
-		f.more++
+func (f *parseErrors) add(at, format string, args ...any) {
+	if len(f.lines) == maxParseErrors {
+		f.omitted++
 		return
 	}
 	text := phrase.Escape(fmt.Sprintf(format, args...))
@@ -162,21 +163,21 @@ func (f *faults) add(at, format string, args ...any) {
 	f.lines = append(f.lines, text)
 }
 
-// join adds those of others.
-func (f *faults) join(more *faults) {
-	room := min(len(more.lines), maxFaults-len(f.lines))
-	f.lines = append(f.lines, more.lines[:room]...)
-	f.more += more.more + len(more.lines) - room
+// merge appends the errors of more.
+func (f *parseErrors) merge(more *parseErrors) {
+	free := min(len(more.lines), maxParseErrors-len(f.lines))
+	f.lines = append(f.lines, more.lines[:free]...)
+	f.omitted += more.omitted + len(more.lines) - free
 }
 
-// err tells them all, each on a line of its own.
-func (f *faults) err() error {
+// err returns all errors, one per line, or nil if there are none.
+func (f *parseErrors) err() error {
 	if len(f.lines) == 0 {
 		return nil
 	}
 	text := strings.Join(f.lines, "\n")
-	if f.more > 0 {
-		text += fmt.Sprintf("\nand %d more", f.more)
+	if f.omitted > 0 {
+		text += fmt.Sprintf("\nand %d more", f.omitted)
 	}
 	return errors.New(text)
 }

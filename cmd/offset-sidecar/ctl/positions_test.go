@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestPositionsOutliveAFile(t *testing.T) {
+func TestPositionsRoundTripThroughFile(t *testing.T) {
 	all := []position{{Group: `a, "b"`, Topic: "t", Partition: 0, Offset: 5}, {Group: "g", Topic: "t", Partition: 11, Offset: 1 << 40}}
 	for format, want := range map[string]string{
 		"csv": "\"a, \"\"b\"\"\",t,0,5\ng,t,11,1099511627776\n", // as Kafka's own tool writes and reads it
@@ -22,19 +22,19 @@ func TestPositionsOutliveAFile(t *testing.T) {
 		}
 		got, _, err := readPositions("f", []byte(want), format, "")
 		for i := range got {
-			got[i].at = ""
+			got[i].source = ""
 		}
 		if err != nil || !reflect.DeepEqual(got, all) {
 			t.Errorf("%s: %v %+v", format, err, got)
 		}
 	}
 	// The tool leaves out the group when there is only one.
-	if got, _, err := readPositions("f", []byte("t,3,7\n"), "csv", "g"); err != nil || !reflect.DeepEqual(got, []position{{Group: "g", Topic: "t", Partition: 3, Offset: 7, at: "f:1"}}) {
+	if got, _, err := readPositions("f", []byte("t,3,7\n"), "csv", "g"); err != nil || !reflect.DeepEqual(got, []position{{Group: "g", Topic: "t", Partition: 3, Offset: 7, source: "f:1"}}) {
 		t.Errorf("%v %+v", err, got)
 	}
 }
 
-func TestMistakesInAFileOfPositionsAreNamedByLine(t *testing.T) {
+func TestParseErrorsHaveLineNumbers(t *testing.T) {
 	for text, want := range map[string]string{
 		"g,t,0,1\n\ng,t,x,1\ng,t,0\n":                                                 "f:3: \"x\" is not the number of a partition\nf:4: 3 columns, ",
 		"g,t,0,1\ng,t,0,2\n":                                                          "f:2: t-0 of group g is at f:1 already",

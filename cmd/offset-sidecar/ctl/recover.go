@@ -12,20 +12,20 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// ExecuteFlag is for verbs that change something.
+// ExecuteFlag is --execute, for subcommands that default to a dry run.
 var ExecuteFlag = []cli.Flag{&cli.BoolFlag{Name: "execute", Usage: "apply the change; the default is a dry run"}}
 
-// SurvivorStatus is what recover shows of a data directory.
+// SurvivorStatus describes a data directory in the output of 'recover'.
 type SurvivorStatus struct {
 	DataDir      string     `json:"data_dir"`
 	NodeID       string     `json:"node_id"`
 	ClusterID    string     `json:"cluster_id"`
-	Recovered    uint64     `json:"recovered"` // how often before
+	Recovered    uint64     `json:"recovered"` // number of earlier recoveries
 	LastTerm     uint64     `json:"last_term"`
 	LastIndex    uint64     `json:"last_index"`
-	MissingSince *time.Time `json:"missing_since"` // acknowledged commits after that may be missing; null: there is no commit
+	MissingSince *time.Time `json:"missing_since"` // later acknowledged commits may be missing; null if there are no commits
 	Voters       []string   `json:"voters"`
-	Others       []string   `json:"others"` // with a copy, without a vote
+	Others       []string   `json:"others"` // standbys
 }
 
 func survivorStatus(s replicate.Survivor) SurvivorStatus {
@@ -46,10 +46,10 @@ func survivorStatus(s replicate.Survivor) SurvivorStatus {
 	return status
 }
 
-// Recover is the verb: it makes the data of one survivor a cluster of its own, after the others were lost for good. What
-// that costs is said before anything is done.
-func Recover(c *verb.Line) error {
-	output, err := verb.OutputOf(c, "table", "json")
+// Recover implements 'recover', which turns one survivor's data directory into a cluster of one after the other voters
+// are permanently lost. It prints what may be lost before it changes anything.
+func Recover(c *verb.Invocation) error {
+	output, err := verb.OutputFormat(c, "table", "json")
 	if err != nil {
 		return err
 	}

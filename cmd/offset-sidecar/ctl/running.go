@@ -15,22 +15,23 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
-// A command that is given less asks the running sidecar, which knows where its Kafka is, and which groups there are.
+// The functions in this file fill in missing flags and group details by querying the running sidecar.
 
-// withUpstream is config for a verb that asks the upstream itself. If it is not given, the running sidecar is asked for it.
-func withUpstream(c *verb.Line) (*settings.Config, error) {
+// configWithUpstream returns the configuration for a subcommand that contacts the upstream cluster directly. If
+// --upstream is not set, it uses the running sidecar's.
+func configWithUpstream(c *verb.Invocation) (*settings.Config, error) {
 	config, err := c.Config("run")
 	if err != nil || len(config.Upstream.Seeds) > 0 {
 		return config, err
 	}
 	running, err := runningSource(config.Admin.Admin)
 	if err != nil {
-		return nil, exit.Misuse(fmt.Errorf("--upstream HOST:PORT is missing, and no sidecar that knows it answers at --admin %s: %w", config.Admin.Admin, err))
+		return nil, exit.UsageError(fmt.Errorf("--upstream HOST:PORT is missing, and no sidecar that knows it answers at --admin %s: %w", config.Admin.Admin, err))
 	}
 	return c.Config("run", running)
 }
 
-// runningSource has what a running sidecar was told of its upstream.
+// runningSource returns a Source for the upstream settings of the sidecar at addr.
 func runningSource(addr string) (settings.Source, error) {
 	var running status.Sidecar
 	if err := admin.FetchJSON(addr, "/status", &running); err != nil {
@@ -46,76 +47,76 @@ func runningSource(addr string) (settings.Source, error) {
 	}, nil
 }
 
-// adoptFree adopts groups, but for those that are not free.
-func adoptFree(c *verb.Line) error {
-	free, err := freeOnes(c)
+// adoptEligible adopts the groups that eligibleGroups accepts.
+func adoptEligible(c *verb.Invocation) error {
+	eligible, err := eligibleGroups(c)
 	if err != nil {
 		return err
 	}
-	if len(free) == len(c.Args) {
-		return move("here")(c)
+	if len(eligible) == len(c.Args) {
+		return migrate("here")(c)
 	}
-	if c.Args = free; len(free) == 0 {
-		return errNotNow
+	if c.Args = eligible; len(eligible) == 0 {
+		return errCheckFailed
 	}
-	return cmp.Or(move("here")(c), exit.Partly(errNotNow))
+	return cmp.Or(migrate("here")(c), exit.PartialError(errCheckFailed))
 }
 
-// freeOnes leaves out groups that nobody has used through a sidecar yet and that have members at the upstream, or that there are not: they are
-// not here, whatever their home is to be. It says why.
-func freeOnes(c *verb.Line) (free []string, err error) {
-	ctx, here, done, err := connected(c) // until it returns: the next signal is for the move
+// eligibleGroups returns the arguments without the groups that the sidecars have never served and that either have
+// upstream members or do not exist. It prints the reason for each one that it drops.
+func eligibleGroups(c *verb.Invocation) (eligible []string, err error) {
+	ctx, sidecarClient, done, err := connectBootstrap(c) // release the signal handler on return, so that migrate gets the next signal
 	if err != nil {
 		return nil, err
 	}
 	defer done()
-	listed, complete, err := here.groups(ctx, &skipped{})
+	listed, complete, err := sidecarClient.listGroups(ctx, &skipped{})
 	if err != nil {
 		return nil, err
 	}
 	for _, group := range c.Args {
-		if _, used := listed[group]; !used && group != "" { // of which move tells
-			if status, err := whatIsThere(ctx, c, here, group); err == nil && !status.OK && (len(status.Members) > 0 || status.Nowhere && complete) {
+		if _, used := listed[group]; !used && group != "" { // migrate reports the empty name
+			if status, err := checkUpstreamGroup(ctx, c, sidecarClient, group); err == nil && !status.OK && (len(status.Members) > 0 || status.NotFound && complete) {
 				phrase.Fprintf(c.Stderr, "%s: %s\n", group, status.Verdict)
 				continue
 			}
 		}
-		free = append(free, group)
+		eligible = append(eligible, group)
 	}
-	return free, nil
+	return eligible, nil
 }
 
-// whatIsThere asks the upstream for a group, wherever that is.
-func whatIsThere(ctx context.Context, c *verb.Line, here *kafkaClient, group string) (*AdoptionStatus, error) {
-	config, err := withUpstream(c)
+// checkUpstreamGroup runs the adoption check against the configured or discovered upstream cluster.
+func checkUpstreamGroup(ctx context.Context, c *verb.Invocation, sidecarClient *kafkaClient, group string) (*AdoptionStatus, error) {
+	config, err := configWithUpstream(c)
 	if err != nil {
 		return nil, err
 	}
-	return checkAdoption(ctx, config, here, group)
+	return checkAdoption(ctx, config, sidecarClient, group)
 }
 
-// sayUnused says what there is of a group that nobody has used through a sidecar yet.
-func sayUnused(ctx context.Context, c *verb.Line, here *kafkaClient, group string) string {
-	said := "nobody has used the group " + group + " through a sidecar yet"
+// describeUnusedGroup returns a notice about a group that the sidecars have never served.
+func describeUnusedGroup(ctx context.Context, c *verb.Invocation, sidecarClient *kafkaClient, group string) string {
+	notice := "nobody has used the group " + group + " through a sidecar yet"
 	if c.Command.Name != "adopt" {
-		return said
+		return notice
 	}
-	status, err := whatIsThere(ctx, c, here, group)
+	status, err := checkUpstreamGroup(ctx, c, sidecarClient, group)
 	if err != nil {
-		return said + "; what your Kafka has of it could not be found out: " + err.Error()
+		return notice + "; what your Kafka has of it could not be found out: " + err.Error()
 	}
-	return said + ". May it move? " + status.Verdict
+	return notice + ". May it move? " + status.Verdict
 }
 
-// sayNew tells which groups are about to be made, and of a single one what it may be mistyped for.
-func sayNew(ctx context.Context, c *verb.Line, k *kafkaClient, made []string) {
-	switch len(made) {
+// printNewGroups lists the groups that would be created. For a single group it also suggests a similar existing name.
+func printNewGroups(ctx context.Context, c *verb.Invocation, k *kafkaClient, newGroups []string) {
+	switch len(newGroups) {
 	case 0:
 	case 1:
-		listed, _, _ := k.groups(ctx, &skipped{}) // without them there is no guess
+		listed, _, _ := k.listGroups(ctx, &skipped{}) // on error, there is just no suggestion
 		others := slices.DeleteFunc(listed.Groups(), func(name string) bool { return slices.Contains(c.Args, name) })
-		phrase.Fprintf(c.Stdout, "%s is new: %s has no group of that name%s\n\n", phrase.Group(made[0]), k.name, phrase.DidYouMean(made[0], others))
+		phrase.Fprintf(c.Stdout, "%s is new: %s has no group of that name%s\n\n", phrase.Group(newGroups[0]), k.name, phrase.DidYouMean(newGroups[0], others))
 	default:
-		phrase.Fprintf(c.Stdout, "%d groups are new: %s\n\n", len(made), phrase.Some(made, " and "))
+		phrase.Fprintf(c.Stdout, "%d groups are new: %s\n\n", len(newGroups), phrase.Some(newGroups, " and "))
 	}
 }

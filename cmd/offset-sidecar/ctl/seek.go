@@ -22,44 +22,44 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// groupsUndo is the verb: a group is put back to where it was.
-func groupsUndo(c *verb.Line) error {
+// groupsUndo implements 'groups undo'.
+func groupsUndo(c *verb.Invocation) error {
 	if len(c.Args) != 1 || c.String("to") == "" {
-		return exit.Misuse(fmt.Errorf("name one GROUP, and a time with --to (see '%s --help')", c.CommandPath()))
+		return exit.UsageError(fmt.Errorf("name one GROUP, and a time with --to (see '%s --help')", c.CommandPath()))
 	}
 	if c.IsSet("admin") && !c.IsSet("bootstrap") {
-		return exit.Misuse(errors.New("--admin needs --bootstrap, too: the history is read from the first, the group is put back at the second"))
+		return exit.UsageError(errors.New("--admin needs --bootstrap, too: the history is read from the first, the group is put back at the second"))
 	}
 	then, err := phrase.ParseMoment(c.String("to"), time.Now())
 	if err != nil {
-		return exit.Misuse(fmt.Errorf("--to: %w", err))
+		return exit.UsageError(fmt.Errorf("--to: %w", err))
 	}
-	answer, err := ask(c, "/history/?format=json&group="+url.QueryEscape(c.Args[0]))
+	resp, err := adminGet(c, "/history/?format=json&group="+url.QueryEscape(c.Args[0]))
 	if err != nil {
 		return err
 	}
-	var past coordinator.CommitHistory
-	if err := answer.read(&past); err != nil {
+	var history coordinator.CommitHistory
+	if err := resp.decode(&history); err != nil {
 		return err
 	}
-	known, unknown := past.AsOf(then)
+	known, unknown := history.AsOf(then)
 	var wanted []position
 	for _, o := range known {
 		if o.Offset < 0 {
 			unknown = append(unknown, o)
 			continue
 		}
-		wanted = append(wanted, position{Group: past.Group, Topic: o.Topic, Partition: o.Partition, Offset: o.Offset, Metadata: o.Metadata, topicID: o.TopicID})
+		wanted = append(wanted, position{Group: history.Group, Topic: o.Topic, Partition: o.Partition, Offset: o.Offset, Metadata: o.Metadata, topicID: o.TopicID})
 	}
 	if len(wanted) == 0 {
-		return fmt.Errorf("no position of %s is known as of %s; 'offset-sidecar groups history %s' shows the known ones", phrase.Group(past.Group), then.Format(time.RFC3339), phrase.LastWords(past.Group))
+		return fmt.Errorf("no position of %s is known as of %s; 'offset-sidecar groups history %s' shows the known ones", phrase.Group(history.Group), then.Format(time.RFC3339), phrase.LastWords(history.Group))
 	}
-	phrase.Fprintf(c.Stdout, "%s as of %s:\n\n", phrase.Group(past.Group), then.Format(time.RFC3339))
+	phrase.Fprintf(c.Stdout, "%s as of %s:\n\n", phrase.Group(history.Group), then.Format(time.RFC3339))
 	if len(unknown) > 0 {
 		phrase.Fprintf(c.Stderr, "left as they are, without a known position of that time: %s\n", partitionNames(unknown))
 	}
-	return putGroup(c, past.Group, func(ctx context.Context, kafka *kafkaClient, left *skipped) ([]position, error) {
-		return withStart(ctx, kafka, wanted, c.Stderr)
+	return resetGroup(c, history.Group, func(ctx context.Context, kafka *kafkaClient, skips *skipped) ([]position, error) {
+		return clampToLogStart(ctx, kafka, wanted, c.Stderr)
 	})
 }
 
@@ -71,16 +71,16 @@ func partitionNames(all []group.Commit) string {
 	return strings.Join(names, ", ")
 }
 
-// groupsClone is the verb: another group begins where one is.
-func groupsClone(c *verb.Line) error {
+// groupsClone implements 'groups clone'.
+func groupsClone(c *verb.Invocation) error {
 	if len(c.Args) != 2 || c.Args[0] == c.Args[1] {
-		return exit.Misuse(fmt.Errorf("name two different groups, FROM and TO (see '%s --help')", c.CommandPath()))
+		return exit.UsageError(fmt.Errorf("name two different groups, FROM and TO (see '%s --help')", c.CommandPath()))
 	}
-	return putGroup(c, c.Args[1], func(ctx context.Context, kafka *kafkaClient, left *skipped) (wanted []position, err error) {
-		if _, err := kafka.listed(ctx, c.Args[0]); err != nil {
+	return resetGroup(c, c.Args[1], func(ctx context.Context, kafka *kafkaClient, skips *skipped) (wanted []position, err error) {
+		if _, err := kafka.findGroup(ctx, c.Args[0]); err != nil {
 			return nil, err
 		}
-		committed, err := kafka.committed(ctx, c.Args[0])
+		committed, err := kafka.committedOffsets(ctx, c.Args[0])
 		if err != nil {
 			return nil, err
 		}
@@ -94,45 +94,45 @@ func groupsClone(c *verb.Line) error {
 	})
 }
 
-// groupsSeek is the verb: a group is put to other positions in a topic.
-func groupsSeek(c *verb.Line) error {
-	topic, partition, err := topicOf(c)
+// groupsSeek implements 'groups seek'.
+func groupsSeek(c *verb.Invocation) error {
+	topic, partition, err := parseTopicFlag(c)
 	if err != nil {
 		return err
 	}
 	if len(c.Args) != 1 || topic == "" || c.String("to") == "" {
-		return exit.Misuse(fmt.Errorf("name one GROUP, --topic and --to (see '%s --help')", c.CommandPath()))
+		return exit.UsageError(fmt.Errorf("name one GROUP, --topic and --to (see '%s --help')", c.CommandPath()))
 	}
 	target, err := parseTarget(c.String("to"), time.Now())
 	if err != nil {
-		return exit.Misuse(fmt.Errorf("--to: %w", err))
+		return exit.UsageError(fmt.Errorf("--to: %w", err))
 	}
-	if text := c.String("to"); target.list == nil && !target.shift && phrase.IsUnixTime(text) {
+	if text := c.String("to"); target.list == nil && !target.relative && phrase.IsUnixTime(text) {
 		phrase.Fprintf(c.Stderr, "%s is taken for an offset; the time would be @%s\n", text, text)
 	}
 	if !target.since.IsZero() {
 		phrase.Fprintf(c.Stdout, "%s at the first records since %s:\n\n", phrase.Group(c.Args[0]), target.since.Format(time.RFC3339))
 	}
-	return putGroup(c, c.Args[0], func(ctx context.Context, kafka *kafkaClient, left *skipped) (wanted []position, err error) {
-		topics, err := kafka.topics(ctx, []position{{Topic: topic}})
+	return resetGroup(c, c.Args[0], func(ctx context.Context, kafka *kafkaClient, skips *skipped) (wanted []position, err error) {
+		topics, err := kafka.describeTopicsOf(ctx, []position{{Topic: topic}})
 		if err != nil {
 			return nil, err
 		}
 		committed := kadm.OffsetResponses{}
-		if target.shift {
-			if _, err := kafka.listed(ctx, c.Args[0]); err != nil {
+		if target.relative {
+			if _, err := kafka.findGroup(ctx, c.Args[0]); err != nil {
 				return nil, err
 			}
-			if committed, err = kafka.committed(ctx, c.Args[0]); err != nil {
+			if committed, err = kafka.committedOffsets(ctx, c.Args[0]); err != nil {
 				return nil, err
 			}
 		}
 		if topic := topics[topic]; topic.Err != nil && !errors.Is(topic.Err, kerr.UnknownTopicOrPartition) {
-			return nil, kafka.failed("looking for "+c.String("topic"), topic.Err)
+			return nil, kafka.wrapErr("looking for "+c.String("topic"), topic.Err)
 		}
 		find := func(string, int32) (int64, error) { return target.offset, nil }
 		if target.list != nil {
-			if find, err = kafka.offsetsOf(ctx, target.list, topic); err != nil {
+			if find, err = kafka.offsetLookup(ctx, target.list, topic); err != nil {
 				return nil, err
 			}
 		}
@@ -141,68 +141,69 @@ func groupsSeek(c *verb.Line) error {
 				continue
 			}
 			w := position{Group: c.Args[0], Topic: topic, Partition: at.Partition}
-			now, there := committed.Lookup(topic, at.Partition)
-			if w.Offset, err = find(topic, at.Partition); err == nil && target.shift && !there {
+			now, exists := committed.Lookup(topic, at.Partition)
+			if w.Offset, err = find(topic, at.Partition); err == nil && target.relative && !exists {
 				err = errors.New("the group has no position there that could be shifted")
 			}
 			if err != nil {
-				left.partition(w, "%v", err)
+				skips.addPartition(w, "%v", err)
 				continue
 			}
-			if target.shift {
+			if target.relative {
 				w.Offset += now.At
 			}
 			wanted = append(wanted, w)
 		}
-		if len(wanted) == 0 && len(*left) == 0 {
+		if len(wanted) == 0 && len(*skips) == 0 {
 			if partition >= 0 && topics[topic].Err == nil {
 				return nil, fmt.Errorf("there is no partition %s at %s: the topic has %s", phrase.Partition(topic, partition), kafka.name, phrase.Quantity(len(topics[topic].Partitions), "partition"))
 			}
-			hint := asPartition(topic)
+			hint := partitionHint(topic)
 			if hint != "" {
 				hint = "; " + hint
 			}
-			return nil, fmt.Errorf("there is no topic %s at %s%s", phrase.Escape(topic), kafka.name, cmp.Or(hint, kafka.otherTopic(ctx, topic)))
+			return nil, fmt.Errorf("there is no topic %s at %s%s", phrase.Escape(topic), kafka.name, cmp.Or(hint, kafka.suggestTopic(ctx, topic)))
 		}
-		return withStart(ctx, kafka, wanted, c.Stderr)
+		return clampToLogStart(ctx, kafka, wanted, c.Stderr)
 	})
 }
 
-// otherTopic names the topic that a mistyped one was probably meant for, "" if nothing is like it.
-func (k *kafkaClient) otherTopic(ctx context.Context, typed string) string {
+// suggestTopic returns a "did you mean" hint for a mistyped topic, or "" if no name is similar.
+func (k *kafkaClient) suggestTopic(ctx context.Context, typed string) string {
 	topics, _ := k.ListTopics(ctx)
 	return phrase.DidYouMean(typed, topics.Names())
 }
 
-// target is where to seek: an offset, one so far from the present position, or what the Kafka finds.
-type target struct {
-	offset int64
-	shift  bool
-	since  time.Time // of the records; zero: it is no matter of time
-	list   func(*kadm.Client, context.Context, ...string) (kadm.ListedOffsets, error)
+// seekTarget is the value of --to: an absolute offset, a relative one, or one that list looks up.
+type seekTarget struct {
+	offset   int64
+	relative bool
+	since    time.Time // zero unless seeking by timestamp
+	list     func(*kadm.Client, context.Context, ...string) (kadm.ListedOffsets, error)
 }
 
-func parseTarget(text string, now time.Time) (t target, err error) {
+func parseTarget(text string, now time.Time) (t seekTarget, err error) {
 	switch text {
 	case "earliest":
-		return target{list: (*kadm.Client).ListStartOffsets}, nil
+		return seekTarget{list: (*kadm.Client).ListStartOffsets}, nil
 	case "latest":
-		return target{list: (*kadm.Client).ListEndOffsets}, nil
+		return seekTarget{list: (*kadm.Client).ListEndOffsets}, nil
 	}
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
-		return target{offset: n, shift: text[0] == '+' || text[0] == '-'}, nil
+		return seekTarget{offset: n, relative: text[0] == '+' || text[0] == '-'}, nil
 	}
 	at, err := phrase.ParseMoment(text, now)
 	if err != nil {
 		return t, fmt.Errorf("%w, or earliest, latest, an offset, or +N or -N", err)
 	}
-	return target{since: at, list: func(k *kadm.Client, ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
+	return seekTarget{since: at, list: func(k *kadm.Client, ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
 		return k.ListOffsetsAfterMilli(ctx, at.UnixMilli(), topics...)
 	}}, nil
 }
 
-// withStart moves positions whose records are gone to the first that is left, and says so: else a consumer might skip to the end.
-func withStart(ctx context.Context, k *kafkaClient, all []position, say io.Writer) ([]position, error) {
+// clampToLogStart raises offsets below the log start offset to it, and prints a notice for each. An out-of-range offset
+// could make a consumer skip to the end.
+func clampToLogStart(ctx context.Context, k *kafkaClient, all []position, notices io.Writer) ([]position, error) {
 	names := map[string]bool{}
 	for _, w := range all {
 		names[w.Topic] = true
@@ -210,67 +211,68 @@ func withStart(ctx context.Context, k *kafkaClient, all []position, say io.Write
 	if len(names) == 0 {
 		return nil, nil
 	}
-	start, err := k.offsetsOf(ctx, (*kadm.Client).ListStartOffsets, slices.Sorted(maps.Keys(names))...)
+	start, err := k.offsetLookup(ctx, (*kadm.Client).ListStartOffsets, slices.Sorted(maps.Keys(names))...)
 	if err != nil {
 		return nil, err
 	}
 	for i := range all {
 		w, first := &all[i], int64(0)
-		if first, w.barred = start(w.Topic, w.Partition); w.barred == nil && w.Offset < first {
-			phrase.Fprintf(say, "%s begins at %d now, not at %d\n", phrase.Partition(w.Topic, w.Partition), first, w.Offset)
+		if first, w.unavailable = start(w.Topic, w.Partition); w.unavailable == nil && w.Offset < first {
+			phrase.Fprintf(notices, "%s begins at %d now, not at %d\n", phrase.Partition(w.Topic, w.Partition), first, w.Offset)
 			w.Offset = first
 		}
 	}
 	return all, nil
 }
 
-// putGroup puts a group where find says, as import does. It is asked once the group's members have gone: until then they may commit.
-func putGroup(c *verb.Line, group string, find func(context.Context, *kafkaClient, *skipped) ([]position, error)) error {
-	ctx, kafka, done, err := connected(c)
+// resetGroup commits the positions that find returns. It calls find only after waiting for the group to become empty,
+// because members can still commit until then.
+func resetGroup(c *verb.Invocation, group string, find func(context.Context, *kafkaClient, *skipped) ([]position, error)) error {
+	ctx, kafka, done, err := connectBootstrap(c)
 	if err != nil {
 		return err
 	}
 	defer done()
-	if err := awaitEmpty(ctx, c, kafka, group); err != nil {
+	if err := waitUntilEmpty(ctx, c, kafka, group); err != nil {
 		return err
 	}
-	var left skipped
-	wanted, err := find(ctx, kafka, &left)
+	var skips skipped
+	wanted, err := find(ctx, kafka, &skips)
 	if err != nil {
 		return err
 	}
-	return commitAll(ctx, c, kafka, wanted, false, &left)
+	return applyPositions(ctx, c, kafka, wanted, false, &skips)
 }
 
-// listed finds a group.
-func (k *kafkaClient) listed(ctx context.Context, name string) (kadm.ListedGroup, error) {
-	all, complete, err := k.groups(ctx, &skipped{})
+// findGroup returns the listing of the named group, or an error if it does not exist.
+func (k *kafkaClient) findGroup(ctx context.Context, name string) (kadm.ListedGroup, error) {
+	all, complete, err := k.listGroups(ctx, &skipped{})
 	if err != nil {
 		return kadm.ListedGroup{}, err
 	}
-	found, there := all[name]
-	if found.Group = name; !there && complete {
+	found, exists := all[name]
+	if found.Group = name; !exists && complete {
 		return found, fmt.Errorf("%s has no group %s%s A sidecar does not list those that nobody has used through one yet: give your Kafka's address with --bootstrap",
 			k.name, phrase.Group(name), cmp.Or(phrase.DidYouMean(name, all.Groups()), "."))
 	}
 	return found, nil
 }
 
-// groupsDelete is the verb: a group and its positions are deleted.
-func groupsDelete(c *verb.Line) error {
-	name, err := oneGroup(c)
+// groupsDelete implements 'groups delete'.
+func groupsDelete(c *verb.Invocation) error {
+	name, err := groupArg(c)
 	if err != nil {
 		return err
 	}
-	ctx, kafka, done, err := connected(c)
+	ctx, kafka, done, err := connectBootstrap(c)
 	if err != nil {
 		return err
 	}
 	defer done()
-	if err := awaitEmpty(ctx, c, kafka, name); err != nil {
+	if err := waitUntilEmpty(ctx, c, kafka, name); err != nil {
 		return err
 	}
-	known, err := kafka.listed(ctx, name)
+	known, err := kafka.findGroup(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -279,9 +281,9 @@ func groupsDelete(c *verb.Line) error {
 		return err
 	}
 	if len(members) > 0 {
-		return fmt.Errorf("nothing was changed: %s cannot be deleted, as %w", phrase.Group(name), kafka.whyInUse(name, members))
+		return fmt.Errorf("nothing was changed: %s cannot be deleted, as %w", phrase.Group(name), kafka.inUseError(name, members))
 	}
-	committed, err := kafka.committed(ctx, name)
+	committed, err := kafka.committedOffsets(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -296,13 +298,13 @@ func groupsDelete(c *verb.Line) error {
 	}
 	before := time.Now()
 	if _, err := kafka.DeleteGroup(ctx, name); err != nil {
-		return kafka.failed("deleting "+phrase.Group(name), err)
+		return kafka.wrapErr("deleting "+phrase.Group(name), err)
 	}
-	listed, _, err := kafka.groups(ctx, &skipped{})
+	listed, _, err := kafka.listGroups(ctx, &skipped{})
 	if err != nil {
 		return err
 	}
-	if _, there := listed[name]; there {
+	if _, exists := listed[name]; exists {
 		return fmt.Errorf("%s is there again: somebody uses it", phrase.Group(name))
 	}
 	phrase.Fprintf(c.Stdout, "%s is deleted, and no longer listed. If that was done through a sidecar, 'offset-sidecar groups undo --to %s --execute %s' brings it back within a day. "+

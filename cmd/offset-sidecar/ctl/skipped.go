@@ -11,26 +11,30 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
-// patience is how long groups may fail one after the other before those after them are not tried. Each may take [retryTimeout].
-const patience = time.Minute
+// maxFailureTime is the total time that failing groups may take before the remaining groups are skipped. One group can
+// take [retryTimeout].
+const maxFailureTime = time.Minute
 
-// skipped is what a verb has left as it is, with the reasons: the trouble of one group or partition is not that of the others.
-type skipped []reason
+// skipped collects the groups and partitions that a subcommand could not process, so that it can continue with the
+// rest.
+type skipped []skipReason
 
-// reason is why something is left.
-type reason struct {
+// skipReason is one skipped item and the reason for it.
+type skipReason struct {
 	what, why  string
-	partitions []string // of a group; none: all
+	partitions []string // empty if the whole group was skipped
 }
 
-// add adds a group, or anything else that has a name, with the reason.
-func (u *skipped) add(what string, why error) { *u = append(*u, reason{what: what, why: why.Error()}) }
+// add records a skipped group or other named item.
+func (u *skipped) add(what string, why error) {
+	*u = append(*u, skipReason{what: what, why: why.Error()})
+}
 
-// partition adds one of a group, with the reason.
-func (u *skipped) partition(p position, format string, args ...any) {
+// addPartition records a skipped partition. Partitions of one group with the same reason share an entry.
+func (u *skipped) addPartition(p position, format string, args ...any) {
 	where, why := phrase.Partition(p.Topic, p.Partition), phrase.Escape(fmt.Sprintf(format, args...))
-	if p.at != "" {
-		where += " (" + p.at + ")"
+	if p.source != "" {
+		where += " (" + p.source + ")"
 	}
 	for i := len(*u) - 1; i >= 0 && (*u)[i].what == phrase.Group(p.Group); i-- {
 		if r := &(*u)[i]; r.why == why && r.partitions != nil {
@@ -38,10 +42,11 @@ func (u *skipped) partition(p position, format string, args ...any) {
 			return
 		}
 	}
-	*u = append(*u, reason{phrase.Group(p.Group), why, []string{where}})
+	*u = append(*u, skipReason{phrase.Group(p.Group), why, []string{where}})
 }
 
-// err tells all of it; with an exit status of its own if the rest was done. None of it is nil.
+// err returns an error that lists the skipped items, or nil if there are none. If rest is true, other items succeeded
+// and the error carries exit.Partial.
 func (u skipped) err(rest bool) error {
 	if len(u) == 0 {
 		return nil
@@ -56,17 +61,17 @@ func (u skipped) err(rest bool) error {
 		text.WriteString(": " + strings.ReplaceAll(r.why, "\n", "\n    "))
 	}
 	if rest {
-		return exit.Partly(errors.New(text.String()))
+		return exit.PartialError(errors.New(text.String()))
 	}
 	return errors.New(text.String())
 }
 
-// eachGroup does something with one group after the other. Those with which it fails are left; an error ends it all.
-func eachGroup(ctx context.Context, names []string, left *skipped, progress func(done, of int), do func(name string) error) error {
+// eachGroup calls do for each group in turn and records failures in skips. It returns an error only if ctx is done.
+func eachGroup(ctx context.Context, names []string, skips *skipped, progress func(done, of int), do func(name string) error) error {
 	waited := time.Duration(0)
 	for i, name := range names {
 		progress(i, len(names))
-		began := time.Now()
+		started := time.Now()
 		err := do(name)
 		switch {
 		case ctx.Err() != nil:
@@ -74,10 +79,10 @@ func eachGroup(ctx context.Context, names []string, left *skipped, progress func
 		case err == nil:
 			continue
 		}
-		left.add(phrase.Group(name), err)
-		if waited += time.Since(began); waited > patience {
+		skips.add(phrase.Group(name), err)
+		if waited += time.Since(started); waited > maxFailureTime {
 			for _, other := range names[i+1:] {
-				left.add(phrase.Group(other), errors.New("not tried: the groups before it have got no answer for too long"))
+				skips.add(phrase.Group(other), errors.New("not tried: the groups before it have got no answer for too long"))
 			}
 			break
 		}

@@ -21,10 +21,11 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// A table of positions comes from Kafka's tools, from rpk, a spreadsheet or an editor. Its columns are group, topic, partition and
-// offset, or those that a header line names, in any order. What is unclear is refused: a wrong offset skips records, or repeats them.
+// This file parses offset tables from Kafka's tools, rpk, spreadsheets and editors. The columns are group, topic,
+// partition and offset, unless a header line gives another order. Ambiguous input is rejected, because a wrong offset
+// skips or repeats records.
 
-// columns says where a table has each of the four; -1: nowhere.
+// columns holds the index of each of the four columns, or -1 for a missing one.
 type columns [4]int
 
 const (
@@ -34,21 +35,21 @@ const (
 	offsetColumn
 )
 
-// uncommitted is the offset of a row that has none: tools show partitions, too, in which a group has committed nothing.
+// uncommitted marks a row without an offset. Tools also list partitions in which a group has not committed.
 const uncommitted = math.MinInt64
 
 var columnNames = [...]string{"group", "topic", "partition", "offset"}
 
-// headings are the names of columns in lower case and without what is no letter.
-var headings = map[string]int{
+// columnAliases maps header names, in lower case and with only their letters, to columns.
+var columnAliases = map[string]int{
 	"group": groupColumn, "groupid": groupColumn, "groupname": groupColumn, "consumergroup": groupColumn, "consumergroupid": groupColumn,
 	"topic": topicColumn, "topicname": topicColumn,
 	"partition": partitionColumn, "partitionid": partitionColumn,
 	"offset": offsetColumn, "currentoffset": offsetColumn, "committedoffset": offsetColumn, "newoffset": offsetColumn,
 }
 
-// headingWords are the same for the message that asks to correct a header line.
-var headingWords = [...]string{
+// columnAliasHelp lists the same names for error messages.
+var columnAliasHelp = [...]string{
 	"group, group id, group name, consumer group or consumer group id", "topic or topic name", "partition or partition id",
 	"offset, current offset, committed offset or new offset",
 }
@@ -56,26 +57,27 @@ var headingWords = [...]string{
 var (
 	excelSeparator = regexp.MustCompile(`^"?sep=([^"\r\n])"?(?:\r\n?|\n)`)
 	quotedOrNot    = regexp.MustCompile(`"(?:[^"]|"")*"|[^"]+|"`)
-	noLetter       = regexp.MustCompile(`\PL`)
-	noDigit        = regexp.MustCompile(`\D`)
+	nonLetter      = regexp.MustCompile(`\PL`)
+	nonDigit       = regexp.MustCompile(`\D`)
 	numeric        = regexp.MustCompile(`^\d[\d.,]*([eE]\+?\d+)?$`)
 	decimals       = regexp.MustCompile(`^\d+[.,]0{1,2}$`)
 	thousands      = regexp.MustCompile(`^\d{1,3}([.,'\s\x{a0}\x{202f}]\d{3})+$`)
 	exponent       = regexp.MustCompile(`^\d+(?:[.,](\d+))?[eE]\+?(\d+)$`)
 )
 
-// decode gives a file's text. In which old code page one is that is no UTF-8 nobody can tell, and names would come out as others.
-func decode(content []byte, faults *faults) string {
-	if len(content) > 1 && (content[0] == 0) != (content[1] == 0) { // UTF-16 without its mark
-		mark := "\xFF\xFE"
+// decodeText converts UTF-8 or UTF-16 content to a string. It rejects legacy code pages, because a wrong guess would
+// change names.
+func decodeText(content []byte, errs *parseErrors) string {
+	if len(content) > 1 && (content[0] == 0) != (content[1] == 0) { // UTF-16 without a byte order mark
+		bom := "\xFF\xFE"
 		if content[0] == 0 {
-			mark = "\xFE\xFF"
+			bom = "\xFE\xFF"
 		}
-		content = append([]byte(mark), content...)
+		content = append([]byte(bom), content...)
 	}
 	text, _, err := transform.Bytes(unicodes.BOMOverride(encoding.Nop.NewDecoder()), content)
 	if err != nil {
-		faults.add(faults.path, "%v", err)
+		errs.add(errs.path, "%v", err)
 		return ""
 	}
 	if utf8.Valid(text) {
@@ -83,7 +85,7 @@ func decode(content []byte, faults *faults) string {
 	}
 	for n, line := range bytes.Split(text, []byte("\n")) {
 		if !utf8.Valid(line) {
-			faults.add(faults.line(n+1), "%.60q is not UTF-8. Perhaps it is in an old code page, such as Windows-1252: save the file as UTF-8 "+
+			errs.add(errs.location(n+1), "%.60q is not UTF-8. Perhaps it is in an old code page, such as Windows-1252: save the file as UTF-8 "+
 				"(in a spreadsheet \"CSV UTF-8\"). If the names do have these bytes, add --format bytes", bytes.TrimSpace(line))
 			break
 		}
@@ -91,57 +93,57 @@ func decode(content []byte, faults *faults) string {
 	return ""
 }
 
-// readTable finds out what is between the columns: that with which all rows can be read.
-func readTable(text, group string, faults *faults) (all []position, without int) {
-	separators := []rune{',', ';', '\t', someBlanks, wideBlanks}
+// readTable parses text with each candidate separator and uses the one that can parse every row.
+func readTable(text, group string, errs *parseErrors) (all []position, uncommittedRows int) {
+	separators := []rune{',', ';', '\t', spaceSeparator, multiSpaceSeparator}
 	if first := excelSeparator.FindStringSubmatch(text); first != nil {
 		separators = []rune(first[1])
 		text = "\n" + text[len(first[0]):]
 	}
-	var best *table
+	var best *tableParser
 	for _, separator := range separators {
-		if len(separators) > 1 && !strings.ContainsRune(text, separator) && (separator != wideBlanks || !strings.Contains(text, "  ")) {
+		if len(separators) > 1 && !strings.ContainsRune(text, separator) && (separator != multiSpaceSeparator || !strings.Contains(text, "  ")) {
 			continue
 		}
-		t := &table{group: group, faults: *faults}
+		t := &tableParser{group: group, errs: *errs}
 		t.read(text, separator)
 		switch {
-		case best == nil, t.understood() && !best.understood(), !t.understood() && !best.understood() && t.wide > best.wide:
+		case best == nil, t.valid() && !best.valid(), !t.valid() && !best.valid() && t.candidateRows > best.candidateRows:
 			best = t
-		case t.understood() && !reflect.DeepEqual(t.all, best.all):
-			faults.add(faults.path, "these are other positions with %q between the columns than with %q: say which it is in a first line, as sep=%c", separator, best.comma, separator)
+		case t.valid() && !reflect.DeepEqual(t.all, best.all):
+			errs.add(errs.path, "these are other positions with %q between the columns than with %q: say which it is in a first line, as sep=%c", separator, best.comma, separator)
 			return nil, 0
 		}
 	}
 	if best == nil {
-		faults.add(faults.path, "there is no table of group, topic, partition and offset in it")
+		errs.add(errs.path, "there is no table of group, topic, partition and offset in it")
 		return nil, 0
 	}
-	*faults = best.faults
-	return best.all, best.without
+	*errs = best.errs
+	return best.all, best.uncommittedRows
 }
 
-// table is one being read.
-type table struct {
+// tableParser parses a table with one separator.
+type tableParser struct {
 	in     *csv.Reader
 	comma  rune
-	lines  []string // of its text
-	group  string   // of rows that do not name one
-	header *columns // nil: there was none yet
-	width  int      // of the header
+	lines  []string
+	group  string   // default for rows without a group
+	header *columns // nil until a header line is seen
+	width  int      // number of columns in the header
 
-	all     []position
-	without int    // rows of partitions in which nothing is committed
-	wide    int    // rows that may be positions
-	faults  faults // of all rows
-	above   faults // of rows that are no mistakes if a header follows: titles, and what tools say above a table
+	all             []position
+	uncommittedRows int
+	candidateRows   int // rows that look like positions
+	errs            parseErrors
+	preamble        parseErrors // errors to discard if a header follows, such as titles above the table
 }
 
-func (t *table) understood() bool { return len(t.faults.lines) == 0 && len(t.all)+t.without > 0 }
+func (t *tableParser) valid() bool { return len(t.errs.lines) == 0 && len(t.all)+t.uncommittedRows > 0 }
 
-func (t *table) read(text string, separator rune) {
-	t.above.path = t.faults.path
-	t.comma, text = separator, tidy(text, separator)
+func (t *tableParser) read(text string, separator rune) {
+	t.preamble.path = t.errs.path
+	t.comma, text = separator, trimCells(text, separator)
 	t.in, t.lines = csv.NewReader(strings.NewReader(text)), strings.Split(text, "\n")
 	t.in.Comma, t.in.FieldsPerRecord, t.in.ReuseRecord = separator, -1, true
 	for {
@@ -150,32 +152,33 @@ func (t *table) read(text string, separator rune) {
 			break
 		}
 		if parse := (*csv.ParseError)(nil); errors.As(err, &parse) {
-			t.faults.add(t.faults.line(parse.StartLine), "%v", parse.Err)
+			t.errs.add(t.errs.location(parse.StartLine), "%v", parse.Err)
 			break
 		}
 		for len(cells) > 0 && cells[len(cells)-1] == "" && !t.quoted(len(cells)-1) {
-			cells = cells[:len(cells)-1] // a separator at the line's end, or a row of blanks
+			cells = cells[:len(cells)-1] // a trailing separator, or a blank row
 		}
 		if len(cells) > 0 {
-			t.row(cells)
+			t.parseRow(cells)
 		}
 	}
-	t.faults.join(&t.above)
+	t.errs.merge(&t.preamble)
 }
 
-// Tools fill columns up with blanks. Where that leaves at least two, cells may have single ones, as times do.
+// Separators for space-aligned tables. With multiSpaceSeparator, columns are at least two spaces apart, so that a cell
+// such as a timestamp can contain single spaces.
 const (
-	someBlanks = ' '
-	wideBlanks = '\v'
+	spaceSeparator      = ' '
+	multiSpaceSeparator = '\v'
 )
 
-// tidy leaves out the blanks around cells, and has lines end as the CSV reader wants it. What is in quotes stays.
-func tidy(text string, separator rune) string {
+// trimCells removes the whitespace around cells and normalizes line endings. It leaves quoted text unchanged.
+func trimCells(text string, separator rune) string {
 	blank := `[\t\p{Zs}]`
 	if separator == '\t' {
 		blank = `\p{Zs}`
 	}
-	blanks := regexp.MustCompile(blank + map[rune]string{someBlanks: "+", wideBlanks: "{2,}"}[separator])
+	blanks := regexp.MustCompile(blank + map[rune]string{spaceSeparator: "+", multiSpaceSeparator: "{2,}"}[separator])
 	around := regexp.MustCompile(blank + "*(" + regexp.QuoteMeta(string(separator)) + "|\n)" + blank + "*")
 	ends := strings.NewReplacer("\r\n", "\n", "\r", "\n")
 	text = quotedOrNot.ReplaceAllStringFunc(text, func(part string) string {
@@ -185,7 +188,7 @@ func tidy(text string, separator rune) string {
 		if part = ends.Replace(part); !strings.ContainsFunc(part, isBlank) {
 			return part
 		}
-		if part = around.ReplaceAllString(part, "$1"); separator == someBlanks || separator == wideBlanks {
+		if part = around.ReplaceAllString(part, "$1"); separator == spaceSeparator || separator == multiSpaceSeparator {
 			part = blanks.ReplaceAllString(part, string(separator))
 		}
 		return part
@@ -195,65 +198,65 @@ func tidy(text string, separator rune) string {
 
 func isBlank(r rune) bool { return r == '\t' || unicode.Is(unicode.Zs, r) }
 
-// quoted says whether a cell of the last row stands in quotes.
-func (t *table) quoted(i int) bool {
+// quoted reports whether cell i of the current row is quoted.
+func (t *tableParser) quoted(i int) bool {
 	line, column := t.in.FieldPos(i)
 	return strings.HasPrefix(t.lines[line-1][column-1:], `"`)
 }
 
-func (t *table) row(cells []string) {
+func (t *tableParser) parseRow(cells []string) {
 	line, _ := t.in.FieldPos(0)
-	at := t.faults.line(line)
+	at := t.errs.location(line)
 	numbers := slices.ContainsFunc(cells, func(cell string) bool {
-		_, err := strconv.ParseInt(cell, 10, 64) // which most are
+		_, err := strconv.ParseInt(cell, 10, 64) // fast path for the common case
 		return err == nil || numeric.MatchString(cell)
 	})
-	if !numbers && t.isHeader(at, cells) {
-		t.above = faults{path: t.faults.path}
+	if !numbers && t.parseHeader(at, cells) {
+		t.preamble = parseErrors{path: t.errs.path}
 		return
 	}
 	comment := cells[0] != "" && cells[0][0] == '#' && !t.quoted(0)
 	if len(cells) < 3 || !numbers {
-		if len(cells) == 2 && strings.EqualFold(cells[0], "group") { // so rpk names it above its table
+		if len(cells) == 2 && strings.EqualFold(cells[0], "group") { // rpk prints the group above its table
 			t.group = cells[1]
 		}
 		if !comment {
 			words := ""
 			if len(cells) > 2 && t.header == nil {
-				words = ". A header line has to call them so: " + strings.Join(headingWords[:], "; ")
+				words = ". A header line has to call them so: " + strings.Join(columnAliasHelp[:], "; ")
 			}
-			t.above.add(at, "%.60q is not group, topic, partition and offset%s", strings.Join(cells, " "), words)
+			t.preamble.add(at, "%.60q is not group, topic, partition and offset%s", strings.Join(cells, " "), words)
 		}
 		return
 	}
-	t.wide++
-	p, err := t.position(cells)
+	t.candidateRows++
+	p, err := t.parsePosition(cells)
 	switch {
 	case err != nil && t.header == nil && len(t.all) == 0:
-		t.above.add(at, "%v", err)
+		t.preamble.add(at, "%v", err)
 	case comment && err == nil:
-		t.faults.add(at, "is this a comment, or the position of a group %q? Leave the line out, or write the name in quotes", p.Group)
+		t.errs.add(at, "is this a comment, or the position of a group %q? Leave the line out, or write the name in quotes", p.Group)
 	case comment:
 	case err != nil:
-		t.faults.add(at, "%v", err)
+		t.errs.add(at, "%v", err)
 	case p.Offset == uncommitted:
-		t.without++
+		t.uncommittedRows++
 	default:
-		p.at = at
+		p.source = at
 		t.all = append(t.all, p)
 	}
 }
 
-// isHeader takes a row that names columns for what it is.
-func (t *table) isHeader(at string, cells []string) bool {
+// parseHeader reports whether cells is a header line, and if so adopts its column order.
+func (t *tableParser) parseHeader(at string, cells []string) bool {
 	found := columns{-1, -1, -1, -1}
 	for i, cell := range cells {
-		column, known := headings[noLetter.ReplaceAllString(strings.ToLower(cell), "")]
+		column, known := columnAliases[nonLetter.ReplaceAllString(strings.ToLower(cell), "")]
 		if !known {
 			continue
 		}
 		if other := found[column]; other >= 0 {
-			t.faults.add(at, "the %s may be in the column %q or in %q: leave one of them out", columnNames[column], cells[other], cell)
+			t.errs.add(at, "the %s may be in the column %q or in %q: leave one of them out", columnNames[column], cells[other], cell)
 		}
 		found[column] = i
 	}
@@ -261,21 +264,21 @@ func (t *table) isHeader(at string, cells []string) bool {
 		return false
 	}
 	if found[offsetColumn] < 0 {
-		t.faults.add(at, "none of the columns is called %s", headingWords[offsetColumn])
+		t.errs.add(at, "none of the columns is called %s", columnAliasHelp[offsetColumn])
 	}
 	if found[groupColumn] < 0 && t.group == "" {
-		t.faults.add(at, "none of the columns is called %s: correct that, or name the group with --group, by its full name", headingWords[groupColumn])
-		t.group = "?" // which is told once, not in each row
+		t.errs.add(at, "none of the columns is called %s: correct that, or name the group with --group, by its full name", columnAliasHelp[groupColumn])
+		t.group = "?" // report the missing group once, not for each row
 	}
 	t.header, t.width = &found, len(cells)
 	return true
 }
 
-// position reads a row that should be one.
-func (t *table) position(cells []string) (p position, err error) {
+// parsePosition parses a data row.
+func (t *tableParser) parsePosition(cells []string) (p position, err error) {
 	where := t.header
 	switch {
-	case where != nil && t.comma == wideBlanks && len(cells) < t.width:
+	case where != nil && t.comma == multiSpaceSeparator && len(cells) < t.width:
 		return p, errors.New("two columns with only one blank between them")
 	case where != nil && len(cells) > t.width:
 		return p, fmt.Errorf("%d columns, but the header line has %d: a name with a separator in it has to be in quotes", len(cells), t.width)
@@ -302,7 +305,7 @@ func (t *table) position(cells []string) (p position, err error) {
 	case p.Group == "" && !t.quoted(at):
 		return p, errors.New(`no group (one whose name is empty is written "")`)
 	}
-	partition, err := wholeNumber(text(partitionColumn), "the number of a partition", 32)
+	partition, err := parseInteger(text(partitionColumn), "the number of a partition", 32)
 	if err != nil {
 		return p, err
 	}
@@ -310,12 +313,12 @@ func (t *table) position(cells []string) (p position, err error) {
 		p.Offset = uncommitted
 		return p, nil
 	}
-	p.Offset, err = wholeNumber(text(offsetColumn), "an offset", 64)
+	p.Offset, err = parseInteger(text(offsetColumn), "an offset", 64)
 	return p, err
 }
 
-// wholeNumber reads a number as programs and spreadsheets write it; what says which one it should be.
-func wholeNumber(text, what string, bits int) (int64, error) {
+// parseInteger parses an integer, including the formats that spreadsheets write. what describes the value in errors.
+func parseInteger(text, what string, bits int) (int64, error) {
 	if n, err := strconv.ParseInt(text, 10, bits); err == nil {
 		return n, nil
 	}
@@ -323,12 +326,12 @@ func wholeNumber(text, what string, bits int) (int64, error) {
 	case decimals.MatchString(text):
 		text = text[:strings.IndexAny(text, ".,")]
 	case thousands.MatchString(text):
-		return 0, fmt.Errorf("%q may be %s or a fraction: write only digits", text, noDigit.ReplaceAllString(text, ""))
+		return 0, fmt.Errorf("%q may be %s or a fraction: write only digits", text, nonDigit.ReplaceAllString(text, ""))
 	case exponent.MatchString(text):
 		parts := exponent.FindStringSubmatch(text)
 		digits, _ := strconv.Atoi(parts[2])
 		n, err := strconv.ParseFloat(strings.Replace(text, ",", ".", 1), 64)
-		if err == nil && len(parts[1]) >= digits { // all are there, as in 1.2E+01
+		if err == nil && len(parts[1]) >= digits { // no digits were lost, as in 1.2E+01
 			text = strconv.FormatFloat(n, 'f', -1, 64)
 			break
 		}

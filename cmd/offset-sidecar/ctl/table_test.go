@@ -7,14 +7,14 @@ import (
 	"unicode/utf16"
 )
 
-// theFile has the same three positions in each of its forms.
+// theFile holds the three positions that every input format should yield.
 var theFile = []position{{Group: "orders", Topic: "orders", Offset: 12}, {Group: "orders", Topic: "orders", Partition: 1, Offset: 7}, {Group: "billing", Topic: "orders", Offset: 3}}
 
 const threeRows = "orders,orders,0,12\norders,orders,1,7\nbilling,orders,0,3\n"
 
-func inUTF16(text string, mark bool, high, low int) string {
+func inUTF16(text string, bom bool, high, low int) string {
 	var out []byte
-	if mark {
+	if bom {
 		text = "\uFEFF" + text
 	}
 	for _, unit := range utf16.Encode([]rune(text)) {
@@ -24,7 +24,7 @@ func inUTF16(text string, mark bool, high, low int) string {
 	return string(out)
 }
 
-func TestATableIsReadAsPeopleSaveIt(t *testing.T) {
+func TestCommonTableFormatsAreParsed(t *testing.T) {
 	replaced := func(old, new string) string { return strings.ReplaceAll(threeRows, old, new) }
 	for name, text := range map[string]string{
 		"as it is written":     threeRows,
@@ -100,12 +100,12 @@ orders  0          falling behind  3       20   17   2026-12-22 10:06:12Z  -
 		"JSON": `[{"group":"orders","topic":"orders","partition":0,"offset":12}, {"group":"orders","topic":"orders","partition":1,"offset":7},
 			{"group":"billing","topic":"orders","partition":0,"offset":3}]`,
 	} {
-		got, without, err := readPositions("f", []byte(text), "", "")
+		got, uncommittedRows, err := readPositions("f", []byte(text), "", "")
 		for i := range got {
-			got[i].at = ""
+			got[i].source = ""
 		}
-		if err != nil || without != 0 || !reflect.DeepEqual(got, theFile) {
-			t.Errorf("%s: %+v, %d without, %v", name, got, without, err)
+		if err != nil || uncommittedRows != 0 || !reflect.DeepEqual(got, theFile) {
+			t.Errorf("%s: %+v, %d without, %v", name, got, uncommittedRows, err)
 		}
 	}
 	// As rpk and Kafka's tool write them for a single group.
@@ -114,14 +114,14 @@ orders  0          falling behind  3       20   17   2026-12-22 10:06:12Z  -
 			t.Errorf("%q: %+v %v", text, got, err)
 		}
 	}
-	got, without, err := readPositions("f", []byte("group topic partition current-offset\ng t 0 -\ng t 1 5\n"), "", "")
-	if err != nil || without != 1 || len(got) != 1 {
-		t.Errorf("a partition without an offset: %+v %d %v", got, without, err)
+	got, uncommittedRows, err := readPositions("f", []byte("group topic partition current-offset\ng t 0 -\ng t 1 5\n"), "", "")
+	if err != nil || uncommittedRows != 1 || len(got) != 1 {
+		t.Errorf("a partition without an offset: %+v %d %v", got, uncommittedRows, err)
 	}
 }
 
-// A name is its bytes: what is around it in a file must not change it.
-func TestNamesOutliveAFile(t *testing.T) {
+// Names survive a round trip byte for byte.
+func TestNamesRoundTripThroughFile(t *testing.T) {
 	var all []position
 	for _, name := range []string{"", " ", "a ", " a", "a,b", "a;b", "a\tb", "a b", `a"b`, "a\nb", "#a", "[a", "{a", "sep=;", "für", "a\u00a0", "日本"} {
 		all = append(all, position{Group: name, Topic: "t", Offset: 1})
@@ -135,7 +135,7 @@ func TestNamesOutliveAFile(t *testing.T) {
 				}
 				got, _, err := readPositions("f", []byte(out.String()), "", "")
 				for i := range got {
-					got[i].at = ""
+					got[i].source = ""
 				}
 				if err != nil || !reflect.DeepEqual(got, some) {
 					t.Errorf("%q: %+v %v", out.String(), got, err)
@@ -143,13 +143,13 @@ func TestNamesOutliveAFile(t *testing.T) {
 			}
 		}
 	}
-	// Some clients' names are no UTF-8.
+	// Some clients use names that are not UTF-8.
 	if got, _, err := readPositions("f", []byte("f\xfcr,t,0,1\n"), "bytes", ""); err != nil || got[0].Group != "f\xfcr" {
 		t.Errorf("%+v %v", got, err)
 	}
 }
 
-func TestWhatIsUnclearInATableIsAsked(t *testing.T) {
+func TestAmbiguousTableIsRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"g,t,0,1\nf\xfcr,t,0,1\n":                                    `f:2: "f\xfcr,t,0,1" is not UTF-8`,
 		"group,topic,partition,current-offset,new-offset\ng,t,0,1,2": `f:1: the offset may be in the column "current-offset" or in "new-offset"`,
@@ -174,11 +174,11 @@ func TestWhatIsUnclearInATableIsAsked(t *testing.T) {
 	}
 }
 
-// What the message says is what is read.
-func TestAllHeadingWordsAreKnown(t *testing.T) {
-	for column, words := range headingWords {
+// Every header name that the error message lists is accepted.
+func TestDocumentedColumnAliasesAreAccepted(t *testing.T) {
+	for column, words := range columnAliasHelp {
 		for _, word := range strings.Split(strings.ReplaceAll(words, " or ", ", "), ", ") {
-			if known, there := headings[strings.ReplaceAll(word, " ", "")]; !there || known != column {
+			if known, exists := columnAliases[strings.ReplaceAll(word, " ", "")]; !exists || known != column {
 				t.Errorf("%q is not read as the %s", word, columnNames[column])
 			}
 		}

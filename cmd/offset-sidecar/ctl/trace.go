@@ -12,18 +12,18 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
 )
 
-// traceFor is the time for which a group is traced unless another is given.
-const traceFor = "60s"
+// defaultTraceDuration applies if 'trace' is given no TIME.
+const defaultTraceDuration = "60s"
 
-// Trace is the verb: it has the sidecar at --admin trace a group.
-func Trace(c *verb.Line) error {
+// Trace implements 'trace'.
+func Trace(c *verb.Invocation) error {
 	if len(c.Args) < 1 || len(c.Args) > 2 {
-		return exit.Misuse(errors.New("name one GROUP and a time, as in 'trace orders 60s'"))
+		return exit.UsageError(errors.New("name one GROUP and a time, as in 'trace orders 60s'"))
 	}
 	var d time.Duration
-	text := append(c.Args, traceFor)[1]
-	if err := settings.Duration(&d, text, time.Second, admin.LongestTrace); err != nil {
-		return exit.Misuse(fmt.Errorf("%q %w", text, err))
+	text := append(c.Args, defaultTraceDuration)[1]
+	if err := settings.ParseDuration(&d, text, time.Second, admin.LongestTrace); err != nil {
+		return exit.UsageError(fmt.Errorf("%q %w", text, err))
 	}
-	return act(c, "/trace?"+url.Values{"group": {c.Args[0]}, "for": {d.String()}}.Encode())
+	return adminPost(c, "/trace?"+url.Values{"group": {c.Args[0]}, "for": {d.String()}}.Encode())
 }

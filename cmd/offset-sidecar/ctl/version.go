@@ -33,11 +33,11 @@ func (b brokerInfo) version() string { return strings.Join(b.versions, ", ") }
 func (k *kafkaClient) brokerInfo(ctx context.Context) (info brokerInfo, err error) {
 	cluster, err := k.BrokerMetadata(ctx)
 	if err != nil {
-		return info, k.failed("asking for the brokers", err)
+		return info, k.wrapErr("asking for the brokers", err)
 	}
 	brokers, err := k.ApiVersions(ctx)
 	if err != nil {
-		return info, k.failed("asking for versions", err)
+		return info, k.wrapErr("asking for versions", err)
 	}
 	versions := map[string]bool{}
 	for _, b := range brokers {

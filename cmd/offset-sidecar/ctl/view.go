@@ -23,21 +23,22 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// view asks the sidecar at --admin for a page and shows it, as it came or as a table. Some have rows for CSV, too.
-func view(c *verb.Line, page string, into any, table func(io.Writer) error, rows func(*csv.Writer)) error {
+// showAdminResource fetches route from the admin API and prints it in the --output format. For a table or CSV, it
+// decodes the response into into and calls table or rows. A nil rows means that CSV is not supported.
+func showAdminResource(c *verb.Invocation, route string, into any, table func(io.Writer) error, rows func(*csv.Writer)) error {
 	formats := []string{"table", "json", "yaml"}
 	if rows != nil {
 		formats = append(formats, "csv")
 	}
-	output, err := verb.OutputOf(c, formats...)
+	output, err := verb.OutputFormat(c, formats...)
 	if err != nil {
 		return err
 	}
-	answer, err := ask(c, page)
+	resp, err := adminGet(c, route)
 	if err != nil {
 		return err
 	}
-	body := answer.body
+	body := resp.body
 	switch output {
 	case "yaml":
 		if body, err = asYAML(body); err != nil {
@@ -48,7 +49,7 @@ func view(c *verb.Line, page string, into any, table func(io.Writer) error, rows
 		_, err := c.Stdout.Write(body)
 		return err
 	}
-	if err := answer.read(into); err != nil {
+	if err := resp.decode(into); err != nil {
 		return err
 	}
 	if output == "csv" {
@@ -60,76 +61,76 @@ func view(c *verb.Line, page string, into any, table func(io.Writer) error, rows
 	return table(c.Stdout)
 }
 
-// answer is a page of the running sidecar, in JSON.
-type answer struct {
+// adminResponse is a JSON response of the admin API.
+type adminResponse struct {
 	addr string // --admin
 	body []byte
 }
 
-// ask has the sidecar at --admin answer.
-func ask(c *verb.Line, page string) (answer, error) {
+// adminGet fetches route from the sidecar at --admin.
+func adminGet(c *verb.Invocation, route string) (adminResponse, error) {
 	addr, err := adminAddr(c)
 	if err != nil {
-		return answer{}, err
+		return adminResponse{}, err
 	}
-	body, err := admin.Fetch("http://" + addr + page)
+	body, err := admin.Fetch("http://" + addr + route)
 	if err != nil {
-		return answer{}, unanswered(addr, err)
+		return adminResponse{}, adminError(addr, err)
 	}
-	return answer{addr, body}, nil
+	return adminResponse{addr, body}, nil
 }
 
-func (a answer) read(into any) error {
+func (a adminResponse) decode(into any) error {
 	if err := json.Unmarshal(a.body, into); err != nil {
 		return fmt.Errorf("--admin %s does not answer as a sidecar of this version does: %w", a.addr, err)
 	}
 	return nil
 }
 
-// oneGroup gives the only argument of a verb, a group.
-func oneGroup(c *verb.Line) (string, error) {
+// groupArg returns the subcommand's single GROUP argument.
+func groupArg(c *verb.Invocation) (string, error) {
 	if len(c.Args) != 1 {
-		return "", exit.Misuse(fmt.Errorf("name one GROUP (see '%s --help')", c.CommandPath()))
+		return "", exit.UsageError(fmt.Errorf("name one GROUP (see '%s --help')", c.CommandPath()))
 	}
 	return c.Args[0], nil
 }
 
-// asYAML gives JSON, which is YAML, the form that one expects of that.
+// asYAML converts JSON to block-style YAML.
 func asYAML(body []byte) ([]byte, error) {
 	var document yaml.Node
 	if err := yaml.Unmarshal(body, &document); err != nil {
 		return nil, err
 	}
-	var loosen func(*yaml.Node)
-	loosen = func(n *yaml.Node) {
+	var clearStyle func(*yaml.Node)
+	clearStyle = func(n *yaml.Node) {
 		n.Style = 0
 		for _, inner := range n.Content {
-			loosen(inner)
+			clearStyle(inner)
 		}
 	}
-	loosen(&document)
+	clearStyle(&document)
 	return yaml.Marshal(&document)
 }
 
-// adminAddr is where the running sidecar has its admin pages.
-func adminAddr(c *verb.Line) (string, error) {
-	config, err := c.Values("run")
+// adminAddr returns the address of the running sidecar's admin API.
+func adminAddr(c *verb.Invocation) (string, error) {
+	config, err := c.LoadSettings("run")
 	if err != nil {
 		return "", err
 	}
 	addr := config.Admin.Admin
 	if _, port, _ := net.SplitHostPort(addr); addr == "" || port == "0" {
-		return "", exit.Misuse(fmt.Errorf("--admin must be the address of the sidecar's admin pages; its log line \"ready\" names it"))
+		return "", exit.UsageError(fmt.Errorf("--admin must be the address of the sidecar's admin pages; its log line \"ready\" names it"))
 	}
 	return addr, nil
 }
 
-// unanswered says what it means that a request to the admin pages has failed.
-func unanswered(addr string, err error) error {
+// adminError explains a failed request to the admin API.
+func adminError(addr string, err error) error {
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		return fmt.Errorf("no sidecar answers at --admin %s: is it running, with that --admin? (%w)", addr, err)
 	}
-	if what := misplaced("--admin", addr, err); what != nil {
+	if what := wrongPortError("--admin", addr, err); what != nil {
 		return what
 	}
 	if status := notFound(err); status != nil && !status.NoSuchRoute() { // there is no such group
@@ -146,74 +147,75 @@ func notFound(err error) *admin.StatusError {
 	return nil
 }
 
-// Members is the verb: who is in the cluster.
-func Members(c *verb.Line) error {
+// Members implements 'members'.
+func Members(c *verb.Invocation) error {
 	var s status.Members
-	return view(c, "/members", &s, func(w io.Writer) error { return status.WriteMembers(w, &s) }, nil)
+	return showAdminResource(c, "/members", &s, func(w io.Writer) error { return status.WriteMembers(w, &s) }, nil)
 }
 
-// Status is the verb: one sentence first, then what one looks for next.
-func Status(c *verb.Line) error {
+// Status implements 'status'.
+func Status(c *verb.Invocation) error {
 	var s status.Sidecar
-	return view(c, "/status", &s, func(w io.Writer) error { return status.WriteSidecar(w, &s) }, nil)
+	return showAdminResource(c, "/status", &s, func(w io.Writer) error { return status.WriteSidecar(w, &s) }, nil)
 }
 
-// groupsList is the verb: all groups.
-func groupsList(c *verb.Line) error {
+// groupsList implements 'groups list'.
+func groupsList(c *verb.Invocation) error {
 	var all coordinator.Reports
-	return view(c, "/groups?format=json", &all, func(w io.Writer) error { return admin.WriteGroups(w, &all) }, func(w *csv.Writer) {
+	return showAdminResource(c, "/groups?format=json", &all, func(w io.Writer) error { return admin.WriteGroups(w, &all) }, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "state", "members", "partitions", "lag", "home", "status"})
 		for _, g := range all.Groups {
-			if g.State == coordinator.NoState { // programs would look for it in vain
+			if g.State == coordinator.NoState { // not a real group, so it would mislead scripts
 				continue
 			}
 			members, partitions := int64(g.Members), int64(g.Offsets)
-			_ = w.Write([]string{g.Group, g.State, cell(&members), cell(&partitions), cell(g.Lag), g.Home, g.Status})
+			_ = w.Write([]string{g.Group, g.State, csvInt(&members), csvInt(&partitions), csvInt(g.Lag), g.Home, g.Status})
 		}
 	})
 }
 
-// groupsDescribe is the verb: members and positions of a group.
-func groupsDescribe(c *verb.Line) error {
+// groupsDescribe implements 'groups describe'.
+func groupsDescribe(c *verb.Invocation) error {
 	var r coordinator.Report
-	return viewGroup(c, &r, func(w io.Writer) error { return admin.WriteGroup(w, &r) }, func(w *csv.Writer) {
+	return showGroup(c, &r, func(w io.Writer) error { return admin.WriteGroup(w, &r) }, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "topic", "partition", "offset", "end", "lag", "status"})
 		for _, o := range r.Offsets {
-			_ = w.Write([]string{r.Group, o.Topic, strconv.Itoa(int(o.Partition)), cell(&o.Offset), cell(o.End), cell(o.Lag), o.Status})
+			_ = w.Write([]string{r.Group, o.Topic, strconv.Itoa(int(o.Partition)), csvInt(&o.Offset), csvInt(o.End), csvInt(o.Lag), o.Status})
 		}
 	})
 }
 
-// cell is a number in CSV; what is not known is empty.
-func cell(n *int64) string {
+// csvInt formats n for CSV. An unknown value, nil or negative, is empty.
+func csvInt(n *int64) string {
 	if n == nil || *n < 0 {
 		return ""
 	}
 	return strconv.FormatInt(*n, 10)
 }
 
-// groupsExplain is the verb: why a group is as it is.
-func groupsExplain(c *verb.Line) error {
+// groupsExplain implements 'groups explain'.
+func groupsExplain(c *verb.Invocation) error {
 	var r coordinator.Report
-	return viewGroup(c, &r, func(w io.Writer) error { admin.WriteExplanation(w, &r); return nil }, nil)
+	return showGroup(c, &r, func(w io.Writer) error { admin.WriteExplanation(w, &r); return nil }, nil)
 }
 
-func viewGroup(c *verb.Line, into *coordinator.Report, table func(io.Writer) error, rows func(*csv.Writer)) error {
-	group, err := oneGroup(c)
+func showGroup(c *verb.Invocation, into *coordinator.Report, table func(io.Writer) error, rows func(*csv.Writer)) error {
+	group, err := groupArg(c)
 	if err != nil {
 		return err
 	}
-	return view(c, "/groups/?format=json&group="+url.QueryEscape(group), into, table, rows)
+	return showAdminResource(c, "/groups/?format=json&group="+url.QueryEscape(group), into, table, rows)
 }
 
-// misplaced says what a sidecar has at an address that was taken for that of another of its flags; nil if the error has other reasons.
-func misplaced(flag, addr string, err error) error {
+// wrongPortError returns an explanation if addr, given for flag, is a different port of a sidecar or a Kafka port.
+// Otherwise it returns nil.
+func wrongPortError(flag, addr string, err error) error {
 	if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && notFound(err) == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), identify.Timeout)
 	defer cancel()
-	what := "a sidecar's " + identify.SidecarPage(ctx, addr)
+	what := "a sidecar's " + identify.SidecarHTTPFlag(ctx, addr)
 	switch {
 	case strings.HasSuffix(what, flag):
 		return nil

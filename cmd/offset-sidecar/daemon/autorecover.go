@@ -16,201 +16,206 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
-// --auto-recover: what is left of a cluster goes on by itself after a majority of the voters was lost.
+// This file implements --auto-recover, which restores service after a majority of the voters is lost.
 //
-// A sidecar that has known no active one for orphanedAfter asks the upstream, where the active sidecar holds a lease. One that is
-// only cut off learns there that others are active, so nothing happens while the upstream hears of a living majority.
-// Among the remaining sidecars that hear each other, the one with most of the log is the heir (replicate.Heir). If there are several such
-// groups, the upstream's decision (upstream.Decide) lets one of them go on. The others find out
-// from the upstream that the cluster has gone on without them, put their data aside, and join it.
+// The active sidecar holds a lease in the upstream cluster. A sidecar that has seen no active peer for
+// leaderlessTimeout checks that lease. If it is merely partitioned, it finds the lease held and does nothing.
+// Otherwise, the survivor with the longest log among those that can reach each other becomes the candidate
+// (replicate.Heir). If the survivors are partitioned too, an election in the upstream cluster (upstream.Decide) picks
+// one candidate. The others learn from the upstream cluster that they have been superseded, set their data aside and
+// rejoin empty.
 //
-// A copy may be old: its sidecar may have been away for long. The upstream knows the time of the last change, and its own
-// offsets are some seconds old at most; so they are preferred to an older copy.
+// A replica may be stale because its sidecar was down for a long time. The upstream cluster records the time of the
+// last change, and its mirrored offsets are at most seconds old, so they take precedence over a stale replica.
 //
-// The lost sidecars may only have crashed, and come back with their disks. Waiting for them costs time in which group calls wait;
-// going on without them costs the commits that only they had, since they are given up then. A copy that was in sync to the end has every
-// acknowledged commit (--commit-acks all), so it goes on at once. An older one goes on when a
-// kubelet would have started the others again, however often they had crashed before.
+// The lost voters may only have crashed, and may return with their disks. Waiting for them blocks group requests, while
+// recovering without them loses the commits that only they had. A replica that was in sync to the end has every
+// acknowledged commit (--commit-acks all), so it recovers immediately. Any other replica waits for a kubelet's longest
+// restart backoff.
 const (
-	orphanedAfter  = 10 * time.Second
-	vacantFor      = 3 * time.Second                // as the upstream says: a lease lapses for a moment when that has paused
-	patientAtStart = time.Minute                    // where all start again, others may take a while: nobody has been seen active yet
-	oldAfter       = 2 * time.Minute                // mirror.Marker is a minute behind at most
-	impatientAfter = 15 * time.Second               // then those who may have a copy, or more of it, and are not heard have had their time
-	backOff        = 5*time.Minute + 30*time.Second // a kubelet's longest, and a start
-	backOffBegins  = 90 * time.Second               // its first three steps (10, 20, 40 s), and a start
-	asGoodAsNew    = time.Second                    // what the upstream has is as good as a copy if it is as old as that at most
-	syncAgainEvery = 5 * time.Second                // whether the own copy is in sync
-	lookEvery      = time.Second
-	lookAbroad     = 30 * time.Second // between looks of an active sidecar: it may have been given up while it was cut off
-	askUpstream    = 5 * time.Second
-	askAtStart     = 3 * time.Second  // then what the data directory holds is taken for good
-	decisionStands = 15 * time.Second // for others
-	decisionHolds  = 8 * time.Second  // for the one who goes on: it has to start again, and to be known as active, before others may
-	repeatWhy      = time.Minute
+	leaderlessTimeout       = 10 * time.Second
+	leaseGrace              = 3 * time.Second                // how long the lease must be free: it lapses briefly after an upstream pause
+	startupGrace            = time.Minute                    // after a full restart, peers may be slow to come up
+	staleReplicaAge         = 2 * time.Minute                // mirror.Marker lags by at most a minute
+	silentPeerTimeout       = 15 * time.Second               // how long to wait for unreachable peers that may have a longer log
+	maxRestartBackoff       = 5*time.Minute + 30*time.Second // a kubelet's longest backoff, plus startup
+	earlyRestartBackoff     = 90 * time.Second               // its first three backoffs (10, 20, 40 s), plus startup
+	freshMirrorInterval     = time.Second                    // offsets mirrored this often are as good as a replica
+	syncCheckInterval       = 5 * time.Second
+	pollInterval            = time.Second
+	supersededCheckInterval = 30 * time.Second // an active sidecar may have been replaced during a partition
+	upstreamTimeout         = 5 * time.Second
+	startupCheckTimeout     = 3 * time.Second  // if it expires, the data directory is assumed to be current
+	electionTTL             = 15 * time.Second // how long an election result binds the other sidecars
+	electionWinnerTTL       = 8 * time.Second  // shorter, so that the winner restarts and is active before the next election
+	waitLogInterval         = time.Minute
 )
 
-// justVacant is why nothing happens for vacantFor. The log is to have what comes after that.
-const justVacant = "your Kafka knew of another active sidecar a moment ago"
+// reasonLeaseGrace is the reason for waiting during leaseGrace. It is not logged, so that the lasting reason is.
+const reasonLeaseGrace = "your Kafka knew of another active sidecar a moment ago"
 
-// succession decides what becomes of this sidecar when its cluster is lost.
-type succession struct {
-	node      string
-	led       func() bool   // somebody is active, as far as gossip hears
-	active    func() bool   // this one is
-	clusterID func() string // "": it has never had a copy
-	marker    func(ctx context.Context) (mirror.Marker, error)
-	heir      func(ctx context.Context, impatient bool) replicate.Heir
-	choose    func(ctx context.Context) (chosen bool, err error) // the upstream decides who goes on
-	inSync    func() (is, told bool)                             // the own copy has all that is acknowledged, as the active one tells
-	follows   func() bool                                        // the own copy is none that was away
-	without   time.Duration                                      // how long the lost are waited for where nobody has a copy
-	lost      func() []string                                    // who else has a copy
-	log       *slog.Logger
+// recoveryWatcher detects a lost quorum and decides how this sidecar restarts.
+type recoveryWatcher struct {
+	node          string
+	anyActive     func() bool   // whether gossip reports an active sidecar
+	active        func() bool   // whether this sidecar is active
+	clusterID     func() string // "" if it has never had a replica
+	marker        func(ctx context.Context) (mirror.Marker, error)
+	candidate     func(ctx context.Context, skipSilentPeers bool) replicate.Heir
+	elect         func(ctx context.Context) (chosen bool, err error) // runs the election in the upstream cluster
+	inSync        func() (synced, known bool)                        // the local replica's state, and whether the active sidecar reported it
+	replicating   func() bool                                        // whether the local replica has followed the log since startup
+	noReplicaWait time.Duration                                      // how long to wait for lost peers if no survivor has a replica
+	otherReplicas func() []string                                    // ids of the peers that have a replica
+	log           *slog.Logger
 
-	vacant   time.Time // since when the upstream knows of no active one; zero: it does, or was not asked
-	compared time.Time // when the own copy was in sync; zero: it was not when that was last told
-	complete bool      // it was when somebody was active last
-	behind   bool      // it was not, the active one has told, or others have gone on since
-	witness  time.Time // when the upstream last knew of an active one that is not heard here
+	leaseFreeSince time.Time // zero if the lease is held or its state is unknown
+	lastInSync     time.Time // zero if the last report said that the local replica was behind
+	wasInSync      bool      // the local replica was in sync when a sidecar was last active
+	behind         bool      // it was reported as behind, or unreachable peers have committed since
+	lastLeaseSeen  time.Time // when an unreachable sidecar last held the lease
 }
 
-// inheritance is how a sidecar has to start again.
-type inheritance struct {
-	way   string        // one of those below
-	after mirror.Marker // of the lost cluster
-	since time.Time     // when an active sidecar was last known
-	until time.Time     // later the decision may be another
+// restartPlan describes how a sidecar restarts after a lost quorum.
+type restartPlan struct {
+	mode     string        // one of the constants below
+	marker   mirror.Marker // the lost cluster's last marker
+	lostAt   time.Time     // when a sidecar was last known to be active
+	deadline time.Time     // when the election result expires
 }
 
 const (
-	withCopy = "copy"  // as a cluster of one, with what it has
-	withNone = "none"  // the same, but nobody has anything: the upstream's copy is all there is
-	joining  = "empty" // the cluster has gone on without it
+	recoverFromReplica  = "copy"  // bootstrap a cluster of one from the local replica
+	recoverFromUpstream = "none"  // bootstrap an empty cluster of one and import the upstream offsets
+	rejoinEmpty         = "empty" // join the cluster that has recovered without this sidecar
 )
 
-// run returns when this sidecar has to start again, or with ctx.
-func (s *succession) run(ctx context.Context) (i inheritance, found bool) {
-	since, abroad, told := time.Now().Add(patientAtStart-orphanedAfter), time.Now(), time.Time{}
-	look := time.NewTicker(lookEvery)
-	defer look.Stop()
+// run blocks until this sidecar must restart. It returns false if ctx is done first.
+func (s *recoveryWatcher) run(ctx context.Context) (i restartPlan, found bool) {
+	since, lastSupersededCheck, lastLogged := time.Now().Add(startupGrace-leaderlessTimeout), time.Now(), time.Time{}
+	ticker := time.NewTicker(pollInterval)
+	defer ticker.Stop()
 	for led := false; ; {
-		rested := time.Now()
+		sleptAt := time.Now()
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return i, false
 		}
 		before := led
-		led = s.led()
+		led = s.anyActive()
 		now := time.Now()
-		if slept := now.Sub(rested); slept > 3*lookEvery { // this process was paused, and so were perhaps others, who get their time again
-			since, s.vacant = since.Add(slept), time.Time{}
-			s.complete = s.complete && !before // if not, they may have gone on for a while
+		if slept := now.Sub(sleptAt); slept > 3*pollInterval { // this process was paused; peers may have been too, so extend their time
+			since, s.leaseFreeSince = since.Add(slept), time.Time{}
+			s.wasInSync = s.wasInSync && !before // an active peer may have committed during the pause
 		}
 		if led {
-			since, s.vacant = now, time.Time{}
-			s.compare(now)
-			if !s.active() || now.Sub(abroad) < lookAbroad {
+			since, s.leaseFreeSince = now, time.Time{}
+			s.updateSyncState(now)
+			if !s.active() || now.Sub(lastSupersededCheck) < supersededCheckInterval {
 				continue
 			}
-			abroad = now
-			if last, err := s.ask(ctx); err == nil && replicate.Supersedes(last.ClusterID, s.clusterID()) {
-				return inheritance{way: joining}, true
+			lastSupersededCheck = now
+			if last, err := s.fetchMarker(ctx); err == nil && replicate.Supersedes(last.ClusterID, s.clusterID()) {
+				return restartPlan{mode: rejoinEmpty}, true
 			}
 			continue
 		}
-		if now.Sub(since) < orphanedAfter-vacantFor {
+		if now.Sub(since) < leaderlessTimeout-leaseGrace {
 			continue
 		}
-		i, why := s.consider(ctx, now.Sub(since))
-		if why == "" {
-			i.since = since
+		i, reason := s.decide(ctx, now.Sub(since))
+		if reason == "" {
+			i.lostAt = since
 			return i, true
 		}
-		if now.Sub(since) >= orphanedAfter && now.Sub(told) >= repeatWhy && why != justVacant {
-			told = now
-			s.log.Warn("no sidecar is active, and this one does not go on alone", "why", why, "since", since.Format(time.RFC3339))
+		if now.Sub(since) >= leaderlessTimeout && now.Sub(lastLogged) >= waitLogInterval && reason != reasonLeaseGrace {
+			lastLogged = now
+			s.log.Warn("no sidecar is active, and this one does not go on alone", "why", reason, "since", since.Format(time.RFC3339))
 		}
 	}
 }
 
-// compare notes whether the own copy is in sync while somebody is active. Who does not answer may just have died.
-func (s *succession) compare(now time.Time) {
-	if now.Sub(s.compared) >= syncAgainEvery {
-		is, told := s.inSync()
-		if is {
-			s.compared = now
-		} else if told {
-			s.compared = time.Time{}
+// updateSyncState records whether the local replica is in sync. A missing report does not count as being behind,
+// because the active sidecar may just have died.
+func (s *recoveryWatcher) updateSyncState(now time.Time) {
+	if now.Sub(s.lastInSync) >= syncCheckInterval {
+		synced, known := s.inSync()
+		if synced {
+			s.lastInSync = now
+		} else if known {
+			s.lastInSync = time.Time{}
 		}
-		s.behind = told && !is
+		s.behind = known && !synced
 	}
-	s.complete = now.Sub(s.compared) < 3*syncAgainEvery
+	s.wasInSync = now.Sub(s.lastInSync) < 3*syncCheckInterval
 }
 
-// isYoung says that the cluster was lost before anybody could tell whether the own copy was in sync, which was being made then: at most
-// the last moments are missing.
-func (s *succession) isYoung() bool { return s.compared.IsZero() && !s.behind && s.follows() }
+// isNewReplica reports whether the quorum was lost while the local replica was being created, before any report on
+// whether it is in sync. Such a replica lacks at most the last few commits.
+func (s *recoveryWatcher) isNewReplica() bool {
+	return s.lastInSync.IsZero() && !s.behind && s.replicating()
+}
 
-func (s *succession) ask(ctx context.Context) (mirror.Marker, error) {
-	ctx, cancel := context.WithTimeout(ctx, askUpstream)
+func (s *recoveryWatcher) fetchMarker(ctx context.Context) (mirror.Marker, error) {
+	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
 	return s.marker(ctx)
 }
 
-// consider says what is to be done where nobody is active as far as can be heard, for so long, or why nothing is.
-func (s *succession) consider(ctx context.Context, vacancy time.Duration) (i inheritance, why string) {
-	impatient := vacancy >= impatientAfter
-	last, err := s.ask(ctx)
+// decide returns a restart plan, or the reason to keep waiting, after gossip has reported no active sidecar for
+// leaderlessFor.
+func (s *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duration) (i restartPlan, reason string) {
+	skipSilentPeers := leaderlessFor >= silentPeerTimeout
+	last, err := s.fetchMarker(ctx)
 	own := s.clusterID()
 	if err != nil || last.Active {
-		s.vacant = time.Time{}
-	} else if s.vacant.IsZero() {
-		s.vacant = time.Now()
+		s.leaseFreeSince = time.Time{}
+	} else if s.leaseFreeSince.IsZero() {
+		s.leaseFreeSince = time.Now()
 	}
 	if err == nil && last.Active {
-		s.witness = time.Now()
-		if vacancy >= 2*orphanedAfter { // that is no lease of somebody dead: others go on, and commit
-			s.complete, s.behind = false, true
+		s.lastLeaseSeen = time.Now()
+		if leaderlessFor >= 2*leaderlessTimeout { // too long for a dead sidecar's lease: peers are alive and committing
+			s.wasInSync, s.behind = false, true
 		}
 	}
 	switch {
 	case err != nil:
 		return i, fmt.Sprintf("your Kafka does not say whether another sidecar is active: %v", err)
 	case replicate.Supersedes(last.ClusterID, own):
-		return inheritance{way: joining}, ""
+		return restartPlan{mode: rejoinEmpty}, ""
 	case last.Active:
 		return i, "another is active, as your Kafka knows, and cannot be reached from here"
 	case own != "" && last.ClusterID != own && !replicate.Supersedes(own, last.ClusterID):
 		return i, fmt.Sprintf("the last active sidecar was of another cluster, %s: if that has replaced this one, empty the data directory", last.ClusterID)
 	}
-	if time.Since(s.vacant) < vacantFor {
-		return i, justVacant
+	if time.Since(s.leaseFreeSince) < leaseGrace {
+		return i, reasonLeaseGrace
 	}
-	heir, gone, patience := s.heir(ctx, impatient), min(vacancy, time.Since(s.witness)), backOff
+	heir, gone, maxWait := s.candidate(ctx, skipSilentPeers), min(leaderlessFor, time.Since(s.lastLeaseSeen)), maxRestartBackoff
 	if !heir.Copy {
-		patience = s.without
+		maxWait = s.noReplicaWait
 	}
 	switch {
 	case heir.Why != "":
 		return i, heir.Why
 	case heir.Node != s.node:
 		return i, fmt.Sprintf("%s is to go on", heir.Node)
-	case gone < patience && !s.complete && !s.isYoung():
-		who := strings.Join(s.lost(), " or ")
+	case gone < maxWait && !s.wasInSync && !s.isNewReplica():
+		who := strings.Join(s.otherReplicas(), " or ")
 		return i, fmt.Sprintf("%s may come back with newer offsets; this sidecar waits for that until %s",
-			cmp.Or(who, "one of the others"), time.Now().Add(patience-gone).Format(time.RFC3339))
-	case !heir.Copy && !impatient:
+			cmp.Or(who, "one of the others"), time.Now().Add(maxWait-gone).Format(time.RFC3339))
+	case !heir.Copy && !skipSilentPeers:
 		return i, "none of the sidecars that can be reached has a copy; one elsewhere may have one, and goes first"
 	}
-	ctx, cancel := context.WithTimeout(ctx, askUpstream)
+	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
-	i = inheritance{way: withNone, after: last, until: time.Now().Add(decisionHolds)}
+	i = restartPlan{mode: recoverFromUpstream, marker: last, deadline: time.Now().Add(electionWinnerTTL)}
 	if heir.Copy {
-		i.way = withCopy
+		i.mode = recoverFromReplica
 	}
-	switch chosen, err := s.choose(ctx); {
+	switch chosen, err := s.elect(ctx); {
 	case err != nil:
 		return i, fmt.Sprintf("your Kafka has not decided which sidecar goes on: %v", err)
 	case !chosen:
@@ -219,24 +224,24 @@ func (s *succession) consider(ctx context.Context, vacancy time.Duration) (i inh
 	return i, ""
 }
 
-// outlive keeps watch over the cluster, and says when this sidecar has to start again.
-func (s *Sidecar) outlive(ctx context.Context) {
-	after := succession{
-		node: s.node.ID(), led: s.node.Led, active: func() bool { return s.coordinator.Status().Active },
-		clusterID: func() string { return s.node.Status().ClusterID }, marker: s.mirror.Marker, heir: s.node.Heir,
-		choose: func(ctx context.Context) (bool, error) {
-			decision, err := s.upstream.Decide(ctx, s.decisions(), s.node.ID(), decisionStands, true)
+// runAutoRecover watches for a lost quorum and requests a restart when one is needed.
+func (s *Sidecar) runAutoRecover(ctx context.Context) {
+	after := recoveryWatcher{
+		node: s.node.ID(), anyActive: s.node.Led, active: func() bool { return s.coordinator.Status().Active },
+		clusterID: func() string { return s.node.Status().ClusterID }, marker: s.mirror.Marker, candidate: s.node.Heir,
+		elect: func(ctx context.Context) (bool, error) {
+			decision, err := s.upstream.Decide(ctx, s.electionTopic(), s.node.ID(), electionTTL, true)
 			return decision.New, err
 		},
-		inSync: s.inSync, follows: s.node.Follows, without: patienceWithout(&s.config.Mirror), lost: s.otherCopies, log: s.logger,
+		inSync: s.inSync, replicating: s.node.Follows, noReplicaWait: noReplicaWait(&s.config.Mirror), otherReplicas: s.otherReplicas, log: s.logger,
 	}
 	if i, found := after.run(ctx); found && !s.draining.Load() {
-		s.inherit(i)
+		s.requestRestart(i)
 	}
 }
 
-// inSync says whether this sidecar has a copy with all that is acknowledged, if the active one tells.
-func (s *Sidecar) inSync() (is, told bool) {
+// inSync reports whether the local replica has every acknowledged commit, and whether that is known.
+func (s *Sidecar) inSync() (synced, known bool) {
 	if s.config.Peers.Quorum {
 		return false, true
 	}
@@ -248,21 +253,22 @@ func (s *Sidecar) inSync() (is, told bool) {
 	return false, false
 }
 
-// patienceWithout is how long those with a copy are waited for where none is left: the less is missing in the upstream's, the
-// sooner that will do.
-func patienceWithout(c *mirror.Config) time.Duration {
-	here := func(m mirror.Mode) bool { return m == mirror.Off || m == mirror.ImportOffsets }
+// noReplicaWait returns how long to wait for lost peers when no survivor has a replica. The more complete the mirrored
+// offsets are, the shorter the wait.
+func noReplicaWait(c *mirror.Config) time.Duration {
+	unmirrored := func(m mirror.Mode) bool { return m == mirror.Off || m == mirror.ImportOffsets }
 	switch {
-	case here(c.Modes.Other) || slices.ContainsFunc(c.Modes.Rules, func(r mirror.ModeRule) bool { return here(r.Mode) }):
-		return backOff
-	case c.Every <= asGoodAsNew:
+	case unmirrored(c.Modes.Other) || slices.ContainsFunc(c.Modes.Rules, func(r mirror.ModeRule) bool { return unmirrored(r.Mode) }):
+		return maxRestartBackoff
+	case c.Every <= freshMirrorInterval:
 		return 0
 	}
-	return backOffBegins
+	return earlyRestartBackoff
 }
 
-// otherCopies names those who have a copy besides this one, alive or not. Who has started anew since the loss knows of none.
-func (s *Sidecar) otherCopies() (nodes []string) {
+// otherReplicas returns the ids of the peers that have a replica, dead or alive. A sidecar that started empty after the
+// loss knows of none.
+func (s *Sidecar) otherReplicas() (nodes []string) {
 	for _, m := range s.node.Members() {
 		if m.ID != s.node.ID() && (m.Role == replicate.RoleVoter || m.Role == replicate.RoleStandby) {
 			nodes = append(nodes, m.ID)
@@ -271,29 +277,30 @@ func (s *Sidecar) otherCopies() (nodes []string) {
 	return nodes
 }
 
-// inherit has the sidecar start again. The first reason is enough.
-func (s *Sidecar) inherit(i inheritance) {
+// requestRestart asks the process to restart the sidecar. It does nothing if a restart is already pending.
+func (s *Sidecar) requestRestart(i restartPlan) {
 	select {
-	case s.inherits <- i:
+	case s.restarts <- i:
 	default:
 	}
 }
 
-// superseded is told by the mirror that the cluster has gone on without this sidecar.
-func (s *Sidecar) superseded() {
+// onSuperseded is called by the mirror when the cluster has recovered without this sidecar.
+func (s *Sidecar) onSuperseded() {
 	if s.config.Peers.AutoRecover {
-		s.inherit(inheritance{way: joining})
+		s.requestRestart(restartPlan{mode: rejoinEmpty})
 		return
 	}
 	s.logger.Error("the cluster was recovered without this sidecar, whose offsets are no longer written to the upstream: " +
 		"stop it, empty its data directory, and start it again, and it joins the others; --auto-recover does that by itself")
 }
 
-// openNode opens the store. With --auto-recover the cluster may have gone on without what is in it.
+// openNode opens the replicated log. With --auto-recover, it sets the data aside if the cluster has since recovered
+// without it.
 func (s *Sidecar) openNode(c replicate.Config) (*replicate.Node, error) {
 	if s.config.Peers.AutoRecover {
 		c.Cluster.Superseded = func(own string) bool {
-			ctx, cancel := context.WithTimeout(context.Background(), askAtStart)
+			ctx, cancel := context.WithTimeout(context.Background(), startupCheckTimeout)
 			defer cancel()
 			last, err := mirror.FindMarker(ctx, s.upstream, s.config.Cluster)
 			return err == nil && replicate.Supersedes(last.ClusterID, own)
@@ -303,13 +310,13 @@ func (s *Sidecar) openNode(c replicate.Config) (*replicate.Node, error) {
 	if !errors.Is(err, replicate.ErrSuperseded) {
 		return n, err
 	}
-	if err := forsake(c.Dir, s.logger); err != nil {
+	if err := quarantineDataDir(c.Dir, s.logger); err != nil {
 		return nil, err
 	}
 	return replicate.Open(c)
 }
 
-func forsake(dir string, log *slog.Logger) error {
+func quarantineDataDir(dir string, log *slog.Logger) error {
 	aside, err := replicate.Forsake(dir)
 	if err == nil {
 		log.Warn("the cluster has gone on without this sidecar, which joins it empty: commits that only this one had are lost, and those records are read again", "aside", aside)
@@ -317,9 +324,9 @@ func forsake(dir string, log *slog.Logger) error {
 	return err
 }
 
-// restart closes the sidecar and opens it anew, at the same addresses, as one who has inherited. Its clients reconnect.
-func (s *Sidecar) restart(i inheritance) (*Sidecar, error) {
-	config := s.pinned()
+// restart closes the sidecar, carries out the plan, and opens a new sidecar on the same addresses. Clients reconnect.
+func (s *Sidecar) restart(i restartPlan) (*Sidecar, error) {
+	config := s.pinnedConfig()
 	term, _, _ := s.node.Active()
 	if err := s.Close(); err != nil {
 		return nil, err
@@ -329,39 +336,39 @@ func (s *Sidecar) restart(i inheritance) (*Sidecar, error) {
 	}
 	var err error
 	switch {
-	case i.way == joining:
-		err = forsake(config.DataDir, s.logger)
-	case time.Now().After(i.until):
+	case i.mode == rejoinEmpty:
+		err = quarantineDataDir(config.DataDir, s.logger)
+	case time.Now().After(i.deadline):
 		s.logger.Warn("closing has taken too long: the decision which sidecar goes on has to be made again")
-	case i.way == withCopy:
+	case i.mode == recoverFromReplica:
 		err = replicate.Recover(config.DataDir, func(found replicate.Survivor) error {
-			if latest(found.Appended, found.Newest).Add(oldAfter).Before(i.after.Changed) {
-				return errOldCopy
+			if latest(found.Appended, found.Newest).Add(staleReplicaAge).Before(i.marker.Changed) {
+				return errStaleReplica
 			}
 			s.logger.Warn("a majority of the voters is lost: this sidecar goes on alone with what it has; later commits may be lost, and those records are read again",
-				"newest", found.Newest.Format(time.RFC3339), "lost", i.since.Format(time.RFC3339), "last_term", found.LastTerm, "last_index", found.LastIndex)
+				"newest", found.Newest.Format(time.RFC3339), "lost", i.lostAt.Format(time.RFC3339), "last_term", found.LastTerm, "last_index", found.LastIndex)
 			return nil
 		})
-		if !errors.Is(err, errOldCopy) {
+		if !errors.Is(err, errStaleReplica) {
 			break
 		}
 		fallthrough
 	default:
 		s.logger.Warn("all newer copies are lost: this sidecar begins anew, and groups go on from the upstream's offsets; the last commits before the loss may be missing there, and those records are read again",
-			"lost", i.since.Format(time.RFC3339), "mirror_every", config.Mirror.Every)
-		err = replicate.Found(config.DataDir, i.after.ClusterID, term)
+			"lost", i.lostAt.Format(time.RFC3339), "mirror_every", config.Mirror.Every)
+		err = replicate.Found(config.DataDir, i.marker.ClusterID, term)
 	}
 	next, openErr := Open(config, s.logger)
 	if openErr != nil {
 		return nil, errors.Join(err, openErr)
 	}
-	if err != nil { // it goes on as it was, and tries again
+	if err != nil { // the new sidecar has the old data and will try again
 		s.logger.Error("recovering by itself has failed", "err", err)
 	}
 	return next, nil
 }
 
-var errOldCopy = errors.New("the copy is older than that of the upstream")
+var errStaleReplica = errors.New("the copy is older than that of the upstream")
 
 func latest(a, b time.Time) time.Time {
 	if a.After(b) {
@@ -370,14 +377,15 @@ func latest(a, b time.Time) time.Time {
 	return b
 }
 
-// pinned is the configuration with the ports that are bound, and with the others' addresses as they are known.
-func (s *Sidecar) pinned() *settings.Config {
+// pinnedConfig returns a copy of the configuration with the ports that are actually bound, and with the live peers
+// added to the join list.
+func (s *Sidecar) pinnedConfig() *settings.Config {
 	config := *s.config
 	for _, a := range []struct {
 		configured *string
 		bound      string
 	}{
-		{&config.Proxy.Listen, s.Addr()}, {&config.Admin.HTTP, addrOf(s.health)}, {&config.Admin.Admin, addrOf(s.pages)},
+		{&config.Proxy.Listen, s.Addr()}, {&config.Admin.HTTP, addrOf(s.healthListener)}, {&config.Admin.Admin, addrOf(s.adminListener)},
 		{&config.Peers.Gossip, s.node.GossipAddr()}, {&config.Peers.Peer, s.node.PeerAddr()},
 	} {
 		if host, _, err := net.SplitHostPort(*a.configured); err == nil {

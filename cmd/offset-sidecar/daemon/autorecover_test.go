@@ -22,46 +22,46 @@ import (
 
 const lostCluster = "0f5a3c1e-90a4-4e5b-8f53-1c7a1b2d3e4f"
 
-// bereavement is a cluster whose active sidecar has just gone, and what the upstream knows of it.
-type bereavement struct {
-	mu      sync.Mutex
-	down    bool      // the upstream
-	last    string    // the cluster that was active last
-	lost    time.Time // until then somebody else was active
-	back    time.Time // from then on, too: a majority has come back with its data
-	lease   time.Time // and until then he is, as far as the upstream knows
-	decided time.Time
-	left    []*survivor
-	went    int // how many went on
-	log     strings.Builder
-	running sync.WaitGroup
+// lostClusterSim simulates a cluster that has just lost its active sidecar, and the upstream cluster's view of it.
+type lostClusterSim struct {
+	mu         sync.Mutex
+	down       bool      // whether the upstream cluster is down
+	last       string    // id of the last active cluster
+	lost       time.Time // when the active sidecar is lost
+	back       time.Time // when a majority returns with its data, if ever
+	lease      time.Time // when the lost sidecar's upstream lease expires
+	decided    time.Time
+	survivors  []*survivor
+	recoveries int // number of survivors that bootstrapped a cluster
+	log        strings.Builder
+	running    sync.WaitGroup
 }
 
-// survivor hears those of its zone.
+// survivor is a simulated sidecar that can reach only the peers in its zone.
 type survivor struct {
-	*bereavement
+	*lostClusterSim
 	id, cluster  string
 	zone, copied int
-	old          bool // its copy was not in sync
-	young        bool // nobody has told whether it is in sync
-	lay          bool // its copy has not grown since it was started
-	alone        bool // the upstream does not have all that was committed
+	stale        bool // its replica was not in sync
+	syncUnknown  bool // it has had no report on whether it is in sync
+	stalled      bool // its replica has not grown since startup
+	unmirrored   bool // the upstream cluster lacks some commits
 	active       bool
-	way          string // in which it has started again
+	restartMode  string // how it restarted
 }
 
-func (b *bereavement) start(ctx context.Context, v *survivor) {
+func (b *lostClusterSim) start(ctx context.Context, v *survivor) {
 	b.mu.Lock()
-	v.bereavement = b
-	b.left = append(b.left, v)
+	v.lostClusterSim = b
+	b.survivors = append(b.survivors, v)
 	b.mu.Unlock()
 	locked := func(f func() bool) func() bool {
 		return func() bool { b.mu.Lock(); defer b.mu.Unlock(); return f() }
 	}
-	s := succession{
+	s := recoveryWatcher{
 		node: v.id, log: slog.New(slog.NewTextHandler(b, nil)),
-		led: locked(func() bool {
-			for _, o := range b.left {
+		anyActive: locked(func() bool {
+			for _, o := range b.survivors {
 				if o.active && o.zone == v.zone && (v.cluster == "" || v.cluster == o.cluster) {
 					return true
 				}
@@ -78,22 +78,22 @@ func (b *bereavement) start(ctx context.Context, v *survivor) {
 			}
 			return mirror.Marker{ClusterID: b.last, Active: time.Now().Before(b.lease)}, nil
 		},
-		inSync:  func() (bool, bool) { return v.copied > 0 && !v.old && !v.young, !v.young },
-		follows: func() bool { return v.copied > 0 && !v.lay },
-		without: map[bool]time.Duration{true: backOff}[v.alone],
-		lost:    func() []string { return []string{"a-voter"} },
-		heir: func(context.Context, bool) replicate.Heir {
+		inSync:        func() (bool, bool) { return v.copied > 0 && !v.stale && !v.syncUnknown, !v.syncUnknown },
+		replicating:   func() bool { return v.copied > 0 && !v.stalled },
+		noReplicaWait: map[bool]time.Duration{true: maxRestartBackoff}[v.unmirrored],
+		otherReplicas: func() []string { return []string{"a-voter"} },
+		candidate: func(context.Context, bool) replicate.Heir {
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			best := v
-			for _, o := range b.left {
+			for _, o := range b.survivors {
 				if o.zone == v.zone && (o.copied > best.copied || o.copied == best.copied && o.id < best.id) {
 					best = o
 				}
 			}
 			return replicate.Heir{Node: best.id, Copy: best.copied > 0}
 		},
-		choose: func(context.Context) (bool, error) {
+		elect: func(context.Context) (bool, error) {
 			time.Sleep(time.Duration(rand.IntN(1000)) * time.Millisecond)
 			b.mu.Lock()
 			defer b.mu.Unlock()
@@ -110,14 +110,14 @@ func (b *bereavement) start(ctx context.Context, v *survivor) {
 			if !found {
 				return
 			}
-			time.Sleep(time.Duration(1000+rand.IntN(3000)) * time.Millisecond) // to start again, and to tell the upstream
+			time.Sleep(time.Duration(1000+rand.IntN(3000)) * time.Millisecond) // time to restart and update the upstream marker
 			b.mu.Lock()
-			v.way = i.way
-			if i.way == joining {
+			v.restartMode = i.mode
+			if i.mode == rejoinEmpty {
 				v.active, v.cluster, v.copied = false, "", 0
 			} else {
-				b.went++
-				v.active, v.cluster = true, following(b.last, b.went)
+				b.recoveries++
+				v.active, v.cluster = true, successorID(b.last, b.recoveries)
 				b.last, b.lease = v.cluster, time.Now().Add(time.Hour)
 			}
 			b.mu.Unlock()
@@ -125,20 +125,22 @@ func (b *bereavement) start(ctx context.Context, v *survivor) {
 	})
 }
 
-// following is an id that supersedes another.
-func following(id string, n int) string { return fmt.Sprintf("%s-8%03x-8f53-1c7a1b2d3e4f", id[:13], n) }
+// successorID returns a cluster id that supersedes id.
+func successorID(id string, n int) string {
+	return fmt.Sprintf("%s-8%03x-8f53-1c7a1b2d3e4f", id[:13], n)
+}
 
-func (b *bereavement) Write(line []byte) (int, error) {
+func (b *lostClusterSim) Write(line []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.log.Write(line)
 }
 
-// bereaved runs survivors for a while. The one who was active is gone after two seconds; for how long the upstream takes him
-// for alive is given.
-func bereaved(t *testing.T, lease time.Duration, survivors []*survivor, during func(b *bereavement)) *bereavement {
+// simulateLoss runs the survivors for a while. The active sidecar is lost after two seconds, and lease is how long the
+// upstream cluster still considers it alive.
+func simulateLoss(t *testing.T, lease time.Duration, survivors []*survivor, during func(b *lostClusterSim)) *lostClusterSim {
 	t.Helper()
-	b := &bereavement{last: lostCluster}
+	b := &lostClusterSim{last: lostCluster}
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		b.lost, b.lease = time.Now().Add(2*time.Second), time.Now().Add(lease)
@@ -152,8 +154,8 @@ func bereaved(t *testing.T, lease time.Duration, survivors []*survivor, during f
 	return b
 }
 
-// Of those who are left one alone goes on, whoever hears whom: where one has a copy, with that. The rest join it.
-func TestOneSurvivorGoesOn(t *testing.T) {
+// Exactly one survivor recovers, however they are partitioned, using a replica if there is one. The others join it.
+func TestExactlyOneSurvivorRecovers(t *testing.T) {
 	for seed := range 200 {
 		random := rand.New(rand.NewPCG(uint64(seed), 3))
 		var all []*survivor
@@ -166,32 +168,32 @@ func TestOneSurvivorGoesOn(t *testing.T) {
 			}
 			all = append(all, s)
 		}
-		b := bereaved(t, 8*time.Second, all, func(b *bereavement) {
+		b := simulateLoss(t, 8*time.Second, all, func(b *lostClusterSim) {
 			time.Sleep(25 * time.Second)
 			b.mu.Lock()
-			if b.went != 1 {
-				t.Errorf("seed %d: after 25 s %d have gone on", seed, b.went)
+			if b.recoveries != 1 {
+				t.Errorf("seed %d: after 25 s %d have gone on", seed, b.recoveries)
 			}
 			b.mu.Unlock()
 			time.Sleep(10 * time.Minute)
 		})
 		for _, s := range all {
-			if b.went != 1 || s.active != (s.way == withCopy || s.way == withNone) || s.cluster == lostCluster || copies > 0 && s.way == withNone {
-				t.Errorf("seed %d: %d went on; %s with a copy of %d started again with %q, and is of cluster %q", seed, b.went, s.id, s.copied, s.way, s.cluster)
+			if b.recoveries != 1 || s.active != (s.restartMode == recoverFromReplica || s.restartMode == recoverFromUpstream) || s.cluster == lostCluster || copies > 0 && s.restartMode == recoverFromUpstream {
+				t.Errorf("seed %d: %d went on; %s with a copy of %d started again with %q, and is of cluster %q", seed, b.recoveries, s.id, s.copied, s.restartMode, s.cluster)
 			}
 		}
 	}
 }
 
-// Where all start again, nobody has seen an active one yet, and who comes first waits for the others.
-func TestWhoHasJustStartedIsPatient(t *testing.T) {
+// After a full restart, no sidecar has seen an active peer, so the first one up waits for the others.
+func TestRecoveryWaitsAfterStartup(t *testing.T) {
 	s := &survivor{id: "n", cluster: lostCluster, copied: 1}
-	bereaved(t, 0, []*survivor{s}, func(b *bereavement) {
+	simulateLoss(t, 0, []*survivor{s}, func(b *lostClusterSim) {
 		went := func(want int) {
 			b.mu.Lock()
 			defer b.mu.Unlock()
-			if b.went != want {
-				t.Errorf("%d went on, not %d", b.went, want)
+			if b.recoveries != want {
+				t.Errorf("%d went on, not %d", b.recoveries, want)
 			}
 		}
 		b.mu.Lock()
@@ -199,27 +201,27 @@ func TestWhoHasJustStartedIsPatient(t *testing.T) {
 		b.mu.Unlock()
 		time.Sleep(time.Minute)
 		went(0)
-		time.Sleep(backOff)
+		time.Sleep(maxRestartBackoff)
 		went(1)
 	})
 }
 
-// A majority that has crashed is started again by its kubelets after up to 5 minutes. Until then nobody goes on with less than it
-// had; with as much somebody does at once, and what comes back is no better.
-func TestAMajorityThatCrashedIsAwaited(t *testing.T) {
+// Kubelets restart a crashed majority within 5 minutes. Until then, a survivor with less data waits. A survivor with
+// all the data recovers immediately, because the majority would bring nothing new.
+func TestRecoveryWaitsForCrashedMajority(t *testing.T) {
 	for name, c := range map[string]struct {
 		left  survivor
 		waits bool
 	}{
-		"an old copy is left": {survivor{copied: 1, old: true}, true}, "no copy is left": {survivor{}, true},
+		"an old copy is left": {survivor{copied: 1, stale: true}, true}, "no copy is left": {survivor{}, true},
 		"a copy that was in sync is left":   {survivor{copied: 1}, false},
-		"a copy that was just made is left": {survivor{copied: 1, young: true}, false}, "a copy that lay there is left": {survivor{copied: 1, young: true, lay: true}, true},
+		"a copy that was just made is left": {survivor{copied: 1, syncUnknown: true}, false}, "a copy that lay there is left": {survivor{copied: 1, syncUnknown: true, stalled: true}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, after := range []time.Duration{20 * time.Second, 40 * time.Second, 80 * time.Second, 160 * time.Second, 5 * time.Minute, 0} {
 				s := c.left
-				s.id, s.cluster, s.alone = "n", lostCluster, true
-				b := bereaved(t, 8*time.Second, []*survivor{&s}, func(b *bereavement) {
+				s.id, s.cluster, s.unmirrored = "n", lostCluster, true
+				b := simulateLoss(t, 8*time.Second, []*survivor{&s}, func(b *lostClusterSim) {
 					b.mu.Lock()
 					if after > 0 {
 						b.back = b.lost.Add(after)
@@ -227,26 +229,26 @@ func TestAMajorityThatCrashedIsAwaited(t *testing.T) {
 					b.mu.Unlock()
 					time.Sleep(30 * time.Second)
 					b.mu.Lock()
-					if b.went > 0 == c.waits {
-						t.Errorf("back after %v: after 30 s %d have gone on", after, b.went)
+					if b.recoveries > 0 == c.waits {
+						t.Errorf("back after %v: after 30 s %d have gone on", after, b.recoveries)
 					}
 					b.mu.Unlock()
 					time.Sleep(7 * time.Minute)
 				})
-				if want := !c.waits || after == 0; (b.went == 1) != want {
-					t.Errorf("back after %v: %d have gone on", after, b.went)
+				if want := !c.waits || after == 0; (b.recoveries == 1) != want {
+					t.Errorf("back after %v: %d have gone on", after, b.recoveries)
 				}
-				told := b.log.String()
-				if want := "a-voter may come back with newer offsets; this sidecar waits for that until " + b.lost.Add(backOff-lookEvery).Format(time.RFC3339); strings.Contains(told, want) != c.waits {
-					t.Errorf("back after %v: the log does not say %q:\n%s", after, want, told)
+				known := b.log.String()
+				if want := "a-voter may come back with newer offsets; this sidecar waits for that until " + b.lost.Add(maxRestartBackoff-pollInterval).Format(time.RFC3339); strings.Contains(known, want) != c.waits {
+					t.Errorf("back after %v: the log does not say %q:\n%s", after, want, known)
 				}
 			}
 		})
 	}
 }
 
-// Who is only cut off hears of the others from the upstream; and where that is away as well nothing can be known.
-func TestNobodyGoesOnWhileOthersMayBeActive(t *testing.T) {
+// A partitioned sidecar sees the others' lease upstream. If the upstream cluster is unreachable too, it cannot decide.
+func TestNoRecoveryWhilePeersMayBeActive(t *testing.T) {
 	for name, c := range map[string]struct {
 		lease  time.Duration
 		down   bool
@@ -257,41 +259,41 @@ func TestNobodyGoesOnWhileOthersMayBeActive(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &survivor{id: "n", cluster: lostCluster, copied: 1}
-			b := bereaved(t, c.lease, []*survivor{s}, func(b *bereavement) {
+			b := simulateLoss(t, c.lease, []*survivor{s}, func(b *lostClusterSim) {
 				b.mu.Lock()
 				b.down = c.down
 				b.mu.Unlock()
 				time.Sleep(time.Hour)
 			})
-			if b.went > 0 || s.way != "" || !strings.Contains(b.log.String(), c.expect) {
-				t.Errorf("%d went on, %q; the log says %s", b.went, s.way, &b.log)
+			if b.recoveries > 0 || s.restartMode != "" || !strings.Contains(b.log.String(), c.expect) {
+				t.Errorf("%d went on, %q; the log says %s", b.recoveries, s.restartMode, &b.log)
 			}
 		})
 	}
 }
 
-// The others have gone on for long without one who was cut off when they crash: its copy is old by then, and they are awaited.
-func TestWhoWasCutOffAwaitsTheOthers(t *testing.T) {
+// The majority crashes long after partitioning from a sidecar. That sidecar's replica is stale by then, so it waits.
+func TestPartitionedSidecarWaitsForPeers(t *testing.T) {
 	s := &survivor{id: "n", cluster: lostCluster, copied: 1}
-	bereaved(t, time.Hour, []*survivor{s}, func(b *bereavement) {
+	simulateLoss(t, time.Hour, []*survivor{s}, func(b *lostClusterSim) {
 		for _, c := range []struct {
 			wait time.Duration
 			went int
-		}{{time.Hour + backOff - 10*time.Second, 0}, {20 * time.Second, 1}} {
+		}{{time.Hour + maxRestartBackoff - 10*time.Second, 0}, {20 * time.Second, 1}} {
 			time.Sleep(c.wait)
 			b.mu.Lock()
-			if b.went != c.went {
-				t.Errorf("%d have gone on, not %d", b.went, c.went)
+			if b.recoveries != c.went {
+				t.Errorf("%d have gone on, not %d", b.recoveries, c.went)
 			}
 			b.mu.Unlock()
 		}
 	})
 }
 
-// A lease lapses for a moment when the upstream has paused, or when another takes it over.
-func TestWhoIsCutOffDoesNotGoOnWhenALeaseLapses(t *testing.T) {
+// The lease lapses briefly after an upstream pause and during a failover.
+func TestPartitionedSidecarIgnoresBriefLeaseLapse(t *testing.T) {
 	s := &survivor{id: "n", cluster: lostCluster, copied: 1}
-	b := bereaved(t, time.Hour, []*survivor{s}, func(b *bereavement) {
+	b := simulateLoss(t, time.Hour, []*survivor{s}, func(b *lostClusterSim) {
 		for range 50 {
 			time.Sleep(17 * time.Second)
 			b.mu.Lock()
@@ -303,20 +305,20 @@ func TestWhoIsCutOffDoesNotGoOnWhenALeaseLapses(t *testing.T) {
 			b.mu.Unlock()
 		}
 	})
-	if b.went > 0 {
-		t.Errorf("%d went on beside the others", b.went)
+	if b.recoveries > 0 {
+		t.Errorf("%d went on beside the others", b.recoveries)
 	}
 }
 
-// Where all were paused, those who go on a moment later have their time.
-func TestWhoWasPausedIsPatientWithTheOthers(t *testing.T) {
+// If all sidecars were paused, the first to resume gives the others time.
+func TestPausedSidecarWaitsForPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		looks, woke := 0, time.Time{}
-		s := succession{
+		s := recoveryWatcher{
 			node: "n", log: slog.New(slog.DiscardHandler), active: func() bool { return false }, clusterID: func() string { return lostCluster },
-			led: func() bool {
+			anyActive: func() bool {
 				if looks++; looks == 5 {
 					time.Sleep(time.Minute)
 					woke = time.Now()
@@ -327,43 +329,43 @@ func TestWhoWasPausedIsPatientWithTheOthers(t *testing.T) {
 				return mirror.Marker{ClusterID: lostCluster}, nil
 			},
 			inSync: func() (bool, bool) { return true, true },
-			heir: func(_ context.Context, impatient bool) replicate.Heir {
-				if impatient {
+			candidate: func(_ context.Context, skipSilentPeers bool) replicate.Heir {
+				if skipSilentPeers {
 					cancel()
 				}
 				return replicate.Heir{Why: "they are silent"}
 			},
 		}
 		s.run(ctx)
-		if waited := time.Since(woke); waited < impatientAfter-2*lookEvery {
+		if waited := time.Since(woke); waited < silentPeerTimeout-2*pollInterval {
 			t.Errorf("it gave the others up %v after it had woken up", waited)
 		}
 	})
 }
 
-// An active sidecar that the others have given up while it was cut off finds out, and joins them. One of another cluster of
-// that name is no reason to.
-func TestWhoWasGivenUpJoinsTheOthers(t *testing.T) {
+// An active sidecar that was replaced during a partition notices and rejoins. An unrelated cluster with the same name
+// does not trigger this.
+func TestSupersededSidecarRejoins(t *testing.T) {
 	for name, c := range map[string]struct{ last, way string }{
-		"superseded": {following(lostCluster, 1), joining}, "a namesake": {"6a1f2c3d-90a4-4e5b-8f53-1c7a1b2d3e4f", ""}, "itself": {lostCluster, ""},
+		"superseded": {successorID(lostCluster, 1), rejoinEmpty}, "a namesake": {"6a1f2c3d-90a4-4e5b-8f53-1c7a1b2d3e4f", ""}, "itself": {lostCluster, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &survivor{id: "n", cluster: lostCluster, copied: 1, active: true}
-			bereaved(t, time.Hour, []*survivor{s}, func(b *bereavement) {
+			simulateLoss(t, time.Hour, []*survivor{s}, func(b *lostClusterSim) {
 				b.mu.Lock()
 				b.last = c.last
 				b.mu.Unlock()
 				time.Sleep(time.Minute)
 			})
-			if s.way != c.way {
-				t.Errorf("it has started again with %q, not %q", s.way, c.way)
+			if s.restartMode != c.way {
+				t.Errorf("it has started again with %q, not %q", s.restartMode, c.way)
 			}
 		})
 	}
 }
 
-// The process starts again with what it has or, where that is old, with what the upstream has; its clients find it where it was.
-func TestASurvivorStartsAgainWhereItWas(t *testing.T) {
+// The sidecar restarts on the same addresses from its replica or, if that is stale, from the upstream offsets.
+func TestSurvivorRestartsOnSameAddresses(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
 	i := serve(t, t.TempDir(), kafka.Addrs())
 	s := i.sidecar(t)
@@ -378,17 +380,17 @@ func TestASurvivorStartsAgainWhereItWas(t *testing.T) {
 		{time.Now().Add(time.Hour), "all newer copies are lost", true},
 	} {
 		before := s.node.Status()
-		s.inherits <- inheritance{way: withCopy, after: mirror.Marker{ClusterID: before.ClusterID, Changed: c.changed}, until: time.Now().Add(time.Minute)}
+		s.restarts <- restartPlan{mode: recoverFromReplica, marker: mirror.Marker{ClusterID: before.ClusterID, Changed: c.changed}, deadline: time.Now().Add(time.Minute)}
 		next := i.sidecar(t)
 		after := next.node.Status()
-		if next.Addr() != s.Addr() || after.GossipAddr != before.GossipAddr || after.PeerAddr != before.PeerAddr || addrOf(next.pages) != addrOf(s.pages) {
+		if next.Addr() != s.Addr() || after.GossipAddr != before.GossipAddr || after.PeerAddr != before.PeerAddr || addrOf(next.adminListener) != addrOf(s.adminListener) {
 			t.Errorf("it has moved from %+v to %+v", before, after)
 		}
 		if log := i.log.String(); strings.Count(log, c.said) != 1 || !replicate.Supersedes(after.ClusterID, before.ClusterID) {
 			t.Errorf("it is of %s after %s, and says\n%s", after.ClusterID, before.ClusterID, log)
 		}
 		s = next
-		if c.lost { // the embedded Kafka says that no group has ever committed there
+		if c.lost { // the embedded broker reports that no group has ever committed
 			break
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -404,19 +406,19 @@ func TestASurvivorStartsAgainWhereItWas(t *testing.T) {
 	}
 }
 
-// Where no copy is left the upstream's has to do: the less it lacks, the sooner.
-func TestTheLostAreAwaitedForWhatOnlyTheyHave(t *testing.T) {
+// If no replica survives, the wait is shorter the more complete the mirrored offsets are.
+func TestNoReplicaWaitDependsOnMirroring(t *testing.T) {
 	for _, c := range []struct {
 		modes mirror.Modes
 		every time.Duration
 		want  time.Duration
 	}{
 		{mirror.Modes{Other: mirror.MirrorOffsets}, time.Second, 0},
-		{mirror.Modes{Other: mirror.MirrorOffsets}, 5 * time.Second, backOffBegins},
-		{mirror.Modes{Other: mirror.Off}, time.Second, backOff},
-		{mirror.Modes{Other: mirror.MirrorOffsets, Rules: []mirror.ModeRule{{Pattern: "a-*", Mode: mirror.ImportOffsets}}}, time.Second, backOff},
+		{mirror.Modes{Other: mirror.MirrorOffsets}, 5 * time.Second, earlyRestartBackoff},
+		{mirror.Modes{Other: mirror.Off}, time.Second, maxRestartBackoff},
+		{mirror.Modes{Other: mirror.MirrorOffsets, Rules: []mirror.ModeRule{{Pattern: "a-*", Mode: mirror.ImportOffsets}}}, time.Second, maxRestartBackoff},
 	} {
-		if got := patienceWithout(&mirror.Config{Modes: c.modes, Every: c.every}); got != c.want {
+		if got := noReplicaWait(&mirror.Config{Modes: c.modes, Every: c.every}); got != c.want {
 			t.Errorf("%+v every %v: %v, want %v", c.modes, c.every, got, c.want)
 		}
 	}

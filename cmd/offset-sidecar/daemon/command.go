@@ -17,75 +17,75 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Command is the program that 'run -- COMMAND' runs beside the sidecar: it starts when the sidecar is ready, gets its
-// signals, and its end is the sidecar's. A nil one is there for a sidecar without.
+// Command is the child process of 'run -- COMMAND'. It starts when the sidecar is ready and receives the sidecar's
+// signals. The sidecar stops when it exits. A nil *Command is valid and means that there is no child.
 type Command struct {
 	*exec.Cmd
-	terminal bool          // it is in the foreground with us: what a key sends reaches both
-	ended    chan struct{} // closed once it has; nil before it is started
-	status   int           // then
+	foreground bool          // it shares our foreground process group, so terminal signals reach both
+	exited     chan struct{} // closed when it exits; nil before it starts
+	exitCode   int           // valid once exited is closed
 }
 
-// As a shell has it.
+// Exit codes, following shell conventions.
 const (
-	notExecutable = 126
-	notFound      = 127
-	bySignal      = 128 // and the signal's number
+	exitNotExecutable = 126
+	exitNotFound      = 127
+	exitSignalBase    = 128 // plus the signal number
 )
 
-// NewCommand makes a command of its words. It is not started yet, but there.
+// NewCommand checks that the executable words[0] exists and returns a Command that has not been started.
 func NewCommand(words []string, stdout, stderr io.Writer) (*Command, error) {
 	if _, err := exec.LookPath(words[0]); err != nil {
-		return nil, unstartable(words[0], err)
+		return nil, startError(words[0], err)
 	}
 	cmd := exec.Command(words[0], words[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, stdout, stderr
-	cmd.WaitDelay = time.Second // where its output is not a file: its own children may keep that open
+	cmd.WaitDelay = time.Second // grandchildren may keep the output pipes open
 	return &Command{Cmd: cmd}, nil
 }
 
-func unstartable(name string, err error) error {
-	if why := syscall.Errno(0); errors.As(err, &why) {
-		err = why // without the name, again
-	} else if why := (*exec.Error)(nil); errors.As(err, &why) {
-		err = why.Err
+func startError(name string, err error) error {
+	if reason := syscall.Errno(0); errors.As(err, &reason) {
+		err = reason // drop the repeated name
+	} else if reason := (*exec.Error)(nil); errors.As(err, &reason) {
+		err = reason.Err
 	}
-	code := notExecutable
+	code := exitNotExecutable
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
-		code = notFound
+		code = exitNotFound
 	}
-	return exit.With(code, fmt.Errorf("the command %q cannot be started: %w", name, err))
+	return exit.WithCode(code, fmt.Errorf("the command %q cannot be started: %w", name, err))
 }
 
-// start runs the command once the sidecar is ready, and tells it where that is.
+// start starts the child with the sidecar's addresses in its environment.
 func (c *Command) start(s *Sidecar) error {
-	if c == nil || c.ended != nil {
-		return nil // the sidecar has started again beside it
+	if c == nil || c.exited != nil {
+		return nil // no child, or it is still running after a sidecar restart
 	}
-	c.Env = append(os.Environ(), "OFFSET_SIDECAR_LISTEN="+s.Addr(), "OFFSET_SIDECAR_HTTP="+addrOf(s.health), "OFFSET_SIDECAR_ADMIN="+addrOf(s.pages))
-	for _, name := range settings.BootstrapNames {
-		c.Env = append(c.Env, name+"="+settings.Near(s.Addr()))
+	c.Env = append(os.Environ(), "OFFSET_SIDECAR_LISTEN="+s.Addr(), "OFFSET_SIDECAR_HTTP="+addrOf(s.healthListener), "OFFSET_SIDECAR_ADMIN="+addrOf(s.adminListener))
+	for _, name := range settings.BootstrapEnvVars {
+		c.Env = append(c.Env, name+"="+settings.DialAddr(s.Addr()))
 	}
-	// A key like Ctrl-C sends its signal to all in the foreground. Elsewhere the command gets each once, from us alone: what is
-	// sent to our process group is not for it.
-	c.terminal = inForeground()
-	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: !c.terminal}
+	// The terminal sends signals such as Ctrl-C to the whole foreground group. In the background, the child gets its
+	// own process group so that it receives each signal only once, from us.
+	c.foreground = inForeground()
+	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: !c.foreground}
 	signals := make(chan os.Signal, 8)
 	for _, sig := range []os.Signal{syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH} {
-		if !signal.Ignored(sig) { // nohup is for the command, too
+		if !signal.Ignored(sig) { // let the child inherit the effect of nohup
 			signal.Notify(signals, sig)
 		}
 	}
 	if err := c.Start(); err != nil {
-		return unstartable(c.Args[0], err)
+		return startError(c.Args[0], err)
 	}
-	c.ended = make(chan struct{})
+	c.exited = make(chan struct{})
 	go c.wait()
-	go c.relay(signals)
+	go c.forwardSignals(signals)
 	return nil
 }
 
-// inForeground says whether this process has the terminal.
+// inForeground reports whether this process is in the terminal's foreground process group.
 func inForeground() bool {
 	tty, err := os.Open("/dev/tty")
 	if err != nil {
@@ -96,8 +96,8 @@ func inForeground() bool {
 	return err == nil && group == unix.Getpgrp()
 }
 
-// wait notes how the command ends. The first process of a container inherits all others whose parents have gone, and has to
-// ask after each, or they stay as zombies.
+// wait records the child's exit code. As PID 1 of a container it also reaps orphaned processes, which would otherwise
+// remain zombies.
 func (c *Command) wait() {
 	whom := c.Process.Pid
 	if os.Getpid() == 1 {
@@ -107,108 +107,109 @@ func (c *Command) wait() {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(whom, &status, 0, nil)
 		if pid == c.Process.Pid || err != nil && !errors.Is(err, syscall.EINTR) {
-			c.status = status.ExitStatus()
+			c.exitCode = status.ExitStatus()
 			if status.Signaled() {
-				c.status = bySignal + int(status.Signal())
+				c.exitCode = exitSignalBase + int(status.Signal())
 			}
 			break
 		}
 	}
-	_ = c.Wait() // for its output; its status has been taken
-	close(c.ended)
+	_ = c.Wait() // flush the output; Wait4 has already collected the status
+	close(c.exited)
 }
 
-// relay hands on the signals that mean nothing to the sidecar.
-func (c *Command) relay(signals <-chan os.Signal) {
+// forwardSignals passes on the signals that the sidecar does not handle.
+func (c *Command) forwardSignals(signals <-chan os.Signal) {
 	for {
 		select {
 		case sig := <-signals:
-			if !c.terminal || sig != syscall.SIGQUIT && sig != syscall.SIGWINCH {
-				c.tell(sig)
+			if !c.foreground || sig != syscall.SIGQUIT && sig != syscall.SIGWINCH {
+				c.sendSignal(sig)
 			}
-		case <-c.ended:
+		case <-c.exited:
 			return
 		}
 	}
 }
 
-// tell sends a signal to the command, if it runs.
-func (c *Command) tell(sig os.Signal) {
-	if c != nil && c.ended != nil && sig != nil {
-		_ = c.Process.Signal(sig) // unless it has just ended
+// sendSignal sends sig to the child if it has been started.
+func (c *Command) sendSignal(sig os.Signal) {
+	if c != nil && c.exited != nil && sig != nil {
+		_ = c.Process.Signal(sig) // fails if it has just exited
 	}
 }
 
-// minds says whether a signal is the command's own matter: a Ctrl-C may mean anything to it.
-func (c *Command) minds(sig os.Signal) bool {
-	return c != nil && c.ended != nil && c.terminal && sig == syscall.SIGINT
+// handlesSignal reports whether the sidecar should leave sig to the child, which may interpret Ctrl-C in its own way.
+func (c *Command) handlesSignal(sig os.Signal) bool {
+	return c != nil && c.exited != nil && c.foreground && sig == syscall.SIGINT
 }
 
-// end is closed when the command has ended.
-func (c *Command) end() <-chan struct{} {
+// done returns a channel that is closed when the child exits, or nil if no child has been started.
+func (c *Command) done() <-chan struct{} {
 	if c == nil {
 		return nil
 	}
-	return c.ended
+	return c.exited
 }
 
-// await returns when the command has ended, or nil's at once. With ctx it is killed, and true returned.
-func (c *Command) await(ctx context.Context) (killed bool) {
-	if !c.over() {
+// waitOrKill waits for the child, if any, to exit. If ctx is done first, it kills the child and returns true.
+func (c *Command) waitOrKill(ctx context.Context) (killed bool) {
+	if !c.finished() {
 		select {
-		case <-c.ended:
+		case <-c.exited:
 		case <-ctx.Done():
 		}
 	}
-	if c.over() {
+	if c.finished() {
 		return false
 	}
 	c.kill()
-	<-c.ended
+	<-c.exited
 	return true
 }
 
-// stop has the command end, as there is no sidecar for it any more.
+// stop sends SIGTERM to the child and kills it if it has not exited in time.
 func (c *Command) stop(within time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
-	c.tell(syscall.SIGTERM)
-	c.await(ctx)
+	c.sendSignal(syscall.SIGTERM)
+	c.waitOrKill(ctx)
 }
 
-// kill ends the command at once, with its children.
+// kill sends SIGKILL to the child, and to its process group if it has its own.
 func (c *Command) kill() {
-	if c.over() {
+	if c.finished() {
 		return
 	}
-	if c.terminal {
+	if c.foreground {
 		_ = c.Process.Kill()
 	} else {
 		_ = syscall.Kill(-c.Process.Pid, syscall.SIGKILL)
 	}
 }
 
-// over says that no command runs.
-func (c *Command) over() bool {
+// finished reports whether no child is running.
+func (c *Command) finished() bool {
 	select {
-	case <-c.end():
+	case <-c.done():
 		return true
 	default:
-		return c.end() == nil
+		return c.done() == nil
 	}
 }
 
-// result is what the process ends with after sig, or nil, has ended the sidecar, and that with err.
+// result returns the error that determines the process's exit code. sig is the signal that stopped the sidecar, if any,
+// and err is the result of closing it.
 func (c *Command) result(sig os.Signal, err error) error {
 	if c == nil {
 		return err
 	}
-	status := c.status
-	if number, ok := sig.(syscall.Signal); ok && c.ended == nil {
-		status = bySignal + int(number) // which came before the command was started
+	status := c.exitCode
+	if number, ok := sig.(syscall.Signal); ok && c.exited == nil {
+		status = exitSignalBase + int(number) // the signal arrived before the child started
 	}
 	if status == exit.OK {
 		return err
 	}
-	return exit.With(status, err)
+	return exit.WithCode(status, err)
 }

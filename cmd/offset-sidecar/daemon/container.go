@@ -17,45 +17,46 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 )
 
-// In a container of the image the sidecar tells its health at a socket of the container's own as well. The image's health check
-// asks there: it knows neither the container's arguments nor which port 0 has become, and --http may be off. The socket has no
-// file, so it needs no place that can be written, and any user may ask.
+// In the container image, the sidecar also serves its health checks on an abstract Unix socket. The image's health
+// check uses that socket because it cannot know the container's arguments or a dynamic port, and --http may be off. An
+// abstract socket needs no writable directory, and any user can connect to it.
 
-// bindOwn binds the socket before anything that may take long: a health check waits meanwhile, and takes no other sidecar in the same
-// network for this one.
-func (s *Sidecar) bindOwn() error {
-	name := s.config.Admin.Own
+// bindContainerSocket binds the socket before any slow startup step. A health check then waits for this sidecar instead
+// of falling back to another one in the same network namespace.
+func (s *Sidecar) bindContainerSocket() error {
+	name := s.config.Admin.ContainerSocket
 	if name == "" {
 		return nil
 	}
 	l, err := net.Listen("unix", name)
-	if err != nil { // another one of this container has it, perhaps
+	if err != nil { // another sidecar in this container may hold it
 		s.logger.Warn("the container's health check does not ask this sidecar", "err", err)
 		return nil
 	}
-	s.own = l
-	s.onClose(func() { _ = l.Close() }) // again, unless it was never served
+	s.containerListener = l
+	s.onClose(func() { _ = l.Close() }) // needed if Open fails before it is served
 	return nil
 }
 
-// openOwn serves what health checks ask for. Metrics are for --http alone, which may be off on purpose.
-func (s *Sidecar) openOwn() error {
-	if s.own != nil {
+// serveContainerSocket serves health checks on the socket. It omits metrics, because --http may be off on purpose.
+func (s *Sidecar) serveContainerSocket() error {
+	if s.containerListener != nil {
 		probe := s.probe()
 		probe.Metrics = http.NotFoundHandler()
-		s.onClose(admin.Serve(s.own, nil, probe, s.logger).Close)
+		s.onClose(admin.Serve(s.containerListener, nil, probe, s.logger).Close)
 	}
 	return nil
 }
 
-// ownerAdvice is the way out where the data directory belongs to another user, which a container's volume often does.
-func ownerAdvice(c *settings.Config, err error) string {
-	if c.Admin.Own == "" || !errors.Is(err, fs.ErrPermission) {
+// ownershipHint returns the fix for a data directory that belongs to another user, as container volumes often do. It
+// returns "" for other errors.
+func ownershipHint(c *settings.Config, err error) string {
+	if c.Admin.ContainerSocket == "" || !errors.Is(err, fs.ErrPermission) {
 		return ""
 	}
 	dir := c.DataDir
 	info, missing := os.Stat(dir)
-	for missing != nil && dir != filepath.Dir(dir) { // it is the folder above that it could not be made in
+	for missing != nil && dir != filepath.Dir(dir) { // find the existing ancestor in which mkdir failed
 		dir = filepath.Dir(dir)
 		info, missing = os.Stat(dir)
 	}
@@ -70,7 +71,8 @@ func ownerAdvice(c *settings.Config, err error) string {
 		dir, owner.Uid, owner.Uid, owner.Gid, os.Geteuid())
 }
 
-// dialer dials upstream brokers. Inside a container localhost is the container, which is the likeliest mistake there.
+// dialer returns the function that dials upstream brokers. It warns once about a common mistake: --upstream on
+// localhost inside a container.
 func (s *Sidecar) dialer() func(ctx context.Context, network, addr string) (net.Conn, error) {
 	dialer, once := new(net.Dialer), sync.OnceFunc(func() {
 		s.logger.Warn("--upstream is on localhost, which inside a container is the container itself: name the Kafka container or service " +
@@ -78,14 +80,14 @@ func (s *Sidecar) dialer() func(ctx context.Context, network, addr string) (net.
 	})
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dialer.DialContext(ctx, network, addr)
-		if host, _, _ := net.SplitHostPort(addr); errors.Is(err, syscall.ECONNREFUSED) && settings.Loopback(host) && inContainer() {
+		if host, _, _ := net.SplitHostPort(addr); errors.Is(err, syscall.ECONNREFUSED) && settings.IsLoopback(host) && inContainer() {
 			once()
 		}
 		return conn, err
 	}
 }
 
-// inContainer recognises Docker, Podman and Kubernetes by what they leave in the file system.
+// inContainer reports whether the file system shows signs of Docker, Podman or Kubernetes.
 var inContainer = sync.OnceValue(func() bool {
 	for _, path := range []string{"/.dockerenv", "/run/.containerenv", "/var/run/secrets/kubernetes.io"} {
 		if _, err := os.Stat(path); err == nil {

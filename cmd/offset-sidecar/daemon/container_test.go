@@ -10,7 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 )
 
-func TestAVolumeOfAnotherUserIsNamedWithTheWayOut(t *testing.T) {
+func TestVolumeOfAnotherUserGetsOwnershipHint(t *testing.T) {
 	volume, owner := "/", "user 0"
 	if os.Geteuid() == 0 {
 		volume, owner = t.TempDir(), "user 1234"
@@ -19,14 +19,14 @@ func TestAVolumeOfAnotherUserIsNamedWithTheWayOut(t *testing.T) {
 		}
 	}
 	config := &settings.Config{DataDir: filepath.Join(volume, "offset-sidecar", "default")}
-	if got := ownerAdvice(config, fs.ErrPermission); got != "" {
+	if got := ownershipHint(config, fs.ErrPermission); got != "" {
 		t.Errorf("outside a container: %s", got)
 	}
-	config.Admin.Own = "@"
-	if got := ownerAdvice(config, fs.ErrPermission); !strings.Contains(got, volume+" belongs to "+owner) || !strings.Contains(got, "--user") {
+	config.Admin.ContainerSocket = "@"
+	if got := ownershipHint(config, fs.ErrPermission); !strings.Contains(got, volume+" belongs to "+owner) || !strings.Contains(got, "--user") {
 		t.Error(got)
 	}
-	if got := ownerAdvice(config, fs.ErrExist); got != "" {
+	if got := ownershipHint(config, fs.ErrExist); got != "" {
 		t.Errorf("another fault: %s", got)
 	}
 }

@@ -1,13 +1,14 @@
-// Package daemon is a sidecar that runs: it is the only place where the rooms of data, groups and copies meet.
+// Package daemon assembles and runs a sidecar. It is the only package that wires together the proxy, the coordinator
+// and replication.
 //
-// [Open] opens them bottom up, Close closes them top down, and several sidecars may live side by side in one process.
-// [Process.Serve] does that for a process: it waits for signals, for a request to stop, and for the end of the command that may
-// run beside the sidecar, and lets clients finish. With --auto-recover it opens the sidecar again after its cluster was lost
+// [Open] starts the components in dependency order and [Sidecar.Close] stops them in reverse. One process may hold
+// several sidecars. [Process.Serve] runs a sidecar as a process: it waits for a signal, a shutdown request or the exit
+// of the child command, and then drains the clients. With --auto-recover it reopens the sidecar after a lost quorum
 // (autorecover.go).
 //
-// What a process may have is found out here, too: memory and files (memory.go, proc_linux.go), and the socket at which the health
-// check of a container asks (container.go).
+// The package also adapts to the process's memory and open file limits (memory.go, proc_linux.go), and serves the
+// socket that the container image's health check uses (container.go).
 //
-// The room knows no command line: it is told its settings. Neither the embedded Kafka of 'dev' nor what only commands need is in it.
-// ARCHITECTURE.md lists the goroutines.
+// It takes a finished configuration and does not parse the command line. It contains neither the embedded broker of
+// 'dev' nor the operator commands. ARCHITECTURE.md lists its goroutines.
 package daemon

@@ -12,44 +12,44 @@ import (
 	"time"
 )
 
-// Of the memory that the process may have, a part is not Go's: sockets, stacks of the kernel's, and pages of files that are still to be
-// written, all of which count in its control group.
+// The part of the cgroup limit that is reserved for memory outside Go: socket buffers, kernel stacks and dirty file
+// pages.
 const (
-	foreignPart  = 8 // the eighth
-	foreignLeast = 24 << 20
+	nonGoMemoryDivisor = 8 // one eighth
+	minNonGoMemory     = 24 << 20
 )
 
-// How much garbage there may be, in percent of what is in use, under load and at rest, where collecting it more often costs next to
-// nothing.
+// GOGC values under load and when idle. An idle process can collect more often at almost no cost.
 const (
-	garbageLoad, garbageRest = 50, 20
+	gcPercentBusy, gcPercentIdle = 50, 20
 
-	tightenEvery = 10 * time.Second
-	scansPerCore = 1e9   // bytes that the collector looks through in a second of a core's
-	gcIsCheap    = 0.005 // cores that it takes under garbageLoad; three times that at rest
-	gcIsDear     = 0.02
+	gcTuneInterval         = 10 * time.Second
+	scanBytesPerCoreSecond = 1e9   // estimated scan rate of the collector
+	gcCheapCores           = 0.005 // cores used at gcPercentBusy; about three times as much at gcPercentIdle
+	gcCostlyCores          = 0.02
 )
 
-// LimitMemory, besides BoundMemory, trades collector time for a small resident set, unless the environment says otherwise: the live heap is a
-// few MB, and what is moved in bulk is spliced or pooled. It is not called before a sidecar is open: badger's first
-// memtable is 10 MB that cost nothing until they are written, unless a collection before has freed memory for them, which
-// Go has to clear.
-func LimitMemory() {
+// TuneGC trades collector time for a smaller resident set, unless GOGC or GOMEMLIMIT is set. This is cheap because the
+// live heap is a few MB and bulk data is spliced or pooled.
+//
+// Call it only after the sidecar is open. Badger's first 10 MB memtable is not resident until it is written, unless it
+// reuses memory from an earlier collection, which Go must zero.
+func TuneGC() {
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetGCPercent(garbageLoad)
-		go tightenMemory()
+		debug.SetGCPercent(gcPercentBusy)
+		go tuneGCLoop()
 	}
 }
 
-// tightenMemory has the collector run more often while it has little to do. Its work is reckoned from the heap: Go's own figures grow
-// when others use the machine.
-func tightenMemory() {
+// tuneGCLoop lowers GOGC while collection is cheap. It estimates the cost from the bytes scanned, because the runtime's
+// CPU metrics grow with unrelated load on the machine.
+func tuneGCLoop() {
 	samples := []metrics.Sample{{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/gc/scan/total:bytes"}}
-	percent, before := garbageLoad, uint64(0)
-	for range time.Tick(tightenEvery) {
+	percent, before := gcPercentBusy, uint64(0)
+	for range time.Tick(gcTuneInterval) {
 		metrics.Read(samples)
 		cycles, scanned := samples[0].Value.Uint64(), samples[1].Value.Uint64()
-		if next := garbageFor(percent, float64((cycles-before)*scanned)/scansPerCore/tightenEvery.Seconds()); next != percent {
+		if next := nextGCPercent(percent, float64((cycles-before)*scanned)/scanBytesPerCoreSecond/gcTuneInterval.Seconds()); next != percent {
 			percent = next
 			debug.SetGCPercent(percent)
 		}
@@ -57,26 +57,26 @@ func tightenMemory() {
 	}
 }
 
-// garbageFor gives the percentage that follows after the collector has taken so many cores.
-func garbageFor(percent int, cores float64) int {
+// nextGCPercent returns the GOGC value to use, given the current one and the cores that the collector has used.
+func nextGCPercent(percent int, cores float64) int {
 	switch {
-	case cores < gcIsCheap:
-		return garbageRest
-	case cores > gcIsDear:
-		return garbageLoad
+	case cores < gcCheapCores:
+		return gcPercentIdle
+	case cores > gcCostlyCores:
+		return gcPercentBusy
 	}
 	return percent
 }
 
-// BoundMemory has Go's collector keep to what the process may have, and gives that: GOMEMLIMIT if it is set, else what its control
-// group leaves to Go; 0: nobody has set a limit. Without this Go lets its garbage grow until the kernel ends the process.
-func BoundMemory(lookup func(string) (string, bool)) int64 {
+// ApplyMemoryLimit sets Go's memory limit from the cgroup limit, unless GOMEMLIMIT is set. It returns the limit in
+// effect, or 0 if there is none. Without a limit, garbage can grow until the kernel kills the process.
+func ApplyMemoryLimit(lookup func(string) (string, bool)) int64 {
 	if text, _ := lookup("GOMEMLIMIT"); text == "" {
-		limit := cgroupMemory(os.ReadFile)
+		limit := cgroupMemoryLimit(os.ReadFile)
 		if limit == 0 {
 			return 0
 		}
-		debug.SetMemoryLimit(goMemory(limit))
+		debug.SetMemoryLimit(goMemoryLimit(limit))
 	}
 	if limit := debug.SetMemoryLimit(-1); limit < math.MaxInt64 {
 		return limit
@@ -84,20 +84,20 @@ func BoundMemory(lookup func(string) (string, bool)) int64 {
 	return 0
 }
 
-// goMemory is what a control group's limit leaves to Go.
-func goMemory(limit int64) int64 {
-	return max(limit-max(limit/foreignPart, foreignLeast), limit/2)
+// goMemoryLimit returns the part of a cgroup memory limit that is available to Go.
+func goMemoryLimit(limit int64) int64 {
+	return max(limit-max(limit/nonGoMemoryDivisor, minNonGoMemory), limit/2)
 }
 
-// cgroupMemory is the least memory that any of the control groups that the process is in may have, of version 1 or 2; 0: there is no
-// limit, or none that is known. Within a container the process may be told the path that its group has outside: what is not there is passed over,
-// up to the root, which is the container's own.
-func cgroupMemory(read func(string) ([]byte, error)) int64 {
+// cgroupMemoryLimit returns the lowest memory limit of the process's cgroups (v1 or v2) and their ancestors, or 0 if
+// none is found. In a container, /proc/self/cgroup may show the host's path. Missing directories are skipped up to the
+// root, which is the container's own cgroup.
+func cgroupMemoryLimit(read func(string) ([]byte, error)) int64 {
 	groups, err := read("/proc/self/cgroup")
 	if err != nil {
 		return 0
 	}
-	least := int64(math.MaxInt64)
+	lowest := int64(math.MaxInt64)
 	for line := range strings.Lines(string(groups)) {
 		f := strings.SplitN(strings.TrimSpace(line), ":", 3)
 		if len(f) < 3 {
@@ -115,7 +115,7 @@ func cgroupMemory(read func(string) ([]byte, error)) int64 {
 			for _, name := range files {
 				text, _ := read(path.Join(mount, at, name))
 				if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil && n > 0 {
-					least = min(least, n)
+					lowest = min(lowest, n)
 				}
 			}
 			if at == "/" {
@@ -123,25 +123,25 @@ func cgroupMemory(read func(string) ([]byte, error)) int64 {
 			}
 		}
 	}
-	if least > 1<<50 { // version 1 has no word for none
+	if lowest > 1<<50 { // cgroup v1 reports "unlimited" as a huge number
 		return 0
 	}
-	return least
+	return lowest
 }
 
-// When pages of the program are given back that only the start, or a load, has needed. That takes a millisecond.
+// The schedule for releasing executable pages that only startup or a burst of load needed. A release takes about 1 ms.
 const (
-	forgetFirst  = 2 * time.Second
-	forgetGrowth = 8 // each pause is so many times the last: joining a cluster and the first clients still belong to the start
-	forgetEvery  = time.Minute
+	firstReleaseDelay    = 2 * time.Second
+	releaseBackoffFactor = 8 // the second release follows joining the cluster and the first clients
+	maxReleaseInterval   = time.Minute
 )
 
-// forgetNowAndThen gives them back until the sidecar ends.
-func forgetNowAndThen(ctx context.Context) {
-	for wait := forgetFirst; ; wait = min(wait*forgetGrowth, forgetEvery) {
+// releaseMemoryLoop releases unused executable pages until ctx is done.
+func releaseMemoryLoop(ctx context.Context) {
+	for wait := firstReleaseDelay; ; wait = min(wait*releaseBackoffFactor, maxReleaseInterval) {
 		select {
 		case <-time.After(wait):
-			forgetProgram()
+			releaseExecutablePages()
 		case <-ctx.Done():
 			return
 		}

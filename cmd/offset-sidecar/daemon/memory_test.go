@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestTheLeastLimitOfAllControlGroupsHolds(t *testing.T) {
+func TestLowestCgroupLimitApplies(t *testing.T) {
 	for name, c := range map[string]struct {
 		files map[string]string
 		want  int64
@@ -34,7 +34,7 @@ func TestTheLeastLimitOfAllControlGroupsHolds(t *testing.T) {
 			"/sys/fs/cgroup/memory/memory.limit_in_bytes": "9223372036854771712\n",
 		}, 0},
 	} {
-		got := cgroupMemory(func(path string) ([]byte, error) {
+		got := cgroupMemoryLimit(func(path string) ([]byte, error) {
 			if text, ok := c.files[path]; ok {
 				return []byte(text), nil
 			}
@@ -48,34 +48,34 @@ func TestTheLeastLimitOfAllControlGroupsHolds(t *testing.T) {
 
 func TestGoGetsMostOfTheMemory(t *testing.T) {
 	for limit, want := range map[int64]int64{256 << 20: 224 << 20, 64 << 20: 40 << 20, 32 << 20: 16 << 20, 1 << 30: 896 << 20} {
-		if got := goMemory(limit); got != want {
+		if got := goMemoryLimit(limit); got != want {
 			t.Errorf("of %d MiB Go gets %d, not %d", limit>>20, got>>20, want>>20)
 		}
 	}
 }
 
-// A million offsets take some 500 files where there are few, and each client four.
+// Under a low file limit, a million offsets need about 500 files. Each client needs four.
 func TestFilesAreSharedBetweenTheDatabaseAndClients(t *testing.T) {
 	for _, c := range []struct{ files, wish, database, connections int }{
 		{1024, 4096, 512, 96},
 		{4096, 4096, 1024, 736},
 		{1024, 10, 856, 10},
-		{1 << 20, 4096, 1<<20 - otherFiles - 4096*filesPerClient, 4096},
+		{1 << 20, 4096, 1<<20 - reservedFiles - 4096*filesPerClient, 4096},
 		{64, 4096, 32, 1},
 	} {
-		if database, connections := shareFiles(c.files, c.wish); database != c.database || connections != c.connections {
+		if database, connections := splitFileLimit(c.files, c.wish); database != c.database || connections != c.connections {
 			t.Errorf("of %d files %d are for the database, and there may be %d clients; want %d and %d", c.files, database, connections, c.database, c.connections)
 		}
 	}
 }
 
-func TestTheCollectorIsTightenedOnlyWhileItCostsLittle(t *testing.T) {
-	percent := garbageLoad
+func TestGOGCIsLoweredOnlyWhileCollectionIsCheap(t *testing.T) {
+	percent := gcPercentBusy
 	for _, c := range []struct {
 		cores float64
 		want  int
-	}{{gcIsDear / 2, garbageLoad}, {gcIsCheap / 2, garbageRest}, {3 * gcIsCheap, garbageRest}, {2 * gcIsDear, garbageLoad}} {
-		if percent = garbageFor(percent, c.cores); percent != c.want {
+	}{{gcCostlyCores / 2, gcPercentBusy}, {gcCheapCores / 2, gcPercentIdle}, {3 * gcCheapCores, gcPercentIdle}, {2 * gcCostlyCores, gcPercentBusy}} {
+		if percent = nextGCPercent(percent, c.cores); percent != c.want {
 			t.Errorf("after it has taken %v cores: %d %%, want %d", c.cores, percent, c.want)
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// open says whether all rooms are there: metrics may be asked for before.
-func (s *Sidecar) open() bool {
+// isServing reports whether the components have been opened. Metrics may be collected before that.
+func (s *Sidecar) isServing() bool {
 	select {
 	case <-s.serving:
 		return true
@@ -15,18 +15,18 @@ func (s *Sidecar) open() bool {
 	}
 }
 
-// measure sets the gauges that nobody moves as things happen.
-func (s *Sidecar) measure() {
-	if !s.open() {
+// updateGauges sets the gauges that are sampled at collection time.
+func (s *Sidecar) updateGauges() {
+	if !s.isServing() {
 		return
 	}
 	var alive, voters, votersAlive, inSync int64
 	for _, m := range s.node.Members() {
-		voter, here := m.Role == replicate.RoleVoter, m.State == "alive"
-		alive += one(here)
-		voters += one(voter)
-		votersAlive += one(voter && here)
-		inSync += one(m.Tracked && m.InSync)
+		voter, up := m.Role == replicate.RoleVoter, m.State == "alive"
+		alive += boolToInt(up)
+		voters += boolToInt(voter)
+		votersAlive += boolToInt(voter && up)
+		inSync += boolToInt(m.Tracked && m.InSync)
 	}
 	f := s.node.Figures()
 	for series, value := range map[tracing.Series]int64{
@@ -44,19 +44,19 @@ func (s *Sidecar) measure() {
 	}
 }
 
-func one(is bool) int64 {
-	if is {
+func boolToInt(synced bool) int64 {
+	if synced {
 		return 1
 	}
 	return 0
 }
 
-// eachCheck tells how the checks of /readyz are.
+// eachCheck calls yield with the result of each readiness check.
 func (s *Sidecar) eachCheck(yield func(check string, ok bool)) {
-	if !s.open() {
+	if !s.isServing() {
 		return
 	}
-	for _, c := range s.ready() {
+	for _, c := range s.readinessChecks() {
 		yield(c.Name, c.OK)
 	}
 }

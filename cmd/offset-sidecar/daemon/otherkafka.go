@@ -8,17 +8,17 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 )
 
-// compareEvery is how often the sidecars of a cluster are looked at for one before another Kafka. Where that was made anew they
-// notice it one after the other.
-const compareEvery = 5 * time.Second
+// upstreamCompareInterval is how often the peers' upstream cluster ids are compared. Sidecars notice a recreated
+// upstream cluster at different times.
+const upstreamCompareInterval = 5 * time.Second
 
-// upstreamIDKey is where the data directory keeps the cluster id of the Kafka that its offsets are for.
+// upstreamIDKey is the local store's key for the id of the upstream cluster that its offsets belong to.
 const upstreamIDKey = "upstream cluster id"
 
-// recognize says so when the upstream is not the Kafka cluster it was, as after a docker-compose stack was made anew: the
-// offsets committed in the old cluster are hidden, and those in the new one are imported (group.State.Unimported). It writes to
-// disk, and is called on a goroutine of its own.
-func (s *Sidecar) recognize(now upstream.Brokers) {
+// recordUpstreamID stores the upstream cluster id and warns if it has changed, for example after a Docker Compose stack
+// was recreated. Offsets from the old cluster are then hidden, and those of the new one are imported
+// (group.State.Unimported). It writes to disk, so it runs in its own goroutine.
+func (s *Sidecar) recordUpstreamID(now upstream.Brokers) {
 	if now.ClusterID != "" {
 		s.node.Serves(now.ClusterID)
 	}
@@ -35,32 +35,33 @@ func (s *Sidecar) recognize(now upstream.Brokers) {
 	}
 }
 
-// compareKafkas says so when a sidecar of this cluster is before another Kafka, perhaps that of staging: offsets stand for
-// records of one, so groups are served only behind those that have the Kafka of the active one (replicate.Node.Dial).
-func (s *Sidecar) compareKafkas(ctx context.Context) {
-	look := time.NewTicker(compareEvery)
-	defer look.Stop()
-	said := ""
+// watchPeerUpstreams logs an error when a peer is connected to a different upstream cluster, such as staging. Offsets
+// are valid in only one cluster, so a sidecar serves groups only if its upstream matches the active sidecar's
+// (replicate.Node.Dial).
+func (s *Sidecar) watchPeerUpstreams(ctx context.Context) {
+	ticker := time.NewTicker(upstreamCompareInterval)
+	defer ticker.Stop()
+	lastLogged := ""
 	for {
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return
 		}
-		own, other := beforeAnother(s.node.ID(), s.node.Members())
+		own, other := findUpstreamMismatch(s.node.ID(), s.node.Members())
 		if other.Upstream != "" {
-			s.upstream.Nudge() // it may be ours that was made anew, or moved
+			s.upstream.Nudge() // our own id may be the outdated one
 		}
-		if other.Upstream != said && other.Upstream != "" {
+		if other.Upstream != lastLogged && other.Upstream != "" {
 			s.logger.Error("a sidecar of this cluster is before another Kafka: group calls wait at each sidecar whose Kafka is not that of the active one; stop one of the two, "+
 				"and start it with another --cluster and --join, and an empty data directory", "upstream", own, "other_upstream", other.Upstream, "other", other.ID, "gossip", other.GossipAddr)
 		}
-		said = other.Upstream
+		lastLogged = other.Upstream
 	}
 }
 
-// beforeAnother gives our Kafka's id, and the first living sidecar that has told another.
-func beforeAnother(self string, members []replicate.MemberInfo) (own string, other replicate.MemberInfo) {
+// findUpstreamMismatch returns this sidecar's upstream cluster id and the first live peer that reports a different one.
+func findUpstreamMismatch(self string, members []replicate.MemberInfo) (own string, other replicate.MemberInfo) {
 	for _, m := range members {
 		if m.ID == self {
 			own = m.Upstream

@@ -8,7 +8,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 )
 
-func TestAnotherKafkaAtTheSameAddressIsSaidOnce(t *testing.T) {
+func TestChangedUpstreamClusterIsLoggedOnce(t *testing.T) {
 	dir := t.TempDir()
 	for _, step := range []struct {
 		id   string
@@ -16,8 +16,8 @@ func TestAnotherKafkaAtTheSameAddressIsSaidOnce(t *testing.T) {
 	}{{"redpanda.initializing", 0}, {"first", 0}, {"redpanda.initializing", 0}, {"first", 0}, {"second", 1}, {"second", 0}, {"", 0}, {"first", 1}} {
 		i := serve(t, dir, []string{"127.0.0.1:1"}) // across restarts too
 		s := i.sidecar(t)
-		s.recognize(upstream.Brokers{ClusterID: step.id})
-		s.recognize(upstream.Brokers{ClusterID: step.id})
+		s.recordUpstreamID(upstream.Brokers{ClusterID: step.id})
+		s.recordUpstreamID(upstream.Brokers{ClusterID: step.id})
 		if n := strings.Count(i.log.String(), "another Kafka cluster"); n != step.said {
 			t.Errorf("%s: said %d times, not %d", step.id, n, step.said)
 		}
@@ -25,7 +25,7 @@ func TestAnotherKafkaAtTheSameAddressIsSaidOnce(t *testing.T) {
 	}
 }
 
-func TestASidecarBeforeAnotherKafkaIsFound(t *testing.T) {
+func TestPeerWithDifferentUpstreamIsDetected(t *testing.T) {
 	member := func(id, state, upstream string) replicate.MemberInfo {
 		return replicate.MemberInfo{ID: id, State: state, Upstream: upstream}
 	}
@@ -33,11 +33,11 @@ func TestASidecarBeforeAnotherKafkaIsFound(t *testing.T) {
 		"c": {member("a", "alive", "one"), member("b", "alive", ""), member("c", "alive", "two")},
 		"":  {member("a", "alive", "one"), member("b", "failed", "two"), member("c", "alive", "one")},
 	} {
-		if _, other := beforeAnother("a", members); other.ID != want {
+		if _, other := findUpstreamMismatch("a", members); other.ID != want {
 			t.Errorf("%q, not %q", other.ID, want)
 		}
 	}
-	if _, other := beforeAnother("b", []replicate.MemberInfo{member("a", "alive", "one"), member("b", "alive", "")}); other.ID != "" {
+	if _, other := findUpstreamMismatch("b", []replicate.MemberInfo{member("a", "alive", "one"), member("b", "alive", "")}); other.ID != "" {
 		t.Error("told before our own Kafka is known")
 	}
 }

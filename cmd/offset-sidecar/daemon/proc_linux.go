@@ -7,10 +7,12 @@ import (
 	"syscall"
 )
 
-// forgetProgram unmaps the pages of the program itself. Its start, or a load, has touched nearly all of them, and a sidecar at rest
-// needs a third; those come back from the page cache. Mappings with pages of their own, as a relocated program has, stay: "dirty" says
-// less, for the pages of a program that was only just installed are that too.
-func forgetProgram() {
+// releaseExecutablePages drops the executable's pages from the resident set. Startup or heavy load touches nearly all
+// of them, but an idle sidecar needs only a third, and those fault back in from the page cache.
+//
+// It skips mappings with anonymous pages, such as relocated data. The dirty count cannot identify those, because the
+// pages of a freshly installed binary are dirty too.
+func releaseExecutablePages() {
 	program, err := os.Readlink("/proc/self/exe")
 	if err != nil {
 		return
@@ -19,7 +21,7 @@ func forgetProgram() {
 	if err != nil {
 		return
 	}
-	var from, to uintptr // of the mapping that the lines are about, if it is one of the program
+	var from, to uintptr // the current mapping, if it belongs to the executable
 	for line := range strings.Lines(string(smaps)) {
 		f := strings.Fields(line)
 		switch {
@@ -34,8 +36,9 @@ func forgetProgram() {
 	}
 }
 
-// openFiles is how many files, sockets among them, this process may have open (ulimit -n). Go has raised the soft limit.
-func openFiles() int {
+// openFileLimit returns the limit on open files and sockets (ulimit -n). The Go runtime has already raised the soft
+// limit.
+func openFileLimit() int {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil || limit.Cur > 1<<30 {
 		return 1 << 30

@@ -7,16 +7,16 @@ import (
 	"testing"
 )
 
-func TestTheProgramGivesBackWhatOnlyItsStartNeeded(t *testing.T) {
+func TestExecutablePagesAreReleased(t *testing.T) {
 	before := filePages(t)
-	forgetProgram()
+	releaseExecutablePages()
 	after := filePages(t)
-	if after > before*3/4 { // this program was only just written, like that of a new container
+	if after > before*3/4 { // the test binary is freshly written, like that of a new container
 		t.Errorf("%d kB of %d kB stayed", after, before)
 	}
 }
 
-// filePages is how many kB of files this process has mapped and touched.
+// filePages returns the process's resident file-backed memory in kB.
 func filePages(t *testing.T) int {
 	t.Helper()
 	status, err := os.ReadFile("/proc/self/status")

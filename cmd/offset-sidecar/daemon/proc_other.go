@@ -2,7 +2,7 @@
 
 package daemon
 
-func forgetProgram() {}
+func releaseExecutablePages() {}
 
-// openFiles is how many files this process may have open, as far as that is known here.
-func openFiles() int { return 1 << 30 }
+// openFileLimit assumes that there is no limit on this platform.
+func openFileLimit() int { return 1 << 30 }

@@ -14,136 +14,136 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// Process is a process that has a sidecar, with what a test may replace.
+// Process runs a sidecar as an operating system process. Tests replace its fields.
 type Process struct {
-	Signals <-chan os.Signal
-	Exit    func(code int) // ends the process at once
-	Memory  int64          // that Go may have; 0: as much as it wants
-	Opened  func()         // called once a sidecar is open, before it is ready; may be nil
-	Started func(*Sidecar) // told of the sidecar once it is ready; may be nil
-	Command *Command       // that runs beside the sidecar; may be nil
+	Signals     <-chan os.Signal
+	Exit        func(code int) // exits immediately
+	MemoryLimit int64          // bytes available to Go; 0 means unlimited
+	OnOpen      func()         // called once a sidecar is open, before it is ready; may be nil
+	OnReady     func(*Sidecar) // called each time the sidecar becomes ready; may be nil
+	Command     *Command       // the child process; may be nil
 }
 
-// Serve opens a sidecar and keeps it until its command has ended, or until it is asked to stop, by a signal or a request;
-// then it drains it. A second signal ends the wait at once.
+// Serve runs a sidecar until the child command exits or a signal or shutdown request arrives, and then drains it. A
+// second signal exits immediately.
 func (p *Process) Serve(config *settings.Config, logger *slog.Logger) error {
 	tracing.LogTo(logger)
-	config.Memory = p.Memory
-	s, err := p.opening(config, logger, func() (*Sidecar, error) { return Open(config, logger) })
+	config.Memory = p.MemoryLimit
+	s, err := p.openInterruptibly(config, logger, func() (*Sidecar, error) { return Open(config, logger) })
 	if err != nil {
 		return err
 	}
 	defer func() { s.Close() }()
-	if p.Opened != nil {
-		p.Opened()
+	if p.OnOpen != nil {
+		p.OnOpen()
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	go forgetNowAndThen(ctx)
+	go releaseMemoryLoop(ctx)
 	ready := make(chan error, 1)
 	go func() { ready <- s.WaitActive(ctx) }()
 	for {
 		select {
 		case err := <-ready:
 			if len(p.Signals) > 0 {
-				continue // it is to stop, and has started nothing yet
+				continue // a signal is pending, so do not start the child
 			}
 			if err == nil {
-				p.announce(s)
+				p.logReady(s)
 				err = p.Command.start(s)
 			}
 			if err != nil && p.Command != nil {
 				return err
 			}
-		case i := <-s.inherits:
-			next, err := p.opening(config, logger, func() (*Sidecar, error) { return s.restart(i) })
+		case i := <-s.restarts:
+			next, err := p.openInterruptibly(config, logger, func() (*Sidecar, error) { return s.restart(i) })
 			if err != nil {
 				p.Command.stop(config.MaxDrain)
 				return err
 			}
-			if len(s.asked) > 0 {
-				next.ask()
+			if len(s.stopRequested) > 0 {
+				next.requestStop()
 			}
 			s = next
-			p.announce(s)
-		case <-p.Command.end():
+			p.logReady(s)
+		case <-p.Command.done():
 			return p.drain(s, "the command has ended", nil)
-		case <-s.asked:
+		case <-s.stopRequested:
 			return p.drain(s, "a request at --admin", syscall.SIGTERM)
 		case sig := <-p.Signals:
-			if !p.Command.minds(sig) {
+			if !p.Command.handlesSignal(sig) {
 				return p.drain(s, "signal "+sig.String(), sig)
 			}
 		}
 	}
 }
 
-// opening waits for open, unless the process is asked to stop meanwhile.
-func (p *Process) opening(config *settings.Config, logger *slog.Logger, open func() (*Sidecar, error)) (*Sidecar, error) {
-	over := make(chan struct{})
-	defer close(over)
-	go p.watchOpening(config, logger, over, p.Command.minds(syscall.SIGINT))
+// openInterruptibly calls open, and exits the process if a signal arrives and open hangs.
+func (p *Process) openInterruptibly(config *settings.Config, logger *slog.Logger, open func() (*Sidecar, error)) (*Sidecar, error) {
+	opened := make(chan struct{})
+	defer close(opened)
+	go p.exitIfOpenHangs(config, logger, opened, p.Command.handlesSignal(syscall.SIGINT))
 	return open()
 }
 
-// watchOpening ends the process if it is asked to stop, and the sidecar does not get open: on a disk without a free block the
-// database waits for one. Where Ctrl-C is the command's own matter, no signal is taken for that.
-func (p *Process) watchOpening(config *settings.Config, logger *slog.Logger, over <-chan struct{}, minds bool) {
+// exitIfOpenHangs exits the process if a signal has been pending for five seconds and the sidecar is still not open.
+// This happens on a full disk, where the database waits for space. Signals are ignored if the child handles Ctrl-C.
+func (p *Process) exitIfOpenHangs(config *settings.Config, logger *slog.Logger, opened <-chan struct{}, commandHandlesSIGINT bool) {
 	for asked := 0; asked < 5; {
 		select {
-		case <-over:
+		case <-opened:
 			return
 		case <-time.After(time.Second):
-			if len(p.Signals) > 0 && !minds {
+			if len(p.Signals) > 0 && !commandHandlesSIGINT {
 				asked++
 			}
 		}
 	}
 	logger.Error("asked to stop before the sidecar was open; it is not waited for")
-	p.Command.stop(config.MaxDrain) // where the sidecar was to start again beside it
+	p.Command.stop(config.MaxDrain) // the child is running if this is a restart
 	select {
-	case <-over: // it is open by now, and drains
+	case <-opened: // it opened in the meantime and will drain normally
 	default:
 		p.Exit(exit.Failed)
 	}
 }
 
-// announce writes the line that scripts wait for.
-func (p *Process) announce(s *Sidecar) {
+// logReady writes the "ready" log line that scripts wait for.
+func (p *Process) logReady(s *Sidecar) {
 	data := s.config.DataDir
 	if data == "" {
 		data = "in memory"
 	}
-	s.logger.Info("ready", "listen", s.Addr(), "http", addrOf(s.health), "admin", addrOf(s.pages), "upstream", strings.Join(s.config.Upstream.Seeds, ","),
+	s.logger.Info("ready", "listen", s.Addr(), "http", addrOf(s.healthListener), "admin", addrOf(s.adminListener), "upstream", strings.Join(s.config.Upstream.Seeds, ","),
 		"gossip", cmp.Or(s.node.GossipAddr(), "off"), "peer", cmp.Or(s.node.PeerAddr(), "off"), "node", s.node.ID(), "cluster", s.config.Cluster, "data_dir", data, "term", s.coordinator.Status().Term, "version", s.config.Version)
-	if p.Started != nil {
-		p.Started(s)
+	if p.OnReady != nil {
+		p.OnReady(s)
 	}
 }
 
-// drain lets the command end, which is told sig, and serves on until the clients have gone; both within --max-drain. A second
-// signal ends the process at once, which costs clients an error but loses nothing that was acknowledged.
-func (p *Process) drain(s *Sidecar, why string, sig os.Signal) error {
-	s.logger.Info("stopping: clients may finish", "why", why, "clients", s.proxy.Clients(), "max_drain", s.config.MaxDrain)
-	ended, until := make(chan struct{}), time.Now().Add(s.drainWithin())
-	s.endsBy.Store(until.UnixNano())
+// drain sends sig to the child, waits for it to exit, and keeps serving until the clients disconnect, all within
+// --max-drain. A second signal exits immediately: clients see an error, but no acknowledged commit is lost.
+func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
+	s.logger.Info("stopping: clients may finish", "why", reason, "clients", s.proxy.Clients(), "max_drain", s.config.MaxDrain)
+	ended, until := make(chan struct{}), time.Now().Add(s.drainTimeout())
+	s.drainDeadline.Store(until.UnixNano())
 	defer close(ended)
 	go p.watchSecondSignal(s.logger, ended)
 	ctx, cancel := context.WithDeadline(context.Background(), until)
 	defer cancel()
-	p.Command.tell(sig)
+	p.Command.sendSignal(sig)
 	if err := s.Leave(); err != nil {
 		s.logger.Warn("the other sidecars could not be told in time that this one stops, and will notice by themselves", "err", err)
 	}
-	if p.Command.await(ctx) {
+	if p.Command.waitOrKill(ctx) {
 		s.logger.Warn("the command has not ended within --max-drain and was killed", "max_drain", s.config.MaxDrain)
-		ctx, cancel = context.WithTimeout(context.Background(), time.Second) // its connections end with it
+		ctx, cancel = context.WithTimeout(context.Background(), time.Second) // for its connections to close
 		defer cancel()
 	}
 	if err := s.Drain(ctx); err != nil {
 		s.logger.Warn("clients are still connected after --max-drain and are cut off", "max_drain", s.config.MaxDrain, "err", err)
 	}
-	last, done := context.WithDeadline(context.Background(), until.Add(outlastAtMost))
+	last, done := context.WithDeadline(context.Background(), until.Add(maxLinger))
 	defer done()
 	s.node.Outlast(last)
 	err := s.Close()
@@ -153,20 +153,20 @@ func (p *Process) drain(s *Sidecar, why string, sig os.Signal) error {
 	return p.Command.result(sig, err)
 }
 
-// outlastAtMost is for how long beyond --max-drain a sidecar stays for another that ends at the same time.
-const outlastAtMost = 4 * time.Second
+// maxLinger is how long past --max-drain a sidecar stays up for a peer that is stopping at the same time.
+const maxLinger = 4 * time.Second
 
-// SameSignal is how long after the first signal another one is taken for its echo: timeout(1) sends its signal to the
-// process and then to the group it is in.
-const SameSignal = 100 * time.Millisecond
+// DuplicateSignalWindow is the time after a signal in which another one counts as a duplicate. timeout(1) signals the
+// process and then its process group.
+const DuplicateSignalWindow = 100 * time.Millisecond
 
-// watchSecondSignal ends the process at a second signal, unless it has ended before.
+// watchSecondSignal exits the process if a second signal arrives before ended is closed.
 func (p *Process) watchSecondSignal(logger *slog.Logger, ended <-chan struct{}) {
 	first := time.Now()
 	for {
 		select {
 		case <-p.Signals:
-			if time.Since(first) < SameSignal {
+			if time.Since(first) < DuplicateSignalWindow {
 				continue
 			}
 			logger.Warn("stopped at once by a second signal; clients were not waited for")

@@ -12,7 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 )
 
-// With a preStop hook that was in vain, all of it stays below the 30 s of Kubernetes.
+// Even after a preStop hook that times out, shutdown fits in the 30 s grace period of Kubernetes.
 func TestStoppingStaysWithinTheGracePeriod(t *testing.T) {
 	const never = 56 * 365 * 24 * time.Hour
 	for _, c := range []struct{ maxDrain, sinceHook, want time.Duration }{
@@ -25,20 +25,20 @@ func TestStoppingStaysWithinTheGracePeriod(t *testing.T) {
 		{time.Minute, never, time.Minute},
 		{time.Minute, 10 * time.Second, 50 * time.Second},
 	} {
-		if got := drainWithin(c.maxDrain, c.sinceHook); got != c.want {
+		if got := drainTimeout(c.maxDrain, c.sinceHook); got != c.want {
 			t.Errorf("--max-drain %s, %s after the hook began: %s, want %s", c.maxDrain, c.sinceHook, got, c.want)
 		}
 	}
 }
 
-// On a full disk the database waits for space, at the start and when the sidecar starts again by itself.
-func TestWhoIsAskedToStopDoesNotWaitToBeOpen(t *testing.T) {
+// On a full disk the database waits for space, both at startup and during auto-recovery.
+func TestSignalInterruptsHangingOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		signals, ended := make(chan os.Signal, 1), make(chan int, 1)
 		p := &Process{Signals: signals, Exit: func(code int) { ended <- code }}
 		signals <- syscall.SIGTERM
 		code := exit.OK
-		_, _ = p.opening(new(settings.Config), slog.New(slog.DiscardHandler), func() (*Sidecar, error) {
+		_, _ = p.openInterruptibly(new(settings.Config), slog.New(slog.DiscardHandler), func() (*Sidecar, error) {
 			code = <-ended
 			return nil, nil
 		})

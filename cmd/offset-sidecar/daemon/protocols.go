@@ -1,9 +1,10 @@
 package daemon
 
-// consumerLevel is the feature level from which sidecars serve the consumer protocol (KIP-848); this version has it.
-const consumerLevel = 1
+// consumerProtocolLevel is the feature level that adds the consumer protocol (KIP-848). It is this version's level.
+const consumerProtocolLevel = 1
 
-// servesConsumers says whether clients are shown that protocol. The proxy adds that the upstream's Metadata has room for topic ids.
-func (s *Sidecar) servesConsumers() bool {
-	return s.config.Proxy.ConsumerProtocol && s.node.Level() >= consumerLevel && !s.upstream.LacksTopicIDs()
+// offersConsumerProtocol reports whether to advertise KIP-848 to clients. The proxy also requires an upstream Metadata
+// version that can carry topic ids.
+func (s *Sidecar) offersConsumerProtocol() bool {
+	return s.config.Proxy.ConsumerProtocol && s.node.Level() >= consumerProtocolLevel && !s.upstream.LacksTopicIDs()
 }

@@ -22,30 +22,32 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maxHomes of groups are asked for at once: of more those at the end of the list may be on their way without its saying so.
-const maxHomes = 1000
+// maxOwnerLookups limits the groups whose migration state one listing requests. Groups beyond it are listed without
+// that state.
+const maxOwnerLookups = 1000
 
-// askEndsFor is how long the brokers may take to tell where logs end, each of two times: a page waits for 5 s.
-const askEndsFor = 1500 * time.Millisecond
+// endOffsetsTimeout limits each of the two attempts to list end offsets. An admin request times out after 5 s.
+const endOffsetsTimeout = 1500 * time.Millisecond
 
-// unanswered is the error when no coordinator is active, or it did not answer in time: how the cluster is says why.
-func (s *Sidecar) unanswered() error {
+// noCoordinatorError returns the error for a missing or unresponsive coordinator, with the cluster summary as
+// explanation.
+func (s *Sidecar) noCoordinatorError() error {
 	return fmt.Errorf("no coordinator answers; the sidecars: %s", s.Members().Summary)
 }
 
-// reports gives all groups in short, as the active sidecar knows them.
-func (s *Sidecar) reports(ctx context.Context) (*coordinator.Reports, error) {
+// groupReports returns the active sidecar's summary of every group.
+func (s *Sidecar) groupReports(ctx context.Context) (*coordinator.Reports, error) {
 	all := &coordinator.Reports{}
-	if err := s.askReport(ctx, coordinator.ReportConfig, "", all); err != nil {
+	if err := s.fetchReport(ctx, coordinator.ReportConfig, "", all); err != nil {
 		return nil, err
 	}
 	if !s.coordinator.Status().Active {
-		s.coordinator.AddRefused(all) // a producer is refused by the sidecar beside it; or this one was active
+		s.coordinator.AddRefused(all) // refusals are also recorded by a producer's own sidecar, and by a formerly active one
 	}
 	if !all.Elsewhere {
 		return all, nil
 	}
-	// Of groups that are at home at the upstream nothing is known here, or what was when they left.
+	// The sidecars have no state, or only stale state, for groups owned by the upstream cluster.
 	list := kmsg.NewPtrListGroupsRequest()
 	list.Version = 4
 	response, err := s.proxy.Ask(ctx, list)
@@ -61,7 +63,7 @@ func (s *Sidecar) reports(ctx context.Context) (*coordinator.Reports, error) {
 		entry := coordinator.ShortEntry{Summary: group.Summary{Group: g.Group, State: g.GroupState, Type: g.ProtocolType, Members: -1, Offsets: -1}, Home: group.Upstream.String(),
 			Reason: cmp.Or(byType[g.ProtocolType], coordinator.ByPassthrough)}
 		switch at, known := find(g.Group); {
-		case !known && !strings.HasPrefix(g.Group, settings.OwnGroups):
+		case !known && !strings.HasPrefix(g.Group, settings.InternalGroupPrefix):
 			if all.Groups = slices.Insert(all.Groups, at, entry); entry.Reason == coordinator.ByPassthrough {
 				unknown = append(unknown, g.Group)
 			}
@@ -69,51 +71,51 @@ func (s *Sidecar) reports(ctx context.Context) (*coordinator.Reports, error) {
 			all.Groups[at].Summary, all.Groups[at].LastRebalance = entry.Summary, time.Time{}
 		}
 	}
-	all.Groups = slices.DeleteFunc(all.Groups, func(e coordinator.ShortEntry) bool { return e.State == coordinator.UnknownState }) // there is none any more
+	all.Groups = slices.DeleteFunc(all.Groups, func(e coordinator.ShortEntry) bool { return e.State == coordinator.UnknownState }) // the group no longer exists
 	if len(unknown) == 0 {
 		return all, nil
 	}
-	if response, err = s.proxy.Ask(ctx, router.HomesRequest("here", unknown[:min(len(unknown), maxHomes)], true)); err != nil {
+	if response, err = s.proxy.Ask(ctx, router.HomesRequest("here", unknown[:min(len(unknown), maxOwnerLookups)], true)); err != nil {
 		return all, nil
 	}
 	for _, r := range response.(*kmsg.IncrementalAlterConfigsResponse).Resources {
-		if at, known := find(r.ResourceName); known && r.ErrorCode == 0 && r.ErrorMessage != nil { // some are on their way
+		if at, known := find(r.ResourceName); known && r.ErrorCode == 0 && r.ErrorMessage != nil { // the group may be migrating
 			all.Groups[at].Home = router.ParseOwnership(r.ErrorMessage).Home
 		}
 	}
 	return all, nil
 }
 
-// report explains one group.
-func (s *Sidecar) report(ctx context.Context, id string) (*coordinator.Report, error) {
+// groupReport returns the detailed report on one group.
+func (s *Sidecar) groupReport(ctx context.Context, id string) (*coordinator.Report, error) {
 	r, config := &coordinator.Report{}, coordinator.ReportConfig
 	if id == "" {
 		config = coordinator.OneReportConfig
 	}
-	if err := s.askReport(ctx, config, id, r); err != nil {
+	if err := s.fetchReport(ctx, config, id, r); err != nil {
 		return nil, err
 	}
 	if !s.coordinator.Status().Active {
-		r.AddRefusals(s.coordinator.Refusals(id)) // a producer is refused by the sidecar beside it; or this one was active
+		r.AddRefusals(s.coordinator.Refusals(id)) // refusals are also recorded by a producer's own sidecar, and by a formerly active one
 	}
 	if !r.Known && !r.Occupied && r.Refused == "" && r.Trouble == "" && len(r.Refusals) == 0 && r.Home == group.Here.String() {
-		check := s.addressed(fmt.Sprintf("'offset-sidecar adopt --check %s'", phrase.Quoted(id)))
-		if there := s.coordinator.There(ctx, id); there != "" {
-			return nil, absent(fmt.Sprintf("nobody has used the group %q through a sidecar yet; at your Kafka it is %s. %s says whether it may move", id, there, check))
+		check := s.withAddressFlags(fmt.Sprintf("'offset-sidecar adopt --check %s'", phrase.Quoted(id)))
+		if upstreamState := s.coordinator.There(ctx, id); upstreamState != "" {
+			return nil, noGroupDataError(fmt.Sprintf("nobody has used the group %q through a sidecar yet; at your Kafka it is %s. %s says whether it may move", id, upstreamState, check))
 		}
 		if note := upstreamNote(s.upstream.Err()); note != "" {
-			return nil, absent(fmt.Sprintf("nobody has used the group %q through a sidecar yet.%s", id, note))
+			return nil, noGroupDataError(fmt.Sprintf("nobody has used the group %q through a sidecar yet.%s", id, note))
 		}
 		return nil, fmt.Errorf("%w: %q%s %s shows those that there are, and %s what your Kafka has of it. Some consumers join only once their topic exists: see whether its name is right. Clients refused before %s, when this coordinator became active, may be in another sidecar's log",
-			admin.ErrNoGroup, id, cmp.Or(phrase.DidYouMean(id, s.groupNames(ctx)), "."), s.addressed("'offset-sidecar groups list'"), check, admin.Clock(r.ActiveSince))
+			admin.ErrNoGroup, id, cmp.Or(phrase.DidYouMean(id, s.groupNames(ctx)), "."), s.withAddressFlags("'offset-sidecar groups list'"), check, admin.Clock(r.ActiveSince))
 	}
 	r.ShowUnread()
-	s.askEnds(ctx, r)
+	s.addEndOffsets(ctx, r)
 	r.Sidecars = s.Members().Summary
 	r.Explain()
 	r.Summary += upstreamNote(s.upstream.Err())
 	for i, advice := range r.Advice {
-		r.Advice[i] = s.addressed(advice)
+		r.Advice[i] = s.withAddressFlags(advice)
 	}
 	return r, nil
 }
@@ -132,13 +134,13 @@ func upstreamNote(err error) string {
 	return fmt.Sprintf(" But your Kafka does not answer, so the group gets no records (%v): 'offset-sidecar doctor' finds out more.", err)
 }
 
-// absent is the error for a group that there is, but without what was asked for.
-type absent string
+// noGroupDataError means that the group exists but the sidecars lack the requested data. It matches admin.ErrNoGroup.
+type noGroupDataError string
 
-func (a absent) Error() string        { return string(a) }
-func (a absent) Is(target error) bool { return target == admin.ErrNoGroup }
+func (a noGroupDataError) Error() string        { return string(a) }
+func (a noGroupDataError) Is(target error) bool { return target == admin.ErrNoGroup }
 
-// groupNames gives the names of all groups, as far as they are to be had.
+// groupNames returns the names of all groups, or nil on error.
 func (s *Sidecar) groupNames(ctx context.Context) (names []string) {
 	response, err := s.proxy.Ask(ctx, kmsg.NewPtrListGroupsRequest())
 	if err != nil {
@@ -150,27 +152,28 @@ func (s *Sidecar) groupNames(ctx context.Context) (names []string) {
 	return names
 }
 
-// askReport has the active coordinator say what it knows of a group, or with "" of all: in the value of this configuration.
-func (s *Sidecar) askReport(ctx context.Context, config, id string, into any) error {
+// fetchReport requests a JSON report on group id, or on all groups if id is empty, from the active coordinator. The
+// report travels as the value of the group configuration named config.
+func (s *Sidecar) fetchReport(ctx context.Context, config, id string, into any) error {
 	req := kmsg.NewPtrDescribeConfigsRequest()
-	req.Version = 4 // whose texts may have any length
+	req.Version = 4 // flexible version: strings are not limited to 32 KiB
 	req.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kadm.ConfigResourceGroupConfig, ResourceName: id, ConfigNames: []string{config}}}
 	response, err := s.proxy.Ask(ctx, req)
 	if err != nil {
-		return s.unanswered()
+		return s.noCoordinatorError()
 	}
 	resources := response.(*kmsg.DescribeConfigsResponse).Resources
 	if len(resources) != 1 || len(resources[0].Configs) != 1 || resources[0].Configs[0].Value == nil {
-		return s.unanswered()
+		return s.noCoordinatorError()
 	}
 	return json.Unmarshal([]byte(*resources[0].Configs[0].Value), into)
 }
 
-// askEnds adds the partitions' ends, as far as the upstream tells them.
-func (s *Sidecar) askEnds(ctx context.Context, r *coordinator.Report) {
+// addEndOffsets adds the end offset and lag of each partition for which the upstream cluster responds.
+func (s *Sidecar) addEndOffsets(ctx context.Context, r *coordinator.Report) {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.ReplicaID = -1
-	for _, o := range r.Offsets { // in the order of their topics
+	for _, o := range r.Offsets { // sorted by topic
 		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != o.Topic {
 			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: o.Topic})
 		}
@@ -182,9 +185,9 @@ func (s *Sidecar) askEnds(ctx context.Context, r *coordinator.Report) {
 	if len(req.Topics) == 0 {
 		return
 	}
-	ends := s.ends(ctx, req)
-	if len(ends) < len(r.Offsets) { // a broker that hangs may have been asked first, and keep back the others' answers
-		maps.Copy(ends, s.ends(ctx, req))
+	ends := s.listEndOffsets(ctx, req)
+	if len(ends) < len(r.Offsets) { // a hanging broker may have been asked first and blocked the other responses
+		maps.Copy(ends, s.listEndOffsets(ctx, req))
 	}
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
@@ -194,20 +197,20 @@ func (s *Sidecar) askEnds(ctx context.Context, r *coordinator.Report) {
 			if end <= o.NothingUntil {
 				lag = 0
 			}
-			if o.Offset >= 0 && r.Reason != coordinator.ByShare { // which has read some of those
+			if o.Offset >= 0 && r.Reason != coordinator.ByShare { // a share group has already consumed some of those records
 				o.Lag = &lag
-				o.Behind = agreeing(o.Behind, lag)
+				o.Behind = reconcileTimeLag(o.Behind, lag)
 			}
 		}
 	}
 }
 
-// ends gives the ends that are told, by topic/partition.
-func (s *Sidecar) ends(ctx context.Context, req *kmsg.ListOffsetsRequest) map[string]int64 {
-	ctx, cancel := context.WithTimeout(ctx, askEndsFor)
+// listEndOffsets returns the end offsets that could be listed, keyed by partition name.
+func (s *Sidecar) listEndOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest) map[string]int64 {
+	ctx, cancel := context.WithTimeout(ctx, endOffsetsTimeout)
 	defer cancel()
 	ends := map[string]int64{}
-	response, _ := s.kafka.Request(ctx, req) // an error may be one broker's, or that of a topic that is gone
+	response, _ := s.kafka.Request(ctx, req) // keep partial results if one broker fails or a topic is deleted
 	if listed, _ := response.(*kmsg.ListOffsetsResponse); listed != nil {
 		for _, t := range listed.Topics {
 			for _, p := range t.Partitions {
@@ -220,29 +223,29 @@ func (s *Sidecar) ends(ctx context.Context, req *kmsg.ListOffsetsRequest) map[st
 	return ends
 }
 
-// agreeing is how long a group is behind, which was found out at the last look at all groups, beside a lag of this moment.
-func agreeing(behind *float64, lag int64) *float64 {
+// reconcileTimeLag makes the time lag from the last periodic measurement consistent with the current offset lag.
+func reconcileTimeLag(behind *float64, lag int64) *float64 {
 	switch none := 0.0; {
 	case lag == 0:
 		return &none
 	case behind != nil && *behind == 0:
-		return nil // there was nothing to read then
+		return nil // the group was caught up then, so its time lag is unknown
 	}
 	return behind
 }
 
-// past gives what a group has committed, as the active sidecar has it.
-func (s *Sidecar) past(ctx context.Context, id string) (*coordinator.CommitHistory, error) {
-	past := &coordinator.CommitHistory{}
-	if err := s.askReport(ctx, coordinator.HistoryConfig, id, past); err != nil {
+// commitHistory returns a group's commit history from the active sidecar.
+func (s *Sidecar) commitHistory(ctx context.Context, id string) (*coordinator.CommitHistory, error) {
+	history := &coordinator.CommitHistory{}
+	if err := s.fetchReport(ctx, coordinator.HistoryConfig, id, history); err != nil {
 		return nil, err
 	}
-	if len(past.Commits) == 0 {
+	if len(history.Commits) == 0 {
 		names := s.groupNames(ctx)
 		if slices.Contains(names, id) {
-			return nil, absent(fmt.Sprintf("the group %q has committed nothing here. Of what is committed while a group is at home at your Kafka there is no history", id))
+			return nil, noGroupDataError(fmt.Sprintf("the group %q has committed nothing here. Of what is committed while a group is at home at your Kafka there is no history", id))
 		}
 		return nil, fmt.Errorf("%w with commits here: %q%s Of what is committed while a group is at home at your Kafka there is no history", admin.ErrNoGroup, id, cmp.Or(phrase.DidYouMean(id, names), "."))
 	}
-	return past, nil
+	return history, nil
 }

@@ -13,34 +13,34 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 )
 
-// serving is a process that has a sidecar, as 'offset-sidecar run' has one.
-type serving struct {
+// testProcess runs a sidecar as 'offset-sidecar run' does.
+type testProcess struct {
 	log     lab.Output
-	ready   chan *Sidecar // each time that it is, as after a restart
+	ready   chan *Sidecar // receives the sidecar whenever it becomes ready, including after a restart
 	signals chan os.Signal
 	ended   chan error
 	once    sync.Once
 }
 
-// serve has a sidecar in front of an upstream, on free ports, until the test ends or stops it.
-func serve(t *testing.T, dir string, upstreams []string) *serving {
+// serve runs a sidecar on free ports until it is stopped or the test ends.
+func serve(t *testing.T, dir string, upstreams []string) *testProcess {
 	t.Helper()
-	config, err := settings.Load("run", []settings.Source{settings.AsFlags(map[string]string{
+	config, err := settings.Load("run", []settings.Source{settings.MapSource(map[string]string{
 		"upstream": strings.Join(upstreams, ","), "data-dir": dir, "cluster": "one", "group-initial-rebalance-delay": "0s",
 		"listen": "127.0.0.1:0", "http": "127.0.0.1:0", "admin": "127.0.0.1:0", "gossip": "127.0.0.1:0", "peer": "127.0.0.1:0",
 	})})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &serving{ready: make(chan *Sidecar, 1), signals: make(chan os.Signal, 1), ended: make(chan error, 1)}
-	p := Process{Signals: s.signals, Started: func(now *Sidecar) { s.ready <- now }, Exit: func(code int) { t.Errorf("it ends at once, with %d", code) }}
+	s := &testProcess{ready: make(chan *Sidecar, 1), signals: make(chan os.Signal, 1), ended: make(chan error, 1)}
+	p := Process{Signals: s.signals, OnReady: func(now *Sidecar) { s.ready <- now }, Exit: func(code int) { t.Errorf("it ends at once, with %d", code) }}
 	go func() { s.ended <- p.Serve(config, slog.New(slog.NewJSONHandler(&s.log, nil))) }()
 	t.Cleanup(func() { s.stop(t) })
 	return s
 }
 
-// sidecar waits until it is ready.
-func (s *serving) sidecar(t *testing.T) *Sidecar {
+// sidecar waits until the sidecar is ready and returns it.
+func (s *testProcess) sidecar(t *testing.T) *Sidecar {
 	t.Helper()
 	select {
 	case now := <-s.ready:
@@ -53,8 +53,8 @@ func (s *serving) sidecar(t *testing.T) *Sidecar {
 	return nil
 }
 
-// stop sends SIGTERM and waits for a clean end.
-func (s *serving) stop(t *testing.T) {
+// stop sends SIGTERM and waits for a clean exit.
+func (s *testProcess) stop(t *testing.T) {
 	s.once.Do(func() {
 		s.signals <- syscall.SIGTERM
 		select {

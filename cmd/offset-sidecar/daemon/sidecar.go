@@ -26,65 +26,65 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Limits without a flag.
+// Limits that are not configurable.
 const (
-	maxGroupFrame  = 8 << 20 // bytes of a group or offset request
-	databaseFiles  = 1024    // open files for the database, or half of what the process may have: a million offsets take up to 500
-	otherFiles     = 128     // for peers, HTTP, and the mirror's connections
-	filesPerClient = 4       // its connection, the one to its broker, and a pipe between them
+	maxGroupFrame    = 8 << 20 // maximum size of a group or offset request
+	maxDatabaseFiles = 1024    // or half of the open file limit; a million offsets need up to 500
+	reservedFiles    = 128     // for peers, HTTP and the mirror's connections
+	filesPerClient   = 4       // the client connection, the broker connection and the two ends of a pipe
 
-	decodedShare = 64 // of the memory for frames of group requests that are decoded at a time: they are ten times as large then
+	decodeMemoryDivisor = 64 // 1/64 of the memory limit caps the group requests being decoded, which grow tenfold
 
-	activeWarning = 5 * time.Second // without an active coordinator, until the log says so
+	inactiveWarnInterval = 5 * time.Second // between warnings that no coordinator is active
 
-	// For the other sidecars to take over, whatever --max-drain says. On starved machines that takes a while, and if all who have
-	// a copy went before, the rest would have none.
-	leaveAtLeast   = 3 * time.Second
-	leaveAtMost    = 25 * time.Second
-	handoverAtMost = 10 * time.Second // the same, as a preStop hook: it is asked again when the sidecar stops
+	// Bounds on the time for peers to take over, regardless of --max-drain. A takeover is slow on overloaded machines,
+	// and if every sidecar with a replica exited first, the remaining ones would have no data.
+	minLeaveTimeout = 3 * time.Second
+	maxLeaveTimeout = 25 * time.Second
+	handoverTimeout = 10 * time.Second // for a preStop hook; the handover is tried again at shutdown
 )
 
-// Sidecar is one sidecar in this process: the rooms, opened bottom up and closed top down. Several may live side by side.
+// Sidecar is a running sidecar. One process may hold several.
 type Sidecar struct {
 	config  *settings.Config
 	logger  *slog.Logger
 	metrics *tracing.Metrics
 
-	telemetry   *tracing.Telemetry
-	tracer      *tracing.Tracer // nil: nothing is traced
-	node        *replicate.Node
-	coordinator *coordinator.Coordinator
-	mirror      *mirror.Mirror // nil: what groups have at the upstream is nothing to us
-	upstream    *upstream.Client
-	topic       *topic.Topic   // nil: clients see the upstream's __consumer_offsets
-	kafka       topic.Upstream // the upstream with that topic
-	proxy       *proxy.Proxy
-	health      net.Listener
-	pages       net.Listener
-	own         net.Listener // nil: it is in no container of the image
-	admin       *admin.Server
+	telemetry         *tracing.Telemetry
+	tracer            *tracing.Tracer // nil if tracing is off
+	node              *replicate.Node
+	coordinator       *coordinator.Coordinator
+	mirror            *mirror.Mirror // nil if upstream offsets are neither imported nor mirrored
+	upstream          *upstream.Client
+	topic             *topic.Topic   // nil if clients see the upstream __consumer_offsets
+	kafka             topic.Upstream // the upstream client, wrapped by topic if that is set
+	proxy             *proxy.Proxy
+	healthListener    net.Listener
+	adminListener     net.Listener
+	containerListener net.Listener // nil outside the container image
+	admin             *admin.Server
 
-	peered   bool          // there are other sidecars, or may be
-	serving  chan struct{} // closed when proxy is there
-	closing  chan struct{} // closed when the end has begun
-	inherits chan inheritance
-	asked    chan struct{} // holds something once it was asked to stop
-	close    sync.Once
-	opened   time.Time
-	draining atomic.Bool
-	offered  atomic.Int64 // when handover was last asked for, Unix nanoseconds
-	endsBy   atomic.Int64 // when --max-drain ends, Unix nanoseconds
-	closers  []func()     // what to undo, in opening order
-	unclosed error        // why the store could not be closed
+	hasPeers      bool          // whether peers can join
+	serving       chan struct{} // closed once the proxy has started
+	closing       chan struct{} // closed when shutdown starts
+	restarts      chan restartPlan
+	stopRequested chan struct{} // receives a value when a stop is requested
+	closeOnce     sync.Once
+	openedAt      time.Time
+	draining      atomic.Bool
+	lastHandover  atomic.Int64 // time of the last handover request, in Unix nanoseconds
+	drainDeadline atomic.Int64 // end of --max-drain, in Unix nanoseconds
+	closers       []func()     // cleanup functions, in opening order
+	closeErr      error        // error from closing the store
 
-	mu              sync.Mutex
-	coordinatorDone error // why the coordinator's loop ended, if it did by itself
+	mu                 sync.Mutex
+	coordinatorExitErr error // set if the coordinator loop exited unexpectedly
 }
 
 // Open starts a sidecar. When it returns the client listener is bound; the coordinator may not be active yet.
 func Open(config *settings.Config, logger *slog.Logger) (*Sidecar, error) {
-	s := &Sidecar{config: config, logger: logger, metrics: new(tracing.Metrics), opened: time.Now(), serving: make(chan struct{}), closing: make(chan struct{}), inherits: make(chan inheritance, 1), asked: make(chan struct{}, 1)}
-	for _, open := range []func() error{s.openTelemetry, s.bindAdmin, s.bindOwn, s.openUpstream, s.openStore, s.openTopic, s.openCoordinator, s.openProxy, s.openLag, s.openAdmin, s.openOwn} {
+	s := &Sidecar{config: config, logger: logger, metrics: new(tracing.Metrics), openedAt: time.Now(), serving: make(chan struct{}), closing: make(chan struct{}), restarts: make(chan restartPlan, 1), stopRequested: make(chan struct{}, 1)}
+	for _, open := range []func() error{s.openTelemetry, s.bindAdmin, s.bindContainerSocket, s.openUpstream, s.openStore, s.openTopic, s.openCoordinator, s.openProxy, s.openLag, s.openAdmin, s.serveContainerSocket} {
 		if err := open(); err != nil {
 			return nil, errors.Join(err, s.closeAll())
 		}
@@ -92,25 +92,25 @@ func Open(config *settings.Config, logger *slog.Logger) (*Sidecar, error) {
 	return s, nil
 }
 
-// onClose notes how to end what was just begun.
+// onClose registers a cleanup function. Cleanups run in reverse order.
 func (s *Sidecar) onClose(f func()) { s.closers = append(s.closers, f) }
 
 func (s *Sidecar) closeAll() error {
-	s.close.Do(func() { close(s.closing) })
+	s.closeOnce.Do(func() { close(s.closing) })
 	for i := len(s.closers) - 1; i >= 0; i-- {
 		s.closers[i]()
 	}
 	s.closers = nil
 	if s.admin != nil {
-		s.admin.Farewell(s.unclosed)
+		s.admin.Farewell(s.closeErr)
 	}
-	return s.unclosed
+	return s.closeErr
 }
 
 func (s *Sidecar) openTelemetry() (err error) {
 	s.telemetry, err = tracing.New(tracing.Config{
-		Version: s.config.Version, Cluster: s.config.Cluster, Families: s.config.Families,
-		APIName: kmsg.NameForKey, ErrorName: errorName, Before: s.measure, Checks: s.eachCheck,
+		Version: s.config.Version, Cluster: s.config.Cluster, Families: s.config.MetricFamilies,
+		APIName: kmsg.NameForKey, ErrorName: errorName, Before: s.updateGauges, Checks: s.eachCheck,
 	}, s.metrics)
 	if err != nil {
 		return err
@@ -130,14 +130,14 @@ func errorName(code int16) string {
 	return ""
 }
 
-// openUpstream makes the client of the upstream, which does nothing yet.
+// openUpstream creates the upstream client without connecting.
 func (s *Sidecar) openUpstream() (err error) {
 	s.upstream, err = upstream.New(upstream.Config{
-		Seeds: s.config.Upstream.Seeds, ClientID: "offset-sidecar/" + s.config.Cluster + "@" + addrOf(s.pages), Logger: s.logger,
+		Seeds: s.config.Upstream.Seeds, ClientID: "offset-sidecar/" + s.config.Cluster + "@" + addrOf(s.adminListener), Logger: s.logger,
 		Security: s.config.Upstream.Security, Dialer: s.dialer(),
 		Identify: func(ctx context.Context, addr string) upstream.Diagnosis {
 			who := identify.At(ctx, addr, s.config.Upstream.Security)
-			return upstream.Diagnosis{Cause: who.Fault, Hint: who.Fix, OtherProtocol: who.OtherProtocol}
+			return upstream.Diagnosis{Cause: who.Problem, Hint: who.Fix, OtherProtocol: who.OtherProtocol}
 		},
 	})
 	if err != nil {
@@ -147,9 +147,9 @@ func (s *Sidecar) openUpstream() (err error) {
 	return nil
 }
 
-// openStore opens the replicated log, and the way to the other sidecars.
+// openStore opens the replicated log and the peer listeners.
 func (s *Sidecar) openStore() error {
-	cluster, err := s.peering()
+	cluster, err := s.clusterConfig()
 	if err != nil {
 		return err
 	}
@@ -157,26 +157,26 @@ func (s *Sidecar) openStore() error {
 	if s.config.Peers.Quorum {
 		acks = replicate.AcksQuorum
 	}
-	files, _ := shareFiles(openFiles(), s.config.Proxy.MaxConnections)
+	files, _ := splitFileLimit(openFileLimit(), s.config.Proxy.MaxConnections)
 	s.node, err = s.openNode(replicate.Config{
-		Dir: s.config.DataDir, Fsync: s.config.Replicate.Fsync, RaftTimeout: s.config.Replicate.RaftTimeout, MinFree: settings.MinFree,
+		Dir: s.config.DataDir, Fsync: s.config.Replicate.Fsync, RaftTimeout: s.config.Replicate.RaftTimeout, MinFree: settings.MinFreeBytes,
 		Acks: acks, Memory: s.config.Memory, Files: files, Cluster: cluster, Logger: s.logger, Metrics: s.metrics, Tracer: s.tracer, Dated: group.Dated,
 	})
 	if err != nil {
-		return s.openingError(err)
+		return s.wrapOpenError(err)
 	}
 	s.tracer.Open(s.node.ID())
 	s.onClose(func() {
 		if err := s.node.Close(); err != nil {
-			s.unclosed = fmt.Errorf("closing the store: %w", err)
+			s.closeErr = fmt.Errorf("closing the store: %w", err)
 		}
 	})
-	s.peered = cluster != nil
+	s.hasPeers = cluster != nil
 	return nil
 }
 
-// nameless stands for the cluster id of an upstream that has none, as some have that only speak Kafka's protocol.
-const nameless = "-"
+// noClusterID stands in for the cluster id of an upstream that reports none, as some Kafka-compatible brokers do.
+const noClusterID = "-"
 
 // openCoordinator starts the coordinator.
 func (s *Sidecar) openCoordinator() error {
@@ -192,7 +192,7 @@ func (s *Sidecar) openCoordinator() error {
 		mirror.KafkaID = func() string {
 			now := s.upstream.Brokers()
 			if now.ClusterID == "" && !now.At.IsZero() {
-				return nameless
+				return noClusterID
 			}
 			return now.ClusterID
 		}
@@ -200,12 +200,12 @@ func (s *Sidecar) openCoordinator() error {
 			_, active, _ := s.node.Active()
 			return active != s.node.ID() && s.node.Led()
 		}
-		mirror.Superseded = s.superseded
-		mirror.Until = func() time.Time { return time.Unix(0, s.endsBy.Load()) }
+		mirror.Superseded = s.onSuperseded
+		mirror.Until = func() time.Time { return time.Unix(0, s.drainDeadline.Load()) }
 		s.mirror = coordinator.NewMirror(s.coordinator, mirror, s.kafka)
 	}
 	s.start(s.runCoordinator)
-	s.start(func(ctx context.Context) { // for the proxy, whose listeners follow the brokers, and for what the mirror writes at the end
+	s.start(func(ctx context.Context) { // the proxy needs broker updates, and the mirror needs the client for its final writes
 		select {
 		case <-s.serving:
 			s.upstream.Run(ctx)
@@ -213,19 +213,19 @@ func (s *Sidecar) openCoordinator() error {
 		}
 	})
 	if s.mirror != nil {
-		s.start(s.mirror.Run) // it ends before the coordinator does
+		s.start(s.mirror.Run) // started last, so that it stops before the coordinator
 	}
-	if s.peered {
+	if s.hasPeers {
 		s.start(s.announceActive)
-		s.start(s.compareKafkas)
+		s.start(s.watchPeerUpstreams)
 	}
-	if s.config.Peers.AutoRecover && s.config.Peers.Wish != replicate.WishClient { // which never has anything to go on with
-		s.start(s.outlive)
+	if s.config.Peers.AutoRecover && s.config.Peers.Role != replicate.WishClient { // a client has no data to recover from
+		s.start(s.runAutoRecover)
 	}
 	return nil
 }
 
-// start runs a goroutine that ends when its context does, at the latest on close.
+// start calls run in a goroutine. Closing the sidecar cancels its context and waits for it.
 func (s *Sidecar) start(run func(context.Context)) {
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -236,7 +236,7 @@ func (s *Sidecar) start(run func(context.Context)) {
 	s.onClose(func() { stop(); <-done })
 }
 
-// runCoordinator is the coordinator's loop. Should it end by itself the data path goes on without it.
+// runCoordinator runs the coordinator loop. If the loop fails, the data path keeps running.
 func (s *Sidecar) runCoordinator(ctx context.Context) {
 	err := s.coordinator.Run(ctx)
 	if ctx.Err() != nil {
@@ -246,7 +246,7 @@ func (s *Sidecar) runCoordinator(ctx context.Context) {
 		err = errors.New("it ended")
 	}
 	s.mu.Lock()
-	s.coordinatorDone = err
+	s.coordinatorExitErr = err
 	s.mu.Unlock()
 	s.logger.Error("the coordinator has stopped: group calls are no longer served, data still is; restart the sidecar", "err", err)
 }
@@ -256,21 +256,21 @@ func (s *Sidecar) openProxy() error {
 	c := s.config.Proxy
 	var peers proxy.Peers
 	host := ""
-	if s.peered {
+	if s.hasPeers {
 		peers = s.node
 		host, _, _ = net.SplitHostPort(s.node.PeerAddr())
 	}
 	security := s.config.Upstream.Security
 	login := security.Authenticate
 	if !security.LogsIn() {
-		login = nil // and clients that log in by themselves go over the connections that there are
+		login = nil // clients with their own credentials then use the existing connections
 	}
 	s.proxy = proxy.New(proxy.Config{
-		Node: s.node.ID(), Host: host, Topic: s.topic, ConsumerProtocol: s.servesConsumers,
+		Node: s.node.ID(), Host: host, Topic: s.topic, ConsumerProtocol: s.offersConsumerProtocol,
 		Listen: c.Listen, AdvertiseHost: c.AdvertiseHost, Upstream: s.config.Upstream.Seeds,
 		Dial: security.Dialer(new(net.Dialer).DialContext), Authenticate: login,
 		MaxFrame: int32(c.MaxFrame), MaxGroupFrame: maxGroupFrame,
-		MaxDecoded: s.config.Memory / decodedShare, MaxInflight: c.MaxInflight, MaxConnections: s.maxConnections(), UpstreamTimeout: c.UpstreamTimeout,
+		MaxDecoded: s.config.Memory / decodeMemoryDivisor, MaxInflight: c.MaxInflight, MaxConnections: s.maxConnections(), UpstreamTimeout: c.UpstreamTimeout,
 		CommitTimeout: s.config.Coordinator.CommitTimeout, Logger: s.logger, Tracer: s.tracer, RecordLinks: s.config.Tracing.RecordLinks,
 	}, s.coordinator, s.upstream, s.node.Local(), peers, s.metrics)
 	if err := s.proxy.Start(); err != nil {
@@ -285,48 +285,49 @@ func (s *Sidecar) openProxy() error {
 		cancel() // Drain has waited for the clients
 		_ = s.proxy.Shutdown(ctx)
 	})
-	s.upstream.OnBrokers(func(now upstream.Brokers) { go s.recognize(now) })
+	s.upstream.OnBrokers(func(now upstream.Brokers) { go s.recordUpstreamID(now) })
 	close(s.serving)
 	s.start(func(ctx context.Context) { s.telemetry.Push(ctx, s.node.ID(), s.logger) })
 	return nil
 }
 
-// openLag starts what finds out how far groups are behind.
+// openLag starts measuring consumer lag.
 func (s *Sidecar) openLag() error {
 	config := s.config.Lag
 	config.Node = s.proxy.Node
-	config.Tails, config.Verdicts = s.kafka.Tails, tracing.NeedsVerdicts(s.config.Families)
+	config.Tails, config.Verdicts = s.kafka.Tails, tracing.NeedsVerdicts(s.config.MetricFamilies)
 	s.start(coordinator.NewLag(s.coordinator, config, s.kafka).Run)
 	return nil
 }
 
-// shareFiles divides the files that the process may open between the database and client connections, of which so many are wished for.
-func shareFiles(files, wish int) (database, connections int) {
-	database = max(min(files/2, databaseFiles), files-otherFiles-wish*filesPerClient)
-	return database, min(max(1, (files-otherFiles-database)/filesPerClient), wish)
+// splitFileLimit divides the open file limit between the database and at most wanted client connections.
+func splitFileLimit(files, wanted int) (database, connections int) {
+	database = max(min(files/2, maxDatabaseFiles), files-reservedFiles-wanted*filesPerClient)
+	return database, min(max(1, (files-reservedFiles-database)/filesPerClient), wanted)
 }
 
-// maxConnections is --max-connections, or less where the process may not open as many files.
+// maxConnections returns --max-connections, reduced to fit the open file limit.
 func (s *Sidecar) maxConnections() int {
-	files, wish := openFiles(), s.config.Proxy.MaxConnections
-	_, fit := shareFiles(files, wish)
-	if fit < wish {
+	files, wanted := openFileLimit(), s.config.Proxy.MaxConnections
+	_, fit := splitFileLimit(files, wanted)
+	if fit < wanted {
 		s.logger.Warn("fewer clients can connect than --max-connections allows: the process may not open more files (ulimit -n)", "files", files, "max_connections", fit)
 	}
 	return fit
 }
 
-// bindAdmin binds what openAdmin serves: its address is part of the name by which the upstream knows this sidecar.
+// bindAdmin binds the listeners that openAdmin serves. It runs early because the admin address is part of the client id
+// that the sidecar uses upstream.
 func (s *Sidecar) bindAdmin() (err error) {
-	if s.health, err = listen("--http", s.config.Admin.HTTP); err != nil {
+	if s.healthListener, err = listen("--http", s.config.Admin.HTTP); err != nil {
 		return err
 	}
-	if s.pages, err = listen("--admin", s.config.Admin.Admin); err != nil && s.health != nil {
-		_ = s.health.Close()
+	if s.adminListener, err = listen("--admin", s.config.Admin.Admin); err != nil && s.healthListener != nil {
+		_ = s.healthListener.Close()
 	}
 	if err == nil {
-		s.onClose(func() { // again, unless it was never served
-			for _, l := range []net.Listener{s.health, s.pages} {
+		s.onClose(func() { // needed if Open fails before they are served
+			for _, l := range []net.Listener{s.healthListener, s.adminListener} {
 				if l != nil {
 					_ = l.Close()
 				}
@@ -336,14 +337,14 @@ func (s *Sidecar) bindAdmin() (err error) {
 	return err
 }
 
-// openAdmin serves health, metrics and the admin pages.
+// openAdmin serves health checks, metrics and the admin API.
 func (s *Sidecar) openAdmin() error {
-	s.admin = admin.Serve(s.health, s.pages, s.probe(), s.logger)
+	s.admin = admin.Serve(s.healthListener, s.adminListener, s.probe(), s.logger)
 	s.onClose(s.admin.Close)
 	return nil
 }
 
-// listen binds an address; none for "".
+// listen binds addr. It returns a nil listener if addr is empty.
 func listen(flag, addr string) (net.Listener, error) {
 	if addr == "" {
 		return nil, nil
@@ -355,10 +356,10 @@ func listen(flag, addr string) (net.Listener, error) {
 	return l, nil
 }
 
-// WaitActive returns when group calls are answered, by this sidecar or another, with an error when the coordinator has
-// stopped or ctx is done. With others to join it returns at once: the rest of them may come any time.
+// WaitActive blocks until this sidecar or a peer is active. It returns an error if the coordinator has stopped or ctx
+// is done. With --join it returns immediately, because the peers may start at any time.
 func (s *Sidecar) WaitActive(ctx context.Context) error {
-	warning := time.NewTicker(activeWarning)
+	warning := time.NewTicker(inactiveWarnInterval)
 	defer warning.Stop()
 	for {
 		status := s.coordinator.Status()
@@ -372,7 +373,7 @@ func (s *Sidecar) WaitActive(ctx context.Context) error {
 		case <-status.Changed:
 		case <-changed:
 		case <-warning.C:
-			s.logger.Warn("the coordinator is not active yet: group calls wait, data is served", "since", time.Since(s.opened).Round(time.Second))
+			s.logger.Warn("the coordinator is not active yet: group calls wait, data is served", "since", time.Since(s.openedAt).Round(time.Second))
 		}
 		if err := s.coordinatorErr(); err != nil {
 			return err
@@ -383,50 +384,51 @@ func (s *Sidecar) WaitActive(ctx context.Context) error {
 func (s *Sidecar) coordinatorErr() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.coordinatorDone
+	return s.coordinatorExitErr
 }
 
-// ask has the sidecar stop, as SIGTERM does.
-func (s *Sidecar) ask() {
+// requestStop asks the process to stop the sidecar, as SIGTERM does.
+func (s *Sidecar) requestStop() {
 	select {
-	case s.asked <- struct{}{}:
-	default: // once is enough
+	case s.stopRequested <- struct{}{}:
+	default: // already requested
 	}
 }
 
-// Leave is Handover for a sidecar that is about to end, and no longer ready.
+// Leave marks the sidecar as not ready and calls Handover. It is the first step of a shutdown.
 func (s *Sidecar) Leave() error {
 	s.draining.Store(true)
-	ctx, cancel := context.WithTimeout(context.Background(), min(max(s.drainWithin(), leaveAtLeast), leaveAtMost))
+	ctx, cancel := context.WithTimeout(context.Background(), min(max(s.drainTimeout(), minLeaveTimeout), maxLeaveTimeout))
 	defer cancel()
 	return s.Handover(ctx)
 }
 
-func (s *Sidecar) drainWithin() time.Duration {
-	return drainWithin(s.config.MaxDrain, time.Since(time.Unix(0, s.offered.Load())))
+func (s *Sidecar) drainTimeout() time.Duration {
+	return drainTimeout(s.config.MaxDrain, time.Since(time.Unix(0, s.lastHandover.Load())))
 }
 
-// drainWithin is --max-drain, less what a preStop hook has had, just before, of the same grace period.
-func drainWithin(maxDrain, sinceHook time.Duration) time.Duration {
-	whole := max(maxDrain, leaveAtMost)
-	if sinceHook >= whole+outlastAtMost { // another matter
+// drainTimeout returns maxDrain, reduced by the part of the grace period that a recent preStop hook has used.
+func drainTimeout(maxDrain, sinceHook time.Duration) time.Duration {
+	whole := max(maxDrain, maxLeaveTimeout)
+	if sinceHook >= whole+maxLinger { // too long ago to belong to this shutdown
 		return maxDrain
 	}
-	return min(maxDrain, max(whole-sinceHook, leaveAtLeast))
+	return min(maxDrain, max(whole-sinceHook, minLeaveTimeout))
 }
 
-// Handover has the other sidecars do what this one does for them, for good. Its own clients are served on, through the others.
+// Handover permanently transfers this sidecar's role to its peers. It keeps serving its clients by forwarding their
+// group requests.
 func (s *Sidecar) Handover(ctx context.Context) error {
-	if s.mirror != nil && len(s.node.Members()) > 1 { // else the end writes what is left
+	if s.mirror != nil && len(s.node.Members()) > 1 { // a single sidecar flushes when it closes
 		s.mirror.Flush(ctx)
 	}
 	return s.node.Leave(ctx)
 }
 
-// handover is what 'offset-sidecar handover' asks for.
+// handover implements 'offset-sidecar handover' and returns the message to print.
 func (s *Sidecar) handover(ctx context.Context) (string, error) {
-	s.offered.Store(time.Now().UnixNano())
-	ctx, cancel := context.WithTimeout(ctx, handoverAtMost)
+	s.lastHandover.Store(time.Now().UnixNano())
+	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
 	if err := s.Handover(ctx); err != nil {
 		return "", err
@@ -437,23 +439,23 @@ func (s *Sidecar) handover(ctx context.Context) (string, error) {
 	return "Handed over. This sidecar goes on serving its clients, through the others.", nil
 }
 
-// Drain lets clients finish: it returns when none is connected, or with an error when ctx is done. A consumer's last commit and its
-// LeaveGroup come after SIGTERM, so everything is still served.
+// Drain waits until all clients have disconnected, and returns an error if ctx is done first. It keeps serving all
+// requests, because a consumer sends its last commit and LeaveGroup after SIGTERM.
 func (s *Sidecar) Drain(ctx context.Context) error {
 	s.draining.Store(true)
 	return s.proxy.Shutdown(ctx)
 }
 
-// Close ends the sidecar, also if clients are connected. Acknowledged commits are on disk before and after, whatever the error.
+// Close stops the sidecar and disconnects any clients. Acknowledged commits are on disk even if it returns an error.
 func (s *Sidecar) Close() error {
 	s.draining.Store(true)
 	return s.closeAll()
 }
 
-// Addr is where clients connect.
+// Addr returns the address that clients connect to.
 func (s *Sidecar) Addr() string { return s.proxy.Addr().String() }
 
-// addrOf gives the address of a listener, "off" for none.
+// addrOf returns the address of l, or "off" if l is nil.
 func addrOf(l net.Listener) string {
 	if l == nil {
 		return "off"

@@ -21,30 +21,30 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// probe is what the HTTP servers ask of this sidecar.
+// probe returns the callbacks for the HTTP servers.
 func (s *Sidecar) probe() admin.Probe {
 	return admin.Probe{
 		Started: func() []admin.Check { return []admin.Check{s.checkListeners()} },
-		Ready:   s.ready,
+		Ready:   s.readinessChecks,
 		Alive:   s.coordinatorAlive,
 		Status:  func() any { return s.Status() },
 		Members: func() any { return s.Members() },
-		Glance:  func() any { return s.glance() },
-		Groups:  s.reports,
-		Group:   s.report,
-		History: s.past,
-		Trail:   s.trail,
+		Glance:  func() any { return s.dashboardStatus() },
+		Groups:  s.groupReports,
+		Group:   s.groupReport,
+		History: s.commitHistory,
+		Trail:   s.lagHistory,
 		Metrics: s.telemetry,
-		Actions: admin.Actions{Handover: s.handover, Shutdown: s.ask, Trace: s.traceGroup, Quit: s.config.Admin.Quit},
+		Actions: admin.Actions{Handover: s.handover, Shutdown: s.requestStop, Trace: s.traceGroup, Quit: s.config.Admin.Quit},
 
 		CommandLine: settings.RedactArgs(os.Args),
 	}
 }
 
-// ready is what /readyz shows, and the metric offset_sidecar_ready. Without --strict-ready only what is this sidecar's own
-// decides: it serves data without a coordinator, and groups without an upstream, and to take all sidecars out of service
-// because of either would make an outage of it.
-func (s *Sidecar) ready() []admin.Check {
+// readinessChecks returns the checks behind /readyz and the offset_sidecar_ready metric. Without --strict-ready, only
+// local checks affect readiness. A sidecar serves data without a coordinator and groups without an upstream, so making
+// every sidecar unready for either would cause a full outage.
+func (s *Sidecar) readinessChecks() []admin.Check {
 	checks := []admin.Check{s.checkListeners(), s.checkDraining(), s.checkCoordinator(), s.checkUpstream(), s.checkBrokerListeners()}
 	for i := range checks {
 		checks[i].Decides = checks[i].Decides || s.config.Admin.StrictReady
@@ -52,7 +52,7 @@ func (s *Sidecar) ready() []admin.Check {
 	return checks
 }
 
-// checkListeners is well as long as this process serves: the listeners are bound before and closed after the pages.
+// checkListeners always passes: the client listeners start before the HTTP servers and close after them.
 func (s *Sidecar) checkListeners() admin.Check {
 	return admin.Check{Name: "listeners", OK: true, Decides: true, Detail: "clients connect to " + s.Addr()}
 }
@@ -88,7 +88,7 @@ func (s *Sidecar) checkUpstream() admin.Check {
 	return admin.Check{Name: "upstream", OK: true, Detail: fmt.Sprintf("%s, last asked %v ago", phrase.Quantity(len(known.Brokers), "broker"), time.Since(known.At).Round(time.Second))}
 }
 
-// checkBrokerListeners finds brokers that clients cannot reach, as another process holds their ports.
+// checkBrokerListeners reports brokers that clients cannot reach because another process holds their local ports.
 func (s *Sidecar) checkBrokerListeners() admin.Check {
 	bound, missing := s.proxy.Addrs(), []string{}
 	for _, b := range s.upstream.Brokers().Brokers {
@@ -103,9 +103,9 @@ func (s *Sidecar) checkBrokerListeners() admin.Check {
 	return c
 }
 
-// coordinatorAlive is the check of /livez: the coordinator's loop takes a request and gives it back. It is meant for a
-// term that never is, so that the answer does not depend on who is active or on the disk. Only a restart brings back a
-// loop that has ended.
+// coordinatorAlive implements /livez by sending a request through the coordinator loop. The request has a term that
+// never occurs, so the result depends on neither leadership nor the disk. Only a restart revives a loop that has
+// exited.
 func (s *Sidecar) coordinatorAlive() error {
 	if err := s.coordinatorErr(); err != nil {
 		return errors.New("the coordinator has stopped: " + err.Error())
@@ -118,7 +118,7 @@ func (s *Sidecar) coordinatorAlive() error {
 	return nil
 }
 
-// Status describes the sidecar as it is now.
+// Status returns the sidecar's current status.
 func (s *Sidecar) Status() status.Sidecar {
 	active, known := s.coordinator.Status(), s.upstream.Brokers()
 	up := status.Upstream{Seeds: s.config.Upstream.Seeds, Offsets: s.coordinator.OffsetsUpstream(), ClusterID: known.ClusterID, Brokers: []status.Broker{}, Listeners: map[string]string{}}
@@ -138,15 +138,15 @@ func (s *Sidecar) Status() status.Sidecar {
 		up.Listeners[strconv.Itoa(int(id))] = addrs[id]
 	}
 	shown := map[string]string{}
-	for name, o := range s.config.Shown() {
+	for name, o := range s.config.RedactedOrigins() {
 		shown[name] = o.Value
 	}
 	node, members := s.node.Status(), status.MembersOf(s.node.TrackedMembers(), s.node.ID())
 	return status.Sidecar{
 		Summary: status.Summarize(members, node.Waiting, s.config.Peers.AutoRecover), ClusterID: node.ClusterID, Role: node.Role, ActiveNode: status.ActiveOf(members), Gossip: cmp.Or(node.GossipAddr, "off"), Peer: cmp.Or(node.PeerAddr, "off"),
-		Version: s.config.Version, Cluster: s.config.Cluster, NodeID: s.node.ID(), UptimeSeconds: int64(time.Since(s.opened).Seconds()),
+		Version: s.config.Version, Cluster: s.config.Cluster, NodeID: s.node.ID(), UptimeSeconds: int64(time.Since(s.openedAt).Seconds()),
 		DataDir: s.config.DataDir, Active: active.Active, Term: active.Term, Draining: s.draining.Load(),
-		Listen: s.Addr(), HTTP: addrOf(s.health), Admin: addrOf(s.pages), Upstream: up, Members: members, Settings: shown, Metrics: s.metrics.Snapshot(),
+		Listen: s.Addr(), HTTP: addrOf(s.healthListener), Admin: addrOf(s.adminListener), Upstream: up, Members: members, Settings: shown, Metrics: s.metrics.Snapshot(),
 	}
 }
 
@@ -170,21 +170,22 @@ func (s *Sidecar) addUpstreamProblems(up *status.Upstream, active bool) {
 	}
 }
 
-// glance is the status without what changes all the time: a dashboard is told of changes.
-func (s *Sidecar) glance() status.Sidecar {
+// dashboardStatus returns the status without its constantly changing fields, because the dashboard is notified of every
+// change.
+func (s *Sidecar) dashboardStatus() status.Sidecar {
 	status := s.Status()
 	status.UptimeSeconds, status.Upstream.AskedAt, status.Settings, status.Metrics = 0, nil, nil, nil
 	for i := range status.Members {
 		m := &status.Members[i]
 		m.LastContactMS = nil
-		if m.InSync != nil && *m.InSync { // what is on its way is no news
+		if m.InSync != nil && *m.InSync { // the lag of an in-sync replica is only entries in flight
 			m.Lag = nil
 		}
 	}
 	return status
 }
 
-// Members describes the cluster as this sidecar sees it now.
+// Members returns this sidecar's current view of the cluster.
 func (s *Sidecar) Members() status.Members {
 	node, members := s.node.Status(), status.MembersOf(s.node.TrackedMembers(), s.node.ID())
 	return status.Members{Summary: status.Summarize(members, node.Waiting, s.config.Peers.AutoRecover), Cluster: s.config.Cluster, ClusterID: node.ClusterID, Term: node.Term, Members: members}

@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// openTopic shows the log as __consumer_offsets, unless clients are to see the upstream's.
+// openTopic exposes the replicated log as __consumer_offsets, unless --offsets-topic is upstream.
 func (s *Sidecar) openTopic() error {
 	if s.kafka = s.upstream; s.config.Coordinator.Group.OwnTopic {
 		s.topic = topic.New(s.node, activeSidecar{s}, s.logger, s.metrics)
@@ -16,7 +16,8 @@ func (s *Sidecar) openTopic() error {
 	return nil
 }
 
-// activeSidecar is the topic's way to the coordinator and the proxy. They are opened after it, and before anybody asks it.
+// activeSidecar gives the topic access to the coordinator and the proxy. Both are opened after the topic but before its
+// first request.
 type activeSidecar struct{ *Sidecar }
 
 func (s activeSidecar) IsHere() bool   { return s.coordinator.Status().Active }

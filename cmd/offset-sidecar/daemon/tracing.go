@@ -9,7 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 )
 
-// traceGroup has a group traced by all sidecars.
+// traceGroup makes all sidecars trace a group for d, and returns the message to print.
 func (s *Sidecar) traceGroup(group string, d time.Duration) (string, error) {
 	if s.tracer == nil {
 		return "", errors.New("this sidecar sends no traces: start it with OTEL_EXPORTER_OTLP_ENDPOINT=http://COLLECTOR:4318")

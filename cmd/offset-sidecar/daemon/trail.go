@@ -13,37 +13,38 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
-// trail gives where a group was over time, and how far behind, as the active sidecar and the upstream remember it.
-func (s *Sidecar) trail(ctx context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.Trail, error) {
-	past, err := s.past(ctx, id)
+// lagHistory returns a group's offsets and lag over time, from its commit history and the upstream logs.
+func (s *Sidecar) lagHistory(ctx context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.Trail, error) {
+	history, err := s.commitHistory(ctx, id)
 	if err != nil {
 		return nil, err
 	}
 	now := &coordinator.Report{}
-	_ = s.askReport(ctx, coordinator.ReportConfig, id, now) // it says more than the logs' ends do, but those are enough
-	trail := past.TrailBetween(since, until, step, now.Offsets)
+	_ = s.fetchReport(ctx, coordinator.ReportConfig, id, now) // optional: the logs' end offsets are enough without it
+	trail := history.TrailBetween(since, until, step, now.Offsets)
 	trail.FindLag(ctx, s.kafka)
-	trail.Undo = undoCommand(id, s.Addr(), addrOf(s.pages))
+	trail.Undo = undoCommand(id, s.Addr(), addrOf(s.adminListener))
 	return trail, nil
 }
 
-// undoCommand is what to type on this machine to put a group back to a moment, which goes between the two parts.
+// undoCommand returns the local command line that restores a group's offsets, in two parts. The time goes between them.
 func undoCommand(id, listen, admin string) []string {
 	command := "offset-sidecar groups undo"
-	if listen, admin = reachable(listen), reachable(admin); listen != settings.DefaultOf("listen") || admin != settings.DefaultOf("admin") {
+	if listen, admin = dialAddr(listen), dialAddr(admin); listen != settings.DefaultOf("listen") || admin != settings.DefaultOf("admin") {
 		command += " --bootstrap " + listen + " --admin " + admin
 	}
 	return []string{command + " --to", phrase.LastWords(id)}
 }
 
-// advised are the commands in advice that ask a sidecar.
-var advised = regexp.MustCompile(`offset-sidecar (groups (?:seek|delete|list)|adopt)\b`)
+// hintCommand matches the commands in hints that connect to a sidecar.
+var hintCommand = regexp.MustCompile(`offset-sidecar (groups (?:seek|delete|list)|adopt)\b`)
 
-// addressed has the commands in advice ask this sidecar, if its ports are not the usual ones.
-func addressed(advice, listen, admin string) string {
-	listen, admin = reachable(listen), reachable(admin)
-	return advised.ReplaceAllStringFunc(advice, func(command string) string {
-		flags, lists := "", strings.HasSuffix(command, "list") // which asks the pages alone
+// withAddressFlags adds --bootstrap and --admin to the commands in a hint if this sidecar does not use the default
+// addresses.
+func withAddressFlags(advice, listen, admin string) string {
+	listen, admin = dialAddr(listen), dialAddr(admin)
+	return hintCommand.ReplaceAllStringFunc(advice, func(command string) string {
+		flags, lists := "", strings.HasSuffix(command, "list") // list uses only the admin API
 		if listen != settings.DefaultOf("listen") && !lists {
 			flags = " --bootstrap " + listen
 		}
@@ -54,12 +55,12 @@ func addressed(advice, listen, admin string) string {
 	})
 }
 
-func (s *Sidecar) addressed(advice string) string {
-	return addressed(advice, s.Addr(), addrOf(s.pages))
+func (s *Sidecar) withAddressFlags(advice string) string {
+	return withAddressFlags(advice, s.Addr(), addrOf(s.adminListener))
 }
 
-// reachable is the address to connect to on the machine where a listener is.
-func reachable(listener string) string {
+// dialAddr returns the address at which a local client reaches listener.
+func dialAddr(listener string) string {
 	at, err := netip.ParseAddrPort(listener)
 	if err != nil || !at.Addr().IsUnspecified() {
 		return listener

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestACommandNamesAddressesOnlyWhereTheyAreNotTheUsual(t *testing.T) {
+func TestUndoCommandOmitsDefaultAddresses(t *testing.T) {
 	for _, c := range []struct{ id, listen, admin, want string }{
 		{"orders", "127.0.0.1:19092", "127.0.0.1:19091", "offset-sidecar groups undo --to T orders"},
 		{"a b", "0.0.0.0:19092", "127.0.0.1:19091", "offset-sidecar groups undo --to T 'a b'"},
@@ -17,7 +17,7 @@ func TestACommandNamesAddressesOnlyWhereTheyAreNotTheUsual(t *testing.T) {
 	}
 }
 
-func TestAdviceNamesAddressesOnlyWhereTheyAreNotTheUsual(t *testing.T) {
+func TestHintsOmitDefaultAddresses(t *testing.T) {
 	for _, c := range []struct{ advice, listen, admin, want string }{
 		{"delete it: 'offset-sidecar groups delete x'", "127.0.0.1:19092", "127.0.0.1:1", "delete it: 'offset-sidecar groups delete x'"},
 		{"'offset-sidecar groups seek x --to 1'", "[::]:9092", "off", "'offset-sidecar groups seek --bootstrap 127.0.0.1:9092 x --to 1'"},
@@ -25,7 +25,7 @@ func TestAdviceNamesAddressesOnlyWhereTheyAreNotTheUsual(t *testing.T) {
 		{"'offset-sidecar groups list'", "127.0.0.1:9092", "127.0.0.1:9091", "'offset-sidecar groups list --admin 127.0.0.1:9091'"},
 		{"'offset-sidecar adopt --check x'", "127.0.0.1:19092", "off", "'offset-sidecar adopt --check x'"},
 	} {
-		if got := addressed(c.advice, c.listen, c.admin); got != c.want {
+		if got := withAddressFlags(c.advice, c.listen, c.admin); got != c.want {
 			t.Errorf("%s, not %s", got, c.want)
 		}
 	}

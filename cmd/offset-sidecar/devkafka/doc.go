@@ -1,3 +1,4 @@
-// Package devkafka is the Kafka that 'offset-sidecar dev' brings along: kfake of franz-go, with an end to its data and a guard against
-// requests that it would panic at. It is for trying things out, and for the tests. A sidecar in front of it treats it like any Kafka.
+// Package devkafka is the embedded broker of 'offset-sidecar dev' and of the tests. It wraps franz-go's kfake with a
+// size limit and a guard against requests that would make kfake panic. A sidecar treats it like any other upstream
+// cluster.
 package devkafka

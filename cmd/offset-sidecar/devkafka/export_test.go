@@ -2,7 +2,7 @@ package devkafka
 
 import "context"
 
-// Size is how many bytes all its topics have.
+// Size returns the total size of all topics in bytes.
 func (k *Kafka) Size(ctx context.Context) (int64, error) {
 	_, total, err := k.measure(ctx)
 	return total, err

@@ -20,38 +20,38 @@ import (
 
 // Limits and settings of the embedded Kafka.
 const (
-	DataLimit         = 512 << 20 // bytes of all topics; then each large partition loses its older half
-	kafkaSegment      = 1 << 20   // what is deleted is given back in files of this size
-	kafkaCheckEvery   = 8 << 20   // bytes received between two looks at the limit, which is kept twice as far away
-	Partitions        = 4         // of a topic created on demand
-	kafkaFrameLimit   = 128 << 20 // of a request; the proxy in front allows less
-	kafkaClusterID    = "offset-sidecar-dev-kfake"
-	kafkaReadBuffered = 64 << 10
+	DataLimit      = 512 << 20 // total bytes; above it, the largest partitions lose their older half
+	segmentBytes   = 1 << 20   // deleted records are freed in files of this size
+	trimCheckBytes = 8 << 20   // bytes received between size checks
+	Partitions     = 4         // partitions of an auto-created topic
+	maxRequestSize = 128 << 20 // above the proxy's default limit
+	kafkaClusterID = "offset-sidecar-dev-kfake"
+	readBufferSize = 64 << 10
 )
 
-// Kafka is franz-go's kfake with what dev needs besides: an end to its data, and no way for a client to crash it.
+// Kafka is a kfake cluster that limits its data size and that clients cannot crash.
 type Kafka struct {
-	Cluster  *kfake.Cluster
-	logger   *slog.Logger
-	limit    int64
-	client   *kgo.Client // asks for the names of topics
-	received atomic.Int64
-	grown    chan struct{} // holds a token when kafkaCheckEvery more bytes have come
-	stop     context.CancelFunc
-	done     sync.WaitGroup
-	closing  sync.Once
+	Cluster    *kfake.Cluster
+	logger     *slog.Logger
+	limit      int64
+	client     *kgo.Client // lists and creates topics
+	received   atomic.Int64
+	trimNeeded chan struct{} // signaled after every trimCheckBytes received
+	stop       context.CancelFunc
+	done       sync.WaitGroup
+	closing    sync.Once
 }
 
 // Start starts one broker on a free loopback port, which keeps its data in dir, or in memory if dir is empty.
 func Start(dir string, limit int64, logger *slog.Logger) (*Kafka, error) {
-	k := &Kafka{logger: logger, limit: limit, grown: make(chan struct{}, 1)}
+	k := &Kafka{logger: logger, limit: limit, trimNeeded: make(chan struct{}, 1)}
 	options := []kfake.Opt{
 		kfake.NumBrokers(1),
 		kfake.ClusterID(kafkaClusterID),
 		kfake.AllowAutoTopicCreation(),
 		kfake.DefaultNumPartitions(Partitions),
 		kfake.MaxVersions(kafkaVersions()),
-		kfake.BrokerConfigs(map[string]string{"log.segment.bytes": fmt.Sprint(kafkaSegment)}),
+		kfake.BrokerConfigs(map[string]string{"log.segment.bytes": fmt.Sprint(segmentBytes)}),
 		kfake.ListenFn(k.listen),
 	}
 	if dir != "" {
@@ -69,14 +69,14 @@ func Start(dir string, limit int64, logger *slog.Logger) (*Kafka, error) {
 	cluster.ControlKey(int16(kmsg.CreateTopics), k.createTopics)
 	ctx, stop := context.WithCancel(context.Background())
 	k.stop = stop
-	k.done.Go(func() { k.boundData(ctx) })
-	k.grown <- struct{}{} // what an earlier process left
+	k.done.Go(func() { k.trimLoop(ctx) })
+	k.trimNeeded <- struct{}{} // check data left by an earlier process
 	return k, nil
 }
 
-// kafkaVersions is Kafka 4.3 without the two replies that kfake gives null arrays in, which the Java client's parser
-// refuses: CreateTopics from 5 on (configs) and DescribeTopicPartitions (eligible leader replicas). Clients use older
-// CreateTopics and Metadata in their place.
+// kafkaVersions returns the API versions of Kafka 4.3, without two responses in which kfake writes null arrays that the
+// Java client cannot parse: CreateTopics v5 and later (configs), and DescribeTopicPartitions (eligible leader
+// replicas). Clients fall back to an older CreateTopics and to Metadata.
 func kafkaVersions() *kversion.Versions {
 	v := kversion.V4_3_0()
 	v.SetMaxKeyVersion(int16(kmsg.CreateTopics), 4)
@@ -84,10 +84,10 @@ func kafkaVersions() *kversion.Versions {
 	return v
 }
 
-// Addrs gives its bootstrap.servers.
+// Addrs returns the broker's bootstrap addresses.
 func (k *Kafka) Addrs() []string { return k.Cluster.ListenAddrs() }
 
-// Close stops the broker; with a directory its data is kept. Only the first call does anything.
+// Close stops the broker and keeps its data directory, if any. It is idempotent.
 func (k *Kafka) Close() {
 	k.closing.Do(func() {
 		k.stop()
@@ -97,13 +97,13 @@ func (k *Kafka) Close() {
 	})
 }
 
-// boundData keeps the topics' data below the limit: one goroutine, until Close.
-func (k *Kafka) boundData(ctx context.Context) {
+// trimLoop keeps the data below the limit until ctx is done.
+func (k *Kafka) trimLoop(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-k.grown:
+		case <-k.trimNeeded:
 		}
 		if err := k.trim(ctx); err != nil && ctx.Err() == nil {
 			k.logger.Warn("embedded Kafka: the size of its data is not known", "err", err)
@@ -111,28 +111,28 @@ func (k *Kafka) boundData(ctx context.Context) {
 	}
 }
 
-// kept is a partition as trim sees it.
-type kept struct {
+// partitionUsage is the size and offset range of a partition.
+type partitionUsage struct {
 	topic     string
 	partition int32
-	bytes     int64 // of its files, at most
+	bytes     int64 // upper bound on its file size
 	low, high int64
 }
 
-// trim deletes the older half of the largest partition until all are below the limit.
+// trim repeatedly deletes the older half of the largest partition until the total is below the limit.
 func (k *Kafka) trim(ctx context.Context) error {
 	partitions, total, err := k.measure(ctx)
-	most := k.limit - 2*kafkaCheckEvery // one look's worth may come before the next, and some is still on its way
-	if err != nil || total <= most {
+	threshold := k.limit - 2*trimCheckBytes // leave headroom for data that arrives before the next check, and for data in flight
+	if err != nil || total <= threshold {
 		return err
 	}
 	deleted := int64(0)
-	for total-deleted > most*7/8 && len(partitions) > 0 {
+	for total-deleted > threshold*7/8 && len(partitions) > 0 {
 		i := largest(partitions)
 		p := &partitions[i]
 		before, to := p.bytes, p.low+(p.high-p.low+1)/2
-		if before <= 2*kafkaSegment {
-			to = p.high // smaller than what is given back at once
+		if before <= 2*segmentBytes {
+			to = p.high // too small for halving to free a segment
 		}
 		if err := k.Cluster.DeleteRecords(p.topic, p.partition, to); err != nil {
 			return fmt.Errorf("deleting old records of %s: %w", p.topic, err)
@@ -142,14 +142,14 @@ func (k *Kafka) trim(ctx context.Context) error {
 			partitions, deleted = slices.Delete(partitions, i, i+1), deleted+before
 			continue
 		}
-		*p = keptOf(p.topic, info)
+		*p = usageOf(p.topic, info)
 		deleted += before - p.bytes
 	}
 	k.logger.Info("embedded Kafka: the oldest records were deleted", "limit_bytes", k.limit, "deleted_bytes", deleted)
 	return nil
 }
 
-func largest(partitions []kept) (at int) {
+func largest(partitions []partitionUsage) (at int) {
 	for i := range partitions {
 		if partitions[i].bytes > partitions[at].bytes {
 			at = i
@@ -158,16 +158,16 @@ func largest(partitions []kept) (at int) {
 	return at
 }
 
-func keptOf(topic string, info *kfake.PartitionInfo) kept {
+func usageOf(topic string, info *kfake.PartitionInfo) partitionUsage {
 	size := info.NumBytes
 	if info.LogStartOffset > 0 {
-		size += min(size, kafkaSegment) // deleted records at the head of the oldest file
+		size += min(size, segmentBytes) // deleted records at the head of the oldest file
 	}
-	return kept{topic, info.Partition, size, info.LogStartOffset, info.HighWatermark}
+	return partitionUsage{topic, info.Partition, size, info.LogStartOffset, info.HighWatermark}
 }
 
 // measure lists all partitions that hold data.
-func (k *Kafka) measure(ctx context.Context) (partitions []kept, total int64, err error) {
+func (k *Kafka) measure(ctx context.Context) (partitions []partitionUsage, total int64, err error) {
 	request := kmsg.NewPtrMetadataRequest() // null topics: all
 	response, err := request.RequestWith(ctx, k.client)
 	if err != nil {
@@ -176,7 +176,7 @@ func (k *Kafka) measure(ctx context.Context) (partitions []kept, total int64, er
 	for _, topic := range response.Topics {
 		for _, info := range k.Cluster.PartitionInfos(*topic.Topic) {
 			if info.NumBytes > 0 {
-				p := keptOf(*topic.Topic, info)
+				p := usageOf(*topic.Topic, info)
 				partitions, total = append(partitions, p), total+p.bytes
 			}
 		}
@@ -192,8 +192,8 @@ func (k *Kafka) listen(network, addr string) (net.Listener, error) {
 	return &guardedListener{l, k}, nil
 }
 
-// guardedListener keeps from kfake what it cannot stand: it panics at an api key it does not know, and allocates whatever
-// length is announced. Such a connection ends, as a broker ends it.
+// guardedListener closes connections that would crash kfake, as a real broker would close them. kfake panics on an
+// unknown API key and allocates whatever request size is announced.
 type guardedListener struct {
 	net.Listener
 	kafka *Kafka
@@ -204,64 +204,64 @@ func (l *guardedListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &guardedConn{Conn: c, kafka: l.kafka, in: bufio.NewReaderSize(c, kafkaReadBuffered)}, nil
+	return &guardedConn{Conn: c, kafka: l.kafka, in: bufio.NewReaderSize(c, readBufferSize)}, nil
 }
 
-// guardedConn looks at the size and api key of each request before it is read on. Reads come from one goroutine.
+// guardedConn checks the size and API key of each request before kfake reads it. Only one goroutine may call Read.
 type guardedConn struct {
 	net.Conn
-	kafka *Kafka
-	in    *bufio.Reader
-	left  int // bytes of the request under way
+	kafka     *Kafka
+	in        *bufio.Reader
+	remaining int // unread bytes of the current request
 }
 
 func (c *guardedConn) Read(p []byte) (int, error) {
-	if c.left == 0 {
+	if c.remaining == 0 {
 		head, err := c.in.Peek(6)
 		if err != nil {
 			return 0, err
 		}
 		size, key := binary.BigEndian.Uint32(head), int16(binary.BigEndian.Uint16(head[4:]))
-		if size < 8 || size > kafkaFrameLimit || kmsg.RequestForKey(key) == nil {
+		if size < 8 || size > maxRequestSize || kmsg.RequestForKey(key) == nil {
 			c.kafka.logger.Warn("embedded Kafka: connection closed", "size", size, "api", key)
 			return 0, io.EOF
 		}
-		c.left = int(size) + 4
-		c.kafka.count(int64(c.left))
+		c.remaining = int(size) + 4
+		c.kafka.count(int64(c.remaining))
 	}
-	n, err := c.in.Read(p[:min(len(p), c.left)])
-	c.left -= n
+	n, err := c.in.Read(p[:min(len(p), c.remaining)])
+	c.remaining -= n
 	return n, err
 }
 
-// count notes received bytes and wakes boundData now and then.
+// count adds n received bytes and wakes trimLoop at every multiple of trimCheckBytes.
 func (k *Kafka) count(n int64) {
-	if after := k.received.Add(n); after/kafkaCheckEvery != (after-n)/kafkaCheckEvery {
+	if after := k.received.Add(n); after/trimCheckBytes != (after-n)/trimCheckBytes {
 		select {
-		case k.grown <- struct{}{}:
+		case k.trimNeeded <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// createTopics answers the versions of CreateTopics that kafkaVersions hides, for clients that never ask which there
-// are: as version 4, in the newer form.
-func (k *Kafka) createTopics(asked kmsg.Request) (kmsg.Response, error, bool) {
-	req := asked.(*kmsg.CreateTopicsRequest)
+// createTopics serves the CreateTopics versions that kafkaVersions hides, for clients that skip version negotiation. It
+// runs the request as version 4 and converts the response.
+func (k *Kafka) createTopics(request kmsg.Request) (kmsg.Response, error, bool) {
+	req := request.(*kmsg.CreateTopicsRequest)
 	if req.Version <= 4 {
 		return nil, nil, false
 	}
 	k.Cluster.KeepControl()
 	older := *req
 	older.Version = 4
-	var made *kmsg.CreateTopicsResponse
+	var created *kmsg.CreateTopicsResponse
 	var err error
-	k.Cluster.SleepControl(func() { made, err = older.RequestWith(context.Background(), k.client) })
+	k.Cluster.SleepControl(func() { created, err = older.RequestWith(context.Background(), k.client) })
 	if err != nil {
 		return nil, err, true
 	}
 	resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
-	resp.ThrottleMillis, resp.Topics = made.ThrottleMillis, made.Topics
+	resp.ThrottleMillis, resp.Topics = created.ThrottleMillis, created.Topics
 	for i := range resp.Topics {
 		resp.Topics[i].Configs = []kmsg.CreateTopicsResponseTopicConfig{}
 		resp.Topics[i].NumPartitions, resp.Topics[i].ReplicationFactor = -1, -1

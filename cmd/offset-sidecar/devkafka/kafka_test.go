@@ -39,8 +39,8 @@ func TestEmbeddedKafkaDeletesItsOldestRecordsAtItsLimit(t *testing.T) {
 	}
 }
 
-// kfake panics at such a key, which would end dev.
-func TestEmbeddedKafkaOutlivesAnUnknownAPIKey(t *testing.T) {
+// kfake panics on an unknown key, which would crash dev.
+func TestEmbeddedKafkaSurvivesUnknownAPIKey(t *testing.T) {
 	k := lab.Kafka(t, "", devkafka.DataLimit)
 	for _, head := range [][]byte{
 		{0, 0, 0, 10, 0x27, 0x0f, 0, 0, 0, 0, 0, 1, 0xff, 0xff},             // api key 9999
@@ -65,8 +65,8 @@ func TestEmbeddedKafkaOutlivesAnUnknownAPIKey(t *testing.T) {
 	}
 }
 
-// What the Java admin client cannot parse must not be shown, and everything else of kfake must be.
-func TestEmbeddedKafkaHidesTheRepliesJavaCannotParse(t *testing.T) {
+// Only the API versions that the Java admin client cannot parse are hidden.
+func TestEmbeddedKafkaHidesResponsesJavaCannotParse(t *testing.T) {
 	k := lab.Kafka(t, "", devkafka.DataLimit)
 	response, err := kmsg.NewPtrApiVersionsRequest().RequestWith(context.Background(), lab.Client(t, k.Addrs()[0]))
 	if err != nil {

@@ -1,2 +1,2 @@
-// Package exit says what the process ends with: a code, and the error that it comes from.
+// Package exit defines the process's exit codes and maps errors to them.
 package exit

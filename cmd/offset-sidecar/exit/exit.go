@@ -5,52 +5,52 @@ import (
 	"fmt"
 )
 
-// What the process ends with.
+// Exit codes.
 const (
 	OK      = 0
-	Failed  = 1 // it could not run, or had to stop
-	Misused = 2 // flags, environment or file are wrong; nothing was touched
-	Partial = 3 // some groups or partitions were left as they are, and named
+	Failed  = 1 // the command failed
+	Usage   = 2 // invalid flag, environment variable or file; nothing was changed
+	Partial = 3 // some groups or partitions were skipped and reported
 )
 
-// usageError is a mistake in how the program was called.
+// usageError is an error in the command line or the configuration.
 type usageError struct{ error }
 
-// Misuse makes an error one in how the program was called.
-func Misuse(err error) error { return usageError{err} }
+// UsageError wraps err so that the process exits with Usage.
+func UsageError(err error) error { return usageError{err} }
 
-// exitStatus is an error with a code of its own.
+// exitStatus is an error that carries its own exit code.
 type exitStatus struct {
-	code int
-	why  error
+	code  int
+	cause error
 }
 
 func (s exitStatus) Error() string {
 	return fmt.Sprintf("the command has ended with status %d", s.code)
 }
 
-// With ends the process with a code of its own. Why is nil where there is nothing more to say.
-func With(code int, why error) error { return exitStatus{code, why} }
+// WithCode returns an error that makes the process exit with code. If cause is nil, nothing is printed.
+func WithCode(code int, cause error) error { return exitStatus{code, cause} }
 
-// Partly is the end of a verb that has done what it was to, but for what err says.
-func Partly(err error) error {
+// PartialError wraps err so that the process exits with Partial. It returns nil if err is nil.
+func PartialError(err error) error {
 	if err == nil {
 		return nil
 	}
 	return exitStatus{Partial, err}
 }
 
-// Code gives what the process ends with after an error, and what there is to say about it; nil: nothing.
-func Code(err error) (code int, why error) {
+// Code returns the exit code for err, and the error to print, if any.
+func Code(err error) (code int, cause error) {
 	var status exitStatus
 	var usage usageError
 	switch {
 	case err == nil:
 		return OK, nil
 	case errors.As(err, &status):
-		return status.code, status.why
+		return status.code, status.cause
 	case errors.As(err, &usage):
-		return Misused, err
+		return Usage, err
 	}
 	return Failed, err
 }

@@ -1,3 +1,3 @@
-// Package identify finds out who listens at an address that should be a Kafka's or a sidecar's, so that an error says what is there
-// instead, and what to do.
+// Package identify probes an address that should be a Kafka broker or a sidecar, so that an error can say what is
+// listening there and how to fix the problem.
 package identify

@@ -1,3 +1,3 @@
-// Package lab is what the tests of the program share: an embedded Kafka, clients, and the output of a program that still runs. Only
-// tests import it.
+// Package lab provides helpers for the program's tests: an embedded broker, Kafka clients, and a buffer for the output
+// of a running program. Only tests import it.
 package lab

@@ -21,7 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-// Kafka starts an embedded one, which ends with the test.
+// Kafka starts an embedded broker that stops when the test ends.
 func Kafka(t *testing.T, dir string, limit int64) *devkafka.Kafka {
 	t.Helper()
 	k, err := devkafka.Start(dir, limit, slog.New(slog.DiscardHandler))
@@ -32,7 +32,7 @@ func Kafka(t *testing.T, dir string, limit int64) *devkafka.Kafka {
 	return k
 }
 
-// Client connects to a Kafka or sidecar, until the test ends.
+// Client returns a client for a broker or a sidecar. It is closed when the test ends.
 func Client(t *testing.T, addr string, options ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(addr), kgo.AllowAutoTopicCreation()}, options...)...)
@@ -43,7 +43,7 @@ func Client(t *testing.T, addr string, options ...kgo.Opt) *kgo.Client {
 	return c
 }
 
-// Eventually waits for a condition that other goroutines bring about.
+// Eventually polls condition and fails the test if it is not true within 20 s.
 func Eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); !condition(); time.Sleep(2 * time.Millisecond) {
@@ -90,7 +90,7 @@ func Consume(t *testing.T, addr, topic, group string, count int) (values []strin
 	return values
 }
 
-// CommitAndFetch moves a group's position as a client does that knows its partitions already, and reads it back.
+// CommitAndFetch commits an offset without joining the group, and checks that it can be fetched.
 func CommitAndFetch(t *testing.T, addr, group, topic string, offset int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
@@ -119,7 +119,7 @@ func CommitAndFetch(t *testing.T, addr, group, topic string, offset int64) {
 	}
 }
 
-// Output is written by the program while the test reads it.
+// Output is a buffer that is safe for concurrent use.
 type Output struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -137,7 +137,7 @@ func (s *Output) String() string {
 	return s.b.String()
 }
 
-// GetJSON reads a page, and gives its status code.
+// GetJSON decodes the response to a GET request into into, and returns the status code.
 func GetJSON(t *testing.T, url string, into any) int {
 	t.Helper()
 	resp, err := http.Get(url)
@@ -155,7 +155,7 @@ func GetJSON(t *testing.T, url string, into any) int {
 	return resp.StatusCode
 }
 
-// File writes a file, and gives its path.
+// File writes a temporary file and returns its path.
 func File(t *testing.T, name, content string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)

@@ -14,23 +14,23 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// The application in a pod has ports of its own, which the sidecar leaves to it, and perhaps the addresses of brokers: with these it goes
-// past the sidecar.
+// This file inspects the application's containers. The sidecar must avoid their ports, and any broker addresses in them
+// would bypass it.
 
-// ourContainer is the sidecar's name in a pod.
-const ourContainer = "offset-sidecar"
+// sidecarContainerName is the name of the sidecar's container in a pod.
+const sidecarContainerName = "offset-sidecar"
 
-// usualPorts are the sidecar's in a pod, by their flags.
-var usualPorts = map[string]int{"listen": 19092, "http": 19090, "admin": 19091, "gossip": 7946, "peer": 7947}
+// defaultPorts are the sidecar's default ports, by flag name.
+var defaultPorts = map[string]int{"listen": 19092, "http": 19090, "admin": 19091, "gossip": 7946, "peer": 7947}
 
-// containerLists are where a pod has containers.
+// containerLists are the pod spec fields that hold containers.
 var containerLists = []string{"initContainers", "containers"}
 
-// containers are those of the application.
+// containers returns all containers except the sidecar's.
 func (w *workload) containers() (all []*yaml.Node) {
 	for _, list := range containerLists {
 		for _, c := range items(w.spec(), list) {
-			if text(c, "name") != ourContainer {
+			if text(c, "name") != sidecarContainerName {
 				all = append(all, c)
 			}
 		}
@@ -38,20 +38,20 @@ func (w *workload) containers() (all []*yaml.Node) {
 	return all
 }
 
-// taken gives the ports that the application has itself, as far as it says so.
-func (w *workload) taken() (ports []int) {
+// applicationPorts returns the ports that the application declares or probes.
+func (w *workload) applicationPorts() (ports []int) {
 	for _, c := range w.containers() {
-		said := []string{}
+		declared := []string{}
 		for _, port := range items(c, "ports") {
-			said = append(said, text(port, "containerPort"))
+			declared = append(declared, text(port, "containerPort"))
 		}
 		for _, probe := range []string{"startupProbe", "livenessProbe", "readinessProbe"} {
-			for _, way := range []string{"httpGet", "tcpSocket", "grpc"} {
-				said = append(said, text(c, probe, way, "port"))
+			for _, handler := range []string{"httpGet", "tcpSocket", "grpc"} {
+				declared = append(declared, text(c, probe, handler, "port"))
 			}
 		}
-		for _, port := range said {
-			if n, err := strconv.Atoi(port); err == nil { // else it is none, or the name of one
+		for _, port := range declared {
+			if n, err := strconv.Atoi(port); err == nil { // skip missing and named ports
 				ports = append(ports, n)
 			}
 		}
@@ -59,33 +59,33 @@ func (w *workload) taken() (ports []int) {
 	return ports
 }
 
-// choosePorts has the sidecar go out of the application's way, and notes the settings that this takes.
+// choosePorts picks sidecar ports that do not conflict with the application's, and adds the settings for them.
 func (w *workload) choosePorts(config *settings.Config, values map[string]string) error {
-	taken := w.taken()
+	taken := w.applicationPorts()
 	has := func(port, more int) bool {
 		return slices.ContainsFunc(taken, func(t int) bool { return port <= t && t <= port+more })
 	}
-	w.Ports, w.Clients = maps.Clone(usualPorts), settings.Near(config.Proxy.Listen)
-	if port, _ := strconv.Atoi(settings.PortOf(w.Clients)); config.Given("listen") && has(port, 0) {
+	w.Ports, w.ClientAddr = maps.Clone(defaultPorts), settings.DialAddr(config.Proxy.Listen)
+	if port, _ := strconv.Atoi(settings.PortOf(w.ClientAddr)); config.IsSet("listen") && has(port, 0) {
 		return fmt.Errorf("--listen %s: the application has that port itself: choose another, or leave --listen out", config.Proxy.Listen)
 	}
-	for _, name := range slices.Sorted(maps.Keys(usualPorts)) {
-		port, step, more := usualPorts[name], -100, 0
+	for _, name := range slices.Sorted(maps.Keys(defaultPorts)) {
+		port, step, more := defaultPorts[name], -100, 0
 		if name == "listen" {
-			step, more = 1000, 256 // each broker has a port after it
+			step, more = 1000, 256 // the per-broker ports follow it
 		}
 		for has(port, more) {
 			port += step
 		}
-		if port == usualPorts[name] || name == "listen" && config.Given(name) {
+		if port == defaultPorts[name] || name == "listen" && config.IsSet(name) {
 			continue
 		}
 		w.Ports[name] = port
 		switch addr := fmt.Sprintf("127.0.0.1:%d", port); name {
 		case "listen":
-			w.Clients = addr
+			w.ClientAddr = addr
 			fallthrough
-		case "admin": // in the environment the commands find it that 'kubectl exec' runs
+		case "admin": // set in the environment, so that commands run with 'kubectl exec' see it
 			w.Env = append(w.Env, fmt.Sprintf("{name: OFFSET_SIDECAR_%s, value: %q}", strings.ToUpper(name), addr))
 		default:
 			values[name] = fmt.Sprintf(":%d", port)
@@ -94,48 +94,49 @@ func (w *workload) choosePorts(config *settings.Config, values map[string]string
 	return nil
 }
 
-// plainText is the security.protocol of a sidecar's clients.
+// plainText is the security.protocol that clients use with a sidecar.
 const plainText = "PLAINTEXT"
 
 const brokerAddress = `(?:\$[({][\w.-]+[)}]|\[[0-9a-fA-F:]+\]|[A-Za-z0-9][\w.-]*):(?:[0-9]{2,5}\b|\$[({][\w.-]+[)}])`
 
 var (
-	// brokerList finds addresses, with the flag or key before them.
+	// brokerList matches a list of addresses and the flag or key before it.
 	brokerList = regexp.MustCompile(`(?:([\w.-]+)(?:=|\s+)["']?)?(https?://)?(` + brokerAddress + `(?:\s*,\s*` + brokerAddress + `)*)`)
-	// brokerName matches variables and flags for the addresses of brokers.
+	// brokerName matches the names of variables and flags that hold broker addresses.
 	brokerName = regexp.MustCompile(`(?i)(bootstrap[-_.]?servers?|(kafka|redpanda)([-_.]?(\w*brokers?\w*|bootstrap\w*|servers?|urls?|hosts?|addr\w*|endpoints?|nodes?))?)$`)
-	// brokerPart matches variables for one half of such an address.
+	// brokerPart matches the names of variables that hold only a broker's host or port.
 	brokerPart = regexp.MustCompile(`(?i)kafka[-_.]?(?:broker[-_.]?)?(host|port)(?:name)?$`)
-	// withTLS finds the setting of clients that speak TLS, which a sidecar does not take.
-	withTLS = regexp.MustCompile(`(?i)(security[-_.]?protocol=)((?:SASL_)?SSL)$`)
+	// tlsProtocolSetting matches a security.protocol with TLS, which the sidecar does not accept from clients.
+	tlsProtocolSetting = regexp.MustCompile(`(?i)(security[-_.]?protocol=)((?:SASL_)?SSL)$`)
 )
 
-// wiring has the addresses that an application should no longer use, and the one in their place.
+// wiring holds the broker addresses to replace and the sidecar address that replaces them.
 type wiring struct {
-	brokers []string // as --upstream has them
+	brokers []string // host:port
 	sidecar string   // host:port
 }
 
-// rewired puts the sidecar in place of the brokers that the value of a variable or flag names, and gives both; was is "" if there are none.
-func (r *wiring) rewired(name, value string) (now, was string) {
+// rewrite replaces broker addresses, or a TLS protocol, in the value of the named variable or flag. It returns the new
+// value and the part that it replaced, which is "" if nothing matched.
+func (r *wiring) rewrite(name, value string) (now, was string) {
 	host, port, _ := net.SplitHostPort(r.sidecar)
 	if part := brokerPart.FindStringSubmatch(name); part != nil && value != "" && !strings.Contains(value, ":") {
 		if strings.EqualFold(part[1], "port") {
 			host = port
 		}
-		if value == host || settings.Loopback(value) {
+		if value == host || settings.IsLoopback(value) {
 			return value, ""
 		}
 		return host, value
 	}
-	if set := withTLS.FindStringSubmatch(name + "=" + value); set != nil {
+	if set := tlsProtocolSetting.FindStringSubmatch(name + "=" + value); set != nil {
 		return strings.TrimSuffix(value, set[2]) + plainText, set[2]
 	}
 	now = brokerList.ReplaceAllStringFunc(value, func(found string) string {
 		m := brokerList.FindStringSubmatch(found)
 		flag, web, list := m[1], m[2], m[3]
 		brokers := web == "" && (brokerName.MatchString(name) || brokerName.MatchString(flag)) || slices.ContainsFunc(strings.Split(list, ","), r.isBroker)
-		if at, p, _ := net.SplitHostPort(list); !brokers || p == port && settings.Loopback(at) {
+		if at, p, _ := net.SplitHostPort(list); !brokers || p == port && settings.IsLoopback(at) {
 			return found
 		}
 		was = list
@@ -144,22 +145,24 @@ func (r *wiring) rewired(name, value string) (now, was string) {
 	return now, was
 }
 
-// learn adds the brokers that a variable names by its own name: others, and flags, may have them under any.
-func (r *wiring) learn(name, value string) {
+// learnBrokers records the addresses in a variable whose name marks them as brokers, so that they are also recognized
+// under other names.
+func (r *wiring) learnBrokers(name, value string) {
 	if !brokerName.MatchString(name) {
 		return
 	}
 	for _, m := range brokerList.FindAllStringSubmatch(value, -1) {
 		for addr := range strings.SplitSeq(m[3], ",") {
 			addr = strings.TrimSpace(addr)
-			if host, _, _ := net.SplitHostPort(addr); m[2] == "" && !settings.Loopback(host) && !strings.Contains(addr, "$") {
+			if host, _, _ := net.SplitHostPort(addr); m[2] == "" && !settings.IsLoopback(host) && !strings.Contains(addr, "$") {
 				r.brokers = append(r.brokers, addr)
 			}
 		}
 	}
 }
 
-// isBroker knows a broker by the first part of its name, too: a Service is kafka, kafka.shop and kafka.shop.svc.cluster.local.
+// isBroker reports whether addr is a known broker. It also matches on the first DNS label, because kafka, kafka.shop
+// and kafka.shop.svc.cluster.local are the same Service.
 func (r *wiring) isBroker(addr string) bool {
 	host, port, _ := net.SplitHostPort(strings.TrimSpace(addr))
 	first, _, _ := strings.Cut(host, ".")
@@ -170,92 +173,92 @@ func (r *wiring) isBroker(addr string) bool {
 	})
 }
 
-// isSidecar says whether a value names the sidecar.
+// isSidecar reports whether value contains the sidecar's address.
 func (r *wiring) isSidecar(value string) bool {
 	return strings.Contains(strings.ReplaceAll(value, "localhost:", "127.0.0.1:"), r.sidecar)
 }
 
-// mention is a place where a workload names brokers.
-type mention struct {
-	container *yaml.Node // nil: it is a mounted file, which others may read, too
-	variables []string   // or
-	arg       *yaml.Node // of its command
-	was, from string     // the value, and the object that it is in
-	now       string
+// brokerRef is a place where a workload refers to brokers.
+type brokerRef struct {
+	container      *yaml.Node // nil for a mounted file, which other workloads may share
+	variables      []string   // the environment variables, if arg is nil
+	arg            *yaml.Node // an element of command or args
+	oldValue, from string     // from names the ConfigMap or Secret, if any
+	newValue       string
 }
 
-func (m *mention) String() string {
+func (m *brokerRef) String() string {
 	where := ""
 	if m.container != nil {
 		where = "container " + text(m.container, "name") + ", " + cmp.Or(strings.Join(m.variables, ", "), "its command line") + ": "
 	}
-	return where + strings.TrimSpace(m.was+" "+m.from)
+	return where + strings.TrimSpace(m.oldValue+" "+m.from)
 }
 
-// mentions looks through the application's containers, and through the ConfigMaps and Secrets among the documents. wired says that
-// some place names the sidecar.
-func (w *workload) mentions(r *wiring, documents []*yaml.Node) (found []mention, wired bool) {
+// findBrokerRefs searches the application's containers and the ConfigMaps and Secrets in documents. wired reports
+// whether anything already refers to the sidecar.
+func (w *workload) findBrokerRefs(r *wiring, documents []*yaml.Node) (found []brokerRef, wired bool) {
 	for _, c := range w.containers() {
 		for _, v := range variables(c, documents) {
-			r.learn(v.name, v.value)
+			r.learnBrokers(v.name, v.value)
 		}
 	}
 	for _, c := range w.containers() {
 		unseen, before := "", len(found)
 		for _, v := range variables(c, documents) {
-			now, was := r.rewired(v.name, v.value)
+			now, was := r.rewrite(v.name, v.value)
 			wired = wired || r.isSidecar(v.value)
 			switch {
-			case !v.seen && v.name == "":
+			case !v.resolved && v.name == "":
 				unseen = v.from
-			case !v.seen && brokerName.MatchString(v.name):
-				found = append(found, mention{container: c, variables: []string{v.name}, from: v.from, now: r.sidecar})
+			case !v.resolved && brokerName.MatchString(v.name):
+				found = append(found, brokerRef{container: c, variables: []string{v.name}, from: v.from, newValue: r.sidecar})
 			case was != "":
-				found = append(found, mention{container: c, variables: []string{v.name}, was: was, from: v.from, now: now})
+				found = append(found, brokerRef{container: c, variables: []string{v.name}, oldValue: was, from: v.from, newValue: now})
 			}
 		}
 		for _, list := range []string{"command", "args"} {
 			flag := ""
 			for _, arg := range items(c, list) {
-				now, was := r.rewired(flag, arg.Value)
+				now, was := r.rewrite(flag, arg.Value)
 				if wired = wired || r.isSidecar(arg.Value); was != "" {
-					found = append(found, mention{container: c, arg: arg, was: was, now: now})
+					found = append(found, brokerRef{container: c, arg: arg, oldValue: was, newValue: now})
 				}
 				flag = map[bool]string{true: arg.Value}[strings.HasPrefix(arg.Value, "-")]
 			}
 		}
 		if unseen != "" && len(found) == before && !wired {
-			found = append(found, mention{container: c, variables: settings.BootstrapNames, was: "perhaps", from: unseen + ", which this file does not have", now: r.sidecar})
+			found = append(found, brokerRef{container: c, variables: settings.BootstrapEnvVars, oldValue: "perhaps", from: unseen + ", which this file does not have", newValue: r.sidecar})
 		}
 	}
 	for _, volume := range items(w.spec(), "volumes") {
 		name := text(volume, "configMap", "name")
 		for file, content := range pairs(dataOf(documents, "ConfigMap", name)) {
-			if _, was := r.rewired("", content.Value); was != "" {
-				found = append(found, mention{was: was, from: "in " + file + " of the ConfigMap " + name})
+			if _, was := r.rewrite("", content.Value); was != "" {
+				found = append(found, brokerRef{oldValue: was, from: "in " + file + " of the ConfigMap " + name})
 			}
 		}
 	}
 	return found, wired
 }
 
-// variable is one of a container's environment.
+// variable is an entry in a container's environment.
 type variable struct {
-	name  string // "": any that from has
-	value string
-	seen  bool   // the value is known
-	from  string // "from the ConfigMap web"
+	name     string // "" stands for the unknown variables of from
+	value    string
+	resolved bool   // whether the value is known
+	from     string // "from the ConfigMap web"
 }
 
-// variables gives those of a container. What env has counts more than what envFrom brings.
+// variables returns a container's environment. env takes precedence over envFrom.
 func variables(c *yaml.Node, documents []*yaml.Node) (all []variable) {
 	set := map[string]bool{}
 	for _, e := range items(c, "env") {
-		v := variable{name: text(e, "name"), value: text(e, "value"), seen: true}
+		v := variable{name: text(e, "name"), value: text(e, "value"), resolved: true}
 		for kind, ref := range map[string]string{"ConfigMap": "configMapKeyRef", "Secret": "secretKeyRef"} {
 			if name := text(e, "valueFrom", ref, "name"); name != "" {
 				data := dataOf(documents, kind, name)
-				v.value, v.seen, v.from = text(data, text(e, "valueFrom", ref, "key")), data != nil, "from the "+kind+" "+name
+				v.value, v.resolved, v.from = text(data, text(e, "valueFrom", ref, "key")), data != nil, "from the "+kind+" "+name
 			}
 		}
 		set[v.name] = true
@@ -278,17 +281,17 @@ func variables(c *yaml.Node, documents []*yaml.Node) (all []variable) {
 	return all
 }
 
-// dataOf gives what a ConfigMap or Secret has, nil if it is not among the documents, or not to be read.
+// dataOf returns the data of a ConfigMap or the stringData of a Secret, or nil if documents does not have it.
 func dataOf(documents []*yaml.Node, kind, name string) *yaml.Node {
 	for _, d := range documents {
 		if o := d.Content[0]; text(o, "kind") == kind && text(o, "metadata", "name") == name {
-			return at(o, map[string]string{"ConfigMap": "data", "Secret": "stringData"}[kind])
+			return nodeAt(o, map[string]string{"ConfigMap": "data", "Secret": "stringData"}[kind])
 		}
 	}
 	return nil
 }
 
-// containerPatch is what a patch says of a container of the application.
+// containerPatch is the patch for one application container.
 type containerPatch struct {
 	Name    string
 	Env     []map[string]any `yaml:",omitempty"`
@@ -296,11 +299,11 @@ type containerPatch struct {
 	Args    []string         `yaml:",omitempty"`
 }
 
-// rewire has the application connect to the sidecar, in the workload itself and in a patch of its pods' spec.
-func (w *workload) rewire(found []mention, spec *yaml.Node) {
+// rewire points the application at the sidecar, both in the workload and in spec, the pod spec of the patch.
+func (w *workload) rewire(found []brokerRef, spec *yaml.Node) {
 	patches := map[*yaml.Node]*containerPatch{}
 	for _, m := range found {
-		if m.now == "" {
+		if m.newValue == "" {
 			continue
 		}
 		patch := patches[m.container]
@@ -309,25 +312,25 @@ func (w *workload) rewire(found []mention, spec *yaml.Node) {
 			patches[m.container] = patch
 		}
 		for _, name := range m.variables {
-			setVariable(m.container, name, m.now)
-			e := map[string]any{"name": name, "value": m.now}
+			setVariable(m.container, name, m.newValue)
+			e := map[string]any{"name": name, "value": m.newValue}
 			if m.from != "" {
 				e["valueFrom"] = nil
 			}
 			patch.Env = append(patch.Env, e)
 		}
-		if m.arg != nil { // of such a list a patch has all
-			m.arg.Value = m.now
+		if m.arg != nil { // a patch replaces these lists as a whole
+			m.arg.Value = m.newValue
 			patch.Command, patch.Args = texts(m.container, "command"), texts(m.container, "args")
 		}
 	}
 	for _, list := range containerLists {
 		for _, c := range items(w.spec(), list) {
 			var node yaml.Node
-			if patches[c] == nil || node.Encode(patches[c]) != nil { // which texts cannot cause
+			if patches[c] == nil || node.Encode(patches[c]) != nil { // encoding strings cannot fail
 				continue
 			}
-			all := at(spec, list)
+			all := nodeAt(spec, list)
 			if all == nil {
 				all = &yaml.Node{Kind: yaml.SequenceNode}
 				spec.Content = append(spec.Content, textNode(list), all)
@@ -337,9 +340,9 @@ func (w *workload) rewire(found []mention, spec *yaml.Node) {
 	}
 }
 
-// setVariable gives a container's variable a value, wherever it had one from.
+// setVariable sets a container's variable to a literal value, replacing any valueFrom.
 func setVariable(c *yaml.Node, name, value string) {
-	env := at(c, "env")
+	env := nodeAt(c, "env")
 	if env == nil || env.Kind != yaml.SequenceNode {
 		env = &yaml.Node{Kind: yaml.SequenceNode}
 		c.Content = append(c.Content, textNode("env"), env)
@@ -350,7 +353,7 @@ func setVariable(c *yaml.Node, name, value string) {
 		env.Content = append(env.Content, &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{textNode("name"), textNode(name)}})
 	}
 	e := env.Content[i]
-	if old := at(e, "value"); old != nil {
+	if old := nodeAt(e, "value"); old != nil {
 		old.Value = value
 		return
 	}

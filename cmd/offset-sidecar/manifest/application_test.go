@@ -10,7 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 )
 
-func TestAddressesOfBrokersAreFoundWhateverHoldsThem(t *testing.T) {
+func TestBrokerAddressesAreFoundInVariablesAndFlags(t *testing.T) {
 	r := &wiring{brokers: []string{"kafka:9092", "10.0.0.1:9092"}, sidecar: "127.0.0.1:19092"}
 	for _, c := range []struct{ name, value, want string }{
 		{"KAFKA_BOOTSTRAP_SERVERS", "a:9092, b:9092", "127.0.0.1:19092"},
@@ -28,7 +28,7 @@ func TestAddressesOfBrokersAreFoundWhateverHoldsThem(t *testing.T) {
 		{"SPRING_KAFKA_SECURITY_PROTOCOL", "SASL_SSL", "PLAINTEXT"},
 		{"", "--spring.kafka.security.protocol=SSL", "--spring.kafka.security.protocol=PLAINTEXT"},
 		{"--security.protocol", "SSL", "PLAINTEXT"},
-		// Others' addresses, and what is right.
+		// Addresses of other services, and values that are already correct.
 		{"KAFKA_SECURITY_PROTOCOL", "SASL_PLAINTEXT", ""},
 		{"KAFKA_BROKERS", "localhost:19092", ""},
 		{"KAFKA_HOST", "localhost", ""},
@@ -39,14 +39,14 @@ func TestAddressesOfBrokersAreFoundWhateverHoldsThem(t *testing.T) {
 		{"KAFKA_TOPIC", "orders", ""},
 		{"", "10.0.0.11:9092", ""},
 	} {
-		now, was := r.rewired(c.name, c.value)
+		now, was := r.rewrite(c.name, c.value)
 		if c.want == "" && (now != c.value || was != "") || c.want != "" && (now != c.want || was == "") {
 			t.Errorf("%s=%s: %s (%q)", c.name, c.value, now, was)
 		}
 	}
 }
 
-// variablesOf gives a container's variables with a value.
+// variablesOf returns a container's variables that have a literal value.
 func variablesOf(pod object, list string, name string) map[string]any {
 	all := map[string]any{}
 	for _, c := range pod.at("spec", "template", "spec", list).([]any) {
@@ -59,7 +59,7 @@ func variablesOf(pod object, list string, name string) map[string]any {
 	return all
 }
 
-func TestManifestFindsWhatGoesPastTheSidecarAndRewiresIt(t *testing.T) {
+func TestManifestRewiresDirectBrokerConnections(t *testing.T) {
 	file := lab.File(t, "web.yaml", wired)
 	code, out, stderr := call(t, nil, "manifest", file, "--full", "--upstream", "kafka:9092")
 	if code != 0 || strings.Count(out, "kafka:9092") != strings.Count(wired, "kafka:9092")+1 {
@@ -78,7 +78,7 @@ func TestManifestFindsWhatGoesPastTheSidecarAndRewiresIt(t *testing.T) {
 			t.Fatal(stderr)
 		}
 		pod := objects(t, out)["Deployment web"]
-		for container, names := range map[string][]string{"web": {"KAFKA_BROKERS", "SPRING_KAFKA_BOOTSTRAP_SERVERS"}, "worker": {"KAFKA_URL"}, "agent": settings.BootstrapNames} {
+		for container, names := range map[string][]string{"web": {"KAFKA_BROKERS", "SPRING_KAFKA_BOOTSTRAP_SERVERS"}, "worker": {"KAFKA_URL"}, "agent": settings.BootstrapEnvVars} {
 			has := variablesOf(pod, "containers", container)
 			for _, name := range names {
 				if has[name] != "127.0.0.1:19092" {
@@ -89,7 +89,7 @@ func TestManifestFindsWhatGoesPastTheSidecarAndRewiresIt(t *testing.T) {
 		if !strings.Contains(out, `127.0.0.1:19092"]`) && !strings.Contains(out, "- 127.0.0.1:19092\n") {
 			t.Errorf("the command is as it was\n%s", out)
 		}
-		if strings.Contains(out, "valueFrom: null") != (full == "--full=false") { // a patch would else leave both
+		if strings.Contains(out, "valueFrom: null") != (full == "--full=false") { // otherwise the patched entry would have both value and valueFrom
 			t.Errorf("%s", out)
 		}
 	}
@@ -99,7 +99,7 @@ func TestManifestFindsWhatGoesPastTheSidecarAndRewiresIt(t *testing.T) {
 	}
 }
 
-func TestSidecarLeavesTheApplicationItsPorts(t *testing.T) {
+func TestSidecarAvoidsApplicationPorts(t *testing.T) {
 	file := lab.File(t, "web.yaml", strings.Replace(bare, "image: w}", "image: w, ports: [{containerPort: 19090}, {containerPort: 19091}, {containerPort: 19100}], livenessProbe: {tcpSocket: {port: 7946}}}", 1))
 	code, out, stderr := call(t, nil, "manifest", file, "--full", "--upstream", "kafka:9092")
 	if code != 0 || !strings.Contains(stderr, "127.0.0.1:20092") {
@@ -118,12 +118,12 @@ func TestSidecarLeavesTheApplicationItsPorts(t *testing.T) {
 		all["Service web-sidecars"].at("spec", "ports", 0, "port") != 7846 {
 		t.Errorf("%s", out)
 	}
-	if code, _, stderr = call(t, nil, "manifest", file, "--upstream", "kafka:9092", "--listen", "127.0.0.1:19100"); code != exit.Misused || !strings.Contains(stderr, "--listen 127.0.0.1:19100: the application has that port itself") {
+	if code, _, stderr = call(t, nil, "manifest", file, "--upstream", "kafka:9092", "--listen", "127.0.0.1:19100"); code != exit.Usage || !strings.Contains(stderr, "--listen 127.0.0.1:19100: the application has that port itself") {
 		t.Errorf("%d %s", code, stderr)
 	}
 }
 
-func TestSeveralWorkloadsGetASidecarEachOrThoseThatAreNamed(t *testing.T) {
+func TestManifestPatchesAllOrNamedWorkloads(t *testing.T) {
 	other := strings.NewReplacer("name: web,", "name: worker,", "app: web", "app: worker").Replace(bare)
 	for form, content := range map[string]string{
 		"documents": bare + "---\n" + other,
@@ -147,7 +147,7 @@ func TestSeveralWorkloadsGetASidecarEachOrThoseThatAreNamed(t *testing.T) {
 	}
 }
 
-func TestWindowsLinesStay(t *testing.T) {
+func TestManifestPreservesCRLF(t *testing.T) {
 	file := lab.File(t, "web.yaml", strings.ReplaceAll(bare, "\n", "\r\n"))
 	code, out, stderr := call(t, nil, "manifest", file, "--full", "--upstream", "kafka:9092")
 	if code != 0 || strings.Count(out, "\n") != strings.Count(out, "\r\n") || strings.Contains(out, "\r\r") || !strings.Contains(out, "# kept\r\n") {

@@ -1,5 +1,6 @@
-// Package manifest puts a sidecar into a workload of Kubernetes: 'offset-sidecar manifest' prints the patch, or all of the file.
+// Package manifest implements 'offset-sidecar manifest', which adds a sidecar to a Kubernetes workload and prints a
+// patch or the whole file.
 //
-// It reads YAML and writes YAML, and asks no cluster. manifest.go chooses the sidecar's settings, text.go is the text of what
-// is added, and application.go looks where the application names its brokers, and which ports it has itself.
+// It only transforms YAML and never contacts a cluster. manifest.go chooses the sidecar's settings, template.go holds
+// the YAML that is added, and application.go finds the application's broker addresses and ports.
 package manifest

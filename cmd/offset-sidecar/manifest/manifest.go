@@ -22,10 +22,10 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// workloads are the kinds of objects that have pods, and what differs between them.
-var workloads = map[string]struct {
-	pods     []string // where its pods' template is
-	revision string   // the label that says of which state of the workload a pod is; "": there is none
+// workloadKinds describes the supported kinds of workload.
+var workloadKinds = map[string]struct {
+	pods     []string // path to the pod template
+	revision string   // label that holds a pod's revision, if any
 }{
 	"Deployment":  {[]string{"spec", "template"}, "pod-template-hash"},
 	"StatefulSet": {[]string{"spec", "template"}, "controller-revision-hash"},
@@ -34,18 +34,18 @@ var workloads = map[string]struct {
 	"CronJob":     {[]string{"spec", "jobTemplate", "spec", "template"}, ""},
 }
 
-// localImage is what 'docker build -t offset-sidecar .' makes. No registry has it.
+// localImage is the result of 'docker build -t offset-sidecar .'. It is not published to a registry.
 const localImage = "offset-sidecar"
 
-// byPod are the settings that a pod decides, and so are not for the user of manifest.
-var byPod = []string{"data-dir", "gossip", "peer", "advertise", "zone", "machine", "revision", "http", "admin",
+// podManagedSettings depend on the pod, so 'manifest' does not offer them as flags.
+var podManagedSettings = []string{"data-dir", "gossip", "peer", "advertise", "zone", "machine", "revision", "http", "admin",
 	"peer-cert", "peer-key", "peer-ca", "gossip-key-file"}
 
-// Command is 'manifest', which has the settings of 'run' but for those that a pod decides.
+// Command returns the 'manifest' subcommand. It accepts the settings of 'run' except podManagedSettings.
 func Command(p *verb.Program) *cli.Command {
 	var offered []string
 	for i := range settings.All {
-		if s := &settings.All[i]; s.In("run") && !slices.Contains(byPod, s.Name) {
+		if s := &settings.All[i]; s.AppliesTo("run") && !slices.Contains(podManagedSettings, s.Name) {
 			offered = append(offered, s.Name)
 		}
 	}
@@ -55,26 +55,26 @@ func Command(p *verb.Program) *cli.Command {
 		&cli.StringSliceFlag{Name: "name", Usage: "select the workload in FILE with this `NAME` or KIND/NAME; may be repeated"},
 		&cli.StringFlag{Name: "image", Value: localImage, Usage: "container `IMAGE` of the sidecar"},
 	}
-	return p.Verb("manifest [FILE|-]", "print a patch that adds the sidecar to a Kubernetes Deployment, StatefulSet, DaemonSet, Job or CronJob",
+	return p.NewCommand("manifest [FILE|-]", "print a patch that adds the sidecar to a Kubernetes Deployment, StatefulSet, DaemonSet, Job or CronJob",
 		manifest, own, verb.Flags("run", offered...))
 }
 
-// manifest is the verb.
-func manifest(c *verb.Line) error {
+// manifest implements 'manifest'.
+func manifest(c *verb.Invocation) error {
 	file, err := readManifest(c)
 	if err != nil {
-		return exit.Misuse(err)
+		return exit.UsageError(err)
 	}
 	all, err := findWorkloads(file.documents, c.StringSlice("name"))
 	if err != nil {
-		return exit.Misuse(err)
+		return exit.UsageError(err)
 	}
 	config, err := c.Config("run")
 	if err != nil {
 		return err
 	}
-	if config.Given("cluster") && len(all) > 1 && len(config.Peers.Join) == 0 {
-		return exit.Misuse(fmt.Errorf("--cluster %s is the name of one application's sidecars, and these are %d workloads: choose one with --name, or leave --cluster out, and each has a name of its own", config.Cluster, len(all)))
+	if config.IsSet("cluster") && len(all) > 1 && len(config.Peers.Join) == 0 {
+		return exit.UsageError(fmt.Errorf("--cluster %s is the name of one application's sidecars, and these are %d workloads: choose one with --name, or leave --cluster out, and each has a name of its own", config.Cluster, len(all)))
 	}
 	full, rewire := c.Bool("full"), c.Bool("rewire")
 	var patches []*yaml.Node
@@ -82,22 +82,22 @@ func manifest(c *verb.Line) error {
 	for _, w := range all {
 		w.Image = c.String("image")
 		if err := w.configure(config); err != nil {
-			return exit.Misuse(err)
+			return exit.UsageError(err)
 		}
-		found, wired := w.mentions(&wiring{slices.Clone(config.Upstream.Seeds), w.Clients}, file.documents)
+		found, wired := w.findBrokerRefs(&wiring{slices.Clone(config.Upstream.Seeds), w.ClientAddr}, file.documents)
 		patch := w.patch()
 		if full {
 			merge(w.object, patch)
-			file.add(w.companions())
+			file.add(w.supportingObjects())
 		}
 		if rewire {
-			w.rewire(found, at(patch, w.pods("spec")...))
+			w.rewire(found, nodeAt(patch, w.podPath("spec")...))
 		}
 		patches = append(patches, patch)
 		if len(all) > 1 {
 			fmt.Fprintf(&advice, "\n%s %s\n", w.Kind, w.Name)
 		}
-		advice.WriteString(w.advice(full) + w.connects(found, wired, rewire))
+		advice.WriteString(w.instructions(full) + w.wiringReport(found, wired, rewire))
 	}
 	if full {
 		patches = file.documents
@@ -108,28 +108,28 @@ func manifest(c *verb.Line) error {
 	return file.write(c.Stdout, patches)
 }
 
-// manifestFile is what the user gave.
+// manifestFile is the parsed input.
 type manifestFile struct {
-	documents []*yaml.Node // an object in each
-	crlf      bool         // its lines end as they do in Windows
+	documents []*yaml.Node // one object per document
+	crlf      bool         // whether it has Windows line endings
 }
 
-// unrendered is what Helm puts values in place of.
-var unrendered = regexp.MustCompile(`\{\{[^}]*(\.(Values|Release|Chart|Capabilities|Template|Files)\b|\b(include|template|tpl) )`)
+// helmTemplate matches unrendered Helm template actions.
+var helmTemplate = regexp.MustCompile(`\{\{[^}]*(\.(Values|Release|Chart|Capabilities|Template|Files)\b|\b(include|template|tpl) )`)
 
-// readManifest reads the objects in FILE or from stdin, YAML or JSON.
-func readManifest(c *verb.Line) (*manifestFile, error) {
+// readManifest reads YAML or JSON objects from FILE or stdin.
+func readManifest(c *verb.Invocation) (*manifestFile, error) {
 	if len(c.Args) > 1 {
 		return nil, fmt.Errorf("unexpected argument %q (see '%s --help')", c.Args[1], c.CommandPath())
 	}
-	if in, ok := c.App.Reader.(*os.File); ok && len(c.Args) == 0 && verb.Terminal(in) {
+	if in, ok := c.App.Reader.(*os.File); ok && len(c.Args) == 0 && verb.IsTerminal(in) {
 		return nil, fmt.Errorf("name a FILE with your Deployment, or have it come from a command: 'kubectl get deployment NAME -o yaml | %s …'", c.CommandPath())
 	}
 	name, content, err := c.ReadFile(append(c.Args, "-")[0])
 	if err != nil {
 		return nil, err
 	}
-	if unrendered.Match(content) {
+	if helmTemplate.Match(content) {
 		return nil, fmt.Errorf("%s is a template of Helm: render it first, as in 'helm template CHART | offset-sidecar manifest -'", name)
 	}
 	if err := settings.CheckYAML(content); err != nil {
@@ -151,7 +151,7 @@ func readManifest(c *verb.Line) (*manifestFile, error) {
 		switch object := document.Content[0]; {
 		case object.Kind == yaml.MappingNode:
 			if object.Style&yaml.FlowStyle != 0 { // JSON
-				unquote(object)
+				clearStyle(object)
 			}
 			if text(object, "kind") != "List" {
 				file.documents = append(file.documents, document)
@@ -159,13 +159,13 @@ func readManifest(c *verb.Line) (*manifestFile, error) {
 			for _, item := range items(object, "items") { // each becomes a document
 				file.documents = append(file.documents, &yaml.Node{Kind: yaml.DocumentNode, Content: []*yaml.Node{item}})
 			}
-		case object.Tag != "!!null": // else there is nothing between two ---
+		case object.Tag != "!!null": // null is an empty document
 			return nil, fmt.Errorf("%s: line %d is no object of Kubernetes", name, object.Line)
 		}
 	}
 }
 
-// add puts objects into the file, in place of older ones of their kind and name.
+// add appends objects to the file, replacing any of the same kind and name.
 func (f *manifestFile) add(all []*yaml.Node) {
 	for _, companion := range all {
 		o := companion.Content[0]
@@ -175,7 +175,7 @@ func (f *manifestFile) add(all []*yaml.Node) {
 	}
 }
 
-// write prints objects as the file has them.
+// write encodes documents with the input's line endings.
 func (f *manifestFile) write(w io.Writer, all []*yaml.Node) error {
 	var out bytes.Buffer
 	encoder := yaml.NewEncoder(&out)
@@ -196,38 +196,38 @@ func (f *manifestFile) write(w io.Writer, all []*yaml.Node) error {
 	return err
 }
 
-// workload is the object that gets a sidecar, and what text.go says of the two.
+// workload is an object that gets a sidecar, with the values for the templates in template.go.
 type workload struct {
 	APIVersion, Kind, Name, Namespace string
 
-	Image    string
-	Args     []string
-	Env      []string          // variables, in YAML
-	Data     bool              // offsets are kept in the pod
-	Revision string            // the pods' label that has it
-	Peers    string            // the name of what sidecars share: a Service and a Secret; "": this one is alone
-	Labels   map[string]string // by which the Service finds the pods
-	Token    string            // for the Secret; "": it exists
-	Login    string            // the name of a Secret with the file of --upstream-config; "": there is none
-	Clients  string            // where the application connects
-	Ports    map[string]int    // of the sidecar, by flag
+	Image       string
+	Args        []string
+	Env         []string          // environment entries, as YAML
+	StoresData  bool              // whether the sidecar has a data directory
+	Revision    string            // label that holds the pod's revision
+	PeersName   string            // name of the shared Service and Secret; "" for a single sidecar
+	Labels      map[string]string // selector of the Service
+	Token       string            // join token for the Secret; "" if the user creates the Secret
+	LoginSecret string            // name of the Secret with the --upstream-config file, if any
+	ClientAddr  string            // address that the application connects to
+	Ports       map[string]int    // the sidecar's ports, by flag name
 
-	object    *yaml.Node
-	loginFile string   // on this machine
-	loginWith []string // the files that it names
+	object          *yaml.Node
+	loginFile       string   // local path of the --upstream-config file
+	loginExtraFiles []string // files that it refers to
 }
 
-const loginAt = "/kafka" // the folder of Login's files in a pod
+const loginMountPath = "/kafka" // where LoginSecret is mounted
 
-// findWorkloads finds the objects that have pods: all, or those that are named.
+// findWorkloads returns the workloads with the given names, or all of them if names is empty.
 func findWorkloads(documents []*yaml.Node, names []string) (found []*workload, err error) {
 	var others, all []string
 	for _, d := range documents {
 		o := d.Content[0]
 		w := &workload{APIVersion: text(o, "apiVersion"), Kind: text(o, "kind"), Name: text(o, "metadata", "name"), Namespace: text(o, "metadata", "namespace"), object: o}
-		kind, known := workloads[w.Kind]
+		kind, known := workloadKinds[w.Kind]
 		switch {
-		case !known && w.Kind == "" && at(o, "services") != nil:
+		case !known && w.Kind == "" && nodeAt(o, "services") != nil:
 			return nil, fmt.Errorf("this is a file of docker-compose: examples/docker-compose has one with sidecars")
 		case !known:
 			others = append(others, cmp.Or(w.Kind, "something without a kind"))
@@ -237,7 +237,7 @@ func findWorkloads(documents []*yaml.Node, names []string) (found []*workload, e
 		}
 		w.Revision = kind.revision
 		all = append(all, w.Kind+"/"+w.Name)
-		if len(names) > 0 && !slices.ContainsFunc(names, w.isCalled) {
+		if len(names) > 0 && !slices.ContainsFunc(names, w.hasName) {
 			continue
 		}
 		for _, other := range found {
@@ -248,33 +248,33 @@ func findWorkloads(documents []*yaml.Node, names []string) (found []*workload, e
 		found = append(found, w)
 	}
 	if len(all) == 0 {
-		return nil, fmt.Errorf("no workload is there, only: %s; a sidecar goes into a %s", strings.Join(others, ", "), strings.Join(slices.Sorted(maps.Keys(workloads)), ", "))
+		return nil, fmt.Errorf("no workload is there, only: %s; a sidecar goes into a %s", strings.Join(others, ", "), strings.Join(slices.Sorted(maps.Keys(workloadKinds)), ", "))
 	}
 	for _, name := range names {
-		if !slices.ContainsFunc(found, func(w *workload) bool { return w.isCalled(name) }) {
+		if !slices.ContainsFunc(found, func(w *workload) bool { return w.hasName(name) }) {
 			return nil, fmt.Errorf("--name %s is none of the workloads here: %s", name, strings.Join(all, ", "))
 		}
 	}
 	return found, nil
 }
 
-func (w *workload) isCalled(name string) bool {
+func (w *workload) hasName(name string) bool {
 	return name == w.Name || strings.EqualFold(name, w.Kind+"/"+w.Name)
 }
 
-// pods is the way to the template of the workload's pods, and from there on.
-func (w *workload) pods(path ...string) []string {
-	return slices.Concat(workloads[w.Kind].pods, path)
+// podPath returns the path of the pod template, followed by path.
+func (w *workload) podPath(path ...string) []string {
+	return slices.Concat(workloadKinds[w.Kind].pods, path)
 }
 
-// spec is that of its pods.
-func (w *workload) spec() *yaml.Node { return at(w.object, w.pods("spec")...) }
+// spec returns the pod spec.
+func (w *workload) spec() *yaml.Node { return nodeAt(w.object, w.podPath("spec")...) }
 
-// configure chooses the sidecar's arguments: what the user has set, and what a pod of this kind needs besides.
+// configure sets the sidecar's arguments from the user's settings and the needs of this kind of workload.
 func (w *workload) configure(config *settings.Config) error {
 	values := map[string]string{"http": ":19090"}
 	for name, o := range config.Origins {
-		if o.From != "default" && !slices.Contains(byPod, name) && !strings.HasPrefix(name, "join-token") {
+		if o.From != "default" && !slices.Contains(podManagedSettings, name) && !strings.HasPrefix(name, "join-token") {
 			values[name] = o.Value
 		}
 	}
@@ -283,31 +283,31 @@ func (w *workload) configure(config *settings.Config) error {
 	}
 	if values["cluster"] == "" {
 		values["cluster"] = w.Name
-		if _, err := settings.Load("run", []settings.Source{settings.AsFlags(map[string]string{"cluster": w.Name})}); err != nil {
+		if _, err := settings.Load("run", []settings.Source{settings.MapSource(map[string]string{"cluster": w.Name})}); err != nil {
 			return fmt.Errorf("the name of the %s cannot be the cluster name; correct it or set %w", w.Kind, err)
 		}
 	}
 	if file := values["upstream-config"]; file != "" {
-		w.Login, w.loginFile, w.loginWith = w.Name+"-kafka", file, config.Upstream.Security.Files()
-		values["upstream-config"] = loginAt + "/client.properties"
+		w.LoginSecret, w.loginFile, w.loginExtraFiles = w.Name+"-kafka", file, config.Upstream.Security.Files()
+		values["upstream-config"] = loginMountPath + "/client.properties"
 	}
-	if w.Data = config.Peers.Wish != replicate.WishClient; w.Data {
+	if w.StoresData = config.Peers.Role != replicate.WishClient; w.StoresData {
 		values["data-dir"] = "/data"
 	}
-	joins := len(config.Peers.Join) > 0 // others, elsewhere
+	joins := len(config.Peers.Join) > 0 // the peers are outside this workload
 	for _, addr := range config.Peers.Join {
-		if host, _, _ := net.SplitHostPort(addr); settings.Loopback(host) {
+		if host, _, _ := net.SplitHostPort(addr); settings.IsLoopback(host) {
 			return fmt.Errorf("--join %s (%s) is this machine, and would be the pod itself: leave it out, and the pods find each other", addr, config.Origins["join"].From)
 		}
 	}
-	if joins || w.several() {
-		w.Peers, w.Token = w.Name+"-sidecars", config.Peers.Token
+	if joins || w.mayHaveMultiplePods() {
+		w.PeersName, w.Token = w.Name+"-sidecars", config.Peers.Token
 	}
-	if w.Peers != "" && w.Data && !joins {
+	if w.PeersName != "" && w.StoresData && !joins {
 		if w.Labels = w.podLabels(); len(w.Labels) == 0 {
 			return fmt.Errorf("the pods of %s %s have no labels, by which their sidecars would find each other: give some to their template", w.Kind, w.Name)
 		}
-		values["join"] = w.Peers
+		values["join"] = w.PeersName
 		if port := values["gossip"]; port != "" {
 			values["join"] += port
 		}
@@ -321,57 +321,58 @@ func (w *workload) configure(config *settings.Config) error {
 	}
 	w.Args = []string{"run"}
 	for i := range settings.All {
-		if value, ok := values[settings.All[i].Name]; ok && settings.All[i].Flag && value == "true" {
+		if value, ok := values[settings.All[i].Name]; ok && settings.All[i].IsBool && value == "true" {
 			w.Args = append(w.Args, "--"+settings.All[i].Name)
 		} else if ok {
 			w.Args = append(w.Args, "--"+settings.All[i].Name+"="+value)
 		}
 	}
-	return startable(values)
+	return validateInPod(values)
 }
 
-// several says whether there may be more than one pod at a time. A rollout makes it two.
-func (w *workload) several() bool {
-	job := w.pods()
+// mayHaveMultiplePods reports whether more than one pod can run at a time. Even a single replica overlaps with its
+// successor during a rollout.
+func (w *workload) mayHaveMultiplePods() bool {
+	job := w.podPath()
 	parallel := text(w.object, append(job[:len(job)-1], "parallelism")...)
 	return !strings.HasSuffix(w.Kind, "Job") || parallel != "" && parallel != "1"
 }
 
-// podLabels are those by which the workload itself finds its pods, or all that they have.
+// podLabels returns the workload's selector labels, or else all labels of its pod template.
 func (w *workload) podLabels() (labels map[string]string) {
-	for _, path := range [][]string{{"spec", "selector", "matchLabels"}, w.pods("metadata", "labels")} {
-		if node := at(w.object, path...); node != nil && len(labels) == 0 {
-			_ = node.Decode(&labels) // else kubectl will complain
+	for _, path := range [][]string{{"spec", "selector", "matchLabels"}, w.podPath("metadata", "labels")} {
+		if node := nodeAt(w.object, path...); node != nil && len(labels) == 0 {
+			_ = node.Decode(&labels) // kubectl will report invalid labels
 		}
 	}
 	return labels
 }
 
-// startable says why a sidecar would refuse to start in a pod with these settings.
-func startable(values map[string]string) error {
+// validateInPod returns the error that a sidecar with these settings would fail with in a pod.
+func validateInPod(values map[string]string) error {
 	inPod := maps.Clone(values)
-	inPod["gossip"], inPod["peer"], inPod["join-token"] = "192.0.2.1:7946", "192.0.2.1:7947", "of the Secret" // any address but loopback
-	delete(inPod, "upstream-config")                                                                          // is there alone, and was read here
-	config, err := settings.Load("run", []settings.Source{settings.AsFlags(inPod)})
+	inPod["gossip"], inPod["peer"], inPod["join-token"] = "192.0.2.1:7946", "192.0.2.1:7947", "of the Secret" // any non-loopback address
+	delete(inPod, "upstream-config")                                                                          // the path exists only in the pod; the local file has been validated
+	config, err := settings.Load("run", []settings.Source{settings.MapSource(inPod)})
 	if err != nil {
 		return err
 	}
 	return config.Validate(true)
 }
 
-// advice is what to do with the output: it is told beside it, since that goes into a file or to kubectl.
-func (w *workload) advice(full bool) string {
+// instructions returns the user's next steps. They go to stderr, because stdout is piped to a file or to kubectl.
+func (w *workload) instructions(full bool) string {
 	namespace, text := "", ""
 	if w.Namespace != "" {
 		namespace = " -n " + w.Namespace
 	}
-	if w.Peers != "" && w.Token == "" {
-		text = fmt.Sprintf("The sidecars share a secret. If there is none yet:\n  kubectl create secret generic %s%s --from-literal=join-token=\"$(openssl rand -hex 32)\"\n", w.Peers, namespace)
+	if w.PeersName != "" && w.Token == "" {
+		text = fmt.Sprintf("The sidecars share a secret. If there is none yet:\n  kubectl create secret generic %s%s --from-literal=join-token=\"$(openssl rand -hex 32)\"\n", w.PeersName, namespace)
 	}
-	if w.Login != "" {
+	if w.LoginSecret != "" {
 		text += fmt.Sprintf("The login for your Kafka goes into a secret, with each file that is named in it (there by its name alone):\n"+
-			"  kubectl create secret generic %s%s --from-file=client.properties=%s", w.Login, namespace, w.loginFile)
-		for _, file := range w.loginWith {
+			"  kubectl create secret generic %s%s --from-file=client.properties=%s", w.LoginSecret, namespace, w.loginFile)
+		for _, file := range w.loginExtraFiles {
 			text += " --from-file=" + file
 		}
 		text += "\n"
@@ -384,7 +385,7 @@ func (w *workload) advice(full bool) string {
 	case w.Kind == "Job":
 		text += "A Job cannot be patched once it exists: --full prints all of it, for 'kubectl create -f -'.\n"
 	case w.Labels != nil:
-		text += fmt.Sprintf("They find each other by the Service %s, which --full prints, too.\n", w.Peers)
+		text += fmt.Sprintf("They find each other by the Service %s, which --full prints, too.\n", w.PeersName)
 		fallthrough
 	default:
 		text += fmt.Sprintf("This patch in a file:\n  kubectl patch %s %s%s --patch-file FILE\n", strings.ToLower(w.Kind), w.Name, namespace)
@@ -392,17 +393,17 @@ func (w *workload) advice(full bool) string {
 	return text
 }
 
-// connects says whether the application uses the sidecar, and what has to change for that.
-func (w *workload) connects(found []mention, wired, rewire bool) string {
-	var changes, byHand strings.Builder
+// wiringReport describes whether the application connects to the sidecar, and what must change if not.
+func (w *workload) wiringReport(found []brokerRef, wired, rewire bool) string {
+	var changes, manual strings.Builder
 	tls := false
 	for _, m := range found {
-		now := m.now
-		if strings.Contains(now, w.Clients) { // without what else is there
-			now = w.Clients
+		now := m.newValue
+		if strings.Contains(now, w.ClientAddr) { // omit the rest of the value
+			now = w.ClientAddr
 		}
 		if now == "" {
-			byHand.WriteString("  " + m.String() + "\n")
+			manual.WriteString("  " + m.String() + "\n")
 		} else {
 			changes.WriteString("  " + m.String() + " → " + now + "\n")
 		}
@@ -411,34 +412,34 @@ func (w *workload) connects(found []mention, wired, rewire bool) string {
 	text := ""
 	switch {
 	case changes.Len() > 0 && rewire:
-		text = "The application connects to the sidecar, " + w.Clients + ". Changed for that:\n" + changes.String()
+		text = "The application connects to the sidecar, " + w.ClientAddr + ". Changed for that:\n" + changes.String()
 	case changes.Len() > 0:
 		text = "The application still connects to your Kafka, past the sidecar. --rewire changes that:\n" + changes.String()
 	case wired:
 		text = "The application connects to the sidecar already.\n"
-	case byHand.Len() == 0:
-		text = "Have the application connect to " + w.Clients + ": nothing here says where it connects now.\n"
+	case manual.Len() == 0:
+		text = "Have the application connect to " + w.ClientAddr + ": nothing here says where it connects now.\n"
 	}
-	if tls && w.Login == "" {
+	if tls && w.LoginSecret == "" {
 		text += "It speaks TLS to your Kafka. Now the sidecar has to: give it the application's TLS settings and login with --upstream-config FILE.\n"
 	}
-	return text + where(byHand.Len() > 0, "By hand put "+w.Clients+" here, if the application reads it:\n"+byHand.String())
+	return text + textIf(manual.Len() > 0, "By hand put "+w.ClientAddr+" here, if the application reads it:\n"+manual.String())
 }
 
-// companions are the objects that go with the workload.
-func (w *workload) companions() (all []*yaml.Node) {
+// supportingObjects returns the Service and the Secret that the workload needs, if any.
+func (w *workload) supportingObjects() (all []*yaml.Node) {
 	if w.Labels != nil {
-		all = append(all, parse(w.service()))
+		all = append(all, mustParse(w.service()))
 	}
 	if w.Token != "" {
-		all = append(all, parse(w.secret()))
+		all = append(all, mustParse(w.secret()))
 	}
 	return all
 }
 
-// inlineYAML writes a text so that it fits into a line, with quotes if it needs them.
+// inlineYAML returns value as a single-line YAML scalar, quoted if necessary.
 func inlineYAML(value string) string {
-	plain, _ := yaml.Marshal(value) // a string has no errors
+	plain, _ := yaml.Marshal(value) // cannot fail for a string
 	if line := strings.TrimSuffix(string(plain), "\n"); !strings.Contains(line, "\n") {
 		return line
 	}
@@ -446,10 +447,10 @@ func inlineYAML(value string) string {
 	return string(quoted)
 }
 
-// patch is a strategic merge patch of the workload.
+// patch returns the strategic merge patch that adds the sidecar.
 func (w *workload) patch() *yaml.Node {
-	head, spec := parse(w.head()), parse(w.pod()).Content[0]
-	for _, key := range slices.Backward(w.pods("spec")) {
+	head, spec := mustParse(w.patchHeader()), mustParse(w.podSpecPatch()).Content[0]
+	for _, key := range slices.Backward(w.podPath("spec")) {
 		spec = &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{{Kind: yaml.ScalarNode, Value: key}, spec}}
 	}
 	head.Content[0].Content = append(head.Content[0].Content, spec.Content...)

@@ -19,7 +19,7 @@ import (
 
 const kubernetesExamples = "../../../examples/kubernetes/"
 
-// call runs the program, which has only 'manifest' here, and a command that judges the settings of a sidecar.
+// call runs a program that has only 'manifest' and a subcommand that validates a sidecar's settings.
 func call(t *testing.T, env []string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	vars := map[string]string{"HOME": t.TempDir()}
@@ -27,7 +27,7 @@ func call(t *testing.T, env []string, args ...string) (code int, stdout, stderr 
 		name, value, _ := strings.Cut(e, "=")
 		vars[name] = value
 	}
-	check := func(c *verb.Line) error {
+	check := func(c *verb.Invocation) error {
 		config, err := c.Config("run")
 		if err == nil {
 			err = config.Validate(true)
@@ -36,8 +36,8 @@ func call(t *testing.T, env []string, args ...string) (code int, stdout, stderr 
 	}
 	var out, told strings.Builder
 	p := verb.Program{
-		Verbs: func(p *verb.Program) []*cli.Command {
-			return []*cli.Command{Command(p), p.Verb("check", "say whether a sidecar would start", check, verb.Flags("run"))}
+		Subcommands: func(p *verb.Program) []*cli.Command {
+			return []*cli.Command{Command(p), p.NewCommand("check", "say whether a sidecar would start", check, verb.Flags("run"))}
 		},
 		Stdout: &out, Stderr: &told, Lookup: func(name string) (string, bool) { v, ok := vars[name]; return v, ok },
 	}
@@ -45,10 +45,10 @@ func call(t *testing.T, env []string, args ...string) (code int, stdout, stderr 
 	return code, out.String(), told.String()
 }
 
-// object is one of Kubernetes, as far as is of use here.
+// object is a decoded Kubernetes object.
 type object map[string]any
 
-// at follows names and positions.
+// at returns the value at a path of keys and indexes.
 func (o object) at(path ...any) any {
 	var v any = map[string]any(o)
 	for _, step := range path {
@@ -67,7 +67,7 @@ func (o object) at(path ...any) any {
 	return v
 }
 
-// objects reads all of a file, by kind and name.
+// objects returns the objects in content, by kind and name.
 func objects(t *testing.T, content string) map[string]object {
 	t.Helper()
 	all := map[string]object{}
@@ -92,12 +92,12 @@ func readExample(t *testing.T, name string) string {
 	return string(content)
 }
 
-// startsInPod has the program itself judge the arguments of a sidecar's container, with its environment.
+// startsInPod checks that the program accepts a sidecar container's arguments and environment.
 func startsInPod(t *testing.T, container any) {
 	t.Helper()
 	c := object(container.(map[string]any))
 	env := []string{}
-	given, _ := c.at("env").([]any) // one that is alone needs none
+	given, _ := c.at("env").([]any) // a single sidecar has no env
 	for _, e := range given {
 		value := "x"
 		if name := e.(map[string]any)["name"].(string); name == "POD_IP" {
@@ -116,7 +116,7 @@ func startsInPod(t *testing.T, container any) {
 	}
 }
 
-func TestSidecarsOfTheKubernetesExamplesStart(t *testing.T) {
+func TestKubernetesExamplesHaveValidSettings(t *testing.T) {
 	files, err := filepath.Glob(kubernetesExamples + "*.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -137,7 +137,7 @@ func TestSidecarsOfTheKubernetesExamplesStart(t *testing.T) {
 	}
 }
 
-// Who has lost a majority must not find out that the example looks at another volume.
+// The recovery example must mount the same volumes as the deployment that it recovers.
 func TestTheRecoveryExampleFindsTheVolumes(t *testing.T) {
 	set := objects(t, readExample(t, "statefulset.yaml"))["StatefulSet orders"]
 	pod := objects(t, readExample(t, "recover.yaml"))["Pod recover-orders-0"]
@@ -152,8 +152,8 @@ func TestTheRecoveryExampleFindsTheVolumes(t *testing.T) {
 	}
 }
 
-// The example is what the command makes, and the command changes nothing where all is as it would have it.
-func TestManifestOfAnExampleIsTheExample(t *testing.T) {
+// The examples match the command's output, and running the command on them changes nothing.
+func TestManifestLeavesExamplesUnchanged(t *testing.T) {
 	for _, c := range []struct {
 		file, kind string
 		flags      []string
@@ -162,7 +162,7 @@ func TestManifestOfAnExampleIsTheExample(t *testing.T) {
 		{"anchors.yaml", "Deployment", []string{"--role", "client", "--join", "orders-sidecars"}},
 	} {
 		content := readExample(t, c.file)
-		if c.kind != "" { // that part of the file alone
+		if c.kind != "" { // only that object of the file
 			parts := strings.Split(content, "\n---\n")
 			content = parts[slices.IndexFunc(parts, func(p string) bool { return strings.Contains(p, "\nkind: "+c.kind+"\n") })]
 		}
@@ -196,7 +196,7 @@ spec:
       containers: [{name: web, image: w}] # and this
 `
 
-func TestManifestPrintsAPatchOrAll(t *testing.T) {
+func TestManifestPrintsPatchOrFullFile(t *testing.T) {
 	file := lab.File(t, "web.yaml", bare)
 	code, out, stderr := call(t, nil, "manifest", "--upstream", "kafka:9092", "--image", "r/s:1", "--mirror-every", "1s", file)
 	if code != 0 {
@@ -241,7 +241,7 @@ func TestManifestPrintsAPatchOrAll(t *testing.T) {
 	}
 }
 
-// The login is on this machine, and in the pod comes from a Secret.
+// The local --upstream-config file becomes a mounted Secret.
 func TestManifestMountsTheLogin(t *testing.T) {
 	file, token := lab.File(t, "web.yaml", bare), lab.File(t, "token", "")
 	login := lab.File(t, "client.properties", "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file://"+token+"\n")
@@ -257,7 +257,7 @@ func TestManifestMountsTheLogin(t *testing.T) {
 	}
 }
 
-func TestAJobsSidecarIsAlone(t *testing.T) {
+func TestJobSidecarHasNoPeers(t *testing.T) {
 	job := lab.File(t, "job.json", `{"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "nightly"}, "spec": {"schedule": "0 3 * * *", "jobTemplate": {"spec": {
 		"template": {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]}}}}}}`)
 	code, out, stderr := call(t, nil, "manifest", job, "--full", "--upstream", "kafka:9092")
@@ -272,7 +272,7 @@ func TestAJobsSidecarIsAlone(t *testing.T) {
 	startsInPod(t, sidecar)
 }
 
-func TestManifestSaysWhatIsWrong(t *testing.T) {
+func TestManifestReportsInvalidInput(t *testing.T) {
 	service := "kind: Service\nmetadata: {name: s}\n"
 	for name, c := range map[string]struct {
 		in   string
@@ -303,7 +303,7 @@ func TestManifestSaysWhatIsWrong(t *testing.T) {
 				c.args = []string{"--upstream", "kafka:9092"}
 			}
 			code, out, stderr := call(t, nil, append([]string{"manifest", lab.File(t, "in.yaml", c.in)}, c.args...)...)
-			if code != exit.Misused || out != "" || !strings.Contains(stderr, c.want) {
+			if code != exit.Usage || out != "" || !strings.Contains(stderr, c.want) {
 				t.Errorf("%d %s%s", code, out, stderr)
 			}
 		})

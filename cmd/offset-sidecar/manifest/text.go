@@ -10,10 +10,10 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// This is what 'offset-sidecar manifest' prints. The files in examples/kubernetes say the same, and a test holds them together.
+// This file holds the YAML that 'offset-sidecar manifest' prints. A test keeps it in sync with examples/kubernetes.
 
-// parse reads a text below, which is right for whatever was filled in.
-func parse(text string) *yaml.Node {
+// mustParse parses one of the templates below. They are valid YAML for any input, so it panics on an error.
+func mustParse(text string) *yaml.Node {
 	document := new(yaml.Node)
 	if err := yaml.Unmarshal([]byte(text), document); err != nil {
 		panic(fmt.Sprintf("%v in\n%s", err, text))
@@ -21,26 +21,26 @@ func parse(text string) *yaml.Node {
 	return document
 }
 
-// where gives a text if it is wanted.
-func where(wanted bool, text string) string {
+// textIf returns text if wanted is true, and "" otherwise.
+func textIf(wanted bool, text string) string {
 	if wanted {
 		return text
 	}
 	return ""
 }
 
-// metadata names an object that is in the workload's namespace.
+// metadata returns the metadata of an object in the workload's namespace.
 func (w *workload) metadata(name string) string {
-	return "metadata: {name: " + inlineYAML(name) + where(w.Namespace != "", ", namespace: "+inlineYAML(w.Namespace)) + "}\n"
+	return "metadata: {name: " + inlineYAML(name) + textIf(w.Namespace != "", ", namespace: "+inlineYAML(w.Namespace)) + "}\n"
 }
 
-// head is how the patch begins.
-func (w *workload) head() string {
+// patchHeader returns the fields that identify the workload in the patch.
+func (w *workload) patchHeader() string {
 	return "apiVersion: " + inlineYAML(w.APIVersion) + "\nkind: " + w.Kind + "\n" + w.metadata(w.Name)
 }
 
-// pod is the part of a pod's spec that the patch has.
-func (w *workload) pod() string {
+// podSpecPatch returns the pod spec part of the patch.
+func (w *workload) podSpecPatch() string {
 	var args strings.Builder
 	for _, arg := range w.Args {
 		args.WriteString("      - " + inlineYAML(arg) + "\n")
@@ -57,16 +57,16 @@ func (w *workload) pod() string {
     restartPolicy: Always # this makes it a sidecar: it starts before the application, and stops after it
     args:
 ` + args.String() + `    ports: [{name: sidecar-metrics, containerPort: ` + http + `}]
-` + where(w.Peers != "" || w.Env != nil, `    env:
-`) + env.String() + where(w.Peers != "", `      - name: POD_IP
+` + textIf(w.PeersName != "" || w.Env != nil, `    env:
+`) + env.String() + textIf(w.PeersName != "", `      - name: POD_IP
         valueFrom: {fieldRef: {fieldPath: status.podIP}}
       - name: OFFSET_SIDECAR_JOIN_TOKEN
-        valueFrom: {secretKeyRef: {name: `+inlineYAML(w.Peers)+`, key: join-token}}
-`) + where(w.Data && w.Peers != "", `      - name: NODE_NAME # offsets are kept on three nodes, if there are as many
+        valueFrom: {secretKeyRef: {name: `+inlineYAML(w.PeersName)+`, key: join-token}}
+`) + textIf(w.StoresData && w.PeersName != "", `      - name: NODE_NAME # offsets are kept on three nodes, if there are as many
         valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
       - name: OFFSET_SIDECAR_ZONE # the same for zones; pods know theirs from Kubernetes 1.35 on
         valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-`) + where(w.Data && w.Peers != "" && w.Revision != "", `      - name: OFFSET_SIDECAR_REVISION # in a rollout new pods take over first
+`) + textIf(w.StoresData && w.PeersName != "" && w.Revision != "", `      - name: OFFSET_SIDECAR_REVISION # in a rollout new pods take over first
         valueFrom: {fieldRef: {fieldPath: "metadata.labels['`+w.Revision+`']"}}
 `) + `    startupProbe: # the application starts when clients are served
       httpGet: {path: /startup, port: ` + http + `}
@@ -77,13 +77,13 @@ func (w *workload) pod() string {
       timeoutSeconds: 5
     readinessProbe:
       httpGet: {path: /readyz, port: ` + http + `}
-` + where(w.Data && w.Peers != "", `    lifecycle:
+` + textIf(w.StoresData && w.PeersName != "", `    lifecycle:
       preStop: # at once, while the application still commits: others take over
         exec: {command: [/offset-sidecar, handover]}
 `) + `    resources:
-` + where(w.Data, `      requests: {cpu: 20m, memory: 64Mi}
+` + textIf(w.StoresData, `      requests: {cpu: 20m, memory: 64Mi}
       limits: {memory: 256Mi} # 100 groups with 1,000 partitions each; see docs/performance.md
-`) + where(!w.Data, `      requests: {cpu: 20m, memory: 48Mi}
+`) + textIf(!w.StoresData, `      requests: {cpu: 20m, memory: 48Mi}
       limits: {memory: 128Mi}
 `) + `    securityContext:
       runAsNonRoot: true
@@ -92,18 +92,18 @@ func (w *workload) pod() string {
       allowPrivilegeEscalation: false
       capabilities: {drop: [ALL]}
       seccompProfile: {type: RuntimeDefault}
-` + where(w.Data || w.Login != "", `    volumeMounts:
-`) + where(w.Data, `      - {name: offset-sidecar, mountPath: /data}
-`) + where(w.Login != "", `      - {name: offset-sidecar-kafka, mountPath: `+loginAt+`, readOnly: true}
-`) + where(w.Data || w.Login != "", `volumes:
-`) + where(w.Data, `  - name: offset-sidecar
+` + textIf(w.StoresData || w.LoginSecret != "", `    volumeMounts:
+`) + textIf(w.StoresData, `      - {name: offset-sidecar, mountPath: /data}
+`) + textIf(w.LoginSecret != "", `      - {name: offset-sidecar-kafka, mountPath: `+loginMountPath+`, readOnly: true}
+`) + textIf(w.StoresData || w.LoginSecret != "", `volumes:
+`) + textIf(w.StoresData, `  - name: offset-sidecar
     emptyDir: {}
-`) + where(w.Login != "", `  - name: offset-sidecar-kafka # what --upstream-config names
-    secret: {secretName: `+inlineYAML(w.Login)+`}
+`) + textIf(w.LoginSecret != "", `  - name: offset-sidecar-kafka # what --upstream-config names
+    secret: {secretName: `+inlineYAML(w.LoginSecret)+`}
 `)
 }
 
-// service is by what the sidecars find each other.
+// service returns the headless Service for peer discovery.
 func (w *workload) service() string {
 	var selector strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(w.Labels)) {
@@ -112,7 +112,7 @@ func (w *workload) service() string {
 	return `# By this name the sidecars find each other, also before they are ready.
 apiVersion: v1
 kind: Service
-` + w.metadata(w.Peers) + `spec:
+` + w.metadata(w.PeersName) + `spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector:
@@ -123,7 +123,7 @@ kind: Service
 `, w.Ports["gossip"], w.Ports["peer"])
 }
 
-// secret keeps strangers out.
+// secret returns the Secret that holds the join token.
 func (w *workload) secret() string {
-	return "apiVersion: v1\nkind: Secret\n" + w.metadata(w.Peers) + "stringData:\n  join-token: " + inlineYAML(w.Token) + "\n"
+	return "apiVersion: v1\nkind: Secret\n" + w.metadata(w.PeersName) + "stringData:\n  join-token: " + inlineYAML(w.Token) + "\n"
 }

@@ -7,8 +7,8 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// at follows keys through mappings; nil: there is nothing.
-func at(node *yaml.Node, path ...string) *yaml.Node {
+// nodeAt returns the node at a path of mapping keys, or nil.
+func nodeAt(node *yaml.Node, path ...string) *yaml.Node {
 	for _, key := range path {
 		var next *yaml.Node
 		for name, value := range pairs(node) {
@@ -23,7 +23,7 @@ func at(node *yaml.Node, path ...string) *yaml.Node {
 	return node
 }
 
-// pairs gives the keys and values of a mapping; of anything else none.
+// pairs iterates over the keys and values of a mapping. It yields nothing for other nodes.
 func pairs(node *yaml.Node) iter.Seq2[string, *yaml.Node] {
 	return func(yield func(string, *yaml.Node) bool) {
 		if node == nil || node.Kind != yaml.MappingNode {
@@ -41,9 +41,9 @@ func pairs(node *yaml.Node) iter.Seq2[string, *yaml.Node] {
 	}
 }
 
-// items gives what a list at a path has.
+// items returns the elements of the sequence at path.
 func items(node *yaml.Node, path ...string) (all []*yaml.Node) {
-	if node = at(node, path...); node == nil || node.Kind != yaml.SequenceNode {
+	if node = nodeAt(node, path...); node == nil || node.Kind != yaml.SequenceNode {
 		return nil
 	}
 	for _, item := range node.Content {
@@ -55,7 +55,7 @@ func items(node *yaml.Node, path ...string) (all []*yaml.Node) {
 	return all
 }
 
-// texts gives the values of a list of scalars.
+// texts returns the values of the sequence of scalars at path.
 func texts(node *yaml.Node, path ...string) (all []string) {
 	for _, item := range items(node, path...) {
 		all = append(all, item.Value)
@@ -67,21 +67,21 @@ func textNode(value string) *yaml.Node {
 	return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: value}
 }
 
-// text is the value at a path, "" if there is none.
+// text returns the scalar at path, or "" if there is none.
 func text(node *yaml.Node, path ...string) string {
-	if node = at(node, path...); node == nil || node.Kind != yaml.ScalarNode {
+	if node = nodeAt(node, path...); node == nil || node.Kind != yaml.ScalarNode {
 		return ""
 	}
 	return node.Value
 }
 
-// merge patches an object as 'kubectl patch' would, but that new items of a list come first: a sidecar starts before what
-// may need it.
+// merge applies patch like 'kubectl patch', except that it prepends new list items, so that the sidecar starts before
+// init containers that may need it.
 func merge(object, patch *yaml.Node) {
-	object.Style &^= yaml.FlowStyle // the patch has comments, which a line with braces cannot have
+	object.Style &^= yaml.FlowStyle // flow style cannot hold the patch's comments
 	for i := 0; i < len(patch.Content); i += 2 {
 		key, value := patch.Content[i], patch.Content[i+1]
-		old := at(object, key.Value)
+		old := nodeAt(object, key.Value)
 		switch {
 		case old == nil:
 			object.Content = append(object.Content, key, value)
@@ -89,7 +89,7 @@ func merge(object, patch *yaml.Node) {
 			*old = *value
 		case value.Kind == yaml.MappingNode:
 			merge(old, value)
-		default: // a list of things with names
+		default: // a list merged by name
 			old.Style &^= yaml.FlowStyle
 			for _, item := range value.Content {
 				same := func(n *yaml.Node) bool { return text(n, "name") == text(item, "name") }
@@ -103,10 +103,10 @@ func merge(object, patch *yaml.Node) {
 	}
 }
 
-// unquote gives what was read as JSON the look of YAML.
-func unquote(node *yaml.Node) {
+// clearStyle makes a node that was parsed from JSON print as block-style YAML.
+func clearStyle(node *yaml.Node) {
 	node.Style = 0
 	for _, n := range node.Content {
-		unquote(n)
+		clearStyle(n)
 	}
 }

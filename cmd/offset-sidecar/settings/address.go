@@ -9,27 +9,27 @@ import (
 	"syscall"
 )
 
-// BootstrapNames are variables that programs commonly read their bootstrap.servers from: many examples, Quarkus and
-// Micronaut; kafkajs's users; Spring Boot.
-var BootstrapNames = []string{"KAFKA_BOOTSTRAP_SERVERS", "KAFKA_BROKERS", "SPRING_KAFKA_BOOTSTRAP_SERVERS"}
+// BootstrapEnvVars are the variables from which applications commonly read bootstrap.servers: the first in Quarkus,
+// Micronaut and many examples, the second with kafkajs, and the third in Spring Boot.
+var BootstrapEnvVars = []string{"KAFKA_BOOTSTRAP_SERVERS", "KAFKA_BROKERS", "SPRING_KAFKA_BOOTSTRAP_SERVERS"}
 
-// Near is an address as a program on this machine reaches it.
-func Near(addr string) string {
+// DialAddr returns the address at which a local client reaches the listener addr.
+func DialAddr(addr string) string {
 	host, port, _ := net.SplitHostPort(addr)
-	if wildcard(host) {
+	if isWildcard(host) {
 		host = "127.0.0.1"
 	}
 	return net.JoinHostPort(host, port)
 }
 
-// BindError names the flag of an address that could not be bound, and the way out.
+// BindError adds the flag name and a suggested fix to an error from binding addr.
 func BindError(flag, addr string, err error) error {
 	_, port, _ := net.SplitHostPort(addr)
 	op := (*net.OpError)(nil)
 	if !errors.As(err, &op) {
 		return err // not about binding
 	}
-	err = op // the room's own words would say the same again
+	err = op // drop wrapping that would repeat the address
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return fmt.Errorf("%s %s: the port is in use by another process (perhaps another sidecar); stop that one ('ss -tanp sport = :%s' shows it), or choose another port with %s (0 takes any free one) (%w)",
@@ -42,29 +42,30 @@ func BindError(flag, addr string, err error) error {
 	return fmt.Errorf("%s %s: %w", flag, addr, err)
 }
 
-// SameListener says whether two addresses cannot both be bound, or the one reaches the other, on this machine.
+// SameListener reports whether two local addresses overlap: they cannot both be bound, and dialing one reaches the
+// other.
 func SameListener(a, b string) bool {
 	hostA, portA, _ := net.SplitHostPort(a)
 	hostB, portB, _ := net.SplitHostPort(b)
-	return portA == portB && portA != "0" && (plain(hostA) == plain(hostB) || wildcard(hostA) || wildcard(hostB))
+	return portA == portB && portA != "0" && (canonicalHost(hostA) == canonicalHost(hostB) || isWildcard(hostA) || isWildcard(hostB))
 }
 
-// plain gives one name to the loopback addresses that --listen binds together.
-func plain(host string) string {
+// canonicalHost maps the loopback addresses that --listen binds together to 127.0.0.1.
+func canonicalHost(host string) string {
 	if strings.EqualFold(host, "localhost") || host == "::1" {
 		return "127.0.0.1"
 	}
 	return host
 }
 
-// wildcard says whether a host is every address of a machine.
-func wildcard(host string) bool {
+// isWildcard reports whether host means all local addresses.
+func isWildcard(host string) bool {
 	ip := net.ParseIP(host)
 	return host == "" || ip != nil && ip.IsUnspecified()
 }
 
-// Loopback says whether a host is the machine itself.
-func Loopback(host string) bool {
+// IsLoopback reports whether host is localhost or a loopback address.
+func IsLoopback(host string) bool {
 	ip := net.ParseIP(host)
 	return strings.EqualFold(host, "localhost") || ip != nil && ip.IsLoopback()
 }
@@ -75,10 +76,10 @@ const ExposedLoginHint = "listen on 127.0.0.1, or restrict access to the client 
 // ExposesLogin reports whether clients on other hosts can use the sidecar's upstream credentials.
 func (c *Config) ExposesLogin() bool {
 	host, _, _ := net.SplitHostPort(c.Proxy.Listen)
-	return host != "" && !Loopback(host) && c.Upstream.Security.HasCredentials() // --listen :PORT binds loopback
+	return host != "" && !IsLoopback(host) && c.Upstream.Security.HasCredentials() // --listen :PORT binds loopback
 }
 
-// PortOf gives the port of an address, "" if it has none.
+// PortOf returns the port of addr, or "" if it has none.
 func PortOf(addr string) string {
 	_, port, _ := net.SplitHostPort(addr)
 	return port

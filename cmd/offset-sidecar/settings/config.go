@@ -22,14 +22,14 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// Config is everything that can be set, a struct for each room. There are no hidden defaults: each value comes from the
-// table in settings.go, the file, the environment or a flag, in rising order.
+// Config holds all settings, grouped by component. Each value comes from a flag, the environment, the file or the
+// default in [All], in that order of precedence.
 type Config struct {
 	Version  string        // of this program
-	Cluster  string        // names this sidecar's data
-	DataDir  string        // "" = in memory: in dev, and where others keep the offsets
+	Cluster  string        // name of the sidecar cluster
+	DataDir  string        // empty means in memory, as in dev and with --role client
 	MaxDrain time.Duration // how long clients may stay after SIGTERM
-	Memory   int64         // that the process may take; 0: as much as it needs. It has no flag: see daemon.BoundMemory
+	Memory   int64         // memory limit in bytes, or 0; has no flag, see daemon.ApplyMemoryLimit
 
 	Log struct {
 		Format string // auto, json or text
@@ -37,7 +37,7 @@ type Config struct {
 	}
 	Upstream struct {
 		Seeds    []string           // host:port
-		Security *upstream.Security // nil: they ask for nothing
+		Security *upstream.Security // nil means no TLS and no SASL
 	}
 	Proxy struct {
 		Listen           string
@@ -46,13 +46,13 @@ type Config struct {
 		MaxInflight      int
 		MaxConnections   int
 		UpstreamTimeout  time.Duration
-		ConsumerProtocol bool // KIP-848 may be shown
+		ConsumerProtocol bool // whether KIP-848 may be advertised
 	}
-	Coordinator coordinator.Config
-	Mirror      mirror.Config
-	Lag         coordinator.LagConfig
-	Families    []string // of other tools' metrics
-	Replicate   struct {
+	Coordinator    coordinator.Config
+	Mirror         mirror.Config
+	Lag            coordinator.LagConfig
+	MetricFamilies []string // --metrics-compat
+	Replicate      struct {
 		Fsync       bool
 		RaftTimeout time.Duration
 	}
@@ -62,38 +62,38 @@ type Config struct {
 		RecordLinks bool
 	}
 	Admin struct {
-		HTTP        string // "" = off
-		Admin       string // "" = off
-		StrictReady bool   // all checks of /readyz decide
-		Quit        bool   // /quitquitquit does what it says
-		Own         string // socket of the container's own that has the health too; "" = none
+		HTTP            string // "" = off
+		Admin           string // "" = off
+		StrictReady     bool   // every check affects /readyz
+		Quit            bool   // enables /quitquitquit
+		ContainerSocket string // socket for the image's health check; "" = none
 	}
 
-	Origins map[string]origin // by setting
+	Origins map[string]origin // by setting name
 }
 
-// origin says where a setting's value came from, and the value as it was written there.
+// origin is a setting's raw value and its source.
 type origin struct {
 	Value string
 	From  string // "--listen", "OFFSET_SIDECAR_LISTEN", "sidecar.yaml" or "default"
 }
 
-// Source looks one setting up; ok is false if it has no value for it.
+// Source provides values for settings. Get returns false if it has none, and From names the source for messages.
 type Source struct {
 	From func(s *Setting) string
 	Get  func(s *Setting) (value string, ok bool)
 }
 
-// Load fills a Config from the sources, the strongest first, and the defaults of the verb.
-func Load(verb string, sources []Source) (*Config, error) {
+// Load builds a Config from sources, highest precedence first, and from the subcommand's defaults.
+func Load(command string, sources []Source) (*Config, error) {
 	c := &Config{Origins: map[string]origin{}}
-	c.Coordinator.Group = group.DefaultConfig() // and in it what has no flag
+	c.Coordinator.Group = group.DefaultConfig() // covers the fields that have no flag
 	for i := range All {
 		s := &All[i]
-		if !s.In(verb) {
+		if !s.AppliesTo(command) {
 			continue
 		}
-		o := origin{s.DefaultFor(verb), "default"}
+		o := origin{s.DefaultFor(command), "default"}
 		for _, src := range sources {
 			if v, ok := src.Get(s); ok {
 				o = origin{v, src.From(s)}
@@ -105,15 +105,15 @@ func Load(verb string, sources []Source) (*Config, error) {
 			o.Value, err = bare, nil
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%s %q: %w", s.named(o), o.Value, err)
+			return nil, fmt.Errorf("%s %q: %w", s.describe(o), o.Value, err)
 		}
 		c.Origins[s.Name] = o
 	}
 	return c, nil
 }
 
-// unquoted takes away the quotes that Docker leaves in the values of an env_file. They may belong to a path or a secret, so it is for
-// values that cannot be taken as they are.
+// unquoted strips the quotes that Docker leaves in env_file values. Quotes can be part of a path or a secret, so Load
+// tries this only if the raw value is invalid.
 func unquoted(v string) string {
 	if len(v) > 1 && (v[0] == '"' || v[0] == '\'') && v[len(v)-1] == v[0] {
 		return v[1 : len(v)-1]
@@ -121,8 +121,8 @@ func unquoted(v string) string {
 	return v
 }
 
-// named gives a setting as the user wrote it, so that an error points at the place to mend.
-func (s *Setting) named(o origin) string {
+// describe returns the setting's flag and the source of its value, for error messages.
+func (s *Setting) describe(o origin) string {
 	switch o.From {
 	case "--" + s.Name, "default":
 		return "--" + s.Name
@@ -132,8 +132,8 @@ func (s *Setting) named(o origin) string {
 	return "--" + s.Name + " (from " + o.From + ")"
 }
 
-// FileSource reads a YAML file whose keys are the flags' names. A key that is no setting is refused.
-func FileSource(path, verb string) (Source, error) {
+// FileSource reads a YAML file whose keys are flag names. An unknown key is an error.
+func FileSource(path, command string) (Source, error) {
 	content, err := os.ReadFile(path)
 	if err != nil {
 		return Source{}, fmt.Errorf("--config: %w", err)
@@ -143,11 +143,11 @@ func FileSource(path, verb string) (Source, error) {
 	}
 	var keys map[string]yaml.Node
 	if err := yaml.Unmarshal(content, &keys); err != nil {
-		return Source{}, fmt.Errorf("--config %s: %s", path, strings.Join(strings.Fields(err.Error()), " ")) // yaml's are of several lines
+		return Source{}, fmt.Errorf("--config %s: %s", path, strings.Join(strings.Fields(err.Error()), " ")) // yaml errors span several lines
 	}
 	values := map[string]string{}
 	for key, node := range keys {
-		i := slices.IndexFunc(All, func(s Setting) bool { return s.Name == key && s.In(verb) })
+		i := slices.IndexFunc(All, func(s Setting) bool { return s.Name == key && s.AppliesTo(command) })
 		if i < 0 {
 			var known []string
 			for _, s := range All {
@@ -156,7 +156,7 @@ func FileSource(path, verb string) (Source, error) {
 			return Source{}, fmt.Errorf("--config %s: line %d: unknown key %q%s; the keys are the names of the flags, see 'offset-sidecar config print'",
 				path, node.Line, key, phrase.Meant(key, known, "", ""))
 		}
-		v, err := scalar(&node, All[i].List)
+		v, err := scalar(&node, All[i].Repeatable)
 		if err != nil {
 			return Source{}, fmt.Errorf("--config %s: line %d: %q: %w", path, node.Line, key, err)
 		}
@@ -168,7 +168,7 @@ func FileSource(path, verb string) (Source, error) {
 	}, nil
 }
 
-// scalar gives a YAML value as it would be written on the command line.
+// scalar returns a YAML value in its command line form.
 func scalar(node *yaml.Node, list bool) (string, error) {
 	switch {
 	case node.Kind == yaml.ScalarNode && node.Tag == "!!null":
@@ -189,15 +189,15 @@ func scalar(node *yaml.Node, list bool) (string, error) {
 	return "", fmt.Errorf("is not a single value")
 }
 
-// AsFlags has values as if they were flags of the command line.
-func AsFlags(values map[string]string) Source {
+// MapSource returns a Source that reports values as if they came from flags.
+func MapSource(values map[string]string) Source {
 	return Source{
 		From: func(s *Setting) string { return "--" + s.Name },
 		Get:  func(s *Setting) (string, bool) { v, ok := values[s.Name]; return v, ok },
 	}
 }
 
-// EnvSource reads OFFSET_SIDECAR_* variables.
+// EnvSource returns a Source for the OFFSET_SIDECAR_* variables.
 func EnvSource(lookup func(string) (string, bool)) Source {
 	return Source{
 		From: func(s *Setting) string { return s.Env() },
@@ -205,14 +205,15 @@ func EnvSource(lookup func(string) (string, bool)) Source {
 	}
 }
 
-// ofService are the variables that Kubernetes makes for a Service: of one called offset-sidecar they look like ours.
-var ofService = regexp.MustCompile(`_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)?)$`)
+// serviceEnvVar matches the variables that Kubernetes sets for a Service. Those of a Service named offset-sidecar have
+// our prefix.
+var serviceEnvVar = regexp.MustCompile(`_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)?)$`)
 
-// UnknownVariables gives those of an environment that look like settings and are none.
+// UnknownVariables returns the OFFSET_SIDECAR_* variables in environ that are not settings.
 func UnknownVariables(environ []string) (names []string) {
 	for _, variable := range environ {
 		name, _, _ := strings.Cut(variable, "=")
-		if strings.HasPrefix(name, "OFFSET_SIDECAR_") && name != "OFFSET_SIDECAR_CONFIG" && !ofService.MatchString(name) &&
+		if strings.HasPrefix(name, "OFFSET_SIDECAR_") && name != "OFFSET_SIDECAR_CONFIG" && !serviceEnvVar.MatchString(name) &&
 			!slices.ContainsFunc(All, func(s Setting) bool { return s.Env() == name }) {
 			names = append(names, name)
 		}
@@ -220,16 +221,16 @@ func UnknownVariables(environ []string) (names []string) {
 	return names
 }
 
-// Print writes the configuration as YAML that --config would take, with the origin of each value.
-func (c *Config) Print(verb string, write func(format string, args ...any)) {
+// Print writes the configuration as YAML that --config accepts, with the source of each value.
+func (c *Config) Print(command string, write func(format string, args ...any)) {
 	for i := range All {
 		s := &All[i]
-		if !s.In(verb) {
+		if !s.AppliesTo(command) {
 			continue
 		}
 		o := c.Origins[s.Name]
 		value := o.Value
-		if _, err := strconv.Atoi(value); err != nil && !s.Flag { // numbers, true and false need no quotes
+		if _, err := strconv.Atoi(value); err != nil && !s.IsBool { // numbers, true and false need no quotes
 			if quoted, err := yaml.Marshal(value); err == nil {
 				value = strings.TrimSpace(string(quoted))
 			}
@@ -239,7 +240,7 @@ func (c *Config) Print(verb string, write func(format string, args ...any)) {
 			line, note = "# "+s.Name+":", ": not shown"
 		} else if o.Value == "" {
 			line = "# " + s.Name + ":"
-			meaning := s.Empty[verb]
+			meaning := s.EmptyMeans[command]
 			if s.Name == "data-dir" {
 				meaning = cmp.Or(c.DataDir, "in memory")
 			}
@@ -251,8 +252,8 @@ func (c *Config) Print(verb string, write func(format string, args ...any)) {
 	}
 }
 
-// Shown gives where each setting comes from, without the secrets.
-func (c *Config) Shown() map[string]origin {
+// RedactedOrigins returns a copy of Origins with secret values hidden.
+func (c *Config) RedactedOrigins() map[string]origin {
 	all := maps.Clone(c.Origins)
 	for i := range All {
 		if o := all[All[i].Name]; All[i].secret && o.Value != "" {
@@ -262,13 +263,13 @@ func (c *Config) Shown() map[string]origin {
 	return all
 }
 
-// Shapes of names.
+// Valid cluster and host names.
 var (
 	clusterName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9._-]{0,62}$`)
 	hostName    = regexp.MustCompile(`^[a-zA-Z0-9_]([a-zA-Z0-9._-]{0,251}[a-zA-Z0-9])?\.?$`)
 )
 
-// Validate checks what single values cannot tell. upstreamNeeded is false for a verb that brings its own.
+// Validate checks constraints between settings. upstreamNeeded is false for dev, which has an embedded broker.
 func (c *Config) Validate(upstreamNeeded bool) error {
 	if upstreamNeeded && len(c.Upstream.Seeds) == 0 {
 		return fmt.Errorf("--upstream is missing: name brokers of your Kafka, as in --upstream kafka:9092 (or set OFFSET_SIDECAR_UPSTREAM, " +
@@ -277,7 +278,7 @@ func (c *Config) Validate(upstreamNeeded bool) error {
 	if _, _, _, err := proxy.ReadListen(c.Proxy.Listen, c.Proxy.AdvertiseHost); err != nil {
 		return err
 	}
-	if host, _, _ := net.SplitHostPort(c.Admin.Admin); c.Admin.Admin != "" && !Loopback(host) {
+	if host, _, _ := net.SplitHostPort(c.Admin.Admin); c.Admin.Admin != "" && !IsLoopback(host) {
 		return fmt.Errorf("--admin %s: the admin pages are for loopback addresses only (health and metrics may be elsewhere: --http)", c.Admin.Admin)
 	}
 	if c.Admin.Quit && c.Admin.Admin == "" {
@@ -295,11 +296,11 @@ func (c *Config) Validate(upstreamNeeded bool) error {
 	return c.validatePorts()
 }
 
-// validatePorts finds two of our own listeners on one port, and an upstream that is one of them.
+// validatePorts rejects two listeners on the same port, and an upstream address that is one of the listeners.
 func (c *Config) validatePorts() error {
 	listen := c.Proxy.Listen
 	if host, port, _, err := proxy.ReadListen(listen, c.Proxy.AdvertiseHost); err == nil {
-		listen = net.JoinHostPort(host, strconv.Itoa(port)) // without a host it is not on all addresses, as the others are
+		listen = net.JoinHostPort(host, strconv.Itoa(port)) // unlike the other listeners, an empty host means loopback
 	}
 	listeners := []struct{ flag, addr string }{{"--listen", listen}, {"--http", c.Admin.HTTP}, {"--admin", c.Admin.Admin},
 		{"--gossip", c.Peers.Gossip}, {"--peer", c.Peers.Peer}}
@@ -311,11 +312,11 @@ func (c *Config) validatePorts() error {
 		}
 	}
 	for _, seed := range c.Upstream.Seeds {
-		if host, _, _ := net.SplitHostPort(seed); !Loopback(host) {
+		if host, _, _ := net.SplitHostPort(seed); !IsLoopback(host) {
 			continue
 		}
 		if SameListener(seed, listen) {
-			return selfLoop(seed, c.Proxy.Listen)
+			return selfLoopError(seed, c.Proxy.Listen)
 		}
 		for _, l := range listeners[1:] {
 			if l.addr != "" && SameListener(seed, l.addr) {
@@ -326,18 +327,18 @@ func (c *Config) validatePorts() error {
 	return nil
 }
 
-func selfLoop(seed, listen string) error {
+func selfLoopError(seed, listen string) error {
 	return fmt.Errorf("--upstream %s leads back to this sidecar, which listens on %s: --upstream must name the Kafka brokers themselves "+
 		"(if Kafka is on this machine at that port, move the sidecar with --listen)", seed, listen)
 }
 
-// DefaultDataDir is where the data of a cluster is kept when --data-dir is not given. In the image that is one place for all users,
-// root among them, but for a container that has a volume where root's data is elsewhere.
+// DefaultDataDir returns a cluster's data directory when --data-dir is not set. In the container image, root uses the
+// same directory as other users, unless a volume is mounted at hostDataDir.
 func DefaultDataDir(cluster string, lookup func(string) (string, bool), root, hasHostData bool) (string, error) {
 	if _, container := lookup(ContainerVariable); root && (!container || hasHostData) {
-		return filepath.Join(hostData, cluster), nil
+		return filepath.Join(hostDataDir, cluster), nil
 	}
-	if dir, ok := lookup("XDG_STATE_HOME"); ok && filepath.IsAbs(dir) { // relative ones are to be ignored, says the XDG specification
+	if dir, ok := lookup("XDG_STATE_HOME"); ok && filepath.IsAbs(dir) { // the XDG specification says to ignore relative paths
 		return filepath.Join(dir, "offset-sidecar", cluster), nil
 	}
 	if home, ok := lookup("HOME"); ok && filepath.IsAbs(home) {
@@ -346,9 +347,9 @@ func DefaultDataDir(cluster string, lookup func(string) (string, bool), root, ha
 	return "", fmt.Errorf("--data-dir is missing, and there is no home directory for a default: name a directory that survives restarts")
 }
 
-// OwnGroups is how the names of those groups begin that are the sidecars' own marks at the upstream.
-const OwnGroups = "__offset_sidecar."
+// InternalGroupPrefix starts the names of the upstream groups in which the sidecars keep their own state.
+const InternalGroupPrefix = "__offset_sidecar."
 
-// MinFree are the bytes of the data directory's file system below which nothing is acknowledged, and store.FullAhead above which groups
-// are refused what may write.
-const MinFree = 64 << 20
+// MinFreeBytes is the free disk space below which no write is acknowledged. Group requests that may write are refused
+// earlier, at a margin above it that package store defines.
+const MinFreeBytes = 64 << 20

@@ -30,7 +30,7 @@ func TestDefaultDataDirectory(t *testing.T) {
 		{map[string]string{"HOME": "/h", "XDG_STATE_HOME": "/x"}, true, false, "/var/lib/offset-sidecar/c"},
 		{image, false, false, "/data/offset-sidecar/c"},
 		{image, true, false, "/data/offset-sidecar/c"},
-		{image, true, true, "/var/lib/offset-sidecar/c"}, // a volume of the time when root's data was there
+		{image, true, true, "/var/lib/offset-sidecar/c"}, // a volume from a version that kept root's data there
 	} {
 		if got, err := DefaultDataDir("c", env(c.vars), c.root, c.hasHostData); err != nil || got != c.want {
 			t.Errorf("%v: %s %v", c.vars, got, err)
@@ -41,8 +41,8 @@ func TestDefaultDataDirectory(t *testing.T) {
 	}
 }
 
-// The flags' defaults are Kafka's, which the core states itself.
-func TestGroupDefaultsAreKafkas(t *testing.T) {
+// The flags' defaults match Kafka's, as defined in package group.
+func TestGroupDefaultsMatchKafka(t *testing.T) {
 	c, err := Load("run", nil)
 	if err != nil {
 		t.Fatal(err)
@@ -59,13 +59,13 @@ func TestGroupDefaultsAreKafkas(t *testing.T) {
 	}
 }
 
-// read gives the configuration of a sidecar with peers that has nothing wrong with it.
+// read returns a valid configuration of a clustered sidecar.
 func read(t *testing.T, env map[string]string, values map[string]string) *Config {
 	t.Helper()
 	values["upstream"], values["cluster"] = "a:1", "c"
-	c, err := Load("run", []Source{AsFlags(values)})
+	c, err := Load("run", []Source{MapSource(values)})
 	if err == nil {
-		err = c.FillPeers(func(name string) (string, bool) { v, ok := env[name]; return v, ok })
+		err = c.ResolvePeers(func(name string) (string, bool) { v, ok := env[name]; return v, ok })
 	}
 	if err == nil {
 		err = c.Validate(true)
@@ -83,8 +83,8 @@ func TestSidecarsOnOneMachineNeedNoSecret(t *testing.T) {
 	}
 }
 
-// In Kubernetes POD_IP is all it takes, but for the secret; without others to join a pod stays on loopback.
-func TestPodIPIsBoundAndTold(t *testing.T) {
+// In Kubernetes, POD_IP and a secret are enough. Without --join, the sidecar stays on loopback.
+func TestPodIPIsBoundAndAdvertised(t *testing.T) {
 	env := map[string]string{"POD_IP": "192.0.2.7", "NODE_NAME": "node-1"}
 	c := read(t, env, map[string]string{"join": "192.0.2.1", "join-token": "s"})
 	if p := c.Peers; p.Gossip != "192.0.2.7:7946" || p.Peer != "192.0.2.7:7947" || p.Machine != "node-1" {
@@ -100,8 +100,8 @@ func TestPodIPIsBoundAndTold(t *testing.T) {
 	}
 }
 
-// Others keep the offsets: where no data can be kept a sidecar is their client. One that may have to begin the cluster, or
-// was told where its data belong, says what is wrong instead.
+// A sidecar without a writable directory becomes a client, unless it may have to bootstrap the cluster or has an
+// explicit --data-dir. Then it reports the error.
 func TestWithoutADiskASidecarIsAClient(t *testing.T) {
 	noDirectory := lab.File(t, "file", "") + "/below"
 	for _, c := range []struct {
@@ -119,8 +119,8 @@ func TestWithoutADiskASidecarIsAClient(t *testing.T) {
 		config := read(t, nil, c.values)
 		config.DataDir = c.dir
 		var log strings.Builder
-		config.DoWithoutDisk(slog.New(slog.NewTextHandler(&log, nil)))
-		if got := config.Peers.Wish == replicate.WishClient; got != c.client || got != (config.DataDir == "") || got != strings.Contains(log.String(), "--role client") {
+		config.FallBackToClientRole(slog.New(slog.NewTextHandler(&log, nil)))
+		if got := config.Peers.Role == replicate.WishClient; got != c.client || got != (config.DataDir == "") || got != strings.Contains(log.String(), "--role client") {
 			t.Errorf("%v in %s: client %v, data in %q, %s", c.values, c.dir, got, config.DataDir, log.String())
 		}
 	}
@@ -136,12 +136,12 @@ func TestSecretsAreReadAndNotShown(t *testing.T) {
 	c = read(t, nil, map[string]string{"join-token": "hush"})
 	var out strings.Builder
 	c.Print("run", func(format string, args ...any) { out.WriteString(format); out.WriteString(args[0].(string)) })
-	if strings.Contains(out.String(), "hush") || c.Shown()["join-token"].Value == "hush" || c.Peers.Token != "hush" {
-		t.Errorf("%s %+v", out.String(), c.Shown()["join-token"])
+	if strings.Contains(out.String(), "hush") || c.RedactedOrigins()["join-token"].Value == "hush" || c.Peers.Token != "hush" {
+		t.Errorf("%s %+v", out.String(), c.RedactedOrigins()["join-token"])
 	}
 }
 
-func TestBehindAWildcardTheOnlyAddressIsTold(t *testing.T) {
+func TestWildcardGossipAdvertisesSoleAddress(t *testing.T) {
 	nets := func(addrs ...string) func() ([]net.Addr, error) {
 		return func() (all []net.Addr, err error) {
 			for _, a := range addrs {
@@ -165,14 +165,14 @@ func TestBehindAWildcardTheOnlyAddressIsTold(t *testing.T) {
 		{PeersConfig{Gossip: "127.0.0.1:1", Advertise: "localhost"}, nets(), "127.0.0.1", ""},
 		{PeersConfig{Gossip: "127.0.0.1:1", Advertise: "nowhere.invalid"}, nets(), "", "--advertise nowhere.invalid"},
 	} {
-		got, err := c.config.advertised(c.has)
+		got, err := c.config.advertiseAddr(c.has)
 		if got != c.want || (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
 			t.Errorf("%+v: %q %v", c.config, got, err)
 		}
 	}
 }
 
-func TestAPatternCoversWhatMatchesItAnyway(t *testing.T) {
+func TestPatternCoversNarrowerPatterns(t *testing.T) {
 	for _, c := range []struct {
 		pattern, other string
 		want           bool
@@ -186,10 +186,10 @@ func TestAPatternCoversWhatMatchesItAnyway(t *testing.T) {
 	}
 }
 
-func TestTrueAndFalseHaveManyWords(t *testing.T) {
+func TestBoolAcceptsCommonSpellings(t *testing.T) {
 	for v, want := range map[string]bool{"true": true, "yes": true, "On": true, "1": true, "false": false, "0": false} {
 		var got bool
-		if err := boolean(&got, v); err != nil || got != want {
+		if err := parseBool(&got, v); err != nil || got != want {
 			t.Errorf("%s is %v, %v", v, got, err)
 		}
 	}

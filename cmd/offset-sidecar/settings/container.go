@@ -5,25 +5,26 @@ import (
 	"runtime"
 )
 
-// ContainerVariable is set by the image (Dockerfile), for all that runs in its containers.
+// ContainerVariable is the environment variable that the Dockerfile sets to identify the image.
 const ContainerVariable = "CONTAINER_OF"
 
-// OwnSocket is the name of that socket, "" outside the image. Containers may share a network, which such names belong to, but not
-// their mounts.
-func OwnSocket(lookup func(string) (string, bool)) string {
+// ContainerSocket returns the name of the abstract Unix socket for the image's health check, or "" outside the image.
+// Abstract names belong to the network namespace, which containers may share, so the name includes the mount namespace.
+func ContainerSocket(lookup func(string) (string, bool)) string {
 	image, ok := lookup(ContainerVariable)
-	if !ok || runtime.GOOS != "linux" { // elsewhere it would be a file
+	if !ok || runtime.GOOS != "linux" { // other systems would create a file
 		return ""
 	}
 	mounts, _ := os.Readlink("/proc/self/ns/mnt")
 	return "@" + image + "/" + mounts
 }
 
-// hostData is where a sidecar that runs as root keeps its data on a machine.
-const hostData = "/var/lib/offset-sidecar"
+// hostDataDir is the default parent of root's data directories on a host.
+const hostDataDir = "/var/lib/offset-sidecar"
 
-// HasHostData says that it does so here. In a container of the image, which has no such directory, it is a volume.
-func HasHostData() bool {
-	_, err := os.Stat(hostData)
+// HasHostDataDir reports whether hostDataDir exists. The image does not contain it, so in a container it must be a
+// volume.
+func HasHostDataDir() bool {
+	_, err := os.Stat(hostDataDir)
 	return err == nil
 }

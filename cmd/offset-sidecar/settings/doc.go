@@ -1,6 +1,6 @@
-// Package settings is everything that can be set, in one table ([All]): the flags, the help, the environment, the file of --config and
-// docs/reference/configuration.md come from it.
+// Package settings defines every setting in one table, [All]. The flags, the help, the environment variables, the keys
+// of the --config file and docs/reference/configuration.md are all derived from it.
 //
-// [Load] makes a [Config] of the sources that there are, of which the strongest holds, and notes where each value came from, so that
-// a mistake can be named where it was made. Validate checks what single values cannot tell.
+// [Load] builds a [Config] from a list of sources in order of precedence. It records where each value came from, so
+// that an error can point there. [Config.Validate] checks constraints between settings.
 package settings

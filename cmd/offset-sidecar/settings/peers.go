@@ -16,25 +16,25 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
-// Where sidecars meet when nothing else is said.
+// Default addresses for peer traffic.
 const (
 	defaultGossip = "127.0.0.1:7946"
 	defaultPeer   = "127.0.0.1:7947"
 )
 
-// LookupTimeout is how long one name of the configuration may take to be looked up.
+// LookupTimeout limits each DNS lookup of a configured name.
 const LookupTimeout = 3 * time.Second
 
-// PeersConfig is what a sidecar says to and of the others of its cluster.
+// PeersConfig holds the clustering settings.
 type PeersConfig struct {
 	Join            []string // host:port
 	BootstrapExpect int
-	Arbiter         bool // the upstream decides which sidecar begins the cluster
+	Arbiter         bool // --bootstrap-arbiter upstream
 	AutoRecover     bool // --auto-recover
 	Gossip, Peer    string
 	Advertise       string // "" = the bound address
 	MaxVoters       int
-	Wish            string // "", replicate.WishClient or WishAnchor
+	Role            string // the requested role: "" (auto), client or anchor
 	Quorum          bool   // --commit-acks quorum
 	Zone, Machine   string
 	Revision        string
@@ -45,37 +45,37 @@ type PeersConfig struct {
 	Token, TokenFile          string
 	Insecure                  bool
 
-	Keyring [][]byte // of GossipKeyFile
-	podIP   string   // $POD_IP, where it is an address
+	Keyring [][]byte // read from GossipKeyFile
+	podIP   string   // $POD_IP, if it is a valid address
 }
 
-// mutualTLS says whether the peer port has certificates.
+// mutualTLS reports whether the peer port is configured with certificates.
 func (p *PeersConfig) mutualTLS() bool { return p.CertFile != "" && p.KeyFile != "" && p.CAFile != "" }
 
-// Given says whether a setting was set at all.
-func (c *Config) Given(name string) bool {
+// IsSet reports whether the named setting was set explicitly.
+func (c *Config) IsSet(name string) bool {
 	o, ok := c.Origins[name]
 	return ok && o.From != "default"
 }
 
-// FillPeers reads what the environment and files say about the peers: after it the Config depends on neither.
-func (c *Config) FillPeers(lookup func(string) (string, bool)) error {
+// ResolvePeers completes c.Peers from the environment, the token file and the gossip key file.
+func (c *Config) ResolvePeers(lookup func(string) (string, bool)) error {
 	p := &c.Peers
 	if ip, ok := lookup("POD_IP"); ok && net.ParseIP(ip) != nil {
 		p.podIP = ip
 	}
 	if p.Machine == "" {
-		if name, ok := lookup("NODE_NAME"); ok && tag(&p.Machine, name) == nil {
+		if name, ok := lookup("NODE_NAME"); ok && parseTag(&p.Machine, name) == nil {
 			p.Machine = name
-		} else if name, err := os.Hostname(); err == nil && tag(&p.Machine, name) == nil {
+		} else if name, err := os.Hostname(); err == nil && parseTag(&p.Machine, name) == nil {
 			p.Machine = name
 		}
 	}
-	if p.podIP != "" && slices.ContainsFunc(p.Join, remote) {
-		if !c.Given("gossip") {
+	if p.podIP != "" && slices.ContainsFunc(p.Join, mayBeRemote) {
+		if !c.IsSet("gossip") {
 			p.Gossip = net.JoinHostPort(p.podIP, PortOf(defaultGossip))
 		}
-		if !c.Given("peer") {
+		if !c.IsSet("peer") {
 			p.Peer = net.JoinHostPort(p.podIP, PortOf(defaultPeer))
 		}
 	}
@@ -104,7 +104,7 @@ func (p *PeersConfig) readToken() error {
 	return nil
 }
 
-// readKeyring gives the keys that are in GossipKeyFile now.
+// readKeyring returns the keys that are currently in GossipKeyFile.
 func (p *PeersConfig) readKeyring() (keys [][]byte, err error) {
 	if p.GossipKeyFile == "" {
 		return nil, nil
@@ -129,14 +129,14 @@ func (p *PeersConfig) readKeyring() (keys [][]byte, err error) {
 	return keys, nil
 }
 
-// validatePeers checks what the settings about peers mean together.
+// validatePeers checks constraints between the clustering settings.
 func (c *Config) validatePeers() error {
 	p := &c.Peers
 	if p.Gossip == "" { // dev has no peers
 		return nil
 	}
 	switch {
-	case len(p.Join) > 0 && !c.Given("cluster"):
+	case len(p.Join) > 0 && !c.IsSet("cluster"):
 		return fmt.Errorf("--join needs --cluster NAME: the name that all sidecars of one application share, and no others; " +
 			"its default, \"default\", is not taken, so that two applications never become one by mistake")
 	case p.BootstrapExpect > 0 && p.Arbiter:
@@ -150,24 +150,24 @@ func (c *Config) validatePeers() error {
 	case p.Arbiter && len(p.Join) == 0:
 		return fmt.Errorf("--bootstrap-arbiter needs --join with the gossip addresses of the others: without it a sidecar is alone and needs no arbiter")
 	}
-	if p.Wish == replicate.WishClient {
+	if p.Role == replicate.WishClient {
 		if err := c.validateClient(); err != nil {
 			return err
 		}
 	}
-	if err := p.validateReach(); err != nil {
+	if err := p.validateReachable(); err != nil {
 		return err
 	}
 	return p.validateSecurity()
 }
 
-// validateClient checks what a sidecar that keeps nothing was told besides.
+// validateClient rejects settings that conflict with --role client.
 func (c *Config) validateClient() error {
 	p := &c.Peers
 	switch {
 	case len(p.Join) == 0:
 		return fmt.Errorf("--role client needs --join with the gossip addresses of other sidecars: a client keeps no offsets itself; alone, leave --role out")
-	case c.Given("data-dir"):
+	case c.IsSet("data-dir"):
 		return fmt.Errorf("--role client and --data-dir %s contradict each other: a client keeps nothing on disk; leave one out", c.DataDir)
 	case p.BootstrapExpect > 0 || p.Arbiter:
 		return fmt.Errorf("--role client cannot begin a cluster: leave out --bootstrap-expect and --bootstrap-arbiter here, and give them to the sidecars that keep the offsets")
@@ -175,24 +175,24 @@ func (c *Config) validateClient() error {
 	return nil
 }
 
-// DoWithoutDisk makes a client of a sidecar that nobody gave a directory or a role, if it cannot write where its data
-// would be by default and others keep the offsets. One that may have to begin the cluster needs a disk: were all of them
-// clients, there would never be one.
-func (c *Config) DoWithoutDisk(logger *slog.Logger) {
+// FallBackToClientRole switches to --role client if the default data directory is not writable, the sidecar joins
+// others, and neither --data-dir nor --role is set. It leaves alone a sidecar that may have to bootstrap the cluster,
+// because a cluster of only clients could never start.
+func (c *Config) FallBackToClientRole(logger *slog.Logger) {
 	p := &c.Peers
-	if len(p.Join) == 0 || p.BootstrapExpect > 0 || p.Arbiter || c.Given("data-dir") || c.Given("role") {
+	if len(p.Join) == 0 || p.BootstrapExpect > 0 || p.Arbiter || c.IsSet("data-dir") || c.IsSet("role") {
 		return
 	}
-	if err := Writable(c.DataDir); err != nil {
+	if err := CheckWritable(c.DataDir); err != nil {
 		logger.Warn("no data can be kept here: this sidecar is a client of the others (--role client), and cannot replace one; "+
 			"for that give it a directory with --data-dir", "err", err)
-		c.DataDir, p.Wish = "", replicate.WishClient
+		c.DataDir, p.Role = "", replicate.WishClient
 		c.Origins["role"] = origin{replicate.WishClient, "no data directory"}
 	}
 }
 
-// Writable says why a directory cannot be made or written. A full disk is no reason: that may pass.
-func Writable(dir string) error {
+// CheckWritable creates dir and returns an error if it is not writable. It ignores a full disk, which may be temporary.
+func CheckWritable(dir string) error {
 	err := os.MkdirAll(dir, 0o700)
 	if err == nil {
 		var f *os.File
@@ -206,18 +206,18 @@ func Writable(dir string) error {
 	return err
 }
 
-// validateReach finds sidecars that are to meet others elsewhere, and listen only at home.
-func (p *PeersConfig) validateReach() error {
+// validateReachable rejects a sidecar that joins remote peers but listens or advertises only on loopback.
+func (p *PeersConfig) validateReachable() error {
 	bound := []struct{ flag, addr string }{{"--gossip", p.Gossip}, {"--peer", p.Peer}}
 	if p.Advertise != "" {
 		bound = append(bound, struct{ flag, addr string }{"--advertise", net.JoinHostPort(p.Advertise, "0")})
 	}
 	for _, b := range bound {
 		host, _, _ := net.SplitHostPort(b.addr)
-		if !Loopback(host) {
+		if !IsLoopback(host) {
 			continue
 		}
-		i := slices.IndexFunc(p.Join, remote)
+		i := slices.IndexFunc(p.Join, mayBeRemote)
 		if i < 0 {
 			return nil
 		}
@@ -241,14 +241,14 @@ func (p *PeersConfig) validateSecurity() error {
 		return nil
 	}
 	if p.mutualTLS() {
-		if host, _, _ := net.SplitHostPort(p.Gossip); !Loopback(host) && p.GossipKeyFile == "" {
+		if host, _, _ := net.SplitHostPort(p.Gossip); !IsLoopback(host) && p.GossipKeyFile == "" {
 			return fmt.Errorf("--gossip %s is not on loopback, and certificates protect --peer alone: give the gossip a key that all sidecars share "+
 				"(--gossip-key-file; 'head -c 32 /dev/urandom | base64' makes one), or, in a network that you trust, --insecure-peers", p.Gossip)
 		}
 		return nil
 	}
 	for _, b := range []struct{ flag, addr string }{{"--gossip", p.Gossip}, {"--peer", p.Peer}} {
-		if host, _, _ := net.SplitHostPort(b.addr); !Loopback(host) {
+		if host, _, _ := net.SplitHostPort(b.addr); !IsLoopback(host) {
 			return fmt.Errorf("%s %s is not on loopback, and nothing keeps strangers out: give certificates (--peer-cert, --peer-key, --peer-ca; with --gossip-key-file for the gossip), "+
 				"or a secret that all sidecars share (--join-token-file or --join-token), or, in a network that you trust, --insecure-peers", b.flag, b.addr)
 		}
@@ -256,29 +256,29 @@ func (p *PeersConfig) validateSecurity() error {
 	return nil
 }
 
-// remote says whether an address to join is on another machine, or may be: a name that cannot be looked up yet.
-func remote(addr string) bool {
+// mayBeRemote reports whether addr is on another machine or does not resolve yet.
+func mayBeRemote(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
-	if Loopback(host) || net.ParseIP(host) != nil {
-		return !Loopback(host)
+	if IsLoopback(host) || net.ParseIP(host) != nil {
+		return !IsLoopback(host)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), LookupTimeout)
 	defer cancel()
 	found, err := net.DefaultResolver.LookupHost(ctx, host)
-	return err != nil || slices.ContainsFunc(found, func(ip string) bool { return !Loopback(ip) })
+	return err != nil || slices.ContainsFunc(found, func(ip string) bool { return !IsLoopback(ip) })
 }
 
-// advertised gives the address that peers are told: as it was set, $POD_IP or the only address there is behind a
-// wildcard, or "" for the one that is bound.
-func (p *PeersConfig) advertised(interfaces func() ([]net.Addr, error)) (string, error) {
-	if host, _, _ := net.SplitHostPort(p.Gossip); p.Advertise == "" && !wildcard(host) {
+// advertiseAddr returns the IP address to advertise to peers: --advertise if set, and for a wildcard --gossip either
+// $POD_IP or the machine's only address. It returns "" if the bound address should be used.
+func (p *PeersConfig) advertiseAddr(interfaces func() ([]net.Addr, error)) (string, error) {
+	if host, _, _ := net.SplitHostPort(p.Gossip); p.Advertise == "" && !isWildcard(host) {
 		return "", nil
 	}
 	if p.Advertise == "" && p.podIP != "" {
 		return p.podIP, nil
 	}
 	if p.Advertise == "" {
-		return onlyAddress(p.Gossip, interfaces)
+		return soleInterfaceAddr(p.Gossip, interfaces)
 	}
 	if net.ParseIP(p.Advertise) != nil {
 		return p.Advertise, nil
@@ -289,48 +289,49 @@ func (p *PeersConfig) advertised(interfaces func() ([]net.Addr, error)) (string,
 	if err != nil {
 		return "", fmt.Errorf("--advertise %s: %w", p.Advertise, err)
 	}
-	// Of several the first of IPv4: the others would need luck to reach one that is not bound.
+	// Prefer IPv4: the other addresses may not be bound.
 	if i := slices.IndexFunc(found, func(ip string) bool { return net.ParseIP(ip).To4() != nil }); i > 0 {
 		return found[i], nil
 	}
 	return found[0], nil
 }
 
-// onlyAddress is the one address of this machine that others may reach; more than one is the user's choice.
-func onlyAddress(bound string, interfaces func() ([]net.Addr, error)) (string, error) {
+// soleInterfaceAddr returns the machine's only routable address, preferring IPv4. If there are several, the user must
+// choose.
+func soleInterfaceAddr(bound string, interfaces func() ([]net.Addr, error)) (string, error) {
 	addrs, err := interfaces()
 	if err != nil {
 		return "", fmt.Errorf("--gossip %s: looking for an address that others reach: %w", bound, err)
 	}
-	var four, six []string
+	var ipv4, ipv6 []string
 	for _, a := range addrs {
 		n, ok := a.(*net.IPNet)
 		switch {
 		case !ok || !n.IP.IsGlobalUnicast():
 		case n.IP.To4() != nil:
-			four = append(four, n.IP.String())
+			ipv4 = append(ipv4, n.IP.String())
 		default:
-			six = append(six, n.IP.String())
+			ipv6 = append(ipv6, n.IP.String())
 		}
 	}
-	all := append(four, six...)
+	all := append(ipv4, ipv6...)
 	switch {
 	case len(all) == 0:
 		return "127.0.0.1", nil
-	case len(four) == 1 || len(all) == 1:
+	case len(ipv4) == 1 || len(all) == 1:
 		return all[0], nil
 	}
 	return "", fmt.Errorf("--gossip %s is every address of this machine, and it has several (%s): say with --advertise which of them the other sidecars reach",
 		bound, strings.Join(all, ", "))
 }
 
-// ClusterConfig is what replicate is told about the peers; nil where there are none.
+// ClusterConfig returns the peer configuration for replicate, or nil if there can be no peers.
 func (c *Config) ClusterConfig() (*replicate.ClusterConfig, error) {
 	p := &c.Peers
 	if p.Gossip == "" {
 		return nil, nil
 	}
-	advertise, err := p.advertised(net.InterfaceAddrs)
+	advertise, err := p.advertiseAddr(net.InterfaceAddrs)
 	if err != nil {
 		return nil, err
 	}
@@ -340,7 +341,7 @@ func (c *Config) ClusterConfig() (*replicate.ClusterConfig, error) {
 	}
 	return &replicate.ClusterConfig{
 		Name: c.Cluster, Gossip: p.Gossip, Peer: p.Peer, Advertise: advertise, Join: p.Join, BootstrapExpect: p.BootstrapExpect,
-		MaxVoters: p.MaxVoters, Wish: p.Wish, Zone: p.Zone, Machine: p.Machine, Revision: p.Revision, Spot: p.Spot, Version: c.Version,
+		MaxVoters: p.MaxVoters, Wish: p.Role, Zone: p.Zone, Machine: p.Machine, Revision: p.Revision, Spot: p.Spot, Version: c.Version,
 		Security: security,
 	}, nil
 }

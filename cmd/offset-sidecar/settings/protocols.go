@@ -9,8 +9,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// someOf reads a list of allowed words, each once.
-func someOf(text string, allowed ...string) (words []string, err error) {
+// parseWordList parses a comma-separated list of allowed words and drops duplicates.
+func parseWordList(text string, allowed ...string) (words []string, err error) {
 	for word := range strings.SplitSeq(text, ",") {
 		word = strings.TrimSpace(word)
 		if err := OneOf(word, allowed...); err != nil {
@@ -23,8 +23,8 @@ func someOf(text string, allowed ...string) (words []string, err error) {
 	return words, nil
 }
 
-func groupProtocols(consumer *bool, text string) error {
-	names, err := someOf(text, group.ClassicType, group.ConsumerType)
+func parseGroupProtocols(consumer *bool, text string) error {
+	names, err := parseWordList(text, group.ClassicType, group.ConsumerType)
 	if err == nil && !slices.Contains(names, group.ClassicType) {
 		return errors.New("classic is always served: say classic, or classic,consumer")
 	}
@@ -32,8 +32,8 @@ func groupProtocols(consumer *bool, text string) error {
 	return err
 }
 
-func assignors(into *[]string, text string) (err error) {
-	*into, err = someOf(text, group.Assignors...)
+func parseAssignors(into *[]string, text string) (err error) {
+	*into, err = parseWordList(text, group.Assignors...)
 	return err
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-func TestEachSettingOfTheConsumerProtocolHasItsPlace(t *testing.T) {
+func TestConsumerProtocolSettingsReachTheirFields(t *testing.T) {
 	c := read(t, nil, map[string]string{
 		"group-consumer-session-timeout": "7s", "group-consumer-min-session-timeout": "6s", "group-consumer-max-session-timeout": "8s",
 		"group-consumer-heartbeat-interval": "2s", "group-consumer-min-heartbeat-interval": "1s", "group-consumer-max-heartbeat-interval": "3s",
@@ -37,7 +37,7 @@ func TestEachSettingOfTheConsumerProtocolHasItsPlace(t *testing.T) {
 }
 
 func TestTheDefaultHeartbeatIntervalFitsAShortSessionTimeout(t *testing.T) {
-	config, err := Load("run", []Source{AsFlags(map[string]string{"upstream": "a:1", "group-consumer-session-timeout": "1s"})})
+	config, err := Load("run", []Source{MapSource(map[string]string{"upstream": "a:1", "group-consumer-session-timeout": "1s"})})
 	if err == nil {
 		err = config.Validate(true)
 	}
@@ -46,7 +46,7 @@ func TestTheDefaultHeartbeatIntervalFitsAShortSessionTimeout(t *testing.T) {
 	}
 }
 
-func TestWrongSettingsOfTheConsumerProtocolAreNamed(t *testing.T) {
+func TestInvalidConsumerProtocolSettingsAreReported(t *testing.T) {
 	for _, c := range []struct{ name, value, want string }{
 		{"group-protocols", "consumer", "classic is always served"},
 		{"group-protocols", "classic,share", "consumer"},
@@ -60,7 +60,7 @@ func TestWrongSettingsOfTheConsumerProtocolAreNamed(t *testing.T) {
 		{"group-consumer-max-heartbeat-interval", "100ms", "500ms is above"},
 		{"group-consumer-heartbeat-interval", "45s", "is not below --group-consumer-session-timeout 45s"},
 	} {
-		config, err := Load("run", []Source{AsFlags(map[string]string{"upstream": "a:1", c.name: c.value})})
+		config, err := Load("run", []Source{MapSource(map[string]string{"upstream": "a:1", c.name: c.value})})
 		if err == nil {
 			err = config.Validate(true)
 		}

@@ -17,41 +17,42 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 )
 
-// Setting is one value that can be set: as flag --name, in the environment as OFFSET_SIDECAR_NAME, in the file as name.
+// Setting is one configurable value. It is set with the flag --name, the variable OFFSET_SIDECAR_NAME or the file key
+// name.
 type Setting struct {
-	Name  string
-	Value string            // the default
-	Verbs map[string]string // defaults of single verbs that differ
-	not   []string          // verbs that do not have it
-	List  bool              // a flag that may be repeated; values are joined with commas
-	Flag  bool              // true or false; on the command line its name alone is true
-	// secret: its value is never shown.
-	secret bool
-	Arg    string // placeholder in the help
-	Usage  string
-	Often  bool              // most people need it: it stands first in the help, and in the README
-	Asked  string            // usage in verbs that ask a running sidecar
-	Empty  map[string]string // what an empty default means, by verb
-	set    func(c *Config, value string) error
+	Name            string
+	Default         string
+	CommandDefaults map[string]string // overrides Default, by subcommand
+	excludedFrom    []string          // subcommands that do not accept it
+	Repeatable      bool              // repeated flags are joined with commas
+	IsBool          bool              // the flag alone means true
+	// secret hides the value in all output.
+	secret      bool
+	Arg         string // placeholder in the help
+	Usage       string
+	Common      bool              // listed first in the help, and in the README
+	ClientUsage string            // replaces Usage in subcommands that query a running sidecar
+	EmptyMeans  map[string]string // describes an empty default, by subcommand
+	set         func(c *Config, value string) error
 }
 
-// In says whether a verb has the setting.
-func (s *Setting) In(verb string) bool { return !slices.Contains(s.not, verb) }
+// AppliesTo reports whether a subcommand accepts the setting.
+func (s *Setting) AppliesTo(command string) bool { return !slices.Contains(s.excludedFrom, command) }
 
-// Env is the variable for it.
+// Env returns the name of the setting's environment variable.
 func (s *Setting) Env() string {
 	return "OFFSET_SIDECAR_" + strings.ToUpper(strings.ReplaceAll(s.Name, "-", "_"))
 }
 
-// DefaultFor gives the default that it has in a verb.
-func (s *Setting) DefaultFor(verb string) string {
-	if v, ok := s.Verbs[verb]; ok {
+// DefaultFor returns the setting's default in a subcommand.
+func (s *Setting) DefaultFor(command string) string {
+	if v, ok := s.CommandDefaults[command]; ok {
 		return v
 	}
-	return s.Value
+	return s.Default
 }
 
-// Sections are the headings of the help and of docs/reference/configuration.md, each with the first setting below it.
+// Sections lists the headings of the help and of docs/reference/configuration.md, each with its first setting.
 var Sections = []struct{ First, Title string }{
 	{"upstream", "Upstream cluster and clients"},
 	{"cluster", "Clustering"},
@@ -65,9 +66,9 @@ var Sections = []struct{ First, Title string }{
 	{"max-drain", "Shutdown, tracing and logging"},
 }
 
-// Heading is the section of the help that a setting is in, "" for the first.
+// Heading returns the help section of the setting, or "" for a common setting.
 func (s *Setting) Heading() (title string) {
-	if s.Often {
+	if s.Common {
 		return ""
 	}
 	next := 0
@@ -83,12 +84,12 @@ func (s *Setting) Heading() (title string) {
 	return ""
 }
 
-// All is the one table of everything that can be set, in the order of the help.
+// All lists every setting, in the order of the help.
 var All = []Setting{
-	{Name: "upstream", Often: true, List: true, Arg: "HOST:PORT[,…]", not: []string{"dev"},
+	{Name: "upstream", Common: true, Repeatable: true, Arg: "HOST:PORT[,…]", excludedFrom: []string{"dev"},
 		Usage: "bootstrap brokers of the upstream Kafka cluster",
-		set:   func(c *Config, v string) error { return HostPorts(&c.Upstream.Seeds, v) }},
-	{Name: "upstream-config", Arg: "FILE", not: []string{"dev"},
+		set:   func(c *Config, v string) error { return ParseHostPorts(&c.Upstream.Seeds, v) }},
+	{Name: "upstream-config", Arg: "FILE", excludedFrom: []string{"dev"},
 		Usage: "Kafka client properties file with the TLS and SASL settings for the upstream cluster (security.protocol, sasl.*, ssl.*)",
 		set: func(c *Config, v string) (err error) {
 			c.Upstream.Security = nil
@@ -97,17 +98,17 @@ var All = []Setting{
 			}
 			return err
 		}},
-	{Name: "listen", Often: true, Value: "127.0.0.1:19092", Arg: "ADDR:PORT",
+	{Name: "listen", Common: true, Default: "127.0.0.1:19092", Arg: "ADDR:PORT",
 		Usage: "address that clients use as bootstrap.servers; an empty ADDR means loopback. Each broker gets its own port: PORT + 1 + (broker id mod 256)",
-		set:   func(c *Config, v string) error { return listenAddr(&c.Proxy.Listen, v, false) }},
-	{Name: "advertise-clients", Arg: "HOST", Empty: map[string]string{"dev": "127.0.0.1", "run": "127.0.0.1"},
+		set:   func(c *Config, v string) error { return parseListenAddr(&c.Proxy.Listen, v, false) }},
+	{Name: "advertise-clients", Arg: "HOST", EmptyMeans: map[string]string{"dev": "127.0.0.1", "run": "127.0.0.1"},
 		Usage: "host name advertised to clients; required if --listen is not on loopback",
-		set:   func(c *Config, v string) error { return host(&c.Proxy.AdvertiseHost, v) }},
-	{Name: "data-dir", Often: true, Arg: "DIR",
-		Empty: map[string]string{"dev": "in memory", "run": "offset-sidecar/CLUSTER under $XDG_STATE_HOME or ~/.local/state; for root, under /var/lib"},
-		Usage: "directory that stores offsets and group state",
-		set:   func(c *Config, v string) error { c.DataDir = v; return nil }},
-	{Name: "cluster", Often: true, Value: "default", Arg: "NAME",
+		set:   func(c *Config, v string) error { return parseHost(&c.Proxy.AdvertiseHost, v) }},
+	{Name: "data-dir", Common: true, Arg: "DIR",
+		EmptyMeans: map[string]string{"dev": "in memory", "run": "offset-sidecar/CLUSTER under $XDG_STATE_HOME or ~/.local/state; for root, under /var/lib"},
+		Usage:      "directory that stores offsets and group state",
+		set:        func(c *Config, v string) error { c.DataDir = v; return nil }},
+	{Name: "cluster", Common: true, Default: "default", Arg: "NAME",
 		Usage: "name of the sidecar cluster; use one per application",
 		set: func(c *Config, v string) error {
 			c.Cluster = v
@@ -116,13 +117,13 @@ var All = []Setting{
 			}
 			return nil
 		}},
-	{Name: "join", Often: true, List: true, Arg: "HOST[:PORT][,…]", not: []string{"dev"},
+	{Name: "join", Common: true, Repeatable: true, Arg: "HOST[:PORT][,…]", excludedFrom: []string{"dev"},
 		Usage: "gossip addresses of other sidecars, or a DNS name that resolves to them; requires --cluster",
-		set:   func(c *Config, v string) error { return joinAddrs(&c.Peers.Join, v) }},
-	{Name: "bootstrap-expect", Often: true, Value: "0", Arg: "N", not: []string{"dev"},
+		set:   func(c *Config, v string) error { return parseJoinAddrs(&c.Peers.Join, v) }},
+	{Name: "bootstrap-expect", Common: true, Default: "0", Arg: "N", excludedFrom: []string{"dev"},
 		Usage: "with --join, bootstrap a new cluster once N empty sidecars have found each other and no existing cluster; 0 only joins",
-		set:   func(c *Config, v string) error { return number(&c.Peers.BootstrapExpect, v, 0, 1000) }},
-	{Name: "bootstrap-arbiter", Arg: "upstream", not: []string{"dev"},
+		set:   func(c *Config, v string) error { return parseInt(&c.Peers.BootstrapExpect, v, 0, 1000) }},
+	{Name: "bootstrap-arbiter", Arg: "upstream", excludedFrom: []string{"dev"},
 		Usage: "with --join, use a topic in the upstream cluster to elect the sidecar that bootstraps a new cluster",
 		set: func(c *Config, v string) error {
 			if c.Peers.Arbiter = v != ""; !c.Peers.Arbiter {
@@ -130,235 +131,237 @@ var All = []Setting{
 			}
 			return OneOf(v, "upstream")
 		}},
-	{Name: "auto-recover", Value: "false", not: []string{"dev"}, Flag: true,
+	{Name: "auto-recover", Default: "false", excludedFrom: []string{"dev"}, IsBool: true,
 		Usage: "with --join, recover automatically from a lost quorum once the upstream cluster confirms that no sidecar is active; set it on every sidecar",
-		set:   func(c *Config, v string) error { return boolean(&c.Peers.AutoRecover, v) }},
-	{Name: "gossip", Value: defaultGossip, Arg: "ADDR:PORT", not: []string{"dev"},
+		set:   func(c *Config, v string) error { return parseBool(&c.Peers.AutoRecover, v) }},
+	{Name: "gossip", Default: defaultGossip, Arg: "ADDR:PORT", excludedFrom: []string{"dev"},
 		Usage: "listen address for peer discovery (TCP and UDP)",
-		set:   func(c *Config, v string) error { return listenAddr(&c.Peers.Gossip, v, false) }},
-	{Name: "peer", Value: defaultPeer, Arg: "ADDR:PORT", not: []string{"dev"},
+		set:   func(c *Config, v string) error { return parseListenAddr(&c.Peers.Gossip, v, false) }},
+	{Name: "peer", Default: defaultPeer, Arg: "ADDR:PORT", excludedFrom: []string{"dev"},
 		Usage: "listen address for replication and for requests forwarded by peers",
-		set:   func(c *Config, v string) error { return listenAddr(&c.Peers.Peer, v, false) }},
-	{Name: "advertise", Arg: "HOST", not: []string{"dev"},
-		Empty: map[string]string{"run": "the --gossip address, or $POD_IP"},
-		Usage: "host name or IP address advertised to peers",
-		set:   func(c *Config, v string) error { return host(&c.Peers.Advertise, v) }},
-	{Name: "role", Value: "auto", Arg: "auto|client|anchor", not: []string{"dev"},
+		set:   func(c *Config, v string) error { return parseListenAddr(&c.Peers.Peer, v, false) }},
+	{Name: "advertise", Arg: "HOST", excludedFrom: []string{"dev"},
+		EmptyMeans: map[string]string{"run": "the --gossip address, or $POD_IP"},
+		Usage:      "host name or IP address advertised to peers",
+		set:        func(c *Config, v string) error { return parseHost(&c.Peers.Advertise, v) }},
+	{Name: "role", Default: "auto", Arg: "auto|client|anchor", excludedFrom: []string{"dev"},
 		Usage: "auto stores a replica of the log when the cluster needs one; client never does and needs no disk; anchor is preferred as a voter, for sidecars with a persistent volume",
 		set: func(c *Config, v string) error {
-			c.Peers.Wish = strings.TrimPrefix(v, "auto")
+			c.Peers.Role = strings.TrimPrefix(v, "auto")
 			return OneOf(v, "auto", replicate.WishClient, replicate.WishAnchor)
 		}},
-	{Name: "max-voters", Value: "3", Arg: "3|5", not: []string{"dev"},
+	{Name: "max-voters", Default: "3", Arg: "3|5", excludedFrom: []string{"dev"},
 		Usage: "maximum number of voters; 3 voters tolerate one failure, 5 tolerate two",
 		set: func(c *Config, v string) error {
 			c.Peers.MaxVoters, _ = strconv.Atoi(v)
 			return OneOf(v, "3", "5")
 		}},
-	{Name: "commit-acks", Value: "all", Arg: "all|quorum", not: []string{"dev"},
+	{Name: "commit-acks", Default: "all", Arg: "all|quorum", excludedFrom: []string{"dev"},
 		Usage: "acknowledge a commit once it is on disk on all in-sync replicas (all) or on a majority of the voters (quorum)",
 		set: func(c *Config, v string) error {
 			c.Peers.Quorum = v == "quorum"
 			return OneOf(v, "all", "quorum")
 		}},
-	{Name: "zone", Arg: "NAME", not: []string{"dev"},
+	{Name: "zone", Arg: "NAME", excludedFrom: []string{"dev"},
 		Usage: "availability zone of this sidecar; voters are spread across zones",
-		set:   func(c *Config, v string) error { return tag(&c.Peers.Zone, v) }},
-	{Name: "machine", Arg: "NAME", not: []string{"dev"},
-		Empty: map[string]string{"run": "$NODE_NAME, or the host name"},
-		Usage: "machine that this sidecar runs on; voters are spread across machines",
-		set:   func(c *Config, v string) error { return tag(&c.Peers.Machine, v) }},
-	{Name: "spot", Value: "false", not: []string{"dev"}, Flag: true,
+		set:   func(c *Config, v string) error { return parseTag(&c.Peers.Zone, v) }},
+	{Name: "machine", Arg: "NAME", excludedFrom: []string{"dev"},
+		EmptyMeans: map[string]string{"run": "$NODE_NAME, or the host name"},
+		Usage:      "machine that this sidecar runs on; voters are spread across machines",
+		set:        func(c *Config, v string) error { return parseTag(&c.Peers.Machine, v) }},
+	{Name: "spot", Default: "false", excludedFrom: []string{"dev"}, IsBool: true,
 		Usage: "mark this machine as preemptible, so that other sidecars are preferred as voters",
-		set:   func(c *Config, v string) error { return boolean(&c.Peers.Spot, v) }},
-	{Name: "revision", Arg: "NAME", not: []string{"dev"},
+		set:   func(c *Config, v string) error { return parseBool(&c.Peers.Spot, v) }},
+	{Name: "revision", Arg: "NAME", excludedFrom: []string{"dev"},
 		Usage: "deployment revision, such as the pod-template-hash; during a rollout, sidecars of the newest revision are preferred as voters",
-		set:   func(c *Config, v string) error { return tag(&c.Peers.Revision, v) }},
-	{Name: "peer-cert", Arg: "FILE", not: []string{"dev"},
+		set:   func(c *Config, v string) error { return parseTag(&c.Peers.Revision, v) }},
+	{Name: "peer-cert", Arg: "FILE", excludedFrom: []string{"dev"},
 		Usage: "TLS certificate for --peer (PEM); reloaded when the file changes",
 		set:   func(c *Config, v string) error { c.Peers.CertFile = v; return nil }},
-	{Name: "peer-key", Arg: "FILE", not: []string{"dev"},
+	{Name: "peer-key", Arg: "FILE", excludedFrom: []string{"dev"},
 		Usage: "private key for --peer-cert (PEM)",
 		set:   func(c *Config, v string) error { c.Peers.KeyFile = v; return nil }},
-	{Name: "peer-ca", Arg: "FILE", not: []string{"dev"},
+	{Name: "peer-ca", Arg: "FILE", excludedFrom: []string{"dev"},
 		Usage: "CA certificates used to verify peers (PEM)",
 		set:   func(c *Config, v string) error { c.Peers.CAFile = v; return nil }},
-	{Name: "gossip-key-file", Arg: "FILE", not: []string{"dev"},
+	{Name: "gossip-key-file", Arg: "FILE", excludedFrom: []string{"dev"},
 		Usage: "gossip encryption keys, one per line, each 16, 24 or 32 bytes in base64; the first encrypts and all decrypt; reloaded when the file changes",
 		set:   func(c *Config, v string) error { c.Peers.GossipKeyFile = v; return nil }},
-	{Name: "join-token", Often: true, Arg: "TEXT", not: []string{"dev"}, secret: true,
+	{Name: "join-token", Common: true, Arg: "TEXT", excludedFrom: []string{"dev"}, secret: true,
 		Usage: "secret shared by all sidecars of the cluster; secures --gossip and --peer without certificates",
 		set:   func(c *Config, v string) error { c.Peers.Token = v; return nil }},
-	{Name: "join-token-file", Arg: "FILE", not: []string{"dev"},
+	{Name: "join-token-file", Arg: "FILE", excludedFrom: []string{"dev"},
 		Usage: "file that contains the --join-token secret",
 		set:   func(c *Config, v string) error { c.Peers.TokenFile = v; return nil }},
-	{Name: "insecure-peers", Value: "false", not: []string{"dev"}, Flag: true,
+	{Name: "insecure-peers", Default: "false", excludedFrom: []string{"dev"}, IsBool: true,
 		Usage: "allow --gossip and --peer on any address without certificates or a join token",
-		set:   func(c *Config, v string) error { return boolean(&c.Peers.Insecure, v) }},
-	{Name: "http", Often: true, Value: "127.0.0.1:19090", Arg: "ADDR:PORT|off",
-		Usage: "listen address for health checks and metrics: /startup /livez /readyz /metrics",
-		Asked: "health check address of the sidecar to query (its --http)",
-		set:   func(c *Config, v string) error { return listenAddr(&c.Admin.HTTP, v, true) }},
-	{Name: "metrics-compat", Value: "kafka_exporter", List: true, Arg: "FAMILY[,…]|none",
+		set:   func(c *Config, v string) error { return parseBool(&c.Peers.Insecure, v) }},
+	{Name: "http", Common: true, Default: "127.0.0.1:19090", Arg: "ADDR:PORT|off",
+		Usage:       "listen address for health checks and metrics: /startup /livez /readyz /metrics",
+		ClientUsage: "health check address of the sidecar to query (its --http)",
+		set:         func(c *Config, v string) error { return parseListenAddr(&c.Admin.HTTP, v, true) }},
+	{Name: "metrics-compat", Default: "kafka_exporter", Repeatable: true, Arg: "FAMILY[,…]|none",
 		Usage: "also export group metrics under the names that these tools use: " + strings.Join(tracing.Families, ", "),
-		set:   func(c *Config, v string) error { return families(&c.Families, v) }},
-	{Name: "metrics-max-partitions", Value: "10000", Arg: "N",
+		set:   func(c *Config, v string) error { return parseMetricFamilies(&c.MetricFamilies, v) }},
+	{Name: "metrics-max-partitions", Default: "10000", Arg: "N",
 		Usage: "maximum number of partitions with their own series in /metrics; above it, only totals per group and topic are exported, and if those exceed both N and 10,000, only the number of groups",
-		set:   func(c *Config, v string) error { return number(&c.Lag.MaxPartitions, v, 0, math.MaxInt32) }},
-	{Name: "lag-every", Value: "10s", Arg: "TIME",
+		set:   func(c *Config, v string) error { return parseInt(&c.Lag.MaxPartitions, v, 0, math.MaxInt32) }},
+	{Name: "lag-every", Default: "10s", Arg: "TIME",
 		Usage: "interval between measurements of group lag and status; 0s disables them",
-		set:   func(c *Config, v string) error { return Duration(&c.Lag.Every, v, 0, time.Hour) }},
-	{Name: "strict-ready", Value: "false", Flag: true,
+		set:   func(c *Config, v string) error { return ParseDuration(&c.Lag.Every, v, 0, time.Hour) }},
+	{Name: "strict-ready", Default: "false", IsBool: true,
 		Usage: "make /readyz also require the upstream cluster and an active coordinator; an outage of either then makes every sidecar unready",
-		set:   func(c *Config, v string) error { return boolean(&c.Admin.StrictReady, v) }},
-	{Name: "admin", Value: "127.0.0.1:19091", Arg: "ADDR:PORT|off",
-		Usage: "listen address for the dashboard and admin API, loopback only: / /status /members /groups /debug/pprof/",
-		Asked: "admin address of the sidecar to query (its --admin, shown in its \"ready\" log line)",
-		set:   func(c *Config, v string) error { return listenAddr(&c.Admin.Admin, v, true) }},
-	{Name: "quitquitquit", Value: "false", Flag: true,
+		set:   func(c *Config, v string) error { return parseBool(&c.Admin.StrictReady, v) }},
+	{Name: "admin", Default: "127.0.0.1:19091", Arg: "ADDR:PORT|off",
+		Usage:       "listen address for the dashboard and admin API, loopback only: / /status /members /groups /debug/pprof/",
+		ClientUsage: "admin address of the sidecar to query (its --admin, shown in its \"ready\" log line)",
+		set:         func(c *Config, v string) error { return parseListenAddr(&c.Admin.Admin, v, true) }},
+	{Name: "quitquitquit", Default: "false", IsBool: true,
 		Usage: "stop the sidecar on a plain POST to /quitquitquit at --admin, for batch jobs; any local process can send one",
-		set:   func(c *Config, v string) error { return boolean(&c.Admin.Quit, v) }},
-	{Name: "upstream-offsets", Often: true, Value: "mirror", Arg: "MODE[,PATTERN=MODE…]", not: []string{"dev"},
+		set:   func(c *Config, v string) error { return parseBool(&c.Admin.Quit, v) }},
+	{Name: "upstream-offsets", Common: true, Default: "mirror", Arg: "MODE[,PATTERN=MODE…]", excludedFrom: []string{"dev"},
 		Usage: "how to treat offsets in the upstream cluster: mirror imports them on a group's first use and writes commits back; " +
 			"import only imports them; off ignores them; passthrough leaves groups upstream until 'adopt'. " +
 			"A pattern sets the mode of matching groups: test-*=off",
-		set: func(c *Config, v string) error { return offsetModes(&c.Mirror.Modes, v) }},
-	{Name: "mirror-every", Value: "5s", Arg: "TIME", not: []string{"dev"},
+		set: func(c *Config, v string) error { return parseOffsetModes(&c.Mirror.Modes, v) }},
+	{Name: "mirror-every", Default: "5s", Arg: "TIME", excludedFrom: []string{"dev"},
 		Usage: "target delay for writing committed offsets to the upstream cluster",
-		set:   func(c *Config, v string) error { return Duration(&c.Mirror.Every, v, 10*time.Millisecond, time.Hour) }},
-	{Name: "offsets-topic", Value: "sidecar", Arg: "sidecar|upstream",
+		set: func(c *Config, v string) error {
+			return ParseDuration(&c.Mirror.Every, v, 10*time.Millisecond, time.Hour)
+		}},
+	{Name: "offsets-topic", Default: "sidecar", Arg: "sidecar|upstream",
 		Usage: "source of the __consumer_offsets topic that clients read: the sidecars' log or the upstream cluster; use the same value on every sidecar",
 		set: func(c *Config, v string) error {
 			c.Coordinator.Group.OwnTopic = v == "sidecar"
 			return OneOf(v, "sidecar", "upstream")
 		}},
-	{Name: "start", List: true, Arg: "GROUP/TOPIC=POSITION[,…]",
+	{Name: "start", Repeatable: true, Arg: "GROUP/TOPIC=POSITION[,…]",
 		Usage: "start position in partitions without a committed offset: earliest, latest, an offset, a time, or a relative time such as -2h. GROUP and TOPIC may contain * and ?. If no rule matches, the client decides. Use the same value on every sidecar",
-		set:   func(c *Config, v string) error { return startRules(&c.Coordinator.Starts, v) }},
-	{Name: "commit-timeout", Value: "5s", Arg: "TIME",
+		set:   func(c *Config, v string) error { return parseStartRules(&c.Coordinator.Starts, v) }},
+	{Name: "commit-timeout", Default: "5s", Arg: "TIME",
 		Usage: "maximum time for a commit to become durable before the client gets a retriable error",
 		set: func(c *Config, v string) error {
-			return Duration(&c.Coordinator.CommitTimeout, v, time.Millisecond, time.Hour)
+			return ParseDuration(&c.Coordinator.CommitTimeout, v, time.Millisecond, time.Hour)
 		}},
-	{Name: "fsync", Value: "always", Arg: "always|never",
+	{Name: "fsync", Default: "always", Arg: "always|never",
 		Usage: "whether to sync commits to disk; with never, a crash of the machine (not of the process) can lose commits",
 		set: func(c *Config, v string) error {
 			c.Replicate.Fsync = v == "always"
 			return OneOf(v, "always", "never")
 		}},
-	{Name: "raft-timeout", Value: "500ms", Arg: "TIME",
+	{Name: "raft-timeout", Default: "500ms", Arg: "TIME",
 		Usage: "Raft election timeout",
 		set: func(c *Config, v string) error {
-			return Duration(&c.Replicate.RaftTimeout, v, 20*time.Millisecond, time.Minute)
+			return ParseDuration(&c.Replicate.RaftTimeout, v, 20*time.Millisecond, time.Minute)
 		}},
-	{Name: "max-frame", Value: "100MiB", Arg: "SIZE",
+	{Name: "max-frame", Default: "100MiB", Arg: "SIZE",
 		Usage: "maximum size of a client request",
-		set:   func(c *Config, v string) error { return size(&c.Proxy.MaxFrame, v, 1<<10, 1<<31-1) }},
-	{Name: "max-inflight", Value: "64", Arg: "N",
+		set:   func(c *Config, v string) error { return parseSize(&c.Proxy.MaxFrame, v, 1<<10, 1<<31-1) }},
+	{Name: "max-inflight", Default: "64", Arg: "N",
 		Usage: "maximum number of in-flight requests per connection, up to 64",
-		set:   func(c *Config, v string) error { return number(&c.Proxy.MaxInflight, v, 1, 64) }},
-	{Name: "max-connections", Value: "4096", Arg: "N",
+		set:   func(c *Config, v string) error { return parseInt(&c.Proxy.MaxInflight, v, 1, 64) }},
+	{Name: "max-connections", Default: "4096", Arg: "N",
 		Usage: "maximum number of client connections; reduced if the open file limit (ulimit -n) is too low",
-		set:   func(c *Config, v string) error { return number(&c.Proxy.MaxConnections, v, 1, 1<<20) }},
-	{Name: "upstream-timeout", Value: "30s", Arg: "TIME",
+		set:   func(c *Config, v string) error { return parseInt(&c.Proxy.MaxConnections, v, 1, 1<<20) }},
+	{Name: "upstream-timeout", Default: "30s", Arg: "TIME",
 		Usage: "timeout for a broker's response, in addition to the request's own wait time",
 		set: func(c *Config, v string) error {
-			return Duration(&c.Proxy.UpstreamTimeout, v, 100*time.Millisecond, time.Hour)
+			return ParseDuration(&c.Proxy.UpstreamTimeout, v, 100*time.Millisecond, time.Hour)
 		}},
-	{Name: "group-initial-rebalance-delay", Value: "3s", Verbs: map[string]string{"dev": "0s"}, Arg: "TIME",
+	{Name: "group-initial-rebalance-delay", Default: "3s", CommandDefaults: map[string]string{"dev": "0s"}, Arg: "TIME",
 		Usage: "time that a group's first rebalance waits for more members",
 		set: func(c *Config, v string) error {
-			return Duration(&c.Coordinator.Group.InitialRebalanceDelay, v, 0, time.Hour)
+			return ParseDuration(&c.Coordinator.Group.InitialRebalanceDelay, v, 0, time.Hour)
 		}},
-	{Name: "group-min-session-timeout", Value: "6s", Arg: "TIME",
+	{Name: "group-min-session-timeout", Default: "6s", Arg: "TIME",
 		Usage: "minimum session.timeout.ms that a member may request",
 		set: func(c *Config, v string) error {
-			return Duration(&c.Coordinator.Group.MinSessionTimeout, v, time.Millisecond, 24*time.Hour)
+			return ParseDuration(&c.Coordinator.Group.MinSessionTimeout, v, time.Millisecond, 24*time.Hour)
 		}},
-	{Name: "group-max-session-timeout", Value: "30m", Arg: "TIME",
+	{Name: "group-max-session-timeout", Default: "30m", Arg: "TIME",
 		Usage: "maximum session.timeout.ms that a member may request",
 		set: func(c *Config, v string) error {
-			return Duration(&c.Coordinator.Group.MaxSessionTimeout, v, time.Millisecond, 24*time.Hour)
+			return ParseDuration(&c.Coordinator.Group.MaxSessionTimeout, v, time.Millisecond, 24*time.Hour)
 		}},
-	{Name: "group-max-size", Value: "2147483647", Arg: "N",
+	{Name: "group-max-size", Default: "2147483647", Arg: "N",
 		Usage: "maximum number of members in a group",
-		set:   func(c *Config, v string) error { return number(&c.Coordinator.Group.MaxSize, v, 1, math.MaxInt32) }},
-	{Name: "group-protocols", Value: "classic,consumer", Arg: "classic[,consumer]",
+		set:   func(c *Config, v string) error { return parseInt(&c.Coordinator.Group.MaxSize, v, 1, math.MaxInt32) }},
+	{Name: "group-protocols", Default: "classic,consumer", Arg: "classic[,consumer]",
 		Usage: "group protocols offered to clients; set it to classic before rolling back to a version without the consumer protocol (KIP-848)",
-		set:   func(c *Config, v string) error { return groupProtocols(&c.Proxy.ConsumerProtocol, v) }},
-	{Name: "group-consumer-session-timeout", Value: "45s", Arg: "TIME",
+		set:   func(c *Config, v string) error { return parseGroupProtocols(&c.Proxy.ConsumerProtocol, v) }},
+	{Name: "group-consumer-session-timeout", Default: "45s", Arg: "TIME",
 		Usage: "session timeout of KIP-848 members (group.protocol=consumer)",
 		set: func(c *Config, v string) error {
-			return Duration(&c.Coordinator.Group.Consumer.SessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
+			return ParseDuration(&c.Coordinator.Group.Consumer.SessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
 		}},
-	{Name: "group-consumer-min-session-timeout", Value: "45s", Arg: "TIME",
+	{Name: "group-consumer-min-session-timeout", Default: "45s", Arg: "TIME",
 		Usage: "minimum consumer.session.timeout.ms that a group may set",
 		set: func(c *Config, v string) error {
-			return Duration(&c.Coordinator.Group.Consumer.MinSessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
+			return ParseDuration(&c.Coordinator.Group.Consumer.MinSessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
 		}},
-	{Name: "group-consumer-max-session-timeout", Value: "1m", Arg: "TIME",
+	{Name: "group-consumer-max-session-timeout", Default: "1m", Arg: "TIME",
 		Usage: "maximum consumer.session.timeout.ms that a group may set",
 		set: func(c *Config, v string) error {
-			return Duration(&c.Coordinator.Group.Consumer.MaxSessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
+			return ParseDuration(&c.Coordinator.Group.Consumer.MaxSessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
 		}},
-	{Name: "group-consumer-heartbeat-interval", Value: "2s", Arg: "TIME",
+	{Name: "group-consumer-heartbeat-interval", Default: "2s", Arg: "TIME",
 		Usage: "heartbeat interval of KIP-848 members, which sets how soon they notice a rebalance and is librdkafka's request timeout; capped at a third of the session timeout; rises to 5s in groups of over 4,000 members",
 		set: func(c *Config, v string) error {
-			return Duration(&c.Coordinator.Group.Consumer.HeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
+			return ParseDuration(&c.Coordinator.Group.Consumer.HeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
 		}},
-	{Name: "group-consumer-min-heartbeat-interval", Value: "500ms", Arg: "TIME",
+	{Name: "group-consumer-min-heartbeat-interval", Default: "500ms", Arg: "TIME",
 		Usage: "minimum consumer.heartbeat.interval.ms that a group may set",
 		set: func(c *Config, v string) error {
-			return Duration(&c.Coordinator.Group.Consumer.MinHeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
+			return ParseDuration(&c.Coordinator.Group.Consumer.MinHeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
 		}},
-	{Name: "group-consumer-max-heartbeat-interval", Value: "15s", Arg: "TIME",
+	{Name: "group-consumer-max-heartbeat-interval", Default: "15s", Arg: "TIME",
 		Usage: "maximum consumer.heartbeat.interval.ms that a group may set",
 		set: func(c *Config, v string) error {
-			return Duration(&c.Coordinator.Group.Consumer.MaxHeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
+			return ParseDuration(&c.Coordinator.Group.Consumer.MaxHeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
 		}},
-	{Name: "group-consumer-max-size", Value: "2147483647", Arg: "N",
+	{Name: "group-consumer-max-size", Default: "2147483647", Arg: "N",
 		Usage: "maximum number of members in a KIP-848 group",
 		set: func(c *Config, v string) error {
-			return number(&c.Coordinator.Group.Consumer.MaxSize, v, 1, math.MaxInt32)
+			return parseInt(&c.Coordinator.Group.Consumer.MaxSize, v, 1, math.MaxInt32)
 		}},
-	{Name: "group-consumer-assignors", Value: "uniform,range", Arg: "NAME[,…]",
+	{Name: "group-consumer-assignors", Default: "uniform,range", Arg: "NAME[,…]",
 		Usage: "assignors that KIP-848 members may select with group.remote.assignor; the first is the default",
-		set:   func(c *Config, v string) error { return assignors(&c.Coordinator.Group.Consumer.Assignors, v) }},
-	{Name: "group-consumer-migration-policy", Value: "bidirectional", Arg: "bidirectional|upgrade|downgrade|disabled",
+		set:   func(c *Config, v string) error { return parseAssignors(&c.Coordinator.Group.Consumer.Assignors, v) }},
+	{Name: "group-consumer-migration-policy", Default: "bidirectional", Arg: "bidirectional|upgrade|downgrade|disabled",
 		Usage: "whether a non-empty group may convert from the classic to the consumer protocol (upgrade) and back (downgrade)",
 		set: func(c *Config, v string) error {
 			consumer := &c.Coordinator.Group.Consumer
 			consumer.Upgrades, consumer.Downgrades = v == "bidirectional" || v == "upgrade", v == "bidirectional" || v == "downgrade"
 			return OneOf(v, "bidirectional", "upgrade", "downgrade", "disabled")
 		}},
-	{Name: "offset-metadata-max-bytes", Value: "4096", Arg: "N",
+	{Name: "offset-metadata-max-bytes", Default: "4096", Arg: "N",
 		Usage: "maximum size of a committed offset's metadata",
 		set: func(c *Config, v string) error {
-			return number(&c.Coordinator.Group.OffsetMetadataMaxSize, v, 0, 32767)
+			return parseInt(&c.Coordinator.Group.OffsetMetadataMaxSize, v, 0, 32767)
 		}},
-	{Name: "offsets-retention", Value: "7d", Arg: "TIME",
+	{Name: "offsets-retention", Default: "7d", Arg: "TIME",
 		Usage: "how long to retain the offsets of an empty group",
 		set: func(c *Config, v string) error {
-			return Duration(&c.Coordinator.Group.OffsetsRetention, v, time.Second, 100*365*24*time.Hour)
+			return ParseDuration(&c.Coordinator.Group.OffsetsRetention, v, time.Second, 100*365*24*time.Hour)
 		}},
-	{Name: "max-drain", Often: true, Value: "25s", Verbs: map[string]string{"dev": "3s"}, Arg: "TIME",
+	{Name: "max-drain", Common: true, Default: "25s", CommandDefaults: map[string]string{"dev": "3s"}, Arg: "TIME",
 		Usage: "maximum time to keep serving connected clients after SIGTERM",
-		set:   func(c *Config, v string) error { return Duration(&c.MaxDrain, v, 0, 24*time.Hour) }},
-	{Name: "trace-data-ratio", Value: "0", Arg: "RATIO",
+		set:   func(c *Config, v string) error { return ParseDuration(&c.MaxDrain, v, 0, 24*time.Hour) }},
+	{Name: "trace-data-ratio", Default: "0", Arg: "RATIO",
 		Usage: "fraction of data requests and heartbeats to trace, from 0 to 1, when tracing is enabled (OTEL_TRACES_EXPORTER)",
-		set:   func(c *Config, v string) error { return ratio(&c.Tracing.DataRatio, v) }},
-	{Name: "trace-record-links", Value: "false", Flag: true,
+		set:   func(c *Config, v string) error { return parseRatio(&c.Tracing.DataRatio, v) }},
+	{Name: "trace-record-links", Default: "false", IsBool: true,
 		Usage: "link each commit's span to the traces of the records it covers; requires decoding fetched records",
-		set:   func(c *Config, v string) error { return boolean(&c.Tracing.RecordLinks, v) }},
-	{Name: "log-format", Value: "auto", Arg: "auto|json|text",
+		set:   func(c *Config, v string) error { return parseBool(&c.Tracing.RecordLinks, v) }},
+	{Name: "log-format", Default: "auto", Arg: "auto|json|text",
 		Usage: "log format; auto is text on a terminal and JSON otherwise",
 		set:   func(c *Config, v string) error { c.Log.Format = v; return OneOf(v, "auto", "json", "text") }},
-	{Name: "log-level", Value: "info", Arg: "debug|info|warn|error",
+	{Name: "log-level", Default: "info", Arg: "debug|info|warn|error",
 		Usage: "minimum level to log",
 		set:   func(c *Config, v string) error { c.Log.Level = v; return OneOf(v, "debug", "info", "warn", "error") }},
 }
 
-// OneOf refuses other values than those that are allowed.
+// OneOf returns an error unless v is one of the allowed values.
 func OneOf(v string, allowed ...string) error {
 	if !slices.Contains(allowed, v) {
 		return fmt.Errorf("must be one of %s", strings.Join(allowed, ", "))
@@ -366,24 +369,24 @@ func OneOf(v string, allowed ...string) error {
 	return nil
 }
 
-// Words that YAML, environments and people have for true and false. Off is one of them, too.
-var yes, no = []string{"true", "yes", "on", "1"}, []string{"false", "no", "off", "0"}
+// The accepted spellings of true and false.
+var trueWords, falseWords = []string{"true", "yes", "on", "1"}, []string{"false", "no", "off", "0"}
 
-func boolean(to *bool, v string) error {
+func parseBool(to *bool, v string) error {
 	v = strings.ToLower(v)
-	if *to = slices.Contains(yes, v); !*to && !slices.Contains(no, v) {
+	if *to = slices.Contains(trueWords, v); !*to && !slices.Contains(falseWords, v) {
 		return fmt.Errorf("must be true or false")
 	}
 	return nil
 }
 
-// isOff says that something is not wanted. A 0 is not enough: it may be half an address.
+// isOff reports whether v disables a feature. "0" does not, because it may be an incomplete address.
 func isOff(v string) bool {
 	v = strings.ToLower(v)
-	return v != "0" && slices.Contains(no, v)
+	return v != "0" && slices.Contains(falseWords, v)
 }
 
-func number(to *int, v string, low, high int) (err error) {
+func parseInt(to *int, v string, low, high int) (err error) {
 	if *to, err = strconv.Atoi(v); err != nil {
 		return fmt.Errorf("is not a whole number")
 	}
@@ -393,15 +396,15 @@ func number(to *int, v string, low, high int) (err error) {
 	return nil
 }
 
-func ratio(to *float64, v string) (err error) {
+func parseRatio(to *float64, v string) (err error) {
 	if *to, err = strconv.ParseFloat(v, 64); err != nil || !(*to >= 0 && *to <= 1) {
 		return fmt.Errorf("must be a number from 0 to 1")
 	}
 	return nil
 }
 
-// Duration reads Go's form (1m30s) and days (7d).
-func Duration(to *time.Duration, v string, low, high time.Duration) (err error) {
+// ParseDuration parses a Go duration (1m30s) or a number of days (7d), and checks its range.
+func ParseDuration(to *time.Duration, v string, low, high time.Duration) (err error) {
 	days, isDays := strings.CutSuffix(v, "d")
 	if isDays {
 		var n int
@@ -422,8 +425,8 @@ func Duration(to *time.Duration, v string, low, high time.Duration) (err error) 
 	return nil
 }
 
-// size reads bytes, or KiB, MiB and GiB.
-func size(to *int64, v string, low, high int64) error {
+// parseSize parses a number of bytes with an optional KiB, MiB or GiB suffix, and checks its range.
+func parseSize(to *int64, v string, low, high int64) error {
 	digits, unit := v, int64(1)
 	for suffix, u := range map[string]int64{"KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30} {
 		if d, ok := strings.CutSuffix(v, suffix); ok {
@@ -440,8 +443,8 @@ func size(to *int64, v string, low, high int64) error {
 	return nil
 }
 
-// HostPorts reads broker addresses, host:port, separated by commas.
-func HostPorts(to *[]string, v string) error {
+// ParseHostPorts parses a comma-separated list of host:port addresses.
+func ParseHostPorts(to *[]string, v string) error {
 	*to = nil
 	if v == "" {
 		return nil
@@ -451,7 +454,7 @@ func HostPorts(to *[]string, v string) error {
 		if addr == "" {
 			return fmt.Errorf("has a comma too many: write HOST:PORT, or HOST:PORT,HOST:PORT")
 		}
-		if err := noURL(addr); err != nil {
+		if err := rejectURL(addr); err != nil {
 			return err
 		}
 		h, p, err := net.SplitHostPort(addr)
@@ -469,16 +472,16 @@ func HostPorts(to *[]string, v string) error {
 	return nil
 }
 
-// noURL finds addresses that were copied with what stands before them in a browser, or in a broker's listeners.
-func noURL(addr string) error {
+// rejectURL returns an error for an address with a scheme, as copied from a browser or from a broker's listeners.
+func rejectURL(addr string) error {
 	if scheme, rest, found := strings.Cut(addr, "://"); found {
 		return fmt.Errorf("%q is a URL: write %s, without %s://", addr, strings.TrimRight(rest, "/"), scheme)
 	}
 	return nil
 }
 
-// offsetModes reads modes, each for the groups that match the pattern before it; one without a pattern is for all others.
-func offsetModes(to *mirror.Modes, v string) error {
+// parseOffsetModes parses a list of PATTERN=MODE rules. A mode without a pattern applies to all other groups.
+func parseOffsetModes(to *mirror.Modes, v string) error {
 	modes := map[string]mirror.Mode{"mirror": mirror.MirrorOffsets, "import": mirror.ImportOffsets, "off": mirror.Off, "passthrough": mirror.Passthrough}
 	*to = mirror.Modes{Other: mirror.MirrorOffsets}
 	others := false
@@ -510,14 +513,14 @@ func offsetModes(to *mirror.Modes, v string) error {
 	return nil
 }
 
-// covers says whether a pattern matches whatever another does.
+// covers reports whether pattern matches every name that other matches.
 func covers(pattern, other string) bool {
-	some := strings.Repeat("\x00", len(pattern)+1) // more than its question marks take
+	some := strings.Repeat("\x00", len(pattern)+1) // longer than the pattern's question marks can match
 	return mirror.Matches(pattern, strings.ReplaceAll(other, "*", "")) && mirror.Matches(pattern, strings.ReplaceAll(other, "*", some))
 }
 
-// families reads the names of other tools' metrics.
-func families(to *[]string, v string) error {
+// parseMetricFamilies parses --metrics-compat.
+func parseMetricFamilies(to *[]string, v string) error {
 	*to = nil
 	if v == "none" || isOff(v) {
 		return nil
@@ -532,8 +535,8 @@ func families(to *[]string, v string) error {
 	return nil
 }
 
-// joinAddrs is hostPorts with a default port.
-func joinAddrs(to *[]string, v string) error {
+// parseJoinAddrs is like ParseHostPorts, but the port defaults to the gossip port.
+func parseJoinAddrs(to *[]string, v string) error {
 	var all []string
 	for _, addr := range strings.Split(v, ",") {
 		addr = strings.TrimSpace(addr)
@@ -544,24 +547,24 @@ func joinAddrs(to *[]string, v string) error {
 		}
 		all = append(all, addr)
 	}
-	return HostPorts(to, strings.Join(all, ","))
+	return ParseHostPorts(to, strings.Join(all, ","))
 }
 
-// tag reads the name of a zone, machine or revision. It is told in gossip, where all tags of a sidecar share 512 bytes.
-func tag(to *string, v string) error {
+// parseTag parses a zone, machine or revision name. It must be short, because a sidecar's gossip tags share 512 bytes.
+func parseTag(to *string, v string) error {
 	if *to = v; len(v) > 63 || strings.ContainsFunc(v, unicode.IsControl) {
 		return fmt.Errorf("must have at most 63 bytes, all of them to be read")
 	}
 	return nil
 }
 
-// listenAddr reads an address to bind: an IP address or localhost, and a port, 0 for any.
-func listenAddr(to *string, v string, mayBeOff bool) error {
+// parseListenAddr parses an address to bind: an IP address or localhost, and a port, where 0 picks a free one.
+func parseListenAddr(to *string, v string, mayBeOff bool) error {
 	*to = ""
 	if mayBeOff && isOff(v) {
 		return nil
 	}
-	if err := noURL(v); err != nil {
+	if err := rejectURL(v); err != nil {
 		return err
 	}
 	h, p, err := net.SplitHostPort(v)
@@ -581,8 +584,8 @@ func listenAddr(to *string, v string, mayBeOff bool) error {
 	return nil
 }
 
-// host reads a name or address to tell clients. Kafka's strings hold up to 32,767 bytes; names are at most 253.
-func host(to *string, v string) error {
+// parseHost parses a host name or IP address to advertise. Kafka's strings allow 32,767 bytes, but DNS names only 253.
+func parseHost(to *string, v string) error {
 	if v != "" && net.ParseIP(v) == nil && !hostName.MatchString(v) || utf8.RuneCountInString(v) > 253 {
 		return fmt.Errorf("is neither a host name nor an address (no port here)")
 	}
@@ -590,7 +593,7 @@ func host(to *string, v string) error {
 	return nil
 }
 
-// DefaultOf gives the default of a setting.
+// DefaultOf returns the default value of the named setting.
 func DefaultOf(name string) string {
-	return All[slices.IndexFunc(All, func(s Setting) bool { return s.Name == name })].Value
+	return All[slices.IndexFunc(All, func(s Setting) bool { return s.Name == name })].Default
 }

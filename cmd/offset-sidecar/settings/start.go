@@ -11,22 +11,23 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
-// startRule is GROUP/TOPIC=POSITION. A group's name may have any character, a topic's neither / nor =.
-var startRule = regexp.MustCompile(`^(.+)/([a-zA-Z0-9._*?-]+) *= *([^=]+)$`)
+// startRulePattern matches GROUP/TOPIC=POSITION. A group name may contain any character, but a topic name has no / or
+// =.
+var startRulePattern = regexp.MustCompile(`^(.+)/([a-zA-Z0-9._*?-]+) *= *([^=]+)$`)
 
-// startRules reads --start.
-func startRules(to *[]coordinator.StartRule, v string) error {
+// parseStartRules parses --start.
+func parseStartRules(to *[]coordinator.StartRule, v string) error {
 	*to = nil
 	for text := range strings.SplitSeq(v, ",") {
 		if text = strings.TrimSpace(text); text == "" {
 			continue
 		}
-		parts := startRule.FindStringSubmatch(text)
+		parts := startRulePattern.FindStringSubmatch(text)
 		if parts == nil {
 			return fmt.Errorf("%q is no rule: write GROUP/TOPIC=POSITION, such as billing/orders=earliest or test-*/*=-2h", text)
 		}
 		rule := coordinator.StartRule{Group: parts[1], Topic: parts[2], Position: parts[3], Offset: -1}
-		if err := readPosition(&rule); err != nil {
+		if err := parseStartPosition(&rule); err != nil {
 			return err
 		}
 		for _, r := range *to {
@@ -39,8 +40,8 @@ func startRules(to *[]coordinator.StartRule, v string) error {
 	return nil
 }
 
-// readPosition reads a rule's Position. A time such as -2h counts from the moment at which a group asks.
-func readPosition(rule *coordinator.StartRule) error {
+// parseStartPosition parses rule.Position. A relative time such as -2h is evaluated each time the rule is applied.
+func parseStartPosition(rule *coordinator.StartRule) error {
 	text := rule.Position
 	if end, named := map[string]int64{"earliest": coordinator.Earliest, "latest": coordinator.Latest}[strings.ToLower(text)]; named {
 		rule.Timestamp = func(time.Time) int64 { return end }
@@ -56,7 +57,7 @@ func readPosition(rule *coordinator.StartRule) error {
 	}
 	rule.Timestamp = func(now time.Time) int64 {
 		at, err := phrase.ParseMoment(text, now)
-		if err != nil { // "today 14:05", the next morning
+		if err != nil { // for example "today 14:05" on the next morning
 			at = first
 		}
 		return max(at.UnixMilli(), 0)

@@ -1,3 +1,3 @@
-// Package status is how a sidecar and its cluster are: what the pages /status and /members have as JSON, and the commands of the same
-// names as text. The daemon fills it in, and the commands read it.
+// Package status defines the JSON responses of /status and /members, and their text form in the subcommands of the same
+// names. Package daemon produces the values and package ctl consumes them.
 package status

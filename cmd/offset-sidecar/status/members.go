@@ -13,7 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
-// Members is what /members shows: the cluster as this sidecar sees it.
+// Members is the response of /members: one sidecar's view of the cluster.
 type Members struct {
 	Summary   string   `json:"summary"`
 	Cluster   string   `json:"cluster"`
@@ -22,15 +22,15 @@ type Members struct {
 	Members   []Member `json:"members"`
 }
 
-// Member is one of its sidecars. What is null only the active sidecar knows, and has not told.
+// Member describes one sidecar. The pointer fields are null unless the active sidecar has reported them.
 type Member struct {
 	ID            string `json:"id"`
 	Self          bool   `json:"self"`
 	State         string `json:"state"`
 	Role          string `json:"role"`
-	Wish          string `json:"wish"` // --role, but for auto
+	RequestedRole string `json:"wish"` // --role; empty for auto
 	Active        bool   `json:"active"`
-	Lag           *int64 `json:"lag"` // entries
+	Lag           *int64 `json:"lag"` // in log entries
 	InSync        *bool  `json:"in_sync"`
 	LastContactMS *int64 `json:"last_contact_ms"`
 	Zone          string `json:"zone"`
@@ -38,18 +38,18 @@ type Member struct {
 	Version       string `json:"version"`
 	Gossip        string `json:"gossip"`
 	Peer          string `json:"peer"`
-	Upstream      string `json:"upstream"` // how its Kafka's cluster id begins
+	Upstream      string `json:"upstream"` // prefix of its upstream cluster id
 }
 
-// MembersOf brings what replicate knows into the form that is shown: voters first.
+// MembersOf converts replicate's member list for display, with voters first.
 func MembersOf(infos []replicate.MemberInfo, self string) []Member {
 	all := make([]Member, 0, len(infos))
 	for _, m := range infos {
 		s := Member{
-			ID: m.ID, Self: m.ID == self, State: m.State, Role: m.Role, Wish: m.Wish,
+			ID: m.ID, Self: m.ID == self, State: m.State, Role: m.Role, RequestedRole: m.Wish,
 			Zone: m.Zone, Machine: m.Machine, Version: m.Version, Gossip: m.GossipAddr, Peer: m.PeerAddr, Upstream: m.Upstream,
 		}
-		s.Active = m.Active && s.alive() // gossip may be the first to notice that it hangs
+		s.Active = m.Active && s.alive() // gossip may detect a hung leader before Raft does
 		if m.Tracked {
 			lag, inSync := int64(m.Lag), m.InSync
 			s.Lag, s.InSync = &lag, &inSync
@@ -66,10 +66,10 @@ func MembersOf(infos []replicate.MemberInfo, self string) []Member {
 	return all
 }
 
-// alive says that its process runs, as far as gossip knows.
+// alive reports whether gossip considers the sidecar to be running.
 func (m *Member) alive() bool { return m.State == "alive" || m.State == "leaving" }
 
-// ActiveOf gives the node id of the sidecar that is active, "" if none is.
+// ActiveOf returns the node id of the active sidecar, or "" if there is none.
 func ActiveOf(members []Member) string {
 	if i := slices.IndexFunc(members, func(m Member) bool { return m.Active }); i >= 0 {
 		return members[i].ID
@@ -77,28 +77,29 @@ func ActiveOf(members []Member) string {
 	return ""
 }
 
-// gone says that it ended in order, and is shown only because gossip has not forgotten it yet.
-func (m *Member) gone() bool { return m.State == "left" && m.Role != replicate.RoleVoter }
+// hasLeft reports whether the sidecar shut down cleanly and is listed only because gossip still remembers it.
+func (m *Member) hasLeft() bool { return m.State == "left" && m.Role != replicate.RoleVoter }
 
-// ShortID is enough of a node id to tell a cluster's sidecars apart.
+// ShortID returns a prefix of a node id that is long enough to tell a cluster's sidecars apart.
 func ShortID(id string) string { return id[:min(8, len(id))] }
 
-// Summarize says in one sentence how the cluster is. recovers: with --auto-recover.
-func Summarize(members []Member, waiting string, recovers bool) string {
+// Summarize describes the cluster's health in one sentence. waiting is the reason why the sidecar has not joined a
+// cluster yet, if any.
+func Summarize(members []Member, waiting string, autoRecover bool) string {
 	if waiting != "" {
 		return "not in a cluster yet: " + waiting
 	}
 	count, dead, behind := map[string]int{}, []string{}, []string{}
-	able, voters, active, tracked := 0, 0, "", false // able to take over, now or soon
-	ours, theirs := "", ""                           // the Kafka of the one that is asked, and that of the active one
+	eligible, voters, active, tracked := 0, 0, "", false // eligible counts live sidecars that can become voters
+	ours, theirs := "", ""                               // upstream cluster ids of this sidecar and the active one
 	for _, m := range members {
-		if m.gone() {
+		if m.hasLeft() {
 			continue
 		}
 		if m.alive() {
 			count[m.Role]++
-			if m.Wish != replicate.WishClient {
-				able++
+			if m.RequestedRole != replicate.WishClient {
+				eligible++
 			}
 		}
 		if m.Role == replicate.RoleVoter {
@@ -144,23 +145,23 @@ func Summarize(members []Member, waiting string, recovers bool) string {
 	default:
 		parts = append(parts, "active is "+active)
 	}
-	return strings.Join(parts, ", ") + failover(able, voters, len(dead), active != "", recovers)
+	return strings.Join(parts, ", ") + failoverNote(eligible, voters, len(dead), active != "", autoRecover)
 }
 
-// failover adds what a reader of the sentence should not miss.
-func failover(able, voters, dead int, active, recovers bool) string {
+// failoverNote returns a warning about the cluster's fault tolerance to append to the summary, or "".
+func failoverNote(eligible, voters, dead int, active, autoRecover bool) string {
 	switch needed := "; a majority of the voters is needed for group calls: "; {
-	case 2*dead >= voters && dead > 0 && recovers:
+	case 2*dead >= voters && dead > 0 && autoRecover:
 		return needed + "unless one comes back soon, the remaining sidecars go on by themselves (--auto-recover)"
 	case 2*dead >= voters && dead > 0:
 		return needed + "bring one back with its data, or see 'offset-sidecar recover'"
-	case dead > 0 && !active: // another is about to be
+	case dead > 0 && !active: // an election is in progress
 		return ""
 	case 2*(dead+1) >= voters && dead > 0:
 		return "; if one more voter is lost, group calls wait"
-	case able == 2:
+	case eligible == 2:
 		return "; two sidecars have no failover: a third would take over without a pause"
-	case able <= 1:
+	case eligible <= 1:
 		return "; a single sidecar has no failover"
 	}
 	return ""

@@ -8,7 +8,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
-// voters are sidecars aaaaaaaa-…, bbbbbbbb-…, …; of which the first is active and this one.
+// voters returns n voters with the ids aaaaaaaa-…, bbbbbbbb-… and so on. The first is the local and active sidecar.
 func voters(n int, change func([]replicate.MemberInfo)) []replicate.MemberInfo {
 	var all []replicate.MemberInfo
 	for i := range n {
@@ -23,7 +23,7 @@ func voters(n int, change func([]replicate.MemberInfo)) []replicate.MemberInfo {
 	return all
 }
 
-func TestTheFirstSentenceSaysHowTheClusterIs(t *testing.T) {
+func TestSummaryDescribesClusterHealth(t *testing.T) {
 	for _, c := range []struct {
 		members []replicate.MemberInfo
 		waiting string
@@ -73,7 +73,7 @@ func TestTheFirstSentenceSaysHowTheClusterIs(t *testing.T) {
 	}
 }
 
-func TestTheFirstSentenceLeavesItToAutoRecover(t *testing.T) {
+func TestSummaryMentionsAutoRecover(t *testing.T) {
 	lost := voters(3, func(m []replicate.MemberInfo) { m[0].Active, m[1].State, m[2].State = false, "failed", "failed" })
 	if got := Summarize(MembersOf(lost, ""), "", true); !strings.HasSuffix(got, "go on by themselves (--auto-recover)") {
 		t.Error(got)

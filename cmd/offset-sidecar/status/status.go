@@ -11,7 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
-// Sidecar is what /status shows.
+// Sidecar is the response of /status.
 type Sidecar struct {
 	Summary       string             `json:"summary"`
 	Version       string             `json:"version"`
@@ -36,7 +36,7 @@ type Sidecar struct {
 	Metrics       map[string]float64 `json:"metrics"`
 }
 
-// Upstream is what is known of the upstream.
+// Upstream describes the upstream cluster.
 type Upstream struct {
 	Seeds     []string   `json:"seeds"`
 	ClusterID string     `json:"cluster_id"`
@@ -45,10 +45,11 @@ type Upstream struct {
 	Error     string     `json:"error,omitempty"`   // why requests to its brokers fail
 	Warning   string     `json:"warning,omitempty"` // a recent response that could not be decoded
 	Hint      string     `json:"hint,omitempty"`    // the fix for Error, or else for Warning
-	Offsets   string     `json:"offsets"`           // how its copy of the groups' offsets stands
+	Offsets   string     `json:"offsets"`           // state of offset import and mirroring
 	// OffsetsDegraded reports whether Offsets names a problem.
 	OffsetsDegraded bool `json:"offsets_degraded,omitempty"`
-	// Groups with members here that are not held there, some of them, and how many there are. Only the active sidecar knows.
+	// Unprotected is a sample of the groups that have members but no claim, and UnprotectedCount is their total. Only
+	// the active sidecar sets them.
 	Unprotected      []mirror.Unprotected `json:"unprotected"`
 	UnprotectedCount int                  `json:"unprotected_count"`
 	Listeners        map[string]string    `json:"listeners"` // by node id

@@ -1,5 +1,6 @@
-// Package verb is what all commands have in common: how one is declared, its flags, its help, and what it begins with.
+// Package verb is the framework for subcommands: it declares them, builds their flags and help, and loads their
+// settings.
 //
-// A command is a function of its [Line], from which it gets its arguments, the configuration, the streams to write to and a context
-// that ends with the first signal. main.go has the table of them.
+// A subcommand is a function of an [Invocation], which provides its arguments, its configuration, the output streams
+// and a context that is canceled by the first signal. The list of subcommands is in cmd/offset-sidecar/main.go.
 package verb

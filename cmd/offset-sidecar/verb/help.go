@@ -11,16 +11,14 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// What the help and a mistyped word show.
-
-// helpWidth is where its lines end, and usageWidth how much of that what a flag does may take.
+// The total width of the help, and the width of its description column.
 const (
 	helpWidth  = 120
 	usageWidth = 80
 )
 
-// verbHelp is the help of a verb. cli's own sorts flags by their names, and headings, too.
-const verbHelp = `NAME:
+// commandHelpTemplate renders a subcommand's help. Unlike cli's default template, it keeps flags and headings in order.
+const commandHelpTemplate = `NAME:
    {{template "helpNameTemplate" .}}
 
 USAGE:
@@ -37,12 +35,12 @@ OPTIONS:{{$heading := ""}}{{range .VisibleFlags}}{{if ne .GetCategory $heading}}
 
 func init() {
 	cli.HelpPrinter = func(w io.Writer, template string, data any) {
-		cli.HelpPrinterCustom(w, template, data, map[string]any{"fold": fold, "wrapAt": func() int { return helpWidth }})
+		cli.HelpPrinterCustom(w, template, data, map[string]any{"fold": wrapUsage, "wrapAt": func() int { return helpWidth }})
 	}
 }
 
-// untilHelp leaves out what follows --help, which the parser would take for a command to explain.
-func untilHelp(args []string) []string {
+// truncateAfterHelp drops the arguments after --help, which the parser would treat as a help topic.
+func truncateAfterHelp(args []string) []string {
 	for i, arg := range args {
 		switch arg {
 		case "--help", "-h":
@@ -54,8 +52,8 @@ func untilHelp(args []string) []string {
 	return args
 }
 
-// fold breaks what a flag does into lines, below each other: a tab parts it from the flag.
-func fold(line string) string {
+// wrapUsage wraps the description in a flag's help line. A tab separates the flag from its description.
+func wrapUsage(line string) string {
 	flag, usage, _ := strings.Cut(line, "\t")
 	text, width := flag+"\t", 0
 	for i, word := range strings.Fields(usage) {
@@ -69,8 +67,8 @@ func fold(line string) string {
 	return text
 }
 
-// sorted has flags in the order of the help: those without a heading first.
-func sorted(flags []cli.Flag) []cli.Flag {
+// sortFlags returns flags in help order, with those that have no heading first.
+func sortFlags(flags []cli.Flag) []cli.Flag {
 	category := func(f cli.Flag) string { return f.(cli.CategorizableFlag).GetCategory() }
 	if !slices.ContainsFunc(flags, func(f cli.Flag) bool { return category(f) != "" }) {
 		return flags
@@ -86,8 +84,9 @@ func sorted(flags []cli.Flag) []cli.Flag {
 	return slices.Concat(first, []cli.Flag{cli.HelpFlag}, rest)
 }
 
-// Misnamed adds to an error the variables with mistyped names: perhaps their settings are missing.
-func (c *Line) Misnamed(err error) error {
+// WithEnvHints appends unknown OFFSET_SIDECAR_* variables to err, because a misspelled name may explain a missing
+// setting.
+func (c *Invocation) WithEnvHints(err error) error {
 	const prefix = "OFFSET_SIDECAR_"
 	var known []string
 	for i := range settings.All {

@@ -11,23 +11,23 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// viewOutputFlag is for those that show what a sidecar answers.
+// viewOutputFlag is --output for subcommands that show a response of the admin API.
 var viewOutputFlag = []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "output `FORMAT`: table, json or yaml; also csv for lists of groups and offsets"}}
 
-// OutputFlag is for verbs that find something out themselves.
+// OutputFlag is --output for subcommands that compute their own result.
 var OutputFlag = []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "output `FORMAT`: table or json"}}
 
-// OutputOf gives --output, which is one of the formats.
-func OutputOf(c *Line, formats ...string) (string, error) {
+// OutputFormat returns the value of --output, which must be one of formats.
+func OutputFormat(c *Invocation, formats ...string) (string, error) {
 	output := c.String("output")
 	if err := settings.OneOf(output, formats...); err != nil {
-		return "", exit.Misuse(fmt.Errorf("--output %q: %w", output, err))
+		return "", exit.UsageError(fmt.Errorf("--output %q: %w", output, err))
 	}
 	return output, nil
 }
 
-// Show writes what a verb has found out itself, as JSON or as a table.
-func (c *Line) Show(output string, value any, table func(io.Writer) error) error {
+// Show writes value as JSON if output is "json", and otherwise calls table.
+func (c *Invocation) Show(output string, value any, table func(io.Writer) error) error {
 	if output != "json" {
 		return table(c.Stdout)
 	}
@@ -40,8 +40,8 @@ func (c *Line) Show(output string, value any, table func(io.Writer) error) error
 
 // DataOutput returns the writer for CSV on stdout. CSV has no escapes, so a file or pipe gets names unchanged and can be
 // imported again. Only on a terminal are control characters escaped.
-func (c *Line) DataOutput() io.Writer {
-	if Terminal(c.Stdout) {
+func (c *Invocation) DataOutput() io.Writer {
+	if IsTerminal(c.Stdout) {
 		return escaper{c.Stdout}
 	}
 	return c.Stdout

@@ -13,38 +13,39 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Line is what a verb was called with.
-type Line struct {
+// Invocation is one call of a subcommand.
+type Invocation struct {
 	*cli.Context
 	*Program
-	Args   []string
-	Behind bool // they stand behind a "--"
+	Args        []string
+	AfterDashes bool // whether Args followed "--"
 }
 
-// CommandPath is the program's name and the verb's.
-func (c *Line) CommandPath() string { return c.Command.HelpName }
+// CommandPath returns the program name followed by the subcommand.
+func (c *Invocation) CommandPath() string { return c.Command.HelpName }
 
-// Verb makes a command. What follows the name in use are its arguments; without any it takes none.
-func (p *Program) Verb(use, short string, do func(*Line) error, flags ...[]cli.Flag) *cli.Command {
+// NewCommand returns a subcommand. use is its name followed by a synopsis of its arguments. Without a synopsis, it
+// accepts no arguments.
+func (p *Program) NewCommand(use, short string, do func(*Invocation) error, flags ...[]cli.Flag) *cli.Command {
 	name, arguments, _ := strings.Cut(use, " ")
 	return &cli.Command{
-		Name: name, Usage: short, ArgsUsage: arguments, HideHelpCommand: true, OnUsageError: misused, Flags: sorted(slices.Concat(flags...)), CustomHelpTemplate: verbHelp,
+		Name: name, Usage: short, ArgsUsage: arguments, HideHelpCommand: true, OnUsageError: usageError, Flags: sortFlags(slices.Concat(flags...)), CustomHelpTemplate: commandHelpTemplate,
 		Action: func(ctx *cli.Context) error {
-			c := &Line{Context: ctx, Program: p, Args: ctx.Args().Slice()}
-			c.Behind = p.args[len(p.args)-len(c.Args)-1] == "--" // the parser takes it away
+			c := &Invocation{Context: ctx, Program: p, Args: ctx.Args().Slice()}
+			c.AfterDashes = p.args[len(p.args)-len(c.Args)-1] == "--" // the parser strips "--"
 			if len(c.Args) > 0 && arguments == "" {
 				hint := ""
 				if slices.Contains(flagNames(ctx.Command), "group") {
 					hint = ": did you mean --group " + phrase.Quoted(c.Args[0]) + "?"
 				}
-				return exit.Misuse(fmt.Errorf("unexpected argument %q%s (see '%s --help')", c.Args[0], hint, c.CommandPath()))
+				return exit.UsageError(fmt.Errorf("unexpected argument %q%s (see '%s --help')", c.Args[0], hint, c.CommandPath()))
 			}
-			if !c.Behind && !strings.HasPrefix(arguments, "[--") {
+			if !c.AfterDashes && !strings.HasPrefix(arguments, "[--") {
 				if first := slices.IndexFunc(c.Args, func(arg string) bool { return len(arg) > 1 && arg[0] == '-' }); first > 0 {
-					return p.flagsFirst(c, first)
+					return p.rerunWithFlagsFirst(c, first)
 				}
 			}
-			c.Args = slices.Concat(p.ahead, c.Args)
+			c.Args = slices.Concat(p.leadingArgs, c.Args)
 			if err := p.checkZone(name); err != nil {
 				return err
 			}
@@ -53,25 +54,26 @@ func (p *Program) Verb(use, short string, do func(*Line) error, flags ...[]cli.F
 	}
 }
 
-// flagsFirst runs a verb whose flags follow its arguments: the parser stops at the first argument. So those are set aside.
-func (p *Program) flagsFirst(c *Line, first int) error {
-	again := *p
-	again.ahead = slices.Concat(p.ahead, c.Args[:first])
-	again.args = slices.Concat(p.args[:len(p.args)-len(c.Args)], c.Args[first:])
-	return again.Application().RunContext(c.Context.Context, again.args)
+// rerunWithFlagsFirst handles flags that follow positional arguments. The parser stops at the first positional
+// argument, so this sets the leading ones aside and parses again.
+func (p *Program) rerunWithFlagsFirst(c *Invocation, first int) error {
+	rerun := *p
+	rerun.leadingArgs = slices.Concat(p.leadingArgs, c.Args[:first])
+	rerun.args = slices.Concat(p.args[:len(p.args)-len(c.Args)], c.Args[first:])
+	return rerun.Application().RunContext(c.Context.Context, rerun.args)
 }
 
-// Family makes a command that only has others.
-func Family(name, short string, verbs ...*cli.Command) *cli.Command {
-	return &cli.Command{Name: name, Usage: short, HideHelpCommand: true, OnUsageError: misused, Subcommands: verbs}
+// CommandGroup returns a command that only contains subcommands.
+func CommandGroup(name, short string, verbs ...*cli.Command) *cli.Command {
+	return &cli.Command{Name: name, Usage: short, HideHelpCommand: true, OnUsageError: usageError, Subcommands: verbs}
 }
 
-func (p *Program) unknownVerb(c *cli.Context) error {
+func (p *Program) unknownCommand(c *cli.Context) error {
 	path, typed := cmp.Or(c.Command.HelpName, c.App.Name), c.Args().First()
 	switch typed {
 	case "":
 		return cli.ShowSubcommandHelp(c)
-	case "help": // of a family; the program has a verb for it
+	case "help": // inside a command group; the top level has a help subcommand
 		return p.showHelp(c.Context, append(strings.Fields(path)[1:], c.Args().Tail()...))
 	}
 	var known []string
@@ -81,20 +83,20 @@ func (p *Program) unknownVerb(c *cli.Context) error {
 			known = append(known, v.Name+" "+sub.Name)
 		}
 	}
-	return exit.Misuse(fmt.Errorf("unknown command %q%s (see '%s --help')", typed, phrase.Meant(typed, known, "'"+path+" ", "'"), path))
+	return exit.UsageError(fmt.Errorf("unknown command %q%s (see '%s --help')", typed, phrase.Meant(typed, known, "'"+path+" ", "'"), path))
 }
 
-// Help is the verb: what --help shows.
-func Help(c *Line) error { return c.showHelp(c.Context.Context, c.Args) }
+// Help implements 'help'.
+func Help(c *Invocation) error { return c.showHelp(c.Context.Context, c.Args) }
 
 func (p *Program) showHelp(ctx context.Context, command []string) error {
-	again := *p
-	again.ahead, again.args = nil, slices.Concat(p.args[:1], command, []string{"--help"})
-	return again.Application().RunContext(ctx, again.args)
+	rerun := *p
+	rerun.leadingArgs, rerun.args = nil, slices.Concat(p.args[:1], command, []string{"--help"})
+	return rerun.Application().RunContext(ctx, rerun.args)
 }
 
-// misused makes one sentence of a wrong flag, instead of a page of help that hides it.
-func misused(c *cli.Context, err error, _ bool) error {
+// usageError turns a flag parsing error into a one-line message, which the default page of help would bury.
+func usageError(c *cli.Context, err error, _ bool) error {
 	text := err.Error()
 	if name, ok := strings.CutPrefix(text, "flag provided but not defined: -"); ok {
 		name = strings.TrimLeft(name, "-")
@@ -109,7 +111,7 @@ func misused(c *cli.Context, err error, _ bool) error {
 		text = "--" + name + " needs a value"
 	}
 	text = strings.Replace(text, " for flag -", " for flag --", 1)
-	return exit.Misuse(fmt.Errorf("%s (see '%s --help')", text, c.Command.HelpName))
+	return exit.UsageError(fmt.Errorf("%s (see '%s --help')", text, c.Command.HelpName))
 }
 
 func flagNames(c *cli.Command) (names []string) {
@@ -119,17 +121,17 @@ func flagNames(c *cli.Command) (names []string) {
 	return names
 }
 
-// Flags makes the command line's form of the settings that a verb has, or of some of them.
-func Flags(verb string, only ...string) []cli.Flag {
+// Flags returns the flags for a subcommand's settings, or for only the named ones.
+func Flags(command string, only ...string) []cli.Flag {
 	all := []cli.Flag{&cli.StringFlag{Name: "config", Usage: "read settings from this YAML `FILE`, whose keys are the flag names"}}
 	for i := range settings.All {
 		s := &settings.All[i]
-		if s.In(verb) && (len(only) == 0 || slices.Contains(only, s.Name)) {
-			flag := &cli.GenericFlag{Name: s.Name, Usage: s.Usage, Value: &flagValue{setting: s}, DefaultText: cmp.Or(s.DefaultFor(verb), s.Empty[verb])}
-			if len(only) == 0 || len(only) > manyFlags {
+		if s.AppliesTo(command) && (len(only) == 0 || slices.Contains(only, s.Name)) {
+			flag := &cli.GenericFlag{Name: s.Name, Usage: s.Usage, Value: &flagValue{setting: s}, DefaultText: cmp.Or(s.DefaultFor(command), s.EmptyMeans[command])}
+			if len(only) == 0 || len(only) > maxFlagsWithoutHeadings {
 				flag.Category = s.Heading()
-			} else if s.Asked != "" {
-				flag.Usage = s.Asked
+			} else if s.ClientUsage != "" {
+				flag.Usage = s.ClientUsage
 			}
 			all = append(all, settingFlag{flag, s})
 		}
@@ -137,22 +139,22 @@ func Flags(verb string, only ...string) []cli.Flag {
 	return all
 }
 
-// manyFlags is from how many on a verb's help has headings.
-const manyFlags = 12
+// maxFlagsWithoutHeadings is the largest selection of settings that the help lists without headings.
+const maxFlagsWithoutHeadings = 12
 
-// ViewFlags are those of the verbs that ask a running sidecar.
+// ViewFlags returns the flags of the subcommands that query a running sidecar.
 func ViewFlags() []cli.Flag { return slices.Concat(Flags("run", "admin"), viewOutputFlag) }
 
-// settingFlag is a flag with a help line of our own.
+// settingFlag is the flag for a setting. It formats its own help line.
 type settingFlag struct {
 	*cli.GenericFlag
 	setting *settings.Setting
 }
 
-// String is the flag's line in the help: its two columns have a tab between them.
+// String returns the flag's help line, with a tab between the two columns.
 func (f settingFlag) String() string {
 	arg := f.setting.Arg
-	if f.Usage == f.setting.Asked {
+	if f.Usage == f.setting.ClientUsage {
 		arg = strings.TrimSuffix(arg, "|off")
 	}
 	line := strings.TrimSpace("--"+f.Name+" "+arg) + "\t" + f.Usage
@@ -162,33 +164,33 @@ func (f settingFlag) String() string {
 	return line
 }
 
-// flagValue takes a flag's text as it was written; settings.Load reads it.
+// flagValue collects a flag's raw text for settings.Load to parse.
 type flagValue struct {
 	setting *settings.Setting
 	values  []string
 }
 
-// IsBoolFlag lets a flag stand without a value, for true (package flag).
-func (v *flagValue) IsBoolFlag() bool { return v.setting.Flag }
+// IsBoolFlag tells package flag whether the flag may appear without a value.
+func (v *flagValue) IsBoolFlag() bool { return v.setting.IsBool }
 
-// Set takes one occurrence of the flag. Of one that is no list the last holds.
+// Set records one occurrence of the flag. Unless the setting is repeatable, the last occurrence wins.
 func (v *flagValue) Set(text string) error {
-	if !v.setting.List {
+	if !v.setting.Repeatable {
 		v.values = v.values[:0]
 	}
 	v.values = append(v.values, text)
 	return nil
 }
 
-// String gives the text as one value.
+// String returns the collected values, joined with commas.
 func (v *flagValue) String() string { return strings.Join(v.values, ",") }
 
-// flagSource reads what the command line set.
-func flagSource(c *Line) settings.Source {
+// flagSource returns a Source for the flags on the command line.
+func flagSource(c *Invocation) settings.Source {
 	return settings.Source{
 		From: func(s *settings.Setting) string { return "--" + s.Name },
 		Get: func(s *settings.Setting) (string, bool) {
-			v, ok := c.Generic(s.Name).(*flagValue) // a verb may have another flag of that name
+			v, ok := c.Generic(s.Name).(*flagValue) // a subcommand may have an unrelated flag of the same name
 			if ok && v.setting == s && slices.Contains(c.LocalFlagNames(), s.Name) {
 				return v.String(), true
 			}

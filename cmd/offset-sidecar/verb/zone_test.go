@@ -11,8 +11,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 )
 
-// What tzset(3) understands is understood, and nothing else is.
-func TestTZIsUnderstoodAsElsewhere(t *testing.T) {
+// ParseZone accepts exactly the values that tzset(3) does.
+func TestParseZoneMatchesTzset(t *testing.T) {
 	winter, summer := time.Unix(1767225600, 0), time.Unix(1782864000, 0) // 2026-01-01, 2026-07-01
 	for tz, want := range map[string]string{
 		"":                             "00:00Z 00:00Z",
@@ -38,7 +38,7 @@ func TestTZIsUnderstoodAsElsewhere(t *testing.T) {
 		"2":                            "",
 		"+02:00":                       "",
 	} {
-		zone, err := ZoneOf(tz)
+		zone, err := ParseZone(tz)
 		got := ""
 		if err == nil {
 			got = winter.In(zone).Format("15:04Z07:00") + " " + summer.In(zone).Format("15:04Z07:00")
@@ -51,10 +51,10 @@ func TestTZIsUnderstoodAsElsewhere(t *testing.T) {
 	}
 }
 
-// The process as a whole has one clock, which a test cannot change for the others that run beside it.
-func TestTheProcessShowsTheTimeOfTZ(t *testing.T) {
+// time.Local is global, so changing it in this process would affect parallel tests.
+func TestSetLocalZoneAppliesTZ(t *testing.T) {
 	if os.Getenv("SHOW_TIME") != "" {
-		UseZone(os.LookupEnv)
+		SetLocalZone(os.LookupEnv)
 		fmt.Println(time.Unix(0, 0).Format(time.RFC3339))
 		return
 	}
