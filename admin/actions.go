@@ -10,15 +10,15 @@ import (
 	"time"
 )
 
-// AskedHeader must be present, with any value, in every request that changes state. An attacker who can make a local
+// ActionHeader must be present, with any value, in every request that changes state. An attacker who can make a local
 // program fetch a URL can rarely make it add a header. Cross-origin browser requests are rejected as well.
-const AskedHeader = "Offset-Sidecar"
+const ActionHeader = "Offset-Sidecar"
 
 // shutdownResponseTimeout limits writing the response to POST /shutdown.
 const shutdownResponseTimeout = time.Second
 
-// LongestTrace is the maximum duration of forced tracing for a group.
-const LongestTrace = 24 * time.Hour
+// MaxTraceDuration is the maximum duration of forced tracing for a group.
+const MaxTraceDuration = 24 * time.Hour
 
 // Actions implements the admin server's POST routes.
 type Actions struct {
@@ -71,8 +71,8 @@ func (s *Server) registerActions(mux *http.ServeMux) {
 // requireActionHeader rejects requests without the action header and logs the others.
 func (s *Server) requireActionHeader(act http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get(AskedHeader) == "" {
-			http.Error(w, "a request that changes something needs the header "+AskedHeader+", with any value", http.StatusForbidden)
+		if r.Header.Get(ActionHeader) == "" {
+			http.Error(w, "a request that changes something needs the header "+ActionHeader+", with any value", http.StatusForbidden)
 			return
 		}
 		s.logAction(r)
@@ -99,9 +99,9 @@ func (s *Server) shutdown(w http.ResponseWriter, _ *http.Request) {
 	s.probe.Actions.Shutdown()
 }
 
-// Farewell responds to the clients waiting on POST /shutdown, with failed as the result. Call it after Close, as the
+// FinishShutdown responds to the clients waiting on POST /shutdown, with failed as the result. Call it after Close, as the
 // last step before the process exits.
-func (s *Server) Farewell(failed error) {
+func (s *Server) FinishShutdown(failed error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, conn := range s.shutdownWaiters {

@@ -36,12 +36,12 @@ func TestActionsRejectForgedRequests(t *testing.T) {
 	probe.Actions = admin.Actions{Quit: true, Shutdown: func() { done++ }, Handover: func(context.Context) (string, error) { done++; return "", nil }}
 	_, pages := serve(t, probe)
 	for _, page := range []string{"/handover", "/shutdown"} {
-		if code, body := post(t, pages+page); code != 403 || !strings.Contains(body, admin.AskedHeader) {
+		if code, body := post(t, pages+page); code != 403 || !strings.Contains(body, admin.ActionHeader) {
 			t.Errorf("%s without the header: %d %s", page, code, body)
 		}
 	}
 	for _, page := range []string{"/handover", "/shutdown", "/quitquitquit"} {
-		if code, body := post(t, pages+page, admin.AskedHeader, "a", "Origin", "http://web.example"); code != 403 {
+		if code, body := post(t, pages+page, admin.ActionHeader, "a", "Origin", "http://web.example"); code != 403 {
 			t.Errorf("%s from a web page: %d %s", page, code, body)
 		}
 		if code, body := get(t, pages+page); code != 405 {
@@ -61,11 +61,11 @@ func TestHandoverReportsItsResult(t *testing.T) {
 	var failed error
 	probe.Actions.Handover = func(context.Context) (string, error) { return "done", failed }
 	_, pages := serve(t, probe)
-	if code, body := post(t, pages+"/handover", admin.AskedHeader, "a"); code != 200 || body != "done\n" {
+	if code, body := post(t, pages+"/handover", admin.ActionHeader, "a"); code != 200 || body != "done\n" {
 		t.Errorf("%d %s", code, body)
 	}
 	failed = errors.New("nobody leads")
-	if code, body := post(t, pages+"/handover", admin.AskedHeader, "a"); code != 503 || body != "nobody leads\n" {
+	if code, body := post(t, pages+"/handover", admin.ActionHeader, "a"); code != 503 || body != "nobody leads\n" {
 		t.Errorf("%d %s", code, body)
 	}
 }
@@ -82,9 +82,9 @@ func TestShutdownRespondsWhenComplete(t *testing.T) {
 		go func() {
 			<-asked
 			s.Close()
-			s.Farewell(failed)
+			s.FinishShutdown(failed)
 		}()
-		if code, body := post(t, "http://"+l.Addr().String()+"/shutdown", admin.AskedHeader, "a"); code != want || failed != nil && body != failed.Error()+"\n" {
+		if code, body := post(t, "http://"+l.Addr().String()+"/shutdown", admin.ActionHeader, "a"); code != want || failed != nil && body != failed.Error()+"\n" {
 			t.Errorf("%d %s", code, body)
 		}
 	}

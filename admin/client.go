@@ -17,12 +17,12 @@ const maxResponseBytes = 64 << 20
 
 // Fetch sends a GET request to a running sidecar and returns the response body.
 func Fetch(url string) ([]byte, error) {
-	client := http.Client{Timeout: fetchTimeout, Transport: Direct}
+	client := http.Client{Timeout: fetchTimeout, Transport: DirectTransport}
 	resp, err := client.Get(url)
 	if err != nil {
 		return nil, err
 	}
-	return ReadAnswer(resp)
+	return ReadResponse(resp)
 }
 
 // FetchJSON fetches a path from the sidecar at addr and decodes the JSON response.
@@ -34,8 +34,8 @@ func FetchJSON(addr, page string, into any) error {
 	return json.Unmarshal(body, into)
 }
 
-// Direct is the transport for requests to a sidecar. It ignores the proxy environment variables.
-var Direct = &http.Transport{Proxy: nil, DisableKeepAlives: true}
+// DirectTransport is the transport for requests to a sidecar. It ignores the proxy environment variables.
+var DirectTransport = &http.Transport{Proxy: nil, DisableKeepAlives: true}
 
 // StatusError is an HTTP response other than 200.
 type StatusError struct {
@@ -57,8 +57,8 @@ func (e *StatusError) NoSuchRoute() bool {
 	return e.Code == http.StatusNotFound && e.Text == defaultBody
 }
 
-// ReadAnswer reads and closes a response body. A status other than 200 is a *StatusError.
-func ReadAnswer(resp *http.Response) ([]byte, error) {
+// ReadResponse reads and closes a response body. A status other than 200 is a *StatusError.
+func ReadResponse(resp *http.Response) ([]byte, error) {
 	defer func() { _ = resp.Body.Close() }()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if err == nil && resp.StatusCode != http.StatusOK {

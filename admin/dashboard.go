@@ -126,13 +126,13 @@ type groupsPreview struct {
 // newGroupsPreview selects the previewRows least healthy groups, in the dashboard's order.
 func newGroupsPreview(all *coordinator.Reports) groupsPreview {
 	first := groupsPreview{*all, map[string]int{}}
-	first.Groups = make([]coordinator.ShortEntry, 0, previewRows)
+	first.Groups = make([]coordinator.GroupSummary, 0, previewRows)
 	for i := range all.Groups {
 		first.Counts[all.Groups[i].Trouble()]++
 	}
-	for badness := coordinator.Worst; len(first.Groups) < previewRows; badness-- { // terminates: there are more than previewRows groups
+	for badness := coordinator.MaxSeverity; len(first.Groups) < previewRows; badness-- { // terminates: there are more than previewRows groups
 		for i := range all.Groups {
-			if all.Groups[i].Badness() == badness && len(first.Groups) < previewRows {
+			if all.Groups[i].Severity() == badness && len(first.Groups) < previewRows {
 				first.Groups = append(first.Groups, all.Groups[i])
 			}
 		}

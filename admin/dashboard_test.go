@@ -131,7 +131,7 @@ func TestDashboardStreamsChangesAndIdlesWithoutViewers(t *testing.T) {
 		var looks atomic.Int64
 		var worse atomic.Bool
 		probe := healthy()
-		probe.Glance = func() any {
+		probe.Overview = func() any {
 			looks.Add(1)
 			return map[bool]string{false: "well", true: "worse"}[worse.Load()]
 		}
@@ -196,7 +196,7 @@ func TestDashboardDataIsPrefetched(t *testing.T) {
 		l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
 		var looks atomic.Int64
 		probe := healthy()
-		probe.Glance = func() any { return "well" }
+		probe.Overview = func() any { return "well" }
 		probe.Groups = func(context.Context) (*coordinator.Reports, error) {
 			looks.Add(1)
 			time.Sleep(100 * time.Millisecond)
@@ -231,7 +231,7 @@ func TestDashboardSendsLeastHealthyGroupsFirst(t *testing.T) {
 	probe.Groups = func(context.Context) (*coordinator.Reports, error) {
 		all := &coordinator.Reports{More: 5}
 		for i := range 1000 {
-			all.Groups = append(all.Groups, coordinator.ShortEntry{Summary: group.Summary{Group: fmt.Sprint("g", i)}, Status: map[int]string{700: "stalled", 300: "unread", 900: "stalled", 20: ""}[i]})
+			all.Groups = append(all.Groups, coordinator.GroupSummary{Summary: group.Summary{Group: fmt.Sprint("g", i)}, Status: map[int]string{700: "stalled", 300: "unread", 900: "stalled", 20: ""}[i]})
 			if i%2 == 1 {
 				all.Groups[i].Status = "idle"
 			}
@@ -249,7 +249,7 @@ func TestDashboardSendsLeastHealthyGroupsFirst(t *testing.T) {
 	told := events(t, conn)
 	<-told
 	var first struct {
-		Groups []coordinator.ShortEntry
+		Groups []coordinator.GroupSummary
 		Counts map[string]int
 		More   int
 	}
@@ -269,7 +269,7 @@ func TestDashboardStreamsAreLimitedAndCloseWithServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
 		probe := healthy()
-		probe.Glance = func() any { return "well" }
+		probe.Overview = func() any { return "well" }
 		probe.Groups = func(context.Context) (*coordinator.Reports, error) { return &coordinator.Reports{}, nil }
 		s := admin.Serve(nil, l, probe, slog.New(slog.DiscardHandler))
 		var all []<-chan string

@@ -91,9 +91,9 @@ func abbreviate(name string) string {
 }
 
 // worstFirst returns a copy of all with the least healthy groups first. Ties keep their order, which is by name.
-func worstFirst(all []coordinator.ShortEntry) []coordinator.ShortEntry {
+func worstFirst(all []coordinator.GroupSummary) []coordinator.GroupSummary {
 	sorted := slices.Clone(all)
-	slices.SortStableFunc(sorted, func(a, b coordinator.ShortEntry) int { return cmp.Compare(b.Badness(), a.Badness()) })
+	slices.SortStableFunc(sorted, func(a, b coordinator.GroupSummary) int { return cmp.Compare(b.Severity(), a.Severity()) })
 	return sorted
 }
 
@@ -112,16 +112,16 @@ func WriteGroups(w io.Writer, all *coordinator.Reports) error {
 	fmt.Fprintln(t)
 	for _, g := range groups {
 		state := g.State
-		if state == coordinator.NoState {
+		if state == coordinator.DeadState {
 			state = "-"
 		}
 		if g.Kind == group.ConsumerType {
 			state += "/consumer"
 		}
 		members, partitions := int64(g.Members), int64(g.Offsets)
-		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", abbreviate(g.Group), state, cmp.Or(g.Status, "-"), formatOptional(&members), formatOptional(&partitions), formatOptional(g.Lag), formatSeconds(g.Behind), formatOwner(g.Home, g.Reason), Clock(g.LastRebalance))
+		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", abbreviate(g.Group), state, cmp.Or(g.Status, "-"), formatOptional(&members), formatOptional(&partitions), formatOptional(g.Lag), formatSeconds(g.Behind), formatOwner(g.Home, g.Reason), FormatTime(g.LastRebalance))
 		if g.Refused != nil {
-			phrase.Fprintf(t, "\t%s", g.Refused.Briefly())
+			phrase.Fprintf(t, "\t%s", g.Refused.Summary())
 		}
 		fmt.Fprintln(t)
 	}
@@ -131,9 +131,9 @@ func WriteGroups(w io.Writer, all *coordinator.Reports) error {
 	return t.Flush()
 }
 
-// Clock formats t in local time, or returns "-" for the zero time. It includes the zone offset, because the sidecar,
+// FormatTime formats t in local time, or returns "-" for the zero time. It includes the zone offset, because the sidecar,
 // the consumers and the reader may be in different zones. --to and --since accept this format.
-func Clock(t time.Time) string {
+func FormatTime(t time.Time) string {
 	if t.IsZero() {
 		return "-"
 	}
@@ -157,7 +157,7 @@ func WriteExplanation(w io.Writer, r *coordinator.Report) {
 	section("What to do", r.Advice)
 	var refusals []string
 	for _, f := range r.Refusals {
-		refusals = append(refusals, Clock(f.At)+"  "+f.String())
+		refusals = append(refusals, FormatTime(f.At)+"  "+f.String())
 	}
 	section("Refused", refusals)
 	section("Offsets in open transactions", r.Open)
@@ -168,7 +168,7 @@ func WriteExplanation(w io.Writer, r *coordinator.Report) {
 	}
 	var rebalances []string
 	for _, b := range r.Rebalances {
-		text := fmt.Sprintf("%s  %s %d", Clock(b.Ended), generationLabel(b.Type), b.Generation)
+		text := fmt.Sprintf("%s  %s %d", FormatTime(b.Ended), generationLabel(b.Type), b.Generation)
 		switch b.Outcome {
 		case group.Emptied:
 			text += ", without members"
@@ -177,9 +177,9 @@ func WriteExplanation(w io.Writer, r *coordinator.Report) {
 		default:
 			text += fmt.Sprintf(", members: %d", b.Members)
 		}
-		rebalances = append(rebalances, fmt.Sprintf("%s, after %v: %s", text, b.Ended.Sub(b.Began).Round(10*time.Millisecond), b.Why()))
+		rebalances = append(rebalances, fmt.Sprintf("%s, after %v: %s", text, b.Ended.Sub(b.Began).Round(10*time.Millisecond), b.Explain()))
 	}
-	section("Last rebalances", append(rebalances, "Rebalances and refusals before "+Clock(r.ActiveSince)+", when this coordinator became active, may be in another sidecar's log."))
+	section("Last rebalances", append(rebalances, "Rebalances and refusals before "+FormatTime(r.ActiveSince)+", when this coordinator became active, may be in another sidecar's log."))
 	if r.Sidecars != "" {
 		section("Sidecars", []string{r.Sidecars})
 	}
@@ -194,7 +194,7 @@ func generationLabel(groupType string) string {
 }
 
 // describeConsumerType describes a KIP-848 group, including how many members still use the classic protocol.
-func describeConsumerType(all []group.MemberLook) string {
+func describeConsumerType(all []group.MemberDescription) string {
 	text, classic := "consumer (KIP-848)", 0
 	for i := range all {
 		if all[i].Type == group.ClassicType {
@@ -214,11 +214,11 @@ func WriteGroup(w io.Writer, r *coordinator.Report) error {
 		state = "not served; 'groups explain' says why"
 	}
 	if !r.Since.IsZero() {
-		state += " since " + Clock(r.Since)
+		state += " since " + FormatTime(r.Since)
 	}
 	status := cmp.Or(r.Status, "not known yet")
 	if !r.StatusSince.IsZero() {
-		status += " since " + Clock(r.StatusSince)
+		status += " since " + FormatTime(r.StatusSince)
 	}
 	phrase.Fprintf(w, "group       %s\nstatus      %s\nstate       %s\n%-11s %d\nprotocol    %s\nhome        %s\n", phrase.Group(r.Group), status, state, generationLabel(r.Type), r.Generation,
 		cmp.Or(strings.TrimSpace(r.ProtocolType+" "+r.Protocol), "none"), formatOwner(r.Home, r.Reason))
@@ -229,7 +229,7 @@ func WriteGroup(w io.Writer, r *coordinator.Report) error {
 		phrase.Fprintf(w, "no topic    %s\n", strings.Join(r.MissingTopics, ", "))
 	}
 	if n := len(r.Refusals); n > 0 {
-		phrase.Fprintf(w, "refused     %s  %s\n", Clock(r.Refusals[n-1].At), r.Refusals[n-1].Briefly())
+		phrase.Fprintf(w, "refused     %s  %s\n", FormatTime(r.Refusals[n-1].At), r.Refusals[n-1].Summary())
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	owners := map[string]string{}
@@ -244,13 +244,13 @@ func WriteGroup(w io.Writer, r *coordinator.Report) error {
 				owners[fmt.Sprintf("%s/%d", of.Topic, p)] = m.ID
 			}
 		}
-		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%d\n", m.ID, m.Client, m.Host, m.Doing, Clock(m.Heard), partitions)
+		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%d\n", m.ID, m.Client, m.Host, m.Doing, FormatTime(m.Heard), partitions)
 	}
 	if len(r.Offsets) > 0 {
 		fmt.Fprintln(t, "\nTOPIC\tPARTITION\tOFFSET\tEND\tLAG\tBEHIND\tCOMMITTED\tMEMBER\tSTATUS")
 	}
 	for _, o := range r.Offsets {
-		phrase.Fprintf(t, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", o.Topic, o.Partition, formatOptional(&o.Offset), formatOptional(o.End), formatOptional(o.Lag), formatSeconds(o.Behind), Clock(o.Committed),
+		phrase.Fprintf(t, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", o.Topic, o.Partition, formatOptional(&o.Offset), formatOptional(o.End), formatOptional(o.Lag), formatSeconds(o.Behind), FormatTime(o.Committed),
 			cmp.Or(owners[fmt.Sprintf("%s/%d", o.Topic, o.Partition)], "-"), cmp.Or(o.Status, "-"))
 	}
 	return t.Flush()

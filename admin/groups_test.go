@@ -17,7 +17,7 @@ import (
 func TestGroupsAreServedAsTextOrJSON(t *testing.T) {
 	probe, at := healthy(), time.Now()
 	probe.Groups = func(context.Context) (*coordinator.Reports, error) {
-		return &coordinator.Reports{Groups: []coordinator.ShortEntry{{Summary: group.Summary{Group: "a/b", State: "Stable", Members: 2}, Home: "here"}}}, nil
+		return &coordinator.Reports{Groups: []coordinator.GroupSummary{{Summary: group.Summary{Group: "a/b", State: "Stable", Members: 2}, Home: "here"}}}, nil
 	}
 	probe.Group = func(_ context.Context, id string) (*coordinator.Report, error) {
 		if id != "a/b" {
@@ -28,9 +28,9 @@ func TestGroupsAreServedAsTextOrJSON(t *testing.T) {
 			Generation: 3, Outcome: group.Assigned, Members: 2, Began: at.Add(-2 * time.Second), Ended: at,
 			Causes: []group.Cause{{Why: group.Left, Count: 1, Members: []group.MemberName{{Client: "evil\x1b[2J", Host: "h"}}}},
 		}}}
-		r.Group, r.State, r.Offsets = id, "Stable", []group.OffsetLook{{Topic: "t", Partition: 1, Offset: 7, End: &end, Lag: &lag}}
-		r.Members = []group.MemberLook{{MemberName: group.MemberName{ID: "m", Client: "c", Host: "h"}, Partitions: []group.TopicPartitions{{Topic: "t", Partitions: []int32{1}}}}}
-		r.MissingTopics, r.Refusals = []string{"gone"}, []coordinator.Refused{{At: at, Count: 2, Refusal: group.Refusal{Client: "d", Host: "h", Why: "why"}}}
+		r.Group, r.State, r.Offsets = id, "Stable", []group.OffsetDescription{{Topic: "t", Partition: 1, Offset: 7, End: &end, Lag: &lag}}
+		r.Members = []group.MemberDescription{{MemberName: group.MemberName{ID: "m", Client: "c", Host: "h"}, Partitions: []group.TopicPartitions{{Topic: "t", Partitions: []int32{1}}}}}
+		r.MissingTopics, r.Refusals = []string{"gone"}, []coordinator.Refused{{At: at, Count: 2, Rejection: group.Rejection{Client: "d", Host: "h", Why: "why"}}}
 		r.Explain()
 		return r, nil
 	}
@@ -38,7 +38,7 @@ func TestGroupsAreServedAsTextOrJSON(t *testing.T) {
 	for _, path := range []string{"/groups/a/b", "/groups/?group=a%2Fb"} {
 		code, body := get(t, pages+path)
 		if text := strings.Join(strings.Fields(body), " "); code != 200 || !strings.Contains(text, "t 1 7 9 2 - - m") ||
-			!strings.Contains(text, "generation 3, members: 2, after 2s: evil?[2J at h left") || !strings.Contains(text, "no topic gone refused "+admin.Clock(at)+" d at h, 2 times: why") {
+			!strings.Contains(text, "generation 3, members: 2, after 2s: evil?[2J at h left") || !strings.Contains(text, "no topic gone refused "+admin.FormatTime(at)+" d at h, 2 times: why") {
 			t.Errorf("%s: %d %s", path, code, body)
 		}
 	}
@@ -68,7 +68,7 @@ func TestMixedProtocolGroupShowsClassicMemberCount(t *testing.T) {
 		{Type: group.ClassicType, Generation: 3, Outcome: group.Assigned}, {Type: group.ConsumerType, Generation: 4, Outcome: group.Assigned},
 	}}
 	r.Group, r.Type, r.Generation = "g", group.ConsumerType, 5
-	r.Members = []group.MemberLook{{Type: group.ClassicType}, {Type: group.ConsumerType}, {Type: group.ConsumerType}}
+	r.Members = []group.MemberDescription{{Type: group.ClassicType}, {Type: group.ConsumerType}, {Type: group.ConsumerType}}
 	var text strings.Builder
 	if err := admin.WriteGroup(&text, r); err != nil {
 		t.Fatal(err)
@@ -110,11 +110,11 @@ func TestHistoryListsNewestCommitFirst(t *testing.T) {
 
 func TestLagHistoryDefaultsToLastHour(t *testing.T) {
 	probe, lag := healthy(), int64(42)
-	probe.Trail = func(_ context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.Trail, error) {
+	probe.LagHistory = func(_ context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.LagHistory, error) {
 		if id != "a/b" {
 			return nil, fmt.Errorf("%w: %q", admin.ErrNoGroup, id)
 		}
-		return &coordinator.Trail{Group: fmt.Sprint(until.Sub(since), step), Moments: []time.Time{until, until}, Lag: []*int64{nil, &lag}, Trouble: "no broker answers"}, nil
+		return &coordinator.LagHistory{Group: fmt.Sprint(until.Sub(since), step), Moments: []time.Time{until, until}, Lag: []*int64{nil, &lag}, Trouble: "no broker answers"}, nil
 	}
 	_, pages := serve(t, probe)
 	for query, want := range map[string]string{
@@ -138,7 +138,7 @@ func TestGroupTableHandlesManyAndLongNames(t *testing.T) {
 	}
 	all := &coordinator.Reports{}
 	for _, id := range []string{"a", "begin" + strings.Repeat("ü", 240) + "end"} {
-		all.Groups = append(all.Groups, coordinator.ShortEntry{Summary: group.Summary{Group: id, State: "Empty"}, Home: "here"})
+		all.Groups = append(all.Groups, coordinator.GroupSummary{Summary: group.Summary{Group: id, State: "Empty"}, Home: "here"})
 	}
 	err := admin.WriteGroups(&some, all)
 	for line := range strings.Lines(some.String()) {
@@ -154,10 +154,10 @@ func TestGroupTableHandlesManyAndLongNames(t *testing.T) {
 func TestUnhealthyGroupsAreListedFirst(t *testing.T) {
 	all := &coordinator.Reports{}
 	for id, status := range map[string]string{"b": "moving", "c": "stalled", "d": "idle", "e": "unread"} {
-		all.Groups = append(all.Groups, coordinator.ShortEntry{Summary: group.Summary{Group: id, State: "Stable"}, Home: "here", Status: status})
+		all.Groups = append(all.Groups, coordinator.GroupSummary{Summary: group.Summary{Group: id, State: "Stable"}, Home: "here", Status: status})
 	}
-	f := coordinator.Refused{Refusal: group.Refusal{Client: "app", Host: "10.0.0.1", Why: "its session.timeout.ms is 1s"}, Count: 7}
-	all.Groups = append(all.Groups, coordinator.ShortEntry{Summary: group.Summary{Group: "f", State: coordinator.NoState}, Home: "here", Refused: &f})
+	f := coordinator.Refused{Rejection: group.Rejection{Client: "app", Host: "10.0.0.1", Why: "its session.timeout.ms is 1s"}, Count: 7}
+	all.Groups = append(all.Groups, coordinator.GroupSummary{Summary: group.Summary{Group: "f", State: coordinator.DeadState}, Home: "here", Refused: &f})
 	var out strings.Builder
 	if err := admin.WriteGroups(&out, all); err != nil {
 		t.Fatal(err)

@@ -32,9 +32,9 @@ const (
 type Check struct {
 	Name string `json:"name"`
 	OK   bool   `json:"ok"`
-	// Decides reports whether the check affects the HTTP status code. Other checks are informational.
-	Decides bool   `json:"decides"`
-	Detail  string `json:"detail,omitempty"`
+	// Critical reports whether the check affects the HTTP status code. Other checks are informational.
+	Critical bool   `json:"decides"`
+	Detail   string `json:"detail,omitempty"`
 }
 
 // Probe holds the callbacks that supply the servers' data. They must be safe for concurrent use at any time.
@@ -49,15 +49,15 @@ type Probe struct {
 	Status func() any
 	// Members returns the value of /members.
 	Members func() any
-	// Glance returns the dashboard's data other than groups: the part of the status that rarely changes.
-	Glance func() any
+	// Overview returns the dashboard's data other than groups: the part of the status that rarely changes.
+	Overview func() any
 	// Groups returns the value of /groups, and Group that of /groups/G.
 	Groups func(context.Context) (*coordinator.Reports, error)
 	Group  func(ctx context.Context, id string) (*coordinator.Report, error)
 	// History returns the value of /history/G.
 	History func(ctx context.Context, id string) (*coordinator.CommitHistory, error)
-	// Trail returns the value of /lag/G: a group's offsets and lag, sampled every step.
-	Trail func(ctx context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.Trail, error)
+	// LagHistory returns the value of /lag/G: a group's offsets and lag, sampled every step.
+	LagHistory func(ctx context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.LagHistory, error)
 	// CommandLine is the value of /debug/pprof/cmdline. The caller removes secrets.
 	CommandLine []string
 	// Metrics serves /metrics.
@@ -92,7 +92,7 @@ func Serve(health, admin net.Listener, probe Probe, logger *slog.Logger) *Server
 	}
 	if admin != nil {
 		s.feeds = []*feed{
-			{event: "sidecars", load: func(context.Context) (any, error) { return probe.Glance(), nil }},
+			{event: "sidecars", load: func(context.Context) (any, error) { return probe.Overview(), nil }},
 			{event: "groups", load: func(ctx context.Context) (any, error) { return probe.Groups(ctx) }},
 		}
 		s.admin = newServer(onlyLoopback(http.NewCrossOriginProtection().Handler(s.adminHandler())))
@@ -172,7 +172,7 @@ func index(pages ...string) http.Handler {
 
 // checkAlive runs the liveness check with a timeout. It does not start a new check while an earlier one is still stuck.
 func (s *Server) checkAlive() Check {
-	check := Check{Name: "process", Decides: true}
+	check := Check{Name: "process", Critical: true}
 	timeout := time.NewTimer(aliveTimeout)
 	defer timeout.Stop()
 	select {
@@ -201,7 +201,7 @@ func (s *Server) checkAlive() Check {
 func writeChecks(w http.ResponseWriter, checks []Check) {
 	status, code := "ok", http.StatusOK
 	for _, c := range checks {
-		if c.Decides && !c.OK {
+		if c.Critical && !c.OK {
 			status, code = "failing", http.StatusServiceUnavailable
 		}
 	}

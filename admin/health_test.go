@@ -49,14 +49,14 @@ func get(t *testing.T, url string) (int, string) {
 
 func healthy() admin.Probe {
 	return admin.Probe{
-		Started: func() []admin.Check { return []admin.Check{{Name: "listeners", OK: true, Decides: true}} },
-		Ready:   func() []admin.Check { return []admin.Check{{Name: "listeners", OK: true, Decides: true}} },
-		Alive:   func() error { return nil },
-		Status:  func() any { return map[string]int{"term": 3} },
-		Members: func() any { return []string{"one", "two"} },
-		Glance:  func() any { return "well" },
-		Groups:  func(context.Context) (*coordinator.Reports, error) { return &coordinator.Reports{}, nil },
-		Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "up 1\n") }),
+		Started:  func() []admin.Check { return []admin.Check{{Name: "listeners", OK: true, Critical: true}} },
+		Ready:    func() []admin.Check { return []admin.Check{{Name: "listeners", OK: true, Critical: true}} },
+		Alive:    func() error { return nil },
+		Status:   func() any { return map[string]int{"term": 3} },
+		Members:  func() any { return []string{"one", "two"} },
+		Overview: func() any { return "well" },
+		Groups:   func(context.Context) (*coordinator.Reports, error) { return &coordinator.Reports{}, nil },
+		Metrics:  http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "up 1\n") }),
 	}
 }
 
@@ -64,7 +64,7 @@ func TestUpstreamOutageIsShownButDoesNotMakeTheSidecarUnready(t *testing.T) {
 	probe := healthy()
 	probe.Ready = func() []admin.Check {
 		return []admin.Check{
-			{Name: "listeners", OK: true, Decides: true},
+			{Name: "listeners", OK: true, Critical: true},
 			{Name: "upstream", OK: false, Detail: "connection refused"},
 		}
 	}
@@ -84,7 +84,7 @@ func TestUpstreamOutageIsShownButDoesNotMakeTheSidecarUnready(t *testing.T) {
 
 func TestFailedCriticalCheckMakesSidecarUnready(t *testing.T) {
 	probe := healthy()
-	probe.Ready = func() []admin.Check { return []admin.Check{{Name: "listeners", Decides: true, Detail: "draining"}} }
+	probe.Ready = func() []admin.Check { return []admin.Check{{Name: "listeners", Critical: true, Detail: "draining"}} }
 	health, _ := serve(t, probe)
 	if code, body := get(t, health+"/readyz"); code != 503 || !strings.Contains(body, "draining") {
 		t.Errorf("%d %s", code, body)

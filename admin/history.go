@@ -40,7 +40,7 @@ func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	past, err := s.probe.History(ctx, id)
 	if err == nil {
-		past.Only(query.Get("topic"), int32(partition), since)
+		past.Filter(query.Get("topic"), int32(partition), since)
 	}
 	s.respond(w, r, past, err, func(w io.Writer) { _ = WriteHistory(w, past) })
 }
@@ -61,7 +61,7 @@ func WriteHistory(w io.Writer, past *coordinator.CommitHistory) error {
 		if c.Offset < 0 {
 			offset = "deleted"
 		}
-		phrase.Fprintf(t, "%s\t%s\t%d\t%s\t%s\n", Clock(c.At), c.Topic, c.Partition, offset, metadata)
+		phrase.Fprintf(t, "%s\t%s\t%d\t%s\t%s\n", FormatTime(c.At), c.Topic, c.Partition, offset, metadata)
 	}
 	if more := len(past.Commits) - maxHistoryRows + past.More; more > 0 && len(past.Commits) > maxHistoryRows {
 		phrase.Fprintf(t, "and %d more\n", more)

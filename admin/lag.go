@@ -39,7 +39,7 @@ func (s *Server) showLagHistory(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), groupsTimeout)
 	defer cancel()
-	history, err := s.probe.Trail(ctx, id, since, until, step)
+	history, err := s.probe.LagHistory(ctx, id, since, until, step)
 	s.respond(w, r, history, err, func(w io.Writer) { writeLagHistory(w, history) })
 }
 
@@ -51,11 +51,11 @@ func parseTimeParam(text string, fallback time.Time) (time.Time, error) {
 }
 
 // writeLagHistory writes a group's lag over time as a table, oldest first.
-func writeLagHistory(w io.Writer, c *coordinator.Trail) {
+func writeLagHistory(w io.Writer, c *coordinator.LagHistory) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "AT\tLAG")
 	for i, at := range c.Moments {
-		phrase.Fprintf(t, "%s\t%s\n", Clock(at), formatOptional(c.Lag[i]))
+		phrase.Fprintf(t, "%s\t%s\n", FormatTime(at), formatOptional(c.Lag[i]))
 	}
 	_ = t.Flush()
 	if c.Trouble != "" {

@@ -243,7 +243,7 @@ func (c *Coordinator) handleApplied(event replicate.Event) {
 			e.endSpan(event)
 			c.releaseReplies(e, event)
 			now := time.Now()
-			c.metrics.Took(tracing.ReplicateTime, now.Sub(e.takenAt))
+			c.metrics.Observe(tracing.ReplicateTime, now.Sub(e.takenAt))
 			a.startLinger(e, now)
 			return
 		}
@@ -370,7 +370,7 @@ func (c *Coordinator) requeueAll() {
 	for _, r := range calls {
 		r.Done(nil, ErrInactive)
 	}
-	c.lines.GiveBack()
+	c.lines.RequeueAll()
 }
 
 // startBarrier starts one read barrier for all waiting replies. If one is already in progress they wait for the next,
@@ -381,10 +381,10 @@ func (c *Coordinator) startBarrier(now time.Time) {
 		return
 	}
 	a.barrierPending, a.barrierStart, a.barrierRetryAt = true, now, time.Time{}
-	c.metrics.Add(tracing.Fences, 1)
+	c.metrics.Add(tracing.ReadBarriers, 1)
 	a.barrierWaiters, a.nextBarrierWaiters = a.nextBarrierWaiters, nil
 	term := a.term
-	c.leader.Fence(term, func(err error) {
+	c.leader.ReadBarrier(term, func(err error) {
 		select {
 		case c.barrierDone <- barrierResult{term, err}: // an activation runs one barrier at a time, so a buffer of one is enough
 		default:
@@ -423,7 +423,7 @@ func (c *Coordinator) handleBarrierResult(f barrierResult) {
 		}
 		return
 	}
-	c.metrics.Took(tracing.FenceTime, now.Sub(a.barrierStart))
+	c.metrics.Observe(tracing.ReadBarrierTime, now.Sub(a.barrierStart))
 	a.confirmedAt = a.barrierStart
 	waiters := a.barrierWaiters
 	a.barrierWaiters = nil

@@ -22,8 +22,8 @@ func (c *Coordinator) admit(r *Request, behind []*Request, asked bool) bool {
 
 // serveOffLoop handles requests that cover many groups or ask for a report. It reports whether it took r.
 func (c *Coordinator) serveOffLoop(r *Request, behind []*Request) bool {
-	switch api.Is(r.Body).Served {
-	case api.Pieces:
+	switch api.TraitsOf(r.Body).Strategy {
+	case api.Batched:
 		return c.serveInPieces(r, behind)
 	case api.List:
 		return c.serveListGroups(r, behind)

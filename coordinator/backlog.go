@@ -52,7 +52,7 @@ func (c *Coordinator) runPostponed() {
 	c.runningPostponed = true
 	defer func() { c.runningPostponed = false }()
 	for c.postponed.Len() > 0 && c.activation != nil && !c.backlogFull() {
-		c.resume(c.postponed.First())
+		c.resume(c.postponed.Pop())
 	}
 }
 
@@ -72,17 +72,17 @@ func (c *Coordinator) stateMemoryFull() bool {
 // rejectIfNoMemory rejects a request that would grow the state beyond its share of memory, and reports whether it did.
 // Existing offsets can still be committed, deleted and fetched.
 func (c *Coordinator) rejectIfNoMemory(r *Request, behind []*Request) bool {
-	if c.activation == nil || r.Own || !c.stateMemoryFull() {
+	if c.activation == nil || r.Internal || !c.stateMemoryFull() {
 		return false
 	}
 	grows := false
-	if c.catchPanic(func() { grows = c.state.Grows(&group.Input{Request: r.Body, Client: r.Client, Topics: c.topics}) }) != nil || !grows {
+	if c.catchPanic(func() { grows = c.state.MayGrow(&group.Input{Request: r.Body, Client: r.Client, Topics: c.topics}) }) != nil || !grows {
 		return false
 	}
 	c.metrics.Add(tracing.MemoryRefusals, 1)
 	c.warnings.Warn("there is no memory for more groups and offsets: new ones are refused, and clients retry; give the container more, or delete groups",
 		"groups", c.state.Groups(), "keys", c.state.Keys(), "bytes", c.state.Bytes())
-	c.reject(r, api.TimeoutCode(r.Body), group.NoMemory, "there is no memory for more groups and offsets", "give the container more, or delete groups")
+	c.reject(r, api.TimeoutCode(r.Body), group.RejectMemory, "there is no memory for more groups and offsets", "give the container more, or delete groups")
 	c.resume(behind)
 	return true
 }

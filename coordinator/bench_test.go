@@ -19,13 +19,13 @@ type instantLog struct {
 	entries chan replicate.Entry
 }
 
-func (i *instantLog) Events() <-chan replicate.Event                       { return i.events }
-func (i *instantLog) Entries() chan<- replicate.Entry                      { return i.entries }
-func (i *instantLog) Latest(func(replicate.Record) error) error            { return nil }
-func (i *instantLog) Read(int32, int64, func(replicate.Placed) bool) error { return nil }
-func (i *instantLog) Fence(_ uint64, done func(error))                     { done(nil) }
-func (i *instantLog) Resign(uint64)                                        {}
-func (i *instantLog) Full() bool                                           { return false }
+func (i *instantLog) Events() <-chan replicate.Event                             { return i.events }
+func (i *instantLog) Entries() chan<- replicate.Entry                            { return i.entries }
+func (i *instantLog) Latest(func(replicate.Record) error) error                  { return nil }
+func (i *instantLog) Read(int32, int64, func(replicate.StoredRecord) bool) error { return nil }
+func (i *instantLog) ReadBarrier(_ uint64, done func(error))                     { done(nil) }
+func (i *instantLog) Resign(uint64)                                              {}
+func (i *instantLog) Full() bool                                                 { return false }
 
 // replicate applies offered entries, and reports them as stored either immediately or one event later.
 func (i *instantLog) replicate(ctx context.Context, stored bool) {

@@ -27,7 +27,7 @@ type CommitHistory struct {
 // commitHistory reads a group's commits from the replicated log. It is safe to call from any goroutine.
 func (c *Coordinator) commitHistory(id string) (*CommitHistory, error) {
 	p := &CommitHistory{Group: id, Now: time.Now(), Commits: []group.Commit{}}
-	err := c.log.Read(group.PartitionOf(id), 0, func(r replicate.Placed) bool {
+	err := c.log.Read(group.PartitionOf(id), 0, func(r replicate.StoredRecord) bool {
 		commit, ok := group.ReadCommit(id, group.Record(r.Record))
 		if !ok {
 			return true
@@ -57,9 +57,9 @@ func (c *Coordinator) commitHistory(id string) (*CommitHistory, error) {
 	return p, err
 }
 
-// Only removes commits that are older than since or belong to another topic or partition. An empty topic or a partition
+// Filter removes commits that are older than since or belong to another topic or partition. An empty topic or a partition
 // of -1 matches any.
-func (p *CommitHistory) Only(topic string, partition int32, since time.Time) {
+func (p *CommitHistory) Filter(topic string, partition int32, since time.Time) {
 	p.Commits = slices.DeleteFunc(p.Commits, func(c group.Commit) bool {
 		return topic != "" && c.Topic != topic || partition >= 0 && c.Partition != partition || c.At.Before(since)
 	})

@@ -37,7 +37,7 @@ func TestAsOfReturnsOffsetsAtGivenTime(t *testing.T) {
 			t.Errorf("minute %d: %s, want %s", minute, got, want)
 		}
 	}
-	past.Only("t", 2, at(3))
+	past.Filter("t", 2, at(3))
 	if got := text(past.Commits); got != "t/2:80 t/2:-1 " {
 		t.Error(got)
 	}

@@ -156,7 +156,7 @@ func TestKIP848FleetMigratesToSidecars(t *testing.T) {
 			c.stop()
 			f.works()
 		}
-		if r := f.reported(); r.Home != "upstream" || r.Reason != ByConsumer || r.Type != group.ConsumerType || len(r.Members) != 3 || !strings.Contains(r.Summary, "adopt g --execute") {
+		if r := f.reported(); r.Home != "upstream" || r.Reason != ReasonConsumer || r.Type != group.ConsumerType || len(r.Members) != 3 || !strings.Contains(r.Summary, "adopt g --execute") {
 			f.t.Errorf("it is %s (%s), of type %q with %d members: %s", r.Home, r.Reason, r.Type, len(r.Members), r.Summary)
 		}
 		if n := f.there.times("JoinGroup g"); n > 0 {

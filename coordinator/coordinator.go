@@ -43,15 +43,15 @@ type Log interface {
 	Events() <-chan replicate.Event
 	Entries() chan<- replicate.Entry
 	Latest(yield func(replicate.Record) error) error
-	Read(partition int32, offset int64, yield func(replicate.Placed) bool) error
+	Read(partition int32, offset int64, yield func(replicate.StoredRecord) bool) error
 }
 
 // Leadership controls the term in which a coordinator is active (replicate.Node).
 type Leadership interface {
-	// Fence starts a read barrier and calls done once, possibly before returning. A nil error means that this replica
+	// ReadBarrier starts a read barrier and calls done once, possibly before returning. A nil error means that this replica
 	// was still the leader in term after the call, so everything read before the call was current.
 	// replicate.ErrNotLeader means that the term is over. Any other error can be retried.
-	Fence(term uint64, done func(error))
+	ReadBarrier(term uint64, done func(error))
 	// Resign gives up the leadership of term, unless that term is already over.
 	Resign(term uint64)
 	// Full reports whether the disk is too full to append an entry safely.
@@ -165,7 +165,7 @@ func New(config Config, log interface {
 // Submit queues a request, blocking while the input queue is full. A session's requests must be submitted in order.
 // r.Done is always called.
 func (c *Coordinator) Submit(r *Request) {
-	if fetch, ok := r.Body.(*kmsg.OffsetFetchRequest); ok && len(c.config.Starts) > 0 && !r.Own {
+	if fetch, ok := r.Body.(*kmsg.OffsetFetchRequest); ok && len(c.config.Starts) > 0 && !r.Internal {
 		c.applyStartRules(r, fetch)
 	}
 	select {
@@ -185,7 +185,7 @@ func (c *Coordinator) Submit(r *Request) {
 func (c *Coordinator) Closed(session group.Session) {
 	c.post(func() {
 		if c.activation != nil {
-			c.state.Closed(session)
+			c.state.SessionClosed(session)
 		}
 	})
 }
@@ -283,7 +283,7 @@ func (c *Coordinator) handleRequest(r *Request) {
 		r.Done(nil, ErrInactive)
 		return
 	}
-	if !c.lines.Join(r) && c.admit(r, nil, false) {
+	if !c.lines.AppendIfWaiting(r) && c.admit(r, nil, false) {
 		c.step(r, c.upstreamUnreachable())
 	}
 }
@@ -302,7 +302,7 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 	call := c.lastCall
 	c.router.Withhold(r)
 	in := group.Input{
-		Call: call, Request: r.Body, Client: r.Client, Topics: c.topics, AcceptUnknownTopics: acceptUnknownTopics, Room: r.Room,
+		Call: call, Request: r.Body, Client: r.Client, Topics: c.topics, AcceptUnknownTopics: acceptUnknownTopics, ResponseBudget: r.ResponseBudget,
 	}
 	c.calls[call] = r
 	if joins, _ := api.Joins(r.Body); joins {
@@ -313,7 +313,7 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 			c.failRetriable(call)
 			return
 		}
-		c.metrics.Add(tracing.Steps, 1)
+		c.metrics.Add(tracing.GroupRequests, 1)
 		if r.Span.Traced() {
 			c.traceStep(r, now)
 		}
@@ -361,13 +361,13 @@ func (c *Coordinator) applyEffects(now time.Time, call uint64, effects group.Eff
 	for _, r := range effects.Rebalances {
 		c.recordRebalance(r)
 	}
-	for _, r := range effects.Refusals {
-		if asked := c.calls[call]; call == 0 || asked != nil && !asked.Own { // call is 0 if a timer caused it
+	for _, r := range effects.Rejections {
+		if asked := c.calls[call]; call == 0 || asked != nil && !asked.Internal { // call is 0 if a timer caused it
 			c.recordRefusal(r)
 		}
 	}
 	for _, reply := range effects.Replies {
-		c.park(now, reply, len(effects.Records) > 0 || reply.Again)
+		c.park(now, reply, len(effects.Records) > 0 || reply.Duplicate)
 	}
 	if effects.Replies != nil {
 		c.startBarrier(now)
@@ -388,7 +388,7 @@ func (c *Coordinator) park(now time.Time, reply group.Reply, acknowledges bool) 
 		last.replies = append(last.replies, h)
 		h.conditions++
 	}
-	if reply.Fence && !(reply.Recent && now.Sub(a.confirmedAt) < c.config.ElectionTimeout) {
+	if reply.ReadBarrier && !(reply.Recent && now.Sub(a.confirmedAt) < c.config.ElectionTimeout) {
 		a.nextBarrierWaiters = append(a.nextBarrierWaiters, h)
 		h.conditions++
 	}
@@ -419,7 +419,7 @@ func (c *Coordinator) respond(h *parkedReply) {
 	}
 	c.countResponse(h.reply.Response)
 	r.Done(h.reply.Response, nil)
-	c.metrics.Set(tracing.ParkedReplies, int64(len(c.calls)))
+	c.metrics.Set(tracing.ParkedResponses, int64(len(c.calls)))
 }
 
 // setTimer arms the timer for the earliest pending deadline.
@@ -534,9 +534,9 @@ func (c *Coordinator) abortAndRebuild(cause error) {
 
 func (c *Coordinator) newState() *group.State {
 	s := group.NewState(c.config.Group)
-	s.Mirror(func(id string) bool { return c.mirrorView.Mode(id) >= mirror.MirrorOffsets })
+	s.SetMirrored(func(id string) bool { return c.mirrorView.Mode(id) >= mirror.MirrorOffsets })
 	if c.config.Catalog != nil {
-		s.Consult(c.config.Catalog)
+		s.SetCatalog(c.config.Catalog)
 	}
 	if snapshots, ok := c.topics.(group.Snapshots); ok {
 		s.UseSnapshots(snapshots)

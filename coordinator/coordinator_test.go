@@ -58,11 +58,11 @@ func (h *manualLog) Latest(yield func(replicate.Record) error) error {
 	}
 	return nil
 }
-func (h *manualLog) Read(_ int32, _ int64, f func(replicate.Placed) bool) error {
+func (h *manualLog) Read(_ int32, _ int64, f func(replicate.StoredRecord) bool) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, r := range h.past {
-		f(replicate.Placed{Record: r})
+		f(replicate.StoredRecord{Record: r})
 	}
 	return nil
 }
@@ -76,7 +76,7 @@ func (h *manualLog) keep(records []replicate.Record) {
 	}
 }
 
-func (h *manualLog) Fence(_ uint64, done func(error)) {
+func (h *manualLog) ReadBarrier(_ uint64, done func(error)) {
 	if !h.hold {
 		done(nil)
 		return

@@ -155,15 +155,15 @@ func (r *Report) addStatus(all *progressByGroup) {
 	}
 	for i := range known {
 		c := &known[i]
-		_, there := slices.BinarySearchFunc(committed, c, func(o group.OffsetLook, c *partitionProgress) int { return -c.compare(o.Topic, o.Partition) })
+		_, there := slices.BinarySearchFunc(committed, c, func(o group.OffsetDescription, c *partitionProgress) int { return -c.compare(o.Topic, o.Partition) })
 		if !there && c.offset < 0 && (c.owned || c.status >= tracing.StatusUncommitted) {
-			r.Offsets = append(r.Offsets, group.OffsetLook{Topic: c.topic, Partition: c.partition, Offset: -1, NothingUntil: c.baseline.end})
+			r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: c.topic, Partition: c.partition, Offset: -1, NothingUntil: c.baseline.end})
 			c.setStatus(&r.Offsets[len(r.Offsets)-1])
 		}
 	}
 }
 
-func (c *partitionProgress) setStatus(o *group.OffsetLook) {
+func (c *partitionProgress) setStatus(o *group.OffsetDescription) {
 	if o.Status = c.status.String(); c.status > tracing.StatusMoving {
 		o.StatusSince = time.UnixMilli(c.since)
 	}

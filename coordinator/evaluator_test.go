@@ -80,7 +80,7 @@ func TestGroupStatusIsWorstPartitionStatus(t *testing.T) {
 	r.Group = "g"
 	for i, offset := range []int64{w.ends[0] - 1, 50, w.ends[2]} {
 		lag := w.ends[i] - offset
-		r.Offsets = append(r.Offsets, group.OffsetLook{Topic: "t", Partition: int32(i), Offset: offset, Lag: &lag})
+		r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: "t", Partition: int32(i), Offset: offset, Lag: &lag})
 	}
 	r.addStatus(w.coordinator.progress.Load())
 	r.computeStatus()
@@ -204,7 +204,7 @@ func TestTransactionMarkerIsNotLag(t *testing.T) {
 		t.Errorf("%+v, %s", p, w.status())
 	}
 	r := &Report{Home: "here"}
-	r.Group, r.Offsets = "g", []group.OffsetLook{{Topic: "t", Offset: 100}}
+	r.Group, r.Offsets = "g", []group.OffsetDescription{{Topic: "t", Offset: 100}}
 	if r.addStatus(w.coordinator.progress.Load()); r.Offsets[0].NothingUntil != 101 || r.Offsets[0].Status != "idle" {
 		t.Errorf("%+v", r.Offsets[0])
 	}

@@ -42,12 +42,12 @@ func (r *Report) Explain() {
 
 func explainRebalances(all []group.Rebalance) {
 	for i := range all {
-		all[i].Because = all[i].Why()
+		all[i].Because = all[i].Explain()
 	}
 }
 
-// ShowUnread adds the assigned partitions that have no committed offset to r.Offsets, with offset -1.
-func (r *Report) ShowUnread() {
+// AddUncommittedPartitions adds the assigned partitions that have no committed offset to r.Offsets, with offset -1.
+func (r *Report) AddUncommittedPartitions() {
 	committed := map[topicPartition]bool{}
 	for _, o := range r.Offsets {
 		committed[topicPartition{o.Topic, o.Partition}] = true
@@ -56,12 +56,12 @@ func (r *Report) ShowUnread() {
 		for _, t := range m.Partitions {
 			for _, p := range t.Partitions {
 				if !committed[topicPartition{t.Topic, p}] {
-					r.Offsets = append(r.Offsets, group.OffsetLook{Topic: t.Topic, Partition: p, Offset: -1})
+					r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: t.Topic, Partition: p, Offset: -1})
 				}
 			}
 		}
 	}
-	slices.SortFunc(r.Offsets, func(a, b group.OffsetLook) int {
+	slices.SortFunc(r.Offsets, func(a, b group.OffsetDescription) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
 }
@@ -83,7 +83,7 @@ func (r *Report) summary() string {
 	case r.Home != group.Here.String():
 		text := strings.TrimSuffix(fmt.Sprintf("The group is moving to another home: %s, and waits for %s", r.Home, r.Awaits), ", and waits for ") + "."
 		switch back := r.Home == group.Adopting.String(); {
-		case r.Reason == ByTransactions && back:
+		case r.Reason == ReasonTransactions && back:
 			text += " But it commits in transactions: the next one moves it back to your Kafka."
 		case ownerReasonText[r.Reason] != "" && !back:
 			text += " It moves to your Kafka, since " + ownerReasonText[r.Reason] + "."
@@ -136,12 +136,12 @@ func (r *Report) committedCount() (n int) {
 
 // ownerReasonText explains each reason why the upstream cluster may own a group.
 var ownerReasonText = map[string]string{
-	ByHandover:     "somebody has handed it over ('offset-sidecar handover')",
-	ByPassthrough:  "--upstream-offsets passthrough starts it there",
-	ByTransactions: "it commits in transactions (exactly once), and only your Kafka knows whether they commit",
-	ByShare:        "it is a share group, which only your Kafka can serve",
-	ByStreams:      "it is a streams group, which only your Kafka can serve",
-	ByConsumer:     "it had group.protocol=consumer there, and consumers that bypass the sidecars would end if it were taken from them",
+	ReasonHandover:     "somebody has handed it over ('offset-sidecar handover')",
+	ReasonPassthrough:  "--upstream-offsets passthrough starts it there",
+	ReasonTransactions: "it commits in transactions (exactly once), and only your Kafka knows whether they commit",
+	ReasonShare:        "it is a share group, which only your Kafka can serve",
+	ReasonStreams:      "it is a streams group, which only your Kafka can serve",
+	ReasonConsumer:     "it had group.protocol=consumer there, and consumers that bypass the sidecars would end if it were taken from them",
 }
 
 // upstreamSummary returns the summary of a group owned by the upstream cluster.
@@ -151,8 +151,8 @@ func (r *Report) upstreamSummary() string {
 		text += ", since " + why
 	}
 	text += ". The sidecars relay its requests"
-	if r.Reason == ByHandover || r.Reason == ByPassthrough || r.Reason == ByConsumer {
-		text += "; 'offset-sidecar adopt " + phrase.Quoted(r.Group) + " --execute' takes it over"
+	if r.Reason == ReasonHandover || r.Reason == ReasonPassthrough || r.Reason == ReasonConsumer {
+		text += "; 'offset-sidecar adopt " + phrase.ShellQuote(r.Group) + " --execute' takes it over"
 	}
 	if text += "."; r.Unheard != "" {
 		text += " Its state there is not known: " + r.Unheard + "."
@@ -190,22 +190,22 @@ func (r *Report) joiningSummary() string {
 		missing = append(missing, "a new client that was given the member id "+p.Member)
 	}
 	return fmt.Sprintf("The group has been rebalancing for %s, because %s. %d of %s have joined; they wait for %s, %s at most, then go on without them.",
-		r.formatSince(r.Began), r.rebalanceCause(), len(r.Members)+len(r.Pending)-len(missing), phrase.Quantity(len(r.Members)+len(r.Pending), "member"), phrase.Some(missing, ", "), r.formatDeadline(r.Until))
+		r.formatSince(r.Began), r.rebalanceCause(), len(r.Members)+len(r.Pending)-len(missing), phrase.Quantity(len(r.Members)+len(r.Pending), "member"), phrase.ShortList(missing, ", "), r.formatDeadline(r.Until))
 }
 
 // reconcilingSummary returns the summary of a KIP-848 group whose members do not all have their partitions yet.
 func (r *Report) reconcilingSummary() string {
-	doing := map[group.Doing][]string{}
+	doing := map[group.Activity][]string{}
 	for i := range r.Members {
 		doing[r.Members[i].Doing] = append(doing[r.Members[i].Doing], r.Members[i].String())
 	}
 	var waits []string
 	for _, of := range []struct {
-		doing group.Doing
+		doing group.Activity
 		words string
-	}{{group.Revoking, "to give up partitions"}, {group.Untold, "to send a heartbeat"}, {group.Away, "to come back"}} {
+	}{{group.Revoking, "to give up partitions"}, {group.NotNotified, "to send a heartbeat"}, {group.Away, "to come back"}} {
 		if names := doing[of.doing]; len(names) > 0 {
-			waits = append(waits, "for "+phrase.Some(names, ", ")+" "+of.words)
+			waits = append(waits, "for "+phrase.ShortList(names, ", ")+" "+of.words)
 		}
 	}
 	text := "It waits " + cmp.Or(strings.Join(waits, ", and "), "for the next heartbeats") + ". Partitions that stay with their owners are read meanwhile."
@@ -216,7 +216,7 @@ func (r *Report) reconcilingSummary() string {
 }
 
 func (r *Report) rebalanceCause() string {
-	why := (&group.Rebalance{Causes: r.Causes}).Why()
+	why := (&group.Rebalance{Causes: r.Causes}).Explain()
 	return cmp.Or(why, "it was told to")
 }
 
@@ -231,12 +231,12 @@ func (r *Report) leaderName() string {
 
 // missedHeartbeat reports whether a member has probably missed a heartbeat. Clients send at least three per session
 // timeout.
-func (r *Report) missedHeartbeat(m *group.MemberLook) bool {
+func (r *Report) missedHeartbeat(m *group.MemberDescription) bool {
 	return !m.Heard.IsZero() && r.Now.Sub(m.Heard) > millis(m.SessionTimeout)/2
 }
 
 // memberNote describes what a member is doing or waiting for.
-func (r *Report) memberNote(m *group.MemberLook) string {
+func (r *Report) memberNote(m *group.MemberDescription) string {
 	who := m.String()
 	if m.ID == r.Leader {
 		who += " (leader)"
@@ -260,7 +260,7 @@ func (r *Report) memberNote(m *group.MemberLook) string {
 		return fmt.Sprintf("%s has waited for %s for the leader to assign the partitions", who, since)
 	case group.Unsynced:
 		return fmt.Sprintf("%s has joined but not yet asked for its partitions", who)
-	case group.Untold:
+	case group.NotNotified:
 		return fmt.Sprintf("%s has %s, and hears of the change at its next heartbeat; its last was %s ago", who, formatAssignment(m.Partitions), r.formatSince(m.Heard))
 	case group.Revoking:
 		return fmt.Sprintf("%s has had to give up %s for %s, and was last heard from %s ago; it keeps %s", who, formatAssignment(m.Moving), since, r.formatSince(m.Heard), formatAssignment(m.Partitions))
@@ -305,7 +305,7 @@ func formatRanges(partitions []int32) string {
 
 func (r *Report) explainCommitters() {
 	members := slices.Clone(r.Members)
-	slices.SortStableFunc(members, func(a, b group.MemberLook) int { return cmp.Compare(b.Commits, a.Commits) })
+	slices.SortStableFunc(members, func(a, b group.MemberDescription) int { return cmp.Compare(b.Commits, a.Commits) })
 	for i := range members {
 		m := &members[i]
 		switch {
@@ -329,7 +329,7 @@ func (r *Report) explainCommitters() {
 const slowPollThreshold = 10 * time.Second
 
 // delaysRebalance reports whether a member is alive but has been holding up a rebalance for too long.
-func (r *Report) delaysRebalance(m *group.MemberLook) bool {
+func (r *Report) delaysRebalance(m *group.MemberDescription) bool {
 	return (m.Doing == group.Awaited || m.Doing == group.Revoking) && m.Heard.After(m.Since) && r.ago(m.Since) >= slowPollThreshold && (m.Doing == group.Awaited || !r.missedHeartbeat(m))
 }
 
@@ -337,7 +337,7 @@ func (r *Report) delaysRebalance(m *group.MemberLook) bool {
 func (r *Report) advise() {
 	add := func(format string, args ...any) { r.Advice = append(r.Advice, fmt.Sprintf(format, args...)) }
 	if r.Occupied && !r.Held {
-		add("stop the consumers that connect to your Kafka directly, or move them one by one: 'offset-sidecar adopt --check %s'", phrase.Quoted(r.Group))
+		add("stop the consumers that connect to your Kafka directly, or move them one by one: 'offset-sidecar adopt --check %s'", phrase.ShellQuote(r.Group))
 	}
 	if r.Trouble != "" {
 		add("%s", r.Trouble)
@@ -374,7 +374,7 @@ func (r *Report) adviseOnFrequentRebalances(add func(string, ...any)) {
 	type trouble struct {
 		who   string
 		times int
-		why   map[group.Why]int
+		why   map[group.RebalanceReason]int
 		since time.Time
 		slow  bool  // it exceeded max.poll.interval.ms or the rebalance timeout
 		limit int32 // its max.poll.interval.ms, if known
@@ -389,7 +389,7 @@ func (r *Report) adviseOnFrequentRebalances(add func(string, ...any)) {
 				i := slices.IndexFunc(all, func(t *trouble) bool { return t.who == m.String() })
 				if i < 0 {
 					i = len(all)
-					all = append(all, &trouble{who: m.String(), why: map[group.Why]int{}, since: rebalance.Ended})
+					all = append(all, &trouble{who: m.String(), why: map[group.RebalanceReason]int{}, since: rebalance.Ended})
 				}
 				all[i].times++
 				all[i].why[c.Why]++
@@ -402,7 +402,7 @@ func (r *Report) adviseOnFrequentRebalances(add func(string, ...any)) {
 		switch {
 		case t.slow:
 			adviseOnPollTimeout(t.who, t.limit, add)
-		case t.why[group.SessionExpired]+t.why[group.CameBack] >= 2:
+		case t.why[group.SessionExpired]+t.why[group.MemberRestarted] >= 2:
 			add("%s is lost again and again without leaving the group: see whether it crashes, is killed for its memory or pauses for longer than its session.timeout.ms%s", t.who, r.stuckOffsetsHint(t.since))
 		case t.why[group.Joined] >= repeatThreshold && t.why[group.Left] >= repeatThreshold-1:
 			add("%s leaves and comes back again and again: see its own log; usually its process restarts, or it exceeds max.poll.interval.ms%s", t.who, r.stuckOffsetsHint(t.since))
@@ -424,7 +424,7 @@ func (r *Report) stuckOffsetsHint(then time.Time) string {
 	if len(at) == 0 {
 		return ""
 	}
-	return ". It has not got beyond offset " + phrase.Some(at, ", ") + " since: perhaps it fails at that record"
+	return ". It has not got beyond offset " + phrase.ShortList(at, ", ") + " since: perhaps it fails at that record"
 }
 
 func millis(ms int32) time.Duration { return time.Duration(ms) * time.Millisecond }

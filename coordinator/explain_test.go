@@ -17,7 +17,7 @@ func reported(change func(r *Report, now time.Time)) string {
 	r := &Report{Now: now, Known: true, Home: "here"}
 	r.Group, r.State, r.ProtocolType, r.Protocol, r.Generation, r.Since = "orders", "Stable", "consumer", "range", 4, now.Add(-5*time.Minute)
 	for i, client := range []string{"a", "b", "c"} {
-		m := group.MemberLook{Doing: group.Consuming, Heard: now.Add(-time.Second), SessionTimeout: 45_000, RebalanceTimeout: 300_000,
+		m := group.MemberDescription{Doing: group.Consuming, Heard: now.Add(-time.Second), SessionTimeout: 45_000, RebalanceTimeout: 300_000,
 			Partitions: []group.TopicPartitions{{Topic: "t", Partitions: []int32{int32(i)}}}}
 		m.ID, m.Client, m.Host = "id-"+client, client, "10.0.0.1"
 		r.Members = append(r.Members, m)
@@ -58,12 +58,12 @@ func TestRejectedMembersAreReported(t *testing.T) {
 	})
 }
 
-func refusedAt(at time.Time, why group.Ground) Refused {
-	return Refused{Refusal: group.Refusal{Group: "orders", Client: "d", Host: "10.0.0.4", Asked: "to join", Error: "AN_ERROR", Reason: why, Why: "why", WayOut: "the way out"}, At: at, Count: 7}
+func refusedAt(at time.Time, why group.RejectReason) Refused {
+	return Refused{Rejection: group.Rejection{Group: "orders", Client: "d", Host: "10.0.0.4", Asked: "to join", Error: "AN_ERROR", Reason: why, Why: "why", Hint: "the way out"}, At: at, Count: 7}
 }
 
 func TestGroupExplanations(t *testing.T) {
-	why := func(w group.Why, client, reason string) group.Cause {
+	why := func(w group.RebalanceReason, client, reason string) group.Cause {
 		return group.Cause{Why: w, Timeout: 10_000, Count: 1, Members: []group.MemberName{{ID: "id-" + client, Client: client, Host: "10.0.0.1", Reason: reason}}}
 	}
 	late := func(client, reason string) group.Cause {
@@ -71,9 +71,9 @@ func TestGroupExplanations(t *testing.T) {
 		c.Members[0].PollInterval = 300_000
 		return c
 	}
-	waiting := func(now time.Time) []group.OffsetLook {
+	waiting := func(now time.Time) []group.OffsetDescription {
 		lag := int64(9)
-		return []group.OffsetLook{{Topic: "t", Offset: 7, Lag: &lag, Committed: now.Add(-2 * time.Hour), Status: "unread", StatusSince: now.Add(-time.Hour)}}
+		return []group.OffsetDescription{{Topic: "t", Offset: 7, Lag: &lag, Committed: now.Add(-2 * time.Hour), Status: "unread", StatusSince: now.Add(-time.Hour)}}
 	}
 	joining := func(r *Report, now time.Time) {
 		r.State, r.Began, r.Until = "PreparingRebalance", now.Add(-12*time.Second), now.Add(4*time.Minute)
@@ -94,7 +94,7 @@ func TestGroupExplanations(t *testing.T) {
 			"c at 10.0.0.1 polls too rarely, and the others wait",
 		}},
 		"a client was refused": {func(r *Report, now time.Time) {
-			r.Refusals = []Refused{refusedAt(now.Add(-time.Minute), group.OtherAssignor)}
+			r.Refusals = []Refused{refusedAt(now.Add(-time.Minute), group.RejectAssignor)}
 		},
 			[]string{"for 5 minutes. But d at 10.0.0.4 was refused 7 times, last 60 seconds ago: why.", "\nd at 10.0.0.4 was refused (AN_ERROR): the way out"}},
 		"a member is gone": {func(r *Report, now time.Time) {
@@ -148,14 +148,14 @@ func TestGroupExplanations(t *testing.T) {
 		}, []string{"c at 10.0.0.1 is lost again and again", "It has not got beyond offset 7 of t-0 since: perhaps it fails at that record"}},
 		"a member comes and goes": {func(r *Report, now time.Time) {
 			for i := range 6 {
-				w := []group.Why{group.Joined, group.Left}[i%2]
+				w := []group.RebalanceReason{group.Joined, group.Left}[i%2]
 				r.Rebalances = append(r.Rebalances, group.Rebalance{Ended: now.Add(-time.Minute), Causes: []group.Cause{why(w, "c", "")}})
 			}
 		}, []string{"c at 10.0.0.1 leaves and comes back again and again"}},
 		"more members than partitions": {func(r *Report, _ time.Time) { r.Members[2].Partitions = nil }, []string{"c at 10.0.0.1 has no partitions", "1 member without partitions"}},
 		"no members":                   {func(r *Report, _ time.Time) { r.State, r.Members = "Empty", nil }, []string{"The group has had no members for 5 minutes"}},
 		"offsets alone": {func(r *Report, _ time.Time) {
-			r.State, r.ProtocolType, r.Members, r.Offsets = "Empty", "", nil, make([]group.OffsetLook, 2)
+			r.State, r.ProtocolType, r.Members, r.Offsets = "Empty", "", nil, make([]group.OffsetDescription, 2)
 		}, []string{"never had members: clients that commit in it (2 partitions) choose their partitions"}},
 		"members at the upstream": {func(r *Report, _ time.Time) { r.Occupied, r.Known, r.Members = true, false, nil }, []string{"members that bypass the sidecars", "adopt --check orders"}},
 		"sidecars that are gone":  {func(r *Report, _ time.Time) { r.Occupied, r.Held, r.Home = true, true, "upstream" }, []string{"were killed and have lost their data. In the latter case it is served again 30s after their end"}},
@@ -176,7 +176,7 @@ func TestSingleRejoinGetsNoAdvice(t *testing.T) {
 	got := reported(func(r *Report, now time.Time) {
 		for i := range 4 {
 			r.Rebalances = append(r.Rebalances, group.Rebalance{Ended: now, Causes: []group.Cause{{
-				Why: []group.Why{group.Joined, group.Left}[i%2], Count: 1, Members: []group.MemberName{{Client: "c", Host: "10.0.0.1"}},
+				Why: []group.RebalanceReason{group.Joined, group.Left}[i%2], Count: 1, Members: []group.MemberName{{Client: "c", Host: "10.0.0.1"}},
 			}}})
 		}
 	})

@@ -61,7 +61,7 @@ func (r *scan) hasNewTopics() bool {
 
 // add counts a local group and computes its metrics.
 func (r *scan) add(o *group.Overview) {
-	o.Read()
+	o.Decode()
 	r.count++
 	r.addMetrics(o)
 }

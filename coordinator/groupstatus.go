@@ -45,17 +45,17 @@ func (r *Report) computeStatus() {
 }
 
 // partitionsWithStatus returns the partitions that have a status, highest lag first.
-func (r *Report) partitionsWithStatus(status tracing.Status) (all []*group.OffsetLook) {
+func (r *Report) partitionsWithStatus(status tracing.Status) (all []*group.OffsetDescription) {
 	for i := range r.Offsets {
 		if r.Offsets[i].Status == status.String() {
 			all = append(all, &r.Offsets[i])
 		}
 	}
-	slices.SortStableFunc(all, func(a, b *group.OffsetLook) int { return cmp.Compare(totalLag(b), totalLag(a)) })
+	slices.SortStableFunc(all, func(a, b *group.OffsetDescription) int { return cmp.Compare(totalLag(b), totalLag(a)) })
 	return all
 }
 
-func totalLag(all ...*group.OffsetLook) (sum int64) {
+func totalLag(all ...*group.OffsetDescription) (sum int64) {
 	for _, o := range all {
 		if o.Lag != nil {
 			sum += *o.Lag
@@ -65,7 +65,7 @@ func totalLag(all ...*group.OffsetLook) (sum int64) {
 }
 
 // statusReason explains a status in one sentence, using the first of the partitions as the example.
-func (r *Report) statusReason(status tracing.Status, all []*group.OffsetLook) string {
+func (r *Report) statusReason(status tracing.Status, all []*group.OffsetDescription) string {
 	first := all[0]
 	at, waiting := partitionName(first), recordsWaiting(totalLag(first))
 	others := ""
@@ -134,7 +134,7 @@ func (r *Report) membersGone() bool {
 }
 
 // lastCommit returns the time of the newest commit. Where that is unknown, it uses the time of the last status change.
-func lastCommit(all []*group.OffsetLook) (last time.Time) {
+func lastCommit(all []*group.OffsetDescription) (last time.Time) {
 	for _, o := range all {
 		if at := o.Committed; at.After(last) {
 			last = at
@@ -192,7 +192,7 @@ func (r *Report) adviseOnStatus(add func(string, ...any)) {
 	}
 }
 
-func (r *Report) adviseOnUnread(o *group.OffsetLook, add func(string, ...any)) {
+func (r *Report) adviseOnUnread(o *group.OffsetDescription, add func(string, ...any)) {
 	switch {
 	case r.emptiedByPollTimeout():
 		add("the group's consumers join again as soon as they poll: if they do not, see in their logs where they hang, and restart them")
@@ -203,7 +203,7 @@ func (r *Report) adviseOnUnread(o *group.OffsetLook, add func(string, ...any)) {
 		if who := r.expiredMember(); who != "" {
 			add("see whether %s still runs: if it hangs, it has to be restarted", who)
 		}
-		add("start the group's consumers; or if nobody needs it any more, delete it: 'offset-sidecar groups delete %s --execute'", phrase.Quoted(r.Group))
+		add("start the group's consumers; or if nobody needs it any more, delete it: 'offset-sidecar groups delete %s --execute'", phrase.ShellQuote(r.Group))
 	case r.State != "Stable" || r.ownerOf(o) != nil: // a member is about to read it
 	case o.Offset < 0:
 		add("%s is probably new: the members notice new partitions within metadata.max.age.ms (librdkafka: topic.metadata.refresh.interval.ms), or when they are restarted", partitionName(o))
@@ -212,7 +212,7 @@ func (r *Report) adviseOnUnread(o *group.OffsetLook, add func(string, ...any)) {
 	}
 }
 
-func (r *Report) adviseOnStalled(o *group.OffsetLook, add func(string, ...any)) {
+func (r *Report) adviseOnStalled(o *group.OffsetDescription, add func(string, ...any)) {
 	at, who, heard := partitionName(o), "the member that has "+partitionName(o), ""
 	owner := r.ownerOf(o)
 	if owner != nil {
@@ -236,11 +236,11 @@ func (r *Report) adviseOnStalled(o *group.OffsetLook, add func(string, ...any)) 
 		add("see the log of %s, and what it does with the record at offset %d of %s: it has committed nothing there since%s", who, o.Offset, at, heard)
 	}
 	add("if that record cannot be processed, stop the group's consumers and skip it: 'offset-sidecar groups seek %s --topic %s:%d --to %d --execute'",
-		phrase.Quoted(r.Group), o.Topic, o.Partition, o.Offset+1)
+		phrase.ShellQuote(r.Group), o.Topic, o.Partition, o.Offset+1)
 }
 
 // ownerOf returns the member that a partition is assigned to, or nil.
-func (r *Report) ownerOf(o *group.OffsetLook) *group.MemberLook {
+func (r *Report) ownerOf(o *group.OffsetDescription) *group.MemberDescription {
 	for i := range r.Members {
 		for _, t := range r.Members[i].Partitions {
 			if t.Topic == o.Topic && slices.Contains(t.Partitions, o.Partition) {
@@ -251,7 +251,9 @@ func (r *Report) ownerOf(o *group.OffsetLook) *group.MemberLook {
 	return nil
 }
 
-func partitionName(o *group.OffsetLook) string { return fmt.Sprintf("%s-%d", o.Topic, o.Partition) }
+func partitionName(o *group.OffsetDescription) string {
+	return fmt.Sprintf("%s-%d", o.Topic, o.Partition)
+}
 
 // recordsWaiting formats a number of unread records. 0 means unknown, as when the upstream is unreachable.
 func recordsWaiting(n int64) string {

@@ -108,7 +108,7 @@ func (l *Lag) runWhileActive(ctx context.Context, status Status) {
 		l.topics, l.logs, l.commits, l.progress, l.tails, l.upstreamGroups = nil, nil, nil, nil, nil, nil
 		l.coordinator.progress.Store(nil)
 		l.coordinator.missingTopics.Store(nil)
-		metrics.ShowGroups(nil)
+		metrics.PublishGroups(nil)
 		for _, s := range []tracing.Series{tracing.GroupCount, tracing.GroupsHidden, tracing.GroupPartitionsHidden, tracing.LogOffsetsAge} {
 			metrics.Set(s, 0)
 		}
@@ -133,7 +133,7 @@ func (l *Lag) runWhileActive(ctx context.Context, status Status) {
 			for i := range remote {
 				r.addMetrics(&remote[i])
 			}
-			metrics.ShowGroups(r.finish(began))
+			metrics.PublishGroups(r.finish(began))
 			l.lastGroupCount = len(r.all.Groups)
 			if wait = max(wait-time.Since(began), scanPauseFactor*time.Since(asked)); r.hasNewTopics() {
 				wait = turnPause // poll the new topics right away
@@ -151,7 +151,7 @@ func (r *scan) scanGroups(ctx context.Context) bool {
 	return r.coordinator.eachGroup(ctx, func(s *group.State, id string) {
 		if o, ok := s.Overview(id, r.coordinator.topics); ok {
 			groups = append(groups, o)
-		} else if c := r.coordinator; len(r.upstreamGroups) <= maxUpstreamGroups && c.upstream != nil && c.groupOwner(id) == group.Upstream && c.ownerReason(id) != ByShare {
+		} else if c := r.coordinator; len(r.upstreamGroups) <= maxUpstreamGroups && c.upstream != nil && c.groupOwner(id) == group.Upstream && c.ownerReason(id) != ReasonShare {
 			r.upstreamGroups = append(r.upstreamGroups, id)
 		}
 	}, func() {

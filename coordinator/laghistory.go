@@ -13,7 +13,7 @@ import (
 // Limits on a lag history. The upstream does an index search per partition and sample, so more partitions mean fewer
 // samples.
 const (
-	MaxMoments           = 240
+	MaxSamples           = 240
 	maxHistoryPartitions = 1000   // partitions shown
 	maxHistoryLookups    = 12_000 // partitions times samples
 	maxConcurrentLookups = 8      // concurrent upstream requests
@@ -26,24 +26,24 @@ const (
 // interval.
 var thinningIntervals = []time.Duration{time.Minute, 5 * time.Minute, 15 * time.Minute, time.Hour, 4 * time.Hour, 12 * time.Hour, 24 * time.Hour}
 
-// Trail is a group's offsets and lag over time.
-type Trail struct {
-	Group      string           `json:"group"`
-	Now        time.Time        `json:"now"`
-	Oldest     time.Time        `json:"oldest,omitzero"` // the group's oldest known commit
-	Moments    []time.Time      `json:"moments"`         // sample times, newest last
-	Lag        []*int64         `json:"lag"`             // total per sample; null if unknown
-	Partitions []PartitionTrail `json:"partitions"`
-	More       int              `json:"more"`              // number of partitions omitted
-	Trouble    string           `json:"trouble,omitempty"` // the first error from the upstream
+// LagHistory is a group's offsets and lag over time.
+type LagHistory struct {
+	Group      string                `json:"group"`
+	Now        time.Time             `json:"now"`
+	Oldest     time.Time             `json:"oldest,omitzero"` // the group's oldest known commit
+	Moments    []time.Time           `json:"moments"`         // sample times, newest last
+	Lag        []*int64              `json:"lag"`             // total per sample; null if unknown
+	Partitions []PartitionLagHistory `json:"partitions"`
+	More       int                   `json:"more"`              // number of partitions omitted
+	Trouble    string                `json:"trouble,omitempty"` // the first error from the upstream
 	// Undo is the command that rewinds the group, as the parts before and after the timestamp.
 	Undo []string `json:"undo,omitempty"`
 
 	mu sync.Mutex // guards Trouble during FindLag
 }
 
-// PartitionTrail is one partition's offsets and lag over time.
-type PartitionTrail struct {
+// PartitionLagHistory is one partition's offsets and lag over time.
+type PartitionLagHistory struct {
 	Topic     string   `json:"topic"`
 	Partition int32    `json:"partition"`
 	Offsets   []*int64 `json:"offsets"` // committed offset per sample; null if unknown
@@ -53,9 +53,9 @@ type PartitionTrail struct {
 	emptyFrom, emptyUntil int64       // there are only transaction markers between these offsets
 }
 
-// TrailBetween samples the group's offsets every step, or less often where fewer commits were retained. looks holds the
+// Sample samples the group's offsets every step, or less often where fewer commits were retained. looks holds the
 // group's current offsets, if known. Call FindLag on the result to add the lag.
-func (p *CommitHistory) TrailBetween(since, until time.Time, step time.Duration, looks []group.OffsetLook) *Trail {
+func (p *CommitHistory) Sample(since, until time.Time, step time.Duration, looks []group.OffsetDescription) *LagHistory {
 	if until.After(p.Now) {
 		until = p.Now
 	}
@@ -64,16 +64,16 @@ func (p *CommitHistory) TrailBetween(since, until time.Time, step time.Duration,
 		at := topicPartition{c.Topic, c.Partition}
 		byPartition[at] = append(byPartition[at], c)
 	}
-	trail := &Trail{Group: p.Group, Now: p.Now, Moments: []time.Time{}, Partitions: []PartitionTrail{}, More: max(0, len(byPartition)-maxHistoryPartitions)}
+	trail := &LagHistory{Group: p.Group, Now: p.Now, Moments: []time.Time{}, Partitions: []PartitionLagHistory{}, More: max(0, len(byPartition)-maxHistoryPartitions)}
 	if n := len(p.Commits); n > 0 {
 		trail.Oldest = p.Commits[n-1].At
 	}
-	step = max(step, until.Sub(since)/MaxMoments, time.Second)
+	step = max(step, until.Sub(since)/MaxSamples, time.Second)
 	if looks := int(until.Sub(since)/step) * min(len(byPartition), maxHistoryPartitions); looks > maxHistoryLookups {
 		step *= time.Duration((looks + maxHistoryLookups - 1) / maxHistoryLookups)
 	}
 	trail.Moments = sampleTimes(since, until, step, max(step, commitSpacing(byPartition, since, until, p.Now)), p.Now)
-	nothing := map[topicPartition]*group.OffsetLook{}
+	nothing := map[topicPartition]*group.OffsetDescription{}
 	for i := range looks {
 		nothing[topicPartition{looks[i].Topic, looks[i].Partition}] = &looks[i]
 	}
@@ -84,7 +84,7 @@ func (p *CommitHistory) TrailBetween(since, until time.Time, step time.Duration,
 		}
 		trail.Partitions = append(trail.Partitions, one)
 	}
-	slices.SortFunc(trail.Partitions, func(a, b PartitionTrail) int {
+	slices.SortFunc(trail.Partitions, func(a, b PartitionLagHistory) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
 	trail.Partitions = trail.Partitions[:len(trail.Partitions)-trail.More]
@@ -131,9 +131,9 @@ func commitSpacing(byPartition map[topicPartition][]group.Commit, since, until, 
 }
 
 // samplePartition samples one partition's commits, which must be sorted oldest first.
-func samplePartition(at topicPartition, commits []group.Commit, moments []time.Time, since time.Time) PartitionTrail {
+func samplePartition(at topicPartition, commits []group.Commit, moments []time.Time, since time.Time) PartitionLagHistory {
 	n := len(moments)
-	p := PartitionTrail{Topic: at.Topic, Partition: at.Partition, Offsets: make([]*int64, n), Lag: make([]*int64, n), lookupTimes: make([]time.Time, n)}
+	p := PartitionLagHistory{Topic: at.Topic, Partition: at.Partition, Offsets: make([]*int64, n), Lag: make([]*int64, n), lookupTimes: make([]time.Time, n)}
 	next := 0
 	for i, sampleTime := range moments {
 		for next < len(commits) && !commits[next].At.After(sampleTime) {
@@ -156,9 +156,9 @@ func samplePartition(at topicPartition, commits []group.Commit, moments []time.T
 
 // FindLag fills in the lag. The log end at a given time is the offset of the first later record. The lag stays unknown
 // where the records were deleted or the upstream did not respond.
-func (trail *Trail) FindLag(ctx context.Context, upstream Upstream) {
-	starts, _ := trail.listOffsets(ctx, upstream, func(*PartitionTrail) int64 { return Earliest })
-	latests, err := trail.listOffsets(ctx, upstream, func(*PartitionTrail) int64 { return Latest })
+func (trail *LagHistory) FindLag(ctx context.Context, upstream Upstream) {
+	starts, _ := trail.listOffsets(ctx, upstream, func(*PartitionLagHistory) int64 { return Earliest })
+	latests, err := trail.listOffsets(ctx, upstream, func(*PartitionLagHistory) int64 { return Latest })
 	if trail.setError(err); len(latests) > 0 {
 		var all sync.WaitGroup
 		free := make(chan struct{}, maxConcurrentLookups)
@@ -184,8 +184,8 @@ func (trail *Trail) FindLag(ctx context.Context, upstream Upstream) {
 	}
 }
 
-func (trail *Trail) findLagAt(ctx context.Context, upstream Upstream, i int, starts, latests map[topicPartition]int64) {
-	found, err := trail.listOffsets(ctx, upstream, func(p *PartitionTrail) int64 {
+func (trail *LagHistory) findLagAt(ctx context.Context, upstream Upstream, i int, starts, latests map[topicPartition]int64) {
+	found, err := trail.listOffsets(ctx, upstream, func(p *PartitionLagHistory) int64 {
 		if p.lookupTimes[i].IsZero() {
 			return Latest // the result is ignored
 		}
@@ -214,7 +214,7 @@ func (trail *Trail) findLagAt(ctx context.Context, upstream Upstream, i int, sta
 }
 
 // setError records err if it is the first.
-func (trail *Trail) setError(err error) {
+func (trail *LagHistory) setError(err error) {
 	trail.mu.Lock()
 	defer trail.mu.Unlock()
 	if err != nil && trail.Trouble == "" {
@@ -223,7 +223,7 @@ func (trail *Trail) setError(err error) {
 }
 
 // listOffsets returns, for each partition, the offset at the ListOffsets timestamp that when returns for it.
-func (trail *Trail) listOffsets(ctx context.Context, upstream Upstream, when func(*PartitionTrail) int64) (map[topicPartition]int64, error) {
+func (trail *LagHistory) listOffsets(ctx context.Context, upstream Upstream, when func(*PartitionLagHistory) int64) (map[topicPartition]int64, error) {
 	asked := map[topicPartition]int64{}
 	for i := range trail.Partitions {
 		p := &trail.Partitions[i]

@@ -56,7 +56,7 @@ func (u *clockwork) Request(_ context.Context, req kmsg.Request) (kmsg.Response,
 }
 
 // formatLagHistory formats each partition's lag at each sample, and the total.
-func formatLagHistory(c *Trail) string {
+func formatLagHistory(c *LagHistory) string {
 	text := func(all []*int64) string {
 		var parts []string
 		for _, n := range all {
@@ -90,7 +90,7 @@ func TestLagIsMeasuredAtCommitsAndGrowsWithoutThem(t *testing.T) {
 	past.Commits = append(past.Commits, group.Commit{Topic: "t", Partition: 2, Offset: 7, At: at(10)}, group.Commit{Topic: "t", Partition: 3, Offset: 7, At: at(10)}, group.Commit{Topic: "t", Partition: 3, Offset: -1, At: at(70)})
 	newestFirst(past)
 	upstream := &clockwork{began: began, now: past.Now, leader: map[int32]bool{2: true}}
-	c := past.TrailBetween(began, at(1000), time.Minute, nil)
+	c := past.Sample(began, at(1000), time.Minute, nil)
 	c.FindLag(t.Context(), upstream)
 	want := `t/0 at 60 120 180 240 300 330 lag 0 0 0 0 0 0
 t/1 at 58 113 113 113 268 268 lag 2 2 67 127 2 62
@@ -116,7 +116,7 @@ func TestThinnedCommitsDoNotShowAsLag(t *testing.T) {
 		past.Commits = append(past.Commits, group.Commit{Topic: "t", Offset: s, At: began.Add(time.Duration(s) * time.Second)})
 	}
 	newestFirst(past)
-	c := past.TrailBetween(began, began.Add(time.Hour), time.Minute, nil)
+	c := past.Sample(began, began.Add(time.Hour), time.Minute, nil)
 	c.FindLag(t.Context(), &clockwork{began: began, now: past.Now})
 	if got := formatLagHistory(c); !strings.HasSuffix(got, "all 0 0 0 0 0 0 0 0 0 0 0 0") {
 		t.Error(got)
@@ -128,15 +128,15 @@ func TestLagIsUnknownWithoutUpstreamData(t *testing.T) {
 	past := &CommitHistory{Now: began.Add(5 * time.Minute), Commits: []group.Commit{{Topic: "t", Offset: 10, At: began.Add(10 * time.Second)}}}
 	for name, of := range map[string]struct {
 		upstream *clockwork
-		now      []group.OffsetLook
+		now      []group.OffsetDescription
 		want     string
 	}{
 		"its records of then are gone":   {&clockwork{start: 150}, nil, "t/0 at 10 10 10 10 10 lag - - 170 230 290\nall - - 170 230 290"},
 		"it does not answer":             {&clockwork{down: errors.New("no broker answers")}, nil, "t/0 at 10 10 10 10 10 lag - - - - -\nall - - - - -"},
-		"they are marks of transactions": {&clockwork{}, []group.OffsetLook{{Topic: "t", Offset: 10, NothingUntil: 200}}, "t/0 at 10 10 10 10 10 lag 0 0 0 230 290\nall 0 0 0 230 290"},
+		"they are marks of transactions": {&clockwork{}, []group.OffsetDescription{{Topic: "t", Offset: 10, NothingUntil: 200}}, "t/0 at 10 10 10 10 10 lag 0 0 0 230 290\nall 0 0 0 230 290"},
 	} {
 		of.upstream.began, of.upstream.now = began, past.Now
-		c := past.TrailBetween(began, past.Now, time.Minute, of.now)
+		c := past.Sample(began, past.Now, time.Minute, of.now)
 		c.FindLag(t.Context(), of.upstream)
 		if got := formatLagHistory(c); got != of.want || (c.Trouble == "") != (of.upstream.down == nil) {
 			t.Errorf("%s: %s %s", name, got, c.Trouble)
@@ -150,7 +150,7 @@ func TestLagHistoryLimitsUpstreamLookups(t *testing.T) {
 		past.Commits = append(past.Commits, group.Commit{Topic: "t", Partition: p, At: past.Now.Add(-time.Hour)})
 	}
 	upstream := &clockwork{began: past.Now.Add(-time.Hour), now: past.Now}
-	c := past.TrailBetween(past.Now.Add(-30*24*time.Hour), past.Now, time.Second, nil)
+	c := past.Sample(past.Now.Add(-30*24*time.Hour), past.Now, time.Second, nil)
 	c.FindLag(t.Context(), upstream)
 	if looks := int(upstream.requests.Load()) * len(c.Partitions); looks > maxHistoryLookups+3*maxHistoryPartitions || c.More != 200 || len(c.Moments) < 5 {
 		t.Errorf("%d looks at %d moments, %d more", looks, len(c.Moments), c.More)

@@ -58,7 +58,7 @@ func (r *replica) Entries() chan<- replicate.Entry { return r.entries }
 func (r *replica) Resign(term uint64)              { r.resigned = append(r.resigned, term) }
 func (r *replica) Full() bool                      { return false }
 
-func (r *replica) Fence(term uint64, done func(error)) {
+func (r *replica) ReadBarrier(term uint64, done func(error)) {
 	if r.hold {
 		r.fences = append(r.fences, pendingFence{term, done})
 		return
@@ -94,11 +94,11 @@ func (r *replica) Latest(yield func(replicate.Record) error) error {
 }
 
 // Read yields the applied records in order. Offsets are counted across all partitions.
-func (r *replica) Read(partition int32, _ int64, yield func(replicate.Placed) bool) error {
+func (r *replica) Read(partition int32, _ int64, yield func(replicate.StoredRecord) bool) error {
 	offset := int64(0)
 	for _, records := range r.counted(r.applied) {
 		for _, record := range records {
-			if record.Partition == partition && !yield(replicate.Placed{Record: record, Offset: offset}) {
+			if record.Partition == partition && !yield(replicate.StoredRecord{Record: record, Offset: offset}) {
 				return nil
 			}
 			offset++

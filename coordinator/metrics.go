@@ -16,7 +16,7 @@ func (c *Coordinator) countResponse(resp kmsg.Response) {
 		}
 		return true
 	})
-	if api.Answers(resp).Commits {
+	if api.ResponseTraits(resp).Commits {
 		c.metrics.Add(tracing.Commits, committed)
 	}
 }

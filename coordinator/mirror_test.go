@@ -59,7 +59,7 @@ type fakeUpstream struct {
 
 func newFakeUpstream() *fakeUpstream {
 	state := group.NewState(group.DefaultConfig())
-	state.Consult(ordersCatalog{})
+	state.SetCatalog(ordersCatalog{})
 	state.Activate(time.Now(), 1)
 	return &fakeUpstream{state: state, done: map[uint64]kmsg.Response{}, fail: map[string]int16{}, asked: map[string]int{}, txns: newTransactions(), topics: everyTopic{}}
 }
@@ -106,7 +106,7 @@ func (e *fakeUpstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Resp
 	if described, err := e.describeOther(req); described != nil || err != nil {
 		return described, err
 	}
-	if api.Is(req).Served == api.Config {
+	if api.TraitsOf(req).Strategy == api.Config {
 		return e.configure(req), nil
 	}
 	if meta, ok := req.(*kmsg.MetadataRequest); ok {

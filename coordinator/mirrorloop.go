@@ -54,7 +54,7 @@ func (c *mirrorLoop) Ask(ctx context.Context, term uint64, clientID string, req 
 	}
 	done := make(chan result, 1)
 	c.Submit(&Request{
-		Body: req, Own: true, Term: term, Client: group.Client{ID: clientID, Session: group.Session(uuid.New())},
+		Body: req, Internal: true, Term: term, Client: group.Client{ID: clientID, Session: group.Session(uuid.New())},
 		Done: func(response kmsg.Response, err error) { done <- result{response, err} },
 	})
 	select {
@@ -85,7 +85,7 @@ func (c *mirrorLoop) IsAwaited(id string) bool { return c.router.IsAwaited(id) }
 
 // NewMirror creates the mirror and connects it to c. It must be called before Run.
 func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.Mirror {
-	config.OwnTopic = c.config.Group.OwnTopic
+	config.OwnTopic = c.config.Group.LocalOffsetsTopic
 	loop := &mirrorLoop{Coordinator: c}
 	m := mirror.New(loop, config, upstream, c.logger, c.metrics)
 	loop.router = c.connectRouter(m, upstream)

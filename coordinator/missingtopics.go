@@ -78,7 +78,7 @@ func (r *Report) pruneMissing() {
 
 // missingSummary returns a sentence about the missing topics, or "" if there are none.
 func (r *Report) missingSummary() string {
-	switch names := phrase.Some(r.MissingTopics, ", "); len(r.MissingTopics) {
+	switch names := phrase.ShortList(r.MissingTopics, ", "); len(r.MissingTopics) {
 	case 0:
 		return ""
 	case 1:
@@ -94,14 +94,14 @@ func (r *Report) adviseOnMissing(add func(string, ...any)) {
 	}
 	first := r.MissingTopics[0]
 	text := fmt.Sprintf("if %s is still needed, make the topic again; if it is there, grant the sidecars' user Describe and Read on it", first)
-	if !slices.ContainsFunc(r.Offsets, func(o group.OffsetLook) bool { return o.Topic == first && o.Offset >= 0 }) {
+	if !slices.ContainsFunc(r.Offsets, func(o group.OffsetDescription) bool { return o.Topic == first && o.Offset >= 0 }) {
 		text = fmt.Sprintf("see whether the consumers have the topic's name right (%s), and make it if they do; if it is there, grant the sidecars' user Describe and Read on it", first)
 	}
 	if len(r.MissingTopics) > 1 {
-		text = fmt.Sprintf("make those of the topics again that are still needed (%s); if they are there, grant the sidecars' user Describe and Read on them", phrase.Some(r.MissingTopics, ", "))
+		text = fmt.Sprintf("make those of the topics again that are still needed (%s); if they are there, grant the sidecars' user Describe and Read on them", phrase.ShortList(r.MissingTopics, ", "))
 	}
 	if len(r.Members) == 0 {
-		text += "; or if nobody needs the group any more, delete it: 'offset-sidecar groups delete " + phrase.Quoted(r.Group) + " --execute'"
+		text += "; or if nobody needs the group any more, delete it: 'offset-sidecar groups delete " + phrase.ShellQuote(r.Group) + " --execute'"
 	}
 	add("%s", text)
 }

@@ -15,31 +15,31 @@ import (
 func TestMissingTopicsAreReportedWithHint(t *testing.T) {
 	all := &missingTopics{"gone": true, "old": true, "of-another-group": true}
 	end := int64(9)
-	at := func(topic string, offset int64, end *int64) group.OffsetLook {
-		return group.OffsetLook{Topic: topic, Offset: offset, End: end}
+	at := func(topic string, offset int64, end *int64) group.OffsetDescription {
+		return group.OffsetDescription{Topic: topic, Offset: offset, End: end}
 	}
 	for name, test := range map[string]struct {
 		members bool
 		all     *missingTopics
-		offsets []group.OffsetLook
+		offsets []group.OffsetDescription
 		want    string
 	}{
-		"nobody is there": {false, all, []group.OffsetLook{at("gone", 5, nil), at("gone", 6, nil)}, `
+		"nobody is there": {false, all, []group.OffsetDescription{at("gone", 5, nil), at("gone", 6, nil)}, `
 The group has had no members for 5 minutes; its offsets in 2 partitions are kept. Your Kafka has no topic gone, or hides it from the sidecars.
 if gone is still needed, make the topic again; if it is there, grant the sidecars' user Describe and Read on it; or if nobody needs the group any more, delete it: 'offset-sidecar groups delete orders --execute'`},
-		"members read another topic": {true, all, []group.OffsetLook{at("gone", 5, nil), at("t", 6, &end)}, `
+		"members read another topic": {true, all, []group.OffsetDescription{at("gone", 5, nil), at("t", 6, &end)}, `
 The group is stable: 3 members have had their partitions for 5 minutes. Your Kafka has no topic gone, or hides it from the sidecars.
 if gone is still needed, make the topic again; if it is there, grant the sidecars' user Describe and Read on it`},
-		"two": {true, all, []group.OffsetLook{at("old", 5, nil), at("gone", 6, nil)}, `
+		"two": {true, all, []group.OffsetDescription{at("old", 5, nil), at("gone", 6, nil)}, `
 The group is stable: 3 members have had their partitions for 5 minutes. Your Kafka lacks 2 of its topics, or hides them from the sidecars: gone, old.
 make those of the topics again that are still needed (gone, old); if they are there, grant the sidecars' user Describe and Read on them`},
-		"it is there again": {true, all, []group.OffsetLook{at("gone", 5, &end)}, `
+		"it is there again": {true, all, []group.OffsetDescription{at("gone", 5, &end)}, `
 The group is well: 3 members have had their partitions for 5 minutes.
 `},
-		"nothing was committed there": {true, all, []group.OffsetLook{at("gone", -1, nil)}, `
+		"nothing was committed there": {true, all, []group.OffsetDescription{at("gone", -1, nil)}, `
 The group is well: 3 members have had their partitions for 5 minutes.
 `},
-		"there was no look yet": {true, nil, []group.OffsetLook{at("gone", 5, nil)}, `
+		"there was no look yet": {true, nil, []group.OffsetDescription{at("gone", 5, nil)}, `
 The group is well: 3 members have had their partitions for 5 minutes.
 `},
 	} {

@@ -19,8 +19,8 @@ import (
 // partition's offset. Kafka aborts transactions that exceed their timeout, but one that it has lost track of hangs
 // until an operator aborts it (KIP-664). The transaction markers are in the group's partition of __consumer_offsets.
 
-// Unsettled describes a group's offsets that are pending in open transactions.
-type Unsettled struct {
+// PendingOffsets describes a group's offsets that are pending in open transactions.
+type PendingOffsets struct {
 	Partitions   []group.TopicPartitions `json:"partitions"`
 	Log          int32                   `json:"offsets_partition"` // the group's partition of __consumer_offsets
 	Transactions []Transaction           `json:"transactions"`      // open in that partition, oldest first; may include other groups'
@@ -82,14 +82,14 @@ func (r *Report) addPendingOffsets(ctx context.Context, upstream Upstream, of ma
 	if err != nil || len(pending) == 0 {
 		return err
 	}
-	r.Unsettled = &Unsettled{Partitions: pending, Transactions: []Transaction{}}
+	r.Unsettled = &PendingOffsets{Partitions: pending, Transactions: []Transaction{}}
 	r.Unsettled.findTransactions(ctx, upstream, r.Group)
 	return nil
 }
 
 // findTransactions looks for the transactions that may hold the offsets. The transaction coordinators know their IDs.
 // The partition leader knows which are really open, even if a coordinator has lost track of one.
-func (u *Unsettled) findTransactions(ctx context.Context, upstream Upstream, id string) {
+func (u *PendingOffsets) findTransactions(ctx context.Context, upstream Upstream, id string) {
 	u.Log = group.PartitionIn(id, offsetsPartitions(ctx, upstream))
 	var named, open []Transaction
 	var unresolved, producersErr error
@@ -205,7 +205,7 @@ func (t *Transaction) String() string {
 	if t.ID == "" {
 		return fmt.Sprintf("a transaction of producer %d (its transactional id is not known)", t.Producer)
 	}
-	return "the transaction of " + group.Readable(t.ID)
+	return "the transaction of " + group.Sanitize(t.ID)
 }
 
 // explainTransactions lists the partitions with pending offsets and their transactions, and adds advice for those that
@@ -252,7 +252,7 @@ func (t *Transaction) abortHint(lasts time.Duration, partition int32) string {
 		return text + "It is decided, and waits for brokers that do not answer: see whether all are up"
 	case t.ID != "":
 		return text + "Start its producer again, which ends it, or: " + tool + "forceTerminateTransaction --transactionalId '" +
-			strings.ReplaceAll(group.Readable(t.ID), "'", `'\''`) + "'" // quoted for pasting into a shell
+			strings.ReplaceAll(group.Sanitize(t.ID), "'", `'\''`) + "'" // quoted for pasting into a shell
 	case t.StartOffset != nil:
 		return text + fmt.Sprintf("Abort it, at your Kafka's own address: %sabort --topic %s --partition %d --start-offset %d", tool, group.OffsetsTopic, partition, *t.StartOffset)
 	}

@@ -93,7 +93,7 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 		w.there.set(func() { epoch = w.there.txns.begin(1) })
 		w.is(w.ask(transactional(1, epoch, 3), time.Second), "NONE")
 		w.there.set(func() { w.there.txns.end(1, epoch, true) })
-		if r := w.reported(); r.Unsettled != nil || len(r.Open) != 0 || !strings.Contains(r.Summary, "commits in transactions") || r.Reason != ByTransactions {
+		if r := w.reported(); r.Unsettled != nil || len(r.Open) != 0 || !strings.Contains(r.Summary, "commits in transactions") || r.Reason != ReasonTransactions {
 			t.Errorf("%+v", r)
 		}
 		w.is(w.ask(transactional(1, epoch, 4), time.Second), "NONE")
@@ -187,12 +187,12 @@ func TestReportExplainsUpstreamOwnership(t *testing.T) {
 			short string
 			long  string
 		}{
-			{group.Upstream, group.Transacts, ByTransactions, "commits in transactions (exactly once)"},
-			{group.Returning, group.Transacts, ByTransactions, "returning. It moves to your Kafka, since it commits in transactions"},
-			{group.Adopting, group.Transacts, ByTransactions, "the next one moves it back"},
-			{group.Upstream, group.IsShare, ByShare, "a share group"},
-			{group.Upstream, group.IsStreams, ByStreams, "a streams group"},
-			{group.Upstream, group.Asked, ByHandover, "'offset-sidecar adopt g --execute' takes it over"},
+			{group.Upstream, group.Transacts, ReasonTransactions, "commits in transactions (exactly once)"},
+			{group.Returning, group.Transacts, ReasonTransactions, "returning. It moves to your Kafka, since it commits in transactions"},
+			{group.Adopting, group.Transacts, ReasonTransactions, "the next one moves it back"},
+			{group.Upstream, group.IsShare, ReasonShare, "a share group"},
+			{group.Upstream, group.IsStreams, ReasonStreams, "a streams group"},
+			{group.Upstream, group.Asked, ReasonHandover, "'offset-sidecar adopt g --execute' takes it over"},
 		} {
 			w.onLoop(func() { w.applyEffects(time.Now(), 0, w.state.MoveFor(time.Now(), "g", c.to, c.as)) })
 			if short, long := why("g"); short != c.short || !strings.Contains(long, c.long) {

@@ -28,18 +28,18 @@ func (r *Report) addLogStarts(groupMetrics *tracing.Groups) {
 	}
 }
 
-func isBeforeLogStart(o *group.OffsetLook) bool {
+func isBeforeLogStart(o *group.OffsetDescription) bool {
 	return o.Start != nil && o.Offset >= 0 && o.Offset < *o.Start
 }
-func isPastLogEnd(o *group.OffsetLook) bool { return o.End != nil && o.Offset > *o.End }
+func isPastLogEnd(o *group.OffsetDescription) bool { return o.End != nil && o.Offset > *o.End }
 
 // outOfRangeSummary describes the first offset that is before its log's start and the first that is past its log's end.
 func (r *Report) outOfRangeSummary() (text string) {
-	if i := slices.IndexFunc(r.Offsets, func(o group.OffsetLook) bool { return isBeforeLogStart(&o) }); i >= 0 {
+	if i := slices.IndexFunc(r.Offsets, func(o group.OffsetDescription) bool { return isBeforeLogStart(&o) }); i >= 0 {
 		o := &r.Offsets[i]
 		text = fmt.Sprintf(" Records of %s from offset %s on were deleted before the group had read them: the log begins at %s now.", partitionName(o), formatThousands(o.Offset), formatThousands(*o.Start))
 	}
-	if i := slices.IndexFunc(r.Offsets, func(o group.OffsetLook) bool { return isPastLogEnd(&o) }); i >= 0 {
+	if i := slices.IndexFunc(r.Offsets, func(o group.OffsetDescription) bool { return isPastLogEnd(&o) }); i >= 0 {
 		o := &r.Offsets[i]
 		text += fmt.Sprintf(" Its offset in %s is %s, but the log ends at %s.", partitionName(o), formatThousands(o.Offset), formatThousands(*o.End))
 	}
@@ -47,12 +47,12 @@ func (r *Report) outOfRangeSummary() (text string) {
 }
 
 func (r *Report) adviseOnOutOfRange(add func(string, ...any)) {
-	if slices.ContainsFunc(r.Offsets, func(o group.OffsetLook) bool { return isBeforeLogStart(&o) }) {
+	if slices.ContainsFunc(r.Offsets, func(o group.OffsetDescription) bool { return isBeforeLogStart(&o) }) {
 		add("keep records for longer than the group may be behind (retention.ms, retention.bytes): deleted ones are lost to it")
 	}
-	if i := slices.IndexFunc(r.Offsets, func(o group.OffsetLook) bool { return isPastLogEnd(&o) }); i >= 0 {
+	if i := slices.IndexFunc(r.Offsets, func(o group.OffsetDescription) bool { return isPastLogEnd(&o) }); i >= 0 {
 		add("put the group to an offset that there is, or its consumers begin where their auto.offset.reset says: 'offset-sidecar groups seek %s --topic %s:%d --to latest --execute', or earliest",
-			phrase.Quoted(r.Group), r.Offsets[i].Topic, r.Offsets[i].Partition)
+			phrase.ShellQuote(r.Group), r.Offsets[i].Topic, r.Offsets[i].Partition)
 	}
 }
 

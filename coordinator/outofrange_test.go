@@ -23,7 +23,7 @@ func TestOutOfRangeOffsetsAreReported(t *testing.T) {
 		"nothing committed": {0, -1, 900, nil},
 	} {
 		got := reported(func(r *Report, _ time.Time) {
-			r.Offsets = []group.OffsetLook{{Topic: "t", Partition: test.partition, Offset: test.offset, End: &test.end}}
+			r.Offsets = []group.OffsetDescription{{Topic: "t", Partition: test.partition, Offset: test.offset, End: &test.end}}
 			r.addLogStarts(groupMetrics)
 		})
 		for _, want := range test.want {

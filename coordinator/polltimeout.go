@@ -80,7 +80,7 @@ const maxPlausiblePollInterval = time.Hour
 
 // busyUntil returns the time until which a partition's offset may stay unchanged because its member is still processing
 // one poll. It returns the zero time if that cannot be the cause.
-func (r *Report) busyUntil(m *group.MemberLook, o *group.OffsetLook) (until time.Time) {
+func (r *Report) busyUntil(m *group.MemberDescription, o *group.OffsetDescription) (until time.Time) {
 	limit := millis(m.RebalanceTimeout)
 	if limit <= maxPlausiblePollInterval && !m.Polled.IsZero() && r.Now.Sub(m.Polled) < limit && r.Now.Sub(o.StatusSince) < limit {
 		return m.Polled.Add(limit)

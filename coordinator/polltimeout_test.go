@@ -18,7 +18,7 @@ func TestPollTimeoutIsAssumedOnlyIfRecordsWereWaiting(t *testing.T) {
 	}{{"", 200, true}, {"", 3, false}, {"", 0, false}, {"", -1, false}, {"consumer poll timeout has expired.", -1, true}} {
 		c := &Coordinator{metrics: new(tracing.Metrics)}
 		if test.waited >= 0 {
-			c.metrics.ShowGroups(&tracing.Groups{Groups: []tracing.Group{{Name: "g", Topics: []tracing.GroupTopic{{Name: "t"}, {Name: "u", SecondsMax: test.waited}}}}})
+			c.metrics.PublishGroups(&tracing.Groups{Groups: []tracing.Group{{Name: "g", Topics: []tracing.GroupTopic{{Name: "t"}, {Name: "u", SecondsMax: test.waited}}}}})
 		}
 		r := group.Rebalance{Group: "g", Causes: []group.Cause{{Why: group.Left, Members: []group.MemberName{{Client: "c", Reason: test.reason, PollInterval: 300_000}}}}}
 		if c.checkPollTimeoutGuess(&r); (r.Causes[0].Members[0].PollInterval > 0) != test.late {

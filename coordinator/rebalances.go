@@ -34,7 +34,7 @@ func (c *Coordinator) recordRebalance(r group.Rebalance) {
 	c.recentRebalances = append(slices.Delete(c.recentRebalances, 0, max(0, len(c.recentRebalances)+1-maxRecentRebalances)), r)
 	if r.Outcome != group.Emptied {
 		c.metrics.Add(tracing.Rebalances, 1)
-		c.metrics.Took(tracing.RebalanceTime, r.Ended.Sub(r.Began))
+		c.metrics.Observe(tracing.RebalanceTime, r.Ended.Sub(r.Began))
 	}
 	what := map[group.Outcome]string{
 		group.Assigned:    "the group has rebalanced",
@@ -42,5 +42,5 @@ func (c *Coordinator) recordRebalance(r group.Rebalance) {
 		group.Interrupted: "a rebalance was cut short by the next",
 	}[r.Outcome]
 	c.traceRebalance(&r).Logger(c.logger).Info(what, "group", r.Group, "generation", r.Generation, "members", r.Members,
-		"why", r.Why(), "took", r.Ended.Sub(r.Began).Round(time.Millisecond).String())
+		"why", r.Explain(), "took", r.Ended.Sub(r.Began).Round(time.Millisecond).String())
 }

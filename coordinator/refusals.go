@@ -23,7 +23,7 @@ const (
 
 // Refused records why and how often a client was refused.
 type Refused struct {
-	group.Refusal
+	group.Rejection
 	Since time.Time `json:"since"` // first occurrence
 	At    time.Time `json:"at"`    // last occurrence
 	Count int       `json:"count"`
@@ -39,11 +39,11 @@ type refusalHistory struct {
 // refusalLogKey is the key by which log lines about refusals are rate-limited.
 type refusalLogKey struct {
 	group string
-	why   group.Ground
+	why   group.RejectReason
 }
 
 // add remembers a refusal and reports whether it should be logged.
-func (all *refusalHistory) add(now time.Time, r group.Refusal) (shouldLog bool) {
+func (all *refusalHistory) add(now time.Time, r group.Rejection) (shouldLog bool) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if all.byGroup == nil {
@@ -101,7 +101,7 @@ func (all *refusalHistory) recent(now time.Time) map[string]Refused {
 	recent := map[string]Refused{}
 	for id, of := range all.byGroup {
 		for _, f := range slices.Backward(of) {
-			passing := f.Reason == group.SharedInstance || f.Reason == group.NoMember
+			passing := f.Reason == group.RejectInstanceID || f.Reason == group.RejectNonMember
 			if f.needsAttention(now) && (f.Count >= repeatThreshold || !passing) {
 				recent[id] = f
 				break
@@ -114,7 +114,7 @@ func (all *refusalHistory) recent(now time.Time) map[string]Refused {
 // needsAttention reports whether an operator should act on the refusal. A member that lost its place simply rejoins, so
 // that only counts if it repeats.
 func (f *Refused) needsAttention(now time.Time) bool {
-	return now.Sub(f.At) < recentWindow && (f.Reason != group.LostPlace || f.Count >= repeatThreshold)
+	return now.Sub(f.At) < recentWindow && (f.Reason != group.RejectFormerMember || f.Count >= repeatThreshold)
 }
 
 // latest returns the most recent refusals across all groups, newest last.
@@ -132,23 +132,23 @@ func (all *refusalHistory) latest() []Refused {
 func byTime(a, b Refused) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.Group, b.Group)) }
 
 // recordRefusal counts, remembers and logs a refusal.
-func (c *Coordinator) recordRefusal(r group.Refusal) {
+func (c *Coordinator) recordRefusal(r group.Rejection) {
 	c.metrics.Refused(string(r.Reason))
-	if !c.refusals.add(time.Now(), r) || r.Reason == group.HeldThere { // groups claimed upstream are logged elsewhere
+	if !c.refusals.add(time.Now(), r) || r.Reason == group.RejectUpstreamMembers { // groups claimed upstream are logged elsewhere
 		return
 	}
 	text := "a client is refused (" + r.Error + "): " + r.Why
-	if r.WayOut != "" {
-		text += "; " + r.WayOut
+	if r.Hint != "" {
+		text += "; " + r.Hint
 	}
 	c.logger.Warn(text, "group", r.Group, "client", r.Client, "host", r.Host, "wanted", r.Asked)
 }
 
 // reject fails a request and records the refusal. It is for errors that persist until an operator acts.
-func (c *Coordinator) reject(r *Request, code int16, reason group.Ground, why, hint string) {
-	if !r.Own {
-		refusal := group.Refused(r.Body, &r.Client, code, reason)
-		refusal.Why, refusal.WayOut = why, hint
+func (c *Coordinator) reject(r *Request, code int16, reason group.RejectReason, why, hint string) {
+	if !r.Internal {
+		refusal := group.NewRejection(r.Body, &r.Client, code, reason)
+		refusal.Why, refusal.Hint = why, hint
 		c.recordRefusal(refusal)
 	}
 	c.fail(r, code)
@@ -171,25 +171,25 @@ func (r *Report) AddRefusals(more []Refused) {
 // explainRefusals adds the most recently refused client to the summary, and one hint per reason to the advice. It
 // ignores old refusals.
 func (r *Report) explainRefusals() {
-	said := map[group.Ground]bool{}
+	said := map[group.RejectReason]bool{}
 	for _, f := range slices.Backward(r.Refusals) {
-		known := f.Reason == group.HeldThere && r.Occupied || f.Reason == group.OtherKind && r.Refused != "" // already in the summary
+		known := f.Reason == group.RejectUpstreamMembers && r.Occupied || f.Reason == group.RejectGroupType && r.Refused != "" // already in the summary
 		if known || said[f.Reason] || !f.needsAttention(r.Now) {
 			continue
 		}
 		if len(said) == 0 {
 			r.Summary += fmt.Sprintf(" But %s was refused %s, last %s ago: %s.", f.Who(), formatTimes(f.Count), r.formatSince(f.At), f.Why)
 		}
-		if said[f.Reason] = true; f.WayOut != "" {
-			r.Advice = append(r.Advice, fmt.Sprintf("%s was refused (%s): %s", f.Who(), f.Error, f.WayOut))
+		if said[f.Reason] = true; f.Hint != "" {
+			r.Advice = append(r.Advice, fmt.Sprintf("%s was refused (%s): %s", f.Who(), f.Error, f.Hint))
 		}
 	}
 }
 
 // refusesCommitsIn reports whether the partition's member has had a commit refused since its last successful one. The
 // refusal's hint is then the relevant advice.
-func (r *Report) refusesCommitsIn(o *group.OffsetLook) bool {
-	owner, commits := r.ownerOf(o), api.Is(kmsg.NewPtrOffsetCommitRequest()).Asks
+func (r *Report) refusesCommitsIn(o *group.OffsetDescription) bool {
+	owner, commits := r.ownerOf(o), api.TraitsOf(kmsg.NewPtrOffsetCommitRequest()).Intent
 	return owner != nil && slices.ContainsFunc(r.Refusals, func(f Refused) bool {
 		return f.Asked == commits && f.Client == owner.Client && f.Host == owner.Host && f.At.After(o.Committed) && f.needsAttention(r.Now)
 	})
@@ -200,16 +200,16 @@ func (f *Refused) Who() string {
 	return group.MemberName{Client: cmp.Or(f.Client, "a client"), Host: f.Host}.String()
 }
 
-// Briefly returns who was refused, how often and why.
-func (f *Refused) Briefly() string {
+// Summary returns who was refused, how often and why.
+func (f *Refused) Summary() string {
 	return fmt.Sprintf("%s, %s: %s", f.Who(), formatTimes(f.Count), f.Why)
 }
 
 // String returns the refusal as a sentence, including the hint.
 func (f *Refused) String() string {
 	text := fmt.Sprintf("%s wanted %s, %s: %s (%s)", f.Who(), f.Asked, formatTimes(f.Count), f.Why, f.Error)
-	if f.WayOut != "" {
-		text += "; " + f.WayOut
+	if f.Hint != "" {
+		text += "; " + f.Hint
 	}
 	return text
 }

@@ -18,7 +18,7 @@ func TestRefusalHistoryIsBounded(t *testing.T) {
 		for client := range maxRefusals + 3 {
 			for range 2 {
 				now = now.Add(time.Second)
-				all.add(now, group.Refusal{Group: fmt.Sprint("g", i), Client: fmt.Sprint(client), Reason: group.OtherAssignor})
+				all.add(now, group.Rejection{Group: fmt.Sprint("g", i), Client: fmt.Sprint(client), Reason: group.RejectAssignor})
 			}
 		}
 	}
@@ -35,7 +35,7 @@ func TestRefusalLoggingIsRateLimited(t *testing.T) {
 	var all refusalHistory
 	now, lines := time.Unix(1, 0), 0
 	for end := now.Add(time.Hour); now.Before(end); now = now.Add(time.Second) {
-		if all.add(now, group.Refusal{Group: "g", Client: fmt.Sprint(now.Unix() % 7), Reason: group.OtherAssignor}) {
+		if all.add(now, group.Rejection{Group: "g", Client: fmt.Sprint(now.Unix() % 7), Reason: group.RejectAssignor}) {
 			lines++
 		}
 	}
@@ -46,10 +46,10 @@ func TestRefusalLoggingIsRateLimited(t *testing.T) {
 
 func TestRefusalsAreCountedByReason(t *testing.T) {
 	m := new(tracing.Metrics)
-	for _, why := range group.Grounds {
+	for _, why := range group.RejectReasons {
 		m.Refused(string(why))
 	}
-	for _, why := range group.Grounds {
+	for _, why := range group.RejectReasons {
 		if n := m.Refusals(string(why)); n != 1 {
 			t.Errorf("%s: %d", why, n)
 		}
@@ -66,20 +66,20 @@ func TestRefusedClientIsReported(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		refused func(w *mirrored)
-		why     group.Ground
+		why     group.RejectReason
 		said    []string // expected in the explanation and the log
 	}{
 		"another assignor": {func(w *mirrored) {
 			w.is(w.ask(joinOrders(), time.Second), "NONE generation 1")
 			ask(w, func(j *kmsg.JoinGroupRequest) { j.Protocols[0].Name = "sticky" }, "INCONSISTENT_GROUP_PROTOCOL")
-		}, group.OtherAssignor, []string{"test at 127.0.0.1 was refused once", "its assignor is sticky, and that of the group's members is range", "give all the same"}},
+		}, group.RejectAssignor, []string{"test at 127.0.0.1 was refused once", "its assignor is sticky, and that of the group's members is range", "give all the same"}},
 		"there is no such group": {func(w *mirrored) {
 			ask(w, func(j *kmsg.JoinGroupRequest) { j.SessionTimeoutMillis = 1000 }, "INVALID_SESSION_TIMEOUT")
-		}, group.SessionRange, []string{"neither members nor offsets here. But test at", "asks for session.timeout.ms=1000, and 6000 to 1800000 are allowed"}},
+		}, group.RejectSessionTimeout, []string{"neither members nor offsets here. But test at", "asks for session.timeout.ms=1000, and 6000 to 1800000 are allowed"}},
 		"members at the upstream": {func(w *mirrored) {
 			w.is(errorName(w.there.joins(t, "").ErrorCode), "NONE")
 			w.is(w.ask(commit("orders", 7), 10*time.Second), "COORDINATOR_NOT_AVAILABLE")
-		}, group.HeldThere, []string{"members that bypass the sidecars"}},
+		}, group.RejectUpstreamMembers, []string{"members that bypass the sidecars"}},
 	} {
 		withMirror(t, always, func(w *mirrored) {
 			c.refused(w)
@@ -100,7 +100,7 @@ func TestRefusedClientIsReported(t *testing.T) {
 					t.Errorf("%s: no %q in\n%s", name, want, said)
 				}
 			}
-			if n := strings.Count(w.said.String(), r.Refusals[0].Why); n != 1 && c.why != group.HeldThere {
+			if n := strings.Count(w.said.String(), r.Refusals[0].Why); n != 1 && c.why != group.RejectUpstreamMembers {
 				t.Errorf("%s: the log has it %d times", name, n)
 			}
 		})
@@ -112,7 +112,7 @@ func TestRefusedClientIsReported(t *testing.T) {
 func TestSingleLostMembershipNeedsNoAttention(t *testing.T) {
 	for count, advised := range map[int]bool{1: false, repeatThreshold: true} {
 		got := reported(func(r *Report, now time.Time) {
-			f := refusedAt(now, group.LostPlace)
+			f := refusedAt(now, group.RejectFormerMember)
 			f.Count = count
 			r.Refusals = []Refused{f}
 		})
@@ -120,7 +120,7 @@ func TestSingleLostMembershipNeedsNoAttention(t *testing.T) {
 			t.Errorf("%d times: %s", count, got)
 		}
 		now := time.Now()
-		for _, why := range []group.Ground{group.LostPlace, group.SharedInstance} {
+		for _, why := range []group.RejectReason{group.RejectFormerMember, group.RejectInstanceID} {
 			f := refusedAt(now.Add(-time.Minute), why)
 			f.Count = count
 			all := refusalHistory{byGroup: map[string][]Refused{"orders": {f}}}
@@ -139,12 +139,12 @@ func TestSingleLostMembershipNeedsNoAttention(t *testing.T) {
 func TestSidecarMergesItsOwnRefusals(t *testing.T) {
 	now := time.Now()
 	at := func(id string, ago time.Duration) Refused {
-		f := refusedAt(now.Add(-ago), group.OtherAssignor)
+		f := refusedAt(now.Add(-ago), group.RejectAssignor)
 		f.Group = id
 		return f
 	}
 	later := at("b", time.Second)
-	all := &Reports{Groups: []ShortEntry{{Summary: group.Summary{Group: "b"}, Refused: &later}, {Summary: group.Summary{Group: "c"}}}, Refusals: []Refused{later}}
+	all := &Reports{Groups: []GroupSummary{{Summary: group.Summary{Group: "b"}, Refused: &later}, {Summary: group.Summary{Group: "c"}}}, Refusals: []Refused{later}}
 	c := &Coordinator{refusals: refusalHistory{byGroup: map[string][]Refused{"a": {at("a", time.Minute)}, "b": {at("b", time.Minute)}, "c": {at("c", time.Hour), at("c", time.Minute)}, "d": {at("d", time.Hour)}}}}
 	c.AddRefused(all)
 	var got []string
@@ -183,13 +183,13 @@ func TestRefusedCommitsAreExplained(t *testing.T) {
 	}{{"uncommitted", -1, "enable.auto.commit"}, {"stalled", 7, "if that record cannot be processed"}} {
 		for _, refused := range []bool{false, true} {
 			got := reported(func(r *Report, now time.Time) {
-				r.Offsets = []group.OffsetLook{{Topic: "t", Offset: test.offset, Status: test.status, StatusSince: now.Add(-4 * time.Minute)}}
+				r.Offsets = []group.OffsetDescription{{Topic: "t", Offset: test.offset, Status: test.status, StatusSince: now.Add(-4 * time.Minute)}}
 				if test.offset >= 0 {
 					r.Offsets[0].Committed = now.Add(-4 * time.Minute)
 				}
 				if refused {
-					f := refusedAt(now, group.LongMetadata)
-					f.Client, f.Host, f.Asked, f.WayOut = "a", "10.0.0.1", "to commit", "commit less of it"
+					f := refusedAt(now, group.RejectMetadata)
+					f.Client, f.Host, f.Asked, f.Hint = "a", "10.0.0.1", "to commit", "commit less of it"
 					r.Refusals = []Refused{f}
 				}
 			})

@@ -27,15 +27,15 @@ const OneReportConfig = "offset-sidecar.report-on-one"
 // UnknownState is Kafka's state name used for upstream-owned groups about which nothing is known locally.
 const UnknownState = "Unknown"
 
-// NoState is Kafka's state name for a group that does not exist.
-const NoState = "Dead"
+// DeadState is Kafka's state name for a group that does not exist.
+const DeadState = "Dead"
 
 // maxReports limits the number of groups in one Reports.
 const maxReports = 10_000
 
 // Report is everything the active sidecar knows about a group.
 type Report struct {
-	group.Look
+	group.Description
 	Now   time.Time `json:"now"`
 	Known bool      `json:"known"` // whether the group exists
 	// Home is the group's owner or migration step. Awaits is what the migration is waiting for.
@@ -44,8 +44,8 @@ type Report struct {
 	Reason string `json:"home_reason,omitempty"` // why the upstream owns or owned it, such as "handover"
 	// Offsets pending in upstream transactions, and the error if the upstream could not be queried. A local group has
 	// pending offsets only if it was imported with them.
-	Unsettled         *Unsettled `json:"unsettled,omitempty"`
-	Unheard           string     `json:"unheard,omitempty"`
+	Unsettled         *PendingOffsets `json:"unsettled,omitempty"`
+	Unheard           string          `json:"unheard,omitempty"`
 	pendingPartitions map[string][]int32
 	// Mode is the group's --upstream-offsets mode.
 	Mode string `json:"upstream_offsets"`
@@ -70,18 +70,18 @@ type Report struct {
 
 // Reports is a summary of all groups.
 type Reports struct {
-	ActiveSince time.Time    `json:"active_since"`
-	Groups      []ShortEntry `json:"groups"`    // sorted by name
-	More        int          `json:"more"`      // number of groups omitted
-	Elsewhere   bool         `json:"elsewhere"` // the upstream cluster may have other groups
+	ActiveSince time.Time      `json:"active_since"`
+	Groups      []GroupSummary `json:"groups"`    // sorted by name
+	More        int            `json:"more"`      // number of groups omitted
+	Elsewhere   bool           `json:"elsewhere"` // the upstream cluster may have other groups
 
 	Rebalances []group.Rebalance `json:"rebalances"`       // recent ones across all groups, newest last
 	Upstream   string            `json:"upstream_offsets"` // summary of the mirror's state
 	Refusals   []Refused         `json:"refusals"`         // recent ones, newest last; includes nonexistent groups
 }
 
-// ShortEntry is the summary of one group.
-type ShortEntry struct {
+// GroupSummary is the summary of one group.
+type GroupSummary struct {
 	group.Summary
 	Home          string    `json:"home"`
 	Reason        string    `json:"home_reason,omitempty"`
@@ -94,32 +94,32 @@ type ShortEntry struct {
 }
 
 // Trouble returns "refused" if the group's clients are being refused, and otherwise its status.
-func (e *ShortEntry) Trouble() string {
+func (e *GroupSummary) Trouble() string {
 	if e.Refused != nil {
 		return "refused"
 	}
 	return e.Status
 }
 
-// Worst is the highest severity that a group can have.
-const Worst = int(tracing.StatusStalled) + 1
+// MaxSeverity is the highest severity that a group can have.
+const MaxSeverity = int(tracing.StatusStalled) + 1
 
-// Badness returns a severity for sorting groups. Higher is worse.
-func (e *ShortEntry) Badness() int {
+// Severity returns a severity for sorting groups. Higher is worse.
+func (e *GroupSummary) Severity() int {
 	if e.Refused != nil {
-		return Worst
+		return MaxSeverity
 	}
 	return int(tracing.StatusOf(e.Status))
 }
 
 // Reasons why the upstream cluster owns a group.
 const (
-	ByHandover     = "handover"     // an operator migrated it
-	ByPassthrough  = "passthrough"  // its mode is passthrough
-	ByTransactions = "transactions" // it commits offsets in transactions
-	ByShare        = "share"        // it is a share group
-	ByStreams      = "streams"      // it is a streams group
-	ByConsumer     = "consumer"     // it used the KIP-848 protocol upstream
+	ReasonHandover     = "handover"     // an operator migrated it
+	ReasonPassthrough  = "passthrough"  // its mode is passthrough
+	ReasonTransactions = "transactions" // it commits offsets in transactions
+	ReasonShare        = "share"        // it is a share group
+	ReasonStreams      = "streams"      // it is a streams group
+	ReasonConsumer     = "consumer"     // it used the KIP-848 protocol upstream
 )
 
 // ownerReason returns why the upstream cluster owns, or until now owned, a group. It returns "" for a local group or if
@@ -130,19 +130,19 @@ func (c *Coordinator) ownerReason(id string) string {
 	case home == group.Here:
 		return ""
 	case why == group.Transacts:
-		return ByTransactions
+		return ReasonTransactions
 	case why == group.IsShare:
-		return ByShare
+		return ReasonShare
 	case why == group.IsStreams:
-		return ByStreams
+		return ReasonStreams
 	case home >= group.Adopting:
 		return ""
 	case why == group.WasConsumer:
-		return ByConsumer
+		return ReasonConsumer
 	case c.state.Home(id) == group.Here:
-		return ByPassthrough
+		return ReasonPassthrough
 	}
-	return ByHandover
+	return ReasonHandover
 }
 
 // IsReport reports whether a DescribeConfigs request asks only for a report or a commit history.
@@ -174,7 +174,7 @@ func (c *Coordinator) serveReport(r *Request, behind []*Request) {
 		resource := &req.Resources[0]
 		switch {
 		case one != nil:
-			one.Read()
+			one.Decode()
 			if c.upstream != nil && (one.Home == group.Upstream.String() || len(one.pendingPartitions) > 0) {
 				one.addUpstreamDetails(activeCtx, c.upstream)
 			}
@@ -215,7 +215,7 @@ func (c *Coordinator) newReport(id string) *Report {
 		Awaits: c.mirrorView.Awaited(id), Mode: c.mirrorView.Mode(id).String(), Standing: c.mirrorView.Standing(id),
 		ActiveSince: c.activation.startedAt, Rebalances: slices.Clone(c.rebalances[id])}
 	r.pendingPartitions = c.mirrorView.PendingIn(r.Now, id)
-	r.Look, r.Known = c.state.Look(id, c.topics)
+	r.Description, r.Known = c.state.Describe(id, c.topics)
 	r.Group = id
 	return r
 }
@@ -223,15 +223,15 @@ func (c *Coordinator) newReport(id string) *Report {
 // newReports returns a Reports with everything but the groups.
 func (c *Coordinator) newReports() *Reports {
 	return &Reports{ActiveSince: c.activation.startedAt, Elsewhere: c.mayHaveUpstreamGroups(),
-		Groups: []ShortEntry{}, Rebalances: slices.Clone(c.recentRebalances), Refusals: c.refusals.latest()}
+		Groups: []GroupSummary{}, Rebalances: slices.Clone(c.recentRebalances), Refusals: c.refusals.latest()}
 }
 
 // fillReports adds the groups to all and reports whether it finished. It must not run on the event loop.
 func (c *Coordinator) fillReports(ctx context.Context, all *Reports) bool {
 	groups := 0
 	c.readState(func(s *group.State) { groups = s.Groups() })
-	all.Groups = make([]ShortEntry, 0, min(groups, maxTurnGroups)) // allocate off the loop
-	known, last := 0, ""                                           // the group count, and the last name to keep if there are too many
+	all.Groups = make([]GroupSummary, 0, min(groups, maxTurnGroups)) // allocate off the loop
+	known, last := 0, ""                                             // the group count, and the last name to keep if there are too many
 	done := c.eachGroup(ctx, func(s *group.State, id string) {
 		sum, exists := s.Summary(id)
 		if !exists {
@@ -243,7 +243,7 @@ func (c *Coordinator) fillReports(ctx context.Context, all *Reports) bool {
 		if known++; last != "" && id > last {
 			return
 		}
-		entry := ShortEntry{Summary: sum, Home: c.groupOwner(id).String(), Reason: c.ownerReason(id)}
+		entry := GroupSummary{Summary: sum, Home: c.groupOwner(id).String(), Reason: c.ownerReason(id)}
 		if of := c.rebalances[id]; len(of) > 0 {
 			entry.LastRebalance = of[len(of)-1].Ended
 		}
@@ -290,7 +290,7 @@ func (r *Reports) addRefused(recent map[string]Refused, homes map[string]string)
 		return 0 // the rest may belong to omitted groups
 	}
 	for id, f := range recent {
-		r.Groups = append(r.Groups, ShortEntry{Summary: group.Summary{Group: id, State: NoState}, Home: cmp.Or(homes[id], group.Here.String()), Refused: &f})
+		r.Groups = append(r.Groups, GroupSummary{Summary: group.Summary{Group: id, State: DeadState}, Home: cmp.Or(homes[id], group.Here.String()), Refused: &f})
 	}
 	r.truncate()
 	return len(recent)
@@ -298,8 +298,8 @@ func (r *Reports) addRefused(recent map[string]Refused, homes map[string]string)
 
 // truncate keeps the first maxReports groups by name and returns the last name kept.
 func (r *Reports) truncate() (last string) {
-	slices.SortFunc(r.Groups, func(a, b ShortEntry) int { return strings.Compare(a.Group, b.Group) })
-	r.Groups = slices.CompactFunc(r.Groups, func(a, b ShortEntry) bool { return a.Group == b.Group }) // a group recreated during the scan appears twice
+	slices.SortFunc(r.Groups, func(a, b GroupSummary) int { return strings.Compare(a.Group, b.Group) })
+	r.Groups = slices.CompactFunc(r.Groups, func(a, b GroupSummary) bool { return a.Group == b.Group }) // a group recreated during the scan appears twice
 	if r.Groups = r.Groups[:min(len(r.Groups), maxReports)]; len(r.Groups) == 0 {
 		return ""
 	}
@@ -321,7 +321,7 @@ func findGroupMetrics(all *tracing.Groups, id string) *tracing.Group {
 	return &all.Groups[i]
 }
 
-func (e *ShortEntry) addLag(g *tracing.Group) {
+func (e *GroupSummary) addLag(g *tracing.Group) {
 	if g == nil {
 		return
 	}

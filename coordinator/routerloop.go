@@ -57,9 +57,9 @@ func (c routerLoop) Confirm(now time.Time, r *Request, reply group.Reply) {
 	c.confirmAndReply(now, r, reply)
 }
 func (c routerLoop) Fail(r *Request, code int16) { c.fail(r, code) }
-func (c routerLoop) Refused(r group.Refusal)     { c.recordRefusal(r) }
+func (c routerLoop) Refused(r group.Rejection)   { c.recordRefusal(r) }
 
-func (c routerLoop) TurnAway(r *Request, code int16, reason group.Ground, why, hint string) {
+func (c routerLoop) TurnAway(r *Request, code int16, reason group.RejectReason, why, hint string) {
 	c.reject(r, code, reason, why, hint)
 }
 
@@ -73,7 +73,7 @@ func (c routerLoop) Term() uint64 {
 func (c routerLoop) LeadsUntil(ctx context.Context, term uint64) (time.Time, error) {
 	for {
 		began, done := time.Now(), make(chan error, 1)
-		c.leader.Fence(term, func(err error) { done <- err })
+		c.leader.ReadBarrier(term, func(err error) { done <- err })
 		select {
 		case err := <-done:
 			if err == nil && c.config.ElectionTimeout > 0 {

@@ -20,8 +20,8 @@ const (
 
 // traceStep records when a traced request is executed, and remembers its span for the group's rebalance.
 func (c *Coordinator) traceStep(r *Request, now time.Time) {
-	r.Took = now
-	if !api.Is(r.Body).Waits {
+	r.ExecutedAt = now
+	if !api.TraitsOf(r.Body).Waits {
 		return
 	}
 	id := api.GroupsOf(r.Body)[0]
@@ -43,7 +43,7 @@ func (c *Coordinator) traceRecords(span *tracing.Span) {
 
 // traceRebalance emits the span of a finished rebalance as a separate trace, linked to the members' requests.
 func (c *Coordinator) traceRebalance(r *group.Rebalance) *tracing.Span {
-	span := c.config.Tracer.Begin(tracing.SpanRebalance, r.Began, c.config.Tracer.IsRaised(r.Group))
+	span := c.config.Tracer.StartRoot(tracing.SpanRebalance, r.Began, c.config.Tracer.IsForced(r.Group))
 	joining := c.joinSpans[r.Group]
 	delete(c.joinSpans, r.Group)
 	if !span.Traced() {
@@ -55,7 +55,7 @@ func (c *Coordinator) traceRebalance(r *group.Rebalance) *tracing.Span {
 		if i == 0 {
 			span.Set(tracing.AttrCause.String(string(cause.Why)))
 		}
-		span.Event(string(cause.Why), cause.At, tracing.AttrWords.String(cause.String()))
+		span.Event(string(cause.Why), cause.At, tracing.AttrCauseText.String(cause.String()))
 	}
 	if !r.Joined.IsZero() {
 		span.Event(tracing.EventAllJoined, r.Joined)
@@ -95,7 +95,7 @@ func (c *Coordinator) traceBarrier(waiters []*parkedReply, began time.Time) {
 		switch {
 		case r == nil || !r.Span.Traced():
 		case span == nil:
-			span = r.Span.Child(tracing.SpanFence, began)
+			span = r.Span.Child(tracing.SpanReadBarrier, began)
 		default:
 			r.Span.Link(span)
 		}
@@ -105,7 +105,7 @@ func (c *Coordinator) traceBarrier(waiters []*parkedReply, began time.Time) {
 
 // traceWait records on the span how long a member waited for the rest of its group.
 func traceWait(r *Request) {
-	if api.Is(r.Body).Waits {
-		r.Span.Set(tracing.AttrWait.Int64(time.Since(r.Took).Milliseconds()))
+	if api.TraitsOf(r.Body).Waits {
+		r.Span.Set(tracing.AttrWait.Int64(time.Since(r.ExecutedAt).Milliseconds()))
 	}
 }

@@ -29,7 +29,7 @@ func (c *Coordinator) lookUpTopics(r *Request, behind []*Request) bool {
 	// Two kinds of request look topics up even after a failure. The sidecar's own requests are written upstream, where
 	// stale metadata could refer to another topic's records. An OffsetFetch must notice if the upstream came back as a
 	// new cluster.
-	unreachable, topics := c.upstreamUnreachable() && !r.Own, group.Topics(c.topics)
+	unreachable, topics := c.upstreamUnreachable() && !r.Internal, group.Topics(c.topics)
 	if isOffsetFetch(r) {
 		topics = strictTopics{topics, c.state}
 	} else if unreachable {
@@ -41,7 +41,7 @@ func (c *Coordinator) lookUpTopics(r *Request, behind []*Request) bool {
 	if c.catchPanic(func() { names, ids, onlyOld = c.state.UnknownTopics(r.Body, r.Client, topics) }) != nil || len(names)+len(ids) == 0 {
 		return false // after a panic, step will hit it again and handle it
 	}
-	optional, timeout, slowUntil := onlyOld && !r.Own || unreachable, refreshTimeout, &c.slowUntil
+	optional, timeout, slowUntil := onlyOld && !r.Internal || unreachable, refreshTimeout, &c.slowUntil
 	if isOffsetFetch(r) && slices.ContainsFunc(names, c.lacksID) {
 		timeout, slowUntil = logRefreshTimeout, &c.slowLogsUntil
 	}
@@ -91,7 +91,7 @@ func (c *Coordinator) handleRefreshed(queue []*Request, err error, slowUntil *ti
 		c.unreachableUntil = time.Time{}
 	}
 	first, behind := queue[0], queue[1:]
-	if first.Own && err != nil {
+	if first.Internal && err != nil {
 		c.fail(first, api.TimeoutCode(first.Body))
 		c.resume(behind)
 		return

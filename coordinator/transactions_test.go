@@ -650,7 +650,7 @@ func TestDirectProgressSurvivesImmediateMigration(t *testing.T) {
 func TestTransactionalIDIsSafeToDisplay(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.TransactionDenied("g", group.Client{}, "a\x1b[2Jb", kerr.TransactionalIDAuthorizationFailed.Code)
-		if all := w.Refusals("g"); len(all) != 1 || !strings.HasSuffix(all[0].WayOut, "a?[2Jb") {
+		if all := w.Refusals("g"); len(all) != 1 || !strings.HasSuffix(all[0].Hint, "a?[2Jb") {
 			t.Errorf("%+v", all)
 		}
 	})

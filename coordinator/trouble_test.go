@@ -370,8 +370,8 @@ func TestRecreatedTopicIsDetectedBeforeItsOffsets(t *testing.T) {
 		orders.recreations.Add(1)
 		w.is(w.ask(fetched, time.Second), "-1")
 		w.readState(func(s *group.State) {
-			look, ok := s.Look("g", w.topics)
-			if look.Read(); !ok || len(look.Offsets) > 0 {
+			look, ok := s.Describe("g", w.topics)
+			if look.Decode(); !ok || len(look.Offsets) > 0 {
 				t.Errorf("what humans are shown is not what clients are: %v", look.Offsets)
 			}
 		})

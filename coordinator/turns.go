@@ -89,9 +89,9 @@ func (c *Coordinator) serveListGroups(r *Request, behind []*Request) bool {
 		return false
 	}
 	response := req.ResponseKind().(*kmsg.ListGroupsResponse)
-	c.lines.Aside(r, behind, func(ctx context.Context) { c.collectGroups(ctx, response, req, there) }, func(queue []*Request) {
-		c.metrics.Add(tracing.Steps, 1)
-		c.confirmAndReply(time.Now(), r, group.Reply{Response: response, Fence: true})
+	c.lines.RunAsync(r, behind, func(ctx context.Context) { c.collectGroups(ctx, response, req, there) }, func(queue []*Request) {
+		c.metrics.Add(tracing.GroupRequests, 1)
+		c.confirmAndReply(time.Now(), r, group.Reply{Response: response, ReadBarrier: true})
 		c.resume(queue[1:])
 	})
 	return true
@@ -111,7 +111,7 @@ func (c *Coordinator) collectGroups(activeCtx context.Context, all *kmsg.ListGro
 	var some []kmsg.ListGroupsResponseGroup // keeps the copying of the growing list off the loop
 	rest := func() { all.Groups, some = append(all.Groups, some...), some[:0] }
 	if !c.eachGroup(activeCtx, func(s *group.State, id string) {
-		if g, ok := s.Listed(id, req); ok && !left(id) {
+		if g, ok := s.ListEntry(id, req); ok && !left(id) {
 			some = append(some, g)
 		}
 	}, rest) {
@@ -140,21 +140,21 @@ func (c *Coordinator) serveInPieces(r *Request, behind []*Request) bool {
 	if _, next := nextPiece(c.state, r.Body, 0, maxPieceWeight); next == 0 {
 		return false
 	}
-	whole, room, began := r.Body.ResponseKind(), r.Room, time.Now()
+	whole, room, began := r.Body.ResponseKind(), r.ResponseBudget, time.Now()
 	if room == nil {
-		room = group.NewRoom()
+		room = group.NewResponseBudget()
 	}
-	c.lines.Aside(r, behind, func(context.Context) {
+	c.lines.RunAsync(r, behind, func(context.Context) {
 		limit := maxPieceWeight / 2
 		for from, more := 0, true; more; more = from > 0 {
 			piece := *r
-			piece.Room = room
+			piece.ResponseBudget = room
 			piece.Client.Session = group.Session(uuid.New())
 			if from > 0 {
 				piece.Client.Ordinal = 0 // reuse the topic metadata fetched for the first piece
 			}
-			if r.Kept.IsZero() {
-				piece.Kept = began // the client's wait covers all pieces
+			if r.WaitingSince.IsZero() {
+				piece.WaitingSince = began // the client's wait covers all pieces
 			}
 			answer := make(chan kmsg.Response, 1)
 			piece.Done = func(response kmsg.Response, _ error) { answer <- response }
@@ -176,7 +176,7 @@ func (c *Coordinator) serveInPieces(r *Request, behind []*Request) bool {
 			if response == nil {
 				return // the activation ended and requeued the request
 			}
-			api.Gather(whole, response)
+			api.Merge(whole, response)
 		}
 	}, func(queue []*Request) {
 		r.Done(whole, nil)
@@ -189,9 +189,9 @@ func (c *Coordinator) serveInPieces(r *Request, behind []*Request) bool {
 // is the index of the following group, or 0 if there is none.
 func nextPiece(s *group.State, req kmsg.Request, from, limit int) (piece kmsg.Request, next int) {
 	weight := 0
-	return api.Piece(req, from, func(id string, partitions int) bool {
+	return api.NextBatch(req, from, func(id string, partitions int) bool {
 		if partitions < 0 {
-			partitions = s.Weight(id)
+			partitions = s.ItemCount(id)
 		}
 		first := weight == 0
 		weight += groupWeight + partitions

@@ -25,7 +25,7 @@ func (l *Lag) pollUpstreamGroups(ctx context.Context) (all []group.Overview) {
 		r := &Report{}
 		r.Group = id
 		err := r.describeUpstream(ctx, l.upstream)
-		if err == nil && r.Known && r.Reason != ByShare {
+		if err == nil && r.Known && r.Reason != ReasonShare {
 			if err = r.fetchCommitted(ctx, l.upstream); err == nil {
 				all = append(all, r.overview())
 			}

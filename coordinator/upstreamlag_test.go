@@ -31,7 +31,7 @@ func TestUpstreamOwnedGroupGetsStatus(t *testing.T) {
 			for i := range abroad {
 				r.addMetrics(&abroad[i])
 			}
-			w.metrics.ShowGroups(r.finish(time.Now()))
+			w.metrics.PublishGroups(r.finish(time.Now()))
 			lag.progress, lag.upstreamGroups = r.progress, r.upstreamGroups
 			w.progress.Store(&r.progress)
 			if listed := w.reportedAll().Groups; len(listed) == 1 {

@@ -31,7 +31,7 @@ func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
 	err := r.describeUpstream(ctx, upstream)
 	switch {
 	case err != nil || !r.Known:
-	case r.Reason == ByShare:
+	case r.Reason == ReasonShare:
 		err = r.fetchShareOffsets(ctx, upstream)
 	default:
 		err = r.fetchUpstreamOffsets(ctx, upstream)
@@ -48,7 +48,7 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 	if err != nil {
 		return err
 	}
-	r.Look, r.Known = group.Look{Group: id, State: found.State, Members: []group.MemberLook{}, Offsets: []group.OffsetLook{}}, found.State != "Dead"
+	r.Description, r.Known = group.Description{Group: id, State: found.State, Members: []group.MemberDescription{}, Offsets: []group.OffsetDescription{}}, found.State != "Dead"
 	if r.Known {
 		r.Type, r.ProtocolType, r.Protocol = group.ClassicType, found.ProtocolType, found.Protocol
 		for _, m := range found.Members {
@@ -68,7 +68,7 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 }
 
 func (r *Report) addMember(id, client, host string, instance *string, partitions []group.TopicPartitions) {
-	look := group.MemberLook{Doing: group.Consuming, Topics: []string{}, Partitions: partitions}
+	look := group.MemberDescription{Doing: group.Consuming, Topics: []string{}, Partitions: partitions}
 	look.ID, look.Client, look.Host = id, client, strings.TrimPrefix(host, "/")
 	if instance != nil {
 		look.Instance = *instance
@@ -87,7 +87,7 @@ func (r *Report) describeShare(ctx context.Context, upstream Upstream) error {
 		if g.ErrorCode != 0 {
 			return kerr.ErrorForCode(g.ErrorCode)
 		}
-		r.Known, r.State, r.ProtocolType, r.Protocol, r.Reason = true, g.GroupState, "share", g.Assignor, ByShare
+		r.Known, r.State, r.ProtocolType, r.Protocol, r.Reason = true, g.GroupState, "share", g.Assignor, ReasonShare
 		for _, m := range g.Members {
 			all := []group.TopicPartitions{}
 			for _, t := range m.Assignment.TopicPartitions {
@@ -111,7 +111,7 @@ func (r *Report) describeStreams(ctx context.Context, upstream Upstream) error {
 		if g.ErrorCode != 0 {
 			return kerr.ErrorForCode(g.ErrorCode)
 		}
-		r.Known, r.State, r.ProtocolType, r.Reason = true, g.State, "streams", ByStreams
+		r.Known, r.State, r.ProtocolType, r.Reason = true, g.State, "streams", ReasonStreams
 		topics := map[string][]string{}
 		if g.Topology != nil {
 			for _, s := range g.Topology.Subtopologies {
@@ -172,7 +172,7 @@ func (r *Report) fetchShareOffsets(ctx context.Context, upstream Upstream) error
 		}
 		for _, t := range g.Topics {
 			for _, p := range t.Partitions {
-				o := group.OffsetLook{Topic: t.Topic, Partition: p.Partition, Offset: p.StartOffset}
+				o := group.OffsetDescription{Topic: t.Topic, Partition: p.Partition, Offset: p.StartOffset}
 				if p.Lag >= 0 { // reported since Kafka 4.2
 					o.Lag = &p.Lag
 				}
@@ -210,13 +210,13 @@ func (r *Report) fetchCommitted(ctx context.Context, upstream Upstream) error {
 	}
 	committed, err := mirror.OffsetsOf(response.(*kmsg.OffsetFetchResponse))
 	for _, o := range committed {
-		r.Offsets = append(r.Offsets, group.OffsetLook{Topic: o.Topic, Partition: o.Partition, Offset: o.Offset, Metadata: o.Metadata})
+		r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: o.Topic, Partition: o.Partition, Offset: o.Offset, Metadata: o.Metadata})
 	}
 	return err
 }
 
-// There returns a short description of the upstream group with this ID, or "" if there is none or the lookup fails.
-func (c *Coordinator) There(ctx context.Context, id string) string {
+// DescribeUpstreamGroup returns a short description of the upstream group with this ID, or "" if there is none or the lookup fails.
+func (c *Coordinator) DescribeUpstreamGroup(ctx context.Context, id string) string {
 	if c.upstream == nil {
 		return ""
 	}
@@ -227,5 +227,5 @@ func (c *Coordinator) There(ctx context.Context, id string) string {
 	case len(who.Members) == 0:
 		return fmt.Sprintf("a %s group without members", who.Type)
 	}
-	return fmt.Sprintf("a %s group with %s, %s", who.Type, phrase.Quantity(len(who.Members), "member"), phrase.Some(who.Members, ", "))
+	return fmt.Sprintf("a %s group with %s, %s", who.Type, phrase.Quantity(len(who.Members), "member"), phrase.ShortList(who.Members, ", "))
 }

@@ -44,7 +44,7 @@ func (c commitWindow) with(now commitSample) commitWindow {
 // not count as stopped.
 func (c commitWindow) verdict(lag int64, behind, recently time.Duration, now time.Time) tracing.Verdict {
 	if lag <= 0 || len(c) == 0 {
-		return tracing.VerdictFine
+		return tracing.VerdictOK
 	}
 	first, last := c[0], c[len(c)-1]
 	if now.UnixMilli()-last.at > last.at-first.at && behind > recently {
@@ -61,11 +61,11 @@ func (c commitWindow) verdict(lag int64, behind, recently time.Duration, now tim
 	case last.offset < highest:
 		return tracing.VerdictRewound
 	case caughtUp || len(c) < maxCommits:
-		return tracing.VerdictFine
+		return tracing.VerdictOK
 	case !moved:
 		return tracing.VerdictStalled
 	case !nearer:
 		return tracing.VerdictSlow
 	}
-	return tracing.VerdictFine
+	return tracing.VerdictOK
 }

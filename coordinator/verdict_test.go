@@ -21,15 +21,15 @@ func TestVerdictsMatchBurrow(t *testing.T) {
 		now  int // seconds after the last of them
 		want tracing.Verdict
 	}{
-		"nothing left to read": {seen{{5, 9}, {5, 9}, {5, 0}}, 9999, tracing.VerdictFine},
-		"catching up":          {full(func(i int64) [2]int64 { return [2]int64{i * 10, 100 - i} }), 5, tracing.VerdictFine},
+		"nothing left to read": {seen{{5, 9}, {5, 9}, {5, 0}}, 9999, tracing.VerdictOK},
+		"catching up":          {full(func(i int64) [2]int64 { return [2]int64{i * 10, 100 - i} }), 5, tracing.VerdictOK},
 		"falling behind":       {full(func(i int64) [2]int64 { return [2]int64{i * 10, 100 + i} }), 5, tracing.VerdictSlow},
-		"was there once":       {full(func(i int64) [2]int64 { return [2]int64{i * 10, i} }), 5, tracing.VerdictFine},
+		"was there once":       {full(func(i int64) [2]int64 { return [2]int64{i * 10, i} }), 5, tracing.VerdictOK},
 		"commits the same":     {full(func(i int64) [2]int64 { return [2]int64{7, 100 + i} }), 5, tracing.VerdictStalled},
 		"commits no more":      {full(func(i int64) [2]int64 { return [2]int64{i * 10, 100 - i} }), 100, tracing.VerdictStopped},
 		"went back":            {seen{{50, 1}, {60, 1}, {10, 60}, {20, 50}}, 5, tracing.VerdictRewound},
-		"went back, and on":    {seen{{50, 1}, {40, 21}, {60, 11}}, 5, tracing.VerdictFine},
-		"too few to tell":      {seen{{7, 100}, {7, 101}}, 5, tracing.VerdictFine},
+		"went back, and on":    {seen{{50, 1}, {40, 21}, {60, 11}}, 5, tracing.VerdictOK},
+		"too few to tell":      {seen{{7, 100}, {7, 101}}, 5, tracing.VerdictOK},
 	} {
 		var c commitWindow
 		for i, s := range test.seen {

@@ -22,7 +22,7 @@ func TestEscape(t *testing.T) {
 }
 
 func TestQuotedEscapesForTheShell(t *testing.T) {
-	if got, want := phrase.Quoted("it's\n\\\u009b"), `$'it\'s\x0a\\\xc2\x9b'`; got != want {
+	if got, want := phrase.ShellQuote("it's\n\\\u009b"), `$'it\'s\x0a\\\xc2\x9b'`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -28,9 +28,9 @@ func Group(name string) string {
 	return Escape(name)
 }
 
-// Some joins the first five names with commas. If there are more, it appends before, which is " and " or ", ", and "N
+// ShortList joins the first five names with commas. If there are more, it appends before, which is " and " or ", ", and "N
 // more".
-func Some(names []string, before string) string {
+func ShortList(names []string, before string) string {
 	const maxNames = 5
 	if len(names) > maxNames {
 		return fmt.Sprintf("%s%s%d more", Escape(strings.Join(names[:maxNames], ", ")), before, len(names)-maxNames)
@@ -38,9 +38,9 @@ func Some(names []string, before string) string {
 	return Escape(strings.Join(names, ", "))
 }
 
-// LastWords formats group ids as the final arguments of a shell command. It puts "--" first if any id looks like a
+// GroupArgs formats group ids as the final arguments of a shell command. It puts "--" first if any id looks like a
 // flag.
-func LastWords(groups ...string) string {
+func GroupArgs(groups ...string) string {
 	text := ""
 	if slices.ContainsFunc(groups, func(group string) bool { return strings.HasPrefix(group, "-") }) {
 		text = "-- "
@@ -49,15 +49,15 @@ func LastWords(groups ...string) string {
 		if i > 0 {
 			text += " "
 		}
-		text += Quoted(group)
+		text += ShellQuote(group)
 	}
 	return text
 }
 
 var shellSafe = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 
-// Quoted quotes word for a shell, if necessary.
-func Quoted(word string) string {
+// ShellQuote quotes word for a shell, if necessary.
+func ShellQuote(word string) string {
 	if shellSafe.MatchString(word) {
 		return word
 	}

@@ -6,7 +6,7 @@ import (
 
 func TestGroupIDsAreQuotedAsCommandArguments(t *testing.T) {
 	for want, groups := range map[string][]string{"orders": {"orders"}, "'two words' ''": {"two words", ""}, "-- a -b": {"a", "-b"}} {
-		if got := LastWords(groups...); got != want {
+		if got := GroupArgs(groups...); got != want {
 			t.Errorf("%s, not %s", got, want)
 		}
 	}

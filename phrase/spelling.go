@@ -52,9 +52,9 @@ var commonAliases = map[string]string{
 	"broker": "upstream", "brokers": "upstream", "bootstrap-server": "upstream", "bootstrap-servers": "upstream",
 }
 
-// Meant returns ": did you mean X?" for the known command or flag closest to typed, or "" if none is close. X is
+// SuggestCommand returns ": did you mean X?" for the known command or flag closest to typed, or "" if none is close. X is
 // wrapped in before and after. Prefixes and commonAliases count as close.
-func Meant(typed string, known []string, before, after string) string {
+func SuggestCommand(typed string, known []string, before, after string) string {
 	best, bestDistance := "", 2+len(typed)/4
 	for _, name := range known {
 		last := name[strings.LastIndex(name, " ")+1:] // "list" is enough to match "groups list"

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// MomentHelp describes the accepted time formats, for help and error messages.
-const MomentHelp = "14:05 (the last one), yesterday 14:05, 2h30m ago, 2026-01-31T14:05 by this machine's clock, with a zone as 2026-01-31T14:05:00+01:00, or seconds or milliseconds since 1970"
+// TimeHelp describes the accepted time formats, for help and error messages.
+const TimeHelp = "14:05 (the last one), yesterday 14:05, 2h30m ago, 2026-01-31T14:05 by this machine's clock, with a zone as 2026-01-31T14:05:00+01:00, or seconds or milliseconds since 1970"
 
 // Accepted layouts: with a zone offset, in local time, and as a time of day.
 var (
@@ -31,9 +31,9 @@ var (
 	dayMonth     = regexp.MustCompile(`^(\d{1,2})([./-])(\d{1,2})[./-](\d{4})(.*)$`)
 )
 
-// ParseMoment parses a time in the past. It accepts an absolute time or a duration before now, such as "2h", "-2h" or
+// ParseTime parses a time in the past. It accepts an absolute time or a duration before now, such as "2h", "-2h" or
 // "2h ago". Times without a zone are in now's location.
-func ParseMoment(text string, now time.Time) (time.Time, error) {
+func ParseTime(text string, now time.Time) (time.Time, error) {
 	text = strings.Join(strings.Fields(text), " ")
 	if ago, ok := parseAgo(relativeTime.FindStringSubmatch(text)[1]); ok {
 		return ago(now), nil
@@ -63,7 +63,7 @@ func ParseMoment(text string, now time.Time) (time.Time, error) {
 		}
 	}
 	if !found {
-		return at, fmt.Errorf("%q is no time: write %s", text, MomentHelp)
+		return at, fmt.Errorf("%q is no time: write %s", text, TimeHelp)
 	}
 	return rejectFuture(at, now, nil)
 }

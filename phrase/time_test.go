@@ -44,7 +44,7 @@ func TestTimeFormats(t *testing.T) {
 		"1234":                      "",
 		"":                          "",
 	} {
-		got, err := ParseMoment(text, now)
+		got, err := ParseTime(text, now)
 		if (err != nil) != (want == "") || err == nil && got.Format(time.RFC3339) != want {
 			t.Errorf("%q: %v %v, want %s", text, got, err, want)
 		}
@@ -52,7 +52,7 @@ func TestTimeFormats(t *testing.T) {
 }
 
 func TestAmbiguousTimeIsRejected(t *testing.T) {
-	_, err := ParseMoment("03/04/2026 14:05", time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC))
+	_, err := ParseTime("03/04/2026 14:05", time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC))
 	if err == nil || !strings.Contains(err.Error(), "may be 2026-04-03 or 2026-03-04") {
 		t.Error(err)
 	}
@@ -91,7 +91,7 @@ func TestTimesAcrossDaylightSavingChanges(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := ParseMoment(c.text, now.In(c.zone)); err != nil || got.Format(time.RFC3339) != c.want {
+		if got, err := ParseTime(c.text, now.In(c.zone)); err != nil || got.Format(time.RFC3339) != c.want {
 			t.Errorf("%s at %s: %s (%v), not %s", c.text, c.now, got.Format(time.RFC3339), err, c.want)
 		}
 	}

@@ -559,11 +559,11 @@ func (p *Proxy) bind(port int) ([]net.Listener, int, error) {
 	return lns, port, nil
 }
 
-// ReadListen parses --listen and --advertise-clients, and returns the address to bind and the host to advertise.
+// ParseListen parses --listen and --advertise-clients, and returns the address to bind and the host to advertise.
 //
 // An empty host, localhost and ::1 all become 127.0.0.1, which stands for both loopback addresses. Any other host is
 // returned unchanged. A loopback address is advertised as it is by default; any other requires advertise.
-func ReadListen(listen, advertise string) (host string, port int, advertised string, err error) {
+func ParseListen(listen, advertise string) (host string, port int, advertised string, err error) {
 	host, portText, err := net.SplitHostPort(listen)
 	if err != nil {
 		return "", 0, "", fmt.Errorf("--listen %s: %w", listen, err)

@@ -265,7 +265,7 @@ func TestBootstrapListenerAdvertisesCommonVersions(t *testing.T) {
 
 // Without a host, --listen binds both loopback addresses. All of 127.0.0.0/8 counts as loopback, and any other address
 // is bound unchanged.
-func TestReadListen(t *testing.T) {
+func TestParseListen(t *testing.T) {
 	for _, c := range []struct {
 		listen, advertise string
 		host, advertised  string // an empty host means that an error is expected
@@ -282,7 +282,7 @@ func TestReadListen(t *testing.T) {
 		{"0.0.0.0:1", "name", "0.0.0.0", "name"},
 		{"192.0.2.1:1", "192.0.2.1", "192.0.2.1", "192.0.2.1"},
 	} {
-		host, _, advertised, err := proxy.ReadListen(c.listen, c.advertise)
+		host, _, advertised, err := proxy.ParseListen(c.listen, c.advertise)
 		if host != c.host || advertised != c.advertised || (err != nil) != (c.host == "") {
 			t.Errorf("--listen %s --advertise-clients %q: %q %q %v", c.listen, c.advertise, host, advertised, err)
 		}

@@ -55,17 +55,17 @@ func (l *sharedLog) replica() *replica {
 	}
 }
 
-func (r *replica) Events() <-chan replicate.Event                       { return r.events }
-func (r *replica) Entries() chan<- replicate.Entry                      { return r.entries }
-func (r *replica) Latest(func(replicate.Record) error) error            { return nil }
-func (r *replica) Read(int32, int64, func(replicate.Placed) bool) error { return nil }
-func (r *replica) Resign(uint64)                                        {}
-func (r *replica) Full() bool                                           { return false }
-func (r *replica) push(e replicate.Event)                               { r.queue = append(r.queue, e); r.moved.Broadcast() }
-func (l *sharedLog) locked(f func())                                    { l.mu.Lock(); defer l.mu.Unlock(); f(); l.moved.Broadcast() }
-func (r *replica) freeze(frozen bool)                                   { r.locked(func() { r.frozen = frozen }) }
+func (r *replica) Events() <-chan replicate.Event                             { return r.events }
+func (r *replica) Entries() chan<- replicate.Entry                            { return r.entries }
+func (r *replica) Latest(func(replicate.Record) error) error                  { return nil }
+func (r *replica) Read(int32, int64, func(replicate.StoredRecord) bool) error { return nil }
+func (r *replica) Resign(uint64)                                              {}
+func (r *replica) Full() bool                                                 { return false }
+func (r *replica) push(e replicate.Event)                                     { r.queue = append(r.queue, e); r.moved.Broadcast() }
+func (l *sharedLog) locked(f func())                                          { l.mu.Lock(); defer l.mu.Unlock(); f(); l.moved.Broadcast() }
+func (r *replica) freeze(frozen bool)                                         { r.locked(func() { r.frozen = frozen }) }
 
-func (r *replica) Fence(term uint64, done func(error)) {
+func (r *replica) ReadBarrier(term uint64, done func(error)) {
 	r.mu.Lock()
 	ok := r.leader == r && r.term == term
 	r.mu.Unlock()

@@ -53,13 +53,13 @@ type conn struct {
 
 // protocolError is a protocol violation that closes the connection. Its text is logged.
 type protocolError struct {
-	kind tracing.Mistake
+	kind tracing.ProtocolError
 	text string
 }
 
 func (m *protocolError) Error() string { return m.text }
 
-func protocolErrorf(kind tracing.Mistake, format string, args ...any) error {
+func protocolErrorf(kind tracing.ProtocolError, format string, args ...any) error {
 	return &protocolError{kind, fmt.Sprintf(format, args...)}
 }
 

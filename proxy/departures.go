@@ -104,8 +104,8 @@ func isMemberRequest(req kmsg.Request) bool {
 	if commit, ok := req.(*kmsg.OffsetCommitRequest); ok {
 		return commit.MemberID != ""
 	}
-	is := api.Is(req)
-	return is.Beat || is.Waits
+	is := api.TraitsOf(req)
+	return is.Heartbeat || is.Waits
 }
 
 // endedByClient reports whether the client closed the connection, given the reader's last error. The error is

@@ -158,7 +158,7 @@ func (f *forwarder) maintainLink(ctx context.Context, to activePeer) {
 		cancel()
 		if err != nil {
 			if ctx.Err() == nil {
-				p.warnings.WarnOf("link "+to.node, 1, fmt.Sprintf("the active sidecar %s cannot be reached: %v; trying again", to.node, err))
+				p.warnings.WarnLimited("link "+to.node, 1, fmt.Sprintf("the active sidecar %s cannot be reached: %v; trying again", to.node, err))
 			}
 			continue
 		}
@@ -261,7 +261,7 @@ func (l *link) close(why error) {
 	l.forwarder.setLink(l.peer, l, nil) // first, so that requeued requests do not pick this link again
 	p := l.forwarder.proxy
 	if errors.Is(why, errLinkSilent) || errors.Is(why, errUnexpectedResponse) || errors.Is(why, errPeerProtocol) || errors.Is(why, wire.ErrMalformed) || errors.Is(why, wire.ErrShort) {
-		p.warnings.WarnOf("link ended "+l.peer.node, 1, fmt.Sprintf("the link to the active sidecar %s is given up: %v; trying another", l.peer.node, why))
+		p.warnings.WarnLimited("link ended "+l.peer.node, 1, fmt.Sprintf("the link to the active sidecar %s is given up: %v; trying another", l.peer.node, why))
 	}
 	p.logger.Debug("link to the active sidecar ended", "peer", l.peer.node, "term", l.peer.term, "streams", len(streams), "err", why)
 	for _, st := range streams {
@@ -450,7 +450,7 @@ func (l *link) read() error {
 			return err
 		}
 		if m.Kind == wire.PeerTrace {
-			l.forwarder.proxy.config.Tracer.Raise(m.Group, time.Duration(m.Deadline)*time.Millisecond)
+			l.forwarder.proxy.config.Tracer.ForceTracing(m.Group, time.Duration(m.Deadline)*time.Millisecond)
 		}
 		if m.Kind != wire.PeerResponse {
 			continue
@@ -492,10 +492,10 @@ func (l *link) handleResponse(st *stream, m *wire.PeerMessage) error {
 	case wire.PeerRefused:
 		p := l.forwarder.proxy
 		if peerTooOld(m) {
-			p.warnings.WarnOf("older "+l.peer.node, 1, fmt.Sprintf("the active sidecar %s has an older version and cannot answer client %s: %s; upgrade it; until then the client retries", l.peer.node, st.session.client.Host, m.Frame))
+			p.warnings.WarnLimited("older "+l.peer.node, 1, fmt.Sprintf("the active sidecar %s has an older version and cannot answer client %s: %s; upgrade it; until then the client retries", l.peer.node, st.session.client.Host, m.Frame))
 			break
 		}
-		p.warnings.WarnOf("refused "+l.peer.node, maxErrorLogLines, fmt.Sprintf("the active sidecar %s refuses a request of client %s: %s", l.peer.node, st.session.client.Host, m.Frame))
+		p.warnings.WarnLimited("refused "+l.peer.node, maxErrorLogLines, fmt.Sprintf("the active sidecar %s refuses a request of client %s: %s", l.peer.node, st.session.client.Host, m.Frame))
 	}
 	return st.session.receive(st, m)
 }

@@ -45,7 +45,7 @@ func (c *conn) rejectHandshakeV0() error {
 }
 
 func (c *conn) loginFailed(fields ...any) error {
-	c.proxy.warnings.WarnOf("login "+c.session.client.Host, 1, "client login failed; closing the connection",
+	c.proxy.warnings.WarnLimited("login "+c.session.client.Host, 1, "client login failed; closing the connection",
 		append([]any{"client", c.client.RemoteAddr()}, fields...)...)
 	return errLoginFailed
 }

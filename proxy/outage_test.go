@@ -29,8 +29,8 @@ type outage struct {
 // emptyLog is enough of a log to describe __consumer_offsets.
 type emptyLog struct{ topic.Log }
 
-func (emptyLog) LogID() [16]byte               { return [16]byte{1} }
-func (emptyLog) Follow(func(replicate.Placed)) {}
+func (emptyLog) LogID() [16]byte                     { return [16]byte{1} }
+func (emptyLog) Follow(func(replicate.StoredRecord)) {}
 
 func inOutage(t *testing.T, test func(*testing.T, *outage)) {
 	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {

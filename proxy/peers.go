@@ -145,8 +145,8 @@ func (c *peerConn) logClose(err error) {
 	p := c.proxy
 	switch {
 	case errors.Is(err, errPeerProtocol) || errors.Is(err, wire.ErrShort) || errors.Is(err, wire.ErrMalformed):
-		p.metrics.Add(tracing.ForwardMistakes, 1)
-		p.warnings.WarnOf("peer "+c.from, maxErrorLogLines, fmt.Sprintf("peer %s at %s: %v; its connection is closed", c.from, c.conn.RemoteAddr(), err))
+		p.metrics.Add(tracing.ForwardProtocolErrors, 1)
+		p.warnings.WarnLimited("peer "+c.from, maxErrorLogLines, fmt.Sprintf("peer %s at %s: %v; its connection is closed", c.from, c.conn.RemoteAddr(), err))
 	case p.ctx.Err() == nil:
 		p.logger.Debug("a peer's connection ended", "peer", c.from, "err", err)
 	}
@@ -236,7 +236,7 @@ func (c *peerConn) read() error {
 	if err := c.proxy.peerConns.supersede(c, m.Process, m.Number); err != nil {
 		return err
 	}
-	for group, left := range c.proxy.config.Tracer.Raised() {
+	for group, left := range c.proxy.config.Tracer.ForcedGroups() {
 		c.respond(peerResponse{message: traceMessage(group, left)})
 	}
 	for {
@@ -270,7 +270,7 @@ func (c *peerConn) handle(m *wire.PeerMessage) error {
 		if d := time.Duration(m.Deadline) * time.Millisecond; c.proxy.forward.active.Load().link == nil {
 			c.proxy.TraceGroup(m.Group, d)
 		} else { // not the active sidecar: passing it on could loop
-			c.proxy.config.Tracer.Raise(m.Group, d)
+			c.proxy.config.Tracer.ForceTracing(m.Group, d)
 		}
 	case wire.PeerBegin:
 		return fmt.Errorf("%w: a second beginning", errPeerProtocol)
@@ -486,7 +486,7 @@ func (c *peerConn) append(out []byte, a *peerResponse) []byte {
 		c.requests.Add(-1)
 		c.bytes.Add(-int64(a.size))
 	}
-	a.span.Answer(api.FirstError(a.response))
+	a.span.SetErrorCode(api.FirstError(a.response))
 	a.span.End()
 	if a.stream.closed.Load() {
 		return out

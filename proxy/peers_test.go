@@ -60,7 +60,7 @@ func TestGarbageFromAPeerDoesNotAffectOthers(t *testing.T) {
 			if n, err := conn.Read(make([]byte, 1)); n > 0 || isTimeout(err) {
 				t.Fatalf("%d bytes, %v", n, err)
 			}
-			until(t, "it is counted", func() bool { return b.metrics.Value(tracing.ForwardMistakes) == int64(i+1) })
+			until(t, "it is counted", func() bool { return b.metrics.Value(tracing.ForwardProtocolErrors) == int64(i+1) })
 		})
 	}
 	cl.send(2, commitOf(0, 2))

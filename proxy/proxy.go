@@ -175,7 +175,7 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 // Start binds the bootstrap listener and the listeners of brokers known from the previous run, and starts serving.
 // Other brokers get listeners as they are discovered.
 func (p *Proxy) Start() error {
-	host, port, advertised, err := ReadListen(p.config.Listen, p.config.AdvertiseHost)
+	host, port, advertised, err := ParseListen(p.config.Listen, p.config.AdvertiseHost)
 	if err != nil {
 		return err
 	}

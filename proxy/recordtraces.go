@@ -55,7 +55,7 @@ func (l *recordTraces) learn(response *kmsg.FetchResponse, topicName func([16]by
 			t.Topic, _ = topicName(t.TopicID)
 		}
 		for j := range t.Partitions {
-			upstream.Headers(&t.Partitions[j], tracing.Traceparent, func(offset int64, value []byte) {
+			upstream.VisitHeaders(&t.Partitions[j], tracing.Traceparent, func(offset int64, value []byte) {
 				if origin, ok := l.tracer.ParseOrigin(value); ok {
 					l.add(topicPartition{t.Topic, t.Partitions[j].Partition}, tracedRecord{offset, origin})
 				}

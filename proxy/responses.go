@@ -39,7 +39,7 @@ var (
 
 // writeResponses is the writer goroutine. It responds to the slots in order until the connection closes.
 func (c *conn) writeResponses() {
-	defer c.onExit("writeReplies")
+	defer c.onExit("writeResponses")
 	defer c.close()
 	err := c.write()
 	if flushErr := c.flush(); err == nil {
@@ -78,7 +78,7 @@ func (c *conn) write() error {
 		if err := c.respond(s); err != nil {
 			return err
 		}
-		c.proxy.metrics.Answered(s.key, time.Since(epoch)-s.start)
+		c.proxy.metrics.ObserveLatency(s.key, time.Since(epoch)-s.start)
 		c.inflight.pop()
 		c.proxy.metrics.Add(tracing.RequestsInFlight, -1)
 		if len(c.out) >= flushBytes {
@@ -233,7 +233,7 @@ func (c *conn) respond(s *slot) error {
 		}
 		response, err := apiVersions(h, s.request[4:], c.versionInfo())
 		if err != nil {
-			return protocolErrorf(tracing.MistakeRequest, "a request that Kafka would not read either: %v", err)
+			return protocolErrorf(tracing.ProtocolErrorRequest, "a request that Kafka would not read either: %v", err)
 		}
 		s.response = response
 	case slotRelayed:
@@ -264,7 +264,7 @@ func (c *conn) respondFromCoordinator(s *slot) error {
 			a.response, err = wire.DecodeResponse(s.key, s.version, a.frame)
 		}
 		if err != nil {
-			return protocolErrorf(tracing.MistakeUpstream, "a peer's reply cannot be passed on: %v", err)
+			return protocolErrorf(tracing.ProtocolErrorUpstream, "a peer's reply cannot be passed on: %v", err)
 		}
 		c.proxy.traceOutcome(s, a)
 		if a.response == nil {
@@ -364,7 +364,7 @@ func (c *conn) relayShareFetch(s *slot, total int) error {
 			err = wire.ErrShort
 		}
 		if err != nil {
-			return protocolErrorf(tracing.MistakeUpstream, "the upstream's reply cannot be passed on: %s version %d: %v", kmsg.NameForKey(s.key), s.version, err)
+			return protocolErrorf(tracing.ProtocolErrorUpstream, "the upstream's reply cannot be passed on: %s version %d: %v", kmsg.NameForKey(s.key), s.version, err)
 		}
 		if err := c.moveResponse(l, pass); err != nil {
 			return err
@@ -420,12 +420,12 @@ func (c *conn) awaitResponseHeader(s *slot) (size int, err error) {
 		size = int(int32(binary.BigEndian.Uint32(head)))
 		switch got := int32(binary.BigEndian.Uint32(head[4:])); {
 		case size < 4:
-			return 0, protocolErrorf(tracing.MistakeUpstream, "the upstream's reply to %s claims %d bytes", kmsg.NameForKey(s.key), size)
+			return 0, protocolErrorf(tracing.ProtocolErrorUpstream, "the upstream's reply to %s claims %d bytes", kmsg.NameForKey(s.key), size)
 		case got == s.correlation && l.abandoned == 0:
 			return size, nil
 		case !l.expectsUnwanted():
 			l.broken.Store(true)
-			return 0, protocolErrorf(tracing.MistakeUpstream, "%v: correlation id %d instead of %d", errCorrelation, got, s.correlation)
+			return 0, protocolErrorf(tracing.ProtocolErrorUpstream, "%v: correlation id %d instead of %d", errCorrelation, got, s.correlation)
 		}
 		if err := c.discardResponse(l, timeout); err != nil {
 			return 0, err
@@ -482,7 +482,7 @@ func (c *conn) fillResponse(l *upstreamConn, n int, timeout time.Duration) error
 func (c *conn) relayRewritten(s *slot, total int) error {
 	l := s.upstream
 	if total-4 > int(c.proxy.config.MaxFrame) {
-		return protocolErrorf(tracing.MistakeUpstream, "the upstream's reply to %s has %d bytes, more than %d (--max-frame)", kmsg.NameForKey(s.key), total-4, c.proxy.config.MaxFrame)
+		return protocolErrorf(tracing.ProtocolErrorUpstream, "the upstream's reply to %s has %d bytes, more than %d (--max-frame)", kmsg.NameForKey(s.key), total-4, c.proxy.config.MaxFrame)
 	}
 	l.readDeadline.after(c.proxy.config.UpstreamTimeout)
 	var frame []byte

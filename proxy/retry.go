@@ -38,7 +38,7 @@ func (c *conn) handleNoResponse(s *slot, cause error) error {
 	case sent:
 		l.broken.Store(true)
 		if err := checkReadable(s.request); err != nil { // a retry would make other brokers disconnect too
-			return protocolErrorf(tracing.MistakeRequest, "a request that Kafka would not read either: %v", err)
+			return protocolErrorf(tracing.ProtocolErrorRequest, "a request that Kafka would not read either: %v", err)
 		}
 	}
 	if s.request == nil || s.txn || sent && !s.idempotent {
@@ -95,7 +95,7 @@ func (c *conn) diagnoseClose(s *slot, cause error) error {
 		c.close()
 		return c.diagnoseRejection(s.upstream, cause, what)
 	}
-	return protocolErrorf(tracing.MistakeRequest, "api key %d (%s) version %d is not known to the upstream, which has closed the connection", s.key, kmsg.NameForKey(s.key), s.version)
+	return protocolErrorf(tracing.ProtocolErrorRequest, "api key %d (%s) version %d is not known to the upstream, which has closed the connection", s.key, kmsg.NameForKey(s.key), s.version)
 }
 
 // diagnoseRejection returns a protocol error for the request described by what, unless the broker closed the connection
@@ -112,7 +112,7 @@ func (c *conn) diagnoseRejection(l *upstreamConn, cause error, what string) erro
 		return cause
 	}
 	_ = r.conn.Close()
-	return protocolErrorf(tracing.MistakeRequest, "broker %s has closed the connection upon %s: it cannot read it, or refuses it", l.addr, what)
+	return protocolErrorf(tracing.ProtocolErrorRequest, "broker %s has closed the connection upon %s: it cannot read it, or refuses it", l.addr, what)
 }
 
 func advertises(upstream *kmsg.ApiVersionsResponse, key, version int16) bool {
@@ -213,8 +213,8 @@ func (p *Proxy) roundTrip(ctx context.Context, addrs []string, s *slot) (reply [
 		timeout = min(timeout, dialTimeout)
 	}
 	_ = conn.SetDeadline(time.Now().Add(timeout))
-	frame, err := upstream.Exchange(conn, s.request, int(p.config.MaxFrame))
-	if large := (*upstream.NoReply)(nil); errors.As(err, &large) {
+	frame, err := upstream.RoundTripFrame(conn, s.request, int(p.config.MaxFrame))
+	if large := (*upstream.InvalidFrameError)(nil); errors.As(err, &large) {
 		err = fmt.Errorf("no reply of at most %d bytes (--max-frame): %w", p.config.MaxFrame, err)
 	}
 	if err != nil {

@@ -361,12 +361,12 @@ func inspectInitProducerID(_ *Proxy, q request) (*route, error) {
 // inspectAddOffsetsToTxn rejects the request if the group may not commit offsets in transactions.
 func inspectAddOffsetsToTxn(p *Proxy, q request) (*route, error) {
 	if q.frame == nil {
-		return nil, protocolErrorf(tracing.MistakeFrameSize, "an AddOffsetsToTxn request of %d bytes, more than %d", q.size, maxInspectBytes)
+		return nil, protocolErrorf(tracing.ProtocolErrorFrameSize, "an AddOffsetsToTxn request of %d bytes, more than %d", q.size, maxInspectBytes)
 	}
 	req, err := wire.DecodeRequest(q.RequestHeader, q.frame)
 	switch {
 	case err != nil:
-		return nil, protocolErrorf(tracing.MistakeRequest, "a request that Kafka would not read either: %v", err)
+		return nil, protocolErrorf(tracing.ProtocolErrorRequest, "a request that Kafka would not read either: %v", err)
 	case !p.coordinator.Transacts(req.(*kmsg.AddOffsetsToTxnRequest).Group, q.client):
 		return new(refused(reasonTransaction)), nil
 	}

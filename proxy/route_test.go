@@ -41,7 +41,7 @@ func decided(h wire.RequestHeader, frame []byte) *route {
 // The routing table must agree with the coordinator's own API table.
 func TestUpstreamOnlyRequestsAreRelayed(t *testing.T) {
 	for key, r := range routes {
-		if there := api.Is(kmsg.RequestForKey(key)).There(); r.action == coordinate && there == r.alwaysAdvertised {
+		if there := api.TraitsOf(kmsg.RequestForKey(key)).UpstreamOnly(); r.action == coordinate && there == r.alwaysAdvertised {
 			t.Errorf("api key %d: ours %v, only the upstream's %v", key, r.alwaysAdvertised, there)
 		}
 	}

@@ -121,7 +121,7 @@ func (s *session) timeoutFor(req kmsg.Request) (timeout time.Duration, heldOnly 
 	case *kmsg.SyncGroupRequest:
 		return max(s.rebalanceTimeout, defaultRequestTimeout), true
 	}
-	if is := api.Is(req); is.Once || is.Offsets {
+	if is := api.TraitsOf(req); is.Deduplicated || is.WritesOffsets {
 		return s.proxy.config.CommitTimeout, false
 	}
 	return defaultRequestTimeout, false

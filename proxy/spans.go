@@ -22,8 +22,8 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 	if p.config.Tracer == nil {
 		return nil
 	}
-	forced := p.config.Tracer.Raises() && slices.ContainsFunc(api.GroupsOf(req), p.config.Tracer.IsRaised)
-	span := p.config.Tracer.Request(h.APIKey, parent, api.Is(req).Beat || topic.ReadsLog(h.APIKey), forced)
+	forced := p.config.Tracer.HasForcedGroups() && slices.ContainsFunc(api.GroupsOf(req), p.config.Tracer.IsForced)
+	span := p.config.Tracer.Request(h.APIKey, parent, api.TraitsOf(req).Heartbeat || topic.ReadsLog(h.APIKey), forced)
 	if !span.Traced() {
 		return span
 	}
@@ -130,7 +130,7 @@ func (c *call) parent() []byte {
 // TraceGroup traces every request of a group for d, regardless of the sampling ratio, on this sidecar and on all that
 // are connected to the active one. It returns the active sidecar's node id, or "" if that is this sidecar or unknown.
 func (p *Proxy) TraceGroup(group string, d time.Duration) (active string) {
-	p.config.Tracer.Raise(group, d)
+	p.config.Tracer.ForceTracing(group, d)
 	message := traceMessage(group, d)
 	if l := p.forward.active.Load().link; l != nil {
 		l.post(wire.PeerTrace, message)
@@ -156,5 +156,5 @@ func (p *Proxy) traceOutcome(s *slot, a outcome) {
 	if a.response == nil {
 		a.response, _ = wire.DecodeResponse(s.key, s.version, a.frame) // an undecodable response counts as no error
 	}
-	s.span.Answer(api.FirstError(a.response))
+	s.span.SetErrorCode(api.FirstError(a.response))
 }

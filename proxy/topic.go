@@ -66,7 +66,7 @@ func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
 	}
 	switch theirs := remote.(type) {
 	case *kmsg.FetchRequest:
-		t.Share(c.ctx, ours.(*kmsg.FetchRequest), theirs)
+		t.BalanceFetch(c.ctx, ours.(*kmsg.FetchRequest), theirs)
 		s.wait = millis(theirs.MaxWaitMillis)
 	case kmsg.TimeoutRequest:
 		s.wait = millis(theirs.Timeout())
@@ -231,5 +231,5 @@ func (p *Proxy) AskOther(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 }
 
 func badResponseError(err error) error {
-	return protocolErrorf(tracing.MistakeUpstream, "the upstream's reply cannot be passed on: %v", err)
+	return protocolErrorf(tracing.ProtocolErrorUpstream, "the upstream's reply cannot be passed on: %v", err)
 }

@@ -468,8 +468,8 @@ func negotiateVersions(conn net.Conn) (*kmsg.ApiVersionsResponse, error) {
 }
 
 func exchangeVersions(conn net.Conn, req *kmsg.ApiVersionsRequest) (*kmsg.ApiVersionsResponse, error) {
-	resp, err := upstream.Ask(conn, "offset-sidecar", req, maxVersionsBytes)
-	if other := (*upstream.NoReply)(nil); errors.As(err, &other) {
+	resp, err := upstream.RoundTrip(conn, "offset-sidecar", req, maxVersionsBytes)
+	if other := (*upstream.InvalidFrameError)(nil); errors.As(err, &other) {
 		return nil, fmt.Errorf("this is no Kafka broker: %w", err)
 	}
 	if err != nil {

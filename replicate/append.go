@@ -56,7 +56,7 @@ func (r *replica) propose(encoder *entryEncoder, e *Entry) pendingEntry {
 	if p.err == nil {
 		b = encoder.encode(e)
 		// Check first: after a failed log write, raft steps down for a whole election timeout.
-		p.err = r.store.Room(int64(len(b)))
+		p.err = r.store.CheckFreeSpace(int64(len(b)))
 	}
 	if p.err != nil {
 		// Mark the term now rather than in awaitResults, because the next entry may already be waiting.

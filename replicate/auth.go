@@ -72,13 +72,13 @@ func deriveKey(token, purpose string) []byte {
 // handshakeFailure is the reason for closing an incoming connection. kind is the metric label, and message is logged
 // and includes a hint.
 type handshakeFailure struct {
-	kind    tracing.Stranger
+	kind    tracing.PeerRejection
 	message string
 }
 
 func (s *handshakeFailure) Error() string { return s.message }
 
-func failHandshakef(kind tracing.Stranger, format string, args ...any) error {
+func failHandshakef(kind tracing.PeerRejection, format string, args ...any) error {
 	return &handshakeFailure{kind: kind, message: fmt.Sprintf(format, args...)}
 }
 
@@ -138,11 +138,11 @@ func (g authenticator) serverTLS(ctx context.Context, conn net.Conn, cluster str
 	case err == nil:
 		return tlsConn, nil
 	case errors.As(err, &record):
-		return nil, failHandshakef(tracing.StrangerTLS, "it does not speak TLS: if it is a sidecar, give it --peer-cert, --peer-key and --peer-ca as well")
+		return nil, failHandshakef(tracing.PeerRejectedTLS, "it does not speak TLS: if it is a sidecar, give it --peer-cert, --peer-key and --peer-ca as well")
 	case isDisconnectOrTimeout(err):
-		return nil, failHandshakef(tracing.StrangerSilent, "TLS was not completed: %v", err)
+		return nil, failHandshakef(tracing.PeerRejectedSilent, "TLS was not completed: %v", err)
 	}
-	return nil, failHandshakef(tracing.StrangerTLS, "%v: its --peer-cert must be signed by our --peer-ca, and ours by its, for node.%s", err, cluster)
+	return nil, failHandshakef(tracing.PeerRejectedTLS, "%v: its --peer-cert must be signed by our --peer-ca, and ours by its, for node.%s", err, cluster)
 }
 
 // sendHello sends a hello and returns the body of the response.
@@ -205,9 +205,9 @@ func (g authenticator) receiveHello(conn net.Conn) (body []byte, reply func(answ
 	switch {
 	case string(magic) == helloMagic && g.token == nil:
 	case string(magic) == helloMagic:
-		return nil, nil, failHandshakef(tracing.StrangerToken, "a sidecar without a join token: give it the --join-token of this one")
+		return nil, nil, failHandshakef(tracing.PeerRejectedToken, "a sidecar without a join token: give it the --join-token of this one")
 	case string(magic) == tokenMagic && g.token == nil:
-		return nil, nil, failHandshakef(tracing.StrangerToken, "a sidecar with a join token, while this one has none: give both the same --join-token")
+		return nil, nil, failHandshakef(tracing.PeerRejectedToken, "a sidecar with a join token, while this one has none: give both the same --join-token")
 	case string(magic) == tokenMagic:
 		if _, err := io.ReadFull(conn, nonces[:32]); err != nil {
 			return nil, nil, helloReadError(err)
@@ -220,12 +220,12 @@ func (g authenticator) receiveHello(conn net.Conn) (body []byte, reply func(answ
 			return nil, nil, helloReadError(err)
 		}
 		if string(magic) != helloMagic {
-			return nil, nil, failHandshakef(tracing.StrangerGarbage, "it then sends what no sidecar would")
+			return nil, nil, failHandshakef(tracing.PeerRejectedGarbage, "it then sends what no sidecar would")
 		}
 	case magic[0] == 0x16 && magic[1] == 3: // a TLS handshake
-		return nil, nil, failHandshakef(tracing.StrangerTLS, "it speaks TLS: if it is a sidecar, give this one --peer-cert, --peer-key and --peer-ca as well")
+		return nil, nil, failHandshakef(tracing.PeerRejectedTLS, "it speaks TLS: if it is a sidecar, give this one --peer-cert, --peer-key and --peer-ca as well")
 	default:
-		return nil, nil, failHandshakef(tracing.StrangerGarbage, "it does not speak like a sidecar")
+		return nil, nil, failHandshakef(tracing.PeerRejectedGarbage, "it does not speak like a sidecar")
 	}
 	whole, err := readFrame(conn)
 	if err != nil {
@@ -240,7 +240,7 @@ func (g authenticator) receiveHello(conn net.Conn) (body []byte, reply func(answ
 		return nil, nil, helloReadError(err)
 	}
 	if !hmac.Equal(proof, g.proof("dial", nonces, hello)) {
-		return nil, nil, failHandshakef(tracing.StrangerToken, "it does not know the join token: if it is a sidecar of this cluster, give it the same --join-token")
+		return nil, nil, failHandshakef(tracing.PeerRejectedToken, "it does not know the join token: if it is a sidecar of this cluster, give it the same --join-token")
 	}
 	return whole[2:], func(answer []byte) error {
 		_, err := conn.Write(append(slices.Clone(answer), g.proof("answer", nonces, hello, answer)...))
@@ -262,12 +262,12 @@ func (g authenticator) proof(role string, parts ...[]byte) []byte {
 // helloReadError converts an error from reading a hello into a handshakeFailure.
 func helloReadError(err error) error {
 	if os.IsTimeout(err) {
-		return failHandshakef(tracing.StrangerSilent, "it sent no complete hello within %v: %v", helloTimeout, err)
+		return failHandshakef(tracing.PeerRejectedSilent, "it sent no complete hello within %v: %v", helloTimeout, err)
 	}
 	if isDisconnectOrTimeout(err) {
-		return failHandshakef(tracing.StrangerSilent, "it closed the connection before its hello was complete: %v", err)
+		return failHandshakef(tracing.PeerRejectedSilent, "it closed the connection before its hello was complete: %v", err)
 	}
-	return failHandshakef(tracing.StrangerGarbage, "it does not speak like a sidecar: %v", err)
+	return failHandshakef(tracing.PeerRejectedGarbage, "it does not speak like a sidecar: %v", err)
 }
 
 // credentials holds the node's certificate and trusted CAs, and reloads them when their files change.

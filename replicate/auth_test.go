@@ -151,7 +151,7 @@ func TestWithoutTheRightCertificateNothingIsExchanged(t *testing.T) {
 			if _, _, err := odd.dial(context.Background(), p.id.node, peerForward); err == nil || strings.Contains(err.Error(), "orders") {
 				t.Errorf("dialling it: %v", err)
 			}
-			waitFor(t, "counted", func() bool { return p.metrics.Strangers(tracing.StrangerTLS) == 1 })
+			waitFor(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedTLS) == 1 })
 			waitFor(t, "logged", func() bool { return strings.Contains(p.log.String(), "--peer-cert") })
 			if _, _, err := p.dial(context.Background(), odd.id.node, peerForward); err == nil {
 				t.Error("dialled from it")
@@ -193,7 +193,7 @@ func TestUnauthenticatedTLSClientGetsNoData(t *testing.T) {
 		if err == nil {
 			t.Errorf("%d: no error", i)
 		}
-		waitFor(t, "counted", func() bool { return p.metrics.Strangers(tracing.StrangerTLS) == int64(i+1) })
+		waitFor(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedTLS) == int64(i+1) })
 	}
 	if got := talk(t, p, []byte("OSP1\x00\x02\x01\x01")); len(got) > 16 { // at most an alert
 		t.Errorf("got %q", got)
@@ -302,7 +302,7 @@ func TestPeersWithSameJoinTokenConnect(t *testing.T) {
 	if !errors.As(err, &refused) || refused.code != codeOtherCluster {
 		t.Errorf("%v", err)
 	}
-	b.refusedFor(tracing.StrangerCluster, "payments")
+	b.refusedFor(tracing.PeerRejectedCluster, "payments")
 }
 
 // A peer without the token learns nothing: no version, name or error.
@@ -316,7 +316,7 @@ func TestWithoutTheJoinTokenNothingIsExchanged(t *testing.T) {
 				if err == nil || strings.Contains(err.Error(), "orders") {
 					t.Errorf("%v", err)
 				}
-				pair[1].refusedFor(tracing.StrangerToken, "--join-token", "127.0.0.1")
+				pair[1].refusedFor(tracing.PeerRejectedToken, "--join-token", "127.0.0.1")
 			}
 			if len(p.taken)+len(odd.taken) != 0 {
 				t.Error("a connection was taken")
@@ -413,7 +413,7 @@ func TestAJoinTokenCannotBeReplayed(t *testing.T) {
 	if got := talk(t, p, said.Bytes()); len(got) != 32 {
 		t.Errorf("%d bytes", len(got))
 	}
-	p.refusedFor(tracing.StrangerToken)
+	p.refusedFor(tracing.PeerRejectedToken)
 }
 
 // Without authentication, only loopback peers are accepted.
@@ -437,9 +437,9 @@ func TestWithoutSecurityOnlyLoopbackPeersAreAccepted(t *testing.T) {
 				_, _ = a.take().conn.Close(), b.take().conn.Close()
 				return
 			}
-			a.refusedFor(tracing.StrangerAddress, "192.0.2.1", "--join-token", "--peer-cert", "--insecure-peers")
+			a.refusedFor(tracing.PeerRejectedAddress, "192.0.2.1", "--join-token", "--peer-cert", "--insecure-peers")
 			synctest.Wait()
-			if b.metrics.Strangers(tracing.StrangerAddress) != 0 { // it was never contacted
+			if b.metrics.PeerRejections(tracing.PeerRejectedAddress) != 0 { // it was never contacted
 				t.Error("the other side was spoken to")
 			}
 			if !strings.Contains(b.log.String(), "--insecure-peers") {

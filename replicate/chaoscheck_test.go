@@ -175,7 +175,7 @@ func (s *sidecar) read(ctx context.Context, key string) (string, error) {
 		return "", errNotActive
 	}
 	done := make(chan error, 1)
-	s.n.Fence(term, func(err error) { done <- err })
+	s.n.ReadBarrier(term, func(err error) { done <- err })
 	select {
 	case err := <-done:
 		if err != nil {

@@ -40,8 +40,8 @@ type ClusterConfig struct {
 	// Level is the feature level. It increases with each release that adds a coordinator feature which older releases
 	// cannot serve.
 	Level int
-	// Wish is the value of --role, or "" to let the leader decide.
-	Wish string
+	// RequestedRole is the value of --role, or "" to let the leader decide.
+	RequestedRole string
 	// Revision identifies the deployment revision. During a rollout, sidecars of the newest revision are preferred as
 	// voters.
 	Revision string

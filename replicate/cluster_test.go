@@ -437,7 +437,7 @@ func TestClientRoleOnlyForwards(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 4, func(i int, c *Config) {
 		if i == 1 || i == 2 {
-			c.Dir, c.Cluster.Wish = "", WishClient
+			c.Dir, c.Cluster.RequestedRole = "", RoleClient
 		}
 	})
 	f.awaitRoles(1, 1, 2) // the last to join is the standby
@@ -459,7 +459,7 @@ func TestAnchorsReplaceOtherVoters(t *testing.T) {
 	f.awaitRoles(3, 0, 0)
 	f.put("key", "value")
 	for range 3 {
-		f.add(t.TempDir(), func(_ int, c *Config) { c.Cluster.Wish = WishAnchor })
+		f.add(t.TempDir(), func(_ int, c *Config) { c.Cluster.RequestedRole = RoleAnchor })
 	}
 	f.await("three anchors with a vote", func() bool {
 		return !slices.ContainsFunc(f.all[3:], func(s *sidecar) bool { return s.n.Status().Role != RoleVoter }) && f.roles()[RoleVoter] == 3

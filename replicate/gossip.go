@@ -173,7 +173,7 @@ func openGossipWith(c ClusterConfig, node, peerAddr string, tags func() map[stri
 		staticTags: map[string]string{tagPeer: peerAddr}, warned: map[string]bool{},
 		events: make(chan serf.Event, 64), dirty: make(chan struct{}, 1), stop: make(chan struct{}),
 	}
-	for tag, value := range map[string]string{tagZone: c.Zone, tagMachine: c.Machine, tagRevision: c.Revision, tagVersion: c.Version, tagRequestedRole: c.Wish} {
+	for tag, value := range map[string]string{tagZone: c.Zone, tagMachine: c.Machine, tagRevision: c.Revision, tagVersion: c.Version, tagRequestedRole: c.RequestedRole} {
 		if value != "" {
 			g.staticTags[tag] = value
 		}
@@ -237,7 +237,7 @@ func (g *gossip) serfConfig() (*serf.Config, error) {
 	m.ProbeInterval = g.timing.probe
 	m.ProbeTimeout = g.timing.probe / 2
 	m.GossipInterval = min(m.GossipInterval, g.timing.probe)
-	if g.cluster.Wish == WishClient { // There may be hundreds of clients with little to report, so use WAN intervals.
+	if g.cluster.RequestedRole == RoleClient { // There may be hundreds of clients with little to report, so use WAN intervals.
 		m.GossipInterval = min(memberlist.DefaultWANConfig().GossipInterval, g.timing.probe)
 		m.ProbeInterval *= 2
 	}

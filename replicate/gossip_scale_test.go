@@ -59,7 +59,7 @@ func TestClientInLargeClusterCostsLittle(t *testing.T) {
 		ending.Wait()
 	})
 	for i := range size - 4 {
-		c := ClusterConfig{Name: "crowd", Gossip: "127.0.0.1:0", Join: []string{known}, Wish: WishClient, Machine: fmt.Sprint("machine-", i),
+		c := ClusterConfig{Name: "crowd", Gossip: "127.0.0.1:0", Join: []string{known}, RequestedRole: RoleClient, Machine: fmt.Sprint("machine-", i),
 			Revision: "5d8f7c9b64", Version: "v1.0.0"}
 		g, err := openGossipWith(c, uuid.NewString(), "127.0.0.1:1", nil, slog.New(slog.DiscardHandler), timing, gossipHooks{})
 		if err != nil {

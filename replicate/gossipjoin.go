@@ -203,7 +203,7 @@ func newStoreHooks(local *store.Local, metrics *tracing.Metrics, logger *slog.Lo
 			}
 			saved = text
 		},
-		onReject: func() { metrics.Stranger(tracing.StrangerGossip) },
+		onReject: func() { metrics.PeerRejected(tracing.PeerRejectedGossip) },
 	}
 }
 

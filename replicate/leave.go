@@ -41,10 +41,10 @@ func (l leaver) leave(ctx context.Context) error {
 	return nil
 }
 
-// Outlast keeps a voter available when all replicas are stopping at once, so that active sidecars can shut down cleanly
+// WaitForPeerShutdown keeps a voter available when all replicas are stopping at once, so that active sidecars can shut down cleanly
 // one after another. It returns when no sidecar has been active for a few election timeouts, when this node becomes
 // active, or when ctx is done.
-func (n *Node) Outlast(ctx context.Context) {
+func (n *Node) WaitForPeerShutdown(ctx context.Context) {
 	m := n.membership
 	if m == nil || n.Status().Role != RoleVoter || (leaver{node: n.ID(), members: m.gossip.members}).hasReplacement() {
 		return
@@ -55,7 +55,7 @@ func (n *Node) Outlast(ctx context.Context) {
 		if _, active, _ := n.Active(); active == n.ID() {
 			return
 		}
-		if n.Led() {
+		if n.HasActive() {
 			led = time.Now()
 		}
 		select {
@@ -70,7 +70,7 @@ func (n *Node) Outlast(ctx context.Context) {
 // configuration is left unchanged.
 func (l leaver) hasReplacement() bool {
 	for _, m := range l.members() {
-		if m.ID != l.node && m.State == gossipAlive && m.Tags[tagRequestedRole] != WishClient {
+		if m.ID != l.node && m.State == gossipAlive && m.Tags[tagRequestedRole] != RoleClient {
 			return true
 		}
 	}

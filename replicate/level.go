@@ -21,7 +21,7 @@ func (n *Node) Level() int {
 	_, _, pushed, _ := m.status.configuration()
 	for _, g := range m.gossip.members() {
 		hasReplica := slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == g.ID }) || len(servers) == 0 && slices.Contains(pushed, g.ID)
-		if g.Tags[tagRequestedRole] != WishClient && (g.alive() || hasReplica) {
+		if g.Tags[tagRequestedRole] != RoleClient && (g.alive() || hasReplica) {
 			own, _ := strconv.Atoi(g.Tags[tagLevel]) // 0 for versions without the tag
 			level = min(level, own)
 		}

@@ -20,7 +20,7 @@ func TestLevelIsMinimumOfNodesThatCanBecomeActive(t *testing.T) {
 		{"an older one", "1", "", gossipAlive, "raft", 1},
 		{"one from before levels", "", "", gossipAlive, "raft", 0},
 		{"one that may get a copy", "1", "", gossipAlive, "", 1},
-		{"a client", "1", WishClient, gossipAlive, "", 2},
+		{"a client", "1", RoleClient, gossipAlive, "", 2},
 		{"one that is away with its copy", "1", "", gossipFailed, "raft", 1},
 		{"as a forwarder is told", "1", "", gossipFailed, "status", 1},
 		{"one that is away without", "1", "", gossipFailed, "", 2},

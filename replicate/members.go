@@ -19,17 +19,17 @@ const (
 
 // Roles that a sidecar can request with --role. By default the leader assigns whichever role is needed.
 const (
-	WishClient = "client" // always a forwarder: needs no disk, runs no raft and never bootstraps
-	WishAnchor = "anchor" // preferred as a voter: other nodes vote only while there are too few anchors
+	RoleClient = "client" // always a forwarder: needs no disk, runs no raft and never bootstraps
+	RoleAnchor = "anchor" // preferred as a voter: other nodes vote only while there are too few anchors
 )
 
 // MemberInfo describes one sidecar in the cluster, as seen by this node.
 type MemberInfo struct {
-	ID     string // node id
-	State  string // alive, leaving, left or failed; "" if unknown to gossip
-	Role   string // RoleVoter, RoleStandby, RoleForwarder; "" if unknown
-	Wish   string // the value of --role; "" for auto
-	Active bool   // it runs the coordinator and is reachable
+	ID            string // node id
+	State         string // alive, leaving, left or failed; "" if unknown to gossip
+	Role          string // RoleVoter, RoleStandby, RoleForwarder; "" if unknown
+	RequestedRole string // the value of --role; "" for auto
+	Active        bool   // it runs the coordinator and is reachable
 	// Tracked reports whether Lag, InSync and LastContact are set. Only the active sidecar knows them, and only for
 	// voters and standbys. See TrackedMembers.
 	Tracked     bool
@@ -168,7 +168,7 @@ func (n *Node) Members() []MemberInfo {
 		return []MemberInfo{{ID: n.ID(), State: gossipAlive.String(), Role: s.Role, Active: s.Active != "", Tracked: true, InSync: true}}
 	}
 	_, active, _ := n.Active()
-	if !n.Led() { // Active keeps returning the last active node until there is a new one
+	if !n.HasActive() { // Active keeps returning the last active node until there is a new one
 		active = ""
 	}
 	m.mu.Lock()
@@ -179,7 +179,7 @@ func (n *Node) Members() []MemberInfo {
 	infos, own := map[string]*MemberInfo{}, m.tags()
 	for _, g := range m.gossip.members() {
 		infos[g.ID] = &MemberInfo{
-			ID: g.ID, State: g.State.String(), Role: g.Tags[tagRole], Wish: g.Tags[tagRequestedRole], Zone: g.Tags[tagZone], Machine: g.Tags[tagMachine],
+			ID: g.ID, State: g.State.String(), Role: g.Tags[tagRole], RequestedRole: g.Tags[tagRequestedRole], Zone: g.Tags[tagZone], Machine: g.Tags[tagMachine],
 			Version: g.Tags[tagVersion], GossipAddr: g.GossipAddr, PeerAddr: g.PeerAddr, Upstream: upstreamOf(g.Tags, own),
 		}
 		if len(configuration.Servers) > 0 || len(pushed) > 0 && !slices.Contains(pushed, g.ID) { // more recent than the tags

@@ -89,7 +89,7 @@ func (n *Node) openClustered(c ClusterConfig) error {
 		return ErrSuperseded
 	}
 	accept := map[peerKind]func(net.Conn, peerIdentity){peerRaft: m.acceptRaft, peerForward: m.acceptForward}
-	if c.Wish == WishClient { // the leader learns from gossip not to add this node
+	if c.RequestedRole == RoleClient { // the leader learns from gossip not to add this node
 		delete(accept, peerRaft)
 	}
 	m.port, err = openPeerPort(peerConfig{
@@ -233,7 +233,7 @@ func (m *membership) initStore(agreed func() (why string)) (created bool, why st
 		fresh, err := m.node.store.Fresh()
 		return err == nil && !fresh, "", err
 	}
-	if !m.node.store.Spare() { // do not announce a bootstrap that would fail
+	if !m.node.store.HasReserve() { // do not announce a bootstrap that would fail
 		return false, "", store.ErrNoSpace
 	}
 	id := uuid.New()

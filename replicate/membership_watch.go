@@ -234,8 +234,8 @@ func upstreamOf(tags, own map[string]string) string {
 	return prefix
 }
 
-// Serves publishes the ID of this sidecar's upstream cluster. All sidecars in a cluster should have the same one.
-func (n *Node) Serves(upstream string) {
+// SetUpstreamID publishes the ID of this sidecar's upstream cluster. All sidecars in a cluster should have the same one.
+func (n *Node) SetUpstreamID(upstream string) {
 	m := n.membership
 	if m == nil {
 		return
@@ -322,7 +322,7 @@ func (m *membership) info(asker peerIdentity) nodeInfo {
 	m.mu.Unlock()
 	fresh, err := m.node.store.Fresh()
 	f.HasState = err != nil || !fresh
-	f.HasSpace = m.node.store.Roomy()
+	f.HasSpace = m.node.store.HasHeadroom()
 	f.Replicas = m.replicas()
 	if r := m.node.running.Load(); r != nil {
 		f.Term = r.raft.CurrentTerm()

@@ -224,7 +224,7 @@ func TestNoForwardingToSidecarWithDifferentUpstream(t *testing.T) {
 		})
 		return conn, err
 	}
-	active.n.Serves("one")
+	active.n.SetUpstreamID("one")
 	f.await("word of it", func() bool {
 		return slices.ContainsFunc(other.n.Members(), func(m MemberInfo) bool { return m.ID == active.n.ID() && m.Upstream == "one" })
 	})
@@ -232,7 +232,7 @@ func TestNoForwardingToSidecarWithDifferentUpstream(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	other.n.Serves("two")
+	other.n.SetUpstreamID("two")
 	_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("the connection has %v", err)
@@ -240,7 +240,7 @@ func TestNoForwardingToSidecarWithDifferentUpstream(t *testing.T) {
 	if _, err := dials(); !errors.Is(err, errOtherUpstream) {
 		t.Errorf("another one has %v", err)
 	}
-	other.n.Serves("one")
+	other.n.SetUpstreamID("one")
 	if conn, err = dials(); err != nil {
 		t.Fatal(err)
 	}

@@ -99,9 +99,9 @@ func Open(c Config) (*Node, error) {
 		ended:   make(chan struct{}),
 	}
 	opt := store.Options{Dir: c.Dir, Fsync: c.Fsync, MinFree: c.MinFree, Quarantine: c.quarantines(), Memory: c.Memory, Files: c.Files, Logger: c.Logger, OnFatal: n.fatal, Dated: c.Dated,
-		OnCompacted: func(took time.Duration) { c.Metrics.Took(tracing.CompactionTime, took) }}
+		OnCompacted: func(took time.Duration) { c.Metrics.Observe(tracing.CompactionTime, took) }}
 	if c.Cluster != nil {
-		opt.Space, opt.LocalOnly, opt.Idle = c.Cluster.hooks.space, c.Cluster.Wish == WishClient, len(c.Cluster.Join) > 0
+		opt.Space, opt.LocalOnly, opt.Idle = c.Cluster.hooks.space, c.Cluster.RequestedRole == RoleClient, len(c.Cluster.Join) > 0
 	}
 	s, err := store.Open(opt)
 	if err != nil {
@@ -183,7 +183,7 @@ func (n *Node) Latest(yield func(Record) error) error {
 func (n *Node) loading() bool { return n.loaded.Load() < n.resets.Load() }
 
 // Read calls yield with a partition's records, starting at offset. See store.Store.Read.
-func (n *Node) Read(partition int32, offset int64, yield func(Placed) bool) error {
+func (n *Node) Read(partition int32, offset int64, yield func(StoredRecord) bool) error {
 	return n.store.Read(partition, offset, yield)
 }
 
@@ -194,7 +194,7 @@ func (n *Node) Ends(ends []int64) bool {
 }
 
 // Follow registers a function to be called for each new record that has an offset. See store.Store.Follow.
-func (n *Node) Follow(follower func(Placed)) { n.store.Follow(follower) }
+func (n *Node) Follow(follower func(StoredRecord)) { n.store.Follow(follower) }
 
 // LogID returns the cluster ID, or zero if it is not known yet. On nodes with the same LogID, an offset always refers
 // to the same record.
@@ -215,9 +215,9 @@ func (n *Node) Local() *store.Local { return n.store.Local() }
 // ID returns the node ID, a UUID kept in the store.
 func (n *Node) ID() string { return string(n.id) }
 
-// Fence starts a read barrier. It calls done with nil once a quorum has confirmed that this replica was leader in term
+// ReadBarrier starts a read barrier. It calls done with nil once a quorum has confirmed that this replica was leader in term
 // after the call, and with an error otherwise. With a single voter, done is called synchronously.
-func (n *Node) Fence(term uint64, done func(error)) {
+func (n *Node) ReadBarrier(term uint64, done func(error)) {
 	r := n.running.Load()
 	if r == nil {
 		done(ErrNotLeader)
@@ -306,7 +306,7 @@ func (n *Node) shutdown(cause error) (err error) {
 			case err = <-closed:
 				waiting = false
 			case <-ticker.C:
-				if waiting = !n.store.Starved(); !waiting {
+				if waiting = !n.store.BlockedOnDisk(); !waiting {
 					n.log.Warn("the disk is full: the store is not closed; the next start replays its log")
 				}
 			case <-deadline:

@@ -276,7 +276,7 @@ func TestReadBarrierSucceedsOnlyInLeadersTerm(t *testing.T) {
 	check := func(term uint64, want error) {
 		t.Helper()
 		called := 0
-		h.n.Fence(term, func(err error) {
+		h.n.ReadBarrier(term, func(err error) {
 			called++
 			if !errors.Is(err, want) {
 				t.Errorf("fence of %d: %v, want %v", term, err, want)

@@ -225,7 +225,7 @@ func (p *peerPort) track(conn net.Conn) (*incomingConn, error) {
 		return nil, errPortClosed
 	}
 	if len(p.live) >= maxPeerConnections {
-		return nil, failHandshakef(tracing.StrangerConnections, "there are already %d peer connections: is something opening them over and over?", maxPeerConnections)
+		return nil, failHandshakef(tracing.PeerRejectedConnections, "there are already %d peer connections: is something opening them over and over?", maxPeerConnections)
 	}
 	tracked := &incomingConn{Conn: conn, port: p, raw: conn, since: time.Now(), closed: make(chan struct{})}
 	p.live[tracked] = struct{}{}
@@ -262,7 +262,7 @@ func (c *incomingConn) Close() error {
 func (p *peerPort) serveConn(conn *incomingConn) {
 	from, handler, err := p.serverHandshake(conn)
 	if !p.releaseSlot(conn) {
-		err = failHandshakef(tracing.StrangerSilent, "it sent no complete hello within %v while others waited: is something opening connections over and over?", handshakeEvictAfter)
+		err = failHandshakef(tracing.PeerRejectedSilent, "it sent no complete hello within %v while others waited: is something opening connections over and over?", handshakeEvictAfter)
 	}
 	if err != nil || handler == nil {
 		_ = conn.Close()
@@ -279,7 +279,7 @@ func (p *peerPort) serveConn(conn *incomingConn) {
 // serverHandshake authenticates an incoming connection and responds to its hello. The handler is nil for a probe.
 func (p *peerPort) serverHandshake(conn *incomingConn) (from peerIdentity, handler func(net.Conn, peerIdentity), err error) {
 	if p.config.security.loopbackOnly() && !isLoopback(conn.RemoteAddr()) {
-		return from, nil, failHandshakef(tracing.StrangerAddress, "%v", errUnsecured)
+		return from, nil, failHandshakef(tracing.PeerRejectedAddress, "%v", errUnsecured)
 	}
 	setSocketOptions(conn.raw)
 	ctx, cancel := context.WithTimeout(p.ctx, helloTimeout)
@@ -297,7 +297,7 @@ func (p *peerPort) serverHandshake(conn *incomingConn) (from peerIdentity, handl
 	}
 	h, err := decodeHello(body)
 	if err != nil {
-		return from, nil, failHandshakef(tracing.StrangerGarbage, "its hello cannot be read")
+		return from, nil, failHandshakef(tracing.PeerRejectedGarbage, "its hello cannot be read")
 	}
 	handler, refused := p.selectHandler(h, own)
 	if err := respondToHello(own, refused, reply); err != nil {
@@ -307,7 +307,7 @@ func (p *peerPort) serverHandshake(conn *incomingConn) (from peerIdentity, handl
 		return from, nil, failHandshakef(refused.kind, "node %s of cluster %q: %s", h.from.node, h.from.cluster, refused.message)
 	}
 	if !stop() {
-		return from, nil, failHandshakef(tracing.StrangerSilent, "its hello came too late")
+		return from, nil, failHandshakef(tracing.PeerRejectedSilent, "its hello came too late")
 	}
 	return h.from, handler, nil
 }
@@ -315,7 +315,7 @@ func (p *peerPort) serverHandshake(conn *incomingConn) (from peerIdentity, handl
 // rejection is the server's reason for rejecting a hello, with its metric label.
 type rejection struct {
 	rejectedError
-	kind tracing.Stranger
+	kind tracing.PeerRejection
 }
 
 // selectHandler returns the handler for a hello, or the reason for rejecting it.
@@ -324,13 +324,13 @@ func (p *peerPort) selectHandler(h hello, own peerIdentity) (func(net.Conn, peer
 	switch code {
 	case codeAccepted:
 	case codeOtherCluster:
-		return nil, &rejection{rejectedError{code, message}, tracing.StrangerCluster}
+		return nil, &rejection{rejectedError{code, message}, tracing.PeerRejectedCluster}
 	case codeOtherClusterID:
-		return nil, &rejection{rejectedError{code, message}, tracing.StrangerClusterID}
+		return nil, &rejection{rejectedError{code, message}, tracing.PeerRejectedClusterID}
 	case codeVersion:
-		return nil, &rejection{rejectedError{code, message}, tracing.StrangerVersion}
+		return nil, &rejection{rejectedError{code, message}, tracing.PeerRejectedVersion}
 	default:
-		return nil, &rejection{rejectedError{code, message}, tracing.StrangerNode}
+		return nil, &rejection{rejectedError{code, message}, tracing.PeerRejectedNode}
 	}
 	if h.kind == peerProbe {
 		return nil, nil
@@ -339,7 +339,7 @@ func (p *peerPort) selectHandler(h hello, own peerIdentity) (func(net.Conn, peer
 	handler := p.handlers[h.kind]
 	p.mu.Unlock()
 	if handler == nil {
-		return nil, &rejection{rejectedError{codeNoHandler, fmt.Sprintf("nothing here takes connections for %v", h.kind)}, tracing.StrangerKind}
+		return nil, &rejection{rejectedError{codeNoHandler, fmt.Sprintf("nothing here takes connections for %v", h.kind)}, tracing.PeerRejectedKind}
 	}
 	return handler, nil
 }
@@ -367,7 +367,7 @@ func (p *peerPort) reportRejected(conn net.Conn, err error) {
 	if !errors.As(err, &why) || p.ctx.Err() != nil {
 		return
 	}
-	p.config.metrics.Stranger(why.kind)
+	p.config.metrics.PeerRejected(why.kind)
 	host := conn.RemoteAddr().String()
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
@@ -376,7 +376,7 @@ func (p *peerPort) reportRejected(conn net.Conn, err error) {
 }
 
 // warn logs a warning, rate-limited by key.
-func (p *peerPort) warn(key, text string) { p.warnings.WarnOf(key, 1, text) }
+func (p *peerPort) warn(key, text string) { p.warnings.WarnLimited(key, 1, text) }
 
 // dial opens a connection of the given kind to node and returns the peer's identity, including its cluster ID.
 func (p *peerPort) dial(ctx context.Context, node string, kind peerKind) (net.Conn, peerIdentity, error) {

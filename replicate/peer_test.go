@@ -123,11 +123,11 @@ func waitFor(t *testing.T, what string, holds func() bool) {
 }
 
 // refusedFor waits until a connection has been rejected for that reason only, with a log message containing words.
-func (p *testPeer) refusedFor(why tracing.Stranger, words ...string) {
+func (p *testPeer) refusedFor(why tracing.PeerRejection, words ...string) {
 	p.t.Helper()
-	waitFor(p.t, fmt.Sprintf("refused for reason %d", why), func() bool { return p.metrics.Strangers(why) == 1 })
-	for other := range tracing.Stranger(20) {
-		if n := p.metrics.Strangers(other); n != 0 && other != why {
+	waitFor(p.t, fmt.Sprintf("refused for reason %d", why), func() bool { return p.metrics.PeerRejections(why) == 1 })
+	for other := range tracing.PeerRejection(20) {
+		if n := p.metrics.PeerRejections(other); n != 0 && other != why {
 			p.t.Errorf("reason %d was counted %d times as well", other, n)
 		}
 	}
@@ -213,12 +213,12 @@ func TestRejectedPeerGetsReason(t *testing.T) {
 		change func(*peerConfig, *peerIdentity) // applied to the dialer
 		kind   peerKind
 		code   helloCode
-		why    tracing.Stranger
+		why    tracing.PeerRejection
 		words  string
 	}{
-		{"another cluster", func(_ *peerConfig, id *peerIdentity) { id.cluster = "payments" }, peerForward, codeOtherCluster, tracing.StrangerCluster, "compare --cluster"},
-		{"founded apart", func(_ *peerConfig, id *peerIdentity) { id.clusterID = clusterB }, peerForward, codeOtherClusterID, tracing.StrangerClusterID, "was founded separately"},
-		{"a kind nobody takes", nil, peerKind(77), codeNoHandler, tracing.StrangerKind, "kind 77"},
+		{"another cluster", func(_ *peerConfig, id *peerIdentity) { id.cluster = "payments" }, peerForward, codeOtherCluster, tracing.PeerRejectedCluster, "compare --cluster"},
+		{"founded apart", func(_ *peerConfig, id *peerIdentity) { id.clusterID = clusterB }, peerForward, codeOtherClusterID, tracing.PeerRejectedClusterID, "was founded separately"},
+		{"a kind nobody takes", nil, peerKind(77), codeNoHandler, tracing.PeerRejectedKind, "kind 77"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			d := &directory{}
@@ -232,11 +232,11 @@ func TestRejectedPeerGetsReason(t *testing.T) {
 				if strings.Contains(refused.message, "orders") {
 					t.Errorf("%q names the cluster", refused.message)
 				}
-				if b.metrics.Strangers(test.why) == 0 {
+				if b.metrics.PeerRejections(test.why) == 0 {
 					b.refusedFor(test.why, test.words, a.id.node, a.id.cluster, "127.0.0.1")
 				}
 			}
-			waitFor(t, "counted again", func() bool { return b.metrics.Strangers(test.why) == 2 })
+			waitFor(t, "counted again", func() bool { return b.metrics.PeerRejections(test.why) == 2 })
 			_ = b.close() // flushes its log output
 			if n := strings.Count(b.log.String(), "\n"); n != 1 {
 				t.Errorf("%d lines:\n%s", n, b.log)
@@ -257,7 +257,7 @@ func TestDialDetectsDifferentNodeAtAddress(t *testing.T) {
 	if _, _, err := a.dial(context.Background(), old, peerForward); !errors.Is(err, errOtherNode) {
 		t.Errorf("%v", err)
 	}
-	b.refusedFor(tracing.StrangerNode)
+	b.refusedFor(tracing.PeerRejectedNode)
 	if !a.isDown(old) {
 		t.Error("the old one is thought to be there")
 	}
@@ -286,17 +286,17 @@ func TestInvalidHelloGetsNoResponse(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		say  string
-		why  tracing.Stranger
+		why  tracing.PeerRejection
 	}{
-		{"HTTP", "GET / HTTP/1.1\r\n\r\n", tracing.StrangerGarbage},
-		{"Kafka", "\x00\x00\x00\x20\x00\x12\x00\x03\x00\x00\x00\x01", tracing.StrangerGarbage},
-		{"TLS", "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", tracing.StrangerTLS},
-		{"another magic", "OSP2\x00\x02\x01\x02", tracing.StrangerGarbage},
-		{"a length over the limit", "OSP1\xff\xff\x01\x02", tracing.StrangerGarbage},
-		{"an empty hello", "OSP1\x00\x00", tracing.StrangerGarbage},
-		{"a name longer than the hello", "OSP1\x00\x06\x01\x02\x00\xffor", tracing.StrangerGarbage},
-		{"a hello without ids", "OSP1\x00\x0a\x01\x02\x00\x06orders", tracing.StrangerGarbage},
-		{"a join token", "OSPT" + strings.Repeat("n", 32), tracing.StrangerToken},
+		{"HTTP", "GET / HTTP/1.1\r\n\r\n", tracing.PeerRejectedGarbage},
+		{"Kafka", "\x00\x00\x00\x20\x00\x12\x00\x03\x00\x00\x00\x01", tracing.PeerRejectedGarbage},
+		{"TLS", "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", tracing.PeerRejectedTLS},
+		{"another magic", "OSP2\x00\x02\x01\x02", tracing.PeerRejectedGarbage},
+		{"a length over the limit", "OSP1\xff\xff\x01\x02", tracing.PeerRejectedGarbage},
+		{"an empty hello", "OSP1\x00\x00", tracing.PeerRejectedGarbage},
+		{"a name longer than the hello", "OSP1\x00\x06\x01\x02\x00\xffor", tracing.PeerRejectedGarbage},
+		{"a hello without ids", "OSP1\x00\x0a\x01\x02\x00\x06orders", tracing.PeerRejectedGarbage},
+		{"a join token", "OSPT" + strings.Repeat("n", 32), tracing.PeerRejectedToken},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			p := openTestPeer(t, &directory{}, nil)
@@ -327,7 +327,7 @@ func TestPeersNegotiateProtocolVersion(t *testing.T) {
 			t.Errorf("version %d: %+v, %v", test.version, a, err)
 		}
 	}
-	p.refusedFor(tracing.StrangerVersion, "upgrade", from.node)
+	p.refusedFor(tracing.PeerRejectedVersion, "upgrade", from.node)
 }
 
 // The response to another cluster reveals neither our name nor our IDs.
@@ -349,7 +349,7 @@ func TestProbeDetectsStoppedNode(t *testing.T) {
 	if a.isDown(b.id.node) {
 		t.Error("a node that is there refuses")
 	}
-	if b.metrics.Strangers(tracing.StrangerKind) != 0 || len(b.taken) != 0 {
+	if b.metrics.PeerRejections(tracing.PeerRejectedKind) != 0 || len(b.taken) != 0 {
 		t.Error("a probe was taken for something else")
 	}
 	waitFor(t, "the probe closed", func() bool { return b.metrics.Value(tracing.PeerConnections) == 0 })
@@ -463,7 +463,7 @@ func TestHandshakeTimesOut(t *testing.T) {
 			if _, err := io.ReadAll(conn); err != nil || time.Since(startTime) != helloTimeout {
 				t.Errorf("after %d bytes: closed after %v, %v", said, time.Since(startTime), err)
 			}
-			p.refusedFor(tracing.StrangerSilent)
+			p.refusedFor(tracing.PeerRejectedSilent)
 			_ = conn.Close()
 		})
 	}
@@ -523,7 +523,7 @@ func TestIdleConnectionsDoNotLockOutPeers(t *testing.T) {
 		}
 		synctest.Wait()
 		// At most two evictions each: the second happens while its hello is being read.
-		if n := b.metrics.Strangers(tracing.StrangerSilent); n == 0 || n > 7 || !strings.Contains(b.log.String(), "others waited") {
+		if n := b.metrics.PeerRejections(tracing.PeerRejectedSilent); n == 0 || n > 7 || !strings.Contains(b.log.String(), "others waited") {
 			t.Errorf("%d were given up:\n%s", n, b.log)
 		}
 	})
@@ -545,7 +545,7 @@ func TestTimelyHandshakeIsNotEvicted(t *testing.T) {
 			})
 		}
 		burst.Wait()
-		if n := b.metrics.Strangers(tracing.StrangerSilent); n > 0 {
+		if n := b.metrics.PeerRejections(tracing.PeerRejectedSilent); n > 0 {
 			t.Errorf("%d were given up", n)
 		}
 	})
@@ -594,7 +594,7 @@ func TestTooManyConnectionsAreClosed(t *testing.T) {
 	if _, _, err := a.dial(context.Background(), b.id.node, peerForward); err == nil {
 		t.Fatal("welcome")
 	}
-	b.refusedFor(tracing.StrangerConnections, "over and over")
+	b.refusedFor(tracing.PeerRejectedConnections, "over and over")
 }
 
 // nowhere is a closed connection.

@@ -115,7 +115,7 @@ func inspectStore(dir string, s *store.Store) (Survivor, error) {
 	if found.LastIndex > 0 && s.RaftLog().GetLog(found.LastIndex, &last) == nil {
 		found.Appended = last.AppendedAt
 	}
-	if found.Newest, err = s.Newest(); err != nil {
+	if found.Newest, err = s.LastWriteTime(); err != nil {
 		return found, err
 	}
 	c, index, err := s.Membership()

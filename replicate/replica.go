@@ -149,7 +149,7 @@ func raftConfig(c Config, id raft.ServerID) *raft.Config {
 	rc.CommitTimeout = min(rc.CommitTimeout, c.RaftTimeout/4)
 	rc.MaxAppendEntries = 64
 	// A lagging replica has three requests in flight, with up to 128 KiB per entry.
-	if c.Memory > 0 && c.Memory < store.LittleMemory {
+	if c.Memory > 0 && c.Memory < store.LowMemoryLimit {
 		rc.MaxAppendEntries = 16
 	}
 	rc.SnapshotThreshold = snapshotEntries

@@ -226,12 +226,12 @@ func (r *roleManager) observe(now time.Time) (index uint64, v roleView) {
 		own = members[i].Tags
 	}
 	for _, m := range members {
-		if m.Tags[tagRequestedRole] == WishClient {
+		if m.Tags[tagRequestedRole] == RoleClient {
 			continue
 		}
 		n := &roleNode{
 			id: m.ID, process: m.Name, state: m.State, since: m.Since, started: m.started(),
-			anchor: m.Tags[tagRequestedRole] == WishAnchor, spot: m.Tags[tagSpot] != "",
+			anchor: m.Tags[tagRequestedRole] == RoleAnchor, spot: m.Tags[tagSpot] != "",
 			revision: m.Tags[tagRevision], zone: m.Tags[tagZone], machine: m.Tags[tagMachine], version: m.Tags[tagVersion],
 			upstream: upstreamOf(m.Tags, own),
 		}

@@ -2,8 +2,8 @@ package replicate
 
 import "time"
 
-// Figures holds the node's gauges for monitoring, in addition to Members and Status.
-type Figures struct {
+// Stats holds the node's gauges for monitoring, in addition to Members and Status.
+type Stats struct {
 	Term uint64 // raft term; 0 on a forwarder
 	// time since last contact with the leader; 0 on the leader, on a forwarder, and before first contact
 	Contact    time.Duration
@@ -11,8 +11,8 @@ type Figures struct {
 	DiskFree   int64 // bytes available to the data directory; 0 for an in-memory store
 }
 
-// Figures returns the node's gauges. It is cheap enough to call on every scrape.
-func (n *Node) Figures() (f Figures) {
+// Stats returns the node's gauges. It is cheap enough to call on every scrape.
+func (n *Node) Stats() (f Stats) {
 	f.StoreBytes, f.DiskFree = n.store.Size()
 	r := n.running.Load()
 	if r == nil {

@@ -394,7 +394,7 @@ func TestVoterOfAnotherClusterIsIgnored(t *testing.T) {
 		v.publish(true, 5)
 		time.Sleep(time.Minute)
 		f.says(0, "")
-		if v.metrics.Strangers(tracing.StrangerClusterID) == 0 {
+		if v.metrics.PeerRejections(tracing.PeerRejectedClusterID) == 0 {
 			t.Error("still taken for one of the cluster")
 		}
 	})

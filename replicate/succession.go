@@ -43,9 +43,9 @@ func Supersedes(id, other string) bool {
 	return errA == nil && errB == nil && a != b && a.Version() == 8 && [6]byte(a[:6]) == [6]byte(b[:6]) && recoveryCount(a) >= recoveryCount(b)
 }
 
-// Led reports whether an active sidecar is known and reachable. It uses the status stream, because gossip takes about
+// HasActive reports whether an active sidecar is known and reachable. It uses the status stream, because gossip takes about
 // ten seconds to declare a node dead.
-func (n *Node) Led() bool {
+func (n *Node) HasActive() bool {
 	if n.membership == nil { // standalone
 		return false
 	}
@@ -56,25 +56,25 @@ func (n *Node) Led() bool {
 	return s.node == s.self || stream != nil && stream.up
 }
 
-// Follows reports whether the replica's log has grown since the replica started.
-func (n *Node) Follows() bool {
+// LogAdvanced reports whether the replica's log has grown since the replica started.
+func (n *Node) LogAdvanced() bool {
 	r := n.running.Load()
 	return r != nil && r.raft.LastIndex() > r.startIndex
 }
 
-// Heir is the node chosen to recover a cluster that has lost its quorum.
-type Heir struct {
-	Node string // node ID; "" if none was chosen
-	Copy bool   // the node has a replica
-	Why  string // why none was chosen
+// Successor is the node chosen to recover a cluster that has lost its quorum.
+type Successor struct {
+	Node       string // node ID; "" if none was chosen
+	HasReplica bool   // the node has a replica
+	Reason     string // why none was chosen
 }
 
-// Heir chooses the node that should recover the cluster: the reachable sidecar with the most up-to-date log, or the
+// ChooseSuccessor chooses the node that should recover the cluster: the reachable sidecar with the most up-to-date log, or the
 // lowest ID if none has a log. Nodes that can reach each other make the same choice. No node is chosen while a majority
 // of the voters responds or, unless impatient is set, while an unresponsive node might have a longer log.
 //
 // It queries the peer ports directly, because gossip can take a minute to detect that most members have failed.
-func (n *Node) Heir(ctx context.Context, impatient bool) Heir {
+func (n *Node) ChooseSuccessor(ctx context.Context, impatient bool) Successor {
 	m := n.membership
 	own := m.info(peerIdentity{})
 	var servers []raft.Server
@@ -83,7 +83,7 @@ func (n *Node) Heir(ctx context.Context, impatient bool) Heir {
 		servers = newest.Configuration().Servers
 	}
 	others := slices.DeleteFunc(slices.Clone(m.gossip.members()), func(other gossipMember) bool {
-		return other.ID == n.ID() || other.State != gossipAlive || other.Tags[tagRequestedRole] == WishClient
+		return other.ID == n.ID() || other.State != gossipAlive || other.Tags[tagRequestedRole] == RoleClient
 	})
 	hasReplica := func(other gossipMember) bool {
 		return other.Tags[tagRole] == RoleVoter || other.Tags[tagRole] == RoleStandby
@@ -91,12 +91,12 @@ func (n *Node) Heir(ctx context.Context, impatient bool) Heir {
 	if own.LastIndex == 0 { // defer to sidecars with a replica, then to lower IDs
 		for _, other := range others {
 			if hasReplica(other) && !m.port.isDown(other.ID) {
-				return Heir{Node: other.ID, Copy: true}
+				return Successor{Node: other.ID, HasReplica: true}
 			}
 		}
 		for _, other := range others {
 			if other.ID < n.ID() && !m.port.isDown(other.ID) {
-				return Heir{Node: other.ID}
+				return Successor{Node: other.ID}
 			}
 		}
 	} else {
@@ -116,18 +116,18 @@ func (n *Node) Heir(ctx context.Context, impatient bool) Heir {
 		}
 	}
 	if answering > voters/2 {
-		return Heir{Why: fmt.Sprintf("%d of %d voters answer: they can elect an active one", answering, voters)}
+		return Successor{Reason: fmt.Sprintf("%d of %d voters answer: they can elect an active one", answering, voters)}
 	}
 	return pickSuccessor(queryResult{n.ID(), &own}, answers, impatient)
 }
 
 // pickSuccessor returns the node with the most up-to-date log among own and answers. Ties go to the lowest ID.
-func pickSuccessor(own queryResult, answers []queryResult, impatient bool) Heir {
+func pickSuccessor(own queryResult, answers []queryResult, impatient bool) Successor {
 	best := own
 	for _, a := range answers {
 		if a.info == nil {
 			if !impatient {
-				return Heir{Why: fmt.Sprintf("%s does not answer on its peer port, and may have more of the log", a.id)}
+				return Successor{Reason: fmt.Sprintf("%s does not answer on its peer port, and may have more of the log", a.id)}
 			}
 			continue
 		}
@@ -135,7 +135,7 @@ func pickSuccessor(own queryResult, answers []queryResult, impatient bool) Heir 
 			best = a
 		}
 	}
-	return Heir{Node: best.id, Copy: best.info.LastIndex > 0}
+	return Successor{Node: best.id, HasReplica: best.info.LastIndex > 0}
 }
 
 // compareLogs returns a negative number if b's log is more up to date than a's, a positive one if a's is, and otherwise
@@ -147,9 +147,9 @@ func compareLogs(a, b queryResult) int {
 	return int(int64(a.info.LastIndex) - int64(b.info.LastIndex))
 }
 
-// Found bootstraps a successor to the cluster with ID after, in a data directory without a usable replica. It is for
+// BootstrapSuccessor bootstraps a successor to the cluster with ID after, in a data directory without a usable replica. It is for
 // when no replica has survived. The new cluster's terms start above term, the last one that had an active sidecar.
-func Found(dir, after string, term uint64) error {
+func BootstrapSuccessor(dir, after string, term uint64) error {
 	lost, err := uuid.Parse(after)
 	if err != nil {
 		return fmt.Errorf("the id of the cluster that was lost: %w", err)
@@ -159,7 +159,7 @@ func Found(dir, after string, term uint64) error {
 		return err
 	}
 	if !fresh { // stale state from before the node left the cluster
-		if _, err := store.SetAside(dir); err != nil {
+		if _, err := store.Quarantine(dir); err != nil {
 			return err
 		}
 	}
@@ -176,5 +176,5 @@ func Found(dir, after string, term uint64) error {
 // be set aside before the node can start.
 var ErrSuperseded = errors.New("the cluster has gone on without this data directory's state")
 
-// Forsake moves aside the contents of a superseded data directory and returns their new location.
-func Forsake(dir string) (aside string, err error) { return store.SetAside(dir) }
+// SetAside moves aside the contents of a superseded data directory and returns their new location.
+func SetAside(dir string) (aside string, err error) { return store.Quarantine(dir) }

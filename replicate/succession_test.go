@@ -38,14 +38,14 @@ func TestMostUpToDateNodeIsSuccessor(t *testing.T) {
 	for name, c := range map[string]struct {
 		all       []queryResult
 		impatient bool
-		want      Heir
+		want      Successor
 	}{
-		"the highest term": {all: []queryResult{has("a", 2, 90), has("b", 3, 10), has("c", 3, 9)}, want: Heir{Node: "b", Copy: true}},
-		"the lowest id":    {all: []queryResult{has("c", 3, 9), has("b", 3, 9), has("d", 3, 9)}, want: Heir{Node: "b", Copy: true}},
-		"nobody has any":   {all: []queryResult{has("c", 0, 0), has("b", 0, 0)}, want: Heir{Node: "b"}},
+		"the highest term": {all: []queryResult{has("a", 2, 90), has("b", 3, 10), has("c", 3, 9)}, want: Successor{Node: "b", HasReplica: true}},
+		"the lowest id":    {all: []queryResult{has("c", 3, 9), has("b", 3, 9), has("d", 3, 9)}, want: Successor{Node: "b", HasReplica: true}},
+		"nobody has any":   {all: []queryResult{has("c", 0, 0), has("b", 0, 0)}, want: Successor{Node: "b"}},
 		"one is silent": {all: []queryResult{has("c", 3, 9), {id: "b"}},
-			want: Heir{Why: "b does not answer on its peer port, and may have more of the log"}},
-		"one is silent for long": {all: []queryResult{has("c", 3, 9), {id: "b"}}, impatient: true, want: Heir{Node: "c", Copy: true}},
+			want: Successor{Reason: "b does not answer on its peer port, and may have more of the log"}},
+		"one is silent for long": {all: []queryResult{has("c", 3, 9), {id: "b"}}, impatient: true, want: Successor{Node: "c", HasReplica: true}},
 	} {
 		for i, own := range c.all { // every node makes the same choice
 			if own.info == nil {
@@ -67,15 +67,17 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	f.put("key", "value")
 	lost := f.all[0].n.Status().ClusterID
 	for _, s := range f.all {
-		f.await("active one to be known", s.n.Led)
-		if h := s.n.Heir(context.Background(), true); s.n.Status().Role != RoleForwarder && h.Why == "" {
+		f.await("active one to be known", s.n.HasActive)
+		if h := s.n.ChooseSuccessor(context.Background(), true); s.n.Status().Role != RoleForwarder && h.Reason == "" {
 			t.Errorf("%+v beside a majority", h)
 		}
 	}
 	for _, s := range f.living(RoleVoter) {
 		s.stop()
 	}
-	orphaned := func() bool { return !slices.ContainsFunc(f.living(""), func(s *sidecar) bool { return s.n.Led() }) }
+	orphaned := func() bool {
+		return !slices.ContainsFunc(f.living(""), func(s *sidecar) bool { return s.n.HasActive() })
+	}
 	f.await("notice of the loss", orphaned)
 	for _, s := range f.living("") { // gossip may consider them alive for a long time
 		if slices.ContainsFunc(s.n.Members(), func(m MemberInfo) bool { return m.Active }) {
@@ -85,16 +87,16 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	copies, forwarders := f.living(RoleStandby), f.living(RoleForwarder)
 	var chosen string
 	f.await("heir", func() bool {
-		chosen = copies[0].n.Heir(context.Background(), false).Node
+		chosen = copies[0].n.ChooseSuccessor(context.Background(), false).Node
 		return chosen != ""
 	})
 	for _, s := range copies {
-		if h := s.n.Heir(context.Background(), false); h != (Heir{Node: chosen, Copy: true}) {
+		if h := s.n.ChooseSuccessor(context.Background(), false); h != (Successor{Node: chosen, HasReplica: true}) {
 			t.Errorf("%+v, not %s", h, chosen)
 		}
 	}
 	for _, s := range forwarders { // until gossip reports the replicas, they defer to a lower ID
-		f.await("forwarder that leaves it to a copy", func() bool { return s.n.Heir(context.Background(), false).Copy })
+		f.await("forwarder that leaves it to a copy", func() bool { return s.n.ChooseSuccessor(context.Background(), false).HasReplica })
 	}
 	if copies[0].n.ID() != chosen {
 		slices.Reverse(copies)
@@ -108,7 +110,7 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 		t.Errorf("%+v has %q", on.n.Status(), on.value("key"))
 	}
 	copies[1].stop()
-	if aside, err := Forsake(copies[1].dir); err != nil || aside == "" {
+	if aside, err := SetAside(copies[1].dir); err != nil || aside == "" {
 		t.Fatal(err)
 	}
 	f.add(copies[1].dir, nil)
@@ -124,7 +126,7 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	if last.n.Status().Role != RoleForwarder {
 		last, other = other, last
 	}
-	f.await("active one to be known", last.n.Led)
+	f.await("active one to be known", last.n.HasActive)
 	for _, s := range f.living("") {
 		if s != last {
 			s.stop()
@@ -132,14 +134,14 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	}
 	f.await("notice of the loss", orphaned)
 	f.await("heir", func() bool {
-		return last.n.Heir(context.Background(), false) == Heir{Node: last.n.ID()}
+		return last.n.ChooseSuccessor(context.Background(), false) == Successor{Node: last.n.ID()}
 	})
 	bystander := f.add(t.TempDir(), nil)
 	last.stop()
-	if err := Found(last.dir, lost, term); err != nil {
+	if err := BootstrapSuccessor(last.dir, lost, term); err != nil {
 		t.Fatal(err)
 	}
-	if err := Found(copies[0].dir, lost, term); err != nil { // the stale replica is set aside
+	if err := BootstrapSuccessor(copies[0].dir, lost, term); err != nil { // the stale replica is set aside
 		t.Fatal(err)
 	}
 	bootstrapNode := f.add(last.dir, nil)

@@ -9,8 +9,8 @@ import (
 // assigned offsets.
 type Record = store.Record
 
-// Placed is a Record with its position in the log.
-type Placed = store.Stored
+// StoredRecord is a Record with its position in the log.
+type StoredRecord = store.Stored
 
 // Limits of an entry. A record larger than EntryBytes, up to MaxRecordBytes, must be alone in its entry. An entry that
 // exceeds the limits fails with ErrEntryTooLarge.

@@ -50,7 +50,7 @@ func (l *watchedLog) StoreLogs(entries []*raft.Log) error {
 		traceEntries(l.tracer, tracing.SpanStoreWrite, entries, l.base.Add(startTime))
 	}
 	now, last := time.Now(), entries[len(entries)-1]
-	l.metrics.Took(tracing.FsyncTime, now.Sub(l.base)-startTime)
+	l.metrics.Observe(tracing.FsyncTime, now.Sub(l.base)-startTime)
 	l.last = raft.Log{Index: last.Index, Term: last.Term}
 	l.insync.appended(entries[0].Index, last.Index, now)
 	for _, e := range entries {

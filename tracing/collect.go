@@ -14,8 +14,8 @@ import (
 // Produce implements the OpenTelemetry SDK's Producer interface and returns all metrics except those of consumer
 // groups. The SDK's own instruments would add a lock and an allocation to every request.
 func (t *Telemetry) Produce(context.Context) ([]metricdata.ScopeMetrics, error) {
-	if t.config.Before != nil {
-		t.config.Before()
+	if t.config.BeforeCollect != nil {
+		t.config.BeforeCollect()
 	}
 	m, r := t.metrics, metricSet{start: t.start, now: time.Now()}
 	for s, def := range series {

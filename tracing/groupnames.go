@@ -25,7 +25,7 @@ type Verdict uint8
 
 // Verdict values. A group reports VerdictFailing in place of the three verdicts that follow it.
 const (
-	VerdictFine    Verdict = iota + 1
+	VerdictOK      Verdict = iota + 1
 	VerdictSlow            // lag keeps growing
 	VerdictFailing         // a partition is stopped, stalled or rewound
 	VerdictStopped         // has lag and no longer commits

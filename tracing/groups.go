@@ -85,8 +85,8 @@ func (g *Group) Topic(name string) *GroupTopic {
 	return &g.Topics[i]
 }
 
-// ShowGroups publishes the snapshot that /metrics exports while this sidecar is active. nil clears it.
-func (m *Metrics) ShowGroups(g *Groups) {
+// PublishGroups publishes the snapshot that /metrics exports while this sidecar is active. nil clears it.
+func (m *Metrics) PublishGroups(g *Groups) {
 	if m != nil {
 		m.groups.Store(g)
 	}

@@ -29,7 +29,7 @@ func twoGroups() *Groups {
 					Name: "orders", Committed: 2, Offset: 47, LagKnown: true, Lag: 60, LagMax: 60, SecondsMax: 12.5, Members: 1, Assigned: 2, Verdict: VerdictFailing,
 					Partitions: []GroupPartition{
 						{Partition: 0, Owner: 0, Offset: 40, Lag: 60, Seconds: 12.5, Verdict: VerdictStopped},
-						{Partition: 1, Owner: -1, Offset: 7, Lag: 0, Seconds: 0, Verdict: VerdictFine},
+						{Partition: 1, Owner: -1, Offset: 7, Lag: 0, Seconds: 0, Verdict: VerdictOK},
 						{Partition: 2, Owner: 0, Offset: -1, Lag: -1, Seconds: nan},
 					},
 				}}},
@@ -212,7 +212,7 @@ func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer telemetry.Close()
-	m.ShowGroups(twoGroups())
+	m.PublishGroups(twoGroups())
 	scrape := func() string {
 		r := httptest.NewRequest("GET", "/metrics", nil)
 		r.Header.Set("Accept", "application/openmetrics-text;version=1.0.0,application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited;q=0.9,*/*;q=0.1")

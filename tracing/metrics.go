@@ -61,15 +61,15 @@ func (m *Metrics) Request(apiKey int16) {
 	}
 }
 
-// Answered records how long a client waited for a response.
-func (m *Metrics) Answered(apiKey int16, took time.Duration) {
+// ObserveLatency records how long a client waited for a response.
+func (m *Metrics) ObserveLatency(apiKey int16, took time.Duration) {
 	if m != nil {
 		m.latencies[apiKeyIndex(apiKey)].observe(took)
 	}
 }
 
-// Took adds a duration to a histogram.
-func (m *Metrics) Took(t Timing, took time.Duration) {
+// Observe adds a duration to a histogram.
+func (m *Metrics) Observe(t Timing, took time.Duration) {
 	if m != nil {
 		m.timings[t].observe(took)
 	}
@@ -94,22 +94,22 @@ func (m *Metrics) Error(code int16) {
 	m.errors[code].Add(1)
 }
 
-// Mistake counts a client connection closed for invalid data.
-func (m *Metrics) Mistake(k Mistake) {
+// ProtocolError counts a client connection closed for invalid data.
+func (m *Metrics) ProtocolError(k ProtocolError) {
 	if m != nil && k < protocolErrorCount {
 		m.protocolErrors[k].Add(1)
 	}
 }
 
-// Stranger counts a rejected peer connection or gossip message.
-func (m *Metrics) Stranger(why Stranger) {
+// PeerRejected counts a rejected peer connection or gossip message.
+func (m *Metrics) PeerRejected(why PeerRejection) {
 	if m != nil && why < peerRejectionCount {
 		m.peerRejections[why].Add(1)
 	}
 }
 
-// Strangers returns the number of peer rejections for the given reason.
-func (m *Metrics) Strangers(why Stranger) int64 {
+// PeerRejections returns the number of peer rejections for the given reason.
+func (m *Metrics) PeerRejections(why PeerRejection) int64 {
 	if m == nil || why >= peerRejectionCount {
 		return 0
 	}

@@ -21,14 +21,14 @@ const (
 	ForwardLinks                        // proxy: open connections to the active sidecar
 	PeerRequests                        // proxy: group requests received from peers
 	ForwardPeers                        // proxy: open forwarding connections from peers
-	ForwardMistakes                     // proxy: forwarding connections closed for invalid data
+	ForwardProtocolErrors               // proxy: forwarding connections closed for invalid data
 	TopicFetches                        // topic: fetches of __consumer_offsets in progress
 	Active                              // coordinator: 1 while this sidecar is active
 	Activations                         // coordinator: terms in which it became active
 	Term                                // coordinator: Raft term of the latest activation
-	ParkedReplies                       // coordinator: parked responses
-	Steps                               // coordinator: requests executed
-	Fences                              // coordinator: read barriers
+	ParkedResponses                     // coordinator: parked responses
+	GroupRequests                       // coordinator: requests executed
+	ReadBarriers                        // coordinator: read barriers
 	Commits                             // coordinator: offsets committed, one per partition
 	Rebalances                          // coordinator: completed rebalances
 	RaftAppends                         // coordinator: entries replicated
@@ -96,13 +96,13 @@ var series = [seriesCount]struct {
 	TopicFetches:          {"offset_sidecar_offsets_topic_fetches", gauge, "Fetches of __consumer_offsets that are waiting for records or for the client to read the response."},
 	PeerRequests:          {"offset_sidecar_peer_requests_total", counter, "Group requests forwarded to this sidecar by other sidecars."},
 	ForwardPeers:          {"offset_sidecar_forward_peers", gauge, "Open connections on which other sidecars forward group requests to this one."},
-	ForwardMistakes:       {"offset_sidecar_forward_mistakes_total", counter, "Forwarding connections from other sidecars closed because of a protocol error."},
+	ForwardProtocolErrors: {"offset_sidecar_forward_mistakes_total", counter, "Forwarding connections from other sidecars closed because of a protocol error."},
 	Active:                {"offset_sidecar_active", gauge, "1 if this is the active sidecar, otherwise 0."},
 	Activations:           {"offset_sidecar_activations_total", counter, "Times this sidecar became active."},
 	Term:                  {"offset_sidecar_term", gauge, "Raft term in which this sidecar last became active."},
-	ParkedReplies:         {"offset_sidecar_parked_replies", gauge, "Group responses that the coordinator is holding until they can be sent."},
-	Steps:                 {"offset_sidecar_group_requests_total", counter, "Group and offset requests executed."},
-	Fences:                {"offset_sidecar_fences_total", counter, "Read barriers, in which the voters confirm that this sidecar is still active."},
+	ParkedResponses:       {"offset_sidecar_parked_replies", gauge, "Group responses that the coordinator is holding until they can be sent."},
+	GroupRequests:         {"offset_sidecar_group_requests_total", counter, "Group and offset requests executed."},
+	ReadBarriers:          {"offset_sidecar_fences_total", counter, "Read barriers, in which the voters confirm that this sidecar is still active."},
 	Commits:               {"offset_sidecar_commits_total", counter, "Offsets committed, counted per partition."},
 	Rebalances:            {"offset_sidecar_rebalances_total", counter, "Completed rebalances, excluding those that left the group empty."},
 	RaftAppends:           {"offset_sidecar_raft_appends_total", counter, "Raft log entries replicated."},
@@ -143,21 +143,21 @@ type Timing uint8
 
 // The timings. Each comment starts with the package that updates it.
 const (
-	ReplicateTime  Timing = iota // coordinator: from proposing an entry until a quorum has it
-	FenceTime                    // coordinator: one read barrier
-	RebalanceTime                // coordinator: one rebalance, from trigger to completion
-	FsyncTime                    // replicate: one write to the local log, including the sync
-	CompactionTime               // replicate: one compaction pass of the store
+	ReplicateTime   Timing = iota // coordinator: from proposing an entry until a quorum has it
+	ReadBarrierTime               // coordinator: one read barrier
+	RebalanceTime                 // coordinator: one rebalance, from trigger to completion
+	FsyncTime                     // replicate: one write to the local log, including the sync
+	CompactionTime                // replicate: one compaction pass of the store
 	timingCount
 )
 
 // timings holds the exported name and help text of each Timing.
 var timings = [timingCount]struct{ name, help string }{
-	ReplicateTime:  {"offset_sidecar_replicate_duration_seconds", "Time until a majority of the voters has a Raft log entry on disk."},
-	FenceTime:      {"offset_sidecar_fence_duration_seconds", "Duration of a read barrier: the time until a majority of the voters confirms that this sidecar is active. Responses wait for it."},
-	RebalanceTime:  {"offset_sidecar_rebalance_duration_seconds", "Duration of a rebalance, from its trigger until the members have their assignments."},
-	FsyncTime:      {"offset_sidecar_fsync_duration_seconds", "Time to write to this sidecar's log and sync it to disk."},
-	CompactionTime: {"offset_sidecar_compaction_duration_seconds", "Duration of a store compaction."},
+	ReplicateTime:   {"offset_sidecar_replicate_duration_seconds", "Time until a majority of the voters has a Raft log entry on disk."},
+	ReadBarrierTime: {"offset_sidecar_fence_duration_seconds", "Duration of a read barrier: the time until a majority of the voters confirms that this sidecar is active. Responses wait for it."},
+	RebalanceTime:   {"offset_sidecar_rebalance_duration_seconds", "Duration of a rebalance, from its trigger until the members have their assignments."},
+	FsyncTime:       {"offset_sidecar_fsync_duration_seconds", "Time to write to this sidecar's log and sync it to disk."},
+	CompactionTime:  {"offset_sidecar_compaction_duration_seconds", "Duration of a store compaction."},
 }
 
 // Names, help texts and label names of the labeled metrics.
@@ -194,39 +194,39 @@ const (
 	labelCluster = "cluster"
 )
 
-// Mistake is the kind of protocol error for which a client connection was closed. It affects only that client.
-type Mistake uint8
+// ProtocolError is the kind of protocol error for which a client connection was closed. It affects only that client.
+type ProtocolError uint8
 
 // The kinds of protocol error.
 const (
-	MistakeTLS       Mistake = iota // TLS on a plaintext port
-	MistakeHTTP                     // HTTP on a Kafka port
-	MistakeFrameSize                // a frame size that is negative or over the limit
-	MistakeHeader                   // a truncated or invalid request header
-	MistakeRequest                  // a request that cannot be decoded
-	MistakeUpstream                 // an upstream response that cannot be read or matched to a request
+	ProtocolErrorTLS       ProtocolError = iota // TLS on a plaintext port
+	ProtocolErrorHTTP                           // HTTP on a Kafka port
+	ProtocolErrorFrameSize                      // a frame size that is negative or over the limit
+	ProtocolErrorHeader                         // a truncated or invalid request header
+	ProtocolErrorRequest                        // a request that cannot be decoded
+	ProtocolErrorUpstream                       // an upstream response that cannot be read or matched to a request
 	protocolErrorCount
 )
 
 var protocolErrorLabels = [protocolErrorCount]string{"tls", "http", "frame_size", "header", "request", "upstream_reply"}
 
-// Stranger is the reason why a peer connection was rejected during the handshake, or a gossip message was rejected.
-type Stranger uint8
+// PeerRejection is the reason why a peer connection was rejected during the handshake, or a gossip message was rejected.
+type PeerRejection uint8
 
 // The reasons for rejecting a peer.
 const (
-	StrangerAddress     Stranger = iota // a remote address, while the peer port has no authentication
-	StrangerTLS                         // no TLS, or a certificate that is not from this cluster
-	StrangerToken                       // wrong or missing join token
-	StrangerSilent                      // closed or timed out before completing its hello
-	StrangerGarbage                     // sent something other than a hello
-	StrangerCluster                     // different cluster name
-	StrangerClusterID                   // same cluster name, but bootstrapped separately
-	StrangerVersion                     // no protocol version in common
-	StrangerNode                        // meant to reach another node
-	StrangerKind                        // unsupported connection kind
-	StrangerConnections                 // too many connections
-	StrangerGossip                      // gossip without the right key, or from another cluster
+	PeerRejectedAddress     PeerRejection = iota // a remote address, while the peer port has no authentication
+	PeerRejectedTLS                              // no TLS, or a certificate that is not from this cluster
+	PeerRejectedToken                            // wrong or missing join token
+	PeerRejectedSilent                           // closed or timed out before completing its hello
+	PeerRejectedGarbage                          // sent something other than a hello
+	PeerRejectedCluster                          // different cluster name
+	PeerRejectedClusterID                        // same cluster name, but bootstrapped separately
+	PeerRejectedVersion                          // no protocol version in common
+	PeerRejectedNode                             // meant to reach another node
+	PeerRejectedKind                             // unsupported connection kind
+	PeerRejectedConnections                      // too many connections
+	PeerRejectedGossip                           // gossip without the right key, or from another cluster
 	peerRejectionCount
 )
 

@@ -71,8 +71,8 @@ func TestPushedMetricsUseOTLPFormat(t *testing.T) {
 	m := new(Metrics)
 	m.Add(Commits, 7)
 	m.Set(Active, 1)
-	m.Answered(8, 2*time.Millisecond)
-	m.ShowGroups(&Groups{Groups: []Group{{Name: "orders", Members: 3}}})
+	m.ObserveLatency(8, 2*time.Millisecond)
+	m.PublishGroups(&Groups{Groups: []Group{{Name: "orders", Members: 3}}})
 	stop, _ := pushTo(t, collector, Config{Version: "1.2.3", APIName: func(int16) string { return "OffsetCommit" }}, m, io.Discard)
 	defer stop()
 
@@ -184,10 +184,10 @@ func TestDeltaTemporalityLosesNoCounts(t *testing.T) {
 		activations := []int64{1, 1, 1, 1, 1, 2}
 		for round, err := range []error{nil, errors.New("it is away"), errors.New("it is away"), nil, errors.New("OTLP partial success: bad (1 metric data points rejected)"), nil} {
 			m.Add(Commits, int64(round+1))
-			m.Answered(8, time.Second)
-			m.Answered(8, time.Microsecond)
+			m.ObserveLatency(8, time.Second)
+			m.ObserveLatency(8, time.Microsecond)
 			m.Set(Activations, activations[round])
-			m.ShowGroups(&Groups{Groups: []Group{{Name: "orders", Commits: commits[round]}}})
+			m.PublishGroups(&Groups{Groups: []Group{{Name: "orders", Commits: commits[round]}}})
 			sum.err = err
 			_, _ = telemetry.push(t.Context(), p)
 		}
@@ -281,7 +281,7 @@ func TestRejectedMessageDoesNotBlockOthers(t *testing.T) {
 	}
 	m := new(Metrics)
 	m.Set(Active, 1)
-	m.ShowGroups(&Groups{Groups: []Group{{Name: "orders", Members: 3}}})
+	m.PublishGroups(&Groups{Groups: []Group{{Name: "orders", Members: 3}}})
 	log := make(logChan, 16)
 	stop, ended := pushTo(t, collector, Config{}, m, log)
 	if line := <-log; !strings.Contains(line, "does not take all metrics") || !strings.Contains(line, "413") {
@@ -309,7 +309,7 @@ func (l logChan) Write(line []byte) (int, error) {
 func TestMetricsOfManyGroupsAreSentInParts(t *testing.T) {
 	m := new(Metrics)
 	m.Set(Active, 1)
-	m.ShowGroups(&Groups{Groups: make([]Group, 2*maxPointsPerExport+1)})
+	m.PublishGroups(&Groups{Groups: make([]Group, 2*maxPointsPerExport+1)})
 	telemetry, err := New(Config{}, m)
 	if err != nil {
 		t.Fatal(err)

@@ -20,12 +20,12 @@ func spanName(name string, kind trace.SpanKind) SpanName {
 
 // The spans other than request spans (see requestSpan). Each comment starts with the package that creates the span.
 var (
-	SpanForward    = spanName("forward", trace.SpanKindClient)       // proxy: forwarding a request to the active sidecar
-	SpanAppend     = spanName("raft append", trace.SpanKindInternal) // coordinator: replicating the records of one or more requests
-	SpanFence      = spanName("read fence", trace.SpanKindInternal)  // coordinator: a read barrier, in which the voters confirm leadership
-	SpanReplicate  = spanName("replicate", trace.SpanKindClient)     // replicate: sending records to a peer, until they are on its disk
-	SpanStoreWrite = spanName("store write", trace.SpanKindInternal) // replicate: writing records, and syncing them unless --fsync is never
-	SpanRebalance  = spanName("rebalance", trace.SpanKindInternal)   // coordinator: one rebalance, from trigger to assignment
+	SpanForward     = spanName("forward", trace.SpanKindClient)       // proxy: forwarding a request to the active sidecar
+	SpanAppend      = spanName("raft append", trace.SpanKindInternal) // coordinator: replicating the records of one or more requests
+	SpanReadBarrier = spanName("read fence", trace.SpanKindInternal)  // coordinator: a read barrier, in which the voters confirm leadership
+	SpanReplicate   = spanName("replicate", trace.SpanKindClient)     // replicate: sending records to a peer, until they are on its disk
+	SpanStoreWrite  = spanName("store write", trace.SpanKindInternal) // replicate: writing records, and syncing them unless --fsync is never
+	SpanRebalance   = spanName("rebalance", trace.SpanKindInternal)   // coordinator: one rebalance, from trigger to assignment
 )
 
 // The span attributes. Each comment starts with the spans that have it. The messaging.* keys come from the
@@ -56,7 +56,7 @@ const (
 	AttrAssignor      = attribute.Key("offset_sidecar.assignor")            // rebalances: chosen by the members
 	AttrOutcome       = attribute.Key("offset_sidecar.outcome")             // rebalances: assigned, emptied or interrupted
 	AttrCause         = attribute.Key("offset_sidecar.cause")               // rebalances: the trigger
-	AttrWords         = attribute.Key("offset_sidecar.words")               // rebalance cause events: a description of the cause
+	AttrCauseText     = attribute.Key("offset_sidecar.words")               // rebalance cause events: a description of the cause
 	AttrRequests      = attribute.Key("offset_sidecar.requests")            // raft append: number of requests in the batch
 )
 

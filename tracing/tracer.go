@@ -56,9 +56,9 @@ type TracerConfig struct {
 	Version   string
 	APIName   func(key int16) string  // "Fetch" for 1, "" for a key without a name
 	ErrorName func(code int16) string // "NOT_COORDINATOR" for 16
-	// OftenRatio is the sampling ratio for frequent requests. See [Tracer.Request].
-	OftenRatio float64
-	Logger     *slog.Logger
+	// FrequentRatio is the sampling ratio for frequent requests. See [Tracer.Request].
+	FrequentRatio float64
+	Logger        *slog.Logger
 }
 
 // Attr is a span attribute. The keys are defined in spans.go.
@@ -87,7 +87,7 @@ func (t *Tracer) Request(key int16, parent []byte, frequent, forced bool) *Span 
 	limit := int64(maxRequestSpans)
 	if !from.IsSampled() {
 		from = trace.SpanContext{} // do not refer to a parent that was never exported
-		forced = forced || frequent && !decided && rand.Float64() < t.config.OftenRatio
+		forced = forced || frequent && !decided && rand.Float64() < t.config.FrequentRatio
 		if !forced && (decided || frequent) {
 			return t.untraced
 		}
@@ -119,8 +119,8 @@ func (t *Tracer) Continue(name SpanName, parent []byte, at time.Time) *Span {
 	return t.start(name, from, at, true)
 }
 
-// Begin starts a new trace, subject to OTEL_TRACES_SAMPLER unless forced is set.
-func (t *Tracer) Begin(name SpanName, at time.Time, forced bool) *Span {
+// StartRoot starts a new trace, subject to OTEL_TRACES_SAMPLER unless forced is set.
+func (t *Tracer) StartRoot(name SpanName, at time.Time, forced bool) *Span {
 	if t == nil {
 		return nil
 	}
@@ -241,8 +241,8 @@ const (
 	memberIDRequired    = 79
 )
 
-// Answer records the Kafka error code of the response. It ignores code 0.
-func (s *Span) Answer(code int16) {
+// SetErrorCode records the Kafka error code of the response. It ignores code 0.
+func (s *Span) SetErrorCode(code int16) {
 	if !s.Traced() || code == 0 {
 		return
 	}
@@ -330,9 +330,9 @@ func (h *traceparentCarrier) Set(key, value string) {
 // Keys implements propagation.TextMapCarrier.
 func (h *traceparentCarrier) Keys() []string { return []string{Traceparent} }
 
-// Raise forces tracing of a group's requests for the duration d, regardless of the sampling ratio. It ignores a new
+// ForceTracing forces tracing of a group's requests for the duration d, regardless of the sampling ratio. It ignores a new
 // group if maxForcedGroups are already forced.
-func (t *Tracer) Raise(group string, d time.Duration) {
+func (t *Tracer) ForceTracing(group string, d time.Duration) {
 	if t == nil {
 		return
 	}
@@ -349,10 +349,10 @@ func (t *Tracer) Raise(group string, d time.Duration) {
 	t.forced.Store(&all)
 }
 
-// Raised returns the groups with forced tracing and the time left for each.
-func (t *Tracer) Raised() map[string]time.Duration {
+// ForcedGroups returns the groups with forced tracing and the time left for each.
+func (t *Tracer) ForcedGroups() map[string]time.Duration {
 	all := map[string]time.Duration{}
-	if t.Raises() {
+	if t.HasForcedGroups() {
 		for group, until := range *t.forced.Load() {
 			if left := time.Until(until); left > 0 {
 				all[group] = left
@@ -362,10 +362,10 @@ func (t *Tracer) Raised() map[string]time.Duration {
 	return all
 }
 
-// Raises reports whether tracing has ever been forced for a group.
-func (t *Tracer) Raises() bool { return t != nil && t.forced.Load() != nil }
+// HasForcedGroups reports whether tracing has ever been forced for a group.
+func (t *Tracer) HasForcedGroups() bool { return t != nil && t.forced.Load() != nil }
 
-// IsRaised reports whether tracing is currently forced for group.
-func (t *Tracer) IsRaised(group string) bool {
-	return t.Raises() && time.Now().Before((*t.forced.Load())[group])
+// IsForced reports whether tracing is currently forced for group.
+func (t *Tracer) IsForced(group string) bool {
+	return t.HasForcedGroups() && time.Now().Before((*t.forced.Load())[group])
 }

@@ -54,13 +54,13 @@ func TestSpansReachACollector(t *testing.T) {
 	tracer := NewTracer(config(t.Output()))
 	tracer.Open("node-1")
 	at := time.Unix(1000, 5)
-	root := tracer.Begin(SpanRebalance, at, false)
+	root := tracer.StartRoot(SpanRebalance, at, false)
 	span := tracer.Request(8, root.Parent(), false, false)
 	span.Detail("orders")
 	span.Set(attribute.Bool("b", true), attribute.Int64("i", -1), attribute.Float64("f", 1.5), attribute.String("s", "text"), attribute.StringSlice("l", []string{"x"}))
 	span.Event(EventUpstream, at, AttrPartitions.Int(300))
 	span.Link(root)
-	span.Answer(16)
+	span.SetErrorCode(16)
 	span.EndAt(at.Add(time.Hour * 1e6))
 	tracer.Close()
 
@@ -184,10 +184,10 @@ func TestFirstSidecarMakesSamplingDecision(t *testing.T) {
 	if always.Request(12, nil, true, false).Traced() || !never.Request(12, nil, true, true).Traced() {
 		t.Error("heartbeats are traced by a ratio of their own, or when forced")
 	}
-	always.Raise("g", time.Minute)
-	always.Raise("old", -time.Minute)
-	if !always.IsRaised("g") || always.IsRaised("old") || len(always.Raised()) != 1 {
-		t.Errorf("%v", always.Raised())
+	always.ForceTracing("g", time.Minute)
+	always.ForceTracing("old", -time.Minute)
+	if !always.IsForced("g") || always.IsForced("old") || len(always.ForcedGroups()) != 1 {
+		t.Errorf("%v", always.ForcedGroups())
 	}
 	t.Setenv("OTEL_PROPAGATORS", "b3,baggage")
 	if apart := open("always_on"); apart.Request(8, nil, false, false).Parent() != nil || !apart.Request(8, untracedParent, false, false).Traced() {
@@ -198,15 +198,15 @@ func TestFirstSidecarMakesSamplingDecision(t *testing.T) {
 func TestNilTracerCreatesNoSpans(t *testing.T) {
 	var tracer *Tracer
 	tracer.Open("n")
-	tracer.Raise("g", time.Minute)
+	tracer.ForceTracing("g", time.Minute)
 	s := tracer.Request(8, nil, false, true)
 	s.Set(AttrGroup.String("g"))
 	s.Detail("x")
 	s.Link(s)
 	s.Event("e", time.Time{})
-	s.Answer(1)
+	s.SetErrorCode(1)
 	s.End()
-	if s != nil || s.Traced() || s.Parent() != nil || s.Child(SpanAppend, time.Time{}) != nil || tracer.Begin(SpanRebalance, time.Time{}, true) != nil || tracer.IsRaised("g") {
+	if s != nil || s.Traced() || s.Parent() != nil || s.Child(SpanAppend, time.Time{}) != nil || tracer.StartRoot(SpanRebalance, time.Time{}, true) != nil || tracer.IsForced("g") {
 		t.Error("a nil *Tracer traces")
 	}
 	tracer.Close()
@@ -312,7 +312,7 @@ func BenchmarkSpan(b *testing.B) {
 	b.Run("make", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			s := tracer.Begin(SpanRebalance, time.Time{}, true) // request spans are rate-limited
+			s := tracer.StartRoot(SpanRebalance, time.Time{}, true) // request spans are rate-limited
 			s.Set(attributes...)
 			s.End()
 		}

@@ -28,8 +28,8 @@ type Config struct {
 	ErrorName func(code int16) string // "NOT_COORDINATOR" for 16
 	Cluster   string                  // the sidecar cluster's name, used as a label value
 	Families  []string                // the subset of Families to export
-	// Before is called before each collection, to update gauges that are computed on demand. It may be nil.
-	Before func()
+	// BeforeCollect is called before each collection, to update gauges that are computed on demand. It may be nil.
+	BeforeCollect func()
 	// Checks calls yield for each /readyz check. It may be nil.
 	Checks func(yield func(check string, ok bool))
 }

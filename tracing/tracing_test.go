@@ -22,13 +22,13 @@ func TestScraperSeesEverySeriesByItsName(t *testing.T) {
 	m.Request(9999)
 	m.Error(16)
 	m.Error(-1)
-	m.Mistake(MistakeTLS)
-	m.Stranger(StrangerToken)
+	m.ProtocolError(ProtocolErrorTLS)
+	m.PeerRejected(PeerRejectedToken)
 	m.Refused("assignor")
 	m.Refused("something new")
-	m.Answered(1, 2*time.Millisecond)
-	m.Answered(1, time.Minute)
-	m.Took(FsyncTime, 100*time.Microsecond)
+	m.ObserveLatency(1, 2*time.Millisecond)
+	m.ObserveLatency(1, time.Minute)
+	m.Observe(FsyncTime, 100*time.Microsecond)
 	m.Set(RaftContact, int64(1500*time.Millisecond))
 
 	got := httptest.NewRecorder()
@@ -87,16 +87,16 @@ func TestEverySeriesIsNamedOnceAndDescribed(t *testing.T) {
 
 func TestNilMetricsCountNothing(t *testing.T) {
 	var m *Metrics
-	m.Add(Steps, 1)
+	m.Add(GroupRequests, 1)
 	m.Set(Active, 1)
 	m.Request(1)
 	m.Error(1)
-	m.Mistake(MistakeHTTP)
-	m.Stranger(StrangerTLS)
+	m.ProtocolError(ProtocolErrorHTTP)
+	m.PeerRejected(PeerRejectedTLS)
 	m.Refused("assignor")
-	m.Answered(1, time.Second)
-	m.Took(FenceTime, time.Second)
-	if m.Strangers(StrangerTLS) != 0 || m.Refusals("assignor") != 0 || m.Value(Steps) != 0 || m.Snapshot() != nil {
+	m.ObserveLatency(1, time.Second)
+	m.Observe(ReadBarrierTime, time.Second)
+	if m.PeerRejections(PeerRejectedTLS) != 0 || m.Refusals("assignor") != 0 || m.Value(GroupRequests) != 0 || m.Snapshot() != nil {
 		t.Error("a nil *Metrics counts")
 	}
 }

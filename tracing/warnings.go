@@ -27,14 +27,14 @@ type warnWindow struct {
 }
 
 // Warn logs text, unless it was already logged in the current interval.
-func (w *Warnings) Warn(text string, args ...any) { w.WarnOf(text, 1, text, args...) }
+func (w *Warnings) Warn(text string, args ...any) { w.WarnLimited(text, 1, text, args...) }
 
 // Warnf is like Warn but formats the message.
 func (w *Warnings) Warnf(format string, args ...any) { w.Warn(fmt.Sprintf(format, args...)) }
 
-// WarnOf logs text, allowing at most limit messages per key in each ten-second interval. If limit is greater than 1,
+// WarnLimited logs text, allowing at most limit messages per key in each ten-second interval. If limit is greater than 1,
 // the last allowed message says that further ones are suppressed.
-func (w *Warnings) WarnOf(key string, limit int, text string, args ...any) {
+func (w *Warnings) WarnLimited(key string, limit int, text string, args ...any) {
 	now := time.Now()
 	w.mu.Lock()
 	l := w.windows[key]

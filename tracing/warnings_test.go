@@ -27,13 +27,13 @@ func TestRepeatedWarningIsLoggedEveryTenSeconds(t *testing.T) {
 		lines("msg=full groups=5", 1)
 		lines("port 9092", 1)
 		for i := range 5 {
-			w.WarnOf("client", 3, fmt.Sprint("mistake ", i))
+			w.WarnLimited("client", 3, fmt.Sprint("mistake ", i))
 		}
 		lines("mistake", 3)
 		lines("mistake 2; similar messages are suppressed", 1)
 		time.Sleep(warnInterval)
 		w.Warn("full")
-		w.WarnOf("client", 3, "mistake 5")
+		w.WarnLimited("client", 3, "mistake 5")
 		lines("msg=full", 2)
 		lines("mistake", 4)
 		for i := range 2 * maxWarnings { // clients can cause any number of distinct warnings

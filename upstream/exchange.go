@@ -12,10 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// NoReply is returned when the first four bytes of a response are not a valid frame size, or exceed the limit.
-type NoReply struct{ First [4]byte }
+// InvalidFrameError is returned when the first four bytes of a response are not a valid frame size, or exceed the limit.
+type InvalidFrameError struct{ First [4]byte }
 
-func (e *NoReply) Error() string {
+func (e *InvalidFrameError) Error() string {
 	if name := wire.Sniff(e.First[:]); name != "" {
 		return fmt.Sprintf("it answered with %q, which is %s", e.First, name)
 	}
@@ -24,9 +24,9 @@ func (e *NoReply) Error() string {
 
 var errCorrelationMismatch = errors.New("an answer to another request")
 
-// Exchange writes a size-prefixed request frame and returns the response frame without its size prefix. The response
+// RoundTripFrame writes a size-prefixed request frame and returns the response frame without its size prefix. The response
 // may be up to limit bytes long. No other request may be in flight on conn.
-func Exchange(conn io.ReadWriter, request []byte, limit int) ([]byte, error) {
+func RoundTripFrame(conn io.ReadWriter, request []byte, limit int) ([]byte, error) {
 	if _, err := conn.Write(request); err != nil {
 		return nil, err
 	}
@@ -36,7 +36,7 @@ func Exchange(conn io.ReadWriter, request []byte, limit int) ([]byte, error) {
 	}
 	size := int64(int32(binary.BigEndian.Uint32(head[:])))
 	if size < 4 || size > int64(limit) {
-		return nil, &NoReply{head}
+		return nil, &InvalidFrameError{head}
 	}
 	return ReadBytes(conn, size)
 }
@@ -52,15 +52,15 @@ func ReadBytes(from io.Reader, size int64) ([]byte, error) {
 	return whole.Bytes(), err
 }
 
-// Ask sends req on conn and returns the decoded response. An empty clientID is sent as null. A broker that does not
+// RoundTrip sends req on conn and returns the decoded response. An empty clientID is sent as null. A broker that does not
 // support the version of an ApiVersions request responds in version 0 (KIP-511), which is handled here.
-func Ask(conn io.ReadWriter, clientID string, req kmsg.Request, limit int) (kmsg.Response, error) {
+func RoundTrip(conn io.ReadWriter, clientID string, req kmsg.Request, limit int) (kmsg.Response, error) {
 	const correlation = 1
 	var opts []kmsg.RequestFormatterOpt
 	if clientID != "" {
 		opts = append(opts, kmsg.FormatterClientID(clientID))
 	}
-	frame, err := Exchange(conn, kmsg.NewRequestFormatter(opts...).AppendRequest(nil, req, correlation), limit)
+	frame, err := RoundTripFrame(conn, kmsg.NewRequestFormatter(opts...).AppendRequest(nil, req, correlation), limit)
 	if err != nil {
 		return nil, err
 	}

@@ -27,14 +27,14 @@ func TestUnexpectedResponses(t *testing.T) {
 		long.ApiKeys = append(long.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key})
 	}
 	for name, answer := range map[string][]byte{"an old broker": wire.AppendResponse(nil, 1, old), "a long answer": wire.AppendResponse(nil, 1, long)} {
-		resp, err := Ask(cannedConn{bytes.NewReader(answer)}, "", versions, 1<<20)
+		resp, err := RoundTrip(cannedConn{bytes.NewReader(answer)}, "", versions, 1<<20)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 		} else if got := resp.(*kmsg.ApiVersionsResponse); got.ErrorCode == 0 && len(got.ApiKeys) != len(long.ApiKeys) {
 			t.Errorf("%s: %d api keys", name, len(got.ApiKeys))
 		}
 	}
-	other := (*NoReply)(nil)
+	other := (*InvalidFrameError)(nil)
 	for text, want := range map[string]func(error) bool{
 		"HTTP/1.1 400 Bad Request":               func(err error) bool { return errors.As(err, &other) },
 		"\xff\xff\xff\xff":                       func(err error) bool { return errors.As(err, &other) },
@@ -42,11 +42,11 @@ func TestUnexpectedResponses(t *testing.T) {
 		"":                                       func(err error) bool { return errors.Is(err, io.EOF) },
 		string(wire.AppendResponse(nil, 2, old)): func(err error) bool { return errors.Is(err, errCorrelationMismatch) },
 	} {
-		if _, err := Ask(cannedConn{bytes.NewReader([]byte(text))}, "", versions, 1<<20); !want(err) {
+		if _, err := RoundTrip(cannedConn{bytes.NewReader([]byte(text))}, "", versions, 1<<20); !want(err) {
 			t.Errorf("%.30q: %v", text, err)
 		}
 	}
-	if _, err := Ask(cannedConn{bytes.NewReader(wire.AppendResponse(nil, 1, long))}, "", versions, 1000); !errors.As(err, &other) {
+	if _, err := RoundTrip(cannedConn{bytes.NewReader(wire.AppendResponse(nil, 1, long))}, "", versions, 1000); !errors.As(err, &other) {
 		t.Errorf("a long answer where a short one is due: %v", err)
 	}
 }

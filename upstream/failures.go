@@ -95,7 +95,7 @@ func (c *Client) classify(ctx context.Context, req kmsg.Request, err error) erro
 	case err == nil, errors.Is(err, api.ErrUndecodable), errors.Is(err, errNoToken): // the cause is known
 	case errors.Is(err, errTruncated), errors.Is(err, kbin.ErrNotEnoughData), errors.Is(err, wire.ErrShort), errors.Is(err, wire.ErrMalformed):
 		return c.recordDecodeFailure(req, err)
-	case c.security.LogsIn():
+	case c.security.UsesSASL():
 		if IsLoginRejection(err) {
 			return fmt.Errorf("%w: %v", ErrLoginRejected, err)
 		}

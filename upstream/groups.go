@@ -47,7 +47,7 @@ func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 }
 
 func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
-	if api.Is(req).Served == api.Relay || req.Key() == int16(kmsg.ConsumerGroupDescribe) { // newer than groupVersions
+	if api.TraitsOf(req).Strategy == api.Relay || req.Key() == int16(kmsg.ConsumerGroupDescribe) { // newer than groupVersions
 		return c.requestCoordinator(ctx, "", req)
 	}
 	if join, joins := req.(*kmsg.JoinGroupRequest); joins {

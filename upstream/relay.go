@@ -217,7 +217,7 @@ func (r *relayConn) roundTrip(ctx context.Context, clientID string, req kmsg.Req
 	if !sendBy.IsZero() && !time.Now().Before(sendBy) {
 		return nil, errSendDeadline
 	}
-	response, err := Ask(r, clientID, req, maxResponseBytes)
+	response, err := RoundTrip(r, clientID, req, maxResponseBytes)
 	if err != nil {
 		return nil, err
 	}

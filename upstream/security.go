@@ -116,8 +116,8 @@ func (s *Security) Dialer(next DialFunc) DialFunc {
 	}
 }
 
-// LogsIn reports whether connections authenticate with SASL.
-func (s *Security) LogsIn() bool { return s != nil && s.current().mechanism != nil }
+// UsesSASL reports whether connections authenticate with SASL.
+func (s *Security) UsesSASL() bool { return s != nil && s.current().mechanism != nil }
 
 // HasCredentials reports whether the sidecar authenticates to the upstream, by SASL or with a client certificate.
 func (s *Security) HasCredentials() bool {
@@ -132,7 +132,7 @@ func (s *Security) HasCredentials() bool {
 // (KIP-368), or the zero time if it does not. The error matches kerr.SaslAuthenticationFailed if the credentials are
 // rejected, and kerr.UnsupportedSaslMechanism if the broker does not offer the mechanism.
 func (s *Security) Authenticate(ctx context.Context, conn net.Conn, addr string) (until time.Time, err error) {
-	if !s.LogsIn() {
+	if !s.UsesSASL() {
 		return until, nil
 	}
 	creds := s.current()
@@ -183,7 +183,7 @@ const maxSessionLifetime = 365 * 24 * time.Hour // keeps a broker's value from o
 // Opts returns the kgo options that apply these TLS and SASL settings.
 func (s *Security) Opts(next DialFunc) []kgo.Opt {
 	opts := []kgo.Opt{kgo.Dialer(s.Dialer(next))}
-	if s.LogsIn() {
+	if s.UsesSASL() {
 		opts = append(opts, kgo.SASL(currentMechanism{s}))
 	}
 	return opts

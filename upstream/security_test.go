@@ -71,7 +71,7 @@ func TestSASLMechanismsOverTLS(t *testing.T) {
 			write(t, file, "security.protocol=SASL_SSL\n") // a half-written file
 			for range 2 {
 				time.Sleep(time.Minute)
-				if !security.LogsIn() {
+				if !security.UsesSASL() {
 					t.Error("a file that cannot be used has taken the place of the one before")
 				}
 			}

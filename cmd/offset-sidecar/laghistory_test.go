@@ -21,7 +21,7 @@ func TestDashboardUndoCommandWorksAsTyped(t *testing.T) {
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	for _, name := range []string{"orders", "it's $HOME; a \"group\"", "--execute"} {
 		commit(t, s.Addr(), "t", 5, name)
-		var trail coordinator.Trail
+		var trail coordinator.LagHistory
 		body, err := admin.Fetch("http://" + s.Status().Admin + "/lag/?format=json&group=" + url.QueryEscape(name))
 		if err != nil {
 			t.Fatal(err)

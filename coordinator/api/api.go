@@ -7,15 +7,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Way is the strategy with which the coordinator serves a request.
-type Way uint8
+// Strategy is the strategy with which the coordinator serves a request.
+type Strategy uint8
 
 // The strategies are implemented in coordinator/admission.go or, from Config on, in Router.Diverts.
 const (
-	Step   Way = iota // one State.Step; forwarded if the upstream cluster owns the group
-	Pieces            // like Step, but in batches of groups
-	List              // merges the local and the upstream groups
-	Config            // a group's config: its overrides, its owner, or a report on it
+	Step    Strategy = iota // one State.Step; forwarded if the upstream cluster owns the group
+	Batched                 // like Step, but in batches of groups
+	List                    // merges the local and the upstream groups
+	Config                  // a group's config: its overrides, its owner, or a report on it
 	// The rest are executed only by the upstream coordinator.
 	Transaction // forwarded once the upstream cluster owns the group
 	AsShare     // forwarded as a share group request
@@ -25,19 +25,19 @@ const (
 
 // Traits are the static properties of a request type.
 type Traits struct {
-	Served  Way
-	Once    bool // changes a local group; the session record keeps a retry from running twice
-	Offsets bool // commits or deletes offsets
-	Commits bool // commits offsets
-	Fetches bool // fetches offsets
-	Waits   bool // the response may wait for other members
-	Beat    bool // is a heartbeat
-	// Asks describes what the client is trying to do, for rejection reports. It is "" if rejections are not reported.
-	Asks string
+	Strategy      Strategy
+	Deduplicated  bool // changes a local group; the session record keeps a retry from running twice
+	WritesOffsets bool // commits or deletes offsets
+	Commits       bool // commits offsets
+	Fetches       bool // fetches offsets
+	Waits         bool // the response may wait for other members
+	Heartbeat     bool // is a heartbeat
+	// Intent describes what the client is trying to do, for rejection reports. It is "" if rejections are not reported.
+	Intent string
 }
 
-// There reports whether only the upstream coordinator executes the request.
-func (t Traits) There() bool { return t.Served >= Transaction }
+// UpstreamOnly reports whether only the upstream coordinator executes the request.
+func (t Traits) UpstreamOnly() bool { return t.Strategy >= Transaction }
 
 // Fits reports whether a group still fits in the current batch, given the number of its partitions that the request
 // lists (-1 for all).
@@ -146,11 +146,11 @@ func rowFor(key int16) *row {
 	return defaultRow
 }
 
-// Is returns the traits of a request.
-func Is(req kmsg.Request) Traits { return rowFor(req.Key()).Traits }
+// TraitsOf returns the traits of a request.
+func TraitsOf(req kmsg.Request) Traits { return rowFor(req.Key()).Traits }
 
-// Answers returns the traits of the request that resp responds to. resp may be nil.
-func Answers(resp kmsg.Response) Traits {
+// ResponseTraits returns the traits of the request that resp responds to. resp may be nil.
+func ResponseTraits(resp kmsg.Response) Traits {
 	if resp == nil {
 		return Traits{}
 	}
@@ -173,11 +173,11 @@ func GroupsOf(req kmsg.Request) []string {
 	return slices.Compact(slices.Sorted(slices.Values(ids)))
 }
 
-// EachUsed calls each for every group whose local offsets the request needs, possibly with duplicates. Requests from
+// EachGroupNeedingOffsets calls each for every group whose local offsets the request needs, possibly with duplicates. Requests from
 // existing members, such as heartbeats, need none.
-func EachUsed(req kmsg.Request, each func(id string)) {
+func EachGroupNeedingOffsets(req kmsg.Request, each func(id string)) {
 	r := rowFor(req.Key())
-	if joins, _ := r.joins(req); r.There() || !r.Offsets && !r.Fetches && !joins {
+	if joins, _ := r.joins(req); r.UpstreamOnly() || !r.WritesOffsets && !r.Fetches && !joins {
 		return
 	}
 	if id, single := r.group(req); single {
@@ -239,16 +239,16 @@ func HasError(resp kmsg.Response, code int16) (has bool) {
 	return has
 }
 
-// Divide returns one request for each list of group ids. A request that cannot be split is repeated unchanged.
-func Divide(req kmsg.Request, lists [][]string) []kmsg.Request {
+// Split returns one request for each list of group ids. A request that cannot be split is repeated unchanged.
+func Split(req kmsg.Request, lists [][]string) []kmsg.Request {
 	return rowFor(req.Key()).split(req, lists)
 }
 
-// Piece returns a request for the groups from index from on, in request order, for as long as they fit. next is the
+// NextBatch returns a request for the groups from index from on, in request order, for as long as they fit. next is the
 // index of the first remaining group, or 0 if none remain.
-func Piece(req kmsg.Request, from int, fits Fits) (batch kmsg.Request, next int) {
+func NextBatch(req kmsg.Request, from int, fits Fits) (batch kmsg.Request, next int) {
 	return rowFor(req.Key()).batch(req, from, fits)
 }
 
-// Gather merges the response to part of a request into the response to the whole request.
-func Gather(whole, part kmsg.Response) { rowFor(whole.Key()).merge(whole, part) }
+// Merge merges the response to part of a request into the response to the whole request.
+func Merge(whole, part kmsg.Response) { rowFor(whole.Key()).merge(whole, part) }

@@ -8,7 +8,7 @@ import (
 // rows describes every request that the coordinator handles, by API key.
 var rows = map[int16]*row{
 	8: entry[*kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse]{
-		Traits: Traits{Once: true, Offsets: true, Commits: true, Asks: "to commit"},
+		Traits: Traits{Deduplicated: true, WritesOffsets: true, Commits: true, Intent: "to commit"},
 		group:  func(q *kmsg.OffsetCommitRequest) string { return q.Group },
 		topics: func(q *kmsg.OffsetCommitRequest, at cursor) (t Topic, next cursor, more bool) {
 			if at.outer == len(q.Topics) {
@@ -40,7 +40,7 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	9: entry[*kmsg.OffsetFetchRequest, *kmsg.OffsetFetchResponse]{
-		Traits:      Traits{Served: Pieces, Fetches: true, Asks: "committed offsets"},
+		Traits:      Traits{Strategy: Batched, Fetches: true, Intent: "committed offsets"},
 		timeoutCode: kerr.NotCoordinator.Code,
 		group:       func(q *kmsg.OffsetFetchRequest) string { return q.Group },
 		listFrom:    8,
@@ -101,7 +101,7 @@ var rows = map[int16]*row{
 		merge: func(whole, part *kmsg.OffsetFetchResponse) { whole.Groups = append(whole.Groups, part.Groups...) },
 	}.row(),
 	11: entry[*kmsg.JoinGroupRequest, *kmsg.JoinGroupResponse]{
-		Traits: Traits{Waits: true, Asks: "to join"},
+		Traits: Traits{Waits: true, Intent: "to join"},
 		joins:  func(q *kmsg.JoinGroupRequest) (joins, isNew bool) { return true, q.MemberID == "" },
 		group:  func(q *kmsg.JoinGroupRequest) string { return q.Group },
 		shapeError: func(q *kmsg.JoinGroupRequest, r *kmsg.JoinGroupResponse, _ int16) {
@@ -112,12 +112,12 @@ var rows = map[int16]*row{
 		codes: func(r *kmsg.JoinGroupResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	12: entry[*kmsg.HeartbeatRequest, *kmsg.HeartbeatResponse]{
-		Traits: Traits{Beat: true, Asks: "to stay"},
+		Traits: Traits{Heartbeat: true, Intent: "to stay"},
 		group:  func(q *kmsg.HeartbeatRequest) string { return q.Group },
 		codes:  func(r *kmsg.HeartbeatResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	13: entry[*kmsg.LeaveGroupRequest, *kmsg.LeaveGroupResponse]{
-		Traits: Traits{Once: true},
+		Traits: Traits{Deduplicated: true},
 		group:  func(q *kmsg.LeaveGroupRequest) string { return q.Group },
 		codes: func(r *kmsg.LeaveGroupResponse, at cursor) (*int16, cursor) {
 			if at.outer < len(r.Members) {
@@ -130,13 +130,13 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	14: entry[*kmsg.SyncGroupRequest, *kmsg.SyncGroupResponse]{
-		Traits:     Traits{Waits: true, Asks: "its partitions"},
+		Traits:     Traits{Waits: true, Intent: "its partitions"},
 		group:      func(q *kmsg.SyncGroupRequest) string { return q.Group },
 		shapeError: func(_ *kmsg.SyncGroupRequest, r *kmsg.SyncGroupResponse, _ int16) { r.MemberAssignment = []byte{} },
 		codes:      func(r *kmsg.SyncGroupResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	15: entry[*kmsg.DescribeGroupsRequest, *kmsg.DescribeGroupsResponse]{
-		Traits: Traits{Served: Pieces},
+		Traits: Traits{Strategy: Batched},
 		list:   groupIDs(func(q *kmsg.DescribeGroupsRequest) *[]string { return &q.Groups }),
 		shapeError: func(q *kmsg.DescribeGroupsRequest, r *kmsg.DescribeGroupsResponse, _ int16) {
 			for _, id := range q.Groups {
@@ -154,11 +154,11 @@ var rows = map[int16]*row{
 		merge: func(whole, part *kmsg.DescribeGroupsResponse) { whole.Groups = append(whole.Groups, part.Groups...) },
 	}.row(),
 	16: entry[*kmsg.ListGroupsRequest, *kmsg.ListGroupsResponse]{
-		Traits: Traits{Served: List},
+		Traits: Traits{Strategy: List},
 		codes:  func(r *kmsg.ListGroupsResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	28: entry[*kmsg.TxnOffsetCommitRequest, *kmsg.TxnOffsetCommitResponse]{
-		Traits: Traits{Served: Transaction, Offsets: true, Commits: true, Asks: "to commit in a transaction"},
+		Traits: Traits{Strategy: Transaction, WritesOffsets: true, Commits: true, Intent: "to commit in a transaction"},
 		group:  func(q *kmsg.TxnOffsetCommitRequest) string { return q.Group },
 		shapeError: func(q *kmsg.TxnOffsetCommitRequest, r *kmsg.TxnOffsetCommitResponse, _ int16) {
 			for _, t := range q.Topics {
@@ -179,7 +179,7 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	32: entry[*kmsg.DescribeConfigsRequest, *kmsg.DescribeConfigsResponse]{
-		Traits: Traits{Served: Config},
+		Traits: Traits{Strategy: Config},
 		shapeError: func(q *kmsg.DescribeConfigsRequest, r *kmsg.DescribeConfigsResponse, code int16) {
 			for _, c := range q.Resources {
 				r.Resources = append(r.Resources, kmsg.DescribeConfigsResponseResource{ResourceType: c.ResourceType, ResourceName: c.ResourceName, ErrorCode: code})
@@ -187,7 +187,7 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	33: entry[*kmsg.AlterConfigsRequest, *kmsg.AlterConfigsResponse]{
-		Traits: Traits{Served: Config},
+		Traits: Traits{Strategy: Config},
 		shapeError: func(q *kmsg.AlterConfigsRequest, r *kmsg.AlterConfigsResponse, code int16) {
 			for _, c := range q.Resources {
 				r.Resources = append(r.Resources, kmsg.AlterConfigsResponseResource{ResourceType: c.ResourceType, ResourceName: c.ResourceName, ErrorCode: code})
@@ -195,7 +195,7 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	42: entry[*kmsg.DeleteGroupsRequest, *kmsg.DeleteGroupsResponse]{
-		Traits: Traits{Once: true, Offsets: true},
+		Traits: Traits{Deduplicated: true, WritesOffsets: true},
 		list:   groupIDs(func(q *kmsg.DeleteGroupsRequest) *[]string { return &q.Groups }),
 		shapeError: func(q *kmsg.DeleteGroupsRequest, r *kmsg.DeleteGroupsResponse, _ int16) {
 			for _, id := range q.Groups {
@@ -211,7 +211,7 @@ var rows = map[int16]*row{
 		merge: func(whole, part *kmsg.DeleteGroupsResponse) { whole.Groups = append(whole.Groups, part.Groups...) },
 	}.row(),
 	44: entry[*kmsg.IncrementalAlterConfigsRequest, *kmsg.IncrementalAlterConfigsResponse]{
-		Traits: Traits{Served: Config},
+		Traits: Traits{Strategy: Config},
 		shapeError: func(q *kmsg.IncrementalAlterConfigsRequest, r *kmsg.IncrementalAlterConfigsResponse, code int16) {
 			for _, c := range q.Resources {
 				r.Resources = append(r.Resources, kmsg.IncrementalAlterConfigsResponseResource{ResourceType: c.ResourceType, ResourceName: c.ResourceName, ErrorCode: code})
@@ -219,7 +219,7 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	47: entry[*kmsg.OffsetDeleteRequest, *kmsg.OffsetDeleteResponse]{
-		Traits: Traits{Once: true, Offsets: true},
+		Traits: Traits{Deduplicated: true, WritesOffsets: true},
 		group:  func(q *kmsg.OffsetDeleteRequest) string { return q.Group },
 		topics: func(q *kmsg.OffsetDeleteRequest, at cursor) (t Topic, next cursor, more bool) {
 			if at.outer == len(q.Topics) {
@@ -234,7 +234,7 @@ var rows = map[int16]*row{
 		codes: func(r *kmsg.OffsetDeleteResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	68: entry[*kmsg.ConsumerGroupHeartbeatRequest, *kmsg.ConsumerGroupHeartbeatResponse]{
-		Traits:      Traits{Beat: true, Asks: "to be a member"},
+		Traits:      Traits{Heartbeat: true, Intent: "to be a member"},
 		timeoutCode: kerr.CoordinatorLoadInProgress.Code,
 		joins: func(q *kmsg.ConsumerGroupHeartbeatRequest) (joins, isNew bool) {
 			return q.MemberEpoch == 0, q.MemberEpoch == 0
@@ -253,7 +253,7 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	69: entry[*kmsg.ConsumerGroupDescribeRequest, *kmsg.ConsumerGroupDescribeResponse]{
-		Traits: Traits{Served: Pieces},
+		Traits: Traits{Strategy: Batched},
 		list:   groupIDs(func(q *kmsg.ConsumerGroupDescribeRequest) *[]string { return &q.Groups }),
 		shapeError: func(q *kmsg.ConsumerGroupDescribeRequest, r *kmsg.ConsumerGroupDescribeResponse, _ int16) {
 			for _, id := range q.Groups {
@@ -273,7 +273,7 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	76: entry[*kmsg.ShareGroupHeartbeatRequest, *kmsg.ShareGroupHeartbeatResponse]{
-		Traits:      Traits{Served: AsShare, Beat: true, Asks: "to join as a share group"},
+		Traits:      Traits{Strategy: AsShare, Heartbeat: true, Intent: "to join as a share group"},
 		timeoutCode: kerr.CoordinatorLoadInProgress.Code,
 		group:       func(q *kmsg.ShareGroupHeartbeatRequest) string { return q.GroupID },
 		codes: func(r *kmsg.ShareGroupHeartbeatResponse, at cursor) (*int16, cursor) {
@@ -281,7 +281,7 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	77: entry[*kmsg.ShareGroupDescribeRequest, *kmsg.ShareGroupDescribeResponse]{
-		Traits: Traits{Served: Relay},
+		Traits: Traits{Strategy: Relay},
 		list:   groupIDs(func(q *kmsg.ShareGroupDescribeRequest) *[]string { return &q.GroupIDs }),
 		shapeError: func(q *kmsg.ShareGroupDescribeRequest, r *kmsg.ShareGroupDescribeResponse, _ int16) {
 			for _, id := range q.GroupIDs {
@@ -301,7 +301,7 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	88: entry[*kmsg.StreamsGroupHeartbeatRequest, *kmsg.StreamsGroupHeartbeatResponse]{
-		Traits:      Traits{Served: AsStreams, Beat: true, Asks: "to join as a streams group"},
+		Traits:      Traits{Strategy: AsStreams, Heartbeat: true, Intent: "to join as a streams group"},
 		timeoutCode: kerr.CoordinatorLoadInProgress.Code,
 		group:       func(q *kmsg.StreamsGroupHeartbeatRequest) string { return q.Group },
 		codes: func(r *kmsg.StreamsGroupHeartbeatResponse, at cursor) (*int16, cursor) {
@@ -309,7 +309,7 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	89: entry[*kmsg.StreamsGroupDescribeRequest, *kmsg.StreamsGroupDescribeResponse]{
-		Traits: Traits{Served: Relay},
+		Traits: Traits{Strategy: Relay},
 		list:   groupIDs(func(q *kmsg.StreamsGroupDescribeRequest) *[]string { return &q.Groups }),
 		shapeError: func(q *kmsg.StreamsGroupDescribeRequest, r *kmsg.StreamsGroupDescribeResponse, _ int16) {
 			for _, id := range q.Groups {
@@ -329,7 +329,7 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	90: entry[*kmsg.DescribeShareGroupOffsetsRequest, *kmsg.DescribeShareGroupOffsetsResponse]{
-		Traits: Traits{Served: Relay},
+		Traits: Traits{Strategy: Relay},
 		list: groupList[kmsg.DescribeShareGroupOffsetsRequest, kmsg.DescribeShareGroupOffsetsRequestGroup]{
 			field: func(q *kmsg.DescribeShareGroupOffsetsRequest) *[]kmsg.DescribeShareGroupOffsetsRequestGroup {
 				return &q.Groups
@@ -355,21 +355,21 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	91: entry[*kmsg.AlterShareGroupOffsetsRequest, *kmsg.AlterShareGroupOffsetsResponse]{
-		Traits: Traits{Served: AsShare},
+		Traits: Traits{Strategy: AsShare},
 		group:  func(q *kmsg.AlterShareGroupOffsetsRequest) string { return q.GroupID },
 		codes: func(r *kmsg.AlterShareGroupOffsetsResponse, at cursor) (*int16, cursor) {
 			return singleCode(&r.ErrorCode, at)
 		},
 	}.row(),
 	92: entry[*kmsg.DeleteShareGroupOffsetsRequest, *kmsg.DeleteShareGroupOffsetsResponse]{
-		Traits: Traits{Served: Relay},
+		Traits: Traits{Strategy: Relay},
 		group:  func(q *kmsg.DeleteShareGroupOffsetsRequest) string { return q.GroupID },
 		codes: func(r *kmsg.DeleteShareGroupOffsetsResponse, at cursor) (*int16, cursor) {
 			return singleCode(&r.ErrorCode, at)
 		},
 	}.row(),
 	93: entry[*kmsg.StreamsGroupTopologyDescriptionUpdateRequest, *kmsg.StreamsGroupTopologyDescriptionUpdateResponse]{
-		Traits: Traits{Served: Relay},
+		Traits: Traits{Strategy: Relay},
 		group:  func(q *kmsg.StreamsGroupTopologyDescriptionUpdateRequest) string { return q.Group },
 		codes: func(r *kmsg.StreamsGroupTopologyDescriptionUpdateResponse, at cursor) (*int16, cursor) {
 			return singleCode(&r.ErrorCode, at)

@@ -101,11 +101,11 @@ func TestSplitResponsesMergeIntoWhole(t *testing.T) {
 			lists = append(lists, []string{id})
 		}
 		whole := req.ResponseKind()
-		for i, part := range Divide(req, lists) {
+		for i, part := range Split(req, lists) {
 			if got := GroupsOf(part); !reflect.DeepEqual(got, lists[i]) {
 				t.Errorf("the part for %v is about %v", lists[i], got)
 			}
-			Gather(whole, ErrorResponse(part, 15))
+			Merge(whole, ErrorResponse(part, 15))
 		}
 		if want := ErrorResponse(req, 15); !reflect.DeepEqual(whole, want) {
 			t.Errorf("got %+v, not %+v", whole, want)
@@ -129,7 +129,7 @@ func TestGroupsAndTopicsOfARequest(t *testing.T) {
 	if !reflect.DeepEqual(topics, []string{"b/x", "b/y", "b/x"}) {
 		t.Errorf("topics %v", topics)
 	}
-	if is := Is(fetch); is.Once || is.Offsets || is.There() {
+	if is := TraitsOf(fetch); is.Deduplicated || is.WritesOffsets || is.UpstreamOnly() {
 		t.Errorf("a question is %+v", is)
 	}
 	if joins, _ := Joins(fetch); joins {
@@ -138,7 +138,7 @@ func TestGroupsAndTopicsOfARequest(t *testing.T) {
 	if joins, isNew := Joins(&kmsg.JoinGroupRequest{MemberID: "m"}); !joins || isNew {
 		t.Error("a member that joins again is new")
 	}
-	if Is(kmsg.NewPtrMetadataRequest()) != (Traits{}) || GroupsOf(kmsg.NewPtrMetadataRequest()) != nil {
+	if TraitsOf(kmsg.NewPtrMetadataRequest()) != (Traits{}) || GroupsOf(kmsg.NewPtrMetadataRequest()) != nil {
 		t.Error("Metadata is of no group")
 	}
 }
@@ -146,18 +146,18 @@ func TestGroupsAndTopicsOfARequest(t *testing.T) {
 // Batching puts each group in exactly one batch, in request order.
 func TestBatchesKeepRequestOrder(t *testing.T) {
 	eachVersion(t, func(t *testing.T, req kmsg.Request) {
-		whole, next := Piece(req, 0, func(string, int) bool { return true })
+		whole, next := NextBatch(req, 0, func(string, int) bool { return true })
 		if next != 0 || !reflect.DeepEqual(whole, req) {
 			t.Errorf("all that fits is %+v, and then %d", whole, next)
 		}
-		if Is(req).Served != Pieces || len(GroupsOf(req)) < 2 {
+		if TraitsOf(req).Strategy != Batched || len(GroupsOf(req)) < 2 {
 			return
 		}
 		var got []string
 		for from, more := 0, true; more; more = from > 0 {
 			var batch kmsg.Request
 			one := 0
-			batch, from = Piece(req, from, func(string, int) bool { one++; return one == 1 })
+			batch, from = NextBatch(req, from, func(string, int) bool { one++; return one == 1 })
 			got = append(got, GroupsOf(batch)...)
 		}
 		if !reflect.DeepEqual(got, GroupsOf(req)) {

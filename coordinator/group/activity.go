@@ -23,7 +23,7 @@ func (w *consumerActivity) committed(now time.Time) {
 	w.lastCommit = now
 }
 
-func (w *consumerActivity) addTo(l *MemberLook) {
+func (w *consumerActivity) addTo(l *MemberDescription) {
 	l.Commits, l.FirstCommit, l.LastCommit, l.Polled = w.commits, w.firstCommit, w.lastCommit, w.polled
 }
 

@@ -16,28 +16,28 @@ const (
 	slowJoinMillis = 5000 // shorter waits for the last member are normal: a client may take 3s to notice a rebalance
 )
 
-// Why is the reason for a rebalance or for a change in membership. The string values are stable.
-type Why string
+// RebalanceReason is the reason for a rebalance or for a change in membership. The string values are stable.
+type RebalanceReason string
 
 // The reasons for a rebalance.
 const (
-	Joined          Why = "joined"           // a new member joined
-	Left            Why = "left"             // the member left, or an admin removed it
-	SessionExpired  Why = "session_expired"  // no heartbeat for session.timeout.ms
-	NotRejoined     Why = "not_rejoined"     // the member did not rejoin within the rebalance timeout
-	NotSynced       Why = "not_synced"       // the member joined but never sent SyncGroup
-	NewMemberGone   Why = "new_member_gone"  // a new member's first join timed out (KAFKA-7610)
-	Resubscribed    Why = "resubscribed"     // the member changed its subscription
-	GaveUp          Why = "gave_up"          // a cooperative member revoked partitions (KIP-429)
-	MetadataChanged Why = "metadata_changed" // the member's metadata changed in some other way
-	LeaderRejoined  Why = "leader_rejoined"  // the leader rejoined unchanged, as when partitions change
-	StaticReplaced  Why = "static_replaced"  // a static member was restarted
-	GroupFull       Why = "group_full"       // the group is at group.max.size
-	AssignmentLarge Why = "assignment_large" // the leader's assignment exceeds the record size limit
-	TakenOver       Why = "taken_over"       // the rebalance started under a previous coordinator
-	CameBack        Why = "came_back"        // a restarted client could not inherit its old assignment
-	NotRevoked      Why = "not_revoked"      // the member did not revoke partitions in time (KIP-848)
-	TopicsChanged   Why = "topics_changed"   // topics or partitions were added or removed (KIP-848)
+	Joined             RebalanceReason = "joined"           // a new member joined
+	Left               RebalanceReason = "left"             // the member left, or an admin removed it
+	SessionExpired     RebalanceReason = "session_expired"  // no heartbeat for session.timeout.ms
+	NotRejoined        RebalanceReason = "not_rejoined"     // the member did not rejoin within the rebalance timeout
+	NotSynced          RebalanceReason = "not_synced"       // the member joined but never sent SyncGroup
+	NewMemberTimedOut  RebalanceReason = "new_member_gone"  // a new member's first join timed out (KAFKA-7610)
+	Resubscribed       RebalanceReason = "resubscribed"     // the member changed its subscription
+	PartitionsRevoked  RebalanceReason = "gave_up"          // a cooperative member revoked partitions (KIP-429)
+	MetadataChanged    RebalanceReason = "metadata_changed" // the member's metadata changed in some other way
+	LeaderRejoined     RebalanceReason = "leader_rejoined"  // the leader rejoined unchanged, as when partitions change
+	StaticReplaced     RebalanceReason = "static_replaced"  // a static member was restarted
+	GroupFull          RebalanceReason = "group_full"       // the group is at group.max.size
+	AssignmentTooLarge RebalanceReason = "assignment_large" // the leader's assignment exceeds the record size limit
+	CoordinatorChanged RebalanceReason = "taken_over"       // the rebalance started under a previous coordinator
+	MemberRestarted    RebalanceReason = "came_back"        // a restarted client could not inherit its old assignment
+	NotRevoked         RebalanceReason = "not_revoked"      // the member did not revoke partitions in time (KIP-848)
+	TopicsChanged      RebalanceReason = "topics_changed"   // topics or partitions were added or removed (KIP-848)
 )
 
 // MemberName identifies a member.
@@ -54,11 +54,11 @@ type MemberName struct {
 
 // Cause is one reason for a rebalance, with the members it applies to.
 type Cause struct {
-	Why     Why          `json:"why"`
-	At      time.Time    `json:"at"`                   // when it first occurred
-	Timeout int32        `json:"timeout_ms,omitempty"` // the longest timeout that was exceeded
-	Count   int          `json:"count"`
-	Members []MemberName `json:"members"` // at most maxListedNames
+	Why     RebalanceReason `json:"why"`
+	At      time.Time       `json:"at"`                   // when it first occurred
+	Timeout int32           `json:"timeout_ms,omitempty"` // the longest timeout that was exceeded
+	Count   int             `json:"count"`
+	Members []MemberName    `json:"members"` // at most maxListedNames
 }
 
 // Outcome is how a rebalance ended.
@@ -93,17 +93,17 @@ type Rebalance struct {
 
 // String returns a human-readable name for the member.
 func (n MemberName) String() string {
-	text := Readable(n.Client)
+	text := Sanitize(n.Client)
 	if n.Instance != "" {
-		text = "static member " + Readable(n.Instance)
+		text = "static member " + Sanitize(n.Instance)
 	} else if text == "" {
-		text = Readable(n.ID)
+		text = Sanitize(n.ID)
 	}
-	return text + " at " + Readable(n.Host)
+	return text + " at " + Sanitize(n.Host)
 }
 
-// Readable makes client-supplied text safe to display, by replacing unprintable characters and invalid UTF-8 with "?".
-func Readable(text string) string {
+// Sanitize makes client-supplied text safe to display, by replacing unprintable characters and invalid UTF-8 with "?".
+func Sanitize(text string) string {
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
 			return '?'
@@ -113,24 +113,24 @@ func Readable(text string) string {
 }
 
 // causeFormats describes each reason. %s stands for the members and %v for the timeout.
-var causeFormats = map[Why]string{
-	Joined:          "%s joined",
-	Left:            "%s left",
-	SessionExpired:  "%s sent no heartbeat for %v (session.timeout.ms)",
-	NotRejoined:     "%s did not join again within %v (max.poll.interval.ms or rebalance time-out)",
-	NotSynced:       "%s joined and did not ask for its partitions within %v",
-	NewMemberGone:   "%s was new and waited too long",
-	Resubscribed:    "%s subscribed to other topics",
-	GaveUp:          "%s gave up partitions, which others get now (cooperative rebalancing)",
-	MetadataChanged: "%s joined again with other metadata",
-	LeaderRejoined:  "%s joined again as the leader, which it does when the partitions of a topic have changed",
-	StaticReplaced:  "%s was restarted",
-	GroupFull:       "there was no room for %s (--group-max-size)",
-	AssignmentLarge: "%s made an assignment that is too large",
-	TakenOver:       "it had begun when another sidecar was active",
-	CameBack:        "%s was restarted without leaving the group",
-	NotRevoked:      "%s did not give up partitions within %v (max.poll.interval.ms)",
-	TopicsChanged:   "topics or partitions that it subscribes to have appeared or gone",
+var causeFormats = map[RebalanceReason]string{
+	Joined:             "%s joined",
+	Left:               "%s left",
+	SessionExpired:     "%s sent no heartbeat for %v (session.timeout.ms)",
+	NotRejoined:        "%s did not join again within %v (max.poll.interval.ms or rebalance time-out)",
+	NotSynced:          "%s joined and did not ask for its partitions within %v",
+	NewMemberTimedOut:  "%s was new and waited too long",
+	Resubscribed:       "%s subscribed to other topics",
+	PartitionsRevoked:  "%s gave up partitions, which others get now (cooperative rebalancing)",
+	MetadataChanged:    "%s joined again with other metadata",
+	LeaderRejoined:     "%s joined again as the leader, which it does when the partitions of a topic have changed",
+	StaticReplaced:     "%s was restarted",
+	GroupFull:          "there was no room for %s (--group-max-size)",
+	AssignmentTooLarge: "%s made an assignment that is too large",
+	CoordinatorChanged: "it had begun when another sidecar was active",
+	MemberRestarted:    "%s was restarted without leaving the group",
+	NotRevoked:         "%s did not give up partitions within %v (max.poll.interval.ms)",
+	TopicsChanged:      "topics or partitions that it subscribes to have appeared or gone",
 }
 
 // String returns a human-readable description of the cause.
@@ -156,8 +156,8 @@ func (c Cause) String() string {
 	return strings.Replace(text, "%s", who, 1)
 }
 
-// Why returns a human-readable explanation of the rebalance, including the last member to join if it was slow.
-func (r *Rebalance) Why() string {
+// Explain returns a human-readable explanation of the rebalance, including the last member to join if it was slow.
+func (r *Rebalance) Explain() string {
 	var parts []string
 	for _, c := range r.Causes {
 		parts = append(parts, c.String())
@@ -170,7 +170,7 @@ func (r *Rebalance) Why() string {
 
 // addCause records a cause of the next rebalance. who may be nil. It returns the member's entry in the cause, or nil if
 // the member is not listed by name.
-func (b *machineBase) addCause(s *State, why Why, who *identity, timeout time.Duration, reason *string) *MemberName {
+func (b *machineBase) addCause(s *State, why RebalanceReason, who *identity, timeout time.Duration, reason *string) *MemberName {
 	i := slices.IndexFunc(b.causes, func(x Cause) bool { return x.Why == why })
 	if i < 0 {
 		i = len(b.causes)
@@ -186,7 +186,7 @@ func (b *machineBase) addCause(s *State, why Why, who *identity, timeout time.Du
 	}
 	name := who.name()
 	if reason != nil {
-		name.Reason = Readable((*reason)[:min(len(*reason), maxReasonBytes)])
+		name.Reason = Sanitize((*reason)[:min(len(*reason), maxReasonBytes)])
 	}
 	x.Members = append(x.Members, name)
 	return &x.Members[len(x.Members)-1]

@@ -9,14 +9,14 @@ import (
 )
 
 // rejoinCause returns the reason why an existing member's join triggers a rebalance.
-func (c *classicGroup) rejoinCause(m *member, protocols []protocol) Why {
+func (c *classicGroup) rejoinCause(m *member, protocols []protocol) RebalanceReason {
 	switch {
 	case m.matches(protocols):
 		return LeaderRejoined
 	case c.protocolTypeName() == consumerType && !slices.Equal(sortedTopics(m.protocols), sortedTopics(protocols)):
 		return Resubscribed
 	case c.protocolTypeName() == consumerType && m.revokedPartitions(protocols):
-		return GaveUp
+		return PartitionsRevoked
 	case c.protocolTypeName() == consumerType && m.id == c.leader:
 		return LeaderRejoined // its metadata includes the generation, so it always differs
 	}
@@ -76,13 +76,13 @@ func (s *State) recordJoinPhaseEnd(c *classicGroup) {
 	r.Last, r.LastMillis = &name, last.join.at.Sub(r.Began).Milliseconds()
 }
 
-func (c *classicGroup) explainRejection(s *State, req kmsg.Request, on Ground) (why, hint string) {
+func (c *classicGroup) explainRejection(s *State, req kmsg.Request, on RejectReason) (why, hint string) {
 	join, _ := req.(*kmsg.JoinGroupRequest)
 	switch {
 	case join == nil:
-	case on == OtherAssignor:
+	case on == RejectAssignor:
 		return explainProtocolMismatch(join, c.protocolTypeName(), c.supported, len(c.members))
-	case on == SessionRange:
+	case on == RejectSessionTimeout:
 		minTimeout, maxTimeout := s.cfg.MinSessionTimeout, s.cfg.MaxSessionTimeout
 		why = fmt.Sprintf("it asks for session.timeout.ms=%d, and %d to %d are allowed", join.SessionTimeoutMillis, minTimeout.Milliseconds(), maxTimeout.Milliseconds())
 		if duration(join.SessionTimeoutMillis) > maxTimeout {

@@ -105,7 +105,7 @@ func (c *classicGroup) eachMember() iter.Seq[memberInfo] {
 	}
 }
 
-func (c *classicGroup) addDetails(_ *State, l *Look) {
+func (c *classicGroup) addDetails(_ *State, l *Description) {
 	l.Leader = c.leader
 	switch c.state {
 	case preparingRebalance:
@@ -121,7 +121,7 @@ func (c *classicGroup) addDetails(_ *State, l *Look) {
 	}
 }
 
-func (c *classicGroup) addMemberDetails(m *member, l *MemberLook) {
+func (c *classicGroup) addMemberDetails(m *member, l *MemberDescription) {
 	l.SessionTimeout, l.RebalanceTimeout = millis(m.sessionTimeout), millis(m.rebalanceTimeout)
 	l.Type, l.Epoch = ClassicType, c.generation
 	m.consumerActivity.addTo(l)

@@ -124,8 +124,8 @@ func TestLargeGroupSurvivesFailover(t *testing.T) {
 		if replies := a.join(7, owned); len(replies) != 1 || replies[0].Response.(*kmsg.JoinGroupResponse).Generation != leader.Generation {
 			t.Errorf("with %d owned, a join that is sent again to the next coordinator makes the group rebalance", owned)
 		}
-		if e := a.assign(leader, 2); len(e.Records) != 1 || len(e.Refusals) != 0 {
-			t.Errorf("%d records, %v", len(e.Records), e.Refusals)
+		if e := a.assign(leader, 2); len(e.Records) != 1 || len(e.Rejections) != 0 {
+			t.Errorf("%d records, %v", len(e.Records), e.Rejections)
 		}
 		a.failOver()
 		if c := classicIn(g); c.state != stable || len(c.members) != 1000 || len(c.subscribed) != 100 || len(c.members[9].assignment) == 0 {
@@ -200,8 +200,8 @@ func TestExceededLimitIsReported(t *testing.T) {
 			if code == "" {
 				continue
 			}
-			if code != "GROUP_MAX_SIZE_REACHED" || len(e.Refusals) != 1 || (Problem{e.Refusals[0].Why, e.Refusals[0].WayOut}) != *test.why {
-				t.Errorf("%s, %v", code, e.Refusals)
+			if code != "GROUP_MAX_SIZE_REACHED" || len(e.Rejections) != 1 || (Problem{e.Rejections[0].Why, e.Rejections[0].Hint}) != *test.why {
+				t.Errorf("%s, %v", code, e.Rejections)
 			}
 			test.most = 0
 			break
@@ -211,8 +211,8 @@ func TestExceededLimitIsReported(t *testing.T) {
 		}
 	}
 	a := newLargeGroup(t, 1000, 100)
-	if e := a.assign(a.joinAll(0), 100); len(e.Refusals) != 1 || (Problem{e.Refusals[0].Why, e.Refusals[0].WayOut}) != *limitAssignment || errName(e.Replies[0].Response.(*kmsg.SyncGroupResponse).ErrorCode) != "GROUP_MAX_SIZE_REACHED" {
-		t.Errorf("%+v", e.Refusals)
+	if e := a.assign(a.joinAll(0), 100); len(e.Rejections) != 1 || (Problem{e.Rejections[0].Why, e.Rejections[0].Hint}) != *limitAssignment || errName(e.Replies[0].Response.(*kmsg.SyncGroupResponse).ErrorCode) != "GROUP_MAX_SIZE_REACHED" {
+		t.Errorf("%+v", e.Rejections)
 	}
 }
 

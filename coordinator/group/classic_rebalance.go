@@ -173,7 +173,7 @@ func (m *member) expire(s *State) {
 	}
 	why, timeout := SessionExpired, m.sessionTimeout
 	if m.isNew {
-		why, timeout = NewMemberGone, newMemberJoinTimeout
+		why, timeout = NewMemberTimedOut, newMemberJoinTimeout
 	}
 	c.addCause(s, why, &m.identity, timeout, nil)
 	s.removeMember(c, m)

@@ -217,7 +217,7 @@ func (s *State) loadClassic(g *group) {
 		s.resetSession(m)
 	}
 	if c.departed != nil || c.state == completingRebalance {
-		c.addCause(s, TakenOver, nil, 0, nil)
+		c.addCause(s, CoordinatorChanged, nil, 0, nil)
 	}
 	switch {
 	case c.departed != nil:

@@ -74,7 +74,7 @@ func (s *State) applyAssignment(c *classicGroup, assignments []kmsg.SyncGroupReq
 			}
 		}
 		s.problem = *limitAssignment
-		c.addCause(s, AssignmentLarge, &c.byID[c.leader].identity, 0, nil)
+		c.addCause(s, AssignmentTooLarge, &c.byID[c.leader].identity, 0, nil)
 		s.prepareRebalance(c)
 		return
 	}

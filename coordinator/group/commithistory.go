@@ -33,9 +33,9 @@ func ReadCommit(id string, r Record) (c Commit, ok bool) {
 	return c, ok
 }
 
-// Dated returns the commit time (Unix milliseconds) and offset in an offset record, and false for any other record.
+// DecodeOffsetRecord returns the commit time (Unix milliseconds) and offset in an offset record, and false for any other record.
 // Offsets are the only records whose history matters to users, so their history is retained for longer.
-func Dated(key, value []byte) (committed, offset int64, ok bool) {
+func DecodeOffsetRecord(key, value []byte) (committed, offset int64, ok bool) {
 	if k, known := parseKey(key); !known || k.keyType != keyOffset {
 		return 0, 0, false
 	}

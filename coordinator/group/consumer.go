@@ -101,7 +101,7 @@ type consumerMember struct {
 	delivery             Delivery
 
 	session, deadline timer
-	deadlineCause     Why // the cause to report if the deadline expires
+	deadlineCause     RebalanceReason // the cause to report if the deadline expires
 	connectionHistory
 	consumerActivity
 }
@@ -337,7 +337,7 @@ func (d memberDeadline) expire(s *State) {
 	d.owner.fenceMembers(s, d.consumerMember)
 }
 
-func (m *consumerMember) armDeadline(s *State, why Why) {
+func (m *consumerMember) armDeadline(s *State, why RebalanceReason) {
 	m.deadlineCause = why
 	s.timers.arm(&m.deadline, s.now, m.rebalanceTimeout)
 }

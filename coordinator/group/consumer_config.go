@@ -35,8 +35,8 @@ const (
 // maxAssignmentInterval is Kafka's group.consumer.max.assignment.interval.ms.
 const maxAssignmentInterval = 15 * time.Second
 
-// IsOwnConfig reports whether the sidecars store a per-group setting. All others belong to the upstream cluster.
-func IsOwnConfig(name string) bool { return strings.HasPrefix(name, configPrefix) }
+// IsLocalConfig reports whether the sidecars store a per-group setting. All others belong to the upstream cluster.
+func IsLocalConfig(name string) bool { return strings.HasPrefix(name, configPrefix) }
 
 // groupConfig is the effective configuration of one group.
 type groupConfig struct {
@@ -64,7 +64,7 @@ func (c *groupConfig) apply(values map[string]string) {
 // ConfigEntry is an entry of a group's configuration.
 type ConfigEntry struct {
 	Name, Value string
-	Own         bool // overridden for this group
+	Overridden  bool // overridden for this group
 	Boolean     bool // otherwise the value is an integer
 }
 
@@ -77,15 +77,15 @@ func (s *State) Config(id string) []ConfigEntry {
 	}
 	for i := range entries {
 		if value, set := own[entries[i].Name]; set {
-			entries[i].Value, entries[i].Own = value, true
+			entries[i].Value, entries[i].Overridden = value, true
 		}
 	}
 	return entries
 }
 
-// Configured validates changes to a group's overrides and returns the resulting overrides, without storing them. A nil
+// MergeConfig validates changes to a group's overrides and returns the resulting overrides, without storing them. A nil
 // value removes an override. If replace is set, all existing overrides are dropped first.
-func (s *State) Configured(id string, changes map[string]*string, replace bool) (map[string]string, error) {
+func (s *State) MergeConfig(id string, changes map[string]*string, replace bool) (map[string]string, error) {
 	if id == "" || len(id) > maxString {
 		return nil, fmt.Errorf("a group's id has 1 to %d bytes", maxString)
 	}

@@ -56,7 +56,7 @@ func namedPartitions[T any](all *groupTopics, catalog Catalog, list []T, id func
 	return named
 }
 
-func (n *consumerGroup) addDetails(s *State, l *Look) {
+func (n *consumerGroup) addDetails(s *State, l *Description) {
 	for i, m := range n.sortedMembers() {
 		d := &l.Members[i]
 		d.Type, d.Epoch, d.Pattern, d.Topics = ConsumerType, m.epoch, m.subscription.pattern, append(d.Topics, m.subscription.names...)
@@ -75,13 +75,13 @@ func (n *consumerGroup) addDetails(s *State, l *Look) {
 			missing := slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool { return n.owners[p] == m })
 			d.Doing, d.Since, d.Moving = Expecting, m.changedAt, namedPartitions(&n.topics, s.catalog, missing, partitionID.id)
 		case m.epoch < n.epoch:
-			d.Doing, d.Since = Untold, l.Began
+			d.Doing, d.Since = NotNotified, l.Began
 		}
 	}
 }
 
-func (n *consumerGroup) explainRejection(_ *State, req kmsg.Request, on Ground) (why, hint string) {
-	if join, _ := req.(*kmsg.JoinGroupRequest); join != nil && on == OtherAssignor {
+func (n *consumerGroup) explainRejection(_ *State, req kmsg.Request, on RejectReason) (why, hint string) {
+	if join, _ := req.(*kmsg.JoinGroupRequest); join != nil && on == RejectAssignor {
 		return explainProtocolMismatch(join, consumerType, n.supported, n.classicMembers)
 	}
 	return "", ""

@@ -125,9 +125,9 @@ func (all *groupTopics) computeMatches(names map[string][]string, kept map[uint6
 func (n *consumerGroup) reportExcessTopics(s *State) {
 	members := n.sortedMembers()
 	name := members[slices.IndexFunc(members, func(m *consumerMember) bool { return m.subscription.pattern != "" })].name()
-	s.eff.Refusals = append(s.eff.Refusals, Refusal{
-		Group: n.group.id, Client: displayName(name.Client), Host: name.Host, Asked: "the topics of its pattern", Error: "NONE", Reason: NoRoom,
-		Why:    fmt.Sprintf("the group's patterns match more than %d topics, and nobody reads the rest", maxGroupTopics),
-		WayOut: "divide the topics among several groups",
+	s.eff.Rejections = append(s.eff.Rejections, Rejection{
+		Group: n.group.id, Client: displayName(name.Client), Host: name.Host, Asked: "the topics of its pattern", Error: "NONE", Reason: RejectGroupFull,
+		Why:  fmt.Sprintf("the group's patterns match more than %d topics, and nobody reads the rest", maxGroupTopics),
+		Hint: "divide the topics among several groups",
 	})
 }

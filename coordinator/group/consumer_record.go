@@ -157,7 +157,7 @@ func (s *State) loadConsumer(g *group) {
 	n.start(s, g)
 	n.needsReassignment = len(n.byID) > 0 && n.epoch == n.assignmentEpoch && !n.targetsAreComplete()
 	if len(n.byID) > 0 && (n.epoch > n.assignmentEpoch || slices.ContainsFunc(n.sortedMembers(), n.isReconciling)) {
-		n.addCause(s, TakenOver, nil, 0, nil)
+		n.addCause(s, CoordinatorChanged, nil, 0, nil)
 		n.beginRebalance(s)
 	}
 }

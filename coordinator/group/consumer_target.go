@@ -40,7 +40,7 @@ func partitionEntryBytes(list []partitionID, p partitionID) int {
 // assignIfDue recomputes the target assignment if the group epoch has advanced (maybeUpdateTargetAssignment).
 func (n *consumerGroup) assignIfDue(s *State, immediately bool) {
 	if n.needsReassignment {
-		n.addCause(s, TakenOver, nil, 0, nil)
+		n.addCause(s, CoordinatorChanged, nil, 0, nil)
 		n.bumpEpoch(s)
 	}
 	if n.epoch == n.assignmentEpoch || !immediately && s.now.Before(n.nextAssignmentAt) {
@@ -159,10 +159,10 @@ func (n *consumerGroup) assignorName(cfg *ConsumerConfig) string {
 // reportExcessPartitions reports that part of a member's share does not fit in its record and is left unassigned.
 func (n *consumerGroup) reportExcessPartitions(s *State, m *consumerMember, assigned int) {
 	name := m.name()
-	s.eff.Refusals = append(s.eff.Refusals, Refusal{
-		Group: n.group.id, Client: displayName(name.Client), Host: name.Host, Asked: "its partitions", Error: "NONE", Reason: NoRoom,
-		Why:    fmt.Sprintf("it gets only the %d partitions that a record holds, and nobody reads the rest of its share", assigned),
-		WayOut: "start more members, or divide the topics among several groups",
+	s.eff.Rejections = append(s.eff.Rejections, Rejection{
+		Group: n.group.id, Client: displayName(name.Client), Host: name.Host, Asked: "its partitions", Error: "NONE", Reason: RejectGroupFull,
+		Why:  fmt.Sprintf("it gets only the %d partitions that a record holds, and nobody reads the rest of its share", assigned),
+		Hint: "start more members, or divide the topics among several groups",
 	})
 }
 

@@ -240,7 +240,7 @@ func (s *scriptRunner) configure(out *strings.Builder, args []datadriven.CmdArg)
 			changes[a.Key] = &a.Vals[0]
 		}
 	}
-	values, err := s.state.Configured(args[0].Key, changes, false)
+	values, err := s.state.MergeConfig(args[0].Key, changes, false)
 	if err != nil {
 		fmt.Fprintln(out, err)
 		return
@@ -298,8 +298,8 @@ func TestOversizedHeartbeatIsRejectedWithoutRecords(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			resp, e := newUncheckedState(t).beat("member=m "+c.text, c.change)
-			if got := showBeat(resp); got != c.want || len(e.Records) > 0 || len(e.Refusals) != 1 {
-				t.Errorf("%s, %d records, refusals %v", got, len(e.Records), e.Refusals)
+			if got := showBeat(resp); got != c.want || len(e.Records) > 0 || len(e.Rejections) != 1 {
+				t.Errorf("%s, %d records, refusals %v", got, len(e.Records), e.Rejections)
 			}
 		})
 	}
@@ -324,11 +324,11 @@ func TestExcessTopicsAreReportedOnce(t *testing.T) {
 		c.w.topics.add(fmt.Sprint("t", i), 1, 1)
 	}
 	c.beat("member=m regex=t.*", nil)
-	if e := c.Tick(c.w.now.Add(fastTopicPollInterval)); len(e.Refusals) != 1 || !strings.Contains(e.Refusals[0].Why, fmt.Sprint(maxGroupTopics)) {
-		t.Errorf("refusals %v", e.Refusals)
+	if e := c.Tick(c.w.now.Add(fastTopicPollInterval)); len(e.Rejections) != 1 || !strings.Contains(e.Rejections[0].Why, fmt.Sprint(maxGroupTopics)) {
+		t.Errorf("refusals %v", e.Rejections)
 	}
-	if e := c.Tick(c.w.now.Add(20 * time.Second)); len(e.Refusals)+len(e.Records) > 0 {
-		t.Errorf("at the next look: refusals %v, %d records", e.Refusals, len(e.Records))
+	if e := c.Tick(c.w.now.Add(20 * time.Second)); len(e.Rejections)+len(e.Records) > 0 {
+		t.Errorf("at the next look: refusals %v, %d records", e.Rejections, len(e.Records))
 	}
 }
 
@@ -336,8 +336,8 @@ func TestExcessPartitionsAreReported(t *testing.T) {
 	c := newUncheckedState(t)
 	c.w.topics.add("wide", 200_000, 1)
 	resp, e := c.beat("member=m names=wide", nil)
-	if got := len(assignedIn(resp)); got < 100_000 || len(e.Refusals) != 1 || !strings.Contains(e.Refusals[0].Why, fmt.Sprint(got)) {
-		t.Errorf("%d partitions, refusals %v", got, e.Refusals)
+	if got := len(assignedIn(resp)); got < 100_000 || len(e.Rejections) != 1 || !strings.Contains(e.Rejections[0].Why, fmt.Sprint(got)) {
+		t.Errorf("%d partitions, refusals %v", got, e.Rejections)
 	}
 }
 
@@ -426,7 +426,7 @@ func TestConsumerGroupDescribeResponseIsBounded(t *testing.T) {
 	c.beat("member=m epoch=1", nil)
 	const room = 1 << 20
 	req := &kmsg.ConsumerGroupDescribeRequest{Groups: slices.Repeat([]string{"g"}, 1000)}
-	e := c.Step(c.w.now, Input{Call: 1, Request: req, Room: new(room)})
+	e := c.Step(c.w.now, Input{Call: 1, Request: req, ResponseBudget: new(room)})
 	if size := len(e.Replies[0].Response.AppendTo(nil)); size > room*5/4 {
 		t.Errorf("%d bytes", size)
 	}
@@ -487,7 +487,7 @@ func BenchmarkRefreshTopics(b *testing.B) {
 			for i := range 10_000 {
 				c.w.topics.add(fmt.Sprint("t", i), 1, 1)
 			}
-			c.Consult(matchesAll{worldCatalog{c.w}, slices.Sorted(maps.Keys(c.w.topics))})
+			c.SetCatalog(matchesAll{worldCatalog{c.w}, slices.Sorted(maps.Keys(c.w.topics))})
 			for i := range patterns {
 				c.beat(fmt.Sprintf("member=m%d regex=.*|%[1]d", i), nil)
 			}

@@ -32,8 +32,8 @@ func (noCatalog) Matching(string) ([]string, bool)                           { r
 func (noCatalog) Racks(string) [][]string                                    { return nil }
 func (noCatalog) TopicName([16]byte) (string, bool)                          { return "", false }
 
-// Consult sets the Catalog that the State uses.
-func (s *State) Consult(c Catalog) { s.catalog = c }
+// SetCatalog sets the Catalog that the State uses.
+func (s *State) SetCatalog(c Catalog) { s.catalog = c }
 
 const (
 	topicPollInterval     = time.Second            // how often a non-empty group polls the Catalog

@@ -27,26 +27,26 @@ type memberInfo struct {
 	assignment []byte // for consumers, a ConsumerProtocolAssignment
 }
 
-// Doing is a member's current activity.
-type Doing string
+// Activity is a member's current activity.
+type Activity string
 
 // The activities of a member.
 const (
-	Consuming Doing = "consuming"      // has its assignment
-	Awaited   Doing = "awaited"        // has not rejoined yet, and the others are waiting
-	Waiting   Doing = "joined"         // has rejoined and is waiting for the others
-	Assigning Doing = "assigning"      // is the leader and has not sent the assignment yet
-	Synced    Doing = "synced"         // is waiting for the leader's assignment
-	Unsynced  Doing = "has_not_synced" // has not sent SyncGroup yet
+	Consuming Activity = "consuming"      // has its assignment
+	Awaited   Activity = "awaited"        // has not rejoined yet, and the others are waiting
+	Waiting   Activity = "joined"         // has rejoined and is waiting for the others
+	Assigning Activity = "assigning"      // is the leader and has not sent the assignment yet
+	Synced    Activity = "synced"         // is waiting for the leader's assignment
+	Unsynced  Activity = "has_not_synced" // has not sent SyncGroup yet
 	// Consumer protocol only:
-	Untold    Doing = "not_told"  // will learn of a change at its next heartbeat
-	Revoking  Doing = "revoking"  // must revoke partitions
-	Expecting Doing = "expecting" // is waiting for others to release partitions
-	Away      Doing = "away"      // is a static member that left; its assignment is kept
+	NotNotified Activity = "not_told"  // will learn of a change at its next heartbeat
+	Revoking    Activity = "revoking"  // must revoke partitions
+	Expecting   Activity = "expecting" // is waiting for others to release partitions
+	Away        Activity = "away"      // is a static member that left; its assignment is kept
 )
 
-// Look is a detailed snapshot of a group. It stays valid when the State changes.
-type Look struct {
+// Description is a detailed snapshot of a group. It stays valid when the State changes.
+type Description struct {
 	Group        string    `json:"group"`
 	Type         string    `json:"group_type,omitempty"` // classic or consumer
 	State        string    `json:"state"`                // as Kafka names it
@@ -61,18 +61,18 @@ type Look struct {
 	First  bool      `json:"first"` // initial rebalance: it waits for more members until the deadline
 	Causes []Cause   `json:"causes"`
 
-	Members  []MemberLook `json:"members"`
-	Pending  []Pending    `json:"pending"`
-	Offsets  []OffsetLook `json:"offsets"`
+	Members  []MemberDescription `json:"members"`
+	Pending  []Pending           `json:"pending"`
+	Offsets  []OffsetDescription `json:"offsets"`
 	captured []capturedTopic
 }
 
-// MemberLook is a snapshot of one member.
-type MemberLook struct {
+// MemberDescription is a snapshot of one member.
+type MemberDescription struct {
 	MemberName
 	Type             string            `json:"member_type,omitempty"` // its protocol: classic or consumer
 	Epoch            int32             `json:"epoch"`                 // the generation, in a classic group
-	Doing            Doing             `json:"doing"`
+	Doing            Activity          `json:"doing"`
 	Since            time.Time         `json:"since,omitzero"` // when the current activity started
 	Heard            time.Time         `json:"heard,omitzero"` // when its session was last renewed
 	SessionTimeout   int32             `json:"session_timeout_ms"`
@@ -101,8 +101,8 @@ type Pending struct {
 	Until  time.Time `json:"until"`
 }
 
-// OffsetLook is a committed offset.
-type OffsetLook struct {
+// OffsetDescription is a committed offset.
+type OffsetDescription struct {
 	Topic     string    `json:"topic"`
 	Partition int32     `json:"partition"`
 	Offset    int64     `json:"offset"`
@@ -124,18 +124,18 @@ type OffsetLook struct {
 	StatusSince time.Time `json:"status_since,omitzero"`
 }
 
-// Look returns a snapshot of a group, or false if the group does not exist. The caller must complete the snapshot by
+// Describe returns a snapshot of a group, or false if the group does not exist. The caller must complete the snapshot by
 // decoding it, which is the slow part.
-func (s *State) Look(id string, topics Topics) (Look, bool) {
+func (s *State) Describe(id string, topics Topics) (Description, bool) {
 	g := s.groups[id]
 	if g == nil || !g.exists() {
-		return Look{}, false
+		return Description{}, false
 	}
 	m := g.machine()
 	f := m.info()
-	l := Look{
+	l := Description{
 		Group: id, Type: f.groupType, State: f.state, ProtocolType: f.protocolType, Protocol: f.protocol, Generation: f.generation,
-		Causes: []Cause{}, Members: []MemberLook{}, Pending: []Pending{}, Offsets: []OffsetLook{}, captured: s.captureOffsets(g, topics),
+		Causes: []Cause{}, Members: []MemberDescription{}, Pending: []Pending{}, Offsets: []OffsetDescription{}, captured: s.captureOffsets(g, topics),
 	}
 	if f.since > 0 {
 		l.Since = time.UnixMilli(f.since)
@@ -145,14 +145,14 @@ func (s *State) Look(id string, topics Topics) (Look, bool) {
 		l.Causes = append(append(l.Causes, g.runtime.rebalance.Causes...), g.runtime.causes...)
 	}
 	for of := range m.eachMember() {
-		l.Members = append(l.Members, MemberLook{MemberName: of.name(), Doing: Consuming, Topics: []string{}, Partitions: []TopicPartitions{}})
+		l.Members = append(l.Members, MemberDescription{MemberName: of.name(), Doing: Consuming, Topics: []string{}, Partitions: []TopicPartitions{}})
 	}
 	m.addDetails(s, &l)
 	return l, true
 }
 
-// Read decodes the offsets and the members' topics and partitions. It does not access the State.
-func (l *Look) Read() {
+// Decode decodes the offsets and the members' topics and partitions. It does not access the State.
+func (l *Description) Decode() {
 	for i := range l.Members {
 		m := &l.Members[i]
 		if topics, _ := parseSubscription(m.subscription); topics != nil {
@@ -165,7 +165,7 @@ func (l *Look) Read() {
 		m.subscription, m.assignment = nil, nil
 	}
 	for at, o := range visibleOffsets(l.captured) {
-		l.Offsets = append(l.Offsets, OffsetLook{
+		l.Offsets = append(l.Offsets, OffsetDescription{
 			Topic: at.topic, Partition: at.partition, Offset: o.offset, Committed: time.UnixMilli(o.committed), Metadata: string(o.metadata),
 		})
 	}
@@ -211,8 +211,8 @@ func (g *group) offsetCount() (n int) {
 	return n
 }
 
-// Weight returns the number of members plus the number of offsets of a group.
-func (s *State) Weight(id string) int {
+// ItemCount returns the number of members plus the number of offsets of a group.
+func (s *State) ItemCount(id string) int {
 	if g := s.groups[id]; g != nil {
 		return g.machine().info().members + g.offsetCount()
 	}

@@ -11,7 +11,7 @@ import (
 func TestADoubtedGroupCountsAsUnguardedBeforeItHasItsMark(t *testing.T) {
 	begin := func() *State {
 		s := NewState(DefaultConfig())
-		s.Mirror(func(id string) bool { return id != "private" })
+		s.SetMirrored(func(id string) bool { return id != "private" })
 		return s
 	}
 	s, now := begin(), time.UnixMilli(1e12)

@@ -13,17 +13,17 @@ import (
 // Unlike Kafka: such a request cannot exhaust the memory, as it can on a broker.
 const maxResponse = 64 << 20
 
-// NewRoom returns a response size budget for all parts of a split request to share.
-func NewRoom() *int {
+// NewResponseBudget returns a response size budget for all parts of a split request to share.
+func NewResponseBudget() *int {
 	budget := maxResponse
 	return &budget
 }
 
 func (in *Input) responseBudget() *int {
-	if in.Room != nil {
-		return in.Room
+	if in.ResponseBudget != nil {
+		return in.ResponseBudget
 	}
-	return NewRoom()
+	return NewResponseBudget()
 }
 
 // offsetFetch is an OffsetFetch request being processed.
@@ -47,7 +47,7 @@ type fetchedGroup struct {
 func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 	resp := req.ResponseKind().(*kmsg.OffsetFetchResponse)
 	f := &offsetFetch{Input: in, state: s, version: req.Version, budget: in.responseBudget()}
-	if s.cfg.OwnTopic {
+	if s.cfg.LocalOffsetsTopic {
 		f.offsetsTopicID, _, _ = in.Topics.Topic(OffsetsTopic)
 	}
 	if req.Version >= 8 {

@@ -12,15 +12,15 @@ import (
 func (s *State) listGroups(in *Input, req *kmsg.ListGroupsRequest) {
 	resp := req.ResponseKind().(*kmsg.ListGroupsResponse)
 	for _, id := range s.sortedGroups() {
-		if g, ok := s.Listed(id, req); ok {
+		if g, ok := s.ListEntry(id, req); ok {
 			resp.Groups = append(resp.Groups, g)
 		}
 	}
 	s.respond(in.Call, resp)
 }
 
-// Listed returns a group's entry in a ListGroups response, or false if the group is missing or filtered out.
-func (s *State) Listed(id string, req *kmsg.ListGroupsRequest) (l kmsg.ListGroupsResponseGroup, ok bool) {
+// ListEntry returns a group's entry in a ListGroups response, or false if the group is missing or filtered out.
+func (s *State) ListEntry(id string, req *kmsg.ListGroupsRequest) (l kmsg.ListGroupsResponseGroup, ok bool) {
 	g := s.groups[id]
 	if g == nil || !g.exists() {
 		return l, false

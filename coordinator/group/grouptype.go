@@ -47,7 +47,7 @@ type describer interface {
 	eachMember() iter.Seq[memberInfo]
 	// addDetails adds the fields that only a single-group report has. The members are already filled in, in the order
 	// of eachMember.
-	addDetails(*State, *Look)
+	addDetails(*State, *Description)
 }
 
 // offsetPolicy decides who may commit and fetch a group's offsets, and when they expire.
@@ -81,7 +81,7 @@ type memberHandler interface {
 	mayWrite(*Input) bool
 	// explainRejection returns a group-specific reason and hint for a rejected request, or empty strings if the generic
 	// explanation applies.
-	explainRejection(*State, kmsg.Request, Ground) (why, hint string)
+	explainRejection(*State, kmsg.Request, RejectReason) (why, hint string)
 }
 
 // machineBase holds the fields that the state machines of all group types share.

@@ -121,20 +121,20 @@ type ImportedOffset struct {
 // Unimported gives the groups that the request uses and whose offsets have yet to be taken over from that Kafka, perhaps some
 // of them twice.
 func (s *State) Unimported(req kmsg.Request, kafka string, topics Topics) (groups []string) {
-	api.EachUsed(req, func(id string) {
+	api.EachGroupNeedingOffsets(req, func(id string) {
 		if id == "" || len(id) > longestImported {
 			return
 		}
 		if g := s.groups[id]; g != nil && s.isImported(g, kafka) {
 			m, _ := decodeMark(g.imported)
 			unseen := func(topic string) bool { return g.topic(topic) == nil }
-			if m.taken != partly || !api.Is(req).Fetches || !slices.ContainsFunc(TopicsOf(req, topics), unseen) {
+			if m.taken != partly || !api.TraitsOf(req).Fetches || !slices.ContainsFunc(TopicsOf(req, topics), unseen) {
 				return
 			}
 		}
 		groups = append(groups, id)
 	})
-	if groups != nil && s.OnlyOwnTopic(req, topics) {
+	if groups != nil && s.UsesOnlyLocalTopic(req, topics) {
 		return nil
 	}
 	return groups
@@ -146,7 +146,7 @@ func TopicsOf(req kmsg.Request, topics Topics) (names []string) {
 		return joinTopics(join)
 	}
 	joins, _ := api.Joins(req)
-	if !api.Is(req).Fetches && !joins {
+	if !api.TraitsOf(req).Fetches && !joins {
 		return nil
 	}
 	api.EachTopic(req, func(t api.Topic) {

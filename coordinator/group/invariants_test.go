@@ -93,7 +93,7 @@ func (s *simulation) run(steps int) {
 		case n < 6 && s.mixed:
 			conn := fmt.Sprint("c", 1+s.IntN(4))
 			fmt.Fprintf(&s.text, "closed %s\n----\n\n", conn)
-			s.state.Closed(sessionOf(conn))
+			s.state.SessionClosed(sessionOf(conn))
 		case n < 9 && s.mixed:
 			topic := s.oneOf("orders:4", "orders:2/2", "-payments", "payments:2", "news:1")
 			fmt.Fprintf(&s.text, "topics %s\n----\n\n", topic)

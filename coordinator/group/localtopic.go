@@ -13,18 +13,20 @@ import (
 // file calls it the local topic. Offsets in it are always stored locally, whichever side owns the group, and a group
 // that consumes nothing else does not need the upstream cluster.
 
-func (s *State) isLocalTopic(topic string) bool { return s.cfg.OwnTopic && topic == OffsetsTopic }
+func (s *State) isLocalTopic(topic string) bool {
+	return s.cfg.LocalOffsetsTopic && topic == OffsetsTopic
+}
 
 // refersToLocalTopic is like isLocalTopic for a topic in a request, which has either a name or an id.
 func (s *State) refersToLocalTopic(name string, id [16]byte, topics Topics) bool {
-	if name == "" && s.cfg.OwnTopic {
+	if name == "" && s.cfg.LocalOffsetsTopic {
 		name, _ = topics.TopicName(id)
 	}
 	return s.isLocalTopic(name)
 }
 
-// OnlyOwnTopic reports whether a request refers to the local offsets topic and no other.
-func (s *State) OnlyOwnTopic(req kmsg.Request, topics Topics) bool {
+// UsesOnlyLocalTopic reports whether a request refers to the local offsets topic and no other.
+func (s *State) UsesOnlyLocalTopic(req kmsg.Request, topics Topics) bool {
 	fetch, _ := req.(*kmsg.OffsetFetchRequest)
 	own, others := 0, len(fetchAllGroups(fetch))
 	count := func(t api.Topic) {
@@ -41,8 +43,8 @@ func (s *State) OnlyOwnTopic(req kmsg.Request, topics Topics) bool {
 	return own > 0 && others == 0
 }
 
-// TransactsOwn reports whether a transactional commit includes the local offsets topic.
-func (s *State) TransactsOwn(req *kmsg.TxnOffsetCommitRequest, topics Topics) bool {
+// CommitsLocalTopic reports whether a transactional commit includes the local offsets topic.
+func (s *State) CommitsLocalTopic(req *kmsg.TxnOffsetCommitRequest, topics Topics) bool {
 	return slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return s.refersToLocalTopic(t.Topic, t.TopicID, topics) })
 }
 
@@ -51,16 +53,16 @@ func (s *State) hasUpstreamOffsets(g *group) bool {
 	return g.offsets.len() > 1 || !g.offsets.empty() && !s.isLocalTopic(g.offsets.head[0].name())
 }
 
-// KnowsBest reports whether the group's local offsets are, as far as is known, at least as new as those upstream. It is
+// IsAuthoritative reports whether the group's local offsets are, as far as is known, at least as new as those upstream. It is
 // not enough that the group exists: a consumer of the local offsets topic creates a group without any upstream lookup.
-func (s *State) KnowsBest(id string) bool {
+func (s *State) IsAuthoritative(id string) bool {
 	g := s.groups[id]
-	return g != nil && g.exists() && !s.isTheirs(g) && (!s.cfg.OwnTopic || g.imported != nil || s.hasUpstreamOffsets(g))
+	return g != nil && g.exists() && !s.isTheirs(g) && (!s.cfg.LocalOffsetsTopic || g.imported != nil || s.hasUpstreamOffsets(g))
 }
 
-// SplitOwn splits a single-group request that is bound for the upstream cluster into the part for the local offsets
+// SplitLocal splits a single-group request that is bound for the upstream cluster into the part for the local offsets
 // topic and the rest. Either may be nil. The local part carries no member, because the members are upstream.
-func (s *State) SplitOwn(req kmsg.Request, topics Topics) (own, rest kmsg.Request) {
+func (s *State) SplitLocal(req kmsg.Request, topics Topics) (own, rest kmsg.Request) {
 	switch req := req.(type) {
 	case *kmsg.OffsetCommitRequest:
 		local, upstream := *req, *req
@@ -98,7 +100,7 @@ func (s *State) splitFetch(req *kmsg.OffsetFetchRequest, topics Topics) (own, re
 
 // localTopicFetch returns an OffsetFetch for the group's offsets in the local topic, or nil if it has none.
 func (s *State) localTopicFetch(version int16, id string, topics Topics) kmsg.Request {
-	if !s.cfg.OwnTopic || !s.CommitsTo(id, OffsetsTopic) {
+	if !s.cfg.LocalOffsetsTopic || !s.CommitsTo(id, OffsetsTopic) {
 		return nil
 	}
 	t := kmsg.OffsetFetchRequestGroupTopic{Topic: OffsetsTopic}
@@ -123,9 +125,9 @@ func nonEmptyParts(whole, local, upstream kmsg.Request, ours, theirs int) (own, 
 	return local, upstream
 }
 
-// Fences returns the error code with which the upstream cluster rejected a client as not being a current member, or 0.
+// FencingError returns the error code with which the upstream cluster rejected a client as not being a current member, or 0.
 // The error also applies to the local part of a split request.
-func Fences(relayed kmsg.Response) int16 {
+func FencingError(relayed kmsg.Response) int16 {
 	for _, fenced := range []*kerr.Error{kerr.UnknownMemberID, kerr.IllegalGeneration, kerr.FencedInstanceID, kerr.RebalanceInProgress} {
 		if api.HasError(relayed, fenced.Code) {
 			return fenced.Code
@@ -134,8 +136,8 @@ func Fences(relayed kmsg.Response) int16 {
 	return 0
 }
 
-// JoinOwn merges the responses to the local and upstream parts of a split request.
-func JoinOwn(relayed, own kmsg.Response) kmsg.Response {
+// MergeLocal merges the responses to the local and upstream parts of a split request.
+func MergeLocal(relayed, own kmsg.Response) kmsg.Response {
 	switch whole := relayed.(type) {
 	case *kmsg.OffsetCommitResponse:
 		whole.Topics = append(whole.Topics, own.(*kmsg.OffsetCommitResponse).Topics...)

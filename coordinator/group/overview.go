@@ -92,8 +92,8 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 	return o, true
 }
 
-// Read decodes the offsets. It does not access the State.
-func (o *Overview) Read() {
+// Decode decodes the offsets. It does not access the State.
+func (o *Overview) Decode() {
 	for at, c := range visibleOffsets(o.captured) {
 		o.Offsets = append(o.Offsets, OverviewOffset{at.topic, at.partition, c.offset, c.committed})
 	}

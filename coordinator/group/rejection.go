@@ -9,47 +9,47 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Refusal describes a rejected request that will keep failing until someone intervenes. It does not cover errors that
+// Rejection describes a rejected request that will keep failing until someone intervenes. It does not cover errors that
 // are a normal part of the protocol, such as those that tell a client to rejoin, use a member id or find the
 // coordinator.
-type Refusal struct {
-	Group  string `json:"group"`
-	Client string `json:"client_id"`
-	Host   string `json:"host"`
-	Asked  string `json:"asked"`  // what the client was trying to do
-	Error  string `json:"error"`  // Kafka's name for the error code
-	Reason Ground `json:"reason"` // for metrics
-	Why    string `json:"why"`    // human-readable explanation
-	WayOut string `json:"way_out"`
+type Rejection struct {
+	Group  string       `json:"group"`
+	Client string       `json:"client_id"`
+	Host   string       `json:"host"`
+	Asked  string       `json:"asked"`  // what the client was trying to do
+	Error  string       `json:"error"`  // Kafka's name for the error code
+	Reason RejectReason `json:"reason"` // for metrics
+	Why    string       `json:"why"`    // human-readable explanation
+	Hint   string       `json:"way_out"`
 }
 
-// Ground is the category of a rejection, used as a metric label.
-type Ground string
+// RejectReason is the category of a rejection, used as a metric label.
+type RejectReason string
 
 // The reasons for a rejection.
 const (
-	OtherAssignor  Ground = "assignor"        // no assignor in common with the members
-	NoRoom         Ground = "group_full"      // the group is at a size limit
-	SessionRange   Ground = "session_timeout" // the session timeout is out of range
-	SharedInstance Ground = "instance_id"     // another process uses the same group.instance.id
-	LongMetadata   Ground = "metadata"        // an offset's metadata is too long
-	NoPartition    Ground = "partition"       // there is no such topic or partition
-	NoMember       Ground = "not_a_member"    // a commit from outside a group that has members
-	LostPlace      Ground = "lost_place"      // a commit from a former member
-	OtherKind      Ground = "other_kind"      // the id belongs to a group of another type
-	HeldThere      Ground = "held_upstream"   // the group has members upstream that bypass the sidecars
-	NoMemory       Ground = "memory"          // no memory is left for new groups and offsets
-	NoTransactions Ground = "transactions"    // the offsets cannot be committed in a transaction
-	OtherGround    Ground = "other"
+	RejectAssignor        RejectReason = "assignor"        // no assignor in common with the members
+	RejectGroupFull       RejectReason = "group_full"      // the group is at a size limit
+	RejectSessionTimeout  RejectReason = "session_timeout" // the session timeout is out of range
+	RejectInstanceID      RejectReason = "instance_id"     // another process uses the same group.instance.id
+	RejectMetadata        RejectReason = "metadata"        // an offset's metadata is too long
+	RejectPartition       RejectReason = "partition"       // there is no such topic or partition
+	RejectNonMember       RejectReason = "not_a_member"    // a commit from outside a group that has members
+	RejectFormerMember    RejectReason = "lost_place"      // a commit from a former member
+	RejectGroupType       RejectReason = "other_kind"      // the id belongs to a group of another type
+	RejectUpstreamMembers RejectReason = "held_upstream"   // the group has members upstream that bypass the sidecars
+	RejectMemory          RejectReason = "memory"          // no memory is left for new groups and offsets
+	RejectTransactions    RejectReason = "transactions"    // the offsets cannot be committed in a transaction
+	RejectOther           RejectReason = "other"
 )
 
-// Grounds lists every reason for a rejection.
-var Grounds = []Ground{OtherAssignor, NoRoom, SessionRange, SharedInstance, LongMetadata, NoPartition, NoMember, LostPlace, OtherKind, HeldThere, NoMemory, NoTransactions, OtherGround}
+// RejectReasons lists every reason for a rejection.
+var RejectReasons = []RejectReason{RejectAssignor, RejectGroupFull, RejectSessionTimeout, RejectInstanceID, RejectMetadata, RejectPartition, RejectNonMember, RejectFormerMember, RejectGroupType, RejectUpstreamMembers, RejectMemory, RejectTransactions, RejectOther}
 
-// Refused returns a rejection whose explanation is the generic description of the error code.
-func Refused(req kmsg.Request, by *Client, code int16, why Ground) Refusal {
-	r := Refusal{Client: displayName(by.ID), Host: strings.TrimPrefix(by.Host, "/"), Reason: why}
-	r.Asked = api.Is(req).Asks
+// NewRejection returns a rejection whose explanation is the generic description of the error code.
+func NewRejection(req kmsg.Request, by *Client, code int16, why RejectReason) Rejection {
+	r := Rejection{Client: displayName(by.ID), Host: strings.TrimPrefix(by.Host, "/"), Reason: why}
+	r.Asked = api.TraitsOf(req).Intent
 	if ids := api.GroupsOf(req); len(ids) > 0 {
 		r.Group = ids[0]
 	}
@@ -59,51 +59,51 @@ func Refused(req kmsg.Request, by *Client, code int16, why Ground) Refusal {
 	return r
 }
 
-// RefusedBy reports whether a response rejects its request and, if so, returns the rejection with a generic
+// RejectionOf reports whether a response rejects its request and, if so, returns the rejection with a generic
 // explanation.
-func RefusedBy(req kmsg.Request, by *Client, response kmsg.Response) (r Refusal, refused bool) {
-	if is := api.Is(req); is.Asks == "" || is.There() {
+func RejectionOf(req kmsg.Request, by *Client, response kmsg.Response) (r Rejection, refused bool) {
+	if is := api.TraitsOf(req); is.Intent == "" || is.UpstreamOnly() {
 		return r, false
 	}
 	code := api.FirstError(response)
 	if why := rejectReason(req, code); why != "" {
-		return Refused(req, by, code, why), true
+		return NewRejection(req, by, code, why), true
 	}
 	return r, false
 }
 
 // rejectReason classifies the error code of a request. It returns "" if the error is a normal part of the protocol.
-func rejectReason(req kmsg.Request, code int16) Ground {
+func rejectReason(req kmsg.Request, code int16) RejectReason {
 	switch code {
 	case 0, errRebalance, errMemberIDRequired, errFencedEpoch, errStaleEpoch:
 		return ""
 	case errUnknownMember, errIllegalGeneration, errGroupNotFound:
 		if joins, _ := api.Joins(req); joins && code == errGroupNotFound {
-			return OtherKind
+			return RejectGroupType
 		}
 		if commit, ok := req.(*kmsg.OffsetCommitRequest); !ok {
 			return "" // the client will rejoin
 		} else if commit.MemberID == "" && commit.Generation < 0 {
-			return NoMember
+			return RejectNonMember
 		}
-		return LostPlace
+		return RejectFormerMember
 	case errInconsistentProtocol, errUnsupportedAssignor:
-		return OtherAssignor
+		return RejectAssignor
 	case errMaxSize:
-		return NoRoom
+		return RejectGroupFull
 	case errInvalidSession:
-		return SessionRange
+		return RejectSessionTimeout
 	case errFencedInstance, errUnreleasedInstance:
-		return SharedInstance
+		return RejectInstanceID
 	case errMetadataTooLarge:
-		return LongMetadata
+		return RejectMetadata
 	case errUnknownPartition, errUnknownTopicID:
-		return NoPartition
+		return RejectPartition
 	}
 	if kerr.TypedErrorForCode(code).Retriable {
 		return ""
 	}
-	return OtherGround
+	return RejectOther
 }
 
 // Problem is an error whose cause and fix are reported separately.
@@ -125,49 +125,49 @@ func (s *State) reportRejection(in *Input) {
 		if s.eff.Replies[i].Call != in.Call {
 			continue
 		}
-		if r, refused := RefusedBy(in.Request, &in.Client, s.eff.Replies[i].Response); refused {
+		if r, refused := RejectionOf(in.Request, &in.Client, s.eff.Replies[i].Response); refused {
 			s.explain(&r, in, s.eff.Replies[i].Response)
-			s.eff.Refusals = append(s.eff.Refusals, r)
+			s.eff.Rejections = append(s.eff.Rejections, r)
 		}
 		return
 	}
 }
 
 // explain fills in a specific explanation and hint for a rejection.
-func (s *State) explain(r *Refusal, in *Input, response kmsg.Response) {
+func (s *State) explain(r *Rejection, in *Input, response kmsg.Response) {
 	if beat, ok := response.(*kmsg.ConsumerGroupHeartbeatResponse); ok && beat.ErrorMessage != nil {
-		r.Why, r.WayOut = s.problem.Cause, s.problem.Hint
+		r.Why, r.Hint = s.problem.Cause, s.problem.Hint
 		return
 	}
 	m := s.groups[r.Group].machine()
 	if why, hint := m.explainRejection(s, in.Request, r.Reason); why != "" {
-		r.Why, r.WayOut = why, hint
+		r.Why, r.Hint = why, hint
 		return
 	}
 	joins, _ := api.Joins(in.Request)
 	commit, _ := in.Request.(*kmsg.OffsetCommitRequest)
 	switch {
-	case r.Reason == NoRoom:
-		r.Why, r.WayOut = s.problem.Cause, s.problem.Hint
-	case r.Reason == SharedInstance:
+	case r.Reason == RejectGroupFull:
+		r.Why, r.Hint = s.problem.Cause, s.problem.Hint
+	case r.Reason == RejectInstanceID:
 		r.Why = "another process has joined with its group.instance.id since"
-		r.WayOut = "give each process a group.instance.id of its own; if this one was replaced by the other, stop it"
-	case r.Reason == LongMetadata && commit != nil:
+		r.Hint = "give each process a group.instance.id of its own; if this one was replaced by the other, stop it"
+	case r.Reason == RejectMetadata && commit != nil:
 		r.Why = fmt.Sprintf("the metadata that it commits in %s is longer than %d characters", firstRejectedPartition(commit, response), s.cfg.OffsetMetadataMaxSize)
-		r.WayOut = "commit less of it, or raise --offset-metadata-max-bytes"
-	case r.Reason == NoPartition && commit != nil:
+		r.Hint = "commit less of it, or raise --offset-metadata-max-bytes"
+	case r.Reason == RejectPartition && commit != nil:
 		r.Why = "your Kafka has no " + firstRejectedPartition(commit, response)
-		r.WayOut = "see whether the topic was deleted, or has another name"
-	case r.Reason == NoMember:
+		r.Hint = "see whether the topic was deleted, or has another name"
+	case r.Reason == RejectNonMember:
 		r.Why = fmt.Sprintf("the group has members (%d), and it is not one of them", m.info().members)
-		r.WayOut = "to set offsets by hand stop the group's consumers first; an application that chooses its partitions itself (assign) needs a group.id of its own"
-	case r.Reason == LostPlace:
+		r.Hint = "to set offsets by hand stop the group's consumers first; an application that chooses its partitions itself (assign) needs a group.id of its own"
+	case r.Reason == RejectFormerMember:
 		r.Why = "the group has rebalanced without it, and others continue from its last commit"
-		r.WayOut = "if that happens often, have it process less at a time (max.poll.records), or raise max.poll.interval.ms and session.timeout.ms"
+		r.Hint = "if that happens often, have it process less at a time (max.poll.records), or raise max.poll.interval.ms and session.timeout.ms"
 	case r.Error == kerr.InvalidGroupID.Message:
-		r.Why, r.WayOut = "it names no group", "set its group.id"
+		r.Why, r.Hint = "it names no group", "set its group.id"
 	case r.Error == kerr.UnknownServerError.Message && commit == nil && !joins:
-		r.Why, r.WayOut = "it asks for more than 64 MiB", "ask for fewer groups or topics at a time"
+		r.Why, r.Hint = "it asks for more than 64 MiB", "ask for fewer groups or topics at a time"
 	}
 }
 
@@ -196,7 +196,7 @@ func firstRejectedPartition(req *kmsg.OffsetCommitRequest, response kmsg.Respons
 }
 
 // displayName truncates and sanitizes a client-supplied name.
-func displayName(name string) string { return Readable(name[:min(len(name), maxReasonBytes)]) }
+func displayName(name string) string { return Sanitize(name[:min(len(name), maxReasonBytes)]) }
 
 // The limits on a group's size. A member that would exceed one gets GROUP_MAX_SIZE_REACHED, the only error that conveys
 // this to clients. Java clients treat it as fatal; librdkafka reports it and retries.

@@ -20,8 +20,8 @@ const (
 // closedSessions is the set of member connections that clients have closed since activation.
 type closedSessions struct{ newer, older map[Session]bool }
 
-// Closed records that a client has closed a connection that it used as a group member.
-func (s *State) Closed(id Session) {
+// SessionClosed records that a client has closed a connection that it used as a group member.
+func (s *State) SessionClosed(id Session) {
 	if c := &s.closed; len(c.newer) >= maxClosed || c.newer == nil {
 		c.newer, c.older = map[Session]bool{}, c.newer
 	}
@@ -130,7 +130,7 @@ func (s *State) replaceRestarted(c *classicGroup, id string, j *joinRequest) (an
 	inPlace := c.state == stable && c.leader != old.id && slices.Contains(builtinAssignors, c.protocolName()) && m.metadata(c.protocolName()) != nil &&
 		len(id) <= len(old.id) && c.exceededLimit(m, old) == nil && !old.isRevoking()
 	if !inPlace {
-		c.addCause(s, CameBack, &old.identity, 0, nil)
+		c.addCause(s, MemberRestarted, &old.identity, 0, nil)
 		s.removeMember(c, old)
 		return false
 	}

@@ -100,7 +100,7 @@ func (s *scriptRunner) directive(d *datadriven.TestData) string {
 		s.quiet = true
 	case "closed":
 		for _, a := range d.CmdArgs {
-			s.state.Closed(sessionOf(a.Key))
+			s.state.SessionClosed(sessionOf(a.Key))
 		}
 	case "configure":
 		s.configure(&out, d.CmdArgs)
@@ -124,12 +124,12 @@ func (s *scriptRunner) directive(d *datadriven.TestData) string {
 	case "rebalances":
 		for _, r := range s.ended {
 			fmt.Fprintf(&out, "%s generation %d, %s, members %d, joined after %v, ended after %v: %s\n",
-				r.Group, r.Generation, r.Outcome, r.Members, r.Joined.Sub(r.Began), r.Ended.Sub(r.Began), r.Why())
+				r.Group, r.Generation, r.Outcome, r.Members, r.Joined.Sub(r.Began), r.Ended.Sub(r.Began), r.Explain())
 		}
 		s.ended = nil
 	case "refusals":
 		for _, r := range s.rejected {
-			fmt.Fprintf(&out, "%s %s at %s wanted %s: %s (%s)\n  %s\n  %s\n", r.Group, r.Client, r.Host, r.Asked, r.Error, r.Reason, r.Why, r.WayOut)
+			fmt.Fprintf(&out, "%s %s at %s wanted %s: %s (%s)\n  %s\n  %s\n", r.Group, r.Client, r.Host, r.Asked, r.Error, r.Reason, r.Why, r.Hint)
 		}
 		s.rejected = nil
 	case "state":

@@ -21,7 +21,7 @@ func (s *scriptRunner) write(out *strings.Builder, e Effects) {
 	names := s.takeReplies(e)
 	for i, r := range e.Replies {
 		fence := ""
-		if r.Fence {
+		if r.ReadBarrier {
 			fence = " (fence)"
 		}
 		fmt.Fprintf(out, "%s: %s%s\n", names[i], showResponse(r.Response), fence)

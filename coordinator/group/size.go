@@ -15,9 +15,9 @@ const (
 // Bytes returns the approximate memory used by groups and offsets.
 func (s *State) Bytes() int64 { return int64(s.bytes) + int64(len(s.groups))*groupOverhead }
 
-// Grows reports whether the request could add data rather than replace it, by creating a group or committing to a
+// MayGrow reports whether the request could add data rather than replace it, by creating a group or committing to a
 // partition that has no offset yet.
-func (s *State) Grows(in *Input) bool {
+func (s *State) MayGrow(in *Input) bool {
 	if joins, _ := api.Joins(in.Request); joins {
 		g := s.groups[api.GroupsOf(in.Request)[0]]
 		return g == nil || !g.exists()

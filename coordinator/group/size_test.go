@@ -42,7 +42,7 @@ func TestBytesEstimatesMemoryUse(t *testing.T) {
 
 func TestOverwritingAnOffsetDoesNotGrowState(t *testing.T) {
 	w := newWorld(t, scriptConfig())
-	grows := func(req kmsg.Request) bool { return w.state.Grows(&Input{Request: req, Topics: w.topics}) }
+	grows := func(req kmsg.Request) bool { return w.state.MayGrow(&Input{Request: req, Topics: w.topics}) }
 	join := kmsg.NewPtrJoinGroupRequest()
 	join.Group = "g"
 	commit := commitOf("g", "orders", 0)

@@ -22,7 +22,7 @@ func DefaultConfig() Config {
 		OffsetsRetention:      7 * 24 * time.Hour,
 		OffsetsRetentionCheck: 10 * time.Minute,
 		MaxSessions:           1 << 16,
-		OwnTopic:              true,
+		LocalOffsetsTopic:     true,
 		Consumer: ConsumerConfig{
 			SessionTimeout: 45 * time.Second, MinSessionTimeout: 45 * time.Second, MaxSessionTimeout: time.Minute,
 			HeartbeatInterval: 2 * time.Second, MinHeartbeatInterval: 500 * time.Millisecond, MaxHeartbeatInterval: 15 * time.Second,
@@ -80,9 +80,9 @@ func NewState(cfg Config) *State {
 	return s
 }
 
-// Mirror sets the function that reports whether a group's offsets are mirrored to the upstream cluster. For such a
+// SetMirrored sets the function that reports whether a group's offsets are mirrored to the upstream cluster. For such a
 // group, newer upstream offsets take precedence if other clients could have used the group there.
-func (s *State) Mirror(mirrored func(id string) bool) { s.mirrored = mirrored }
+func (s *State) SetMirrored(mirrored func(id string) bool) { s.mirrored = mirrored }
 
 // Activate builds the state machines from the records. Step and Tick may be called from then until Deactivate. Every
 // timer starts with its full timeout, as in Kafka after loading a partition (GroupMetadataManager.onLoaded), so that no

@@ -13,7 +13,7 @@ import (
 func (s *State) Step(now time.Time, in Input) Effects {
 	s.begin(now)
 	s.in = in // &in would escape to the heap through the interface calls
-	if api.Is(in.Request).Once {
+	if api.TraitsOf(in.Request).Deduplicated {
 		superseded := false
 		if s.duplicate, superseded = s.checkDuplicate(&in.Client); superseded {
 			// The original error is no longer known. The client's next request will get it.
@@ -45,12 +45,12 @@ func (s *State) Step(now time.Time, in Input) Effects {
 // replication is unavailable: reads, retries that the session record resolves, and a SyncGroup that only gets or waits
 // for its assignment. Every JoinGroup counts as a write, because it may start a rebalance that could not finish.
 func (s *State) MayWrite(in *Input) bool {
-	is := api.Is(in.Request)
-	if is.Once {
+	is := api.TraitsOf(in.Request)
+	if is.Deduplicated {
 		duplicate, superseded := s.checkDuplicate(&in.Client)
 		return !duplicate && !superseded
 	}
-	return (is.Waits || is.Beat) && s.groups[api.GroupsOf(in.Request)[0]].machine().mayWrite(in)
+	return (is.Waits || is.Heartbeat) && s.groups[api.GroupsOf(in.Request)[0]].machine().mayWrite(in)
 }
 
 // Tick fires the timers that are due, and does nothing before Deadline. A timer that is armed during a Tick fires no
@@ -85,7 +85,7 @@ func (s *State) finish() Effects {
 	s.eff, s.in = Effects{}, Input{}
 	if len(eff.Records) > 0 {
 		for i := range eff.Replies {
-			eff.Replies[i].Fence = false // replicating these records serves as the barrier
+			eff.Replies[i].ReadBarrier = false // replicating these records serves as the barrier
 		}
 	}
 	return eff
@@ -115,7 +115,7 @@ func (s *State) put(partition int32, key, value []byte) {
 
 // respond emits a response that is valid only while this coordinator is still the active one.
 func (s *State) respond(call uint64, resp kmsg.Response) {
-	s.eff.Replies = append(s.eff.Replies, Reply{Call: call, Response: resp, Fence: true, Again: s.duplicate})
+	s.eff.Replies = append(s.eff.Replies, Reply{Call: call, Response: resp, ReadBarrier: true, Duplicate: s.duplicate})
 }
 
 // rejectInvalid emits the response to a request that is invalid in any state, and so needs no read barrier.

@@ -50,8 +50,8 @@ type Input struct {
 	Topics  Topics
 	// AcceptUnknownTopics accepts unverified topics. It is set while the upstream cluster is unavailable.
 	AcceptUnknownTopics bool
-	// Room is the remaining response size that the parts of a split request share, or nil if the request is not split.
-	Room *int
+	// ResponseBudget is the remaining response size that the parts of a split request share, or nil if the request is not split.
+	ResponseBudget *int
 
 	topicNames map[*group]map[[16]byte]string // cache for storedTopicNames
 }
@@ -60,16 +60,16 @@ type Input struct {
 type Reply struct {
 	Call     uint64
 	Response kmsg.Response
-	// Fence is set if the response reports group state without having appended records. It must be held until a read
+	// ReadBarrier is set if the response reports group state without having appended records. It must be held until a read
 	// barrier that started after the request arrived has completed. Every Reply also waits until all earlier records
 	// are replicated.
-	Fence bool
+	ReadBarrier bool
 	// Recent is set if a read barrier that started shortly before the request arrived is sufficient. This applies to
 	// successful heartbeats, which are almost certainly still valid a moment later, and harmless if not.
 	Recent bool
-	// Again is set if the response acknowledges the records of an earlier copy of the request, which may not be
+	// Duplicate is set if the response acknowledges the records of an earlier copy of the request, which may not be
 	// replicated yet.
-	Again bool
+	Duplicate bool
 }
 
 // Effects is what the caller must do after a Step, Tick or Activate. The State owns the bytes of the records: the
@@ -82,7 +82,7 @@ type Effects struct {
 	Replies  []Reply
 	// Finished rebalances and rejected requests. These are only for monitoring.
 	Rebalances []Rebalance
-	Refusals   []Refusal
+	Rejections []Rejection
 }
 
 // Config holds the limits and timeouts of the group coordinator, named after Kafka's settings.
@@ -96,7 +96,7 @@ type Config struct {
 	OffsetsRetentionCheck time.Duration // offsets.retention.check.interval.ms, 600 s
 	MaxSessions           int           // session records kept, 65,536
 	Consumer              ConsumerConfig
-	// OwnTopic is set if the sidecars serve their own log as OffsetsTopic. Offsets in that topic are then neither
+	// LocalOffsetsTopic is set if the sidecars serve their own log as OffsetsTopic. Offsets in that topic are then neither
 	// imported from nor mirrored to the upstream cluster.
-	OwnTopic bool
+	LocalOffsetsTopic bool
 }

@@ -32,7 +32,7 @@ type world struct {
 	log      []Effects         // of this activation
 	latest   map[string]Record // by key, as in a store
 	ended    []Rebalance
-	rejected []Refusal
+	rejected []Rejection
 }
 
 type topicTable map[string]struct {
@@ -114,7 +114,7 @@ func (w *world) record(e Effects) Effects {
 	w.t.Helper()
 	w.log = append(w.log, e)
 	w.ended = append(w.ended, e.Rebalances...)
-	w.rejected = append(w.rejected, e.Refusals...)
+	w.rejected = append(w.rejected, e.Rejections...)
 	if len(e.Records) != len(e.Previous) {
 		w.t.Fatalf("%d records, %d previous", len(e.Records), len(e.Previous))
 	}
@@ -132,7 +132,7 @@ func (w *world) record(e Effects) Effects {
 		if _, waiting := w.names[r.Call]; !waiting {
 			w.t.Fatalf("call %d is answered, which does not wait", r.Call)
 		}
-		if r.Fence && len(e.Records) > 0 {
+		if r.ReadBarrier && len(e.Records) > 0 {
 			w.t.Fatalf("the reply to call %d waits for a fence and for records", r.Call)
 		}
 	}
@@ -223,7 +223,7 @@ func (w *world) checkParked() {
 // rebuild returns a new State with the latest record of each key applied in the given order.
 func (w *world) rebuild(order []string) *State {
 	s := NewState(w.cfg)
-	s.Consult(worldCatalog{w})
+	s.SetCatalog(worldCatalog{w})
 	for _, k := range order {
 		s.Apply(w.latest[k])
 	}

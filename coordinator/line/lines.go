@@ -32,8 +32,8 @@ func New(onLoop func(func())) *Lines {
 // Len returns the number of waiting sessions.
 func (ls *Lines) Len() int { return len(ls.bySession) }
 
-// Join queues r behind its session's waiting requests and reports true. If the session has none, it reports false.
-func (ls *Lines) Join(r *Request) bool {
+// AppendIfWaiting queues r behind its session's waiting requests and reports true. If the session has none, it reports false.
+func (ls *Lines) AppendIfWaiting(r *Request) bool {
 	l := ls.bySession[r.Client.Session]
 	if l != nil {
 		r.since = time.Now()
@@ -72,8 +72,8 @@ func (ls *Lines) Await(r *Request, behind []*Request) (resume func(with func(que
 	}
 }
 
-// Aside makes r wait while work runs in a new goroutine, and afterwards calls then on the event loop.
-func (ls *Lines) Aside(r *Request, behind []*Request, work func(context.Context), then func(queue []*Request)) {
+// RunAsync makes r wait while work runs in a new goroutine, and afterwards calls then on the event loop.
+func (ls *Lines) RunAsync(r *Request, behind []*Request, work func(context.Context), then func(queue []*Request)) {
 	resume, ctx := ls.Await(r, behind), ls.Context()
 	go func() {
 		work(ctx)
@@ -81,8 +81,8 @@ func (ls *Lines) Aside(r *Request, behind []*Request, work func(context.Context)
 	}()
 }
 
-// Later makes r wait for the given duration, and afterwards calls then on the event loop.
-func (ls *Lines) Later(r *Request, behind []*Request, wait time.Duration, then func(queue []*Request)) {
+// Delay makes r wait for the given duration, and afterwards calls then on the event loop.
+func (ls *Lines) Delay(r *Request, behind []*Request, wait time.Duration, then func(queue []*Request)) {
 	resume := ls.Await(r, behind)
 	time.AfterFunc(wait, func() { resume(then) })
 }
@@ -95,8 +95,8 @@ func (ls *Lines) Context() context.Context {
 	return ls.ctx
 }
 
-// GiveBack cancels all background work and fails all waiting requests with ErrInactive.
-func (ls *Lines) GiveBack() {
+// RequeueAll cancels all background work and fails all waiting requests with ErrInactive.
+func (ls *Lines) RequeueAll() {
 	if ls.cancel != nil {
 		ls.cancel()
 	}

@@ -44,8 +44,8 @@ func (q *Queue) Wait(r *Request, behind []*Request) {
 	q.waiting = slices.Insert(q.waiting, at, waiter{q.lines.open(r, behind), until})
 }
 
-// First removes the session that has waited longest and returns its requests, or nil if its line was closed.
-func (q *Queue) First() []*Request {
+// Pop removes the session that has waited longest and returns its requests, or nil if its line was closed.
+func (q *Queue) Pop() []*Request {
 	first := q.waiting[0]
 	if q.waiting = q.waiting[1:]; len(q.waiting) == 0 {
 		q.waiting = nil
@@ -67,7 +67,7 @@ func (ls *Lines) Deadline() (next time.Time) {
 func (ls *Lines) Expire(now time.Time, refuse func(queue []*Request, warning string)) {
 	for _, q := range ls.queues {
 		for len(q.waiting) > 0 && !now.Before(q.waiting[0].deadline) {
-			if queue := q.First(); queue != nil {
+			if queue := q.Pop(); queue != nil {
 				refuse(queue, q.warning)
 			}
 		}

@@ -27,10 +27,10 @@ type Request struct {
 	Done func(kmsg.Response, error)
 
 	// The remaining fields are for the coordinator's own packages.
-	Own   bool      // sent by the sidecar itself, and served locally whoever owns the group
-	Aside bool      // to be answered by the upstream cluster, although the group has no owner yet
-	Kept  time.Time // when it began waiting for a migrating group
-	Took  time.Time // when it was executed; set only if traced
-	Room  *int      // size budget shared by the responses to all pieces of a split request; nil if not split
-	since time.Time // when it began waiting in a queue or behind its session
+	Internal       bool      // sent by the sidecar itself, and served locally whoever owns the group
+	ForUpstream    bool      // to be answered by the upstream cluster, although the group has no owner yet
+	WaitingSince   time.Time // when it began waiting for a migrating group
+	ExecutedAt     time.Time // when it was executed; set only if traced
+	ResponseBudget *int      // size budget shared by the responses to all pieces of a split request; nil if not split
+	since          time.Time // when it began waiting in a queue or behind its session
 }

@@ -36,7 +36,7 @@ func (m *Mirror) Private(id string) error {
 	}
 	return &group.Problem{
 		Cause: fmt.Sprintf("they are private (--upstream-offsets %s)", mode),
-		Hint:  fmt.Sprintf("add %s=passthrough to that", group.Readable(id)),
+		Hint:  fmt.Sprintf("add %s=passthrough to that", group.Sanitize(id)),
 	}
 }
 

@@ -47,7 +47,7 @@ type Config struct {
 	Every time.Duration // how often a group's changed offsets are written to the upstream
 	// Transactions lets groups that commit in transactions live at the upstream, whatever their mode.
 	Transactions bool
-	// OwnTopic is group.Config's.
+	// OwnTopic is [group.Config.LocalOffsetsTopic].
 	OwnTopic bool
 	// Cluster is the name of these sidecars, by which they recognise their own traces at the upstream.
 	Cluster string

@@ -47,7 +47,7 @@ func (e OtherTypeError) Error() string {
 	if e.Type != ConsumerGroup {
 		return fmt.Sprintf("the group is a %s group at the upstream", e.Type)
 	}
-	return "the group has members with group.protocol=consumer at the upstream: " + phrase.Some(e.Members, ", ")
+	return "the group has members with group.protocol=consumer at the upstream: " + phrase.ShortList(e.Members, ", ")
 }
 
 // occupantsOf finds out the kind of a group at the upstream, and its members' names except the static member but.

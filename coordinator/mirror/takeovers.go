@@ -106,7 +106,7 @@ func (m *Mirror) ServesWithout(now time.Time, s *group.State, id string, own boo
 	case errors.Is(err, ErrNoRight):
 		t.private[id] = now.Add(PrivateFor)
 		delete(t.unstable, id) // nobody will report how that ends
-	case own || !s.KnowsBest(id) || t.ahead[id] || errors.Is(err, ErrOccupied) || errors.As(err, new(OtherTypeError)):
+	case own || !s.IsAuthoritative(id) || t.ahead[id] || errors.Is(err, ErrOccupied) || errors.As(err, new(OtherTypeError)):
 		return false
 	default: // the upstream is silent, and has nothing newer
 		t.private[id] = now.Add(UnheardFor)

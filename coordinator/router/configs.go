@@ -31,7 +31,7 @@ func (rt *Router) keepsConfig(t kmsg.ConfigResourceType, id string) bool {
 func (rt *Router) askUpstream(r *line.Request, behind []*line.Request, part kmsg.Request, goOn func(kmsg.Response, error)) {
 	var response kmsg.Response
 	var err error
-	rt.lines.Aside(r, behind, func(ctx context.Context) {
+	rt.lines.RunAsync(r, behind, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, rt.timeout/2) // the client still waits for our part
 		defer cancel()
 		switch {
@@ -70,21 +70,21 @@ func (rt *Router) describeConfigs(r *line.Request, behind []*line.Request, req *
 			}
 			resp.Resources = append(resp.Resources, answer)
 		}
-		rt.loop.Confirm(time.Now(), r, group.Reply{Response: resp, Fence: true})
+		rt.loop.Confirm(time.Now(), r, group.Reply{Response: resp, ReadBarrier: true})
 	})
 }
 
 func (rt *Router) addOwnConfig(answer *kmsg.DescribeConfigsResponseResource, names []string) {
 	answer.ErrorCode, answer.ErrorMessage = 0, nil
-	answer.Configs = slices.DeleteFunc(slices.Clone(answer.Configs), func(c kmsg.DescribeConfigsResponseResourceConfig) bool { return group.IsOwnConfig(c.Name) })
+	answer.Configs = slices.DeleteFunc(slices.Clone(answer.Configs), func(c kmsg.DescribeConfigsResponseResourceConfig) bool { return group.IsLocalConfig(c.Name) })
 	for _, entry := range rt.state().Config(answer.ResourceName) {
 		if len(names) > 0 && !slices.Contains(names, entry.Name) {
 			continue
 		}
 		c := kmsg.DescribeConfigsResponseResourceConfig{
-			Name: entry.Name, Value: &entry.Value, IsDefault: !entry.Own, Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeInt,
+			Name: entry.Name, Value: &entry.Value, IsDefault: !entry.Overridden, Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeInt,
 		}
-		if entry.Own {
+		if entry.Overridden {
 			c.Source = groupSource
 		}
 		if entry.Boolean {
@@ -117,7 +117,7 @@ func (a *alteration) values(s *group.State) map[string]string {
 	if a.code != 0 || a.changes == nil {
 		return nil
 	}
-	values, err := s.Configured(a.name, a.changes, a.anew)
+	values, err := s.MergeConfig(a.name, a.changes, a.anew)
 	if err != nil {
 		a.code, a.message = kerr.InvalidConfig.Code, new(err.Error())
 	}
@@ -156,7 +156,7 @@ func (rt *Router) alterConfigs(r *line.Request, behind []*line.Request) {
 				return
 			}
 		}
-		rt.loop.Confirm(now, r, group.Reply{Response: altered(r.Body, all), Fence: true})
+		rt.loop.Confirm(now, r, group.Reply{Response: altered(r.Body, all), ReadBarrier: true})
 	})
 }
 
@@ -166,7 +166,7 @@ func (rt *Router) divideIncremental(req *kmsg.IncrementalAlterConfigsRequest) (a
 	for _, resource := range req.Resources {
 		a := &alteration{kind: resource.ResourceType, name: resource.ResourceName, there: true}
 		if all = append(all, a); rt.keepsConfig(a.kind, a.name) {
-			ours, rest := api.Partition(resource.Configs, func(c *kmsg.IncrementalAlterConfigsRequestResourceConfig) bool { return group.IsOwnConfig(c.Name) })
+			ours, rest := api.Partition(resource.Configs, func(c *kmsg.IncrementalAlterConfigsRequestResourceConfig) bool { return group.IsLocalConfig(c.Name) })
 			a.changes, resource.Configs = map[string]*string{}, rest
 			for _, c := range ours {
 				switch {
@@ -194,7 +194,7 @@ func (rt *Router) divideWhole(req *kmsg.AlterConfigsRequest) (all []*alteration,
 	for _, resource := range req.Resources {
 		a := &alteration{kind: resource.ResourceType, name: resource.ResourceName, there: true, anew: true}
 		if all = append(all, a); rt.keepsConfig(a.kind, a.name) {
-			ours, rest := api.Partition(resource.Configs, func(c *kmsg.AlterConfigsRequestResourceConfig) bool { return group.IsOwnConfig(c.Name) })
+			ours, rest := api.Partition(resource.Configs, func(c *kmsg.AlterConfigsRequestResourceConfig) bool { return group.IsLocalConfig(c.Name) })
 			a.changes, resource.Configs = map[string]*string{}, rest
 			for _, c := range ours {
 				a.set(c.Name, c.Value)

@@ -27,8 +27,8 @@ var errNoConsumerProtocol = &group.Problem{
 // would end Java consumers that still bypass the sidecars, so only 'adopt' claims it.
 func (rt *Router) staysThere(r *line.Request, id string, who mirror.Occupants) bool {
 	s := rt.state()
-	return who.Type == mirror.ConsumerGroup && joins(r.Body) && !r.Own && rt.upstream != nil && rt.mirror.Mode(id) >= mirror.MirrorOffsets &&
-		rt.homeOf(id) == group.Here && s.Members(id) == 0 && (len(who.Members) > 0 || !s.KnowsBest(id))
+	return who.Type == mirror.ConsumerGroup && joins(r.Body) && !r.Internal && rt.upstream != nil && rt.mirror.Mode(id) >= mirror.MirrorOffsets &&
+		rt.homeOf(id) == group.Here && s.Members(id) == 0 && (len(who.Members) > 0 || !s.IsAuthoritative(id))
 }
 
 // leaveThere notes that.
@@ -50,9 +50,9 @@ func (rt *Router) drainConsumer(r *line.Request, behind []*line.Request, req *km
 		r.Done(&kmsg.ConsumerGroupHeartbeatResponse{Version: req.Version, MemberID: &req.MemberID, MemberEpoch: req.MemberEpoch}, nil)
 		rt.loop.Resume(behind)
 	case req.MemberEpoch == 0:
-		if r.Kept.IsZero() && req.InstanceID != nil { // after a restart its old member has another id
+		if r.WaitingSince.IsZero() && req.InstanceID != nil { // after a restart its old member has another id
 			remove("")
-		} else if r.Kept.IsZero() {
+		} else if r.WaitingSince.IsZero() {
 			remove(req.MemberID)
 		}
 		rt.keep(r, behind)

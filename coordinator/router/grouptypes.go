@@ -36,7 +36,7 @@ func (rt *Router) relayEach(r *line.Request, behind []*line.Request) {
 
 // relayAside relays a request that the upstream should answer wherever its group is at home.
 func (rt *Router) relayAside(r *line.Request, behind []*line.Request, id string) {
-	r.Aside = true
+	r.ForUpstream = true
 	rt.relay(r, behind, id, func(kmsg.Response) {})
 }
 
@@ -52,7 +52,7 @@ func (rt *Router) serveThere(r *line.Request, behind []*line.Request, as group.R
 	case as == group.IsStreams && rt.state().Members(id) == 0 && rt.mirror.Immovable(id) == nil:
 		rt.handOver(r, behind, id, as) // an application changes its protocol, and should continue where it was
 	default:
-		rt.loop.TurnAway(r, kerr.GroupIDNotFound.Code, group.OtherKind, "consumers use the group.id here, or their sessions have yet to end", "stop them and wait until the group is empty, or choose another")
+		rt.loop.TurnAway(r, kerr.GroupIDNotFound.Code, group.RejectGroupType, "consumers use the group.id here, or their sessions have yet to end", "stop them and wait until the group is empty, or choose another")
 		rt.loop.Resume(behind)
 	}
 }
@@ -93,7 +93,7 @@ func usesAsClassic(req kmsg.Request) bool {
 func (rt *Router) askKind(r *line.Request, behind []*line.Request, id string) {
 	var who mirror.Occupants
 	var err error
-	rt.lines.Aside(r, behind, func(ctx context.Context) {
+	rt.lines.RunAsync(r, behind, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, rt.timeout)
 		defer cancel()
 		who, err = mirror.OccupantsOf(ctx, rt.upstream, id, "")
@@ -120,11 +120,11 @@ func (rt *Router) bar(r *line.Request, id string, other mirror.OtherTypeError) {
 	rt.mirror.Bar(id, other)
 	wayOut := "choose another group.id"
 	if other.Type == mirror.ConsumerGroup {
-		wayOut = "stop them first, or choose another group.id; to move them one by one see 'offset-sidecar adopt --check " + phrase.Quoted(id) + "'"
+		wayOut = "stop them first, or choose another group.id; to move them one by one see 'offset-sidecar adopt --check " + phrase.ShellQuote(id) + "'"
 	}
 	code := kerr.InconsistentGroupProtocol.Code
 	if _, classic := r.Body.(*kmsg.JoinGroupRequest); !classic {
 		code = kerr.GroupIDNotFound.Code
 	}
-	rt.loop.TurnAway(r, code, group.OtherKind, other.Error(), wayOut)
+	rt.loop.TurnAway(r, code, group.RejectGroupType, other.Error(), wayOut)
 }

@@ -49,7 +49,7 @@ func (rt *Router) alterHomes(r *line.Request, behind []*line.Request) {
 func (rt *Router) afterSign(r *line.Request, behind []*line.Request, id string, goOn func(queue []*line.Request, silent error)) {
 	var silent error
 	consumers := rt.state().HasConsumerProtocol(id)
-	rt.lines.Aside(r, behind, func(ctx context.Context) { silent = rt.awaitSign(ctx, id, consumers) }, func(queue []*line.Request) { goOn(queue, silent) })
+	rt.lines.RunAsync(r, behind, func(ctx context.Context) { silent = rt.awaitSign(ctx, id, consumers) }, func(queue []*line.Request) { goOn(queue, silent) })
 }
 
 // awaitSign gives an error if the upstream does not answer, or lacks the consumer protocol where that is needed.
@@ -114,7 +114,7 @@ func (rt *Router) moveGroups(r *line.Request, req *kmsg.IncrementalAlterConfigsR
 		answer.ErrorMessage = &text
 		resp.Resources = append(resp.Resources, answer)
 	}
-	rt.loop.Confirm(now, r, group.Reply{Response: resp, Fence: true})
+	rt.loop.Confirm(now, r, group.Reply{Response: resp, ReadBarrier: true})
 }
 
 // handsOver says that somebody wants a group at the upstream that is at home here.

@@ -32,7 +32,7 @@ const upstreamIsSlow = "requests of groups that are new here are refused, and cl
 // unimported gives the groups of a request that have to be taken over first.
 func (rt *Router) unimported(r *line.Request) (ids []string) {
 	defer func() { _ = recover() }() // the step will show a broken invariant
-	return rt.mirror.Untaken(rt.state(), r.Body, r.Own)
+	return rt.mirror.Untaken(rt.state(), r.Body, r.Internal)
 }
 
 // Imports begins to take over the groups of a request, if necessary, and says whether it did. Later requests of its
@@ -46,26 +46,26 @@ func (rt *Router) Imports(r *line.Request, behind []*line.Request) bool {
 		rt.loop.Resume(append(rt.scatter(r, all, ids), behind...))
 		return true
 	}
-	if fetch, asks := r.Body.(*kmsg.OffsetFetchRequest); asks && !r.Own && rt.upstream != nil && rt.state().Resting(ids[0]) > 0 { // the upstream has all the offsets
+	if fetch, asks := r.Body.(*kmsg.OffsetFetchRequest); asks && !r.Internal && rt.upstream != nil && rt.state().Resting(ids[0]) > 0 { // the upstream has all the offsets
 		if len(group.TopicsOf(fetch, rt.topics))+len(group.UnnamedTopics(fetch, rt.topics)) > 0 {
 			rt.state().Sighted(time.Now(), ids[0])
 		}
 		rt.relayAside(r, behind, ids[0])
 		return true
 	}
-	if !r.Kept.IsZero() && time.Since(r.Kept) >= rt.timeout { // one of many groups that has waited for the others
+	if !r.WaitingSince.IsZero() && time.Since(r.WaitingSince) >= rt.timeout { // one of many groups that has waited for the others
 		rt.loop.Fail(r, api.TimeoutCode(r.Body))
 		rt.loop.Resume(behind)
 		return true
 	}
-	if rt.importing >= maxImports && !r.Own {
+	if rt.importing >= maxImports && !r.Internal {
 		rt.queued.Wait(r, behind)
 		return true
 	}
 	rt.importing++
 	goOn, id := rt.lines.Await(r, behind), ids[0]
 	patience := rt.timeout
-	if rt.state().KnowsBest(id) && !r.Own {
+	if rt.state().IsAuthoritative(id) && !r.Internal {
 		patience = min(patience, knownWithin)
 	}
 	rt.mirror.Read(rt.state(), id, r.Body, patience, func(found mirror.Committed, err error) {
@@ -84,7 +84,7 @@ func (rt *Router) handleImported(queue []*line.Request, id string, found *mirror
 	rt.importing--
 	defer rt.importMore()
 	now, first := time.Now(), queue[0]
-	if !first.Own && rt.homeOf(id) >= group.Vacating { // it has moved meanwhile
+	if !first.Internal && rt.homeOf(id) >= group.Vacating { // it has moved meanwhile
 		rt.loop.Resume(queue)
 		return
 	}
@@ -97,16 +97,16 @@ func (rt *Router) handleImported(queue []*line.Request, id string, found *mirror
 	switch {
 	case rt.staysThere(first, id, who) && !rt.loop.DiskIsFull(now):
 		rt.leaveThere(now, id)
-	case (!rt.state().KnowsBest(id) || isOther) && !first.Own && isAside(first, found.Type, err):
+	case (!rt.state().IsAuthoritative(id) || isOther) && !first.Internal && isAside(first, found.Type, err):
 		if rt.needs(first, id) {
-			first.Aside = true
+			first.ForUpstream = true
 			rt.relay(first, queue[1:], id, func(kmsg.Response) {})
 			return
 		}
 	case isOther && joins(first.Body):
 		rt.bar(first, id, other)
 		queue = queue[1:]
-	case rt.mirror.ServesWithout(now, rt.state(), id, first.Own, err):
+	case rt.mirror.ServesWithout(now, rt.state(), id, first.Internal, err):
 	case err == nil && !rt.loop.DiskIsFull(now):
 		if rt.needs(first, id) { // else another session has been faster
 			rt.loop.Record(now, func() group.Effects { return rt.mirror.TakeIn(now, rt.state(), id, first.Body, found) })
@@ -146,7 +146,7 @@ func joins(req kmsg.Request) bool {
 // importMore continues requests whose groups can be taken over now.
 func (rt *Router) importMore() {
 	for rt.queued.Len() > 0 && rt.loop.Term() != 0 && rt.importing < maxImports {
-		rt.loop.Resume(rt.queued.First())
+		rt.loop.Resume(rt.queued.Pop())
 	}
 }
 
@@ -156,5 +156,5 @@ func (rt *Router) turnAwayHeld(r *line.Request, id string) {
 	if rt.mirror.Standing(id).Held {
 		why, wayOut = "other sidecars hold the group at your Kafka", fmt.Sprintf("stop them; killed ones let go after %v", mirror.ClaimSession)
 	}
-	rt.loop.TurnAway(r, api.TimeoutCode(r.Body), group.HeldThere, why, wayOut)
+	rt.loop.TurnAway(r, api.TimeoutCode(r.Body), group.RejectUpstreamMembers, why, wayOut)
 }

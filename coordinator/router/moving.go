@@ -24,20 +24,20 @@ const maxHeartbeatWait = time.Second
 // keep queues a request until its group has migrated, at most for the commit timeout.
 func (rt *Router) keep(r *line.Request, behind []*line.Request) {
 	now := time.Now()
-	if r.Kept.IsZero() {
-		r.Kept = now
+	if r.WaitingSince.IsZero() {
+		r.WaitingSince = now
 	}
 	limit, code := rt.timeout, api.TimeoutCode(r.Body)
 	if _, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok {
 		// After COORDINATOR_LOAD_IN_PROGRESS librdkafka would retry within the first attempt's timeout.
 		limit, code = min(limit, maxHeartbeatWait), kerr.CoordinatorNotAvailable.Code
 	}
-	if now.Sub(r.Kept) >= limit {
+	if now.Sub(r.WaitingSince) >= limit {
 		rt.loop.Fail(r, code)
 		rt.loop.Resume(behind)
 		return
 	}
-	rt.lines.Later(r, behind, awaitsEvery, rt.loop.Resume)
+	rt.lines.Delay(r, behind, awaitsEvery, rt.loop.Resume)
 }
 
 // sendAway handles a request for a group that is about to leave its old home. It leaves the rest to that home.
@@ -80,7 +80,7 @@ func (rt *Router) sendAway(r *line.Request, behind []*line.Request, id string, f
 				rt.loop.Fail(r, kerr.UnknownMemberID.Code)
 			})
 		default:
-			if req.InstanceID != nil && r.Kept.IsZero() { // it was restarted: its old member is gone
+			if req.InstanceID != nil && r.WaitingSince.IsZero() { // it was restarted: its old member is gone
 				rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(error) {})
 			}
 			rt.keep(r, behind)

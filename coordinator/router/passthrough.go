@@ -100,15 +100,15 @@ func (rt *Router) relayThen(r *line.Request, behind []*line.Request, id string, 
 	rt.relayed++
 	rt.metrics.Add(tracing.RelayedRequests, 1)
 	term, timeout := rt.loop.Term(), rt.timeout
-	if !r.Kept.IsZero() { // its client waits no longer than that in total
-		timeout -= time.Since(r.Kept)
+	if !r.WaitingSince.IsZero() { // its client waits no longer than that in total
+		timeout -= time.Since(r.WaitingSince)
 	}
-	if api.Is(r.Body).Waits {
+	if api.TraitsOf(r.Body).Waits {
 		timeout = relayJoins
 	}
 	response, err := r.Body.ResponseKind(), error(nil)
-	own, rest := rt.state().SplitOwn(r.Body, rt.topics)
-	rt.lines.Aside(r, behind, func(ctx context.Context) {
+	own, rest := rt.state().SplitLocal(r.Body, rt.topics)
+	rt.lines.RunAsync(r, behind, func(ctx context.Context) {
 		if rest == nil {
 			return
 		}
@@ -133,7 +133,7 @@ func (rt *Router) relayThen(r *line.Request, behind []*line.Request, id string, 
 func (rt *Router) askThere(ctx context.Context, term uint64, clientID, id string, req kmsg.Request) (kmsg.Response, error) {
 	for moved := false; ; {
 		var by time.Time
-		if api.Is(req).Offsets {
+		if api.TraitsOf(req).WritesOffsets {
 			var err error
 			if by, err = rt.loop.LeadsUntil(ctx, term); err != nil {
 				return nil, err
@@ -162,7 +162,7 @@ func (rt *Router) handleRelayed(queue []*line.Request, id string, own kmsg.Reque
 		rt.mirror.Transacts(rt.state(), id)
 	}
 	switch home := rt.homeOf(id); {
-	case home == group.Here && !r.Aside && !transacts, transacts && !rt.transactsThere(txn), home != group.Upstream && unjoined:
+	case home == group.Here && !r.ForUpstream && !transacts, transacts && !rt.transactsThere(txn), home != group.Upstream && unjoined:
 		rt.loop.Resume(queue) // it has moved meanwhile: the placeholder was in the way, or the answer is old
 		return
 	case errors.Is(err, kerr.UnsupportedVersion):
@@ -183,14 +183,14 @@ func (rt *Router) handleRelayed(queue []*line.Request, id string, own kmsg.Reque
 			break
 		}
 		_, beat := r.Body.(*kmsg.HeartbeatRequest)
-		rt.loop.Confirm(now, r, group.Reply{Response: response, Fence: !api.Is(r.Body).Offsets, Recent: beat})
+		rt.loop.Confirm(now, r, group.Reply{Response: response, ReadBarrier: !api.TraitsOf(r.Body).WritesOffsets, Recent: beat})
 	}
 	rt.loop.Resume(queue[1:])
 }
 
 // refusedThere notes a refusal by the upstream for a group that is at home there.
 func (rt *Router) refusedThere(r *line.Request, response kmsg.Response) {
-	if refusal, refused := group.RefusedBy(r.Body, &r.Client, response); refused {
+	if refusal, refused := group.RejectionOf(r.Body, &r.Client, response); refused {
 		refusal.Why = "your Kafka, where the group is at home, says: " + refusal.Why
 		rt.loop.Refused(refusal)
 	}
@@ -198,11 +198,11 @@ func (rt *Router) refusedThere(r *line.Request, response kmsg.Response) {
 
 // addOwn executes the part of a relayed request that is for the sidecars' own topic, and answers the whole.
 func (rt *Router) addOwn(r *line.Request, id string, own kmsg.Request, relayed kmsg.Response) {
-	if code := group.Fences(relayed); code != 0 {
+	if code := group.FencingError(relayed); code != 0 {
 		rt.loop.Fail(r, code)
 		return
 	}
-	if now := time.Now(); api.Is(own).Commits && rt.homeOf(id) != rt.state().Home(id) && rt.homeOf(id) == group.Upstream {
+	if now := time.Now(); api.TraitsOf(own).Commits && rt.homeOf(id) != rt.state().Home(id) && rt.homeOf(id) == group.Upstream {
 		if rt.loop.DiskIsFull(now) {
 			rt.loop.Fail(r, api.TimeoutCode(r.Body))
 			return
@@ -212,7 +212,7 @@ func (rt *Router) addOwn(r *line.Request, id string, own kmsg.Request, relayed k
 	}
 	rt.loop.Step(&line.Request{Body: own, Client: r.Client, Term: r.Term, Done: func(response kmsg.Response, err error) {
 		if err == nil {
-			response = group.JoinOwn(relayed, response)
+			response = group.MergeLocal(relayed, response)
 		}
 		r.Done(response, err)
 	}})

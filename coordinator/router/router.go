@@ -36,9 +36,9 @@ type Loop interface {
 	// Fail answers a whole request with an error.
 	Fail(r *line.Request, code int16)
 	// TurnAway is Fail for an error that stays until somebody acts.
-	TurnAway(r *line.Request, code int16, reason group.Ground, why, wayOut string)
+	TurnAway(r *line.Request, code int16, reason group.RejectReason, why, wayOut string)
 	// Refused notes a refused client, for the log and reports.
-	Refused(group.Refusal)
+	Refused(group.Rejection)
 }
 
 // Upstream is the upstream cluster, with its own group coordinator (upstream.Client).
@@ -115,10 +115,10 @@ func (rt *Router) Ended(guarded bool) {
 
 // Diverts serves a request that is not simply executed here, because of its row or its group's home, and says whether it did.
 func (rt *Router) Diverts(r *line.Request, behind []*line.Request) bool {
-	switch served := api.Is(r.Body).Served; {
+	switch served := api.TraitsOf(r.Body).Strategy; {
 	case served == api.Config:
 		rt.configure(r, behind)
-	case rt.upstream == nil || r.Own:
+	case rt.upstream == nil || r.Internal:
 		return false
 	case served == api.Transaction:
 		rt.commitInTransaction(r, behind)
@@ -136,7 +136,7 @@ func (rt *Router) Diverts(r *line.Request, behind []*line.Request) bool {
 
 // Withhold is called as a request is executed here. Its answer will lack offsets that are pending in a transaction at the upstream.
 func (rt *Router) Withhold(r *line.Request) {
-	if !r.Own {
+	if !r.Internal {
 		r.Done = rt.mirror.Withhold(r.Body, r.Done)
 	}
 }

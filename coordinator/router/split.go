@@ -63,7 +63,7 @@ func (rt *Router) scatter(r *line.Request, all, unimported []string) (rest []*li
 	parts := divide(r, groups)
 	for i, part := range parts[:len(missing)] {
 		if part.Client.Ordinal = 0; i >= maxScattered { // as above
-			part.Kept = time.Now()
+			part.WaitingSince = time.Now()
 		}
 	}
 	return append(rt.apart(parts[:len(missing):len(missing)]), parts[len(missing):]...)
@@ -72,7 +72,7 @@ func (rt *Router) scatter(r *line.Request, all, unimported []string) (rest []*li
 // divide splits a request for several groups into parts that are answered together.
 func divide(r *line.Request, groups [][]string) (parts []*line.Request) {
 	answers, left, failed := make([]kmsg.Response, len(groups)), len(groups), error(nil)
-	bodies := api.Divide(r.Body, groups)
+	bodies := api.Split(r.Body, groups)
 	for i := range groups {
 		part := *r
 		part.Body = bodies[i]
@@ -89,7 +89,7 @@ func divide(r *line.Request, groups [][]string) (parts []*line.Request) {
 			}
 			whole := r.Body.ResponseKind()
 			for _, answer := range answers {
-				api.Gather(whole, answer)
+				api.Merge(whole, answer)
 			}
 			r.Done(whole, nil)
 		}

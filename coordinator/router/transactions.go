@@ -29,7 +29,7 @@ func (rt *Router) commitInTransaction(r *line.Request, behind []*line.Request) {
 	case id == "":
 		rt.loop.Fail(r, kerr.InvalidGroupID.Code)
 		rt.loop.Resume(behind)
-	case rt.state().TransactsOwn(req, rt.topics):
+	case rt.state().CommitsLocalTopic(req, rt.topics):
 		rt.refuseTransaction(id, r.Client, noTransactions, errOwnTopic)
 		rt.loop.Fail(r, noTransactions)
 		rt.loop.Resume(behind)
@@ -115,7 +115,7 @@ func (rt *Router) abort(r *line.Request, behind []*line.Request, req *kmsg.TxnOf
 		told = true
 	}
 	if !told && rt.homeOf(req.Group) == group.Returning && rt.state().Members(req.Group) > 0 && time.Now().Before(by) {
-		rt.lines.Later(r, behind, awaitsEvery, func(queue []*line.Request) { rt.abort(r, queue[1:], req, by) })
+		rt.lines.Delay(r, behind, awaitsEvery, func(queue []*line.Request) { rt.abort(r, queue[1:], req, by) })
 		return
 	}
 	if rt.aborted == nil {
@@ -136,12 +136,12 @@ var errOwnTopic = &group.Problem{
 
 // refuseTransaction notes that a producer cannot commit a group's offsets. If why is a [group.Problem], its hint is kept.
 func (rt *Router) refuseTransaction(id string, by group.Client, code int16, why error) {
-	refusal := group.Refused(&kmsg.TxnOffsetCommitRequest{Group: id}, &by, code, group.NoTransactions)
+	refusal := group.NewRejection(&kmsg.TxnOffsetCommitRequest{Group: id}, &by, code, group.RejectTransactions)
 	problem, ok := why.(*group.Problem)
 	if !ok {
 		problem = &group.Problem{Cause: why.Error()}
 	}
-	refusal.Why, refusal.WayOut = "its offsets cannot be committed in transactions: "+problem.Cause, problem.Hint
+	refusal.Why, refusal.Hint = "its offsets cannot be committed in transactions: "+problem.Cause, problem.Hint
 	rt.loop.Refused(refusal)
 }
 
@@ -188,7 +188,7 @@ func (rt *Router) Transacts(id string, by group.Client) bool {
 func (rt *Router) TransactionDenied(id string, by group.Client, transactionalID string, code int16) {
 	right := map[int16]string{
 		kerr.GroupAuthorizationFailed.Code:           "READ on the group",
-		kerr.TransactionalIDAuthorizationFailed.Code: "WRITE on the transactional id " + group.Readable(transactionalID),
+		kerr.TransactionalIDAuthorizationFailed.Code: "WRITE on the transactional id " + group.Sanitize(transactionalID),
 		kerr.TopicAuthorizationFailed.Code:           "READ on its topics",
 	}[code]
 	if right != "" {
@@ -198,7 +198,7 @@ func (rt *Router) TransactionDenied(id string, by group.Client, transactionalID 
 
 // learnFrom notes a group's home and missing rights from the upstream's answer.
 func (rt *Router) learnFrom(now time.Time, r *line.Request, id string, response kmsg.Response) {
-	switch api.Is(r.Body).Served {
+	switch api.TraitsOf(r.Body).Strategy {
 	case api.Transaction:
 		req := r.Body.(*kmsg.TxnOffsetCommitRequest)
 		delete(rt.aborted, req.ProducerID)

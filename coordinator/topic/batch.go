@@ -21,7 +21,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // publicValue returns a record's value and timestamp as clients see them. The value is built in buf, and is nil for a
 // tombstone.
-func publicValue(buf []byte, r *replicate.Placed) (value []byte, timestampMs int64) {
+func publicValue(buf []byte, r *replicate.StoredRecord) (value []byte, timestampMs int64) {
 	if r.Value == nil {
 		return nil, r.Time.UnixMilli()
 	}
@@ -36,7 +36,7 @@ type encoder struct {
 }
 
 // add appends a partition's next record and reports true, unless the batch would then exceed space bytes.
-func (e *encoder) add(r *replicate.Placed, space int) bool {
+func (e *encoder) add(r *replicate.StoredRecord, space int) bool {
 	b := &e.batch
 	value, timestampMs := publicValue(e.value[:], r)
 	if b.NumRecords == 0 {

@@ -23,7 +23,7 @@ const (
 
 	maxActiveWait   = 5 * time.Second        // per fetch forwarded to the active sidecar
 	recheckInterval = 250 * time.Millisecond // while waiting for an active sidecar, or for records from a snapshot
-	probeTimeout    = 100 * time.Millisecond // see Share
+	probeTimeout    = 100 * time.Millisecond // see BalanceFetch
 
 	noSession = -1 // the epoch of a fetch that closes its session or has none (KIP-227)
 )
@@ -42,9 +42,9 @@ func splitFetch(ours, theirs *kmsg.FetchRequest) (_, _ *kmsg.FetchRequest) {
 	return ours, theirs
 }
 
-// Share adjusts the wait and size limits of the two parts of a mixed fetch. Only the upstream part waits for records,
+// BalanceFetch adjusts the wait and size limits of the two parts of a mixed fetch. Only the upstream part waits for records,
 // and only if there are none locally.
-func (t *Topic) Share(ctx context.Context, ours, theirs *kmsg.FetchRequest) {
+func (t *Topic) BalanceFetch(ctx context.Context, ours, theirs *kmsg.FetchRequest) {
 	ours.MaxWaitMillis = 0
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -254,7 +254,7 @@ func (f *fetchState) advance(c *cursor) (more bool) {
 		return false
 	}
 	more = true
-	add := func(r replicate.Placed) bool {
+	add := func(r replicate.StoredRecord) bool {
 		first := f.bytes == 0 && f.encoder.empty() && f.bufferedBytes.Load() <= maxBufferedBytes
 		if more = f.encoder.add(&r, space) || first && f.encoder.add(&r, math.MaxInt); more {
 			c.offset = r.Offset + 1
@@ -272,7 +272,7 @@ func (f *fetchState) advance(c *cursor) (more bool) {
 		return false
 	default:
 		stored = min(stored, f.ends[c.Partition])
-		c.ErrorCode = f.scan(c.Partition, c.offset, func(r replicate.Placed) bool { return r.Offset < stored && add(r) })
+		c.ErrorCode = f.scan(c.Partition, c.offset, func(r replicate.StoredRecord) bool { return r.Offset < stored && add(r) })
 		if more = more && c.ErrorCode == 0; more {
 			c.offset = stored // skip a gap left by compaction
 		}

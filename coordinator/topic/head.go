@@ -53,12 +53,12 @@ type head struct {
 type partitionHead struct {
 	from, next  int64
 	chunks      []*chunk
-	unpublished []replicate.Placed // not yet encoded into chunks
+	unpublished []replicate.StoredRecord // not yet encoded into chunks
 }
 
 // chunk is an immutable run of records with consecutive offsets, and their encoded batch.
 type chunk struct {
-	records []replicate.Placed
+	records []replicate.StoredRecord
 	batch   []byte
 }
 
@@ -95,7 +95,7 @@ func (h *head) stopIfUnused() {
 }
 
 // feed receives a new record. It runs on the log's goroutine.
-func (h *head) feed(r replicate.Placed) {
+func (h *head) feed(r replicate.StoredRecord) {
 	if r.Partition >= Partitions {
 		return
 	}
@@ -133,7 +133,7 @@ func (h *head) publish(urgent bool) {
 }
 
 // takeUnpublished removes and returns the records to publish, and schedules the next pause.
-func (h *head) takeUnpublished(urgent bool) (fresh [Partitions][]replicate.Placed, some bool) {
+func (h *head) takeUnpublished(urgent bool) (fresh [Partitions][]replicate.StoredRecord, some bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()

@@ -78,7 +78,7 @@ func (a *call) findOffset(p *kmsg.ListOffsetsResponseTopicPartition, timestamp, 
 	case latestTiered, pendingUpload:
 	default:
 		var buf [256]byte
-		p.ErrorCode = a.scan(p.Partition, 0, func(r replicate.Placed) bool {
+		p.ErrorCode = a.scan(p.Partition, 0, func(r replicate.StoredRecord) bool {
 			if _, timestampMs := publicValue(buf[:], &r); timestampMs >= timestamp && timestampMs > p.Timestamp {
 				p.Offset, p.Timestamp = r.Offset, timestampMs
 			}

@@ -29,8 +29,8 @@ const activeTimeout = 2 * time.Second
 type Log interface {
 	LogID() [16]byte
 	Ends(ends []int64) (hasLog bool)
-	Read(partition int32, offset int64, yield func(replicate.Placed) bool) error
-	Follow(func(replicate.Placed))
+	Read(partition int32, offset int64, yield func(replicate.StoredRecord) bool) error
+	Follow(func(replicate.StoredRecord))
 }
 
 // Active is the active sidecar, which may be this one.
@@ -165,7 +165,7 @@ func (a *call) askActive(req kmsg.Request, wait time.Duration) kmsg.Response {
 }
 
 // scan reads the store, waiting for other readers first. It returns a Kafka error code.
-func (a *call) scan(partition int32, offset int64, yield func(replicate.Placed) bool) int16 {
+func (a *call) scan(partition int32, offset int64, yield func(replicate.StoredRecord) bool) int16 {
 	select {
 	case a.storeSem <- struct{}{}:
 		defer func() { <-a.storeSem }()

@@ -31,9 +31,9 @@ type sidecar struct {
 	reads   atomic.Int32
 
 	mu       sync.Mutex
-	records  []replicate.Placed
+	records  []replicate.StoredRecord
 	ends     [Partitions]int64
-	follower func(replicate.Placed)
+	follower func(replicate.StoredRecord)
 }
 
 func newSidecar(t *testing.T) *sidecar {
@@ -68,13 +68,13 @@ func (s *sidecar) Ends(ends []int64) bool {
 	return !s.noCopy
 }
 
-func (s *sidecar) Follow(f func(replicate.Placed)) {
+func (s *sidecar) Follow(f func(replicate.StoredRecord)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.follower = f
 }
 
-func (s *sidecar) Read(partition int32, from int64, yield func(replicate.Placed) bool) error {
+func (s *sidecar) Read(partition int32, from int64, yield func(replicate.StoredRecord) bool) error {
 	s.reads.Add(1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,7 +90,7 @@ func (s *sidecar) put(partition int32, value []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	key := kmsg.OffsetCommitKey{Version: 1, Group: "g", Topic: "t"}
-	r := replicate.Placed{Record: replicate.Record{Partition: partition, Key: key.AppendTo(nil), Value: value}, Offset: s.ends[partition], Time: time.Now()}
+	r := replicate.StoredRecord{Record: replicate.Record{Partition: partition, Key: key.AppendTo(nil), Value: value}, Offset: s.ends[partition], Time: time.Now()}
 	s.records = append(s.records, r)
 	if s.ends[partition]++; s.follower != nil {
 		s.follower(r)
@@ -107,7 +107,7 @@ func (s *sidecar) commit(times ...int64) {
 func (s *sidecar) compact(offsets ...int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.records = slices.DeleteFunc(s.records, func(r replicate.Placed) bool { return slices.Contains(offsets, r.Offset) })
+	s.records = slices.DeleteFunc(s.records, func(r replicate.StoredRecord) bool { return slices.Contains(offsets, r.Offset) })
 }
 
 func (s *sidecar) ask(req kmsg.Request) kmsg.Response {

@@ -21,9 +21,9 @@ type Upstream interface {
 	Tails(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error
 }
 
-// Before wraps u so that __consumer_offsets has this topic's ID and offsets, for the groups that consume it. Other
+// Overlay wraps u so that __consumer_offsets has this topic's ID and offsets, for the groups that consume it. Other
 // requests, such as those about transactions, still refer to the upstream's topic.
-func (t *Topic) Before(u Upstream) Upstream { return overlay{u, t} }
+func (t *Topic) Overlay(u Upstream) Upstream { return overlay{u, t} }
 
 type overlay struct {
 	Upstream

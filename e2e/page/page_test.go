@@ -33,7 +33,7 @@ func known[T any](v T) *T { return &v }
 func manyGroups(now time.Time) *coordinator.Reports {
 	all := &coordinator.Reports{ActiveSince: now.Add(-time.Hour), Upstream: "up to date"}
 	for i := range 10_000 {
-		g := coordinator.ShortEntry{Summary: group.Summary{Group: fmt.Sprintf("service-%05d.worker", i), State: "Stable", Type: "consumer", Members: 3, Offsets: 12}, Home: "here",
+		g := coordinator.GroupSummary{Summary: group.Summary{Group: fmt.Sprintf("service-%05d.worker", i), State: "Stable", Type: "consumer", Members: 3, Offsets: 12}, Home: "here",
 			Lag: known(int64(i % 300)), Behind: known(float64(i % 7)), Status: "moving", StatusSince: now.Add(-time.Duration(i) * time.Second)}
 		switch {
 		case i == 17:
@@ -54,14 +54,14 @@ func manyGroups(now time.Time) *coordinator.Reports {
 	for i := range 8 {
 		all.Rebalances = append(all.Rebalances, rebalance(fmt.Sprintf("service-%05d.worker", i*7), now.Add(time.Duration(i-9)*time.Minute), int32(i)))
 	}
-	slices.SortFunc(all.Groups, func(a, b coordinator.ShortEntry) int { return strings.Compare(a.Group, b.Group) })
+	slices.SortFunc(all.Groups, func(a, b coordinator.GroupSummary) int { return strings.Compare(a.Group, b.Group) })
 	return all
 }
 
 func rebalance(id string, ended time.Time, generation int32) group.Rebalance {
 	r := group.Rebalance{Group: id, Generation: generation, Outcome: group.Assigned, Members: 12, Began: ended.Add(-800 * time.Millisecond), Ended: ended,
 		Causes: []group.Cause{{Why: group.Joined, Count: 1, Members: []group.MemberName{{Client: fmt.Sprintf("worker-%d", generation), Host: "10.1.2.3"}}}}}
-	r.Because = r.Why()
+	r.Because = r.Explain()
 	return r
 }
 
@@ -71,7 +71,7 @@ func oneGroup(now time.Time) *coordinator.Report {
 		StatusWhy: "4 of 40 partitions have stood still for 21 min, with 16,000 records to read.", ActiveSince: now.Add(-time.Hour)}
 	r.Group, r.State, r.ProtocolType, r.Protocol, r.Generation, r.Since = longest, "Stable", "consumer", "range", 7, now.Add(-25*time.Minute)
 	for i := range 12 {
-		m := group.MemberLook{MemberName: group.MemberName{ID: fmt.Sprintf("worker-%d-6ba7b810-9dad-11d1-80b4-00c04fd430c8", i), Client: fmt.Sprintf("reconciliation-worker-eu-central-1-pod-%d", i), Host: fmt.Sprintf("10.1.2.%d", i)},
+		m := group.MemberDescription{MemberName: group.MemberName{ID: fmt.Sprintf("worker-%d-6ba7b810-9dad-11d1-80b4-00c04fd430c8", i), Client: fmt.Sprintf("reconciliation-worker-eu-central-1-pod-%d", i), Host: fmt.Sprintf("10.1.2.%d", i)},
 			Doing: group.Consuming, Heard: now.Add(-2 * time.Second), SessionTimeout: 45_000, RebalanceTimeout: 300_000, Commits: 250, FirstCommit: now.Add(-20 * time.Minute), LastCommit: now.Add(-4 * time.Second)}
 		for p := int32(i); p < 40; p += 12 {
 			if len(m.Partitions) == 0 {
@@ -82,7 +82,7 @@ func oneGroup(now time.Time) *coordinator.Report {
 		r.Members = append(r.Members, m)
 	}
 	for p := range int32(40) {
-		o := group.OffsetLook{Topic: topic, Partition: p, Offset: 1_234_000 + int64(p), Committed: now.Add(-4 * time.Second), Lag: known(int64(p % 9)), Behind: known(0.4), Status: "moving"}
+		o := group.OffsetDescription{Topic: topic, Partition: p, Offset: 1_234_000 + int64(p), Committed: now.Add(-4 * time.Second), Lag: known(int64(p % 9)), Behind: known(0.4), Status: "moving"}
 		if p%12 == 5 {
 			o.Committed, o.Lag, o.Behind, o.Status = now.Add(-21*time.Minute), known(3500+int64(p)*20), known(1260.0), "stalled"
 			o.StatusSince = o.Committed
@@ -93,9 +93,9 @@ func oneGroup(now time.Time) *coordinator.Report {
 	for i := range 3 {
 		r.Rebalances = append(r.Rebalances, rebalance(longest, now.Add(time.Duration(i*11-47)*time.Minute), int32(5+i)))
 	}
-	r.Refusals = []coordinator.Refused{{Since: now.Add(-15 * time.Minute), At: now.Add(-4 * time.Second), Count: 214, Refusal: group.Refusal{
-		Group: longest, Client: "reconciliation-worker-eu-central-1-pod-13", Host: "10.1.2.13", Asked: "to join", Error: "INCONSISTENT_GROUP_PROTOCOL", Reason: group.OtherAssignor,
-		Why: "it has no assignor that all members have: it offers cooperative-sticky, and they have range", WayOut: "give all consumers of the group the same partition.assignment.strategy"}}}
+	r.Refusals = []coordinator.Refused{{Since: now.Add(-15 * time.Minute), At: now.Add(-4 * time.Second), Count: 214, Rejection: group.Rejection{
+		Group: longest, Client: "reconciliation-worker-eu-central-1-pod-13", Host: "10.1.2.13", Asked: "to join", Error: "INCONSISTENT_GROUP_PROTOCOL", Reason: group.RejectAssignor,
+		Why: "it has no assignor that all members have: it offers cooperative-sticky, and they have range", Hint: "give all consumers of the group the same partition.assignment.strategy"}}}
 	r.Explain()
 	return r
 }
@@ -103,14 +103,14 @@ func oneGroup(now time.Time) *coordinator.Report {
 const topic = "payments.settlements.reconciled.events.v2"
 
 // trail has the group stand still for the last third of what is asked for.
-func trail(now, since, until time.Time, step time.Duration) *coordinator.Trail {
-	c := &coordinator.Trail{Group: longest, Now: now, Oldest: now.Add(-29 * 24 * time.Hour), Undo: []string{"offset-sidecar groups undo --to", longest}}
+func trail(now, since, until time.Time, step time.Duration) *coordinator.LagHistory {
+	c := &coordinator.LagHistory{Group: longest, Now: now, Oldest: now.Add(-29 * 24 * time.Hour), Undo: []string{"offset-sidecar groups undo --to", longest}}
 	for at := since.Truncate(step).Add(step); !at.After(until); at = at.Add(step) {
 		c.Moments = append(c.Moments, at)
 	}
 	c.Lag = make([]*int64, len(c.Moments))
 	for p := range int32(40) {
-		one := coordinator.PartitionTrail{Topic: topic, Partition: p}
+		one := coordinator.PartitionLagHistory{Topic: topic, Partition: p}
 		for i, at := range c.Moments {
 			lag := int64(40 + i*37%23)
 			if still := at.Sub(now.Add(-21 * time.Minute)); p%12 == 5 && still > 0 {
@@ -162,15 +162,15 @@ func serve(t *testing.T, glance string, groups func() *coordinator.Reports) stri
 		t.Fatal(err)
 	}
 	server := admin.Serve(nil, listener, admin.Probe{
-		Glance: func() any { return json.RawMessage(glance) },
-		Groups: func(context.Context) (*coordinator.Reports, error) { return groups(), nil },
+		Overview: func() any { return json.RawMessage(glance) },
+		Groups:   func(context.Context) (*coordinator.Reports, error) { return groups(), nil },
 		Group: func(_ context.Context, id string) (*coordinator.Report, error) {
 			if id == "deleted" {
 				return nil, admin.ErrNoGroup
 			}
 			return oneGroup(time.Now()), nil
 		},
-		Trail: func(_ context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.Trail, error) {
+		LagHistory: func(_ context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.LagHistory, error) {
 			if id == "fresh" { // it has committed nothing
 				return nil, admin.ErrNoGroup
 			}
@@ -205,7 +205,7 @@ func browse(t *testing.T, seen any, script string, args ...string) {
 func TestTheHeadlineSaysWhatIsWrong(t *testing.T) {
 	none := func() *coordinator.Reports { return &coordinator.Reports{} }
 	well := func() *coordinator.Reports {
-		return &coordinator.Reports{Groups: []coordinator.ShortEntry{{Summary: group.Summary{Group: "a"}, Status: "moving"}, {Summary: group.Summary{Group: "b"}, Status: "idle"}}}
+		return &coordinator.Reports{Groups: []coordinator.GroupSummary{{Summary: group.Summary{Group: "a"}, Status: "moving"}, {Summary: group.Summary{Group: "b"}, Status: "idle"}}}
 	}
 	silent := strings.Replace(glance, `"seeds"`, `"error": "connection refused", "seeds"`, 1)
 	cases := []struct {

@@ -21,8 +21,8 @@ func TestStoreIsFullNearOpenFileLimit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if s.checkFileLimit(); s.Full() != full || s.Roomy() == full {
-			t.Errorf("with %d files: full is %v, and roomy %v", files, s.Full(), s.Roomy())
+		if s.checkFileLimit(); s.Full() != full || s.HasHeadroom() == full {
+			t.Errorf("with %d files: full is %v, and roomy %v", files, s.Full(), s.HasHeadroom())
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)

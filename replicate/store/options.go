@@ -43,11 +43,11 @@ type Options struct {
 	journal int                // size of each journal file; negative disables the journal
 }
 
-// LittleMemory is the value of Options.Memory below which the store uses fewer memtables and halves the tail and the
+// LowMemoryLimit is the value of Options.Memory below which the store uses fewer memtables and halves the tail and the
 // journal.
-const LittleMemory = 512 << 20
+const LowMemoryLimit = 512 << 20
 
-func (o *Options) lowMemory() bool { return o.Memory > 0 && o.Memory < LittleMemory }
+func (o *Options) lowMemory() bool { return o.Memory > 0 && o.Memory < LowMemoryLimit }
 
 // journalBytes returns the size of each journal file.
 func (o *Options) journalBytes() int {

@@ -144,9 +144,9 @@ func (l *RaftLog) checkSpace(entries []*raft.Log, total int) error {
 	if cut {
 		return nil
 	}
-	err := l.s.Room(int64(total))
+	err := l.s.CheckFreeSpace(int64(total))
 	command := func(e *raft.Log) bool { return e.Type == raft.LogCommand }
-	if errors.Is(err, ErrNoSpace) && !slices.ContainsFunc(entries, command) && l.s.Spare() {
+	if errors.Is(err, ErrNoSpace) && !slices.ContainsFunc(entries, command) && l.s.HasReserve() {
 		return nil
 	}
 	return err
@@ -279,7 +279,7 @@ func (l *RaftLog) DeleteRange(lo, hi uint64) error {
 	l.s.mu.Lock()
 	cut := hi > l.s.flushed.Index // deleting flushed entries only frees space
 	l.s.mu.Unlock()
-	if cut && l.s.dir != nil && !l.s.Spare() {
+	if cut && l.s.dir != nil && !l.s.HasReserve() {
 		return ErrNoSpace
 	}
 	var err error

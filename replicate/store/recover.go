@@ -48,9 +48,9 @@ func (s *Store) Membership() (c raft.Configuration, index uint64, err error) {
 	return c, index, nil
 }
 
-// Newest returns the time at which the newest record was written, or the zero time if there are no records. It is exact
+// LastWriteTime returns the time at which the newest record was written, or the zero time if there are no records. It is exact
 // while the entry is in the raft log; after that it is the timestamp stored with the flushed record.
-func (s *Store) Newest() (time.Time, error) {
+func (s *Store) LastWriteTime() (time.Time, error) {
 	first, last := s.raftLog.bounds()
 	for i := last; i > 0 && i >= first; i-- {
 		var entry raft.Log

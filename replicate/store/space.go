@@ -28,33 +28,33 @@ func (s *Store) Size() (used, free int64) {
 	return used, free
 }
 
-// Room returns ErrNoSpace if an append of size bytes would fail. A leader calls it to reject an entry up front, because
+// CheckFreeSpace returns ErrNoSpace if an append of size bytes would fail. A leader calls it to reject an entry up front, because
 // raft steps down when its log store fails.
-func (s *Store) Room(size int64) error {
+func (s *Store) CheckFreeSpace(size int64) error {
 	if s.dir == nil {
 		return nil
 	}
 	return s.dir.guard.check(size)
 }
 
-// Spare reports whether there is space for the small writes that raft needs to elect a leader.
-func (s *Store) Spare() bool { return s.dir == nil || s.dir.guard.hasReserve() }
+// HasReserve reports whether there is space for the small writes that raft needs to elect a leader.
+func (s *Store) HasReserve() bool { return s.dir == nil || s.dir.guard.hasReserve() }
 
 // Full reports whether appends fail, or are about to, for lack of disk space or file descriptors.
 func (s *Store) Full() bool {
-	return s.dir != nil && (s.nearFileLimit.Load() || !s.dir.guard.hasFree(FullAhead))
+	return s.dir != nil && (s.nearFileLimit.Load() || !s.dir.guard.hasFree(FullMargin))
 }
 
-// Roomy reports whether the store is comfortably short of Full. A node checks it before it accepts leadership, so that
+// HasHeadroom reports whether the store is comfortably short of Full. A node checks it before it accepts leadership, so that
 // it need not hand it over again immediately.
-func (s *Store) Roomy() bool {
-	return s.dir == nil || !s.nearFileLimit.Load() && s.dir.guard.hasFree(2*FullAhead)
+func (s *Store) HasHeadroom() bool {
+	return s.dir == nil || !s.nearFileLimit.Load() && s.dir.guard.hasFree(2*FullMargin)
 }
 
-// Starved reports whether the database has been blocked on a full disk for over a second. It cannot be closed until
+// BlockedOnDisk reports whether the database has been blocked on a full disk for over a second. It cannot be closed until
 // space is freed.
-func (s *Store) Starved() bool { return s.dir != nil && s.dir.guard.starved() }
+func (s *Store) BlockedOnDisk() bool { return s.dir != nil && s.dir.guard.starved() }
 
 func (s *Store) checkSpace() error {
-	return s.Room(0)
+	return s.CheckFreeSpace(0)
 }

@@ -28,9 +28,9 @@ const (
 	// spaceCacheTTL is how long a statfs result is reused, less the store's own writes. Other processes cannot use up
 	// MinFree that quickly.
 	spaceCacheTTL = 5 * time.Millisecond
-	// FullAhead is the margin by which Full reports true before appends fail. It covers what can be written before the
+	// FullMargin is the margin by which Full reports true before appends fail. It covers what can be written before the
 	// caller checks again.
-	FullAhead = 8 << 20
+	FullMargin = 8 << 20
 )
 
 const ballastDeleted = "deleted the ballast file to free disk space"

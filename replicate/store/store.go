@@ -505,7 +505,7 @@ func (s *Store) closeDatabase() error {
 			}
 			open = false
 		case <-look.C:
-			if s.Starved() {
+			if s.BlockedOnDisk() {
 				s.abandon(ErrNoSpace)
 				return nil
 			}

@@ -480,8 +480,8 @@ func TestCallsAfterCloseReturnErrClosing(t *testing.T) {
 		"put":    func() error { return s.Local().Put("key", []byte("value")) },
 		"latest": func() error { return s.Latest(func(Record) error { return nil }) },
 		"read":   func() error { return s.Read(0, 0, func(Stored) bool { return true }) },
-		"size":   func() error { s.Size(); return errors.Join(s.Room(0), ErrClosing) },
-		"full":   func() error { _, _ = s.Full(), s.Roomy(); return ErrClosing },
+		"size":   func() error { s.Size(); return errors.Join(s.CheckFreeSpace(0), ErrClosing) },
+		"full":   func() error { _, _ = s.Full(), s.HasHeadroom(); return ErrClosing },
 	}
 	var others sync.WaitGroup
 	for what, call := range calls { // concurrently with Close

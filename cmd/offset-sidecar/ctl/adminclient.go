@@ -165,7 +165,7 @@ func groupsList(c *verb.Invocation) error {
 	return showAdminResource(c, "/groups?format=json", &all, func(w io.Writer) error { return admin.WriteGroups(w, &all) }, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "state", "members", "partitions", "lag", "home", "status"})
 		for _, g := range all.Groups {
-			if g.State == coordinator.NoState { // not a real group, so it would mislead scripts
+			if g.State == coordinator.DeadState { // not a real group, so it would mislead scripts
 				continue
 			}
 			members, partitions := int64(g.Members), int64(g.Offsets)

@@ -66,7 +66,7 @@ func Adopt(c *verb.Invocation) error {
 		return migrate("here")(c) // reports the missing argument
 	}
 	if c.Bool("execute") || len(c.Args) > 0 {
-		return exit.UsageError(fmt.Errorf("--check GROUP only asks: leave it out to have groups adopted ('offset-sidecar adopt --execute %s')", phrase.LastWords(group)))
+		return exit.UsageError(fmt.Errorf("--check GROUP only asks: leave it out to have groups adopted ('offset-sidecar adopt --execute %s')", phrase.GroupArgs(group)))
 	}
 	output, err := verb.OutputFormat(c, "table", "json")
 	if err != nil {
@@ -260,7 +260,7 @@ func (s *AdoptionStatus) setVerdict(mode mirror.Mode) {
 		s.OK, s.Verdict = true, "yes, but there is no need: it commits in transactions, so it is at home at your Kafka, and its members may move behind the sidecars one by one; "+transactionalWarning
 	case len(s.Members) > 0 && (mode == mirror.Passthrough || mode == mirror.MirrorOffsets && s.Protocol == group.ConsumerType):
 		s.OK, s.Verdict = true, fmt.Sprintf("yes: its %s may move behind the sidecars one by one%s, and stay in the group; once all are there 'offset-sidecar adopt --execute %s' takes it over",
-			phrase.Quantity(len(s.Members), "member"), map[bool]string{true: ", each with group.protocol=classic"}[s.ProtocolDisabled], phrase.LastWords(s.Group))
+			phrase.Quantity(len(s.Members), "member"), map[bool]string{true: ", each with group.protocol=classic"}[s.ProtocolDisabled], phrase.GroupArgs(s.Group))
 	case len(s.Members) > 0:
 		s.Verdict = fmt.Sprintf("not yet: it has %s at the upstream, and the sidecars refuse it until those have gone: stop them, then start them with a sidecar as their bootstrap.servers; "+
 			"or move them one by one, with --upstream-offsets passthrough", phrase.Quantity(len(s.Members), "member"))
@@ -292,7 +292,7 @@ func (s *AdoptionStatus) setVerdict(mode mirror.Mode) {
 
 // importCommand returns the command line that imports the group's upstream offsets.
 func (s *AdoptionStatus) importCommand() string {
-	return fmt.Sprintf("'offset-sidecar groups import --from %s --group %s --execute'", s.upstreamAddrs, phrase.Quoted(s.Group))
+	return fmt.Sprintf("'offset-sidecar groups import --from %s --group %s --execute'", s.upstreamAddrs, phrase.ShellQuote(s.Group))
 }
 
 func (s *AdoptionStatus) write(w io.Writer) error {

@@ -295,7 +295,7 @@ func (k *kafkaClient) commitBatch(ctx context.Context, group string, changes []c
 	case errors.Is(err, kerr.UnknownMemberID):
 		return 0, errors.New("it has members now: stop its consumers first")
 	case errors.Is(err, kerr.CoordinatorNotAvailable):
-		return 0, fmt.Errorf("%w A sidecar answers so for a group that has members in its Kafka: 'offset-sidecar adopt --check %s' tells", k.wrapErr("committing", err), phrase.Quoted(group))
+		return 0, fmt.Errorf("%w A sidecar answers so for a group that has members in its Kafka: 'offset-sidecar adopt --check %s' tells", k.wrapErr("committing", err), phrase.ShellQuote(group))
 	case failed == n:
 		return 0, k.wrapErr("committing", err)
 	}

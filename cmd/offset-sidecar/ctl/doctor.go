@@ -323,7 +323,7 @@ func (d *doctor) checkTopics(ctx context.Context) {
 	case seen == 0:
 		d.warn("topics", "if there should be some: a client without a password is User:ANONYMOUS to Kafka, and needs DESCRIBE on them", "none can be seen")
 	case len(denied) > 0:
-		d.warn("topics", "clients with a name of their own may; others need READ on them", "%d of %d may not be read by the sidecar: %s", len(denied), seen, phrase.Some(denied, " and "))
+		d.warn("topics", "clients with a name of their own may; others need READ on them", "%d of %d may not be read by the sidecar: %s", len(denied), seen, phrase.ShortList(denied, " and "))
 	default:
 		d.ok("topics", "%s can be seen and read", phrase.Quantity(seen, "topic"))
 	}
@@ -396,7 +396,7 @@ func (d *doctor) checkGroups(ctx context.Context) {
 		}
 	}
 	if len(used) > 0 {
-		d.warn("groups", "stop those consumers, or move them one by one: 'offset-sidecar adopt --check "+phrase.Quoted(used[0])+"' says how", "used by consumers that connect to Kafka directly; the sidecars do not serve them until those consumers have gone: %s", phrase.Some(used, " and "))
+		d.warn("groups", "stop those consumers, or move them one by one: 'offset-sidecar adopt --check "+phrase.ShellQuote(used[0])+"' says how", "used by consumers that connect to Kafka directly; the sidecars do not serve them until those consumers have gone: %s", phrase.ShortList(used, " and "))
 	} else if len(claimants) == 0 {
 		d.ok("groups", "may be read and written in your Kafka, and have no other users")
 	}
@@ -477,7 +477,7 @@ func (d *doctor) checkDisk() {
 		return
 	}
 	free, total, err := store.Space(existing)
-	floor := store.Floor(settings.MinFreeBytes, total) + store.FullAhead
+	floor := store.Floor(settings.MinFreeBytes, total) + store.FullMargin
 	switch text := fmt.Sprintf("%s can be written, %d MiB are free", dir, free>>20); {
 	case err != nil:
 		d.warn("disk", "", "%s: %v", existing, err)
@@ -515,7 +515,7 @@ func (d *doctor) checkPorts() {
 		s = &status.Sidecar{}
 	}
 	listen := d.config.Proxy.Listen
-	if host, port, _, err := proxy.ReadListen(listen, d.config.Proxy.AdvertiseHost); err == nil {
+	if host, port, _, err := proxy.ParseListen(listen, d.config.Proxy.AdvertiseHost); err == nil {
 		listen = net.JoinHostPort(host, strconv.Itoa(port))
 	}
 	check("--listen", listen, "tcp", s.Listen)
@@ -581,9 +581,9 @@ func (d *doctor) checkPeers(ctx context.Context) {
 		}
 	}
 	if len(silent) > 0 {
-		d.warn("peers", "start them, or make their --gossip reachable from here, by TCP and UDP", "no answer from %s", phrase.Some(silent, " and "))
+		d.warn("peers", "start them, or make their --gossip reachable from here, by TCP and UDP", "no answer from %s", phrase.ShortList(silent, " and "))
 	}
 	if len(answered) > 0 {
-		d.ok("peers", "reached: %s", phrase.Some(answered, " and "))
+		d.ok("peers", "reached: %s", phrase.ShortList(answered, " and "))
 	}
 }

@@ -30,7 +30,7 @@ func Groups(p *verb.Program) *cli.Command {
 	read := &cli.StringFlag{Name: "format", Usage: "input `FORMAT`: csv (any table of group, topic, partition and offset, as written by Kafka's tools, rpk or a spreadsheet), json, or bytes (csv with names that are not UTF-8)", DefaultText: "detected from the content"}
 	file := &cli.StringFlag{Name: "output", Usage: "write to `FILE`", DefaultText: "stdout"}
 	from := &cli.StringFlag{Name: "from", Usage: "read offsets from the Kafka cluster or sidecar at `HOST:PORT` instead of FILE"}
-	since := []cli.Flag{&cli.StringFlag{Name: "since", Usage: "show only commits at or after `TIME`: " + phrase.MomentHelp}}
+	since := []cli.Flag{&cli.StringFlag{Name: "since", Usage: "show only commits at or after `TIME`: " + phrase.TimeHelp}}
 	to := func(usage string) []cli.Flag { return []cli.Flag{&cli.StringFlag{Name: "to", Usage: usage}} }
 	return verb.CommandGroup("groups", "inspect groups, and reset, export or import their offsets",
 		p.NewCommand("list", "list groups and their states", groupsList, verb.ViewFlags()),
@@ -38,9 +38,9 @@ func Groups(p *verb.Program) *cli.Command {
 		p.NewCommand("explain GROUP", "diagnose a group: its status, recent rebalances and suggested fixes", groupsExplain, verb.ViewFlags()),
 		p.NewCommand("history GROUP", "show a group's commit history, newest first", groupsHistory, topicFlag, since, verb.ViewFlags()),
 		withPartialSuccessHelp(p.NewCommand("undo GROUP", "restore a group's offsets as of an earlier time (dry run without --execute)",
-			groupsUndo, to("`TIME` to restore: "+phrase.MomentHelp), verb.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, waitFlag)),
+			groupsUndo, to("`TIME` to restore: "+phrase.TimeHelp), verb.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, waitFlag)),
 		withPartialSuccessHelp(p.NewCommand("seek GROUP", "reset a group's offsets in a topic (dry run without --execute)",
-			groupsSeek, topicFlag, to("target: an `OFFSET`, earliest, latest, +N or -N from the current offset, or the first record at or after a time: "+phrase.MomentHelp), BootstrapFlag, ExecuteFlag, waitFlag)),
+			groupsSeek, topicFlag, to("target: an `OFFSET`, earliest, latest, +N or -N from the current offset, or the first record at or after a time: "+phrase.TimeHelp), BootstrapFlag, ExecuteFlag, waitFlag)),
 		withPartialSuccessHelp(p.NewCommand("clone FROM TO", "copy the offsets of group FROM to group TO, as for a blue/green deployment (dry run without --execute)",
 			groupsClone, BootstrapFlag, ExecuteFlag, waitFlag)),
 		p.NewCommand("delete GROUP", "delete a group and its offsets (dry run without --execute)", groupsDelete, BootstrapFlag, ExecuteFlag, waitFlag),
@@ -196,7 +196,7 @@ func matchesAny(patterns []string, group string) bool {
 func unmatchedPatterns(patterns, groups []string, where, hint string) (reported skipped) {
 	for _, pattern := range patterns {
 		if !slices.ContainsFunc(groups, func(name string) bool { return mirror.Matches(pattern, name) }) {
-			reported.add("--group "+phrase.Quoted(pattern), fmt.Errorf("%s has no group that fits%s", where, cmp.Or(phrase.DidYouMean(pattern, groups), hint)))
+			reported.add("--group "+phrase.ShellQuote(pattern), fmt.Errorf("%s has no group that fits%s", where, cmp.Or(phrase.DidYouMean(pattern, groups), hint)))
 		}
 	}
 	return reported
@@ -263,7 +263,7 @@ func (k *kafkaClient) committedOffsets(ctx context.Context, group string) (kadm.
 		return kadm.OffsetResponses{}, nil
 	}
 	if errors.Is(err, kerr.NotCoordinator) {
-		return nil, fmt.Errorf("%w A sidecar answers so for a group that has members in its Kafka: 'offset-sidecar adopt --check %s' tells", k.wrapErr("reading the offsets of "+phrase.Group(group), err), phrase.Quoted(group))
+		return nil, fmt.Errorf("%w A sidecar answers so for a group that has members in its Kafka: 'offset-sidecar adopt --check %s' tells", k.wrapErr("reading the offsets of "+phrase.Group(group), err), phrase.ShellQuote(group))
 	}
 	if err != nil {
 		return nil, k.wrapErr("reading the offsets of "+phrase.Group(group), err)

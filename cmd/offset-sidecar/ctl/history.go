@@ -35,7 +35,7 @@ func groupsHistory(c *verb.Invocation) error {
 	}
 	var since time.Time
 	if text := c.String("since"); text != "" {
-		if since, err = phrase.ParseMoment(text, time.Now()); err != nil {
+		if since, err = phrase.ParseTime(text, time.Now()); err != nil {
 			return exit.UsageError(fmt.Errorf("--since: %w", err))
 		}
 		query.Set("since", since.Format(time.RFC3339))
@@ -43,7 +43,7 @@ func groupsHistory(c *verb.Invocation) error {
 	var history coordinator.CommitHistory
 	return showHistory(c, query, &history, func(w io.Writer) error {
 		if !since.IsZero() {
-			phrase.Fprintf(c.Stderr, "since %s:\n", admin.Clock(since)) // on stderr, because scripts may parse the table
+			phrase.Fprintf(c.Stderr, "since %s:\n", admin.FormatTime(since)) // on stderr, because scripts may parse the table
 		}
 		if hint := partitionHint(topic); hint != "" && len(history.Commits) == 0 {
 			phrase.Fprintf(c.Stderr, "%s\n", hint)

@@ -11,7 +11,7 @@ import (
 // A time printed in a table is valid input.
 func TestPrintedTimeIsValidInput(t *testing.T) {
 	at := time.Now().Truncate(time.Second)
-	if got, err := phrase.ParseMoment(admin.Clock(at), at); err != nil || !got.Equal(at) {
-		t.Errorf("%s is read as %s (%v)", admin.Clock(at), got, err)
+	if got, err := phrase.ParseTime(admin.FormatTime(at), at); err != nil || !got.Equal(at) {
+		t.Errorf("%s is read as %s (%v)", admin.FormatTime(at), got, err)
 	}
 }

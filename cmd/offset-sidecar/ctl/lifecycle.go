@@ -80,7 +80,7 @@ func readinessCheck(c *verb.Invocation) (func(context.Context) error, error) {
 		if unknown != nil {
 			return unknown
 		}
-		if err := checkReady(ctx, admin.Direct, addr); err != nil {
+		if err := checkReady(ctx, admin.DirectTransport, addr); err != nil {
 			if what := wrongPortError("--http", addr, err); what != nil {
 				return what
 			}
@@ -162,16 +162,16 @@ func adminPost(c *verb.Invocation, route string) error {
 	if err != nil {
 		return err
 	}
-	req.Header.Set(admin.AskedHeader, c.Command.Name)
+	req.Header.Set(admin.ActionHeader, c.Command.Name)
 	req.Header.Set("User-Agent", c.CommandPath())
-	resp, err := admin.Direct.RoundTrip(req)
+	resp, err := admin.DirectTransport.RoundTrip(req)
 	switch {
 	case ctx.Err() != nil:
 		return errors.New("interrupted; the sidecar goes on with it")
 	case err != nil:
 		return adminError(addr, err)
 	}
-	body, err := admin.ReadAnswer(resp)
+	body, err := admin.ReadResponse(resp)
 	if err != nil {
 		return adminError(addr, err)
 	}

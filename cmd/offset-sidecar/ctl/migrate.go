@@ -90,7 +90,7 @@ func migrate(to string) func(*verb.Invocation) error {
 			if !hinted && time.Since(started) >= slowMigrationAfter && to == "here" {
 				hinted = true
 				phrase.Fprintf(c.Stderr, "Meanwhile its consumers behind the sidecars get no partitions: have those that are waited for connect to a sidecar, or stop them. "+
-					"'offset-sidecar handover --execute %s' calls it off.\n", phrase.LastWords(slices.DeleteFunc(slices.Clone(groups), func(group string) bool { return owners[group] == to })...))
+					"'offset-sidecar handover --execute %s' calls it off.\n", phrase.GroupArgs(slices.DeleteFunc(slices.Clone(groups), func(group string) bool { return owners[group] == to })...))
 			}
 			select {
 			case <-ctx.Done():
@@ -124,7 +124,7 @@ func (k *kafkaClient) checkAdoptable(ctx context.Context, groups []string) (adop
 		return groups, nil, nil // the next request will report the error
 	}
 	for _, id := range groups {
-		if kind := listed[id].ProtocolType; kind == coordinator.ByShare || kind == coordinator.ByStreams {
+		if kind := listed[id].ProtocolType; kind == coordinator.ReasonShare || kind == coordinator.ReasonStreams {
 			err = errors.Join(err, fmt.Errorf("group %s: it is a %s group, which only your Kafka can serve: it stays at home there, and its members may use a sidecar as they are", phrase.Group(id), kind))
 			continue
 		}

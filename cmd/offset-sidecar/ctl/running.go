@@ -117,6 +117,6 @@ func printNewGroups(ctx context.Context, c *verb.Invocation, k *kafkaClient, new
 		others := slices.DeleteFunc(listed.Groups(), func(name string) bool { return slices.Contains(c.Args, name) })
 		phrase.Fprintf(c.Stdout, "%s is new: %s has no group of that name%s\n\n", phrase.Group(newGroups[0]), k.name, phrase.DidYouMean(newGroups[0], others))
 	default:
-		phrase.Fprintf(c.Stdout, "%d groups are new: %s\n\n", len(newGroups), phrase.Some(newGroups, " and "))
+		phrase.Fprintf(c.Stdout, "%d groups are new: %s\n\n", len(newGroups), phrase.ShortList(newGroups, " and "))
 	}
 }

@@ -30,7 +30,7 @@ func groupsUndo(c *verb.Invocation) error {
 	if c.IsSet("admin") && !c.IsSet("bootstrap") {
 		return exit.UsageError(errors.New("--admin needs --bootstrap, too: the history is read from the first, the group is put back at the second"))
 	}
-	then, err := phrase.ParseMoment(c.String("to"), time.Now())
+	then, err := phrase.ParseTime(c.String("to"), time.Now())
 	if err != nil {
 		return exit.UsageError(fmt.Errorf("--to: %w", err))
 	}
@@ -52,7 +52,7 @@ func groupsUndo(c *verb.Invocation) error {
 		wanted = append(wanted, position{Group: history.Group, Topic: o.Topic, Partition: o.Partition, Offset: o.Offset, Metadata: o.Metadata, topicID: o.TopicID})
 	}
 	if len(wanted) == 0 {
-		return fmt.Errorf("no position of %s is known as of %s; 'offset-sidecar groups history %s' shows the known ones", phrase.Group(history.Group), then.Format(time.RFC3339), phrase.LastWords(history.Group))
+		return fmt.Errorf("no position of %s is known as of %s; 'offset-sidecar groups history %s' shows the known ones", phrase.Group(history.Group), then.Format(time.RFC3339), phrase.GroupArgs(history.Group))
 	}
 	phrase.Fprintf(c.Stdout, "%s as of %s:\n\n", phrase.Group(history.Group), then.Format(time.RFC3339))
 	if len(unknown) > 0 {
@@ -192,7 +192,7 @@ func parseTarget(text string, now time.Time) (t seekTarget, err error) {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return seekTarget{offset: n, relative: text[0] == '+' || text[0] == '-'}, nil
 	}
-	at, err := phrase.ParseMoment(text, now)
+	at, err := phrase.ParseTime(text, now)
 	if err != nil {
 		return t, fmt.Errorf("%w, or earliest, latest, an offset, or +N or -N", err)
 	}
@@ -308,6 +308,6 @@ func groupsDelete(c *verb.Invocation) error {
 		return fmt.Errorf("%s is there again: somebody uses it", phrase.Group(name))
 	}
 	phrase.Fprintf(c.Stdout, "%s is deleted, and no longer listed. If that was done through a sidecar, 'offset-sidecar groups undo --to %s --execute %s' brings it back within a day. "+
-		"Positions that were committed long ago may come back as earlier ones, or not at all: the table has the exact ones.\n", phrase.Group(name), before.Format("2006-01-02T15:04:05.000Z07:00"), phrase.LastWords(name))
+		"Positions that were committed long ago may come back as earlier ones, or not at all: the table has the exact ones.\n", phrase.Group(name), before.Format("2006-01-02T15:04:05.000Z07:00"), phrase.GroupArgs(name))
 	return nil
 }

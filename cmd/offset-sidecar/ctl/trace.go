@@ -22,7 +22,7 @@ func Trace(c *verb.Invocation) error {
 	}
 	var d time.Duration
 	text := append(c.Args, defaultTraceDuration)[1]
-	if err := settings.ParseDuration(&d, text, time.Second, admin.LongestTrace); err != nil {
+	if err := settings.ParseDuration(&d, text, time.Second, admin.MaxTraceDuration); err != nil {
 		return exit.UsageError(fmt.Errorf("%q %w", text, err))
 	}
 	return adminPost(c, "/trace?"+url.Values{"group": {c.Args[0]}, "for": {d.String()}}.Encode())

@@ -21,7 +21,7 @@ import (
 // The active sidecar holds a lease in the upstream cluster. A sidecar that has seen no active peer for
 // leaderlessTimeout checks that lease. If it is merely partitioned, it finds the lease held and does nothing.
 // Otherwise, the survivor with the longest log among those that can reach each other becomes the candidate
-// (replicate.Heir). If the survivors are partitioned too, an election in the upstream cluster (upstream.Decide) picks
+// (replicate.Successor). If the survivors are partitioned too, an election in the upstream cluster (upstream.Decide) picks
 // one candidate. The others learn from the upstream cluster that they have been superseded, set their data aside and
 // rejoin empty.
 //
@@ -61,7 +61,7 @@ type recoveryWatcher struct {
 	active        func() bool   // whether this sidecar is active
 	clusterID     func() string // "" if it has never had a replica
 	marker        func(ctx context.Context) (mirror.Marker, error)
-	candidate     func(ctx context.Context, skipSilentPeers bool) replicate.Heir
+	candidate     func(ctx context.Context, skipSilentPeers bool) replicate.Successor
 	elect         func(ctx context.Context) (chosen bool, err error) // runs the election in the upstream cluster
 	inSync        func() (synced, known bool)                        // the local replica's state, and whether the active sidecar reported it
 	replicating   func() bool                                        // whether the local replica has followed the log since startup
@@ -194,25 +194,25 @@ func (s *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duratio
 		return i, reasonLeaseGrace
 	}
 	heir, gone, maxWait := s.candidate(ctx, skipSilentPeers), min(leaderlessFor, time.Since(s.lastLeaseSeen)), maxRestartBackoff
-	if !heir.Copy {
+	if !heir.HasReplica {
 		maxWait = s.noReplicaWait
 	}
 	switch {
-	case heir.Why != "":
-		return i, heir.Why
+	case heir.Reason != "":
+		return i, heir.Reason
 	case heir.Node != s.node:
 		return i, fmt.Sprintf("%s is to go on", heir.Node)
 	case gone < maxWait && !s.wasInSync && !s.isNewReplica():
 		who := strings.Join(s.otherReplicas(), " or ")
 		return i, fmt.Sprintf("%s may come back with newer offsets; this sidecar waits for that until %s",
 			cmp.Or(who, "one of the others"), time.Now().Add(maxWait-gone).Format(time.RFC3339))
-	case !heir.Copy && !skipSilentPeers:
+	case !heir.HasReplica && !skipSilentPeers:
 		return i, "none of the sidecars that can be reached has a copy; one elsewhere may have one, and goes first"
 	}
 	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
 	i = restartPlan{mode: recoverFromUpstream, marker: last, deadline: time.Now().Add(electionWinnerTTL)}
-	if heir.Copy {
+	if heir.HasReplica {
 		i.mode = recoverFromReplica
 	}
 	switch chosen, err := s.elect(ctx); {
@@ -227,13 +227,13 @@ func (s *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duratio
 // runAutoRecover watches for a lost quorum and requests a restart when one is needed.
 func (s *Sidecar) runAutoRecover(ctx context.Context) {
 	after := recoveryWatcher{
-		node: s.node.ID(), anyActive: s.node.Led, active: func() bool { return s.coordinator.Status().Active },
-		clusterID: func() string { return s.node.Status().ClusterID }, marker: s.mirror.Marker, candidate: s.node.Heir,
+		node: s.node.ID(), anyActive: s.node.HasActive, active: func() bool { return s.coordinator.Status().Active },
+		clusterID: func() string { return s.node.Status().ClusterID }, marker: s.mirror.Marker, candidate: s.node.ChooseSuccessor,
 		elect: func(ctx context.Context) (bool, error) {
 			decision, err := s.upstream.Decide(ctx, s.electionTopic(), s.node.ID(), electionTTL, true)
 			return decision.New, err
 		},
-		inSync: s.inSync, replicating: s.node.Follows, noReplicaWait: noReplicaWait(&s.config.Mirror), otherReplicas: s.otherReplicas, log: s.logger,
+		inSync: s.inSync, replicating: s.node.LogAdvanced, noReplicaWait: noReplicaWait(&s.config.Mirror), otherReplicas: s.otherReplicas, log: s.logger,
 	}
 	if i, found := after.run(ctx); found && !s.draining.Load() {
 		s.requestRestart(i)
@@ -317,7 +317,7 @@ func (s *Sidecar) openNode(c replicate.Config) (*replicate.Node, error) {
 }
 
 func quarantineDataDir(dir string, log *slog.Logger) error {
-	aside, err := replicate.Forsake(dir)
+	aside, err := replicate.SetAside(dir)
 	if err == nil {
 		log.Warn("the cluster has gone on without this sidecar, which joins it empty: commits that only this one had are lost, and those records are read again", "aside", aside)
 	}
@@ -356,7 +356,7 @@ func (s *Sidecar) restart(i restartPlan) (*Sidecar, error) {
 	default:
 		s.logger.Warn("all newer copies are lost: this sidecar begins anew, and groups go on from the upstream's offsets; the last commits before the loss may be missing there, and those records are read again",
 			"lost", i.lostAt.Format(time.RFC3339), "mirror_every", config.Mirror.Every)
-		err = replicate.Found(config.DataDir, i.marker.ClusterID, term)
+		err = replicate.BootstrapSuccessor(config.DataDir, i.marker.ClusterID, term)
 	}
 	next, openErr := Open(config, s.logger)
 	if openErr != nil {

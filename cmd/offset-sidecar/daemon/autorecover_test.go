@@ -82,7 +82,7 @@ func (b *lostClusterSim) start(ctx context.Context, v *survivor) {
 		replicating:   func() bool { return v.copied > 0 && !v.stalled },
 		noReplicaWait: map[bool]time.Duration{true: maxRestartBackoff}[v.unmirrored],
 		otherReplicas: func() []string { return []string{"a-voter"} },
-		candidate: func(context.Context, bool) replicate.Heir {
+		candidate: func(context.Context, bool) replicate.Successor {
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			best := v
@@ -91,7 +91,7 @@ func (b *lostClusterSim) start(ctx context.Context, v *survivor) {
 					best = o
 				}
 			}
-			return replicate.Heir{Node: best.id, Copy: best.copied > 0}
+			return replicate.Successor{Node: best.id, HasReplica: best.copied > 0}
 		},
 		elect: func(context.Context) (bool, error) {
 			time.Sleep(time.Duration(rand.IntN(1000)) * time.Millisecond)
@@ -329,11 +329,11 @@ func TestPausedSidecarWaitsForPeers(t *testing.T) {
 				return mirror.Marker{ClusterID: lostCluster}, nil
 			},
 			inSync: func() (bool, bool) { return true, true },
-			candidate: func(_ context.Context, skipSilentPeers bool) replicate.Heir {
+			candidate: func(_ context.Context, skipSilentPeers bool) replicate.Successor {
 				if skipSilentPeers {
 					cancel()
 				}
-				return replicate.Heir{Why: "they are silent"}
+				return replicate.Successor{Reason: "they are silent"}
 			},
 		}
 		s.run(ctx)

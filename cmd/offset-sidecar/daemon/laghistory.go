@@ -14,14 +14,14 @@ import (
 )
 
 // lagHistory returns a group's offsets and lag over time, from its commit history and the upstream logs.
-func (s *Sidecar) lagHistory(ctx context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.Trail, error) {
+func (s *Sidecar) lagHistory(ctx context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.LagHistory, error) {
 	history, err := s.commitHistory(ctx, id)
 	if err != nil {
 		return nil, err
 	}
 	now := &coordinator.Report{}
 	_ = s.fetchReport(ctx, coordinator.ReportConfig, id, now) // optional: the logs' end offsets are enough without it
-	trail := history.TrailBetween(since, until, step, now.Offsets)
+	trail := history.Sample(since, until, step, now.Offsets)
 	trail.FindLag(ctx, s.kafka)
 	trail.Undo = undoCommand(id, s.Addr(), addrOf(s.adminListener))
 	return trail, nil
@@ -33,7 +33,7 @@ func undoCommand(id, listen, admin string) []string {
 	if listen, admin = dialAddr(listen), dialAddr(admin); listen != settings.DefaultOf("listen") || admin != settings.DefaultOf("admin") {
 		command += " --bootstrap " + listen + " --admin " + admin
 	}
-	return []string{command + " --to", phrase.LastWords(id)}
+	return []string{command + " --to", phrase.GroupArgs(id)}
 }
 
 // hintCommand matches the commands in hints that connect to a sidecar.

@@ -28,7 +28,7 @@ func (s *Sidecar) updateGauges() {
 		votersAlive += boolToInt(voter && up)
 		inSync += boolToInt(m.Tracked && m.InSync)
 	}
-	f := s.node.Figures()
+	f := s.node.Stats()
 	for series, value := range map[tracing.Series]int64{
 		tracing.UpstreamBrokers: int64(len(s.upstream.Brokers().Brokers)),
 		tracing.Sidecars:        alive,

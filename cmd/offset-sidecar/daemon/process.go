@@ -145,7 +145,7 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	}
 	last, done := context.WithDeadline(context.Background(), until.Add(maxLinger))
 	defer done()
-	s.node.Outlast(last)
+	s.node.WaitForPeerShutdown(last)
 	err := s.Close()
 	if err == nil {
 		s.logger.Info("stopped")

@@ -55,23 +55,23 @@ func (s *Sidecar) groupReports(ctx context.Context) (*coordinator.Reports, error
 		return all, nil
 	}
 	find := func(id string) (int, bool) {
-		return slices.BinarySearchFunc(all.Groups, id, func(e coordinator.ShortEntry, id string) int { return strings.Compare(e.Group, id) })
+		return slices.BinarySearchFunc(all.Groups, id, func(e coordinator.GroupSummary, id string) int { return strings.Compare(e.Group, id) })
 	}
-	byType := map[string]string{"share": coordinator.ByShare, "streams": coordinator.ByStreams}
+	byType := map[string]string{"share": coordinator.ReasonShare, "streams": coordinator.ReasonStreams}
 	var unknown []string
 	for _, g := range response.(*kmsg.ListGroupsResponse).Groups {
-		entry := coordinator.ShortEntry{Summary: group.Summary{Group: g.Group, State: g.GroupState, Type: g.ProtocolType, Members: -1, Offsets: -1}, Home: group.Upstream.String(),
-			Reason: cmp.Or(byType[g.ProtocolType], coordinator.ByPassthrough)}
+		entry := coordinator.GroupSummary{Summary: group.Summary{Group: g.Group, State: g.GroupState, Type: g.ProtocolType, Members: -1, Offsets: -1}, Home: group.Upstream.String(),
+			Reason: cmp.Or(byType[g.ProtocolType], coordinator.ReasonPassthrough)}
 		switch at, known := find(g.Group); {
 		case !known && !strings.HasPrefix(g.Group, settings.InternalGroupPrefix):
-			if all.Groups = slices.Insert(all.Groups, at, entry); entry.Reason == coordinator.ByPassthrough {
+			if all.Groups = slices.Insert(all.Groups, at, entry); entry.Reason == coordinator.ReasonPassthrough {
 				unknown = append(unknown, g.Group)
 			}
 		case known && (all.Groups[at].Home == group.Upstream.String() || all.Groups[at].Home != group.Here.String() && all.Groups[at].State != g.GroupState):
 			all.Groups[at].Summary, all.Groups[at].LastRebalance = entry.Summary, time.Time{}
 		}
 	}
-	all.Groups = slices.DeleteFunc(all.Groups, func(e coordinator.ShortEntry) bool { return e.State == coordinator.UnknownState }) // the group no longer exists
+	all.Groups = slices.DeleteFunc(all.Groups, func(e coordinator.GroupSummary) bool { return e.State == coordinator.UnknownState }) // the group no longer exists
 	if len(unknown) == 0 {
 		return all, nil
 	}
@@ -99,17 +99,17 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*coordinator.Repo
 		r.AddRefusals(s.coordinator.Refusals(id)) // refusals are also recorded by a producer's own sidecar, and by a formerly active one
 	}
 	if !r.Known && !r.Occupied && r.Refused == "" && r.Trouble == "" && len(r.Refusals) == 0 && r.Home == group.Here.String() {
-		check := s.withAddressFlags(fmt.Sprintf("'offset-sidecar adopt --check %s'", phrase.Quoted(id)))
-		if upstreamState := s.coordinator.There(ctx, id); upstreamState != "" {
+		check := s.withAddressFlags(fmt.Sprintf("'offset-sidecar adopt --check %s'", phrase.ShellQuote(id)))
+		if upstreamState := s.coordinator.DescribeUpstreamGroup(ctx, id); upstreamState != "" {
 			return nil, noGroupDataError(fmt.Sprintf("nobody has used the group %q through a sidecar yet; at your Kafka it is %s. %s says whether it may move", id, upstreamState, check))
 		}
 		if note := upstreamNote(s.upstream.Err()); note != "" {
 			return nil, noGroupDataError(fmt.Sprintf("nobody has used the group %q through a sidecar yet.%s", id, note))
 		}
 		return nil, fmt.Errorf("%w: %q%s %s shows those that there are, and %s what your Kafka has of it. Some consumers join only once their topic exists: see whether its name is right. Clients refused before %s, when this coordinator became active, may be in another sidecar's log",
-			admin.ErrNoGroup, id, cmp.Or(phrase.DidYouMean(id, s.groupNames(ctx)), "."), s.withAddressFlags("'offset-sidecar groups list'"), check, admin.Clock(r.ActiveSince))
+			admin.ErrNoGroup, id, cmp.Or(phrase.DidYouMean(id, s.groupNames(ctx)), "."), s.withAddressFlags("'offset-sidecar groups list'"), check, admin.FormatTime(r.ActiveSince))
 	}
-	r.ShowUnread()
+	r.AddUncommittedPartitions()
 	s.addEndOffsets(ctx, r)
 	r.Sidecars = s.Members().Summary
 	r.Explain()
@@ -197,7 +197,7 @@ func (s *Sidecar) addEndOffsets(ctx context.Context, r *coordinator.Report) {
 			if end <= o.NothingUntil {
 				lag = 0
 			}
-			if o.Offset >= 0 && r.Reason != coordinator.ByShare { // a share group has already consumed some of those records
+			if o.Offset >= 0 && r.Reason != coordinator.ReasonShare { // a share group has already consumed some of those records
 				o.Lag = &lag
 				o.Behind = reconcileTimeLag(o.Behind, lag)
 			}

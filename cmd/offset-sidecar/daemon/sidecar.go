@@ -102,7 +102,7 @@ func (s *Sidecar) closeAll() error {
 	}
 	s.closers = nil
 	if s.admin != nil {
-		s.admin.Farewell(s.closeErr)
+		s.admin.FinishShutdown(s.closeErr)
 	}
 	return s.closeErr
 }
@@ -110,14 +110,14 @@ func (s *Sidecar) closeAll() error {
 func (s *Sidecar) openTelemetry() (err error) {
 	s.telemetry, err = tracing.New(tracing.Config{
 		Version: s.config.Version, Cluster: s.config.Cluster, Families: s.config.MetricFamilies,
-		APIName: kmsg.NameForKey, ErrorName: errorName, Before: s.updateGauges, Checks: s.eachCheck,
+		APIName: kmsg.NameForKey, ErrorName: errorName, BeforeCollect: s.updateGauges, Checks: s.eachCheck,
 	}, s.metrics)
 	if err != nil {
 		return err
 	}
 	s.onClose(func() { _ = s.telemetry.Close() })
 	s.tracer = tracing.NewTracer(tracing.TracerConfig{
-		Version: s.config.Version, APIName: kmsg.NameForKey, ErrorName: errorName, OftenRatio: s.config.Tracing.DataRatio, Logger: s.logger,
+		Version: s.config.Version, APIName: kmsg.NameForKey, ErrorName: errorName, FrequentRatio: s.config.Tracing.DataRatio, Logger: s.logger,
 	})
 	s.onClose(s.tracer.Close)
 	return nil
@@ -160,7 +160,7 @@ func (s *Sidecar) openStore() error {
 	files, _ := splitFileLimit(openFileLimit(), s.config.Proxy.MaxConnections)
 	s.node, err = s.openNode(replicate.Config{
 		Dir: s.config.DataDir, Fsync: s.config.Replicate.Fsync, RaftTimeout: s.config.Replicate.RaftTimeout, MinFree: settings.MinFreeBytes,
-		Acks: acks, Memory: s.config.Memory, Files: files, Cluster: cluster, Logger: s.logger, Metrics: s.metrics, Tracer: s.tracer, Dated: group.Dated,
+		Acks: acks, Memory: s.config.Memory, Files: files, Cluster: cluster, Logger: s.logger, Metrics: s.metrics, Tracer: s.tracer, Dated: group.DecodeOffsetRecord,
 	})
 	if err != nil {
 		return s.wrapOpenError(err)
@@ -198,7 +198,7 @@ func (s *Sidecar) openCoordinator() error {
 		}
 		mirror.Led = func() bool {
 			_, active, _ := s.node.Active()
-			return active != s.node.ID() && s.node.Led()
+			return active != s.node.ID() && s.node.HasActive()
 		}
 		mirror.Superseded = s.onSuperseded
 		mirror.Until = func() time.Time { return time.Unix(0, s.drainDeadline.Load()) }
@@ -219,7 +219,7 @@ func (s *Sidecar) openCoordinator() error {
 		s.start(s.announceActive)
 		s.start(s.watchPeerUpstreams)
 	}
-	if s.config.Peers.AutoRecover && s.config.Peers.Role != replicate.WishClient { // a client has no data to recover from
+	if s.config.Peers.AutoRecover && s.config.Peers.Role != replicate.RoleClient { // a client has no data to recover from
 		s.start(s.runAutoRecover)
 	}
 	return nil
@@ -262,7 +262,7 @@ func (s *Sidecar) openProxy() error {
 	}
 	security := s.config.Upstream.Security
 	login := security.Authenticate
-	if !security.LogsIn() {
+	if !security.UsesSASL() {
 		login = nil // clients with their own credentials then use the existing connections
 	}
 	s.proxy = proxy.New(proxy.Config{

@@ -24,18 +24,18 @@ import (
 // probe returns the callbacks for the HTTP servers.
 func (s *Sidecar) probe() admin.Probe {
 	return admin.Probe{
-		Started: func() []admin.Check { return []admin.Check{s.checkListeners()} },
-		Ready:   s.readinessChecks,
-		Alive:   s.coordinatorAlive,
-		Status:  func() any { return s.Status() },
-		Members: func() any { return s.Members() },
-		Glance:  func() any { return s.dashboardStatus() },
-		Groups:  s.groupReports,
-		Group:   s.groupReport,
-		History: s.commitHistory,
-		Trail:   s.lagHistory,
-		Metrics: s.telemetry,
-		Actions: admin.Actions{Handover: s.handover, Shutdown: s.requestStop, Trace: s.traceGroup, Quit: s.config.Admin.Quit},
+		Started:    func() []admin.Check { return []admin.Check{s.checkListeners()} },
+		Ready:      s.readinessChecks,
+		Alive:      s.coordinatorAlive,
+		Status:     func() any { return s.Status() },
+		Members:    func() any { return s.Members() },
+		Overview:   func() any { return s.dashboardStatus() },
+		Groups:     s.groupReports,
+		Group:      s.groupReport,
+		History:    s.commitHistory,
+		LagHistory: s.lagHistory,
+		Metrics:    s.telemetry,
+		Actions:    admin.Actions{Handover: s.handover, Shutdown: s.requestStop, Trace: s.traceGroup, Quit: s.config.Admin.Quit},
 
 		CommandLine: settings.RedactArgs(os.Args),
 	}
@@ -47,18 +47,18 @@ func (s *Sidecar) probe() admin.Probe {
 func (s *Sidecar) readinessChecks() []admin.Check {
 	checks := []admin.Check{s.checkListeners(), s.checkDraining(), s.checkCoordinator(), s.checkUpstream(), s.checkBrokerListeners()}
 	for i := range checks {
-		checks[i].Decides = checks[i].Decides || s.config.Admin.StrictReady
+		checks[i].Critical = checks[i].Critical || s.config.Admin.StrictReady
 	}
 	return checks
 }
 
 // checkListeners always passes: the client listeners start before the HTTP servers and close after them.
 func (s *Sidecar) checkListeners() admin.Check {
-	return admin.Check{Name: "listeners", OK: true, Decides: true, Detail: "clients connect to " + s.Addr()}
+	return admin.Check{Name: "listeners", OK: true, Critical: true, Detail: "clients connect to " + s.Addr()}
 }
 
 func (s *Sidecar) checkDraining() admin.Check {
-	c := admin.Check{Name: "not draining", OK: !s.draining.Load(), Decides: true}
+	c := admin.Check{Name: "not draining", OK: !s.draining.Load(), Critical: true}
 	if !c.OK {
 		c.Detail = "the sidecar is stopping and waits for its clients to go"
 	}

@@ -14,9 +14,9 @@ func (s *Sidecar) traceGroup(group string, d time.Duration) (string, error) {
 	if s.tracer == nil {
 		return "", errors.New("this sidecar sends no traces: start it with OTEL_EXPORTER_OTLP_ENDPOINT=http://COLLECTOR:4318")
 	}
-	until := admin.Clock(time.Now().Add(min(d, admin.LongestTrace)))
+	until := admin.FormatTime(time.Now().Add(min(d, admin.MaxTraceDuration)))
 	where := "here at the active sidecar, and at all others connected to it"
-	if active := s.proxy.TraceGroup(group, min(d, admin.LongestTrace)); active != "" {
+	if active := s.proxy.TraceGroup(group, min(d, admin.MaxTraceDuration)); active != "" {
 		where = "here, at the active sidecar " + status.ShortID(active) + ", and at all others connected to it"
 	} else if !s.coordinator.Status().Active {
 		where = "only here, as no sidecar is known to be active"

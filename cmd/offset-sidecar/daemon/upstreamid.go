@@ -20,7 +20,7 @@ const upstreamIDKey = "upstream cluster id"
 // (group.State.Unimported). It writes to disk, so it runs in its own goroutine.
 func (s *Sidecar) recordUpstreamID(now upstream.Brokers) {
 	if now.ClusterID != "" {
-		s.node.Serves(now.ClusterID)
+		s.node.SetUpstreamID(now.ClusterID)
 	}
 	before, err := s.node.Local().Get(upstreamIDKey)
 	if err != nil || now.ClusterID == "" || now.ClusterID == upstream.InitializingClusterID || now.ClusterID == string(before) {

@@ -44,7 +44,7 @@ func At(ctx context.Context, addr string, security *upstream.Security) Identity 
 	defer func() { _ = conn.Close() }()
 	first, err := roundTrip(conn, kmsg.NewPtrApiVersionsRequest())
 	if versions, ok := first.(*kmsg.ApiVersionsResponse); ok && len(versions.ApiKeys) > 0 {
-		if security.LogsIn() {
+		if security.UsesSASL() {
 			_ = conn.SetDeadline(time.Now().Add(Timeout))
 			if _, err := security.Authenticate(ctx, conn, addr); err != nil {
 				return loginFailure(err)
@@ -138,8 +138,8 @@ var (
 // roundTrip sends req to a server that may not speak the Kafka protocol.
 func roundTrip(conn net.Conn, req kmsg.Request) (kmsg.Response, error) {
 	_ = conn.SetDeadline(time.Now().Add(Timeout))
-	resp, err := upstream.Ask(conn, "offset-sidecar-doctor", req, maxResponseSize)
-	timeout, other := net.Error(nil), (*upstream.NoReply)(nil)
+	resp, err := upstream.RoundTrip(conn, "offset-sidecar-doctor", req, maxResponseSize)
+	timeout, other := net.Error(nil), (*upstream.InvalidFrameError)(nil)
 	switch {
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return nil, errNoResponse
@@ -214,11 +214,11 @@ func SidecarHTTPFlag(ctx context.Context, addr string) string {
 	if err != nil {
 		return ""
 	}
-	resp, err := admin.Direct.RoundTrip(req)
+	resp, err := admin.DirectTransport.RoundTrip(req)
 	if err != nil {
 		return ""
 	}
-	switch index, _ := admin.ReadAnswer(resp); { // both listeners serve an index page
+	switch index, _ := admin.ReadResponse(resp); { // both listeners serve an index page
 	case bytes.Contains(index, []byte("offset-sidecar")) && bytes.Contains(index, []byte("/readyz")):
 		return "--http"
 	case bytes.Contains(index, []byte("offset-sidecar")) && bytes.Contains(index, []byte("/status")):

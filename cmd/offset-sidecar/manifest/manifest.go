@@ -291,7 +291,7 @@ func (w *workload) configure(config *settings.Config) error {
 		w.LoginSecret, w.loginFile, w.loginExtraFiles = w.Name+"-kafka", file, config.Upstream.Security.Files()
 		values["upstream-config"] = loginMountPath + "/client.properties"
 	}
-	if w.StoresData = config.Peers.Role != replicate.WishClient; w.StoresData {
+	if w.StoresData = config.Peers.Role != replicate.RoleClient; w.StoresData {
 		values["data-dir"] = "/data"
 	}
 	joins := len(config.Peers.Join) > 0 // the peers are outside this workload

@@ -154,7 +154,7 @@ func FileSource(path, command string) (Source, error) {
 				known = append(known, s.Name)
 			}
 			return Source{}, fmt.Errorf("--config %s: line %d: unknown key %q%s; the keys are the names of the flags, see 'offset-sidecar config print'",
-				path, node.Line, key, phrase.Meant(key, known, "", ""))
+				path, node.Line, key, phrase.SuggestCommand(key, known, "", ""))
 		}
 		v, err := scalar(&node, All[i].Repeatable)
 		if err != nil {
@@ -275,7 +275,7 @@ func (c *Config) Validate(upstreamNeeded bool) error {
 		return fmt.Errorf("--upstream is missing: name brokers of your Kafka, as in --upstream kafka:9092 (or set OFFSET_SIDECAR_UPSTREAM, " +
 			"or \"upstream\" in the file of --config); without a Kafka at hand, try 'offset-sidecar dev'")
 	}
-	if _, _, _, err := proxy.ReadListen(c.Proxy.Listen, c.Proxy.AdvertiseHost); err != nil {
+	if _, _, _, err := proxy.ParseListen(c.Proxy.Listen, c.Proxy.AdvertiseHost); err != nil {
 		return err
 	}
 	if host, _, _ := net.SplitHostPort(c.Admin.Admin); c.Admin.Admin != "" && !IsLoopback(host) {
@@ -299,7 +299,7 @@ func (c *Config) Validate(upstreamNeeded bool) error {
 // validatePorts rejects two listeners on the same port, and an upstream address that is one of the listeners.
 func (c *Config) validatePorts() error {
 	listen := c.Proxy.Listen
-	if host, port, _, err := proxy.ReadListen(listen, c.Proxy.AdvertiseHost); err == nil {
+	if host, port, _, err := proxy.ParseListen(listen, c.Proxy.AdvertiseHost); err == nil {
 		listen = net.JoinHostPort(host, strconv.Itoa(port)) // unlike the other listeners, an empty host means loopback
 	}
 	listeners := []struct{ flag, addr string }{{"--listen", listen}, {"--http", c.Admin.HTTP}, {"--admin", c.Admin.Admin},

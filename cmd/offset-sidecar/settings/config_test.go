@@ -120,7 +120,7 @@ func TestWithoutADiskASidecarIsAClient(t *testing.T) {
 		config.DataDir = c.dir
 		var log strings.Builder
 		config.FallBackToClientRole(slog.New(slog.NewTextHandler(&log, nil)))
-		if got := config.Peers.Role == replicate.WishClient; got != c.client || got != (config.DataDir == "") || got != strings.Contains(log.String(), "--role client") {
+		if got := config.Peers.Role == replicate.RoleClient; got != c.client || got != (config.DataDir == "") || got != strings.Contains(log.String(), "--role client") {
 			t.Errorf("%v in %s: client %v, data in %q, %s", c.values, c.dir, got, config.DataDir, log.String())
 		}
 	}

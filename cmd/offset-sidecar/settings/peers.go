@@ -150,7 +150,7 @@ func (c *Config) validatePeers() error {
 	case p.Arbiter && len(p.Join) == 0:
 		return fmt.Errorf("--bootstrap-arbiter needs --join with the gossip addresses of the others: without it a sidecar is alone and needs no arbiter")
 	}
-	if p.Role == replicate.WishClient {
+	if p.Role == replicate.RoleClient {
 		if err := c.validateClient(); err != nil {
 			return err
 		}
@@ -186,8 +186,8 @@ func (c *Config) FallBackToClientRole(logger *slog.Logger) {
 	if err := CheckWritable(c.DataDir); err != nil {
 		logger.Warn("no data can be kept here: this sidecar is a client of the others (--role client), and cannot replace one; "+
 			"for that give it a directory with --data-dir", "err", err)
-		c.DataDir, p.Role = "", replicate.WishClient
-		c.Origins["role"] = origin{replicate.WishClient, "no data directory"}
+		c.DataDir, p.Role = "", replicate.RoleClient
+		c.Origins["role"] = origin{replicate.RoleClient, "no data directory"}
 	}
 }
 
@@ -341,7 +341,7 @@ func (c *Config) ClusterConfig() (*replicate.ClusterConfig, error) {
 	}
 	return &replicate.ClusterConfig{
 		Name: c.Cluster, Gossip: p.Gossip, Peer: p.Peer, Advertise: advertise, Join: p.Join, BootstrapExpect: p.BootstrapExpect,
-		MaxVoters: p.MaxVoters, Wish: p.Role, Zone: p.Zone, Machine: p.Machine, Revision: p.Revision, Spot: p.Spot, Version: c.Version,
+		MaxVoters: p.MaxVoters, RequestedRole: p.Role, Zone: p.Zone, Machine: p.Machine, Revision: p.Revision, Spot: p.Spot, Version: c.Version,
 		Security: security,
 	}, nil
 }

@@ -148,7 +148,7 @@ var All = []Setting{
 		Usage: "auto stores a replica of the log when the cluster needs one; client never does and needs no disk; anchor is preferred as a voter, for sidecars with a persistent volume",
 		set: func(c *Config, v string) error {
 			c.Peers.Role = strings.TrimPrefix(v, "auto")
-			return OneOf(v, "auto", replicate.WishClient, replicate.WishAnchor)
+			return OneOf(v, "auto", replicate.RoleClient, replicate.RoleAnchor)
 		}},
 	{Name: "max-voters", Default: "3", Arg: "3|5", excludedFrom: []string{"dev"},
 		Usage: "maximum number of voters; 3 voters tolerate one failure, 5 tolerate two",
@@ -232,7 +232,7 @@ var All = []Setting{
 	{Name: "offsets-topic", Default: "sidecar", Arg: "sidecar|upstream",
 		Usage: "source of the __consumer_offsets topic that clients read: the sidecars' log or the upstream cluster; use the same value on every sidecar",
 		set: func(c *Config, v string) error {
-			c.Coordinator.Group.OwnTopic = v == "sidecar"
+			c.Coordinator.Group.LocalOffsetsTopic = v == "sidecar"
 			return OneOf(v, "sidecar", "upstream")
 		}},
 	{Name: "start", Repeatable: true, Arg: "GROUP/TOPIC=POSITION[,…]",

@@ -51,12 +51,12 @@ func parseStartPosition(rule *coordinator.StartRule) error {
 		rule.Offset = int64(offset)
 		return nil
 	}
-	first, err := phrase.ParseMoment(text, time.Now())
+	first, err := phrase.ParseTime(text, time.Now())
 	if err != nil {
 		return fmt.Errorf("a position is earliest, latest, an offset or a time (a number alone is an offset; @ before it makes it a time): %w", err)
 	}
 	rule.Timestamp = func(now time.Time) int64 {
-		at, err := phrase.ParseMoment(text, now)
+		at, err := phrase.ParseTime(text, now)
 		if err != nil { // for example "today 14:05" on the next morning
 			at = first
 		}

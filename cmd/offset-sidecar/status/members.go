@@ -46,7 +46,7 @@ func MembersOf(infos []replicate.MemberInfo, self string) []Member {
 	all := make([]Member, 0, len(infos))
 	for _, m := range infos {
 		s := Member{
-			ID: m.ID, Self: m.ID == self, State: m.State, Role: m.Role, RequestedRole: m.Wish,
+			ID: m.ID, Self: m.ID == self, State: m.State, Role: m.Role, RequestedRole: m.RequestedRole,
 			Zone: m.Zone, Machine: m.Machine, Version: m.Version, Gossip: m.GossipAddr, Peer: m.PeerAddr, Upstream: m.Upstream,
 		}
 		s.Active = m.Active && s.alive() // gossip may detect a hung leader before Raft does
@@ -98,7 +98,7 @@ func Summarize(members []Member, waiting string, autoRecover bool) string {
 		}
 		if m.alive() {
 			count[m.Role]++
-			if m.RequestedRole != replicate.WishClient {
+			if m.RequestedRole != replicate.RoleClient {
 				eligible++
 			}
 		}

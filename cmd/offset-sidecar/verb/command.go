@@ -36,7 +36,7 @@ func (p *Program) NewCommand(use, short string, do func(*Invocation) error, flag
 			if len(c.Args) > 0 && arguments == "" {
 				hint := ""
 				if slices.Contains(flagNames(ctx.Command), "group") {
-					hint = ": did you mean --group " + phrase.Quoted(c.Args[0]) + "?"
+					hint = ": did you mean --group " + phrase.ShellQuote(c.Args[0]) + "?"
 				}
 				return exit.UsageError(fmt.Errorf("unexpected argument %q%s (see '%s --help')", c.Args[0], hint, c.CommandPath()))
 			}
@@ -83,7 +83,7 @@ func (p *Program) unknownCommand(c *cli.Context) error {
 			known = append(known, v.Name+" "+sub.Name)
 		}
 	}
-	return exit.UsageError(fmt.Errorf("unknown command %q%s (see '%s --help')", typed, phrase.Meant(typed, known, "'"+path+" ", "'"), path))
+	return exit.UsageError(fmt.Errorf("unknown command %q%s (see '%s --help')", typed, phrase.SuggestCommand(typed, known, "'"+path+" ", "'"), path))
 }
 
 // Help implements 'help'.
@@ -100,7 +100,7 @@ func usageError(c *cli.Context, err error, _ bool) error {
 	text := err.Error()
 	if name, ok := strings.CutPrefix(text, "flag provided but not defined: -"); ok {
 		name = strings.TrimLeft(name, "-")
-		known := phrase.Meant(name, flagNames(c.Command), "--", "")
+		known := phrase.SuggestCommand(name, flagNames(c.Command), "--", "")
 		if text = "unknown flag --" + name + known; known == "" && strings.HasPrefix(c.Command.ArgsUsage, "GROUP") {
 			text += "; a group whose name begins with - stands behind a --, after all flags"
 		}

@@ -90,7 +90,7 @@ func (c *Invocation) Config(command string, afterFlags ...settings.Source) (*set
 		return nil, err
 	}
 	config.Admin.ContainerSocket = settings.ContainerSocket(c.Lookup)
-	if command == "run" && config.DataDir == "" && config.Peers.Role != replicate.WishClient {
+	if command == "run" && config.DataDir == "" && config.Peers.Role != replicate.RoleClient {
 		if config.DataDir, err = settings.DefaultDataDir(config.Cluster, c.Lookup, os.Geteuid() == 0, settings.HasHostDataDir()); err != nil {
 			return nil, exit.UsageError(err)
 		}
