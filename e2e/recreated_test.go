@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // redpanda starts the Redpanda stand-in in front of a cluster.
@@ -29,9 +31,24 @@ func recreate(t *testing.T, k *lab.Kafka, name string) {
 	adm := admin(t, k.Addrs())
 	_, err := adm.DeleteTopic(within(t, 30*time.Second), name)
 	check(t, err)
-	check(t, lab.Eventually(30*time.Second, func() error {
-		_, err := adm.CreateTopic(within(t, 10*time.Second), 1, -1, nil, name)
+	var created kadm.CreateTopicResponse
+	check(t, lab.Eventually(30*time.Second, func() (err error) {
+		created, err = adm.CreateTopic(within(t, 10*time.Second), 1, -1, nil, name)
 		return err
+	}))
+	// The controller responds before the broker has applied the change, and a producer fails if it sees the old topic id.
+	cl := franz(t, k.Addrs())
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
+	check(t, lab.Eventually(30*time.Second, func() error {
+		resp, err := req.RequestWith(within(t, 10*time.Second), cl.SeedBrokers()[0])
+		if err != nil {
+			return err
+		}
+		if got := resp.Topics[0]; got.ErrorCode != 0 || got.TopicID != created.ID {
+			return fmt.Errorf("the broker does not have the new topic yet (error code %d)", got.ErrorCode)
+		}
+		return nil
 	}))
 }
 
