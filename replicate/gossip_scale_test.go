@@ -23,7 +23,7 @@ import (
 // This measures the idle gossip traffic per member and the resource use of one sidecar with --role client. That sidecar
 // runs as a separate process, and the other members run only gossip. There are 300 members with E2E_LONG and 40
 // without. Two busy cores cannot keep more alive in one process.
-func TestClientInLargeClusterCostsLittle(t *testing.T) {
+func TestClientAmongHundredsOfSidecarsCostsLittle(t *testing.T) {
 	size, rest := 40, 2*time.Second
 	if os.Getenv("E2E_LONG") != "" {
 		size, rest = 300, time.Minute
