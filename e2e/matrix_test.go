@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -29,12 +30,18 @@ var kinds = []struct {
 	{"Redpanda stand-in", lab.KafkaConfig{Redpanda: true}},
 }
 
+// shortMatrix are the kinds that CI runs. Each kind takes about a minute.
+var shortMatrix = []string{"2.8.2", "3.7.2", "newest", "Redpanda stand-in"}
+
 // TestEveryKafka: with the default settings a group that was at the Kafka itself goes on behind a sidecar, with its offsets
 // written there and its place there taken. The sidecar is killed, and replaced by one with an empty disk; then it is stopped
 // for good, and the group goes on at the Kafka. Each record is read once.
 func TestEveryKafka(t *testing.T) {
 	for _, kind := range kinds {
 		t.Run(kind.name, func(t *testing.T) {
+			if !slices.Contains(shortMatrix, kind.name) {
+				longOnly(t, "it starts a Kafka cluster of its own")
+			}
 			k := ownKafka(t, kind.kafka)
 			there := admin(t, k.Addrs())
 			lives := map[string]*life{}
