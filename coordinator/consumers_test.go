@@ -295,6 +295,7 @@ func TestStaticMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
 		synctest.Wait()
 		f.home("upstream", false)
 		time.Sleep(6 * time.Second)
+		synctest.Wait()
 		if code := restarted.response.(*kmsg.JoinGroupResponse).ErrorCode; code != kerr.CoordinatorNotAvailable.Code {
 			t.Errorf("before the LeaveGroup has arrived, the join gets %s", errorName(code))
 		}
