@@ -234,7 +234,7 @@ func TestTroubleshootingQuotesExistingMessages(t *testing.T) {
 			t.Errorf("no message in the source contains %q", quote[1])
 		}
 	}
-	if len(quoted) < 7 {
+	if len(quoted) < 20 {
 		t.Errorf("only %d quotes were found", len(quoted))
 	}
 }
