@@ -34,13 +34,17 @@ func await(t *testing.T, what string, happened <-chan struct{}) {
 // cancelled. The LeaveGroup takes longer than the commit timeout to arrive.
 func TestALateLeaveGroupGivesNoPartitionTwoOwners(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
-	sent, arrived := make(chan struct{}), make(chan struct{})
+	sent, cancelled, arrived := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	var first sync.Once
 	relay := &lab.Relay{OnRequest: func(e *lab.Exchange) error {
 		if e.Key == kmsg.LeaveGroup && e.ClientID == "relayed" {
 			first.Do(func() {
 				close(sent)
-				time.Sleep(9 * time.Second)
+				select {
+				case <-cancelled:
+				case <-t.Context().Done():
+				}
+				time.Sleep(8 * time.Second) // the commit timeout, and time for the member to rejoin if it may
 				close(arrived)
 			})
 		}
@@ -57,6 +61,7 @@ func TestALateLeaveGroupGivesNoPartitionTwoOwners(t *testing.T) {
 	startAdopt(t, g.group, s)
 	await(t, "the sidecar sends a LeaveGroup", sent)
 	command(t, []string{"handover", g.group, "--execute", "--bootstrap", s.Addr()})
+	close(cancelled)
 	await(t, "the LeaveGroup arrives", arrived)
 	if held := g.b.holds(); len(held) > 0 {
 		t.Errorf("the member holds %v at the moment when it is removed", held)

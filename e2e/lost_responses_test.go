@@ -178,7 +178,7 @@ func TestEveryLostGroupResponseIsSurvived(t *testing.T) {
 			for i, change := range l.changes(t) {
 				k := first
 				if !long {
-					k = []int{4, 2, 3, 5}[i]
+					k = []int{4, 2, 3, 5}[i] // an arbitrary sample; routine heartbeats count too
 				}
 				lost := l.relay.during(kthResponse(k), change.run)
 				t.Logf("%s, response %d: lost %v", change.name, k, lost)
