@@ -33,7 +33,8 @@ const reportTimeout = 3 * time.Second
 
 // Changed records that the member has a new assignment.
 func (d *Delivery) Changed(now time.Time) {
-	if d.since = now; d.state == deliveryConfirmed {
+	d.since = now
+	if d.state == deliveryConfirmed {
 		d.state = deliveryPending
 	} else {
 		d.state = deliveryUnknown
@@ -42,7 +43,8 @@ func (d *Delivery) Changed(now time.Time) {
 
 // Reported records a heartbeat that lists the member's partitions, and whether they match its assignment.
 func (d *Delivery) Reported(matches bool) {
-	if d.state = deliveryPending; matches {
+	d.state = deliveryPending
+	if matches {
 		d.state = deliveryConfirmed
 	}
 }
@@ -50,7 +52,7 @@ func (d *Delivery) Reported(matches bool) {
 // Confirmed reports whether the assignment can be left out of responses.
 func (d *Delivery) Confirmed() bool { return d.state == deliveryConfirmed }
 
-// DemandReport reports whether a heartbeat that lists no partitions should get NOT_COORDINATOR, after which every
+// DemandReport reports whether a heartbeat that omits its partitions should get NOT_COORDINATOR, after which every
 // client sends a full request. (librdkafka answers COORDINATOR_LOAD_IN_PROGRESS by resending the same bytes.) It returns
 // true at most once per reportTimeout, so the member keeps its session even if it never complies.
 func (d *Delivery) DemandReport(now time.Time) bool {
