@@ -13,10 +13,11 @@ def say(line):
 
 
 def produce(bootstrap, topic, start, end):
-    producer = KafkaProducer(bootstrap_servers=bootstrap)
-    for i in range(int(start), int(end)):
-        producer.send(topic, key=b"k%d" % i, value=b"v%d" % i)
-    producer.flush()
+    # By default kafka-python 2.0 does not retry, so it drops a batch whose leader is still starting.
+    producer = KafkaProducer(bootstrap_servers=bootstrap, retries=300)
+    sent = [producer.send(topic, key=b"k%d" % i, value=b"v%d" % i) for i in range(int(start), int(end))]
+    for record in sent:
+        record.get()  # raises if it was not written
     producer.close()
     say("produced %d" % (int(end) - int(start)))
 
