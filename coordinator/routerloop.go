@@ -63,6 +63,10 @@ func (c routerLoop) TurnAway(r *Request, code int16, reason group.RejectReason, 
 	c.reject(r, code, reason, why, hint)
 }
 
+func (c routerLoop) Change(term uint64, f func(now time.Time, s *group.State) group.Effects) error {
+	return c.changeState(term, f)
+}
+
 func (c routerLoop) Term() uint64 {
 	if c.activation == nil {
 		return 0

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"errors"
 	"os/exec"
 	"sync"
 	"sync/atomic"
@@ -30,9 +31,29 @@ func await(t *testing.T, what string, happened <-chan struct{}) {
 	}
 }
 
+// passthroughCluster starts three sidecars that leave groups to the upstream cluster.
+func passthroughCluster(t *testing.T, upstream string) (c *lab.Cluster, active, follower *lab.Sidecar) {
+	t.Helper()
+	c = newCluster(t, upstream, 3, "--upstream-offsets", "passthrough")
+	check(t, c.Up(3))
+	active, err := c.Active()
+	check(t, err)
+	if follower = c.Sidecars[0]; follower == active {
+		follower = c.Sidecars[1]
+	}
+	return c, active, follower
+}
+
 // TestALateLeaveGroupGivesNoPartitionTwoOwners: the sidecar removes a member upstream for 'adopt', which is then
-// cancelled. The LeaveGroup takes longer than the commit timeout to arrive.
+// cancelled. The LeaveGroup takes longer than the commit timeout to arrive, and its sender may be dead by then.
 func TestALateLeaveGroupGivesNoPartitionTwoOwners(t *testing.T) {
+	t.Run("same active sidecar", func(t *testing.T) { testLateLeaveGroup(t, "late-leave", false) })
+	if long { // the member waits for 45 s
+		t.Run("after a failover", func(t *testing.T) { testLateLeaveGroup(t, "late-leave-failover", true) })
+	}
+}
+
+func testLateLeaveGroup(t *testing.T, name string, failover bool) {
 	k := kafka(t, lab.Newest, 1)
 	sent, cancelled, arrived := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	var first sync.Once
@@ -52,20 +73,29 @@ func TestALateLeaveGroupGivesNoPartitionTwoOwners(t *testing.T) {
 	}}
 	check(t, relay.Start(k.Addrs()))
 	t.Cleanup(relay.Close)
-	s := newSidecar(t, relay.Addr(), "--upstream-offsets", "passthrough")
-	check(t, s.Up())
+	c, active, s := passthroughCluster(t, relay.Addr())
 
-	g := newCrew(t, k, speakers()["librdkafka"], k.Addrs(), "late-leave")
+	g := newCrew(t, k, speakers()["librdkafka"], k.Addrs(), name)
 	g.a, g.b = g.join(t), g.joinAs(t, g.client.as(kip848, "E2E_CLIENT_ID=relayed"), s.Addr())
 	g.rests(t, "consumer", g.a, g.b)
 	startAdopt(t, g.group, s)
 	await(t, "the sidecar sends a LeaveGroup", sent)
 	command(t, []string{"handover", g.group, "--execute", "--bootstrap", s.Addr()})
+	if failover {
+		active.Kill()
+		check(t, c.Settled(patience, 2))
+	}
 	close(cancelled)
 	await(t, "the LeaveGroup arrives", arrived)
 	if held := g.b.holds(); len(held) > 0 {
 		t.Errorf("the member holds %v at the moment when it is removed", held)
 	}
+	check(t, lab.Eventually(time.Minute, func() error {
+		if len(g.b.holds()) == 0 {
+			return errors.New("the removed member has not rejoined")
+		}
+		return nil
+	}))
 	g.rests(t, "consumer", g.a, g.b)
 	g.more(t, false)
 }
@@ -74,14 +104,7 @@ func TestALateLeaveGroupGivesNoPartitionTwoOwners(t *testing.T) {
 // that, the migration is cancelled and the active sidecar dies. The upstream still believes that it has them.
 func TestACancelledAdoptAndAFailoverLeaveNoMemberIdle(t *testing.T) {
 	k := kafka(t, lab.Newest, 1)
-	c := newCluster(t, k.Addrs(), 3, "--upstream-offsets", "passthrough")
-	check(t, c.Up(3))
-	active, err := c.Active()
-	check(t, err)
-	follower := c.Sidecars[0]
-	if follower == active {
-		follower = c.Sidecars[1]
-	}
+	c, active, follower := passthroughCluster(t, k.Addrs())
 	var blocking atomic.Bool
 	revoked := make(chan struct{})
 	signalRevoked := sync.OnceFunc(func() { close(revoked) })

@@ -108,19 +108,19 @@ func (s *State) Record(key []byte) []byte {
 	if !ok {
 		return nil
 	}
-	if k.keyType == keySession {
+	switch k.keyType {
+	case keySession:
 		if e := s.sessions.byID[k.session]; e != nil {
 			return e.value
 		}
 		return nil
-	}
-	if k.keyType == keyHome {
+	case keyHome:
 		return s.homes[string(k.group)]
-	}
-	if k.keyType == keyConfig {
+	case keyConfig:
 		return s.configs[string(k.group)]
-	}
-	if k.keyType == keyDoubt {
+	case keyRemoval:
+		return s.removals[k.removal]
+	case keyDoubt:
 		return s.doubt.record
 	}
 	g := s.groups[string(k.group)]
@@ -155,6 +155,8 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 		previous = swapIn(s.homes, string(k.group), value)
 	case keyConfig:
 		previous = swapIn(s.configs, string(k.group), value)
+	case keyRemoval:
+		previous = swapIn(s.removals, k.removal, value)
 	case keyDoubt:
 		previous = s.doubt.swap(value)
 	default:

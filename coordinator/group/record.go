@@ -26,6 +26,7 @@ const (
 	keyTarget       int16 = 1011
 	keyTopic        int16 = 1012
 	keyConfig       int16 = 1013
+	keyRemoval      int16 = 1014
 )
 
 // Versions of the values that are written.
@@ -39,6 +40,7 @@ const (
 	importedVersion int16 = 1
 	homeVersion     int16 = 1
 	doubtVersion    int16 = 1
+	removalVersion  int16 = 1
 )
 
 // Tagged fields of an OffsetCommitValue. Tag 0 is Kafka's. The private tags are far above any that Kafka is likely to
@@ -97,6 +99,7 @@ type recordKey struct {
 	group, topic []byte
 	partition    int32
 	session      Session
+	removal      Removal
 	recordType   *recordType // set if the record belongs to a groupType
 	member       []byte      // set for per-member records
 }
@@ -113,6 +116,8 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 		k.group = r.short()
 	case keySession:
 		copy(k.session[:], r.take(len(k.session)))
+	case keyRemoval:
+		copy(k.removal[:], r.take(len(k.removal)))
 	case keyDoubt: // a singleton, with no further fields
 	default:
 		if k.recordType = recordTypes[k.keyType]; k.recordType == nil {

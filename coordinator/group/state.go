@@ -42,6 +42,7 @@ type State struct {
 	doubt       doubt
 	catalog     Catalog
 	snapshots   Snapshots            // if nil, topics are identified only by id
+	removals    map[Removal][]byte   // removals.go
 	mirrored    func(id string) bool // if nil, no group is mirrored
 	keys        int                  // number of keys that have a record
 	bytes       int                  // approximate memory used by records (size.go)
@@ -74,6 +75,7 @@ func NewState(cfg Config) *State {
 		sessions:    sessionTable{byID: map[Session]*sessionEntry{}},
 		homes:       map[string][]byte{},
 		configs:     map[string][]byte{},
+		removals:    map[Removal][]byte{},
 		catalog:     noCatalog{},
 	}
 	s.sweeper.handler = &s.sweep

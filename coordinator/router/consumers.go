@@ -40,27 +40,21 @@ func (rt *Router) leaveThere(now time.Time, id string) {
 // drainConsumer is sendAway for a KIP-848 heartbeat.
 func (rt *Router) drainConsumer(r *line.Request, behind []*line.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home) {
 	key := keyOf(req.Group, req.MemberID)
-	remove := func(member string) {
-		delete(rt.members, key)
-		rt.removeMember(r, req.Group, member, req.InstanceID, from, func(error) {})
-	}
 	switch m := rt.members[key]; {
 	case req.MemberEpoch < 0: // a static member's place is not kept either
-		remove(req.MemberID)
+		rt.removeConsumer(r, req, from)
 		r.Done(&kmsg.ConsumerGroupHeartbeatResponse{Version: req.Version, MemberID: &req.MemberID, MemberEpoch: req.MemberEpoch}, nil)
 		rt.loop.Resume(behind)
 	case req.MemberEpoch == 0:
-		if r.WaitingSince.IsZero() && req.InstanceID != nil { // after a restart its old member has another id
-			remove("")
-		} else if r.WaitingSince.IsZero() {
-			remove(req.MemberID)
+		if firstAttempt := r.WaitingSince.IsZero(); firstAttempt {
+			rt.removeConsumer(r, req, from)
 		}
 		rt.keep(r, behind)
 	case m == nil || !m.draining:
 		rt.trackMember(key).draining = true
 		rt.atHome(r, behind, req.Group, from, assignNothing)
 	case req.Topics != nil && !ownsAny(req):
-		remove(req.MemberID)
+		rt.removeConsumer(r, req, from)
 		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
 		rt.loop.Resume(behind)
 	case req.Topics == nil && m.delivery.DemandReport(time.Now()): // one that had no partitions has nothing to acknowledge
@@ -71,6 +65,16 @@ func (rt *Router) drainConsumer(r *line.Request, behind []*line.Request, req *km
 		}
 		rt.atHome(r, behind, req.Group, from, assignNothing)
 	}
+}
+
+// removeConsumer removes the sender of a heartbeat from its group's old coordinator.
+func (rt *Router) removeConsumer(r *line.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home) {
+	delete(rt.members, keyOf(req.Group, req.MemberID))
+	member := req.MemberID
+	if req.MemberEpoch == 0 && req.InstanceID != nil {
+		member = "" // match by instance id only: a restarted process has a new member id
+	}
+	rt.removeMember(r, req.Group, member, req.InstanceID, from, func(error) {})
 }
 
 func ownsAny(req *kmsg.ConsumerGroupHeartbeatRequest) bool {

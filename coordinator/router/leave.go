@@ -16,10 +16,30 @@ import (
 // member or instance id. If the migration is cancelled and that LeaveGroup reaches the upstream after the member has
 // rejoined, the upstream reassigns partitions that the member still reads. So a member's requests are queued until the
 // upstream has responded to its LeaveGroup.
+//
+// A LeaveGroup can outlive its sender, so it is recorded before it is sent (group.Removal). The next active sidecar
+// cannot learn its outcome, and keeps the member out of the upstream group for leaveTimeout.
 const (
 	leaveTimeout = 45 * time.Second // after which a LeaveGroup counts as lost; Kafka's default session timeout
 	leaveBackoff = 250 * time.Millisecond
 )
+
+// pendingLeaves holds LeaveGroup requests whose outcome is unknown. Each context ends when its request no longer counts.
+type pendingLeaves map[group.Removal]context.Context
+
+func (p pendingLeaves) has(r group.Removal) bool { return p[r] != nil && p[r].Err() == nil }
+
+func (p pendingLeaves) prune() {
+	maps.DeleteFunc(p, func(r group.Removal, _ context.Context) bool { return !p.has(r) })
+}
+
+// removalOf identifies a member as a LeaveGroup matches it: by its instance id if it is static.
+func removalOf(groupID, member string, instance *string) group.Removal {
+	if instance != nil {
+		member = "\x00" + *instance
+	}
+	return group.Removal(keyOf(groupID, member))
+}
 
 // removeMember removes a member that owns no partitions from its group's old coordinator. It calls done once the
 // member may be told so: when the local removal is replicated, or as soon as the upstream's has started.
@@ -32,19 +52,43 @@ func (rt *Router) removeMember(r *line.Request, id, member string, instance *str
 		rt.loop.Step(&line.Request{Body: leave, Client: r.Client, Term: r.Term, Done: func(_ kmsg.Response, err error) { done(err) }})
 		return
 	}
-	if rt.leaves == nil {
-		rt.leaves = map[memberKey]context.Context{}
-	}
-	maps.DeleteFunc(rt.leaves, func(_ memberKey, pending context.Context) bool { return pending.Err() != nil })
+	removal, term, clientID := removalOf(id, member, instance), rt.loop.Term(), r.Client.ID
 	ctx, finish := context.WithTimeout(rt.lines.Context(), leaveTimeout)
-	for _, key := range leaveKeys(id, member, instance) {
-		rt.leaves[key] = ctx
-	}
-	go func(clientID string) {
-		defer finish()
-		rt.leaveUpstream(ctx, clientID, leave)
-	}(r.Client.ID)
+	rt.leaves.prune()
+	rt.leaves[removal] = ctx
+	go func() {
+		err := rt.loop.Change(term, func(now time.Time, s *group.State) group.Effects { return s.RecordRemoval(now, removal) })
+		if err == nil {
+			rt.leaveUpstream(ctx, clientID, leave)
+		}
+		finish()
+		rt.deleteFinishedRemovals(term)
+	}()
 	done(nil)
+}
+
+// inheritLeaves starts an activation with the LeaveGroup requests that earlier ones may have left in flight.
+func (rt *Router) inheritLeaves() {
+	rt.leaves, rt.inheritedLeaves = pendingLeaves{}, pendingLeaves{}
+	removals, term := rt.state().Removals(), rt.loop.Term()
+	if len(removals) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(rt.lines.Context(), leaveTimeout)
+	for _, removal := range removals {
+		rt.inheritedLeaves[removal] = ctx
+	}
+	context.AfterFunc(ctx, func() {
+		cancel()
+		rt.deleteFinishedRemovals(term)
+	})
+}
+
+// deleteFinishedRemovals must not be called on the event loop. If it fails, the next activation inherits the records.
+func (rt *Router) deleteFinishedRemovals(term uint64) {
+	_ = rt.loop.Change(term, func(now time.Time, s *group.State) group.Effects {
+		return s.DeleteRemovals(now, func(r group.Removal) bool { return !rt.leaves.has(r) && !rt.inheritedLeaves.has(r) })
+	})
 }
 
 // leaveUpstream sends a LeaveGroup until its outcome is known. If ctx ends first, the member's session expires instead.
@@ -65,34 +109,20 @@ func (rt *Router) leaveUpstream(ctx context.Context, clientID string, leave *kms
 	}
 }
 
-// isLeaving reports whether a request comes from a member whose LeaveGroup is still on its way to the upstream.
-func (rt *Router) isLeaving(body kmsg.Request) bool {
-	if len(rt.leaves) == 0 {
+// isLeaving reports whether a request must wait because its member's LeaveGroup may still reach the upstream. An
+// inherited one does not hold up a migration that continues: it may never have been sent, so it is sent again.
+func (rt *Router) isLeaving(body kmsg.Request, home group.Home) bool {
+	if len(rt.leaves)+len(rt.inheritedLeaves) == 0 {
 		return false
 	}
-	var keys []memberKey
+	var removal group.Removal
 	switch req := body.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
-		keys = leaveKeys(req.Group, req.MemberID, req.InstanceID)
+		removal = removalOf(req.Group, req.MemberID, req.InstanceID)
 	case *kmsg.JoinGroupRequest:
-		keys = leaveKeys(req.Group, req.MemberID, req.InstanceID)
+		removal = removalOf(req.Group, req.MemberID, req.InstanceID)
+	default:
+		return false
 	}
-	for _, key := range keys {
-		if pending := rt.leaves[key]; pending != nil && pending.Err() == nil {
-			return true
-		}
-		delete(rt.leaves, key)
-	}
-	return false
-}
-
-// leaveKeys returns a key for each id by which a LeaveGroup can match a member.
-func leaveKeys(groupID, member string, instance *string) (keys []memberKey) {
-	if member != "" {
-		keys = append(keys, keyOf(groupID, member))
-	}
-	if instance != nil {
-		keys = append(keys, keyOf(groupID, "\x00"+*instance))
-	}
-	return keys
+	return rt.leaves.has(removal) || home == group.Upstream && rt.inheritedLeaves.has(removal)
 }

@@ -56,7 +56,7 @@ func (rt *Router) passThrough(r *line.Request, behind []*line.Request) bool {
 			rt.loop.Resume(append(rt.split(r, ids), behind...))
 		case home == group.Upstream && rt.isOther(id) && usesAsClassic(r.Body):
 			rt.askKind(r, behind, id)
-		case rt.isLeaving(r.Body):
+		case rt.isLeaving(r.Body, home):
 			rt.keep(r, behind)
 		case home == group.Upstream:
 			rt.relayForOwner(r, behind, id)

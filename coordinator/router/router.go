@@ -14,12 +14,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Loop is the coordinator's loop. Only its own goroutine calls it, except for LeadsUntil and Refused.
+// Loop is the coordinator's loop. Only its own goroutine calls it, except for Change, LeadsUntil and Refused.
 type Loop interface {
 	// State is for reading; Record changes it.
 	State() *group.State
 	// Record lets the state yield records that no request waits for. It says whether the activation goes on.
 	Record(now time.Time, f func() group.Effects) bool
+	// Change runs f on the event loop and waits until its records are replicated. Only other goroutines may call it.
+	Change(term uint64, f func(now time.Time, s *group.State) group.Effects) error
 	// DiskIsFull says that nothing may be recorded now.
 	DiskIsFull(now time.Time) bool
 	// Term is the activation's; 0: it has ended.
@@ -85,9 +87,10 @@ type activation struct {
 	relayed   int                           // requests that the upstream has yet to answer
 	told      map[string]toldMember         // by member id
 	members   map[memberKey]*consumerMember // heartbeats.go
-	leaves    map[memberKey]context.Context // our LeaveGroup requests; each context ends with its request
 	commits   map[int64][]*line.Request     // unanswered ones in transactions, by producer; the oldest first
 	aborted   map[int64]bool                // producers that were told to abort, as their group moves
+
+	leaves, inheritedLeaves pendingLeaves // sent by this activation, and by earlier ones
 }
 
 // New makes a Router, before its loop runs.
@@ -99,7 +102,10 @@ func New(c Config) *Router {
 }
 
 // Began says whether others could use the groups at the upstream before this activation.
-func (rt *Router) Began(now time.Time) (doubtful bool) { return rt.mirror.Began(now) }
+func (rt *Router) Began(now time.Time) (doubtful bool) {
+	rt.inheritLeaves()
+	return rt.mirror.Began(now)
+}
 
 // Replicated passes an activation's records on to the mirror.
 func (rt *Router) Replicated(records []replicate.Record) { rt.mirror.Replicated(records) }

@@ -1,0 +1,37 @@
+package group
+
+import (
+	"encoding/binary"
+	"maps"
+	"slices"
+	"time"
+)
+
+// A Removal identifies a member that a sidecar is removing from an upstream group. It is recorded while the LeaveGroup
+// request is in flight, so that the next active sidecar knows that the request may still arrive.
+type Removal [32]byte
+
+// Removals returns the removals that are recorded.
+func (s *State) Removals() []Removal { return slices.Collect(maps.Keys(s.removals)) }
+
+// RecordRemoval records a removal.
+func (s *State) RecordRemoval(now time.Time, r Removal) Effects {
+	s.begin(now)
+	s.put(privatePartition, r.key(), binary.BigEndian.AppendUint16(nil, uint16(removalVersion)))
+	return s.finish()
+}
+
+// DeleteRemovals deletes the records of the removals for which finished returns true.
+func (s *State) DeleteRemovals(now time.Time, finished func(Removal) bool) Effects {
+	s.begin(now)
+	for _, r := range s.Removals() {
+		if finished(r) {
+			s.put(privatePartition, r.key(), nil)
+		}
+	}
+	return s.finish()
+}
+
+func (r Removal) key() []byte {
+	return append(binary.BigEndian.AppendUint16(nil, uint16(keyRemoval)), r[:]...)
+}
