@@ -1,4 +1,4 @@
-# Beside examples/docker-compose/compose.yaml: what is left out, since no image of it can be made here.
+# Overrides examples/docker-compose/compose.yaml to disable the services whose images cannot be built locally.
 services:
   jaeger: {profiles: [public-images]}
   grafana: {profiles: [public-images]}

@@ -1,5 +1,5 @@
-<!-- Which jars make a broker and its tools: setup copies them out of Maven Central, one folder a version. Not every Kafka comes with
-     something that writes logs. -->
+<!-- The jars of a broker and its tools. e2e/setup copies them from Maven Central into one directory per version.
+     A logging backend is listed because not every Kafka version depends on one. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>offset-sidecar</groupId>
@@ -24,7 +24,7 @@
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka-streams</artifactId>
       <version>${kafka.version}</version>
-      <exclusions> <!-- 70 MB: our program keeps its state in memory -->
+      <exclusions> <!-- saves 70 MB; WordCount uses an in-memory store -->
         <exclusion>
           <groupId>org.rocksdb</groupId>
           <artifactId>rocksdbjni</artifactId>

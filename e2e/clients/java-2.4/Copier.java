@@ -5,19 +5,19 @@ import org.apache.kafka.clients.producer.*;
 import org.apache.kafka.common.*;
 import org.apache.kafka.common.errors.*;
 
-/** Copies a topic in transactions as applications did before Kafka 2.5: the producer does not know which member it commits for. */
+/** Copies a topic in transactions with the API from before Kafka 2.5, which commits offsets without a member id. */
 public class Copier {
   public static void main(String[] args) throws Exception {
-    String bootstrap = args[1], from = args[2], to = args[3], group = args[4], id = args[5], size = args[6]; // after the verb
-    Map<String, Object> consumes = new HashMap<>(Map.of("bootstrap.servers", bootstrap, "group.id", group, "enable.auto.commit", "false",
+    String bootstrap = args[1], from = args[2], to = args[3], group = args[4], id = args[5], size = args[6]; // args[0] is "copy"
+    Map<String, Object> consumerConfig = new HashMap<>(Map.of("bootstrap.servers", bootstrap, "group.id", group, "enable.auto.commit", "false",
         "auto.offset.reset", "earliest", "isolation.level", "read_committed", "max.poll.records", size, "heartbeat.interval.ms", "500"));
-    Map<String, Object> produces = new HashMap<>(Map.of("bootstrap.servers", bootstrap, "transactional.id", id));
+    Map<String, Object> producerConfig = new HashMap<>(Map.of("bootstrap.servers", bootstrap, "transactional.id", id));
     for (String what : List.of("key", "value")) {
-      consumes.put(what + ".deserializer", "org.apache.kafka.common.serialization.StringDeserializer");
-      produces.put(what + ".serializer", "org.apache.kafka.common.serialization.StringSerializer");
+      consumerConfig.put(what + ".deserializer", "org.apache.kafka.common.serialization.StringDeserializer");
+      producerConfig.put(what + ".serializer", "org.apache.kafka.common.serialization.StringSerializer");
     }
-    KafkaProducer<String, String> producer = new KafkaProducer<>(produces);
-    KafkaConsumer<String, String> consumer = new KafkaConsumer<>(consumes);
+    KafkaProducer<String, String> producer = new KafkaProducer<>(producerConfig);
+    KafkaConsumer<String, String> consumer = new KafkaConsumer<>(consumerConfig);
     producer.initTransactions();
     consumer.subscribe(List.of(from));
     while (System.in.available() == 0) {
@@ -33,7 +33,7 @@ public class Copier {
         producer.sendOffsetsToTransaction(offsets, group);
         producer.commitTransaction();
         System.out.println("copied " + records.count());
-      } catch (ProducerFencedException | OutOfOrderSequenceException | AuthorizationException e) { // the page of KafkaProducer has these end it
+      } catch (ProducerFencedException | OutOfOrderSequenceException | AuthorizationException e) { // fatal, according to KafkaProducer's Javadoc
         System.out.println("fatal " + e);
         System.exit(1);
       }

@@ -30,7 +30,7 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 import org.apache.kafka.common.utils.internals.Exit;
 
-/** The Java client behind the drivers' line protocol (see e2e/doc.go). */
+/** The driver for the Java client. See e2e/doc.go for the line protocol. */
 public class Driver {
   static synchronized void say(String line) {
     System.out.println(line);
@@ -61,11 +61,11 @@ public class Driver {
     return p;
   }
 
-  /** Becomes true with a line on stdin, or its end. */
-  static AtomicBoolean asked() {
+  /** Returns a flag that is set when stdin has input or is closed. */
+  static AtomicBoolean leaveRequested() {
     AtomicBoolean leave = new AtomicBoolean();
     Thread stdin = new Thread(() -> {
-      try { System.in.read(); } catch (Exception e) { /* ends below */ }
+      try { System.in.read(); } catch (Exception e) { /* leave anyway */ }
       leave.set(true);
     });
     stdin.setDaemon(true);
@@ -81,54 +81,54 @@ public class Driver {
     say("produced " + (to - from));
   }
 
-  static Properties member(String bootstrap, String group, String flavour) {
+  static Properties member(String bootstrap, String group, String consumerMode) {
     Properties p = client(bootstrap);
     p.put("group.id", group);
     p.put("enable.auto.commit", "false");
     p.put("auto.offset.reset", "earliest");
-    if (flavour.startsWith("kip848")) {
-      p.put("group.protocol", "consumer"); // the group's times and assignor are the coordinator's business
+    if (consumerMode.startsWith("kip848")) {
+      p.put("group.protocol", "consumer"); // the coordinator sets the timeouts and the assignor
     } else {
       p.put("group.protocol", "classic");
       p.put("session.timeout.ms", System.getenv().getOrDefault("E2E_SESSION_MS", "6000"));
       p.put("heartbeat.interval.ms", "500");
-      p.put("partition.assignment.strategy", flavour.equals("cooperative")
+      p.put("partition.assignment.strategy", consumerMode.equals("cooperative")
           ? "org.apache.kafka.clients.consumer.CooperativeStickyAssignor"
           : "org.apache.kafka.clients.consumer.RangeAssignor");
     }
-    if (flavour.contains(":")) p.put("group.instance.id", flavour.split(":")[1]);
+    if (consumerMode.contains(":")) p.put("group.instance.id", consumerMode.split(":")[1]);
     return p;
   }
 
-  static void consume(String bootstrap, String topic, String group, String flavour) throws Exception {
-    AtomicBoolean leave = asked();
-    try (KafkaConsumer<String, String> consumer = new KafkaConsumer<>(member(bootstrap, group, flavour))) {
+  static void consume(String bootstrap, String topic, String group, String consumerMode) throws Exception {
+    AtomicBoolean leave = leaveRequested();
+    try (KafkaConsumer<String, String> consumer = new KafkaConsumer<>(member(bootstrap, group, consumerMode))) {
       ConsumerRebalanceListener listener = new ConsumerRebalanceListener() {
-        // Cooperative members are told only of what is new: show the whole.
-        public void onPartitionsAssigned(Collection<TopicPartition> ps) { note("gains", ps); show(consumer); }
-        public void onPartitionsRevoked(Collection<TopicPartition> ps) { note("loses", ps); }
+        // Cooperative members get only the added partitions, so print the whole assignment.
+        public void onPartitionsAssigned(Collection<TopicPartition> ps) { printChanges("gains", ps); printAssignment(consumer); }
+        public void onPartitionsRevoked(Collection<TopicPartition> ps) { printChanges("loses", ps); }
       };
       if (topic.startsWith("^")) consumer.subscribe(new SubscriptionPattern(topic.substring(1)), listener);
       else consumer.subscribe(List.of(topic), listener);
-      boolean owed = false;
+      boolean uncommitted = false;
       while (!leave.get()) {
         ConsumerRecords<String, String> records = consumer.poll(Duration.ofMillis(100));
         for (ConsumerRecord<String, String> r : records) say("got " + r.partition() + " " + r.offset() + " " + r.key());
-        owed |= !records.isEmpty();
-        if (!owed) continue;
+        uncommitted |= !records.isEmpty();
+        if (!uncommitted) continue;
         try {
           consumer.commitSync();
         } catch (RebalanceInProgressException e) {
-          // With no broker to be reached the client forgets all metadata (KIP-899), and joins again if it finds its
-          // coordinator sooner than its topics; a cooperative member has records meanwhile. poll goes on with it.
+          // When no broker is reachable, the client drops its metadata (KIP-899). It rejoins if it then finds
+          // the coordinator before its topics. The next poll completes that rebalance.
           continue;
         } catch (CommitFailedException e) {
-          if (!flavour.startsWith("kip848")) throw e;
-          say("refused " + e); // it was cut off, and has not heard yet that others have its partitions
-          owed = false;
+          if (!consumerMode.startsWith("kip848")) throw e;
+          say("refused " + e); // fenced: other members already own its partitions
+          uncommitted = false;
           continue;
         }
-        owed = false;
+        uncommitted = false;
         say("committed");
       }
     }
@@ -136,15 +136,15 @@ public class Driver {
     System.exit(0);
   }
 
-  static void note(String what, Collection<TopicPartition> ps) {
+  static void printChanges(String what, Collection<TopicPartition> ps) {
     for (TopicPartition tp : ps) say(what + " " + ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now()) + " " + tp.topic() + "/" + tp.partition());
   }
 
-  static void show(KafkaConsumer<String, String> consumer) {
+  static void printAssignment(KafkaConsumer<String, String> consumer) {
     say(("assigned " + consumer.assignment().stream().map(tp -> "" + tp.partition()).sorted().collect(Collectors.joining(","))).trim());
   }
 
-  /** Transactions without offsets, then the first with them, which the test expects to fail. */
+  /** Runs transactions without offsets, and then the group's first one with offsets, which should fail. */
   static void transact(String bootstrap, String topic, String group) throws Exception {
     Properties p = client(bootstrap);
     p.put("transactional.id", "java-" + topic);
@@ -187,14 +187,14 @@ public class Driver {
     }
   }
 
-  /** As Kafka's own example does it (ExactlyOnceMessageProcessor), and the page of KafkaProducer says which errors are fatal. */
-  static void copy(String bootstrap, String from, String to, String group, String id, String size, String flavour) {
-    Properties p = member(bootstrap, group, flavour);
+  /** Follows Kafka's ExactlyOnceMessageProcessor example. KafkaProducer's Javadoc lists the fatal errors. */
+  static void copy(String bootstrap, String from, String to, String group, String id, String size, String consumerMode) {
+    Properties p = member(bootstrap, group, consumerMode);
     p.put("isolation.level", "read_committed");
     p.put("max.poll.records", size);
     Properties transactional = client(bootstrap);
     transactional.put("transactional.id", id);
-    AtomicBoolean leave = asked();
+    AtomicBoolean leave = leaveRequested();
     try (KafkaProducer<String, String> producer = new KafkaProducer<>(transactional); KafkaConsumer<String, String> consumer = new KafkaConsumer<>(p)) {
       producer.initTransactions();
       consumer.subscribe(List.of(from));
@@ -228,19 +228,19 @@ public class Driver {
     System.exit(0);
   }
 
-  /** Runs one of Kafka's own tools: for several of them, one after the other, this process is enough. */
+  /** Runs one of Kafka's tools in this JVM, so that several tools cost only one startup. */
   static void tool(String[] words) throws Exception {
     Exit.setExitProcedure((status, message) -> { if (status != 0) throw new IllegalStateException("exit status " + status); });
     say(String.join(" ", words));
     Class.forName(words[0]).getMethod("main", String[].class).invoke(null, (Object) Arrays.copyOfRange(words, 1, words.length));
   }
 
-  /** A member of a share group, which says of each record on its own that it is done with it. */
+  /** Runs a share group member that acknowledges each record explicitly. */
   static void share(String bootstrap, String topic, String group) {
     Properties p = client(bootstrap);
     p.put("group.id", group);
     p.put("share.acknowledgement.mode", "explicit");
-    AtomicBoolean leave = asked();
+    AtomicBoolean leave = leaveRequested();
     try (KafkaShareConsumer<String, String> consumer = new KafkaShareConsumer<>(p)) {
       consumer.subscribe(List.of(topic));
       while (!leave.get()) {
@@ -248,7 +248,7 @@ public class Driver {
         for (ConsumerRecord<String, String> r : records) consumer.acknowledge(r, AcknowledgeType.ACCEPT);
         Map<Integer, KafkaException> failed = new HashMap<>();
         consumer.commitSync().forEach((tp, error) -> error.ifPresent(e -> failed.put(tp.partition(), e)));
-        failed.forEach((partition, e) -> say("failed " + partition + " " + e)); // they are given out again
+        failed.forEach((partition, e) -> say("failed " + partition + " " + e)); // these records are redelivered
         for (ConsumerRecord<String, String> r : records) {
           if (!failed.containsKey(r.partition())) say("acknowledged " + r.partition() + " " + r.offset() + " " + r.key());
         }

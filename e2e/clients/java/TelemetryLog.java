@@ -8,7 +8,7 @@ import org.apache.kafka.common.metrics.MetricsReporter;
 import org.apache.kafka.server.telemetry.ClientTelemetryExporter;
 import org.apache.kafka.server.telemetry.ClientTelemetryExporterProvider;
 
-/** A broker's plug-in (metric.reporters) that takes the metrics which clients push (KIP-714), and says so in the broker's output. */
+/** A broker plugin (metric.reporters) that prints a line for each push of client metrics (KIP-714). */
 public class TelemetryLog implements MetricsReporter, ClientTelemetryExporterProvider {
   private static final Pattern NAME = Pattern.compile("org\\.apache\\.kafka\\.[a-z]+");
 

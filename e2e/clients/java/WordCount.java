@@ -11,9 +11,9 @@ import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.state.Stores;
 
 /**
- * Kafka Streams: counts the words of a topic's values exactly once, and writes each new count of a word to another topic.
- * Its arguments are BOOTSTRAP FROM TO APPLICATION PROTOCOL FOLDER; PROTOCOL is classic or streams (KIP-1071). It prints
- * the states that it goes through, and a line on stdin ends it.
+ * A Kafka Streams application that counts words exactly once and writes each new count to another topic.
+ * Usage: WordCount BOOTSTRAP FROM TO APPLICATION PROTOCOL STATE_DIR, where PROTOCOL is classic or streams (KIP-1071).
+ * It prints its state changes, and exits after a line on stdin.
  */
 public class WordCount {
   public static void main(String[] args) throws Exception {
@@ -25,10 +25,10 @@ public class WordCount {
     p.put("processing.guarantee", "exactly_once_v2");
     p.put("default.key.serde", Serdes.StringSerde.class.getName());
     p.put("default.value.serde", Serdes.StringSerde.class.getName());
-    p.put("statestore.cache.max.bytes", "0"); // each count is written, not only the newest
+    p.put("statestore.cache.max.bytes", "0"); // write every count, not only the latest
     p.put("auto.offset.reset", "earliest");
     p.put("metadata.max.age.ms", "5000");
-    if (args[4].equals("classic")) { // with the other the coordinator says how often, and how long
+    if (args[4].equals("classic")) { // with the streams protocol the coordinator sets these
       p.put("session.timeout.ms", "6000");
       p.put("heartbeat.interval.ms", "500");
     }
@@ -52,7 +52,7 @@ public class WordCount {
       return StreamThreadExceptionResponse.SHUTDOWN_CLIENT;
     });
     Thread stdin = new Thread(() -> {
-      try { System.in.read(); } catch (Exception e) { /* ends below */ }
+      try { System.in.read(); } catch (Exception e) { /* leave anyway */ }
       streams.close(Duration.ofSeconds(20));
       Driver.say("left");
       System.exit(0);

@@ -1,7 +1,7 @@
-// kafkajs behind the drivers' line protocol (see e2e/doc.go). Its folder is given, for it is installed elsewhere.
+// The driver for KafkaJS. See e2e/doc.go for the line protocol. E2E_JS is the directory with its node_modules.
 const { Kafka, logLevel } = require(process.env.E2E_JS + '/node_modules/kafkajs');
 
-const [, , verb, bootstrap, topic, ...rest] = process.argv;
+const [, , subcommand, bootstrap, topic, ...rest] = process.argv;
 const say = (line) => process.stdout.write(line + '\n');
 const logCreator = () => ({ namespace, log }) => process.stderr.write(`${namespace} ${log.message} ${log.error || ''}\n`);
 const kafka = new Kafka({ brokers: bootstrap.split(','), logLevel: logLevel.WARN, logCreator, retry: { initialRetryTime: 100, maxRetryTime: 1000, retries: 60 } });
@@ -17,7 +17,7 @@ async function produce(from, to) {
 }
 
 async function consume(groupId) {
-  // kafkajs sends no heartbeats while its fetches fail: its session must outlast a broker's restart.
+  // KafkaJS sends no heartbeats while its fetches fail, so the session must outlast a broker restart.
   const consumer = kafka.consumer({ groupId, sessionTimeout: 15000, heartbeatInterval: 500, rebalanceTimeout: 15000, metadataMaxAge: 5000, maxWaitTimeInMs: 500 });
   consumer.on(consumer.events.GROUP_JOIN, ({ payload }) => say(('assigned ' + (payload.memberAssignment[topic] || []).sort().join(',')).trim()));
   consumer.on(consumer.events.REBALANCING, () => say('assigned'));
@@ -41,8 +41,8 @@ async function consume(groupId) {
   });
 }
 
-// copy has a producer for each partition, with an id that belongs to the partition, since kafkajs does not tell the
-// coordinator who commits: beginning a transaction waits until a former owner's has ended, and ends one left open.
+// copy uses one producer and transactional id per partition, because KafkaJS commits offsets without a member id.
+// Starting a transaction then fences the partition's previous owner and aborts any transaction that it left open.
 async function copy(to, groupId, id, size) {
   const consumer = kafka.consumer({ groupId, sessionTimeout: 15000, heartbeatInterval: 500, rebalanceTimeout: 15000, metadataMaxAge: 5000, maxWaitTimeInMs: 100 });
   const admin = kafka.admin();
@@ -82,7 +82,7 @@ async function copy(to, groupId, id, size) {
         } catch (e) {
           await transaction.abort().catch(fatal);
           say('aborted ' + e.message);
-          return; // what is not resolved is read again
+          return; // unresolved offsets are fetched again
         }
         resolveOffset(last);
         say('copied ' + some.length);
@@ -102,7 +102,7 @@ function fatal(e) {
   process.exit(1);
 }
 
-({ produce, consume, copy })[verb](...rest).catch((e) => {
+({ produce, consume, copy })[subcommand](...rest).catch((e) => {
   process.stderr.write(e.stack + '\n');
   process.exit(1);
 });
