@@ -19,14 +19,14 @@ func startAdopt(t *testing.T, group string, s *lab.Sidecar) {
 	t.Helper()
 	binary, err := lab.Binary()
 	check(t, err)
-	background(t, "adopt", exec.Command(binary, "adopt", group, "--execute", "--bootstrap", s.Addr()))
+	startBackground(t, "adopt", exec.Command(binary, "adopt", group, "--execute", "--bootstrap", s.Addr()))
 }
 
 func await(t *testing.T, what string, happened <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-happened:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatalf("timed out waiting until %s", what)
 	}
 }
@@ -44,9 +44,9 @@ func passthroughCluster(t *testing.T, upstream string) (c *lab.Cluster, active, 
 	return c, active, follower
 }
 
-// TestALateLeaveGroupGivesNoPartitionTwoOwners: the sidecar removes a member upstream for 'adopt', which is then
-// cancelled. The LeaveGroup takes longer than the commit timeout to arrive, and its sender may be dead by then.
-func TestALateLeaveGroupGivesNoPartitionTwoOwners(t *testing.T) {
+// The sidecar removes a member upstream for 'adopt', which is then cancelled. The LeaveGroup takes longer than the
+// commit timeout to arrive, and its sender may be dead by then.
+func TestLateLeaveGroupDoesNotGivePartitionTwoOwners(t *testing.T) {
 	t.Run("same active sidecar", func(t *testing.T) { testLateLeaveGroup(t, "late-leave", false) })
 	if long { // the member waits for 45 s
 		t.Run("after a failover", func(t *testing.T) { testLateLeaveGroup(t, "late-leave-failover", true) })
@@ -54,7 +54,7 @@ func TestALateLeaveGroupGivesNoPartitionTwoOwners(t *testing.T) {
 }
 
 func testLateLeaveGroup(t *testing.T, name string, failover bool) {
-	k := kafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest, 1)
 	sent, cancelled, arrived := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	var first sync.Once
 	relay := &lab.Relay{OnRequest: func(e *lab.Exchange) error {
@@ -75,43 +75,43 @@ func testLateLeaveGroup(t *testing.T, name string, failover bool) {
 	t.Cleanup(relay.Close)
 	c, active, s := passthroughCluster(t, relay.Addr())
 
-	g := newCrew(t, k, speakers()["librdkafka"], k.Addrs(), name)
-	g.a, g.b = g.join(t), g.joinAs(t, g.client.as(kip848, "E2E_CLIENT_ID=relayed"), s.Addr())
-	g.rests(t, "consumer", g.a, g.b)
+	g := newTrackedGroup(t, k, kip848Clients()["librdkafka"], k.Addrs(), name)
+	g.a, g.b = g.join(t), g.joinAs(t, g.client.withMode(kip848, "E2E_CLIENT_ID=relayed"), s.Addr())
+	g.waitStable(t, "consumer", g.a, g.b)
 	startAdopt(t, g.group, s)
 	await(t, "the sidecar sends a LeaveGroup", sent)
-	command(t, []string{"handover", g.group, "--execute", "--bootstrap", s.Addr()})
+	runCLI(t, []string{"handover", g.group, "--execute", "--bootstrap", s.Addr()})
 	if failover {
 		active.Kill()
-		check(t, c.Settled(patience, 2))
+		check(t, c.WaitSettled(waitTimeout, 2))
 	}
 	close(cancelled)
 	await(t, "the LeaveGroup arrives", arrived)
-	if held := g.b.holds(); len(held) > 0 {
-		t.Errorf("the member holds %v at the moment when it is removed", held)
+	if owned := g.b.ownedPartitions(); len(owned) > 0 {
+		t.Errorf("the member still owns %v when it is removed", owned)
 	}
 	check(t, lab.Eventually(time.Minute, func() error {
-		if len(g.b.holds()) == 0 {
+		if len(g.b.ownedPartitions()) == 0 {
 			return errors.New("the removed member has not rejoined")
 		}
 		return nil
 	}))
-	g.rests(t, "consumer", g.a, g.b)
-	g.more(t, false)
+	g.waitStable(t, "consumer", g.a, g.b)
+	g.produceAndConsume(t, false)
 }
 
-// TestACancelledAdoptAndAFailoverLeaveNoMemberIdle: a member revokes its partitions for 'adopt'. Before it has reported
-// that, the migration is cancelled and the active sidecar dies. The upstream still believes that it has them.
-func TestACancelledAdoptAndAFailoverLeaveNoMemberIdle(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
+// A member revokes its partitions for 'adopt'. Before it has reported that, the migration is cancelled and the active
+// sidecar dies. The upstream coordinator still believes that the member owns them.
+func TestCancelledAdoptThenFailoverLeavesNoMemberIdle(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
 	c, active, follower := passthroughCluster(t, k.Addrs())
 	var blocking atomic.Bool
 	revoked := make(chan struct{})
 	signalRevoked := sync.OnceFunc(func() { close(revoked) })
 	relay := &lab.Relay{OnRequest: func(e *lab.Exchange) error {
 		req, _ := e.DecodeRequest()
-		beat, ok := req.(*kmsg.ConsumerGroupHeartbeatRequest)
-		if ok && blocking.Load() && beat.Topics != nil && len(beat.Topics) == 0 {
+		heartbeat, ok := req.(*kmsg.ConsumerGroupHeartbeatRequest)
+		if ok && blocking.Load() && heartbeat.Topics != nil && len(heartbeat.Topics) == 0 {
 			signalRevoked()
 			e.Request = nil // librdkafka times out, and repeats it without the other fields
 		}
@@ -120,16 +120,16 @@ func TestACancelledAdoptAndAFailoverLeaveNoMemberIdle(t *testing.T) {
 	check(t, relay.Start(follower.Addr()))
 	t.Cleanup(relay.Close)
 
-	g := newCrew(t, k, speakers()["librdkafka"], k.Addrs(), "cancelled-adopt")
+	g := newTrackedGroup(t, k, kip848Clients()["librdkafka"], k.Addrs(), "cancelled-adopt")
 	g.a = g.joinAs(t, g.client, relay.Addr())
-	g.rests(t, "consumer", g.a)
+	g.waitStable(t, "consumer", g.a)
 	blocking.Store(true)
 	startAdopt(t, g.group, follower)
 	await(t, "the member revokes its partitions", revoked)
-	command(t, []string{"handover", g.group, "--execute", "--bootstrap", follower.Addr()})
+	runCLI(t, []string{"handover", g.group, "--execute", "--bootstrap", follower.Addr()})
 	active.Kill()
-	check(t, c.Settled(patience, 2))
+	check(t, c.WaitSettled(waitTimeout, 2))
 	blocking.Store(false)
-	g.rests(t, "consumer", g.a)
-	g.more(t, false)
+	g.waitStable(t, "consumer", g.a)
+	g.produceAndConsume(t, false)
 }

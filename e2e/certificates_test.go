@@ -17,14 +17,14 @@ import (
 	"time"
 )
 
-// authority signs certificates.
-type authority struct {
+// certAuthority is a self-signed CA.
+type certAuthority struct {
 	certificate *x509.Certificate
 	key         *ecdsa.PrivateKey
 	pem         []byte
 }
 
-func newAuthority(t *testing.T) *authority {
+func newCertAuthority(t *testing.T) *certAuthority {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	check(t, err)
@@ -37,11 +37,12 @@ func newAuthority(t *testing.T) *authority {
 	check(t, err)
 	certificate, err := x509.ParseCertificate(der)
 	check(t, err)
-	return &authority{certificate, key, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})}
+	return &certAuthority{certificate, key, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})}
 }
 
-// write makes a certificate for a name, for both sides of a connection, and gives the arguments that name the files.
-func (a *authority) write(t *testing.T, folder, file, name string) []string {
+// issue writes a client and server certificate for name, its key and the CA to dir/file.{crt,key,ca}. It returns the
+// sidecar flags for these files.
+func (a *certAuthority) issue(t *testing.T, dir, file, name string) []string {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	check(t, err)
@@ -51,23 +52,23 @@ func (a *authority) write(t *testing.T, folder, file, name string) []string {
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}, a.certificate, &key.PublicKey, a.key)
 	check(t, err)
-	secret, err := x509.MarshalPKCS8PrivateKey(key)
+	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	check(t, err)
-	base := filepath.Join(folder, file)
-	replace(t, base+".key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}))
-	replace(t, base+".crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
-	replace(t, base+".ca", a.pem)
+	base := filepath.Join(dir, file)
+	replaceFile(t, base+".key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))
+	replaceFile(t, base+".crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+	replaceFile(t, base+".ca", a.pem)
 	return []string{"--peer-cert", base + ".crt", "--peer-key", base + ".key", "--peer-ca", base + ".ca"}
 }
 
-// trust adds another authority to those that a file names.
-func (a *authority) trust(t *testing.T, folder, file string, other *authority) {
+// trust rewrites dir/file.ca to contain both a and other.
+func (a *certAuthority) trust(t *testing.T, dir, file string, other *certAuthority) {
 	t.Helper()
-	replace(t, filepath.Join(folder, file)+".ca", bytes.Join([][]byte{a.pem, other.pem}, nil))
+	replaceFile(t, filepath.Join(dir, file)+".ca", bytes.Join([][]byte{a.pem, other.pem}, nil))
 }
 
-// replace changes a file in one step, as a mounted secret is.
-func replace(t *testing.T, path string, content []byte) {
+// replaceFile replaces a file atomically, as Kubernetes does for a mounted secret.
+func replaceFile(t *testing.T, path string, content []byte) {
 	t.Helper()
 	check(t, os.WriteFile(path+".new", content, 0o600))
 	check(t, os.Rename(path+".new", path))

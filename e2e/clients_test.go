@@ -18,30 +18,30 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// client is a Kafka client library behind the drivers' line protocol.
+// client is a Kafka client library, run through its driver. See doc.go for the drivers' line protocol.
 type client struct {
-	name    string
-	flavour string
-	env     []string // of its consumers
-	command func(t *testing.T, verb string, args ...string) *exec.Cmd
-	line    func(string) string      // brings a line of output into the protocol's form; nil: it has it
-	leave   func(*lab.Process) error // nil: a line on stdin
+	name      string
+	mode      string
+	env       []string // extra environment for consumers
+	command   func(t *testing.T, subcommand string, args ...string) *exec.Cmd
+	translate func(string) string      // converts an output line to the line protocol; nil if not needed
+	leave     func(*lab.Process) error // asks a consumer to leave; nil means by a line on stdin
 }
 
-// clients are all that are tried, by name.
-func clients() map[string]client {
+// allClients returns the client libraries under test, by name.
+func allClients() map[string]client {
 	all := map[string]client{}
 	for _, c := range []client{
-		{name: "franz-go", flavour: "eager", command: franzDriver},
-		{name: "franz-go-cooperative", flavour: "cooperative", command: franzDriver},
-		{name: "sarama", flavour: "eager", command: saramaDriver},
-		{name: "sarama-1.38", flavour: "eager", command: oldSaramaDriver},
-		{name: "java", flavour: "eager", command: javaDriver},
-		{name: "java-cooperative", flavour: "cooperative", command: javaDriver},
-		{name: "kafka-python", flavour: "eager", command: pythonDriver},
-		{name: "kafka-python-2.0", flavour: "eager", command: oldPythonDriver},
-		{name: "kafkajs", flavour: "eager", command: jsDriver},
-		{name: "kcat", flavour: "eager", command: kcatDriver, line: kcatLine,
+		{name: "franz-go", mode: "eager", command: franzDriver},
+		{name: "franz-go-cooperative", mode: "cooperative", command: franzDriver},
+		{name: "sarama", mode: "eager", command: saramaDriver},
+		{name: "sarama-1.38", mode: "eager", command: oldSaramaDriver},
+		{name: "java", mode: "eager", command: javaDriver},
+		{name: "java-cooperative", mode: "cooperative", command: javaDriver},
+		{name: "kafka-python", mode: "eager", command: pythonDriver},
+		{name: "kafka-python-2.0", mode: "eager", command: oldPythonDriver},
+		{name: "kafkajs", mode: "eager", command: jsDriver},
+		{name: "kcat", mode: "eager", command: kcatDriver, translate: kcatLine,
 			leave: func(p *lab.Process) error { return p.Signal(syscall.SIGTERM) }},
 	} {
 		all[c.name] = c
@@ -49,14 +49,14 @@ func clients() map[string]client {
 	return all
 }
 
-func paths(t *testing.T) lab.Paths {
+func labPaths(t *testing.T) lab.Paths {
 	t.Helper()
 	p, err := lab.Setup()
 	check(t, err)
 	return p
 }
 
-// builtDrivers compiles the two drivers in Go, and the chat room's program, once.
+// builtDrivers builds the two Go drivers and the chat-room example once, and returns their directory.
 var builtDrivers = sync.OnceValues(func() (string, error) {
 	bin, err := lab.TempDir("drivers")
 	if err != nil {
@@ -74,50 +74,51 @@ var builtDrivers = sync.OnceValues(func() (string, error) {
 	return bin, nil
 })
 
-func goDriver(t *testing.T, name, verb string, args []string) *exec.Cmd {
+func goDriver(t *testing.T, name, subcommand string, args []string) *exec.Cmd {
 	t.Helper()
 	bin, err := builtDrivers()
 	check(t, err)
-	return exec.Command(filepath.Join(bin, name), append([]string{verb}, args...)...)
+	return exec.Command(filepath.Join(bin, name), append([]string{subcommand}, args...)...)
 }
 
-func franzDriver(t *testing.T, verb string, args ...string) *exec.Cmd {
-	return goDriver(t, "franz", verb, args)
+func franzDriver(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	return goDriver(t, "franz", subcommand, args)
 }
 
-func saramaDriver(t *testing.T, verb string, args ...string) *exec.Cmd {
-	return goDriver(t, "sarama", verb, args)
+func saramaDriver(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	return goDriver(t, "sarama", subcommand, args)
 }
 
-func oldSaramaDriver(t *testing.T, verb string, args ...string) *exec.Cmd {
-	return exec.Command(filepath.Join(paths(t).Cache, "sarama-1.38/sarama"), append([]string{verb}, args...)...)
+func oldSaramaDriver(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	return exec.Command(filepath.Join(labPaths(t).Cache, "sarama-1.38/sarama"), append([]string{subcommand}, args...)...)
 }
 
-func javaDriver(t *testing.T, verb string, args ...string) *exec.Cmd {
-	return exec.Command("java", append(paths(t).Java(lab.Newest, "96m", "Driver", verb), args...)...)
+func javaDriver(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	return exec.Command("java", append(labPaths(t).Java(lab.Newest, "96m", "Driver", subcommand), args...)...)
 }
 
-func pythonDriver(t *testing.T, verb string, args ...string) *exec.Cmd {
-	p := paths(t)
-	return exec.Command(filepath.Join(p.Cache, "python/bin/python"), append([]string{filepath.Join(p.Root, "e2e/clients/python/driver.py"), verb}, args...)...)
+func pythonDriver(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	p := labPaths(t)
+	return exec.Command(filepath.Join(p.Cache, "python/bin/python"), append([]string{filepath.Join(p.Root, "e2e/clients/python/driver.py"), subcommand}, args...)...)
 }
 
-func oldPythonDriver(t *testing.T, verb string, args ...string) *exec.Cmd {
-	cmd := pythonDriver(t, verb, args...)
-	cmd.Env = append(cmd.Environ(), "PYTHONPATH="+filepath.Join(paths(t).Cache, "python-2.0"))
+func oldPythonDriver(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	cmd := pythonDriver(t, subcommand, args...)
+	cmd.Env = append(cmd.Environ(), "PYTHONPATH="+filepath.Join(labPaths(t).Cache, "python-2.0"))
 	return cmd
 }
 
-func jsDriver(t *testing.T, verb string, args ...string) *exec.Cmd {
-	p := paths(t)
-	cmd := exec.Command("node", append([]string{filepath.Join(p.Root, "e2e/clients/js/driver.js"), verb}, args...)...)
+func jsDriver(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	p := labPaths(t)
+	cmd := exec.Command("node", append([]string{filepath.Join(p.Root, "e2e/clients/js/driver.js"), subcommand}, args...)...)
 	cmd.Env = append(cmd.Environ(), "E2E_JS="+filepath.Join(p.Cache, "js"))
 	return cmd
 }
 
-// kcatDriver: kcat has no synchronous commit; its own, each 5 s, is waited for by asking the group's offsets.
-func kcatDriver(_ *testing.T, verb string, args ...string) *exec.Cmd {
-	if verb == "produce" {
+// kcatDriver uses kcat as a driver. kcat has no synchronous commit, so tests wait for its auto-commit (every 5s) by
+// polling the group's offsets.
+func kcatDriver(_ *testing.T, subcommand string, args ...string) *exec.Cmd {
+	if subcommand == "produce" {
 		script := `seq "$3" $(($4 - 1)) | sed 's/.*/k&:v&/' | kcat -P -b "$1" -t "$2" -K: && echo "produced $(($4 - $3))"`
 		return exec.Command("sh", append([]string{"-c", script, "kcat"}, args...)...)
 	}
@@ -128,7 +129,8 @@ func kcatDriver(_ *testing.T, verb string, args ...string) *exec.Cmd {
 
 var kcatPartition = regexp.MustCompile(`\[(\d+)\]`)
 
-// kcatLine: "% Group g rebalanced (memberid m): assigned: t [0], t [1]", and the same with revoked.
+// kcatLine converts kcat's "% Group g rebalanced (memberid m): assigned: t [0], t [1]", and the matching "revoked"
+// line, to the line protocol.
 func kcatLine(line string) string {
 	_, list, assigned := strings.Cut(line, "): assigned:")
 	if !assigned {
@@ -154,14 +156,14 @@ type member struct {
 // consume starts a consumer of the topic in the group.
 func (c client) consume(t *testing.T, addr, topic, group string) *member {
 	t.Helper()
-	cmd := c.command(t, "consume", addr, topic, group, c.flavour)
+	cmd := c.command(t, "consume", addr, topic, group, c.mode)
 	cmd.Env = append(cmd.Environ(), c.env...)
 	p, err := lab.StartCommand(c.name, cmd)
 	check(t, err)
 	return &member{Process: p, client: c}
 }
 
-// produce writes keys with the client itself.
+// produce writes the keys k<from> to k<to-1> with this client library.
 func (c client) produce(t *testing.T, addr, topic string, from, to int) {
 	t.Helper()
 	p, err := lab.StartCommand(c.name+" producer", c.command(t, "produce", addr, topic, strconv.Itoa(from), strconv.Itoa(to)))
@@ -169,24 +171,24 @@ func (c client) produce(t *testing.T, addr, topic string, from, to int) {
 	code, err := p.Wait(60 * time.Second)
 	check(t, err)
 	if want := fmt.Sprintf("produced %d", to-from); code != 0 || !slices.Contains(p.Lines(), want) {
-		t.Fatalf("exit status %d, without the line %q:\n%s", code, want, p.Tail(30))
+		t.Fatalf("producer exited with status %d, want 0 and the line %q:\n%s", code, want, p.Tail(30))
 	}
 }
 
-// protocol is the output so far, in the protocol's form.
-func (m *member) protocol() []string {
+// protocolLines returns the output so far, converted to the line protocol.
+func (m *member) protocolLines() []string {
 	lines := m.Lines()
-	if m.client.line != nil {
+	if m.client.translate != nil {
 		for i := range lines {
-			lines[i] = m.client.line(lines[i])
+			lines[i] = m.client.translate(lines[i])
 		}
 	}
 	return lines
 }
 
-// owns is the member's newest assignment; nil before the first.
-func (m *member) owns() []string {
-	for _, line := range slices.Backward(m.protocol()) {
+// assignment returns the member's current partitions, or nil before its first assignment.
+func (m *member) assignment() []string {
+	for _, line := range slices.Backward(m.protocolLines()) {
 		if line == "assigned" {
 			return []string{}
 		}
@@ -197,16 +199,16 @@ func (m *member) owns() []string {
 	return nil
 }
 
-// position is one record's place.
+// position identifies a record in a topic.
 type position struct {
 	partition int
 	offset    int64
 }
 
-// got is every record that the member has shown, in its order.
-func (m *member) got() []position {
+// received returns the records that the member has printed, in order.
+func (m *member) received() []position {
 	var all []position
-	for _, line := range m.protocol() {
+	for _, line := range m.protocolLines() {
 		var p position
 		var key string
 		if n, _ := fmt.Sscanf(line, "got %d %d %s", &p.partition, &p.offset, &key); n == 3 {
@@ -216,17 +218,17 @@ func (m *member) got() []position {
 	return all
 }
 
-// leaves makes the member leave in order.
-func (m *member) leaves(t *testing.T) {
+// leave makes the member leave its group cleanly and waits for it to exit.
+func (m *member) leave(t *testing.T) {
 	t.Helper()
 	if m.client.leave != nil {
 		check(t, m.client.leave(m.Process))
 	} else {
-		check(t, m.Say("leave"))
+		check(t, m.WriteLine("leave"))
 	}
 	code, err := m.Wait(20 * time.Second)
 	check(t, err)
 	if code != 0 {
-		t.Fatalf("exit status %d of a member that was asked to leave:\n%s", code, m.Tail(30))
+		t.Fatalf("member exited with status %d after being asked to leave:\n%s", code, m.Tail(30))
 	}
 }

@@ -14,12 +14,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// ahead is a sidecar whose clock is an hour ahead of all others: the same program, built with another time.Now. E2E_AHEAD
-// names one that is there already.
-func ahead(t *testing.T) string {
+// buildWithFastClock builds a sidecar whose time.Now is an hour ahead, and returns its path. If E2E_AHEAD is set, it
+// returns that instead.
+func buildWithFastClock(t *testing.T) string {
 	t.Helper()
-	if given := os.Getenv("E2E_AHEAD"); given != "" {
-		return given
+	if prebuilt := os.Getenv("E2E_AHEAD"); prebuilt != "" {
+		return prebuilt
 	}
 	paths, err := lab.Setup()
 	check(t, err)
@@ -32,8 +32,8 @@ func ahead(t *testing.T) string {
 	if !strings.Contains(string(text), now) {
 		t.Fatalf("%s: time.Now has changed", source)
 	}
-	at := dir(t, "ahead")
-	changed, overlay, binary := filepath.Join(at, "time.go"), filepath.Join(at, "overlay.json"), filepath.Join(at, "offset-sidecar")
+	dir := tempDir(t, "ahead")
+	changed, overlay, binary := filepath.Join(dir, "time.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "offset-sidecar")
 	check(t, os.WriteFile(changed, []byte(strings.Replace(string(text), now, now+"\tsec += 3600\n", 1)), 0o600))
 	replace, err := json.Marshal(map[string]any{"Replace": map[string]string{source: changed}})
 	check(t, err)
@@ -46,42 +46,42 @@ func ahead(t *testing.T) string {
 	return binary
 }
 
-// TestClocksAnHourApart: one of three sidecars lives an hour ahead. Whichever is active, the group goes on: nobody is
-// expelled, nothing expires, and new sidecars find the newest offsets, whoever wrote them.
-func TestClocksAnHourApart(t *testing.T) {
+// One of three sidecars has a clock that is an hour ahead. Whichever is active, no member is removed and nothing
+// expires. A replacement cluster imports the newest offsets, whichever sidecar wrote them.
+func TestClocksAnHourApartDoNoHarm(t *testing.T) {
 	if os.Getenv("E2E_AHEAD") == "" {
 		longOnly(t, "it rebuilds the Go standard library")
 	}
-	binary := ahead(t)
-	k := kafka(t, lab.Newest, 1)
-	another := func(fast int) *lab.Cluster {
+	binary := buildWithFastClock(t)
+	k := sharedKafka(t, lab.Newest, 1)
+	startFleet := func(fast int) *lab.Cluster {
 		c := newFleet(t, k, "clocks")
 		c.Sidecars[fast].Command = func(cmd *exec.Cmd) { cmd.Path = binary }
-		started(t, c)
+		startAll(t, c)
 		return c
 	}
-	c := another(0)
-	l := &life{client: clients()["franz-go"], topic: topic(t, k, "clocks", partitions), group: "clocks"}
-	t.Cleanup(l.end)
-	l.goesOn(t, k, c)
-	before := shown(t, l.a)
-	for range 4 { // each is active at some time
-		check(t, c.Settled(30*time.Second, 3))
-		victim := active(t, c)
+	c := startFleet(0)
+	g := &testGroup{client: allClients()["franz-go"], topic: createTopic(t, k, "clocks", partitions), group: "clocks"}
+	t.Cleanup(g.killMembers)
+	g.resumeOn(t, k, c)
+	before := memberIdentity(t, g.a)
+	for range 4 { // so that each gets to be active
+		check(t, c.WaitSettled(30*time.Second, 3))
+		victim := activeSidecar(t, c)
 		victim.Kill()
-		active(t, c)
+		activeSidecar(t, c)
 		check(t, victim.Up())
-		l.more(t, false)
+		g.produceAndConsume(t, false)
 	}
-	if after := shown(t, l.a); after != before {
-		t.Errorf("the member was %s, is %s", before, after)
+	if after := memberIdentity(t, g.a); after != before {
+		t.Errorf("the member changed from %s to %s", before, after)
 	}
 	for _, fast := range []int{2, 1} {
-		l.a.leaves(t)
-		l.adm.Close()
-		caughtUp(t, admin(t, k.Addrs()), l.group, l.topic, mirrorEvery+mirrorSlack)
-		erased(t, c)
-		c = another(fast)
-		l.goesOn(t, k, c)
+		g.a.leave(t)
+		g.adm.Close()
+		waitCaughtUp(t, newAdmin(t, k.Addrs()), g.group, g.topic, mirrorEvery+mirrorSlack)
+		destroyCluster(t, c)
+		c = startFleet(fast)
+		g.resumeOn(t, k, c)
 	}
 }

@@ -17,33 +17,33 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// eventuallyCommits commits through a sidecar that may not have found the others yet.
-func eventuallyCommits(t *testing.T, s *lab.Sidecar, group, topic string, offset int64) {
+// commitEventually retries a commit until it succeeds. The sidecar may not have found its peers yet.
+func commitEventually(t *testing.T, s *lab.Sidecar, group, topic string, offset int64) {
 	t.Helper()
 	check(t, lab.Eventually(30*time.Second, func() error { return dialRaw(t, s.Addr()).simpleCommit(group, topic, offset) }))
 }
 
-// finds checks that every sidecar that runs gives this offset.
-func finds(t *testing.T, c *lab.Cluster, group, topic string, offset int64) {
+// checkOffsetEverywhere checks that every running sidecar returns the given committed offset.
+func checkOffsetEverywhere(t *testing.T, c *lab.Cluster, group, topic string, offset int64) {
 	t.Helper()
-	for i, s := range others(c, nil) {
-		have, err := dialRaw(t, s.Addr()).committed(group, topic)
-		if err != nil || have != offset {
-			t.Errorf("sidecar %d gives offset %d (%v), not %d", i, have, err, offset)
+	for i, s := range runningExcept(c, nil) {
+		got, err := dialRaw(t, s.Addr()).committed(group, topic)
+		if err != nil || got != offset {
+			t.Errorf("sidecar %d returned offset %d (%v), want %d", i, got, err, offset)
 		}
 	}
 }
 
-// TestThreeSidecarsOfTheReadme: the commands of the README, but for the ports and Kafka's address, make one cluster.
-func TestThreeSidecarsOfTheReadme(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	env, commands := readmeCommands(t, k)
+// The commands in docs/guides/clustering.md form one cluster. Only the ports and the upstream address are changed.
+func TestThreeSidecarsFromTheGuideFormCluster(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	env, commands := guideCommands(t, k)
 	if len(commands) != 3 {
-		t.Fatalf("the README starts %d sidecars", len(commands))
+		t.Fatalf("the guide starts %d sidecars, want 3", len(commands))
 	}
 	bin, err := lab.Binary()
 	check(t, err)
-	cwd := dir(t, "readme")
+	cwd := tempDir(t, "readme")
 	var started []*lab.Process
 	for _, args := range commands {
 		p, err := lab.StartProcess("sidecar", env, "env", append([]string{"--chdir=" + cwd, bin}, args...)...)
@@ -65,10 +65,10 @@ func TestThreeSidecarsOfTheReadme(t *testing.T) {
 		return ""
 	}
 	for _, p := range started {
-		_, err := p.Line(0, 20*time.Second, func(l string) bool { return strings.Contains(l, `"msg":"ready"`) })
+		_, err := p.WaitLine(0, 20*time.Second, func(l string) bool { return strings.Contains(l, `"msg":"ready"`) })
 		check(t, err)
 	}
-	check(t, lab.Eventually(60*time.Second, func() error { // as one would look
+	check(t, lab.Eventually(60*time.Second, func() error { // check as an operator would
 		for i := range commands {
 			out, err := lab.Run(10*time.Second, nil, bin, "status", "--admin", flag(i, "--admin"))
 			if err != nil {
@@ -85,20 +85,20 @@ func TestThreeSidecarsOfTheReadme(t *testing.T) {
 	if strings.Count(out, "voter ") < 3 {
 		t.Errorf("members:\n%s", out)
 	}
-	name := topic(t, k, "readme", 1)
+	name := createTopic(t, k, "readme", 1)
 	check(t, dialRaw(t, flag(0, "--listen")).simpleCommit("readme", name, 7))
 	for i := range commands {
-		if have, err := dialRaw(t, flag(i, "--listen")).committed("readme", name); err != nil || have != 7 {
-			t.Errorf("sidecar %d gives %d (%v)", i, have, err)
+		if got, err := dialRaw(t, flag(i, "--listen")).committed("readme", name); err != nil || got != 7 {
+			t.Errorf("sidecar %d returned offset %d (%v), want 7", i, got, err)
 		}
 	}
 }
 
-// readmeCommands reads the section "Three sidecars": its exports, and the arguments of each sidecar, all addresses
-// replaced by free ones.
-func readmeCommands(t *testing.T, k *lab.Kafka) (env []string, commands [][]string) {
+// guideCommands returns the exported variables and each sidecar's arguments from the section "Three sidecars" of the
+// clustering guide, with free ports substituted.
+func guideCommands(t *testing.T, k *lab.Kafka) (env []string, commands [][]string) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(paths(t).Root, "docs/guides/clustering.md"))
+	text, err := os.ReadFile(filepath.Join(labPaths(t).Root, "docs/guides/clustering.md"))
 	check(t, err)
 	_, section, found := strings.Cut(string(text), "\n## Three sidecars\n")
 	if !found {
@@ -108,7 +108,7 @@ func readmeCommands(t *testing.T, k *lab.Kafka) (env []string, commands [][]stri
 	ports := map[string]string{}
 	section = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllStringFunc(section, func(addr string) string {
 		if ports[addr] == "" {
-			base, err := lab.Ports(8) // a client listener has its brokers' behind it
+			base, err := lab.Ports(8) // leave space for the broker listeners
 			check(t, err)
 			ports[addr] = fmt.Sprintf("127.0.0.1:%d", base)
 		}
@@ -117,84 +117,84 @@ func readmeCommands(t *testing.T, k *lab.Kafka) (env []string, commands [][]stri
 	section = strings.ReplaceAll(section, "kafka:9092", k.Addrs())
 	section = strings.ReplaceAll(section, "\\\n", " ")
 	for _, line := range strings.Split(section, "\n") {
-		line, shown := strings.CutPrefix(line, "    ")
-		if rest, ok := strings.CutPrefix(line, "export "); ok && shown {
+		line, indented := strings.CutPrefix(line, "    ")
+		if rest, ok := strings.CutPrefix(line, "export "); ok && indented {
 			env = append(env, strings.Fields(rest)...)
 		}
-		if rest, ok := strings.CutPrefix(line, "bin/offset-sidecar run "); ok && shown {
+		if rest, ok := strings.CutPrefix(line, "bin/offset-sidecar run "); ok && indented {
 			commands = append(commands, strings.Fields("run "+strings.TrimSuffix(rest, "&")))
 		}
 	}
 	return env, commands
 }
 
-// TestAddressesChange: the sidecars are restarted with other addresses, then with each other's; each is still who it was.
-func TestAddressesChange(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	c := sidecars(t, k, 3, 3)
-	name := topic(t, k, "addresses", 1)
-	eventuallyCommits(t, c.Sidecars[0], "addresses", name, 1)
+// The sidecars restart with new addresses, and then with each other's addresses.
+func TestSidecarsKeepIdentityWhenAddressesChange(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	c := startCluster(t, k, 3, 3)
+	name := createTopic(t, k, "addresses", 1)
+	commitEventually(t, c.Sidecars[0], "addresses", name, 1)
 	restart := func(offset int64) {
-		c.Introduce()
+		c.SetJoinAddrs()
 		check(t, c.Up(3))
-		finds(t, c, "addresses", name, offset)
-		eventuallyCommits(t, c.Sidecars[1], "addresses", name, offset+1)
-		finds(t, c, "addresses", name, offset+1)
+		checkOffsetEverywhere(t, c, "addresses", name, offset)
+		commitEventually(t, c.Sidecars[1], "addresses", name, offset+1)
+		checkOffsetEverywhere(t, c, "addresses", name, offset+1)
 	}
 	c.Kill()
 	for _, s := range c.Sidecars {
-		check(t, s.Move())
+		check(t, s.AssignPeerPorts())
 	}
 	restart(1)
 	c.Kill()
 	a, b := c.Sidecars[0], c.Sidecars[1]
 	a.Gossip, a.Peer, b.Gossip, b.Peer = b.Gossip, b.Peer, a.Gossip, a.Peer
 	restart(2)
-	// One alone, while the others run and know its old address.
+	// Move one sidecar while the others are running and still know its old address.
 	last := c.Sidecars[2]
 	last.Kill()
-	check(t, last.Move())
+	check(t, last.AssignPeerPorts())
 	check(t, last.Up())
-	check(t, c.Settled(60*time.Second, 3))
-	finds(t, c, "addresses", name, 3)
+	check(t, c.WaitSettled(60*time.Second, 3))
+	checkOffsetEverywhere(t, c, "addresses", name, 3)
 }
 
-// TestAWipedSidecarIsANewOne: it comes back with an empty directory, is taken in, and becomes a voter in its former place.
-func TestAWipedSidecarIsANewOne(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	c := sidecars(t, k, 3, 3)
-	name := topic(t, k, "wiped", 1)
-	eventuallyCommits(t, c.Sidecars[0], "wiped", name, 1)
-	victim := active(t, c)
+// A sidecar that restarts with an empty data directory joins as a new member and replaces its former self as a voter.
+func TestWipedSidecarRejoinsAsNewVoter(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	c := startCluster(t, k, 3, 3)
+	name := createTopic(t, k, "wiped", 1)
+	commitEventually(t, c.Sidecars[0], "wiped", name, 1)
+	victim := activeSidecar(t, c)
 	victim.Kill()
-	eventuallyCommits(t, others(c, nil)[0], "wiped", name, 2)
+	commitEventually(t, runningExcept(c, nil)[0], "wiped", name, 2)
 	check(t, victim.Wipe())
 	check(t, victim.Up())
-	check(t, lab.Eventually(120*time.Second, func() error { // the former one has to be given up first
+	check(t, lab.Eventually(120*time.Second, func() error { // its former identity must be removed first
 		m, err := victim.Members()
 		if err == nil && !slices.ContainsFunc(m.Members, func(o lab.Member) bool { return o.Self && o.Role == "voter" }) {
 			err = errors.New(m.Summary)
 		}
 		return err
 	}))
-	check(t, c.Settled(60*time.Second, 3))
-	finds(t, c, "wiped", name, 2)
-	// It holds a copy of its own: with it and one other there is a majority.
-	left := others(c, victim)
-	left[0].Kill()
-	eventuallyCommits(t, victim, "wiped", name, 3)
-	finds(t, c, "wiped", name, 3)
+	check(t, c.WaitSettled(60*time.Second, 3))
+	checkOffsetEverywhere(t, c, "wiped", name, 2)
+	// It must have its own replica, so that it forms a majority with one other sidecar.
+	rest := runningExcept(c, victim)
+	rest[0].Kill()
+	commitEventually(t, victim, "wiped", name, 3)
+	checkOffsetEverywhere(t, c, "wiped", name, 3)
 }
 
-// TestTwoSidecarsSayThatTheyHaveNoFailover, and a third that comes gives it to them.
-func TestTwoSidecarsSayThatTheyHaveNoFailover(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	c := namedCluster(t, "grows", k.Addrs(), 3, 2)
+// Two sidecars report that they have no failover. Adding a third gives three voters.
+func TestTwoSidecarsReportNoFailover(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	c := newNamedCluster(t, "grows", k.Addrs(), 3, 2)
 	third := c.Sidecars[2]
 	c.Sidecars = c.Sidecars[:2]
 	check(t, c.Up(1))
 	check(t, lab.Eventually(60*time.Second, func() error {
-		m, err := active(t, c).Members()
+		m, err := activeSidecar(t, c).Members()
 		for _, want := range []string{"1 voter", "1 standby", "two sidecars have no failover"} {
 			if err == nil && !strings.Contains(m.Summary, want) {
 				err = errors.New(m.Summary)
@@ -202,13 +202,13 @@ func TestTwoSidecarsSayThatTheyHaveNoFailover(t *testing.T) {
 		}
 		return err
 	}))
-	name := topic(t, k, "grows", 1)
-	eventuallyCommits(t, c.Sidecars[0], "grows", name, 1)
+	name := createTopic(t, k, "grows", 1)
+	commitEventually(t, c.Sidecars[0], "grows", name, 1)
 	c.Sidecars = append(c.Sidecars, third)
 	check(t, third.Up())
-	check(t, c.Settled(60*time.Second, 3))
-	finds(t, c, "grows", name, 1)
-	// Asked to stop, two of them leave in order; the last goes on alone.
+	check(t, c.WaitSettled(60*time.Second, 3))
+	checkOffsetEverywhere(t, c, "grows", name, 1)
+	// Two of them leave on SIGTERM, and the last continues alone.
 	for len(c.Sidecars) > 1 {
 		leaver := c.Sidecars[0]
 		code, err := leaver.Terminate(30 * time.Second)
@@ -217,19 +217,20 @@ func TestTwoSidecarsSayThatTheyHaveNoFailover(t *testing.T) {
 			t.Errorf("exit status %d", code)
 		}
 		c.Sidecars = c.Sidecars[1:]
-		eventuallyCommits(t, c.Sidecars[0], "grows", name, int64(10-len(c.Sidecars)))
+		commitEventually(t, c.Sidecars[0], "grows", name, int64(10-len(c.Sidecars)))
 	}
-	check(t, c.Settled(60*time.Second, 1))
-	finds(t, c, "grows", name, 9)
+	check(t, c.WaitSettled(60*time.Second, 1))
+	checkOffsetEverywhere(t, c, "grows", name, 9)
 }
 
-// TestRecover: two of three are lost for good; what is left says what may be missing, and goes on alone; new ones join it.
-func TestRecover(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	c := sidecars(t, k, 3, 3)
-	name := topic(t, k, "recover", 1)
-	eventuallyCommits(t, c.Sidecars[0], "recover", name, 1)
-	finds(t, c, "recover", name, 1)
+// Two of three sidecars are lost for good. 'recover' reports which commits may be missing, the survivor continues
+// alone, and new sidecars join it.
+func TestRecoverRestoresClusterFromOneSurvivor(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	c := startCluster(t, k, 3, 3)
+	name := createTopic(t, k, "recover", 1)
+	commitEventually(t, c.Sidecars[0], "recover", name, 1)
+	checkOffsetEverywhere(t, c, "recover", name, 1)
 	c.Kill()
 	last := c.Sidecars[2]
 	bin, err := lab.Binary()
@@ -245,28 +246,28 @@ func TestRecover(t *testing.T) {
 		check(t, s.Wipe())
 	}
 	check(t, last.Up())
-	eventuallyCommits(t, last, "recover", name, 2)
+	commitEventually(t, last, "recover", name, 2)
 	check(t, c.Sidecars[0].Up())
 	check(t, c.Sidecars[1].Up())
-	check(t, c.Settled(120*time.Second, 3))
-	finds(t, c, "recover", name, 2)
+	check(t, c.WaitSettled(120*time.Second, 3))
+	checkOffsetEverywhere(t, c, "recover", name, 2)
 }
 
-// TestTheUpstreamArbitrates: of three sidecars that say so, one founds the cluster, whichever; who comes later joins it. When
-// all are lost with their disks, one of the next three does, and they go on from the upstream's copy.
-func TestTheUpstreamArbitrates(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	c := namedCluster(t, "arbiter", k.Addrs(), 3, 0, "--bootstrap-arbiter", "upstream", "--mirror-every", "100ms")
+// With --bootstrap-arbiter upstream, exactly one of three sidecars bootstraps the cluster and the others join it.
+// After all three lose their disks, their replacements do the same and resume from the mirrored offsets.
+func TestUpstreamArbiterBootstrapsOneCluster(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	c := newNamedCluster(t, "arbiter", k.Addrs(), 3, 0, "--bootstrap-arbiter", "upstream", "--mirror-every", "100ms")
 	check(t, c.Up(3))
-	name := topic(t, k, "arbiter", 1)
-	eventuallyCommits(t, c.Sidecars[0], "arbiter", name, 1)
-	finds(t, c, "arbiter", name, 1)
+	name := createTopic(t, k, "arbiter", 1)
+	commitEventually(t, c.Sidecars[0], "arbiter", name, 1)
+	checkOffsetEverywhere(t, c, "arbiter", name, 1)
 
-	there, began := admin(t, k.Addrs()), time.Now()
-	written(t, there, "arbiter")
-	written(t, there, "__offset_sidecar.arbiter") // which says that there is a cluster
-	t.Logf("all was at the upstream after %s", time.Since(began))
-	asked := func() {
+	upstream, start := newAdmin(t, k.Addrs()), time.Now()
+	waitAnyOffset(t, upstream, "arbiter")
+	waitAnyOffset(t, upstream, "__offset_sidecar.arbiter") // records that the cluster exists
+	t.Logf("everything was mirrored after %s", time.Since(start))
+	terminate := func() {
 		for _, s := range c.Sidecars {
 			check(t, s.Signal(syscall.SIGTERM))
 		}
@@ -278,21 +279,21 @@ func TestTheUpstreamArbitrates(t *testing.T) {
 	for _, all := range []struct {
 		how string
 		end func()
-	}{{"killed", c.Kill}, {"asked to stop", asked}} {
+	}{{"killed", c.Kill}, {"asked to stop", terminate}} {
 		all.end()
 		for _, s := range c.Sidecars {
 			check(t, s.Wipe())
 			check(t, s.Up())
 		}
-		began = time.Now()
+		start = time.Now()
 		check(t, lab.Eventually(30*time.Second, func() error {
-			have, err := dialRaw(t, c.Sidecars[0].Addr()).committed("arbiter", name)
-			if err == nil && have != 1 {
-				t.Errorf("a new sidecar gives the offset %d", have)
+			got, err := dialRaw(t, c.Sidecars[0].Addr()).committed("arbiter", name)
+			if err == nil && got != 1 {
+				t.Errorf("a new sidecar returned offset %d, want 1", got)
 			}
 			return err
 		}))
-		finds(t, c, "arbiter", name, 1)
-		t.Logf("%s: the offsets were there again %s after the last start", all.how, time.Since(began))
+		checkOffsetEverywhere(t, c, "arbiter", name, 1)
+		t.Logf("%s: the offsets were available %s after the last start", all.how, time.Since(start))
 	}
 }

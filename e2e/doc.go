@@ -1,29 +1,48 @@
-// Package e2e tries the sidecar as its users do: real Kafka, real clients, real processes, nothing of our own linked in.
+// Package e2e tests the sidecar as a black box, with real Kafka brokers, real clients and real processes.
 //
-// The tests stand behind the build tag e2e (make e2e); the package lab beside them starts and stops things; setup, a
-// script, installs Kafka and the clients in the user's cache, and more versions of Kafka when a test asks for one.
-// E2E_LONG=1 runs the long forms (make soak; make faults for those about several sidecars). Partitions and starved
-// sidecars need root: network namespaces, control groups. E2E_DIRECT=1 lets the clients of TestLife, and those that commit
-// in transactions, speak to Kafka itself: what fails then too is the test's or the client's fault. E2E_BINARY names a
-// sidecar to test instead of building one, E2E_CACHE another folder for what is installed.
+// The tests need the build tag e2e (make e2e). Package lab starts and stops the processes. The script e2e/setup
+// installs Kafka and the clients in the user's cache directory, and other Kafka versions when a test asks for them.
+// Tests with network partitions or resource limits need root, for network namespaces and control groups.
 //
-// Every client is driven through a small program in its own language with one line protocol:
+// # Environment
 //
-//	produce BOOTSTRAP TOPIC FROM TO          sends the keys k<FROM> to k<TO-1>, prints "produced N"
-//	consume BOOTSTRAP TOPIC GROUP FLAVOUR    joins the group (FLAVOUR: eager, cooperative, static:<instance>, kip848[:<instance>]) and prints
-//	    assigned P,P,…    what it owns now: after each rebalance, and nothing once it has given all up for one
-//	    gains MICROS T/P  and "loses": when it began, or ceased, to own a partition
-//	    got P OFFSET KEY  a record, before it is committed
-//	    committed         all that was got so far is
-//	    left              a line on stdin made it leave in order
-//	copy BOOTSTRAP FROM TO GROUP ID SIZE [kip848]    copies a topic in transactions of at most SIZE records, with the group's offsets in them, and prints
-//	    copied N          after each that was committed
-//	    aborted WHY       after each that was not; it reads on from the committed offsets
-//	    fatal WHY         an error that the library says is not to be forgiven; its exit status is 1
-//	hang BOOTSTRAP TOPIC GROUP               joins the group (librdkafka only), reads a few records, prints "hangs" and does not poll again
-//	share BOOTSTRAP TOPIC GROUP              joins a share group (Java only) and prints
-//	    acknowledged P OFFSET KEY
+//	E2E_LONG=1    run the long forms (make soak; make faults for the failure tests of sidecar clusters)
+//	E2E_DIRECT=1  connect the clients of TestLifecycle and of the transaction tests directly to Kafka;
+//	              whatever still fails is a bug in the test or the client
+//	E2E_BINARY    test this sidecar binary instead of building one
+//	E2E_CACHE     install into this directory
 //
-// Only the drivers of Java, librdkafka and franz-go have kip848 (group.protocol=consumer), "gains" and "loses". With kip848 a TOPIC
-// that begins with ^ is a pattern. They take their client id from E2E_CLIENT_ID, and a classic session's time-out from E2E_SESSION_MS.
+// # Client drivers
+//
+// Each client library is wrapped in a small program under e2e/clients, called a driver. All drivers take the same
+// subcommands and print the same lines.
+//
+// "produce BOOTSTRAP TOPIC FROM TO" sends the keys k<FROM> to k<TO-1> and prints "produced N".
+//
+// "consume BOOTSTRAP TOPIC GROUP MODE" joins the group. MODE is eager, cooperative, static:<instance> or
+// kip848[:<instance>]. It prints:
+//
+//	assigned P,P,...  its partitions after each rebalance; the list is empty after it has revoked them all
+//	gains MICROS T/P  the time at which it started to own a partition
+//	loses MICROS T/P  the time at which it stopped owning a partition
+//	got P OFFSET KEY  a record, before its offset is committed
+//	committed         all records so far are committed
+//	left              it left the group cleanly, after reading a line from stdin
+//
+// "copy BOOTSTRAP FROM TO GROUP ID SIZE [kip848]" copies a topic in transactions of at most SIZE records, which
+// include the group's offsets. It prints:
+//
+//	copied N          after each committed transaction
+//	aborted WHY       after each aborted one; it resumes from the committed offsets
+//	fatal WHY         after an error that the library considers fatal; it exits with status 1
+//
+// "hang BOOTSTRAP TOPIC GROUP" (librdkafka only) joins the group, reads a few records, prints "hangs" and stops
+// polling.
+//
+// "share BOOTSTRAP TOPIC GROUP" (Java only) joins a share group and prints "acknowledged P OFFSET KEY" for each
+// record.
+//
+// Only the Java, librdkafka and franz-go drivers support kip848 (group.protocol=consumer), "gains" and "loses". With
+// kip848, a TOPIC that starts with ^ is a pattern. These drivers read their client id from E2E_CLIENT_ID and the
+// classic session timeout from E2E_SESSION_MS.
 package e2e

@@ -21,111 +21,112 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// places are the two things that the examples are tried with: a real Kafka behind a sidecar, and dev.
-func places(t *testing.T) (behind, dev string) {
+// startExampleTargets returns the two addresses that the examples run against: a sidecar in front of a real Kafka,
+// and 'offset-sidecar dev'.
+func startExampleTargets(t *testing.T) (proxied, dev string) {
 	t.Helper()
 	d := newSidecar(t, "")
-	d.Verb, d.Args = "dev", nil
+	d.Subcommand, d.Args = "dev", nil
 	check(t, d.Up())
-	return sidecar(t, kafka(t, lab.Newest, 1)).Addr(), d.Addr()
+	return startSidecar(t, sharedKafka(t, lab.Newest, 1)).Addr(), d.Addr()
 }
 
-// example is a command in a folder of examples, for the Kafka at that address.
-func example(t *testing.T, folder, addr, program string, args ...string) *exec.Cmd {
+// exampleCommand returns a command that runs in examples/dir and connects to addr.
+func exampleCommand(t *testing.T, dir, addr, program string, args ...string) *exec.Cmd {
 	t.Helper()
-	p := paths(t)
+	p := labPaths(t)
 	cmd := exec.Command(program, args...)
-	cmd.Dir = filepath.Join(p.Root, "examples", folder)
+	cmd.Dir = filepath.Join(p.Root, "examples", dir)
 	cmd.Env = append(os.Environ(), "BOOTSTRAP_SERVERS="+addr, "NODE_PATH="+filepath.Join(p.Cache, "js/node_modules"))
 	return cmd
 }
 
-// chatters start the chat room's programs, by language, for a user of that name.
-var chatters = map[string]func(t *testing.T, addr string) *exec.Cmd{
+// chatPrograms are the chat-room example's programs, by language. The language is also the user name.
+var chatPrograms = map[string]func(t *testing.T, addr string) *exec.Cmd{
 	"go": func(t *testing.T, addr string) *exec.Cmd {
 		bin, err := builtDrivers()
 		check(t, err)
-		return example(t, "chat-room/go", addr, filepath.Join(bin, "go"), "go")
+		return exampleCommand(t, "chat-room/go", addr, filepath.Join(bin, "go"), "go")
 	},
 	"java": func(t *testing.T, addr string) *exec.Cmd {
-		return example(t, "chat-room/java", addr, "java", "-Xmx96m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
-			"-cp", filepath.Join(paths(t).Cache, "chat-java")+"/*", "Chat.java", "java")
+		return exampleCommand(t, "chat-room/java", addr, "java", "-Xmx96m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
+			"-cp", filepath.Join(labPaths(t).Cache, "chat-java")+"/*", "Chat.java", "java")
 	},
 	"node": func(t *testing.T, addr string) *exec.Cmd {
-		return example(t, "chat-room/node", addr, "node", "chat.js", "node")
+		return exampleCommand(t, "chat-room/node", addr, "node", "chat.js", "node")
 	},
 	"python": func(t *testing.T, addr string) *exec.Cmd {
-		return example(t, "chat-room/python", addr, filepath.Join(paths(t).Cache, "python/bin/python"), "chat.py", "python")
+		return exampleCommand(t, "chat-room/python", addr, filepath.Join(labPaths(t).Cache, "python/bin/python"), "chat.py", "python")
 	},
-	"python-ng": func(t *testing.T, addr string) *exec.Cmd { // the same with an older library, of older requests
-		cmd := example(t, "chat-room/python", addr, filepath.Join(paths(t).Cache, "python/bin/python"), "chat.py", "python-ng")
-		cmd.Env = append(cmd.Env, "PYTHONPATH="+filepath.Join(paths(t).Cache, "python-ng"))
+	"python-ng": func(t *testing.T, addr string) *exec.Cmd { // the same program with an older library, which uses older request versions
+		cmd := exampleCommand(t, "chat-room/python", addr, filepath.Join(labPaths(t).Cache, "python/bin/python"), "chat.py", "python-ng")
+		cmd.Env = append(cmd.Env, "PYTHONPATH="+filepath.Join(labPaths(t).Cache, "python-ng"))
 		return cmd
 	},
 	"rust": func(t *testing.T, addr string) *exec.Cmd {
-		return example(t, "chat-room/rust", addr, filepath.Join(paths(t).Cache, "chat-rust/debug/chat"), "rust")
+		return exampleCommand(t, "chat-room/rust", addr, filepath.Join(labPaths(t).Cache, "chat-rust/debug/chat"), "rust")
 	},
 }
 
-// room is the chat room as it should be: who is there since which message, and all that was said.
-type room struct {
-	addr  string
-	said  []string // "USER: MESSAGE"
-	there map[string]*chatter
+// chatRoom is the expected state of the chat room: who is present, and all messages so far.
+type chatRoom struct {
+	addr     string
+	messages []string // "USER: MESSAGE"
+	present  map[string]*chatter
 }
 
 type chatter struct {
 	*lab.Process
-	since int // what it should hear begins here
+	since int // index of the first message that it should receive
 }
 
-// enter starts the programs; each hears what was said since it was there last.
-func (r *room) enter(t *testing.T, since int, names ...string) {
+// enter starts the programs. Each should receive the messages from index since.
+func (r *chatRoom) enter(t *testing.T, since int, names ...string) {
 	t.Helper()
 	for _, name := range names {
-		p, err := lab.StartCommand("chat in "+name, chatters[name](t, r.addr))
+		p, err := lab.StartCommand("chat in "+name, chatPrograms[name](t, r.addr))
 		check(t, err)
-		r.there[name] = &chatter{Process: p, since: since}
+		r.present[name] = &chatter{Process: p, since: since}
 	}
 }
 
-// talk lets each of them say something, one after the other, and waits until all who are there have heard exactly
-// what they should.
-func (r *room) talk(t *testing.T, message string, names ...string) {
+// talk has each named program send the message in turn, and waits until everyone present has received exactly the
+// expected messages.
+func (r *chatRoom) talk(t *testing.T, message string, names ...string) {
 	t.Helper()
 	for _, name := range names {
-		check(t, r.there[name].Say(message))
-		r.said = append(r.said, name+": "+message)
-		check(t, lab.Eventually(60*time.Second, func() error { return r.heard() }))
+		check(t, r.present[name].WriteLine(message))
+		r.messages = append(r.messages, name+": "+message)
+		check(t, lab.Eventually(60*time.Second, func() error { return r.checkHeard() }))
 	}
 }
 
-func (r *room) heard() error {
-	for name, c := range r.there {
+func (r *chatRoom) checkHeard() error {
+	for name, c := range r.present {
 		own := func(line string) bool { return strings.HasPrefix(line, name+": ") }
-		want := slices.DeleteFunc(slices.Clone(r.said[c.since:]), own)
+		want := slices.DeleteFunc(slices.Clone(r.messages[c.since:]), own)
 		if got := c.heard(); !slices.Equal(got, want) {
-			return fmt.Errorf("%s heard %q instead of %q; all of its output:\n%s", name, got, want, c.Tail(30))
+			return fmt.Errorf("%s received %q, want %q; its output:\n%s", name, got, want, c.Tail(30))
 		}
 	}
 	return nil
 }
 
-// heard is what the program showed of the room.
+// heard returns the chat messages that the program has printed.
 func (c *chatter) heard() []string {
 	return slices.DeleteFunc(c.Lines(), func(line string) bool {
 		user, _, found := strings.Cut(line, ": ")
-		return !found || chatters[user] == nil
+		return !found || chatPrograms[user] == nil
 	})
 }
 
-// TestChatRoom: programs in five languages talk in one room. Each is away for a while, and hears afterwards exactly what
-// was said meanwhile, whether it left or was killed.
-func TestChatRoom(t *testing.T) {
+// Programs in five languages chat in one room. Each is away for a while, after leaving or being killed, and then
+// receives exactly the messages that it missed.
+func TestChatRoomExampleDeliversMissedMessages(t *testing.T) {
 	check(t, lab.Rust())
-	behind, dev := places(t)
+	proxied, dev := startExampleTargets(t)
 	leave := func(t *testing.T, c *chatter) {
-		check(t, c.EndInput())
+		check(t, c.CloseStdin())
 		code, err := c.Wait(30 * time.Second)
 		check(t, err)
 		if code != 0 {
@@ -135,40 +136,40 @@ func TestChatRoom(t *testing.T) {
 	die := func(_ *testing.T, c *chatter) { c.Kill() }
 	t.Run("behind a sidecar", func(t *testing.T) {
 		t.Parallel()
-		chat(t, behind, leave)
+		runChat(t, proxied, leave)
 	})
 	t.Run("dev", func(t *testing.T) {
 		t.Parallel()
-		chat(t, dev, die)
+		runChat(t, dev, die)
 	})
 }
 
-func chat(t *testing.T, addr string, end func(*testing.T, *chatter)) {
-	r := &room{addr: addr, there: map[string]*chatter{}}
+func runChat(t *testing.T, addr string, end func(*testing.T, *chatter)) {
+	r := &chatRoom{addr: addr, present: map[string]*chatter{}}
 	defer func() {
-		for _, c := range r.there {
+		for _, c := range r.present {
 			c.Kill()
 		}
 	}()
-	all := slices.Sorted(maps.Keys(chatters))
+	all := slices.Sorted(maps.Keys(chatPrograms))
 	r.enter(t, 0, all...)
 	r.talk(t, "hello", all...)
 	for _, half := range [][]string{{"go", "node", "rust"}, {"java", "python", "python-ng"}} {
-		left := len(r.said)
+		left := len(r.messages)
 		for _, name := range half {
-			caughtUp(t, admin(t, addr), "chat-"+name, "chat-room", 20*time.Second)
-			end(t, r.there[name])
-			delete(r.there, name)
+			waitCaughtUp(t, newAdmin(t, addr), "chat-"+name, "chat-room", 20*time.Second)
+			end(t, r.present[name])
+			delete(r.present, name)
 		}
 		for i := range 3 {
-			r.talk(t, fmt.Sprint("you miss this, ", i), slices.Sorted(maps.Keys(r.there))...)
+			r.talk(t, fmt.Sprint("you miss this, ", i), slices.Sorted(maps.Keys(r.present))...)
 		}
 		r.enter(t, left, half...)
 		r.talk(t, "we are back", half...)
 	}
 }
 
-// prices is the stock market's file: its lines, and what a consumer has to print for each month.
+// prices holds the lines of the stock-market example's CSV file and the expected output for each month.
 type prices struct {
 	lines  []string
 	months []month
@@ -176,12 +177,12 @@ type prices struct {
 
 type month struct {
 	offset int    // of its first day
-	line   string // what is printed
+	line   string // the expected output
 }
 
 func readPrices(t *testing.T) prices {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(paths(t).Root, "examples/stock-market/prices.csv"))
+	text, err := os.ReadFile(filepath.Join(labPaths(t).Root, "examples/stock-market/prices.csv"))
 	check(t, err)
 	rows, err := csv.NewReader(strings.NewReader(string(text))).ReadAll()
 	check(t, err)
@@ -217,15 +218,15 @@ func (m stockMarket) start(t *testing.T, program string, args ...string) *lab.Pr
 	t.Helper()
 	interpreter, file := "node", program+".js"
 	if m.language == "python" {
-		interpreter, file = filepath.Join(paths(t).Cache, "python/bin/python"), program+".py"
+		interpreter, file = filepath.Join(labPaths(t).Cache, "python/bin/python"), program+".py"
 	}
-	p, err := lab.StartCommand(program+" in "+m.language, example(t, "stock-market/"+m.language, m.addr, interpreter, append([]string{file}, args...)...))
+	p, err := lab.StartCommand(program+" in "+m.language, exampleCommand(t, "stock-market/"+m.language, m.addr, interpreter, append([]string{file}, args...)...))
 	check(t, err)
 	t.Cleanup(p.Kill)
 	return p
 }
 
-// produce sends some lines of the file, from the day with that offset on.
+// produce sends the days with the offsets from to to-1.
 func (m stockMarket) produce(t *testing.T, p prices, from, to int) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "some.csv")
@@ -235,12 +236,12 @@ func (m stockMarket) produce(t *testing.T, p prices, from, to int) {
 	code, err := producer.Wait(60 * time.Second)
 	check(t, err)
 	if want := fmt.Sprint("sent up to offset ", to-1); code != 0 || !slices.Contains(producer.Lines(), want) {
-		t.Fatalf("exit status %d, without the line %q:\n%s", code, want, producer.Tail(30))
+		t.Fatalf("producer exited with status %d, want 0 and the line %q:\n%s", code, want, producer.Tail(30))
 	}
 }
 
-// prints waits until the consumer has printed exactly these months, and its group has committed where the next begins.
-func prints(t *testing.T, consumer *lab.Process, adm *kadm.Client, months []month, next int) {
+// waitPrinted waits until the consumer has printed exactly these months and its group has committed the offset next.
+func waitPrinted(t *testing.T, consumer *lab.Process, adm *kadm.Client, months []month, next int) {
 	t.Helper()
 	check(t, lab.Eventually(60*time.Second, func() error {
 		lines := slices.DeleteFunc(consumer.Lines(), func(line string) bool { return !strings.Contains(line, " from offset ") })
@@ -262,49 +263,50 @@ func prints(t *testing.T, consumer *lab.Process, adm *kadm.Client, months []mont
 	}))
 }
 
-// TestStockMarket: a consumer that adds up months is stopped in the middle of one, its successor is killed, and each month
-// is printed once, with the right totals, since each goes on where the month began. Then one starts from a given offset.
-func TestStockMarket(t *testing.T) {
-	behind, dev := places(t)
+// A consumer that aggregates months is stopped in the middle of one, and its successor is killed. Each month is
+// printed once with the right totals, because a consumer resumes at the start of the month. Finally a consumer starts
+// from an explicit offset.
+func TestStockMarketExamplePrintsEachMonthOnce(t *testing.T) {
+	proxied, dev := startExampleTargets(t)
 	t.Run("behind a sidecar", func(t *testing.T) {
 		t.Parallel()
-		stocks(t, stockMarket{behind, "python"}, stockMarket{behind, "node"})
+		runStockMarket(t, stockMarket{proxied, "python"}, stockMarket{proxied, "node"})
 	})
 	t.Run("dev", func(t *testing.T) {
 		t.Parallel()
-		stocks(t, stockMarket{dev, "node"}, stockMarket{dev, "python"})
+		runStockMarket(t, stockMarket{dev, "node"}, stockMarket{dev, "python"})
 	})
 }
 
-func stocks(t *testing.T, one, other stockMarket) {
-	p, adm := readPrices(t), admin(t, one.addr)
-	may, september := p.months[4].offset+10, p.months[8].offset+10 // days in the middle
+func runStockMarket(t *testing.T, one, other stockMarket) {
+	p, adm := readPrices(t), newAdmin(t, one.addr)
+	may, september := p.months[4].offset+10, p.months[8].offset+10 // mid-month
 	end := len(p.lines) - 2                                        // the file ends with the first day of a month
 
 	consumer := one.start(t, "consume")
 	one.produce(t, p, 0, may)
-	prints(t, consumer, adm, p.months[:4], p.months[4].offset)
-	stops(t, consumer)
+	waitPrinted(t, consumer, adm, p.months[:4], p.months[4].offset)
+	terminateProcess(t, consumer)
 
 	other.produce(t, p, may, september)
 	consumer = other.start(t, "consume")
-	prints(t, consumer, adm, p.months[4:8], p.months[8].offset)
+	waitPrinted(t, consumer, adm, p.months[4:8], p.months[8].offset)
 	consumer.Kill()
 
 	other.produce(t, p, september, end+1)
-	consumer = other.start(t, "consume") // one in the other language would be refused while the killed one is a member
-	prints(t, consumer, adm, p.months[8:], end)
-	stops(t, consumer)
+	consumer = other.start(t, "consume") // the other language would be refused while the killed consumer is a member
+	waitPrinted(t, consumer, adm, p.months[8:], end)
+	terminateProcess(t, consumer)
 
 	for _, m := range []stockMarket{one, other} {
 		consumer = m.start(t, "consume", strconv.Itoa(p.months[6].offset))
-		prints(t, consumer, adm, p.months[6:], end)
-		stops(t, consumer)
+		waitPrinted(t, consumer, adm, p.months[6:], end)
+		terminateProcess(t, consumer)
 	}
 }
 
-// stops asks a program to stop, as a container's end does.
-func stops(t *testing.T, p *lab.Process) {
+// terminateProcess sends SIGTERM and checks that the process exits with status 0.
+func terminateProcess(t *testing.T, p *lab.Process) {
 	t.Helper()
 	check(t, p.Signal(syscall.SIGTERM))
 	code, err := p.Wait(20 * time.Second)

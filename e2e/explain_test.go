@@ -12,30 +12,29 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// TestAMemberThatIsSlowAndOneThatIsKilledAreNamed: one polls and then works on without a look at its group, so that a new one
-// has to wait; later the new one is killed.
-func TestAMemberThatIsSlowAndOneThatIsKilledAreNamed(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	s := sidecar(t, k)
-	name := topic(t, k, "explained", partitions)
+// One member stops polling, so that a new member has to wait for the rebalance. Later the new member is killed.
+func TestExplainNamesSlowAndKilledMembers(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k)
+	name := createTopic(t, k, "explained", partitions)
 	produce(t, s.Addr(), name, 0, 10)
-	explained := func(within time.Duration, wants ...string) {
+	explained := func(timeout time.Duration, wants ...string) {
 		t.Helper()
-		isExplained(t, s, name, within, wants...)
+		waitExplained(t, s, name, timeout, wants...)
 	}
-	slow := franz(t, s.Addr(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.ClientID("slow"), kgo.Balancers(kgo.RangeBalancer()),
+	slow := newClient(t, s.Addr(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.ClientID("slow"), kgo.Balancers(kgo.RangeBalancer()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.HeartbeatInterval(500*time.Millisecond), kgo.BlockRebalanceOnPoll())
-	for fetches := slow.PollFetches(within(t, 20*time.Second)); fetches.Empty(); fetches = slow.PollFetches(within(t, 20*time.Second)) {
+	for fetches := slow.PollFetches(timeoutCtx(t, 20*time.Second)); fetches.Empty(); fetches = slow.PollFetches(timeoutCtx(t, 20*time.Second)) {
 		slow.AllowRebalance()
 	}
-	killed := clients()["sarama"].consume(t, s.Addr(), name, name) // its session time-out is 6 s
+	killed := allClients()["sarama"].consume(t, s.Addr(), name, name) // its session timeout is 6s
 	t.Cleanup(killed.Kill)
 	explained(20*time.Second, "because sarama at 127.0.0.1 joined. 1 of 2 members have joined; they wait for slow at 127.0.0.1",
 		"the others have waited for slow at 127.0.0.1 (leader)", "it sends heartbeats, so it runs, and is busy", "slow at 127.0.0.1 polls too rarely")
 	slow.AllowRebalance()
 	check(t, lab.Eventually(20*time.Second, func() error {
-		if len(killed.owns()) == 0 {
-			return fmt.Errorf("it has no partitions yet: %s", killed.Tail(5))
+		if len(killed.assignment()) == 0 {
+			return fmt.Errorf("the new member has no partitions yet: %s", killed.Tail(5))
 		}
 		return nil
 	}))
@@ -50,31 +49,31 @@ func TestAMemberThatIsSlowAndOneThatIsKilledAreNamed(t *testing.T) {
 	}
 }
 
-// isExplained waits until 'groups explain' says all this of a group.
-func isExplained(t *testing.T, s *lab.Sidecar, name string, within time.Duration, wants ...string) {
+// waitExplained waits until the output of 'groups explain' contains all of wants.
+func waitExplained(t *testing.T, s *lab.Sidecar, name string, timeout time.Duration, wants ...string) {
 	t.Helper()
 	binary, err := lab.Binary()
 	check(t, err)
-	check(t, lab.Eventually(within, func() error {
+	check(t, lab.Eventually(timeout, func() error {
 		out, err := lab.Run(10*time.Second, nil, binary, "groups", "explain", name, "--admin", s.AdminAddr())
 		for _, want := range wants {
 			if err == nil && !strings.Contains(out, want) {
-				err = fmt.Errorf("no %q in\n%s", want, out)
+				err = fmt.Errorf("missing %q in:\n%s", want, out)
 			}
 		}
 		return err
 	}))
 }
 
-// TestAConsumerThatDoesNotPollInTimeIsNamed: librdkafka then leaves the group by itself, and does not say why.
-func TestAConsumerThatDoesNotPollInTimeIsNamed(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	s := sidecar(t, k, "--lag-every", "1s")
-	name := topic(t, k, "hung", 1)
+// librdkafka leaves the group after max.poll.interval.ms without giving a reason.
+func TestExplainNamesConsumerThatStopsPolling(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, "--lag-every", "1s")
+	name := createTopic(t, k, "hung", 1)
 	produce(t, s.Addr(), name, 0, 100)
 	hung, err := lab.StartCommand("hung", pythonCopier("librdkafka.py")(t, "hang", s.Addr(), name, name))
 	check(t, err)
 	t.Cleanup(hung.Kill)
-	isExplained(t, s, name, time.Minute, "hangs at 127.0.0.1 (which had probably not polled for 15s, its max.poll.interval.ms) left",
+	waitExplained(t, s, name, time.Minute, "hangs at 127.0.0.1 (which had probably not polled for 15s, its max.poll.interval.ms) left",
 		"hangs at 127.0.0.1 does not poll within its max.poll.interval.ms (now 15s)")
 }

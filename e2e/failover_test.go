@@ -13,66 +13,66 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// kills is how often something is killed: in CI, and in the long form.
-func kills(short int) int {
+// killRounds returns how many times a test repeats its fault: short by default, and 50 in the long form.
+func killRounds(short int) int {
 	if long {
 		return 50
 	}
 	return short
 }
 
-// calm is a group that nothing may disturb: two members at different sidecars, with a client library's driver. Their own
-// sidecars stay: most libraries join again when they have found nobody to talk to for a second.
-type calm struct {
-	*life
+// steadyGroup is a group that must not rebalance, with two members at different sidecars. Those two sidecars must
+// keep running, because most libraries rejoin after a second without a coordinator.
+type steadyGroup struct {
+	*testGroup
 	before string
 }
 
-// calmGroups starts one for each driver, at two sidecars that nothing happens to.
-func calmGroups(t *testing.T, k *lab.Kafka, hosts []*lab.Sidecar, drivers ...string) []*calm {
+// startSteadyGroups starts one group per driver, with a member at each of the first two hosts.
+func startSteadyGroups(t *testing.T, k *lab.Kafka, hosts []*lab.Sidecar, drivers ...string) []*steadyGroup {
 	t.Helper()
-	var all []*calm
+	var all []*steadyGroup
 	for _, name := range drivers {
-		l := &life{client: clients()[name], topic: topic(t, k, "calm-"+name+"-"+strings.ToLower(t.Name()), partitions), group: "calm-" + name,
-			adm: admin(t, hosts[0].Addr())}
-		t.Cleanup(l.end)
-		all = append(all, &calm{life: l})
+		l := &testGroup{client: allClients()[name], topic: createTopic(t, k, "calm-"+name+"-"+strings.ToLower(t.Name()), partitions), group: "calm-" + name,
+			adm: newAdmin(t, hosts[0].Addr())}
+		t.Cleanup(l.killMembers)
+		all = append(all, &steadyGroup{testGroup: l})
 		l.addr = hosts[0].Addr()
 		l.a = l.join(t)
 		l.addr = hosts[1].Addr()
 		l.b = l.join(t)
 	}
 	for _, g := range all {
-		g.shared(t, 60*time.Second, g.a, g.b)
+		g.waitAssigned(t, 60*time.Second, g.a, g.b)
 		g.addr = k.Addrs()
-		g.more(t, false)
+		g.produceAndConsume(t, false)
 		g.before = g.snapshot(t)
 	}
 	return all
 }
 
-// sidecarsWithClients starts three voters, two standbys and two sidecars with --role client, which it also returns as
-// hosts. No election can make a host active, so a test that stops the active sidecar never stops a host.
-func sidecarsWithClients(t *testing.T, k *lab.Kafka) (c *lab.Cluster, hosts []*lab.Sidecar) {
+// startClusterWithClientHosts starts three voters, two standbys and two sidecars with --role client, which it also
+// returns as hosts. A host can never become active, so a test that stops the active sidecar never stops a host.
+func startClusterWithClientHosts(t *testing.T, k *lab.Kafka) (c *lab.Cluster, hosts []*lab.Sidecar) {
 	t.Helper()
-	c = sidecars(t, k, 5, 3)
+	c = startCluster(t, k, 5, 3)
 	for range 2 {
 		s := &lab.Sidecar{Upstream: k.Addrs(), Join: c.Sidecars[0].Join, Args: []string{"--cluster", c.Name, "--role", "client"}}
 		c.Sidecars, hosts = append(c.Sidecars, s), append(hosts, s)
 		check(t, s.Up())
 		check(t, lab.Eventually(10*time.Second, func() error { // a sidecar is ready before it has reached the upstream
-			_, err := askMetadata(s.Addr(), "")
+			_, err := fetchMetadata(s.Addr(), "")
 			return err
 		}))
 	}
-	check(t, c.Settled(60*time.Second, 3))
+	check(t, c.WaitSettled(60*time.Second, 3))
 	return c, hosts
 }
 
-// standbys are the two or more sidecars that run and are no voters.
-func standbys(t *testing.T, c *lab.Cluster) (all []*lab.Sidecar) {
+// nonVoters returns the running sidecars that are not voters. There must be at least two.
+func nonVoters(t *testing.T, c *lab.Cluster) (all []*lab.Sidecar) {
 	t.Helper()
-	for _, s := range others(c, nil) {
+	for _, s := range runningExcept(c, nil) {
 		m, err := s.Members()
 		check(t, err)
 		if !slices.ContainsFunc(m.Members, func(o lab.Member) bool { return o.Self && o.Role == "voter" }) {
@@ -80,13 +80,13 @@ func standbys(t *testing.T, c *lab.Cluster) (all []*lab.Sidecar) {
 		}
 	}
 	if len(all) < 2 {
-		t.Fatalf("%d sidecars are no voters", len(all))
+		t.Fatalf("only %d sidecars are non-voters, want at least 2", len(all))
 	}
 	return all
 }
 
-// addrs is the bootstrap list of all sidecars.
-func addrs(c *lab.Cluster) string {
+// bootstrapAddrs returns the comma-separated addresses of all sidecars.
+func bootstrapAddrs(c *lab.Cluster) string {
 	var all []string
 	for _, s := range c.Sidecars {
 		all = append(all, s.Addr())
@@ -94,11 +94,11 @@ func addrs(c *lab.Cluster) string {
 	return strings.Join(all, ",")
 }
 
-// snapshot is what a rebalance would change: the members, how often they were told what they own, and what they take for
-// their generation, where the driver shows it.
-func (g *calm) snapshot(t *testing.T) string {
+// snapshot returns a summary that any rebalance would change: the member ids, the number of assignments, and the
+// generation if the driver prints it.
+func (g *steadyGroup) snapshot(t *testing.T) string {
 	t.Helper()
-	groups, err := g.adm.DescribeGroups(within(t, 20*time.Second), g.group)
+	groups, err := g.adm.DescribeGroups(timeoutCtx(t, 20*time.Second), g.group)
 	check(t, err)
 	check(t, groups.Error())
 	var ids []string
@@ -106,21 +106,21 @@ func (g *calm) snapshot(t *testing.T) string {
 		ids = append(ids, m.MemberID)
 	}
 	slices.Sort(ids)
-	told := fmt.Sprint(assignments(g.a), " ", assignments(g.b))
+	counts := fmt.Sprint(countAssignments(g.a), " ", countAssignments(g.b))
 	if strings.HasPrefix(g.client.name, "franz") || g.client.name == "sarama" {
-		told += shown(t, g.a) + shown(t, g.b)
+		counts += memberIdentity(t, g.a) + memberIdentity(t, g.b)
 	}
-	return fmt.Sprint(groups[g.group].State, " ", ids, " told ", told)
+	return fmt.Sprint(groups[g.group].State, " ", ids, " told ", counts)
 }
 
-// undisturbedGroups checks that each still reads and commits, and had no rebalance.
-func undisturbedGroups(t *testing.T, groups []*calm) {
+// checkSteadyGroups checks that each group still consumes and commits, and has not rebalanced.
+func checkSteadyGroups(t *testing.T, groups []*steadyGroup) {
 	t.Helper()
 	var disturbed []string
 	for _, g := range groups {
-		g.more(t, false)
+		g.produceAndConsume(t, false)
 		if after := g.snapshot(t); after != g.before {
-			disturbed = append(disturbed, fmt.Sprintf("%s: before: %s\nafter: %s\n%s\n%s", g.group, g.before, after, said(g.a), said(g.b)))
+			disturbed = append(disturbed, fmt.Sprintf("%s: before: %s\nafter: %s\n%s\n%s", g.group, g.before, after, recentOutput(g.a), recentOutput(g.b)))
 		}
 	}
 	for _, g := range disturbed {
@@ -128,144 +128,145 @@ func undisturbedGroups(t *testing.T, groups []*calm) {
 	}
 }
 
-// said is what a member has printed besides records.
-func said(m *member) string {
+// recentOutput returns a member's last output lines, without records and commits.
+func recentOutput(m *member) string {
 	lines := slices.DeleteFunc(m.Lines(), func(l string) bool { return strings.HasPrefix(l, "got ") || l == "committed" })
 	return "    " + strings.Join(lines[max(0, len(lines)-60):], "\n    ")
 }
 
-// TestTheActiveSidecarIsKilled again and again: commits through the others go on after a moment, without an error;
-// nothing acknowledged is lost; no group over it has a rebalance, whatever its client library.
-func TestTheActiveSidecarIsKilled(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	c := sidecars(t, k, 5, 3)
-	groups := calmGroups(t, k, standbys(t, c), "franz-go", "sarama", "java", "kcat")
-	name := topic(t, k, "killed-active", 1)
-	all := pulses(t, name, c.Sidecars...)
+// The active sidecar is killed repeatedly. Commits through the others resume after a short pause without an error, no
+// acknowledged commit is lost, and no group rebalances, whatever its client library.
+func TestTheActiveSidecarIsKilledWithoutRebalance(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	c := startCluster(t, k, 5, 3)
+	groups := startSteadyGroups(t, k, nonVoters(t, c), "franz-go", "sarama", "java", "kcat")
+	name := createTopic(t, k, "killed-active", 1)
+	all := startCommitters(t, name, c.Sidecars...)
 	var pauses []time.Duration
-	for range kills(5) {
-		check(t, c.Settled(60*time.Second, 3))
-		victim := active(t, c)
-		left := slices.DeleteFunc(slices.Clone(all), func(p *pulse) bool { return p.at == victim })
-		rested(t, all...)
+	for range killRounds(5) {
+		check(t, c.WaitSettled(60*time.Second, 3))
+		victim := activeSidecar(t, c)
+		survivors := slices.DeleteFunc(slices.Clone(all), func(cm *committer) bool { return cm.sidecar == victim })
+		resetCommitters(t, all...)
 		victim.Kill()
-		pauses = append(pauses, undisturbed(t, 20*time.Second, left...))
+		pauses = append(pauses, checkCommitters(t, 20*time.Second, survivors...))
 		check(t, victim.Up())
 	}
-	check(t, c.Settled(60*time.Second, 3))
-	figure(t, "pause when the active sidecar is killed", pauses, 100*time.Millisecond, 300*time.Millisecond, 5*time.Second)
-	kept(t, c, all...)
-	undisturbedGroups(t, groups)
+	check(t, c.WaitSettled(60*time.Second, 3))
+	checkLatency(t, "pause when the active sidecar is killed", pauses, 100*time.Millisecond, 300*time.Millisecond, 5*time.Second)
+	checkAckedCommits(t, c, all...)
+	checkSteadyGroups(t, groups)
 }
 
-// TestTheActiveSidecarIsStopped: one that hangs is replaced; when it goes on it finds that it is no longer active.
-func TestTheActiveSidecarIsStopped(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	c := sidecars(t, k, 5, 3)
-	groups := calmGroups(t, k, standbys(t, c), "franz-go")
-	name := topic(t, k, "stopped-active", 1)
-	all := pulses(t, name, c.Sidecars...)
-	h, nextKeys, stop := historians(t, name, 2, c.Sidecars...)
+// An active sidecar that hangs (SIGSTOP) is replaced. When it resumes, it finds that it is no longer active.
+func TestTheActiveSidecarIsStoppedAndReplaced(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	c := startCluster(t, k, 5, 3)
+	groups := startSteadyGroups(t, k, nonVoters(t, c), "franz-go")
+	name := createTopic(t, k, "stopped-active", 1)
+	all := startCommitters(t, name, c.Sidecars...)
+	h, nextKeys, stop := startHistoryClients(t, name, 2, c.Sidecars...)
 	var pauses []time.Duration
-	for range kills(3) {
-		check(t, c.Settled(60*time.Second, 3))
-		victim := active(t, c)
-		left := slices.DeleteFunc(slices.Clone(all), func(p *pulse) bool { return p.at == victim })
-		rested(t, all...)
+	for range killRounds(3) {
+		check(t, c.WaitSettled(60*time.Second, 3))
+		victim := activeSidecar(t, c)
+		survivors := slices.DeleteFunc(slices.Clone(all), func(cm *committer) bool { return cm.sidecar == victim })
+		resetCommitters(t, all...)
 		check(t, victim.Signal(syscall.SIGSTOP))
-		pauses = append(pauses, undisturbed(t, 20*time.Second, left...))
-		h.more(t, 50, 20*time.Second)
+		pauses = append(pauses, checkCommitters(t, 20*time.Second, survivors...))
+		h.waitForCalls(t, 50, 20*time.Second)
 		check(t, victim.Signal(syscall.SIGCONT))
-		for _, p := range all {
-			p.beats(t, 20*time.Second) // its own clients go on, too
+		for _, cm := range all {
+			cm.waitCommit(t, 20*time.Second) // the resumed sidecar's clients continue too
 		}
-		undisturbed(t, 10*time.Second, left...)
+		checkCommitters(t, 10*time.Second, survivors...)
 		nextKeys()
 	}
 	stop()
-	h.check(t)
-	figure(t, "pause when the active sidecar hangs", pauses, 1200*time.Millisecond, 2500*time.Millisecond, 6*time.Second)
-	kept(t, c, all...)
-	undisturbedGroups(t, groups)
+	h.checkLinearizable(t)
+	checkLatency(t, "pause when the active sidecar hangs", pauses, 1200*time.Millisecond, 2500*time.Millisecond, 6*time.Second)
+	checkAckedCommits(t, c, all...)
+	checkSteadyGroups(t, groups)
 }
 
-// TestAFollowerIsKilled: that is hardly noticed.
-func TestAFollowerIsKilled(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	c := sidecars(t, k, 3, 3)
-	all := pulses(t, topic(t, k, "killed-follower", 1), c.Sidecars...)
+// A follower is killed repeatedly. The active sidecar stays the same and no commit fails.
+func TestKilledFollowerBarelyDelaysCommits(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	c := startCluster(t, k, 3, 3)
+	all := startCommitters(t, createTopic(t, k, "killed-follower", 1), c.Sidecars...)
 	var pauses []time.Duration
-	for n := range kills(4) {
-		check(t, c.Settled(60*time.Second, 3))
-		leader := active(t, c)
-		victim := others(c, leader)[n%2]
-		left := slices.DeleteFunc(slices.Clone(all), func(p *pulse) bool { return p.at == victim })
-		rested(t, all...)
+	for n := range killRounds(4) {
+		check(t, c.WaitSettled(60*time.Second, 3))
+		leader := activeSidecar(t, c)
+		victim := runningExcept(c, leader)[n%2]
+		survivors := slices.DeleteFunc(slices.Clone(all), func(cm *committer) bool { return cm.sidecar == victim })
+		resetCommitters(t, all...)
 		victim.Kill()
-		pauses = append(pauses, undisturbed(t, 20*time.Second, left...))
-		if now := active(t, c); now != leader {
-			t.Errorf("another sidecar became active because a follower was killed")
+		pauses = append(pauses, checkCommitters(t, 20*time.Second, survivors...))
+		if now := activeSidecar(t, c); now != leader {
+			t.Errorf("killing a follower changed the active sidecar")
 		}
 		check(t, victim.Up())
 	}
-	check(t, c.Settled(60*time.Second, 3))
-	figure(t, "slowest commit when a follower is killed", pauses, 100*time.Millisecond, 100*time.Millisecond, 3*time.Second)
-	kept(t, c, all...)
+	check(t, c.WaitSettled(60*time.Second, 3))
+	checkLatency(t, "slowest commit when a follower is killed", pauses, 100*time.Millisecond, 100*time.Millisecond, 3*time.Second)
+	checkAckedCommits(t, c, all...)
 }
 
-// TestTheActiveSidecarIsAskedToStop, each time: it hands over; who is connected to the others hardly notices, and who is
-// connected to it is served until it ends. No group has a rebalance.
-func TestTheActiveSidecarIsAskedToStop(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	c, hosts := sidecarsWithClients(t, k)
-	groups := calmGroups(t, k, hosts, "franz-go", "java", "kcat")
-	all := pulses(t, topic(t, k, "asked-to-stop", 1), c.Sidecars...)
+// On SIGTERM the active sidecar transfers its leadership. Clients of the other sidecars barely notice, its own are
+// served until it exits, and no group rebalances.
+func TestTheActiveSidecarIsAskedToStopAndHandsOver(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	c, hosts := startClusterWithClientHosts(t, k)
+	groups := startSteadyGroups(t, k, hosts, "franz-go", "java", "kcat")
+	all := startCommitters(t, createTopic(t, k, "asked-to-stop", 1), c.Sidecars...)
 	var pauses []time.Duration
-	for range kills(2) {
-		check(t, c.Settled(60*time.Second, 3))
-		victim := active(t, c)
-		pauses = append(pauses, retired(t, all, victim))
+	for range killRounds(2) {
+		check(t, c.WaitSettled(60*time.Second, 3))
+		victim := activeSidecar(t, c)
+		pauses = append(pauses, terminateUnderLoad(t, all, victim))
 		check(t, victim.Up())
 	}
-	check(t, c.Settled(60*time.Second, 3))
-	figure(t, "slowest commit when the active sidecar hands over", pauses, 200*time.Millisecond, 200*time.Millisecond, 3*time.Second)
-	kept(t, c, all...)
-	undisturbedGroups(t, groups)
+	check(t, c.WaitSettled(60*time.Second, 3))
+	checkLatency(t, "slowest commit when the active sidecar hands over", pauses, 200*time.Millisecond, 200*time.Millisecond, 3*time.Second)
+	checkAckedCommits(t, c, all...)
+	checkSteadyGroups(t, groups)
 }
 
-// retired asks a sidecar to stop and waits for its end, and gives the slowest commit at the others.
-func retired(t *testing.T, all []*pulse, victim *lab.Sidecar) time.Duration {
+// terminateUnderLoad sends SIGTERM to victim, waits for it to exit, and returns the slowest commit at the other
+// sidecars.
+func terminateUnderLoad(t *testing.T, all []*committer, victim *lab.Sidecar) time.Duration {
 	t.Helper()
-	rested(t, all...)
+	resetCommitters(t, all...)
 	code, err := victim.Terminate(20 * time.Second)
 	check(t, err)
 	if code != 0 {
 		t.Errorf("exit status %d", code)
 	}
-	var left []*pulse
-	for _, p := range all {
-		if p.at != victim {
-			left = append(left, p)
-		} else if _, errors, _ := p.taken(); len(errors) > 0 {
-			t.Errorf("who was connected to it was told %v", errors)
+	var survivors []*committer
+	for _, cm := range all {
+		if cm.sidecar != victim {
+			survivors = append(survivors, cm)
+		} else if _, errors, _ := cm.takeStats(); len(errors) > 0 {
+			t.Errorf("clients of the terminating sidecar got errors: %v", errors)
 		}
 	}
-	return undisturbed(t, 20*time.Second, left...)
+	return checkCommitters(t, 20*time.Second, survivors...)
 }
 
-// TestRollingRestart: all sidecars are restarted in turn, under load: no rebalance, no error, hardly a slow commit.
-func TestRollingRestart(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	c := sidecars(t, k, 5, 3)
-	hosts := standbys(t, c)
-	groups := calmGroups(t, k, hosts, "franz-go", "sarama", "java", "kcat")
-	name := topic(t, k, "rolling", 1)
-	all := pulses(t, name, c.Sidecars...)
-	h, nextKeys, stop := historians(t, name, 1, c.Sidecars...)
+// All sidecars are restarted in turn under load, with no rebalance, no error and no long pause.
+func TestRollingRestartCausesNoRebalance(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	c := startCluster(t, k, 5, 3)
+	hosts := nonVoters(t, c)
+	groups := startSteadyGroups(t, k, hosts, "franz-go", "sarama", "java", "kcat")
+	name := createTopic(t, k, "rolling", 1)
+	all := startCommitters(t, name, c.Sidecars...)
+	h, nextKeys, stop := startHistoryClients(t, name, 1, c.Sidecars...)
 	var pauses []time.Duration
 	restart := func(s *lab.Sidecar) {
-		check(t, c.Settled(60*time.Second, 3))
-		pauses = append(pauses, retired(t, all, s))
+		check(t, c.WaitSettled(60*time.Second, 3))
+		pauses = append(pauses, terminateUnderLoad(t, all, s))
 		check(t, s.Up())
 	}
 	rounds := 1
@@ -280,52 +281,51 @@ func TestRollingRestart(t *testing.T) {
 		}
 		nextKeys()
 	}
-	undisturbedGroups(t, groups)
-	for _, s := range hosts { // their own clients join again, and read on where they were
+	checkSteadyGroups(t, groups)
+	for _, s := range hosts { // their own clients rejoin and resume from their offsets
 		restart(s)
 	}
-	check(t, c.Settled(60*time.Second, 3))
+	check(t, c.WaitSettled(60*time.Second, 3))
 	for _, g := range groups {
-		g.more(t, false)
+		g.produceAndConsume(t, false)
 	}
 	stop()
-	h.check(t)
-	figure(t, "slowest commit in a rolling restart", pauses, 500*time.Millisecond, 500*time.Millisecond, 4*time.Second)
-	kept(t, c, all...)
+	h.checkLinearizable(t)
+	checkLatency(t, "slowest commit in a rolling restart", pauses, 500*time.Millisecond, 500*time.Millisecond, 4*time.Second)
+	checkAckedCommits(t, c, all...)
 }
 
-// TestHistoryUnderKills: what clients of all three sidecars are told is linearizable while any of them is killed, stopped
-// or asked to stop.
-func TestHistoryUnderKills(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	c := sidecars(t, k, 3, 3)
-	h, nextKeys, stop := historians(t, topic(t, k, "history", 1), 3, c.Sidecars...)
-	for n := range kills(4) {
-		check(t, c.Settled(60*time.Second, 3))
-		h.more(t, 200, 30*time.Second)
-		victim := active(t, c)
+// Commits and fetches through all three sidecars are linearizable while sidecars are killed or paused.
+func TestHistoryIsLinearizableUnderKills(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	c := startCluster(t, k, 3, 3)
+	h, nextKeys, stop := startHistoryClients(t, createTopic(t, k, "history", 1), 3, c.Sidecars...)
+	for n := range killRounds(4) {
+		check(t, c.WaitSettled(60*time.Second, 3))
+		h.waitForCalls(t, 200, 30*time.Second)
+		victim := activeSidecar(t, c)
 		if n%4 == 3 {
-			victim = others(c, victim)[0]
+			victim = runningExcept(c, victim)[0]
 		}
 		switch n % 3 {
 		case 0, 1:
 			victim.Kill()
-			h.more(t, 50, 30*time.Second)
+			h.waitForCalls(t, 50, 30*time.Second)
 			check(t, victim.Up())
 		case 2:
 			check(t, victim.Signal(syscall.SIGSTOP))
-			h.more(t, 50, 30*time.Second)
+			h.waitForCalls(t, 50, 30*time.Second)
 			check(t, victim.Signal(syscall.SIGCONT))
 		}
 		if n%4 == 3 {
 			nextKeys()
 		}
 	}
-	check(t, c.Settled(60*time.Second, 3))
-	h.more(t, 200, 30*time.Second)
+	check(t, c.WaitSettled(60*time.Second, 3))
+	h.waitForCalls(t, 200, 30*time.Second)
 	stop()
-	h.check(t)
+	h.checkLinearizable(t)
 	for what, times := range h.errors {
-		t.Errorf("clients were told %d times: %s", times, what)
+		t.Errorf("clients got this error %d times: %s", times, what)
 	}
 }

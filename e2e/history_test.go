@@ -17,54 +17,55 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// call is one OffsetCommit or OffsetFetch of a key: a group's offset of one partition. Every commit has a value of its own.
+// call is one OffsetCommit or OffsetFetch of a key, which is a group's offset of one partition. Every commit writes a
+// unique offset.
 type call struct {
 	commit  bool
-	offset  int64 // of a commit; a fetch's is its output
-	conn    int   // of the client's connections, counted over the history
-	ordinal int32 // of the commit in that connection, from 1
+	offset  int64 // commits only; a fetch returns its offset as the output
+	conn    int   // connection number, unique within the history
+	ordinal int32 // number of the commit on its connection, from 1
 }
 
-// history is what clients have asked and were told, by key.
+// history records the clients' calls and results by key, for a linearizability check.
 type history struct {
-	began time.Time
-	value atomic.Int64 // the newest commit's
+	start time.Time
+	value atomic.Int64 // the last offset used in a commit
 	conns atomic.Int64
 
-	mu     sync.Mutex
-	calls  map[string][]porcupine.Operation
-	open   map[string][]porcupine.Operation // commits whose outcome is not known
-	errors map[string]int                   // what clients were told instead of an answer
+	mu      sync.Mutex
+	calls   map[string][]porcupine.Operation
+	unknown map[string][]porcupine.Operation // commits with an unknown outcome
+	errors  map[string]int                   // counts of error responses
 }
 
 func newHistory() *history {
-	return &history{began: time.Now(), calls: map[string][]porcupine.Operation{}, open: map[string][]porcupine.Operation{}, errors: map[string]int{}}
+	return &history{start: time.Now(), calls: map[string][]porcupine.Operation{}, unknown: map[string][]porcupine.Operation{}, errors: map[string]int{}}
 }
 
-func (h *history) now() int64 { return int64(time.Since(h.began)) }
+func (h *history) now() int64 { return int64(time.Since(h.start)) }
 
-// commit notes a commit that was sent then; err is what became of it.
-func (h *history) commit(key string, c call, sent int64, err error) {
+// recordCommit records a commit that was sent at the given time. If err is not nil, its outcome is unknown.
+func (h *history) recordCommit(key string, c call, sent int64, err error) {
 	op := porcupine.Operation{Input: c, Call: sent, Return: h.now()}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if err != nil {
 		op.Return = math.MaxInt64 // it may take effect at any time, or never
-		h.open[key] = append(h.open[key], op)
+		h.unknown[key] = append(h.unknown[key], op)
 		return
 	}
 	h.calls[key] = append(h.calls[key], op)
 }
 
-// fetch notes what a client was told of a key; a fetch without an answer tells nothing.
-func (h *history) fetch(key string, c call, sent, offset int64) {
+// recordFetch records a successful fetch. Failed fetches carry no information.
+func (h *history) recordFetch(key string, c call, sent, offset int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.calls[key] = append(h.calls[key], porcupine.Operation{Input: c, Output: offset, Call: sent, Return: h.now()})
 }
 
-// fails notes an error that a client was told of.
-func (h *history) fails(err error) {
+// recordError counts an error response.
+func (h *history) recordError(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.errors[err.Error()]++
@@ -73,8 +74,8 @@ func (h *history) fails(err error) {
 // maxConns is how many connections may have committed to one key.
 const maxConns = 64
 
-// register is the model of a key: its offset, and of each connection the commit that was last executed: the commits of
-// one connection are executed in their order, none twice.
+// register is the model of a key: its offset, and the last commit executed for each connection. A connection's
+// commits must be executed in order and at most once.
 type register struct {
 	offset   int64
 	executed [maxConns]int32
@@ -101,24 +102,24 @@ var registerModel = porcupine.Model{
 	},
 }
 
-// key gives what is to be checked of one key. A commit of unknown outcome that no fetch has seen says nothing: whatever
-// holds without it holds. One that was seen was executed, some time after it was sent.
-func (h *history) key(key string) []porcupine.Operation {
+// operations returns the operations to check for a key. A commit with an unknown outcome is included only if a fetch
+// saw it. Otherwise it may never have been executed, and leaving it out does not change the verdict.
+func (h *history) operations(operations string) []porcupine.Operation {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	ops := slices.Clone(h.calls[key])
+	ops := slices.Clone(h.calls[operations])
 	seen := map[int64]bool{}
 	for _, op := range ops {
 		if !op.Input.(call).commit {
 			seen[op.Output.(int64)] = true
 		}
 	}
-	for _, op := range h.open[key] {
+	for _, op := range h.unknown[operations] {
 		if seen[op.Input.(call).offset] {
 			ops = append(ops, op)
 		}
 	}
-	conns := map[int]int{} // connections are counted anew in each key
+	conns := map[int]int{} // renumber the connections for this key
 	for i := range ops {
 		c := ops[i].Input.(call)
 		if _, known := conns[c.conn]; !known && c.commit {
@@ -130,38 +131,39 @@ func (h *history) key(key string) []porcupine.Operation {
 	return ops
 }
 
-// check fails the test unless the history of each key is linearizable; of one that is not a picture is left behind.
-func (h *history) check(t *testing.T) {
+// checkLinearizable fails the test unless every key's history is linearizable. For a key that is not, it writes an
+// HTML visualization.
+func (h *history) checkLinearizable(t *testing.T) {
 	t.Helper()
 	h.mu.Lock()
-	keys, open, total := make([]string, 0, len(h.calls)), 0, 0
+	keys, unknown, total := make([]string, 0, len(h.calls)), 0, 0
 	for key := range h.calls {
 		keys = append(keys, key)
-		open += len(h.open[key])
+		unknown += len(h.unknown[key])
 		total += len(h.calls[key])
 	}
 	h.mu.Unlock()
 	slices.Sort(keys)
 	for _, key := range keys {
-		result, info := porcupine.CheckOperationsVerbose(registerModel, h.key(key), time.Minute)
+		result, info := porcupine.CheckOperationsVerbose(registerModel, h.operations(key), time.Minute)
 		if result == porcupine.Ok {
 			continue
 		}
-		picture := "none"
+		visualization := "none"
 		if d, err := lab.TempDir("history"); err == nil {
-			picture = d + "/" + key + ".html"
-			if err := porcupine.VisualizePath(registerModel, info, picture); err != nil {
-				picture = err.Error()
+			visualization = d + "/" + key + ".html"
+			if err := porcupine.VisualizePath(registerModel, info, visualization); err != nil {
+				visualization = err.Error()
 			}
 		}
-		t.Errorf("the history of %s is not linearizable (%s); picture: %s\n%s", key, result, picture, h.story(key, 40))
+		t.Errorf("the history of %s is not linearizable (%s); visualization: %s\n%s", key, result, visualization, h.tail(key, 40))
 	}
-	t.Logf("%d calls on %d keys, %d commits of unknown outcome, errors %v", total, len(keys), open, h.errors)
+	t.Logf("%d calls on %d keys, %d commits of unknown outcome, errors %v", total, len(keys), unknown, h.errors)
 }
 
-// story is the end of a key's history as text.
-func (h *history) story(key string, n int) (text string) {
-	ops := h.key(key)
+// tail formats the last n operations on a key.
+func (h *history) tail(key string, n int) (text string) {
+	ops := h.operations(key)
 	slices.SortFunc(ops, func(a, b porcupine.Operation) int { return int(a.Call/1000 - b.Call/1000) })
 	for _, op := range ops[max(0, len(ops)-n):] {
 		end := fmt.Sprintf("%.6f", float64(op.Return)/1e9)
@@ -173,93 +175,94 @@ func (h *history) story(key string, n int) (text string) {
 	return text
 }
 
-// historian is a client that commits and fetches at random until it is stopped. It has one connection at a time, to the
-// address that at gives; a lost connection is no error of the sidecars'.
-type historian struct {
+// historyClient commits and fetches at random until it is stopped, on one connection at a time. A broken connection
+// does not count as an error.
+type historyClient struct {
 	history *history
 	topic   string
-	at      func() string
+	addr    func() string
 	keys    func() []string
 	stop    <-chan struct{}
 }
 
-func (g *historian) run() {
+func (hc *historyClient) run() {
 	for {
 		select {
-		case <-g.stop:
+		case <-hc.stop:
 			return
 		default:
 		}
-		c, err := net.DialTimeout("tcp", g.at(), time.Second)
+		c, err := net.DialTimeout("tcp", hc.addr(), time.Second)
 		if err != nil {
-			time.Sleep(20 * time.Millisecond) // its sidecar is gone for a while
+			time.Sleep(20 * time.Millisecond) // its sidecar is down
 			continue
 		}
-		g.converse(&raw{Conn: c}, int(g.history.conns.Add(1)))
+		hc.runConn(&rawConn{Conn: c}, int(hc.history.conns.Add(1)))
 		_ = c.Close()
 	}
 }
 
-// converse goes on until the connection breaks or an answer stays out.
-func (g *historian) converse(r *raw, conn int) {
+// runConn sends requests until the connection breaks or times out.
+func (hc *historyClient) runConn(r *rawConn, conn int) {
 	ordinal := int32(0)
 	for {
 		select {
-		case <-g.stop:
+		case <-hc.stop:
 			return
 		default:
 		}
-		keys := g.keys()
+		keys := hc.keys()
 		key := keys[rand.IntN(len(keys))]
 		if rand.IntN(2) == 0 {
-			sent := g.history.now()
-			offset, err := r.committed(key, g.topic)
-			if isNetwork(err) {
+			sent := hc.history.now()
+			offset, err := r.committed(key, hc.topic)
+			if isNetworkError(err) {
 				return
 			}
 			if err != nil {
-				g.history.fails(fmt.Errorf("OffsetFetch: %w", err))
+				hc.history.recordError(fmt.Errorf("OffsetFetch: %w", err))
 				continue
 			}
-			g.history.fetch(key, call{conn: conn}, sent, offset)
+			hc.history.recordFetch(key, call{conn: conn}, sent, offset)
 			continue
 		}
-		// Two commits on their way at once, now and then.
-		if !g.commits(r, key, conn, &ordinal, 1+rand.IntN(2)) {
+		// Sometimes have two commits in flight.
+		if !hc.pipelineCommits(r, key, conn, &ordinal, 1+rand.IntN(2)) {
 			return
 		}
 	}
 }
 
-// commits sends n commits before it reads the first reply; false if the connection is no longer of use.
-func (g *historian) commits(r *raw, key string, conn int, ordinal *int32, n int) bool {
+// pipelineCommits sends n commits before it reads the first response. It reports whether the connection is still
+// usable.
+func (hc *historyClient) pipelineCommits(r *rawConn, key string, conn int, ordinal *int32, n int) bool {
 	var calls []call
 	var sent []int64
-	first, broken := r.next+1, error(nil)
+	first, broken := r.lastID+1, error(nil)
 	for range n {
 		*ordinal++
-		c := call{commit: true, offset: g.history.value.Add(1), conn: conn, ordinal: *ordinal}
-		calls, sent = append(calls, c), append(sent, g.history.now())
+		c := call{commit: true, offset: hc.history.value.Add(1), conn: conn, ordinal: *ordinal}
+		calls, sent = append(calls, c), append(sent, hc.history.now())
 		if broken == nil {
-			broken = r.send(commitRequest(key, g.topic, c.offset), commitWait)
+			broken = r.send(commitRequest(key, hc.topic, c.offset), commitTimeout)
 		}
 	}
 	for i, c := range calls {
 		var err error
 		if broken == nil {
-			resp, got := r.receive(commitRequest(key, g.topic, 0), first+int32(i))
+			resp, got := r.receive(commitRequest(key, hc.topic, 0), first+int32(i))
 			if broken = got; got == nil {
 				err = commitError(resp)
 			}
 		}
 		if broken != nil {
-			g.history.commit(key, c, sent[i], broken)
+			hc.history.recordCommit(key, c, sent[i], broken)
 			continue
 		}
 		if err != nil {
-			g.history.fails(fmt.Errorf("OffsetCommit: %w", err))
+			hc.history.recordError(fmt.Errorf("OffsetCommit: %w", err))
 		}
-		g.history.commit(key, c, sent[i], err)
+		hc.history.recordCommit(key, c, sent[i], err)
 	}
 	return broken == nil
 }

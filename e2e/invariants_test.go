@@ -17,30 +17,30 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// generations is what the members of one group were told, all of them.
-type generations struct {
-	mu      sync.Mutex
-	leaders map[int32]string            // of each generation
-	members map[int32]string            // as the leader was told
-	owned   map[int32]map[string]string // partition to its owner
-	wrong   []string
-	errors  map[string]int
-	rounds  int
+// generationLog records the responses that all members of one group received, and any contradictions between them.
+type generationLog struct {
+	mu         sync.Mutex
+	leaders    map[int32]string            // by generation
+	members    map[int32]string            // by generation, as sent to the leader
+	owned      map[int32]map[string]string // by generation and partition
+	violations []string
+	errors     map[string]int
+	rounds     int
 }
 
-func (g *generations) note(wrong bool, format string, args ...any) {
-	if wrong {
-		g.wrong = append(g.wrong, fmt.Sprintf(format, args...))
+func (g *generationLog) violationIf(violated bool, format string, args ...any) {
+	if violated {
+		g.violations = append(g.violations, fmt.Sprintf(format, args...))
 	}
 }
 
-// joined notes the answer to a JoinGroup.
-func (g *generations) joined(r *kmsg.JoinGroupResponse) {
+// joined records a JoinGroup response.
+func (g *generationLog) joined(r *kmsg.JoinGroupResponse) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.rounds++
 	leader, known := g.leaders[r.Generation]
-	g.note(known && leader != r.LeaderID, "generation %d has the leaders %s and %s", r.Generation, leader, r.LeaderID)
+	g.violationIf(known && leader != r.LeaderID, "generation %d has the leaders %s and %s", r.Generation, leader, r.LeaderID)
 	g.leaders[r.Generation] = r.LeaderID
 	if r.MemberID != r.LeaderID {
 		return
@@ -52,12 +52,12 @@ func (g *generations) joined(r *kmsg.JoinGroupResponse) {
 	slices.Sort(ids)
 	now := strings.Join(ids, " ")
 	before, known := g.members[r.Generation]
-	g.note(known && before != now, "generation %d was issued with the members %s and with %s", r.Generation, before, now)
+	g.violationIf(known && before != now, "generation %d was issued with the members %s and with %s", r.Generation, before, now)
 	g.members[r.Generation] = now
 }
 
-// assigned notes the answer to a SyncGroup.
-func (g *generations) assigned(generation int32, member string, partitions string) {
+// assigned records a SyncGroup response.
+func (g *generationLog) assigned(generation int32, member string, partitions string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.owned[generation] == nil {
@@ -65,22 +65,22 @@ func (g *generations) assigned(generation int32, member string, partitions strin
 	}
 	for _, p := range strings.Fields(partitions) {
 		owner, known := g.owned[generation][p]
-		g.note(known && owner != member, "in generation %d partition %s is owned by %s and %s", generation, p, owner, member)
+		g.violationIf(known && owner != member, "in generation %d partition %s is owned by %s and %s", generation, p, owner, member)
 		g.owned[generation][p] = member
 	}
 }
 
-func (g *generations) fails(err error) {
+func (g *generationLog) recordError(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.errors[err.Error()]++
 }
 
-// protocolMember is a member of the classic protocol that joins, is given some of eight partitions, and heartbeats.
+// protocolMember is a minimal classic member. It joins, gets some of eight partitions and sends heartbeats.
 type protocolMember struct {
-	g     *generations
+	g     *generationLog
 	group string
-	at    func() string
+	addr  func() string
 	stop  <-chan struct{}
 	id    string
 }
@@ -96,27 +96,27 @@ func (m *protocolMember) stopped() bool {
 
 func (m *protocolMember) run() {
 	for !m.stopped() {
-		c, err := net.DialTimeout("tcp", m.at(), time.Second)
+		c, err := net.DialTimeout("tcp", m.addr(), time.Second)
 		if err != nil {
 			time.Sleep(20 * time.Millisecond)
 			continue
 		}
-		err = m.live(&raw{Conn: c})
+		err = m.runConn(&rawConn{Conn: c})
 		_ = c.Close()
-		if err != nil && !isNetwork(err) {
-			m.g.fails(err)
+		if err != nil && !isNetworkError(err) {
+			m.g.recordError(err)
 		}
 	}
 }
 
-// live joins and heartbeats until the connection breaks, or a real error comes.
-func (m *protocolMember) live(r *raw) error {
+// runConn joins and sends heartbeats until the connection breaks or an unexpected error arrives.
+func (m *protocolMember) runConn(r *rawConn) error {
 	for !m.stopped() {
 		generation, err := m.join(r)
 		if errors.Is(err, kerr.UnknownMemberID) {
 			m.id = ""
 		}
-		if rejoin(err) {
+		if mustRejoin(err) {
 			continue
 		}
 		if err != nil {
@@ -126,14 +126,14 @@ func (m *protocolMember) live(r *raw) error {
 			time.Sleep(20 * time.Millisecond)
 			req := kmsg.NewPtrHeartbeatRequest()
 			req.Version, req.Group, req.Generation, req.MemberID = 3, m.group, generation, m.id
-			resp, err := r.ask(req, commitWait)
+			resp, err := r.roundTrip(req, commitTimeout)
 			if err == nil {
 				err = kerr.ErrorForCode(resp.(*kmsg.HeartbeatResponse).ErrorCode)
 			}
 			if errors.Is(err, kerr.UnknownMemberID) {
 				m.id = ""
 			}
-			if rejoin(err) {
+			if mustRejoin(err) {
 				break
 			}
 			if err != nil {
@@ -144,24 +144,24 @@ func (m *protocolMember) live(r *raw) error {
 	return nil
 }
 
-// rejoin says whether an answer only asks a member to join again.
-func rejoin(err error) bool {
+// mustRejoin reports whether err only asks the member to join again.
+func mustRejoin(err error) bool {
 	return errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.UnknownMemberID) ||
 		errors.Is(err, kerr.MemberIDRequired)
 }
 
-func (m *protocolMember) join(r *raw) (int32, error) {
+func (m *protocolMember) join(r *rawConn) (int32, error) {
 	req := kmsg.NewPtrJoinGroupRequest()
 	req.Version, req.Group, req.ProtocolType, req.MemberID = 5, m.group, "consumer", m.id
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 10000, 10000
 	protocol := kmsg.NewJoinGroupRequestProtocol()
 	protocol.Name = "range"
 	req.Protocols = append(req.Protocols, protocol)
-	answer, err := r.ask(req, 30*time.Second)
+	response, err := r.roundTrip(req, 30*time.Second)
 	if err != nil {
 		return 0, err
 	}
-	joined := answer.(*kmsg.JoinGroupResponse)
+	joined := response.(*kmsg.JoinGroupResponse)
 	if joined.MemberID != "" {
 		m.id = joined.MemberID
 	}
@@ -172,22 +172,22 @@ func (m *protocolMember) join(r *raw) (int32, error) {
 	sync := kmsg.NewPtrSyncGroupRequest()
 	sync.Version, sync.Group, sync.Generation, sync.MemberID = 3, m.group, joined.Generation, m.id
 	if joined.LeaderID == m.id {
-		shares := map[string][]string{}
+		assignments := map[string][]string{}
 		for p := range 8 {
 			to := joined.Members[p%len(joined.Members)].MemberID
-			shares[to] = append(shares[to], fmt.Sprint(p))
+			assignments[to] = append(assignments[to], fmt.Sprint(p))
 		}
-		for id, share := range shares {
+		for id, partitions := range assignments {
 			a := kmsg.NewSyncGroupRequestGroupAssignment()
-			a.MemberID, a.MemberAssignment = id, []byte(strings.Join(share, " "))
+			a.MemberID, a.MemberAssignment = id, []byte(strings.Join(partitions, " "))
 			sync.GroupAssignment = append(sync.GroupAssignment, a)
 		}
 	}
-	answer, err = r.ask(sync, 30*time.Second)
+	response, err = r.roundTrip(sync, 30*time.Second)
 	if err != nil {
 		return 0, err
 	}
-	synced := answer.(*kmsg.SyncGroupResponse)
+	synced := response.(*kmsg.SyncGroupResponse)
 	if err := kerr.ErrorForCode(synced.ErrorCode); err != nil {
 		return 0, err
 	}
@@ -195,43 +195,43 @@ func (m *protocolMember) join(r *raw) (int32, error) {
 	return joined.Generation, nil
 }
 
-// TestGroupInvariantsUnderKills: members join, are told what they own and come back while the active sidecar is killed in
-// the midst of their rebalances: no generation is issued twice, and in none has a partition two owners.
+// The active sidecar is killed repeatedly in the middle of a rebalance. No generation is issued twice, and no
+// partition has two owners within a generation.
 func TestGroupInvariantsUnderKills(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	c := sidecars(t, k, 3, 3)
-	g := &generations{leaders: map[int32]string{}, members: map[int32]string{}, owned: map[int32]map[string]string{}, errors: map[string]int{}}
+	k := sharedKafka(t, lab.Newest, 1)
+	c := startCluster(t, k, 3, 3)
+	g := &generationLog{leaders: map[int32]string{}, members: map[int32]string{}, owned: map[int32]map[string]string{}, errors: map[string]int{}}
 	end := make(chan struct{})
 	var running sync.WaitGroup
 	stop := sync.OnceFunc(func() { close(end); running.Wait() })
 	t.Cleanup(stop)
 	for i := range 5 {
-		m := &protocolMember{g: g, group: "invariants", stop: end, at: c.Sidecars[i%3].Addr}
+		m := &protocolMember{g: g, group: "invariants", stop: end, addr: c.Sidecars[i%3].Addr}
 		running.Go(m.run)
 	}
-	churn := make(chan struct{}) // ends the newest of those who come and go
-	for range kills(5) {
-		check(t, c.Settled(60*time.Second, 3))
-		victim := active(t, c)
+	churn := make(chan struct{}) // stops the latest temporary member
+	for range killRounds(5) {
+		check(t, c.WaitSettled(60*time.Second, 3))
+		victim := activeSidecar(t, c)
 		g.mu.Lock()
 		from := g.rounds
 		g.mu.Unlock()
 		close(churn)
 		churn = make(chan struct{})
-		guest := &protocolMember{g: g, group: "invariants", stop: churn, at: others(c, victim)[0].Addr}
-		go guest.run() // its coming is a rebalance, in the midst of which the sidecar is killed
+		guest := &protocolMember{g: g, group: "invariants", stop: churn, addr: runningExcept(c, victim)[0].Addr}
+		go guest.run() // triggers the rebalance during which the sidecar is killed
 		check(t, lab.Eventually(30*time.Second, func() error {
 			g.mu.Lock()
 			defer g.mu.Unlock()
 			if g.rounds == from {
-				return errors.New("no rebalance has begun")
+				return errors.New("no rebalance has started")
 			}
 			return nil
 		}))
 		victim.Kill()
 		check(t, victim.Up())
 		check(t, lab.Eventually(40*time.Second, func() error {
-			groups, err := admin(t, addrs(c)).DescribeGroups(within(t, 10*time.Second), "invariants")
+			groups, err := newAdmin(t, bootstrapAddrs(c)).DescribeGroups(timeoutCtx(t, 10*time.Second), "invariants")
 			if err == nil && groups["invariants"].State != "Stable" {
 				err = fmt.Errorf("the group is %s", groups["invariants"].State)
 			}
@@ -240,11 +240,11 @@ func TestGroupInvariantsUnderKills(t *testing.T) {
 	}
 	close(churn)
 	stop()
-	for _, wrong := range g.wrong {
-		t.Error(wrong)
+	for _, violations := range g.violations {
+		t.Error(violations)
 	}
 	for what, times := range g.errors {
-		t.Errorf("members were told %d times: %s", times, what)
+		t.Errorf("members got this error %d times: %s", times, what)
 	}
 	t.Logf("%d generations", len(g.leaders))
 }

@@ -21,28 +21,28 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// valid has files judged by the schemas of Kubernetes; fields that they do not know are errors.
-func valid(t *testing.T, files ...string) error {
+// validateManifests validates files against the Kubernetes schemas. Unknown fields are errors.
+func validateManifests(t *testing.T, files ...string) error {
 	t.Helper()
-	cache := paths(t).Cache
+	cache := labPaths(t).Cache
 	_, err := lab.Run(60*time.Second, []string{"PYTHONPATH=" + filepath.Join(cache, "kubernetes")}, filepath.Join(cache, "kubernetes/bin/kubernetes-validate"),
 		append([]string{"--strict"}, files...)...)
 	return err
 }
 
-// TestKubernetesKnowsWhatWeWrite: the examples and what 'manifest' prints fit the schemas, and what does not fit is found.
-func TestKubernetesKnowsWhatWeWrite(t *testing.T) {
-	examples := filepath.Join(paths(t).Root, "examples/kubernetes")
+// The examples and the output of 'manifest' are valid. Deliberately broken files prove that the validator works.
+func TestManifestsMatchKubernetesSchemas(t *testing.T) {
+	examples := filepath.Join(labPaths(t).Root, "examples/kubernetes")
 	files, err := filepath.Glob(filepath.Join(examples, "*.yaml"))
 	check(t, err)
 	if len(files) < 3 {
-		t.Fatalf("only %v are there", files)
+		t.Fatalf("found only the examples %v, want at least 3", files)
 	}
 	bin, err := lab.Binary()
 	check(t, err)
-	made := dir(t, "manifests")
+	outDir := tempDir(t, "manifests")
 	save := func(name, content string) string {
-		file := filepath.Join(made, name)
+		file := filepath.Join(outDir, name)
 		check(t, os.WriteFile(file, []byte(content), 0o644))
 		return file
 	}
@@ -57,22 +57,22 @@ func TestKubernetesKnowsWhatWeWrite(t *testing.T) {
 	} {
 		version, kind, _ := strings.Cut(kind, " ")
 		file := save(kind+".in", fmt.Sprintf("apiVersion: %s\nkind: %s\nmetadata: {name: a}\nspec: {%s}\n", version, kind, spec))
-		out, err := exec.CommandContext(within(t, 10*time.Second), bin, "manifest", file, "--full", "--rewire", "--upstream", "kafka:9092", "--join-token", "secret").Output()
+		out, err := exec.CommandContext(timeoutCtx(t, 10*time.Second), bin, "manifest", file, "--full", "--rewire", "--upstream", "kafka:9092", "--join-token", "secret").Output()
 		check(t, err)
 		files = append(files, save(kind+".yaml", string(out)))
 	}
-	check(t, valid(t, files...))
+	check(t, validateManifests(t, files...))
 
 	good, err := os.ReadFile(filepath.Join(examples, "deployment.yaml"))
 	check(t, err)
 	for right, wrong := range map[string]string{"periodSeconds: 1": "periodSeconds: soon", "readOnlyRootFilesystem:": "readOnlyRootFileSystem:", "maxUnavailable:": "maxUnavailible:"} {
-		if err := valid(t, save("broken.yaml", strings.Replace(string(good), right, wrong, 1))); err == nil {
-			t.Errorf("%s passes", wrong)
+		if err := validateManifests(t, save("broken.yaml", strings.Replace(string(good), right, wrong, 1))); err == nil {
+			t.Errorf("the validator accepted %s", wrong)
 		}
 	}
 }
 
-// container is a sidecar's, as an example has it.
+// container is the sidecar's container spec in an example.
 type container struct {
 	Name           string
 	Args           []string
@@ -92,8 +92,8 @@ type probe struct {
 	FailureThreshold int                   `yaml:"failureThreshold"`
 }
 
-// ask is one look of the kubelet's.
-func (p probe) ask(addr string) error {
+// get runs the probe once, as the kubelet would.
+func (p probe) get(addr string) error {
 	client := http.Client{Timeout: time.Duration(max(p.TimeoutSeconds, 1)) * time.Second}
 	resp, err := client.Get("http://" + addr + p.HTTPGet.Path)
 	if err != nil {
@@ -106,10 +106,10 @@ func (p probe) ask(addr string) error {
 	return nil
 }
 
-// sidecarOf reads the sidecar's container of the first workload in an example.
-func sidecarOf(t *testing.T, example string) (c container) {
+// sidecarContainer returns the sidecar container of the first workload in an example.
+func sidecarContainer(t *testing.T, example string) (c container) {
 	t.Helper()
-	content, err := os.ReadFile(filepath.Join(paths(t).Root, "examples/kubernetes", example))
+	content, err := os.ReadFile(filepath.Join(labPaths(t).Root, "examples/kubernetes", example))
 	check(t, err)
 	var workload struct {
 		Spec struct {
@@ -124,31 +124,31 @@ func sidecarOf(t *testing.T, example string) (c container) {
 	return workload.Spec.Template.Spec.InitContainers[0]
 }
 
-// pod is one of a Deployment, with an address of its own: its sidecar runs as the example has it, but for addresses,
-// Kafka and the directory.
+// pod simulates a pod with its own loopback address. Its sidecar runs with the example's settings, except for
+// addresses, the upstream cluster and the data directory.
 type pod struct {
 	container
 	sidecar *lab.Sidecar
 	http    string
 	admin   string
 	app     *member
-	stop    chan struct{} // ends the liveness probe
+	stop    chan struct{} // stops the liveness probe
 	probed  sync.WaitGroup
 }
 
-// gracePeriod is terminationGracePeriodSeconds where nothing is said.
+// gracePeriod is the default terminationGracePeriodSeconds.
 const gracePeriod = 30 * time.Second
 
-// startPod does what a kubelet does: the sidecar, its startup probe, then the application, then the readiness probe.
-func startPod(t *testing.T, k *lab.Kafka, c container, number int, others []*pod, l *life) *pod {
+// startPod follows the kubelet's order: the sidecar, its startup probe, the application, then the readiness probe.
+func startPod(t *testing.T, k *lab.Kafka, c container, number int, others []*pod, g *testGroup) *pod {
 	t.Helper()
 	host := fmt.Sprintf("127.0.9.%d", number)
 	port, err := lab.Ports(2)
 	check(t, err)
 	p := &pod{container: c, http: fmt.Sprintf("%s:%d", host, port), admin: fmt.Sprintf("127.0.0.1:%d", port+1), stop: make(chan struct{})}
-	p.sidecar = &lab.Sidecar{Upstream: k.Addrs(), Host: host, Dir: dir(t, "data")}
-	check(t, p.sidecar.Move())
-	join := []string{p.sidecar.Gossip} // the Service's name has the addresses of all pods, this one's too
+	p.sidecar = &lab.Sidecar{Upstream: k.Addrs(), Host: host, Dir: tempDir(t, "data")}
+	check(t, p.sidecar.AssignPeerPorts())
+	join := []string{p.sidecar.Gossip} // the Service resolves to all pods, including this one
 	for _, o := range others {
 		join = append(join, o.sidecar.Gossip)
 	}
@@ -159,7 +159,7 @@ func startPod(t *testing.T, k *lab.Kafka, c container, number int, others []*pod
 			p.sidecar.Args = append(p.sidecar.Args, arg)
 		}
 	}
-	p.sidecar.Args = append(p.sidecar.Args, "--http", p.http, "--admin", p.admin, "--cluster", "rolled") // Kafka remembers clusters by their names
+	p.sidecar.Args = append(p.sidecar.Args, "--http", p.http, "--admin", p.admin, "--cluster", "rolled") // upstream state is kept per cluster name
 	p.sidecar.Command = func(cmd *exec.Cmd) { cmd.Env = append(os.Environ(), p.env(number)...) }
 	check(t, p.sidecar.Start())
 	t.Cleanup(func() {
@@ -170,27 +170,27 @@ func startPod(t *testing.T, k *lab.Kafka, c container, number int, others []*pod
 		}
 	})
 	check(t, lab.Eventually(time.Duration(c.StartupProbe.PeriodSeconds*c.StartupProbe.FailureThreshold)*time.Second,
-		func() error { return c.StartupProbe.ask(p.http) }))
-	l.addr = p.sidecar.Addr()
-	p.app = l.join(t)
-	p.probed.Go(func() { p.live(t) })
-	check(t, lab.Eventually(20*time.Second, func() error { return c.ReadinessProbe.ask(p.http) }))
+		func() error { return c.StartupProbe.get(p.http) }))
+	g.addr = p.sidecar.Addr()
+	p.app = g.join(t)
+	p.probed.Go(func() { p.probeLiveness(t) })
+	check(t, lab.Eventually(20*time.Second, func() error { return c.ReadinessProbe.get(p.http) }))
 	return p
 }
 
-// env is the environment as the pod's fields would give it.
+// env returns the environment that Kubernetes would give the container.
 func (p *pod) env(number int) (all []string) {
 	for _, e := range p.Env {
 		value := map[string]string{"NODE_NAME": fmt.Sprint("node-", number), "OFFSET_SIDECAR_REVISION": fmt.Sprint("hash-", number/4), "OFFSET_SIDECAR_JOIN_TOKEN": "secret"}[e.Name]
-		if e.Name != "POD_IP" { // which would be the address of a machine
+		if e.Name != "POD_IP" { // must be a real interface's address
 			all = append(all, e.Name+"="+value)
 		}
 	}
 	return append(all, "OFFSET_SIDECAR_ADMIN="+p.admin)
 }
 
-// live is the liveness probe: a kubelet restarts what fails it.
-func (p *pod) live(t *testing.T) {
+// probeLiveness runs the liveness probe until the pod stops. Any failure fails the test.
+func (p *pod) probeLiveness(t *testing.T) {
 	for {
 		select {
 		case <-p.stop:
@@ -199,17 +199,17 @@ func (p *pod) live(t *testing.T) {
 			return
 		case <-time.After(500 * time.Millisecond):
 		}
-		if err := p.LivenessProbe.ask(p.http); err != nil {
-			t.Errorf("the liveness probe fails: %v", err)
+		if err := p.LivenessProbe.get(p.http); err != nil {
+			t.Errorf("the liveness probe failed: %v", err)
 		}
 	}
 }
 
-// end does what a kubelet does with a pod that is deleted: the sidecar's preStop hook and the application's SIGTERM at
-// once; when the application has ended, the sidecar's SIGTERM.
-func (p *pod) end(t *testing.T) {
+// terminate follows the kubelet's order for a deleted pod: the sidecar's preStop hook and the application's SIGTERM
+// together, then the sidecar's SIGTERM once the application has exited.
+func (p *pod) terminate(t *testing.T) {
 	t.Helper()
-	began := time.Now()
+	start := time.Now()
 	close(p.stop)
 	p.probed.Wait()
 	var hook sync.WaitGroup
@@ -224,25 +224,25 @@ func (p *pod) end(t *testing.T) {
 	})
 	check(t, p.app.Signal(syscall.SIGTERM))
 	if code, err := p.app.Wait(gracePeriod); err != nil || code != 0 {
-		t.Errorf("the application ended with %d, %v:\n%s", code, err, p.app.Tail(30))
+		t.Errorf("the application exited with status %d, %v:\n%s", code, err, p.app.Tail(30))
 	}
 	hook.Wait()
-	if code, err := p.sidecar.Terminate(gracePeriod - time.Since(began)); err != nil || code != 0 {
-		t.Errorf("the sidecar ended with %d, %v", code, err)
+	if code, err := p.sidecar.Terminate(gracePeriod - time.Since(start)); err != nil || code != 0 {
+		t.Errorf("the sidecar exited with status %d, %v", code, err)
 	}
-	t.Logf("a pod ended within %s", time.Since(began).Round(10*time.Millisecond))
+	t.Logf("the pod terminated in %s", time.Since(start).Round(10*time.Millisecond))
 }
 
-// TestADeploymentInKubernetesIsRolled: three pods of the example are replaced one by one, as a kubelet and a rollout would,
-// while records are written. Each record is read once, and no application is told of an error.
-func TestADeploymentInKubernetesIsRolled(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	c := sidecarOf(t, "deployment.yaml")
-	l := &life{client: clients()["franz-go"], topic: topic(t, k, "kubernetes", partitions), group: "kubernetes"}
-	t.Cleanup(l.end)
+// Three pods of the example Deployment are replaced one by one, as in a rollout, while records are produced. Each
+// record is read once, and no application sees an error.
+func TestKubernetesDeploymentIsReplacedWithoutErrors(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	c := sidecarContainer(t, "deployment.yaml")
+	g := &testGroup{client: allClients()["franz-go"], topic: createTopic(t, k, "kubernetes", partitions), group: "kubernetes"}
+	t.Cleanup(g.killMembers)
 	var pods []*pod
 	for range 3 {
-		pods = append(pods, startPod(t, k, c, len(pods)+1, pods, l))
+		pods = append(pods, startPod(t, k, c, len(pods)+1, pods, g))
 	}
 	owners := func() (all []*member) {
 		for _, p := range pods {
@@ -250,25 +250,25 @@ func TestADeploymentInKubernetesIsRolled(t *testing.T) {
 		}
 		return all
 	}
-	l.shared(t, 30*time.Second, owners()...)
+	g.waitAssigned(t, 30*time.Second, owners()...)
 	for number := 4; number <= 6; number++ { // maxSurge: 1
-		produce(t, k.Addrs(), l.topic, l.produced, l.produced+batch)
-		l.produced += batch
-		pods = append(pods, startPod(t, k, c, number, pods, l))
-		pods[0].end(t)
+		produce(t, k.Addrs(), g.topic, g.produced, g.produced+batchSize)
+		g.produced += batchSize
+		pods = append(pods, startPod(t, k, c, number, pods, g))
+		pods[0].terminate(t)
 		pods = pods[1:]
 	}
-	l.shared(t, 30*time.Second, owners()...)
-	l.adm = admin(t, pods[0].sidecar.Addr())
-	l.more(t, false)
-	for _, m := range l.members {
+	g.waitAssigned(t, 30*time.Second, owners()...)
+	g.adm = newAdmin(t, pods[0].sidecar.Addr())
+	g.produceAndConsume(t, false)
+	for _, m := range g.members {
 		for _, line := range m.Lines() {
 			if strings.Contains(line, "commit: ") || strings.Contains(line, "fetch ") {
-				t.Errorf("an application was told: %s", line)
+				t.Errorf("an application saw an error: %s", line)
 			}
 		}
 	}
-	check(t, pods[0].sidecar.Ready(time.Second)) // the log has said so long ago, and names the address that is asked
+	check(t, pods[0].sidecar.Ready(time.Second)) // reads the admin address from the log
 	check(t, lab.Eventually(10*time.Second, func() error {
 		m, err := pods[0].sidecar.Members()
 		if err == nil && !strings.HasPrefix(m.Summary, "3 voters") {

@@ -25,29 +25,29 @@ type disconnects struct{ atomic.Int32 }
 
 func (d *disconnects) OnBrokerDisconnect(kgo.BrokerMetadata, net.Conn) { d.Add(1) }
 
-// TestKafkaWithTLSAndALogin: clients without either go on while the sidecar's logins end every two seconds, their offsets get
-// to that Kafka, and a client may still log in by itself.
-func TestKafkaWithTLSAndALogin(t *testing.T) {
-	folder := dir(t, "secured")
-	ca := newAuthority(t)
-	ca.write(t, folder, "broker", "localhost")
-	ca.write(t, folder, "client", "app")
-	both := func(name string) string { // key and certificate in one file, as Kafka wants them
+// Plaintext clients keep working while the sidecar has to reauthenticate upstream every two seconds, and their
+// offsets are mirrored. A client can still authenticate with its own credentials.
+func TestUpstreamWithTLSAndSASL(t *testing.T) {
+	dir := tempDir(t, "secured")
+	ca := newCertAuthority(t)
+	ca.issue(t, dir, "broker", "localhost")
+	ca.issue(t, dir, "client", "app")
+	combinedPEM := func(name string) string { // Kafka wants the key and the certificate in one file
 		var all []byte
-		for _, end := range []string{".key", ".crt"} {
-			part, err := os.ReadFile(filepath.Join(folder, name+end))
+		for _, ext := range []string{".key", ".crt"} {
+			part, err := os.ReadFile(filepath.Join(dir, name+ext))
 			check(t, err)
 			all = append(all, part...)
 		}
-		replace(t, filepath.Join(folder, name+".pem"), all)
-		return filepath.Join(folder, name+".pem")
+		replaceFile(t, filepath.Join(dir, name+".pem"), all)
+		return filepath.Join(dir, name+".pem")
 	}
 	port, err := lab.Ports(1)
 	check(t, err)
 	const module = "org.apache.kafka.common.security."
-	k, err := lab.StartKafka(lab.KafkaConfig{Dir: folder, Heap: "256m", Secured: port, Props: map[string]string{
-		"ssl.keystore.type": "PEM", "ssl.keystore.location": both("broker"),
-		"ssl.truststore.type": "PEM", "ssl.truststore.location": filepath.Join(folder, "broker.ca"), "ssl.client.auth": "required",
+	k, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Heap: "256m", SecurePort: port, Props: map[string]string{
+		"ssl.keystore.type": "PEM", "ssl.keystore.location": combinedPEM("broker"),
+		"ssl.truststore.type": "PEM", "ssl.truststore.location": filepath.Join(dir, "broker.ca"), "ssl.client.auth": "required",
 		"sasl.enabled.mechanisms":                                        "PLAIN,SCRAM-SHA-512",
 		"listener.name.sasl_ssl.plain.sasl.jaas.config":                  module + `plain.PlainLoginModule required user_own="own-secret" user_escaped="a$b\\tc" user_latin="gr\u00fcn";`,
 		"listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config":          module + `scram.ScramLoginModule required;`,
@@ -56,54 +56,54 @@ func TestKafkaWithTLSAndALogin(t *testing.T) {
 	}})
 	check(t, err)
 	t.Cleanup(k.Stop)
-	_, err = admin(t, k.Addrs()).AlterUserSCRAMs(within(t, 20*time.Second), nil,
+	_, err = newAdmin(t, k.Addrs()).AlterUserSCRAMs(timeoutCtx(t, 20*time.Second), nil,
 		[]kadm.UpsertSCRAM{{User: "app", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "app-secret"}})
 	check(t, err)
-	name := topic(t, k, "secured", 3)
+	name := createTopic(t, k, "secured", 3)
 
-	config := filepath.Join(folder, "client.properties")
-	replace(t, config, fmt.Appendf(nil, "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location=client.ca\nssl.keystore.location=%s\n"+
-		"sasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config=%sscram.ScramLoginModule required \\\n  username=\"app\" \\\n  password=\"app-secret\";\n", both("client"), module))
+	config := filepath.Join(dir, "client.properties")
+	replaceFile(t, config, fmt.Appendf(nil, "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location=client.ca\nssl.keystore.location=%s\n"+
+		"sasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config=%sscram.ScramLoginModule required \\\n  username=\"app\" \\\n  password=\"app-secret\";\n", combinedPEM("client"), module))
 	upstream := fmt.Sprintf("localhost:%d", port)
 	s := newSidecar(t, upstream, "--upstream-config", config, "--mirror-every", "100ms")
 	check(t, s.Up())
 
 	var lost disconnects
-	cl := franz(t, s.Addr(), kgo.ConsumerGroup("secured"), kgo.ConsumeTopics(name), kgo.WithHooks(&lost), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+	cl := newClient(t, s.Addr(), kgo.ConsumerGroup("secured"), kgo.ConsumeTopics(name), kgo.WithHooks(&lost), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerLinger(0))
 	produced, read := 0, 0
-	for began := time.Now(); time.Since(began) < 7*time.Second; produced++ { // three logins of each connection
-		check(t, cl.ProduceSync(within(t, 20*time.Second), &kgo.Record{Topic: name, Value: fmt.Append(nil, produced)}).FirstErr())
+	for start := time.Now(); time.Since(start) < 7*time.Second; produced++ { // long enough for three reauthentications
+		check(t, cl.ProduceSync(timeoutCtx(t, 20*time.Second), &kgo.Record{Topic: name, Value: fmt.Append(nil, produced)}).FirstErr())
 		if produced%10 == 0 {
-			fetches := cl.PollFetches(within(t, 20*time.Second))
+			fetches := cl.PollFetches(timeoutCtx(t, 20*time.Second))
 			check(t, fetches.Err())
 			read += fetches.NumRecords()
 		}
 	}
 	for read < produced {
-		fetches := cl.PollFetches(within(t, 20*time.Second))
+		fetches := cl.PollFetches(timeoutCtx(t, 20*time.Second))
 		check(t, fetches.Err())
 		read += fetches.NumRecords()
 	}
-	check(t, cl.CommitUncommittedOffsets(within(t, 20*time.Second)))
+	check(t, cl.CommitUncommittedOffsets(timeoutCtx(t, 20*time.Second)))
 	if t.Logf("%d records", produced); lost.Load() > 0 {
-		t.Errorf("the client has lost %d connections", lost.Load())
+		t.Errorf("the client lost %d connections", lost.Load())
 	}
 	check(t, lab.Eventually(20*time.Second, func() error {
-		there, err := admin(t, k.Addrs()).FetchOffsets(within(t, 5*time.Second), "secured")
+		offsets, err := newAdmin(t, k.Addrs()).FetchOffsets(timeoutCtx(t, 5*time.Second), "secured")
 		total := int64(0)
-		there.Each(func(o kadm.OffsetResponse) { total += o.At })
+		offsets.Each(func(o kadm.OffsetResponse) { total += o.At })
 		if err == nil && total != int64(produced) {
-			err = fmt.Errorf("that Kafka has %d of %d records committed", total, produced)
+			err = fmt.Errorf("%d of %d records are committed upstream", total, produced)
 		}
 		return err
 	}))
 
-	own := franz(t, s.Addr(), kgo.SASL(plain.Auth{User: "own", Pass: "own-secret"}.AsMechanism()))
-	check(t, own.ProduceSync(within(t, 20*time.Second), &kgo.Record{Topic: name, Value: []byte("mine")}).FirstErr())
-	stranger := franz(t, s.Addr(), kgo.SASL(plain.Auth{User: "own", Pass: "guessed"}.AsMechanism()))
-	if err := stranger.Ping(within(t, 5*time.Second)); err == nil || !strings.Contains(err.Error(), "SASL") {
-		t.Errorf("a wrong password gives %v", err)
+	own := newClient(t, s.Addr(), kgo.SASL(plain.Auth{User: "own", Pass: "own-secret"}.AsMechanism()))
+	check(t, own.ProduceSync(timeoutCtx(t, 20*time.Second), &kgo.Record{Topic: name, Value: []byte("mine")}).FirstErr())
+	wrongPassword := newClient(t, s.Addr(), kgo.SASL(plain.Auth{User: "own", Pass: "guessed"}.AsMechanism()))
+	if err := wrongPassword.Ping(timeoutCtx(t, 5*time.Second)); err == nil || !strings.Contains(err.Error(), "SASL") {
+		t.Errorf("a wrong password returned %v, want a SASL error", err)
 	}
 
 	// Debian's kcat has librdkafka 2.0, which logs in only if SaslHandshake v0 is advertised.
@@ -114,44 +114,44 @@ func TestKafkaWithTLSAndALogin(t *testing.T) {
 	}
 
 	rejected := dialRaw(t, s.Addr())
-	_, err = rejected.ask(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"}, 20*time.Second)
+	_, err = rejected.roundTrip(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"}, 20*time.Second)
 	check(t, err)
-	response, err := rejected.ask(&kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: []byte("\x00own\x00guessed")}, 20*time.Second)
+	response, err := rejected.roundTrip(&kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: []byte("\x00own\x00guessed")}, 20*time.Second)
 	if check(t, err); response.(*kmsg.SASLAuthenticateResponse).ErrorCode != kerr.SaslAuthenticationFailed.Code {
-		t.Errorf("a wrong password gets %+v", response)
+		t.Errorf("a wrong password returned %+v, want SASL_AUTHENTICATION_FAILED", response)
 	}
-	if err := rejected.simpleCommit("rejected", name, 1); !isNetwork(err) {
-		t.Errorf("a commit after a failed login ends with %v, want a closed connection", err)
+	if err := rejected.simpleCommit("rejected", name, 1); !isNetworkError(err) {
+		t.Errorf("a commit after a failed login returned %v, want a closed connection", err)
 	}
 
 	bin, err := lab.Binary()
 	check(t, err)
-	for secret, says := range map[string]string{"app-secret": "answers, Kafka 4", "guessed": "SASL_AUTHENTICATION_FAILED"} {
+	for secret, want := range map[string]string{"app-secret": "answers, Kafka 4", "guessed": "SASL_AUTHENTICATION_FAILED"} {
 		text, err := os.ReadFile(config)
 		check(t, err)
-		replace(t, config+"."+secret, []byte(strings.ReplaceAll(string(text), "app-secret", secret)))
+		replaceFile(t, config+"."+secret, []byte(strings.ReplaceAll(string(text), "app-secret", secret)))
 		out, _ := lab.Run(time.Minute, nil, bin, "doctor", "--upstream", upstream, "--upstream-config", config+"."+secret)
-		if !strings.Contains(out, says) {
-			t.Errorf("doctor does not say %q:\n%s", says, out)
+		if !strings.Contains(out, want) {
+			t.Errorf("the output of doctor does not contain %q:\n%s", want, out)
 		}
 	}
 
-	// Java's stores, and files as people have them: Kafka's own tool and the sidecar both get in.
-	store := func(program string, args ...string) {
+	// Kafka's own tool and the sidecar must both accept Java keystores and the quirks of real properties files.
+	run := func(program string, args ...string) {
 		out, err := lab.Run(time.Minute, nil, program, args...)
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", program, err, out)
 		}
 	}
-	file := func(name string) string { return filepath.Join(folder, name) }
-	store("keytool", "-importcert", "-noprompt", "-alias", "ca", "-file", file("client.ca"), "-keystore", file("trust.jks"), "-storetype", "JKS", "-storepass", "changeit")
-	store("openssl", "pkcs12", "-export", "-in", file("client.crt"), "-inkey", file("client.key"), "-name", "app", "-passout", "pass:changeit", "-out", file("client.p12"))
-	store("openssl", "pkcs8", "-topk8", "-v1", "PBE-SHA1-3DES", "-in", file("client.key"), "-passout", "pass:changeit", "-out", file("encrypted.key"))
+	file := func(name string) string { return filepath.Join(dir, name) }
+	run("keytool", "-importcert", "-noprompt", "-alias", "ca", "-file", file("client.ca"), "-keystore", file("trust.jks"), "-storetype", "JKS", "-storepass", "changeit")
+	run("openssl", "pkcs12", "-export", "-in", file("client.crt"), "-inkey", file("client.key"), "-name", "app", "-passout", "pass:changeit", "-out", file("client.p12"))
+	run("openssl", "pkcs8", "-topk8", "-v1", "PBE-SHA1-3DES", "-in", file("client.key"), "-passout", "pass:changeit", "-out", file("encrypted.key"))
 	key, err := os.ReadFile(file("encrypted.key"))
 	check(t, err)
 	chain, err := os.ReadFile(file("client.crt"))
 	check(t, err)
-	replace(t, file("encrypted.pem"), append(key, chain...))
+	replaceFile(t, file("encrypted.pem"), append(key, chain...))
 	stores := "security.protocol=SASL_SSL\nssl.truststore.location=" + file("trust.jks") + "\nssl.truststore.password=changeit\n"
 	p12 := stores + "ssl.keystore.type=PKCS12\nssl.keystore.location=" + file("client.p12") + "\nssl.keystore.password=changeit\n"
 	pem := stores + "ssl.keystore.type=PEM\nssl.keystore.location=" + file("encrypted.pem") + "\nssl.key.password=changeit\n"
@@ -162,13 +162,13 @@ func TestKafkaWithTLSAndALogin(t *testing.T) {
 		"windows":  strings.ReplaceAll(p12+login+"'own' \\\n  password='own-secret';\n", "\n", "\r\n"),
 		"provider": pem + "config.providers=file\nconfig.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider\n" + login + `own password="${file:` + file("secrets") + `:own}";`,
 	} {
-		replace(t, file("secrets"), []byte("own=own-secret\n"))
-		replace(t, file(name), []byte(text))
-		if out := tool(t, "", "org.apache.kafka.tools.TopicCommand", "--bootstrap-server", upstream, "--command-config", file(name), "--list"); !strings.Contains(out, "secured") {
-			t.Errorf("%s: Kafka's own tool says\n%s", name, out)
+		replaceFile(t, file("secrets"), []byte("own=own-secret\n"))
+		replaceFile(t, file(name), []byte(text))
+		if out := kafkaTool(t, "", "org.apache.kafka.tools.TopicCommand", "--bootstrap-server", upstream, "--command-config", file(name), "--list"); !strings.Contains(out, "secured") {
+			t.Errorf("%s: kafka-topics did not list the topic:\n%s", name, out)
 		}
 		if out, _ := lab.Run(time.Minute, nil, bin, "doctor", "--upstream", upstream, "--upstream-config", file(name)); !strings.Contains(out, "answers, Kafka 4") {
-			t.Errorf("%s: doctor says\n%s", name, out)
+			t.Errorf("%s: doctor did not reach the broker:\n%s", name, out)
 		}
 	}
 }

@@ -94,7 +94,7 @@ func newAssignments() func(*lab.Exchange) bool {
 
 // lossyGroup is a group whose members reach their sidecar through a faultyRelay.
 type lossyGroup struct {
-	*crew
+	*trackedGroup
 	relay   *faultyRelay
 	sidecar *lab.Sidecar
 }
@@ -105,88 +105,88 @@ type groupChange struct {
 }
 
 // newLossyGroup starts two members in a group that the sidecar owns.
-func newLossyGroup(t *testing.T, g *crew, s *lab.Sidecar, drop bool) *lossyGroup {
+func newLossyGroup(t *testing.T, g *trackedGroup, s *lab.Sidecar, drop bool) *lossyGroup {
 	t.Helper()
-	l := &lossyGroup{crew: g, relay: newFaultyRelay(t, s.Addr(), drop), sidecar: s}
-	l.client = l.client.as(l.client.flavour, "E2E_CLIENT_ID="+l.group) // a sidecar tells applications apart by it
-	t.Cleanup(l.end)                                                   // before the relay closes
+	l := &lossyGroup{trackedGroup: g, relay: newFaultyRelay(t, s.Addr(), drop), sidecar: s}
+	l.client = l.client.withMode(l.client.mode, "E2E_CLIENT_ID="+l.group) // a sidecar identifies a process by its client id
+	t.Cleanup(l.killMembers)                                              // before the relay closes
 	l.a, l.b = l.joinAs(t, l.client, l.relay.Addr()), l.joinAs(t, l.client, l.relay.Addr())
-	l.rests(t, l.groupType(), l.a, l.b)
+	l.waitStable(t, l.groupType(), l.a, l.b)
 	return l
 }
 
-func (l *lossyGroup) groupType() string {
-	if l.client.flavour == kip848 {
+func (g *lossyGroup) groupType() string {
+	if g.client.mode == kip848 {
 		return "consumer"
 	}
 	return "classic"
 }
 
 // changes returns a cycle that leaves the group as it was. Each step waits until every partition has one owner.
-func (l *lossyGroup) changes(t *testing.T) []groupChange {
+func (g *lossyGroup) changes(t *testing.T) []groupChange {
 	var third *member
-	migrate := func(verb string) func() {
+	migrate := func(subcommand string) func() {
 		return func() {
-			command(t, []string{verb, l.group, "--execute", "--bootstrap", l.sidecar.Addr()})
-			l.rests(t, l.groupType(), l.a, l.b)
+			runCLI(t, []string{subcommand, g.group, "--execute", "--bootstrap", g.sidecar.Addr()})
+			g.waitStable(t, g.groupType(), g.a, g.b)
 		}
 	}
 	return []groupChange{
 		{"join", func() {
-			third = l.joinAs(t, l.client, l.relay.Addr())
-			l.rests(t, l.groupType(), l.a, l.b, third)
+			third = g.joinAs(t, g.client, g.relay.Addr())
+			g.waitStable(t, g.groupType(), g.a, g.b, third)
 		}},
 		{"leave", func() {
-			third.leaves(t)
-			l.rests(t, l.groupType(), l.a, l.b)
+			third.leave(t)
+			g.waitStable(t, g.groupType(), g.a, g.b)
 		}},
 		{"handover", migrate("handover")},
 		{"adopt", migrate("adopt")},
 	}
 }
 
-// readsEveryPartition writes to all partitions, and waits until those records are read and committed.
-func (l *lossyGroup) readsEveryPartition(t *testing.T) {
+// checkEveryPartitionIsRead writes to all partitions, and waits until those records are read and committed.
+func (g *lossyGroup) checkEveryPartitionIsRead(t *testing.T) {
 	t.Helper()
-	produce(t, l.addr, l.topic, l.produced, l.produced+partitions)
-	l.produced += partitions
-	l.skipsNothing(t)
+	produce(t, g.addr, g.topic, g.produced, g.produced+partitions)
+	g.produced += partitions
+	g.waitConsumedAtLeastOnce(t)
 }
 
 // TestEveryLostGroupResponseIsSurvived delays or drops the k-th group response of a join, a leave and a migration in
 // each direction. The long form tries every k with both faults, until no change takes that many responses. The short
 // form tries one fault per client, and one k per change.
 func TestEveryLostGroupResponseIsSurvived(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	s := sidecar(t, k, mirroring...)
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, fastMirrorFlags...)
 	all := map[string]client{}
-	for name, c := range speakers() {
+	for name, c := range kip848Clients() {
 		classic := map[string]string{"java": "cooperative", "librdkafka": "eager", "franz-go": "cooperative"}[name]
-		for _, c := range []client{c, c.as(classic, "E2E_SESSION_MS=15000")} {
+		for _, c := range []client{c, c.withMode(classic, "E2E_SESSION_MS=15000")} {
 			if long || name != "franz-go" {
-				all[name+"-"+c.flavour+"-delay"] = c
+				all[name+"-"+c.mode+"-delay"] = c
 			}
 			if long || name == "franz-go" {
-				all[name+"-"+c.flavour+"-drop"] = c
+				all[name+"-"+c.mode+"-drop"] = c
 			}
 		}
 	}
-	together(t, "lost", crews(t, k, all, s.Addr(), "lost"), func(t *testing.T, g *crew) {
-		l := newLossyGroup(t, g, s, strings.HasSuffix(g.group, "-drop"))
+	runPhase(t, "lost", newTrackedGroups(t, k, all, s.Addr(), "lost"), func(t *testing.T, g *trackedGroup) {
+		lossy := newLossyGroup(t, g, s, strings.HasSuffix(g.group, "-drop"))
 		for first, faults := 1, 1; faults > 0 && (long || first == 1); first++ {
 			faults = 0
-			for i, change := range l.changes(t) {
+			for i, change := range lossy.changes(t) {
 				k := first
 				if !long {
 					k = []int{4, 2, 3, 5}[i] // an arbitrary sample; routine heartbeats count too
 				}
-				lost := l.relay.during(kthResponse(k), change.run)
+				lost := lossy.relay.during(kthResponse(k), change.run)
 				t.Logf("%s, response %d: lost %v", change.name, k, lost)
 				faults += len(lost)
-				l.readsEveryPartition(t)
+				lossy.checkEveryPartitionIsRead(t)
 			}
 			if first == 1 && faults == 0 {
-				t.Error("the relay has lost no response")
+				t.Error("the relay did not delay or drop any response")
 			}
 		}
 	})
@@ -195,54 +195,54 @@ func TestEveryLostGroupResponseIsSurvived(t *testing.T) {
 // TestLibrdkafkaGetsEveryAssignmentThatItMissed delays the first response with each new assignment until librdkafka
 // has given up on it. No member is fenced, so a join moves one partition and a leave moves it back.
 func TestLibrdkafkaGetsEveryAssignmentThatItMissed(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	s := sidecar(t, k, mirroring...)
-	l := newLossyGroup(t, newCrew(t, k, speakers()["librdkafka"], s.Addr(), "missed-assignments"), s, false)
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, fastMirrorFlags...)
+	g := newLossyGroup(t, newTrackedGroup(t, k, kip848Clients()["librdkafka"], s.Addr(), "missed-assignments"), s, false)
 	selects := newAssignments()
-	for _, change := range l.changes(t) {
-		before := len(l.a.changes()) + len(l.b.changes())
-		if lost := l.relay.during(selects, change.run); len(lost) == 0 {
-			t.Errorf("%s: the relay has lost no response", change.name)
+	for _, change := range g.changes(t) {
+		before := len(g.a.ownershipChanges()) + len(g.b.ownershipChanges())
+		if lost := g.relay.during(selects, change.run); len(lost) == 0 {
+			t.Errorf("%s: the relay did not delay any response", change.name)
 		}
-		moved := len(l.a.changes()) + len(l.b.changes()) - before
+		moved := len(g.a.ownershipChanges()) + len(g.b.ownershipChanges()) - before
 		if (change.name == "join" || change.name == "leave") && moved != 1 {
 			t.Errorf("%s: the other members gained or lost %d partitions, want 1", change.name, moved)
 		}
-		l.readsEveryPartition(t)
+		g.checkEveryPartitionIsRead(t)
 	}
 }
 
-// TestAGroupWithAnIdleLibrdkafkaMemberMigrates: a member that once had a partition and has none now has nothing to
-// acknowledge when the migration revokes its partitions.
-func TestAGroupWithAnIdleLibrdkafkaMemberMigrates(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	s := sidecar(t, k, mirroring...)
-	name := topic(t, k, "idle-member", 1)
-	l := &life{addr: s.Addr(), topic: name, group: name, adm: admin(t, s.Addr())}
-	t.Cleanup(l.end)
-	for _, verb := range []string{"handover", "adopt"} {
+// A member that once had a partition and has none now has nothing to acknowledge when the migration revokes its
+// partitions.
+func TestGroupWithIdleLibrdkafkaMemberMigrates(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, fastMirrorFlags...)
+	name := createTopic(t, k, "idle-member", 1)
+	g := &testGroup{addr: s.Addr(), topic: name, group: name, adm: newAdmin(t, s.Addr())}
+	t.Cleanup(g.killMembers)
+	for _, subcommand := range []string{"handover", "adopt"} {
 		// The range assignor gives the partition to the static member whose instance id sorts first.
 		for _, instance := range []string{"b", "a"} {
-			l.client = speakers()["librdkafka"].as(kip848+":"+instance, "E2E_ASSIGNOR=range")
-			m := l.join(t)
-			check(t, lab.Eventually(patience, func() error {
-				if len(m.holds()) == 0 {
+			g.client = kip848Clients()["librdkafka"].withMode(kip848+":"+instance, "E2E_ASSIGNOR=range")
+			m := g.join(t)
+			check(t, lab.Eventually(waitTimeout, func() error {
+				if len(m.ownedPartitions()) == 0 {
 					return fmt.Errorf("member %s does not have the partition:\n%s", instance, m.Tail(20))
 				}
 				return nil
 			}))
-			l.a, l.b = m, l.a
+			g.a, g.b = m, g.a
 		}
-		command(t, []string{verb, name, "--execute", "--bootstrap", s.Addr()})
-		produce(t, l.addr, name, l.produced, l.produced+10)
-		l.produced += 10
-		l.skipsNothing(t)
-		l.a.leaves(t)
-		l.b.leaves(t)
-		leave := kmsg.NewPtrLeaveGroupRequest() // static members keep their places otherwise
+		runCLI(t, []string{subcommand, name, "--execute", "--bootstrap", s.Addr()})
+		produce(t, g.addr, name, g.produced, g.produced+10)
+		g.produced += 10
+		g.waitConsumedAtLeastOnce(t)
+		g.a.leave(t)
+		g.b.leave(t)
+		leave := kmsg.NewPtrLeaveGroupRequest() // static members do not leave on close
 		leave.Group = name
 		leave.Members = []kmsg.LeaveGroupRequestMember{{InstanceID: new("a")}, {InstanceID: new("b")}}
-		_, err := leave.RequestWith(within(t, patience), franz(t, s.Addr()))
+		_, err := leave.RequestWith(timeoutCtx(t, waitTimeout), newClient(t, s.Addr()))
 		check(t, err)
 	}
 }

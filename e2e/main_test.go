@@ -27,61 +27,61 @@ var (
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	// Parallel subtests mostly wait for each other's clients: the number of cores says nothing about them.
+	// Parallel subtests mostly wait for clients, so do not limit them to the number of cores.
 	if err := flag.Set("test.parallel", "32"); err != nil {
 		panic(err)
 	}
 	code := m.Run()
-	for _, k := range clusters {
+	for _, k := range sharedClusters {
 		k.Stop()
 	}
 	lab.Cleanup()
 	os.Exit(code)
 }
 
-// clusters are shared by all tests: starting Kafka costs ten seconds. Whoever stops a broker starts it again.
-var clusters = map[string]*lab.Kafka{}
+// sharedClusters are reused by all tests, because starting Kafka takes ten seconds.
+var sharedClusters = map[string]*lab.Kafka{}
 
-// kafka gives the shared cluster of that version and size, all of whose brokers are up.
-func kafka(t *testing.T, version string, brokers int) *lab.Kafka {
+// sharedKafka returns the shared cluster of the given version and size, with all brokers running.
+func sharedKafka(t *testing.T, version string, brokers int) *lab.Kafka {
 	t.Helper()
 	name := fmt.Sprintf("%s-%d", version, brokers)
-	k := clusters[name]
+	k := sharedClusters[name]
 	if k == nil {
 		var err error
-		// The connections of idle clients are cut after 5 s, in all tests: nobody may notice.
+		// Brokers close idle connections after 5s, so that every test checks that clients are not affected.
 		props := map[string]string{"connections.max.idle.ms": "5000"}
-		if version == lab.Newest && brokers == 1 { // everything is allowed to everyone but what a test sets a rule for
+		if version == lab.Newest && brokers == 1 { // allow everything unless a test creates an ACL
 			props["authorizer.class.name"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 			props["allow.everyone.if.no.acl.found"] = "true"
-			if !long { // with Kafka's 5 s each change of a consumer group there takes that long
+			if !long { // with the default, each KIP-848 rebalance upstream takes 5s
 				props["group.consumer.heartbeat.interval.ms"], props["group.consumer.min.heartbeat.interval.ms"] = "1000", "1000"
 			}
 		}
-		if k, err = lab.StartKafka(lab.KafkaConfig{Version: version, Brokers: brokers, Dir: dir(t, "kafka"), Props: props}); err != nil {
+		if k, err = lab.StartKafka(lab.KafkaConfig{Version: version, Brokers: brokers, Dir: tempDir(t, "kafka"), Props: props}); err != nil {
 			t.Fatal(err)
 		}
-		clusters[name] = k
+		sharedClusters[name] = k
 	}
-	restore(t, k)
-	t.Cleanup(func() { explains(t, k) })
+	restoreBrokers(t, k)
+	t.Cleanup(func() { logBrokersOnFailure(t, k) })
 	return k
 }
 
-// ownKafka starts a cluster for one test, which ends with it.
-func ownKafka(t *testing.T, config lab.KafkaConfig) *lab.Kafka {
+// dedicatedKafka starts a cluster that is stopped when the test ends.
+func dedicatedKafka(t *testing.T, config lab.KafkaConfig) *lab.Kafka {
 	t.Helper()
-	config.Dir = dir(t, "kafka")
+	config.Dir = tempDir(t, "kafka")
 	k, err := lab.StartKafka(config)
 	check(t, err)
 	t.Cleanup(func() {
-		explains(t, k)
+		logBrokersOnFailure(t, k)
 		k.Stop()
 	})
 	return k
 }
 
-// longOnly skips a test that belongs to the long form, which E2E_LONG selects.
+// longOnly skips the test unless E2E_LONG is set.
 func longOnly(t *testing.T, why string) {
 	t.Helper()
 	if !long {
@@ -89,8 +89,8 @@ func longOnly(t *testing.T, why string) {
 	}
 }
 
-// explains shows the brokers' last lines if the test has failed.
-func explains(t *testing.T, k *lab.Kafka) {
+// logBrokersOnFailure logs the brokers' last output if the test has failed.
+func logBrokersOnFailure(t *testing.T, k *lab.Kafka) {
 	t.Helper()
 	if t.Failed() {
 		for _, b := range k.Brokers {
@@ -99,39 +99,40 @@ func explains(t *testing.T, k *lab.Kafka) {
 	}
 }
 
-// restore starts the brokers that do not run.
-func restore(t *testing.T, k *lab.Kafka) {
+// restoreBrokers restarts the brokers that have exited.
+func restoreBrokers(t *testing.T, k *lab.Kafka) {
 	t.Helper()
 	check(t, k.Restore(90*time.Second))
 }
 
-// dir is a folder that outlives the test, as the shared Kafka does.
-func dir(t *testing.T, name string) string {
+// tempDir returns a new directory. Unlike t.TempDir it outlives the test, as the shared clusters do.
+func tempDir(t *testing.T, name string) string {
 	t.Helper()
 	d, err := lab.TempDir(name)
 	check(t, err)
 	return d
 }
 
-// sidecar starts one in front of a cluster and ends it with the test, whose failure shows its log.
-func sidecar(t *testing.T, k *lab.Kafka, args ...string) *lab.Sidecar {
+// startSidecar starts a sidecar in front of k and waits until it knows all brokers.
+func startSidecar(t *testing.T, k *lab.Kafka, args ...string) *lab.Sidecar {
 	t.Helper()
 	s := newSidecar(t, k.Addrs(), args...)
 	check(t, s.Up())
-	check(t, lab.Eventually(10*time.Second, func() error { // it is ready before it has asked its upstream
-		meta, err := askMetadata(s.Addr(), "")
+	check(t, lab.Eventually(10*time.Second, func() error { // "ready" does not wait for upstream metadata
+		meta, err := fetchMetadata(s.Addr(), "")
 		if err == nil && len(meta.Brokers) != len(k.Brokers) {
-			err = fmt.Errorf("%d brokers are known", len(meta.Brokers))
+			err = fmt.Errorf("the sidecar lists %d brokers", len(meta.Brokers))
 		}
 		return err
 	}))
 	return s
 }
 
-// newSidecar is sidecar without starting it.
+// newSidecar configures a sidecar without starting it. When the test ends, the sidecar is killed, and its log is
+// shown if the test failed.
 func newSidecar(t *testing.T, upstream string, args ...string) *lab.Sidecar {
 	t.Helper()
-	s := &lab.Sidecar{Upstream: upstream, Dir: dir(t, "data"),
+	s := &lab.Sidecar{Upstream: upstream, Dir: tempDir(t, "data"),
 		Args: append([]string{"--group-initial-rebalance-delay", "0s", "--max-drain", "2s"}, args...)}
 	t.Cleanup(func() {
 		if s.Process == nil {
@@ -145,7 +146,7 @@ func newSidecar(t *testing.T, upstream string, args ...string) *lab.Sidecar {
 	return s
 }
 
-// check ends the test on an error.
+// check fails the test immediately if err is not nil.
 func check(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
@@ -153,16 +154,16 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// within is a context for one question.
-func within(t *testing.T, d time.Duration) context.Context {
+// timeoutCtx returns a context that expires after d or when the test ends.
+func timeoutCtx(t *testing.T, d time.Duration) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// franz is a franz-go client of an address, closed with the test.
-func franz(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
+// newClient returns a franz-go client that is closed when the test ends.
+func newClient(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	cl, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(strings.Split(addr, ",")...), kgo.MetadataMinAge(100 * time.Millisecond)}, opts...)...)
 	check(t, err)
@@ -170,28 +171,28 @@ func franz(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
-func admin(t *testing.T, addr string, opts ...kgo.Opt) *kadm.Client {
+func newAdmin(t *testing.T, addr string, opts ...kgo.Opt) *kadm.Client {
 	t.Helper()
-	return kadm.NewClient(franz(t, addr, opts...))
+	return kadm.NewClient(newClient(t, addr, opts...))
 }
 
-// topic creates a topic, named after the test, that all brokers know.
-func topic(t *testing.T, k *lab.Kafka, name string, partitions int32) string {
+// createTopic creates a topic, waits until all running brokers know its leaders, and returns its name.
+func createTopic(t *testing.T, k *lab.Kafka, name string, partitions int32) string {
 	t.Helper()
-	adm := admin(t, k.Addrs())
-	_, err := adm.CreateTopic(within(t, 30*time.Second), partitions, -1, nil, name)
+	adm := newAdmin(t, k.Addrs())
+	_, err := adm.CreateTopic(timeoutCtx(t, 30*time.Second), partitions, -1, nil, name)
 	check(t, err)
 	check(t, lab.Eventually(20*time.Second, func() error {
 		for _, b := range k.Brokers {
 			if !b.Alive() {
 				continue
 			}
-			one, err := kgo.NewClient(kgo.SeedBrokers(b.Addr()))
+			cl, err := kgo.NewClient(kgo.SeedBrokers(b.Addr()))
 			if err != nil {
 				return err
 			}
-			topics, err := kadm.NewClient(one).ListTopics(within(t, 5*time.Second), name)
-			one.Close()
+			topics, err := kadm.NewClient(cl).ListTopics(timeoutCtx(t, 5*time.Second), name)
+			cl.Close()
 			if err != nil {
 				return err
 			}
@@ -212,20 +213,20 @@ func topic(t *testing.T, k *lab.Kafka, name string, partitions int32) string {
 // produce writes the keys k<from> to k<to-1>, spread over the partitions.
 func produce(t *testing.T, addr, topic string, from, to int) {
 	t.Helper()
-	cl := franz(t, addr, kgo.RecordPartitioner(kgo.RoundRobinPartitioner()),
-		kgo.ProducerBatchCompression(kgo.NoCompression())) // not every client knows snappy
+	cl := newClient(t, addr, kgo.RecordPartitioner(kgo.RoundRobinPartitioner()),
+		kgo.ProducerBatchCompression(kgo.NoCompression())) // not every client supports snappy
 	var rs []*kgo.Record
 	for i := from; i < to; i++ {
 		rs = append(rs, &kgo.Record{Topic: topic, Key: fmt.Appendf(nil, "k%d", i), Value: fmt.Appendf(nil, "v%d", i)})
 	}
-	check(t, cl.ProduceSync(within(t, 30*time.Second), rs...).FirstErr())
+	check(t, cl.ProduceSync(timeoutCtx(t, 30*time.Second), rs...).FirstErr())
 	cl.Close()
 }
 
-// caughtUp waits until a group has committed all there is in a topic.
-func caughtUp(t *testing.T, adm *kadm.Client, group, topic string, within time.Duration) {
+// waitCaughtUp waits until the group has committed the end offset of every partition of the topic.
+func waitCaughtUp(t *testing.T, adm *kadm.Client, group, topic string, timeout time.Duration) {
 	t.Helper()
-	check(t, lab.Eventually(within, func() error {
+	check(t, lab.Eventually(timeout, func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		ends, err := adm.ListEndOffsets(ctx, topic)
@@ -248,14 +249,14 @@ func caughtUp(t *testing.T, adm *kadm.Client, group, topic string, within time.D
 	}))
 }
 
-// together runs a function for each of some things at once, each as a subtest of its own, and returns those that did not fail.
-func together[T any](t *testing.T, phase string, things map[string]T, f func(t *testing.T, thing T)) map[string]T {
+// runPhase runs f on all cases as parallel subtests, and returns the cases that passed.
+func runPhase[T any](t *testing.T, phase string, cases map[string]T, f func(t *testing.T, c T)) map[string]T {
 	t.Helper()
 	var mu sync.Mutex
 	failed := map[string]bool{}
-	began := time.Now()
+	start := time.Now()
 	t.Run(phase, func(t *testing.T) {
-		for _, name := range slices.Sorted(maps.Keys(things)) {
+		for _, name := range slices.Sorted(maps.Keys(cases)) {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				t.Cleanup(func() {
@@ -265,12 +266,12 @@ func together[T any](t *testing.T, phase string, things map[string]T, f func(t *
 						mu.Unlock()
 					}
 				})
-				f(t, things[name])
+				f(t, cases[name])
 			})
 		}
 	})
-	t.Logf("%s: %.1f s", phase, time.Since(began).Seconds())
-	rest := maps.Clone(things)
-	maps.DeleteFunc(rest, func(name string, _ T) bool { return failed[name] })
-	return rest
+	t.Logf("%s: %.1f s", phase, time.Since(start).Seconds())
+	passed := maps.Clone(cases)
+	maps.DeleteFunc(passed, func(name string, _ T) bool { return failed[name] })
+	return passed
 }

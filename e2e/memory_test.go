@@ -19,91 +19,90 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// limit is what our manifests give a sidecar.
-const limit = 256 << 20
+// memoryLimit is the sidecar's limit in the example manifests.
+const memoryLimit = 256 << 20
 
-// cramped is a sidecar in such a container.
-func cramped(t *testing.T, k *lab.Kafka, args ...string) (*lab.Sidecar, *lab.Cramped) {
+// startMemoryLimitedSidecar starts a sidecar in a control group with memoryLimit.
+func startMemoryLimitedSidecar(t *testing.T, k *lab.Kafka, args ...string) (*lab.Sidecar, *lab.MemoryLimit) {
 	t.Helper()
-	room, err := lab.NewCramped("memory", limit)
+	cgroup, err := lab.NewMemoryLimit("memory", memoryLimit)
 	check(t, err)
-	t.Cleanup(room.Remove)
+	t.Cleanup(cgroup.Remove)
 	s := newSidecar(t, k.Addrs(), args...)
-	room.Hold(s)
+	cgroup.Confine(s)
 	check(t, s.Up())
-	return s, room
+	return s, cgroup
 }
 
-// TestManyOffsetsInLittleMemory: 100 groups commit 1,000 partitions each every 5 s, in 256 MiB, for half a minute, or ten in the long
-// form. No commit fails, the process is not killed for memory, and it keeps every acknowledged offset across a restart.
-// The load needs much of a core, so CI runs this test alone.
+// 100 groups each commit 1,000 partitions every 5s to a sidecar with 256 MiB, for 30s or, in the long form, ten
+// minutes. No commit fails, the process is not OOM-killed, and every acknowledged offset survives a restart. The load
+// needs most of a core, so CI runs this test alone.
 func TestManyOffsetsInLittleMemory(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	name := topic(t, k, "little-memory", 1000)
-	s, room := cramped(t, k)
-	pageOpen(t, s)
+	k := sharedKafka(t, lab.Newest, 1)
+	name := createTopic(t, k, "little-memory", 1000)
+	s, cgroup := startMemoryLimitedSidecar(t, k)
+	openDashboard(t, s)
 	length := 30 * time.Second
 	if long {
 		length = 10 * time.Minute
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), length)
 	defer cancel()
-	load := lab.Commits{Addr: s.Addr(), Topic: name, Prefix: "little-memory", Groups: 100, Partitions: 1000, Every: 5 * time.Second}
-	o := load.Run(ctx, 0)
-	survived(t, s, room, o)
-	if o.Failures() > 0 || o.Commits < 100 {
-		t.Errorf("%d commits, and %d failed: %v", o.Commits, o.Failures(), o.Failed)
+	load := lab.CommitLoad{Addr: s.Addr(), Topic: name, Prefix: "little-memory", Groups: 100, Partitions: 1000, Interval: 5 * time.Second}
+	result := load.Run(ctx, 0)
+	checkSurvived(t, s, cgroup, result)
+	if result.Failures() > 0 || result.Commits < 100 {
+		t.Errorf("%d commits, and %d failed: %v", result.Commits, result.Failures(), result.Failed)
 	}
-	check(t, load.Verify(o))
+	check(t, load.Verify(result))
 	if status, err := s.Terminate(30 * time.Second); err != nil || status != 0 {
 		t.Fatalf("after SIGTERM: status %d, %v", status, err)
 	}
 	check(t, s.Up())
 	load.Addr = s.Addr()
-	check(t, load.Verify(o))
+	check(t, load.Verify(result))
 }
 
-// TestALaggingCopyInLittleMemory: three sidecars of 256 MiB each bear the same while one of them stands still for 20 s, and then
-// takes what it has missed. Only in the long form.
-func TestALaggingCopyInLittleMemory(t *testing.T) {
+// Three sidecars with 256 MiB each run a similar load while one of them is paused for 20s and then catches up.
+func TestLaggingReplicaInLittleMemory(t *testing.T) {
 	longOnly(t, "it takes a minute")
-	k := kafka(t, lab.Newest, 1)
-	name := topic(t, k, "lagging-copy", 1000)
+	k := sharedKafka(t, lab.Newest, 1)
+	name := createTopic(t, k, "lagging-copy", 1000)
 	c := newCluster(t, k.Addrs(), 3)
-	rooms := make([]*lab.Cramped, len(c.Sidecars))
+	cgroups := make([]*lab.MemoryLimit, len(c.Sidecars))
 	for i, s := range c.Sidecars {
-		room, err := lab.NewCramped(fmt.Sprint("lagging-", i), limit)
+		cgroup, err := lab.NewMemoryLimit(fmt.Sprint("lagging-", i), memoryLimit)
 		check(t, err)
-		t.Cleanup(func() { s.Kill(); room.Remove() })
-		room.Hold(s)
-		rooms[i] = room
+		t.Cleanup(func() { s.Kill(); cgroup.Remove() })
+		cgroup.Confine(s)
+		cgroups[i] = cgroup
 	}
 	check(t, c.Up(3))
-	leader := active(t, c)
-	load := lab.Commits{Addr: leader.Addr(), Topic: name, Prefix: "lagging-copy", Groups: 60, Partitions: 1000, Every: 5 * time.Second, Rounds: 10}
-	done := make(chan *lab.Outcome)
+	leader := activeSidecar(t, c)
+	load := lab.CommitLoad{Addr: leader.Addr(), Topic: name, Prefix: "lagging-copy", Groups: 60, Partitions: 1000, Interval: 5 * time.Second, Rounds: 10}
+	done := make(chan *lab.LoadResult)
 	go func() { done <- load.Run(context.WithoutCancel(t.Context()), 0) }()
-	lags := others(c, leader)[0]
+	lagging := runningExcept(c, leader)[0]
 	time.Sleep(10 * time.Second)
-	check(t, lags.Signal(syscall.SIGSTOP))
+	check(t, lagging.Signal(syscall.SIGSTOP))
 	time.Sleep(20 * time.Second)
-	check(t, lags.Signal(syscall.SIGCONT))
-	o := <-done
+	check(t, lagging.Signal(syscall.SIGCONT))
+	result := <-done
 	for i, s := range c.Sidecars {
-		survived(t, s, rooms[i], o)
+		checkSurvived(t, s, cgroups[i], result)
 	}
-	t.Logf("%d failed: %v", o.Failures(), o.Failed)
-	check(t, load.Verify(o))
+	t.Logf("%d failed: %v", result.Failures(), result.Failed)
+	check(t, load.Verify(result))
 }
 
-// TestAMillionCommitsOfOneOffsetInLittleMemory: its history is asked for while more are committed. Only in the long form.
-func TestAMillionCommitsOfOneOffsetInLittleMemory(t *testing.T) {
+// The offset's history is requested while commits continue.
+func TestMillionCommitsOfOneOffsetInLittleMemory(t *testing.T) {
 	longOnly(t, "it takes minutes")
-	k := kafka(t, lab.Newest, 1)
-	name := topic(t, k, "one-offset", 1)
-	s, room := cramped(t, k)
-	pageOpen(t, s)
-	const connections, each = 64, 1_000_000 / 64
+	k := sharedKafka(t, lab.Newest, 1)
+	name := createTopic(t, k, "one-offset", 1)
+	s, cgroup := startMemoryLimitedSidecar(t, k)
+	openDashboard(t, s)
+	const connections, perConn = 64, 1_000_000 / 64
 	var wg sync.WaitGroup
 	var failed atomic.Int64
 	for range connections {
@@ -114,7 +113,7 @@ func TestAMillionCommitsOfOneOffsetInLittleMemory(t *testing.T) {
 				return
 			}
 			defer conn.Close()
-			for n := range int64(each) {
+			for n := range int64(perConn) {
 				if err := conn.Commit("one-offset", name, 1, n); err != nil {
 					failed.Add(1)
 				}
@@ -124,52 +123,52 @@ func TestAMillionCommitsOfOneOffsetInLittleMemory(t *testing.T) {
 	committed := make(chan struct{})
 	go func() { wg.Wait(); close(committed) }()
 	history := func() int {
-		began := time.Now()
-		reply, err := http.Get("http://" + s.AdminAddr() + "/history/one-offset")
+		start := time.Now()
+		resp, err := http.Get("http://" + s.AdminAddr() + "/history/one-offset")
 		check(t, err)
-		defer func() { _ = reply.Body.Close() }()
-		text, err := io.ReadAll(reply.Body)
-		if check(t, err); reply.StatusCode != http.StatusOK {
-			t.Errorf("the history: %s, %.200s", reply.Status, text)
+		defer func() { _ = resp.Body.Close() }()
+		text, err := io.ReadAll(resp.Body)
+		if check(t, err); resp.StatusCode != http.StatusOK {
+			t.Errorf("GET /history: %s, %.200s", resp.Status, text)
 		}
-		t.Logf("a history of %d KB in %s", len(text)>>10, time.Since(began))
+		t.Logf("a history of %d KB in %s", len(text)>>10, time.Since(start))
 		return len(text)
 	}
-	for asks := time.NewTicker(10 * time.Second); ; {
+	for ticker := time.NewTicker(10 * time.Second); ; {
 		select {
-		case <-asks.C:
+		case <-ticker.C:
 			history()
 			continue
 		case <-committed:
 		}
-		asks.Stop()
+		ticker.Stop()
 		break
 	}
 	if history() < 1000 {
-		t.Error("there is no history")
+		t.Error("the history is nearly empty")
 	}
-	survived(t, s, room, &lab.Outcome{Commits: connections*each - int(failed.Load())})
+	checkSurvived(t, s, cgroup, &lab.LoadResult{Commits: connections*perConn - int(failed.Load())})
 	if n := failed.Load(); n > 0 {
 		t.Errorf("%d commits failed", n)
 	}
 }
 
-// pageOpen has somebody look at a sidecar's page until the sidecar or the test ends, as a browser does.
-func pageOpen(t *testing.T, s *lab.Sidecar) {
+// openDashboard reads the dashboard's event stream, as a browser would, until the sidecar or the test ends.
+func openDashboard(t *testing.T, s *lab.Sidecar) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.AdminAddr()+"/live", nil)
 	check(t, err)
-	reply, err := http.DefaultClient.Do(req)
+	resp, err := http.DefaultClient.Do(req)
 	check(t, err)
-	if reply.StatusCode != http.StatusOK {
-		t.Fatalf("the page's events: %s", reply.Status)
+	if resp.StatusCode != http.StatusOK {
+		t.Fatalf("GET /live: %s", resp.Status)
 	}
 	var seen atomic.Int64
-	ended := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		defer close(ended)
-		defer func() { _ = reply.Body.Close() }()
-		lines := bufio.NewScanner(reply.Body)
+		defer close(done)
+		defer func() { _ = resp.Body.Close() }()
+		lines := bufio.NewScanner(resp.Body)
 		lines.Buffer(nil, 64<<20)
 		for lines.Scan() {
 			if strings.HasPrefix(lines.Text(), "event: ") {
@@ -178,26 +177,26 @@ func pageOpen(t *testing.T, s *lab.Sidecar) {
 		}
 	}()
 	t.Cleanup(func() {
-		<-ended
-		if t.Logf("the open page heard %d events", seen.Load()); seen.Load() < 3 {
-			t.Error("the page was not kept up to date")
+		<-done
+		if t.Logf("the dashboard received %d events", seen.Load()); seen.Load() < 3 {
+			t.Error("the dashboard was not updated")
 		}
 	})
 }
 
-// survived says what a load has cost, and ends the test if that was the sidecar's life.
-func survived(t *testing.T, s *lab.Sidecar, room *lab.Cramped, o *lab.Outcome) {
+// checkSurvived logs a load's latency and peak memory, and fails the test if the sidecar died.
+func checkSurvived(t *testing.T, s *lab.Sidecar, cgroup *lab.MemoryLimit, result *lab.LoadResult) {
 	t.Helper()
-	killed, err := room.Killed()
+	killed, err := cgroup.OOMKills()
 	check(t, err)
-	peak, err := room.Peak()
+	peak, err := cgroup.Peak()
 	check(t, err)
 	slowest := time.Duration(0)
-	if len(o.Took) > 0 {
-		slowest = slices.Max(o.Took)
+	if len(result.Latencies) > 0 {
+		slowest = slices.Max(result.Latencies)
 	}
-	t.Logf("%d commits, the slowest in %s; %d MiB with the page cache at most", o.Commits, slowest, peak>>20)
+	t.Logf("%d commits, slowest %s; peak memory %d MiB including the page cache", result.Commits, slowest, peak>>20)
 	if killed > 0 || !s.Alive() {
-		t.Fatalf("the sidecar has died, %d times for want of memory", killed)
+		t.Fatalf("the sidecar died (%d OOM kills)", killed)
 	}
 }

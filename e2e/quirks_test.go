@@ -13,8 +13,8 @@ import (
 )
 
 // Event Hubs responds to a Produce with acks=0. The relay makes Kafka do so by changing acks to 1.
-func TestNoRecordIsLostIfTheUpstreamRespondsToAcksZero(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
+func TestNoRecordIsLostIfUpstreamRespondsToAcksZero(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
 	relay := &lab.Relay{OnRequest: func(e *lab.Exchange) error {
 		if e.Key != kmsg.Produce {
 			return nil
@@ -33,15 +33,15 @@ func TestNoRecordIsLostIfTheUpstreamRespondsToAcksZero(t *testing.T) {
 	s := newSidecar(t, relay.Addr())
 	check(t, s.Up())
 	const records = 301
-	for _, size := range []int{10, 70_000} { // copied and spliced
-		name := topic(t, k, fmt.Sprint("acks-zero-", size), 1)
+	for _, size := range []int{10, 70_000} { // one size is copied, the other spliced
+		name := createTopic(t, k, fmt.Sprint("acks-zero-", size), 1)
 		script := fmt.Sprintf(`seq -f %%0%d.0f %d | kcat -P -b "$0" -t "$1" -X acks=0 -X batch.num.messages=1`, size, records)
 		if out, err := lab.Run(time.Minute, nil, "sh", "-c", script, s.Addr(), name); err != nil {
 			t.Fatalf("kcat: %v\n%s", err, out)
 		}
-		adm := admin(t, k.Addrs())
+		adm := newAdmin(t, k.Addrs())
 		check(t, lab.Eventually(20*time.Second, func() error {
-			ends, err := adm.ListEndOffsets(within(t, 5*time.Second), name)
+			ends, err := adm.ListEndOffsets(timeoutCtx(t, 5*time.Second), name)
 			if end := ends[name][0].Offset; err == nil && end != records {
 				err = fmt.Errorf("%d of %d records of %d bytes arrived", end, records, size)
 			}
@@ -50,12 +50,12 @@ func TestNoRecordIsLostIfTheUpstreamRespondsToAcksZero(t *testing.T) {
 	}
 }
 
-// With an old inter-broker protocol Kafka 2.8 advertises Metadata v11, but its topics have no ids. Each consumer is the first
-// of its sidecar. franz-go falls back to the classic protocol, and the others report an error.
+// With an old inter-broker protocol, Kafka 2.8 advertises Metadata v11 but its topics have no ids. Each consumer is
+// the first client of its sidecar. franz-go falls back to the classic protocol, and the others report an error.
 func TestFirstKIP848ConsumerWithoutTopicIDsGetsPartitionsOrAnError(t *testing.T) {
-	k := ownKafka(t, lab.KafkaConfig{Version: lab.Oldest, Props: map[string]string{"inter.broker.protocol.version": "2.7"}})
-	name := topic(t, k, "no-ids", partitions)
-	produce(t, k.Addrs(), name, 0, batch)
+	k := dedicatedKafka(t, lab.KafkaConfig{Version: lab.Oldest, Props: map[string]string{"inter.broker.protocol.version": "2.7"}})
+	name := createTopic(t, k, "no-ids", partitions)
+	produce(t, k.Addrs(), name, 0, batchSize)
 	unsupported := regexp.MustCompile(`(?i)unsupported.?version|not support`)
 	type consumer struct {
 		client
@@ -63,16 +63,16 @@ func TestFirstKIP848ConsumerWithoutTopicIDsGetsPartitionsOrAnError(t *testing.T)
 		want         *regexp.Regexp
 	}
 	librdkafka := client{name: "librdkafka", command: pythonCopier("librdkafka.py")}
-	together(t, "joins", map[string]consumer{
-		"franz-go":           {clients()["franz-go"], name, regexp.MustCompile(`^got `)},
-		"java":               {clients()["java"], name, unsupported},
+	runPhase(t, "joins", map[string]consumer{
+		"franz-go":           {allClients()["franz-go"], name, regexp.MustCompile(`^got `)},
+		"java":               {allClients()["java"], name, unsupported},
 		"librdkafka":         {librdkafka, name, unsupported},
 		"librdkafka pattern": {librdkafka, "^no-.*", unsupported},
 	}, func(t *testing.T, c consumer) {
-		c.flavour = kip848
-		m := c.consume(t, sidecar(t, k).Addr(), c.subscription, t.Name())
+		c.mode = kip848
+		m := c.consume(t, startSidecar(t, k).Addr(), c.subscription, t.Name())
 		defer m.Kill()
-		if _, err := m.Line(0, 40*time.Second, c.want.MatchString); err != nil {
+		if _, err := m.WaitLine(0, 40*time.Second, c.want.MatchString); err != nil {
 			t.Errorf("no line matches %s: %v\n%s", c.want, err, m.Tail(20))
 		}
 	})

@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// redpanda starts the Redpanda stand-in in front of a cluster.
-func redpanda(t *testing.T, k *lab.Kafka) *lab.Redpanda {
+// startRedpanda starts the Redpanda stand-in in front of a cluster.
+func startRedpanda(t *testing.T, k *lab.Kafka) *lab.Redpanda {
 	t.Helper()
 	r, err := lab.StartRedpanda(k.Brokers[0].Addr())
 	check(t, err)
@@ -25,23 +25,23 @@ func redpanda(t *testing.T, k *lab.Kafka) *lab.Redpanda {
 	return r
 }
 
-// recreate deletes a topic of one partition and creates it again as soon as Kafka allows.
-func recreate(t *testing.T, k *lab.Kafka, name string) {
+// recreateTopic deletes a topic of one partition and creates it again as soon as Kafka allows.
+func recreateTopic(t *testing.T, k *lab.Kafka, name string) {
 	t.Helper()
-	adm := admin(t, k.Addrs())
-	_, err := adm.DeleteTopic(within(t, 30*time.Second), name)
+	adm := newAdmin(t, k.Addrs())
+	_, err := adm.DeleteTopic(timeoutCtx(t, 30*time.Second), name)
 	check(t, err)
 	var created kadm.CreateTopicResponse
 	check(t, lab.Eventually(30*time.Second, func() (err error) {
-		created, err = adm.CreateTopic(within(t, 10*time.Second), 1, -1, nil, name)
+		created, err = adm.CreateTopic(timeoutCtx(t, 10*time.Second), 1, -1, nil, name)
 		return err
 	}))
 	// The controller responds before the broker has applied the change, and a producer fails if it sees the old topic id.
-	cl := franz(t, k.Addrs())
+	cl := newClient(t, k.Addrs())
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
 	check(t, lab.Eventually(30*time.Second, func() error {
-		resp, err := req.RequestWith(within(t, 10*time.Second), cl.SeedBrokers()[0])
+		resp, err := req.RequestWith(timeoutCtx(t, 10*time.Second), cl.SeedBrokers()[0])
 		if err != nil {
 			return err
 		}
@@ -52,12 +52,12 @@ func recreate(t *testing.T, k *lab.Kafka, name string) {
 	}))
 }
 
-// readsRange runs a new member of the group that is named like the topic. It must read exactly the offsets from to
-// to-1; then it commits and leaves.
-func readsRange(t *testing.T, addr, name string, from, to int64) {
+// consumeRange joins the group with the same name as the topic, checks that it reads exactly the offsets from to
+// to-1, commits and leaves.
+func consumeRange(t *testing.T, addr, name string, from, to int64) {
 	t.Helper()
-	cl := franz(t, addr, kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.DisableAutoCommit(), kgo.FetchMaxWait(100*time.Millisecond))
-	ctx := within(t, 60*time.Second)
+	cl := newClient(t, addr, kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.DisableAutoCommit(), kgo.FetchMaxWait(100*time.Millisecond))
+	ctx := timeoutCtx(t, 60*time.Second)
 	for next := from; next < to; {
 		fetches := cl.PollFetches(ctx)
 		check(t, ctx.Err())
@@ -72,16 +72,16 @@ func readsRange(t *testing.T, addr, name string, from, to int64) {
 	cl.Close()
 }
 
-// TestRecreatedTopicWithoutIDs: a group reads 100 records, and then all 150 of a new topic with the same name.
-func TestRecreatedTopicWithoutIDs(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	recreateInEachMode(t, k, redpanda(t, k).Addr())
+// A group reads 100 records, and then all 150 of a new topic with the same name.
+func TestRecreatedTopicIsDetectedWithoutTopicIDs(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	recreateInEachMode(t, k, startRedpanda(t, k).Addr())
 }
 
-// TestRecreatedTopicWithOldProtocol: Kafka 2.8 with an older inter-broker protocol leaves topic ids empty.
-func TestRecreatedTopicWithOldProtocol(t *testing.T) {
+// Kafka 2.8 with an older inter-broker protocol leaves topic ids empty.
+func TestRecreatedTopicIsDetectedWithOldBrokerProtocol(t *testing.T) {
 	longOnly(t, "it starts a Kafka cluster of its own")
-	k := ownKafka(t, lab.KafkaConfig{Version: lab.Oldest, Props: map[string]string{"inter.broker.protocol.version": "2.7"}})
+	k := dedicatedKafka(t, lab.KafkaConfig{Version: lab.Oldest, Props: map[string]string{"inter.broker.protocol.version": "2.7"}})
 	recreateInEachMode(t, k, k.Addrs())
 }
 
@@ -92,85 +92,86 @@ func recreateInEachMode(t *testing.T, k *lab.Kafka, upstream string) {
 	}
 	kill := func(_ *testing.T, s *lab.Sidecar) { s.Kill() }
 	scenarios := map[string]scenario{
-		"mirror": {"mirror", nil}, "mirror-stopped": {"mirror", endsInOrder}, "mirror-killed": {"mirror", kill},
-		"import": {"import", nil}, "off": {"off", nil}, "off-stopped": {"off", endsInOrder},
+		"mirror": {"mirror", nil}, "mirror-stopped": {"mirror", terminateCleanly}, "mirror-killed": {"mirror", kill},
+		"import": {"import", nil}, "off": {"off", nil}, "off-stopped": {"off", terminateCleanly},
 	}
-	together(t, "each", scenarios, func(t *testing.T, c scenario) {
-		name := topic(t, k, "no-ids-"+t.Name()[strings.LastIndex(t.Name(), "/")+1:], 1)
+	runPhase(t, "each", scenarios, func(t *testing.T, c scenario) {
+		name := createTopic(t, k, "no-ids-"+t.Name()[strings.LastIndex(t.Name(), "/")+1:], 1)
 		s := newSidecar(t, upstream, "--cluster", name, "--upstream-offsets", c.mode)
 		check(t, s.Up())
 		produce(t, k.Addrs(), name, 0, 100)
-		readsRange(t, s.Addr(), name, 0, 100)
+		consumeRange(t, s.Addr(), name, 0, 100)
 		if c.restart != nil {
 			c.restart(t, s)
 		}
-		recreate(t, k, name)
+		recreateTopic(t, k, name)
 		produce(t, k.Addrs(), name, 0, 150)
 		if c.restart != nil {
 			check(t, s.Up())
 		}
-		readsRange(t, s.Addr(), name, 0, 150)
+		consumeRange(t, s.Addr(), name, 0, 150)
 
 		// The new offsets are valid, also after a restart and after the first records are gone.
-		endsInOrder(t, s)
-		adm := admin(t, k.Addrs())
-		ends, err := adm.ListEndOffsets(within(t, 10*time.Second), name)
+		terminateCleanly(t, s)
+		adm := newAdmin(t, k.Addrs())
+		ends, err := adm.ListEndOffsets(timeoutCtx(t, 10*time.Second), name)
 		check(t, err)
 		produce(t, k.Addrs(), name, 150, 160)
 		check(t, s.Up())
-		readsRange(t, s.Addr(), name, 150, 160)
-		_, err = adm.DeleteRecords(within(t, 10*time.Second), ends.Offsets())
+		consumeRange(t, s.Addr(), name, 150, 160)
+		_, err = adm.DeleteRecords(timeoutCtx(t, 10*time.Second), ends.Offsets())
 		check(t, err)
 		produce(t, k.Addrs(), name, 160, 170)
-		readsRange(t, s.Addr(), name, 160, 170)
+		consumeRange(t, s.Addr(), name, 160, 170)
 	})
 }
 
-// TestCommitRightAfterRecreationIsKept: the sidecar has not noticed the new topic when an old connection commits in it.
+// An existing connection commits to a recreated topic before the sidecar has noticed the recreation.
 func TestCommitRightAfterRecreationIsKept(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	together(t, "each", map[string]string{"ids": k.Addrs(), "no-ids": redpanda(t, k).Addr()}, func(t *testing.T, upstream string) {
-		name := topic(t, k, "commit-after-"+t.Name()[strings.LastIndex(t.Name(), "/")+1:], 1)
-		s := newSidecar(t, upstream, append([]string{"--cluster", name}, mirroring...)...)
+	k := sharedKafka(t, lab.Newest, 1)
+	runPhase(t, "each", map[string]string{"ids": k.Addrs(), "no-ids": startRedpanda(t, k).Addr()}, func(t *testing.T, upstream string) {
+		name := createTopic(t, k, "commit-after-"+t.Name()[strings.LastIndex(t.Name(), "/")+1:], 1)
+		s := newSidecar(t, upstream, append([]string{"--cluster", name}, fastMirrorFlags...)...)
 		check(t, s.Up())
 		produce(t, k.Addrs(), name, 0, 100)
 		conn := dialRaw(t, s.Addr())
 		for offset := int64(95); offset <= 100; offset++ { // only a connection's first commits wait for the upstream
 			check(t, lab.Eventually(20*time.Second, func() error { return conn.simpleCommit(name, name, offset) }))
 		}
-		soon(t, admin(t, k.Addrs()), name, name, 100)
-		recreate(t, k, name)
+		waitOffset(t, newAdmin(t, k.Addrs()), name, name, 100)
+		recreateTopic(t, k, name)
 		produce(t, k.Addrs(), name, 0, 150)
 		check(t, conn.simpleCommit(name, name, 120))
-		readsRange(t, s.Addr(), name, 120, 150)
+		consumeRange(t, s.Addr(), name, 120, 150)
 	})
 }
 
-// TestRedpandaClusterIDs: a cluster that has chosen its id is the same cluster, and one with a similar id is not.
-func TestRedpandaClusterIDs(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	r := redpanda(t, k)
+// A Redpanda cluster that replaces its initial placeholder id is still the same cluster. One whose id only shares a
+// prefix is not.
+func TestRedpandaClusterIDChangesAreToldApart(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	r := startRedpanda(t, k)
 	r.SetClusterID(lab.InitializingRedpanda)
-	name := topic(t, k, "redpanda-ids", 1)
+	name := createTopic(t, k, "redpanda-ids", 1)
 	s := newSidecar(t, r.Addr(), "--cluster", name)
 	check(t, s.Up())
 	produce(t, k.Addrs(), name, 0, 100)
-	readsRange(t, s.Addr(), name, 0, 100)
+	consumeRange(t, s.Addr(), name, 0, 100)
 	warned := func() bool {
 		return slices.ContainsFunc(s.Lines(), func(line string) bool { return strings.Contains(line, "another Kafka cluster") })
 	}
 
 	r.SetClusterID(lab.RedpandaID)
 	produce(t, k.Addrs(), name, 100, 110)
-	readsRange(t, s.Addr(), name, 100, 110)
+	consumeRange(t, s.Addr(), name, 100, 110)
 	if warned() {
 		t.Error("the end of the initialization was logged as another cluster")
 	}
 
-	recreate(t, k, name)
+	recreateTopic(t, k, name)
 	r.SetClusterID(lab.OtherRedpandaID)
 	produce(t, k.Addrs(), name, 0, 150)
-	readsRange(t, s.Addr(), name, 0, 150)
+	consumeRange(t, s.Addr(), name, 0, 150)
 	check(t, lab.Eventually(10*time.Second, func() error {
 		if !warned() {
 			return errors.New("the other cluster was not logged")
@@ -179,11 +180,11 @@ func TestRedpandaClusterIDs(t *testing.T) {
 	}))
 }
 
-// TestRecreatedCluster: the broker loses its disk and comes back with another cluster id, as after "docker compose
-// down" without the sidecar's volume.
-func TestRecreatedCluster(t *testing.T) {
-	k := ownKafka(t, lab.KafkaConfig{})
-	r := redpanda(t, k)
+// The broker loses its disk and comes back with another cluster id, as after a "docker compose down" that keeps only
+// the sidecar's volume.
+func TestRecreatedUpstreamClusterIsDetected(t *testing.T) {
+	k := dedicatedKafka(t, lab.KafkaConfig{})
+	r := startRedpanda(t, k)
 	type scenario struct {
 		name    string
 		stopped bool
@@ -196,12 +197,12 @@ func TestRecreatedCluster(t *testing.T) {
 			scenarios[name] = scenario{name, stopped, newSidecar(t, upstream, "--cluster", name)}
 		}
 	}
-	scenarios = together(t, "first cluster", scenarios, func(t *testing.T, c scenario) {
+	scenarios = runPhase(t, "first cluster", scenarios, func(t *testing.T, c scenario) {
 		check(t, c.Up())
-		produce(t, k.Addrs(), topic(t, k, c.name, 1), 0, 100)
-		readsRange(t, c.Addr(), c.name, 0, 100)
+		produce(t, k.Addrs(), createTopic(t, k, c.name, 1), 0, 100)
+		consumeRange(t, c.Addr(), c.name, 0, 100)
 		if c.stopped {
-			endsInOrder(t, c.Sidecar)
+			terminateCleanly(t, c.Sidecar)
 		}
 	})
 	k.Brokers[0].Kill()
@@ -212,23 +213,23 @@ func TestRecreatedCluster(t *testing.T) {
 	}
 	r.SetClusterID(lab.OtherRedpandaID)
 	check(t, k.Recreate("YW5vdGhlci1jbHVzdGVyLQ"))
-	together(t, "second cluster", scenarios, func(t *testing.T, c scenario) {
-		produce(t, k.Addrs(), topic(t, k, c.name, 1), 0, 150)
+	runPhase(t, "second cluster", scenarios, func(t *testing.T, c scenario) {
+		produce(t, k.Addrs(), createTopic(t, k, c.name, 1), 0, 150)
 		if c.stopped {
 			check(t, c.Up())
 		}
-		readsRange(t, c.Addr(), c.name, 0, 150)
+		consumeRange(t, c.Addr(), c.name, 0, 150)
 	})
 }
 
-// TestRunningConsumerSeesRecreatedTopic: a member that notices the deletion continues as it would without a sidecar.
+// A running member that notices the deletion continues as it would without a sidecar.
 func TestRunningConsumerSeesRecreatedTopic(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	s := newSidecar(t, redpanda(t, k).Addr(), "--cluster", "running-consumer")
+	k := sharedKafka(t, lab.Newest, 1)
+	s := newSidecar(t, startRedpanda(t, k).Addr(), "--cluster", "running-consumer")
 	check(t, s.Up())
-	adm := admin(t, s.Addr())
-	name := topic(t, k, "running-consumer", 1)
-	m := clients()["java"].consume(t, s.Addr(), name, name)
+	adm := newAdmin(t, s.Addr())
+	name := createTopic(t, k, "running-consumer", 1)
+	m := allClients()["java"].consume(t, s.Addr(), name, name)
 	defer m.Kill()
 	waitFor := func(what string, done func() bool) {
 		t.Helper()
@@ -242,12 +243,12 @@ func TestRunningConsumerSeesRecreatedTopic(t *testing.T) {
 		}
 	}
 	produce(t, k.Addrs(), name, 0, 100)
-	caughtUp(t, adm, name, name, 40*time.Second)
+	waitCaughtUp(t, adm, name, name, 40*time.Second)
 
-	_, err := admin(t, k.Addrs()).DeleteTopic(within(t, 30*time.Second), name)
+	_, err := newAdmin(t, k.Addrs()).DeleteTopic(timeoutCtx(t, 30*time.Second), name)
 	check(t, err)
-	waitFor("the member keeps its partition", func() bool { return len(m.owns()) == 0 })
-	produce(t, k.Addrs(), topic(t, k, name, 1), 0, 150)
-	waitFor("the member has not read 250 records", func() bool { return len(m.got()) == 250 })
-	caughtUp(t, adm, name, name, 40*time.Second)
+	waitFor("the member keeps its partition", func() bool { return len(m.assignment()) == 0 })
+	produce(t, k.Addrs(), createTopic(t, k, name, 1), 0, 150)
+	waitFor("the member has not read 250 records", func() bool { return len(m.received()) == 250 })
+	waitCaughtUp(t, adm, name, name, 40*time.Second)
 }

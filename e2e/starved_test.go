@@ -12,34 +12,34 @@ import (
 )
 
 // machineStall is the shortest stall that the CPU quota cannot explain. The quota throttles a process for one or two
-// periods of 100 ms; raft's election timeout is 500 ms.
+// periods of 100ms; raft's election timeout is 500ms.
 const machineStall = 350 * time.Millisecond
 
 // TestStarvedSidecarsKeepTheirLeader limits each sidecar to a tenth of a core while clients commit and a group reads.
 // It passes only after a whole minute (an hour in the long form) without an election. If the machine itself stalls the
 // leader, replacing the leader is correct and the minute starts again, at most twice. CI runs this test alone.
 func TestStarvedSidecarsKeepTheirLeader(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	c := sidecars(t, k, 3, 3, "--auto-recover") // which must not take slowness for a loss
-	groups := calmGroups(t, k, c.Sidecars, "franz-go")
+	k := sharedKafka(t, lab.Newest, 1)
+	c := startCluster(t, k, 3, 3, "--auto-recover") // must not mistake slowness for quorum loss
+	groups := startSteadyGroups(t, k, c.Sidecars, "franz-go")
 	for i, s := range c.Sidecars {
-		g, err := lab.NewStarved(fmt.Sprint(i), 100)
+		g, err := lab.NewCPULimit(fmt.Sprint(i), 100)
 		check(t, err)
 		t.Cleanup(func() { s.Kill(); g.Remove() })
-		check(t, g.Take(s.Process))
+		check(t, g.AddProcess(s.Process))
 		defer func() {
 			if n, err := g.Throttled(); err == nil {
-				t.Logf("sidecar %d had to wait %d times", i, n)
+				t.Logf("sidecar %d was throttled %d times", i, n)
 			}
 		}()
 	}
-	all := pulses(t, topic(t, k, "starved", 1), c.Sidecars...)
+	all := startCommitters(t, createTopic(t, k, "starved", 1), c.Sidecars...)
 	length := time.Minute
 	if long {
 		length = time.Hour
 	}
 	for attempt := 1; ; attempt++ {
-		before, after, stall := watchTerm(t, active(t, c), length)
+		before, after, stall := watchTerm(t, activeSidecar(t, c), length)
 		if after == before {
 			break
 		}
@@ -48,16 +48,16 @@ func TestStarvedSidecarsKeepTheirLeader(t *testing.T) {
 			t.Fatal(report)
 		}
 		t.Log(report)
-		check(t, c.Settled(60*time.Second, 3))
+		check(t, c.WaitSettled(60*time.Second, 3))
 	}
-	pause := undisturbed(t, 20*time.Second, all...)
+	pause := checkCommitters(t, 20*time.Second, all...)
 	t.Logf("slowest commit: %s", pause)
-	kept(t, c, all...)
-	undisturbedGroups(t, groups)
+	checkAckedCommits(t, c, all...)
+	checkSteadyGroups(t, groups)
 }
 
 // watchTerm waits until length has passed or the term has changed. It returns the first and the last term, and the
-// longest time in which the leader did not run.
+// leader's longest stall.
 func watchTerm(t *testing.T, leader *lab.Sidecar, length time.Duration) (before, after uint64, stall time.Duration) {
 	t.Helper()
 	term := func() uint64 {
@@ -67,7 +67,7 @@ func watchTerm(t *testing.T, leader *lab.Sidecar, length time.Duration) (before,
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	longestStall := leader.Standstill(ctx)
+	longestStall := leader.WatchStalls(ctx)
 	before = term()
 	after = before
 	for end := time.Now().Add(length); after == before && time.Now().Before(end); after = term() {

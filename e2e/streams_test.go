@@ -22,55 +22,55 @@ const (
 	sharesTool  = "org.apache.kafka.tools.consumer.group.ShareGroupCommand"
 )
 
-// application is a program with a group of its own that is fed twice: before a sidecar is killed, and after.
+// application is a program with its own group. The test feeds it once before a failover and once after.
 type application interface {
-	feed(t *testing.T, addr string, from, to int) // with records of these numbers
-	digested(t *testing.T, n int)                 // waits until those up to a number are worked on, and no more than that
-	end(t *testing.T)
+	feed(t *testing.T, addr string, from, to int) // produces the records from to to-1
+	waitProcessed(t *testing.T, n int)            // waits until exactly n records are processed
+	stop(t *testing.T)
 }
 
-// TestStreamsAndShareGroups: applications with Kafka Streams, in both its protocols, and a share group work through three
-// sidecars, of which the active one is killed; all counts are right, and Kafka's own tools show the groups.
-func TestStreamsAndShareGroups(t *testing.T) {
-	const many = 300
-	k := kafka(t, lab.Newest, 1)
+// Kafka Streams applications, with both rebalance protocols, and a share group run through three sidecars while the
+// active one is killed. All counts are correct, and Kafka's own tools show the groups.
+func TestStreamsAndShareGroupsSurviveFailover(t *testing.T) {
+	const records = 300
+	k := sharedKafka(t, lab.Newest, 1)
 	addr, kill := k.Addrs(), func() {}
 	if !direct {
-		c := sidecars(t, k, 3, 3)
-		addr, kill = addrs(c), func() { killActive(t, c) }
+		c := startCluster(t, k, 3, 3)
+		addr, kill = bootstrapAddrs(c), func() { bounceActive(t, c) }
 	}
 	all := map[string]application{
-		"counting-classic": newCounting(t, k, addr, "classic"),
-		"counting-streams": newCounting(t, k, addr, "streams"),
-		"sharing":          newSharing(t, k, addr),
+		"counting-classic": startWordCount(t, k, addr, "classic"),
+		"counting-streams": startWordCount(t, k, addr, "streams"),
+		"sharing":          startShareGroup(t, k, addr),
 	}
-	all = together(t, "before", all, func(t *testing.T, a application) {
-		a.feed(t, k.Addrs(), 0, many)
-		a.digested(t, many)
+	all = runPhase(t, "before", all, func(t *testing.T, a application) {
+		a.feed(t, k.Addrs(), 0, records)
+		a.waitProcessed(t, records)
 	})
 	kill()
-	all = together(t, "after", all, func(t *testing.T, a application) {
-		a.feed(t, k.Addrs(), many, 2*many)
-		a.digested(t, 2*many)
+	all = runPhase(t, "after", all, func(t *testing.T, a application) {
+		a.feed(t, k.Addrs(), records, 2*records)
+		a.waitProcessed(t, 2*records)
 	})
 	began := time.Now()
-	shown := tool(t, "", "Driver", "tools",
+	out := kafkaTool(t, "", "Driver", "tools",
 		groupsTool+" --bootstrap-server "+addr+" --list", groupsTool+" --bootstrap-server "+addr+" --describe --group counting-classic",
 		streamsTool+" --bootstrap-server "+addr+" --list", streamsTool+" --bootstrap-server "+addr+" --describe --group counting-streams",
 		sharesTool+" --bootstrap-server "+addr+" --list", sharesTool+" --bootstrap-server "+addr+" --describe --group sharing")
-	t.Logf("shown: %.1f s", time.Since(began).Seconds())
+	t.Logf("the tools took %.1f s", time.Since(began).Seconds())
 	for _, group := range []string{"counting-classic", "counting-streams", "sharing"} {
-		if !strings.Contains(shown, "\n"+group+"\n") || !strings.Contains(shown, group+"-records") {
-			t.Errorf("the group %s is not listed, or not described:\n%s", group, shown)
+		if !strings.Contains(out, "\n"+group+"\n") || !strings.Contains(out, group+"-records") {
+			t.Errorf("the group %s is not listed, or not described:\n%s", group, out)
 		}
 	}
-	together(t, "end", all, func(t *testing.T, a application) { a.end(t) })
+	runPhase(t, "end", all, func(t *testing.T, a application) { a.stop(t) })
 }
 
-// start runs one of our Java programs to the end of the test, whose failure shows what it said.
-func start(t *testing.T, name string, args ...string) *lab.Process {
+// startJava runs a class from e2e/clients/java until the test ends. If the test fails, its output is logged.
+func startJava(t *testing.T, name string, args ...string) *lab.Process {
 	t.Helper()
-	p, err := lab.StartCommand(name, exec.Command("java", paths(t).Java(lab.Newest, "128m", args...)...))
+	p, err := lab.StartCommand(name, exec.Command("java", labPaths(t).Java(lab.Newest, "128m", args...)...))
 	check(t, err)
 	t.Cleanup(func() {
 		p.Kill()
@@ -81,10 +81,10 @@ func start(t *testing.T, name string, args ...string) *lab.Process {
 	return p
 }
 
-// leaves asks a program to, in order.
-func leaves(t *testing.T, p *lab.Process) {
+// leaveCleanly asks a program to leave its group and checks that it exits with status 0.
+func leaveCleanly(t *testing.T, p *lab.Process) {
 	t.Helper()
-	check(t, p.Say("leave"))
+	check(t, p.WriteLine("leave"))
 	code, err := p.Wait(30 * time.Second)
 	check(t, err)
 	if code != 0 {
@@ -92,40 +92,40 @@ func leaves(t *testing.T, p *lab.Process) {
 	}
 }
 
-// counting is a word count with Kafka Streams.
-type counting struct {
+// wordCountApp is a Kafka Streams word count.
+type wordCountApp struct {
 	from, to string
 	program  *lab.Process
-	counts   *reader
+	counts   *committedReader
 }
 
-func newCounting(t *testing.T, k *lab.Kafka, addr, protocol string) *counting {
+func startWordCount(t *testing.T, k *lab.Kafka, addr, protocol string) *wordCountApp {
 	t.Helper()
 	id := "counting-" + protocol
-	c := &counting{from: topic(t, k, id+"-records", partitions), to: topic(t, k, id+"-counts", 1)}
-	c.counts = newReader(t, k.Addrs(), c.to)
-	c.program = start(t, id, "WordCount", addr, c.from, c.to, id, protocol, dir(t, id))
+	c := &wordCountApp{from: createTopic(t, k, id+"-records", partitions), to: createTopic(t, k, id+"-counts", 1)}
+	c.counts = newCommittedReader(t, k.Addrs(), c.to)
+	c.program = startJava(t, id, "WordCount", addr, c.from, c.to, id, protocol, tempDir(t, id))
 	return c
 }
 
-// feed: each value is the words "each" and one of ten others.
-func (c *counting) feed(t *testing.T, addr string, from, to int) {
+// feed produces values that consist of the word "each" and one of ten digits.
+func (c *wordCountApp) feed(t *testing.T, addr string, from, to int) {
 	t.Helper()
-	cl := franz(t, addr, kgo.DefaultProduceTopic(c.from), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
+	cl := newClient(t, addr, kgo.DefaultProduceTopic(c.from), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 	for i := from; i < to; i++ {
 		cl.Produce(t.Context(), kgo.StringRecord(fmt.Sprint("each ", i%10)), nil)
 	}
-	check(t, cl.Flush(within(t, 30*time.Second)))
+	check(t, cl.Flush(timeoutCtx(t, 30*time.Second)))
 }
 
-// digested: each count of a word is written once, in order.
-func (c *counting) digested(t *testing.T, n int) {
+// waitProcessed checks that each count of a word is written once, in order.
+func (c *wordCountApp) waitProcessed(t *testing.T, n int) {
 	t.Helper()
 	check(t, lab.Eventually(60*time.Second, func() error {
 		if !c.program.Alive() {
-			return errors.New("the program has ended")
+			return errors.New("the program exited")
 		}
-		c.counts.toEnd(t)
+		c.counts.readToEnd(t)
 		if len(c.counts.records) < 2*n {
 			return fmt.Errorf("%d of %d counts are written", len(c.counts.records), 2*n)
 		}
@@ -135,7 +135,7 @@ func (c *counting) digested(t *testing.T, n int) {
 	for _, r := range c.counts.records {
 		word := string(r.Key)
 		if last[word]++; string(r.Value) != strconv.Itoa(last[word]) {
-			t.Fatalf("the word %q is counted %s times where %d was to come", word, r.Value, last[word])
+			t.Fatalf("the word %q has the count %s, want %d", word, r.Value, last[word])
 		}
 	}
 	if last["each"] != n || last["0"] != n/10 || last["9"] != n/10 {
@@ -143,37 +143,39 @@ func (c *counting) digested(t *testing.T, n int) {
 	}
 }
 
-func (c *counting) end(t *testing.T) {
+func (c *wordCountApp) stop(t *testing.T) {
 	t.Helper()
-	leaves(t, c.program)
+	leaveCleanly(t, c.program)
 }
 
-// sharing is a share group with two members.
-type sharing struct {
+// shareGroupApp is a share group with two members.
+type shareGroupApp struct {
 	topic   string
 	members []*lab.Process
 }
 
-func newSharing(t *testing.T, k *lab.Kafka, addr string) *sharing {
+func startShareGroup(t *testing.T, k *lab.Kafka, addr string) *shareGroupApp {
 	t.Helper()
-	s := &sharing{topic: topic(t, k, "sharing-records", partitions)}
+	s := &shareGroupApp{topic: createTopic(t, k, "sharing-records", partitions)}
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	earliest := "earliest"
 	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "sharing",
 		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: &earliest}}}}
-	resp, err := franz(t, addr).Request(within(t, 20*time.Second), req)
+	resp, err := newClient(t, addr).Request(timeoutCtx(t, 20*time.Second), req)
 	check(t, err)
 	check(t, kerr.ErrorForCode(resp.(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode))
 	for i := range 2 {
-		s.members = append(s.members, start(t, fmt.Sprint("sharing-", i), "Driver", "share", addr, s.topic, "sharing"))
+		s.members = append(s.members, startJava(t, fmt.Sprint("sharing-", i), "Driver", "share", addr, s.topic, "sharing"))
 	}
 	return s
 }
 
-func (s *sharing) feed(t *testing.T, addr string, from, to int) { produce(t, addr, s.topic, from, to) }
+func (s *shareGroupApp) feed(t *testing.T, addr string, from, to int) {
+	produce(t, addr, s.topic, from, to)
+}
 
-// digested: who has acknowledged a record may not hear of it, and gets it again: that is how share groups are.
-func (s *sharing) digested(t *testing.T, n int) {
+// waitProcessed allows duplicates: a share group redelivers a record if the acknowledgement is lost.
+func (s *shareGroupApp) waitProcessed(t *testing.T, n int) {
 	t.Helper()
 	check(t, lab.Eventually(60*time.Second, func() error {
 		keys := map[string]bool{}
@@ -191,9 +193,9 @@ func (s *sharing) digested(t *testing.T, n int) {
 	}))
 }
 
-func (s *sharing) end(t *testing.T) {
+func (s *shareGroupApp) stop(t *testing.T) {
 	t.Helper()
 	for _, m := range s.members {
-		leaves(t, m)
+		leaveCleanly(t, m)
 	}
 }

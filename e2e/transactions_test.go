@@ -11,25 +11,25 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// TestTransactions: without offsets they work. The first with offsets of a group is aborted, as the group moves to the Kafka
-// then; where that may not be (--upstream-offsets off) it fails at once, for that producer alone: its own error says so. A
-// bystander reads on.
-func TestTransactions(t *testing.T) {
-	k := kafka(t, lab.Newest, 1)
-	s := sidecar(t, k, "--upstream-offsets", "mirror,*-off=off")
+// Transactions without offsets just work. A group's first transaction with offsets is aborted, because the group
+// migrates upstream. With --upstream-offsets off it cannot migrate, so that producer fails at once with a clear
+// error. A bystander group is not affected.
+func TestFirstTransactionalCommitAbortsOrFailsFast(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, "--upstream-offsets", "mirror,*-off=off")
 	bystander := newBystander(t, k, s)
-	// UNSUPPORTED_FOR_MESSAGE_FORMAT, in the clients' words.
+	// The clients' text for UNSUPPORTED_FOR_MESSAGE_FORMAT.
 	const refused = "message format version on the broker does not support the request"
-	// What the clients say of a transaction with offsets.
-	together(t, "transact", map[string][]string{
+	// What each client prints for a transaction with offsets.
+	runPhase(t, "transact", map[string][]string{
 		"java":         {"offsets CommitFailedException", "still usable"},
 		"franz-go":     {"offsets false <nil>"},
 		"java-off":     {"offsets ", refused, "fatal "},
 		"franz-go-off": {"offsets ", refused},
-	}, func(t *testing.T, says []string) {
+	}, func(t *testing.T, wantOutput []string) {
 		name := t.Name()[strings.LastIndexByte(t.Name(), '/')+1:]
-		client, group := clients()[strings.TrimSuffix(name, "-off")], "transactions-"+name
-		p, err := lab.StartCommand(name, client.command(t, "transact", s.Addr(), topic(t, k, group, 1), group))
+		client, group := allClients()[strings.TrimSuffix(name, "-off")], "transactions-"+name
+		p, err := lab.StartCommand(name, client.command(t, "transact", s.Addr(), createTopic(t, k, group, 1), group))
 		check(t, err)
 		t.Cleanup(p.Kill)
 		code, err := p.Wait(60 * time.Second)
@@ -41,16 +41,16 @@ func TestTransactions(t *testing.T) {
 			}
 		}
 		if code != 0 || !slices.Contains(lines, "commit ended") || !slices.Contains(lines, "abort ended") || got != 10 {
-			t.Errorf("transactions without offsets failed (exit status %d), or a consumer of committed records got %d of 10", code, got)
+			t.Errorf("transactions without offsets: exit status %d, and a read_committed consumer got %d records; want 0 and 10", code, got)
 		}
-		for _, what := range says {
-			if !slices.ContainsFunc(lines, func(l string) bool { return strings.Contains(l, what) }) {
-				t.Errorf("it does not say %q", what)
+		for _, want := range wantOutput {
+			if !slices.ContainsFunc(lines, func(l string) bool { return strings.Contains(l, want) }) {
+				t.Errorf("the output does not contain %q", want)
 			}
 		}
 		if t.Failed() {
 			t.Log(p.Tail(30))
 		}
 	})
-	bystander.undisturbed(t)
+	bystander.checkUndisturbed(t)
 }

@@ -11,10 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// commit: connections that each commit one offset of a group of their own as fast as it is acknowledged; first a single one. Kafka does
-// not sync its log, the sidecar does.
+// commit measures commit throughput and latency over 1 and 64 connections. Each connection commits one offset of its
+// own group in a closed loop. The sidecar syncs its log to disk, and Kafka does not.
 func (b *bench) commit() error {
-	if err := b.topic("committed", 1); err != nil {
+	if err := b.createTopic("committed", 1); err != nil {
 		return err
 	}
 	for _, connections := range []int{1, 64} {
@@ -27,62 +27,62 @@ func (b *bench) commit() error {
 
 func (b *bench) commitOver(connections int) error {
 	var rate [2]float64
-	var took [2][]time.Duration
+	var latencies [2][]time.Duration
 	var cost float64
 	for i, addr := range []string{b.kafka.Addrs(), b.sidecar.Addr()} {
 		pid := b.sidecar.Cmd.Process.Pid
 		if i == 0 {
 			pid = b.kafka.Brokers[0].Cmd.Process.Pid
 		}
-		if _, err := commits(addr, connections, b.seconds); err != nil { // warms up: Kafka's compiler, both sides' groups
+		if _, err := runCommitters(addr, connections, b.duration); err != nil { // warm up Kafka's JIT and create the groups
 			return err
 		}
-		before, err := cpu(pid)
+		before, err := cpuTime(pid)
 		if err != nil {
 			return err
 		}
-		if took[i], err = commits(addr, connections, b.seconds); err != nil {
+		if latencies[i], err = runCommitters(addr, connections, b.duration); err != nil {
 			return err
 		}
-		after, err := cpu(pid)
+		after, err := cpuTime(pid)
 		if err != nil {
 			return err
 		}
-		rate[i] = float64(len(took[i])) / b.seconds.Seconds()
-		cost = float64((after - before).Microseconds()) / float64(len(took[i]))
+		rate[i] = float64(len(latencies[i])) / b.duration.Seconds()
+		cost = float64((after - before).Microseconds()) / float64(len(latencies[i]))
 	}
-	over, promised := fmt.Sprintf("OffsetCommit, %d connections", connections), ""
+	label, target := fmt.Sprintf("OffsetCommit, %d connections", connections), ""
 	if connections > 1 {
-		promised = "≥ 1"
+		target = "≥ 1"
 	}
-	row(over, fmt.Sprintf("%.0f/s", rate[0]), fmt.Sprintf("%.0f/s", rate[1]), fmt.Sprintf("× %.2f", rate[1]/rate[0]), promised)
+	row(label, fmt.Sprintf("%.0f/s", rate[0]), fmt.Sprintf("%.0f/s", rate[1]), fmt.Sprintf("× %.2f", rate[1]/rate[0]), target)
 	for _, q := range []float64{0.5, 0.99, 0.999} {
-		row(fmt.Sprintf("  p%g", 100*q), quantile(took[0], q).String(), quantile(took[1], q).String(), "", "")
+		row(fmt.Sprintf("  p%g", 100*q), quantile(latencies[0], q).String(), quantile(latencies[1], q).String(), "", "")
 	}
-	row("  sidecar's CPU for each", "", fmt.Sprintf("%.1f µs", cost), "", "")
+	row("  sidecar CPU per commit", "", fmt.Sprintf("%.1f µs", cost), "", "")
 	return nil
 }
 
-// commits commits for some time and gives how long each took.
-func commits(addr string, connections int, d time.Duration) ([]time.Duration, error) {
+// runCommitters commits for d and returns the latency of each commit.
+func runCommitters(addr string, connections int, d time.Duration) ([]time.Duration, error) {
 	var mu sync.Mutex
 	var all []time.Duration
-	var failed error
+	var lastErr error
 	var wg sync.WaitGroup
 	end := time.Now().Add(d)
 	for i := range connections {
 		wg.Go(func() {
-			took, err := committer(addr, fmt.Sprintf("bench-%d-of-%d", i, connections), end)
+			latencies, err := committer(addr, fmt.Sprintf("bench-%d-of-%d", i, connections), end)
 			mu.Lock()
 			defer mu.Unlock()
-			all = append(all, took...)
+			all = append(all, latencies...)
 			if err != nil {
-				failed = err
+				lastErr = err
 			}
 		})
 	}
 	wg.Wait()
-	return all, failed
+	return all, lastErr
 }
 
 func committer(addr, group string, end time.Time) ([]time.Duration, error) {
@@ -91,7 +91,7 @@ func committer(addr, group string, end time.Time) ([]time.Duration, error) {
 		return nil, err
 	}
 	defer func() { _ = c.Close() }()
-	if err := coordinatorReady(c, group); err != nil {
+	if err := waitCoordinator(c, group); err != nil {
 		return nil, err
 	}
 	req := kmsg.NewPtrOffsetCommitRequest()
@@ -100,25 +100,26 @@ func committer(addr, group string, end time.Time) ([]time.Duration, error) {
 	t.Topic = "committed"
 	t.Partitions = append(t.Partitions, kmsg.NewOffsetCommitRequestTopicPartition())
 	req.Topics = append(req.Topics, t)
-	var took []time.Duration
-	var frame, reply []byte
+	var latencies []time.Duration
+	var frame, response []byte
 	for n := int64(0); time.Now().Before(end); n++ {
 		req.Topics[0].Partitions[0].Offset = n
-		began := time.Now()
-		if frame, reply, err = exchange(c, req, frame, reply); err != nil {
-			return took, err
+		start := time.Now()
+		if frame, response, err = exchange(c, req, frame, response); err != nil {
+			return latencies, err
 		}
-		took = append(took, time.Since(began))
-		// The error code of its only partition is what a reply of this version ends with.
-		if code := binary.BigEndian.Uint16(reply[len(reply)-2:]); code != 0 {
-			return took, fmt.Errorf("OffsetCommit was answered with error %d", code)
+		latencies = append(latencies, time.Since(start))
+		// In this version, the response ends with the error code of the only partition.
+		if code := binary.BigEndian.Uint16(response[len(response)-2:]); code != 0 {
+			return latencies, fmt.Errorf("OffsetCommit returned error code %d", code)
 		}
 	}
-	return took, nil
+	return latencies, nil
 }
 
-// coordinatorReady asks for the coordinator until there is one: a fresh Kafka has to create its topic first.
-func coordinatorReady(c net.Conn, group string) error {
+// waitCoordinator waits until the group's coordinator is available. A new Kafka first has to create
+// __consumer_offsets.
+func waitCoordinator(c net.Conn, group string) error {
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Version, req.Group = 3, group
 	find := kmsg.NewPtrFindCoordinatorRequest()
@@ -128,11 +129,11 @@ func coordinatorReady(c net.Conn, group string) error {
 		if _, _, err := exchange(c, find, nil, nil); err != nil {
 			return err
 		}
-		_, reply, err := exchange(c, req, nil, nil)
+		_, response, err := exchange(c, req, nil, nil)
 		if err != nil {
 			return err
 		}
-		code := int16(binary.BigEndian.Uint16(reply[len(reply)-2:]))
+		code := int16(binary.BigEndian.Uint16(response[len(response)-2:]))
 		if code == 0 {
 			return nil
 		}
@@ -143,21 +144,21 @@ func coordinatorReady(c net.Conn, group string) error {
 	}
 }
 
-// exchange writes a request and reads its reply; both buffers are given back for the next one.
-func exchange(c net.Conn, req kmsg.Request, frame, reply []byte) ([]byte, []byte, error) {
+// exchange writes a request and reads its response. It returns both buffers for reuse.
+func exchange(c net.Conn, req kmsg.Request, frame, response []byte) ([]byte, []byte, error) {
 	frame = kmsg.NewRequestFormatter(kmsg.FormatterClientID("bench")).AppendRequest(frame[:0], req, 1)
 	if _, err := c.Write(frame); err != nil {
-		return frame, reply, err
+		return frame, response, err
 	}
 	var size [4]byte
 	if _, err := io.ReadFull(c, size[:]); err != nil {
-		return frame, reply, err
+		return frame, response, err
 	}
 	n := int(binary.BigEndian.Uint32(size[:]))
-	if cap(reply) < n {
-		reply = make([]byte, n)
+	if cap(response) < n {
+		response = make([]byte, n)
 	}
-	reply = reply[:n]
-	_, err := io.ReadFull(c, reply)
-	return frame, reply, err
+	response = response[:n]
+	_, err := io.ReadFull(c, response)
+	return frame, response, err
 }

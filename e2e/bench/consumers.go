@@ -16,29 +16,29 @@ import (
 )
 
 const (
-	few, fewPartitions     = 10, 30
-	crowd, crowdPartitions = 1000, 1000
-	wide, widePartitions   = 100, 5000
+	smallMembers, smallPartitions = 10, 30
+	largeMembers, largePartitions = 1000, 1000
+	wideMembers, widePartitions   = 100, 5000
 
-	settleLimit = 2 * time.Minute
+	rebalanceTimeout = 2 * time.Minute
 )
 
-// consumers: how long groups of the consumer protocol (KIP-848) take until each partition has its owner, and how long a consumer's
-// restart takes. Kafka and the sidecar have their default times.
+// consumers measures how long KIP-848 groups take to assign every partition, and how long a consumer's restart takes.
+// Kafka and the sidecar use their default timeouts and intervals.
 func (b *bench) consumers() error {
-	if err := errors.Join(b.topic("few", fewPartitions), b.topic("crowd", crowdPartitions)); err != nil {
+	if err := errors.Join(b.createTopic("few", smallPartitions), b.createTopic("crowd", largePartitions)); err != nil {
 		return err
 	}
 	for i, c := range []struct {
-		what     []string
-		promised string
-		measure  func(addr, group string) ([]time.Duration, error)
+		what    []string
+		target  string
+		measure func(addr, group string) ([]time.Duration, error)
 	}{
-		{nil, "", comeAndGo}, // warms up: Kafka has to create its topic of offsets
-		{[]string{"10 members start", "  one joins", "  one leaves"}, "≤ 2 heartbeat intervals", comeAndGo},
-		{[]string{"1,000 members form a group"}, "≤ 10 s", form},
-		{[]string{"killed and back after 1 s, consumer protocol"}, "≤ 3 s", comeBack(kgo.ServerSideBalancer())},
-		{[]string{"killed and back after 1 s, classic protocol"}, "≤ 3 s", comeBack()},
+		{nil, "", joinAndLeave}, // warm-up: Kafka creates __consumer_offsets
+		{[]string{"10 members start", "  one joins", "  one leaves"}, "≤ 2 heartbeat intervals", joinAndLeave},
+		{[]string{"1,000 members form a group"}, "≤ 10 s", formLargeGroup},
+		{[]string{"kill, restart after 1 s, KIP-848"}, "≤ 3 s", killAndRestart(kgo.ServerSideBalancer())},
+		{[]string{"kill, restart after 1 s, classic"}, "≤ 3 s", killAndRestart()},
 	} {
 		var took [2][]time.Duration
 		for side, addr := range []string{b.kafka.Addrs(), b.sidecar.Addr()} {
@@ -48,25 +48,26 @@ func (b *bench) consumers() error {
 			}
 		}
 		for j, what := range c.what {
-			row(what, fmt.Sprintf("%.2f s", took[0][j].Seconds()), fmt.Sprintf("%.2f s", took[1][j].Seconds()), "", c.promised)
+			row(what, fmt.Sprintf("%.2f s", took[0][j].Seconds()), fmt.Sprintf("%.2f s", took[1][j].Seconds()), "", c.target)
 		}
 	}
-	return b.beside()
+	return b.commitsNextToWideGroup()
 }
 
-// beside: the commits of another group, while a wide group rests, and while one member after another joins it.
-func (b *bench) beside() error {
-	if err := b.topic("wide", widePartitions); err != nil {
+// commitsNextToWideGroup measures another group's commit latency while a group with many partitions is stable, and
+// while members join it one by one.
+func (b *bench) commitsNextToWideGroup() error {
+	if err := b.createTopic("wide", widePartitions); err != nil {
 		return err
 	}
 	var took [2][2][]time.Duration
 	for side, addr := range []string{b.kafka.Addrs(), b.sidecar.Addr()} {
 		var err error
-		if took[side], err = commitBeside(addr, fmt.Sprint("wide-", side)); err != nil {
+		if took[side], err = measureNextToWideGroup(addr, fmt.Sprint("wide-", side)); err != nil {
 			return fmt.Errorf("a wide group at %s: %w", addr, err)
 		}
 	}
-	for i, what := range []string{"commit beside 5,000 partitions, p99 / worst", "  while ten more join their 100 members"} {
+	for i, what := range []string{"commit next to 5,000 partitions, p99 / max", "  while 10 members join the existing 100"} {
 		show := func(all []time.Duration) string {
 			slices.Sort(all)
 			return fmt.Sprintf("%.1f / %.0f ms", all[len(all)*99/100].Seconds()*1000, all[len(all)-1].Seconds()*1000)
@@ -76,10 +77,10 @@ func (b *bench) beside() error {
 	return nil
 }
 
-func commitBeside(addr, group string) (took [2][]time.Duration, err error) {
-	c := newChorus(addr, group, "wide", widePartitions)
-	defer func() { err = errors.Join(err, c.end()) }()
-	if _, err = c.grow(wide); err != nil {
+func measureNextToWideGroup(addr, group string) (took [2][]time.Duration, err error) {
+	c := newHeartbeatGroup(addr, group, "wide", widePartitions)
+	defer func() { err = errors.Join(err, c.stop()) }()
+	if _, err = c.grow(wideMembers); err != nil {
 		return took, err
 	}
 	for i, meanwhile := range []func() error{
@@ -93,55 +94,55 @@ func commitBeside(addr, group string) (took [2][]time.Duration, err error) {
 	} {
 		ctx, cancel := context.WithCancel(context.Background())
 		go func() { defer cancel(); err = meanwhile() }()
-		o := (&lab.Commits{Addr: addr, Topic: "few", Prefix: group + "-beside", Groups: 1, Partitions: 1, Every: 2 * time.Millisecond}).Run(ctx, 0)
-		if err != nil || o.Failures() > 0 {
-			return took, errors.Join(err, fmt.Errorf("commits that failed: %v", o.Failed))
+		result := (&lab.CommitLoad{Addr: addr, Topic: "few", Prefix: group + "-beside", Groups: 1, Partitions: 1, Interval: 2 * time.Millisecond}).Run(ctx, 0)
+		if err != nil || result.Failures() > 0 {
+			return took, errors.Join(err, fmt.Errorf("commits failed: %v", result.Failed))
 		}
-		took[i] = o.Took[1:] // a group's first commit waits until its offsets at Kafka are taken over
+		took[i] = result.Latencies[1:] // a group's first commit waits for the import
 	}
 	return took, nil
 }
 
-// shares are how many partitions each live member owns.
-type shares struct {
-	mu sync.Mutex
-	of map[any]int
+// ownership counts the partitions that each live member owns.
+type ownership struct {
+	mu     sync.Mutex
+	counts map[any]int
 }
 
-func (s *shares) set(member any, n int) {
+func (s *ownership) set(member any, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.of == nil {
-		s.of = map[any]int{}
+	if s.counts == nil {
+		s.counts = map[any]int{}
 	}
-	s.of[member] = n
+	s.counts[member] = n
 }
 
-func (s *shares) add(member any, n int) {
+func (s *ownership) add(member any, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, lives := s.of[member]; lives {
-		s.of[member] += n
+	if _, alive := s.counts[member]; alive {
+		s.counts[member] += n
 	}
 }
 
-func (s *shares) drop(member any) {
+func (s *ownership) drop(member any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.of, member)
+	delete(s.counts, member)
 }
 
-// settled gives the time from the beginning of a change until so many members share the partitions evenly.
-func (s *shares) settled(members, partitions int, change func() error) (time.Duration, error) {
-	began := time.Now()
+// timeRebalance runs change and returns the time until the given number of members share the partitions evenly.
+func (s *ownership) timeRebalance(members, partitions int, change func() error) (time.Duration, error) {
+	start := time.Now()
 	if err := change(); err != nil {
 		return 0, err
 	}
-	err := lab.Eventually(settleLimit, func() error {
+	err := lab.Eventually(rebalanceTimeout, func() error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		even, all := 0, 0
-		for _, n := range s.of {
+		for _, n := range s.counts {
 			if all += n; n >= partitions/members && n <= (partitions+members-1)/members {
 				even++
 			}
@@ -151,10 +152,10 @@ func (s *shares) settled(members, partitions int, change func() error) (time.Dur
 		}
 		return nil
 	})
-	return time.Since(began), err
+	return time.Since(start), err
 }
 
-// consumer is a franz-go client that can die as a process does: all its connections close, and it says no more.
+// consumer is a franz-go client that can simulate a crash: its connections close and it sends nothing more.
 type consumer struct {
 	*kgo.Client
 	mu    sync.Mutex
@@ -184,18 +185,18 @@ func (c *consumer) kill() {
 	}
 }
 
-// team is a group of such clients, all with one client id.
-type team struct {
-	shares
+// clientGroup is a group of consumers that share one client id.
+type clientGroup struct {
+	ownership
 	opts    []kgo.Opt
 	members []*consumer
 }
 
-func newTeam(addr, group string, opts ...kgo.Opt) *team {
-	return &team{opts: append([]kgo.Opt{kgo.SeedBrokers(addr), kgo.ConsumerGroup(group), kgo.ConsumeTopics("few")}, opts...)}
+func newClientGroup(addr, group string, opts ...kgo.Opt) *clientGroup {
+	return &clientGroup{opts: append([]kgo.Opt{kgo.SeedBrokers(addr), kgo.ConsumerGroup(group), kgo.ConsumeTopics("few")}, opts...)}
 }
 
-func (t *team) start(n int) (err error) {
+func (t *clientGroup) start(n int) (err error) {
 	for range n {
 		c := new(consumer)
 		count := func(sign int) func(context.Context, *kgo.Client, map[string][]int32) {
@@ -211,29 +212,29 @@ func (t *team) start(n int) (err error) {
 	return nil
 }
 
-// steps measures changes one after the other, and then ends all members. Each leaves so many members.
-func (t *team) steps(members []int, changes ...func() error) (took []time.Duration, err error) {
+// timeChanges times each change in turn and then kills all members. members[i] is the group's size after change i.
+func (t *clientGroup) timeChanges(members []int, changes ...func() error) (took []time.Duration, err error) {
 	defer func() {
 		for _, c := range t.members {
 			c.kill()
-			go c.Close() // which tries to leave for some time
+			go c.Close() // blocks for a while, trying to leave
 		}
 	}()
 	for i, change := range changes {
-		d, err := t.settled(members[i], fewPartitions, change)
+		d, err := t.timeRebalance(members[i], smallPartitions, change)
 		if err != nil {
 			return nil, err
 		}
 		took = append(took, d)
-		time.Sleep(2 * time.Second) // the next change meets a group at rest
+		time.Sleep(2 * time.Second) // let the group become idle
 	}
 	return took, nil
 }
 
-func comeAndGo(addr, group string) ([]time.Duration, error) {
-	t := newTeam(addr, group, kgo.ServerSideBalancer())
-	return t.steps([]int{few, few + 1, few},
-		func() error { return t.start(few) },
+func joinAndLeave(addr, group string) ([]time.Duration, error) {
+	t := newClientGroup(addr, group, kgo.ServerSideBalancer())
+	return t.timeChanges([]int{smallMembers, smallMembers + 1, smallMembers},
+		func() error { return t.start(smallMembers) },
 		func() error { return t.start(1) },
 		func() error {
 			t.drop(t.members[0])
@@ -242,16 +243,16 @@ func comeAndGo(addr, group string) ([]time.Duration, error) {
 		})
 }
 
-// comeBack measures from the kill on, so the second until the restart is included.
-func comeBack(opts ...kgo.Opt) func(addr, group string) ([]time.Duration, error) {
+// killAndRestart measures from the kill, so the result includes the second before the restart.
+func killAndRestart(opts ...kgo.Opt) func(addr, group string) ([]time.Duration, error) {
 	return func(addr, group string) ([]time.Duration, error) {
-		t := newTeam(addr, group, opts...)
-		took, err := t.steps([]int{few - 1, few, few},
-			func() error { return t.start(few - 1) },
-			func() error { return t.start(1) }, // it does not lead
+		t := newClientGroup(addr, group, opts...)
+		took, err := t.timeChanges([]int{smallMembers - 1, smallMembers, smallMembers},
+			func() error { return t.start(smallMembers - 1) },
+			func() error { return t.start(1) }, // not the group's leader
 			func() error {
-				t.drop(t.members[few-1])
-				t.members[few-1].kill()
+				t.drop(t.members[smallMembers-1])
+				t.members[smallMembers-1].kill()
 				time.Sleep(time.Second)
 				return t.start(1)
 			})
@@ -262,16 +263,16 @@ func comeBack(opts ...kgo.Opt) func(addr, group string) ([]time.Duration, error)
 	}
 }
 
-// form has a crowd join at once.
-func form(addr, group string) ([]time.Duration, error) {
-	c := newChorus(addr, group, "crowd", crowdPartitions)
-	took, err := c.grow(crowd)
-	return []time.Duration{took}, errors.Join(err, c.end())
+// formLargeGroup measures largeMembers members joining at once.
+func formLargeGroup(addr, group string) ([]time.Duration, error) {
+	c := newHeartbeatGroup(addr, group, "crowd", largePartitions)
+	took, err := c.grow(largeMembers)
+	return []time.Duration{took}, errors.Join(err, c.stop())
 }
 
-// chorus is a group whose members only send heartbeats: a thousand whole clients would measure this machine.
-type chorus struct {
-	shares
+// heartbeatGroup is a group whose members only send heartbeats. A thousand full clients would overload the machine.
+type heartbeatGroup struct {
+	ownership
 	addr, group, topic string
 	partitions, size   int
 
@@ -280,34 +281,35 @@ type chorus struct {
 	members sync.WaitGroup
 }
 
-func newChorus(addr, group, topic string, partitions int) *chorus {
-	c := &chorus{addr: addr, group: group, topic: topic, partitions: partitions}
+func newHeartbeatGroup(addr, group, topic string, partitions int) *heartbeatGroup {
+	c := &heartbeatGroup{addr: addr, group: group, topic: topic, partitions: partitions}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	return c
 }
 
-// grow gives the time until so many more members have their shares.
-func (c *chorus) grow(more int) (time.Duration, error) {
-	return c.settled(c.size+more, c.partitions, func() error {
+// grow adds members and returns the time until the group is balanced.
+func (c *heartbeatGroup) grow(more int) (time.Duration, error) {
+	return c.timeRebalance(c.size+more, c.partitions, func() error {
 		for range more {
 			c.size++
 			id := fmt.Sprint("member-", c.size)
-			c.members.Go(func() { c.cancel(c.beat(id)) })
+			c.members.Go(func() { c.cancel(c.runMember(id)) })
 		}
 		return nil
 	})
 }
 
-// end gives the error of the first member that has failed.
-func (c *chorus) end() error {
+// stop stops all members and returns the first member's error, if any.
+func (c *heartbeatGroup) stop() error {
 	err := context.Cause(c.ctx)
 	c.cancel(nil)
 	c.members.Wait()
 	return err
 }
 
-// beat is one member. As clients do, it acknowledges an assignment at once, and otherwise comes when it is told to.
-func (c *chorus) beat(id string) error {
+// runMember runs one member. Like a real client, it acknowledges an assignment at once and otherwise keeps to the
+// heartbeat interval.
+func (c *heartbeatGroup) runMember(id string) error {
 	cl, err := kgo.NewClient(kgo.SeedBrokers(c.addr))
 	if err != nil {
 		return err

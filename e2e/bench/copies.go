@@ -9,9 +9,10 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// copies: the memory of three sidecars that keep a million offsets: while these are committed, twice, and after a new start.
+// copies measures the memory of three replicas while a million offsets are committed twice, afterwards, and after a
+// restart.
 func (b *bench) copies() error {
-	if err := b.topic("wide", manyOffsets); err != nil {
+	if err := b.createTopic("wide", manyOffsets); err != nil {
 		return err
 	}
 	c, err := lab.NewCluster("copies", b.kafka.Addrs(), 3, 3, "--upstream-offsets", "off")
@@ -22,7 +23,7 @@ func (b *bench) copies() error {
 	if err := c.Up(3); err != nil {
 		return err
 	}
-	each := func(what string, read func(int) (float64, error)) error {
+	memoryRow := func(what string, read func(int) (float64, error)) error {
 		var all []float64
 		for _, s := range c.Sidecars {
 			mb, err := read(s.Cmd.Process.Pid)
@@ -34,22 +35,22 @@ func (b *bench) copies() error {
 		row(what, "", fmt.Sprintf("%.0f MB", slices.Min(all)), fmt.Sprintf("%.0f MB", slices.Max(all)), "")
 		return nil
 	}
-	row("three sidecars", "", "the least", "the most", "")
+	row("three sidecars", "", "min", "max", "")
 	active, err := c.Active()
 	if err != nil {
 		return err
 	}
-	load := lab.Commits{Addr: active.Addr(), Topic: "wide", Prefix: "wide", Groups: 1000, Partitions: manyOffsets, Each: 100, Rounds: 2}
-	began := time.Now()
-	o := load.Run(context.Background(), 0)
-	if err := each(fmt.Sprintf("two million commits in %v, %d failed: at most", time.Since(began).Round(time.Second), o.Failures()), peakMB); err != nil {
+	load := lab.CommitLoad{Addr: active.Addr(), Topic: "wide", Prefix: "wide", Groups: 1000, Partitions: manyOffsets, GroupsPerConn: 100, Rounds: 2}
+	start := time.Now()
+	result := load.Run(context.Background(), 0)
+	if err := memoryRow(fmt.Sprintf("2M offsets in %v, %d failed: peak RSS", time.Since(start).Round(time.Second), result.Failures()), peakMB); err != nil {
 		return err
 	}
-	if err := b.calm(active.Cmd.Process.Pid); err != nil {
+	if err := b.waitIdle(active.Cmd.Process.Pid); err != nil {
 		return err
 	}
-	time.Sleep(givenBack)
-	if err := each("  at rest after them", residentMB); err != nil {
+	time.Sleep(memoryReleaseDelay)
+	if err := memoryRow("  RSS when idle", residentMB); err != nil {
 		return err
 	}
 	for _, s := range c.Sidecars {
@@ -58,6 +59,6 @@ func (b *bench) copies() error {
 	if err := c.Up(3); err != nil {
 		return err
 	}
-	time.Sleep(2 * b.seconds)
-	return each("  after a new start", residentMB)
+	time.Sleep(2 * b.duration)
+	return memoryRow("  RSS after a restart", residentMB)
 }

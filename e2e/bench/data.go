@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	fillMB = 512 // of the topic that is consumed
-	rounds = 5   // of each comparison: the median counts
+	fillMB = 512 // size of the topic that is consumed
+	rounds = 5   // per comparison; the median is reported
 )
 
-func (b *bench) topic(name string, partitions int32) error {
+func (b *bench) createTopic(name string, partitions int32) error {
 	cl, err := kgo.NewClient(kgo.SeedBrokers(b.kafka.Addrs()))
 	if err != nil {
 		return err
@@ -25,14 +25,14 @@ func (b *bench) topic(name string, partitions int32) error {
 	return err
 }
 
-// latency: one connection, one record of 100 bytes at a time, Kafka and the sidecar in turns.
+// latency measures produce latency with one 100-byte record at a time, alternating between Kafka and the sidecar.
 func (b *bench) latency() error {
-	if err := b.topic("latency", 1); err != nil {
+	if err := b.createTopic("latency", 1); err != nil {
 		return err
 	}
 	record := &kgo.Record{Topic: "latency", Value: make([]byte, 100)}
 	addrs := []string{b.kafka.Addrs(), b.sidecar.Addr()}
-	var took [2][]time.Duration
+	var latencies [2][]time.Duration
 	var clients [2]*kgo.Client
 	for i, addr := range addrs {
 		cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.ProducerLinger(0), kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite(),
@@ -47,24 +47,25 @@ func (b *bench) latency() error {
 	for i := range warm + n {
 		for j, cl := range clients {
 			r := *record
-			began := time.Now()
+			start := time.Now()
 			if err := cl.ProduceSync(context.Background(), &r).FirstErr(); err != nil {
 				return err
 			}
 			if i >= warm {
-				took[j] = append(took[j], time.Since(began))
+				latencies[j] = append(latencies[j], time.Since(start))
 			}
 		}
 	}
-	direct, proxied := quantile(took[0], 0.5), quantile(took[1], 0.5)
+	direct, proxied := quantile(latencies[0], 0.5), quantile(latencies[1], 0.5)
 	row("produce of 100 bytes, p50", direct.String(), proxied.String(), "+"+(proxied-direct).String(), "≤ +60 µs")
-	row("produce of 100 bytes, p99", quantile(took[0], 0.99).String(), quantile(took[1], 0.99).String(), "", "")
+	row("produce of 100 bytes, p99", quantile(latencies[0], 0.99).String(), quantile(latencies[1], 0.99).String(), "", "")
 	return nil
 }
 
-// data: franz-go writes and reads large batches; the sidecar's processor time and the share that it spliced.
+// data measures franz-go's throughput with large batches, the sidecar's CPU cost, and the share of bytes that it
+// splices.
 func (b *bench) data() error {
-	if err := b.topic("bulk", 1); err != nil {
+	if err := b.createTopic("bulk", 1); err != nil {
 		return err
 	}
 	var write, read [2][]float64
@@ -72,10 +73,10 @@ func (b *bench) data() error {
 	addrs := []string{b.kafka.Addrs(), b.sidecar.Addr()}
 	for range rounds {
 		for i, addr := range addrs {
-			if err := b.topic(fmt.Sprintf("bulk-%d-%d", i, len(write[i])), 1); err != nil {
+			if err := b.createTopic(fmt.Sprintf("bulk-%d-%d", i, len(write[i])), 1); err != nil {
 				return err
 			}
-			speed, cost, err := b.measured(func() (int64, error) { return produceMB(addr, fmt.Sprintf("bulk-%d-%d", i, len(write[i])), fillMB/2) })
+			speed, cost, err := b.measureTransfer(func() (int64, error) { return produceMB(addr, fmt.Sprintf("bulk-%d-%d", i, len(write[i])), fillMB/2) })
 			if err != nil {
 				return err
 			}
@@ -90,17 +91,17 @@ func (b *bench) data() error {
 	}
 	for range rounds {
 		for i, addr := range addrs {
-			splicedBefore, copiedBefore, err := b.moved()
+			splicedBefore, copiedBefore, err := b.transferredBytes()
 			if err != nil {
 				return err
 			}
-			speed, cost, err := b.measured(func() (int64, error) { return consumeMB(addr, "bulk", fillMB) })
+			speed, cost, err := b.measureTransfer(func() (int64, error) { return consumeMB(addr, "bulk", fillMB) })
 			if err != nil {
 				return err
 			}
 			read[i] = append(read[i], speed)
 			if i == 1 {
-				splicedAfter, copiedAfter, err := b.moved()
+				splicedAfter, copiedAfter, err := b.transferredBytes()
 				if err != nil {
 					return err
 				}
@@ -110,20 +111,20 @@ func (b *bench) data() error {
 			}
 		}
 	}
-	ratio := func(what string, all [2][]float64, promised string) {
+	ratio := func(what string, all [2][]float64, target string) {
 		direct, proxied := median(all[0]), median(all[1])
-		row(what, fmt.Sprintf("%.0f MB/s", direct), fmt.Sprintf("%.0f MB/s", proxied), fmt.Sprintf("× %.2f", proxied/direct), promised)
+		row(what, fmt.Sprintf("%.0f MB/s", direct), fmt.Sprintf("%.0f MB/s", proxied), fmt.Sprintf("× %.2f", proxied/direct), target)
 	}
-	ratio("franz-go consumes", read, "≥ 0.80")
-	ratio("franz-go produces", write, "≥ 0.95")
-	row("sidecar's CPU per GB consumed", "", fmt.Sprintf("%.2f s", median(readCPU)), "", "≤ 0.5 s")
-	row("sidecar's CPU per GB produced", "", fmt.Sprintf("%.2f s", median(writeCPU)), "", "≤ 0.5 s")
+	ratio("consume throughput", read, "≥ 0.80")
+	ratio("produce throughput", write, "≥ 0.95")
+	row("sidecar CPU per GB consumed", "", fmt.Sprintf("%.2f s", median(readCPU)), "", "≤ 0.5 s")
+	row("sidecar CPU per GB produced", "", fmt.Sprintf("%.2f s", median(writeCPU)), "", "≤ 0.5 s")
 	row("bytes of 1 MiB fetches spliced", "", percent(median(spliced)), "", "≥ 95 %")
 	return nil
 }
 
-// moved is how many bytes the sidecar has moved by splice, and through its memory.
-func (b *bench) moved() (spliced, copied float64, err error) {
+// transferredBytes returns how many bytes the sidecar has spliced and how many it has copied through user space.
+func (b *bench) transferredBytes() (spliced, copied float64, err error) {
 	if spliced, err = b.sidecar.Metric("offset_sidecar_spliced_bytes_total"); err != nil {
 		return 0, 0, err
 	}
@@ -131,24 +132,24 @@ func (b *bench) moved() (spliced, copied float64, err error) {
 	return spliced, copied, err
 }
 
-// measured runs a transfer and gives its speed, in MB/s, and the sidecar's processor time, in seconds per GB.
-func (b *bench) measured(transfer func() (int64, error)) (speed, cost float64, err error) {
+// measureTransfer runs a transfer and returns its speed in MB/s and the sidecar's CPU time in seconds per GB.
+func (b *bench) measureTransfer(transfer func() (int64, error)) (speed, cost float64, err error) {
 	pid := b.sidecar.Cmd.Process.Pid
-	before, err := cpu(pid)
+	before, err := cpuTime(pid)
 	if err != nil {
 		return 0, 0, err
 	}
-	began := time.Now()
+	start := time.Now()
 	bytes, err := transfer()
 	if err != nil {
 		return 0, 0, err
 	}
-	took := time.Since(began)
-	after, err := cpu(pid)
-	return mbs(bytes, took), (after - before).Seconds() / (float64(bytes) / 1e9), err
+	elapsed := time.Since(start)
+	after, err := cpuTime(pid)
+	return mbs(bytes, elapsed), (after - before).Seconds() / (float64(bytes) / 1e9), err
 }
 
-const valueSize = 10_000 // of the records of bulk transfers
+const valueSize = 10_000 // bytes per record in bulk transfers
 
 func produceMB(addr, topic string, mb int64) (int64, error) {
 	cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(kgo.NoCompression()),

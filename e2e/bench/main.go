@@ -1,11 +1,13 @@
-// Command bench measures what the project promises in figures, on this machine: a real Kafka, a sidecar in front of it,
-// the same load on both. Ratios are of one run; absolute figures depend on the machine.
+// Command bench runs the same load against a real Kafka broker and against a sidecar in front of it, and prints the
+// results next to the project's targets. Ratios come from a single run. Absolute numbers depend on the machine.
 //
-//	go run ./e2e/bench                 all of it, about three minutes
-//	go run ./e2e/bench -only commit    one part: latency, data, commit, pipeline, transactions, idle, start, memory, starved, keys, mirrored, copies, groups, readers, consumers
-//	go run ./e2e/bench -against OTHER  commits through this build and through another binary, in turns
+//	go run ./e2e/bench                  the default benchmarks, about three minutes
+//	go run ./e2e/bench -only commit     one benchmark
+//	go run ./e2e/bench -against OTHER   compare this build with another sidecar binary
 //
-// The parts from memory on are left out unless they are asked for: memory and starved need root, for control groups, and all take minutes.
+// The default benchmarks are idle, start, latency, commit, pipeline, transactions and data. The others take minutes
+// and run only with -only: memory, starved, keys, mirrored, copies, groups, readers and consumers. Of these, memory
+// and starved need root, for control groups.
 package main
 
 import (
@@ -20,18 +22,18 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// bench is the two addresses to compare and the table that comes of it.
+// bench holds the broker and the sidecar that are compared.
 type bench struct {
-	kafka   *lab.Kafka
-	sidecar *lab.Sidecar
-	seconds time.Duration // of each measurement
-	other   string        // another build to compare this one with
+	kafka    *lab.Kafka
+	sidecar  *lab.Sidecar
+	duration time.Duration // of each measurement
+	other    string        // path of another build to compare with
 }
 
 var parts = []struct {
 	name string
 	run  func(*bench) error
-	long bool // run only when it is asked for
+	long bool // runs only with -only
 }{
 	{"idle", (*bench).idle, false},
 	{"start", (*bench).start, false},
@@ -53,14 +55,14 @@ var parts = []struct {
 
 func main() {
 	log.SetFlags(0)
-	only := flag.String("only", "", "the one part to run: idle, start, latency, commit, pipeline, transactions, data, memory, starved, keys, mirrored, copies, groups, readers, consumers")
-	other := flag.String("against", "", "another build of the program, to compare this one with")
-	seconds := flag.Duration("time", 5*time.Second, "how long each measurement lasts")
+	only := flag.String("only", "", "run only this benchmark: idle, start, latency, commit, pipeline, transactions, data, memory, starved, keys, mirrored, copies, groups, readers, consumers")
+	other := flag.String("against", "", "path of another sidecar binary to compare this build with")
+	duration := flag.Duration("time", 5*time.Second, "how long each measurement lasts")
 	flag.Parse()
 	if *other != "" && *only == "" {
 		*only = "against"
 	}
-	err := run(*only, *other, *seconds)
+	err := run(*only, *other, *duration)
 	lab.Cleanup()
 	if err != nil {
 		log.Println("bench:", err)
@@ -68,7 +70,7 @@ func main() {
 	}
 }
 
-func run(only, other string, seconds time.Duration) error {
+func run(only, other string, duration time.Duration) error {
 	dir, err := lab.TempDir("kafka")
 	if err != nil {
 		return err
@@ -82,13 +84,13 @@ func run(only, other string, seconds time.Duration) error {
 	if err != nil {
 		return err
 	}
-	b := &bench{kafka: k, seconds: seconds, other: other, sidecar: &lab.Sidecar{Upstream: k.Addrs(), Dir: data,
+	b := &bench{kafka: k, duration: duration, other: other, sidecar: &lab.Sidecar{Upstream: k.Addrs(), Dir: data,
 		Args: []string{"--group-initial-rebalance-delay", "0s"}}}
 	if err := b.sidecar.Up(); err != nil {
 		return err
 	}
 	defer func() { b.sidecar.Kill() }()
-	fmt.Printf("%-44s %14s %14s %16s  %s\n", "", "Kafka", "sidecar", "result", "promised")
+	fmt.Printf("%-44s %14s %14s %16s  %s\n", "", "Kafka", "sidecar", "result", "target")
 	for _, p := range parts {
 		if only != "" && p.name != only || only == "" && p.long {
 			continue
@@ -101,8 +103,8 @@ func run(only, other string, seconds time.Duration) error {
 }
 
 // row prints one line of the table.
-func row(what, direct, proxied, result, promised string) {
-	fmt.Printf("%-44s %14s %14s %16s  %s\n", what, direct, proxied, result, promised)
+func row(label, direct, proxied, result, target string) {
+	fmt.Printf("%-44s %14s %14s %16s  %s\n", label, direct, proxied, result, target)
 }
 
 func quantile(all []time.Duration, q float64) time.Duration {
@@ -118,18 +120,18 @@ func median(all []float64) float64 {
 	return all[len(all)/2]
 }
 
-// idle: the resident set of a sidecar that has nothing to do.
+// idle measures the resident memory of an idle sidecar.
 func (b *bench) idle() error {
-	time.Sleep(b.seconds)
+	time.Sleep(b.duration)
 	mb, err := residentMB(b.sidecar.Cmd.Process.Pid)
 	if err != nil {
 		return err
 	}
-	row("resident set, idle", "", fmt.Sprintf("%.1f MB", mb), "", "≤ 40 MB")
+	row("RSS, idle", "", fmt.Sprintf("%.1f MB", mb), "", "≤ 40 MB")
 	return nil
 }
 
-// start: from the start of the process to its line "ready", with an empty store.
+// start measures the time from process start to the "ready" log line, with an empty store.
 func (b *bench) start() error {
 	var all []time.Duration
 	for range 20 {
@@ -141,11 +143,11 @@ func (b *bench) start() error {
 		if s.Port, err = lab.Ports(8); err != nil {
 			return err
 		}
-		began := time.Now()
+		start := time.Now()
 		if err := s.Up(); err != nil {
 			return err
 		}
-		all = append(all, time.Since(began))
+		all = append(all, time.Since(start))
 		s.Kill()
 	}
 	row("ready with an empty store, worst of 20 starts", "", quantile(all, 1).Round(time.Millisecond).String(),

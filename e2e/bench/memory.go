@@ -12,44 +12,45 @@ import (
 )
 
 const (
-	mebibytes   = 256 // of the limit in our own manifests
-	manyGroups  = 100
-	manyOffsets = 1000 // each group's
-	everyFew    = 5 * time.Second
+	limitMiB       = 256 // the memory limit in the example manifests
+	manyGroups     = 100
+	manyOffsets    = 1000 // per group
+	commitInterval = 5 * time.Second
 )
 
-// memory: groups with many partitions, in a container's memory. -time is a twelfth of how long it lasts.
+// memory runs groups with many partitions against a sidecar with a memory limit. Each load lasts up to twelve times
+// -time.
 func (b *bench) memory() error {
-	if err := b.topic("wide", manyOffsets); err != nil {
+	if err := b.createTopic("wide", manyOffsets); err != nil {
 		return err
 	}
 	for _, load := range []struct {
 		name string
-		lab.Commits
+		lab.CommitLoad
 	}{
-		{"100 groups × 1,000 partitions every 5 s", lab.Commits{Groups: manyGroups, Every: everyFew}},
-		{"300 groups × 1,000 partitions, once each", lab.Commits{Groups: 300, Each: 5, Rounds: 1}},
+		{"100 groups × 1,000 partitions every 5 s", lab.CommitLoad{Groups: manyGroups, Interval: commitInterval}},
+		{"300 groups × 1,000 partitions, once each", lab.CommitLoad{Groups: 300, GroupsPerConn: 5, Rounds: 1}},
 	} {
-		if err := b.cramped(load.name, load.Commits); err != nil {
+		if err := b.runWithMemoryLimit(load.name, load.CommitLoad); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// cramped has a sidecar of its own bear a load, and says what became of both.
-func (b *bench) cramped(name string, load lab.Commits) error {
+// runWithMemoryLimit runs a load against a new sidecar with limitMiB of memory, and prints the results.
+func (b *bench) runWithMemoryLimit(name string, load lab.CommitLoad) error {
 	dir, err := lab.TempDir("cramped")
 	if err != nil {
 		return err
 	}
-	room, err := lab.NewCramped("bench", mebibytes<<20)
+	cgroup, err := lab.NewMemoryLimit("bench", limitMiB<<20)
 	if err != nil {
 		return err
 	}
-	defer room.Remove()
+	defer cgroup.Remove()
 	s := &lab.Sidecar{Upstream: b.kafka.Addrs(), Dir: dir, Args: []string{"--cluster", "cramped"}}
-	room.Hold(s)
+	cgroup.Confine(s)
 	if err := s.Up(); err != nil {
 		return err
 	}
@@ -58,27 +59,27 @@ func (b *bench) cramped(name string, load lab.Commits) error {
 	if err := firstCommit(s, "first"); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 12*b.seconds)
+	ctx, cancel := context.WithTimeout(context.Background(), 12*b.duration)
 	defer cancel()
-	go func() { // a load on a dead sidecar says nothing
+	go func() { // stop the load if the sidecar dies
 		select {
-		case <-s.Ended():
+		case <-s.Done():
 			cancel()
 		case <-ctx.Done():
 		}
 	}()
-	began := time.Now()
-	o := load.Run(ctx, 0)
-	lasted := time.Since(began)
-	peak, _ := room.Peak()
-	row(name+", 256 MiB", "", fmt.Sprintf("%d commits", o.Commits), fmt.Sprintf("%d failed", o.Failures()), "0 failed")
-	row("  p50, p99, slowest", "", quantile(o.Took, 0.5).Round(time.Millisecond).String(),
-		quantile(o.Took, 0.99).Round(time.Millisecond).String(), quantile(o.Took, 1).Round(time.Millisecond).String())
-	if killed, _ := room.Killed(); killed > 0 || !s.Alive() {
-		row("  it has died", "", lasted.Round(time.Second).String(), fmt.Sprintf("%d killed", killed), "")
+	start := time.Now()
+	result := load.Run(ctx, 0)
+	lasted := time.Since(start)
+	peak, _ := cgroup.Peak()
+	row(name+", 256 MiB", "", fmt.Sprintf("%d commits", result.Commits), fmt.Sprintf("%d failed", result.Failures()), "0 failed")
+	row("  p50, p99, slowest", "", quantile(result.Latencies, 0.5).Round(time.Millisecond).String(),
+		quantile(result.Latencies, 0.99).Round(time.Millisecond).String(), quantile(result.Latencies, 1).Round(time.Millisecond).String())
+	if killed, _ := cgroup.OOMKills(); killed > 0 || !s.Alive() {
+		row("  sidecar died after", "", lasted.Round(time.Second).String(), fmt.Sprintf("%d killed", killed), "")
 		return nil
 	}
-	used, err := cpu(s.Cmd.Process.Pid)
+	used, err := cpuTime(s.Cmd.Process.Pid)
 	if err != nil {
 		return err
 	}
@@ -86,26 +87,27 @@ func (b *bench) cramped(name string, load lab.Commits) error {
 	if err != nil {
 		return err
 	}
-	row("  most memory with the page cache; resident", "", fmt.Sprintf("%.0f MB", float64(peak)/1e6), fmt.Sprintf("%.0f MB", mb), "")
-	row("  CPU", "", fmt.Sprintf("%.2f cores", used.Seconds()/lasted.Seconds()), fmt.Sprintf("%.0f µs/offset", float64(used.Microseconds())/float64(max(1, o.Commits*manyOffsets))), "")
-	if err := load.Verify(o); err != nil {
+	row("  peak memory with page cache; RSS", "", fmt.Sprintf("%.0f MB", float64(peak)/1e6), fmt.Sprintf("%.0f MB", mb), "")
+	row("  CPU", "", fmt.Sprintf("%.2f cores", used.Seconds()/lasted.Seconds()), fmt.Sprintf("%.0f µs/offset", float64(used.Microseconds())/float64(max(1, result.Commits*manyOffsets))), "")
+	if err := load.Verify(result); err != nil {
 		row("  offsets", "", "WRONG", err.Error(), "")
 	}
-	began = time.Now()
+	start = time.Now()
 	if _, err := s.Terminate(time.Minute); err != nil {
-		row("  SIGTERM", "", "unanswered", err.Error(), "")
+		row("  SIGTERM", "", "no exit", err.Error(), "")
 		return nil
 	}
-	row("  SIGTERM to exit", "", time.Since(began).Round(time.Millisecond).String(), "", "")
+	row("  SIGTERM to exit", "", time.Since(start).Round(time.Millisecond).String(), "", "")
 	return nil
 }
 
-// keys: what a commit costs with few and with many committed offsets, their memory, and a start with them.
+// keys measures the cost of a commit with 10,000 and with a million stored offsets, their memory, and the restart
+// time.
 func (b *bench) keys() error {
-	if err := b.topic("committed", 1); err != nil {
+	if err := b.createTopic("committed", 1); err != nil {
 		return err
 	}
-	if err := b.topic("wide", manyOffsets); err != nil {
+	if err := b.createTopic("wide", manyOffsets); err != nil {
 		return err
 	}
 	dir, err := lab.TempDir("keys")
@@ -119,24 +121,24 @@ func (b *bench) keys() error {
 	defer func() { s.Kill() }()
 	var cost []float64
 	for _, groups := range []int{10, 1000} {
-		load := lab.Commits{Addr: s.Addr(), Topic: "wide", Prefix: "wide", Groups: groups, Partitions: manyOffsets, Each: max(1, groups/10), Rounds: 1}
-		began := time.Now()
-		if o := load.Run(context.Background(), 0); o.Failures() > 0 {
-			return fmt.Errorf("of %d commits failed %v", groups, o.Failed)
+		load := lab.CommitLoad{Addr: s.Addr(), Topic: "wide", Prefix: "wide", Groups: groups, Partitions: manyOffsets, GroupsPerConn: max(1, groups/10), Rounds: 1}
+		start := time.Now()
+		if result := load.Run(context.Background(), 0); result.Failures() > 0 {
+			return fmt.Errorf("failures among %d commits: %v", groups, result.Failed)
 		}
-		took := time.Since(began)
-		if err := b.calm(s.Cmd.Process.Pid); err != nil {
+		took := time.Since(start)
+		if err := b.waitIdle(s.Cmd.Process.Pid); err != nil {
 			return err
 		}
-		before, err := cpu(s.Cmd.Process.Pid)
+		before, err := cpuTime(s.Cmd.Process.Pid)
 		if err != nil {
 			return err
 		}
-		all, err := commits(s.Addr(), 64, 4*b.seconds)
+		all, err := runCommitters(s.Addr(), 64, 4*b.duration)
 		if err != nil {
 			return err
 		}
-		after, err := cpu(s.Cmd.Process.Pid)
+		after, err := cpuTime(s.Cmd.Process.Pid)
 		if err != nil {
 			return err
 		}
@@ -146,19 +148,19 @@ func (b *bench) keys() error {
 			return err
 		}
 		row(fmt.Sprintf("%d offsets: CPU per OffsetCommit, p99", groups*manyOffsets), "", fmt.Sprintf("%.1f µs", cost[len(cost)-1]), quantile(all, 0.99).String(), "")
-		row("  resident; time to commit them all", "", fmt.Sprintf("%.0f MB", mb), took.Round(10*time.Millisecond).String(), "")
+		row("  RSS; time to commit them all", "", fmt.Sprintf("%.0f MB", mb), took.Round(10*time.Millisecond).String(), "")
 	}
-	row("  dearer with a million", "", "", fmt.Sprintf("× %.2f", cost[1]/cost[0]), "≤ 1.5")
+	row("  CPU ratio, 1M to 10,000 offsets", "", "", fmt.Sprintf("× %.2f", cost[1]/cost[0]), "≤ 1.5")
 	if status, err := s.Terminate(time.Minute); err != nil || status != 0 {
-		return errors.Join(err, fmt.Errorf("its exit status is %d", status))
+		return errors.Join(err, fmt.Errorf("the sidecar exited with status %d", status))
 	}
 	var starts []time.Duration
 	for range 3 {
-		began := time.Now()
+		start := time.Now()
 		if err := s.Up(); err != nil {
 			return err
 		}
-		starts = append(starts, time.Since(began))
+		starts = append(starts, time.Since(start))
 		if len(starts) == 3 {
 			break
 		}
@@ -171,14 +173,15 @@ func (b *bench) keys() error {
 	if err != nil {
 		return err
 	}
-	row("ready with them, after an orderly end; killed", "", starts[0].Round(10*time.Millisecond).String(), slices.Max(starts[1:]).Round(10*time.Millisecond).String(), "≤ 3 s")
-	row("  resident then", "", fmt.Sprintf("%.0f MB", mb), "", "≤ 300 MB")
+	row("ready with 1M offsets: after SIGTERM; kill", "", starts[0].Round(10*time.Millisecond).String(), slices.Max(starts[1:]).Round(10*time.Millisecond).String(), "≤ 3 s")
+	row("  RSS after the restart", "", fmt.Sprintf("%.0f MB", mb), "", "≤ 300 MB")
 	return nil
 }
 
-// groups: the memory that 10,000 groups leave behind, each used once, as by programs that take a new group id at each start.
+// groups measures the memory left behind by 10,000 groups that are each used once, as by programs that pick a new
+// group id on every start.
 func (b *bench) groups() error {
-	if err := b.topic("once", 1); err != nil {
+	if err := b.createTopic("once", 1); err != nil {
 		return err
 	}
 	dir, err := lab.TempDir("groups")
@@ -190,36 +193,37 @@ func (b *bench) groups() error {
 		return err
 	}
 	defer func() { s.Kill() }()
-	time.Sleep(2 * b.seconds)
+	time.Sleep(2 * b.duration)
 	before, err := residentMB(s.Cmd.Process.Pid)
 	if err != nil {
 		return err
 	}
-	load := lab.Commits{Addr: s.Addr(), Topic: "once", Prefix: "once", Groups: 10_000, Partitions: 1, Each: 200, Rounds: 1}
-	began := time.Now()
-	o := load.Run(context.Background(), 0)
-	row("10,000 groups that are used once", "", time.Since(began).Round(time.Second).String(), fmt.Sprintf("%d failed", o.Failures()), "")
+	load := lab.CommitLoad{Addr: s.Addr(), Topic: "once", Prefix: "once", Groups: 10_000, Partitions: 1, GroupsPerConn: 200, Rounds: 1}
+	start := time.Now()
+	result := load.Run(context.Background(), 0)
+	row("10,000 groups that are used once", "", time.Since(start).Round(time.Second).String(), fmt.Sprintf("%d failed", result.Failures()), "")
 	time.Sleep(2 * time.Minute)
 	after, err := residentMB(s.Cmd.Process.Pid)
 	if err != nil {
 		return err
 	}
-	row("  resident before, and two minutes later", "", fmt.Sprintf("%.0f MB", before), fmt.Sprintf("%.0f MB", after), "+ 30 MB")
+	row("  RSS before, and two minutes later", "", fmt.Sprintf("%.0f MB", before), fmt.Sprintf("%.0f MB", after), "+ 30 MB")
 	return nil
 }
 
-// calm waits until a process has done what it had begun: compactions, for example, begin only seconds after what they are for.
-func (b *bench) calm(pid int) error {
-	time.Sleep(2 * b.seconds)
+// waitIdle waits until a process uses almost no CPU. It sleeps first, because a compaction starts some seconds after
+// the writes.
+func (b *bench) waitIdle(pid int) error {
+	time.Sleep(2 * b.duration)
 	for range 60 {
-		before, err := cpu(pid)
+		before, err := cpuTime(pid)
 		if err != nil {
 			return err
 		}
 		time.Sleep(time.Second)
-		if after, err := cpu(pid); err != nil || after-before < 100*time.Millisecond {
+		if after, err := cpuTime(pid); err != nil || after-before < 100*time.Millisecond {
 			return err
 		}
 	}
-	return errors.New("it does not come to rest")
+	return errors.New("the sidecar did not become idle")
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// givenBack is the time after a load in which a sidecar returns its memory.
-const givenBack = 30 * time.Second
+// memoryReleaseDelay is how long a sidecar takes to return memory to the OS after a load.
+const memoryReleaseDelay = 30 * time.Second
 
-// mirrored: the memory of a sidecar while a million offsets are committed and written to Kafka, and afterwards. With -against, the
-// other build comes first.
+// mirrored measures a sidecar's memory while a million offsets are committed and mirrored, and afterwards. With
+// -against, it measures the other build first.
 func (b *bench) mirrored() error {
-	if err := b.topic("wide", manyOffsets); err != nil {
+	if err := b.createTopic("wide", manyOffsets); err != nil {
 		return err
 	}
 	if b.other != "" {
@@ -39,31 +39,31 @@ func (b *bench) mirrorMillion(build string, command func(*exec.Cmd)) error {
 	if err := firstCommit(s, "first-"+build); err != nil {
 		return err
 	}
-	load := lab.Commits{Addr: s.Addr(), Topic: "wide", Prefix: build, Groups: 1000, Partitions: manyOffsets, Each: 100, Rounds: 1}
-	began := time.Now()
-	o := load.Run(context.Background(), 0)
+	load := lab.CommitLoad{Addr: s.Addr(), Topic: "wide", Prefix: build, Groups: 1000, Partitions: manyOffsets, GroupsPerConn: 100, Rounds: 1}
+	start := time.Now()
+	result := load.Run(context.Background(), 0)
 	load.Addr = b.kafka.Addrs()
-	if err := lab.Eventually(5*time.Minute, func() error { time.Sleep(b.seconds); return load.Verify(o) }); err != nil {
-		return fmt.Errorf("at Kafka: %w", err)
+	if err := lab.Eventually(5*time.Minute, func() error { time.Sleep(b.duration); return load.Verify(result) }); err != nil {
+		return fmt.Errorf("verify the mirrored offsets: %w", err)
 	}
-	row(build+" build: a million offsets, until Kafka has them", "", time.Since(began).Round(time.Second).String(), fmt.Sprintf("%d failed", o.Failures()), "")
-	time.Sleep(givenBack)
-	for _, of := range [][3]string{{"resident at most", "VmHWM:"}, {"resident at rest", "VmRSS:", "≤ 300 MB"}, {"of that, pages of files", "RssFile:"}} {
-		mb, err := statusMB(s.Cmd.Process.Pid, of[1])
+	row(build+" build: commit and mirror 1M offsets", "", time.Since(start).Round(time.Second).String(), fmt.Sprintf("%d failed", result.Failures()), "")
+	time.Sleep(memoryReleaseDelay)
+	for _, stat := range [][3]string{{"peak RSS", "VmHWM:"}, {"RSS when idle", "VmRSS:", "≤ 300 MB"}, {"of which file-backed", "RssFile:"}} {
+		mb, err := statusMB(s.Cmd.Process.Pid, stat[1])
 		if err != nil {
 			return err
 		}
-		row("  "+of[0], "", fmt.Sprintf("%.0f MB", mb), "", of[2])
+		row("  "+stat[0], "", fmt.Sprintf("%.0f MB", mb), "", stat[2])
 	}
 	return nil
 }
 
-// firstCommit waits until a commit succeeds: a new Kafka makes its topic of offsets first.
+// firstCommit waits until a commit succeeds. A new Kafka first has to create __consumer_offsets.
 func firstCommit(s *lab.Sidecar, prefix string) error {
 	return lab.Eventually(time.Minute, func() error {
-		first := lab.Commits{Addr: s.Addr(), Topic: "wide", Prefix: prefix, Groups: 1, Partitions: 1, Rounds: 1}
-		if o := first.Run(context.Background(), 0); o.Failures() > 0 {
-			return fmt.Errorf("the first commit: %v", o.Failed)
+		first := lab.CommitLoad{Addr: s.Addr(), Topic: "wide", Prefix: prefix, Groups: 1, Partitions: 1, Rounds: 1}
+		if result := first.Run(context.Background(), 0); result.Failures() > 0 {
+			return fmt.Errorf("the first commit: %v", result.Failed)
 		}
 		return nil
 	})

@@ -43,7 +43,7 @@ func timePipeline(addr, group string, requests []byte, count int) (time.Duration
 		return 0, err
 	}
 	defer func() { _ = c.Close() }()
-	if err := coordinatorReady(c, group); err != nil {
+	if err := waitCoordinator(c, group); err != nil {
 		return 0, err
 	}
 	started := time.Now()

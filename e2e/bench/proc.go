@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// residentMB reads a process's resident set.
+// residentMB returns a process's resident set size.
 func residentMB(pid int) (float64, error) { return statusMB(pid, "VmRSS:") }
 
-// peakMB is the most that it ever was.
+// peakMB returns a process's peak resident set size.
 func peakMB(pid int) (float64, error) { return statusMB(pid, "VmHWM:") }
 
 func statusMB(pid int, name string) (float64, error) {
@@ -28,8 +28,8 @@ func statusMB(pid int, name string) (float64, error) {
 	return 0, fmt.Errorf("no %s of process %d", name, pid)
 }
 
-// cpu is the processor time a process has used, user and system.
-func cpu(pid int) (time.Duration, error) {
+// cpuTime returns the user and system time that a process has used.
+func cpuTime(pid int) (time.Duration, error) {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, err

@@ -9,13 +9,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-const copied = 100 // records a transaction
+const recordsPerTxn = 100
 
-// transactions: one copier, which reads a hundred records, writes them to another topic, and commits that with its offsets; Kafka and
-// the sidecar in turns. Behind the sidecar its group is at home here first, and moves at its first transaction.
+// transactions measures a copier that reads 100 records, writes them to another topic and commits them with its
+// offsets, alternating between Kafka and the sidecar. Behind the sidecar, the group starts locally and migrates
+// upstream with its first transaction.
 func (b *bench) transactions() error {
 	for _, name := range []string{"copied", "copies"} {
-		if err := b.topic(name, 1); err != nil {
+		if err := b.createTopic(name, 1); err != nil {
 			return err
 		}
 	}
@@ -38,13 +39,13 @@ func (b *bench) transactions() error {
 	direct, proxied := median(rates[0]), median(rates[1])
 	row("transactions of 100 records with an offset", fmt.Sprintf("%.0f/s", direct), fmt.Sprintf("%.0f/s", proxied), fmt.Sprintf("× %.2f", proxied/direct), "≥ 0.9")
 	p50 := [2]time.Duration{quantile(took[0], 0.5), quantile(took[1], 0.5)}
-	row("their commit, p50", p50[0].String(), p50[1].String(), "+ "+(p50[1]-p50[0]).String(), "≤ 1 ms")
+	row("transaction commit, p50", p50[0].String(), p50[1].String(), "+ "+(p50[1]-p50[0]).String(), "≤ 1 ms")
 	row("from a group's first record to its first commit", first[0].Round(time.Millisecond).String(), first[1].Round(time.Millisecond).String(), "", "≤ 5 s more, once")
 	return nil
 }
 
-// transact copies for some time. It gives the transactions a second, how long each commit took, and how long the first took from the
-// first record on.
+// transact copies for -time. It returns transactions per second, the latency of each commit, and the time from the
+// first record to the first commit.
 func (b *bench) transact(addr, id string) (rate float64, took []time.Duration, first time.Duration, err error) {
 	session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(addr), kgo.TransactionalID(id), kgo.ConsumerGroup(id), kgo.ConsumeTopics("copied"),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()),
@@ -55,17 +56,17 @@ func (b *bench) transact(addr, id string) (rate float64, took []time.Duration, f
 	defer session.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	var saw, measured time.Time
-	for measured.IsZero() || time.Since(measured) < b.seconds {
-		fetches := session.PollRecords(ctx, copied)
+	var firstRecordAt, firstCommitAt time.Time
+	for firstCommitAt.IsZero() || time.Since(firstCommitAt) < b.duration {
+		fetches := session.PollRecords(ctx, recordsPerTxn)
 		if err := errors.Join(ctx.Err(), fetches.Err()); err != nil {
 			return 0, nil, 0, err
 		}
 		if fetches.NumRecords() == 0 {
 			continue
 		}
-		if saw.IsZero() {
-			saw = time.Now()
+		if firstRecordAt.IsZero() {
+			firstRecordAt = time.Now()
 		}
 		if err := session.Begin(); err != nil {
 			return 0, nil, 0, err
@@ -78,14 +79,14 @@ func (b *bench) transact(addr, id string) (rate float64, took []time.Duration, f
 		switch {
 		case err != nil:
 			return 0, nil, 0, err
-		case committed && measured.IsZero():
-			first = time.Since(saw)
-			measured = time.Now()
+		case committed && firstCommitAt.IsZero():
+			first = time.Since(firstRecordAt)
+			firstCommitAt = time.Now()
 		case committed:
 			took = append(took, time.Since(began))
 		}
 	}
-	return float64(len(took)) / time.Since(measured).Seconds(), took, first, nil
+	return float64(len(took)) / time.Since(firstCommitAt).Seconds(), took, first, nil
 }
 
 func (b *bench) fill(topic string, size, records int) error {

@@ -1,4 +1,4 @@
-// Package collector is an OpenTelemetry collector for tests: the real one, with its OTLP receiver and a single exporter.
+// Package collector builds an OpenTelemetry collector for tests, with only the OTLP receiver and one exporter.
 package collector
 
 import (
@@ -15,7 +15,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// Run is the collector's command line, whose configuration comes from scheme.
+// Run runs the collector's command line. scheme is the default scheme of the configuration provider.
 func Run(scheme string, from confmap.ProviderFactory, to exporter.Factory) {
 	command := otelcol.NewCommand(otelcol.CollectorSettings{
 		BuildInfo: component.BuildInfo{Command: "otelcol", Version: "for tests"},
@@ -31,13 +31,13 @@ func Run(scheme string, from confmap.ProviderFactory, to exporter.Factory) {
 			ProviderFactories: []confmap.ProviderFactory{from}, DefaultScheme: scheme,
 		}},
 	})
-	if command.Execute() != nil { // it has said why
+	if command.Execute() != nil { // Execute has printed the error
 		os.Exit(1)
 	}
 }
 
-// logs is what the collector tells of itself, in lines as the public image writes them. Its usual factory would have it send
-// traces and metrics, too, and takes longer to compile than all the rest.
+// logs provides the collector's own logging, in the format of the public image. The default factory also exports
+// traces and metrics, and takes longer to compile than everything else here.
 var logs = telemetry.NewFactory(func() component.Config { return &struct{}{} },
 	telemetry.WithCreateLogger(func(context.Context, telemetry.LoggerSettings, component.Config) (*zap.Logger, component.ShutdownFunc, error) {
 		logger, err := zap.NewDevelopment()

@@ -10,13 +10,13 @@ import (
 	"time"
 )
 
-// Cluster is several sidecars that are one coordinator.
+// Cluster is a set of sidecars that act as one coordinator.
 type Cluster struct {
 	Name     string
 	Sidecars []*Sidecar
 }
 
-// Members is what the sidecar's page /members says, as far as it is of use here.
+// Members holds the fields of the /members response that the tests use.
 type Members struct {
 	Summary   string   `json:"summary"`
 	ClusterID string   `json:"cluster_id"`
@@ -24,7 +24,7 @@ type Members struct {
 	Members   []Member `json:"members"`
 }
 
-// Member is one line of it.
+// Member is one sidecar in the /members response.
 type Member struct {
 	ID     string `json:"id"`
 	Self   bool   `json:"self"`
@@ -36,8 +36,8 @@ type Member struct {
 	Zone   string `json:"zone"`
 }
 
-// NewCluster prepares sidecars that know each other's gossip addresses; the first expect of them may found the cluster.
-// Further arguments are given to all.
+// NewCluster configures n sidecars that join each other, without starting them. If expect is positive, it is passed
+// as --bootstrap-expect. Every sidecar also gets args.
 func NewCluster(name, upstream string, n, expect int, args ...string) (*Cluster, error) {
 	c := &Cluster{Name: name}
 	for range n {
@@ -48,7 +48,7 @@ func NewCluster(name, upstream string, n, expect int, args ...string) (*Cluster,
 		c.Sidecars = append(c.Sidecars, &Sidecar{Upstream: upstream, Dir: dir})
 	}
 	for _, s := range c.Sidecars {
-		if err := s.Move(); err != nil {
+		if err := s.AssignPeerPorts(); err != nil {
 			return nil, err
 		}
 	}
@@ -59,12 +59,12 @@ func NewCluster(name, upstream string, n, expect int, args ...string) (*Cluster,
 		}
 		s.Args = append(s.Args, args...)
 	}
-	c.Introduce()
+	c.SetJoinAddrs()
 	return c, nil
 }
 
-// Move gives a sidecar other ports for gossip and peers, from its next start on.
-func (s *Sidecar) Move() error {
+// AssignPeerPorts picks new gossip and peer ports, which the sidecar uses from its next start.
+func (s *Sidecar) AssignPeerPorts() error {
 	port, err := Ports(2)
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func (s *Sidecar) Move() error {
 	return nil
 }
 
-// Wipe empties a sidecar's data directory: at its next start it is a new one.
+// Wipe empties the data directory, so that the sidecar next starts as a new member.
 func (s *Sidecar) Wipe() error {
 	if err := os.RemoveAll(s.Dir); err != nil {
 		return err
@@ -82,8 +82,8 @@ func (s *Sidecar) Wipe() error {
 	return os.MkdirAll(s.Dir, 0o755)
 }
 
-// Introduce tells all of them where the others are, from their next start on.
-func (c *Cluster) Introduce() {
+// SetJoinAddrs sets each sidecar's --join to the current gossip addresses. It takes effect at the next start.
+func (c *Cluster) SetJoinAddrs() {
 	var all []string
 	for _, s := range c.Sidecars {
 		all = append(all, s.Gossip)
@@ -93,7 +93,7 @@ func (c *Cluster) Introduce() {
 	}
 }
 
-// Up starts all and waits until they are one cluster with so many voters.
+// Up starts all sidecars and waits until they form a cluster with the given number of voters.
 func (c *Cluster) Up(voters int) error {
 	for _, s := range c.Sidecars {
 		if err := s.Start(); err != nil {
@@ -105,20 +105,20 @@ func (c *Cluster) Up(voters int) error {
 			return err
 		}
 	}
-	return c.Settled(60*time.Second, voters)
+	return c.WaitSettled(60*time.Second, voters)
 }
 
-// Kill ends all that run.
+// Kill kills all running sidecars.
 func (c *Cluster) Kill() {
 	for _, s := range c.Sidecars {
 		if s.Process != nil && s.Alive() {
-			_ = s.Signal(syscall.SIGCONT) // one that is stopped
+			_ = s.Signal(syscall.SIGCONT) // it may be paused
 			s.Kill()
 		}
 	}
 }
 
-// Active is the sidecar whose coordinator answers; an error if there is none, or more than one says so.
+// Active returns the active sidecar. It fails unless exactly one sidecar reports that it is active.
 func (c *Cluster) Active() (*Sidecar, error) {
 	var active *Sidecar
 	var failed error
@@ -128,7 +128,7 @@ func (c *Cluster) Active() (*Sidecar, error) {
 		}
 		value, err := s.Metric("offset_sidecar_active")
 		switch {
-		case err != nil: // it may be stopped, or not ready yet
+		case err != nil: // it may be paused, or not ready yet
 			failed = errors.Join(failed, fmt.Errorf("sidecar %d: %w", i, err))
 		case value == 1 && active != nil:
 			return nil, errors.New("two sidecars are active")
@@ -142,14 +142,15 @@ func (c *Cluster) Active() (*Sidecar, error) {
 	return active, nil
 }
 
-// Members asks for the cluster as this sidecar sees it.
+// Members returns this sidecar's view of the cluster.
 func (s *Sidecar) Members() (m Members, err error) {
-	return m, s.page("/members", &m)
+	return m, s.getJSON("/members", &m)
 }
 
-// Settled waits until one of the sidecars that run is active, and all of them know it; so many voters run, and none of
-// them lacks much. One that was killed several times may be kept out of the in-sync set for longer.
-func (c *Cluster) Settled(within time.Duration, voters int) error {
+// WaitSettled waits until one sidecar is active, all running sidecars agree on it, and the given number of voters are
+// alive and nearly caught up. It does not wait for the in-sync set, which can exclude a sidecar for longer after
+// repeated kills.
+func (c *Cluster) WaitSettled(within time.Duration, voters int) error {
 	return Eventually(within, func() error {
 		active, err := c.Active()
 		if err != nil {
@@ -172,13 +173,13 @@ func (c *Cluster) Settled(within time.Duration, voters int) error {
 			}
 		}
 		if have != voters {
-			return fmt.Errorf("%d voters run, not %d: %s", have, voters, seen.Summary)
+			return fmt.Errorf("%d voters are alive, want %d: %s", have, voters, seen.Summary)
 		}
 		for i, s := range c.Sidecars {
 			if s.Process == nil || !s.Alive() {
 				continue
 			}
-			if err := s.follows(id, seen.ClusterID); err != nil {
+			if err := s.checkFollows(id, seen.ClusterID); err != nil {
 				return fmt.Errorf("sidecar %d: %w", i, err)
 			}
 		}
@@ -186,16 +187,16 @@ func (c *Cluster) Settled(within time.Duration, voters int) error {
 	})
 }
 
-// follows says whether the sidecar takes that one for active.
-func (s *Sidecar) follows(id, clusterID string) error {
+// checkFollows returns an error unless s sees the member id as the active sidecar of the given cluster.
+func (s *Sidecar) checkFollows(id, clusterID string) error {
 	m, err := s.Members()
 	if err != nil {
 		return err
 	}
 	for _, o := range m.Members {
-		if o.ID == id && o.Active && (m.ClusterID == clusterID || m.ClusterID == "") { // who only forwards was perhaps never told
+		if o.ID == id && o.Active && (m.ClusterID == clusterID || m.ClusterID == "") { // a forwarder may not know the id
 			return nil
 		}
 	}
-	return fmt.Errorf("it does not know that %s is active in the cluster %s: %s", id, clusterID, m.Summary)
+	return fmt.Errorf("does not see %s as the active sidecar of cluster %s: %s", id, clusterID, m.Summary)
 }

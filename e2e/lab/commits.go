@@ -14,84 +14,86 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Commits is a load: simple groups that commit all partitions of a topic, each on a connection of its own.
-type Commits struct {
-	Addr       string
-	Topic      string
-	Prefix     string // of the groups' names
-	Groups     int
-	Partitions int           // each group's, in one request
-	Each       int           // groups on one connection, in turns; 0 is 1
-	Every      time.Duration // a round of all groups begins so long after the last; 0: at once
-	Rounds     int           // 0: until the context is done
+// CommitLoad is a workload of groups without members. In each round, every group commits the round's number as the
+// offset of all its partitions.
+type CommitLoad struct {
+	Addr          string
+	Topic         string
+	Prefix        string // of the group names
+	Groups        int
+	Partitions    int           // per commit request
+	GroupsPerConn int           // groups that take turns on one connection; 0 means 1
+	Interval      time.Duration // between the starts of two rounds; 0 means no pause
+	Rounds        int           // 0 means until the context is done
 }
 
-// Outcome is what became of a load.
-type Outcome struct {
-	Commits int // requests that were acknowledged
-	Took    []time.Duration
-	Failed  map[string]int // by what went wrong
-	Rounds  []int64        // by group: the last one acknowledged, which is the offset of its partitions, or 0
-	Tried   []int64        // and the last one sent
+// LoadResult is the result of running a CommitLoad.
+type LoadResult struct {
+	Commits   int // acknowledged requests
+	Latencies []time.Duration
+	Failed    map[string]int // counts by error text
+	LastAcked []int64        // per group: the last acknowledged offset, or 0
+	LastSent  []int64        // per group: the last offset sent
 }
 
-// Failures is how many commits have failed.
-func (o *Outcome) Failures() (n int) {
-	for _, times := range o.Failed {
+// Failures returns the number of failed commits.
+func (result *LoadResult) Failures() (n int) {
+	for _, times := range result.Failed {
 		n += times
 	}
 	return n
 }
 
-// group names the i-th.
-func (c *Commits) group(i int) string { return fmt.Sprintf("%s-%d", c.Prefix, i) }
+// group returns the name of group i.
+func (c *CommitLoad) group(i int) string { return fmt.Sprintf("%s-%d", c.Prefix, i) }
 
-// Run commits; a commit that fails is not sent again, but a new connection is made for the next. Offsets begin at from+1.
-func (c *Commits) Run(ctx context.Context, from int64) *Outcome {
-	each := max(c.Each, 1)
-	o := &Outcome{Failed: map[string]int{}, Rounds: make([]int64, c.Groups), Tried: make([]int64, c.Groups)}
+// Run runs the load, starting at offset from+1. Failed commits are not retried. A broken connection is redialed for
+// the next commit.
+func (c *CommitLoad) Run(ctx context.Context, from int64) *LoadResult {
+	perConn := max(c.GroupsPerConn, 1)
+	result := &LoadResult{Failed: map[string]int{}, LastAcked: make([]int64, c.Groups), LastSent: make([]int64, c.Groups)}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	conns := (c.Groups + each - 1) / each
+	conns := (c.Groups + perConn - 1) / perConn
 	for n := range conns {
 		wg.Go(func() {
-			groups := make([]int, 0, each)
-			for i := n * each; i < min((n+1)*each, c.Groups); i++ {
+			groups := make([]int, 0, perConn)
+			for i := n * perConn; i < min((n+1)*perConn, c.Groups); i++ {
 				groups = append(groups, i)
 			}
-			if c.Every > 0 { // spread, as independent consumers are
-				pause(ctx, c.Every*time.Duration(n)/time.Duration(conns))
+			if c.Interval > 0 { // stagger the connections, like independent consumers
+				sleep(ctx, c.Interval*time.Duration(n)/time.Duration(conns))
 			}
 			c.commit(ctx, from, groups, func(group int, round int64, took time.Duration, err error) {
 				mu.Lock()
 				defer mu.Unlock()
-				o.Tried[group] = round
+				result.LastSent[group] = round
 				if err != nil {
-					o.Failed[err.Error()]++
+					result.Failed[err.Error()]++
 					return
 				}
-				o.Commits++
-				o.Took = append(o.Took, took)
-				o.Rounds[group] = round
+				result.Commits++
+				result.Latencies = append(result.Latencies, took)
+				result.LastAcked[group] = round
 			})
 		})
 	}
 	wg.Wait()
-	return o
+	return result
 }
 
-func pause(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-ctx.Done():
 	}
 }
 
-func (c *Commits) commit(ctx context.Context, from int64, groups []int, told func(int, int64, time.Duration, error)) {
-	var conn *Wire
+func (c *CommitLoad) commit(ctx context.Context, from int64, groups []int, report func(int, int64, time.Duration, error)) {
+	var conn *Conn
 	defer func() { conn.Close() }()
 	for round := from + 1; ctx.Err() == nil && (c.Rounds == 0 || round <= from+int64(c.Rounds)); round++ {
-		began := time.Now()
+		start := time.Now()
 		for _, i := range groups {
 			if ctx.Err() != nil {
 				return
@@ -104,21 +106,22 @@ func (c *Commits) commit(ctx context.Context, from int64, groups []int, told fun
 			if err == nil {
 				err = conn.Commit(c.group(i), c.Topic, c.Partitions, round)
 			}
-			if cause := lost(err); cause != nil {
+			if cause := connectionError(err); cause != nil {
 				conn.Close()
 				conn, err = nil, fmt.Errorf("connection: %w", cause)
-				pause(ctx, 100*time.Millisecond)
+				sleep(ctx, 100*time.Millisecond)
 			}
-			told(i, round, time.Since(sent), err)
+			report(i, round, time.Since(sent), err)
 		}
-		if c.Every > 0 {
-			pause(ctx, c.Every-time.Since(began))
+		if c.Interval > 0 {
+			sleep(ctx, c.Interval-time.Since(start))
 		}
 	}
 }
 
-// lost says why a connection is of no use any more, without its addresses; nil: it is.
-func lost(err error) error {
+// connectionError returns the cause of err, without addresses, if err means that the connection is broken. Otherwise
+// it returns nil.
+func connectionError(err error) error {
 	if network := (*net.OpError)(nil); errors.As(err, &network) {
 		return network.Err
 	}
@@ -128,8 +131,9 @@ func lost(err error) error {
 	return nil
 }
 
-// Verify asks for all offsets, and says what is wrong: each group has the last that was acknowledged, or a newer one that was sent.
-func (c *Commits) Verify(o *Outcome) error {
+// Verify fetches every group's offsets and checks that they are at least the last acknowledged commit and at most the
+// last one sent.
+func (c *CommitLoad) Verify(result *LoadResult) error {
 	conn, err := Dial(c.Addr)
 	if err != nil {
 		return err
@@ -140,87 +144,87 @@ func (c *Commits) Verify(o *Outcome) error {
 		if err != nil {
 			return fmt.Errorf("offsets of %s: %w", c.group(i), err)
 		}
-		if o.Rounds[i] > 0 && len(offsets) != c.Partitions {
-			return fmt.Errorf("%s has %d offsets, of %d", c.group(i), len(offsets), c.Partitions)
+		if result.LastAcked[i] > 0 && len(offsets) != c.Partitions {
+			return fmt.Errorf("%s has %d offsets, want %d", c.group(i), len(offsets), c.Partitions)
 		}
 		for p, offset := range offsets {
-			if offset != offsets[0] || offset < o.Rounds[i] || offset > o.Tried[i] {
-				return fmt.Errorf("%s is at %d in partition %d and at %d in partition 0; %d was acknowledged last, %d sent", c.group(i), offset, p, offsets[0], o.Rounds[i], o.Tried[i])
+			if offset != offsets[0] || offset < result.LastAcked[i] || offset > result.LastSent[i] {
+				return fmt.Errorf("%s is at %d in partition %d and at %d in partition 0; last acknowledged %d, last sent %d", c.group(i), offset, p, offsets[0], result.LastAcked[i], result.LastSent[i])
 			}
 		}
 	}
 	return nil
 }
 
-// Wire is a connection on which one request is asked after the other.
-type Wire struct {
-	conn         net.Conn
-	frame, reply []byte
-	commit       *kmsg.OffsetCommitRequest // the last, whose room the next takes
+// Conn is a minimal Kafka connection with one request in flight at a time.
+type Conn struct {
+	conn            net.Conn
+	frame, response []byte
+	commit          *kmsg.OffsetCommitRequest // reused to avoid allocations
 }
 
-// wireTimeout is longer than anybody may take for a reply.
-const wireTimeout = time.Minute
+// requestTimeout is longer than any response should take.
+const requestTimeout = time.Minute
 
-// Dial connects.
-func Dial(addr string) (*Wire, error) {
+// Dial connects to a broker or a sidecar.
+func Dial(addr string) (*Conn, error) {
 	conn, err := net.DialTimeout("tcp", addr, 10*time.Second)
 	if err != nil {
 		return nil, err
 	}
-	return &Wire{conn: conn}, nil
+	return &Conn{conn: conn}, nil
 }
 
-// Close closes the connection, if there is one.
-func (w *Wire) Close() {
-	if w != nil {
-		_ = w.conn.Close()
+// Close closes the connection. It does nothing if w is nil.
+func (c *Conn) Close() {
+	if c != nil {
+		_ = c.conn.Close()
 	}
 }
 
-// exchange gives the reply, which holds until the next, from behind the correlation id.
-func (w *Wire) exchange(req kmsg.Request) ([]byte, error) {
-	w.frame = kmsg.NewRequestFormatter(kmsg.FormatterClientID("lab")).AppendRequest(w.frame[:0], req, 1)
-	_ = w.conn.SetDeadline(time.Now().Add(wireTimeout))
-	if _, err := w.conn.Write(w.frame); err != nil {
+// exchange sends req and returns the response after its correlation id. The bytes are valid until the next call.
+func (c *Conn) exchange(req kmsg.Request) ([]byte, error) {
+	c.frame = kmsg.NewRequestFormatter(kmsg.FormatterClientID("lab")).AppendRequest(c.frame[:0], req, 1)
+	_ = c.conn.SetDeadline(time.Now().Add(requestTimeout))
+	if _, err := c.conn.Write(c.frame); err != nil {
 		return nil, err
 	}
 	var head [8]byte
-	if _, err := io.ReadFull(w.conn, head[:]); err != nil {
+	if _, err := io.ReadFull(c.conn, head[:]); err != nil {
 		return nil, err
 	}
 	n := int(binary.BigEndian.Uint32(head[:])) - 4
-	if cap(w.reply) < n {
-		w.reply = make([]byte, n)
+	if cap(c.response) < n {
+		c.response = make([]byte, n)
 	}
-	w.reply = w.reply[:n]
-	_, err := io.ReadFull(w.conn, w.reply)
-	return w.reply, err
+	c.response = c.response[:n]
+	_, err := io.ReadFull(c.conn, c.response)
+	return c.response, err
 }
 
-// Commit commits an offset for the first partitions of a topic. It fails with the first error among them.
-func (w *Wire) Commit(group, topic string, partitions int, offset int64) error {
-	if w.commit == nil || len(w.commit.Topics[0].Partitions) != partitions {
-		w.commit = kmsg.NewPtrOffsetCommitRequest()
-		w.commit.Version, w.commit.Generation = 7, -1
+// Commit commits offset for partitions 0 to partitions-1 of a topic. It returns the first partition error.
+func (c *Conn) Commit(group, topic string, partitions int, offset int64) error {
+	if c.commit == nil || len(c.commit.Topics[0].Partitions) != partitions {
+		c.commit = kmsg.NewPtrOffsetCommitRequest()
+		c.commit.Version, c.commit.Generation = 7, -1
 		t := kmsg.NewOffsetCommitRequestTopic()
 		for p := range partitions {
 			one := kmsg.NewOffsetCommitRequestTopicPartition()
 			one.Partition = int32(p)
 			t.Partitions = append(t.Partitions, one)
 		}
-		w.commit.Topics = append(w.commit.Topics, t)
+		c.commit.Topics = append(c.commit.Topics, t)
 	}
-	w.commit.Group, w.commit.Topics[0].Topic = group, topic
-	for i := range w.commit.Topics[0].Partitions {
-		w.commit.Topics[0].Partitions[i].Offset = offset
+	c.commit.Group, c.commit.Topics[0].Topic = group, topic
+	for i := range c.commit.Topics[0].Partitions {
+		c.commit.Topics[0].Partitions[i].Offset = offset
 	}
-	reply, err := w.exchange(w.commit)
+	response, err := c.exchange(c.commit)
 	if err != nil {
 		return err
 	}
-	resp := w.commit.ResponseKind().(*kmsg.OffsetCommitResponse)
-	if err := resp.ReadFrom(reply); err != nil {
+	resp := c.commit.ResponseKind().(*kmsg.OffsetCommitResponse)
+	if err := resp.ReadFrom(response); err != nil {
 		return err
 	}
 	for _, t := range resp.Topics {
@@ -233,16 +237,16 @@ func (w *Wire) Commit(group, topic string, partitions int, offset int64) error {
 	return nil
 }
 
-// Offsets gives all committed offsets of a group that has them in one topic, by partition.
-func (w *Wire) Offsets(group string) (map[int32]int64, error) {
+// Offsets returns a group's committed offsets by partition. The group must have offsets in only one topic.
+func (c *Conn) Offsets(group string) (map[int32]int64, error) {
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Version, req.Group, req.Topics = 5, group, nil
-	reply, err := w.exchange(req)
+	response, err := c.exchange(req)
 	if err != nil {
 		return nil, err
 	}
 	resp := req.ResponseKind().(*kmsg.OffsetFetchResponse)
-	if err := resp.ReadFrom(reply); err != nil {
+	if err := resp.ReadFrom(response); err != nil {
 		return nil, err
 	}
 	all := map[int32]int64{}

@@ -23,17 +23,17 @@ const (
 	Oldest = "2.8.2"
 )
 
-// KafkaConfig is one Kafka cluster on loopback.
+// KafkaConfig describes a Kafka cluster on loopback.
 type KafkaConfig struct {
-	Version  string            // "" is Newest
-	Brokers  int               // 0 is 1; their ids count from 1
-	Dir      string            // of its data and logs
-	Props    map[string]string // more broker properties
-	Feature  string            // one that is not at its newest level, as NAME=LEVEL
-	Heap     string            // "" is 512m, or 320m each for several
-	Tuned    bool              // with a server's compiler and collector: for measurements
-	Secured  int               // port of one more listener of a single broker, for SASL_SSL at localhost; the rest is in Props
-	Redpanda bool              // Addrs is that of a Redpanda stand-in in front of the brokers
+	Version    string            // defaults to Newest
+	Brokers    int               // defaults to 1; ids start at 1
+	Dir        string            // for data and logs
+	Props      map[string]string // extra broker properties
+	Feature    string            // a feature to downgrade, as NAME=LEVEL
+	Heap       string            // defaults to 512m, or 320m each for several brokers
+	Tuned      bool              // use the full JIT compiler and G1, for benchmarks
+	SecurePort int               // adds a SASL_SSL listener on localhost to a single broker; configure it in Props
+	Redpanda   bool              // put a Redpanda stand-in in front of the brokers; Addrs returns its address
 }
 
 // Kafka is a running cluster. Its brokers may be stopped and started one by one.
@@ -48,7 +48,7 @@ type Kafka struct {
 	redpanda  *Redpanda
 }
 
-// Broker is one of them; Process is nil before its first start.
+// Broker is one broker of a cluster. Process is nil until its first start.
 type Broker struct {
 	ID   int
 	Port int
@@ -57,8 +57,8 @@ type Broker struct {
 	kafka *Kafka
 }
 
-// maxSpare is how many brokers can be added to a cluster: their ports are set aside.
-const maxSpare = 1
+// spareBrokers is how many brokers Add can add to a cluster. Their ports are reserved at the start.
+const spareBrokers = 1
 
 // StartKafka starts the brokers and waits until they know each other.
 func StartKafka(c KafkaConfig) (*Kafka, error) {
@@ -69,7 +69,7 @@ func StartKafka(c KafkaConfig) (*Kafka, error) {
 	if c.Version == "" {
 		c.Version = Newest
 	}
-	if c.Version != Newest && c.Version != Oldest { // which Setup has installed
+	if c.Version != Newest && c.Version != Oldest { // Setup has installed these two
 		if _, err := Run(10*time.Minute, nil, "bash", filepath.Join(paths.Root, "e2e", "setup"), "kafka", c.Version); err != nil {
 			return nil, err
 		}
@@ -80,7 +80,7 @@ func StartKafka(c KafkaConfig) (*Kafka, error) {
 	} else if c.Heap == "" {
 		c.Heap = "512m"
 	}
-	base, err := Ports(2 * (c.Brokers + maxSpare))
+	base, err := Ports(2 * (c.Brokers + spareBrokers))
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +112,7 @@ func StartKafka(c KafkaConfig) (*Kafka, error) {
 	return k, nil
 }
 
-// Recreate replaces a KRaft cluster, whose brokers must have ended, with an empty one on the same ports.
+// Recreate replaces a KRaft cluster with an empty one on the same ports. Its brokers must have exited.
 func (k *Kafka) Recreate(clusterID string) error {
 	if err := os.RemoveAll(k.config.Dir); err != nil {
 		return err
@@ -128,8 +128,8 @@ func (k *Kafka) broker(id int) *Broker {
 // Add starts one more broker and waits until the others know it.
 func (k *Kafka) Add() (*Broker, error) {
 	b := k.broker(len(k.Brokers) + 1)
-	if b.ID > k.config.Brokers+maxSpare {
-		return nil, fmt.Errorf("no ports are set aside for broker %d", b.ID)
+	if b.ID > k.config.Brokers+spareBrokers {
+		return nil, fmt.Errorf("no ports are reserved for broker %d", b.ID)
 	}
 	k.Brokers = append(k.Brokers, b)
 	if err := b.Start(); err != nil {
@@ -138,10 +138,10 @@ func (k *Kafka) Add() (*Broker, error) {
 	return b, k.Ready(60 * time.Second)
 }
 
-// Addr is the broker's own address.
+// Addr returns the broker's address.
 func (b *Broker) Addr() string { return fmt.Sprintf("127.0.0.1:%d", b.Port) }
 
-// Addrs is the cluster's bootstrap list.
+// Addrs returns the cluster's comma-separated bootstrap list.
 func (k *Kafka) Addrs() string {
 	if k.redpanda != nil {
 		return k.redpanda.Addr()
@@ -153,7 +153,7 @@ func (k *Kafka) Addrs() string {
 	return strings.Join(all, ",")
 }
 
-// Start starts the broker, or starts it again on the same port and directory.
+// Start starts the broker. A restart uses the same port and directory.
 func (b *Broker) Start() error {
 	k := b.kafka
 	dir := filepath.Join(k.config.Dir, fmt.Sprint(b.ID))
@@ -169,7 +169,7 @@ func (b *Broker) Start() error {
 		if k.config.Feature != "" {
 			args = append(args, "--feature", k.config.Feature)
 		}
-		if b.ID > k.config.Brokers { // one more broker beside the controllers
+		if b.ID > k.config.Brokers { // an added broker is not a controller
 			args = append(args, "--no-initial-controllers")
 		}
 		if _, err := Run(time.Minute, nil, "java", args...); err != nil {
@@ -222,11 +222,11 @@ func (k *Kafka) properties(b *Broker, dir string) []byte {
 		p["listener.security.protocol.map"] = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT"
 		p["share.coordinator.state.topic.replication.factor"] = fmt.Sprint(rf)
 		p["share.coordinator.state.topic.min.isr"] = fmt.Sprint(min(rf, 2))
-		// A dead broker's partitions move after this time: the default, 9 s, only makes tests longer.
+		// A dead broker's partitions fail over after this timeout. The default of 9s only slows the tests down.
 		p["broker.session.timeout.ms"] = "3000"
 		p["broker.heartbeat.interval.ms"] = "500"
 	}
-	if secured := fmt.Sprintf(",SASL_SSL://localhost:%d", k.config.Secured); k.config.Secured > 0 {
+	if secured := fmt.Sprintf(",SASL_SSL://localhost:%d", k.config.SecurePort); k.config.SecurePort > 0 {
 		p["listeners"] += secured
 		p["advertised.listeners"] += secured
 		p["listener.security.protocol.map"] += ",SASL_SSL:SASL_SSL"
@@ -255,27 +255,27 @@ func (k *Kafka) startZooKeeper() error {
 	return err
 }
 
-// Ready waits until every broker answers and names all of them.
+// Ready waits until every broker responds and lists all brokers in its metadata.
 func (k *Kafka) Ready(within time.Duration) error {
 	return Eventually(within, func() error {
 		for _, b := range k.Brokers {
 			if !b.Alive() {
-				return fmt.Errorf("broker %d has ended", b.ID)
+				return fmt.Errorf("broker %d has exited", b.ID)
 			}
-			n, err := known(b.Addr())
+			n, err := countBrokers(b.Addr())
 			if err != nil {
 				return err
 			}
 			if n != len(k.Brokers) {
-				return fmt.Errorf("broker %d knows %d brokers of %d", b.ID, n, len(k.Brokers))
+				return fmt.Errorf("broker %d lists %d brokers, want %d", b.ID, n, len(k.Brokers))
 			}
 		}
 		return nil
 	})
 }
 
-// Restore starts the brokers that do not run, and waits as Ready does. A broker that finds its own ephemeral node in
-// ZooKeeper, its former self's, ends again: it is started until it stays.
+// Restore restarts the brokers that have exited and waits as Ready does. It keeps restarting them, because a broker
+// exits if its previous ephemeral node is still in ZooKeeper.
 func (k *Kafka) Restore(within time.Duration) error {
 	return Eventually(within, func() error {
 		for _, b := range k.Brokers {
@@ -290,8 +290,8 @@ func (k *Kafka) Restore(within time.Duration) error {
 	})
 }
 
-// known asks one address how many brokers there are.
-func known(addr string) (int, error) {
+// countBrokers returns the number of brokers in the metadata of the broker at addr.
+func countBrokers(addr string) (int, error) {
 	c, err := net.DialTimeout("tcp", addr, time.Second)
 	if err != nil {
 		return 0, err
@@ -313,11 +313,11 @@ func known(addr string) (int, error) {
 	return len(resp.(*kmsg.MetadataResponse).Brokers), nil
 }
 
-// Stop ends all brokers at once: nothing of their data is needed afterwards.
+// Stop kills all brokers and deletes their data.
 func (k *Kafka) Stop() {
 	for _, b := range k.Brokers {
 		if b.Process != nil && b.Alive() {
-			_ = b.Signal(syscall.SIGCONT) // one that is stopped
+			_ = b.Signal(syscall.SIGCONT) // it may be paused
 			b.Kill()
 		}
 	}

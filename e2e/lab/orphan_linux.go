@@ -2,5 +2,5 @@ package lab
 
 import "syscall"
 
-// dieWithParent has a child end with this process, however that ends.
+// dieWithParent makes the kernel kill the child when this process exits, for whatever reason.
 func dieWithParent(child *syscall.SysProcAttr) { child.Pdeathsig = syscall.SIGKILL }

@@ -1,5 +1,6 @@
-// Package lab starts what the end-to-end tests and the benchmark need: Kafka brokers, sidecars, clients. It reports by
-// errors, so that both can use it, and waits only for conditions, with a deadline.
+// Package lab starts and stops what the end-to-end tests and benchmarks need: Kafka brokers, sidecars and clients. It
+// returns errors instead of taking a testing.T, so that both can use it. Every wait is for a condition and has a
+// deadline.
 package lab
 
 import (
@@ -21,30 +22,30 @@ import (
 	"time"
 )
 
-// Process is a child whose output is kept, line by line.
+// Process is a child process whose output is recorded line by line.
 type Process struct {
 	Name string
 	Cmd  *exec.Cmd
 
-	mu    sync.Mutex
-	lines []string
-	more  chan struct{} // closed and replaced with each line, and closed at the end
-	ended bool
-	err   error
-	stdin io.WriteCloser
-	done  chan struct{}
+	mu      sync.Mutex
+	lines   []string
+	changed chan struct{} // closed and replaced after each line; closed for good on exit
+	exited  bool
+	err     error
+	stdin   io.WriteCloser
+	done    chan struct{}
 }
 
-// StartProcess runs a program; its stdout and stderr are kept together.
+// StartProcess starts a program and records its stdout and stderr together.
 func StartProcess(name string, env []string, program string, args ...string) (*Process, error) {
 	cmd := exec.Command(program, args...)
 	cmd.Env = append(os.Environ(), env...)
 	return StartCommand(name, cmd)
 }
 
-// StartCommand is StartProcess for a command with settings of its own. The child dies with this process.
+// StartCommand is like StartProcess for a prepared command. The child is killed when this process exits.
 func StartCommand(name string, cmd *exec.Cmd) (*Process, error) {
-	p := &Process{Name: name, Cmd: cmd, more: make(chan struct{}), done: make(chan struct{})}
+	p := &Process{Name: name, Cmd: cmd, changed: make(chan struct{}), done: make(chan struct{})}
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
@@ -63,8 +64,8 @@ func StartCommand(name string, cmd *exec.Cmd) (*Process, error) {
 	return p, nil
 }
 
-// wait starts the child and waits for it on one goroutine: Pdeathsig follows the parent thread, which Go may end, so
-// the thread is kept by locking it.
+// wait starts the child and waits for it on a locked thread. Pdeathsig fires when the parent thread exits, and the Go
+// runtime may end a thread that is not locked.
 func (p *Process) wait(started chan error) {
 	runtime.LockOSThread()
 	err := p.Cmd.Start()
@@ -74,8 +75,8 @@ func (p *Process) wait(started chan error) {
 	}
 	err = p.Cmd.Wait()
 	p.mu.Lock()
-	p.ended, p.err = true, err
-	close(p.more)
+	p.exited, p.err = true, err
+	close(p.changed)
 	p.mu.Unlock()
 	close(p.done)
 }
@@ -90,19 +91,20 @@ func (w *lineWriter) Write(b []byte) (int, error) {
 	w.p.mu.Lock()
 	defer w.p.mu.Unlock()
 	for {
-		line, rest, whole := cutLine(w.partial)
-		if !whole {
+		line, rest, complete := cutLine(w.partial)
+		if !complete {
 			return len(b), nil
 		}
 		w.p.lines = append(w.p.lines, string(line))
 		w.partial = rest
-		close(w.p.more)
-		w.p.more = make(chan struct{})
+		close(w.p.changed)
+		w.p.changed = make(chan struct{})
 	}
 }
 
-// cutLine also ends a line after each record of Kafka's JSON formatters, which print no line ends.
-func cutLine(b []byte) (line, rest []byte, whole bool) {
+// cutLine splits off the first line. A record from one of Kafka's JSON formatters counts as a line, because they
+// print no newlines.
+func cutLine(b []byte) (line, rest []byte, complete bool) {
 	if bytes.HasPrefix(b, []byte(`{"key":`)) {
 		var record json.RawMessage
 		if json.NewDecoder(bytes.NewReader(b)).Decode(&record) == nil {
@@ -119,56 +121,56 @@ func (p *Process) Lines() []string {
 	return append([]string(nil), p.lines...)
 }
 
-// Mark is a position in the output: Line looks only behind it.
+// Mark returns the current position in the output, for WaitLine.
 func (p *Process) Mark() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.lines)
 }
 
-// Line waits for a line behind the mark that the function likes.
-func (p *Process) Line(mark int, within time.Duration, like func(string) bool) (string, error) {
+// WaitLine waits for a matching line at or after mark and returns it.
+func (p *Process) WaitLine(mark int, within time.Duration, match func(string) bool) (string, error) {
 	deadline := time.After(within)
 	for i := mark; ; {
 		p.mu.Lock()
-		lines, more, ended := p.lines, p.more, p.ended
+		lines, changed, exited := p.lines, p.changed, p.exited
 		p.mu.Unlock()
 		for ; i < len(lines); i++ {
-			if like(lines[i]) {
+			if match(lines[i]) {
 				return lines[i], nil
 			}
 		}
-		if ended {
-			return "", fmt.Errorf("%s ended (%v) before the line came:\n%s", p.Name, p.err, p.Tail(30))
+		if exited {
+			return "", fmt.Errorf("%s exited (%v) without printing the expected line:\n%s", p.Name, p.err, p.Tail(30))
 		}
 		select {
-		case <-more:
+		case <-changed:
 		case <-deadline:
-			return "", fmt.Errorf("%s: no such line within %s:\n%s", p.Name, within, p.Tail(30))
+			return "", fmt.Errorf("%s did not print the expected line within %s:\n%s", p.Name, within, p.Tail(30))
 		}
 	}
 }
 
-// Tail returns the last lines of the output, indented, for a failure's message.
+// Tail returns the last n lines of output, indented for a failure message.
 func (p *Process) Tail(n int) string {
 	lines := p.Lines()
 	lines = lines[max(0, len(lines)-n):]
 	return "    " + strings.Join(lines, "\n    ")
 }
 
-// Say writes a line to the child's stdin.
-func (p *Process) Say(line string) error {
+// WriteLine writes a line to the child's stdin.
+func (p *Process) WriteLine(line string) error {
 	_, err := io.WriteString(p.stdin, line+"\n")
 	return err
 }
 
-// EndInput closes the child's stdin, as Ctrl-D does.
-func (p *Process) EndInput() error { return p.stdin.Close() }
+// CloseStdin closes the child's stdin, as Ctrl-D does.
+func (p *Process) CloseStdin() error { return p.stdin.Close() }
 
-// Signal sends a signal to the child alone.
+// Signal sends a signal to the child, not to its process group.
 func (p *Process) Signal(s syscall.Signal) error { return p.Cmd.Process.Signal(s) }
 
-// Alive says whether the child has not ended yet.
+// Alive reports whether the child is still running.
 func (p *Process) Alive() bool {
 	select {
 	case <-p.done:
@@ -178,26 +180,26 @@ func (p *Process) Alive() bool {
 	}
 }
 
-// Ended is closed at the child's end.
-func (p *Process) Ended() <-chan struct{} { return p.done }
+// Done returns a channel that is closed when the child exits.
+func (p *Process) Done() <-chan struct{} { return p.done }
 
-// Kill ends the child at once and waits for it.
+// Kill sends SIGKILL and waits for the child to exit.
 func (p *Process) Kill() {
 	_ = p.Signal(syscall.SIGKILL)
 	<-p.done
 }
 
-// Wait waits for the child's end and returns its exit status.
+// Wait waits for the child to exit and returns its exit status.
 func (p *Process) Wait(within time.Duration) (int, error) {
 	select {
 	case <-p.done:
 	case <-time.After(within):
-		_ = p.Signal(syscall.SIGQUIT) // Go and Java print their threads
+		_ = p.Signal(syscall.SIGQUIT) // makes Go and Java dump their stacks
 		select {
 		case <-p.done:
 		case <-time.After(2 * time.Second):
 		}
-		return -1, fmt.Errorf("%s has not ended within %s:\n%s", p.Name, within, p.Tail(400))
+		return -1, fmt.Errorf("%s did not exit within %s:\n%s", p.Name, within, p.Tail(400))
 	}
 	var exit *exec.ExitError
 	if p.err != nil && !errors.As(p.err, &exit) {
@@ -206,13 +208,13 @@ func (p *Process) Wait(within time.Duration) (int, error) {
 	return p.Cmd.ProcessState.ExitCode(), nil
 }
 
-// Run runs a program to its end and returns its stdout and stderr together.
+// Run runs a program to completion and returns its combined stdout and stderr.
 func Run(within time.Duration, env []string, program string, args ...string) (string, error) {
 	p, err := StartProcess(filepath.Base(program), env, program, args...)
 	if err != nil {
 		return "", err
 	}
-	_ = p.EndInput()
+	_ = p.CloseStdin()
 	code, err := p.Wait(within)
 	if err != nil {
 		p.Kill()
@@ -249,16 +251,18 @@ func busy() float64 {
 	return min(max(load/float64(2*runtime.NumCPU()), 1), 4)
 }
 
-// Ports finds n neighbouring ports on loopback that nobody listens on, all below the kernel's ephemeral range: there
-// a client's own connection may take them while a broker restarts. Whoever got them may not listen yet, or not at the
-// moment, so nobody else gets them for a while, in this process or another: a folder has a file for each, as old as that.
+// Ports reserves n consecutive free loopback ports and returns the first. They are below the kernel's ephemeral
+// range, where an outgoing connection could take them while a broker restarts.
+//
+// The caller may not listen at once or all the time, so each port is reserved for five minutes, across processes, by
+// the modification time of a file in a shared directory.
 func Ports(n int) (int, error) {
 	const first, last, keep = 21900, 32000, 5 * time.Minute
-	given := filepath.Join(os.TempDir(), "offset-sidecar-ports")
-	if err := os.MkdirAll(given, 0o700); err != nil {
+	reservations := filepath.Join(os.TempDir(), "offset-sidecar-ports")
+	if err := os.MkdirAll(reservations, 0o700); err != nil {
 		return 0, err
 	}
-	lock, err := os.Open(given)
+	lock, err := os.Open(reservations)
 	if err != nil {
 		return 0, err
 	}
@@ -266,7 +270,7 @@ func Ports(n int) (int, error) {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return 0, err
 	}
-	file := func(port int) string { return filepath.Join(given, strconv.Itoa(port)) }
+	file := func(port int) string { return filepath.Join(reservations, strconv.Itoa(port)) }
 	for range 1000 {
 		base := first + rand.IntN(last-first-n)
 		taken := false
@@ -274,11 +278,11 @@ func Ports(n int) (int, error) {
 			info, err := os.Stat(file(p))
 			taken = taken || err == nil && time.Since(info.ModTime()) < keep
 		}
-		if taken || !free(base, n) {
+		if taken || !portsFree(base, n) {
 			continue
 		}
 		for p := base; p < base+n; p++ {
-			if err := os.WriteFile(file(p), []byte{'\n'}, 0o600); err != nil { // an empty one would stay as old as it is
+			if err := os.WriteFile(file(p), []byte{'\n'}, 0o600); err != nil { // write a byte to update the mtime
 				return 0, err
 			}
 		}
@@ -287,7 +291,7 @@ func Ports(n int) (int, error) {
 	return 0, fmt.Errorf("no %d free ports between %d and %d", n, first, last)
 }
 
-func free(base, n int) bool {
+func portsFree(base, n int) bool {
 	for p := base; p < base+n; p++ {
 		for _, host := range []string{"127.0.0.1", "[::1]"} {
 			l, err := net.Listen("tcp", fmt.Sprintf("%s:%d", host, p))

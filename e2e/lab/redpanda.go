@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Redpanda is a stand-in for Redpanda 24.3: a relay in front of Apache Kafka that shows Redpanda's API versions and
-// cluster ids. So there are no topic ids and no KIP-848. Everything else is Kafka's behavior, not Redpanda's.
+// Redpanda is a stand-in for Redpanda 24.3: a relay in front of Apache Kafka that reports Redpanda's API versions and
+// cluster ids, and therefore no topic ids and no KIP-848. All other behavior is Kafka's.
 type Redpanda struct {
 	relay     Relay
 	clusterID atomic.Pointer[string]

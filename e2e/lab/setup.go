@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// Paths is where things are.
+// Paths locates the source tree and the installed tools.
 type Paths struct {
-	Root  string // the module
-	Cache string // what setup installed
+	Root  string // the module's root directory
+	Cache string // where e2e/setup installs Kafka and the clients
 }
 
-// Setup runs e2e/setup, which does nothing where all is installed, and says where things are.
+// Setup runs e2e/setup once and returns the paths. The script skips whatever is already installed.
 var Setup = sync.OnceValues(func() (Paths, error) {
 	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
 	if err != nil {
@@ -31,7 +31,7 @@ var Setup = sync.OnceValues(func() (Paths, error) {
 	return p, nil
 })
 
-// Rust waits for the chat room's program in Rust, which setup began to build in the background.
+// Rust waits for the Rust version of the chat-room example, which e2e/setup builds in the background.
 var Rust = sync.OnceValue(func() error {
 	p, err := Setup()
 	if err != nil {
@@ -41,21 +41,22 @@ var Rust = sync.OnceValue(func() error {
 	return err
 })
 
-// Jars is the class path of a Kafka version.
+// Jars returns the class path of a Kafka version.
 func (p Paths) Jars(version string) string {
 	return filepath.Join(p.Cache, "kafka-"+version) + "/*"
 }
 
-// Java is a java command for a class of Kafka's, or of ours, that starts fast and stays small.
+// Java returns the arguments for java to run one of Kafka's classes or a driver, tuned for fast startup and low
+// memory.
 func (p Paths) Java(version, heap string, args ...string) []string {
 	options := []string{"-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"}
-	if version == Newest { // setup's archive of classes; one that does not fit is ignored in silence
+	if version == Newest { // class data archive from e2e/setup; the JVM ignores it if it does not match
 		options = append(options, "-XX:SharedArchiveFile="+filepath.Join(p.Cache, "classes", version+".jsa"), "-Xlog:cds*=off")
 	}
 	return p.java(version, heap, options, args)
 }
 
-// java is Java with the virtual machine's own choice of options.
+// java is like Java with the given JVM options.
 func (p Paths) java(version, heap string, options, args []string) []string {
 	all := append([]string{"-Xmx" + heap}, options...)
 	all = append(all, "-Dlog4j2.configurationFile="+filepath.Join(p.Root, "e2e", "kafka", "log4j2.properties"),
@@ -63,8 +64,8 @@ func (p Paths) java(version, heap string, options, args []string) []string {
 	return append(all, args...)
 }
 
-// installed says which programs are missing; setup installs them.
-func installed(programs ...string) error {
+// requirePrograms runs Setup and returns an error if one of the programs is still missing.
+func requirePrograms(programs ...string) error {
 	if _, err := Setup(); err != nil {
 		return err
 	}

@@ -18,28 +18,28 @@ import (
 	"time"
 )
 
-// Sidecar is one sidecar process; Start may be called again after its end and uses the same ports and directory.
+// Sidecar is one sidecar process. After it has exited, Start restarts it with the same ports and data directory.
 type Sidecar struct {
-	Verb     string // "" is run
-	Upstream string
-	Host     string // "" is 127.0.0.1
-	Net      *Net   // the network namespace that it runs in; nil: the machine's
-	Port     int    // of the bootstrap listener; 0: chosen, with room behind it for the brokers' listeners
-	Dir      string // the data directory
-	Gossip   string // host:port; "": any free port, as for Peer
-	Peer     string
-	Join     string // "" is alone
-	Args     []string
-	Command  func(*exec.Cmd) // a last change to the command, such as another user
+	Subcommand string // defaults to "run"
+	Upstream   string
+	Host       string     // defaults to 127.0.0.1
+	Namespace  *Namespace // nil means the host's network
+	Port       int        // of the bootstrap listener; 0 reserves a range that includes the broker listeners
+	Dir        string     // the data directory
+	Gossip     string     // host:port, like Peer; empty means any free port
+	Peer       string
+	Join       string // empty means a single sidecar
+	Args       []string
+	Command    func(*exec.Cmd) // adjusts the command before it starts, for example its user
 	*Process
 
 	ready map[string]any
 }
 
-// Binary builds the sidecar once and returns its path; E2E_BINARY names one to take instead.
+// Binary builds the sidecar once and returns its path. If E2E_BINARY is set, it returns that instead.
 var Binary = sync.OnceValues(func() (string, error) {
-	if given := os.Getenv("E2E_BINARY"); given != "" {
-		return given, nil
+	if prebuilt := os.Getenv("E2E_BINARY"); prebuilt != "" {
+		return prebuilt, nil
 	}
 	paths, err := Setup()
 	if err != nil {
@@ -58,7 +58,7 @@ var Binary = sync.OnceValues(func() (string, error) {
 	return bin, nil
 })
 
-var temp = sync.OnceValues(func() (string, error) {
+var tempRoot = sync.OnceValues(func() (string, error) {
 	dir, err := os.MkdirTemp("", "offset-sidecar-e2e-")
 	if err != nil {
 		return "", err
@@ -66,9 +66,9 @@ var temp = sync.OnceValues(func() (string, error) {
 	return dir, os.Chmod(dir, 0o755)
 })
 
-// TempDir makes a folder under one that Cleanup removes. Anyone may enter: a sidecar may run as another user.
+// TempDir creates a directory that Cleanup removes. It is world-readable, because a sidecar may run as another user.
 func TempDir(name string) (string, error) {
-	dir, err := temp()
+	dir, err := tempRoot()
 	if err != nil {
 		return "", err
 	}
@@ -79,9 +79,9 @@ func TempDir(name string) (string, error) {
 	return made, os.Chmod(made, 0o755)
 }
 
-// Cleanup removes all that TempDir gave.
+// Cleanup removes all directories created by TempDir.
 func Cleanup() {
-	if dir, err := temp(); err == nil {
+	if dir, err := tempRoot(); err == nil {
 		_ = os.RemoveAll(dir)
 	}
 }
@@ -99,8 +99,8 @@ func (s *Sidecar) Start() error {
 	}
 	args := []string{"run", "--upstream", s.Upstream,
 		"--gossip", cmp.Or(s.Gossip, "127.0.0.1:0"), "--peer", cmp.Or(s.Peer, "127.0.0.1:0")}
-	if s.Verb != "" {
-		args = []string{s.Verb}
+	if s.Subcommand != "" {
+		args = []string{s.Subcommand}
 	}
 	args = append(args, "--listen", s.Addr(), "--http", cmp.Or(s.Host, "127.0.0.1")+":0", "--admin", "127.0.0.1:0")
 	if s.Host != "" {
@@ -113,8 +113,8 @@ func (s *Sidecar) Start() error {
 		args = append(args, "--join", s.Join)
 	}
 	cmd := exec.Command(bin, append(args, s.Args...)...)
-	if s.Net != nil {
-		cmd = exec.Command("ip", slices.Concat([]string{"netns", "exec", s.Net.name}, cmd.Args)...) // which becomes the sidecar
+	if s.Namespace != nil {
+		cmd = exec.Command("ip", slices.Concat([]string{"netns", "exec", s.Namespace.name}, cmd.Args)...) // ip execs the sidecar, so the pid is the same
 	}
 	if s.Command != nil {
 		s.Command(cmd)
@@ -124,7 +124,7 @@ func (s *Sidecar) Start() error {
 	return err
 }
 
-// Up starts the process and waits for its line "ready".
+// Up starts the process and waits for its "ready" log line.
 func (s *Sidecar) Up() error {
 	if err := s.Start(); err != nil {
 		return err
@@ -132,9 +132,9 @@ func (s *Sidecar) Up() error {
 	return s.Ready(15 * time.Second)
 }
 
-// Ready waits for the line "ready" and keeps its addresses.
+// Ready waits for the "ready" log line and records the addresses in it.
 func (s *Sidecar) Ready(within time.Duration) error {
-	_, err := s.Line(0, within, func(line string) bool {
+	_, err := s.WaitLine(0, within, func(line string) bool {
 		var entry map[string]any
 		if json.Unmarshal([]byte(line), &entry) != nil || entry["msg"] != "ready" {
 			return false
@@ -145,25 +145,25 @@ func (s *Sidecar) Ready(within time.Duration) error {
 	return err
 }
 
-// Addr is the bootstrap listener's address.
+// Addr returns the bootstrap listener's address.
 func (s *Sidecar) Addr() string { return fmt.Sprintf("%s:%d", cmp.Or(s.Host, "127.0.0.1"), s.Port) }
 
-// BrokerAddr is the address of the listener for an upstream broker (design: listen + 1 + node id mod 256).
+// BrokerAddr returns the address of the listener for an upstream broker: the bootstrap port + 1 + id mod 256.
 func (s *Sidecar) BrokerAddr(id int) string { return fmt.Sprintf("127.0.0.1:%d", s.Port+1+id%256) }
 
-// AdminAddr is the admin listener's address, as the line "ready" named it.
+// AdminAddr returns the admin listener's address from the "ready" log line.
 func (s *Sidecar) AdminAddr() string {
 	addr, _ := s.ready["admin"].(string)
 	return addr
 }
 
-// HTTPAddr is the health listener's address, as the line "ready" named it.
+// HTTPAddr returns the health listener's address from the "ready" log line.
 func (s *Sidecar) HTTPAddr() string {
 	addr, _ := s.ready["http"].(string)
 	return addr
 }
 
-// Terminate sends SIGTERM and waits for the end.
+// Terminate sends SIGTERM, waits for the process to exit and returns its exit status.
 func (s *Sidecar) Terminate(within time.Duration) (int, error) {
 	if err := s.Signal(syscall.SIGTERM); err != nil {
 		return -1, err
@@ -171,24 +171,24 @@ func (s *Sidecar) Terminate(within time.Duration) (int, error) {
 	return s.Wait(within)
 }
 
-// page reads a JSON page of the admin listener.
-func (s *Sidecar) page(path string, into any) error {
+// getJSON decodes the admin listener's response for path.
+func (s *Sidecar) getJSON(path string, into any) error {
 	addr := s.AdminAddr()
 	if addr == "" {
-		return errors.New("the line ready named no admin address")
+		return errors.New("the ready log line has no admin address")
 	}
-	if s.Net != nil { // whose loopback it is on
+	if s.Namespace != nil { // the listener is on the namespace's loopback, so use the CLI there
 		bin, err := Binary()
 		if err != nil {
 			return err
 		}
-		out, err := Run(10*time.Second, nil, "ip", "netns", "exec", s.Net.name, bin, strings.TrimPrefix(path, "/"), "--admin", addr, "-o", "json")
+		out, err := Run(10*time.Second, nil, "ip", "netns", "exec", s.Namespace.name, bin, strings.TrimPrefix(path, "/"), "--admin", addr, "-o", "json")
 		if err != nil {
 			return err
 		}
 		return json.Unmarshal([]byte(out), into)
 	}
-	client := http.Client{Timeout: 2 * time.Second} // the process may be stopped
+	client := http.Client{Timeout: 2 * time.Second} // the process may be paused
 	resp, err := client.Get("http://" + addr + path)
 	if err != nil {
 		return err
@@ -200,7 +200,7 @@ func (s *Sidecar) page(path string, into any) error {
 	return json.NewDecoder(resp.Body).Decode(into)
 }
 
-// Stacks gives what all goroutines are at.
+// Stacks returns a dump of all goroutines.
 func (s *Sidecar) Stacks() (string, error) {
 	addr := s.AdminAddr()
 	client := http.Client{Timeout: 10 * time.Second}
@@ -216,11 +216,11 @@ func (s *Sidecar) Stacks() (string, error) {
 	return string(all), err
 }
 
-// Metric reads one metric, summed over its labels, from the health listener.
+// Metric returns the value of a metric, summed over its labels.
 func (s *Sidecar) Metric(name string) (float64, error) {
 	addr := s.HTTPAddr()
 	if addr == "" {
-		return 0, errors.New("the line ready named no http address")
+		return 0, errors.New("the ready log line has no http address")
 	}
 	client := http.Client{Timeout: 2 * time.Second}
 	resp, err := client.Get("http://" + addr + "/metrics")
@@ -235,7 +235,7 @@ func (s *Sidecar) Metric(name string) (float64, error) {
 	sum, found := 0.0, false
 	for line := range strings.SplitSeq(string(body), "\n") {
 		series, value, ok := strings.Cut(line, " ")
-		if i := strings.LastIndexByte(line, '}'); i >= 0 && len(line) > i+2 { // labels may hold blanks
+		if i := strings.LastIndexByte(line, '}'); i >= 0 && len(line) > i+2 { // label values may contain spaces
 			series, value, ok = line[:i], line[i+2:], true
 		}
 		if metric, _, _ := strings.Cut(series, "{"); !ok || metric != name {

@@ -90,13 +90,13 @@ func newSide(name, addr string) (*side, error) {
 // check runs a suite against a new sidecar and prints the differences. An error means that the suite could not run.
 func (o *oracle) check(su suite) (err error) {
 	started, failedBefore := time.Now(), o.failed
-	process := &lab.Sidecar{Verb: "dev", Args: append([]string{"--group-initial-rebalance-delay", "0s"}, su.args...)}
+	process := &lab.Sidecar{Subcommand: "dev", Args: append([]string{"--group-initial-rebalance-delay", "0s"}, su.args...)}
 	var kafka *side
 	if !su.embedded {
 		if kafka, err = o.kafkaSide(); err != nil {
 			return err
 		}
-		process.Verb, process.Upstream = "", kafka.addr
+		process.Subcommand, process.Upstream = "", kafka.addr
 		if process.Dir, err = lab.TempDir("data"); err != nil {
 			return err
 		}

@@ -1,4 +1,4 @@
-// Command franz is franz-go behind the drivers' line protocol (see e2e/doc.go).
+// Command franz is the driver for franz-go. See e2e/doc.go for the line protocol.
 package main
 
 import (
@@ -22,9 +22,9 @@ import (
 
 func main() {
 	log.SetFlags(log.Lmicroseconds)
-	verb, bootstrap, topic, rest := os.Args[1], os.Args[2], os.Args[3], os.Args[4:]
+	subcommand, bootstrap, topic, rest := os.Args[1], os.Args[2], os.Args[3], os.Args[4:]
 	var err error
-	switch verb {
+	switch subcommand {
 	case "produce":
 		err = produce(bootstrap, topic, rest[0], rest[1])
 	case "consume":
@@ -32,11 +32,11 @@ func main() {
 	case "transact":
 		err = transact(bootstrap, topic, rest[0])
 	case "copy":
-		if err = copies(bootstrap, topic, rest[0], rest[1], rest[2], rest[3], slices.Contains(rest[4:], "kip848")); err != nil {
+		if err = copyTopic(bootstrap, topic, rest[0], rest[1], rest[2], rest[3], slices.Contains(rest[4:], "kip848")); err != nil {
 			fmt.Println("fatal", err)
 		}
 	default:
-		err = fmt.Errorf("unknown verb %q", verb)
+		err = fmt.Errorf("unknown subcommand %q", subcommand)
 	}
 	if err != nil {
 		log.Fatal(err)
@@ -71,13 +71,13 @@ func produce(bootstrap, topic, from, to string) error {
 	return nil
 }
 
-// owned is what this member has: kgo tells of changes, the protocol wants the whole.
+// owned tracks the member's partitions, because kgo reports only changes and the driver prints the whole assignment.
 type owned struct {
 	sync.Mutex
 	partitions []int32
 }
 
-func (o *owned) change(topic string, add bool) func(context.Context, *kgo.Client, map[string][]int32) {
+func (o *owned) onChange(topic string, add bool) func(context.Context, *kgo.Client, map[string][]int32) {
 	return func(_ context.Context, _ *kgo.Client, ps map[string][]int32) {
 		o.Lock()
 		defer o.Unlock()
@@ -97,17 +97,17 @@ func (o *owned) change(topic string, add bool) func(context.Context, *kgo.Client
 	}
 }
 
-func consume(bootstrap, topic, group, flavour string) error {
-	var mine owned
+func consume(bootstrap, topic, group, mode string) error {
+	var assignment owned
 	balancer := kgo.RangeBalancer()
 	opts := options(bootstrap)
-	if flavour == "cooperative" {
+	if mode == "cooperative" {
 		balancer = kgo.CooperativeStickyBalancer()
 	}
-	if strings.HasPrefix(flavour, "kip848") {
-		balancer, opts = kgo.StickyBalancer(), append(opts, kgo.ServerSideBalancer()) // which asks for the assignor uniform
+	if strings.HasPrefix(mode, "kip848") {
+		balancer, opts = kgo.StickyBalancer(), append(opts, kgo.ServerSideBalancer()) // requests the uniform assignor
 	}
-	if _, instance, ok := strings.Cut(flavour, ":"); ok {
+	if _, instance, ok := strings.Cut(mode, ":"); ok {
 		opts = append(opts, kgo.InstanceID(instance), kgo.ConnIdleTimeout(time.Second))
 	}
 	if strings.HasPrefix(topic, "^") {
@@ -120,13 +120,13 @@ func consume(bootstrap, topic, group, flavour string) error {
 	cl, err := kgo.NewClient(append(opts,
 		kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.Balancers(balancer), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
 		kgo.FetchMaxWait(time.Second), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(session), kgo.HeartbeatInterval(500*time.Millisecond),
-		kgo.OnPartitionsAssigned(mine.change(topic, true)), kgo.OnPartitionsRevoked(mine.change(topic, false)), kgo.OnPartitionsLost(mine.change(topic, false)),
+		kgo.OnPartitionsAssigned(assignment.onChange(topic, true)), kgo.OnPartitionsRevoked(assignment.onChange(topic, false)), kgo.OnPartitionsLost(assignment.onChange(topic, false)),
 	)...)
 	if err != nil {
 		return err
 	}
 	ctx, leave := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	go commands(cl, leave)
+	go readCommands(cl, leave)
 	for ctx.Err() == nil {
 		fetches := cl.PollFetches(ctx)
 		fetches.EachError(func(t string, p int32, err error) {
@@ -149,8 +149,8 @@ func consume(bootstrap, topic, group, flavour string) error {
 	return nil
 }
 
-// commands: "show" prints member id and generation, any other line ends the member.
-func commands(cl *kgo.Client, leave func()) {
+// readCommands reads stdin. The line "show" prints the member id and generation, and any other line calls leave.
+func readCommands(cl *kgo.Client, leave func()) {
 	in := bufio.NewScanner(os.Stdin)
 	for in.Scan() && in.Text() == "show" {
 		id, generation := cl.GroupMetadata()
@@ -159,7 +159,8 @@ func commands(cl *kgo.Client, leave func()) {
 	leave()
 }
 
-// transact does a transaction without offsets, an aborted one, then the first with offsets, which the test expects to fail.
+// transact commits and aborts a transaction without offsets, and then tries the group's first one with offsets, which
+// the test expects to fail.
 func transact(bootstrap, topic, group string) error {
 	sess, err := kgo.NewGroupTransactSession(append(options(bootstrap), kgo.TransactionalID("franz-"+topic), kgo.ConsumerGroup(group),
 		kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.DefaultProduceTopic(topic),
@@ -206,9 +207,9 @@ func transact(bootstrap, topic, group string) error {
 	return nil
 }
 
-// copies is the loop of franz-go's own example of transactions: its session says when an error is no reason to end.
-func copies(bootstrap, from, to, group, id, size string, kip848 bool) error {
-	most, err := strconv.Atoi(size)
+// copyTopic follows franz-go's example for transactions. The session decides which errors are fatal.
+func copyTopic(bootstrap, from, to, group, id, size string, kip848 bool) error {
+	maxRecords, err := strconv.Atoi(size)
 	if err != nil {
 		return err
 	}
@@ -219,14 +220,14 @@ func copies(bootstrap, from, to, group, id, size string, kip848 bool) error {
 	sess, err := kgo.NewGroupTransactSession(append(opts, kgo.TransactionalID(id), kgo.ConsumerGroup(group),
 		kgo.ConsumeTopics(from), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.DefaultProduceTopic(to), kgo.FetchMaxWait(time.Second),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(500*time.Millisecond),
-		kgo.MetadataMinAge(100*time.Millisecond))...) // otherwise a batch that is to be sent again waits for up to 5 s
+		kgo.MetadataMinAge(100*time.Millisecond))...) // otherwise a retried batch waits up to 5s
 	if err != nil {
 		return err
 	}
 	ctx, leave := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	go commands(sess.Client(), leave)
+	go readCommands(sess.Client(), leave)
 	for {
-		fetches := sess.PollRecords(ctx, most)
+		fetches := sess.PollRecords(ctx, maxRecords)
 		if ctx.Err() != nil {
 			break
 		}
@@ -241,15 +242,15 @@ func copies(bootstrap, from, to, group, id, size string, kip848 bool) error {
 		fetches.EachRecord(func(r *kgo.Record) {
 			sess.Produce(context.Background(), &kgo.Record{Key: r.Key, Value: r.Value}, failed.Promise())
 		})
-		why := failed.Err()
-		committed, err := sess.End(context.Background(), why == nil)
+		produceErr := failed.Err()
+		committed, err := sess.End(context.Background(), produceErr == nil)
 		switch {
 		case err != nil:
 			return err
 		case committed:
 			fmt.Println("copied", fetches.NumRecords())
 		default:
-			fmt.Println("aborted", why)
+			fmt.Println("aborted", produceErr)
 		}
 	}
 	sess.Close()

@@ -11,10 +11,10 @@ import (
 	"github.com/IBM/sarama"
 )
 
-// copies is sarama's own example exactly_once: each partition that a member owns has a producer. After an abort the
-// session ends, for only a new one reads from the committed offsets.
-func copies(config *sarama.Config, bootstrap []string, from, to, group, id, size string) error {
-	most, err := strconv.Atoi(size)
+// copyTopic follows Sarama's exactly_once example, with one producer per owned partition. An abort ends the session,
+// because only a new session reads from the committed offsets.
+func copyTopic(config *sarama.Config, bootstrap []string, from, to, group, id, size string) error {
+	maxRecords, err := strconv.Atoi(size)
 	if err != nil {
 		return err
 	}
@@ -28,12 +28,12 @@ func copies(config *sarama.Config, bootstrap []string, from, to, group, id, size
 		return err
 	}
 	ctx, leave := context.WithCancel(context.Background())
-	go (&member{}).commands(leave)
-	c := &copier{bootstrap: bootstrap, to: to, group: group, id: id, most: most, fatal: make(chan error, 1)}
+	go (&member{}).readCommands(leave)
+	c := &copier{bootstrap: bootstrap, to: to, group: group, id: id, maxRecords: maxRecords, fatal: make(chan error, 1)}
 	for ctx.Err() == nil {
 		if err := g.Consume(ctx, []string{from}, c); err != nil {
 			log.Print("consume: ", err)
-			time.Sleep(200 * time.Millisecond) // sarama leaves the pause between two attempts to its user
+			time.Sleep(200 * time.Millisecond) // sarama leaves the backoff to its caller
 		}
 		select {
 		case err := <-c.fatal:
@@ -51,7 +51,7 @@ func copies(config *sarama.Config, bootstrap []string, from, to, group, id, size
 type copier struct {
 	bootstrap     []string
 	to, group, id string
-	most          int
+	maxRecords    int
 	fatal         chan error
 }
 
@@ -84,7 +84,7 @@ func (c *copier) ConsumeClaim(s sarama.ConsumerGroupSession, claim sarama.Consum
 				return nil
 			}
 			rs := []*sarama.ConsumerMessage{r}
-			for len(rs) < c.most && len(claim.Messages()) > 0 {
+			for len(rs) < c.maxRecords && len(claim.Messages()) > 0 {
 				rs = append(rs, <-claim.Messages())
 			}
 			if err := c.transact(p, s, rs); err != nil {
@@ -103,15 +103,15 @@ func (c *copier) transact(p sarama.AsyncProducer, s sarama.ConsumerGroupSession,
 		p.Input() <- &sarama.ProducerMessage{Topic: c.to, Key: sarama.ByteEncoder(r.Key), Value: sarama.ByteEncoder(r.Value)}
 	}
 	last, member := rs[len(rs)-1], sarama.NewConsumerGroupMetadataFromSession(s, c.group, nil)
-	err := c.settle(p, func() error { return p.AddMessageToTxnWithGroupMetadata(last, member, nil) })
+	err := c.retryOrAbort(p, func() error { return p.AddMessageToTxnWithGroupMetadata(last, member, nil) })
 	if err == nil {
-		err = c.settle(p, p.CommitTxn)
+		err = c.retryOrAbort(p, p.CommitTxn)
 	}
 	return err
 }
 
-// settle tries a step until it is done; otherwise the transaction is aborted, or the error is fatal.
-func (c *copier) settle(p sarama.AsyncProducer, step func() error) error {
+// retryOrAbort retries step until it succeeds, the transaction has to be aborted, or the error is fatal.
+func (c *copier) retryOrAbort(p sarama.AsyncProducer, step func() error) error {
 	for {
 		err := step()
 		if err == nil {

@@ -1,5 +1,5 @@
-// Command sarama is sarama behind the drivers' line protocol (see e2e/doc.go). It shares one connection to each broker
-// between fetches and group calls.
+// Command sarama is the driver for Sarama, which uses one connection per broker for both fetches and group requests.
+// See e2e/doc.go for the line protocol.
 package main
 
 import (
@@ -21,22 +21,22 @@ import (
 func main() {
 	log.SetFlags(log.Lmicroseconds)
 	sarama.Logger = log.New(os.Stderr, "sarama ", log.Lmicroseconds)
-	verb, bootstrap, topic, rest := os.Args[1], strings.Split(os.Args[2], ","), os.Args[3], os.Args[4:]
+	subcommand, bootstrap, topic, rest := os.Args[1], strings.Split(os.Args[2], ","), os.Args[3], os.Args[4:]
 	config := sarama.NewConfig()
 	config.Metadata.RefreshFrequency = 5 * time.Second
 	config.Metadata.Retry.Max = 60
 	var err error
-	switch verb {
+	switch subcommand {
 	case "produce":
 		err = produce(config, bootstrap, topic, rest[0], rest[1])
 	case "consume":
 		err = consume(config, bootstrap, topic, rest[0], rest[1])
 	case "copy":
-		if err = copies(config, bootstrap, topic, rest[0], rest[1], rest[2], rest[3]); err != nil {
+		if err = copyTopic(config, bootstrap, topic, rest[0], rest[1], rest[2], rest[3]); err != nil {
 			fmt.Println("fatal", err)
 		}
 	default:
-		err = fmt.Errorf("unknown verb %q", verb)
+		err = fmt.Errorf("unknown subcommand %q", subcommand)
 	}
 	if err != nil {
 		log.Fatal(err)
@@ -46,7 +46,7 @@ func main() {
 func produce(config *sarama.Config, bootstrap []string, topic, from, to string) error {
 	config.Producer.Return.Successes = true
 	config.Producer.RequiredAcks = sarama.WaitForAll
-	config.Producer.Retry.Max = 100 // a broker that comes back may not lead its partitions yet
+	config.Producer.Retry.Max = 100 // a restarted broker may not lead its partitions yet
 	p, err := sarama.NewSyncProducer(bootstrap, config)
 	if err != nil {
 		return err
@@ -64,7 +64,7 @@ func produce(config *sarama.Config, bootstrap []string, topic, from, to string) 
 	return p.Close()
 }
 
-func consume(config *sarama.Config, bootstrap []string, topic, group, flavour string) error {
+func consume(config *sarama.Config, bootstrap []string, topic, group, mode string) error {
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	config.Consumer.Offsets.AutoCommit.Enable = false
 	config.Consumer.Return.Errors = true
@@ -72,7 +72,7 @@ func consume(config *sarama.Config, bootstrap []string, topic, group, flavour st
 	config.Consumer.Group.Heartbeat.Interval = 500 * time.Millisecond
 	config.Consumer.Group.Rebalance.Retry.Max = 60
 	config.Consumer.Group.Rebalance.Retry.Backoff = 500 * time.Millisecond
-	if instance, ok := strings.CutPrefix(flavour, "static:"); ok {
+	if instance, ok := strings.CutPrefix(mode, "static:"); ok {
 		config.Consumer.Group.InstanceId = instance
 	}
 	g, err := sarama.NewConsumerGroup(bootstrap, group, config)
@@ -86,7 +86,7 @@ func consume(config *sarama.Config, bootstrap []string, topic, group, flavour st
 	}()
 	ctx, leave := context.WithCancel(context.Background())
 	m := &member{topic: topic}
-	go m.commands(leave)
+	go m.readCommands(leave)
 	for ctx.Err() == nil {
 		err := g.Consume(ctx, []string{topic}, m)
 		if errors.Is(err, sarama.ErrClosedConsumerGroup) {
@@ -94,7 +94,7 @@ func consume(config *sarama.Config, bootstrap []string, topic, group, flavour st
 		}
 		if err != nil {
 			log.Print("consume: ", err)
-			time.Sleep(200 * time.Millisecond) // sarama leaves the pause between two attempts to its user
+			time.Sleep(200 * time.Millisecond) // sarama leaves the backoff to its caller
 		}
 	}
 	if err := g.Close(); err != nil {
@@ -123,13 +123,13 @@ func (m *member) Cleanup(sarama.ConsumerGroupSession) error {
 }
 
 func (m *member) ConsumeClaim(s sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
-	// Commit says nothing of its success and gives up after three attempts; what is still not committed then goes with
-	// the next one. It sends nothing when there is nothing left.
-	again := time.NewTicker(time.Second)
-	defer again.Stop()
+	// Commit does not report failure and gives up after three attempts, so call it periodically. It sends nothing if
+	// everything is committed.
+	retry := time.NewTicker(time.Second)
+	defer retry.Stop()
 	for {
 		select {
-		case <-again.C:
+		case <-retry.C:
 			s.Commit()
 		case r, ok := <-claim.Messages():
 			if !ok {
@@ -138,7 +138,7 @@ func (m *member) ConsumeClaim(s sarama.ConsumerGroupSession, claim sarama.Consum
 			fmt.Println("got", r.Partition, r.Offset, string(r.Key))
 			s.MarkMessage(r, "")
 			if len(claim.Messages()) > 0 {
-				continue // a commit waits for the fetch before it on the same connection: one for each batch
+				continue // commit once per batch: a commit queues behind the fetch on its connection
 			}
 			s.Commit()
 			fmt.Println("committed")
@@ -148,8 +148,8 @@ func (m *member) ConsumeClaim(s sarama.ConsumerGroupSession, claim sarama.Consum
 	}
 }
 
-// commands: "show" prints member id and generation, any other line ends the member.
-func (m *member) commands(leave func()) {
+// readCommands reads stdin. The line "show" prints the member id and generation, and any other line calls leave.
+func (m *member) readCommands(leave func()) {
 	in := bufio.NewScanner(os.Stdin)
 	for in.Scan() && in.Text() == "show" {
 		if s, ok := m.session.Load().(sarama.ConsumerGroupSession); ok {

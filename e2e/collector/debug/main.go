@@ -1,4 +1,4 @@
-// Debug prints the traces it gets, as the collector's public image does with the same files.
+// Command debug prints the traces that it receives. It stands in for the public collector image in e2e/compose.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Lines is the collector of the end-to-end tests: what comes it writes as lines of OTLP's JSON to standard output.
+// Command lines is the collector for the end-to-end tests. It writes each message to stdout as one line of OTLP JSON.
 package main
 
 import (
@@ -20,7 +20,7 @@ func main() {
 		exporter.WithTraces(createTraces, component.StabilityLevelStable), exporter.WithMetrics(createMetrics, component.StabilityLevelStable)))
 }
 
-// lines is the exporter, for one kind of signal.
+// lines is the exporter for one type of signal.
 type lines struct {
 	component.StartFunc
 	component.ShutdownFunc

@@ -1,0 +1,156 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+)
+
+// With --upstream-offsets off, sidecars need no group ACLs. With the ACLs in docs/guides/security.md, they can
+// import, mirror, bootstrap through the upstream cluster and recover automatically.
+func TestDocumentedRightsAreSufficientACLs(t *testing.T) {
+	k, err := lab.StartKafka(lab.KafkaConfig{Dir: tempDir(t, "rights"), Heap: "256m", Props: map[string]string{
+		"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}})
+	check(t, err)
+	t.Cleanup(k.Stop)
+	upstream, name := newAdmin(t, k.Addrs()), createTopic(t, k, "orders", 1)
+	seedOffset(t, upstream, name, 7, "billing")                     // also creates __consumer_offsets
+	check(t, commitInTransaction(t, k.Addrs(), "billing", name, 7)) // also creates __transaction_state
+
+	const prefixed = "orders.billing" // the documented ACLs cover this group, but not "billing"
+	seedOffset(t, upstream, name, 7, prefixed)
+
+	// An ACL for one user locks out all others. The broker is anonymous, like the sidecars and this test.
+	for _, rule := range []*kadm.ACLBuilder{
+		kadm.NewACLs().Topics(name).Operations(kadm.OpRead).Allow("User:ANONYMOUS").AllowHosts(),
+		kadm.NewACLs().Topics("*").Groups("*").TransactionalIDs("*").Operations(kadm.OpAll).Allow("User:somebody").AllowHosts(),
+		kadm.NewACLs().Clusters().Operations(kadm.OpClusterAction, kadm.OpAlter, kadm.OpDescribe).Allow("User:ANONYMOUS").AllowHosts(),
+	} {
+		created, err := upstream.CreateACLs(timeoutCtx(t, 10*time.Second), rule.ResourcePatternType(kadm.ACLPatternLiteral))
+		check(t, err)
+		for _, c := range created {
+			check(t, c.Err)
+		}
+	}
+	check(t, lab.Eventually(10*time.Second, func() error {
+		if err := verifyOffset(t, upstream, "billing", name, 7); !errors.Is(err, kerr.GroupAuthorizationFailed) {
+			return fmt.Errorf("the ACLs are not in effect yet: %w", err)
+		}
+		return nil
+	}))
+
+	without := newNamedCluster(t, "without", k.Addrs(), 2, 2, "--upstream-offsets", "off")
+	check(t, without.Up(1))
+	for i, s := range without.Sidecars {
+		check(t, dialRaw(t, s.Addr()).simpleCommit("billing", name, int64(i)))
+	}
+	without.Kill()
+	unauthorized := startSidecar(t, k)
+	for range 2 {
+		if err := commitInTransaction(t, unauthorized.Addr(), "billing", name, 9); !errors.Is(err, kerr.TransactionalIDAuthorizationFailed) {
+			t.Errorf("a transaction without an ACL returned %v, want TRANSACTIONAL_ID_AUTHORIZATION_FAILED", err)
+		}
+	}
+	grantACL(t, k, "--operation", "Write", "--transactional-id", "billing.copier")
+	for range 2 {
+		if err := commitInTransaction(t, unauthorized.Addr(), "billing", name, 9); !errors.Is(err, kerr.GroupAuthorizationFailed) {
+			t.Errorf("a transactional commit without a group ACL returned %v, want GROUP_AUTHORIZATION_FAILED", err)
+		}
+	}
+	if warnings := groupWarnings(unauthorized, "billing"); len(warnings) != 1 || !strings.Contains(warnings[0], "READ on the group") {
+		t.Errorf("warnings about the group: %q, want one that names the missing ACL", warnings)
+	}
+	unauthorized.Kill()
+
+	guide, err := os.ReadFile(filepath.Join(labPaths(t).Root, "docs/guides/security.md"))
+	check(t, err)
+	commands := regexp.MustCompile(`(?m)^    kafka-acls\.sh (.*)$`).FindAllStringSubmatch(string(guide), -1)
+	if len(commands) != 4 {
+		t.Fatalf("the security guide has the commands %q, want 4", commands)
+	}
+	for _, c := range commands {
+		kafkaTool(t, "", "org.apache.kafka.tools.AclCommand", strings.Fields(strings.NewReplacer("kafka:9092", k.Addrs(), "'", "").Replace(c[1]))...)
+	}
+	if err := verifyOffset(t, upstream, "billing", name, 7); !errors.Is(err, kerr.GroupAuthorizationFailed) {
+		t.Errorf("the documented ACLs cover a group outside their prefix: %v", err)
+	}
+	with := newNamedCluster(t, "orders", k.Addrs(), 2, 0, "--bootstrap-arbiter", "upstream", "--auto-recover", "--mirror-every", "100ms")
+	check(t, with.Up(1))
+	active, err := with.Active()
+	check(t, err)
+	check(t, verifyOffset(t, newAdmin(t, active.Addr()), prefixed, name, 7))
+	check(t, dialRaw(t, active.Addr()).simpleCommit(prefixed, name, 8))
+	waitOffset(t, upstream, prefixed, name, 8)
+	check(t, commitInTransaction(t, active.Addr(), prefixed, name, 9))
+	check(t, verifyOffset(t, newAdmin(t, active.Addr()), prefixed, name, 9))
+	for _, s := range with.Sidecars {
+		if warnings := groupWarnings(s, prefixed); len(warnings) > 0 {
+			t.Errorf("unexpected warnings: %q", warnings)
+		}
+	}
+	waitAnyOffset(t, upstream, "__offset_sidecar.orders") // without it the survivor cannot tell who was active
+	active.Kill()
+	check(t, with.WaitSettled(90*time.Second, 1))
+}
+
+// grantACL adds an upstream ACL for the anonymous user, which the sidecars use.
+func grantACL(t *testing.T, k *lab.Kafka, aclArgs ...string) {
+	t.Helper()
+	kafkaTool(t, "", "org.apache.kafka.tools.AclCommand", append([]string{"--bootstrap-server", k.Addrs(), "--add", "--allow-principal", "User:ANONYMOUS"}, aclArgs...)...)
+}
+
+// commitInTransaction commits an offset in its own transaction, as clients did before Kafka 4.
+func commitInTransaction(t *testing.T, addr, group, topic string, offset int64) error {
+	t.Helper()
+	cl, id := newClient(t, addr, kgo.MaxVersions(kversion.V2_8_0())), group+".copier"
+	ctx := timeoutCtx(t, 20*time.Second)
+	initReq := kmsg.NewPtrInitProducerIDRequest()
+	initReq.TransactionalID, initReq.TransactionTimeoutMillis = &id, 10_000
+	producer, err := initReq.RequestWith(ctx, cl)
+	if err == nil {
+		err = kerr.ErrorForCode(producer.ErrorCode)
+	}
+	if err != nil {
+		return err
+	}
+	add := kmsg.NewPtrAddOffsetsToTxnRequest()
+	add.TransactionalID, add.ProducerID, add.ProducerEpoch, add.Group = id, producer.ProducerID, producer.ProducerEpoch, group
+	added, err := add.RequestWith(ctx, cl)
+	if err == nil {
+		err = kerr.ErrorForCode(added.ErrorCode)
+	}
+	if err != nil {
+		return err
+	}
+	commit := kmsg.NewPtrTxnOffsetCommitRequest()
+	commit.TransactionalID, commit.ProducerID, commit.ProducerEpoch, commit.Group, commit.Generation = id, producer.ProducerID, producer.ProducerEpoch, group, -1
+	commit.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1}}}}
+	committed, err := commit.RequestWith(ctx, cl)
+	if err == nil {
+		err = kerr.ErrorForCode(committed.Topics[0].Partitions[0].ErrorCode)
+	}
+	if err != nil {
+		return err
+	}
+	end := kmsg.NewPtrEndTxnRequest()
+	end.TransactionalID, end.ProducerID, end.ProducerEpoch, end.Commit = id, producer.ProducerID, producer.ProducerEpoch, true
+	ended, err := end.RequestWith(ctx, cl)
+	if err == nil {
+		err = kerr.ErrorForCode(ended.ErrorCode)
+	}
+	return err
+}

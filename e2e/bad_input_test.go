@@ -1,0 +1,453 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"bytes"
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"reflect"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// bystander is a group that keeps consuming while other clients misbehave. It must not be affected.
+type bystander struct {
+	*testGroup
+	assignmentCount int
+}
+
+func newBystander(t *testing.T, k *lab.Kafka, s *lab.Sidecar) *bystander {
+	t.Helper()
+	name := "bystander-" + strings.ToLower(t.Name())
+	g := &testGroup{client: allClients()["franz-go"], addr: s.Addr(), topic: createTopic(t, k, name, partitions), group: name, adm: newAdmin(t, s.Addr())}
+	t.Cleanup(g.killMembers)
+	g.a = g.join(t)
+	g.waitAssigned(t, 30*time.Second, g.a)
+	g.produceAndConsume(t, false)
+	return &bystander{testGroup: g, assignmentCount: countAssignments(g.a)}
+}
+
+// checkUndisturbed checks that the group still consumes, has not rebalanced and has logged no error.
+func (b *bystander) checkUndisturbed(t *testing.T) {
+	t.Helper()
+	b.produceAndConsume(t, false)
+	if assignmentCount := countAssignments(b.a); assignmentCount != b.assignmentCount {
+		t.Errorf("the bystander was rebalanced:\n%s", b.a.Tail(20))
+	}
+	for _, line := range b.a.Lines() {
+		if strings.Contains(line, "WARN") || strings.Contains(line, "ERROR") || strings.HasPrefix(line, "commit:") {
+			t.Errorf("the bystander logged an error: %s", line)
+		}
+	}
+}
+
+// encodeRequest returns a request's frame, including the size prefix.
+func encodeRequest(req kmsg.Request) []byte {
+	return kmsg.NewRequestFormatter(kmsg.FormatterClientID("e2e")).AppendRequest(nil, req, 7)
+}
+
+// bareHeader returns a size prefix and a request header, without a body.
+func bareHeader(size, key, version int16) []byte {
+	b := binary.BigEndian.AppendUint32(nil, uint32(size))
+	b = binary.BigEndian.AppendUint16(b, uint16(key))
+	b = binary.BigEndian.AppendUint16(b, uint16(version))
+	return append(b, 0, 0, 0, 7, 0xff, 0xff)
+}
+
+// Each malformed request closes its own connection and logs one warning that names the problem.
+func TestMalformedRequestClosesOnlyItsConnection(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k)
+	witness := newBystander(t, k, s)
+	random := make([]byte, 4096)
+	for i := range random {
+		random[i] = byte(rand.Uint32())
+	}
+	random[0] = 0x7f // a size over every limit
+	big := kmsg.NewPtrJoinGroupRequest()
+	big.Version, big.Group = 5, "big"
+	protocol := kmsg.NewJoinGroupRequestProtocol()
+	protocol.Name, protocol.Metadata = "range", make([]byte, 9<<20)
+	big.Protocols = append(big.Protocols, protocol)
+	unknownVersion := kmsg.NewPtrHeartbeatRequest()
+	unknownVersion.Version = 4
+	versioned := encodeRequest(unknownVersion)
+	binary.BigEndian.PutUint16(versioned[6:], 99)
+
+	missingTags := bareHeader(17, 18, 3) // announces two million tags, few enough that Kafka also tries to read the first
+	missingTags = append(missingTags, 0, 1, 1, 0xff, 0xff, 0xff, 0x00)
+
+	for _, c := range []struct {
+		name     string
+		bytes    []byte
+		logWords []string // expected in the warning
+	}{
+		{"random bytes", random, []string{"max-frame"}},
+		{"http", []byte("GET / HTTP/1.1\r\nHost: kafka\r\n\r\n"), []string{"HTTP"}},
+		{"2 GiB", binary.BigEndian.AppendUint32(nil, 1<<31-1), []string{"max-frame"}},
+		{"a negative size", binary.BigEndian.AppendUint32(nil, 0xffffff00), []string{"client"}},
+		{"a truncated header", []byte{0, 0, 0, 5, 0, 18, 0, 3, 0}, []string{"header"}},
+		{"a truncated body", bareHeader(10, 12, 3), []string{"Heartbeat"}},
+		{"a group request over its limit", encodeRequest(big), []string{"8"}},
+		{"a group request of an unknown version", versioned, []string{"99"}},
+		{"an unknown api key", bareHeader(10, 9999, 0), []string{"9999"}},
+		{"a produce request of an unknown version", bareHeader(10, 0, 99), []string{"Produce", "99"}},
+		{"a CreateTopics request of an unknown version", append(bareHeader(11, 19, 99), 0), []string{"CreateTopics", "99"}},
+		{"missing tagged fields", missingTags, []string{"ApiVersions"}},
+		{"a Fetch request without a body", append(bareHeader(11, 1, 12), 0), []string{"Fetch", "version 12", k.Addrs()}},
+		{"a ListOffsets request without a body", append(bareHeader(11, 2, 6), 0), []string{"ListOffsets", "version 6", k.Addrs()}},
+		{"a DescribeTopicPartitions request without a body", append(bareHeader(11, 75, 0), 0), []string{"DescribeTopicPartitions"}},
+		{"a truncated Produce request without acks", append(bareHeader(18, 0, 8), 0xff, 0xff, 0, 0, 0, 0, 0, 1), []string{"Produce", "version 8", k.Addrs()}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			mark := s.Mark()
+			r := dialRaw(t, s.Addr())
+			_ = r.SetDeadline(time.Now().Add(10 * time.Second))
+			_, _ = r.Write(c.bytes)
+			if body, err := r.readFrame(); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("the connection was not closed: %v, response %x", err, body)
+			}
+			expectOneWarning(t, s, mark, c.logWords...)
+			witness.checkUndisturbed(t)
+		})
+	}
+	t.Run("tls", func(t *testing.T) {
+		mark := s.Mark()
+		d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}, NetDialer: &net.Dialer{Timeout: 5 * time.Second}}
+		if _, err := d.DialContext(timeoutCtx(t, 10*time.Second), "tcp", s.Addr()); err == nil {
+			t.Error("a TLS handshake on the plaintext port succeeded")
+		}
+		expectOneWarning(t, s, mark, "TLS")
+		witness.checkUndisturbed(t)
+	})
+}
+
+// Like Kafka, the sidecar closes the connection immediately.
+func TestRejectedProduceWithoutAcksClosesConnection(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k)
+	produce := kmsg.NewPtrProduceRequest()
+	produce.Version, produce.Acks, produce.TimeoutMillis = 8, 0, 1000
+	pt := kmsg.NewProduceRequestTopic()
+	pt.Topic = "no such topic"
+	pp := kmsg.NewProduceRequestTopicPartition()
+	pp.Records = make([]byte, 100)
+	pt.Partitions = append(pt.Partitions, pp)
+	produce.Topics = append(produce.Topics, pt)
+	addrs := listenerAddrs(t, s)
+	addrs["Kafka"] = k.Addrs()
+	for name, addr := range addrs {
+		r := dialRaw(t, addr)
+		start := time.Now()
+		check(t, r.send(produce, 10*time.Second))
+		if _, err := r.readFrame(); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("%s has not closed the connection: %v", name, err)
+		}
+		t.Logf("%s: closed after %s", name, time.Since(start))
+	}
+}
+
+// expectOneWarning waits for a warning after mark that contains all words, and checks that there is no other warning
+// or error.
+func expectOneWarning(t *testing.T, s *lab.Sidecar, mark int, words ...string) {
+	t.Helper()
+	_, err := s.WaitLine(mark, 5*time.Second, func(line string) bool {
+		for _, w := range words {
+			if !strings.Contains(line, w) {
+				return false
+			}
+		}
+		return strings.Contains(line, "WARN")
+	})
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	var warnings []string
+	for _, line := range s.Lines()[mark:] {
+		if strings.Contains(line, `"WARN"`) || strings.Contains(line, `"ERROR"`) {
+			warnings = append(warnings, line)
+		}
+	}
+	if len(warnings) != 1 {
+		t.Errorf("got %d warnings and errors, want 1:\n%s", len(warnings), strings.Join(warnings, "\n"))
+	}
+}
+
+// The same invalid requests go to Kafka and to the sidecar. Both must return the same error codes, or both must close
+// the connection.
+func TestInvalidRequestsGetKafkasErrorCodes(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, "--upstream-offsets", "off") // the test uses the same groups upstream
+	witness := newBystander(t, k, s)
+	name := createTopic(t, k, "mistakes", 1)
+
+	commit := func(group, member, metadata string, generation int32, topics ...string) *kmsg.OffsetCommitRequest {
+		req := kmsg.NewPtrOffsetCommitRequest()
+		req.Version, req.Group, req.MemberID, req.Generation = 7, group, member, generation
+		for _, name := range topics {
+			ct := kmsg.NewOffsetCommitRequestTopic()
+			ct.Topic = name
+			cp := kmsg.NewOffsetCommitRequestTopicPartition()
+			cp.Metadata = &metadata
+			ct.Partitions = append(ct.Partitions, cp)
+			req.Topics = append(req.Topics, ct)
+		}
+		return req
+	}
+	join := func(group string, session, rebalance int32) *kmsg.JoinGroupRequest {
+		req := kmsg.NewPtrJoinGroupRequest()
+		req.Version, req.Group, req.SessionTimeoutMillis, req.RebalanceTimeoutMillis, req.ProtocolType = 5, group, session, rebalance, "consumer"
+		protocol := kmsg.NewJoinGroupRequestProtocol()
+		protocol.Name = "range"
+		req.Protocols = append(req.Protocols, protocol)
+		return req
+	}
+	heartbeat := func(group, member string, generation int32) *kmsg.HeartbeatRequest {
+		req := kmsg.NewPtrHeartbeatRequest()
+		req.Version, req.Group, req.MemberID, req.Generation = 3, group, member, generation
+		return req
+	}
+	apiVersions := kmsg.NewPtrApiVersionsRequest()
+	apiVersions.Version = 3 // a flexible header, which Kafka expects for unknown versions
+	find := kmsg.NewPtrFindCoordinatorRequest()
+	find.Version, find.CoordinatorType, find.CoordinatorKey = 2, 9, "x"
+	long, longer := strings.Repeat("g", 249), strings.Repeat("g", 32767)
+
+	check(t, lab.Eventually(30*time.Second, func() error { // Kafka first has to create __consumer_offsets
+		return exerciseGroup(dialRaw(t, k.Addrs()), "warm", name)
+	}))
+	// Get a member id of the group "other" from each side.
+	joinOtherGroup := func(addr string) string {
+		resp, err := dialRaw(t, addr).roundTrip(join("other", 10000, 10000), 10*time.Second)
+		check(t, err)
+		return resp.(*kmsg.JoinGroupResponse).MemberID
+	}
+	theirs, ours := joinOtherGroup(k.Brokers[0].Addr()), joinOtherGroup(s.Addr())
+
+	for _, c := range []struct {
+		name string
+		req  func(otherMember string) kmsg.Request
+	}{
+		{"another group's member heartbeats", func(m string) kmsg.Request { return heartbeat("mine", m, 1) }},
+		{"another group's member commits", func(m string) kmsg.Request { return commit("mine", m, "", 1, name) }},
+		{"an unknown generation", func(string) kmsg.Request { return commit("mine", "", "", 5, name) }},
+		{"a negative session timeout", func(string) kmsg.Request { return join("mine", -1, 10000) }},
+		{"a tiny session timeout", func(string) kmsg.Request { return join("mine", 1, 10000) }},
+		{"a huge session timeout", func(string) kmsg.Request { return join("mine", 1<<30, 10000) }},
+		{"a negative rebalance timeout", func(string) kmsg.Request { return join("mine", 10000, -1) }},
+		{"an empty group joins", func(string) kmsg.Request { return join("", 10000, 10000) }},
+		{"an empty group commits", func(string) kmsg.Request { return commit("", "", "", -1, name) }},
+		{"a long group id", func(string) kmsg.Request { return commit(long, "", "", -1, name) }},
+		{"the longest group id", func(string) kmsg.Request { return commit(longer, "", "", -1, name) }},
+		{"the longest group id joins", func(string) kmsg.Request { return join(longer, 10000, 10000) }},
+		{"huge metadata", func(string) kmsg.Request { return commit("mine", "", longer, -1, name) }},
+		{"metadata at the limit", func(string) kmsg.Request { return commit("mine", "", strings.Repeat("m", 4096), -1, name) }},
+		{"metadata over the limit", func(string) kmsg.Request { return commit("mine", "", strings.Repeat("m", 4097), -1, name) }},
+		{"an unknown topic", func(string) kmsg.Request { return commit("mine", "", "", -1, "no-such-topic") }},
+		{"an invalid topic name", func(string) kmsg.Request { return commit("mine", "", "", -1, "a/b", name) }},
+		{"an unknown coordinator type", func(string) kmsg.Request { return find }},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			want, wantErr := dialRaw(t, k.Brokers[0].Addr()).roundTrip(c.req(theirs), 10*time.Second)
+			got, gotErr := dialRaw(t, s.Addr()).roundTrip(c.req(ours), 10*time.Second)
+			if errors.Is(wantErr, io.EOF) && errors.Is(gotErr, io.EOF) {
+				return
+			}
+			if wantErr != nil || gotErr != nil {
+				t.Fatalf("Kafka: %v, sidecar: %v", wantErr, gotErr)
+			}
+			if w, g := errorCodes(reflect.ValueOf(want)), errorCodes(reflect.ValueOf(got)); w != g {
+				t.Errorf("error codes differ: Kafka%s, sidecar%s", w, g)
+			}
+		})
+	}
+	t.Run("an unknown version of ApiVersions", func(t *testing.T) {
+		b := encodeRequest(apiVersions)
+		binary.BigEndian.PutUint16(b[6:], 99)
+		respond := func(addr string) []byte {
+			r := dialRaw(t, addr)
+			_ = r.SetDeadline(time.Now().Add(5 * time.Second))
+			_, err := r.Write(b)
+			check(t, err)
+			body, err := r.readFrame()
+			check(t, err)
+			return body[:min(len(body), 6)] // correlation id and error code
+		}
+		if want, got := respond(k.Brokers[0].Addr()), respond(s.Addr()); !bytes.Equal(want, got) {
+			t.Errorf("Kafka: %x, sidecar: %x", want, got)
+		}
+	})
+	witness.checkUndisturbed(t)
+}
+
+// errorCodes returns all error codes in a response, in order.
+func errorCodes(v reflect.Value) string {
+	switch v.Kind() {
+	case reflect.Pointer:
+		if !v.IsNil() {
+			return errorCodes(v.Elem())
+		}
+	case reflect.Slice:
+		if v.Type().Elem().Kind() == reflect.Struct {
+			all := ""
+			for i := range v.Len() {
+				all += errorCodes(v.Index(i))
+			}
+			return all
+		}
+	case reflect.Struct:
+		all := ""
+		for i := range v.NumField() {
+			if v.Type().Field(i).Name == "ErrorCode" {
+				all += fmt.Sprintf(" %d", v.Field(i).Int())
+			} else if v.Type().Field(i).IsExported() {
+				all += errorCodes(v.Field(i))
+			}
+		}
+		return all
+	}
+	return ""
+}
+
+// expectStartupFailure starts a sidecar and checks that it exits with an error that contains all words.
+func expectStartupFailure(t *testing.T, s *lab.Sidecar, words ...string) {
+	t.Helper()
+	check(t, s.Start())
+	code, err := s.Wait(20 * time.Second)
+	check(t, err)
+	if code == 0 {
+		t.Error("the sidecar exited with status 0, want a failure")
+	}
+	for _, w := range words {
+		if !strings.Contains(s.Tail(100), w) {
+			t.Errorf("the output does not contain %q:\n%s", w, s.Tail(10))
+		}
+	}
+}
+
+// The error names the directory or the address.
+func TestUnusableDataDirOrPortFailsStartup(t *testing.T) {
+	t.Run("read-only", func(t *testing.T) {
+		s := newSidecar(t, "127.0.0.1:1")
+		if os.Geteuid() == 0 { // root can write anywhere, so run as nobody
+			s.Command = func(cmd *exec.Cmd) {
+				cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
+			}
+		}
+		check(t, os.Chmod(s.Dir, 0o555))
+		expectStartupFailure(t, s, s.Dir)
+	})
+	t.Run("a file", func(t *testing.T) {
+		s := newSidecar(t, "127.0.0.1:1")
+		s.Dir += "/file"
+		check(t, os.WriteFile(s.Dir, nil, 0o644))
+		expectStartupFailure(t, s, s.Dir)
+	})
+	t.Run("locked", func(t *testing.T) {
+		first := newSidecar(t, "127.0.0.1:1")
+		check(t, first.Up())
+		second := newSidecar(t, "127.0.0.1:1")
+		second.Dir = first.Dir
+		expectStartupFailure(t, second, second.Dir)
+		if !first.Alive() {
+			t.Error("starting a second sidecar on the same directory stopped the first")
+		}
+	})
+	t.Run("port in use", func(t *testing.T) {
+		first := newSidecar(t, "127.0.0.1:1")
+		check(t, first.Up())
+		second := newSidecar(t, "127.0.0.1:1")
+		second.Port = first.Port
+		expectStartupFailure(t, second, "--listen", second.Addr())
+	})
+}
+
+// A sidecar keeps serving its groups when the upstream cluster goes down, and can start without it.
+func TestGroupsAreServedWhileUpstreamIsDown(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	name := createTopic(t, k, "down", 1)
+	s := startSidecar(t, k)
+	check(t, exerciseGroup(dialRaw(t, s.Addr()), "before", name))
+	addrs := listenerAddrs(t, s)
+	precreateGroups(t, s, addrs, name, allBrokersUp, brokerDead, brokerDead+andRestarted)
+	checkEveryListener(t, allBrokersUp, addrs, name)
+	k.Brokers[0].Kill() // the only broker
+	checkEveryListener(t, brokerDead, addrs, name)
+	restartSidecar(t, s, addrs)
+	checkEveryListener(t, brokerDead+andRestarted, addrs, name)
+
+	fresh := newSidecar(t, k.Addrs()) // has never reached the upstream cluster
+	check(t, fresh.Up())
+	restoreBrokers(t, k)
+	for _, s := range []*lab.Sidecar{s, fresh} {
+		start := time.Now()
+		check(t, lab.Eventually(15*time.Second, func() error { return exerciseGroup(dialRaw(t, s.Addr()), "after", name) }))
+		t.Logf("group requests succeeded %s after the upstream cluster came back", time.Since(start))
+		produce(t, s.Addr(), name, 0, 10)
+	}
+}
+
+// The sidecar logs the address, keeps running and does not reconnect in a tight loop.
+func TestNonKafkaUpstreamIsLoggedAndTolerated(t *testing.T) {
+	for _, c := range []struct{ name, response, word string }{
+		{"http", "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n", "HTTP"},
+		{"silence", "", "upstream"},
+		{"noise", "\xff\xfe\xfd\xfc\xfb\xfa", "Kafka"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			other, err := net.Listen("tcp", "127.0.0.1:0")
+			check(t, err)
+			defer func() { _ = other.Close() }()
+			var connections atomic.Int64
+			go func() {
+				for {
+					conn, err := other.Accept()
+					if err != nil {
+						return
+					}
+					connections.Add(1)
+					go func() {
+						_, _ = conn.Read(make([]byte, 1))
+						_, _ = io.WriteString(conn, c.response)
+						_, _ = io.Copy(io.Discard, conn)
+						_ = conn.Close()
+					}()
+				}
+			}()
+			s := newSidecar(t, other.Addr().String())
+			check(t, s.Up())
+			if _, err = s.WaitLine(0, 20*time.Second, func(line string) bool {
+				return strings.Contains(line, other.Addr().String()) && strings.Contains(line, c.word) && strings.Contains(line, "WARN")
+			}); err != nil {
+				t.Error(err)
+			}
+			for range 3 {
+				if _, err := fetchMetadata(s.Addr(), ""); err == nil {
+					t.Error("Metadata succeeded without an upstream cluster")
+				}
+			}
+			if n := connections.Load(); n > 100 {
+				t.Errorf("the sidecar connected %d times, want at most 100", n)
+			}
+			if !s.Alive() {
+				t.Error("the sidecar exited")
+			}
+		})
+	}
+}

@@ -1,0 +1,82 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// One consumer stalls after ten records, one never commits, one has left, and one has read everything up to a
+// transaction marker. Each group gets the matching status and reason.
+func TestGroupStatusExplainsLag(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, "--lag-every", "1s")
+	ctx := timeoutCtx(t, 2*time.Minute)
+	consumeTen := func(name string, commit int) *kgo.Client {
+		c := newClient(t, s.Addr(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.ClientID("reader"), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+		records := c.PollRecords(ctx, 10).Records()
+		for len(records) < 10 && ctx.Err() == nil {
+			records = append(records, c.PollRecords(ctx, 10-len(records)).Records()...)
+		}
+		if commit > 0 {
+			check(t, c.CommitRecords(ctx, records[:commit]...))
+		}
+		return c
+	}
+	for _, name := range []string{"stalled", "uncommitted", "unread"} {
+		produce(t, s.Addr(), createTopic(t, k, name, 1), 0, 100)
+	}
+	consumeTen("stalled", 10)
+	consumeTen("uncommitted", 0)
+	consumeTen("unread", 10).Close()
+
+	txnProducer := newClient(t, s.Addr(), kgo.TransactionalID("marked"), kgo.DefaultProduceTopic(createTopic(t, k, "idle", 1)))
+	check(t, txnProducer.BeginTransaction())
+	for i := range 10 {
+		check(t, txnProducer.ProduceSync(ctx, kgo.StringRecord(fmt.Sprint(i))).FirstErr())
+	}
+	check(t, txnProducer.EndTransaction(ctx, kgo.TryCommit))
+	consumeTen("idle", 10)
+
+	binary, err := lab.Binary()
+	check(t, err)
+	waitStatus := func(name, reason string) {
+		t.Helper()
+		check(t, lab.Eventually(time.Minute, func() error {
+			var r coordinator.Report
+			if name == "uncommitted" { // a consumer at the end has nothing to commit until a record arrives
+				produce(t, s.Addr(), name, 100, 101)
+			}
+			out, err := lab.Run(10*time.Second, nil, binary, "groups", "describe", name, "--admin", s.AdminAddr(), "-o", "json")
+			if err == nil {
+				err = json.Unmarshal([]byte(out), &r)
+			}
+			if err == nil && (r.Status != name || !strings.Contains(r.StatusWhy, reason) || name == "idle" && (*r.Offsets[0].Lag != 0 || *r.Offsets[0].End != 11)) {
+				err = fmt.Errorf("%s is %q: %s\n%s", name, r.Status, r.StatusWhy, out)
+			}
+			return err
+		}))
+	}
+	waitStatus("stalled", "stalled-0 has stood at 10 for ")
+	waitStatus("uncommitted", "has never committed there")
+	waitStatus("unread", "90 records wait in 1 partition, and nobody reads them")
+	waitStatus("idle", "there is nothing left to read")
+
+	_, err = lab.Run(20*time.Second, nil, binary, "handover", "unread", "--execute", "--bootstrap", s.Addr())
+	check(t, err)
+	check(t, lab.Eventually(time.Minute, func() error {
+		out, err := lab.Run(10*time.Second, nil, binary, "groups", "list", "--admin", s.AdminAddr(), "-o", "csv")
+		if want := "\nunread,Empty,"; err == nil && (!strings.Contains(out, want) || !strings.Contains(out, ",90,upstream,unread")) {
+			err = fmt.Errorf("unexpected status of the upstream-owned group:\n%s", out)
+		}
+		return err
+	}))
+}

@@ -1,0 +1,301 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+)
+
+// groupTypeOf returns a group's type in ListGroups: "classic", "consumer", "share" or "streams", or "" if it is not
+// listed.
+func groupTypeOf(t *testing.T, cl *kgo.Client, id string) string {
+	t.Helper()
+	for _, shard := range cl.RequestSharded(timeoutCtx(t, 10*time.Second), kmsg.NewPtrListGroupsRequest()) {
+		check(t, shard.Err)
+		for _, g := range shard.Resp.(*kmsg.ListGroupsResponse).Groups {
+			if g.Group == id {
+				return strings.ToLower(g.GroupType)
+			}
+		}
+	}
+	return ""
+}
+
+// fetchViaSidecar fetches a group's offset through a sidecar. To be sure that any background work on that group has
+// finished, it then waits until the sidecar has claimed a newer group.
+func fetchViaSidecar(t *testing.T, k *lab.Kafka, s *lab.Sidecar, group, topic string) (int64, error) {
+	t.Helper()
+	offset, err := dialRaw(t, s.Addr()).committed(group, topic)
+	later := "after-" + group
+	check(t, dialRaw(t, s.Addr()).simpleCommit(later, topic, 1))
+	waitClaimed(t, newAdmin(t, k.Addrs()), later, "default", s)
+	return offset, err
+}
+
+// Fetching the offsets of a non-classic upstream group through a sidecar does not change that group.
+func TestClientThatOnlyLooksAtGroupLeavesItsTypeUnchanged(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, fastMirrorFlags...)
+	upstream := newClient(t, k.Addrs())
+	name := createTopic(t, k, "looked-at", partitions)
+
+	t.Run("consumer", func(t *testing.T) {
+		g := &testGroup{client: directConsumers()["java-kip848"], addr: k.Addrs(), topic: name, group: "looked-at-consumer", adm: kadm.NewClient(upstream)}
+		t.Cleanup(g.killMembers)
+		g.a = g.join(t)
+		g.produceAndConsume(t, false)
+		g.a.leave(t)
+		want, err := dialRaw(t, k.Addrs()).committed(g.group, name)
+		check(t, err)
+		if got, err := fetchViaSidecar(t, k, s, g.group, name); err != nil || got != want {
+			t.Errorf("the sidecar returned offset %d (%v), Kafka %d", got, err, want)
+		}
+		if groupType := groupTypeOf(t, upstream, g.group); groupType != "consumer" {
+			t.Errorf("the group's type changed from consumer to %q", groupType)
+		}
+		g.a = g.join(t)
+		g.produceAndConsume(t, false)
+	})
+	for groupType, create := range nonConsumerGroups(name) {
+		t.Run(groupType, func(t *testing.T) {
+			id := "looked-at-" + groupType
+			create(t, upstream, id)
+			if got, err := fetchViaSidecar(t, k, s, id, name); err != nil || got != -1 {
+				t.Errorf("the sidecar returned offset %d (%v), want -1", got, err)
+			}
+			if now := groupTypeOf(t, upstream, id); now != groupType {
+				t.Errorf("the group's type changed from %s to %q", groupType, now)
+			}
+		})
+	}
+}
+
+// nonConsumerGroups returns, by type, functions that create a group with one member and no offsets to import.
+func nonConsumerGroups(topic string) map[string]func(t *testing.T, cl *kgo.Client, id string) {
+	ask := func(t *testing.T, cl *kgo.Client, req kmsg.Request, code func(kmsg.Response) int16) {
+		t.Helper()
+		check(t, lab.Eventually(20*time.Second, func() error { // the coordinator may have to create its topic first
+			resp, err := cl.Broker(1).Request(timeoutCtx(t, 10*time.Second), req) // the only broker, so no coordinator lookup is needed
+			if err != nil {
+				return err
+			}
+			return kerr.ErrorForCode(code(resp))
+		}))
+	}
+	const member = "AAAAAAAAAAAAAAAAAAAAAQ"
+	return map[string]func(t *testing.T, cl *kgo.Client, id string){
+		"share": func(t *testing.T, cl *kgo.Client, id string) {
+			req := kmsg.NewPtrShareGroupHeartbeatRequest()
+			req.GroupID, req.MemberID, req.SubscribedTopicNames = id, member, []string{topic}
+			ask(t, cl, req, func(r kmsg.Response) int16 { return r.(*kmsg.ShareGroupHeartbeatResponse).ErrorCode })
+		},
+		"streams": func(t *testing.T, cl *kgo.Client, id string) {
+			req, process := kmsg.NewPtrStreamsGroupHeartbeatRequest(), "one"
+			req.Group, req.MemberID, req.ProcessID, req.RebalanceTimeoutMillis = id, member, &process, 10000
+			req.ActiveTasks, req.StandbyTasks, req.WarmupTasks = []kmsg.TaskIDs{}, []kmsg.TaskIDs{}, []kmsg.TaskIDs{}
+			req.Topology = &kmsg.StreamsGroupHeartbeatRequestTopology{
+				Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{{SubtopologyID: "0", SourceTopics: []string{topic}}},
+			}
+			ask(t, cl, req, func(r kmsg.Response) int16 { return r.(*kmsg.StreamsGroupHeartbeatResponse).ErrorCode })
+		},
+	}
+}
+
+// A classic consumer that joins a share or streams group gets the same error as from Kafka, and the log says why. An
+// upstream KIP-848 group stays upstream, and the classic consumer joins it there.
+func TestClassicConsumerCannotJoinGroupOfAnotherType(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, fastMirrorFlags...)
+	upstream := newClient(t, k.Addrs())
+	name := createTopic(t, k, "other-kinds", partitions)
+	refused := func(t *testing.T, id string) {
+		t.Helper()
+		join := rejections(name, id)["join"]
+		join.want = kerr.InconsistentGroupProtocol
+		join.expect(t, s)
+		m := allClients()["franz-go"].consume(t, s.Addr(), name, id)
+		defer m.Kill()
+		m.expectRefused(t)
+		if warnings := groupWarnings(s, id); len(warnings) != 1 || !strings.Contains(warnings[0], strings.TrimPrefix(id, "other-kind-")) {
+			t.Errorf("warnings about the group: %q, want one that names its type", warnings)
+		}
+	}
+	for groupType, create := range nonConsumerGroups(name) {
+		t.Run(groupType, func(t *testing.T) {
+			create(t, upstream, "other-kind-"+groupType)
+			refused(t, "other-kind-"+groupType)
+			if now := groupTypeOf(t, upstream, "other-kind-"+groupType); now != groupType {
+				t.Errorf("the group's type changed to %q", now)
+			}
+		})
+	}
+	t.Run("consumer", func(t *testing.T) {
+		g := newTrackedGroup(t, k, kip848Clients()["java"], k.Addrs(), "other-kind-consumer")
+		g.a = g.join(t)
+		g.produceAndConsume(t, false)
+		g.b = g.joinAs(t, allClients()["franz-go"], s.Addr())
+		g.waitStable(t, "consumer", g.a, g.b) // according to the upstream coordinator
+		g.produceAndConsume(t, false)
+		g.a.leave(t)
+		g.waitStable(t, "classic", g.b)
+		g.produceAndConsume(t, false)
+		waitExplained(t, s, g.group, waitTimeout, "it had group.protocol=consumer there")
+	})
+}
+
+// openTransaction commits an offset for partition 0 in an upstream transaction. The returned function commits or
+// aborts it.
+func openTransaction(t *testing.T, k *lab.Kafka, group, topic string, offset int64) func(commit bool) {
+	t.Helper()
+	cl := newClient(t, k.Addrs(), kgo.MaxVersions(kversion.V2_8_0())) // later versions skip AddOffsetsToTxn
+	id := "transaction-" + group
+	ask := func(req kmsg.Request, code func(kmsg.Response) int16) kmsg.Response {
+		t.Helper()
+		var resp kmsg.Response
+		check(t, lab.Eventually(20*time.Second, func() (err error) { // the coordinator may have to create its topic first
+			if resp, err = cl.Request(timeoutCtx(t, 10*time.Second), req); err == nil {
+				err = kerr.ErrorForCode(code(resp))
+			}
+			return err
+		}))
+		return resp
+	}
+	init := kmsg.NewPtrInitProducerIDRequest()
+	init.TransactionalID, init.TransactionTimeoutMillis = &id, 120_000
+	producer := ask(init, func(r kmsg.Response) int16 { return r.(*kmsg.InitProducerIDResponse).ErrorCode }).(*kmsg.InitProducerIDResponse)
+	add := kmsg.NewPtrAddOffsetsToTxnRequest()
+	add.TransactionalID, add.ProducerID, add.ProducerEpoch, add.Group = id, producer.ProducerID, producer.ProducerEpoch, group
+	ask(add, func(r kmsg.Response) int16 { return r.(*kmsg.AddOffsetsToTxnResponse).ErrorCode })
+	commit := kmsg.NewPtrTxnOffsetCommitRequest()
+	commit.TransactionalID, commit.ProducerID, commit.ProducerEpoch, commit.Group = id, producer.ProducerID, producer.ProducerEpoch, group
+	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
+	p.Offset = offset
+	commit.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
+	ask(commit, func(r kmsg.Response) int16 {
+		return r.(*kmsg.TxnOffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
+	})
+	return func(commits bool) {
+		t.Helper()
+		end := kmsg.NewPtrEndTxnRequest()
+		end.TransactionalID, end.ProducerID, end.ProducerEpoch, end.Commit = id, producer.ProducerID, producer.ProducerEpoch, commits
+		ask(end, func(r kmsg.Response) int16 { return r.(*kmsg.EndTxnResponse).ErrorCode })
+	}
+}
+
+// A group switches to a sidecar while one of its offsets is pending in an upstream transaction, with or without an
+// earlier commit. Its consumer joins at once, but reads that partition only after the transaction has ended, from the
+// resulting offset. The sidecar is killed in between.
+func TestImportWaitsForOpenTransaction(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, fastMirrorFlags...)
+	upstream := newAdmin(t, k.Addrs())
+	const older, newer, all = 5, 15, 25
+	cases := []*struct {
+		name          string
+		before, after int64 // the offset in partition 0; 0 is none
+		commits       bool
+		group         string
+		end           func(commit bool)
+		consumer      *member
+	}{
+		{name: "the first commits", after: newer, commits: true},
+		{name: "the first is aborted"},
+		{name: "a later one commits", before: older, after: newer, commits: true},
+		{name: "a later one is aborted", before: older, after: older},
+	}
+	for _, c := range cases {
+		c.group = createTopic(t, k, "transaction-"+strings.ReplaceAll(c.name, " ", "-"), 2)
+		produce(t, k.Addrs(), c.group, 0, 2*all)
+		if c.before > 0 {
+			seedOffset(t, upstream, c.group, c.before, c.group)
+		}
+		c.end = openTransaction(t, k, c.group, c.group, newer)
+		c.consumer = allClients()["franz-go"].consume(t, s.Addr(), c.group, c.group)
+		t.Cleanup(c.consumer.Kill)
+	}
+	for _, c := range cases {
+		if err := lab.Eventually(15*time.Second, func() error {
+			if len(c.consumer.assignment()) != 2 {
+				return errors.New("the consumer has no assignment while the transaction is open")
+			}
+			return nil
+		}); err != nil {
+			t.Errorf("%s: %v\n%s", c.name, err, c.consumer.Tail(10))
+		}
+	}
+	check(t, dialRaw(t, s.Addr()).simpleCommit("after-transactions", cases[0].group, 1))
+	waitOffset(t, upstream, "after-transactions", cases[0].group, 1) // any mirroring of the other groups, which would override the transaction, is done now
+	s.Kill()
+	check(t, s.Up())
+	for _, c := range cases {
+		c.end(c.commits)
+	}
+	for _, c := range cases {
+		t.Run(c.name, func(t *testing.T) {
+			var read []int64
+			err := lab.Eventually(20*time.Second, func() error {
+				read = nil
+				for _, p := range c.consumer.received() {
+					if p.partition == 0 {
+						read = append(read, p.offset)
+					}
+				}
+				if len(read) == 0 || slices.Max(read) < all-1 {
+					return errors.New("partition 0 is not read to its end")
+				}
+				return nil
+			})
+			if err != nil || read[0] != c.after || len(read) != int(all-c.after) {
+				t.Errorf("partition 0: read offsets %v, want all from %d (%v):\n%s", read, c.after, err, c.consumer.Tail(10))
+			}
+		})
+	}
+}
+
+// Offsets that were committed in many requests are mirrored in requests small enough for Kafka to accept.
+func TestLargeOffsetMetadataIsMirrored(t *testing.T) {
+	const total, perRequest = 400, 40
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, fastMirrorFlags...)
+	name := createTopic(t, k, "large-metadata", total)
+	local, upstream := newAdmin(t, s.Addr()), newAdmin(t, k.Addrs())
+	metadata := func(p int32) string { return strings.Repeat(fmt.Sprintf("%04d", p), 1024) } // 4 KB, Kafka's default limit
+	for from := int32(0); from < total; from += perRequest {
+		var offsets kadm.Offsets
+		for p := from; p < from+perRequest; p++ {
+			offsets.Add(kadm.Offset{Topic: name, Partition: p, At: int64(p) + 1, LeaderEpoch: -1, Metadata: metadata(p)})
+		}
+		check(t, local.CommitAllOffsets(timeoutCtx(t, 20*time.Second), name, offsets))
+	}
+	check(t, lab.Eventually(20*time.Second, func() error {
+		all, err := upstream.FetchOffsets(timeoutCtx(t, 10*time.Second), name)
+		if err != nil {
+			return err
+		}
+		arrived := 0
+		for p := range int32(total) {
+			if o, ok := all.Lookup(name, p); ok && o.At == int64(p)+1 && o.Metadata == metadata(p) {
+				arrived++
+			}
+		}
+		if arrived < total {
+			return fmt.Errorf("%d of %d offsets have arrived with their metadata", arrived, total)
+		}
+		return nil
+	}))
+	if warnings := groupWarnings(s, name); len(warnings) > 0 {
+		t.Errorf("unexpected warnings: %q", warnings)
+	}
+}

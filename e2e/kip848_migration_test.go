@@ -1,0 +1,131 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A KIP-848 group stays with the upstream cluster while its members switch to a sidecar. It is then adopted, mirrored
+// and handed back. No member exits and no record is skipped.
+func TestKIP848GroupMigratesWhileConsuming(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, fastMirrorFlags...)
+	upstream := newAdmin(t, k.Addrs())
+	runPhase(t, "migrate", newTrackedGroups(t, k, kip848Clients(), k.Addrs(), "consumer-moves"), func(t *testing.T, g *trackedGroup) {
+		g.a = g.join(t)
+		g.produceAndConsume(t, false)
+		g.b = g.joinAs(t, g.client, s.Addr())
+		g.waitStable(t, "consumer", g.a, g.b) // according to the upstream coordinator
+		g.produceAndConsume(t, false)
+
+		g.produceDuring(t, k, func() {
+			binary, err := lab.Binary()
+			check(t, err)
+			adopt := startBackground(t, "adopt", exec.Command(binary, "adopt", g.group, "--execute", "--bootstrap", s.Addr()))
+			_, err = adopt.WaitLine(0, waitTimeout, func(line string) bool { return strings.Contains(line, "waits for") })
+			check(t, err)
+			g.a.leave(t) // the last direct consumer
+			g.a = g.joinAs(t, kip848Clients()["franz-go"], s.Addr())
+			expectExit(t, adopt, 0)
+			g.connectTo(t, s.Addr())
+			g.waitStable(t, "consumer", g.a, g.b)
+		})
+		waitClaimed(t, upstream, g.group, "default", s)
+		waitCaughtUp(t, upstream, g.group, g.topic, waitTimeout)
+
+		g.produceDuring(t, k, func() {
+			runCLI(t, []string{"handover", g.group, "--execute", "--bootstrap", s.Addr()})
+			g.connectTo(t, k.Addrs())
+			g.waitStable(t, "consumer", g.a, g.b)
+		})
+	})
+}
+
+// The group starts in the sidecar and migrates upstream with its first transaction.
+func TestKIP848MemberCopiesExactlyOnce(t *testing.T) {
+	const records = 500
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k)
+	runPhase(t, "copy", kip848Clients(), func(t *testing.T, c client) {
+		g := newCopyGroup(t, k, c, s.Addr(), "consumer-copy-"+c.name)
+		produce(t, k.Addrs(), g.from, 0, records)
+		g.join(t, "50")
+		waitCaughtUp(t, newAdmin(t, s.Addr()), g.group, g.from, 60*time.Second)
+		g.leave(t)
+		checkExactlyOnce(t, k.Addrs(), g.to, records)
+		if typ := groupTypeOf(t, newClient(t, k.Addrs()), g.group); typ != "consumer" {
+			t.Errorf("the upstream group has type %q, want consumer", typ)
+		}
+	})
+}
+
+// The sidecar needs only topic ids from the upstream cluster to serve KIP-848. The group cannot be handed over to
+// such a cluster.
+func TestKIP848LifecycleOnOldKafka(t *testing.T) {
+	k := sharedKafka(t, lab.Oldest, 1)
+	s := startSidecar(t, k, fastMirrorFlags...)
+	runPhase(t, "old", newTrackedGroups(t, k, kip848Clients(), s.Addr(), "consumer-life-old"), func(t *testing.T, g *trackedGroup) {
+		// With a pattern, clients request metadata by topic id, which this Kafka version does not support.
+		g.a, g.b = g.joinByPattern(t, g.addr), g.joinAs(t, kip848Clients()["franz-go"], g.addr)
+		before := g.waitStable(t, "consumer", g.a, g.b)
+		g.produceAndConsume(t, false)
+		waitCaughtUp(t, newAdmin(t, k.Addrs()), g.group, g.topic, waitTimeout)
+		for _, execute := range []string{"--execute=false", "--execute"} {
+			out, err := tryCLI(t, "handover", g.group, execute, "--bootstrap", s.Addr())
+			if err == nil {
+				t.Errorf("%s: handover to a Kafka version without KIP-848 was accepted", execute)
+			}
+			checkContains(t, out, "group.protocol=consumer, which your Kafka does not serve")
+		}
+		g.checkNoRebalance(t, before, "consumer", g.a, g.b)
+	})
+}
+
+// advertisesKIP848 reports whether a sidecar advertises both KIP-848 requests. Advertising only one is an error.
+func advertisesKIP848(t *testing.T, s *lab.Sidecar) (bool, error) {
+	t.Helper()
+	r := dialRaw(t, s.Addr())
+	defer r.Close()
+	resp, err := r.roundTrip(kmsg.NewPtrApiVersionsRequest(), 10*time.Second)
+	if err != nil {
+		return false, err
+	}
+	keys := slices.DeleteFunc(resp.(*kmsg.ApiVersionsResponse).ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
+		return k.ApiKey != int16(kmsg.ConsumerGroupHeartbeat) && k.ApiKey != int16(kmsg.ConsumerGroupDescribe)
+	})
+	if len(keys) == 1 {
+		return false, fmt.Errorf("only API key %d is advertised", keys[0].ApiKey)
+	}
+	return len(keys) == 2, nil
+}
+
+// Java and librdkafka exit with an error instead of hanging. franz-go falls back to the classic protocol.
+func TestClientsFailFastWhenKIP848IsDisabled(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, "--group-protocols", "classic")
+	if advertised, err := advertisesKIP848(t, s); advertised || err != nil {
+		t.Errorf("KIP-848 is advertised (%v)", err)
+	}
+	name := createTopic(t, k, "hidden-protocol", partitions)
+	runPhase(t, "hidden", kip848Clients(), func(t *testing.T, c client) {
+		g := &testGroup{client: c, addr: s.Addr(), topic: name, group: "hidden-protocol-" + c.name, adm: newAdmin(t, s.Addr())}
+		t.Cleanup(g.killMembers)
+		g.a = g.join(t)
+		if c.name == "franz-go" {
+			g.produceAndConsume(t, false)
+			return
+		}
+		_, err := g.a.Wait(waitTimeout)
+		check(t, err)
+		checkContains(t, recentOutput(g.a), map[string]string{"java": "Set group.protocol=classic", "librdkafka": "API version not supported"}[c.name])
+	})
+}

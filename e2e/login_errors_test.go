@@ -1,0 +1,62 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+)
+
+// The log, 'status' and 'groups explain' distinguish missing credentials from a wrong password, and both from a
+// missing ACL.
+func TestLoginProblemsAreNamed(t *testing.T) {
+	dir := tempDir(t, "login-problems")
+	port, err := lab.Ports(1)
+	check(t, err)
+	k, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Heap: "256m", SecurePort: port, Props: map[string]string{
+		"listener.security.protocol.map":                "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_PLAINTEXT",
+		"sasl.enabled.mechanisms":                       "PLAIN",
+		"listener.name.sasl_ssl.plain.sasl.jaas.config": `org.apache.kafka.common.security.plain.PlainLoginModule required user_app="secret";`,
+	}})
+	check(t, err)
+	t.Cleanup(k.Stop)
+	name, upstream := createTopic(t, k, "login-problems", 1), fmt.Sprintf("localhost:%d", port)
+	bin, err := lab.Binary()
+	check(t, err)
+	expect := func(s *lab.Sidecar, want string) {
+		t.Helper()
+		check(t, lab.Eventually(30*time.Second, func() error {
+			status, _ := lab.Run(time.Minute, nil, bin, "status", "--admin", s.AdminAddr())
+			explain, _ := lab.Run(time.Minute, nil, bin, "groups", "explain", "billing", "--admin", s.AdminAddr())
+			for _, text := range []string{strings.Join(s.Lines(), "\n"), status, explain} {
+				if !strings.Contains(text, want) || strings.Contains(text, "no right") || strings.Contains(text, "no Kafka") {
+					return fmt.Errorf("want %q and no other cause in:\n%s", want, text)
+				}
+			}
+			return nil
+		}))
+	}
+
+	without := newSidecar(t, upstream)
+	check(t, without.Up())
+	client := newClient(t, without.Addr(), kgo.SASL(plain.Auth{User: "app", Pass: "secret"}.AsMechanism()),
+		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics(name), kgo.ServerSideBalancer()) // which must fall back to the classic protocol
+	check(t, client.ProduceSync(timeoutCtx(t, 30*time.Second), &kgo.Record{Topic: name}).FirstErr())
+	check(t, client.PollRecords(timeoutCtx(t, 30*time.Second), 1).Err())
+	check(t, client.CommitUncommittedOffsets(timeoutCtx(t, 30*time.Second)))
+	expect(without, "groups ignore their existing offsets")
+	client.Close()
+
+	config := filepath.Join(dir, "client.properties")
+	replaceFile(t, config, []byte("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=app\nsasl.password=guessed\n"))
+	wrong := newSidecar(t, upstream, "--upstream-config", config)
+	check(t, wrong.Up())
+	expect(wrong, "rejected the sidecar's login")
+}

@@ -1,0 +1,187 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+)
+
+// Two of three voters are killed, leaving a voter and a standby. With --auto-recover, group requests resume within
+// 30s from the same offsets, and the log warns of what may be lost.
+func TestAutoRecoverAfterMajorityLoss(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	c := newNamedCluster(t, "bereaved", k.Addrs(), 4, 4, "--auto-recover")
+	check(t, c.Up(3))
+	name := createTopic(t, k, "bereaved", 1)
+	commitEventually(t, c.Sidecars[0], "bereaved", name, 1)
+	first := activeSidecar(t, c)
+	upstream := newAdmin(t, k.Addrs())
+	waitClaimed(t, upstream, "__offset_sidecar.bereaved", c.Name, first)
+	waitAnyOffset(t, upstream, "__offset_sidecar.bereaved") // without it the survivors cannot tell who was active
+
+	var other *lab.Sidecar
+	for _, s := range runningExcept(c, first) {
+		if selfRole(t, s) == "voter" {
+			other = s
+		}
+	}
+	first.Kill()
+	other.Kill()
+	killedAt := time.Now()
+	survivors := runningExcept(c, nil)
+	for i, s := range survivors {
+		check(t, lab.Eventually(40*time.Second, func() error {
+			conn, err := net.DialTimeout("tcp", s.Addr(), time.Second)
+			if err != nil { // the sidecar is reopening
+				return err
+			}
+			defer conn.Close()
+			r := &rawConn{Conn: conn}
+			got, err := r.committed("bereaved", name)
+			if err == nil && got != int64(i+1) {
+				t.Errorf("survivor %d has offset %d, want %d", i, got, i+1)
+			}
+			return errors.Join(err, r.simpleCommit("bereaved", name, int64(i+2)))
+		}))
+		if took := time.Since(killedAt); i == 0 && took > 30*time.Second {
+			t.Errorf("commits resumed after %s, want at most 30s", took)
+		} else {
+			t.Logf("survivor %d accepted commits %s after the kill", i, took)
+		}
+	}
+	if long { // the lost voters return with their data, as a majority of the old cluster
+		check(t, first.Up())
+		check(t, other.Up())
+		check(t, c.WaitSettled(60*time.Second, 3))
+		checkOffsetEverywhere(t, c, "bereaved", name, 3)
+	}
+	log := ""
+	for _, s := range survivors {
+		log += strings.Join(s.Lines(), "\n")
+	}
+	for _, message := range []string{"a majority of the voters is lost", "which joins it empty"} {
+		if strings.Count(log, message) != 1 {
+			t.Errorf("the survivors logged %d times, want once: %s", strings.Count(log, message), message)
+		}
+	}
+}
+
+// All voters and standbys are killed, leaving one forwarder. With --auto-recover, it bootstraps a new cluster from
+// the mirrored offsets.
+func TestAutoRecoverAfterLosingAllReplicas(t *testing.T) {
+	longOnly(t, "it takes half a minute")
+	k := sharedKafka(t, lab.Newest, 1)
+	c := newNamedCluster(t, "forlorn", k.Addrs(), 6, 6, "--auto-recover", "--mirror-every", "100ms")
+	check(t, c.Up(3))
+	name := createTopic(t, k, "forlorn", 1)
+	commitEventually(t, c.Sidecars[0], "forlorn", name, 7)
+	upstream := newAdmin(t, k.Addrs())
+	check(t, lab.Eventually(20*time.Second, func() error { return verifyOffset(t, upstream, "forlorn", name, 7) }))
+	waitClaimed(t, upstream, "__offset_sidecar.forlorn", c.Name, activeSidecar(t, c))
+	var last *lab.Sidecar
+	check(t, lab.Eventually(20*time.Second, func() error {
+		roles := map[string]int{}
+		for _, s := range c.Sidecars {
+			current := selfRole(t, s)
+			if roles[current]++; current == "forwarder" {
+				last = s
+			}
+		}
+		if roles["forwarder"] != 1 {
+			return fmt.Errorf("the roles are %v, want one forwarder", roles)
+		}
+		return nil
+	}))
+	for _, s := range runningExcept(c, last) {
+		s.Kill()
+	}
+	killedAt := time.Now()
+	check(t, lab.Eventually(60*time.Second, func() error {
+		conn, err := net.DialTimeout("tcp", last.Addr(), time.Second)
+		if err != nil { // the sidecar is reopening
+			return err
+		}
+		defer conn.Close()
+		got, err := (&rawConn{Conn: conn}).committed("forlorn", name)
+		if err == nil && got != 7 {
+			t.Errorf("the last sidecar has offset %d, want 7", got)
+		}
+		return err
+	}))
+	if took := time.Since(killedAt); took > 30*time.Second {
+		t.Errorf("the group resumed after %s, want at most 30s", took)
+	} else {
+		t.Logf("the group resumed after %s", took)
+	}
+}
+
+// An isolated sidecar learns from the upstream cluster that another is still active, so it does not recover alone.
+// Its upstream is one more sidecar, on the bridge, because the network namespaces cannot reach Kafka on loopback.
+func TestAutoRecoverWaitsInIsolatedMinority(t *testing.T) {
+	longOnly(t, "it takes a minute")
+	k := sharedKafka(t, lab.Newest, 1)
+	network, err := lab.NewNetwork(3)
+	check(t, err)
+	t.Cleanup(network.Remove)
+	bridge := network.Namespaces[0].Host[:strings.LastIndex(network.Namespaces[0].Host, ".")] + ".254"
+	seedOffset(t, newAdmin(t, k.Addrs()), createTopic(t, k, "cut-off-before", 1), 1, "cut-off-before") // creates __consumer_offsets
+	front := newSidecar(t, k.Addrs(), "--cluster", "front")
+	front.Host = bridge
+	check(t, front.Up())
+	c := newCluster(t, front.Addr(), 3, "--join-token", "islands", "--auto-recover")
+	for i, s := range c.Sidecars {
+		s.Namespace, s.Host = network.Namespaces[i], network.Namespaces[i].Host
+		check(t, s.AssignPeerPorts())
+	}
+	c.SetJoinAddrs()
+	check(t, c.Up(3))
+	name := createTopic(t, k, "cut-off", 1)
+	commitEventually(t, c.Sidecars[0], "cut-off", name, 1)
+	upstream := newAdmin(t, front.Addr())
+	check(t, lab.Eventually(20*time.Second, func() error {
+		ids, err := memberClientIDs(t, upstream, "__offset_sidecar."+c.Name)
+		if err == nil && len(ids) != 1 {
+			err = fmt.Errorf("the lease is held by %q", ids)
+		}
+		return err
+	}))
+	isolated := runningExcept(c, activeSidecar(t, c))[0]
+	since := time.Now()
+	check(t, network.Partition(isolated.Namespace))
+	_, err = isolated.WaitLine(0, 40*time.Second, func(line string) bool { return strings.Contains(line, "another is active") })
+	check(t, err)
+	check(t, lab.Eventually(30*time.Second, func() error {
+		if time.Since(since) < 20*time.Second {
+			return errors.New("the isolated sidecar may still decide to recover")
+		}
+		return dialRaw(t, runningExcept(c, isolated)[0].Addr()).simpleCommit("cut-off", name, 2)
+	}))
+	check(t, network.Heal())
+	check(t, c.WaitSettled(60*time.Second, 3))
+	for _, line := range isolated.Lines() {
+		if strings.Contains(line, "goes on alone with what it has") || strings.Contains(line, "joins it empty") {
+			t.Error(line)
+		}
+	}
+}
+
+// selfRole returns the role that a sidecar reports for itself.
+func selfRole(t *testing.T, s *lab.Sidecar) string {
+	t.Helper()
+	seen, err := s.Members()
+	check(t, err)
+	for _, m := range seen.Members {
+		if m.Self {
+			return m.Role
+		}
+	}
+	t.Fatal(fmt.Errorf("%+v does not include the sidecar itself", seen))
+	return ""
+}

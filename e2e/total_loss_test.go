@@ -1,0 +1,158 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"errors"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+)
+
+// maxRecoveryTime is how soon a group must be served after the last replacement sidecar has started.
+const maxRecoveryTime = 10 * time.Second
+
+// startFleet starts a cluster of three sidecars with new addresses and empty data directories.
+func startFleet(t *testing.T, k *lab.Kafka, name string) *lab.Cluster {
+	t.Helper()
+	c := newFleet(t, k, name)
+	startAll(t, c)
+	return c
+}
+
+// newFleet is like startFleet, but does not start the sidecars.
+func newFleet(t *testing.T, k *lab.Kafka, name string) *lab.Cluster {
+	t.Helper()
+	return newNamedCluster(t, name, k.Addrs(), 3, 3, fastMirrorFlags...)
+}
+
+// startAll starts all sidecars of a cluster at once and waits until they are ready.
+func startAll(t *testing.T, c *lab.Cluster) {
+	t.Helper()
+	for _, s := range c.Sidecars {
+		check(t, s.Start())
+	}
+	for _, s := range c.Sidecars {
+		check(t, s.Ready(15*time.Second))
+	}
+}
+
+// destroyCluster kills the sidecars and wipes their data directories.
+func destroyCluster(t *testing.T, c *lab.Cluster) {
+	t.Helper()
+	c.Kill()
+	for _, s := range c.Sidecars {
+		check(t, s.Wipe())
+	}
+}
+
+// waitPreviousClusterLogged waits until a sidecar logs that a cluster of its name existed before.
+func waitPreviousClusterLogged(t *testing.T, c *lab.Cluster) {
+	t.Helper()
+	check(t, lab.Eventually(maxRecoveryTime, func() error {
+		for _, s := range c.Sidecars {
+			for _, line := range s.Lines() {
+				if strings.Contains(line, "cluster of this name") && strings.Contains(line, c.Name) {
+					return nil
+				}
+			}
+		}
+		return errors.New("no sidecar logged that a cluster of this name existed before")
+	}))
+}
+
+// resumeOn starts a consumer at the last sidecar of c, produces a batch, and checks that every record is read once
+// within maxRecoveryTime.
+func (g *testGroup) resumeOn(t *testing.T, k *lab.Kafka, c *lab.Cluster) {
+	t.Helper()
+	start := time.Now()
+	g.addr, g.adm = c.Sidecars[2].Addr(), newAdmin(t, c.Sidecars[2].Addr())
+	g.a = g.join(t)
+	produce(t, k.Addrs(), g.topic, g.produced, g.produced+batchSize)
+	g.produced += batchSize
+	g.waitConsumed(t)
+	took := time.Since(start)
+	t.Logf("the group was served %s after the last start", took)
+	if took > maxRecoveryTime {
+		t.Errorf("recovery took longer than %s", maxRecoveryTime)
+	}
+}
+
+// checkOffsetInRange checks that the offset of p's group is between lowest and the last one sent.
+func checkOffsetInRange(t *testing.T, s *lab.Sidecar, cm *committer, lowest int64) {
+	t.Helper()
+	got, err := dialRaw(t, s.Addr()).committed(cm.group, cm.topic)
+	if err != nil || got < lowest || got > cm.sent {
+		t.Errorf("got offset %d (%v), want %d to %d; last acknowledged %d", got, err, lowest, cm.sent, cm.acked)
+	}
+}
+
+// All sidecars and their disks are lost, and new ones start at other addresses. A group resumes without operator
+// action: exactly where it was after SIGTERM, and at most one --mirror-every earlier after a kill.
+func TestGroupsResumeAfterTotalLoss(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	upstream := newAdmin(t, k.Addrs())
+	const name = "phoenix"
+	c := startFleet(t, k, name)
+	newGroup := func(t *testing.T, group string) *testGroup {
+		g := &testGroup{client: allClients()["franz-go"], topic: createTopic(t, k, group, partitions), group: group}
+		t.Cleanup(g.killMembers)
+		g.resumeOn(t, k, c)
+		check(t, c.WaitSettled(30*time.Second, 3))
+		return g
+	}
+	parent := t // the cluster of one subtest is used by the next
+
+	t.Run("terminated", func(t *testing.T) {
+		g := newGroup(t, "scaled-to-zero")
+		last := startCommitters(t, g.topic, c.Sidecars[0])[0]
+		g.a.leave(t)
+		g.adm.Close()
+		for _, s := range c.Sidecars {
+			check(t, s.Signal(syscall.SIGTERM))
+		}
+		for i, s := range c.Sidecars {
+			if code, err := s.Wait(20 * time.Second); err != nil || code != 0 {
+				t.Errorf("sidecar %d: exit status %d (%v)", i, code, err)
+			}
+		}
+		last.halt()
+		if ids, err := memberClientIDs(t, upstream, g.group); err != nil || len(ids) > 0 {
+			t.Errorf("after the last sidecar exited, the upstream group still has the members %q (%v)", ids, err)
+		}
+		destroyCluster(t, c)
+		c = startFleet(parent, k, name)
+		g.resumeOn(t, k, c)
+		waitPreviousClusterLogged(t, c)
+		checkOffsetInRange(t, c.Sidecars[0], last, last.acked)
+	})
+
+	t.Run("killed", func(t *testing.T) {
+		g := newGroup(t, "killed-all")
+		first := activeSidecar(t, c)
+		waitClaimed(t, upstream, g.group, name, first)
+		first.Kill()
+		waitClaimed(t, upstream, g.group, name, activeSidecar(t, c)) // the claim follows the active sidecar
+
+		last := startCommitters(t, g.topic, runningExcept(c, nil)[0])[0]
+		last.mu.Lock()
+		safe, since := last.acked, time.Now()
+		last.mu.Unlock()
+		check(t, lab.Eventually(10*time.Second, func() error {
+			if time.Since(since) < 2*mirrorEvery { // one interval to mirror it, and one of slack
+				return errors.New("the commit may not be mirrored yet")
+			}
+			return nil
+		}))
+		g.a.Kill()
+		destroyCluster(t, c)
+		last.halt()
+		c = startFleet(parent, k, name) // the dead cluster's claim has not expired yet
+		g.resumeOn(t, k, c)
+		waitPreviousClusterLogged(t, c)
+		checkOffsetInRange(t, c.Sidecars[0], last, safe)
+	})
+}
