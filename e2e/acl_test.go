@@ -24,7 +24,8 @@ import (
 // import, mirror, bootstrap through the upstream cluster and recover automatically.
 func TestDocumentedRightsAreSufficientACLs(t *testing.T) {
 	k, err := lab.StartKafka(lab.KafkaConfig{Dir: tempDir(t, "rights"), Heap: "256m", Props: map[string]string{
-		"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}})
+		"authorizer.class.name":          "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+		"allow.everyone.if.no.acl.found": "true"}})
 	check(t, err)
 	t.Cleanup(k.Stop)
 	upstream, name := newAdmin(t, k.Addrs()), createTopic(t, k, "orders", 1)
@@ -38,7 +39,8 @@ func TestDocumentedRightsAreSufficientACLs(t *testing.T) {
 	for _, rule := range []*kadm.ACLBuilder{
 		kadm.NewACLs().Topics(name).Operations(kadm.OpRead).Allow("User:ANONYMOUS").AllowHosts(),
 		kadm.NewACLs().Topics("*").Groups("*").TransactionalIDs("*").Operations(kadm.OpAll).Allow("User:somebody").AllowHosts(),
-		kadm.NewACLs().Clusters().Operations(kadm.OpClusterAction, kadm.OpAlter, kadm.OpDescribe).Allow("User:ANONYMOUS").AllowHosts(),
+		kadm.NewACLs().Clusters().Operations(kadm.OpClusterAction, kadm.OpAlter,
+			kadm.OpDescribe).Allow("User:ANONYMOUS").AllowHosts(),
 	} {
 		created, err := upstream.CreateACLs(timeoutCtx(t, 10*time.Second), rule.ResourcePatternType(kadm.ACLPatternLiteral))
 		check(t, err)
@@ -83,12 +85,14 @@ func TestDocumentedRightsAreSufficientACLs(t *testing.T) {
 		t.Fatalf("the security guide has the commands %q, want 4", commands)
 	}
 	for _, c := range commands {
-		kafkaTool(t, "", "org.apache.kafka.tools.AclCommand", strings.Fields(strings.NewReplacer("kafka:9092", k.Addrs(), "'", "").Replace(c[1]))...)
+		kafkaTool(t, "", "org.apache.kafka.tools.AclCommand",
+			strings.Fields(strings.NewReplacer("kafka:9092", k.Addrs(), "'", "").Replace(c[1]))...)
 	}
 	if err := verifyOffset(t, upstream, "billing", name, 7); !errors.Is(err, kerr.GroupAuthorizationFailed) {
 		t.Errorf("the documented ACLs cover a group outside their prefix: %v", err)
 	}
-	with := newNamedCluster(t, "orders", k.Addrs(), 2, 0, "--bootstrap-arbiter", "upstream", "--auto-recover", "--mirror-every", "100ms")
+	with := newNamedCluster(t, "orders", k.Addrs(), 2, 0, "--bootstrap-arbiter", "upstream",
+		"--auto-recover", "--mirror-every", "100ms")
 	check(t, with.Up(1))
 	active, err := with.Active()
 	check(t, err)
@@ -110,7 +114,8 @@ func TestDocumentedRightsAreSufficientACLs(t *testing.T) {
 // grantACL adds an upstream ACL for the anonymous user, which the sidecars use.
 func grantACL(t *testing.T, k *lab.Kafka, aclArgs ...string) {
 	t.Helper()
-	kafkaTool(t, "", "org.apache.kafka.tools.AclCommand", append([]string{"--bootstrap-server", k.Addrs(), "--add", "--allow-principal", "User:ANONYMOUS"}, aclArgs...)...)
+	kafkaTool(t, "", "org.apache.kafka.tools.AclCommand",
+		append([]string{"--bootstrap-server", k.Addrs(), "--add", "--allow-principal", "User:ANONYMOUS"}, aclArgs...)...)
 }
 
 // commitInTransaction commits an offset in its own transaction, as clients did before Kafka 4.
@@ -138,7 +143,8 @@ func commitInTransaction(t *testing.T, addr, group, topic string, offset int64) 
 	}
 	commit := kmsg.NewPtrTxnOffsetCommitRequest()
 	commit.TransactionalID, commit.ProducerID, commit.ProducerEpoch, commit.Group, commit.Generation = id, producer.ProducerID, producer.ProducerEpoch, group, -1
-	commit.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1}}}}
+	commit.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic,
+		Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1}}}}
 	committed, err := commit.RequestWith(ctx, cl)
 	if err == nil {
 		err = kerr.ErrorForCode(committed.Topics[0].Partitions[0].ErrorCode)

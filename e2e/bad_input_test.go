@@ -33,7 +33,8 @@ type bystander struct {
 func newBystander(t *testing.T, k *lab.Kafka, s *lab.Sidecar) *bystander {
 	t.Helper()
 	name := "bystander-" + strings.ToLower(t.Name())
-	g := &testGroup{client: allClients()["franz-go"], addr: s.Addr(), topic: createTopic(t, k, name, partitions), group: name, adm: newAdmin(t, s.Addr())}
+	g := &testGroup{client: allClients()["franz-go"], addr: s.Addr(),
+		topic: createTopic(t, k, name, partitions), group: name, adm: newAdmin(t, s.Addr())}
 	t.Cleanup(g.killMembers)
 	g.a = g.join(t)
 	g.waitAssigned(t, 30*time.Second, g.a)
@@ -256,8 +257,12 @@ func TestInvalidRequestsGetKafkasErrorCodes(t *testing.T) {
 		{"the longest group id", func(string) kmsg.Request { return commit(longer, "", "", -1, name) }},
 		{"the longest group id joins", func(string) kmsg.Request { return join(longer, 10000, 10000) }},
 		{"huge metadata", func(string) kmsg.Request { return commit("mine", "", longer, -1, name) }},
-		{"metadata at the limit", func(string) kmsg.Request { return commit("mine", "", strings.Repeat("m", 4096), -1, name) }},
-		{"metadata over the limit", func(string) kmsg.Request { return commit("mine", "", strings.Repeat("m", 4097), -1, name) }},
+		{"metadata at the limit", func(string) kmsg.Request {
+			return commit("mine", "", strings.Repeat("m", 4096), -1, name)
+		}},
+		{"metadata over the limit", func(string) kmsg.Request {
+			return commit("mine", "", strings.Repeat("m", 4097), -1, name)
+		}},
 		{"an unknown topic", func(string) kmsg.Request { return commit("mine", "", "", -1, "no-such-topic") }},
 		{"an invalid topic name", func(string) kmsg.Request { return commit("mine", "", "", -1, "a/b", name) }},
 		{"an unknown coordinator type", func(string) kmsg.Request { return find }},

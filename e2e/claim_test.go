@@ -77,7 +77,8 @@ func TestDirectConsumerOfClaimedGroupIsRefused(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	s := startSidecar(t, k, append([]string{"--cluster", "claims"}, fastMirrorFlags...)...)
 	upstream := newAdmin(t, k.Addrs())
-	g := &testGroup{client: allClients()["franz-go"], addr: s.Addr(), topic: createTopic(t, k, "claimed-topic", partitions), group: "claimed", adm: newAdmin(t, s.Addr())}
+	g := &testGroup{client: allClients()["franz-go"], addr: s.Addr(),
+		topic: createTopic(t, k, "claimed-topic", partitions), group: "claimed", adm: newAdmin(t, s.Addr())}
 	t.Cleanup(g.killMembers)
 	g.a = g.join(t)
 	g.produceAndConsume(t, false)
@@ -157,7 +158,8 @@ func TestGroupWithUpstreamMembersIsNotServed(t *testing.T) {
 	delete(all, "kcat")
 	groups := map[string]*testGroup{}
 	for name, c := range all {
-		g := &testGroup{client: c, addr: k.Addrs(), topic: createTopic(t, k, "taken-"+name, partitions), group: "taken-" + name}
+		g := &testGroup{client: c, addr: k.Addrs(), topic: createTopic(t, k, "taken-"+name, partitions),
+			group: "taken-" + name}
 		t.Cleanup(g.killMembers)
 		groups[name] = g
 	}
@@ -192,7 +194,8 @@ func TestGroupsWithoutUpstreamACLsAreServedLocally(t *testing.T) {
 	// A resource without ACLs is open to everyone. An ACL for another user locks out our clients, which are all
 	// anonymous.
 	rule := func() *kadm.ACLBuilder {
-		return kadm.NewACLs().Groups("forbidden-", "__offset_sidecar.").ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpAll).Allow("User:somebody").AllowHosts()
+		return kadm.NewACLs().Groups("forbidden-",
+			"__offset_sidecar.").ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpAll).Allow("User:somebody").AllowHosts()
 	}
 	created, err := upstream.CreateACLs(timeoutCtx(t, 10*time.Second), rule())
 	check(t, err)

@@ -35,7 +35,8 @@ func TestClientMetricsReachTheBroker(t *testing.T) {
 		t.Errorf("the broker has no telemetry plugin, but API keys %v are advertised", keys)
 	}
 
-	k, err := lab.StartKafka(lab.KafkaConfig{Dir: tempDir(t, "curious"), Heap: "256m", Props: map[string]string{"metric.reporters": "TelemetryLog"}})
+	k, err := lab.StartKafka(lab.KafkaConfig{Dir: tempDir(t, "curious"), Heap: "256m",
+		Props: map[string]string{"metric.reporters": "TelemetryLog"}})
 	check(t, err)
 	t.Cleanup(k.Stop)
 	adm := newAdmin(t, k.Addrs())
@@ -43,7 +44,8 @@ func TestClientMetricsReachTheBroker(t *testing.T) {
 	resource := kmsg.NewIncrementalAlterConfigsRequestResource()
 	resource.ResourceType, resource.ResourceName = 16, "everything" // client metrics
 	for name, value := range map[string]string{"metrics": "*", "interval.ms": "500"} {
-		resource.Configs = append(resource.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: kmsg.StringPtr(value)})
+		resource.Configs = append(resource.Configs,
+			kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: kmsg.StringPtr(value)})
 	}
 	subscribe.Resources = append(subscribe.Resources, resource)
 	altered, err := subscribe.RequestWith(timeoutCtx(t, 20*time.Second), newClient(t, k.Addrs()))
@@ -55,7 +57,8 @@ func TestClientMetricsReachTheBroker(t *testing.T) {
 	if keys := advertised(s); !slices.Equal(keys, []int16{71, 72, 71, 72}) {
 		t.Errorf("the broker has a telemetry plugin, but only API keys %v are advertised", keys)
 	}
-	g := &testGroup{client: allClients()["java"], topic: createTopic(t, k, "telemetry", partitions), group: "telemetry", adm: adm, addr: s.Addr()}
+	g := &testGroup{client: allClients()["java"], topic: createTopic(t, k, "telemetry", partitions),
+		group: "telemetry", adm: adm, addr: s.Addr()}
 	t.Cleanup(g.killMembers)
 	g.a = g.join(t)
 	waitPushed := func(what string) {

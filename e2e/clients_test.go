@@ -66,7 +66,8 @@ var builtDrivers = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	cmd := exec.Command("go", "build", "-o", bin+"/", "./e2e/clients/franz", "./e2e/clients/sarama", "./examples/chat-room/go")
+	cmd := exec.Command("go", "build", "-o", bin+"/", "./e2e/clients/franz", "./e2e/clients/sarama",
+		"./examples/chat-room/go")
 	cmd.Dir = p.Root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building the drivers: %w\n%s", err, out)
@@ -99,7 +100,8 @@ func javaDriver(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 
 func pythonDriver(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 	p := labPaths(t)
-	return exec.Command(filepath.Join(p.Cache, "python/bin/python"), append([]string{filepath.Join(p.Root, "e2e/clients/python/driver.py"), subcommand}, args...)...)
+	return exec.Command(filepath.Join(p.Cache, "python/bin/python"),
+		append([]string{filepath.Join(p.Root, "e2e/clients/python/driver.py"), subcommand}, args...)...)
 }
 
 func oldPythonDriver(t *testing.T, subcommand string, args ...string) *exec.Cmd {

@@ -33,7 +33,8 @@ func buildWithFastClock(t *testing.T) string {
 		t.Fatalf("%s: time.Now has changed", source)
 	}
 	dir := tempDir(t, "ahead")
-	changed, overlay, binary := filepath.Join(dir, "time.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "offset-sidecar")
+	changed, overlay, binary := filepath.Join(dir, "time.go"), filepath.Join(dir,
+		"overlay.json"), filepath.Join(dir, "offset-sidecar")
 	check(t, os.WriteFile(changed, []byte(strings.Replace(string(text), now, now+"\tsec += 3600\n", 1)), 0o600))
 	replace, err := json.Marshal(map[string]any{"Replace": map[string]string{source: changed}})
 	check(t, err)

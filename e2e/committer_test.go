@@ -39,7 +39,8 @@ func newCluster(t *testing.T, upstream string, n int, args ...string) *lab.Clust
 // When the test ends, the sidecars are killed, and their logs are shown if the test failed.
 func newNamedCluster(t *testing.T, name, upstream string, n, expect int, args ...string) *lab.Cluster {
 	t.Helper()
-	c, err := lab.NewCluster(name, upstream, n, expect, append([]string{"--group-initial-rebalance-delay", "0s", "--max-drain", "2s"}, args...)...)
+	c, err := lab.NewCluster(name, upstream, n, expect,
+		append([]string{"--group-initial-rebalance-delay", "0s", "--max-drain", "2s"}, args...)...)
 	check(t, err)
 	t.Cleanup(func() {
 		for i, s := range c.Sidecars {
@@ -100,7 +101,8 @@ func startCommitters(t *testing.T, topic string, sidecars ...*lab.Sidecar) []*co
 	t.Helper()
 	var all []*committer
 	for _, s := range sidecars {
-		cm := &committer{sidecar: s, group: fmt.Sprintf("pulse-%s-%d", t.Name(), committerCount.Add(1)), topic: topic, stop: make(chan struct{}), done: make(chan struct{})}
+		cm := &committer{sidecar: s, group: fmt.Sprintf("pulse-%s-%d", t.Name(), committerCount.Add(1)),
+			topic: topic, stop: make(chan struct{}), done: make(chan struct{})}
 		all = append(all, cm)
 		go cm.run()
 		t.Cleanup(cm.halt)
@@ -177,7 +179,8 @@ func (cm *committer) waitCommit(t *testing.T, timeout time.Duration) {
 		cm.mu.Lock()
 		defer cm.mu.Unlock()
 		if cm.acked <= from {
-			return fmt.Errorf("%s: no commit since %s (errors: %v, broken connections: %v)", cm.group, cm.ackedAt.Format(time.TimeOnly), cm.errs, cm.broken)
+			return fmt.Errorf("%s: no commit since %s (errors: %v, broken connections: %v)", cm.group,
+				cm.ackedAt.Format(time.TimeOnly), cm.errs, cm.broken)
 		}
 		return nil
 	}))
@@ -227,7 +230,8 @@ func checkAckedCommits(t *testing.T, c *lab.Cluster, all ...*committer) {
 			got, err := dialRaw(t, s.Addr()).committed(cm.group, cm.topic)
 			check(t, err)
 			if got < cm.acked || got > cm.sent {
-				t.Errorf("%s: sidecar %d has offset %d; last acknowledged %d, last sent %d", cm.group, i, got, cm.acked, cm.sent)
+				t.Errorf("%s: sidecar %d has offset %d; last acknowledged %d, last sent %d", cm.group,
+					i, got, cm.acked, cm.sent)
 			}
 		}
 	}
@@ -239,7 +243,8 @@ func checkLatency(t *testing.T, what string, times []time.Duration, goalP50, goa
 	t.Helper()
 	sorted := slices.Sorted(slices.Values(times))
 	p50, worst := sorted[len(sorted)/2], sorted[len(sorted)-1]
-	t.Logf("%s: p50 %s (goal %s), worst of %d %s (goal %s)", what, p50.Round(100*time.Microsecond), goalP50, len(sorted), worst.Round(100*time.Microsecond), goalWorst)
+	t.Logf("%s: p50 %s (goal %s), worst of %d %s (goal %s)", what, p50.Round(100*time.Microsecond),
+		goalP50, len(sorted), worst.Round(100*time.Microsecond), goalWorst)
 	if worst > bound {
 		t.Errorf("%s took %s", what, worst)
 	}

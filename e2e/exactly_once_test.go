@@ -38,7 +38,8 @@ func copiers() map[string]client {
 func pythonCopier(file string) func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 	return func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 		p := labPaths(t)
-		return exec.Command(filepath.Join(p.Cache, "python/bin/python"), append([]string{filepath.Join(p.Root, "e2e/clients/python", file), subcommand}, args...)...)
+		return exec.Command(filepath.Join(p.Cache, "python/bin/python"),
+			append([]string{filepath.Join(p.Root, "e2e/clients/python", file), subcommand}, args...)...)
 	}
 }
 
@@ -53,7 +54,8 @@ type copyGroup struct {
 // newCopyGroup creates both topics. If the test fails, the members' output is logged.
 func newCopyGroup(t *testing.T, k *lab.Kafka, c client, addr, name string) *copyGroup {
 	t.Helper()
-	g := &copyGroup{client: c, addr: addr, from: createTopic(t, k, name, partitions), to: createTopic(t, k, name+"-copied", partitions), group: name}
+	g := &copyGroup{client: c, addr: addr, from: createTopic(t, k, name, partitions),
+		to: createTopic(t, k, name+"-copied", partitions), group: name}
 	t.Cleanup(func() {
 		for _, m := range g.members {
 			m.Kill()
@@ -126,8 +128,9 @@ type committedReader struct {
 
 func newCommittedReader(t *testing.T, addr, topic string) *committedReader {
 	t.Helper()
-	return &committedReader{topic: topic, next: map[int32]int64{}, cl: newClient(t, addr, kgo.ConsumeTopics(topic), kgo.KeepControlRecords(),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchIsolationLevel(kgo.ReadCommitted()))}
+	return &committedReader{topic: topic, next: map[int32]int64{},
+		cl: newClient(t, addr, kgo.ConsumeTopics(topic), kgo.KeepControlRecords(),
+			kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchIsolationLevel(kgo.ReadCommitted()))}
 }
 
 // readToEnd reads up to the topic's current end offsets, which includes waiting for open transactions.
@@ -139,7 +142,9 @@ func (r *committedReader) readToEnd(t *testing.T) {
 	check(t, err)
 	check(t, ends.Error())
 	behind := func() bool {
-		return slices.ContainsFunc(slices.Collect(maps.Values(ends[r.topic])), func(end kadm.ListedOffset) bool { return r.next[end.Partition] < end.Offset })
+		return slices.ContainsFunc(slices.Collect(maps.Values(ends[r.topic])), func(end kadm.ListedOffset) bool {
+			return r.next[end.Partition] < end.Offset
+		})
 	}
 	for behind() {
 		fetches := r.cl.PollFetches(ctx)
@@ -174,7 +179,8 @@ func checkExactlyOnce(t *testing.T, addr, topic string, n int) {
 		delete(keys, key)
 	}
 	if len(wrong) > 0 || len(keys) > 0 {
-		t.Errorf("of %d keys, %d are not in %s exactly once: %v; unexpected keys: %d", n, len(wrong), topic, wrong[:min(len(wrong), 30)], len(keys))
+		t.Errorf("of %d keys, %d are not in %s exactly once: %v; unexpected keys: %d", n, len(wrong),
+			topic, wrong[:min(len(wrong), 30)], len(keys))
 	}
 }
 
@@ -217,7 +223,8 @@ func TestClientsCopyExactlyOnce(t *testing.T) {
 		g.leave(t)
 		checkExactlyOnce(t, k.Addrs(), g.to, 2*records)
 		if copiedCount(first) == records || copiedCount(second) == 0 {
-			t.Errorf("the members did not share the work: the first copied %d records, the second %d", copiedCount(first), copiedCount(second))
+			t.Errorf("the members did not share the work: the first copied %d records, the second %d",
+				copiedCount(first), copiedCount(second))
 		}
 	})
 }
@@ -226,7 +233,8 @@ func TestClientsCopyExactlyOnce(t *testing.T) {
 // exits when it has copied everything.
 func kafkaCopier(t *testing.T, _ string, args ...string) *exec.Cmd {
 	return exec.Command("java", labPaths(t).Java(lab.Newest, "96m", "org.apache.kafka.tools.TransactionalMessageCopier",
-		"--broker-list", args[0], "--input-topic", args[1], "--input-partition", "0", "--output-topic", args[2], "--consumer-group", args[3],
+		"--broker-list", args[0], "--input-topic", args[1], "--input-partition", "0",
+		"--output-topic", args[2], "--consumer-group", args[3],
 		"--transactional-id", args[4], "--transaction-size", args[5], "--group-mode", "--use-group-metadata")...)
 }
 

@@ -56,10 +56,12 @@ var chatPrograms = map[string]func(t *testing.T, addr string) *exec.Cmd{
 		return exampleCommand(t, "chat-room/node", addr, "node", "chat.js", "node")
 	},
 	"python": func(t *testing.T, addr string) *exec.Cmd {
-		return exampleCommand(t, "chat-room/python", addr, filepath.Join(labPaths(t).Cache, "python/bin/python"), "chat.py", "python")
+		return exampleCommand(t, "chat-room/python", addr,
+			filepath.Join(labPaths(t).Cache, "python/bin/python"), "chat.py", "python")
 	},
 	"python-ng": func(t *testing.T, addr string) *exec.Cmd { // the same program with an older library, which uses older request versions
-		cmd := exampleCommand(t, "chat-room/python", addr, filepath.Join(labPaths(t).Cache, "python/bin/python"), "chat.py", "python-ng")
+		cmd := exampleCommand(t, "chat-room/python", addr,
+			filepath.Join(labPaths(t).Cache, "python/bin/python"), "chat.py", "python-ng")
 		cmd.Env = append(cmd.Env, "PYTHONPATH="+filepath.Join(labPaths(t).Cache, "python-ng"))
 		return cmd
 	},
@@ -199,7 +201,8 @@ func readPrices(t *testing.T) prices {
 		if row[0][:7] != name {
 			if name != "" {
 				p.months = append(p.months, month{first,
-					fmt.Sprintf("%s from offset %d: open %s high %.2f low %.2f close %s volume %.0f", name, first, open, high, low, last, volume)})
+					fmt.Sprintf("%s from offset %d: open %s high %.2f low %.2f close %s volume %.0f",
+						name, first, open, high, low, last, volume)})
 			}
 			name, first, open, high, low, volume = row[0][:7], i, row[3], number(row[4]), number(row[5]), 0
 		}
@@ -220,7 +223,8 @@ func (m stockMarket) start(t *testing.T, program string, args ...string) *lab.Pr
 	if m.language == "python" {
 		interpreter, file = filepath.Join(labPaths(t).Cache, "python/bin/python"), program+".py"
 	}
-	p, err := lab.StartCommand(program+" in "+m.language, exampleCommand(t, "stock-market/"+m.language, m.addr, interpreter, append([]string{file}, args...)...))
+	p, err := lab.StartCommand(program+" in "+m.language,
+		exampleCommand(t, "stock-market/"+m.language, m.addr, interpreter, append([]string{file}, args...)...))
 	check(t, err)
 	t.Cleanup(p.Kill)
 	return p

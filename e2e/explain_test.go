@@ -22,15 +22,18 @@ func TestExplainNamesSlowAndKilledMembers(t *testing.T) {
 		t.Helper()
 		waitExplained(t, s, name, timeout, wants...)
 	}
-	slow := newClient(t, s.Addr(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.ClientID("slow"), kgo.Balancers(kgo.RangeBalancer()),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.HeartbeatInterval(500*time.Millisecond), kgo.BlockRebalanceOnPoll())
+	slow := newClient(t, s.Addr(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name),
+		kgo.ClientID("slow"), kgo.Balancers(kgo.RangeBalancer()),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.HeartbeatInterval(500*time.Millisecond),
+		kgo.BlockRebalanceOnPoll())
 	for fetches := slow.PollFetches(timeoutCtx(t, 20*time.Second)); fetches.Empty(); fetches = slow.PollFetches(timeoutCtx(t, 20*time.Second)) {
 		slow.AllowRebalance()
 	}
 	killed := allClients()["sarama"].consume(t, s.Addr(), name, name) // its session timeout is 6s
 	t.Cleanup(killed.Kill)
 	explained(20*time.Second, "because sarama at 127.0.0.1 joined. 1 of 2 members have joined; they wait for slow at 127.0.0.1",
-		"the others have waited for slow at 127.0.0.1 (leader)", "it sends heartbeats, so it runs, and is busy", "slow at 127.0.0.1 polls too rarely")
+		"the others have waited for slow at 127.0.0.1 (leader)",
+		"it sends heartbeats, so it runs, and is busy", "slow at 127.0.0.1 polls too rarely")
 	slow.AllowRebalance()
 	check(t, lab.Eventually(20*time.Second, func() error {
 		if len(killed.assignment()) == 0 {
@@ -43,7 +46,8 @@ func TestExplainNamesSlowAndKilledMembers(t *testing.T) {
 
 	binary, err := lab.Binary()
 	check(t, err)
-	out, err := lab.Run(30*time.Second, nil, binary, "doctor", "--upstream", k.Addrs(), "--admin", s.AdminAddr(), "--listen", s.Addr(), "--http", "off", "--gossip", "127.0.0.1:0", "--peer", "127.0.0.1:0", "--data-dir", s.Dir)
+	out, err := lab.Run(30*time.Second, nil, binary, "doctor", "--upstream", k.Addrs(), "--admin", s.AdminAddr(),
+		"--listen", s.Addr(), "--http", "off", "--gossip", "127.0.0.1:0", "--peer", "127.0.0.1:0", "--data-dir", s.Dir)
 	if err != nil || !strings.Contains(out, "as Kafka's, within") {
 		t.Errorf("%v\n%s", err, out)
 	}

@@ -50,12 +50,14 @@ func TestExportedOffsetsInteroperateWithKafkasTool(t *testing.T) {
 
 	file := filepath.Join(tempDir(t, "offsets"), "offsets.csv")
 	runGroups("export", "--group", "exported*", "--output", file, "--bootstrap", s.Addr())
-	kafkaTool(t, "", groupsTool, "--bootstrap-server", k.Addrs(), "--group", groups[0], "--group", groups[1], "--reset-offsets", "--from-file", file, "--execute")
+	kafkaTool(t, "", groupsTool, "--bootstrap-server", k.Addrs(), "--group", groups[0],
+		"--group", groups[1], "--reset-offsets", "--from-file", file, "--execute")
 	checkOffsets(upstream, groups[0], 3, 7)
 	checkOffsets(upstream, groups[1], 4, 8)
 
 	// For a single group, Kafka's tool omits the group name from the file.
-	plan := kafkaTool(t, "", groupsTool, "--bootstrap-server", k.Addrs(), "--group", groups[0], "--reset-offsets", "--shift-by", "2", "--all-topics", "--export", "--dry-run")
+	plan := kafkaTool(t, "", groupsTool, "--bootstrap-server", k.Addrs(), "--group", groups[0],
+		"--reset-offsets", "--shift-by", "2", "--all-topics", "--export", "--dry-run")
 	check(t, os.WriteFile(file, []byte(plan), 0o600))
 	if out := runGroups("import", file, "--group", groups[0], "--bootstrap", s.Addr(), "--execute"); !strings.Contains(out, "2 positions changed and read back") {
 		t.Errorf("unexpected output of groups import:\n%s", out)
@@ -79,7 +81,8 @@ func TestNewSidecarsResumeFromImportedBackup(t *testing.T) {
 
 	binary, err := lab.Binary()
 	check(t, err)
-	cmd := exec.CommandContext(timeoutCtx(t, time.Minute), binary, "groups", "import", "-", "--bootstrap", k.Addrs(), "--execute")
+	cmd := exec.CommandContext(timeoutCtx(t, time.Minute), binary, "groups", "import",
+		"-", "--bootstrap", k.Addrs(), "--execute")
 	cmd.Stdin = strings.NewReader("backup," + name + ",0,12\n")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

@@ -33,7 +33,8 @@ func startSteadyGroups(t *testing.T, k *lab.Kafka, hosts []*lab.Sidecar, drivers
 	t.Helper()
 	var all []*steadyGroup
 	for _, name := range drivers {
-		l := &testGroup{client: allClients()[name], topic: createTopic(t, k, "calm-"+name+"-"+strings.ToLower(t.Name()), partitions), group: "calm-" + name,
+		l := &testGroup{client: allClients()[name],
+			topic: createTopic(t, k, "calm-"+name+"-"+strings.ToLower(t.Name()), partitions), group: "calm-" + name,
 			adm: newAdmin(t, hosts[0].Addr())}
 		t.Cleanup(l.killMembers)
 		all = append(all, &steadyGroup{testGroup: l})
@@ -57,7 +58,8 @@ func startClusterWithClientHosts(t *testing.T, k *lab.Kafka) (c *lab.Cluster, ho
 	t.Helper()
 	c = startCluster(t, k, 5, 3)
 	for range 2 {
-		s := &lab.Sidecar{Upstream: k.Addrs(), Join: c.Sidecars[0].Join, Args: []string{"--cluster", c.Name, "--role", "client"}}
+		s := &lab.Sidecar{Upstream: k.Addrs(), Join: c.Sidecars[0].Join,
+			Args: []string{"--cluster", c.Name, "--role", "client"}}
 		c.Sidecars, hosts = append(c.Sidecars, s), append(hosts, s)
 		check(t, s.Up())
 		check(t, lab.Eventually(10*time.Second, func() error { // a sidecar is ready before it has reached the upstream
@@ -120,7 +122,8 @@ func checkSteadyGroups(t *testing.T, groups []*steadyGroup) {
 	for _, g := range groups {
 		g.produceAndConsume(t, false)
 		if after := g.snapshot(t); after != g.before {
-			disturbed = append(disturbed, fmt.Sprintf("%s: before: %s\nafter: %s\n%s\n%s", g.group, g.before, after, recentOutput(g.a), recentOutput(g.b)))
+			disturbed = append(disturbed, fmt.Sprintf("%s: before: %s\nafter: %s\n%s\n%s", g.group,
+				g.before, after, recentOutput(g.a), recentOutput(g.b)))
 		}
 	}
 	for _, g := range disturbed {
@@ -153,7 +156,8 @@ func TestTheActiveSidecarIsKilledWithoutRebalance(t *testing.T) {
 		check(t, victim.Up())
 	}
 	check(t, c.WaitSettled(60*time.Second, 3))
-	checkLatency(t, "pause when the active sidecar is killed", pauses, 100*time.Millisecond, 300*time.Millisecond, 5*time.Second)
+	checkLatency(t, "pause when the active sidecar is killed", pauses, 100*time.Millisecond,
+		300*time.Millisecond, 5*time.Second)
 	checkAckedCommits(t, c, all...)
 	checkSteadyGroups(t, groups)
 }
@@ -184,7 +188,8 @@ func TestTheActiveSidecarIsStoppedAndReplaced(t *testing.T) {
 	}
 	stop()
 	h.checkLinearizable(t)
-	checkLatency(t, "pause when the active sidecar hangs", pauses, 1200*time.Millisecond, 2500*time.Millisecond, 6*time.Second)
+	checkLatency(t, "pause when the active sidecar hangs", pauses, 1200*time.Millisecond,
+		2500*time.Millisecond, 6*time.Second)
 	checkAckedCommits(t, c, all...)
 	checkSteadyGroups(t, groups)
 }
@@ -209,7 +214,8 @@ func TestKilledFollowerBarelyDelaysCommits(t *testing.T) {
 		check(t, victim.Up())
 	}
 	check(t, c.WaitSettled(60*time.Second, 3))
-	checkLatency(t, "slowest commit when a follower is killed", pauses, 100*time.Millisecond, 100*time.Millisecond, 3*time.Second)
+	checkLatency(t, "slowest commit when a follower is killed", pauses, 100*time.Millisecond,
+		100*time.Millisecond, 3*time.Second)
 	checkAckedCommits(t, c, all...)
 }
 
@@ -228,7 +234,8 @@ func TestTheActiveSidecarIsAskedToStopAndHandsOver(t *testing.T) {
 		check(t, victim.Up())
 	}
 	check(t, c.WaitSettled(60*time.Second, 3))
-	checkLatency(t, "slowest commit when the active sidecar hands over", pauses, 200*time.Millisecond, 200*time.Millisecond, 3*time.Second)
+	checkLatency(t, "slowest commit when the active sidecar hands over", pauses, 200*time.Millisecond,
+		200*time.Millisecond, 3*time.Second)
 	checkAckedCommits(t, c, all...)
 	checkSteadyGroups(t, groups)
 }

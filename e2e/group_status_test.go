@@ -21,7 +21,8 @@ func TestGroupStatusExplainsLag(t *testing.T) {
 	s := startSidecar(t, k, "--lag-every", "1s")
 	ctx := timeoutCtx(t, 2*time.Minute)
 	consumeTen := func(name string, commit int) *kgo.Client {
-		c := newClient(t, s.Addr(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.ClientID("reader"), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+		c := newClient(t, s.Addr(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.ClientID("reader"),
+			kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 		records := c.PollRecords(ctx, 10).Records()
 		for len(records) < 10 && ctx.Err() == nil {
 			records = append(records, c.PollRecords(ctx, 10-len(records)).Records()...)
@@ -38,7 +39,8 @@ func TestGroupStatusExplainsLag(t *testing.T) {
 	consumeTen("uncommitted", 0)
 	consumeTen("unread", 10).Close()
 
-	txnProducer := newClient(t, s.Addr(), kgo.TransactionalID("marked"), kgo.DefaultProduceTopic(createTopic(t, k, "idle", 1)))
+	txnProducer := newClient(t, s.Addr(), kgo.TransactionalID("marked"),
+		kgo.DefaultProduceTopic(createTopic(t, k, "idle", 1)))
 	check(t, txnProducer.BeginTransaction())
 	for i := range 10 {
 		check(t, txnProducer.ProduceSync(ctx, kgo.StringRecord(fmt.Sprint(i))).FirstErr())
@@ -55,7 +57,8 @@ func TestGroupStatusExplainsLag(t *testing.T) {
 			if name == "uncommitted" { // a consumer at the end has nothing to commit until a record arrives
 				produce(t, s.Addr(), name, 100, 101)
 			}
-			out, err := lab.Run(10*time.Second, nil, binary, "groups", "describe", name, "--admin", s.AdminAddr(), "-o", "json")
+			out, err := lab.Run(10*time.Second, nil, binary, "groups", "describe", name,
+				"--admin", s.AdminAddr(), "-o", "json")
 			if err == nil {
 				err = json.Unmarshal([]byte(out), &r)
 			}

@@ -52,7 +52,8 @@ func TestClientThatOnlyLooksAtGroupLeavesItsTypeUnchanged(t *testing.T) {
 	name := createTopic(t, k, "looked-at", partitions)
 
 	t.Run("consumer", func(t *testing.T) {
-		g := &testGroup{client: directConsumers()["java-kip848"], addr: k.Addrs(), topic: name, group: "looked-at-consumer", adm: kadm.NewClient(upstream)}
+		g := &testGroup{client: directConsumers()["java-kip848"], addr: k.Addrs(), topic: name,
+			group: "looked-at-consumer", adm: kadm.NewClient(upstream)}
 		t.Cleanup(g.killMembers)
 		g.a = g.join(t)
 		g.produceAndConsume(t, false)
@@ -106,7 +107,8 @@ func nonConsumerGroups(topic string) map[string]func(t *testing.T, cl *kgo.Clien
 			req.Group, req.MemberID, req.ProcessID, req.RebalanceTimeoutMillis = id, member, &process, 10000
 			req.ActiveTasks, req.StandbyTasks, req.WarmupTasks = []kmsg.TaskIDs{}, []kmsg.TaskIDs{}, []kmsg.TaskIDs{}
 			req.Topology = &kmsg.StreamsGroupHeartbeatRequestTopology{
-				Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{{SubtopologyID: "0", SourceTopics: []string{topic}}},
+				Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{{SubtopologyID: "0",
+					SourceTopics: []string{topic}}},
 			}
 			ask(t, cl, req, func(r kmsg.Response) int16 { return r.(*kmsg.StreamsGroupHeartbeatResponse).ErrorCode })
 		},
@@ -174,7 +176,9 @@ func openTransaction(t *testing.T, k *lab.Kafka, group, topic string, offset int
 	}
 	init := kmsg.NewPtrInitProducerIDRequest()
 	init.TransactionalID, init.TransactionTimeoutMillis = &id, 120_000
-	producer := ask(init, func(r kmsg.Response) int16 { return r.(*kmsg.InitProducerIDResponse).ErrorCode }).(*kmsg.InitProducerIDResponse)
+	producer := ask(init, func(r kmsg.Response) int16 {
+		return r.(*kmsg.InitProducerIDResponse).ErrorCode
+	}).(*kmsg.InitProducerIDResponse)
 	add := kmsg.NewPtrAddOffsetsToTxnRequest()
 	add.TransactionalID, add.ProducerID, add.ProducerEpoch, add.Group = id, producer.ProducerID, producer.ProducerEpoch, group
 	ask(add, func(r kmsg.Response) int16 { return r.(*kmsg.AddOffsetsToTxnResponse).ErrorCode })
@@ -182,7 +186,8 @@ func openTransaction(t *testing.T, k *lab.Kafka, group, topic string, offset int
 	commit.TransactionalID, commit.ProducerID, commit.ProducerEpoch, commit.Group = id, producer.ProducerID, producer.ProducerEpoch, group
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	p.Offset = offset
-	commit.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
+	commit.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic,
+		Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
 	ask(commit, func(r kmsg.Response) int16 {
 		return r.(*kmsg.TxnOffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
 	})

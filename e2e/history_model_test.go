@@ -18,8 +18,14 @@ func TestRegisterModelDetectsViolations(t *testing.T) {
 		record func(h *history)
 		want   porcupine.CheckResult
 	}{
-		"a commit is seen": {func(h *history) { commit(h, 1, 1, 5, h.now(), nil); h.recordFetch("k", call{}, h.now(), 5) }, porcupine.Ok},
-		"a commit is lost": {func(h *history) { commit(h, 1, 1, 5, h.now(), nil); h.recordFetch("k", call{}, h.now(), -1) }, porcupine.Illegal},
+		"a commit is seen": {func(h *history) {
+			commit(h, 1, 1, 5, h.now(), nil)
+			h.recordFetch("k", call{}, h.now(), 5)
+		}, porcupine.Ok},
+		"a commit is lost": {func(h *history) {
+			commit(h, 1, 1, 5, h.now(), nil)
+			h.recordFetch("k", call{}, h.now(), -1)
+		}, porcupine.Illegal},
 		"a stale offset is read": {func(h *history) {
 			commit(h, 1, 1, 5, h.now(), nil)
 			commit(h, 2, 1, 6, h.now(), nil)

@@ -39,7 +39,8 @@ type history struct {
 }
 
 func newHistory() *history {
-	return &history{start: time.Now(), calls: map[string][]porcupine.Operation{}, unknown: map[string][]porcupine.Operation{}, errors: map[string]int{}}
+	return &history{start: time.Now(), calls: map[string][]porcupine.Operation{},
+		unknown: map[string][]porcupine.Operation{}, errors: map[string]int{}}
 }
 
 func (h *history) now() int64 { return int64(time.Since(h.start)) }
@@ -156,7 +157,8 @@ func (h *history) checkLinearizable(t *testing.T) {
 				visualization = err.Error()
 			}
 		}
-		t.Errorf("the history of %s is not linearizable (%s); visualization: %s\n%s", key, result, visualization, h.tail(key, 40))
+		t.Errorf("the history of %s is not linearizable (%s); visualization: %s\n%s", key, result,
+			visualization, h.tail(key, 40))
 	}
 	t.Logf("%d calls on %d keys, %d commits of unknown outcome, errors %v", total, len(keys), unknown, h.errors)
 }
@@ -170,7 +172,8 @@ func (h *history) tail(key string, n int) (text string) {
 		if op.Return == math.MaxInt64 {
 			end = "?"
 		}
-		text += fmt.Sprintf("    %.6f to %s: %s\n", float64(op.Call)/1e9, end, registerModel.DescribeOperation(op.Input, op.Output))
+		text += fmt.Sprintf("    %.6f to %s: %s\n", float64(op.Call)/1e9, end,
+			registerModel.DescribeOperation(op.Input, op.Output))
 	}
 	return text
 }

@@ -52,7 +52,8 @@ func (g *generationLog) joined(r *kmsg.JoinGroupResponse) {
 	slices.Sort(ids)
 	now := strings.Join(ids, " ")
 	before, known := g.members[r.Generation]
-	g.violationIf(known && before != now, "generation %d was issued with the members %s and with %s", r.Generation, before, now)
+	g.violationIf(known && before != now, "generation %d was issued with the members %s and with %s",
+		r.Generation, before, now)
 	g.members[r.Generation] = now
 }
 
@@ -65,7 +66,8 @@ func (g *generationLog) assigned(generation int32, member string, partitions str
 	}
 	for _, p := range strings.Fields(partitions) {
 		owner, known := g.owned[generation][p]
-		g.violationIf(known && owner != member, "in generation %d partition %s is owned by %s and %s", generation, p, owner, member)
+		g.violationIf(known && owner != member, "in generation %d partition %s is owned by %s and %s",
+			generation, p, owner, member)
 		g.owned[generation][p] = member
 	}
 }
@@ -146,7 +148,8 @@ func (m *protocolMember) runConn(r *rawConn) error {
 
 // mustRejoin reports whether err only asks the member to join again.
 func mustRejoin(err error) bool {
-	return errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.UnknownMemberID) ||
+	return errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err,
+		kerr.UnknownMemberID) ||
 		errors.Is(err, kerr.MemberIDRequired)
 }
 
@@ -200,7 +203,8 @@ func (m *protocolMember) join(r *rawConn) (int32, error) {
 func TestGroupInvariantsUnderKills(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	c := startCluster(t, k, 3, 3)
-	g := &generationLog{leaders: map[int32]string{}, members: map[int32]string{}, owned: map[int32]map[string]string{}, errors: map[string]int{}}
+	g := &generationLog{leaders: map[int32]string{}, members: map[int32]string{},
+		owned: map[int32]map[string]string{}, errors: map[string]int{}}
 	end := make(chan struct{})
 	var running sync.WaitGroup
 	stop := sync.OnceFunc(func() { close(end); running.Wait() })

@@ -46,7 +46,8 @@ func TestEveryKafkaVersion(t *testing.T) {
 			upstream := newAdmin(t, k.Addrs())
 			groups := map[string]*testGroup{}
 			for _, name := range []string{"java", "franz-go", "kcat"} {
-				g := &testGroup{client: allClients()[name], addr: k.Addrs(), topic: createTopic(t, k, "comes-"+name, partitions), group: "comes-" + name, adm: upstream}
+				g := &testGroup{client: allClients()[name], addr: k.Addrs(),
+					topic: createTopic(t, k, "comes-"+name, partitions), group: "comes-" + name, adm: upstream}
 				t.Cleanup(g.killMembers)
 				groups[name] = g
 			}

@@ -61,7 +61,8 @@ func TestInvalidConsumerHeartbeatsGetKafkasErrorCodes(t *testing.T) {
 		check(t, err)
 		_, err = sendConsumerHeartbeat(t, addr, joiningHeartbeat(g.group, "passer-by", "no-such-topic")) // creates the group in Kafka too
 		check(t, err)
-		_, err = sendConsumerHeartbeat(t, addr, &consumerHeartbeat{Version: 1, Group: g.group, MemberID: "passer-by", MemberEpoch: -1, RebalanceTimeoutMillis: -1})
+		_, err = sendConsumerHeartbeat(t, addr, &consumerHeartbeat{Version: 1, Group: g.group,
+			MemberID: "passer-by", MemberEpoch: -1, RebalanceTimeoutMillis: -1})
 		check(t, err)
 	}
 	before := g.waitStable(t, "consumer", g.a)
@@ -75,7 +76,9 @@ func TestInvalidConsumerHeartbeatsGetKafkasErrorCodes(t *testing.T) {
 		mutate func(r *consumerHeartbeat, epoch int32)
 		want   error
 	}{
-		"a future epoch":                  {func(r *consumerHeartbeat, epoch int32) { asExistingMember(r, epoch+7) }, kerr.FencedMemberEpoch},
+		"a future epoch": {func(r *consumerHeartbeat, epoch int32) {
+			asExistingMember(r, epoch+7)
+		}, kerr.FencedMemberEpoch},
 		"an invalid epoch":                {func(r *consumerHeartbeat, _ int32) { r.MemberEpoch = -3 }, kerr.InvalidRequest},
 		"an unknown member with an epoch": {func(r *consumerHeartbeat, _ int32) { r.MemberEpoch = 2 }, kerr.UnknownMemberID},
 		"an unknown member leaves":        {func(r *consumerHeartbeat, _ int32) { r.MemberEpoch = -1 }, kerr.UnknownMemberID},
@@ -86,11 +89,19 @@ func TestInvalidConsumerHeartbeatsGetKafkasErrorCodes(t *testing.T) {
 		"a join with owned partitions": {func(r *consumerHeartbeat, _ int32) {
 			r.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{{TopicID: [16]byte{7}, Partitions: []int32{0}}}
 		}, kerr.InvalidRequest},
-		"an unknown assignor":           {func(r *consumerHeartbeat, _ int32) { r.ServerAssignor = new("sticky") }, kerr.UnsupportedAssignor},
-		"a pattern that does not parse": {func(r *consumerHeartbeat, _ int32) { r.SubscribedTopicRegex = new("orders-(") }, kerr.InvalidRegularExpression},
-		"a pattern that is not RE2":     {func(r *consumerHeartbeat, _ int32) { r.SubscribedTopicRegex = new("(?!orders).*") }, kerr.InvalidRegularExpression},
-		"a million bytes of topics":     {func(r *consumerHeartbeat, _ int32) { r.SubscribedTopicNames = megabyteOfTopics }, kerr.UnknownServerError},
-		"a group of another type":       {func(r *consumerHeartbeat, _ int32) { r.Group = connect }, kerr.GroupIDNotFound},
+		"an unknown assignor": {func(r *consumerHeartbeat, _ int32) {
+			r.ServerAssignor = new("sticky")
+		}, kerr.UnsupportedAssignor},
+		"a pattern that does not parse": {func(r *consumerHeartbeat, _ int32) {
+			r.SubscribedTopicRegex = new("orders-(")
+		}, kerr.InvalidRegularExpression},
+		"a pattern that is not RE2": {func(r *consumerHeartbeat, _ int32) {
+			r.SubscribedTopicRegex = new("(?!orders).*")
+		}, kerr.InvalidRegularExpression},
+		"a million bytes of topics": {func(r *consumerHeartbeat, _ int32) {
+			r.SubscribedTopicNames = megabyteOfTopics
+		}, kerr.UnknownServerError},
+		"a group of another type": {func(r *consumerHeartbeat, _ int32) { r.Group = connect }, kerr.GroupIDNotFound},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for who, addr := range map[string]string{"Kafka": k.Addrs(), "the sidecar": s.Addr()} {
@@ -113,7 +124,8 @@ func TestInvalidConsumerHeartbeatsGetKafkasErrorCodes(t *testing.T) {
 func TestPatternSubscriptionToTenThousandTopics(t *testing.T) {
 	var s *lab.Sidecar
 	if long {
-		s = startSidecar(t, dedicatedKafka(t, lab.KafkaConfig{Heap: "2g", Props: map[string]string{"log.index.size.max.bytes": "4096"}}))
+		s = startSidecar(t, dedicatedKafka(t, lab.KafkaConfig{Heap: "2g",
+			Props: map[string]string{"log.index.size.max.bytes": "4096"}}))
 	} else {
 		s = newSidecar(t, "")
 		s.Subcommand, s.Args = "dev", nil

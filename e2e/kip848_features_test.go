@@ -90,7 +90,9 @@ func TestKIP848GroupSurvivesUpstreamOutage(t *testing.T) {
 		}
 	}
 	restoreBrokers(t, k)
-	runPhase(t, "upstream is back", all, func(t *testing.T, g *trackedGroup) { g.checkNoRebalance(t, before[g], "consumer", g.a, g.b) })
+	runPhase(t, "upstream is back", all, func(t *testing.T, g *trackedGroup) {
+		g.checkNoRebalance(t, before[g], "consumer", g.a, g.b)
+	})
 }
 
 // Both Kafka's tools and the sidecar's commands describe the group. The sidecar stores the group's consumer.* configs

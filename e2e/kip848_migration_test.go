@@ -117,7 +117,8 @@ func TestClientsFailFastWhenKIP848IsDisabled(t *testing.T) {
 	}
 	name := createTopic(t, k, "hidden-protocol", partitions)
 	runPhase(t, "hidden", kip848Clients(), func(t *testing.T, c client) {
-		g := &testGroup{client: c, addr: s.Addr(), topic: name, group: "hidden-protocol-" + c.name, adm: newAdmin(t, s.Addr())}
+		g := &testGroup{client: c, addr: s.Addr(), topic: name, group: "hidden-protocol-" + c.name,
+			adm: newAdmin(t, s.Addr())}
 		t.Cleanup(g.killMembers)
 		g.a = g.join(t)
 		if c.name == "franz-go" {

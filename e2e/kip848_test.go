@@ -33,7 +33,9 @@ func TestKIP848Lifecycle(t *testing.T) {
 	}
 	s.Kill()
 	check(t, s.Up())
-	all = runPhase(t, "the sidecar is killed", all, func(t *testing.T, g *trackedGroup) { g.checkNoRebalance(t, before[g], "consumer", g.a, g.b) })
+	all = runPhase(t, "the sidecar is killed", all, func(t *testing.T, g *trackedGroup) {
+		g.checkNoRebalance(t, before[g], "consumer", g.a, g.b)
+	})
 	runPhase(t, "members leave", all, func(t *testing.T, g *trackedGroup) {
 		g.produceDuring(t, k, func() {
 			g.interrupt(t, g.b, syscall.SIGSTOP)

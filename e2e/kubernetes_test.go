@@ -56,8 +56,10 @@ func TestManifestsMatchKubernetesSchemas(t *testing.T) {
 		"batch/v1 CronJob":    "schedule: '@daily', jobTemplate: {spec: {" + never + "}}",
 	} {
 		version, kind, _ := strings.Cut(kind, " ")
-		file := save(kind+".in", fmt.Sprintf("apiVersion: %s\nkind: %s\nmetadata: {name: a}\nspec: {%s}\n", version, kind, spec))
-		out, err := exec.CommandContext(timeoutCtx(t, 10*time.Second), bin, "manifest", file, "--full", "--rewire", "--upstream", "kafka:9092", "--join-token", "secret").Output()
+		file := save(kind+".in", fmt.Sprintf("apiVersion: %s\nkind: %s\nmetadata: {name: a}\nspec: {%s}\n",
+			version, kind, spec))
+		out, err := exec.CommandContext(timeoutCtx(t, 10*time.Second), bin, "manifest", file,
+			"--full", "--rewire", "--upstream", "kafka:9092", "--join-token", "secret").Output()
 		check(t, err)
 		files = append(files, save(kind+".yaml", string(out)))
 	}
@@ -145,7 +147,8 @@ func startPod(t *testing.T, k *lab.Kafka, c container, number int, others []*pod
 	host := fmt.Sprintf("127.0.9.%d", number)
 	port, err := lab.Ports(2)
 	check(t, err)
-	p := &pod{container: c, http: fmt.Sprintf("%s:%d", host, port), admin: fmt.Sprintf("127.0.0.1:%d", port+1), stop: make(chan struct{})}
+	p := &pod{container: c, http: fmt.Sprintf("%s:%d", host, port),
+		admin: fmt.Sprintf("127.0.0.1:%d", port+1), stop: make(chan struct{})}
 	p.sidecar = &lab.Sidecar{Upstream: k.Addrs(), Host: host, Dir: tempDir(t, "data")}
 	check(t, p.sidecar.AssignPeerPorts())
 	join := []string{p.sidecar.Gossip} // the Service resolves to all pods, including this one
@@ -181,7 +184,8 @@ func startPod(t *testing.T, k *lab.Kafka, c container, number int, others []*pod
 // env returns the environment that Kubernetes would give the container.
 func (p *pod) env(number int) (all []string) {
 	for _, e := range p.Env {
-		value := map[string]string{"NODE_NAME": fmt.Sprint("node-", number), "OFFSET_SIDECAR_REVISION": fmt.Sprint("hash-", number/4), "OFFSET_SIDECAR_JOIN_TOKEN": "secret"}[e.Name]
+		value := map[string]string{"NODE_NAME": fmt.Sprint("node-", number),
+			"OFFSET_SIDECAR_REVISION": fmt.Sprint("hash-", number/4), "OFFSET_SIDECAR_JOIN_TOKEN": "secret"}[e.Name]
 		if e.Name != "POD_IP" { // must be a real interface's address
 			all = append(all, e.Name+"="+value)
 		}

@@ -31,7 +31,8 @@ func (a *rawMember) joinGroup(topics []string, owned int) error {
 	metadata := kmsg.NewConsumerMemberMetadata()
 	metadata.Version, metadata.Topics = 1, topics
 	for _, name := range topics[:owned] {
-		metadata.OwnedPartitions = append(metadata.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{Topic: name, Partitions: []int32{int32(a.number)}})
+		metadata.OwnedPartitions = append(metadata.OwnedPartitions,
+			kmsg.ConsumerMemberMetadataOwnedPartition{Topic: name, Partitions: []int32{int32(a.number)}})
 	}
 	join := kmsg.NewPtrJoinGroupRequest()
 	join.Version, join.Group, join.MemberID, join.ProtocolType = 5, a.group, a.id, "consumer"
@@ -65,7 +66,8 @@ func (a *rawMember) syncGroup() error {
 	req := kmsg.NewPtrSyncGroupRequest()
 	req.Version, req.Group, req.MemberID, req.Generation = 3, a.group, a.id, a.generation
 	for _, id := range a.memberIDs {
-		req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: id, MemberAssignment: []byte(id)})
+		req.GroupAssignment = append(req.GroupAssignment,
+			kmsg.SyncGroupRequestGroupAssignment{MemberID: id, MemberAssignment: []byte(id)})
 	}
 	resp, err := a.roundTrip(req, time.Minute)
 	if err != nil {
@@ -124,7 +126,9 @@ func TestThousandMembersWithHundredTopicsSurviveFailover(t *testing.T) {
 		t.Logf("%s: %s", what, time.Since(start).Round(time.Millisecond))
 	}
 	for _, owned := range []int{0, 10, 100} {
-		forAll(fmt.Sprintf("joining with partitions of %d topics", owned), func(a *rawMember) error { return a.joinGroup(topics, owned) })
+		forAll(fmt.Sprintf("joining with partitions of %d topics", owned), func(a *rawMember) error {
+			return a.joinGroup(topics, owned)
+		})
 		for _, a := range all {
 			if len(a.memberIDs) > 0 {
 				t.Logf("the leader received %d KB of metadata for %d members", a.metadataBytes>>10, len(a.memberIDs))

@@ -148,7 +148,8 @@ func TestOldSaramaCommitsToUpstreamOwnedGroup(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	s := startSidecar(t, k, "--upstream-offsets", "passthrough")
 	const name = "old-sarama-upstream"
-	g := &testGroup{client: allClients()["sarama-1.38"], addr: s.Addr(), topic: createTopic(t, k, name, partitions), group: name, adm: newAdmin(t, k.Addrs())}
+	g := &testGroup{client: allClients()["sarama-1.38"], addr: s.Addr(),
+		topic: createTopic(t, k, name, partitions), group: name, adm: newAdmin(t, k.Addrs())}
 	defer g.killMembers()
 	for range 2 {
 		g.a = g.join(t)
@@ -163,7 +164,9 @@ func TestLifecycleOnOldKafka(t *testing.T) {
 	k := sharedKafka(t, lab.Oldest, 1)
 	selected := allClients()
 	if !long {
-		maps.DeleteFunc(selected, func(name string, _ client) bool { return name != "franz-go" && name != "kcat" && name != "sarama" })
+		maps.DeleteFunc(selected, func(name string, _ client) bool {
+			return name != "franz-go" && name != "kcat" && name != "sarama"
+		})
 	}
 	runLifecycle(t, k, selected, "kcat")
 }
@@ -178,7 +181,8 @@ func runLifecycle(t *testing.T, k *lab.Kafka, clients map[string]client, skipBro
 	}
 	groups := map[string]*testGroup{}
 	for name, c := range clients {
-		g := &testGroup{client: c, addr: addr, topic: createTopic(t, k, "life-"+name, partitions), group: "group-" + name, adm: newAdmin(t, addr)}
+		g := &testGroup{client: c, addr: addr, topic: createTopic(t, k, "life-"+name, partitions),
+			group: "group-" + name, adm: newAdmin(t, addr)}
 		defer g.killMembers()
 		groups[name] = g
 	}
@@ -209,11 +213,15 @@ func runLifecycle(t *testing.T, k *lab.Kafka, clients map[string]client, skipBro
 	if s != nil {
 		s.Kill()
 		check(t, s.Up())
-		groups = runPhase(t, "the sidecar is killed", groups, func(t *testing.T, g *testGroup) { g.produceAndConsume(t, true) })
+		groups = runPhase(t, "the sidecar is killed", groups, func(t *testing.T, g *testGroup) {
+			g.produceAndConsume(t, true)
+		})
 		_, err := s.Terminate(20 * time.Second)
 		check(t, err)
 		check(t, s.Up())
-		groups = runPhase(t, "the sidecar is restarted", groups, func(t *testing.T, g *testGroup) { g.produceAndConsume(t, false) })
+		groups = runPhase(t, "the sidecar is restarted", groups, func(t *testing.T, g *testGroup) {
+			g.produceAndConsume(t, false)
+		})
 	}
 	groups = runPhase(t, "the client is killed", groups, func(t *testing.T, g *testGroup) {
 		g.a.Kill()
@@ -233,7 +241,9 @@ func runLifecycle(t *testing.T, k *lab.Kafka, clients map[string]client, skipBro
 		_, err := k.Brokers[0].Wait(60 * time.Second)
 		check(t, err)
 		restoreBrokers(t, k)
-		groups = runPhase(t, "the broker is restarted", groups, func(t *testing.T, g *testGroup) { g.produceAndConsume(t, false) })
+		groups = runPhase(t, "the broker is restarted", groups, func(t *testing.T, g *testGroup) {
+			g.produceAndConsume(t, false)
+		})
 	}
 	runPhase(t, "all leave", groups, func(t *testing.T, g *testGroup) { g.a.leave(t) })
 }

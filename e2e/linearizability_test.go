@@ -33,7 +33,9 @@ func startHistoryClients(t *testing.T, topic string, n int, sidecars ...*lab.Sid
 	var running sync.WaitGroup
 	for _, s := range sidecars {
 		for range n {
-			hc := &historyClient{history: h, topic: topic, stop: end, addr: s.Addr, keys: func() []string { return *keys.Load() }}
+			hc := &historyClient{history: h, topic: topic, stop: end, addr: s.Addr, keys: func() []string {
+				return *keys.Load()
+			}}
 			running.Go(hc.run)
 		}
 	}

@@ -96,7 +96,8 @@ func TestEveryListenerServesGroupRequests(t *testing.T) {
 		t.Errorf("broker 1 is advertised at %s, want %s", got, s.BrokerAddr(1))
 	}
 	addrs["bootstrap, IPv6"] = fmt.Sprintf("[::1]:%d", s.Port)
-	precreateGroups(t, s, addrs, name, allBrokersUp, brokerPaused, brokerPaused+andRestarted, brokerDead, brokerDead+andRestarted, brokerBlackholed, brokerBlackholed+andRestarted)
+	precreateGroups(t, s, addrs, name, allBrokersUp, brokerPaused, brokerPaused+andRestarted,
+		brokerDead, brokerDead+andRestarted, brokerBlackholed, brokerBlackholed+andRestarted)
 	checkEveryListener(t, allBrokersUp, addrs, name)
 
 	victim := k.Brokers[1]
@@ -220,7 +221,8 @@ func TestDeadBrokersListenerReportsNewLeader(t *testing.T) {
 				defer func() { _ = victim.Signal(syscall.SIGCONT) }()
 			}
 			// Not idempotent: a producer id comes from Kafka's controller, which may be the paused broker.
-			cl := newClient(t, addr, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.DialTimeout(2*time.Second),
+			cl := newClient(t, addr, kgo.RecordPartitioner(kgo.ManualPartitioner()),
+				kgo.ProducerLinger(0), kgo.DialTimeout(2*time.Second),
 				kgo.DisableIdempotentWrite(), kgo.MaxProduceRequestsInflightPerBroker(1))
 			var acked atomic.Int64
 			cl.Produce(t.Context(), &kgo.Record{Topic: name, Partition: 0, Value: []byte("x")}, func(_ *kgo.Record, err error) {

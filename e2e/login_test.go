@@ -47,7 +47,8 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 	const module = "org.apache.kafka.common.security."
 	k, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Heap: "256m", SecurePort: port, Props: map[string]string{
 		"ssl.keystore.type": "PEM", "ssl.keystore.location": combinedPEM("broker"),
-		"ssl.truststore.type": "PEM", "ssl.truststore.location": filepath.Join(dir, "broker.ca"), "ssl.client.auth": "required",
+		"ssl.truststore.type": "PEM", "ssl.truststore.location": filepath.Join(dir, "broker.ca"),
+		"ssl.client.auth":                                                "required",
 		"sasl.enabled.mechanisms":                                        "PLAIN,SCRAM-SHA-512",
 		"listener.name.sasl_ssl.plain.sasl.jaas.config":                  module + `plain.PlainLoginModule required user_own="own-secret" user_escaped="a$b\\tc" user_latin="gr\u00fcn";`,
 		"listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config":          module + `scram.ScramLoginModule required;`,
@@ -69,11 +70,13 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 	check(t, s.Up())
 
 	var lost disconnects
-	cl := newClient(t, s.Addr(), kgo.ConsumerGroup("secured"), kgo.ConsumeTopics(name), kgo.WithHooks(&lost), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+	cl := newClient(t, s.Addr(), kgo.ConsumerGroup("secured"), kgo.ConsumeTopics(name),
+		kgo.WithHooks(&lost), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerLinger(0))
 	produced, read := 0, 0
 	for start := time.Now(); time.Since(start) < 7*time.Second; produced++ { // long enough for three reauthentications
-		check(t, cl.ProduceSync(timeoutCtx(t, 20*time.Second), &kgo.Record{Topic: name, Value: fmt.Append(nil, produced)}).FirstErr())
+		check(t, cl.ProduceSync(timeoutCtx(t, 20*time.Second),
+			&kgo.Record{Topic: name, Value: fmt.Append(nil, produced)}).FirstErr())
 		if produced%10 == 0 {
 			fetches := cl.PollFetches(timeoutCtx(t, 20*time.Second))
 			check(t, fetches.Err())
@@ -107,8 +110,10 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 	}
 
 	// Debian's kcat has librdkafka 2.0, which logs in only if SaslHandshake v0 is advertised.
-	out, err := lab.Run(time.Minute, nil, "kcat", "-b", s.Addr(), "-G", "kcat-login", "-c", "1", "-f", `got %s\n`, "-X", "auto.offset.reset=earliest",
-		"-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanism=PLAIN", "-X", "sasl.username=own", "-X", "sasl.password=own-secret", name)
+	out, err := lab.Run(time.Minute, nil, "kcat", "-b", s.Addr(), "-G", "kcat-login", "-c", "1",
+		"-f", `got %s\n`, "-X", "auto.offset.reset=earliest",
+		"-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanism=PLAIN",
+		"-X", "sasl.username=own", "-X", "sasl.password=own-secret", name)
 	if err != nil || !strings.Contains(out, "got ") {
 		t.Errorf("kcat with a login: %v\n%s", err, out)
 	}
@@ -116,7 +121,8 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 	rejected := dialRaw(t, s.Addr())
 	_, err = rejected.roundTrip(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"}, 20*time.Second)
 	check(t, err)
-	response, err := rejected.roundTrip(&kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: []byte("\x00own\x00guessed")}, 20*time.Second)
+	response, err := rejected.roundTrip(&kmsg.SASLAuthenticateRequest{Version: 1,
+		SASLAuthBytes: []byte("\x00own\x00guessed")}, 20*time.Second)
 	if check(t, err); response.(*kmsg.SASLAuthenticateResponse).ErrorCode != kerr.SaslAuthenticationFailed.Code {
 		t.Errorf("a wrong password returned %+v, want SASL_AUTHENTICATION_FAILED", response)
 	}
@@ -144,9 +150,12 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 		}
 	}
 	file := func(name string) string { return filepath.Join(dir, name) }
-	run("keytool", "-importcert", "-noprompt", "-alias", "ca", "-file", file("client.ca"), "-keystore", file("trust.jks"), "-storetype", "JKS", "-storepass", "changeit")
-	run("openssl", "pkcs12", "-export", "-in", file("client.crt"), "-inkey", file("client.key"), "-name", "app", "-passout", "pass:changeit", "-out", file("client.p12"))
-	run("openssl", "pkcs8", "-topk8", "-v1", "PBE-SHA1-3DES", "-in", file("client.key"), "-passout", "pass:changeit", "-out", file("encrypted.key"))
+	run("keytool", "-importcert", "-noprompt", "-alias", "ca", "-file", file("client.ca"),
+		"-keystore", file("trust.jks"), "-storetype", "JKS", "-storepass", "changeit")
+	run("openssl", "pkcs12", "-export", "-in", file("client.crt"), "-inkey", file("client.key"),
+		"-name", "app", "-passout", "pass:changeit", "-out", file("client.p12"))
+	run("openssl", "pkcs8", "-topk8", "-v1", "PBE-SHA1-3DES", "-in", file("client.key"),
+		"-passout", "pass:changeit", "-out", file("encrypted.key"))
 	key, err := os.ReadFile(file("encrypted.key"))
 	check(t, err)
 	chain, err := os.ReadFile(file("client.crt"))

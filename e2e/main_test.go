@@ -165,7 +165,8 @@ func timeoutCtx(t *testing.T, d time.Duration) context.Context {
 // newClient returns a franz-go client that is closed when the test ends.
 func newClient(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	cl, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(strings.Split(addr, ",")...), kgo.MetadataMinAge(100 * time.Millisecond)}, opts...)...)
+	cl, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(strings.Split(addr, ",")...),
+		kgo.MetadataMinAge(100 * time.Millisecond)}, opts...)...)
 	check(t, err)
 	t.Cleanup(cl.CloseAllowingRebalance)
 	return cl

@@ -43,8 +43,10 @@ func TestTheActiveSidecarIsKilledOrAskedToStopWithManyOffsets(t *testing.T) {
 			}
 		}))
 	}
-	checkLatency(t, "pause when the active sidecar is killed", killed, 100*time.Millisecond, 300*time.Millisecond, 5*time.Second)
-	checkLatency(t, "slowest commit when the active sidecar hands over", stopped, 200*time.Millisecond, 200*time.Millisecond, 3*time.Second)
+	checkLatency(t, "pause when the active sidecar is killed", killed, 100*time.Millisecond,
+		300*time.Millisecond, 5*time.Second)
+	checkLatency(t, "slowest commit when the active sidecar hands over", stopped, 200*time.Millisecond,
+		200*time.Millisecond, 3*time.Second)
 	checkAckedCommits(t, c, all...)
 	for _, g := range []int{0, groups / 2, groups - 1} {
 		checkOffsetEverywhere(t, c, manyGroup(g), name, int64(g))

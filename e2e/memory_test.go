@@ -48,7 +48,8 @@ func TestManyOffsetsInLittleMemory(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), length)
 	defer cancel()
-	load := lab.CommitLoad{Addr: s.Addr(), Topic: name, Prefix: "little-memory", Groups: 100, Partitions: 1000, Interval: 5 * time.Second}
+	load := lab.CommitLoad{Addr: s.Addr(), Topic: name, Prefix: "little-memory", Groups: 100,
+		Partitions: 1000, Interval: 5 * time.Second}
 	result := load.Run(ctx, 0)
 	checkSurvived(t, s, cgroup, result)
 	if result.Failures() > 0 || result.Commits < 100 {
@@ -79,7 +80,8 @@ func TestLaggingReplicaInLittleMemory(t *testing.T) {
 	}
 	check(t, c.Up(3))
 	leader := activeSidecar(t, c)
-	load := lab.CommitLoad{Addr: leader.Addr(), Topic: name, Prefix: "lagging-copy", Groups: 60, Partitions: 1000, Interval: 5 * time.Second, Rounds: 10}
+	load := lab.CommitLoad{Addr: leader.Addr(), Topic: name, Prefix: "lagging-copy", Groups: 60,
+		Partitions: 1000, Interval: 5 * time.Second, Rounds: 10}
 	done := make(chan *lab.LoadResult)
 	go func() { done <- load.Run(context.WithoutCancel(t.Context()), 0) }()
 	lagging := runningExcept(c, leader)[0]

@@ -27,7 +27,8 @@ type migratingGroup struct {
 
 // watch produces records and checks that no partition has two owners, until stopWatching is called.
 func (g *migratingGroup) watch(t *testing.T, k *lab.Kafka) {
-	cl := newClient(t, k.Addrs(), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	cl := newClient(t, k.Addrs(), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()),
+		kgo.ProducerBatchCompression(kgo.NoCompression()))
 	g.stop = make(chan struct{})
 	g.watching.Go(func() {
 		sharedSince := map[string]time.Time{} // when each partition first had two owners
@@ -120,7 +121,8 @@ func TestFleetMigratesWithoutDowntime(t *testing.T) {
 		names = append(names, "kcat", "sarama", "kafka-python", "kafkajs") // not eager Java, which reports its revocations too late
 	}
 	for _, name := range names {
-		g := &migratingGroup{testGroup: &testGroup{client: allClients()[name], addr: k.Addrs(), topic: createTopic(t, k, "fleet-"+name, partitions), group: "fleet-" + name, adm: newAdmin(t, k.Addrs())}}
+		g := &migratingGroup{testGroup: &testGroup{client: allClients()[name], addr: k.Addrs(),
+			topic: createTopic(t, k, "fleet-"+name, partitions), group: "fleet-" + name, adm: newAdmin(t, k.Addrs())}}
 		t.Cleanup(g.killMembers)
 		migrating[name], groups = g, append(groups, g.group)
 	}
@@ -129,7 +131,9 @@ func TestFleetMigratesWithoutDowntime(t *testing.T) {
 		binary, err := lab.Binary()
 		check(t, err)
 		start := time.Now()
-		out, err := lab.Run(time.Minute, nil, binary, slices.Concat([]string{name}, groups, []string{"--execute", "--bootstrap", runningExcept(c, victim)[0].Addr()})...)
+		out, err := lab.Run(time.Minute, nil, binary,
+			slices.Concat([]string{name}, groups,
+				[]string{"--execute", "--bootstrap", runningExcept(c, victim)[0].Addr()})...)
 		if t.Logf("%s, %.1f s:\n%s", name, time.Since(start).Seconds(), out); err != nil {
 			t.Fatal(err)
 		}

@@ -98,7 +98,8 @@ func TestGroupResumesFromUpstreamOffsets(t *testing.T) {
 	s := startSidecar(t, k, fastMirrorFlags...)
 	groups := map[string]*testGroup{}
 	for _, name := range []string{"franz-go", "java", "java-kip848", "kcat"} {
-		g := &testGroup{client: allClients()[strings.TrimSuffix(name, "-kip848")], addr: k.Addrs(), topic: createTopic(t, k, "moves-"+name, partitions), group: "moves-" + name}
+		g := &testGroup{client: allClients()[strings.TrimSuffix(name, "-kip848")], addr: k.Addrs(),
+			topic: createTopic(t, k, "moves-"+name, partitions), group: "moves-" + name}
 		if strings.HasSuffix(name, "-kip848") {
 			g.client.mode = "kip848"
 		}
@@ -171,7 +172,8 @@ func TestDeletedOffsetsAreNotImportedAgain(t *testing.T) {
 			return err
 		},
 	}
-	s := startSidecar(t, k, append([]string{"--upstream-offsets", "mirror,imported-*=import,private-*=off"}, fastMirrorFlags...)...)
+	s := startSidecar(t, k, append([]string{"--upstream-offsets", "mirror,imported-*=import,private-*=off"},
+		fastMirrorFlags...)...)
 	local := newAdmin(t, s.Addr())
 	var groups []string
 	for what, remove := range deletions {
@@ -227,7 +229,8 @@ func TestDeletionIsMirroredAfterCrash(t *testing.T) {
 	r := dialRaw(t, s.Addr())
 	check(t, r.simpleCommit("deleted-killed", name, 7))
 	check(t, lab.Eventually(10*time.Second, func() error { return verifyOffset(t, upstream, "deleted-killed", name, 7) }))
-	deleted, err := newAdmin(t, s.Addr()).DeleteOffsets(timeoutCtx(t, 10*time.Second), "deleted-killed", kadm.TopicsSet{name: {0: {}}})
+	deleted, err := newAdmin(t, s.Addr()).DeleteOffsets(timeoutCtx(t, 10*time.Second), "deleted-killed",
+		kadm.TopicsSet{name: {0: {}}})
 	check(t, errors.Join(err, deleted.Error()))
 	s.Kill()
 	check(t, s.Up())
@@ -270,7 +273,8 @@ func TestNewGroupWaitsForUnavailableUpstream(t *testing.T) {
 	name := createTopic(t, k, "held", 1)
 	upstream := newAdmin(t, k.Addrs())
 	seedOffset(t, upstream, name, 7, "held-shortly", "held-fetch", "held-join", "held-commit")
-	g := &testGroup{client: allClients()["franz-go"], addr: k.Addrs(), topic: createTopic(t, k, "held-consumer", partitions), group: "held-consumer", adm: upstream}
+	g := &testGroup{client: allClients()["franz-go"], addr: k.Addrs(),
+		topic: createTopic(t, k, "held-consumer", partitions), group: "held-consumer", adm: upstream}
 	t.Cleanup(g.killMembers)
 	g.a = g.join(t)
 	g.produceAndConsume(t, false)
@@ -324,9 +328,15 @@ func rejections(topic, group string) map[string]rejection {
 	join.Version, join.Group, join.ProtocolType, join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 3, name("join"), "consumer", 10000, 10000
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
 	return map[string]rejection{
-		"fetch":  {fetch, func(r kmsg.Response) int16 { return r.(*kmsg.OffsetFetchResponse).ErrorCode }, kerr.NotCoordinator},
-		"join":   {join, func(r kmsg.Response) int16 { return r.(*kmsg.JoinGroupResponse).ErrorCode }, kerr.CoordinatorNotAvailable},
-		"commit": {commitRequest(name("commit"), topic, 1), func(r kmsg.Response) int16 { return r.(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode }, kerr.CoordinatorNotAvailable},
+		"fetch": {fetch, func(r kmsg.Response) int16 {
+			return r.(*kmsg.OffsetFetchResponse).ErrorCode
+		}, kerr.NotCoordinator},
+		"join": {join, func(r kmsg.Response) int16 {
+			return r.(*kmsg.JoinGroupResponse).ErrorCode
+		}, kerr.CoordinatorNotAvailable},
+		"commit": {commitRequest(name("commit"), topic, 1), func(r kmsg.Response) int16 {
+			return r.(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
+		}, kerr.CoordinatorNotAvailable},
 	}
 }
 

@@ -50,8 +50,12 @@ type partitionCase struct {
 func partitionCases(c *lab.Cluster, network *lab.Network) []partitionCase {
 	first := func(s *lab.Sidecar) *lab.Sidecar { return runningExcept(c, s)[0] }
 	return []partitionCase{
-		{"active sidecar isolated", func(l *lab.Sidecar) (*lab.Sidecar, error) { return l, network.Partition(l.Namespace) }, false, true},
-		{"follower isolated", func(l *lab.Sidecar) (*lab.Sidecar, error) { return first(l), network.Partition(first(l).Namespace) }, true, true},
+		{"active sidecar isolated", func(l *lab.Sidecar) (*lab.Sidecar, error) {
+			return l, network.Partition(l.Namespace)
+		}, false, true},
+		{"follower isolated", func(l *lab.Sidecar) (*lab.Sidecar, error) {
+			return first(l), network.Partition(first(l).Namespace)
+		}, true, true},
 		{"active sidecar cannot send", func(l *lab.Sidecar) (*lab.Sidecar, error) {
 			for _, s := range runningExcept(c, l) {
 				if err := network.Drop(l.Namespace, s.Namespace); err != nil {
@@ -104,7 +108,9 @@ func TestNetworkPartitionsKeepMajorityAvailable(t *testing.T) {
 			check(t, err)
 			reachable := slices.DeleteFunc(slices.Clone(all), func(cm *committer) bool { return cm.sidecar == isolated })
 			if isolated == nil { // either of the two may end up without a leader
-				reachable = slices.DeleteFunc(reachable, func(cm *committer) bool { return cm.sidecar == leader || cm.sidecar == runningExcept(c, leader)[0] })
+				reachable = slices.DeleteFunc(reachable, func(cm *committer) bool {
+					return cm.sidecar == leader || cm.sidecar == runningExcept(c, leader)[0]
+				})
 			}
 			pause := checkCommitters(t, 30*time.Second, reachable...)
 			t.Logf("the slowest commit at the others took %s", pause)

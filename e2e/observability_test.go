@@ -38,7 +38,8 @@ func TestMetricsAndTracesCoverFailover(t *testing.T) {
 	c := newCluster(t, k.Addrs(), 3, "--mirror-every", "100ms", "--lag-every", "1s", "--trace-record-links")
 	for _, s := range c.Sidecars {
 		s.Command = func(cmd *exec.Cmd) {
-			cmd.Env = append(os.Environ(), "OTEL_TRACES_EXPORTER=otlp", "OTEL_METRICS_EXPORTER=otlp", "OTEL_EXPORTER_OTLP_ENDPOINT="+collector.Endpoint,
+			cmd.Env = append(os.Environ(), "OTEL_TRACES_EXPORTER=otlp", "OTEL_METRICS_EXPORTER=otlp",
+				"OTEL_EXPORTER_OTLP_ENDPOINT="+collector.Endpoint,
 				"OTEL_BSP_SCHEDULE_DELAY=500", "OTEL_METRIC_EXPORT_INTERVAL=500")
 		}
 	}
@@ -54,9 +55,11 @@ func TestMetricsAndTracesCoverFailover(t *testing.T) {
 	before := activeSidecar(t, c)
 	follower := runningExcept(c, before)[0]
 	orders := createTopic(t, k, "watched", 4)
-	traced := &kgo.Record{Topic: orders, Value: []byte("traced"), Headers: []kgo.RecordHeader{{Key: "traceparent", Value: []byte("00-" + clientTrace + "-00f067aa0ba902b7-01")}}}
+	traced := &kgo.Record{Topic: orders, Value: []byte("traced"),
+		Headers: []kgo.RecordHeader{{Key: "traceparent", Value: []byte("00-" + clientTrace + "-00f067aa0ba902b7-01")}}}
 	check(t, newClient(t, follower.Addr()).ProduceSync(timeoutCtx(t, 20*time.Second), traced).FirstErr())
-	reader := newClient(t, follower.Addr(), kgo.ConsumerGroup("watched"), kgo.ConsumeTopics(orders), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+	reader := newClient(t, follower.Addr(), kgo.ConsumerGroup("watched"), kgo.ConsumeTopics(orders),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.AutoCommitInterval(100*time.Millisecond))
 	go func() {
 		for !reader.PollFetches(t.Context()).IsClientClosed() && t.Context().Err() == nil {

@@ -97,12 +97,18 @@ func startLogReaders(t *testing.T, addr, topicName string, from int64) map[strin
 	partition, offset, p := fmt.Sprint(watchedPartition), fmt.Sprint(from), labPaths(t)
 	key := strings.Repeat("b", 4) + strings.Repeat("c", len(watchedGroup)) + strings.Repeat("b", 2+len(topicName)) + " i"
 	return map[string]logReader{
-		"java": outputLogReader(consoleConsumer(t, addr, "--topic", offsetsTopic, "--partition", partition, "--offset", offset, "--formatter", consumerTool+"OffsetsMessageFormatter",
-			"--command-property", "auto.offset.reset=none"), `"group":"`+watchedGroup+`".*"partition":0}.*"version":3,.*"offset":(\d+)`),
-		"kcat": outputLogReader(startBackground(t, "kcat", exec.Command("kcat", "-b", addr, "-C", "-Equ", "-t", offsetsTopic, "-p", partition, "-o", offset,
-			"-X", "check.crcs=true", "-X", "auto.offset.reset=error", "-s", "key=>"+key, "-s", "value=>h q", "-f", `%k %s\n`)), watchedGroup+`\S* 0 3 (\d+)$`),
-		"kafka-python": outputLogReader(startBackground(t, "kafka-python", exec.Command(filepath.Join(p.Cache, "python/bin/python"),
-			filepath.Join(p.Root, "e2e/clients/python/offsets.py"), addr, partition, offset)), `^`+watchedGroup+` (\d+)$`),
+		"java": outputLogReader(consoleConsumer(t, addr, "--topic", offsetsTopic, "--partition", partition,
+			"--offset", offset, "--formatter", consumerTool+"OffsetsMessageFormatter",
+			"--command-property", "auto.offset.reset=none"),
+			`"group":"`+watchedGroup+`".*"partition":0}.*"version":3,.*"offset":(\d+)`),
+		"kcat": outputLogReader(startBackground(t, "kcat",
+			exec.Command("kcat", "-b", addr, "-C", "-Equ", "-t", offsetsTopic, "-p", partition, "-o", offset,
+				"-X", "check.crcs=true", "-X", "auto.offset.reset=error", "-s", "key=>"+key,
+				"-s", "value=>h q", "-f", `%k %s\n`)), watchedGroup+`\S* 0 3 (\d+)$`),
+		"kafka-python": outputLogReader(startBackground(t, "kafka-python",
+			exec.Command(filepath.Join(p.Cache, "python/bin/python"),
+				filepath.Join(p.Root, "e2e/clients/python/offsets.py"), addr, partition, offset)),
+			`^`+watchedGroup+` (\d+)$`),
 		"franz-go": franzLogReader(t, addr, from),
 	}
 }
@@ -118,7 +124,8 @@ func forceCompaction(t *testing.T, c *lab.Cluster, topicName string) {
 	for _, s := range c.Sidecars {
 		before = append(before, passes(s))
 	}
-	filler := lab.CommitLoad{Addr: c.Sidecars[0].Addr(), Topic: topicName, Prefix: strings.Repeat("f", 1000), Groups: 6, GroupsPerConn: 6, Partitions: 100, Rounds: 1, Interval: 150 * time.Millisecond}
+	filler := lab.CommitLoad{Addr: c.Sidecars[0].Addr(), Topic: topicName, Prefix: strings.Repeat("f", 1000),
+		Groups: 6, GroupsPerConn: 6, Partitions: 100, Rounds: 1, Interval: 150 * time.Millisecond}
 	for i, s := range c.Sidecars {
 		check(t, lab.Eventually(time.Minute, func() error {
 			if passes(s) > before[i] {
@@ -136,7 +143,8 @@ func TestReadersFollowOffsetsTopic(t *testing.T) {
 	topicName := createTopic(t, k, "read-log", 100)
 	c := startCluster(t, k, 3, 3, "--upstream-offsets", "off")
 	addr, survivor := bootstrapAddrs(c), runningExcept(c, activeSidecar(t, c))[0]
-	load := lab.CommitLoad{Addr: survivor.Addr(), Topic: topicName, Prefix: "watched", Groups: 1, Partitions: 10, Interval: 10 * time.Millisecond, Rounds: 200}
+	load := lab.CommitLoad{Addr: survivor.Addr(), Topic: topicName, Prefix: "watched", Groups: 1,
+		Partitions: 10, Interval: 10 * time.Millisecond, Rounds: 200}
 	commitEventually(t, survivor, watchedGroup, createTopic(t, k, "kept-log", 1), 0) // nothing supersedes this record
 	middle := load.Run(t.Context(), 0).LastSent[0]
 	ends, err := newAdmin(t, addr).ListEndOffsets(t.Context(), offsetsTopic)
@@ -148,8 +156,10 @@ func TestReadersFollowOffsetsTopic(t *testing.T) {
 	go func() { lastSent <- load.Run(ctx, middle).LastSent[0] }()
 	forceCompaction(t, c, topicName)
 
-	readers := []map[string]logReader{startLogReaders(t, addr, topicName, 0), startLogReaders(t, addr, topicName, ends[offsetsTopic][watchedPartition].Offset)}
-	groups := consoleConsumer(t, addr, "--topic", offsetsTopic, "--from-beginning", "--group", "formatter", "--formatter", consumerTool+"GroupMetadataMessageFormatter")
+	readers := []map[string]logReader{startLogReaders(t, addr, topicName, 0),
+		startLogReaders(t, addr, topicName, ends[offsetsTopic][watchedPartition].Offset)}
+	groups := consoleConsumer(t, addr, "--topic", offsetsTopic, "--from-beginning", "--group", "formatter",
+		"--formatter", consumerTool+"GroupMetadataMessageFormatter")
 	waitRead := func(commit int64) {
 		t.Helper()
 		for _, set := range readers {
@@ -191,7 +201,8 @@ func TestReadersFollowOffsetsTopic(t *testing.T) {
 func TestKafkasOwnToolsReadOffsetsTopic(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	topicName, s := createTopic(t, k, "beside-log", 1), startSidecar(t, k)
-	both := consoleConsumer(t, s.Addr(), "--include", topicName+"|"+offsetsTopic, "--from-beginning", "--command-property", "exclude.internal.topics=false", "--formatter-property", "print.key=true")
+	both := consoleConsumer(t, s.Addr(), "--include", topicName+"|"+offsetsTopic,
+		"--from-beginning", "--command-property", "exclude.internal.topics=false", "--formatter-property", "print.key=true")
 	for i := range 2 {
 		commitEventually(t, s, fmt.Sprint("watched-", i), topicName, 41)
 		awaitLine(t, both, fmt.Sprint("watched-", i))
@@ -202,7 +213,8 @@ func TestKafkasOwnToolsReadOffsetsTopic(t *testing.T) {
 
 	k.Brokers[0].Kill()
 	defer restoreBrokers(t, k)
-	reader := consoleConsumer(t, s.Addr(), "--topic", offsetsTopic, "--from-beginning", "--formatter", consumerTool+"OffsetsMessageFormatter")
+	reader := consoleConsumer(t, s.Addr(), "--topic", offsetsTopic,
+		"--from-beginning", "--formatter", consumerTool+"OffsetsMessageFormatter")
 	awaitLine(t, reader, watchedGroup+`.*"offset":41,`)
 	commitEventually(t, s, watchedGroup, topicName, 42)
 	awaitLine(t, reader, watchedGroup+`.*"offset":42,`)
@@ -221,7 +233,8 @@ func TestReadersThatNeverReadDoNoHarm(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	topicName := createTopic(t, k, "never-read", 100)
 	s, cgroup := startMemoryLimitedSidecar(t, k, "--upstream-offsets", "off", "--upstream-timeout", "4s")
-	load := lab.CommitLoad{Addr: s.Addr(), Topic: topicName, Prefix: "watched", Groups: 500, GroupsPerConn: 100, Partitions: 100, Rounds: 1}
+	load := lab.CommitLoad{Addr: s.Addr(), Topic: topicName, Prefix: "watched", Groups: 500,
+		GroupsPerConn: 100, Partitions: 100, Rounds: 1}
 	load.Run(t.Context(), 0)
 	for range 200 {
 		conn := dialRaw(t, s.Addr())

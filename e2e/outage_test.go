@@ -33,7 +33,8 @@ func TestClientsStartedDuringUpstreamHangWaitForIt(t *testing.T) {
 	all["kcat"] = kcat
 	groups := map[string]*testGroup{}
 	for name, c := range all {
-		g := &testGroup{client: c, addr: s.Addr(), topic: createTopic(t, k, "hang-"+name, partitions), group: "hang-" + name, produced: batchSize}
+		g := &testGroup{client: c, addr: s.Addr(), topic: createTopic(t, k, "hang-"+name, partitions),
+			group: "hang-" + name, produced: batchSize}
 		g.adm = newAdmin(t, s.Addr())
 		produce(t, k.Addrs(), g.topic, 0, batchSize)
 		defer g.killMembers()
@@ -42,7 +43,9 @@ func TestClientsStartedDuringUpstreamHangWaitForIt(t *testing.T) {
 	_, err := builtDrivers() // not during the outage
 	check(t, err)
 	known := createTopic(t, k, "hang-known", 1)
-	check(t, lab.Eventually(30*time.Second, func() error { return dialRaw(t, s.Addr()).simpleCommit("hang-known", known, 1) }))
+	check(t, lab.Eventually(30*time.Second, func() error {
+		return dialRaw(t, s.Addr()).simpleCommit("hang-known", known, 1)
+	}))
 
 	check(t, k.Brokers[0].Signal(syscall.SIGSTOP))
 	defer func() { _ = k.Brokers[0].Signal(syscall.SIGCONT) }()
@@ -50,7 +53,8 @@ func TestClientsStartedDuringUpstreamHangWaitForIt(t *testing.T) {
 		g.a = g.join(t)
 	}
 	metadata := func(topic string, timeout time.Duration) (kmsg.Response, error) {
-		return dialRaw(t, s.Addr()).roundTrip(&kmsg.MetadataRequest{Version: 9, Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}, timeout)
+		return dialRaw(t, s.Addr()).roundTrip(&kmsg.MetadataRequest{Version: 9,
+			Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}, timeout)
 	}
 	cached, err := metadata(known, 20*time.Second) // returns when the sidecar has given up on the broker
 	if check(t, err); len(cached.(*kmsg.MetadataResponse).Topics[0].Partitions) != 1 {

@@ -29,11 +29,16 @@ func TestOverloadInLittleMemoryIsSurvived(t *testing.T) {
 		duration    time.Duration
 		mustSucceed bool // no commit may fail
 	}{
-		"30 groups of 10,000 partitions every 3 s":  {lab.CommitLoad{Groups: 30, Partitions: 10000, Interval: 3 * time.Second}, 2 * time.Minute, false},
-		"300,000 offsets of 300 new groups at once": {lab.CommitLoad{Groups: 300, Partitions: 1000, GroupsPerConn: 5, Rounds: 1}, 2 * time.Minute, true},
-		"4,096 connections that commit each second": {lab.CommitLoad{Groups: 4096, Partitions: 1, Interval: time.Second}, 2 * time.Minute, false},
-		"a million offsets at once":                 {lab.CommitLoad{Groups: 1000, Partitions: 1000, GroupsPerConn: 10, Rounds: 1}, 3 * time.Minute, false},
-		"a million new groups":                      {lab.CommitLoad{Groups: 1_000_000, Partitions: 1, GroupsPerConn: 4000, Rounds: 1}, 3 * time.Minute, false},
+		"30 groups of 10,000 partitions every 3 s": {lab.CommitLoad{Groups: 30, Partitions: 10000,
+			Interval: 3 * time.Second}, 2 * time.Minute, false},
+		"300,000 offsets of 300 new groups at once": {lab.CommitLoad{Groups: 300, Partitions: 1000,
+			GroupsPerConn: 5, Rounds: 1}, 2 * time.Minute, true},
+		"4,096 connections that commit each second": {lab.CommitLoad{Groups: 4096, Partitions: 1,
+			Interval: time.Second}, 2 * time.Minute, false},
+		"a million offsets at once": {lab.CommitLoad{Groups: 1000, Partitions: 1000,
+			GroupsPerConn: 10, Rounds: 1}, 3 * time.Minute, false},
+		"a million new groups": {lab.CommitLoad{Groups: 1_000_000, Partitions: 1,
+			GroupsPerConn: 4000, Rounds: 1}, 3 * time.Minute, false},
 	} {
 		t.Run(loadName, func(t *testing.T) {
 			s, cgroup := startMemoryLimitedSidecar(t, k, "--cluster", fmt.Sprintf("load-%d-%d", load.Groups, load.Partitions))

@@ -181,7 +181,8 @@ func TestPeerCertificatesAreVerifiedAndReloaded(t *testing.T) {
 	commitEventually(t, c.Sidecars[0], "certificates", name, 1)
 	checkOffsetEverywhere(t, c, "certificates", name, 1)
 
-	untrusted := newSidecar(t, k.Addrs(), append([]string{"--cluster", c.Name}, newCertAuthority(t).issue(t, dir, "stranger", "node."+c.Name)...)...)
+	untrusted := newSidecar(t, k.Addrs(), append([]string{"--cluster", c.Name},
+		newCertAuthority(t).issue(t, dir, "stranger", "node."+c.Name)...)...)
 	untrusted.Join = c.Sidecars[0].Gossip
 	check(t, untrusted.Up())
 	leader := activeSidecar(t, c)

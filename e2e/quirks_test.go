@@ -53,7 +53,8 @@ func TestNoRecordIsLostIfUpstreamRespondsToAcksZero(t *testing.T) {
 // With an old inter-broker protocol, Kafka 2.8 advertises Metadata v11 but its topics have no ids. Each consumer is
 // the first client of its sidecar. franz-go falls back to the classic protocol, and the others report an error.
 func TestFirstKIP848ConsumerWithoutTopicIDsGetsPartitionsOrAnError(t *testing.T) {
-	k := dedicatedKafka(t, lab.KafkaConfig{Version: lab.Oldest, Props: map[string]string{"inter.broker.protocol.version": "2.7"}})
+	k := dedicatedKafka(t, lab.KafkaConfig{Version: lab.Oldest,
+		Props: map[string]string{"inter.broker.protocol.version": "2.7"}})
 	name := createTopic(t, k, "no-ids", partitions)
 	produce(t, k.Addrs(), name, 0, batchSize)
 	unsupported := regexp.MustCompile(`(?i)unsupported.?version|not support`)

@@ -56,7 +56,8 @@ func recreateTopic(t *testing.T, k *lab.Kafka, name string) {
 // to-1, commits and leaves.
 func consumeRange(t *testing.T, addr, name string, from, to int64) {
 	t.Helper()
-	cl := newClient(t, addr, kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.DisableAutoCommit(), kgo.FetchMaxWait(100*time.Millisecond))
+	cl := newClient(t, addr, kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.DisableAutoCommit(),
+		kgo.FetchMaxWait(100*time.Millisecond))
 	ctx := timeoutCtx(t, 60*time.Second)
 	for next := from; next < to; {
 		fetches := cl.PollFetches(ctx)
@@ -81,7 +82,8 @@ func TestRecreatedTopicIsDetectedWithoutTopicIDs(t *testing.T) {
 // Kafka 2.8 with an older inter-broker protocol leaves topic ids empty.
 func TestRecreatedTopicIsDetectedWithOldBrokerProtocol(t *testing.T) {
 	longOnly(t, "it starts a Kafka cluster of its own")
-	k := dedicatedKafka(t, lab.KafkaConfig{Version: lab.Oldest, Props: map[string]string{"inter.broker.protocol.version": "2.7"}})
+	k := dedicatedKafka(t, lab.KafkaConfig{Version: lab.Oldest,
+		Props: map[string]string{"inter.broker.protocol.version": "2.7"}})
 	recreateInEachMode(t, k, k.Addrs())
 }
 

@@ -48,7 +48,8 @@ func newDeployment(t *testing.T, k *lab.Kafka, size int) *deployment {
 func (d *deployment) newPod(t *testing.T, args ...string) *lab.Sidecar {
 	t.Helper()
 	d.podCount++
-	s := &lab.Sidecar{Upstream: d.upstream, Dir: tempDir(t, "data"), Args: slices.Concat(d.args, []string{"--machine", fmt.Sprint("pod-", d.podCount)}, args)}
+	s := &lab.Sidecar{Upstream: d.upstream, Dir: tempDir(t, "data"),
+		Args: slices.Concat(d.args, []string{"--machine", fmt.Sprint("pod-", d.podCount)}, args)}
 	check(t, s.AssignPeerPorts())
 	known := d.Sidecars
 	if d.observers != nil && len(d.observers.Sidecars) == 2 {
@@ -126,7 +127,8 @@ func TestRolloutReplacesEveryPodWithoutErrors(t *testing.T) {
 		times = append(times, cm.latencies...)
 	}
 	slices.Sort(times)
-	t.Logf("%d sidecars replaced in %s (goal 1m0s); of %d commits p99 %s (goal 100ms)", size, took.Round(100*time.Millisecond), len(times), times[len(times)*99/100])
+	t.Logf("%d sidecars replaced in %s (goal 1m0s); of %d commits p99 %s (goal 100ms)", size,
+		took.Round(100*time.Millisecond), len(times), times[len(times)*99/100])
 	checkLatency(t, "commits in a rollout", times, 100*time.Millisecond, time.Second, 5*time.Second)
 	check(t, d.WaitSettled(60*time.Second, 3))
 	checkAckedCommits(t, d.Cluster, all...)
@@ -200,7 +202,9 @@ func TestTwoSidecarsLoseNoCommitWhenOneFails(t *testing.T) {
 	atVoter, atOther := startCommitters(t, name, voter)[0], startCommitters(t, name, other)[0]
 	resetCommitters(t, atVoter)
 	other.Kill()
-	checkLatency(t, "slowest commit when the standby is lost", []time.Duration{checkCommitters(t, 20*time.Second, atVoter)}, 100*time.Millisecond, 100*time.Millisecond, 3*time.Second)
+	checkLatency(t, "slowest commit when the standby is lost",
+		[]time.Duration{checkCommitters(t, 20*time.Second, atVoter)}, 100*time.Millisecond,
+		100*time.Millisecond, 3*time.Second)
 	check(t, other.Up())
 	check(t, c.WaitSettled(60*time.Second, 1))
 	resetCommitters(t, atOther)

@@ -25,14 +25,18 @@ func TestLastCommitIsKeptWhenPodShutsDown(t *testing.T) {
 		produce(t, s.Addr(), createTopic(t, k, "stop-"+name, 1), 0, batchSize)
 	}
 	// No consumer commits before it is stopped.
-	java, err := lab.StartProcess("java", nil, "java", labPaths(t).Java(lab.Newest, "96m", "org.apache.kafka.tools.consumer.ConsoleConsumer",
-		"--bootstrap-server", s.Addr(), "--topic", "stop-java", "--group", "java", "--from-beginning", "--command-property", "auto.commit.interval.ms=600000")...)
+	java, err := lab.StartProcess("java", nil, "java",
+		labPaths(t).Java(lab.Newest, "96m", "org.apache.kafka.tools.consumer.ConsoleConsumer",
+			"--bootstrap-server", s.Addr(), "--topic", "stop-java", "--group", "java",
+			"--from-beginning", "--command-property", "auto.commit.interval.ms=600000")...)
 	check(t, err)
 	defer java.Kill()
-	kcat, err := lab.StartProcess("kcat", nil, "kcat", "-b", s.Addr(), "-G", "kcat", "-u", "-f", "%s\n", "-X", "auto.offset.reset=earliest", "-X", "auto.commit.interval.ms=600000", "stop-kcat")
+	kcat, err := lab.StartProcess("kcat", nil, "kcat", "-b", s.Addr(), "-G", "kcat", "-u", "-f", "%s\n",
+		"-X", "auto.offset.reset=earliest", "-X", "auto.commit.interval.ms=600000", "stop-kcat")
 	check(t, err)
 	defer kcat.Kill()
-	franzConsumer := newClient(t, s.Addr(), kgo.ConsumerGroup("franz-go"), kgo.ConsumeTopics("stop-franz-go"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.DisableAutoCommit())
+	franzConsumer := newClient(t, s.Addr(), kgo.ConsumerGroup("franz-go"), kgo.ConsumeTopics("stop-franz-go"),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.DisableAutoCommit())
 	for n := 0; n < batchSize; {
 		fetches := franzConsumer.PollFetches(timeoutCtx(t, 20*time.Second))
 		check(t, fetches.Err())
@@ -143,9 +147,11 @@ func TestRunSupervisesChildCommand(t *testing.T) {
 		expectExit(t, s.Process, 5)
 	})
 	t.Run("reaps orphans as PID 1", func(t *testing.T) { // as in a container
-		s := newSidecar(t, k.Addrs(), "--", "sh", "-c", `(sleep 0 &); until [ "$(ps -e -o ppid=,stat= | grep -c '^ *1 *Z')" = 0 ]; do sleep 0.02; done; echo "I am $$, child of $PPID"`)
+		s := newSidecar(t, k.Addrs(), "--", "sh",
+			"-c", `(sleep 0 &); until [ "$(ps -e -o ppid=,stat= | grep -c '^ *1 *Z')" = 0 ]; do sleep 0.02; done; echo "I am $$, child of $PPID"`)
 		s.Command = func(cmd *exec.Cmd) {
-			*cmd = *exec.Command("unshare", append([]string{"--pid", "--fork", "--mount-proc", "--kill-child"}, cmd.Args...)...)
+			*cmd = *exec.Command("unshare", append([]string{"--pid", "--fork", "--mount-proc", "--kill-child"},
+				cmd.Args...)...)
 		}
 		check(t, s.Start())
 		expectExit(t, s.Process, 0)

@@ -61,7 +61,8 @@ func (r *rawConn) committed(group, topic string) (int64, error) {
 	if len(f.Topics) == 0 {
 		return 0, kerr.ErrorForCode(f.ErrorCode)
 	}
-	return f.Topics[0].Partitions[0].Offset, errors.Join(kerr.ErrorForCode(f.ErrorCode), kerr.ErrorForCode(f.Topics[0].Partitions[0].ErrorCode))
+	return f.Topics[0].Partitions[0].Offset, errors.Join(kerr.ErrorForCode(f.ErrorCode),
+		kerr.ErrorForCode(f.Topics[0].Partitions[0].ErrorCode))
 }
 
 // The sidecar is killed at random moments while eight clients commit increasing offsets. After each restart, every
@@ -119,7 +120,8 @@ func TestNothingAcknowledgedIsLost(t *testing.T) {
 func TestSidecarServesClientsWhileDraining(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	s := startSidecar(t, k, "--max-drain", "20s")
-	g := &testGroup{client: allClients()["franz-go"], addr: s.Addr(), topic: createTopic(t, k, "drain", partitions), group: "drain", adm: newAdmin(t, k.Addrs())}
+	g := &testGroup{client: allClients()["franz-go"], addr: s.Addr(), topic: createTopic(t, k, "drain", partitions),
+		group: "drain", adm: newAdmin(t, k.Addrs())}
 	defer g.killMembers()
 	g.a = g.join(t)
 	g.waitAssigned(t, 30*time.Second, g.a)

@@ -43,7 +43,8 @@ func TestStarvedSidecarsKeepTheirLeader(t *testing.T) {
 		if after == before {
 			break
 		}
-		report := fmt.Sprintf("attempt %d: the term went from %d to %d; the leader's longest stall was %s", attempt, before, after, stall)
+		report := fmt.Sprintf("attempt %d: the term went from %d to %d; the leader's longest stall was %s",
+			attempt, before, after, stall)
 		if stall < machineStall || attempt == 3 {
 			t.Fatal(report)
 		}

@@ -38,7 +38,8 @@ func countAssignments(m *member) int {
 func startStaticGroup(t *testing.T, k *lab.Kafka, s *lab.Sidecar, driver string) *testGroup {
 	t.Helper()
 	name := "static-" + driver + "-" + strings.ToLower(t.Name())
-	g := &testGroup{client: allClients()[driver], addr: s.Addr(), topic: createTopic(t, k, name, partitions), group: name, adm: newAdmin(t, s.Addr())}
+	g := &testGroup{client: allClients()[driver], addr: s.Addr(),
+		topic: createTopic(t, k, name, partitions), group: name, adm: newAdmin(t, s.Addr())}
 	t.Cleanup(g.killMembers)
 	g.client.mode = "static:one"
 	g.a = g.join(t)
@@ -59,7 +60,8 @@ func (g *testGroup) checkMembershipUnchanged(t *testing.T, action func()) {
 		members                    string
 	}
 	take := func() snapshot {
-		return snapshot{memberIdentity(t, g.a), memberIdentity(t, g.b), countAssignments(g.a), countAssignments(g.b), staticMemberIDs(t, g.adm, g.group)}
+		return snapshot{memberIdentity(t, g.a), memberIdentity(t, g.b), countAssignments(g.a),
+			countAssignments(g.b), staticMemberIDs(t, g.adm, g.group)}
 	}
 	before := take()
 	action()

@@ -55,9 +55,12 @@ func TestStreamsAndShareGroupsSurviveFailover(t *testing.T) {
 	})
 	began := time.Now()
 	out := kafkaTool(t, "", "Driver", "tools",
-		groupsTool+" --bootstrap-server "+addr+" --list", groupsTool+" --bootstrap-server "+addr+" --describe --group counting-classic",
-		streamsTool+" --bootstrap-server "+addr+" --list", streamsTool+" --bootstrap-server "+addr+" --describe --group counting-streams",
-		sharesTool+" --bootstrap-server "+addr+" --list", sharesTool+" --bootstrap-server "+addr+" --describe --group sharing")
+		groupsTool+" --bootstrap-server "+addr+" --list",
+		groupsTool+" --bootstrap-server "+addr+" --describe --group counting-classic",
+		streamsTool+" --bootstrap-server "+addr+" --list",
+		streamsTool+" --bootstrap-server "+addr+" --describe --group counting-streams",
+		sharesTool+" --bootstrap-server "+addr+" --list",
+		sharesTool+" --bootstrap-server "+addr+" --describe --group sharing")
 	t.Logf("the tools took %.1f s", time.Since(began).Seconds())
 	for _, group := range []string{"counting-classic", "counting-streams", "sharing"} {
 		if !strings.Contains(out, "\n"+group+"\n") || !strings.Contains(out, group+"-records") {
@@ -159,8 +162,10 @@ func startShareGroup(t *testing.T, k *lab.Kafka, addr string) *shareGroupApp {
 	s := &shareGroupApp{topic: createTopic(t, k, "sharing-records", partitions)}
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	earliest := "earliest"
-	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "sharing",
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: &earliest}}}}
+	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+		ResourceName: "sharing",
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset",
+			Value: &earliest}}}}
 	resp, err := newClient(t, addr).Request(timeoutCtx(t, 20*time.Second), req)
 	check(t, err)
 	check(t, kerr.ErrorForCode(resp.(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode))

@@ -14,7 +14,8 @@ import (
 // kafkaTool runs one of Kafka's command-line tools and returns its output.
 func kafkaTool(t *testing.T, stdin, class string, args ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(timeoutCtx(t, time.Minute), "java", labPaths(t).Java(lab.Newest, "96m", append([]string{class}, args...)...)...)
+	cmd := exec.CommandContext(timeoutCtx(t, time.Minute), "java",
+		labPaths(t).Java(lab.Newest, "96m", append([]string{class}, args...)...)...)
 	cmd.Stdin = strings.NewReader(stdin)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -58,9 +59,11 @@ func checkKafkaTools(t *testing.T, addr string) {
 	kafkaTool(t, "", topics, "--bootstrap-server", addr, "--create", "--topic", "tools", "--partitions", "1")
 	hasLine(kafkaTool(t, "", topics, "--bootstrap-server", addr, "--list"), "tools")
 	hasLine(kafkaTool(t, "", topics, "--bootstrap-server", addr, "--describe", "--topic", "tools"), "Partition: 0")
-	kafkaTool(t, "one\ntwo\nthree\n", "org.apache.kafka.tools.ConsoleProducer", "--bootstrap-server", addr, "--topic", "tools")
+	kafkaTool(t, "one\ntwo\nthree\n", "org.apache.kafka.tools.ConsoleProducer",
+		"--bootstrap-server", addr, "--topic", "tools")
 	consume := func(n string) string {
-		return kafkaTool(t, "", "org.apache.kafka.tools.consumer.ConsoleConsumer", "--bootstrap-server", addr, "--topic", "tools", "--group", "console",
+		return kafkaTool(t, "", "org.apache.kafka.tools.consumer.ConsoleConsumer",
+			"--bootstrap-server", addr, "--topic", "tools", "--group", "console",
 			"--from-beginning", "--max-messages", n, "--timeout-ms", "20000")
 	}
 	if out := consume("2"); !strings.Contains(out, "one\ntwo\n") {
@@ -70,13 +73,17 @@ func checkKafkaTools(t *testing.T, addr string) {
 		t.Errorf("the console consumer did not resume; it printed\n%s", out)
 	}
 	hasLine(kafkaTool(t, "", groupsTool, "--bootstrap-server", addr, "--list", "--state"), "console", "Empty")
-	hasLine(kafkaTool(t, "", groupsTool, "--bootstrap-server", addr, "--describe", "--group", "console"), "console", "tools", "3")
-	hasLine(kafkaTool(t, "", groupsTool, "--bootstrap-server", addr, "--describe", "--all-groups", "--state"), "console", "Empty")
-	hasLine(kafkaTool(t, "", groupsTool, "--bootstrap-server", addr, "--reset-offsets", "--group", "console", "--topic", "tools", "--to-earliest", "--execute"), "console", "tools", "0")
+	hasLine(kafkaTool(t, "", groupsTool, "--bootstrap-server", addr, "--describe", "--group", "console"),
+		"console", "tools", "3")
+	hasLine(kafkaTool(t, "", groupsTool, "--bootstrap-server", addr, "--describe", "--all-groups", "--state"),
+		"console", "Empty")
+	hasLine(kafkaTool(t, "", groupsTool, "--bootstrap-server", addr, "--reset-offsets", "--group", "console",
+		"--topic", "tools", "--to-earliest", "--execute"), "console", "tools", "0")
 	if out := consume("3"); !strings.Contains(out, "one\ntwo\nthree\n") {
 		t.Errorf("after the reset the console consumer printed\n%s", out)
 	}
-	hasLine(kafkaTool(t, "", groupsTool, "--bootstrap-server", addr, "--delete-offsets", "--group", "console", "--topic", "tools"), "tools", "Successful")
+	hasLine(kafkaTool(t, "", groupsTool, "--bootstrap-server", addr,
+		"--delete-offsets", "--group", "console", "--topic", "tools"), "tools", "Successful")
 	if out := kafkaTool(t, "", groupsTool, "--bootstrap-server", addr, "--list"); strings.Contains(out, "console") {
 		hasLine(kafkaTool(t, "", groupsTool, "--bootstrap-server", addr, "--delete", "--group", "console"), "successful")
 	}

@@ -28,7 +28,8 @@ const (
 )
 
 var (
-	longSessionFlags      = []string{"--group-consumer-session-timeout", longSession.String(), "--group-consumer-max-session-timeout", longSession.String()}
+	longSessionFlags = []string{"--group-consumer-session-timeout", longSession.String(),
+		"--group-consumer-max-session-timeout", longSession.String()}
 	longClassicSessionEnv = fmt.Sprint("E2E_SESSION_MS=", longSession.Milliseconds())
 )
 
@@ -158,7 +159,8 @@ func (g *trackedGroup) checkSingleOwnership(t *testing.T) {
 		case c.partition == "":
 			maps.DeleteFunc(owners, func(_ string, m *member) bool { return m == c.member })
 		case c.gained && owner != nil && owner != c.member:
-			t.Errorf("at %d, member %d gained %s while member %d still owned it", c.at, slices.Index(g.members, c.member), c.partition, slices.Index(g.members, owner))
+			t.Errorf("at %d, member %d gained %s while member %d still owned it", c.at,
+				slices.Index(g.members, c.member), c.partition, slices.Index(g.members, owner))
 			fallthrough
 		case c.gained:
 			owners[c.partition] = c.member

@@ -23,7 +23,8 @@ const (
 func TestRollingUpgradeFromClassicOnlyRelease(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	c := releasedCluster(t, k, releaseClassicOnly)
-	g := newTrackedGroup(t, k, kip848Clients()["franz-go"].withMode("cooperative", longClassicSessionEnv), bootstrapAddrs(c), "upgraded")
+	g := newTrackedGroup(t, k, kip848Clients()["franz-go"].withMode("cooperative", longClassicSessionEnv),
+		bootstrapAddrs(c), "upgraded")
 	g.a = g.join(t)
 	for _, s := range c.Sidecars {
 		g.produceAndConsume(t, false)
@@ -56,7 +57,8 @@ func TestRollingUpgradeFromKIP848Release(t *testing.T) {
 	c := releasedCluster(t, k, releaseWithKIP848)
 	driver := kip848Clients()["franz-go"]
 	groups := map[string]*trackedGroup{
-		"classic":  newTrackedGroup(t, k, driver.withMode("cooperative", longClassicSessionEnv), bootstrapAddrs(c), "upgraded-classic"),
+		"classic": newTrackedGroup(t, k, driver.withMode("cooperative", longClassicSessionEnv),
+			bootstrapAddrs(c), "upgraded-classic"),
 		"consumer": newTrackedGroup(t, k, driver, bootstrapAddrs(c), "upgraded-consumer"),
 	}
 	for groupType, g := range groups {
@@ -114,11 +116,13 @@ func buildCommit(t *testing.T, commit string) string {
 	source := tempDir(t, commit)
 	archive, binary := filepath.Join(source, "source.tar"), filepath.Join(source, "offset-sidecar")
 	if _, err := lab.Run(time.Minute, nil, "git", "-C", labPaths(t).Root, "archive", "-o", archive, commit); err != nil {
-		t.Fatalf("this test needs commit %s in the git history; in a shallow clone run 'git fetch --unshallow': %v", commit, err)
+		t.Fatalf("this test needs commit %s in the git history; in a shallow clone run 'git fetch --unshallow': %v",
+			commit, err)
 	}
 	_, err := lab.Run(time.Minute, nil, "tar", "-C", source, "-xf", archive)
 	check(t, err)
-	_, err = lab.Run(10*time.Minute, nil, "go", "-C", source, "build", "-buildvcs=false", "-o", binary, "./cmd/offset-sidecar")
+	_, err = lab.Run(10*time.Minute, nil, "go", "-C", source, "build", "-buildvcs=false", "-o", binary,
+		"./cmd/offset-sidecar")
 	check(t, err)
 	return binary
 }

@@ -94,7 +94,8 @@ func measureNextToWideGroup(addr, group string) (took [2][]time.Duration, err er
 	} {
 		ctx, cancel := context.WithCancel(context.Background())
 		go func() { defer cancel(); err = meanwhile() }()
-		result := (&lab.CommitLoad{Addr: addr, Topic: "few", Prefix: group + "-beside", Groups: 1, Partitions: 1, Interval: 2 * time.Millisecond}).Run(ctx, 0)
+		result := (&lab.CommitLoad{Addr: addr, Topic: "few", Prefix: group + "-beside", Groups: 1,
+			Partitions: 1, Interval: 2 * time.Millisecond}).Run(ctx, 0)
 		if err != nil || result.Failures() > 0 {
 			return took, errors.Join(err, fmt.Errorf("commits failed: %v", result.Failed))
 		}
@@ -193,7 +194,8 @@ type clientGroup struct {
 }
 
 func newClientGroup(addr, group string, opts ...kgo.Opt) *clientGroup {
-	return &clientGroup{opts: append([]kgo.Opt{kgo.SeedBrokers(addr), kgo.ConsumerGroup(group), kgo.ConsumeTopics("few")}, opts...)}
+	return &clientGroup{opts: append([]kgo.Opt{kgo.SeedBrokers(addr), kgo.ConsumerGroup(group),
+		kgo.ConsumeTopics("few")}, opts...)}
 }
 
 func (t *clientGroup) start(n int) (err error) {
@@ -336,7 +338,9 @@ func (c *heartbeatGroup) runMember(id string) error {
 			owned := 0
 			req.Topics, wait = []kmsg.ConsumerGroupHeartbeatRequestTopic{}, 0
 			for _, t := range resp.Assignment.Topics {
-				req.Topics, owned = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: t.TopicID, Partitions: t.Partitions}), owned+len(t.Partitions)
+				req.Topics, owned = append(req.Topics,
+					kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: t.TopicID,
+						Partitions: t.Partitions}), owned+len(t.Partitions)
 			}
 			c.set(id, owned)
 		}

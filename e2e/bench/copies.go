@@ -40,7 +40,8 @@ func (b *bench) copies() error {
 	if err != nil {
 		return err
 	}
-	load := lab.CommitLoad{Addr: active.Addr(), Topic: "wide", Prefix: "wide", Groups: 1000, Partitions: manyOffsets, GroupsPerConn: 100, Rounds: 2}
+	load := lab.CommitLoad{Addr: active.Addr(), Topic: "wide", Prefix: "wide", Groups: 1000,
+		Partitions: manyOffsets, GroupsPerConn: 100, Rounds: 2}
 	start := time.Now()
 	result := load.Run(context.Background(), 0)
 	if err := memoryRow(fmt.Sprintf("2M offsets in %v, %d failed: peak RSS", time.Since(start).Round(time.Second), result.Failures()), peakMB); err != nil {

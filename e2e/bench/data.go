@@ -35,7 +35,8 @@ func (b *bench) latency() error {
 	var latencies [2][]time.Duration
 	var clients [2]*kgo.Client
 	for i, addr := range addrs {
-		cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.ProducerLinger(0), kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite(),
+		cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.ProducerLinger(0),
+			kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite(),
 			kgo.ProducerBatchCompression(kgo.NoCompression()))
 		if err != nil {
 			return err
@@ -76,7 +77,9 @@ func (b *bench) data() error {
 			if err := b.createTopic(fmt.Sprintf("bulk-%d-%d", i, len(write[i])), 1); err != nil {
 				return err
 			}
-			speed, cost, err := b.measureTransfer(func() (int64, error) { return produceMB(addr, fmt.Sprintf("bulk-%d-%d", i, len(write[i])), fillMB/2) })
+			speed, cost, err := b.measureTransfer(func() (int64, error) {
+				return produceMB(addr, fmt.Sprintf("bulk-%d-%d", i, len(write[i])), fillMB/2)
+			})
 			if err != nil {
 				return err
 			}
@@ -113,7 +116,8 @@ func (b *bench) data() error {
 	}
 	ratio := func(what string, all [2][]float64, target string) {
 		direct, proxied := median(all[0]), median(all[1])
-		row(what, fmt.Sprintf("%.0f MB/s", direct), fmt.Sprintf("%.0f MB/s", proxied), fmt.Sprintf("× %.2f", proxied/direct), target)
+		row(what, fmt.Sprintf("%.0f MB/s", direct), fmt.Sprintf("%.0f MB/s", proxied),
+			fmt.Sprintf("× %.2f", proxied/direct), target)
 	}
 	ratio("consume throughput", read, "≥ 0.80")
 	ratio("produce throughput", write, "≥ 0.95")
@@ -152,7 +156,8 @@ func (b *bench) measureTransfer(transfer func() (int64, error)) (speed, cost flo
 const valueSize = 10_000 // bytes per record in bulk transfers
 
 func produceMB(addr, topic string, mb int64) (int64, error) {
-	cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(kgo.NoCompression()),
+	cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.DefaultProduceTopic(topic),
+		kgo.ProducerBatchCompression(kgo.NoCompression()),
 		kgo.ProducerBatchMaxBytes(1_000_000), kgo.MaxBufferedRecords(2000))
 	if err != nil {
 		return 0, err
@@ -175,7 +180,8 @@ func produceMB(addr, topic string, mb int64) (int64, error) {
 }
 
 func consumeMB(addr, topic string, mb int64) (int64, error) {
-	cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+	cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.ConsumeTopics(topic),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchMaxBytes(8<<20), kgo.FetchMaxPartitionBytes(1<<20))
 	if err != nil {
 		return 0, err

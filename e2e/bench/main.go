@@ -75,7 +75,8 @@ func run(only, other string, duration time.Duration) error {
 	if err != nil {
 		return err
 	}
-	k, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Tuned: true, Heap: "1g", Props: map[string]string{"log.segment.bytes": "1073741824"}})
+	k, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Tuned: true, Heap: "1g",
+		Props: map[string]string{"log.segment.bytes": "1073741824"}})
 	if err != nil {
 		return err
 	}

@@ -72,9 +72,11 @@ func (b *bench) runWithMemoryLimit(name string, load lab.CommitLoad) error {
 	result := load.Run(ctx, 0)
 	lasted := time.Since(start)
 	peak, _ := cgroup.Peak()
-	row(name+", 256 MiB", "", fmt.Sprintf("%d commits", result.Commits), fmt.Sprintf("%d failed", result.Failures()), "0 failed")
+	row(name+", 256 MiB", "", fmt.Sprintf("%d commits", result.Commits),
+		fmt.Sprintf("%d failed", result.Failures()), "0 failed")
 	row("  p50, p99, slowest", "", quantile(result.Latencies, 0.5).Round(time.Millisecond).String(),
-		quantile(result.Latencies, 0.99).Round(time.Millisecond).String(), quantile(result.Latencies, 1).Round(time.Millisecond).String())
+		quantile(result.Latencies, 0.99).Round(time.Millisecond).String(),
+		quantile(result.Latencies, 1).Round(time.Millisecond).String())
 	if killed, _ := cgroup.OOMKills(); killed > 0 || !s.Alive() {
 		row("  sidecar died after", "", lasted.Round(time.Second).String(), fmt.Sprintf("%d killed", killed), "")
 		return nil
@@ -88,7 +90,8 @@ func (b *bench) runWithMemoryLimit(name string, load lab.CommitLoad) error {
 		return err
 	}
 	row("  peak memory with page cache; RSS", "", fmt.Sprintf("%.0f MB", float64(peak)/1e6), fmt.Sprintf("%.0f MB", mb), "")
-	row("  CPU", "", fmt.Sprintf("%.2f cores", used.Seconds()/lasted.Seconds()), fmt.Sprintf("%.0f µs/offset", float64(used.Microseconds())/float64(max(1, result.Commits*manyOffsets))), "")
+	row("  CPU", "", fmt.Sprintf("%.2f cores", used.Seconds()/lasted.Seconds()),
+		fmt.Sprintf("%.0f µs/offset", float64(used.Microseconds())/float64(max(1, result.Commits*manyOffsets))), "")
 	if err := load.Verify(result); err != nil {
 		row("  offsets", "", "WRONG", err.Error(), "")
 	}
@@ -121,7 +124,8 @@ func (b *bench) keys() error {
 	defer func() { s.Kill() }()
 	var cost []float64
 	for _, groups := range []int{10, 1000} {
-		load := lab.CommitLoad{Addr: s.Addr(), Topic: "wide", Prefix: "wide", Groups: groups, Partitions: manyOffsets, GroupsPerConn: max(1, groups/10), Rounds: 1}
+		load := lab.CommitLoad{Addr: s.Addr(), Topic: "wide", Prefix: "wide", Groups: groups,
+			Partitions: manyOffsets, GroupsPerConn: max(1, groups/10), Rounds: 1}
 		start := time.Now()
 		if result := load.Run(context.Background(), 0); result.Failures() > 0 {
 			return fmt.Errorf("failures among %d commits: %v", groups, result.Failed)
@@ -147,7 +151,8 @@ func (b *bench) keys() error {
 		if err != nil {
 			return err
 		}
-		row(fmt.Sprintf("%d offsets: CPU per OffsetCommit, p99", groups*manyOffsets), "", fmt.Sprintf("%.1f µs", cost[len(cost)-1]), quantile(all, 0.99).String(), "")
+		row(fmt.Sprintf("%d offsets: CPU per OffsetCommit, p99", groups*manyOffsets), "",
+			fmt.Sprintf("%.1f µs", cost[len(cost)-1]), quantile(all, 0.99).String(), "")
 		row("  RSS; time to commit them all", "", fmt.Sprintf("%.0f MB", mb), took.Round(10*time.Millisecond).String(), "")
 	}
 	row("  CPU ratio, 1M to 10,000 offsets", "", "", fmt.Sprintf("× %.2f", cost[1]/cost[0]), "≤ 1.5")
@@ -173,7 +178,8 @@ func (b *bench) keys() error {
 	if err != nil {
 		return err
 	}
-	row("ready with 1M offsets: after SIGTERM; kill", "", starts[0].Round(10*time.Millisecond).String(), slices.Max(starts[1:]).Round(10*time.Millisecond).String(), "≤ 3 s")
+	row("ready with 1M offsets: after SIGTERM; kill", "", starts[0].Round(10*time.Millisecond).String(),
+		slices.Max(starts[1:]).Round(10*time.Millisecond).String(), "≤ 3 s")
 	row("  RSS after the restart", "", fmt.Sprintf("%.0f MB", mb), "", "≤ 300 MB")
 	return nil
 }
@@ -198,10 +204,12 @@ func (b *bench) groups() error {
 	if err != nil {
 		return err
 	}
-	load := lab.CommitLoad{Addr: s.Addr(), Topic: "once", Prefix: "once", Groups: 10_000, Partitions: 1, GroupsPerConn: 200, Rounds: 1}
+	load := lab.CommitLoad{Addr: s.Addr(), Topic: "once", Prefix: "once", Groups: 10_000, Partitions: 1,
+		GroupsPerConn: 200, Rounds: 1}
 	start := time.Now()
 	result := load.Run(context.Background(), 0)
-	row("10,000 groups that are used once", "", time.Since(start).Round(time.Second).String(), fmt.Sprintf("%d failed", result.Failures()), "")
+	row("10,000 groups that are used once", "", time.Since(start).Round(time.Second).String(),
+		fmt.Sprintf("%d failed", result.Failures()), "")
 	time.Sleep(2 * time.Minute)
 	after, err := residentMB(s.Cmd.Process.Pid)
 	if err != nil {

@@ -39,14 +39,16 @@ func (b *bench) mirrorMillion(build string, command func(*exec.Cmd)) error {
 	if err := firstCommit(s, "first-"+build); err != nil {
 		return err
 	}
-	load := lab.CommitLoad{Addr: s.Addr(), Topic: "wide", Prefix: build, Groups: 1000, Partitions: manyOffsets, GroupsPerConn: 100, Rounds: 1}
+	load := lab.CommitLoad{Addr: s.Addr(), Topic: "wide", Prefix: build, Groups: 1000,
+		Partitions: manyOffsets, GroupsPerConn: 100, Rounds: 1}
 	start := time.Now()
 	result := load.Run(context.Background(), 0)
 	load.Addr = b.kafka.Addrs()
 	if err := lab.Eventually(5*time.Minute, func() error { time.Sleep(b.duration); return load.Verify(result) }); err != nil {
 		return fmt.Errorf("verify the mirrored offsets: %w", err)
 	}
-	row(build+" build: commit and mirror 1M offsets", "", time.Since(start).Round(time.Second).String(), fmt.Sprintf("%d failed", result.Failures()), "")
+	row(build+" build: commit and mirror 1M offsets", "", time.Since(start).Round(time.Second).String(),
+		fmt.Sprintf("%d failed", result.Failures()), "")
 	time.Sleep(memoryReleaseDelay)
 	for _, stat := range [][3]string{{"peak RSS", "VmHWM:"}, {"RSS when idle", "VmRSS:", "≤ 300 MB"}, {"of which file-backed", "RssFile:"}} {
 		mb, err := statusMB(s.Cmd.Process.Pid, stat[1])

@@ -76,7 +76,8 @@ func (b *bench) readerDelays() error {
 			return err
 		}
 		where := map[bool]string{true: "the active sidecar", false: "a follower"}[s == active]
-		row("commit to reader at "+where+", p50, p99", "", quantile(took, 0.5).String(), quantile(took, 0.99).String(), "≤ 5 ms")
+		row("commit to reader at "+where+", p50, p99", "", quantile(took, 0.5).String(),
+			quantile(took, 0.99).String(), "≤ 5 ms")
 	}
 	return nil
 }
@@ -133,17 +134,20 @@ func (b *bench) readersCost(addr string) error {
 		if err != nil {
 			return err
 		}
-		rates[round%2], expected = append(rates[round%2], float64(len(took))/(b.duration*2/5).Seconds()), expected+len(stops)*len(took)
+		rates[round%2], expected = append(rates[round%2],
+			float64(len(took))/(b.duration*2/5).Seconds()), expected+len(stops)*len(took)
 	}
 	without, with := median(rates[0]), median(rates[1])
-	row("commits without readers, and with 20", fmt.Sprintf("%.0f/s", without), fmt.Sprintf("%.0f/s", with), fmt.Sprintf("× %.2f", with/without), "≥ 0.9")
+	row("commits without readers, and with 20", fmt.Sprintf("%.0f/s", without),
+		fmt.Sprintf("%.0f/s", with), fmt.Sprintf("× %.2f", with/without), "≥ 0.9")
 	row("  share of commits that readers received", "", percent(float64(read.Load())/float64(expected)), "", "")
 	return nil
 }
 
 // readWholeLog measures how long franz-go takes to read a million keys from offset 0.
 func readWholeLog(addr string) error {
-	load := lab.CommitLoad{Addr: addr, Topic: "wide", Prefix: "wide", Groups: 1000, Partitions: manyOffsets, GroupsPerConn: 100, Rounds: 1}
+	load := lab.CommitLoad{Addr: addr, Topic: "wide", Prefix: "wide", Groups: 1000,
+		Partitions: manyOffsets, GroupsPerConn: 100, Rounds: 1}
 	if result := load.Run(context.Background(), 0); result.Failures() > 0 {
 		return fmt.Errorf("commits failed: %v", result.Failed)
 	}

@@ -37,18 +37,22 @@ func (b *bench) transactions() error {
 		}
 	}
 	direct, proxied := median(rates[0]), median(rates[1])
-	row("transactions of 100 records with an offset", fmt.Sprintf("%.0f/s", direct), fmt.Sprintf("%.0f/s", proxied), fmt.Sprintf("× %.2f", proxied/direct), "≥ 0.9")
+	row("transactions of 100 records with an offset", fmt.Sprintf("%.0f/s", direct),
+		fmt.Sprintf("%.0f/s", proxied), fmt.Sprintf("× %.2f", proxied/direct), "≥ 0.9")
 	p50 := [2]time.Duration{quantile(took[0], 0.5), quantile(took[1], 0.5)}
 	row("transaction commit, p50", p50[0].String(), p50[1].String(), "+ "+(p50[1]-p50[0]).String(), "≤ 1 ms")
-	row("from a group's first record to its first commit", first[0].Round(time.Millisecond).String(), first[1].Round(time.Millisecond).String(), "", "≤ 5 s more, once")
+	row("from a group's first record to its first commit", first[0].Round(time.Millisecond).String(),
+		first[1].Round(time.Millisecond).String(), "", "≤ 5 s more, once")
 	return nil
 }
 
 // transact copies for -time. It returns transactions per second, the latency of each commit, and the time from the
 // first record to the first commit.
 func (b *bench) transact(addr, id string) (rate float64, took []time.Duration, first time.Duration, err error) {
-	session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(addr), kgo.TransactionalID(id), kgo.ConsumerGroup(id), kgo.ConsumeTopics("copied"),
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()),
+	session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(addr), kgo.TransactionalID(id),
+		kgo.ConsumerGroup(id), kgo.ConsumeTopics("copied"),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.ProducerLinger(0),
+		kgo.ProducerBatchCompression(kgo.NoCompression()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err != nil {
 		return 0, nil, 0, err
@@ -90,14 +94,17 @@ func (b *bench) transact(addr, id string) (rate float64, took []time.Duration, f
 }
 
 func (b *bench) fill(topic string, size, records int) error {
-	cl, err := kgo.NewClient(kgo.SeedBrokers(b.kafka.Addrs()), kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(b.kafka.Addrs()), kgo.DefaultProduceTopic(topic),
+		kgo.ProducerBatchCompression(kgo.NoCompression()))
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
 	var failed error
 	for range records {
-		cl.Produce(context.Background(), &kgo.Record{Value: make([]byte, size)}, func(_ *kgo.Record, err error) { failed = errors.Join(failed, err) })
+		cl.Produce(context.Background(), &kgo.Record{Value: make([]byte, size)}, func(_ *kgo.Record, err error) {
+			failed = errors.Join(failed, err)
+		})
 	}
 	return errors.Join(cl.Flush(context.Background()), failed)
 }

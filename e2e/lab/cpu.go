@@ -20,7 +20,8 @@ func NewCPULimit(name string, millicores int) (*CPULimit, error) {
 	quota := period * millicores / 1000
 	// Use the maximum weight, so that other load on the machine does not delay the processes further.
 	g, err := newCgroup("cpu", name,
-		[][2]string{{"cpu.cfs_period_us", strconv.Itoa(period)}, {"cpu.cfs_quota_us", strconv.Itoa(quota)}, {"cpu.shares", "262144"}},
+		[][2]string{{"cpu.cfs_period_us", strconv.Itoa(period)},
+			{"cpu.cfs_quota_us", strconv.Itoa(quota)}, {"cpu.shares", "262144"}},
 		[][2]string{{"cpu.max", fmt.Sprintf("%d %d", quota, period)}, {"cpu.weight", "10000"}})
 	return &CPULimit{g}, err
 }

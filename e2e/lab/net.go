@@ -40,7 +40,8 @@ func NewNetwork(n int) (*Network, error) {
 		"ip link set " + nw.bridge + " up",
 	}
 	for i := range n {
-		ns := &Namespace{Host: fmt.Sprintf("%s.%d", subnet, i+1), name: fmt.Sprintf("os%d-%d", id, i), veth: fmt.Sprintf("osv%d-%d", id, i)}
+		ns := &Namespace{Host: fmt.Sprintf("%s.%d", subnet, i+1), name: fmt.Sprintf("os%d-%d", id, i),
+			veth: fmt.Sprintf("osv%d-%d", id, i)}
 		nw.Namespaces = append(nw.Namespaces, ns)
 		steps = append(steps,
 			"ip netns add "+ns.name,

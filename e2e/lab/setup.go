@@ -51,7 +51,8 @@ func (p Paths) Jars(version string) string {
 func (p Paths) Java(version, heap string, args ...string) []string {
 	options := []string{"-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"}
 	if version == Newest { // class data archive from e2e/setup; the JVM ignores it if it does not match
-		options = append(options, "-XX:SharedArchiveFile="+filepath.Join(p.Cache, "classes", version+".jsa"), "-Xlog:cds*=off")
+		options = append(options, "-XX:SharedArchiveFile="+filepath.Join(p.Cache, "classes", version+".jsa"),
+			"-Xlog:cds*=off")
 	}
 	return p.java(version, heap, options, args)
 }

@@ -182,7 +182,8 @@ func (s *Sidecar) getJSON(path string, into any) error {
 		if err != nil {
 			return err
 		}
-		out, err := Run(10*time.Second, nil, "ip", "netns", "exec", s.Namespace.name, bin, strings.TrimPrefix(path, "/"), "--admin", addr, "-o", "json")
+		out, err := Run(10*time.Second, nil, "ip", "netns", "exec", s.Namespace.name, bin,
+			strings.TrimPrefix(path, "/"), "--admin", addr, "-o", "json")
 		if err != nil {
 			return err
 		}

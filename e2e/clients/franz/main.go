@@ -83,7 +83,8 @@ func (o *owned) onChange(topic string, add bool) func(context.Context, *kgo.Clie
 		defer o.Unlock()
 		for name, partitions := range ps {
 			for _, p := range partitions {
-				fmt.Printf("%s %d %s/%d\n", map[bool]string{true: "gains", false: "loses"}[add], time.Now().UnixMicro(), name, p)
+				fmt.Printf("%s %d %s/%d\n", map[bool]string{true: "gains", false: "loses"}[add],
+					time.Now().UnixMicro(), name, p)
 			}
 		}
 		for _, p := range ps[topic] {
@@ -93,7 +94,8 @@ func (o *owned) onChange(topic string, add bool) func(context.Context, *kgo.Clie
 			}
 		}
 		slices.Sort(o.partitions)
-		fmt.Println(strings.TrimSpace("assigned " + strings.Join(strings.Fields(strings.Trim(fmt.Sprint(o.partitions), "[]")), ",")))
+		fmt.Println(strings.TrimSpace("assigned " + strings.Join(strings.Fields(strings.Trim(fmt.Sprint(o.partitions),
+			"[]")), ",")))
 	}
 }
 
@@ -118,9 +120,12 @@ func consume(bootstrap, topic, group, mode string) error {
 		return err
 	}
 	cl, err := kgo.NewClient(append(opts,
-		kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.Balancers(balancer), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
-		kgo.FetchMaxWait(time.Second), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(session), kgo.HeartbeatInterval(500*time.Millisecond),
-		kgo.OnPartitionsAssigned(assignment.onChange(topic, true)), kgo.OnPartitionsRevoked(assignment.onChange(topic, false)), kgo.OnPartitionsLost(assignment.onChange(topic, false)),
+		kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.Balancers(balancer),
+		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+		kgo.FetchMaxWait(time.Second), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.SessionTimeout(session), kgo.HeartbeatInterval(500*time.Millisecond),
+		kgo.OnPartitionsAssigned(assignment.onChange(topic, true)),
+		kgo.OnPartitionsRevoked(assignment.onChange(topic, false)), kgo.OnPartitionsLost(assignment.onChange(topic, false)),
 	)...)
 	if err != nil {
 		return err
@@ -162,14 +167,16 @@ func readCommands(cl *kgo.Client, leave func()) {
 // transact commits and aborts a transaction without offsets, and then tries the group's first one with offsets, which
 // the test expects to fail.
 func transact(bootstrap, topic, group string) error {
-	sess, err := kgo.NewGroupTransactSession(append(options(bootstrap), kgo.TransactionalID("franz-"+topic), kgo.ConsumerGroup(group),
+	sess, err := kgo.NewGroupTransactSession(append(options(bootstrap),
+		kgo.TransactionalID("franz-"+topic), kgo.ConsumerGroup(group),
 		kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.DefaultProduceTopic(topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)
 	if err != nil {
 		return err
 	}
 	defer sess.Close()
-	cl, err := kgo.NewClient(append(options(bootstrap), kgo.TransactionalID("franz-plain-"+topic), kgo.DefaultProduceTopic(topic))...)
+	cl, err := kgo.NewClient(append(options(bootstrap), kgo.TransactionalID("franz-plain-"+topic),
+		kgo.DefaultProduceTopic(topic))...)
 	if err != nil {
 		return err
 	}
@@ -218,8 +225,10 @@ func copyTopic(bootstrap, from, to, group, id, size string, kip848 bool) error {
 		opts = append(opts, kgo.ServerSideBalancer())
 	}
 	sess, err := kgo.NewGroupTransactSession(append(opts, kgo.TransactionalID(id), kgo.ConsumerGroup(group),
-		kgo.ConsumeTopics(from), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.DefaultProduceTopic(to), kgo.FetchMaxWait(time.Second),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(500*time.Millisecond),
+		kgo.ConsumeTopics(from), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.DefaultProduceTopic(to), kgo.FetchMaxWait(time.Second),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(6*time.Second),
+		kgo.HeartbeatInterval(500*time.Millisecond),
 		kgo.MetadataMinAge(100*time.Millisecond))...) // otherwise a retried batch waits up to 5s
 	if err != nil {
 		return err

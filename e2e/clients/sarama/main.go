@@ -55,7 +55,8 @@ func produce(config *sarama.Config, bootstrap []string, topic, from, to string) 
 	last, _ := strconv.Atoi(to)
 	var ms []*sarama.ProducerMessage
 	for i := first; i < last; i++ {
-		ms = append(ms, &sarama.ProducerMessage{Topic: topic, Key: sarama.StringEncoder("k" + strconv.Itoa(i)), Value: sarama.StringEncoder("v" + strconv.Itoa(i))})
+		ms = append(ms, &sarama.ProducerMessage{Topic: topic, Key: sarama.StringEncoder("k" + strconv.Itoa(i)),
+			Value: sarama.StringEncoder("v" + strconv.Itoa(i))})
 	}
 	if err := p.SendMessages(ms); err != nil {
 		return err

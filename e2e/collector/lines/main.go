@@ -16,8 +16,11 @@ import (
 )
 
 func main() {
-	collector.Run("yaml", yamlprovider.NewFactory(), exporter.NewFactory(component.MustNewType("lines"), func() component.Config { return &struct{}{} },
-		exporter.WithTraces(createTraces, component.StabilityLevelStable), exporter.WithMetrics(createMetrics, component.StabilityLevelStable)))
+	collector.Run("yaml", yamlprovider.NewFactory(), exporter.NewFactory(component.MustNewType("lines"), func() component.Config {
+		return &struct{}{}
+	},
+		exporter.WithTraces(createTraces, component.StabilityLevelStable),
+		exporter.WithMetrics(createMetrics, component.StabilityLevelStable)))
 }
 
 // lines is the exporter for one type of signal.
