@@ -33,7 +33,7 @@ func TestAdoptCheckHasNoSideEffects(t *testing.T) {
 		t.Errorf("%d %+v", code, found)
 	}
 	if _, out, stderr := call(t, nil, "groups", "export", "--bootstrap", s.Addr()); out != "" {
-		t.Errorf("the sidecar has taken the group over: %s%s", out, stderr)
+		t.Errorf("the check made the sidecar import the group: %s%s", out, stderr)
 	}
 	consumer := lab.Client(t, upstream, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
@@ -49,7 +49,7 @@ func TestAdoptCheckHasNoSideEffects(t *testing.T) {
 	if code, found := check("idel"); code != exit.Failed || !strings.Contains(found.Verdict, "no such group") {
 		t.Errorf("%d %+v", code, found)
 	}
-	if code, _, stderr := call(t, nil, "adopt", "--check", "idle", "--execute", "--upstream", upstream); code != exit.Usage || !strings.Contains(stderr, "--check GROUP only asks") {
+	if code, _, stderr := call(t, nil, "adopt", "--check", "idle", "--execute", "--upstream", upstream); code != exit.Usage || !strings.Contains(stderr, "--check cannot be combined with --execute") {
 		t.Errorf("%d %s", code, stderr)
 	}
 	if code, _, stderr := call(t, nil, "adopt", "--check", "idle"); code != exit.Usage || !strings.Contains(stderr, "--upstream HOST:PORT is missing") {
@@ -87,7 +87,7 @@ func TestAdoptWarnsAboutTransactionalGroup(t *testing.T) {
 		out  string
 		err  string
 	}{
-		{[]string{"adopt", "copiers"}, "copiers: upstream\nNothing was changed; --execute does it.\n", "copiers commits in transactions: adopted, it is here only until the next one"},
+		{[]string{"adopt", "copiers"}, "copiers: upstream\nNothing was changed; add --execute to apply.\n", "copiers commits offsets in transactions. If it is adopted, its next transaction migrates it back"},
 		{[]string{"adopt", "--check", "copiers", "--upstream", kafka.Addrs()[0]}, "copiers: yes, but there is no need", ""},
 		{[]string{"groups", "explain", "copiers"}, "since it commits in transactions (exactly once)", ""},
 		{[]string{"groups", "list"}, "upstream (transactions)", ""},

@@ -25,7 +25,7 @@ type invocation struct {
 	ready          chan *daemon.Sidecar
 	code           chan int
 	once           sync.Once
-	ended          bool
+	exited         bool
 }
 
 // start calls the program with an environment that holds only env ("NAME=value").
@@ -78,7 +78,7 @@ func (i *invocation) sidecar(t *testing.T) *daemon.Sidecar {
 		t.Cleanup(func() { i.stop(t) })
 		return s
 	case code := <-i.code:
-		t.Fatalf("ended with %d before it was ready\n%s", code, i.stderr.String())
+		t.Fatalf("exited with %d before it was ready\n%s", code, i.stderr.String())
 	case <-time.After(30 * time.Second):
 		t.Fatalf("not ready\n%s", i.stderr.String())
 	}
@@ -93,10 +93,10 @@ func (i *invocation) terminate() {
 // stop sends SIGTERM and waits for a clean exit.
 func (i *invocation) stop(t *testing.T) {
 	t.Helper()
-	if i.terminate(); i.ended {
+	if i.terminate(); i.exited {
 		return
 	}
-	i.ended = true
+	i.exited = true
 	if code := i.wait(t); code != 0 {
 		t.Errorf("exit code %d\n%s", code, i.stderr.String())
 	}
@@ -111,7 +111,7 @@ func ephemeral(args ...string) []string {
 }
 
 // The order of precedence is flag, environment, file, default.
-func TestConfigPrintShowsEachValueAndWhereItComesFrom(t *testing.T) {
+func TestConfigPrintShowsEachValueAndItsSource(t *testing.T) {
 	file := lab.File(t, "sidecar.yaml", "upstream:\n  - a:9092\n  - b:9092\ncommit-timeout: 7s\nmax-inflight: 3\nlog-level: warn\n")
 	code, out, stderr := call(t, []string{"OFFSET_SIDECAR_MAX_INFLIGHT=4", "OFFSET_SIDECAR_LOG_LEVEL=error"},
 		"config", "print", "--config", file, "--log-level", "debug")
@@ -140,7 +140,7 @@ func TestConfigPrintShowsEachValueAndWhereItComesFrom(t *testing.T) {
 // Flags may appear anywhere among the positional arguments, which keep their order.
 func TestFlagsMayAppearBetweenArguments(t *testing.T) {
 	for _, args := range []string{"trace orders --admin 127.0.0.1:1 60s", "trace --admin 127.0.0.1:1 orders 60s", "trace orders 60s --admin=127.0.0.1:1"} {
-		if code, _, stderr := call(t, nil, strings.Fields(args)...); code != exit.Failed || !strings.Contains(stderr, "no sidecar answers at --admin 127.0.0.1:1") {
+		if code, _, stderr := call(t, nil, strings.Fields(args)...); code != exit.Failed || !strings.Contains(stderr, "cannot reach a sidecar at --admin 127.0.0.1:1") {
 			t.Errorf("%s: %d %s", args, code, stderr)
 		}
 	}
@@ -168,83 +168,83 @@ func TestConfigurationErrorsNameSourceAndFix(t *testing.T) {
 		file      string
 		want      []string
 	}{
-		"no upstream":            {args: []string{"run"}, want: []string{"--upstream", "kafka:9092", "OFFSET_SIDECAR_UPSTREAM", "dev"}},
-		"no port":                {args: []string{"run", "--upstream", "kafka"}, want: []string{`--upstream "kafka"`, "HOST:PORT"}},
-		"port too high":          {args: []string{"run", "--upstream", "kafka:99999"}, want: []string{"--upstream", "1 to 65535"}},
-		"no host":                {args: []string{"run", "--upstream", ":9092"}, want: []string{"--upstream", "neither a host name nor an address"}},
-		"a URL":                  {args: []string{"run", "--upstream", "kafka://k:9092"}, want: []string{"--upstream", "without kafka://"}},
-		"empty item":             {args: []string{"run", "--upstream", "a:1,,b:2"}, want: []string{"--upstream", "HOST:PORT"}},
-		"comma at the end":       {args: []string{"run", "--upstream", "a:1,"}, want: []string{"--upstream", "a comma too many"}},
-		"own admin":              {args: []string{"run", "--upstream", "localhost:19091"}, want: []string{"--upstream localhost:19091", "own --admin"}},
-		"listen as a broker has": {args: []string{"run", "--upstream", "a:1", "--listen", "PLAINTEXT://0.0.0.0:9092"}, want: []string{"--listen", "write 0.0.0.0:9092"}},
-		"flag before the verb":   {args: []string{"--upstream", "a:1"}, want: []string{"offset-sidecar run --upstream"}},
-		"environment":            {args: []string{"run"}, env: []string{"OFFSET_SIDECAR_COMMIT_TIMEOUT=5x"}, want: []string{"--commit-timeout", "OFFSET_SIDECAR_COMMIT_TIMEOUT", "500ms"}},
-		"mistyped variable":      {args: []string{"run"}, env: []string{"OFFSET_SIDECAR_UPSTREEM=a:1"}, want: []string{"--upstream is missing", "did you mean OFFSET_SIDECAR_UPSTREAM?"}},
-		"file key":               {args: []string{"run"}, file: "upstrem: a:1\n", want: []string{"line 1", `unknown key "upstrem": did you mean upstream?`, "config print"}},
-		"file value":             {args: []string{"run"}, file: "upstream: a:1\nmax-inflight: 65\n", want: []string{"--max-inflight", "between 1 and 64", "s.yaml"}},
-		"file nesting":           {args: []string{"run"}, file: "upstream: {host: a}\n", want: []string{`"upstream"`, "single value"}},
-		"file without value":     {args: []string{"run"}, file: "upstream:\n", want: []string{`"upstream"`, "no value"}},
-		"file twice":             {args: []string{"run"}, file: "listen: 127.0.0.1:1\nlisten: 127.0.0.1:2\n", want: []string{"--config", "listen", "already defined"}},
-		"no file":                {args: []string{"run", "--config", "/nowhere/s.yaml"}, want: []string{"--config", "/nowhere/s.yaml", "no such file"}},
-		"unknown mode":           {args: []string{"run", "--upstream", "a:1", "--upstream-offsets", "off,a=copy"}, want: []string{"--upstream-offsets", `"copy" is not a mode`}},
-		"two modes of a pattern": {args: []string{"run", "--upstream", "a:1", "--upstream-offsets", "x=off,x=mirror"}, want: []string{"--upstream-offsets", `"x" before "x"`}},
-		"a pattern too late":     {args: []string{"run", "--upstream", "a:1", "--upstream-offsets", "te*=off,test-?=mirror"}, want: []string{"--upstream-offsets", `"te*" before "test-?"`}},
-		"two modes":              {args: []string{"run", "--upstream", "a:1", "--upstream-offsets", "off,mirror"}, want: []string{"--upstream-offsets", "two modes"}},
-		"unknown flag":           {args: []string{"run", "--listn", "a"}, want: []string{"unknown flag --listn: did you mean --listen?", "--help"}},
-		"group like a flag":      {args: []string{"groups", "describe", "-orders"}, want: []string{"unknown flag --orders; a group whose name begins with - stands behind a --, after all flags"}},
-		"dev has no upstream":    {args: []string{"dev", "--upstream", "a:1"}, want: []string{"unknown flag --upstream"}},
-		"argument":               {args: []string{"run", "kafka:9092"}, want: []string{`unexpected argument "kafka:9092": did you mean --upstream kafka:9092?`}},
-		"verb":                   {args: []string{"rum"}, want: []string{`unknown command "rum": did you mean 'offset-sidecar run'?`}},
-		"verb of a family":       {args: []string{"describe", "g"}, want: []string{"did you mean 'offset-sidecar groups describe'?"}},
-		"Kafka's name of a flag": {args: []string{"groups", "export", "--bootstrap-server", "a:1"}, want: []string{"did you mean --bootstrap?"}},
-		"another's name":         {args: []string{"start"}, want: []string{"did you mean 'offset-sidecar run'?"}},
-		"brokers by their name":  {args: []string{"run", "--bootstrap-servers", "a:1"}, want: []string{"did you mean --upstream?"}},
-		"nothing is near":        {args: []string{"frobnicate"}, want: []string{`unknown command "frobnicate" (see`}},
-		"config verb":            {args: []string{"config", "show"}, want: []string{`unknown command "show"`}},
-		"listen without port":    {args: []string{"run", "--upstream", "a:1", "--listen", "127.0.0.1"}, want: []string{"--listen", "ADDR:PORT"}},
-		"listen on a name":       {args: []string{"run", "--upstream", "a:1", "--listen", "myhost:1"}, want: []string{"--listen", "not an IP address"}},
-		"listen for everybody":   {args: []string{"run", "--upstream", "a:1", "--listen", "0.0.0.0:1"}, want: []string{"--listen 0.0.0.0:1", "--advertise-clients"}},
-		"admin for everybody":    {args: []string{"run", "--upstream", "a:1", "--admin", "0.0.0.0:1"}, want: []string{"--admin 0.0.0.0:1", "loopback"}},
-		"advertised port":        {args: []string{"run", "--upstream", "a:1", "--advertise-clients", "h:1"}, want: []string{"--advertise-clients", "no port"}},
-		"same port twice":        {args: []string{"run", "--upstream", "a:1", "--http", "127.0.0.1:19092"}, want: []string{"--listen", "--http", "same port"}},
-		"self loop":              {args: []string{"run", "--upstream", "localhost:19092"}, want: []string{"--upstream localhost:19092", "leads back to this sidecar", "--listen"}},
-		"cluster name":           {args: []string{"run", "--upstream", "a:1", "--cluster", "a/../b"}, want: []string{"--cluster", "characters"}},
-		"fsync":                  {args: []string{"run", "--upstream", "a:1", "--fsync", "sometimes"}, want: []string{"--fsync", "always, never"}},
-		"size":                   {args: []string{"run", "--upstream", "a:1", "--max-frame", "2GiB"}, want: []string{"--max-frame", "between"}},
-		"negative":               {args: []string{"run", "--upstream", "a:1", "--commit-timeout", "-5s"}, want: []string{"--commit-timeout", "between"}},
-		"session bounds crossed": {args: []string{"run", "--upstream", "a:1", "--group-min-session-timeout", "1h"}, want: []string{"--group-min-session-timeout", "--group-max-session-timeout"}},
-		"join without a cluster": {args: []string{"run", "--upstream", "a:1", "--join", "127.0.0.1:1"}, want: []string{"--join", "--cluster NAME", `"default"`}},
-		"join elsewhere":         {args: peerArgs("--join", "192.0.2.1:7946"), want: []string{"--join 192.0.2.1:7946", "--gossip 127.0.0.1:7946", "--gossip 10.0.0.5:7946", "--peer", "POD_IP"}},
-		"join a name elsewhere":  {args: peerArgs("--join", "nowhere.invalid"), want: []string{"--join nowhere.invalid:7946", "loopback"}},
-		"peer stays at home":     {args: peerArgs("--join", "192.0.2.1", "--gossip", "192.0.2.2:1", "--insecure-peers"), want: []string{"--join 192.0.2.1:7946", "--peer 127.0.0.1:7947"}},
-		"advertised loopback":    {args: peerArgs("--join", "192.0.2.1", "--gossip", "0.0.0.0:1", "--peer", "0.0.0.0:2", "--advertise", "localhost", "--insecure-peers"), want: []string{"--advertise localhost is on loopback"}},
-		"open gossip":            {args: peerArgs("--gossip", "192.0.2.1:1"), want: []string{"--gossip 192.0.2.1:1", "--peer-cert", "--join-token", "--insecure-peers"}},
-		"open peer port":         {args: peerArgs("--peer", "0.0.0.0:1"), want: []string{"--peer 0.0.0.0:1", "--peer-ca", "--join-token-file", "--insecure-peers"}},
-		"gossip keys alone":      {args: peerArgs("--peer", "0.0.0.0:1", "--gossip-key-file", lab.File(t, "k", "AAAAAAAAAAAAAAAAAAAAAA==\n")), want: []string{"--peer 0.0.0.0:1", "--insecure-peers"}},
-		"mTLS, open gossip":      {args: peerArgs("--gossip", "192.0.2.1:1", "--peer", "192.0.2.1:2", "--peer-cert", "c.pem", "--peer-key", "k.pem", "--peer-ca", "ca.pem"), want: []string{"--gossip 192.0.2.1:1", "--gossip-key-file", "--insecure-peers"}},
-		"half of mTLS":           {args: peerArgs("--peer-cert", "c.pem", "--peer-ca", "ca.pem"), want: []string{"--peer-key is missing"}},
-		"pod without security":   {args: peerArgs("--join", "192.0.2.1"), env: []string{"POD_IP=192.0.2.7"}, want: []string{"--gossip 192.0.2.7:7946", "--join-token"}},
-		"two births":             {args: peerArgs("--join", "127.0.0.1", "--bootstrap-expect", "3", "--bootstrap-arbiter", "upstream"), want: []string{"--bootstrap-expect", "--bootstrap-arbiter", "leave one out"}},
-		"recovering alone":       {args: peerArgs("--auto-recover"), want: []string{"--auto-recover needs --join"}},
-		"recovering unwitnessed": {args: peerArgs("--auto-recover", "--join", "127.0.0.1", "--upstream-offsets", "off"), want: []string{"--auto-recover needs --upstream-offsets"}},
-		"expecting nobody":       {args: peerArgs("--bootstrap-expect", "3"), want: []string{"--bootstrap-expect 3 needs --join"}},
-		"arbiter":                {args: peerArgs("--bootstrap-arbiter", "me"), want: []string{"--bootstrap-arbiter", "upstream"}},
-		"role":                   {args: peerArgs("--role", "voter"), want: []string{"--role", "auto, client, anchor"}},
-		"client of nobody":       {args: peerArgs("--role", "client"), want: []string{"--role client needs --join"}},
-		"client with a disk":     {args: peerArgs("--role", "client", "--join", "127.0.0.1", "--data-dir", "d"), want: []string{"--role client", "--data-dir d", "leave one out"}},
-		"founding client":        {args: peerArgs("--role", "client", "--join", "127.0.0.1", "--bootstrap-expect", "3"), want: []string{"--role client", "--bootstrap-expect"}},
-		"voters":                 {args: peerArgs("--max-voters", "4"), want: []string{"--max-voters", "3, 5"}},
-		"acks":                   {args: peerArgs("--commit-acks", "1"), want: []string{"--commit-acks", "all, quorum"}},
-		"join a port":            {args: peerArgs("--join", "a:b"), want: []string{`--join "a:b"`, "1 to 65535"}},
-		"two tokens":             {args: peerArgs("--join-token", "x", "--join-token-file", "y"), want: []string{"--join-token", "leave one out"}},
-		"no token file":          {args: peerArgs("--join-token-file", "/nowhere/t"), want: []string{"--join-token-file", "/nowhere/t"}},
-		"empty token file":       {args: peerArgs("--join-token-file", lab.File(t, "t", " \n")), want: []string{"--join-token-file", "is empty"}},
-		"bad gossip key":         {args: peerArgs("--gossip-key-file", lab.File(t, "k", "AAAA\n")), want: []string{"--gossip-key-file", "line 1", "base64"}},
-		"no gossip key":          {args: peerArgs("--gossip-key-file", lab.File(t, "k", "\n")), want: []string{"--gossip-key-file", "no key"}},
-		"long zone":              {args: peerArgs("--zone", strings.Repeat("z", 64)), want: []string{"--zone", "63 bytes"}},
-		"gossip on the peer's":   {args: peerArgs("--gossip", "127.0.0.1:7947"), want: []string{"--gossip", "--peer", "same port"}},
-		"dev has no peers":       {args: []string{"dev", "--join", "a:1"}, want: []string{"unknown flag --join"}},
-		"no home":                {args: []string{"config", "print", "--upstream", "a:1", "--data-dir", "", "--cluster", "\x00"}, want: []string{"--cluster"}},
+		"no upstream":             {args: []string{"run"}, want: []string{"--upstream", "kafka:9092", "OFFSET_SIDECAR_UPSTREAM", "dev"}},
+		"no port":                 {args: []string{"run", "--upstream", "kafka"}, want: []string{`--upstream "kafka"`, "HOST:PORT"}},
+		"port too high":           {args: []string{"run", "--upstream", "kafka:99999"}, want: []string{"--upstream", "1 to 65535"}},
+		"no host":                 {args: []string{"run", "--upstream", ":9092"}, want: []string{"--upstream", "neither a host name nor an address"}},
+		"a URL":                   {args: []string{"run", "--upstream", "kafka://k:9092"}, want: []string{"--upstream", "without kafka://"}},
+		"empty item":              {args: []string{"run", "--upstream", "a:1,,b:2"}, want: []string{"--upstream", "HOST:PORT"}},
+		"comma at the end":        {args: []string{"run", "--upstream", "a:1,"}, want: []string{"--upstream", "a comma too many"}},
+		"own admin":               {args: []string{"run", "--upstream", "localhost:19091"}, want: []string{"--upstream localhost:19091", "own --admin"}},
+		"listener URL":            {args: []string{"run", "--upstream", "a:1", "--listen", "PLAINTEXT://0.0.0.0:9092"}, want: []string{"--listen", "write 0.0.0.0:9092"}},
+		"flag without a command":  {args: []string{"--upstream", "a:1"}, want: []string{"offset-sidecar run --upstream"}},
+		"environment":             {args: []string{"run"}, env: []string{"OFFSET_SIDECAR_COMMIT_TIMEOUT=5x"}, want: []string{"--commit-timeout", "OFFSET_SIDECAR_COMMIT_TIMEOUT", "500ms"}},
+		"mistyped variable":       {args: []string{"run"}, env: []string{"OFFSET_SIDECAR_UPSTREEM=a:1"}, want: []string{"--upstream is missing", "did you mean OFFSET_SIDECAR_UPSTREAM?"}},
+		"file key":                {args: []string{"run"}, file: "upstrem: a:1\n", want: []string{"line 1", `unknown key "upstrem": did you mean upstream?`, "config print"}},
+		"file value":              {args: []string{"run"}, file: "upstream: a:1\nmax-inflight: 65\n", want: []string{"--max-inflight", "between 1 and 64", "s.yaml"}},
+		"file nesting":            {args: []string{"run"}, file: "upstream: {host: a}\n", want: []string{`"upstream"`, "single value"}},
+		"file without value":      {args: []string{"run"}, file: "upstream:\n", want: []string{`"upstream"`, "no value"}},
+		"file twice":              {args: []string{"run"}, file: "listen: 127.0.0.1:1\nlisten: 127.0.0.1:2\n", want: []string{"--config", "listen", "already defined"}},
+		"no file":                 {args: []string{"run", "--config", "/nowhere/s.yaml"}, want: []string{"--config", "/nowhere/s.yaml", "no such file"}},
+		"unknown mode":            {args: []string{"run", "--upstream", "a:1", "--upstream-offsets", "off,a=copy"}, want: []string{"--upstream-offsets", `"copy" is not a mode`}},
+		"two modes of a pattern":  {args: []string{"run", "--upstream", "a:1", "--upstream-offsets", "x=off,x=mirror"}, want: []string{"--upstream-offsets", `"x" before "x"`}},
+		"shadowed pattern":        {args: []string{"run", "--upstream", "a:1", "--upstream-offsets", "te*=off,test-?=mirror"}, want: []string{"--upstream-offsets", `"te*" before "test-?"`}},
+		"two modes":               {args: []string{"run", "--upstream", "a:1", "--upstream-offsets", "off,mirror"}, want: []string{"--upstream-offsets", "two modes"}},
+		"unknown flag":            {args: []string{"run", "--listn", "a"}, want: []string{"unknown flag --listn: did you mean --listen?", "--help"}},
+		"group like a flag":       {args: []string{"groups", "describe", "-orders"}, want: []string{"unknown flag --orders; a group whose name begins with - stands behind a --, after all flags"}},
+		"dev has no upstream":     {args: []string{"dev", "--upstream", "a:1"}, want: []string{"unknown flag --upstream"}},
+		"argument":                {args: []string{"run", "kafka:9092"}, want: []string{`unexpected argument "kafka:9092": did you mean --upstream kafka:9092?`}},
+		"unknown command":         {args: []string{"rum"}, want: []string{`unknown command "rum": did you mean 'offset-sidecar run'?`}},
+		"subcommand alone":        {args: []string{"describe", "g"}, want: []string{"did you mean 'offset-sidecar groups describe'?"}},
+		"Kafka flag name":         {args: []string{"groups", "export", "--bootstrap-server", "a:1"}, want: []string{"did you mean --bootstrap?"}},
+		"command synonym":         {args: []string{"start"}, want: []string{"did you mean 'offset-sidecar run'?"}},
+		"upstream synonym":        {args: []string{"run", "--bootstrap-servers", "a:1"}, want: []string{"did you mean --upstream?"}},
+		"no similar command":      {args: []string{"frobnicate"}, want: []string{`unknown command "frobnicate" (see`}},
+		"config subcommand":       {args: []string{"config", "show"}, want: []string{`unknown command "show"`}},
+		"listen without port":     {args: []string{"run", "--upstream", "a:1", "--listen", "127.0.0.1"}, want: []string{"--listen", "ADDR:PORT"}},
+		"listen on a name":        {args: []string{"run", "--upstream", "a:1", "--listen", "myhost:1"}, want: []string{"--listen", "not an IP address"}},
+		"wildcard listen":         {args: []string{"run", "--upstream", "a:1", "--listen", "0.0.0.0:1"}, want: []string{"--listen 0.0.0.0:1", "--advertise-clients"}},
+		"wildcard admin":          {args: []string{"run", "--upstream", "a:1", "--admin", "0.0.0.0:1"}, want: []string{"--admin 0.0.0.0:1", "loopback"}},
+		"advertised port":         {args: []string{"run", "--upstream", "a:1", "--advertise-clients", "h:1"}, want: []string{"--advertise-clients", "no port"}},
+		"same port twice":         {args: []string{"run", "--upstream", "a:1", "--http", "127.0.0.1:19092"}, want: []string{"--listen", "--http", "same port"}},
+		"self loop":               {args: []string{"run", "--upstream", "localhost:19092"}, want: []string{"--upstream localhost:19092", "leads back to this sidecar", "--listen"}},
+		"cluster name":            {args: []string{"run", "--upstream", "a:1", "--cluster", "a/../b"}, want: []string{"--cluster", "characters"}},
+		"fsync":                   {args: []string{"run", "--upstream", "a:1", "--fsync", "sometimes"}, want: []string{"--fsync", "always, never"}},
+		"size":                    {args: []string{"run", "--upstream", "a:1", "--max-frame", "2GiB"}, want: []string{"--max-frame", "between"}},
+		"negative":                {args: []string{"run", "--upstream", "a:1", "--commit-timeout", "-5s"}, want: []string{"--commit-timeout", "between"}},
+		"session bounds crossed":  {args: []string{"run", "--upstream", "a:1", "--group-min-session-timeout", "1h"}, want: []string{"--group-min-session-timeout", "--group-max-session-timeout"}},
+		"join without a cluster":  {args: []string{"run", "--upstream", "a:1", "--join", "127.0.0.1:1"}, want: []string{"--join", "--cluster NAME", `"default"`}},
+		"join a remote address":   {args: peerArgs("--join", "192.0.2.1:7946"), want: []string{"--join 192.0.2.1:7946", "--gossip 127.0.0.1:7946", "--gossip 10.0.0.5:7946", "--peer", "POD_IP"}},
+		"join a remote name":      {args: peerArgs("--join", "nowhere.invalid"), want: []string{"--join nowhere.invalid:7946", "loopback"}},
+		"peer port on loopback":   {args: peerArgs("--join", "192.0.2.1", "--gossip", "192.0.2.2:1", "--insecure-peers"), want: []string{"--join 192.0.2.1:7946", "--peer 127.0.0.1:7947"}},
+		"advertised loopback":     {args: peerArgs("--join", "192.0.2.1", "--gossip", "0.0.0.0:1", "--peer", "0.0.0.0:2", "--advertise", "localhost", "--insecure-peers"), want: []string{"--advertise localhost is on loopback"}},
+		"open gossip":             {args: peerArgs("--gossip", "192.0.2.1:1"), want: []string{"--gossip 192.0.2.1:1", "--peer-cert", "--join-token", "--insecure-peers"}},
+		"open peer port":          {args: peerArgs("--peer", "0.0.0.0:1"), want: []string{"--peer 0.0.0.0:1", "--peer-ca", "--join-token-file", "--insecure-peers"}},
+		"gossip keys alone":       {args: peerArgs("--peer", "0.0.0.0:1", "--gossip-key-file", lab.File(t, "k", "AAAAAAAAAAAAAAAAAAAAAA==\n")), want: []string{"--peer 0.0.0.0:1", "--insecure-peers"}},
+		"mTLS, open gossip":       {args: peerArgs("--gossip", "192.0.2.1:1", "--peer", "192.0.2.1:2", "--peer-cert", "c.pem", "--peer-key", "k.pem", "--peer-ca", "ca.pem"), want: []string{"--gossip 192.0.2.1:1", "--gossip-key-file", "--insecure-peers"}},
+		"half of mTLS":            {args: peerArgs("--peer-cert", "c.pem", "--peer-ca", "ca.pem"), want: []string{"--peer-key is missing"}},
+		"pod without security":    {args: peerArgs("--join", "192.0.2.1"), env: []string{"POD_IP=192.0.2.7"}, want: []string{"--gossip 192.0.2.7:7946", "--join-token"}},
+		"two bootstrap modes":     {args: peerArgs("--join", "127.0.0.1", "--bootstrap-expect", "3", "--bootstrap-arbiter", "upstream"), want: []string{"--bootstrap-expect", "--bootstrap-arbiter", "leave one out"}},
+		"auto-recover, no join":   {args: peerArgs("--auto-recover"), want: []string{"--auto-recover needs --join"}},
+		"auto-recover, mode off":  {args: peerArgs("--auto-recover", "--join", "127.0.0.1", "--upstream-offsets", "off"), want: []string{"--auto-recover needs --upstream-offsets"}},
+		"expect without join":     {args: peerArgs("--bootstrap-expect", "3"), want: []string{"--bootstrap-expect 3 needs --join"}},
+		"arbiter":                 {args: peerArgs("--bootstrap-arbiter", "me"), want: []string{"--bootstrap-arbiter", "upstream"}},
+		"role":                    {args: peerArgs("--role", "voter"), want: []string{"--role", "auto, client, anchor"}},
+		"client without join":     {args: peerArgs("--role", "client"), want: []string{"--role client needs --join"}},
+		"client with a disk":      {args: peerArgs("--role", "client", "--join", "127.0.0.1", "--data-dir", "d"), want: []string{"--role client", "--data-dir d", "leave one out"}},
+		"client that bootstraps":  {args: peerArgs("--role", "client", "--join", "127.0.0.1", "--bootstrap-expect", "3"), want: []string{"--role client", "--bootstrap-expect"}},
+		"voters":                  {args: peerArgs("--max-voters", "4"), want: []string{"--max-voters", "3, 5"}},
+		"acks":                    {args: peerArgs("--commit-acks", "1"), want: []string{"--commit-acks", "all, quorum"}},
+		"join a port":             {args: peerArgs("--join", "a:b"), want: []string{`--join "a:b"`, "1 to 65535"}},
+		"two tokens":              {args: peerArgs("--join-token", "x", "--join-token-file", "y"), want: []string{"--join-token", "leave one out"}},
+		"no token file":           {args: peerArgs("--join-token-file", "/nowhere/t"), want: []string{"--join-token-file", "/nowhere/t"}},
+		"empty token file":        {args: peerArgs("--join-token-file", lab.File(t, "t", " \n")), want: []string{"--join-token-file", "is empty"}},
+		"bad gossip key":          {args: peerArgs("--gossip-key-file", lab.File(t, "k", "AAAA\n")), want: []string{"--gossip-key-file", "line 1", "base64"}},
+		"no gossip key":           {args: peerArgs("--gossip-key-file", lab.File(t, "k", "\n")), want: []string{"--gossip-key-file", "no key"}},
+		"long zone":               {args: peerArgs("--zone", strings.Repeat("z", 64)), want: []string{"--zone", "63 bytes"}},
+		"gossip on the peer port": {args: peerArgs("--gossip", "127.0.0.1:7947"), want: []string{"--gossip", "--peer", "same port"}},
+		"dev has no peers":        {args: []string{"dev", "--join", "a:1"}, want: []string{"unknown flag --join"}},
+		"NUL in cluster name":     {args: []string{"config", "print", "--upstream", "a:1", "--data-dir", "", "--cluster", "\x00"}, want: []string{"--cluster"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			args := c.args
@@ -295,13 +295,13 @@ func TestOffAcceptsCommonSpellings(t *testing.T) {
 }
 
 func TestHelpWorksInEveryPosition(t *testing.T) {
-	for asked, want := range map[string]string{
+	for args, want := range map[string]string{
 		"help": "COMMANDS", "help run": "offset-sidecar run", "run --help": "offset-sidecar run", "help groups": "offset-sidecar groups", "groups help": "offset-sidecar groups",
 		"help groups seek": "offset-sidecar groups seek", "groups help seek": "offset-sidecar groups seek", "config help print": "offset-sidecar config print",
 		"groups seek --help orders": "offset-sidecar groups seek",
 	} {
-		if code, out, stderr := call(t, nil, strings.Fields(asked)...); code != exit.OK || !strings.HasPrefix(out, "NAME:\n   offset-sidecar") || !strings.Contains(out, want+" ") && !strings.Contains(out, want+":") {
-			t.Errorf("%s: %d %s%s", asked, code, out, stderr)
+		if code, out, stderr := call(t, nil, strings.Fields(args)...); code != exit.OK || !strings.HasPrefix(out, "NAME:\n   offset-sidecar") || !strings.Contains(out, want+" ") && !strings.Contains(out, want+":") {
+			t.Errorf("%s: %d %s%s", args, code, out, stderr)
 		}
 	}
 	if code, _, stderr := call(t, nil, "help", "rum"); code != exit.Usage || !strings.Contains(stderr, "did you mean 'offset-sidecar run'?") {
@@ -316,11 +316,11 @@ func TestHelpListsCommonFlagsFirst(t *testing.T) {
 	for i := range settings.All {
 		in := map[bool]string{true: first, false: "\n" + rest}[settings.All[i].Common]
 		if !strings.Contains(in, "\n   --"+settings.All[i].Name+" ") {
-			t.Errorf("--%s is in the other part of\n%s", settings.All[i].Name, out)
+			t.Errorf("--%s is in the wrong section of\n%s", settings.All[i].Name, out)
 		}
 	}
 	if _, out, _ = call(t, nil, "status", "--help"); !strings.Contains(out, "admin address of the sidecar to query") {
-		t.Errorf("status does not say what --admin is\n%s", out)
+		t.Errorf("status --help does not describe --admin\n%s", out)
 	}
 }
 

@@ -24,10 +24,10 @@ func TestChildStartsWhenReadyAndSetsExitCode(t *testing.T) {
 		t.Errorf("exit code %d", code)
 	}
 	if out := i.stdout.String(); out != "at "+addr+"\n" {
-		t.Errorf("the sidecar is at %s, and the command has said: %s", addr, out)
+		t.Errorf("the sidecar listens on %s, but the child printed %q", addr, out)
 	}
 	if log := i.stderr.String(); !strings.Contains(log, `"msg":"stopped"`) {
-		t.Errorf("the sidecar has not ended in order\n%s", log)
+		t.Errorf("the sidecar did not shut down cleanly\n%s", log)
 	}
 }
 
@@ -37,11 +37,11 @@ func TestMissingChildExecutableFailsBeforeStartup(t *testing.T) {
 		code    int
 		want    string
 	}{
-		"not there":         {"no-such-command", 127, "not found"},
-		"no such file":      {"./no/such/file", 127, "no such file"},
-		"not executable":    {lab.File(t, "script", "echo"), 126, "permission denied"},
-		"a directory":       {t.TempDir(), 126, "directory"},
-		"nothing behind --": {"", exit.Usage, "no command follows"},
+		"not in PATH":      {"no-such-command", 127, "not found"},
+		"no such file":     {"./no/such/file", 127, "no such file"},
+		"not executable":   {lab.File(t, "script", "echo"), 126, "permission denied"},
+		"a directory":      {t.TempDir(), 126, "directory"},
+		"nothing after --": {"", exit.Usage, "no command follows"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			args := standaloneArgs(t, "--")
@@ -69,17 +69,17 @@ func TestChildStartFailureStopsSidecar(t *testing.T) {
 }
 
 func TestChildIsSignaledAndAwaited(t *testing.T) {
-	i := start(t, nil, standaloneArgs(t, "--", "sh", "-c", `trap 'echo told; exit 0' TERM; echo runs; while :; do sleep 0.01; done`)...)
-	lab.Eventually(t, "the command", func() bool { return i.stdout.String() == "runs\n" })
+	i := start(t, nil, standaloneArgs(t, "--", "sh", "-c", `trap 'echo signaled; exit 0' TERM; echo runs; while :; do sleep 0.01; done`)...)
+	lab.Eventually(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
 	i.terminate()
-	if code := i.wait(t); code != 0 || i.stdout.String() != "runs\ntold\n" {
-		t.Errorf("exit code %d, it said %q\n%s", code, i.stdout.String(), i.stderr.String())
+	if code := i.wait(t); code != 0 || i.stdout.String() != "runs\nsignaled\n" {
+		t.Errorf("exit code %d, output %q\n%s", code, i.stdout.String(), i.stderr.String())
 	}
 }
 
 func TestChildIgnoringSignalIsKilledAfterMaxDrain(t *testing.T) {
 	i := start(t, nil, standaloneArgs(t, "--max-drain", "50ms", "--", "sh", "-c", `trap '' TERM; echo runs; while :; do sleep 0.01; done`)...)
-	lab.Eventually(t, "the command", func() bool { return i.stdout.String() == "runs\n" })
+	lab.Eventually(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
 	i.terminate()
 	if code, log := i.wait(t), i.stderr.String(); code != 128+int(syscall.SIGKILL) || strings.Count(log, "the command has not ended") != 1 {
 		t.Errorf("exit code %d\n%s", code, log)
@@ -87,10 +87,10 @@ func TestChildIgnoringSignalIsKilledAfterMaxDrain(t *testing.T) {
 }
 
 func TestSecondSignalKillsChild(t *testing.T) {
-	i := start(t, nil, standaloneArgs(t, "--", "sh", "-c", `trap 'echo told' TERM; echo runs; while :; do sleep 0.01; done`)...)
-	lab.Eventually(t, "the command", func() bool { return i.stdout.String() == "runs\n" })
+	i := start(t, nil, standaloneArgs(t, "--", "sh", "-c", `trap 'echo signaled' TERM; echo runs; while :; do sleep 0.01; done`)...)
+	lab.Eventually(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
 	i.terminate()
-	lab.Eventually(t, "the first signal", func() bool { return i.stdout.String() == "runs\ntold\n" })
+	lab.Eventually(t, "the first signal", func() bool { return i.stdout.String() == "runs\nsignaled\n" })
 	time.Sleep(daemon.DuplicateSignalWindow)
 	i.signals <- syscall.SIGTERM
 	if code := i.wait(t); code != exit.Failed {

@@ -32,7 +32,7 @@ func TestImageHealthCheckWorksWithAnyHTTPSetting(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			env := imageEnv(t, "OFFSET_SIDECAR_HTTP=off")
 			if code, _, stderr := call(t, env, "wait", "--timeout", "0s"); code != exit.Usage || !strings.Contains(stderr, "--http") {
-				t.Errorf("before it runs: %d %s", code, stderr)
+				t.Errorf("before startup: %d %s", code, stderr)
 			}
 			s := start(t, env, args...).sidecar(t)
 			if code, _, stderr := call(t, env, "wait", "--timeout", "0s"); code != exit.OK {
@@ -42,7 +42,7 @@ func TestImageHealthCheckWorksWithAnyHTTPSetting(t *testing.T) {
 				t.Error(err)
 			}
 			if code, _, stderr := call(t, env, "wait", "--timeout", "0s"); code != exit.Failed || !strings.Contains(stderr, "in this container is not ready") {
-				t.Errorf("while it stops: %d %s", code, stderr)
+				t.Errorf("during shutdown: %d %s", code, stderr)
 			}
 		})
 	}
@@ -55,16 +55,16 @@ func TestImageHealthCheckIgnoresOtherSidecars(t *testing.T) {
 	addr := other.Listener.Addr().String()
 	env := imageEnv(t, "OFFSET_SIDECAR_HTTP="+addr)
 	if code, _, stderr := call(t, env, "wait", "--timeout", "0s"); code != exit.OK {
-		t.Errorf("a container that only waits: %d %s", code, stderr)
+		t.Errorf("container without a sidecar: %d %s", code, stderr)
 	}
 	if err := start(t, env, standaloneArgs(t)...).sidecar(t).Leave(); err != nil {
 		t.Error(err)
 	}
 	if code, _, _ := call(t, env, "wait", "--timeout", "0s"); code != exit.Failed {
-		t.Errorf("its own is not ready: %d", code)
+		t.Errorf("exit code %d although the container's own sidecar is not ready", code)
 	}
 	if code, _, stderr := call(t, env, "wait", "--timeout", "0s", "--http", addr); code != exit.OK {
-		t.Errorf("asked for the other: %d %s", code, stderr)
+		t.Errorf("--http of the other sidecar: %d %s", code, stderr)
 	}
 }
 

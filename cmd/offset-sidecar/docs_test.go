@@ -42,10 +42,10 @@ func checkGenerated(t *testing.T, page, want string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	head, rest, started := strings.Cut(string(text), start)
-	got, tail, ended := strings.Cut(rest, end)
+	head, rest, hasStart := strings.Cut(string(text), start)
+	got, tail, hasEnd := strings.Cut(rest, end)
 	switch {
-	case !started || !ended:
+	case !hasStart || !hasEnd:
 		t.Fatalf("%s lacks the markers %q and %q", page, start, end)
 	case got == want:
 	case !*update:

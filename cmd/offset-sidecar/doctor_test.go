@@ -34,16 +34,16 @@ func TestDoctorIdentifiesNonKafkaServers(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { silent.Close() })
-	page := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
-	plain, secure := httptest.NewServer(page), httptest.NewTLSServer(page)
+	handler := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
+	plain, secure := httptest.NewServer(handler), httptest.NewTLSServer(handler)
 	t.Cleanup(plain.Close)
 	t.Cleanup(secure.Close)
 	for addr, want := range map[string]string{
-		plain.Listener.Addr().String():  "it is an HTTP server",
-		secure.Listener.Addr().String(): "it speaks TLS",
-		"127.0.0.1:1":                   "nobody listens there",
-		silent.Addr().String():          "says nothing",
-		"kafka.invalid:9092":            "the name kafka.invalid",
+		plain.Listener.Addr().String():  "this is an HTTP server",
+		secure.Listener.Addr().String(): "the server requires TLS",
+		"127.0.0.1:1":                   "connection refused",
+		silent.Addr().String():          "accepted the connection, but the request timed out",
+		"kafka.invalid:9092":            "host kafka.invalid",
 	} {
 		t.Run(want, func(t *testing.T) {
 			if code, d, text := runDoctor(t, addr); code != exit.Failed || d.OK || !strings.Contains(text, want) {
@@ -60,27 +60,27 @@ func TestDoctorUsesSettingsOfRunningSidecar(t *testing.T) {
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "orders", "--join-token", "secret", "--join", first.Status().Gossip)
 	var code int
 	var out, stderr string
-	lab.Eventually(t, "somebody is active, and all is well", func() bool {
+	lab.Eventually(t, "doctor passes", func() bool {
 		code, out, stderr = call(t, nil, "doctor", "--admin", s.Status().Admin)
 		return code == 0
 	})
-	for _, want := range []string{"taken from the running sidecar: --upstream", "--cluster --join ", "reached: " + first.Status().Gossip} {
+	for _, want := range []string{"taken from the running sidecar: --upstream", "--cluster --join ", "reachable: " + first.Status().Gossip} {
 		if !strings.Contains(out, want) {
 			t.Errorf("no %q: %s%s", want, out, stderr)
 		}
 	}
 	_, out, stderr = call(t, nil, "doctor", "--admin", s.Status().Admin, "--cluster", "billing", "--data-dir", t.TempDir())
-	if !strings.Contains(out, "belongs to the cluster orders, not billing") || strings.Contains(out, "taken from") {
+	if !strings.Contains(out, "belongs to cluster orders, not billing") || strings.Contains(out, "taken from") {
 		t.Errorf("%s%s", out, stderr)
 	}
 	if log := other.stderr.String(); strings.Contains(log, "stranger") {
-		t.Errorf("the doctor is a stranger to the others: %s", log)
+		t.Errorf("a peer logged doctor's probe as unauthenticated: %s", log)
 	}
 }
 
 func TestDoctorPassesForDev(t *testing.T) {
 	s := start(t, nil, ephemeral("dev")...).sidecar(t)
-	if code, out, stderr := call(t, nil, "doctor", "--admin", s.Status().Admin); code != 0 || !strings.Contains(out, "this is 'dev'") {
+	if code, out, stderr := call(t, nil, "doctor", "--admin", s.Status().Admin); code != 0 || !strings.Contains(out, "runs in dev mode") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 }
@@ -94,7 +94,7 @@ func TestDoctorPassesForHealthySetup(t *testing.T) {
 	// The running sidecar's ports are not reported as conflicts.
 	_, s := run(t, t.TempDir(), kafka.Addrs())
 	code, _, text = runDoctor(t, kafka.Addrs()[0], "--admin", s.Status().Admin, "--listen", s.Addr(), "--http", s.Status().HTTP)
-	if code != 0 || !strings.Contains(text, "of the running sidecar: "+s.Addr()) {
+	if code != 0 || !strings.Contains(text, "used by the running sidecar: "+s.Addr()) {
 		t.Errorf("%d %s", code, text)
 	}
 	code, _, text = runDoctor(t, kafka.Addrs()[0], "--listen", s.Addr())

@@ -58,9 +58,9 @@ func TestCommandsEscapeControlCharactersInNames(t *testing.T) {
 		}
 	}
 	if _, list, _ := call(t, env, "groups", "list"); !strings.Contains(list, `idle\x1b[2J\a\r\nFORGED\t\x7f\u009b\u202e`) {
-		t.Errorf("the name is not legible in %q", list)
+		t.Errorf("the escaped name is missing from %q", list)
 	}
 	if _, csv, _ := call(t, env, "groups", "export"); !strings.Contains(csv, idle) {
-		t.Errorf("an export must keep names as they are: %q", csv)
+		t.Errorf("export must not escape names: %q", csv)
 	}
 }

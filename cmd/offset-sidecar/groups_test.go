@@ -55,7 +55,7 @@ func TestOffsetsExportAndImport(t *testing.T) {
 	commit(t, upstream, "t", 5, "orders-1", "orders-2", "other", "__offset_sidecar.orders") // the last is the sidecars' internal group
 	file := filepath.Join(t.TempDir(), "offsets.csv")
 	code, out, stderr := call(t, nil, "groups", "export", "--group", "orders-*", "--output", file, "--bootstrap", upstream)
-	if code != 0 || !strings.Contains(out, "4 positions of 2 groups") {
+	if code != 0 || !strings.Contains(out, "4 offsets of 2 groups") {
 		t.Fatalf("%d %s%s", code, out, stderr)
 	}
 	const want = "orders-1,t,0,5\norders-1,t,1,5\norders-2,t,0,5\norders-2,t,1,5\n"
@@ -73,24 +73,24 @@ func TestOffsetsExportAndImport(t *testing.T) {
 		return out
 	}
 	code, out, stderr = call(t, env, "groups", "import", file)
-	if code != 0 || !strings.Contains(out, "4 positions to change") || !strings.Contains(out, "--execute does it") || exported() != "" {
+	if code != 0 || !strings.Contains(out, "4 offsets to change") || !strings.Contains(out, "add --execute to apply") || exported() != "" {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 	setStdin(t, file)
 	code, out, stderr = call(t, env, "groups", "import", "-")
-	if code != 0 || !strings.Contains(out, "4 positions to change") {
+	if code != 0 || !strings.Contains(out, "4 offsets to change") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 	code, out, stderr = call(t, env, "groups", "import", file, "--group", "orders-1", "--execute") // flags may follow the file
-	if code != 0 || !strings.Contains(out, "2 positions changed and read back, 0 already as requested") || exported() != "orders-1,t,0,5\norders-1,t,1,5\n" {
+	if code != 0 || !strings.Contains(out, "2 offsets changed and verified, 0 already correct") || exported() != "orders-1,t,0,5\norders-1,t,1,5\n" {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 	code, out, stderr = call(t, env, "groups", "import", "--from", upstream, "--execute")
-	if code != 0 || !strings.Contains(out, "6 positions changed") || exported() != want+"other,t,0,5\nother,t,1,5\n" { // two have metadata now
+	if code != 0 || !strings.Contains(out, "6 offsets changed") || exported() != want+"other,t,0,5\nother,t,1,5\n" { // two have metadata now
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 	code, out, stderr = call(t, env, "groups", "import", "--from", upstream, "--execute")
-	if code != 0 || !strings.Contains(out, "0 positions to change, 6 already as requested. Nothing was changed.") {
+	if code != 0 || !strings.Contains(out, "0 offsets to change, 6 already correct. Nothing was changed.") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 }
@@ -124,19 +124,19 @@ func TestOffsetsOfDeletedTopicAreSkipped(t *testing.T) {
 		code int
 	}{{"clone g other", exit.Partial}, {"clone g other --execute", exit.Partial}, {"clone lost other --execute", exit.Failed}} {
 		code, out, stderr := call(t, nil, append(append([]string{"groups"}, strings.Fields(c.args)...), "--bootstrap", sidecar)...)
-		if code != c.code || !strings.Contains(stderr, "other in gone-0, gone-1: there is no such partition") {
+		if code != c.code || !strings.Contains(stderr, "other in gone-0, gone-1: no such partition") {
 			t.Errorf("%s: %d %s%s", c.args, code, out, stderr)
 		}
 	}
-	for args, want := range map[string]string{"export --group g": "g,t,0,5\ng,t,1,5\n", "import --group g --from " + sidecar + " --execute": "2 positions changed"} {
+	for args, want := range map[string]string{"export --group g": "g,t,0,5\ng,t,1,5\n", "import --group g --from " + sidecar + " --execute": "2 offsets changed"} {
 		at := map[bool]string{true: upstream, false: sidecar}[strings.HasPrefix(args, "import")]
 		code, out, stderr := call(t, nil, append(append([]string{"groups"}, strings.Fields(args)...), "--bootstrap", at)...)
-		if code != exit.Partial || !strings.Contains(out, want) || !strings.Contains(stderr, "left out:\n  gone-0, gone-1: there is no such partition at --bootstrap "+at+"\n") {
+		if code != exit.Partial || !strings.Contains(out, want) || !strings.Contains(stderr, "skipped:\n  gone-0, gone-1: no such partition at --bootstrap "+at+"\n") {
 			t.Errorf("%s: %d %s%s", args, code, out, stderr)
 		}
 	}
 	for _, args := range []string{"export --group lost --bootstrap " + sidecar, "import --group lost --from " + sidecar + " --bootstrap " + upstream} {
-		if code, out, stderr := call(t, nil, append([]string{"groups"}, strings.Fields(args)...)...); code != exit.Failed || !strings.Contains(stderr, "nothing could be done:\n  gone-0, gone-1: ") {
+		if code, out, stderr := call(t, nil, append([]string{"groups"}, strings.Fields(args)...)...); code != exit.Failed || !strings.Contains(stderr, "nothing was done:\n  gone-0, gone-1: ") {
 			t.Errorf("%s: %d %s%s", args, code, out, stderr)
 		}
 	}
@@ -150,24 +150,24 @@ func TestImportSkipsInvalidPositions(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
-		text string
-		code int
-		told []string
-		then string
+		text  string
+		code  int
+		want  []string
+		after string // the offsets of group idle afterwards
 	}{
-		{"idle,t,0,7\nidle,t,1,11\n", exit.Failed, []string{"idle in t-0 (", ":1), t-1 (", ":2): offset 11 of idle (", ":2) is beyond the end of t-1, which is 10: are these offsets of another Kafka"}, "idle,t,0,5\nidle,t,1,5\n"},
-		{"idle,t,0,99\nnew,t,0,1\n", exit.Failed, []string{"new in t-0 (", ":2): offset 99 of idle (", ":1) is beyond the end of t-0, which is 10"}, "idle,t,0,5\nidle,t,1,5\n"},
-		{"idle,t,0,7\nbusy,t,0,7\n", exit.Partial, []string{"busy: it has 1 member, worker-7 at 127.0.0.1"}, "idle,t,0,7\nidle,t,1,5\n"},
-		{"Idle,t,7,1\nIdle,t,1,2\n", exit.Partial, []string{"Idle is new: the group idle that there is"}, "idle,t,0,7\nidle,t,1,5\n"},
-		{"idle,t,0,6\nidle,t,9,7\nidle,nowhere,0,7\n", exit.Partial, []string{"idle in t-9 (", ":2), nowhere-0 (", ":3): there is no such partition"}, "idle,t,0,6\nidle,t,1,5\n"},
+		{"idle,t,0,7\nidle,t,1,11\n", exit.Failed, []string{"idle in t-0 (", ":1), t-1 (", ":2): offset 11 of group idle (", ":2) is past the end of t-1 (log end offset 10); the offsets may come from another cluster"}, "idle,t,0,5\nidle,t,1,5\n"},
+		{"idle,t,0,99\nnew,t,0,1\n", exit.Failed, []string{"new in t-0 (", ":2): offset 99 of group idle (", ":1) is past the end of t-0 (log end offset 10)"}, "idle,t,0,5\nidle,t,1,5\n"},
+		{"idle,t,0,7\nbusy,t,0,7\n", exit.Partial, []string{"busy: the group has 1 member, worker-7 at 127.0.0.1"}, "idle,t,0,7\nidle,t,1,5\n"},
+		{"Idle,t,7,1\nIdle,t,1,2\n", exit.Partial, []string{"new group Idle differs from existing group idle"}, "idle,t,0,7\nidle,t,1,5\n"},
+		{"idle,t,0,6\nidle,t,9,7\nidle,nowhere,0,7\n", exit.Partial, []string{"idle in t-9 (", ":2), nowhere-0 (", ":3): no such partition"}, "idle,t,0,6\nidle,t,1,5\n"},
 	} {
 		code, _, stderr := call(t, nil, "groups", "import", lab.File(t, "o.csv", c.text), "--bootstrap", sidecar, "--execute")
-		for _, w := range c.told {
+		for _, w := range c.want {
 			if code != c.code || !strings.Contains(stderr, w) {
 				t.Errorf("%d no %q in %s", code, w, stderr)
 			}
 		}
-		if _, out, _ := call(t, nil, "groups", "export", "--bootstrap", sidecar, "--group", "idle"); out != c.then {
+		if _, out, _ := call(t, nil, "groups", "export", "--bootstrap", sidecar, "--group", "idle"); out != c.after {
 			t.Errorf("%q: %s", c.text, out)
 		}
 	}
@@ -177,25 +177,25 @@ func TestImportSkipsInvalidPositions(t *testing.T) {
 	if _, _, stderr := call(t, nil, "groups", "import", lab.File(t, "o.csv", "idle,paymets,0,1\n"), "--bootstrap", sidecar); !strings.Contains(stderr, "did you mean payments?") {
 		t.Errorf("a mistyped topic: %s", stderr)
 	}
-	for _, verb := range [][]string{{"delete", "busy"}, {"clone", "idle", "busy"}, {"seek", "busy", "--topic", "t", "--to", "3"}} {
-		code, _, stderr := call(t, nil, append(append([]string{"groups"}, verb...), "--bootstrap", sidecar, "--execute")...)
+	for _, command := range [][]string{{"delete", "busy"}, {"clone", "idle", "busy"}, {"seek", "busy", "--topic", "t", "--to", "3"}} {
+		code, _, stderr := call(t, nil, append(append([]string{"groups"}, command...), "--bootstrap", sidecar, "--execute")...)
 		if code != exit.Failed || !strings.Contains(stderr, "has 1 member, worker-7") || !strings.Contains(stderr, "stop its consumers first") {
-			t.Errorf("%v: %d %s", verb, code, stderr)
+			t.Errorf("%v: %d %s", command, code, stderr)
 		}
 	}
 	code, out, stderr := call(t, nil, "groups", "seek", "busy", "--topic", "t:0", "--to", "3", "--bootstrap", sidecar)
-	if code != exit.Failed || !strings.Contains(strings.Join(strings.Fields(out), " "), "FROM TO busy t 0 ") || !strings.Contains(stderr, "busy: it has 1 member") {
+	if code != exit.Failed || !strings.Contains(strings.Join(strings.Fields(out), " "), "FROM TO busy t 0 ") || !strings.Contains(stderr, "busy: the group has 1 member") {
 		t.Errorf("a dry run: %d %s%s", code, out, stderr)
 	}
 	for want, args := range map[string][]string{
-		"--group nobody: --bootstrap":          {"export", "--group", "nobody", "--bootstrap", upstream},
-		"csv, json":                            {"export", "--format", "xml", "--bootstrap", upstream},
-		"FILE, or --from":                      {"import", "--bootstrap", upstream},
-		"no such file":                         {"import", "nowhere.csv", "--bootstrap", upstream},
-		"unknown flag --exec":                  {"import", "nowhere.csv", "--exec"},
-		"no Kafka answers at --from":           {"import", "--from", "127.0.0.1:1"},
-		"--bootstrap: \"x\" is not":            {"export", "--bootstrap", "x"},
-		"\"here\": did you mean --group here?": {"export", "--bootstrap", upstream, "here"},
+		"--group nobody: --bootstrap":           {"export", "--group", "nobody", "--bootstrap", upstream},
+		"csv, json":                             {"export", "--format", "xml", "--bootstrap", upstream},
+		"FILE, or --from":                       {"import", "--bootstrap", upstream},
+		"no such file":                          {"import", "nowhere.csv", "--bootstrap", upstream},
+		"unknown flag --exec":                   {"import", "nowhere.csv", "--exec"},
+		"cannot reach a Kafka broker at --from": {"import", "--from", "127.0.0.1:1"},
+		"--bootstrap: \"x\" is not":             {"export", "--bootstrap", "x"},
+		"\"here\": did you mean --group here?":  {"export", "--bootstrap", upstream, "here"},
 	} {
 		if code, _, stderr := call(t, nil, append([]string{"groups"}, args...)...); code == exit.OK || !strings.Contains(stderr, want) {
 			t.Errorf("%v: %d %s", args, code, stderr)
@@ -210,20 +210,20 @@ func TestEmptyGroupIDIsSupported(t *testing.T) {
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 	commit(t, s.Addr(), "t", 5, "", "second")
-	for _, verb := range []string{"describe", "explain", "history"} {
-		if code, out, stderr := call(t, env, "groups", verb, ""); code != 0 || strings.Contains(out, "second") || verb != "explain" && !strings.Contains(strings.Join(strings.Fields(out), " "), "t 1 5") {
-			t.Errorf("%s: %d %s%s", verb, code, out, stderr)
+	for _, command := range []string{"describe", "explain", "history"} {
+		if code, out, stderr := call(t, env, "groups", command, ""); code != 0 || strings.Contains(out, "second") || command != "explain" && !strings.Contains(strings.Join(strings.Fields(out), " "), "t 1 5") {
+			t.Errorf("%s: %d %s%s", command, code, out, stderr)
 		}
 	}
-	for _, verb := range []string{"adopt", "handover"} {
-		code, out, stderr := call(t, env, verb, "", "second", "--execute")
-		if code != exit.Failed || !strings.Contains(stderr, `group "": it does not move, as nobody can join a group without a name`) || !strings.Contains(stderr, "group second: its offsets are private") {
-			t.Errorf("%s: %d %s%s", verb, code, out, stderr)
+	for _, command := range []string{"adopt", "handover"} {
+		code, out, stderr := call(t, env, command, "", "second", "--execute")
+		if code != exit.Failed || !strings.Contains(stderr, `group "": the empty group id cannot be migrated because consumers cannot join it`) || !strings.Contains(stderr, "group second: its offsets are private") {
+			t.Errorf("%s: %d %s%s", command, code, out, stderr)
 		}
 	}
 	commit(t, kafka.Addrs()[0], "t", 6, "")
 	code, out, stderr := call(t, env, "adopt", "--check", "", "--upstream", kafka.Addrs()[0])
-	if want := `"": no: the sidecars do not take over the offsets of the group without a name; 'offset-sidecar groups import --from ` + kafka.Addrs()[0] + " --group '' --execute'"; code != exit.Failed || !strings.Contains(out, want) {
+	if want := `"": no: offsets of the empty group id are not imported automatically; to import the upstream offsets, run 'offset-sidecar groups import --from ` + kafka.Addrs()[0] + " --group '' --execute'"; code != exit.Failed || !strings.Contains(out, want) {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 	file := filepath.Join(t.TempDir(), "offsets.csv")
@@ -231,7 +231,7 @@ func TestEmptyGroupIDIsSupported(t *testing.T) {
 		t.Fatal(stderr)
 	}
 	commit(t, s.Addr(), "t", 7, "")
-	if code, out, stderr := call(t, env, "groups", "import", file, "--execute"); code != 0 || !strings.Contains(out, "4 rows of 2 groups") || !strings.Contains(out, "2 positions changed and read back, 2 already") {
+	if code, out, stderr := call(t, env, "groups", "import", file, "--execute"); code != 0 || !strings.Contains(out, "4 rows in 2 groups") || !strings.Contains(out, "2 offsets changed and verified, 2 already") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 	if code, out, _ := call(t, env, "groups", "export"); code != 0 || !strings.HasPrefix(out, "\"\",t,0,5\n\"\",t,1,5\n") {
@@ -239,16 +239,16 @@ func TestEmptyGroupIDIsSupported(t *testing.T) {
 	}
 	for _, c := range []struct {
 		args []string
-		told string
+		want string
 	}{
 		{[]string{"undo", "", "--to", "0s"}, `"" as of `},
-		{[]string{"delete", ""}, `"" would be deleted`},
-		{[]string{"delete", "", "--execute"}, `"" is deleted`},
+		{[]string{"delete", ""}, `Group "" and its 2 offsets would be deleted`},
+		{[]string{"delete", "", "--execute"}, `Deleted group ""`},
 		{[]string{"delete", ""}, `has no group "".`},
-		{[]string{"seek", "", "--topic", "t", "--to", "1"}, `"" is new: `},
+		{[]string{"seek", "", "--topic", "t", "--to", "1"}, `New group: "" `},
 	} {
-		if _, out, stderr := call(t, env, append([]string{"groups"}, c.args...)...); !strings.Contains(out+stderr, c.told) {
-			t.Errorf("%q: no %s in\n%s%s", c.args, c.told, out, stderr)
+		if _, out, stderr := call(t, env, append([]string{"groups"}, c.args...)...); !strings.Contains(out+stderr, c.want) {
+			t.Errorf("%q: no %s in\n%s%s", c.args, c.want, out, stderr)
 		}
 	}
 }
@@ -263,12 +263,12 @@ func TestUnmatchedGroupPatternIsReported(t *testing.T) {
 		out  string
 	}{
 		{[]string{"export"}, exit.Partial, "billing,t,0,5\nbilling,t,1,5\n"},
-		{[]string{"import", file}, exit.Partial, "1 position to change"},
-		{[]string{"import", file, "--group", "orders"}, exit.Partial, "2 positions to change"},
+		{[]string{"import", file}, exit.Partial, "1 offset to change"},
+		{[]string{"import", file, "--group", "orders"}, exit.Partial, "2 offsets to change"},
 	} {
 		args := append(append([]string{"groups"}, c.args...), "--group", "ordesr", "--group", "bill*", "--bootstrap", sidecar)
 		code, out, stderr := call(t, nil, args...)
-		if code != c.code || !strings.Contains(out, c.out) || !strings.Contains(stderr, "left out:\n  --group ordesr: ") || !strings.Contains(stderr, " has no group that fits; did you mean orders?\n") {
+		if code != c.code || !strings.Contains(out, c.out) || !strings.Contains(stderr, "skipped:\n  --group ordesr: ") || !strings.Contains(stderr, " has no matching group; did you mean orders?\n") {
 			t.Errorf("%v: %d %s%s", c.args, code, out, stderr)
 		}
 	}

@@ -27,64 +27,64 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "passthrough")
 	consumer := lab.Client(t, s.Addr(), kgo.ConsumerGroup("orders"), kgo.ConsumeTopics("t"), kgo.FetchMaxWait(50*time.Millisecond),
 		kgo.HeartbeatInterval(100*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
-	reads := func() {
+	expectRecord := func() {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		defer cancel()
 		if got := consumer.PollRecords(ctx, 1); got.NumRecords() != 1 || consumer.CommitUncommittedOffsets(ctx) != nil {
-			t.Errorf("nothing more is read: %v", got.Errors())
+			t.Errorf("the consumer stopped reading: %v", got.Errors())
 		}
 	}
-	reads()
-	said := func(want string, args ...string) {
+	expectRecord()
+	expectOutput := func(want string, args ...string) {
 		t.Helper()
 		code, out, stderr := call(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, args...)
 		if code != exit.OK || !strings.Contains(out, want) {
 			t.Errorf("%v: %d %s%s", args, code, out, stderr)
 		}
 	}
-	said("orders: yes: its 1 member may move", "adopt", "--check", "orders", "--upstream", kafka.Addrs()[0]) // this command's own --upstream-offsets is mirror
-	said("orders: upstream\nNothing was changed; --execute does it.\n", "adopt", "orders")
-	said("orders: here\n", "adopt", "orders", "--execute")
-	reads()
-	said("orders: here\nNothing was changed.\n", "adopt", "orders")
-	said("other: upstream\n", "handover", "orders", "other", "--execute")
-	said("orders: upstream\n", "handover", "orders")
-	reads()
+	expectOutput("orders: yes: its 1 member can switch", "adopt", "--check", "orders", "--upstream", kafka.Addrs()[0]) // this command's own --upstream-offsets is mirror
+	expectOutput("orders: upstream\nNothing was changed; add --execute to apply.\n", "adopt", "orders")
+	expectOutput("orders: here\n", "adopt", "orders", "--execute")
+	expectRecord()
+	expectOutput("orders: here\nNothing was changed.\n", "adopt", "orders")
+	expectOutput("other: upstream\n", "handover", "orders", "other", "--execute")
+	expectOutput("orders: upstream\n", "handover", "orders")
+	expectRecord()
 
 	// 'groups list' agrees with 'groups describe'.
 	lab.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t")).PollRecords(t.Context(), 1)
-	moved, err := router.HomesRequest("here", []string{"busy"}, false).RequestWith(t.Context(), lab.Client(t, s.Addr()))
-	if err != nil || moved.Resources[0].ErrorCode != 0 {
-		t.Fatal(moved, err)
+	resp, err := router.HomesRequest("here", []string{"busy"}, false).RequestWith(t.Context(), lab.Client(t, s.Addr()))
+	if err != nil || resp.Resources[0].ErrorCode != 0 {
+		t.Fatal(resp, err)
 	}
 	var all coordinator.Reports
 	code, out, stderr := call(t, nil, "groups", "list", "--admin", s.Status().Admin, "-o", "json")
 	if err := json.Unmarshal([]byte(out), &all); code != exit.OK || err != nil {
 		t.Fatal(code, stderr, err)
 	}
-	homes := map[string]string{}
+	owners := map[string]string{}
 	for _, g := range all.Groups {
-		homes[g.Group] = strings.TrimSpace(g.State + " " + g.Home + " " + g.Reason)
+		owners[g.Group] = strings.TrimSpace(g.State + " " + g.Home + " " + g.Reason)
 	}
-	if homes["orders"] != "Stable upstream handover" || homes["busy"] != "Stable adopting" {
-		t.Errorf("%v", homes)
+	if owners["orders"] != "Stable upstream handover" || owners["busy"] != "Stable adopting" {
+		t.Errorf("%v", owners)
 	}
 
 	// adopt waits for the direct consumer until the migration is canceled or a single signal interrupts the command.
 	for want, end := range map[string]func(*invocation){
-		"group busy: somebody has called it off": func(*invocation) { said("busy: upstream\n", "handover", "busy", "--execute") },
-		"the sidecars go on with it":             func(i *invocation) { i.signals <- syscall.SIGINT },
+		"group busy: the migration was canceled":    func(*invocation) { expectOutput("busy: upstream\n", "handover", "busy", "--execute") },
+		"the migration continues in the background": func(i *invocation) { i.signals <- syscall.SIGINT },
 	} {
 		adopting := start(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "adopt", "busy", "--execute")
-		lab.Eventually(t, "it is waited for", func() bool { return strings.Contains(adopting.stdout.String(), "busy: adopting") })
+		lab.Eventually(t, "the migration starts", func() bool { return strings.Contains(adopting.stdout.String(), "busy: adopting") })
 		end(adopting)
 		if code := adopting.wait(t); code != exit.Failed || !strings.Contains(adopting.stderr.String(), want) {
 			t.Errorf("%d %s", code, adopting.stderr.String())
 		}
 	}
 
-	if code, _, stderr := call(t, nil, "handover", "orders", "--bootstrap", kafka.Addrs()[0]); code != exit.Failed || !strings.Contains(stderr, kafka.Addrs()[0]+" is a Kafka, and no sidecar: --bootstrap") {
+	if code, _, stderr := call(t, nil, "handover", "orders", "--bootstrap", kafka.Addrs()[0]); code != exit.Failed || !strings.Contains(stderr, kafka.Addrs()[0]+" is a Kafka broker, not a sidecar; set --bootstrap") {
 		t.Errorf("%d %s", code, stderr)
 	}
 }
@@ -111,6 +111,6 @@ func TestFailedHandoverIsReported(t *testing.T) {
 	}
 	code, out, stderr = call(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "handover", "orders", "billing", "--execute")
 	if code != exit.Partial || !strings.Contains(out, "billing: upstream\n") || !strings.Contains(stderr, "group orders: the upstream does not accept") {
-		t.Errorf("the trouble of one group is another's: %d %s%s", code, out, stderr)
+		t.Errorf("one failing group must not block the other: %d %s%s", code, out, stderr)
 	}
 }

@@ -21,10 +21,10 @@ import (
 )
 
 // getHealth returns the status code of a health endpoint and its failing checks.
-func getHealth(t *testing.T, s *daemon.Sidecar, page string) (code int, failing []string) {
+func getHealth(t *testing.T, s *daemon.Sidecar, route string) (code int, failing []string) {
 	t.Helper()
 	var got struct{ Checks []admin.Check }
-	code = lab.GetJSON(t, "http://"+s.Status().HTTP+page, &got)
+	code = lab.GetJSON(t, "http://"+s.Status().HTTP+route, &got)
 	for _, c := range got.Checks {
 		if !c.OK {
 			failing = append(failing, c.Name)
@@ -60,30 +60,30 @@ func servesData(t *testing.T, s *daemon.Sidecar) {
 	if err := fetches.Err(); err != nil || fetches.NumRecords() != 1 || string(fetches.Records()[0].Value) != "7" {
 		t.Errorf("read %v %v", fetches.Records(), err)
 	}
-	for _, page := range []string{"/startup", "/livez", "/readyz"} {
-		if code, failing := getHealth(t, s, page); code != 200 {
-			t.Errorf("%s: %d, failing %v", page, code, failing)
+	for _, route := range []string{"/startup", "/livez", "/readyz"} {
+		if code, failing := getHealth(t, s, route); code != 200 {
+			t.Errorf("%s: %d, failing %v", route, code, failing)
 		}
 	}
 }
 
 func TestSidecarWithoutPeersServesData(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
-	nobody, err := net.Listen("tcp", "127.0.0.1:0")
+	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	nobody.Close()
-	alone := []string{"--cluster", "c", "--join", nobody.Addr().String()}
-	_, s := run(t, t.TempDir(), kafka.Addrs(), alone...)
+	closed.Close()
+	noPeers := []string{"--cluster", "c", "--join", closed.Addr().String()}
+	_, s := run(t, t.TempDir(), kafka.Addrs(), noPeers...)
 	servesData(t, s)
 	if _, failing := getHealth(t, s, "/readyz"); !slices.Equal(failing, []string{"coordinator"}) {
-		t.Errorf("/readyz says that %v fails", failing)
+		t.Errorf("/readyz: failing checks %v, want only coordinator", failing)
 	}
 	if !hasMetric(t, s, `offset_sidecar_ready{check="coordinator"} 0`) || !hasMetric(t, s, `offset_sidecar_ready{check="upstream"} 1`) {
-		t.Error("the metrics do not say so")
+		t.Error("offset_sidecar_ready does not match /readyz")
 	}
-	_, strict := run(t, t.TempDir(), kafka.Addrs(), append(alone, "--strict-ready")...)
+	_, strict := run(t, t.TempDir(), kafka.Addrs(), append(noPeers, "--strict-ready")...)
 	lab.Eventually(t, "the upstream", func() bool {
 		_, failing := getHealth(t, strict, "/readyz")
 		return !slices.Contains(failing, "upstream")

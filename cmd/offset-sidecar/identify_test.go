@@ -11,17 +11,17 @@ import (
 // A sidecar's ports are adjacent and easy to confuse.
 func TestWrongPortIsIdentified(t *testing.T) {
 	s := start(t, nil, ephemeral("dev")...).sidecar(t)
-	listen, health, pages := s.Addr(), s.Status().HTTP, s.Status().Admin
-	for asked, want := range map[string]string{
+	listen, health, admin := s.Addr(), s.Status().HTTP, s.Status().Admin
+	for args, want := range map[string]string{
 		"status --admin " + health:               "is a sidecar's --http",
 		"status --admin " + listen:               "is a port for Kafka clients",
 		"shutdown --admin " + health:             "is a sidecar's --http",
-		"wait --timeout 0s --http " + pages:      "is a sidecar's --admin",
+		"wait --timeout 0s --http " + admin:      "is a sidecar's --admin",
 		"wait --timeout 0s --http " + listen:     "is a port for Kafka clients",
-		"groups explain nobody --admin " + pages: "nobody",
+		"groups explain nobody --admin " + admin: "nobody",
 	} {
-		if code, _, stderr := call(t, nil, strings.Fields(asked)...); code != exit.Failed || !strings.Contains(stderr, want) {
-			t.Errorf("%s: %d %s", asked, code, stderr)
+		if code, _, stderr := call(t, nil, strings.Fields(args)...); code != exit.Failed || !strings.Contains(stderr, want) {
+			t.Errorf("%s: %d %s", args, code, stderr)
 		}
 	}
 }
@@ -33,7 +33,7 @@ func TestBrokerRequiringLoginIsNotReportedAsSilent(t *testing.T) {
 	}
 	defer kafka.Close()
 	for _, args := range [][]string{{"groups", "export", "--bootstrap"}, {"adopt", "--check", "g", "--upstream"}} {
-		if code, _, stderr := call(t, nil, append(args, kafka.ListenAddrs()[0])...); code != exit.Failed || !strings.Contains(stderr, "wants a login (SASL PLAIN") {
+		if code, _, stderr := call(t, nil, append(args, kafka.ListenAddrs()[0])...); code != exit.Failed || !strings.Contains(stderr, "requires SASL authentication (PLAIN") {
 			t.Errorf("%v: %d %s", args, code, stderr)
 		}
 	}

@@ -30,16 +30,16 @@ func TestWaitFlagWaitsForKilledConsumer(t *testing.T) {
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off", "--group-min-session-timeout", "1s")
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 	addKilledMember(t, s.Addr(), "g", time.Minute)
-	told := regexp.MustCompile(`g: it has 1 member, worker-7 at 127\.0\.0\.1 \(last heard from \d+s ago\): stop its consumers first\. ` +
-		`If they were killed, they are removed by \d\d:\d\d:\d\d\S+, in (1m0s|5\ds): try again then, or now with --execute --wait 1m(\d0s)?\n`)
-	if code, _, stderr := call(t, env, "groups", "seek", "g", "--topic", "t", "--to", "3", "--execute"); code != exit.Failed || !told.MatchString(stderr) {
+	want := regexp.MustCompile(`g: the group has 1 member, worker-7 at 127\.0\.0\.1 \(last heartbeat \d+s ago\); stop its consumers first\. ` +
+		`If they were killed, their sessions expire by \d\d:\d\d:\d\d\S+, in (1m0s|5\ds): retry then, or use --execute --wait 1m(\d0s)?\n`)
+	if code, _, stderr := call(t, env, "groups", "seek", "g", "--topic", "t", "--to", "3", "--execute"); code != exit.Failed || !want.MatchString(stderr) {
 		t.Errorf("%d %s", code, stderr)
 	}
-	for _, verb := range []string{"seek w --topic t --to 3", "delete w"} {
+	for _, command := range []string{"seek w --topic t --to 3", "delete w"} {
 		addKilledMember(t, s.Addr(), "w", time.Second)
-		code, out, stderr := call(t, env, append([]string{"groups"}, strings.Fields(verb+" --execute --wait 20s")...)...)
-		if code != exit.OK || !strings.Contains(stderr, "waiting for up to 20s until w has no members; now it has 1 member, worker-7 at 127.0.0.1\n") {
-			t.Errorf("%s: %d %s%s", verb, code, out, stderr)
+		code, out, stderr := call(t, env, append([]string{"groups"}, strings.Fields(command+" --execute --wait 20s")...)...)
+		if code != exit.OK || !strings.Contains(stderr, "waiting up to 20s for group w to become empty; it has 1 member, worker-7 at 127.0.0.1\n") {
+			t.Errorf("%s: %d %s%s", command, code, out, stderr)
 		}
 	}
 
@@ -52,8 +52,8 @@ func TestWaitFlagWaitsForKilledConsumer(t *testing.T) {
 		t.Errorf("%d %s", code, stderr)
 	}
 	// A plain broker does not report a member's last heartbeat.
-	addKilledMember(t, kafka.Addrs()[0], "there", time.Minute)
-	if code, _, stderr := call(t, nil, "groups", "delete", "there", "--bootstrap", kafka.Addrs()[0]); code != exit.Failed || !strings.Contains(stderr, "One that was killed is removed when its session.timeout.ms is over, mostly after 45s") {
+	addKilledMember(t, kafka.Addrs()[0], "direct", time.Minute)
+	if code, _, stderr := call(t, nil, "groups", "delete", "direct", "--bootstrap", kafka.Addrs()[0]); code != exit.Failed || !strings.Contains(stderr, "A killed consumer remains a member until session.timeout.ms expires (45s by default)") {
 		t.Errorf("%d %s", code, stderr)
 	}
 }

@@ -67,7 +67,7 @@ func TestEachGroupIsExportedByOneSidecar(t *testing.T) {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("not once: %s\n%s", missing, text)
+			t.Fatalf("want exactly one line %s\n%s", missing, text)
 		}
 	}
 }

@@ -21,20 +21,20 @@ func TestDashboardUndoCommandWorksAsTyped(t *testing.T) {
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	for _, name := range []string{"orders", "it's $HOME; a \"group\"", "--execute"} {
 		commit(t, s.Addr(), "t", 5, name)
-		var trail coordinator.LagHistory
+		var history coordinator.LagHistory
 		body, err := admin.Fetch("http://" + s.Status().Admin + "/lag/?format=json&group=" + url.QueryEscape(name))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := json.Unmarshal(body, &trail); err != nil || len(trail.Undo) != 2 || len(trail.Moments) == 0 {
+		if err := json.Unmarshal(body, &history); err != nil || len(history.Undo) != 2 || len(history.Moments) == 0 {
 			t.Fatalf("%v %s", err, body)
 		}
-		last := len(trail.Moments) - 1
-		if lag := trail.Lag[last]; lag == nil || *lag != 10 || trail.Trouble != "" {
+		last := len(history.Moments) - 1
+		if lag := history.Lag[last]; lag == nil || *lag != 10 || history.Trouble != "" {
 			t.Errorf("%s", body)
 		}
 		commit(t, s.Addr(), "t", 9, name)
-		typed := trail.Undo[0] + " " + trail.Moments[last].Format(time.RFC3339Nano) + " --execute " + trail.Undo[1]
+		typed := history.Undo[0] + " " + history.Moments[last].Format(time.RFC3339Nano) + " --execute " + history.Undo[1]
 		words, err := exec.Command("sh", "-c", `printf '%s\n' `+typed).Output()
 		if err != nil {
 			t.Fatal(err)

@@ -12,19 +12,19 @@ import (
 )
 
 func TestWaitReturnsWhenTheSidecarIsReady(t *testing.T) {
-	asked := 0
+	requests := 0
 	health := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if asked++; asked < 3 || r.URL.Path != "/readyz" {
+		if requests++; requests < 3 || r.URL.Path != "/readyz" {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	}))
 	addr := health.Listener.Addr().String()
-	if code, _, stderr := call(t, nil, "wait", "--http", addr); code != exit.OK || asked != 3 || stderr != "" {
-		t.Errorf("%d after %d questions: %s", code, asked, stderr)
+	if code, _, stderr := call(t, nil, "wait", "--http", addr); code != exit.OK || requests != 3 || stderr != "" {
+		t.Errorf("exit code %d after %d requests: %s", code, requests, stderr)
 	}
 	health.Close()
 	if code, _, stderr := call(t, nil, "wait", "--http", addr, "--timeout", "0s"); code != exit.Failed || !strings.Contains(stderr, addr+" is not ready") {
-		t.Errorf("nobody answers: %d %s", code, stderr)
+		t.Errorf("with no server: %d %s", code, stderr)
 	}
 	i := start(t, nil, standaloneArgs(t)...)
 	if code, _, stderr := call(t, nil, "wait", "--timeout", "0s", "--http", i.sidecar(t).Status().HTTP); code != exit.OK {
@@ -32,7 +32,7 @@ func TestWaitReturnsWhenTheSidecarIsReady(t *testing.T) {
 	}
 }
 
-// A client is connected: the sidecar serves it, and shutdown waits.
+// While a client is connected, the sidecar keeps serving it and shutdown waits.
 func TestShutdownReturnsWhenTheSidecarHasStopped(t *testing.T) {
 	i := start(t, nil, standaloneArgs(t)...)
 	s := i.sidecar(t)
@@ -41,20 +41,20 @@ func TestShutdownReturnsWhenTheSidecarHasStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	lab.Eventually(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
-	asking := start(t, nil, "shutdown", "--admin", s.Status().Admin)
+	shutdown := start(t, nil, "shutdown", "--admin", s.Status().Admin)
 	lab.Eventually(t, "draining", func() bool { return s.Status().Draining })
 	select {
-	case code := <-asking.code:
-		t.Errorf("it has returned %d, and a client is connected", code)
+	case code := <-shutdown.code:
+		t.Errorf("shutdown exited with %d while a client was connected", code)
 	default:
 	}
 	conn.Close()
-	if code := asking.wait(t); code != exit.OK || asking.stdout.String() != "stopped\n" {
-		t.Errorf("%d %s%s", code, asking.stdout.String(), asking.stderr.String())
+	if code := shutdown.wait(t); code != exit.OK || shutdown.stdout.String() != "stopped\n" {
+		t.Errorf("%d %s%s", code, shutdown.stdout.String(), shutdown.stderr.String())
 	}
 	i.once.Do(func() {}) // no signal is needed
 	i.stop(t)
-	if code, _, stderr := call(t, nil, "shutdown", "--admin", s.Status().Admin); code != exit.Failed || !strings.Contains(stderr, "no sidecar answers") {
+	if code, _, stderr := call(t, nil, "shutdown", "--admin", s.Status().Admin); code != exit.Failed || !strings.Contains(stderr, "cannot reach a sidecar") {
 		t.Errorf("a second time: %d %s", code, stderr)
 	}
 }
@@ -87,7 +87,7 @@ func TestHandoverDistinguishesRoleFromGroups(t *testing.T) {
 	s := i.sidecar(t)
 	code, out, stderr := call(t, nil, "handover", "--admin", s.Status().Admin)
 	if code != exit.OK || !strings.Contains(out, "no other sidecar") || s.Status().Draining {
-		t.Errorf("alone: %d %s%s", code, out, stderr)
+		t.Errorf("without peers: %d %s%s", code, out, stderr)
 	}
 	for _, args := range [][]string{{"handover", "--execute"}, {"handover", "--bootstrap", "127.0.0.1:1"}, {"handover", "orders", "--admin", "127.0.0.1:1"}} {
 		if code, _, stderr := call(t, nil, args...); code != exit.Usage || !strings.Contains(stderr, "GROUP") {

@@ -38,7 +38,7 @@ func TestStatusAndMembersCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	free.Close()
-	if code, _, stderr := call(t, nil, "status", "--admin", free.Addr().String()); code != exit.Failed || !strings.Contains(stderr, "no sidecar answers at --admin "+free.Addr().String()) {
+	if code, _, stderr := call(t, nil, "status", "--admin", free.Addr().String()); code != exit.Failed || !strings.Contains(stderr, "cannot reach a sidecar at --admin "+free.Addr().String()) {
 		t.Errorf("%d %s", code, stderr)
 	}
 	// --http serves health checks but not /status.

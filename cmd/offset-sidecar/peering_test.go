@@ -15,7 +15,7 @@ import (
 )
 
 // Several unclustered sidecars on one machine must work with the default peer ports.
-func TestTheSecondSidecarOnDefaultPortsStaysAlone(t *testing.T) {
+func TestTheSecondSidecarOnDefaultPortsRunsStandalone(t *testing.T) {
 	if l, err := net.Listen("tcp", settings.DefaultOf("gossip")); err == nil { // if another process holds the port, the test works too
 		defer l.Close()
 	}

@@ -21,8 +21,8 @@ func TestConsumerProtocolIsAdvertisedUnlessDisabled(t *testing.T) {
 		if client.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if shown := slices.ContainsFunc(resp.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == 68 }); shown != want {
-			t.Errorf("with %s it is shown: %v", protocols, shown)
+		if advertised := slices.ContainsFunc(resp.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == 68 }); advertised != want {
+			t.Errorf("--group-protocols %s: ConsumerGroupHeartbeat advertised: %v", protocols, advertised)
 		}
 	}
 }
@@ -40,7 +40,7 @@ func TestConsumerProtocolGroupIsVisibleEverywhere(t *testing.T) {
 	beat := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	beat.Group, beat.MemberID, beat.RebalanceTimeoutMillis, beat.SubscribedTopicRegex = "readers", "m", 60_000, new("num.*")
 	beat.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
-	lab.Eventually(t, "it gets partitions", func() bool {
+	lab.Eventually(t, "the member gets partitions", func() bool {
 		resp, err := beat.RequestWith(context.Background(), client)
 		if err != nil || resp.ErrorCode != 0 {
 			return false
@@ -48,7 +48,7 @@ func TestConsumerProtocolGroupIsVisibleEverywhere(t *testing.T) {
 		beat.MemberEpoch = resp.MemberEpoch
 		return resp.Assignment != nil && len(resp.Assignment.Topics) == 1
 	})
-	lab.Eventually(t, "its type is a metric", func() bool {
+	lab.Eventually(t, "the group type is exported", func() bool {
 		return strings.Contains(scrape(t, first)+scrape(t, second), `offset_sidecar_group_type{group="readers",type="consumer"} 1`)
 	})
 	for command, want := range map[string][]string{

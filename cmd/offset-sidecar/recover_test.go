@@ -17,14 +17,14 @@ import (
 // recover prints which commits may be lost before it changes anything.
 func TestRecoverReportsPossibleLossFirst(t *testing.T) {
 	kafka, dir := lab.Kafka(t, "", devkafka.DataLimit), t.TempDir()
-	began := time.Now().Add(-time.Second)
+	started := time.Now().Add(-time.Second)
 	i, s := run(t, dir, kafka.Addrs())
 	lab.Produce(t, s.Addr(), "numbers", 0, 1)
 	lab.CommitAndFetch(t, s.Addr(), "readers", "numbers", 1)
 	id := s.Status().NodeID
 
 	if code, _, stderr := call(t, nil, "recover", "--data-dir", dir); code != exit.Failed || !strings.Contains(stderr, dir) {
-		t.Errorf("of a running sidecar's: %d %s", code, stderr)
+		t.Errorf("while the sidecar is running: %d %s", code, stderr)
 	}
 	i.stop(t)
 
@@ -34,7 +34,7 @@ func TestRecoverReportsPossibleLossFirst(t *testing.T) {
 		t.Fatalf("%d %v %s%s", code, err, out, stderr)
 	}
 	if found.NodeID != id || found.LastTerm == 0 || found.LastIndex == 0 || len(found.Voters) != 1 || found.Recovered != 0 ||
-		found.MissingSince == nil || found.MissingSince.Before(began) || found.MissingSince.After(time.Now()) {
+		found.MissingSince == nil || found.MissingSince.Before(started) || found.MissingSince.After(time.Now()) {
 		t.Errorf("%+v", found)
 	}
 	since := found.MissingSince.Format(time.RFC3339)
@@ -50,12 +50,12 @@ func TestRecoverReportsPossibleLossFirst(t *testing.T) {
 			}
 		}
 	}
-	if code, out, stderr := call(t, nil, "recover", "--data-dir", dir); code != 0 || !strings.Contains(out, "recovered before: 1") {
+	if code, out, stderr := call(t, nil, "recover", "--data-dir", dir); code != 0 || !strings.Contains(out, "previous recoveries: 1") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 	_, s = run(t, dir, kafka.Addrs())
 	if s.Status().NodeID != id {
-		t.Errorf("node %s, not %s", s.Status().NodeID, id)
+		t.Errorf("node id is %s, want %s", s.Status().NodeID, id)
 	}
 }
 

@@ -15,13 +15,13 @@ import (
 // Commands take the upstream address from the running sidecar, and report what exists upstream.
 func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
-	there := kafka.Addrs()[0]
-	fillTopic(t, there, "t")
-	commit(t, there, "t", 5, "orders")
+	upstream := kafka.Addrs()[0]
+	fillTopic(t, upstream, "t")
+	commit(t, upstream, "t", 5, "orders")
 	_, s := run(t, t.TempDir(), kafka.Addrs())
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 	commit(t, s.Addr(), "t", 5, "invoices")
-	consumer := lab.Client(t, there, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	consumer := lab.Client(t, upstream, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -31,23 +31,23 @@ func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
 	}
 	check := "'offset-sidecar adopt --bootstrap " + s.Addr() + " --admin " + s.Status().Admin + " --check "
 	for args, want := range map[string]string{
-		"adopt --check orders":                    "orders: yes: its consumers would go on where they were, in 2 partitions",
-		"adopt --check busy":                      "busy: not yet: it has 1 member at the upstream",
-		"adopt orders":                            "nobody has used the group orders through a sidecar yet. May it move? yes: its consumers would go on where they were",
-		"adopt busy":                              "busy: not yet: it has 1 member at the upstream",
-		"adopt --check ordesr":                    "ordesr: no: there is no such group at the upstream; did you mean orders?",
+		"adopt --check orders":                    "orders: yes: consumers will resume from their committed offsets in 2 partitions",
+		"adopt --check busy":                      "busy: not yet: the group has 1 member upstream",
+		"adopt orders":                            "group orders has not been used through a sidecar yet. Ready to migrate: yes: consumers will resume from their committed offsets",
+		"adopt busy":                              "busy: not yet: the group has 1 member upstream",
+		"adopt --check ordesr":                    "ordesr: no: the upstream cluster has no such group; did you mean orders?",
 		"groups explain busy":                     `nobody has used the group "busy" through a sidecar yet; at your Kafka it is a classic group with 1 member, worker-7`,
 		"groups describe busy":                    check + "busy' says whether it may move",
 		"groups explain a;b":                      check + "'a;b'' what your Kafka has of it",
-		"groups seek invocies --topic t --to 1":   "invocies is new: --bootstrap " + s.Addr() + " has no group of that name; did you mean invoices?",
-		"groups seek payments --topic t --to 1":   "payments is new: --bootstrap " + s.Addr() + " has no group of that name\n",
+		"groups seek invocies --topic t --to 1":   "New group: invocies does not exist at --bootstrap " + s.Addr() + "; did you mean invoices?",
+		"groups seek payments --topic t --to 1":   "New group: payments does not exist at --bootstrap " + s.Addr() + "\n",
 		"groups clone invocies x":                 "has no group invocies; did you mean invoices?",
-		"groups clone invoices invoices2":         "invoices2 is new: --bootstrap " + s.Addr() + " has no group of that name\n",
-		"groups seek invoices --topic tt --to 1":  "there is no topic tt at --bootstrap " + s.Addr() + "\n",
-		"groups seek invoices --topic t-1 --to 1": "; partition 1 of t is --topic t:1\n",
-		"groups seek invoices --topic t:9 --to 1": "there is no partition t-9 at --bootstrap " + s.Addr() + ": the topic has 4 partitions\n",
-		"groups seek invoices --topic t,u --to 1": "--topic \"t,u\" is not the name of one topic",
-		"groups history invoices --topic t-1":     "partition 1 of t is --topic t:1\n",
+		"groups clone invoices invoices2":         "New group: invoices2 does not exist at --bootstrap " + s.Addr() + "\n",
+		"groups seek invoices --topic tt --to 1":  "topic tt does not exist at --bootstrap " + s.Addr() + "\n",
+		"groups seek invoices --topic t-1 --to 1": "; for partition 1 of topic t, use --topic t:1\n",
+		"groups seek invoices --topic t:9 --to 1": "partition t-9 does not exist at --bootstrap " + s.Addr() + ": the topic has 4 partitions\n",
+		"groups seek invoices --topic t,u --to 1": "--topic \"t,u\" must name a single topic",
+		"groups history invoices --topic t-1":     "for partition 1 of topic t, use --topic t:1\n",
 		"groups history invocies":                 `there is no such group with commits here: "invocies"; did you mean invoices? Of what`,
 		"groups history reader":                   `: the group "reader" has committed nothing here. Of what`,
 		"groups undo reader --to 0s":              `: the group "reader" has committed nothing here. Of what`,
@@ -59,12 +59,12 @@ func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
 	}
 	for _, execute := range [][]string{nil, {"--execute"}} {
 		code, out, stderr := call(t, env, append([]string{"adopt", "invocies"}, execute...)...)
-		if code != exit.Failed || out != "" || !strings.Contains(stderr, "invocies: no: there is no such group at the upstream; did you mean invoices?") {
+		if code != exit.Failed || out != "" || !strings.Contains(stderr, "invocies: no: the upstream cluster has no such group; did you mean invoices?") {
 			t.Errorf("%d %s%s", code, out, stderr)
 		}
 	}
 	for _, known := range []string{"orders", "invoices"} {
-		if code, out, stderr := call(t, env, "groups", "seek", known, "--topic", "t", "--to", "1"); code != 0 || strings.Contains(out, "is new") {
+		if code, out, stderr := call(t, env, "groups", "seek", known, "--topic", "t", "--to", "1"); code != 0 || strings.Contains(out, "New group") {
 			t.Errorf("%s: %d %s%s", known, code, out, stderr)
 		}
 	}
@@ -79,10 +79,10 @@ func TestExplainReportsUnreachableUpstream(t *testing.T) {
 		_, out, _ := call(t, []string{"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}, "groups", "explain", "invoices")
 		return out
 	}
-	const away = "But your Kafka does not answer, so the group gets no records"
-	if out := explained(); strings.Contains(out, away) || !strings.Contains(out, "invoices: ") {
+	const unreachable = "But your Kafka does not answer, so the group gets no records"
+	if out := explained(); strings.Contains(out, unreachable) || !strings.Contains(out, "invoices: ") {
 		t.Error(out)
 	}
 	kafka.Close()
-	lab.Eventually(t, "it says so", func() bool { return strings.Contains(explained(), away) })
+	lab.Eventually(t, "explain reports the outage", func() bool { return strings.Contains(explained(), unreachable) })
 }

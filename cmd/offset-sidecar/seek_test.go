@@ -24,9 +24,9 @@ func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 		}
 		return then.Format(time.RFC3339Nano)
 	}
-	moment := now()
+	undoTo := now()
 	commit(t, s.Addr(), "t", 9, "g")
-	where := func() string {
+	exported := func() string {
 		t.Helper()
 		code, out, stderr := call(t, env, "groups", "export")
 		if code != 0 {
@@ -35,7 +35,7 @@ func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 		return strings.ReplaceAll(out, "\n", " ")
 	}
 	for _, c := range [][2]string{
-		{"undo g --to " + moment, "g,t,0,5 g,t,1,5 "},
+		{"undo g --to " + undoTo, "g,t,0,5 g,t,1,5 "},
 		{"clone g green", "g,t,0,5 g,t,1,5 green,t,0,5 green,t,1,5 "},
 		{"delete green", "g,t,0,5 g,t,1,5 "},
 		{"seek g --topic t:1 --to -2", "g,t,0,5 g,t,1,3 "},
@@ -45,29 +45,29 @@ func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 		{"seek g --topic t:1 --to 1h", "g,t,0,4 g,t,1,0 "},
 		{"seek g --topic t:0 --to earliest", "g,t,0,0 g,t,1,0 "},
 		{"delete g", ""},
-		{"undo g --to " + moment, "g,t,0,5 g,t,1,5 "},
+		{"undo g --to " + undoTo, "g,t,0,5 g,t,1,5 "},
 		{"seek g --topic t --to 1", "g,t,0,1 g,t,1,1 g,t,2,1 g,t,3,1 "},
 	} {
-		args, before := append([]string{"groups"}, strings.Fields(c[0])...), where()
-		if code, out, stderr := call(t, env, args...); code != 0 || !strings.Contains(out, "--execute does it") || where() != before {
+		args, before := append([]string{"groups"}, strings.Fields(c[0])...), exported()
+		if code, out, stderr := call(t, env, args...); code != 0 || !strings.Contains(out, "add --execute to apply") || exported() != before {
 			t.Errorf("%s: %d %s%s", c[0], code, out, stderr)
 		}
 		code, out, stderr := call(t, env, append(args, "--execute")...)
-		if got := where(); code != 0 || got != c[1] {
+		if got := exported(); code != 0 || got != c[1] {
 			t.Errorf("%s: %d, now %s\n%s%s", c[0], code, got, out, stderr)
 		}
 	}
 	for args, want := range map[string]string{
 		"undo g --to 30x":                  "is no time",
-		"undo g --to 2000-01-01":           "no position of g is known as of 2000",
-		"undo g":                           "a time with --to",
+		"undo g --to 2000-01-01":           "group g has no offsets as of 2000",
+		"undo g":                           "and --to TIME",
 		"undo nobody --to 1m":              "no such group",
 		"undo g --to 1m --admin :1":        "--admin needs --bootstrap",
-		"seek g --topic t --to 11":         "beyond the end",
-		"seek g --topic t --to 1700000000": "is taken for an offset; the time would be @1700000000",
-		"seek g --topic t:9 --to 1":        "there is no partition t-9",
-		"seek g --topic nowhere --to 1":    "there is no topic nowhere",
-		"seek g --topic t --to anywhere":   "or earliest, latest",
+		"seek g --topic t --to 11":         "past the end",
+		"seek g --topic t --to 1700000000": "as an offset; for a Unix timestamp, use @1700000000",
+		"seek g --topic t:9 --to 1":        "partition t-9 does not exist",
+		"seek g --topic nowhere --to 1":    "topic nowhere does not exist",
+		"seek g --topic t --to anywhere":   "also accepted: earliest, latest",
 		"seek nobody --topic t --to -1":    "has no group nobody",
 		"clone nobody g":                   "has no group nobody",
 		"delete nobody":                    "has no group nobody",
@@ -80,7 +80,7 @@ func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 	// In a recreated topic, the old offsets refer to different records or to none.
 	fillTopic(t, kafka.Addrs()[0], "u")
 	commit(t, s.Addr(), "u", 5, "g")
-	moment = now()
+	undoTo = now()
 	commit(t, s.Addr(), "u", 9, "g")
 	admin := kadm.NewClient(lab.Client(t, kafka.Addrs()[0]))
 	if _, err := admin.DeleteTopic(t.Context(), "t"); err != nil {
@@ -89,15 +89,15 @@ func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 	if _, err := admin.CreateTopic(t.Context(), 4, 1, nil, "t"); err != nil {
 		t.Fatal(err)
 	}
-	code, out, stderr := call(t, env, "groups", "undo", "g", "--to", moment, "--execute")
-	if code != exit.Partial || !strings.Contains(out, "2 positions changed") || !strings.Contains(stderr, "g in t-0, t-1, t-2, t-3: the topic was made anew") {
+	code, out, stderr := call(t, env, "groups", "undo", "g", "--to", undoTo, "--execute")
+	if code != exit.Partial || !strings.Contains(out, "2 offsets changed") || !strings.Contains(stderr, "g in t-0, t-1, t-2, t-3: the topic has been recreated") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 	if _, err := admin.DeleteTopics(t.Context(), "t", "u"); err != nil {
 		t.Fatal(err)
 	}
-	code, out, stderr = call(t, env, "groups", "undo", "g", "--to", moment, "--execute")
-	if code != exit.Failed || !strings.Contains(stderr, "nothing could be done:\n  g in t-0, t-1, t-2, t-3, u-0, u-1: there is no such partition") {
+	code, out, stderr = call(t, env, "groups", "undo", "g", "--to", undoTo, "--execute")
+	if code != exit.Failed || !strings.Contains(stderr, "nothing was done:\n  g in t-0, t-1, t-2, t-3, u-0, u-1: no such partition") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 }

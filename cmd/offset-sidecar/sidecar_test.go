@@ -38,7 +38,7 @@ func sameSet(t *testing.T, got []string, from, count int) {
 		}
 	}
 	if len(got) != count {
-		t.Errorf("%d records, not %d", len(got), count)
+		t.Errorf("got %d records, want %d", len(got), count)
 	}
 }
 
@@ -116,11 +116,11 @@ func TestReadyLineHasEveryAddress(t *testing.T) {
 		}
 	}
 	if line == nil {
-		t.Fatalf("no line\n%s", i.stderr.String())
+		t.Fatalf("no ready line in\n%s", i.stderr.String())
 	}
 	for key, want := range map[string]string{"listen": s.Addr(), "http": s.Status().HTTP, "admin": s.Status().Admin, "upstream": "127.0.0.1:1", "cluster": "default"} {
 		if line[key] != want {
-			t.Errorf("%s is %v, not %s", key, line[key], want)
+			t.Errorf("%s is %v, want %s", key, line[key], want)
 		}
 	}
 	if dir, _ := line["data_dir"].(string); !filepath.IsAbs(dir) {
@@ -195,7 +195,7 @@ func TestStoppingSidecarCutsClientsOffAfterMaxDrain(t *testing.T) {
 	lab.Eventually(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
 	i.stop(t)
 	if !strings.Contains(i.stderr.String(), "cut off") {
-		t.Errorf("no line says so\n%s", i.stderr.String())
+		t.Errorf("the log does not report the closed connections\n%s", i.stderr.String())
 	}
 }
 
@@ -261,7 +261,7 @@ func TestDevKeepsItsTopicsAndOffsets(t *testing.T) {
 	sameSet(t, lab.Consume(t, s.Addr(), "kept", "g", 5), 0, 5)
 	i.stop(t)
 	if !strings.Contains(i.stdout.String(), "bootstrap.servers = "+s.Addr()) || !strings.Contains(i.stdout.String(), dir) {
-		t.Errorf("it printed\n%s", i.stdout.String())
+		t.Errorf("unexpected output:\n%s", i.stdout.String())
 	}
 
 	i = start(t, nil, ephemeral("dev", "--data-dir", dir)...)
@@ -282,13 +282,13 @@ func TestDevIsAnUpstreamForOtherSidecars(t *testing.T) {
 		client := lab.Client(t, s.Addr())
 		defer client.Close()
 		var all kadm.OffsetResponses
-		lab.Eventually(t, "it answers", func() (answered bool) { // this client does not retry while the sidecar has no broker metadata yet
+		lab.Eventually(t, "the sidecar responds", func() (answered bool) { // this client does not retry while the sidecar has no broker metadata yet
 			var err error
 			all, err = kadm.NewClient(client).FetchOffsets(t.Context(), "g")
 			return err == nil
 		})
 		if o, _ := all.Lookup("t", 0); o.At != want {
-			t.Errorf("it has the offset %d, not %d", o.At, want)
+			t.Errorf("offset is %d, want %d", o.At, want)
 		}
 	}
 	has(here, 3)

@@ -25,9 +25,9 @@ func withoutLeader(k *devkafka.Kafka, topic string, partition int32) {
 			b.Port = 10*b.Port + digit - '0'
 		}
 		resp.Brokers = append(resp.Brokers, b)
-		for _, asked := range r.(*kmsg.MetadataRequest).Topics {
+		for _, requested := range r.(*kmsg.MetadataRequest).Topics {
 			found := kmsg.NewMetadataResponseTopic()
-			if found.Topic = asked.Topic; asked.Topic == nil || *asked.Topic != topic {
+			if found.Topic = requested.Topic; requested.Topic == nil || *requested.Topic != topic {
 				found.ErrorCode = kerr.UnknownTopicOrPartition.Code
 				resp.Topics = append(resp.Topics, found)
 				continue
@@ -55,13 +55,13 @@ func TestFailingPartitionDoesNotBlockOthers(t *testing.T) {
 	for _, step := range []struct {
 		args, file string
 		code       int
-		told       []string
-		then       string // the groups' offsets afterwards
+		want       []string
+		after      string // the groups' offsets afterwards
 	}{
-		{"seek a --topic t --to 3", "", exit.Partial, []string{"a in t-1: no broker leads it now"}, "a,t,0,3 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,5 b,t,1,5 "},
-		{"seek a --topic t:1 --to earliest", "", exit.Failed, []string{"a in t-1: no broker leads it now"}, "a,t,0,3 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,5 b,t,1,5 "},
+		{"seek a --topic t --to 3", "", exit.Partial, []string{"a in t-1: the partition has no leader"}, "a,t,0,3 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,5 b,t,1,5 "},
+		{"seek a --topic t:1 --to earliest", "", exit.Failed, []string{"a in t-1: the partition has no leader"}, "a,t,0,3 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,5 b,t,1,5 "},
 		{"clone b a", "", exit.OK, nil, "a,t,0,5 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,5 b,t,1,5 "},
-		{"import", "b,t,0,1\nb,gone,0,1\nb,t,7,1\nb,t,1,2\n", exit.Partial, []string{"b in gone-0 (", ":2), t-7 (", ":3): there is no such partition"}, "a,t,0,5 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,1 b,t,1,2 "},
+		{"import", "b,t,0,1\nb,gone,0,1\nb,t,7,1\nb,t,1,2\n", exit.Partial, []string{"b in gone-0 (", ":2), t-7 (", ":3): no such partition"}, "a,t,0,5 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,1 b,t,1,2 "},
 	} {
 		args := append([]string{"groups"}, strings.Fields(step.args)...)
 		if step.file != "" {
@@ -72,10 +72,10 @@ func TestFailingPartitionDoesNotBlockOthers(t *testing.T) {
 			t.Errorf("%s without --execute: %d %s", step.args, code, stderr)
 		}
 		code, out, stderr := call(t, nil, append(args, "--execute")...)
-		if code != step.code || slices.ContainsFunc(step.told, func(s string) bool { return !strings.Contains(stderr, s) }) {
+		if code != step.code || slices.ContainsFunc(step.want, func(s string) bool { return !strings.Contains(stderr, s) }) {
 			t.Errorf("%s: %d %s%s", step.args, code, out, stderr)
 		}
-		if _, out, _ := call(t, nil, "groups", "export", "--bootstrap", addr); strings.ReplaceAll(out, "\n", " ") != step.then {
+		if _, out, _ := call(t, nil, "groups", "export", "--bootstrap", addr); strings.ReplaceAll(out, "\n", " ") != step.after {
 			t.Errorf("%s: %s", step.args, out)
 		}
 	}

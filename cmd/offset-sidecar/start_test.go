@@ -26,22 +26,22 @@ func TestStartRulesApplyToGroupsWithoutOffsets(t *testing.T) {
 	}
 	lab.Produce(t, kafka.Addrs()[0], "unread", 0, 1)
 	lab.CommitAndFetch(t, kafka.Addrs()[0], "four-before", "t", 2)
-	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "mirror,four-there=passthrough", "--start", "four*/t=4,other/u=4,a/b/?=-2h30m",
+	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "mirror,four-upstream=passthrough", "--start", "four*/t=4,other/u=4,a/b/?=-2h30m",
 		"--start", "date/*="+now.Add(-270*time.Minute).Format(time.RFC3339), "--start", "first/*=earliest,last/t=latest,quiet/t=-1m")
-	for group, want := range map[string]string{"four": "4", "four-there": "4", "four-before": "2", "other": "0", "a/b": "8", "date": "6"} {
+	for group, want := range map[string]string{"four": "4", "four-upstream": "4", "four-before": "2", "other": "0", "a/b": "8", "date": "6"} {
 		if got := lab.Consume(t, s.Addr(), "t", group, 1); got[0] != want {
-			t.Errorf("%s begins at %s, want %s", group, got[0], want)
+			t.Errorf("%s starts at %s, want %s", group, got[0], want)
 		}
 	}
 	if got := lab.Consume(t, s.Addr(), "t", "four", 1); got[0] != "5" {
-		t.Errorf("after its commit the group goes on at %s", got[0])
+		t.Errorf("after its commit, the group resumes at %s, want 5", got[0])
 	}
 	for group, want := range map[string]string{"first": "t 0", "last": "t 10", "quiet": "t 10"} {
 		member := lab.Client(t, s.Addr(), kgo.ConsumerGroup(group), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
-		lab.Eventually(t, group+" keeps "+want, func() bool { return positions(t, s.Addr(), group) == want })
-		look := &kmsg.OffsetFetchRequest{Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "unread", Partitions: []int32{0}}}}
-		if seen, err := look.RequestWith(t.Context(), lab.Client(t, s.Addr(), kgo.MaxVersions(kversion.V2_8_0()))); err != nil || seen.Topics[0].Partitions[0].Offset != -1 {
-			t.Errorf("%s in a topic that it does not read: %+v, %v", group, seen, err)
+		lab.Eventually(t, group+" commits "+want, func() bool { return positions(t, s.Addr(), group) == want })
+		fetch := &kmsg.OffsetFetchRequest{Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "unread", Partitions: []int32{0}}}}
+		if resp, err := fetch.RequestWith(t.Context(), lab.Client(t, s.Addr(), kgo.MaxVersions(kversion.V2_8_0()))); err != nil || resp.Topics[0].Partitions[0].Offset != -1 {
+			t.Errorf("%s must have no offset in an unsubscribed topic: %+v, %v", group, resp, err)
 		}
 		member.Close()
 	}

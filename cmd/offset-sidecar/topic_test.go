@@ -51,7 +51,7 @@ func formatRecord(r *kgo.Record) string {
 
 // awaitRecords polls until all wanted records have arrived, and returns the positions and timestamps of all records
 // received.
-func awaitRecords(t *testing.T, reader *kgo.Client, want ...string) (places []string) {
+func awaitRecords(t *testing.T, reader *kgo.Client, want ...string) (received []string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -62,10 +62,10 @@ func awaitRecords(t *testing.T, reader *kgo.Client, want ...string) (places []st
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			want = slices.DeleteFunc(want, func(w string) bool { return w == formatRecord(r) })
-			places = append(places, fmt.Sprintf("%d/%d at %d", r.Partition, r.Offset, r.Timestamp.UnixMilli()))
+			received = append(received, fmt.Sprintf("%d/%d at %d", r.Partition, r.Offset, r.Timestamp.UnixMilli()))
 		})
 	}
-	return places
+	return received
 }
 
 func topicsAt(t *testing.T, addr string, names ...string) kadm.TopicDetails {
@@ -84,7 +84,7 @@ func positions(t *testing.T, addr, group string) string {
 	t.Helper()
 	client := lab.Client(t, addr, kgo.MaxVersions(kversion.V3_0_0()))
 	defer client.Close()
-	all, _ := kadm.NewClient(client).FetchOffsets(t.Context(), group) // the embedded Kafka refuses unknown groups
+	all, _ := kadm.NewClient(client).FetchOffsets(t.Context(), group) // the embedded broker rejects unknown groups
 	var each []string
 	for _, o := range all.Sorted() {
 		each = append(each, fmt.Sprint(o.Topic, " ", o.At))
@@ -116,11 +116,11 @@ func TestOneConsumerReadsOffsetsTopicAndOtherTopics(t *testing.T) {
 
 func TestOffsetsTopicSettingExposesUpstreamTopic(t *testing.T) {
 	kafka := kafkaWithOffsets(t)
-	for whose, want := range map[string]int{"sidecar": 50, "upstream": 1} {
-		_, s := run(t, t.TempDir(), kafka.Addrs(), "--offsets-topic", whose, "--upstream-offsets", "off")
+	for source, want := range map[string]int{"sidecar": 50, "upstream": 1} {
+		_, s := run(t, t.TempDir(), kafka.Addrs(), "--offsets-topic", source, "--upstream-offsets", "off")
 		for _, names := range [][]string{nil, {topic.Name}, {"t", topic.Name}} {
 			if all := topicsAt(t, s.Addr(), names...); len(all[topic.Name].Partitions) != want || all.Has("t") == (len(names) == 1) {
-				t.Errorf("--offsets-topic %s, asked for %v: %v", whose, names, all)
+				t.Errorf("--offsets-topic %s, requested %v: %v", source, names, all)
 			}
 		}
 	}
@@ -136,7 +136,7 @@ func TestOffsetsTopicIsReadableWhileBrokersAreDown(t *testing.T) {
 	i.stop(t)
 	_, s = run(t, dir, addrs, "--max-drain", "100ms")
 	if now := topicsAt(t, s.Addr()); now[topic.Name].ID != before[topic.Name].ID || now["t"].ID != before["t"].ID || len(now["t"].Partitions) != 1 {
-		t.Errorf("the topics are %v, and were %v", now, before)
+		t.Errorf("topics are %v, want %v", now, before)
 	}
 	reader := lab.Client(t, s.Addr(), kgo.ConsumerGroup("reader"), kgo.ConsumeTopics(topic.Name))
 	awaitRecords(t, reader, "g commits t at 3", "group reader, deleted false")
@@ -232,7 +232,7 @@ func TestInspectingOffsetsTopicReaderImportsNothing(t *testing.T) {
 	for offset := range int64(2) {
 		lab.CommitAndFetch(t, kafka.Addrs()[0], "g", "t", offset)
 		if got := positions(t, s.Addr(), "g"); got != fmt.Sprint("__consumer_offsets 4, t ", offset) {
-			t.Errorf("after a commit of %d at the upstream: %q", offset, got)
+			t.Errorf("after an upstream commit of %d: %q", offset, got)
 		}
 	}
 }
@@ -240,7 +240,7 @@ func TestInspectingOffsetsTopicReaderImportsNothing(t *testing.T) {
 func TestWithoutBrokersTheTopicsInUseAreListed(t *testing.T) {
 	kafka := kafkaWithOffsets(t)
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
-	topicsAt(t, s.Addr()) // without an earlier list the request would wait, as a partial one denies topics that exist
+	topicsAt(t, s.Addr()) // cache a full list; the sidecar never returns a partial one, which would hide topics
 	if err := kafka.Cluster.CreateTopic("u", 1, nil); err != nil {
 		t.Fatal(err)
 	}

@@ -83,17 +83,17 @@ func startCollector(t *testing.T) *collector {
 }
 
 // find returns the received spans that match.
-func (c *collector) find(fits func(*span) bool) []*span {
+func (c *collector) find(match func(*span) bool) []*span {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(c.spans), func(s *span) bool { return !fits(s) })
+	return slices.DeleteFunc(slices.Clone(c.spans), func(s *span) bool { return !match(s) })
 }
 
 // await waits for at least n matching spans.
-func (c *collector) await(t *testing.T, what string, n int, fits func(*span) bool) (found []*span) {
+func (c *collector) await(t *testing.T, what string, n int, match func(*span) bool) (found []*span) {
 	t.Helper()
 	deadline := time.Now().Add(30 * time.Second)
-	for found = c.find(fits); len(found) < n; found = c.find(fits) {
+	for found = c.find(match); len(found) < n; found = c.find(match) {
 		if time.Now().After(deadline) {
 			for _, s := range c.find(func(*span) bool { return true }) {
 				t.Logf("%x %x in %x: %s at %s %v", s.TraceId[:4], s.SpanId, s.ParentSpanId, s.Name, status.ShortID(s.node), s.Attributes)
@@ -120,7 +120,7 @@ func cluster(t *testing.T, kafka []string, more ...string) (all []*daemon.Sideca
 		_, s := run(t, t.TempDir(), kafka, append(more, "--join", first.Status().Gossip, "--max-drain", "100ms")...)
 		all = append(all, s)
 	}
-	lab.Eventually(t, "three voters that know the active one", func() bool {
+	lab.Eventually(t, "three voters and an active sidecar", func() bool {
 		return !slices.ContainsFunc(all, func(s *daemon.Sidecar) bool {
 			m := s.Members()
 			return !strings.HasPrefix(m.Summary, "3 voters") || !strings.Contains(m.Summary, "active is")
@@ -162,7 +162,7 @@ func TestACommitIsOneTraceAcrossSidecars(t *testing.T) {
 	}
 	for _, s := range []*span{root, forward, active, entry, writes[0], copies[0]} {
 		if !bytes.Equal(s.TraceId, root.TraceId) {
-			t.Errorf("%s is of another trace", s.Name)
+			t.Errorf("%s belongs to another trace", s.Name)
 		}
 	}
 	if root.Kind != tracepb.Span_SPAN_KIND_SERVER || forward.Kind != tracepb.Span_SPAN_KIND_CLIENT || copies[0].Kind != tracepb.Span_SPAN_KIND_CLIENT {
@@ -176,7 +176,7 @@ func TestACommitIsOneTraceAcrossSidecars(t *testing.T) {
 			"offset_sidecar.partitions": "1",
 		} {
 			if got := s.get(attribute); got != want {
-				t.Errorf("%s is %q, not %q", attribute, got, want)
+				t.Errorf("%s is %q, want %q", attribute, got, want)
 			}
 		}
 	}
@@ -188,7 +188,7 @@ func TestACommitIsOneTraceAcrossSidecars(t *testing.T) {
 	}
 	c.await(t, "the client's offset fetch", 2, func(s *span) bool { return s.Name == "fetch_offsets" })
 	if data := c.find(func(s *span) bool { return s.Name == "produce" || s.Name == "metadata" }); len(data) != 0 {
-		t.Errorf("%d spans of requests for data, which nobody asked for", len(data))
+		t.Errorf("got %d spans for produce and fetch requests, want none", len(data))
 	}
 }
 
@@ -231,7 +231,7 @@ func TestTraceRaisesTheRatioOfOneGroup(t *testing.T) {
 	// This works whichever sidecar the group's clients use.
 	for _, s := range all {
 		node := s.Status().NodeID
-		lab.Eventually(t, "it is known to all", func() bool {
+		lab.Eventually(t, "every sidecar traces the group", func() bool {
 			lab.CommitAndFetch(t, s.Addr(), "orders", "numbers", 1)
 			return len(c.find(func(s *span) bool { return s.Name == "commit numbers" && len(s.ParentSpanId) == 0 && s.node == node })) > 0
 		})
@@ -264,13 +264,13 @@ func TestFailingCollectorIsLoggedOnce(t *testing.T) {
 			kafka := lab.Kafka(t, "", devkafka.DataLimit)
 			i, s := run(t, t.TempDir(), kafka.Addrs())
 			lab.Produce(t, s.Addr(), "t", 0, 1)
-			said := func() int { return strings.Count(i.stderr.String(), "traces cannot be sent") }
-			for offset := int64(1); said() == 0 || offset < 20; offset++ {
+			timesLogged := func() int { return strings.Count(i.stderr.String(), "traces cannot be sent") }
+			for offset := int64(1); timesLogged() == 0 || offset < 20; offset++ {
 				lab.CommitAndFetch(t, s.Addr(), "g", "t", offset)
 			}
 			i.stop(t)
-			if said() != 1 || !strings.Contains(i.stderr.String(), endpoint) {
-				t.Errorf("said %d times\n%s", said(), i.stderr.String())
+			if timesLogged() != 1 || !strings.Contains(i.stderr.String(), endpoint) {
+				t.Errorf("logged %d times, want once\n%s", timesLogged(), i.stderr.String())
 			}
 		})
 	}
@@ -289,7 +289,7 @@ func TestARebalanceIsASpanLinkedToItsMembers(t *testing.T) {
 		"offset_sidecar.cause": "joined", "offset_sidecar.assignor": "cooperative-sticky",
 	} {
 		if got := r.get(attribute); got != want {
-			t.Errorf("%s is %q, not %q", attribute, got, want)
+			t.Errorf("%s is %q, want %q", attribute, got, want)
 		}
 	}
 	var events []string

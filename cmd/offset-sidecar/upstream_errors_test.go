@@ -86,6 +86,7 @@ func TestRejectedPasswordIsNamed(t *testing.T) {
 	text += awaitOutput(t, "rejected the user name or password",
 		"adopt", "--check", "g", "--upstream", addr, "--upstream-config", login, "--config", lab.File(t, "c.yaml", "listen: 127.0.0.1:0"))
 	assertLacks(t, text+i.stderr.String(), "no Kafka", "does not answer", "guessed")
+	assertLacks(t, text, "cannot reach a Kafka broker")
 }
 
 func TestUpstreamTimeoutIsReportedAsTimeout(t *testing.T) {

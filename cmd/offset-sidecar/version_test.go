@@ -14,7 +14,7 @@ func TestDoctorDoesNotGuessAKafkaVersionForOtherBrokers(t *testing.T) {
 	for key, newest := range map[kmsg.Key]int16{kmsg.Produce: 7, kmsg.Fetch: 11, kmsg.ListOffsets: 4, kmsg.Metadata: 8, kmsg.JoinGroup: 6} {
 		versions.SetMaxKeyVersion(int16(key), newest)
 	}
-	for id, want := range map[string]string{"redpanda.0c5e1f6a": "answers, Redpanda", "other": "answers, a Kafka-compatible broker"} {
+	for id, want := range map[string]string{"redpanda.0c5e1f6a": "(Redpanda)", "other": "(a Kafka-compatible broker"} {
 		_, _, text := runDoctor(t, fakeKafka(t, kfake.ClusterID(id), kfake.MaxVersions(versions)).ListenAddrs()[0])
 		if !strings.Contains(text, want) || !strings.Contains(text, "no topic ids") {
 			t.Errorf("cluster id %s: %s", id, text)

@@ -16,12 +16,12 @@ func TestAnUnknownTZIsAnErrorWhereTimesMatter(t *testing.T) {
 		}
 	}
 	if _, _, stderr := call(t, env, "wait", "--timeout", "0s", "--http", "127.0.0.1:1"); strings.Contains(stderr, "TZ") {
-		t.Errorf("a health check: %s", stderr)
+		t.Errorf("wait must ignore TZ: %s", stderr)
 	}
 	i := start(t, env, ephemeral("dev")...)
 	i.sidecar(t)
 	i.stop(t)
 	if log := i.stderr.String(); strings.Count(log, "times are shown in UTC") != 1 {
-		t.Errorf("a sidecar that serves all the same says\n%s", log)
+		t.Errorf("want one time zone warning in the log:\n%s", log)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/identify"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
@@ -82,7 +83,7 @@ func adminGet(c *verb.Invocation, route string) (adminResponse, error) {
 
 func (a adminResponse) decode(into any) error {
 	if err := json.Unmarshal(a.body, into); err != nil {
-		return fmt.Errorf("--admin %s does not answer as a sidecar of this version does: %w", a.addr, err)
+		return fmt.Errorf("invalid response from --admin %s; is it a sidecar of this version? (%w)", a.addr, err)
 	}
 	return nil
 }
@@ -90,9 +91,14 @@ func (a adminResponse) decode(into any) error {
 // groupArg returns the subcommand's single GROUP argument.
 func groupArg(c *verb.Invocation) (string, error) {
 	if len(c.Args) != 1 {
-		return "", exit.UsageError(fmt.Errorf("name one GROUP (see '%s --help')", c.CommandPath()))
+		return "", usageError(c, "expected one GROUP argument")
 	}
 	return c.Args[0], nil
+}
+
+// usageError returns a usage error that points to the subcommand's help.
+func usageError(c *verb.Invocation, message string) error {
+	return exit.UsageError(fmt.Errorf("%s (see '%s --help')", message, c.CommandPath()))
 }
 
 // asYAML converts JSON to block-style YAML.
@@ -120,7 +126,8 @@ func adminAddr(c *verb.Invocation) (string, error) {
 	}
 	addr := config.Admin.Admin
 	if _, port, _ := net.SplitHostPort(addr); addr == "" || port == "0" {
-		return "", exit.UsageError(fmt.Errorf("--admin must be the address of the sidecar's admin pages; its log line \"ready\" names it"))
+		return "", exit.UsageError(errors.New(
+			`--admin must be the sidecar's admin address, which is in its "ready" log line`))
 	}
 	return addr, nil
 }
@@ -128,15 +135,16 @@ func adminAddr(c *verb.Invocation) (string, error) {
 // adminError explains a failed request to the admin API.
 func adminError(addr string, err error) error {
 	if errors.Is(err, syscall.ECONNREFUSED) {
-		return fmt.Errorf("no sidecar answers at --admin %s: is it running, with that --admin? (%w)", addr, err)
+		return fmt.Errorf("cannot reach a sidecar at --admin %s; check that it is running and uses this address (%w)",
+			addr, err)
 	}
-	if what := wrongPortError("--admin", addr, err); what != nil {
-		return what
+	if wrongPort := wrongPortError("--admin", addr, err); wrongPort != nil {
+		return wrongPort
 	}
 	if status := notFound(err); status != nil && !status.NoSuchRoute() { // there is no such group
 		return fmt.Errorf("--admin %s: %s", addr, status.Text)
 	}
-	return fmt.Errorf("asking the sidecar at --admin %s: %w", addr, err)
+	return fmt.Errorf("request to --admin %s failed: %w", addr, err)
 }
 
 // notFound returns the HTTP 404 in err, or nil.
@@ -215,16 +223,17 @@ func wrongPortError(flag, addr string, err error) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), identify.Timeout)
 	defer cancel()
-	what := "a sidecar's " + identify.SidecarHTTPFlag(ctx, addr)
-	switch {
-	case strings.HasSuffix(what, flag):
+	var actual string
+	switch listener := identify.SidecarHTTPFlag(ctx, addr); {
+	case listener == flag:
 		return nil
-	case !strings.HasSuffix(what, " "):
+	case listener != "":
+		actual = "a sidecar's " + listener + " port"
 	case identify.At(ctx, addr, nil).Kafka:
-		what = "a port for Kafka clients"
+		actual = "a port for Kafka clients"
 	default:
 		return nil
 	}
-	usual := map[string]string{"--http": "127.0.0.1:19090", "--admin": "127.0.0.1:19091"}
-	return fmt.Errorf("%s %s is %s: the %s of a sidecar is another port, usually %s (%w)", flag, addr, what, flag, usual[flag], err)
+	return fmt.Errorf("%s %s is %s; the default for %s is %s (%w)",
+		flag, addr, actual, flag, settings.DefaultOf(strings.TrimPrefix(flag, "--")), err)
 }

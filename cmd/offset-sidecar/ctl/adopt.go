@@ -24,7 +24,7 @@ import (
 )
 
 // errCheckFailed makes a failed adoption check exit with 1. The details have already been printed.
-var errCheckFailed = errors.New("the group should not move as it is")
+var errCheckFailed = errors.New("the group is not ready to be migrated")
 
 // AdoptionStatus is the result of 'adopt --check': what would happen if a group's consumers switched to the sidecars.
 type AdoptionStatus struct {
@@ -40,6 +40,7 @@ type AdoptionStatus struct {
 	NotFound         bool   `json:"-"`                    // neither the upstream cluster nor the sidecars know the group
 	Suggestion       string `json:"-"`                    // "did you mean" hint for that case
 	upstreamAddrs    string
+	describeDenied   bool             // the group's Describe ACL is missing, so its offsets cannot be read
 	Members          []member         `json:"members"` // members of the upstream group
 	MissingACLs      []string         `json:"missing_rights"`
 	Positions        []PositionStatus `json:"positions"`
@@ -63,10 +64,11 @@ func Adopt(c *verb.Invocation) error {
 	if !c.IsSet("check") && len(c.Args) > 0 {
 		return adoptEligible(c)
 	} else if !c.IsSet("check") {
-		return migrate("here")(c) // reports the missing argument
+		return migrate(ownerSidecars)(c) // reports the missing argument
 	}
 	if c.Bool("execute") || len(c.Args) > 0 {
-		return exit.UsageError(fmt.Errorf("--check GROUP only asks: leave it out to have groups adopted ('offset-sidecar adopt --execute %s')", phrase.GroupArgs(group)))
+		return exit.UsageError(fmt.Errorf("--check cannot be combined with --execute or other groups; "+
+			"to migrate the group, run 'offset-sidecar adopt --execute %s'", phrase.GroupArgs(group)))
 	}
 	output, err := verb.OutputFormat(c, "table", "json")
 	if err != nil {
@@ -117,19 +119,19 @@ func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarCli
 		return err
 	}
 	s.Upstream = info.version()
-	served := false
+	consumerProtocol := false
 	if sidecarClient != nil {
 		if info, err = sidecarClient.brokerInfo(ctx); err != nil {
 			return err
 		}
-		s.Sidecar, served = info.version(), info.consumerProtocol
+		s.Sidecar, consumerProtocol = info.version(), info.consumerProtocol
 	}
 	listed, complete, err := upstreamClient.listGroups(ctx, &skipped{})
 	if err != nil {
 		return err
 	}
 	topics, err := s.checkGroupACLs(ctx, upstreamClient)
-	if err != nil || slices.Contains(s.MissingACLs, "to describe the group") {
+	if err != nil || s.describeDenied {
 		return err
 	}
 	names := listed.Groups()
@@ -139,7 +141,7 @@ func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarCli
 		if kind := upstreamClient.groupType(ctx, s.Group); kind != "" {
 			s.Protocol = kind
 		}
-		s.ProtocolDisabled = s.Protocol == "consumer" && sidecarClient != nil && !served
+		s.ProtocolDisabled = s.Protocol == "consumer" && sidecarClient != nil && !consumerProtocol
 		members, err := upstreamClient.members(ctx, group)
 		if err != nil {
 			return err
@@ -162,7 +164,7 @@ func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarCli
 				return err
 			}
 		}
-		owners, err := sidecarClient.requestOwners(ctx, "here", []string{s.Group}, true)
+		owners, err := sidecarClient.requestOwners(ctx, ownerSidecars, []string{s.Group}, true)
 		if err != nil && !errors.Is(err, kerr.InvalidRequest) { // InvalidRequest only means that the group cannot migrate
 			return err
 		}
@@ -180,10 +182,11 @@ func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarCli
 func (s *AdoptionStatus) checkGroupACLs(ctx context.Context, upstreamClient *kafkaClient) (topics []string, err error) {
 	described, err := upstreamClient.DescribeGroups(ctx, s.Group)
 	if errors.Is(err, kerr.GroupAuthorizationFailed) {
-		s.MissingACLs = append(s.MissingACLs, "to describe the group")
+		s.describeDenied = true
+		s.MissingACLs = append(s.MissingACLs, "Describe on the group")
 		return nil, nil
 	} else if err != nil {
-		return nil, upstreamClient.wrapErr("describing "+s.Group, err)
+		return nil, upstreamClient.wrapErr("describing group "+s.Group, err)
 	}
 	group := described[s.Group]
 	s.Protocol = string(mirror.ClassicGroup)
@@ -191,7 +194,7 @@ func (s *AdoptionStatus) checkGroupACLs(ctx context.Context, upstreamClient *kaf
 		s.Protocol = "consumer"
 	}
 	if allowed := group.AuthorizedOperations; len(allowed) > 0 && !slices.Contains(allowed, kmsg.ACLOperationRead) {
-		s.MissingACLs = append(s.MissingACLs, "to read the group")
+		s.MissingACLs = append(s.MissingACLs, "Read on the group")
 	}
 	return group.JoinTopics(), nil
 }
@@ -205,7 +208,7 @@ func (s *AdoptionStatus) checkTopicACLs(ctx context.Context, upstreamClient *kaf
 	for _, topic := range found.Sorted() {
 		if errors.Is(topic.Err, kerr.TopicAuthorizationFailed) ||
 			len(topic.AuthorizedOperations) > 0 && !slices.Contains(topic.AuthorizedOperations, kmsg.ACLOperationRead) {
-			s.MissingACLs = append(s.MissingACLs, "to read the topic "+topic.Topic)
+			s.MissingACLs = append(s.MissingACLs, "Read on topic "+topic.Topic)
 		}
 	}
 	return nil
@@ -236,75 +239,107 @@ func (s *AdoptionStatus) setVerdict(mode mirror.Mode) {
 	} else if s.Owner != "" && mode == mirror.Passthrough {
 		mode = mirror.MirrorOffsets
 	}
-	at, known, differ := 0, false, 0
-	for _, p := range s.Positions {
-		if p.Upstream != nil {
-			at++
-		}
-		known = known || p.Sidecar != nil
-		if p.Upstream != nil && (p.Sidecar == nil || *p.Sidecar != *p.Upstream) {
-			differ++
-		}
-	}
-	claimants := claimingClusters(s.Members)
-	switch {
-	case len(claimants) > 0 && len(claimants) == len(s.Members):
-		s.OK, s.Verdict = true, fmt.Sprintf("yes: the sidecars of the cluster %s hold the group already", claimants[0])
-	case s.Group == "" && at > 0 && differ > 0:
-		s.Verdict = fmt.Sprintf("no: the sidecars do not take over the offsets of the group without a name; %s brings them those of the upstream", s.importCommand())
-	case router.ParseOwnership(&s.Owner).Home == group.Adopting.String():
-		s.OK, s.Verdict = true, "yes: the sidecars are taking it over: "+s.Owner
-	case s.Protocol == "share" || s.Protocol == "streams":
-		s.Verdict = fmt.Sprintf("no: it is a %s group, which only your Kafka can serve. It stays at home there, and its members may use a sidecar as they are", s.Protocol)
-	case s.Transactional:
-		s.OK, s.Verdict = true, "yes, but there is no need: it commits in transactions, so it is at home at your Kafka, and its members may move behind the sidecars one by one; "+transactionalWarning
-	case len(s.Members) > 0 && (mode == mirror.Passthrough || mode == mirror.MirrorOffsets && s.Protocol == group.ConsumerType):
-		s.OK, s.Verdict = true, fmt.Sprintf("yes: its %s may move behind the sidecars one by one%s, and stay in the group; once all are there 'offset-sidecar adopt --execute %s' takes it over",
-			phrase.Quantity(len(s.Members), "member"), map[bool]string{true: ", each with group.protocol=classic"}[s.ProtocolDisabled], phrase.GroupArgs(s.Group))
-	case len(s.Members) > 0:
-		s.Verdict = fmt.Sprintf("not yet: it has %s at the upstream, and the sidecars refuse it until those have gone: stop them, then start them with a sidecar as their bootstrap.servers; "+
-			"or move them one by one, with --upstream-offsets passthrough", phrase.Quantity(len(s.Members), "member"))
-	case slices.Contains(s.MissingACLs, "to describe the group"):
-		s.Verdict = "no: without the right to describe the group its positions cannot be taken over, and its consumers would begin at their auto.offset.reset"
-	case known && differ > 0:
-		s.Verdict = fmt.Sprintf("no: the sidecars know the group, and go on from their own positions, of which %d differ; %s brings them those of the upstream", differ, s.importCommand())
-	case known && at < len(s.Positions):
-		s.OK, s.Verdict = true, fmt.Sprintf("yes: the sidecars know the group, and go on from their own positions; the upstream has none in %s", phrase.Quantity(len(s.Positions)-at, "partition"))
-	case known:
-		s.OK, s.Verdict = true, "yes: the sidecars know the group, and are where the upstream is"
-	case at == 0 && s.Protocol == "" && len(s.MissingACLs) == 0:
-		s.NotFound = mode != mirror.Passthrough // in passthrough mode, a group can be adopted before its first consumer starts
-		s.Verdict = "no: there is no such group at the upstream" + cmp.Or(s.Suggestion, ": is its name right?") + " One that is new has nothing to bring, and its consumers begin at their auto.offset.reset"
-	case at == 0:
-		s.OK, s.Verdict = true, "yes: it has committed nothing at the upstream that we may see, so its consumers begin at their auto.offset.reset"
-	case mode == mirror.Off:
-		s.Verdict = fmt.Sprintf("no: --upstream-offsets is off, so its consumers would begin at their auto.offset.reset; %s brings the sidecars the positions of the upstream", s.importCommand())
-	default:
-		s.OK, s.Verdict = true, fmt.Sprintf("yes: its consumers would go on where they were, in %s", phrase.Quantity(at, "partition"))
-		if len(s.MissingACLs) > 0 {
-			s.Verdict += "; without all rights their positions would be kept by the sidecars alone"
-		}
-	}
+	s.OK, s.Verdict = s.verdict(mode)
 	if s.OK && s.ProtocolDisabled && len(s.Members) == 0 {
-		s.Verdict += "; behind a sidecar they need group.protocol=classic"
+		s.Verdict += "; consumers that connect through a sidecar need group.protocol=classic"
 	}
 }
 
-// importCommand returns the command line that imports the group's upstream offsets.
-func (s *AdoptionStatus) importCommand() string {
-	return fmt.Sprintf("'offset-sidecar groups import --from %s --group %s --execute'", s.upstreamAddrs, phrase.ShellQuote(s.Group))
+// verdict reports whether the group can be migrated, and why. It sets NotFound if the group does not exist.
+func (s *AdoptionStatus) verdict(mode mirror.Mode) (ok bool, text string) {
+	upstream, local, differing := s.countOffsets()
+	claimants, members := claimingClusters(s.Members), phrase.Quantity(len(s.Members), "member")
+	switch {
+	case len(claimants) > 0 && len(claimants) == len(s.Members):
+		return true, fmt.Sprintf("yes: sidecar cluster %s has already claimed the group", claimants[0])
+	case s.Group == "" && upstream > 0 && differing > 0:
+		return false, "no: offsets of the empty group id are not imported automatically; " + s.importHint()
+	case router.ParseOwnership(&s.Owner).Home == group.Adopting.String():
+		return true, "yes: the migration is already in progress: " + s.Owner
+	case s.Protocol == "share" || s.Protocol == "streams":
+		return false, "no: " + upstreamOnlyReason(s.Protocol)
+	case s.Transactional:
+		return true, "yes, but there is no need: the upstream cluster owns the group because it commits offsets in " +
+			"transactions, and its members can switch to the sidecars one at a time. " + transactionalWarning
+	case len(s.Members) > 0 &&
+		(mode == mirror.Passthrough || mode == mirror.MirrorOffsets && s.Protocol == group.ConsumerType):
+		protocol := ""
+		if s.ProtocolDisabled {
+			protocol = ", each with group.protocol=classic"
+		}
+		return true, fmt.Sprintf("yes: its %s can switch to the sidecars one at a time while the group keeps running%s; "+
+			"then run 'offset-sidecar adopt --execute %s'", members, protocol, phrase.GroupArgs(s.Group))
+	case len(s.Members) > 0:
+		return false, fmt.Sprintf("not yet: the group has %s upstream, and the sidecars reject it until it is empty. "+
+			"Stop all consumers and restart them with a sidecar as bootstrap.servers, "+
+			"or use --upstream-offsets passthrough for a rolling migration", members)
+	case s.describeDenied:
+		return false, "no: the sidecars need the Describe ACL on the group to import its offsets; " +
+			"without them, consumers would start from auto.offset.reset"
+	case local > 0 && differing > 0:
+		return false, fmt.Sprintf("no: consumers would resume from the sidecars' existing offsets, "+
+			"which differ from the upstream offsets in %s; %s", phrase.Quantity(differing, "partition"), s.importHint())
+	case local > 0 && upstream < len(s.Positions):
+		return true, "yes: consumers will resume from the sidecars' existing offsets; the upstream cluster has none in " +
+			phrase.Quantity(len(s.Positions)-upstream, "partition")
+	case local > 0:
+		return true, "yes: the sidecars already have the same offsets as the upstream cluster"
+	case upstream == 0 && s.Protocol == "" && len(s.MissingACLs) == 0:
+		s.NotFound = mode != mirror.Passthrough // in passthrough mode, a group can be adopted before its first use
+		return false, "no: the upstream cluster has no such group" + cmp.Or(s.Suggestion, "; check the name.") +
+			" A new group needs no migration: its consumers start from auto.offset.reset"
+	case upstream == 0:
+		return true, "yes: no committed offsets are visible upstream, so consumers will start from auto.offset.reset"
+	case mode == mirror.Off:
+		return false, "no: --upstream-offsets is off, so consumers would start from auto.offset.reset; " + s.importHint()
+	}
+	text = "yes: consumers will resume from their committed offsets in " + phrase.Quantity(upstream, "partition")
+	if len(s.MissingACLs) > 0 {
+		text += "; because of missing ACLs, new commits will not be mirrored upstream"
+	}
+	return true, text
+}
+
+// countOffsets returns the number of partitions that have an upstream offset, that have an offset in the sidecars, and
+// whose upstream offset differs from the sidecars' or is missing there.
+func (s *AdoptionStatus) countOffsets() (upstream, local, differing int) {
+	for _, p := range s.Positions {
+		if p.Sidecar != nil {
+			local++
+		}
+		if p.Upstream == nil {
+			continue
+		}
+		upstream++
+		if p.Sidecar == nil || *p.Sidecar != *p.Upstream {
+			differing++
+		}
+	}
+	return upstream, local, differing
+}
+
+// importHint suggests the command that imports the group's upstream offsets.
+func (s *AdoptionStatus) importHint() string {
+	return fmt.Sprintf("to import the upstream offsets, run 'offset-sidecar groups import --from %s --group %s --execute'",
+		s.upstreamAddrs, phrase.ShellQuote(s.Group))
 }
 
 func (s *AdoptionStatus) write(w io.Writer) error {
-	sidecar := "as " + productName(s.Sidecar)
+	sidecar := "running, appears to clients as " + productName(s.Sidecar)
 	switch s.Sidecar {
 	case "":
-		sidecar = "none answers yet"
+		sidecar = "not reachable"
 	case unknownVersion: // it hides some of the upstream's APIs
 		sidecar = "running"
 	}
-	phrase.Fprintf(w, "%s: %s\n\nupstream        %s\nsidecar         %s\nmembers there   %s\nmissing rights  %s\n", phrase.Group(s.Group), s.Verdict, productName(s.Upstream),
-		sidecar, cmp.Or(formatMembers(s.Members), "none"), cmp.Or(strings.Join(s.MissingACLs, ", "), "none"))
+	phrase.Fprintf(w, `%s: %s
+
+upstream          %s
+sidecar           %s
+upstream members  %s
+missing ACLs      %s
+`, phrase.Group(s.Group), s.Verdict, productName(s.Upstream), sidecar,
+		cmp.Or(formatMembers(s.Members), "none"), cmp.Or(strings.Join(s.MissingACLs, ", "), "none"))
 	if len(s.Positions) == 0 {
 		return nil
 	}

@@ -59,21 +59,29 @@ func applyPositions(ctx context.Context, c *verb.Invocation, kafka *kafkaClient,
 	possible := slices.DeleteFunc(slices.Clone(changes), func(c change) bool { return c.inUse })
 	if !c.Bool("execute") || len(possible) == 0 {
 		writeChanges(c.Stdout, changes) // include groups in use: the user may want to stop their consumers
-		held := ""
+		blocked := ""
 		if n := len(changes) - len(possible); n > 0 {
-			held = fmt.Sprintf(", %d in groups that are in use", n)
+			blocked = fmt.Sprintf(", %d blocked by active members", n)
 		}
-		phrase.Fprintf(c.Stdout, "%s to change%s, %d already as requested. Nothing was changed%s.\n", phrase.Quantity(len(possible), "position"), held, same,
-			map[bool]string{true: "; --execute does it"}[len(possible) > 0])
+		phrase.Fprintf(c.Stdout, "%s to change%s, %d already correct. %s\n",
+			phrase.Quantity(len(possible), "offset"), blocked, same, dryRunNotice(len(possible) > 0))
 		return skips.err(len(possible)+same > 0)
 	}
 	done, err := kafka.commit(ctx, possible, byGroup(wanted), skips, c.Progress("groups committed"))
 	writeChanges(c.Stdout, done)
-	phrase.Fprintf(c.Stdout, "%s changed and read back, %d already as requested.\n", phrase.Quantity(len(done), "position"), same)
+	phrase.Fprintf(c.Stdout, "%s changed and verified, %d already correct.\n", phrase.Quantity(len(done), "offset"), same)
 	if err != nil {
-		return fmt.Errorf("after %d of %s: %w", len(done), phrase.Quantity(len(possible), "position"), err)
+		return fmt.Errorf("stopped after %d of %s: %w", len(done), phrase.Quantity(len(possible), "offset"), err)
 	}
 	return skips.err(len(done)+same > 0)
+}
+
+// dryRunNotice returns the last sentence of a dry run. pending means that --execute would change something.
+func dryRunNotice(pending bool) string {
+	if pending {
+		return "Nothing was changed; add --execute to apply."
+	}
+	return "Nothing was changed."
 }
 
 // offsetLookup calls list and returns a function that looks up one partition's result. A failing partition does not
@@ -82,32 +90,32 @@ func (k *kafkaClient) offsetLookup(ctx context.Context, list func(*kadm.Client, 
 	ctx, cancel := context.WithTimeout(ctx, listOffsetsTimeout)
 	defer cancel()
 	found, err := list(k.Client, ctx, topics...)
-	silent := map[string]error{}
+	brokerErrs := map[string]error{}
 	if shards := (*kadm.ShardErrors)(nil); errors.As(err, &shards) {
 		for _, s := range shards.Errs {
-			asked, _ := s.Req.(*kmsg.ListOffsetsRequest)
-			if asked == nil {
+			req, _ := s.Req.(*kmsg.ListOffsetsRequest)
+			if req == nil {
 				continue
 			}
-			for _, t := range asked.Topics {
+			for _, t := range req.Topics {
 				for _, p := range t.Partitions {
-					silent[phrase.Partition(t.Topic, p.Partition)] = s.Err
+					brokerErrs[phrase.Partition(t.Topic, p.Partition)] = s.Err
 				}
 			}
 		}
 	} else if err != nil {
-		return nil, k.wrapErr("looking for offsets", err)
+		return nil, k.wrapErr("listing offsets", err)
 	}
 	return func(topic string, partition int32) (int64, error) {
 		o, exists := found.Lookup(topic, partition)
 		if !exists {
-			o.Err = cmp.Or(silent[phrase.Partition(topic, partition)], found[topic][-1].Err, error(kerr.UnknownTopicOrPartition))
+			o.Err = cmp.Or(brokerErrs[phrase.Partition(topic, partition)], found[topic][-1].Err, error(kerr.UnknownTopicOrPartition))
 		}
 		switch {
 		case errors.Is(o.Err, kerr.LeaderNotAvailable):
-			o.Err = errors.New("no broker leads it now, so where its log begins and ends is not known: is one down?")
+			o.Err = errors.New("the partition has no leader, so its offset range is unknown; is a broker down?")
 		case o.Err != nil && !errors.As(o.Err, new(*kerr.Error)):
-			o.Err = fmt.Errorf("its broker does not answer (%w)", o.Err)
+			o.Err = fmt.Errorf("the partition leader is unreachable (%w)", o.Err)
 		}
 		return o.Offset, o.Err
 	}, nil
@@ -127,7 +135,7 @@ func (k *kafkaClient) dropInvalid(ctx context.Context, all []position, copied bo
 		}
 	}
 	pastEnd := func(position) bool { return false }
-	other := map[string]string{} // reason, by topic
+	pastEndReason := map[string]string{} // by topic
 	if len(found) > 0 {
 		end, err := k.offsetLookup(ctx, (*kadm.Client).ListEndOffsets, found...)
 		if err != nil {
@@ -138,15 +146,16 @@ func (k *kafkaClient) dropInvalid(ctx context.Context, all []position, copied bo
 			if err != nil || p.Offset <= end { // the end of a leaderless partition is unknown
 				return false
 			}
-			if other[p.Topic] == "" || !copied {
-				whose := ""
+			if pastEndReason[p.Topic] == "" || !copied {
+				origin := ""
 				if copied { // this reason also covers the topic's other positions
-					whose = " of " + phrase.Group(p.Group)
+					origin = " of group " + phrase.Group(p.Group)
 					if p.source != "" {
-						whose += " (" + p.source + ")"
+						origin += " (" + p.source + ")"
 					}
 				}
-				other[p.Topic] = fmt.Sprintf("offset %d%s is beyond the end of %s, which is %d", p.Offset, whose, phrase.Partition(p.Topic, p.Partition), end)
+				pastEndReason[p.Topic] = fmt.Sprintf("offset %d%s is past the end of %s (log end offset %d)",
+					p.Offset, origin, phrase.Partition(p.Topic, p.Partition), end)
 			}
 			return true
 		}
@@ -158,7 +167,7 @@ func (k *kafkaClient) dropInvalid(ctx context.Context, all []position, copied bo
 	}
 	suggestions := map[string]string{} // by missing topic named in a file
 	for _, p := range all {
-		if _, asked := suggestions[p.Topic]; !asked && p.source != "" && errors.Is(topics[p.Topic].Err, kerr.UnknownTopicOrPartition) {
+		if _, cached := suggestions[p.Topic]; !cached && p.source != "" && errors.Is(topics[p.Topic].Err, kerr.UnknownTopicOrPartition) {
 			suggestions[p.Topic] = k.suggestTopic(ctx, p.Topic)
 		}
 	}
@@ -169,13 +178,14 @@ func (k *kafkaClient) dropInvalid(ctx context.Context, all []position, copied bo
 		case topic.Err != nil && !errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
 			skips.addPartition(p, "%v", topic.Err)
 		case !exists:
-			skips.addPartition(p, "there is no such partition at %s%s", k.name, suggestions[p.Topic])
+			skips.addPartition(p, "no such partition at %s%s", k.name, suggestions[p.Topic])
 		case p.topicID != nil && topic.ID != (kadm.TopicID{}) && !bytes.Equal(p.topicID, topic.ID[:]):
-			skips.addPartition(p, "the topic was made anew")
-		case copied && other[p.Topic] != "":
-			skips.addPartition(p, "%s: are these offsets of another Kafka, or was the topic made anew?", other[p.Topic])
+			skips.addPartition(p, "the topic has been recreated since that commit")
+		case copied && pastEndReason[p.Topic] != "":
+			skips.addPartition(p, "%s; the offsets may come from another cluster, or the topic was recreated",
+				pastEndReason[p.Topic])
 		case !copied && pastEnd(p):
-			skips.addPartition(p, "%s", other[p.Topic])
+			skips.addPartition(p, "%s", pastEndReason[p.Topic])
 		default:
 			return false
 		}
@@ -213,7 +223,8 @@ func (k *kafkaClient) planChanges(ctx context.Context, wanted []position, skips 
 		switch other := similar[foldName(name)]; {
 		case exists || len(committed) > 0:
 		case other != "":
-			phrase.Fprintf(notices, "%s is new: the group %s that there is has other letters, or letters of other bytes\n", name, other)
+			phrase.Fprintf(notices, "warning: new group %s differs from existing group %s only in case or Unicode form\n",
+				name, other)
 		default:
 			newGroups = append(newGroups, name)
 		}
@@ -262,7 +273,8 @@ func (k *kafkaClient) commit(ctx context.Context, changes []change, wanted map[s
 		}
 		for _, p := range wanted[name] {
 			if now, differs := p.differs(committed); differs && failed == nil && p.unavailable == nil && !refused[phrase.Partition(p.Topic, p.Partition)] {
-				skips.addPartition(p, "%s was read back, not %d: somebody else commits, too", offsetText(now), p.Offset)
+				skips.addPartition(p, "committed %d but read back %s: another client is committing to this group",
+					p.Offset, offsetText(now))
 			}
 		}
 		for _, c := range groups[name] {
@@ -287,17 +299,17 @@ func (k *kafkaClient) commitBatch(ctx context.Context, group string, changes []c
 	}
 	responses, err := k.CommitOffsets(ctx, group, offsets)
 	if err != nil {
-		return 0, k.wrapErr("committing", err)
+		return 0, k.wrapErr("committing offsets", err)
 	}
 	failed := 0
 	responses.EachError(func(o kadm.OffsetResponse) { failed, err = failed+1, o.Err })
 	switch {
 	case errors.Is(err, kerr.UnknownMemberID):
-		return 0, errors.New("it has members now: stop its consumers first")
+		return 0, errors.New("a member has joined the group; stop its consumers first")
 	case errors.Is(err, kerr.CoordinatorNotAvailable):
-		return 0, fmt.Errorf("%w A sidecar answers so for a group that has members in its Kafka: 'offset-sidecar adopt --check %s' tells", k.wrapErr("committing", err), phrase.ShellQuote(group))
+		return 0, withUpstreamMembersHint(k.wrapErr("committing offsets", err), group)
 	case failed == n:
-		return 0, k.wrapErr("committing", err)
+		return 0, k.wrapErr("committing offsets", err)
 	}
 	for _, c := range changes[:n] {
 		if resp, _ := responses.Lookup(c.Topic, c.Partition); resp.Err != nil {
@@ -305,6 +317,12 @@ func (k *kafkaClient) commitBatch(ctx context.Context, group string, changes []c
 		}
 	}
 	return n, nil
+}
+
+// withUpstreamMembersHint adds the likely cause to a coordinator error, which must end in a full stop as kerr's do.
+func withUpstreamMembersHint(err error, group string) error {
+	return fmt.Errorf("%w A sidecar returns this error while the group has members upstream; "+
+		"check with 'offset-sidecar adopt --check %s'", err, phrase.ShellQuote(group))
 }
 
 func writeChanges(w io.Writer, changes []change) {

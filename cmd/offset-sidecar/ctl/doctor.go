@@ -40,7 +40,7 @@ const (
 )
 
 // errChecksFailed makes 'doctor' exit with 1. The findings have already been printed.
-var errChecksFailed = errors.New("something is wrong, see above")
+var errChecksFailed = errors.New("one or more checks failed")
 
 // Finding is one line of output of 'offset-sidecar doctor'.
 type Finding struct {
@@ -60,7 +60,7 @@ type Diagnosis struct {
 type doctor struct {
 	config  *settings.Config
 	running *status.Sidecar // of the sidecar at --admin, nil if there is none
-	kafka   *kafkaClient    // nil if the upstream does not answer
+	kafka   *kafkaClient    // nil if the upstream cluster is unreachable
 
 	brokers   brokerInfo
 	statusErr error // why running is nil
@@ -98,7 +98,8 @@ func Doctor(c *verb.Invocation) error {
 		if complete, err := c.Config("run", settingsOf(s)); err == nil {
 			d.config = complete
 		} else {
-			d.warn("settings", "run the doctor where the sidecar runs, as the same user", "the running sidecar's settings cannot be used: %v", err)
+			d.warn("settings", "run doctor on the sidecar's host or in its container, as the same user",
+				"cannot use the running sidecar's settings: %v", err)
 		}
 	}
 	d.runChecks(ctx)
@@ -122,13 +123,13 @@ func (d *Diagnosis) write(w io.Writer) error {
 func (d *doctor) runChecks(ctx context.Context) {
 	d.checkSidecar()
 	if isDev(d.running) && !d.config.IsSet("upstream") {
-		d.ok("settings", "this is 'dev', with a Kafka of its own: it needs nothing else")
+		d.ok("settings", "the sidecar runs in dev mode with an embedded broker; nothing else to check")
 		return
 	}
 	if err := d.config.Validate(true); err != nil {
 		d.fail("settings", "", "%v", err)
 	} else {
-		d.ok("settings", "fit together%s", d.settingsOriginNote())
+		d.ok("settings", "valid%s", d.settingsOriginNote())
 	}
 	if d.config.ExposesLogin() {
 		d.warn("settings", settings.ExposedLoginHint,
@@ -190,7 +191,7 @@ func (d *doctor) settingsOriginNote() string {
 		}
 	}
 	if len(taken) == 0 {
-		return "; 'offset-sidecar config print' shows them"
+		return "; see 'offset-sidecar config print'"
 	}
 	return "; taken from " + fromRunning + ": " + strings.Join(taken, " ")
 }
@@ -200,20 +201,22 @@ func (d *doctor) checkSidecar() {
 	addr, s := d.config.Admin.Admin, d.running
 	switch {
 	case addr == "" || settings.PortOf(addr) == "0":
-		d.warn("sidecar", "", "unknown whether one runs: --admin is %s", cmp.Or(addr, "off"))
+		d.warn("sidecar", "", "cannot check for a running sidecar: --admin is %s", cmp.Or(addr, "off"))
 		return
 	case s == nil && os.IsTimeout(d.statusErr):
-		d.fail("sidecar", "check whether the process on that port is stopped or overloaded", "the request to --admin %s timed out", addr)
+		d.fail("sidecar", "check whether the process on that port is stopped or overloaded",
+			"the request to --admin %s timed out", addr)
 		return
 	case s == nil:
-		d.ok("sidecar", "none runs with --admin %s yet", addr)
+		d.ok("sidecar", "not running at --admin %s", addr)
 		return
 	case s.Cluster != d.config.Cluster:
-		d.warn("sidecar", "run the doctor with that sidecar's settings, or give this one other ports", "the one at --admin %s belongs to the cluster %s, not %s", addr, s.Cluster, d.config.Cluster)
+		d.warn("sidecar", "run doctor with that sidecar's settings, or choose other ports for this one",
+			"the sidecar at --admin %s belongs to cluster %s, not %s", addr, s.Cluster, d.config.Cluster)
 	case s.ActiveNode == "" && !s.Active:
-		d.fail("sidecar", "see 'offset-sidecar members'", "runs: %s", s.Summary)
+		d.fail("sidecar", "see 'offset-sidecar members'", "running: %s", s.Summary)
 	default:
-		d.ok("sidecar", "runs: %s", s.Summary)
+		d.ok("sidecar", "running: %s", s.Summary)
 	}
 	d.checkMirror(s)
 }
@@ -227,10 +230,11 @@ func (d *doctor) checkMirror(s *status.Sidecar) {
 		d.warn("upstream", s.Upstream.Hint, "%s", s.Upstream.Warning)
 	}
 	if s.Upstream.OffsetsDegraded {
-		d.warn("mirror", "the log names the groups; 'offset-sidecar groups explain GROUP' says more", "offsets at the upstream: %s", s.Upstream.Offsets)
+		d.warn("mirror", "find the affected groups in the log, then run 'offset-sidecar groups explain GROUP'",
+			"upstream offsets: %s", s.Upstream.Offsets)
 		return
 	}
-	d.ok("mirror", "offsets at the upstream: %s", s.Upstream.Offsets)
+	d.ok("mirror", "upstream offsets: %s", s.Upstream.Offsets)
 }
 
 // checkUpstream identifies the server at each --upstream address.
@@ -256,24 +260,25 @@ func (d *doctor) checkUpstream(ctx context.Context) {
 	}
 	if len(sasl) > 0 {
 		slices.Sort(sasl)
-		d.fail("upstream", "give --upstream-config the properties file of a client with a login", "%s wants a login (SASL %s), and the sidecar has none: groups ignore their existing offsets",
+		d.fail("upstream", "set --upstream-config to a client properties file with credentials",
+			"%s requires SASL authentication (%s), and the sidecar has no credentials: groups ignore their existing offsets",
 			reachable[0], strings.Join(slices.Compact(sasl), ", "))
 		return
 	}
 	kafka, err := connect(ctx, "--upstream", strings.Join(reachable, ","), d.config.Upstream.Security)
 	if err != nil {
-		d.fail("upstream", "see the broker's own log", "%v", err)
+		d.fail("upstream", "check the broker's log", "%v", err)
 		return
 	}
 	d.kafka = kafka
 	d.brokers, err = kafka.brokerInfo(ctx)
 	if err != nil {
-		d.fail("upstream", "see the broker's own log", "%v", err)
+		d.fail("upstream", "check the broker's log", "%v", err)
 		return
 	}
-	d.ok("upstream", "%s answers, %s", strings.Join(reachable, ", "), productName(d.brokers.version()))
+	d.ok("upstream", "connected to %s (%s)", strings.Join(reachable, ", "), productName(d.brokers.version()))
 	if len(d.brokers.versions) > 1 {
-		d.warn("upstream", "", "its brokers have several versions; clients get what all of them support")
+		d.warn("upstream", "", "brokers run different versions; clients get only the APIs that all of them support")
 	}
 }
 
@@ -281,7 +286,7 @@ func (d *doctor) checkUpstream(ctx context.Context) {
 func (d *doctor) checkBrokers(ctx context.Context) {
 	meta, err := d.kafka.BrokerMetadata(ctx)
 	if err != nil {
-		d.fail("brokers", "", "%v", d.kafka.wrapErr("asking for the brokers", err))
+		d.fail("brokers", "", "%v", d.kafka.wrapErr("listing brokers", err))
 		return
 	}
 	bad := false
@@ -290,13 +295,13 @@ func (d *doctor) checkBrokers(ctx context.Context) {
 		if server := identify.At(ctx, addr, d.config.Upstream.Security); !server.Kafka {
 			bad = true
 			if !server.LoginFailed {
-				server.Fix = "its advertised.listeners must name an address that this machine reaches; " + server.Fix
+				server.Fix = "the broker's advertised.listeners must be reachable from this host; " + server.Fix
 			}
-			d.fail("brokers", server.Fix, "broker %d says that it is at %s: %s", b.NodeID, addr, server.Problem)
+			d.fail("brokers", server.Fix, "broker %d advertises %s: %s", b.NodeID, addr, server.Problem)
 		}
 	}
 	if !bad {
-		d.ok("brokers", "%s, at addresses that can be reached from here", phrase.Quantity(len(meta.Brokers), "broker"))
+		d.ok("brokers", "%s, all reachable", phrase.Quantity(len(meta.Brokers), "broker"))
 	}
 }
 
@@ -304,7 +309,7 @@ func (d *doctor) checkBrokers(ctx context.Context) {
 func (d *doctor) checkTopics(ctx context.Context) {
 	meta, err := d.kafka.Metadata(kadm.WithAuthorizedOps(ctx))
 	if err != nil {
-		d.fail("topics", "", "%v", d.kafka.wrapErr("asking for the topics", err))
+		d.fail("topics", "", "%v", d.kafka.wrapErr("listing topics", err))
 		return
 	}
 	d.checkTopicIDs(meta.Topics)
@@ -321,11 +326,14 @@ func (d *doctor) checkTopics(ctx context.Context) {
 	}
 	switch {
 	case seen == 0:
-		d.warn("topics", "if there should be some: a client without a password is User:ANONYMOUS to Kafka, and needs DESCRIBE on them", "none can be seen")
+		d.warn("topics", "if topics exist, grant Describe on them; an unauthenticated client is User:ANONYMOUS",
+			"no topics are visible")
 	case len(denied) > 0:
-		d.warn("topics", "clients with a name of their own may; others need READ on them", "%d of %d may not be read by the sidecar: %s", len(denied), seen, phrase.ShortList(denied, " and "))
+		d.warn("topics", "grant Read on them, unless clients authenticate with their own credentials",
+			"the sidecar has no Read ACL on %d of %s: %s",
+			len(denied), phrase.Quantity(seen, "topic"), phrase.ShortList(denied, " and "))
 	default:
-		d.ok("topics", "%s can be seen and read", phrase.Quantity(seen, "topic"))
+		d.ok("topics", "%s, all readable", phrase.Quantity(seen, "topic"))
 	}
 }
 
@@ -346,7 +354,7 @@ func (d *doctor) checkTopicIDs(topics kadm.TopicDetails) {
 // checkGroups checks the prerequisites of --upstream-offsets: group ACLs, and no direct consumers in the groups.
 func (d *doctor) checkGroups(ctx context.Context) {
 	if !d.config.Mirror.Modes.Any() {
-		d.ok("groups", "no right to groups is needed (--upstream-offsets off)")
+		d.ok("groups", "no group ACLs are needed (--upstream-offsets off)")
 		return
 	}
 	own := settings.InternalGroupPrefix + d.config.Cluster
@@ -361,16 +369,26 @@ func (d *doctor) checkGroups(ctx context.Context) {
 	if err = cmp.Or(err, described[own].Err); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		fix := "check the broker's log"
 		if mirror.IsMoving(err) {
-			fix = "if it has just started, wait a minute; else see its log: often offsets.topic.replication.factor is higher than the number of brokers"
+			fix = "if the broker has just started, wait a minute; otherwise check its log: " +
+				"offsets.topic.replication.factor may exceed the number of brokers"
 		}
 		d.warn("groups", fix,
-			"your Kafka does not answer for them, so a group that is new here waits for its offsets from there: %v", d.kafka.wrapErr("describing one", err))
+			"the upstream group coordinator is unavailable, so new groups wait for their offsets to be imported: %v",
+			d.kafka.wrapErr("describing group "+own, err))
 		return
 	}
-	var silent skipped
-	listed, complete, err := d.kafka.listGroups(ctx, &silent)
-	if !complete {
-		d.warn("groups", "", "%v", cmp.Or(err, silent.err(false)))
+	d.checkUpstreamMembers(ctx)
+}
+
+// checkUpstreamMembers looks for upstream groups that have direct consumers or are claimed by a sidecar cluster.
+func (d *doctor) checkUpstreamMembers(ctx context.Context) {
+	var failedBrokers skipped
+	listed, _, err := d.kafka.listGroups(ctx, &failedBrokers)
+	if err != nil {
+		d.warn("groups", "", "%v", err)
+	}
+	for _, broker := range failedBrokers {
+		d.warn("groups", "", "cannot list %s: %s", broker.what, broker.why)
 	}
 	var used []string
 	claimants, relayed := map[string]int{}, d.relayedGroups()
@@ -380,25 +398,29 @@ func (d *doctor) checkGroups(ctx context.Context) {
 			continue
 		}
 		members, err := d.kafka.members(ctx, listed[name])
-		held := claimingClusters(members)
-		for _, cluster := range held {
+		claims := claimingClusters(members)
+		for _, cluster := range claims {
 			claimants[cluster]++
 		}
-		if err == nil && len(members) > len(held) {
+		if err == nil && len(members) > len(claims) {
 			used = append(used, name)
 		}
 	}
 	for _, cluster := range slices.Sorted(maps.Keys(claimants)) {
 		if cluster == d.config.Cluster {
-			d.ok("groups", "%s held in your Kafka by the sidecars of this cluster", phrase.Quantity(claimants[cluster], "group"))
+			d.ok("groups", "%s claimed upstream by this sidecar cluster", phrase.Quantity(claimants[cluster], "group"))
 		} else {
-			d.warn("groups", "two clusters of sidecars must not share a group: only the last one to use it writes its offsets", "%s held in your Kafka by the sidecars of the cluster %s", phrase.Quantity(claimants[cluster], "group"), cluster)
+			d.warn("groups", "do not share a group between sidecar clusters: only the last one to use it mirrors its offsets",
+				"%s claimed upstream by sidecar cluster %s", phrase.Quantity(claimants[cluster], "group"), cluster)
 		}
 	}
 	if len(used) > 0 {
-		d.warn("groups", "stop those consumers, or move them one by one: 'offset-sidecar adopt --check "+phrase.ShellQuote(used[0])+"' says how", "used by consumers that connect to Kafka directly; the sidecars do not serve them until those consumers have gone: %s", phrase.ShortList(used, " and "))
+		d.warn("groups", "stop those consumers, or see 'offset-sidecar adopt --check "+phrase.ShellQuote(used[0])+
+			"' for a rolling migration",
+			"the sidecars reject groups that have consumers connected directly to the upstream cluster: %s",
+			phrase.ShortList(used, " and "))
 	} else if len(claimants) == 0 {
-		d.ok("groups", "may be read and written in your Kafka, and have no other users")
+		d.ok("groups", "group ACLs are sufficient, and no group has direct consumers upstream")
 	}
 }
 
@@ -423,11 +445,11 @@ func (d *doctor) relayedGroups() map[string]bool {
 func (d *doctor) checkClock(ctx context.Context) {
 	req := kmsg.NewPtrDescribeQuorumRequest()
 	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: "__cluster_metadata", Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}}}}
-	asked := time.Now()
+	sent := time.Now()
 	resp, err := req.RequestWith(ctx, d.kafka.raw)
-	answered := time.Now()
+	received := time.Now()
 	if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		d.ok("clock", "not compared: this Kafka does not tell its own")
+		d.ok("clock", "not checked: the upstream cluster does not report its time")
 		return
 	}
 	p := resp.Topics[0].Partitions[0]
@@ -435,28 +457,34 @@ func (d *doctor) checkClock(ctx context.Context) {
 		if voter.ReplicaID != p.LeaderID || voter.LastFetchTimestamp <= 0 {
 			continue
 		}
-		theirs := time.UnixMilli(voter.LastFetchTimestamp)
+		remote := time.UnixMilli(voter.LastFetchTimestamp)
 		skew := time.Duration(0)
-		if theirs.Before(asked) {
-			skew = asked.Sub(theirs)
-		} else if theirs.After(answered) {
-			skew = answered.Sub(theirs)
+		if remote.Before(sent) {
+			skew = sent.Sub(remote)
+		} else if remote.After(received) {
+			skew = received.Sub(remote)
 		}
 		if skew = skew.Round(time.Millisecond); skew.Abs() >= maxClockSkew {
-			d.warn("clock", "set both by NTP: the times of commits and the retention of offsets depend on it", "ours is %v %s Kafka's", skew.Abs(), map[bool]string{true: "ahead of", false: "behind"}[skew > 0])
+			direction := "behind"
+			if skew > 0 {
+				direction = "ahead of"
+			}
+			d.warn("clock", "synchronize both clocks with NTP: commit timestamps and offset retention depend on them",
+				"the local clock is %v %s the upstream cluster's", skew.Abs(), direction)
 		} else {
-			d.ok("clock", "as Kafka's, within %v", max(skew.Abs(), answered.Sub(asked)).Round(time.Millisecond))
+			d.ok("clock", "within %v of the upstream cluster's clock",
+				max(skew.Abs(), received.Sub(sent)).Round(time.Millisecond))
 		}
 		return
 	}
-	d.ok("clock", "not compared: this Kafka does not tell its own")
+	d.ok("clock", "not checked: the upstream cluster does not report its time")
 }
 
 // checkDisk checks the data directory, or its nearest existing ancestor.
 func (d *doctor) checkDisk() {
 	dir := d.config.DataDir
 	if dir == "" {
-		d.ok("disk", "none is needed (--role client)")
+		d.ok("disk", "no data directory is needed (--role client)")
 		return
 	}
 	existing := dir
@@ -464,7 +492,7 @@ func (d *doctor) checkDisk() {
 		if info, err := os.Stat(existing); err == nil && info.IsDir() {
 			break
 		} else if err == nil {
-			d.fail("disk", "choose another --data-dir", "%s is no directory", existing)
+			d.fail("disk", "choose another --data-dir", "%s is not a directory", existing)
 			return
 		} else if !errors.Is(err, os.ErrNotExist) || existing == filepath.Dir(existing) {
 			d.fail("disk", "choose another --data-dir", "%v", err)
@@ -473,24 +501,26 @@ func (d *doctor) checkDisk() {
 		existing = filepath.Dir(existing)
 	}
 	if err := settings.CheckWritable(existing); err != nil {
-		d.fail("disk", fmt.Sprintf("let user %d write there, or choose another --data-dir", os.Geteuid()), "%s cannot be written: %v", existing, err)
+		d.fail("disk", fmt.Sprintf("give user %d write access, or choose another --data-dir", os.Geteuid()),
+			"%s is not writable: %v", existing, err)
 		return
 	}
 	free, total, err := store.Space(existing)
 	floor := store.Floor(settings.MinFreeBytes, total) + store.FullMargin
-	switch text := fmt.Sprintf("%s can be written, %d MiB are free", dir, free>>20); {
+	switch text := fmt.Sprintf("%s is writable, %d MiB free", dir, free>>20); {
 	case err != nil:
 		d.warn("disk", "", "%s: %v", existing, err)
 	case free < floor:
-		d.fail("disk", fmt.Sprintf("make room, or choose another --data-dir: with less than %d MiB free, commits are refused", floor>>20), "%s", text)
+		fix := fmt.Sprintf("free up space or choose another --data-dir: commits are rejected below %d MiB", floor>>20)
+		d.fail("disk", fix, "%s", text)
 	case free < lowDiskBytes:
-		d.warn("disk", "make room before it is full", "%s", text)
+		d.warn("disk", "free up space before the disk fills", "%s", text)
 	default:
 		d.ok("disk", "%s", text)
 	}
 }
 
-// checkPorts looks for ports that other processes hold.
+// checkPorts looks for ports that other processes are using.
 func (d *doctor) checkPorts() {
 	ours, free := []string{}, []string{}
 	check := func(flag, addr, network string, running string) {
@@ -505,7 +535,8 @@ func (d *doctor) checkPorts() {
 		case err == nil:
 			free = append(free, addr)
 		case errors.Is(err, syscall.EADDRINUSE) && len(d.config.Peers.Join) == 0 && !d.config.IsSet(strings.TrimPrefix(flag, "--")) && (flag == "--gossip" || flag == "--peer"):
-			d.warn("ports", "set --gossip and --peer if other sidecars are to join this one", "%s %s is in use, perhaps by another sidecar: this one would run alone", flag, addr)
+			d.warn("ports", "set --gossip and --peer if other sidecars need to join this one",
+				"%s %s is in use, possibly by another sidecar; this sidecar would run standalone", flag, addr)
 		default:
 			d.fail("ports", "", "%v", settings.BindError(flag, addr, err))
 		}
@@ -527,7 +558,7 @@ func (d *doctor) checkPorts() {
 		check("--peer", d.config.Peers.Peer, "tcp", s.Peer)
 	}
 	if len(ours) > 0 {
-		d.ok("ports", "of the running sidecar: %s", strings.Join(slices.Compact(ours), " "))
+		d.ok("ports", "used by the running sidecar: %s", strings.Join(slices.Compact(ours), " "))
 	}
 	if len(free) > 0 {
 		d.ok("ports", "free: %s", strings.Join(slices.Compact(free), " "))
@@ -552,18 +583,19 @@ func bindOnce(network, addr string) error {
 // checkPeers resolves the names in --join and checks that the peers accept connections.
 func (d *doctor) checkPeers(ctx context.Context) {
 	if len(d.config.Peers.Join) == 0 {
-		d.ok("peers", "none: a single sidecar has no failover (--join)")
+		d.ok("peers", "--join is not set; a single sidecar has no failover")
 		return
 	}
-	var answered, silent []string
+	var reachable, unreachable []string
 	for _, join := range d.config.Peers.Join {
 		host, port, _ := net.SplitHostPort(join)
-		looking, cancel := context.WithTimeout(ctx, settings.LookupTimeout)
-		found, err := net.DefaultResolver.LookupHost(looking, host)
+		lookupCtx, cancel := context.WithTimeout(ctx, settings.LookupTimeout)
+		found, err := net.DefaultResolver.LookupHost(lookupCtx, host)
 		cancel()
 		if err != nil {
 			server := identify.Unreachable(host, err)
-			d.fail("peers", server.Fix+"; a headless Service has a name only once a pod is there (publishNotReadyAddresses)", "--join %s: %s", join, server.Problem)
+			d.fail("peers", server.Fix+"; a headless Service resolves only once it has a pod (see publishNotReadyAddresses)",
+				"--join %s: %s", join, server.Problem)
 			continue
 		}
 		for _, ip := range found[:min(len(found), maxChecked)] {
@@ -574,16 +606,17 @@ func (d *doctor) checkPeers(ctx context.Context) {
 			if conn, err := identify.Dial(ctx, addr, nil); err == nil {
 				_ = memberlist.AddLabelHeaderToStream(conn, d.config.Cluster) // without the label, the peer would log an unknown client
 				_ = conn.Close()
-				answered = append(answered, addr)
+				reachable = append(reachable, addr)
 			} else {
-				silent = append(silent, fmt.Sprintf("%s (%s)", addr, identify.Unreachable(ip, err).Problem))
+				unreachable = append(unreachable, fmt.Sprintf("%s (%s)", addr, identify.Unreachable(ip, err).Problem))
 			}
 		}
 	}
-	if len(silent) > 0 {
-		d.warn("peers", "start them, or make their --gossip reachable from here, by TCP and UDP", "no answer from %s", phrase.ShortList(silent, " and "))
+	if len(unreachable) > 0 {
+		d.warn("peers", "start these peers, or open their --gossip port to this host for TCP and UDP",
+			"cannot reach %s", phrase.ShortList(unreachable, " and "))
 	}
-	if len(answered) > 0 {
-		d.ok("peers", "reached: %s", phrase.ShortList(answered, " and "))
+	if len(reachable) > 0 {
+		d.ok("peers", "reachable: %s", phrase.ShortList(reachable, " and "))
 	}
 }

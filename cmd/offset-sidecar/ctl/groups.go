@@ -80,7 +80,7 @@ func groupsExport(c *verb.Invocation) error {
 			if utf8.ValidString(p.Group) {
 				return false
 			}
-			skips.addPartition(p, "the group's name is no UTF-8, which JSON does not have: take --format csv")
+			skips.addPartition(p, "the group id is not valid UTF-8, which JSON requires; use --format csv")
 			return true
 		})
 	}
@@ -94,7 +94,8 @@ func groupsExport(c *verb.Invocation) error {
 	if err := os.WriteFile(c.String("output"), content.Bytes(), 0o644); err != nil {
 		return fmt.Errorf("--output: %w", err)
 	}
-	phrase.Fprintf(c.Stdout, "%s of %s written to %s\n", phrase.Quantity(len(all), "position"), phrase.Quantity(len(byGroup(all)), "group"), c.String("output"))
+	phrase.Fprintf(c.Stdout, "Exported %s of %s to %s\n",
+		phrase.Quantity(len(all), "offset"), phrase.Quantity(len(byGroup(all)), "group"), c.String("output"))
 	return skips.err(len(all) > 0)
 }
 
@@ -113,7 +114,7 @@ func formatOf(c *verb.Invocation, path string) (string, error) {
 // groupsImport implements 'groups import'. If any part of the file is ambiguous, nothing is changed.
 func groupsImport(c *verb.Invocation) error {
 	if (len(c.Args) == 1) == (c.String("from") != "") || len(c.Args) > 1 {
-		return exit.UsageError(fmt.Errorf("give one FILE, or --from HOST:PORT (see '%s --help')", c.CommandPath()))
+		return usageError(c, "expected either one FILE or --from HOST:PORT")
 	}
 	ctx, stop := c.Interruptible()
 	defer stop()
@@ -168,21 +169,22 @@ func readImportSource(ctx context.Context, c *verb.Invocation, skips *skipped) (
 	if err != nil {
 		return nil, err
 	}
-	phrase.Fprintf(c.Stdout, "%s: %s of %s", path, phrase.Quantity(len(all), "row"), phrase.Quantity(len(byGroup(all)), "group"))
+	phrase.Fprintf(c.Stdout, "%s: %s in %s", path, phrase.Quantity(len(all), "row"), phrase.Quantity(len(byGroup(all)), "group"))
 	if uncommittedRows > 0 {
-		phrase.Fprintf(c.Stdout, ", and %d without an offset", uncommittedRows)
+		phrase.Fprintf(c.Stdout, "; ignored %s without an offset", phrase.Quantity(uncommittedRows, "more row"))
 	}
 	before := len(all)
 	if all = slices.DeleteFunc(all, func(p position) bool { return strings.HasPrefix(p.Group, settings.InternalGroupPrefix) }); len(all) < before {
-		phrase.Fprintf(c.Stdout, ", of which %d of the sidecars' own mark are left out", before-len(all)) // Kafka's tools include the internal groups
+		// Kafka's tools list the internal groups too.
+		phrase.Fprintf(c.Stdout, "; ignored %s of the sidecars' internal groups", phrase.Quantity(before-len(all), "row"))
 	}
 	unmatched := unmatchedPatterns(patterns, slices.Collect(maps.Keys(byGroup(all))), path, "")
 	if all = slices.DeleteFunc(all, func(p position) bool { return !matchesAny(patterns, p.Group) }); len(patterns) > 0 {
-		phrase.Fprintf(c.Stdout, "; %d of such a --group", len(all))
+		phrase.Fprintf(c.Stdout, "; %d selected by --group", len(all))
 	}
 	fmt.Fprintln(c.Stdout)
 	if len(all) == 0 {
-		return nil, cmp.Or(unmatched.err(false), fmt.Errorf("%s has no positions", path))
+		return nil, cmp.Or(unmatched.err(false), fmt.Errorf("%s contains no offsets", path))
 	}
 	*skips = append(*skips, unmatched...)
 	return all, nil
@@ -196,7 +198,8 @@ func matchesAny(patterns []string, group string) bool {
 func unmatchedPatterns(patterns, groups []string, where, hint string) (reported skipped) {
 	for _, pattern := range patterns {
 		if !slices.ContainsFunc(groups, func(name string) bool { return mirror.Matches(pattern, name) }) {
-			reported.add("--group "+phrase.ShellQuote(pattern), fmt.Errorf("%s has no group that fits%s", where, cmp.Or(phrase.DidYouMean(pattern, groups), hint)))
+			reported.add("--group "+phrase.ShellQuote(pattern),
+				fmt.Errorf("%s has no matching group%s", where, cmp.Or(phrase.DidYouMean(pattern, groups), hint)))
 		}
 	}
 	return reported
@@ -216,7 +219,7 @@ func (k *kafkaClient) listGroups(ctx context.Context, skips *skipped) (listed ka
 	listed, err = k.ListGroups(ctx)
 	if shards := (*kadm.ShardErrors)(nil); errors.As(err, &shards) && !shards.AllFailed {
 		for _, s := range shards.Errs {
-			skips.add(fmt.Sprintf("the groups of broker %d", s.Broker.NodeID), s.Err)
+			skips.add(fmt.Sprintf("groups on broker %d", s.Broker.NodeID), s.Err)
 		}
 		return listed, false, nil
 	}
@@ -236,7 +239,8 @@ func (k *kafkaClient) fetchPositions(ctx context.Context, patterns []string, ski
 		return g.ProtocolType == "share" || strings.HasPrefix(name, settings.InternalGroupPrefix)
 	})
 	if complete {
-		unmatched := unmatchedPatterns(patterns, listed.Groups(), k.name, "; a sidecar does not list those that nobody has used through one yet")
+		unmatched := unmatchedPatterns(patterns, listed.Groups(), k.name,
+			"; a sidecar lists only groups that have been used through the sidecars")
 		if len(patterns) > 0 && len(unmatched) == len(patterns) {
 			return nil, unmatched.err(false)
 		}
@@ -263,10 +267,10 @@ func (k *kafkaClient) committedOffsets(ctx context.Context, group string) (kadm.
 		return kadm.OffsetResponses{}, nil
 	}
 	if errors.Is(err, kerr.NotCoordinator) {
-		return nil, fmt.Errorf("%w A sidecar answers so for a group that has members in its Kafka: 'offset-sidecar adopt --check %s' tells", k.wrapErr("reading the offsets of "+phrase.Group(group), err), phrase.ShellQuote(group))
+		return nil, withUpstreamMembersHint(k.wrapErr("fetching offsets of group "+phrase.Group(group), err), group)
 	}
 	if err != nil {
-		return nil, k.wrapErr("reading the offsets of "+phrase.Group(group), err)
+		return nil, k.wrapErr("fetching offsets of group "+phrase.Group(group), err)
 	}
 	committed.DeleteFunc(func(o kadm.OffsetResponse) bool { return o.At < 0 })
 	return committed, nil
@@ -302,7 +306,7 @@ func (k *kafkaClient) describeTopics(ctx context.Context, names []string) (kadm.
 		return topics, nil
 	}
 	if err != nil {
-		return nil, k.wrapErr("looking for the topics", err)
+		return nil, k.wrapErr("describing topics", err)
 	}
 	return topics, nil
 }
@@ -324,7 +328,7 @@ func (k *kafkaClient) dropMissingPartitions(ctx context.Context, all []position,
 		return true
 	})
 	if len(gone) > 0 {
-		skips.add(strings.Join(slices.Sorted(maps.Keys(gone)), ", "), fmt.Errorf("there is no such partition at %s", k.name))
+		skips.add(strings.Join(slices.Sorted(maps.Keys(gone)), ", "), fmt.Errorf("no such partition at %s", k.name))
 	}
 	return all, nil
 }

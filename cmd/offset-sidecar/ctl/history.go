@@ -75,21 +75,21 @@ func partitionHint(topic string) string {
 	if parts == nil {
 		return ""
 	}
-	return fmt.Sprintf("partition %s of %s is --topic %s:%s", parts[2], parts[1], parts[1], parts[2])
+	return fmt.Sprintf("for partition %s of topic %s, use --topic %s:%s", parts[2], parts[1], parts[1], parts[2])
 }
 
 // parseTopicFlag parses --topic. The partition is -1 if none is given.
 func parseTopicFlag(c *verb.Invocation) (topic string, partition int32, err error) {
 	topic, number, one := strings.Cut(c.String("topic"), ":") // topic names cannot contain a colon
 	if strings.ContainsAny(topic, ", *?") {                   // nor these characters
-		return "", -1, exit.UsageError(fmt.Errorf("--topic %q is not the name of one topic", topic))
+		return "", -1, exit.UsageError(fmt.Errorf("--topic %q must name a single topic", topic))
 	}
 	if !one {
 		return topic, -1, nil
 	}
 	n, err := strconv.ParseInt(number, 10, 32)
 	if err != nil || n < 0 || topic == "" {
-		return "", -1, exit.UsageError(fmt.Errorf("--topic %q is not TOPIC or TOPIC:PARTITION", c.String("topic")))
+		return "", -1, exit.UsageError(fmt.Errorf("--topic %q must be TOPIC or TOPIC:PARTITION", c.String("topic")))
 	}
 	return topic, int32(n), nil
 }

@@ -12,6 +12,6 @@ import (
 func TestPrintedTimeIsValidInput(t *testing.T) {
 	at := time.Now().Truncate(time.Second)
 	if got, err := phrase.ParseTime(admin.FormatTime(at), at); err != nil || !got.Equal(at) {
-		t.Errorf("%s is read as %s (%v)", admin.FormatTime(at), got, err)
+		t.Errorf("ParseTime(%q) = %s, %v; want %s", admin.FormatTime(at), got, err, at)
 	}
 }

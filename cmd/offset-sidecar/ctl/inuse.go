@@ -42,7 +42,8 @@ func waitUntilEmpty(ctx context.Context, c *verb.Invocation, k *kafkaClient, gro
 			}
 			if !reported {
 				reported = true
-				phrase.Fprintf(c.Stderr, "waiting for up to %v until %s has no members; now it has %s, %s\n", k.waited, phrase.Group(name), phrase.Quantity(len(members), "member"), formatMembers(members))
+				phrase.Fprintf(c.Stderr, "waiting up to %v for group %s to become empty; it has %s, %s\n",
+					k.waited, phrase.Group(name), phrase.Quantity(len(members), "member"), formatMembers(members))
 			}
 			select {
 			case <-ctx.Done():
@@ -57,24 +58,27 @@ func waitUntilEmpty(ctx context.Context, c *verb.Invocation, k *kafkaClient, gro
 // inUseError returns an error that names a group's members and, if they may have been killed, when they will expire.
 func (k *kafkaClient) inUseError(id string, members []member) error {
 	if claimants := claimingClusters(members); len(claimants) == len(members) {
-		return fmt.Errorf("it is held by the sidecars of the cluster %s, which write its offsets here: do it there instead (--bootstrap, with the address of one of them)", phrase.Escape(claimants[0]))
+		return fmt.Errorf("the group is claimed by sidecar cluster %s, which mirrors its offsets to this Kafka cluster; "+
+			"set --bootstrap to one of those sidecars instead", phrase.Escape(claimants[0]))
 	}
 	alive, expiresIn := k.memberLiveness(id, members)
-	text := fmt.Sprintf("it has %s, %s: stop its consumers first", phrase.Quantity(len(members), "member"), formatMembers(members))
+	text := fmt.Sprintf("the group has %s, %s; stop its consumers first",
+		phrase.Quantity(len(members), "member"), formatMembers(members))
 	switch {
 	case alive:
 	case expiresIn == 0:
-		text += ". One that was killed is removed when its session.timeout.ms is over, mostly after 45s: try again then, or now with --execute --wait 1m"
+		text += ". A killed consumer remains a member until session.timeout.ms expires (45s by default): " +
+			"retry then, or use --execute --wait 1m"
 	default:
-		enough := (expiresIn.Truncate(10*time.Second) + 20*time.Second).String()
-		text += fmt.Sprintf(". If they were killed, they are removed by %s, in %v: try again then, or now with --execute --wait %s",
-			time.Now().Add(expiresIn).Format("15:04:05Z07:00"), expiresIn.Round(time.Second), strings.Replace(enough, "m0s", "m", 1))
+		wait := (expiresIn.Truncate(10*time.Second) + 20*time.Second).String()
+		text += fmt.Sprintf(". If they were killed, their sessions expire by %s, in %v: retry then, or use --execute --wait %s",
+			time.Now().Add(expiresIn).Format("15:04:05Z07:00"), expiresIn.Round(time.Second), strings.Replace(wait, "m0s", "m", 1))
 	}
 	return errors.New(text)
 }
 
 // memberLiveness asks the local sidecar's admin API for the members' last heartbeats, which the Kafka protocol does not
-// expose, and sets their lastHeardNote. It reports whether any member was heard from during --wait, and how long it
+// expose, and sets their heartbeatNote. It reports whether any member was heard from during --wait, and how long it
 // takes until all of them expire if they stay silent.
 func (k *kafkaClient) memberLiveness(id string, members []member) (alive bool, expiresIn time.Duration) {
 	r := coordinator.Report{}
@@ -87,7 +91,7 @@ func (k *kafkaClient) memberLiveness(id string, members []member) (alive bool, e
 				continue
 			}
 			silent := max(0, r.Now.Sub(m.Heard))
-			members[i].lastHeardNote = fmt.Sprintf(" (last heard from %v ago)", silent.Round(time.Second))
+			members[i].heartbeatNote = fmt.Sprintf(" (last heartbeat %v ago)", silent.Round(time.Second))
 			alive = alive || silent < k.waited
 			expiresIn = max(expiresIn, time.Duration(m.SessionTimeout)*time.Millisecond-silent)
 		}

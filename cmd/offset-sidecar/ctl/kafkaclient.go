@@ -67,13 +67,15 @@ func connect(ctx context.Context, flag, addrs string, security *upstream.Securit
 		switch server := identify.At(ctx, seeds[0], security); {
 		case ctx.Err() != nil:
 		case len(server.SASL) > 0 && flag == "--upstream":
-			return nil, fmt.Errorf("%s wants a login (SASL %s): give --upstream-config the properties file of a client that has one", k.name, strings.Join(server.SASL, ", "))
+			return nil, fmt.Errorf("%s requires SASL authentication (%s); "+
+				"set --upstream-config to a client properties file with credentials", k.name, strings.Join(server.SASL, ", "))
 		case len(server.SASL) > 0:
-			return nil, fmt.Errorf("%s wants a login (SASL %s), which %s cannot give: ask a sidecar in front of it", k.name, strings.Join(server.SASL, ", "), flag)
+			return nil, fmt.Errorf("%s requires SASL authentication (%s), which %s does not support; "+
+				"connect through a sidecar instead", k.name, strings.Join(server.SASL, ", "), flag)
 		case server.LoginFailed:
-			return nil, fmt.Errorf("cannot log in at %s: %s; %s", k.name, server.Problem, server.Fix)
+			return nil, fmt.Errorf("cannot authenticate to %s: %s; %s", k.name, server.Problem, server.Fix)
 		case !server.Kafka:
-			return nil, fmt.Errorf("no Kafka answers at %s: %s; %s", k.name, server.Problem, server.Fix)
+			return nil, fmt.Errorf("cannot reach a Kafka broker at %s: %s; %s", k.name, server.Problem, server.Fix)
 		}
 		return nil, k.wrapErr("connecting", err)
 	}
@@ -90,7 +92,8 @@ func bootstrap(ctx context.Context, c *verb.Invocation) (*kafkaClient, error) {
 	if addrs == "" {
 		host, port, _ := net.SplitHostPort(config.Proxy.Listen)
 		if port == "0" {
-			return nil, exit.UsageError(errors.New("--bootstrap is missing: the sidecar's log line \"ready\" has its address, as listen"))
+			return nil, exit.UsageError(errors.New(
+				`--bootstrap is missing; use the listen address from the sidecar's "ready" log line`))
 		}
 		addrs = net.JoinHostPort(cmp.Or(host, "127.0.0.1"), port)
 	}
@@ -120,9 +123,9 @@ func (k *kafkaClient) wrapErr(what string, err error) error {
 	case errors.Is(err, context.Canceled):
 		err = errors.New("interrupted")
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
-		err = fmt.Errorf("no answer in time; if that is a sidecar, 'offset-sidecar status' says why (%w)", err)
+		err = fmt.Errorf("timed out; if this is a sidecar, check 'offset-sidecar status' (%w)", err)
 	}
-	return fmt.Errorf("%s, %s: %w", k.name, phrase.Escape(what), err)
+	return fmt.Errorf("%s: %s: %w", k.name, phrase.Escape(what), err)
 }
 
 // member is a member of a consumer group.
@@ -130,13 +133,17 @@ type member struct {
 	ClientID      string `json:"client_id"`
 	Host          string `json:"host"`
 	id            string
-	lastHeardNote string // suffix for messages; set by memberLiveness
+	heartbeatNote string // suffix for messages; set by memberLiveness
 }
+
+// placeholderClientIDPrefix starts the client id of a sidecar's upstream client, "offset-sidecar/CLUSTER@ADMIN". Released
+// sidecars send it, so it must not change.
+const placeholderClientIDPrefix = "offset-sidecar/"
 
 // claimingClusters returns the sidecar cluster name of each placeholder member in members.
 func claimingClusters(members []member) (clusters []string) {
 	for _, m := range members {
-		if name, ok := strings.CutPrefix(m.ClientID, "offset-sidecar/"); ok {
+		if name, ok := strings.CutPrefix(m.ClientID, placeholderClientIDPrefix); ok {
 			cluster, _, _ := strings.Cut(name, "@")
 			clusters = append(clusters, cluster)
 		}
@@ -151,7 +158,7 @@ func (k *kafkaClient) members(ctx context.Context, group kadm.ListedGroup) (all 
 	}
 	classic, err := k.DescribeGroups(ctx, group.Group)
 	if err != nil {
-		return nil, k.wrapErr("describing "+group.Group, err)
+		return nil, k.wrapErr("describing group "+group.Group, err)
 	}
 	for _, m := range classic[group.Group].Members {
 		all = append(all, member{id: m.MemberID, ClientID: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/")})
@@ -161,7 +168,7 @@ func (k *kafkaClient) members(ctx context.Context, group kadm.ListedGroup) (all 
 	}
 	newer, err := k.DescribeConsumerGroups(ctx, group.Group)
 	if err != nil {
-		return nil, k.wrapErr("describing "+group.Group, err)
+		return nil, k.wrapErr("describing group "+group.Group, err)
 	}
 	for _, m := range newer[group.Group].Members {
 		all = append(all, member{id: m.MemberID, ClientID: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/")})
@@ -174,7 +181,7 @@ func formatMembers(all []member) string {
 	const maxShown = 5
 	var names []string
 	for _, m := range all[:min(len(all), maxShown)] {
-		names = append(names, m.ClientID+" at "+m.Host+m.lastHeardNote)
+		names = append(names, m.ClientID+" at "+m.Host+m.heartbeatNote)
 	}
 	if len(all) > maxShown {
 		names = append(names, fmt.Sprintf("and %d more", len(all)-maxShown))

@@ -75,14 +75,14 @@ func wait(c *verb.Invocation) error {
 // readinessCheck returns a function that checks whether the sidecar is ready. In the container image it uses the
 // container's socket, unless --http is set.
 func readinessCheck(c *verb.Invocation) (func(context.Context) error, error) {
-	addr, unknown := healthAddr(c)
-	atHTTP := func(ctx context.Context) error {
-		if unknown != nil {
-			return unknown
+	addr, addrErr := healthAddr(c)
+	checkHTTP := func(ctx context.Context) error {
+		if addrErr != nil {
+			return addrErr
 		}
 		if err := checkReady(ctx, admin.DirectTransport, addr); err != nil {
-			if what := wrongPortError("--http", addr, err); what != nil {
-				return what
+			if wrongPort := wrongPortError("--http", addr, err); wrongPort != nil {
+				return wrongPort
 			}
 			return fmt.Errorf("the sidecar at --http %s is not ready: %w", addr, err)
 		}
@@ -90,12 +90,12 @@ func readinessCheck(c *verb.Invocation) (func(context.Context) error, error) {
 	}
 	socket := settings.ContainerSocket(c.Lookup)
 	if socket == "" || c.IsSet("http") {
-		return atHTTP, unknown
+		return checkHTTP, addrErr
 	}
 	return func(ctx context.Context) error {
 		err := checkReady(ctx, unixTransport(socket), "container")
-		if unreached := (*net.OpError)(nil); errors.As(err, &unreached) && unreached.Op == "dial" {
-			return atHTTP(ctx) // no sidecar in this container; try one in the same network namespace
+		if opErr := (*net.OpError)(nil); errors.As(err, &opErr) && opErr.Op == "dial" {
+			return checkHTTP(ctx) // no sidecar in this container; try one in the same network namespace
 		}
 		if err != nil {
 			err = fmt.Errorf("the sidecar in this container is not ready: %w", err)
@@ -111,7 +111,8 @@ func healthAddr(c *verb.Invocation) (string, error) {
 		return "", err
 	}
 	if _, port, _ := net.SplitHostPort(config.Admin.HTTP); config.Admin.HTTP == "" || port == "0" {
-		return "", exit.UsageError(errors.New("--http must be the address of the sidecar's health pages; its log line \"ready\" names it"))
+		return "", exit.UsageError(errors.New(
+			`--http must be the sidecar's HTTP address, which is in its "ready" log line`))
 	}
 	return settings.DialAddr(config.Admin.HTTP), nil
 }
@@ -129,7 +130,7 @@ func checkReady(ctx context.Context, transport *http.Transport, addr string) err
 	}
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("/readyz says %w", &admin.StatusError{Code: resp.StatusCode})
+		return fmt.Errorf("/readyz returned %w", &admin.StatusError{Code: resp.StatusCode})
 	}
 	return nil
 }
@@ -141,11 +142,13 @@ func shutdown(c *verb.Invocation) error { return adminPost(c, "/shutdown") }
 func handover(c *verb.Invocation) error {
 	switch {
 	case len(c.Args) > 0 && c.IsSet("admin"):
-		return exit.UsageError(errors.New("--admin is for a handover without a GROUP; with a GROUP use --bootstrap, with the --listen of any sidecar of the cluster"))
+		return exit.UsageError(errors.New(
+			"--admin cannot be used with GROUP; set --bootstrap to the --listen address of any sidecar in the cluster"))
 	case len(c.Args) > 0:
-		return migrate("upstream")(c)
+		return migrate(ownerUpstream)(c)
 	case c.Bool("execute") || c.IsSet("bootstrap"):
-		return exit.UsageError(fmt.Errorf("name a GROUP to give back to your Kafka, or leave out --execute and --bootstrap to hand over this sidecar's tasks (see '%s --help')", c.CommandPath()))
+		return usageError(c, "--execute and --bootstrap require a GROUP to migrate to the upstream cluster; "+
+			"omit them to transfer this sidecar's role to its peers")
 	}
 	return adminPost(c, "/handover")
 }
@@ -167,7 +170,7 @@ func adminPost(c *verb.Invocation, route string) error {
 	resp, err := admin.DirectTransport.RoundTrip(req)
 	switch {
 	case ctx.Err() != nil:
-		return errors.New("interrupted; the sidecar goes on with it")
+		return errors.New("interrupted; the sidecar continues the operation")
 	case err != nil:
 		return adminError(addr, err)
 	}

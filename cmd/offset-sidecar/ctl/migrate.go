@@ -22,15 +22,26 @@ const (
 	slowMigrationAfter    = 10 * time.Second // when to print a hint
 )
 
-// errEmptyGroupID rejects the migration of the group "". Kafka lets clients commit to that group but not join it.
-var errEmptyGroupID = errors.New(`group "": it does not move, as nobody can join a group without a name; 'offset-sidecar groups import --help' says how to take its offsets from one side to the other`)
+// The owners of a group, as the sidecars name them in requests and responses.
+const (
+	ownerSidecars = "here"
+	ownerUpstream = "upstream"
+)
 
-// migrate returns a subcommand that migrates groups to the owner to, "here" or "upstream", and waits for the result. It
+// kafkaUnknownResourceType is part of the message with which Kafka before 4.0 rejects a config resource of type GROUP. It
+// has no error code of its own: a sidecar also uses INVALID_REQUEST to refuse a migration.
+const kafkaUnknownResourceType = "resource type"
+
+// errEmptyGroupID rejects the migration of the group "". Kafka lets clients commit to that group but not join it.
+var errEmptyGroupID = errors.New(`group "": the empty group id cannot be migrated because consumers cannot join it; ` +
+	"to copy its offsets, see 'offset-sidecar groups import --help'")
+
+// migrate returns a subcommand that migrates groups to ownerSidecars or ownerUpstream and waits for the result. It
 // works through any sidecar of the cluster.
 func migrate(to string) func(*verb.Invocation) error {
 	return func(c *verb.Invocation) error {
 		if len(c.Args) == 0 {
-			return exit.UsageError(fmt.Errorf("name a GROUP (see '%s --help')", c.CommandPath()))
+			return usageError(c, "expected at least one GROUP argument")
 		}
 		var refused error // refusals do not stop the other groups
 		groups := slices.DeleteFunc(slices.Clone(c.Args), func(group string) bool { return group == "" })
@@ -46,10 +57,10 @@ func migrate(to string) func(*verb.Invocation) error {
 		}
 		defer done()
 		var warnings []string
-		if to == "here" {
-			var stay error
-			groups, warnings, stay = kafka.checkAdoptable(ctx, groups)
-			if refused = errors.Join(refused, stay); len(groups) == 0 {
+		if to == ownerSidecars {
+			var upstreamOnly error
+			groups, warnings, upstreamOnly = kafka.checkAdoptable(ctx, groups)
+			if refused = errors.Join(refused, upstreamOnly); len(groups) == 0 {
 				return refused
 			}
 		}
@@ -57,8 +68,8 @@ func migrate(to string) func(*verb.Invocation) error {
 		if refused, groups = errors.Join(refused, err), acceptedGroups(groups, owners); len(groups) == 0 {
 			return refused
 		}
-		for _, cost := range warnings {
-			phrase.Fprintf(c.Stderr, "%s\n", cost)
+		for _, warning := range warnings {
+			phrase.Fprintf(c.Stderr, "%s\n", warning)
 		}
 		if known, err := kafka.ListGroups(ctx); err == nil {
 			for _, group := range groups {
@@ -67,14 +78,18 @@ func migrate(to string) func(*verb.Invocation) error {
 				}
 			}
 		}
-		origin := map[string]string{"here": "upstream", "upstream": "here"}[to]
+		origin, originName := ownerUpstream, "the upstream cluster"
+		if to == ownerUpstream {
+			origin, originName = ownerSidecars, "the sidecars"
+		}
 		reported, started, hinted := map[string]string{}, time.Now(), false
 		for {
-			arrived := true
+			finished := true
 			for _, group := range slices.Sorted(slices.Values(groups)) {
-				if arrived = arrived && owners[group] == to; reported[group] != owners[group] {
+				if finished = finished && owners[group] == to; reported[group] != owners[group] {
 					if owners[group] == origin && reported[group] != "" && c.Bool("execute") {
-						return fmt.Errorf("group %s: somebody has called it off, or it commits in transactions: it is at home %s again", phrase.Group(group), map[string]string{"here": "here", "upstream": "at the upstream"}[origin])
+						return fmt.Errorf("group %s: the migration was canceled, or the group commits offsets in transactions; "+
+							"it is owned by %s again", phrase.Group(group), originName)
 					}
 					reported[group] = owners[group]
 					phrase.Fprintf(c.Stdout, "%s: %s\n", group, owners[group])
@@ -82,19 +97,21 @@ func migrate(to string) func(*verb.Invocation) error {
 			}
 			switch {
 			case !c.Bool("execute"):
-				phrase.Fprintf(c.Stdout, "Nothing was changed%s.\n", map[bool]string{false: "; --execute does it"}[arrived])
+				phrase.Fprintf(c.Stdout, "%s\n", dryRunNotice(!finished))
 				return exit.PartialError(refused)
-			case arrived:
+			case finished:
 				return exit.PartialError(refused)
 			}
-			if !hinted && time.Since(started) >= slowMigrationAfter && to == "here" {
+			if !hinted && time.Since(started) >= slowMigrationAfter && to == ownerSidecars {
 				hinted = true
-				phrase.Fprintf(c.Stderr, "Meanwhile its consumers behind the sidecars get no partitions: have those that are waited for connect to a sidecar, or stop them. "+
-					"'offset-sidecar handover --execute %s' calls it off.\n", phrase.GroupArgs(slices.DeleteFunc(slices.Clone(groups), func(group string) bool { return owners[group] == to })...))
+				pending := slices.DeleteFunc(slices.Clone(groups), func(group string) bool { return owners[group] == to })
+				phrase.Fprintf(c.Stderr, "Consumers that use the sidecars get no partitions until the migration finishes. "+
+					"Stop the members that it waits for, or reconnect them through a sidecar. "+
+					"To cancel, run 'offset-sidecar handover --execute %s'.\n", phrase.GroupArgs(pending...))
 			}
 			select {
 			case <-ctx.Done():
-				return errors.New("the sidecars go on with it")
+				return errors.New("interrupted; the migration continues in the background")
 			case <-time.After(migrationPollInterval):
 			}
 			switch next, err := kafka.requestOwners(ctx, to, groups, true); {
@@ -105,7 +122,7 @@ func migrate(to string) func(*verb.Invocation) error {
 					return refused
 				}
 			case ctx.Err() == nil: // transient: the migration continues without us
-				phrase.Fprintf(c.Stderr, "%v; asking again, the sidecars go on with it\n", err)
+				phrase.Fprintf(c.Stderr, "%v; retrying while the migration continues\n", err)
 			}
 		}
 	}
@@ -125,24 +142,39 @@ func (k *kafkaClient) checkAdoptable(ctx context.Context, groups []string) (adop
 	}
 	for _, id := range groups {
 		if kind := listed[id].ProtocolType; kind == coordinator.ReasonShare || kind == coordinator.ReasonStreams {
-			err = errors.Join(err, fmt.Errorf("group %s: it is a %s group, which only your Kafka can serve: it stays at home there, and its members may use a sidecar as they are", phrase.Group(id), kind))
+			err = errors.Join(err, fmt.Errorf("group %s: %s", phrase.Group(id), upstreamOnlyReason(kind)))
 			continue
 		}
 		adoptable = append(adoptable, id)
 		if k.isTransactional(ctx, id) {
-			warnings = append(warnings, fmt.Sprintf("%s commits in transactions: %s.", id, transactionalWarning))
+			warnings = append(warnings,
+				fmt.Sprintf("warning: group %s commits offsets in transactions. %s.", id, transactionalWarning))
 		}
 	}
 	return adoptable, warnings, err
 }
 
+// upstreamOnlyReason explains why a group of the given type, share or streams, cannot be adopted.
+func upstreamOnlyReason(groupType string) string {
+	return "only the upstream cluster can coordinate a " + groupType + " group; " +
+		"its members can still connect through a sidecar"
+}
+
 // transactionalWarning describes the effect of adopting a transactional group.
-const transactionalWarning = "adopted, it is here only until the next one, which takes it back to your Kafka; its members join again both times, and a transaction that is under way then is aborted"
+const transactionalWarning = "If it is adopted, its next transaction migrates it back to the upstream cluster; " +
+	"each migration causes a rebalance and aborts any open transaction"
 
 // isTransactional reports whether the upstream cluster owns the group because it commits offsets in transactions.
 func (k *kafkaClient) isTransactional(ctx context.Context, id string) bool {
-	resp, err := router.HomesRequest("here", []string{id}, true).RequestWith(ctx, k.raw)
+	resp, err := router.HomesRequest(ownerSidecars, []string{id}, true).RequestWith(ctx, k.raw)
 	return err == nil && len(resp.Resources) == 1 && router.ParseOwnership(resp.Resources[0].ErrorMessage).Transactional
+}
+
+// isKafkaRejection reports whether the error of a migration request comes from a Kafka broker rather than a sidecar. Kafka
+// 4 rejects the config name, and older versions the resource type.
+func isKafkaRejection(err error, message string) bool {
+	return errors.Is(err, kerr.InvalidConfig) ||
+		errors.Is(err, kerr.InvalidRequest) && (message == "" || strings.Contains(message, kafkaUnknownResourceType))
 }
 
 // sidecarError is a Kafka error code with the sidecar's own message in place of the generic one.
@@ -159,7 +191,7 @@ func (e sidecarError) Unwrap() error { return e.code }
 func (k *kafkaClient) requestOwners(ctx context.Context, to string, groups []string, queryOnly bool) (owners map[string]string, refused error) {
 	resp, err := router.HomesRequest(to, groups, queryOnly).RequestWith(ctx, k.raw)
 	if err != nil {
-		return nil, k.wrapErr("moving groups", err)
+		return nil, k.wrapErr("migrating groups", err)
 	}
 	owners = map[string]string{}
 	for _, r := range resp.Resources {
@@ -168,16 +200,15 @@ func (k *kafkaClient) requestOwners(ctx context.Context, to string, groups []str
 			text = *r.ErrorMessage
 		}
 		if err := kerr.ErrorForCode(r.ErrorCode); err != nil {
-			// Kafka 4 rejects the configuration name, and older versions the resource type. A sidecar's errors have
-			// other messages.
-			if errors.Is(err, kerr.InvalidConfig) || errors.Is(err, kerr.InvalidRequest) && (text == "" || strings.Contains(text, "resource type")) {
-				return nil, fmt.Errorf("%s is a Kafka, and no sidecar: --bootstrap has to be where a sidecar listens", k.name)
+			if isKafkaRejection(err, text) {
+				return nil, fmt.Errorf("%s is a Kafka broker, not a sidecar; set --bootstrap to a sidecar's --listen address",
+					k.name)
 			}
 			refused = errors.Join(refused, k.wrapErr("group "+r.ResourceName, sidecarError{phrase.Escape(text), err}))
 			continue
 		}
-		if home := router.ParseOwnership(r.ErrorMessage).Home; home == "here" || home == "upstream" {
-			text = home // drop any leftover details of the migration
+		if owner := router.ParseOwnership(r.ErrorMessage).Home; owner == ownerSidecars || owner == ownerUpstream {
+			text = owner // drop any leftover details of the migration
 		}
 		owners[r.ResourceName] = text
 	}

@@ -3,6 +3,7 @@ package ctl
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -94,11 +95,12 @@ func readPositions(path string, content []byte, format, group string) (all []pos
 		k := key{p.Group, p.Topic, p.Partition}
 		switch before, twice := first[k]; {
 		case p.Topic == "":
-			errs.add(p.source, "no topic")
+			errs.add(p.source, "missing topic")
 		case p.Partition < 0 || p.Offset < 0:
-			errs.add(p.source, "partition and offset must be there, and 0 or more")
+			errs.add(p.source, "partition and offset are required and must not be negative")
 		case twice:
-			errs.add(p.source, "%s of group %s is at %s already", phrase.Partition(p.Topic, p.Partition), phrase.Group(p.Group), before)
+			errs.add(p.source, "duplicate offset for %s in group %s, first seen at %s",
+				phrase.Partition(p.Topic, p.Partition), phrase.Group(p.Group), before)
 		}
 		first[k] = p.source
 	}
@@ -113,7 +115,7 @@ func readJSON(content []byte, errs *parseErrors) (all []position) {
 	in.DisallowUnknownFields()
 	at := func() string { return errs.location(1 + bytes.Count(content[:in.InputOffset()], []byte("\n"))) }
 	if start, err := in.Token(); err != nil || start != json.Delim('[') {
-		errs.add(at(), "not a list of positions, which is as [%s]", exampleJSON)
+		errs.add(at(), "expected a JSON array such as [%s]", exampleJSON)
 		return nil
 	}
 	for in.More() {
@@ -123,21 +125,22 @@ func readJSON(content []byte, errs *parseErrors) (all []position) {
 		}{position: position{Partition: -1, Offset: -1}}
 		switch err, wrong := in.Decode(&row), (*json.UnmarshalTypeError)(nil); {
 		case errors.As(err, &wrong):
-			errs.add(at(), `the %s is a %s: a position is as %s`, wrong.Field[strings.LastIndex(wrong.Field, ".")+1:], wrong.Value, exampleJSON)
+			field := wrong.Field[strings.LastIndex(wrong.Field, ".")+1:]
+			errs.add(at(), "invalid %s: got a JSON %s, expected an entry such as %s", cmp.Or(field, "entry"), wrong.Value, exampleJSON)
 			return all
 		case err != nil:
 			errs.add(at(), "%v", err)
 			return all
 		}
 		if row.Group == nil {
-			errs.add(at(), "no group")
+			errs.add(at(), "missing group")
 			continue
 		}
 		row.position.Group, row.source = *row.Group, at()
 		all = append(all, row.position)
 	}
 	if _, err := in.Token(); err != nil {
-		errs.add(at(), "the end of the list is missing")
+		errs.add(at(), "the JSON array is not closed")
 	}
 	return all
 }

@@ -9,7 +9,7 @@ import (
 func TestPositionsRoundTripThroughFile(t *testing.T) {
 	all := []position{{Group: `a, "b"`, Topic: "t", Partition: 0, Offset: 5}, {Group: "g", Topic: "t", Partition: 11, Offset: 1 << 40}}
 	for format, want := range map[string]string{
-		"csv": "\"a, \"\"b\"\"\",t,0,5\ng,t,11,1099511627776\n", // as Kafka's own tool writes and reads it
+		"csv": "\"a, \"\"b\"\"\",t,0,5\ng,t,11,1099511627776\n", // the format of kafka-consumer-groups
 		"json": `[
 {"group":"a, \"b\"","topic":"t","partition":0,"offset":5},
 {"group":"g","topic":"t","partition":11,"offset":1099511627776}
@@ -28,7 +28,7 @@ func TestPositionsRoundTripThroughFile(t *testing.T) {
 			t.Errorf("%s: %v %+v", format, err, got)
 		}
 	}
-	// The tool leaves out the group when there is only one.
+	// kafka-consumer-groups omits the group when there is only one.
 	if got, _, err := readPositions("f", []byte("t,3,7\n"), "csv", "g"); err != nil || !reflect.DeepEqual(got, []position{{Group: "g", Topic: "t", Partition: 3, Offset: 7, source: "f:1"}}) {
 		t.Errorf("%v %+v", err, got)
 	}
@@ -36,16 +36,16 @@ func TestPositionsRoundTripThroughFile(t *testing.T) {
 
 func TestParseErrorsHaveLineNumbers(t *testing.T) {
 	for text, want := range map[string]string{
-		"g,t,0,1\n\ng,t,x,1\ng,t,0\n":                                                 "f:3: \"x\" is not the number of a partition\nf:4: 3 columns, ",
-		"g,t,0,1\ng,t,0,2\n":                                                          "f:2: t-0 of group g is at f:1 already",
-		"g,t,-1,1\n,t,1,1\ng,,1,1\n":                                                  "f:2: no group (one whose name is empty is written \"\")\nf:1: partition and offset must be there, and 0 or more\nf:3: no topic",
+		"g,t,0,1\n\ng,t,x,1\ng,t,0\n":                                                 "f:3: \"x\" is not a partition number\nf:4: 3 columns, ",
+		"g,t,0,1\ng,t,0,2\n":                                                          "f:2: duplicate offset for t-0 in group g, first seen at f:1",
+		"g,t,-1,1\n,t,1,1\ng,,1,1\n":                                                  "f:2: missing group (write the empty group id as \"\")\nf:1: partition and offset are required and must not be negative\nf:3: missing topic",
 		"g,t,0,1\n\"g,t,0,1\n":                                                        "f:2: ",
 		"g,t,0,9223372036854775808\n":                                                 "f:1: \"9223372036854775808\" is not an offset",
 		strings.Repeat("x,y\n", 12):                                                   "\nand 2 more",
-		"[\n{\"group\":\"g\",\"topic\":\"t\",\"partition\":0}\n]":                     "f:2: partition and offset must be there",
+		"[\n{\"group\":\"g\",\"topic\":\"t\",\"partition\":0}\n]":                     "f:2: partition and offset are required",
 		"[\n{\"group\":\"g\",\"offest\":1}\n]":                                        "f:2: json: unknown field",
-		"[\n{\"group\":\"g\",\"topic\":\"t\",\"partition\":0,\"offset\":1}":           "f:2: the end of the list is missing",
-		"{\"group\":\"g\",\"topic\":\"t\",\"partition\":0,\"offset\":1}":              "f:1: not a list of positions",
+		"[\n{\"group\":\"g\",\"topic\":\"t\",\"partition\":0,\"offset\":1}":           "f:2: the JSON array is not closed",
+		"{\"group\":\"g\",\"topic\":\"t\",\"partition\":0,\"offset\":1}":              "f:1: expected a JSON array",
 		"[\n{\"group\":\"g\",\"topic\":\"t\",\"partition\":5000000000,\"offset\":1}]": "f:",
 	} {
 		format := "csv"

@@ -73,15 +73,15 @@ func Recover(c *verb.Invocation) error {
 		return fmt.Errorf("--data-dir: %w", err)
 	}
 	if output == "table" {
-		phrase.Fprintf(c.Stdout, "Done. Start this sidecar; then start the others with empty data directories, and they join it.\n")
+		phrase.Fprintf(c.Stdout, "Done. Start this sidecar, then start the others with empty data directories so that they join it.\n")
 	}
 	return nil
 }
 
 func writeSurvivor(w io.Writer, s *SurvivorStatus, execute bool, now time.Time) error {
-	missing := "there is no commit here"
+	missing := "unknown: this data directory contains no commits"
 	if s.MissingSince != nil {
-		missing = fmt.Sprintf("commits acknowledged after %s (%v ago) may be missing here: those records are read again",
+		missing = fmt.Sprintf("commits acknowledged after %s (%v ago); consumers will reprocess those records",
 			s.MissingSince.Format(time.RFC3339), now.Sub(*s.MissingSince).Round(time.Second))
 	}
 	voters := make([]string, 0, len(s.Voters))
@@ -93,14 +93,14 @@ func writeSurvivor(w io.Writer, s *SurvivorStatus, execute bool, now time.Time) 
 	}
 	id := s.ClusterID
 	if s.Recovered > 0 {
-		id = strings.TrimSpace(fmt.Sprintf("%s recovered before: %d", id, s.Recovered))
+		id = strings.TrimSpace(fmt.Sprintf("%s (previous recoveries: %d)", id, s.Recovered))
 	}
-	if _, err := phrase.Fprintf(w, `data      %s
-node      %s
-cluster   %s
-newest    term %d, index %d
-voters    %s
-may be lost: %s
+	if _, err := phrase.Fprintf(w, `data dir     %s
+node         %s
+cluster      %s
+last entry   term %d, index %d
+voters       %s
+may be lost  %s
 
 `, s.DataDir, s.NodeID, id, s.LastTerm, s.LastIndex, strings.Join(voters, ", "), missing); err != nil {
 		return err
@@ -108,10 +108,14 @@ may be lost: %s
 	if execute {
 		return nil
 	}
-	_, err := phrase.Fprintf(w, `Nothing was changed. If a majority of the voters can still be started with their data, start them: nothing is lost then,
-and nothing is to be recovered. Else run this for each data directory that is left, take the one with the highest term
-and, among those, the highest index, and repeat it there with --execute: it becomes a cluster of one, with what it has.
-The others must then start with empty data directories.
+	_, err := phrase.Fprintf(w, `Nothing was changed.
+
+If a majority of the voters can be restarted with their data, restart them instead: that loses nothing.
+Otherwise:
+  1. Run this command on every remaining data directory.
+  2. Choose the directory with the highest term, and among those the highest index.
+  3. Run this command on it with --execute. It becomes a single-node cluster with the data that it has.
+  4. Start that sidecar, then start the others with empty data directories.
 `)
 	return err
 }

@@ -26,7 +26,8 @@ func configWithUpstream(c *verb.Invocation) (*settings.Config, error) {
 	}
 	running, err := runningSource(config.Admin.Admin)
 	if err != nil {
-		return nil, exit.UsageError(fmt.Errorf("--upstream HOST:PORT is missing, and no sidecar that knows it answers at --admin %s: %w", config.Admin.Admin, err))
+		return nil, exit.UsageError(fmt.Errorf(
+			"--upstream HOST:PORT is missing, and cannot be read from a sidecar at --admin %s: %w", config.Admin.Admin, err))
 	}
 	return c.Config("run", running)
 }
@@ -54,12 +55,12 @@ func adoptEligible(c *verb.Invocation) error {
 		return err
 	}
 	if len(eligible) == len(c.Args) {
-		return migrate("here")(c)
+		return migrate(ownerSidecars)(c)
 	}
 	if c.Args = eligible; len(eligible) == 0 {
 		return errCheckFailed
 	}
-	return cmp.Or(migrate("here")(c), exit.PartialError(errCheckFailed))
+	return cmp.Or(migrate(ownerSidecars)(c), exit.PartialError(errCheckFailed))
 }
 
 // eligibleGroups returns the arguments without the groups that the sidecars have never served and that either have
@@ -97,15 +98,15 @@ func checkUpstreamGroup(ctx context.Context, c *verb.Invocation, sidecarClient *
 
 // describeUnusedGroup returns a notice about a group that the sidecars have never served.
 func describeUnusedGroup(ctx context.Context, c *verb.Invocation, sidecarClient *kafkaClient, group string) string {
-	notice := "nobody has used the group " + group + " through a sidecar yet"
+	notice := "group " + group + " has not been used through a sidecar yet"
 	if c.Command.Name != "adopt" {
 		return notice
 	}
 	status, err := checkUpstreamGroup(ctx, c, sidecarClient, group)
 	if err != nil {
-		return notice + "; what your Kafka has of it could not be found out: " + err.Error()
+		return notice + "; cannot check it upstream: " + err.Error()
 	}
-	return notice + ". May it move? " + status.Verdict
+	return notice + ". Ready to migrate: " + status.Verdict
 }
 
 // printNewGroups lists the groups that would be created. For a single group it also suggests a similar existing name.
@@ -115,8 +116,9 @@ func printNewGroups(ctx context.Context, c *verb.Invocation, k *kafkaClient, new
 	case 1:
 		listed, _, _ := k.listGroups(ctx, &skipped{}) // on error, there is just no suggestion
 		others := slices.DeleteFunc(listed.Groups(), func(name string) bool { return slices.Contains(c.Args, name) })
-		phrase.Fprintf(c.Stdout, "%s is new: %s has no group of that name%s\n\n", phrase.Group(newGroups[0]), k.name, phrase.DidYouMean(newGroups[0], others))
+		phrase.Fprintf(c.Stdout, "New group: %s does not exist at %s%s\n\n",
+			phrase.Group(newGroups[0]), k.name, phrase.DidYouMean(newGroups[0], others))
 	default:
-		phrase.Fprintf(c.Stdout, "%d groups are new: %s\n\n", len(newGroups), phrase.ShortList(newGroups, " and "))
+		phrase.Fprintf(c.Stdout, "%d new groups: %s\n\n", len(newGroups), phrase.ShortList(newGroups, " and "))
 	}
 }

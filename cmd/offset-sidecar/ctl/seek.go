@@ -25,10 +25,11 @@ import (
 // groupsUndo implements 'groups undo'.
 func groupsUndo(c *verb.Invocation) error {
 	if len(c.Args) != 1 || c.String("to") == "" {
-		return exit.UsageError(fmt.Errorf("name one GROUP, and a time with --to (see '%s --help')", c.CommandPath()))
+		return usageError(c, "expected one GROUP argument and --to TIME")
 	}
 	if c.IsSet("admin") && !c.IsSet("bootstrap") {
-		return exit.UsageError(errors.New("--admin needs --bootstrap, too: the history is read from the first, the group is put back at the second"))
+		return exit.UsageError(errors.New(
+			"--admin needs --bootstrap: the history is read from --admin, and the offsets are committed to --bootstrap"))
 	}
 	then, err := phrase.ParseTime(c.String("to"), time.Now())
 	if err != nil {
@@ -52,11 +53,12 @@ func groupsUndo(c *verb.Invocation) error {
 		wanted = append(wanted, position{Group: history.Group, Topic: o.Topic, Partition: o.Partition, Offset: o.Offset, Metadata: o.Metadata, topicID: o.TopicID})
 	}
 	if len(wanted) == 0 {
-		return fmt.Errorf("no position of %s is known as of %s; 'offset-sidecar groups history %s' shows the known ones", phrase.Group(history.Group), then.Format(time.RFC3339), phrase.GroupArgs(history.Group))
+		return fmt.Errorf("the history of group %s has no offsets as of %s; see 'offset-sidecar groups history %s'",
+			phrase.Group(history.Group), then.Format(time.RFC3339), phrase.GroupArgs(history.Group))
 	}
-	phrase.Fprintf(c.Stdout, "%s as of %s:\n\n", phrase.Group(history.Group), then.Format(time.RFC3339))
+	phrase.Fprintf(c.Stdout, "Offsets of group %s as of %s:\n\n", phrase.Group(history.Group), then.Format(time.RFC3339))
 	if len(unknown) > 0 {
-		phrase.Fprintf(c.Stderr, "left as they are, without a known position of that time: %s\n", partitionNames(unknown))
+		phrase.Fprintf(c.Stderr, "leaving partitions unchanged that have no recorded offset at that time: %s\n", partitionNames(unknown))
 	}
 	return resetGroup(c, history.Group, func(ctx context.Context, kafka *kafkaClient, skips *skipped) ([]position, error) {
 		return clampToLogStart(ctx, kafka, wanted, c.Stderr)
@@ -74,7 +76,7 @@ func partitionNames(all []group.Commit) string {
 // groupsClone implements 'groups clone'.
 func groupsClone(c *verb.Invocation) error {
 	if len(c.Args) != 2 || c.Args[0] == c.Args[1] {
-		return exit.UsageError(fmt.Errorf("name two different groups, FROM and TO (see '%s --help')", c.CommandPath()))
+		return usageError(c, "expected two different groups, FROM and TO")
 	}
 	return resetGroup(c, c.Args[1], func(ctx context.Context, kafka *kafkaClient, skips *skipped) (wanted []position, err error) {
 		if _, err := kafka.findGroup(ctx, c.Args[0]); err != nil {
@@ -88,7 +90,7 @@ func groupsClone(c *verb.Invocation) error {
 			wanted = append(wanted, position{Group: c.Args[1], Topic: o.Topic, Partition: o.Partition, Offset: o.At, Metadata: o.Metadata})
 		}
 		if len(wanted) == 0 {
-			return nil, fmt.Errorf("group %s has no positions", phrase.Group(c.Args[0]))
+			return nil, fmt.Errorf("group %s has no committed offsets", phrase.Group(c.Args[0]))
 		}
 		return wanted, nil
 	})
@@ -101,17 +103,18 @@ func groupsSeek(c *verb.Invocation) error {
 		return err
 	}
 	if len(c.Args) != 1 || topic == "" || c.String("to") == "" {
-		return exit.UsageError(fmt.Errorf("name one GROUP, --topic and --to (see '%s --help')", c.CommandPath()))
+		return usageError(c, "expected one GROUP argument, --topic and --to")
 	}
 	target, err := parseTarget(c.String("to"), time.Now())
 	if err != nil {
 		return exit.UsageError(fmt.Errorf("--to: %w", err))
 	}
 	if text := c.String("to"); target.list == nil && !target.relative && phrase.IsUnixTime(text) {
-		phrase.Fprintf(c.Stderr, "%s is taken for an offset; the time would be @%s\n", text, text)
+		phrase.Fprintf(c.Stderr, "treating %s as an offset; for a Unix timestamp, use @%s\n", text, text)
 	}
 	if !target.since.IsZero() {
-		phrase.Fprintf(c.Stdout, "%s at the first records since %s:\n\n", phrase.Group(c.Args[0]), target.since.Format(time.RFC3339))
+		phrase.Fprintf(c.Stdout, "Seeking group %s to the first records at or after %s:\n\n",
+			phrase.Group(c.Args[0]), target.since.Format(time.RFC3339))
 	}
 	return resetGroup(c, c.Args[0], func(ctx context.Context, kafka *kafkaClient, skips *skipped) (wanted []position, err error) {
 		topics, err := kafka.describeTopicsOf(ctx, []position{{Topic: topic}})
@@ -128,7 +131,7 @@ func groupsSeek(c *verb.Invocation) error {
 			}
 		}
 		if topic := topics[topic]; topic.Err != nil && !errors.Is(topic.Err, kerr.UnknownTopicOrPartition) {
-			return nil, kafka.wrapErr("looking for "+c.String("topic"), topic.Err)
+			return nil, kafka.wrapErr("describing topic "+c.String("topic"), topic.Err)
 		}
 		find := func(string, int32) (int64, error) { return target.offset, nil }
 		if target.list != nil {
@@ -143,7 +146,7 @@ func groupsSeek(c *verb.Invocation) error {
 			w := position{Group: c.Args[0], Topic: topic, Partition: at.Partition}
 			now, exists := committed.Lookup(topic, at.Partition)
 			if w.Offset, err = find(topic, at.Partition); err == nil && target.relative && !exists {
-				err = errors.New("the group has no position there that could be shifted")
+				err = errors.New("no committed offset to shift")
 			}
 			if err != nil {
 				skips.addPartition(w, "%v", err)
@@ -156,13 +159,15 @@ func groupsSeek(c *verb.Invocation) error {
 		}
 		if len(wanted) == 0 && len(*skips) == 0 {
 			if partition >= 0 && topics[topic].Err == nil {
-				return nil, fmt.Errorf("there is no partition %s at %s: the topic has %s", phrase.Partition(topic, partition), kafka.name, phrase.Quantity(len(topics[topic].Partitions), "partition"))
+				return nil, fmt.Errorf("partition %s does not exist at %s: the topic has %s", phrase.Partition(topic, partition),
+					kafka.name, phrase.Quantity(len(topics[topic].Partitions), "partition"))
 			}
 			hint := partitionHint(topic)
 			if hint != "" {
 				hint = "; " + hint
 			}
-			return nil, fmt.Errorf("there is no topic %s at %s%s", phrase.Escape(topic), kafka.name, cmp.Or(hint, kafka.suggestTopic(ctx, topic)))
+			return nil, fmt.Errorf("topic %s does not exist at %s%s",
+				phrase.Escape(topic), kafka.name, cmp.Or(hint, kafka.suggestTopic(ctx, topic)))
 		}
 		return clampToLogStart(ctx, kafka, wanted, c.Stderr)
 	})
@@ -194,7 +199,7 @@ func parseTarget(text string, now time.Time) (t seekTarget, err error) {
 	}
 	at, err := phrase.ParseTime(text, now)
 	if err != nil {
-		return t, fmt.Errorf("%w, or earliest, latest, an offset, or +N or -N", err)
+		return t, fmt.Errorf("%w; also accepted: earliest, latest, an offset, +N or -N", err)
 	}
 	return seekTarget{since: at, list: func(k *kadm.Client, ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
 		return k.ListOffsetsAfterMilli(ctx, at.UnixMilli(), topics...)
@@ -218,7 +223,8 @@ func clampToLogStart(ctx context.Context, k *kafkaClient, all []position, notice
 	for i := range all {
 		w, first := &all[i], int64(0)
 		if first, w.unavailable = start(w.Topic, w.Partition); w.unavailable == nil && w.Offset < first {
-			phrase.Fprintf(notices, "%s begins at %d now, not at %d\n", phrase.Partition(w.Topic, w.Partition), first, w.Offset)
+			phrase.Fprintf(notices, "%s: offset %d is before the start of the log; using %d\n",
+				phrase.Partition(w.Topic, w.Partition), w.Offset, first)
 			w.Offset = first
 		}
 	}
@@ -252,7 +258,8 @@ func (k *kafkaClient) findGroup(ctx context.Context, name string) (kadm.ListedGr
 	}
 	found, exists := all[name]
 	if found.Group = name; !exists && complete {
-		return found, fmt.Errorf("%s has no group %s%s A sidecar does not list those that nobody has used through one yet: give your Kafka's address with --bootstrap",
+		return found, fmt.Errorf("%s has no group %s%s A sidecar lists only groups that have been used through the "+
+			"sidecars; for other groups, set --bootstrap to the upstream cluster",
 			k.name, phrase.Group(name), cmp.Or(phrase.DidYouMean(name, all.Groups()), "."))
 	}
 	return found, nil
@@ -281,7 +288,7 @@ func groupsDelete(c *verb.Invocation) error {
 		return err
 	}
 	if len(members) > 0 {
-		return fmt.Errorf("nothing was changed: %s cannot be deleted, as %w", phrase.Group(name), kafka.inUseError(name, members))
+		return fmt.Errorf("cannot delete %s: %w", phrase.Group(name), kafka.inUseError(name, members))
 	}
 	committed, err := kafka.committedOffsets(ctx, name)
 	if err != nil {
@@ -293,21 +300,24 @@ func groupsDelete(c *verb.Invocation) error {
 	}
 	writeChanges(c.Stdout, changes)
 	if !c.Bool("execute") {
-		phrase.Fprintf(c.Stdout, "%s would be deleted, with %s. Nothing was changed; --execute does it.\n", phrase.Group(name), phrase.Quantity(len(changes), "position"))
+		phrase.Fprintf(c.Stdout, "Group %s and its %s would be deleted. %s\n",
+			phrase.Group(name), phrase.Quantity(len(changes), "offset"), dryRunNotice(true))
 		return nil
 	}
 	before := time.Now()
 	if _, err := kafka.DeleteGroup(ctx, name); err != nil {
-		return kafka.wrapErr("deleting "+phrase.Group(name), err)
+		return kafka.wrapErr("deleting group "+phrase.Group(name), err)
 	}
 	listed, _, err := kafka.listGroups(ctx, &skipped{})
 	if err != nil {
 		return err
 	}
 	if _, exists := listed[name]; exists {
-		return fmt.Errorf("%s is there again: somebody uses it", phrase.Group(name))
+		return fmt.Errorf("group %s was deleted, but a client has recreated it", phrase.Group(name))
 	}
-	phrase.Fprintf(c.Stdout, "%s is deleted, and no longer listed. If that was done through a sidecar, 'offset-sidecar groups undo --to %s --execute %s' brings it back within a day. "+
-		"Positions that were committed long ago may come back as earlier ones, or not at all: the table has the exact ones.\n", phrase.Group(name), before.Format("2006-01-02T15:04:05.000Z07:00"), phrase.GroupArgs(name))
+	phrase.Fprintf(c.Stdout, "Deleted group %s.\n"+
+		"If --bootstrap is a sidecar, 'offset-sidecar groups undo --to %s --execute %s' restores it within a day.\n"+
+		"For offsets committed long ago, undo may restore an earlier value or none; the table above has the exact values.\n",
+		phrase.Group(name), before.Format("2006-01-02T15:04:05.000Z07:00"), phrase.GroupArgs(name))
 	return nil
 }

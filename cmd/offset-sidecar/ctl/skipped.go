@@ -26,41 +26,41 @@ type skipReason struct {
 }
 
 // add records a skipped group or other named item.
-func (u *skipped) add(what string, why error) {
-	*u = append(*u, skipReason{what: what, why: why.Error()})
+func (s *skipped) add(what string, why error) {
+	*s = append(*s, skipReason{what: what, why: why.Error()})
 }
 
 // addPartition records a skipped partition. Partitions of one group with the same reason share an entry.
-func (u *skipped) addPartition(p position, format string, args ...any) {
+func (s *skipped) addPartition(p position, format string, args ...any) {
 	where, why := phrase.Partition(p.Topic, p.Partition), phrase.Escape(fmt.Sprintf(format, args...))
 	if p.source != "" {
 		where += " (" + p.source + ")"
 	}
-	for i := len(*u) - 1; i >= 0 && (*u)[i].what == phrase.Group(p.Group); i-- {
-		if r := &(*u)[i]; r.why == why && r.partitions != nil {
+	for i := len(*s) - 1; i >= 0 && (*s)[i].what == phrase.Group(p.Group); i-- {
+		if r := &(*s)[i]; r.why == why && r.partitions != nil {
 			r.partitions = append(r.partitions, where)
 			return
 		}
 	}
-	*u = append(*u, skipReason{phrase.Group(p.Group), why, []string{where}})
+	*s = append(*s, skipReason{phrase.Group(p.Group), why, []string{where}})
 }
 
-// err returns an error that lists the skipped items, or nil if there are none. If rest is true, other items succeeded
+// err returns an error that lists the skipped items, or nil if there are none. If partial is true, other items succeeded
 // and the error carries exit.Partial.
-func (u skipped) err(rest bool) error {
-	if len(u) == 0 {
+func (s skipped) err(partial bool) error {
+	if len(s) == 0 {
 		return nil
 	}
 	var text strings.Builder
-	text.WriteString(map[bool]string{true: "left out:", false: "nothing could be done:"}[rest])
-	for _, r := range u {
+	text.WriteString(map[bool]string{true: "skipped:", false: "nothing was done:"}[partial])
+	for _, r := range s {
 		text.WriteString("\n  " + phrase.Escape(r.what))
 		if len(r.partitions) > 0 {
 			text.WriteString(" in " + strings.Join(r.partitions, ", "))
 		}
 		text.WriteString(": " + strings.ReplaceAll(r.why, "\n", "\n    "))
 	}
-	if rest {
+	if partial {
 		return exit.PartialError(errors.New(text.String()))
 	}
 	return errors.New(text.String())
@@ -82,7 +82,7 @@ func eachGroup(ctx context.Context, names []string, skips *skipped, progress fun
 		skips.add(phrase.Group(name), err)
 		if waited += time.Since(started); waited > maxFailureTime {
 			for _, other := range names[i+1:] {
-				skips.add(phrase.Group(other), errors.New("not tried: the groups before it have got no answer for too long"))
+				skips.add(phrase.Group(other), errors.New("not attempted: earlier groups took too long to fail"))
 			}
 			break
 		}

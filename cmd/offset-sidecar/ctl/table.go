@@ -85,8 +85,9 @@ func decodeText(content []byte, errs *parseErrors) string {
 	}
 	for n, line := range bytes.Split(text, []byte("\n")) {
 		if !utf8.Valid(line) {
-			errs.add(errs.location(n+1), "%.60q is not UTF-8. Perhaps it is in an old code page, such as Windows-1252: save the file as UTF-8 "+
-				"(in a spreadsheet \"CSV UTF-8\"). If the names do have these bytes, add --format bytes", bytes.TrimSpace(line))
+			errs.add(errs.location(n+1), "%.60q is not UTF-8. If the file uses a legacy code page such as Windows-1252, "+
+				`save it as UTF-8 ("CSV UTF-8" in a spreadsheet). To use these bytes unchanged, add --format bytes`,
+				bytes.TrimSpace(line))
 			break
 		}
 	}
@@ -111,12 +112,13 @@ func readTable(text, group string, errs *parseErrors) (all []position, uncommitt
 		case best == nil, t.valid() && !best.valid(), !t.valid() && !best.valid() && t.candidateRows > best.candidateRows:
 			best = t
 		case t.valid() && !reflect.DeepEqual(t.all, best.all):
-			errs.add(errs.path, "these are other positions with %q between the columns than with %q: say which it is in a first line, as sep=%c", separator, best.comma, separator)
+			errs.add(errs.path, "ambiguous column separator: %q and %q give different offsets; add a first line such as sep=%c",
+				separator, best.comma, separator)
 			return nil, 0
 		}
 	}
 	if best == nil {
-		errs.add(errs.path, "there is no table of group, topic, partition and offset in it")
+		errs.add(errs.path, "found no table of group, topic, partition and offset")
 		return nil, 0
 	}
 	*errs = best.errs
@@ -221,11 +223,11 @@ func (t *tableParser) parseRow(cells []string) {
 			t.group = cells[1]
 		}
 		if !comment {
-			words := ""
+			hint := ""
 			if len(cells) > 2 && t.header == nil {
-				words = ". A header line has to call them so: " + strings.Join(columnAliasHelp[:], "; ")
+				hint = ". Accepted column names: " + strings.Join(columnAliasHelp[:], "; ")
 			}
-			t.preamble.add(at, "%.60q is not group, topic, partition and offset%s", strings.Join(cells, " "), words)
+			t.preamble.add(at, "%.60q is not a row of group, topic, partition and offset%s", strings.Join(cells, " "), hint)
 		}
 		return
 	}
@@ -235,7 +237,8 @@ func (t *tableParser) parseRow(cells []string) {
 	case err != nil && t.header == nil && len(t.all) == 0:
 		t.preamble.add(at, "%v", err)
 	case comment && err == nil:
-		t.errs.add(at, "is this a comment, or the position of a group %q? Leave the line out, or write the name in quotes", p.Group)
+		t.errs.add(at, "this line could be a comment or an offset of group %q; remove the line or quote the name",
+			p.Group)
 	case comment:
 	case err != nil:
 		t.errs.add(at, "%v", err)
@@ -256,7 +259,8 @@ func (t *tableParser) parseHeader(at string, cells []string) bool {
 			continue
 		}
 		if other := found[column]; other >= 0 {
-			t.errs.add(at, "the %s may be in the column %q or in %q: leave one of them out", columnNames[column], cells[other], cell)
+			t.errs.add(at, "ambiguous %s column: both %q and %q match; remove one of them",
+				columnNames[column], cells[other], cell)
 		}
 		found[column] = i
 	}
@@ -264,10 +268,11 @@ func (t *tableParser) parseHeader(at string, cells []string) bool {
 		return false
 	}
 	if found[offsetColumn] < 0 {
-		t.errs.add(at, "none of the columns is called %s", columnAliasHelp[offsetColumn])
+		t.errs.add(at, "missing column: expected one named %s", columnAliasHelp[offsetColumn])
 	}
 	if found[groupColumn] < 0 && t.group == "" {
-		t.errs.add(at, "none of the columns is called %s: correct that, or name the group with --group, by its full name", columnAliasHelp[groupColumn])
+		t.errs.add(at, "missing column: expected one named %s; add it, or pass the exact group name with --group",
+			columnAliasHelp[groupColumn])
 		t.group = "?" // report the missing group once, not for each row
 	}
 	t.header, t.width = &found, len(cells)
@@ -279,16 +284,18 @@ func (t *tableParser) parsePosition(cells []string) (p position, err error) {
 	where := t.header
 	switch {
 	case where != nil && t.comma == multiSpaceSeparator && len(cells) < t.width:
-		return p, errors.New("two columns with only one blank between them")
+		return p, errors.New("columns must be separated by at least two spaces")
 	case where != nil && len(cells) > t.width:
-		return p, fmt.Errorf("%d columns, but the header line has %d: a name with a separator in it has to be in quotes", len(cells), t.width)
+		return p, fmt.Errorf("%d columns, but the header line has %d; quote names that contain the separator",
+			len(cells), t.width)
 	case where != nil:
 	case len(cells) == 3:
 		where = &columns{-1, 0, 1, 2}
 	case len(cells) == 4:
 		where = &columns{0, 1, 2, 3}
 	default:
-		return p, fmt.Errorf("%d columns, not the four: group, topic, partition, offset; others, or another order, take a header line", len(cells))
+		return p, fmt.Errorf("%d columns, expected 4 (group, topic, partition, offset); other layouts need a header line",
+			len(cells))
 	}
 	text := func(column int) string {
 		if i := where[column]; i >= 0 && i < len(cells) {
@@ -299,13 +306,14 @@ func (t *tableParser) parsePosition(cells []string) (p position, err error) {
 	p.Group, p.Topic = text(groupColumn), text(topicColumn)
 	switch at := where[groupColumn]; {
 	case at < 0 && t.group == "":
-		return p, fmt.Errorf("%s, and none for the group: name it with --group, by its full name", phrase.Quantity(len(cells), "column"))
+		return p, fmt.Errorf("%s, but no group column; pass the exact group name with --group",
+			phrase.Quantity(len(cells), "column"))
 	case at < 0:
 		p.Group = t.group
 	case p.Group == "" && !t.quoted(at):
-		return p, errors.New(`no group (one whose name is empty is written "")`)
+		return p, errors.New(`missing group (write the empty group id as "")`)
 	}
-	partition, err := parseInteger(text(partitionColumn), "the number of a partition", 32)
+	partition, err := parseInteger(text(partitionColumn), "a partition number", 32)
 	if err != nil {
 		return p, err
 	}
@@ -326,7 +334,7 @@ func parseInteger(text, what string, bits int) (int64, error) {
 	case decimals.MatchString(text):
 		text = text[:strings.IndexAny(text, ".,")]
 	case thousands.MatchString(text):
-		return 0, fmt.Errorf("%q may be %s or a fraction: write only digits", text, nonDigit.ReplaceAllString(text, ""))
+		return 0, fmt.Errorf("%q may be %s or a fraction; remove the separators", text, nonDigit.ReplaceAllString(text, ""))
 	case exponent.MatchString(text):
 		parts := exponent.FindStringSubmatch(text)
 		digits, _ := strconv.Atoi(parts[2])
@@ -335,7 +343,8 @@ func parseInteger(text, what string, bits int) (int64, error) {
 			text = strconv.FormatFloat(n, 'f', -1, 64)
 			break
 		}
-		return 0, fmt.Errorf("%q has lost digits in a spreadsheet: have it show the column as numbers without decimals, and save it again", text)
+		return 0, fmt.Errorf("%q has lost digits in a spreadsheet; "+
+			"format the column as a number without decimals and save the file again", text)
 	}
 	n, err := strconv.ParseInt(text, 10, bits)
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"unicode/utf16"
 )
 
-// theFile holds the three positions that every input format should yield.
-var theFile = []position{{Group: "orders", Topic: "orders", Offset: 12}, {Group: "orders", Topic: "orders", Partition: 1, Offset: 7}, {Group: "billing", Topic: "orders", Offset: 3}}
+// wantPositions holds the three positions that every input format should yield.
+var wantPositions = []position{{Group: "orders", Topic: "orders", Offset: 12}, {Group: "orders", Topic: "orders", Partition: 1, Offset: 7}, {Group: "billing", Topic: "orders", Offset: 3}}
 
 const threeRows = "orders,orders,0,12\norders,orders,1,7\nbilling,orders,0,3\n"
 
@@ -27,31 +27,31 @@ func inUTF16(text string, bom bool, high, low int) string {
 func TestCommonTableFormatsAreParsed(t *testing.T) {
 	replaced := func(old, new string) string { return strings.ReplaceAll(threeRows, old, new) }
 	for name, text := range map[string]string{
-		"as it is written":     threeRows,
+		"export format":        threeRows,
 		"byte order mark":      "\uFEFF" + threeRows,
 		"UTF-16":               inUTF16(threeRows, true, 1, 0),
 		"UTF-16, big endian":   inUTF16(threeRows, true, 0, 1),
-		"UTF-16 without mark":  inUTF16(threeRows, false, 1, 0),
+		"UTF-16 without BOM":   inUTF16(threeRows, false, 1, 0),
 		"CRLF":                 replaced("\n", "\r\n"),
 		"CR":                   replaced("\n", "\r"),
-		"no last line end":     strings.TrimSpace(threeRows),
+		"no final newline":     strings.TrimSpace(threeRows),
 		"semicolons":           replaced(",", ";"),
 		"tabs":                 replaced(",", "\t"),
-		"blanks":               replaced(",", "   "),
+		"spaces":               replaced(",", "   "),
 		"Excel's first line":   "sep=;\r\n" + replaced(",", ";"),
-		"blanks after commas":  replaced(",", ", "),
-		"quotes and blanks":    `"orders" , "orders" , 0 , 12` + "\n\n" + `"orders" , "orders" , 1 , 7` + "\n   \n" + `"billing" , "orders" , 0 , 3` + "\n\n",
+		"spaces after commas":  replaced(",", ", "),
+		"quotes and spaces":    `"orders" , "orders" , 0 , 12` + "\n\n" + `"orders" , "orders" , 1 , 7` + "\n   \n" + `"billing" , "orders" , 0 , 3` + "\n\n",
 		"indented":             replaced("\n", "\n  "),
-		"a comma too many":     replaced("\n", ",\n"),
-		"rows of nothing":      replaced("\n", "\n,,,\n"),
+		"trailing comma":       replaced("\n", ",\n"),
+		"empty rows":           replaced("\n", "\n,,,\n"),
 		"all in quotes":        `"` + strings.TrimSuffix(strings.NewReplacer(",", `","`, "\n", "\"\n\"").Replace(threeRows), `"`),
 		"decimals":             replaced("12", "12.0"),
 		"all decimals":         "orders,orders,0.0,12.00\norders,orders,1.0,7.0\nbilling,orders,0.0,3.0\n",
 		"exponents":            "orders,orders,0E+00,1.2E+01\norders,orders,1E+00,7.00E+00\nbilling,orders,0E+00,3E+00\n",
 		"comments":             "# of Monday\n" + threeRows + "# the end\n",
 		"header":               "group,topic,partition,offset\n" + threeRows,
-		"header of others":     "Group ID;Topic Name;Partition;Committed Offset\r\n" + replaced(",", ";"),
-		"another order":        "topic,partition,offset,group\norders,0,12,orders\norders,1,7,orders\norders,0,3,billing\n",
+		"header with aliases":  "Group ID;Topic Name;Partition;Committed Offset\r\n" + replaced(",", ";"),
+		"reordered columns":    "topic,partition,offset,group\norders,0,12,orders\norders,1,7,orders\norders,0,3,billing\n",
 		"title above a header": "Offsets of Monday,,,\n,,,\ngroup,topic,partition,offset\n" + threeRows,
 		"more columns":         "group,topic,partition,offset,end,lag\norders,orders,0,12,20,8\norders,orders,1,7,7,0\nbilling,orders,0,3,20,17\n",
 		"kafka-consumer-groups --describe": `
@@ -104,8 +104,8 @@ orders  0          falling behind  3       20   17   2026-12-22 10:06:12Z  -
 		for i := range got {
 			got[i].source = ""
 		}
-		if err != nil || uncommittedRows != 0 || !reflect.DeepEqual(got, theFile) {
-			t.Errorf("%s: %+v, %d without, %v", name, got, uncommittedRows, err)
+		if err != nil || uncommittedRows != 0 || !reflect.DeepEqual(got, wantPositions) {
+			t.Errorf("%s: %+v, %d rows without an offset, %v", name, got, uncommittedRows, err)
 		}
 	}
 	// As rpk and Kafka's tool write them for a single group.
@@ -152,21 +152,21 @@ func TestNamesRoundTripThroughFile(t *testing.T) {
 func TestAmbiguousTableIsRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"g,t,0,1\nf\xfcr,t,0,1\n":                                    `f:2: "f\xfcr,t,0,1" is not UTF-8`,
-		"group,topic,partition,current-offset,new-offset\ng,t,0,1,2": `f:1: the offset may be in the column "current-offset" or in "new-offset"`,
-		"group,topic,partition\ng,t,0\n":                             "f:1: none of the columns is called offset",
-		"Gruppe;Thema;Partition;Offset\ng;t;0;1\n":                   "f:1: \"Gruppe Thema Partition Offset\" is not group, topic, partition and offset. A header line has to call them so: group, group id,",
-		"Gruppe;Topic;Partition;Offset\ng;t;0;1\n":                   "f:1: none of the columns is called group, group id, group name, consumer group or consumer group id: correct that",
-		"topic partition offset\nt 0 1\nt 1 1\n":                     "name the group with --group, by its full name",
+		"group,topic,partition,current-offset,new-offset\ng,t,0,1,2": `f:1: ambiguous offset column: both "current-offset" and "new-offset" match`,
+		"group,topic,partition\ng,t,0\n":                             "f:1: missing column: expected one named offset",
+		"Gruppe;Thema;Partition;Offset\ng;t;0;1\n":                   "f:1: \"Gruppe Thema Partition Offset\" is not a row of group, topic, partition and offset. Accepted column names: group, group id,",
+		"Gruppe;Topic;Partition;Offset\ng;t;0;1\n":                   "f:1: missing column: expected one named group, group id, group name, consumer group or consumer group id; add it",
+		"topic partition offset\nt 0 1\nt 1 1\n":                     "pass the exact group name with --group",
 		"g,t,0,\"1,234\"\n":                                          `f:1: "1,234" may be 1234 or a fraction`,
 		"g;t;0;1.234\n":                                              `f:1: "1.234" may be 1234 or a fraction`,
 		"g,t,0,1.09951E+12\n":                                        `f:1: "1.09951E+12" has lost digits`,
-		"#g,t,0,1\n":                                                 `f:1: is this a comment, or the position of a group "#g"?`,
-		"t 0 1\n":                                                    "f:1: 3 columns, and none for the group: name it with --group",
-		"g,t,0,1\n,t,1,1\n":                                          `f:2: no group (one whose name is empty is written "")`,
+		"#g,t,0,1\n":                                                 `f:1: this line could be a comment or an offset of group "#g";`,
+		"t 0 1\n":                                                    "f:1: 3 columns, but no group column; pass the exact group name with --group",
+		"g,t,0,1\n,t,1,1\n":                                          `f:2: missing group (write the empty group id as "")`,
 		"group,topic,partition,offset\na,b,t,0,1\n":                  "f:2: 5 columns, but the header line has 4",
 		"t,0,1,g\n":                                                  `"g" is not an offset`,
-		"sep=;\ng,t,0,1\n":                                           "f:2: \"g,t,0,1\" is not group",
-		"g,t,0,1\ntotal,1\n":                                         "f:2: \"total 1\" is not group",
+		"sep=;\ng,t,0,1\n":                                           "f:2: \"g,t,0,1\" is not a row of group",
+		"g,t,0,1\ntotal,1\n":                                         "f:2: \"total 1\" is not a row of group",
 	} {
 		if got, _, err := readPositions("f", []byte(text), "", ""); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %+v %v", text, got, err)
@@ -179,7 +179,7 @@ func TestDocumentedColumnAliasesAreAccepted(t *testing.T) {
 	for column, words := range columnAliasHelp {
 		for _, word := range strings.Split(strings.ReplaceAll(words, " or ", ", "), ", ") {
 			if known, exists := columnAliases[strings.ReplaceAll(word, " ", "")]; !exists || known != column {
-				t.Errorf("%q is not read as the %s", word, columnNames[column])
+				t.Errorf("%q is not accepted as the %s column", word, columnNames[column])
 			}
 		}
 	}

@@ -18,7 +18,7 @@ const defaultTraceDuration = "60s"
 // Trace implements 'trace'.
 func Trace(c *verb.Invocation) error {
 	if len(c.Args) < 1 || len(c.Args) > 2 {
-		return exit.UsageError(errors.New("name one GROUP and a time, as in 'trace orders 60s'"))
+		return exit.UsageError(errors.New("expected a GROUP and an optional duration, as in 'trace orders 60s'"))
 	}
 	var d time.Duration
 	text := append(c.Args, defaultTraceDuration)[1]

@@ -16,6 +16,9 @@ const (
 	unknownVersion = "unknown"
 )
 
+// redpandaClusterIDPrefix starts the cluster id that Redpanda reports.
+const redpandaClusterIDPrefix = "redpanda."
+
 // kafkaRelease matches the guesses of kversion that identify a release, or one newer than it knows. Its other guesses, such
 // as "between v0.11.0 and v1.0", only mean that the broker lacks some old request.
 var kafkaRelease = regexp.MustCompile(`^(v\d|at least v([4-9]|\d\d))`)
@@ -29,15 +32,15 @@ type brokerInfo struct {
 
 func (b brokerInfo) version() string { return strings.Join(b.versions, ", ") }
 
-// brokerInfo asks all brokers for their API versions.
+// brokerInfo requests the API versions of all brokers.
 func (k *kafkaClient) brokerInfo(ctx context.Context) (info brokerInfo, err error) {
 	cluster, err := k.BrokerMetadata(ctx)
 	if err != nil {
-		return info, k.wrapErr("asking for the brokers", err)
+		return info, k.wrapErr("listing brokers", err)
 	}
 	brokers, err := k.ApiVersions(ctx)
 	if err != nil {
-		return info, k.wrapErr("asking for versions", err)
+		return info, k.wrapErr("requesting API versions", err)
 	}
 	versions := map[string]bool{}
 	for _, b := range brokers {
@@ -45,7 +48,7 @@ func (k *kafkaClient) brokerInfo(ctx context.Context) (info brokerInfo, err erro
 			continue
 		}
 		switch guess := b.VersionGuess(); {
-		case strings.HasPrefix(cluster.Cluster, "redpanda."):
+		case strings.HasPrefix(cluster.Cluster, redpandaClusterIDPrefix):
 			versions[redpanda] = true
 		case kafkaRelease.MatchString(guess):
 			versions[guess] = true

@@ -26,7 +26,7 @@ type exitStatus struct {
 }
 
 func (s exitStatus) Error() string {
-	return fmt.Sprintf("the command has ended with status %d", s.code)
+	return fmt.Sprintf("exit status %d", s.code)
 }
 
 // WithCode returns an error that makes the process exit with code. If cause is nil, nothing is printed.

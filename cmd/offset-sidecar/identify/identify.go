@@ -57,43 +57,59 @@ func At(ctx context.Context, addr string, security *upstream.Security) Identity 
 	case isTLSAlert(err):
 		return Unreachable(host, err)
 	case speaksTLS(ctx, addr, host):
-		return Identity{OtherProtocol: true, Problem: "it speaks TLS", Fix: "give --upstream-config a file with security.protocol=SSL, or SASL_SSL and a login"}
+		return Identity{
+			OtherProtocol: true,
+			Problem:       "the server requires TLS",
+			Fix:           "set security.protocol=SSL, or SASL_SSL with credentials, in the --upstream-config file",
+		}
 	case SidecarHTTPFlag(ctx, addr) != "":
-		return Identity{OtherProtocol: true, Problem: "it is the " + SidecarHTTPFlag(ctx, addr) + " of a sidecar", Fix: "name the port where Kafka clients connect: a broker's, usually 9092, or a sidecar's --listen, usually 19092"}
+		return Identity{
+			OtherProtocol: true,
+			Problem:       "this is a sidecar's " + SidecarHTTPFlag(ctx, addr) + " port",
+			Fix:           "use a Kafka port: a broker's (usually 9092) or a sidecar's --listen (usually 19092)",
+		}
 	case speaksHTTP(ctx, addr):
-		return Identity{OtherProtocol: true, Problem: "it is an HTTP server", Fix: "name the brokers' own port, usually 9092, not that of a REST proxy, UI or metrics page"}
+		return Identity{
+			OtherProtocol: true,
+			Problem:       "this is an HTTP server",
+			Fix:           "use the broker's Kafka port (usually 9092), not that of a REST proxy, UI or metrics endpoint",
+		}
 	case errors.Is(err, errNoResponse):
 		return Identity{
-			Problem: fmt.Sprintf("it accepts connections but says nothing: the request timed out after %v", Timeout),
-			Fix:     "check for a broker that hangs or is overloaded, or a load balancer without a broker behind it",
+			Problem: fmt.Sprintf("the server accepted the connection, but the request timed out after %v", Timeout),
+			Fix:     "check for a hung or overloaded broker, or a load balancer with no broker behind it",
 		}
 	case errors.Is(err, errClosed):
 		return Identity{
 			Problem: err.Error(),
-			Fix:     "check the port, and for a broker that is starting or stopping, or a load balancer without a broker behind it",
+			Fix:     "check the port; the broker may be starting or stopping, or a load balancer may have no backend",
 		}
 	case err == nil:
-		return Identity{Problem: "its ApiVersions response lists no APIs", Fix: "check the broker's log"}
+		return Identity{Problem: "the ApiVersions response lists no APIs", Fix: "check the broker's log"}
 	}
-	return Identity{OtherProtocol: true, Problem: fmt.Sprintf("it does not speak Kafka's protocol (%v)", err), Fix: "name the brokers' own port, usually 9092"}
+	return Identity{
+		OtherProtocol: true,
+		Problem:       fmt.Sprintf("the server does not speak the Kafka protocol (%v)", err),
+		Fix:           "use the broker's Kafka port (usually 9092)",
+	}
 }
 
 // loginFailure describes an error of a SASL login.
 func loginFailure(err error) Identity {
-	id := Identity{LoginFailed: true, Problem: err.Error(), Fix: "check the file of --upstream-config and the broker's log"}
+	id := Identity{LoginFailed: true, Problem: err.Error(), Fix: "check the --upstream-config file and the broker's log"}
 	switch timeout := net.Error(nil); {
 	case errors.Is(err, kerr.SaslAuthenticationFailed):
-		id.Problem = "it rejected the user name or password: " + err.Error()
-		id.Fix = "correct the credentials in the file of --upstream-config"
+		id.Problem = "the broker rejected the user name or password: " + err.Error()
+		id.Fix = "correct the credentials in the --upstream-config file"
 	case upstream.IsLoginRejection(err):
-		id.Problem = "it rejected the login: " + err.Error()
-		id.Fix = "correct security.protocol or sasl.mechanism in the file of --upstream-config"
+		id.Problem = "the broker rejected the login: " + err.Error()
+		id.Fix = "correct security.protocol or sasl.mechanism in the --upstream-config file"
 	case errors.As(err, &timeout) && timeout.Timeout():
 		id.Problem = "the login timed out: " + err.Error()
-		id.Fix = "check whether the broker or its authentication service is overloaded or hangs"
+		id.Fix = "check whether the broker or its authentication service is overloaded or hung"
 	case errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET):
-		id.Problem = "it closed the connection during the login: " + err.Error()
-		id.Fix = "some brokers reject a wrong password this way: check the credentials in the file of --upstream-config"
+		id.Problem = "the broker closed the connection during the login: " + err.Error()
+		id.Fix = "some brokers reject a wrong password this way: check the credentials in the --upstream-config file"
 	}
 	return id
 }
@@ -111,28 +127,50 @@ func Unreachable(host string, err error) Identity {
 	certificate := (*tls.CertificateVerificationError)(nil)
 	switch {
 	case errors.As(err, &certificate):
-		return Identity{Problem: fmt.Sprintf("its certificate is not accepted: %v", certificate.Err), Fix: "give the file of --upstream-config the authority that has signed it (ssl.truststore.location), and --upstream a name that is in it"}
+		return Identity{
+			Problem: fmt.Sprintf("cannot verify the server's certificate: %v", certificate.Err),
+			Fix: "add its CA to ssl.truststore.location in the --upstream-config file, " +
+				"and use a host name from the certificate in --upstream",
+		}
 	case isTLSAlert(err):
-		return Identity{Problem: fmt.Sprintf("it ends the TLS handshake: %v", err), Fix: "it may want a client's certificate: ssl.keystore.location in the file of --upstream-config"}
+		return Identity{
+			Problem: fmt.Sprintf("the server aborted the TLS handshake: %v", err),
+			Fix:     "it may require a client certificate: set ssl.keystore.location in the --upstream-config file",
+		}
 	case errors.As(err, &lookup) && lookup.IsNotFound:
-		return Identity{Problem: fmt.Sprintf("the name %s does not resolve", host), Fix: "check its spelling, and whether this machine's DNS or /etc/hosts knows it; in Kubernetes a Service of another namespace is NAME.NAMESPACE"}
+		return Identity{
+			Problem: fmt.Sprintf("host %s does not resolve", host),
+			Fix:     "check the spelling, DNS and /etc/hosts; in Kubernetes, use NAME.NAMESPACE for a Service in another namespace",
+		}
 	case errors.As(err, &lookup):
-		return Identity{Problem: fmt.Sprintf("the name %s cannot be looked up: %v", host, lookup.Err), Fix: "see whether the name server in /etc/resolv.conf answers"}
+		return Identity{
+			Problem: fmt.Sprintf("DNS lookup of host %s failed: %v", host, lookup.Err),
+			Fix:     "check that the name server in /etc/resolv.conf is reachable",
+		}
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return Identity{Problem: "nobody listens there", Fix: "start it, or correct the port; inside a container localhost is the container itself"}
+		return Identity{
+			Problem: "connection refused",
+			Fix:     "start the server or correct the port; inside a container, localhost is the container itself",
+		}
 	case errors.As(err, &timeout) && timeout.Timeout():
-		return Identity{Problem: "it does not answer: connecting timed out", Fix: "see whether the server hangs, or a firewall, security group or NetworkPolicy drops the packets"}
+		return Identity{
+			Problem: "connection timed out",
+			Fix:     "check for a hung server, or a firewall, security group or NetworkPolicy that drops packets",
+		}
 	case errors.Is(err, upstream.ErrNoTLS):
-		return Identity{Problem: err.Error(), Fix: "correct security.protocol, or name the broker's TLS port"}
+		return Identity{Problem: err.Error(), Fix: "correct security.protocol, or use the broker's TLS port"}
 	case errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET):
-		return Identity{Problem: "it closes the connection during the TLS handshake", Fix: "check that this port uses TLS, as security.protocol in the file of --upstream-config says"}
+		return Identity{
+			Problem: "the server closed the connection during the TLS handshake",
+			Fix:     "check that this port uses TLS, which security.protocol in the --upstream-config file requires",
+		}
 	}
-	return Identity{Problem: err.Error(), Fix: "see whether this machine has a route there"}
+	return Identity{Problem: err.Error(), Fix: "check the network route from this host"}
 }
 
 var (
-	errNoResponse = errors.New("no answer")
-	errClosed     = errors.New("it closes the connection without a response")
+	errNoResponse = errors.New("no response")
+	errClosed     = errors.New("the server closed the connection without responding")
 )
 
 // roundTrip sends req to a server that may not speak the Kafka protocol.
@@ -185,10 +223,13 @@ func speaksTLS(ctx context.Context, addr, host string) bool {
 	return err == nil || isTLSAlert(err)
 }
 
+// tlsAlertOp is the Op of the net.OpError in which crypto/tls wraps an alert from the peer. The alert's type is unexported.
+const tlsAlertOp = "remote error"
+
 // isTLSAlert reports whether err is a TLS alert from the server.
 func isTLSAlert(err error) bool {
 	remote := (*net.OpError)(nil)
-	return errors.As(err, &remote) && remote.Op == "remote error"
+	return errors.As(err, &remote) && remote.Op == tlsAlertOp
 }
 
 func speaksHTTP(ctx context.Context, addr string) bool {
@@ -218,7 +259,8 @@ func SidecarHTTPFlag(ctx context.Context, addr string) string {
 	if err != nil {
 		return ""
 	}
-	switch index, _ := admin.ReadResponse(resp); { // both listeners serve an index page
+	// Both listeners serve an index page, in every release, with the program's name and the listener's routes.
+	switch index, _ := admin.ReadResponse(resp); {
 	case bytes.Contains(index, []byte("offset-sidecar")) && bytes.Contains(index, []byte("/readyz")):
 		return "--http"
 	case bytes.Contains(index, []byte("offset-sidecar")) && bytes.Contains(index, []byte("/status")):

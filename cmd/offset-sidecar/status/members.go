@@ -91,7 +91,7 @@ func Summarize(members []Member, waiting string, autoRecover bool) string {
 	}
 	count, dead, behind := map[string]int{}, []string{}, []string{}
 	eligible, voters, active, tracked := 0, 0, "", false // eligible counts live sidecars that can become voters
-	ours, theirs := "", ""                               // upstream cluster ids of this sidecar and the active one
+	localUpstream, activeUpstream := "", ""              // cluster ids
 	for _, m := range members {
 		if m.hasLeft() {
 			continue
@@ -113,10 +113,10 @@ func Summarize(members []Member, waiting string, autoRecover bool) string {
 		}
 		tracked = tracked || m.InSync != nil
 		if m.Self {
-			ours = m.Upstream
+			localUpstream = m.Upstream
 		}
 		if m.Active {
-			theirs = m.Upstream
+			activeUpstream = m.Upstream
 			active = ShortID(m.ID)
 			if m.Self {
 				active = "this sidecar, " + active
@@ -126,7 +126,7 @@ func Summarize(members []Member, waiting string, autoRecover bool) string {
 	parts := []string{phrase.Quantity(voters, "voter")}
 	switch {
 	case len(dead) > 0:
-		parts = append(parts, fmt.Sprintf("%d of them down (%s)", len(dead), strings.Join(dead, ", ")))
+		parts = append(parts, fmt.Sprintf("%d down (%s)", len(dead), strings.Join(dead, ", ")))
 	case len(behind) > 0:
 		parts = append(parts, "not in sync: "+strings.Join(behind, ", "))
 	case tracked:
@@ -139,9 +139,10 @@ func Summarize(members []Member, waiting string, autoRecover bool) string {
 	}
 	switch {
 	case active == "":
-		parts = append(parts, "none is active: group calls wait, data is served")
-	case ours != "" && theirs != "" && ours != theirs:
-		parts = append(parts, "active is "+active+", which has another Kafka: group calls wait here; see --upstream, --cluster and --join")
+		parts = append(parts, "no active sidecar: group requests wait, produce and fetch still work")
+	case localUpstream != "" && activeUpstream != "" && localUpstream != activeUpstream:
+		parts = append(parts, "active is "+active+", which uses a different upstream cluster: "+
+			"group requests wait on this sidecar; check --upstream, --cluster and --join")
 	default:
 		parts = append(parts, "active is "+active)
 	}
@@ -150,17 +151,17 @@ func Summarize(members []Member, waiting string, autoRecover bool) string {
 
 // failoverNote returns a warning about the cluster's fault tolerance to append to the summary, or "".
 func failoverNote(eligible, voters, dead int, active, autoRecover bool) string {
-	switch needed := "; a majority of the voters is needed for group calls: "; {
+	switch lost := "; quorum lost: "; {
 	case 2*dead >= voters && dead > 0 && autoRecover:
-		return needed + "unless one comes back soon, the remaining sidecars go on by themselves (--auto-recover)"
+		return lost + "unless a voter returns soon, the remaining sidecars recover automatically (--auto-recover)"
 	case 2*dead >= voters && dead > 0:
-		return needed + "bring one back with its data, or see 'offset-sidecar recover'"
+		return lost + "restart a voter with its data, or see 'offset-sidecar recover'"
 	case dead > 0 && !active: // an election is in progress
 		return ""
 	case 2*(dead+1) >= voters && dead > 0:
-		return "; if one more voter is lost, group calls wait"
+		return "; losing one more voter would block group requests"
 	case eligible == 2:
-		return "; two sidecars have no failover: a third would take over without a pause"
+		return "; two sidecars have no failover: add a third"
 	case eligible <= 1:
 		return "; a single sidecar has no failover"
 	}
@@ -198,9 +199,9 @@ func WriteMembers(w io.Writer, s *Members) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	fmt.Fprintln(w, "\n* is the sidecar that was asked")
+	fmt.Fprintln(w, "\n* the sidecar that was queried")
 	if untracked && len(s.Members) > 1 {
-		fmt.Fprintln(w, "only the active sidecar knows lag, in sync and last contact, and it has not answered")
+		fmt.Fprintln(w, "LAG, IN SYNC and LAST CONTACT are unknown because the active sidecar did not respond")
 	}
 	return nil
 }

@@ -32,25 +32,25 @@ func TestSummaryDescribesClusterHealth(t *testing.T) {
 		{voters(3, nil), "", "3 voters, in sync, active is this sidecar, aaaaaaaa"},
 		{voters(1, nil), "", "1 voter, in sync, active is this sidecar, aaaaaaaa; a single sidecar has no failover"},
 		{voters(2, func(m []replicate.MemberInfo) { m[1].Role = replicate.RoleStandby }), "",
-			"1 voter, in sync, 1 standby, active is this sidecar, aaaaaaaa; two sidecars have no failover: a third would take over without a pause"},
+			"1 voter, in sync, 1 standby, active is this sidecar, aaaaaaaa; two sidecars have no failover: add a third"},
 		{voters(3, func(m []replicate.MemberInfo) { m[2].State, m[2].InSync = "failed", false }), "",
-			"3 voters, 1 of them down (cccccccc), active is this sidecar, aaaaaaaa; if one more voter is lost, group calls wait"},
+			"3 voters, 1 down (cccccccc), active is this sidecar, aaaaaaaa; losing one more voter would block group requests"},
 		{voters(3, func(m []replicate.MemberInfo) {
 			m[0].State, m[0].Tracked, m[1].Tracked, m[2].Tracked = "failed", false, false, false
 		}), "",
-			"3 voters, 1 of them down (aaaaaaaa), none is active: group calls wait, data is served"},
+			"3 voters, 1 down (aaaaaaaa), no active sidecar: group requests wait, produce and fetch still work"},
 		{voters(5, func(m []replicate.MemberInfo) { m[2].State = "failed" }), "",
-			"5 voters, 1 of them down (cccccccc), active is this sidecar, aaaaaaaa"},
+			"5 voters, 1 down (cccccccc), active is this sidecar, aaaaaaaa"},
 		{voters(3, func(m []replicate.MemberInfo) {
 			m[0].Active, m[1].State, m[2].State = false, "failed", "left"
 			m[0].Tracked, m[1].Tracked, m[2].Tracked = false, false, false
-		}), "", "3 voters, 2 of them down (bbbbbbbb, cccccccc), none is active: group calls wait, data is served; " +
-			"a majority of the voters is needed for group calls: bring one back with its data, or see 'offset-sidecar recover'"},
+		}), "", "3 voters, 2 down (bbbbbbbb, cccccccc), no active sidecar: group requests wait, produce and fetch still work; " +
+			"quorum lost: restart a voter with its data, or see 'offset-sidecar recover'"},
 		{voters(2, func(m []replicate.MemberInfo) {
 			m[0].Role, m[1].State = replicate.RoleStandby, "failed"
 			m[0].Active, m[1].Active, m[0].Tracked, m[1].Tracked = false, true, false, false
-		}), "", "1 voter, 1 of them down (bbbbbbbb), 1 standby, none is active: group calls wait, data is served; " +
-			"a majority of the voters is needed for group calls: bring one back with its data, or see 'offset-sidecar recover'"},
+		}), "", "1 voter, 1 down (bbbbbbbb), 1 standby, no active sidecar: group requests wait, produce and fetch still work; " +
+			"quorum lost: restart a voter with its data, or see 'offset-sidecar recover'"},
 		{voters(3, func(m []replicate.MemberInfo) { m[1].InSync = false }), "", "3 voters, not in sync: bbbbbbbb, active is this sidecar, aaaaaaaa"},
 		{voters(6, func(m []replicate.MemberInfo) {
 			for i := range m {
@@ -61,21 +61,21 @@ func TestSummaryDescribesClusterHealth(t *testing.T) {
 		{voters(3, func(m []replicate.MemberInfo) {
 			m[0].Active, m[1].Active = false, true
 			m[0].Upstream, m[1].Upstream, m[2].Upstream = "staging", "production", "production"
-		}), "", "3 voters, in sync, active is bbbbbbbb, which has another Kafka: group calls wait here; see --upstream, --cluster and --join"},
+		}), "", "3 voters, in sync, active is bbbbbbbb, which uses a different upstream cluster: group requests wait on this sidecar; check --upstream, --cluster and --join"},
 		{nil, "1 of 3 sidecars found", "not in a cluster yet: 1 of 3 sidecars found"},
 	} {
 		if got := Summarize(MembersOf(c.members, "aaaaaaaa-rest"), c.waiting, false); got != c.want {
 			t.Errorf("got  %s\nwant %s", got, c.want)
 		}
 		if active := ActiveOf(MembersOf(c.members, "")); strings.Contains(c.want, "active is") != (active != "") {
-			t.Errorf("active is %q, but %s", active, c.want)
+			t.Errorf("ActiveOf = %q, which contradicts the summary %q", active, c.want)
 		}
 	}
 }
 
 func TestSummaryMentionsAutoRecover(t *testing.T) {
 	lost := voters(3, func(m []replicate.MemberInfo) { m[0].Active, m[1].State, m[2].State = false, "failed", "failed" })
-	if got := Summarize(MembersOf(lost, ""), "", true); !strings.HasSuffix(got, "go on by themselves (--auto-recover)") {
+	if got := Summarize(MembersOf(lost, ""), "", true); !strings.HasSuffix(got, "recover automatically (--auto-recover)") {
 		t.Error(got)
 	}
 }
@@ -98,7 +98,7 @@ func TestMembersTable(t *testing.T) {
 		"bbbbbbbb voter - alive - - - - - - - -",
 		"cccccccc * voter - alive 7 yes 30ms z - - - -",
 		"aaaaaaaa forwarder yes alive 0 yes 30ms - - - - -",
-		"", "* is the sidecar that was asked", "",
+		"", "* the sidecar that was queried", "",
 	}
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("%s", out.String())

@@ -70,33 +70,40 @@ func WriteSidecar(w io.Writer, s *Sidecar) error {
 	if s.Draining {
 		active += ", stopping"
 	}
+	cluster := s.Cluster
+	if s.ClusterID != "" {
+		cluster += " (id " + s.ClusterID + ")"
+	}
 	var brokers []string
 	for _, b := range s.Upstream.Brokers {
 		brokers = append(brokers, fmt.Sprintf("%d at %s", b.ID, b.Addr))
 	}
-	known := "no brokers known yet"
+	metadata := "no brokers known yet"
 	if s.Upstream.AskedAt != nil {
-		known = fmt.Sprintf("%s, asked %v ago", strings.Join(brokers, ", "), time.Since(*s.Upstream.AskedAt).Round(time.Second))
+		metadata = fmt.Sprintf("brokers: %s; refreshed %v ago",
+			strings.Join(brokers, ", "), time.Since(*s.Upstream.AskedAt).Round(time.Second))
 	}
 	_, err := phrase.Fprintf(w, `%s
 
-this sidecar  %s, %s %s, up %v, version %s
-cluster       %s %s
-data          %s
-clients at    %s
-HTTP, admin   %s, %s
+node          %s, %s, %s, up %v, version %s
+cluster       %s
+data dir      %s
+listen        %s
+http, admin   %s, %s
 gossip, peer  %s, %s
 upstream      %s (%s)
-offsets there %s
-`, s.Summary, s.NodeID, s.Role, active, time.Duration(s.UptimeSeconds)*time.Second, s.Version, s.Cluster, s.ClusterID, cmp.Or(s.DataDir, "in memory"),
-		s.Listen, s.HTTP, s.Admin, s.Gossip, s.Peer, strings.Join(s.Upstream.Seeds, ","), known, s.Upstream.Offsets)
+mirroring     %s
+`, s.Summary, s.NodeID, cmp.Or(s.Role, "no role"), active, time.Duration(s.UptimeSeconds)*time.Second, s.Version, cluster,
+		cmp.Or(s.DataDir, "none (in memory)"), s.Listen, s.HTTP, s.Admin, s.Gossip, s.Peer,
+		strings.Join(s.Upstream.Seeds, ","), metadata, s.Upstream.Offsets)
 	for _, line := range [][2]string{{"error", s.Upstream.Error}, {"warning", s.Upstream.Warning}, {"hint", s.Upstream.Hint}} {
 		if line[1] != "" && err == nil {
 			_, err = phrase.Fprintf(w, "%-13s %s\n", line[0], line[1])
 		}
 	}
 	if u := s.Upstream; len(u.Unprotected) > 0 && err == nil {
-		_, err = phrase.Fprintf(w, "\nNot protected: your Kafka would let a consumer that connects directly read beside the members of %s:\n", phrase.Quantity(u.UnprotectedCount, "group"))
+		_, err = phrase.Fprintf(w, "\nNot protected: %s with members but no upstream claim. "+
+			"A consumer that connects directly could read the same partitions.\n", phrase.Quantity(u.UnprotectedCount, "group"))
 		for _, g := range u.Unprotected {
 			if err == nil {
 				_, err = phrase.Fprintf(w, "  %s: %s\n", g.Group, g.Why)
