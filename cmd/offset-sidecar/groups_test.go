@@ -190,7 +190,7 @@ func TestImportSkipsInvalidPositions(t *testing.T) {
 	for want, args := range map[string][]string{
 		"--group nobody: --bootstrap":           {"export", "--group", "nobody", "--bootstrap", upstream},
 		"csv, json":                             {"export", "--format", "xml", "--bootstrap", upstream},
-		"FILE, or --from":                       {"import", "--bootstrap", upstream},
+		"FILE or --from":                        {"import", "--bootstrap", upstream},
 		"no such file":                          {"import", "nowhere.csv", "--bootstrap", upstream},
 		"unknown flag --exec":                   {"import", "nowhere.csv", "--exec"},
 		"cannot reach a Kafka broker at --from": {"import", "--from", "127.0.0.1:1"},

@@ -33,7 +33,7 @@ func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
 	for args, want := range map[string]string{
 		"adopt --check orders":                    "orders: yes: consumers will resume from their committed offsets in 2 partitions",
 		"adopt --check busy":                      "busy: not yet: the group has 1 member upstream",
-		"adopt orders":                            "group orders has not been used through a sidecar yet. Ready to migrate: yes: consumers will resume from their committed offsets",
+		"adopt orders":                            "group orders has not been used through a sidecar yet. Ready to migrate? yes: consumers will resume from their committed offsets",
 		"adopt busy":                              "busy: not yet: the group has 1 member upstream",
 		"adopt --check ordesr":                    "ordesr: no: the upstream cluster has no such group; did you mean orders?",
 		"groups explain busy":                     `nobody has used the group "busy" through a sidecar yet; at your Kafka it is a classic group with 1 member, worker-7`,

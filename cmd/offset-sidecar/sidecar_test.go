@@ -219,7 +219,7 @@ func TestSecondSignalExitsImmediately(t *testing.T) {
 	if code := i.wait(t); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
-	i.ended = true
+	i.exited = true
 }
 
 // An unusable directory fails startup with one line that names it, before anything is bound or changed.

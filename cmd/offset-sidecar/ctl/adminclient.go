@@ -26,7 +26,9 @@ import (
 
 // showAdminResource fetches route from the admin API and prints it in the --output format. For a table or CSV, it
 // decodes the response into into and calls table or rows. A nil rows means that CSV is not supported.
-func showAdminResource(c *verb.Invocation, route string, into any, table func(io.Writer) error, rows func(*csv.Writer)) error {
+func showAdminResource(
+	c *verb.Invocation, route string, into any, table func(io.Writer) error, rows func(*csv.Writer),
+) error {
 	formats := []string{"table", "json", "yaml"}
 	if rows != nil {
 		formats = append(formats, "csv")
@@ -170,7 +172,8 @@ func Status(c *verb.Invocation) error {
 // groupsList implements 'groups list'.
 func groupsList(c *verb.Invocation) error {
 	var all coordinator.Reports
-	return showAdminResource(c, "/groups?format=json", &all, func(w io.Writer) error { return admin.WriteGroups(w, &all) }, func(w *csv.Writer) {
+	table := func(w io.Writer) error { return admin.WriteGroups(w, &all) }
+	return showAdminResource(c, "/groups?format=json", &all, table, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "state", "members", "partitions", "lag", "home", "status"})
 		for _, g := range all.Groups {
 			if g.State == coordinator.DeadState { // not a real group, so it would mislead scripts
@@ -207,7 +210,9 @@ func groupsExplain(c *verb.Invocation) error {
 	return showGroup(c, &r, func(w io.Writer) error { admin.WriteExplanation(w, &r); return nil }, nil)
 }
 
-func showGroup(c *verb.Invocation, into *coordinator.Report, table func(io.Writer) error, rows func(*csv.Writer)) error {
+func showGroup(
+	c *verb.Invocation, into *coordinator.Report, table func(io.Writer) error, rows func(*csv.Writer),
+) error {
 	group, err := groupArg(c)
 	if err != nil {
 		return err

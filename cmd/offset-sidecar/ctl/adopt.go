@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -55,7 +54,10 @@ type PositionStatus struct {
 }
 
 // CheckFlag is the --check flag of 'adopt'.
-var CheckFlag = []cli.Flag{&cli.StringFlag{Name: "check", Usage: "check whether `GROUP` can be migrated, without changing anything; exits with 0 if it can"}}
+var CheckFlag = []cli.Flag{&cli.StringFlag{
+	Name:  "check",
+	Usage: "check whether `GROUP` can be migrated, without changing anything; exits with 0 if it can",
+}}
 
 // Adopt implements 'adopt'. With --check it changes nothing, and avoids requests that would make a sidecar import the
 // group.
@@ -98,13 +100,18 @@ func Adopt(c *verb.Invocation) error {
 }
 
 // checkAdoption determines whether a group can be migrated to the sidecars. sidecarClient may be nil.
-func checkAdoption(ctx context.Context, config *settings.Config, sidecarClient *kafkaClient, group string) (*AdoptionStatus, error) {
+func checkAdoption(
+	ctx context.Context, config *settings.Config, sidecarClient *kafkaClient, group string,
+) (*AdoptionStatus, error) {
 	upstreamClient, err := connect(ctx, "--upstream", strings.Join(config.Upstream.Seeds, ","), config.Upstream.Security)
 	if err != nil {
 		return nil, err
 	}
 	defer upstreamClient.Close()
-	status := &AdoptionStatus{Group: group, upstreamAddrs: strings.Join(config.Upstream.Seeds, ","), Members: []member{}, MissingACLs: []string{}, Positions: []PositionStatus{}}
+	status := &AdoptionStatus{
+		Group: group, upstreamAddrs: strings.Join(config.Upstream.Seeds, ","),
+		Members: []member{}, MissingACLs: []string{}, Positions: []PositionStatus{},
+	}
 	if err := status.collect(ctx, upstreamClient, sidecarClient); err != nil {
 		return nil, err
 	}
@@ -193,7 +200,7 @@ func (s *AdoptionStatus) checkGroupACLs(ctx context.Context, upstreamClient *kaf
 	if group.State == "Dead" || errors.Is(group.Err, kerr.GroupIDNotFound) {
 		s.Protocol = "consumer"
 	}
-	if allowed := group.AuthorizedOperations; len(allowed) > 0 && !slices.Contains(allowed, kmsg.ACLOperationRead) {
+	if lacksRead(group.AuthorizedOperations) {
 		s.MissingACLs = append(s.MissingACLs, "Read on the group")
 	}
 	return group.JoinTopics(), nil
@@ -206,8 +213,7 @@ func (s *AdoptionStatus) checkTopicACLs(ctx context.Context, upstreamClient *kaf
 		return err
 	}
 	for _, topic := range found.Sorted() {
-		if errors.Is(topic.Err, kerr.TopicAuthorizationFailed) ||
-			len(topic.AuthorizedOperations) > 0 && !slices.Contains(topic.AuthorizedOperations, kmsg.ACLOperationRead) {
+		if errors.Is(topic.Err, kerr.TopicAuthorizationFailed) || lacksRead(topic.AuthorizedOperations) {
 			s.MissingACLs = append(s.MissingACLs, "Read on topic "+topic.Topic)
 		}
 	}

@@ -46,7 +46,9 @@ func (p *position) differs(committed kadm.OffsetResponses) (now int64, differs b
 // applyPositions commits the wanted positions and verifies them or, without --execute, prints what would change.
 // Failures are added to skips and reported in the error. copied means that the positions come from a file or another
 // cluster, and may refer to different topics with the same names.
-func applyPositions(ctx context.Context, c *verb.Invocation, kafka *kafkaClient, wanted []position, copied bool, skips *skipped) error {
+func applyPositions(
+	ctx context.Context, c *verb.Invocation, kafka *kafkaClient, wanted []position, copied bool, skips *skipped,
+) error {
 	wanted, err := kafka.dropInvalid(ctx, wanted, copied, skips)
 	if err != nil {
 		return err
@@ -69,7 +71,8 @@ func applyPositions(ctx context.Context, c *verb.Invocation, kafka *kafkaClient,
 	}
 	done, err := kafka.commit(ctx, possible, byGroup(wanted), skips, c.Progress("groups committed"))
 	writeChanges(c.Stdout, done)
-	phrase.Fprintf(c.Stdout, "%s changed and verified, %d already correct.\n", phrase.Quantity(len(done), "offset"), same)
+	phrase.Fprintf(c.Stdout, "%s changed and verified, %d already correct.\n",
+		phrase.Quantity(len(done), "offset"), same)
 	if err != nil {
 		return fmt.Errorf("stopped after %d of %s: %w", len(done), phrase.Quantity(len(possible), "offset"), err)
 	}
@@ -84,9 +87,14 @@ func dryRunNotice(pending bool) string {
 	return "Nothing was changed."
 }
 
+// offsetLister lists one offset for each partition of the topics, as [kadm.Client.ListEndOffsets] does.
+type offsetLister func(*kadm.Client, context.Context, ...string) (kadm.ListedOffsets, error)
+
 // offsetLookup calls list and returns a function that looks up one partition's result. A failing partition does not
 // affect the others.
-func (k *kafkaClient) offsetLookup(ctx context.Context, list func(*kadm.Client, context.Context, ...string) (kadm.ListedOffsets, error), topics ...string) (func(topic string, partition int32) (int64, error), error) {
+func (k *kafkaClient) offsetLookup(
+	ctx context.Context, list offsetLister, topics ...string,
+) (func(topic string, partition int32) (int64, error), error) {
 	ctx, cancel := context.WithTimeout(ctx, listOffsetsTimeout)
 	defer cancel()
 	found, err := list(k.Client, ctx, topics...)
@@ -123,7 +131,9 @@ func (k *kafkaClient) offsetLookup(ctx context.Context, list func(*kadm.Client, 
 
 // dropInvalid removes positions in missing partitions or past the end of the log. If a copied position is past the end,
 // it removes the whole topic, because the offsets may come from a different topic with the same name.
-func (k *kafkaClient) dropInvalid(ctx context.Context, all []position, copied bool, skips *skipped) ([]position, error) {
+func (k *kafkaClient) dropInvalid(
+	ctx context.Context, all []position, copied bool, skips *skipped,
+) ([]position, error) {
 	topics, err := k.describeTopicsOf(ctx, all)
 	if err != nil {
 		return nil, err
@@ -195,7 +205,9 @@ func (k *kafkaClient) dropInvalid(ctx context.Context, all []position, copied bo
 
 // planChanges returns the changes to make, the number of positions that are already correct, and the groups that would
 // be created. Like Kafka, it refuses to change a group that has members.
-func (k *kafkaClient) planChanges(ctx context.Context, wanted []position, skips *skipped, notices io.Writer, progress func(done, of int)) (changes []change, same int, newGroups []string, err error) {
+func (k *kafkaClient) planChanges(
+	ctx context.Context, wanted []position, skips *skipped, notices io.Writer, progress func(done, of int),
+) (changes []change, same int, newGroups []string, err error) {
 	listed, complete, err := k.listGroups(ctx, &skipped{})
 	if err != nil {
 		return nil, 0, nil, err
@@ -251,7 +263,9 @@ func (k *kafkaClient) planChanges(ctx context.Context, wanted []position, skips 
 func foldName(name string) string { return strings.ToLower(norm.NFC.String(name)) }
 
 // commit applies the changes group by group, reads the offsets back, and returns the changes that took effect.
-func (k *kafkaClient) commit(ctx context.Context, changes []change, wanted map[string][]position, skips *skipped, progress func(done, of int)) (done []change, err error) {
+func (k *kafkaClient) commit(
+	ctx context.Context, changes []change, wanted map[string][]position, skips *skipped, progress func(done, of int),
+) (done []change, err error) {
 	groups := map[string][]change{}
 	for _, c := range changes {
 		groups[c.Group] = append(groups[c.Group], c)
@@ -272,7 +286,8 @@ func (k *kafkaClient) commit(ctx context.Context, changes []change, wanted map[s
 			return cmp.Or(failed, err)
 		}
 		for _, p := range wanted[name] {
-			if now, differs := p.differs(committed); differs && failed == nil && p.unavailable == nil && !refused[phrase.Partition(p.Topic, p.Partition)] {
+			if now, differs := p.differs(committed); differs && failed == nil &&
+				p.unavailable == nil && !refused[phrase.Partition(p.Topic, p.Partition)] {
 				skips.addPartition(p, "committed %d but read back %s: another client is committing to this group",
 					p.Offset, offsetText(now))
 			}
@@ -289,13 +304,17 @@ func (k *kafkaClient) commit(ctx context.Context, changes []change, wanted map[s
 
 // commitBatch commits as many changes as fit in one request and returns their number. It calls refuse for each
 // partition that is rejected.
-func (k *kafkaClient) commitBatch(ctx context.Context, group string, changes []change, refuse func(position, error)) (n int, err error) {
+func (k *kafkaClient) commitBatch(
+	ctx context.Context, group string, changes []change, refuse func(position, error),
+) (n int, err error) {
 	offsets, size := kadm.Offsets{}, 0
 	for ; n < min(len(changes), maxCommitPartitions) && size < maxCommitMetadataBytes; n++ {
 		c := &changes[n]
 		size += len(c.Metadata)
 		// Omit the leader epoch, as Kafka's own tool does. An epoch from another cluster would be wrong.
-		offsets.Add(kadm.Offset{Topic: c.Topic, Partition: c.Partition, At: c.Offset, LeaderEpoch: -1, Metadata: c.Metadata})
+		offsets.Add(kadm.Offset{
+			Topic: c.Topic, Partition: c.Partition, At: c.Offset, LeaderEpoch: -1, Metadata: c.Metadata,
+		})
 	}
 	responses, err := k.CommitOffsets(ctx, group, offsets)
 	if err != nil {
@@ -332,7 +351,8 @@ func writeChanges(w io.Writer, changes []change) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "GROUP\tTOPIC\tPARTITION\tFROM\tTO")
 	for _, c := range changes {
-		phrase.Fprintf(t, "%s\t%s\t%d\t%s\t%s\n", phrase.Group(c.Group), c.Topic, c.Partition, offsetText(c.before), offsetText(c.Offset))
+		phrase.Fprintf(t, "%s\t%s\t%d\t%s\t%s\n",
+			phrase.Group(c.Group), c.Topic, c.Partition, offsetText(c.before), offsetText(c.Offset))
 	}
 	_ = t.Flush()
 	fmt.Fprintln(w)

@@ -133,7 +133,8 @@ func (d *doctor) runChecks(ctx context.Context) {
 	}
 	if d.config.ExposesLogin() {
 		d.warn("settings", settings.ExposedLoginHint,
-			"--listen %s is not on loopback: anyone who can connect uses the sidecar's upstream login", d.config.Proxy.Listen)
+			"--listen %s is not on loopback: anyone who can connect uses the sidecar's upstream login",
+			d.config.Proxy.Listen)
 	}
 	d.checkUpstream(ctx)
 	if d.kafka != nil {
@@ -261,7 +262,8 @@ func (d *doctor) checkUpstream(ctx context.Context) {
 	if len(sasl) > 0 {
 		slices.Sort(sasl)
 		d.fail("upstream", "set --upstream-config to a client properties file with credentials",
-			"%s requires SASL authentication (%s), and the sidecar has no credentials: groups ignore their existing offsets",
+			"%s requires SASL authentication (%s), and the sidecar has no credentials: "+
+				"groups ignore their existing offsets",
 			reachable[0], strings.Join(slices.Compact(sasl), ", "))
 		return
 	}
@@ -320,7 +322,7 @@ func (d *doctor) checkTopics(ctx context.Context) {
 			continue
 		}
 		seen++
-		if len(t.AuthorizedOperations) > 0 && !slices.Contains(t.AuthorizedOperations, kmsg.ACLOperationRead) {
+		if lacksRead(t.AuthorizedOperations) {
 			denied = append(denied, t.Topic)
 		}
 	}
@@ -337,7 +339,13 @@ func (d *doctor) checkTopics(ctx context.Context) {
 	}
 }
 
-// checkTopicIDs warns of an upstream without topic ids. Kafka with an old inter-broker protocol has the field but leaves it zero.
+// lacksRead reports whether a broker has listed the authorized operations on a resource, and Read is not among them.
+func lacksRead(authorized []kmsg.ACLOperation) bool {
+	return len(authorized) > 0 && !slices.Contains(authorized, kmsg.ACLOperationRead)
+}
+
+// checkTopicIDs warns of an upstream without topic ids. Kafka with an old inter-broker protocol has the field but
+// leaves it zero.
 func (d *doctor) checkTopicIDs(topics kadm.TopicDetails) {
 	missing := len(d.brokers.versions) > 0 && !d.brokers.topicIDs
 	for _, t := range topics {
@@ -345,9 +353,9 @@ func (d *doctor) checkTopicIDs(topics kadm.TopicDetails) {
 	}
 	if missing {
 		d.warn("topics", "delete or reset the group's offsets when you recreate a topic",
-			"the upstream has no topic ids: a recreated topic is recognized by the timestamp of its first record. If it is refilled "+
-				"with the same timestamps, or its first records are deleted before a group returns, the group may keep its old "+
-				"offsets and skip records")
+			"the upstream has no topic ids: a recreated topic is recognized by the timestamp of its first record. "+
+				"If it is refilled with the same timestamps, or its first records are deleted before a group returns, "+
+				"the group may keep its old offsets and skip records")
 	}
 }
 
@@ -359,11 +367,13 @@ func (d *doctor) checkGroups(ctx context.Context) {
 	}
 	own := settings.InternalGroupPrefix + d.config.Cluster
 	described, err := d.kafka.DescribeGroups(kadm.WithAuthorizedOps(ctx), own)
-	allowed := described[own].AuthorizedOperations
-	if errors.Is(err, kerr.GroupAuthorizationFailed) || errors.Is(described[own].Err, kerr.GroupAuthorizationFailed) || err == nil && len(allowed) > 0 && !slices.Contains(allowed, kmsg.ACLOperationRead) {
-		d.warn("groups", "grant Read on it and on the application's groups (kafka-acls.sh --add --allow-principal User:NAME --operation Read "+
-			"--resource-pattern-type prefixed --group PREFIX; without a login NAME is ANONYMOUS), or set --upstream-offsets off",
-			"the sidecar has no Read ACL on its own group %s; application groups without that ACL ignore their existing offsets", own)
+	if errors.Is(err, kerr.GroupAuthorizationFailed) || errors.Is(described[own].Err, kerr.GroupAuthorizationFailed) ||
+		err == nil && lacksRead(described[own].AuthorizedOperations) {
+		fix := "grant Read on it and on the application's groups (kafka-acls.sh --add --allow-principal User:NAME " +
+			"--operation Read --resource-pattern-type prefixed --group PREFIX; without a login NAME is ANONYMOUS), " +
+			"or set --upstream-offsets off"
+		d.warn("groups", fix, "the sidecar has no Read ACL on its own group %s; "+
+			"application groups without that ACL ignore their existing offsets", own)
 		return
 	}
 	if err = cmp.Or(err, described[own].Err); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
@@ -394,7 +404,9 @@ func (d *doctor) checkUpstreamMembers(ctx context.Context) {
 	claimants, relayed := map[string]int{}, d.relayedGroups()
 	for _, name := range listed.Groups() {
 		mode := d.config.Mirror.Modes.Of(name)
-		if g := listed[name]; strings.HasPrefix(name, settings.InternalGroupPrefix) || g.State == "Empty" || g.State == "Dead" || g.ProtocolType != "consumer" || mode == mirror.Off || mode == mirror.Passthrough || relayed[name] || len(used) == maxChecked {
+		if g := listed[name]; strings.HasPrefix(name, settings.InternalGroupPrefix) ||
+			g.State == "Empty" || g.State == "Dead" || g.ProtocolType != "consumer" ||
+			mode == mirror.Off || mode == mirror.Passthrough || relayed[name] || len(used) == maxChecked {
 			continue
 		}
 		members, err := d.kafka.members(ctx, listed[name])
@@ -444,7 +456,9 @@ func (d *doctor) relayedGroups() map[string]bool {
 // time.
 func (d *doctor) checkClock(ctx context.Context) {
 	req := kmsg.NewPtrDescribeQuorumRequest()
-	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: "__cluster_metadata", Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}}}}
+	req.Topics = []kmsg.DescribeQuorumRequestTopic{
+		{Topic: "__cluster_metadata", Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}}},
+	}
 	sent := time.Now()
 	resp, err := req.RequestWith(ctx, d.kafka.raw)
 	received := time.Now()
@@ -534,7 +548,8 @@ func (d *doctor) checkPorts() {
 		switch {
 		case err == nil:
 			free = append(free, addr)
-		case errors.Is(err, syscall.EADDRINUSE) && len(d.config.Peers.Join) == 0 && !d.config.IsSet(strings.TrimPrefix(flag, "--")) && (flag == "--gossip" || flag == "--peer"):
+		case errors.Is(err, syscall.EADDRINUSE) && len(d.config.Peers.Join) == 0 &&
+			!d.config.IsSet(strings.TrimPrefix(flag, "--")) && (flag == "--gossip" || flag == "--peer"):
 			d.warn("ports", "set --gossip and --peer if other sidecars need to join this one",
 				"%s %s is in use, possibly by another sidecar; this sidecar would run standalone", flag, addr)
 		default:
@@ -604,7 +619,8 @@ func (d *doctor) checkPeers(ctx context.Context) {
 				continue // ourselves
 			}
 			if conn, err := identify.Dial(ctx, addr, nil); err == nil {
-				_ = memberlist.AddLabelHeaderToStream(conn, d.config.Cluster) // without the label, the peer would log an unknown client
+				// Without the label, the peer would log an unknown client.
+				_ = memberlist.AddLabelHeaderToStream(conn, d.config.Cluster)
 				_ = conn.Close()
 				reachable = append(reachable, addr)
 			} else {

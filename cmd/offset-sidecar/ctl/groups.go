@@ -25,27 +25,52 @@ import (
 // Groups returns the 'groups' subcommands. Those that inspect groups use the admin API of any sidecar in the cluster.
 // Those that export or change offsets use the Kafka protocol, so they work with a sidecar or a plain broker.
 func Groups(p *verb.Program) *cli.Command {
-	patterns := &cli.StringSliceFlag{Name: "group", Usage: "select groups that match `PATTERN`, where * matches any text and ? one character; may be repeated"}
-	format := &cli.StringFlag{Name: "format", Usage: "output `FORMAT`: csv, which kafka-consumer-groups can read, or json, which includes commit metadata", DefaultText: "json for FILE.json, otherwise csv"}
-	read := &cli.StringFlag{Name: "format", Usage: "input `FORMAT`: csv (any table of group, topic, partition and offset, as written by Kafka's tools, rpk or a spreadsheet), json, or bytes (csv with names that are not UTF-8)", DefaultText: "detected from the content"}
+	patterns := &cli.StringSliceFlag{
+		Name:  "group",
+		Usage: "select groups that match `PATTERN`, where * matches any text and ? one character; may be repeated",
+	}
+	format := &cli.StringFlag{
+		Name:        "format",
+		Usage:       "output `FORMAT`: csv, which kafka-consumer-groups can read, or json, which includes commit metadata",
+		DefaultText: "json for FILE.json, otherwise csv",
+	}
+	read := &cli.StringFlag{
+		Name: "format",
+		Usage: "input `FORMAT`: csv (any table of group, topic, partition and offset, as written by " +
+			"Kafka's tools, rpk or a spreadsheet), json, or bytes (csv with names that are not UTF-8)",
+		DefaultText: "detected from the content",
+	}
 	file := &cli.StringFlag{Name: "output", Usage: "write to `FILE`", DefaultText: "stdout"}
-	from := &cli.StringFlag{Name: "from", Usage: "read offsets from the Kafka cluster or sidecar at `HOST:PORT` instead of FILE"}
+	from := &cli.StringFlag{
+		Name:  "from",
+		Usage: "read offsets from the Kafka cluster or sidecar at `HOST:PORT` instead of FILE",
+	}
 	since := []cli.Flag{&cli.StringFlag{Name: "since", Usage: "show only commits at or after `TIME`: " + phrase.TimeHelp}}
 	to := func(usage string) []cli.Flag { return []cli.Flag{&cli.StringFlag{Name: "to", Usage: usage}} }
 	return verb.CommandGroup("groups", "inspect groups, and reset, export or import their offsets",
 		p.NewCommand("list", "list groups and their states", groupsList, verb.ViewFlags()),
-		p.NewCommand("describe GROUP", "show a group's members, partitions, offsets and lag", groupsDescribe, verb.ViewFlags()),
-		p.NewCommand("explain GROUP", "diagnose a group: its status, recent rebalances and suggested fixes", groupsExplain, verb.ViewFlags()),
-		p.NewCommand("history GROUP", "show a group's commit history, newest first", groupsHistory, topicFlag, since, verb.ViewFlags()),
-		withPartialSuccessHelp(p.NewCommand("undo GROUP", "restore a group's offsets as of an earlier time (dry run without --execute)",
+		p.NewCommand("describe GROUP",
+			"show a group's members, partitions, offsets and lag", groupsDescribe, verb.ViewFlags()),
+		p.NewCommand("explain GROUP",
+			"diagnose a group: its status, recent rebalances and suggested fixes", groupsExplain, verb.ViewFlags()),
+		p.NewCommand("history GROUP",
+			"show a group's commit history, newest first", groupsHistory, topicFlag, since, verb.ViewFlags()),
+		withPartialSuccessHelp(p.NewCommand("undo GROUP",
+			"restore a group's offsets as of an earlier time (dry run without --execute)",
 			groupsUndo, to("`TIME` to restore: "+phrase.TimeHelp), verb.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, waitFlag)),
-		withPartialSuccessHelp(p.NewCommand("seek GROUP", "reset a group's offsets in a topic (dry run without --execute)",
-			groupsSeek, topicFlag, to("target: an `OFFSET`, earliest, latest, +N or -N from the current offset, or the first record at or after a time: "+phrase.TimeHelp), BootstrapFlag, ExecuteFlag, waitFlag)),
-		withPartialSuccessHelp(p.NewCommand("clone FROM TO", "copy the offsets of group FROM to group TO, as for a blue/green deployment (dry run without --execute)",
+		withPartialSuccessHelp(p.NewCommand("seek GROUP",
+			"reset a group's offsets in a topic (dry run without --execute)",
+			groupsSeek, topicFlag, to("target: an `OFFSET`, earliest, latest, +N or -N from the current offset, "+
+				"or the first record at or after a time: "+phrase.TimeHelp), BootstrapFlag, ExecuteFlag, waitFlag)),
+		withPartialSuccessHelp(p.NewCommand("clone FROM TO",
+			"copy the offsets of group FROM to group TO, as for a blue/green deployment (dry run without --execute)",
 			groupsClone, BootstrapFlag, ExecuteFlag, waitFlag)),
-		p.NewCommand("delete GROUP", "delete a group and its offsets (dry run without --execute)", groupsDelete, BootstrapFlag, ExecuteFlag, waitFlag),
-		withPartialSuccessHelp(p.NewCommand("export", "export committed offsets to a file or stdout", groupsExport, []cli.Flag{patterns, file, format}, BootstrapFlag)),
-		withPartialSuccessHelp(p.NewCommand("import [FILE|-]", "import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
+		p.NewCommand("delete GROUP",
+			"delete a group and its offsets (dry run without --execute)", groupsDelete, BootstrapFlag, ExecuteFlag, waitFlag),
+		withPartialSuccessHelp(p.NewCommand("export",
+			"export committed offsets to a file or stdout", groupsExport, []cli.Flag{patterns, file, format}, BootstrapFlag)),
+		withPartialSuccessHelp(p.NewCommand("import [FILE|-]",
+			"import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
 			groupsImport, []cli.Flag{patterns, from, read}, BootstrapFlag, ExecuteFlag, waitFlag)),
 	)
 }
@@ -70,7 +95,8 @@ func groupsExport(c *verb.Invocation) error {
 	var skips skipped
 	all, err := kafka.fetchPositions(ctx, c.StringSlice("group"), &skips, c.Progress("groups read"))
 	if err == nil {
-		all, err = kafka.dropMissingPartitions(ctx, all, &skips) // a sidecar keeps the offsets of a deleted topic for a while
+		// A sidecar keeps the offsets of a deleted topic for a while.
+		all, err = kafka.dropMissingPartitions(ctx, all, &skips)
 	}
 	if err != nil {
 		return err
@@ -169,14 +195,16 @@ func readImportSource(ctx context.Context, c *verb.Invocation, skips *skipped) (
 	if err != nil {
 		return nil, err
 	}
-	phrase.Fprintf(c.Stdout, "%s: %s in %s", path, phrase.Quantity(len(all), "row"), phrase.Quantity(len(byGroup(all)), "group"))
+	phrase.Fprintf(c.Stdout, "%s: %s in %s",
+		path, phrase.Quantity(len(all), "row"), phrase.Quantity(len(byGroup(all)), "group"))
 	if uncommittedRows > 0 {
 		phrase.Fprintf(c.Stdout, "; ignored %s without an offset", phrase.Quantity(uncommittedRows, "more row"))
 	}
 	before := len(all)
 	if all = slices.DeleteFunc(all, func(p position) bool { return strings.HasPrefix(p.Group, settings.InternalGroupPrefix) }); len(all) < before {
 		// Kafka's tools list the internal groups too.
-		phrase.Fprintf(c.Stdout, "; ignored %s of the sidecars' internal groups", phrase.Quantity(before-len(all), "row"))
+		phrase.Fprintf(c.Stdout, "; ignored %s of the sidecars' internal groups",
+			phrase.Quantity(before-len(all), "row"))
 	}
 	unmatched := unmatchedPatterns(patterns, slices.Collect(maps.Keys(byGroup(all))), path, "")
 	if all = slices.DeleteFunc(all, func(p position) bool { return !matchesAny(patterns, p.Group) }); len(patterns) > 0 {
@@ -215,7 +243,9 @@ func byGroup(all []position) map[string][]position {
 }
 
 // listGroups lists all groups. If some brokers fail, it records them in skips and returns complete as false.
-func (k *kafkaClient) listGroups(ctx context.Context, skips *skipped) (listed kadm.ListedGroups, complete bool, err error) {
+func (k *kafkaClient) listGroups(
+	ctx context.Context, skips *skipped,
+) (listed kadm.ListedGroups, complete bool, err error) {
 	listed, err = k.ListGroups(ctx)
 	if shards := (*kadm.ShardErrors)(nil); errors.As(err, &shards) && !shards.AllFailed {
 		for _, s := range shards.Errs {
@@ -230,7 +260,9 @@ func (k *kafkaClient) listGroups(ctx context.Context, skips *skipped) (listed ka
 }
 
 // fetchPositions returns the committed offsets of the groups that match patterns.
-func (k *kafkaClient) fetchPositions(ctx context.Context, patterns []string, skips *skipped, progress func(done, of int)) (all []position, err error) {
+func (k *kafkaClient) fetchPositions(
+	ctx context.Context, patterns []string, skips *skipped, progress func(done, of int),
+) (all []position, err error) {
 	listed, complete, err := k.listGroups(ctx, skips)
 	if err != nil {
 		return nil, err
@@ -250,7 +282,9 @@ func (k *kafkaClient) fetchPositions(ctx context.Context, patterns []string, ski
 	err = eachGroup(ctx, listed.Groups(), skips, progress, func(name string) error {
 		committed, err := k.committedOffsets(ctx, name)
 		for _, o := range committed.Sorted() {
-			all = append(all, position{Group: name, Topic: o.Topic, Partition: o.Partition, Offset: o.At, Metadata: o.Metadata})
+			all = append(all, position{
+				Group: name, Topic: o.Topic, Partition: o.Partition, Offset: o.At, Metadata: o.Metadata,
+			})
 		}
 		return err
 	})

@@ -43,7 +43,8 @@ func groupsHistory(c *verb.Invocation) error {
 	var history coordinator.CommitHistory
 	return showHistory(c, query, &history, func(w io.Writer) error {
 		if !since.IsZero() {
-			phrase.Fprintf(c.Stderr, "since %s:\n", admin.FormatTime(since)) // on stderr, because scripts may parse the table
+			// On stderr, because scripts may parse the table.
+			phrase.Fprintf(c.Stderr, "since %s:\n", admin.FormatTime(since))
 		}
 		if hint := partitionHint(topic); hint != "" && len(history.Commits) == 0 {
 			phrase.Fprintf(c.Stderr, "%s\n", hint)
@@ -57,7 +58,9 @@ func groupsHistory(c *verb.Invocation) error {
 	})
 }
 
-func showHistory(c *verb.Invocation, query url.Values, into *coordinator.CommitHistory, table func(io.Writer) error, rows func(*csv.Writer)) error {
+func showHistory(
+	c *verb.Invocation, query url.Values, into *coordinator.CommitHistory, table func(io.Writer) error, rows func(*csv.Writer),
+) error {
 	group, err := groupArg(c)
 	if err != nil {
 		return err

@@ -19,7 +19,11 @@ import (
 
 const memberPollInterval = 250 * time.Millisecond
 
-var waitFlag = []cli.Flag{&cli.DurationFlag{Name: "wait", Usage: "with --execute, wait up to `TIME`, such as 1m, for the group to become empty; killed consumers remain members until their session times out"}}
+var waitFlag = []cli.Flag{&cli.DurationFlag{
+	Name: "wait",
+	Usage: "with --execute, wait up to `TIME`, such as 1m, for the group to become empty; " +
+		"killed consumers remain members until their session times out",
+}}
 
 // waitUntilEmpty waits until the groups have no members or --wait expires. Expiry is not an error: the next step
 // reports the remaining members.

@@ -29,7 +29,11 @@ const (
 )
 
 // BootstrapFlag is --bootstrap, for subcommands that use the Kafka protocol.
-var BootstrapFlag = []cli.Flag{&cli.StringFlag{Name: "bootstrap", Usage: "`HOST:PORT` of a sidecar or a Kafka broker", DefaultText: "the --listen address"}}
+var BootstrapFlag = []cli.Flag{&cli.StringFlag{
+	Name:        "bootstrap",
+	Usage:       "`HOST:PORT` of a sidecar or a Kafka broker",
+	DefaultText: "the --listen address",
+}}
 
 // kafkaClient is an admin client for a Kafka cluster or a sidecar.
 type kafkaClient struct {
@@ -54,8 +58,10 @@ func connect(ctx context.Context, flag, addrs string, security *upstream.Securit
 	byName.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 9)
 	byName.SetMaxKeyVersion(int16(kmsg.OffsetFetch), 9)
 	dialer := &net.Dialer{Timeout: connectTimeout}
-	client, err := kgo.NewClient(append(security.Opts(dialer.DialContext), kgo.SeedBrokers(seeds...), kgo.MaxVersions(byName),
-		kgo.ClientID("offset-sidecar-cli"), kgo.SoftwareNameAndVersion("offset-sidecar", "1"), kgo.RetryTimeout(retryTimeout), kgo.DisableClientMetrics())...)
+	client, err := kgo.NewClient(append(security.Opts(dialer.DialContext),
+		kgo.SeedBrokers(seeds...), kgo.MaxVersions(byName),
+		kgo.ClientID("offset-sidecar-cli"), kgo.SoftwareNameAndVersion("offset-sidecar", "1"),
+		kgo.RetryTimeout(retryTimeout), kgo.DisableClientMetrics())...)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", flag, err)
 	}
@@ -163,7 +169,8 @@ func (k *kafkaClient) members(ctx context.Context, group kadm.ListedGroup) (all 
 	for _, m := range classic[group.Group].Members {
 		all = append(all, member{id: m.MemberID, ClientID: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/")})
 	}
-	if len(all) > 0 || classic[group.Group].State == "Empty" || group.State == "" { // Kafka before 2.6 lists no states and has only classic groups
+	// Kafka before 2.6 lists no states and has only classic groups.
+	if len(all) > 0 || classic[group.Group].State == "Empty" || group.State == "" {
 		return all, nil
 	}
 	newer, err := k.DescribeConsumerGroups(ctx, group.Group)

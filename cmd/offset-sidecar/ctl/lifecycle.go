@@ -24,19 +24,25 @@ const (
 
 // Wait returns the 'wait' subcommand.
 func Wait(p *verb.Program) *cli.Command {
-	timeout := []cli.Flag{&cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "exit with 1 if the sidecar is not ready within `TIME`; 0s checks once"}}
-	return p.NewCommand("wait", "wait until the local sidecar is ready; use it before starting an application or as a health check",
+	timeout := []cli.Flag{&cli.DurationFlag{
+		Name: "timeout", Value: 30 * time.Second,
+		Usage: "exit with 1 if the sidecar is not ready within `TIME`; 0s checks once",
+	}}
+	return p.NewCommand("wait",
+		"wait until the local sidecar is ready; use it before starting an application or as a health check",
 		wait, verb.Flags("run", "http"), timeout)
 }
 
 // Shutdown returns the 'shutdown' subcommand.
 func Shutdown(p *verb.Program) *cli.Command {
-	return p.NewCommand("shutdown", "stop the local sidecar gracefully, like SIGTERM, and wait for it to exit", shutdown, verb.Flags("run", "admin"))
+	return p.NewCommand("shutdown",
+		"stop the local sidecar gracefully, like SIGTERM, and wait for it to exit", shutdown, verb.Flags("run", "admin"))
 }
 
 // Handover returns the 'handover' subcommand.
 func Handover(p *verb.Program) *cli.Command {
-	c := p.NewCommand("handover [GROUP…]", "transfer the local sidecar's role to its peers; with GROUP, migrate groups to the upstream cluster",
+	c := p.NewCommand("handover [GROUP…]",
+		"transfer the local sidecar's role to its peers; with GROUP, migrate groups to the upstream cluster",
 		handover, verb.Flags("run", "admin"), ExecuteFlag, BootstrapFlag)
 	c.Description = "Without GROUP, the local sidecar gives up its leadership and its vote until it restarts, but keeps serving\n" +
 		"its clients. Use this in a preStop hook.\n\n" +

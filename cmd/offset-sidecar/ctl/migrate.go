@@ -74,7 +74,8 @@ func migrate(to string) func(*verb.Invocation) error {
 		if known, err := kafka.ListGroups(ctx); err == nil {
 			for _, group := range groups {
 				if _, exists := known[group]; !exists {
-					phrase.Fprintf(c.Stderr, "%s%s\n", describeUnusedGroup(ctx, c, kafka, group), phrase.DidYouMean(group, known.Groups()))
+					phrase.Fprintf(c.Stderr, "%s%s\n",
+						describeUnusedGroup(ctx, c, kafka, group), phrase.DidYouMean(group, known.Groups()))
 				}
 			}
 		}
@@ -188,7 +189,9 @@ func (e sidecarError) Unwrap() error { return e.code }
 
 // requestOwners returns each group's owner or migration state and, unless queryOnly is set, starts migrating the
 // groups. Refused groups are reported in the error, and the map still holds the others.
-func (k *kafkaClient) requestOwners(ctx context.Context, to string, groups []string, queryOnly bool) (owners map[string]string, refused error) {
+func (k *kafkaClient) requestOwners(
+	ctx context.Context, to string, groups []string, queryOnly bool,
+) (owners map[string]string, refused error) {
 	resp, err := router.HomesRequest(to, groups, queryOnly).RequestWith(ctx, k.raw)
 	if err != nil {
 		return nil, k.wrapErr("migrating groups", err)

@@ -126,7 +126,8 @@ func readJSON(content []byte, errs *parseErrors) (all []position) {
 		switch err, wrong := in.Decode(&row), (*json.UnmarshalTypeError)(nil); {
 		case errors.As(err, &wrong):
 			field := wrong.Field[strings.LastIndex(wrong.Field, ".")+1:]
-			errs.add(at(), "invalid %s: got a JSON %s, expected an entry such as %s", cmp.Or(field, "entry"), wrong.Value, exampleJSON)
+			errs.add(at(), "invalid %s: got a JSON %s, expected an entry such as %s",
+				cmp.Or(field, "entry"), wrong.Value, exampleJSON)
 			return all
 		case err != nil:
 			errs.add(at(), "%v", err)

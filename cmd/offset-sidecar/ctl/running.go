@@ -66,7 +66,8 @@ func adoptEligible(c *verb.Invocation) error {
 // eligibleGroups returns the arguments without the groups that the sidecars have never served and that either have
 // upstream members or do not exist. It prints the reason for each one that it drops.
 func eligibleGroups(c *verb.Invocation) (eligible []string, err error) {
-	ctx, sidecarClient, done, err := connectBootstrap(c) // release the signal handler on return, so that migrate gets the next signal
+	// Release the signal handler on return, so that migrate gets the next signal.
+	ctx, sidecarClient, done, err := connectBootstrap(c)
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +78,8 @@ func eligibleGroups(c *verb.Invocation) (eligible []string, err error) {
 	}
 	for _, group := range c.Args {
 		if _, used := listed[group]; !used && group != "" { // migrate reports the empty name
-			if status, err := checkUpstreamGroup(ctx, c, sidecarClient, group); err == nil && !status.OK && (len(status.Members) > 0 || status.NotFound && complete) {
+			if status, err := checkUpstreamGroup(ctx, c, sidecarClient, group); err == nil && !status.OK &&
+				(len(status.Members) > 0 || status.NotFound && complete) {
 				phrase.Fprintf(c.Stderr, "%s: %s\n", group, status.Verdict)
 				continue
 			}
@@ -88,7 +90,9 @@ func eligibleGroups(c *verb.Invocation) (eligible []string, err error) {
 }
 
 // checkUpstreamGroup runs the adoption check against the configured or discovered upstream cluster.
-func checkUpstreamGroup(ctx context.Context, c *verb.Invocation, sidecarClient *kafkaClient, group string) (*AdoptionStatus, error) {
+func checkUpstreamGroup(
+	ctx context.Context, c *verb.Invocation, sidecarClient *kafkaClient, group string,
+) (*AdoptionStatus, error) {
 	config, err := configWithUpstream(c)
 	if err != nil {
 		return nil, err
@@ -106,7 +110,7 @@ func describeUnusedGroup(ctx context.Context, c *verb.Invocation, sidecarClient 
 	if err != nil {
 		return notice + "; cannot check it upstream: " + err.Error()
 	}
-	return notice + ". Ready to migrate: " + status.Verdict
+	return notice + ". Ready to migrate? " + status.Verdict
 }
 
 // printNewGroups lists the groups that would be created. For a single group it also suggests a similar existing name.

@@ -50,15 +50,20 @@ func groupsUndo(c *verb.Invocation) error {
 			unknown = append(unknown, o)
 			continue
 		}
-		wanted = append(wanted, position{Group: history.Group, Topic: o.Topic, Partition: o.Partition, Offset: o.Offset, Metadata: o.Metadata, topicID: o.TopicID})
+		wanted = append(wanted, position{
+			Group: history.Group, Topic: o.Topic, Partition: o.Partition, Offset: o.Offset,
+			Metadata: o.Metadata, topicID: o.TopicID,
+		})
 	}
 	if len(wanted) == 0 {
 		return fmt.Errorf("the history of group %s has no offsets as of %s; see 'offset-sidecar groups history %s'",
 			phrase.Group(history.Group), then.Format(time.RFC3339), phrase.GroupArgs(history.Group))
 	}
-	phrase.Fprintf(c.Stdout, "Offsets of group %s as of %s:\n\n", phrase.Group(history.Group), then.Format(time.RFC3339))
+	phrase.Fprintf(c.Stdout, "Offsets of group %s as of %s:\n\n",
+		phrase.Group(history.Group), then.Format(time.RFC3339))
 	if len(unknown) > 0 {
-		phrase.Fprintf(c.Stderr, "leaving partitions unchanged that have no recorded offset at that time: %s\n", partitionNames(unknown))
+		phrase.Fprintf(c.Stderr, "no offset is recorded for that time, leaving unchanged: %s\n",
+			partitionNames(unknown))
 	}
 	return resetGroup(c, history.Group, func(ctx context.Context, kafka *kafkaClient, skips *skipped) ([]position, error) {
 		return clampToLogStart(ctx, kafka, wanted, c.Stderr)
@@ -87,7 +92,9 @@ func groupsClone(c *verb.Invocation) error {
 			return nil, err
 		}
 		for _, o := range committed.Sorted() {
-			wanted = append(wanted, position{Group: c.Args[1], Topic: o.Topic, Partition: o.Partition, Offset: o.At, Metadata: o.Metadata})
+			wanted = append(wanted, position{
+				Group: c.Args[1], Topic: o.Topic, Partition: o.Partition, Offset: o.At, Metadata: o.Metadata,
+			})
 		}
 		if len(wanted) == 0 {
 			return nil, fmt.Errorf("group %s has no committed offsets", phrase.Group(c.Args[0]))
@@ -184,7 +191,7 @@ type seekTarget struct {
 	offset   int64
 	relative bool
 	since    time.Time // zero unless seeking by timestamp
-	list     func(*kadm.Client, context.Context, ...string) (kadm.ListedOffsets, error)
+	list     offsetLister
 }
 
 func parseTarget(text string, now time.Time) (t seekTarget, err error) {
@@ -233,7 +240,9 @@ func clampToLogStart(ctx context.Context, k *kafkaClient, all []position, notice
 
 // resetGroup commits the positions that find returns. It calls find only after waiting for the group to become empty,
 // because members can still commit until then.
-func resetGroup(c *verb.Invocation, group string, find func(context.Context, *kafkaClient, *skipped) ([]position, error)) error {
+func resetGroup(
+	c *verb.Invocation, group string, find func(context.Context, *kafkaClient, *skipped) ([]position, error),
+) error {
 	ctx, kafka, done, err := connectBootstrap(c)
 	if err != nil {
 		return err

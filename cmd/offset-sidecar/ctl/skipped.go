@@ -67,7 +67,9 @@ func (s skipped) err(partial bool) error {
 }
 
 // eachGroup calls do for each group in turn and records failures in skips. It returns an error only if ctx is done.
-func eachGroup(ctx context.Context, names []string, skips *skipped, progress func(done, of int), do func(name string) error) error {
+func eachGroup(
+	ctx context.Context, names []string, skips *skipped, progress func(done, of int), do func(name string) error,
+) error {
 	waited := time.Duration(0)
 	for i, name := range names {
 		progress(i, len(names))

@@ -42,7 +42,8 @@ var columnNames = [...]string{"group", "topic", "partition", "offset"}
 
 // columnAliases maps header names, in lower case and with only their letters, to columns.
 var columnAliases = map[string]int{
-	"group": groupColumn, "groupid": groupColumn, "groupname": groupColumn, "consumergroup": groupColumn, "consumergroupid": groupColumn,
+	"group": groupColumn, "groupid": groupColumn, "groupname": groupColumn,
+	"consumergroup": groupColumn, "consumergroupid": groupColumn,
 	"topic": topicColumn, "topicname": topicColumn,
 	"partition": partitionColumn, "partitionid": partitionColumn,
 	"offset": offsetColumn, "currentoffset": offsetColumn, "committedoffset": offsetColumn, "newoffset": offsetColumn,
@@ -103,7 +104,8 @@ func readTable(text, group string, errs *parseErrors) (all []position, uncommitt
 	}
 	var best *tableParser
 	for _, separator := range separators {
-		if len(separators) > 1 && !strings.ContainsRune(text, separator) && (separator != multiSpaceSeparator || !strings.Contains(text, "  ")) {
+		if len(separators) > 1 && !strings.ContainsRune(text, separator) &&
+			(separator != multiSpaceSeparator || !strings.Contains(text, "  ")) {
 			continue
 		}
 		t := &tableParser{group: group, errs: *errs}

@@ -219,7 +219,8 @@ func speaksTLS(ctx context.Context, addr, host string) bool {
 	}
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(Timeout))
-	err = tls.Client(conn, &tls.Config{ServerName: host, InsecureSkipVerify: true}).HandshakeContext(ctx) // no data is sent or trusted
+	// No data is sent or trusted.
+	err = tls.Client(conn, &tls.Config{ServerName: host, InsecureSkipVerify: true}).HandshakeContext(ctx)
 	return err == nil || isTLSAlert(err)
 }
 
