@@ -54,31 +54,32 @@ func (l *launcher) dev(c *verb.Invocation) error {
 
 func storageNote(kafkaDir string) string {
 	if kafkaDir == "" {
-		return "Everything is in memory and gone when you stop this with Ctrl-C; --data-dir DIR keeps it."
+		return "Press Ctrl-C to stop. All data is in memory and is lost on exit; use --data-dir DIR to keep it."
 	}
-	return "Topics and offsets are kept in " + filepath.Dir(kafkaDir) + "."
+	return "Topics and offsets are stored in " + filepath.Dir(kafkaDir) + "."
 }
 
 func dashboardNote(admin string) string {
 	if admin == "off" {
 		return ""
 	}
-	return "Your groups in a browser, live: http://" + admin + "\n"
+	return "Dashboard: http://" + admin + "\n"
 }
 
 // devBanner is what dev prints at startup: its address and examples for common clients.
 const devBanner = `
-A Kafka for trying things out is ready:
+Development broker and sidecar are ready:
 
     bootstrap.servers = %[1]s
 
-Topics are created when first used. Write some lines, read them in a group, stop, and read on where you were:
+Topics are created on first use. Produce a few records and consume them in a group.
+A restarted consumer resumes where it stopped.
 
   kcat
     seq 1 5 | kcat -b %[1]s -P -t hello
     kcat -b %[1]s -G my-group -X auto.offset.reset=earliest hello
 
-  Kafka's own tools
+  Kafka command-line tools
     seq 1 5 | kafka-console-producer.sh --bootstrap-server %[1]s --topic hello
     kafka-console-consumer.sh --bootstrap-server %[1]s --topic hello --group my-group --from-beginning
     kafka-consumer-groups.sh --bootstrap-server %[1]s --describe --group my-group

@@ -37,11 +37,12 @@ func (l *launcher) run(c *verb.Invocation) error {
 // serve runs a sidecar, and the child command if there is one, until it stops.
 func (l *launcher) serve(c *verb.Invocation, child *daemon.Command, config *settings.Config, logger *slog.Logger, started func(*daemon.Sidecar)) error {
 	if names := settings.UnknownVariables(c.Environ()); names != nil {
-		logger.Warn("these environment variables are no settings and are ignored; 'offset-sidecar run --help' lists the settings", "names", strings.Join(names, " "))
+		logger.Warn("ignoring unknown environment variables", "names", strings.Join(names, " "),
+			"hint", "'offset-sidecar run --help' lists the settings")
 	}
 	if tz, ok := c.Lookup("TZ"); ok {
 		if _, err := verb.ParseZone(tz); err != nil {
-			logger.Warn("times are shown in UTC", "err", err)
+			logger.Warn("invalid time zone, using UTC", "err", err)
 		}
 	}
 	p := l.process
@@ -75,13 +76,14 @@ func childCommand(c *verb.Invocation) (*daemon.Command, error) {
 	line, afterDashes := c.Args, c.AfterDashes
 	switch {
 	case len(line) == 0 && afterDashes:
-		return nil, exit.UsageError(errors.New("no command follows the --"))
+		return nil, exit.UsageError(errors.New("missing command after --"))
 	case len(line) == 0:
 		return nil, nil
 	case !afterDashes && c.Command.Name == "run" && settings.PortOf(line[0]) != "":
 		return nil, exit.UsageError(fmt.Errorf("unexpected argument %q: did you mean --upstream %s?", line[0], line[0]))
 	case !afterDashes:
-		return nil, exit.UsageError(fmt.Errorf("unexpected argument %q (see '%s --help'); a command to run beside the sidecar stands behind --", line[0], c.CommandPath()))
+		return nil, exit.UsageError(fmt.Errorf("unexpected argument %q (see '%s --help'); "+
+			"to run a command with the sidecar, put it after --", line[0], c.CommandPath()))
 	}
 	return daemon.NewCommand(line, c.Stdout, c.Stderr)
 }

@@ -1,14 +1,15 @@
-# Three consumers, each with a sidecar of its own; the three sidecars are one coordinator. See README.md.
-# All containers come back after a reboot, in any order: none needs another to start. "unless-stopped" would not do where the Docker
-# Engine was killed: some versions then take its containers for stopped by hand.
+# Three consumers, each with its own sidecar. The sidecars act as one coordinator. See README.md.
+#
+# After a reboot the containers can start in any order. They use "restart: always" because, after the Docker Engine is
+# killed, some versions treat its containers as stopped manually, and "unless-stopped" would leave them down.
 
 x-sidecar: &sidecar
   image: offset-sidecar
-  pull_policy: never # sidecar-1 builds it for all
+  pull_policy: never # built by sidecar-1
   command:
     - run
     - --upstream=kafka:9092
-    - --listen=0.0.0.0:19092 # clients are other containers, and are told the name that is set below
+    - --listen=0.0.0.0:19092 # clients run in other containers; each service sets its advertised name below
     - --cluster=shop
     - --join=sidecar-1,sidecar-2,sidecar-3
     - --bootstrap-expect=3
@@ -18,7 +19,7 @@ x-sidecar: &sidecar
   environment: &environment
     OFFSET_SIDECAR_JOIN_TOKEN: ${JOIN_TOKEN:?set it to a random secret in .env, see README.md}
     OTEL_EXPORTER_OTLP_ENDPOINT: http://collector:4318
-  stop_grace_period: 30s # --max-drain is 25s: consumers commit and leave while the sidecar stops
+  stop_grace_period: 30s # longer than --max-drain (25s), so that consumers can commit and leave
   restart: always
 
 x-consumer: &consumer
@@ -54,7 +55,7 @@ services:
     command: [-b, "sidecar-3:19092", -G, billing, orders]
     depends_on: {sidecar-3: {condition: service_healthy}}
 
-  producer: # an order a second
+  producer: # one order per second
     image: edenhill/kcat:1.7.1
     entrypoint: [sh, -c, "while sleep 1; do date +'order of %T' | kcat -P -b kafka:9092 -t orders; done"]
     init: true
@@ -74,13 +75,13 @@ services:
       KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: 1
       KAFKA_NUM_PARTITIONS: 6
 
-  collector: # of traces: it prints them and passes them on
+  collector: # logs traces and forwards them to Jaeger
     image: otel/opentelemetry-collector:0.159.0
     restart: always
     command: [--config=/etc/collector.yaml, --config=/etc/to-jaeger.yaml]
     volumes: ["./collector.yaml:/etc/collector.yaml:ro", "./to-jaeger.yaml:/etc/to-jaeger.yaml:ro"]
 
-  jaeger: # shows traces: http://localhost:16686
+  jaeger: # trace viewer: http://localhost:16686
     image: jaegertracing/jaeger:2.19.0
     restart: always
     ports: ["127.0.0.1:16686:16686"]

@@ -1,4 +1,4 @@
-# Added to collector.yaml: the collector joins what its --config files say, and the last one wins.
+# Overlay for collector.yaml. The collector merges its --config files, and later files take precedence.
 exporters:
   otlp: {endpoint: "jaeger:4317", tls: {insecure: true}}
 service:

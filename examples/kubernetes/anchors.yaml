@@ -1,9 +1,9 @@
-# For an application of many pods: three anchors with volumes keep the groups and offsets, and the sidecars beside the
-# applications are clients of them, without a disk. Pods may come and go by the hundred, and the anchors do not notice.
+# For applications with many pods. Three anchors with volumes store the groups and offsets. The application's sidecars
+# are diskless clients of the anchors, so scaling the application does not affect the quorum.
 #
 #   kubectl create secret generic orders-sidecars --from-literal=join-token="$(openssl rand -hex 32)"
 #   kubectl apply -f anchors.yaml
-#   kubectl exec orders-anchor-0 -- /offset-sidecar status     # 3 voters, in sync, 30 forwarders, active is …
+#   kubectl exec orders-anchor-0 -- /offset-sidecar status     # 3 voters, in sync, 30 forwarders, …
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -11,7 +11,7 @@ metadata:
 spec:
   replicas: 3
   serviceName: orders-sidecars
-  podManagementPolicy: Parallel # the first waits for the others, to begin with them
+  podManagementPolicy: Parallel # bootstrapping needs all three pods at once
   selector:
     matchLabels: {app: orders-anchor}
   template:
@@ -19,7 +19,7 @@ spec:
       labels: {app: orders-anchor, sidecars: orders}
     spec:
       securityContext:
-        fsGroup: 65532 # the sidecar's user may write to the volume
+        fsGroup: 65532 # makes the volume writable by the sidecar
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -36,7 +36,7 @@ spec:
             - --data-dir=/data
             - --cluster=orders
             - --join=orders-sidecars
-            - --bootstrap-expect=3 # they begin together, once
+            - --bootstrap-expect=3 # used only when the cluster first starts
             - --role=anchor
             - --http=:19090
           ports: [{name: sidecar-metrics, containerPort: 19090}]
@@ -47,7 +47,7 @@ spec:
               valueFrom: {secretKeyRef: {name: orders-sidecars, key: join-token}}
             - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-            - name: OFFSET_SIDECAR_ZONE # pods know theirs from Kubernetes 1.35 on
+            - name: OFFSET_SIDECAR_ZONE # spreads the replicas across zones (Kubernetes 1.35 or later)
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
           startupProbe:
             httpGet: {path: /startup, port: 19090}
@@ -81,7 +81,7 @@ spec:
         resources:
           requests: {storage: 4Gi}
 ---
-# The application. Its sidecars keep nothing.
+# The application. Its sidecars store no data.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -98,7 +98,7 @@ spec:
         - name: offset-sidecar
           image: offset-sidecar
           imagePullPolicy: IfNotPresent
-          restartPolicy: Always # this makes it a sidecar: it starts before the application, and stops after it
+          restartPolicy: Always # native sidecar: starts before the application and stops after it
           args:
             - run
             - --upstream=kafka:9092
@@ -112,7 +112,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: OFFSET_SIDECAR_JOIN_TOKEN
               valueFrom: {secretKeyRef: {name: orders-sidecars, key: join-token}}
-          startupProbe: # the application starts when clients are served
+          startupProbe: # delays the application until the sidecar accepts connections
             httpGet: {path: /startup, port: 19090}
             periodSeconds: 1
             failureThreshold: 60
@@ -132,11 +132,11 @@ spec:
             capabilities: {drop: [ALL]}
             seccompProfile: {type: RuntimeDefault}
       containers:
-        - name: app # yours: all it has to know is bootstrap.servers=127.0.0.1:19092
+        - name: app # replace with your application, and set bootstrap.servers=127.0.0.1:19092
           image: edenhill/kcat:1.7.1
           args: [-b, "127.0.0.1:19092", -G, orders, -E, orders]
 ---
-# By this name the sidecars find the anchors, also before those are ready.
+# Headless Service for discovering the anchors. It includes pods that are not ready yet.
 apiVersion: v1
 kind: Service
 metadata:
@@ -150,7 +150,7 @@ spec:
     - {name: gossip-udp, port: 7946, protocol: UDP}
     - {name: peer, port: 7947}
 ---
-# Two of the three anchors are needed: nodes are emptied one at a time.
+# Node drains evict one anchor at a time, because the quorum needs two of the three.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -160,7 +160,7 @@ spec:
   selector:
     matchLabels: {app: orders-anchor}
 ---
-# Only sidecars reach sidecars. Add the ports that your application serves: this closes all that are not named.
+# Restricts the peer ports to the sidecars. Add your application's ports: all unlisted ports are blocked.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

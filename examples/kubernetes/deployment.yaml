@@ -1,9 +1,10 @@
-# A Deployment of three pods, each with a sidecar beside its application. The sidecars are one coordinator: groups and offsets
-# are the same behind each. No volumes: a new pod gets what the others have, and Kafka has a copy for when all are gone.
+# A Deployment of three pods, each with a sidecar. The sidecars act as one coordinator, so every pod sees the same groups
+# and offsets. It needs no volumes: a new pod replicates from its peers, and if all pods are lost, groups resume from the
+# offsets mirrored to the upstream cluster.
 #
 #   kubectl create secret generic orders-sidecars --from-literal=join-token="$(openssl rand -hex 32)"
 #   kubectl apply -f deployment.yaml
-#   kubectl exec deploy/orders -c offset-sidecar -- /offset-sidecar status     # 3 voters, in sync, active is …
+#   kubectl exec deploy/orders -c offset-sidecar -- /offset-sidecar status     # 3 voters, in sync, …
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -16,7 +17,7 @@ spec:
     metadata:
       labels: {app: orders}
     spec:
-      topologySpreadConstraints: # else all three may be on one node
+      topologySpreadConstraints: # keeps the pods on different nodes
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -26,14 +27,14 @@ spec:
         - name: offset-sidecar
           image: offset-sidecar
           imagePullPolicy: IfNotPresent
-          restartPolicy: Always # this makes it a sidecar: it starts before the application, and stops after it
+          restartPolicy: Always # native sidecar: starts before the application and stops after it
           args:
             - run
             - --upstream=kafka:9092
             - --data-dir=/data
             - --cluster=orders
             - --join=orders-sidecars
-            - --bootstrap-arbiter=upstream # however many pods start at once, one of them begins
+            - --bootstrap-arbiter=upstream # elects one pod to bootstrap the cluster
             - --auto-recover
             - --http=:19090
           ports: [{name: sidecar-metrics, containerPort: 19090}]
@@ -42,13 +43,13 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: OFFSET_SIDECAR_JOIN_TOKEN
               valueFrom: {secretKeyRef: {name: orders-sidecars, key: join-token}}
-            - name: NODE_NAME # offsets are kept on three nodes, if there are as many
+            - name: NODE_NAME # spreads the replicas across nodes
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-            - name: OFFSET_SIDECAR_ZONE # the same for zones; pods know theirs from Kubernetes 1.35 on
+            - name: OFFSET_SIDECAR_ZONE # spreads the replicas across zones (Kubernetes 1.35 or later)
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-            - name: OFFSET_SIDECAR_REVISION # in a rollout new pods take over first
+            - name: OFFSET_SIDECAR_REVISION # prefers new pods as voters during a rollout
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['pod-template-hash']"}}
-          startupProbe: # the application starts when clients are served
+          startupProbe: # delays the application until the sidecar accepts connections
             httpGet: {path: /startup, port: 19090}
             periodSeconds: 1
             failureThreshold: 60
@@ -58,11 +59,11 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: 19090}
           lifecycle:
-            preStop: # at once, while the application still commits: others take over
+            preStop: # hands over to the peers immediately, while the application is still committing
               exec: {command: [/offset-sidecar, handover]}
           resources:
             requests: {cpu: 20m, memory: 64Mi}
-            limits: {memory: 256Mi} # 100 groups with 1,000 partitions each; see docs/performance.md
+            limits: {memory: 256Mi} # enough for 100 groups of 1,000 partitions; see docs/performance.md
           securityContext:
             runAsNonRoot: true
             runAsUser: 65532
@@ -73,14 +74,14 @@ spec:
           volumeMounts:
             - {name: offset-sidecar, mountPath: /data}
       containers:
-        - name: app # yours: all it has to know is bootstrap.servers=127.0.0.1:19092
+        - name: app # replace with your application, and set bootstrap.servers=127.0.0.1:19092
           image: edenhill/kcat:1.7.1
           args: [-b, "127.0.0.1:19092", -G, orders, -E, orders]
       volumes:
         - name: offset-sidecar
           emptyDir: {}
 ---
-# By this name the sidecars find each other, also before they are ready.
+# Headless Service for peer discovery. It includes pods that are not ready yet.
 apiVersion: v1
 kind: Service
 metadata:
@@ -94,7 +95,7 @@ spec:
     - {name: gossip-udp, port: 7946, protocol: UDP}
     - {name: peer, port: 7947}
 ---
-# Nodes are emptied one pod at a time.
+# Node drains evict one pod at a time, which preserves the quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -104,7 +105,7 @@ spec:
   selector:
     matchLabels: {app: orders}
 ---
-# Only sidecars reach sidecars. Add the ports that your application serves: this closes all that are not named.
+# Restricts the peer ports to the sidecars. Add your application's ports: all unlisted ports are blocked.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

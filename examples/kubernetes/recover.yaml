@@ -1,5 +1,5 @@
-# Shows what the volume of the pod orders-0 of statefulset.yaml has, while that pod does not run. When that is needed, and how to
-# go on: docs/guides/backup-and-recovery.md#on-kubernetes.
+# Inspects the volume of pod orders-0 from statefulset.yaml. That pod must be stopped. For when to use this and what to
+# do next, see docs/guides/backup-and-recovery.md#on-kubernetes.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -1,9 +1,9 @@
-# A StatefulSet of three pods, each with a sidecar beside its application, and a volume that keeps the sidecar's offsets.
-# Take it where the offsets must not depend on Kafka's copy, as with --upstream-offsets=off. Else deployment.yaml is simpler.
+# A StatefulSet of three pods, each with a sidecar and a volume for its offsets. Use it if offsets must not depend on the
+# upstream cluster, as with --upstream-offsets=off. Otherwise, deployment.yaml is simpler.
 #
 #   kubectl create secret generic orders-sidecars --from-literal=join-token="$(openssl rand -hex 32)"
 #   kubectl apply -f statefulset.yaml
-#   kubectl exec orders-0 -c offset-sidecar -- /offset-sidecar status     # 3 voters, in sync, active is …
+#   kubectl exec orders-0 -c offset-sidecar -- /offset-sidecar status     # 3 voters, in sync, …
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -11,7 +11,7 @@ metadata:
 spec:
   replicas: 3
   serviceName: orders-sidecars
-  podManagementPolicy: Parallel # the first waits for the others, to begin with them
+  podManagementPolicy: Parallel # bootstrapping needs all three pods at once
   selector:
     matchLabels: {app: orders}
   template:
@@ -19,8 +19,8 @@ spec:
       labels: {app: orders}
     spec:
       securityContext:
-        fsGroup: 65532 # the sidecar's user may write to the volume
-      topologySpreadConstraints: # else all three may be on one node
+        fsGroup: 65532 # makes the volume writable by the sidecar
+      topologySpreadConstraints: # keeps the pods on different nodes
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -30,14 +30,14 @@ spec:
         - name: offset-sidecar
           image: offset-sidecar
           imagePullPolicy: IfNotPresent
-          restartPolicy: Always # this makes it a sidecar: it starts before the application, and stops after it
+          restartPolicy: Always # native sidecar: starts before the application and stops after it
           args:
             - run
             - --upstream=kafka:9092
             - --data-dir=/data
             - --cluster=orders
             - --join=orders-sidecars
-            - --bootstrap-expect=3 # they begin together, once
+            - --bootstrap-expect=3 # used only when the cluster first starts
             - --http=:19090
           ports: [{name: sidecar-metrics, containerPort: 19090}]
           env:
@@ -45,13 +45,13 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: OFFSET_SIDECAR_JOIN_TOKEN
               valueFrom: {secretKeyRef: {name: orders-sidecars, key: join-token}}
-            - name: NODE_NAME # offsets are kept on three nodes, if there are as many
+            - name: NODE_NAME # spreads the replicas across nodes
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-            - name: OFFSET_SIDECAR_ZONE # the same for zones; pods know theirs from Kubernetes 1.35 on
+            - name: OFFSET_SIDECAR_ZONE # spreads the replicas across zones (Kubernetes 1.35 or later)
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-            - name: OFFSET_SIDECAR_REVISION # in a rollout new pods take over first
+            - name: OFFSET_SIDECAR_REVISION # prefers new pods as voters during a rollout
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['controller-revision-hash']"}}
-          startupProbe: # the application starts when clients are served
+          startupProbe: # delays the application until the sidecar accepts connections
             httpGet: {path: /startup, port: 19090}
             periodSeconds: 1
             failureThreshold: 60
@@ -61,11 +61,11 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: 19090}
           lifecycle:
-            preStop: # at once, while the application still commits: others take over
+            preStop: # hands over to the peers immediately, while the application is still committing
               exec: {command: [/offset-sidecar, handover]}
           resources:
             requests: {cpu: 20m, memory: 64Mi}
-            limits: {memory: 256Mi} # 100 groups with 1,000 partitions each; see docs/performance.md
+            limits: {memory: 256Mi} # enough for 100 groups of 1,000 partitions; see docs/performance.md
           securityContext:
             runAsNonRoot: true
             runAsUser: 65532
@@ -76,7 +76,7 @@ spec:
           volumeMounts:
             - {name: offset-sidecar, mountPath: /data}
       containers:
-        - name: app # yours: all it has to know is bootstrap.servers=127.0.0.1:19092
+        - name: app # replace with your application, and set bootstrap.servers=127.0.0.1:19092
           image: edenhill/kcat:1.7.1
           args: [-b, "127.0.0.1:19092", -G, orders, -E, orders]
   volumeClaimTemplates:
@@ -87,7 +87,7 @@ spec:
         resources:
           requests: {storage: 1Gi}
 ---
-# By this name the sidecars find each other, also before they are ready.
+# Headless Service for peer discovery. It includes pods that are not ready yet.
 apiVersion: v1
 kind: Service
 metadata:
@@ -101,7 +101,7 @@ spec:
     - {name: gossip-udp, port: 7946, protocol: UDP}
     - {name: peer, port: 7947}
 ---
-# Nodes are emptied one pod at a time.
+# Node drains evict one pod at a time, which preserves the quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -111,7 +111,7 @@ spec:
   selector:
     matchLabels: {app: orders}
 ---
-# Only sidecars reach sidecars. Add the ports that your application serves: this closes all that are not named.
+# Restricts the peer ports to the sidecars. Add your application's ports: all unlisted ports are blocked.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

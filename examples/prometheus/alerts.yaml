@@ -1,5 +1,5 @@
-# Alerts for Prometheus. Applications are told apart by --cluster, and by the job that scrapes them.
-# Each says in `do` what to do. All metrics are in docs/reference/metrics.md.
+# Prometheus alert rules. Applications are identified by their --cluster name and scrape job.
+# Each alert's `do` annotation suggests a fix. The metrics are described in docs/reference/metrics.md.
 groups:
   - name: offset-sidecar
     rules:
@@ -8,39 +8,39 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: No sidecar of {{ $labels.cluster }} answers group calls. Consumers read on, but cannot commit or rebalance.
-          do: Start the sidecars that are down, more than half of those that vote. If they are lost for good, see `offset-sidecar recover`.
+          summary: No sidecar of {{ $labels.cluster }} is active. Consumers keep reading, but cannot commit or rebalance.
+          do: Restart the sidecars that are down until a majority of the voters is up. If they are permanently lost, see `offset-sidecar recover`.
 
       - alert: OffsetSidecarAllGone
         expr: group by (job, cluster) (last_over_time(offset_sidecar_build_info[1h])) unless on (job, cluster) group by (job, cluster) (offset_sidecar_build_info)
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: No sidecar of {{ $labels.cluster }} is left, or none that Prometheus reaches.
-          do: Start them again; with their disks lost, too, groups go on from your Kafka's copy. If you have stopped them yourself, this ends by itself within an hour.
+          summary: All sidecars of {{ $labels.cluster }} are down or unreachable from Prometheus.
+          do: Restart them. If their disks are lost too, groups resume from the offsets mirrored upstream. If you stopped them on purpose, the alert clears within an hour.
 
       - alert: OffsetSidecarTwoActive
         expr: sum by (job, cluster) (offset_sidecar_active * on (job, instance) group_left (cluster) offset_sidecar_build_info) > 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} sidecars of {{ $labels.cluster }} answer group calls apart from each other: records are read more than once."
-          do: Give all of them the same --cluster, and --join with the address of another, and restart those that `offset-sidecar members` does not list.
+          summary: "{{ $value }} sidecars of {{ $labels.cluster }} are active at the same time, so records are consumed more than once."
+          do: Set the same --cluster on all of them and point --join at their peers. Then restart those that `offset-sidecar members` does not list.
 
       - alert: OffsetSidecarOneMoreLossStopsCommits
         expr: offset_sidecar_active == 1 and offset_sidecar_sidecars > 1 and offset_sidecar_voters_alive - 1 <= offset_sidecar_voters / 2
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Of {{ $labels.job }}, so few sidecars with a copy are left that nobody can commit if one more is lost.
-          do: Start those that are down, or new ones, until there are three or more. `offset-sidecar members` names who is missing.
+          summary: Commits in {{ $labels.job }} will stop if one more voter is lost.
+          do: Restart or add sidecars until at least three are up. `offset-sidecar members` shows which are missing.
 
       - alert: OffsetSidecarCommitsTimeOut
         expr: increase(offset_sidecar_commit_timeouts_total[5m]) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: Commits at {{ $labels.instance }} are not on enough disks in time. Clients try again, and may read records twice.
+          summary: Commits on {{ $labels.instance }} time out before they are replicated. Clients retry and may read records twice.
           do: Look for a slow disk (offset_sidecar_fsync_duration_seconds) or a slow network between the sidecars.
 
       - alert: OffsetSidecarSlowDisk
@@ -48,75 +48,75 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Writes to the disk of {{ $labels.instance }} take {{ $value | humanizeDuration }}. Every commit waits for them.
-          do: Move --data-dir to a faster disk, or away from what else uses this one.
+          summary: The p99 fsync time on {{ $labels.instance }} is {{ $value | humanizeDuration }}. Every commit waits for this disk.
+          do: Move --data-dir to a faster disk, or to one that other workloads do not use.
 
       - alert: OffsetSidecarDiskNearlyFull
         expr: offset_sidecar_disk_free_bytes < 256 * 1024 * 1024 and offset_sidecar_store_bytes > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B left. Below 72 MiB it refuses commits.
-          do: Free some space on the file system of --data-dir, or enlarge it. The sidecar itself keeps little.
+          summary: The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B free. Below 72 MiB, commits are rejected.
+          do: Free some space on the --data-dir file system, or enlarge it. The sidecar itself stores little data.
 
       - alert: OffsetSidecarMirrorBehind
         expr: offset_sidecar_mirror_lag_seconds > 60
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: Your Kafka lacks the commits of the last {{ $value | humanizeDuration }}. Lag tools that ask it show too much.
-          do: See that Kafka is up; the log of {{ $labels.instance }} names the groups and why they cannot be written.
+          summary: Offsets mirrored to the upstream cluster are {{ $value | humanizeDuration }} behind. Tools that read them overstate the lag.
+          do: Check that the upstream cluster is up. The log of {{ $labels.instance }} names the groups and the errors.
 
       - alert: OffsetSidecarClaimLost
         expr: increase(offset_sidecar_claims_lost_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: A group that the sidecars hold in your Kafka was taken from them. A consumer may be connected to Kafka directly.
-          do: The log of {{ $labels.instance }} names the group. Put all its consumers behind the sidecars, or none.
+          summary: The sidecars lost their claim on an upstream group. A consumer may be connected to Kafka directly.
+          do: The log of {{ $labels.instance }} names the group. Connect either all of its consumers to the sidecars, or none.
 
       - alert: OffsetSidecarGroupRefused
         expr: offset_sidecar_groups_refused > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} groups are not served, because consumers or other sidecars still hold them in your Kafka."
-          do: The log of {{ $labels.instance }} names them. Stop consumers that are connected to Kafka directly, or move their groups one by one with `offset-sidecar adopt`; have other sidecars join these.
+          summary: "{{ $value }} groups are not served because other consumers or sidecars are still members of them in the upstream cluster."
+          do: The log of {{ $labels.instance }} names them. Stop consumers that are connected to Kafka directly, or migrate each group with `offset-sidecar adopt`. If other sidecars use the groups, join them to this cluster.
 
       - alert: OffsetSidecarKafkaUnreachable
         expr: offset_sidecar_ready{check="upstream"} == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not reach your Kafka. Groups work, records do not flow."
-          do: See that Kafka is up, and that --upstream names it; `offset-sidecar doctor` tries the way there.
+          summary: "{{ $labels.instance }} cannot reach the upstream cluster. Groups still work, but clients cannot produce or fetch."
+          do: Check that Kafka is up and that --upstream is correct. `offset-sidecar doctor` tests the connection.
 
       - alert: OffsetSidecarBrokerHidden
         expr: offset_sidecar_ready{check="broker listeners"} == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: Clients of {{ $labels.instance }} do not reach all brokers, as another process holds a port. Some partitions stand still.
-          do: The log names the port. Free it, or choose others with --listen.
+          summary: Clients of {{ $labels.instance }} cannot reach every broker because another process uses one of the sidecar's ports. Some partitions are unavailable.
+          do: The log names the port. Free it, or choose other ports with --listen.
 
       - alert: OffsetSidecarClientsRefused
         expr: increase(offset_sidecar_connections_refused_total[5m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has closed connections of clients, because it has as many as it may."
-          do: Find out who opens so many, or raise --max-connections, and the limit of open files with it.
+          summary: "{{ $labels.instance }} is rejecting clients because it has reached its connection limit."
+          do: Find the client that opens so many connections, or raise --max-connections and the open file limit.
 
       - alert: OffsetSidecarLagGrows
         expr: offset_sidecar_group_lag_seconds_max > 300 and deriv(offset_sidecar_group_lag_sum[10m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in topic {{ $labels.topic }}, and falls further behind.
-          do: "`offset-sidecar groups explain {{ $labels.group }}` says what it waits for. If all is well there, it needs more members or faster ones."
+          summary: Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in topic {{ $labels.topic }}, and its lag is growing.
+          do: "`offset-sidecar groups explain {{ $labels.group }}` shows what it is waiting for. If that finds no problem, add consumers or make them faster."
 
       - alert: OffsetSidecarGroupDoesNotGetOn
         expr: offset_sidecar_group_status >= 5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Group {{ $labels.group }} leaves records unread, as its consumer hangs or is gone.
-          do: "`offset-sidecar groups explain {{ $labels.group }}` says which partition, who has it and what to do."
+          summary: Group {{ $labels.group }} has unread records and is not making progress. A consumer is stuck or has stopped.
+          do: "`offset-sidecar groups explain {{ $labels.group }}` shows the partition, its consumer and the fix."

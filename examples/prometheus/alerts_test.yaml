@@ -3,7 +3,7 @@ rule_files: [alerts.yaml]
 evaluation_interval: 1m
 
 tests:
-  - name: all is well
+  - name: no alert fires for a healthy cluster
     interval: 1m
     input_series:
       - {series: 'offset_sidecar_build_info{job="a", instance="1", version="v1", cluster="c"}', values: 1x30}
@@ -32,7 +32,7 @@ tests:
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 30m, exp_samples: []}
 
-  - name: everything is wrong
+  - name: every alert fires
     interval: 1m
     input_series:
       - {series: 'offset_sidecar_build_info{job="none", instance="1", version="v1", cluster="c"}', values: 1x30}

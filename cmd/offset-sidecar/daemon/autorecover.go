@@ -51,8 +51,8 @@ const (
 	waitLogInterval         = time.Minute
 )
 
-// reasonLeaseGrace is the reason for waiting during leaseGrace. It is not logged, so that the lasting reason is.
-const reasonLeaseGrace = "your Kafka knew of another active sidecar a moment ago"
+// errLeaseGrace is the reason for waiting during leaseGrace. It is not logged, so that the lasting reason is.
+var errLeaseGrace = errors.New("the upstream lease has only just expired")
 
 // recoveryWatcher detects a lost quorum and decides how this sidecar restarts.
 type recoveryWatcher struct {
@@ -91,25 +91,25 @@ const (
 )
 
 // run blocks until this sidecar must restart. It returns false if ctx is done first.
-func (s *recoveryWatcher) run(ctx context.Context) (i restartPlan, found bool) {
+func (s *recoveryWatcher) run(ctx context.Context) (plan restartPlan, found bool) {
 	since, lastSupersededCheck, lastLogged := time.Now().Add(startupGrace-leaderlessTimeout), time.Now(), time.Time{}
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
-	for led := false; ; {
+	for hasActive := false; ; {
 		sleptAt := time.Now()
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			return i, false
+			return plan, false
 		}
-		before := led
-		led = s.anyActive()
+		hadActive := hasActive
+		hasActive = s.anyActive()
 		now := time.Now()
 		if slept := now.Sub(sleptAt); slept > 3*pollInterval { // this process was paused; peers may have been too, so extend their time
 			since, s.leaseFreeSince = since.Add(slept), time.Time{}
-			s.wasInSync = s.wasInSync && !before // an active peer may have committed during the pause
+			s.wasInSync = s.wasInSync && !hadActive // an active peer may have committed during the pause
 		}
-		if led {
+		if hasActive {
 			since, s.leaseFreeSince = now, time.Time{}
 			s.updateSyncState(now)
 			if !s.active() || now.Sub(lastSupersededCheck) < supersededCheckInterval {
@@ -124,14 +124,15 @@ func (s *recoveryWatcher) run(ctx context.Context) (i restartPlan, found bool) {
 		if now.Sub(since) < leaderlessTimeout-leaseGrace {
 			continue
 		}
-		i, reason := s.decide(ctx, now.Sub(since))
-		if reason == "" {
-			i.lostAt = since
-			return i, true
+		plan, reason := s.decide(ctx, now.Sub(since))
+		if reason == nil {
+			plan.lostAt = since
+			return plan, true
 		}
-		if now.Sub(since) >= leaderlessTimeout && now.Sub(lastLogged) >= waitLogInterval && reason != reasonLeaseGrace {
+		logDue := now.Sub(since) >= leaderlessTimeout && now.Sub(lastLogged) >= waitLogInterval
+		if logDue && !errors.Is(reason, errLeaseGrace) {
 			lastLogged = now
-			s.log.Warn("no sidecar is active, and this one does not go on alone", "why", reason, "since", since.Format(time.RFC3339))
+			s.log.Warn("no active sidecar, auto-recovery is waiting", "why", reason, "since", since.Format(time.RFC3339))
 		}
 	}
 }
@@ -165,7 +166,7 @@ func (s *recoveryWatcher) fetchMarker(ctx context.Context) (mirror.Marker, error
 
 // decide returns a restart plan, or the reason to keep waiting, after gossip has reported no active sidecar for
 // leaderlessFor.
-func (s *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duration) (i restartPlan, reason string) {
+func (s *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duration) (plan restartPlan, reason error) {
 	skipSilentPeers := leaderlessFor >= silentPeerTimeout
 	last, err := s.fetchMarker(ctx)
 	own := s.clusterID()
@@ -182,61 +183,71 @@ func (s *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duratio
 	}
 	switch {
 	case err != nil:
-		return i, fmt.Sprintf("your Kafka does not say whether another sidecar is active: %v", err)
+		return plan, fmt.Errorf("cannot check the upstream cluster for an active sidecar: %w", err)
 	case replicate.Supersedes(last.ClusterID, own):
-		return restartPlan{mode: rejoinEmpty}, ""
+		return restartPlan{mode: rejoinEmpty}, nil
 	case last.Active:
-		return i, "another is active, as your Kafka knows, and cannot be reached from here"
+		return plan, errors.New("another sidecar is active according to the upstream cluster, but is unreachable")
 	case own != "" && last.ClusterID != own && !replicate.Supersedes(own, last.ClusterID):
-		return i, fmt.Sprintf("the last active sidecar was of another cluster, %s: if that has replaced this one, empty the data directory", last.ClusterID)
+		return plan, fmt.Errorf("the last active sidecar belonged to a different sidecar cluster (%s); "+
+			"if that cluster has replaced this one, empty the data directory", last.ClusterID)
 	}
 	if time.Since(s.leaseFreeSince) < leaseGrace {
-		return i, reasonLeaseGrace
+		return plan, errLeaseGrace
 	}
-	heir, gone, maxWait := s.candidate(ctx, skipSilentPeers), min(leaderlessFor, time.Since(s.lastLeaseSeen)), maxRestartBackoff
-	if !heir.HasReplica {
+	successor := s.candidate(ctx, skipSilentPeers)
+	lostFor, maxWait := min(leaderlessFor, time.Since(s.lastLeaseSeen)), maxRestartBackoff
+	if !successor.HasReplica {
 		maxWait = s.noReplicaWait
 	}
 	switch {
-	case heir.Reason != "":
-		return i, heir.Reason
-	case heir.Node != s.node:
-		return i, fmt.Sprintf("%s is to go on", heir.Node)
-	case gone < maxWait && !s.wasInSync && !s.isNewReplica():
-		who := strings.Join(s.otherReplicas(), " or ")
-		return i, fmt.Sprintf("%s may come back with newer offsets; this sidecar waits for that until %s",
-			cmp.Or(who, "one of the others"), time.Now().Add(maxWait-gone).Format(time.RFC3339))
-	case !heir.HasReplica && !skipSilentPeers:
-		return i, "none of the sidecars that can be reached has a copy; one elsewhere may have one, and goes first"
+	case successor.Reason != "":
+		return plan, errors.New(successor.Reason)
+	case successor.Node != s.node:
+		return plan, fmt.Errorf("peer %s is the best candidate to recover the cluster", successor.Node)
+	case lostFor < maxWait && !s.wasInSync && !s.isNewReplica():
+		peers := strings.Join(s.otherReplicas(), " or ")
+		return plan, fmt.Errorf("%s may come back with newer offsets; waiting until %s",
+			cmp.Or(peers, "a lost peer"), time.Now().Add(maxWait-lostFor).Format(time.RFC3339))
+	case !successor.HasReplica && !skipSilentPeers:
+		return plan, errors.New("no reachable sidecar has a replica; an unreachable one may have one and recover first")
 	}
 	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
-	i = restartPlan{mode: recoverFromUpstream, marker: last, deadline: time.Now().Add(electionWinnerTTL)}
-	if heir.HasReplica {
-		i.mode = recoverFromReplica
+	plan = restartPlan{mode: recoverFromUpstream, marker: last, deadline: time.Now().Add(electionWinnerTTL)}
+	if successor.HasReplica {
+		plan.mode = recoverFromReplica
 	}
 	switch chosen, err := s.elect(ctx); {
 	case err != nil:
-		return i, fmt.Sprintf("your Kafka has not decided which sidecar goes on: %v", err)
+		return plan, fmt.Errorf("the recovery election in the upstream cluster failed: %w", err)
 	case !chosen:
-		return i, "your Kafka decided a moment ago that another sidecar goes on"
+		return plan, errors.New("another sidecar has just won the recovery election in the upstream cluster")
 	}
-	return i, ""
+	return plan, nil
 }
 
 // runAutoRecover watches for a lost quorum and requests a restart when one is needed.
 func (s *Sidecar) runAutoRecover(ctx context.Context) {
-	after := recoveryWatcher{
-		node: s.node.ID(), anyActive: s.node.HasActive, active: func() bool { return s.coordinator.Status().Active },
-		clusterID: func() string { return s.node.Status().ClusterID }, marker: s.mirror.Marker, candidate: s.node.ChooseSuccessor,
+	watcher := recoveryWatcher{
+		node:      s.node.ID(),
+		anyActive: s.node.HasActive,
+		active:    func() bool { return s.coordinator.Status().Active },
+		clusterID: func() string { return s.node.Status().ClusterID },
+		marker:    s.mirror.Marker,
+		candidate: s.node.ChooseSuccessor,
 		elect: func(ctx context.Context) (bool, error) {
 			decision, err := s.upstream.Decide(ctx, s.electionTopic(), s.node.ID(), electionTTL, true)
 			return decision.New, err
 		},
-		inSync: s.inSync, replicating: s.node.LogAdvanced, noReplicaWait: noReplicaWait(&s.config.Mirror), otherReplicas: s.otherReplicas, log: s.logger,
+		inSync:        s.inSync,
+		replicating:   s.node.LogAdvanced,
+		noReplicaWait: noReplicaWait(&s.config.Mirror),
+		otherReplicas: s.otherReplicas,
+		log:           s.logger,
 	}
-	if i, found := after.run(ctx); found && !s.draining.Load() {
-		s.requestRestart(i)
+	if plan, found := watcher.run(ctx); found && !s.draining.Load() {
+		s.requestRestart(plan)
 	}
 }
 
@@ -278,9 +289,9 @@ func (s *Sidecar) otherReplicas() (nodes []string) {
 }
 
 // requestRestart asks the process to restart the sidecar. It does nothing if a restart is already pending.
-func (s *Sidecar) requestRestart(i restartPlan) {
+func (s *Sidecar) requestRestart(plan restartPlan) {
 	select {
-	case s.restarts <- i:
+	case s.restarts <- plan:
 	default:
 	}
 }
@@ -291,8 +302,8 @@ func (s *Sidecar) onSuperseded() {
 		s.requestRestart(restartPlan{mode: rejoinEmpty})
 		return
 	}
-	s.logger.Error("the cluster was recovered without this sidecar, whose offsets are no longer written to the upstream: " +
-		"stop it, empty its data directory, and start it again, and it joins the others; --auto-recover does that by itself")
+	s.logger.Error("cluster was recovered without this sidecar; mirroring stopped",
+		"hint", "to rejoin, stop this sidecar, empty its data directory and restart it; --auto-recover does this for you")
 }
 
 // openNode opens the replicated log. With --auto-recover, it sets the data aside if the cluster has since recovered
@@ -319,34 +330,38 @@ func (s *Sidecar) openNode(c replicate.Config) (*replicate.Node, error) {
 func quarantineDataDir(dir string, log *slog.Logger) error {
 	aside, err := replicate.SetAside(dir)
 	if err == nil {
-		log.Warn("the cluster has gone on without this sidecar, which joins it empty: commits that only this one had are lost, and those records are read again", "aside", aside)
+		log.Warn("cluster was recovered without this sidecar; rejoining with an empty log", "aside", aside,
+			"hint", "commits that only this sidecar had are lost, so those records are redelivered")
 	}
 	return err
 }
 
 // restart closes the sidecar, carries out the plan, and opens a new sidecar on the same addresses. Clients reconnect.
-func (s *Sidecar) restart(i restartPlan) (*Sidecar, error) {
+func (s *Sidecar) restart(plan restartPlan) (*Sidecar, error) {
 	config := s.pinnedConfig()
 	term, _, _ := s.node.Active()
 	if err := s.Close(); err != nil {
 		return nil, err
 	}
 	if s.node.Abandoned() {
-		return nil, errors.New("the cluster is lost, and this sidecar could not start again by itself: its disk is full, and the data directory in use until this process has ended; free some space and start it")
+		return nil, errors.New("auto-recovery cannot restart this sidecar: the disk is full and the data directory " +
+			"stays locked until this process exits; free some space and start the sidecar again")
 	}
 	var err error
 	switch {
-	case i.mode == rejoinEmpty:
+	case plan.mode == rejoinEmpty:
 		err = quarantineDataDir(config.DataDir, s.logger)
-	case time.Now().After(i.deadline):
-		s.logger.Warn("closing has taken too long: the decision which sidecar goes on has to be made again")
-	case i.mode == recoverFromReplica:
+	case time.Now().After(plan.deadline):
+		s.logger.Warn("recovery election expired while the sidecar was closing, retrying")
+	case plan.mode == recoverFromReplica:
 		err = replicate.Recover(config.DataDir, func(found replicate.Survivor) error {
-			if latest(found.Appended, found.Newest).Add(staleReplicaAge).Before(i.marker.Changed) {
+			if latest(found.Appended, found.Newest).Add(staleReplicaAge).Before(plan.marker.Changed) {
 				return errStaleReplica
 			}
-			s.logger.Warn("a majority of the voters is lost: this sidecar goes on alone with what it has; later commits may be lost, and those records are read again",
-				"newest", found.Newest.Format(time.RFC3339), "lost", i.lostAt.Format(time.RFC3339), "last_term", found.LastTerm, "last_index", found.LastIndex)
+			s.logger.Warn("quorum lost, recovering from the local replica",
+				"newest", found.Newest.Format(time.RFC3339), "lost", plan.lostAt.Format(time.RFC3339),
+				"last_term", found.LastTerm, "last_index", found.LastIndex,
+				"hint", "commits that this replica lacks are lost, so those records are redelivered")
 			return nil
 		})
 		if !errors.Is(err, errStaleReplica) {
@@ -354,21 +369,22 @@ func (s *Sidecar) restart(i restartPlan) (*Sidecar, error) {
 		}
 		fallthrough
 	default:
-		s.logger.Warn("all newer copies are lost: this sidecar begins anew, and groups go on from the upstream's offsets; the last commits before the loss may be missing there, and those records are read again",
-			"lost", i.lostAt.Format(time.RFC3339), "mirror_every", config.Mirror.Every)
-		err = replicate.BootstrapSuccessor(config.DataDir, i.marker.ClusterID, term)
+		s.logger.Warn("no up-to-date replica left, recovering from the upstream offsets",
+			"lost", plan.lostAt.Format(time.RFC3339), "mirror_every", config.Mirror.Every,
+			"hint", "commits that were not yet mirrored are lost, so those records are redelivered")
+		err = replicate.BootstrapSuccessor(config.DataDir, plan.marker.ClusterID, term)
 	}
 	next, openErr := Open(config, s.logger)
 	if openErr != nil {
 		return nil, errors.Join(err, openErr)
 	}
 	if err != nil { // the new sidecar has the old data and will try again
-		s.logger.Error("recovering by itself has failed", "err", err)
+		s.logger.Error("auto-recovery failed", "err", err)
 	}
 	return next, nil
 }
 
-var errStaleReplica = errors.New("the copy is older than that of the upstream")
+var errStaleReplica = errors.New("the local replica is older than the upstream offsets")
 
 func latest(a, b time.Time) time.Time {
 	if a.After(b) {

@@ -40,87 +40,87 @@ type lostClusterSim struct {
 // survivor is a simulated sidecar that can reach only the peers in its zone.
 type survivor struct {
 	*lostClusterSim
-	id, cluster  string
-	zone, copied int
-	stale        bool // its replica was not in sync
-	syncUnknown  bool // it has had no report on whether it is in sync
-	stalled      bool // its replica has not grown since startup
-	unmirrored   bool // the upstream cluster lacks some commits
-	active       bool
-	restartMode  string // how it restarted
+	id, cluster     string
+	zone, logLength int
+	stale           bool // its replica was not in sync
+	syncUnknown     bool // it has had no report on whether it is in sync
+	stalled         bool // its replica has not grown since startup
+	unmirrored      bool // the upstream cluster lacks some commits
+	active          bool
+	restartMode     string // how it restarted
 }
 
-func (b *lostClusterSim) start(ctx context.Context, v *survivor) {
-	b.mu.Lock()
-	v.lostClusterSim = b
-	b.survivors = append(b.survivors, v)
-	b.mu.Unlock()
+func (sim *lostClusterSim) start(ctx context.Context, v *survivor) {
+	sim.mu.Lock()
+	v.lostClusterSim = sim
+	sim.survivors = append(sim.survivors, v)
+	sim.mu.Unlock()
 	locked := func(f func() bool) func() bool {
-		return func() bool { b.mu.Lock(); defer b.mu.Unlock(); return f() }
+		return func() bool { sim.mu.Lock(); defer sim.mu.Unlock(); return f() }
 	}
 	s := recoveryWatcher{
-		node: v.id, log: slog.New(slog.NewTextHandler(b, nil)),
+		node: v.id, log: slog.New(slog.NewTextHandler(sim, nil)),
 		anyActive: locked(func() bool {
-			for _, o := range b.survivors {
+			for _, o := range sim.survivors {
 				if o.active && o.zone == v.zone && (v.cluster == "" || v.cluster == o.cluster) {
 					return true
 				}
 			}
-			return time.Now().Before(b.lost) || !b.back.IsZero() && !time.Now().Before(b.back)
+			return time.Now().Before(sim.lost) || !sim.back.IsZero() && !time.Now().Before(sim.back)
 		}),
 		active:    locked(func() bool { return v.active }),
-		clusterID: func() string { b.mu.Lock(); defer b.mu.Unlock(); return v.cluster },
+		clusterID: func() string { sim.mu.Lock(); defer sim.mu.Unlock(); return v.cluster },
 		marker: func(context.Context) (mirror.Marker, error) {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			if b.down {
+			sim.mu.Lock()
+			defer sim.mu.Unlock()
+			if sim.down {
 				return mirror.Marker{}, errors.New("no broker answers")
 			}
-			return mirror.Marker{ClusterID: b.last, Active: time.Now().Before(b.lease)}, nil
+			return mirror.Marker{ClusterID: sim.last, Active: time.Now().Before(sim.lease)}, nil
 		},
-		inSync:        func() (bool, bool) { return v.copied > 0 && !v.stale && !v.syncUnknown, !v.syncUnknown },
-		replicating:   func() bool { return v.copied > 0 && !v.stalled },
+		inSync:        func() (bool, bool) { return v.logLength > 0 && !v.stale && !v.syncUnknown, !v.syncUnknown },
+		replicating:   func() bool { return v.logLength > 0 && !v.stalled },
 		noReplicaWait: map[bool]time.Duration{true: maxRestartBackoff}[v.unmirrored],
 		otherReplicas: func() []string { return []string{"a-voter"} },
 		candidate: func(context.Context, bool) replicate.Successor {
-			b.mu.Lock()
-			defer b.mu.Unlock()
+			sim.mu.Lock()
+			defer sim.mu.Unlock()
 			best := v
-			for _, o := range b.survivors {
-				if o.zone == v.zone && (o.copied > best.copied || o.copied == best.copied && o.id < best.id) {
+			for _, o := range sim.survivors {
+				if o.zone == v.zone && (o.logLength > best.logLength || o.logLength == best.logLength && o.id < best.id) {
 					best = o
 				}
 			}
-			return replicate.Successor{Node: best.id, HasReplica: best.copied > 0}
+			return replicate.Successor{Node: best.id, HasReplica: best.logLength > 0}
 		},
 		elect: func(context.Context) (bool, error) {
 			time.Sleep(time.Duration(rand.IntN(1000)) * time.Millisecond)
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			if time.Since(b.decided) < 15*time.Second {
+			sim.mu.Lock()
+			defer sim.mu.Unlock()
+			if time.Since(sim.decided) < 15*time.Second {
 				return false, nil
 			}
-			b.decided = time.Now()
+			sim.decided = time.Now()
 			return true, nil
 		},
 	}
-	b.running.Go(func() {
+	sim.running.Go(func() {
 		for {
-			i, found := s.run(ctx)
+			plan, found := s.run(ctx)
 			if !found {
 				return
 			}
 			time.Sleep(time.Duration(1000+rand.IntN(3000)) * time.Millisecond) // time to restart and update the upstream marker
-			b.mu.Lock()
-			v.restartMode = i.mode
-			if i.mode == rejoinEmpty {
-				v.active, v.cluster, v.copied = false, "", 0
+			sim.mu.Lock()
+			v.restartMode = plan.mode
+			if plan.mode == rejoinEmpty {
+				v.active, v.cluster, v.logLength = false, "", 0
 			} else {
-				b.recoveries++
-				v.active, v.cluster = true, successorID(b.last, b.recoveries)
-				b.last, b.lease = v.cluster, time.Now().Add(time.Hour)
+				sim.recoveries++
+				v.active, v.cluster = true, successorID(sim.last, sim.recoveries)
+				sim.last, sim.lease = v.cluster, time.Now().Add(time.Hour)
 			}
-			b.mu.Unlock()
+			sim.mu.Unlock()
 		}
 	})
 }
@@ -130,28 +130,28 @@ func successorID(id string, n int) string {
 	return fmt.Sprintf("%s-8%03x-8f53-1c7a1b2d3e4f", id[:13], n)
 }
 
-func (b *lostClusterSim) Write(line []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.log.Write(line)
+func (sim *lostClusterSim) Write(line []byte) (int, error) {
+	sim.mu.Lock()
+	defer sim.mu.Unlock()
+	return sim.log.Write(line)
 }
 
 // simulateLoss runs the survivors for a while. The active sidecar is lost after two seconds, and lease is how long the
 // upstream cluster still considers it alive.
-func simulateLoss(t *testing.T, lease time.Duration, survivors []*survivor, during func(b *lostClusterSim)) *lostClusterSim {
+func simulateLoss(t *testing.T, lease time.Duration, survivors []*survivor, during func(sim *lostClusterSim)) *lostClusterSim {
 	t.Helper()
-	b := &lostClusterSim{last: lostCluster}
+	sim := &lostClusterSim{last: lostCluster}
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		b.lost, b.lease = time.Now().Add(2*time.Second), time.Now().Add(lease)
+		sim.lost, sim.lease = time.Now().Add(2*time.Second), time.Now().Add(lease)
 		for _, s := range survivors {
-			b.start(ctx, s)
+			sim.start(ctx, s)
 		}
-		during(b)
+		during(sim)
 		cancel()
-		b.running.Wait()
+		sim.running.Wait()
 	})
-	return b
+	return sim
 }
 
 // Exactly one survivor recovers, however they are partitioned, using a replica if there is one. The others join it.
@@ -159,27 +159,28 @@ func TestExactlyOneSurvivorRecovers(t *testing.T) {
 	for seed := range 200 {
 		random := rand.New(rand.NewPCG(uint64(seed), 3))
 		var all []*survivor
-		copies := 0
+		replicas := 0
 		for i := range 1 + random.IntN(6) {
 			s := &survivor{id: fmt.Sprint("n", i), zone: random.IntN(1 + random.IntN(3))}
 			if random.IntN(2) == 0 {
-				copies++
-				s.cluster, s.copied = lostCluster, 1+random.IntN(3)
+				replicas++
+				s.cluster, s.logLength = lostCluster, 1+random.IntN(3)
 			}
 			all = append(all, s)
 		}
-		b := simulateLoss(t, 8*time.Second, all, func(b *lostClusterSim) {
+		sim := simulateLoss(t, 8*time.Second, all, func(sim *lostClusterSim) {
 			time.Sleep(25 * time.Second)
-			b.mu.Lock()
-			if b.recoveries != 1 {
-				t.Errorf("seed %d: after 25 s %d have gone on", seed, b.recoveries)
+			sim.mu.Lock()
+			if sim.recoveries != 1 {
+				t.Errorf("seed %d: %d recoveries after 25 s, want 1", seed, sim.recoveries)
 			}
-			b.mu.Unlock()
+			sim.mu.Unlock()
 			time.Sleep(10 * time.Minute)
 		})
 		for _, s := range all {
-			if b.recoveries != 1 || s.active != (s.restartMode == recoverFromReplica || s.restartMode == recoverFromUpstream) || s.cluster == lostCluster || copies > 0 && s.restartMode == recoverFromUpstream {
-				t.Errorf("seed %d: %d went on; %s with a copy of %d started again with %q, and is of cluster %q", seed, b.recoveries, s.id, s.copied, s.restartMode, s.cluster)
+			if sim.recoveries != 1 || s.active != (s.restartMode == recoverFromReplica || s.restartMode == recoverFromUpstream) || s.cluster == lostCluster || replicas > 0 && s.restartMode == recoverFromUpstream {
+				t.Errorf("seed %d: %d recoveries; %s (log length %d) restarted in mode %q and is in cluster %q",
+					seed, sim.recoveries, s.id, s.logLength, s.restartMode, s.cluster)
 			}
 		}
 	}
@@ -187,22 +188,22 @@ func TestExactlyOneSurvivorRecovers(t *testing.T) {
 
 // After a full restart, no sidecar has seen an active peer, so the first one up waits for the others.
 func TestRecoveryWaitsAfterStartup(t *testing.T) {
-	s := &survivor{id: "n", cluster: lostCluster, copied: 1}
-	simulateLoss(t, 0, []*survivor{s}, func(b *lostClusterSim) {
-		went := func(want int) {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			if b.recoveries != want {
-				t.Errorf("%d went on, not %d", b.recoveries, want)
+	s := &survivor{id: "n", cluster: lostCluster, logLength: 1}
+	simulateLoss(t, 0, []*survivor{s}, func(sim *lostClusterSim) {
+		expectRecoveries := func(want int) {
+			sim.mu.Lock()
+			defer sim.mu.Unlock()
+			if sim.recoveries != want {
+				t.Errorf("got %d recoveries, want %d", sim.recoveries, want)
 			}
 		}
-		b.mu.Lock()
-		b.lost = time.Time{}
-		b.mu.Unlock()
+		sim.mu.Lock()
+		sim.lost = time.Time{}
+		sim.mu.Unlock()
 		time.Sleep(time.Minute)
-		went(0)
+		expectRecoveries(0)
 		time.Sleep(maxRestartBackoff)
-		went(1)
+		expectRecoveries(1)
 	})
 }
 
@@ -210,37 +211,39 @@ func TestRecoveryWaitsAfterStartup(t *testing.T) {
 // all the data recovers immediately, because the majority would bring nothing new.
 func TestRecoveryWaitsForCrashedMajority(t *testing.T) {
 	for name, c := range map[string]struct {
-		left  survivor
-		waits bool
+		survivor survivor
+		waits    bool
 	}{
-		"an old copy is left": {survivor{copied: 1, stale: true}, true}, "no copy is left": {survivor{}, true},
-		"a copy that was in sync is left":   {survivor{copied: 1}, false},
-		"a copy that was just made is left": {survivor{copied: 1, syncUnknown: true}, false}, "a copy that lay there is left": {survivor{copied: 1, syncUnknown: true, stalled: true}, true},
+		"stale replica":               {survivor{logLength: 1, stale: true}, true},
+		"no replica":                  {survivor{}, true},
+		"in-sync replica":             {survivor{logLength: 1}, false},
+		"new replica":                 {survivor{logLength: 1, syncUnknown: true}, false},
+		"replica from an earlier run": {survivor{logLength: 1, syncUnknown: true, stalled: true}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, after := range []time.Duration{20 * time.Second, 40 * time.Second, 80 * time.Second, 160 * time.Second, 5 * time.Minute, 0} {
-				s := c.left
+				s := c.survivor
 				s.id, s.cluster, s.unmirrored = "n", lostCluster, true
-				b := simulateLoss(t, 8*time.Second, []*survivor{&s}, func(b *lostClusterSim) {
-					b.mu.Lock()
+				sim := simulateLoss(t, 8*time.Second, []*survivor{&s}, func(sim *lostClusterSim) {
+					sim.mu.Lock()
 					if after > 0 {
-						b.back = b.lost.Add(after)
+						sim.back = sim.lost.Add(after)
 					}
-					b.mu.Unlock()
+					sim.mu.Unlock()
 					time.Sleep(30 * time.Second)
-					b.mu.Lock()
-					if b.recoveries > 0 == c.waits {
-						t.Errorf("back after %v: after 30 s %d have gone on", after, b.recoveries)
+					sim.mu.Lock()
+					if sim.recoveries > 0 == c.waits {
+						t.Errorf("majority back after %v: %d recoveries after 30 s", after, sim.recoveries)
 					}
-					b.mu.Unlock()
+					sim.mu.Unlock()
 					time.Sleep(7 * time.Minute)
 				})
-				if want := !c.waits || after == 0; (b.recoveries == 1) != want {
-					t.Errorf("back after %v: %d have gone on", after, b.recoveries)
+				if want := !c.waits || after == 0; (sim.recoveries == 1) != want {
+					t.Errorf("majority back after %v: %d recoveries", after, sim.recoveries)
 				}
-				known := b.log.String()
-				if want := "a-voter may come back with newer offsets; this sidecar waits for that until " + b.lost.Add(maxRestartBackoff-pollInterval).Format(time.RFC3339); strings.Contains(known, want) != c.waits {
-					t.Errorf("back after %v: the log does not say %q:\n%s", after, want, known)
+				log := sim.log.String()
+				if want := "a-voter may come back with newer offsets; waiting until " + sim.lost.Add(maxRestartBackoff-pollInterval).Format(time.RFC3339); strings.Contains(log, want) != c.waits {
+					t.Errorf("majority back after %v: log contains %q = %v, want %v:\n%s", after, want, !c.waits, c.waits, log)
 				}
 			}
 		})
@@ -254,19 +257,19 @@ func TestNoRecoveryWhilePeersMayBeActive(t *testing.T) {
 		down   bool
 		expect string
 	}{
-		"others active": {24 * time.Hour, false, "another is active"},
+		"others active": {24 * time.Hour, false, "another sidecar is active"},
 		"no upstream":   {0, true, "no broker answers"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := &survivor{id: "n", cluster: lostCluster, copied: 1}
-			b := simulateLoss(t, c.lease, []*survivor{s}, func(b *lostClusterSim) {
-				b.mu.Lock()
-				b.down = c.down
-				b.mu.Unlock()
+			s := &survivor{id: "n", cluster: lostCluster, logLength: 1}
+			sim := simulateLoss(t, c.lease, []*survivor{s}, func(sim *lostClusterSim) {
+				sim.mu.Lock()
+				sim.down = c.down
+				sim.mu.Unlock()
 				time.Sleep(time.Hour)
 			})
-			if b.recoveries > 0 || s.restartMode != "" || !strings.Contains(b.log.String(), c.expect) {
-				t.Errorf("%d went on, %q; the log says %s", b.recoveries, s.restartMode, &b.log)
+			if sim.recoveries > 0 || s.restartMode != "" || !strings.Contains(sim.log.String(), c.expect) {
+				t.Errorf("%d recoveries, restart mode %q; log:\n%s", sim.recoveries, s.restartMode, &sim.log)
 			}
 		})
 	}
@@ -274,39 +277,39 @@ func TestNoRecoveryWhilePeersMayBeActive(t *testing.T) {
 
 // The majority crashes long after partitioning from a sidecar. That sidecar's replica is stale by then, so it waits.
 func TestPartitionedSidecarWaitsForPeers(t *testing.T) {
-	s := &survivor{id: "n", cluster: lostCluster, copied: 1}
-	simulateLoss(t, time.Hour, []*survivor{s}, func(b *lostClusterSim) {
+	s := &survivor{id: "n", cluster: lostCluster, logLength: 1}
+	simulateLoss(t, time.Hour, []*survivor{s}, func(sim *lostClusterSim) {
 		for _, c := range []struct {
-			wait time.Duration
-			went int
+			wait       time.Duration
+			recoveries int
 		}{{time.Hour + maxRestartBackoff - 10*time.Second, 0}, {20 * time.Second, 1}} {
 			time.Sleep(c.wait)
-			b.mu.Lock()
-			if b.recoveries != c.went {
-				t.Errorf("%d have gone on, not %d", b.recoveries, c.went)
+			sim.mu.Lock()
+			if sim.recoveries != c.recoveries {
+				t.Errorf("got %d recoveries, want %d", sim.recoveries, c.recoveries)
 			}
-			b.mu.Unlock()
+			sim.mu.Unlock()
 		}
 	})
 }
 
 // The lease lapses briefly after an upstream pause and during a failover.
 func TestPartitionedSidecarIgnoresBriefLeaseLapse(t *testing.T) {
-	s := &survivor{id: "n", cluster: lostCluster, copied: 1}
-	b := simulateLoss(t, time.Hour, []*survivor{s}, func(b *lostClusterSim) {
+	s := &survivor{id: "n", cluster: lostCluster, logLength: 1}
+	sim := simulateLoss(t, time.Hour, []*survivor{s}, func(sim *lostClusterSim) {
 		for range 50 {
 			time.Sleep(17 * time.Second)
-			b.mu.Lock()
-			b.lease = time.Now()
-			b.mu.Unlock()
+			sim.mu.Lock()
+			sim.lease = time.Now()
+			sim.mu.Unlock()
 			time.Sleep(2 * time.Second)
-			b.mu.Lock()
-			b.lease = time.Now().Add(time.Hour)
-			b.mu.Unlock()
+			sim.mu.Lock()
+			sim.lease = time.Now().Add(time.Hour)
+			sim.mu.Unlock()
 		}
 	})
-	if b.recoveries > 0 {
-		t.Errorf("%d went on beside the others", b.recoveries)
+	if sim.recoveries > 0 {
+		t.Errorf("%d recoveries while the peers were active, want none", sim.recoveries)
 	}
 }
 
@@ -315,15 +318,15 @@ func TestPausedSidecarWaitsForPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		looks, woke := 0, time.Time{}
+		polls, woke := 0, time.Time{}
 		s := recoveryWatcher{
 			node: "n", log: slog.New(slog.DiscardHandler), active: func() bool { return false }, clusterID: func() string { return lostCluster },
 			anyActive: func() bool {
-				if looks++; looks == 5 {
+				if polls++; polls == 5 {
 					time.Sleep(time.Minute)
 					woke = time.Now()
 				}
-				return looks < 5
+				return polls < 5
 			},
 			marker: func(context.Context) (mirror.Marker, error) {
 				return mirror.Marker{ClusterID: lostCluster}, nil
@@ -333,12 +336,12 @@ func TestPausedSidecarWaitsForPeers(t *testing.T) {
 				if skipSilentPeers {
 					cancel()
 				}
-				return replicate.Successor{Reason: "they are silent"}
+				return replicate.Successor{Reason: "peers are unreachable"}
 			},
 		}
 		s.run(ctx)
 		if waited := time.Since(woke); waited < silentPeerTimeout-2*pollInterval {
-			t.Errorf("it gave the others up %v after it had woken up", waited)
+			t.Errorf("stopped waiting for peers only %v after resuming", waited)
 		}
 	})
 }
@@ -346,19 +349,19 @@ func TestPausedSidecarWaitsForPeers(t *testing.T) {
 // An active sidecar that was replaced during a partition notices and rejoins. An unrelated cluster with the same name
 // does not trigger this.
 func TestSupersededSidecarRejoins(t *testing.T) {
-	for name, c := range map[string]struct{ last, way string }{
-		"superseded": {successorID(lostCluster, 1), rejoinEmpty}, "a namesake": {"6a1f2c3d-90a4-4e5b-8f53-1c7a1b2d3e4f", ""}, "itself": {lostCluster, ""},
+	for name, c := range map[string]struct{ last, mode string }{
+		"superseded": {successorID(lostCluster, 1), rejoinEmpty}, "unrelated cluster": {"6a1f2c3d-90a4-4e5b-8f53-1c7a1b2d3e4f", ""}, "same cluster": {lostCluster, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := &survivor{id: "n", cluster: lostCluster, copied: 1, active: true}
-			simulateLoss(t, time.Hour, []*survivor{s}, func(b *lostClusterSim) {
-				b.mu.Lock()
-				b.last = c.last
-				b.mu.Unlock()
+			s := &survivor{id: "n", cluster: lostCluster, logLength: 1, active: true}
+			simulateLoss(t, time.Hour, []*survivor{s}, func(sim *lostClusterSim) {
+				sim.mu.Lock()
+				sim.last = c.last
+				sim.mu.Unlock()
 				time.Sleep(time.Minute)
 			})
-			if s.restartMode != c.way {
-				t.Errorf("it has started again with %q, not %q", s.restartMode, c.way)
+			if s.restartMode != c.mode {
+				t.Errorf("restart mode = %q, want %q", s.restartMode, c.mode)
 			}
 		})
 	}
@@ -367,27 +370,27 @@ func TestSupersededSidecarRejoins(t *testing.T) {
 // The sidecar restarts on the same addresses from its replica or, if that is stale, from the upstream offsets.
 func TestSurvivorRestartsOnSameAddresses(t *testing.T) {
 	kafka := lab.Kafka(t, "", devkafka.DataLimit)
-	i := serve(t, t.TempDir(), kafka.Addrs())
-	s := i.sidecar(t)
+	process := serve(t, t.TempDir(), kafka.Addrs())
+	s := process.sidecar(t)
 	lab.Produce(t, s.Addr(), "numbers", 0, 1)
 	lab.CommitAndFetch(t, s.Addr(), "readers", "numbers", 3)
 	for _, c := range []struct {
 		changed time.Time
-		said    string
+		wantLog string
 		lost    bool
 	}{
-		{time.Now(), "a majority of the voters is lost", false},
-		{time.Now().Add(time.Hour), "all newer copies are lost", true},
+		{time.Now(), "recovering from the local replica", false},
+		{time.Now().Add(time.Hour), "recovering from the upstream offsets", true},
 	} {
 		before := s.node.Status()
 		s.restarts <- restartPlan{mode: recoverFromReplica, marker: mirror.Marker{ClusterID: before.ClusterID, Changed: c.changed}, deadline: time.Now().Add(time.Minute)}
-		next := i.sidecar(t)
+		next := process.sidecar(t)
 		after := next.node.Status()
 		if next.Addr() != s.Addr() || after.GossipAddr != before.GossipAddr || after.PeerAddr != before.PeerAddr || addrOf(next.adminListener) != addrOf(s.adminListener) {
-			t.Errorf("it has moved from %+v to %+v", before, after)
+			t.Errorf("addresses changed from %+v to %+v", before, after)
 		}
-		if log := i.log.String(); strings.Count(log, c.said) != 1 || !replicate.Supersedes(after.ClusterID, before.ClusterID) {
-			t.Errorf("it is of %s after %s, and says\n%s", after.ClusterID, before.ClusterID, log)
+		if log := process.log.String(); strings.Count(log, c.wantLog) != 1 || !replicate.Supersedes(after.ClusterID, before.ClusterID) {
+			t.Errorf("cluster id is %s, was %s; log:\n%s", after.ClusterID, before.ClusterID, log)
 		}
 		s = next
 		if c.lost { // the embedded broker reports that no group has ever committed
@@ -401,7 +404,7 @@ func TestSurvivorRestartsOnSameAddresses(t *testing.T) {
 			offsets, err = adm.FetchOffsets(ctx, "readers")
 		}
 		if o, ok := offsets.Lookup("numbers", 0); err != nil || !ok || o.At != 3 {
-			t.Errorf("%s: offsets %+v (%v)", c.said, offsets, err)
+			t.Errorf("%s: offsets %+v (%v)", c.wantLog, offsets, err)
 		}
 	}
 }

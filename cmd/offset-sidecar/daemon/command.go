@@ -33,12 +33,12 @@ const (
 	exitSignalBase    = 128 // plus the signal number
 )
 
-// NewCommand checks that the executable words[0] exists and returns a Command that has not been started.
-func NewCommand(words []string, stdout, stderr io.Writer) (*Command, error) {
-	if _, err := exec.LookPath(words[0]); err != nil {
-		return nil, startError(words[0], err)
+// NewCommand checks that the executable argv[0] exists and returns a Command that has not been started.
+func NewCommand(argv []string, stdout, stderr io.Writer) (*Command, error) {
+	if _, err := exec.LookPath(argv[0]); err != nil {
+		return nil, startError(argv[0], err)
 	}
-	cmd := exec.Command(words[0], words[1:]...)
+	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, stdout, stderr
 	cmd.WaitDelay = time.Second // grandchildren may keep the output pipes open
 	return &Command{Cmd: cmd}, nil
@@ -54,7 +54,7 @@ func startError(name string, err error) error {
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
 		code = exitNotFound
 	}
-	return exit.WithCode(code, fmt.Errorf("the command %q cannot be started: %w", name, err))
+	return exit.WithCode(code, fmt.Errorf("cannot start command %q: %w", name, err))
 }
 
 // start starts the child with the sidecar's addresses in its environment.
@@ -99,13 +99,13 @@ func inForeground() bool {
 // wait records the child's exit code. As PID 1 of a container it also reaps orphaned processes, which would otherwise
 // remain zombies.
 func (c *Command) wait() {
-	whom := c.Process.Pid
+	waitPID := c.Process.Pid
 	if os.Getpid() == 1 {
-		whom = -1
+		waitPID = -1
 	}
 	for {
 		var status syscall.WaitStatus
-		pid, err := syscall.Wait4(whom, &status, 0, nil)
+		pid, err := syscall.Wait4(waitPID, &status, 0, nil)
 		if pid == c.Process.Pid || err != nil && !errors.Is(err, syscall.EINTR) {
 			c.exitCode = status.ExitStatus()
 			if status.Signaled() {

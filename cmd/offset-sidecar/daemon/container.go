@@ -30,7 +30,8 @@ func (s *Sidecar) bindContainerSocket() error {
 	}
 	l, err := net.Listen("unix", name)
 	if err != nil { // another sidecar in this container may hold it
-		s.logger.Warn("the container's health check does not ask this sidecar", "err", err)
+		s.logger.Warn("cannot bind the container health check socket", "err", err,
+			"hint", "the image's health check will not query this sidecar")
 		return nil
 	}
 	s.containerListener = l
@@ -67,7 +68,8 @@ func ownershipHint(c *settings.Config, err error) string {
 	if !ok || int(owner.Uid) == os.Geteuid() {
 		return ""
 	}
-	return fmt.Sprintf("; %s belongs to user %d: start the container as that user (docker run --user %d:%d), or give the directory to user %d (chown)",
+	return fmt.Sprintf("; %s belongs to user %d: run the container as that user (docker run --user %d:%d), "+
+		"or chown the directory to user %d",
 		dir, owner.Uid, owner.Uid, owner.Gid, os.Geteuid())
 }
 
@@ -75,8 +77,9 @@ func ownershipHint(c *settings.Config, err error) string {
 // localhost inside a container.
 func (s *Sidecar) dialer() func(ctx context.Context, network, addr string) (net.Conn, error) {
 	dialer, once := new(net.Dialer), sync.OnceFunc(func() {
-		s.logger.Warn("--upstream is on localhost, which inside a container is the container itself: name the Kafka container or service " +
-			"(kafka:9092), or host.docker.internal for a Kafka on the host, whose advertised.listeners must be reachable from here too")
+		s.logger.Warn("--upstream is on localhost, which inside a container is the container itself",
+			"hint", "use the name of the Kafka container or service (kafka:9092), or host.docker.internal for a broker "+
+				"on the host; its advertised.listeners must also be reachable from this container")
 	})
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dialer.DialContext(ctx, network, addr)

@@ -27,6 +27,6 @@ func TestVolumeOfAnotherUserGetsOwnershipHint(t *testing.T) {
 		t.Error(got)
 	}
 	if got := ownershipHint(config, fs.ErrExist); got != "" {
-		t.Errorf("another fault: %s", got)
+		t.Errorf("hint for an unrelated error: %s", got)
 	}
 }

@@ -21,10 +21,10 @@ func (s *Sidecar) lagHistory(ctx context.Context, id string, since, until time.T
 	}
 	now := &coordinator.Report{}
 	_ = s.fetchReport(ctx, coordinator.ReportConfig, id, now) // optional: the logs' end offsets are enough without it
-	trail := history.Sample(since, until, step, now.Offsets)
-	trail.FindLag(ctx, s.kafka)
-	trail.Undo = undoCommand(id, s.Addr(), addrOf(s.adminListener))
-	return trail, nil
+	lag := history.Sample(since, until, step, now.Offsets)
+	lag.FindLag(ctx, s.kafka)
+	lag.Undo = undoCommand(id, s.Addr(), addrOf(s.adminListener))
+	return lag, nil
 }
 
 // undoCommand returns the local command line that restores a group's offsets, in two parts. The time goes between them.
@@ -41,9 +41,9 @@ var hintCommand = regexp.MustCompile(`offset-sidecar (groups (?:seek|delete|list
 
 // withAddressFlags adds --bootstrap and --admin to the commands in a hint if this sidecar does not use the default
 // addresses.
-func withAddressFlags(advice, listen, admin string) string {
+func withAddressFlags(hint, listen, admin string) string {
 	listen, admin = dialAddr(listen), dialAddr(admin)
-	return hintCommand.ReplaceAllStringFunc(advice, func(command string) string {
+	return hintCommand.ReplaceAllStringFunc(hint, func(command string) string {
 		flags, lists := "", strings.HasSuffix(command, "list") // list uses only the admin API
 		if listen != settings.DefaultOf("listen") && !lists {
 			flags = " --bootstrap " + listen
@@ -55,8 +55,8 @@ func withAddressFlags(advice, listen, admin string) string {
 	})
 }
 
-func (s *Sidecar) withAddressFlags(advice string) string {
-	return withAddressFlags(advice, s.Addr(), addrOf(s.adminListener))
+func (s *Sidecar) withAddressFlags(hint string) string {
+	return withAddressFlags(hint, s.Addr(), addrOf(s.adminListener))
 }
 
 // dialAddr returns the address at which a local client reaches listener.

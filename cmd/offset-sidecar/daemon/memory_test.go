@@ -10,22 +10,22 @@ func TestLowestCgroupLimitApplies(t *testing.T) {
 		files map[string]string
 		want  int64
 	}{
-		"no control groups": {nil, 0},
+		"no cgroups": {nil, 0},
 		"version 2, in a container": {map[string]string{
 			"/proc/self/cgroup":         "0::/\n",
 			"/sys/fs/cgroup/memory.max": "268435456\n", "/sys/fs/cgroup/memory.high": "max\n",
 		}, 256 << 20},
-		"version 2, a group above allows less": {map[string]string{
+		"version 2, lower limit in an ancestor": {map[string]string{
 			"/proc/self/cgroup": "0::/kubepods.slice/pod1/app\n",
 			"/sys/fs/cgroup/kubepods.slice/pod1/app/memory.max": "max\n",
 			"/sys/fs/cgroup/kubepods.slice/pod1/memory.max":     "1073741824\n",
 			"/sys/fs/cgroup/kubepods.slice/memory.max":          "max\n",
 		}, 1 << 30},
-		"version 2, slowed down before the limit": {map[string]string{
+		"version 2, memory.high below memory.max": {map[string]string{
 			"/proc/self/cgroup":             "0::/app\n",
 			"/sys/fs/cgroup/app/memory.max": "268435456\n", "/sys/fs/cgroup/app/memory.high": "201326592\n",
 		}, 192 << 20},
-		"version 1, in a container that is told the path outside": {map[string]string{
+		"version 1, in a container that sees the host's path": {map[string]string{
 			"/proc/self/cgroup":                           "9:name=systemd:/docker/1\n5:cpu,cpuacct:/docker/1\n4:memory:/docker/1\n0::/docker/1\n",
 			"/sys/fs/cgroup/memory/memory.limit_in_bytes": "268435456\n",
 		}, 256 << 20},
@@ -41,7 +41,7 @@ func TestLowestCgroupLimitApplies(t *testing.T) {
 			return nil, fs.ErrNotExist
 		})
 		if got != c.want {
-			t.Errorf("%s: %d, not %d", name, got, c.want)
+			t.Errorf("%s: got %d, want %d", name, got, c.want)
 		}
 	}
 }
@@ -49,22 +49,23 @@ func TestLowestCgroupLimitApplies(t *testing.T) {
 func TestGoGetsMostOfTheMemory(t *testing.T) {
 	for limit, want := range map[int64]int64{256 << 20: 224 << 20, 64 << 20: 40 << 20, 32 << 20: 16 << 20, 1 << 30: 896 << 20} {
 		if got := goMemoryLimit(limit); got != want {
-			t.Errorf("of %d MiB Go gets %d, not %d", limit>>20, got>>20, want>>20)
+			t.Errorf("goMemoryLimit(%d MiB) = %d MiB, want %d", limit>>20, got>>20, want>>20)
 		}
 	}
 }
 
 // Under a low file limit, a million offsets need about 500 files. Each client needs four.
 func TestFilesAreSharedBetweenTheDatabaseAndClients(t *testing.T) {
-	for _, c := range []struct{ files, wish, database, connections int }{
+	for _, c := range []struct{ files, maxConnections, database, connections int }{
 		{1024, 4096, 512, 96},
 		{4096, 4096, 1024, 736},
 		{1024, 10, 856, 10},
 		{1 << 20, 4096, 1<<20 - reservedFiles - 4096*filesPerClient, 4096},
 		{64, 4096, 32, 1},
 	} {
-		if database, connections := splitFileLimit(c.files, c.wish); database != c.database || connections != c.connections {
-			t.Errorf("of %d files %d are for the database, and there may be %d clients; want %d and %d", c.files, database, connections, c.database, c.connections)
+		if database, connections := splitFileLimit(c.files, c.maxConnections); database != c.database || connections != c.connections {
+			t.Errorf("limit of %d files: got %d database files and %d clients, want %d and %d",
+				c.files, database, connections, c.database, c.connections)
 		}
 	}
 }
@@ -76,7 +77,7 @@ func TestGOGCIsLoweredOnlyWhileCollectionIsCheap(t *testing.T) {
 		want  int
 	}{{gcCostlyCores / 2, gcPercentBusy}, {gcCheapCores / 2, gcPercentIdle}, {3 * gcCheapCores, gcPercentIdle}, {2 * gcCostlyCores, gcPercentBusy}} {
 		if percent = nextGCPercent(percent, c.cores); percent != c.want {
-			t.Errorf("after it has taken %v cores: %d %%, want %d", c.cores, percent, c.want)
+			t.Errorf("collector used %v cores: GOGC = %d, want %d", c.cores, percent, c.want)
 		}
 	}
 }

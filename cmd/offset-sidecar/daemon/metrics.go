@@ -44,8 +44,8 @@ func (s *Sidecar) updateGauges() {
 	}
 }
 
-func boolToInt(synced bool) int64 {
-	if synced {
+func boolToInt(b bool) int64 {
+	if b {
 		return 1
 	}
 	return 0

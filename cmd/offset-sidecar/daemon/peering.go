@@ -28,14 +28,16 @@ func (s *Sidecar) clusterConfig() (*replicate.ClusterConfig, error) {
 			continue
 		}
 		if errors.Is(err, syscall.EADDRINUSE) && len(p.Join) == 0 && !s.config.IsSet("gossip") && !s.config.IsSet("peer") {
-			s.logger.Warn("another process uses the default port of "+bound.flag+", perhaps another sidecar: this one runs alone, and no other can join it; "+
-				"to run several, set --gossip and --peer", "addr", bound.addr)
+			s.logger.Warn("default --gossip or --peer port is in use, running without peers",
+				"flag", bound.flag, "addr", bound.addr,
+				"hint", "another sidecar may be using it; to run several on one machine, set --gossip and --peer")
 			return nil, nil
 		}
 		return nil, settings.BindError(bound.flag, bound.addr, err)
 	}
 	if host, _, _ := net.SplitHostPort(p.Gossip); len(p.Keyring) == 0 && p.Token == "" && !settings.IsLoopback(host) {
-		s.logger.Warn("the gossip is not encrypted: every program that reaches --gossip can see and change the list of sidecars; set --gossip-key-file", "gossip", p.Gossip)
+		s.logger.Warn("gossip is not encrypted", "gossip", p.Gossip,
+			"hint", "anyone who can reach --gossip can read and change the list of sidecars; set --gossip-key-file")
 	}
 	if p.Arbiter {
 		cluster.Arbiter = s.arbitrate
@@ -72,14 +74,15 @@ func (s *Sidecar) arbitrate(ctx context.Context, proposal, missing string) (winn
 			return missing, nil
 		}
 		if reelect, err = s.mirror.Alone(ctx); err != nil {
-			return "", fmt.Errorf("%s has founded the cluster, and it is not here; whether another one of it is active cannot be told: %w; "+
-				"if all are lost for good, delete the topic %s of the upstream", missing, err, s.electionTopic())
+			return "", fmt.Errorf("sidecar %s bootstrapped the cluster but is unreachable, and the check for an "+
+				"active sidecar failed: %w; if all sidecars are permanently lost, delete the upstream topic %s",
+				missing, err, s.electionTopic())
 		}
 	}
-	asked := time.Now()
+	started := time.Now()
 	decision, err := s.upstream.Decide(ctx, s.electionTopic(), proposal, bootstrapElectionTTL, reelect)
-	if err == nil && decision.Winner == proposal && (!decision.New || time.Since(asked) > bootstrapElectionTTL*2/3) {
-		return "", errors.New("this sidecar was chosen a while ago; it has to be chosen anew, as another may be by now")
+	if err == nil && decision.Winner == proposal && (!decision.New || time.Since(started) > bootstrapElectionTTL*2/3) {
+		return "", errors.New("this sidecar won the bootstrap election too long ago; a new election is needed")
 	}
 	return decision.Winner, err
 }

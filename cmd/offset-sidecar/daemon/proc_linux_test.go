@@ -12,7 +12,7 @@ func TestExecutablePagesAreReleased(t *testing.T) {
 	releaseExecutablePages()
 	after := filePages(t)
 	if after > before*3/4 { // the test binary is freshly written, like that of a new container
-		t.Errorf("%d kB of %d kB stayed", after, before)
+		t.Errorf("%d kB of %d kB are still resident", after, before)
 	}
 }
 

@@ -55,8 +55,8 @@ func (p *Process) Serve(config *settings.Config, logger *slog.Logger) error {
 			if err != nil && p.Command != nil {
 				return err
 			}
-		case i := <-s.restarts:
-			next, err := p.openInterruptibly(config, logger, func() (*Sidecar, error) { return s.restart(i) })
+		case plan := <-s.restarts:
+			next, err := p.openInterruptibly(config, logger, func() (*Sidecar, error) { return s.restart(plan) })
 			if err != nil {
 				p.Command.stop(config.MaxDrain)
 				return err
@@ -67,9 +67,9 @@ func (p *Process) Serve(config *settings.Config, logger *slog.Logger) error {
 			s = next
 			p.logReady(s)
 		case <-p.Command.done():
-			return p.drain(s, "the command has ended", nil)
+			return p.drain(s, "command exited", nil)
 		case <-s.stopRequested:
-			return p.drain(s, "a request at --admin", syscall.SIGTERM)
+			return p.drain(s, "shutdown requested through --admin", syscall.SIGTERM)
 		case sig := <-p.Signals:
 			if !p.Command.handlesSignal(sig) {
 				return p.drain(s, "signal "+sig.String(), sig)
@@ -89,17 +89,17 @@ func (p *Process) openInterruptibly(config *settings.Config, logger *slog.Logger
 // exitIfOpenHangs exits the process if a signal has been pending for five seconds and the sidecar is still not open.
 // This happens on a full disk, where the database waits for space. Signals are ignored if the child handles Ctrl-C.
 func (p *Process) exitIfOpenHangs(config *settings.Config, logger *slog.Logger, opened <-chan struct{}, commandHandlesSIGINT bool) {
-	for asked := 0; asked < 5; {
+	for pendingSeconds := 0; pendingSeconds < 5; {
 		select {
 		case <-opened:
 			return
 		case <-time.After(time.Second):
 			if len(p.Signals) > 0 && !commandHandlesSIGINT {
-				asked++
+				pendingSeconds++
 			}
 		}
 	}
-	logger.Error("asked to stop before the sidecar was open; it is not waited for")
+	logger.Error("signal received while startup is blocked, exiting")
 	p.Command.stop(config.MaxDrain) // the child is running if this is a restart
 	select {
 	case <-opened: // it opened in the meantime and will drain normally
@@ -114,8 +114,11 @@ func (p *Process) logReady(s *Sidecar) {
 	if data == "" {
 		data = "in memory"
 	}
-	s.logger.Info("ready", "listen", s.Addr(), "http", addrOf(s.healthListener), "admin", addrOf(s.adminListener), "upstream", strings.Join(s.config.Upstream.Seeds, ","),
-		"gossip", cmp.Or(s.node.GossipAddr(), "off"), "peer", cmp.Or(s.node.PeerAddr(), "off"), "node", s.node.ID(), "cluster", s.config.Cluster, "data_dir", data, "term", s.coordinator.Status().Term, "version", s.config.Version)
+	s.logger.Info("ready", "listen", s.Addr(), "http", addrOf(s.healthListener), "admin", addrOf(s.adminListener),
+		"upstream", strings.Join(s.config.Upstream.Seeds, ","),
+		"gossip", cmp.Or(s.node.GossipAddr(), "off"), "peer", cmp.Or(s.node.PeerAddr(), "off"),
+		"node", s.node.ID(), "cluster", s.config.Cluster, "data_dir", data,
+		"term", s.coordinator.Status().Term, "version", s.config.Version)
 	if p.OnReady != nil {
 		p.OnReady(s)
 	}
@@ -124,24 +127,25 @@ func (p *Process) logReady(s *Sidecar) {
 // drain sends sig to the child, waits for it to exit, and keeps serving until the clients disconnect, all within
 // --max-drain. A second signal exits immediately: clients see an error, but no acknowledged commit is lost.
 func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
-	s.logger.Info("stopping: clients may finish", "why", reason, "clients", s.proxy.Clients(), "max_drain", s.config.MaxDrain)
-	ended, until := make(chan struct{}), time.Now().Add(s.drainTimeout())
+	s.logger.Info("shutting down, draining clients", "why", reason, "clients", s.proxy.Clients(), "max_drain", s.config.MaxDrain)
+	drained, until := make(chan struct{}), time.Now().Add(s.drainTimeout())
 	s.drainDeadline.Store(until.UnixNano())
-	defer close(ended)
-	go p.watchSecondSignal(s.logger, ended)
+	defer close(drained)
+	go p.watchSecondSignal(s.logger, drained)
 	ctx, cancel := context.WithDeadline(context.Background(), until)
 	defer cancel()
 	p.Command.sendSignal(sig)
 	if err := s.Leave(); err != nil {
-		s.logger.Warn("the other sidecars could not be told in time that this one stops, and will notice by themselves", "err", err)
+		s.logger.Warn("handover to peers did not complete before shutdown", "err", err,
+			"hint", "the peers will detect that this sidecar has stopped")
 	}
 	if p.Command.waitOrKill(ctx) {
-		s.logger.Warn("the command has not ended within --max-drain and was killed", "max_drain", s.config.MaxDrain)
+		s.logger.Warn("command did not exit within --max-drain and was killed", "max_drain", s.config.MaxDrain)
 		ctx, cancel = context.WithTimeout(context.Background(), time.Second) // for its connections to close
 		defer cancel()
 	}
 	if err := s.Drain(ctx); err != nil {
-		s.logger.Warn("clients are still connected after --max-drain and are cut off", "max_drain", s.config.MaxDrain, "err", err)
+		s.logger.Warn("--max-drain expired, closing client connections", "max_drain", s.config.MaxDrain, "err", err)
 	}
 	last, done := context.WithDeadline(context.Background(), until.Add(maxLinger))
 	defer done()
@@ -160,8 +164,8 @@ const maxLinger = 4 * time.Second
 // process and then its process group.
 const DuplicateSignalWindow = 100 * time.Millisecond
 
-// watchSecondSignal exits the process if a second signal arrives before ended is closed.
-func (p *Process) watchSecondSignal(logger *slog.Logger, ended <-chan struct{}) {
+// watchSecondSignal exits the process if a second signal arrives before drained is closed.
+func (p *Process) watchSecondSignal(logger *slog.Logger, drained <-chan struct{}) {
 	first := time.Now()
 	for {
 		select {
@@ -169,11 +173,11 @@ func (p *Process) watchSecondSignal(logger *slog.Logger, ended <-chan struct{}) 
 			if time.Since(first) < DuplicateSignalWindow {
 				continue
 			}
-			logger.Warn("stopped at once by a second signal; clients were not waited for")
+			logger.Warn("second signal received, exiting without draining clients")
 			p.Command.kill()
 			p.Exit(exit.Failed)
 			return
-		case <-ended:
+		case <-drained:
 			return
 		}
 	}

@@ -26,7 +26,7 @@ func TestStoppingStaysWithinTheGracePeriod(t *testing.T) {
 		{time.Minute, 10 * time.Second, 50 * time.Second},
 	} {
 		if got := drainTimeout(c.maxDrain, c.sinceHook); got != c.want {
-			t.Errorf("--max-drain %s, %s after the hook began: %s, want %s", c.maxDrain, c.sinceHook, got, c.want)
+			t.Errorf("--max-drain %s, %s after the hook started: %s, want %s", c.maxDrain, c.sinceHook, got, c.want)
 		}
 	}
 }
@@ -34,16 +34,16 @@ func TestStoppingStaysWithinTheGracePeriod(t *testing.T) {
 // On a full disk the database waits for space, both at startup and during auto-recovery.
 func TestSignalInterruptsHangingOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		signals, ended := make(chan os.Signal, 1), make(chan int, 1)
-		p := &Process{Signals: signals, Exit: func(code int) { ended <- code }}
+		signals, exited := make(chan os.Signal, 1), make(chan int, 1)
+		p := &Process{Signals: signals, Exit: func(code int) { exited <- code }}
 		signals <- syscall.SIGTERM
 		code := exit.OK
 		_, _ = p.openInterruptibly(new(settings.Config), slog.New(slog.DiscardHandler), func() (*Sidecar, error) {
-			code = <-ended
+			code = <-exited
 			return nil, nil
 		})
 		if code != exit.Failed {
-			t.Errorf("it ends with %d", code)
+			t.Errorf("exit code = %d, want %d", code, exit.Failed)
 		}
 	})
 }

@@ -32,7 +32,7 @@ const endOffsetsTimeout = 1500 * time.Millisecond
 // noCoordinatorError returns the error for a missing or unresponsive coordinator, with the cluster summary as
 // explanation.
 func (s *Sidecar) noCoordinatorError() error {
-	return fmt.Errorf("no coordinator answers; the sidecars: %s", s.Members().Summary)
+	return fmt.Errorf("no coordinator is responding; cluster status: %s", s.Members().Summary)
 }
 
 // groupReports returns the active sidecar's summary of every group.
@@ -99,15 +99,7 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*coordinator.Repo
 		r.AddRefusals(s.coordinator.Refusals(id)) // refusals are also recorded by a producer's own sidecar, and by a formerly active one
 	}
 	if !r.Known && !r.Occupied && r.Refused == "" && r.Trouble == "" && len(r.Refusals) == 0 && r.Home == group.Here.String() {
-		check := s.withAddressFlags(fmt.Sprintf("'offset-sidecar adopt --check %s'", phrase.ShellQuote(id)))
-		if upstreamState := s.coordinator.DescribeUpstreamGroup(ctx, id); upstreamState != "" {
-			return nil, noGroupDataError(fmt.Sprintf("nobody has used the group %q through a sidecar yet; at your Kafka it is %s. %s says whether it may move", id, upstreamState, check))
-		}
-		if note := upstreamNote(s.upstream.Err()); note != "" {
-			return nil, noGroupDataError(fmt.Sprintf("nobody has used the group %q through a sidecar yet.%s", id, note))
-		}
-		return nil, fmt.Errorf("%w: %q%s %s shows those that there are, and %s what your Kafka has of it. Some consumers join only once their topic exists: see whether its name is right. Clients refused before %s, when this coordinator became active, may be in another sidecar's log",
-			admin.ErrNoGroup, id, cmp.Or(phrase.DidYouMean(id, s.groupNames(ctx)), "."), s.withAddressFlags("'offset-sidecar groups list'"), check, admin.FormatTime(r.ActiveSince))
+		return nil, s.unknownGroupError(ctx, id, r.ActiveSince)
 	}
 	r.AddUncommittedPartitions()
 	s.addEndOffsets(ctx, r)
@@ -120,6 +112,24 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*coordinator.Repo
 	return r, nil
 }
 
+// unknownGroupError explains why the sidecars, active since activeSince, have nothing to report on a group.
+func (s *Sidecar) unknownGroupError(ctx context.Context, id string, activeSince time.Time) error {
+	check := s.withAddressFlags(fmt.Sprintf("'offset-sidecar adopt --check %s'", phrase.ShellQuote(id)))
+	unused := fmt.Sprintf("group %q has not been used through a sidecar yet", id)
+	if state := s.coordinator.DescribeUpstreamGroup(ctx, id); state != "" {
+		return noGroupDataError(fmt.Sprintf("%s; in the upstream cluster it is %s. "+
+			"Run %s to see whether it can be migrated", unused, state, check))
+	}
+	if note := upstreamNote(s.upstream.Err()); note != "" {
+		return noGroupDataError(unused + "." + note)
+	}
+	return fmt.Errorf("%w: %q%s Run %s to list the groups, or %s to look for it in the upstream cluster. "+
+		"Check the topic name too: some consumers join only once their topic exists. "+
+		"Requests rejected before this coordinator became active (%s) may be in another sidecar's log",
+		admin.ErrNoGroup, id, cmp.Or(phrase.DidYouMean(id, s.groupNames(ctx)), "."),
+		s.withAddressFlags("'offset-sidecar groups list'"), check, admin.FormatTime(activeSince))
+}
+
 // upstreamNote returns the sentence that a group's summary ends with while requests to the upstream fail with err.
 func upstreamNote(err error) string {
 	switch {
@@ -129,9 +139,10 @@ func upstreamNote(err error) string {
 		return " The upstream cluster requires a login and the sidecar has none, so groups ignore their existing offsets: " +
 			"set --upstream-config."
 	case errors.Is(err, upstream.ErrLoginRejected):
-		return fmt.Sprintf(" But %v; %s.", err, upstream.Hint(err))
+		return fmt.Sprintf(" However, %v; %s.", err, upstream.Hint(err))
 	}
-	return fmt.Sprintf(" But your Kafka does not answer, so the group gets no records (%v): 'offset-sidecar doctor' finds out more.", err)
+	return fmt.Sprintf(" The upstream cluster is not responding, so the group receives no records (%v). "+
+		"Run 'offset-sidecar doctor' for details.", err)
 }
 
 // noGroupDataError means that the group exists but the sidecars lack the requested data. It matches admin.ErrNoGroup.
@@ -241,11 +252,13 @@ func (s *Sidecar) commitHistory(ctx context.Context, id string) (*coordinator.Co
 		return nil, err
 	}
 	if len(history.Commits) == 0 {
+		const note = "No history is kept while the upstream cluster owns a group"
 		names := s.groupNames(ctx)
 		if slices.Contains(names, id) {
-			return nil, noGroupDataError(fmt.Sprintf("the group %q has committed nothing here. Of what is committed while a group is at home at your Kafka there is no history", id))
+			return nil, noGroupDataError(fmt.Sprintf("group %q has no commits in the sidecars. %s", id, note))
 		}
-		return nil, fmt.Errorf("%w with commits here: %q%s Of what is committed while a group is at home at your Kafka there is no history", admin.ErrNoGroup, id, cmp.Or(phrase.DidYouMean(id, names), "."))
+		return nil, fmt.Errorf("%w with commits in the sidecars: %q%s %s",
+			admin.ErrNoGroup, id, cmp.Or(phrase.DidYouMean(id, names), "."), note)
 	}
 	return history, nil
 }

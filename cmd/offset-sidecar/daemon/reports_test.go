@@ -13,7 +13,7 @@ func TestTimeLagIsConsistentWithOffsetLag(t *testing.T) {
 		want   string
 	}{{&some, 0, "0"}, {nil, 0, "0"}, {&none, 3, "null"}, {&some, 3, "5"}, {nil, 3, "null"}} {
 		if got, _ := json.Marshal(reconcileTimeLag(c.behind, c.lag)); string(got) != c.want {
-			t.Errorf("lag %d: %s, not %s", c.lag, got, c.want)
+			t.Errorf("lag %d: got %s, want %s", c.lag, got, c.want)
 		}
 	}
 }

@@ -18,7 +18,7 @@ type testProcess struct {
 	log     lab.Output
 	ready   chan *Sidecar // receives the sidecar whenever it becomes ready, including after a restart
 	signals chan os.Signal
-	ended   chan error
+	exited  chan error
 	once    sync.Once
 }
 
@@ -32,9 +32,9 @@ func serve(t *testing.T, dir string, upstreams []string) *testProcess {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &testProcess{ready: make(chan *Sidecar, 1), signals: make(chan os.Signal, 1), ended: make(chan error, 1)}
-	p := Process{Signals: s.signals, OnReady: func(now *Sidecar) { s.ready <- now }, Exit: func(code int) { t.Errorf("it ends at once, with %d", code) }}
-	go func() { s.ended <- p.Serve(config, slog.New(slog.NewJSONHandler(&s.log, nil))) }()
+	s := &testProcess{ready: make(chan *Sidecar, 1), signals: make(chan os.Signal, 1), exited: make(chan error, 1)}
+	p := Process{Signals: s.signals, OnReady: func(now *Sidecar) { s.ready <- now }, Exit: func(code int) { t.Errorf("unexpected immediate exit with code %d", code) }}
+	go func() { s.exited <- p.Serve(config, slog.New(slog.NewJSONHandler(&s.log, nil))) }()
 	t.Cleanup(func() { s.stop(t) })
 	return s
 }
@@ -45,8 +45,8 @@ func (s *testProcess) sidecar(t *testing.T) *Sidecar {
 	select {
 	case now := <-s.ready:
 		return now
-	case err := <-s.ended:
-		t.Fatalf("ended before it was ready: %v", err)
+	case err := <-s.exited:
+		t.Fatalf("exited before it was ready: %v", err)
 	case <-time.After(30 * time.Second):
 		t.Fatalf("not ready\n%s", s.log.String())
 	}
@@ -58,7 +58,7 @@ func (s *testProcess) stop(t *testing.T) {
 	s.once.Do(func() {
 		s.signals <- syscall.SIGTERM
 		select {
-		case err := <-s.ended:
+		case err := <-s.exited:
 			if err != nil {
 				t.Error(err)
 			}

@@ -83,8 +83,15 @@ type Sidecar struct {
 
 // Open starts a sidecar. When it returns the client listener is bound; the coordinator may not be active yet.
 func Open(config *settings.Config, logger *slog.Logger) (*Sidecar, error) {
-	s := &Sidecar{config: config, logger: logger, metrics: new(tracing.Metrics), openedAt: time.Now(), serving: make(chan struct{}), closing: make(chan struct{}), restarts: make(chan restartPlan, 1), stopRequested: make(chan struct{}, 1)}
-	for _, open := range []func() error{s.openTelemetry, s.bindAdmin, s.bindContainerSocket, s.openUpstream, s.openStore, s.openTopic, s.openCoordinator, s.openProxy, s.openLag, s.openAdmin, s.serveContainerSocket} {
+	s := &Sidecar{
+		config: config, logger: logger, metrics: new(tracing.Metrics), openedAt: time.Now(),
+		serving: make(chan struct{}), closing: make(chan struct{}),
+		restarts: make(chan restartPlan, 1), stopRequested: make(chan struct{}, 1),
+	}
+	for _, open := range []func() error{
+		s.openTelemetry, s.bindAdmin, s.bindContainerSocket, s.openUpstream, s.openStore, s.openTopic,
+		s.openCoordinator, s.openProxy, s.openLag, s.openAdmin, s.serveContainerSocket,
+	} {
 		if err := open(); err != nil {
 			return nil, errors.Join(err, s.closeAll())
 		}
@@ -243,12 +250,13 @@ func (s *Sidecar) runCoordinator(ctx context.Context) {
 		return
 	}
 	if err == nil {
-		err = errors.New("it ended")
+		err = errors.New("event loop exited unexpectedly")
 	}
 	s.mu.Lock()
 	s.coordinatorExitErr = err
 	s.mu.Unlock()
-	s.logger.Error("the coordinator has stopped: group calls are no longer served, data still is; restart the sidecar", "err", err)
+	s.logger.Error("coordinator stopped", "err", err,
+		"hint", "restart the sidecar; until then it proxies data but cannot serve group requests")
 }
 
 // openProxy binds the listeners.
@@ -311,7 +319,8 @@ func (s *Sidecar) maxConnections() int {
 	files, wanted := openFileLimit(), s.config.Proxy.MaxConnections
 	_, fit := splitFileLimit(files, wanted)
 	if fit < wanted {
-		s.logger.Warn("fewer clients can connect than --max-connections allows: the process may not open more files (ulimit -n)", "files", files, "max_connections", fit)
+		s.logger.Warn("open file limit is too low for --max-connections", "files", files, "max_connections", fit,
+			"hint", "raise the limit (ulimit -n) to allow more client connections")
 	}
 	return fit
 }
@@ -373,7 +382,8 @@ func (s *Sidecar) WaitActive(ctx context.Context) error {
 		case <-status.Changed:
 		case <-changed:
 		case <-warning.C:
-			s.logger.Warn("the coordinator is not active yet: group calls wait, data is served", "since", time.Since(s.openedAt).Round(time.Second))
+			s.logger.Warn("waiting for an active coordinator", "since", time.Since(s.openedAt).Round(time.Second),
+				"hint", "group requests wait; data is still proxied")
 		}
 		if err := s.coordinatorErr(); err != nil {
 			return err
@@ -409,11 +419,11 @@ func (s *Sidecar) drainTimeout() time.Duration {
 
 // drainTimeout returns maxDrain, reduced by the part of the grace period that a recent preStop hook has used.
 func drainTimeout(maxDrain, sinceHook time.Duration) time.Duration {
-	whole := max(maxDrain, maxLeaveTimeout)
-	if sinceHook >= whole+maxLinger { // too long ago to belong to this shutdown
+	gracePeriod := max(maxDrain, maxLeaveTimeout)
+	if sinceHook >= gracePeriod+maxLinger { // too long ago to belong to this shutdown
 		return maxDrain
 	}
-	return min(maxDrain, max(whole-sinceHook, minLeaveTimeout))
+	return min(maxDrain, max(gracePeriod-sinceHook, minLeaveTimeout))
 }
 
 // Handover permanently transfers this sidecar's role to its peers. It keeps serving its clients by forwarding their
@@ -434,9 +444,9 @@ func (s *Sidecar) handover(ctx context.Context) (string, error) {
 		return "", err
 	}
 	if role := s.node.Status().Role; role != replicate.RoleForwarder {
-		return "There is no other sidecar to hand over to: this one goes on as before.", nil
+		return "There is no other sidecar to hand over to, so this one keeps its role.", nil
 	}
-	return "Handed over. This sidecar goes on serving its clients, through the others.", nil
+	return "Handed over. This sidecar keeps serving its clients and forwards their group requests.", nil
 }
 
 // Drain waits until all clients have disconnected, and returns an error if ctx is done first. It keeps serving all

@@ -60,21 +60,21 @@ func (s *Sidecar) checkListeners() admin.Check {
 func (s *Sidecar) checkDraining() admin.Check {
 	c := admin.Check{Name: "not draining", OK: !s.draining.Load(), Critical: true}
 	if !c.OK {
-		c.Detail = "the sidecar is stopping and waits for its clients to go"
+		c.Detail = "shutting down, waiting for clients to disconnect"
 	}
 	return c
 }
 
 func (s *Sidecar) checkCoordinator() admin.Check {
 	if status := s.coordinator.Status(); status.Active {
-		return admin.Check{Name: "coordinator", OK: true, Detail: fmt.Sprintf("active here, in term %d", status.Term)}
+		return admin.Check{Name: "coordinator", OK: true, Detail: fmt.Sprintf("this sidecar is active (term %d)", status.Term)}
 	}
 	for _, m := range status.MembersOf(s.node.Members(), s.node.ID()) {
 		if m.Active && !m.Self {
-			return admin.Check{Name: "coordinator", OK: true, Detail: "active at " + status.ShortID(m.ID)}
+			return admin.Check{Name: "coordinator", OK: true, Detail: "sidecar " + status.ShortID(m.ID) + " is active"}
 		}
 	}
-	return admin.Check{Name: "coordinator", Detail: "none is active: group calls wait, data is served"}
+	return admin.Check{Name: "coordinator", Detail: "no active sidecar: group requests wait, data is still proxied"}
 }
 
 func (s *Sidecar) checkUpstream() admin.Check {
@@ -83,9 +83,11 @@ func (s *Sidecar) checkUpstream() admin.Check {
 		return admin.Check{Name: "upstream", Detail: err.Error()}
 	}
 	if len(known.Brokers) == 0 {
-		return admin.Check{Name: "upstream", Detail: "has not been reached yet"}
+		return admin.Check{Name: "upstream", Detail: "not connected yet"}
 	}
-	return admin.Check{Name: "upstream", OK: true, Detail: fmt.Sprintf("%s, last asked %v ago", phrase.Quantity(len(known.Brokers), "broker"), time.Since(known.At).Round(time.Second))}
+	detail := fmt.Sprintf("%s, metadata refreshed %v ago",
+		phrase.Quantity(len(known.Brokers), "broker"), time.Since(known.At).Round(time.Second))
+	return admin.Check{Name: "upstream", OK: true, Detail: detail}
 }
 
 // checkBrokerListeners reports brokers that clients cannot reach because another process holds their local ports.
@@ -98,7 +100,7 @@ func (s *Sidecar) checkBrokerListeners() admin.Check {
 	}
 	c := admin.Check{Name: "broker listeners", OK: len(missing) == 0, Detail: phrase.Quantity(len(bound), "broker")}
 	if !c.OK {
-		c.Detail = "no port for broker " + strings.Join(missing, ", ") + ": the log says why"
+		c.Detail = "no port for broker " + strings.Join(missing, ", ") + "; see the log for the cause"
 	}
 	return c
 }
@@ -110,11 +112,11 @@ func (s *Sidecar) coordinatorAlive() error {
 	if err := s.coordinatorErr(); err != nil {
 		return errors.New("the coordinator has stopped: " + err.Error())
 	}
-	taken := make(chan struct{})
+	done := make(chan struct{})
 	s.coordinator.Submit(&coordinator.Request{
-		Body: kmsg.NewPtrHeartbeatRequest(), Done: func(kmsg.Response, error) { close(taken) },
+		Body: kmsg.NewPtrHeartbeatRequest(), Done: func(kmsg.Response, error) { close(done) },
 	})
-	<-taken
+	<-done
 	return nil
 }
 
@@ -126,8 +128,8 @@ func (s *Sidecar) Status() status.Sidecar {
 		up.AskedAt = &known.At
 	}
 	if up.Unprotected = []mirror.Unprotected{}; s.mirror != nil {
-		some, n := s.mirror.Unprotected()
-		up.Unprotected, up.UnprotectedCount = append(up.Unprotected, some...), n
+		listed, n := s.mirror.Unprotected()
+		up.Unprotected, up.UnprotectedCount = append(up.Unprotected, listed...), n
 	}
 	s.addUpstreamProblems(&up, active.Active)
 	for _, b := range known.Brokers {

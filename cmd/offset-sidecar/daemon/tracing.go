@@ -12,14 +12,16 @@ import (
 // traceGroup makes all sidecars trace a group for d, and returns the message to print.
 func (s *Sidecar) traceGroup(group string, d time.Duration) (string, error) {
 	if s.tracer == nil {
-		return "", errors.New("this sidecar sends no traces: start it with OTEL_EXPORTER_OTLP_ENDPOINT=http://COLLECTOR:4318")
+		return "", errors.New("tracing is not enabled: start the sidecar with " +
+			"OTEL_EXPORTER_OTLP_ENDPOINT=http://COLLECTOR:4318")
 	}
 	until := admin.FormatTime(time.Now().Add(min(d, admin.MaxTraceDuration)))
-	where := "here at the active sidecar, and at all others connected to it"
+	where := "on this sidecar, which is active, and on all sidecars connected to it"
 	if active := s.proxy.TraceGroup(group, min(d, admin.MaxTraceDuration)); active != "" {
-		where = "here, at the active sidecar " + status.ShortID(active) + ", and at all others connected to it"
+		where = "on this sidecar, the active sidecar " + status.ShortID(active) + " and all sidecars connected to it"
 	} else if !s.coordinator.Status().Active {
-		where = "only here, as no sidecar is known to be active"
+		where = "on this sidecar only, because no active sidecar is known"
 	}
-	return fmt.Sprintf("Until %s every request of group %s is traced %s.\nThis sidecar sends its spans to %s.", until, group, where, s.tracer.Destination()), nil
+	return fmt.Sprintf("Tracing every request of group %s until %s, %s.\nThis sidecar sends its spans to %s.",
+		group, until, where, s.tracer.Destination()), nil
 }

@@ -27,11 +27,13 @@ func (s *Sidecar) recordUpstreamID(now upstream.Brokers) {
 		return
 	}
 	if before != nil && string(before) != upstream.InitializingClusterID { // earlier versions stored that too
-		s.logger.Warn("the upstream is another Kafka cluster than before: groups go on from their offsets there, and without any begin anew, at auto.offset.reset; if that is a mistake, correct --upstream",
-			"upstream", s.config.Upstream.Seeds, "was", string(before), "is", now.ClusterID)
+		s.logger.Warn("upstream cluster id changed",
+			"upstream", s.config.Upstream.Seeds, "was", string(before), "is", now.ClusterID,
+			"hint", "groups resume from their offsets in the new cluster, or from auto.offset.reset if they have none; "+
+				"if this is unintended, correct --upstream")
 	}
 	if err := s.node.Local().Put(upstreamIDKey, []byte(now.ClusterID)); err != nil {
-		s.logger.Warn("noting the upstream's cluster id", "err", err)
+		s.logger.Warn("cannot store the upstream cluster id", "err", err)
 	}
 }
 
@@ -53,8 +55,10 @@ func (s *Sidecar) watchPeerUpstreams(ctx context.Context) {
 			s.upstream.Nudge() // our own id may be the outdated one
 		}
 		if other.Upstream != lastLogged && other.Upstream != "" {
-			s.logger.Error("a sidecar of this cluster is before another Kafka: group calls wait at each sidecar whose Kafka is not that of the active one; stop one of the two, "+
-				"and start it with another --cluster and --join, and an empty data directory", "upstream", own, "other_upstream", other.Upstream, "other", other.ID, "gossip", other.GossipAddr)
+			s.logger.Error("peer is connected to a different upstream cluster",
+				"upstream", own, "other_upstream", other.Upstream, "other", other.ID, "gossip", other.GossipAddr,
+				"hint", "group requests wait on every sidecar whose upstream differs from the active sidecar's; restart "+
+					"one of the two with a different --cluster and --join and an empty data directory")
 		}
 		lastLogged = other.Upstream
 	}

@@ -11,17 +11,17 @@ import (
 func TestChangedUpstreamClusterIsLoggedOnce(t *testing.T) {
 	dir := t.TempDir()
 	for _, step := range []struct {
-		id   string
-		said int
+		id       string
+		warnings int
 	}{{"redpanda.initializing", 0}, {"first", 0}, {"redpanda.initializing", 0}, {"first", 0}, {"second", 1}, {"second", 0}, {"", 0}, {"first", 1}} {
-		i := serve(t, dir, []string{"127.0.0.1:1"}) // across restarts too
-		s := i.sidecar(t)
+		process := serve(t, dir, []string{"127.0.0.1:1"}) // across restarts too
+		s := process.sidecar(t)
 		s.recordUpstreamID(upstream.Brokers{ClusterID: step.id})
 		s.recordUpstreamID(upstream.Brokers{ClusterID: step.id})
-		if n := strings.Count(i.log.String(), "another Kafka cluster"); n != step.said {
-			t.Errorf("%s: said %d times, not %d", step.id, n, step.said)
+		if n := strings.Count(process.log.String(), "upstream cluster id changed"); n != step.warnings {
+			t.Errorf("%s: logged %d times, want %d", step.id, n, step.warnings)
 		}
-		i.stop(t)
+		process.stop(t)
 	}
 }
 
@@ -34,10 +34,10 @@ func TestPeerWithDifferentUpstreamIsDetected(t *testing.T) {
 		"":  {member("a", "alive", "one"), member("b", "failed", "two"), member("c", "alive", "one")},
 	} {
 		if _, other := findUpstreamMismatch("a", members); other.ID != want {
-			t.Errorf("%q, not %q", other.ID, want)
+			t.Errorf("got peer %q, want %q", other.ID, want)
 		}
 	}
 	if _, other := findUpstreamMismatch("b", []replicate.MemberInfo{member("a", "alive", "one"), member("b", "alive", "")}); other.ID != "" {
-		t.Error("told before our own Kafka is known")
+		t.Error("mismatch reported before this sidecar's upstream cluster id is known")
 	}
 }

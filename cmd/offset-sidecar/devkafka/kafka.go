@@ -106,7 +106,7 @@ func (k *Kafka) trimLoop(ctx context.Context) {
 		case <-k.trimNeeded:
 		}
 		if err := k.trim(ctx); err != nil && ctx.Err() == nil {
-			k.logger.Warn("embedded Kafka: the size of its data is not known", "err", err)
+			k.logger.Warn("embedded Kafka: cannot enforce the size limit", "err", err)
 		}
 	}
 }
@@ -145,7 +145,7 @@ func (k *Kafka) trim(ctx context.Context) error {
 		*p = usageOf(p.topic, info)
 		deleted += before - p.bytes
 	}
-	k.logger.Info("embedded Kafka: the oldest records were deleted", "limit_bytes", k.limit, "deleted_bytes", deleted)
+	k.logger.Info("embedded Kafka: size limit reached, oldest records deleted", "limit_bytes", k.limit, "deleted_bytes", deleted)
 	return nil
 }
 
@@ -223,7 +223,7 @@ func (c *guardedConn) Read(p []byte) (int, error) {
 		}
 		size, key := binary.BigEndian.Uint32(head), int16(binary.BigEndian.Uint16(head[4:]))
 		if size < 8 || size > maxRequestSize || kmsg.RequestForKey(key) == nil {
-			c.kafka.logger.Warn("embedded Kafka: connection closed", "size", size, "api", key)
+			c.kafka.logger.Warn("embedded Kafka: invalid request, closing the connection", "size", size, "api", key)
 			return 0, io.EOF
 		}
 		c.remaining = int(size) + 4

@@ -61,7 +61,7 @@ func TestEmbeddedKafkaSurvivesUnknownAPIKey(t *testing.T) {
 		c.Close()
 	}
 	if err := lab.Client(t, k.Addrs()[0]).Ping(context.Background()); err != nil {
-		t.Errorf("the broker is gone: %v", err)
+		t.Errorf("the broker no longer responds: %v", err)
 	}
 }
 
@@ -83,6 +83,6 @@ func TestEmbeddedKafkaHidesResponsesJavaCannotParse(t *testing.T) {
 		}
 	}
 	if len(response.ApiKeys) < 50 {
-		t.Errorf("only %d keys are shown", len(response.ApiKeys))
+		t.Errorf("only %d API keys are advertised", len(response.ApiKeys))
 	}
 }

@@ -48,7 +48,7 @@ func Eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); !condition(); time.Sleep(2 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal("not within 20 s: " + what)
+			t.Fatal("timed out after 20 s waiting for: " + what)
 		}
 	}
 }
@@ -76,7 +76,7 @@ func Consume(t *testing.T, addr, topic, group string, count int) (values []strin
 	for len(values) < count {
 		fetches := client.PollRecords(ctx, count-len(values))
 		if err := fetches.Err(); err != nil {
-			t.Fatalf("after %d of %d: %v", len(values), count, err)
+			t.Fatalf("consumed %d of %d records: %v", len(values), count, err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) { values = append(values, string(r.Value)) })
 	}
@@ -115,7 +115,7 @@ func CommitAndFetch(t *testing.T, addr, group, topic string, offset int64) {
 		t.Fatalf("fetching: %v", err)
 	}
 	if p := fetched.Groups[0].Topics[0].Partitions[0]; p.ErrorCode != 0 || p.Offset != offset {
-		t.Errorf("fetched %+v, not %d", p, offset)
+		t.Errorf("fetched %+v, want offset %d", p, offset)
 	}
 }
 

@@ -67,7 +67,8 @@ func (w *workload) choosePorts(config *settings.Config, values map[string]string
 	}
 	w.Ports, w.ClientAddr = maps.Clone(defaultPorts), settings.DialAddr(config.Proxy.Listen)
 	if port, _ := strconv.Atoi(settings.PortOf(w.ClientAddr)); config.IsSet("listen") && has(port, 0) {
-		return fmt.Errorf("--listen %s: the application has that port itself: choose another, or leave --listen out", config.Proxy.Listen)
+		return fmt.Errorf("--listen %s: the application already uses that port; choose another, or remove --listen",
+			config.Proxy.Listen)
 	}
 	for _, name := range slices.Sorted(maps.Keys(defaultPorts)) {
 		port, step, more := defaultPorts[name], -100, 0
@@ -118,7 +119,7 @@ type wiring struct {
 
 // rewrite replaces broker addresses, or a TLS protocol, in the value of the named variable or flag. It returns the new
 // value and the part that it replaced, which is "" if nothing matched.
-func (r *wiring) rewrite(name, value string) (now, was string) {
+func (r *wiring) rewrite(name, value string) (newValue, replaced string) {
 	host, port, _ := net.SplitHostPort(r.sidecar)
 	if part := brokerPart.FindStringSubmatch(name); part != nil && value != "" && !strings.Contains(value, ":") {
 		if strings.EqualFold(part[1], "port") {
@@ -132,17 +133,17 @@ func (r *wiring) rewrite(name, value string) (now, was string) {
 	if set := tlsProtocolSetting.FindStringSubmatch(name + "=" + value); set != nil {
 		return strings.TrimSuffix(value, set[2]) + plainText, set[2]
 	}
-	now = brokerList.ReplaceAllStringFunc(value, func(found string) string {
+	newValue = brokerList.ReplaceAllStringFunc(value, func(found string) string {
 		m := brokerList.FindStringSubmatch(found)
-		flag, web, list := m[1], m[2], m[3]
-		brokers := web == "" && (brokerName.MatchString(name) || brokerName.MatchString(flag)) || slices.ContainsFunc(strings.Split(list, ","), r.isBroker)
+		flag, httpScheme, list := m[1], m[2], m[3]
+		brokers := httpScheme == "" && (brokerName.MatchString(name) || brokerName.MatchString(flag)) || slices.ContainsFunc(strings.Split(list, ","), r.isBroker)
 		if at, p, _ := net.SplitHostPort(list); !brokers || p == port && settings.IsLoopback(at) {
 			return found
 		}
-		was = list
+		replaced = list
 		return strings.TrimSuffix(found, list) + r.sidecar
 	})
-	return now, was
+	return newValue, replaced
 }
 
 // learnBrokers records the addresses in a variable whose name marks them as brokers, so that they are also recognized
@@ -190,7 +191,7 @@ type brokerRef struct {
 func (m *brokerRef) String() string {
 	where := ""
 	if m.container != nil {
-		where = "container " + text(m.container, "name") + ", " + cmp.Or(strings.Join(m.variables, ", "), "its command line") + ": "
+		where = "container " + text(m.container, "name") + ", " + cmp.Or(strings.Join(m.variables, ", "), "command line") + ": "
 	}
 	return where + strings.TrimSpace(m.oldValue+" "+m.from)
 }
@@ -204,38 +205,39 @@ func (w *workload) findBrokerRefs(r *wiring, documents []*yaml.Node) (found []br
 		}
 	}
 	for _, c := range w.containers() {
-		unseen, before := "", len(found)
+		unresolved, before := "", len(found)
 		for _, v := range variables(c, documents) {
-			now, was := r.rewrite(v.name, v.value)
+			newValue, replaced := r.rewrite(v.name, v.value)
 			wired = wired || r.isSidecar(v.value)
 			switch {
 			case !v.resolved && v.name == "":
-				unseen = v.from
+				unresolved = v.from
 			case !v.resolved && brokerName.MatchString(v.name):
 				found = append(found, brokerRef{container: c, variables: []string{v.name}, from: v.from, newValue: r.sidecar})
-			case was != "":
-				found = append(found, brokerRef{container: c, variables: []string{v.name}, oldValue: was, from: v.from, newValue: now})
+			case replaced != "":
+				found = append(found, brokerRef{container: c, variables: []string{v.name}, oldValue: replaced, from: v.from, newValue: newValue})
 			}
 		}
 		for _, list := range []string{"command", "args"} {
 			flag := ""
 			for _, arg := range items(c, list) {
-				now, was := r.rewrite(flag, arg.Value)
-				if wired = wired || r.isSidecar(arg.Value); was != "" {
-					found = append(found, brokerRef{container: c, arg: arg, oldValue: was, newValue: now})
+				newValue, replaced := r.rewrite(flag, arg.Value)
+				if wired = wired || r.isSidecar(arg.Value); replaced != "" {
+					found = append(found, brokerRef{container: c, arg: arg, oldValue: replaced, newValue: newValue})
 				}
 				flag = map[bool]string{true: arg.Value}[strings.HasPrefix(arg.Value, "-")]
 			}
 		}
-		if unseen != "" && len(found) == before && !wired {
-			found = append(found, brokerRef{container: c, variables: settings.BootstrapEnvVars, oldValue: "perhaps", from: unseen + ", which this file does not have", newValue: r.sidecar})
+		if unresolved != "" && len(found) == before && !wired {
+			found = append(found, brokerRef{container: c, variables: settings.BootstrapEnvVars, newValue: r.sidecar,
+				from: "may be set " + unresolved + ", which is not in this file"})
 		}
 	}
 	for _, volume := range items(w.spec(), "volumes") {
 		name := text(volume, "configMap", "name")
 		for file, content := range pairs(dataOf(documents, "ConfigMap", name)) {
-			if _, was := r.rewrite("", content.Value); was != "" {
-				found = append(found, brokerRef{oldValue: was, from: "in " + file + " of the ConfigMap " + name})
+			if _, replaced := r.rewrite("", content.Value); replaced != "" {
+				found = append(found, brokerRef{oldValue: replaced, from: "in " + file + " of the ConfigMap " + name})
 			}
 		}
 	}

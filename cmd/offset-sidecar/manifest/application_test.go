@@ -63,11 +63,11 @@ func TestManifestRewiresDirectBrokerConnections(t *testing.T) {
 	file := lab.File(t, "web.yaml", wired)
 	code, out, stderr := call(t, nil, "manifest", file, "--full", "--upstream", "kafka:9092")
 	if code != 0 || strings.Count(out, "kafka:9092") != strings.Count(wired, "kafka:9092")+1 {
-		t.Fatalf("it is changed without --rewire\n%s%s", out, stderr)
+		t.Fatalf("the application was changed without --rewire\n%s%s", out, stderr)
 	}
-	for _, want := range []string{"--rewire", "KAFKA_SECURITY_PROTOCOL: SSL → PLAINTEXT\n", "--upstream-config FILE", "container migrate, its command line: kafka:9092 → 127.0.0.1:19092\n", "container web, KAFKA_BROKERS: kafka:9092,other-0.kafka:9093 →", "container web, CONSUMER_OPTS: other-0.kafka:9093 → 127.0.0.1:19092\n",
+	for _, want := range []string{"--rewire", "KAFKA_SECURITY_PROTOCOL: SSL → PLAINTEXT\n", "--upstream-config FILE", "container migrate, command line: kafka:9092 → 127.0.0.1:19092\n", "container web, KAFKA_BROKERS: kafka:9092,other-0.kafka:9093 →", "container web, CONSUMER_OPTS: other-0.kafka:9093 → 127.0.0.1:19092\n",
 		"container web, SPRING_KAFKA_BOOTSTRAP_SERVERS: from the ConfigMap elsewhere →", "container worker, KAFKA_URL: kafka:9092 from the ConfigMap here →",
-		"container agent, KAFKA_BOOTSTRAP_SERVERS, KAFKA_BROKERS, SPRING_KAFKA_BOOTSTRAP_SERVERS: perhaps from the Secret hidden", "kafka:9092 in application.yml of the ConfigMap files\n"} {
+		"container agent, KAFKA_BOOTSTRAP_SERVERS, KAFKA_BROKERS, SPRING_KAFKA_BOOTSTRAP_SERVERS: may be set from the Secret hidden", "kafka:9092 in application.yml of the ConfigMap files\n"} {
 		if !strings.Contains(stderr, want) {
 			t.Errorf("no %q in\n%s", want, stderr)
 		}
@@ -87,14 +87,14 @@ func TestManifestRewiresDirectBrokerConnections(t *testing.T) {
 			}
 		}
 		if !strings.Contains(out, `127.0.0.1:19092"]`) && !strings.Contains(out, "- 127.0.0.1:19092\n") {
-			t.Errorf("the command is as it was\n%s", out)
+			t.Errorf("the command was not rewired\n%s", out)
 		}
 		if strings.Contains(out, "valueFrom: null") != (full == "--full=false") { // otherwise the patched entry would have both value and valueFrom
 			t.Errorf("%s", out)
 		}
 	}
 	again := lab.File(t, "again.yaml", out)
-	if code, out, stderr = call(t, nil, "manifest", again, "--upstream", "kafka:9092"); code != 0 || !strings.Contains(stderr, "connects to the sidecar already") {
+	if code, out, stderr = call(t, nil, "manifest", again, "--upstream", "kafka:9092"); code != 0 || !strings.Contains(stderr, "already connects to the sidecar") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 }
@@ -118,7 +118,7 @@ func TestSidecarAvoidsApplicationPorts(t *testing.T) {
 		all["Service web-sidecars"].at("spec", "ports", 0, "port") != 7846 {
 		t.Errorf("%s", out)
 	}
-	if code, _, stderr = call(t, nil, "manifest", file, "--upstream", "kafka:9092", "--listen", "127.0.0.1:19100"); code != exit.Usage || !strings.Contains(stderr, "--listen 127.0.0.1:19100: the application has that port itself") {
+	if code, _, stderr = call(t, nil, "manifest", file, "--upstream", "kafka:9092", "--listen", "127.0.0.1:19100"); code != exit.Usage || !strings.Contains(stderr, "--listen 127.0.0.1:19100: the application already uses that port") {
 		t.Errorf("%d %s", code, stderr)
 	}
 }

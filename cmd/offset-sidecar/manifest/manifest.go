@@ -74,11 +74,13 @@ func manifest(c *verb.Invocation) error {
 		return err
 	}
 	if config.IsSet("cluster") && len(all) > 1 && len(config.Peers.Join) == 0 {
-		return exit.UsageError(fmt.Errorf("--cluster %s is the name of one application's sidecars, and these are %d workloads: choose one with --name, or leave --cluster out, and each has a name of its own", config.Cluster, len(all)))
+		return exit.UsageError(fmt.Errorf("--cluster %s names one application's sidecars, but there are %d workloads: "+
+			"select one with --name, or remove --cluster to name each cluster after its workload",
+			config.Cluster, len(all)))
 	}
 	full, rewire := c.Bool("full"), c.Bool("rewire")
 	var patches []*yaml.Node
-	var advice strings.Builder
+	var notes strings.Builder
 	for _, w := range all {
 		w.Image = c.String("image")
 		if err := w.configure(config); err != nil {
@@ -95,16 +97,17 @@ func manifest(c *verb.Invocation) error {
 		}
 		patches = append(patches, patch)
 		if len(all) > 1 {
-			fmt.Fprintf(&advice, "\n%s %s\n", w.Kind, w.Name)
+			fmt.Fprintf(&notes, "\n%s %s\n", w.Kind, w.Name)
 		}
-		advice.WriteString(w.instructions(full) + w.wiringReport(found, wired, rewire))
+		notes.WriteString(w.instructions(full) + w.wiringReport(found, wired, rewire))
 	}
 	if full {
 		patches = file.documents
 	} else if len(all) > 1 {
-		advice.WriteString("\n'kubectl patch' takes one patch at a time: print each alone with --name, or all that is in the file with --full.\n")
+		notes.WriteString("\n'kubectl patch' takes one patch at a time: " +
+			"use --name to print one patch, or --full to print the whole file.\n")
 	}
-	fmt.Fprint(c.Stderr, strings.TrimPrefix(advice.String(), "\n"))
+	fmt.Fprint(c.Stderr, strings.TrimPrefix(notes.String(), "\n"))
 	return file.write(c.Stdout, patches)
 }
 
@@ -123,14 +126,16 @@ func readManifest(c *verb.Invocation) (*manifestFile, error) {
 		return nil, fmt.Errorf("unexpected argument %q (see '%s --help')", c.Args[1], c.CommandPath())
 	}
 	if in, ok := c.App.Reader.(*os.File); ok && len(c.Args) == 0 && verb.IsTerminal(in) {
-		return nil, fmt.Errorf("name a FILE with your Deployment, or have it come from a command: 'kubectl get deployment NAME -o yaml | %s …'", c.CommandPath())
+		return nil, fmt.Errorf("missing input: pass a FILE with the workload, or pipe one in: "+
+			"'kubectl get deployment NAME -o yaml | %s …'", c.CommandPath())
 	}
 	name, content, err := c.ReadFile(append(c.Args, "-")[0])
 	if err != nil {
 		return nil, err
 	}
 	if helmTemplate.Match(content) {
-		return nil, fmt.Errorf("%s is a template of Helm: render it first, as in 'helm template CHART | offset-sidecar manifest -'", name)
+		return nil, fmt.Errorf("%s is a Helm template: render it first, as in "+
+			"'helm template CHART | offset-sidecar manifest -'", name)
 	}
 	if err := settings.CheckYAML(content); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
@@ -140,11 +145,13 @@ func readManifest(c *verb.Invocation) (*manifestFile, error) {
 		document := new(yaml.Node)
 		switch err := d.Decode(document); {
 		case errors.Is(err, io.EOF) && len(file.documents) == 0:
-			return nil, fmt.Errorf("%s is empty: it should have a workload, as 'kubectl get deployment NAME -o yaml' prints it", name)
+			return nil, fmt.Errorf("%s is empty: expected a workload, "+
+				"such as the output of 'kubectl get deployment NAME -o yaml'", name)
 		case errors.Is(err, io.EOF):
 			return file, nil
 		case err != nil && bytes.Contains(content, []byte("{{")):
-			return nil, fmt.Errorf("%s is no YAML, but perhaps a template: render it first (%s)", name, strings.Join(strings.Fields(err.Error()), " "))
+			return nil, fmt.Errorf("%s is not valid YAML; if it is a template, render it first (%s)",
+				name, strings.Join(strings.Fields(err.Error()), " "))
 		case err != nil:
 			return nil, fmt.Errorf("%s is neither YAML nor JSON: %s", name, strings.Join(strings.Fields(err.Error()), " "))
 		}
@@ -160,18 +167,18 @@ func readManifest(c *verb.Invocation) (*manifestFile, error) {
 				file.documents = append(file.documents, &yaml.Node{Kind: yaml.DocumentNode, Content: []*yaml.Node{item}})
 			}
 		case object.Tag != "!!null": // null is an empty document
-			return nil, fmt.Errorf("%s: line %d is no object of Kubernetes", name, object.Line)
+			return nil, fmt.Errorf("%s: line %d is not a Kubernetes object", name, object.Line)
 		}
 	}
 }
 
 // add appends objects to the file, replacing any of the same kind and name.
 func (f *manifestFile) add(all []*yaml.Node) {
-	for _, companion := range all {
-		o := companion.Content[0]
+	for _, added := range all {
+		o := added.Content[0]
 		f.documents = append(slices.DeleteFunc(f.documents, func(d *yaml.Node) bool {
 			return text(d.Content[0], "kind") == text(o, "kind") && text(d.Content[0], "metadata", "name") == text(o, "metadata", "name")
-		}), companion)
+		}), added)
 	}
 }
 
@@ -228,12 +235,13 @@ func findWorkloads(documents []*yaml.Node, names []string) (found []*workload, e
 		kind, known := workloadKinds[w.Kind]
 		switch {
 		case !known && w.Kind == "" && nodeAt(o, "services") != nil:
-			return nil, fmt.Errorf("this is a file of docker-compose: examples/docker-compose has one with sidecars")
+			return nil, fmt.Errorf("this is a Docker Compose file, not a Kubernetes manifest: " +
+				"see examples/docker-compose for one with sidecars")
 		case !known:
-			others = append(others, cmp.Or(w.Kind, "something without a kind"))
+			others = append(others, cmp.Or(w.Kind, "an object without a kind"))
 			continue
 		case w.Name == "" || w.spec() == nil:
-			return nil, fmt.Errorf("the %s in line %d lacks a name, or the template of its pods", w.Kind, o.Line)
+			return nil, fmt.Errorf("the %s at line %d has no name or no pod template", w.Kind, o.Line)
 		}
 		w.Revision = kind.revision
 		all = append(all, w.Kind+"/"+w.Name)
@@ -242,17 +250,19 @@ func findWorkloads(documents []*yaml.Node, names []string) (found []*workload, e
 		}
 		for _, other := range found {
 			if other.Name == w.Name {
-				return nil, fmt.Errorf("two workloads are called %s, and the names of what their sidecars share come from that: choose one with --name %s/%s", w.Name, w.Kind, w.Name)
+				return nil, fmt.Errorf("two workloads are named %s, so their Services and Secrets would collide: "+
+					"select one with --name %s/%s", w.Name, w.Kind, w.Name)
 			}
 		}
 		found = append(found, w)
 	}
 	if len(all) == 0 {
-		return nil, fmt.Errorf("no workload is there, only: %s; a sidecar goes into a %s", strings.Join(others, ", "), strings.Join(slices.Sorted(maps.Keys(workloadKinds)), ", "))
+		return nil, fmt.Errorf("no workload found, only: %s; the supported kinds are %s",
+			strings.Join(others, ", "), strings.Join(slices.Sorted(maps.Keys(workloadKinds)), ", "))
 	}
 	for _, name := range names {
 		if !slices.ContainsFunc(found, func(w *workload) bool { return w.hasName(name) }) {
-			return nil, fmt.Errorf("--name %s is none of the workloads here: %s", name, strings.Join(all, ", "))
+			return nil, fmt.Errorf("--name %s matches no workload; found: %s", name, strings.Join(all, ", "))
 		}
 	}
 	return found, nil
@@ -274,7 +284,7 @@ func (w *workload) spec() *yaml.Node { return nodeAt(w.object, w.podPath("spec")
 func (w *workload) configure(config *settings.Config) error {
 	values := map[string]string{"http": ":19090"}
 	for name, o := range config.Origins {
-		if o.From != "default" && !slices.Contains(podManagedSettings, name) && !strings.HasPrefix(name, "join-token") {
+		if config.IsSet(name) && !slices.Contains(podManagedSettings, name) && !strings.HasPrefix(name, "join-token") {
 			values[name] = o.Value
 		}
 	}
@@ -297,7 +307,8 @@ func (w *workload) configure(config *settings.Config) error {
 	joins := len(config.Peers.Join) > 0 // the peers are outside this workload
 	for _, addr := range config.Peers.Join {
 		if host, _, _ := net.SplitHostPort(addr); settings.IsLoopback(host) {
-			return fmt.Errorf("--join %s (%s) is this machine, and would be the pod itself: leave it out, and the pods find each other", addr, config.Origins["join"].From)
+			return fmt.Errorf("--join %s (%s) is a loopback address, which in a pod is the pod itself: "+
+				"remove it, and the pods will find each other through a Service", addr, config.Origins["join"].From)
 		}
 	}
 	if joins || w.mayHaveMultiplePods() {
@@ -305,7 +316,8 @@ func (w *workload) configure(config *settings.Config) error {
 	}
 	if w.PeersName != "" && w.StoresData && !joins {
 		if w.Labels = w.podLabels(); len(w.Labels) == 0 {
-			return fmt.Errorf("the pods of %s %s have no labels, by which their sidecars would find each other: give some to their template", w.Kind, w.Name)
+			return fmt.Errorf("the pods of %s %s have no labels, which their sidecars need to find each other: "+
+				"add labels to the pod template", w.Kind, w.Name)
 		}
 		values["join"] = w.PeersName
 		if port := values["gossip"]; port != "" {
@@ -314,7 +326,9 @@ func (w *workload) configure(config *settings.Config) error {
 		switch {
 		case config.Peers.Arbiter || config.Peers.BootstrapExpect > 0:
 		case !config.Mirror.Modes.Any():
-			return fmt.Errorf("with --upstream-offsets off Kafka does not know whether there are other sidecars: say with --bootstrap-expect how many of them begin together (3, or fewer if there are fewer pods)")
+			return fmt.Errorf("with --upstream-offsets off, the upstream cluster cannot elect a sidecar to bootstrap: " +
+				"set --bootstrap-expect to the number of sidecars that start together " +
+				"(3, or the number of pods if lower)")
 		default:
 			values["bootstrap-arbiter"], values["auto-recover"] = "upstream", "true"
 		}
@@ -351,8 +365,9 @@ func (w *workload) podLabels() (labels map[string]string) {
 // validateInPod returns the error that a sidecar with these settings would fail with in a pod.
 func validateInPod(values map[string]string) error {
 	inPod := maps.Clone(values)
-	inPod["gossip"], inPod["peer"], inPod["join-token"] = "192.0.2.1:7946", "192.0.2.1:7947", "of the Secret" // any non-loopback address
-	delete(inPod, "upstream-config")                                                                          // the path exists only in the pod; the local file has been validated
+	inPod["gossip"], inPod["peer"] = "192.0.2.1:7946", "192.0.2.1:7947" // any non-loopback address
+	inPod["join-token"] = "placeholder"
+	delete(inPod, "upstream-config") // the path exists only in the pod; the local file has been validated
 	config, err := settings.Load("run", []settings.Source{settings.MapSource(inPod)})
 	if err != nil {
 		return err
@@ -367,10 +382,13 @@ func (w *workload) instructions(full bool) string {
 		namespace = " -n " + w.Namespace
 	}
 	if w.PeersName != "" && w.Token == "" {
-		text = fmt.Sprintf("The sidecars share a secret. If there is none yet:\n  kubectl create secret generic %s%s --from-literal=join-token=\"$(openssl rand -hex 32)\"\n", w.PeersName, namespace)
+		text = fmt.Sprintf("Create the sidecars' join token, unless it already exists:\n"+
+			"  kubectl create secret generic %s%s --from-literal=join-token=\"$(openssl rand -hex 32)\"\n",
+			w.PeersName, namespace)
 	}
 	if w.LoginSecret != "" {
-		text += fmt.Sprintf("The login for your Kafka goes into a secret, with each file that is named in it (there by its name alone):\n"+
+		text += fmt.Sprintf("Create a Secret with the --upstream-config file and the files it refers to "+
+			"(refer to them by file name, without a directory):\n"+
 			"  kubectl create secret generic %s%s --from-file=client.properties=%s", w.LoginSecret, namespace, w.loginFile)
 		for _, file := range w.loginExtraFiles {
 			text += " --from-file=" + file
@@ -378,17 +396,19 @@ func (w *workload) instructions(full bool) string {
 		text += "\n"
 	}
 	if w.Image == localImage {
-		text += "No registry has the image " + localImage + ": build and push it, and name it with --image REGISTRY/offset-sidecar.\n"
+		text += "The image " + localImage + " is not published: " +
+			"build and push it, then pass --image REGISTRY/offset-sidecar.\n"
 	}
 	switch {
 	case full:
 	case w.Kind == "Job":
-		text += "A Job cannot be patched once it exists: --full prints all of it, for 'kubectl create -f -'.\n"
+		text += "An existing Job cannot be patched: use --full and pipe the output to 'kubectl create -f -'.\n"
 	case w.Labels != nil:
-		text += fmt.Sprintf("They find each other by the Service %s, which --full prints, too.\n", w.PeersName)
+		text += fmt.Sprintf("The sidecars find each other through the Service %s, which --full also prints.\n", w.PeersName)
 		fallthrough
 	default:
-		text += fmt.Sprintf("This patch in a file:\n  kubectl patch %s %s%s --patch-file FILE\n", strings.ToLower(w.Kind), w.Name, namespace)
+		text += fmt.Sprintf("Save the patch to a file and apply it:\n  kubectl patch %s %s%s --patch-file FILE\n",
+			strings.ToLower(w.Kind), w.Name, namespace)
 	}
 	return text
 }
@@ -412,18 +432,20 @@ func (w *workload) wiringReport(found []brokerRef, wired, rewire bool) string {
 	text := ""
 	switch {
 	case changes.Len() > 0 && rewire:
-		text = "The application connects to the sidecar, " + w.ClientAddr + ". Changed for that:\n" + changes.String()
+		text = "Changed the application to connect to the sidecar at " + w.ClientAddr + ":\n" + changes.String()
 	case changes.Len() > 0:
-		text = "The application still connects to your Kafka, past the sidecar. --rewire changes that:\n" + changes.String()
+		text = "The application still connects directly to Kafka. Use --rewire to make these changes:\n" + changes.String()
 	case wired:
-		text = "The application connects to the sidecar already.\n"
+		text = "The application already connects to the sidecar.\n"
 	case manual.Len() == 0:
-		text = "Have the application connect to " + w.ClientAddr + ": nothing here says where it connects now.\n"
+		text = "No broker address found in the workload. Configure the application to connect to " + w.ClientAddr + ".\n"
 	}
 	if tls && w.LoginSecret == "" {
-		text += "It speaks TLS to your Kafka. Now the sidecar has to: give it the application's TLS settings and login with --upstream-config FILE.\n"
+		text += "The application uses TLS to reach Kafka, so the sidecar needs it too: " +
+			"pass the application's TLS and login settings with --upstream-config FILE.\n"
 	}
-	return text + textIf(manual.Len() > 0, "By hand put "+w.ClientAddr+" here, if the application reads it:\n"+manual.String())
+	return text + textIf(manual.Len() > 0,
+		"If the application reads these addresses, change them to "+w.ClientAddr+" manually:\n"+manual.String())
 }
 
 // supportingObjects returns the Service and the Secret that the workload needs, if any.

@@ -34,15 +34,15 @@ func call(t *testing.T, env []string, args ...string) (code int, stdout, stderr 
 		}
 		return err
 	}
-	var out, told strings.Builder
+	var out, errOut strings.Builder
 	p := verb.Program{
 		Subcommands: func(p *verb.Program) []*cli.Command {
-			return []*cli.Command{Command(p), p.NewCommand("check", "say whether a sidecar would start", check, verb.Flags("run"))}
+			return []*cli.Command{Command(p), p.NewCommand("check", "validate a sidecar's settings", check, verb.Flags("run"))}
 		},
-		Stdout: &out, Stderr: &told, Lookup: func(name string) (string, bool) { v, ok := vars[name]; return v, ok },
+		Stdout: &out, Stderr: &errOut, Lookup: func(name string) (string, bool) { v, ok := vars[name]; return v, ok },
 	}
 	code = p.Run(append([]string{"offset-sidecar"}, args...))
-	return code, out.String(), told.String()
+	return code, out.String(), errOut.String()
 }
 
 // object is a decoded Kubernetes object.
@@ -133,7 +133,7 @@ func TestKubernetesExamplesHaveValidSettings(t *testing.T) {
 		}
 	}
 	if found != 4 {
-		t.Errorf("%d sidecars were found", found)
+		t.Errorf("found %d sidecars, want 4", found)
 	}
 }
 
@@ -143,7 +143,7 @@ func TestTheRecoveryExampleFindsTheVolumes(t *testing.T) {
 	pod := objects(t, readExample(t, "recover.yaml"))["Pod recover-orders-0"]
 	claim := set.at("spec", "volumeClaimTemplates", 0, "metadata", "name").(string) + "-orders-0"
 	if got := pod.at("spec", "volumes", 0, "persistentVolumeClaim", "claimName"); got != claim {
-		t.Errorf("it looks at %v, not at %s", got, claim)
+		t.Errorf("claimName = %v, want %s", got, claim)
 	}
 	args := pod.at("spec", "containers", 0, "args").([]any)
 	mount := pod.at("spec", "containers", 0, "volumeMounts", 0, "mountPath").(string)
@@ -174,11 +174,11 @@ func TestManifestLeavesExamplesUnchanged(t *testing.T) {
 		want, have := objects(t, content), objects(t, out)
 		for name, o := range want {
 			if !reflect.DeepEqual(o, have[name]) {
-				t.Errorf("%s: %s is\n%v\nnot\n%v", c.file, name, have[name], o)
+				t.Errorf("%s: %s is\n%v\nwant\n%v", c.file, name, have[name], o)
 			}
 		}
 		if len(have) != len(want) {
-			t.Errorf("%s has %d objects, not %d", c.file, len(have), len(want))
+			t.Errorf("%s has %d objects, want %d", c.file, len(have), len(want))
 		}
 	}
 }
@@ -209,7 +209,7 @@ func TestManifestPrintsPatchOrFullFile(t *testing.T) {
 		t.Errorf("%v", c)
 	}
 	if patch.at("spec", "template", "spec", "containers") != nil || patch.at("metadata", "namespace") != "shop" {
-		t.Errorf("the patch has\n%s", out)
+		t.Errorf("unexpected patch:\n%s", out)
 	}
 	for _, advice := range []string{"kubectl patch deployment web -n shop --patch-file", "kubectl create secret generic web-sidecars -n shop"} {
 		if !strings.Contains(stderr, advice) {
@@ -217,12 +217,12 @@ func TestManifestPrintsPatchOrFullFile(t *testing.T) {
 		}
 	}
 
-	if strings.Contains(stderr, "No registry has") {
-		t.Errorf("the image was named:\n%s", stderr)
+	if strings.Contains(stderr, "is not published") {
+		t.Errorf("warned about the default image despite --image:\n%s", stderr)
 	}
 
 	code, out, stderr = call(t, nil, "manifest", file, "--full", "--upstream", "kafka:9092", "--join-token", "s: {")
-	if code != 0 || !strings.Contains(stderr, "No registry has the image offset-sidecar") {
+	if code != 0 || !strings.Contains(stderr, "The image offset-sidecar is not published") {
 		t.Fatal(stderr)
 	}
 	all := objects(t, out)
@@ -279,23 +279,23 @@ func TestManifestReportsInvalidInput(t *testing.T) {
 		args []string
 		want string
 	}{
-		"no workload":     {service, nil, "only: Service; a sidecar goes into a CronJob, DaemonSet, Deployment"},
+		"no workload":     {service, nil, "only: Service; the supported kinds are CronJob, DaemonSet, Deployment"},
 		"a pod":           {"kind: Pod\nmetadata: {name: p}\n", nil, "only: Pod"},
-		"two of a name":   {bare + "---\n" + bare, nil, "two workloads are called web"},
-		"two in one":      {bare + "---\n" + strings.Replace(bare, "name: web,", "name: b,", 1), []string{"--upstream", "k:1", "--cluster", "c"}, "--cluster c is the name of one"},
-		"a wrong name":    {bare, []string{"--upstream", "k:1", "--name", "wep"}, "Deployment/web"},
-		"a template":      {"metadata:\n  name: {{ .Release.Name }}\n", nil, "render it first"},
-		"its control":     {"{{- if eq 1 1 }}\nkind: Deployment\n{{- end }}\n", nil, "render it first"},
-		"docker-compose":  {"services: {web: {image: w}}\n", nil, "docker-compose"},
-		"no template":     {"kind: Deployment\nmetadata: {name: d}\n", nil, "line 1 lacks"},
-		"nothing":         {"", nil, "is empty"},
+		"duplicate name":  {bare + "---\n" + bare, nil, "two workloads are named web"},
+		"shared cluster":  {bare + "---\n" + strings.Replace(bare, "name: web,", "name: b,", 1), []string{"--upstream", "k:1", "--cluster", "c"}, "--cluster c names one application"},
+		"unknown name":    {bare, []string{"--upstream", "k:1", "--name", "wep"}, "Deployment/web"},
+		"Helm template":   {"metadata:\n  name: {{ .Release.Name }}\n", nil, "render it first"},
+		"template action": {"{{- if eq 1 1 }}\nkind: Deployment\n{{- end }}\n", nil, "render it first"},
+		"docker-compose":  {"services: {web: {image: w}}\n", nil, "examples/docker-compose"},
+		"no template":     {"kind: Deployment\nmetadata: {name: d}\n", nil, "line 1 has no name or no pod template"},
+		"empty file":      {"", nil, "is empty"},
 		"garbage":         {"a: b: c", nil, "neither YAML nor JSON"},
-		"a text":          {"hello", nil, "line 1 is no object"},
+		"plain text":      {"hello", nil, "line 1 is not a Kubernetes object"},
 		"no upstream":     {bare, []string{}, "--upstream is missing"},
 		"unknown flag":    {bare, []string{"--data-dir", "x"}, "unknown flag --data-dir"},
 		"wrong value":     {bare, []string{"--upstream", "kafka"}, "HOST:PORT"},
-		"no witness":      {bare, []string{"--upstream", "k:1", "--upstream-offsets", "off"}, "--bootstrap-expect"},
-		"client of none":  {bare, []string{"--upstream", "k:1", "--role", "client"}, "--role client needs --join"},
+		"no arbiter":      {bare, []string{"--upstream", "k:1", "--upstream-offsets", "off"}, "--bootstrap-expect"},
+		"client, no join": {bare, []string{"--upstream", "k:1", "--role", "client"}, "--role client needs --join"},
 		"pods unlabelled": {strings.ReplaceAll(strings.ReplaceAll(bare, "{app: web, tier: front}", "{}"), "{app: web}", "{}"), nil, "no labels"},
 	} {
 		t.Run(name, func(t *testing.T) {

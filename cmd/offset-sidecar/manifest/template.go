@@ -54,7 +54,7 @@ func (w *workload) podSpecPatch() string {
   - name: offset-sidecar
     image: ` + inlineYAML(w.Image) + `
     imagePullPolicy: IfNotPresent
-    restartPolicy: Always # this makes it a sidecar: it starts before the application, and stops after it
+    restartPolicy: Always # native sidecar: starts before the application and stops after it
     args:
 ` + args.String() + `    ports: [{name: sidecar-metrics, containerPort: ` + http + `}]
 ` + textIf(w.PeersName != "" || w.Env != nil, `    env:
@@ -62,13 +62,13 @@ func (w *workload) podSpecPatch() string {
         valueFrom: {fieldRef: {fieldPath: status.podIP}}
       - name: OFFSET_SIDECAR_JOIN_TOKEN
         valueFrom: {secretKeyRef: {name: `+inlineYAML(w.PeersName)+`, key: join-token}}
-`) + textIf(w.StoresData && w.PeersName != "", `      - name: NODE_NAME # offsets are kept on three nodes, if there are as many
+`) + textIf(w.StoresData && w.PeersName != "", `      - name: NODE_NAME # spreads the replicas across nodes
         valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-      - name: OFFSET_SIDECAR_ZONE # the same for zones; pods know theirs from Kubernetes 1.35 on
+      - name: OFFSET_SIDECAR_ZONE # spreads the replicas across zones (Kubernetes 1.35 or later)
         valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-`) + textIf(w.StoresData && w.PeersName != "" && w.Revision != "", `      - name: OFFSET_SIDECAR_REVISION # in a rollout new pods take over first
+`) + textIf(w.StoresData && w.PeersName != "" && w.Revision != "", `      - name: OFFSET_SIDECAR_REVISION # prefers new pods as voters during a rollout
         valueFrom: {fieldRef: {fieldPath: "metadata.labels['`+w.Revision+`']"}}
-`) + `    startupProbe: # the application starts when clients are served
+`) + `    startupProbe: # delays the application until the sidecar accepts connections
       httpGet: {path: /startup, port: ` + http + `}
       periodSeconds: 1
       failureThreshold: 60
@@ -78,11 +78,11 @@ func (w *workload) podSpecPatch() string {
     readinessProbe:
       httpGet: {path: /readyz, port: ` + http + `}
 ` + textIf(w.StoresData && w.PeersName != "", `    lifecycle:
-      preStop: # at once, while the application still commits: others take over
+      preStop: # hands over to the peers immediately, while the application is still committing
         exec: {command: [/offset-sidecar, handover]}
 `) + `    resources:
 ` + textIf(w.StoresData, `      requests: {cpu: 20m, memory: 64Mi}
-      limits: {memory: 256Mi} # 100 groups with 1,000 partitions each; see docs/performance.md
+      limits: {memory: 256Mi} # enough for 100 groups of 1,000 partitions; see docs/performance.md
 `) + textIf(!w.StoresData, `      requests: {cpu: 20m, memory: 48Mi}
       limits: {memory: 128Mi}
 `) + `    securityContext:
@@ -98,7 +98,7 @@ func (w *workload) podSpecPatch() string {
 `) + textIf(w.StoresData || w.LoginSecret != "", `volumes:
 `) + textIf(w.StoresData, `  - name: offset-sidecar
     emptyDir: {}
-`) + textIf(w.LoginSecret != "", `  - name: offset-sidecar-kafka # what --upstream-config names
+`) + textIf(w.LoginSecret != "", `  - name: offset-sidecar-kafka # holds the --upstream-config file
     secret: {secretName: `+inlineYAML(w.LoginSecret)+`}
 `)
 }
@@ -109,7 +109,7 @@ func (w *workload) service() string {
 	for _, name := range slices.Sorted(maps.Keys(w.Labels)) {
 		selector.WriteString("    " + inlineYAML(name) + ": " + inlineYAML(w.Labels[name]) + "\n")
 	}
-	return `# By this name the sidecars find each other, also before they are ready.
+	return `# Headless Service for peer discovery. It includes pods that are not ready yet.
 apiVersion: v1
 kind: Service
 ` + w.metadata(w.PeersName) + `spec:

@@ -32,12 +32,14 @@ func BindError(flag, addr string, err error) error {
 	err = op // drop wrapping that would repeat the address
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("%s %s: the port is in use by another process (perhaps another sidecar); stop that one ('ss -tanp sport = :%s' shows it), or choose another port with %s (0 takes any free one) (%w)",
+		return fmt.Errorf("%s %s: the port is in use by another process, perhaps a sidecar; stop it "+
+			"(find it with 'ss -tanp sport = :%s'), or choose another port with %s (0 picks a free one) (%w)",
 			flag, addr, port, flag, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("%s %s: this machine does not have that address; 127.0.0.1 is always there (%w)", flag, addr, err)
+		return fmt.Errorf("%s %s: this machine does not have that address; use one of its own, such as 127.0.0.1 (%w)",
+			flag, addr, err)
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("%s %s: ports below 1024 need a right this user does not have; choose a higher one (%w)", flag, addr, err)
+		return fmt.Errorf("%s %s: this user may not bind ports below 1024; choose a higher port (%w)", flag, addr, err)
 	}
 	return fmt.Errorf("%s %s: %w", flag, addr, err)
 }

@@ -75,7 +75,8 @@ type Config struct {
 // origin is a setting's raw value and its source.
 type origin struct {
 	Value string
-	From  string // "--listen", "OFFSET_SIDECAR_LISTEN", "sidecar.yaml" or "default"
+	From  string // for messages: "--listen", "OFFSET_SIDECAR_LISTEN", "sidecar.yaml" or "default"
+	isSet bool   // false if Value is the default
 }
 
 // Source provides values for settings. Get returns false if it has none, and From names the source for messages.
@@ -93,10 +94,10 @@ func Load(command string, sources []Source) (*Config, error) {
 		if !s.AppliesTo(command) {
 			continue
 		}
-		o := origin{s.DefaultFor(command), "default"}
+		o := origin{Value: s.DefaultFor(command), From: "default"}
 		for _, src := range sources {
 			if v, ok := src.Get(s); ok {
-				o = origin{v, src.From(s)}
+				o = origin{Value: v, From: src.From(s), isSet: true}
 				break
 			}
 		}
@@ -123,10 +124,10 @@ func unquoted(v string) string {
 
 // describe returns the setting's flag and the source of its value, for error messages.
 func (s *Setting) describe(o origin) string {
-	switch o.From {
-	case "--" + s.Name, "default":
+	switch {
+	case !o.isSet, o.From == "--"+s.Name:
 		return "--" + s.Name
-	case s.Env():
+	case o.From == s.Env():
 		return "--" + s.Name + " (from the environment, " + s.Env() + ")"
 	}
 	return "--" + s.Name + " (from " + o.From + ")"
@@ -153,7 +154,8 @@ func FileSource(path, command string) (Source, error) {
 			for _, s := range All {
 				known = append(known, s.Name)
 			}
-			return Source{}, fmt.Errorf("--config %s: line %d: unknown key %q%s; the keys are the names of the flags, see 'offset-sidecar config print'",
+			return Source{}, fmt.Errorf("--config %s: line %d: unknown key %q%s; "+
+				"keys are flag names, which 'offset-sidecar config print' lists",
 				path, node.Line, key, phrase.SuggestCommand(key, known, "", ""))
 		}
 		v, err := scalar(&node, All[i].Repeatable)
@@ -172,7 +174,7 @@ func FileSource(path, command string) (Source, error) {
 func scalar(node *yaml.Node, list bool) (string, error) {
 	switch {
 	case node.Kind == yaml.ScalarNode && node.Tag == "!!null":
-		return "", fmt.Errorf("has no value; leave the key out to get the default")
+		return "", fmt.Errorf("has no value; remove the key to use the default")
 	case node.Kind == yaml.ScalarNode:
 		return node.Value, nil
 	case node.Kind == yaml.SequenceNode && list:
@@ -186,7 +188,7 @@ func scalar(node *yaml.Node, list bool) (string, error) {
 		}
 		return strings.Join(all, ","), nil
 	}
-	return "", fmt.Errorf("is not a single value")
+	return "", fmt.Errorf("must be a single value")
 }
 
 // MapSource returns a Source that reports values as if they came from flags.
@@ -257,7 +259,8 @@ func (c *Config) RedactedOrigins() map[string]origin {
 	all := maps.Clone(c.Origins)
 	for i := range All {
 		if o := all[All[i].Name]; All[i].secret && o.Value != "" {
-			all[All[i].Name] = origin{redacted, o.From}
+			o.Value = redacted
+			all[All[i].Name] = o
 		}
 	}
 	return all
@@ -272,17 +275,19 @@ var (
 // Validate checks constraints between settings. upstreamNeeded is false for dev, which has an embedded broker.
 func (c *Config) Validate(upstreamNeeded bool) error {
 	if upstreamNeeded && len(c.Upstream.Seeds) == 0 {
-		return fmt.Errorf("--upstream is missing: name brokers of your Kafka, as in --upstream kafka:9092 (or set OFFSET_SIDECAR_UPSTREAM, " +
-			"or \"upstream\" in the file of --config); without a Kafka at hand, try 'offset-sidecar dev'")
+		return fmt.Errorf("--upstream is missing: set it to the Kafka brokers, as in --upstream kafka:9092 " +
+			"(or set OFFSET_SIDECAR_UPSTREAM, or \"upstream\" in the --config file); " +
+			"to try the sidecar without a cluster, run 'offset-sidecar dev'")
 	}
 	if _, _, _, err := proxy.ParseListen(c.Proxy.Listen, c.Proxy.AdvertiseHost); err != nil {
 		return err
 	}
 	if host, _, _ := net.SplitHostPort(c.Admin.Admin); c.Admin.Admin != "" && !IsLoopback(host) {
-		return fmt.Errorf("--admin %s: the admin pages are for loopback addresses only (health and metrics may be elsewhere: --http)", c.Admin.Admin)
+		return fmt.Errorf("--admin %s: must be a loopback address; use --http to expose health checks and metrics",
+			c.Admin.Admin)
 	}
 	if c.Admin.Quit && c.Admin.Admin == "" {
-		return fmt.Errorf("--quitquitquit is served at --admin, which is off")
+		return fmt.Errorf("--quitquitquit needs --admin, which is off")
 	}
 	if err := c.validatePeers(); err != nil {
 		return err
@@ -307,7 +312,8 @@ func (c *Config) validatePorts() error {
 	for i, a := range listeners {
 		for _, b := range listeners[i+1:] {
 			if a.addr != "" && b.addr != "" && SameListener(a.addr, b.addr) {
-				return fmt.Errorf("%s %s and %s %s are the same port: give one of them another (0 takes any free one)", a.flag, a.addr, b.flag, b.addr)
+				return fmt.Errorf("%s %s and %s %s use the same port: change one of them (port 0 picks a free one)",
+					a.flag, a.addr, b.flag, b.addr)
 			}
 		}
 	}
@@ -320,7 +326,9 @@ func (c *Config) validatePorts() error {
 		}
 		for _, l := range listeners[1:] {
 			if l.addr != "" && SameListener(seed, l.addr) {
-				return fmt.Errorf("--upstream %s is this sidecar's own %s: --upstream must name the Kafka brokers (if Kafka is on this machine at that port, move the sidecar with %s)", seed, l.flag, l.flag)
+				return fmt.Errorf("--upstream %s is this sidecar's own %s address: "+
+					"--upstream must name the Kafka brokers (if a local broker uses that port, choose another with %s)",
+					seed, l.flag, l.flag)
 			}
 		}
 	}
@@ -328,8 +336,9 @@ func (c *Config) validatePorts() error {
 }
 
 func selfLoopError(seed, listen string) error {
-	return fmt.Errorf("--upstream %s leads back to this sidecar, which listens on %s: --upstream must name the Kafka brokers themselves "+
-		"(if Kafka is on this machine at that port, move the sidecar with --listen)", seed, listen)
+	return fmt.Errorf("--upstream %s points to this sidecar, which listens on %s: "+
+		"--upstream must name the Kafka brokers (if a local broker uses that port, choose another with --listen)",
+		seed, listen)
 }
 
 // DefaultDataDir returns a cluster's data directory when --data-dir is not set. In the container image, root uses the
@@ -344,7 +353,8 @@ func DefaultDataDir(cluster string, lookup func(string) (string, bool), root, ha
 	if home, ok := lookup("HOME"); ok && filepath.IsAbs(home) {
 		return filepath.Join(home, ".local", "state", "offset-sidecar", cluster), nil
 	}
-	return "", fmt.Errorf("--data-dir is missing, and there is no home directory for a default: name a directory that survives restarts")
+	return "", fmt.Errorf("--data-dir is missing and there is no home directory to default to: " +
+		"set it to a directory that survives restarts")
 }
 
 // InternalGroupPrefix starts the names of the upstream groups in which the sidecars keep their own state.

@@ -37,7 +37,7 @@ func TestDefaultDataDirectory(t *testing.T) {
 		}
 	}
 	if _, err := DefaultDataDir("c", env(nil), false, false); err == nil || !strings.Contains(err.Error(), "--data-dir") {
-		t.Errorf("without a home: %v", err)
+		t.Errorf("without a home directory: %v", err)
 	}
 }
 
@@ -48,7 +48,7 @@ func TestGroupDefaultsMatchKafka(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, want := c.Coordinator.Group, group.DefaultConfig(); !reflect.DeepEqual(got, want) {
-		t.Errorf("%+v, not %+v", got, want)
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 	dev, err := Load("dev", nil)
 	if err != nil {
@@ -59,8 +59,8 @@ func TestGroupDefaultsMatchKafka(t *testing.T) {
 	}
 }
 
-// read returns a valid configuration of a clustered sidecar.
-func read(t *testing.T, env map[string]string, values map[string]string) *Config {
+// loadValid returns a valid configuration of a clustered sidecar.
+func loadValid(t *testing.T, env map[string]string, values map[string]string) *Config {
 	t.Helper()
 	values["upstream"], values["cluster"] = "a:1", "c"
 	c, err := Load("run", []Source{MapSource(values)})
@@ -77,7 +77,7 @@ func read(t *testing.T, env map[string]string, values map[string]string) *Config
 }
 
 func TestSidecarsOnOneMachineNeedNoSecret(t *testing.T) {
-	c := read(t, nil, map[string]string{"join": "localhost:1,127.0.0.1,[::1]:3,::1", "bootstrap-expect": "3", "gossip": "127.0.0.1:0"})
+	c := loadValid(t, nil, map[string]string{"join": "localhost:1,127.0.0.1,[::1]:3,::1", "bootstrap-expect": "3", "gossip": "127.0.0.1:0"})
 	if want := []string{"localhost:1", "127.0.0.1:7946", "[::1]:3", "[::1]:7946"}; !slices.Equal(c.Peers.Join, want) {
 		t.Errorf("%v", c.Peers.Join)
 	}
@@ -86,17 +86,17 @@ func TestSidecarsOnOneMachineNeedNoSecret(t *testing.T) {
 // In Kubernetes, POD_IP and a secret are enough. Without --join, the sidecar stays on loopback.
 func TestPodIPIsBoundAndAdvertised(t *testing.T) {
 	env := map[string]string{"POD_IP": "192.0.2.7", "NODE_NAME": "node-1"}
-	c := read(t, env, map[string]string{"join": "192.0.2.1", "join-token": "s"})
+	c := loadValid(t, env, map[string]string{"join": "192.0.2.1", "join-token": "s"})
 	if p := c.Peers; p.Gossip != "192.0.2.7:7946" || p.Peer != "192.0.2.7:7947" || p.Machine != "node-1" {
 		t.Errorf("%+v", p)
 	}
-	c = read(t, env, map[string]string{"join": "192.0.2.1", "join-token": "s", "gossip": "0.0.0.0:1", "machine": "m"})
+	c = loadValid(t, env, map[string]string{"join": "192.0.2.1", "join-token": "s", "gossip": "0.0.0.0:1", "machine": "m"})
 	cluster, err := c.ClusterConfig()
 	if err != nil || cluster.Gossip != "0.0.0.0:1" || cluster.Advertise != "192.0.2.7" || cluster.Machine != "m" || cluster.Name != "c" {
 		t.Errorf("%+v %v", cluster, err)
 	}
-	if c = read(t, env, map[string]string{}); c.Peers.Gossip != defaultGossip {
-		t.Errorf("alone at %s", c.Peers.Gossip)
+	if c = loadValid(t, env, map[string]string{}); c.Peers.Gossip != defaultGossip {
+		t.Errorf("without --join, --gossip = %s, want the default", c.Peers.Gossip)
 	}
 }
 
@@ -116,7 +116,7 @@ func TestWithoutADiskASidecarIsAClient(t *testing.T) {
 		{map[string]string{"join": "127.0.0.1", "data-dir": noDirectory}, noDirectory, false},
 		{map[string]string{}, noDirectory, false},
 	} {
-		config := read(t, nil, c.values)
+		config := loadValid(t, nil, c.values)
 		config.DataDir = c.dir
 		var log strings.Builder
 		config.FallBackToClientRole(slog.New(slog.NewTextHandler(&log, nil)))
@@ -128,12 +128,12 @@ func TestWithoutADiskASidecarIsAClient(t *testing.T) {
 
 func TestSecretsAreReadAndNotShown(t *testing.T) {
 	token, keys := lab.File(t, "token", " very secret\n"), lab.File(t, "keys", "AAAAAAAAAAAAAAAAAAAAAA==\n\nAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=\n")
-	c := read(t, nil, map[string]string{"gossip": "0.0.0.0:1", "peer": "0.0.0.0:2", "advertise": "192.0.2.9", "join-token-file": token, "gossip-key-file": keys})
+	c := loadValid(t, nil, map[string]string{"gossip": "0.0.0.0:1", "peer": "0.0.0.0:2", "advertise": "192.0.2.9", "join-token-file": token, "gossip-key-file": keys})
 	cluster, err := c.ClusterConfig()
 	if err != nil || cluster.Security.Token != "very secret" || len(cluster.Security.Keyring) != 2 || len(cluster.Security.Keyring[1]) != 32 {
 		t.Errorf("%+v %v", cluster, err)
 	}
-	c = read(t, nil, map[string]string{"join-token": "hush"})
+	c = loadValid(t, nil, map[string]string{"join-token": "hush"})
 	var out strings.Builder
 	c.Print("run", func(format string, args ...any) { out.WriteString(format); out.WriteString(args[0].(string)) })
 	if strings.Contains(out.String(), "hush") || c.RedactedOrigins()["join-token"].Value == "hush" || c.Peers.Token != "hush" {

@@ -55,7 +55,7 @@ func (p *PeersConfig) mutualTLS() bool { return p.CertFile != "" && p.KeyFile !=
 // IsSet reports whether the named setting was set explicitly.
 func (c *Config) IsSet(name string) bool {
 	o, ok := c.Origins[name]
-	return ok && o.From != "default"
+	return ok && o.isSet
 }
 
 // ResolvePeers completes c.Peers from the environment, the token file and the gossip key file.
@@ -92,7 +92,7 @@ func (p *PeersConfig) readToken() error {
 		return nil
 	}
 	if p.Token != "" {
-		return fmt.Errorf("--join-token and --join-token-file say the same: leave one out")
+		return fmt.Errorf("--join-token and --join-token-file are mutually exclusive")
 	}
 	content, err := os.ReadFile(p.TokenFile)
 	if err != nil {
@@ -119,12 +119,14 @@ func (p *PeersConfig) readKeyring() (keys [][]byte, err error) {
 		}
 		key, err := base64.StdEncoding.DecodeString(line)
 		if err != nil || len(key) != 16 && len(key) != 24 && len(key) != 32 {
-			return nil, fmt.Errorf("--gossip-key-file %s: line %d is not 16, 24 or 32 bytes in base64; 'openssl rand -base64 32' makes a key", p.GossipKeyFile, n+1)
+			return nil, fmt.Errorf("--gossip-key-file %s: line %d is not 16, 24 or 32 bytes in base64; "+
+				"generate a key with 'openssl rand -base64 32'", p.GossipKeyFile, n+1)
 		}
 		keys = append(keys, key)
 	}
 	if len(keys) == 0 {
-		return nil, fmt.Errorf("--gossip-key-file %s has no key; 'openssl rand -base64 32' makes one", p.GossipKeyFile)
+		return nil, fmt.Errorf("--gossip-key-file %s has no key; generate one with 'openssl rand -base64 32'",
+			p.GossipKeyFile)
 	}
 	return keys, nil
 }
@@ -137,18 +139,22 @@ func (c *Config) validatePeers() error {
 	}
 	switch {
 	case len(p.Join) > 0 && !c.IsSet("cluster"):
-		return fmt.Errorf("--join needs --cluster NAME: the name that all sidecars of one application share, and no others; " +
-			"its default, \"default\", is not taken, so that two applications never become one by mistake")
+		return fmt.Errorf("--join needs --cluster NAME: choose a name that only this application's sidecars use; " +
+			"the default, \"default\", is not used, so that two applications cannot merge by accident")
 	case p.BootstrapExpect > 0 && p.Arbiter:
-		return fmt.Errorf("--bootstrap-expect and --bootstrap-arbiter are two ways to decide the same: leave one out")
+		return fmt.Errorf("--bootstrap-expect and --bootstrap-arbiter are mutually exclusive")
 	case p.BootstrapExpect > 1 && len(p.Join) == 0:
-		return fmt.Errorf("--bootstrap-expect %d needs --join with the gossip addresses of the others (its own among them does no harm)", p.BootstrapExpect)
+		return fmt.Errorf("--bootstrap-expect %d needs --join with the gossip addresses of the other sidecars "+
+			"(the list may include this one)", p.BootstrapExpect)
 	case p.AutoRecover && len(p.Join) == 0:
-		return fmt.Errorf("--auto-recover needs --join with the gossip addresses of the others: a single sidecar has no others to lose")
+		return fmt.Errorf("--auto-recover needs --join with the gossip addresses of the other sidecars: " +
+			"a single sidecar cannot lose its quorum")
 	case p.AutoRecover && !c.Mirror.Modes.Any():
-		return fmt.Errorf("--auto-recover needs --upstream-offsets mirror, at least for some groups: without offsets written to your Kafka a sidecar cannot find out there whether others are active")
+		return fmt.Errorf("--auto-recover needs --upstream-offsets mirror for at least files groups: " +
+			"otherwise the upstream cluster has no record of whether another sidecar is active")
 	case p.Arbiter && len(p.Join) == 0:
-		return fmt.Errorf("--bootstrap-arbiter needs --join with the gossip addresses of the others: without it a sidecar is alone and needs no arbiter")
+		return fmt.Errorf("--bootstrap-arbiter needs --join with the gossip addresses of the other sidecars: " +
+			"a single sidecar needs no arbiter")
 	}
 	if p.Role == replicate.RoleClient {
 		if err := c.validateClient(); err != nil {
@@ -166,11 +172,14 @@ func (c *Config) validateClient() error {
 	p := &c.Peers
 	switch {
 	case len(p.Join) == 0:
-		return fmt.Errorf("--role client needs --join with the gossip addresses of other sidecars: a client keeps no offsets itself; alone, leave --role out")
+		return fmt.Errorf("--role client needs --join with the gossip addresses of other sidecars: " +
+			"a client stores no offsets; to run a single sidecar, remove --role")
 	case c.IsSet("data-dir"):
-		return fmt.Errorf("--role client and --data-dir %s contradict each other: a client keeps nothing on disk; leave one out", c.DataDir)
+		return fmt.Errorf("--role client and --data-dir %s are mutually exclusive: a client stores nothing on disk",
+			c.DataDir)
 	case p.BootstrapExpect > 0 || p.Arbiter:
-		return fmt.Errorf("--role client cannot begin a cluster: leave out --bootstrap-expect and --bootstrap-arbiter here, and give them to the sidecars that keep the offsets")
+		return fmt.Errorf("--role client cannot bootstrap a cluster: " +
+			"set --bootstrap-expect or --bootstrap-arbiter only on the sidecars that store offsets")
 	}
 	return nil
 }
@@ -184,10 +193,10 @@ func (c *Config) FallBackToClientRole(logger *slog.Logger) {
 		return
 	}
 	if err := CheckWritable(c.DataDir); err != nil {
-		logger.Warn("no data can be kept here: this sidecar is a client of the others (--role client), and cannot replace one; "+
-			"for that give it a directory with --data-dir", "err", err)
+		logger.Warn("data directory is not writable, falling back to --role client", "err", err,
+			"hint", "a client cannot replace a lost voter; set --data-dir to a writable directory")
 		c.DataDir, p.Role = "", replicate.RoleClient
-		c.Origins["role"] = origin{replicate.RoleClient, "no data directory"}
+		c.Origins["role"] = origin{Value: replicate.RoleClient, From: "no data directory", isSet: true}
 	}
 }
 
@@ -221,19 +230,20 @@ func (p *PeersConfig) validateReachable() error {
 		if i < 0 {
 			return nil
 		}
-		return fmt.Errorf("--join %s is not on this machine, but %s %s is on loopback, where no other machine reaches this sidecar: "+
-			"set --gossip and --peer to an address of this machine, as in --gossip 10.0.0.5:%s --peer 10.0.0.5:%s (or 0.0.0.0, with --advertise where the machine has several addresses); "+
-			"in Kubernetes it is enough to set the variable POD_IP from status.podIP",
+		return fmt.Errorf("--join %s is not on this machine, but %s %s is on loopback, so peers cannot reach this "+
+			"sidecar: set --gossip and --peer to an address of this machine, as in --gossip 10.0.0.5:%s "+
+			"--peer 10.0.0.5:%s (or to 0.0.0.0, with --advertise if the machine has several addresses); "+
+			"in Kubernetes, just set the POD_IP variable from status.podIP",
 			p.Join[i], b.flag, strings.TrimSuffix(b.addr, ":0"), PortOf(defaultGossip), PortOf(defaultPeer))
 	}
 	return nil
 }
 
 func (p *PeersConfig) validateSecurity() error {
-	if some := p.CertFile + p.KeyFile + p.CAFile; some != "" && !p.mutualTLS() {
+	if files := p.CertFile + p.KeyFile + p.CAFile; files != "" && !p.mutualTLS() {
 		for _, f := range []struct{ flag, Value string }{{"--peer-cert", p.CertFile}, {"--peer-key", p.KeyFile}, {"--peer-ca", p.CAFile}} {
 			if f.Value == "" {
-				return fmt.Errorf("%s is missing: --peer-cert, --peer-key and --peer-ca go together", f.flag)
+				return fmt.Errorf("%s is missing: --peer-cert, --peer-key and --peer-ca must be set together", f.flag)
 			}
 		}
 	}
@@ -242,15 +252,18 @@ func (p *PeersConfig) validateSecurity() error {
 	}
 	if p.mutualTLS() {
 		if host, _, _ := net.SplitHostPort(p.Gossip); !IsLoopback(host) && p.GossipKeyFile == "" {
-			return fmt.Errorf("--gossip %s is not on loopback, and certificates protect --peer alone: give the gossip a key that all sidecars share "+
-				"(--gossip-key-file; 'head -c 32 /dev/urandom | base64' makes one), or, in a network that you trust, --insecure-peers", p.Gossip)
+			return fmt.Errorf("--gossip %s is not on loopback, and certificates protect only --peer: "+
+				"set --gossip-key-file to a key shared by all sidecars (generate one with 'openssl rand -base64 32'), "+
+				"or, on a trusted network, set --insecure-peers", p.Gossip)
 		}
 		return nil
 	}
 	for _, b := range []struct{ flag, addr string }{{"--gossip", p.Gossip}, {"--peer", p.Peer}} {
 		if host, _, _ := net.SplitHostPort(b.addr); !IsLoopback(host) {
-			return fmt.Errorf("%s %s is not on loopback, and nothing keeps strangers out: give certificates (--peer-cert, --peer-key, --peer-ca; with --gossip-key-file for the gossip), "+
-				"or a secret that all sidecars share (--join-token-file or --join-token), or, in a network that you trust, --insecure-peers", b.flag, b.addr)
+			return fmt.Errorf("%s %s is not on loopback and peers are not authenticated: "+
+				"set a secret shared by all sidecars (--join-token-file or --join-token), "+
+				"or certificates (--peer-cert, --peer-key and --peer-ca, plus --gossip-key-file), "+
+				"or, on a trusted network, --insecure-peers", b.flag, b.addr)
 		}
 	}
 	return nil
@@ -301,7 +314,7 @@ func (p *PeersConfig) advertiseAddr(interfaces func() ([]net.Addr, error)) (stri
 func soleInterfaceAddr(bound string, interfaces func() ([]net.Addr, error)) (string, error) {
 	addrs, err := interfaces()
 	if err != nil {
-		return "", fmt.Errorf("--gossip %s: looking for an address that others reach: %w", bound, err)
+		return "", fmt.Errorf("--gossip %s: cannot list this machine's addresses: %w", bound, err)
 	}
 	var ipv4, ipv6 []string
 	for _, a := range addrs {
@@ -321,7 +334,8 @@ func soleInterfaceAddr(bound string, interfaces func() ([]net.Addr, error)) (str
 	case len(ipv4) == 1 || len(all) == 1:
 		return all[0], nil
 	}
-	return "", fmt.Errorf("--gossip %s is every address of this machine, and it has several (%s): say with --advertise which of them the other sidecars reach",
+	return "", fmt.Errorf("--gossip %s is a wildcard address and this machine has several addresses (%s): "+
+		"set --advertise to the one that peers can reach",
 		bound, strings.Join(all, ", "))
 }
 

@@ -26,7 +26,7 @@ func parseWordList(text string, allowed ...string) (words []string, err error) {
 func parseGroupProtocols(consumer *bool, text string) error {
 	names, err := parseWordList(text, group.ClassicType, group.ConsumerType)
 	if err == nil && !slices.Contains(names, group.ClassicType) {
-		return errors.New("classic is always served: say classic, or classic,consumer")
+		return errors.New("the classic protocol cannot be disabled: use classic or classic,consumer")
 	}
 	*consumer = slices.Contains(names, group.ConsumerType)
 	return err
@@ -40,7 +40,7 @@ func parseAssignors(into *[]string, text string) (err error) {
 func (config *Config) validateConsumer() error {
 	c := &config.Coordinator.Group.Consumer
 	// The default interval is not checked: the coordinator shortens it to fit the session timeout.
-	intervalIsSet := config.Origins["group-consumer-heartbeat-interval"].From != "default"
+	intervalIsSet := config.IsSet("group-consumer-heartbeat-interval")
 	switch {
 	case c.MinSessionTimeout > c.MaxSessionTimeout:
 		return fmt.Errorf("--group-consumer-min-session-timeout %v is above --group-consumer-max-session-timeout %v", c.MinSessionTimeout, c.MaxSessionTimeout)

@@ -10,7 +10,7 @@ import (
 )
 
 func TestConsumerProtocolSettingsReachTheirFields(t *testing.T) {
-	c := read(t, nil, map[string]string{
+	c := loadValid(t, nil, map[string]string{
 		"group-consumer-session-timeout": "7s", "group-consumer-min-session-timeout": "6s", "group-consumer-max-session-timeout": "8s",
 		"group-consumer-heartbeat-interval": "2s", "group-consumer-min-heartbeat-interval": "1s", "group-consumer-max-heartbeat-interval": "3s",
 		"group-consumer-max-size": "9", "group-consumer-assignors": "range, uniform,range", "group-consumer-migration-policy": "upgrade",
@@ -21,17 +21,17 @@ func TestConsumerProtocolSettingsReachTheirFields(t *testing.T) {
 		MaxSize: 9, Assignors: []string{"range", "uniform"}, Upgrades: true,
 	}
 	if got := c.Coordinator.Group.Consumer; !reflect.DeepEqual(got, want) || !c.Proxy.ConsumerProtocol {
-		t.Errorf("%+v, not %+v; shown: %v", got, want, c.Proxy.ConsumerProtocol)
+		t.Errorf("got %+v, want %+v; advertised: %v", got, want, c.Proxy.ConsumerProtocol)
 	}
 	for policy, want := range map[string][2]bool{"bidirectional": {true, true}, "downgrade": {false, true}, "disabled": {}} {
-		got := read(t, nil, map[string]string{"group-consumer-migration-policy": policy}).Coordinator.Group.Consumer
+		got := loadValid(t, nil, map[string]string{"group-consumer-migration-policy": policy}).Coordinator.Group.Consumer
 		if [2]bool{got.Upgrades, got.Downgrades} != want {
 			t.Errorf("%s: %+v", policy, got)
 		}
 	}
 	for protocols, want := range map[string]bool{"classic": false, "consumer, classic": true} {
-		if got := read(t, nil, map[string]string{"group-protocols": protocols}).Proxy.ConsumerProtocol; got != want {
-			t.Errorf("with %s it is shown: %v", protocols, got)
+		if got := loadValid(t, nil, map[string]string{"group-protocols": protocols}).Proxy.ConsumerProtocol; got != want {
+			t.Errorf("--group-protocols %s: KIP-848 advertised = %v", protocols, got)
 		}
 	}
 }
@@ -48,7 +48,7 @@ func TestTheDefaultHeartbeatIntervalFitsAShortSessionTimeout(t *testing.T) {
 
 func TestInvalidConsumerProtocolSettingsAreReported(t *testing.T) {
 	for _, c := range []struct{ name, value, want string }{
-		{"group-protocols", "consumer", "classic is always served"},
+		{"group-protocols", "consumer", "classic protocol cannot be disabled"},
 		{"group-protocols", "classic,share", "consumer"},
 		{"group-protocols", "", "classic"},
 		{"group-consumer-assignors", "sticky", "uniform"},

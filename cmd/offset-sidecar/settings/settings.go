@@ -113,7 +113,7 @@ var All = []Setting{
 		set: func(c *Config, v string) error {
 			c.Cluster = v
 			if !clusterName.MatchString(v) {
-				return fmt.Errorf("a name has 1 to 63 of the characters a-z A-Z 0-9 . _ - and begins with a letter or digit")
+				return fmt.Errorf("must be 1 to 63 characters from a-z A-Z 0-9 . _ - and start with a letter or digit")
 			}
 			return nil
 		}},
@@ -417,7 +417,7 @@ func ParseDuration(to *time.Duration, v string, low, high time.Duration) (err er
 		*to, err = time.ParseDuration(v)
 	}
 	if err != nil {
-		return fmt.Errorf("is not a time such as 500ms, 5s, 30m or 7d")
+		return fmt.Errorf("is not a duration such as 500ms, 5s, 30m or 7d")
 	}
 	if *to < low || *to > high {
 		return fmt.Errorf("must be between %v and %v", low, high)
@@ -435,7 +435,7 @@ func parseSize(to *int64, v string, low, high int64) error {
 	}
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil || n < 0 || n > high {
-		return fmt.Errorf("is not a size such as 1048576, 64KiB or 100MiB up to %d", high)
+		return fmt.Errorf("is not a size such as 1048576, 64KiB or 100MiB (at most %d bytes)", high)
 	}
 	if *to = n * unit; *to < low || *to > high {
 		return fmt.Errorf("must be between %d and %d bytes", low, high)
@@ -452,7 +452,7 @@ func ParseHostPorts(to *[]string, v string) error {
 	for _, addr := range strings.Split(v, ",") {
 		addr = strings.TrimSpace(addr)
 		if addr == "" {
-			return fmt.Errorf("has a comma too many: write HOST:PORT, or HOST:PORT,HOST:PORT")
+			return fmt.Errorf("has an extra comma: write HOST:PORT or HOST:PORT,HOST:PORT")
 		}
 		if err := rejectURL(addr); err != nil {
 			return err
@@ -465,7 +465,7 @@ func ParseHostPorts(to *[]string, v string) error {
 			return fmt.Errorf("%q: the port must be a number from 1 to 65535", addr)
 		}
 		if net.ParseIP(h) == nil && !hostName.MatchString(h) {
-			return fmt.Errorf("%q: %q is neither a host name nor an address", addr, h)
+			return fmt.Errorf("%q: %q is neither a host name nor an IP address", addr, h)
 		}
 		*to = append(*to, addr)
 	}
@@ -484,7 +484,7 @@ func rejectURL(addr string) error {
 func parseOffsetModes(to *mirror.Modes, v string) error {
 	modes := map[string]mirror.Mode{"mirror": mirror.MirrorOffsets, "import": mirror.ImportOffsets, "off": mirror.Off, "passthrough": mirror.Passthrough}
 	*to = mirror.Modes{Other: mirror.MirrorOffsets}
-	others := false
+	hasDefault := false
 	for _, rule := range strings.Split(v, ",") {
 		rule = strings.TrimSpace(rule)
 		at := strings.LastIndex(rule, "=")
@@ -500,14 +500,15 @@ func parseOffsetModes(to *mirror.Modes, v string) error {
 		case at > 0:
 			for _, r := range to.Rules {
 				if covers(r.Pattern, rule[:at]) {
-					return fmt.Errorf("the first pattern that matches holds, so %q before %q leaves nothing to it", r.Pattern, rule[:at])
+					return fmt.Errorf("pattern %q is never used: the first match wins, and %q comes before it",
+						rule[:at], r.Pattern)
 				}
 			}
 			to.Rules = append(to.Rules, mirror.ModeRule{Pattern: rule[:at], Mode: mode})
-		case others:
+		case hasDefault:
 			return fmt.Errorf("has two modes without a pattern")
 		default:
-			to.Other, others = mode, true
+			to.Other, hasDefault = mode, true
 		}
 	}
 	return nil
@@ -515,8 +516,8 @@ func parseOffsetModes(to *mirror.Modes, v string) error {
 
 // covers reports whether pattern matches every name that other matches.
 func covers(pattern, other string) bool {
-	some := strings.Repeat("\x00", len(pattern)+1) // longer than the pattern's question marks can match
-	return mirror.Matches(pattern, strings.ReplaceAll(other, "*", "")) && mirror.Matches(pattern, strings.ReplaceAll(other, "*", some))
+	filler := strings.Repeat("\x00", len(pattern)+1) // longer than the pattern's question marks can match
+	return mirror.Matches(pattern, strings.ReplaceAll(other, "*", "")) && mirror.Matches(pattern, strings.ReplaceAll(other, "*", filler))
 }
 
 // parseMetricFamilies parses --metrics-compat.
@@ -528,7 +529,7 @@ func parseMetricFamilies(to *[]string, v string) error {
 	for _, name := range strings.Split(v, ",") {
 		name = strings.TrimSpace(name)
 		if !slices.Contains(tracing.Families, name) {
-			return fmt.Errorf("%q is not one of %s, or none for none of them", name, strings.Join(tracing.Families, ", "))
+			return fmt.Errorf("%q is not one of %s or none", name, strings.Join(tracing.Families, ", "))
 		}
 		*to = append(*to, name)
 	}
@@ -553,7 +554,7 @@ func parseJoinAddrs(to *[]string, v string) error {
 // parseTag parses a zone, machine or revision name. It must be short, because a sidecar's gossip tags share 512 bytes.
 func parseTag(to *string, v string) error {
 	if *to = v; len(v) > 63 || strings.ContainsFunc(v, unicode.IsControl) {
-		return fmt.Errorf("must have at most 63 bytes, all of them to be read")
+		return fmt.Errorf("must be at most 63 bytes, without control characters")
 	}
 	return nil
 }
@@ -572,13 +573,13 @@ func parseListenAddr(to *string, v string, mayBeOff bool) error {
 		return fmt.Errorf("is not ADDR:PORT, such as 127.0.0.1:19092 or 127.0.0.1:0")
 	}
 	if port, err := strconv.Atoi(p); err != nil || port < 0 || port > 65535 {
-		return fmt.Errorf("the port must be a number from 0 to 65535 (0 takes any free one)")
+		return fmt.Errorf("the port must be a number from 0 to 65535 (0 picks a free one)")
 	}
 	if h == "localhost" {
 		h = "127.0.0.1" // a name may resolve to either family
 	}
 	if h != "" && net.ParseIP(h) == nil {
-		return fmt.Errorf("%q is not an IP address of this machine; names are not resolved here", h)
+		return fmt.Errorf("%q is not an IP address; a listen address cannot be a host name", h)
 	}
 	*to = net.JoinHostPort(h, p)
 	return nil
@@ -587,7 +588,7 @@ func parseListenAddr(to *string, v string, mayBeOff bool) error {
 // parseHost parses a host name or IP address to advertise. Kafka's strings allow 32,767 bytes, but DNS names only 253.
 func parseHost(to *string, v string) error {
 	if v != "" && net.ParseIP(v) == nil && !hostName.MatchString(v) || utf8.RuneCountInString(v) > 253 {
-		return fmt.Errorf("is neither a host name nor an address (no port here)")
+		return fmt.Errorf("must be a host name or an IP address, without a port")
 	}
 	*to = v
 	return nil

@@ -24,7 +24,8 @@ func parseStartRules(to *[]coordinator.StartRule, v string) error {
 		}
 		parts := startRulePattern.FindStringSubmatch(text)
 		if parts == nil {
-			return fmt.Errorf("%q is no rule: write GROUP/TOPIC=POSITION, such as billing/orders=earliest or test-*/*=-2h", text)
+			return fmt.Errorf("%q is not a valid rule: write GROUP/TOPIC=POSITION, "+
+				"such as billing/orders=earliest or test-*/*=-2h", text)
 		}
 		rule := coordinator.StartRule{Group: parts[1], Topic: parts[2], Position: parts[3], Offset: -1}
 		if err := parseStartPosition(&rule); err != nil {
@@ -32,7 +33,8 @@ func parseStartRules(to *[]coordinator.StartRule, v string) error {
 		}
 		for _, r := range *to {
 			if covers(r.Group, rule.Group) && covers(r.Topic, rule.Topic) {
-				return fmt.Errorf("the first rule that matches holds, so %s/%s before %q leaves nothing to it", r.Group, r.Topic, text)
+				return fmt.Errorf("rule %q is never used: the first match wins, and %s/%s comes before it",
+					text, r.Group, r.Topic)
 			}
 		}
 		*to = append(*to, rule)
@@ -53,7 +55,8 @@ func parseStartPosition(rule *coordinator.StartRule) error {
 	}
 	first, err := phrase.ParseTime(text, time.Now())
 	if err != nil {
-		return fmt.Errorf("a position is earliest, latest, an offset or a time (a number alone is an offset; @ before it makes it a time): %w", err)
+		return fmt.Errorf("the position must be earliest, latest, an offset or a time "+
+			"(a plain number is an offset; prefix it with @ for a timestamp): %w", err)
 	}
 	rule.Timestamp = func(now time.Time) int64 {
 		at, err := phrase.ParseTime(text, now)

@@ -16,9 +16,9 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// CheckYAML finds what copying from a web page or a chat leaves in a YAML file, and returns an error with the line and the
-// fix. The parser would report another line and cause, or silently read other keys and values. CheckYAML returns nil for all
-// other syntax errors.
+// CheckYAML detects damage from copying YAML out of a web page or chat, and returns an error with the line and the fix.
+// The parser would report a misleading line and cause, or silently read different keys and values. CheckYAML returns
+// nil for all other syntax errors.
 func CheckYAML(content []byte) error {
 	text := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(decodeUTF16(content))
 	lines := strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n")
@@ -100,8 +100,8 @@ func checkSpaces(lines []string) error {
 	if slices.Equal(plain, lines) {
 		return nil
 	}
-	meant := outline(plain)
-	if meant == nil || slices.Equal(meant, outline(lines)) {
+	intended := outline(plain)
+	if intended == nil || slices.Equal(intended, outline(lines)) {
 		return nil
 	}
 	for i, line := range lines {
@@ -111,7 +111,7 @@ func checkSpaces(lines []string) error {
 			}
 			// Restore the unusual spaces one at a time, until one makes a difference.
 			end := at + utf8.RuneLen(r)
-			if plain[i] = line[:end] + strings.Map(plainSpace, line[end:]); !slices.Equal(meant, outline(plain)) {
+			if plain[i] = line[:end] + strings.Map(plainSpace, line[end:]); !slices.Equal(intended, outline(plain)) {
 				return spaceError(i+1, utf8.RuneCountInString(line[:end]), r)
 			}
 		}

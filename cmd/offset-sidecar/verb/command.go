@@ -64,8 +64,8 @@ func (p *Program) rerunWithFlagsFirst(c *Invocation, first int) error {
 }
 
 // CommandGroup returns a command that only contains subcommands.
-func CommandGroup(name, short string, verbs ...*cli.Command) *cli.Command {
-	return &cli.Command{Name: name, Usage: short, HideHelpCommand: true, OnUsageError: usageError, Subcommands: verbs}
+func CommandGroup(name, short string, subcommands ...*cli.Command) *cli.Command {
+	return &cli.Command{Name: name, Usage: short, HideHelpCommand: true, OnUsageError: usageError, Subcommands: subcommands}
 }
 
 func (p *Program) unknownCommand(c *cli.Context) error {
@@ -95,22 +95,29 @@ func (p *Program) showHelp(ctx context.Context, command []string) error {
 	return rerun.Application().RunContext(ctx, rerun.args)
 }
 
+// Fragments of the errors that the standard library's flag package produces. It has no typed errors for these cases.
+const (
+	flagUndefinedPrefix = "flag provided but not defined: -"
+	flagNoValuePrefix   = "flag needs an argument: -"
+	flagBadValueInfix   = " for flag -"
+)
+
 // usageError turns a flag parsing error into a one-line message, which the default page of help would bury.
 func usageError(c *cli.Context, err error, _ bool) error {
 	text := err.Error()
-	if name, ok := strings.CutPrefix(text, "flag provided but not defined: -"); ok {
+	if name, ok := strings.CutPrefix(text, flagUndefinedPrefix); ok {
 		name = strings.TrimLeft(name, "-")
-		known := phrase.SuggestCommand(name, flagNames(c.Command), "--", "")
-		if text = "unknown flag --" + name + known; known == "" && strings.HasPrefix(c.Command.ArgsUsage, "GROUP") {
-			text += "; a group whose name begins with - stands behind a --, after all flags"
+		suggestion := phrase.SuggestCommand(name, flagNames(c.Command), "--", "")
+		if text = "unknown flag --" + name + suggestion; suggestion == "" && strings.HasPrefix(c.Command.ArgsUsage, "GROUP") {
+			text += "; if this is a group name, put it after the flags and a -- separator"
 		}
 		if i := slices.IndexFunc(settings.All, func(s settings.Setting) bool { return s.Name == name }); i >= 0 && c.Command.HelpName == c.App.Name {
 			text = fmt.Sprintf("--%s needs a command before it, as in '%s run --%s %s'", name, c.App.Name, name, settings.All[i].Arg)
 		}
-	} else if name, ok := strings.CutPrefix(text, "flag needs an argument: -"); ok {
+	} else if name, ok := strings.CutPrefix(text, flagNoValuePrefix); ok {
 		text = "--" + name + " needs a value"
 	}
-	text = strings.Replace(text, " for flag -", " for flag --", 1)
+	text = strings.Replace(text, flagBadValueInfix, flagBadValueInfix+"-", 1) // our flags are documented with two dashes
 	return exit.UsageError(fmt.Errorf("%s (see '%s --help')", text, c.Command.HelpName))
 }
 
@@ -170,7 +177,7 @@ type flagValue struct {
 	values  []string
 }
 
-// IsBoolFlag tells package flag whether the flag may appear without a value.
+// IsBoolFlag reports whether the flag may appear without a value. Package flag calls it.
 func (v *flagValue) IsBoolFlag() bool { return v.setting.IsBool }
 
 // Set records one occurrence of the flag. Unless the setting is repeatable, the last occurrence wins.

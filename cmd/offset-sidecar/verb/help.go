@@ -93,7 +93,8 @@ func (c *Invocation) WithEnvHints(err error) error {
 		known = append(known, strings.TrimPrefix(settings.All[i].Env(), prefix))
 	}
 	for _, name := range settings.UnknownVariables(c.Environ()) {
-		err = fmt.Errorf("%w; the environment has %s, which is no setting%s", err, name, phrase.SuggestCommand(strings.TrimPrefix(name, prefix), known, prefix, ""))
+		err = fmt.Errorf("%w; unknown environment variable %s%s",
+			err, name, phrase.SuggestCommand(strings.TrimPrefix(name, prefix), known, prefix, ""))
 	}
 	return err
 }

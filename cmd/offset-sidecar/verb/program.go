@@ -34,9 +34,9 @@ type Program struct {
 // Run executes the command line and returns the exit code.
 func (p *Program) Run(args []string) int {
 	p.args = truncateAfterHelp(DefaultToRunInContainer(args, p.Lookup))
-	code, why := exit.Code(p.Application().RunContext(context.Background(), p.args))
-	if why != nil {
-		fmt.Fprintln(p.Stderr, "offset-sidecar:", phrase.EscapeLines(why.Error()))
+	code, err := exit.Code(p.Application().RunContext(context.Background(), p.args))
+	if err != nil {
+		fmt.Fprintln(p.Stderr, "offset-sidecar:", phrase.EscapeLines(err.Error()))
 	}
 	return code
 }
@@ -127,12 +127,12 @@ func (c *Invocation) Interruptible() (context.Context, context.CancelFunc) {
 }
 
 // Progress returns a function that prints progress to stderr at most once per progressInterval.
-func (c *Invocation) Progress(what string) func(done, of int) {
+func (c *Invocation) Progress(what string) func(done, total int) {
 	lastPrinted := time.Now()
-	return func(done, of int) {
+	return func(done, total int) {
 		if time.Since(lastPrinted) >= progressInterval {
 			lastPrinted = time.Now()
-			fmt.Fprintf(c.Stderr, "%d of %d %s\n", done, of, what)
+			fmt.Fprintf(c.Stderr, "%d of %d %s\n", done, total, what)
 		}
 	}
 }

@@ -46,7 +46,7 @@ func ParseZone(tz string) (*time.Location, error) {
 		}
 		zone, err := time.LoadLocationFromTZData(name, content)
 		if err != nil {
-			return nil, fmt.Errorf("TZ is %q, which is no file of a time zone", tz)
+			return nil, fmt.Errorf("TZ is %q, which is not a time zone file", tz)
 		}
 		return zone, nil
 	}
@@ -56,8 +56,8 @@ func ParseZone(tz string) (*time.Location, error) {
 	if zone := posixZone(name); zone != nil {
 		return zone, nil
 	}
-	return nil, fmt.Errorf("TZ is %q, which is no time zone: it may be a name such as Europe/Berlin or UTC, the path of a zone's file, "+
-		"or a rule such as CET-1CEST,M3.5.0,M10.5.0/3", tz)
+	return nil, fmt.Errorf("TZ is %q, which is not a time zone: use a name such as Europe/Berlin or UTC, "+
+		"the path of a zone file, or a POSIX rule such as CET-1CEST,M3.5.0,M10.5.0/3", tz)
 }
 
 // posixRule matches the start of a POSIX TZ rule: a name and an offset west of UTC. Package time does not validate the

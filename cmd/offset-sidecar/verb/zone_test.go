@@ -46,7 +46,7 @@ func TestParseZoneMatchesTzset(t *testing.T) {
 			t.Errorf("%q: %v", tz, err)
 		}
 		if got != want {
-			t.Errorf("%q: %s, not %s (%v)", tz, got, want, err)
+			t.Errorf("%q: got %s, want %s (%v)", tz, got, want, err)
 		}
 	}
 }
@@ -62,7 +62,7 @@ func TestSetLocalZoneAppliesTZ(t *testing.T) {
 		self := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
 		self.Env = append(os.Environ(), "SHOW_TIME=1", "TZ="+tz)
 		if out, err := self.Output(); err != nil || !strings.HasPrefix(string(out), want+"\n") {
-			t.Errorf("%s: %s (%v), not %s", tz, out, err, want)
+			t.Errorf("%s: got %s (%v), want %s", tz, out, err, want)
 		}
 	}
 }

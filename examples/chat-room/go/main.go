@@ -1,4 +1,4 @@
-// Command go is a chat room: what you type is sent, what the others say is printed.
+// Command go is a chat client: it sends each line you type and prints other users' messages.
 package main
 
 import (
@@ -46,7 +46,7 @@ func main() {
 	client, err := kgo.NewClient(server,
 		kgo.DefaultProduceTopic(room),
 		kgo.ConsumeTopics(room),
-		kgo.ConsumerGroup("chat-"+user), // Kafka remembers for each group what it has read
+		kgo.ConsumerGroup("chat-"+user), // one group per user, so each has their own offset
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.DisableAutoCommit(),
 		kgo.SessionTimeout(6*time.Second),
@@ -56,7 +56,7 @@ func main() {
 	}
 	defer client.Close()
 
-	fmt.Printf("You are in the room, %s. Type a line to say it; Ctrl-D leaves.\n", user)
+	fmt.Printf("You are in the room, %s. Type a line to send it, or Ctrl-D to quit.\n", user)
 	go func() {
 		defer leave()
 		for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {

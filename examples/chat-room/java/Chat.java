@@ -19,7 +19,7 @@ import org.apache.kafka.common.errors.TopicExistsException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** A chat room: what you type is sent, what the others say is printed. */
+/** A chat client: it sends each line you type and prints other users' messages. */
 public class Chat {
   static final String ROOM = "chat-room";
   static final ObjectMapper JSON = new ObjectMapper();
@@ -43,12 +43,12 @@ public class Chat {
 
     Map<String, Object> config = Map.of(
         "bootstrap.servers", server,
-        "group.id", "chat-" + user, // Kafka remembers for each group what it has read
+        "group.id", "chat-" + user, // one group per user, so each has their own offset
         "auto.offset.reset", "earliest",
         "enable.auto.commit", "false",
         "session.timeout.ms", "6000");
 
-    System.out.println("You are in the room, " + user + ". Type a line to say it; Ctrl-D leaves.");
+    System.out.println("You are in the room, " + user + ". Type a line to send it, or Ctrl-D to quit.");
     Thread talker = new Thread(() -> talk(user, server));
     talker.setDaemon(true);
     talker.start();
@@ -56,7 +56,7 @@ public class Chat {
     Thread listener = Thread.currentThread();
     Runtime.getRuntime().addShutdownHook(new Thread(() -> { // Ctrl-C
       leaving = true;
-      try { listener.join(); } catch (InterruptedException e) { /* leave at once */ }
+      try { listener.join(); } catch (InterruptedException e) { /* exit immediately */ }
     }));
 
     try (var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer())) {
@@ -89,7 +89,7 @@ public class Chat {
       String from = message.path("user").asText();
       if (!from.isEmpty() && !from.equals(user)) System.out.println(from + ": " + message.path("message").asText());
     } catch (JsonProcessingException e) {
-      // somebody else's format
+      // ignore records in other formats
     }
   }
 }

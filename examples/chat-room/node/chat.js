@@ -1,4 +1,4 @@
-// A chat room: what you type is sent, what the others say is printed.
+// A chat client: it sends each line you type and prints other users' messages.
 const readline = require('readline');
 const { Kafka, logLevel } = require('kafkajs');
 
@@ -19,7 +19,7 @@ async function chat(user) {
   await producer.connect();
 
   const consumer = kafka.consumer({
-    groupId: 'chat-' + user, // Kafka remembers for each group what it has read
+    groupId: 'chat-' + user, // one group per user, so each has their own offset
     sessionTimeout: 6000,
     heartbeatInterval: 2000,
     maxWaitTimeInMs: 1000,
@@ -31,7 +31,7 @@ async function chat(user) {
     eachMessage: async ({ message }) => show(message.value, user),
   });
 
-  console.log(`You are in the room, ${user}. Type a line to say it; Ctrl-D leaves.`);
+  console.log(`You are in the room, ${user}. Type a line to send it, or Ctrl-D to quit.`);
   const lines = readline.createInterface({ input: process.stdin });
   process.once('SIGINT', () => lines.close());
   for await (const line of lines) {
@@ -46,7 +46,7 @@ function show(value, user) {
     const message = JSON.parse(value);
     if (message.user && message.user !== user) console.log(`${message.user}: ${message.message}`);
   } catch {
-    // somebody else's format
+    // ignore records in other formats
   }
 }
 

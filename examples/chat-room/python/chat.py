@@ -1,4 +1,4 @@
-"""A chat room: what you type is sent, what the others say is printed."""
+"""A chat client: it sends each line you type and prints other users' messages."""
 
 import json
 import os
@@ -27,7 +27,7 @@ producer = KafkaProducer(bootstrap_servers=server)
 consumer = KafkaConsumer(
     ROOM,
     bootstrap_servers=server,
-    group_id="chat-" + user,  # Kafka remembers for each group what it has read
+    group_id="chat-" + user,  # one group per user, so each has their own offset
     auto_offset_reset="earliest",
     enable_auto_commit=False,
     session_timeout_ms=6000,
@@ -42,7 +42,7 @@ def show(value):
         if message["user"] != user:
             print(f"{message['user']}: {message['message']}", flush=True)
     except (ValueError, KeyError, TypeError):
-        pass  # somebody else's format
+        pass  # ignore records in other formats
 
 
 def listen():
@@ -54,7 +54,7 @@ def listen():
     consumer.close()
 
 
-print(f"You are in the room, {user}. Type a line to say it; Ctrl-D leaves.", flush=True)
+print(f"You are in the room, {user}. Type a line to send it, or Ctrl-D to quit.", flush=True)
 listener = threading.Thread(target=listen)
 listener.start()
 try:

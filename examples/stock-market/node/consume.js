@@ -1,4 +1,4 @@
-// Prints open, high, low, close and volume of each month. Stop it whenever you like: it goes on where it was.
+// Prints each month's open, high, low, close and volume. After a restart, it resumes where it stopped.
 const { Kafka, logLevel } = require('kafkajs');
 
 const topic = 'stock-market';
@@ -15,7 +15,7 @@ async function consume(offset) {
   await admin.disconnect();
 
   const consumer = kafka.consumer({
-    groupId: 'monthly-prices', // Kafka remembers for each group where it was
+    groupId: 'monthly-prices', // committed offsets are stored under this name
     sessionTimeout: 6000,
     heartbeatInterval: 2000,
     maxWaitTimeInMs: 1000,
@@ -33,15 +33,15 @@ async function consume(offset) {
       if (day.Date.slice(0, 7) !== month) {
         if (month) {
           show(month, first, Object.values(days));
-          // The new month begins here. Who is stopped before its end reads it from here again.
+          // Commit the start of the new month, so that a restart rereads the whole month.
           await consumer.commitOffsets([{ topic, partition, offset: message.offset }]);
         }
         [month, first, days] = [day.Date.slice(0, 7), message.offset, {}];
       }
-      days[day.Date] = day; // by date: after a lost connection some may come again
+      days[day.Date] = day; // keyed by date, because a reconnect may redeliver records
     },
   });
-  if (offset) consumer.seek({ topic, partition: 0, offset }); // from there on, wherever the group was
+  if (offset) consumer.seek({ topic, partition: 0, offset }); // overrides the committed offset
   for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => consumer.disconnect());
   await running;
 }

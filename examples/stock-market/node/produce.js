@@ -1,4 +1,4 @@
-// Sends a file of daily prices, a day every 20 ms.
+// Produces the daily prices in a CSV file, one record every 20 ms.
 const fs = require('fs');
 const path = require('path');
 const { setTimeout } = require('timers/promises');

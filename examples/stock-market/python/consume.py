@@ -1,4 +1,4 @@
-"""Prints open, high, low, close and volume of each month. Stop it whenever you like: it goes on where it was."""
+"""Prints each month's open, high, low, close and volume. After a restart, it resumes where it stopped."""
 
 import json
 import os
@@ -23,7 +23,7 @@ admin.close()
 consumer = KafkaConsumer(
     TOPIC,
     bootstrap_servers=server,
-    group_id="monthly-prices",  # Kafka remembers for each group where it was
+    group_id="monthly-prices",  # committed offsets are stored under this name
     auto_offset_reset="earliest",
     enable_auto_commit=False,
     session_timeout_ms=6000,
@@ -42,7 +42,7 @@ def show(month, offset, days):
 
 
 try:
-    if len(sys.argv) > 1:  # from this offset on, wherever the group was
+    if len(sys.argv) > 1:  # start at this offset instead of the committed one
         while not consumer.assignment():
             consumer.poll(timeout_ms=1000)
         consumer.seek(partition, int(sys.argv[1]))
@@ -52,10 +52,10 @@ try:
         if day["Date"][:7] != month:
             if month:
                 show(month, first, list(days.values()))
-                # The new month begins here. Who is stopped before its end reads it from here again.
+                # Commit the start of the new month, so that a restart rereads the whole month.
                 consumer.commit({partition: OffsetAndMetadata(record.offset, "", -1)})
             month, first, days = day["Date"][:7], record.offset, {}
-        days[day["Date"]] = day  # by date: after a lost connection some may come again
+        days[day["Date"]] = day  # keyed by date, because a reconnect may redeliver records
 except KeyboardInterrupt:
     pass
 consumer.close()

@@ -1,4 +1,4 @@
-//! A chat room: what you type is sent, what the others say is printed.
+//! A chat client: it sends each line you type and prints other users' messages.
 
 use std::{env, error::Error, process};
 
@@ -32,21 +32,21 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let producer: FutureProducer = config.create()?;
     let consumer: StreamConsumer = config
-        .set("group.id", format!("chat-{user}")) // Kafka remembers for each group what it has read
+        .set("group.id", format!("chat-{user}")) // one group per user, so each has their own offset
         .set("auto.offset.reset", "earliest")
         .set("enable.auto.commit", "false")
         .set("session.timeout.ms", "6000")
         .create()?;
     consumer.subscribe(&[ROOM])?;
 
-    println!("You are in the room, {user}. Type a line to say it; Ctrl-D leaves.");
+    println!("You are in the room, {user}. Type a line to send it, or Ctrl-D to quit.");
     tokio::select! {
         _ = talk(&producer, &user) => {}
         _ = listen(&consumer, &user) => {}
         _ = tokio::signal::ctrl_c() => {}
     }
     drop(consumer); // leaves the group
-    process::exit(0) // without waiting for one more line
+    process::exit(0) // do not wait for the pending read from stdin
 }
 
 async fn talk(producer: &FutureProducer, user: &str) {
@@ -67,7 +67,7 @@ async fn listen(consumer: &StreamConsumer, user: &str) {
             consumer.commit_message(&record, CommitMode::Sync)
         });
         if let Err(error) = read {
-            eprintln!("{error}"); // the library tries again by itself
+            eprintln!("{error}"); // the client retries automatically
         }
     }
 }
