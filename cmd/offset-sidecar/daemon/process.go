@@ -127,7 +127,8 @@ func (p *Process) logReady(s *Sidecar) {
 // drain sends sig to the child, waits for it to exit, and keeps serving until the clients disconnect, all within
 // --max-drain. A second signal exits immediately: clients see an error, but no acknowledged commit is lost.
 func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
-	s.logger.Info("shutting down, draining clients", "why", reason, "clients", s.proxy.Clients(), "max_drain", s.config.MaxDrain)
+	s.logger.Info("shutting down, draining clients",
+		"why", reason, "clients", s.proxy.Clients(), "max_drain", s.config.MaxDrain)
 	drained, until := make(chan struct{}), time.Now().Add(s.drainTimeout())
 	s.drainDeadline.Store(until.UnixNano())
 	defer close(drained)

@@ -67,7 +67,8 @@ func (s *Sidecar) checkDraining() admin.Check {
 
 func (s *Sidecar) checkCoordinator() admin.Check {
 	if status := s.coordinator.Status(); status.Active {
-		return admin.Check{Name: "coordinator", OK: true, Detail: fmt.Sprintf("this sidecar is active (term %d)", status.Term)}
+		detail := fmt.Sprintf("this sidecar is active (term %d)", status.Term)
+		return admin.Check{Name: "coordinator", OK: true, Detail: detail}
 	}
 	for _, m := range status.MembersOf(s.node.Members(), s.node.ID()) {
 		if m.Active && !m.Self {

@@ -145,7 +145,8 @@ func (k *Kafka) trim(ctx context.Context) error {
 		*p = usageOf(p.topic, info)
 		deleted += before - p.bytes
 	}
-	k.logger.Info("embedded Kafka: size limit reached, oldest records deleted", "limit_bytes", k.limit, "deleted_bytes", deleted)
+	k.logger.Info("embedded Kafka: size limit reached, oldest records deleted",
+		"limit_bytes", k.limit, "deleted_bytes", deleted)
 	return nil
 }
 

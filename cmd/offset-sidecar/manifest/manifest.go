@@ -404,7 +404,8 @@ func (w *workload) instructions(full bool) string {
 	case w.Kind == "Job":
 		text += "An existing Job cannot be patched: use --full and pipe the output to 'kubectl create -f -'.\n"
 	case w.Labels != nil:
-		text += fmt.Sprintf("The sidecars find each other through the Service %s, which --full also prints.\n", w.PeersName)
+		text += fmt.Sprintf("The sidecars find each other through the Service %s, which --full also prints.\n",
+			w.PeersName)
 		fallthrough
 	default:
 		text += fmt.Sprintf("Save the patch to a file and apply it:\n  kubectl patch %s %s%s --patch-file FILE\n",
