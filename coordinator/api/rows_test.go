@@ -63,7 +63,7 @@ func TestErrorResponseCarriesItsCode(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !containsCode(reflect.ValueOf(read).Elem(), code) {
-			t.Errorf("there is no error in %+v", read)
+			t.Errorf("no error found in %+v", read)
 		}
 	})
 }
@@ -103,12 +103,12 @@ func TestSplitResponsesMergeIntoWhole(t *testing.T) {
 		whole := req.ResponseKind()
 		for i, part := range Split(req, lists) {
 			if got := GroupsOf(part); !reflect.DeepEqual(got, lists[i]) {
-				t.Errorf("the part for %v is about %v", lists[i], got)
+				t.Errorf("the part for %v has groups %v", lists[i], got)
 			}
 			Merge(whole, ErrorResponse(part, 15))
 		}
 		if want := ErrorResponse(req, 15); !reflect.DeepEqual(whole, want) {
-			t.Errorf("got %+v, not %+v", whole, want)
+			t.Errorf("got %+v, want %+v", whole, want)
 		}
 	})
 	if divided == 0 {
@@ -130,16 +130,16 @@ func TestGroupsAndTopicsOfARequest(t *testing.T) {
 		t.Errorf("topics %v", topics)
 	}
 	if is := TraitsOf(fetch); is.Deduplicated || is.WritesOffsets || is.UpstreamOnly() {
-		t.Errorf("a question is %+v", is)
+		t.Errorf("a fetch has traits %+v", is)
 	}
 	if joins, _ := Joins(fetch); joins {
-		t.Error("a question makes no member")
+		t.Error("a fetch counts as a join")
 	}
 	if joins, isNew := Joins(&kmsg.JoinGroupRequest{MemberID: "m"}); !joins || isNew {
-		t.Error("a member that joins again is new")
+		t.Error("a rejoining member counts as new")
 	}
 	if TraitsOf(kmsg.NewPtrMetadataRequest()) != (Traits{}) || GroupsOf(kmsg.NewPtrMetadataRequest()) != nil {
-		t.Error("Metadata is of no group")
+		t.Error("Metadata has group traits or groups")
 	}
 }
 
@@ -148,7 +148,7 @@ func TestBatchesKeepRequestOrder(t *testing.T) {
 	eachVersion(t, func(t *testing.T, req kmsg.Request) {
 		whole, next := NextBatch(req, 0, func(string, int) bool { return true })
 		if next != 0 || !reflect.DeepEqual(whole, req) {
-			t.Errorf("all that fits is %+v, and then %d", whole, next)
+			t.Errorf("a request that fits in one batch became %+v, next %d", whole, next)
 		}
 		if TraitsOf(req).Strategy != Batched || len(GroupsOf(req)) < 2 {
 			return
@@ -161,7 +161,7 @@ func TestBatchesKeepRequestOrder(t *testing.T) {
 			got = append(got, GroupsOf(batch)...)
 		}
 		if !reflect.DeepEqual(got, GroupsOf(req)) {
-			t.Errorf("the pieces are for %v", got)
+			t.Errorf("the batches have groups %v", got)
 		}
 	})
 }

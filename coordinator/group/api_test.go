@@ -105,7 +105,7 @@ func TestUnknownTopicsListsTopicsToLookUp(t *testing.T) {
 			got += " " + nameOf("", id)[len("id:"):]
 		}
 		if got != want {
-			t.Errorf("%s: %s, not %s", text, got, want)
+			t.Errorf("%s: %s, want %s", text, got, want)
 		}
 	}
 }
@@ -151,7 +151,7 @@ func TestSessionsRememberSixtyFourOrdinals(t *testing.T) {
 		t.Errorf("%+v", v)
 	}
 	if before := v; v.with(2) != before {
-		t.Error("an ordinal that is too old changes nothing")
+		t.Error("an ordinal that is too old changed the session")
 	}
 }
 
@@ -170,7 +170,7 @@ func TestSweepYieldsBetweenBatches(t *testing.T) {
 		sizes = append(sizes, len(w.state.Tick(now).Records))
 	}
 	if want := slices.Repeat([]int{maxSweepRecords}, 6); !slices.Equal(sizes, want) { // one tombstone per offset and one per group
-		t.Errorf("tombstones come in %v, not %v", sizes, want)
+		t.Errorf("tombstone batch sizes are %v, want %v", sizes, want)
 	}
 	if len(w.state.groups) > 0 {
 		t.Errorf("%d groups are left", len(w.state.groups))

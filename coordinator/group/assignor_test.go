@@ -88,7 +88,7 @@ func TestRangeAssignsContiguousPartitions(t *testing.T) {
 		{newTestAssignment(3, []int{3, 2}, firstMembers(3)), []int32{0, 1, 2, 0, 1}},
 	} {
 		if assignRange(c.a); !slices.Equal(c.a.owners(), c.want) {
-			t.Errorf("%v, not %v", c.a.owners(), c.want)
+			t.Errorf("%v, want %v", c.a.owners(), c.want)
 		}
 	}
 }

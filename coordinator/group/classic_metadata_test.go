@@ -112,24 +112,24 @@ func TestLargeGroupSurvivesFailover(t *testing.T) {
 		leader := a.joinAll(owned)
 		for i, m := range leader.Members {
 			if !bytes.Equal(m.ProtocolMetadata, a.metadata(i, owned)) {
-				t.Fatalf("what %s says is told otherwise", m.MemberID)
+				t.Fatalf("the leader received different metadata for %s", m.MemberID)
 			}
 		}
 		g := a.s.groups["g"]
-		t.Logf("%3d owned: %7d bytes said, the round's record has %d", owned, classicIn(g).metadata.bytes, len(g.record(keyRound)))
+		t.Logf("%3d owned: %7d bytes of metadata, round record of %d bytes", owned, classicIn(g).metadata.bytes, len(g.record(keyRound)))
 		if len(g.record(keyRound)) > maxRecord-100 {
-			t.Errorf("the round's record has %d bytes", len(g.record(keyRound)))
+			t.Errorf("the round record has %d bytes", len(g.record(keyRound)))
 		}
 		a.failOver()
 		if replies := a.join(7, owned); len(replies) != 1 || replies[0].Response.(*kmsg.JoinGroupResponse).Generation != leader.Generation {
-			t.Errorf("with %d owned, a join that is sent again to the next coordinator makes the group rebalance", owned)
+			t.Errorf("%d owned partitions: a join retried after a failover caused a rebalance", owned)
 		}
 		if e := a.assign(leader, 2); len(e.Records) != 1 || len(e.Rejections) != 0 {
 			t.Errorf("%d records, %v", len(e.Records), e.Rejections)
 		}
 		a.failOver()
 		if c := classicIn(g); c.state != stable || len(c.members) != 1000 || len(c.subscribed) != 100 || len(c.members[9].assignment) == 0 {
-			t.Errorf("the next coordinator finds %s, %d members with %d topics", c.state, len(c.members), len(c.subscribed))
+			t.Errorf("after a failover: state %s, %d members, %d topics", c.state, len(c.members), len(c.subscribed))
 		}
 	}
 }
@@ -144,7 +144,7 @@ func TestPreviousReleaseCanReadLargeGroups(t *testing.T) {
 	g := a.s.groups["g"]
 	r := reader{b: g.record(keyRound)}
 	if r.int16() != 1 || r.int32() != leader.Generation || *r.nullable() != "consumer" || *r.nullable() != "range" || r.string() != leader.LeaderID {
-		t.Fatal("the round begins otherwise")
+		t.Fatal("the round record has an unexpected header")
 	}
 	r.int64()
 	if n := r.int32(); n != 1000 {
@@ -207,7 +207,7 @@ func TestExceededLimitIsReported(t *testing.T) {
 			break
 		}
 		if test.most != 0 {
-			t.Errorf("all have joined, though %s", test.why)
+			t.Errorf("every member joined, want a rejection: %s", test.why)
 		}
 	}
 	a := newLargeGroup(t, 1000, 100)
@@ -237,17 +237,17 @@ func TestMetadataIsDeduplicated(t *testing.T) {
 		}
 	}
 	if len(distinct) > 20 || s.bytes != want {
-		t.Errorf("%d copies, %d bytes, not %d", len(distinct), s.bytes, want)
+		t.Errorf("%d copies, %d bytes, want %d", len(distinct), s.bytes, want)
 	}
 	for sum := range s.byChecksum { // simulate a checksum collision
 		other := []byte("other")
 		s.byChecksum[crc(other)] = s.byChecksum[sum]
 		if kept := s.intern(other); &kept[0] != &other[0] || s.bytes != want+len(other) {
-			t.Error("it was not kept by itself")
+			t.Error("metadata with a colliding checksum was not stored separately")
 		}
 		s.release(other)
 		if s.bytes != want {
-			t.Errorf("%d bytes, not %d", s.bytes, want)
+			t.Errorf("%d bytes, want %d", s.bytes, want)
 		}
 		break
 	}
@@ -276,7 +276,7 @@ func TestRestartedStaticLeaderGetsAllSubscriptions(t *testing.T) {
 			leader = joined
 			for _, m := range joined.Members {
 				if topics, ok := parseSubscription(m.ProtocolMetadata); !ok || len(topics) != 1 {
-					t.Fatalf("the leader is told that %s says %q", m.MemberID, m.ProtocolMetadata)
+					t.Fatalf("the leader received an invalid subscription for %s: %q", m.MemberID, m.ProtocolMetadata)
 				}
 			}
 		}
@@ -297,7 +297,7 @@ func TestRestartedStaticLeaderGetsAllSubscriptions(t *testing.T) {
 	s.Activate(now, 2)
 	now = now.Add(time.Second)
 	if leads(join(0)) == nil && meet(1) == nil {
-		t.Error("the group does not come together again")
+		t.Error("the group did not complete another rebalance")
 	}
 }
 

@@ -55,18 +55,18 @@ func (w *world) checkConsumers(n *consumerGroup, rebuilt *group) {
 			owners[p.partitionID] = m
 		}
 		if !m.session.armed {
-			w.t.Fatalf("the session of %s never ends", m.id)
+			w.t.Fatalf("the session of %s never expires", m.id)
 		}
 	}
 	if !maps.Equal(owners, n.owners) {
-		w.t.Fatalf("%d partitions have owners, and %d are noted", len(owners), len(n.owners))
+		w.t.Fatalf("members own %d partitions, but the owner index has %d", len(owners), len(n.owners))
 	}
 	if n.epoch == n.assignmentEpoch && !n.needsReassignment && len(n.byID) > 0 && !n.targetsAreComplete() {
-		w.t.Fatalf("the targets do not fit the topics:\n%s", dumpConsumerGroup(n))
+		w.t.Fatalf("the target assignment does not match the topics:\n%s", dumpConsumerGroup(n))
 	}
 	again, is := rebuilt.machine().(*consumerGroup)
 	if !is {
-		w.t.Fatalf("by its records group %s is a classic one", n.group.id)
+		w.t.Fatalf("group %s is classic when rebuilt from its records", n.group.id)
 	}
 	if got, want := dumpConsumerGroup(n), dumpConsumerGroup(again); got != want {
 		w.t.Fatalf("group %s live:\n%s\nrebuilt:\n%s", n.group.id, got, want)
@@ -299,7 +299,7 @@ func TestOversizedHeartbeatIsRejectedWithoutRecords(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			resp, e := newUncheckedState(t).beat("member=m "+c.text, c.change)
 			if got := showBeat(resp); got != c.want || len(e.Records) > 0 || len(e.Rejections) != 1 {
-				t.Errorf("%s, %d records, refusals %v", got, len(e.Records), e.Rejections)
+				t.Errorf("%s, %d records, rejections %v", got, len(e.Records), e.Rejections)
 			}
 		})
 	}
@@ -325,10 +325,10 @@ func TestExcessTopicsAreReportedOnce(t *testing.T) {
 	}
 	c.beat("member=m regex=t.*", nil)
 	if e := c.Tick(c.w.now.Add(fastTopicPollInterval)); len(e.Rejections) != 1 || !strings.Contains(e.Rejections[0].Why, fmt.Sprint(maxGroupTopics)) {
-		t.Errorf("refusals %v", e.Rejections)
+		t.Errorf("rejections %v", e.Rejections)
 	}
 	if e := c.Tick(c.w.now.Add(20 * time.Second)); len(e.Rejections)+len(e.Records) > 0 {
-		t.Errorf("at the next look: refusals %v, %d records", e.Rejections, len(e.Records))
+		t.Errorf("at the next topic poll: rejections %v, %d records", e.Rejections, len(e.Records))
 	}
 }
 
@@ -337,7 +337,7 @@ func TestExcessPartitionsAreReported(t *testing.T) {
 	c.w.topics.add("wide", 200_000, 1)
 	resp, e := c.beat("member=m names=wide", nil)
 	if got := len(assignedIn(resp)); got < 100_000 || len(e.Rejections) != 1 || !strings.Contains(e.Rejections[0].Why, fmt.Sprint(got)) {
-		t.Errorf("%d partitions, refusals %v", got, e.Rejections)
+		t.Errorf("%d partitions, rejections %v", got, e.Rejections)
 	}
 }
 
@@ -353,7 +353,7 @@ func TestRevokingFromManyTopicsFitsInARecord(t *testing.T) {
 	c.w.now = c.w.now.Add(maxAssignmentPause)
 	c.beat("member=two assignor=range", all)
 	if resp, _ := c.beat("member=one epoch=2", nil); len(assignedIn(resp)) != (len(assignedIn(had))+1)/2 {
-		t.Errorf("it keeps %d partitions", len(assignedIn(resp)))
+		t.Errorf("the member keeps %d partitions", len(assignedIn(resp)))
 	}
 }
 
@@ -381,7 +381,7 @@ func requireFast(t *testing.T, f func()) {
 	t.Helper()
 	began := time.Now()
 	if f(); time.Since(began) > 5*time.Second {
-		t.Errorf("it took %v", time.Since(began))
+		t.Errorf("took %v", time.Since(began))
 	}
 }
 
@@ -412,7 +412,7 @@ func TestMemberIDsCountTowardsGroupSizeLimit(t *testing.T) {
 			return
 		}
 	}
-	t.Error("all have joined")
+	t.Error("every member joined, want a rejection")
 }
 
 func TestConsumerGroupDescribeResponseIsBounded(t *testing.T) {
@@ -445,7 +445,7 @@ func TestLargeGroupBatchesAssignmentsAndSlowsHeartbeats(t *testing.T) {
 			assignments, last = assignments+1, resp.MemberEpoch
 		}
 		if interval := duration(resp.HeartbeatIntervalMillis); i == 999 && (interval != 2*time.Second || assignments > 10) || i == 9999 && interval != 5*time.Second {
-			t.Errorf("member %d comes again in %v; %d assignments so far", i, interval, assignments)
+			t.Errorf("member %d has a heartbeat interval of %v; %d assignments so far", i, interval, assignments)
 		}
 	}
 }

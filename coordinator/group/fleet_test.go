@@ -90,7 +90,7 @@ func (f *fleet) run() {
 		reading += len(c.reads)
 	}
 	if want := int(f.topics["orders"].partitions); reading < want && !f.missesPartitions() {
-		f.t.Fatalf("%d of %d partitions are read", reading, want)
+		f.t.Fatalf("%d of %d partitions are consumed", reading, want)
 	}
 }
 
@@ -190,7 +190,7 @@ func (f *fleet) checkReaders() {
 	for _, c := range f.clients {
 		for _, p := range c.reads {
 			if other := readers[p]; other != nil {
-				f.t.Fatalf("%s and %s read %s", other.conn, c.conn, showPartitions([]partitionID{p}))
+				f.t.Fatalf("both %s and %s consume %s", other.conn, c.conn, showPartitions([]partitionID{p}))
 			}
 			readers[p] = c
 		}
@@ -273,7 +273,7 @@ func (f *fleet) handleResponse(c *consumer, response kmsg.Response) {
 			return
 		}
 		if r.ErrorCode != 0 {
-			f.t.Fatalf("%s is told %s", c.conn, errName(r.ErrorCode))
+			f.t.Fatalf("%s got %s", c.conn, errName(r.ErrorCode))
 		}
 		if c.epoch, c.acks = r.MemberEpoch, false; r.Assignment != nil && !slices.Equal(assignedIn(r), c.assigned) {
 			if c.assigned = assignedIn(r); !slices.ContainsFunc(c.reads, func(p partitionID) bool { return !slices.Contains(c.assigned, p) }) {

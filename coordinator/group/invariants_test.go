@@ -187,7 +187,7 @@ func (s *simulation) retry() {
 	}
 	for _, r := range e.Replies {
 		if last.emitted && known && strings.HasPrefix(showResponse(r.Response), "UNKNOWN") {
-			s.t.Fatalf("%s succeeded, and sent again: %s", last.text, showResponse(r.Response))
+			s.t.Fatalf("%s succeeded, but its retry got %s", last.text, showResponse(r.Response))
 		}
 	}
 }
@@ -212,7 +212,7 @@ func (s *simulation) observe(e Effects) {
 			if now := dumpClassicGroup(c); was == "" {
 				s.rounds[at] = now
 			} else if strings.Count(was, "\n") != strings.Count(now, "\n") {
-				s.t.Fatalf("%s was told as\n%s\nand as\n%s", at, was, now)
+				s.t.Fatalf("%s was reported as\n%s\nand as\n%s", at, was, now)
 			}
 		}
 	}

@@ -57,7 +57,7 @@ func checkSorted(t *testing.T, l *sortedList[partitionOffset], model map[int32]b
 		n, last = n+1, int64(e.partition)
 	}
 	if n != len(model) || l.empty() != (n == 0) {
-		t.Fatalf("%d elements, not %d", n, len(model))
+		t.Fatalf("%d elements, want %d", n, len(model))
 	}
 	if l.rest != nil {
 		for _, c := range append(*l.rest, l.head) {
@@ -99,7 +99,7 @@ func TestPendingMemberIDsAreBounded(t *testing.T) {
 	}
 	for i := range 3 * maxPending {
 		if got, want := give(i+1, fmt.Sprint(i)), fmt.Sprint("c-", i); got != want {
-			t.Fatalf("%s, not %s", got, want)
+			t.Fatalf("%s, want %s", got, want)
 		}
 	}
 	c := classicIn(s.groups["g"])
@@ -107,10 +107,10 @@ func TestPendingMemberIDsAreBounded(t *testing.T) {
 		t.Errorf("%d ids are pending, of %d requests, with %d timers", n, len(c.origins), len(s.timers.heap))
 	}
 	if c.pending["c-0"] != nil || c.pending[fmt.Sprint("c-", 3*maxPending-1)] == nil {
-		t.Error("those kept are not the newest")
+		t.Error("the pending ids that were kept are not the newest")
 	}
 	if got := give(3*maxPending, "other"); got != fmt.Sprint("c-", 3*maxPending-1) {
-		t.Errorf("sent again, it gets %s", got)
+		t.Errorf("the retry got %s", got)
 	}
 }
 
@@ -181,7 +181,7 @@ func TestOffsetFetchResponseIsBounded(t *testing.T) {
 	}
 	all := fetch(8, 1000, "g").Groups[0].Topics[0].Partitions
 	if len(all) != 1000 || len(*all[0].Metadata) != 4096 || all[0].Metadata != all[999].Metadata {
-		t.Error("the metadata is not one copy")
+		t.Error("the partitions do not share one copy of the metadata")
 	}
 	if resp := fetch(7, 20_000, "g"); errName(resp.ErrorCode) != "UNKNOWN_SERVER_ERROR" || len(resp.Topics) > 0 {
 		t.Errorf("v7: %s", errName(resp.ErrorCode))
@@ -196,10 +196,10 @@ func TestOffsetFetchResponseIsBounded(t *testing.T) {
 	}
 	whole := fetch(8, 0, slices.Repeat([]string{"g"}, 20_000)...).Groups
 	if &whole[0].Topics[0] != &whole[9000].Topics[0] || whole[9000].ErrorCode != 0 {
-		t.Error("a group that is asked for again is put together again")
+		t.Error("the response for a repeated group was built again")
 	}
 	if last := whole[19_999]; errName(last.ErrorCode) != "UNKNOWN_SERVER_ERROR" || len(last.Topics) > 0 {
-		t.Errorf("all offsets again and again: %s", errName(last.ErrorCode))
+		t.Errorf("oversized fetch of all offsets: %s", errName(last.ErrorCode))
 	}
 }
 
@@ -209,10 +209,10 @@ func TestDescribeGroupsResponseIsBounded(t *testing.T) {
 	r.Version, r.Groups = 5, slices.Repeat([]string{"g"}, 20_000)
 	groups := w.state.Step(w.now, Input{Call: 9999, Request: r}).Replies[0].Response.(*kmsg.DescribeGroupsResponse).Groups
 	if &groups[0].Members[0] != &groups[1].Members[0] {
-		t.Error("a group that is asked for again is put together again")
+		t.Error("the response for a repeated group was built again")
 	}
 	if last := groups[19_999]; last.Group != "g" || errName(last.ErrorCode) != "UNKNOWN_SERVER_ERROR" || len(last.Members) > 0 {
-		t.Errorf("again and again: %s with %d members", errName(last.ErrorCode), len(last.Members))
+		t.Errorf("oversized describe: %s with %d members", errName(last.ErrorCode), len(last.Members))
 	}
 }
 
@@ -258,18 +258,18 @@ func TestSweepYieldsWithinAGroup(t *testing.T) {
 		w.state.Step(w.now, Input{Call: 1, Request: other, Topics: w.topics})
 	}
 	if want := []int{maxSweepRecords, maxSweepRecords, maxSweepRecords + 1}; !slices.Equal(sizes, want) { // the extra one is the group's tombstone
-		t.Errorf("tombstones come in %v, not %v", sizes, want)
+		t.Errorf("tombstone batch sizes are %v, want %v", sizes, want)
 	}
 	if g := w.state.groups["g"]; g != nil {
-		t.Error("the group is left")
+		t.Error("the group was not removed")
 	}
 	// A group without expired offsets is also checked in batches.
 	w.state.Step(w.now, Input{Call: 1, Request: r, Topics: w.topics})
 	if checked, all := w.state.expireGroup(w.state.groups["g"], maxSweepRecords); checked != maxSweepRecords || all {
-		t.Errorf("looked at %d, all: %v", checked, all)
+		t.Errorf("first sweep checked %d offsets, finished: %v", checked, all)
 	}
 	if checked, all := w.state.expireGroup(w.state.groups["g"], 9*maxSweepRecords); checked != 2*maxSweepRecords || !all {
-		t.Errorf("then at %d, all: %v", checked, all)
+		t.Errorf("second sweep checked %d offsets, finished: %v", checked, all)
 	}
 }
 

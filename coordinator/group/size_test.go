@@ -22,7 +22,7 @@ func TestBytesEstimatesMemoryUse(t *testing.T) {
 		}
 		took := int64(heapInUse()) - before
 		if says := s.Bytes(); says < took*3/4 || says > took*5/4 {
-			t.Errorf("%d groups × %d offsets take %d bytes, not %d", c.groups, c.partitions, took, says)
+			t.Errorf("%d groups × %d offsets take %d bytes, want %d", c.groups, c.partitions, took, says)
 		}
 		for id, g := range s.groups {
 			for _, p := range g.allOffsets() {
@@ -51,9 +51,9 @@ func TestOverwritingAnOffsetDoesNotGrowState(t *testing.T) {
 	}
 	w.state.Apply(Record{PartitionOf("g"), appendOffsetKey(nil, "g", "orders", 0), (&committedOffset{expires: -1}).encode()})
 	if grows(commit) || grows(join) {
-		t.Error("a group that is there grows the state")
+		t.Error("an existing group grows the state")
 	}
 	if !grows(commitOf("g", "orders", 1)) || !grows(commitOf("g", "payments", 0)) {
-		t.Error("a further offset does not grow the state")
+		t.Error("an additional offset does not grow the state")
 	}
 }

@@ -130,10 +130,10 @@ func (w *world) record(e Effects) Effects {
 	}
 	for _, r := range e.Replies {
 		if _, waiting := w.names[r.Call]; !waiting {
-			w.t.Fatalf("call %d is answered, which does not wait", r.Call)
+			w.t.Fatalf("call %d got a response but is not waiting for one", r.Call)
 		}
 		if r.ReadBarrier && len(e.Records) > 0 {
-			w.t.Fatalf("the reply to call %d waits for a fence and for records", r.Call)
+			w.t.Fatalf("the response to call %d waits for both a read barrier and records", r.Call)
 		}
 	}
 	w.check()
@@ -179,7 +179,7 @@ func (w *world) check() {
 		if live.state == preparingRebalance {
 			for _, m := range c.members { // departures are stored at once, other changes at the end of the join phase
 				if m.instance == nil && live.byID[m.id] == nil || m.instance != nil && live.static[*m.instance] == nil {
-					w.t.Fatalf("%s has left group %s, and is back", m.id, id)
+					w.t.Fatalf("%s left group %s but reappeared", m.id, id)
 				}
 			}
 		}
@@ -283,7 +283,7 @@ func (w *world) deactivate(undo int) {
 	w.log = nil
 	w.state.Deactivate()
 	if !w.state.Deadline().IsZero() {
-		w.t.Fatal("a timer is left after Deactivate")
+		w.t.Fatal("a timer is still armed after Deactivate")
 	}
 	clear(w.names)
 	if got, want := dumpDurableState(w.state), dumpDurableState(w.rebuild(slices.Collect(maps.Keys(w.latest)))); got != want {

@@ -51,7 +51,7 @@ func TestRequestsForTheTopicAreNeverForwarded(t *testing.T) {
 			req.SetVersion(version)
 			name, body := fmt.Sprintf("%s v%d", kmsg.NameForKey(key), version), sent.AppendTo(nil)
 			if err := req.ReadFrom(body); err != nil || !s.MayConcern(key, body) {
-				t.Fatalf("%s is not looked into: %v", name, err)
+				t.Fatalf("%s is not inspected: %v", name, err)
 			}
 			ours, theirs := s.Split(req)
 			if here, there := ours.AppendTo(nil), theirs.AppendTo(nil); !hasOurs(here) || hasOther(here) || hasOurs(there) || !hasOther(there) {
@@ -60,11 +60,11 @@ func TestRequestsForTheTopicAreNeverForwarded(t *testing.T) {
 			whole := s.Join(ours, s.ask(ours), theirs.ResponseKind())
 			silent := key == int16(kmsg.DescribeLogDirs) || key == int16(kmsg.ListPartitionReassignments)
 			if hasOurs(whole.AppendTo(nil)) == silent {
-				t.Errorf("%s is answered %+v", name, whole)
+				t.Errorf("%s got response %+v", name, whole)
 			}
 			alters := slices.ContainsFunc([]string{"Alter", "Delete", "CreatePartitions", "Elect"}, func(verb string) bool { return strings.Contains(name, verb) })
 			if alters && !strings.Contains(fmt.Sprintf("%+v", whole), fmt.Sprint("ErrorCode:", kerr.InvalidRequest.Code)) {
-				t.Errorf("%s is not refused: %+v", name, whole)
+				t.Errorf("%s is not rejected: %+v", name, whole)
 			}
 		}
 	}
@@ -78,7 +78,7 @@ func upstreamPage(t *testing.T, topics map[string]int32, req *kmsg.DescribeTopic
 	var cursor kmsg.DescribeTopicPartitionsRequestCursor
 	if req.Cursor != nil {
 		if cursor = *req.Cursor; !asked(cursor.Topic) {
-			t.Fatalf("Kafka refuses the cursor %v for %v", cursor, req.Topics)
+			t.Fatalf("Kafka would reject the cursor %v for %v", cursor, req.Topics)
 		}
 	}
 	resp, space := &kmsg.DescribeTopicPartitionsResponse{}, req.ResponsePartitionLimit

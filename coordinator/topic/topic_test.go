@@ -265,7 +265,7 @@ func TestReadersAtHeadNeverReadStore(t *testing.T) {
 		time.Sleep(2 * followIdleTimeout)
 		synctest.Wait()
 		if s.follower != nil || s.head.bytes > 0 {
-			t.Error("without readers the log is still followed")
+			t.Error("the log is still followed without readers")
 		}
 		s.expectFetch(from(0), "[3] to 4 after 0s")
 	})
@@ -279,7 +279,7 @@ func TestReaderMovesFromStoreToHeadWithoutLosingRecords(t *testing.T) {
 		for next := int64(0); next < many; {
 			for _, r := range recordsOf(t, &s.ask(from(next)).(*kmsg.FetchResponse).Topics[0].Partitions[0]) {
 				if r.Offset != next {
-					t.Fatalf("offset %d in the place of %d", r.Offset, next)
+					t.Fatalf("got offset %d, want %d", r.Offset, next)
 				}
 				next++
 			}
@@ -330,7 +330,7 @@ func TestUnreadResponsesUseBoundedMemory(t *testing.T) {
 				dones = append(dones, done)
 			}
 			if held := s.bufferedBytes.Load(); held > 24<<20 || held < responseBudget {
-				t.Errorf("%s records: 200 replies hold %d bytes", name, held)
+				t.Errorf("%s records: 200 responses hold %d bytes", name, held)
 			}
 			for _, done := range dones {
 				done()
@@ -386,6 +386,6 @@ func TestTopicIDFollowsCluster(t *testing.T) {
 		t.Error("another cluster has the same id")
 	}
 	if s.cluster = 0; s.ID() != [16]byte{} || s.matches("", [16]byte{}) {
-		t.Error("there is an id without a cluster")
+		t.Error("the topic has an id before the cluster is known")
 	}
 }
