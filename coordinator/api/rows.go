@@ -40,7 +40,7 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	9: entry[*kmsg.OffsetFetchRequest, *kmsg.OffsetFetchResponse]{
-		Traits:      Traits{Strategy: Batched, Fetches: true, Intent: "committed offsets"},
+		Traits:      Traits{Strategy: Batched, Fetches: true, Intent: "to fetch offsets"},
 		timeoutCode: kerr.NotCoordinator.Code,
 		group:       func(q *kmsg.OffsetFetchRequest) string { return q.Group },
 		listFrom:    8,
@@ -112,7 +112,7 @@ var rows = map[int16]*row{
 		codes: func(r *kmsg.JoinGroupResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	12: entry[*kmsg.HeartbeatRequest, *kmsg.HeartbeatResponse]{
-		Traits: Traits{Heartbeat: true, Intent: "to stay"},
+		Traits: Traits{Heartbeat: true, Intent: "to send a heartbeat"},
 		group:  func(q *kmsg.HeartbeatRequest) string { return q.Group },
 		codes:  func(r *kmsg.HeartbeatResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
@@ -130,7 +130,7 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	14: entry[*kmsg.SyncGroupRequest, *kmsg.SyncGroupResponse]{
-		Traits:     Traits{Waits: true, Intent: "its partitions"},
+		Traits:     Traits{Waits: true, Intent: "to get its assignment"},
 		group:      func(q *kmsg.SyncGroupRequest) string { return q.Group },
 		shapeError: func(_ *kmsg.SyncGroupRequest, r *kmsg.SyncGroupResponse, _ int16) { r.MemberAssignment = []byte{} },
 		codes:      func(r *kmsg.SyncGroupResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
@@ -234,7 +234,7 @@ var rows = map[int16]*row{
 		codes: func(r *kmsg.OffsetDeleteResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	68: entry[*kmsg.ConsumerGroupHeartbeatRequest, *kmsg.ConsumerGroupHeartbeatResponse]{
-		Traits:      Traits{Heartbeat: true, Intent: "to be a member"},
+		Traits:      Traits{Heartbeat: true, Intent: "to join or send a heartbeat"},
 		timeoutCode: kerr.CoordinatorLoadInProgress.Code,
 		joins: func(q *kmsg.ConsumerGroupHeartbeatRequest) (joins, isNew bool) {
 			return q.MemberEpoch == 0, q.MemberEpoch == 0

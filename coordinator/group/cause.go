@@ -117,20 +117,20 @@ var causeFormats = map[RebalanceReason]string{
 	Joined:             "%s joined",
 	Left:               "%s left",
 	SessionExpired:     "%s sent no heartbeat for %v (session.timeout.ms)",
-	NotRejoined:        "%s did not join again within %v (max.poll.interval.ms or rebalance time-out)",
-	NotSynced:          "%s joined and did not ask for its partitions within %v",
-	NewMemberTimedOut:  "%s was new and waited too long",
-	Resubscribed:       "%s subscribed to other topics",
-	PartitionsRevoked:  "%s gave up partitions, which others get now (cooperative rebalancing)",
-	MetadataChanged:    "%s joined again with other metadata",
-	LeaderRejoined:     "%s joined again as the leader, which it does when the partitions of a topic have changed",
+	NotRejoined:        "%s did not rejoin within %v (max.poll.interval.ms or the rebalance timeout)",
+	NotSynced:          "%s joined but sent no SyncGroup request within %v",
+	NewMemberTimedOut:  "%s timed out while waiting to join",
+	Resubscribed:       "%s subscribed to different topics",
+	PartitionsRevoked:  "%s revoked partitions for reassignment (cooperative rebalancing)",
+	MetadataChanged:    "%s rejoined with different metadata",
+	LeaderRejoined:     "%s rejoined as the group leader, which usually means that a topic's partitions changed",
 	StaticReplaced:     "%s was restarted",
-	GroupFull:          "there was no room for %s (--group-max-size)",
-	AssignmentTooLarge: "%s made an assignment that is too large",
-	CoordinatorChanged: "it had begun when another sidecar was active",
+	GroupFull:          "the group had no capacity for %s (--group-max-size)",
+	AssignmentTooLarge: "%s sent an assignment that is too large",
+	CoordinatorChanged: "the rebalance started under the previous active sidecar",
 	MemberRestarted:    "%s was restarted without leaving the group",
-	NotRevoked:         "%s did not give up partitions within %v (max.poll.interval.ms)",
-	TopicsChanged:      "topics or partitions that it subscribes to have appeared or gone",
+	NotRevoked:         "%s did not revoke partitions within %v (max.poll.interval.ms)",
+	TopicsChanged:      "subscribed topics or partitions were added or removed",
 }
 
 // String returns a human-readable description of the cause.
@@ -141,7 +141,7 @@ func (c Cause) String() string {
 		if m.Reason != "" && c.Why != Joined { // the reasons of new members do not matter
 			name += fmt.Sprintf(" (%q)", m.Reason)
 		} else if m.PollInterval > 0 {
-			name += fmt.Sprintf(" (which had probably not polled for %v, its max.poll.interval.ms)", duration(m.PollInterval))
+			name += fmt.Sprintf(" (probably exceeded max.poll.interval.ms of %v)", duration(m.PollInterval))
 		}
 		names = append(names, name)
 	}
@@ -163,7 +163,8 @@ func (r *Rebalance) Explain() string {
 		parts = append(parts, c.String())
 	}
 	if r.Last != nil && r.LastMillis >= slowJoinMillis {
-		parts = append(parts, fmt.Sprintf("%s was the last to join, after %v", r.Last, time.Duration(r.LastMillis)*time.Millisecond))
+		wait := time.Duration(r.LastMillis) * time.Millisecond
+		parts = append(parts, fmt.Sprintf("%s was the last to join, after %v", r.Last, wait))
 	}
 	return strings.Join(parts, "; ")
 }

@@ -84,11 +84,14 @@ func (c *classicGroup) explainRejection(s *State, req kmsg.Request, on RejectRea
 		return explainProtocolMismatch(join, c.protocolTypeName(), c.supported, len(c.members))
 	case on == RejectSessionTimeout:
 		minTimeout, maxTimeout := s.cfg.MinSessionTimeout, s.cfg.MaxSessionTimeout
-		why = fmt.Sprintf("it asks for session.timeout.ms=%d, and %d to %d are allowed", join.SessionTimeoutMillis, minTimeout.Milliseconds(), maxTimeout.Milliseconds())
+		why = fmt.Sprintf("session.timeout.ms=%d is outside the allowed range of %d to %d",
+			join.SessionTimeoutMillis, minTimeout.Milliseconds(), maxTimeout.Milliseconds())
 		if duration(join.SessionTimeoutMillis) > maxTimeout {
-			return why, fmt.Sprintf("lower that setting of the client, or raise --group-max-session-timeout of the sidecars (now %v)", maxTimeout)
+			return why, fmt.Sprintf("lower the client's session.timeout.ms, "+
+				"or raise --group-max-session-timeout on the sidecars (currently %v)", maxTimeout)
 		}
-		return why, fmt.Sprintf("raise that setting of the client, or lower --group-min-session-timeout of the sidecars (now %v)", minTimeout)
+		return why, fmt.Sprintf("raise the client's session.timeout.ms, "+
+			"or lower --group-min-session-timeout on the sidecars (currently %v)", minTimeout)
 	}
 	return "", ""
 }
@@ -97,20 +100,24 @@ func (c *classicGroup) explainRejection(s *State, req kmsg.Request, on RejectRea
 // members.
 func explainProtocolMismatch(join *kmsg.JoinGroupRequest, protocolType string, supported map[string]int, members int) (why, hint string) {
 	if len(join.Protocols) == 0 || join.ProtocolType == "" {
-		return "it names no assignor", "set its partition.assignment.strategy"
+		return "the client offers no assignor", "set partition.assignment.strategy on the client"
 	}
 	if protocolType != join.ProtocolType {
-		return fmt.Sprintf("its type is %s, and that of the group's members is %s", displayName(join.ProtocolType), displayName(protocolType)), "give one of them another group.id"
+		why = fmt.Sprintf("the client's protocol type is %s, but the group's is %s",
+			displayName(join.ProtocolType), displayName(protocolType))
+		return why, "use a different group.id for each application"
 	}
-	var has, common []string
+	var offered, common []string
 	for _, p := range join.Protocols {
-		has = append(has, displayName(p.Name))
+		offered = append(offered, displayName(p.Name))
 	}
 	for _, name := range slices.Sorted(maps.Keys(supported)) {
 		if supported[name] == members {
 			common = append(common, displayName(name))
 		}
 	}
-	return fmt.Sprintf("its assignor is %s, and that of the group's members is %s", joinNames(has), joinNames(common)),
-		"give all the same partition.assignment.strategy; to change it one by one, first have all list both"
+	why = fmt.Sprintf("the client's assignor is %s, but the group's members use %s",
+		joinNames(offered), joinNames(common))
+	return why, "use the same partition.assignment.strategy on all consumers; " +
+		"to change it in a rolling restart, first list both assignors on every consumer"
 }

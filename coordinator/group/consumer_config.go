@@ -87,7 +87,7 @@ func (s *State) Config(id string) []ConfigEntry {
 // value removes an override. If replace is set, all existing overrides are dropped first.
 func (s *State) MergeConfig(id string, changes map[string]*string, replace bool) (map[string]string, error) {
 	if id == "" || len(id) > maxString {
-		return nil, fmt.Errorf("a group's id has 1 to %d bytes", maxString)
+		return nil, fmt.Errorf("the group id must be 1 to %d bytes long", maxString)
 	}
 	values := map[string]string{}
 	if !replace {
@@ -116,20 +116,23 @@ func (cfg *ConsumerConfig) normalize(name, value string) (string, error) {
 	switch name {
 	case configOffload:
 		if value = strings.ToLower(value); value != "true" && value != "false" {
-			return "", fmt.Errorf("%s is true or false, not %q", name, displayName(value))
+			return "", fmt.Errorf("%s must be true or false, not %q", name, displayName(value))
 		}
 		return value, nil
 	case configSession:
-		minValue, maxValue, flags = cfg.MinSessionTimeout, cfg.MaxSessionTimeout, " (--group-consumer-min-session-timeout and -max-session-timeout of the sidecars)"
+		minValue, maxValue = cfg.MinSessionTimeout, cfg.MaxSessionTimeout
+		flags = " (the sidecars' --group-consumer-min-session-timeout and --group-consumer-max-session-timeout)"
 	case configHeartbeat:
-		minValue, maxValue, flags = cfg.MinHeartbeatInterval, cfg.MaxHeartbeatInterval, " (--group-consumer-min-heartbeat-interval and -max-heartbeat-interval of the sidecars)"
+		minValue, maxValue = cfg.MinHeartbeatInterval, cfg.MaxHeartbeatInterval
+		flags = " (the sidecars' --group-consumer-min-heartbeat-interval and --group-consumer-max-heartbeat-interval)"
 	case configAssignment:
 	default:
-		return "", fmt.Errorf("a group has no configuration %s", displayName(name))
+		return "", fmt.Errorf("unknown group configuration %s", displayName(name))
 	}
 	ms, err := strconv.ParseInt(value, 10, 32)
 	if err != nil || ms < minValue.Milliseconds() || ms > maxValue.Milliseconds() {
-		return "", fmt.Errorf("%s is %d to %d%s, not %q", name, minValue.Milliseconds(), maxValue.Milliseconds(), flags, displayName(value))
+		return "", fmt.Errorf("%s must be between %d and %d%s, not %q",
+			name, minValue.Milliseconds(), maxValue.Milliseconds(), flags, displayName(value))
 	}
 	return strconv.FormatInt(ms, 10), nil
 }

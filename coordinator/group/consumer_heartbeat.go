@@ -76,28 +76,28 @@ func (b *heartbeatRequest) validate(cfg *ConsumerConfig) *rejection {
 	var invalid, hint string
 	switch {
 	case b.MemberID == "" && (b.Version >= 1 || b.MemberEpoch > 0 || b.MemberEpoch == leaveEpoch):
-		invalid = "it names no member id"
+		invalid = "the member id is empty"
 	case b.Group == "":
-		invalid, hint = "it names no group", "set its group.id"
+		invalid, hint = "the group id is empty", "set group.id on the client"
 	case isEmpty(b.InstanceID):
-		invalid, hint = "its instance id is empty", "leave group.instance.id out, or set it"
+		invalid, hint = "the instance id is empty", "remove group.instance.id, or give it a value"
 	case isEmpty(b.RackID):
-		invalid, hint = "its rack is empty", "leave client.rack out, or set it"
+		invalid, hint = "the rack id is empty", "remove client.rack, or give it a value"
 	case joins && b.RebalanceTimeoutMillis == -1:
-		invalid = "it joins without a rebalance time-out"
+		invalid = "a joining member must send a rebalance timeout"
 	case joins && (b.Topics == nil || len(b.Topics) > 0):
-		invalid = "it joins, and does not say that it has no partitions"
+		invalid = "a joining member must send an empty list of owned partitions"
 	case joins && b.SubscribedTopicNames == nil && b.SubscribedTopicRegex == nil:
-		invalid = "it joins without topics or a pattern"
+		invalid = "a joining member must subscribe to topics or a pattern"
 	case b.MemberEpoch == staticLeaveEpoch && b.InstanceID == nil:
-		invalid = "it leaves as a static member, and names no instance id"
+		invalid = "a static member must send its instance id when it leaves"
 	case b.MemberEpoch < staticLeaveEpoch:
-		invalid = fmt.Sprintf("there is no member epoch %d", b.MemberEpoch)
+		invalid = fmt.Sprintf("member epoch %d is invalid", b.MemberEpoch)
 	case long(b.Group) || long(b.MemberID) || long(stringOrEmpty(b.InstanceID)) || long(stringOrEmpty(b.RackID)) || slices.ContainsFunc(b.SubscribedTopicNames, long):
-		invalid = fmt.Sprintf("one of its names is longer than %d bytes", maxString)
+		invalid = fmt.Sprintf("an id or topic name is longer than %d bytes", maxString)
 	case b.ServerAssignor != nil && !slices.Contains(cfg.Assignors, *b.ServerAssignor):
-		return rejectf(errUnsupportedAssignor, "there is no assignor %q", displayName(*b.ServerAssignor)).
-			withHint("set its group.remote.assignor to " + joinNames(cfg.Assignors))
+		return rejectf(errUnsupportedAssignor, "assignor %q is not supported", displayName(*b.ServerAssignor)).
+			withHint("set group.remote.assignor to " + joinNames(cfg.Assignors))
 	default:
 		return nil
 	}
@@ -128,7 +128,7 @@ func (s *State) consumerGroupFor(b *heartbeatRequest) (*consumerGroup, *rejectio
 }
 
 func unknownMember(id string) *rejection {
-	return rejectf(errUnknownMember, "%s is no member of the group", displayName(id))
+	return rejectf(errUnknownMember, "%s is not a member of the group", displayName(id))
 }
 
 // findMember returns the member with this member and instance id (validateConsumerGroupMember).
@@ -143,8 +143,7 @@ func (n *consumerGroup) findMember(id string, instance *string) (*consumerMember
 	case m == nil:
 		return nil, unknownMember(*instance)
 	case m.id != id:
-		return nil, rejectf(errFencedInstance, "another process has joined with its group.instance.id since").
-			withHint("give each process one of its own")
+		return nil, &rejection{errFencedInstance, instanceFenced}
 	default:
 		return m, nil
 	}
@@ -252,7 +251,8 @@ func (n *consumerGroup) senderOf(s *State, b *heartbeatRequest, id string) (*con
 	if b.MemberEpoch != joinEpoch {
 		m, rej := n.findMember(id, b.InstanceID)
 		if rej == nil && b.MemberEpoch != m.epoch && !m.mayUsePreviousEpoch(b) {
-			rej = rejectf(errFencedEpoch, "its epoch is %d, not %d: it must give up its partitions and join again", m.epoch, b.MemberEpoch)
+			rej = rejectf(errFencedEpoch, "the member's epoch is %d, not %d: it must revoke its partitions and rejoin",
+				m.epoch, b.MemberEpoch)
 		}
 		return m, rej
 	}
@@ -262,8 +262,8 @@ func (n *consumerGroup) senderOf(s *State, b *heartbeatRequest, id string) (*con
 	m := n.static[*b.InstanceID]
 	// Unlike Kafka: a static member that was killed can be replaced without having left.
 	if m.id != id && !m.isClassic() && m.epoch != staticLeaveEpoch && !s.hasDisconnected(&m.connectionHistory, n.sessionTimeoutOf(s, m)) {
-		return nil, rejectf(errUnreleasedInstance, "%s has its group.instance.id, and has not left", m.name()).
-			withHint("give each process one of its own")
+		return nil, rejectf(errUnreleasedInstance, "the group.instance.id is still in use by %s", m.name()).
+			withHint(instanceFenced.Hint)
 	}
 	return m, nil
 }
@@ -332,19 +332,19 @@ func (n *consumerGroup) checkLimits(s *State, m *consumerMember, p *profile) *re
 		growth -= m.size()
 	}
 	if m == nil && len(n.byID) >= s.cfg.Consumer.MaxSize {
-		return rejectf(errMaxSize, "the group has as many members as --group-consumer-max-size allows").
-			withHint("stop some, or raise it")
+		return rejectf(errMaxSize, "the group has reached --group-consumer-max-size").
+			withHint("stop some members, or raise the limit")
 	}
 	if rej := n.topics.checkLimits(p.subscription); rej != nil {
 		return rej
 	}
 	switch {
 	case p.size() > maxRecord-2*maxString-16: // Kafka's error for a record that is too large
-		return rejectf(errServer, "its subscription takes more than the 830 KiB that a record has for it").
-			withHint("have it subscribe to fewer topics, or by a pattern")
+		return rejectf(errServer, "the subscription exceeds the limit of 830 KiB").
+			withHint("subscribe to fewer topics, or use a pattern")
 	case growth > 0 && n.bytes+growth > maxMetadataBytes:
-		return rejectf(errMaxSize, "the subscriptions of its members would take more than 32 MiB").
-			withHint("divide them among several groups, or have them subscribe by a pattern")
+		return rejectf(errMaxSize, "the members' subscriptions would exceed 32 MiB").
+			withHint("split the members into several groups, or subscribe with a pattern")
 	}
 	return nil
 }

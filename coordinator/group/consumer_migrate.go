@@ -22,16 +22,19 @@ func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 	if len(c.members) == 0 {
 		return newConsumerGroup(firstEpoch), nil
 	}
-	const stopFirstHint = "stop them first, or choose another group.id"
+	const stopFirstHint = "stop the classic members first, or use a different group.id"
 	switch cfg := &s.cfg.Consumer; {
 	case !cfg.Upgrades:
-		return nil, rejectf(errGroupNotFound, "the group has members of the classic protocol, and --group-consumer-migration-policy allows no upgrade").withHint(stopFirstHint)
+		return nil, rejectf(errGroupNotFound,
+			"the group uses the classic protocol, and --group-consumer-migration-policy does not allow upgrades").
+			withHint(stopFirstHint)
 	case c.protocolTypeName() != consumerType:
-		return nil, rejectf(errGroupNotFound, "the group's members are no consumers, but of the type %s", displayName(c.protocolTypeName())).
-			withHint("choose another group.id")
+		return nil, rejectf(errGroupNotFound,
+			"the group's protocol type is %s, not consumer", displayName(c.protocolTypeName())).
+			withHint("use a different group.id")
 	case len(c.members) > cfg.MaxSize:
 		return nil, rejectf(errGroupNotFound, "the group has more members than --group-consumer-max-size allows").
-			withHint("stop some, or raise it")
+			withHint("stop some members, or raise the limit")
 	}
 	n := newConsumerGroup(max(c.generation, firstEpoch))
 	var members []*consumerMember
@@ -43,10 +46,14 @@ func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 		}
 		metadata, assignment := new(kmsg.NewConsumerMemberMetadata()), kmsg.NewConsumerMemberAssignment()
 		if metadata.ReadFrom(m.protocols[0].metadata) != nil || len(m.assignment) > 0 && assignment.ReadFrom(m.assignment) != nil {
-			return nil, rejectf(errGroupNotFound, "the subscription or assignment of %s, a member of the classic protocol, cannot be read", m.name()).withHint(stopFirstHint)
+			return nil, rejectf(errGroupNotFound,
+				"cannot decode the subscription or assignment of %s, which uses the classic protocol", m.name()).
+				withHint(stopFirstHint)
 		}
 		if len(assignment.UserData) > 0 && !slices.Contains(builtinAssignors, c.protocolName()) {
-			return nil, rejectf(errGroupNotFound, "the group's members have an assignor of their own, %s, whose data would be lost", displayName(c.protocolName())).withHint(stopFirstHint)
+			return nil, rejectf(errGroupNotFound,
+				"the group uses the custom assignor %s, whose user data an upgrade would lose",
+				displayName(c.protocolName())).withHint(stopFirstHint)
 		}
 		p := classicProfile(m.identity, metadata, m.protocols, m.rebalanceTimeout, m.sessionTimeout)
 		if rej := n.checkLimits(s, nil, &p); rej != nil {
@@ -70,7 +77,7 @@ func (n *consumerGroup) inheritAssignments(s *State, members []*consumerMember, 
 	own := func(m *consumerMember, topic string, partitions []int32) {
 		id, known, certain := s.catalog.Watch(topic)
 		if known == 0 && !certain && len(partitions) > 0 { // without the topic id, its partitions could be assigned twice
-			rej = rejectf(errLoading, "the topic %s, which the group's members read, is not known yet", displayName(topic))
+			rej = rejectf(errLoading, "metadata for the assigned topic %s is not loaded yet", displayName(topic))
 		}
 		for _, index := range partitions {
 			if p := (partitionID{id, index}); known > 0 && index >= 0 && n.owners[p] == nil {
@@ -94,8 +101,8 @@ func (n *consumerGroup) inheritAssignments(s *State, members []*consumerMember, 
 			m.target = append(m.target, p.partitionID)
 		}
 		if size > maxTargetBytes {
-			return rejectf(errGroupNotFound, "%s has more partitions than a record holds", m.name()).
-				withHint("start more members of the classic protocol first")
+			return rejectf(errGroupNotFound, "the assignment of %s exceeds the record size limit", m.name()).
+				withHint("start more classic members before upgrading")
 		}
 	}
 	return rej

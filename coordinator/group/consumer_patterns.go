@@ -20,20 +20,22 @@ const (
 
 func checkPattern(pattern string) *rejection {
 	if len(pattern) > maxString {
-		return rejectf(errInvalidPattern, "its pattern is longer than %d bytes", maxString).
-			withHint("shorten it")
+		return rejectf(errInvalidPattern, "the subscription pattern is longer than %d bytes", maxString).
+			withHint("shorten the pattern")
 	}
 	if countNonASCII(pattern) > maxNonASCII {
-		return rejectf(errInvalidPattern, "its pattern has more than %d characters or classes beyond ASCII, which no topic's name has", maxNonASCII).
-			withHint("leave them out")
+		return rejectf(errInvalidPattern,
+			"the subscription pattern has more than %d non-ASCII characters or classes", maxNonASCII).
+			withHint("remove them: topic names are always ASCII")
 	}
 	switch parsed, err := syntax.Parse(pattern, syntax.Perl); {
 	case err != nil:
-		return rejectf(errInvalidPattern, "its pattern is no regular expression of RE2 (%s)", displayName(err.Error())).
-			withHint("correct it")
+		return rejectf(errInvalidPattern,
+			"the subscription pattern is not a valid RE2 regular expression (%s)", displayName(err.Error())).
+			withHint("fix the pattern")
 	case patternSize(parsed) > maxPatternSize:
-		return rejectf(errInvalidPattern, "its pattern repeats too much").
-			withHint("use * or + in the place of counts")
+		return rejectf(errInvalidPattern, "the subscription pattern has too many repetitions").
+			withHint("use * or + instead of repetition counts")
 	}
 	return nil
 }
@@ -126,8 +128,10 @@ func (n *consumerGroup) reportExcessTopics(s *State) {
 	members := n.sortedMembers()
 	name := members[slices.IndexFunc(members, func(m *consumerMember) bool { return m.subscription.pattern != "" })].name()
 	s.eff.Rejections = append(s.eff.Rejections, Rejection{
-		Group: n.group.id, Client: displayName(name.Client), Host: name.Host, Asked: "the topics of its pattern", Error: "NONE", Reason: RejectGroupFull,
-		Why:  fmt.Sprintf("the group's patterns match more than %d topics, and nobody reads the rest", maxGroupTopics),
-		Hint: "divide the topics among several groups",
+		Group: n.group.id, Client: displayName(name.Client), Host: name.Host,
+		Asked: "to subscribe with a pattern", Error: "NONE", Reason: RejectGroupFull,
+		Why: fmt.Sprintf("the group's patterns match more than %d topics, and the rest are not consumed",
+			maxGroupTopics),
+		Hint: "split the topics into several groups",
 	})
 }

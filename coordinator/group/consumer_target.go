@@ -160,9 +160,10 @@ func (n *consumerGroup) assignorName(cfg *ConsumerConfig) string {
 func (n *consumerGroup) reportExcessPartitions(s *State, m *consumerMember, assigned int) {
 	name := m.name()
 	s.eff.Rejections = append(s.eff.Rejections, Rejection{
-		Group: n.group.id, Client: displayName(name.Client), Host: name.Host, Asked: "its partitions", Error: "NONE", Reason: RejectGroupFull,
-		Why:  fmt.Sprintf("it gets only the %d partitions that a record holds, and nobody reads the rest of its share", assigned),
-		Hint: "start more members, or divide the topics among several groups",
+		Group: n.group.id, Client: displayName(name.Client), Host: name.Host,
+		Asked: "to get its assignment", Error: "NONE", Reason: RejectGroupFull,
+		Why:  fmt.Sprintf("only %d of the member's partitions fit in a record, and the rest are not consumed", assigned),
+		Hint: "start more members, or split the topics into several groups",
 	})
 }
 

@@ -146,8 +146,8 @@ func (all *groupTopics) checkLimits(sub *consumerSubscription) *rejection {
 			return rej
 		}
 		if len(all.patterns) >= maxPatterns {
-			return rejectf(errMaxSize, "the group would have more than %d different patterns", maxPatterns).
-				withHint("divide its members among several groups")
+			return rejectf(errMaxSize, "the group would have more than %d distinct patterns", maxPatterns).
+				withHint("split the members into several groups")
 		}
 	}
 	names := len(all.named)
@@ -157,8 +157,8 @@ func (all *groupTopics) checkLimits(sub *consumerSubscription) *rejection {
 		}
 	}
 	if names > maxGroupTopics {
-		return rejectf(errMaxSize, "the group would name more than %d topics", maxGroupTopics).
-			withHint("divide them among several groups")
+		return rejectf(errMaxSize, "the group would subscribe to more than %d topics", maxGroupTopics).
+			withHint("split the topics into several groups")
 	}
 	return nil
 }

@@ -44,7 +44,11 @@ const (
 )
 
 // RejectReasons lists every reason for a rejection.
-var RejectReasons = []RejectReason{RejectAssignor, RejectGroupFull, RejectSessionTimeout, RejectInstanceID, RejectMetadata, RejectPartition, RejectNonMember, RejectFormerMember, RejectGroupType, RejectUpstreamMembers, RejectMemory, RejectTransactions, RejectOther}
+var RejectReasons = []RejectReason{
+	RejectAssignor, RejectGroupFull, RejectSessionTimeout, RejectInstanceID, RejectMetadata, RejectPartition,
+	RejectNonMember, RejectFormerMember, RejectGroupType, RejectUpstreamMembers, RejectMemory, RejectTransactions,
+	RejectOther,
+}
 
 // NewRejection returns a rejection whose explanation is the generic description of the error code.
 func NewRejection(req kmsg.Request, by *Client, code int16, why RejectReason) Rejection {
@@ -61,8 +65,8 @@ func NewRejection(req kmsg.Request, by *Client, code int16, why RejectReason) Re
 
 // RejectionOf reports whether a response rejects its request and, if so, returns the rejection with a generic
 // explanation.
-func RejectionOf(req kmsg.Request, by *Client, response kmsg.Response) (r Rejection, refused bool) {
-	if is := api.TraitsOf(req); is.Intent == "" || is.UpstreamOnly() {
+func RejectionOf(req kmsg.Request, by *Client, response kmsg.Response) (r Rejection, rejected bool) {
+	if traits := api.TraitsOf(req); traits.Intent == "" || traits.UpstreamOnly() {
 		return r, false
 	}
 	code := api.FirstError(response)
@@ -125,7 +129,7 @@ func (s *State) reportRejection(in *Input) {
 		if s.eff.Replies[i].Call != in.Call {
 			continue
 		}
-		if r, refused := RejectionOf(in.Request, &in.Client, s.eff.Replies[i].Response); refused {
+		if r, rejected := RejectionOf(in.Request, &in.Client, s.eff.Replies[i].Response); rejected {
 			s.explain(&r, in, s.eff.Replies[i].Response)
 			s.eff.Rejections = append(s.eff.Rejections, r)
 		}
@@ -150,24 +154,26 @@ func (s *State) explain(r *Rejection, in *Input, response kmsg.Response) {
 	case r.Reason == RejectGroupFull:
 		r.Why, r.Hint = s.problem.Cause, s.problem.Hint
 	case r.Reason == RejectInstanceID:
-		r.Why = "another process has joined with its group.instance.id since"
-		r.Hint = "give each process a group.instance.id of its own; if this one was replaced by the other, stop it"
+		r.Why = instanceFenced.Cause
+		r.Hint = instanceFenced.Hint + "; if the other process replaces this one, stop this one"
 	case r.Reason == RejectMetadata && commit != nil:
-		r.Why = fmt.Sprintf("the metadata that it commits in %s is longer than %d characters", firstRejectedPartition(commit, response), s.cfg.OffsetMetadataMaxSize)
-		r.Hint = "commit less of it, or raise --offset-metadata-max-bytes"
+		r.Why = fmt.Sprintf("the offset metadata for %s is longer than %d characters",
+			firstRejectedPartition(commit, response), s.cfg.OffsetMetadataMaxSize)
+		r.Hint = "commit less metadata, or raise --offset-metadata-max-bytes"
 	case r.Reason == RejectPartition && commit != nil:
-		r.Why = "your Kafka has no " + firstRejectedPartition(commit, response)
-		r.Hint = "see whether the topic was deleted, or has another name"
+		r.Why = "the upstream cluster has no " + firstRejectedPartition(commit, response)
+		r.Hint = "check the topic name, and whether the topic was deleted"
 	case r.Reason == RejectNonMember:
-		r.Why = fmt.Sprintf("the group has members (%d), and it is not one of them", m.info().members)
-		r.Hint = "to set offsets by hand stop the group's consumers first; an application that chooses its partitions itself (assign) needs a group.id of its own"
+		r.Why = fmt.Sprintf("the client is not a member of the group, which has active members (%d)", m.info().members)
+		r.Hint = "to reset offsets, stop the group's consumers first; " +
+			"an application that assigns partitions manually needs its own group.id"
 	case r.Reason == RejectFormerMember:
-		r.Why = "the group has rebalanced without it, and others continue from its last commit"
-		r.Hint = "if that happens often, have it process less at a time (max.poll.records), or raise max.poll.interval.ms and session.timeout.ms"
+		r.Why = "the group rebalanced without this client, and other members resume from its last commit"
+		r.Hint = "if this happens often, lower max.poll.records, or raise max.poll.interval.ms and session.timeout.ms"
 	case r.Error == kerr.InvalidGroupID.Message:
-		r.Why, r.Hint = "it names no group", "set its group.id"
+		r.Why, r.Hint = "the group id is empty", "set group.id on the client"
 	case r.Error == kerr.UnknownServerError.Message && commit == nil && !joins:
-		r.Why, r.Hint = "it asks for more than 64 MiB", "ask for fewer groups or topics at a time"
+		r.Why, r.Hint = "the response would exceed 64 MiB", "request fewer groups or topics at a time"
 	}
 }
 
@@ -187,7 +193,7 @@ func firstRejectedPartition(req *kmsg.OffsetCommitRequest, response kmsg.Respons
 				continue
 			}
 			if req.Version >= 10 {
-				return fmt.Sprintf("partition %d of the topic with the id %x", p.Partition, t.TopicID)
+				return fmt.Sprintf("partition %d of topic id %x", p.Partition, t.TopicID)
 			}
 			return fmt.Sprintf("partition %s-%d", displayName(t.Topic), p.Partition)
 		}
@@ -198,27 +204,34 @@ func firstRejectedPartition(req *kmsg.OffsetCommitRequest, response kmsg.Respons
 // displayName truncates and sanitizes a client-supplied name.
 func displayName(name string) string { return Sanitize(name[:min(len(name), maxReasonBytes)]) }
 
+// instanceFenced explains FENCED_INSTANCE_ID.
+var instanceFenced = Problem{
+	"another process has joined with the same group.instance.id",
+	"give each process a unique group.instance.id",
+}
+
 // The limits on a group's size. A member that would exceed one gets GROUP_MAX_SIZE_REACHED, the only error that conveys
 // this to clients. Java clients treat it as fatal; librdkafka reports it and retries.
 var (
 	limitGroupSize = &Problem{
-		"the group has as many members as --group-max-size allows",
-		"stop some, or raise it",
+		"the group has reached --group-max-size",
+		"stop some members, or raise the limit",
 	}
 	limitMemberNames = &Problem{
-		"the ids and addresses of its members would take more than the 900 KiB that a record holds",
-		"divide them among several groups, or give them shorter client ids",
+		"the members' ids and addresses would exceed the record size limit of 900 KiB",
+		"split the members into several groups, or use shorter client ids",
 	}
 	limitMetadata = &Problem{
-		"the metadata of its members, mostly their topics and partitions, would take more than 32 MiB",
-		"divide them among several groups, or have each subscribe to fewer topics or use one partition.assignment.strategy",
+		"the members' metadata (mostly topics and partitions) would exceed 32 MiB",
+		"split the members into several groups, subscribe to fewer topics, " +
+			"or list only one assignor in partition.assignment.strategy",
 	}
 	limitLeaderMetadata = &Problem{
-		"the metadata of all members, which its leader gets, would take more than 64 MiB",
-		"divide them among several groups, or have each subscribe to fewer topics",
+		"the member metadata sent to the group leader would exceed 64 MiB",
+		"split the members into several groups, or subscribe to fewer topics",
 	}
 	limitAssignment = &Problem{
-		"the partitions that its leader gives to the members take more than the 900 KiB that a record holds",
-		"divide the members, or the topics, among several groups",
+		"the group leader's assignment exceeds the record size limit of 900 KiB",
+		"split the members or topics into several groups",
 	}
 )

@@ -129,7 +129,7 @@ func (s *scriptRunner) directive(d *datadriven.TestData) string {
 		s.ended = nil
 	case "refusals":
 		for _, r := range s.rejected {
-			fmt.Fprintf(&out, "%s %s at %s wanted %s: %s (%s)\n  %s\n  %s\n", r.Group, r.Client, r.Host, r.Asked, r.Error, r.Reason, r.Why, r.Hint)
+			fmt.Fprintf(&out, "%s %s at %s tried %s: %s (%s)\n  %s\n  %s\n", r.Group, r.Client, r.Host, r.Asked, r.Error, r.Reason, r.Why, r.Hint)
 		}
 		s.rejected = nil
 	case "state":
@@ -209,7 +209,7 @@ func (s *scriptRunner) line(line string) Effects {
 func parseRequest(t testing.TB, topics topicTable, text string) kmsg.Request {
 	words := strings.Fields(text)
 	if len(words) < 2 || words[1][0] != 'v' {
-		t.Fatalf("%q is no request", text)
+		t.Fatalf("%q is not a request", text)
 	}
 	version, err := strconv.Atoi(words[1][1:])
 	if err != nil {
@@ -226,7 +226,7 @@ func parseRequest(t testing.TB, topics topicTable, text string) kmsg.Request {
 	req := a.request(words[0], version)
 	req.SetVersion(int16(version))
 	for k := range a.values {
-		t.Fatalf("%q: %s is not known", text, k)
+		t.Fatalf("%q: unknown argument %s", text, k)
 	}
 	return req
 }
@@ -424,7 +424,7 @@ func (a arguments) request(verb string, version int) kmsg.Request {
 		r.Groups = a.list("groups")
 		return r
 	}
-	a.t.Fatalf("unknown verb %s", verb)
+	a.t.Fatalf("unknown command %s", verb)
 	return nil
 }
 

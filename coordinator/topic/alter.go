@@ -11,7 +11,8 @@ import (
 
 var (
 	invalidRequest  = kerr.InvalidRequest.Code
-	readOnlyMessage = Name + " is the sidecars' own log and cannot be altered; for your Kafka's topic of that name, connect to your Kafka"
+	readOnlyMessage = Name + " is served by the sidecars and cannot be altered; " +
+		"to alter the upstream topic, connect to the upstream cluster directly"
 )
 
 func createTopic(_ *call, _ *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {

@@ -173,7 +173,7 @@ func (a *call) scan(partition int32, offset int64, yield func(replicate.StoredRe
 		return kerr.RequestTimedOut.Code
 	}
 	if err := a.log.Read(partition, offset, yield); err != nil {
-		a.warnings.Warn(Name+" cannot be read from the data directory", "err", err)
+		a.warnings.Warn("cannot read "+Name+" from the data directory", "partition", partition, "err", err)
 		return kerr.KafkaStorageError.Code
 	}
 	return 0
