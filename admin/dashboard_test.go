@@ -46,11 +46,11 @@ func getAs(t *testing.T, url string, header ...string) (*http.Response, string) 
 
 // The dashboard is small and self-contained, and never builds HTML from names.
 func TestRootServesDashboardToBrowsersAndIndexToOthers(t *testing.T) {
-	_, pages := serve(t, healthy())
-	if _, body := getAs(t, pages+"/"); !strings.Contains(body, "\n/groups\n") || strings.Contains(body, "<") {
+	_, base := serve(t, healthy())
+	if _, body := getAs(t, base+"/"); !strings.Contains(body, "\n/groups\n") || strings.Contains(body, "<") {
 		t.Errorf("%s", body)
 	}
-	resp, page := getAs(t, pages+"/", "Accept", "text/html,application/xhtml+xml,*/*;q=0.8")
+	resp, page := getAs(t, base+"/", "Accept", "text/html,application/xhtml+xml,*/*;q=0.8")
 	if policy := resp.Header.Get("Content-Security-Policy"); !strings.HasPrefix(policy, "default-src 'none'") || strings.Contains(policy, "unsafe") {
 		t.Errorf("%s", policy)
 	}
@@ -59,9 +59,9 @@ func TestRootServesDashboardToBrowsersAndIndexToOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	size, named := len(page), regexp.MustCompile(`"(/dashboard[^"]+)"`).FindAllStringSubmatch(page, -1)
-	first := map[string]bool{}
-	for _, of := range named {
-		first[of[1]] = true
+	preloaded := map[string]bool{}
+	for _, match := range named {
+		preloaded[match[1]] = true
 	}
 	for _, file := range files {
 		at := "/dashboard/" + file.Name()
@@ -71,30 +71,30 @@ func TestRootServesDashboardToBrowsersAndIndexToOthers(t *testing.T) {
 		case "dashboard.css", "dashboard.js":
 			at = "/" + file.Name()
 		}
-		resp, part := getAs(t, pages+at)
+		resp, part := getAs(t, base+at)
 		if resp.StatusCode != 200 || resp.Header.Get("X-Content-Type-Options") != "nosniff" {
 			t.Errorf("%s: %d %v", at, resp.StatusCode, resp.Header)
 		}
 		size += len(part)
 		for _, other := range regexp.MustCompile(`(?m)^import .* from '(.*)'$`).FindAllStringSubmatch(part, -1) {
-			if first[at] && !first[other[1]] { // otherwise it costs an extra round trip
-				t.Errorf("the page does not name %s, which %s needs", other[1], at)
+			if preloaded[at] && !preloaded[other[1]] { // otherwise it costs an extra round trip
+				t.Errorf("the HTML does not preload %s, which %s imports", other[1], at)
 			}
 		}
 		part = strings.ReplaceAll(part, "http://www.w3.org/2000/svg", "") // an XML namespace, never fetched
 		if found := regexp.MustCompile(`innerHTML|insertAdjacent|document\.write|https?://|@import|url\(`).FindString(part); found != "" {
-			t.Errorf("%s has %s", at, found)
+			t.Errorf("%s contains forbidden %s", at, found)
 		}
 	}
 	if size < 10_000 || size > 70_000 {
-		t.Errorf("%d bytes", size)
+		t.Errorf("the dashboard is %d bytes, want 10,000 to 70,000", size)
 	}
 }
 
 func TestDashboardStreamRejectsOtherOrigins(t *testing.T) {
-	_, pages := serve(t, healthy())
+	_, base := serve(t, healthy())
 	for _, site := range []string{"cross-site", "same-site"} { // for example, another port on this machine
-		if resp, _ := getAs(t, pages+"/live", "Sec-Fetch-Site", site); resp.StatusCode != 403 {
+		if resp, _ := getAs(t, base+"/live", "Sec-Fetch-Site", site); resp.StatusCode != 403 {
 			t.Errorf("%s: %d", site, resp.StatusCode)
 		}
 	}
@@ -110,83 +110,83 @@ func events(t *testing.T, conn net.Conn) <-chan string {
 	if kind := resp.Header.Get("Content-Type"); resp.StatusCode != 200 || kind != "text/event-stream" {
 		t.Errorf("%d %s", resp.StatusCode, kind)
 	}
-	told := make(chan string, 100)
+	stream := make(chan string, 100)
 	go func() {
-		defer close(told)
+		defer close(stream)
 		event := ""
 		for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
 			if name, found := strings.CutPrefix(lines.Text(), "event: "); found {
 				event = name
 			} else if data, found := strings.CutPrefix(lines.Text(), "data: "); found {
-				told <- event + ": " + data
+				stream <- event + ": " + data
 			}
 		}
 	}()
-	return told
+	return stream
 }
 
 func TestDashboardStreamsChangesAndIdlesWithoutViewers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
-		var looks atomic.Int64
-		var worse atomic.Bool
+		var polls atomic.Int64
+		var degraded atomic.Bool
 		probe := healthy()
 		probe.Overview = func() any {
-			looks.Add(1)
-			return map[bool]string{false: "well", true: "worse"}[worse.Load()]
+			polls.Add(1)
+			return map[bool]string{false: "healthy", true: "degraded"}[degraded.Load()]
 		}
 		probe.Groups = func(context.Context) (*coordinator.Reports, error) {
-			if worse.Load() {
-				return nil, errors.New("none is active")
+			if degraded.Load() {
+				return nil, errors.New("no active sidecar")
 			}
 			return &coordinator.Reports{}, nil
 		}
 		s := admin.Serve(nil, l, probe, slog.New(slog.DiscardHandler))
 		defer s.Close()
 		time.Sleep(time.Hour)
-		if n := looks.Load(); n != 0 {
-			t.Errorf("%d looks without a viewer", n)
+		if n := polls.Load(); n != 0 {
+			t.Errorf("%d polls without a viewer", n)
 		}
-		expect := func(told <-chan string, want ...string) {
+		expect := func(stream <-chan string, want ...string) {
 			t.Helper()
 			synctest.Wait()
 			for _, text := range want {
 				select {
-				case got := <-told:
+				case got := <-stream:
 					if !strings.HasPrefix(got, text) {
-						t.Errorf("%s, not %s", got, text)
+						t.Errorf("got event %s, want %s", got, text)
 					}
 				default:
-					t.Errorf("no %s", text)
+					t.Errorf("missing event %s", text)
 				}
 			}
-			if len(told) > 0 {
-				t.Errorf("%s, too", <-told)
+			if len(stream) > 0 {
+				t.Errorf("unexpected event %s", <-stream)
 			}
 		}
 		first, second := l.request(t, "/live"), l.request(t, "/live")
 		defer second.Close()
 		one, other := events(t, first), events(t, second)
-		expect(one, `sidecars: "well"`, `groups: {`)
-		expect(other, `sidecars: "well"`, `groups: {`)
+		expect(one, `sidecars: "healthy"`, `groups: {`)
+		expect(other, `sidecars: "healthy"`, `groups: {`)
 		time.Sleep(9500 * time.Millisecond)
 		expect(one)
-		if n := looks.Load(); n > 10 {
-			t.Errorf("%d looks for two viewers in 10 s", n)
+		if n := polls.Load(); n > 10 {
+			t.Errorf("%d polls for two viewers in 10 s", n)
 		}
-		worse.Store(true)
+		degraded.Store(true)
 		time.Sleep(2 * time.Second)
-		expect(one, `sidecars: "worse"`, `groups: {"error":"none is active"}`)
-		expect(other, `sidecars: "worse"`, `groups: {"error":"none is active"}`)
+		expect(one, `sidecars: "degraded"`, `groups: {"error":"no active sidecar"}`)
+		expect(other, `sidecars: "degraded"`, `groups: {"error":"no active sidecar"}`)
 		time.Sleep(11 * time.Second)
 		expect(one, "alive: ")
 		first.Close()
 		second.Close()
 		synctest.Wait()
-		before := looks.Load()
+		before := polls.Load()
 		time.Sleep(time.Hour)
-		if n := looks.Load() - before; n != 0 {
-			t.Errorf("%d looks after the viewers have gone", n)
+		if n := polls.Load() - before; n != 0 {
+			t.Errorf("%d polls after the last viewer left", n)
 		}
 	})
 }
@@ -194,11 +194,11 @@ func TestDashboardStreamsChangesAndIdlesWithoutViewers(t *testing.T) {
 func TestDashboardDataIsPrefetched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
-		var looks atomic.Int64
+		var polls atomic.Int64
 		probe := healthy()
-		probe.Overview = func() any { return "well" }
+		probe.Overview = func() any { return "healthy" }
 		probe.Groups = func(context.Context) (*coordinator.Reports, error) {
-			looks.Add(1)
+			polls.Add(1)
 			time.Sleep(100 * time.Millisecond)
 			return &coordinator.Reports{}, nil
 		}
@@ -212,16 +212,16 @@ func TestDashboardDataIsPrefetched(t *testing.T) {
 		_, _ = io.Copy(io.Discard, resp.Body)
 		page.Close()
 		time.Sleep(200 * time.Millisecond)
-		began, live := time.Now(), l.request(t, "/live")
-		told := events(t, live)
-		<-told
-		if got := <-told; !strings.HasPrefix(got, "groups: ") || time.Since(began) > 0 || looks.Load() != 1 {
-			t.Errorf("%s after %v, %d looks", got, time.Since(began), looks.Load())
+		start, live := time.Now(), l.request(t, "/live")
+		stream := events(t, live)
+		<-stream
+		if got := <-stream; !strings.HasPrefix(got, "groups: ") || time.Since(start) > 0 || polls.Load() != 1 {
+			t.Errorf("%s after %v, %d polls", got, time.Since(start), polls.Load())
 		}
 		live.Close()
 		time.Sleep(time.Hour)
-		if n := looks.Load(); n > 2 {
-			t.Errorf("%d looks without a viewer", n)
+		if n := polls.Load(); n > 2 {
+			t.Errorf("%d polls without a viewer", n)
 		}
 	})
 }
@@ -246,14 +246,14 @@ func TestDashboardSendsLeastHealthyGroupsFirst(t *testing.T) {
 	defer s.Close()
 	conn := l.request(t, "/live")
 	defer conn.Close()
-	told := events(t, conn)
-	<-told
+	stream := events(t, conn)
+	<-stream
 	var first struct {
 		Groups []coordinator.GroupSummary
 		Counts map[string]int
 		More   int
 	}
-	if text, found := strings.CutPrefix(<-told, "first: "); !found || json.Unmarshal([]byte(text), &first) != nil {
+	if text, found := strings.CutPrefix(<-stream, "first: "); !found || json.Unmarshal([]byte(text), &first) != nil {
 		t.Fatal(text)
 	}
 	var names []string
@@ -269,7 +269,7 @@ func TestDashboardStreamsAreLimitedAndCloseWithServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
 		probe := healthy()
-		probe.Overview = func() any { return "well" }
+		probe.Overview = func() any { return "healthy" }
 		probe.Groups = func(context.Context) (*coordinator.Reports, error) { return &coordinator.Reports{}, nil }
 		s := admin.Serve(nil, l, probe, slog.New(slog.DiscardHandler))
 		var all []<-chan string
@@ -285,13 +285,13 @@ func TestDashboardStreamsAreLimitedAndCloseWithServer(t *testing.T) {
 			t.Errorf("%s", got)
 		}
 		_ = late.Close()
-		began := time.Now()
+		start := time.Now()
 		s.Close()
-		if took := time.Since(began); took >= time.Second {
-			t.Errorf("the end took %v", took)
+		if took := time.Since(start); took >= time.Second {
+			t.Errorf("Close took %v", took)
 		}
-		for _, told := range all {
-			for range told { // until it is closed
+		for _, stream := range all {
+			for range stream { // until it is closed
 			}
 		}
 	})

@@ -1,100 +1,114 @@
 // Entry point: switches between views and manages the event stream.
-import { $, fill, set } from '/dashboard/dom.js'
+import { $, setChildren, setText } from '/dashboard/dom.js'
 import { rowOf, showGroups } from '/dashboard/groups.js'
-import { rebalances, refusals } from '/dashboard/lately.js'
+import { rebalanceItems, rejectionItems } from '/dashboard/events.js'
 import { showSidecars } from '/dashboard/sidecars.js'
 
-let told, groups, failing = '' // the latest events, and the error if groups is stale
+const silenceTimeout = 20000 // ms without an event before the stream counts as lost
+
+let overview, groups // the latest 'sidecars' and 'groups' events
+let groupsError = '' // set while groups is stale
+let openId = null // the group in the detail view
 
 // The group detail view has its own URL. Its modules load lazily, to speed up the first render.
-let open = null
-const one = () => import('/dashboard/one.js')
+const loadDetail = () => import('/dashboard/detail.js')
+const refreshDetail = () => loadDetail().then(detail => detail.refresh())
 
 function route() {
-  const was = open, at = location.hash.match(/^#group=(.*)/)
-  try { open = at && decodeURIComponent(at[1]) } catch { open = null }
-  $('all').hidden = open != null
-  $('one').hidden = open == null
-  document.body.classList.toggle('open', open != null)
-  if (open === was) return
-  one().then(o => o.openGroup(open))
-  entitle()
-  if (open == null) {
-    const r = rowOf(was)
-    r?.isConnected && r.querySelector('a').focus()
+  const previous = openId, match = location.hash.match(/^#group=(.*)/)
+  try { openId = match && decodeURIComponent(match[1]) } catch { openId = null }
+  $('overview').hidden = openId != null
+  $('detail').hidden = openId == null
+  document.body.classList.toggle('detail-open', openId != null)
+  if (openId === previous) return
+  loadDetail().then(detail => detail.openGroup(openId))
+  updateTitle()
+  if (openId == null) {
+    const row = rowOf(previous)
+    if (row?.isConnected) row.querySelector('a').focus()
     return
   }
-  set($('name'), open || '""')
+  setText($('name'), openId || '""')
   $('name').focus()
   scrollTo(0, 0)
 }
 
-const entitle = () => { document.title = (open || $('headline').textContent) + ' – offset-sidecar' }
+function updateTitle() {
+  document.title = (openId || $('headline').textContent) + ' – offset-sidecar'
+}
 
-// The event stream is closed while the tab is hidden, and reconnects until the sidecar is back.
-let stream, again, silent, since, last = new Date()
-const trouble = text => {
-  $('trouble').hidden = !text
-  set($('trouble'), text)
+function showError(text) {
+  $('error').hidden = !text
+  setText($('error'), text)
 }
-function lost(why, wait = 2000) {
+
+function render(data = groups) {
+  showGroups(data, overview)
+  updateTitle()
+}
+
+let stream, reconnectTimer, silenceTimer, disconnectedSince, lastEventAt = new Date()
+
+function onDisconnect(message, retryDelay = 2000) {
   stream?.close()
-  clearTimeout(silent)
-  clearTimeout(again)
-  since ??= last.toLocaleTimeString([], { timeStyle: 'long' })
+  clearTimeout(silenceTimer)
+  clearTimeout(reconnectTimer)
+  disconnectedSince ??= lastEventAt.toLocaleTimeString([], { timeStyle: 'long' })
   document.body.classList.add('stale')
-  trouble(why ?? `This sidecar has not answered since ${since}. Trying again …`)
-  again = setTimeout(connect, wait)
+  showError(message ?? `No response from this sidecar since ${disconnectedSince}. Reconnecting…`)
+  reconnectTimer = setTimeout(connect, retryDelay)
 }
-function show(now = groups) {
-  showGroups(now, told)
-  entitle()
+
+function onSidecars(data) {
+  if (overview && overview.version !== data.version) return location.reload() // the dashboard may have changed too
+  if (disconnectedSince) refreshDetail()
+  disconnectedSince = null
+  overview = data
+  document.body.classList.remove('stale')
+  showError(groupsError)
+  showSidecars(overview, groups?.upstream_offsets)
+  if (groups) render()
 }
+
+function onGroups(data) {
+  groupsError = data.error ? 'Cannot load groups from the active sidecar. Showing the last known state.' : ''
+  showError(groupsError)
+  if (groupsError) {
+    if (!groups) setText($('headline'), 'Group status is unavailable')
+    return
+  }
+  groups = data
+  showSidecars(overview, groups.upstream_offsets)
+  render()
+  loadDetail()
+  setChildren($('rebalances'), rebalanceItems(groups.rebalances, true))
+  $('rejected').hidden = !groups.refusals?.length
+  setChildren($('rejections'), rejectionItems(groups.refusals ?? [], true))
+}
+
+// connect opens the event stream, or closes it while the tab is hidden. It retries until the sidecar is back.
 function connect() {
-  clearTimeout(again)
-  clearTimeout(silent)
+  clearTimeout(reconnectTimer)
+  clearTimeout(silenceTimer)
   stream?.close()
   if (document.hidden) return
   stream = new EventSource('/live')
-  const heard = () => {
-    last = new Date()
-    clearTimeout(silent)
-    silent = setTimeout(lost, 20000)
-  }
-  const on = (event, then) => stream.addEventListener(event, e => {
-    heard()
-    then(JSON.parse(e.data))
+  const on = (name, handler) => stream.addEventListener(name, event => {
+    lastEventAt = new Date()
+    clearTimeout(silenceTimer)
+    silenceTimer = setTimeout(onDisconnect, silenceTimeout)
+    handler(JSON.parse(event.data))
   })
-  silent = setTimeout(lost, 20000)
-  stream.onerror = () => lost()
+  silenceTimer = setTimeout(onDisconnect, silenceTimeout)
+  stream.onerror = () => onDisconnect()
   on('alive', () => { })
-  on('full', () => lost('Too many of these pages are open. Close one; trying again …', 10000))
-  on('sidecars', now => {
-    if (told && told.version !== now.version) return location.reload() // the dashboard may have changed too
-    if (since) one().then(o => o.ask())
-    since = null
-    told = now
-    document.body.classList.remove('stale')
-    trouble(failing)
-    showSidecars(told, groups?.upstream_offsets)
-    if (groups) show()
-  })
-  on('first', now => { if (!groups) show(now) })
-  on('groups', now => {
-    failing = now.error ? 'No sidecar answers for the groups just now: they are shown as they were last known.' : ''
-    trouble(failing)
-    if (failing) return groups || set($('headline'), 'How your groups are is not known just now')
-    groups = now
-    showSidecars(told, groups.upstream_offsets)
-    show()
-    one()
-    fill($('rebalances'), rebalances(groups.rebalances, true))
-    $('refused').hidden = !groups.refusals?.length
-    fill($('refusals'), refusals(groups.refusals ?? [], true))
-  })
+  on('full', () => onDisconnect('Too many dashboards are open for this sidecar. Close one. Retrying…', 10000))
+  on('sidecars', onSidecars)
+  on('first', preview => { if (!groups) render(preview) })
+  on('groups', onGroups)
 }
 
 onhashchange = route
-document.onvisibilitychange = () => { connect(); one().then(o => o.ask()) }
+document.onvisibilitychange = () => { connect(); refreshDetail() }
 route()
 connect()

@@ -1,37 +1,46 @@
 // DOM helpers. Data from the sidecar is inserted as text, never as HTML. The Content-Security-Policy enforces this too.
 export const $ = id => document.getElementById(id)
 
-export const make = (tag, is, ...inside) => {
-  const e = Object.assign(document.createElement(tag), is)
-  e.append(...inside.filter(x => x != null && x !== ''))
-  return e
+// el creates an HTML element. Null and empty children are skipped.
+export function el(tag, props, ...children) {
+  const element = Object.assign(document.createElement(tag), props)
+  element.append(...children.filter(child => child != null && child !== ''))
+  return element
 }
 
-export const draw = (tag, is, ...inside) => {
-  const e = document.createElementNS('http://www.w3.org/2000/svg', tag)
-  for (const [name, value] of Object.entries(is)) e.setAttribute(name, value)
-  e.append(...inside)
-  return e
+// svgEl creates an SVG element.
+export function svgEl(tag, attrs, ...children) {
+  const element = document.createElementNS('http://www.w3.org/2000/svg', tag)
+  for (const [name, value] of Object.entries(attrs)) element.setAttribute(name, value)
+  element.append(...children)
+  return element
 }
 
-export const set = (e, text) => { if (e.textContent !== text) e.textContent = text }
+export function setText(element, text) {
+  if (element.textContent !== text) element.textContent = text
+}
 
-// fill updates e's children to match inside. It keeps unchanged nodes, to preserve focus, selection and screen reader
-// position.
-export function fill(e, inside) {
-  const old = [...e.childNodes], now = [...make('p', {}, ...inside).childNodes]
-  now.forEach((n, i) => {
-    const o = old[i]
-    if (!o) return e.append(n)
-    if (o.nodeName !== n.nodeName) return o.replaceWith(n)
-    if (o.nodeType !== 1) return o.data === n.data || (o.data = n.data)
-    for (const a of new Set([...o.getAttributeNames(), ...n.getAttributeNames()])) {
-      if (o.getAttribute(a) === n.getAttribute(a) || a === 'open' || o.dateTime && a === 'title') continue // keep expanded details and tooltips
-      if (a === 'style') o.style.cssText = n.style.cssText
-      else n.hasAttribute(a) ? o.setAttribute(a, n.getAttribute(a)) : o.removeAttribute(a)
+// setChildren updates parent's children to match children. It keeps unchanged nodes, to preserve focus, selection and
+// screen reader position.
+export function setChildren(parent, children) {
+  const oldNodes = [...parent.childNodes], newNodes = [...el('p', {}, ...children).childNodes]
+  newNodes.forEach((node, i) => {
+    const old = oldNodes[i]
+    if (!old) return parent.append(node)
+    if (old.nodeName !== node.nodeName) return old.replaceWith(node)
+    if (old.nodeType !== Node.ELEMENT_NODE) {
+      if (old.data !== node.data) old.data = node.data
+      return
     }
-    o.onclick = n.onclick
-    fill(o, n.childNodes)
+    for (const name of new Set([...old.getAttributeNames(), ...node.getAttributeNames()])) {
+      if (old.getAttribute(name) === node.getAttribute(name)) continue
+      if (name === 'open' || old.dateTime && name === 'title') continue // keep expanded details and tooltips
+      if (name === 'style') old.style.cssText = node.style.cssText
+      else if (node.hasAttribute(name)) old.setAttribute(name, node.getAttribute(name))
+      else old.removeAttribute(name)
+    }
+    old.onclick = node.onclick
+    setChildren(old, node.childNodes)
   })
-  old.slice(now.length).forEach(o => o.remove())
+  oldNodes.slice(newNodes.length).forEach(old => old.remove())
 }

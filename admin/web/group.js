@@ -1,53 +1,90 @@
-// Renders one group: status, advice, partitions, members and refused clients.
-import { make } from '/dashboard/dom.js'
-import { rebalances, refusals } from '/dashboard/lately.js'
-import { badge, count, number, part, rank, span, time, worst } from '/dashboard/words.js'
+// Renders one group: status, advice, partitions, members and rejected requests.
+import { el } from '/dashboard/dom.js'
+import { rebalanceItems, rejectionItems } from '/dashboard/events.js'
+import { badge, barWidth, count, duration, number, rank, time, worst } from '/dashboard/format.js'
 
-const mostPartitions = 1000 // per topic
+const maxPartitions = 1000 // per topic
 
-const section = (title, ...inside) => [make('h3', {}, title), ...inside]
-const list = (title, all) => all?.length ? section(title, make('ul', { className: 'who' }, ...all.map(x => make('li', {}, x)))) : []
+const section = (title, ...children) => [el('h3', {}, title), ...children]
+const listItems = lines => lines.map(line => el('li', {}, line))
+const listSection = (title, lines) => lines?.length ? section(title, el('ul', { className: 'list' }, ...listItems(lines))) : []
+// swatch renders the colour of the member with index i, or an empty box for no member.
+const swatch = i => el('i', { className: i == null ? 'unassigned' : 'colour' + i % 12 })
 
-// about renders the summary at the top.
-export function about(g) {
+// groupSummary renders the status, summary and advice of a group's report.
+export function groupSummary(g) {
   const out = []
-  if (g.status) out.push(make('p', { className: 'how' }, badge(g.status), ' ', g.status_since ? time(g.status_since, true) : '', g.status_why && ' · ' + g.status_why))
-  out.push(make('p', {}, g.summary))
-  if (g.advice?.length) out.push(make('div', { className: 'todo' }, make('b', {}, 'What to do'), make('ul', {}, ...g.advice.map(a => make('li', {}, a)))))
-  return out
-}
-
-// parts renders the group's members, partitions and recent events.
-export function parts(g) {
-  const owner = new Map(), topics = new Map(), out = []
-  g.members?.forEach((m, i) => m.partitions?.forEach(t => t.partitions?.forEach(p => owner.set(t.topic + '/' + p, i))))
-  for (const o of g.offsets ?? []) topics.has(o.topic) ? topics.get(o.topic).push(o) : topics.set(o.topic, [o])
-  const highest = Math.max(...(g.offsets ?? []).map(o => o.lag ?? 0), 0) // one scale, so that bars are comparable
-  for (const [name, offsets] of [...topics].sort(([, a], [, b]) => rank(worst(a.map(o => o.status))) - rank(worst(b.map(o => o.status))))) out.push(...topic(g, name, offsets, owner, highest))
-  if (g.refusals?.length) out.push(...section('Refused', make('ul', { className: 'refusals' }, ...refusals(g.refusals))))
-  if (g.notes?.length) out.push(...section('Members', make('ul', { className: 'who members' }, ...g.notes.map((n, i) => make('li', {}, make('i', { className: colour(i) }), make('span', {}, n))))))
-  out.push(...list('Offsets in open transactions', g.open_transactions), ...list('Who commits', g.committers))
-  if (g.home !== 'upstream') out.push(...section('Last rebalances', make('ol', { className: 'line' }, ...rebalances(g.rebalances))))
-  return out
-}
-
-const colour = i => i == null ? 'free' : 'o' + i % 12
-
-function topic(g, name, offsets, owner, highest) {
-  const lag = offsets.reduce((n, o) => o.lag == null ? n : n + o.lag, null), known = offsets.some(o => o.status)
-  const head = [['Partition', 'at'], ['Status', 'how', !known], ['Lag', 'n lag'], ['Behind', 'n'], ['Offset', 'n wide'], ['End', 'n wide'], ['Committed', 'n wide'], ['Member', 'whose']]
-  const row = o => {
-    const i = owner.get(o.topic + '/' + o.partition), m = g.members?.[i]
-    const cells = [o.partition, known && make('span', {}, badge(o.status), ' ', rank(o.status) < rank('moving') && o.status_since ? make('small', {}, time(o.status_since, true)) : ''), number(o.lag), span(o.behind_seconds && Math.round(o.behind_seconds)), number(o.offset), number(o.end), time(o.committed),
-      make('span', { title: m?.member ?? '' }, make('i', { className: colour(i) }), m ? m.instance || m.client_id || m.member : 'none')]
-    const tds = cells.map((x, i) => make('td', { className: head[i][1], role: 'cell' }, x === false ? '' : x))
-    tds[2].style.setProperty('--part', part(o.lag, highest))
-    return make('tr', { role: 'row' }, ...tds.filter((_, i) => !head[i][2]))
+  if (g.status) {
+    out.push(el('p', { className: 'health' },
+      badge(g.status), ' ', g.status_since ? time(g.status_since, true) : '', g.status_why && ' · ' + g.status_why))
   }
-  const bad = o => Math.min(rank(o.status), rank('behind')) // unhealthy partitions first; the rest keep their order
-  const out = section(make('span', {}, name, ' ', lag == null ? '' : make('span', { className: 'soft' }, `lag\u00a0${number(lag)}`)), make('table', { className: 'partitions', role: 'table', ariaLabel: 'Partitions of ' + name },
-    make('thead', { role: 'rowgroup' }, make('tr', { role: 'row' }, ...head.filter(h => !h[2]).map(([h, c]) => make('th', { scope: 'col', role: 'columnheader', className: c }, h)))),
-    make('tbody', { role: 'rowgroup' }, ...offsets.toSorted((a, b) => bad(a) - bad(b)).slice(0, mostPartitions).map(row))))
-  if (offsets.length > mostPartitions) out.push(make('p', {}, `and ${count(offsets.length - mostPartitions, 'more partition')}`))
+  out.push(el('p', {}, g.summary))
+  if (g.advice?.length) {
+    out.push(el('div', { className: 'advice' }, el('b', {}, 'What to do'), el('ul', {}, ...listItems(g.advice))))
+  }
+  return out
+}
+
+// groupSections renders the group's partitions, members and recent events.
+export function groupSections(g) {
+  const owners = new Map(), topics = new Map(), out = [] // owners maps topic/partition to a member's index
+  g.members?.forEach((m, i) => m.partitions?.forEach(t => t.partitions?.forEach(p => owners.set(t.topic + '/' + p, i))))
+  for (const o of g.offsets ?? []) {
+    if (!topics.has(o.topic)) topics.set(o.topic, [])
+    topics.get(o.topic).push(o)
+  }
+  const maxLag = Math.max(...(g.offsets ?? []).map(o => o.lag ?? 0), 0) // one scale, so that bars are comparable
+  const worstRank = offsets => rank(worst(offsets.map(o => o.status)))
+  for (const [name, offsets] of [...topics].sort(([, a], [, b]) => worstRank(a) - worstRank(b))) {
+    out.push(...topicSection(g, name, offsets, owners, maxLag))
+  }
+  if (g.refusals?.length) {
+    out.push(...section('Rejected requests', el('ul', { className: 'rejections' }, ...rejectionItems(g.refusals))))
+  }
+  if (g.notes?.length) {
+    const items = g.notes.map((note, i) => el('li', {}, swatch(i), el('span', {}, note)))
+    out.push(...section('Members', el('ul', { className: 'list members' }, ...items)))
+  }
+  out.push(...listSection('Offsets in open transactions', g.open_transactions))
+  out.push(...listSection('Committing clients', g.committers))
+  if (g.home !== 'upstream') {
+    out.push(...section('Recent rebalances', el('ol', { className: 'timeline' }, ...rebalanceItems(g.rebalances))))
+  }
+  return out
+}
+
+function topicSection(g, name, offsets, owners, maxLag) {
+  const statusCell = o => el('span', {}, badge(o.status), ' ',
+    rank(o.status) < rank('moving') && o.status_since ? el('small', {}, time(o.status_since, true)) : '')
+  const memberCell = o => {
+    const i = owners.get(o.topic + '/' + o.partition), m = g.members?.[i]
+    return el('span', { title: m?.member ?? '' }, swatch(i), m ? m.instance || m.client_id || m.member : 'none')
+  }
+  const columns = [ // heading, class, content
+    ['Partition', 'partition', o => o.partition],
+    ...offsets.some(o => o.status) ? [['Status', 'health', statusCell]] : [],
+    ['Lag', 'num lag', o => number(o.lag)],
+    ['Behind', 'num', o => duration(o.behind_seconds && Math.round(o.behind_seconds))],
+    ['Offset', 'num wide', o => number(o.offset)],
+    ['End', 'num wide', o => number(o.end)],
+    ['Committed', 'num wide', o => time(o.committed)],
+    ['Member', 'member', memberCell],
+  ]
+  const row = o => {
+    const cells = columns.map(([, className, content]) => el('td', { className, role: 'cell' }, content(o)))
+    const tr = el('tr', { role: 'row' }, ...cells)
+    tr.querySelector('.lag').style.setProperty('--bar-width', barWidth(o.lag, maxLag))
+    return tr
+  }
+  const order = o => Math.min(rank(o.status), rank('behind')) // unhealthy partitions first; the rest keep their order
+  const rows = offsets.toSorted((a, b) => order(a) - order(b)).slice(0, maxPartitions).map(row)
+  const headings = columns.map(([text, className]) => el('th', { scope: 'col', role: 'columnheader', className }, text))
+  const lag = offsets.reduce((n, o) => o.lag == null ? n : n + o.lag, null)
+  const out = section(
+    el('span', {}, name, ' ', lag == null ? '' : el('span', { className: 'muted' }, `lag\u00a0${number(lag)}`)),
+    el('table', { className: 'partitions', role: 'table', ariaLabel: 'Partitions of ' + name },
+      el('thead', { role: 'rowgroup' }, el('tr', { role: 'row' }, ...headings)),
+      el('tbody', { role: 'rowgroup' }, ...rows)))
+  if (offsets.length > maxPartitions) out.push(el('p', {}, `and ${count(offsets.length - maxPartitions, 'more partition')}`))
   return out
 }

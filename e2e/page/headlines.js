@@ -1,5 +1,5 @@
-// Prints what a page says first, as JSON: the headline, and the line below it.
-// node headlines.js URL…
+// Prints each dashboard's headline and the line below it, as JSON.
+// Usage: node headlines.js URL…
 const { chromium } = require('playwright-core')
 const { execFileSync } = require('node:child_process')
 
@@ -12,7 +12,7 @@ const executablePath = process.env.CHROMIUM || execFileSync('sh', ['-c', 'comman
     for (const url of process.argv.slice(2)) {
       const page = await browser.newPage({ viewport: { width: 400, height: 900 } })
       await page.goto(url)
-      await page.waitForSelector('#rebalances li') // the groups have been told
+      await page.waitForSelector('#rebalances li') // the groups have arrived
       all.push({ headline: await page.textContent('h1'), below: await page.textContent('summary') })
       await page.close()
     }

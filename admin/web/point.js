@@ -1,0 +1,66 @@
+// Shows a group's offsets at a point in time, and the command that resets the group to them.
+import { $, el, setChildren } from '/dashboard/dom.js'
+import { ago, count, date, number } from '/dashboard/format.js'
+
+const maxPartitions = 200
+
+const note = text => el('p', { className: 'muted' }, text)
+
+// cliTime formats a time for the CLI, in local time with the zone offset.
+function cliTime(at) {
+  const zone = -new Date(at).getTimezoneOffset(), pad = n => String(Math.trunc(Math.abs(n))).padStart(2, '0')
+  return new Date(at + zone * 60e3).toISOString().slice(0, 19) + (zone < 0 ? '-' : '+') + pad(zone / 60) + ':' + pad(zone % 60)
+}
+
+const command = (text, caption) => el('div', { className: 'command' },
+  el('p', {}, caption),
+  el('code', {}, ...text.split(' ').flatMap((word, i) => [i ? ' ' : '', el('span', {}, word)])),
+  el('button', { type: 'button', onclick: copy }, 'Copy'))
+
+async function copy({ target: button }) {
+  const code = button.previousSibling
+  try {
+    await navigator.clipboard.writeText(code.textContent)
+    button.textContent = 'Copied'
+    setTimeout(() => { button.textContent = 'Copy' }, 2000)
+  } catch { // no clipboard access: select the text for manual copying
+    getSelection().selectAllChildren(code)
+  }
+}
+
+// showPoint renders a point of the lag history: its time, lag and offsets, and the reset command. members is the
+// current member count, rebalances are those near that time, and unpin is set if the point is pinned.
+export function showPoint(point, { members, rebalances, unpin }) {
+  if (!point) {
+    return setChildren($('point'),
+      [note('Hover over the chart or use the arrow keys to see past offsets and the command that restores them.')])
+  }
+  const known = point.partitions.filter(p => p.offset != null)
+  const out = [
+    el('p', {}, el('b', {}, date(point.at)), `, ${ago(point.at)}: `,
+      el('b', {}, point.lag == null ? 'lag unknown' : `lag ${number(point.lag)}`), ' · ',
+      unpin ? el('button', { type: 'button', className: 'muted', onclick: unpin }, 'unpin (Esc)')
+        : el('span', { className: 'muted' }, 'click to pin')),
+    ...rebalances.map(text => el('p', { className: 'warn' }, '▼ ' + text)),
+  ]
+  if (point.undo && known.length) {
+    const [prefix, group] = point.undo, at = cliTime(point.at)
+    const warning = members > 0 ? ` (stop the group's ${count(members, 'member')} first)` : ''
+    out.push(command(`${prefix} ${at} ${group}`, 'Preview a reset to this point:'),
+      command(`${prefix} ${at} --execute ${group}`, `Reset the offsets${warning}:`))
+  }
+  const offsetItem = p => el('li', {}, el('span', { className: 'muted' }, p.partition + ': '), number(p.offset))
+  const topics = [...Map.groupBy(known, p => p.topic)].map(([topic, partitions]) =>
+    el('div', {}, el('b', {}, topic), el('ul', {}, ...partitions.slice(0, maxPartitions).map(offsetItem))))
+  if (topics.length) {
+    out.push(el('details', { open: known.length <= 60 },
+      el('summary', {}, `Offsets at this point (${count(known.length, 'partition')})`), ...topics))
+  }
+  const missing = point.partitions.length - known.length
+  if (!known.length) {
+    out.push(note('No offsets are known for this point: the group had not committed yet, or its history has expired.'))
+  } else if (missing) {
+    out.push(note(`No offset is known for ${count(missing, 'other partition')}, which the command leaves unchanged.`))
+  }
+  setChildren($('point'), out)
+}
