@@ -47,7 +47,7 @@ func (s *Server) registerActions(mux *http.ServeMux) {
 		group := r.FormValue("group")
 		d, err := time.ParseDuration(r.FormValue("for"))
 		if !r.Form.Has("group") || err != nil || d <= 0 {
-			http.Error(w, "needs group=GROUP and for=TIME, such as 60s", http.StatusBadRequest)
+			http.Error(w, "group=GROUP and for=DURATION (such as 60s) are required", http.StatusBadRequest)
 			return
 		}
 		text, err := do.Trace(group, d)
@@ -64,7 +64,7 @@ func (s *Server) registerActions(mux *http.ServeMux) {
 		}
 		s.logAction(r)
 		do.Shutdown()
-		_, _ = io.WriteString(w, "the sidecar ends when its clients have gone\n")
+		_, _ = io.WriteString(w, "shutting down after clients disconnect\n")
 	})
 }
 
@@ -72,7 +72,7 @@ func (s *Server) registerActions(mux *http.ServeMux) {
 func (s *Server) requireActionHeader(act http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get(ActionHeader) == "" {
-			http.Error(w, "a request that changes something needs the header "+ActionHeader+", with any value", http.StatusForbidden)
+			http.Error(w, "this request requires the "+ActionHeader+" header, with any value", http.StatusForbidden)
 			return
 		}
 		s.logAction(r)
@@ -82,7 +82,7 @@ func (s *Server) requireActionHeader(act http.HandlerFunc) http.Handler {
 
 // logAction logs a state-changing request and its sender.
 func (s *Server) logAction(r *http.Request) {
-	s.logger.Info("asked at --admin", "request", r.Method+" "+r.URL.Path, "from", r.RemoteAddr, "by", r.UserAgent())
+	s.logger.Info("admin request received", "request", r.Method+" "+r.URL.Path, "from", r.RemoteAddr, "by", r.UserAgent())
 }
 
 // shutdown handles POST /shutdown. The response is sent only when the shutdown is complete, so the connection is
@@ -111,9 +111,14 @@ func (s *Server) FinishShutdown(failed error) {
 }
 
 func writeShutdownResponse(conn net.Conn, failed error) {
-	answer := http.Response{StatusCode: http.StatusOK, ProtoMajor: 1, ProtoMinor: 1, Close: true, ContentLength: -1, Body: io.NopCloser(strings.NewReader("stopped\n"))}
+	status, body := http.StatusOK, "stopped"
 	if failed != nil {
-		answer.StatusCode, answer.Body = http.StatusInternalServerError, io.NopCloser(strings.NewReader(failed.Error()+"\n"))
+		status, body = http.StatusInternalServerError, failed.Error()
 	}
-	_ = errors.Join(conn.SetDeadline(time.Now().Add(shutdownResponseTimeout)), answer.Write(conn), conn.Close()) // the client may have disconnected
+	resp := http.Response{
+		StatusCode: status, ProtoMajor: 1, ProtoMinor: 1, Close: true, ContentLength: -1,
+		Body: io.NopCloser(strings.NewReader(body + "\n")),
+	}
+	// Errors are ignored, because the client may have disconnected.
+	_ = errors.Join(conn.SetDeadline(time.Now().Add(shutdownResponseTimeout)), resp.Write(conn), conn.Close())
 }

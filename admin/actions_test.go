@@ -34,24 +34,24 @@ func post(t *testing.T, url string, header ...string) (int, string) {
 func TestActionsRejectForgedRequests(t *testing.T) {
 	probe, done := healthy(), 0
 	probe.Actions = admin.Actions{Quit: true, Shutdown: func() { done++ }, Handover: func(context.Context) (string, error) { done++; return "", nil }}
-	_, pages := serve(t, probe)
-	for _, page := range []string{"/handover", "/shutdown"} {
-		if code, body := post(t, pages+page); code != 403 || !strings.Contains(body, admin.ActionHeader) {
-			t.Errorf("%s without the header: %d %s", page, code, body)
+	_, base := serve(t, probe)
+	for _, route := range []string{"/handover", "/shutdown"} {
+		if code, body := post(t, base+route); code != 403 || !strings.Contains(body, admin.ActionHeader) {
+			t.Errorf("%s without the header: %d %s", route, code, body)
 		}
 	}
-	for _, page := range []string{"/handover", "/shutdown", "/quitquitquit"} {
-		if code, body := post(t, pages+page, admin.ActionHeader, "a", "Origin", "http://web.example"); code != 403 {
-			t.Errorf("%s from a web page: %d %s", page, code, body)
+	for _, route := range []string{"/handover", "/shutdown", "/quitquitquit"} {
+		if code, body := post(t, base+route, admin.ActionHeader, "a", "Origin", "http://web.example"); code != 403 {
+			t.Errorf("%s from a web page: %d %s", route, code, body)
 		}
-		if code, body := get(t, pages+page); code != 405 {
-			t.Errorf("GET %s: %d %s", page, code, body)
+		if code, body := get(t, base+route); code != 405 {
+			t.Errorf("GET %s: %d %s", route, code, body)
 		}
 	}
 	if done != 0 {
-		t.Errorf("%d of them were done", done)
+		t.Errorf("%d forged requests were executed", done)
 	}
-	if code, body := post(t, pages+"/quitquitquit"); code != 200 || done != 1 {
+	if code, body := post(t, base+"/quitquitquit"); code != 200 || done != 1 {
 		t.Errorf("/quitquitquit: %d %s", code, body)
 	}
 }
@@ -60,12 +60,12 @@ func TestHandoverReportsItsResult(t *testing.T) {
 	probe := healthy()
 	var failed error
 	probe.Actions.Handover = func(context.Context) (string, error) { return "done", failed }
-	_, pages := serve(t, probe)
-	if code, body := post(t, pages+"/handover", admin.ActionHeader, "a"); code != 200 || body != "done\n" {
+	_, base := serve(t, probe)
+	if code, body := post(t, base+"/handover", admin.ActionHeader, "a"); code != 200 || body != "done\n" {
 		t.Errorf("%d %s", code, body)
 	}
-	failed = errors.New("nobody leads")
-	if code, body := post(t, pages+"/handover", admin.ActionHeader, "a"); code != 503 || body != "nobody leads\n" {
+	failed = errors.New("no leader")
+	if code, body := post(t, base+"/handover", admin.ActionHeader, "a"); code != 503 || body != "no leader\n" {
 		t.Errorf("%d %s", code, body)
 	}
 }
@@ -76,11 +76,11 @@ func TestShutdownRespondsWhenComplete(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		probe, asked := healthy(), make(chan struct{})
-		probe.Actions.Shutdown = func() { close(asked) }
+		probe, requested := healthy(), make(chan struct{})
+		probe.Actions.Shutdown = func() { close(requested) }
 		s := admin.Serve(nil, l, probe, slog.New(slog.DiscardHandler))
 		go func() {
-			<-asked
+			<-requested
 			s.Close()
 			s.FinishShutdown(failed)
 		}()

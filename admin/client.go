@@ -26,8 +26,8 @@ func Fetch(url string) ([]byte, error) {
 }
 
 // FetchJSON fetches a path from the sidecar at addr and decodes the JSON response.
-func FetchJSON(addr, page string, into any) error {
-	body, err := Fetch("http://" + addr + page)
+func FetchJSON(addr, path string, into any) error {
+	body, err := Fetch("http://" + addr + path)
 	if err != nil {
 		return err
 	}

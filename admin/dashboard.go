@@ -90,14 +90,14 @@ type feed struct {
 func (s *feed) poll(ctx context.Context) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	began := time.Now()
-	if began.Before(s.next) || ctx.Err() != nil {
+	start := time.Now()
+	if start.Before(s.next) || ctx.Err() != nil {
 		return s.text
 	}
 	ctx, cancel := context.WithTimeout(ctx, groupsTimeout)
 	defer cancel()
 	value, err := s.load(ctx)
-	delay := pollCostFactor * time.Since(began)
+	delay := pollCostFactor * time.Since(start)
 	if err != nil { // the time was spent waiting, not working, so do not back off
 		value, delay = map[string]string{"error": err.Error()}, 0
 	}
@@ -125,20 +125,21 @@ type groupsPreview struct {
 
 // newGroupsPreview selects the previewRows least healthy groups, in the dashboard's order.
 func newGroupsPreview(all *coordinator.Reports) groupsPreview {
-	first := groupsPreview{*all, map[string]int{}}
-	first.Groups = make([]coordinator.GroupSummary, 0, previewRows)
+	preview := groupsPreview{*all, map[string]int{}}
+	preview.Groups = make([]coordinator.GroupSummary, 0, previewRows)
 	for i := range all.Groups {
-		first.Counts[all.Groups[i].Trouble()]++
+		preview.Counts[all.Groups[i].Trouble()]++
 	}
-	for badness := coordinator.MaxSeverity; len(first.Groups) < previewRows; badness-- { // terminates: there are more than previewRows groups
+	// The loop ends because there are more than previewRows groups.
+	for severity := coordinator.MaxSeverity; len(preview.Groups) < previewRows; severity-- {
 		for i := range all.Groups {
-			if all.Groups[i].Severity() == badness && len(first.Groups) < previewRows {
-				first.Groups = append(first.Groups, all.Groups[i])
+			if all.Groups[i].Severity() == severity && len(preview.Groups) < previewRows {
+				preview.Groups = append(preview.Groups, all.Groups[i])
 			}
 		}
 	}
-	first.More += len(all.Groups) - previewRows
-	return first
+	preview.More += len(all.Groups) - previewRows
+	return preview
 }
 
 // prefetch polls the feeds while the browser is still loading the dashboard.
@@ -171,7 +172,7 @@ func (s *Server) dropCachedFeeds() {
 func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 	// Other origins could not read the stream, but could use up the viewer slots.
 	if site := r.Header.Get("Sec-Fetch-Site"); site != "" && site != "same-origin" && site != "none" {
-		http.Error(w, "only for the page at / here", http.StatusForbidden)
+		http.Error(w, "/live does not accept cross-origin requests", http.StatusForbidden)
 		return
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
@@ -199,8 +200,8 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 			if bytes.Equal(current, seen[i]) {
 				continue
 			}
-			if first := f.lastPreview(); seen[i] == nil && first != nil {
-				if !send("first", first) || !s.waitConnected(r, time.After(previewDelay)) {
+			if preview := f.lastPreview(); seen[i] == nil && preview != nil {
+				if !send("first", preview) || !s.waitConnected(r, time.After(previewDelay)) {
 					return
 				}
 			}
@@ -221,7 +222,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// waitConnected waits for until. It returns false if the viewer disconnects or the server shuts down first.
+// waitConnected waits for until. It returns false if the viewer disconnects or the server shuts down preview.
 func (s *Server) waitConnected(r *http.Request, until <-chan time.Time) bool {
 	select {
 	case <-until:

@@ -51,7 +51,7 @@ func (s *Server) showGroup(w http.ResponseWriter, r *http.Request) {
 // groupParam returns the group id from the path or the query. If there is none, it responds with 400 and returns false.
 func groupParam(w http.ResponseWriter, r *http.Request) (id string, ok bool) {
 	if id = cmp.Or(r.PathValue("group"), r.URL.Query().Get("group")); id == "" && !r.URL.Query().Has("group") { // "" is a valid group id
-		http.Error(w, "name a group, as in /groups/orders", http.StatusBadRequest)
+		http.Error(w, "a group is required, as in /groups/orders", http.StatusBadRequest)
 		return "", false
 	}
 	return id, true
@@ -67,11 +67,11 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, value any, err 
 	case r.URL.Query().Get("format") == "json" || strings.Contains(r.Header.Get("Accept"), "application/json"):
 		writeJSON(w, http.StatusOK, value)
 	default:
-		var page bytes.Buffer
-		text(&page)
+		var body bytes.Buffer
+		text(&body)
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		w.Header().Set("Cache-Control", "no-store")
-		_, _ = w.Write(page.Bytes())
+		_, _ = w.Write(body.Bytes())
 	}
 }
 
@@ -100,7 +100,7 @@ func worstFirst(all []coordinator.GroupSummary) []coordinator.GroupSummary {
 // WriteGroups writes a table of groups, least healthy first. It adds a REFUSED column if any group has refused clients.
 func WriteGroups(w io.Writer, all *coordinator.Reports) error {
 	if len(all.Groups) == 0 {
-		_, err := fmt.Fprintln(w, "There are no groups yet. One appears as soon as a consumer uses it through a sidecar.")
+		_, err := fmt.Fprintln(w, "There are no groups yet. A group appears when a consumer uses it through a sidecar.")
 		return err
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -119,7 +119,9 @@ func WriteGroups(w io.Writer, all *coordinator.Reports) error {
 			state += "/consumer"
 		}
 		members, partitions := int64(g.Members), int64(g.Offsets)
-		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", abbreviate(g.Group), state, cmp.Or(g.Status, "-"), formatOptional(&members), formatOptional(&partitions), formatOptional(g.Lag), formatSeconds(g.Behind), formatOwner(g.Home, g.Reason), FormatTime(g.LastRebalance))
+		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s",
+			abbreviate(g.Group), state, cmp.Or(g.Status, "-"), formatOptional(&members), formatOptional(&partitions),
+			formatOptional(g.Lag), formatSeconds(g.Behind), formatOwner(g.Home, g.Reason), FormatTime(g.LastRebalance))
 		if g.Refused != nil {
 			phrase.Fprintf(t, "\t%s", g.Refused.Summary())
 		}
@@ -159,10 +161,10 @@ func WriteExplanation(w io.Writer, r *coordinator.Report) {
 	for _, f := range r.Refusals {
 		refusals = append(refusals, FormatTime(f.At)+"  "+f.String())
 	}
-	section("Refused", refusals)
+	section("Rejected requests", refusals)
 	section("Offsets in open transactions", r.Open)
 	section("Members", r.Notes)
-	section("Who commits", r.Committers)
+	section("Committing clients", r.Committers)
 	if r.Home == group.Upstream.String() {
 		return
 	}
@@ -171,15 +173,17 @@ func WriteExplanation(w io.Writer, r *coordinator.Report) {
 		text := fmt.Sprintf("%s  %s %d", FormatTime(b.Ended), generationLabel(b.Type), b.Generation)
 		switch b.Outcome {
 		case group.Emptied:
-			text += ", without members"
+			text += ", no members left"
 		case group.Interrupted:
-			text += ", cut short by the next"
+			text += ", interrupted by the next rebalance"
 		default:
 			text += fmt.Sprintf(", members: %d", b.Members)
 		}
-		rebalances = append(rebalances, fmt.Sprintf("%s, after %v: %s", text, b.Ended.Sub(b.Began).Round(10*time.Millisecond), b.Explain()))
+		took := b.Ended.Sub(b.Began).Round(10 * time.Millisecond)
+		rebalances = append(rebalances, fmt.Sprintf("%s, took %v: %s", text, took, b.Explain()))
 	}
-	section("Last rebalances", append(rebalances, "Rebalances and refusals before "+FormatTime(r.ActiveSince)+", when this coordinator became active, may be in another sidecar's log."))
+	section("Recent rebalances", append(rebalances, "This coordinator became active at "+FormatTime(r.ActiveSince)+
+		". Earlier rebalances and rejections may be in another sidecar's log."))
 	if r.Sidecars != "" {
 		section("Sidecars", []string{r.Sidecars})
 	}
@@ -202,7 +206,7 @@ func describeConsumerType(all []group.MemberDescription) string {
 		}
 	}
 	if classic > 0 {
-		text += ", with " + phrase.Quantity(classic, "member") + " of the classic protocol"
+		text += ", with " + phrase.Quantity(classic, "member") + " using the classic protocol"
 	}
 	return text
 }
@@ -211,7 +215,7 @@ func describeConsumerType(all []group.MemberDescription) string {
 func WriteGroup(w io.Writer, r *coordinator.Report) error {
 	state := cmp.Or(r.State, "-")
 	if r.Occupied {
-		state = "not served; 'groups explain' says why"
+		state = "not served (see 'groups explain')"
 	}
 	if !r.Since.IsZero() {
 		state += " since " + FormatTime(r.Since)
@@ -220,7 +224,8 @@ func WriteGroup(w io.Writer, r *coordinator.Report) error {
 	if !r.StatusSince.IsZero() {
 		status += " since " + FormatTime(r.StatusSince)
 	}
-	phrase.Fprintf(w, "group       %s\nstatus      %s\nstate       %s\n%-11s %d\nprotocol    %s\nhome        %s\n", phrase.Group(r.Group), status, state, generationLabel(r.Type), r.Generation,
+	phrase.Fprintf(w, "group       %s\nstatus      %s\nstate       %s\n%-11s %d\nprotocol    %s\nhome        %s\n",
+		phrase.Group(r.Group), status, state, generationLabel(r.Type), r.Generation,
 		cmp.Or(strings.TrimSpace(r.ProtocolType+" "+r.Protocol), "none"), formatOwner(r.Home, r.Reason))
 	if r.Type == group.ConsumerType {
 		phrase.Fprintf(w, "type        %s\n", describeConsumerType(r.Members))
@@ -234,14 +239,14 @@ func WriteGroup(w io.Writer, r *coordinator.Report) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	owners := map[string]string{}
 	if len(r.Members) > 0 {
-		fmt.Fprintln(t, "\nMEMBER\tCLIENT\tHOST\tDOES\tLAST HEARD OF\tPARTITIONS")
+		fmt.Fprintln(t, "\nMEMBER\tCLIENT\tHOST\tACTIVITY\tLAST SEEN\tPARTITIONS")
 	}
 	for _, m := range r.Members {
 		partitions := 0
-		for _, of := range m.Partitions {
-			partitions += len(of.Partitions)
-			for _, p := range of.Partitions {
-				owners[fmt.Sprintf("%s/%d", of.Topic, p)] = m.ID
+		for _, topic := range m.Partitions {
+			partitions += len(topic.Partitions)
+			for _, p := range topic.Partitions {
+				owners[fmt.Sprintf("%s/%d", topic.Topic, p)] = m.ID
 			}
 		}
 		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%d\n", m.ID, m.Client, m.Host, m.Doing, FormatTime(m.Heard), partitions)
@@ -250,7 +255,9 @@ func WriteGroup(w io.Writer, r *coordinator.Report) error {
 		fmt.Fprintln(t, "\nTOPIC\tPARTITION\tOFFSET\tEND\tLAG\tBEHIND\tCOMMITTED\tMEMBER\tSTATUS")
 	}
 	for _, o := range r.Offsets {
-		phrase.Fprintf(t, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", o.Topic, o.Partition, formatOptional(&o.Offset), formatOptional(o.End), formatOptional(o.Lag), formatSeconds(o.Behind), FormatTime(o.Committed),
+		phrase.Fprintf(t, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
+			o.Topic, o.Partition, formatOptional(&o.Offset), formatOptional(o.End), formatOptional(o.Lag),
+			formatSeconds(o.Behind), FormatTime(o.Committed),
 			cmp.Or(owners[fmt.Sprintf("%s/%d", o.Topic, o.Partition)], "-"), cmp.Or(o.Status, "-"))
 	}
 	return t.Flush()

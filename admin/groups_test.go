@@ -34,24 +34,24 @@ func TestGroupsAreServedAsTextOrJSON(t *testing.T) {
 		r.Explain()
 		return r, nil
 	}
-	_, pages := serve(t, probe)
+	_, base := serve(t, probe)
 	for _, path := range []string{"/groups/a/b", "/groups/?group=a%2Fb"} {
-		code, body := get(t, pages+path)
+		code, body := get(t, base+path)
 		if text := strings.Join(strings.Fields(body), " "); code != 200 || !strings.Contains(text, "t 1 7 9 2 - - m") ||
-			!strings.Contains(text, "generation 3, members: 2, after 2s: evil?[2J at h left") || !strings.Contains(text, "no topic gone refused "+admin.FormatTime(at)+" d at h, 2 times: why") {
+			!strings.Contains(text, "generation 3, members: 2, took 2s: evil?[2J at h left") || !strings.Contains(text, "no topic gone refused "+admin.FormatTime(at)+" d at h, 2 times: why") {
 			t.Errorf("%s: %d %s", path, code, body)
 		}
 	}
-	if code, body := get(t, pages+"/groups"); code != 200 || !strings.Contains(body, "a/b") || strings.Contains(body, "{") {
+	if code, body := get(t, base+"/groups"); code != 200 || !strings.Contains(body, "a/b") || strings.Contains(body, "{") {
 		t.Errorf("%d %s", code, body)
 	}
-	if code, body := get(t, pages+"/groups?format=json"); code != 200 || !strings.Contains(body, `"group": "a/b"`) {
+	if code, body := get(t, base+"/groups?format=json"); code != 200 || !strings.Contains(body, `"group": "a/b"`) {
 		t.Errorf("%d %s", code, body)
 	}
-	if code, body := get(t, pages+"/groups/nope"); code != 404 || !strings.Contains(body, `no such group: "nope"`) {
+	if code, body := get(t, base+"/groups/nope"); code != 404 || !strings.Contains(body, `no such group: "nope"`) {
 		t.Errorf("%d %s", code, body)
 	}
-	req, _ := http.NewRequest("GET", pages+"/groups/a/b", nil)
+	req, _ := http.NewRequest("GET", base+"/groups/a/b", nil)
 	req.Header.Set("Accept", "application/json")
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
@@ -74,7 +74,7 @@ func TestMixedProtocolGroupShowsClassicMemberCount(t *testing.T) {
 		t.Fatal(err)
 	}
 	admin.WriteExplanation(&text, r)
-	for _, want := range []string{"\nepoch       5\n", "consumer (KIP-848), with 1 member of the classic protocol", "generation 3", "epoch 4"} {
+	for _, want := range []string{"\nepoch       5\n", "consumer (KIP-848), with 1 member using the classic protocol", "generation 3", "epoch 4"} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("%q is missing in:\n%s", want, &text)
 		}
@@ -88,14 +88,14 @@ func TestHistoryListsNewestCommitFirst(t *testing.T) {
 			{Topic: "t", Partition: 1, Offset: -1, At: at}, {Topic: "t", Partition: 1, Offset: 7, At: at.Add(-time.Hour)}, {Topic: "u", Partition: 1, Offset: 8, At: at.Add(-time.Hour)},
 		}}, nil
 	}
-	_, pages := serve(t, probe)
+	_, base := serve(t, probe)
 	for query, want := range map[string]string{
 		"?topic=t&partition=1": "t 1 deleted | t 1 7",
 		"?since=" + at.Add(-time.Minute).UTC().Format(time.RFC3339): "t 1 deleted",
 		"?topic=v":     "",
 		"?partition=x": "",
 	} {
-		code, body := get(t, pages+"/history/a/b"+query)
+		code, body := get(t, base+"/history/a/b"+query)
 		var rows []string
 		for line := range strings.Lines(body) {
 			if f := strings.Fields(line); code == 200 && len(f) >= 5 && f[0] != "COMMITTED" && f[0] != "There" {
@@ -114,18 +114,18 @@ func TestLagHistoryDefaultsToLastHour(t *testing.T) {
 		if id != "a/b" {
 			return nil, fmt.Errorf("%w: %q", admin.ErrNoGroup, id)
 		}
-		return &coordinator.LagHistory{Group: fmt.Sprint(until.Sub(since), step), Moments: []time.Time{until, until}, Lag: []*int64{nil, &lag}, Trouble: "no broker answers"}, nil
+		return &coordinator.LagHistory{Group: fmt.Sprint(until.Sub(since), step), Moments: []time.Time{until, until}, Lag: []*int64{nil, &lag}, Trouble: "no broker is reachable"}, nil
 	}
-	_, pages := serve(t, probe)
+	_, base := serve(t, probe)
 	for query, want := range map[string]string{
 		"a/b?format=json": `"group": "1h0m0s 1m0s"`,
 		"?group=a%2Fb&format=json&since=2026-01-31T00:00:00Z&until=2026-02-01T00:00:00Z&step=20m": `"group": "24h0m0s 20m0s"`,
-		"a/b": "42\n\nYour Kafka does not say where all logs ended: no broker answers",
+		"a/b": "42\n\nSome past end offsets are unavailable from the upstream cluster: no broker is reachable",
 		"a/b?since=2026-01-31T00:00:00Z&until=2026-01-30T00:00:00Z": "since must be before until",
 		"a/b?step=x": "invalid duration",
 		"nope":       "no such group",
 	} {
-		if code, body := get(t, pages+"/lag/"+query); !strings.Contains(body, want) || (code == 200) != (strings.Contains(want, "42") || strings.Contains(want, `"`)) {
+		if code, body := get(t, base+"/lag/"+query); !strings.Contains(body, want) || (code == 200) != (strings.Contains(want, "42") || strings.Contains(want, `"`)) {
 			t.Errorf("%s: %d %s", query, code, body)
 		}
 	}
@@ -156,7 +156,7 @@ func TestUnhealthyGroupsAreListedFirst(t *testing.T) {
 	for id, status := range map[string]string{"b": "moving", "c": "stalled", "d": "idle", "e": "unread"} {
 		all.Groups = append(all.Groups, coordinator.GroupSummary{Summary: group.Summary{Group: id, State: "Stable"}, Home: "here", Status: status})
 	}
-	f := coordinator.Refused{Rejection: group.Rejection{Client: "app", Host: "10.0.0.1", Why: "its session.timeout.ms is 1s"}, Count: 7}
+	f := coordinator.Refused{Rejection: group.Rejection{Client: "app", Host: "10.0.0.1", Why: "session.timeout.ms is 1s"}, Count: 7}
 	all.Groups = append(all.Groups, coordinator.GroupSummary{Summary: group.Summary{Group: "f", State: coordinator.DeadState}, Home: "here", Refused: &f})
 	var out strings.Builder
 	if err := admin.WriteGroups(&out, all); err != nil {
@@ -166,16 +166,16 @@ func TestUnhealthyGroupsAreListedFirst(t *testing.T) {
 	for line := range strings.Lines(out.String()) {
 		names.WriteString(strings.Fields(line)[0] + " ")
 	}
-	if text := strings.Join(strings.Fields(out.String()), " "); names.String() != "GROUP f c e b d " || !strings.Contains(text, "f - - 0 0 - - here - app at 10.0.0.1, 7 times: its session.timeout.ms is 1s c Stable") {
+	if text := strings.Join(strings.Fields(out.String()), " "); names.String() != "GROUP f c e b d " || !strings.Contains(text, "f - - 0 0 - - here - app at 10.0.0.1, 7 times: session.timeout.ms is 1s c Stable") {
 		t.Error(out.String())
 	}
 }
 
 func TestGroupsAreUnavailableWithoutActiveSidecar(t *testing.T) {
 	probe := healthy()
-	probe.Groups = func(context.Context) (*coordinator.Reports, error) { return nil, errors.New("none is active") }
-	_, pages := serve(t, probe)
-	if code, body := get(t, pages+"/groups"); code != 503 || !strings.Contains(body, "none is active") {
+	probe.Groups = func(context.Context) (*coordinator.Reports, error) { return nil, errors.New("no active sidecar") }
+	_, base := serve(t, probe)
+	if code, body := get(t, base+"/groups"); code != 503 || !strings.Contains(body, "no active sidecar") {
 		t.Errorf("%d %s", code, body)
 	}
 }

@@ -104,9 +104,9 @@ func Serve(health, admin net.Listener, probe Probe, logger *slog.Logger) *Server
 	return s
 }
 
-func newServer(pages http.Handler) *http.Server {
+func newServer(handler http.Handler) *http.Server {
 	return &http.Server{
-		Handler: pages, ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
+		Handler: handler, ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug), // do not log noise from port scanners
 	}
 }
@@ -114,7 +114,7 @@ func newServer(pages http.Handler) *http.Server {
 // serve runs one server until Close.
 func (s *Server) serve(server *http.Server, l net.Listener) {
 	if err := server.Serve(&limitListener{Listener: l, slots: make(chan struct{}, MaxConnections)}); !errors.Is(err, http.ErrServerClosed) {
-		s.logger.Error("HTTP server ended", "addr", l.Addr().String(), "err", err)
+		s.logger.Error("HTTP server failed", "addr", l.Addr().String(), "err", err)
 	}
 }
 
@@ -165,8 +165,8 @@ func (s *Server) showCommandLine(w http.ResponseWriter, _ *http.Request) {
 }
 
 // index returns a handler that lists the given routes.
-func index(pages ...string) http.Handler {
-	text := "offset-sidecar has these pages here:\n\n" + strings.Join(pages, "\n") + "\n"
+func index(routes ...string) http.Handler {
+	text := "offset-sidecar endpoints:\n\n" + strings.Join(routes, "\n") + "\n"
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, text) })
 }
 
@@ -178,7 +178,7 @@ func (s *Server) checkAlive() Check {
 	select {
 	case s.alive <- struct{}{}:
 	case <-timeout.C:
-		check.Detail = "an earlier check has not returned"
+		check.Detail = "the previous liveness check is still running"
 		return check
 	}
 	done := make(chan error, 1)
@@ -192,7 +192,7 @@ func (s *Server) checkAlive() Check {
 			check.Detail = err.Error()
 		}
 	case <-timeout.C:
-		check.Detail = "no answer within " + aliveTimeout.String()
+		check.Detail = "no response within " + aliveTimeout.String()
 	}
 	return check
 }
@@ -225,16 +225,16 @@ func writeJSON(w http.ResponseWriter, code int, value any) {
 
 // onlyLoopback rejects requests whose Host is not a loopback name. Without it, DNS rebinding would let any web page act
 // as a local client.
-func onlyLoopback(pages http.Handler) http.Handler {
+func onlyLoopback(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host := r.Host
 		if h, _, err := net.SplitHostPort(host); err == nil {
 			host = h
 		}
 		if ip := net.ParseIP(strings.Trim(host, "[]")); host != "localhost" && (ip == nil || !ip.IsLoopback()) {
-			http.Error(w, "the admin pages answer only for a loopback host name", http.StatusForbidden)
+			http.Error(w, "the Host header must be localhost or a loopback address", http.StatusForbidden)
 			return
 		}
-		pages.ServeHTTP(w, r)
+		handler.ServeHTTP(w, r)
 	})
 }

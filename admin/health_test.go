@@ -18,7 +18,7 @@ import (
 )
 
 // serve starts both servers on ephemeral ports and returns their addresses.
-func serve(t *testing.T, probe admin.Probe) (health, pages string) {
+func serve(t *testing.T, probe admin.Probe) (health, base string) {
 	t.Helper()
 	var listeners [2]net.Listener
 	for i := range listeners {
@@ -99,9 +99,9 @@ func TestFailedCriticalCheckMakesSidecarUnready(t *testing.T) {
 
 func TestLivezFailsForAWedgedProcessOnly(t *testing.T) {
 	probe := healthy()
-	probe.Alive = func() error { return errors.New("the loop has ended") }
+	probe.Alive = func() error { return errors.New("the event loop has stopped") }
 	health, _ := serve(t, probe)
-	if code, body := get(t, health+"/livez"); code != 503 || !strings.Contains(body, "the loop has ended") {
+	if code, body := get(t, health+"/livez"); code != 503 || !strings.Contains(body, "the event loop has stopped") {
 		t.Errorf("%d %s", code, body)
 	}
 }
@@ -114,9 +114,9 @@ func TestLivezAnswersWhileItsCheckHangs(t *testing.T) {
 		probe.Alive = func() error { calls++; <-release; return nil }
 		s := admin.Serve(nil, nil, probe, slog.New(slog.DiscardHandler))
 		for range 3 {
-			began := time.Now()
-			if check := s.CheckAlive(); check.OK || time.Since(began) != 2*time.Second {
-				t.Errorf("%+v after %v", check, time.Since(began))
+			start := time.Now()
+			if check := s.CheckAlive(); check.OK || time.Since(start) != 2*time.Second {
+				t.Errorf("%+v after %v", check, time.Since(start))
 			}
 		}
 		close(release)
@@ -128,17 +128,17 @@ func TestLivezAnswersWhileItsCheckHangs(t *testing.T) {
 }
 
 func TestAdminServerAcceptsOnlyLoopbackHosts(t *testing.T) {
-	_, pages := serve(t, healthy())
-	if code, body := get(t, pages+"/status"); code != 200 || !strings.Contains(body, `"term": 3`) {
+	_, base := serve(t, healthy())
+	if code, body := get(t, base+"/status"); code != 200 || !strings.Contains(body, `"term": 3`) {
 		t.Errorf("%d %s", code, body)
 	}
-	if code, body := get(t, pages+"/members"); code != 200 || !strings.Contains(body, `"two"`) {
+	if code, body := get(t, base+"/members"); code != 200 || !strings.Contains(body, `"two"`) {
 		t.Errorf("%d %s", code, body)
 	}
-	if code, _ := get(t, pages+"/debug/pprof/goroutine?debug=1"); code != 200 {
+	if code, _ := get(t, base+"/debug/pprof/goroutine?debug=1"); code != 200 {
 		t.Errorf("pprof: %d", code)
 	}
-	req, _ := http.NewRequest("GET", pages+"/status", nil)
+	req, _ := http.NewRequest("GET", base+"/status", nil)
 	req.Host = "evil.example:19091"
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
@@ -146,6 +146,6 @@ func TestAdminServerAcceptsOnlyLoopbackHosts(t *testing.T) {
 	}
 	resp.Body.Close()
 	if resp.StatusCode != 403 {
-		t.Errorf("rebound name: %d", resp.StatusCode)
+		t.Errorf("DNS-rebound host name: %d", resp.StatusCode)
 	}
 }

@@ -38,22 +38,22 @@ func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), groupsTimeout)
 	defer cancel()
-	past, err := s.probe.History(ctx, id)
+	history, err := s.probe.History(ctx, id)
 	if err == nil {
-		past.Filter(query.Get("topic"), int32(partition), since)
+		history.Filter(query.Get("topic"), int32(partition), since)
 	}
-	s.respond(w, r, past, err, func(w io.Writer) { _ = WriteHistory(w, past) })
+	s.respond(w, r, history, err, func(w io.Writer) { _ = WriteHistory(w, history) })
 }
 
 // WriteHistory writes a group's commit history as a table.
-func WriteHistory(w io.Writer, past *coordinator.CommitHistory) error {
-	if len(past.Commits) == 0 {
-		_, err := fmt.Fprintln(w, "There is no such commit, or it is too long ago.")
+func WriteHistory(w io.Writer, history *coordinator.CommitHistory) error {
+	if len(history.Commits) == 0 {
+		_, err := fmt.Fprintln(w, "There are no matching commits. Older commits may have expired from the history.")
 		return err
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "COMMITTED\tTOPIC\tPARTITION\tOFFSET\tMETADATA")
-	for _, c := range past.Commits[:min(len(past.Commits), maxHistoryRows)] {
+	for _, c := range history.Commits[:min(len(history.Commits), maxHistoryRows)] {
 		offset, metadata := fmt.Sprint(c.Offset), ""
 		if c.Metadata != "" {
 			metadata = abbreviate(c.Metadata)
@@ -63,7 +63,7 @@ func WriteHistory(w io.Writer, past *coordinator.CommitHistory) error {
 		}
 		phrase.Fprintf(t, "%s\t%s\t%d\t%s\t%s\n", FormatTime(c.At), c.Topic, c.Partition, offset, metadata)
 	}
-	if more := len(past.Commits) - maxHistoryRows + past.More; more > 0 && len(past.Commits) > maxHistoryRows {
+	if more := len(history.Commits) - maxHistoryRows + history.More; more > 0 && len(history.Commits) > maxHistoryRows {
 		phrase.Fprintf(t, "and %d more\n", more)
 	}
 	return t.Flush()

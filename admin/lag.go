@@ -53,12 +53,12 @@ func parseTimeParam(text string, fallback time.Time) (time.Time, error) {
 // writeLagHistory writes a group's lag over time as a table, oldest first.
 func writeLagHistory(w io.Writer, c *coordinator.LagHistory) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "AT\tLAG")
+	fmt.Fprintln(t, "TIME\tLAG")
 	for i, at := range c.Moments {
 		phrase.Fprintf(t, "%s\t%s\n", FormatTime(at), formatOptional(c.Lag[i]))
 	}
 	_ = t.Flush()
 	if c.Trouble != "" {
-		phrase.Fprintf(w, "\nYour Kafka does not say where all logs ended: %s\n", c.Trouble)
+		phrase.Fprintf(w, "\nSome past end offsets are unavailable from the upstream cluster: %s\n", c.Trouble)
 	}
 }

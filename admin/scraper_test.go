@@ -52,7 +52,7 @@ func TestScrapersThatHangAreCutOff(t *testing.T) {
 		for range admin.MaxConnections {
 			defer l.request(t, "/metrics").Close()
 		}
-		began := time.Now()
+		start := time.Now()
 		probe := l.request(t, "/livez")
 		defer probe.Close()
 		resp, err := http.ReadResponse(bufio.NewReader(probe), nil)
@@ -60,7 +60,7 @@ func TestScrapersThatHangAreCutOff(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = resp.Body.Close()
-		if took := time.Since(began); resp.StatusCode != 200 || took > 31*time.Second {
+		if took := time.Since(start); resp.StatusCode != 200 || took > 31*time.Second {
 			t.Errorf("status %d after %v", resp.StatusCode, took)
 		}
 	})
