@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 
 // Acks selects the replicas that must store an entry before the client gets a response (--commit-acks).
@@ -86,4 +87,8 @@ type Security struct {
 	// them.
 	Token    string
 	Insecure bool
+}
+
+func (s Security) peerSecurity() peer.Security {
+	return peer.Security{CertFile: s.CertFile, KeyFile: s.KeyFile, CAFile: s.CAFile, Token: s.Token, Insecure: s.Insecure}
 }

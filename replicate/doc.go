@@ -32,7 +32,7 @@
 // # Clustering
 //
 //	gossip.go            member discovery (serf)
-//	peer.go              one port for raft, forwarded requests and status; handshake in hello.go and auth.go
+//	package peer         one authenticated port for raft (raftstream.go), forwarded requests and status
 //	membership.go        starts and stops the replica (replica.go) as the node's role changes
 //	membership_watch.go  tracks the other members and publishes this node's tags
 //	bootstrap.go         creates a new cluster

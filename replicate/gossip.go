@@ -218,6 +218,9 @@ func openGossipWith(c ClusterConfig, node, peerAddr string, tags func() map[stri
 // serfConfig binds the gossip port and returns the serf configuration.
 func (g *gossip) serfConfig() (*serf.Config, error) {
 	keys := gossipKeys(g.cluster.Security)
+	if err := validateKeys(keys); err != nil {
+		return nil, err
+	}
 	logger := log.New(&gossipLog{g: g}, "", 0)
 	m := memberlist.DefaultLANConfig()
 	m.Logger, m.LogOutput = logger, nil

@@ -1,10 +1,13 @@
 package replicate
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -443,5 +446,22 @@ func TestPeerAddressesArePersisted(t *testing.T) {
 	hooks.saveAddresses(want)
 	if got := newStoreHooks(s.Local(), nil, nil).loadAddresses(); !slices.Equal(got, want) {
 		t.Error(got)
+	}
+}
+
+func TestGossipNetworkErrorsAreNotRefusals(t *testing.T) {
+	timeout := &net.OpError{Op: "read", Net: "tcp", Err: os.ErrDeadlineExceeded}
+	for line, want := range map[string]string{
+		"failed to receive: " + timeout.Error():                                    "gossip connection timed out",
+		"failed to receive and remove the stream label header: " + timeout.Error(): "gossip connection timed out",
+		"failed to receive: " + io.ErrUnexpectedEOF.Error():                        "gossip connection closed",
+		"failed to receive: no installed keys could decrypt the message":           "refused",
+	} {
+		var log bytes.Buffer
+		g := &gossip{log: slog.New(slog.NewTextHandler(&log, nil))}
+		_, _ = (&gossipLog{g}).Write([]byte("[ERR] memberlist: " + line + " from=127.0.0.1:1\n"))
+		if !strings.Contains(log.String(), want) || (g.rejections.Load() == 1) != (want == "refused") {
+			t.Errorf("%s: %d refusals, log: %s", line, g.rejections.Load(), &log)
+		}
 	}
 }

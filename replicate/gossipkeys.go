@@ -2,10 +2,12 @@ package replicate
 
 import (
 	"bytes"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 
 // gossipKeys returns the configured keyring or, if it is empty, a key derived from the join token.
@@ -13,7 +15,17 @@ func gossipKeys(s Security) [][]byte {
 	if len(s.Keyring) > 0 || s.Token == "" {
 		return s.Keyring
 	}
-	return [][]byte{gossipKey(s.Token)}
+	return [][]byte{peer.GossipKey(s.Token)}
+}
+
+// validateKeys checks the length of each key.
+func validateKeys(keys [][]byte) error {
+	for i, key := range keys {
+		if n := len(key); n != 16 && n != 24 && n != 32 {
+			return fmt.Errorf("--gossip-key-file: key %d has %d bytes; AES takes 16, 24 or 32 (in base64: 24, 32 or 44 characters)", i+1, n)
+		}
+	}
+	return nil
 }
 
 // reloadKeysLoop updates ring when the keys change. If they cannot be read, it keeps the previous keys.

@@ -3,6 +3,7 @@ package replicate
 import (
 	"errors"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -59,5 +60,15 @@ func TestGossipKeysRotateWithoutRestart(t *testing.T) {
 	await("refusal of the old key", func() bool { return stranger.lastJoinError() != "" })
 	if n := log.count("previous gossip keys"); n != 2 || slices.ContainsFunc(a.members(), func(m gossipMember) bool { return m.ID == "d" }) {
 		t.Errorf("%d complaints, members %v", n, a.members())
+	}
+}
+
+func TestKeyOfWrongLengthIsRejected(t *testing.T) {
+	if err := validateKeys([][]byte{make([]byte, 16), make([]byte, 24), make([]byte, 32)}); err != nil {
+		t.Error(err)
+	}
+	err := validateKeys([][]byte{make([]byte, 16), make([]byte, 20)})
+	if want := "--gossip-key-file: key 2 has 20 bytes"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
 	}
 }

@@ -2,12 +2,14 @@ package replicate
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net"
 	"slices"
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 
 // Roles of a sidecar in its cluster.
@@ -68,15 +70,17 @@ func (n *Node) Announce(active bool, term uint64) {
 	}
 }
 
+var errOtherUpstream = errors.New("it serves another Kafka cluster than this one, and has that cluster's offsets")
+
 // Dial opens a connection for forwarding requests to another sidecar. It fails if that sidecar uses a different
 // upstream cluster, because its offsets refer to other records. If the mismatch is discovered later, the connection is
 // closed.
 func (n *Node) Dial(ctx context.Context, node string) (net.Conn, error) {
 	m := n.membership
 	if m == nil {
-		return nil, errUnknownNode
+		return nil, peer.ErrUnknownNode
 	}
-	conn, _, err := m.port.dial(ctx, node, peerForward)
+	conn, _, err := m.port.Dial(ctx, node, peer.KindForward)
 	if err != nil {
 		return nil, err
 	}

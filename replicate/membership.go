@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
@@ -38,7 +39,7 @@ const (
 type membership struct {
 	node      *Node
 	config    ClusterConfig
-	port      *peerPort
+	port      *peer.Port
 	status    *statusService
 	gossip    *gossip
 	bootstrap *bootstrapper
@@ -88,13 +89,13 @@ func (n *Node) openClustered(c ClusterConfig) error {
 	if !fresh && c.Superseded != nil && c.Superseded(m.clusterID.String()) {
 		return ErrSuperseded
 	}
-	accept := map[peerKind]func(net.Conn, peerIdentity){peerRaft: m.acceptRaft, peerForward: m.acceptForward}
+	handlers := map[peer.Kind]peer.Handler{peer.KindRaft: m.acceptRaft, peer.KindForward: m.acceptForward}
 	if c.RequestedRole == RoleClient { // the leader learns from gossip not to add this node
-		delete(accept, peerRaft)
+		delete(handlers, peer.KindRaft)
 	}
-	m.port, err = openPeerPort(peerConfig{
-		bind: c.Peer, dial: c.hooks.dial, identity: m.identity, resolve: m.resolve, security: c.Security, logger: n.log, metrics: n.config.Metrics,
-		accept: accept,
+	m.port, err = peer.Open(peer.Config{
+		Bind: c.Peer, Dial: c.hooks.dial, Identity: m.identity, Resolve: m.resolve, Handlers: handlers,
+		Security: c.Security.peerSecurity(), Logger: n.log, Metrics: n.config.Metrics,
 	})
 	if err != nil {
 		return fmt.Errorf("--peer %s: %w", c.Peer, err)
@@ -175,10 +176,10 @@ func (m *membership) load(fresh bool) (removed bool, err error) {
 	return roleIn(newest, m.node.id) == "", err
 }
 
-func (m *membership) identity() peerIdentity {
+func (m *membership) identity() peer.Identity {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return peerIdentity{cluster: m.config.Name, clusterID: m.clusterID, node: string(m.node.id)}
+	return peer.Identity{Cluster: m.config.Name, ClusterID: m.clusterID, Node: string(m.node.id)}
 }
 
 func (m *membership) resolve(node string) (string, bool) {
@@ -187,7 +188,7 @@ func (m *membership) resolve(node string) (string, bool) {
 
 // peerAddr returns the advertised address of the peer port.
 func (m *membership) peerAddr() string {
-	host, port, _ := net.SplitHostPort(m.port.addr().String())
+	host, port, _ := net.SplitHostPort(m.port.Addr().String())
 	if m.config.Advertise != "" {
 		host = m.config.Advertise
 	}
@@ -204,7 +205,7 @@ func (m *membership) adoptClusterID(id uuid.UUID) error {
 
 // adoptClusterIDLocked is like adoptClusterID, but the caller must hold raftMu.
 func (m *membership) adoptClusterIDLocked(id uuid.UUID) error {
-	if own := uuid.UUID(m.identity().clusterID); id == own || id == (uuid.UUID{}) {
+	if own := uuid.UUID(m.identity().ClusterID); id == own || id == (uuid.UUID{}) {
 		return nil
 	} else if own != (uuid.UUID{}) {
 		return errOtherCluster
@@ -229,7 +230,7 @@ func (m *membership) createCluster(agreed func() (why string)) (created bool, wh
 func (m *membership) initStore(agreed func() (why string)) (created bool, why string, err error) {
 	m.raftMu.Lock()
 	defer m.raftMu.Unlock()
-	if m.identity().clusterID != [16]byte{} {
+	if m.identity().ClusterID != [16]byte{} {
 		fresh, err := m.node.store.Fresh()
 		return err == nil && !fresh, "", err
 	}
@@ -400,16 +401,16 @@ func (m *membership) stopReplica(r *replica) {
 }
 
 // acceptRaft handles a raft connection from a candidate, or from a leader whose configuration includes this node.
-func (m *membership) acceptRaft(conn net.Conn, from peerIdentity) {
+func (m *membership) acceptRaft(conn net.Conn, from peer.Identity) {
 	<-m.opened
-	err := m.adoptClusterID(from.clusterID)
+	err := m.adoptClusterID(from.ClusterID)
 	var stream *raftStream
 	if err == nil {
 		stream, err = m.ensureReplicaStream()
 	}
 	if err != nil {
 		if !errors.Is(err, errClosing) {
-			m.node.log.Error("becoming a member", "from", from.node, "err", err)
+			m.node.log.Error("becoming a member", "from", from.Node, "err", err)
 		}
 		_ = conn.Close()
 		return
@@ -418,12 +419,12 @@ func (m *membership) acceptRaft(conn net.Conn, from peerIdentity) {
 }
 
 // acceptForward handles a connection that carries requests forwarded by another sidecar.
-func (m *membership) acceptForward(conn net.Conn, from peerIdentity) {
+func (m *membership) acceptForward(conn net.Conn, from peer.Identity) {
 	if m.config.Forwarded == nil {
 		_ = conn.Close()
 		return
 	}
-	m.config.Forwarded(conn, from.node)
+	m.config.Forwarded(conn, from.Node)
 }
 
 // beginClose prevents new replicas from starting.
@@ -452,7 +453,7 @@ func (m *membership) close(setStep func(step string)) error {
 	}
 	if m.port != nil {
 		setStep("connections at the peer port")
-		err = errors.Join(err, m.port.close())
+		err = errors.Join(err, m.port.Close())
 	}
 	setStep("updates of gossip and raft's configuration")
 	m.workers.Wait()

@@ -151,7 +151,7 @@ func TestNodeAdoptsOnlyOneClusterID(t *testing.T) {
 	if err := m.adoptClusterID(uuid.New()); err == nil {
 		t.Fatal("a connection welcomed before our cluster was born brings another one's log")
 	}
-	if err := m.adoptClusterID(uuid.UUID(m.identity().clusterID)); err != nil {
+	if err := m.adoptClusterID(uuid.UUID(m.identity().ClusterID)); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 
 // This file keeps a node's view of the cluster up to date and publishes its own state. It uses gossip, and the status
@@ -144,10 +145,10 @@ func (m *membership) isStaying(node string) bool {
 // leaderGone reports whether node is certainly no longer the leader: either it is down, or it has restarted and does
 // not name itself as leader.
 func (m *membership) leaderGone(node string) bool {
-	if m.port.isDown(node) {
+	if m.port.IsDown(node) {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(m.ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(m.ctx, peer.ProbeTimeout)
 	defer cancel()
 	f, err := m.status.query(ctx, node)
 	return err == nil && f.Leader != node
@@ -156,7 +157,7 @@ func (m *membership) leaderGone(node string) bool {
 // verifyPeer returns an error unless node responds on its peer port and belongs to this cluster or to none yet.
 func (m *membership) verifyPeer(ctx context.Context, node string) error {
 	f, err := m.status.query(ctx, node)
-	if own := uuid.UUID(m.identity().clusterID); err == nil && f.ClusterID != own && f.ClusterID != uuid.Nil {
+	if own := uuid.UUID(m.identity().ClusterID); err == nil && f.ClusterID != own && f.ClusterID != uuid.Nil {
 		return errOtherCluster
 	}
 	return err
@@ -315,7 +316,7 @@ func (m *membership) roleLocked() string {
 }
 
 // info returns this node's response to a query from asker.
-func (m *membership) info(asker peerIdentity) nodeInfo {
+func (m *membership) info(asker peer.Identity) nodeInfo {
 	<-m.opened
 	m.mu.Lock()
 	f := nodeInfo{ClusterID: m.clusterID, Role: m.roleLocked(), Expect: m.config.BootstrapExpect, Version: m.config.Version}
@@ -331,8 +332,8 @@ func (m *membership) info(asker peerIdentity) nodeInfo {
 		f.Leader = string(id)
 	} else if !f.HasState && m.bootstrap != nil {
 		bootstrapNode := ""
-		if asker.clusterID != uuid.Nil {
-			bootstrapNode = asker.node
+		if asker.ClusterID != uuid.Nil {
+			bootstrapNode = asker.Node
 		}
 		f.Leader = m.bootstrap.endorsement(bootstrapNode)
 	}

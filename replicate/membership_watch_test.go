@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 
 // A node that was removed and added again replays its own removal while catching up.
@@ -102,7 +104,7 @@ func (f *fleet) dialled(s *sidecar) {
 	forwards := func() bool { return s.n.running.Load() == nil && s.n.Status().Role == RoleForwarder }
 	f.await("forwarder", forwards)
 	f.await("replica", func() bool { // gossip may still have its old address
-		conn, _, err := f.active().n.membership.port.dial(f.Context(), s.n.ID(), peerRaft)
+		conn, _, err := f.active().n.membership.port.Dial(f.Context(), s.n.ID(), peer.KindRaft)
 		if err == nil {
 			f.Cleanup(func() { _ = conn.Close() })
 		}

@@ -203,7 +203,7 @@ func (n *Node) LogID() [16]byte {
 	if m == nil {
 		return n.standaloneID
 	}
-	if id := m.identity().clusterID; id != uuid.Nil {
+	if id := m.identity().ClusterID; id != uuid.Nil {
 		return id
 	}
 	return m.status.activeCluster()

@@ -10,11 +10,12 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 
 // raftStream is a raft.StreamLayer on top of the peer port. Its addresses are node IDs.
 type raftStream struct {
-	port        *peerPort
+	port        *peer.Port
 	node        string
 	onPeerClose func(from string)
 	incoming    chan net.Conn
@@ -29,13 +30,13 @@ var _ raft.StreamLayer = (*raftStream)(nil)
 // newRaftStream returns the stream layer for one replica. The caller passes incoming connections to deliver. ended is
 // called once for each of them that the peer closes. It runs on the reading goroutine, and must not block or close the
 // connection.
-func newRaftStream(p *peerPort, node string, ended func(from string)) *raftStream {
+func newRaftStream(p *peer.Port, node string, ended func(from string)) *raftStream {
 	return &raftStream{port: p, node: node, onPeerClose: ended, incoming: make(chan net.Conn), closed: make(chan struct{}), conns: map[*raftConn]struct{}{}}
 }
 
 // deliver passes an incoming connection to raft. It blocks until raft accepts it, or the stream or connection closes.
-func (s *raftStream) deliver(conn net.Conn, from peerIdentity) {
-	c := &raftConn{Conn: conn, stream: s, from: from.node}
+func (s *raftStream) deliver(conn net.Conn, from peer.Identity) {
+	c := &raftConn{Conn: conn, stream: s, from: from.Node}
 	s.mu.Lock()
 	open := s.conns != nil
 	if open {
@@ -46,15 +47,11 @@ func (s *raftStream) deliver(conn net.Conn, from peerIdentity) {
 		_ = conn.Close()
 		return
 	}
-	var gone <-chan struct{}
-	if incoming, ok := conn.(*incomingConn); ok {
-		gone = incoming.closed
-	}
 	select {
 	case s.incoming <- c:
 	case <-s.closed:
 		_ = c.Close()
-	case <-gone:
+	case <-peer.Closed(conn):
 		_ = c.Close()
 	}
 }
@@ -73,7 +70,7 @@ func (s *raftStream) Accept() (net.Conn, error) {
 func (s *raftStream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	conn, _, err := s.port.dial(ctx, string(address), peerRaft)
+	conn, _, err := s.port.Dial(ctx, string(address), peer.KindRaft)
 	return conn, err
 }
 

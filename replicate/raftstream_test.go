@@ -9,18 +9,20 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // raftPair returns raft NetworkTransports over the peer ports of two nodes. cut closes the connections that b accepted.
 func raftPair(t *testing.T, ended func(string)) (a, b *raft.NetworkTransport, from, to raft.ServerAddress, cut func()) {
 	t.Helper()
-	d := &directory{}
+	d := &peertest.Directory{}
 	var transports [2]*raft.NetworkTransport
 	var nodes [2]raft.ServerAddress
 	for i := range transports {
 		p := openTestPeer(t, d, nil)
-		stream := newRaftStream(p.peerPort, p.id.node, ended)
+		stream := newRaftStream(p.Port, p.id.Node, ended)
 		cut = func() {
 			stream.mu.Lock()
 			defer stream.mu.Unlock()
@@ -28,11 +30,11 @@ func raftPair(t *testing.T, ended func(string)) (a, b *raft.NetworkTransport, fr
 				_ = c.Conn.Close()
 			}
 		}
-		p.handle(peerRaft, stream.deliver)
+		p.Handle(peer.KindRaft, stream.deliver)
 		transports[i] = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{Stream: stream, MaxPool: 2, Timeout: time.Minute, Logger: &raftLogger{log: slog.New(slog.DiscardHandler)}})
 		t.Cleanup(func() { _ = transports[i].Close() })
 		nodes[i] = transports[i].LocalAddr()
-		if string(nodes[i]) != p.id.node {
+		if string(nodes[i]) != p.id.Node {
 			t.Errorf("address %q, not the node id", nodes[i])
 		}
 	}
@@ -87,14 +89,14 @@ func TestRaftRunsOverPeerPort(t *testing.T) {
 
 // A close by the peer is reported once, however often the connection is used. Closing the port is never reported.
 func TestPeerCloseIsReportedOnce(t *testing.T) {
-	d := &directory{}
+	d := &peertest.Directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	ends := make(chan string, 16)
-	stream := newRaftStream(b.peerPort, b.id.node, func(node string) { ends <- node })
-	b.handle(peerRaft, stream.deliver)
+	stream := newRaftStream(b.Port, b.id.Node, func(node string) { ends <- node })
+	b.Handle(peer.KindRaft, stream.deliver)
 	dial := func() net.Conn {
 		t.Helper()
-		conn, err := newRaftStream(a.peerPort, a.id.node, nil).Dial(raft.ServerAddress(b.id.node), time.Minute)
+		conn, err := newRaftStream(a.Port, a.id.Node, nil).Dial(raft.ServerAddress(b.id.Node), time.Minute)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -113,7 +115,7 @@ func TestPeerCloseIsReportedOnce(t *testing.T) {
 				t.Error("read something")
 			}
 		}
-		if len(ends) != 1 || <-ends != a.id.node {
+		if len(ends) != 1 || <-ends != a.id.Node {
 			t.Errorf("%d more ends", len(ends))
 		}
 	}
@@ -124,7 +126,7 @@ func TestPeerCloseIsReportedOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = b.close() // must also close the connection that raft never accepted, or deliver would leak
+	_ = b.Close() // must also close the connection that raft never accepted, or deliver would leak
 	if _, err := open.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) || len(ends) != 0 {
 		t.Errorf("%v, %d ends", err, len(ends))
 	}
@@ -137,13 +139,13 @@ func TestPeerCloseIsReportedOnce(t *testing.T) {
 
 // A local close says nothing about the peer.
 func TestLocalCloseIsNotReported(t *testing.T) {
-	d := &directory{}
+	d := &peertest.Directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
-	stream := newRaftStream(b.peerPort, b.id.node, func(string) { t.Error("told of an end") })
-	b.handle(peerRaft, stream.deliver)
+	stream := newRaftStream(b.Port, b.id.Node, func(string) { t.Error("told of an end") })
+	b.Handle(peer.KindRaft, stream.deliver)
 	var conns []net.Conn
 	for range 3 {
-		conn, _, err := a.dial(context.Background(), b.id.node, peerRaft)
+		conn, _, err := a.Dial(context.Background(), b.id.Node, peer.KindRaft)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -167,7 +169,7 @@ func TestLocalCloseIsNotReported(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	waitFor(t, "all closed, the one that raft never took as well", func() bool { return b.metrics.Value(tracing.PeerConnections) == 0 })
-	if conn, _, err := a.dial(context.Background(), b.id.node, peerRaft); err == nil {
+	if conn, _, err := a.Dial(context.Background(), b.id.Node, peer.KindRaft); err == nil {
 		defer conn.Close()
 		if _, err := conn.Read(make([]byte, 1)); err == nil {
 			t.Error("a closed stream took a connection")

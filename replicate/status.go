@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 
 // Timing of status streams.
@@ -50,9 +51,9 @@ type replicaStatus struct {
 // immediately when it becomes active or inactive. The highest term wins. The active sidecar is remembered when its
 // stream ends, since any successor will have a higher term.
 type statusService struct {
-	port      *peerPort
+	port      *peer.Port
 	self      string // our node id
-	localInfo func(asker peerIdentity) nodeInfo
+	localInfo func(asker peer.Identity) nodeInfo
 	log       *slog.Logger
 	ctx       context.Context
 	cancel    context.CancelFunc
@@ -79,15 +80,15 @@ type pushedConfiguration struct {
 }
 
 // openStatus starts serving status streams. Call setVoters to start dialing them.
-func openStatus(p *peerPort, own func(asker peerIdentity) nodeInfo, logger *slog.Logger) *statusService {
+func openStatus(p *peer.Port, own func(asker peer.Identity) nodeInfo, logger *slog.Logger) *statusService {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
 	}
-	s := &statusService{port: p, self: p.config.identity().node, localInfo: own, log: logger, voters: map[string]*voterStream{},
+	s := &statusService{port: p, self: p.Identity().Node, localInfo: own, log: logger, voters: map[string]*voterStream{},
 		incoming: map[*statusStream]struct{}{}, localState: message{kind: msgNotActive}, version: 1, changed: make(chan struct{})}
 	s.members.changed = make(chan struct{})
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	p.handle(peerStatus, s.serve)
+	p.Handle(peer.KindStatus, s.serve)
 	return s
 }
 
@@ -193,7 +194,7 @@ func (s *statusService) wakeWriters() {
 // statusStream is an incoming stream. serve reads it and writeLoop writes it.
 type statusStream struct {
 	conn          net.Conn
-	from          peerIdentity
+	from          peer.Identity
 	wake          chan struct{}
 	done          chan struct{} // closed when the reader exits
 	infoRequested bool          // guarded by statusService.mu
@@ -207,7 +208,7 @@ func (t *statusStream) wakeWriter() {
 }
 
 // serve handles an incoming stream, on which we send the current state and then every change.
-func (s *statusService) serve(conn net.Conn, from peerIdentity) {
+func (s *statusService) serve(conn net.Conn, from peer.Identity) {
 	defer conn.Close()
 	t := &statusStream{conn: conn, from: from, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	s.mu.Lock()
@@ -246,7 +247,7 @@ func (s *statusService) writeLoop(t *statusStream) {
 	defer alive.Stop()
 	var version, term, index uint64
 	for {
-		own := s.port.config.identity()
+		own := s.port.Identity()
 		var out []byte
 		s.mu.Lock()
 		if s.version != version {
@@ -297,7 +298,7 @@ func (s *statusService) setVoters(nodes []string) {
 	addrs := map[string]string{}
 	for _, node := range nodes {
 		if node != s.self {
-			addrs[node], _ = s.port.config.resolve(node)
+			addrs[node], _ = s.port.Resolve(node)
 		}
 	}
 	s.mu.Lock()
@@ -381,13 +382,13 @@ func (s *statusService) setUp(v *voterStream, up bool) {
 
 // listen dials a voter and reads its messages until the stream ends.
 func (s *statusService) listen(ctx context.Context, v *voterStream, connected func()) error {
-	addr, _ := s.port.config.resolve(v.node)
+	addr, _ := s.port.Resolve(v.node)
 	attempt, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s.mu.Lock()
 	v.addr, v.abort = addr, cancel
 	s.mu.Unlock()
-	conn, who, err := s.port.dial(attempt, v.node, peerStatus)
+	conn, who, err := s.port.Dial(attempt, v.node, peer.KindStatus)
 	if err != nil {
 		return err
 	}
@@ -411,16 +412,16 @@ func (s *statusService) listen(ctx context.Context, v *voterStream, connected fu
 var errOtherCluster = errors.New("it is in another cluster now")
 
 // handleMessage processes a message from a voter.
-func (s *statusService) handleMessage(ctx context.Context, who peerIdentity, m message) error {
+func (s *statusService) handleMessage(ctx context.Context, who peer.Identity, m message) error {
 	if m.kind != msgActive && m.kind != msgNotActive && m.kind != msgConfiguration {
 		return nil
 	}
 	// Either side may have learned its cluster ID since the handshake. The next handshake will then be rejected.
-	if own := s.port.config.identity(); m.clusterID != own.clusterID && m.clusterID != uuid.Nil && own.clusterID != uuid.Nil {
+	if own := s.port.Identity(); m.clusterID != own.ClusterID && m.clusterID != uuid.Nil && own.ClusterID != uuid.Nil {
 		return errOtherCluster
 	}
-	if m.kind == msgActive && m.node != who.node {
-		return fmt.Errorf("node %s says that %s is active", who.node, m.node)
+	if m.kind == msgActive && m.node != who.Node {
+		return fmt.Errorf("node %s says that %s is active", who.Node, m.node)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -429,7 +430,7 @@ func (s *statusService) handleMessage(ctx context.Context, who peerIdentity, m m
 	case m.kind == msgConfiguration:
 		s.updateConfiguration(m.term, m.index, m.members)
 	default:
-		if s.updateActive(who.node, m); s.node == who.node {
+		if s.updateActive(who.Node, m); s.node == who.Node {
 			s.cluster = m.clusterID
 		}
 	}
@@ -441,13 +442,13 @@ func (s *statusService) query(ctx context.Context, node string) (nodeInfo, error
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
-	conn, _, err := s.port.dial(ctx, node, peerStatus)
+	conn, _, err := s.port.Dial(ctx, node, peer.KindStatus)
 	if err != nil {
 		return nodeInfo{}, err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	if _, err := conn.Write(message{kind: msgInfoRequest}.append(nil, peerIdentity{})); err != nil {
+	if _, err := conn.Write(message{kind: msgInfoRequest}.append(nil, peer.Identity{})); err != nil {
 		return nodeInfo{}, fmt.Errorf("asking node %s: %w", node, err)
 	}
 	for r := newMessageReader(conn); ; {

@@ -9,6 +9,7 @@ import (
 	"io"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 
 // Limits of a status stream.
@@ -39,17 +40,17 @@ type message struct {
 }
 
 // append appends the encoding of m to b, with own as the sender.
-func (m message) append(b []byte, own peerIdentity) []byte {
+func (m message) append(b []byte, own peer.Identity) []byte {
 	at := len(b)
 	b = append(b, 0, 0, 0, 0, m.kind)
 	switch m.kind {
 	case msgActive:
-		node := uuid.MustParse(own.node) // validated by openPeerPort
-		b = append(b, own.clusterID[:]...)
+		node := uuid.MustParse(own.Node) // validated by peer.Open
+		b = append(b, own.ClusterID[:]...)
 		b = binary.BigEndian.AppendUint64(b, m.term)
 		b = append(b, node[:]...)
 	case msgNotActive:
-		b = append(b, own.clusterID[:]...)
+		b = append(b, own.ClusterID[:]...)
 		b = binary.BigEndian.AppendUint64(b, m.term)
 	case msgHeartbeat:
 		b = binary.BigEndian.AppendUint64(b, m.term)
@@ -60,7 +61,7 @@ func (m message) append(b []byte, own peerIdentity) []byte {
 		}
 		b = append(b, info...)
 	case msgConfiguration:
-		b = append(b, own.clusterID[:]...)
+		b = append(b, own.ClusterID[:]...)
 		b = binary.BigEndian.AppendUint64(b, m.term)
 		b = binary.BigEndian.AppendUint64(b, m.index)
 		b = append(b, byte(len(m.members)))

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -27,30 +29,30 @@ type statusPeer struct {
 
 // statusNet creates statusPeers.
 type statusNet struct {
-	pipes
-	directory
+	peertest.Network
+	peertest.Directory
 	t     *testing.T
 	peers int
 }
 
-func (n *statusNet) open(changes ...func(*peerConfig, *peerIdentity)) *statusPeer {
+func (n *statusNet) open(changes ...func(*peer.Config, *peer.Identity)) *statusPeer {
 	n.t.Helper()
 	n.peers++
 	p := &statusPeer{}
-	p.testPeer = openTestPeer(n.t, &n.directory, func(c *peerConfig, id *peerIdentity) {
-		n.on(fmt.Sprintf("127.0.0.1:%d", 7000+n.peers))(c, id)
+	p.testPeer = openTestPeer(n.t, &n.Directory, func(c *peer.Config, id *peer.Identity) {
+		c.Bind, c.Listen, c.Dial = fmt.Sprintf("127.0.0.1:%d", 7000+n.peers), n.Listen, n.Dial
 		for _, change := range changes {
 			change(c, id)
 		}
 	})
-	p.statusService = openStatus(p.peerPort, func(peerIdentity) nodeInfo { return p.about }, p.config.logger)
+	p.statusService = openStatus(p.Port, func(peer.Identity) nodeInfo { return p.about }, p.config.Logger)
 	return p
 }
 
 // stop simulates a process exit.
 func (p *statusPeer) stop() {
 	p.statusService.close()
-	_ = p.peerPort.close()
+	_ = p.Port.Close()
 }
 
 // says checks which sidecar a peer considers active, once all messages have arrived.
@@ -76,7 +78,7 @@ func TestActivationIsPropagatedImmediately(t *testing.T) {
 		peers := []*statusPeer{a, b, n.open(), n.open(), n.open()}
 		for _, p := range peers {
 			defer p.stop()
-			p.setVoters([]string{a.id.node, b.id.node})
+			p.setVoters([]string{a.id.Node, b.id.Node})
 			p.says(0, "")
 		}
 		time.Sleep(time.Minute)
@@ -86,7 +88,7 @@ func TestActivationIsPropagatedImmediately(t *testing.T) {
 		for term := uint64(1); term < 9; term += 2 {
 			a.publish(true, term)
 			for _, p := range peers {
-				p.says(term, a.id.node)
+				p.says(term, a.id.Node)
 			}
 			a.publish(false, term)
 			for _, p := range peers {
@@ -94,7 +96,7 @@ func TestActivationIsPropagatedImmediately(t *testing.T) {
 			}
 			b.publish(true, term+1)
 			for _, p := range peers {
-				p.says(term+1, b.id.node)
+				p.says(term+1, b.id.Node)
 			}
 		}
 		select {
@@ -115,25 +117,25 @@ func TestHighestTermWins(t *testing.T) {
 		for _, p := range []*statusPeer{a, b, f} {
 			defer p.stop()
 		}
-		f.setVoters([]string{a.id.node, b.id.node, f.id.node})
+		f.setVoters([]string{a.id.Node, b.id.Node, f.id.Node})
 		b.publish(true, 8)
-		f.says(8, b.id.node)
+		f.says(8, b.id.Node)
 		a.publish(true, 7)
-		f.says(8, b.id.node)
+		f.says(8, b.id.Node)
 		a.publish(false, 9) // it knows of a term that has no active sidecar yet
-		f.says(8, b.id.node)
+		f.says(8, b.id.Node)
 		b.publish(false, 8)
 		f.says(8, "")
 		a.publish(true, 7)
 		f.says(8, "")
 		a.publish(true, 10)
-		f.says(10, a.id.node)
+		f.says(10, a.id.Node)
 		f.publish(true, 11)
-		f.says(11, f.id.node)
+		f.says(11, f.id.Node)
 		if n := f.metrics.Value(tracing.PeerDials); n != 2 {
 			t.Errorf("%d dials, for two other voters", n)
 		}
-		a.says(10, a.id.node) // it has no stream to f
+		a.says(10, a.id.Node) // it has no stream to f
 		f.publish(false, 11)
 		f.says(11, "")
 	})
@@ -145,12 +147,12 @@ func TestNewStreamReceivesCurrentState(t *testing.T) {
 		a := n.open()
 		defer a.stop()
 		a.publish(true, 3)
-		a.pushConfiguration(3, 40, []string{a.id.node})
+		a.pushConfiguration(3, 40, []string{a.id.Node})
 		f := n.open()
 		defer f.stop()
-		f.setVoters([]string{a.id.node})
-		f.says(3, a.id.node)
-		if term, index, members, _ := f.configuration(); term != 3 || index != 40 || !slices.Equal(members, []string{a.id.node}) {
+		f.setVoters([]string{a.id.Node})
+		f.says(3, a.id.Node)
+		if term, index, members, _ := f.configuration(); term != 3 || index != 40 || !slices.Equal(members, []string{a.id.Node}) {
 			t.Errorf("configuration %d/%d: %v", term, index, members)
 		}
 	})
@@ -161,24 +163,24 @@ func TestRestartedSidecarIsNotActive(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
 		a, f := n.open(), n.open()
 		defer f.stop()
-		f.setVoters([]string{a.id.node})
+		f.setVoters([]string{a.id.Node})
 		a.publish(true, 3)
-		f.says(3, a.id.node)
+		f.says(3, a.id.Node)
 		a.stop()
 		time.Sleep(time.Minute)
-		f.says(3, a.id.node) // no other active sidecar is known
+		f.says(3, a.id.Node) // no other active sidecar is known
 		if !strings.Contains(f.testPeer.log.String(), "no status stream to a voter") || strings.Count(f.testPeer.log.String(), "\n") != 1 {
 			t.Errorf("log:\n%s", f.testPeer.log)
 		}
 		if dials := f.metrics.Value(tracing.PeerDials); dials < 230 || dials > 500 {
 			t.Errorf("%d dials in a minute", dials)
 		}
-		again := n.open(func(c *peerConfig, id *peerIdentity) { c.bind, *id = a.config.bind, a.id })
+		again := n.open(func(c *peer.Config, id *peer.Identity) { c.Bind, *id = a.config.Bind, a.id })
 		defer again.stop()
 		time.Sleep(backoffMax)
 		f.says(3, "")
 		again.publish(true, 4)
-		f.says(4, a.id.node)
+		f.says(4, a.id.Node)
 	})
 }
 
@@ -189,10 +191,10 @@ func TestVoterWithNewAddressIsRedialedImmediately(t *testing.T) {
 			defer f.stop()
 			node := uuid.NewString()
 			if gone {
-				n.set(node, "127.0.0.1:1")
+				n.Set(node, "127.0.0.1:1")
 			} else {
-				silent, _ := n.listen("tcp", "127.0.0.1:1")
-				n.set(node, "127.0.0.1:1")
+				silent, _ := n.Listen("tcp", "127.0.0.1:1")
+				n.Set(node, "127.0.0.1:1")
 				defer silent.Close()
 				go func() {
 					if conn, err := silent.Accept(); err == nil {
@@ -205,7 +207,7 @@ func TestVoterWithNewAddressIsRedialedImmediately(t *testing.T) {
 			time.Sleep(2*time.Second + 345*time.Millisecond)
 			synctest.Wait()
 			startTime := time.Now()
-			a := n.open(func(_ *peerConfig, id *peerIdentity) { id.node = node })
+			a := n.open(func(_ *peer.Config, id *peer.Identity) { id.Node = node })
 			defer a.stop()
 			a.publish(true, 1)
 			f.setVoters([]string{node})
@@ -224,17 +226,17 @@ func TestStreamsFollowVoterSet(t *testing.T) {
 		for _, p := range []*statusPeer{a, b, f} {
 			defer p.stop()
 		}
-		f.setVoters([]string{a.id.node})
+		f.setVoters([]string{a.id.Node})
 		a.publish(true, 1)
-		f.says(1, a.id.node)
-		f.setVoters([]string{b.id.node})
+		f.says(1, a.id.Node)
+		f.setVoters([]string{b.id.Node})
 		synctest.Wait()
 		if n := a.metrics.Value(tracing.PeerConnections); n != 0 {
 			t.Errorf("%d streams to the one that was dropped", n)
 		}
 		a.publish(true, 2)
 		b.publish(true, 3)
-		f.says(3, b.id.node)
+		f.says(3, b.id.Node)
 		f.setVoters(nil)
 		synctest.Wait()
 		if n := b.metrics.Value(tracing.PeerConnections); n != 0 {
@@ -250,8 +252,8 @@ func TestSilentVoterIsRedialed(t *testing.T) {
 		defer f.stop()
 		defer v.stop()
 		silent := make(chan net.Conn, 8)
-		v.handle(peerStatus, func(conn net.Conn, _ peerIdentity) { silent <- conn })
-		f.setVoters([]string{v.id.node})
+		v.Handle(peer.KindStatus, func(conn net.Conn, _ peer.Identity) { silent <- conn })
+		f.setVoters([]string{v.id.Node})
 		synctest.Wait()
 		time.Sleep(statusTimeout - time.Millisecond)
 		synctest.Wait()
@@ -282,13 +284,13 @@ func TestIdleStreamsCarryOnlyHeartbeats(t *testing.T) {
 		for range 3 {
 			v := n.open()
 			defer v.stop()
-			voters, peers = append(voters, v.id.node), append(peers, v)
+			voters, peers = append(voters, v.id.Node), append(peers, v)
 		}
 		var sent, dialled atomic.Int64
-		f := n.open(func(c *peerConfig, _ *peerIdentity) {
-			c.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		f := n.open(func(c *peer.Config, _ *peer.Identity) {
+			c.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 				dialled.Add(1)
-				conn, err := n.dial(ctx, network, addr)
+				conn, err := n.Dial(ctx, network, addr)
 				return countedConn{conn, &sent}, err
 			}
 		})
@@ -297,7 +299,7 @@ func TestIdleStreamsCarryOnlyHeartbeats(t *testing.T) {
 		peers[1].publish(true, 1)
 		time.Sleep(time.Hour)
 		f.setVoters(voters) // a gossip event that changes nothing
-		f.says(1, peers[1].id.node)
+		f.says(1, peers[1].id.Node)
 		if dialled.Load() != 3 || sent.Load() != 3 {
 			t.Errorf("%d dials, %d writes", dialled.Load(), sent.Load())
 		}
@@ -312,9 +314,9 @@ func TestQueryReturnsNodeInfo(t *testing.T) {
 		a, b := n.open(), n.open()
 		defer a.stop()
 		defer b.stop()
-		b.about = nodeInfo{ClusterID: clusterA, HasState: true, Term: 7, LastTerm: 6, LastIndex: 1 << 60, Role: "voter", Leader: a.id.node, Expect: 3, Version: "1.2.3"}
+		b.about = nodeInfo{ClusterID: clusterA, HasState: true, Term: 7, LastTerm: 6, LastIndex: 1 << 60, Role: "voter", Leader: a.id.Node, Expect: 3, Version: "1.2.3"}
 		for range 3 {
-			got, err := a.query(t.Context(), b.id.node)
+			got, err := a.query(t.Context(), b.id.Node)
 			if err != nil || !reflect.DeepEqual(got, b.about) {
 				t.Errorf("%+v, %v", got, err)
 			}
@@ -326,9 +328,9 @@ func TestQueryReturnsNodeInfo(t *testing.T) {
 		if _, err := a.query(t.Context(), uuid.NewString()); err == nil {
 			t.Error("an unknown node answered")
 		}
-		b.handle(peerStatus, func(conn net.Conn, _ peerIdentity) { _, _ = io.Copy(io.Discard, conn); _ = conn.Close() })
+		b.Handle(peer.KindStatus, func(conn net.Conn, _ peer.Identity) { _, _ = io.Copy(io.Discard, conn); _ = conn.Close() })
 		startTime := time.Now()
-		if _, err := a.query(t.Context(), b.id.node); err == nil || time.Since(startTime) != statusTimeout {
+		if _, err := a.query(t.Context(), b.id.Node); err == nil || time.Since(startTime) != statusTimeout {
 			t.Errorf("after %v: %v", time.Since(startTime), err)
 		}
 	})
@@ -341,7 +343,7 @@ func TestRemovedNodeReceivesConfiguration(t *testing.T) {
 		for _, p := range []*statusPeer{a, b, removed} {
 			defer p.stop()
 		}
-		removed.setVoters([]string{a.id.node, b.id.node})
+		removed.setVoters([]string{a.id.Node, b.id.Node})
 		hears := func(term, index uint64, members ...string) {
 			t.Helper()
 			synctest.Wait()
@@ -351,24 +353,24 @@ func TestRemovedNodeReceivesConfiguration(t *testing.T) {
 		}
 		hears(0, 0)
 		_, _, _, changed := removed.configuration()
-		a.pushConfiguration(3, 40, []string{a.id.node, b.id.node, removed.id.node})
-		hears(3, 40, a.id.node, b.id.node, removed.id.node)
+		a.pushConfiguration(3, 40, []string{a.id.Node, b.id.Node, removed.id.Node})
+		hears(3, 40, a.id.Node, b.id.Node, removed.id.Node)
 		<-changed
-		a.pushConfiguration(3, 44, []string{a.id.node, b.id.node})
-		hears(3, 44, a.id.node, b.id.node)
+		a.pushConfiguration(3, 44, []string{a.id.Node, b.id.Node})
+		hears(3, 44, a.id.Node, b.id.Node)
 		_, _, _, changed = removed.configuration()
-		a.pushConfiguration(3, 44, []string{a.id.node, b.id.node})
-		b.pushConfiguration(2, 99, []string{removed.id.node}) // from a deposed leader
-		b.pushConfiguration(4, 42, slices.Repeat([]string{b.id.node}, maxConfigMembers+1))
+		a.pushConfiguration(3, 44, []string{a.id.Node, b.id.Node})
+		b.pushConfiguration(2, 99, []string{removed.id.Node}) // from a deposed leader
+		b.pushConfiguration(4, 42, slices.Repeat([]string{b.id.Node}, maxConfigMembers+1))
 		b.pushConfiguration(4, 42, []string{"b"})
-		hears(3, 44, a.id.node, b.id.node)
+		hears(3, 44, a.id.Node, b.id.Node)
 		select {
 		case <-changed:
 			t.Error("told of no change")
 		default:
 		}
-		b.pushConfiguration(4, 42, []string{b.id.node})
-		hears(4, 42, b.id.node)
+		b.pushConfiguration(4, 42, []string{b.id.Node})
+		hears(4, 42, b.id.Node)
 	})
 }
 
@@ -376,11 +378,11 @@ func TestRemovedNodeReceivesConfiguration(t *testing.T) {
 func TestVoterOfAnotherClusterIsIgnored(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
 		var adopted atomic.Bool
-		v := n.open(func(c *peerConfig, id *peerIdentity) {
-			c.identity = func() peerIdentity {
+		v := n.open(func(c *peer.Config, id *peer.Identity) {
+			c.Identity = func() peer.Identity {
 				now := *id
-				if now.clusterID = uuid.Nil; adopted.Load() {
-					now.clusterID = clusterB
+				if now.ClusterID = uuid.Nil; adopted.Load() {
+					now.ClusterID = clusterB
 				}
 				return now
 			}
@@ -388,7 +390,7 @@ func TestVoterOfAnotherClusterIsIgnored(t *testing.T) {
 		f := n.open()
 		defer v.stop()
 		defer f.stop()
-		f.setVoters([]string{v.id.node})
+		f.setVoters([]string{v.id.Node})
 		synctest.Wait()
 		adopted.Store(true)
 		v.publish(true, 5)
@@ -402,7 +404,7 @@ func TestVoterOfAnotherClusterIsIgnored(t *testing.T) {
 
 // An invalid message closes the stream and has no effect.
 func TestInvalidMessageClosesStream(t *testing.T) {
-	stranger := peerIdentity{cluster: "orders", clusterID: clusterA, node: uuid.NewString()}
+	stranger := peer.Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
 	for name, say := range map[string][]byte{
 		"of somebody else":   message{kind: msgActive, term: 9}.append(nil, stranger),
 		"too long":           {0, 1, 0, 1, 1},
@@ -417,14 +419,14 @@ func TestInvalidMessageClosesStream(t *testing.T) {
 			defer f.stop()
 			defer v.stop()
 			ended := make(chan error, 8)
-			v.handle(peerStatus, func(conn net.Conn, _ peerIdentity) {
+			v.Handle(peer.KindStatus, func(conn net.Conn, _ peer.Identity) {
 				_, _ = conn.Write(append(message{kind: 99}.append(nil, stranger), say...)) // unknown kinds are skipped
 				_ = conn.SetReadDeadline(time.Now().Add(time.Second))
 				_, err := io.ReadAll(conn)
 				ended <- err
 				_ = conn.Close()
 			})
-			f.setVoters([]string{v.id.node})
+			f.setVoters([]string{v.id.Node})
 			if err := <-ended; err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
@@ -435,12 +437,12 @@ func TestInvalidMessageClosesStream(t *testing.T) {
 
 // Unknown fields and trailing bytes come from later versions and are ignored.
 func TestStatusMessagesAreForwardCompatible(t *testing.T) {
-	own := peerIdentity{clusterID: clusterA, node: uuid.NewString()}
+	own := peer.Identity{ClusterID: clusterA, Node: uuid.NewString()}
 	for _, m := range []message{
-		{kind: msgActive, clusterID: clusterA, term: 1 << 50, node: own.node},
+		{kind: msgActive, clusterID: clusterA, term: 1 << 50, node: own.Node},
 		{kind: msgNotActive, clusterID: clusterA, term: 4},
 		{kind: msgHeartbeat, term: 5},
-		{kind: msgConfiguration, clusterID: clusterA, term: 6, index: 7, members: []string{own.node, uuid.NewString()}},
+		{kind: msgConfiguration, clusterID: clusterA, term: 6, index: 7, members: []string{own.Node, uuid.NewString()}},
 	} {
 		b := m.append(nil, own)
 		got, err := decodeMessage(append(b[4:], "more"...))
@@ -456,29 +458,13 @@ func TestStatusMessagesAreForwardCompatible(t *testing.T) {
 
 // Arbitrary bytes from a peer must either decode or return an error.
 func FuzzPeerBytes(f *testing.F) {
-	own := peerIdentity{cluster: "orders", clusterID: clusterA, node: uuid.NewString()}
-	h, _ := hello{kind: peerRaft, version: 1, from: own}.encode()
-	a, _ := helloResponse{version: 1, node: uuid.New(), message: "no"}.encode()
-	f.Add(h[6:])
-	f.Add(a[2:])
+	own := peer.Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
 	f.Add(message{kind: msgActive, term: 3}.append(nil, own)[4:])
-	f.Add(message{kind: msgConfiguration, members: []string{own.node}}.append(nil, own)[4:])
+	f.Add(message{kind: msgConfiguration, members: []string{own.Node}}.append(nil, own)[4:])
 	f.Add(message{kind: msgInfoResponse, info: &nodeInfo{Role: "voter"}}.append(nil, own)[4:])
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if h, err := decodeHello(b); err == nil && len(b) <= maxHelloSize {
-			again, err := h.encode()
-			if err != nil || !bytes.HasPrefix(b, again[6:]) {
-				t.Errorf("%x came from %x, %v", again, b, err)
-			}
-		}
-		if a, err := decodeHelloResponse(b); err == nil && len(b) <= maxHelloSize {
-			again, err := a.encode()
-			if err != nil || !bytes.HasPrefix(b, again[2:]) {
-				t.Errorf("%x came from %x, %v", again, b, err)
-			}
-		}
 		if m, err := decodeMessage(b); err == nil && m.kind == msgConfiguration {
-			if again := m.append(nil, peerIdentity{clusterID: m.clusterID}); !bytes.HasPrefix(b, again[4:]) {
+			if again := m.append(nil, peer.Identity{ClusterID: m.clusterID}); !bytes.HasPrefix(b, again[4:]) {
 				t.Errorf("%x came from %x", again, b)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
@@ -76,7 +77,7 @@ type Successor struct {
 // It queries the peer ports directly, because gossip can take a minute to detect that most members have failed.
 func (n *Node) ChooseSuccessor(ctx context.Context, impatient bool) Successor {
 	m := n.membership
-	own := m.info(peerIdentity{})
+	own := m.info(peer.Identity{})
 	var servers []raft.Server
 	if r := n.running.Load(); r != nil {
 		newest := r.raft.GetConfiguration()
@@ -90,12 +91,12 @@ func (n *Node) ChooseSuccessor(ctx context.Context, impatient bool) Successor {
 	}
 	if own.LastIndex == 0 { // defer to sidecars with a replica, then to lower IDs
 		for _, other := range others {
-			if hasReplica(other) && !m.port.isDown(other.ID) {
+			if hasReplica(other) && !m.port.IsDown(other.ID) {
 				return Successor{Node: other.ID, HasReplica: true}
 			}
 		}
 		for _, other := range others {
-			if other.ID < n.ID() && !m.port.isDown(other.ID) {
+			if other.ID < n.ID() && !m.port.IsDown(other.ID) {
 				return Successor{Node: other.ID}
 			}
 		}
@@ -104,7 +105,7 @@ func (n *Node) ChooseSuccessor(ctx context.Context, impatient bool) Successor {
 			return !hasReplica(other) && !slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == other.ID })
 		})
 	}
-	answers := slices.DeleteFunc(m.bootstrap.queryAll(ctx, others), func(a queryResult) bool { return a.info == nil && m.port.isDown(a.id) })
+	answers := slices.DeleteFunc(m.bootstrap.queryAll(ctx, others), func(a queryResult) bool { return a.info == nil && m.port.IsDown(a.id) })
 	voters, answering := 0, 0
 	for _, s := range servers {
 		if s.Suffrage != raft.Voter {

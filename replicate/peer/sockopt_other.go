@@ -1,6 +1,6 @@
 //go:build !linux
 
-package replicate
+package peer
 
 import "net"
 

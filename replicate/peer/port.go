@@ -1,4 +1,4 @@
-package replicate
+package peer
 
 import (
 	"context"
@@ -21,34 +21,41 @@ import (
 // Limits of the peer port.
 const (
 	helloTimeout         = 5 * time.Second // covers the dial, TLS, the token exchange and the hello
-	probeTimeout         = time.Second     // the same for a probe
 	maxPeerConnections   = 4096            // incoming connections beyond this are closed
 	maxPendingHandshakes = 256             // further connections wait to be accepted
 	handshakeEvictAfter  = time.Second / 2 // while others wait, a handshake older than this is closed
 	unackedTimeout       = 30 * time.Second
 )
 
+// ProbeTimeout limits Port.IsDown.
+const ProbeTimeout = time.Second
+
 // keepAlive detects dead peers on idle connections.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 4}
 
-// peerConfig configures a peerPort.
-type peerConfig struct {
-	bind string // host:port
-	// listen and dial default to those of package net.
-	listen   func(network, addr string) (net.Listener, error)
-	dial     func(ctx context.Context, network, addr string) (net.Conn, error)
-	identity func() peerIdentity                         // called for each connection
-	resolve  func(node string) (addr string, known bool) // returns a node's peer address
-	security Security                                    //
-	accept   map[peerKind]func(net.Conn, peerIdentity)   // handlers for incoming connections; see handle
-	logger   *slog.Logger                                //
-	metrics  *tracing.Metrics                            //
+// Config configures a Port.
+type Config struct {
+	Bind     string                                      // host:port
+	Identity func() Identity                             // called for each connection
+	Resolve  func(node string) (addr string, known bool) // returns a node's peer address
+	Security Security
+	Handlers map[Kind]Handler // more can be added with Port.Handle
+	Logger   *slog.Logger
+	Metrics  *tracing.Metrics
+
+	// Listen and Dial default to those of package net.
+	Listen func(network, addr string) (net.Listener, error)
+	Dial   func(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
-// peerPort accepts and dials connections between sidecars. Every connection starts with a handshake, so no data is
+// Handler serves an incoming connection after its handshake. It runs on its own goroutine and must close the
+// connection. Closing the port also closes it.
+type Handler func(conn net.Conn, from Identity)
+
+// Port accepts and dials connections between sidecars. Every connection starts with a handshake, so no data is
 // exchanged with an unauthenticated peer, another cluster or the wrong node.
-type peerPort struct {
-	config         peerConfig
+type Port struct {
+	config         Config
 	warnings       tracing.Warnings
 	auth           authenticator
 	listener       net.Listener
@@ -58,70 +65,76 @@ type peerPort struct {
 	running        sync.WaitGroup // the accept loop and pending handshakes
 
 	mu          sync.Mutex
-	handlers    map[peerKind]func(net.Conn, peerIdentity)
+	handlers    map[Kind]Handler
 	live        map[*incomingConn]struct{}
 	handshaking []*incomingConn // connections that hold a slot, oldest first
 	closed      bool
 }
 
+// ErrUnknownNode is returned by Dial if Config.Resolve does not know the node.
+var ErrUnknownNode = errors.New("the node's address is unknown")
+
 var (
-	errUnknownNode   = errors.New("the node's address is unknown")
-	errOtherUpstream = errors.New("it serves another Kafka cluster than this one, and has that cluster's offsets")
-	errOtherNode     = errors.New("another node is there now")
-	errPortClosed    = errors.New("the peer port is closed")
-	errUnsecured     = errors.New("it is not on this machine, and nothing secures the peer port: give all sidecars --peer-cert, --peer-key and --peer-ca, or the same --join-token, or else --insecure-peers")
+	errOtherNode  = errors.New("another node is there now")
+	errPortClosed = errors.New("the peer port is closed")
+	errUnsecured  = errors.New("it is not on this machine, and nothing secures the peer port: give all sidecars --peer-cert, --peer-key and --peer-ca, or the same --join-token, or else --insecure-peers")
 )
 
-// openPeerPort binds the port and starts accepting connections.
-func openPeerPort(c peerConfig) (*peerPort, error) {
-	p := &peerPort{config: c, handshakeSlots: make(chan struct{}, maxPendingHandshakes), handlers: map[peerKind]func(net.Conn, peerIdentity){}, live: map[*incomingConn]struct{}{}}
-	if p.config.logger == nil {
-		p.config.logger = slog.New(slog.DiscardHandler)
+// Open binds the port and starts accepting connections.
+func Open(c Config) (*Port, error) {
+	p := &Port{config: c, handshakeSlots: make(chan struct{}, maxPendingHandshakes), handlers: map[Kind]Handler{}, live: map[*incomingConn]struct{}{}}
+	if p.config.Logger == nil {
+		p.config.Logger = slog.New(slog.DiscardHandler)
 	}
-	p.warnings.Logger = p.config.logger
-	own := c.identity()
+	p.warnings.Logger = p.config.Logger
+	own := c.Identity()
 	if _, err := (hello{from: own}).encode(); err != nil { // check once that the identity fits
 		return nil, err
 	}
 	var err error
-	if p.auth, err = newAuthenticator(c.security, own.cluster, p.warn); err != nil {
+	if p.auth, err = newAuthenticator(c.Security, own.Cluster, p.warn); err != nil {
 		return nil, err
 	}
-	if p.config.listen == nil {
+	if p.config.Listen == nil {
 		lc := net.ListenConfig{KeepAliveConfig: keepAlive}
 		lc.SetMultipathTCP(false)
-		p.config.listen = func(network, addr string) (net.Listener, error) {
+		p.config.Listen = func(network, addr string) (net.Listener, error) {
 			return lc.Listen(context.Background(), network, addr)
 		}
 	}
-	if p.config.dial == nil {
-		p.config.dial = (&net.Dialer{KeepAliveConfig: keepAlive}).DialContext
+	if p.config.Dial == nil {
+		p.config.Dial = (&net.Dialer{KeepAliveConfig: keepAlive}).DialContext
 	}
-	if p.listener, err = p.config.listen("tcp", c.bind); err != nil {
+	if p.listener, err = p.config.Listen("tcp", c.Bind); err != nil {
 		return nil, err
 	}
-	for kind, handler := range c.accept {
-		p.handle(kind, handler)
+	for kind, handler := range c.Handlers {
+		p.Handle(kind, handler)
 	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.running.Go(p.accept)
 	return p, nil
 }
 
-// handle registers the handler for incoming connections of a kind. The handler runs on its own goroutine and must close
-// the connection. Closing the port also closes it.
-func (p *peerPort) handle(kind peerKind, handler func(conn net.Conn, from peerIdentity)) {
+// Handle registers the handler for incoming connections of a kind.
+func (p *Port) Handle(kind Kind, handler Handler) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.handlers[kind] = handler
 }
 
-// addr returns the bound address.
-func (p *peerPort) addr() net.Addr { return p.listener.Addr() }
+// Addr returns the bound address.
+func (p *Port) Addr() net.Addr { return p.listener.Addr() }
 
-// close closes the listener and all incoming connections, and cancels pending dials. Established outgoing connections
+// Identity returns this sidecar's current identity.
+func (p *Port) Identity() Identity { return p.config.Identity() }
+
+// Resolve returns the peer address of node.
+func (p *Port) Resolve(node string) (addr string, known bool) { return p.config.Resolve(node) }
+
+// Close closes the listener and all incoming connections, and cancels pending dials. Established outgoing connections
 // belong to their callers.
-func (p *peerPort) close() error {
+func (p *Port) Close() error {
 	p.mu.Lock()
 	if p.closed {
 		p.mu.Unlock()
@@ -143,7 +156,7 @@ func (p *peerPort) close() error {
 }
 
 // accept accepts connections until the listener is closed.
-func (p *peerPort) accept() {
+func (p *Port) accept() {
 	for p.acquireSlot() {
 		conn, err := p.listener.Accept()
 		if err != nil {
@@ -174,7 +187,7 @@ func (p *peerPort) accept() {
 
 // acquireSlot waits for a handshake slot, and returns false if the port is closed. If all slots are taken it evicts the
 // oldest slow handshake, so idle connections cannot lock out real peers, which need only milliseconds.
-func (p *peerPort) acquireSlot() bool {
+func (p *Port) acquireSlot() bool {
 	for p.ctx.Err() == nil {
 		select {
 		case p.handshakeSlots <- struct{}{}:
@@ -205,7 +218,7 @@ func (p *peerPort) acquireSlot() bool {
 }
 
 // releaseSlot releases the handshake slot of conn. It returns false if the slot was already released.
-func (p *peerPort) releaseSlot(conn *incomingConn) bool {
+func (p *Port) releaseSlot(conn *incomingConn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	i := slices.Index(p.handshaking, conn)
@@ -218,7 +231,7 @@ func (p *peerPort) releaseSlot(conn *incomingConn) bool {
 }
 
 // track registers conn as live and as handshaking.
-func (p *peerPort) track(conn net.Conn) (*incomingConn, error) {
+func (p *Port) track(conn net.Conn) (*incomingConn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -230,14 +243,14 @@ func (p *peerPort) track(conn net.Conn) (*incomingConn, error) {
 	tracked := &incomingConn{Conn: conn, port: p, raw: conn, since: time.Now(), closed: make(chan struct{})}
 	p.live[tracked] = struct{}{}
 	p.handshaking = append(p.handshaking, tracked)
-	p.config.metrics.Add(tracing.PeerConnections, 1)
+	p.config.Metrics.Add(tracing.PeerConnections, 1)
 	return tracked, nil
 }
 
 // incomingConn is an accepted connection.
 type incomingConn struct {
 	net.Conn // wrapped in TLS after the TLS handshake
-	port     *peerPort
+	port     *Port
 	raw      net.Conn
 	since    time.Time
 	closing  sync.Once
@@ -252,14 +265,23 @@ func (c *incomingConn) Close() error {
 		c.port.mu.Lock()
 		delete(c.port.live, c)
 		c.port.mu.Unlock()
-		c.port.config.metrics.Add(tracing.PeerConnections, -1)
+		c.port.config.Metrics.Add(tracing.PeerConnections, -1)
 		c.err = c.Conn.Close()
 	})
 	return c.err
 }
 
+// Closed returns a channel that is closed when conn, which was passed to a Handler, is closed locally. For any other
+// connection it returns nil.
+func Closed(conn net.Conn) <-chan struct{} {
+	if incoming, ok := conn.(*incomingConn); ok {
+		return incoming.closed
+	}
+	return nil
+}
+
 // serveConn performs the handshake and passes conn to its handler.
-func (p *peerPort) serveConn(conn *incomingConn) {
+func (p *Port) serveConn(conn *incomingConn) {
 	from, handler, err := p.serverHandshake(conn)
 	if !p.releaseSlot(conn) {
 		err = failHandshakef(tracing.PeerRejectedSilent, "it sent no complete hello within %v while others waited: is something opening connections over and over?", handshakeEvictAfter)
@@ -277,8 +299,8 @@ func (p *peerPort) serveConn(conn *incomingConn) {
 }
 
 // serverHandshake authenticates an incoming connection and responds to its hello. The handler is nil for a probe.
-func (p *peerPort) serverHandshake(conn *incomingConn) (from peerIdentity, handler func(net.Conn, peerIdentity), err error) {
-	if p.config.security.loopbackOnly() && !isLoopback(conn.RemoteAddr()) {
+func (p *Port) serverHandshake(conn *incomingConn) (from Identity, handler Handler, err error) {
+	if p.config.Security.loopbackOnly() && !isLoopback(conn.RemoteAddr()) {
 		return from, nil, failHandshakef(tracing.PeerRejectedAddress, "%v", errUnsecured)
 	}
 	setSocketOptions(conn.raw)
@@ -286,8 +308,8 @@ func (p *peerPort) serverHandshake(conn *incomingConn) (from peerIdentity, handl
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = conn.raw.SetDeadline(expiredDeadline) })
 	defer stop()
-	own := p.config.identity()
-	if conn.Conn, err = p.auth.serverTLS(ctx, conn.raw, own.cluster); err != nil {
+	own := p.config.Identity()
+	if conn.Conn, err = p.auth.serverTLS(ctx, conn.raw, own.Cluster); err != nil {
 		conn.Conn = conn.raw
 		return from, nil, err
 	}
@@ -304,7 +326,7 @@ func (p *peerPort) serverHandshake(conn *incomingConn) (from peerIdentity, handl
 		return from, nil, helloReadError(err)
 	}
 	if refused != nil {
-		return from, nil, failHandshakef(refused.kind, "node %s of cluster %q: %s", h.from.node, h.from.cluster, refused.message)
+		return from, nil, failHandshakef(refused.kind, "node %s of cluster %q: %s", h.from.Node, h.from.Cluster, refused.message)
 	}
 	if !stop() {
 		return from, nil, failHandshakef(tracing.PeerRejectedSilent, "its hello came too late")
@@ -319,7 +341,7 @@ type rejection struct {
 }
 
 // selectHandler returns the handler for a hello, or the reason for rejecting it.
-func (p *peerPort) selectHandler(h hello, own peerIdentity) (func(net.Conn, peerIdentity), *rejection) {
+func (p *Port) selectHandler(h hello, own Identity) (Handler, *rejection) {
 	code, message := h.check(own)
 	switch code {
 	case codeAccepted:
@@ -332,7 +354,7 @@ func (p *peerPort) selectHandler(h hello, own peerIdentity) (func(net.Conn, peer
 	default:
 		return nil, &rejection{rejectedError{code, message}, tracing.PeerRejectedNode}
 	}
-	if h.kind == peerProbe {
+	if h.kind == kindProbe {
 		return nil, nil
 	}
 	p.mu.Lock()
@@ -345,14 +367,14 @@ func (p *peerPort) selectHandler(h hello, own peerIdentity) (func(net.Conn, peer
 }
 
 // respondToHello sends the hello response. It omits our IDs if the peer has the wrong cluster name.
-func respondToHello(own peerIdentity, refused *rejection, reply func([]byte) error) error {
+func respondToHello(own Identity, refused *rejection, reply func([]byte) error) error {
 	a := helloResponse{version: helloVersion}
 	if refused != nil {
 		a.code, a.message = refused.code, refused.message
 	}
 	if a.code != codeOtherCluster {
-		a.clusterID = own.clusterID
-		a.node, _ = uuid.Parse(own.node)
+		a.clusterID = own.ClusterID
+		a.node, _ = uuid.Parse(own.Node)
 	}
 	encoded, err := a.encode()
 	if err != nil {
@@ -362,12 +384,12 @@ func respondToHello(own peerIdentity, refused *rejection, reply func([]byte) err
 }
 
 // reportRejected counts and logs a failed handshake.
-func (p *peerPort) reportRejected(conn net.Conn, err error) {
+func (p *Port) reportRejected(conn net.Conn, err error) {
 	var why *handshakeFailure
 	if !errors.As(err, &why) || p.ctx.Err() != nil {
 		return
 	}
-	p.config.metrics.PeerRejected(why.kind)
+	p.config.Metrics.PeerRejected(why.kind)
 	host := conn.RemoteAddr().String()
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
@@ -376,46 +398,46 @@ func (p *peerPort) reportRejected(conn net.Conn, err error) {
 }
 
 // warn logs a warning, rate-limited by key.
-func (p *peerPort) warn(key, text string) { p.warnings.WarnLimited(key, 1, text) }
+func (p *Port) warn(key, text string) { p.warnings.WarnLimited(key, 1, text) }
 
-// dial opens a connection of the given kind to node and returns the peer's identity, including its cluster ID.
-func (p *peerPort) dial(ctx context.Context, node string, kind peerKind) (net.Conn, peerIdentity, error) {
-	p.config.metrics.Add(tracing.PeerDials, 1)
+// Dial opens a connection of the given kind to node and returns the peer's identity, including its cluster ID.
+func (p *Port) Dial(ctx context.Context, node string, kind Kind) (net.Conn, Identity, error) {
+	p.config.Metrics.Add(tracing.PeerDials, 1)
 	conn, who, err := p.resolveAndConnect(ctx, node, kind)
 	if err != nil {
-		p.config.metrics.Add(tracing.PeerDialsFailed, 1)
-		return nil, peerIdentity{}, fmt.Errorf("dialling node %s for %v: %w", node, kind, err)
+		p.config.Metrics.Add(tracing.PeerDialsFailed, 1)
+		return nil, Identity{}, fmt.Errorf("dialling node %s for %v: %w", node, kind, err)
 	}
 	return conn, who, nil
 }
 
-func (p *peerPort) resolveAndConnect(ctx context.Context, node string, kind peerKind) (net.Conn, peerIdentity, error) {
+func (p *Port) resolveAndConnect(ctx context.Context, node string, kind Kind) (net.Conn, Identity, error) {
 	to, err := uuid.Parse(node)
 	if err != nil {
-		return nil, peerIdentity{}, fmt.Errorf("a node id is a UUID: %w", err)
+		return nil, Identity{}, fmt.Errorf("a node id is a UUID: %w", err)
 	}
-	addr, known := p.config.resolve(node)
+	addr, known := p.config.Resolve(node)
 	if !known {
-		return nil, peerIdentity{}, errUnknownNode
+		return nil, Identity{}, ErrUnknownNode
 	}
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
 	defer context.AfterFunc(p.ctx, cancel)()
 	conn, who, err := p.connect(ctx, addr, to, kind)
 	if err != nil {
-		return nil, peerIdentity{}, fmt.Errorf("%s: %w", addr, err)
+		return nil, Identity{}, fmt.Errorf("%s: %w", addr, err)
 	}
 	return conn, who, nil
 }
 
-func (p *peerPort) connect(ctx context.Context, addr string, to uuid.UUID, kind peerKind) (net.Conn, peerIdentity, error) {
-	if ip := hostIP(addr); ip != nil && !ip.IsLoopback() && p.config.security.loopbackOnly() {
+func (p *Port) connect(ctx context.Context, addr string, to uuid.UUID, kind Kind) (net.Conn, Identity, error) {
+	if ip := hostIP(addr); ip != nil && !ip.IsLoopback() && p.config.Security.loopbackOnly() {
 		p.reportDialError(addr, errUnsecured) // host names are checked after connecting
-		return nil, peerIdentity{}, errUnsecured
+		return nil, Identity{}, errUnsecured
 	}
-	raw, err := p.config.dial(ctx, "tcp", addr)
+	raw, err := p.config.Dial(ctx, "tcp", addr)
 	if err != nil {
-		return nil, peerIdentity{}, err
+		return nil, Identity{}, err
 	}
 	stop := context.AfterFunc(ctx, func() { _ = raw.SetDeadline(expiredDeadline) })
 	conn, who, err := p.clientHandshake(ctx, raw, to, kind)
@@ -425,13 +447,13 @@ func (p *peerPort) connect(ctx context.Context, addr string, to uuid.UUID, kind 
 	if err != nil {
 		_ = raw.Close()
 		p.reportDialError(addr, err)
-		return nil, peerIdentity{}, err
+		return nil, Identity{}, err
 	}
 	return conn, who, nil
 }
 
 // reportDialError logs a failed handshake with a peer, unless the failure is routine.
-func (p *peerPort) reportDialError(addr string, err error) {
+func (p *Port) reportDialError(addr string, err error) {
 	var refused *rejectedError
 	if isDisconnectOrTimeout(err) || errors.Is(err, errOtherNode) || errors.As(err, &refused) && refused.code == codeNoHandler {
 		return
@@ -440,46 +462,46 @@ func (p *peerPort) reportDialError(addr string, err error) {
 }
 
 // clientHandshake authenticates an outgoing connection and exchanges the hello.
-func (p *peerPort) clientHandshake(ctx context.Context, raw net.Conn, to uuid.UUID, kind peerKind) (net.Conn, peerIdentity, error) {
-	if p.config.security.loopbackOnly() && !isLoopback(raw.RemoteAddr()) {
-		return nil, peerIdentity{}, errUnsecured
+func (p *Port) clientHandshake(ctx context.Context, raw net.Conn, to uuid.UUID, kind Kind) (net.Conn, Identity, error) {
+	if p.config.Security.loopbackOnly() && !isLoopback(raw.RemoteAddr()) {
+		return nil, Identity{}, errUnsecured
 	}
 	setSocketOptions(raw)
-	own := p.config.identity()
-	conn, err := p.auth.clientTLS(ctx, raw, own.cluster)
+	own := p.config.Identity()
+	conn, err := p.auth.clientTLS(ctx, raw, own.Cluster)
 	if err != nil {
-		return nil, peerIdentity{}, err
+		return nil, Identity{}, err
 	}
 	encoded, err := hello{kind: kind, version: helloVersion, from: own, to: to}.encode()
 	if err != nil {
-		return nil, peerIdentity{}, err
+		return nil, Identity{}, err
 	}
 	body, err := p.auth.sendHello(conn, encoded)
 	if err != nil {
-		return nil, peerIdentity{}, err
+		return nil, Identity{}, err
 	}
 	a, err := decodeHelloResponse(body)
 	if err != nil {
-		return nil, peerIdentity{}, err
+		return nil, Identity{}, err
 	}
 	switch {
 	case a.code == codeOtherNode, a.code == codeAccepted && a.node != to:
-		return nil, peerIdentity{}, errOtherNode
+		return nil, Identity{}, errOtherNode
 	case a.code != codeAccepted:
-		return nil, peerIdentity{}, &rejectedError{a.code, printable(a.message)}
+		return nil, Identity{}, &rejectedError{a.code, printable(a.message)}
 	case a.version != helloVersion:
-		return nil, peerIdentity{}, &rejectedError{codeVersion, fmt.Sprintf("it answers in peer protocol %d", a.version)}
+		return nil, Identity{}, &rejectedError{codeVersion, fmt.Sprintf("it answers in peer protocol %d", a.version)}
 	}
-	return conn, peerIdentity{cluster: own.cluster, clusterID: a.clusterID, node: a.node.String()}, nil
+	return conn, Identity{Cluster: own.Cluster, ClusterID: a.clusterID, Node: a.node.String()}, nil
 }
 
-// isDown probes the peer port of node and reports whether the node is certainly not running: the connection is refused
+// IsDown probes the peer port of node and reports whether the node is certainly not running: the connection is refused
 // or reset, or another node has its address. A timeout proves nothing.
-func (p *peerPort) isDown(node string) bool {
-	ctx, cancel := context.WithTimeout(p.ctx, probeTimeout)
+func (p *Port) IsDown(node string) bool {
+	ctx, cancel := context.WithTimeout(p.ctx, ProbeTimeout)
 	defer cancel()
 	for range 3 {
-		conn, _, err := p.dial(ctx, node, peerProbe)
+		conn, _, err := p.Dial(ctx, node, kindProbe)
 		var refused *rejectedError
 		switch {
 		case err == nil:

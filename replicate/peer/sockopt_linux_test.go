@@ -1,18 +1,19 @@
-package replicate
+package peer
 
 import (
 	"context"
 	"net"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"golang.org/x/sys/unix"
 )
 
 // Both ends of a loopback connection disable pacing and time out on unacknowledged data.
 func TestPeerSocketOptionsAreSet(t *testing.T) {
-	d := &directory{}
+	d := &peertest.Directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
-	conn, _, err := a.dial(context.Background(), b.id.node, peerForward)
+	conn, _, err := a.Dial(context.Background(), b.id.Node, KindForward)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package replicate
+package peer
 
 import (
 	"bytes"
@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -88,14 +89,14 @@ func (a *authority) issue(dir string, change func(*x509.Certificate), names ...s
 	return s
 }
 
-func secured(s Security) func(*peerConfig, *peerIdentity) {
-	return func(c *peerConfig, _ *peerIdentity) { c.security = s }
+func secured(s Security) func(*Config, *Identity) {
+	return func(c *Config, _ *Identity) { c.Security = s }
 }
 
 // meet dials b from a and sends something both ways.
 func meet(t *testing.T, a, b *testPeer) {
 	t.Helper()
-	conn, who, err := a.dial(context.Background(), b.id.node, peerForward)
+	conn, who, err := a.Dial(context.Background(), b.id.Node, KindForward)
 	if err != nil {
 		t.Fatalf("%v\n%s\n%s", err, a.log, b.log)
 	}
@@ -111,17 +112,17 @@ func meet(t *testing.T, a, b *testPeer) {
 }
 
 func TestPeersWithCertificatesConnect(t *testing.T) {
-	ca, d := newAuthority(t), &directory{}
+	ca, d := newAuthority(t), &peertest.Directory{}
 	a := openTestPeer(t, d, secured(ca.issue(t.TempDir(), nil, "node.orders")))
 	withToken := ca.issue(t.TempDir(), nil, "other.example", "NODE.Orders") // DNS names are case-insensitive
 	b := openTestPeer(t, d, secured(withToken))
 	meet(t, a, b)
 	meet(t, b, a)
-	if a.isDown(b.id.node) {
+	if a.IsDown(b.id.Node) {
 		t.Error("it refuses")
 	}
-	_ = b.close()
-	if !a.isDown(b.id.node) {
+	_ = b.Close()
+	if !a.IsDown(b.id.Node) {
 		t.Error("it is gone")
 	}
 	if a.log.String() != "" || b.log.String() != "" {
@@ -145,15 +146,15 @@ func TestWithoutTheRightCertificateNothingIsExchanged(t *testing.T) {
 		{"none, but a token", "orders", Security{Token: "secret"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			d := &directory{}
-			odd := openTestPeer(t, d, func(c *peerConfig, id *peerIdentity) { c.security, id.cluster = test.security, test.cluster })
+			d := &peertest.Directory{}
+			odd := openTestPeer(t, d, func(c *Config, id *Identity) { c.Security, id.Cluster = test.security, test.cluster })
 			p := openTestPeer(t, d, secured(ca.issue(t.TempDir(), nil, "node.orders")))
-			if _, _, err := odd.dial(context.Background(), p.id.node, peerForward); err == nil || strings.Contains(err.Error(), "orders") {
+			if _, _, err := odd.Dial(context.Background(), p.id.Node, KindForward); err == nil || strings.Contains(err.Error(), "orders") {
 				t.Errorf("dialling it: %v", err)
 			}
 			waitFor(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedTLS) == 1 })
 			waitFor(t, "logged", func() bool { return strings.Contains(p.log.String(), "--peer-cert") })
-			if _, _, err := p.dial(context.Background(), odd.id.node, peerForward); err == nil {
+			if _, _, err := p.Dial(context.Background(), odd.id.Node, KindForward); err == nil {
 				t.Error("dialled from it")
 			}
 			if len(p.taken)+len(odd.taken) != 0 {
@@ -169,7 +170,7 @@ func TestWithoutTheRightCertificateNothingIsExchanged(t *testing.T) {
 // Unauthenticated TLS clients see our certificate, as TLS requires, and nothing else.
 func TestUnauthenticatedTLSClientGetsNoData(t *testing.T) {
 	ca := newAuthority(t)
-	p := openTestPeer(t, &directory{}, secured(ca.issue(t.TempDir(), nil, "node.orders")))
+	p := openTestPeer(t, &peertest.Directory{}, secured(ca.issue(t.TempDir(), nil, "node.orders")))
 	wildcard := ca.issue(t.TempDir(), nil, "*.orders")
 	pair, err := tls.LoadX509KeyPair(wildcard.CertFile, wildcard.KeyFile)
 	if err != nil {
@@ -181,7 +182,7 @@ func TestUnauthenticatedTLSClientGetsNoData(t *testing.T) {
 		{MaxVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair}},
 	} {
 		c.InsecureSkipVerify = true
-		conn, err := tls.Dial("tcp", p.addr().String(), c)
+		conn, err := tls.Dial("tcp", p.Addr().String(), c)
 		if err == nil {
 			var b []byte
 			b, err = io.ReadAll(conn)
@@ -202,13 +203,13 @@ func TestUnauthenticatedTLSClientGetsNoData(t *testing.T) {
 
 // Certificates may be short-lived. New files take effect on the next connection, and half-written ones are ignored.
 func TestCertificatesAreReloaded(t *testing.T) {
-	old, dirs, d := newAuthority(t), [2]string{t.TempDir(), t.TempDir()}, &directory{}
+	old, dirs, d := newAuthority(t), [2]string{t.TempDir(), t.TempDir()}, &peertest.Directory{}
 	a := openTestPeer(t, d, secured(old.issue(dirs[0], nil, "node.orders")))
 	b := openTestPeer(t, d, secured(old.issue(dirs[1], nil, "node.orders")))
 	meet(t, a, b)
 	next := newAuthority(t)
 	next.issue(dirs[0], nil, "node.orders")
-	if _, _, err := a.dial(context.Background(), b.id.node, peerForward); err == nil {
+	if _, _, err := a.Dial(context.Background(), b.id.Node, KindForward); err == nil {
 		t.Error("one with new files only and one with old files only get on")
 	}
 	files := next.issue(dirs[1], nil, "node.orders")
@@ -251,8 +252,6 @@ func TestSecurityErrorsNameFlags(t *testing.T) {
 		{Security{Insecure: true}, ""},
 		{Security{Token: "t"}, ""},
 		{good, ""},
-		{Security{Keyring: [][]byte{make([]byte, 16), make([]byte, 24), make([]byte, 32)}}, ""},
-		{Security{Keyring: [][]byte{make([]byte, 16), make([]byte, 20)}}, "--gossip-key-file: key 2 has 20 bytes"},
 		{Security{CertFile: good.CertFile, KeyFile: good.KeyFile}, "--peer-ca is missing"},
 		{Security{CAFile: good.CAFile}, "--peer-cert is missing"},
 		{Security{CertFile: good.CertFile, CAFile: good.CAFile}, "--peer-key is missing"},
@@ -265,30 +264,30 @@ func TestSecurityErrorsNameFlags(t *testing.T) {
 			t.Errorf("%+v: %v, not %q", test.s, err, test.want)
 		}
 	}
-	c := peerConfig{bind: "127.0.0.1:0", security: ca.issue(t.TempDir(), nil, "orders")}
-	c.identity = func() peerIdentity { return peerIdentity{cluster: "orders", node: uuid.NewString()} }
-	if _, err := openPeerPort(c); err == nil || !strings.Contains(err.Error(), "--peer-cert") || !strings.Contains(err.Error(), "node.orders") {
+	c := Config{Bind: "127.0.0.1:0", Security: ca.issue(t.TempDir(), nil, "orders")}
+	c.Identity = func() Identity { return Identity{Cluster: "orders", Node: uuid.NewString()} }
+	if _, err := Open(c); err == nil || !strings.Contains(err.Error(), "--peer-cert") || !strings.Contains(err.Error(), "node.orders") {
 		t.Errorf("%v", err)
 	}
 }
 
 // The gossip key derived from the join token is deterministic and differs from the peer port's key.
 func TestGossipKeyIsDerivedFromJoinToken(t *testing.T) {
-	key := gossipKey("correct horse")
+	key := GossipKey("correct horse")
 	if got := fmt.Sprintf("%x", key); got != "e3bc38aab69c85e7722da985ff2b2e5aae1a29dcdd92d2e8a027b9f4e6772eac" {
 		t.Error(got)
 	}
-	if bytes.Equal(key, deriveKey("correct horse", peerPurpose)) || bytes.Equal(key, gossipKey("correct horsf")) {
+	if bytes.Equal(key, deriveKey("correct horse", peerPurpose)) || bytes.Equal(key, GossipKey("correct horsf")) {
 		t.Error("keys are shared")
 	}
 }
 
 func TestPeersWithSameJoinTokenConnect(t *testing.T) {
-	ca, d := newAuthority(t), &directory{}
+	ca, d := newAuthority(t), &peertest.Directory{}
 	a, b := openTestPeer(t, d, secured(Security{Token: "correct horse"})), openTestPeer(t, d, secured(Security{Token: "correct horse"}))
 	meet(t, a, b)
 	meet(t, b, a)
-	if a.isDown(b.id.node) {
+	if a.IsDown(b.id.Node) {
 		t.Error("it refuses")
 	}
 	both := ca.issue(t.TempDir(), nil, "node.orders")
@@ -296,8 +295,8 @@ func TestPeersWithSameJoinTokenConnect(t *testing.T) {
 	c, e := openTestPeer(t, d, secured(both)), openTestPeer(t, d, secured(both))
 	meet(t, c, e)
 	// An authenticated peer gets the reason for its rejection.
-	odd := openTestPeer(t, d, func(c *peerConfig, id *peerIdentity) { c.security, id.cluster = a.config.security, "payments" })
-	_, _, err := odd.dial(context.Background(), b.id.node, peerForward)
+	odd := openTestPeer(t, d, func(c *Config, id *Identity) { c.Security, id.Cluster = a.config.Security, "payments" })
+	_, _, err := odd.Dial(context.Background(), b.id.Node, KindForward)
 	var refused *rejectedError
 	if !errors.As(err, &refused) || refused.code != codeOtherCluster {
 		t.Errorf("%v", err)
@@ -309,10 +308,10 @@ func TestPeersWithSameJoinTokenConnect(t *testing.T) {
 func TestWithoutTheJoinTokenNothingIsExchanged(t *testing.T) {
 	for name, token := range map[string]string{"another token": "correct horsf", "no token": ""} {
 		t.Run(name, func(t *testing.T) {
-			d := &directory{}
+			d := &peertest.Directory{}
 			odd, p := openTestPeer(t, d, secured(Security{Token: token})), openTestPeer(t, d, secured(Security{Token: "correct horse"}))
 			for _, pair := range [][2]*testPeer{{odd, p}, {p, odd}} {
-				_, _, err := pair[0].dial(context.Background(), pair[1].id.node, peerForward)
+				_, _, err := pair[0].Dial(context.Background(), pair[1].id.Node, KindForward)
 				if err == nil || strings.Contains(err.Error(), "orders") {
 					t.Errorf("%v", err)
 				}
@@ -323,8 +322,8 @@ func TestWithoutTheJoinTokenNothingIsExchanged(t *testing.T) {
 			}
 		})
 	}
-	p := openTestPeer(t, &directory{}, secured(Security{Token: "correct horse"}))
-	h, err := hello{kind: peerForward, version: 1, from: p.id}.encode()
+	p := openTestPeer(t, &peertest.Directory{}, secured(Security{Token: "correct horse"}))
+	h, err := hello{kind: KindForward, version: 1, from: p.id}.encode()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -351,10 +350,10 @@ func TestHelloResponseMustProveJoinToken(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer listener.Close()
-		d := &directory{}
+		d := &peertest.Directory{}
 		p := openTestPeer(t, d, secured(Security{Token: "correct horse"}))
 		node := uuid.New()
-		d.set(node.String(), listener.Addr().String())
+		d.Set(node.String(), listener.Addr().String())
 		impostor := make(chan error, 1)
 		go func() {
 			conn, err := listener.Accept()
@@ -376,7 +375,7 @@ func TestHelloResponseMustProveJoinToken(t *testing.T) {
 			_, _ = conn.Write(append(a, proof...))
 			impostor <- err
 		}()
-		if _, _, err := p.dial(context.Background(), node.String(), peerForward); err == nil || !strings.Contains(err.Error(), "does not know the join token") {
+		if _, _, err := p.Dial(context.Background(), node.String(), KindForward); err == nil || !strings.Contains(err.Error(), "does not know the join token") {
 			t.Errorf("%v", err)
 		}
 		if err := <-impostor; err != nil {
@@ -395,16 +394,16 @@ func (r recorder) Write(b []byte) (int, error) { r.said.Write(b); return r.Conn.
 
 // A recorded handshake cannot be replayed.
 func TestAJoinTokenCannotBeReplayed(t *testing.T) {
-	d, said := &directory{}, new(bytes.Buffer)
+	d, said := &peertest.Directory{}, new(bytes.Buffer)
 	p := openTestPeer(t, d, secured(Security{Token: "correct horse"}))
-	a := openTestPeer(t, d, func(c *peerConfig, _ *peerIdentity) {
-		c.security = p.config.security
-		c.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+	a := openTestPeer(t, d, func(c *Config, _ *Identity) {
+		c.Security = p.config.Security
+		c.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 			return recorder{conn, said}, err
 		}
 	})
-	conn, _, err := a.dial(context.Background(), p.id.node, peerForward)
+	conn, _, err := a.Dial(context.Background(), p.id.Node, KindForward)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -420,12 +419,12 @@ func TestAJoinTokenCannotBeReplayed(t *testing.T) {
 func TestWithoutSecurityOnlyLoopbackPeersAreAccepted(t *testing.T) {
 	for _, security := range []Security{{}, {Insecure: true}, {Token: "correct horse"}} {
 		synctest.Test(t, func(t *testing.T) {
-			network, d := &pipes{from: "192.0.2.1:999"}, &directory{}
-			a := openTestPeer(t, d, func(c *peerConfig, id *peerIdentity) { network.on("127.0.0.1:7947")(c, id); c.security = security })
-			b := openTestPeer(t, d, func(c *peerConfig, id *peerIdentity) { network.on("192.0.2.2:7947")(c, id); c.security = security })
+			network, d := &peertest.Network{From: "192.0.2.1:999"}, &peertest.Directory{}
+			a := openTestPeer(t, d, func(c *Config, id *Identity) { on(network, "127.0.0.1:7947")(c, id); c.Security = security })
+			b := openTestPeer(t, d, func(c *Config, id *Identity) { on(network, "192.0.2.2:7947")(c, id); c.Security = security })
 			open := !security.loopbackOnly()
-			for _, node := range []string{a.id.node, b.id.node} {
-				conn, _, err := b.dial(t.Context(), node, peerForward)
+			for _, node := range []string{a.id.Node, b.id.Node} {
+				conn, _, err := b.Dial(t.Context(), node, KindForward)
 				if (err == nil) != open {
 					t.Errorf("%+v: %v", security, err)
 				}
@@ -451,19 +450,35 @@ func TestWithoutSecurityOnlyLoopbackPeersAreAccepted(t *testing.T) {
 
 // A refused connection shows that a node is down, without any handshake.
 func TestProbeOfClosedPortNeedsNoHandshake(t *testing.T) {
-	d := &directory{}
+	d := &peertest.Directory{}
 	p := openTestPeer(t, d, secured(Security{Token: "correct horse"}))
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	node := uuid.NewString()
-	d.set(node, listener.Addr().String())
+	d.Set(node, listener.Addr().String())
 	_ = listener.Close()
-	if !p.isDown(node) {
+	if !p.IsDown(node) {
 		t.Error("it does not")
 	}
-	if _, _, err := p.dial(context.Background(), node, peerRaft); !errors.Is(err, syscall.ECONNREFUSED) {
+	if _, _, err := p.Dial(context.Background(), node, KindRaft); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("%v", err)
+	}
+}
+
+func TestHandshakeTimeoutIsNotBlamedOnTheJoinToken(t *testing.T) {
+	for _, sent := range []int{0, 32} { // the peer hangs before or after its nonce
+		synctest.Test(t, func(t *testing.T) {
+			ours, theirs := net.Pipe()
+			defer ours.Close()
+			go io.Copy(io.Discard, theirs)
+			go theirs.Write(make([]byte, sent))
+			_ = ours.SetDeadline(time.Now().Add(helloTimeout))
+			_, err := authenticator{token: []byte("secret")}.sendHello(ours, []byte("hello"))
+			if err == nil || !strings.Contains(err.Error(), "timed out") || strings.Contains(err.Error(), "token") {
+				t.Errorf("after %d bytes: %v", sent, err)
+			}
+		})
 	}
 }

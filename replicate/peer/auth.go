@@ -1,4 +1,4 @@
-package replicate
+package peer
 
 import (
 	"context"
@@ -23,13 +23,17 @@ import (
 // tokenMagic starts a handshake in which both sides prove that they know the join token.
 const tokenMagic = "OSPT"
 
+// Security configures authentication. With none configured, only loopback peers are accepted unless Insecure is set.
+type Security struct {
+	// CertFile, KeyFile and CAFile are PEM files that enable mutual TLS. They are reloaded when they change.
+	CertFile, KeyFile, CAFile string
+	// Token is a secret shared by all sidecars in the cluster. It authenticates connections but does not encrypt them.
+	Token    string
+	Insecure bool
+}
+
 // validate checks s. Its errors name the command-line flags.
 func (s Security) validate() error {
-	for i, key := range s.Keyring {
-		if n := len(key); n != 16 && n != 24 && n != 32 {
-			return fmt.Errorf("--gossip-key-file: key %d has %d bytes; AES takes 16, 24 or 32 (in base64: 24, 32 or 44 characters)", i+1, n)
-		}
-	}
 	files := s.files()
 	for i, flag := range securityFlags {
 		if files[i] == "" && s.tls() {
@@ -52,8 +56,8 @@ func (s Security) tls() bool { return s.files() != [3]string{} }
 // loopbackOnly reports whether peers must be on loopback because no authentication is configured.
 func (s Security) loopbackOnly() bool { return !s.tls() && s.Token == "" && !s.Insecure }
 
-// gossipKey derives the gossip encryption key from the join token. It is used when no keyring is configured.
-func gossipKey(token string) []byte { return deriveKey(token, gossipPurpose) }
+// GossipKey derives the gossip encryption key from the join token. It is independent of the peer port's key.
+func GossipKey(token string) []byte { return deriveKey(token, gossipPurpose) }
 
 // HKDF info strings for the keys derived from the join token.
 const (

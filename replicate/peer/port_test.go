@@ -1,8 +1,6 @@
-package replicate
+package peer
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,85 +15,46 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// directory maps nodes to peer addresses, in place of gossip.
-type directory struct {
-	mu   sync.Mutex
-	addr map[string]string
-}
-
-func (d *directory) set(node, addr string) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.addr == nil {
-		d.addr = map[string]string{}
-	}
-	d.addr[node] = addr
-}
-
-func (d *directory) resolve(node string) (string, bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	addr, known := d.addr[node]
-	return addr, known
-}
-
 // testPeer is a peer port that records its connections, logs and metrics.
 type testPeer struct {
-	*peerPort
+	*Port
 	t       *testing.T
-	id      peerIdentity
+	id      Identity
 	metrics *tracing.Metrics
-	log     *logLines
+	log     *peertest.Log
 	taken   chan takenConn
 }
 
 type takenConn struct {
 	conn net.Conn
-	from peerIdentity
-}
-
-// logLines keeps what was logged.
-type logLines struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *logLines) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(b)
-}
-
-func (l *logLines) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
+	from Identity
 }
 
 var clusterA, clusterB = uuid.MustParse("aaaaaaaa-0000-4000-8000-000000000000"), uuid.MustParse("bbbbbbbb-0000-4000-8000-000000000000")
 
 // openTestPeer opens a peer port in the cluster "orders" that accepts forwarding connections.
-func openTestPeer(t *testing.T, d *directory, change func(*peerConfig, *peerIdentity)) *testPeer {
+func openTestPeer(t *testing.T, d *peertest.Directory, change func(*Config, *Identity)) *testPeer {
 	t.Helper()
-	p := &testPeer{t: t, metrics: new(tracing.Metrics), log: new(logLines), taken: make(chan takenConn, 16)}
-	p.id = peerIdentity{cluster: "orders", clusterID: clusterA, node: uuid.NewString()}
-	c := peerConfig{bind: "127.0.0.1:0", resolve: d.resolve, metrics: p.metrics, logger: slog.New(slog.NewTextHandler(p.log, nil))}
-	c.accept = map[peerKind]func(net.Conn, peerIdentity){
-		peerForward: func(conn net.Conn, from peerIdentity) { p.taken <- takenConn{conn, from} },
+	p := &testPeer{t: t, metrics: new(tracing.Metrics), log: new(peertest.Log), taken: make(chan takenConn, 16)}
+	p.id = Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
+	c := Config{Bind: "127.0.0.1:0", Resolve: d.Resolve, Metrics: p.metrics, Logger: slog.New(slog.NewTextHandler(p.log, nil))}
+	c.Handlers = map[Kind]Handler{
+		KindForward: func(conn net.Conn, from Identity) { p.taken <- takenConn{conn, from} },
 	}
-	c.identity = func() peerIdentity { return p.id }
+	c.Identity = func() Identity { return p.id }
 	if change != nil {
 		change(&c, &p.id)
 	}
 	var err error
-	if p.peerPort, err = openPeerPort(c); err != nil {
+	if p.Port, err = Open(c); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = p.close() })
-	d.set(p.id.node, p.addr().String())
+	t.Cleanup(func() { _ = p.Close() })
+	d.Set(p.id.Node, p.Addr().String())
 	return p
 }
 
@@ -153,9 +112,9 @@ func exchange(t *testing.T, a, b net.Conn) {
 }
 
 func TestPeersConnect(t *testing.T) {
-	d := &directory{}
+	d := &peertest.Directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
-	conn, who, err := a.dial(context.Background(), b.id.node, peerForward)
+	conn, who, err := a.Dial(context.Background(), b.id.Node, KindForward)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -183,48 +142,48 @@ func TestPeersConnect(t *testing.T) {
 
 // A joining sidecar has no cluster ID. It learns the peer's, and the peer learns that it has none.
 func TestJoiningPeerLearnsClusterID(t *testing.T) {
-	d := &directory{}
+	d := &peertest.Directory{}
 	member := openTestPeer(t, d, nil)
-	joiner := openTestPeer(t, d, func(_ *peerConfig, id *peerIdentity) { id.clusterID = uuid.Nil })
-	conn, who, err := joiner.dial(context.Background(), member.id.node, peerForward)
+	joiner := openTestPeer(t, d, func(_ *Config, id *Identity) { id.ClusterID = uuid.Nil })
+	conn, who, err := joiner.Dial(context.Background(), member.id.Node, KindForward)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if who.clusterID != clusterA {
-		t.Errorf("learnt %x", who.clusterID)
+	if who.ClusterID != clusterA {
+		t.Errorf("learnt %x", who.ClusterID)
 	}
-	if from := member.take().from; from.clusterID != uuid.Nil {
-		t.Errorf("the joiner came with %x", from.clusterID)
+	if from := member.take().from; from.ClusterID != uuid.Nil {
+		t.Errorf("the joiner came with %x", from.ClusterID)
 	}
-	back, who, err := member.dial(context.Background(), joiner.id.node, peerForward)
+	back, who, err := member.Dial(context.Background(), joiner.id.Node, KindForward)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer back.Close()
-	if from := joiner.take().from; from.clusterID != clusterA || who.clusterID != uuid.Nil {
-		t.Errorf("from %x to %x", from.clusterID, who.clusterID)
+	if from := joiner.take().from; from.ClusterID != clusterA || who.ClusterID != uuid.Nil {
+		t.Errorf("from %x to %x", from.ClusterID, who.ClusterID)
 	}
 }
 
 func TestRejectedPeerGetsReason(t *testing.T) {
 	for _, test := range []struct {
 		name   string
-		change func(*peerConfig, *peerIdentity) // applied to the dialer
-		kind   peerKind
+		change func(*Config, *Identity) // applied to the dialer
+		kind   Kind
 		code   helloCode
 		why    tracing.PeerRejection
 		words  string
 	}{
-		{"another cluster", func(_ *peerConfig, id *peerIdentity) { id.cluster = "payments" }, peerForward, codeOtherCluster, tracing.PeerRejectedCluster, "compare --cluster"},
-		{"founded apart", func(_ *peerConfig, id *peerIdentity) { id.clusterID = clusterB }, peerForward, codeOtherClusterID, tracing.PeerRejectedClusterID, "was founded separately"},
-		{"a kind nobody takes", nil, peerKind(77), codeNoHandler, tracing.PeerRejectedKind, "kind 77"},
+		{"another cluster", func(_ *Config, id *Identity) { id.Cluster = "payments" }, KindForward, codeOtherCluster, tracing.PeerRejectedCluster, "compare --cluster"},
+		{"founded apart", func(_ *Config, id *Identity) { id.ClusterID = clusterB }, KindForward, codeOtherClusterID, tracing.PeerRejectedClusterID, "was founded separately"},
+		{"a kind nobody takes", nil, Kind(77), codeNoHandler, tracing.PeerRejectedKind, "kind 77"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			d := &directory{}
+			d := &peertest.Directory{}
 			a, b := openTestPeer(t, d, test.change), openTestPeer(t, d, nil)
 			for range 2 { // counted twice, logged once
-				_, _, err := a.dial(context.Background(), b.id.node, test.kind)
+				_, _, err := a.Dial(context.Background(), b.id.Node, test.kind)
 				var refused *rejectedError
 				if !errors.As(err, &refused) || refused.code != test.code || !strings.Contains(refused.message, test.words) {
 					t.Fatalf("%v", err)
@@ -233,11 +192,11 @@ func TestRejectedPeerGetsReason(t *testing.T) {
 					t.Errorf("%q names the cluster", refused.message)
 				}
 				if b.metrics.PeerRejections(test.why) == 0 {
-					b.refusedFor(test.why, test.words, a.id.node, a.id.cluster, "127.0.0.1")
+					b.refusedFor(test.why, test.words, a.id.Node, a.id.Cluster, "127.0.0.1")
 				}
 			}
 			waitFor(t, "counted again", func() bool { return b.metrics.PeerRejections(test.why) == 2 })
-			_ = b.close() // flushes its log output
+			_ = b.Close() // flushes its log output
 			if n := strings.Count(b.log.String(), "\n"); n != 1 {
 				t.Errorf("%d lines:\n%s", n, b.log)
 			}
@@ -250,15 +209,15 @@ func TestRejectedPeerGetsReason(t *testing.T) {
 
 // An address can be reused by another sidecar, which must not receive connections meant for the old one.
 func TestDialDetectsDifferentNodeAtAddress(t *testing.T) {
-	d := &directory{}
+	d := &peertest.Directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	old := uuid.NewString()
-	d.set(old, b.addr().String())
-	if _, _, err := a.dial(context.Background(), old, peerForward); !errors.Is(err, errOtherNode) {
+	d.Set(old, b.Addr().String())
+	if _, _, err := a.Dial(context.Background(), old, KindForward); !errors.Is(err, errOtherNode) {
 		t.Errorf("%v", err)
 	}
 	b.refusedFor(tracing.PeerRejectedNode)
-	if !a.isDown(old) {
+	if !a.IsDown(old) {
 		t.Error("the old one is thought to be there")
 	}
 }
@@ -266,7 +225,7 @@ func TestDialDetectsDifferentNodeAtAddress(t *testing.T) {
 // talk sends raw bytes to a peer port and returns everything it receives.
 func talk(t *testing.T, p *testPeer, say []byte) []byte {
 	t.Helper()
-	conn, err := net.Dial("tcp", p.addr().String())
+	conn, err := net.Dial("tcp", p.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -299,7 +258,7 @@ func TestInvalidHelloGetsNoResponse(t *testing.T) {
 		{"a join token", "OSPT" + strings.Repeat("n", 32), tracing.PeerRejectedToken},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			p := openTestPeer(t, &directory{}, nil)
+			p := openTestPeer(t, &peertest.Directory{}, nil)
 			if got := talk(t, p, []byte(test.say)); len(got) != 0 {
 				t.Errorf("got %q", got)
 			}
@@ -311,29 +270,29 @@ func TestInvalidHelloGetsNoResponse(t *testing.T) {
 
 // Bytes after the known fields come from a later version. Version 0 is invalid.
 func TestPeersNegotiateProtocolVersion(t *testing.T) {
-	p := openTestPeer(t, &directory{}, nil)
-	from := peerIdentity{cluster: "orders", clusterID: clusterA, node: uuid.NewString()}
+	p := openTestPeer(t, &peertest.Directory{}, nil)
+	from := Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
 	for _, test := range []struct {
 		version uint8
 		code    helloCode
 	}{{0, codeVersion}, {1, codeAccepted}, {200, codeAccepted}} {
-		b, err := hello{kind: peerProbe, version: test.version, from: from}.encode()
+		b, err := hello{kind: kindProbe, version: test.version, from: from}.encode()
 		if err != nil {
 			t.Fatal(err)
 		}
 		b, _ = putLength(append(b, "news of a later version"...), len(helloMagic))
 		a, err := decodeHelloResponse(talk(t, p, b)[2:])
-		if err != nil || a.code != test.code || a.version != helloVersion || a.node.String() != p.id.node || a.clusterID != clusterA {
+		if err != nil || a.code != test.code || a.version != helloVersion || a.node.String() != p.id.Node || a.clusterID != clusterA {
 			t.Errorf("version %d: %+v, %v", test.version, a, err)
 		}
 	}
-	p.refusedFor(tracing.PeerRejectedVersion, "upgrade", from.node)
+	p.refusedFor(tracing.PeerRejectedVersion, "upgrade", from.Node)
 }
 
 // The response to another cluster reveals neither our name nor our IDs.
 func TestAnotherClusterLearnsNoIDs(t *testing.T) {
-	p := openTestPeer(t, &directory{}, nil)
-	b, err := hello{kind: peerProbe, version: 1, from: peerIdentity{cluster: "payments", node: uuid.NewString()}}.encode()
+	p := openTestPeer(t, &peertest.Directory{}, nil)
+	b, err := hello{kind: kindProbe, version: 1, from: Identity{Cluster: "payments", Node: uuid.NewString()}}.encode()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -344,115 +303,39 @@ func TestAnotherClusterLearnsNoIDs(t *testing.T) {
 }
 
 func TestProbeDetectsStoppedNode(t *testing.T) {
-	d := &directory{}
+	d := &peertest.Directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
-	if a.isDown(b.id.node) {
+	if a.IsDown(b.id.Node) {
 		t.Error("a node that is there refuses")
 	}
 	if b.metrics.PeerRejections(tracing.PeerRejectedKind) != 0 || len(b.taken) != 0 {
 		t.Error("a probe was taken for something else")
 	}
 	waitFor(t, "the probe closed", func() bool { return b.metrics.Value(tracing.PeerConnections) == 0 })
-	_ = b.close()
-	if !a.isDown(b.id.node) {
+	_ = b.Close()
+	if !a.IsDown(b.id.Node) {
 		t.Error("a node that is gone does not refuse")
 	}
-	if a.isDown(uuid.NewString()) {
+	if a.IsDown(uuid.NewString()) {
 		t.Error("a node that nobody knows refuses")
 	}
-	if _, _, err := a.dial(context.Background(), uuid.NewString(), peerRaft); !errors.Is(err, errUnknownNode) {
+	if _, _, err := a.Dial(context.Background(), uuid.NewString(), KindRaft); !errors.Is(err, ErrUnknownNode) {
 		t.Errorf("%v", err)
 	}
 }
 
-// pipes is an in-memory network for synctest bubbles.
-type pipes struct {
-	from      string // source address of all dials; loopback if empty
-	mu        sync.Mutex
-	listeners map[string]*pipeListener
-}
-
-type pipeListener struct {
-	net    *pipes
-	addr   string
-	queue  chan net.Conn
-	once   sync.Once
-	closed chan struct{}
-}
-
-type pipeConn struct {
-	net.Conn
-	local, remote string
-}
-
-func (c pipeConn) LocalAddr() net.Addr  { return nodeAddr(c.local) }
-func (c pipeConn) RemoteAddr() net.Addr { return nodeAddr(c.remote) }
-
-func (n *pipes) listen(_, addr string) (net.Listener, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.listeners == nil {
-		n.listeners = map[string]*pipeListener{}
-	}
-	l := &pipeListener{net: n, addr: addr, queue: make(chan net.Conn), closed: make(chan struct{})}
-	n.listeners[addr] = l
-	return l, nil
-}
-
-func (n *pipes) dial(ctx context.Context, _, addr string) (net.Conn, error) {
-	n.mu.Lock()
-	l := n.listeners[addr]
-	n.mu.Unlock()
-	if l == nil {
-		return nil, syscall.ECONNREFUSED
-	}
-	from := cmp.Or(n.from, "127.0.0.1:1")
-	here, there := net.Pipe()
-	select {
-	case l.queue <- pipeConn{there, addr, from}:
-		return pipeConn{here, from, addr}, nil
-	case <-l.closed:
-		return nil, syscall.ECONNREFUSED
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-}
-
-func (l *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.queue:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *pipeListener) Close() error {
-	l.once.Do(func() {
-		close(l.closed)
-		l.net.mu.Lock()
-		defer l.net.mu.Unlock()
-		if l.net.listeners[l.addr] == l {
-			delete(l.net.listeners, l.addr)
-		}
-	})
-	return nil
-}
-
-func (l *pipeListener) Addr() net.Addr { return nodeAddr(l.addr) }
-
-// on attaches a test peer to the network at addr.
-func (n *pipes) on(addr string) func(*peerConfig, *peerIdentity) {
-	return func(c *peerConfig, _ *peerIdentity) { c.bind, c.listen, c.dial = addr, n.listen, n.dial }
+// on attaches a test peer to the network n at addr.
+func on(n *peertest.Network, addr string) func(*Config, *Identity) {
+	return func(c *Config, _ *Identity) { c.Bind, c.Listen, c.Dial = addr, n.Listen, n.Dial }
 }
 
 // Each side times out after five seconds, whatever was sent before.
 func TestHandshakeTimesOut(t *testing.T) {
 	for said := range 6 {
 		synctest.Test(t, func(t *testing.T) {
-			network, d := &pipes{}, &directory{}
-			p := openTestPeer(t, d, network.on("127.0.0.1:7947"))
-			conn, err := network.dial(t.Context(), "tcp", "127.0.0.1:7947")
+			network, d := &peertest.Network{}, &peertest.Directory{}
+			p := openTestPeer(t, d, on(network, "127.0.0.1:7947"))
+			conn, err := network.Dial(t.Context(), "tcp", "127.0.0.1:7947")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -468,9 +351,9 @@ func TestHandshakeTimesOut(t *testing.T) {
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		network, d := &pipes{}, &directory{}
-		p := openTestPeer(t, d, network.on("127.0.0.1:7947"))
-		silent, _ := network.listen("tcp", "127.0.0.1:7948")
+		network, d := &peertest.Network{}, &peertest.Directory{}
+		p := openTestPeer(t, d, on(network, "127.0.0.1:7947"))
+		silent, _ := network.Listen("tcp", "127.0.0.1:7948")
 		defer silent.Close()
 		held := make(chan net.Conn, 8)
 		go func() {
@@ -485,13 +368,13 @@ func TestHandshakeTimesOut(t *testing.T) {
 			}
 		}()
 		other := uuid.NewString()
-		d.set(other, "127.0.0.1:7948")
+		d.Set(other, "127.0.0.1:7948")
 		startTime := time.Now()
-		if _, _, err := p.dial(t.Context(), other, peerRaft); err == nil || time.Since(startTime) != helloTimeout {
+		if _, _, err := p.Dial(t.Context(), other, KindRaft); err == nil || time.Since(startTime) != helloTimeout {
 			t.Errorf("after %v: %v", time.Since(startTime), err)
 		}
 		startTime = time.Now()
-		if p.isDown(other) || time.Since(startTime) != probeTimeout {
+		if p.IsDown(other) || time.Since(startTime) != ProbeTimeout {
 			t.Errorf("a silent node refuses, or it took %v to know", time.Since(startTime))
 		}
 		_ = silent.Close()
@@ -503,10 +386,10 @@ func TestHandshakeTimesOut(t *testing.T) {
 
 func TestIdleConnectionsDoNotLockOutPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, d := &pipes{}, &directory{}
-		a, b := openTestPeer(t, d, network.on("127.0.0.1:7947")), openTestPeer(t, d, network.on("127.0.0.1:7948"))
+		network, d := &peertest.Network{}, &peertest.Directory{}
+		a, b := openTestPeer(t, d, on(network, "127.0.0.1:7947")), openTestPeer(t, d, on(network, "127.0.0.1:7948"))
 		for range maxPendingHandshakes {
-			conn, err := network.dial(t.Context(), "tcp", "127.0.0.1:7948")
+			conn, err := network.Dial(t.Context(), "tcp", "127.0.0.1:7948")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -514,7 +397,7 @@ func TestIdleConnectionsDoNotLockOutPeers(t *testing.T) {
 		}
 		startTime := time.Now()
 		for range 3 { // only the first waits; by then the other idle connections are old enough to evict
-			conn, _, err := a.dial(t.Context(), b.id.node, peerForward)
+			conn, _, err := a.Dial(t.Context(), b.id.Node, KindForward)
 			if err != nil || time.Since(startTime) > handshakeEvictAfter {
 				t.Fatalf("after %v: %v", time.Since(startTime), err)
 			}
@@ -532,12 +415,12 @@ func TestIdleConnectionsDoNotLockOutPeers(t *testing.T) {
 // A burst of peers is served in order.
 func TestTimelyHandshakeIsNotEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, d := &pipes{}, &directory{}
-		a, b := openTestPeer(t, d, network.on("127.0.0.1:7947")), openTestPeer(t, d, network.on("127.0.0.1:7948"))
+		network, d := &peertest.Network{}, &peertest.Directory{}
+		a, b := openTestPeer(t, d, on(network, "127.0.0.1:7947")), openTestPeer(t, d, on(network, "127.0.0.1:7948"))
 		var burst sync.WaitGroup
 		for range 3 * maxPendingHandshakes {
 			burst.Go(func() {
-				if conn, _, err := a.dial(t.Context(), b.id.node, peerProbe); err != nil {
+				if conn, _, err := a.Dial(t.Context(), b.id.Node, kindProbe); err != nil {
 					t.Error(err)
 				} else {
 					_ = conn.Close()
@@ -554,17 +437,17 @@ func TestTimelyHandshakeIsNotEvicted(t *testing.T) {
 // Closing the port must not block callers or leak anything.
 func TestCloseCancelsPendingHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, d := &pipes{}, &directory{}
-		a, b := openTestPeer(t, d, network.on("127.0.0.1:7947")), openTestPeer(t, d, network.on("127.0.0.1:7948"))
-		stranger, err := network.dial(t.Context(), "tcp", "127.0.0.1:7948")
+		network, d := &peertest.Network{}, &peertest.Directory{}
+		a, b := openTestPeer(t, d, on(network, "127.0.0.1:7947")), openTestPeer(t, d, on(network, "127.0.0.1:7948"))
+		stranger, err := network.Dial(t.Context(), "tcp", "127.0.0.1:7948")
 		if err != nil {
 			t.Fatal(err)
 		}
-		conn, _, err := a.dial(t.Context(), b.id.node, peerForward)
+		conn, _, err := a.Dial(t.Context(), b.id.Node, KindForward)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := b.close(); err != nil {
+		if err := b.Close(); err != nil {
 			t.Fatal(err)
 		}
 		for _, c := range []net.Conn{conn, stranger} {
@@ -576,22 +459,22 @@ func TestCloseCancelsPendingHandshakes(t *testing.T) {
 		if n := b.metrics.Value(tracing.PeerConnections); n != 0 {
 			t.Errorf("%d connections open", n)
 		}
-		_ = a.close()
-		if _, _, err := a.dial(t.Context(), b.id.node, peerForward); err == nil {
+		_ = a.Close()
+		if _, _, err := a.Dial(t.Context(), b.id.Node, KindForward); err == nil {
 			t.Error("dialled through a closed port")
 		}
 	})
 }
 
 func TestTooManyConnectionsAreClosed(t *testing.T) {
-	d := &directory{}
+	d := &peertest.Directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	b.mu.Lock()
 	for range maxPeerConnections {
-		b.live[&incomingConn{raw: nowhere, Conn: nowhere, port: b.peerPort, closed: make(chan struct{})}] = struct{}{}
+		b.live[&incomingConn{raw: nowhere, Conn: nowhere, port: b.Port, closed: make(chan struct{})}] = struct{}{}
 	}
 	b.mu.Unlock()
-	if _, _, err := a.dial(context.Background(), b.id.node, peerForward); err == nil {
+	if _, _, err := a.Dial(context.Background(), b.id.Node, KindForward); err == nil {
 		t.Fatal("welcome")
 	}
 	b.refusedFor(tracing.PeerRejectedConnections, "over and over")

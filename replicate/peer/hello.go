@@ -1,4 +1,4 @@
-package replicate
+package peer
 
 import (
 	"encoding/binary"
@@ -16,36 +16,37 @@ const (
 	maxHelloSize = 1024 // in bytes, excluding magic and length; also applies to the response
 )
 
-// peerKind is the purpose of a peer connection.
-type peerKind uint8
+// Kind is the purpose of a peer connection.
+type Kind uint8
 
+// Kinds of connection. The values are sent in the hello.
 const (
-	peerRaft    peerKind = 1
-	peerForward peerKind = 2
-	peerStatus  peerKind = 3
-	// peerProbe only identifies the node at an address. The connection closes after the response.
-	peerProbe peerKind = 4
+	KindRaft    Kind = 1
+	KindForward Kind = 2
+	KindStatus  Kind = 3
+	// kindProbe only identifies the node at an address. The connection closes after the response.
+	kindProbe Kind = 4
 )
 
-func (k peerKind) String() string {
+func (k Kind) String() string {
 	switch k {
-	case peerRaft:
+	case KindRaft:
 		return "raft"
-	case peerForward:
+	case KindForward:
 		return "forwarded requests"
-	case peerStatus:
+	case KindStatus:
 		return "status"
-	case peerProbe:
+	case kindProbe:
 		return "probe"
 	}
 	return fmt.Sprintf("kind %d", uint8(k))
 }
 
-// peerIdentity identifies a sidecar. clusterID is zero until it is known.
-type peerIdentity struct {
-	cluster   string
-	clusterID [16]byte
-	node      string
+// Identity identifies a sidecar. ClusterID is zero until it is known.
+type Identity struct {
+	Cluster   string // cluster name
+	ClusterID [16]byte
+	Node      string // node ID, a UUID
 }
 
 // helloCode is the result code of a helloResponse.
@@ -70,9 +71,9 @@ func (r *rejectedError) Error() string { return "refused: " + r.message }
 
 // hello is the first message from the dialer.
 type hello struct {
-	kind    peerKind
+	kind    Kind
 	version uint8
-	from    peerIdentity
+	from    Identity
 	to      uuid.UUID // the node that the dialer expects to reach
 }
 
@@ -88,13 +89,13 @@ type helloResponse struct {
 var errMalformedHello = errors.New("not a hello")
 
 func (h hello) encode() ([]byte, error) {
-	node, err := uuid.Parse(h.from.node)
+	node, err := uuid.Parse(h.from.Node)
 	if err != nil {
-		return nil, fmt.Errorf("own node id %q: %w", h.from.node, err)
+		return nil, fmt.Errorf("own node id %q: %w", h.from.Node, err)
 	}
 	b := append([]byte(helloMagic), 0, 0, h.version, byte(h.kind))
-	b = appendString(b, h.from.cluster)
-	b = append(b, h.from.clusterID[:]...)
+	b = appendString(b, h.from.Cluster)
+	b = append(b, h.from.ClusterID[:]...)
 	b = append(b, node[:]...)
 	b = append(b, h.to[:]...)
 	return putLength(b, len(helloMagic))
@@ -105,16 +106,16 @@ func decodeHello(b []byte) (hello, error) {
 	if len(b) < 2 {
 		return hello{}, errMalformedHello
 	}
-	h := hello{version: b[0], kind: peerKind(b[1])}
+	h := hello{version: b[0], kind: Kind(b[1])}
 	var ok bool
 	var node uuid.UUID
-	if h.from.cluster, b, ok = cutString(b[2:]); !ok || len(b) < 48 {
+	if h.from.Cluster, b, ok = cutString(b[2:]); !ok || len(b) < 48 {
 		return hello{}, errMalformedHello
 	}
-	copy(h.from.clusterID[:], b)
+	copy(h.from.ClusterID[:], b)
 	copy(node[:], b[16:])
 	copy(h.to[:], b[32:])
-	h.from.node = node.String()
+	h.from.Node = node.String()
 	return h, nil
 }
 
@@ -182,15 +183,15 @@ func readFrame(r io.Reader) (whole []byte, err error) {
 
 // check validates a hello against our own identity, and returns a result code and a message for the dialer. The cluster
 // name is checked first, so that a peer without it learns nothing else. The message never includes the name.
-func (h hello) check(own peerIdentity) (helloCode, string) {
+func (h hello) check(own Identity) (helloCode, string) {
 	switch {
-	case h.from.cluster != own.cluster:
+	case h.from.Cluster != own.Cluster:
 		return codeOtherCluster, "this is another cluster: compare --cluster and the --join addresses on both sides"
 	case h.version < helloVersion:
 		return codeVersion, fmt.Sprintf("peer protocol %d is not supported, only %d: upgrade the older sidecar", h.version, helloVersion)
-	case h.from.clusterID != own.clusterID && h.from.clusterID != [16]byte{} && own.clusterID != [16]byte{}:
+	case h.from.ClusterID != own.ClusterID && h.from.ClusterID != [16]byte{} && own.ClusterID != [16]byte{}:
 		return codeOtherClusterID, "this cluster has the same name but was founded separately. Stop the sidecars of one, empty their data directories and let them join the other"
-	case h.to != uuid.Nil && h.to.String() != own.node:
+	case h.to != uuid.Nil && h.to.String() != own.Node:
 		return codeOtherNode, "another node lives here"
 	}
 	return codeAccepted, ""
