@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 // bootstrapper decides whether a node without raft state creates a new cluster or waits for a leader to add it.
@@ -39,7 +40,7 @@ type bootstrapper struct {
 	// removed is set if this node left that cluster. Its log may have diverged from the others'.
 	removed bool
 
-	members   func() []gossipMember
+	members   func() []gossip.Member
 	joinError func() string // returns why joining failed, or ""; may be nil
 	changed   func() <-chan struct{}
 	query     func(ctx context.Context, node string) (nodeInfo, error)
@@ -137,8 +138,8 @@ func (b *bootstrapper) run(ctx context.Context) error {
 }
 
 // others returns all gossip members except this node.
-func (b *bootstrapper) others() []gossipMember {
-	return slices.DeleteFunc(slices.Clone(b.members()), func(m gossipMember) bool { return m.ID == b.node })
+func (b *bootstrapper) others() []gossip.Member {
+	return slices.DeleteFunc(slices.Clone(b.members()), func(m gossip.Member) bool { return m.ID == b.node })
 }
 
 // attempt makes one attempt to bootstrap a cluster. If it does not create one, why is what it is waiting for.
@@ -170,8 +171,8 @@ func (b *bootstrapper) findCluster() (exists bool, why string) {
 	var dead []string
 	for _, m := range b.others() {
 		switch {
-		case m.Tags[tagClusterID] == "":
-		case m.alive():
+		case m.Tags[gossip.TagClusterID] == "":
+		case m.Alive():
 			b.mu.Lock()
 			b.bootstrapNode = m.ID // remember it, because gossip eventually forgets dead members
 			b.mu.Unlock()
@@ -198,12 +199,12 @@ type queryResult struct {
 }
 
 // queryAll queries all live members concurrently.
-func (b *bootstrapper) queryAll(ctx context.Context, others []gossipMember) []queryResult {
+func (b *bootstrapper) queryAll(ctx context.Context, others []gossip.Member) []queryResult {
 	ctx, cancel := context.WithTimeout(ctx, b.timing.query)
 	defer cancel()
 	var alive []queryResult
 	for _, m := range others {
-		if m.alive() {
+		if m.Alive() {
 			alive = append(alive, queryResult{id: m.ID})
 		}
 	}
@@ -233,13 +234,13 @@ func (b *bootstrapper) findPeerWithState(answers []queryResult) string {
 }
 
 // bootstrapByCount implements --bootstrap-expect.
-func (b *bootstrapper) bootstrapByCount(ctx context.Context, others []gossipMember, ready bool) (created bool, why string, err error) {
+func (b *bootstrapper) bootstrapByCount(ctx context.Context, others []gossip.Member, ready bool) (created bool, why string, err error) {
 	if why := b.checkBootstrapNode(ctx); why != "" {
 		return false, why, nil
 	}
 	present := 1
 	for _, m := range others {
-		if m.alive() && m.Tags[tagExpect] != "" {
+		if m.Alive() && m.Tags[gossip.TagExpect] != "" {
 			present++
 		}
 	}
@@ -262,7 +263,7 @@ func (b *bootstrapper) bootstrapByCount(ctx context.Context, others []gossipMemb
 
 // checkAgreement returns "" if all live members respond and enough of them endorse this node, and otherwise the reason
 // to wait.
-func (b *bootstrapper) checkAgreement(ctx context.Context, others []gossipMember) (why string) {
+func (b *bootstrapper) checkAgreement(ctx context.Context, others []gossip.Member) (why string) {
 	answers := b.queryAll(ctx, others)
 	if why := b.findPeerWithState(answers); why != "" {
 		return why
@@ -362,7 +363,7 @@ func (b *bootstrapper) checkBootstrapNode(ctx context.Context) (why string) {
 // endorseLocked returns the node that should bootstrap. That is a node that belongs to a cluster or is creating one, if
 // there is one, and otherwise the lowest ID among this node and the live members with --bootstrap-expect. The caller
 // must hold mu.
-func (b *bootstrapper) endorseLocked(others []gossipMember) string {
+func (b *bootstrapper) endorseLocked(others []gossip.Member) string {
 	switch {
 	case b.creating:
 		return b.node
@@ -372,9 +373,9 @@ func (b *bootstrapper) endorseLocked(others []gossipMember) string {
 	lowest := b.node
 	for _, m := range others {
 		switch {
-		case m.Tags[tagClusterID] != "":
+		case m.Tags[gossip.TagClusterID] != "":
 			return m.ID
-		case m.alive() && m.Tags[tagExpect] != "":
+		case m.Alive() && m.Tags[gossip.TagExpect] != "":
 			lowest = min(lowest, m.ID)
 		}
 	}
@@ -400,13 +401,13 @@ func (b *bootstrapper) endorsement(bootstrapNode string) string {
 }
 
 // bootstrapByArbiter implements --bootstrap-arbiter.
-func (b *bootstrapper) bootstrapByArbiter(ctx context.Context, others []gossipMember) (created bool, why string, err error) {
+func (b *bootstrapper) bootstrapByArbiter(ctx context.Context, others []gossip.Member) (created bool, why string, err error) {
 	if why := b.findPeerWithState(b.queryAll(ctx, others)); why != "" {
 		return false, why, nil
 	}
 	present := func(id string) bool {
-		at, there := slices.BinarySearchFunc(others, id, func(m gossipMember, id string) int { return cmp.Compare(m.ID, id) })
-		return there && others[at].alive()
+		at, there := slices.BinarySearchFunc(others, id, func(m gossip.Member, id string) int { return cmp.Compare(m.ID, id) })
+		return there && others[at].Alive()
 	}
 	ask := func(missing string) error {
 		winner, err := b.arbiter(ctx, b.node, missing)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 // A node announces a bootstrap before performing it, and its peers save the announcement to disk.
@@ -54,8 +56,8 @@ func TestNodeWithFullDiskLetsOthersBootstrap(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		n.waits(a, "the disk is full")
 		for _, other := range []*bootstrapPeer{b, c} { // gossip is cut off
-			n.meet(other, a, gossipFailed)
-			n.meet(a, other, gossipFailed)
+			n.meet(other, a, gossip.Failed)
+			n.meet(a, other, gossip.Failed)
 		}
 		time.Sleep(10 * time.Second)
 		n.expect("b")
@@ -90,8 +92,8 @@ func TestRestartedNodeRemembersBootstrapNode(t *testing.T) {
 			})
 		}
 		b, c := again("b"), again("c")
-		n.meet(b, c, gossipAlive)
-		n.meet(c, b, gossipAlive)
+		n.meet(b, c, gossip.Alive)
+		n.meet(c, b, gossip.Alive)
 		time.Sleep(time.Hour)
 		n.expect("a")
 		again("a")
@@ -107,7 +109,7 @@ func TestRestartedNodeRemembersBootstrapNode(t *testing.T) {
 // The node announces a new attempt while it is being queried about the previous one.
 func TestRepeatedBootstrapAnnouncementIsKept(t *testing.T) {
 	noted := "a"
-	b := &bootstrapper{node: "b", expect: 2, bootstrapNode: "a", timing: defaultBootstrapTiming, members: func() []gossipMember { return nil }}
+	b := &bootstrapper{node: "b", expect: 2, bootstrapNode: "a", timing: defaultBootstrapTiming, members: func() []gossip.Member { return nil }}
 	b.saveBootstrapNode = func(bootstrapNode string) error { noted = bootstrapNode; return nil }
 	b.query = func(context.Context, string) (nodeInfo, error) { // this response predates the announcement
 		if b.endorsement("a") != "a" {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 // bootstrapNet simulates a network of bootstrapping nodes in a synctest bubble.
@@ -39,7 +40,7 @@ type bootstrapPeer struct {
 	noted    string // the bootstrap node saved on its disk
 	mute     bool
 	dead     bool
-	sees     map[string]gossipMember
+	sees     map[string]gossip.Member
 	changing chan struct{}
 	why      string
 }
@@ -50,12 +51,12 @@ func newBootstrapNet(t *testing.T) *bootstrapNet {
 
 // start applies the options to a new node and runs it.
 func (n *bootstrapNet) start(id string, options ...func(*bootstrapPeer)) *bootstrapPeer {
-	i := &bootstrapPeer{n: n, sees: map[string]gossipMember{}, changing: make(chan struct{})}
+	i := &bootstrapPeer{n: n, sees: map[string]gossip.Member{}, changing: make(chan struct{})}
 	i.node, i.log, i.timing = id, slog.New(slog.DiscardHandler), defaultBootstrapTiming
-	i.members = func() []gossipMember {
+	i.members = func() []gossip.Member {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		var all []gossipMember
+		var all []gossip.Member
 		for _, id := range slices.Sorted(maps.Keys(i.sees)) {
 			all = append(all, i.sees[id])
 		}
@@ -159,18 +160,18 @@ func pause(ctx context.Context, d time.Duration) bool {
 }
 
 // meet adds b to the gossip view of a, with the given state and b's current tags.
-func (n *bootstrapNet) meet(a, b *bootstrapPeer, state gossipState) {
+func (n *bootstrapNet) meet(a, b *bootstrapPeer, state gossip.State) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	tags := map[string]string{}
 	if b.expect > 0 {
-		tags[tagExpect] = strconv.Itoa(b.expect)
+		tags[gossip.TagExpect] = strconv.Itoa(b.expect)
 	}
 	if b.state {
-		tags[tagClusterID] = "one"
+		tags[gossip.TagClusterID] = "one"
 	}
-	next := gossipMember{ID: b.node, State: state, Tags: tags}
-	if before := a.sees[b.node]; sameMember(before, next) {
+	next := gossip.Member{ID: b.node, State: state, Tags: tags}
+	if before := a.sees[b.node]; before.State == next.State && maps.Equal(before.Tags, next.Tags) {
 		return
 	}
 	a.sees[b.node] = next
@@ -182,7 +183,7 @@ func (n *bootstrapNet) allMeet() {
 	for _, a := range n.infants {
 		for _, b := range n.infants {
 			if a != b {
-				n.meet(a, b, gossipAlive)
+				n.meet(a, b, gossip.Alive)
 			}
 		}
 	}
@@ -311,7 +312,7 @@ func TestFailedBootstrapIsRetried(t *testing.T) {
 		n.allMeet()
 		time.Sleep(50 * time.Second)
 		n.waits(a, "the disk is full")
-		n.meet(b, a, gossipFailed) // it bootstraps regardless
+		n.meet(b, a, gossip.Failed) // it bootstraps regardless
 		n.start("c", expecting(2))
 		n.allMeet()
 		time.Sleep(50 * time.Second)
@@ -349,8 +350,8 @@ func TestNoSecondBootstrapWhileFirstClusterIsKnown(t *testing.T) {
 		gone.node = "z"
 		a := n.start("a", expecting(2))
 		b := n.start("b", expecting(2))
-		n.meet(b, gone, gossipFailed)
-		n.meet(a, gone, gossipFailed)
+		n.meet(b, gone, gossip.Failed)
+		n.meet(a, gone, gossip.Failed)
 		n.allMeet()
 		time.Sleep(time.Hour)
 		n.expect()
@@ -481,7 +482,7 @@ func TestBootstrapCreatesOneClusterInAnyGossipOrder(t *testing.T) {
 					ids := slices.Sorted(maps.Keys(n.infants))
 					a, b := n.infants[ids[random.IntN(len(ids))]], n.infants[ids[random.IntN(len(ids))]]
 					if a != b {
-						n.meet(a, b, gossipAlive)
+						n.meet(a, b, gossip.Alive)
 						time.Sleep(time.Duration(random.IntN(200)) * time.Millisecond)
 					}
 				}
@@ -557,9 +558,9 @@ func (w *churnNet) gossip() {
 			dead, since := b.dead, time.Since(w.died[b.node])
 			w.mu.Unlock()
 			if !dead {
-				w.meet(a, b, gossipAlive)
+				w.meet(a, b, gossip.Alive)
 			} else if since > 4*time.Second {
-				w.meet(a, b, gossipFailed)
+				w.meet(a, b, gossip.Failed)
 			}
 		}
 	}
@@ -578,7 +579,7 @@ func (w *churnNet) live(id string, count int) {
 			defer w.mu.Unlock()
 			next.state, next.noted, next.bootstrapNode = i.state, i.noted, i.noted
 			for _, other := range i.sees { // simulates that node's leader adding it
-				next.wasMember = next.wasMember || other.Tags[tagClusterID] != ""
+				next.wasMember = next.wasMember || other.Tags[gossip.TagClusterID] != ""
 			}
 		})
 	}
@@ -599,7 +600,7 @@ func (n *bootstrapNet) lose(i *bootstrapPeer) {
 	i.cancel()
 	for _, other := range n.infants {
 		if other != i {
-			n.meet(other, i, gossipFailed)
+			n.meet(other, i, gossip.Failed)
 		}
 	}
 }
@@ -632,13 +633,13 @@ func TestForwarderIsNotReportedAsWaiting(t *testing.T) {
 		bootstrapNode := n.start("a")
 		synctest.Wait()
 		b := n.start("b", joining, func(i *bootstrapPeer) { i.log = slog.New(slog.NewTextHandler(&log, nil)) })
-		n.meet(b, bootstrapNode, gossipAlive)
+		n.meet(b, bootstrapNode, gossip.Alive)
 		time.Sleep(time.Hour)
 		synctest.Wait()
 		if log.Len() > 0 || b.why != "" {
 			t.Errorf("waits for %q, and logs %s", b.why, &log)
 		}
-		n.meet(b, bootstrapNode, gossipFailed)
+		n.meet(b, bootstrapNode, gossip.Failed)
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		n.waits(b, "start a again")

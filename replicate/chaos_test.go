@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 // The chaos test runs a fleet, clients and a seeded nemesis. The nemesis cuts links in one or both directions, resets
@@ -37,9 +38,9 @@ var (
 		stable: 500 * time.Millisecond, steady: 100 * time.Millisecond, replacement: 200 * time.Millisecond, dead: 700 * time.Millisecond, deadUnreplaced: 3 * time.Second,
 		absent: 500 * time.Millisecond, leaveGrace: 500 * time.Millisecond, unreachable: 3 * time.Second, exclusion: time.Second, minExclusion: 500 * time.Millisecond, transferBackoff: 50 * time.Millisecond,
 	}
-	quickGossip = gossipTiming{
-		minJoinRetry: 20 * time.Millisecond, maxJoinRetry: 200 * time.Millisecond, rejoin: time.Second, rejoinAfterFailure: 500 * time.Millisecond,
-		coalesce: 5 * time.Millisecond, probe: 100 * time.Millisecond,
+	quickGossip = gossip.Timing{
+		MinJoinRetry: 20 * time.Millisecond, MaxJoinRetry: 200 * time.Millisecond, Rejoin: time.Second, RejoinAfterFailure: 500 * time.Millisecond,
+		Coalesce: 5 * time.Millisecond, Probe: 100 * time.Millisecond,
 	}
 )
 
@@ -154,8 +155,7 @@ func (c *chaos) start(slot int) {
 		config.Cluster.hooks = seams
 	})
 	c.net.name(slot, s.n.ID(), s.n.PeerAddr(), s.n.GossipAddr())
-	cut := c.net.gossipCut(slot)
-	s.n.membership.gossip.transport.cut.Store(&cut)
+	s.n.membership.gossip.Partition(c.net.gossipCut(slot))
 	c.slots[slot].Store(s)
 	c.founded = true
 	c.note("started %d in %v", slot, time.Since(startTime).Round(time.Millisecond))

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 
@@ -64,7 +65,7 @@ type testHooks struct {
 	dial         func(ctx context.Context, network, addr string) (net.Conn, error) // dials peer ports
 	faults       faultInjector                                                     // applied to raft RPCs
 	log          func(raft.LogStore) raft.LogStore                                 // wraps the raft log
-	gossip       *gossipTiming
+	gossip       *gossip.Timing
 	bootstrap    *bootstrapTiming
 	roles        *roleTiming
 	closeTimeout time.Duration                                   // overrides the closeTimeout constant

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 // sidecar drives a Node as the coordinator would, on its own goroutine. It receives events and, while active, appends
@@ -230,9 +232,9 @@ func (s *sidecar) call(ctx context.Context, call *appendCall) error {
 
 // fastHooks shortens timeouts, and nothing else, so that a fleet grows and heals in seconds.
 var fastHooks = testHooks{
-	gossip: &gossipTiming{
-		minJoinRetry: 20 * time.Millisecond, maxJoinRetry: 200 * time.Millisecond, rejoin: time.Second, rejoinAfterFailure: time.Second,
-		coalesce: time.Millisecond, probe: 300 * time.Millisecond,
+	gossip: &gossip.Timing{
+		MinJoinRetry: 20 * time.Millisecond, MaxJoinRetry: 200 * time.Millisecond, Rejoin: time.Second, RejoinAfterFailure: time.Second,
+		Coalesce: time.Millisecond, Probe: 300 * time.Millisecond,
 	},
 	bootstrap: &bootstrapTiming{
 		discovery: 300 * time.Millisecond, debounce: 10 * time.Millisecond, retry: 100 * time.Millisecond, query: 2 * time.Second,

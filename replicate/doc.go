@@ -31,7 +31,7 @@
 //
 // # Clustering
 //
-//	gossip.go            member discovery (serf)
+//	package gossip       member discovery (serf); configured in discovery.go
 //	package peer         one authenticated port for raft (raftstream.go), forwarded requests and status
 //	membership.go        starts and stops the replica (replica.go) as the node's role changes
 //	membership_watch.go  tracks the other members and publishes this node's tags

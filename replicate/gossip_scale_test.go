@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/go-metrics"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/twmb/franz-go/pkg/kfake"
 )
 
@@ -48,26 +49,27 @@ func TestClientAmongHundredsOfSidecarsCostsLittle(t *testing.T) {
 	}
 	f.awaitRoles(3, 0, 0)
 	known := f.all[0].n.GossipAddr()
-	timing := defaultGossipTiming
-	timing.coalesce = time.Second // the member list is not used here
-	var crowd []*gossip
+	timing := gossip.DefaultTiming
+	timing.Coalesce = time.Second // the member list is not used here
+	var crowd []*gossip.Pool
 	t.Cleanup(func() {
 		var ending sync.WaitGroup // each close takes a moment
 		for _, g := range crowd {
-			ending.Go(func() { _ = g.close() })
+			ending.Go(func() { _ = g.Close() })
 		}
 		ending.Wait()
 	})
 	for i := range size - 4 {
 		c := ClusterConfig{Name: "crowd", Gossip: "127.0.0.1:0", Join: []string{known}, RequestedRole: RoleClient, Machine: fmt.Sprint("machine-", i),
 			Revision: "5d8f7c9b64", Version: "v1.0.0"}
-		g, err := openGossipWith(c, uuid.NewString(), "127.0.0.1:1", nil, slog.New(slog.DiscardHandler), timing, gossipHooks{})
+		c.hooks.gossip = &timing
+		g, err := gossip.Open(c.gossipConfig(uuid.NewString(), "127.0.0.1:1", slog.New(slog.DiscardHandler)))
 		if err != nil {
 			t.Fatal(err)
 		}
 		crowd = append(crowd, g)
 		// starting all at once would overload the machine
-		f.await("newcomer to know the others", func() bool { return g.serf.NumNodes() > i })
+		f.await("newcomer to know the others", func() bool { return g.NumNodes() > i })
 	}
 	kafka, err := kfake.NewCluster(kfake.NumBrokers(1))
 	if err != nil {
@@ -90,7 +92,7 @@ func TestClientAmongHundredsOfSidecarsCostsLittle(t *testing.T) {
 	lists := math.MaxFloat64
 	for range 5 { // other push/pulls may happen at the same time
 		before := gossipBytesSent(said, "tcp")
-		if _, err := crowd[0].serf.Memberlist().Join([]string{known}); err != nil {
+		if err := crowd[0].Join(known); err != nil {
 			t.Log(err) // with hundreds in one process, a member may be too busy to respond
 			continue
 		}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 // leaver gets a node removed from the raft configuration before it exits. It only sets a gossip tag. The leader removes
@@ -12,7 +14,7 @@ import (
 // roleView.plan.
 type leaver struct {
 	node            string
-	members         func() []gossipMember
+	members         func() []gossip.Member
 	announce        func() error // sets the leaving tag
 	inConfiguration func() bool  // as far as this node knows
 }
@@ -46,7 +48,7 @@ func (l leaver) leave(ctx context.Context) error {
 // active, or when ctx is done.
 func (n *Node) WaitForPeerShutdown(ctx context.Context) {
 	m := n.membership
-	if m == nil || n.Status().Role != RoleVoter || (leaver{node: n.ID(), members: m.gossip.members}).hasReplacement() {
+	if m == nil || n.Status().Role != RoleVoter || (leaver{node: n.ID(), members: m.gossip.Members}).hasReplacement() {
 		return
 	}
 	poll := time.NewTicker(leavePoll)
@@ -70,7 +72,7 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) {
 // configuration is left unchanged.
 func (l leaver) hasReplacement() bool {
 	for _, m := range l.members() {
-		if m.ID != l.node && m.State == gossipAlive && m.Tags[tagRequestedRole] != RoleClient {
+		if m.ID != l.node && m.State == gossip.Alive && m.Tags[gossip.TagRequestedRole] != RoleClient {
 			return true
 		}
 	}

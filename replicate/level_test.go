@@ -6,37 +6,39 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 func TestLevelIsMinimumOfNodesThatCanBecomeActive(t *testing.T) {
 	for _, c := range []struct {
 		what        string
 		level, wish string
-		state       gossipState
+		state       gossip.State
 		copies      string // where its replica is recorded
 		want        int
 	}{
-		{"a newer one", "3", "", gossipAlive, "raft", 2},
-		{"an older one", "1", "", gossipAlive, "raft", 1},
-		{"one from before levels", "", "", gossipAlive, "raft", 0},
-		{"one that may get a copy", "1", "", gossipAlive, "", 1},
-		{"a client", "1", RoleClient, gossipAlive, "", 2},
-		{"one that is away with its copy", "1", "", gossipFailed, "raft", 1},
-		{"as a forwarder is told", "1", "", gossipFailed, "status", 1},
-		{"one that is away without", "1", "", gossipFailed, "", 2},
+		{"a newer one", "3", "", gossip.Alive, "raft", 2},
+		{"an older one", "1", "", gossip.Alive, "raft", 1},
+		{"one from before levels", "", "", gossip.Alive, "raft", 0},
+		{"one that may get a copy", "1", "", gossip.Alive, "", 1},
+		{"a client", "1", RoleClient, gossip.Alive, "", 2},
+		{"one that is away with its copy", "1", "", gossip.Failed, "raft", 1},
+		{"as a forwarder is told", "1", "", gossip.Failed, "status", 1},
+		{"one that is away without", "1", "", gossip.Failed, "", 2},
 	} {
-		m := &membership{gossip: new(gossip), status: new(statusService)}
-		m.gossip.view.Store(&gossipView{members: []gossipMember{
-			{ID: "other", State: c.state, Tags: map[string]string{tagLevel: c.level, tagRequestedRole: c.wish}},
-			{ID: "own", State: gossipAlive, Tags: map[string]string{tagLevel: "2"}},
-		}})
+		members := []gossip.Member{
+			{ID: "other", State: c.state, Tags: map[string]string{gossip.TagLevel: c.level, gossip.TagRequestedRole: c.wish}},
+			{ID: "own", State: gossip.Alive, Tags: map[string]string{gossip.TagLevel: "2"}},
+		}
+		var servers []raft.Server
+		var pushed []string
 		switch c.copies {
 		case "raft":
-			m.configuration.Servers = []raft.Server{{ID: "own"}, {ID: "other"}}
+			servers = []raft.Server{{ID: "own"}, {ID: "other"}}
 		case "status":
-			m.status.members.members = []string{"other"}
+			pushed = []string{"other"}
 		}
-		if got := (&Node{membership: m}).Level(); got != c.want {
+		if got := lowestLevel(members, servers, pushed); got != c.want {
 			t.Errorf("with %s it is %d, want %d", c.what, got, c.want)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 
@@ -108,7 +109,7 @@ func (n *Node) GossipAddr() string {
 	if n.membership == nil {
 		return ""
 	}
-	return n.membership.gossip.addr()
+	return n.membership.gossip.Addr()
 }
 
 // PeerAddr returns the advertised address of the peer port, or "" on a standalone node.
@@ -169,7 +170,7 @@ func (n *Node) Members() []MemberInfo {
 	m := n.membership
 	if m == nil {
 		s := n.Status()
-		return []MemberInfo{{ID: n.ID(), State: gossipAlive.String(), Role: s.Role, Active: s.Active != "", Tracked: true, InSync: true}}
+		return []MemberInfo{{ID: n.ID(), State: gossip.Alive.String(), Role: s.Role, Active: s.Active != "", Tracked: true, InSync: true}}
 	}
 	_, active, _ := n.Active()
 	if !n.HasActive() { // Active keeps returning the last active node until there is a new one
@@ -181,10 +182,10 @@ func (n *Node) Members() []MemberInfo {
 	// A forwarder relies on the configuration pushed by the leader, because the tags of dead members are stale.
 	_, _, pushed, _ := m.status.configuration()
 	infos, own := map[string]*MemberInfo{}, m.tags()
-	for _, g := range m.gossip.members() {
+	for _, g := range m.gossip.Members() {
 		infos[g.ID] = &MemberInfo{
-			ID: g.ID, State: g.State.String(), Role: g.Tags[tagRole], RequestedRole: g.Tags[tagRequestedRole], Zone: g.Tags[tagZone], Machine: g.Tags[tagMachine],
-			Version: g.Tags[tagVersion], GossipAddr: g.GossipAddr, PeerAddr: g.PeerAddr, Upstream: upstreamOf(g.Tags, own),
+			ID: g.ID, State: g.State.String(), Role: g.Tags[gossip.TagRole], RequestedRole: g.Tags[gossip.TagRequestedRole], Zone: g.Tags[gossip.TagZone], Machine: g.Tags[gossip.TagMachine],
+			Version: g.Tags[gossip.TagVersion], GossipAddr: g.GossipAddr, PeerAddr: g.PeerAddr, Upstream: upstreamOf(g.Tags, own),
 		}
 		if len(configuration.Servers) > 0 || len(pushed) > 0 && !slices.Contains(pushed, g.ID) { // more recent than the tags
 			infos[g.ID].Role = RoleForwarder

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
@@ -41,7 +42,7 @@ type membership struct {
 	config    ClusterConfig
 	port      *peer.Port
 	status    *statusService
-	gossip    *gossip
+	gossip    *gossip.Pool
 	bootstrap *bootstrapper
 
 	ctx    context.Context
@@ -101,16 +102,14 @@ func (n *Node) openClustered(c ClusterConfig) error {
 		return fmt.Errorf("--peer %s: %w", c.Peer, err)
 	}
 	m.status = openStatus(m.port, m.info, n.log)
-	hooks := newStoreHooks(n.store.Local(), n.config.Metrics, n.log)
-	hooks.splitClusterHint = fmt.Sprintf("to keep that one, for instance after recovering its data: stop this sidecar, empty its data directory %s, and start it again", n.config.Dir)
-	m.gossip, err = openGossip(c, string(n.id), m.peerAddr(), m.tags, n.log, hooks)
+	m.gossip, err = m.openGossip()
 	if err != nil {
 		return fmt.Errorf("--gossip %s: %w", c.Gossip, err)
 	}
 	m.bootstrap = &bootstrapper{
 		node: string(n.id), join: len(c.Join) > 0, expect: c.BootstrapExpect, arbiter: c.Arbiter,
 		wasMember: m.clusterID != (uuid.UUID{}) || n.store.Quarantined(), removed: removed,
-		members: m.gossip.members, joinError: m.gossip.lastJoinError, changed: m.gossip.changed, query: m.status.query, create: m.createCluster, saveBootstrapNode: m.saveBootstrapNode, setWaitReason: m.setWaitReason,
+		members: m.gossip.Members, joinError: m.gossip.JoinError, changed: m.gossip.Changed, query: m.status.query, create: m.createCluster, saveBootstrapNode: m.saveBootstrapNode, setWaitReason: m.setWaitReason,
 		log: n.log, timing: defaultBootstrapTiming,
 	}
 	bootstrapNode, err := n.store.Local().Get(bootstrapNodeKey)
@@ -183,7 +182,7 @@ func (m *membership) identity() peer.Identity {
 }
 
 func (m *membership) resolve(node string) (string, bool) {
-	return m.gossip.resolve(node)
+	return m.gossip.Resolve(node)
 }
 
 // peerAddr returns the advertised address of the peer port.
@@ -341,7 +340,7 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 		}
 		newRoleManager(roleManagerConfig{
 			node: string(m.node.id), maxVoters: m.config.MaxVoters, raft: rolesRaft{r.raft, r, term, m.isStaying}, configuration: m.committedConfiguration,
-			members: m.gossip.members, changed: m.gossip.changed, progress: m.progress, verifyPeer: m.verifyPeer, log: m.node.log, timing: timing,
+			members: m.gossip.Members, changed: m.gossip.Changed, progress: m.progress, verifyPeer: m.verifyPeer, log: m.node.log, timing: timing,
 		}).reconcileRoles(ctx)
 	}()
 }
@@ -357,12 +356,12 @@ func (m *membership) leave(ctx context.Context) error {
 		return nil
 	}
 	return leaver{
-		node: string(m.node.id), members: m.gossip.members,
+		node: string(m.node.id), members: m.gossip.Members,
 		announce: func() error {
 			m.mu.Lock()
 			m.leaving = true
 			m.mu.Unlock()
-			return m.gossip.setTags(m.tags())
+			return m.gossip.SetTags(m.tags())
 		},
 		inConfiguration: func() bool {
 			_, c := m.committedConfiguration()
@@ -443,9 +442,9 @@ func (m *membership) close(setStep func(step string)) error {
 		leaving := m.leaving
 		m.mu.Unlock()
 		if leaving {
-			err = m.gossip.leave()
+			err = m.gossip.Leave()
 		}
-		err = errors.Join(err, m.gossip.close())
+		err = errors.Join(err, m.gossip.Close())
 	}
 	if m.status != nil {
 		setStep("status streams")

@@ -20,6 +20,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 // lines collects a sidecar's log output.
@@ -115,7 +116,7 @@ func TestRecoveredClusterRejectsOldMembers(t *testing.T) {
 	f.await("newcomer", func() bool { return fresh.value("another") == "value" })
 	// The forwarder may still have reported its state before the stop.
 	f.await("the old one to be no member", func() bool {
-		return !slices.ContainsFunc(s.n.Members(), func(m MemberInfo) bool { return m.ID == again.n.ID() && m.State == gossipAlive.String() })
+		return !slices.ContainsFunc(s.n.Members(), func(m MemberInfo) bool { return m.ID == again.n.ID() && m.State == gossip.Alive.String() })
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 
@@ -21,18 +22,18 @@ import (
 // push/pull) to deliver a change, during which we would miss a new voter becoming active.
 func (m *membership) followGossip() {
 	for {
-		changed := m.gossip.changed()
+		changed := m.gossip.Changed()
 		_, _, pushed, pushedChanged := m.status.configuration()
 		m.mu.Lock()
 		configuration := m.configuration
 		m.mu.Unlock()
 		var voters []string
 		r := m.node.running.Load()
-		for _, other := range m.gossip.members() {
-			if other.State == gossipLeaving && r != nil {
+		for _, other := range m.gossip.Members() {
+			if other.State == gossip.Leaving && r != nil {
 				r.transport.insync.leaving(raft.ServerID(other.ID), time.Now())
 			}
-			if other.ID != string(m.node.id) && other.alive() && (other.Tags[tagRole] == RoleVoter ||
+			if other.ID != string(m.node.id) && other.Alive() && (other.Tags[gossip.TagRole] == RoleVoter ||
 				roleIn(configuration, raft.ServerID(other.ID)) == RoleVoter || slices.Contains(pushed, other.ID)) {
 				voters = append(voters, other.ID)
 			}
@@ -130,16 +131,16 @@ func roleIn(c raft.Configuration, id raft.ServerID) string {
 }
 
 // memberMatches reports whether gossip knows node and its entry satisfies the predicate.
-func (m *membership) memberMatches(node string, is func(gossipMember) bool) bool {
-	return slices.ContainsFunc(m.gossip.members(), func(other gossipMember) bool { return other.ID == node && is(other) })
+func (m *membership) memberMatches(node string, is func(gossip.Member) bool) bool {
+	return slices.ContainsFunc(m.gossip.Members(), func(other gossip.Member) bool { return other.ID == node && is(other) })
 }
 
 // alive reports whether gossip considers node to be running.
-func (m *membership) alive(node string) bool { return m.memberMatches(node, gossipMember.alive) }
+func (m *membership) alive(node string) bool { return m.memberMatches(node, gossip.Member.Alive) }
 
 // isStaying reports whether node is running and has not announced that it is leaving.
 func (m *membership) isStaying(node string) bool {
-	return m.memberMatches(node, func(other gossipMember) bool { return other.State == gossipAlive })
+	return m.memberMatches(node, func(other gossip.Member) bool { return other.State == gossip.Alive })
 }
 
 // leaderGone reports whether node is certainly no longer the leader: either it is down, or it has restarted and does
@@ -213,7 +214,7 @@ const (
 	initializingPrefix = "redpanda.ini"
 )
 
-// upstreamTags returns the values of tagUpstream and tagUpstreamHash for a cluster id.
+// upstreamTags returns the values of gossip.TagUpstream and gossip.TagUpstreamHash for a cluster id.
 func upstreamTags(id string) (prefix, hash string) {
 	prefix = id[:min(len(id), upstreamPrefixLen)]
 	if prefix == "" || prefix == initializingPrefix {
@@ -225,11 +226,11 @@ func upstreamTags(id string) (prefix, hash string) {
 // upstreamOf returns a name for a member's upstream, or "" if it is unknown. The name equals our own unless the member
 // is known to have another upstream. It is the prefix of the id, followed by the hash if only that differs.
 func upstreamOf(tags, own map[string]string) string {
-	prefix, hash := tags[tagUpstream], tags[tagUpstreamHash]
+	prefix, hash := tags[gossip.TagUpstream], tags[gossip.TagUpstreamHash]
 	switch {
 	case prefix == initializingPrefix: // from an earlier version
 		return ""
-	case prefix == own[tagUpstream] && hash != "" && own[tagUpstreamHash] != "" && hash != own[tagUpstreamHash]:
+	case prefix == own[gossip.TagUpstream] && hash != "" && own[gossip.TagUpstreamHash] != "" && hash != own[gossip.TagUpstreamHash]:
 		return prefix + "#" + hash
 	}
 	return prefix
@@ -263,11 +264,11 @@ func (m *membership) closeMismatchedForward() (stray bool) {
 	f := m.forward
 	m.mu.Unlock()
 	own := m.tags()
-	differs := func(other gossipMember) bool {
+	differs := func(other gossip.Member) bool {
 		theirs := upstreamOf(other.Tags, own)
-		return theirs != "" && theirs != own[tagUpstream]
+		return theirs != "" && theirs != own[gossip.TagUpstream]
 	}
-	if own[tagUpstream] == "" || f.conn == nil || !m.memberMatches(f.to, differs) {
+	if own[gossip.TagUpstream] == "" || f.conn == nil || !m.memberMatches(f.to, differs) {
 		return false
 	}
 	_ = f.conn.Close()
@@ -283,7 +284,7 @@ func (m *membership) publishTagsLoop() {
 		case <-m.ctx.Done():
 			return
 		}
-		if err := m.gossip.setTags(m.tags()); err != nil && m.ctx.Err() == nil {
+		if err := m.gossip.SetTags(m.tags()); err != nil && m.ctx.Err() == nil {
 			m.node.log.Debug("telling the others our tags", "err", err)
 		}
 	}
@@ -293,13 +294,13 @@ func (m *membership) publishTagsLoop() {
 func (m *membership) tags() map[string]string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	tags := map[string]string{tagRole: m.roleLocked()}
+	tags := map[string]string{gossip.TagRole: m.roleLocked()}
 	if m.clusterID != (uuid.UUID{}) {
-		tags[tagClusterID] = m.clusterID.String()
+		tags[gossip.TagClusterID] = m.clusterID.String()
 	}
-	tags[tagUpstream], tags[tagUpstreamHash] = upstreamTags(m.upstream)
+	tags[gossip.TagUpstream], tags[gossip.TagUpstreamHash] = upstreamTags(m.upstream)
 	if m.leaving {
-		tags[tagLeaving] = "1"
+		tags[gossip.TagLeaving] = "1"
 	}
 	return tags
 }

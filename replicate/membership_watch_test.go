@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 
@@ -179,10 +180,10 @@ func TestLeavingForwarderIsNotReportedAsFailed(t *testing.T) {
 	f.await("word of its end", func() bool {
 		members := f.active().n.Members()
 		i := slices.IndexFunc(members, func(m MemberInfo) bool { return m.ID == gone.n.ID() })
-		if i >= 0 && members[i].State == gossipFailed.String() {
+		if i >= 0 && members[i].State == gossip.Failed.String() {
 			t.Fatal("it has failed")
 		}
-		return i < 0 || members[i].State == gossipLeft.String()
+		return i < 0 || members[i].State == gossip.Left.String()
 	})
 }
 
@@ -252,9 +253,9 @@ func TestNoForwardingToSidecarWithDifferentUpstream(t *testing.T) {
 func TestUpstreamsAreComparedByTheirWholeID(t *testing.T) {
 	current := func(id string) map[string]string {
 		prefix, hash := upstreamTags(id)
-		return map[string]string{tagUpstream: prefix, tagUpstreamHash: hash}
+		return map[string]string{gossip.TagUpstream: prefix, gossip.TagUpstreamHash: hash}
 	}
-	earlierVersion := func(id string) map[string]string { return map[string]string{tagUpstream: id[:12]} }
+	earlierVersion := func(id string) map[string]string { return map[string]string{gossip.TagUpstream: id[:12]} }
 	const id, similar = "redpanda.abc11111", "redpanda.abc22222"
 	own := current(id)
 	for name, c := range map[string]struct {
@@ -262,7 +263,7 @@ func TestUpstreamsAreComparedByTheirWholeID(t *testing.T) {
 		want string
 	}{
 		"same cluster":                   {current(id), "redpanda.abc"},
-		"same prefix":                    {current(similar), "redpanda.abc#" + current(similar)[tagUpstreamHash]},
+		"same prefix":                    {current(similar), "redpanda.abc#" + current(similar)[gossip.TagUpstreamHash]},
 		"other prefix":                   {current("redpanda.def11111"), "redpanda.def"},
 		"initializing":                   {current("redpanda.initializing"), ""},
 		"earlier version":                {earlierVersion(id), "redpanda.abc"},
@@ -273,7 +274,7 @@ func TestUpstreamsAreComparedByTheirWholeID(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
-	if own[tagUpstream] != earlierVersion(id)[tagUpstream] {
-		t.Errorf("earlier versions would take %q for another cluster", own[tagUpstream])
+	if own[gossip.TagUpstream] != earlierVersion(id)[gossip.TagUpstream] {
+		t.Errorf("earlier versions would take %q for another cluster", own[gossip.TagUpstream])
 	}
 }

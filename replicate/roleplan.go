@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 // nodeRole is a node's role in the raft configuration.
@@ -24,8 +26,8 @@ type roleNode struct {
 	id      string
 	process string // serf name of the node's current process
 	role    nodeRole
-	state   gossipState // 0 if unknown to gossip
-	since   time.Time   // when state last changed, as seen by this leader
+	state   gossip.State // 0 if unknown to gossip
+	since   time.Time    // when state last changed, as seen by this leader
 
 	contact      bool          // it responded to raft within maxContact
 	contactSince time.Time     // when contact last changed
@@ -125,10 +127,10 @@ func (v *roleView) live(n *roleNode) bool {
 	switch {
 	case n.id == v.self:
 		return true
-	case n.state == gossipAlive || n.state == gossipLeaving:
+	case n.state == gossip.Alive || n.state == gossip.Leaving:
 		return !v.unreachable(n)
 	}
-	return n.contact && n.state != gossipLeft
+	return n.contact && n.state != gossip.Left
 }
 
 // staying reports whether a node is running and not leaving.
@@ -136,7 +138,7 @@ func (v *roleView) staying(n *roleNode) bool { return v.live(n) && !v.leaving(n)
 
 // leaving reports whether a node has announced that it is leaving, or has left.
 func (v *roleView) leaving(n *roleNode) bool {
-	return n.state == gossipLeaving || n.state == gossipLeft
+	return n.state == gossip.Leaving || n.state == gossip.Left
 }
 
 // crashed reports whether a server stopped without announcing it.
@@ -222,7 +224,7 @@ func (v *roleView) prepare() {
 	slices.SortFunc(v.nodes, func(a, b *roleNode) int { return cmp.Compare(a.id, b.id) })
 	newest := map[bool]*roleNode{false: {}, true: {}}
 	for _, n := range v.nodes {
-		if n.state == gossipAlive && n.started > newest[n.anchor].started {
+		if n.state == gossip.Alive && n.started > newest[n.anchor].started {
 			newest[n.anchor] = n
 		}
 	}
@@ -345,7 +347,7 @@ func (v *roleView) planLostStandby() roleChange {
 		case v.live(n):
 		case n.state == 0 && v.age(n.since) >= v.timing.absent:
 			return roleChange{kind: removeServer, id: n.id, why: "a standby is unknown"}
-		case n.state == gossipFailed && v.age(n.since) >= v.timing.dead:
+		case n.state == gossip.Failed && v.age(n.since) >= v.timing.dead:
 			return roleChange{kind: removeServer, id: n.id, why: "a standby is dead"}
 		}
 	}
@@ -359,13 +361,13 @@ func (v *roleView) planLeavingVoter() roleChange {
 		return roleChange{}
 	}
 	leaver := slices.MinFunc(leavers, func(a, b *roleNode) int {
-		return cmp.Or(boolCompare(b.state == gossipLeft, a.state == gossipLeft), a.since.Compare(b.since), cmp.Compare(a.id, b.id))
+		return cmp.Or(boolCompare(b.state == gossip.Left, a.state == gossip.Left), a.since.Compare(b.since), cmp.Compare(a.id, b.id))
 	})
 	if len(v.filter(voter, v.staying)) < v.targetVoters() && len(v.filter(voter, nil)) <= v.targetVoters() {
 		if ready := v.candidates(0); len(ready) > 0 {
 			return roleChange{kind: promote, id: ready[0].id, why: "a voter leaves"}
 		}
-		if leaver.state == gossipLeaving && v.age(leaver.since) < v.timing.leaveGrace {
+		if leaver.state == gossip.Leaving && v.age(leaver.since) < v.timing.leaveGrace {
 			if c := v.planStandbys(); c.kind == addStandby {
 				return c
 			}
@@ -466,7 +468,7 @@ func (v *roleView) planStandbys() roleChange {
 
 // eligibleForwarders returns the forwarders that could become standbys.
 func (v *roleView) eligibleForwarders() []*roleNode {
-	return v.filter(forwarder, func(n *roleNode) bool { return n.state == gossipAlive && !n.excluded })
+	return v.filter(forwarder, func(n *roleNode) bool { return n.state == gossip.Alive && !n.excluded })
 }
 
 // planRebalance improves voter placement once the cluster is stable. It moves a vote to an anchor, to a zone or machine
@@ -510,7 +512,7 @@ func (v *roleView) planRebalance() roleChange {
 // candidates returns the standbys that are not leaving and have been ready for at least stable, best first.
 func (v *roleView) candidates(stable time.Duration) []*roleNode {
 	found := v.filter(standby, func(n *roleNode) bool {
-		return n.state == gossipAlive && n.ready && v.age(n.readySince) >= stable
+		return n.state == gossip.Alive && n.ready && v.age(n.readySince) >= stable
 	})
 	slices.SortFunc(found, v.preference)
 	return found

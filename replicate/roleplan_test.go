@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 // simNode is a sidecar's actual state, from which the leader's view is derived.
@@ -21,7 +22,7 @@ type simNode struct {
 	anchor, spot               bool
 	started                    time.Time
 	role                       nodeRole
-	state                      gossipState
+	state                      gossip.State
 	since, contactSince        time.Time
 	joined                     time.Time // when it became a standby
 	unreachable                bool      // by raft, not by gossip
@@ -50,7 +51,7 @@ func newRoleSim(max int) *roleSim {
 }
 
 func (s *roleSim) join(id string) *simNode {
-	n := &simNode{id: id, state: gossipAlive, since: s.now, started: s.now, slow: 300 * time.Millisecond}
+	n := &simNode{id: id, state: gossip.Alive, since: s.now, started: s.now, slow: 300 * time.Millisecond}
 	s.nodes[id] = n
 	if s.self == "" {
 		s.self, n.role = id, voter
@@ -58,13 +59,13 @@ func (s *roleSim) join(id string) *simNode {
 	return n
 }
 
-func (s *roleSim) set(n *simNode, state gossipState) {
+func (s *roleSim) set(n *simNode, state gossip.State) {
 	if n.state != state {
 		n.state, n.since = state, s.now
 	}
 }
 
-func (s *roleSim) runs(n *simNode) bool { return n.state == gossipAlive || n.state == gossipLeaving }
+func (s *roleSim) runs(n *simNode) bool { return n.state == gossip.Alive || n.state == gossip.Leaving }
 
 // observe updates raft's knowledge of each node.
 func (s *roleSim) observe() {
@@ -268,16 +269,16 @@ func simCommand(t *testing.T, s *roleSim, command, id string, args map[string]st
 			n.slow, _ = time.ParseDuration(slow)
 		}
 	case "crash":
-		s.set(n, gossipFailed)
+		s.set(n, gossip.Failed)
 	case "forget":
 		s.set(n, 0)
 	case "back":
-		s.set(n, gossipAlive)
+		s.set(n, gossip.Alive)
 		n.joined, n.started = s.now, s.now
 	case "leave":
-		s.set(n, gossipLeaving)
+		s.set(n, gossip.Leaving)
 	case "gone":
-		s.set(n, gossipLeft)
+		s.set(n, gossip.Left)
 	case "cut":
 		n.unreachable = true
 	case "heal":
@@ -318,7 +319,7 @@ func TestPlanNeverLosesQuorum(t *testing.T) {
 				failed = "the leader did something to itself"
 			case voters > s.max+1 || c.kind == addStandby && standbys > maxStandbys:
 				failed = fmt.Sprintf("%d voters, %d standbys", voters, standbys)
-			case (c.kind == promote || c.kind == addStandby) && left.state != gossipAlive:
+			case (c.kind == promote || c.kind == addStandby) && left.state != gossip.Alive:
 				failed = c.kind.String() + " of somebody who is not there"
 			}
 		}
@@ -350,17 +351,17 @@ func randomEvent(random *rand.Rand, s *roleSim, id *int) string {
 	alive := s.runs(n)
 	switch what := random.IntN(5); {
 	case what == 0 && alive && !lastMajority(s, n):
-		s.set(n, gossipFailed)
+		s.set(n, gossip.Failed)
 		return "crash " + n.id
-	case what <= 2 && n.state == gossipFailed:
-		s.set(n, gossipAlive)
+	case what <= 2 && n.state == gossip.Failed:
+		s.set(n, gossip.Alive)
 		n.joined, n.started = s.now, s.now
 		return "back " + n.id
-	case what == 3 && n.state == gossipAlive:
-		s.set(n, gossipLeaving)
+	case what == 3 && n.state == gossip.Alive:
+		s.set(n, gossip.Leaving)
 		return "leave " + n.id
-	case what == 4 && n.state == gossipLeaving && n.role == forwarder:
-		s.set(n, gossipLeft)
+	case what == 4 && n.state == gossip.Leaving && n.role == forwarder:
+		s.set(n, gossip.Left)
 		return "gone " + n.id
 	}
 	return "-"
@@ -387,7 +388,7 @@ func calm(t *testing.T, seed int, s *roleSim, story []string) {
 	staying, voters, standbys, crashed := 0, 0, 0, 0
 	for _, n := range s.nodes {
 		switch {
-		case n.state == gossipAlive:
+		case n.state == gossip.Alive:
 			staying++
 			if n.role == voter {
 				voters++
@@ -395,7 +396,7 @@ func calm(t *testing.T, seed int, s *roleSim, story []string) {
 			if n.role == standby {
 				standbys++
 			}
-		case n.role == voter && n.state == gossipFailed:
+		case n.role == voter && n.state == gossip.Failed:
 			crashed++
 		case n.role != forwarder && n.id != s.self && staying > 0:
 			t.Fatalf("seed %d: %s, which is %v, is still a %v\nafter %s\n%s", seed, n.id, n.state, n.role, strings.Join(story, ", "), s.log.String())

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	autopilot "github.com/hashicorp/raft-autopilot"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 // peerProgress is the leader's view of another server's replication progress.
@@ -30,7 +31,7 @@ type roleManagerConfig struct {
 	// configuration returns the latest committed configuration and its index. Changes are conditional on that index,
 	// unless it is 0 (unknown).
 	configuration func() (index uint64, c raft.Configuration)
-	members       func() []gossipMember
+	members       func() []gossip.Member
 	changed       func() <-chan struct{} // closed when members changes; call it before members
 	progress      func() map[string]peerProgress
 	// verifyPeer checks, over the authenticated peer port, that node belongs to this cluster.
@@ -222,17 +223,17 @@ func (r *roleManager) observe(now time.Time) (index uint64, v roleView) {
 	}
 	members := r.members()
 	var own map[string]string
-	if i := slices.IndexFunc(members, func(m gossipMember) bool { return m.ID == r.node }); i >= 0 {
+	if i := slices.IndexFunc(members, func(m gossip.Member) bool { return m.ID == r.node }); i >= 0 {
 		own = members[i].Tags
 	}
 	for _, m := range members {
-		if m.Tags[tagRequestedRole] == RoleClient {
+		if m.Tags[gossip.TagRequestedRole] == RoleClient {
 			continue
 		}
 		n := &roleNode{
-			id: m.ID, process: m.Name, state: m.State, since: m.Since, started: m.started(),
-			anchor: m.Tags[tagRequestedRole] == RoleAnchor, spot: m.Tags[tagSpot] != "",
-			revision: m.Tags[tagRevision], zone: m.Tags[tagZone], machine: m.Tags[tagMachine], version: m.Tags[tagVersion],
+			id: m.ID, process: m.Name, state: m.State, since: m.Since, started: m.Started(),
+			anchor: m.Tags[gossip.TagRequestedRole] == RoleAnchor, spot: m.Tags[gossip.TagSpot] != "",
+			revision: m.Tags[gossip.TagRevision], zone: m.Tags[gossip.TagZone], machine: m.Tags[gossip.TagMachine], version: m.Tags[gossip.TagVersion],
 			upstream: upstreamOf(m.Tags, own),
 		}
 		if b := r.exclusions[m.ID]; b.process == m.Name {
@@ -367,13 +368,13 @@ func (h autopilotDelegate) KnownServers() map[raft.ServerID]*autopilot.Server {
 	for _, m := range h.r.members() {
 		status := autopilot.NodeAlive
 		switch m.State {
-		case gossipLeft:
+		case gossip.Left:
 			status = autopilot.NodeLeft
-		case gossipFailed:
+		case gossip.Failed:
 			status = autopilot.NodeFailed
 		}
 		known[raft.ServerID(m.ID)] = &autopilot.Server{
-			ID: raft.ServerID(m.ID), Name: m.Name, Address: raft.ServerAddress(m.ID), NodeStatus: status, Version: m.Tags[tagVersion],
+			ID: raft.ServerID(m.ID), Name: m.Name, Address: raft.ServerAddress(m.ID), NodeStatus: status, Version: m.Tags[gossip.TagVersion],
 			Meta: m.Tags, RaftVersion: int(raft.ProtocolVersionMax), IsLeader: m.ID == h.r.node,
 		}
 	}

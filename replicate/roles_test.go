@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 // roleCluster is an in-memory cluster of bare raft nodes in a synctest bubble, whose leader runs a roleManager. The
@@ -31,7 +32,7 @@ type roleClusterNode struct {
 	raft      *raft.Raft
 	transport *raft.InmemTransport
 	store     *raft.InmemStore
-	member    gossipMember
+	member    gossip.Member
 	up        bool
 	mute      bool // it does not respond on its peer port
 	asked     int  // number of verification attempts
@@ -93,7 +94,7 @@ func (k *roleCluster) start(id string) {
 		}
 	}
 	k.nodes[id] = n
-	n.member = gossipMember{ID: id, State: gossipAlive, Since: time.Now(), Tags: map[string]string{}}
+	n.member = gossip.Member{ID: id, State: gossip.Alive, Since: time.Now(), Tags: map[string]string{}}
 	k.tell()
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
@@ -136,7 +137,7 @@ func (k *roleCluster) tell() {
 	k.changed = make(chan struct{})
 }
 
-func (k *roleCluster) members() (all []gossipMember) {
+func (k *roleCluster) members() (all []gossip.Member) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(k.nodes)) {
@@ -182,7 +183,7 @@ func (k *roleCluster) mute(id string, mute bool) {
 	k.nodes[id].mute = mute
 }
 
-func (k *roleCluster) gossip(id string, state gossipState) {
+func (k *roleCluster) gossip(id string, state gossip.State) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.nodes[id].member.State, k.nodes[id].member.Since = state, time.Now()
@@ -193,7 +194,7 @@ func (k *roleCluster) gossip(id string, state gossipState) {
 func (k *roleCluster) crash(id string) {
 	k.stop(id)
 	time.Sleep(5 * time.Second)
-	k.gossip(id, gossipFailed)
+	k.gossip(id, gossip.Failed)
 }
 
 func (k *roleCluster) stop(id string) {
@@ -219,7 +220,7 @@ func (k *roleCluster) leave(id string) {
 	defer cancel()
 	err := leaver{
 		node: id, members: k.members,
-		announce:        func() error { k.gossip(id, gossipLeaving); return nil },
+		announce:        func() error { k.gossip(id, gossip.Leaving); return nil },
 		inConfiguration: func() bool { return k.enlisted(id) },
 	}.leave(ctx)
 	if err != nil {
@@ -229,7 +230,7 @@ func (k *roleCluster) leave(id string) {
 		k.t.Errorf("%s leads on its way out", id)
 	}
 	k.stop(id)
-	k.gossip(id, gossipLeft)
+	k.gossip(id, gossip.Left)
 }
 
 // enlisted reports whether a node is in the leader's configuration.
@@ -344,7 +345,7 @@ func TestAHundredSidecarsHaveThreeVotersAndTwoStandbys(t *testing.T) {
 		k.mu.Lock()
 		for i := range 93 { // these run no raft: forwarders
 			id := "f" + string(rune('0'+i/10)) + string(rune('0'+i%10))
-			k.nodes[id] = &roleClusterNode{id: id, member: gossipMember{ID: id, State: gossipAlive, Since: time.Now().Add(time.Hour)}, cancel: func() {}}
+			k.nodes[id] = &roleClusterNode{id: id, member: gossip.Member{ID: id, State: gossip.Alive, Since: time.Now().Add(time.Hour)}, cancel: func() {}}
 		}
 		k.tell()
 		k.mu.Unlock()
@@ -410,7 +411,7 @@ func TestUnresponsiveNodesDoNotStarveOthers(t *testing.T) {
 		k.mu.Lock()
 		for i := range silent {
 			id := fmt.Sprintf("b%02d", i)
-			k.nodes[id] = &roleClusterNode{id: id, mute: true, member: gossipMember{ID: id, State: gossipAlive, Since: time.Now(), Tags: map[string]string{tagZone: "dark"}}, cancel: func() {}}
+			k.nodes[id] = &roleClusterNode{id: id, mute: true, member: gossip.Member{ID: id, State: gossip.Alive, Since: time.Now(), Tags: map[string]string{gossip.TagZone: "dark"}}, cancel: func() {}}
 		}
 		k.tell()
 		k.mu.Unlock()
@@ -461,7 +462,7 @@ func TestUnresponsiveNodeDisplacesNoStandby(t *testing.T) {
 		k.start("f")
 		k.mu.Lock()
 		k.nodes["f"].mute = true
-		k.nodes["f"].member.Tags = map[string]string{tagZone: "elsewhere"}
+		k.nodes["f"].member.Tags = map[string]string{gossip.TagZone: "elsewhere"}
 		k.tell()
 		k.mu.Unlock()
 		time.Sleep(time.Minute)
@@ -560,7 +561,7 @@ func (k *roleCluster) refused(id string, times int, err error) *refusingRaft {
 	var ctx context.Context
 	ctx, leader.cancel = context.WithCancel(context.Background())
 	k.workers.Go(func() { r.reconcileRoles(ctx) })
-	k.gossip(id, gossipLeaving)
+	k.gossip(id, gossip.Leaving)
 	return refusing
 }
 

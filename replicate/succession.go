@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
@@ -83,11 +84,11 @@ func (n *Node) ChooseSuccessor(ctx context.Context, impatient bool) Successor {
 		newest := r.raft.GetConfiguration()
 		servers = newest.Configuration().Servers
 	}
-	others := slices.DeleteFunc(slices.Clone(m.gossip.members()), func(other gossipMember) bool {
-		return other.ID == n.ID() || other.State != gossipAlive || other.Tags[tagRequestedRole] == RoleClient
+	others := slices.DeleteFunc(slices.Clone(m.gossip.Members()), func(other gossip.Member) bool {
+		return other.ID == n.ID() || other.State != gossip.Alive || other.Tags[gossip.TagRequestedRole] == RoleClient
 	})
-	hasReplica := func(other gossipMember) bool {
-		return other.Tags[tagRole] == RoleVoter || other.Tags[tagRole] == RoleStandby
+	hasReplica := func(other gossip.Member) bool {
+		return other.Tags[gossip.TagRole] == RoleVoter || other.Tags[gossip.TagRole] == RoleStandby
 	}
 	if own.LastIndex == 0 { // defer to sidecars with a replica, then to lower IDs
 		for _, other := range others {
@@ -101,7 +102,7 @@ func (n *Node) ChooseSuccessor(ctx context.Context, impatient bool) Successor {
 			}
 		}
 	} else {
-		others = slices.DeleteFunc(others, func(other gossipMember) bool {
+		others = slices.DeleteFunc(others, func(other gossip.Member) bool {
 			return !hasReplica(other) && !slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == other.ID })
 		})
 	}

@@ -1,4 +1,4 @@
-package replicate
+package gossip
 
 import (
 	"bytes"
@@ -7,16 +7,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
-
-// gossipKeys returns the configured keyring or, if it is empty, a key derived from the join token.
-func gossipKeys(s Security) [][]byte {
-	if len(s.Keyring) > 0 || s.Token == "" {
-		return s.Keyring
-	}
-	return [][]byte{peer.GossipKey(s.Token)}
-}
 
 // validateKeys checks the length of each key.
 func validateKeys(keys [][]byte) error {
@@ -29,12 +20,12 @@ func validateKeys(keys [][]byte) error {
 }
 
 // reloadKeysLoop updates ring when the keys change. If they cannot be read, it keeps the previous keys.
-func (g *gossip) reloadKeysLoop(ring *memberlist.Keyring) {
-	ticker := time.NewTicker(g.timing.keyReload)
+func (g *Pool) reloadKeysLoop(ring *memberlist.Keyring) {
+	ticker := time.NewTicker(g.timing.KeyReload)
 	defer ticker.Stop()
-	known, failed := g.cluster.Security.Keyring, false
+	known, failed := g.config.Keyring, false
 	for {
-		keys, err := g.cluster.Security.ReadKeyring()
+		keys, err := g.config.ReadKeyring()
 		if err == nil && !slices.EqualFunc(keys, known, bytes.Equal) {
 			if err = rotateKeys(ring, keys); err == nil {
 				known = keys

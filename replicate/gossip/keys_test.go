@@ -1,12 +1,15 @@
-package replicate
+package gossip
 
 import (
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 )
 
 // This rotates keys without restarts. At one point the key file is temporarily missing.
@@ -14,52 +17,49 @@ func TestGossipKeysRotateWithoutRestart(t *testing.T) {
 	old, next := []byte("0123456789abcdef"), []byte("fedcba9876543210")
 	var file atomic.Pointer[[][]byte] // nil while the file is missing
 	file.Store(&[][]byte{old})
-	var log lines
-	secured := func(keys [][]byte, join ...string) ClusterConfig {
-		c := gossipConfig(join...)
-		c.Security.Keyring = keys
+	var log peertest.Log
+	logged := func(text string) int { return strings.Count(log.String(), text) }
+	secured := func(keys [][]byte, join ...string) Config {
+		c := testConfig(join...)
+		c.Keyring = keys
 		return c
 	}
-	start := func(node string, join ...string) *gossip {
+	startReloading := func(node string, join ...string) *Pool {
 		c := secured(*file.Load(), join...)
-		c.Security.ReadKeyring = func() ([][]byte, error) {
+		c.ReadKeyring = func() ([][]byte, error) {
 			if keys := file.Load(); keys != nil {
 				return *keys, nil
 			}
 			return nil, errors.New("no such file")
 		}
-		g, err := openGossipWith(c, node, "127.0.0.1:1"+node, nil, log.logger(), fastGossip, gossipHooks{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = g.close() })
-		return g
+		c.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		return start(t, c, node)
 	}
-	await := func(what string, ok func() bool) {
+	waitFor := func(what string, ok func() bool) {
 		t.Helper()
 		for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
 			if time.Now().After(deadline) {
-				t.Fatalf("no %s; the log:\n%s", what, log.buf.String())
+				t.Fatalf("no %s; the log:\n%s", what, log.String())
 			}
 		}
 	}
-	a := start("a")
-	b := start("b", a.addr())
+	a := startReloading("a")
+	b := startReloading("b", a.Addr())
 	awaitAlive(t, "a b", a, b)
 	for i, keys := range [][][]byte{{old, next}, {next, old}, nil, {next}} {
 		if keys == nil {
 			file.Store(nil)
-			await("complaint of both", func() bool { return log.count("previous gossip keys") == 2 })
+			waitFor("complaint of both", func() bool { return logged("previous gossip keys") == 2 })
 			continue
 		}
 		file.Store(&keys)
-		await("change at both", func() bool { return log.count("keys have changed") == 2*min(i+1, 3) })
+		waitFor("change at both", func() bool { return logged("keys have changed") == 2*min(i+1, 3) })
 	}
-	awaitAlive(t, "a b c", a, b, startGossip(t, secured([][]byte{next}, a.addr()), "c", fastGossip, gossipHooks{}))
-	stranger := startGossip(t, secured([][]byte{old}, a.addr()), "d", fastGossip, gossipHooks{})
-	await("refusal of the old key", func() bool { return stranger.lastJoinError() != "" })
-	if n := log.count("previous gossip keys"); n != 2 || slices.ContainsFunc(a.members(), func(m gossipMember) bool { return m.ID == "d" }) {
-		t.Errorf("%d complaints, members %v", n, a.members())
+	awaitAlive(t, "a b c", a, b, start(t, secured([][]byte{next}, a.Addr()), "c"))
+	stranger := start(t, secured([][]byte{old}, a.Addr()), "d")
+	waitFor("refusal of the old key", func() bool { return stranger.JoinError() != "" })
+	if n := logged("previous gossip keys"); n != 2 || slices.ContainsFunc(a.Members(), func(m Member) bool { return m.ID == "d" }) {
+		t.Errorf("%d complaints, members %v", n, a.Members())
 	}
 }
 

@@ -1,0 +1,93 @@
+package replicate
+
+import (
+	"fmt"
+	"log/slog"
+	"strconv"
+	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
+	"github.com/offset-sidecar/offset-sidecar/replicate/store"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+// openGossip joins the gossip pool.
+func (m *membership) openGossip() (*gossip.Pool, error) {
+	n := m.node
+	c := m.config.gossipConfig(n.ID(), m.peerAddr(), n.log)
+	saved := &savedAddresses{local: n.store.Local(), log: n.log}
+	c.Tags, c.LoadAddresses, c.SaveAddresses = m.tags(), saved.load, saved.save
+	c.OnReject = func() { n.config.Metrics.PeerRejected(tracing.PeerRejectedGossip) }
+	c.SplitHint = func(ours, theirs string) string { return m.config.splitHint(n.config.Dir, ours, theirs) }
+	return gossip.Open(c)
+}
+
+// gossipConfig returns the gossip configuration that follows from c. peerAddr is the advertised address of the peer
+// port.
+func (c ClusterConfig) gossipConfig(node, peerAddr string, logger *slog.Logger) gossip.Config {
+	tags := map[string]string{
+		gossip.TagPeer: peerAddr, gossip.TagZone: c.Zone, gossip.TagMachine: c.Machine, gossip.TagRevision: c.Revision,
+		gossip.TagVersion: c.Version, gossip.TagRequestedRole: c.RequestedRole,
+	}
+	if c.Level > 0 {
+		tags[gossip.TagLevel] = strconv.Itoa(c.Level)
+	}
+	if c.Spot {
+		tags[gossip.TagSpot] = "1"
+	}
+	if c.BootstrapExpect > 0 {
+		tags[gossip.TagExpect] = strconv.Itoa(c.BootstrapExpect)
+	}
+	s := c.Security
+	config := gossip.Config{
+		Node: node, Cluster: c.Name, Bind: c.Gossip, Advertise: c.Advertise, Join: c.Join, StaticTags: tags,
+		Keyring: s.Keyring, ReadKeyring: s.ReadKeyring, AllowPlaintext: s.CAFile != "" || s.Insecure,
+		Quiet: c.RequestedRole == RoleClient, Logger: logger,
+	}
+	if len(s.Keyring) == 0 && s.Token != "" {
+		config.Keyring = [][]byte{peer.GossipKey(s.Token)}
+	}
+	if c.hooks.gossip != nil {
+		config.Timing = *c.hooks.gossip
+	}
+	return config
+}
+
+// splitHint returns advice for the operator about another cluster that has our name. dir is our data directory.
+func (c ClusterConfig) splitHint(dir, ourID, theirID string) string {
+	if c.Superseded != nil && (Supersedes(ourID, theirID) || Supersedes(theirID, ourID)) {
+		return "nothing needs doing: one went on when the other was lost, and the sidecars left of that will join by themselves"
+	}
+	return fmt.Sprintf("to keep that one, for instance after recovering its data: stop this sidecar, empty its data directory %s, and start it again", dir)
+}
+
+// gossipAddressesKey is the local key that holds the peers' gossip addresses, one per line.
+const gossipAddressesKey = "gossip-addresses"
+
+// savedAddresses keeps the peers' gossip addresses in the store.
+type savedAddresses struct {
+	local *store.Local
+	log   *slog.Logger
+	last  string // the value last written
+}
+
+func (s *savedAddresses) load() []string {
+	value, err := s.local.Get(gossipAddressesKey)
+	if err != nil {
+		s.log.Debug("reading the others' addresses", "err", err)
+	}
+	return strings.Fields(string(value))
+}
+
+func (s *savedAddresses) save(addresses []string) {
+	text := strings.Join(addresses, "\n")
+	if text == s.last {
+		return
+	}
+	if err := s.local.Put(gossipAddressesKey, []byte(text)); err != nil {
+		s.log.Debug("noting the others' addresses", "err", err)
+		return
+	}
+	s.last = text
+}

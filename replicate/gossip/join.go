@@ -1,0 +1,185 @@
+package gossip
+
+import (
+	"context"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// joinLoop keeps trying to join peers: frequently while there are none, and occasionally afterwards so that a
+// partitioned cluster heals. DNS names are resolved again on every attempt.
+func (g *Pool) joinLoop() {
+	delay := g.timing.MinJoinRetry
+	for {
+		g.joinOnce()
+		g.saveAddresses()
+		wait := g.timing.Rejoin
+		switch alone, lost := g.connectivity(); {
+		case alone && g.hasSeeds():
+			wait, delay = delay, min(2*delay, g.timing.MaxJoinRetry)
+		case lost:
+			wait, delay = g.timing.RejoinAfterFailure, g.timing.MinJoinRetry
+		default:
+			delay = g.timing.MinJoinRetry
+		}
+		changed := g.Changed()
+		timer := time.NewTimer(wait)
+	waiting:
+		for {
+			select {
+			case <-timer.C:
+				break waiting
+			case <-changed: // retry soon if we are suddenly alone
+				changed = g.Changed()
+				if alone, _ := g.connectivity(); alone && g.hasSeeds() && wait > g.timing.MaxJoinRetry {
+					wait = delay
+					timer.Reset(wait)
+				}
+			case <-g.stop:
+				timer.Stop()
+				return
+			}
+		}
+	}
+}
+
+func (g *Pool) hasSeeds() bool { return len(g.config.Join) > 0 || g.config.LoadAddresses != nil }
+
+// connectivity reports whether no other sidecar is alive, and whether any has failed.
+func (g *Pool) connectivity() (alone, lost bool) {
+	alone = true
+	for _, m := range g.Members() {
+		if m.ID != g.node && m.Alive() {
+			alone = false
+		}
+		lost = lost || m.State == Failed
+	}
+	return alone, lost
+}
+
+// liveAddresses returns the gossip addresses of the live members, including this node.
+func (g *Pool) liveAddresses() map[string]bool {
+	known := map[string]bool{}
+	for _, m := range g.Members() {
+		if m.Alive() {
+			known[m.GossipAddr] = true
+		}
+	}
+	return known
+}
+
+// joinOnce tries every seed address that is not already a member. The first success discovers most other members.
+func (g *Pool) joinOnce() {
+	ctx, cancel := context.WithTimeout(g.transport.ctx, 2*streamTimeout)
+	defer cancel()
+	addresses, problems := g.seeds(ctx)
+	if alone, _ := g.connectivity(); alone && g.config.LoadAddresses != nil {
+		addresses = append(addresses, g.config.LoadAddresses()...)
+	}
+	var mu sync.Mutex
+	var joiners sync.WaitGroup
+	slots := make(chan struct{}, maxConcurrentJoins)
+	for _, address := range shuffleAddresses(addresses) {
+		slots <- struct{}{}
+		if ctx.Err() != nil {
+			break
+		}
+		joiners.Go(func() {
+			defer func() { <-slots }()
+			if g.isMember(address) {
+				return
+			}
+			if err := g.Join(address); err != nil {
+				mu.Lock()
+				problems = append(problems, address+": "+lastLine(err))
+				mu.Unlock()
+			}
+		})
+	}
+	joiners.Wait()
+	slices.Sort(problems)
+	text := strings.Join(problems, "; ")
+	g.joinError.Store(&text)
+}
+
+// Join exchanges member lists with the sidecar at address. The Pool does this by itself for Config.Join.
+func (g *Pool) Join(address string) error {
+	_, err := g.serf.Memberlist().Join([]string{address})
+	return err
+}
+
+// isMember reports whether a live member has the address. It asks serf directly, because views lag slightly behind.
+func (g *Pool) isMember(address string) bool {
+	for _, m := range g.serf.Members() {
+		if member, ok := g.convertMember(m); ok && member.Alive() && member.GossipAddr == address {
+			return true
+		}
+	}
+	return false
+}
+
+// lastLine returns the last line of err. memberlist returns multi-line error lists.
+func lastLine(err error) string {
+	lines := strings.Split(strings.TrimSpace(err.Error()), "\n")
+	return strings.TrimLeft(lines[len(lines)-1], "\t* ")
+}
+
+// seeds resolves the --join addresses, excluding our own.
+func (g *Pool) seeds(ctx context.Context) (addresses, problems []string) {
+	own := g.Addr()
+	for _, seed := range g.config.Join {
+		host, port, err := net.SplitHostPort(seed)
+		if err != nil {
+			host, port = strings.Trim(seed, "[]"), defaultPort
+		}
+		ips := []string{host}
+		if net.ParseIP(host) == nil {
+			if ips, err = g.config.Lookup(ctx, host); err != nil {
+				problems = append(problems, err.Error())
+			}
+		}
+		for _, ip := range ips {
+			if address := net.JoinHostPort(ip, port); address != own && !slices.Contains(addresses, address) {
+				addresses = append(addresses, address)
+			}
+		}
+	}
+	return addresses, problems
+}
+
+// JoinError returns why the last join attempt failed, or "" if it did not.
+func (g *Pool) JoinError() string {
+	if text := g.joinError.Load(); text != nil {
+		return *text
+	}
+	return ""
+}
+
+// saveAddresses persists the peers' addresses for the next start, when the --join addresses may be stale.
+func (g *Pool) saveAddresses() {
+	if g.config.SaveAddresses == nil {
+		return
+	}
+	own := g.Addr()
+	var addresses []string
+	for address := range g.liveAddresses() {
+		if address != own {
+			addresses = append(addresses, address)
+		}
+	}
+	if len(addresses) == 0 {
+		return // keep the old ones
+	}
+	slices.Sort(addresses)
+	g.config.SaveAddresses(addresses[:min(len(addresses), maxSavedAddresses)])
+}
+
+// shuffleAddresses shuffles addresses in place, so that sidecars started together do not all join through the same one.
+func shuffleAddresses(addresses []string) []string {
+	rand.Shuffle(len(addresses), func(i, j int) { addresses[i], addresses[j] = addresses[j], addresses[i] })
+	return addresses
+}

@@ -1,0 +1,436 @@
+package gossip
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/hashicorp/serf/serf"
+)
+
+// Pool is this sidecar's view of the gossip pool: the list of all sidecars in its cluster.
+type Pool struct {
+	node, name string
+	log        *slog.Logger
+	config     Config
+	timing     Timing
+
+	serf        *serf.Serf
+	transport   *transport
+	view        atomic.Pointer[memberView]
+	clusterID   atomic.Pointer[string] // our own; "" while unknown
+	brokenConns atomic.Uint64          // connections that timed out or were closed early
+	rejections  atomic.Uint64          // counted by reject
+	joinError   atomic.Pointer[string] // why the last join attempt failed
+
+	tagsMu   sync.Mutex
+	sentTags map[string]string
+
+	warned  map[string]bool // duplicates already logged; owned by watch
+	events  chan serf.Event
+	dirty   chan struct{}
+	stop    chan struct{}
+	workers sync.WaitGroup
+	closing sync.Once
+}
+
+const (
+	maxSavedAddresses  = 32 // gossip addresses saved for the next start
+	maxConcurrentJoins = 4
+	streamTimeout      = 3 * time.Second // timeout for a push/pull with one member
+	defaultPort        = "7946"
+)
+
+// Open binds the gossip port and keeps looking for other members in the background.
+func Open(c Config) (*Pool, error) {
+	if c.Node == "" || strings.Contains(c.Node, ".") {
+		return nil, fmt.Errorf("node id %q is not one", c.Node)
+	}
+	if c.Lookup == nil {
+		c.Lookup = net.DefaultResolver.LookupHost
+	}
+	g := &Pool{
+		node: c.Node, name: c.Node + "." + strconv.FormatInt(time.Now().UnixMicro(), 36),
+		log: c.Logger, config: c, timing: cmp.Or(c.Timing, DefaultTiming), warned: map[string]bool{},
+		events: make(chan serf.Event, 64), dirty: make(chan struct{}, 1), stop: make(chan struct{}),
+	}
+	g.sentTags = g.allTags(c.Tags)
+	g.noteClusterID(c.Tags)
+	g.view.Store(&memberView{changed: make(chan struct{})})
+	config, err := g.serfConfig()
+	if err != nil {
+		return nil, err
+	}
+	g.workers.Go(g.drainEvents)
+	if g.serf, err = serf.Create(config); err != nil {
+		close(g.stop)
+		return nil, errors.Join(fmt.Errorf("starting gossip: %w", err), g.transport.Shutdown())
+	}
+	g.publish()
+	g.workers.Go(g.watch)
+	g.workers.Go(g.joinLoop)
+	if c.ReadKeyring != nil {
+		g.workers.Go(func() { g.reloadKeysLoop(config.MemberlistConfig.Keyring) })
+	}
+	return g, nil
+}
+
+// serfConfig binds the gossip port and returns the serf configuration.
+func (g *Pool) serfConfig() (*serf.Config, error) {
+	keys := g.config.Keyring
+	if err := validateKeys(keys); err != nil {
+		return nil, err
+	}
+	logger := log.New(&logWriter{g: g}, "", 0)
+	m := memberlist.DefaultLANConfig()
+	m.Logger, m.LogOutput = logger, nil
+	// memberlist drops packets and streams with a different label before any other check.
+	m.Label = g.config.Cluster
+	if len(m.Label) > memberlist.LabelMaxSize {
+		return nil, fmt.Errorf("the cluster's name is longer than %d bytes", memberlist.LabelMaxSize)
+	}
+	if len(keys) > 0 {
+		ring, err := memberlist.NewKeyring(keys, keys[0])
+		if err != nil {
+			return nil, fmt.Errorf("gossip key: %w", err)
+		}
+		m.Keyring = ring
+	}
+	m.TCPTimeout = streamTimeout
+	m.ProbeInterval = g.timing.Probe
+	m.ProbeTimeout = g.timing.Probe / 2
+	m.GossipInterval = min(m.GossipInterval, g.timing.Probe)
+	if g.config.Quiet {
+		m.GossipInterval = min(memberlist.DefaultWANConfig().GossipInterval, g.timing.Probe)
+		m.ProbeInterval *= 2
+	}
+	m.GossipToTheDeadTime = 30 * g.timing.Probe
+	m.EnableCompression = false // LZW costs more CPU than the few bytes are worth
+
+	bind, port, err := g.resolveBind()
+	if err != nil {
+		return nil, err
+	}
+	if g.transport, err = openTransport(bind, port, logger); err != nil {
+		return nil, fmt.Errorf("binding the gossip port %s: %w", g.config.Bind, err)
+	}
+	m.Transport, m.BindAddr = g.transport, bind
+	m.BindPort = g.transport.GetAutoBindPort()
+	m.AdvertisePort = m.BindPort
+	if err := g.advertise(m, bind); err != nil {
+		return nil, errors.Join(err, g.transport.Shutdown())
+	}
+
+	s := serf.DefaultConfig()
+	s.NodeName, s.Tags, s.MemberlistConfig = g.name, g.sentTags, m
+	s.EventCh = g.events
+	s.Merge = mergeDelegate{g}
+	s.Logger, s.LogOutput = logger, nil
+	s.ReconnectInterval = g.timing.RejoinAfterFailure
+	s.ReconnectTimeout = 10 * time.Minute
+	s.TombstoneTimeout = time.Hour
+	s.BroadcastTimeout = 2 * time.Second
+	s.LeavePropagateDelay = min(300*time.Millisecond, g.timing.Probe)
+	s.EnableNameConflictResolution = false // names are unique
+	s.DisableCoordinates = true
+	s.EventBuffer, s.QueryBuffer = 8, 8 // unused, and both buffers are sent with every push/pull
+	return s, nil
+}
+
+// resolveBind returns the bind address as an IP, because memberlist would treat a host name as "all addresses".
+func (g *Pool) resolveBind() (ip string, port int, err error) {
+	host, service, err := net.SplitHostPort(g.config.Bind)
+	if err != nil {
+		return "", 0, fmt.Errorf("gossip address %q: %w", g.config.Bind, err)
+	}
+	if port, err = strconv.Atoi(service); err != nil || port < 0 || port > 65535 {
+		return "", 0, fmt.Errorf("gossip address %q: no such port", g.config.Bind)
+	}
+	if host == "" {
+		host = "0.0.0.0"
+	}
+	ip, err = g.resolveOne(host)
+	return ip, port, err
+}
+
+// advertise sets the advertised IP: --advertise if given, otherwise the bound address, or a private address when bound
+// to all. If no security is configured, this node and all its peers must use loopback addresses.
+func (g *Pool) advertise(m *memberlist.Config, bind string) (err error) {
+	if g.config.Advertise != "" {
+		if m.AdvertiseAddr, err = g.resolveOne(g.config.Advertise); err != nil {
+			return err
+		}
+	} else if ip := net.ParseIP(bind); ip.IsUnspecified() && ip.To4() == nil {
+		return fmt.Errorf("gossip is bound to %s: set --advertise to the address for the others", bind)
+	}
+	ip, _, err := g.transport.FinalAdvertiseAddr(m.AdvertiseAddr, m.AdvertisePort)
+	if err != nil {
+		return fmt.Errorf("finding the address to advertise (--advertise sets it): %w", err)
+	}
+	if m.Keyring != nil || g.config.AllowPlaintext {
+		return nil
+	}
+	if !ip.IsLoopback() {
+		return fmt.Errorf("gossip on %s is open to everybody: give a gossip key, certificates or a join token, or allow insecure peers", ip)
+	}
+	m.CIDRsAllowed, err = memberlist.ParseCIDRs([]string{"127.0.0.0/8", "::1/128"})
+	return err
+}
+
+// resolveOne resolves host to one IP. It prefers IPv4, which peers are more likely to be able to reach.
+func (g *Pool) resolveOne(host string) (string, error) {
+	if net.ParseIP(host) != nil {
+		return host, nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), streamTimeout)
+	defer cancel()
+	found, err := g.config.Lookup(ctx, host)
+	if err == nil && len(found) == 0 {
+		err = errors.New("no address")
+	}
+	if err != nil {
+		return "", fmt.Errorf("resolving %s: %w", host, err)
+	}
+	for _, ip := range found {
+		if parsed := net.ParseIP(ip); parsed != nil && parsed.To4() != nil {
+			return ip, nil
+		}
+	}
+	return found[0], nil
+}
+
+// drainEvents consumes serf's events promptly, because serf holds its lock while sending them.
+func (g *Pool) drainEvents() {
+	for {
+		select {
+		case <-g.events:
+			select {
+			case g.dirty <- struct{}{}:
+			default:
+			}
+		case <-g.stop:
+			return
+		}
+	}
+}
+
+// watch publishes a new view after each change.
+func (g *Pool) watch() {
+	for {
+		select {
+		case <-g.dirty:
+		case <-g.stop:
+			return
+		}
+		select {
+		case <-time.After(g.timing.Coalesce * time.Duration(1+len(g.Members())/10)): // views cost more in larger clusters
+		case <-g.stop:
+			return
+		}
+		select {
+		case <-g.dirty:
+		default:
+		}
+		g.publish()
+	}
+}
+
+// publish updates the view from serf's list.
+func (g *Pool) publish() {
+	old := g.view.Load()
+	best := map[string]Member{}
+	for _, m := range g.serf.Members() {
+		member, ok := g.convertMember(m)
+		if !ok || g.isOtherCluster(member.Tags) {
+			continue
+		}
+		g.checkDuplicate(member)
+		if other, there := best[member.ID]; !there || g.preferred(member, other) {
+			best[member.ID] = member
+		}
+	}
+	now := time.Now()
+	next := &memberView{changed: make(chan struct{})}
+	for _, id := range slices.Sorted(maps.Keys(best)) {
+		member := best[id]
+		member.Since = now
+		if before, there := old.find(id); there && before.Name == member.Name && before.State == member.State {
+			member.Since = before.Since
+		}
+		next.members = append(next.members, member)
+	}
+	if slices.EqualFunc(old.members, next.members, sameMember) {
+		return
+	}
+	g.view.Store(next)
+	close(old.changed)
+}
+
+func sameMember(a, b Member) bool {
+	return a.Name == b.Name && a.State == b.State && a.GossipAddr == b.GossipAddr && a.PeerAddr == b.PeerAddr && maps.Equal(a.Tags, b.Tags)
+}
+
+// checkDuplicate logs an error if m is a newer process that uses our node ID.
+func (g *Pool) checkDuplicate(m Member) {
+	if m.ID != g.node || m.Name == g.name || !m.Alive() || g.warned[m.Name] {
+		return
+	}
+	_, ours, _ := splitName(g.name)
+	if _, theirs, _ := splitName(m.Name); theirs > ours {
+		g.warned[m.Name] = true
+		g.log.Error("another process uses this sidecar's identity: its data directory was copied, or is used twice; stop one of them", "node", m.ID, "gossip", m.GossipAddr)
+	}
+}
+
+// convertMember converts a serf member. It returns false if the member is not a sidecar.
+func (g *Pool) convertMember(m serf.Member) (Member, bool) {
+	id, _, ok := splitName(m.Name)
+	if !ok {
+		return Member{}, false
+	}
+	member := Member{
+		ID: id, Name: m.Name, Tags: m.Tags, PeerAddr: m.Tags[TagPeer],
+		GossipAddr: net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))),
+	}
+	switch m.Status {
+	case serf.StatusAlive:
+		member.State = Alive
+		if m.Tags[TagLeaving] != "" {
+			member.State = Leaving
+		}
+	case serf.StatusLeaving:
+		member.State = Leaving
+	case serf.StatusLeft:
+		member.State = Left
+	default:
+		member.State = Failed
+	}
+	return member, true
+}
+
+// preferred reports whether a should be used instead of b, where both have the same node ID.
+func (g *Pool) preferred(a, b Member) bool {
+	if a.Name == g.name || b.Name == g.name {
+		return a.Name == g.name
+	}
+	if a.Alive() != b.Alive() {
+		return a.Alive()
+	}
+	_, bootA, _ := splitName(a.Name)
+	_, bootB, _ := splitName(b.Name)
+	return bootA > bootB
+}
+
+// Members returns all members, including this node, ordered by ID. The caller must not modify the slice or its maps.
+func (g *Pool) Members() []Member { return g.view.Load().members }
+
+// Changed returns a channel that is closed when the member list changes. Call it before Members.
+func (g *Pool) Changed() <-chan struct{} { return g.view.Load().changed }
+
+// Resolve returns the peer address of node, whether or not it is alive.
+func (g *Pool) Resolve(node string) (peerAddr string, known bool) {
+	m, known := g.view.Load().find(node)
+	return m.PeerAddr, known && m.PeerAddr != ""
+}
+
+// NumNodes returns the number of members that serf knows. Unlike Members, it does not wait for changes to be batched.
+func (g *Pool) NumNodes() int { return g.serf.NumNodes() }
+
+// Addr returns this node's gossip address.
+func (g *Pool) Addr() string {
+	local := g.serf.LocalMember()
+	return net.JoinHostPort(local.Addr.String(), strconv.Itoa(int(local.Port)))
+}
+
+// SetTags replaces the dynamic tags. It blocks until they have been sent to another member, if there is one, or until
+// gossip is closed. After an error the tags may still propagate, unless they were too large.
+func (g *Pool) SetTags(tags map[string]string) error {
+	g.tagsMu.Lock()
+	defer g.tagsMu.Unlock()
+	all := g.allTags(tags)
+	if maps.Equal(all, g.sentTags) || g.closed() {
+		return nil
+	}
+	g.noteClusterID(tags)
+	g.sentTags = nil // until these are known to be sent, treat any tags as a change
+	result := make(chan error, 1)
+	go func() { result <- g.serf.SetTags(all) }() // blocks for up to BroadcastTimeout, even after memberlist is shut down
+	select {
+	case err := <-result:
+		if err != nil {
+			return fmt.Errorf("setting gossip tags: %w", err)
+		}
+	case <-g.stop:
+		return nil
+	}
+	g.sentTags = all
+	return nil
+}
+
+func (g *Pool) closed() bool {
+	select {
+	case <-g.stop:
+		return true
+	default:
+		return false
+	}
+}
+
+func (g *Pool) allTags(tags map[string]string) map[string]string {
+	all := map[string]string{}
+	for _, set := range []map[string]string{g.config.StaticTags, tags} {
+		for tag, value := range set {
+			if value != "" {
+				all[tag] = value
+			}
+		}
+	}
+	return all
+}
+
+func (g *Pool) noteClusterID(tags map[string]string) {
+	id := tags[TagClusterID]
+	g.clusterID.Store(&id)
+	select { // the result of isOtherCluster may have changed
+	case g.dirty <- struct{}{}:
+	default:
+	}
+}
+
+// isOtherCluster reports whether tags carry a cluster ID that differs from ours.
+func (g *Pool) isOtherCluster(tags map[string]string) bool {
+	ours, theirs := *g.clusterID.Load(), tags[TagClusterID]
+	return ours != "" && theirs != "" && ours != theirs
+}
+
+// Leave announces a graceful exit to all members. The port stays open until Close.
+func (g *Pool) Leave() error {
+	if err := g.serf.Leave(); err != nil {
+		return fmt.Errorf("leaving gossip: %w", err)
+	}
+	return nil
+}
+
+// Close shuts gossip down. Unless Leave was called first, the other members see a failure.
+func (g *Pool) Close() (err error) {
+	g.closing.Do(func() {
+		g.transport.cancel()
+		err = g.serf.Shutdown()
+		close(g.stop)
+		g.workers.Wait()
+		g.saveAddresses()
+	})
+	return err
+}

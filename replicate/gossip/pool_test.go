@@ -1,0 +1,429 @@
+package gossip
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+// fastTiming is short but still safe on a busy machine: a member fails after five probes at the earliest.
+var fastTiming = Timing{
+	MinJoinRetry: 20 * time.Millisecond, MaxJoinRetry: 200 * time.Millisecond, Rejoin: 300 * time.Millisecond, RejoinAfterFailure: 300 * time.Millisecond,
+	Coalesce: time.Millisecond, Probe: 200 * time.Millisecond, KeyReload: 10 * time.Millisecond,
+}
+
+func testConfig(join ...string) Config {
+	return Config{Cluster: "test", Bind: "127.0.0.1:0", Join: join, StaticTags: map[string]string{}, Timing: fastTiming}
+}
+
+// withoutProbes returns a configuration with which failures are never detected.
+func withoutProbes(join ...string) Config {
+	c := testConfig(join...)
+	c.Timing.Probe = time.Hour
+	return c
+}
+
+// open opens a pool for node. Its peer address defaults to 127.0.0.1:1<node>.
+func open(c Config, node string) (*Pool, error) {
+	c.Node, c.Logger = node, cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	tags := map[string]string{TagPeer: "127.0.0.1:1" + node}
+	maps.Copy(tags, c.StaticTags)
+	c.StaticTags = tags
+	return Open(c)
+}
+
+func start(t *testing.T, c Config, node string) *Pool {
+	t.Helper()
+	g, err := open(c, node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := g.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return g
+}
+
+// await waits until the view satisfies done.
+func await(t *testing.T, g *Pool, what string, done func(map[string]Member) bool) {
+	t.Helper()
+	deadline := time.After(time.Minute)
+	for {
+		changed := g.Changed()
+		view := map[string]Member{}
+		for _, m := range g.Members() {
+			view[m.ID] = m
+		}
+		if done(view) {
+			return
+		}
+		select {
+		case <-changed:
+		case <-deadline:
+			t.Fatalf("%s waits for %s, has %v", g.node, what, g.Members())
+		}
+	}
+}
+
+func aliveNodes(view map[string]Member) string {
+	var ids []string
+	for id, m := range view {
+		if m.State == Alive {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return strings.Join(ids, " ")
+}
+
+func awaitAlive(t *testing.T, want string, all ...*Pool) {
+	t.Helper()
+	for _, g := range all {
+		await(t, g, want, func(view map[string]Member) bool { return aliveNodes(view) == want })
+	}
+}
+
+func TestSidecarsFindEachOtherThroughOneAddress(t *testing.T) {
+	c := testConfig()
+	c.StaticTags = map[string]string{TagZone: "z1", TagMachine: "m1", TagVersion: "v1", TagExpect: "3"}
+	a := start(t, c, "a")
+	b := start(t, testConfig(a.Addr()), "b")
+	d := start(t, testConfig(a.Addr(), "127.0.0.1:1"), "d")
+	awaitAlive(t, "a b d", a, b, d)
+	for _, g := range []*Pool{a, b, d} {
+		for _, node := range []string{"a", "b", "d"} {
+			if addr, known := g.Resolve(node); !known || addr != "127.0.0.1:1"+node {
+				t.Errorf("%s resolves %s to %q, %v", g.node, node, addr, known)
+			}
+		}
+	}
+	if addr, known := a.Resolve("nobody"); known {
+		t.Errorf("nobody is known at %q", addr)
+	}
+	await(t, d, "the tags of a", func(view map[string]Member) bool {
+		tags := view["a"].Tags
+		return tags[TagZone] == "z1" && tags[TagMachine] == "m1" && tags[TagVersion] == "v1" && tags[TagExpect] == "3"
+	})
+	if err := b.SetTags(map[string]string{TagRole: "voter", TagClusterID: "one"}); err != nil {
+		t.Fatal(err)
+	}
+	await(t, a, "new tags of b", func(view map[string]Member) bool {
+		return view["b"].Tags[TagRole] == "voter" && view["b"].PeerAddr == "127.0.0.1:1b"
+	})
+}
+
+// The name has no records at first, then several including our own, and later they change.
+func TestJoinNamesAreResolvedRepeatedly(t *testing.T) {
+	a := start(t, testConfig(), "a")
+	_, port, _ := net.SplitHostPort(a.Addr())
+	var asked atomic.Int32
+	lookup := func(_ context.Context, host string) ([]string, error) {
+		if host != "sidecars.test" {
+			return nil, fmt.Errorf("unexpected lookup of %s", host)
+		}
+		switch asked.Add(1) {
+		case 1:
+			return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
+		case 2:
+			return []string{"127.0.0.9"}, nil
+		}
+		return []string{"127.0.0.9", "127.0.0.2", "127.0.0.1"}, nil
+	}
+	c := testConfig("sidecars.test:" + port)
+	c.Bind, c.Lookup = "127.0.0.2:"+port, lookup
+	b := start(t, c, "b")
+	awaitAlive(t, "a b", a, b)
+	if n := asked.Load(); n < 3 {
+		t.Errorf("%d lookups", n)
+	}
+}
+
+func TestWrongClusterNameOrKeyIsRejectedAndCounted(t *testing.T) {
+	key, other := []byte("0123456789abcdef"), []byte("fedcba9876543210")
+	secured := func(name string, keys ...[]byte) Config {
+		c := testConfig()
+		c.Cluster, c.Keyring = name, keys
+		return c
+	}
+	var refused atomic.Int32
+	counting := secured("orders", key, other)
+	counting.OnReject = func() { refused.Add(1) }
+	a := start(t, counting, "a")
+	for i, c := range []Config{secured("payments", key), secured("orders"), secured("orders", []byte("another key of 1"))} {
+		c.Join = []string{a.Addr()}
+		before := refused.Load()
+		b := start(t, c, fmt.Sprint("b", i))
+		deadline := time.Now().Add(time.Minute)
+		for refused.Load() == before || b.JoinError() == "" {
+			if time.Now().After(deadline) {
+				t.Fatalf("%d: refused %d, b says %q", i, refused.Load(), b.JoinError())
+			}
+			time.Sleep(5 * time.Millisecond)
+		}
+		if len(a.Members()) != 1 || len(b.Members()) != 1 {
+			t.Errorf("%d: %v and %v", i, a.Members(), b.Members())
+		}
+	}
+	c := secured("orders", other, key) // the keys are being rotated
+	c.Join = []string{a.Addr()}
+	awaitAlive(t, "a d", a, start(t, c, "d"))
+}
+
+func TestWithoutSecurityGossipStaysOnLoopback(t *testing.T) {
+	c := testConfig()
+	c.Advertise = "192.0.2.1"
+	_, err := open(c, "a")
+	if err == nil || !strings.Contains(err.Error(), "open to everybody") {
+		t.Fatal(err)
+	}
+	c.AllowPlaintext = true
+	g, err := open(c, "a")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if host, _, _ := net.SplitHostPort(g.Addr()); host != "192.0.2.1" {
+		t.Error(g.Addr())
+	}
+	if err := g.Close(); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestMembersOfAnotherClusterIDAreNotMerged(t *testing.T) {
+	var refused atomic.Int32
+	counting := testConfig()
+	counting.OnReject = func() { refused.Add(1) }
+	a := start(t, counting, "a")
+	if err := a.SetTags(map[string]string{TagClusterID: "one"}); err != nil {
+		t.Fatal(err)
+	}
+	other := testConfig(a.Addr())
+	other.Tags = map[string]string{TagClusterID: "two"}
+	b, err := open(other, "b")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	fresh := start(t, testConfig(a.Addr()), "c")
+	awaitAlive(t, "a c", a)
+	deadline := time.Now().Add(time.Minute)
+	for refused.Load() == 0 {
+		if time.Now().After(deadline) {
+			t.Fatal("nothing was refused")
+		}
+		time.Sleep(5 * time.Millisecond)
+	}
+	// A member that joined without a cluster ID and later reports a different one is dropped too.
+	if err := fresh.SetTags(map[string]string{TagClusterID: "two"}); err != nil {
+		t.Fatal(err)
+	}
+	awaitAlive(t, "b c", b)
+	for _, m := range a.Members() {
+		if m.ID == "b" {
+			t.Error("b was merged")
+		}
+	}
+}
+
+// No failure is detected here, so the old address always looks alive.
+func TestNewAddressIsResolvedImmediatelyAfterRestart(t *testing.T) {
+	a := start(t, withoutProbes(), "a")
+	b := start(t, withoutProbes(a.Addr()), "b")
+	awaitAlive(t, "a b", a, b)
+	was := b.Addr()
+	if err := b.Close(); err != nil {
+		t.Fatal(err)
+	}
+	moved := withoutProbes(a.Addr())
+	moved.StaticTags[TagPeer] = "127.0.0.1:2"
+	again, err := open(moved, "b")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer again.Close()
+	await(t, a, "b's new address", func(view map[string]Member) bool {
+		addr, known := a.Resolve("b")
+		return known && addr == "127.0.0.1:2" && view["b"].GossipAddr == again.Addr() && len(view) == 2
+	})
+	if was == again.Addr() {
+		t.Error("the port was the same")
+	}
+	awaitAlive(t, "a b", again)
+}
+
+func TestGossipDistinguishesLeaveFromFailure(t *testing.T) {
+	t.Parallel()
+	a := start(t, testConfig(), "a")
+	b := start(t, testConfig(a.Addr()), "b")
+	c := start(t, testConfig(a.Addr()), "c")
+	awaitAlive(t, "a b c", a, b, c)
+	state := func(node string, want State) func(map[string]Member) bool {
+		return func(view map[string]Member) bool { return view[node].State == want }
+	}
+	if err := b.SetTags(map[string]string{TagLeaving: "1"}); err != nil {
+		t.Fatal(err)
+	}
+	await(t, a, "b leaving", state("b", Leaving))
+	if err := b.Leave(); err != nil {
+		t.Fatal(err)
+	}
+	await(t, a, "b left", state("b", Left))
+	if err := c.Close(); err != nil {
+		t.Fatal(err)
+	}
+	await(t, a, "c failed", state("c", Failed))
+	if addr, known := a.Resolve("c"); !known || addr != "127.0.0.1:1c" {
+		t.Errorf("a failed member is resolved to %q, %v", addr, known)
+	}
+}
+
+// cut partitions gs from all other members until heal is called.
+func cut(gs ...*Pool) (heal func()) {
+	var healed atomic.Bool
+	for _, from := range gs {
+		unreachable := func(addr string) bool {
+			return !healed.Load() && !slices.ContainsFunc(gs, func(to *Pool) bool { return to.Addr() == addr })
+		}
+		from.Partition(unreachable)
+	}
+	return func() { healed.Store(true) }
+}
+
+func TestGossipHealsAfterPartition(t *testing.T) {
+	t.Parallel()
+	a := start(t, testConfig(), "a")
+	b := start(t, testConfig(a.Addr()), "b")
+	c := start(t, testConfig(a.Addr()), "c")
+	awaitAlive(t, "a b c", a, b, c)
+	healA, healB := cut(a, b), cut(c)
+	awaitAlive(t, "a b", a, b)
+	awaitAlive(t, "c", c)
+	healA()
+	healB()
+	awaitAlive(t, "a b c", a, b, c)
+}
+
+// The halves have never met. Only one name in --join connects them, once it resolves.
+func TestSeparatelyStartedHalvesMerge(t *testing.T) {
+	var bridge atomic.Bool
+	lookup := func(_ context.Context, host string) ([]string, error) {
+		if !bridge.Load() {
+			return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
+		}
+		return []string{"127.0.0.1"}, nil
+	}
+	a := start(t, testConfig(), "a")
+	b := start(t, testConfig(a.Addr()), "b")
+	c := start(t, testConfig(), "c")
+	_, port, _ := net.SplitHostPort(a.Addr())
+	bridging := testConfig(c.Addr(), "a.test:"+port)
+	bridging.Lookup = lookup
+	d := start(t, bridging, "d")
+	awaitAlive(t, "a b", a, b)
+	awaitAlive(t, "c d", c, d)
+	bridge.Store(true)
+	awaitAlive(t, "a b c d", a, b, c, d)
+}
+
+func TestSavedAddressesAreTriedWhileAlone(t *testing.T) {
+	var noted atomic.Pointer[[]string]
+	saving := withoutProbes() // the first node has no --join
+	saving.LoadAddresses = func() []string {
+		if n := noted.Load(); n != nil {
+			return *n
+		}
+		return nil
+	}
+	saving.SaveAddresses = func(addresses []string) { noted.Store(&addresses) }
+	a := start(t, saving, "a")
+	b := start(t, withoutProbes(a.Addr()), "b")
+	awaitAlive(t, "a b", a, b)
+	if err := a.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if n := noted.Load(); n == nil || !slices.Equal(*n, []string{b.Addr()}) {
+		t.Fatalf("noted %v, b is at %s", n, b.Addr())
+	}
+	again := start(t, saving, "a")
+	awaitAlive(t, "a b", again, b)
+}
+
+func TestOversizedTagsAreRejected(t *testing.T) {
+	g := start(t, testConfig(), "a")
+	if err := g.SetTags(map[string]string{TagRole: strings.Repeat("x", 512)}); err == nil {
+		t.Error("accepted")
+	}
+	c := testConfig()
+	c.StaticTags[TagZone] = strings.Repeat("x", 512)
+	if g, err := open(c, "b"); err == nil {
+		t.Error("opened", g.Close())
+	}
+	for _, bad := range []Config{{Bind: "127.0.0.1"}, {Bind: "127.0.0.1:x"}, {Bind: "127.0.0.1:0", Cluster: strings.Repeat("x", 256)},
+		{Bind: "127.0.0.1:0", Keyring: [][]byte{[]byte("short")}}} {
+		if g, err := open(bad, "b"); err == nil {
+			t.Errorf("%+v was opened: %v", bad, g.Close())
+		}
+	}
+}
+
+type lineWriter func(line string)
+
+func (w lineWriter) Write(line []byte) (int, error) {
+	w(string(line))
+	return len(line), nil
+}
+
+func TestTwoProcessesWithOneIdentityAreReported(t *testing.T) {
+	reported := make(chan struct{}, 1)
+	logger := slog.New(slog.NewTextHandler(lineWriter(func(line string) {
+		if strings.Contains(line, "another process uses this sidecar's identity") {
+			reported <- struct{}{}
+		}
+	}), nil))
+	c := testConfig()
+	c.Logger = logger
+	first, err := open(c, "a")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer first.Close()
+	second := start(t, testConfig(first.Addr()), "a")
+	b := start(t, testConfig(first.Addr()), "b")
+	await(t, b, "the newer of both", func(view map[string]Member) bool { return view["a"].Name == second.name })
+	awaitAlive(t, "a b", first, second)
+	select {
+	case <-reported:
+	case <-time.After(time.Minute):
+		t.Error("nobody was told")
+	}
+}
+
+func TestGossipNetworkErrorsAreNotRefusals(t *testing.T) {
+	timeout := &net.OpError{Op: "read", Net: "tcp", Err: os.ErrDeadlineExceeded}
+	for line, want := range map[string]string{
+		"failed to receive: " + timeout.Error():                                    "gossip connection timed out",
+		"failed to receive and remove the stream label header: " + timeout.Error(): "gossip connection timed out",
+		"failed to receive: " + io.ErrUnexpectedEOF.Error():                        "gossip connection closed",
+		"failed to receive: no installed keys could decrypt the message":           "refused",
+	} {
+		var log bytes.Buffer
+		g := &Pool{log: slog.New(slog.NewTextHandler(&log, nil))}
+		_, _ = (&logWriter{g}).Write([]byte("[ERR] memberlist: " + line + " from=127.0.0.1:1\n"))
+		if !strings.Contains(log.String(), want) || (g.rejections.Load() == 1) != (want == "refused") {
+			t.Errorf("%s: %d refusals, log: %s", line, g.rejections.Load(), &log)
+		}
+	}
+}

@@ -1,0 +1,90 @@
+package gossip
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/serf/serf"
+)
+
+// mergeDelegate is a serf.MergeDelegate that rejects members of other clusters.
+type mergeDelegate struct{ g *Pool }
+
+// NotifyMerge is called once with the whole list of a push/pull, and then for each member. Only single members are
+// checked, so that one bad entry does not reject the rest. memberlist holds its lock during the call.
+func (m mergeDelegate) NotifyMerge(members []*serf.Member) error {
+	if len(members) != 1 {
+		return nil
+	}
+	member := members[0]
+	if _, _, ok := splitName(member.Name); !ok {
+		m.g.reject(fmt.Sprintf("%q is no sidecar", member.Name))
+		return errors.New("no sidecar")
+	}
+	if m.g.isOtherCluster(member.Tags) {
+		m.g.reject(fmt.Sprintf("%s at %s has another cluster id, %s: two clusters of the same name; %s", member.Name, member.Tags[TagPeer], member.Tags[TagClusterID], m.g.splitHint(member.Tags[TagClusterID])))
+		return errors.New("another cluster id")
+	}
+	return nil
+}
+
+// splitHint returns advice for the operator about another cluster that has our name.
+func (g *Pool) splitHint(theirs string) string {
+	if g.config.SplitHint == nil {
+		return ""
+	}
+	return g.config.SplitHint(*g.clusterID.Load(), theirs)
+}
+
+// reject counts a rejected peer. It logs when the count is a power of two.
+func (g *Pool) reject(why string) {
+	if g.config.OnReject != nil {
+		g.config.OnReject()
+	}
+	if n := g.rejections.Add(1); n&(n-1) == 0 {
+		g.log.Warn("gossip from a stranger refused", "why", why, "count", n)
+	}
+}
+
+// logWriter forwards the log output of serf and memberlist. It also scans it for rejected peers, which memberlist
+// reports in no other way.
+type logWriter struct{ g *Pool }
+
+// rejectionPatterns match memberlist's errors for a different cluster label, a wrong, missing or unexpected key, and
+// traffic that is not gossip.
+var rejectionPatterns = []string{
+	"unacceptable label", "Decrypt packet failed", "failed to receive: ", "stream label header", "double packet label", "not supported",
+}
+
+// Network errors, which memberlist logs with the same prefixes as refusals. They say nothing about who the sender is.
+var (
+	timeoutPatterns    = []string{"i/o timeout", "connection timed out"}
+	disconnectPatterns = []string{"EOF", "connection reset", "broken pipe", "use of closed network connection"}
+)
+
+func (l *logWriter) Write(line []byte) (int, error) {
+	text := strings.TrimSpace(string(line))
+	has := func(parts []string) bool {
+		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
+	}
+	switch {
+	case !strings.HasPrefix(text, "[ERR]") || !has(rejectionPatterns):
+	case has(timeoutPatterns):
+		l.warnBroken("gossip connection timed out", text)
+	case has(disconnectPatterns):
+		l.warnBroken("gossip connection closed before its message was complete", text)
+	default:
+		l.g.reject(text)
+	}
+	l.g.log.Debug("gossip: " + text)
+	return len(line), nil
+}
+
+// warnBroken counts a broken connection. It logs when the count is a power of two.
+func (l *logWriter) warnBroken(message, text string) {
+	if n := l.g.brokenConns.Add(1); n&(n-1) == 0 {
+		l.g.log.Warn(message, "err", text, "count", n)
+	}
+}
