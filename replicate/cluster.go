@@ -55,6 +55,16 @@ type ClusterConfig struct {
 	hooks testHooks
 }
 
+// PortError is returned by Open if the peer port or the gossip port cannot be opened.
+type PortError struct {
+	Flag string // "--peer" or "--gossip"
+	Addr string // the value of Flag
+	Err  error
+}
+
+func (e *PortError) Error() string { return e.Flag + " " + e.Addr + ": " + e.Err.Error() }
+func (e *PortError) Unwrap() error { return e.Err }
+
 // Arbiter chooses the bootstrap node: it returns the first node ID ever proposed to it. missing is a previous winner
 // that cannot be found, or "". In that case the arbiter may decide again if it knows that nothing is left of the
 // cluster.

@@ -99,12 +99,12 @@ func (n *Node) openClustered(c ClusterConfig) error {
 		Security: c.Security.peerSecurity(), Logger: n.log, Metrics: n.config.Metrics,
 	})
 	if err != nil {
-		return fmt.Errorf("--peer %s: %w", c.Peer, err)
+		return &PortError{Flag: "--peer", Addr: c.Peer, Err: err}
 	}
 	m.status = openStatus(m.port, m.info, n.log)
 	m.gossip, err = m.openGossip()
 	if err != nil {
-		return fmt.Errorf("--gossip %s: %w", c.Gossip, err)
+		return &PortError{Flag: "--gossip", Addr: c.Gossip, Err: err}
 	}
 	m.bootstrap = &bootstrapper{
 		node: string(n.id), join: len(c.Join) > 0, expect: c.BootstrapExpect, arbiter: c.Arbiter,

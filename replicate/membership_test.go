@@ -385,3 +385,27 @@ func TestIdenticalCommandLinesFormOneCluster(t *testing.T) {
 		f.await("copy", func() bool { return s.value("key") == "value" && s.n.Status().ClusterID == id })
 	}
 }
+
+func TestOpenReportsWhichPortIsInUse(t *testing.T) {
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	addr := taken.Addr().String()
+	for flag, cluster := range map[string]*ClusterConfig{
+		"--peer":   {Name: "test", Peer: addr, Gossip: "127.0.0.1:0"},
+		"--gossip": {Name: "test", Peer: "127.0.0.1:0", Gossip: addr},
+	} {
+		c := DefaultConfig("")
+		c.Cluster = cluster
+		n, err := Open(c)
+		if err == nil {
+			_ = n.Close()
+		}
+		var port *PortError
+		if !errors.As(err, &port) || port.Flag != flag || port.Addr != addr {
+			t.Errorf("%s %s is in use, but Open returned %v", flag, addr, err)
+		}
+	}
+}
