@@ -8,7 +8,7 @@ import (
 
 // ErrNotLeader is the error of a failed entry or read barrier when this replica is not the leader in the given term, or
 // an earlier entry of that term has failed.
-var ErrNotLeader = errors.New("not the leader in that term")
+var ErrNotLeader = errors.New("not the raft leader in that term")
 
 // pendingEntry is an entry in flight. Its result comes from future, unless err is already set.
 type pendingEntry struct {

@@ -100,9 +100,9 @@ func (b *bootstrapper) run(ctx context.Context) error {
 		changed := b.changed()
 		delay := b.timing.retry
 		why := ""
-		if exists, sign := b.findCluster(); exists {
+		if exists, advice := b.findCluster(); exists {
 			delay = b.timing.report // a forwarder may remain in this state forever
-		} else if why = sign; why == "" {
+		} else if why = advice; why == "" {
 			var created bool
 			var err error
 			created, why, err = b.attempt(ctx, !time.Now().Before(ready))
@@ -110,8 +110,8 @@ func (b *bootstrapper) run(ctx context.Context) error {
 			case ctx.Err() != nil || created && err == nil:
 				return nil
 			case err != nil: // for example, a full disk
-				if why = fmt.Sprintf("founding a cluster failed and will be retried: %v", err); why != last {
-					b.log.Error("founding a cluster failed, retrying", "err", err)
+				if why = fmt.Sprintf("bootstrap failed and will be retried: %v", err); why != last {
+					b.log.Error("bootstrap failed; will retry", "err", err)
 				}
 			}
 		}
@@ -121,7 +121,7 @@ func (b *bootstrapper) run(ctx context.Context) error {
 		last = why
 		if now := time.Now(); why != "" && now.Sub(startTime) >= b.timing.report && now.Sub(reported) >= b.timing.report {
 			reported = now
-			b.log.Warn("this sidecar belongs to no cluster yet", "waiting", why)
+			b.log.Warn("sidecar has not joined a cluster yet", "waiting", why)
 		}
 		select {
 		case <-changed:
@@ -156,13 +156,16 @@ func (b *bootstrapper) attempt(ctx context.Context, ready bool) (created bool, w
 	case b.expect > 0:
 		return b.bootstrapByCount(ctx, others, ready)
 	case len(others) == 0:
-		found := ""
+		cause := ""
 		if b.joinError != nil && b.joinError() != "" {
-			found = " (" + b.joinError() + ")"
+			cause = " (" + b.joinError() + ")"
 		}
-		return false, "no other sidecar was found at the addresses of --join" + found + ": check them, --cluster and the gossip key; if there is no cluster yet, --bootstrap-expect or --bootstrap-arbiter says who may found it", nil
+		return false, "no other sidecar was found at the --join addresses" + cause +
+			"; check --join, --cluster and the gossip key, or create a new cluster with --bootstrap-expect or " +
+			"--bootstrap-arbiter", nil
 	}
-	return false, fmt.Sprintf("none of %d other sidecars belongs to a cluster, and none here may found one: start with --bootstrap-expect or --bootstrap-arbiter, or the first without --join", len(others)), nil
+	return false, fmt.Sprintf("none of the %d other sidecars belongs to a cluster, and this one may not bootstrap; "+
+		"set --bootstrap-expect or --bootstrap-arbiter, or start the first sidecar without --join", len(others)), nil
 }
 
 // findCluster looks for a cluster in the gossip tags. If one exists, its leader adds this node when needed. If one used
@@ -183,11 +186,14 @@ func (b *bootstrapper) findCluster() (exists bool, why string) {
 	}
 	switch {
 	case len(dead) > 0:
-		return false, fmt.Sprintf("none of the cluster's sidecars is alive: start %s again, with its data directory; if it is lost for good, see recover", strings.Join(dead, " or "))
+		return false, fmt.Sprintf("all of the cluster's sidecars are down; restart %s with its data directory, "+
+			"or see 'offset-sidecar recover' if it is permanently lost", strings.Join(dead, " or "))
 	case b.removed:
-		return false, "this sidecar has left its cluster, and none of the others is here: start one of them; if all are lost for good, see recover"
+		return false, "this sidecar has left its cluster and cannot find any other member; " +
+			"start one of them, or see 'offset-sidecar recover' if all are permanently lost"
 	case b.wasMember:
-		return false, "this sidecar belonged to a cluster but has no copy of its state: start another one of it; if all are lost for good, start with an empty data directory"
+		return false, "this sidecar belonged to a cluster but has no replica; start another member, " +
+			"or restart with an empty data directory if all are permanently lost"
 	}
 	return false, ""
 }
@@ -227,7 +233,7 @@ func (b *bootstrapper) queryAll(ctx context.Context, others []gossip.Member) []q
 func (b *bootstrapper) findPeerWithState(answers []queryResult) string {
 	for _, a := range answers {
 		if a.info != nil && (a.info.HasState || a.info.ClusterID != (uuid.UUID{})) {
-			return fmt.Sprintf("%s belongs to a cluster; its leader adds this sidecar", a.id)
+			return fmt.Sprintf("%s belongs to a cluster; waiting to be added to it", a.id)
 		}
 	}
 	return ""
@@ -245,10 +251,10 @@ func (b *bootstrapper) bootstrapByCount(ctx context.Context, others []gossip.Mem
 		}
 	}
 	if present < b.expect {
-		return false, fmt.Sprintf("%d of the %d sidecars of --bootstrap-expect are here", present, b.expect), nil
+		return false, fmt.Sprintf("found %d of the %d sidecars required by --bootstrap-expect", present, b.expect), nil
 	}
 	if candidate := b.endorsement(""); candidate != b.node {
-		return false, fmt.Sprintf("%s will found the cluster: it has the lowest node id", candidate), nil
+		return false, fmt.Sprintf("%s will bootstrap the cluster because it has the lowest node ID", candidate), nil
 	}
 	if b.join && b.expect == 1 && !ready {
 		return false, "looking for other sidecars", nil
@@ -257,7 +263,7 @@ func (b *bootstrapper) bootstrapByCount(ctx context.Context, others []gossip.Mem
 	if why := agreed(); why != "" {
 		return false, why, nil
 	}
-	b.log.Info("founding a cluster", "expected", b.expect, "found", present)
+	b.log.Info("bootstrapping a new cluster", "expected", b.expect, "found", present)
 	return b.tryCreate(agreed)
 }
 
@@ -272,11 +278,12 @@ func (b *bootstrapper) checkAgreement(ctx context.Context, others []gossip.Membe
 	for _, a := range answers {
 		switch {
 		case a.info == nil:
-			return fmt.Sprintf("%s does not answer on its peer port, and may have state: reach it, or stop it", a.id)
+			return fmt.Sprintf("%s is unreachable on its peer port and may have data; make it reachable or stop it", a.id)
 		case a.info.Expect == 0: // it is waiting to be added
 			continue
 		case a.info.Expect != b.expect:
-			return fmt.Sprintf("%s was started with --bootstrap-expect %d, this sidecar with %d: they must be the same", a.id, a.info.Expect, b.expect)
+			return fmt.Sprintf("%s has --bootstrap-expect %d, but this sidecar has %d; they must be the same",
+				a.id, a.info.Expect, b.expect)
 		}
 		empty++
 		if a.info.Leader == b.node {
@@ -284,7 +291,8 @@ func (b *bootstrapper) checkAgreement(ctx context.Context, others []gossip.Membe
 		}
 	}
 	if endorsing < b.expect {
-		return fmt.Sprintf("%d of the %d sidecars of --bootstrap-expect are here, %d of them agree on the cluster's founder", empty, b.expect, endorsing)
+		return fmt.Sprintf("found %d of the %d sidecars required by --bootstrap-expect; %d of them agree on which one "+
+			"bootstraps", empty, b.expect, endorsing)
 	}
 	return ""
 }
@@ -300,7 +308,7 @@ func (b *bootstrapper) tryCreate(agreed func() (why string)) (created bool, why 
 	creating := b.creating
 	b.mu.Unlock()
 	if !creating {
-		return false, "another sidecar founds the cluster", nil
+		return false, "another sidecar is bootstrapping the cluster", nil
 	}
 	if created, why, err = b.create(agreed); !created {
 		b.mu.Lock()
@@ -344,9 +352,11 @@ func (b *bootstrapper) checkBootstrapNode(ctx context.Context) (why string) {
 	f, err := b.query(ctx, bootstrapNode)
 	switch {
 	case err != nil:
-		return fmt.Sprintf("%s has founded a cluster, or belonged to one, and does not answer: start it again, or another one of that cluster, with its data directory; only if the data of all are lost for good, start all sidecars with empty directories", bootstrapNode)
+		return fmt.Sprintf("%s bootstrapped or joined a cluster but is unreachable; restart it or another member "+
+			"with its data directory. Only if every member's data is permanently lost, restart all sidecars with "+
+			"empty data directories", bootstrapNode)
 	case f.HasState || f.ClusterID != uuid.Nil:
-		return fmt.Sprintf("%s founds the cluster, or belongs to one; its leader adds this sidecar", bootstrapNode)
+		return fmt.Sprintf("%s is bootstrapping or belongs to a cluster; waiting to be added to it", bootstrapNode)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -354,7 +364,7 @@ func (b *bootstrapper) checkBootstrapNode(ctx context.Context) (why string) {
 		return ""
 	}
 	if err := b.saveBootstrapNode(""); err != nil {
-		return fmt.Sprintf("%s does not found a cluster after all, but this cannot be saved: %v", bootstrapNode, err)
+		return fmt.Sprintf("cannot record that %s has canceled its bootstrap: %v", bootstrapNode, err)
 	}
 	b.bootstrapNode = ""
 	return ""
@@ -393,7 +403,7 @@ func (b *bootstrapper) endorsement(bootstrapNode string) string {
 	defer b.mu.Unlock()
 	if bootstrapNode != "" {
 		if err := b.recordAnnouncement(bootstrapNode); err != nil {
-			b.log.Warn("saving the cluster's founder", "err", err)
+			b.log.Warn("failed to save the bootstrap node ID", "err", err)
 			return endorseNone
 		}
 	}
@@ -406,8 +416,8 @@ func (b *bootstrapper) bootstrapByArbiter(ctx context.Context, others []gossip.M
 		return false, why, nil
 	}
 	present := func(id string) bool {
-		at, there := slices.BinarySearchFunc(others, id, func(m gossip.Member, id string) int { return cmp.Compare(m.ID, id) })
-		return there && others[at].Alive()
+		at, found := slices.BinarySearchFunc(others, id, func(m gossip.Member, id string) int { return cmp.Compare(m.ID, id) })
+		return found && others[at].Alive()
 	}
 	ask := func(missing string) error {
 		winner, err := b.arbiter(ctx, b.node, missing)
@@ -427,15 +437,16 @@ func (b *bootstrapper) bootstrapByArbiter(ctx context.Context, others []gossip.M
 		return false, "", nil
 	}
 	if err != nil {
-		return false, fmt.Sprintf("the arbiter of the cluster's birth has not decided: %v", err), nil
+		return false, fmt.Sprintf("--bootstrap-arbiter has not chosen a sidecar yet: %v", err), nil
 	}
 	switch {
 	case b.winner == b.node:
 		b.winner = "" // ask the arbiter again if this attempt fails
-		b.log.Info("founding a cluster, as the arbiter says")
+		b.log.Info("bootstrapping a new cluster", "chosen_by", "arbiter")
 		return b.tryCreate(noAgreementNeeded)
 	case present(b.winner):
-		return false, fmt.Sprintf("%s founds the cluster, as the arbiter says", b.winner), nil
+		return false, fmt.Sprintf("the arbiter chose %s to bootstrap the cluster", b.winner), nil
 	}
-	return false, fmt.Sprintf("the arbiter says that %s founds or has founded the cluster, but it is not here: start it, or another one of that cluster", b.winner), nil
+	return false, fmt.Sprintf("the arbiter chose %s to bootstrap the cluster, but it cannot be found; "+
+		"start it or another member of its cluster", b.winner), nil
 }

@@ -25,7 +25,7 @@ func TestBootstrapNodeLostBeforeGossipIsNotReplaced(t *testing.T) {
 		n.lose(a)
 		time.Sleep(time.Hour)
 		n.expect("a")
-		n.waits(b, "a has founded a cluster, or belonged to one, and does not answer")
+		n.waits(b, "a bootstrapped or joined a cluster but is unreachable")
 	})
 }
 
@@ -135,7 +135,7 @@ func TestPeersPersistBootstrapNode(t *testing.T) {
 		f.stopped(s, false)
 		again := f.add(s.dir, nil)
 		if got := again.n.membership.bootstrap.bootstrapNode; got != bootstrapNode {
-			t.Errorf("%s remembers the founder %q, want %q", s.n.ID(), got, bootstrapNode)
+			t.Errorf("%s saved the bootstrap node %q, want %q", s.n.ID(), got, bootstrapNode)
 		}
 	}
 }

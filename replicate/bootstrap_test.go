@@ -24,7 +24,7 @@ import (
 type bootstrapNet struct {
 	t       *testing.T
 	mu      sync.Mutex
-	infants map[string]*bootstrapPeer
+	peers   map[string]*bootstrapPeer
 	chosen  string // the arbiter's winner
 	founded []string
 	workers sync.WaitGroup
@@ -46,7 +46,7 @@ type bootstrapPeer struct {
 }
 
 func newBootstrapNet(t *testing.T) *bootstrapNet {
-	return &bootstrapNet{t: t, infants: map[string]*bootstrapPeer{}, delay: func() time.Duration { return time.Millisecond / 2 }}
+	return &bootstrapNet{t: t, peers: map[string]*bootstrapPeer{}, delay: func() time.Duration { return time.Millisecond / 2 }}
 }
 
 // start applies the options to a new node and runs it.
@@ -86,7 +86,7 @@ func (n *bootstrapNet) start(id string, options ...func(*bootstrapPeer)) *bootst
 	var ctx context.Context
 	ctx, i.cancel = context.WithCancel(context.Background())
 	n.mu.Lock()
-	n.infants[id] = i
+	n.peers[id] = i
 	n.mu.Unlock()
 	if i.state {
 		return i
@@ -127,7 +127,7 @@ func (n *bootstrapNet) ask(ctx context.Context, asker *bootstrapPeer, node strin
 		return nodeInfo{}, ctx.Err()
 	}
 	n.mu.Lock()
-	i := n.infants[node]
+	i := n.peers[node]
 	mute, dead, named, state := i.mute, i.dead, i.named, i.state
 	n.mu.Unlock()
 	if mute {
@@ -180,8 +180,8 @@ func (n *bootstrapNet) meet(a, b *bootstrapPeer, state gossip.State) {
 }
 
 func (n *bootstrapNet) allMeet() {
-	for _, a := range n.infants {
-		for _, b := range n.infants {
+	for _, a := range n.peers {
+		for _, b := range n.peers {
 			if a != b {
 				n.meet(a, b, gossip.Alive)
 			}
@@ -190,7 +190,7 @@ func (n *bootstrapNet) allMeet() {
 }
 
 func (n *bootstrapNet) end() {
-	for _, i := range n.infants {
+	for _, i := range n.peers {
 		i.cancel()
 	}
 	n.workers.Wait()
@@ -205,12 +205,12 @@ func (n *bootstrapNet) expect(want ...string) {
 	}
 }
 
-func (n *bootstrapNet) waits(i *bootstrapPeer, for_ string) {
+func (n *bootstrapNet) waits(i *bootstrapPeer, want string) {
 	n.t.Helper()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if !strings.Contains(i.why, for_) {
-		n.t.Errorf("%s waits: %q, not for %q", i.node, i.why, for_)
+	if !strings.Contains(i.why, want) {
+		n.t.Errorf("%s waits: %q, not for %q", i.node, i.why, want)
 	}
 }
 
@@ -248,7 +248,7 @@ func TestJoinAloneNeverBootstraps(t *testing.T) {
 		n.allMeet()
 		time.Sleep(time.Hour)
 		n.expect()
-		n.waits(b, "none here may found one")
+		n.waits(b, "this one may not bootstrap")
 	})
 }
 
@@ -260,8 +260,8 @@ func TestLowestExpectedNodeBootstraps(t *testing.T) {
 		n.allMeet()
 		time.Sleep(time.Minute)
 		n.expect()
-		n.waits(n.infants["b"], "2 of the 3 sidecars")
-		n.waits(n.infants["c"], "2 of the 3 sidecars")
+		n.waits(n.peers["b"], "2 of the 3 sidecars")
+		n.waits(n.peers["c"], "2 of the 3 sidecars")
 		n.start("d", expecting(3))
 		n.start("e", joining) // does not count toward --bootstrap-expect
 		n.allMeet()
@@ -286,8 +286,8 @@ func TestUnresponsiveMemberBlocksBootstrap(t *testing.T) {
 		n.allMeet()
 		time.Sleep(time.Minute)
 		n.expect()
-		n.waits(a, "x does not answer")
-		n.waits(b, "a will found the cluster")
+		n.waits(a, "x is unreachable")
+		n.waits(b, "a will bootstrap the cluster")
 		n.mu.Lock()
 		silent.mute, silent.state = false, true
 		n.mu.Unlock()
@@ -355,13 +355,13 @@ func TestNoSecondBootstrapWhileFirstClusterIsKnown(t *testing.T) {
 		n.allMeet()
 		time.Sleep(time.Hour)
 		n.expect()
-		n.waits(a, "none of the cluster's sidecars is alive: start z again")
+		n.waits(a, "all of the cluster's sidecars are down; restart z")
 	})
 	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		a := n.start("a", func(i *bootstrapPeer) { i.wasMember = true })
 		time.Sleep(time.Hour)
 		n.expect()
-		n.waits(a, "has no copy of its state")
+		n.waits(a, "has no replica")
 	})
 	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		a := n.start("a", expecting(1), func(i *bootstrapPeer) {
@@ -398,9 +398,9 @@ func TestArbiterChoosesOneBootstrapNode(t *testing.T) {
 		n.expect() // they wait for discovery first
 		time.Sleep(time.Hour)
 		n.expect(n.chosen)
-		for id, i := range n.infants {
+		for id, i := range n.peers {
 			if id != n.chosen {
-				n.waits(i, "but it is not here")
+				n.waits(i, "but it cannot be found")
 			}
 		}
 	})
@@ -453,7 +453,7 @@ func TestArbiterReplacesLostWinner(t *testing.T) {
 		n.allMeet()
 		time.Sleep(time.Minute)
 		n.expect()
-		n.waits(n.infants["n0"], "lost founds or has founded the cluster, but it is not here")
+		n.waits(n.peers["n0"], "chose lost to bootstrap the cluster, but it cannot be found")
 		n.mu.Lock()
 		alive = false
 		n.mu.Unlock()
@@ -479,8 +479,8 @@ func TestBootstrapCreatesOneClusterInAnyGossipOrder(t *testing.T) {
 				n.start(fmt.Sprint("n", id), expecting(count))
 				time.Sleep(time.Duration(random.IntN(500)) * time.Millisecond)
 				for range random.IntN(2 * total) {
-					ids := slices.Sorted(maps.Keys(n.infants))
-					a, b := n.infants[ids[random.IntN(len(ids))]], n.infants[ids[random.IntN(len(ids))]]
+					ids := slices.Sorted(maps.Keys(n.peers))
+					a, b := n.peers[ids[random.IntN(len(ids))]], n.peers[ids[random.IntN(len(ids))]]
 					if a != b {
 						n.meet(a, b, gossip.Alive)
 						time.Sleep(time.Duration(random.IntN(200)) * time.Millisecond)
@@ -547,10 +547,10 @@ func (w *churnNet) within(d time.Duration) time.Duration { return time.Duration(
 // gossip updates some nodes' views of others. A crash is detected after four seconds.
 func (w *churnNet) gossip() {
 	w.mu.Lock()
-	infants := slices.Collect(maps.Values(w.infants))
+	peers := slices.Collect(maps.Values(w.peers))
 	w.mu.Unlock()
-	for _, a := range infants {
-		for _, b := range infants {
+	for _, a := range peers {
+		for _, b := range peers {
 			if a == b || w.below(5) > 0 {
 				continue
 			}
@@ -598,7 +598,7 @@ func (n *bootstrapNet) lose(i *bootstrapPeer) {
 	i.dead, i.state = true, false
 	n.mu.Unlock()
 	i.cancel()
-	for _, other := range n.infants {
+	for _, other := range n.peers {
 		if other != i {
 			n.meet(other, i, gossip.Failed)
 		}
@@ -622,7 +622,7 @@ func TestClusterForgottenByGossipIsNotReplaced(t *testing.T) {
 		n.mu.Unlock()
 		time.Sleep(time.Hour)
 		n.expect()
-		n.waits(a, "v has founded a cluster, or belonged to one, and does not answer")
+		n.waits(a, "v bootstrapped or joined a cluster but is unreachable")
 	})
 }
 
@@ -642,8 +642,8 @@ func TestForwarderIsNotReportedAsWaiting(t *testing.T) {
 		n.meet(b, bootstrapNode, gossip.Failed)
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		n.waits(b, "start a again")
-		if !strings.Contains(log.String(), "belongs to no cluster") {
+		n.waits(b, "restart a with")
+		if !strings.Contains(log.String(), "has not joined a cluster") {
 			t.Errorf("logs %s", &log)
 		}
 	})

@@ -291,7 +291,7 @@ func (c *chaos) step() {
 
 // calm clears all network and disk faults.
 func (c *chaos) calm() {
-	c.net.mend()
+	c.net.healAll()
 	c.calmDisks()
 }
 

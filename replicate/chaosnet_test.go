@@ -72,7 +72,7 @@ func (c *chaosNet) set(w slotLink, f linkFaults) {
 	c.changed = make(chan struct{})
 }
 
-func (c *chaosNet) mend() {
+func (c *chaosNet) healAll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	clear(c.ways)

@@ -40,7 +40,7 @@ func TestHundredSidecarsSettleIntoVotersStandbysAndIdleForwarders(t *testing.T) 
 	t.Logf("each of %d forwarders more costs %.2f millicores, %.1f goroutines, %.0f KiB of heap, %.0f KiB of stacks", size-small,
 		1000*(after.cpu-before.cpu)/per, float64(after.goroutines-before.goroutines)/per, (after.heap-before.heap)/per/1024, (after.stacks-before.stacks)/per/1024)
 	if cpu := (after.cpu - before.cpu) / per; cpu > 0.1 {
-		t.Errorf("a forwarder at rest takes %.0f millicores", 1000*cpu)
+		t.Errorf("an idle forwarder uses %.0f millicores", 1000*cpu)
 	}
 	if n := float64(after.goroutines-before.goroutines) / per; n > 100 {
 		t.Errorf("a forwarder has %.0f goroutines", n)

@@ -57,9 +57,11 @@ func (c ClusterConfig) gossipConfig(node, peerAddr string, logger *slog.Logger) 
 // splitHint returns advice for the operator about another cluster that has our name. dir is our data directory.
 func (c ClusterConfig) splitHint(dir, ourID, theirID string) string {
 	if c.Superseded != nil && (Supersedes(ourID, theirID) || Supersedes(theirID, ourID)) {
-		return "nothing needs doing: one went on when the other was lost, and the sidecars left of that will join by themselves"
+		return "no action needed: one cluster was recovered from the other, whose remaining sidecars will rejoin " +
+			"automatically"
 	}
-	return fmt.Sprintf("to keep that one, for instance after recovering its data: stop this sidecar, empty its data directory %s, and start it again", dir)
+	return fmt.Sprintf("to join the other cluster (for example, after a recovery), stop this sidecar, "+
+		"empty its data directory %s and restart it", dir)
 }
 
 // gossipAddressesKey is the local key that holds the peers' gossip addresses, one per line.
@@ -75,7 +77,7 @@ type savedAddresses struct {
 func (s *savedAddresses) load() []string {
 	value, err := s.local.Get(gossipAddressesKey)
 	if err != nil {
-		s.log.Debug("reading the others' addresses", "err", err)
+		s.log.Debug("failed to load saved gossip addresses", "err", err)
 	}
 	return strings.Fields(string(value))
 }
@@ -86,7 +88,7 @@ func (s *savedAddresses) save(addresses []string) {
 		return
 	}
 	if err := s.local.Put(gossipAddressesKey, []byte(text)); err != nil {
-		s.log.Debug("noting the others' addresses", "err", err)
+		s.log.Debug("failed to save gossip addresses", "err", err)
 		return
 	}
 	s.last = text

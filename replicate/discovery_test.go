@@ -64,8 +64,8 @@ func TestSupersededClusterNeedsNoOperatorAction(t *testing.T) {
 		superseded   func(string) bool
 		want         string
 	}{
-		{recovered, lost.String(), autoRecover, "nothing needs doing"},
-		{lost.String(), recovered, autoRecover, "nothing needs doing"},
+		{recovered, lost.String(), autoRecover, "no action needed"},
+		{lost.String(), recovered, autoRecover, "no action needed"},
 		{recovered, lost.String(), nil, "empty its data directory /data"},
 		{recovered, uuid.NewString(), autoRecover, "empty its data directory /data"},
 	} {

@@ -43,7 +43,7 @@ func TestLeaderWithFullDiskTransfersLeadership(t *testing.T) {
 	f.put("a", "2")
 }
 
-// While a majority of the disks is full, no leader could commit, so leadership stays put even after a failed entry.
+// While a majority of the disks is full, no leader could commit, so keeping leadership put even after a failed entry.
 // Once a majority has space, one of those voters takes over.
 func TestLeadershipDoesNotBounceBetweenFullDisks(t *testing.T) {
 	free, change := smallDisks(3)
@@ -63,8 +63,8 @@ func TestLeadershipDoesNotBounceBetweenFullDisks(t *testing.T) {
 		}
 		return said.some("forcing a new term")
 	})
-	f.await("leader that stays", func() bool { return said.some("leadership stays") })
-	if said.some("handing leadership to") {
+	f.await("leader that stays", func() bool { return said.some("keeping leadership") })
+	if said.some("transferring leadership") {
 		t.Error("leadership was handed to a full disk")
 	}
 	old := f.active()

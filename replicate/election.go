@@ -112,7 +112,7 @@ func (e *elector) probeLeader(from string) {
 	for {
 		term := e.term()
 		if e.isOurLeader(from) && e.leaderGone(from) {
-			e.logger.Info("the leader is gone", "node", from, "term", term)
+			e.logger.Info("raft leader is down", "node", from, "term", term)
 			e.campaignInTurn(term, raft.ServerID(from), raft.ServerID(from))
 		}
 		e.mu.Lock()

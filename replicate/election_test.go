@@ -190,7 +190,7 @@ func TestVoterCampaignsAfterRefusingStaleCandidate(t *testing.T) {
 		"a stale one is told by term": {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.LastLogIndex, v.LastLogTerm = 200, 6 }, []time.Duration{electionStep}},
 		"we had voted for another":    {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.LastLogIndex = 100 }, nil},
 		"its log is longer":           {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.LastLogTerm = 8 }, nil},
-		"it came by time-out":         {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.LeadershipTransfer = false }, nil},
+		"election after a timeout":    {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.LeadershipTransfer = false }, nil},
 		"it has won":                  {func(f *fakeElector, _ *raft.RequestVoteRequest) { f.leads = "b" }, nil},
 		"an older term":               {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.Term = 6 }, nil},
 		"we do not vote":              {func(f *fakeElector, _ *raft.RequestVoteRequest) { f.servers[2].Suffrage = raft.Nonvoter }, nil},

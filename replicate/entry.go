@@ -118,7 +118,8 @@ func decodeEntry(b []byte) (Entry, error) {
 		}
 		body = plain
 	default:
-		return Entry{}, fmt.Errorf("entry has format version %d, and this version knows up to %d: run the version that wrote it", version, entryCompressed)
+		return Entry{}, fmt.Errorf("entry has format version %d, but this release supports up to %d; "+
+			"run the version that wrote it", version, entryCompressed)
 	}
 	d := store.Reader{Rest: body}
 	e := Entry{Term: d.Uvarint(), Sequence: d.Uvarint()}

@@ -89,7 +89,7 @@ func (f *fsm) stop(err error) {
 func (f *fsm) applyCommand(l *raft.Log) error {
 	e, err := decodeEntry(l.Data)
 	if err != nil {
-		return fmt.Errorf("applying raft entry %d: %w", l.Index, err)
+		return fmt.Errorf("apply raft entry %d: %w", l.Index, err)
 	}
 	event := Event{Kind: Ignored, Term: e.Term, Sequence: e.Sequence, Index: l.Index}
 	if f.inSequence(&e, l.Term) {
@@ -98,7 +98,7 @@ func (f *fsm) applyCommand(l *raft.Log) error {
 		event.Stored = f.isStored == nil || f.isStored(l.Index)
 	}
 	if err := f.store.Append(l.Index, l.Term, f.term, f.next, l.AppendedAt, event.Records); err != nil {
-		return fmt.Errorf("applying raft entry %d: %w", l.Index, err)
+		return fmt.Errorf("apply raft entry %d: %w", l.Index, err)
 	}
 	if !f.send(event) {
 		return errClosing

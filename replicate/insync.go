@@ -254,7 +254,7 @@ func (s *insyncSet) connClosed(id raft.ServerID, term uint64, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if term == s.term && !s.termEnded {
-		s.remove(id, now, "its connection has closed")
+		s.remove(id, now, "connection closed")
 	}
 }
 
@@ -262,7 +262,7 @@ func (s *insyncSet) connClosed(id raft.ServerID, term uint64, now time.Time) {
 func (s *insyncSet) leaving(id raft.ServerID, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.remove(id, now, "it is about to stop")
+	s.remove(id, now, "shutting down")
 }
 
 // configured records a configuration appended to the log. Only its members can be in sync.
@@ -272,7 +272,7 @@ func (s *insyncSet) configured(c raft.Configuration, now time.Time) {
 	s.setMembers(c)
 	for id := range s.replicas {
 		if !s.members[id] {
-			s.remove(id, now, "it is no longer a member")
+			s.remove(id, now, "removed from the raft configuration")
 			delete(s.replicas, id)
 		}
 	}
@@ -310,7 +310,7 @@ func (s *insyncSet) evictLagging(now time.Time) (next time.Time) {
 		}
 		due := s.appendedAt(r.match + 1).Add(maxReplicaLag + appendTimeResolution)
 		if !now.Before(due) {
-			s.remove(id, now, "it has not stored an entry for too long")
+			s.remove(id, now, "too slow to store an entry")
 		} else if next.IsZero() || due.Before(next) {
 			next = due
 		}

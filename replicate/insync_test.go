@@ -300,7 +300,7 @@ func TestEndedTermDoesNotAdvance(t *testing.T) {
 	s.told(false)
 	s.sleep(time.Minute)
 	if next := s.evictLagging(s.now); !next.IsZero() {
-		t.Fatal("it goes on checking")
+		t.Fatal("the periodic check is still running")
 	}
 }
 
@@ -409,7 +409,7 @@ func TestSlowReplicaDelaysCommitsByAtMostOneSecond(t *testing.T) {
 			select {
 			case <-leader.t.insync.advanced: // signaled without any further write
 			case <-time.After(time.Minute):
-				c.Fatal("it holds up for ever")
+				c.Fatal("commits are blocked forever")
 			}
 		}
 		if took := time.Since(start); took > maxReplicaLag+2*appendTimeResolution {

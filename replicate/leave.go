@@ -37,7 +37,8 @@ func (l leaver) leave(ctx context.Context) error {
 		select {
 		case <-poll.C:
 		case <-ctx.Done():
-			return fmt.Errorf("leaving: no leader has removed this sidecar from the cluster: %w", errors.Join(context.Cause(ctx), announced))
+			return fmt.Errorf("leave the cluster: no raft leader has removed this sidecar: %w",
+				errors.Join(context.Cause(ctx), announced))
 		}
 	}
 	return nil

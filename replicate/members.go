@@ -71,7 +71,7 @@ func (n *Node) Announce(active bool, term uint64) {
 	}
 }
 
-var errOtherUpstream = errors.New("it serves another Kafka cluster than this one, and has that cluster's offsets")
+var errOtherUpstream = errors.New("peer is connected to a different upstream cluster")
 
 // Dial opens a connection for forwarding requests to another sidecar. It fails if that sidecar uses a different
 // upstream cluster, because its offsets refer to other records. If the mismatch is discovered later, the connection is

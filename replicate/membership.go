@@ -141,7 +141,7 @@ func (m *membership) joinOrBootstrap() error {
 	}
 	m.workers.Go(func() {
 		if err := m.bootstrap.run(m.bootstrapCtx); err != nil {
-			m.node.log.Error("founding a cluster", "err", err)
+			m.node.log.Error("bootstrap failed", "err", err)
 		}
 	})
 	return nil
@@ -162,7 +162,7 @@ func (m *membership) load(fresh bool) (removed bool, err error) {
 	}
 	if id != nil {
 		if m.clusterID, err = uuid.ParseBytes(id); err != nil {
-			return false, fmt.Errorf("the cluster's id in the store: %w", err)
+			return false, fmt.Errorf("parse stored cluster ID: %w", err)
 		}
 	}
 	mark, err := local.Get(removedKey)
@@ -210,7 +210,7 @@ func (m *membership) adoptClusterIDLocked(id uuid.UUID) error {
 		return errOtherCluster
 	}
 	if err := m.node.store.Local().Put(clusterIDKey, []byte(id.String())); err != nil {
-		return fmt.Errorf("noting the cluster's id: %w", err)
+		return fmt.Errorf("save cluster ID: %w", err)
 	}
 	m.setClusterID(id)
 	m.tagsChanged()
@@ -386,12 +386,12 @@ func (m *membership) stopReplica(r *replica) {
 	if m.ctx.Err() != nil || !n.running.CompareAndSwap(r, nil) {
 		return
 	}
-	n.log.Info("this sidecar is no longer in the cluster's raft configuration; it forwards requests")
+	n.log.Info("removed from the raft configuration; continuing as a forwarder")
 	if err := n.store.Local().Put(removedKey, []byte{1}); err != nil {
-		n.log.Warn("noting the removal", "err", err)
+		n.log.Warn("failed to record removal from the raft configuration", "err", err)
 	}
 	if err := r.shutdown(n.setCloseStep); err != nil {
-		n.log.Warn("ending the replica", "err", err)
+		n.log.Warn("failed to stop the replica", "err", err)
 	}
 	m.mu.Lock()
 	m.configuration, m.configIndex, m.memberIndex = raft.Configuration{}, 0, 0
@@ -409,7 +409,7 @@ func (m *membership) acceptRaft(conn net.Conn, from peer.Identity) {
 	}
 	if err != nil {
 		if !errors.Is(err, errClosing) {
-			m.node.log.Error("becoming a member", "from", from.Node, "err", err)
+			m.node.log.Error("failed to join the raft cluster", "from", from.Node, "err", err)
 		}
 		_ = conn.Close()
 		return
@@ -451,16 +451,16 @@ func (m *membership) close(setStep func(step string)) error {
 		m.status.close()
 	}
 	if m.port != nil {
-		setStep("connections at the peer port")
+		setStep("peer connections")
 		err = errors.Join(err, m.port.Close())
 	}
-	setStep("updates of gossip and raft's configuration")
+	setStep("gossip and raft configuration watchers")
 	m.workers.Wait()
 	m.mu.Lock()
 	reconciled := m.reconcileDone
 	m.mu.Unlock()
 	if reconciled != nil {
-		setStep("the keeper of the roles")
+		setStep("the role manager")
 		<-reconciled
 	}
 	return err

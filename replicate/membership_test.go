@@ -108,7 +108,7 @@ func TestRecoveredClusterRejectsOldMembers(t *testing.T) {
 	f.await("forwarder to be taken in", func() bool { return forwarder.n.Status().Role != RoleForwarder })
 	var log lines
 	again := f.add(old.dir, func(_ int, c *Config) { c.Logger = log.logger() })
-	f.await("word of what to do", func() bool { return log.count(old.dir) > 0 })
+	f.await("hint in the log", func() bool { return log.count(old.dir) > 0 })
 	if _, node, _ := again.n.Active(); node != "" {
 		t.Fatalf("the old one believes that %s is active", node)
 	}
@@ -136,7 +136,7 @@ func TestQuarantinedStoreDoesNotBootstrapAgain(t *testing.T) {
 	for range 2 { // nor on the next start
 		s := f.add(dir, change)
 		f.await("reason", func() bool { return s.n.Status().Waiting != "" || s.active() })
-		f.await("look for others", func() bool { return strings.Contains(s.n.Status().Waiting, "belonged to a cluster") || s.active() })
+		f.await("search for other sidecars", func() bool { return strings.Contains(s.n.Status().Waiting, "belonged to a cluster") || s.active() })
 		if s.active() {
 			t.Fatal("a cluster was born in place of the one that is lost")
 		}
@@ -321,7 +321,7 @@ func TestClusterMemberStartedStandaloneLogsError(t *testing.T) {
 	c.Logger = log.logger()
 	h := openHarness(t, c)
 	defer h.close()
-	if log.count("it was started alone") != 1 || log.count("voters=3") != 1 {
+	if log.count("was started standalone") != 1 || log.count("voters=3") != 1 {
 		t.Fatal(log.buf.String())
 	}
 }

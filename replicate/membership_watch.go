@@ -259,7 +259,7 @@ type forwardConn struct {
 
 // closeMismatchedForward closes the forwarding connection if the peer is known to use a different upstream cluster, and
 // reports whether it did.
-func (m *membership) closeMismatchedForward() (stray bool) {
+func (m *membership) closeMismatchedForward() bool {
 	m.mu.Lock()
 	f := m.forward
 	m.mu.Unlock()
@@ -285,7 +285,7 @@ func (m *membership) publishTagsLoop() {
 			return
 		}
 		if err := m.gossip.SetTags(m.tags()); err != nil && m.ctx.Err() == nil {
-			m.node.log.Debug("telling the others our tags", "err", err)
+			m.node.log.Debug("failed to publish gossip tags", "err", err)
 		}
 	}
 }

@@ -20,7 +20,7 @@ const closeTimeout = 15 * time.Second
 
 // ErrCloseHangs is returned by Close when it times out, wrapped in an error that names the stuck step. Whatever is
 // still running stops only when the process exits, as in a crash.
-var ErrCloseHangs = errors.New("given up; nothing acknowledged is lost: it is already on disk")
+var ErrCloseHangs = errors.New("timed out; all acknowledged writes are already on disk")
 
 // Config configures a Node. Start from DefaultConfig, because zero values are not defaults.
 type Config struct {
@@ -84,7 +84,7 @@ type Node struct {
 // first event is Reset.
 func Open(c Config) (*Node, error) {
 	if c.RaftTimeout < 10*time.Millisecond {
-		return nil, fmt.Errorf("raft time-out of %v is too short: at least 10ms", c.RaftTimeout)
+		return nil, fmt.Errorf("raft timeout %v is too short; the minimum is 10ms", c.RaftTimeout)
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -131,12 +131,12 @@ func (n *Node) openStandalone() error {
 	if err := n.bootstrap(nil); err != nil {
 		return err
 	}
-	noted, err := n.store.Local().Get(clusterIDKey)
+	savedID, err := n.store.Local().Get(clusterIDKey)
 	if err != nil {
 		return err
 	}
-	if n.standaloneID, err = uuid.Parse(cmp.Or(string(noted), n.ID())); err != nil {
-		return fmt.Errorf("the cluster's id in the store: %w", err)
+	if n.standaloneID, err = uuid.Parse(cmp.Or(string(savedID), n.ID())); err != nil {
+		return fmt.Errorf("parse stored cluster ID: %w", err)
 	}
 	_, inner := raft.NewInmemTransport(raft.ServerAddress(n.id))
 	r, err := n.startReplica(inner, nil)
@@ -145,8 +145,9 @@ func (n *Node) openStandalone() error {
 	}
 	n.running.Store(r)
 	if voters, own := countVoters(r.transport.configuration(), n.id); !own || voters > 1 {
-		n.log.Error("this sidecar's data belong to a cluster, but it was started alone: group requests are not answered; "+
-			"start it with --gossip and --peer on free ports, or see recover if the others are lost for good", "voters", voters)
+		n.log.Error("cluster member was started standalone and cannot serve group requests", "voters", voters,
+			"hint", "restart it with --gossip and --peer on free ports, "+
+				"or see 'offset-sidecar recover' if the other members are permanently lost")
 	}
 	return nil
 }
@@ -307,17 +308,17 @@ func (n *Node) shutdown(cause error) (err error) {
 				waiting = false
 			case <-ticker.C:
 				if waiting = !n.store.BlockedOnDisk(); !waiting {
-					n.log.Warn("the disk is full: the store is not closed; the next start replays its log")
+					n.log.Warn("disk is full; store was not closed", "hint", "the next start replays its log")
 				}
 			case <-deadline:
 				step := *n.closeStep.Load()
-				n.log.Error("closing hangs and is given up", "waits_for", step, "after", timeout)
-				err, waiting = fmt.Errorf("closing waits for %s: %w", step, ErrCloseHangs), false
+				n.log.Error("shutdown timed out", "waits_for", step, "after", timeout)
+				err, waiting = fmt.Errorf("shutdown: wait for %s: %w", step, ErrCloseHangs), false
 			}
 		}
 		n.err = cause
 		if cause != nil {
-			n.log.Error("replication has ended", "err", cause)
+			n.log.Error("replication failed and has stopped", "err", cause)
 		}
 		close(n.ended)
 		close(n.events) // after ended, so that Err is final; nothing sends once stop is closed
@@ -332,7 +333,7 @@ func (n *Node) setCloseStep(step string) { n.closeStep.Store(&step) }
 func (n *Node) teardown() (err error) {
 	n.store.Release()
 	if n.membership != nil {
-		n.setCloseStep("a replica that is being started or dismissed")
+		n.setCloseStep("the replica to finish starting or stopping")
 		n.membership.beginClose()
 	}
 	if r := n.running.Load(); r != nil {
@@ -341,6 +342,6 @@ func (n *Node) teardown() (err error) {
 	if n.membership != nil {
 		err = errors.Join(err, n.membership.close(n.setCloseStep))
 	}
-	n.setCloseStep("the store, which flushes")
+	n.setCloseStep("the store to flush and close")
 	return errors.Join(err, n.store.Close())
 }

@@ -351,7 +351,7 @@ func TestCloseReturnsWhenDiskHangs(t *testing.T) {
 	outcome := make(chan error, 1)
 	go func() { outcome <- s.append(context.Background(), "another", "value") }()
 	f.await("write that hangs", func() bool { return s.n.running.Load().transport.log.since.Load() != 0 })
-	if err := s.n.Close(); !errors.Is(err, ErrCloseHangs) || !strings.Contains(err.Error(), "once its log is written") {
+	if err := s.n.Close(); !errors.Is(err, ErrCloseHangs) || !strings.Contains(err.Error(), "pending raft log writes") {
 		t.Fatalf("closed with %v", err)
 	}
 	if !s.n.Abandoned() {
@@ -387,7 +387,7 @@ func TestCloseErrorNamesStuckStep(t *testing.T) {
 	n := f.active().n
 	over := make(chan struct{})
 	n.membership.workers.Go(func() { <-over })
-	const step = "updates of gossip and raft's configuration"
+	const step = "gossip and raft configuration watchers"
 	if err := n.Close(); !errors.Is(err, ErrCloseHangs) || !strings.Contains(err.Error(), step) {
 		t.Errorf("closed with %v", err)
 	}

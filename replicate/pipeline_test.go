@@ -191,7 +191,7 @@ func TestKilledFollowerDoesNotDelayCommits(t *testing.T) {
 			}
 			why.mu.Lock()
 			defer why.mu.Unlock()
-			if len(why.all) != 2 || strings.Join(why.all, "") != strings.Repeat("its connection has closed", 2) {
+			if len(why.all) != 2 || strings.Join(why.all, "") != strings.Repeat("connection closed", 2) {
 				c.Errorf("left because of %q", why.all)
 			}
 		})

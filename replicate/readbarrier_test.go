@@ -76,7 +76,7 @@ func TestReadBarrierOfSoleVoterCompletesImmediately(t *testing.T) {
 	f.deposed.Store(true)
 	f.begin(t, 5).is(ErrNotLeader)
 	if f.kicks != 0 {
-		t.Error("it asked somebody")
+		t.Error("a request was sent")
 	}
 }
 
@@ -91,7 +91,7 @@ func TestReadBarrierCountsOnlyNewerRequestsToVoters(t *testing.T) {
 	now := f.clock.Load()
 	f.acked("s1", 5, now)
 	f.acked("s2", 5, now)
-	f.acked("stranger", 5, now)
+	f.acked("unknown", 5, now)
 	one.is()
 	f.acked("b", 4, now) // from an older term
 	one.is()
@@ -330,7 +330,7 @@ func (l *barrierLoad) read(m *raftMember) (leading bool) {
 	}
 	l.held.Add(1)
 	if term < startedBarrier {
-		l.Errorf("term %d held after somebody had led in %d", term, startedBarrier)
+		l.Errorf("barrier of term %d succeeded after term %d had a leader", term, startedBarrier)
 	}
 	l.mu.Lock()
 	l.newest = max(l.newest, term)

@@ -66,7 +66,7 @@ func Recover(dir string, agree func(Survivor) error) error {
 			return err
 		}
 		if found.LastIndex == 0 {
-			return fmt.Errorf("recovering data directory %s: it holds no cluster's state: choose another survivor", dir)
+			return fmt.Errorf("data directory %s has no cluster state to recover; choose another sidecar's directory", dir)
 		}
 		if err := agree(found); err != nil {
 			return err
@@ -78,7 +78,7 @@ func Recover(dir string, agree func(Survivor) error) error {
 			lost = uuid.New()
 		}
 		if _, _, err := s.ForceMembership(alone, map[string][]byte{clusterIDKey: []byte(nextClusterID(lost).String()), removedKey: nil}); err != nil {
-			return fmt.Errorf("recovering data directory %s: %w", dir, err)
+			return fmt.Errorf("recover data directory %s: %w", dir, err)
 		}
 		return nil
 	})
@@ -87,7 +87,7 @@ func Recover(dir string, agree func(Survivor) error) error {
 // withOfflineStore opens the store in an existing data directory, without starting raft, and calls use.
 func withOfflineStore(dir string, use func(*store.Store) error) error {
 	if _, err := os.Stat(filepath.Join(dir, store.FormatName)); errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s is not a data directory: it has no file %s", dir, store.FormatName)
+		return fmt.Errorf("%s is not a data directory: file %s is missing", dir, store.FormatName)
 	} else if err != nil {
 		return fmt.Errorf("data directory %s cannot be read: %w", dir, err)
 	}

@@ -109,7 +109,7 @@ func TestRecoverRejectsInvalidDirectories(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := Recover(dir, func(Survivor) error { return nil }); err == nil || !strings.Contains(err.Error(), "choose another survivor") {
+	if err := Recover(dir, func(Survivor) error { return nil }); err == nil || !strings.Contains(err.Error(), "choose another sidecar's directory") {
 		t.Fatal(err)
 	}
 }

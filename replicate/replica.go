@@ -100,7 +100,7 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	var err error
 	r.raft, err = raft.NewRaft(raftConfig(n.config, n.id), r.fsm, log, n.store.Stable(), n.store.Snapshots(), r.transport)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("starting raft: %w", err), r.transport.Close())
+		return nil, errors.Join(fmt.Errorf("start raft: %w", err), r.transport.Close())
 	}
 	r.startIndex = r.raft.LastIndex()
 	r.transport.attach(r.raft)
@@ -122,14 +122,14 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 // results, because entries on their way to the fsm never get one after raft shuts down. Entries that followers have no
 // space for get none either while we lead, so after a short wait we give up leadership.
 func (r *replica) shutdown(setStep func(step string)) error {
-	setStep("raft to answer for pending entries, once its log is written")
+	setStep("pending raft log writes")
 	close(r.stop)
 	resign := time.AfterFunc(2*r.electionTimeout, func() { r.transport.stopping.Store(true) })
 	r.workers.Wait()
 	resign.Stop()
-	setStep("raft to stop, once its disk reads and writes are done")
+	setStep("raft to finish its disk I/O and stop")
 	err := r.raft.Shutdown().Error()
-	setStep("raft's pending requests")
+	setStep("pending raft RPCs")
 	return errors.Join(err, r.transport.Close())
 }
 
@@ -308,14 +308,14 @@ func (r *replica) trimLoop() {
 		if rc.TrailingLogs != trailing {
 			rc.TrailingLogs = trailing
 			if err := r.raft.ReloadConfig(rc); err != nil {
-				r.log.Warn("setting how much of raft's log is kept", "err", err)
+				r.log.Warn("failed to set raft log retention", "err", err)
 			}
 		}
 		if bytes <= maxLogBytes {
 			continue
 		}
 		if err := r.raft.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
-			r.log.Debug("taking a snapshot", "err", err)
+			r.log.Debug("failed to take a snapshot", "err", err)
 		}
 	}
 }

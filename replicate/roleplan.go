@@ -291,15 +291,15 @@ func (v *roleView) planLeaderExit() roleChange {
 	}
 	if transferees := v.filter(voter, v.staying); len(transferees) > 0 {
 		if v.failedTransfers >= maxTransferAttempts && v.hasQuorumAfter(demote, v.self) {
-			return roleChange{kind: demote, id: v.self, why: "the leader leaves, and no other voter takes over"}
+			return roleChange{kind: demote, id: v.self, why: "leader is leaving and leadership transfers failed"}
 		}
 		if v.now.Before(v.nextTransfer) {
 			return roleChange{}
 		}
-		return roleChange{kind: transferLeadership, id: v.pickTransferee(transferees), why: "the leader leaves"}
+		return roleChange{kind: transferLeadership, id: v.pickTransferee(transferees), why: "leader is leaving"}
 	}
 	if ready := v.candidates(0); len(ready) > 0 {
-		return roleChange{kind: promote, id: ready[0].id, why: "the only voter leaves"}
+		return roleChange{kind: promote, id: ready[0].id, why: "only voter is leaving"}
 	}
 	return v.planStandbys()
 }
@@ -329,7 +329,7 @@ func (v *roleView) planUpstream() roleChange {
 		}
 		if transferee.upstream != "" && transferee.upstream != self.upstream && same > len(voters)/2 {
 			transferees := v.filter(voter, func(n *roleNode) bool { return v.staying(n) && n.upstream == transferee.upstream })
-			return roleChange{kind: transferLeadership, id: v.pickTransferee(transferees), why: "the leader serves another Kafka than most voters"}
+			return roleChange{kind: transferLeadership, id: v.pickTransferee(transferees), why: "most voters use a different upstream cluster"}
 		}
 	}
 	return roleChange{}
@@ -341,14 +341,14 @@ func (v *roleView) planLostStandby() roleChange {
 	for _, n := range v.filter(standby, nil) {
 		switch {
 		case v.leaving(n):
-			return roleChange{kind: removeServer, id: n.id, why: "a standby leaves"}
+			return roleChange{kind: removeServer, id: n.id, why: "standby is leaving"}
 		case v.unreachable(n) && len(idle) > 0:
-			return roleChange{kind: removeServer, id: n.id, why: "a standby cannot be reached", newcomer: slices.MinFunc(idle, v.standbyPreference)}
+			return roleChange{kind: removeServer, id: n.id, why: "standby is unreachable", newcomer: slices.MinFunc(idle, v.standbyPreference)}
 		case v.live(n):
 		case n.state == 0 && v.age(n.since) >= v.timing.absent:
-			return roleChange{kind: removeServer, id: n.id, why: "a standby is unknown"}
+			return roleChange{kind: removeServer, id: n.id, why: "standby is unknown to gossip"}
 		case n.state == gossip.Failed && v.age(n.since) >= v.timing.dead:
-			return roleChange{kind: removeServer, id: n.id, why: "a standby is dead"}
+			return roleChange{kind: removeServer, id: n.id, why: "standby is down"}
 		}
 	}
 	return roleChange{}
@@ -365,7 +365,7 @@ func (v *roleView) planLeavingVoter() roleChange {
 	})
 	if len(v.filter(voter, v.staying)) < v.targetVoters() && len(v.filter(voter, nil)) <= v.targetVoters() {
 		if ready := v.candidates(0); len(ready) > 0 {
-			return roleChange{kind: promote, id: ready[0].id, why: "a voter leaves"}
+			return roleChange{kind: promote, id: ready[0].id, why: "voter is leaving"}
 		}
 		if leaver.state == gossip.Leaving && v.age(leaver.since) < v.timing.leaveGrace {
 			if c := v.planStandbys(); c.kind == addStandby {
@@ -377,11 +377,11 @@ func (v *roleView) planLeavingVoter() roleChange {
 		}
 	}
 	if v.hasQuorumAfter(removeServer, leaver.id) {
-		return roleChange{kind: removeServer, id: leaver.id, why: "a voter leaves"}
+		return roleChange{kind: removeServer, id: leaver.id, why: "voter is leaving"}
 	}
 	// Removing the leaving voter would lose the quorum, so demote a dead voter first.
 	for _, n := range v.filter(voter, v.crashed) {
-		return roleChange{kind: demote, id: n.id, why: "a dead voter keeps others from leaving"}
+		return roleChange{kind: demote, id: n.id, why: "failed voter prevents another from leaving"}
 	}
 	return roleChange{}
 }
@@ -398,10 +398,10 @@ func (v *roleView) planDeadVoter() roleChange {
 	age, left := v.deadFor(first), len(v.filter(voter, nil))-1
 	odd := left%2 == 1
 	if age >= v.timing.dead && (odd && left >= v.minVoters() || len(v.candidates(v.timing.replacement)) > 0) {
-		return roleChange{kind: demote, id: first.id, why: "a dead voter is replaced"}
+		return roleChange{kind: demote, id: first.id, why: "replacing a failed voter"}
 	}
 	if age >= v.timing.deadUnreplaced && left >= v.minVoters() && (left >= v.targetVoters() || len(dead) > 1) {
-		return roleChange{kind: demote, id: first.id, why: "a voter is dead"}
+		return roleChange{kind: demote, id: first.id, why: "voter is down"}
 	}
 	return roleChange{}
 }
@@ -427,7 +427,7 @@ func (v *roleView) planGrowth() roleChange {
 		return n.steady < steady && v.age(n.readySince) < v.timing.deadUnreplaced
 	})
 	if len(ready) >= needed {
-		return roleChange{kind: promote, id: ready[0].id, why: "more voters are wanted"}
+		return roleChange{kind: promote, id: ready[0].id, why: "too few voters"}
 	}
 	return roleChange{}
 }
@@ -446,7 +446,7 @@ func (v *roleView) planShrink() roleChange {
 		return cmp.Or(scoreOf(without(voters, a.id)).compare(scoreOf(without(voters, b.id))), boolCompare(!a.ready, !b.ready),
 			boolCompare(!a.currentRevision, !b.currentRevision), compareVersions(b.version, a.version), cmp.Compare(b.match, a.match), cmp.Compare(a.id, b.id))
 	})
-	return roleChange{kind: demote, id: worst.id, why: "fewer voters are wanted"}
+	return roleChange{kind: demote, id: worst.id, why: "too many voters"}
 }
 
 // planStandbys keeps maxStandbys standbys, if there are enough nodes.
@@ -461,7 +461,7 @@ func (v *roleView) planStandbys() roleChange {
 	}
 	if idle := v.eligibleForwarders(); len(idle) > 0 {
 		best := slices.MinFunc(idle, v.standbyPreference)
-		return roleChange{kind: addStandby, id: best.id, why: "a standby is wanted", newcomer: best}
+		return roleChange{kind: addStandby, id: best.id, why: "too few standbys", newcomer: best}
 	}
 	return roleChange{}
 }
@@ -489,9 +489,9 @@ func (v *roleView) planRebalance() roleChange {
 			if len(others) == 0 || v.failedTransfers >= maxTransferAttempts || v.now.Before(v.nextTransfer) {
 				continue
 			}
-			return roleChange{kind: transferLeadership, id: v.pickTransferee(others), why: "a better voter can only replace the leader"}
+			return roleChange{kind: transferLeadership, id: v.pickTransferee(others), why: "better voter candidate must replace the leader"}
 		}
-		return roleChange{kind: promote, id: n.id, why: "there is a better voter: an anchor, elsewhere, or not a spot machine"}
+		return roleChange{kind: promote, id: n.id, why: "better placement (anchor, zone, machine or non-spot)"}
 	}
 	standbys := v.filter(standby, v.staying)
 	if len(standbys) < maxStandbys || slices.ContainsFunc(standbys, better) {
@@ -504,7 +504,7 @@ func (v *roleView) planRebalance() roleChange {
 	// Consider only the forwarder that would be added next. Otherwise two nodes could keep replacing each other.
 	best, worst := slices.MinFunc(idle, v.standbyPreference), slices.MaxFunc(standbys, v.preference)
 	if better(best) && v.preference(best, worst) < 0 && v.age(best.since) >= v.timing.stable {
-		return roleChange{kind: removeServer, id: worst.id, why: "another would be a better voter", newcomer: best}
+		return roleChange{kind: removeServer, id: worst.id, why: "making way for a better voter candidate", newcomer: best}
 	}
 	return roleChange{}
 }

@@ -320,7 +320,7 @@ func TestPlanNeverLosesQuorum(t *testing.T) {
 			case voters > s.max+1 || c.kind == addStandby && standbys > maxStandbys:
 				failed = fmt.Sprintf("%d voters, %d standbys", voters, standbys)
 			case (c.kind == promote || c.kind == addStandby) && left.state != gossip.Alive:
-				failed = c.kind.String() + " of somebody who is not there"
+				failed = c.kind.String() + " of a node that is not alive"
 			}
 		}
 		var story []string

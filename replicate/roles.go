@@ -81,7 +81,7 @@ type exclusion struct {
 	backoff time.Duration // length of the exclusion after a failed verification; doubles each time
 }
 
-var errNotPlanned = errors.New("the roles' plan has changed")
+var errNotPlanned = errors.New("role change is no longer planned")
 
 func newRoleManager(c roleManagerConfig) *roleManager {
 	if c.maxVoters < 5 { // use 3 or 5: an even number tolerates no more failures
@@ -141,7 +141,7 @@ func (r *roleManager) verify(ctx context.Context, n *roleNode) bool {
 	if err == nil {
 		delete(r.exclusions, n.id)
 	} else if ctx.Err() == nil {
-		r.log.Debug("a sidecar known by gossip does not answer and gets no role", "node", n.id, "err", err)
+		r.log.Debug("peer verification failed; assigning no role", "node", n.id, "err", err)
 		backoff := min(max(2*n.backoff, r.timing.minExclusion), r.timing.exclusion)
 		r.exclusions[n.id] = exclusion{process: n.process, until: time.Now().Add(backoff), backoff: backoff}
 	}
@@ -188,7 +188,7 @@ func (r *roleManager) apply(kind changeKind, id string) error {
 				r.failedTransfers++
 			}
 		}
-		r.log.Debug("changing roles", "change", kind, "node", id, "why", c.why, "err", err)
+		r.log.Debug("role change failed", "change", kind, "node", id, "why", c.why, "err", err)
 		return err
 	}
 	r.log.Info("roles changed", "change", kind.String(), "node", id, "why", c.why)

@@ -227,7 +227,7 @@ func (k *roleCluster) leave(id string) {
 		k.t.Error(id, err)
 	}
 	if n.raft.State() == raft.Leader && k.other() != "" {
-		k.t.Errorf("%s leads on its way out", id)
+		k.t.Errorf("%s is still the leader after leaving", id)
 	}
 	k.stop(id)
 	k.gossip(id, gossip.Left)
@@ -353,7 +353,7 @@ func TestAHundredSidecarsHaveThreeVotersAndTwoStandbys(t *testing.T) {
 		index, _ := k.nodes["a"].configured()
 		time.Sleep(time.Minute)
 		if now, c := k.nodes["a"].configured(); now != index {
-			t.Errorf("the configuration went on changing: %v", c)
+			t.Errorf("the configuration kept changing: %v", c)
 		}
 	})
 }

@@ -160,7 +160,7 @@ func (s *statusService) pushConfiguration(term, index uint64, members []string) 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(members) > maxConfigMembers || slices.ContainsFunc(members, func(id string) bool { _, err := uuid.Parse(id); return err != nil }) {
-		s.log.Error("the configuration cannot be sent to the others", "members", members)
+		s.log.Error("cannot publish an invalid raft configuration", "members", members)
 		return
 	}
 	s.updateConfiguration(term, index, members)
@@ -343,7 +343,7 @@ func (s *statusService) follow(ctx context.Context, v *voterStream) {
 		startTime := time.Now()
 		err := s.listen(ctx, v, func() {
 			if warned {
-				s.log.Info("the status stream is back", "voter", v.node)
+				s.log.Info("status stream to voter restored", "voter", v.node)
 			}
 			lost, warned = time.Time{}, false
 		})
@@ -355,7 +355,8 @@ func (s *statusService) follow(ctx context.Context, v *voterStream) {
 		}
 		if !warned && time.Since(lost) > statusTimeout {
 			warned = true
-			s.log.Warn("no status stream to a voter: if it becomes active, this is noticed late; retrying", "voter", v.node, "err", err)
+			s.log.Warn("status stream to voter is down; retrying", "voter", v.node, "err", err,
+				"hint", "until it is restored, a failover to that voter is noticed late")
 		}
 		if time.Since(startTime) > backoffMax {
 			wait = 0
@@ -409,7 +410,7 @@ func (s *statusService) listen(ctx context.Context, v *voterStream, connected fu
 	}
 }
 
-var errOtherCluster = errors.New("it is in another cluster now")
+var errOtherCluster = errors.New("peer belongs to a different cluster")
 
 // handleMessage processes a message from a voter.
 func (s *statusService) handleMessage(ctx context.Context, who peer.Identity, m message) error {
@@ -421,7 +422,7 @@ func (s *statusService) handleMessage(ctx context.Context, who peer.Identity, m 
 		return errOtherCluster
 	}
 	if m.kind == msgActive && m.node != who.Node {
-		return fmt.Errorf("node %s says that %s is active", who.Node, m.node)
+		return fmt.Errorf("node %s sent an activation message for node %s", who.Node, m.node)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -449,12 +450,12 @@ func (s *statusService) query(ctx context.Context, node string) (nodeInfo, error
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	if _, err := conn.Write(message{kind: msgInfoRequest}.append(nil, peer.Identity{})); err != nil {
-		return nodeInfo{}, fmt.Errorf("asking node %s: %w", node, err)
+		return nodeInfo{}, fmt.Errorf("query node %s: %w", node, err)
 	}
 	for r := newMessageReader(conn); ; {
 		m, err := r.next()
 		if err != nil {
-			return nodeInfo{}, fmt.Errorf("asking node %s: %w", node, errors.Join(err, ctx.Err()))
+			return nodeInfo{}, fmt.Errorf("query node %s: %w", node, errors.Join(err, ctx.Err()))
 		}
 		if m.kind == msgInfoResponse {
 			return *m.info, nil

@@ -74,7 +74,7 @@ func (m message) append(b []byte, own peer.Identity) []byte {
 	return b
 }
 
-var errMalformedMessage = errors.New("an unreadable status message")
+var errMalformedMessage = errors.New("malformed status message")
 
 // decodeMessage decodes a message without its length prefix. It ignores trailing bytes, which later versions may add.
 func decodeMessage(b []byte) (message, error) {
@@ -133,7 +133,7 @@ func (r messageReader) next() (message, error) {
 	}
 	n := binary.BigEndian.Uint32(length[:])
 	if n > maxMessageSize {
-		return message{}, fmt.Errorf("%w: it has %d bytes, more than %d", errMalformedMessage, n, maxMessageSize)
+		return message{}, fmt.Errorf("%w: %d bytes, over the limit of %d", errMalformedMessage, n, maxMessageSize)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r.r, b); err != nil {

@@ -169,7 +169,7 @@ func TestRestartedSidecarIsNotActive(t *testing.T) {
 		a.stop()
 		time.Sleep(time.Minute)
 		f.says(3, a.id.Node) // no other active sidecar is known
-		if !strings.Contains(f.testPeer.log.String(), "no status stream to a voter") || strings.Count(f.testPeer.log.String(), "\n") != 1 {
+		if !strings.Contains(f.testPeer.log.String(), "status stream to voter is down") || strings.Count(f.testPeer.log.String(), "\n") != 1 {
 			t.Errorf("log:\n%s", f.testPeer.log)
 		}
 		if dials := f.metrics.Value(tracing.PeerDials); dials < 230 || dials > 500 {
@@ -404,15 +404,15 @@ func TestVoterOfAnotherClusterIsIgnored(t *testing.T) {
 
 // An invalid message closes the stream and has no effect.
 func TestInvalidMessageClosesStream(t *testing.T) {
-	stranger := peer.Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
+	other := peer.Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
 	for name, say := range map[string][]byte{
-		"of somebody else":   message{kind: msgActive, term: 9}.append(nil, stranger),
-		"too long":           {0, 1, 0, 1, 1},
-		"empty":              {0, 0, 0, 0},
-		"cut off":            {0, 0, 0, 3, msgActive, 1, 2},
-		"members cut off":    append([]byte{0, 0, 0, 34, msgConfiguration}, append(make([]byte, 32), 1)...),
-		"too many members":   append([]byte{0, 0, 4, 0x32, msgConfiguration}, append(append(make([]byte, 32), maxConfigMembers+1), make([]byte, 1040)...)...),
-		"facts of no object": {0, 0, 0, 3, msgInfoResponse, '[', ']'},
+		"for another node":      message{kind: msgActive, term: 9}.append(nil, other),
+		"too long":              {0, 1, 0, 1, 1},
+		"empty":                 {0, 0, 0, 0},
+		"cut off":               {0, 0, 0, 3, msgActive, 1, 2},
+		"members cut off":       append([]byte{0, 0, 0, 34, msgConfiguration}, append(make([]byte, 32), 1)...),
+		"too many members":      append([]byte{0, 0, 4, 0x32, msgConfiguration}, append(append(make([]byte, 32), maxConfigMembers+1), make([]byte, 1040)...)...),
+		"info is not an object": {0, 0, 0, 3, msgInfoResponse, '[', ']'},
 	} {
 		inStatusNet(t, func(t *testing.T, n *statusNet) {
 			v, f := n.open(), n.open()
@@ -420,7 +420,7 @@ func TestInvalidMessageClosesStream(t *testing.T) {
 			defer v.stop()
 			ended := make(chan error, 8)
 			v.Handle(peer.KindStatus, func(conn net.Conn, _ peer.Identity) {
-				_, _ = conn.Write(append(message{kind: 99}.append(nil, stranger), say...)) // unknown kinds are skipped
+				_, _ = conn.Write(append(message{kind: 99}.append(nil, other), say...)) // unknown kinds are skipped
 				_ = conn.SetReadDeadline(time.Now().Add(time.Second))
 				_, err := io.ReadAll(conn)
 				ended <- err

@@ -118,7 +118,7 @@ func (n *Node) ChooseSuccessor(ctx context.Context, impatient bool) Successor {
 		}
 	}
 	if answering > voters/2 {
-		return Successor{Reason: fmt.Sprintf("%d of %d voters answer: they can elect an active one", answering, voters)}
+		return Successor{Reason: fmt.Sprintf("%d of %d voters are reachable and can elect a leader", answering, voters)}
 	}
 	return pickSuccessor(queryResult{n.ID(), &own}, answers, impatient)
 }
@@ -129,7 +129,7 @@ func pickSuccessor(own queryResult, answers []queryResult, impatient bool) Succe
 	for _, a := range answers {
 		if a.info == nil {
 			if !impatient {
-				return Successor{Reason: fmt.Sprintf("%s does not answer on its peer port, and may have more of the log", a.id)}
+				return Successor{Reason: fmt.Sprintf("%s is unreachable on its peer port and may have a newer log", a.id)}
 			}
 			continue
 		}
@@ -154,7 +154,7 @@ func compareLogs(a, b queryResult) int {
 func BootstrapSuccessor(dir, after string, term uint64) error {
 	lost, err := uuid.Parse(after)
 	if err != nil {
-		return fmt.Errorf("the id of the cluster that was lost: %w", err)
+		return fmt.Errorf("parse ID of the lost cluster: %w", err)
 	}
 	var fresh bool
 	if err := withOfflineStore(dir, func(s *store.Store) (err error) { fresh, err = s.Fresh(); return err }); err != nil {
@@ -176,7 +176,7 @@ func BootstrapSuccessor(dir, after string, term uint64) error {
 
 // ErrSuperseded is returned by Open if the stored cluster has been replaced by a recovered one. The data directory must
 // be set aside before the node can start.
-var ErrSuperseded = errors.New("the cluster has gone on without this data directory's state")
+var ErrSuperseded = errors.New("data directory belongs to a cluster that has been replaced by a recovery")
 
 // SetAside moves aside the contents of a superseded data directory and returns their new location.
 func SetAside(dir string) (aside string, err error) { return store.Quarantine(dir) }

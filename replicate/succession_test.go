@@ -19,8 +19,8 @@ func TestSuccessorClusterIsRecognizedByID(t *testing.T) {
 	}{
 		"its follower": {second, first, true}, "a later one": {third, first, true}, "the next but one": {third, second, true},
 		"the one before": {first, second, false}, "itself": {second, second, false}, "the first itself": {first, first, false},
-		"another that went on": {rival, third, true}, "and the other way": {third, rival, true},
-		"a stranger": {nextClusterID(uuid.New()), first, false}, "a new one": {uuid.New(), first, false},
+		"a rival recovery": {rival, third, true}, "and the other way": {third, rival, true},
+		"an unrelated cluster": {nextClusterID(uuid.New()), first, false}, "a new one": {uuid.New(), first, false},
 	} {
 		if got := Supersedes(c.id.String(), c.other.String()); got != c.want {
 			t.Errorf("%s: %v", name, got)
@@ -44,7 +44,7 @@ func TestMostUpToDateNodeIsSuccessor(t *testing.T) {
 		"the lowest id":    {all: []queryResult{has("c", 3, 9), has("b", 3, 9), has("d", 3, 9)}, want: Successor{Node: "b", HasReplica: true}},
 		"nobody has any":   {all: []queryResult{has("c", 0, 0), has("b", 0, 0)}, want: Successor{Node: "b"}},
 		"one is silent": {all: []queryResult{has("c", 3, 9), {id: "b"}},
-			want: Successor{Reason: "b does not answer on its peer port, and may have more of the log"}},
+			want: Successor{Reason: "b is unreachable on its peer port and may have a newer log"}},
 		"one is silent for long": {all: []queryResult{has("c", 3, 9), {id: "b"}}, impatient: true, want: Successor{Node: "c", HasReplica: true}},
 	} {
 		for i, own := range c.all { // every node makes the same choice

@@ -25,8 +25,8 @@ const (
 )
 
 var (
-	errTransferNoResponse = errors.New("no answer to the offer of the lead")
-	errTransferIncomplete = errors.New("the heir has not taken the lead in time")
+	errTransferNoResponse = errors.New("no response to the leadership transfer request")
+	errTransferIncomplete = errors.New("leadership transfer did not complete")
 )
 
 // lockProposals acquires proposeLock. It returns false if the replica is shutting down.
@@ -80,7 +80,7 @@ func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) erro
 		return next != ""
 	})
 	if err == nil && next != transferee {
-		return fmt.Errorf("%w: node %s has it", errTransferIncomplete, next)
+		return fmt.Errorf("%w: node %s became the leader", errTransferIncomplete, next)
 	}
 	return err
 }
@@ -90,7 +90,7 @@ func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) erro
 func (r *replica) stepDown(term uint64) {
 	if transferees := r.transport.transferees(); len(transferees) > 0 && !r.store.Full() {
 		err := r.transferLeadership(term, transferees[0])
-		r.log.Debug("handing leadership over", "term", term, "err", err)
+		r.log.Debug("leadership transfer finished", "term", term, "err", err)
 	}
 	if r.isLeaderIn(term) {
 		r.log.Debug("forcing a new term", "term", term)
@@ -102,12 +102,12 @@ func (r *replica) stepDown(term uint64) {
 func (r *replica) transferOnFullDisk(term uint64) {
 	defer r.diskTransferRunning.Store(false)
 	if to, found := pickTransfereeWithSpace(r.transport.transferees(), r.hasSpace); found {
-		r.log.Warn("too little disk space: handing leadership to a voter that has enough", "term", term, "node", to)
+		r.log.Warn("disk space is low; transferring leadership", "term", term, "node", to)
 		if err := r.transferLeadership(term, to); err != nil {
-			r.log.Warn("handing leadership over", "term", term, "err", err)
+			r.log.Warn("leadership transfer failed", "term", term, "err", err)
 		}
 	} else {
-		r.log.Debug("too little disk space, here and on a majority: leadership stays", "term", term)
+		r.log.Debug("disk space is low on too many voters; keeping leadership", "term", term)
 	}
 	r.sleep(diskTransferInterval)
 }

@@ -71,7 +71,7 @@ var (
 
 // errHung is returned instead of sending when a local log write has exceeded hungWriteTimeout or the replica is
 // shutting down.
-var errHung = errors.New("this sidecar's log write hangs, or it is about to stop")
+var errHung = errors.New("local raft log write is stuck, or the sidecar is shutting down")
 
 // errDropped is the error of a request dropped by a faultInjector. It counts as a timeout, not as a closed connection.
 var errDropped error = droppedError{}
@@ -82,8 +82,8 @@ func (droppedError) Error() string   { return "dropped by a test" }
 func (droppedError) Timeout() bool   { return true }
 func (droppedError) Temporary() bool { return true }
 
-// errLoading is returned by a node that declines to campaign because it is still loading. Peers recognize it by its
-// text.
+// errLoading is returned by a node that declines to campaign because it is still loading. Its text is a wire constant:
+// raft's transport carries only the text, and released peers compare it.
 var errLoading = errors.New("this sidecar still loads its state, and leaves the lead to others")
 
 // loadingGraceTimeouts is the number of election timeouts for which a loading node lets others replace a lost leader.

@@ -13,7 +13,8 @@ import (
 func validateKeys(keys [][]byte) error {
 	for i, key := range keys {
 		if n := len(key); n != 16 && n != 24 && n != 32 {
-			return fmt.Errorf("--gossip-key-file: key %d has %d bytes; AES takes 16, 24 or 32 (in base64: 24, 32 or 44 characters)", i+1, n)
+			return fmt.Errorf("--gossip-key-file: key %d has %d bytes; it must have 16, 24 or 32 "+
+				"(24, 32 or 44 characters in base64)", i+1, n)
 		}
 	}
 	return nil
@@ -29,11 +30,11 @@ func (g *Pool) reloadKeysLoop(ring *memberlist.Keyring) {
 		if err == nil && !slices.EqualFunc(keys, known, bytes.Equal) {
 			if err = rotateKeys(ring, keys); err == nil {
 				known = keys
-				g.log.Info("the gossip keys have changed: the first encrypts, all can decrypt", "keys", len(keys))
+				g.log.Info("gossip keys reloaded", "keys", len(keys))
 			}
 		}
 		if err != nil && !failed {
-			g.log.Warn("keeping the previous gossip keys", "err", err)
+			g.log.Warn("cannot reload the gossip keys; keeping the previous ones", "err", err)
 		}
 		failed = err != nil
 		select {

@@ -49,17 +49,17 @@ func TestGossipKeysRotateWithoutRestart(t *testing.T) {
 	for i, keys := range [][][]byte{{old, next}, {next, old}, nil, {next}} {
 		if keys == nil {
 			file.Store(nil)
-			waitFor("complaint of both", func() bool { return logged("previous gossip keys") == 2 })
+			waitFor("warning from both", func() bool { return logged("cannot reload the gossip keys") == 2 })
 			continue
 		}
 		file.Store(&keys)
-		waitFor("change at both", func() bool { return logged("keys have changed") == 2*min(i+1, 3) })
+		waitFor("reload by both", func() bool { return logged("gossip keys reloaded") == 2*min(i+1, 3) })
 	}
 	awaitAlive(t, "a b c", a, b, start(t, secured([][]byte{next}, a.Addr()), "c"))
-	stranger := start(t, secured([][]byte{old}, a.Addr()), "d")
-	waitFor("refusal of the old key", func() bool { return stranger.JoinError() != "" })
-	if n := logged("previous gossip keys"); n != 2 || slices.ContainsFunc(a.Members(), func(m Member) bool { return m.ID == "d" }) {
-		t.Errorf("%d complaints, members %v", n, a.Members())
+	outsider := start(t, secured([][]byte{old}, a.Addr()), "d")
+	waitFor("rejection of the old key", func() bool { return outsider.JoinError() != "" })
+	if n := logged("cannot reload the gossip keys"); n != 2 || slices.ContainsFunc(a.Members(), func(m Member) bool { return m.ID == "d" }) {
+		t.Errorf("%d warnings, members %v", n, a.Members())
 	}
 }
 

@@ -56,7 +56,7 @@ const (
 // Open binds the gossip port and keeps looking for other members in the background.
 func Open(c Config) (*Pool, error) {
 	if c.Node == "" || strings.Contains(c.Node, ".") {
-		return nil, fmt.Errorf("node id %q is not one", c.Node)
+		return nil, fmt.Errorf("invalid node ID %q", c.Node)
 	}
 	if c.Lookup == nil {
 		c.Lookup = net.DefaultResolver.LookupHost
@@ -76,7 +76,7 @@ func Open(c Config) (*Pool, error) {
 	g.workers.Go(g.drainEvents)
 	if g.serf, err = serf.Create(config); err != nil {
 		close(g.stop)
-		return nil, errors.Join(fmt.Errorf("starting gossip: %w", err), g.transport.Shutdown())
+		return nil, errors.Join(fmt.Errorf("start gossip: %w", err), g.transport.Shutdown())
 	}
 	g.publish()
 	g.workers.Go(g.watch)
@@ -99,7 +99,7 @@ func (g *Pool) serfConfig() (*serf.Config, error) {
 	// memberlist drops packets and streams with a different label before any other check.
 	m.Label = g.config.Cluster
 	if len(m.Label) > memberlist.LabelMaxSize {
-		return nil, fmt.Errorf("the cluster's name is longer than %d bytes", memberlist.LabelMaxSize)
+		return nil, fmt.Errorf("--cluster is longer than %d bytes", memberlist.LabelMaxSize)
 	}
 	if len(keys) > 0 {
 		ring, err := memberlist.NewKeyring(keys, keys[0])
@@ -124,7 +124,7 @@ func (g *Pool) serfConfig() (*serf.Config, error) {
 		return nil, err
 	}
 	if g.transport, err = openTransport(bind, port, logger); err != nil {
-		return nil, fmt.Errorf("binding the gossip port %s: %w", g.config.Bind, err)
+		return nil, fmt.Errorf("bind gossip port %s: %w", g.config.Bind, err)
 	}
 	m.Transport, m.BindAddr = g.transport, bind
 	m.BindPort = g.transport.GetAutoBindPort()
@@ -156,7 +156,7 @@ func (g *Pool) resolveBind() (ip string, port int, err error) {
 		return "", 0, fmt.Errorf("gossip address %q: %w", g.config.Bind, err)
 	}
 	if port, err = strconv.Atoi(service); err != nil || port < 0 || port > 65535 {
-		return "", 0, fmt.Errorf("gossip address %q: no such port", g.config.Bind)
+		return "", 0, fmt.Errorf("gossip address %q: invalid port", g.config.Bind)
 	}
 	if host == "" {
 		host = "0.0.0.0"
@@ -173,17 +173,18 @@ func (g *Pool) advertise(m *memberlist.Config, bind string) (err error) {
 			return err
 		}
 	} else if ip := net.ParseIP(bind); ip.IsUnspecified() && ip.To4() == nil {
-		return fmt.Errorf("gossip is bound to %s: set --advertise to the address for the others", bind)
+		return fmt.Errorf("gossip is bound to %s; set --advertise to an address that the other sidecars can reach", bind)
 	}
 	ip, _, err := g.transport.FinalAdvertiseAddr(m.AdvertiseAddr, m.AdvertisePort)
 	if err != nil {
-		return fmt.Errorf("finding the address to advertise (--advertise sets it): %w", err)
+		return fmt.Errorf("find an address to advertise: %w; set --advertise", err)
 	}
 	if m.Keyring != nil || g.config.AllowPlaintext {
 		return nil
 	}
 	if !ip.IsLoopback() {
-		return fmt.Errorf("gossip on %s is open to everybody: give a gossip key, certificates or a join token, or allow insecure peers", ip)
+		return fmt.Errorf("gossip on %s would be unauthenticated; set --join-token, --gossip-key-file, "+
+			"--peer-cert with --peer-key and --peer-ca, or --insecure-peers", ip)
 	}
 	m.CIDRsAllowed, err = memberlist.ParseCIDRs([]string{"127.0.0.0/8", "::1/128"})
 	return err
@@ -198,10 +199,10 @@ func (g *Pool) resolveOne(host string) (string, error) {
 	defer cancel()
 	found, err := g.config.Lookup(ctx, host)
 	if err == nil && len(found) == 0 {
-		err = errors.New("no address")
+		err = errors.New("no addresses found")
 	}
 	if err != nil {
-		return "", fmt.Errorf("resolving %s: %w", host, err)
+		return "", fmt.Errorf("resolve %s: %w", host, err)
 	}
 	for _, ip := range found {
 		if parsed := net.ParseIP(ip); parsed != nil && parsed.To4() != nil {
@@ -290,7 +291,8 @@ func (g *Pool) checkDuplicate(m Member) {
 	_, ours, _ := splitName(g.name)
 	if _, theirs, _ := splitName(m.Name); theirs > ours {
 		g.warned[m.Name] = true
-		g.log.Error("another process uses this sidecar's identity: its data directory was copied, or is used twice; stop one of them", "node", m.ID, "gossip", m.GossipAddr)
+		g.log.Error("another process has this sidecar's node ID", "node", m.ID, "gossip", m.GossipAddr,
+			"hint", "the data directory was copied or is shared; stop one of the two sidecars")
 	}
 }
 
@@ -370,7 +372,7 @@ func (g *Pool) SetTags(tags map[string]string) error {
 	select {
 	case err := <-result:
 		if err != nil {
-			return fmt.Errorf("setting gossip tags: %w", err)
+			return fmt.Errorf("set gossip tags: %w", err)
 		}
 	case <-g.stop:
 		return nil
@@ -418,7 +420,7 @@ func (g *Pool) isOtherCluster(tags map[string]string) bool {
 // Leave announces a graceful exit to all members. The port stays open until Close.
 func (g *Pool) Leave() error {
 	if err := g.serf.Leave(); err != nil {
-		return fmt.Errorf("leaving gossip: %w", err)
+		return fmt.Errorf("leave gossip: %w", err)
 	}
 	return nil
 }

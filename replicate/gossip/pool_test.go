@@ -158,18 +158,18 @@ func TestWrongClusterNameOrKeyIsRejectedAndCounted(t *testing.T) {
 		c.Cluster, c.Keyring = name, keys
 		return c
 	}
-	var refused atomic.Int32
+	var rejected atomic.Int32
 	counting := secured("orders", key, other)
-	counting.OnReject = func() { refused.Add(1) }
+	counting.OnReject = func() { rejected.Add(1) }
 	a := start(t, counting, "a")
 	for i, c := range []Config{secured("payments", key), secured("orders"), secured("orders", []byte("another key of 1"))} {
 		c.Join = []string{a.Addr()}
-		before := refused.Load()
+		before := rejected.Load()
 		b := start(t, c, fmt.Sprint("b", i))
 		deadline := time.Now().Add(time.Minute)
-		for refused.Load() == before || b.JoinError() == "" {
+		for rejected.Load() == before || b.JoinError() == "" {
 			if time.Now().After(deadline) {
-				t.Fatalf("%d: refused %d, b says %q", i, refused.Load(), b.JoinError())
+				t.Fatalf("%d: rejected %d, b says %q", i, rejected.Load(), b.JoinError())
 			}
 			time.Sleep(5 * time.Millisecond)
 		}
@@ -186,7 +186,7 @@ func TestWithoutSecurityGossipStaysOnLoopback(t *testing.T) {
 	c := testConfig()
 	c.Advertise = "192.0.2.1"
 	_, err := open(c, "a")
-	if err == nil || !strings.Contains(err.Error(), "open to everybody") {
+	if err == nil || !strings.Contains(err.Error(), "would be unauthenticated") {
 		t.Fatal(err)
 	}
 	c.AllowPlaintext = true
@@ -203,9 +203,9 @@ func TestWithoutSecurityGossipStaysOnLoopback(t *testing.T) {
 }
 
 func TestMembersOfAnotherClusterIDAreNotMerged(t *testing.T) {
-	var refused atomic.Int32
+	var rejected atomic.Int32
 	counting := testConfig()
-	counting.OnReject = func() { refused.Add(1) }
+	counting.OnReject = func() { rejected.Add(1) }
 	a := start(t, counting, "a")
 	if err := a.SetTags(map[string]string{TagClusterID: "one"}); err != nil {
 		t.Fatal(err)
@@ -220,9 +220,9 @@ func TestMembersOfAnotherClusterIDAreNotMerged(t *testing.T) {
 	fresh := start(t, testConfig(a.Addr()), "c")
 	awaitAlive(t, "a c", a)
 	deadline := time.Now().Add(time.Minute)
-	for refused.Load() == 0 {
+	for rejected.Load() == 0 {
 		if time.Now().After(deadline) {
-			t.Fatal("nothing was refused")
+			t.Fatal("nothing was rejected")
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
@@ -389,7 +389,7 @@ func (w lineWriter) Write(line []byte) (int, error) {
 func TestTwoProcessesWithOneIdentityAreReported(t *testing.T) {
 	reported := make(chan struct{}, 1)
 	logger := slog.New(slog.NewTextHandler(lineWriter(func(line string) {
-		if strings.Contains(line, "another process uses this sidecar's identity") {
+		if strings.Contains(line, "another process has this sidecar's node ID") {
 			reported <- struct{}{}
 		}
 	}), nil))
@@ -407,23 +407,23 @@ func TestTwoProcessesWithOneIdentityAreReported(t *testing.T) {
 	select {
 	case <-reported:
 	case <-time.After(time.Minute):
-		t.Error("nobody was told")
+		t.Error("no error was logged")
 	}
 }
 
-func TestGossipNetworkErrorsAreNotRefusals(t *testing.T) {
+func TestGossipNetworkErrorsAreNotRejections(t *testing.T) {
 	timeout := &net.OpError{Op: "read", Net: "tcp", Err: os.ErrDeadlineExceeded}
 	for line, want := range map[string]string{
 		"failed to receive: " + timeout.Error():                                    "gossip connection timed out",
 		"failed to receive and remove the stream label header: " + timeout.Error(): "gossip connection timed out",
 		"failed to receive: " + io.ErrUnexpectedEOF.Error():                        "gossip connection closed",
-		"failed to receive: no installed keys could decrypt the message":           "refused",
+		"failed to receive: no installed keys could decrypt the message":           "rejected",
 	} {
 		var log bytes.Buffer
 		g := &Pool{log: slog.New(slog.NewTextHandler(&log, nil))}
 		_, _ = (&logWriter{g}).Write([]byte("[ERR] memberlist: " + line + " from=127.0.0.1:1\n"))
-		if !strings.Contains(log.String(), want) || (g.rejections.Load() == 1) != (want == "refused") {
-			t.Errorf("%s: %d refusals, log: %s", line, g.rejections.Load(), &log)
+		if !strings.Contains(log.String(), want) || (g.rejections.Load() == 1) != (want == "rejected") {
+			t.Errorf("%s: %d rejections, log: %s", line, g.rejections.Load(), &log)
 		}
 	}
 }

@@ -20,12 +20,14 @@ func (m mergeDelegate) NotifyMerge(members []*serf.Member) error {
 	}
 	member := members[0]
 	if _, _, ok := splitName(member.Name); !ok {
-		m.g.reject(fmt.Sprintf("%q is no sidecar", member.Name))
-		return errors.New("no sidecar")
+		m.g.reject(fmt.Sprintf("%q is not a sidecar", member.Name), "")
+		return errors.New("not a sidecar")
 	}
 	if m.g.isOtherCluster(member.Tags) {
-		m.g.reject(fmt.Sprintf("%s at %s has another cluster id, %s: two clusters of the same name; %s", member.Name, member.Tags[TagPeer], member.Tags[TagClusterID], m.g.splitHint(member.Tags[TagClusterID])))
-		return errors.New("another cluster id")
+		id := member.Tags[TagClusterID]
+		m.g.reject(fmt.Sprintf("%s at %s belongs to a different cluster with the same name (cluster ID %s)",
+			member.Name, member.Tags[TagPeer], id), m.g.splitHint(id))
+		return errors.New("different cluster ID")
 	}
 	return nil
 }
@@ -39,12 +41,16 @@ func (g *Pool) splitHint(theirs string) string {
 }
 
 // reject counts a rejected peer. It logs when the count is a power of two.
-func (g *Pool) reject(why string) {
+func (g *Pool) reject(why, hint string) {
 	if g.config.OnReject != nil {
 		g.config.OnReject()
 	}
 	if n := g.rejections.Add(1); n&(n-1) == 0 {
-		g.log.Warn("gossip from a stranger refused", "why", why, "count", n)
+		fields := []any{"why", why, "count", n}
+		if hint != "" {
+			fields = append(fields, "hint", hint)
+		}
+		g.log.Warn("gossip message rejected", fields...)
 	}
 }
 
@@ -58,7 +64,7 @@ var rejectionPatterns = []string{
 	"unacceptable label", "Decrypt packet failed", "failed to receive: ", "stream label header", "double packet label", "not supported",
 }
 
-// Network errors, which memberlist logs with the same prefixes as refusals. They say nothing about who the sender is.
+// Network errors, which memberlist logs with the same prefixes as rejections. They say nothing about who the sender is.
 var (
 	timeoutPatterns    = []string{"i/o timeout", "connection timed out"}
 	disconnectPatterns = []string{"EOF", "connection reset", "broken pipe", "use of closed network connection"}
@@ -76,7 +82,7 @@ func (l *logWriter) Write(line []byte) (int, error) {
 	case has(disconnectPatterns):
 		l.warnBroken("gossip connection closed before its message was complete", text)
 	default:
-		l.g.reject(text)
+		l.g.reject(text, "")
 	}
 	l.g.log.Debug("gossip: " + text)
 	return len(line), nil

@@ -37,7 +37,7 @@ func (s Security) validate() error {
 	files := s.files()
 	for i, flag := range securityFlags {
 		if files[i] == "" && s.tls() {
-			return fmt.Errorf("%s is missing: --peer-cert, --peer-key and --peer-ca go together", flag)
+			return fmt.Errorf("%s is missing: --peer-cert, --peer-key and --peer-ca must be set together", flag)
 		}
 	}
 	if !s.tls() {
@@ -73,18 +73,26 @@ func deriveKey(token, purpose string) []byte {
 	return key
 }
 
-// handshakeFailure is the reason for closing an incoming connection. kind is the metric label, and message is logged
-// and includes a hint.
+// handshakeFailure is the reason for closing an incoming connection.
 type handshakeFailure struct {
-	kind    tracing.PeerRejection
-	message string
+	kind   tracing.PeerRejection // the metric label
+	reason string
+	hint   string // may be empty
 }
 
-func (s *handshakeFailure) Error() string { return s.message }
+func (f *handshakeFailure) Error() string { return f.reason }
 
-func failHandshakef(kind tracing.PeerRejection, format string, args ...any) error {
-	return &handshakeFailure{kind: kind, message: fmt.Sprintf(format, args...)}
+func failHandshakef(kind tracing.PeerRejection, format string, args ...any) *handshakeFailure {
+	return &handshakeFailure{kind: kind, reason: fmt.Sprintf(format, args...)}
 }
+
+func (f *handshakeFailure) withHint(hint string) *handshakeFailure {
+	f.hint = hint
+	return f
+}
+
+// warnFunc logs a warning, rate-limited by key.
+type warnFunc func(key, message string, args ...any)
 
 // authenticator performs the TLS and join token parts of the peer handshake.
 type authenticator struct {
@@ -92,19 +100,19 @@ type authenticator struct {
 	token       []byte       // nil without a join token
 }
 
-func newAuthenticator(s Security, cluster string, warn func(key, text string)) (authenticator, error) {
+func newAuthenticator(s Security, cluster string, warn warnFunc) (authenticator, error) {
 	if err := s.validate(); err != nil {
 		return authenticator{}, err
 	}
-	g := authenticator{}
+	a := authenticator{}
 	if s.Token != "" {
-		g.token = deriveKey(s.Token, peerPurpose)
+		a.token = deriveKey(s.Token, peerPurpose)
 	}
 	if !s.tls() {
-		return g, nil
+		return a, nil
 	}
-	g.credentials = &credentials{files: s.files(), warn: warn}
-	pair, err := g.credentials.load()
+	a.credentials = &credentials{files: s.files(), warn: warn}
+	pair, err := a.credentials.load()
 	if err != nil {
 		return authenticator{}, err
 	}
@@ -113,17 +121,18 @@ func newAuthenticator(s Security, cluster string, warn func(key, text string)) (
 	}
 	if err := pair.verify(pair.chain(), cluster); err != nil {
 		// Not fatal: client traffic works without peers, and the files are reloaded when they change.
-		warn("own certificate", fmt.Sprintf("peers will refuse the certificate of --peer-cert %s, by --peer-ca: %v", s.CertFile, err))
+		warn("own certificate", "peers will reject this sidecar's certificate", "file", s.CertFile, "err", err,
+			"hint", "--peer-cert must be valid and signed by --peer-ca")
 	}
-	return g, nil
+	return a, nil
 }
 
 // clientTLS wraps an outgoing connection in TLS, if TLS is enabled.
-func (g authenticator) clientTLS(ctx context.Context, conn net.Conn, cluster string) (net.Conn, error) {
-	if g.credentials == nil {
+func (a authenticator) clientTLS(ctx context.Context, conn net.Conn, cluster string) (net.Conn, error) {
+	if a.credentials == nil {
 		return conn, nil
 	}
-	tlsConn := tls.Client(conn, g.credentials.config(cluster))
+	tlsConn := tls.Client(conn, a.credentials.config(cluster))
 	if err := tlsConn.HandshakeContext(ctx); err != nil {
 		return nil, fmt.Errorf("TLS: %w", err)
 	}
@@ -131,27 +140,29 @@ func (g authenticator) clientTLS(ctx context.Context, conn net.Conn, cluster str
 }
 
 // serverTLS wraps an incoming connection in TLS, if TLS is enabled.
-func (g authenticator) serverTLS(ctx context.Context, conn net.Conn, cluster string) (net.Conn, error) {
-	if g.credentials == nil {
+func (a authenticator) serverTLS(ctx context.Context, conn net.Conn, cluster string) (net.Conn, error) {
+	if a.credentials == nil {
 		return conn, nil
 	}
-	tlsConn := tls.Server(conn, g.credentials.config(cluster))
+	tlsConn := tls.Server(conn, a.credentials.config(cluster))
 	err := tlsConn.HandshakeContext(ctx)
 	var record tls.RecordHeaderError
 	switch {
 	case err == nil:
 		return tlsConn, nil
 	case errors.As(err, &record):
-		return nil, failHandshakef(tracing.PeerRejectedTLS, "it does not speak TLS: if it is a sidecar, give it --peer-cert, --peer-key and --peer-ca as well")
+		return nil, failHandshakef(tracing.PeerRejectedTLS, "peer does not use TLS").
+			withHint("if it is a sidecar, set --peer-cert, --peer-key and --peer-ca on it")
 	case isDisconnectOrTimeout(err):
-		return nil, failHandshakef(tracing.PeerRejectedSilent, "TLS was not completed: %v", err)
+		return nil, failHandshakef(tracing.PeerRejectedSilent, "TLS handshake was not completed: %v", err)
 	}
-	return nil, failHandshakef(tracing.PeerRejectedTLS, "%v: its --peer-cert must be signed by our --peer-ca, and ours by its, for node.%s", err, cluster)
+	return nil, failHandshakef(tracing.PeerRejectedTLS, "TLS handshake failed: %v", err).
+		withHint("each sidecar's --peer-cert must be signed by the other's --peer-ca and name node." + cluster)
 }
 
 // sendHello sends a hello and returns the body of the response.
-func (g authenticator) sendHello(conn net.Conn, hello []byte) ([]byte, error) {
-	if g.token == nil {
+func (a authenticator) sendHello(conn net.Conn, hello []byte) ([]byte, error) {
+	if a.token == nil {
 		if _, err := conn.Write(hello); err != nil {
 			return nil, err
 		}
@@ -169,7 +180,7 @@ func (g authenticator) sendHello(conn net.Conn, hello []byte) ([]byte, error) {
 	if _, err := io.ReadFull(conn, nonces[32:]); err != nil {
 		return nil, handshakeError(err)
 	}
-	if _, err := conn.Write(append(slices.Clone(hello), g.proof("dial", nonces, hello)...)); err != nil {
+	if _, err := conn.Write(append(slices.Clone(hello), a.proof("dial", nonces, hello)...)); err != nil {
 		return nil, err
 	}
 	whole, err := readFrame(conn)
@@ -180,8 +191,8 @@ func (g authenticator) sendHello(conn net.Conn, hello []byte) ([]byte, error) {
 	if _, err := io.ReadFull(conn, proof); err != nil {
 		return nil, handshakeError(err)
 	}
-	if !hmac.Equal(proof, g.proof("answer", nonces, hello, whole)) {
-		return nil, errors.New("the answering peer does not know the join token")
+	if !hmac.Equal(proof, a.proof("answer", nonces, hello, whole)) {
+		return nil, errors.New("peer does not know the join token")
 	}
 	return whole[2:], nil
 }
@@ -193,25 +204,29 @@ func handshakeError(err error) error {
 	case os.IsTimeout(err):
 		return fmt.Errorf("timed out waiting for the peer's handshake: %w", err)
 	case isDisconnectOrTimeout(err):
-		return fmt.Errorf("the peer closed the connection during the handshake (if it rejected us, its log has the reason): %w", err)
+		return fmt.Errorf("peer closed the connection during the handshake (its log may have the reason): %w", err)
 	}
 	return fmt.Errorf("invalid handshake from the peer: %w", err)
 }
 
+const sameTokenHint = "set the same --join-token on every sidecar in the cluster"
+
 // receiveHello reads a hello, and returns its body and a function that sends the response. The dialer must prove
 // knowledge of the token first, so that an unauthenticated peer gets no MAC to brute-force offline.
-func (g authenticator) receiveHello(conn net.Conn) (body []byte, reply func(answer []byte) error, err error) {
+func (a authenticator) receiveHello(conn net.Conn) (body []byte, reply func(response []byte) error, err error) {
 	magic := make([]byte, 4)
 	if _, err := io.ReadFull(conn, magic); err != nil {
 		return nil, nil, helloReadError(err)
 	}
 	nonces := make([]byte, 64)
 	switch {
-	case string(magic) == helloMagic && g.token == nil:
+	case string(magic) == helloMagic && a.token == nil:
 	case string(magic) == helloMagic:
-		return nil, nil, failHandshakef(tracing.PeerRejectedToken, "a sidecar without a join token: give it the --join-token of this one")
-	case string(magic) == tokenMagic && g.token == nil:
-		return nil, nil, failHandshakef(tracing.PeerRejectedToken, "a sidecar with a join token, while this one has none: give both the same --join-token")
+		return nil, nil, failHandshakef(tracing.PeerRejectedToken, "peer has no join token").
+			withHint(sameTokenHint)
+	case string(magic) == tokenMagic && a.token == nil:
+		return nil, nil, failHandshakef(tracing.PeerRejectedToken, "peer has a join token, but this sidecar has none").
+			withHint(sameTokenHint)
 	case string(magic) == tokenMagic:
 		if _, err := io.ReadFull(conn, nonces[:32]); err != nil {
 			return nil, nil, helloReadError(err)
@@ -224,38 +239,40 @@ func (g authenticator) receiveHello(conn net.Conn) (body []byte, reply func(answ
 			return nil, nil, helloReadError(err)
 		}
 		if string(magic) != helloMagic {
-			return nil, nil, failHandshakef(tracing.PeerRejectedGarbage, "it then sends what no sidecar would")
+			return nil, nil, failHandshakef(tracing.PeerRejectedGarbage, "invalid hello after the nonce exchange")
 		}
 	case magic[0] == 0x16 && magic[1] == 3: // a TLS handshake
-		return nil, nil, failHandshakef(tracing.PeerRejectedTLS, "it speaks TLS: if it is a sidecar, give this one --peer-cert, --peer-key and --peer-ca as well")
+		return nil, nil, failHandshakef(tracing.PeerRejectedTLS, "peer uses TLS, but this sidecar does not").
+			withHint("if it is a sidecar, set --peer-cert, --peer-key and --peer-ca on this one too")
 	default:
-		return nil, nil, failHandshakef(tracing.PeerRejectedGarbage, "it does not speak like a sidecar")
+		return nil, nil, failHandshakef(tracing.PeerRejectedGarbage, "not the peer protocol")
 	}
 	whole, err := readFrame(conn)
 	if err != nil {
 		return nil, nil, helloReadError(err)
 	}
-	if g.token == nil {
-		return whole[2:], func(answer []byte) error { _, err := conn.Write(answer); return err }, nil
+	if a.token == nil {
+		return whole[2:], func(response []byte) error { _, err := conn.Write(response); return err }, nil
 	}
 	hello := append(magic, whole...)
 	proof := make([]byte, sha256.Size)
 	if _, err := io.ReadFull(conn, proof); err != nil {
 		return nil, nil, helloReadError(err)
 	}
-	if !hmac.Equal(proof, g.proof("dial", nonces, hello)) {
-		return nil, nil, failHandshakef(tracing.PeerRejectedToken, "it does not know the join token: if it is a sidecar of this cluster, give it the same --join-token")
+	if !hmac.Equal(proof, a.proof("dial", nonces, hello)) {
+		return nil, nil, failHandshakef(tracing.PeerRejectedToken, "peer has a different join token").
+			withHint(sameTokenHint)
 	}
-	return whole[2:], func(answer []byte) error {
-		_, err := conn.Write(append(slices.Clone(answer), g.proof("answer", nonces, hello, answer)...))
+	return whole[2:], func(response []byte) error {
+		_, err := conn.Write(append(slices.Clone(response), a.proof("answer", nonces, hello, response)...))
 		return err
 	}, nil
 }
 
 // proof returns the HMAC of role and parts under the token. The parts include fresh nonces, which prevents replay.
 // Every part except the last must be length-prefixed or of fixed size.
-func (g authenticator) proof(role string, parts ...[]byte) []byte {
-	mac := hmac.New(sha256.New, g.token)
+func (a authenticator) proof(role string, parts ...[]byte) []byte {
+	mac := hmac.New(sha256.New, a.token)
 	mac.Write(append([]byte(role), 0))
 	for _, part := range parts {
 		mac.Write(part)
@@ -266,18 +283,18 @@ func (g authenticator) proof(role string, parts ...[]byte) []byte {
 // helloReadError converts an error from reading a hello into a handshakeFailure.
 func helloReadError(err error) error {
 	if os.IsTimeout(err) {
-		return failHandshakef(tracing.PeerRejectedSilent, "it sent no complete hello within %v: %v", helloTimeout, err)
+		return failHandshakef(tracing.PeerRejectedSilent, "handshake timed out after %v: %v", helloTimeout, err)
 	}
 	if isDisconnectOrTimeout(err) {
-		return failHandshakef(tracing.PeerRejectedSilent, "it closed the connection before its hello was complete: %v", err)
+		return failHandshakef(tracing.PeerRejectedSilent, "connection closed during the handshake: %v", err)
 	}
-	return failHandshakef(tracing.PeerRejectedGarbage, "it does not speak like a sidecar: %v", err)
+	return failHandshakef(tracing.PeerRejectedGarbage, "not the peer protocol: %v", err)
 }
 
 // credentials holds the node's certificate and trusted CAs, and reloads them when their files change.
 type credentials struct {
 	files [3]string
-	warn  func(key, text string)
+	warn  warnFunc
 
 	mu    sync.Mutex
 	infos [3]os.FileInfo // of the files last loaded
@@ -305,7 +322,7 @@ func (p *keyPair) chain() []*x509.Certificate {
 func (c *credentials) config(cluster string) *tls.Config {
 	pair, err := c.load()
 	if err != nil {
-		c.warn("certificate files", fmt.Sprintf("keeping the previous certificate: %v", err))
+		c.warn("certificate files", "cannot reload the peer certificate; keeping the previous one", "err", err)
 	}
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
@@ -359,7 +376,7 @@ func loadCredentials(files [3]string) (*keyPair, error) {
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(content[2]) {
-		return nil, fmt.Errorf("--peer-ca %s: holds no certificate in PEM form", files[2])
+		return nil, fmt.Errorf("--peer-ca %s: no PEM certificate found", files[2])
 	}
 	return &keyPair{cert: &cert, roots: roots}, nil
 }
@@ -384,7 +401,7 @@ func (p *keyPair) verify(chain []*x509.Certificate, cluster string) error {
 func (p *keyPair) checkName(leaf *x509.Certificate, cluster string) error {
 	want := "node." + cluster
 	if !slices.ContainsFunc(leaf.DNSNames, func(name string) bool { return strings.EqualFold(name, want) }) {
-		return fmt.Errorf("the certificate is not for the DNS name %s", want)
+		return fmt.Errorf("certificate does not have the DNS name %s", want)
 	}
 	return nil
 }

@@ -93,8 +93,8 @@ func secured(s Security) func(*Config, *Identity) {
 	return func(c *Config, _ *Identity) { c.Security = s }
 }
 
-// meet dials b from a and sends something both ways.
-func meet(t *testing.T, a, b *testPeer) {
+// connect dials b from a and sends something both ways.
+func connect(t *testing.T, a, b *testPeer) {
 	t.Helper()
 	conn, who, err := a.Dial(context.Background(), b.id.Node, KindForward)
 	if err != nil {
@@ -104,11 +104,11 @@ func meet(t *testing.T, a, b *testPeer) {
 	if who != b.id {
 		t.Errorf("reached %+v", who)
 	}
-	taken := b.take()
-	if taken.from != a.id {
-		t.Errorf("dialled by %+v", taken.from)
+	accepted := b.nextConn()
+	if accepted.from != a.id {
+		t.Errorf("dialled by %+v", accepted.from)
 	}
-	exchange(t, conn, taken.conn)
+	exchange(t, conn, accepted.conn)
 }
 
 func TestPeersWithCertificatesConnect(t *testing.T) {
@@ -116,14 +116,14 @@ func TestPeersWithCertificatesConnect(t *testing.T) {
 	a := openTestPeer(t, d, secured(ca.issue(t.TempDir(), nil, "node.orders")))
 	withToken := ca.issue(t.TempDir(), nil, "other.example", "NODE.Orders") // DNS names are case-insensitive
 	b := openTestPeer(t, d, secured(withToken))
-	meet(t, a, b)
-	meet(t, b, a)
+	connect(t, a, b)
+	connect(t, b, a)
 	if a.IsDown(b.id.Node) {
-		t.Error("it refuses")
+		t.Error("a running node is reported as down")
 	}
 	_ = b.Close()
 	if !a.IsDown(b.id.Node) {
-		t.Error("it is gone")
+		t.Error("a stopped node is not reported as down")
 	}
 	if a.log.String() != "" || b.log.String() != "" {
 		t.Errorf("log: %s%s", a.log, b.log)
@@ -147,21 +147,21 @@ func TestWithoutTheRightCertificateNothingIsExchanged(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			d := &peertest.Directory{}
-			odd := openTestPeer(t, d, func(c *Config, id *Identity) { c.Security, id.Cluster = test.security, test.cluster })
+			outsider := openTestPeer(t, d, func(c *Config, id *Identity) { c.Security, id.Cluster = test.security, test.cluster })
 			p := openTestPeer(t, d, secured(ca.issue(t.TempDir(), nil, "node.orders")))
-			if _, _, err := odd.Dial(context.Background(), p.id.Node, KindForward); err == nil || strings.Contains(err.Error(), "orders") {
-				t.Errorf("dialling it: %v", err)
+			if _, _, err := outsider.Dial(context.Background(), p.id.Node, KindForward); err == nil || strings.Contains(err.Error(), "orders") {
+				t.Errorf("dial from the invalid peer: %v", err)
 			}
 			waitFor(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedTLS) == 1 })
 			waitFor(t, "logged", func() bool { return strings.Contains(p.log.String(), "--peer-cert") })
-			if _, _, err := p.Dial(context.Background(), odd.id.Node, KindForward); err == nil {
-				t.Error("dialled from it")
+			if _, _, err := p.Dial(context.Background(), outsider.id.Node, KindForward); err == nil {
+				t.Error("connected to the invalid peer")
 			}
-			if len(p.taken)+len(odd.taken) != 0 {
-				t.Error("a connection was taken")
+			if len(p.accepted)+len(outsider.accepted) != 0 {
+				t.Error("a connection was accepted")
 			}
-			if test.name == "expired" && !strings.Contains(odd.log.String(), "peers will refuse the certificate") {
-				t.Errorf("it was not told:\n%s", odd.log)
+			if test.name == "expired" && !strings.Contains(outsider.log.String(), "peers will reject this sidecar's certificate") {
+				t.Errorf("no warning:\n%s", outsider.log)
 			}
 		})
 	}
@@ -196,25 +196,25 @@ func TestUnauthenticatedTLSClientGetsNoData(t *testing.T) {
 		}
 		waitFor(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedTLS) == int64(i+1) })
 	}
-	if got := talk(t, p, []byte("OSP1\x00\x02\x01\x01")); len(got) > 16 { // at most an alert
+	if got := sendRaw(t, p, []byte("OSP1\x00\x02\x01\x01")); len(got) > 16 { // at most an alert
 		t.Errorf("got %q", got)
 	}
 }
 
-// Certificates may be short-lived. New files take effect on the next connection, and half-written ones are ignored.
+// Certificates may be short-lived. New files nextConn effect on the next connection, and half-written ones are ignored.
 func TestCertificatesAreReloaded(t *testing.T) {
 	old, dirs, d := newAuthority(t), [2]string{t.TempDir(), t.TempDir()}, &peertest.Directory{}
 	a := openTestPeer(t, d, secured(old.issue(dirs[0], nil, "node.orders")))
 	b := openTestPeer(t, d, secured(old.issue(dirs[1], nil, "node.orders")))
-	meet(t, a, b)
+	connect(t, a, b)
 	next := newAuthority(t)
 	next.issue(dirs[0], nil, "node.orders")
 	if _, _, err := a.Dial(context.Background(), b.id.Node, KindForward); err == nil {
-		t.Error("one with new files only and one with old files only get on")
+		t.Error("peers with different CAs connected")
 	}
 	files := next.issue(dirs[1], nil, "node.orders")
-	meet(t, a, b)
-	meet(t, b, a)
+	connect(t, a, b)
+	connect(t, b, a)
 	whole, err := os.ReadFile(files.CertFile)
 	if err != nil {
 		t.Fatal(err)
@@ -223,17 +223,17 @@ func TestCertificatesAreReloaded(t *testing.T) {
 		if err := os.WriteFile(files.CertFile, broken, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		meet(t, a, b)
+		connect(t, a, b)
 	}
 	if err := os.Remove(files.CertFile); err != nil {
 		t.Fatal(err)
 	}
-	meet(t, a, b)
-	if n := strings.Count(b.log.String(), "keeping the previous certificate"); n != 1 {
-		t.Errorf("told %d times:\n%s", n, b.log)
+	connect(t, a, b)
+	if n := strings.Count(b.log.String(), "cannot reload the peer certificate"); n != 1 {
+		t.Errorf("logged %d times:\n%s", n, b.log)
 	}
 	next.issue(dirs[1], nil, "node.orders")
-	meet(t, a, b)
+	connect(t, a, b)
 }
 
 func TestSecurityErrorsNameFlags(t *testing.T) {
@@ -243,7 +243,7 @@ func TestSecurityErrorsNameFlags(t *testing.T) {
 	if err := os.WriteFile(noise, []byte("noise"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	stranger := ca.issue(t.TempDir(), nil, "node.orders")
+	other := ca.issue(t.TempDir(), nil, "node.orders")
 	for _, test := range []struct {
 		s    Security
 		want string // "" for no error
@@ -256,7 +256,7 @@ func TestSecurityErrorsNameFlags(t *testing.T) {
 		{Security{CAFile: good.CAFile}, "--peer-cert is missing"},
 		{Security{CertFile: good.CertFile, CAFile: good.CAFile}, "--peer-key is missing"},
 		{Security{CertFile: "/nowhere/cert", KeyFile: good.KeyFile, CAFile: good.CAFile}, "--peer-cert: open /nowhere/cert"},
-		{Security{CertFile: good.CertFile, KeyFile: stranger.KeyFile, CAFile: good.CAFile}, "--peer-key"},
+		{Security{CertFile: good.CertFile, KeyFile: other.KeyFile, CAFile: good.CAFile}, "--peer-key"},
 		{Security{CertFile: noise, KeyFile: good.KeyFile, CAFile: good.CAFile}, "--peer-cert"},
 		{Security{CertFile: good.CertFile, KeyFile: good.KeyFile, CAFile: noise}, "--peer-ca"},
 	} {
@@ -285,23 +285,23 @@ func TestGossipKeyIsDerivedFromJoinToken(t *testing.T) {
 func TestPeersWithSameJoinTokenConnect(t *testing.T) {
 	ca, d := newAuthority(t), &peertest.Directory{}
 	a, b := openTestPeer(t, d, secured(Security{Token: "correct horse"})), openTestPeer(t, d, secured(Security{Token: "correct horse"}))
-	meet(t, a, b)
-	meet(t, b, a)
+	connect(t, a, b)
+	connect(t, b, a)
 	if a.IsDown(b.id.Node) {
-		t.Error("it refuses")
+		t.Error("a running node is reported as down")
 	}
 	both := ca.issue(t.TempDir(), nil, "node.orders")
 	both.Token = "correct horse"
 	c, e := openTestPeer(t, d, secured(both)), openTestPeer(t, d, secured(both))
-	meet(t, c, e)
+	connect(t, c, e)
 	// An authenticated peer gets the reason for its rejection.
-	odd := openTestPeer(t, d, func(c *Config, id *Identity) { c.Security, id.Cluster = a.config.Security, "payments" })
-	_, _, err := odd.Dial(context.Background(), b.id.Node, KindForward)
+	outsider := openTestPeer(t, d, func(c *Config, id *Identity) { c.Security, id.Cluster = a.config.Security, "payments" })
+	_, _, err := outsider.Dial(context.Background(), b.id.Node, KindForward)
 	var refused *rejectedError
 	if !errors.As(err, &refused) || refused.code != codeOtherCluster {
 		t.Errorf("%v", err)
 	}
-	b.refusedFor(tracing.PeerRejectedCluster, "payments")
+	b.rejectedFor(tracing.PeerRejectedCluster, "payments")
 }
 
 // A peer without the token learns nothing: no version, name or error.
@@ -309,16 +309,16 @@ func TestWithoutTheJoinTokenNothingIsExchanged(t *testing.T) {
 	for name, token := range map[string]string{"another token": "correct horsf", "no token": ""} {
 		t.Run(name, func(t *testing.T) {
 			d := &peertest.Directory{}
-			odd, p := openTestPeer(t, d, secured(Security{Token: token})), openTestPeer(t, d, secured(Security{Token: "correct horse"}))
-			for _, pair := range [][2]*testPeer{{odd, p}, {p, odd}} {
+			outsider, p := openTestPeer(t, d, secured(Security{Token: token})), openTestPeer(t, d, secured(Security{Token: "correct horse"}))
+			for _, pair := range [][2]*testPeer{{outsider, p}, {p, outsider}} {
 				_, _, err := pair[0].Dial(context.Background(), pair[1].id.Node, KindForward)
 				if err == nil || strings.Contains(err.Error(), "orders") {
 					t.Errorf("%v", err)
 				}
-				pair[1].refusedFor(tracing.PeerRejectedToken, "--join-token", "127.0.0.1")
+				pair[1].rejectedFor(tracing.PeerRejectedToken, "--join-token", "127.0.0.1")
 			}
-			if len(p.taken)+len(odd.taken) != 0 {
-				t.Error("a connection was taken")
+			if len(p.accepted)+len(outsider.accepted) != 0 {
+				t.Error("a connection was accepted")
 			}
 		})
 	}
@@ -328,17 +328,17 @@ func TestWithoutTheJoinTokenNothingIsExchanged(t *testing.T) {
 		t.Fatal(err)
 	}
 	opening := append([]byte(tokenMagic), make([]byte, 32)...)
-	for say, bytes := range map[string]int{
+	for request, bytes := range map[string]int{
 		string(h): 0, "GET / HTTP/1.1\r\n\r\n": 0,
 		string(opening) + string(h) + strings.Repeat("p", 32):       32, // it receives only the nonce
 		string(opening) + string(opening) + strings.Repeat("p", 99): 32,
 	} {
-		if got := talk(t, p, []byte(say)); len(got) != bytes {
-			t.Errorf("%q got %q", say, got)
+		if got := sendRaw(t, p, []byte(request)); len(got) != bytes {
+			t.Errorf("%q got %q", request, got)
 		}
 	}
-	if len(p.taken) != 0 {
-		t.Error("a connection was taken")
+	if len(p.accepted) != 0 {
+		t.Error("a connection was accepted")
 	}
 }
 
@@ -387,20 +387,20 @@ func TestHelloResponseMustProveJoinToken(t *testing.T) {
 // recorder records the bytes written to a connection.
 type recorder struct {
 	net.Conn
-	said *bytes.Buffer
+	written *bytes.Buffer
 }
 
-func (r recorder) Write(b []byte) (int, error) { r.said.Write(b); return r.Conn.Write(b) }
+func (r recorder) Write(b []byte) (int, error) { r.written.Write(b); return r.Conn.Write(b) }
 
 // A recorded handshake cannot be replayed.
 func TestAJoinTokenCannotBeReplayed(t *testing.T) {
-	d, said := &peertest.Directory{}, new(bytes.Buffer)
+	d, written := &peertest.Directory{}, new(bytes.Buffer)
 	p := openTestPeer(t, d, secured(Security{Token: "correct horse"}))
 	a := openTestPeer(t, d, func(c *Config, _ *Identity) {
 		c.Security = p.config.Security
 		c.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-			return recorder{conn, said}, err
+			return recorder{conn, written}, err
 		}
 	})
 	conn, _, err := a.Dial(context.Background(), p.id.Node, KindForward)
@@ -408,11 +408,11 @@ func TestAJoinTokenCannotBeReplayed(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = conn.Close()
-	_ = p.take().conn.Close()
-	if got := talk(t, p, said.Bytes()); len(got) != 32 {
+	_ = p.nextConn().conn.Close()
+	if got := sendRaw(t, p, written.Bytes()); len(got) != 32 {
 		t.Errorf("%d bytes", len(got))
 	}
-	p.refusedFor(tracing.PeerRejectedToken)
+	p.rejectedFor(tracing.PeerRejectedToken)
 }
 
 // Without authentication, only loopback peers are accepted.
@@ -433,13 +433,13 @@ func TestWithoutSecurityOnlyLoopbackPeersAreAccepted(t *testing.T) {
 				}
 			}
 			if open {
-				_, _ = a.take().conn.Close(), b.take().conn.Close()
+				_, _ = a.nextConn().conn.Close(), b.nextConn().conn.Close()
 				return
 			}
-			a.refusedFor(tracing.PeerRejectedAddress, "192.0.2.1", "--join-token", "--peer-cert", "--insecure-peers")
+			a.rejectedFor(tracing.PeerRejectedAddress, "192.0.2.1", "--join-token", "--peer-cert", "--insecure-peers")
 			synctest.Wait()
 			if b.metrics.PeerRejections(tracing.PeerRejectedAddress) != 0 { // it was never contacted
-				t.Error("the other side was spoken to")
+				t.Error("the remote peer was dialed")
 			}
 			if !strings.Contains(b.log.String(), "--insecure-peers") {
 				t.Errorf("log:\n%s", b.log)
@@ -460,7 +460,7 @@ func TestProbeOfClosedPortNeedsNoHandshake(t *testing.T) {
 	d.Set(node, listener.Addr().String())
 	_ = listener.Close()
 	if !p.IsDown(node) {
-		t.Error("it does not")
+		t.Error("a closed port is not reported as down")
 	}
 	if _, _, err := p.Dial(context.Background(), node, KindRaft); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("%v", err)

@@ -67,7 +67,7 @@ type rejectedError struct {
 	message string
 }
 
-func (r *rejectedError) Error() string { return "refused: " + r.message }
+func (r *rejectedError) Error() string { return "rejected by peer: " + r.message }
 
 // hello is the first message from the dialer.
 type hello struct {
@@ -86,12 +86,12 @@ type helloResponse struct {
 	node      uuid.UUID
 }
 
-var errMalformedHello = errors.New("not a hello")
+var errMalformedHello = errors.New("malformed hello")
 
 func (h hello) encode() ([]byte, error) {
 	node, err := uuid.Parse(h.from.Node)
 	if err != nil {
-		return nil, fmt.Errorf("own node id %q: %w", h.from.Node, err)
+		return nil, fmt.Errorf("invalid node ID %q: %w", h.from.Node, err)
 	}
 	b := append([]byte(helloMagic), 0, 0, h.version, byte(h.kind))
 	b = appendString(b, h.from.Cluster)
@@ -158,7 +158,7 @@ func cutString(b []byte) (s string, rest []byte, ok bool) {
 func putLength(b []byte, at int) ([]byte, error) {
 	n := len(b) - at - 2
 	if n > maxHelloSize {
-		return nil, fmt.Errorf("a hello of %d bytes, more than %d", n, maxHelloSize)
+		return nil, fmt.Errorf("hello has %d bytes, over the limit of %d", n, maxHelloSize)
 	}
 	binary.BigEndian.PutUint16(b[at:], uint16(n))
 	return b, nil
@@ -186,13 +186,15 @@ func readFrame(r io.Reader) (whole []byte, err error) {
 func (h hello) check(own Identity) (helloCode, string) {
 	switch {
 	case h.from.Cluster != own.Cluster:
-		return codeOtherCluster, "this is another cluster: compare --cluster and the --join addresses on both sides"
+		return codeOtherCluster, "cluster names differ; compare --cluster and --join on both sidecars"
 	case h.version < helloVersion:
-		return codeVersion, fmt.Sprintf("peer protocol %d is not supported, only %d: upgrade the older sidecar", h.version, helloVersion)
+		return codeVersion, fmt.Sprintf("peer protocol version %d is not supported (need %d); upgrade the older sidecar",
+			h.version, helloVersion)
 	case h.from.ClusterID != own.ClusterID && h.from.ClusterID != [16]byte{} && own.ClusterID != [16]byte{}:
-		return codeOtherClusterID, "this cluster has the same name but was founded separately. Stop the sidecars of one, empty their data directories and let them join the other"
+		return codeOtherClusterID, "two clusters with the same name were bootstrapped separately; " +
+			"stop the sidecars of one, empty their data directories and let them join the other"
 	case h.to != uuid.Nil && h.to.String() != own.Node:
-		return codeOtherNode, "another node lives here"
+		return codeOtherNode, "a different node now has this address"
 	}
 	return codeAccepted, ""
 }

@@ -72,12 +72,18 @@ type Port struct {
 }
 
 // ErrUnknownNode is returned by Dial if Config.Resolve does not know the node.
-var ErrUnknownNode = errors.New("the node's address is unknown")
+var ErrUnknownNode = errors.New("node address is unknown")
 
 var (
-	errOtherNode  = errors.New("another node is there now")
-	errPortClosed = errors.New("the peer port is closed")
-	errUnsecured  = errors.New("it is not on this machine, and nothing secures the peer port: give all sidecars --peer-cert, --peer-key and --peer-ca, or the same --join-token, or else --insecure-peers")
+	errOtherNode  = errors.New("a different node now has this address")
+	errPortClosed = errors.New("peer port is closed")
+	errUnsecured  = errors.New(unsecuredReason + "; " + unsecuredHint)
+)
+
+const (
+	unsecuredReason = "peer is not on loopback, and peer authentication is not configured"
+	unsecuredHint   = "on every sidecar, set --join-token, or --peer-cert, --peer-key and --peer-ca, or --insecure-peers"
+	floodHint       = "check whether something is repeatedly connecting to the peer port"
 )
 
 // Open binds the port and starts accepting connections.
@@ -165,7 +171,7 @@ func (p *Port) accept() {
 				return
 			}
 			// Usually too many open files. Keep retrying until that passes.
-			p.warn("accept", fmt.Sprintf("the peer port takes no connections: %v", err))
+			p.warn("accept", "peer port cannot accept connections", "err", err)
 			select {
 			case <-time.After(50 * time.Millisecond):
 			case <-p.ctx.Done():
@@ -238,7 +244,8 @@ func (p *Port) track(conn net.Conn) (*incomingConn, error) {
 		return nil, errPortClosed
 	}
 	if len(p.live) >= maxPeerConnections {
-		return nil, failHandshakef(tracing.PeerRejectedConnections, "there are already %d peer connections: is something opening them over and over?", maxPeerConnections)
+		return nil, failHandshakef(tracing.PeerRejectedConnections, "limit of %d connections reached", maxPeerConnections).
+			withHint(floodHint)
 	}
 	tracked := &incomingConn{Conn: conn, port: p, raw: conn, since: time.Now(), closed: make(chan struct{})}
 	p.live[tracked] = struct{}{}
@@ -284,7 +291,8 @@ func Closed(conn net.Conn) <-chan struct{} {
 func (p *Port) serveConn(conn *incomingConn) {
 	from, handler, err := p.serverHandshake(conn)
 	if !p.releaseSlot(conn) {
-		err = failHandshakef(tracing.PeerRejectedSilent, "it sent no complete hello within %v while others waited: is something opening connections over and over?", handshakeEvictAfter)
+		err = failHandshakef(tracing.PeerRejectedSilent, "handshake took over %v while other connections were waiting",
+			handshakeEvictAfter).withHint(floodHint)
 	}
 	if err != nil || handler == nil {
 		_ = conn.Close()
@@ -301,7 +309,7 @@ func (p *Port) serveConn(conn *incomingConn) {
 // serverHandshake authenticates an incoming connection and responds to its hello. The handler is nil for a probe.
 func (p *Port) serverHandshake(conn *incomingConn) (from Identity, handler Handler, err error) {
 	if p.config.Security.loopbackOnly() && !isLoopback(conn.RemoteAddr()) {
-		return from, nil, failHandshakef(tracing.PeerRejectedAddress, "%v", errUnsecured)
+		return from, nil, failHandshakef(tracing.PeerRejectedAddress, unsecuredReason).withHint(unsecuredHint)
 	}
 	setSocketOptions(conn.raw)
 	ctx, cancel := context.WithTimeout(p.ctx, helloTimeout)
@@ -319,7 +327,7 @@ func (p *Port) serverHandshake(conn *incomingConn) (from Identity, handler Handl
 	}
 	h, err := decodeHello(body)
 	if err != nil {
-		return from, nil, failHandshakef(tracing.PeerRejectedGarbage, "its hello cannot be read")
+		return from, nil, failHandshakef(tracing.PeerRejectedGarbage, "malformed hello")
 	}
 	handler, refused := p.selectHandler(h, own)
 	if err := respondToHello(own, refused, reply); err != nil {
@@ -329,7 +337,7 @@ func (p *Port) serverHandshake(conn *incomingConn) (from Identity, handler Handl
 		return from, nil, failHandshakef(refused.kind, "node %s of cluster %q: %s", h.from.Node, h.from.Cluster, refused.message)
 	}
 	if !stop() {
-		return from, nil, failHandshakef(tracing.PeerRejectedSilent, "its hello came too late")
+		return from, nil, failHandshakef(tracing.PeerRejectedSilent, "handshake timed out")
 	}
 	return h.from, handler, nil
 }
@@ -361,7 +369,7 @@ func (p *Port) selectHandler(h hello, own Identity) (Handler, *rejection) {
 	handler := p.handlers[h.kind]
 	p.mu.Unlock()
 	if handler == nil {
-		return nil, &rejection{rejectedError{codeNoHandler, fmt.Sprintf("nothing here takes connections for %v", h.kind)}, tracing.PeerRejectedKind}
+		return nil, &rejection{rejectedError{codeNoHandler, fmt.Sprintf("this sidecar does not accept connections for %v", h.kind)}, tracing.PeerRejectedKind}
 	}
 	return handler, nil
 }
@@ -394,11 +402,17 @@ func (p *Port) reportRejected(conn net.Conn, err error) {
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
 	}
-	p.warn(fmt.Sprint(why.kind, " ", host), fmt.Sprintf("closed a connection from %v to the peer port: %s", conn.RemoteAddr(), why.message))
+	fields := []any{"addr", conn.RemoteAddr().String(), "reason", why.reason}
+	if why.hint != "" {
+		fields = append(fields, "hint", why.hint)
+	}
+	p.warn(fmt.Sprint(why.kind, " ", host), "peer port rejected a connection", fields...)
 }
 
 // warn logs a warning, rate-limited by key.
-func (p *Port) warn(key, text string) { p.warnings.WarnLimited(key, 1, text) }
+func (p *Port) warn(key, message string, args ...any) {
+	p.warnings.WarnLimited(key, 1, message, args...)
+}
 
 // Dial opens a connection of the given kind to node and returns the peer's identity, including its cluster ID.
 func (p *Port) Dial(ctx context.Context, node string, kind Kind) (net.Conn, Identity, error) {
@@ -406,7 +420,7 @@ func (p *Port) Dial(ctx context.Context, node string, kind Kind) (net.Conn, Iden
 	conn, who, err := p.resolveAndConnect(ctx, node, kind)
 	if err != nil {
 		p.config.Metrics.Add(tracing.PeerDialsFailed, 1)
-		return nil, Identity{}, fmt.Errorf("dialling node %s for %v: %w", node, kind, err)
+		return nil, Identity{}, fmt.Errorf("dial node %s for %v: %w", node, kind, err)
 	}
 	return conn, who, nil
 }
@@ -414,7 +428,7 @@ func (p *Port) Dial(ctx context.Context, node string, kind Kind) (net.Conn, Iden
 func (p *Port) resolveAndConnect(ctx context.Context, node string, kind Kind) (net.Conn, Identity, error) {
 	to, err := uuid.Parse(node)
 	if err != nil {
-		return nil, Identity{}, fmt.Errorf("a node id is a UUID: %w", err)
+		return nil, Identity{}, fmt.Errorf("invalid node ID: %w", err)
 	}
 	addr, known := p.config.Resolve(node)
 	if !known {
@@ -458,7 +472,7 @@ func (p *Port) reportDialError(addr string, err error) {
 	if isDisconnectOrTimeout(err) || errors.Is(err, errOtherNode) || errors.As(err, &refused) && refused.code == codeNoHandler {
 		return
 	}
-	p.warn("dialled "+addr, fmt.Sprintf("no connection with the sidecar at %s: %v", addr, err))
+	p.warn("dial "+addr, "cannot connect to peer", "addr", addr, "err", err)
 }
 
 // clientHandshake authenticates an outgoing connection and exchanges the hello.
@@ -490,7 +504,7 @@ func (p *Port) clientHandshake(ctx context.Context, raw net.Conn, to uuid.UUID, 
 	case a.code != codeAccepted:
 		return nil, Identity{}, &rejectedError{a.code, printable(a.message)}
 	case a.version != helloVersion:
-		return nil, Identity{}, &rejectedError{codeVersion, fmt.Sprintf("it answers in peer protocol %d", a.version)}
+		return nil, Identity{}, &rejectedError{codeVersion, fmt.Sprintf("unsupported peer protocol version %d", a.version)}
 	}
 	return conn, Identity{Cluster: own.Cluster, ClusterID: a.clusterID, Node: a.node.String()}, nil
 }

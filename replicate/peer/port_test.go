@@ -22,14 +22,14 @@ import (
 // testPeer is a peer port that records its connections, logs and metrics.
 type testPeer struct {
 	*Port
-	t       *testing.T
-	id      Identity
-	metrics *tracing.Metrics
-	log     *peertest.Log
-	taken   chan takenConn
+	t        *testing.T
+	id       Identity
+	metrics  *tracing.Metrics
+	log      *peertest.Log
+	accepted chan acceptedConn
 }
 
-type takenConn struct {
+type acceptedConn struct {
 	conn net.Conn
 	from Identity
 }
@@ -39,11 +39,11 @@ var clusterA, clusterB = uuid.MustParse("aaaaaaaa-0000-4000-8000-000000000000"),
 // openTestPeer opens a peer port in the cluster "orders" that accepts forwarding connections.
 func openTestPeer(t *testing.T, d *peertest.Directory, change func(*Config, *Identity)) *testPeer {
 	t.Helper()
-	p := &testPeer{t: t, metrics: new(tracing.Metrics), log: new(peertest.Log), taken: make(chan takenConn, 16)}
+	p := &testPeer{t: t, metrics: new(tracing.Metrics), log: new(peertest.Log), accepted: make(chan acceptedConn, 16)}
 	p.id = Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
 	c := Config{Bind: "127.0.0.1:0", Resolve: d.Resolve, Metrics: p.metrics, Logger: slog.New(slog.NewTextHandler(p.log, nil))}
 	c.Handlers = map[Kind]Handler{
-		KindForward: func(conn net.Conn, from Identity) { p.taken <- takenConn{conn, from} },
+		KindForward: func(conn net.Conn, from Identity) { p.accepted <- acceptedConn{conn, from} },
 	}
 	c.Identity = func() Identity { return p.id }
 	if change != nil {
@@ -58,16 +58,16 @@ func openTestPeer(t *testing.T, d *peertest.Directory, change func(*Config, *Ide
 	return p
 }
 
-// take waits for the next accepted connection.
-func (p *testPeer) take() takenConn {
+// nextConn waits for the next accepted connection.
+func (p *testPeer) nextConn() acceptedConn {
 	p.t.Helper()
 	select {
-	case c := <-p.taken:
+	case c := <-p.accepted:
 		p.t.Cleanup(func() { _ = c.conn.Close() })
 		return c
 	case <-time.After(time.Minute):
-		p.t.Fatal("no connection came")
-		return takenConn{}
+		p.t.Fatal("no connection was accepted")
+		return acceptedConn{}
 	}
 }
 
@@ -76,13 +76,13 @@ func waitFor(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatal("never: " + what)
+			t.Fatal("timed out waiting for: " + what)
 		}
 	}
 }
 
-// refusedFor waits until a connection has been rejected for that reason only, with a log message containing words.
-func (p *testPeer) refusedFor(why tracing.PeerRejection, words ...string) {
+// rejectedFor waits until a connection has been rejected for that reason only, with a log message containing words.
+func (p *testPeer) rejectedFor(why tracing.PeerRejection, words ...string) {
 	p.t.Helper()
 	waitFor(p.t, fmt.Sprintf("refused for reason %d", why), func() bool { return p.metrics.PeerRejections(why) == 1 })
 	for other := range tracing.PeerRejection(20) {
@@ -122,16 +122,16 @@ func TestPeersConnect(t *testing.T) {
 	if who != b.id {
 		t.Errorf("reached %+v, not %+v", who, b.id)
 	}
-	taken := b.take()
-	if taken.from != a.id {
-		t.Errorf("dialled by %+v, not %+v", taken.from, a.id)
+	accepted := b.nextConn()
+	if accepted.from != a.id {
+		t.Errorf("dialled by %+v, not %+v", accepted.from, a.id)
 	}
-	exchange(t, conn, taken.conn)
+	exchange(t, conn, accepted.conn)
 	if n := b.metrics.Value(tracing.PeerConnections); n != 1 {
 		t.Errorf("%d connections open", n)
 	}
-	_ = taken.conn.Close()
-	_ = taken.conn.Close()
+	_ = accepted.conn.Close()
+	_ = accepted.conn.Close()
 	if n := b.metrics.Value(tracing.PeerConnections); n != 0 {
 		t.Errorf("%d connections open after the close", n)
 	}
@@ -151,9 +151,9 @@ func TestJoiningPeerLearnsClusterID(t *testing.T) {
 	}
 	defer conn.Close()
 	if who.ClusterID != clusterA {
-		t.Errorf("learnt %x", who.ClusterID)
+		t.Errorf("got cluster ID %x", who.ClusterID)
 	}
-	if from := member.take().from; from.ClusterID != uuid.Nil {
+	if from := member.nextConn().from; from.ClusterID != uuid.Nil {
 		t.Errorf("the joiner came with %x", from.ClusterID)
 	}
 	back, who, err := member.Dial(context.Background(), joiner.id.Node, KindForward)
@@ -161,7 +161,7 @@ func TestJoiningPeerLearnsClusterID(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer back.Close()
-	if from := joiner.take().from; from.ClusterID != clusterA || who.ClusterID != uuid.Nil {
+	if from := joiner.nextConn().from; from.ClusterID != clusterA || who.ClusterID != uuid.Nil {
 		t.Errorf("from %x to %x", from.ClusterID, who.ClusterID)
 	}
 }
@@ -176,8 +176,8 @@ func TestRejectedPeerGetsReason(t *testing.T) {
 		words  string
 	}{
 		{"another cluster", func(_ *Config, id *Identity) { id.Cluster = "payments" }, KindForward, codeOtherCluster, tracing.PeerRejectedCluster, "compare --cluster"},
-		{"founded apart", func(_ *Config, id *Identity) { id.ClusterID = clusterB }, KindForward, codeOtherClusterID, tracing.PeerRejectedClusterID, "was founded separately"},
-		{"a kind nobody takes", nil, Kind(77), codeNoHandler, tracing.PeerRejectedKind, "kind 77"},
+		{"bootstrapped separately", func(_ *Config, id *Identity) { id.ClusterID = clusterB }, KindForward, codeOtherClusterID, tracing.PeerRejectedClusterID, "were bootstrapped separately"},
+		{"no handler for the kind", nil, Kind(77), codeNoHandler, tracing.PeerRejectedKind, "kind 77"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			d := &peertest.Directory{}
@@ -192,7 +192,7 @@ func TestRejectedPeerGetsReason(t *testing.T) {
 					t.Errorf("%q names the cluster", refused.message)
 				}
 				if b.metrics.PeerRejections(test.why) == 0 {
-					b.refusedFor(test.why, test.words, a.id.Node, a.id.Cluster, "127.0.0.1")
+					b.rejectedFor(test.why, test.words, a.id.Node, a.id.Cluster, "127.0.0.1")
 				}
 			}
 			waitFor(t, "counted again", func() bool { return b.metrics.PeerRejections(test.why) == 2 })
@@ -201,7 +201,7 @@ func TestRejectedPeerGetsReason(t *testing.T) {
 				t.Errorf("%d lines:\n%s", n, b.log)
 			}
 			if a.metrics.Value(tracing.PeerDialsFailed) != 2 || b.metrics.Value(tracing.PeerConnections) != 0 {
-				t.Error("miscounted")
+				t.Error("wrong metrics")
 			}
 		})
 	}
@@ -216,14 +216,14 @@ func TestDialDetectsDifferentNodeAtAddress(t *testing.T) {
 	if _, _, err := a.Dial(context.Background(), old, KindForward); !errors.Is(err, errOtherNode) {
 		t.Errorf("%v", err)
 	}
-	b.refusedFor(tracing.PeerRejectedNode)
+	b.rejectedFor(tracing.PeerRejectedNode)
 	if !a.IsDown(old) {
-		t.Error("the old one is thought to be there")
+		t.Error("the old node is not reported as down")
 	}
 }
 
-// talk sends raw bytes to a peer port and returns everything it receives.
-func talk(t *testing.T, p *testPeer, say []byte) []byte {
+// sendRaw sends raw bytes to a peer port and returns everything it receives.
+func sendRaw(t *testing.T, p *testPeer, request []byte) []byte {
 	t.Helper()
 	conn, err := net.Dial("tcp", p.Addr().String())
 	if err != nil {
@@ -231,7 +231,7 @@ func talk(t *testing.T, p *testPeer, say []byte) []byte {
 	}
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
-	if _, err := conn.Write(say); err != nil {
+	if _, err := conn.Write(request); err != nil {
 		t.Fatal(err)
 	}
 	got, err := io.ReadAll(conn)
@@ -243,9 +243,9 @@ func talk(t *testing.T, p *testPeer, say []byte) []byte {
 
 func TestInvalidHelloGetsNoResponse(t *testing.T) {
 	for _, test := range []struct {
-		name string
-		say  string
-		why  tracing.PeerRejection
+		name    string
+		request string
+		why     tracing.PeerRejection
 	}{
 		{"HTTP", "GET / HTTP/1.1\r\n\r\n", tracing.PeerRejectedGarbage},
 		{"Kafka", "\x00\x00\x00\x20\x00\x12\x00\x03\x00\x00\x00\x01", tracing.PeerRejectedGarbage},
@@ -259,10 +259,10 @@ func TestInvalidHelloGetsNoResponse(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			p := openTestPeer(t, &peertest.Directory{}, nil)
-			if got := talk(t, p, []byte(test.say)); len(got) != 0 {
+			if got := sendRaw(t, p, []byte(test.request)); len(got) != 0 {
 				t.Errorf("got %q", got)
 			}
-			p.refusedFor(test.why, "127.0.0.1")
+			p.rejectedFor(test.why, "127.0.0.1")
 			waitFor(t, "closed", func() bool { return p.metrics.Value(tracing.PeerConnections) == 0 })
 		})
 	}
@@ -281,12 +281,12 @@ func TestPeersNegotiateProtocolVersion(t *testing.T) {
 			t.Fatal(err)
 		}
 		b, _ = putLength(append(b, "news of a later version"...), len(helloMagic))
-		a, err := decodeHelloResponse(talk(t, p, b)[2:])
+		a, err := decodeHelloResponse(sendRaw(t, p, b)[2:])
 		if err != nil || a.code != test.code || a.version != helloVersion || a.node.String() != p.id.Node || a.clusterID != clusterA {
 			t.Errorf("version %d: %+v, %v", test.version, a, err)
 		}
 	}
-	p.refusedFor(tracing.PeerRejectedVersion, "upgrade", from.Node)
+	p.rejectedFor(tracing.PeerRejectedVersion, "upgrade", from.Node)
 }
 
 // The response to another cluster reveals neither our name nor our IDs.
@@ -296,7 +296,7 @@ func TestAnotherClusterLearnsNoIDs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a, err := decodeHelloResponse(talk(t, p, b)[2:])
+	a, err := decodeHelloResponse(sendRaw(t, p, b)[2:])
 	if err != nil || a.code != codeOtherCluster || a.node != uuid.Nil || a.clusterID != uuid.Nil {
 		t.Errorf("%+v, %v", a, err)
 	}
@@ -306,18 +306,18 @@ func TestProbeDetectsStoppedNode(t *testing.T) {
 	d := &peertest.Directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	if a.IsDown(b.id.Node) {
-		t.Error("a node that is there refuses")
+		t.Error("a running node is reported as down")
 	}
-	if b.metrics.PeerRejections(tracing.PeerRejectedKind) != 0 || len(b.taken) != 0 {
-		t.Error("a probe was taken for something else")
+	if b.metrics.PeerRejections(tracing.PeerRejectedKind) != 0 || len(b.accepted) != 0 {
+		t.Error("a probe was rejected or passed to a handler")
 	}
 	waitFor(t, "the probe closed", func() bool { return b.metrics.Value(tracing.PeerConnections) == 0 })
 	_ = b.Close()
 	if !a.IsDown(b.id.Node) {
-		t.Error("a node that is gone does not refuse")
+		t.Error("a stopped node is not reported as down")
 	}
 	if a.IsDown(uuid.NewString()) {
-		t.Error("a node that nobody knows refuses")
+		t.Error("an unknown node is reported as down")
 	}
 	if _, _, err := a.Dial(context.Background(), uuid.NewString(), KindRaft); !errors.Is(err, ErrUnknownNode) {
 		t.Errorf("%v", err)
@@ -331,7 +331,7 @@ func on(n *peertest.Network, addr string) func(*Config, *Identity) {
 
 // Each side times out after five seconds, whatever was sent before.
 func TestHandshakeTimesOut(t *testing.T) {
-	for said := range 6 {
+	for sent := range 6 {
 		synctest.Test(t, func(t *testing.T) {
 			network, d := &peertest.Network{}, &peertest.Directory{}
 			p := openTestPeer(t, d, on(network, "127.0.0.1:7947"))
@@ -340,13 +340,13 @@ func TestHandshakeTimesOut(t *testing.T) {
 				t.Fatal(err)
 			}
 			startTime := time.Now()
-			if said > 0 {
-				_, _ = conn.Write([]byte("OSP1\x00")[:said])
+			if sent > 0 {
+				_, _ = conn.Write([]byte("OSP1\x00")[:sent])
 			}
 			if _, err := io.ReadAll(conn); err != nil || time.Since(startTime) != helloTimeout {
-				t.Errorf("after %d bytes: closed after %v, %v", said, time.Since(startTime), err)
+				t.Errorf("after %d bytes: closed after %v, %v", sent, time.Since(startTime), err)
 			}
-			p.refusedFor(tracing.PeerRejectedSilent)
+			p.rejectedFor(tracing.PeerRejectedSilent)
 			_ = conn.Close()
 		})
 	}
@@ -375,7 +375,7 @@ func TestHandshakeTimesOut(t *testing.T) {
 		}
 		startTime = time.Now()
 		if p.IsDown(other) || time.Since(startTime) != ProbeTimeout {
-			t.Errorf("a silent node refuses, or it took %v to know", time.Since(startTime))
+			t.Errorf("a silent node is reported as down, or the probe took %v", time.Since(startTime))
 		}
 		_ = silent.Close()
 		for conn := range held {
@@ -402,12 +402,12 @@ func TestIdleConnectionsDoNotLockOutPeers(t *testing.T) {
 				t.Fatalf("after %v: %v", time.Since(startTime), err)
 			}
 			defer conn.Close()
-			exchange(t, conn, b.take().conn)
+			exchange(t, conn, b.nextConn().conn)
 		}
 		synctest.Wait()
 		// At most two evictions each: the second happens while its hello is being read.
-		if n := b.metrics.PeerRejections(tracing.PeerRejectedSilent); n == 0 || n > 7 || !strings.Contains(b.log.String(), "others waited") {
-			t.Errorf("%d were given up:\n%s", n, b.log)
+		if n := b.metrics.PeerRejections(tracing.PeerRejectedSilent); n == 0 || n > 7 || !strings.Contains(b.log.String(), "other connections were waiting") {
+			t.Errorf("%d were evicted:\n%s", n, b.log)
 		}
 	})
 }
@@ -429,7 +429,7 @@ func TestTimelyHandshakeIsNotEvicted(t *testing.T) {
 		}
 		burst.Wait()
 		if n := b.metrics.PeerRejections(tracing.PeerRejectedSilent); n > 0 {
-			t.Errorf("%d were given up", n)
+			t.Errorf("%d were evicted", n)
 		}
 	})
 }
@@ -439,7 +439,7 @@ func TestCloseCancelsPendingHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, d := &peertest.Network{}, &peertest.Directory{}
 		a, b := openTestPeer(t, d, on(network, "127.0.0.1:7947")), openTestPeer(t, d, on(network, "127.0.0.1:7948"))
-		stranger, err := network.Dial(t.Context(), "tcp", "127.0.0.1:7948")
+		silent, err := network.Dial(t.Context(), "tcp", "127.0.0.1:7948")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -450,7 +450,7 @@ func TestCloseCancelsPendingHandshakes(t *testing.T) {
 		if err := b.Close(); err != nil {
 			t.Fatal(err)
 		}
-		for _, c := range []net.Conn{conn, stranger} {
+		for _, c := range []net.Conn{conn, silent} {
 			if _, err := io.ReadAll(c); err != nil {
 				t.Error(err)
 			}
@@ -471,14 +471,14 @@ func TestTooManyConnectionsAreClosed(t *testing.T) {
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	b.mu.Lock()
 	for range maxPeerConnections {
-		b.live[&incomingConn{raw: nowhere, Conn: nowhere, port: b.Port, closed: make(chan struct{})}] = struct{}{}
+		b.live[&incomingConn{raw: closedConn, Conn: closedConn, port: b.Port, closed: make(chan struct{})}] = struct{}{}
 	}
 	b.mu.Unlock()
 	if _, _, err := a.Dial(context.Background(), b.id.Node, KindForward); err == nil {
-		t.Fatal("welcome")
+		t.Fatal("the connection was accepted")
 	}
-	b.refusedFor(tracing.PeerRejectedConnections, "over and over")
+	b.rejectedFor(tracing.PeerRejectedConnections, "repeatedly connecting")
 }
 
-// nowhere is a closed connection.
-var nowhere = func() net.Conn { c, _ := net.Pipe(); _ = c.Close(); return c }()
+// closedConn is a closed connection.
+var closedConn = func() net.Conn { c, _ := net.Pipe(); _ = c.Close(); return c }()

@@ -18,7 +18,7 @@ func TestPeerSocketOptionsAreSet(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	for side, conn := range map[string]net.Conn{"dialled": conn, "accepted": b.take().conn.(*incomingConn).raw} {
+	for side, conn := range map[string]net.Conn{"dialled": conn, "accepted": b.nextConn().conn.(*incomingConn).raw} {
 		raw, err := conn.(*net.TCPConn).SyscallConn()
 		if err != nil {
 			t.Fatal(err)
@@ -28,7 +28,7 @@ func TestPeerSocketOptionsAreSet(t *testing.T) {
 				t.Errorf("%s: congestion control %q, %v", side, name, err)
 			}
 			if ms, err := unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT); err != nil || ms != 30_000 {
-				t.Errorf("%s: user time-out %d ms, %v", side, ms, err)
+				t.Errorf("%s: user timeout %d ms, %v", side, ms, err)
 			}
 			if on, err := unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NODELAY); err != nil || on == 0 {
 				t.Errorf("%s: Nagle is on, %v", side, err)
