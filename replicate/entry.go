@@ -8,6 +8,7 @@ import (
 
 	"github.com/klauspost/compress/s2"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/decode"
 )
 
 // The first byte of every entry is its format version. A replica stops at an unknown version, because skipping the
@@ -121,7 +122,7 @@ func decodeEntry(b []byte) (Entry, error) {
 		return Entry{}, fmt.Errorf("entry has format version %d, but this release supports up to %d; "+
 			"run the version that wrote it", version, entryCompressed)
 	}
-	d := store.Reader{Rest: body}
+	d := decode.Reader{Rest: body}
 	e := Entry{Term: d.Uvarint(), Sequence: d.Uvarint()}
 	count := d.Uvarint()
 	if count > store.MaxEntryRecords || count > uint64(len(d.Rest)) {

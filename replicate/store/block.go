@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/decode"
 )
 
 const (
@@ -82,7 +84,8 @@ func appendValue(dst, value []byte) []byte {
 	return append(dst, value...)
 }
 
-func (r *Reader) value() []byte {
+// readValue reads a value that may be nil.
+func readValue(r *decode.Reader) []byte {
 	n := r.Uvarint()
 	if n == 0 {
 		return nil
@@ -115,7 +118,7 @@ func decodeBlock(key, value []byte, yield func(*Stored) bool) error {
 	if !ok {
 		return errors.New("checksum mismatch")
 	}
-	r := Reader{Rest: value}
+	r := decode.Reader{Rest: value}
 	if r.Byte() != blockVersion {
 		return errors.New("unknown version")
 	}
@@ -128,7 +131,7 @@ func decodeBlock(key, value []byte, yield func(*Stored) bool) error {
 		s.Index = index + r.Uvarint()
 		s.Position = int(r.Uvarint())
 		s.Key = r.Bytes(r.Uvarint())
-		s.Value = r.value()
+		s.Value = readValue(&r)
 		if r.Bad {
 			return errMalformed
 		}
@@ -174,7 +177,7 @@ func decodeLatest(key, value []byte) (s Stored, inLog bool, err error) {
 	if !ok {
 		return s, false, errors.New("checksum mismatch")
 	}
-	r := Reader{Rest: value}
+	r := decode.Reader{Rest: value}
 	if r.Byte() != latestVersion {
 		return s, false, errors.New("unknown version")
 	}

@@ -11,8 +11,8 @@ import (
 
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/hashicorp/raft"
-
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/decode"
 )
 
 const (
@@ -528,7 +528,7 @@ func decodeLog(key, value []byte, out *raft.Log) error {
 	if !ok {
 		return errors.New("checksum mismatch")
 	}
-	r := Reader{Rest: value}
+	r := decode.Reader{Rest: value}
 	if v := r.Byte(); v != raftLogVersion {
 		return fmt.Errorf("unknown version %d", v)
 	}

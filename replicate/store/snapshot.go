@@ -14,6 +14,7 @@ import (
 
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/decode"
 )
 
 // A snapshot stream is a sequence of frames. Each is a big-endian uint32 length, the content, and the content's CRC32C.
@@ -532,7 +533,7 @@ func (s *Store) deleteKeyRange(kind byte) error {
 }
 
 func eachPair(content []byte, yield func(key, value []byte) error) error {
-	for r := (Reader{Rest: content}); len(r.Rest) > 0; {
+	for r := (decode.Reader{Rest: content}); len(r.Rest) > 0; {
 		key := r.Bytes(r.Uvarint())
 		value := r.Bytes(r.Uvarint())
 		if r.Bad || len(key) < 2 || bytes.IndexByte(snapshotRanges, key[0]) < 0 {

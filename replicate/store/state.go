@@ -5,6 +5,8 @@ import (
 	"errors"
 	"maps"
 	"slices"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/decode"
 )
 
 const stateVersion = 1
@@ -50,7 +52,7 @@ func (s *State) encode() []byte {
 }
 
 func decodeState(b []byte) (State, error) {
-	r := Reader{Rest: b}
+	r := decode.Reader{Rest: b}
 	if v := r.Byte(); v != stateVersion {
 		return State{}, errors.New("applied state has an unknown version")
 	}

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/dgraph-io/badger/v4/pb"
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/decode"
 )
 
 // A MANIFEST is a magic number and version, followed by records (manifest.go in badger).
@@ -39,7 +40,7 @@ func readManifest(b []byte) (manifest, error) {
 		return m, errors.New("cannot be read")
 	}
 	for {
-		r := reader{Rest: b[m.end:]}
+		r := decode.Reader{Rest: b[m.end:]}
 		length, sum := r.Bytes(4), r.Bytes(4)
 		if r.Bad || int64(binary.BigEndian.Uint32(length)) > int64(len(r.Rest)) {
 			return m, nil
@@ -60,10 +61,10 @@ func readManifest(b []byte) (manifest, error) {
 
 // apply applies an encoded pb.ManifestChangeSet, and reports whether it was valid.
 func (m *manifest) apply(content []byte) bool {
-	set := reader{Rest: content}
+	set := decode.Reader{Rest: content}
 	for len(set.Rest) > 0 {
 		tag := set.Byte()
-		change := reader{Rest: set.Bytes(set.Uvarint())}
+		change := decode.Reader{Rest: set.Bytes(set.Uvarint())}
 		var fields [7]uint64 // by field number; all are varints
 		for len(change.Rest) > 0 {
 			if key := change.Byte(); key&7 == 0 && key>>3 < 7 {

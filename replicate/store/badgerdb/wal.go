@@ -11,6 +11,8 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+
+	"github.com/offset-sidecar/offset-sidecar/replicate/store/decode"
 )
 
 // walScan summarizes a write-ahead log.
@@ -81,7 +83,7 @@ func (e *WALEntry) EndsTxn() bool { return e.meta&metaFinTxn != 0 }
 // ReadWALEntry decodes the entry at the start of b and returns its size, or 0 if there is no valid entry. The layout
 // is: meta, user meta, key length, value length, expiry, key, value, and the CRC32C of all that.
 func ReadWALEntry(b []byte) (e WALEntry, n int) {
-	r := reader{Rest: b}
+	r := decode.Reader{Rest: b}
 	e.meta = r.Byte()
 	r.Byte()
 	klen, vlen := r.Uvarint(), r.Uvarint()

@@ -1,4 +1,4 @@
-package store
+package decode
 
 import "encoding/binary"
 
