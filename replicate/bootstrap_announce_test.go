@@ -32,7 +32,7 @@ func TestBootstrapNodeLostBeforeGossipIsNotReplaced(t *testing.T) {
 func (n *bootstrapNet) hasFounded() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return len(n.founded) > 0
+	return len(n.bootstrapped) > 0
 }
 
 func TestNodeWithFullDiskLetsOthersBootstrap(t *testing.T) {

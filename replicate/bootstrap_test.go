@@ -22,13 +22,13 @@ import (
 
 // bootstrapNet simulates a network of bootstrapping nodes in a synctest bubble.
 type bootstrapNet struct {
-	t       *testing.T
-	mu      sync.Mutex
-	peers   map[string]*bootstrapPeer
-	chosen  string // the arbiter's winner
-	founded []string
-	workers sync.WaitGroup
-	delay   func() time.Duration // applied to each query, response and write
+	t            *testing.T
+	mu           sync.Mutex
+	peers        map[string]*bootstrapPeer
+	chosen       string // the arbiter's winner
+	bootstrapped []string
+	workers      sync.WaitGroup
+	delay        func() time.Duration // applied to each query, response and write
 }
 
 type bootstrapPeer struct {
@@ -110,7 +110,7 @@ func (i *bootstrapPeer) makeCluster(agreed func() (why string)) (created bool, w
 	i.n.mu.Lock()
 	defer i.n.mu.Unlock()
 	if created = why == "" && !i.dead; created {
-		i.n.founded = append(i.n.founded, i.node)
+		i.n.bootstrapped = append(i.n.bootstrapped, i.node)
 	}
 	i.named, i.state = created, created
 	return created, why, nil
@@ -200,8 +200,8 @@ func (n *bootstrapNet) expect(want ...string) {
 	n.t.Helper()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if !slices.Equal(n.founded, want) {
-		n.t.Errorf("founded by %v, not %v", n.founded, want)
+	if !slices.Equal(n.bootstrapped, want) {
+		n.t.Errorf("bootstrapped by %v, not %v", n.bootstrapped, want)
 	}
 }
 
@@ -463,7 +463,7 @@ func TestArbiterReplacesLostWinner(t *testing.T) {
 		n.mu.Unlock()
 		n.expect(chosen)
 		if chosen == "lost" {
-			t.Error("nobody was chosen")
+			t.Error("no successor was chosen")
 		}
 	})
 }
@@ -489,8 +489,8 @@ func TestBootstrapCreatesOneClusterInAnyGossipOrder(t *testing.T) {
 			}
 			n.allMeet()
 			time.Sleep(time.Minute)
-			if n.mu.Lock(); len(n.founded) != 1 {
-				t.Errorf("seed %d: %d of %d expected, founded by %v", seed, total, count, n.founded)
+			if n.mu.Lock(); len(n.bootstrapped) != 1 {
+				t.Errorf("seed %d: %d of %d expected, bootstrapped by %v", seed, total, count, n.bootstrapped)
 			}
 			n.mu.Unlock()
 		})
@@ -521,8 +521,8 @@ func TestBootstrapCreatesOneClusterDespiteDelaysAndRestarts(t *testing.T) {
 			time.Sleep(30 * time.Second)
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			if len(n.founded) != 1 {
-				t.Errorf("seed %d: %d of %d expected, founded by %v", seed, total, count, n.founded)
+			if len(n.bootstrapped) != 1 {
+				t.Errorf("seed %d: %d of %d expected, bootstrapped by %v", seed, total, count, n.bootstrapped)
 			}
 		})
 	}

@@ -70,18 +70,18 @@ func TestChaosLosesNothingAndHealsByItself(t *testing.T) {
 // chaos is one run of the chaos test.
 type chaos struct {
 	*fleet
-	check   *chaosCheck
-	seed    uint64
-	rnd     *rand.Rand // used by the nemesis
-	lasting time.Duration
-	real    bool // use production timing
-	net     *chaosNet
-	disks   []*chaosDisk
-	slots   []atomic.Pointer[sidecar]
-	dirs    []string
-	script  []string
-	founded bool
-	value   atomic.Int64
+	check        *chaosCheck
+	seed         uint64
+	rnd          *rand.Rand // used by the nemesis
+	lasting      time.Duration
+	real         bool // use production timing
+	net          *chaosNet
+	disks        []*chaosDisk
+	slots        []atomic.Pointer[sidecar]
+	dirs         []string
+	script       []string
+	bootstrapped bool
+	value        atomic.Int64
 }
 
 func newChaos(t *testing.T, seed uint64, size int, lasting time.Duration, real bool) *chaos {
@@ -138,26 +138,26 @@ func (c *chaos) start(slot int) {
 	c.all = slices.DeleteFunc(c.all, func(s *sidecar) bool { return s.ended() })
 	s := c.add(c.dirs[slot], func(_ int, config *Config) {
 		config.Fsync = c.real // power failures are not simulated
-		if c.founded {
+		if c.bootstrapped {
 			// Always give a join address, even a dead one. Otherwise a node that was never added would bootstrap.
 			config.Cluster.Join = append(config.Cluster.Join, "127.0.0.1:1")
 		}
 		config.RaftTimeout = 300 * time.Millisecond
-		seams := testHooks{
+		hooks := testHooks{
 			dial: c.net.dialer(slot), faults: chaosFaults{c.net, slot},
 			log: func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, c.disks[slot]} },
 		}
 		if !c.real {
-			seams.gossip, seams.roles = &quickGossip, &quickRoles
+			hooks.gossip, hooks.roles = &quickGossip, &quickRoles
 		} else {
 			config.RaftTimeout = DefaultConfig("").RaftTimeout
 		}
-		config.Cluster.hooks = seams
+		config.Cluster.hooks = hooks
 	})
 	c.net.name(slot, s.n.ID(), s.n.PeerAddr(), s.n.GossipAddr())
 	s.n.membership.gossip.Partition(c.net.gossipCut(slot))
 	c.slots[slot].Store(s)
-	c.founded = true
+	c.bootstrapped = true
 	c.note("started %d in %v", slot, time.Since(startTime).Round(time.Millisecond))
 }
 
@@ -250,7 +250,7 @@ func (c *chaos) settle() {
 	}
 	last := c.active().value("last")
 	for _, s := range c.living() {
-		c.await("copy on every replica", func() bool { return s.value("last") == last })
+		c.await("record on every replica", func() bool { return s.value("last") == last })
 	}
 }
 

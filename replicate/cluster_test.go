@@ -410,7 +410,7 @@ func TestThreeSidecarsBecomeVoters(t *testing.T) {
 		f.put(fmt.Sprint("key", i), "value")
 	}
 	for _, s := range f.all {
-		f.await("copy on every replica", func() bool { return s.value("key19") == "value" })
+		f.await("record on every replica", func() bool { return s.value("key19") == "value" })
 	}
 }
 
@@ -431,7 +431,7 @@ func TestTwoSidecarsAreAVoterAndAStandby(t *testing.T) {
 	f := newFleet(t, 2, nil)
 	f.await("voter and standby", func() bool { r := f.roles(); return r[RoleVoter] == 1 && r[RoleStandby] == 1 })
 	f.put("key", "value")
-	f.await("copy on the standby", func() bool { return f.all[0].value("key") == "value" && f.all[1].value("key") == "value" })
+	f.await("record on the standby", func() bool { return f.all[0].value("key") == "value" && f.all[1].value("key") == "value" })
 }
 
 // A leaving replica does not wait for nodes with --role client, which cannot replace it.
@@ -521,7 +521,7 @@ func TestClusterShrinksToOneAndReadmitsNodes(t *testing.T) {
 	f.await("three voters again", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("another", "value")
 	for _, s := range f.all[2:] {
-		f.await("copy on every replica", func() bool { return s.value("another") == "value" })
+		f.await("record on every replica", func() bool { return s.value("another") == "value" })
 	}
 }
 
@@ -555,6 +555,6 @@ func TestClusterReformsAfterRestartOnNewAddresses(t *testing.T) {
 	}
 	f.put("another", "value")
 	for _, s := range f.all {
-		f.await("copy on every replica", func() bool { return s.value("key") == "value" && s.value("another") == "value" })
+		f.await("record on every replica", func() bool { return s.value("key") == "value" && s.value("another") == "value" })
 	}
 }

@@ -99,18 +99,18 @@ func TestLeaderThatCannotReplicateClosesInTime(t *testing.T) {
 
 func TestPickTransfereeWithSpace(t *testing.T) {
 	for _, c := range []struct {
-		heirs string
-		room  string
-		want  string // "" for none
+		voters    string
+		withSpace string
+		want      string // "" for none
 	}{
 		{"", "", ""}, {"B", "B", ""}, {"BC", "", ""}, {"BC", "B", ""}, {"BC", "BC", "B"}, {"CB", "BC", "C"},
 		{"BCDE", "BC", ""}, {"BCDE", "CDE", "C"},
 	} {
 		var transferees []raft.ServerID
-		for _, id := range c.heirs {
+		for _, id := range c.voters {
 			transferees = append(transferees, raft.ServerID(id))
 		}
-		to, found := pickTransfereeWithSpace(transferees, func(node string) bool { return strings.Contains(c.room, node) })
+		to, found := pickTransfereeWithSpace(transferees, func(node string) bool { return strings.Contains(c.withSpace, node) })
 		if found != (c.want != "") || found && string(to) != c.want {
 			t.Errorf("%+v: %s, %t", c, to, found)
 		}
@@ -158,13 +158,13 @@ func TestSoleVoterStaysLeaderOnFullDisk(t *testing.T) {
 		}
 		f.active() // again
 		if !s.n.Full() {
-			t.Error("room")
+			t.Error("the store reports free space")
 		}
 	}
 	free[0].Store(roomy)
 	f.put("a", "3")
 	if s.n.Full() {
-		t.Error("no room")
+		t.Error("the store reports no free space")
 	}
 }
 

@@ -105,7 +105,7 @@ func TestSilentLeaderIsReplacedByLoadedVoter(t *testing.T) {
 			loads.loading.Store(true)
 			c.net.part(true, old, loads, loaded)
 			if leader := c.another(old); leader != loaded {
-				c.Errorf("%s leads, which loads", leader.id)
+				c.Errorf("%s became leader while loading", leader.id)
 			}
 		})
 	}

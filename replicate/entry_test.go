@@ -34,11 +34,11 @@ func TestMalformedEntriesAreRejected(t *testing.T) {
 	good := (&Entry{Term: 1, Sequence: 1, Records: []Record{record(0, "k", "v")}}).encode()
 	for i := range good {
 		if _, err := decodeEntry(good[:i]); err == nil {
-			t.Errorf("an entry cut at %d was taken", i)
+			t.Errorf("an entry truncated at %d was accepted", i)
 		}
 	}
 	if _, err := decodeEntry(append(bytes.Clone(good), 0)); err == nil {
-		t.Error("an entry with a rest was taken")
+		t.Error("an entry with trailing bytes was accepted")
 	}
 	good[0] = 3
 	if _, err := decodeEntry(good); err == nil || !strings.Contains(err.Error(), "format version 3") {
@@ -47,7 +47,7 @@ func TestMalformedEntriesAreRejected(t *testing.T) {
 	large := repetitive().encode()
 	for i := range large {
 		if _, err := decodeEntry(large[:i]); err == nil {
-			t.Errorf("a compressed entry cut at %d was taken", i)
+			t.Errorf("a compressed entry truncated at %d was accepted", i)
 		}
 	}
 	huge := binary.AppendUvarint([]byte{entryCompressed}, maxDecompressedSize+1)
@@ -80,7 +80,7 @@ func TestRepetitiveEntriesAreCompressed(t *testing.T) {
 		_, _ = rand.Read(noise)
 		e = &Entry{Term: 7, Sequence: 10, Records: []Record{record(0, "k", string(noise))}}
 		if b = c.encode(e); b[0] != entryPlain {
-			t.Fatal("noise was compressed")
+			t.Fatal("random data was compressed")
 		}
 		if back, err := decodeEntry(b); err != nil || !reflect.DeepEqual(&back, e) {
 			t.Fatal(err)

@@ -38,7 +38,7 @@ func TestNoActivationAfterUndecodableEntry(t *testing.T) {
 		}
 		for e := range n.Events() {
 			if e.Kind == Active {
-				t.Error("active upon a state that lacks an entry")
+				t.Error("activated with a state that lacks an entry")
 			}
 		}
 		if n.Err() == nil {

@@ -82,7 +82,7 @@ func TestClientAmongHundredsOfSidecarsCostsLittle(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
-	f.await("everybody to be known", func() bool { return len(f.all[0].n.Members()) == size })
+	f.await("all members to be known", func() bool { return len(f.all[0].n.Members()) == size })
 	if rest == time.Minute {
 		time.Sleep(100 * time.Second) // let the join broadcasts die down and the process release its startup memory
 	}
@@ -110,7 +110,7 @@ func TestClientAmongHundredsOfSidecarsCostsLittle(t *testing.T) {
 		size, packets, lists, float64(resident)/1e6, float64(own)/1e6, millicores)
 	// CPU is checked only in the long run, because a busy machine or recent joins inflate it
 	if lists > 2000 || own > 15e6 || rest == time.Minute && millicores > 100 {
-		t.Error("that is far too much")
+		t.Error("resource use is far over the goal")
 	}
 }
 

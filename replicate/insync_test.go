@@ -73,11 +73,11 @@ func (s *script) told(want bool) {
 	select {
 	case <-s.advanced:
 		if !want {
-			s.Fatal("an advance was told")
+			s.Fatal("an advance was reported")
 		}
 	default:
 		if want {
-			s.Fatal("no advance was told")
+			s.Fatal("no advance was reported")
 		}
 	}
 }
@@ -363,7 +363,7 @@ func TestStoredIndexIsOnEveryInSyncReplica(t *testing.T) {
 			}
 			for len(waiting) > 0 && waiting[0] <= stored {
 				if !told && waiting[0] > before {
-					t.Fatalf("%v: stored went from %d to %d, and %d was not told", trace, before, stored, waiting[0])
+					t.Fatalf("%v: stored went from %d to %d, and %d was not reported", trace, before, stored, waiting[0])
 				}
 				waiting = waiting[1:]
 			}
@@ -413,7 +413,7 @@ func TestSlowReplicaDelaysCommitsByAtMostOneSecond(t *testing.T) {
 			}
 		}
 		if took := time.Since(start); took > maxReplicaLag+2*appendTimeResolution {
-			c.Errorf("it held up for %v", took)
+			c.Errorf("it blocked commits for %v", took)
 		}
 		if leader.insync(slow) {
 			c.Error("it is still in sync")

@@ -12,9 +12,9 @@ import (
 func TestLevelIsMinimumOfNodesThatCanBecomeActive(t *testing.T) {
 	for _, c := range []struct {
 		what        string
-		level, wish string
+		level, role string
 		state       gossip.State
-		copies      string // where its replica is recorded
+		replicaIn   string // where its replica is recorded
 		want        int
 	}{
 		{"a newer one", "3", "", gossip.Alive, "raft", 2},
@@ -27,12 +27,12 @@ func TestLevelIsMinimumOfNodesThatCanBecomeActive(t *testing.T) {
 		{"one that is away without", "1", "", gossip.Failed, "", 2},
 	} {
 		members := []gossip.Member{
-			{ID: "other", State: c.state, Tags: map[string]string{gossip.TagLevel: c.level, gossip.TagRequestedRole: c.wish}},
+			{ID: "other", State: c.state, Tags: map[string]string{gossip.TagLevel: c.level, gossip.TagRequestedRole: c.role}},
 			{ID: "own", State: gossip.Alive, Tags: map[string]string{gossip.TagLevel: "2"}},
 		}
 		var servers []raft.Server
 		var pushed []string
-		switch c.copies {
+		switch c.replicaIn {
 		case "raft":
 			servers = []raft.Server{{ID: "own"}, {ID: "other"}}
 		case "status":

@@ -105,7 +105,7 @@ func TestRecoveredClusterRejectsOldMembers(t *testing.T) {
 	s := f.add(survivor.dir, nil)
 	f.put("another", "value")
 	f.await("forwarder to know who is active", func() bool { _, node, _ := forwarder.n.Active(); return node == s.n.ID() })
-	f.await("forwarder to be taken in", func() bool { return forwarder.n.Status().Role != RoleForwarder })
+	f.await("forwarder to be added", func() bool { return forwarder.n.Status().Role != RoleForwarder })
 	var log lines
 	again := f.add(old.dir, func(_ int, c *Config) { c.Logger = log.logger() })
 	f.await("hint in the log", func() bool { return log.count(old.dir) > 0 })
@@ -138,7 +138,7 @@ func TestQuarantinedStoreDoesNotBootstrapAgain(t *testing.T) {
 		f.await("reason", func() bool { return s.n.Status().Waiting != "" || s.active() })
 		f.await("search for other sidecars", func() bool { return strings.Contains(s.n.Status().Waiting, "belonged to a cluster") || s.active() })
 		if s.active() {
-			t.Fatal("a cluster was born in place of the one that is lost")
+			t.Fatal("a new cluster was bootstrapped in place of the lost one")
 		}
 		s.stop()
 	}
@@ -150,7 +150,7 @@ func TestNodeAdoptsOnlyOneClusterID(t *testing.T) {
 	f.put("key", "value")
 	m := f.all[0].n.membership
 	if err := m.adoptClusterID(uuid.New()); err == nil {
-		t.Fatal("a connection welcomed before our cluster was born brings another one's log")
+		t.Fatal("a connection accepted before our bootstrap was allowed to deliver another cluster's log")
 	}
 	if err := m.adoptClusterID(uuid.UUID(m.identity().ClusterID)); err != nil {
 		t.Fatal(err)
@@ -283,7 +283,7 @@ func TestHandOverFailsIfAnotherVoterWins(t *testing.T) {
 	at := slices.Index(f.all, leader)
 	transferee, third := (at+1)%3, f.all[(at+2)%3].n.running.Load()
 	heard := f.all[transferee].n.running.Load()
-	f.await("heir that has loaded", func() bool { return !f.all[transferee].n.loading() && !third.transport.loading() })
+	f.await("transferee to finish loading", func() bool { return !f.all[transferee].n.loading() && !third.transport.loading() })
 	mute[transferee].Store(true)
 	go func() {
 		for heard.raft.State() != raft.Candidate && t.Context().Err() == nil {

@@ -31,7 +31,7 @@ func TestReaddedNodeIgnoresItsOldRemoval(t *testing.T) {
 	f.await("three voters again", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.await("copy", func() bool { return again.value("key199") == "value" })
 	if n := log.count("no longer a member"); n > 0 {
-		t.Fatalf("dismissed %d times while it was taken in", n)
+		t.Fatalf("removed %d times while it was being added", n)
 	}
 }
 
@@ -46,7 +46,7 @@ func TestOldConfigurationsStopNoReplica(t *testing.T) {
 	m.memberIndex = 1
 	m.mu.Unlock()
 	if in := m.lastIndexAsMember(); in != newest || in <= 1 {
-		t.Errorf("counted in at %d, want %d", in, newest)
+		t.Errorf("joined the in-sync set at %d, want %d", in, newest)
 	}
 }
 
@@ -76,7 +76,7 @@ func TestNodeRemovedWhileDownLearnsOfRemoval(t *testing.T) {
 	for range 2 { // the second time it already knows
 		again := f.add(victim.dir, nil)
 		f.await("forwarder", func() bool { return again.n.running.Load() == nil && again.n.Status().Role == RoleForwarder })
-		f.await("no word of what is missing", func() bool { return again.n.Status().Waiting == "" })
+		f.await("missing hint in the log", func() bool { return again.n.Status().Waiting == "" })
 		again.stop()
 	}
 }
@@ -134,7 +134,7 @@ func TestQuicklyRestartedLeaderIsReplacedImmediately(t *testing.T) {
 	for _, s := range f.all {
 		f.await("copy", func() bool { return s.value("before") == "1" })
 		if gone := s.n.membership.leaderGone(old.n.ID()); gone {
-			t.Fatal("one that leads is thought to be gone")
+			t.Fatal("a running leader is reported as gone")
 		}
 	}
 	unreachable.Store(true)
@@ -177,7 +177,7 @@ func TestLeavingForwarderIsNotReportedAsFailed(t *testing.T) {
 	at := slices.IndexFunc(f.all, func(s *sidecar) bool { return s.n.Status().Role == RoleForwarder })
 	gone := f.all[at]
 	f.stopped(gone, true)
-	f.await("word of its end", func() bool {
+	f.await("report of its exit", func() bool {
 		members := f.active().n.Members()
 		i := slices.IndexFunc(members, func(m MemberInfo) bool { return m.ID == gone.n.ID() })
 		if i >= 0 && members[i].State == gossip.Failed.String() {
@@ -221,7 +221,7 @@ func TestNoForwardingToSidecarWithDifferentUpstream(t *testing.T) {
 		other = f.all[1]
 	}
 	dials := func() (conn net.Conn, err error) {
-		f.await("word of the other's upstream", func() bool {
+		f.await("the peer's upstream ID", func() bool {
 			conn, err = other.n.Dial(t.Context(), active.n.ID())
 			return err == nil || errors.Is(err, errOtherUpstream)
 		})

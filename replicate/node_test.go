@@ -279,11 +279,11 @@ func TestReadBarrierSucceedsOnlyInLeadersTerm(t *testing.T) {
 		h.n.ReadBarrier(term, func(err error) {
 			called++
 			if !errors.Is(err, want) {
-				t.Errorf("fence of %d: %v, want %v", term, err, want)
+				t.Errorf("read barrier of term %d: %v, want %v", term, err, want)
 			}
 		})
 		if called != 1 {
-			t.Errorf("done was called %d times before Fence returned", called)
+			t.Errorf("done was called %d times before ReadBarrier returned", called)
 		}
 	}
 	check(h.term, nil)
@@ -355,7 +355,7 @@ func TestCloseReturnsWhenDiskHangs(t *testing.T) {
 		t.Fatalf("closed with %v", err)
 	}
 	if !s.n.Abandoned() {
-		t.Error("what hangs is taken for closed")
+		t.Error("a stuck node is reported as closed")
 	}
 	if err := <-outcome; !errors.Is(err, errUnknown) {
 		t.Fatalf("what was not written has the outcome %v", err)

@@ -186,7 +186,7 @@ func TestKilledFollowerDoesNotDelayCommits(t *testing.T) {
 			stored(2 * time.Millisecond)
 			kill(c.members[1])
 			stored(2 * time.Millisecond)
-			if err := c.outcome(leader.fence()); err != nil {
+			if err := c.outcome(leader.readBarrier()); err != nil {
 				c.Error(err)
 			}
 			why.mu.Lock()
@@ -213,7 +213,7 @@ func TestClosedLeaderConnectionsTriggerElection(t *testing.T) {
 			if took > 3*electionStep {
 				c.Errorf("a new leader after %v", took)
 			}
-			if err := c.outcome(leader.fence()); err != nil {
+			if err := c.outcome(leader.readBarrier()); err != nil {
 				c.Error(err)
 			}
 			c.await("the rest is in sync", func() bool {
@@ -290,7 +290,7 @@ func TestEntriesAreSentBeforeLeaderWriteFinishes(t *testing.T) {
 			if err := applied.Error(); err != nil {
 				c.Fatal(err)
 			}
-			c.await("all copies count", func() bool { return leader.t.insync.allStored(before + 1) })
+			c.await("all replicas are in sync", func() bool { return leader.t.insync.allStored(before + 1) })
 		}
 	})
 }
@@ -378,7 +378,7 @@ func TestEntrySentAheadIsNotResent(t *testing.T) {
 		first := leader.log.last() + 1
 		for range 50 {
 			index := c.apply(leader)
-			c.await("all copies count", func() bool { return leader.t.insync.allStored(index) })
+			c.await("all replicas are in sync", func() bool { return leader.t.insync.allStored(index) })
 		}
 		counting.mu.Lock()
 		defer counting.mu.Unlock()
@@ -493,10 +493,10 @@ func TestRejectedEntrySentAheadFailsRaftRequest(t *testing.T) {
 			select {
 			case f := <-p.Consumer():
 				if f.Request().Entries[0].Index != 2 || f.Response().Success {
-					t.Fatalf("%+v has the answer %+v", f.Request(), f.Response())
+					t.Fatalf("%+v got the response %+v", f.Request(), f.Response())
 				}
 			case <-time.After(time.Hour):
-				t.Fatal("raft has no answer")
+				t.Fatal("raft got no response")
 			}
 		})
 	}

@@ -269,7 +269,7 @@ func TestFollowerRecoversFromFullDiskDuringTruncation(t *testing.T) {
 		}
 		free.Store(63 << 20)
 		if appends(term, 5, term, 6) {
-			t.Error("entries are taken without room for them")
+			t.Error("entries are accepted without disk space")
 		}
 	}
 }

@@ -77,13 +77,13 @@ func TestRaftRunsOverPeerPort(t *testing.T) {
 	select {
 	case node := <-ends:
 		if node != string(from) {
-			t.Errorf("told that %s has ended", node)
+			t.Errorf("close reported for %s", node)
 		}
 	case <-time.After(time.Minute):
 		t.Fatal("the end was not noticed")
 	}
 	if len(ends) != 0 {
-		t.Error("told twice")
+		t.Error("reported twice")
 	}
 }
 
@@ -141,7 +141,7 @@ func TestPeerCloseIsReportedOnce(t *testing.T) {
 func TestLocalCloseIsNotReported(t *testing.T) {
 	d := &peertest.Directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
-	stream := newRaftStream(b.Port, b.id.Node, func(string) { t.Error("told of an end") })
+	stream := newRaftStream(b.Port, b.id.Node, func(string) { t.Error("a close was reported") })
 	b.Handle(peer.KindRaft, stream.deliver)
 	var conns []net.Conn
 	for range 3 {

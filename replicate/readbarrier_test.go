@@ -199,17 +199,17 @@ func TestReadBarriersComplete(t *testing.T) {
 			leader := c.members[0]
 			start := time.Now()
 			for range 100 {
-				if err := c.outcome(leader.fence()); err != nil {
+				if err := c.outcome(leader.readBarrier()); err != nil {
 					c.Fatal(err)
 				}
 			}
 			// In a synctest bubble, time advances only when goroutines block.
 			if took := time.Since(start); took > 0 {
-				c.Errorf("%d voters: 100 fences waited %v: for raft's own heartbeats", voters, took)
+				c.Errorf("%d voters: 100 read barriers took %v, so they waited for raft's own heartbeats", voters, took)
 			}
 			for _, m := range c.members[1:] {
-				if err := c.outcome(m.fence()); !errors.Is(err, ErrNotLeader) {
-					c.Errorf("a follower's fence: %v", err)
+				if err := c.outcome(m.readBarrier()); !errors.Is(err, ErrNotLeader) {
+					c.Errorf("read barrier on a follower: %v", err)
 				}
 			}
 		})
@@ -220,22 +220,22 @@ func TestReadBarriersComplete(t *testing.T) {
 func TestNoReadBarrierCompletesWithoutOtherVoters(t *testing.T) {
 	bubble(t, 3, 2, func(c *cluster) {
 		leader := c.members[0]
-		if err := c.outcome(leader.fence()); err != nil {
+		if err := c.outcome(leader.readBarrier()); err != nil {
 			c.Fatal(err)
 		}
 		term := leader.term()
 		c.net.part(true, leader, c.members[1], c.members[2])
 		var waiting []<-chan error
 		for leader.leads() && leader.term() == term {
-			waiting = append(waiting, leader.fence())
+			waiting = append(waiting, leader.readBarrier())
 			time.Sleep(5 * time.Millisecond)
 		}
 		if len(waiting) < 10 {
-			c.Fatalf("only %d fences began", len(waiting))
+			c.Fatalf("only %d read barriers started", len(waiting))
 		}
 		for i, f := range waiting {
 			if err := c.outcome(f); !errors.Is(err, ErrNotLeader) {
-				c.Fatalf("fence %d: %v", i, err)
+				c.Fatalf("read barrier %d: %v", i, err)
 			}
 		}
 	})
@@ -251,8 +251,8 @@ func TestReadBarriersFailOnDeposedLeader(t *testing.T) {
 		if !old.leads() {
 			c.Fatal("the old leader knows already")
 		}
-		late := old.fence()
-		if err := c.outcome(c.another(old).fence()); err != nil {
+		late := old.readBarrier()
+		if err := c.outcome(c.another(old).readBarrier()); err != nil {
 			c.Fatal(err)
 		}
 		select {
@@ -274,7 +274,7 @@ func TestReadBarriersSurviveFailedTransfer(t *testing.T) {
 		c.net.part(true, leader, to)
 		transfer := leader.raft.LeadershipTransferToServer(to.id, raft.ServerAddress(to.id))
 		for range 20 {
-			if err := c.outcome(leader.fence()); err != nil {
+			if err := c.outcome(leader.readBarrier()); err != nil {
 				c.Fatal(err)
 			}
 			time.Sleep(time.Millisecond)
@@ -282,7 +282,7 @@ func TestReadBarriersSurviveFailedTransfer(t *testing.T) {
 		if transfer.Error() == nil {
 			c.Fatal("the transfer succeeded")
 		}
-		if err := c.outcome(leader.fence()); err != nil {
+		if err := c.outcome(leader.readBarrier()); err != nil {
 			c.Fatal(err)
 		}
 	})
@@ -352,9 +352,9 @@ func TestReadBarriersUnderLoadNeverConfirmDeposedLeader(t *testing.T) {
 		to := c.members[(i+1)%3]
 		before := to.term()
 		to.t.campaign(to.id)
-		c.await("a fence of a newer leader", func() bool {
+		c.await("a read barrier of a newer leader", func() bool {
 			for _, m := range c.members[:3] { // not always the intended one: votes may be split
-				if m.leads() && m.term() > before && c.outcome(m.fence()) == nil {
+				if m.leads() && m.term() > before && c.outcome(m.readBarrier()) == nil {
 					return true
 				}
 			}
@@ -363,8 +363,8 @@ func TestReadBarriersUnderLoadNeverConfirmDeposedLeader(t *testing.T) {
 	}
 	close(load.stop)
 	load.workers.Wait()
-	t.Logf("fences held by the load: %d", load.held.Load())
+	t.Logf("read barriers that succeeded under load: %d", load.held.Load())
 	if load.held.Load() == 0 {
-		t.Error("no fence held")
+		t.Error("no read barrier succeeded")
 	}
 }

@@ -258,7 +258,7 @@ func simCommand(t *testing.T, s *roleSim, command, id string, args map[string]st
 	t.Helper()
 	n := s.nodes[id]
 	if n == nil && command != "join" {
-		t.Fatalf("nobody is called %s", id)
+		t.Fatalf("no node is named %s", id)
 	}
 	switch command {
 	case "join":

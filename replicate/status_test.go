@@ -102,7 +102,7 @@ func TestActivationIsPropagatedImmediately(t *testing.T) {
 		select {
 		case <-changed:
 		default:
-			t.Error("the change was not told")
+			t.Error("the change was not reported")
 		}
 		if passed := time.Since(startTime); passed != 0 {
 			t.Errorf("it took %v", passed)
@@ -366,7 +366,7 @@ func TestRemovedNodeReceivesConfiguration(t *testing.T) {
 		hears(3, 44, a.id.Node, b.id.Node)
 		select {
 		case <-changed:
-			t.Error("told of no change")
+			t.Error("notified without a change")
 		default:
 		}
 		b.pushConfiguration(4, 42, []string{b.id.Node})
@@ -397,7 +397,7 @@ func TestVoterOfAnotherClusterIsIgnored(t *testing.T) {
 		time.Sleep(time.Minute)
 		f.says(0, "")
 		if v.metrics.PeerRejections(tracing.PeerRejectedClusterID) == 0 {
-			t.Error("still taken for one of the cluster")
+			t.Error("the voter was not rejected")
 		}
 	})
 }

@@ -86,7 +86,7 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	}
 	copies, forwarders := f.living(RoleStandby), f.living(RoleForwarder)
 	var chosen string
-	f.await("heir", func() bool {
+	f.await("successor", func() bool {
 		chosen = copies[0].n.ChooseSuccessor(context.Background(), false).Node
 		return chosen != ""
 	})
@@ -96,7 +96,7 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 		}
 	}
 	for _, s := range forwarders { // until gossip reports the replicas, they defer to a lower ID
-		f.await("forwarder that leaves it to a copy", func() bool { return s.n.ChooseSuccessor(context.Background(), false).HasReplica })
+		f.await("forwarder to defer to a replica", func() bool { return s.n.ChooseSuccessor(context.Background(), false).HasReplica })
 	}
 	if copies[0].n.ID() != chosen {
 		slices.Reverse(copies)
@@ -133,7 +133,7 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 		}
 	}
 	f.await("notice of the loss", orphaned)
-	f.await("heir", func() bool {
+	f.await("successor", func() bool {
 		return last.n.ChooseSuccessor(context.Background(), false) == Successor{Node: last.n.ID()}
 	})
 	bystander := f.add(t.TempDir(), nil)

@@ -240,8 +240,8 @@ func (c *cluster) apply(m *raftMember) uint64 {
 	return f.Index()
 }
 
-// fence starts a read barrier and returns a channel for its result.
-func (m *raftMember) fence() <-chan error {
+// readBarrier starts a read barrier and returns a channel for its result.
+func (m *raftMember) readBarrier() <-chan error {
 	outcome := make(chan error, 2) // capacity 2, so that a second result is detected
 	m.t.barriers.start(m.term(), func(err error) { outcome <- err })
 	return outcome
@@ -263,7 +263,7 @@ func (c *cluster) outcome(f <-chan error) error {
 	case err := <-f:
 		return err
 	case <-time.After(30 * time.Second):
-		c.Fatal("a fence was not answered within 30 s")
+		c.Fatal("a read barrier did not complete within 30 s")
 		return nil
 	}
 }
@@ -372,7 +372,7 @@ func TestDuplicatesAndDelaysAreHarmless(t *testing.T) {
 		}
 		for range 50 {
 			index := c.apply(leader)
-			if err := c.outcome(leader.fence()); err != nil {
+			if err := c.outcome(leader.readBarrier()); err != nil {
 				c.Fatal(err)
 			}
 			c.await("all have it", func() bool {

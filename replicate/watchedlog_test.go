@@ -19,7 +19,7 @@ func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 		old.log.shut()
 		stuck := old.raft.Apply([]byte("x"), 0)
 		time.Sleep(hungWriteTimeout / 2)
-		if err := c.outcome(old.fence()); err != nil { // it is still the leader
+		if err := c.outcome(old.readBarrier()); err != nil { // it is still the leader
 			c.Fatal(err)
 		}
 		leader := c.another(old)
@@ -27,10 +27,10 @@ func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 			c.Errorf("a new leader after %v", took)
 		}
 		if old.term() != term || !old.leads() {
-			c.Error("the old one does not believe that it leads: this test is about one that does")
+			c.Error("test setup: the deposed leader must still believe that it leads")
 		}
-		if err := c.outcome(old.fence()); !errors.Is(err, ErrNotLeader) {
-			c.Errorf("a fence of the old leader: %v", err)
+		if err := c.outcome(old.readBarrier()); !errors.Is(err, ErrNotLeader) {
+			c.Errorf("read barrier on the old leader: %v", err)
 		}
 		c.apply(leader)
 
@@ -52,7 +52,7 @@ func TestAFollowerWhoseDiskHangsChangesNothing(t *testing.T) {
 		for range 50 {
 			c.apply(leader)
 			time.Sleep(100 * time.Millisecond)
-			if err := c.outcome(leader.fence()); err != nil {
+			if err := c.outcome(leader.readBarrier()); err != nil {
 				c.Fatal(err)
 			}
 		}

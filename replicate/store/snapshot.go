@@ -463,11 +463,11 @@ func readHeader(r io.Reader) (State, error) {
 	return decodeState(body)
 }
 
-// replaceLog deletes the compacted log, loads the remaining frames from r, and sets the state. It calls room before
+// replaceLog deletes the compacted log, loads the remaining frames from r, and sets the state. It calls waitForSpace before
 // each step.
-func (s *Store) replaceLog(r io.Reader, state State, room func() error) error {
+func (s *Store) replaceLog(r io.Reader, state State, waitForSpace func() error) error {
 	for _, kind := range snapshotRanges {
-		if err := room(); err != nil {
+		if err := waitForSpace(); err != nil {
 			return err
 		}
 		if err := s.deleteKeyRange(kind); err != nil {
@@ -482,7 +482,7 @@ func (s *Store) replaceLog(r io.Reader, state State, room func() error) error {
 		if len(content) == 0 {
 			break
 		}
-		if err := room(); err != nil {
+		if err := waitForSpace(); err != nil {
 			return err
 		}
 		s.testHook("filling")
