@@ -74,7 +74,10 @@ type membership struct {
 
 // openClustered opens the peer port, starts gossip, and joins or bootstraps a cluster.
 func (n *Node) openClustered(c ClusterConfig) error {
-	m := &membership{node: n, config: c, retag: make(chan struct{}, 1), reconfigured: make(chan struct{}, 1), graceExpired: make(chan *replica, 1), opened: make(chan struct{}), stopReconcile: func() {}}
+	m := &membership{
+		node: n, config: c, retag: make(chan struct{}, 1), reconfigured: make(chan struct{}, 1),
+		graceExpired: make(chan *replica, 1), opened: make(chan struct{}), stopReconcile: func() {},
+	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.bootstrapCtx, m.stopBootstrap = context.WithCancel(m.ctx)
 	n.membership = m
@@ -109,7 +112,8 @@ func (n *Node) openClustered(c ClusterConfig) error {
 	m.bootstrap = &bootstrapper{
 		node: string(n.id), join: len(c.Join) > 0, expect: c.BootstrapExpect, arbiter: c.Arbiter,
 		wasMember: m.clusterID != (uuid.UUID{}) || n.store.Quarantined(), removed: removed,
-		members: m.gossip.Members, joinError: m.gossip.JoinError, changed: m.gossip.Changed, query: m.status.query, create: m.createCluster, saveBootstrapNode: m.saveBootstrapNode, setWaitReason: m.setWaitReason,
+		members: m.gossip.Members, joinError: m.gossip.JoinError, changed: m.gossip.Changed, query: m.status.query,
+		create: m.createCluster, saveBootstrapNode: m.saveBootstrapNode, setWaitReason: m.setWaitReason,
 		log: n.log, timing: defaultBootstrapTiming,
 	}
 	bootstrapNode, err := n.store.Local().Get(bootstrapNodeKey)
@@ -339,8 +343,9 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 			<-before
 		}
 		newRoleManager(roleManagerConfig{
-			node: string(m.node.id), maxVoters: m.config.MaxVoters, raft: rolesRaft{r.raft, r, term, m.isStaying}, configuration: m.committedConfiguration,
-			members: m.gossip.Members, changed: m.gossip.Changed, progress: m.progress, verifyPeer: m.verifyPeer, log: m.node.log, timing: timing,
+			node: string(m.node.id), maxVoters: m.config.MaxVoters, raft: rolesRaft{r.raft, r, term, m.isStaying},
+			configuration: m.committedConfiguration, members: m.gossip.Members, changed: m.gossip.Changed,
+			progress: m.progress, verifyPeer: m.verifyPeer, log: m.node.log, timing: timing,
 		}).reconcileRoles(ctx)
 	}()
 }

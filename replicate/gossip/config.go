@@ -33,10 +33,14 @@ type Config struct {
 
 	// The remaining fields are optional.
 
-	Lookup        func(ctx context.Context, host string) ([]string, error) // overrides the system resolver
-	LoadAddresses func() []string                                          // returns the gossip addresses saved by an earlier process
-	SaveAddresses func(addresses []string)                                 // persists the addresses of some live members
-	OnReject      func()                                                   // called when traffic with the wrong key or cluster is rejected
+	// Lookup overrides the system resolver.
+	Lookup func(ctx context.Context, host string) ([]string, error)
+	// LoadAddresses returns the gossip addresses saved by an earlier process.
+	LoadAddresses func() []string
+	// SaveAddresses persists the addresses of some live members.
+	SaveAddresses func(addresses []string)
+	// OnReject is called when traffic with the wrong key or cluster is rejected.
+	OnReject func()
 	// SplitHint returns advice for the operator when a cluster with a different ID has our name.
 	SplitHint func(ourID, theirID string) string
 }
@@ -52,6 +56,7 @@ type Timing struct {
 
 // DefaultTiming is the timing used in production.
 var DefaultTiming = Timing{
-	MinJoinRetry: 250 * time.Millisecond, MaxJoinRetry: 5 * time.Second, Rejoin: 30 * time.Second, RejoinAfterFailure: 10 * time.Second,
+	MinJoinRetry: 250 * time.Millisecond, MaxJoinRetry: 5 * time.Second,
+	Rejoin: 30 * time.Second, RejoinAfterFailure: 10 * time.Second,
 	Coalesce: 5 * time.Millisecond, Probe: time.Second, KeyReload: 10 * time.Second,
 }

@@ -280,7 +280,8 @@ func (g *Pool) publish() {
 }
 
 func sameMember(a, b Member) bool {
-	return a.Name == b.Name && a.State == b.State && a.GossipAddr == b.GossipAddr && a.PeerAddr == b.PeerAddr && maps.Equal(a.Tags, b.Tags)
+	return a.Name == b.Name && a.State == b.State && a.GossipAddr == b.GossipAddr &&
+		a.PeerAddr == b.PeerAddr && maps.Equal(a.Tags, b.Tags)
 }
 
 // checkDuplicate logs an error if m is a newer process that uses our node ID.

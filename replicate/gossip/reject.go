@@ -61,7 +61,8 @@ type logWriter struct{ g *Pool }
 // rejectionPatterns match memberlist's errors for a different cluster label, a wrong, missing or unexpected key, and
 // traffic that is not gossip.
 var rejectionPatterns = []string{
-	"unacceptable label", "Decrypt packet failed", "failed to receive: ", "stream label header", "double packet label", "not supported",
+	"unacceptable label", "Decrypt packet failed", "failed to receive: ", "stream label header",
+	"double packet label", "not supported",
 }
 
 // Network errors, which memberlist logs with the same prefixes as rejections. They say nothing about who the sender is.

@@ -23,7 +23,9 @@ func openTransport(ip string, port int, logger *log.Logger) (*transport, error) 
 	var err error
 	// With port 0, memberlist picks a free TCP port, which may be in use for UDP.
 	for range 10 {
-		inner, err = memberlist.NewNetTransport(&memberlist.NetTransportConfig{BindAddrs: []string{ip}, BindPort: port, Logger: logger})
+		inner, err = memberlist.NewNetTransport(&memberlist.NetTransportConfig{
+			BindAddrs: []string{ip}, BindPort: port, Logger: logger,
+		})
 		if err == nil || port != 0 {
 			break
 		}

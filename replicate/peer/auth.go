@@ -197,8 +197,8 @@ func (a authenticator) sendHello(conn net.Conn, hello []byte) ([]byte, error) {
 	return whole[2:], nil
 }
 
-// handshakeError describes a failed read in the join token handshake. A peer closes the connection when it has another token
-// or none, but also when it stops or has waited too long for us, so only its log can tell.
+// handshakeError describes a failed read in the join token handshake. A peer closes the connection when it has
+// another token or none, but also when it stops or has waited too long for us, so only its log can tell.
 func handshakeError(err error) error {
 	switch {
 	case os.IsTimeout(err):
@@ -348,7 +348,8 @@ func (c *credentials) load() (*keyPair, error) {
 		}
 		infos[i] = info
 		old := c.infos[i]
-		changed = changed || old == nil || !os.SameFile(old, info) || !old.ModTime().Equal(info.ModTime()) || old.Size() != info.Size()
+		changed = changed || old == nil || !os.SameFile(old, info) ||
+			!old.ModTime().Equal(info.ModTime()) || old.Size() != info.Size()
 	}
 	if !changed {
 		return c.pair, nil
@@ -387,7 +388,9 @@ func (p *keyPair) verify(chain []*x509.Certificate, cluster string) error {
 	if len(chain) == 0 {
 		return errors.New("no certificate")
 	}
-	options := x509.VerifyOptions{Roots: p.roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
+	options := x509.VerifyOptions{
+		Roots: p.roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
+	}
 	for _, c := range chain[1:] {
 		options.Intermediates.AddCert(c)
 	}

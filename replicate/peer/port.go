@@ -88,7 +88,10 @@ const (
 
 // Open binds the port and starts accepting connections.
 func Open(c Config) (*Port, error) {
-	p := &Port{config: c, handshakeSlots: make(chan struct{}, maxPendingHandshakes), handlers: map[Kind]Handler{}, live: map[*incomingConn]struct{}{}}
+	p := &Port{
+		config: c, handshakeSlots: make(chan struct{}, maxPendingHandshakes),
+		handlers: map[Kind]Handler{}, live: map[*incomingConn]struct{}{},
+	}
 	if p.config.Logger == nil {
 		p.config.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -244,8 +247,8 @@ func (p *Port) track(conn net.Conn) (*incomingConn, error) {
 		return nil, errPortClosed
 	}
 	if len(p.live) >= maxPeerConnections {
-		return nil, failHandshakef(tracing.PeerRejectedConnections, "limit of %d connections reached", maxPeerConnections).
-			withHint(floodHint)
+		return nil, failHandshakef(tracing.PeerRejectedConnections, "limit of %d connections reached",
+			maxPeerConnections).withHint(floodHint)
 	}
 	tracked := &incomingConn{Conn: conn, port: p, raw: conn, since: time.Now(), closed: make(chan struct{})}
 	p.live[tracked] = struct{}{}
@@ -334,7 +337,8 @@ func (p *Port) serverHandshake(conn *incomingConn) (from Identity, handler Handl
 		return from, nil, helloReadError(err)
 	}
 	if refused != nil {
-		return from, nil, failHandshakef(refused.kind, "node %s of cluster %q: %s", h.from.Node, h.from.Cluster, refused.message)
+		return from, nil, failHandshakef(refused.kind, "node %s of cluster %q: %s",
+			h.from.Node, h.from.Cluster, refused.message)
 	}
 	if !stop() {
 		return from, nil, failHandshakef(tracing.PeerRejectedSilent, "handshake timed out")
@@ -369,7 +373,8 @@ func (p *Port) selectHandler(h hello, own Identity) (Handler, *rejection) {
 	handler := p.handlers[h.kind]
 	p.mu.Unlock()
 	if handler == nil {
-		return nil, &rejection{rejectedError{codeNoHandler, fmt.Sprintf("this sidecar does not accept connections for %v", h.kind)}, tracing.PeerRejectedKind}
+		message = fmt.Sprintf("this sidecar does not accept connections for %v", h.kind)
+		return nil, &rejection{rejectedError{codeNoHandler, message}, tracing.PeerRejectedKind}
 	}
 	return handler, nil
 }
@@ -469,7 +474,8 @@ func (p *Port) connect(ctx context.Context, addr string, to uuid.UUID, kind Kind
 // reportDialError logs a failed handshake with a peer, unless the failure is routine.
 func (p *Port) reportDialError(addr string, err error) {
 	var refused *rejectedError
-	if isDisconnectOrTimeout(err) || errors.Is(err, errOtherNode) || errors.As(err, &refused) && refused.code == codeNoHandler {
+	if isDisconnectOrTimeout(err) || errors.Is(err, errOtherNode) ||
+		errors.As(err, &refused) && refused.code == codeNoHandler {
 		return
 	}
 	p.warn("dial "+addr, "cannot connect to peer", "addr", addr, "err", err)
@@ -504,7 +510,8 @@ func (p *Port) clientHandshake(ctx context.Context, raw net.Conn, to uuid.UUID, 
 	case a.code != codeAccepted:
 		return nil, Identity{}, &rejectedError{a.code, printable(a.message)}
 	case a.version != helloVersion:
-		return nil, Identity{}, &rejectedError{codeVersion, fmt.Sprintf("unsupported peer protocol version %d", a.version)}
+		message := fmt.Sprintf("unsupported peer protocol version %d", a.version)
+		return nil, Identity{}, &rejectedError{codeVersion, message}
 	}
 	return conn, Identity{Cluster: own.Cluster, ClusterID: a.clusterID, Node: a.node.String()}, nil
 }

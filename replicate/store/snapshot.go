@@ -463,8 +463,8 @@ func readHeader(r io.Reader) (State, error) {
 	return decodeState(body)
 }
 
-// replaceLog deletes the compacted log, loads the remaining frames from r, and sets the state. It calls waitForSpace before
-// each step.
+// replaceLog deletes the compacted log, loads the remaining frames from r, and sets the state. It calls
+// waitForSpace before each step.
 func (s *Store) replaceLog(r io.Reader, state State, waitForSpace func() error) error {
 	for _, kind := range snapshotRanges {
 		if err := waitForSpace(); err != nil {
