@@ -17,7 +17,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
-	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -540,7 +539,7 @@ func (r *peerReader) next() ([]byte, error) {
 	}
 	_, _ = r.buf.Discard(4)
 	r.allocated = true
-	return upstream.ReadBytes(r.buf, size)
+	return wire.ReadBytes(r.buf, size)
 }
 
 // retain returns part of the latest message in memory that stays valid, copying it if necessary.

@@ -10,7 +10,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
-	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -213,8 +212,8 @@ func (p *Proxy) roundTrip(ctx context.Context, addrs []string, s *slot) (reply [
 		timeout = min(timeout, dialTimeout)
 	}
 	_ = conn.SetDeadline(time.Now().Add(timeout))
-	frame, err := upstream.RoundTripFrame(conn, s.request, int(p.config.MaxFrame))
-	if large := (*upstream.InvalidFrameError)(nil); errors.As(err, &large) {
+	frame, err := wire.RoundTripFrame(conn, s.request, int(p.config.MaxFrame))
+	if large := (*wire.InvalidFrameError)(nil); errors.As(err, &large) {
 		err = fmt.Errorf("no reply of at most %d bytes (--max-frame): %w", p.config.MaxFrame, err)
 	}
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/tracing"
-	"github.com/offset-sidecar/offset-sidecar/upstream"
+	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -468,8 +468,8 @@ func negotiateVersions(conn net.Conn) (*kmsg.ApiVersionsResponse, error) {
 }
 
 func exchangeVersions(conn net.Conn, req *kmsg.ApiVersionsRequest) (*kmsg.ApiVersionsResponse, error) {
-	resp, err := upstream.RoundTrip(conn, "offset-sidecar", req, maxVersionsBytes)
-	if other := (*upstream.InvalidFrameError)(nil); errors.As(err, &other) {
+	resp, err := wire.RoundTrip(conn, "offset-sidecar", req, maxVersionsBytes)
+	if other := (*wire.InvalidFrameError)(nil); errors.As(err, &other) {
 		return nil, fmt.Errorf("this is no Kafka broker: %w", err)
 	}
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -217,7 +218,7 @@ func (r *relayConn) roundTrip(ctx context.Context, clientID string, req kmsg.Req
 	if !sendBy.IsZero() && !time.Now().Before(sendBy) {
 		return nil, errSendDeadline
 	}
-	response, err := RoundTrip(r, clientID, req, maxResponseBytes)
+	response, err := wire.RoundTrip(r, clientID, req, maxResponseBytes)
 	if err != nil {
 		return nil, err
 	}

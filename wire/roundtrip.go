@@ -1,4 +1,4 @@
-package upstream
+package wire
 
 import (
 	"bytes"
@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -16,7 +15,7 @@ import (
 type InvalidFrameError struct{ First [4]byte }
 
 func (e *InvalidFrameError) Error() string {
-	if name := wire.Sniff(e.First[:]); name != "" {
+	if name := Sniff(e.First[:]); name != "" {
 		return fmt.Sprintf("it answered with %q, which is %s", e.First, name)
 	}
 	return fmt.Sprintf("it answered with %q, or %d bytes", e.First, binary.BigEndian.Uint32(e.First[:]))
@@ -71,5 +70,5 @@ func RoundTrip(conn io.ReadWriter, clientID string, req kmsg.Request, limit int)
 	if _, asksVersions := req.(*kmsg.ApiVersionsRequest); asksVersions && len(frame) >= 6 && int16(binary.BigEndian.Uint16(frame[4:])) == kerr.UnsupportedVersion.Code {
 		version = 0
 	}
-	return wire.DecodeResponse(req.Key(), version, frame)
+	return DecodeResponse(req.Key(), version, frame)
 }

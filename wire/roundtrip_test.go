@@ -1,4 +1,4 @@
-package upstream
+package wire
 
 import (
 	"bytes"
@@ -6,7 +6,6 @@ import (
 	"io"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -26,7 +25,7 @@ func TestUnexpectedResponses(t *testing.T) {
 	for key := range int16(30_000) {
 		long.ApiKeys = append(long.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key})
 	}
-	for name, answer := range map[string][]byte{"an old broker": wire.AppendResponse(nil, 1, old), "a long answer": wire.AppendResponse(nil, 1, long)} {
+	for name, answer := range map[string][]byte{"an old broker": AppendResponse(nil, 1, old), "a long answer": AppendResponse(nil, 1, long)} {
 		resp, err := RoundTrip(cannedConn{bytes.NewReader(answer)}, "", versions, 1<<20)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -36,17 +35,17 @@ func TestUnexpectedResponses(t *testing.T) {
 	}
 	other := (*InvalidFrameError)(nil)
 	for text, want := range map[string]func(error) bool{
-		"HTTP/1.1 400 Bad Request":               func(err error) bool { return errors.As(err, &other) },
-		"\xff\xff\xff\xff":                       func(err error) bool { return errors.As(err, &other) },
-		"\x00\x00\x00\x10half":                   func(err error) bool { return errors.Is(err, io.ErrUnexpectedEOF) },
-		"":                                       func(err error) bool { return errors.Is(err, io.EOF) },
-		string(wire.AppendResponse(nil, 2, old)): func(err error) bool { return errors.Is(err, errCorrelationMismatch) },
+		"HTTP/1.1 400 Bad Request":          func(err error) bool { return errors.As(err, &other) },
+		"\xff\xff\xff\xff":                  func(err error) bool { return errors.As(err, &other) },
+		"\x00\x00\x00\x10half":              func(err error) bool { return errors.Is(err, io.ErrUnexpectedEOF) },
+		"":                                  func(err error) bool { return errors.Is(err, io.EOF) },
+		string(AppendResponse(nil, 2, old)): func(err error) bool { return errors.Is(err, errCorrelationMismatch) },
 	} {
 		if _, err := RoundTrip(cannedConn{bytes.NewReader([]byte(text))}, "", versions, 1<<20); !want(err) {
 			t.Errorf("%.30q: %v", text, err)
 		}
 	}
-	if _, err := RoundTrip(cannedConn{bytes.NewReader(wire.AppendResponse(nil, 1, long))}, "", versions, 1000); !errors.As(err, &other) {
+	if _, err := RoundTrip(cannedConn{bytes.NewReader(AppendResponse(nil, 1, long))}, "", versions, 1000); !errors.As(err, &other) {
 		t.Errorf("a long answer where a short one is due: %v", err)
 	}
 }
