@@ -16,6 +16,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
+	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 )
 
 const (
@@ -53,7 +54,7 @@ type Config struct {
 	ConsumerProtocol func() bool
 	Logger           *slog.Logger
 	Listener         func(network, addr string) (net.Listener, error) // defaults to net.Listen
-	Dial             upstream.DialFunc                                // defaults to net.Dialer.DialContext
+	Dial             auth.DialFunc                                    // defaults to net.Dialer.DialContext
 	// Authenticate logs in on a new broker connection. It returns when the SASL session expires, or the zero time for
 	// never. It is nil if the brokers require no login.
 	Authenticate func(ctx context.Context, conn net.Conn, addr string) (until time.Time, err error)

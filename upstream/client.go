@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -43,11 +44,11 @@ type Config struct {
 	Seeds    []string // host:port; all are tried, and names are resolved on every dial
 	ClientID string
 	Logger   *slog.Logger
-	Security *Security // TLS and SASL settings; nil for plaintext without a login
+	Security *auth.Config // TLS and SASL settings; nil for plaintext without a login
 	// Identify probes an address after a failure whose error does not name a cause. It may be nil.
 	Identify func(ctx context.Context, addr string) Diagnosis
 	// Dialer opens connections. If it is nil, a net.Dialer is used.
-	Dialer DialFunc
+	Dialer auth.DialFunc
 }
 
 // Broker is an upstream broker and its advertised address.
@@ -74,8 +75,8 @@ type Client struct {
 	kafka      *kgo.Client
 	opts       []kgo.Opt // the options that kafka was created with
 	groups     groupClients
-	security   *Security
-	dial       DialFunc
+	security   *auth.Config
+	dial       auth.DialFunc
 	relays     relayPool
 	refreshNow chan struct{}
 	closed     chan struct{}
@@ -142,7 +143,7 @@ func New(c Config) (*Client, error) {
 		log = slog.New(slog.DiscardHandler)
 	}
 	if c.Security != nil {
-		c.Security.log = log
+		c.Security.SetLogger(log)
 	}
 	client := &Client{
 		log:          log,

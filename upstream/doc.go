@@ -17,5 +17,5 @@
 // Looking up a topic never creates it. Topics are requested only when needed. All topics are listed only while a group
 // subscribes to a pattern, or as a fallback for brokers that cannot handle a narrower request.
 //
-// [Security] holds the TLS and SASL settings, which come from a Kafka client properties file.
+// The TLS and SASL settings come from package [auth].
 package upstream

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -24,8 +25,6 @@ var (
 	// ErrLoginRejected means that the upstream rejected the sidecar's credentials or SASL mechanism. It matches no Kafka
 	// error: groups must wait for a corrected password, not start without their offsets.
 	ErrLoginRejected = errors.New("the upstream cluster rejected the sidecar's login")
-
-	errNoToken = errors.New("cannot get credentials for the upstream login")
 
 	// errTruncated is kmsg's error for every response that it cannot decode. kmsg does not export it.
 	errTruncated = kmsg.NewPtrHeartbeatResponse().ReadFrom(nil)
@@ -63,7 +62,7 @@ func causeOf(err error) cause {
 		return causeLoginRequired
 	case errors.Is(err, ErrLoginRejected):
 		return causeLoginRejected
-	case errors.Is(err, errNoToken):
+	case errors.Is(err, auth.ErrNoCredentials):
 		return causeNoToken
 	case errors.Is(err, api.ErrUndecodable):
 		return causeUndecodable
@@ -92,7 +91,7 @@ func IsLoginRejection(err error) bool {
 // classify turns the error of one of our own requests into the error that names its cause.
 func (c *Client) classify(ctx context.Context, req kmsg.Request, err error) error {
 	switch {
-	case err == nil, errors.Is(err, api.ErrUndecodable), errors.Is(err, errNoToken): // the cause is known
+	case err == nil, errors.Is(err, api.ErrUndecodable), errors.Is(err, auth.ErrNoCredentials): // the cause is known
 	case errors.Is(err, errTruncated), errors.Is(err, kbin.ErrNotEnoughData), errors.Is(err, wire.ErrShort), errors.Is(err, wire.ErrMalformed):
 		return c.recordDecodeFailure(req, err)
 	case c.security.UsesSASL():

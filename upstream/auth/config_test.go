@@ -1,11 +1,10 @@
-package upstream_test
+package auth_test
 
 import (
 	"encoding/binary"
 	"encoding/pem"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -16,8 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/upstream"
-	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -31,55 +29,6 @@ func write(t *testing.T, name, text string) string {
 		t.Fatal(err)
 	}
 	return name
-}
-
-// The client's own connections and relay connections both log in, and both pick up changes to the file.
-func TestSASLMechanismsOverTLS(t *testing.T) {
-	server := httptest.NewTLSServer(nil) // its certificate is valid for 127.0.0.1
-	defer server.Close()
-	ca := write(t, "ca.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
-	const java = "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location=%s\nsasl.mechanism=%s\n" +
-		"sasl.jaas.config=org.example.LoginModule required \\\n   username=\"app\" \\\n   password=\"%s\";\nssl.endpoint.identification.algorithm=\ngroup.id=not-ours\n"
-	const librdkafka = "security.protocol=sasl_ssl\nssl.ca.location=%s\nsasl.mechanisms=%s\nsasl.username=app\nsasl.password=%s\nssl.endpoint.identification.algorithm=none\n"
-	for mechanism, text := range map[string]string{"PLAIN": java, "SCRAM-SHA-256": librdkafka, "SCRAM-SHA-512": java} {
-		file := write(t, "client.properties", fmt.Sprintf(text, ca, mechanism, "s3=cr;et"))
-		runFixture(t, nil, []string{seed}, func(w *fixture) {
-			w.startCluster(1, kfake.EnableSASL(), kfake.Superuser(mechanism, "app", "s3=cr;et"), kfake.TLS(server.TLS), kfake.SeedTopics(1, "orders"))
-			security, err := upstream.ReadSecurity(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			client, err := upstream.New(upstream.Config{Seeds: []string{seed}, Security: security, Dialer: w.network.DialContext, Logger: slog.New(slog.NewTextHandler(w, nil))})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer client.Close()
-			ask := func() error {
-				req := kmsg.NewPtrHeartbeatRequest()
-				req.Version, req.Group = 4, "g"
-				_, err := client.Relay(w.t.Context(), "somebody", "g", req, time.Time{})
-				return err
-			}
-			if err := ask(); err != nil {
-				t.Errorf("%s: %v", mechanism, err)
-			}
-			write(t, file, fmt.Sprintf(text, ca, mechanism, "guessed"))
-			time.Sleep(time.Minute)
-			if err := ask(); err == nil {
-				t.Errorf("%s: a wrong password is not used", mechanism)
-			}
-			write(t, file, "security.protocol=SASL_SSL\n") // a half-written file
-			for range 2 {
-				time.Sleep(time.Minute)
-				if !security.UsesSASL() {
-					t.Error("a file that cannot be used has taken the place of the one before")
-				}
-			}
-			if n := strings.Count(w.logged(), "cannot be read again"); n != 1 {
-				t.Errorf("%d log lines say so:\n%s", n, w.logged())
-			}
-		})
-	}
 }
 
 func TestInvalidPropertiesAreRejected(t *testing.T) {
@@ -110,7 +59,7 @@ func TestInvalidPropertiesAreRejected(t *testing.T) {
 		providers + "DirectoryConfigProvider\nsasl.password=${p:/usr:../etc/hostname}":                                           "is not the name of a file",
 		providers + "VaultConfigProvider\nsasl.password=${p:x:y}":                                                                "VaultConfigProvider",
 	} {
-		_, err := upstream.ReadSecurity(write(t, "client.properties", text))
+		_, err := auth.Load(write(t, "client.properties", text))
 		if err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%q: %v, which does not say %q", text, err, says)
 		} else if strings.Contains(err.Error(), "xyzzy") || strings.Contains(err.Error(), "plugh") {
@@ -122,7 +71,7 @@ func TestInvalidPropertiesAreRejected(t *testing.T) {
 // login returns the SASL bytes that a broker receives from a client with this properties file.
 func login(t *testing.T, file string) string {
 	t.Helper()
-	security, err := upstream.ReadSecurity(file)
+	security, err := auth.Load(file)
 	if err != nil {
 		t.Errorf("%s: %v", file, err)
 		return ""
@@ -130,7 +79,7 @@ func login(t *testing.T, file string) string {
 	return sentAuthBytes(t, security)
 }
 
-func sentAuthBytes(t *testing.T, security *upstream.Security) string {
+func sentAuthBytes(t *testing.T, security *auth.Config) string {
 	t.Helper()
 	ours, theirs := net.Pipe()
 	said := make(chan string, 1)
@@ -181,7 +130,7 @@ func TestReferencedPasswordFileIsReloaded(t *testing.T) {
 	file := write(t, "client.properties", "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=app\nsasl.password=${file:"+secrets+":password}\n"+
 		"config.providers=file\nconfig.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider\n")
 	synctest.Test(t, func(t *testing.T) {
-		security, err := upstream.ReadSecurity(file)
+		security, err := auth.Load(file)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -219,7 +168,7 @@ func TestOAuthTokens(t *testing.T) {
 		secured.URL + librdkafka + "https.ca.location=" + ca: "of-endpoint",
 		"file://" + write(t, "token", "of-file\n"):           "of-file",
 	} {
-		security, err := upstream.ReadSecurity(write(t, "client.properties", both+rest))
+		security, err := auth.Load(write(t, "client.properties", both+rest))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,4 +1,4 @@
-package upstream
+package auth
 
 import (
 	"cmp"
@@ -88,7 +88,7 @@ func (c *clientConfig) resolvePath(path string) string {
 	return filepath.Join(c.dir, path)
 }
 
-// recordPath adds path to the list that [Security.Files] returns.
+// recordPath adds path to the list that [Config.Files] returns.
 func (c *clientConfig) recordPath(path string) {
 	if path = c.resolvePath(path); !slices.Contains(c.paths, path) {
 		c.paths = append(c.paths, path)

@@ -1,4 +1,4 @@
-package upstream
+package auth
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -22,17 +23,27 @@ import (
 // certificates.
 const reloadInterval = 10 * time.Second
 
-// ErrNoTLS means that the server responded to a TLS handshake in plain text.
-var ErrNoTLS = errors.New("it has no TLS")
+const (
+	dialTimeout      = 3 * time.Second // includes the TLS handshake
+	maxResponseBytes = 64 << 20
+)
+
+var (
+	// ErrNoTLS means that the server responded to a TLS handshake in plain text.
+	ErrNoTLS = errors.New("it has no TLS")
+	// ErrNoCredentials means that a client configured with [Config.Opts] could not start its SASL login, for example
+	// because the OAuth token endpoint is down.
+	ErrNoCredentials = errors.New("cannot get credentials for the upstream login")
+)
 
 // DialFunc has the signature of [net.Dialer.DialContext].
 type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// Security holds the TLS and SASL settings for a Kafka cluster, read from a properties file like those of Kafka's own
-// tools and clients. A nil *Security means plaintext without a login. It is safe for concurrent use.
-type Security struct {
+// Config holds the TLS and SASL settings for a Kafka cluster, read from a properties file like those of Kafka's own
+// tools and clients. A nil *Config means plaintext without a login. It is safe for concurrent use.
+type Config struct {
 	path string
-	log  *slog.Logger // set by New
+	log  *slog.Logger // see SetLogger
 
 	mu           sync.Mutex
 	loadedAt     time.Time
@@ -50,51 +61,54 @@ type credentials struct {
 	files      []string
 }
 
-// ReadSecurity reads security.protocol and the sasl.* and ssl.* settings from a properties file. Errors name the
+// Load reads security.protocol and the sasl.* and ssl.* settings from a properties file. Errors name the
 // offending property.
-func ReadSecurity(path string) (*Security, error) {
+func Load(path string) (*Config, error) {
 	creds, err := readCredentials(path)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return &Security{path: path, log: slog.New(slog.DiscardHandler), loadedAt: time.Now(), creds: creds}, nil
+	return &Config{path: path, log: slog.New(slog.DiscardHandler), loadedAt: time.Now(), creds: creds}, nil
 }
 
+// SetLogger sets the logger for failed reloads, which are not logged by default. Call it before c is shared.
+func (c *Config) SetLogger(log *slog.Logger) { c.log = log }
+
 // Files returns the files and directories that the properties file refers to.
-func (s *Security) Files() []string { return s.current().files }
+func (c *Config) Files() []string { return c.current().files }
 
 // current returns the credentials, reloading them if they are older than reloadInterval. If a reload fails, the
 // previous credentials stay in use.
-func (s *Security) current() *credentials {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if time.Since(s.loadedAt) < reloadInterval {
-		return s.creds
+func (c *Config) current() *credentials {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.loadedAt) < reloadInterval {
+		return c.creds
 	}
-	s.loadedAt = time.Now()
-	creds, err := readCredentials(s.path)
-	if err == nil && ((creds.mechanism == nil) != (s.creds.mechanism == nil) || (creds.tls == nil) != (s.creds.tls == nil)) {
+	c.loadedAt = time.Now()
+	creds, err := readCredentials(c.path)
+	if err == nil && ((creds.mechanism == nil) != (c.creds.mechanism == nil) || (creds.tls == nil) != (c.creds.tls == nil)) {
 		err = errors.New("TLS and login cannot be turned on or off after the start") // also catches a half-written file
 	}
-	if err == nil && creds.sum != s.creds.sum {
-		s.creds = creds
-	} else if err != nil && !s.reloadFailed {
-		s.log.Warn("the properties of --upstream-config cannot be read again: the previous ones remain in use", "file", s.path, "err", err)
+	if err == nil && creds.sum != c.creds.sum {
+		c.creds = creds
+	} else if err != nil && !c.reloadFailed {
+		c.log.Warn("the properties of --upstream-config cannot be read again: the previous ones remain in use", "file", c.path, "err", err)
 	}
-	s.reloadFailed = err != nil
-	return s.creds
+	c.reloadFailed = err != nil
+	return c.creds
 }
 
 // Dialer returns a dialer that adds TLS to next, if TLS is configured.
-func (s *Security) Dialer(next DialFunc) DialFunc {
-	if s == nil {
+func (c *Config) Dialer(next DialFunc) DialFunc {
+	if c == nil {
 		return next
 	}
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout) // a hung server still accepts connections
 		defer cancel()
 		conn, err := next(ctx, network, addr)
-		creds := s.current()
+		creds := c.current()
 		if err != nil || creds.tls == nil {
 			return conn, err
 		}
@@ -108,7 +122,7 @@ func (s *Security) Dialer(next DialFunc) DialFunc {
 		if err := secured.HandshakeContext(ctx); err != nil {
 			_ = conn.Close()
 			if headerErr := (tls.RecordHeaderError{}); errors.As(err, &headerErr) {
-				err = fmt.Errorf("%w, but security.protocol in %s asks for it", ErrNoTLS, s.path)
+				err = fmt.Errorf("%w, but security.protocol in %s asks for it", ErrNoTLS, c.path)
 			}
 			return nil, err
 		}
@@ -117,44 +131,43 @@ func (s *Security) Dialer(next DialFunc) DialFunc {
 }
 
 // UsesSASL reports whether connections authenticate with SASL.
-func (s *Security) UsesSASL() bool { return s != nil && s.current().mechanism != nil }
+func (c *Config) UsesSASL() bool { return c != nil && c.current().mechanism != nil }
 
 // HasCredentials reports whether the sidecar authenticates to the upstream, by SASL or with a client certificate.
-func (s *Security) HasCredentials() bool {
-	if s == nil {
+func (c *Config) HasCredentials() bool {
+	if c == nil {
 		return false
 	}
-	creds := s.current()
+	creds := c.current()
 	return creds.mechanism != nil || creds.tls != nil && len(creds.tls.Certificates) > 0
 }
 
 // Authenticate performs the SASL login on a new connection, if one is configured. It returns when the session expires
 // (KIP-368), or the zero time if it does not. The error matches kerr.SaslAuthenticationFailed if the credentials are
 // rejected, and kerr.UnsupportedSaslMechanism if the broker does not offer the mechanism.
-func (s *Security) Authenticate(ctx context.Context, conn net.Conn, addr string) (until time.Time, err error) {
-	if !s.UsesSASL() {
+func (c *Config) Authenticate(ctx context.Context, conn net.Conn, addr string) (until time.Time, err error) {
+	if !c.UsesSASL() {
 		return until, nil
 	}
-	creds := s.current()
-	over := &relayConn{Conn: conn}
+	creds := c.current()
 	handshake := kmsg.NewPtrSASLHandshakeRequest()
 	handshake.Version, handshake.Mechanism = 1, creds.mechanism.Name()
-	response, err := over.roundTrip(ctx, "", handshake, time.Time{})
+	response, err := roundTrip(ctx, conn, handshake)
 	if err != nil {
 		return until, fmt.Errorf("logging in: %w", err)
 	}
 	if handshakeResp := response.(*kmsg.SASLHandshakeResponse); handshakeResp.ErrorCode == kerr.IllegalSaslState.Code {
-		return until, fmt.Errorf("%w: it wants no login, but security.protocol in %s has one", kerr.IllegalSaslState, s.path)
+		return until, fmt.Errorf("%w: it wants no login, but security.protocol in %s has one", kerr.IllegalSaslState, c.path)
 	} else if handshakeResp.ErrorCode != 0 {
 		return until, fmt.Errorf("%w: it offers %s, and sasl.mechanism in %s is %s",
-			kerr.ErrorForCode(handshakeResp.ErrorCode), strings.Join(handshakeResp.SupportedMechanisms, ", "), s.path, handshake.Mechanism)
+			kerr.ErrorForCode(handshakeResp.ErrorCode), strings.Join(handshakeResp.SupportedMechanisms, ", "), c.path, handshake.Mechanism)
 	}
 	session, write, err := creds.mechanism.Authenticate(ctx, addr)
 	for done := false; err == nil && (!done || len(write) > 0); {
 		request := kmsg.NewPtrSASLAuthenticateRequest()
 		request.Version, request.SASLAuthBytes = 1, write
 		requested := time.Now()
-		if response, err = over.roundTrip(ctx, "", request, time.Time{}); err != nil {
+		if response, err = roundTrip(ctx, conn, request); err != nil {
 			break
 		}
 		answer := response.(*kmsg.SASLAuthenticateResponse)
@@ -163,7 +176,7 @@ func (s *Security) Authenticate(ctx context.Context, conn net.Conn, addr string)
 			if answer.ErrorMessage != nil {
 				why = ": " + *answer.ErrorMessage
 			}
-			return until, fmt.Errorf("%w for %s of %s%s", kerr.ErrorForCode(answer.ErrorCode), creds.user, s.path, why)
+			return until, fmt.Errorf("%w for %s of %s%s", kerr.ErrorForCode(answer.ErrorCode), creds.user, c.path, why)
 		}
 		if until = (time.Time{}); answer.SessionLifetimeMillis > 0 {
 			until = requested.Add(time.Duration(min(answer.SessionLifetimeMillis, maxSessionLifetime.Milliseconds())) * time.Millisecond)
@@ -173,31 +186,45 @@ func (s *Security) Authenticate(ctx context.Context, conn net.Conn, addr string)
 		}
 	}
 	if err != nil {
-		return until, fmt.Errorf("logging in as %s of %s: %w", creds.user, s.path, err)
+		return until, fmt.Errorf("logging in as %s of %s: %w", creds.user, c.path, err)
 	}
 	return until, nil
+}
+
+// roundTrip sends a request and waits for its response. If ctx is done first, conn is left unusable.
+func roundTrip(ctx context.Context, conn net.Conn, req kmsg.Request) (kmsg.Response, error) {
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
+	defer stop()
+	response, err := wire.RoundTrip(conn, "", req, maxResponseBytes)
+	if err != nil {
+		return nil, err
+	}
+	if !stop() {
+		return nil, ctx.Err()
+	}
+	return response, nil
 }
 
 const maxSessionLifetime = 365 * 24 * time.Hour // keeps a broker's value from overflowing a Duration
 
 // Opts returns the kgo options that apply these TLS and SASL settings.
-func (s *Security) Opts(next DialFunc) []kgo.Opt {
-	opts := []kgo.Opt{kgo.Dialer(s.Dialer(next))}
-	if s.UsesSASL() {
-		opts = append(opts, kgo.SASL(currentMechanism{s}))
+func (c *Config) Opts(next DialFunc) []kgo.Opt {
+	opts := []kgo.Opt{kgo.Dialer(c.Dialer(next))}
+	if c.UsesSASL() {
+		opts = append(opts, kgo.SASL(currentMechanism{c}))
 	}
 	return opts
 }
 
 // currentMechanism is a sasl.Mechanism that always uses the most recently loaded credentials.
-type currentMechanism struct{ *Security }
+type currentMechanism struct{ *Config }
 
 func (l currentMechanism) Name() string { return l.current().mechanism.Name() }
 
 func (l currentMechanism) Authenticate(ctx context.Context, host string) (sasl.Session, []byte, error) {
 	session, write, err := l.current().mechanism.Authenticate(ctx, host)
 	if err != nil { // a local failure: nothing has been sent to the broker yet
-		return nil, nil, fmt.Errorf("%w: %w", errNoToken, err)
+		return nil, nil, fmt.Errorf("%w: %w", ErrNoCredentials, err)
 	}
 	return session, write, nil
 }

@@ -1,4 +1,4 @@
-package upstream_test
+package auth_test
 
 import (
 	"bytes"
@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/upstream"
+	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/pavlo-v-chernykh/keystore-go/v4"
 	"software.sslmate.com/src/go-pkcs12"
 )
@@ -69,7 +69,7 @@ func (c *testCert) pkcs8(t *testing.T) []byte {
 // as the broker sees it, or "" if there is none.
 func handshakeWith(t *testing.T, properties, addr string, broker *testCert) (who string, err error) {
 	t.Helper()
-	security, err := upstream.ReadSecurity(write(t, "client.properties", "security.protocol=SSL\n"+properties))
+	security, err := auth.Load(write(t, "client.properties", "security.protocol=SSL\n"+properties))
 	if err != nil {
 		return "", err
 	}

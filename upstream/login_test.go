@@ -1,0 +1,79 @@
+package upstream_test
+
+import (
+	"encoding/pem"
+	"fmt"
+	"log/slog"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/upstream"
+	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// write writes a file for the test and returns its path.
+func write(t *testing.T, name, text string) string {
+	t.Helper()
+	if !filepath.IsAbs(name) {
+		name = filepath.Join(t.TempDir(), name)
+	}
+	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return name
+}
+
+// The client's own connections and relay connections both log in, and both pick up changes to the file.
+func TestSASLMechanismsOverTLS(t *testing.T) {
+	server := httptest.NewTLSServer(nil) // its certificate is valid for 127.0.0.1
+	defer server.Close()
+	ca := write(t, "ca.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
+	const java = "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location=%s\nsasl.mechanism=%s\n" +
+		"sasl.jaas.config=org.example.LoginModule required \\\n   username=\"app\" \\\n   password=\"%s\";\nssl.endpoint.identification.algorithm=\ngroup.id=not-ours\n"
+	const librdkafka = "security.protocol=sasl_ssl\nssl.ca.location=%s\nsasl.mechanisms=%s\nsasl.username=app\nsasl.password=%s\nssl.endpoint.identification.algorithm=none\n"
+	for mechanism, text := range map[string]string{"PLAIN": java, "SCRAM-SHA-256": librdkafka, "SCRAM-SHA-512": java} {
+		file := write(t, "client.properties", fmt.Sprintf(text, ca, mechanism, "s3=cr;et"))
+		runFixture(t, nil, []string{seed}, func(w *fixture) {
+			w.startCluster(1, kfake.EnableSASL(), kfake.Superuser(mechanism, "app", "s3=cr;et"), kfake.TLS(server.TLS), kfake.SeedTopics(1, "orders"))
+			security, err := auth.Load(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			client, err := upstream.New(upstream.Config{Seeds: []string{seed}, Security: security, Dialer: w.network.DialContext, Logger: slog.New(slog.NewTextHandler(w, nil))})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer client.Close()
+			ask := func() error {
+				req := kmsg.NewPtrHeartbeatRequest()
+				req.Version, req.Group = 4, "g"
+				_, err := client.Relay(w.t.Context(), "somebody", "g", req, time.Time{})
+				return err
+			}
+			if err := ask(); err != nil {
+				t.Errorf("%s: %v", mechanism, err)
+			}
+			write(t, file, fmt.Sprintf(text, ca, mechanism, "guessed"))
+			time.Sleep(time.Minute)
+			if err := ask(); err == nil {
+				t.Errorf("%s: a wrong password is not used", mechanism)
+			}
+			write(t, file, "security.protocol=SASL_SSL\n") // a half-written file
+			for range 2 {
+				time.Sleep(time.Minute)
+				if !security.UsesSASL() {
+					t.Error("a file that cannot be used has taken the place of the one before")
+				}
+			}
+			if n := strings.Count(w.logged(), "cannot be read again"); n != 1 {
+				t.Errorf("%d log lines say so:\n%s", n, w.logged())
+			}
+		})
+	}
+}
