@@ -19,7 +19,7 @@ import (
 )
 
 // ErrClosed is returned to waiting callers when the client is closed.
-var ErrClosed = errors.New("the client of the upstream is closed")
+var ErrClosed = errors.New("upstream client is closed")
 
 const (
 	brokerRefreshInterval = 30 * time.Second
@@ -105,7 +105,7 @@ type Client struct {
 // New returns a client, which is idle until Run is called. It fails only if the configuration is invalid.
 func New(c Config) (*Client, error) {
 	if len(c.Seeds) == 0 {
-		return nil, errors.New("no address of an upstream broker")
+		return nil, errors.New("no upstream broker address is configured")
 	}
 	for _, seed := range c.Seeds {
 		if _, _, err := net.SplitHostPort(seed); err != nil {
@@ -136,7 +136,7 @@ func New(c Config) (*Client, error) {
 	)
 	kafka, err := kgo.NewClient(opts...)
 	if err != nil {
-		return nil, fmt.Errorf("configuring the client of the upstream: %w", err)
+		return nil, fmt.Errorf("configure upstream client: %w", err)
 	}
 	log := c.Logger
 	if log == nil {
@@ -162,7 +162,7 @@ func New(c Config) (*Client, error) {
 	}
 	client.groups.opts = append(slices.Clone(opts), kgo.MaxVersions(groupVersions()), kgo.WithHooks(&client.groups))
 	if err := client.groups.rotate(); err != nil {
-		return nil, fmt.Errorf("configuring the client of the upstream: %w", err)
+		return nil, fmt.Errorf("configure upstream client: %w", err)
 	}
 	client.brokers.Store(&Brokers{ControllerID: -1})
 	client.metadataVersion.Store(-1)
@@ -270,7 +270,7 @@ func (c *Client) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg
 		return nil, err
 	}
 	if len(resp.Brokers) == 0 {
-		return nil, errors.New("it named no brokers")
+		return nil, errors.New("the Metadata response lists no brokers")
 	}
 	c.metadataVersion.Store(int32(resp.Version))
 	c.updateBrokers(resp, requested)

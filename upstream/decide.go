@@ -41,12 +41,12 @@ func (c *Client) Decide(ctx context.Context, topic, proposal string, lease time.
 		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.ProducerBatchCompression(kgo.NoCompression()),
 	)...)
 	if err != nil {
-		return Decision{}, fmt.Errorf("configuring the client of the upstream: %w", err)
+		return Decision{}, fmt.Errorf("configure upstream client: %w", err)
 	}
 	defer kafka.Close()
 	decision, err := decide(ctx, kafka, topic, proposal, lease, replace)
 	if err != nil {
-		return Decision{}, fmt.Errorf("deciding by the topic %s of the upstream: %w", topic, err)
+		return Decision{}, fmt.Errorf("upstream election topic %s: %w", topic, err)
 	}
 	return decision, nil
 }
@@ -104,11 +104,11 @@ func prepareDecisionTopic(ctx context.Context, kafka *kgo.Client, topic string) 
 		}
 	}
 	if len(ends[topic]) != 1 {
-		return 0, fmt.Errorf("it has %d partitions: only a single one shows who came first", len(ends[topic]))
+		return 0, fmt.Errorf("the topic has %d partitions but must have exactly one", len(ends[topic]))
 	}
 	if start, _ := starts.Lookup(topic, 0); start.Offset > 0 {
-		return 0, errors.New("its first record has been deleted, so it no longer tells who won: " +
-			"if no sidecar of this cluster has any state left, delete the topic to have it decided again")
+		return 0, errors.New("the first record has been deleted, so the election's winner is unknown: " +
+			"if no sidecar of this cluster still has data, delete the topic to hold a new election")
 	}
 	last, _ := ends.Lookup(topic, 0)
 	return last.Offset, nil
@@ -125,7 +125,7 @@ func readDecisions(ctx context.Context, kafka *kgo.Client, newest *kgo.Record, l
 		for _, record := range fetches.Records() {
 			switch {
 			case newest == nil && record.Offset != 0:
-				return nil, fmt.Errorf("its first record is missing: it begins with offset %d", record.Offset)
+				return nil, fmt.Errorf("the first record is missing: the topic starts at offset %d", record.Offset)
 			case newest == nil, string(record.Key) == strconv.FormatInt(newest.Offset, 10) && !record.Timestamp.Before(leaseExpiry(newest)):
 				newest = record
 			}
@@ -176,7 +176,8 @@ func createDecisionTopic(ctx context.Context, admin *kadm.Client, topic string) 
 	if listErr == nil && topics.Error() == nil && len(topics[topic].Partitions) > 0 {
 		return nil
 	}
-	return fmt.Errorf("creating it (one partition, retention.ms and retention.bytes -1, not compacted, message.timestamp.type LogAppendTime): %w", err)
+	return fmt.Errorf("create the topic (one partition, retention.ms and retention.bytes -1, not compacted, "+
+		"message.timestamp.type LogAppendTime): %w", err)
 }
 
 // sleepContext waits for the given time. It returns false if ctx is done first.

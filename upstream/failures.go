@@ -45,13 +45,13 @@ var (
 		"set --upstream-config to a client properties file with a login; until then groups start at auto.offset.reset " +
 			"unless they have committed through the sidecars, offsets are not mirrored, and group.protocol=consumer is unavailable"}
 	causeLoginRejected = cause{"upstream rejected the sidecar's login, retrying",
-		"correct the user name, password or sasl.mechanism in the file of --upstream-config; new groups wait until then"}
+		"correct the user name, password or sasl.mechanism in the --upstream-config file; new groups wait until then"}
 	causeNoToken = cause{"cannot get credentials for the upstream login, retrying",
 		"check the OAuth token endpoint or token file that --upstream-config names"}
 	causeUndecodable = cause{"cannot decode upstream response",
 		"report this to the vendor of the upstream cluster; if groups cannot import or mirror offsets, set --upstream-offsets off"}
 	causeUnreachable = cause{"upstream cannot be reached, retrying", "check --upstream, and that the brokers are running"}
-	causeTimeout     = cause{"upstream request timed out, retrying", "check whether the brokers or the network are overloaded or hang"}
+	causeTimeout     = cause{"upstream request timed out, retrying", "check the load on the brokers and the network"}
 	causeOther       = cause{"upstream request failed, retrying", "run 'offset-sidecar doctor'"}
 )
 
@@ -151,7 +151,7 @@ func (c *Client) DecodeErr() error {
 // Diagnosis is what [Config.Identify] found at an address.
 type Diagnosis struct {
 	Cause, Hint   string // empty if it found nothing wrong
-	OtherProtocol bool   // the server responded in another protocol than Kafka's
+	OtherProtocol bool   // the server responded in a protocol other than Kafka's
 }
 
 // diagnosedError is an error with the diagnosis that explains it.
@@ -205,7 +205,7 @@ func (c *Client) identify(ctx context.Context) {
 		c.diagnosis.Store(&found)
 		message := "upstream probe failed"
 		if found.OtherProtocol {
-			message = "upstream does not answer like a Kafka broker"
+			message = "upstream does not speak the Kafka protocol"
 		}
 		c.log.Warn(message, "addr", addr, "why", found.Cause, "hint", found.Hint)
 		return
@@ -216,7 +216,7 @@ func (c *Client) recordSuccess() {
 	c.failure.Store(nil)
 	c.diagnosis.Store(nil)
 	if !c.failingSince.IsZero() {
-		c.log.Info("upstream answers again", "upstream", strings.Join(c.seeds, ","), "after", time.Since(c.failingSince).Round(time.Millisecond))
+		c.log.Info("upstream is reachable again", "upstream", strings.Join(c.seeds, ","), "after", time.Since(c.failingSince).Round(time.Millisecond))
 		c.failingSince = time.Time{}
 		clear(c.loggedAt)
 	}

@@ -71,7 +71,7 @@ func TestSASLMechanismsOverTLS(t *testing.T) {
 					t.Error("a file that cannot be used has taken the place of the one before")
 				}
 			}
-			if n := strings.Count(w.logged(), "cannot be read again"); n != 1 {
+			if n := strings.Count(w.logged(), "cannot reload --upstream-config"); n != 1 {
 				t.Errorf("%d log lines say so:\n%s", n, w.logged())
 			}
 		})

@@ -24,7 +24,7 @@ const (
 	minVersionNoAutoCreate = 4               // first Metadata version that can disable auto-creation (KIP-4)
 )
 
-var errRefreshTimeout = errors.New("the upstream did not answer in time")
+var errRefreshTimeout = errors.New("timed out waiting for upstream topic metadata")
 
 // topic is the cached metadata of one topic. Only refreshQueued, usedAt and used change after it is stored.
 type topic struct {

@@ -24,7 +24,7 @@ const (
 )
 
 // errSendDeadline means that the send deadline had passed, so the request was not sent.
-var errSendDeadline = fmt.Errorf("it is too late to send it: %w", os.ErrDeadlineExceeded)
+var errSendDeadline = fmt.Errorf("request expired before it was sent: %w", os.ErrDeadlineExceeded)
 
 // relayPool pools connections to upstream group coordinators. A broker handles the requests on a connection in order,
 // and JoinGroup and SyncGroup block until other members arrive, so each connection carries one request at a time.
@@ -56,7 +56,7 @@ type relayConn struct {
 func (c *Client) Relay(ctx context.Context, clientID, group string, req kmsg.Request, sendBy time.Time) (kmsg.Response, error) {
 	addr, err := c.coordinatorOf(ctx, group)
 	if err != nil {
-		return nil, fmt.Errorf("finding the group's coordinator: %w", err)
+		return nil, fmt.Errorf("find upstream group coordinator: %w", err)
 	}
 	for {
 		conn, fresh, err := c.relayConnTo(ctx, addr)

@@ -49,7 +49,7 @@ func (c *Client) Tails(ctx context.Context, topic string, from map[int32]int64, 
 	for leader, req := range byLeader {
 		response, failed := c.groups.get().Broker(int(leader)).Request(ctx, req) // this client's Fetch version uses topic names
 		if failed != nil {
-			err = errors.Join(err, fmt.Errorf("fetching from broker %d: %w", leader, c.classify(ctx, req, failed)))
+			err = errors.Join(err, fmt.Errorf("fetch from broker %d: %w", leader, c.classify(ctx, req, failed)))
 			continue
 		}
 		for _, t := range response.(*kmsg.FetchResponse).Topics {

@@ -219,7 +219,7 @@ func TestRunWaitsForUpstreamThatIsDownAtStartup(t *testing.T) {
 			t.Errorf("%v", got)
 		}
 		time.Sleep(time.Minute)
-		if n := strings.Count(w.logged(), "\n"); n != 2 || !strings.Contains(w.logged(), "answers again") {
+		if n := strings.Count(w.logged(), "\n"); n != 2 || !strings.Contains(w.logged(), "reachable again") {
 			t.Errorf("%d lines:\n%s", n, w.logged())
 		}
 	})

@@ -12,7 +12,7 @@ import (
 var (
 	// ErrShort means that the input is truncated. Given a prefix of a frame, the caller should read more; given a whole
 	// frame, the frame is invalid.
-	ErrShort = errors.New("frame ends too early")
+	ErrShort = errors.New("truncated frame")
 	// ErrMalformed means that the input violates Kafka's schema, regardless of what follows.
 	ErrMalformed = errors.New("malformed frame")
 	// ErrVersion means that this package does not know the API key or version.

@@ -140,7 +140,8 @@ func DecodeRequest(h RequestHeader, frame []byte) (kmsg.Request, error) {
 	layout, ours := groupRequests[h.APIKey]
 	if !ours {
 		if limit := decodeLimit(h.APIKey); len(body) > limit {
-			return nil, fmt.Errorf("%s version %d: %d bytes, more than the %d that are decoded", kmsg.NameForKey(h.APIKey), h.APIVersion, len(body), limit)
+			return nil, fmt.Errorf("%s version %d: body of %d bytes exceeds the decoding limit of %d",
+				kmsg.NameForKey(h.APIKey), h.APIVersion, len(body), limit)
 		}
 		layout = otherRequests[h.APIKey]
 	}

@@ -18,7 +18,7 @@ func MergeFetch(dst, prefix []byte, ours *kmsg.FetchResponse) (_ []byte, replace
 	before := r.at
 	upstreamTopics := r.partialArrayLen()
 	if r.err != nil {
-		return dst, 0, fmt.Errorf("reading a reply to Fetch version %d: %w", ours.Version, r.err)
+		return dst, 0, fmt.Errorf("read Fetch response version %d: %w", ours.Version, r.err)
 	}
 	own := reader{b: AppendResponseFrame(nil, 0, ours), flexible: r.flexible}
 	own.skipToFetchTopics(ours.Version)
@@ -120,7 +120,7 @@ func forEachTopic(frame []byte, version int16, each func(t ListedTopic, raw []by
 		}
 	}
 	if r.err != nil {
-		return 0, 0, fmt.Errorf("reading a reply to Metadata version %d: %w", version, r.err)
+		return 0, 0, fmt.Errorf("read Metadata response version %d: %w", version, r.err)
 	}
 	return before, r.at, nil
 }

@@ -169,7 +169,7 @@ func ParsePeer(message []byte) (PeerMessage, error) {
 	case !whole:
 		m.Frame = r.b[r.at:]
 	case r.remaining() > 0:
-		return m, fmt.Errorf("message of kind %d: %w: %d bytes too many", m.Kind, ErrMalformed, r.remaining())
+		return m, fmt.Errorf("message of kind %d: %w: %d trailing bytes", m.Kind, ErrMalformed, r.remaining())
 	}
 	return m, nil
 }

@@ -54,7 +54,7 @@ func MaxRewriteVersion(key int16) (version int16, known bool) {
 func RewriteResponse(key, version int16, frame []byte, adv Advertise) ([]byte, error) {
 	var found addresses
 	if err := found.find(key, version, frame); err != nil {
-		return nil, fmt.Errorf("rewriting response of api key %d, version %d: %w", key, version, err)
+		return nil, fmt.Errorf("rewrite response for api key %d, version %d: %w", key, version, err)
 	}
 	if len(found.all) == 0 {
 		return frame, nil
@@ -65,7 +65,7 @@ func RewriteResponse(key, version int16, frame []byte, adv Advertise) ([]byte, e
 		b := &found.all[i]
 		host, port, ok := adv(b.id)
 		if !ok {
-			return nil, fmt.Errorf("rewriting response of api key %d, version %d: %w %d", key, version, ErrUnknownNode, b.id)
+			return nil, fmt.Errorf("rewrite response for api key %d, version %d: %w %d", key, version, ErrUnknownNode, b.id)
 		}
 		out = append(out, frame[done:b.at]...)
 		if b.flexible {
@@ -92,7 +92,7 @@ func RewriteResponse(key, version int16, frame []byte, adv Advertise) ([]byte, e
 func Endpoints(key, version int16, frame []byte) ([]Endpoint, error) {
 	var found addresses
 	if err := found.find(key, version, frame); err != nil {
-		return nil, fmt.Errorf("reading response of api key %d, version %d: %w", key, version, err)
+		return nil, fmt.Errorf("read response for api key %d, version %d: %w", key, version, err)
 	}
 	var all []Endpoint
 	for _, b := range found.all {

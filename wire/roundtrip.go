@@ -16,12 +16,12 @@ type InvalidFrameError struct{ First [4]byte }
 
 func (e *InvalidFrameError) Error() string {
 	if name := Sniff(e.First[:]); name != "" {
-		return fmt.Sprintf("it answered with %q, which is %s", e.First, name)
+		return fmt.Sprintf("response starts with %q (%s)", e.First, name)
 	}
-	return fmt.Sprintf("it answered with %q, or %d bytes", e.First, binary.BigEndian.Uint32(e.First[:]))
+	return fmt.Sprintf("response starts with %q, an invalid frame size of %d bytes", e.First, binary.BigEndian.Uint32(e.First[:]))
 }
 
-var errCorrelationMismatch = errors.New("an answer to another request")
+var errCorrelationMismatch = errors.New("response has the wrong correlation id")
 
 // RoundTripFrame writes a size-prefixed request frame and returns the response frame without its size prefix. The response
 // may be up to limit bytes long. No other request may be in flight on conn.

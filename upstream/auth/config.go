@@ -30,7 +30,7 @@ const (
 
 var (
 	// ErrNoTLS means that the server responded to a TLS handshake in plain text.
-	ErrNoTLS = errors.New("it has no TLS")
+	ErrNoTLS = errors.New("the server does not use TLS")
 	// ErrNoCredentials means that a client configured with [Config.Opts] could not start its SASL login, for example
 	// because the OAuth token endpoint is down.
 	ErrNoCredentials = errors.New("cannot get credentials for the upstream login")
@@ -88,12 +88,12 @@ func (c *Config) current() *credentials {
 	c.loadedAt = time.Now()
 	creds, err := readCredentials(c.path)
 	if err == nil && ((creds.mechanism == nil) != (c.creds.mechanism == nil) || (creds.tls == nil) != (c.creds.tls == nil)) {
-		err = errors.New("TLS and login cannot be turned on or off after the start") // also catches a half-written file
+		err = errors.New("turning TLS or SASL on or off requires a restart") // also catches a half-written file
 	}
 	if err == nil && creds.sum != c.creds.sum {
 		c.creds = creds
 	} else if err != nil && !c.reloadFailed {
-		c.log.Warn("the properties of --upstream-config cannot be read again: the previous ones remain in use", "file", c.path, "err", err)
+		c.log.Warn("cannot reload --upstream-config, keeping the previous settings", "file", c.path, "err", err)
 	}
 	c.reloadFailed = err != nil
 	return c.creds
@@ -122,7 +122,7 @@ func (c *Config) Dialer(next DialFunc) DialFunc {
 		if err := secured.HandshakeContext(ctx); err != nil {
 			_ = conn.Close()
 			if headerErr := (tls.RecordHeaderError{}); errors.As(err, &headerErr) {
-				err = fmt.Errorf("%w, but security.protocol in %s asks for it", ErrNoTLS, c.path)
+				err = fmt.Errorf("%w, but security.protocol in %s requires it", ErrNoTLS, c.path)
 			}
 			return nil, err
 		}
@@ -154,12 +154,13 @@ func (c *Config) Authenticate(ctx context.Context, conn net.Conn, addr string) (
 	handshake.Version, handshake.Mechanism = 1, creds.mechanism.Name()
 	response, err := roundTrip(ctx, conn, handshake)
 	if err != nil {
-		return until, fmt.Errorf("logging in: %w", err)
+		return until, fmt.Errorf("SASL handshake: %w", err)
 	}
 	if handshakeResp := response.(*kmsg.SASLHandshakeResponse); handshakeResp.ErrorCode == kerr.IllegalSaslState.Code {
-		return until, fmt.Errorf("%w: it wants no login, but security.protocol in %s has one", kerr.IllegalSaslState, c.path)
+		return until, fmt.Errorf("%w: the broker does not use SASL, but security.protocol in %s requires it",
+			kerr.IllegalSaslState, c.path)
 	} else if handshakeResp.ErrorCode != 0 {
-		return until, fmt.Errorf("%w: it offers %s, and sasl.mechanism in %s is %s",
+		return until, fmt.Errorf("%w: the broker supports %s, but sasl.mechanism in %s is %s",
 			kerr.ErrorForCode(handshakeResp.ErrorCode), strings.Join(handshakeResp.SupportedMechanisms, ", "), c.path, handshake.Mechanism)
 	}
 	session, write, err := creds.mechanism.Authenticate(ctx, addr)
@@ -170,23 +171,23 @@ func (c *Config) Authenticate(ctx context.Context, conn net.Conn, addr string) (
 		if response, err = roundTrip(ctx, conn, request); err != nil {
 			break
 		}
-		answer := response.(*kmsg.SASLAuthenticateResponse)
-		if answer.ErrorCode != 0 {
+		authResp := response.(*kmsg.SASLAuthenticateResponse)
+		if authResp.ErrorCode != 0 {
 			why := ""
-			if answer.ErrorMessage != nil {
-				why = ": " + *answer.ErrorMessage
+			if authResp.ErrorMessage != nil {
+				why = ": " + *authResp.ErrorMessage
 			}
-			return until, fmt.Errorf("%w for %s of %s%s", kerr.ErrorForCode(answer.ErrorCode), creds.user, c.path, why)
+			return until, fmt.Errorf("%w (logging in as %s, configured in %s)%s", kerr.ErrorForCode(authResp.ErrorCode), creds.user, c.path, why)
 		}
-		if until = (time.Time{}); answer.SessionLifetimeMillis > 0 {
-			until = requested.Add(time.Duration(min(answer.SessionLifetimeMillis, maxSessionLifetime.Milliseconds())) * time.Millisecond)
+		if until = (time.Time{}); authResp.SessionLifetimeMillis > 0 {
+			until = requested.Add(time.Duration(min(authResp.SessionLifetimeMillis, maxSessionLifetime.Milliseconds())) * time.Millisecond)
 		}
 		if write = nil; !done {
-			done, write, err = session.Challenge(answer.SASLAuthBytes)
+			done, write, err = session.Challenge(authResp.SASLAuthBytes)
 		}
 	}
 	if err != nil {
-		return until, fmt.Errorf("logging in as %s of %s: %w", creds.user, c.path, err)
+		return until, fmt.Errorf("log in as %s, configured in %s: %w", creds.user, c.path, err)
 	}
 	return until, nil
 }

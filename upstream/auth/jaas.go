@@ -8,7 +8,8 @@ import (
 )
 
 // errJAAS does not quote the input, because any part of it could be a password.
-var errJAAS = errors.New("it is not MODULE required NAME=\"VALUE\" …; throughout (a quote ends its value; within one, write \\\\\")")
+var errJAAS = errors.New(`syntax error: expected MODULE required NAME="VALUE" ...; ` +
+	`(write a quote inside a value as \\")`)
 
 // parseJAAS parses sasl.jaas.config like Kafka's JaasConfig, which uses Java's StreamTokenizer. It also accepts some
 // unambiguous input that Java rejects: a missing semicolon or module, an entry inside a JAAS file section, and unquoted

@@ -3,7 +3,7 @@ package auth
 import (
 	"bytes"
 	"crypto"
-	"crypto/sha1" // signs a JKS
+	"crypto/sha1" // for the JKS checksum
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -29,26 +29,26 @@ type keyStore struct {
 type passwords struct{ store, key string }
 
 var (
-	errStorePassword = errors.New("its password is missing or wrong")
-	errKeyPassword   = errors.New("the key in it is encrypted, and ssl.key.password is missing or wrong")
-	errFormat        = errors.New("it is neither PEM nor readable as JKS or PKCS12")
+	errStorePassword = errors.New("the store password is missing or wrong")
+	errKeyPassword   = errors.New("the private key is encrypted and ssl.key.password is missing or wrong")
+	errFormat        = errors.New("not a valid PEM, JKS or PKCS12 file")
 )
 
-func (s *keyStore) add(file []byte, open passwords) error {
-	if open.key == "" {
-		open.key = open.store
+func (s *keyStore) add(file []byte, pw passwords) error {
+	if pw.key == "" {
+		pw.key = pw.store
 	}
 	if bytes.HasPrefix(file, []byte{0xfe, 0xed, 0xfe, 0xed}) {
-		return s.addJKS(file, open)
+		return s.addJKS(file, pw)
 	}
 	if text := decodeText(file); strings.Contains(text, "-----BEGIN") {
-		return s.addPEM(text, open.key)
+		return s.addPEM(text, pw.key)
 	}
-	return s.addPKCS12(file, open)
+	return s.addPKCS12(file, pw)
 }
 
-func (s *keyStore) addJKS(file []byte, open passwords) error {
-	password, err := latin1(open.store)
+func (s *keyStore) addJKS(file []byte, pw passwords) error {
+	password, err := latin1(pw.store)
 	if err != nil {
 		return err
 	}
@@ -60,10 +60,10 @@ func (s *keyStore) addJKS(file []byte, open passwords) error {
 	if err := jks.Load(io.MultiReader(bytes.NewReader(content), bytes.NewReader(sum[:])), nil); err != nil {
 		return fmt.Errorf("%w: %w", errFormat, err)
 	}
-	if open.store != "" && keystore.New().Load(bytes.NewReader(file), password) != nil {
+	if pw.store != "" && keystore.New().Load(bytes.NewReader(file), password) != nil {
 		return errStorePassword
 	}
-	if password, err = latin1(open.key); err != nil {
+	if password, err = latin1(pw.key); err != nil {
 		return err
 	}
 	for _, alias := range jks.Aliases() {
@@ -102,18 +102,19 @@ func latin1(password string) ([]byte, error) {
 	var out []byte
 	for _, c := range password {
 		if c > 0xff {
-			return nil, errors.New("the sidecar supports only Latin-1 characters in the password of a JKS store: 'keytool -importkeystore … -deststoretype PKCS12' makes a store that can have others")
+			return nil, errors.New("JKS passwords with characters outside Latin-1 are not supported: " +
+				"convert the store with 'keytool -importkeystore ... -deststoretype PKCS12'")
 		}
 		out = append(out, byte(c))
 	}
 	return out, nil
 }
 
-func (s *keyStore) addPKCS12(file []byte, open passwords) error {
-	own, err := decodePKCS12(file, open.store)
-	if err != nil && open.store != "" { // a JDK's own stores have no password and open with any
-		if open, noPasswordErr := decodePKCS12(file, ""); noPasswordErr == nil {
-			own, err = open, nil
+func (s *keyStore) addPKCS12(file []byte, pw passwords) error {
+	decoded, err := decodePKCS12(file, pw.store)
+	if err != nil && pw.store != "" { // a JDK's own stores have no password and open with any
+		if unprotected, noPasswordErr := decodePKCS12(file, ""); noPasswordErr == nil {
+			decoded, err = unprotected, nil
 		}
 	}
 	if errors.Is(err, pkcs12.ErrIncorrectPassword) {
@@ -121,7 +122,7 @@ func (s *keyStore) addPKCS12(file []byte, open passwords) error {
 	} else if err != nil {
 		return fmt.Errorf("%w: %w", errFormat, err)
 	}
-	s.certificates, s.keys = append(s.certificates, own.certificates...), append(s.keys, own.keys...)
+	s.certificates, s.keys = append(s.certificates, decoded.certificates...), append(s.keys, decoded.keys...)
 	return nil
 }
 
@@ -132,7 +133,7 @@ func decodePKCS12(file []byte, password string) (found keyStore, err error) {
 	if err == nil {
 		return keyStore{certificates: append(others, certificate), keys: []crypto.PrivateKey{key}}, nil
 	}
-	if others, trusted := pkcs12.DecodeTrustStore(file, password); trusted == nil {
+	if others, trustErr := pkcs12.DecodeTrustStore(file, password); trustErr == nil {
 		return keyStore{certificates: others}, nil
 	}
 	//lint:ignore SA1019 the blocks are not valid PEM, but we only use their DER
@@ -152,11 +153,11 @@ func (s *keyStore) keyPairs() (pairs []tls.Certificate, err error) {
 			return nil, fmt.Errorf("a key of type %T cannot be used for TLS", key)
 		}
 		public := signer.Public().(interface{ Equal(crypto.PublicKey) bool }) // true of all standard library keys
-		own := slices.IndexFunc(s.certificates, func(c *x509.Certificate) bool { return public.Equal(c.PublicKey) })
-		if own < 0 {
+		leaf := slices.IndexFunc(s.certificates, func(c *x509.Certificate) bool { return public.Equal(c.PublicKey) })
+		if leaf < 0 {
 			continue
 		}
-		pair.Leaf = s.certificates[own]
+		pair.Leaf = s.certificates[leaf]
 		chain := []*x509.Certificate{pair.Leaf}
 		for i := 0; i < len(chain); i++ {
 			for _, c := range s.certificates {
@@ -169,7 +170,7 @@ func (s *keyStore) keyPairs() (pairs []tls.Certificate, err error) {
 		pairs = append(pairs, pair)
 	}
 	if len(pairs) == 0 && len(s.keys) > 0 {
-		return nil, errors.New("there is no certificate for the key")
+		return nil, errors.New("no certificate matches the private key")
 	}
 	return pairs, nil
 }

@@ -32,11 +32,11 @@ func (c *clientConfig) oauthMechanism(jaas map[string]string) (sasl.Mechanism, e
 	if err != nil {
 		return nil, err
 	}
-	one := make(chan struct{}, 1) // a lock that waiters can abandon when their context is done
+	lock := make(chan struct{}, 1) // unlike a mutex, lets waiters give up when their context is done
 	return oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {
 		select {
-		case one <- struct{}{}:
-			defer func() { <-one }()
+		case lock <- struct{}{}:
+			defer func() { <-lock }()
 		case <-ctx.Done():
 			return oauth.Auth{}, ctx.Err()
 		}
@@ -53,7 +53,7 @@ var extensionName, extensionValue = regexp.MustCompile(`^[A-Za-z]+$`), regexp.Mu
 func (c *clientConfig) extensions(jaas map[string]string) (map[string]string, error) {
 	found := map[string]string{}
 	for option, value := range jaas {
-		if name, is := strings.CutPrefix(option, "extension_"); is {
+		if name, ok := strings.CutPrefix(option, "extension_"); ok {
 			found[name] = value
 		}
 	}
@@ -65,7 +65,8 @@ func (c *clientConfig) extensions(jaas map[string]string) (map[string]string, er
 	}
 	for name, value := range found {
 		if !extensionName.MatchString(name) || name == "auth" || !extensionValue.MatchString(value) {
-			return nil, fmt.Errorf("the OAUTHBEARER extension %q cannot be sent: its name must be letters, but not auth, its value ASCII", name)
+			return nil, fmt.Errorf("invalid OAUTHBEARER extension %q: the name must consist of letters and must not be auth, "+
+				"and the value must be non-empty printable ASCII", name)
 		}
 	}
 	return found, nil
@@ -75,26 +76,27 @@ func (c *clientConfig) extensions(jaas map[string]string) (map[string]string, er
 // another process renews the file. An HTTP endpoint is called with OAuth 2.0 client credentials, and its token is
 // cached until it expires.
 func (c *clientConfig) tokenSource(jaas map[string]string) (func() (string, error), error) {
-	const where = "sasl.oauthbearer.token.endpoint.url"
-	from, err := url.Parse(c.get(where))
+	const key = "sasl.oauthbearer.token.endpoint.url"
+	endpoint, err := url.Parse(c.get(key))
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", where, err)
+		return nil, fmt.Errorf("%s: %w", key, err)
 	}
-	switch from.Scheme {
+	switch endpoint.Scheme {
 	case "file":
-		c.recordPath(from.Path)
+		c.recordPath(endpoint.Path)
 		return func() (string, error) {
-			token, err := os.ReadFile(from.Path)
+			token, err := os.ReadFile(endpoint.Path)
 			return strings.TrimSpace(string(token)), err
 		}, nil
 	case "https", "http":
 	default:
-		return nil, fmt.Errorf("%s is %q: it is https://… of a token endpoint, or file:///… of a token", where, from)
+		return nil, fmt.Errorf("%s is %q: must be the https:// URL of a token endpoint or the file:/// URL of a token file",
+			key, endpoint)
 	}
 	config := clientcredentials.Config{
 		ClientID:     cmp.Or(c.get("sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"), jaas["clientId"]),
 		ClientSecret: cmp.Or(c.get("sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.client.secret"), jaas["clientSecret"]),
-		TokenURL:     from.String(),
+		TokenURL:     endpoint.String(),
 	}
 	if scope := cmp.Or(c.get("sasl.oauthbearer.scope"), jaas["scope"]); scope != "" {
 		config.Scopes = []string{scope}
@@ -119,13 +121,13 @@ func (c *clientConfig) tokenSource(jaas map[string]string) (func() (string, erro
 // endpointClient returns the HTTP client for the token endpoint. The endpoint is not a broker, so its TLS settings come
 // from the ssl options inside sasl.jaas.config, or from librdkafka's https.ca settings.
 func (c *clientConfig) endpointClient(jaas map[string]string) (*http.Client, error) {
-	of := *c
-	of.values = maps.Clone(jaas)
-	of.values["ssl.ca.location"], of.values["ssl.ca.pem"] = c.get("https.ca.location"), c.get("https.ca.pem")
-	config, err := of.tlsConfig()
-	c.paths = of.paths
+	sub := *c
+	sub.values = maps.Clone(jaas)
+	sub.values["ssl.ca.location"], sub.values["ssl.ca.pem"] = c.get("https.ca.location"), c.get("https.ca.pem")
+	config, err := sub.tlsConfig()
+	c.paths = sub.paths
 	if err != nil {
-		return nil, fmt.Errorf("the token endpoint's TLS: %w", err)
+		return nil, fmt.Errorf("TLS settings of the token endpoint: %w", err)
 	}
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.TLSClientConfig = config

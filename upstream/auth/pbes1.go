@@ -30,7 +30,7 @@ func decryptPBES1(info encryptedKeyInfo, password string) ([]byte, error) {
 		Iterations int
 	}
 	if _, err := asn1.Unmarshal(info.Algorithm.Parameters.FullBytes, &params); err != nil || len(params.Salt) == 0 || params.Iterations < 1 {
-		return nil, errors.New("it does not say how the key is encrypted")
+		return nil, errors.New("the private key has invalid encryption parameters")
 	}
 	derive := func(use byte, size int) []byte { return pkcs12Key(use, password, params.Salt, params.Iterations, size) }
 	var block cipher.Block
@@ -63,7 +63,8 @@ func decryptPBES1(info encryptedKeyInfo, password string) ([]byte, error) {
 		iv = derive(2, des.BlockSize)
 		block, err = des.NewTripleDESCipher(derive(1, 24))
 	default:
-		return nil, fmt.Errorf("the sidecar does not know how the key is encrypted (%s): 'openssl pkcs8 -in KEY | openssl pkcs8 -topk8' converts it", oid)
+		return nil, fmt.Errorf("unsupported key encryption algorithm %s: "+
+			"convert the key with 'openssl pkcs8 -in KEY | openssl pkcs8 -topk8'", oid)
 	}
 	if err != nil || len(info.Data) == 0 || len(info.Data)%des.BlockSize != 0 {
 		return nil, errKeyPassword

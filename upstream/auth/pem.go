@@ -49,7 +49,7 @@ func pemBlocks(text string) (found []*pem.Block, err error) {
 		body = strings.Join(strings.Fields(pemHeader.ReplaceAllString(body, "")), "")
 		der, decodeErr := base64.StdEncoding.DecodeString(body)
 		if decodeErr != nil {
-			err = fmt.Errorf("the %s in PEM is damaged: %w", block.Type, decodeErr)
+			err = fmt.Errorf("invalid PEM block %s: %w", block.Type, decodeErr)
 			continue
 		}
 		block.Bytes = der
@@ -105,7 +105,7 @@ func decryptKey(block *pem.Block, password string) (crypto.PrivateKey, error) {
 	}
 	var info encryptedKeyInfo
 	if _, err := asn1.Unmarshal(block.Bytes, &info); err != nil {
-		return nil, fmt.Errorf("the encrypted key is damaged: %w", err)
+		return nil, fmt.Errorf("invalid encrypted private key: %w", err)
 	}
 	if !info.Algorithm.Algorithm.Equal(pbes2) {
 		der, err := decryptPBES1(info, password)
@@ -160,7 +160,7 @@ func (p *pbkdf2Params) DeriveKey(password []byte, size int) ([]byte, error) {
 	hashes := map[string]func() hash.Hash{hmac + "7": sha1.New, hmac + "8": sha256.New224, hmac + "9": sha256.New, hmac + "10": sha512.New384, hmac + "11": sha512.New}
 	newHash, known := hashes[cmp.Or(p.Hash.Algorithm.String(), hmac+"7")]
 	if !known {
-		return nil, fmt.Errorf("the sidecar does not know the hash %s", p.Hash.Algorithm)
+		return nil, fmt.Errorf("unsupported PBKDF2 hash %s", p.Hash.Algorithm)
 	}
 	return pbkdf2.Key(newHash, string(password), p.Salt, p.Iterations, size)
 }

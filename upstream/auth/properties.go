@@ -39,8 +39,8 @@ func parseProperties(file []byte) (map[string]string, error) {
 // decodeText converts a file to a string. Each line is read as UTF-8 if it is valid, and otherwise as Latin-1, which
 // Java uses for all properties files. A byte order mark, as Windows tools write, selects the encoding and is removed.
 func decodeText(file []byte) string {
-	for mark, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
-		if rest, wide := bytes.CutPrefix(file, []byte(mark)); wide {
+	for bom, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
+		if rest, wide := bytes.CutPrefix(file, []byte(bom)); wide {
 			units := make([]uint16, len(rest)/2)
 			for i := range units {
 				units[i] = order.Uint16(rest[2*i:])
@@ -123,7 +123,7 @@ func unescapeProperty(s string) (string, error) {
 		if c == 'u' {
 			unit, err := strconv.ParseUint(s[:min(4, len(s))], 16, 16)
 			if err != nil || len(s) < 4 {
-				return "", errors.New(`\u takes four hexadecimal digits; a backslash itself is \\`)
+				return "", errors.New(`\u must be followed by four hexadecimal digits; write a literal backslash as \\`)
 			}
 			out, s = append(out, uint16(unit)), s[4:]
 			continue

@@ -33,7 +33,7 @@ func (c *clientConfig) expandVariables(value string) (string, error) {
 	return resolved, failed
 }
 
-var errNoProvider = errors.New("config.providers does not name it")
+var errNoProvider = errors.New("provider is not listed in config.providers")
 
 // lookupVariable returns the value of a variable from the named config provider.
 func (c *clientConfig) lookupVariable(provider, path, key string) (string, error) {
@@ -59,12 +59,13 @@ func (c *clientConfig) lookupVariable(provider, path, key string) (string, error
 		}
 		return c.readProperty(path, key)
 	}
-	return "", fmt.Errorf("%s.class is %s: the sidecar knows EnvVarConfigProvider, FileConfigProvider and DirectoryConfigProvider", settings, class)
+	return "", fmt.Errorf("%s.class is %s, which is not supported: "+
+		"use EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider", settings, class)
 }
 
 func lookupEnv(path, name, pattern string) (string, error) {
 	if path != "" {
-		return "", errors.New("an environment variable has no path: it is ${env:NAME}")
+		return "", errors.New("an environment variable takes no path: write ${env:NAME}")
 	}
 	if pattern != "" {
 		allowed, err := regexp.Compile(`^(?:` + pattern + `)$`)
@@ -77,7 +78,7 @@ func lookupEnv(path, name, pattern string) (string, error) {
 	}
 	value, set := os.LookupEnv(name)
 	if !set {
-		return "", fmt.Errorf("the environment variable %s is not set where the sidecar runs", name)
+		return "", fmt.Errorf("the environment variable %s is not set in the sidecar's environment", name)
 	}
 	return value, nil
 }
@@ -85,7 +86,7 @@ func lookupEnv(path, name, pattern string) (string, error) {
 // resolveAllowedPath resolves path and checks it against the provider's allowed.paths, if that is set.
 func (c *clientConfig) resolveAllowedPath(path, setting string) (string, error) {
 	if path == "" {
-		return "", errors.New("it has no path: it is ${file:/PATH:KEY}")
+		return "", errors.New("the path is missing: write ${file:/PATH:KEY}")
 	}
 	c.recordPath(path)
 	path = c.resolvePath(path)
@@ -120,17 +121,17 @@ func (c *clientConfig) readProperty(path, key string) (string, error) {
 	}
 	value, found := others[key]
 	if !found {
-		return "", fmt.Errorf("%s has no %s", path, key)
+		return "", fmt.Errorf("%s has no property %s", path, key)
 	}
 	return value, nil
 }
 
 // readSecretFile returns the contents of a file in a directory. Unlike Kafka: it strips the trailing newline that most
 // editors add.
-func (c *clientConfig) readSecretFile(folder, name string) (string, error) {
+func (c *clientConfig) readSecretFile(dir, name string) (string, error) {
 	if name != filepath.Base(name) {
-		return "", fmt.Errorf("%s is not the name of a file in %s", name, folder)
+		return "", fmt.Errorf("%s is not the name of a file in %s", name, dir)
 	}
-	text, err := c.readFile(filepath.Join(folder, name))
+	text, err := c.readFile(filepath.Join(dir, name))
 	return strings.TrimRight(decodeText(text), "\r\n"), err
 }

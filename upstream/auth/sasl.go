@@ -20,7 +20,8 @@ func (c *clientConfig) loadSASL(creds *credentials) error {
 	case "":
 		return errors.New("sasl.mechanism is missing")
 	default:
-		return fmt.Errorf("sasl.mechanism is %q: give the sidecar a login by PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER", mechanism)
+		return fmt.Errorf("sasl.mechanism %q is not supported: use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER",
+			mechanism)
 	}
 	if err := c.rejectCustomLogin(mechanism); err != nil {
 		return err
@@ -31,18 +32,19 @@ func (c *clientConfig) loadSASL(creds *credentials) error {
 	}
 	moduleNote := "" // a custom module may behave like Kafka's, so try it and mention it only in errors
 	if module != "" && !slices.Contains([]string{"PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule"}, simpleName(module)) {
-		moduleNote = fmt.Sprintf(" (sasl.jaas.config has the login module %s; only Kafka's own are known)", module)
+		moduleNote = fmt.Sprintf(" (sasl.jaas.config uses the login module %s; only Kafka's own are supported)", module)
 	}
 	if mechanism == "OAUTHBEARER" {
 		if creds.mechanism, err = c.oauthMechanism(jaas); err != nil {
 			return fmt.Errorf("%w%s", err, moduleNote)
 		}
-		creds.user = "the token" + moduleNote
+		creds.user = "the OAuth client" + moduleNote
 		return nil
 	}
 	user, password := cmp.Or(jaas["username"], c.get("sasl.username")), cmp.Or(jaas["password"], c.getUntrimmed("sasl.password"))
 	if user == "" || password == "" {
-		return errors.New("the name or password is missing: sasl.jaas.config has them as username=\"…\" password=\"…\", or sasl.username and sasl.password do" + moduleNote)
+		return errors.New(`the user name or password is missing: set username="..." password="..." in sasl.jaas.config, ` +
+			"or set sasl.username and sasl.password" + moduleNote)
 	}
 	creds.user = user + moduleNote
 	token := scram.Auth{User: user, Pass: password, IsToken: strings.EqualFold(jaas["tokenauth"], "true")} // KIP-48
@@ -79,7 +81,7 @@ func (c *clientConfig) rejectCustomLogin(mechanism string) error {
 			continue
 		}
 		if value := c.get(setting.key); value != "" && !slices.Contains(setting.known, simpleName(value)) {
-			return fmt.Errorf("%s is %s, which the sidecar cannot do: it knows %s", setting.key, value, strings.Join(setting.known, " and "))
+			return fmt.Errorf("%s is %s, which is not supported: use %s", setting.key, value, strings.Join(setting.known, " or "))
 		}
 	}
 	return nil

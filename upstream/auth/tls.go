@@ -26,7 +26,7 @@ func (c *clientConfig) tlsConfig() (*tls.Config, error) {
 	}
 	if named {
 		if len(trusted.certificates) == 0 {
-			return nil, errors.New("there is no certificate in ssl.truststore.location, ssl.truststore.certificates or ssl.ca.location")
+			return nil, errors.New("no certificate found in ssl.truststore.location, ssl.truststore.certificates or ssl.ca.location")
 		}
 		config.RootCAs = x509.NewCertPool()
 		for _, ca := range trusted.certificates {
@@ -39,32 +39,33 @@ func (c *clientConfig) tlsConfig() (*tls.Config, error) {
 
 // clientCertificates returns the client certificates, if any are configured.
 func (c *clientConfig) clientCertificates() ([]tls.Certificate, error) {
-	var own keyStore
-	open := passwords{c.getUntrimmed("ssl.keystore.password"), c.getUntrimmed("ssl.key.password")}
+	var store keyStore
+	pw := passwords{c.getUntrimmed("ssl.keystore.password"), c.getUntrimmed("ssl.key.password")}
 	for _, key := range []string{"ssl.keystore.location", "ssl.certificate.location", "ssl.key.location"} {
-		if _, err := c.loadStore(&own, open, key); err != nil {
+		if _, err := c.loadStore(&store, pw, key); err != nil {
 			return nil, err
 		}
 	}
 	for _, key := range []string{"ssl.keystore.certificate.chain", "ssl.certificate.pem", "ssl.keystore.key", "ssl.key.pem"} {
 		if text := c.get(key); text != "" {
-			if err := own.addPEM(text, open.key); err != nil {
+			if err := store.addPEM(text, pw.key); err != nil {
 				return nil, fmt.Errorf("%s: %w", key, err)
 			}
 		}
 	}
-	pairs, err := own.keyPairs()
-	if err == nil && own.hasPEM && len(pairs) == 0 { // a JKS or PKCS12 store may hold only trusted certificates
-		err = errors.New("there is no key")
+	pairs, err := store.keyPairs()
+	if err == nil && store.hasPEM && len(pairs) == 0 { // a JKS or PKCS12 store may hold only trusted certificates
+		err = errors.New("no private key found")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the client's certificate and key (ssl.keystore.location, or ssl.certificate.location and ssl.key.location): %w", err)
+		return nil, fmt.Errorf("client certificate and key "+
+			"(ssl.keystore.location, or ssl.certificate.location and ssl.key.location): %w", err)
 	}
 	return pairs, nil
 }
 
 // loadStore adds to s the file or directory named by the first of keys that is set. found reports whether one was set.
-func (c *clientConfig) loadStore(s *keyStore, with passwords, keys ...string) (found bool, err error) {
+func (c *clientConfig) loadStore(s *keyStore, pw passwords, keys ...string) (found bool, err error) {
 	for _, key := range keys {
 		path := c.get(key)
 		if path == "" || key == "ssl.ca.location" && path == "probe" { // librdkafka's value for the system CAs
@@ -79,22 +80,23 @@ func (c *clientConfig) loadStore(s *keyStore, with passwords, keys ...string) (f
 		if err != nil {
 			return true, fmt.Errorf("%s: %w", key, err)
 		}
-		switch err = s.add(text, with); {
+		switch err = s.add(text, pw); {
 		case errors.Is(err, errStorePassword):
 			password := "ssl.keystore.password"
 			if s.certsOnly {
 				password = "ssl.truststore.password"
 			}
-			if strings.TrimSpace(with.store) != with.store {
-				password += ", which has a space at an end"
+			if strings.TrimSpace(pw.store) != pw.store {
+				password += ", which starts or ends with whitespace"
 			}
-			err = fmt.Errorf("%w: it is %s", err, password)
+			err = fmt.Errorf("%w: check %s", err, password)
 		case errors.Is(err, errFormat):
-			hint := "keytool -exportcert -rfc -keystore %s -alias ALIAS' makes PEM of a certificate in it"
+			hint := "export a certificate as PEM with 'keytool -exportcert -rfc -keystore %s -alias ALIAS'"
 			if key == "ssl.keystore.location" {
-				hint = "keytool -importkeystore -srckeystore %s -srcalias ALIAS -destkeystore NEW -deststoretype PKCS12' makes a store of a key in it"
+				hint = "copy the key to a PKCS12 store with " +
+					"'keytool -importkeystore -srckeystore %s -srcalias ALIAS -destkeystore NEW -deststoretype PKCS12'"
 			}
-			err = fmt.Errorf("%w; '"+hint, err, path)
+			err = fmt.Errorf("%w; "+hint, err, path)
 		}
 		if err != nil {
 			return true, fmt.Errorf("%s: %s: %w", key, path, err)
@@ -139,21 +141,21 @@ func (c *clientConfig) verifyMode() verifyMode {
 
 // verify checks a broker's certificate chain and host name, as far as the mode requires. Like Java and OpenSSL, and
 // unlike Go, it matches the host against the common name if the certificate has no DNS names.
-func (t verifyMode) verify(certificates []*x509.Certificate, roots *x509.CertPool, host string) error {
-	if t == verifyNone {
+func (m verifyMode) verify(certificates []*x509.Certificate, roots *x509.CertPool, host string) error {
+	if m == verifyNone {
 		return nil
 	}
 	intermediates := x509.NewCertPool()
 	for _, c := range certificates[1:] {
 		intermediates.AddCert(c)
 	}
-	own := certificates[0]
-	_, err := own.Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates})
-	if err == nil && t == verifyFull {
-		if len(own.DNSNames) == 0 && own.Subject.CommonName != "" && net.ParseIP(host) == nil {
-			own = &x509.Certificate{DNSNames: []string{own.Subject.CommonName}}
+	leaf := certificates[0]
+	_, err := leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates})
+	if err == nil && m == verifyFull {
+		if len(leaf.DNSNames) == 0 && leaf.Subject.CommonName != "" && net.ParseIP(host) == nil {
+			leaf = &x509.Certificate{DNSNames: []string{leaf.Subject.CommonName}}
 		}
-		err = own.VerifyHostname(host)
+		err = leaf.VerifyHostname(host)
 	}
 	if err != nil {
 		return &tls.CertificateVerificationError{UnverifiedCertificates: certificates, Err: err}

@@ -190,8 +190,8 @@ func TestAllKeyStoreFormatsAreAccepted(t *testing.T) {
 		"ssl.keystore.location=" + write(t, "own", string(p12)):                      "ssl.keystore.password",
 		"ssl.keystore.location=" + jks(client, client.pkcs8(t)):                      "ssl.key.password",
 		"ssl.truststore.location=" + write(t, "trust", string(trusted)):              "ssl.truststore.password",
-		"ssl.keystore.location=" + other:                                             "no certificate for the key",
-		"ssl.ca.location=" + t.TempDir():                                             "there is no certificate in",
+		"ssl.keystore.location=" + other:                                             "no certificate matches the private key",
+		"ssl.ca.location=" + t.TempDir():                                             "no certificate found in",
 		"ssl.keystore.location=" + write(t, "store.bks", "\x00\x00\x00\x02\x00\x00"): "keytool -importkeystore",
 	} {
 		if _, err := handshakeWith(t, properties, "kafka:9092", broker); err == nil || !strings.Contains(err.Error(), says) {
