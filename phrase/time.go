@@ -11,7 +11,8 @@ import (
 )
 
 // TimeHelp describes the accepted time formats, for help and error messages.
-const TimeHelp = "14:05 (the last one), yesterday 14:05, 2h30m ago, 2026-01-31T14:05 by this machine's clock, with a zone as 2026-01-31T14:05:00+01:00, or seconds or milliseconds since 1970"
+const TimeHelp = "14:05 (most recent), yesterday 14:05, 2h30m ago, 2026-01-31T14:05 (local time), " +
+	"2026-01-31T14:05:00+01:00, or a Unix timestamp in seconds or milliseconds"
 
 // Accepted layouts: with a zone offset, in local time, and as a time of day.
 var (
@@ -63,7 +64,7 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 		}
 	}
 	if !found {
-		return at, fmt.Errorf("%q is no time: write %s", text, TimeHelp)
+		return at, fmt.Errorf("invalid time %q: use %s", text, TimeHelp)
 	}
 	return rejectFuture(at, now, nil)
 }
@@ -71,7 +72,7 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 // rejectFuture returns at and err, or an error if at is after now.
 func rejectFuture(at, now time.Time, err error) (time.Time, error) {
 	if err == nil && at.After(now) {
-		err = fmt.Errorf("%s has yet to come", at.Format(time.RFC3339))
+		err = fmt.Errorf("%s is in the future", at.Format(time.RFC3339))
 	}
 	return at, err
 }
@@ -102,7 +103,7 @@ func normalizeDate(text string, now time.Time) (string, error) {
 	day, clock, _ := strings.Cut(text, " ")
 	if back, named := map[string]int{"today": 0, "yesterday": 1}[strings.ToLower(day)]; named {
 		if clock = strings.TrimPrefix(clock, "at "); clock == "" {
-			return "", fmt.Errorf("%s has 24 hours: write %s 14:05", day, day)
+			return "", fmt.Errorf("%s needs a time of day, such as %s 14:05", day, day)
 		}
 		text = now.AddDate(0, 0, -back).Format(time.DateOnly) + " " + clock
 	}
@@ -112,7 +113,7 @@ func normalizeDate(text string, now time.Time) (string, error) {
 		text = strings.TrimSuffix(text, off[0]) + off[1] + off[2] + ":" + cmp.Or(off[3], "00")
 	}
 	if zone := zoneName.FindStringSubmatch(text); zone != nil {
-		return "", fmt.Errorf("%s is the name of several zones: write how far it is from UTC, as in 14:05:00+01:00", zone[1])
+		return "", fmt.Errorf("time zone abbreviation %s is ambiguous: use a UTC offset, such as 14:05:00+01:00", zone[1])
 	}
 	parts := dayMonth.FindStringSubmatch(text)
 	if parts == nil {
@@ -130,7 +131,8 @@ func normalizeDate(text string, now time.Time) (string, error) {
 	case second > 12:
 		return monthFirst + parts[5], nil
 	}
-	return "", fmt.Errorf("%s%s%s%s%s may be %s or %s: write it so", parts[1], parts[2], parts[3], parts[2], parts[4], dayFirst, monthFirst)
+	return "", fmt.Errorf("date %s%s%s%s%s is ambiguous: write %s or %s",
+		parts[1], parts[2], parts[3], parts[2], parts[4], dayFirst, monthFirst)
 }
 
 // lastOccurrence returns the latest instant, no later than now, at which the wall clock showed the given time of day.

@@ -53,7 +53,7 @@ func TestTimeFormats(t *testing.T) {
 
 func TestAmbiguousTimeIsRejected(t *testing.T) {
 	_, err := ParseTime("03/04/2026 14:05", time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC))
-	if err == nil || !strings.Contains(err.Error(), "may be 2026-04-03 or 2026-03-04") {
+	if err == nil || !strings.Contains(err.Error(), "is ambiguous: write 2026-04-03 or 2026-03-04") {
 		t.Error(err)
 	}
 }
