@@ -105,7 +105,8 @@ func (c *conn) admit(n int) (admitted bool, err error) {
 // overloadResponse returns the error response for a request that was not admitted in time.
 func (c *conn) overloadResponse(req kmsg.Request) kmsg.Response {
 	c.proxy.metrics.Add(tracing.CommitTimeouts, 1)
-	c.proxy.warnings.Warnf("group requests are refused, and clients retry them: there are more than fit in memory")
+	c.proxy.warnings.Warn("rejecting group requests: too many are pending",
+		"hint", "clients will retry; if this persists, raise the sidecar's memory limit")
 	code := api.TimeoutCode(req)
 	c.proxy.metrics.Error(code)
 	return api.ErrorResponse(req, code)

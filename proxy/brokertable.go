@@ -109,7 +109,7 @@ func (t *brokerTable) load() {
 	}
 	var s storedBrokers
 	if err := json.Unmarshal(raw, &s); err != nil {
-		t.proxy.logger.Warn("the saved broker table is unreadable and is rebuilt", "err", err)
+		t.proxy.logger.Warn("cannot read the saved broker table, rebuilding it", "err", err)
 		return
 	}
 	t.mu.Lock()
@@ -187,7 +187,7 @@ func (t *brokerTable) flush() {
 	t.mu.Unlock()
 	for key, value := range unsaved {
 		if err := t.proxy.store.Put(key, value); err != nil {
-			t.proxy.warnings.Warnf("the broker table could not be saved for the next start (%s): %v", key, err)
+			t.proxy.warnings.WarnLimited("save "+key, 1, "cannot save the broker table", "key", key, "err", err)
 		}
 	}
 }
@@ -279,7 +279,8 @@ func (t *brokerTable) add(endpoints []wire.Endpoint, move, named bool) (changed 
 		b := t.brokers[e.ID]
 		if b == nil {
 			if len(t.brokers) >= maxBrokers || e.ID < 0 {
-				t.proxy.warnings.Warnf("no listener for upstream broker %d: there are %d already", e.ID, maxBrokers)
+				t.proxy.warnings.WarnLimited(fmt.Sprint("no listener ", e.ID), 1,
+					"no listener for upstream broker: too many brokers or invalid node id", "node", e.ID, "limit", maxBrokers)
 				continue
 			}
 			b = &broker{id: e.ID}
@@ -321,11 +322,13 @@ func (t *brokerTable) bindBroker(b *broker, named bool) {
 		}
 		taken := errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, syscall.EACCES)
 		if p.basePort == 0 || !taken || b.advertised && !named || len(held) == maxPortAttempts {
-			p.warnings.Warnf("port %d, for upstream broker %d, cannot be bound (%v): free it, or choose other ports with --listen; trying again every second", b.port, b.id, err)
+			p.warnings.WarnLimited(fmt.Sprint("bind ", b.port, b.id), 1, "cannot bind broker port, retrying every second",
+				"port", b.port, "node", b.id, "err", err, "hint", "free the port, or choose other ports with --listen")
 			p.scheduleRebind()
 			return
 		}
-		p.warnings.Warnf("port %d, for upstream broker %d, is held by another process, so the next free one is taken; --listen moves them all", b.port, b.id)
+		p.warnings.WarnLimited(fmt.Sprint("in use ", b.port, b.id), 1, "broker port is in use, trying the next one",
+			"port", b.port, "node", b.id, "hint", "change --listen to move all broker ports")
 		held = append(held, b.port)
 		delete(t.ports, b.port)
 		b.port, b.advertised = 0, false
@@ -528,7 +531,7 @@ func (t *brokerTable) forget(b *broker) {
 	if b.listener == nil {
 		return
 	}
-	t.proxy.logger.Info("upstream broker has been gone for a day; its port is released", "node", b.id, "port", b.port)
+	t.proxy.logger.Info("released the port of an upstream broker not seen for a day", "node", b.id, "port", b.port)
 	t.proxy.metrics.Add(tracing.BrokerListeners, -1)
 	b.listener.close()
 	t.localAddrs = slices.DeleteFunc(t.localAddrs, func(a *net.TCPAddr) bool { return a.Port == b.port })
@@ -553,7 +556,8 @@ func (p *Proxy) bind(port int) ([]net.Listener, int, error) {
 	case err == nil:
 		lns = append(lns, second)
 	case errors.Is(err, syscall.EADDRINUSE):
-		p.warnings.Warnf("port %d is taken on ::1, so clients that use localhost should be given 127.0.0.1", port)
+		p.warnings.WarnLimited(fmt.Sprint("ipv6 ", port), 1, "port is in use on ::1", "port", port,
+			"hint", "configure clients with 127.0.0.1 instead of localhost")
 	default: // IPv6 is unavailable
 	}
 	return lns, port, nil
@@ -569,7 +573,7 @@ func ParseListen(listen, advertise string) (host string, port int, advertised st
 		return "", 0, "", fmt.Errorf("--listen %s: %w", listen, err)
 	}
 	if port, err = strconv.Atoi(portText); err != nil || port < 0 || port > 1<<16-1 {
-		return "", 0, "", fmt.Errorf("--listen %s: %q is no port", listen, portText)
+		return "", 0, "", fmt.Errorf("--listen %s: invalid port %q", listen, portText)
 	}
 	if ip := net.ParseIP(host); host == "" || strings.EqualFold(host, "localhost") || ip.Equal(net.IPv6loopback) {
 		host = loopback
@@ -578,8 +582,8 @@ func ParseListen(listen, advertise string) (host string, port int, advertised st
 	case net.ParseIP(host).IsLoopback():
 		return host, port, cmp.Or(advertise, host), nil
 	case advertise == "":
-		return "", 0, "", fmt.Errorf("--listen %s: clients elsewhere could connect, without encryption or a password, and need a name by which to reach this sidecar: "+
-			"add --advertise-clients HOST, or listen on 127.0.0.1", listen)
+		return "", 0, "", fmt.Errorf("--listen %s accepts remote clients without encryption or authentication: "+
+			"listen on 127.0.0.1, or set --advertise-clients HOST to the name that they should connect to", listen)
 	}
 	return host, port, advertise, nil
 }

@@ -103,9 +103,10 @@ func (c *conn) pause(d time.Duration) {
 }
 
 // onExit is deferred by both goroutines; the second to exit cleans up. A panic closes only this connection.
-func (c *conn) onExit(who string) {
+func (c *conn) onExit(goroutine string) {
 	if recovered := recover(); recovered != nil {
-		c.proxy.logger.Error("client connection closed after a panic", "in", who, "client", c.client.RemoteAddr(), "panic", recovered, "stack", string(debug.Stack()))
+		c.proxy.logger.Error("client connection closed after a panic", "in", goroutine, "client", c.client.RemoteAddr(),
+			"panic", recovered, "stack", string(debug.Stack()))
 		c.close()
 	}
 	if c.exited.Add(1) == 2 {

@@ -261,7 +261,7 @@ func TestRejectedProduceWithoutAcksClosesTheClient(t *testing.T) {
 					c.sendBytes(produce)
 					c.closed()
 					until(t, "it is named", func() bool {
-						return strings.Contains(s.logs.String(), "broker "+b.addr()+" has closed the connection upon a Produce request without acks (api key 0, version 8)")
+						return strings.Contains(s.logs.String(), "broker "+b.addr()+" closed the connection after a Produce request without acks (api key 0, version 8)")
 					})
 				})
 			}
@@ -328,7 +328,7 @@ func TestBrokerShutdownIsNotAClientError(t *testing.T) {
 	b.kill()
 	c.closed()
 	until(t, "it has gone", func() bool { return s.Clients() == 0 })
-	if strings.Contains(s.logs.String(), "upon a Fetch") {
+	if strings.Contains(s.logs.String(), "after a Fetch") {
 		t.Fatal(s.logs)
 	}
 }
@@ -499,7 +499,7 @@ func TestSelfLoopIsRefused(t *testing.T) {
 	cl := dial(t, s.Addrs()[0])
 	cl.sendBytes(frame(2, 0, 1, nil))
 	cl.closed()
-	if !strings.Contains(s.logs.String(), "leads back to this sidecar") {
+	if !strings.Contains(s.logs.String(), "this sidecar's own listeners") {
 		t.Fatal(s.logs)
 	}
 }

@@ -36,8 +36,8 @@ const (
 )
 
 var (
-	errLinkSilent         = errors.New("no sign of life")
-	errUnexpectedResponse = errors.New("an answer without a request")
+	errLinkSilent         = errors.New("peer is not responding")
+	errUnexpectedResponse = errors.New("response matches no request")
 )
 
 // forwarder maintains a link to the active sidecar while another sidecar is active.
@@ -119,7 +119,7 @@ func (f *forwarder) switchTo(to activePeer) {
 	}
 	f.mu.Unlock()
 	if old.link != nil {
-		old.link.close(fmt.Errorf("term %d has begun", to.term))
+		old.link.close(fmt.Errorf("superseded by term %d", to.term))
 	}
 	f.proxy.parked.notify()
 }
@@ -158,7 +158,7 @@ func (f *forwarder) maintainLink(ctx context.Context, to activePeer) {
 		cancel()
 		if err != nil {
 			if ctx.Err() == nil {
-				p.warnings.WarnLimited("link "+to.node, 1, fmt.Sprintf("the active sidecar %s cannot be reached: %v; trying again", to.node, err))
+				p.warnings.WarnLimited("link "+to.node, 1, "active sidecar is unreachable, retrying", "peer", to.node, "err", err)
 			}
 			continue
 		}
@@ -237,7 +237,7 @@ func newLink(f *forwarder, to activePeer, conn net.Conn) *link {
 func (l *link) run() {
 	p := l.forwarder.proxy
 	p.metrics.Add(tracing.ForwardLinks, 1)
-	p.logger.Debug("link to the active sidecar is up", "peer", l.peer.node, "term", l.peer.term)
+	p.logger.Debug("connected to the active sidecar", "peer", l.peer.node, "term", l.peer.term)
 	p.running.Add(2)
 	go l.write()
 	go l.watch()
@@ -261,9 +261,11 @@ func (l *link) close(why error) {
 	l.forwarder.setLink(l.peer, l, nil) // first, so that requeued requests do not pick this link again
 	p := l.forwarder.proxy
 	if errors.Is(why, errLinkSilent) || errors.Is(why, errUnexpectedResponse) || errors.Is(why, errPeerProtocol) || errors.Is(why, wire.ErrMalformed) || errors.Is(why, wire.ErrShort) {
-		p.warnings.WarnLimited("link ended "+l.peer.node, 1, fmt.Sprintf("the link to the active sidecar %s is given up: %v; trying another", l.peer.node, why))
+		p.warnings.WarnLimited("link ended "+l.peer.node, 1, "connection to the active sidecar failed, reconnecting",
+			"peer", l.peer.node, "err", why)
 	}
-	p.logger.Debug("link to the active sidecar ended", "peer", l.peer.node, "term", l.peer.term, "streams", len(streams), "err", why)
+	p.logger.Debug("disconnected from the active sidecar", "peer", l.peer.node, "term", l.peer.term,
+		"streams", len(streams), "err", why)
 	for _, st := range streams {
 		st.session.requeueStream(st)
 	}
@@ -492,10 +494,13 @@ func (l *link) handleResponse(st *stream, m *wire.PeerMessage) error {
 	case wire.PeerRefused:
 		p := l.forwarder.proxy
 		if peerTooOld(m) {
-			p.warnings.WarnLimited("older "+l.peer.node, 1, fmt.Sprintf("the active sidecar %s has an older version and cannot answer client %s: %s; upgrade it; until then the client retries", l.peer.node, st.session.client.Host, m.Frame))
+			p.warnings.WarnLimited("older "+l.peer.node, 1, "active sidecar is too old for a forwarded request",
+				"peer", l.peer.node, "client", st.session.client.Host, "err", string(m.Frame),
+				"hint", "upgrade the active sidecar; the client retries until then")
 			break
 		}
-		p.warnings.WarnLimited("refused "+l.peer.node, maxErrorLogLines, fmt.Sprintf("the active sidecar %s refuses a request of client %s: %s", l.peer.node, st.session.client.Host, m.Frame))
+		p.warnings.WarnLimited("refused "+l.peer.node, maxErrorLogLines, "active sidecar rejected a forwarded request",
+			"peer", l.peer.node, "client", st.session.client.Host, "err", string(m.Frame))
 	}
 	return st.session.receive(st, m)
 }

@@ -46,7 +46,8 @@ func (p *Proxy) suspect(addr string, why error) {
 	if known {
 		return
 	}
-	p.logger.Warn("upstream broker does not answer; requests that any can answer go to others", "upstream", addr, "err", why)
+	p.logger.Warn("upstream broker is unreachable", "upstream", addr, "err", why,
+		"hint", "check the broker; until it recovers, requests that any broker can serve go to the others")
 	p.upstream.Nudge()
 	go p.probe(addr)
 }
@@ -63,7 +64,7 @@ func (p *Proxy) probe(addr string) {
 		if err == nil {
 			_ = r.conn.Close()
 			p.table.learnVersions(addr, r.versions)
-			p.logger.Info("upstream broker answers again", "upstream", addr)
+			p.logger.Info("upstream broker is reachable again", "upstream", addr)
 			p.upstream.Nudge()
 			return
 		}

@@ -24,27 +24,27 @@ func TestProtocolErrorClosesOneConnectionAndLogsOnce(t *testing.T) {
 		sent []byte
 		says string
 	}{
-		"TLS":                     {[]byte("\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"), "speaks TLS, but this port is plain"},
-		"HTTP":                    {[]byte("GET / HTTP/1.1\r\nHost: kafka\r\n\r\n"), "speaks HTTP GET"},
-		"negative length":         {size(0xffffffff), "claims -1 bytes"},
-		"2 GiB":                   {size(0x7fffffff), "claims 2147483647 bytes"},
+		"TLS":                     {[]byte("\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"), "received TLS on a plaintext port"},
+		"HTTP":                    {[]byte("GET / HTTP/1.1\r\nHost: kafka\r\n\r\n"), "received HTTP GET"},
+		"negative length":         {size(0xffffffff), "request size -1 is"},
+		"2 GiB":                   {size(0x7fffffff), "request size 2147483647 is"},
 		"over --max-frame":        {size(100<<20 + 1), "--max-frame"},
 		"too short":               {size(3, 1, 2, 3), "too short for a header"},
-		"truncated header":        {size(12, 0, 3, 0, 9, 0, 0, 0, 1, 0, 100, 'a', 'b'), "header does not end"},
-		"negative api key":        {size(10, 0xff, 0xfe, 0, 0, 0, 0, 0, 1, 0xff, 0xff), "unreadable request header"},
+		"truncated header":        {size(12, 0, 3, 0, 9, 0, 0, 0, 1, 0, 100, 'a', 'b'), "truncated request header"},
+		"negative api key":        {size(10, 0xff, 0xfe, 0, 0, 0, 0, 0, 1, 0xff, 0xff), "malformed request header"},
 		"truncated request":       {append(size(uint32(len(join)-4-3)), join[4:len(join)-3]...), "JoinGroup"},
 		"unsupported version":     {frame(11, 99, 1, nil), "JoinGroup version 99"},
-		"large group request":     {size(8<<20+1, frame(11, 5, 1, nil)[4:]...), "that group requests may have"},
-		"Produce without acks":    {frame(0, 3, 1, []byte{0, 9}), "Produce request without acks"},
+		"large group request":     {size(8<<20+1, frame(11, 5, 1, nil)[4:]...), "for group requests"},
+		"Produce without acks":    {frame(0, 3, 1, []byte{0, 9}), "cannot read acks from Produce request"},
 		"group name too long":     {frame(16, 3, 1, []byte{0, 0xff, 0xff, 0xff, 0xff, 0x7f}), "ListGroups"},
 		"ApiVersions truncated":   {frame(18, 3, 1, []byte{0, 99}), "ApiVersions"},
 		"tags that are not there": {frame(18, 3, 1, []byte{0, 2, 'a', 2, 'b', 0xff, 0xff, 0xff, 0xff, 0x0f}), "ApiVersions"},
 		"unknown api key":         {frame(9999, 0, 1, nil), "api key 9999 (Unknown) version 0"},
 		"unknown version":         {frame(19, 99, 1, []byte{0}), "CreateTopics) version 99"},
 		"removed version":         {frame(0, 2, 1, []byte{0, 1, 0, 0, 0, 1, 0, 0, 0, 0}), "Produce) version 2"},
-		"unreadable, for one":     {frame(1, 4, 1, []byte{0}), "upon a Fetch request (api key 1, version 4)"},
-		"unreadable, no reply":    {frame(0, 3, 1, []byte{0xff, 0xff, 0, 0, 0, 0, 0, 1, 0, 0, 0, 9}), "upon a Produce request without acks (api key 0, version 3)"},
-		"unreadable, for any":     {frame(3, 1, 1, []byte{0, 15, 0x42, 0x40, 0, 1, 'a'}), "Metadata version 1: frame ends too early"},
+		"unreadable, for one":     {frame(1, 4, 1, []byte{0}), "after a Fetch request (api key 1, version 4)"},
+		"unreadable, no reply":    {frame(0, 3, 1, []byte{0xff, 0xff, 0, 0, 0, 0, 0, 1, 0, 0, 0, 9}), "after a Produce request without acks (api key 0, version 3)"},
+		"unreadable, for any":     {frame(3, 1, 1, []byte{0, 15, 0x42, 0x40, 0, 1, 'a'}), "Metadata version 1: truncated frame"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBroker(t, 1, func(r request) []byte {
@@ -68,7 +68,7 @@ func TestProtocolErrorClosesOneConnectionAndLogsOnce(t *testing.T) {
 			if n := strings.Count(s.logs.String(), m.says); n != 3 { // one each
 				t.Fatalf("%d lines say %q:\n%s", n, m.says, s.logs)
 			}
-			if strings.Contains(s.logs.String(), "does not answer") {
+			if strings.Contains(s.logs.String(), "broker is unreachable") {
 				t.Fatalf("the upstream is blamed:\n%s", s.logs)
 			}
 			if id, _ := beside.receive(); id != 1 {
@@ -117,7 +117,7 @@ func TestTruncatedHeaderIsLogged(t *testing.T) {
 		t.Errorf("correlation id %d", id)
 	}
 	c.closed()
-	if n := strings.Count(s.logs.String(), "within the header"); n != len(whole)-11 {
+	if n := strings.Count(s.logs.String(), "into a request header"); n != len(whole)-11 {
 		t.Errorf("%d lines:\n%s", n, s.logs)
 	}
 }
@@ -256,7 +256,7 @@ func TestUpstreamThatIsNotKafka(t *testing.T) {
 	c := dial(t, s.Addr().String())
 	c.send(1, metadata())
 	c.closed()
-	if !strings.Contains(s.logs.String(), "no Kafka broker") {
+	if !strings.Contains(s.logs.String(), "not a Kafka broker") {
 		t.Fatal(s.logs)
 	}
 }

@@ -38,7 +38,7 @@ const notForCoordinator = " is not for the coordinator"
 
 var (
 	errNewerConnection = errors.New("the peer has a newer connection")
-	errPeerProtocol    = errors.New("not what a sidecar sends")
+	errPeerProtocol    = errors.New("peer protocol violation")
 )
 
 // peerConns tracks the connections on which peers forward requests. Each peer has one. A newer connection closes the
@@ -134,7 +134,8 @@ func (p *Proxy) ServePeer(conn net.Conn, from string) {
 // closeAfterPanic is deferred by both goroutines. A panic closes only this connection.
 func (c *peerConn) closeAfterPanic() {
 	if recovered := recover(); recovered != nil {
-		c.proxy.logger.Error("a peer's connection closed after a panic", "peer", c.from, "panic", recovered, "stack", string(debug.Stack()))
+		c.proxy.logger.Error("peer connection closed after a panic", "peer", c.from,
+			"panic", recovered, "stack", string(debug.Stack()))
 		_ = c.conn.Close()
 	}
 }
@@ -145,9 +146,10 @@ func (c *peerConn) logClose(err error) {
 	switch {
 	case errors.Is(err, errPeerProtocol) || errors.Is(err, wire.ErrShort) || errors.Is(err, wire.ErrMalformed):
 		p.metrics.Add(tracing.ForwardProtocolErrors, 1)
-		p.warnings.WarnLimited("peer "+c.from, maxErrorLogLines, fmt.Sprintf("peer %s at %s: %v; its connection is closed", c.from, c.conn.RemoteAddr(), err))
+		p.warnings.WarnLimited("peer "+c.from, maxErrorLogLines, "closing peer connection after a protocol error",
+			"peer", c.from, "addr", c.conn.RemoteAddr(), "err", err)
 	case p.ctx.Err() == nil:
-		p.logger.Debug("a peer's connection ended", "peer", c.from, "err", err)
+		p.logger.Debug("peer connection closed", "peer", c.from, "err", err)
 	}
 }
 
@@ -230,7 +232,7 @@ func (c *peerConn) read() error {
 		return err
 	}
 	if m.Kind != wire.PeerBegin {
-		return fmt.Errorf("%w: a message of kind %d comes first", errPeerProtocol, m.Kind)
+		return fmt.Errorf("%w: unexpected first message of kind %d", errPeerProtocol, m.Kind)
 	}
 	if err := c.proxy.peerConns.supersede(c, m.Process, m.Number); err != nil {
 		return err
@@ -272,7 +274,7 @@ func (c *peerConn) handle(m *wire.PeerMessage) error {
 			c.proxy.config.Tracer.ForceTracing(m.Group, d)
 		}
 	case wire.PeerBegin:
-		return fmt.Errorf("%w: a second beginning", errPeerProtocol)
+		return fmt.Errorf("%w: duplicate begin message", errPeerProtocol)
 	}
 	return nil
 }
@@ -280,7 +282,7 @@ func (c *peerConn) handle(m *wire.PeerMessage) error {
 // open starts a stream and ends the session's previous one.
 func (c *peerConn) open(m *wire.PeerMessage) error {
 	if m.Stream == 0 || c.streams[m.Stream] != nil {
-		return fmt.Errorf("%w: stream %d is opened twice", errPeerProtocol, m.Stream)
+		return fmt.Errorf("%w: stream id %d is zero or already open", errPeerProtocol, m.Stream)
 	}
 	if len(c.streams) >= maxPeerStreams {
 		return fmt.Errorf("%w: more than %d streams", errPeerProtocol, maxPeerStreams)
@@ -289,7 +291,7 @@ func (c *peerConn) open(m *wire.PeerMessage) error {
 	st.client.Host, st.client.Session, st.client.Via = m.Host, m.Session, c.from
 	if old := c.sessions[m.Session]; old != nil {
 		if old.number >= m.Number {
-			return fmt.Errorf("%w: stream number %d of a session after %d", errPeerProtocol, m.Number, old.number)
+			return fmt.Errorf("%w: session's stream number %d is not greater than %d", errPeerProtocol, m.Number, old.number)
 		}
 		c.forget(old)
 	}
@@ -311,7 +313,7 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 	p := c.proxy
 	st := c.streams[m.Stream]
 	if st == nil {
-		return fmt.Errorf("%w: a request on stream %d, which is not open", errPeerProtocol, m.Stream)
+		return fmt.Errorf("%w: request on stream %d, which is not open", errPeerProtocol, m.Stream)
 	}
 	p.metrics.Add(tracing.PeerRequests, 1)
 	a := peerResponse{stream: st, ordinal: m.Ordinal}
@@ -325,7 +327,7 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 		return nil
 	}
 	if c.requests.Load() >= maxPeerRequests || c.bytes.Load() >= maxPeerBytes {
-		a.code, a.err, a.text = wire.PeerRefused, kerr.CoordinatorNotAvailable.Code, "too many requests of this peer are unanswered"
+		a.code, a.err, a.text = wire.PeerRefused, kerr.CoordinatorNotAvailable.Code, "too many pending requests from this peer"
 		c.respond(a)
 		return nil
 	}
@@ -345,7 +347,7 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 	counted := int64(0)
 	if !r.rebalance { // parked joins must not block the commits that their members wait for
 		if limit := p.admission.limit; limit > 0 && p.peerConns.bytes.Load() >= 2*limit {
-			a.code, a.err, a.text = wire.PeerRefused, api.TimeoutCode(req), "the active sidecar has no memory for more requests now"
+			a.code, a.err, a.text = wire.PeerRefused, api.TimeoutCode(req), "the active sidecar has too many pending requests"
 			c.respond(a)
 			return nil
 		}
@@ -381,16 +383,18 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 func (p *Proxy) decodeForwarded(frame []byte) (h wire.RequestHeader, r *route, req kmsg.Request, err error) {
 	defer func() { // an unrecovered panic would recur on every resend and close each new connection
 		if recovered := recover(); recovered != nil {
-			p.logger.Error("a forwarded request was not read", "api", kmsg.NameForKey(h.APIKey), "panic", recovered, "stack", string(debug.Stack()))
+			p.logger.Error("panic while decoding a forwarded request", "api", kmsg.NameForKey(h.APIKey),
+				"panic", recovered, "stack", string(debug.Stack()))
 			err = fmt.Errorf("%s version %d: %v", kmsg.NameForKey(h.APIKey), h.APIVersion, recovered)
 		}
 	}()
 	if len(frame) > int(p.config.MaxGroupFrame) {
-		return h, r, nil, fmt.Errorf("a request of %d bytes, more than the %d that group requests may have", len(frame), p.config.MaxGroupFrame)
+		return h, r, nil, fmt.Errorf("request of %d bytes exceeds the limit of %d for group requests",
+			len(frame), p.config.MaxGroupFrame)
 	}
 	h, err = wire.ParseRequestHeader(frame)
 	if err != nil {
-		return h, r, nil, fmt.Errorf("an unreadable request header: %w", err)
+		return h, r, nil, fmt.Errorf("malformed request header: %w", err)
 	}
 	if r = p.routeForwarded(h, frame); r.action != coordinate || !served(h.APIKey, h.APIVersion) {
 		return h, r, nil, fmt.Errorf("%s version %d%s", kmsg.NameForKey(h.APIKey), h.APIVersion, notForCoordinator)
@@ -499,7 +503,7 @@ func (c *peerConn) append(out []byte, a *peerResponse) []byte {
 	out = wire.AppendResponseFrame(out, a.correlation, a.response)
 	if size := len(out) - start; size > maxPeerResponse {
 		m.Code, m.Error = wire.PeerRefused, kerr.UnknownServerError.Code
-		m.Frame = fmt.Appendf(nil, "the response has %d bytes, more than %d", size, maxPeerResponse)
+		m.Frame = fmt.Appendf(nil, "response of %d bytes exceeds the limit of %d", size, maxPeerResponse)
 		return wire.AppendPeer(out[:start], &m)
 	}
 	return wire.EndPeer(out, start)
@@ -527,7 +531,7 @@ func (r *peerReader) next() ([]byte, error) {
 	}
 	size := int64(binary.BigEndian.Uint32(head))
 	if size < 5 || size > int64(r.limit) {
-		return nil, fmt.Errorf("%w: a message of %d bytes, more than %d", errPeerProtocol, size, r.limit)
+		return nil, fmt.Errorf("%w: message of %d bytes exceeds the limit of %d", errPeerProtocol, size, r.limit)
 	}
 	if n := 4 + int(size); n <= peerBuffer {
 		message, err := r.buf.Peek(n)

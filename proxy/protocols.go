@@ -13,7 +13,7 @@ import (
 // consumerFeature is the Kafka feature flag of the consumer protocol. It is hidden whenever the protocol is.
 const consumerFeature = "group.version"
 
-const noTopicIDsHint = "set group.protocol=classic, or, if the upstream requires a login, give the sidecar one with --upstream-config"
+const noTopicIDsHint = "set group.protocol=classic, or set --upstream-config if the upstream requires a login"
 
 // maxLookupTopics limits the topics that lookUpSubscription requests. One that exists is enough.
 const maxLookupTopics = 100
@@ -68,8 +68,10 @@ func (c *conn) mayUse(key int16) bool {
 // ConsumerGroupDescribe is not logged, since tools send it regardless.
 func (c *conn) logHiddenProtocol(key int16) {
 	if key == keyConsumerHeartbeat {
-		c.proxy.warnings.Warnf("a consumer with group.protocol=consumer was refused: --group-protocols hides that protocol, " +
-			"another sidecar is too old for it ('offset-sidecar members'), or the sidecar gets no topic ids from the upstream; " + noTopicIDsHint)
+		c.proxy.warnings.Warn("rejected a KIP-848 consumer: group.protocol=consumer is unavailable",
+			"why", "--group-protocols excludes it, another sidecar is too old for it (see 'offset-sidecar members'), "+
+				"or the sidecar gets no topic ids from the upstream",
+			"hint", noTopicIDsHint)
 	}
 }
 
@@ -95,7 +97,8 @@ func (p *Proxy) rejectWithoutTopicIDs(r *coordinator.Request) {
 	if !ok || beat.MemberEpoch < 0 || !p.upstream.LacksTopicIDs() {
 		return
 	}
-	p.warnings.Warn("rejected a KIP-848 consumer: the sidecar gets no topic ids from the upstream", "group", beat.Group, "hint", noTopicIDsHint)
+	p.warnings.Warn("rejected a KIP-848 consumer: the sidecar gets no topic ids from the upstream",
+		"group", beat.Group, "hint", noTopicIDsHint)
 	leave, done := kmsg.NewPtrConsumerGroupHeartbeatRequest(), r.Done
 	leave.Version, leave.Group, leave.MemberID, leave.MemberEpoch = beat.Version, beat.Group, beat.MemberID, -1
 	r.Body, r.Done = leave, func(_ kmsg.Response, err error) {

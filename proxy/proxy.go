@@ -186,7 +186,8 @@ func (p *Proxy) Start() error {
 	}
 	lns, bound, err := p.bind(port)
 	if err != nil {
-		return fmt.Errorf("binding --listen %s: %w (another process may hold the port: stop it, or choose another)", p.config.Listen, err)
+		return fmt.Errorf("bind --listen %s: %w (if another process uses the port, stop it or choose another port)",
+			p.config.Listen, err)
 	}
 	p.bootstrap = &listener{node: anyNode, lns: lns}
 	p.table.mu.Lock()
@@ -225,7 +226,8 @@ func (p *Proxy) checkSelfLoop() error {
 		for _, ip := range ips {
 			own := net.ParseIP(p.listenHost)
 			if p.listenHost == loopback && ip.Equal(net.IPv6loopback) || own != nil && own.Equal(ip) || own.IsUnspecified() && ip.IsLoopback() {
-				return fmt.Errorf("--upstream %s is this sidecar's own --listen %s: name the Kafka brokers there", seed, p.config.Listen)
+				return fmt.Errorf("--upstream %s is this sidecar's own --listen %s: set --upstream to the Kafka brokers",
+					seed, p.config.Listen)
 			}
 		}
 	}
@@ -322,7 +324,8 @@ func (p *Proxy) acceptFrom(l *listener, ln net.Listener) {
 		case errors.Is(err, net.ErrClosed) || p.ctx.Err() != nil || !isSyscall(err):
 			return
 		default: // out of file descriptors, or the client has already disconnected
-			p.warnings.Warnf("accepting on %s: %v; trying again", ln.Addr(), err)
+			p.warnings.WarnLimited("accept "+ln.Addr().String(), 1, "cannot accept client connection, retrying",
+				"addr", ln.Addr(), "err", err)
 			select {
 			case <-time.After(backoff):
 			case <-p.ctx.Done():
@@ -343,7 +346,8 @@ func (p *Proxy) serve(l *listener, client net.Conn) {
 	if len(p.conns) >= p.config.MaxConnections || p.ctx.Err() != nil {
 		p.mu.Unlock()
 		p.metrics.Add(tracing.ConnectionsRefused, 1)
-		p.warnings.Warnf("a client was turned away: there are %d connections already (--max-connections)", p.config.MaxConnections)
+		p.warnings.Warn("rejected a client: too many connections", "limit", p.config.MaxConnections,
+			"hint", "raise --max-connections")
 		_ = client.Close()
 		return
 	}

@@ -125,7 +125,7 @@ func (p *Proxy) wantsRecords(s *slot) bool { return p.records != nil && s.key ==
 func (p *Proxy) learnRecords(s *slot, frame []byte) {
 	defer func() {
 		if recovered := recover(); recovered != nil {
-			p.warnings.Warnf("fetched records could not be read for their traces: %v", recovered)
+			p.warnings.Warn("cannot read trace context from fetched records", "panic", recovered)
 		}
 	}()
 	if response, err := wire.DecodeResponse(s.key, s.version, frame); err == nil {

@@ -208,7 +208,7 @@ func TestClientsRetryIfActiveSidecarIsTooOld(t *testing.T) {
 			t.Errorf("%s: %.300s", kmsg.NameForKey(req.Key()), text)
 		}
 	}
-	if n := strings.Count(s.logs.String(), "older version"); n != 1 {
+	if n := strings.Count(s.logs.String(), "active sidecar is too old"); n != 1 {
 		t.Errorf("%d lines:\n%s", n, s.logs)
 	}
 }

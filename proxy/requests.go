@@ -53,7 +53,7 @@ func (c *conn) logProtocolError(err error) bool {
 		host = h
 	}
 	c.proxy.warnings.WarnLimited(fmt.Sprint(m.kind, host), maxErrorLogLines,
-		fmt.Sprintf("client %s at %s: %s; its connection is closed", host, c.client.LocalAddr(), m.text))
+		"closing client connection after a protocol error", "client", host, "listener", c.client.LocalAddr(), "err", m.text)
 	return true
 }
 
@@ -114,7 +114,9 @@ func (c *conn) readRequest() error {
 		return c.awaitLogin()
 	}
 	if size > c.proxy.config.MaxGroupFrame {
-		return protocolErrorf(tracing.ProtocolErrorFrameSize, "a %s request of %d bytes, more than the %d that group requests may have", kmsg.NameForKey(h.APIKey), size, c.proxy.config.MaxGroupFrame)
+		return protocolErrorf(tracing.ProtocolErrorFrameSize,
+			"%s request of %d bytes exceeds the limit of %d for group requests",
+			kmsg.NameForKey(h.APIKey), size, c.proxy.config.MaxGroupFrame)
 	}
 	if !c.reserve(total) {
 		return net.ErrClosed
@@ -186,20 +188,23 @@ func (c *conn) badSizeError(size int32) error {
 	first := c.in.buffered()[:4]
 	switch name := wire.Sniff(first); {
 	case name != "" && first[0] < ' ':
-		return protocolErrorf(tracing.ProtocolErrorTLS, "speaks %s, but this port is plain: set security.protocol to PLAINTEXT", name)
+		return protocolErrorf(tracing.ProtocolErrorTLS,
+			"received %s on a plaintext port: set security.protocol to PLAINTEXT", name)
 	case name != "":
-		return protocolErrorf(tracing.ProtocolErrorHTTP, "speaks %s, but this is a Kafka port", name)
+		return protocolErrorf(tracing.ProtocolErrorHTTP, "received %s on a Kafka port: use the --http address", name)
 	case size >= 0 && size < 8:
-		return protocolErrorf(tracing.ProtocolErrorHeader, "a request of %d bytes, too short for a header", size)
+		return protocolErrorf(tracing.ProtocolErrorHeader, "request of %d bytes is too short for a header", size)
 	}
-	return protocolErrorf(tracing.ProtocolErrorFrameSize, "a request that claims %d bytes, more than %d (--max-frame)", size, c.proxy.config.MaxFrame)
+	return protocolErrorf(tracing.ProtocolErrorFrameSize, "request size %d is invalid or exceeds --max-frame (%d)",
+		size, c.proxy.config.MaxFrame)
 }
 
 // truncatedError converts an EOF within a request header to a protocol error. An EOF within a body is not one, since
 // that happens whenever a client is killed while sending.
 func (c *conn) truncatedError(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return protocolErrorf(tracing.ProtocolErrorHeader, "it ended %d bytes into a request, within the header", len(c.in.buffered()))
+		return protocolErrorf(tracing.ProtocolErrorHeader, "client disconnected %d bytes into a request header",
+			len(c.in.buffered()))
 	}
 	return err
 }
@@ -213,7 +218,8 @@ func (c *conn) readHeader(total int) (wire.RequestHeader, error) {
 		have := c.in.buffered()
 		key, version := int16(binary.BigEndian.Uint16(have[4:])), int16(binary.BigEndian.Uint16(have[6:]))
 		if !served(key, version) { // the rest of the header may differ in an unknown version
-			return wire.RequestHeader{}, protocolErrorf(tracing.ProtocolErrorRequest, "%s version %d is not served", kmsg.NameForKey(key), version)
+			return wire.RequestHeader{}, protocolErrorf(tracing.ProtocolErrorRequest, "%s version %d is not supported",
+				kmsg.NameForKey(key), version)
 		}
 		whole := len(have) >= total
 		h, err := wire.ParseRequestHeader(have[4:min(len(have), total)])
@@ -221,9 +227,9 @@ func (c *conn) readHeader(total int) (wire.RequestHeader, error) {
 		case err == nil:
 			return h, nil
 		case !errors.Is(err, wire.ErrShort):
-			return h, protocolErrorf(tracing.ProtocolErrorHeader, "an unreadable request header: %v", err)
+			return h, protocolErrorf(tracing.ProtocolErrorHeader, "malformed request header: %v", err)
 		case whole || len(have) > maxHeader:
-			return h, protocolErrorf(tracing.ProtocolErrorHeader, "a request of api key %d whose header does not end within the frame", h.APIKey)
+			return h, protocolErrorf(tracing.ProtocolErrorHeader, "truncated request header (api key %d)", h.APIKey)
 		}
 	}
 }
@@ -257,7 +263,7 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 	req, err := wire.DecodeRequest(h, frame[4:])
 	if err != nil {
 		c.proxy.admission.release(int64(admitted))
-		return protocolErrorf(tracing.ProtocolErrorRequest, "a request that Kafka would not read either: %v", err)
+		return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
 	}
 	if r.action != refuse {
 		s.span = c.proxy.trace(h, req, c.session.client.Host, nil)
@@ -300,7 +306,7 @@ func (c *conn) handleAPIVersions(h wire.RequestHeader, s slot, frame []byte) err
 	}
 	resp, err := apiVersions(h, frame[4:], k)
 	if err != nil {
-		return protocolErrorf(tracing.ProtocolErrorRequest, "a request that Kafka would not read either: %v", err)
+		return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
 	}
 	s.response = resp
 	c.push(s)
@@ -394,7 +400,7 @@ func (c *conn) readWait(h wire.RequestHeader, total int, s *slot) (noAck bool, e
 		}
 		acks, timeout, missing := int16(-1), int32(0), "acks"
 		if h.APIKey == keyShareFetch {
-			missing = "a maximal wait"
+			missing = "max wait"
 			timeout, err = wire.ShareFetchWait(h.APIVersion, body)
 		} else {
 			acks, timeout, err = wire.ProduceAcks(h.APIVersion, body)
@@ -406,7 +412,8 @@ func (c *conn) readWait(h wire.RequestHeader, total int, s *slot) (noAck bool, e
 			}
 			return acks == 0, nil
 		case !errors.Is(err, wire.ErrShort) || whole || len(have) > maxHeader:
-			return false, protocolErrorf(tracing.ProtocolErrorRequest, "a %s request without %s: %v", kmsg.NameForKey(h.APIKey), missing, err)
+			return false, protocolErrorf(tracing.ProtocolErrorRequest, "cannot read %s from %s request: %v",
+				missing, kmsg.NameForKey(h.APIKey), err)
 		}
 	}
 }
@@ -557,5 +564,5 @@ var (
 	// errUpstreamUnreachable closes a client connection, after the earlier responses, if its broker cannot be reached.
 	errUpstreamUnreachable = errors.New("the upstream cannot be reached")
 	// errUpstreamClosed closes a client connection if the broker has closed its end and the client must notice.
-	errUpstreamClosed = errors.New("the upstream has closed the connection")
+	errUpstreamClosed = errors.New("the upstream closed the connection")
 )

@@ -32,9 +32,9 @@ const (
 )
 
 var (
-	errStalled     = errors.New("the upstream makes no progress (--upstream-timeout)")
-	errNoBrokers   = errors.New("the upstream's Metadata names no broker at all")
-	errCorrelation = errors.New("the upstream's reply is for another request")
+	errStalled     = errors.New("the upstream made no progress within --upstream-timeout")
+	errNoBrokers   = errors.New("upstream Metadata response lists no brokers")
+	errCorrelation = errors.New("upstream response does not match the request")
 )
 
 // writeResponses is the writer goroutine. It responds to the slots in order until the connection closes.
@@ -233,7 +233,7 @@ func (c *conn) respond(s *slot) error {
 		}
 		response, err := apiVersions(h, s.request[4:], c.versionInfo())
 		if err != nil {
-			return protocolErrorf(tracing.ProtocolErrorRequest, "a request that Kafka would not read either: %v", err)
+			return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
 		}
 		s.response = response
 	case slotRelayed:
@@ -264,7 +264,7 @@ func (c *conn) respondFromCoordinator(s *slot) error {
 			a.response, err = wire.DecodeResponse(s.key, s.version, a.frame)
 		}
 		if err != nil {
-			return protocolErrorf(tracing.ProtocolErrorUpstream, "a peer's reply cannot be passed on: %v", err)
+			return protocolErrorf(tracing.ProtocolErrorUpstream, "invalid response from the active sidecar: %v", err)
 		}
 		c.proxy.traceOutcome(s, a)
 		if a.response == nil {
@@ -364,7 +364,8 @@ func (c *conn) relayShareFetch(s *slot, total int) error {
 			err = wire.ErrShort
 		}
 		if err != nil {
-			return protocolErrorf(tracing.ProtocolErrorUpstream, "the upstream's reply cannot be passed on: %s version %d: %v", kmsg.NameForKey(s.key), s.version, err)
+			return protocolErrorf(tracing.ProtocolErrorUpstream, "cannot relay upstream response: %s version %d: %v",
+				kmsg.NameForKey(s.key), s.version, err)
 		}
 		if err := c.moveResponse(l, pass); err != nil {
 			return err
@@ -420,7 +421,8 @@ func (c *conn) awaitResponseHeader(s *slot) (size int, err error) {
 		size = int(int32(binary.BigEndian.Uint32(head)))
 		switch got := int32(binary.BigEndian.Uint32(head[4:])); {
 		case size < 4:
-			return 0, protocolErrorf(tracing.ProtocolErrorUpstream, "the upstream's reply to %s claims %d bytes", kmsg.NameForKey(s.key), size)
+			return 0, protocolErrorf(tracing.ProtocolErrorUpstream, "upstream %s response has invalid size %d",
+				kmsg.NameForKey(s.key), size)
 		case got == s.correlation && l.abandoned == 0:
 			return size, nil
 		case !l.expectsUnwanted():
@@ -482,7 +484,8 @@ func (c *conn) fillResponse(l *upstreamConn, n int, timeout time.Duration) error
 func (c *conn) relayRewritten(s *slot, total int) error {
 	l := s.upstream
 	if total-4 > int(c.proxy.config.MaxFrame) {
-		return protocolErrorf(tracing.ProtocolErrorUpstream, "the upstream's reply to %s has %d bytes, more than %d (--max-frame)", kmsg.NameForKey(s.key), total-4, c.proxy.config.MaxFrame)
+		return protocolErrorf(tracing.ProtocolErrorUpstream, "upstream %s response of %d bytes exceeds --max-frame (%d)",
+			kmsg.NameForKey(s.key), total-4, c.proxy.config.MaxFrame)
 	}
 	l.readDeadline.after(c.proxy.config.UpstreamTimeout)
 	var frame []byte

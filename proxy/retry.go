@@ -37,7 +37,7 @@ func (c *conn) handleNoResponse(s *slot, cause error) error {
 	case sent:
 		l.broken.Store(true)
 		if err := checkReadable(s.request); err != nil { // a retry would make other brokers disconnect too
-			return protocolErrorf(tracing.ProtocolErrorRequest, "a request that Kafka would not read either: %v", err)
+			return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
 		}
 	}
 	if s.request == nil || s.txn || sent && !s.idempotent {
@@ -86,7 +86,7 @@ func (c *conn) diagnoseClose(s *slot, cause error) error {
 	if upstream == nil || advertises(upstream, s.key, s.version) && !(removed && !advertises(upstream, keyFetch, 3)) {
 		what := fmt.Sprintf("a %s request (api key %d, version %d)", kmsg.NameForKey(s.key), s.key, s.version)
 		if s.upstream.noAckConfirmed.Load() != s.noAckBefore {
-			what += " or, before it, " + s.upstream.describeLastNoAck()
+			what += " or, before that, " + s.upstream.describeLastNoAck()
 		}
 		if err := c.flush(); err != nil {
 			return err
@@ -94,7 +94,9 @@ func (c *conn) diagnoseClose(s *slot, cause error) error {
 		c.close()
 		return c.diagnoseRejection(s.upstream, cause, what)
 	}
-	return protocolErrorf(tracing.ProtocolErrorRequest, "api key %d (%s) version %d is not known to the upstream, which has closed the connection", s.key, kmsg.NameForKey(s.key), s.version)
+	return protocolErrorf(tracing.ProtocolErrorRequest,
+		"the upstream does not support api key %d (%s) version %d and closed the connection",
+		s.key, kmsg.NameForKey(s.key), s.version)
 }
 
 // diagnoseRejection returns a protocol error for the request described by what, unless the broker closed the connection
@@ -111,7 +113,8 @@ func (c *conn) diagnoseRejection(l *upstreamConn, cause error, what string) erro
 		return cause
 	}
 	_ = r.conn.Close()
-	return protocolErrorf(tracing.ProtocolErrorRequest, "broker %s has closed the connection upon %s: it cannot read it, or refuses it", l.addr, what)
+	return protocolErrorf(tracing.ProtocolErrorRequest,
+		"broker %s closed the connection after %s: it rejected the request or could not parse it", l.addr, what)
 }
 
 func advertises(upstream *kmsg.ApiVersionsResponse, key, version int16) bool {
@@ -214,13 +217,13 @@ func (p *Proxy) roundTrip(ctx context.Context, addrs []string, s *slot) (reply [
 	_ = conn.SetDeadline(time.Now().Add(timeout))
 	frame, err := wire.RoundTripFrame(conn, s.request, int(p.config.MaxFrame))
 	if large := (*wire.InvalidFrameError)(nil); errors.As(err, &large) {
-		err = fmt.Errorf("no reply of at most %d bytes (--max-frame): %w", p.config.MaxFrame, err)
+		err = fmt.Errorf("response is invalid or exceeds --max-frame (%d): %w", p.config.MaxFrame, err)
 	}
 	if err != nil {
 		if ctx.Err() == nil {
 			p.suspect(addr, err)
 		}
-		return nil, addr, &sentError{fmt.Errorf("asking %s: %w", addr, err)}
+		return nil, addr, &sentError{fmt.Errorf("request to %s: %w", addr, err)}
 	}
 	if got := int32(binary.BigEndian.Uint32(frame)); got != s.correlation {
 		return nil, addr, &sentError{errCorrelation}

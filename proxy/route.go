@@ -83,23 +83,23 @@ func (q request) decode() kmsg.Request {
 }
 
 const (
-	reasonNewLeaders     = "replies from version 10 on name new leaders' addresses (KIP-951)"
-	reasonAllBrokers     = "names all brokers"
-	reasonPlacement      = "groups are placed here; other kinds go upstream, and replies name brokers"
-	reasonVersions       = "decides what clients send, and must work while the broker is down"
-	reasonConfiguration  = "a broker's own configuration; others any broker has"
-	reasonPartition      = "a matter of the partitions' leader"
-	reasonTransaction    = "a matter of the transaction's coordinator"
-	reasonCluster        = "any broker answers it, or hands it to the controller"
-	reasonConnection     = "a matter of this connection"
-	reasonRawTokens      = "the client's tokens would follow without frames, and nobody could tell where requests begin again"
-	reasonGroup          = "group and offset requests are for the coordinator, which relays those of groups that live upstream"
-	reasonRelayed        = "transactions and these kinds of groups live upstream: the coordinator relays their requests"
-	reasonLogDirs        = "a matter of that broker's directories"
-	reasonBrokersOnly    = "only brokers and controllers send it"
-	reasonTelemetry      = "KIP-714: a broker takes pushes for its own subscriptions; brokers have both or neither"
-	reasonHiddenProtocol = "KIP-848 is not shown to clients (protocols.go)"
-	reasonShare          = "a matter of the partitions' leader and of this connection; replies name new leaders' addresses"
+	reasonNewLeaders     = "responses from v10 on contain the addresses of new leaders (KIP-951)"
+	reasonAllBrokers     = "the response lists all brokers"
+	reasonPlacement      = "group lookups are served locally; others go upstream and return broker addresses"
+	reasonVersions       = "determines what clients send, and must work while the broker is down"
+	reasonConfiguration  = "only this broker has its own configuration; any broker serves other resources"
+	reasonPartition      = "served by the partition leader"
+	reasonTransaction    = "served by the transaction coordinator"
+	reasonCluster        = "any broker serves it or forwards it to the controller"
+	reasonConnection     = "applies to this connection"
+	reasonRawTokens      = "v0 is followed by raw SASL tokens, which cannot be told apart from requests"
+	reasonGroup          = "served by the coordinator, which relays requests for groups owned by the upstream"
+	reasonRelayed        = "the upstream owns transactions, share groups and streams groups; the coordinator relays"
+	reasonLogDirs        = "concerns this broker's log directories"
+	reasonBrokersOnly    = "sent only by brokers and controllers"
+	reasonTelemetry      = "a broker accepts pushes only for its own subscriptions (KIP-714)"
+	reasonHiddenProtocol = "KIP-848 is not advertised to clients (protocols.go)"
+	reasonShare          = "bound to the partition leader and this connection; responses contain leader addresses"
 )
 
 func toAnyBroker(reason string) route  { return route{action: pass, reason: reason} }
@@ -331,7 +331,10 @@ func (p *Proxy) routeForwarded(h wire.RequestHeader, frame []byte) *route {
 
 // offsetsTopicRoute is the route of forwarded reads of the offsets topic. Like rebalance requests they can wait a long
 // time, so they must not count against the memory limit for commits.
-var offsetsTopicRoute = route{action: coordinate, reason: "the active sidecar has the newest records of our own topic"}.forRebalance()
+var offsetsTopicRoute = route{
+	action: coordinate,
+	reason: "the active sidecar has the newest records of __consumer_offsets",
+}.forRebalance()
 
 // refine runs r.inspect and returns the route it chooses, or r if it chooses none.
 func (r *route) refine(p *Proxy, q request) (*route, error) {
@@ -361,12 +364,13 @@ func inspectInitProducerID(_ *Proxy, q request) (*route, error) {
 // inspectAddOffsetsToTxn rejects the request if the group may not commit offsets in transactions.
 func inspectAddOffsetsToTxn(p *Proxy, q request) (*route, error) {
 	if q.frame == nil {
-		return nil, protocolErrorf(tracing.ProtocolErrorFrameSize, "an AddOffsetsToTxn request of %d bytes, more than %d", q.size, maxInspectBytes)
+		return nil, protocolErrorf(tracing.ProtocolErrorFrameSize,
+			"AddOffsetsToTxn request of %d bytes exceeds the limit of %d", q.size, maxInspectBytes)
 	}
 	req, err := wire.DecodeRequest(q.RequestHeader, q.frame)
 	switch {
 	case err != nil:
-		return nil, protocolErrorf(tracing.ProtocolErrorRequest, "a request that Kafka would not read either: %v", err)
+		return nil, protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
 	case !p.coordinator.Transacts(req.(*kmsg.AddOffsetsToTxnRequest).Group, q.client):
 		return new(refused(reasonTransaction)), nil
 	}

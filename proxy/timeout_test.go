@@ -112,7 +112,7 @@ func TestSlowUpload(t *testing.T) {
 		cl.receive()
 		cl.sendBytes(frame(2, 0, 1, nil))
 		cl.receive()
-		if strings.Contains(s.logs.String(), "does not answer") {
+		if strings.Contains(s.logs.String(), "broker is unreachable") {
 			t.Fatal(s.logs)
 		}
 	})

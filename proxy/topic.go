@@ -213,7 +213,7 @@ func (p *Proxy) submit(r *coordinator.Request) {
 		response, done := r.Body.ResponseKind(), func() {}
 		defer func() {
 			if recovered := recover(); recovered != nil {
-				p.logger.Error("a forwarded request ended in a panic", "panic", recovered, "stack", string(debug.Stack()))
+				p.logger.Error("panic while serving a forwarded request", "panic", recovered, "stack", string(debug.Stack()))
 			}
 			r.Done(response, nil)
 			done()
@@ -231,5 +231,5 @@ func (p *Proxy) AskOther(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 }
 
 func badResponseError(err error) error {
-	return protocolErrorf(tracing.ProtocolErrorUpstream, "the upstream's reply cannot be passed on: %v", err)
+	return protocolErrorf(tracing.ProtocolErrorUpstream, "cannot relay upstream response: %v", err)
 }

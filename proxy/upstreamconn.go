@@ -26,7 +26,8 @@ const (
 )
 
 var (
-	errSelfLoop  = errors.New("the address leads back to this sidecar: --upstream (or a broker's advertised.listeners) names one of our own listeners")
+	errSelfLoop = errors.New("the address is one of this sidecar's own listeners: " +
+		"check --upstream and the broker's advertised.listeners")
 	errNoAddress = errors.New("no upstream address is known")
 )
 
@@ -114,7 +115,7 @@ func (l *upstreamConn) tryDial() (err error) {
 	defer func() {
 		if recovered := recover(); recovered != nil {
 			err = fmt.Errorf("panic: %v", recovered)
-			l.proxy.logger.Error("dialling the upstream ended in a panic", "panic", recovered, "stack", string(debug.Stack()))
+			l.proxy.logger.Error("panic while dialing the upstream", "panic", recovered, "stack", string(debug.Stack()))
 		}
 		l.err = err
 		l.up.Store(err == nil)
@@ -387,9 +388,9 @@ func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login bool) (dial
 			}
 		case <-ctx.Done():
 			if p.ctx.Err() == nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				p.suspect(addrs[0], fmt.Errorf("no answer in %v", dialTimeout))
+				p.suspect(addrs[0], fmt.Errorf("no response within %v", dialTimeout))
 			}
-			return dialResult{addr: addrs[0]}, fmt.Errorf("dialling %s: %w", addrs[0], ctx.Err())
+			return dialResult{addr: addrs[0]}, fmt.Errorf("connect to %s: %w", addrs[0], ctx.Err())
 		}
 	}
 }
@@ -405,7 +406,7 @@ func (p *Proxy) connect(ctx context.Context, addr string, login bool) (r dialRes
 	}
 	if err != nil {
 		p.dialFailed(ctx, addr, err)
-		return r, fmt.Errorf("dialling %s: %w", addr, err)
+		return r, fmt.Errorf("connect to %s: %w", addr, err)
 	}
 	unpaced(conn)
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
@@ -421,7 +422,7 @@ func (p *Proxy) connect(ctx context.Context, addr string, login bool) (r dialRes
 	if err != nil {
 		_ = conn.Close()
 		p.dialFailed(ctx, addr, err)
-		return r, fmt.Errorf("asking %s for its versions: %w", addr, err)
+		return r, fmt.Errorf("ApiVersions request to %s: %w", addr, err)
 	}
 	r.conn = conn
 	return r, nil
@@ -433,7 +434,7 @@ func (p *Proxy) dialFailed(ctx context.Context, addr string, err error) {
 	}
 	p.metrics.Add(tracing.UpstreamDialsFailed, 1)
 	if errors.Is(err, errSelfLoop) {
-		p.warnings.Warnf("upstream %s is refused: %v", addr, err)
+		p.warnings.WarnLimited("loop "+addr, 1, "refusing to connect to upstream address", "upstream", addr, "err", err)
 		return
 	}
 	p.suspect(addr, err)
@@ -470,7 +471,7 @@ func negotiateVersions(conn net.Conn) (*kmsg.ApiVersionsResponse, error) {
 func exchangeVersions(conn net.Conn, req *kmsg.ApiVersionsRequest) (*kmsg.ApiVersionsResponse, error) {
 	resp, err := wire.RoundTrip(conn, "offset-sidecar", req, maxVersionsBytes)
 	if other := (*wire.InvalidFrameError)(nil); errors.As(err, &other) {
-		return nil, fmt.Errorf("this is no Kafka broker: %w", err)
+		return nil, fmt.Errorf("not a Kafka broker: %w", err)
 	}
 	if err != nil {
 		return nil, err

@@ -17,7 +17,7 @@ type environment struct {
 func (e environment) text(name string) string { return strings.TrimSpace(e.get(name)) }
 
 func (e environment) ignore(name, value, want string) {
-	e.log.Warn("an environment variable is not understood and is ignored", "variable", name, "value", value, "want", want)
+	e.log.Warn("ignoring invalid environment variable", "variable", name, "value", value, "want", want)
 }
 
 // choice returns the lower-cased value of the first variable that is set to one of known, or "" if there is none.
@@ -55,7 +55,7 @@ func (e environment) number(names []string, minimum, fallback int) int {
 		if n, err := strconv.Atoi(value); err == nil && n >= minimum {
 			return n
 		}
-		e.ignore(name, value, "a whole number, at least "+strconv.Itoa(minimum))
+		e.ignore(name, value, "an integer of at least "+strconv.Itoa(minimum))
 	}
 	return fallback
 }

@@ -37,7 +37,7 @@ func NewTracer(c TracerConfig) *Tracer {
 	env := environment{os.Getenv, c.Logger}
 	exporter, to, err := newExporter(env)
 	if err != nil {
-		c.Logger.Error("nothing is traced", "err", err)
+		c.Logger.Error("invalid trace export settings, tracing is disabled", "err", err)
 		return nil
 	}
 	if exporter == nil {
@@ -148,7 +148,7 @@ func (t *Tracer) Open(node string) {
 	}
 	res, err := newResource(t.config.Version, node)
 	if err != nil {
-		t.config.Logger.Warn("OTEL_RESOURCE_ATTRIBUTES is not understood in full", "err", err)
+		t.config.Logger.Warn("ignoring invalid entries in OTEL_RESOURCE_ATTRIBUTES", "err", err)
 	}
 	t.processor = sdktrace.NewBatchSpanProcessor(t.exporter, t.batching...)
 	tracer := func(options ...sdktrace.TracerProviderOption) trace.Tracer {
@@ -193,6 +193,9 @@ type retryingExporter struct {
 	stop    context.CancelFunc
 }
 
+// exportFailureHint is logged when traces or metrics cannot be exported.
+const exportFailureHint = "check the collector; consumer groups and Kafka traffic are not affected"
+
 // ExportSpans exports spans and drops them on failure. It always returns nil.
 func (w *retryingExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -200,9 +203,9 @@ func (w *retryingExporter) ExportSpans(ctx context.Context, spans []sdktrace.Rea
 	defer context.AfterFunc(w.stopped, cancel)()
 	switch err := w.export(ctx, spans); {
 	case err == nil && w.failing.Swap(false):
-		w.logger.Info("traces are sent again", "to", w.to)
+		w.logger.Info("trace export resumed", "to", w.to)
 	case err != nil && w.stopped.Err() == nil && !w.failing.Swap(true):
-		w.logger.Warn("traces cannot be sent and are dropped for now; groups and data are not affected", "to", w.to, "err", truncateError(err))
+		w.logger.Warn("trace export failed, dropping spans", "to", w.to, "err", truncateError(err), "hint", exportFailureHint)
 	}
 	return nil
 }

@@ -83,10 +83,10 @@ func newCollector(env environment, signal string) (c collector, err error) {
 	case c.grpc && !hasScheme:
 		c.insecure = env.boolean(names("INSECURE")...)
 		if !c.setGRPCEndpoint(endpoint) {
-			return c, fmt.Errorf("%s is %q: HOST:PORT, or a URL such as http://collector:4317", from, endpoint)
+			return c, fmt.Errorf("%s is %q: must be HOST:PORT or a URL such as http://collector:4317", from, endpoint)
 		}
 	case !hasScheme:
-		return c, fmt.Errorf("%s is %q: a URL such as http://collector:4318", from, endpoint)
+		return c, fmt.Errorf("%s is %q: must be a URL such as http://collector:4318", from, endpoint)
 	case !c.grpc && !strings.HasPrefix(from, signalPrefix): // a signal-specific endpoint is used as is
 		c.url = u.JoinPath("v1", signal).String()
 	default:

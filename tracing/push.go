@@ -35,7 +35,7 @@ func (t *Telemetry) Push(ctx context.Context, node string, logger *slog.Logger) 
 		p.exporter, err = p.to.newMetricExporter(ctx)
 	}
 	if err != nil {
-		logger.Error("metrics are not sent", "err", err)
+		logger.Error("invalid metrics export settings, export is disabled", "err", err)
 		return
 	}
 	defer func() { _ = p.exporter.Shutdown(context.WithoutCancel(ctx)) }()
@@ -49,7 +49,7 @@ func (t *Telemetry) Push(ctx context.Context, node string, logger *slog.Logger) 
 		if lastOutcome = outcome; outcome == allSent {
 			logger.Info(allSent, "to", p.to.url)
 		} else {
-			logger.Warn(outcome, "to", p.to.url, "err", truncateError(err))
+			logger.Warn(outcome, "to", p.to.url, "err", truncateError(err), "hint", exportFailureHint)
 		}
 	}
 	tick := time.NewTicker(p.interval)
@@ -72,9 +72,9 @@ func (t *Telemetry) Push(ctx context.Context, node string, logger *slog.Logger) 
 
 // The outcomes of a push, as logged.
 const (
-	allSent  = "metrics are sent again"
-	someSent = "the collector does not take all metrics; groups and data are not affected"
-	noneSent = "metrics cannot be sent for now; groups and data are not affected"
+	allSent  = "metrics export resumed"
+	someSent = "metrics export partly failed"
+	noneSent = "metrics export failed"
 )
 
 // pusher holds the settings and state of the metrics export.

@@ -130,7 +130,7 @@ func TestFailingCollectorIsLoggedOnce(t *testing.T) {
 		}
 		break
 	}
-	if n := strings.Count(log.String(), "metrics cannot be sent"); n != 1 {
+	if n := strings.Count(log.String(), "metrics export failed"); n != 1 {
 		t.Errorf("%d times in\n%s", n, log.String())
 	}
 }
@@ -284,7 +284,7 @@ func TestRejectedMessageDoesNotBlockOthers(t *testing.T) {
 	m.PublishGroups(&Groups{Groups: []Group{{Name: "orders", Members: 3}}})
 	log := make(logChan, 16)
 	stop, ended := pushTo(t, collector, Config{}, m, log)
-	if line := <-log; !strings.Contains(line, "does not take all metrics") || !strings.Contains(line, "413") {
+	if line := <-log; !strings.Contains(line, "metrics export partly failed") || !strings.Contains(line, "413") {
 		t.Error(line)
 	}
 	m.Add(Commits, 7)

@@ -58,7 +58,7 @@ func New(config Config, m *Metrics) (*Telemetry, error) {
 		prometheusexporter.WithoutTargetInfo(),
 	)
 	if err != nil {
-		return nil, fmt.Errorf("setting up metrics: %w", err)
+		return nil, fmt.Errorf("set up metrics: %w", err)
 	}
 	t.provider = sdkmetric.NewMeterProvider(sdkmetric.WithReader(exporter))
 	t.handler = promhttp.HandlerFor(registry, promhttp.HandlerOpts{})

@@ -1,8 +1,8 @@
 package tracing
 
 import (
-	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 )
@@ -29,11 +29,8 @@ type warnWindow struct {
 // Warn logs text, unless it was already logged in the current interval.
 func (w *Warnings) Warn(text string, args ...any) { w.WarnLimited(text, 1, text, args...) }
 
-// Warnf is like Warn but formats the message.
-func (w *Warnings) Warnf(format string, args ...any) { w.Warn(fmt.Sprintf(format, args...)) }
-
-// WarnLimited logs text, allowing at most limit messages per key in each ten-second interval. If limit is greater than 1,
-// the last allowed message says that further ones are suppressed.
+// WarnLimited logs text, allowing at most limit messages per key in each ten-second interval. If limit is greater
+// than 1, the last allowed message gets a field that says that further ones are suppressed.
 func (w *Warnings) WarnLimited(key string, limit int, text string, args ...any) {
 	now := time.Now()
 	w.mu.Lock()
@@ -51,7 +48,7 @@ func (w *Warnings) WarnLimited(key string, limit int, text string, args ...any) 
 		return
 	}
 	if l.lines == limit && limit > 1 {
-		text += "; similar messages are suppressed for ten seconds"
+		args = append(slices.Clip(args), "note", "similar messages are suppressed for 10s")
 	}
 	w.Logger.Warn(text, args...)
 }

@@ -22,25 +22,25 @@ func TestRepeatedWarningIsLoggedEveryTenSeconds(t *testing.T) {
 		}
 		for range 3 {
 			w.Warn("full", "groups", 5)
-			w.Warnf("port %d", 9092)
+			w.Warn("port 9092")
 		}
 		lines("msg=full groups=5", 1)
 		lines("port 9092", 1)
 		for i := range 5 {
-			w.WarnLimited("client", 3, fmt.Sprint("mistake ", i))
+			w.WarnLimited("client", 3, fmt.Sprint("error ", i))
 		}
-		lines("mistake", 3)
-		lines("mistake 2; similar messages are suppressed", 1)
+		lines("error", 3)
+		lines(`"error 2" note="similar messages are suppressed`, 1)
 		time.Sleep(warnInterval)
 		w.Warn("full")
-		w.WarnLimited("client", 3, "mistake 5")
+		w.WarnLimited("client", 3, "error 5")
 		lines("msg=full", 2)
-		lines("mistake", 4)
+		lines("error", 4)
 		for i := range 2 * maxWarnings { // clients can cause any number of distinct warnings
-			w.Warnf("another %d", i)
+			w.Warn(fmt.Sprint("another ", i))
 		}
 		if len(w.windows) > maxWarnings {
-			t.Errorf("%d are remembered", len(w.windows))
+			t.Errorf("%d keys are tracked", len(w.windows))
 		}
 	})
 }
