@@ -28,12 +28,12 @@ func Group(name string) string {
 	return Escape(name)
 }
 
-// ShortList joins the first five names with commas. If there are more, it appends before, which is " and " or ", ", and "N
-// more".
-func ShortList(names []string, before string) string {
+// ShortList joins the first five names with commas. If there are more, it appends lastSep (" and " or ", ")
+// followed by "N more".
+func ShortList(names []string, lastSep string) string {
 	const maxNames = 5
 	if len(names) > maxNames {
-		return fmt.Sprintf("%s%s%d more", Escape(strings.Join(names[:maxNames], ", ")), before, len(names)-maxNames)
+		return fmt.Sprintf("%s%s%d more", Escape(strings.Join(names[:maxNames], ", ")), lastSep, len(names)-maxNames)
 	}
 	return Escape(strings.Join(names, ", "))
 }

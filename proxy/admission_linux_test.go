@@ -18,12 +18,12 @@ func TestCanceledWaiterUnblocksLaterWaiters(t *testing.T) {
 	a.acquire(5)
 	large, small := a.acquire(8), a.acquire(2)
 	if !a.cancel(large) {
-		t.Fatal("a frame that does not fit was let in")
+		t.Fatal("a frame that does not fit was admitted")
 	}
 	select {
 	case <-small.admitted:
 	default:
-		t.Error("a frame that fits waits on")
+		t.Error("a frame that fits is still waiting")
 	}
 }
 
@@ -38,12 +38,12 @@ func TestFrameOfDisconnectedClientIsNotAdmitted(t *testing.T) {
 		_, err := c.admit(1)
 		outcome <- err
 	}()
-	soon(t, "a frame that waits", func() bool { _, waiting := p.admission.queue(); return waiting == 1 })
+	soon(t, "a frame is queued for admission", func() bool { _, waiting := p.admission.queue(); return waiting == 1 })
 	far.Close()
-	soon(t, "the client's end", func() bool { return hungUp(near) })
+	soon(t, "the client's disconnect is detected", func() bool { return hungUp(near) })
 	p.admission.release(1)
 	if err := <-outcome; !errors.Is(err, net.ErrClosed) {
-		t.Errorf("it was let in: %v", err)
+		t.Errorf("got %v, want net.ErrClosed", err)
 	}
 	if used, _ := p.admission.queue(); used != 0 {
 		t.Errorf("%d bytes are still counted", used)

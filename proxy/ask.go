@@ -23,8 +23,8 @@ func (p *Proxy) Ask(ctx context.Context, req kmsg.Request) (kmsg.Response, error
 	defer s.end()
 	frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID(name)).AppendRequest(nil, req, 0)
 	c := s.submit(req, frame[4:], &name, 0, nil)
-	alarm := time.NewTimer(0)
-	defer alarm.Stop()
+	timer := time.NewTimer(0)
+	defer timer.Stop()
 	for {
 		a, until, err := c.result(time.Now())
 		switch {
@@ -36,11 +36,11 @@ func (p *Proxy) Ask(ctx context.Context, req kmsg.Request) (kmsg.Response, error
 			return wire.DecodeResponse(req.Key(), req.GetVersion(), a.frame)
 		}
 		if !until.IsZero() {
-			alarm.Reset(time.Until(until))
+			timer.Reset(time.Until(until))
 		}
 		select {
 		case <-woken:
-		case <-alarm.C:
+		case <-timer.C:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}

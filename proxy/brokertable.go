@@ -280,7 +280,8 @@ func (t *brokerTable) add(endpoints []wire.Endpoint, move, named bool) (changed 
 		if b == nil {
 			if len(t.brokers) >= maxBrokers || e.ID < 0 {
 				t.proxy.warnings.WarnLimited(fmt.Sprint("no listener ", e.ID), 1,
-					"no listener for upstream broker: too many brokers or invalid node id", "node", e.ID, "limit", maxBrokers)
+					"no listener for upstream broker: too many brokers or invalid node id",
+					"node", e.ID, "limit", maxBrokers)
 				continue
 			}
 			b = &broker{id: e.ID}
@@ -308,10 +309,10 @@ func (t *brokerTable) bindBroker(b *broker, named bool) {
 	if p.ctx.Err() != nil {
 		return
 	}
-	var held []int
+	var skipped []int
 	for {
 		if p.basePort != 0 && b.port == 0 {
-			b.port = t.freePort(b.id, held)
+			b.port = t.freePort(b.id, skipped)
 			t.ports[b.port] = b.id
 		}
 		lns, port, err := p.bind(b.port)
@@ -320,8 +321,8 @@ func (t *brokerTable) bindBroker(b *broker, named bool) {
 			t.listen(b, lns)
 			return
 		}
-		taken := errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, syscall.EACCES)
-		if p.basePort == 0 || !taken || b.advertised && !named || len(held) == maxPortAttempts {
+		inUse := errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, syscall.EACCES)
+		if p.basePort == 0 || !inUse || b.advertised && !named || len(skipped) == maxPortAttempts {
 			p.warnings.WarnLimited(fmt.Sprint("bind ", b.port, b.id), 1, "cannot bind broker port, retrying every second",
 				"port", b.port, "node", b.id, "err", err, "hint", "free the port, or choose other ports with --listen")
 			p.scheduleRebind()
@@ -329,7 +330,7 @@ func (t *brokerTable) bindBroker(b *broker, named bool) {
 		}
 		p.warnings.WarnLimited(fmt.Sprint("in use ", b.port, b.id), 1, "broker port is in use, trying the next one",
 			"port", b.port, "node", b.id, "hint", "change --listen to move all broker ports")
-		held = append(held, b.port)
+		skipped = append(skipped, b.port)
 		delete(t.ports, b.port)
 		b.port, b.advertised = 0, false
 	}
@@ -346,12 +347,12 @@ func (t *brokerTable) listen(b *broker, lns []net.Listener) {
 }
 
 // freePort picks a port for a new broker. It starts at the port derived from the id, and skips other brokers' ports and
-// those in held.
-func (t *brokerTable) freePort(id int32, held []int) int {
+// those in skipped.
+func (t *brokerTable) freePort(id int32, skipped []int) int {
 	first := t.proxy.basePort + 1
 	for i := range maxBrokers {
 		port := first + (int(id)%portSpread+i)%maxBrokers
-		if _, taken := t.ports[port]; !taken && port < 1<<16 && !slices.Contains(held, port) {
+		if _, inUse := t.ports[port]; !inUse && port < 1<<16 && !slices.Contains(skipped, port) {
 			return port
 		}
 	}

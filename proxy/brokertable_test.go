@@ -143,7 +143,7 @@ func TestBrokersAreLearnedFromRelayedResponses(t *testing.T) {
 	list.Store(&[]*fakeBroker{a})
 	b.kill()
 	if got := coordinators(); !got[1] || got[2] {
-		t.Fatalf("groups are placed on a broker that has gone: %v", got)
+		t.Fatalf("groups are placed on a removed broker: %v", got)
 	}
 	moved := newBroker(t, 2, handle)
 	list.Store(&[]*fakeBroker{a, moved})
@@ -211,12 +211,12 @@ func TestVersionsAreForgottenWithTheirBroker(t *testing.T) {
 		dialIn(t, network, s.Addrs()[2]).call(versioned(kmsg.NewPtrApiVersionsRequest(), 2))
 		synctest.Wait()
 		if raw, _ := s.store.Get("proxy/apiversions/2"); len(raw) == 0 {
-			t.Fatal("they were not stored")
+			t.Fatal("the broker's versions were not stored")
 		}
 		s.brokers.set(broker(1))
 		time.Sleep(26 * time.Hour)
 		if raw, _ := s.store.Get("proxy/apiversions/2"); len(raw) != 0 {
-			t.Fatal("they are still stored")
+			t.Fatal("the broker's versions are still stored")
 		}
 		s.stop()
 	})

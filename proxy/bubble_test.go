@@ -27,13 +27,13 @@ func TestFranzGoUnderSynctest(t *testing.T) {
 		c.Listen = "127.0.0.1:19092"
 		c.Listener, c.Dial = network.Listen, network.DialContext
 		s := start(t, c)
-		dialled := func(ctx context.Context, kind, addr string) (conn netConn, err error) {
+		dialed := func(ctx context.Context, kind, addr string) (conn netConn, err error) {
 			if addr == "127.0.0.1:9001" || addr == "127.0.0.1:9002" || addr == "127.0.0.1:9003" {
 				t.Errorf("the client dialled a real broker, %s", addr)
 			}
 			return network.DialContext(ctx, kind, addr)
 		}
-		cl, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:19092"), kgo.Dialer(dialled), kgo.ConsumeTopics("t"),
+		cl, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:19092"), kgo.Dialer(dialed), kgo.ConsumeTopics("t"),
 			kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.DefaultProduceTopic("t"))
 		if err != nil {
 			t.Fatal(err)
@@ -59,7 +59,7 @@ func TestFranzGoUnderSynctest(t *testing.T) {
 			}
 			fetches.EachRecord(func(r *kgo.Record) {
 				if seen[string(r.Value)] {
-					t.Errorf("record %s came twice", r.Value)
+					t.Errorf("record %s was delivered twice", r.Value)
 				}
 				seen[string(r.Value)] = true
 			})
@@ -84,7 +84,7 @@ func TestPortOfExpiredBrokerIsReleased(t *testing.T) {
 		s.brokers.set(broker(1), broker(258))
 		time.Sleep(23 * time.Hour)
 		if got := s.Addrs(); got[2] != "127.0.0.1:19095" {
-			t.Fatalf("its port was given back too early: %v", got)
+			t.Fatalf("the broker's port was released too early: %v", got)
 		}
 		time.Sleep(3 * time.Hour)
 		if got := s.Addrs(); len(got) != 2 || got[1] == "" || got[258] != "127.0.0.1:19096" {

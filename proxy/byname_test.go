@@ -51,7 +51,7 @@ func TestMetadataByIDIsDowngradedForOldBrokers(t *testing.T) {
 	}).Addr().String())
 	shown := c.call(kmsg.NewPtrApiVersionsRequest()).(*kmsg.ApiVersionsResponse).ApiKeys
 	if !slices.ContainsFunc(shown, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == 3 && k.MaxVersion == 12 }) {
-		t.Fatalf("Metadata 12 is not shown: %v", shown)
+		t.Fatalf("Metadata v12 is not advertised: %v", shown)
 	}
 	got := c.call(&kmsg.MetadataRequest{Version: 12, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{
 		{TopicID: known}, {Topic: new(""), TopicID: unknown}, {Topic: new("audit")},

@@ -180,8 +180,8 @@ func (b *fakePeers) Active() (uint64, string, <-chan struct{}) {
 	return b.term, b.node, b.changed
 }
 
-// tell delivers a status update. The highest term wins, and within a term an active node wins over none.
-func (b *fakePeers) tell(term uint64, node string) {
+// announce delivers a status update. The highest term wins, and within a term an active node wins over none.
+func (b *fakePeers) announce(term uint64, node string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if term < b.term || term == b.term && node == "" {
@@ -232,7 +232,7 @@ type gate struct {
 	caught int           // bytes blocked since it was shut
 }
 
-func (g *gate) untilCaught(t testing.TB) {
+func (g *gate) untilBlocked(t testing.TB) {
 	t.Helper()
 	until(t, "bytes wait at the gate", func() bool {
 		g.mu.Lock()
@@ -364,11 +364,11 @@ func (c *cluster) elect(s *sidecar) (term uint64) {
 
 // lead makes s the leader and notifies all sidecars.
 func (c *cluster) lead(s *sidecar) {
-	c.tell(c.elect(s), s)
+	c.announce(c.elect(s), s)
 }
 
-func (c *cluster) tell(term uint64, s *sidecar) {
+func (c *cluster) announce(term uint64, s *sidecar) {
 	for _, other := range c.all {
-		other.peers.tell(term, s.id)
+		other.peers.announce(term, s.id)
 	}
 }

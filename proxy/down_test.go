@@ -81,7 +81,7 @@ func twoBrokers(t *testing.T) (a, b *fakeBroker, s *testProxy) {
 func TestKilledBroker(t *testing.T) {
 	a, _, s := twoBrokers(t)
 	a.kill()
-	quickly(t, "group calls", func() { sendGroupRequests(t, s.Addrs()[1]) })
+	quickly(t, "group requests", func() { sendGroupRequests(t, s.Addrs()[1]) })
 	quickly(t, "Metadata", func() {
 		m := dial(t, s.Addrs()[1]).call(metadata()).(*kmsg.MetadataResponse)
 		if !namesLeader(m) || len(m.Brokers) != 2 || m.Brokers[0].Host != "127.0.0.1" {
@@ -89,7 +89,7 @@ func TestKilledBroker(t *testing.T) {
 		}
 		for _, x := range m.Brokers {
 			if x.Port != int32(portOf(s.Addrs()[x.NodeID])) {
-				t.Fatalf("broker %d is named with port %d", x.NodeID, x.Port)
+				t.Fatalf("broker %d is advertised with port %d", x.NodeID, x.Port)
 			}
 		}
 	})
@@ -101,12 +101,12 @@ func TestStoppedBroker(t *testing.T) {
 	open := dial(t, s.Addrs()[1])
 	open.call(metadata())
 	a.deaf.Store(true)
-	quickly(t, "group calls", func() { sendGroupRequests(t, s.Addrs()[1]) })
+	quickly(t, "group requests", func() { sendGroupRequests(t, s.Addrs()[1]) })
 	quickly(t, "Metadata on an open connection", func() { open.call(metadata()) })
 	quickly(t, "Metadata on a new connection", func() { dial(t, s.Addrs()[1]).call(metadata()) })
 	before := a.dials.Load()
 	a.deaf.Store(false)
-	until(t, "the broker is asked again", func() bool {
+	until(t, "the broker receives requests again", func() bool {
 		n := len(a.requests())
 		dial(t, s.Addrs()[1]).call(metadata())
 		return a.dials.Load() > before && len(a.requests()) > n
@@ -144,7 +144,7 @@ func TestRestartWhileUpstreamIsDown(t *testing.T) {
 			if second.Addrs()[id] != addr {
 				t.Fatalf("broker %d was at %s and is at %s", id, addr, second.Addrs()[id])
 			}
-			quickly(t, "group calls", func() { sendGroupRequests(t, addr) })
+			quickly(t, "group requests", func() { sendGroupRequests(t, addr) })
 		}
 		if m := dial(t, addrs[1]).call(metadata()).(*kmsg.MetadataResponse); len(m.Brokers) != 2 {
 			t.Fatalf("%+v", m)
@@ -260,7 +260,7 @@ func TestRejectedProduceWithoutAcksClosesTheClient(t *testing.T) {
 					}
 					c.sendBytes(produce)
 					c.closed()
-					until(t, "it is named", func() bool {
+					until(t, "the rejected request is logged", func() bool {
 						return strings.Contains(s.logs.String(), "broker "+b.addr()+" closed the connection after a Produce request without acks (api key 0, version 8)")
 					})
 				})
@@ -278,7 +278,7 @@ func TestIdleCloseAfterProduceWithoutAcksKeepsTheClient(t *testing.T) {
 		}
 		return echoBody(r)
 	}
-	t.Run("answered since", func(t *testing.T) {
+	t.Run("after a later response", func(t *testing.T) {
 		b := newBroker(t, 1, handle)
 		s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 		c := dial(t, s.Addrs()[1])
@@ -327,7 +327,7 @@ func TestBrokerShutdownIsNotAClientError(t *testing.T) {
 	until(t, "the request arrives", func() bool { return len(b.requests()) == 1 })
 	b.kill()
 	c.closed()
-	until(t, "it has gone", func() bool { return s.Clients() == 0 })
+	until(t, "the client is disconnected", func() bool { return s.Clients() == 0 })
 	if strings.Contains(s.logs.String(), "after a Fetch") {
 		t.Fatal(s.logs)
 	}
@@ -337,7 +337,7 @@ func TestBrokerShutdownIsNotAClientError(t *testing.T) {
 // protocol error.
 func TestClientDisconnectIsNotLoggedAsAnError(t *testing.T) {
 	const connections, requests = 50, 50
-	for name, req := range map[string]kmsg.Request{"any broker's": metadata(), "its own broker's": versioned(kmsg.NewPtrListOffsetsRequest(), 4)} {
+	for name, req := range map[string]kmsg.Request{"for any broker": metadata(), "for the listener's broker": versioned(kmsg.NewPtrListOffsetsRequest(), 4)} {
 		t.Run(name, func(t *testing.T) {
 			gone, b := make(chan struct{}), newBroker(t, 1, nil)
 			reply := metadataOf(b)
@@ -365,7 +365,7 @@ func TestClientDisconnectIsNotLoggedAsAnError(t *testing.T) {
 				_ = c.Close()
 			}
 			close(gone)
-			until(t, "they have gone", func() bool { return s.Clients() == 0 })
+			until(t, "the clients are disconnected", func() bool { return s.Clients() == 0 })
 			if log := s.logs.String(); strings.Contains(log, "level=WARN") || b.dials.Load() != connections {
 				t.Errorf("%d dials, and the log says\n%s", b.dials.Load(), log)
 			}
@@ -391,7 +391,7 @@ func TestStalledUpstreamClosesTheConnection(t *testing.T) {
 	fetch.sendBytes(frame(1, 4, 1, append([]byte{255, 255, 255, 255, 0, 0, 3, 232}, make([]byte, 20)...))) // waits 1 s
 	fetch.closed()
 	if d := time.Since(begin); d < time.Second {
-		t.Fatalf("a fetch that may wait 1 s was given %v", d)
+		t.Fatalf("a fetch with a max wait of 1 s was closed after %v", d)
 	}
 }
 
@@ -419,8 +419,8 @@ func TestMetadataWithoutBrokersIsNotRelayed(t *testing.T) {
 	if m := dial(t, s.Addrs()[1]).call(metadata()).(*kmsg.MetadataResponse); len(m.Brokers) != 1 {
 		t.Fatalf("%+v", m)
 	}
-	lonely := start(t, config(a.addr()))
-	c := dial(t, lonely.Addr().String())
+	singleBroker := start(t, config(a.addr()))
+	c := dial(t, singleBroker.Addr().String())
 	c.send(1, metadata())
 	c.closed()
 }
@@ -434,7 +434,7 @@ func TestNewBrokerHasAListenerBeforeItIsAdvertised(t *testing.T) {
 	m := dial(t, s.Addr().String()).call(metadata()).(*kmsg.MetadataResponse)
 	for _, x := range m.Brokers {
 		if x.Port == a.broker().Port || x.Port == c.broker().Port {
-			t.Fatalf("broker %d is named with its real port", x.NodeID)
+			t.Fatalf("broker %d is advertised with its upstream port", x.NodeID)
 		}
 		if x.NodeID == 3 {
 			cl := dial(t, net.JoinHostPort(x.Host, itoa(int(x.Port))))

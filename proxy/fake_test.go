@@ -256,7 +256,7 @@ func (c *client) receive() (int32, []byte) {
 	c.resetDeadline()
 	frame, err := readFrame(c)
 	if err != nil {
-		c.t.Fatalf("reading a reply: %v", err)
+		c.t.Fatalf("read response: %v", err)
 	}
 	return int32(binary.BigEndian.Uint32(frame)), frame[4:]
 }
@@ -284,7 +284,7 @@ func (c *client) closed() {
 	c.t.Helper()
 	c.resetDeadline()
 	if n, err := c.Read(make([]byte, 1)); n > 0 || err == nil || isTimeout(err) {
-		c.t.Fatalf("the connection was to be closed, read %d bytes, %v", n, err)
+		c.t.Fatalf("want a closed connection, read %d bytes, %v", n, err)
 	}
 }
 
@@ -308,7 +308,7 @@ func until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(15 * time.Second); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited in vain: %s", what)
+			t.Fatalf("timed out waiting until %s", what)
 		}
 	}
 }

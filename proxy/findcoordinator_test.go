@@ -43,7 +43,7 @@ func TestGroupCoordinatorLookupMatchesKafka(t *testing.T) {
 			req.CoordinatorKeys = c.keys
 		}
 		if isTransactionLookup(req) {
-			t.Errorf("kind %d is forwarded", c.kind)
+			t.Errorf("key type %d is forwarded", c.kind)
 		}
 		resp := findGroupCoordinator(req, c.place)
 		code := func(code int16) string {
@@ -72,6 +72,6 @@ func TestTransactionCoordinatorLookupIsRelayed(t *testing.T) {
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.CoordinatorType = 1
 	if !isTransactionLookup(req) {
-		t.Error("a transaction's coordinator is the upstream's")
+		t.Error("a transaction coordinator lookup must go upstream")
 	}
 }

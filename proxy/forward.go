@@ -158,7 +158,8 @@ func (f *forwarder) maintainLink(ctx context.Context, to activePeer) {
 		cancel()
 		if err != nil {
 			if ctx.Err() == nil {
-				p.warnings.WarnLimited("link "+to.node, 1, "active sidecar is unreachable, retrying", "peer", to.node, "err", err)
+				p.warnings.WarnLimited("link "+to.node, 1, "active sidecar is unreachable, retrying",
+					"peer", to.node, "err", err)
 			}
 			continue
 		}

@@ -37,7 +37,7 @@ func benchPair(b *testing.B, tracer *tracing.Tracer) (active, forwarding string)
 		cancel()
 		running.Wait()
 	})
-	until(b, "it is active", func() bool { return coord.Status().Active })
+	until(b, "the coordinator is active", func() bool { return coord.Status().Active })
 	c := &cluster{t: b}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -76,7 +76,7 @@ func commitLoop(b *testing.B, addr string, partition int32, more func() bool, to
 		}
 		n := binary.BigEndian.Uint32(reply)
 		if _, err := io.ReadFull(conn, reply[:n]); err != nil || binary.BigEndian.Uint32(reply) != 1 {
-			b.Error("not the answer", err)
+			b.Error("unexpected response", err)
 			return
 		}
 		*took = append(*took, time.Since(begin))

@@ -62,7 +62,7 @@ func (c *client) committedAs(id int32, want int16) {
 	got, body := c.receive()
 	resp := decoded[*kmsg.OffsetCommitResponse](c.t, commitOf(0, 0), body)
 	if code := resp.Topics[0].Partitions[0].ErrorCode; got != id || code != want {
-		c.t.Fatalf("correlation id %d, not %d, or error %d, not %d", got, id, code, want)
+		c.t.Fatalf("correlation id %d, want %d, or error %d, want %d", got, id, code, want)
 	}
 }
 
@@ -109,9 +109,9 @@ func TestRequestsAreForwardedToTheActiveSidecar(t *testing.T) {
 	if r := cl.call(versioned(kmsg.NewPtrListGroupsRequest(), 4)).(*kmsg.ListGroupsResponse); len(r.Groups) != 1 || r.Groups[0].Group != "g" {
 		t.Fatalf("%+v", r)
 	}
-	sent, taken := a.metrics.Value(tracing.ForwardedRequests), b.metrics.Value(tracing.PeerRequests)
-	if links := a.metrics.Value(tracing.ForwardLinks); sent < 3 || taken < 3 || links != 1 || b.metrics.Value(tracing.ForwardedRequests) != 0 {
-		t.Fatalf("%d sent, %d taken, %d links", sent, taken, links)
+	sent, received := a.metrics.Value(tracing.ForwardedRequests), b.metrics.Value(tracing.PeerRequests)
+	if links := a.metrics.Value(tracing.ForwardLinks); sent < 3 || received < 3 || links != 1 || b.metrics.Value(tracing.ForwardedRequests) != 0 {
+		t.Fatalf("%d sent, %d received, %d links", sent, received, links)
 	}
 }
 
@@ -126,7 +126,7 @@ func TestForwardingFollowsTheActiveSidecar(t *testing.T) {
 		cl.committedAs(int32(i), 0)
 		want = append(want, i)
 	}
-	untilSame(t, "each was executed once", func() []int64 { return c.committed(0) }, want...)
+	untilSame(t, "each commit was executed once", func() []int64 { return c.committed(0) }, want...)
 }
 
 // A commit sits unread in the socket of a frozen active sidecar. Another sidecar takes over and acknowledges a newer
@@ -141,7 +141,7 @@ func TestCommitFrozenInASocketNeverOverwritesANewerOne(t *testing.T) {
 	a.peers.gate.shut()
 	a.log.freeze(true)
 	cl.send(2, commitOf(0, 2))
-	a.peers.gate.untilCaught(t)
+	a.peers.gate.untilBlocked(t)
 	c.lead(b)
 	cl.committedAs(2, 0)
 	cl.send(3, commitOf(0, 3))
@@ -149,12 +149,12 @@ func TestCommitFrozenInASocketNeverOverwritesANewerOne(t *testing.T) {
 	c.lead(a)
 	a.log.freeze(false)
 	a.untilActive()
-	taken := a.metrics.Value(tracing.PeerRequests)
+	received := a.metrics.Value(tracing.PeerRequests)
 	a.peers.gate.thaw()
 	cl.send(4, commitOf(1, 4))
 	cl.committedAs(4, 0)
-	until(t, "it has read on", func() bool { return a.metrics.Value(tracing.PeerRequests) > taken })
-	untilSame(t, "the frozen one was executed once, by the new active sidecar", func() []int64 { return c.committed(0) }, 1, 2, 3)
+	until(t, "the old active sidecar reads the frozen commit", func() bool { return a.metrics.Value(tracing.PeerRequests) > received })
+	untilSame(t, "the frozen commit was executed once, by the new active sidecar", func() []int64 { return c.committed(0) }, 1, 2, 3)
 }
 
 // A failover loses the log entries, or the responses, of two pipelined commits. Both are executed once, in order.
@@ -174,15 +174,15 @@ func TestPipelinedCommitsOverAFailover(t *testing.T) {
 			cl.send(1, commitOf(0, 1))
 			cl.send(2, commitOf(0, 2))
 			if lost == "entries" {
-				until(t, "both are with the coordinator", func() bool { return a.metrics.Value(tracing.PeerRequests) == 2 })
+				until(t, "both commits reach the coordinator", func() bool { return a.metrics.Value(tracing.PeerRequests) == 2 })
 			} else {
-				until(t, "one is replicated at least", func() bool { return len(c.committed(0)) >= 1 })
+				until(t, "at least one commit is replicated", func() bool { return len(c.committed(0)) >= 1 })
 			}
 			c.lead(b)
 			c.locked(func() { c.blocked, a.log.deaf = false, false })
 			cl.committedAs(1, 0)
 			cl.committedAs(2, 0)
-			untilSame(t, "each was executed once", func() []int64 { return c.committed(0) }, 1, 2)
+			untilSame(t, "each commit was executed once", func() []int64 { return c.committed(0) }, 1, 2)
 		})
 	}
 }
@@ -199,8 +199,8 @@ func TestCommitOfAClosedClientIsNotResent(t *testing.T) {
 	old.send(1, commitOf(0, 1))
 	// Wait for the commit, not just the link's first message. As in Kafka, a commit that is read after its client has
 	// disconnected is executed like any other.
-	until(t, "the commit is on its way", func() bool { return client.metrics.Value(tracing.ForwardedRequests) == 1 })
-	a.peers.gate.untilCaught(t)
+	until(t, "the commit is forwarded", func() bool { return client.metrics.Value(tracing.ForwardedRequests) == 1 })
+	a.peers.gate.untilBlocked(t)
 	_ = old.Close()
 	newer := client.client()
 	newer.send(1, commitOf(0, 2))
@@ -211,7 +211,7 @@ func TestCommitOfAClosedClientIsNotResent(t *testing.T) {
 	until(t, "the old client is gone", func() bool { return client.Clients() == 1 })
 	newer.send(2, commitOf(0, 3))
 	newer.committedAs(2, 0)
-	untilSame(t, "only the newer ones", func() []int64 { return c.committed(0) }, 2, 3)
+	untilSame(t, "only the newer commits were executed", func() []int64 { return c.committed(0) }, 2, 3)
 }
 
 func joinOf(member string) *kmsg.JoinGroupRequest {
@@ -247,8 +247,8 @@ func TestParkedJoinWithACommitBehindItOverAFailover(t *testing.T) {
 	untilSame(t, "the commit was executed", func() []int64 { return c.committed(0) }, 7)
 	term := c.elect(b)
 	b.untilActive() // otherwise both could be requeued again, and the first member could join ahead of them
-	c.tell(term, b)
-	until(t, "both are sent to the new one", func() bool { return b.metrics.Value(tracing.PeerRequests) >= 2 })
+	c.announce(term, b)
+	until(t, "both requests reach the new active sidecar", func() bool { return b.metrics.Value(tracing.PeerRequests) >= 2 })
 	again := first.call(joinOf(led.MemberID)).(*kmsg.JoinGroupResponse)
 	id, body := second.receive()
 	joined := decoded[*kmsg.JoinGroupResponse](t, joinOf(""), body)
@@ -256,7 +256,7 @@ func TestParkedJoinWithACommitBehindItOverAFailover(t *testing.T) {
 		t.Fatalf("%+v\n%+v", joined, again)
 	}
 	second.committedAs(2, 0)
-	untilSame(t, "it was executed once", func() []int64 { return c.committed(0) }, 7)
+	untilSame(t, "the commit was executed once", func() []int64 { return c.committed(0) }, 7)
 }
 
 // The link breaks with frames queued on it, while the same sidecar stays active. They are resent on a new link and
@@ -294,7 +294,7 @@ func TestConnectionCutWithinAnActivation(t *testing.T) {
 		t.Fatalf("%v", got)
 	}
 	if n := client.metrics.Value(tracing.ResentRequests); n == 0 {
-		t.Fatal("nothing was sent again")
+		t.Fatal("no request was resent")
 	}
 }
 
@@ -314,9 +314,9 @@ func TestParkedRequestsOfAConnectionThatIsCut(t *testing.T) {
 	}
 	first.call(syncOf(led.MemberID, 1))
 	cut := func() {
-		taken := a.metrics.Value(tracing.PeerRequests)
+		received := a.metrics.Value(tracing.PeerRequests)
 		client.peers.cut()
-		until(t, "the parked request is sent again", func() bool { return a.metrics.Value(tracing.PeerRequests) > taken })
+		until(t, "the parked request is sent again", func() bool { return a.metrics.Value(tracing.PeerRequests) > received })
 	}
 	sent := a.metrics.Value(tracing.PeerRequests)
 	second.send(1, joinOf(""))
@@ -353,7 +353,7 @@ func TestQueuedRequestsOfDisconnectedClientAreNotForwarded(t *testing.T) {
 	cl.send(1, commitOf(0, 1))
 	a.untilWaiting(1)
 	_ = cl.Close()
-	until(t, "it is gone", func() bool { return a.Clients() == 0 })
+	until(t, "the client is disconnected", func() bool { return a.Clients() == 0 })
 	c.lead(b)
 	other := a.client()
 	other.send(1, commitOf(1, 1))
@@ -420,8 +420,8 @@ func TestForwardedListGroupsShowsEachGroupOnItsNode(t *testing.T) {
 // not return until the test releases it.
 type slowToClose struct {
 	net.Conn
-	broken atomic.Bool
-	letGo  chan struct{}
+	broken  atomic.Bool
+	unblock chan struct{}
 }
 
 func (c *slowToClose) Write(b []byte) (int, error) {
@@ -434,7 +434,7 @@ func (c *slowToClose) Write(b []byte) (int, error) {
 func (c *slowToClose) Close() error {
 	err := c.Conn.Close()
 	if c.broken.Load() {
-		<-c.letGo
+		<-c.unblock
 	}
 	return err
 }
@@ -443,9 +443,9 @@ func (c *slowToClose) Close() error {
 func TestLinkIsRedialedWhileTheOldOneCloses(t *testing.T) {
 	c := startCluster(t, 2)
 	a, b := c.all[0], c.all[1]
-	old := &slowToClose{letGo: make(chan struct{})}
-	letGo := sync.OnceFunc(func() { close(old.letGo) })
-	defer letGo()
+	old := &slowToClose{unblock: make(chan struct{})}
+	unblock := sync.OnceFunc(func() { close(old.unblock) })
+	defer unblock()
 	dials := atomic.Int32{}
 	a.peers.mu.Lock()
 	a.peers.wrap = func(conn net.Conn) net.Conn {
@@ -462,10 +462,10 @@ func TestLinkIsRedialedWhileTheOldOneCloses(t *testing.T) {
 	cl.committedAs(1, 0)
 	old.broken.Store(true)
 	cl.send(2, commitOf(0, 2))
-	until(t, "it is dialled anew", func() bool { return dials.Load() > 1 })
+	until(t, "the peer is dialed again", func() bool { return dials.Load() > 1 })
 	a.client().send(3, commitOf(1, 3))
 	until(t, "the new link is used", func() bool { return len(c.committed(1)) == 1 })
-	letGo()
+	unblock()
 	cl.committedAs(2, 0)
 }
 
@@ -555,11 +555,11 @@ func TestEachCommitIsExecutedOnceAndInOrder(t *testing.T) {
 		seeds = []uint64{seed}
 	}
 	for _, seed := range seeds {
-		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) { changesOfTheActive(t, seed) })
+		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) { runRandomFailovers(t, seed) })
 	}
 }
 
-func changesOfTheActive(t *testing.T, seed uint64) {
+func runRandomFailovers(t *testing.T, seed uint64) {
 	const clients, commits = 6, 400
 	c := startCluster(t, 3)
 	rng := rand.New(rand.NewPCG(seed, 1))
@@ -594,7 +594,7 @@ func changesOfTheActive(t *testing.T, seed uint64) {
 			term := c.elect(pick)
 			for _, i := range rng.Perm(3) {
 				time.Sleep(time.Duration(rng.IntN(2000)) * time.Microsecond)
-				c.all[i].peers.tell(term, pick.id)
+				c.all[i].peers.announce(term, pick.id)
 			}
 		case 3:
 			pick.peers.cut()
@@ -633,7 +633,7 @@ func commitAll(all *sync.WaitGroup, cl *client, partition int32, n int32) {
 			id, body := cl.receive()
 			resp := commitOf(0, 0).ResponseKind().(*kmsg.OffsetCommitResponse)
 			if err := resp.ReadFrom(body[1:]); err != nil || id != i || resp.Topics[0].Partitions[0].ErrorCode != 0 {
-				cl.t.Errorf("correlation id %d, not %d, or %+v, %v", id, i, resp, err)
+				cl.t.Errorf("correlation id %d, want %d, or %+v, %v", id, i, resp, err)
 			}
 			<-scratch
 		}

@@ -18,8 +18,8 @@ type health struct {
 func (h *health) suspected(addr string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	_, yes := h.suspects[addr]
-	return yes
+	_, ok := h.suspects[addr]
+	return ok
 }
 
 func (h *health) clear(addr string) {

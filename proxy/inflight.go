@@ -132,7 +132,7 @@ func (q *inflight) signal() {
 	}
 }
 
-// end tells the writer that nothing more will be pushed.
+// end notifies the writer that no more slots will be pushed.
 func (q *inflight) end() {
 	q.ended.Store(true)
 	q.signal()

@@ -21,30 +21,30 @@ func TestProtocolErrorClosesOneConnectionAndLogsOnce(t *testing.T) {
 	size := func(n uint32, rest ...byte) []byte { return append(binary.BigEndian.AppendUint32(nil, n), rest...) }
 	join := kmsg.NewRequestFormatter().AppendRequest(nil, versioned(kmsg.NewPtrJoinGroupRequest(), 5), 1)
 	for name, m := range map[string]struct {
-		sent []byte
-		says string
+		sent    []byte
+		wantLog string
 	}{
-		"TLS":                     {[]byte("\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"), "received TLS on a plaintext port"},
-		"HTTP":                    {[]byte("GET / HTTP/1.1\r\nHost: kafka\r\n\r\n"), "received HTTP GET"},
-		"negative length":         {size(0xffffffff), "request size -1 is"},
-		"2 GiB":                   {size(0x7fffffff), "request size 2147483647 is"},
-		"over --max-frame":        {size(100<<20 + 1), "--max-frame"},
-		"too short":               {size(3, 1, 2, 3), "too short for a header"},
-		"truncated header":        {size(12, 0, 3, 0, 9, 0, 0, 0, 1, 0, 100, 'a', 'b'), "truncated request header"},
-		"negative api key":        {size(10, 0xff, 0xfe, 0, 0, 0, 0, 0, 1, 0xff, 0xff), "malformed request header"},
-		"truncated request":       {append(size(uint32(len(join)-4-3)), join[4:len(join)-3]...), "JoinGroup"},
-		"unsupported version":     {frame(11, 99, 1, nil), "JoinGroup version 99"},
-		"large group request":     {size(8<<20+1, frame(11, 5, 1, nil)[4:]...), "for group requests"},
-		"Produce without acks":    {frame(0, 3, 1, []byte{0, 9}), "cannot read acks from Produce request"},
-		"group name too long":     {frame(16, 3, 1, []byte{0, 0xff, 0xff, 0xff, 0xff, 0x7f}), "ListGroups"},
-		"ApiVersions truncated":   {frame(18, 3, 1, []byte{0, 99}), "ApiVersions"},
-		"tags that are not there": {frame(18, 3, 1, []byte{0, 2, 'a', 2, 'b', 0xff, 0xff, 0xff, 0xff, 0x0f}), "ApiVersions"},
-		"unknown api key":         {frame(9999, 0, 1, nil), "api key 9999 (Unknown) version 0"},
-		"unknown version":         {frame(19, 99, 1, []byte{0}), "CreateTopics) version 99"},
-		"removed version":         {frame(0, 2, 1, []byte{0, 1, 0, 0, 0, 1, 0, 0, 0, 0}), "Produce) version 2"},
-		"unreadable, for one":     {frame(1, 4, 1, []byte{0}), "after a Fetch request (api key 1, version 4)"},
-		"unreadable, no reply":    {frame(0, 3, 1, []byte{0xff, 0xff, 0, 0, 0, 0, 0, 1, 0, 0, 0, 9}), "after a Produce request without acks (api key 0, version 3)"},
-		"unreadable, for any":     {frame(3, 1, 1, []byte{0, 15, 0x42, 0x40, 0, 1, 'a'}), "Metadata version 1: truncated frame"},
+		"TLS":                       {[]byte("\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"), "received TLS on a plaintext port"},
+		"HTTP":                      {[]byte("GET / HTTP/1.1\r\nHost: kafka\r\n\r\n"), "received HTTP GET"},
+		"negative length":           {size(0xffffffff), "request size -1 is"},
+		"2 GiB":                     {size(0x7fffffff), "request size 2147483647 is"},
+		"over --max-frame":          {size(100<<20 + 1), "--max-frame"},
+		"too short":                 {size(3, 1, 2, 3), "too short for a header"},
+		"truncated header":          {size(12, 0, 3, 0, 9, 0, 0, 0, 1, 0, 100, 'a', 'b'), "truncated request header"},
+		"negative api key":          {size(10, 0xff, 0xfe, 0, 0, 0, 0, 0, 1, 0xff, 0xff), "malformed request header"},
+		"truncated request":         {append(size(uint32(len(join)-4-3)), join[4:len(join)-3]...), "JoinGroup"},
+		"unsupported version":       {frame(11, 99, 1, nil), "JoinGroup version 99"},
+		"large group request":       {size(8<<20+1, frame(11, 5, 1, nil)[4:]...), "for group requests"},
+		"Produce without acks":      {frame(0, 3, 1, []byte{0, 9}), "cannot read acks from Produce request"},
+		"group name too long":       {frame(16, 3, 1, []byte{0, 0xff, 0xff, 0xff, 0xff, 0x7f}), "ListGroups"},
+		"ApiVersions truncated":     {frame(18, 3, 1, []byte{0, 99}), "ApiVersions"},
+		"missing tags":              {frame(18, 3, 1, []byte{0, 2, 'a', 2, 'b', 0xff, 0xff, 0xff, 0xff, 0x0f}), "ApiVersions"},
+		"unknown api key":           {frame(9999, 0, 1, nil), "api key 9999 (Unknown) version 0"},
+		"unknown version":           {frame(19, 99, 1, []byte{0}), "CreateTopics) version 99"},
+		"removed version":           {frame(0, 2, 1, []byte{0, 1, 0, 0, 0, 1, 0, 0, 0, 0}), "Produce) version 2"},
+		"malformed, for one broker": {frame(1, 4, 1, []byte{0}), "after a Fetch request (api key 1, version 4)"},
+		"malformed, without acks":   {frame(0, 3, 1, []byte{0xff, 0xff, 0, 0, 0, 0, 0, 1, 0, 0, 0, 9}), "after a Produce request without acks (api key 0, version 3)"},
+		"malformed, for any broker": {frame(3, 1, 1, []byte{0, 15, 0x42, 0x40, 0, 1, 'a'}), "Metadata version 1: truncated frame"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBroker(t, 1, func(r request) []byte {
@@ -56,25 +56,25 @@ func TestProtocolErrorClosesOneConnectionAndLogsOnce(t *testing.T) {
 			versions := withoutOldFetch
 			b.versions.Store(&versions)
 			s := start(t, config(b.addr()))
-			beside := dial(t, s.Addr().String())
-			beside.call(heartbeat("m"))
-			beside.sendBytes(frame(2, 0, 1, nil))
+			bystander := dial(t, s.Addr().String())
+			bystander.call(heartbeat("m"))
+			bystander.sendBytes(frame(2, 0, 1, nil))
 			for range 3 {
 				c := dial(t, s.Addr().String())
 				c.sendBytes(m.sent)
 				c.closed()
 			}
-			until(t, "all is said", func() bool { return s.Clients() == 1 })
-			if n := strings.Count(s.logs.String(), m.says); n != 3 { // one each
-				t.Fatalf("%d lines say %q:\n%s", n, m.says, s.logs)
+			until(t, "the rejected clients are disconnected", func() bool { return s.Clients() == 1 })
+			if n := strings.Count(s.logs.String(), m.wantLog); n != 3 { // one each
+				t.Fatalf("%d lines contain %q, want 3:\n%s", n, m.wantLog, s.logs)
 			}
 			if strings.Contains(s.logs.String(), "broker is unreachable") {
 				t.Fatalf("the upstream is blamed:\n%s", s.logs)
 			}
-			if id, _ := beside.receive(); id != 1 {
+			if id, _ := bystander.receive(); id != 1 {
 				t.Fatalf("correlation id %d", id)
 			}
-			beside.call(heartbeat("m"))
+			bystander.call(heartbeat("m"))
 		})
 	}
 }
@@ -126,7 +126,7 @@ func TestTruncatedHeaderIsLogged(t *testing.T) {
 func TestRandomBytesDoNotAffectOtherClients(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))
-	beside := dial(t, s.Addr().String())
+	bystander := dial(t, s.Addr().String())
 	seed := rand.Uint64()
 	rng := rand.New(rand.NewPCG(seed, 0))
 	for range 200 {
@@ -145,9 +145,9 @@ func TestRandomBytesDoNotAffectOtherClients(t *testing.T) {
 			t.Fatalf("seed %d: a connection with junk stays open", seed)
 		}
 		_ = c.Close()
-		beside.call(heartbeat("m"))
+		bystander.call(heartbeat("m"))
 	}
-	until(t, "all are gone", func() bool { return s.Clients() == 1 })
+	until(t, "the other clients are disconnected", func() bool { return s.Clients() == 1 })
 	if strings.Contains(s.logs.String(), "panic") {
 		t.Fatal(s.logs)
 	}
@@ -172,7 +172,7 @@ func TestMaxConnections(t *testing.T) {
 		t.Fatalf("%d refused, %s", s.metrics.Value(connectionsRefused), s.logs)
 	}
 	_ = open[0].Close()
-	until(t, "there is room", func() bool { return s.Clients() == 2 })
+	until(t, "a connection slot is free", func() bool { return s.Clients() == 2 })
 	dial(t, s.Addr().String()).call(heartbeat("m"))
 }
 
@@ -199,7 +199,7 @@ func TestMaxInflightStopsReading(t *testing.T) {
 	close(release)
 	for want := range int32(21) {
 		if id, _ := cl.receive(); id != want {
-			t.Fatalf("correlation id %d, not %d", id, want)
+			t.Fatalf("correlation id %d, want %d", id, want)
 		}
 	}
 }
@@ -277,19 +277,19 @@ func TestWrongCorrelationIDClosesTheConnection(t *testing.T) {
 
 // Each protocol error is logged, but a client that repeats them cannot flood the log.
 func TestProtocolErrorLogsAreRateLimited(t *testing.T) {
-	const mistakeLines = 50
+	const maxLines = 50
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))
-	for n := range uint32(mistakeLines + 10) {
+	for n := range uint32(maxLines + 10) {
 		c := dial(t, s.Addr().String())
 		c.sendBytes(binary.BigEndian.AppendUint32(nil, 1<<30+n))
 		c.closed()
 	}
-	if n := strings.Count(s.logs.String(), "--max-frame"); n != mistakeLines {
+	if n := strings.Count(s.logs.String(), "--max-frame"); n != maxLines {
 		t.Fatalf("%d lines:\n%s", n, s.logs)
 	}
 	if n := strings.Count(s.logs.String(), "similar messages are suppressed"); n != 1 {
-		t.Fatalf("%d lines say that there are more:\n%s", n, s.logs)
+		t.Fatalf("%d lines mention suppression, want 1:\n%s", n, s.logs)
 	}
 }
 
@@ -309,7 +309,7 @@ func TestMemoryOfAConnectionIsBounded(t *testing.T) {
 			}
 		}
 	}()
-	until(t, "five were read", func() bool { return p.len() == 5 })
+	until(t, "five requests were read", func() bool { return p.len() == 5 })
 	time.Sleep(50 * time.Millisecond) // give a bug time to show
 	if n := p.len(); n != 5 {
 		t.Fatalf("%d requests of 3 MiB were read", n)
@@ -318,7 +318,7 @@ func TestMemoryOfAConnectionIsBounded(t *testing.T) {
 		for _, r := range p.take() {
 			r.Done(r.Body.ResponseKind(), nil)
 			if id, _ := c.receive(); id != want {
-				t.Fatalf("correlation id %d, not %d", id, want)
+				t.Fatalf("correlation id %d, want %d", id, want)
 			}
 			want++
 		}
@@ -332,9 +332,9 @@ func TestDisconnectIsNoticedWhileQueueIsFull(t *testing.T) {
 	for id := range int32(80) {
 		c.send(id, heartbeat("m"))
 	}
-	until(t, "64 are held", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 64 })
+	until(t, "64 requests are queued", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 64 })
 	_ = c.Close()
-	until(t, "it has gone", func() bool { return s.Clients() == 0 })
+	until(t, "the client is disconnected", func() bool { return s.Clients() == 0 })
 	s.echo.set(true, 2)
 	dial(t, s.Addrs()[1]).call(heartbeat("another"))
 	if got := s.echo.requests(); len(got) != 1 {

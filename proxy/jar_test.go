@@ -145,7 +145,7 @@ func TestJarVersionsMatchKafka(t *testing.T) {
 			valid.min = oldest
 		}
 		if ours := routes[key].versions; ours != nil && key != keyApiVersions && *ours != valid {
-			t.Errorf("%s: we read %v, Kafka has %v", m.Name, *ours, valid)
+			t.Errorf("%s: we decode %v, Kafka has %v", m.Name, *ours, valid)
 		}
 		if newest, ok := wire.MaxRewriteVersion(key); ok && newest < valid.max {
 			t.Errorf("%s: we can rewrite up to version %d, Kafka has %d", m.Name, newest, valid.max)
@@ -176,19 +176,19 @@ var rewritten = map[string]bool{
 
 // notAddresses has the fields that must not be rewritten, and why.
 var notAddresses = map[string]string{
-	"DescribeGroupsResponse/Groups/Members":                  "where a member connects from; we make it",
+	"DescribeGroupsResponse/Groups/Members":                  "a member's client host, which the sidecar sets",
 	"DescribeAclsResponse/Resources/Acls":                    "the host that an ACL is for",
 	"DeleteAclsResponse/FilterResults/MatchingAcls":          "the host that an ACL is for",
 	"DescribeQuorumResponse/Nodes":                           "controllers' listeners, which clients do not connect to",
 	"DescribeQuorumResponse/Nodes/Listeners":                 "controllers' listeners, which clients do not connect to",
 	"DescribeClusterResponse":                                "EndpointType says whether brokers or controllers are named",
-	"ConsumerGroupDescribeResponse/Groups/Members":           "where a member connects from",
+	"ConsumerGroupDescribeResponse/Groups/Members":           "a member's client host",
 	"StreamsGroupDescribeResponse/Groups/Members":            "an application's own endpoint",
 	"StreamsGroupDescribeResponse/Endpoint":                  "an application's own endpoint",
 	"StreamsGroupHeartbeatResponse/PartitionsByUserEndpoint": "an application's own endpoint",
 	"StreamsGroupHeartbeatResponse/Endpoint":                 "an application's own endpoint",
 	"StreamsGroupHeartbeatResponse":                          "counts and lists applications' own endpoints",
-	"ShareGroupDescribeResponse/Groups/Members":              "where a member connects from",
+	"ShareGroupDescribeResponse/Groups/Members":              "a member's client host",
 }
 
 func TestJarEveryAddressFieldIsHandled(t *testing.T) {
@@ -208,14 +208,14 @@ func TestJarEveryAddressFieldIsHandled(t *testing.T) {
 				switch {
 				case rewritten[path]:
 					if _, ok := wire.MaxRewriteVersion(*m.Key); !ok {
-						t.Errorf("%s: %s is said to be rewritten, and is not", path, f.Name)
+						t.Errorf("%s: %s is listed as rewritten but is not", path, f.Name)
 					}
 				case notAddresses[path] != "":
 				case *m.Key == keyFetch && since > maxFetch:
 				case r.action == refuse:
 				case r.hidden: // served only by controllers, or sent only between brokers
 				default:
-					t.Errorf("%s names %s from version %d on: is it a broker's address? Rewrite it, or say in notAddresses why not", path, f.Name, since)
+					t.Errorf("%s has %s from version %d on: rewrite it if it is a broker address, or else add it to notAddresses", path, f.Name, since)
 				}
 			}
 		}

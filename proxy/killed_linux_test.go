@@ -11,9 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// goneAtNextJoin joins on a new connection, as a restarted consumer does, and returns the sessions that have been
+// departedAtNextJoin joins on a new connection, as a restarted consumer does, and returns the sessions that have been
 // reported to the coordinator as departed.
-func goneAtNextJoin(t *testing.T, s *testProxy) []group.Session {
+func departedAtNextJoin(t *testing.T, s *testProxy) []group.Session {
 	join := versioned(kmsg.NewPtrJoinGroupRequest(), 5)
 	join.Group = heartbeat("m").Group
 	dial(t, s.Addr().String()).call(join)
@@ -35,12 +35,12 @@ func TestKilledClientIsDetectedInEveryConnectionState(t *testing.T) {
 		orderly bool // also without a reset
 	}{
 		{"nothing", func(*testProxy, *client) {}, true},
-		{"it sends a header", func(_ *testProxy, c *client) { c.sendBytes(frame(1, 11, 1, nil)[:7]) }, true},
-		{"it sends a body", func(_ *testProxy, c *client) { c.sendBytes(frame(0, 7, 1, make([]byte, 1000))[:500]) }, true},
-		{"it sends a large body", func(_ *testProxy, c *client) { c.sendBytes(frame(0, 7, 1, make([]byte, 2<<20))[:1<<20]) }, true},
-		{"it waits for records", func(s *testProxy, c *client) {
+		{"sending a header", func(_ *testProxy, c *client) { c.sendBytes(frame(1, 11, 1, nil)[:7]) }, true},
+		{"sending a body", func(_ *testProxy, c *client) { c.sendBytes(frame(0, 7, 1, make([]byte, 1000))[:500]) }, true},
+		{"sending a large body", func(_ *testProxy, c *client) { c.sendBytes(frame(0, 7, 1, make([]byte, 2<<20))[:1<<20]) }, true},
+		{"waiting for records", func(s *testProxy, c *client) {
 			fetch(c, 60_000)
-			until(c.t, "it waits", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 1 })
+			until(c.t, "the fetch is in flight", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 1 })
 		}, true},
 		{"only the writer can notice", func(s *testProxy, c *client) { // the reader is blocked on a full queue
 			for range inflight + 1 {
@@ -49,7 +49,7 @@ func TestKilledClientIsDetectedInEveryConnectionState(t *testing.T) {
 			if _, err := c.Read(make([]byte, 1)); err != nil {
 				c.t.Fatal(err)
 			}
-			until(c.t, "all wait", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == inflight })
+			until(c.t, "all requests are in flight", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == inflight })
 		}, false},
 	} {
 		for _, reset := range []bool{true, false} {
@@ -71,9 +71,9 @@ func TestKilledClientIsDetectedInEveryConnectionState(t *testing.T) {
 				member.call(heartbeat("m"))
 				other.call(versioned(kmsg.NewPtrApiVersionsRequest(), 0))
 				_ = member.Close()
-				until(t, "only the other is left", func() bool { return s.Clients() == 1 && s.metrics.Value(tracing.RequestsInFlight) == 0 })
-				if c.does(s, other); len(goneAtNextJoin(t, s)) > 0 {
-					t.Fatal("a client that has a connection left has gone")
+				until(t, "only the second connection is left", func() bool { return s.Clients() == 1 && s.metrics.Value(tracing.RequestsInFlight) == 0 })
+				if c.does(s, other); len(departedAtNextJoin(t, s)) > 0 {
+					t.Fatal("a client with an open connection was reported as departed")
 				}
 				if reset {
 					_ = other.Conn.(*net.TCPConn).SetLinger(0)
@@ -81,7 +81,7 @@ func TestKilledClientIsDetectedInEveryConnectionState(t *testing.T) {
 				_ = other.Close()
 				until(t, "only the joiner is left", func() bool { return s.Clients() == 1 })
 				want := []group.Session{s.echo.requests()[0].Client.Session}
-				until(t, "the coordinator is told", func() bool { return slices.Equal(goneAtNextJoin(t, s), want) })
+				until(t, "the departure is reported to the coordinator", func() bool { return slices.Equal(departedAtNextJoin(t, s), want) })
 			})
 		}
 	}
@@ -98,9 +98,9 @@ func TestCloseBySidecarIsNotADeparture(t *testing.T) {
 		member.sendBytes(ends)
 		member.closed()
 		_ = member.Close()
-		until(t, "it has ended", func() bool { return s.Clients() == 0 })
-		if gone := goneAtNextJoin(t, s); len(gone) > 0 {
-			t.Errorf("%s: %x have gone", what, gone)
+		until(t, "the client is disconnected", func() bool { return s.Clients() == 0 })
+		if gone := departedAtNextJoin(t, s); len(gone) > 0 {
+			t.Errorf("%s: sessions %x were reported as departed", what, gone)
 		}
 	}
 }
@@ -120,15 +120,15 @@ func TestRestartedConsumerResumesMembershipThroughAnySidecar(t *testing.T) {
 		killed := own.client()
 		old := killed.call(joinOf("")).(*kmsg.JoinGroupResponse)
 		_ = killed.Close()
-		until(t, "it has ended", func() bool { return own.Clients() == 0 })
+		until(t, "the client is disconnected", func() bool { return own.Clients() == 0 })
 		back := own.client()
 		if members(back) != 1 { // ordered after the departure report
 			t.Fatal("a closed connection has removed a member")
 		}
 		other.client().send(1, joinOf(""))
-		until(t, "a stranger joins beside it", func() bool { return members(back) == 2 })
+		until(t, "a client of another sidecar joins as a second member", func() bool { return members(back) == 2 })
 		if joined := back.call(joinOf("")).(*kmsg.JoinGroupResponse); joined.ErrorCode != 0 || members(back) != 2 {
-			t.Fatalf("it is answered %+v, and there are %d members", joined, members(back))
+			t.Fatalf("JoinGroup returned %+v, and the group has %d members", joined, members(back))
 		}
 		beat := heartbeat(old.MemberID)
 		beat.Group = "j"

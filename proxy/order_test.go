@@ -80,10 +80,10 @@ func replyOrder(t *testing.T, seed uint64) {
 	for i, w := range want {
 		id, body := c.receive()
 		if id != w.id {
-			t.Fatalf("seed %d: reply %d has correlation id %d, not %d", seed, i, id, w.id)
+			t.Fatalf("seed %d: response %d has correlation id %d, want %d", seed, i, id, w.id)
 		}
 		if w.body != nil && !bytes.Equal(body, w.body) {
-			t.Fatalf("seed %d: reply %d has other bytes than were sent", seed, i)
+			t.Fatalf("seed %d: response %d differs from what the broker sent", seed, i)
 		}
 	}
 	ordinal := uint64(0)
@@ -197,7 +197,7 @@ func TestGroupRequestIsSubmittedAsSoonAsItIsRead(t *testing.T) {
 	close(release)
 	for want := int32(1); want <= 2; want++ {
 		if id, _ := c.receive(); id != want {
-			t.Fatalf("correlation id %d, not %d", id, want)
+			t.Fatalf("correlation id %d, want %d", id, want)
 		}
 	}
 }
@@ -249,11 +249,11 @@ func TestOutstandingRequestsCompleteAfterHalfClose(t *testing.T) {
 	}
 	for want := int32(1); want <= 2; want++ {
 		if id, _ := c.receive(); id != want {
-			t.Fatalf("correlation id %d, not %d", id, want)
+			t.Fatalf("correlation id %d, want %d", id, want)
 		}
 	}
 	c.closed()
-	until(t, "the leg is closed too", func() bool { return s.metrics.Value(upstreamConnections) == 0 })
+	until(t, "the upstream connection is closed too", func() bool { return s.metrics.Value(upstreamConnections) == 0 })
 }
 
 // A dial is so slow that another broker serves the request. The first broker's late response must not be matched to the
@@ -268,18 +268,18 @@ func TestLateResponseAfterSlowDialIsNotMismatched(t *testing.T) {
 	}
 	slow, b := newBroker(t, 1, handle), newBroker(t, 2, handle)
 	all = []*fakeBroker{slow, b}
-	dialled := make(chan struct{})
+	dialed := make(chan struct{})
 	c := config(b.addr())
 	c.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if addr == slow.addr() {
-			<-dialled
+			<-dialed
 		}
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
 	s := start(t, c, func(s *testProxy) { s.brokers.set(slow.broker(), b.broker()) })
 	cl := dial(t, s.Addrs()[1])
 	cl.call(metadata())
-	close(dialled)
+	close(dialed)
 	cl.sendBytes(frame(2, 0, 5, []byte("hello")))
 	if id, body := cl.receive(); id != 5 || string(body) != "hello" {
 		t.Fatalf("correlation id %d, %q", id, body)

@@ -89,11 +89,11 @@ func (c *client) staysSilent(d time.Duration) {
 
 func TestMetadataOfUncachedTopicsWaitsForTheUpstream(t *testing.T) {
 	for name, req := range map[string]*kmsg.MetadataRequest{
-		"by name":             metadataFor("new"),
-		"beside a cached one": metadataFor("cached", "new"),
-		"beside our own":      metadataFor(topic.Name, "new"),
-		"by id":               {Version: 12, Topics: []kmsg.MetadataRequestTopic{{TopicID: [16]byte{7}}}},
-		"all topics":          metadataFor(),
+		"by name":                metadataFor("new"),
+		"with a cached topic":    metadataFor("cached", "new"),
+		"with the offsets topic": metadataFor(topic.Name, "new"),
+		"by id":                  {Version: 12, Topics: []kmsg.MetadataRequestTopic{{TopicID: [16]byte{7}}}},
+		"all topics":             metadataFor(),
 	} {
 		t.Run(name, func(t *testing.T) {
 			inOutage(t, func(t *testing.T, o *outage) {

@@ -291,7 +291,8 @@ func (c *peerConn) open(m *wire.PeerMessage) error {
 	st.client.Host, st.client.Session, st.client.Via = m.Host, m.Session, c.from
 	if old := c.sessions[m.Session]; old != nil {
 		if old.number >= m.Number {
-			return fmt.Errorf("%w: session's stream number %d is not greater than %d", errPeerProtocol, m.Number, old.number)
+			return fmt.Errorf("%w: session's stream number %d is not greater than %d",
+				errPeerProtocol, m.Number, old.number)
 		}
 		c.forget(old)
 	}

@@ -46,13 +46,13 @@ func TestGarbageFromAPeerDoesNotAffectOthers(t *testing.T) {
 	}{
 		{"http", []byte("GET / HTTP/1.1\r\n\r\n")},
 		{"no length", []byte{0, 0, 0, 0}},
-		{"nothing first", openStream(1, 1, 1)},
+		{"no begin message", openStream(1, 1, 1)},
 		{"a closed stream", slices.Concat(m.begin(), peerRequest(9, 1, nil))},
 		{"opened twice", slices.Concat(m.begin(), openStream(1, 1, 1), openStream(1, 2, 1))},
 		{"an older stream", slices.Concat(m.begin(), openStream(1, 1, 1), openStream(2, 1, 1))},
 		{"too large", slices.Concat(m.begin(), []byte{0x7f, 0xff, 0xff, 0xff})},
-		{"half a message", slices.Concat(m.begin(), []byte{0, 0, 0, 6, byte(wire.PeerOpen), 0, 0, 0, 0, 1})},
-		{"a second beginning", slices.Concat(m.begin(), m.begin())},
+		{"truncated message", slices.Concat(m.begin(), []byte{0, 0, 0, 6, byte(wire.PeerOpen), 0, 0, 0, 0, 1})},
+		{"duplicate begin message", slices.Concat(m.begin(), m.begin())},
 	} {
 		t.Run(x.what, func(t *testing.T) {
 			conn := b.dialPeer(t, "x")
@@ -60,13 +60,13 @@ func TestGarbageFromAPeerDoesNotAffectOthers(t *testing.T) {
 			if n, err := conn.Read(make([]byte, 1)); n > 0 || isTimeout(err) {
 				t.Fatalf("%d bytes, %v", n, err)
 			}
-			until(t, "it is counted", func() bool { return b.metrics.Value(tracing.ForwardProtocolErrors) == int64(i+1) })
+			until(t, "the protocol error is counted", func() bool { return b.metrics.Value(tracing.ForwardProtocolErrors) == int64(i+1) })
 		})
 	}
 	cl.send(2, commitOf(0, 2))
 	cl.committedAs(2, 0)
 	if n := a.metrics.Value(tracing.ResentRequests) - resent; n != 0 {
-		t.Errorf("%d requests were sent again", n)
+		t.Errorf("%d requests were resent", n)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestMalformedFrameFromAPeerEndsOnlyItsStream(t *testing.T) {
 		t.Errorf("%s", m.Frame)
 	}
 	if m := answers["5/3/1"]; m.Term != 1 {
-		t.Errorf("the current term is said to be %d", m.Term)
+		t.Errorf("the reported term is %d", m.Term)
 	}
 }
 

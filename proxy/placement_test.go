@@ -19,7 +19,7 @@ func TestBrokerRestartMovesOnlyItsOwnGroups(t *testing.T) {
 			if before == gone {
 				had++
 			} else if !ok || before != after {
-				t.Fatalf("%s moved from %d to %d when %d went", name, before, after, gone)
+				t.Fatalf("%s moved from %d to %d when node %d was removed", name, before, after, gone)
 			}
 		}
 		if had == 0 {

@@ -38,25 +38,25 @@ func TestConsumerProtocolStaysAvailableOnceAdvertised(t *testing.T) {
 	s := start(t, conf, func(s *testProxy) { s.brokers.set(b.broker()) })
 	early, noAck := dial(t, s.Addr().String()), dial(t, s.Addr().String())
 	if early.seesConsumerProtocol("kgo") || early.usesConsumerProtocol() {
-		t.Error("it is there too early")
+		t.Error("the protocol is available too early")
 	}
 	if !noAck.seesConsumerProtocol("librdkafka") || noAck.usesConsumerProtocol() {
-		t.Error("librdkafka is not shown it, or not refused")
+		t.Error("the protocol must be advertised to librdkafka and then rejected")
 	}
 	if !strings.Contains(s.logs.String(), "--group-protocols") {
-		t.Error("the log does not say why")
+		t.Error("the log does not name the cause")
 	}
 	served.Store(true)
 	shown := dial(t, s.Addr().String())
 	if !shown.seesConsumerProtocol("kgo") || !noAck.usesConsumerProtocol() {
-		t.Error("it is not served")
+		t.Error("the protocol is not served")
 	}
 	served.Store(false)
 	if !shown.usesConsumerProtocol() {
-		t.Error("it is taken from a client that has seen it")
+		t.Error("the protocol was withdrawn from a client that has seen it")
 	}
 	if late := dial(t, s.Addr().String()); late.seesConsumerProtocol("kgo") || late.usesConsumerProtocol() {
-		t.Error("a new connection still gets it")
+		t.Error("the protocol is still available on a new connection")
 	}
 	if asked := b.requests(); len(asked) > 0 {
 		t.Errorf("the upstream got a request of api key %d", asked[0].APIKey)
@@ -77,7 +77,7 @@ func TestTheConsumerProtocolNeedsTopicIDs(t *testing.T) {
 		conf.ConsumerProtocol = func() bool { return true }
 		c := dial(t, start(t, conf, func(s *testProxy) { s.brokers.set(b.broker()) }).Addr().String())
 		if shown, served := c.seesConsumerProtocol("kgo"), c.usesConsumerProtocol(); shown != want || served != want {
-			t.Errorf("before Kafka %s it is shown: %v, served: %v", release.VersionGuess(), shown, served)
+			t.Errorf("with upstream Kafka %s: advertised %v, served %v", release.VersionGuess(), shown, served)
 		}
 	}
 }

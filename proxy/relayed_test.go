@@ -63,7 +63,7 @@ func TestUpstreamGroupRequestsGoToTheCoordinator(t *testing.T) {
 	}
 	for i, r := range seen {
 		if r.Body.Key() != all[i].Key() || !bytes.Equal(r.Body.AppendTo(nil), all[i].AppendTo(nil)) {
-			t.Errorf("%s came as %s", kmsg.NameForKey(all[i].Key()), kmsg.NameForKey(r.Body.Key()))
+			t.Errorf("%s arrived as %s", kmsg.NameForKey(all[i].Key()), kmsg.NameForKey(r.Body.Key()))
 		}
 	}
 }
@@ -88,12 +88,12 @@ func TestAddOffsetsToTxnGoesToItsBroker(t *testing.T) {
 	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
 	for version := range int16(5) {
-		for _, group := range []string{"g", "kept-here", "gone", "denied", "no-transactions"} {
+		for _, group := range []string{"g", "local-only", "gone", "denied", "no-transactions"} {
 			before := len(b.requests())
 			req := addOffsets(group, version)
 			resp := c.call(req).(*kmsg.AddOffsetsToTxnResponse)
 			seen := b.requests()[before:]
-			if group == "kept-here" {
+			if group == "local-only" {
 				if resp.ErrorCode != kerr.UnsupportedForMessageFormat.Code || len(seen) != 0 {
 					t.Errorf("version %d, %s: error %d, %d requests went upstream", version, group, resp.ErrorCode, len(seen))
 				}
@@ -111,7 +111,7 @@ func TestAddOffsetsToTxnGoesToItsBroker(t *testing.T) {
 		want = append(want, fmt.Sprint("denied raw tx ", codes["denied"]), fmt.Sprint("no-transactions raw tx ", codes["no-transactions"]))
 	}
 	if !slices.Equal(s.echo.denied, want) {
-		t.Errorf("the coordinator was told %q", s.echo.denied)
+		t.Errorf("the coordinator received %q", s.echo.denied)
 	}
 }
 
@@ -158,7 +158,7 @@ func TestATransactionWhoseCoordinatorIsDown(t *testing.T) {
 			codes = append(codes, r.ErrorCode)
 		}
 		if len(codes) == 0 || slices.ContainsFunc(codes, func(code int16) bool { return code != kerr.NotCoordinator.Code }) {
-			t.Errorf("%s is answered with the errors %v", kmsg.NameForKey(req.Key()), codes)
+			t.Errorf("%s got errors %v", kmsg.NameForKey(req.Key()), codes)
 		}
 	}
 	if seen := second.requests(); len(seen) != 0 {
@@ -248,10 +248,10 @@ func TestShareResponsesAreRewritten(t *testing.T) {
 	acknowledged := c.call(shareAcknowledge()).(*kmsg.ShareAcknowledgeResponse).NodeEndpoints
 	want := s.Addrs()[2]
 	if len(fetched) != 1 || net.JoinHostPort(fetched[0].Host, itoa(int(fetched[0].Port))) != want {
-		t.Errorf("ShareFetch names %+v, not %s", fetched, want)
+		t.Errorf("ShareFetch lists %+v, want %s", fetched, want)
 	}
 	if len(acknowledged) != 1 || net.JoinHostPort(acknowledged[0].Host, itoa(int(acknowledged[0].Port))) != want {
-		t.Errorf("ShareAcknowledge names %+v, not %s", acknowledged, want)
+		t.Errorf("ShareAcknowledge lists %+v, want %s", acknowledged, want)
 	}
 }
 
@@ -299,7 +299,7 @@ func TestLargeShareFetchResponseIsRelayed(t *testing.T) {
 			got.UnknownTags = kmsg.Tags{}
 			want := *full
 			if want.NodeEndpoints = nil; !bytes.Equal(got.AppendTo(nil), want.AppendTo(nil)) {
-				t.Fatalf("with %d new leaders something else is different, or %+v are named", len(leaders), got.NodeEndpoints)
+				t.Fatalf("with %d new leaders: other fields changed, or the response lists %+v", len(leaders), got.NodeEndpoints)
 			}
 			cl.call(heartbeat("m"))
 		}
@@ -376,7 +376,7 @@ func TestFranzGoInAShareGroup(t *testing.T) {
 	for again := 0; len(accepted) < records || again == 0; {
 		fetches := cl.PollFetches(ctx)
 		if ctx.Err() != nil {
-			t.Fatalf("%d records were accepted, %d came again", len(accepted), again)
+			t.Fatalf("%d records were accepted, %d were redelivered", len(accepted), again)
 		}
 		for _, r := range fetches.Records() {
 			if r.DeliveryCount() > 1 {

@@ -53,7 +53,8 @@ func (c *conn) logProtocolError(err error) bool {
 		host = h
 	}
 	c.proxy.warnings.WarnLimited(fmt.Sprint(m.kind, host), maxErrorLogLines,
-		"closing client connection after a protocol error", "client", host, "listener", c.client.LocalAddr(), "err", m.text)
+		"closing client connection after a protocol error",
+		"client", host, "listener", c.client.LocalAddr(), "err", m.text)
 	return true
 }
 
@@ -96,7 +97,7 @@ func (c *conn) readRequest() error {
 		}
 	}
 	if r.toUpstream() && c.proxy.mayNameTopic(h, total) {
-		if taken, err := c.split(h, r, total); taken || err != nil {
+		if handled, err := c.split(h, r, total); handled || err != nil {
 			return err
 		}
 	}
@@ -159,8 +160,8 @@ func (c *conn) reserve(bytes int) bool {
 // closes first. A disconnect is hidden behind unread requests, so it polls for one. It then drops the session's queued
 // requests and allows the usual closeGrace.
 func (c *conn) awaitWriter(ready func() bool) bool {
-	look := time.NewTicker(hangupPollInterval)
-	defer look.Stop()
+	ticker := time.NewTicker(hangupPollInterval)
+	defer ticker.Stop()
 	var gone time.Time
 	for !ready() {
 		c.inflight.readerWaiting.Store(true)
@@ -171,7 +172,7 @@ func (c *conn) awaitWriter(ready func() bool) bool {
 		case <-c.inflight.wakeReader:
 		case <-c.ctx.Done():
 			return false
-		case now := <-look.C:
+		case now := <-ticker.C:
 			switch {
 			case gone.IsZero() && hungUp(c.client):
 				gone = now

@@ -116,19 +116,19 @@ func (c *conn) sleep(s *slot, ready <-chan struct{}, until time.Time) error {
 	if c.shouldWake(s, !until.IsZero()) {
 		return nil
 	}
-	var alarm <-chan time.Time
+	var expired <-chan time.Time
 	if !until.IsZero() {
 		if c.timer == nil {
 			c.timer = time.NewTimer(time.Until(until))
 		} else {
 			c.timer.Reset(time.Until(until))
 		}
-		alarm = c.timer.C
+		expired = c.timer.C
 	}
 	select {
 	case <-c.inflight.wakeWriter:
 	case <-ready:
-	case <-alarm:
+	case <-expired:
 	case <-c.ctx.Done():
 		return net.ErrClosed
 	}
@@ -342,8 +342,8 @@ func (c *conn) relayShareFetch(s *slot, total int) error {
 		return err
 	}
 	scanner := wire.NewShareFetchScanner(s.version)
-	for left, look := total-size, shareScanBytes; ; {
-		if err := c.fillResponse(l, min(left, look), c.proxy.config.UpstreamTimeout); err != nil {
+	for left, window := total-size, shareScanBytes; ; {
+		if err := c.fillResponse(l, min(left, window), c.proxy.config.UpstreamTimeout); err != nil {
 			return err
 		}
 		ahead := l.in.buffered()
@@ -351,7 +351,7 @@ func (c *conn) relayShareFetch(s *slot, total int) error {
 		pass, err := scanner.Next(ahead)
 		switch {
 		case errors.Is(err, wire.ErrShort) && len(ahead) < left:
-			look = 2 * len(ahead)
+			window = 2 * len(ahead)
 			continue
 		case err == nil && pass == 0:
 			if err = c.fillResponse(l, left, c.proxy.config.UpstreamTimeout); err != nil {
@@ -370,7 +370,7 @@ func (c *conn) relayShareFetch(s *slot, total int) error {
 		if err := c.moveResponse(l, pass); err != nil {
 			return err
 		}
-		left, look = left-pass, shareScanBytes
+		left, window = left-pass, shareScanBytes
 	}
 }
 

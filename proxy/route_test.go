@@ -41,8 +41,8 @@ func decided(h wire.RequestHeader, frame []byte) *route {
 // The routing table must agree with the coordinator's own API table.
 func TestUpstreamOnlyRequestsAreRelayed(t *testing.T) {
 	for key, r := range routes {
-		if there := api.TraitsOf(kmsg.RequestForKey(key)).UpstreamOnly(); r.action == coordinate && there == r.alwaysAdvertised {
-			t.Errorf("api key %d: ours %v, only the upstream's %v", key, r.alwaysAdvertised, there)
+		if upstreamOnly := api.TraitsOf(kmsg.RequestForKey(key)).UpstreamOnly(); r.action == coordinate && upstreamOnly == r.alwaysAdvertised {
+			t.Errorf("api key %d: always advertised %v, upstream only %v", key, r.alwaysAdvertised, upstreamOnly)
 		}
 	}
 }
@@ -68,8 +68,8 @@ func TestRouteDependsOnRequestBody(t *testing.T) {
 		req.CoordinatorType = kind
 		return req
 	}
-	home := kmsg.NewPtrIncrementalAlterConfigsRequest()
-	home.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "g",
+	migration := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	migration.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "g",
 		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: router.HomeConfig}}}}
 	for _, c := range []struct {
 		what    string
@@ -77,13 +77,13 @@ func TestRouteDependsOnRequestBody(t *testing.T) {
 		version int16
 		want    action
 	}{
-		{"Produce without addresses in its reply", kmsg.NewPtrProduceRequest(), 9, pass},
+		{"Produce without addresses in its response", kmsg.NewPtrProduceRequest(), 9, pass},
 		{"Produce", kmsg.NewPtrProduceRequest(), 10, rewrite},
 		{"SaslHandshake without frames after it", kmsg.NewPtrSASLHandshakeRequest(), 0, refuse},
 		{"SaslHandshake", kmsg.NewPtrSASLHandshakeRequest(), 1, pass},
 		{"the coordinator of a group", find(0), 4, local},
 		{"the coordinator of a transaction", find(1), 4, rewrite},
-		{"moving a group", home, 1, coordinate},
+		{"migrating a group", migration, 1, coordinate},
 	} {
 		if got := decided(frameOf(t, c.req, c.version)).action; got != c.want {
 			t.Errorf("%s: action %d, want %d", c.what, got, c.want)
@@ -102,7 +102,7 @@ func TestRouteDependsOnRequestBody(t *testing.T) {
 // Without the consumer protocol, groups have no local configuration. A peer that forwards such a request has advertised
 // the protocol.
 func TestGroupConfigsGoToCoordinatorIfConsumerProtocolIsServed(t *testing.T) {
-	naming := func(kind kmsg.ConfigResourceType) []kmsg.Request {
+	requestsFor := func(kind kmsg.ConfigResourceType) []kmsg.Request {
 		const topic = kmsg.ConfigResourceTypeTopic
 		return []kmsg.Request{
 			&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kind}, {ResourceType: topic}}},
@@ -111,7 +111,7 @@ func TestGroupConfigsGoToCoordinatorIfConsumerProtocolIsServed(t *testing.T) {
 		}
 	}
 	report := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{coordinator.ReportConfig}}}}
-	groups := naming(kmsg.ConfigResourceTypeGroupConfig)
+	groups := requestsFor(kmsg.ConfigResourceTypeGroupConfig)
 	for _, c := range []struct {
 		what                   string
 		requests               []kmsg.Request
@@ -122,7 +122,7 @@ func TestGroupConfigsGoToCoordinatorIfConsumerProtocolIsServed(t *testing.T) {
 		{"switched off", groups, false, true, false, pass},
 		{"without topic ids", groups, true, false, false, pass},
 		{"from a peer", groups, false, false, true, coordinate},
-		{"of topics", naming(kmsg.ConfigResourceTypeTopic), true, true, false, pass},
+		{"of topics", requestsFor(kmsg.ConfigResourceTypeTopic), true, true, false, pass},
 		{"a client's report", []kmsg.Request{report}, true, true, false, pass},
 	} {
 		p := &Proxy{config: Config{ConsumerProtocol: func() bool { return c.served }}}
@@ -183,6 +183,6 @@ func TestPinnedRequestsGoOnlyToTheirBroker(t *testing.T) {
 		}
 	}
 	if h, frame := frameOf(t, transactional, 4); !decided(h, frame[:h.Length]).pinned {
-		t.Error("what cannot be read is for its own broker to judge")
+		t.Error("an undecodable request must go to the listener's broker")
 	}
 }

@@ -87,8 +87,8 @@ func (s *session) init(p *Proxy, listener int32, host string, wake func(), gone 
 
 // submit queues a request and sends it if a coordinator is active. frame has no size prefix. The caller ends span.
 func (s *session) submit(req kmsg.Request, frame []byte, clientID *string, admitted int, span *tracing.Span) *call {
-	timeout, heldOnly := s.timeoutFor(req)
-	c := &call{session: s, request: req, admitted: admitted, timeout: timeout, deadline: time.Now().Add(timeout), queuedOnly: heldOnly, span: span}
+	timeout, onlyWhileQueued := s.timeoutFor(req)
+	c := &call{session: s, request: req, admitted: admitted, timeout: timeout, deadline: time.Now().Add(timeout), queuedOnly: onlyWhileQueued, span: span}
 	if s.proxy.peers != nil {
 		c.frame = frame
 	}
@@ -109,7 +109,7 @@ func (s *session) submit(req kmsg.Request, frame []byte, clientID *string, admit
 }
 
 // timeoutFor returns a request's timeout, and whether it applies only while the request is queued.
-func (s *session) timeoutFor(req kmsg.Request) (timeout time.Duration, heldOnly bool) {
+func (s *session) timeoutFor(req kmsg.Request) (timeout time.Duration, onlyWhileQueued bool) {
 	switch r := req.(type) {
 	case *kmsg.JoinGroupRequest:
 		millis := r.RebalanceTimeoutMillis

@@ -71,7 +71,7 @@ func TestRequestsAreQueuedWhileNoSidecarIsActive(t *testing.T) {
 	s.echo.set(true, 2)
 	for want := range int32(5) {
 		if id, _ := c.receive(); id != want {
-			t.Fatalf("correlation id %d, not %d", id, want)
+			t.Fatalf("correlation id %d, want %d", id, want)
 		}
 	}
 	if got := ordinals(s.echo.requests()); !slices.Equal(got, []uint64{1, 2, 3, 4, 5}) {
@@ -88,7 +88,7 @@ func TestUnansweredRequestsAreResentInOrder(t *testing.T) {
 	for id := range int32(4) {
 		c.send(id, heartbeat("m"))
 	}
-	until(t, "all are with the coordinator", func() bool { return p.len() == 4 })
+	until(t, "all requests reach the coordinator", func() bool { return p.len() == 4 })
 	first := p.take()
 	first[1].Done(first[1].Body.ResponseKind(), nil) // one was answered in time
 	s.echo.set(false, 1)
@@ -97,10 +97,10 @@ func TestUnansweredRequestsAreResentInOrder(t *testing.T) {
 	c.send(4, heartbeat("m")) // newer
 	first[0].Done(nil, coordinator.ErrInactive)
 	if n := p.len(); n != 0 {
-		t.Fatalf("%d were sent while one of the old activation is still out", n)
+		t.Fatalf("%d requests were resent while one is still pending in the old activation", n)
 	}
 	first[2].Done(nil, coordinator.ErrInactive)
-	until(t, "they are sent again", func() bool { return p.len() == 4 })
+	until(t, "the requests are resent", func() bool { return p.len() == 4 })
 	second := p.take()
 	if got := ordinals(second); !slices.Equal(got, []uint64{1, 3, 4, 5}) {
 		t.Fatal(got)
@@ -113,7 +113,7 @@ func TestUnansweredRequestsAreResentInOrder(t *testing.T) {
 	}
 	for want := range int32(5) {
 		if id, _ := c.receive(); id != want {
-			t.Fatalf("correlation id %d, not %d", id, want)
+			t.Fatalf("correlation id %d, want %d", id, want)
 		}
 	}
 }
@@ -151,9 +151,9 @@ func TestQueuedRequestsOfAClosedClientAreDropped(t *testing.T) {
 	gone, stays := dial(t, s.Addrs()[1]), dial(t, s.Addrs()[1])
 	gone.send(1, heartbeat("gone"))
 	stays.send(1, heartbeat("stays"))
-	until(t, "both are held", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 2 })
+	until(t, "both requests are queued", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 2 })
 	_ = gone.Close()
-	until(t, "it has gone", func() bool { return s.Clients() == 1 })
+	until(t, "the client is disconnected", func() bool { return s.Clients() == 1 })
 	s.echo.set(true, 2)
 	stays.receive()
 	if got := s.echo.requests(); len(got) != 1 || got[0].Body.(*kmsg.HeartbeatRequest).MemberID != "stays" {
@@ -170,7 +170,7 @@ func TestSessionIdentifiesTheClient(t *testing.T) {
 	b.call(heartbeat("m"))
 	got := s.echo.requests()
 	if got[0].Client.Session == got[1].Client.Session || got[1].Client.Session != got[2].Client.Session {
-		t.Fatal("sessions are not connections")
+		t.Fatal("sessions do not match connections")
 	}
 	if c := got[2].Client; c.Ordinal != 2 || c.ID != "raw" || c.Host != "/127.0.0.1" {
 		t.Fatalf("%+v", c)
@@ -199,7 +199,7 @@ func TestListGroupsShowsEachGroupOnItsNode(t *testing.T) {
 		return dial(t, addr).call(versioned(kmsg.NewPtrListGroupsRequest(), 2)).(*kmsg.ListGroupsResponse)
 	}
 	if n := len(list(s.Addr().String()).Groups); n != 30 {
-		t.Fatalf("the bootstrap listener shows %d", n)
+		t.Fatalf("the bootstrap listener lists %d groups", n)
 	}
 	total := 0
 	for node, addr := range s.Addrs() {
@@ -218,7 +218,7 @@ func TestListGroupsShowsEachGroupOnItsNode(t *testing.T) {
 		}
 	}
 	if total != 30 {
-		t.Fatalf("the broker listeners show %d", total)
+		t.Fatalf("the broker listeners list %d groups", total)
 	}
 }
 

@@ -16,17 +16,17 @@ func socketPair(t *testing.T) (near, far *net.TCPConn) {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	dialled, err := net.Dial("tcp", ln.Addr().String())
+	dialed, err := net.Dial("tcp", ln.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { dialled.Close() })
+	t.Cleanup(func() { dialed.Close() })
 	accepted, err := ln.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { accepted.Close() })
-	return dialled.(*net.TCPConn), accepted.(*net.TCPConn)
+	return dialed.(*net.TCPConn), accepted.(*net.TCPConn)
 }
 
 // soon waits until the kernel has delivered the other end's action.
@@ -34,7 +34,7 @@ func soon(t *testing.T, what string, now func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); !now(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal(what, "is not seen")
+			t.Fatal(what, "was not detected")
 		}
 	}
 }
@@ -59,17 +59,17 @@ func TestCloseIsDetectedWithoutReading(t *testing.T) {
 	if ended(near) || hungUp(near) {
 		t.Error("a connection that is open and idle counts as ended")
 	}
-	if _, err := far.Write([]byte("a last word")); err != nil {
+	if _, err := far.Write([]byte("unread bytes")); err != nil {
 		t.Fatal(err)
 	}
-	soon(t, "what nobody asked for", func() bool { return ended(near) })
+	soon(t, "unsolicited data", func() bool { return ended(near) })
 	if hungUp(near) {
-		t.Error("bytes count as an end")
+		t.Error("unread bytes count as a disconnect")
 	}
 	if err := far.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	soon(t, "the end behind bytes", func() bool { return hungUp(near) })
+	soon(t, "a disconnect after unread bytes", func() bool { return hungUp(near) })
 	if ended(far) || hungUp(far) {
 		t.Error("the half that is still open counts as ended")
 	}
@@ -85,6 +85,6 @@ func TestNonTCPConnectionsNeverAppearClosed(t *testing.T) {
 	far.Close()
 	unpaced(near)
 	if ended(near) || hungUp(near) {
-		t.Error("a pipe has no descriptor to ask")
+		t.Error("a pipe has no descriptor and must count as open")
 	}
 }

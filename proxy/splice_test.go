@@ -27,7 +27,7 @@ func TestLargeFramesAreSpliced(t *testing.T) {
 	for id := range int32(frames) {
 		c.sendBytes(frame(1, 4, id, make([]byte, 30)))
 		if got, read := c.receive(); got != id || !bytes.Equal(read, body) {
-			t.Fatalf("reply %d has other bytes", got)
+			t.Fatalf("response %d was corrupted", got)
 		}
 	}
 	spliced, copied := s.metrics.Value(splicedBytes), s.metrics.Value(copiedBytes)
@@ -37,7 +37,7 @@ func TestLargeFramesAreSpliced(t *testing.T) {
 	for id := range int32(frames) {
 		c.sendBytes(frame(2, 0, id, body))
 		if got, read := c.receive(); got != id || binary.BigEndian.Uint32(read) != crc(body) {
-			t.Fatalf("request %d arrived with other bytes", got)
+			t.Fatalf("request %d was corrupted", got)
 		}
 	}
 	until(t, "requests are spliced", func() bool { return s.metrics.Value(splicedBytes) >= spliced+frames*size*95/100 })

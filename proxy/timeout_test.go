@@ -101,7 +101,7 @@ func TestSlowUpload(t *testing.T) {
 			time.Sleep(30 * time.Millisecond)
 		}
 		if _, body := cl.receive(); binary.BigEndian.Uint32(body) != uint32(len(all)-4) {
-			t.Fatal("the request arrived with another length")
+			t.Fatal("the request arrived with the wrong length")
 		}
 		cl.sendBytes(all[:100<<10])
 		time.Sleep(3 * c.UpstreamTimeout)

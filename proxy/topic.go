@@ -213,7 +213,8 @@ func (p *Proxy) submit(r *coordinator.Request) {
 		response, done := r.Body.ResponseKind(), func() {}
 		defer func() {
 			if recovered := recover(); recovered != nil {
-				p.logger.Error("panic while serving a forwarded request", "panic", recovered, "stack", string(debug.Stack()))
+				p.logger.Error("panic while serving a forwarded request",
+					"panic", recovered, "stack", string(debug.Stack()))
 			}
 			r.Done(response, nil)
 			done()

@@ -96,22 +96,22 @@ func TestAdvertisedVersions(t *testing.T) {
 		k    versionInfo
 		want map[int16]versions // {0, -1} means not advertised
 	}{
-		{"Kafka 4.3 behind", versionInfo{upstream: kafka43(), topicIDs: true, nodeID: -1}, map[int16]versions{
+		{"Kafka 4.3", versionInfo{upstream: kafka43(), topicIDs: true, nodeID: -1}, map[int16]versions{
 			0: {0, 13}, 1: {4, 15}, 2: {0, 11}, 3: {0, 13}, 8: {1, 10}, 9: {1, 10}, 10: {0, 6}, 11: {0, 9}, 12: {0, 4},
 			13: {0, 5}, 14: {0, 5}, 15: {0, 6}, 16: {0, 5}, 18: {0, 5}, 42: {0, 3}, 47: {0, 0}, 60: {0, 2}, 75: {0, 0},
 			68: {0, -1}, 69: {0, -1}, 76: {1, 1}, 77: {1, 1}, 78: {1, 2}, 79: {1, 2}, 83: {0, -1}, 84: {0, -1},
 			85: {0, -1}, 86: {0, -1}, 87: {0, -1}, 88: {0, 0}, 89: {0, 0}, 90: {0, 1}, 91: {0, 0}, 92: {0, 0}, 93: {0, -1},
 			25: {0, 4}, 28: {0, 5}, 71: {0, 0},
 		}},
-		{"the consumer protocol before Kafka 4.3", versionInfo{upstream: kafka43(), topicIDs: true, consumers: true}, map[int16]versions{68: {0, 1}, 69: {0, 1}}},
-		{"and before Kafka 2.8, which lacks it", versionInfo{upstream: kafka28(), topicIDs: true, consumers: true}, map[int16]versions{68: {0, 1}, 69: {0, 1}}},
-		{"Kafka 2.8 behind", versionInfo{upstream: kafka28(), topicIDs: true, nodeID: 1}, map[int16]versions{
+		{"the consumer protocol with Kafka 4.3", versionInfo{upstream: kafka43(), topicIDs: true, consumers: true}, map[int16]versions{68: {0, 1}, 69: {0, 1}}},
+		{"the consumer protocol with Kafka 2.8, which lacks it", versionInfo{upstream: kafka28(), topicIDs: true, consumers: true}, map[int16]versions{68: {0, 1}, 69: {0, 1}}},
+		{"Kafka 2.8", versionInfo{upstream: kafka28(), topicIDs: true, nodeID: 1}, map[int16]versions{
 			0: {0, 9}, 1: {0, 12}, 3: {0, 11}, 8: {1, 10}, 9: {1, 10}, 11: {0, 9}, 13: {0, 5}, 15: {0, 6}, 16: {0, 5},
 			42: {0, 3}, 47: {0, 0}, 4: {0, -1}, 5: {0, -1}, 6: {0, -1}, 7: {0, -1}, 56: {0, -1},
 			25: {0, 3}, 28: {0, 3}, 76: {0, -1}, 88: {0, -1},
 			10: {0, 3}, // non-group lookups are relayed unchanged
 		}},
-		{"a broker without topic ids somewhere", versionInfo{upstream: kafka43()}, map[int16]versions{8: {1, 9}, 9: {1, 9}}},
+		{"one broker without topic ids", versionInfo{upstream: kafka43()}, map[int16]versions{8: {1, 9}, 9: {1, 9}}},
 		{"an upstream that was never reached", versionInfo{}, map[int16]versions{
 			0: {0, 9}, 1: {4, 12}, 3: {0, 11}, 8: {1, 9}, 9: {1, 9}, 10: {0, 6}, 11: {0, 9}, 18: {0, 5}, 25: {0, 3}, 28: {0, 3}, 76: {0, -1},
 		}},
@@ -120,7 +120,7 @@ func TestAdvertisedVersions(t *testing.T) {
 		for key, want := range c.want {
 			got, shown := rangeOf(resp, key)
 			if shown != (want.max >= 0) || shown && got != want {
-				t.Errorf("%s: api key %d is shown as %v (%v), want %v", c.what, key, got, shown, want)
+				t.Errorf("%s: api key %d is advertised as %v (%v), want %v", c.what, key, got, shown, want)
 			}
 		}
 		if !slices.IsSortedFunc(resp.ApiKeys, func(a, b kmsg.ApiVersionsResponseApiKey) int { return int(a.ApiKey) - int(b.ApiKey) }) {
@@ -139,10 +139,10 @@ func TestFutureKeysAreAdvertisedAndUnrewritableKeysHidden(t *testing.T) {
 	}
 	resp := asked(t, 4, versionInfo{upstream: upstream})
 	if v, shown := rangeOf(resp, 9999); !shown || v != (versions{2, 3}) {
-		t.Errorf("api key 9999 is shown as %v (%v)", v, shown)
+		t.Errorf("api key 9999 is advertised as %v (%v)", v, shown)
 	}
 	if v, shown := rangeOf(resp, 3); shown {
-		t.Errorf("Metadata is shown as %v, which we cannot rewrite", v)
+		t.Errorf("Metadata is advertised as %v, which we cannot rewrite", v)
 	}
 }
 
@@ -151,7 +151,7 @@ func TestAdvertisedVersionsAreServed(t *testing.T) {
 		for _, a := range asked(t, 4, k).ApiKeys {
 			for v := a.MinVersion; v <= a.MaxVersion; v++ {
 				if !served(a.ApiKey, v) {
-					t.Errorf("api key %d, version %d is shown and not served", a.ApiKey, v)
+					t.Errorf("api key %d, version %d is advertised but not served", a.ApiKey, v)
 				}
 			}
 		}
@@ -245,7 +245,7 @@ func TestRejectedHeartbeatIsAdvertisedToLibrdkafka(t *testing.T) {
 		}
 		_, beats := rangeOf(resp, keyConsumerHeartbeat)
 		if _, describes := rangeOf(resp, keyConsumerDescribe); beats != want || describes {
-			t.Errorf("%s is shown the heartbeat: %v, the description: %v", name, beats, describes)
+			t.Errorf("%s: heartbeat advertised %v, describe advertised %v", name, beats, describes)
 		}
 	}
 }
@@ -257,7 +257,7 @@ func TestUpstreamVersionsAreNotModified(t *testing.T) {
 		asked(t, version, versionInfo{upstream: upstream})
 	}
 	if string(upstream.AppendTo(nil)) != string(before) {
-		t.Error("the cached answer was changed")
+		t.Error("the cached response was modified")
 	}
 }
 

@@ -205,7 +205,8 @@ func (w *retryingExporter) ExportSpans(ctx context.Context, spans []sdktrace.Rea
 	case err == nil && w.failing.Swap(false):
 		w.logger.Info("trace export resumed", "to", w.to)
 	case err != nil && w.stopped.Err() == nil && !w.failing.Swap(true):
-		w.logger.Warn("trace export failed, dropping spans", "to", w.to, "err", truncateError(err), "hint", exportFailureHint)
+		w.logger.Warn("trace export failed, dropping spans", "to", w.to, "err", truncateError(err),
+			"hint", exportFailureHint)
 	}
 	return nil
 }

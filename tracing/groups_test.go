@@ -150,7 +150,7 @@ func lines(text string) (all []string) {
 
 func TestFamiliesMatchEmulatedTools(t *testing.T) {
 	if len(familyLines) != len(Families)+1 {
-		t.Errorf("%d families are looked at", len(familyLines))
+		t.Errorf("%d families are checked", len(familyLines))
 	}
 	var own, text bytes.Buffer
 	if err := twoGroups().write(&own, "prod", nil); err != nil {
@@ -233,7 +233,7 @@ func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
 		return string(text)
 	}
 	if strings.Contains(scrape(), "shop") {
-		t.Error("an inactive sidecar shows groups")
+		t.Error("an inactive sidecar exports groups")
 	}
 	m.Set(Active, 1)
 	text := scrape()

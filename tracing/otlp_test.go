@@ -36,7 +36,7 @@ func TestSpansSurviveCollectorRestart(t *testing.T) {
 		tracer := NewTracer(config(t.Output()))
 		_ = tracer.exporter.ExportSpans(t.Context(), tracetest.SpanStubs{{Name: "commit"}}.Snapshots())
 		if asked.Load() != 3 || tracer.exporter.failing.Load() {
-			t.Errorf("asked %d times", asked.Load())
+			t.Errorf("got %d requests", asked.Load())
 		}
 	})
 }
@@ -130,7 +130,7 @@ func TestOpenTelemetryWritesToOurLog(t *testing.T) {
 	LogTo(slog.New(slog.NewJSONHandler(&log, nil)))
 	defer LogTo(slog.New(slog.DiscardHandler))
 	otel.Handle(errors.New("one"))
-	t.Setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "not a second time") // newCollector reports it
+	t.Setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "invalid") // newCollector reports it
 	t.Setenv("OTEL_EXPORTER_OTLP_CERTIFICATE", "two")
 	if _, err := (collector{url: "http://localhost"}).newSpanExporter(t.Context()); err != nil {
 		t.Fatal(err)

@@ -106,7 +106,7 @@ func TestPushedMetricsUseOTLPFormat(t *testing.T) {
 		t.Errorf("members: %v", members)
 	}
 	if !metrics["offset_sidecar_group_commits_total"].GetSum().GetIsMonotonic() {
-		t.Error("a group's commits are no counter")
+		t.Error("a group's commits are not exported as a counter")
 	}
 }
 
@@ -182,7 +182,7 @@ func TestDeltaTemporalityLosesNoCounts(t *testing.T) {
 		m.Set(Active, 1)
 		commits := []uint32{3, 0, 4, 9, 2, 5} // one group, deleted before the fifth push
 		activations := []int64{1, 1, 1, 1, 1, 2}
-		for round, err := range []error{nil, errors.New("it is away"), errors.New("it is away"), nil, errors.New("OTLP partial success: bad (1 metric data points rejected)"), nil} {
+		for round, err := range []error{nil, errors.New("collector is down"), errors.New("collector is down"), nil, errors.New("OTLP partial success: bad (1 metric data points rejected)"), nil} {
 			m.Add(Commits, int64(round+1))
 			m.ObserveLatency(8, time.Second)
 			m.ObserveLatency(8, time.Microsecond)
@@ -197,7 +197,7 @@ func TestDeltaTemporalityLosesNoCounts(t *testing.T) {
 		}
 		for name, value := range map[string]float64{"offset_sidecar_commits_total": 1 + 2 + 3 + 4 + 5 + 6, nameLatency: 12, nameLatency + " slow": 6, nameLatency + " sum": 6.000006, "offset_sidecar_group_commits_total": ofGroup} {
 			if math.Abs(sum.sums[name]-value) > 1e-9 {
-				t.Errorf("%s: %s is %v in all, not %v", preference, name, sum.sums[name], value)
+				t.Errorf("%s: %s totals %v, want %v", preference, name, sum.sums[name], value)
 			}
 		}
 		if sum.of["offset_sidecar_commits_total"] != want.own || sum.of[nameLatency] != want.own || sum.of["offset_sidecar_group_commits_total"] != want.ofGroups {
@@ -228,7 +228,7 @@ func (a *summingExporter) Export(_ context.Context, all *metricdata.ResourceMetr
 		}
 		follows := func(of metricdata.Temporality, start, end time.Time) {
 			if last := a.until[m.Name]; of == metricdata.DeltaTemporality && !last.IsZero() && m.Name != "offset_sidecar_group_commits_total" && !start.Equal(last) {
-				a.t.Errorf("%s: from %v, after %v", m.Name, start, last)
+				a.t.Errorf("%s: starts at %v, but the previous export ended at %v", m.Name, start, last)
 			}
 			a.until[m.Name], a.of[m.Name] = end, of
 		}
@@ -322,7 +322,7 @@ func TestMetricsOfManyGroupsAreSentInParts(t *testing.T) {
 		}
 		points := part.Data.(metricdata.Gauge[float64]).DataPoints
 		if members += len(points); len(points) > maxPointsPerExport {
-			t.Errorf("%d at once", len(points))
+			t.Errorf("%d points in one message", len(points))
 		}
 	}
 	if members != 2*maxPointsPerExport+1 {

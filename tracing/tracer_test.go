@@ -136,7 +136,7 @@ func TestEnvironmentConfiguresTracing(t *testing.T) {
 				tracer.exporter.SpanExporter = new(recordingExporter)
 				tracer.Open("n")
 				if s := tracer.Request(8, nil, false, false); !s.Traced() && !strings.Contains(env, "=0.5") || s.Parent() == nil {
-					t.Error("it is not traced")
+					t.Error("the request is not traced")
 				}
 				tracer.Close()
 				got = tracer.Destination()
@@ -151,7 +151,7 @@ func TestEnvironmentConfiguresTracing(t *testing.T) {
 			if rest, ignored := strings.CutPrefix(want, "+ "); ignored {
 				var variable string
 				if variable, want, _ = strings.Cut(rest, " "); lines != 1 || !strings.Contains(log.String(), "variable="+variable+" ") {
-					t.Errorf("%s is not told of once:\n%s", variable, log.String())
+					t.Errorf("%s is not logged exactly once:\n%s", variable, log.String())
 				}
 			} else if lines > 0 {
 				t.Error(log.String())
@@ -176,10 +176,10 @@ func TestFirstSidecarMakesSamplingDecision(t *testing.T) {
 	}
 	always, never := open("always_on"), open("always_off")
 	if s := never.Request(8, always.Request(8, nil, false, false).Parent(), false, false); !s.Traced() || !s.Child(SpanAppend, time.Time{}).Traced() {
-		t.Error("what is traced elsewhere is not traced here")
+		t.Error("a request with a sampled parent is not traced")
 	}
 	if s := always.Request(8, never.Request(8, nil, false, false).Parent(), false, false); s.Traced() {
-		t.Error("what is not traced elsewhere is traced here")
+		t.Error("a request with an unsampled parent is traced")
 	}
 	if always.Request(12, nil, true, false).Traced() || !never.Request(12, nil, true, true).Traced() {
 		t.Error("heartbeats are traced by a ratio of their own, or when forced")
@@ -190,8 +190,8 @@ func TestFirstSidecarMakesSamplingDecision(t *testing.T) {
 		t.Errorf("%v", always.ForcedGroups())
 	}
 	t.Setenv("OTEL_PROPAGATORS", "b3,baggage")
-	if apart := open("always_on"); apart.Request(8, nil, false, false).Parent() != nil || !apart.Request(8, untracedParent, false, false).Traced() {
-		t.Error("OTEL_PROPAGATORS is not heeded")
+	if other := open("always_on"); other.Request(8, nil, false, false).Parent() != nil || !other.Request(8, untracedParent, false, false).Traced() {
+		t.Error("OTEL_PROPAGATORS is ignored")
 	}
 }
 
@@ -262,8 +262,8 @@ func TestTracedRequestsAreLimited(t *testing.T) {
 				traced++
 			}
 		}
-		if moments := int(time.Since(began)/rateWindow) + 2; traced < limit || traced > moments*limit {
-			t.Errorf("%d in at most %d moments", traced, moments)
+		if windows := int(time.Since(began)/rateWindow) + 2; traced < limit || traced > windows*limit {
+			t.Errorf("%d requests traced in at most %d windows", traced, windows)
 		}
 	}
 }

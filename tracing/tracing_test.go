@@ -64,7 +64,7 @@ func TestScraperSeesEverySeriesByItsName(t *testing.T) {
 	}
 	for s := range series {
 		if !strings.Contains(text, "\n"+series[s].name+" ") {
-			t.Errorf("%s is not shown", series[s].name)
+			t.Errorf("%s is not exported", series[s].name)
 		}
 	}
 }

@@ -20,7 +20,7 @@ const decisionLease = 15 * time.Second
 func (w *fixture) decide(proposal string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	decision, err := w.client.Decide(ctx, "births", proposal, decisionLease, false)
+	decision, err := w.client.Decide(ctx, "elections", proposal, decisionLease, false)
 	return decision.Winner, err
 }
 
@@ -41,7 +41,7 @@ func TestFirstProposalWins(t *testing.T) {
 		first := <-winners
 		for range candidates - 1 {
 			if other := <-winners; other != first {
-				t.Errorf("%s won, and %s", first, other)
+				t.Errorf("two winners: %s and %s", first, other)
 			}
 		}
 		if later, err := w.decide("latecomer"); err != nil || later != first || !strings.HasPrefix(first, "node-") {
@@ -65,7 +65,7 @@ func TestExactlyOneProposalReplacesDecision(t *testing.T) {
 				decisions := make(chan upstream.Decision, candidates)
 				for i := range candidates {
 					go func() {
-						d, err := w.client.Decide(context.Background(), "births", fmt.Sprint("node-", round, at, i), decisionLease, true)
+						d, err := w.client.Decide(context.Background(), "elections", fmt.Sprint("node-", round, at, i), decisionLease, true)
 						if err != nil {
 							t.Error(err)
 						}
@@ -99,7 +99,7 @@ func TestExpiredDecisionIsContestedAgain(t *testing.T) {
 	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
 		w.startCluster(3)
 		ask := func(who string, replace bool) upstream.Decision {
-			d, err := w.client.Decide(context.Background(), "births", who, decisionLease, replace)
+			d, err := w.client.Decide(context.Background(), "elections", who, decisionLease, replace)
 			if err != nil {
 				t.Error(err)
 			}
@@ -129,7 +129,7 @@ func TestExpiredDecisionIsContestedAgain(t *testing.T) {
 
 func TestDecideRejectsMultiPartitionTopic(t *testing.T) {
 	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
-		w.startCluster(1, kfake.SeedTopics(2, "births"))
+		w.startCluster(1, kfake.SeedTopics(2, "elections"))
 		if winner, err := w.decide("me"); err == nil || !strings.Contains(err.Error(), "2 partitions") {
 			t.Errorf("%s %v", winner, err)
 		}
@@ -148,7 +148,7 @@ func TestDecideFailsIfFirstRecordWasDeleted(t *testing.T) {
 			resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)
 			p := kmsg.NewListOffsetsResponseTopicPartition()
 			p.Offset = 1
-			resp.Topics = []kmsg.ListOffsetsResponseTopic{{Topic: "births", Partitions: []kmsg.ListOffsetsResponseTopicPartition{p}}}
+			resp.Topics = []kmsg.ListOffsetsResponseTopic{{Topic: "elections", Partitions: []kmsg.ListOffsetsResponseTopicPartition{p}}}
 			return resp, nil, true
 		})
 		if winner, err := w.decide("second"); err == nil || !strings.Contains(err.Error(), "has been deleted") {
@@ -159,30 +159,30 @@ func TestDecideFailsIfFirstRecordWasDeleted(t *testing.T) {
 
 // Without the Create ACL, an existing topic is used. If there is none, the error explains how to create it.
 func TestDecideUsesExistingTopicWithoutCreateACL(t *testing.T) {
-	for _, there := range []bool{true, false} {
+	for _, exists := range []bool{true, false} {
 		runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
 			opts := []kfake.Opt{}
-			if there {
-				opts = append(opts, kfake.SeedTopics(1, "births"))
+			if exists {
+				opts = append(opts, kfake.SeedTopics(1, "elections"))
 			}
 			w.startCluster(1, opts...)
 			w.kafka.ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
 				resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
 				denied := kmsg.NewCreateTopicsResponseTopic()
-				denied.Topic, denied.ErrorCode = "births", kerr.TopicAuthorizationFailed.Code
+				denied.Topic, denied.ErrorCode = "elections", kerr.TopicAuthorizationFailed.Code
 				resp.Topics = append(resp.Topics, denied)
 				return resp, nil, true
 			})
 			winner, err := w.decide("me")
-			if there && (winner != "me" || err != nil) || !there && (err == nil || !strings.Contains(err.Error(), "retention.ms")) {
-				t.Errorf("there: %v: %s %v", there, winner, err)
+			if exists && (winner != "me" || err != nil) || !exists && (err == nil || !strings.Contains(err.Error(), "retention.ms")) {
+				t.Errorf("there: %v: %s %v", exists, winner, err)
 			}
 		})
 	}
 }
 
 func TestDecideFailsWhileUpstreamIsDown(t *testing.T) {
-	dial := func(context.Context, string, string) (net.Conn, error) { return nil, fmt.Errorf("nobody there") }
+	dial := func(context.Context, string, string) (net.Conn, error) { return nil, fmt.Errorf("connection refused") }
 	runFixture(t, dial, []string{"127.0.0.1:9092"}, func(w *fixture) {
 		if winner, err := w.decide("me"); err == nil || winner != "" {
 			t.Errorf("%s %v", winner, err)

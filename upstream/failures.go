@@ -216,7 +216,8 @@ func (c *Client) recordSuccess() {
 	c.failure.Store(nil)
 	c.diagnosis.Store(nil)
 	if !c.failingSince.IsZero() {
-		c.log.Info("upstream is reachable again", "upstream", strings.Join(c.seeds, ","), "after", time.Since(c.failingSince).Round(time.Millisecond))
+		c.log.Info("upstream is reachable again", "upstream", strings.Join(c.seeds, ","),
+			"after", time.Since(c.failingSince).Round(time.Millisecond))
 		c.failingSince = time.Time{}
 		clear(c.loggedAt)
 	}

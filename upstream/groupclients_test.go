@@ -25,28 +25,28 @@ func TestGroupClientIsReplacedAfterManyLookups(t *testing.T) {
 			t.Fatal(err)
 		}
 		first := g.get()
-		looksUp := func(times int) {
+		lookUp := func(times int) {
 			for range times {
 				g.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Heartbeat), 0, 0, 0, nil)
 				g.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.FindCoordinator), 0, 0, 0, nil)
 			}
 		}
-		if looksUp(maxLookups - 1); g.get() != first {
+		if lookUp(maxLookups - 1); g.get() != first {
 			t.Error("replaced too early")
 		}
-		looksUp(1)
+		lookUp(1)
 		second := g.get()
 		if second == first || g.get() != second || closed.Load() != 0 {
-			t.Errorf("after many lookups: replaced is %v, %d closed", second != first, closed.Load())
+			t.Errorf("after many lookups: replaced %v, %d clients closed", second != first, closed.Load())
 		}
 		time.Sleep(drainTimeout + time.Second)
 		if synctest.Wait(); closed.Load() != 1 {
-			t.Errorf("later %d are closed", closed.Load())
+			t.Errorf("%d clients are closed, want 1", closed.Load())
 		}
-		looksUp(maxLookups)
+		lookUp(maxLookups)
 		g.get()
 		if g.close(); closed.Load() != 3 {
-			t.Errorf("in the end %d are closed", closed.Load())
+			t.Errorf("after close: %d clients are closed, want 3", closed.Load())
 		}
 	})
 }

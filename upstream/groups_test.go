@@ -40,7 +40,7 @@ func TestRequestWithCanceledContextSendsNothing(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		if n := searches.Load(); n != 1 {
-			w.t.Errorf("%d coordinators were searched for", n)
+			w.t.Errorf("%d coordinator lookups were sent", n)
 		}
 	})
 }

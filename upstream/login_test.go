@@ -53,7 +53,7 @@ func TestSASLMechanismsOverTLS(t *testing.T) {
 			ask := func() error {
 				req := kmsg.NewPtrHeartbeatRequest()
 				req.Version, req.Group = 4, "g"
-				_, err := client.Relay(w.t.Context(), "somebody", "g", req, time.Time{})
+				_, err := client.Relay(w.t.Context(), "client", "g", req, time.Time{})
 				return err
 			}
 			if err := ask(); err != nil {
@@ -62,17 +62,17 @@ func TestSASLMechanismsOverTLS(t *testing.T) {
 			write(t, file, fmt.Sprintf(text, ca, mechanism, "guessed"))
 			time.Sleep(time.Minute)
 			if err := ask(); err == nil {
-				t.Errorf("%s: a wrong password is not used", mechanism)
+				t.Errorf("%s: the changed password was not picked up", mechanism)
 			}
 			write(t, file, "security.protocol=SASL_SSL\n") // a half-written file
 			for range 2 {
 				time.Sleep(time.Minute)
 				if !security.UsesSASL() {
-					t.Error("a file that cannot be used has taken the place of the one before")
+					t.Error("an invalid file replaced the previous settings")
 				}
 			}
 			if n := strings.Count(w.logged(), "cannot reload --upstream-config"); n != 1 {
-				t.Errorf("%d log lines say so:\n%s", n, w.logged())
+				t.Errorf("the failed reload was logged %d times, want 1:\n%s", n, w.logged())
 			}
 		})
 	}

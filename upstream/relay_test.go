@@ -18,7 +18,7 @@ import (
 func (w *fixture) relay(req kmsg.Request, version int16) kmsg.Response {
 	w.t.Helper()
 	req.SetVersion(version)
-	response, err := w.client.Relay(w.t.Context(), "somebody", "g", req, time.Time{})
+	response, err := w.client.Relay(w.t.Context(), "client", "g", req, time.Time{})
 	if err != nil {
 		w.t.Fatalf("%s version %d: %v", kmsg.NameForKey(req.Key()), version, err)
 	}
@@ -44,7 +44,7 @@ func TestRelayDowngradesForOlderUpstream(t *testing.T) {
 			commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: "orders", TopicID: id, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: 1, Offset: 7, LeaderEpoch: -1}}}}
 			committed := w.relay(commit, 10).(*kmsg.OffsetCommitResponse)
 			if len(committed.Topics) != 1 || committed.Topics[0].TopicID != id || committed.Topics[0].Partitions[0].ErrorCode != 0 {
-				t.Errorf("%s: the commit was answered %+v", name, committed)
+				t.Errorf("%s: the commit returned %+v", name, committed)
 			}
 			for _, version := range []int16{5, 8, 10} {
 				fetch := kmsg.NewPtrOffsetFetchRequest()
@@ -58,7 +58,7 @@ func TestRelayDowngradesForOlderUpstream(t *testing.T) {
 					offset = got.Groups[0].Topics[0].Partitions[0].Offset
 				}
 				if offset != 7 {
-					t.Errorf("%s: a fetch of version %d gave %d", name, version, offset)
+					t.Errorf("%s: a fetch of version %d returned %d", name, version, offset)
 				}
 			}
 		})
@@ -84,13 +84,13 @@ func TestPendingJoinDoesNotBlockOtherRequests(t *testing.T) {
 		beat := kmsg.NewPtrHeartbeatRequest()
 		beat.Group, beat.MemberID, beat.Generation = "g", first.MemberID, first.Generation
 		if code := w.relay(beat, 4).(*kmsg.HeartbeatResponse).ErrorCode; code != kerr.RebalanceInProgress.Code {
-			t.Errorf("a heartbeat meanwhile was answered %v", kerr.ErrorForCode(code))
+			t.Errorf("a concurrent heartbeat returned %v", kerr.ErrorForCode(code))
 		}
 		if hedgeTicker := join(first.MemberID).Generation; hedgeTicker != first.Generation+1 || <-second != hedgeTicker {
 			t.Errorf("generation %d after %d", hedgeTicker, first.Generation)
 		}
 		if took := time.Since(began); took > time.Second {
-			t.Errorf("it took %v", took)
+			t.Errorf("took %v", took)
 		}
 	})
 }

@@ -33,9 +33,9 @@ type fixture struct {
 	ended   chan struct{}
 	stop    context.CancelFunc
 
-	mu   sync.Mutex
-	log  bytes.Buffer
-	asks []*kmsg.MetadataRequest
+	mu               sync.Mutex
+	log              bytes.Buffer
+	metadataRequests []*kmsg.MetadataRequest
 }
 
 func (w *fixture) Write(p []byte) (int, error) {
@@ -54,9 +54,9 @@ func (w *fixture) logged() string {
 func (w *fixture) takeRequests() []*kmsg.MetadataRequest {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	asks := w.asks
-	w.asks = nil
-	return asks
+	metadataRequests := w.metadataRequests
+	w.metadataRequests = nil
+	return metadataRequests
 }
 
 // runFixture runs test in virtual time, with a client for the given seeds that has not been started.
@@ -102,7 +102,7 @@ func (w *fixture) startCluster(brokers int, opts ...kfake.Opt) {
 	kafka.ControlKey(3, func(req kmsg.Request) (kmsg.Response, error, bool) {
 		kafka.KeepControl()
 		w.mu.Lock()
-		w.asks = append(w.asks, req.(*kmsg.MetadataRequest))
+		w.metadataRequests = append(w.metadataRequests, req.(*kmsg.MetadataRequest))
 		w.mu.Unlock()
 		return nil, nil, false
 	})
@@ -139,29 +139,29 @@ const seed = "127.0.0.1:9092"
 func TestBrokerRefreshRequestsNoTopics(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(3, kfake.SeedTopics(2, "orders"))
-		var told []upstream.Brokers
+		var notified []upstream.Brokers
 		w.client.OnBrokers(func(b upstream.Brokers) {
 			if len(w.client.Brokers().Brokers) > 0 {
-				t.Error("the change shows before it was told")
+				t.Error("Brokers returned the new list before the callback finished")
 			}
-			told = append(told, b)
+			notified = append(notified, b)
 		})
 		w.run()
 		time.Sleep(5 * time.Minute)
 		got := w.client.Brokers()
-		if got.ClusterID != "cluster" || !slices.Equal(ids(got), []int32{0, 1, 2}) || got.Brokers[1].Port != 9093 || len(told) != 1 {
-			t.Errorf("%+v, told %d times", got, len(told))
+		if got.ClusterID != "cluster" || !slices.Equal(ids(got), []int32{0, 1, 2}) || got.Brokers[1].Port != 9093 || len(notified) != 1 {
+			t.Errorf("%+v, %d callbacks", got, len(notified))
 		}
 		if since := time.Since(got.At); since > 30*time.Second {
 			t.Errorf("%v old", since)
 		}
-		asks := w.takeRequests()
-		if len(asks) < 10 || len(asks) > 12 {
-			t.Errorf("asked %d times in 5 minutes", len(asks))
+		metadataRequests := w.takeRequests()
+		if len(metadataRequests) < 10 || len(metadataRequests) > 12 {
+			t.Errorf("%d requests in 5 minutes", len(metadataRequests))
 		}
-		for _, ask := range asks {
+		for _, ask := range metadataRequests {
 			if ask.Topics == nil || len(ask.Topics) > 0 || ask.AllowAutoTopicCreation {
-				t.Errorf("asked for topics: %+v", ask)
+				t.Errorf("topics were requested: %+v", ask)
 			}
 		}
 		if w.logged() != "" {
@@ -175,19 +175,19 @@ func TestNewBrokerIsSeenAtOnceWhenNudged(t *testing.T) {
 		w.startCluster(1)
 		w.run()
 		time.Sleep(time.Second)
-		var told []int32
-		w.client.OnBrokers(func(b upstream.Brokers) { told = ids(b) })
+		var notified []int32
+		w.client.OnBrokers(func(b upstream.Brokers) { notified = ids(b) })
 		if _, _, err := w.kafka.AddNode(7, 9099); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
 		if got := ids(w.client.Brokers()); !slices.Equal(got, []int32{0}) {
-			t.Fatalf("%v before anybody asked", got)
+			t.Fatalf("brokers are %v before Nudge", got)
 		}
 		w.client.Nudge()
 		time.Sleep(250 * time.Millisecond)
-		if got := ids(w.client.Brokers()); !slices.Equal(got, []int32{0, 7}) || !slices.Equal(told, got) {
-			t.Errorf("%v, told %v", got, told)
+		if got := ids(w.client.Brokers()); !slices.Equal(got, []int32{0, 7}) || !slices.Equal(notified, got) {
+			t.Errorf("%v, told %v", got, notified)
 		}
 		w.takeRequests()
 		for range 1000 {
@@ -195,7 +195,7 @@ func TestNewBrokerIsSeenAtOnceWhenNudged(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		if n := len(w.takeRequests()); n > 5 {
-			t.Errorf("asked %d times in a second", n)
+			t.Errorf("%d requests in one second", n)
 		}
 	})
 }
@@ -318,7 +318,7 @@ func TestTopicsAreKnownByNameAndId(t *testing.T) {
 		w.startCluster(1, kfake.SeedTopics(3, "orders"), kfake.SeedTopics(2, "payments"), kfake.AllowAutoTopicCreation())
 		w.run()
 		if _, _, known := w.client.Topic("orders"); known {
-			t.Error("known before anybody asked")
+			t.Error("the topic is known before it was requested")
 		}
 		if _, err := w.refresh([]string{"orders", "nope"}, w.kafka.TopicInfo("payments").TopicID, [16]byte{1}); err != nil {
 			t.Fatal(err)
@@ -333,13 +333,13 @@ func TestTopicsAreKnownByNameAndId(t *testing.T) {
 			}
 		}
 		if _, _, known := w.client.Topic("nope"); known || w.kafka.TopicInfo("nope") != nil {
-			t.Error("a topic was made by asking for it")
+			t.Error("the lookup created the topic")
 		}
 		if name, known := w.client.TopicName([16]byte{1}); known {
 			t.Errorf("unknown id is %q", name)
 		}
 		if _, err := w.refresh(nil); err != nil {
-			t.Errorf("asking for nothing: %v", err)
+			t.Errorf("empty refresh: %v", err)
 		}
 	})
 }
@@ -375,7 +375,7 @@ func TestDeletedAndRecreatedTopicsAreNoticed(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, _, known := w.client.Topic("orders"); known {
-			t.Error("still known, though its id is gone")
+			t.Error("the topic is still known although its id is gone")
 		}
 		must(w.kafka.CreateTopic("orders", 1, nil))
 		if _, err := w.refresh([]string{"orders"}); err != nil {
@@ -384,7 +384,7 @@ func TestDeletedAndRecreatedTopicsAreNoticed(t *testing.T) {
 		must(w.kafka.DeleteTopic("orders"))
 		time.Sleep(31 * time.Second)
 		if _, _, known := w.client.Topic("orders"); known {
-			t.Error("still known half a minute after it was deleted")
+			t.Error("the topic is still known 30 s after it was deleted")
 		}
 	})
 }
@@ -401,15 +401,15 @@ func TestFreshRefreshesInBackground(t *testing.T) {
 		fresh := func() bool { return w.client.Fresh("orders", within) }
 		for begin := time.Now(); time.Since(begin) < time.Minute; time.Sleep(100 * time.Millisecond) {
 			if !fresh() {
-				t.Fatalf("old after %s", time.Since(begin))
+				t.Fatalf("stale after %s", time.Since(begin))
 			}
 		}
 		time.Sleep(within + time.Second)
 		if fresh() {
-			t.Error("fresh, though nobody has asked")
+			t.Error("fresh without a refresh")
 		}
 		if _, err := w.refresh([]string{"orders"}); err != nil || !fresh() {
-			t.Error("old as soon as it was asked for again", err)
+			t.Error("stale right after a refresh", err)
 		}
 	})
 }
@@ -424,7 +424,7 @@ func TestUnusedTopicsAreEvicted(t *testing.T) {
 		for range 3 * 60 {
 			time.Sleep(time.Minute)
 			if _, _, known := w.client.Topic("orders"); !known {
-				t.Fatal("forgotten although it is used")
+				t.Fatal("a topic in use was evicted")
 			}
 		}
 		w.takeRequests()
@@ -432,7 +432,7 @@ func TestUnusedTopicsAreEvicted(t *testing.T) {
 		for _, ask := range w.takeRequests() {
 			for _, topic := range ask.Topics {
 				if *topic.Topic != "orders" {
-					t.Errorf("still asks for %s", *topic.Topic)
+					t.Errorf("%s is still requested", *topic.Topic)
 				}
 			}
 		}
@@ -457,8 +457,8 @@ func TestManyRefreshesShareAFewRequests(t *testing.T) {
 			})
 		}
 		time.Sleep(time.Second)
-		if n, asks := answered.Load(), len(w.takeRequests()); n != 1000 || asks > 100 {
-			t.Errorf("%d answered, by %d requests", n, asks)
+		if n, metadataRequests := answered.Load(), len(w.takeRequests()); n != 1000 || metadataRequests > 100 {
+			t.Errorf("%d refreshes completed with %d requests", n, metadataRequests)
 		}
 	})
 }
@@ -562,7 +562,7 @@ func TestTopicErrorKeepsCachedMetadata(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, _, known := w.client.Topic("orders"); !known {
-			t.Error("forgotten for an error that says nothing about it")
+			t.Error("the topic was evicted after an error that does not mean it is gone")
 		}
 	})
 }
@@ -609,7 +609,7 @@ func TestOldBrokersAreAskedForAllTopics(t *testing.T) {
 					t.Errorf("payments by its id: %v", known)
 				}
 				if w.kafka.TopicInfo("nope") != nil {
-					t.Error("a topic was made by asking for it")
+					t.Error("the lookup created the topic")
 				}
 				listed := false
 				for _, ask := range w.takeRequests() {
@@ -739,7 +739,7 @@ func TestDisconnectIsNotMistakenForUnsupportedVersion(t *testing.T) {
 			}
 		}
 		if failed == 0 {
-			t.Error("nobody has hung up")
+			t.Error("no request hit a disconnect")
 		}
 	})
 }

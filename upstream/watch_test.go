@@ -47,7 +47,7 @@ func (w *fixture) expectAfter(seconds int, poll func() string, want string) {
 		time.Sleep(time.Second)
 	}
 	if synctest.Wait(); poll() != want {
-		w.t.Errorf("after %d s it is %q, want %q", seconds, poll(), want)
+		w.t.Errorf("after %d s: got %q, want %q", seconds, poll(), want)
 	}
 }
 
@@ -68,7 +68,7 @@ func TestWatchSeesTopicCreatedExpandedAndDeleted(t *testing.T) {
 		w.run()
 		orders := w.watching("orders")
 		if got := orders(); got != "0 false" {
-			t.Errorf("before any answer it is %q", got)
+			t.Errorf("before the first response: got %q", got)
 		}
 		w.expectAfter(60, orders, "0 true")
 		w.createTopic("orders", 2)
@@ -81,7 +81,7 @@ func TestWatchSeesTopicCreatedExpandedAndDeleted(t *testing.T) {
 		w.createTopic("orders", 1)
 		w.expectAfter(2, orders, "1 true")
 		if second, _, _ := w.client.Watch("orders"); second == first || second == [16]byte{} {
-			t.Errorf("its id was %x, and is %x", first, second)
+			t.Errorf("topic id was %x and is now %x, want a new one", first, second)
 		}
 	})
 }
@@ -107,11 +107,11 @@ func TestManyGroupsWatchWithFewRequests(t *testing.T) {
 			return named, all
 		}
 		if named, all := count(); named < 19 || named > 23 || all < 12 || all > 14 {
-			t.Errorf("in a minute it was asked %d times for the topic, and %d times for all", named, all)
+			t.Errorf("in one minute: %d requests for the topic, %d for all topics", named, all)
 		}
 		time.Sleep(5 * time.Minute)
 		if _, all := count(); all > 0 {
-			t.Errorf("all topics were listed %d times for nobody", all)
+			t.Errorf("all topics were listed %d times although no pattern is in use", all)
 		}
 		w.expectAfter(1, w.matching("o.*"), "[orders] true")
 	})
@@ -152,7 +152,7 @@ func TestPatternMatchesWholeNames(t *testing.T) {
 			t.Errorf("a topic that has just matched is %q", got)
 		}
 		if _, _, known := w.client.Topic("ba"); known {
-			t.Error("a topic is kept that no pattern matches")
+			t.Error("a topic that matches no pattern is cached")
 		}
 		w.createTopic("ax", 1)
 		w.deleteTopic("ab")
@@ -207,10 +207,10 @@ func TestZeroTopicIDMeansUpstreamLacksIDs(t *testing.T) {
 			w.fakeMetadata(id, nil)
 			w.run()
 			if time.Sleep(time.Second); w.client.LacksTopicIDs() {
-				t.Error("it lacks them before it has described a topic")
+				t.Error("LacksTopicIDs is true before any topic was described")
 			}
 			if w.expectAfter(1, w.watching("orders"), "3 true"); w.client.LacksTopicIDs() != want {
-				t.Errorf("with the id %x it lacks them: %v", id, !want)
+				t.Errorf("with id %x: LacksTopicIDs = %v", id, !want)
 			}
 		})
 	}

@@ -32,7 +32,7 @@ func TestHeadersOfRealClientsAreRead(t *testing.T) {
 		id := *h.ClientID
 		again := kmsg.NewRequestFormatter(kmsg.FormatterClientID(id)).AppendRequest(nil, req, h.CorrelationID)[4:]
 		if string(again) != string(f.frame) {
-			t.Errorf("%s: %s version %d reads as something else:\n%x\n%x", f.from, kmsg.NameForKey(f.key), f.version, f.frame, again)
+			t.Errorf("%s: %s version %d does not round-trip:\n%x\n%x", f.from, kmsg.NameForKey(f.key), f.version, f.frame, again)
 		}
 	}
 }
@@ -74,7 +74,7 @@ func TestHeaderOf(t *testing.T) {
 	}{
 		{"an unknown key", "\x27\x0f\x00\x00\x00\x00\x00\x07\x00\x01x\x00rest", 11, "x", nil},
 		{"an unknown key with a null client id", "\x27\x0f\x00\x00\x00\x00\x00\x07\xff\xffrest", 10, "-", nil},
-		{"a known key in a version to come", "\x00\x03\x00\x63\x00\x00\x00\x07\x00\x01x\x00rest", 12, "x", nil},
+		{"a known key in a future version", "\x00\x03\x00\x63\x00\x00\x00\x07\x00\x01x\x00rest", 12, "x", nil},
 		{"tags", "\x00\x03\x00\x0d\x00\x00\x00\x07\x00\x01x\x01\x05\x02abrest", 16, "x", nil},
 		{"ControlledShutdown 0, without client id", "\x00\x07\x00\x00\x00\x00\x00\x07\xff\xff", 8, "-", nil},
 		{"ControlledShutdown 1", "\x00\x07\x00\x01\x00\x00\x00\x07\xff\xff", 10, "-", nil},
@@ -82,7 +82,7 @@ func TestHeaderOf(t *testing.T) {
 		{"a negative version", "\x00\x03\xff\xff\x00\x00\x00\x07\x00\x00", 0, "", wire.ErrMalformed},
 		{"a client id beyond the frame", "\x00\x03\x00\x00\x00\x00\x00\x07\x7f\xffx", 0, "", wire.ErrShort},
 		{"an endless varint", "\x00\x03\x00\x0d\x00\x00\x00\x07\xff\xff\xff\xff\xff\xff\xff\xff", 0, "", wire.ErrMalformed},
-		{"more tags than anybody needs", "\x00\x03\x00\x0d\x00\x00\x00\x07\xff\xff\xff\x7f" + string(make([]byte, 5000)), 0, "", wire.ErrMalformed},
+		{"too many tags", "\x00\x03\x00\x0d\x00\x00\x00\x07\xff\xff\xff\x7f" + string(make([]byte, 5000)), 0, "", wire.ErrMalformed},
 		{"nothing", "", 0, "", wire.ErrShort},
 	} {
 		h, err := wire.ParseRequestHeader([]byte(c.frame))
@@ -113,7 +113,7 @@ func TestProduceAcksAreReadFromAPrefix(t *testing.T) {
 					got, timeout, err := wire.ProduceAcks(version, body[:cut])
 					switch {
 					case err == nil && (got != acks || timeout != 9):
-						t.Fatalf("version %d, %d bytes: acks %d, want %d; time-out %d, want 9", version, cut, got, acks, timeout)
+						t.Fatalf("version %d, %d bytes: acks %d, want %d; timeout %d, want 9", version, cut, got, acks, timeout)
 					case err == nil:
 						read++
 					case !errors.Is(err, wire.ErrShort) || read > 0:
@@ -318,11 +318,11 @@ func TestSchemasCoverWholeRequests(t *testing.T) {
 				continue
 			}
 			if again := request(got, version); string(again) != string(frame) {
-				t.Errorf("%s version %d reads as something else:\n%x\n%x", kmsg.NameForKey(key), version, frame, again)
+				t.Errorf("%s version %d does not round-trip:\n%x\n%x", kmsg.NameForKey(key), version, frame, again)
 			}
 			for cut := h.Length; cut < len(frame); cut++ {
 				if _, err := wire.DecodeRequest(h, frame[:cut]); err == nil {
-					t.Errorf("%s version %d is whole with %d of %d bytes", kmsg.NameForKey(key), version, cut, len(frame))
+					t.Errorf("%s version %d was accepted with %d of %d bytes", kmsg.NameForKey(key), version, cut, len(frame))
 				}
 			}
 		}
@@ -353,7 +353,7 @@ func TestBogusTagCountFailsFast(t *testing.T) {
 		}
 	}
 	if took := time.Since(began); took > 10*time.Second {
-		t.Fatalf("it took %s", took)
+		t.Fatalf("took %s", took)
 	}
 }
 
@@ -400,7 +400,7 @@ func FuzzParseRequestHeader(f *testing.F) {
 			t.Fatalf("a header of %d bytes in a frame of %d", h.Length, len(frame))
 		}
 		if again, err := wire.ParseRequestHeader(frame[:h.Length]); err != nil || fmt.Sprint(again.Length, again.APIKey) != fmt.Sprint(h.Length, h.APIKey) {
-			t.Fatalf("the header alone is read otherwise: %+v, %v", again, err)
+			t.Fatalf("the header parses differently without the body: %+v, %v", again, err)
 		}
 	})
 }
@@ -417,7 +417,7 @@ func FuzzProduceAcks(f *testing.F) {
 			return
 		}
 		if got != req.Acks || timeout != req.TimeoutMillis {
-			t.Fatalf("version %d: acks %d, want %d; time-out %d, want %d", version, got, req.Acks, timeout, req.TimeoutMillis)
+			t.Fatalf("version %d: acks %d, want %d; timeout %d, want %d", version, got, req.Acks, timeout, req.TimeoutMillis)
 		}
 	})
 }

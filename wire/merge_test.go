@@ -58,7 +58,7 @@ func TestBogusNestedTagCountIsRejected(t *testing.T) {
 	req.Version = 15
 	req.UnknownTags.Set(1, append(make([]byte, 12), 0xff, 0xff, 0xff, 0xff, 0x0f))
 	if _, err := DecodeRequest(RequestHeader{APIKey: 1, APIVersion: 15}, req.AppendTo(nil)); err == nil {
-		t.Error("it was decoded")
+		t.Error("the request was accepted")
 	}
 }
 
@@ -77,7 +77,7 @@ func FuzzJoin(f *testing.F) {
 			return
 		}
 		if _, _, err := forEachTopic(joined, version, func(ListedTopic, []byte) { after++ }); err != nil || after != before+1 {
-			t.Errorf("%d topics and ours make %d: %v", before, after, err)
+			t.Errorf("merging into %d topics returned %d: %v", before, after, err)
 		}
 	})
 }

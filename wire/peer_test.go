@@ -58,16 +58,16 @@ func TestPeerMessagesAreReadWhole(t *testing.T) {
 		whole := wire.AppendPeer(nil, &m.PeerMessage)[4:]
 		for n := range len(whole) - len(m.Frame) {
 			if _, err := wire.ParsePeer(whole[:n]); err == nil {
-				t.Errorf("%d bytes of kind %d will do", n, m.Kind)
+				t.Errorf("the first %d bytes of kind %d were accepted", n, m.Kind)
 			}
 		}
 		_, err := wire.ParsePeer(append(whole, 0))
-		if takesMore := m.Kind == wire.PeerRequest || m.Kind == wire.PeerResponse; takesMore != (err == nil) {
-			t.Errorf("kind %d with a byte more: %v", m.Kind, err)
+		if hasPayload := m.Kind == wire.PeerRequest || m.Kind == wire.PeerResponse; hasPayload != (err == nil) {
+			t.Errorf("kind %d with a trailing byte: %v", m.Kind, err)
 		}
 	}
 	if m, err := wire.ParsePeer([]byte{200, 0, 0, 0, 9, 1, 2, 3}); err != nil || m.Kind != 200 || m.Stream != 9 {
-		t.Errorf("a kind that is not known: %+v, %v", m, err)
+		t.Errorf("unknown kind: %+v, %v", m, err)
 	}
 }
 

@@ -65,7 +65,8 @@ func RewriteResponse(key, version int16, frame []byte, adv Advertise) ([]byte, e
 		b := &found.all[i]
 		host, port, ok := adv(b.id)
 		if !ok {
-			return nil, fmt.Errorf("rewrite response for api key %d, version %d: %w %d", key, version, ErrUnknownNode, b.id)
+			return nil, fmt.Errorf("rewrite response for api key %d, version %d: %w %d",
+				key, version, ErrUnknownNode, b.id)
 		}
 		out = append(out, frame[done:b.at]...)
 		if b.flexible {

@@ -252,13 +252,13 @@ func TestIdentityRewritePreservesBytes(t *testing.T) {
 }
 
 func TestUnknownNodeIsNeverRelayed(t *testing.T) {
-	nobody := func(int32) (string, int32, bool) { return "", 0, false }
+	noBrokers := func(int32) (string, int32, bool) { return "", 0, false }
 	eachRewritten(t, func(key, version int16, frame []byte) {
 		endpoints, err := wire.Endpoints(key, version, frame)
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := wire.RewriteResponse(key, version, frame, nobody)
+		got, err := wire.RewriteResponse(key, version, frame, noBrokers)
 		if len(endpoints) > 0 != errors.Is(err, wire.ErrUnknownNode) || err != nil && got != nil {
 			t.Errorf("api key %d, version %d: %v", key, version, err)
 		}
@@ -366,7 +366,7 @@ func FuzzRewriteResponse(f *testing.F) {
 		}
 		endpoints, err := wire.Endpoints(key, version, got)
 		if err != nil {
-			t.Fatalf("what was written cannot be read: %v", err)
+			t.Fatalf("the rewritten response cannot be decoded: %v", err)
 		}
 		for _, e := range endpoints {
 			if host, port, ok := proxyAddr(e.ID); !ok || e.Host != host || e.Port != port {

@@ -18,7 +18,8 @@ func (e *InvalidFrameError) Error() string {
 	if name := Sniff(e.First[:]); name != "" {
 		return fmt.Sprintf("response starts with %q (%s)", e.First, name)
 	}
-	return fmt.Sprintf("response starts with %q, an invalid frame size of %d bytes", e.First, binary.BigEndian.Uint32(e.First[:]))
+	return fmt.Sprintf("response starts with %q, an invalid frame size of %d bytes",
+		e.First, binary.BigEndian.Uint32(e.First[:]))
 }
 
 var errCorrelationMismatch = errors.New("response has the wrong correlation id")
@@ -67,7 +68,8 @@ func RoundTrip(conn io.ReadWriter, clientID string, req kmsg.Request, limit int)
 		return nil, errCorrelationMismatch
 	}
 	version := req.GetVersion()
-	if _, asksVersions := req.(*kmsg.ApiVersionsRequest); asksVersions && len(frame) >= 6 && int16(binary.BigEndian.Uint16(frame[4:])) == kerr.UnsupportedVersion.Code {
+	_, isAPIVersions := req.(*kmsg.ApiVersionsRequest)
+	if isAPIVersions && len(frame) >= 6 && int16(binary.BigEndian.Uint16(frame[4:])) == kerr.UnsupportedVersion.Code {
 		version = 0
 	}
 	return DecodeResponse(req.Key(), version, frame)

@@ -25,8 +25,8 @@ func TestUnexpectedResponses(t *testing.T) {
 	for key := range int16(30_000) {
 		long.ApiKeys = append(long.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key})
 	}
-	for name, answer := range map[string][]byte{"an old broker": AppendResponse(nil, 1, old), "a long answer": AppendResponse(nil, 1, long)} {
-		resp, err := RoundTrip(cannedConn{bytes.NewReader(answer)}, "", versions, 1<<20)
+	for name, response := range map[string][]byte{"an old broker": AppendResponse(nil, 1, old), "a long response": AppendResponse(nil, 1, long)} {
+		resp, err := RoundTrip(cannedConn{bytes.NewReader(response)}, "", versions, 1<<20)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 		} else if got := resp.(*kmsg.ApiVersionsResponse); got.ErrorCode == 0 && len(got.ApiKeys) != len(long.ApiKeys) {
@@ -46,6 +46,6 @@ func TestUnexpectedResponses(t *testing.T) {
 		}
 	}
 	if _, err := RoundTrip(cannedConn{bytes.NewReader(AppendResponse(nil, 1, long))}, "", versions, 1000); !errors.As(err, &other) {
-		t.Errorf("a long answer where a short one is due: %v", err)
+		t.Errorf("response over the limit: %v", err)
 	}
 }

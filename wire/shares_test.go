@@ -16,12 +16,12 @@ import (
 func scanShareFetch(version int16, frame []byte, window int) ([]byte, error) {
 	frame = bytes.Clone(frame)
 	scanner := wire.NewShareFetchScanner(version)
-	for at, look := 0, window; ; {
-		ahead := frame[at:min(len(frame), at+look)]
+	for at, size := 0, window; ; {
+		ahead := frame[at:min(len(frame), at+size)]
 		pass, err := scanner.Next(ahead)
 		switch {
 		case errors.Is(err, wire.ErrShort) && at+len(ahead) < len(frame):
-			look *= 2
+			size *= 2
 			continue
 		case err != nil:
 			return nil, err
@@ -30,7 +30,7 @@ func scanShareFetch(version int16, frame []byte, window int) ([]byte, error) {
 		case at+pass > len(frame):
 			return nil, wire.ErrShort
 		}
-		at, look = at+pass, window
+		at, size = at+pass, window
 	}
 }
 
@@ -66,7 +66,7 @@ func TestLeadersAreHiddenInStreamedResponse(t *testing.T) {
 			want := decode(t, 78, version, frame).(*kmsg.ShareFetchResponse)
 			passed := decode(t, 78, version, got).(*kmsg.ShareFetchResponse)
 			if len(want.NodeEndpoints) == 0 && !bytes.Equal(got, frame) {
-				t.Fatalf("frame %d, window %d: a reply without leaders has changed", i, window)
+				t.Fatalf("frame %d, window %d: a response without leaders was modified", i, window)
 			}
 			want.NodeEndpoints, want.UnknownTags, passed.UnknownTags = nil, kmsg.Tags{}, kmsg.Tags{}
 			if len(passed.NodeEndpoints) != 0 {

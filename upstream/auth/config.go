@@ -161,7 +161,8 @@ func (c *Config) Authenticate(ctx context.Context, conn net.Conn, addr string) (
 			kerr.IllegalSaslState, c.path)
 	} else if handshakeResp.ErrorCode != 0 {
 		return until, fmt.Errorf("%w: the broker supports %s, but sasl.mechanism in %s is %s",
-			kerr.ErrorForCode(handshakeResp.ErrorCode), strings.Join(handshakeResp.SupportedMechanisms, ", "), c.path, handshake.Mechanism)
+			kerr.ErrorForCode(handshakeResp.ErrorCode), strings.Join(handshakeResp.SupportedMechanisms, ", "),
+			c.path, handshake.Mechanism)
 	}
 	session, write, err := creds.mechanism.Authenticate(ctx, addr)
 	for done := false; err == nil && (!done || len(write) > 0); {
@@ -177,7 +178,8 @@ func (c *Config) Authenticate(ctx context.Context, conn net.Conn, addr string) (
 			if authResp.ErrorMessage != nil {
 				why = ": " + *authResp.ErrorMessage
 			}
-			return until, fmt.Errorf("%w (logging in as %s, configured in %s)%s", kerr.ErrorForCode(authResp.ErrorCode), creds.user, c.path, why)
+			return until, fmt.Errorf("%w (logging in as %s, configured in %s)%s",
+				kerr.ErrorForCode(authResp.ErrorCode), creds.user, c.path, why)
 		}
 		if until = (time.Time{}); authResp.SessionLifetimeMillis > 0 {
 			until = requested.Add(time.Duration(min(authResp.SessionLifetimeMillis, maxSessionLifetime.Milliseconds())) * time.Millisecond)

@@ -35,7 +35,7 @@ func TestInvalidPropertiesAreRejected(t *testing.T) {
 	certificates := write(t, "store.jks", "\xfe\xed\xfe\xed")
 	const sasl = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n"
 	const providers = sasl + "sasl.username=app\nconfig.providers=p\nconfig.providers.p.class=org.apache.kafka.common.config.provider."
-	for text, says := range map[string]string{
+	for text, wantErr := range map[string]string{
 		"security.protocol=TLS": "one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL",
 		"security.protocol=SSL\nssl.truststore.location=" + certificates:                                                         "keytool -exportcert",
 		"security.protocol=SSL\nssl.ca.location=/none":                                                                           "ssl.ca.location: open /none",
@@ -60,10 +60,10 @@ func TestInvalidPropertiesAreRejected(t *testing.T) {
 		providers + "VaultConfigProvider\nsasl.password=${p:x:y}":                                                                "VaultConfigProvider",
 	} {
 		_, err := auth.Load(write(t, "client.properties", text))
-		if err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("%q: %v, which does not say %q", text, err, says)
+		if err == nil || !strings.Contains(err.Error(), wantErr) {
+			t.Errorf("%q: got %v, want an error containing %q", text, err, wantErr)
 		} else if strings.Contains(err.Error(), "xyzzy") || strings.Contains(err.Error(), "plugh") {
-			t.Errorf("%v shows the password", err)
+			t.Errorf("the error reveals the password: %v", err)
 		}
 	}
 }
@@ -82,10 +82,10 @@ func login(t *testing.T, file string) string {
 func sentAuthBytes(t *testing.T, security *auth.Config) string {
 	t.Helper()
 	ours, theirs := net.Pipe()
-	said := make(chan string, 1)
-	go func() { said <- authenticator(theirs) }()
+	received := make(chan string, 1)
+	go func() { received <- authenticator(theirs) }()
 	_, _ = security.Authenticate(t.Context(), ours, "broker:9092") // for SCRAM, only the first message
-	return <-said
+	return <-received
 }
 
 // Each file is valid for the Java client or librdkafka. The Java client's expected bytes were observed with Kafka 4.3.
@@ -93,7 +93,7 @@ func TestLoginWithJavaAndLibrdkafkaProperties(t *testing.T) {
 	t.Setenv("KAFKA_PASSWORD", `s3c\"ret`)
 	t.Setenv("OTHER_PASSWORD", "other")
 	secrets := write(t, "secrets.properties", "password=gr\\u00fcn\nkey\\:2=two\n")
-	folder := filepath.Dir(write(t, "password", "of-a-file\n"))
+	dir := filepath.Dir(write(t, "password", "of-a-file\n"))
 	const module = "org.apache.kafka.common.security.plain.PlainLoginModule required "
 	const plain = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n"
 	const providers = plain + "config.providers=env, file,dir\nconfig.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider\n" +
@@ -101,25 +101,25 @@ func TestLoginWithJavaAndLibrdkafkaProperties(t *testing.T) {
 		"config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider\nsasl.jaas.config=" + module
 	const scram = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\nsasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required "
 	token := "security.protocol=SASL_PLAINTEXT\nsasl.oauthbearer.token.endpoint.url=file://" + write(t, "token", "jwt") + "\n"
-	for name, test := range map[string]struct{ text, told string }{
-		"line ends of Windows": {strings.ReplaceAll(plain+"sasl.jaas.config="+module+"\\\n  username=\"a\" \\\n  password=\"s3cret\";\n", "\n", "\r\n"), "\x00a\x00s3cret"},
-		"line ends of old":     {strings.ReplaceAll(plain+"sasl.jaas.config="+module+"\\\n  username=\"a\" \\\n  password=\"s3cret\";\n", "\n", "\r"), "\x00a\x00s3cret"},
-		"Latin-1":              {plain + "sasl.jaas.config=" + module + "username=\"a\" password=\"gr\xfcn\";", "\x00a\x00grün"},
-		"UTF-8 with a mark":    {"\ufeff" + plain + "sasl.jaas.config=" + module + "username=\"a\" password=\"grün\";", "\x00a\x00grün"},
-		"escapes":              {plain + "sasl.jaas.config=" + module + `username='a' password="a\\$b\\tc";`, "\x00a\x00a$b\tc"},
-		"librdkafka, spaces":   {plain + "sasl.username=a \nsasl.password=b ", "\x00a\x00b "},
-		"environment":          {providers + `username="a" password="${env:OTHER_PASSWORD}";`, "\x00a\x00other"},
-		"a value is JAAS":      {providers + `username="a" password="${env:KAFKA_PASSWORD}";`, "\x00a\x00s3c\"ret"}, // as in Java
-		"a file's property":    {providers + `username="${file:` + secrets + `:key:2}" password="${file:` + secrets + `:password}";`, "\x00two\x00grün"},
-		"a file of a folder":   {providers + `username="a" password="${dir:` + folder + `:password}";`, "\x00a\x00of-a-file"},
-		"no such provider":     {providers + `username="a" password="${vault:x:y}";`, "\x00a\x00${vault:x:y}"},
-		"no providers":         {plain + "sasl.jaas.config=" + module + `username="a" password="${env:OTHER_PASSWORD}";`, "\x00a\x00${env:OTHER_PASSWORD}"},
-		"a delegation token":   {scram + `username="id" password="hmac" tokenauth="true";`, ",tokenauth=true"},
-		"extensions":           {token + "sasl.mechanism=OAUTHBEARER\nsasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required extension_logicalCluster='lkc-1' extension_pool='p';", "Bearer jwt\x01logicalCluster=lkc-1\x01pool=p\x01\x01"},
-		"librdkafka's":         {token + "sasl.mechanisms=OAUTHBEARER\nsasl.oauthbearer.method=oidc\nsasl.oauthbearer.extensions=logicalCluster=lkc-1,pool=a=b", "Bearer jwt\x01logicalCluster=lkc-1\x01pool=a=b\x01\x01"},
+	for name, test := range map[string]struct{ text, want string }{
+		"CRLF line endings":          {strings.ReplaceAll(plain+"sasl.jaas.config="+module+"\\\n  username=\"a\" \\\n  password=\"s3cret\";\n", "\n", "\r\n"), "\x00a\x00s3cret"},
+		"CR line endings":            {strings.ReplaceAll(plain+"sasl.jaas.config="+module+"\\\n  username=\"a\" \\\n  password=\"s3cret\";\n", "\n", "\r"), "\x00a\x00s3cret"},
+		"Latin-1":                    {plain + "sasl.jaas.config=" + module + "username=\"a\" password=\"gr\xfcn\";", "\x00a\x00grün"},
+		"UTF-8 with a BOM":           {"\ufeff" + plain + "sasl.jaas.config=" + module + "username=\"a\" password=\"grün\";", "\x00a\x00grün"},
+		"escapes":                    {plain + "sasl.jaas.config=" + module + `username='a' password="a\\$b\\tc";`, "\x00a\x00a$b\tc"},
+		"librdkafka, spaces":         {plain + "sasl.username=a \nsasl.password=b ", "\x00a\x00b "},
+		"environment":                {providers + `username="a" password="${env:OTHER_PASSWORD}";`, "\x00a\x00other"},
+		"JAAS escapes in a variable": {providers + `username="a" password="${env:KAFKA_PASSWORD}";`, "\x00a\x00s3c\"ret"}, // as in Java
+		"file provider":              {providers + `username="${file:` + secrets + `:key:2}" password="${file:` + secrets + `:password}";`, "\x00two\x00grün"},
+		"directory provider":         {providers + `username="a" password="${dir:` + dir + `:password}";`, "\x00a\x00of-a-file"},
+		"no such provider":           {providers + `username="a" password="${vault:x:y}";`, "\x00a\x00${vault:x:y}"},
+		"no providers":               {plain + "sasl.jaas.config=" + module + `username="a" password="${env:OTHER_PASSWORD}";`, "\x00a\x00${env:OTHER_PASSWORD}"},
+		"a delegation token":         {scram + `username="id" password="hmac" tokenauth="true";`, ",tokenauth=true"},
+		"extensions":                 {token + "sasl.mechanism=OAUTHBEARER\nsasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required extension_logicalCluster='lkc-1' extension_pool='p';", "Bearer jwt\x01logicalCluster=lkc-1\x01pool=p\x01\x01"},
+		"librdkafka extensions":      {token + "sasl.mechanisms=OAUTHBEARER\nsasl.oauthbearer.method=oidc\nsasl.oauthbearer.extensions=logicalCluster=lkc-1,pool=a=b", "Bearer jwt\x01logicalCluster=lkc-1\x01pool=a=b\x01\x01"},
 	} {
-		if told := login(t, write(t, "client.properties", test.text)); !strings.Contains(told+"|", test.told) || strings.HasPrefix(test.told, "\x00") && !strings.HasSuffix(told, test.told) {
-			t.Errorf("%s: the broker is told %q, not %q", name, told, test.told)
+		if sent := login(t, write(t, "client.properties", test.text)); !strings.Contains(sent+"|", test.want) || strings.HasPrefix(test.want, "\x00") && !strings.HasSuffix(sent, test.want) {
+			t.Errorf("%s: the broker received %q, want %q", name, sent, test.want)
 		}
 	}
 }
@@ -137,8 +137,8 @@ func TestReferencedPasswordFileIsReloaded(t *testing.T) {
 		for _, password := range []string{"old", "new"} {
 			write(t, secrets, "password="+password)
 			time.Sleep(time.Minute)
-			if told := sentAuthBytes(t, security); !strings.HasSuffix(told, "\x00app\x00"+password) {
-				t.Errorf("the broker is told %q, not %q", told, password)
+			if sent := sentAuthBytes(t, security); !strings.HasSuffix(sent, "\x00app\x00"+password) {
+				t.Errorf("the broker received %q, want %q", sent, password)
 			}
 		}
 	})
@@ -146,7 +146,7 @@ func TestReferencedPasswordFileIsReloaded(t *testing.T) {
 
 // Tokens come from an endpoint or a file. The broker limits the session's lifetime.
 func TestOAuthTokens(t *testing.T) {
-	give := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	issueToken := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if id, secret, _ := r.BasicAuth(); id != "app" || secret != "secret" || r.FormValue("scope") != "kafka" {
 			w.WriteHeader(http.StatusUnauthorized)
 			return
@@ -154,7 +154,7 @@ func TestOAuthTokens(t *testing.T) {
 		w.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(w, `{"access_token":"of-endpoint","token_type":"bearer","expires_in":60}`)
 	})
-	endpoint, secured := httptest.NewServer(give), httptest.NewTLSServer(give)
+	endpoint, secured := httptest.NewServer(issueToken), httptest.NewTLSServer(issueToken)
 	defer endpoint.Close()
 	defer secured.Close()
 	ca := write(t, "ca.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secured.Certificate().Raw})))
@@ -173,14 +173,14 @@ func TestOAuthTokens(t *testing.T) {
 			t.Fatal(err)
 		}
 		ours, theirs := net.Pipe()
-		said := make(chan string, 1)
-		go func() { said <- authenticator(theirs) }()
+		received := make(chan string, 1)
+		go func() { received <- authenticator(theirs) }()
 		until, err := security.Authenticate(t.Context(), ours, "broker:9092")
 		if left := time.Until(until); err != nil || left > time.Minute || left < 50*time.Second {
 			t.Errorf("logged in for %v: %v", left, err)
 		}
-		if got := <-said; !strings.Contains(got, "Bearer "+token+"\x01") {
-			t.Errorf("the broker was told %q, not %s", got, token)
+		if got := <-received; !strings.Contains(got, "Bearer "+token+"\x01") {
+			t.Errorf("the broker received %q, want %s", got, token)
 		}
 	}
 }
@@ -188,7 +188,7 @@ func TestOAuthTokens(t *testing.T) {
 // authenticator accepts any login with a one-minute session, and returns the SASL bytes that it received.
 func authenticator(conn net.Conn) string {
 	defer func() { _ = conn.Close() }()
-	told := ""
+	sent := ""
 	for _, req := range []kmsg.Request{kmsg.NewPtrSASLHandshakeRequest(), kmsg.NewPtrSASLAuthenticateRequest()} {
 		var size [4]byte
 		if _, err := io.ReadFull(conn, size[:]); err != nil {
@@ -198,7 +198,7 @@ func authenticator(conn net.Conn) string {
 		if _, err := io.ReadFull(conn, frame); err != nil {
 			return err.Error()
 		}
-		told += string(frame)
+		sent += string(frame)
 		req.SetVersion(1)
 		response := req.ResponseKind()
 		if login, ok := response.(*kmsg.SASLAuthenticateResponse); ok {
@@ -210,5 +210,5 @@ func authenticator(conn net.Conn) string {
 			return err.Error()
 		}
 	}
-	return told
+	return sent
 }

@@ -52,7 +52,8 @@ func parseCredentials(c *clientConfig) (*credentials, error) {
 		}
 		creds.verifyMode = c.verifyMode()
 	default:
-		return nil, fmt.Errorf("security.protocol is %q: must be one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL", protocol)
+		return nil, fmt.Errorf("security.protocol is %q: must be one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL",
+			protocol)
 	}
 	if strings.HasPrefix(protocol, "SASL_") {
 		err = c.loadSASL(creds)

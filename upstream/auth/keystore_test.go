@@ -31,11 +31,11 @@ func key(t *testing.T) *ecdsa.PrivateKey {
 func TestEncryptedKeysAreDecrypted(t *testing.T) {
 	text := string(read(t, "encrypted-keys.pem"))
 	for name, lines := range map[string]string{
-		"as they are":          text,
-		"without line ends":    strings.ReplaceAll(text, "\n", ""),
-		"with spaces for them": strings.ReplaceAll(text, "\n", " "),
-		`with \n for them`:     strings.ReplaceAll(text, "\n", `\n`),
-		"of Windows":           strings.ReplaceAll(text, "\n", "\r\n"),
+		"unchanged":              text,
+		"no line breaks":         strings.ReplaceAll(text, "\n", ""),
+		"spaces for line breaks": strings.ReplaceAll(text, "\n", " "),
+		`\n for line breaks`:     strings.ReplaceAll(text, "\n", `\n`),
+		"CRLF":                   strings.ReplaceAll(text, "\n", "\r\n"),
 	} {
 		var own keyStore
 		if err := own.addPEM(lines, "changeit"); err != nil {
@@ -46,7 +46,7 @@ func TestEncryptedKeysAreDecrypted(t *testing.T) {
 		}
 		for i, k := range own.keys {
 			if !key(t).Equal(k) {
-				t.Errorf("%s: key %d is another", name, i)
+				t.Errorf("%s: key %d differs", name, i)
 			}
 		}
 	}
@@ -88,12 +88,12 @@ func TestKeytoolStoresAreLoaded(t *testing.T) {
 	}
 	trusted := keyStore{certsOnly: true}
 	if err := trusted.add(read(t, "key.jks"), passwords{}); err != nil || len(trusted.certificates) != 2 || len(trusted.keys) != 0 {
-		t.Errorf("as a trust store key.jks gives %d certificates and %d keys: %v", len(trusted.certificates), len(trusted.keys), err)
+		t.Errorf("key.jks as a trust store: %d certificates, %d keys, %v", len(trusted.certificates), len(trusted.keys), err)
 	}
 	whole := read(t, "key.jks")
-	for _, decodeErr := range [][]byte{whole[:100], whole[:5], []byte("no store"), {0x30}} {
-		if err := new(keyStore).add(decodeErr, passwords{"changeit", ""}); !errors.Is(err, errFormat) {
-			t.Errorf("%q: %v", decodeErr, err)
+	for _, invalid := range [][]byte{whole[:100], whole[:5], []byte("no store"), {0x30}} {
+		if err := new(keyStore).add(invalid, passwords{"changeit", ""}); !errors.Is(err, errFormat) {
+			t.Errorf("%q: %v", invalid, err)
 		}
 	}
 }

@@ -65,8 +65,8 @@ func (c *clientConfig) extensions(jaas map[string]string) (map[string]string, er
 	}
 	for name, value := range found {
 		if !extensionName.MatchString(name) || name == "auth" || !extensionValue.MatchString(value) {
-			return nil, fmt.Errorf("invalid OAUTHBEARER extension %q: the name must consist of letters and must not be auth, "+
-				"and the value must be non-empty printable ASCII", name)
+			return nil, fmt.Errorf("invalid OAUTHBEARER extension %q: the name must consist of letters and "+
+				"must not be auth, and the value must be non-empty printable ASCII", name)
 		}
 	}
 	return found, nil
@@ -90,7 +90,7 @@ func (c *clientConfig) tokenSource(jaas map[string]string) (func() (string, erro
 		}, nil
 	case "https", "http":
 	default:
-		return nil, fmt.Errorf("%s is %q: must be the https:// URL of a token endpoint or the file:/// URL of a token file",
+		return nil, fmt.Errorf("%s is %q: must be a token endpoint (https://...) or a token file (file:///...)",
 			key, endpoint)
 	}
 	config := clientcredentials.Config{

@@ -20,12 +20,12 @@ func TestPropertiesAreReadAsInJava(t *testing.T) {
 	} {
 		got, err := parseProperties([]byte(text))
 		if err != nil || !maps.Equal(got, want) {
-			t.Errorf("%q is %q, not %q (%v)", text, got, want, err)
+			t.Errorf("%q: got %q, want %q (%v)", text, got, want, err)
 		}
 	}
 	for _, text := range []string{`a=\u12`, `a=\u12x4`, `a=\u-123`} {
 		if _, err := parseProperties([]byte(text)); err == nil {
-			t.Errorf("%q is taken", text)
+			t.Errorf("%q was accepted", text)
 		}
 	}
 }
@@ -61,7 +61,7 @@ func TestJAASIsReadAsInJava(t *testing.T) {
 			got = "refused"
 		}
 		if got != want {
-			t.Errorf("%s is %q, not %q", text, got, want)
+			t.Errorf("%s: got %q, want %q", text, got, want)
 		}
 	}
 }

@@ -81,7 +81,8 @@ func (c *clientConfig) rejectCustomLogin(mechanism string) error {
 			continue
 		}
 		if value := c.get(setting.key); value != "" && !slices.Contains(setting.known, simpleName(value)) {
-			return fmt.Errorf("%s is %s, which is not supported: use %s", setting.key, value, strings.Join(setting.known, " or "))
+			return fmt.Errorf("%s is %s, which is not supported: use %s",
+				setting.key, value, strings.Join(setting.known, " or "))
 		}
 	}
 	return nil

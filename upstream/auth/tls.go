@@ -26,7 +26,8 @@ func (c *clientConfig) tlsConfig() (*tls.Config, error) {
 	}
 	if named {
 		if len(trusted.certificates) == 0 {
-			return nil, errors.New("no certificate found in ssl.truststore.location, ssl.truststore.certificates or ssl.ca.location")
+			return nil, errors.New("no certificate found in ssl.truststore.location, " +
+				"ssl.truststore.certificates or ssl.ca.location")
 		}
 		config.RootCAs = x509.NewCertPool()
 		for _, ca := range trusted.certificates {

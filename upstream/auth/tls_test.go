@@ -45,11 +45,11 @@ func (ca *testCert) sign(t *testing.T, name string, dns ...string) *testCert {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newHash, err := x509.ParseCertificate(der)
+	cert, err := x509.ParseCertificate(der)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &testCert{newHash, key}
+	return &testCert{cert, key}
 }
 
 func (c *testCert) pem() string {
@@ -67,7 +67,7 @@ func (c *testCert) pkcs8(t *testing.T) []byte {
 
 // handshakeWith connects a client with the given properties to a TLS broker at addr. It returns the client's identity
 // as the broker sees it, or "" if there is none.
-func handshakeWith(t *testing.T, properties, addr string, broker *testCert) (who string, err error) {
+func handshakeWith(t *testing.T, properties, addr string, broker *testCert) (identity string, err error) {
 	t.Helper()
 	security, err := auth.Load(write(t, "client.properties", "security.protocol=SSL\n"+properties))
 	if err != nil {
@@ -104,30 +104,30 @@ func handshakeWith(t *testing.T, properties, addr string, broker *testCert) (who
 	return <-seen, nil
 }
 
-// Java and OpenSSL accept a common name as the host's if there is no DNS name.
+// Java and OpenSSL match the host against the common name if the certificate has no DNS names.
 func TestBrokerCertificateIsVerifiedAsInJava(t *testing.T) {
-	var root, stranger *testCert
-	root, stranger = root.sign(t, "root"), stranger.sign(t, "stranger")
-	folder := filepath.Dir(write(t, "root.pem", root.pem()))
-	write(t, filepath.Join(folder, "readme"), "no certificate")
-	write(t, filepath.Join(folder, "damaged.pem"), "-----BEGIN CERTIFICATE-----\n?\n-----END CERTIFICATE-----\n")
-	trust := "ssl.ca.location=" + folder + "\n"
+	var root, unknownCA *testCert
+	root, unknownCA = root.sign(t, "root"), unknownCA.sign(t, "other")
+	dir := filepath.Dir(write(t, "root.pem", root.pem()))
+	write(t, filepath.Join(dir, "readme"), "no certificate")
+	write(t, filepath.Join(dir, "damaged.pem"), "-----BEGIN CERTIFICATE-----\n?\n-----END CERTIFICATE-----\n")
+	trust := "ssl.ca.location=" + dir + "\n"
 	for _, test := range []struct {
 		name, properties, addr string
 		broker                 *testCert
 		wantErr                string // "" if the certificate is accepted
 	}{
 		{"common name", trust, "kafka-1:9092", root.sign(t, "kafka-1"), ""},
-		{"common name with a star", trust, "a.kafka.test:9092", root.sign(t, "*.kafka.test"), ""},
-		{"common name of another", trust, "kafka-2:9092", root.sign(t, "kafka-1"), "valid for kafka-1, not kafka-2"},
+		{"wildcard common name", trust, "a.kafka.test:9092", root.sign(t, "*.kafka.test"), ""},
+		{"common name of another host", trust, "kafka-2:9092", root.sign(t, "kafka-1"), "valid for kafka-1, not kafka-2"},
 		{"common name beside a DNS name", trust, "kafka-1:9092", root.sign(t, "kafka-1", "kafka-2"), "valid for kafka-2, not kafka-1"},
 		{"common name that is an address", trust, "192.0.2.1:9092", root.sign(t, "192.0.2.1"), "SANs"},
 		{"DNS name", trust, "kafka-2:9092", root.sign(t, "kafka-1", "kafka-2"), ""},
-		{"trusted itself", "ssl.ca.location=" + write(t, "own.pem", stranger.pem()) + "\n", "stranger:9092", stranger, ""},
-		{"signed by a stranger", trust, "kafka-1:9092", stranger.sign(t, "kafka-1"), "unknown authority"},
+		{"self-signed and trusted", "ssl.ca.location=" + write(t, "own.pem", unknownCA.pem()) + "\n", "other:9092", unknownCA, ""},
+		{"signed by an unknown CA", trust, "kafka-1:9092", unknownCA.sign(t, "kafka-1"), "unknown authority"},
 		{"any name", trust + "ssl.endpoint.identification.algorithm=\n", "kafka-2:9092", root.sign(t, "kafka-1"), ""},
-		{"any name, by a stranger", trust + "ssl.endpoint.identification.algorithm=none\n", "kafka-1:9092", stranger.sign(t, "kafka-1"), "unknown authority"},
-		{"unverified", trust + "enable.ssl.certificate.verification=false\n", "kafka-2:9092", stranger.sign(t, "kafka-1"), ""},
+		{"any name, unknown CA", trust + "ssl.endpoint.identification.algorithm=none\n", "kafka-1:9092", unknownCA.sign(t, "kafka-1"), "unknown authority"},
+		{"unverified", trust + "enable.ssl.certificate.verification=false\n", "kafka-2:9092", unknownCA.sign(t, "kafka-1"), ""},
 	} {
 		_, err := handshakeWith(t, test.properties, test.addr, test.broker)
 		if (err == nil) != (test.wantErr == "") || err != nil && !strings.Contains(err.Error(), test.wantErr) {
@@ -143,16 +143,16 @@ func TestAllKeyStoreFormatsAreAccepted(t *testing.T) {
 	broker, client := root.sign(t, "kafka"), root.sign(t, "client")
 
 	jks := func(of *testCert, key []byte) string {
-		newHash := keystore.New()
+		store := keystore.New()
 		found := keystore.Certificate{Type: "X509", Content: of.Raw}
-		err := newHash.SetTrustedCertificateEntry("ca", keystore.TrustedCertificateEntry{CreationTime: time.Now(), Certificate: found})
+		err := store.SetTrustedCertificateEntry("ca", keystore.TrustedCertificateEntry{CreationTime: time.Now(), Certificate: found})
 		if key != nil {
 			chain := []keystore.Certificate{found, {Type: "X509", Content: root.Raw}}
-			err = newHash.SetPrivateKeyEntry("own", keystore.PrivateKeyEntry{CreationTime: time.Now(), PrivateKey: key, CertificateChain: chain}, []byte("gr\xfcn"))
+			err = store.SetPrivateKeyEntry("own", keystore.PrivateKeyEntry{CreationTime: time.Now(), PrivateKey: key, CertificateChain: chain}, []byte("gr\xfcn"))
 		}
 		var file bytes.Buffer
 		if err == nil {
-			err = newHash.Store(&file, []byte("changeit"))
+			err = store.Store(&file, []byte("changeit"))
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -170,10 +170,10 @@ func TestAllKeyStoreFormatsAreAccepted(t *testing.T) {
 	key := string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: client.pkcs8(t)}))
 	continued := func(text string) string { return strings.ReplaceAll(strings.TrimSpace(text), "\n", " \\\n  ") }
 	const password = "store.password=changeit\n"
-	for name, test := range map[string]struct{ properties, who string }{
+	for name, test := range map[string]struct{ properties, identity string }{
 		"JKS": {"ssl.truststore.location=" + jks(root, nil) + "\nssl.keystore.location=" + jks(client, client.pkcs8(t)) +
 			"\nssl.key" + password + "ssl.key.password=gr\\u00fcn", "client root"},
-		"PKCS12 that says JKS": {"ssl.truststore.type=JKS\nssl.truststore.location=" + write(t, "trust", string(trusted)) + "\nssl.trust" + password +
+		"PKCS12 declared as JKS": {"ssl.truststore.type=JKS\nssl.truststore.location=" + write(t, "trust", string(trusted)) + "\nssl.trust" + password +
 			"ssl.keystore.location=" + write(t, "own", string(p12)) + "\nssl.key" + password, "client root"},
 		"a trust store as key store": {"ssl.truststore.location=" + jks(root, nil) + "\nssl.keystore.location=" + jks(root, nil), ""},
 		"PEM in the file": {"ssl.truststore.certificates=" + continued(root.pem()) + "\nssl.keystore.certificate.chain=" + continued(root.pem()+client.pem()) +
@@ -181,12 +181,12 @@ func TestAllKeyStoreFormatsAreAccepted(t *testing.T) {
 		"librdkafka": {"ssl.ca.pem=" + strings.ReplaceAll(root.pem(), "\n", `\n`) + "\nssl.certificate.location=" + write(t, "own.crt", client.pem()) +
 			"\nssl.key.location=" + write(t, "own.key", key), "client"},
 	} {
-		if who, err := handshakeWith(t, test.properties, "kafka:9092", broker); err != nil || who != test.who {
-			t.Errorf("%s: the broker sees %q, not %q (%v)", name, who, test.who, err)
+		if identity, err := handshakeWith(t, test.properties, "kafka:9092", broker); err != nil || identity != test.identity {
+			t.Errorf("%s: the broker sees %q, want %q (%v)", name, identity, test.identity, err)
 		}
 	}
 	other := write(t, "other.pem", key+broker.pem())
-	for properties, says := range map[string]string{
+	for properties, wantErr := range map[string]string{
 		"ssl.keystore.location=" + write(t, "own", string(p12)):                      "ssl.keystore.password",
 		"ssl.keystore.location=" + jks(client, client.pkcs8(t)):                      "ssl.key.password",
 		"ssl.truststore.location=" + write(t, "trust", string(trusted)):              "ssl.truststore.password",
@@ -194,8 +194,8 @@ func TestAllKeyStoreFormatsAreAccepted(t *testing.T) {
 		"ssl.ca.location=" + t.TempDir():                                             "no certificate found in",
 		"ssl.keystore.location=" + write(t, "store.bks", "\x00\x00\x00\x02\x00\x00"): "keytool -importkeystore",
 	} {
-		if _, err := handshakeWith(t, properties, "kafka:9092", broker); err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("%s: %v, which does not say %q", properties, err, says)
+		if _, err := handshakeWith(t, properties, "kafka:9092", broker); err == nil || !strings.Contains(err.Error(), wantErr) {
+			t.Errorf("%s: got %v, want an error containing %q", properties, err, wantErr)
 		}
 	}
 }
