@@ -46,7 +46,7 @@ const (
 
 var importRules = map[string]importRule{
 	"admin":           {allow: []string{"coordinator", "coordinator/group", "replicate", "tracing", "phrase"}},
-	"proxy":           {allow: []string{"wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/router", "coordinator/topic", "upstream", "tracing", kmsg, kerr, uuid, sys}},
+	"proxy":           {allow: []string{"wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/router", "coordinator/topic", "upstream", "upstream/auth", "tracing", kmsg, kerr, uuid, sys}},
 	"wire":            {allow: []string{kmsg, kerr}, deny: []string{"net"}, lowLevel: true},
 	"coordinator":     {allow: []string{"coordinator/api", "coordinator/group", "coordinator/line", "coordinator/mirror", "coordinator/router", "replicate", "phrase", "tracing", kmsg, kerr, uuid}, deny: []string{"net"}},
 	"coordinator/api": {allow: []string{kmsg, kerr}, deny: []string{"net", "sync", "time"}, lowLevel: true},
@@ -58,11 +58,16 @@ var importRules = map[string]importRule{
 	"coordinator/topic": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/router", "replicate", "tracing", kmsg, kerr}, deny: []string{"net"}},
 	"coordinator/mirror": {allow: []string{"coordinator/api", "coordinator/group", "replicate", "phrase", "tracing", kmsg, kerr},
 		deny: []string{"net"}},
-	"replicate":                {allow: []string{"replicate/store", "tracing", raft, "github.com/klauspost/compress", "github.com/hashicorp/serf", "github.com/hashicorp/memberlist", "github.com/hashicorp/raft-autopilot", hclog, uuid, sys}},
-	"replicate/store":          {allow: []string{"github.com/dgraph-io/badger/v4", "replicate/store/badgerdb", raft}, deny: []string{"net"}, lowLevel: true},
-	"replicate/store/badgerdb": {allow: []string{"github.com/dgraph-io/badger/v4", "github.com/dgraph-io/ristretto/v2", sys}, deny: []string{"net"}, lowLevel: true},
-	"upstream": {allow: []string{"wire", "coordinator/api", "tracing", kgo, kvers, kadm, kmsg, kerr, "github.com/twmb/franz-go/pkg/sasl", "golang.org/x/oauth2",
-		"github.com/twmb/franz-go/pkg/kbin", "github.com/pavlo-v-chernykh/keystore-go", "software.sslmate.com/src/go-pkcs12", "github.com/youmark/pkcs8"}},
+	"replicate":                {allow: []string{"replicate/gossip", "replicate/peer", "replicate/store", "replicate/store/decode", "tracing", raft, "github.com/klauspost/compress", "github.com/hashicorp/raft-autopilot", hclog, uuid}},
+	"replicate/gossip":         {allow: []string{"github.com/hashicorp/serf", "github.com/hashicorp/memberlist"}},
+	"replicate/peer":           {allow: []string{"tracing", uuid, sys}},
+	"replicate/peer/peertest":  {}, // for tests only, so no rule allows importing it
+	"replicate/store/decode":   {deny: []string{"net", "os"}, lowLevel: true},
+	"replicate/store":          {allow: []string{"github.com/dgraph-io/badger/v4", "replicate/store/badgerdb", "replicate/store/decode", raft}, deny: []string{"net"}, lowLevel: true},
+	"replicate/store/badgerdb": {allow: []string{"github.com/dgraph-io/badger/v4", "github.com/dgraph-io/ristretto/v2", "replicate/store/decode", sys}, deny: []string{"net"}, lowLevel: true},
+	"upstream":                 {allow: []string{"wire", "coordinator/api", "upstream/auth", "tracing", kgo, kvers, kadm, kmsg, kerr, "github.com/twmb/franz-go/pkg/kbin"}},
+	"upstream/auth": {allow: []string{"wire", kgo, kmsg, kerr, "github.com/twmb/franz-go/pkg/sasl", "golang.org/x/oauth2",
+		"github.com/pavlo-v-chernykh/keystore-go", "software.sslmate.com/src/go-pkcs12", "github.com/youmark/pkcs8"}},
 	"phrase":  {deny: []string{"net", "os"}, lowLevel: true},
 	"tracing": {allow: []string{"go.opentelemetry.io/otel", "github.com/prometheus", "github.com/go-logr/logr"}},
 
@@ -70,14 +75,14 @@ var importRules = map[string]importRule{
 	program + "/daemon": {allow: []string{program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/router", "coordinator/topic", "replicate", "upstream", "tracing", kadm, kmsg, kerr, sys}},
 	program + "/ctl": {allow: []string{program + "/verb", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
-		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/router", "replicate", "replicate/store", "upstream", kgo, kvers, kadm, kmsg, kerr,
+		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/router", "replicate", "replicate/store", "upstream/auth", kgo, kvers, kadm, kmsg, kerr,
 		"github.com/hashicorp/memberlist", "golang.org/x/text", cli, yaml}},
 	program + "/manifest": {allow: []string{program + "/verb", program + "/settings", program + "/exit", "replicate", cli, yaml}, deny: []string{"net/http"}},
 	program + "/devkafka": {allow: []string{"github.com/twmb/franz-go/pkg/kfake", kgo, kvers, kmsg}},
 	program + "/verb":     {allow: []string{program + "/settings", "phrase", program + "/exit", "coordinator", "replicate", cli}, deny: []string{"net", "net/http"}},
-	program + "/identify": {allow: []string{"admin", "upstream", kmsg, kerr}},
+	program + "/identify": {allow: []string{"admin", "upstream", "upstream/auth", "wire", kmsg, kerr}},
 	program + "/status":   {allow: []string{"phrase", "coordinator", "coordinator/mirror", "replicate"}, deny: []string{"net", "net/http"}},
-	program + "/settings": {allow: []string{"phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "replicate", "upstream", "tracing", yaml}, deny: []string{"net/http"}},
+	program + "/settings": {allow: []string{"phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "replicate", "upstream/auth", "tracing", yaml}, deny: []string{"net/http"}},
 	program + "/exit":     {deny: []string{"os"}, lowLevel: true},
 	program + "/lab":      {allow: []string{program + "/devkafka", kgo, kvers, kmsg, kerr}}, // for tests only, so no rule allows importing it
 }

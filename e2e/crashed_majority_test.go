@@ -32,7 +32,7 @@ func TestAutoRecoverWaitsForCrashedMajority(t *testing.T) {
 	}
 	check(t, stale.Up())
 	check(t, lab.Eventually(150*time.Second, func() error { // logged once a minute
-		if n := strings.Count(strings.Join(stale.Lines(), "\n"), "waits for that until"); n < 2 {
+		if n := strings.Count(strings.Join(stale.Lines(), "\n"), "newer offsets; waiting until"); n < 2 {
 			return fmt.Errorf("the sidecar logged %d times that it is waiting for its peers, want 2", n)
 		}
 		return nil
@@ -43,7 +43,7 @@ func TestAutoRecoverWaitsForCrashedMajority(t *testing.T) {
 	check(t, c.WaitSettled(60*time.Second, 3))
 	checkOffsetEverywhere(t, c, "crashed", name, 2)
 	for _, line := range stale.Lines() {
-		if strings.Contains(line, "goes on alone") || strings.Contains(line, "begins anew") {
+		if strings.Contains(line, "recovering from the local replica") || strings.Contains(line, "recovering from the upstream offsets") {
 			t.Error(line)
 		}
 	}

@@ -48,7 +48,7 @@ func TestExplainNamesSlowAndKilledMembers(t *testing.T) {
 	check(t, err)
 	out, err := lab.Run(30*time.Second, nil, binary, "doctor", "--upstream", k.Addrs(), "--admin", s.AdminAddr(),
 		"--listen", s.Addr(), "--http", "off", "--gossip", "127.0.0.1:0", "--peer", "127.0.0.1:0", "--data-dir", s.Dir)
-	if err != nil || !strings.Contains(out, "as Kafka's, within") {
+	if err != nil || !strings.Contains(out, "of the upstream cluster's clock") {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
@@ -78,6 +78,6 @@ func TestExplainNamesConsumerThatStopsPolling(t *testing.T) {
 	hung, err := lab.StartCommand("hung", pythonCopier("librdkafka.py")(t, "hang", s.Addr(), name, name))
 	check(t, err)
 	t.Cleanup(hung.Kill)
-	waitExplained(t, s, name, time.Minute, "hangs at 127.0.0.1 (which had probably not polled for 15s, its max.poll.interval.ms) left",
+	waitExplained(t, s, name, time.Minute, "hangs at 127.0.0.1 (probably exceeded max.poll.interval.ms of 15s) left",
 		"hangs at 127.0.0.1 does not poll within its max.poll.interval.ms (now 15s)")
 }

@@ -59,7 +59,7 @@ func TestExportedOffsetsInteroperateWithKafkasTool(t *testing.T) {
 	plan := kafkaTool(t, "", groupsTool, "--bootstrap-server", k.Addrs(), "--group", groups[0],
 		"--reset-offsets", "--shift-by", "2", "--all-topics", "--export", "--dry-run")
 	check(t, os.WriteFile(file, []byte(plan), 0o600))
-	if out := runGroups("import", file, "--group", groups[0], "--bootstrap", s.Addr(), "--execute"); !strings.Contains(out, "2 positions changed and read back") {
+	if out := runGroups("import", file, "--group", groups[0], "--bootstrap", s.Addr(), "--execute"); !strings.Contains(out, "2 offsets changed and verified") {
 		t.Errorf("unexpected output of groups import:\n%s", out)
 	}
 	checkOffsets(local, groups[0], 5, 9)

@@ -114,7 +114,7 @@ func TestInvalidConsumerHeartbeatsGetKafkasErrorCodes(t *testing.T) {
 		})
 	}
 	java := startBackground(t, "java", javaDriver(t, "consume", s.Addr(), "^orders-(", g.group, kip848)) // the other clients parse the pattern themselves
-	_, err := java.WaitLine(0, waitTimeout, func(line string) bool { return strings.Contains(line, "no regular expression of RE2") })
+	_, err := java.WaitLine(0, waitTimeout, func(line string) bool { return strings.Contains(line, "not a valid RE2 regular expression") })
 	check(t, err)
 	g.checkNoRebalance(t, before, "consumer", g.a)
 }

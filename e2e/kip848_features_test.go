@@ -129,7 +129,7 @@ func TestToolsDescribeKIP848Group(t *testing.T) {
 		return slices.Concat([]string{"groups"}, args, []string{"--admin", s.AdminAddr()})
 	}
 	runCLI(t, ours("list"), "told-of Stable/consumer")
-	runCLI(t, ours("describe", g.group), "consumer uniform", "with 1 member of the classic protocol")
+	runCLI(t, ours("describe", g.group), "consumer uniform", "with 1 member using the classic protocol")
 	runCLI(t, ours("explain", g.group), "old at 127.0.0.1 (classic protocol)", "new at 127.0.0.1")
 	g.produceAndConsume(t, false)
 	undo := ours("undo", g.group, "--to", fmt.Sprint(first.UnixMilli()), "--bootstrap", s.Addr(), "--execute")

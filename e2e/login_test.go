@@ -132,7 +132,7 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 
 	bin, err := lab.Binary()
 	check(t, err)
-	for secret, want := range map[string]string{"app-secret": "answers, Kafka 4", "guessed": "SASL_AUTHENTICATION_FAILED"} {
+	for secret, want := range map[string]string{"app-secret": "(Kafka 4", "guessed": "SASL_AUTHENTICATION_FAILED"} {
 		text, err := os.ReadFile(config)
 		check(t, err)
 		replaceFile(t, config+"."+secret, []byte(strings.ReplaceAll(string(text), "app-secret", secret)))
@@ -176,7 +176,7 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 		if out := kafkaTool(t, "", "org.apache.kafka.tools.TopicCommand", "--bootstrap-server", upstream, "--command-config", file(name), "--list"); !strings.Contains(out, "secured") {
 			t.Errorf("%s: kafka-topics did not list the topic:\n%s", name, out)
 		}
-		if out, _ := lab.Run(time.Minute, nil, bin, "doctor", "--upstream", upstream, "--upstream-config", file(name)); !strings.Contains(out, "answers, Kafka 4") {
+		if out, _ := lab.Run(time.Minute, nil, bin, "doctor", "--upstream", upstream, "--upstream-config", file(name)); !strings.Contains(out, "(Kafka 4") {
 			t.Errorf("%s: doctor did not reach the broker:\n%s", name, out)
 		}
 	}

@@ -66,7 +66,7 @@ func TestAutoRecoverAfterMajorityLoss(t *testing.T) {
 	for _, s := range survivors {
 		log += strings.Join(s.Lines(), "\n")
 	}
-	for _, message := range []string{"a majority of the voters is lost", "which joins it empty"} {
+	for _, message := range []string{"recovering from the local replica", "rejoining with an empty log"} {
 		if strings.Count(log, message) != 1 {
 			t.Errorf("the survivors logged %d times, want once: %s", strings.Count(log, message), message)
 		}
@@ -155,7 +155,7 @@ func TestAutoRecoverWaitsInIsolatedMinority(t *testing.T) {
 	isolated := runningExcept(c, activeSidecar(t, c))[0]
 	since := time.Now()
 	check(t, network.Partition(isolated.Namespace))
-	_, err = isolated.WaitLine(0, 40*time.Second, func(line string) bool { return strings.Contains(line, "another is active") })
+	_, err = isolated.WaitLine(0, 40*time.Second, func(line string) bool { return strings.Contains(line, "another sidecar is active") })
 	check(t, err)
 	check(t, lab.Eventually(30*time.Second, func() error {
 		if time.Since(since) < 20*time.Second {
@@ -166,7 +166,7 @@ func TestAutoRecoverWaitsInIsolatedMinority(t *testing.T) {
 	check(t, network.Heal())
 	check(t, c.WaitSettled(60*time.Second, 3))
 	for _, line := range isolated.Lines() {
-		if strings.Contains(line, "goes on alone with what it has") || strings.Contains(line, "joins it empty") {
+		if strings.Contains(line, "recovering from the local replica") || strings.Contains(line, "rejoining with an empty log") {
 			t.Error(line)
 		}
 	}

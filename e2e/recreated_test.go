@@ -160,7 +160,7 @@ func TestRedpandaClusterIDChangesAreToldApart(t *testing.T) {
 	produce(t, k.Addrs(), name, 0, 100)
 	consumeRange(t, s.Addr(), name, 0, 100)
 	warned := func() bool {
-		return slices.ContainsFunc(s.Lines(), func(line string) bool { return strings.Contains(line, "another Kafka cluster") })
+		return slices.ContainsFunc(s.Lines(), func(line string) bool { return strings.Contains(line, "upstream cluster id changed") })
 	}
 
 	r.SetClusterID(lab.RedpandaID)

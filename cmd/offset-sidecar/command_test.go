@@ -41,7 +41,7 @@ func TestMissingChildExecutableFailsBeforeStartup(t *testing.T) {
 		"no such file":     {"./no/such/file", 127, "no such file"},
 		"not executable":   {lab.File(t, "script", "echo"), 126, "permission denied"},
 		"a directory":      {t.TempDir(), 126, "directory"},
-		"nothing after --": {"", exit.Usage, "no command follows"},
+		"nothing after --": {"", exit.Usage, "missing command after --"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			args := standaloneArgs(t, "--")
@@ -63,7 +63,7 @@ func TestChildStartFailureStopsSidecar(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, _, stderr := call(t, nil, standaloneArgs(t, "--", script)...)
-	if code != 127 || strings.Count(stderr, "cannot be started") != 1 {
+	if code != 127 || strings.Count(stderr, "cannot start command") != 1 {
 		t.Errorf("%d %s", code, stderr)
 	}
 }
@@ -81,7 +81,7 @@ func TestChildIgnoringSignalIsKilledAfterMaxDrain(t *testing.T) {
 	i := start(t, nil, standaloneArgs(t, "--max-drain", "50ms", "--", "sh", "-c", `trap '' TERM; echo runs; while :; do sleep 0.01; done`)...)
 	lab.Eventually(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
 	i.terminate()
-	if code, log := i.wait(t), i.stderr.String(); code != 128+int(syscall.SIGKILL) || strings.Count(log, "the command has not ended") != 1 {
+	if code, log := i.wait(t), i.stderr.String(); code != 128+int(syscall.SIGKILL) || strings.Count(log, "command did not exit") != 1 {
 		t.Errorf("exit code %d\n%s", code, log)
 	}
 }

@@ -205,7 +205,7 @@ func TestReadmeShowsTheCommonSettings(t *testing.T) {
 	if got, want := strings.Join(shown, "\n"), strings.Join(want, "\n"); got != want {
 		t.Errorf("README.md has\n%s\nwant\n%s", got, want)
 	}
-	if first, _, _ := strings.Cut(devBanner, "Kafka's own tools"); !strings.Contains(string(readme), strings.Split(strings.TrimSpace(first), "\n")[0]) {
+	if first, _, _ := strings.Cut(devBanner, "Kafka command-line tools"); !strings.Contains(string(readme), strings.Split(strings.TrimSpace(first), "\n")[0]) {
 		t.Error("README.md does not show the first line that dev prints")
 	}
 }

@@ -73,7 +73,7 @@ func TestDoctorUsesSettingsOfRunningSidecar(t *testing.T) {
 	if !strings.Contains(out, "belongs to cluster orders, not billing") || strings.Contains(out, "taken from") {
 		t.Errorf("%s%s", out, stderr)
 	}
-	if log := other.stderr.String(); strings.Contains(log, "stranger") {
+	if log := other.stderr.String(); strings.Contains(log, "gossip message rejected") {
 		t.Errorf("a peer logged doctor's probe as unauthenticated: %s", log)
 	}
 }

@@ -21,7 +21,7 @@ func TestTheSecondSidecarOnDefaultPortsRunsStandalone(t *testing.T) {
 	}
 	i := start(t, nil, "run", "--upstream", "127.0.0.1:1", "--data-dir", t.TempDir(), "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--admin", "127.0.0.1:0")
 	i.sidecar(t)
-	if log := i.stderr.String(); !strings.Contains(log, "this one runs alone") || !strings.Contains(log, `"gossip":"off"`) {
+	if log := i.stderr.String(); !strings.Contains(log, "running without peers") || !strings.Contains(log, `"gossip":"off"`) {
 		t.Errorf("%s", log)
 	}
 }

@@ -41,8 +41,8 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 	for _, s := range []*daemon.Sidecar{first, second} {
 		admin := []string{"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 		code, out, stderr := call(t, admin, "groups", "explain", "readers")
-		for _, want := range []string{"readers: The group is well: 1 member has had its partitions", "reader at 127.0.0.1 (leader) has numbers 0", "reader at 127.0.0.1: once", "generation 1, members: 1, after ", "reader at 127.0.0.1 joined",
-			"But another at 127.0.0.1 was refused once, last ", "\nRefused\n  ", "another at 127.0.0.1 wanted to join, once: its assignor is sticky, and that of the group's members is cooperative-sticky (INCONSISTENT_GROUP_PROTOCOL); give all"} {
+		for _, want := range []string{"readers: The group is well: 1 member has had its partitions", "reader at 127.0.0.1 (leader) has numbers 0", "reader at 127.0.0.1: once", "generation 1, members: 1, took ", "reader at 127.0.0.1 joined",
+			"But another at 127.0.0.1 was refused once, last ", "\nRejected requests\n  ", "another at 127.0.0.1 wanted to join, once: the client's assignor is sticky, but the group's members use cooperative-sticky (INCONSISTENT_GROUP_PROTOCOL); use the same"} {
 			if code != 0 || !strings.Contains(out, want) {
 				t.Errorf("no %q: %d %s%s", want, code, out, stderr)
 			}
@@ -68,7 +68,7 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 		if err := yaml.Unmarshal([]byte(out), &shown); code != 0 || err != nil || shown.Group != "readers" || strings.Contains(out, "{\"") {
 			t.Errorf("%d %v %s%s", code, err, out, stderr)
 		}
-		if code, _, stderr := call(t, admin, "groups", "history", "nobody"); code != exit.Failed || !strings.Contains(stderr, `no such group with commits here: "nobody"`) {
+		if code, _, stderr := call(t, admin, "groups", "history", "nobody"); code != exit.Failed || !strings.Contains(stderr, `no such group with commits in the sidecars: "nobody"`) {
 			t.Errorf("%d %s", code, stderr)
 		}
 		if code, _, stderr := call(t, admin, "groups", "explain", "nobody"); code != exit.Failed || !strings.Contains(stderr, `there is no such group: "nobody"`) {

@@ -36,9 +36,9 @@ func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
 		"adopt orders":                            "group orders has not been used through a sidecar yet. Ready to migrate? yes: consumers will resume from their committed offsets",
 		"adopt busy":                              "busy: not yet: the group has 1 member upstream",
 		"adopt --check ordesr":                    "ordesr: no: the upstream cluster has no such group; did you mean orders?",
-		"groups explain busy":                     `nobody has used the group "busy" through a sidecar yet; at your Kafka it is a classic group with 1 member, worker-7`,
-		"groups describe busy":                    check + "busy' says whether it may move",
-		"groups explain a;b":                      check + "'a;b'' what your Kafka has of it",
+		"groups explain busy":                     `group "busy" has not been used through a sidecar yet; in the upstream cluster it is a classic group with 1 member, worker-7`,
+		"groups describe busy":                    check + "busy' to see whether it can be migrated",
+		"groups explain a;b":                      check + "'a;b'' to look for it in the upstream cluster",
 		"groups seek invocies --topic t --to 1":   "New group: invocies does not exist at --bootstrap " + s.Addr() + "; did you mean invoices?",
 		"groups seek payments --topic t --to 1":   "New group: payments does not exist at --bootstrap " + s.Addr() + "\n",
 		"groups clone invocies x":                 "has no group invocies; did you mean invoices?",
@@ -48,10 +48,10 @@ func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
 		"groups seek invoices --topic t:9 --to 1": "partition t-9 does not exist at --bootstrap " + s.Addr() + ": the topic has 4 partitions\n",
 		"groups seek invoices --topic t,u --to 1": "--topic \"t,u\" must name a single topic",
 		"groups history invoices --topic t-1":     "for partition 1 of topic t, use --topic t:1\n",
-		"groups history invocies":                 `there is no such group with commits here: "invocies"; did you mean invoices? Of what`,
-		"groups history reader":                   `: the group "reader" has committed nothing here. Of what`,
-		"groups undo reader --to 0s":              `: the group "reader" has committed nothing here. Of what`,
-		"groups undo invocies --to 0s":            `there is no such group with commits here: "invocies"; did you mean invoices? Of what`,
+		"groups history invocies":                 `there is no such group with commits in the sidecars: "invocies"; did you mean invoices? No history`,
+		"groups history reader":                   `: group "reader" has no commits in the sidecars. No history`,
+		"groups undo reader --to 0s":              `: group "reader" has no commits in the sidecars. No history`,
+		"groups undo invocies --to 0s":            `there is no such group with commits in the sidecars: "invocies"; did you mean invoices? No history`,
 	} {
 		if _, out, stderr := call(t, env, strings.Fields(args)...); !strings.Contains(out+stderr, want) {
 			t.Errorf("%s: no %q in\n%s%s", args, want, out, stderr)
@@ -79,7 +79,7 @@ func TestExplainReportsUnreachableUpstream(t *testing.T) {
 		_, out, _ := call(t, []string{"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}, "groups", "explain", "invoices")
 		return out
 	}
-	const unreachable = "But your Kafka does not answer, so the group gets no records"
+	const unreachable = "The upstream cluster is not responding, so the group receives no records"
 	if out := explained(); strings.Contains(out, unreachable) || !strings.Contains(out, "invoices: ") {
 		t.Error(out)
 	}

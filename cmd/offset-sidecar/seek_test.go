@@ -58,7 +58,7 @@ func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 		}
 	}
 	for args, want := range map[string]string{
-		"undo g --to 30x":                  "is no time",
+		"undo g --to 30x":                  "invalid time",
 		"undo g --to 2000-01-01":           "group g has no offsets as of 2000",
 		"undo g":                           "and --to TIME",
 		"undo nobody --to 1m":              "no such group",

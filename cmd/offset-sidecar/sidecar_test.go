@@ -179,7 +179,7 @@ func TestDrainServesClientsUntilTheyDisconnect(t *testing.T) {
 	}
 	client.Close()
 	i.stop(t)
-	if strings.Contains(i.stderr.String(), "cut off") {
+	if strings.Contains(i.stderr.String(), "--max-drain expired") {
 		t.Errorf("clients were cut off\n%s", i.stderr.String())
 	}
 }
@@ -194,7 +194,7 @@ func TestStoppingSidecarCutsClientsOffAfterMaxDrain(t *testing.T) {
 	defer conn.Close()
 	lab.Eventually(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
 	i.stop(t)
-	if !strings.Contains(i.stderr.String(), "cut off") {
+	if !strings.Contains(i.stderr.String(), "--max-drain expired") {
 		t.Errorf("the log does not report the closed connections\n%s", i.stderr.String())
 	}
 }

@@ -49,8 +49,8 @@ func TestStartRulesApplyToGroupsWithoutOffsets(t *testing.T) {
 
 func TestInvalidStartRuleIsReported(t *testing.T) {
 	for rule, want := range map[string]string{
-		"g=earliest": "GROUP/TOPIC=POSITION", "g/t": "GROUP/TOPIC=POSITION", "g/t=soon": `"soon" is no time`, "g/t=-5": "an offset or a time",
-		"g/t=2999-01-01": "has yet to come", "*/*=latest,g/t=3": "leaves nothing to it",
+		"g=earliest": "GROUP/TOPIC=POSITION", "g/t": "GROUP/TOPIC=POSITION", "g/t=soon": `invalid time "soon"`, "g/t=-5": "an offset or a time",
+		"g/t=2999-01-01": "is in the future", "*/*=latest,g/t=3": "is never used",
 	} {
 		if code, _, stderr := call(t, nil, "config", "print", "--upstream", "k:9092", "--start", rule); code != 2 || !strings.Contains(stderr, "--start") || !strings.Contains(stderr, want) {
 			t.Errorf("%s: status %d, %s", rule, code, stderr)

@@ -225,7 +225,8 @@ func TestTraceRaisesTheRatioOfOneGroup(t *testing.T) {
 	all := cluster(t, kafka.Addrs())
 	lab.Produce(t, all[0].Addr(), "numbers", 0, 1)
 	code, stdout, stderr := call(t, nil, "trace", "--admin", all[1].Status().Admin, "orders", "60s")
-	if code != 0 || !strings.Contains(stdout, "every request of group orders is traced here, at the active sidecar "+status.ShortID(all[0].Status().NodeID)) {
+	if code != 0 || !strings.Contains(stdout, "every request of group orders until ") ||
+		!strings.Contains(stdout, "on this sidecar, the active sidecar "+status.ShortID(all[0].Status().NodeID)) {
 		t.Fatalf("%d %s%s", code, stdout, stderr)
 	}
 	// This works whichever sidecar the group's clients use.
@@ -264,7 +265,7 @@ func TestFailingCollectorIsLoggedOnce(t *testing.T) {
 			kafka := lab.Kafka(t, "", devkafka.DataLimit)
 			i, s := run(t, t.TempDir(), kafka.Addrs())
 			lab.Produce(t, s.Addr(), "t", 0, 1)
-			timesLogged := func() int { return strings.Count(i.stderr.String(), "traces cannot be sent") }
+			timesLogged := func() int { return strings.Count(i.stderr.String(), "trace export failed") }
 			for offset := int64(1); timesLogged() == 0 || offset < 20; offset++ {
 				lab.CommitAndFetch(t, s.Addr(), "g", "t", offset)
 			}

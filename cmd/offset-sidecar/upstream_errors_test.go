@@ -67,7 +67,7 @@ func TestMissingLoginIsNamedWithItsConsequence(t *testing.T) {
 	i.awaitLog(t, "has none: groups ignore their existing offsets")
 	status := awaitOutput(t, "groups ignore their existing offsets", "status", "--admin", s.Status().Admin)
 	explain := awaitOutput(t, "the group ignores its existing offsets", "groups", "explain", "g", "--admin", s.Status().Admin)
-	assertLacks(t, i.stderr.String()+status+explain, "no right", "without the right", "does not answer", "up to date")
+	assertLacks(t, i.stderr.String()+status+explain, "broker is unreachable", "does not speak the Kafka protocol", "is not responding", "no right", "without the right", "does not answer", "up to date")
 	client.Close()
 }
 
@@ -85,7 +85,7 @@ func TestRejectedPasswordIsNamed(t *testing.T) {
 	text := awaitOutput(t, "rejected the sidecar's login", "status", "--admin", s.Status().Admin)
 	text += awaitOutput(t, "rejected the user name or password",
 		"adopt", "--check", "g", "--upstream", addr, "--upstream-config", login, "--config", lab.File(t, "c.yaml", "listen: 127.0.0.1:0"))
-	assertLacks(t, text+i.stderr.String(), "no Kafka", "does not answer", "guessed")
+	assertLacks(t, text+i.stderr.String(), "broker is unreachable", "does not speak the Kafka protocol", "not a Kafka broker", "no Kafka", "does not answer", "guessed")
 	assertLacks(t, text, "cannot reach a Kafka broker")
 }
 
@@ -98,7 +98,7 @@ func TestUpstreamTimeoutIsReportedAsTimeout(t *testing.T) {
 	i, s := run(t, t.TempDir(), []string{silent.Addr().String()}, "--max-drain", "100ms")
 	i.awaitLog(t, "upstream request timed out")
 	status := awaitOutput(t, "timed out", "status", "--admin", s.Status().Admin)
-	assertLacks(t, status+i.stderr.String(), "no Kafka", "like a Kafka")
+	assertLacks(t, status+i.stderr.String(), "no Kafka", "does not speak the Kafka protocol", "not a Kafka broker")
 }
 
 // truncator drops the last byte of the responses to the requests that its rule selects.

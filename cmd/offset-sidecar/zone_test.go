@@ -21,7 +21,7 @@ func TestAnUnknownTZIsAnErrorWhereTimesMatter(t *testing.T) {
 	i := start(t, env, ephemeral("dev")...)
 	i.sidecar(t)
 	i.stop(t)
-	if log := i.stderr.String(); strings.Count(log, "times are shown in UTC") != 1 {
+	if log := i.stderr.String(); strings.Count(log, "invalid time zone, using UTC") != 1 {
 		t.Errorf("want one time zone warning in the log:\n%s", log)
 	}
 }

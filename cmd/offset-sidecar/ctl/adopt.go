@@ -190,7 +190,7 @@ func (s *AdoptionStatus) checkGroupACLs(ctx context.Context, upstreamClient *kaf
 	described, err := upstreamClient.DescribeGroups(ctx, s.Group)
 	if errors.Is(err, kerr.GroupAuthorizationFailed) {
 		s.describeDenied = true
-		s.MissingACLs = append(s.MissingACLs, "Describe on the group")
+		s.MissingACLs = append(s.MissingACLs, "to describe the group")
 		return nil, nil
 	} else if err != nil {
 		return nil, upstreamClient.wrapErr("describing group "+s.Group, err)
@@ -201,7 +201,7 @@ func (s *AdoptionStatus) checkGroupACLs(ctx context.Context, upstreamClient *kaf
 		s.Protocol = "consumer"
 	}
 	if lacksRead(group.AuthorizedOperations) {
-		s.MissingACLs = append(s.MissingACLs, "Read on the group")
+		s.MissingACLs = append(s.MissingACLs, "to read the group")
 	}
 	return group.JoinTopics(), nil
 }
@@ -214,7 +214,7 @@ func (s *AdoptionStatus) checkTopicACLs(ctx context.Context, upstreamClient *kaf
 	}
 	for _, topic := range found.Sorted() {
 		if errors.Is(topic.Err, kerr.TopicAuthorizationFailed) || lacksRead(topic.AuthorizedOperations) {
-			s.MissingACLs = append(s.MissingACLs, "Read on topic "+topic.Topic)
+			s.MissingACLs = append(s.MissingACLs, "to read the topic "+topic.Topic)
 		}
 	}
 	return nil

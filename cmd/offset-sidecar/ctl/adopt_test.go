@@ -37,8 +37,8 @@ func TestAdoptionVerdict(t *testing.T) {
 		{AdoptionStatus{ProtocolDisabled: true, Protocol: "consumer"}, mirror.MirrorOffsets, true, "need group.protocol=classic"},
 		{AdoptionStatus{Protocol: "share"}, mirror.MirrorOffsets, false, "only the upstream cluster can coordinate a share group"},
 		{AdoptionStatus{Owner: "upstream", Transactional: true, Members: []member{{ClientID: "a"}}}, mirror.MirrorOffsets, true, "its next transaction migrates it back"},
-		{AdoptionStatus{MissingACLs: []string{"Describe on the group"}, describeDenied: true}, mirror.MirrorOffsets, false, "need the Describe ACL"},
-		{AdoptionStatus{MissingACLs: []string{"Read on the group"}, Positions: []PositionStatus{{Upstream: &five}}}, mirror.MirrorOffsets, true, "will not be mirrored"},
+		{AdoptionStatus{MissingACLs: []string{"to describe the group"}, describeDenied: true}, mirror.MirrorOffsets, false, "need the Describe ACL"},
+		{AdoptionStatus{MissingACLs: []string{"to read the group"}, Positions: []PositionStatus{{Upstream: &five}}}, mirror.MirrorOffsets, true, "will not be mirrored"},
 	} {
 		c.status.Group = cmp.Or(c.status.Group, "g")
 		if c.status.setVerdict(c.mode); c.status.OK != c.ok || !strings.Contains(c.status.Verdict, c.want) {

@@ -15,7 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
-	"github.com/offset-sidecar/offset-sidecar/upstream"
+	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -46,7 +46,7 @@ type kafkaClient struct {
 }
 
 // connect returns a client after checking that a broker responds at addrs. A nil security means no TLS and no SASL.
-func connect(ctx context.Context, flag, addrs string, security *upstream.Security) (*kafkaClient, error) {
+func connect(ctx context.Context, flag, addrs string, security *auth.Config) (*kafkaClient, error) {
 	var seeds []string
 	if err := settings.ParseHostPorts(&seeds, addrs); err != nil {
 		return nil, exit.UsageError(fmt.Errorf("%s: %w", flag, err))

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strings"
 	"syscall"
 	"time"
 
@@ -90,14 +89,12 @@ func (s *Sidecar) arbitrate(ctx context.Context, proposal, missing string) (winn
 // wrapOpenError adds the responsible flag to an error from replicate.Open. Errors about --gossip and --peer already
 // name theirs.
 func (s *Sidecar) wrapOpenError(err error) error {
-	p := &s.config.Peers
-	for _, bound := range []struct{ flag, addr string }{{"--gossip", p.Gossip}, {"--peer", p.Peer}} {
-		if strings.HasPrefix(err.Error(), bound.flag) {
-			if named := settings.BindError(bound.flag, bound.addr, err); errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, syscall.EADDRNOTAVAIL) {
-				return named
-			}
-			return err
+	var port *replicate.PortError
+	if errors.As(err, &port) {
+		if errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, syscall.EADDRNOTAVAIL) {
+			return settings.BindError(port.Flag, port.Addr, err)
 		}
+		return err
 	}
 	return fmt.Errorf("--data-dir: %w%s", err, ownershipHint(s.config, err))
 }

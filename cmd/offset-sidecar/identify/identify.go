@@ -14,6 +14,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
+	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
+	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -35,7 +37,7 @@ type Identity struct {
 }
 
 // At identifies the server at addr. It tries the Kafka protocol first, then TLS and HTTP.
-func At(ctx context.Context, addr string, security *upstream.Security) Identity {
+func At(ctx context.Context, addr string, security *auth.Config) Identity {
 	host, _, _ := net.SplitHostPort(addr)
 	conn, err := Dial(ctx, addr, security)
 	if err != nil {
@@ -115,7 +117,7 @@ func loginFailure(err error) Identity {
 }
 
 // Dial connects to addr within Timeout.
-func Dial(ctx context.Context, addr string, security *upstream.Security) (net.Conn, error) {
+func Dial(ctx context.Context, addr string, security *auth.Config) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	return security.Dialer(new(net.Dialer).DialContext)(ctx, "tcp", addr)
@@ -157,7 +159,7 @@ func Unreachable(host string, err error) Identity {
 			Problem: "connection timed out",
 			Fix:     "check for a hung server, or a firewall, security group or NetworkPolicy that drops packets",
 		}
-	case errors.Is(err, upstream.ErrNoTLS):
+	case errors.Is(err, auth.ErrNoTLS):
 		return Identity{Problem: err.Error(), Fix: "correct security.protocol, or use the broker's TLS port"}
 	case errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET):
 		return Identity{
@@ -176,8 +178,8 @@ var (
 // roundTrip sends req to a server that may not speak the Kafka protocol.
 func roundTrip(conn net.Conn, req kmsg.Request) (kmsg.Response, error) {
 	_ = conn.SetDeadline(time.Now().Add(Timeout))
-	resp, err := upstream.RoundTrip(conn, "offset-sidecar-doctor", req, maxResponseSize)
-	timeout, other := net.Error(nil), (*upstream.InvalidFrameError)(nil)
+	resp, err := wire.RoundTrip(conn, "offset-sidecar-doctor", req, maxResponseSize)
+	timeout, other := net.Error(nil), (*wire.InvalidFrameError)(nil)
 	switch {
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return nil, errNoResponse
@@ -191,7 +193,7 @@ func roundTrip(conn net.Conn, req kmsg.Request) (kmsg.Response, error) {
 
 // saslMechanisms returns the mechanisms of a broker that requires a login, or nil. Such a broker closes the connection
 // on an unauthenticated request, and lists its mechanisms in response to a handshake for an unknown one.
-func saslMechanisms(ctx context.Context, addr string, conn net.Conn, security *upstream.Security) []string {
+func saslMechanisms(ctx context.Context, addr string, conn net.Conn, security *auth.Config) []string {
 	plain := kmsg.NewPtrMetadataRequest()
 	plain.Version, plain.Topics = 1, []kmsg.MetadataRequestTopic{}
 	if _, err := roundTrip(conn, plain); err == nil {

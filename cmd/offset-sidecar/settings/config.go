@@ -18,7 +18,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
-	"github.com/offset-sidecar/offset-sidecar/upstream"
+	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"gopkg.in/yaml.v3"
 )
 
@@ -36,8 +36,8 @@ type Config struct {
 		Level  string // debug, info, warn or error
 	}
 	Upstream struct {
-		Seeds    []string           // host:port
-		Security *upstream.Security // nil means no TLS and no SASL
+		Seeds    []string     // host:port
+		Security *auth.Config // nil means no TLS and no SASL
 	}
 	Proxy struct {
 		Listen           string

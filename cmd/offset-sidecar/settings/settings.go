@@ -14,7 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
-	"github.com/offset-sidecar/offset-sidecar/upstream"
+	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 )
 
 // Setting is one configurable value. It is set with the flag --name, the variable OFFSET_SIDECAR_NAME or the file key
@@ -94,7 +94,7 @@ var All = []Setting{
 		set: func(c *Config, v string) (err error) {
 			c.Upstream.Security = nil
 			if v != "" {
-				c.Upstream.Security, err = upstream.ReadSecurity(v)
+				c.Upstream.Security, err = auth.Load(v)
 			}
 			return err
 		}},
