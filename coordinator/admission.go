@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -28,7 +29,7 @@ func (c *Coordinator) serveOffLoop(r *Request, behind []*Request) bool {
 	case api.List:
 		return c.serveListGroups(r, behind)
 	case api.Config:
-		if req, _ := r.Body.(*kmsg.DescribeConfigsRequest); req == nil || !IsReport(req) {
+		if req, _ := r.Body.(*kmsg.DescribeConfigsRequest); req == nil || !report.IsRequest(req) {
 			return false
 		}
 		c.serveReport(r, behind)

@@ -12,8 +12,10 @@ import (
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -88,16 +90,15 @@ type Coordinator struct {
 	mirrorView mirrorStatus
 	producerHooks
 
-	upstream Upstream       // nil if no group can be owned by the upstream cluster
-	refusals refusalHistory // recently refused clients
+	upstream   Upstream              // nil if no group can be owned by the upstream cluster
+	refusals   report.RefusalHistory // recently refused clients
+	lagResults lag.Results           // published by the lag poller
 
-	inputs        chan *Request
-	barrierDone   chan barrierResult
-	tasks         chan func()
-	stopped       chan struct{} // closed when Run has returned
-	status        atomic.Pointer[publishedStatus]
-	progress      atomic.Pointer[progressByGroup] // from the last lag scan; nil before the first
-	missingTopics atomic.Pointer[missingTopics]   // likewise
+	inputs      chan *Request
+	barrierDone chan barrierResult
+	tasks       chan func()
+	stopped     chan struct{} // closed when Run has returned
+	status      atomic.Pointer[publishedStatus]
 
 	// The remaining fields belong to the event loop.
 	state            *group.State
@@ -108,8 +109,7 @@ type Coordinator struct {
 	postponed        *line.Queue                // sessions waiting for the backlog to shrink
 	runningPostponed bool                       // runPostponed is on the stack
 	warnings         tracing.Warnings           // rate-limits warnings about rejected requests
-	rebalances       rebalanceHistory           // recent rebalances, by group
-	recentRebalances []group.Rebalance          // recent rebalances of all groups, newest last
+	rebalances       report.RebalanceHistory    // recent rebalances
 	joinSpans        map[string][]*tracing.Span // spans of the requests in each group's current rebalance
 	unreachableUntil time.Time                  // set when a topic lookup fails
 	slowUntil        time.Time                  // set when a refresh of known topics is slow
@@ -152,7 +152,6 @@ func New(config Config, log interface {
 		tasks:       make(chan func()),
 		stopped:     make(chan struct{}),
 		calls:       map[uint64]*Request{},
-		rebalances:  rebalanceHistory{},
 	}
 	c.lines = line.New(c.post)
 	c.postponed = c.lines.NewQueue(config.CommitTimeout, slowLogWarning)

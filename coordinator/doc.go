@@ -24,8 +24,8 @@
 // # Admission
 //
 // The table in package api says how each request type is served, and admission.go decides whether a request runs now.
-// It may wait for topic metadata (topiclookup.go), for the log (backlog.go) or for the upstream cluster. The later requests
-// of its session wait behind it (package line).
+// It may wait for topic metadata (topiclookup.go), for the log (backlog.go) or for the upstream cluster. The later
+// requests of its session wait behind it (package line).
 //
 // While the disk is full, requests that may write get a retriable error, timers are frozen, and other requests are
 // served. While too many records are unreplicated, writes wait for up to the commit timeout. New groups and offsets are
@@ -39,10 +39,9 @@
 //
 // # Reports and lag
 //
-// A [Report] describes a group and suggests fixes (report.go, explain.go). It covers groups owned upstream, open
-// transactions, missing topics, poll timeouts, out-of-range offsets, refused clients and recent rebalances. This
-// diagnostic state is not replicated and is lost on restart. A background poller computes each group's lag and progress
-// (lag.go, progress.go, groupmetrics.go).
+// Package report describes groups and suggests fixes. The event loop records rebalances and refused clients for it, and
+// answers report requests (reportloop.go). Package lag computes each group's lag and status in the background
+// (lagloop.go). Neither imports this package, and their state is not replicated.
 //
 // Connections and framing belong to package proxy, leader election to replicate, and serving the log as
 // __consumer_offsets to coordinator/topic.

@@ -4,16 +4,17 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -73,10 +74,9 @@ type lagHarness struct {
 	there   *steadyUpstream
 	session *session
 	log     bytes.Buffer
-	crowd   overflow // as of the last scan
 }
 
-func withLag(t *testing.T, config LagConfig, test func(m *lagHarness)) {
+func withLag(t *testing.T, config lag.Config, test func(m *lagHarness)) {
 	t.Helper()
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		t := h.t
@@ -119,7 +119,7 @@ func (m *lagHarness) first(wait time.Duration) tracing.GroupPartition {
 
 // Records written before the activation have an age too, backfilled from the upstream.
 func TestLagInRecordsAndSeconds(t *testing.T) {
-	withLag(t, LagConfig{MaxPartitions: 100}, func(m *lagHarness) {
+	withLag(t, lag.Config{MaxPartitions: 100}, func(m *lagHarness) {
 		m.commits(3600 - 300)
 		if p := m.first(2 * time.Second); p.Offset != 3300 || p.Lag < 300 || p.Lag > 302 || math.Abs(p.Seconds-float64(p.Lag)) > 2 {
 			t.Errorf("at first: %+v", p)
@@ -135,7 +135,7 @@ func TestLagInRecordsAndSeconds(t *testing.T) {
 }
 
 func TestLagUsesLastKnownLogOffsets(t *testing.T) {
-	withLag(t, LagConfig{MaxPartitions: 100}, func(m *lagHarness) {
+	withLag(t, lag.Config{MaxPartitions: 100}, func(m *lagHarness) {
 		m.there.down.Store(true)
 		m.commits(3500)
 		if p := m.first(2 * time.Second); p.Offset != 3500 || p.Lag != -1 {
@@ -160,7 +160,7 @@ func TestLagUsesLastKnownLogOffsets(t *testing.T) {
 }
 
 func TestTooManyPartitionsExportsOnlySums(t *testing.T) {
-	withLag(t, LagConfig{MaxPartitions: 5}, func(m *lagHarness) {
+	withLag(t, lag.Config{MaxPartitions: 5}, func(m *lagHarness) {
 		m.commits(3500)
 		time.Sleep(time.Minute)
 		synctest.Wait()
@@ -175,7 +175,7 @@ func TestTooManyPartitionsExportsOnlySums(t *testing.T) {
 }
 
 func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
-	withLag(t, LagConfig{MaxPartitions: 100}, func(m *lagHarness) {
+	withLag(t, lag.Config{MaxPartitions: 100}, func(m *lagHarness) {
 		m.commits(3500)
 		m.first(2 * time.Second)
 		m.hand.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
@@ -189,62 +189,17 @@ func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
 	})
 }
 
-func TestSingleUseGroupsAreOmitted(t *testing.T) {
-	const once = "chat-3f2b8f6e-1c1d-4b52-9a50-6c1d3a7f9e21"
-	offsets := []group.OverviewOffset{{Committed: noon.UnixMilli()}}
-	for _, test := range []struct {
-		overview group.Overview
-		minutes  int
-		want     bool
-	}{
-		{group.Overview{ID: once, Offsets: offsets}, 9, false},
-		{group.Overview{ID: once, Offsets: offsets}, 10, true},
-		{group.Overview{ID: once, Offsets: offsets, Members: make([]group.OverviewMember, 1)}, 10, false},
-		{group.Overview{ID: "orders", Offsets: offsets}, 10, false},
-		{group.Overview{ID: once}, 0, true},
-	} {
-		if got := isAbandoned(&test.overview, after(60*test.minutes)); got != test.want {
-			t.Errorf("%+v after %d minutes: %v", test.overview, test.minutes, got)
-		}
-	}
-}
-
-// A group that is deleted and recreated during a scan may be seen twice, but /metrics must not repeat a series.
-func TestGroupIsExportedOnce(t *testing.T) {
-	withLag(t, LagConfig{MaxPartitions: 100}, func(m *lagHarness) {
-		r := NewLag(m.Coordinator, LagConfig{MaxPartitions: 100}, m.there).newScan(time.Now())
-		for _, id := range []string{"b", "a", "b"} {
-			r.add(&group.Overview{ID: id})
-		}
-		if shown := r.finish(time.Now()).Groups; len(shown) != 2 {
-			t.Errorf("%+v", shown)
-		}
-	})
-}
-
-func TestTooManyGroupsAreOnlyCounted(t *testing.T) {
-	withLag(t, LagConfig{MaxPartitions: 100}, func(m *lagHarness) {
-		for _, test := range []struct {
-			groups int
-			many   bool
-		}{{maxMetricGroups, false}, {maxMetricGroups + 1, true}, {maxMetricGroups, true}, {maxMetricGroups * 9 / 10, false}, {3 * maxMetricGroups, true}} {
-			lag := NewLag(m.Coordinator, LagConfig{MaxPartitions: 100}, m.there)
-			lag.overflow = m.crowd
-			r := lag.newScan(time.Now())
-			for i := range test.groups {
-				r.add(&group.Overview{ID: fmt.Sprintf("%07d", i)})
+func TestDeletedTopicIsReportedUntilRecreated(t *testing.T) {
+	withLag(t, lag.Config{MaxPartitions: 100}, func(m *lagHarness) {
+		m.commits(3500)
+		topics, wg := m.topics.(*onlyOrders), &mirrored{Coordinator: m.Coordinator, t: m.t, client: 8}
+		for _, gone := range []bool{false, true, false} {
+			topics.gone.Store(gone)
+			time.Sleep(time.Minute)
+			r := &report.Report{}
+			if wg.report("g", r); slices.Contains(r.MissingTopics, "orders") != gone {
+				m.t.Errorf("deleted: %v, but missing are %q", gone, r.MissingTopics)
 			}
-			shown := r.finish(time.Now())
-			m.crowd = lag.overflow
-			if hidden := m.metrics.Value(tracing.GroupsHidden); shown.Many != test.many || (hidden == int64(test.groups)) != test.many {
-				t.Errorf("of %d groups %d are hidden", test.groups, hidden)
-			}
-			if n := len(shown.Groups); n != min(test.groups, maxReports) || shown.Groups[n-1].Name != fmt.Sprintf("%07d", n-1) {
-				t.Errorf("of %d groups reports have the lag of %d", test.groups, n)
-			}
-		}
-		if n := strings.Count(m.log.String(), "too many groups"); n != 2 {
-			t.Errorf("%d lines in the log", n)
 		}
 	})
 }

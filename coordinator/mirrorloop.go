@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -66,7 +67,7 @@ func (c *mirrorLoop) Ask(ctx context.Context, term uint64, clientID string, req 
 }
 
 func (c *mirrorLoop) Commits(id string) ([]group.Commit, error) {
-	past, err := c.commitHistory(id)
+	past, err := lag.ReadCommitHistory(c.log, id)
 	return past.Commits, err
 }
 

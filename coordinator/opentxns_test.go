@@ -9,23 +9,24 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // reported returns the report on group g.
-func (w *mirrored) reported() *Report {
+func (w *mirrored) reported() *report.Report {
 	w.t.Helper()
-	r := &Report{}
+	r := &report.Report{}
 	w.report("g", r)
 	r.Explain()
 	return r
 }
 
 // reportedAll returns the report on all groups.
-func (w *mirrored) reportedAll() *Reports {
+func (w *mirrored) reportedAll() *report.List {
 	w.t.Helper()
-	r := &Reports{}
+	r := &report.List{}
 	w.report("", r)
 	return r
 }
@@ -34,7 +35,7 @@ func (w *mirrored) report(id string, r any) {
 	w.t.Helper()
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Version = 4
-	req.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: 32, ResourceName: id, ConfigNames: []string{ReportConfig}}}
+	req.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: 32, ResourceName: id, ConfigNames: []string{report.ConfigName}}}
 	w.client++
 	a := newSession(w.Coordinator, w.client).submit(req)
 	for range 60 { // tenths of a second
@@ -93,7 +94,7 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 		w.there.set(func() { epoch = w.there.txns.begin(1) })
 		w.is(w.ask(transactional(1, epoch, 3), time.Second), "NONE")
 		w.there.set(func() { w.there.txns.end(1, epoch, true) })
-		if r := w.reported(); r.Unsettled != nil || len(r.Open) != 0 || !strings.Contains(r.Summary, "commits in transactions") || r.Reason != ReasonTransactions {
+		if r := w.reported(); r.Unsettled != nil || len(r.Open) != 0 || !strings.Contains(r.Summary, "commits in transactions") || r.Reason != report.ReasonTransactions {
 			t.Errorf("%+v", r)
 		}
 		w.is(w.ask(transactional(1, epoch, 4), time.Second), "NONE")
@@ -148,7 +149,7 @@ func TestOpenTransactionOfLocalGroupIsExplained(t *testing.T) {
 	})
 }
 
-// Reports are answered in time, whatever the upstream does.
+// report.List are answered in time, whatever the upstream does.
 func TestReportDoesNotWaitForUpstream(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		epoch := int16(0)
@@ -187,12 +188,12 @@ func TestReportExplainsUpstreamOwnership(t *testing.T) {
 			short string
 			long  string
 		}{
-			{group.Upstream, group.Transacts, ReasonTransactions, "commits in transactions (exactly once)"},
-			{group.Returning, group.Transacts, ReasonTransactions, "returning. It moves to your Kafka, since it commits in transactions"},
-			{group.Adopting, group.Transacts, ReasonTransactions, "the next one moves it back"},
-			{group.Upstream, group.IsShare, ReasonShare, "a share group"},
-			{group.Upstream, group.IsStreams, ReasonStreams, "a streams group"},
-			{group.Upstream, group.Asked, ReasonHandover, "'offset-sidecar adopt g --execute' takes it over"},
+			{group.Upstream, group.Transacts, report.ReasonTransactions, "commits in transactions (exactly once)"},
+			{group.Returning, group.Transacts, report.ReasonTransactions, "returning. It moves to your Kafka, since it commits in transactions"},
+			{group.Adopting, group.Transacts, report.ReasonTransactions, "the next one moves it back"},
+			{group.Upstream, group.IsShare, report.ReasonShare, "a share group"},
+			{group.Upstream, group.IsStreams, report.ReasonStreams, "a streams group"},
+			{group.Upstream, group.Asked, report.ReasonHandover, "'offset-sidecar adopt g --execute' takes it over"},
 		} {
 			w.onLoop(func() { w.applyEffects(time.Now(), 0, w.state.MoveFor(time.Now(), "g", c.to, c.as)) })
 			if short, long := why("g"); short != c.short || !strings.Contains(long, c.long) {
@@ -203,12 +204,4 @@ func TestReportExplainsUpstreamOwnership(t *testing.T) {
 			t.Error(long)
 		}
 	})
-}
-
-// The transactional ID comes from a client and may contain anything.
-func TestAbortCommandIsShellQuoted(t *testing.T) {
-	hangs := &Transaction{ID: "it's; reboot"}
-	if said := hangs.abortHint(time.Hour, 7); !strings.HasSuffix(said, `--transactionalId 'it'\''s; reboot'`) {
-		t.Error(said)
-	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -19,6 +20,12 @@ import (
 // A --start rule supplies an offset where an OffsetFetch response has none. Rules are applied to the finished response,
 // so local and upstream offsets take precedence. If the group has local members, the position is also committed;
 // otherwise "latest" would move with every rebalance. A fetch alone never creates a group.
+
+// Special ListOffsets timestamps for the end and the start of a log.
+const (
+	Latest   = -1
+	Earliest = -2
+)
 
 // StartRule sets the initial position of groups in topics. Group and Topic are patterns.
 type StartRule struct {
@@ -33,7 +40,7 @@ type StartRule struct {
 type startPartition struct {
 	rule  *StartRule
 	group string
-	topicPartition
+	lag.TopicPartition
 	offset *int64 // points into the response
 }
 
@@ -105,7 +112,7 @@ func (c *Coordinator) matchStartRules(req *kmsg.OffsetFetchRequest, resp *kmsg.O
 			return
 		}
 		if i := slices.IndexFunc(c.config.Starts, func(r StartRule) bool { return mirror.Matches(r.Group, id) && mirror.Matches(r.Topic, topic) }); i >= 0 {
-			starts = append(starts, startPartition{&c.config.Starts[i], id, topicPartition{topic, partition}, offset})
+			starts = append(starts, startPartition{&c.config.Starts[i], id, lag.TopicPartition{Topic: topic, Partition: partition}, offset})
 		}
 	}
 	for _, t := range resp.Topics {
@@ -167,13 +174,13 @@ func (c *Coordinator) resolveStarts(ctx context.Context, starts []startPartition
 
 // listStarts fills in the upstream's offsets for a timestamp. Records of open transactions count as not yet written.
 func (c *Coordinator) listStarts(ctx context.Context, timestamp int64, starts []startPartition) error {
-	when := map[topicPartition]int64{}
+	when := map[lag.TopicPartition]int64{}
 	for _, s := range starts {
-		when[s.topicPartition] = timestamp
+		when[s.TopicPartition] = timestamp
 	}
-	found, err := listOffsets(ctx, c.upstream, when, readCommitted)
+	found, err := lag.ListOffsets(ctx, c.upstream, when, lag.ReadCommitted)
 	for _, s := range starts {
-		offset, answered := found[s.topicPartition]
+		offset, answered := found[s.TopicPartition]
 		if !answered {
 			return fmt.Errorf("asking your Kafka for %s: %w", phrase.Partition(s.Topic, s.Partition), cmp.Or(err, errors.New("no answer")))
 		}

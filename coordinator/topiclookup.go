@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"time"
@@ -99,5 +100,17 @@ func (c *Coordinator) handleRefreshed(queue []*Request, err error, slowUntil *ti
 	if c.admit(first, behind, true) { // the group's owner or the upstream cluster may have changed
 		c.step(first, err != nil)
 		c.resume(behind)
+	}
+}
+
+// refreshTopics fetches the topics' metadata from the upstream and waits for the result.
+func refreshTopics(ctx context.Context, topics Topics, names []string, ids [][16]byte) error {
+	refreshed := make(chan error, 1)
+	topics.Refresh(names, ids, func(err error) { refreshed <- err })
+	select {
+	case err := <-refreshed:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }

@@ -1,11 +1,14 @@
 package coordinator
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // A group owned by the upstream cluster gets a status like any other, based on the upstream's data.
@@ -15,25 +18,13 @@ func TestUpstreamOwnedGroupGetsStatus(t *testing.T) {
 		w.onLoop(func() {
 			w.applyEffects(time.Now(), 0, w.state.MoveFor(time.Now(), "g", group.Upstream, group.Transacts))
 		})
-		lag := NewLag(w.Coordinator, LagConfig{Every: 10 * time.Second, MaxPartitions: 100}, w.there)
-		lag.logs = map[string][]partitionLog{"orders": make([]partitionLog, 1)}
-		log, status := &lag.logs["orders"][0], ""
-		for range 13 {
+		ctx, stop := context.WithCancel(w.t.Context())
+		defer stop()
+		upstream := growingLogs{w.there, &steadyUpstream{since: time.Now().Add(-time.Hour)}}
+		go NewLag(w.Coordinator, lag.Config{Every: 10 * time.Second, MaxPartitions: 100}, upstream).Run(ctx)
+		status := ""
+		for range 14 {
 			time.Sleep(10 * time.Second)
-			log.end += 100
-			log.polls++
-			log.ends.add(time.Now(), log.end)
-			abroad := lag.pollUpstreamGroups(w.t.Context())
-			r := lag.newScan(time.Now())
-			if !r.scanGroups(w.t.Context()) {
-				t.Fatal("it is not active")
-			}
-			for i := range abroad {
-				r.addMetrics(&abroad[i])
-			}
-			w.metrics.PublishGroups(r.finish(time.Now()))
-			lag.progress, lag.upstreamGroups = r.progress, r.upstreamGroups
-			w.progress.Store(&r.progress)
 			if listed := w.reportedAll().Groups; len(listed) == 1 {
 				status += listed[0].Status + " "
 			}
@@ -45,8 +36,22 @@ func TestUpstreamOwnedGroupGetsStatus(t *testing.T) {
 			t.Errorf("%s: %s %s", r.Summary, r.Status, r.StatusWhy)
 		}
 		w.there.set(func() { w.there.down = true })
-		if abroad := lag.pollUpstreamGroups(w.t.Context()); len(abroad) != 0 {
-			t.Errorf("nobody answers, but %+v", abroad)
+		time.Sleep(20 * time.Second)
+		if groups := w.metrics.Groups().Groups; len(groups) != 0 {
+			t.Errorf("the upstream is down, but the metrics have %+v", groups)
 		}
 	})
+}
+
+// growingLogs is an upstream that takes its log offsets from a steadyUpstream.
+type growingLogs struct {
+	Upstream
+	logs *steadyUpstream
+}
+
+func (u growingLogs) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if req.Key() == int16(kmsg.ListOffsets) {
+		return u.logs.Request(ctx, req)
+	}
+	return u.Upstream.Request(ctx, req)
 }

@@ -1,0 +1,72 @@
+package lag
+
+import (
+	"testing"
+	"time"
+)
+
+var noon = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+
+// after returns the time that many seconds after noon.
+func after(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
+
+func TestRecordAgeIsInterpolated(t *testing.T) {
+	var h endHistory
+	for _, m := range []struct {
+		second int
+		end    int64
+	}{{0, 100}, {10, 200}, {20, 200}, {30, 200}, {40, 300}} {
+		h.add(after(m.second), m.end)
+	}
+	for _, want := range []struct {
+		offset int64
+		behind time.Duration
+	}{
+		{50, 60 * time.Second},  // written before noon: at least a minute old
+		{100, 60 * time.Second}, // the first record after noon
+		{150, 55 * time.Second},
+		{200, 30 * time.Second}, // nothing was written from 12:00:10 to 12:00:30
+		{250, 25 * time.Second},
+		{300, 0}, // not written yet
+		{999, 0},
+	} {
+		if got := h.age(want.offset, after(60)); got != want.behind {
+			t.Errorf("record %d: %v ago, not %v", want.offset, got, want.behind)
+		}
+	}
+	if got := endHistory(nil).age(5, noon); got != 0 {
+		t.Errorf("without a history: %v", got)
+	}
+}
+
+func TestHistoryIsBoundedAndGoesFarBack(t *testing.T) {
+	var h endHistory
+	const day = 24 * 360 // samples, 10s apart
+	for i := range day {
+		h.add(after(10*i), int64(1000*i))
+	}
+	if len(h) > maxEndSamples {
+		t.Errorf("%d marks", len(h))
+	}
+	for _, ago := range []int{1, 10, 100, 1000, day - 2} {
+		want := time.Duration(10*ago) * time.Second
+		if got := h.age(int64(1000*(day-1-ago)), after(10*(day-1))); got != want {
+			t.Errorf("a record written %v ago is taken for one of %v", want, got)
+		}
+	}
+	h.trimBefore(1000 * (day - 3))
+	if len(h) > 4 || h.age(1000*(day-2), after(10*(day-1))) != 10*time.Second {
+		t.Errorf("after the log was trimmed: %v", h)
+	}
+}
+
+func TestHistoryResetsWhenTopicIsRecreated(t *testing.T) {
+	var h endHistory
+	h.add(after(0), 1000)
+	h.add(after(10), 2000)
+	h.add(after(20), 5)
+	h.add(after(30), 15)
+	if got := h.age(10, after(40)); got != 15*time.Second {
+		t.Errorf("%v: %v", h, got)
+	}
+}

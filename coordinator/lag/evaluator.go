@@ -1,0 +1,133 @@
+package lag
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+const (
+	maxTrackedPartitions = 100_000 // about 120 bytes each; further partitions are assumed to have been healthy
+	maxTailLag           = 100     // a lag this small may consist only of transaction markers
+	maxTailQueries       = 1000    // partitions checked per poll
+)
+
+// progressByGroup holds each group's partition progress, sorted by topic and partition. Healthy partitions, usually all
+// of them, are omitted. It is immutable once its scan has finished.
+type progressByGroup map[string][]partitionProgress
+
+// evaluator computes the status of one group's partitions, which must be visited in sorted order.
+type evaluator struct {
+	*scan
+	id            string
+	previous      []partitionProgress // from the last scan, not yet visited
+	kept          []partitionProgress // for the next scan
+	owners        map[string][]int32  // see partitionOwners
+	ownersUnknown bool                // the group is rebalancing, or its members are not consumers
+	empty         bool                // the group has no members
+}
+
+func (r *scan) newEvaluator(o *group.Overview, owners map[string][]int32) *evaluator {
+	known := r.Poller.progress[o.ID]
+	return &evaluator{scan: r, id: o.ID, previous: known, kept: make([]partitionProgress, 0, len(known)), owners: owners, empty: len(o.Members) == 0,
+		ownersUnknown: len(o.Members) > 0 && (o.ProtocolType != "consumer" || o.State != "Stable")}
+}
+
+// stallWindow returns how long a group may make no progress before it counts as stalled.
+func (l *Poller) stallWindow() time.Duration { return max(MinStallWindow, maxCommits*l.config.Every) }
+
+// skipsUncommitted reports whether evaluate would return no status for the topic's partitions that have no offset.
+func (w *evaluator) skipsUncommitted(t *tracing.GroupTopic) bool {
+	return t.Assigned == 0 && !w.ownersUnknown && !slices.ContainsFunc(w.previous, func(c partitionProgress) bool { return c.offset < 0 })
+}
+
+// evaluate returns the group's status in a partition whose log offsets are known.
+func (w *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, committed int64, log *partitionLog) tracing.Status {
+	for len(w.previous) > 0 && w.previous[0].compare(t.Name, p.Partition) < 0 {
+		w.previous = w.previous[1:]
+	}
+	known := len(w.previous) > 0 && w.previous[0].compare(t.Name, p.Partition) == 0
+	if p.Offset < 0 && t.Assigned == 0 && !w.ownersUnknown && !(w.empty && known && w.previous[0].offset < 0) {
+		return tracing.StatusUnknown // a consumer with manual assignment may be skipping it on purpose
+	}
+	s := observation{now: w.now.UnixMilli(), offset: p.Offset, committedAt: committed, end: log.end, owned: p.Owner >= 0, ownerUnknown: w.ownersUnknown}
+	if s.lag, s.lagAge = p.Lag, int64(p.Seconds*1000); p.Offset < 0 {
+		s.lag, s.lagAge = log.lag(log.start), log.ends.age(log.start, w.now).Milliseconds()
+	}
+	window := w.stallWindow()
+	c, seen := partitionProgress{}, true
+	if known {
+		c = w.previous[0]
+	} else if seen = log.polls > 1 && p.Offset >= 0; seen {
+		c = s.healthyProgress(window)
+	}
+	if seen && c.offset == p.Offset && p.Lag > 0 && p.Lag <= maxTailLag && log.tail.end != log.end && log.ends.isIdle() {
+		w.queueTailQuery(t.Name, p.Partition, p.Offset)
+	}
+	c = c.update(s, window)
+	if c.emptyUntil = 0; p.Lag == 0 && log.end > p.Offset {
+		c.emptyUntil = log.end
+	}
+	if (c.emptyUntil > 0 || !c.isHealthy(s, window)) && w.tracked < maxTrackedPartitions {
+		c.topic, c.partition = t.Name, p.Partition
+		w.kept = append(w.kept, c)
+		w.tracked++
+	}
+	return c.status
+}
+
+// queueTailQuery schedules a check for readable records from offset on. If several groups ask, the lowest offset is
+// used.
+func (r *scan) queueTailQuery(topic string, partition int32, offset int64) {
+	of := r.tails[topic]
+	if of == nil {
+		of = map[int32]int64{}
+		r.tails[topic] = of
+	}
+	if before, there := of[partition]; !there && r.tailQueries < maxTailQueries {
+		r.tailQueries++
+		of[partition] = offset
+	} else if there {
+		of[partition] = min(before, offset)
+	}
+}
+
+// result returns the status of the whole group and saves its progress for the next scan.
+func (w *evaluator) result(g *tracing.Group) (worst tracing.Status, since time.Time) {
+	if len(w.kept) > 0 {
+		w.progress[w.id] = w.kept
+	}
+	for i := range g.Topics {
+		worst = max(worst, g.Topics[i].Status)
+	}
+	if worst <= tracing.StatusMoving {
+		return worst, since
+	}
+	least := int64(math.MaxInt64)
+	for i := range w.kept {
+		if w.kept[i].status == worst {
+			least = min(least, w.kept[i].since)
+		}
+	}
+	if least < math.MaxInt64 { // otherwise maxTrackedPartitions was exceeded
+		since = time.UnixMilli(least)
+	}
+	return worst, since
+}
+
+func (c *partitionProgress) compare(topic string, partition int32) int {
+	return cmp.Or(cmp.Compare(c.topic, topic), cmp.Compare(c.partition, partition))
+}
+
+// findProgress returns the entry for a partition, or nil.
+func findProgress(all []partitionProgress, topic string, partition int32) *partitionProgress {
+	i, found := slices.BinarySearchFunc(all, TopicPartition{topic, partition}, func(c partitionProgress, p TopicPartition) int { return c.compare(p.Topic, p.Partition) })
+	if !found {
+		return nil
+	}
+	return &all[i]
+}

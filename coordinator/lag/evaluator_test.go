@@ -1,0 +1,198 @@
+package lag
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// scanHarness scans, every 10s from noon, groups that read the topic "t". The test writes to that topic's logs.
+type scanHarness struct {
+	*Poller
+	seconds int
+	ends    []int64
+	shown   *tracing.Groups
+}
+
+func newScanHarness(partitions int, config Config) *scanHarness {
+	config.Every, config.MaxPartitions = 10*time.Second, 1000
+	w := &scanHarness{Poller: newTestPoller(config, io.Discard), ends: make([]int64, partitions)}
+	w.logs = map[string][]partitionLog{"t": make([]partitionLog, partitions)}
+	return w
+}
+
+func (w *scanHarness) look(groups ...group.Overview) {
+	w.seconds += 10
+	for i := range w.ends {
+		log := &w.logs["t"][i]
+		log.end = w.ends[i]
+		log.polls++
+		log.ends.add(after(w.seconds), log.end)
+	}
+	w.pollTails(context.Background())
+	r := w.newScan(after(w.seconds))
+	for i := range groups {
+		r.add(&groups[i])
+	}
+	w.shown = r.finish(time.Now())
+	w.topics, w.progress, w.tails = r.topics, r.progress, r.tails
+	w.results.progress.Store(&r.progress)
+}
+
+func (w *scanHarness) status() string { return w.shown.Groups[0].Status.String() }
+
+// consumers returns a stable group with these members. Member i is assigned partition i of "t".
+func consumers(members int, offsets ...int64) group.Overview {
+	o := group.Overview{ID: "g", State: "Stable", ProtocolType: "consumer"}
+	for i := range int32(members) {
+		a := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "t", Partitions: []int32{i}}}}
+		o.Members = append(o.Members, group.OverviewMember{ID: fmt.Sprint(i), Assignment: a.AppendTo(nil)})
+	}
+	for i, offset := range offsets {
+		if offset >= 0 {
+			o.Offsets = append(o.Offsets, group.OverviewOffset{Topic: "t", Partition: int32(i), Offset: offset, Committed: after(0).UnixMilli()})
+		}
+	}
+	return o
+}
+
+// Only the members' assignments show its topic.
+func TestGroupThatNeverCommitsIsDetected(t *testing.T) {
+	w := newScanHarness(2, Config{})
+	w.ends[0], w.ends[1] = 10, 10
+	for range 12 {
+		w.ends[0], w.ends[1] = w.ends[0]+1, w.ends[1]+1
+		w.look(consumers(2, -1, -1))
+	}
+	if _, asked := w.topics["t"]; w.status() != "uncommitted" || !asked {
+		t.Error(w.status(), asked)
+	}
+	r := &group.Description{}
+	r.Group = "g"
+	if w.results.AddStatus(r); len(r.Offsets) != 2 || r.Offsets[1].Status != "uncommitted" || r.Offsets[1].Offset != -1 {
+		t.Errorf("%+v", r.Offsets)
+	}
+	for i := range 12 { // its members stop
+		w.look(consumers(0))
+		r.Offsets = nil
+		w.results.AddStatus(r)
+		if want := map[bool]string{true: "uncommitted", false: "unread"}[i < 10]; w.status() != want || len(r.Offsets) != 2 || r.Offsets[1].Status != want {
+			t.Errorf("%d looks after its members have gone: %s, %+v", i+1, w.status(), r.Offsets)
+		}
+	}
+	if w.look(consumers(2, w.ends...)); w.status() != "idle" {
+		t.Errorf("after it has committed: %+v", w.shown.Groups[0])
+	}
+}
+
+// While a group rebalances the owners of partitions are not known, so no status changes.
+func TestRebalanceDoesNotChangeStatus(t *testing.T) {
+	w := newScanHarness(1, Config{})
+	for i := range 60 {
+		w.ends[0] += 100
+		o := consumers(1, 50)
+		if i%5 == 4 {
+			o.State, o.Members[0].Assignment = "PreparingRebalance", nil
+		}
+		if w.look(o); i > 12 && w.status() != "stalled" {
+			t.Fatalf("after %d looks: %s", i, w.status())
+		}
+	}
+}
+
+// Offsets of a topic that is no longer read do not matter, and partitions without offsets may have been skipped on
+// purpose.
+func TestStatusOfUnreadPartitions(t *testing.T) {
+	w := newScanHarness(3, Config{})
+	for range 15 {
+		w.ends[0], w.ends[1] = w.ends[0]+100, w.ends[1]+100
+		w.look(consumers(0, w.ends[0]-1))
+	}
+	if w.status() != "moving" {
+		t.Errorf("a consumer that is no member, and reads one partition: %s", w.status())
+	}
+	for range 15 {
+		w.ends[0] += 100
+		w.look(consumers(1, w.ends[0], 7))
+	}
+	if w.status() != "unread" {
+		t.Errorf("nobody has the second partition: %s", w.status())
+	}
+}
+
+// A transaction marker is not a record, so a group just before one has read everything. The upstream is only asked
+// about it when a group has stopped advancing.
+func TestTransactionMarkerIsNotLag(t *testing.T) {
+	asked := 0
+	config := Config{Tails: func(_ context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error {
+		asked++
+		if topic == "t" && from[0] == 100 {
+			yield(0, 100, 101)
+		}
+		return nil
+	}}
+	w := newScanHarness(2, config)
+	w.ends[0], w.ends[1] = 101, 9000
+	for range 30 {
+		w.look(consumers(2, 100, 8950))
+	}
+	g := w.shown.Groups[0].Topics[0]
+	if p := g.Partitions[0]; p.Lag != 0 || p.Seconds != 0 || asked != 1 {
+		t.Errorf("%+v, asked %d times", p, asked)
+	}
+	if p := g.Partitions[1]; p.Lag != 50 || w.status() != "stalled" {
+		t.Errorf("%+v, %s", p, w.status())
+	}
+	r := &group.Description{}
+	r.Group, r.Offsets = "g", []group.OffsetDescription{{Topic: "t", Offset: 100}}
+	if w.results.AddStatus(r); r.Offsets[0].NothingUntil != 101 || r.Offsets[0].Status != "idle" {
+		t.Errorf("%+v", r.Offsets[0])
+	}
+	w.ends[0] = 105
+	w.look(consumers(2, 100, 8950))
+	if lag := w.shown.Groups[0].Topics[0].Partitions[0].Lag; lag != 5 {
+		t.Errorf("records behind the mark: %d", lag)
+	}
+}
+
+// Records that retention has deleted cannot be read.
+func TestDeletedRecordsAreNotLag(t *testing.T) {
+	w := newScanHarness(1, Config{})
+	w.ends[0], w.logs["t"][0].start = 500, 500
+	for range 15 {
+		w.look(consumers(1, 100))
+	}
+	if p := w.shown.Groups[0].Topics[0].Partitions[0]; p.Lag != 0 || w.status() != "idle" {
+		t.Errorf("%+v, %s", p, w.status())
+	}
+}
+
+// Beyond the series limit, partitions without an offset are skipped. The sums and the count stay the same.
+func TestGroupsWithFewOffsetsInALargeTopic(t *testing.T) {
+	w := newScanHarness(600, Config{})
+	for i := range w.ends {
+		w.ends[i] = 100
+	}
+	groups := make([]group.Overview, 4)
+	for i := range groups {
+		groups[i] = group.Overview{ID: fmt.Sprint(i), State: "Empty"}
+		for _, p := range []int32{int32(i), 300, 301, 598 + int32(i)} { // the last ones are beyond the topic's end
+			groups[i].Offsets = append(groups[i].Offsets, group.OverviewOffset{Topic: "t", Partition: p, Offset: 90})
+		}
+	}
+	w.look(groups...)
+	for i, want := range []int64{40, 40, 30, 30} {
+		if got := w.shown.Groups[i].Topics[0]; got.Lag != want || got.Offset != 360 {
+			t.Errorf("group %d has a lag of %d, not %d, and offsets of %d", i, got.Lag, want, got.Offset)
+		}
+	}
+	if hidden := w.metrics.Value(tracing.GroupPartitionsHidden); hidden != 5*600+2 {
+		t.Errorf("%d partitions are hidden", hidden)
+	}
+}

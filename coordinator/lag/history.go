@@ -1,0 +1,233 @@
+package lag
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+// Limits on a lag history. The upstream does an index search per partition and sample, so more partitions mean fewer
+// samples.
+const (
+	maxSamples           = 240
+	maxHistoryPartitions = 1000   // partitions shown
+	maxHistoryLookups    = 12_000 // partitions times samples
+	maxConcurrentLookups = 8      // concurrent upstream requests
+	fullHistoryWindow    = 10 * time.Minute
+	minCommitGaps        = 3 // gaps needed to estimate the spacing of the retained commits
+	minSamples           = 4 // in the requested range, however coarse the spacing
+)
+
+// thinningIntervals are the intervals at which replicate/store retains a busy group's commits: the first of each
+// interval.
+var thinningIntervals = []time.Duration{time.Minute, 5 * time.Minute, 15 * time.Minute, time.Hour, 4 * time.Hour, 12 * time.Hour, 24 * time.Hour}
+
+// History is a group's offsets and lag over time.
+type History struct {
+	Group      string             `json:"group"`
+	Now        time.Time          `json:"now"`
+	Oldest     time.Time          `json:"oldest,omitzero"` // the group's oldest known commit
+	Moments    []time.Time        `json:"moments"`         // sample times, newest last
+	Lag        []*int64           `json:"lag"`             // total per sample; null if unknown
+	Partitions []PartitionHistory `json:"partitions"`
+	More       int                `json:"more"`              // number of partitions omitted
+	Trouble    string             `json:"trouble,omitempty"` // the first error from the upstream
+	// Undo is the command that rewinds the group, as the parts before and after the timestamp.
+	Undo []string `json:"undo,omitempty"`
+
+	mu sync.Mutex // guards Trouble during FindLag
+}
+
+// PartitionHistory is one partition's offsets and lag over time.
+type PartitionHistory struct {
+	Topic     string   `json:"topic"`
+	Partition int32    `json:"partition"`
+	Offsets   []*int64 `json:"offsets"` // committed offset per sample; null if unknown
+	Lag       []*int64 `json:"lag"`     // measured at the last commit, if there was one since the previous sample
+
+	lookupTimes           []time.Time // per sample, the time at which to look up the log end; zero for none
+	emptyFrom, emptyUntil int64       // there are only transaction markers between these offsets
+}
+
+// Sample samples the group's offsets every step, or less often where fewer commits were retained. looks holds the
+// group's current offsets, if known. Call FindLag on the result to add the lag.
+func (p *CommitHistory) Sample(since, until time.Time, step time.Duration, looks []group.OffsetDescription) *History {
+	if until.After(p.Now) {
+		until = p.Now
+	}
+	byPartition := map[TopicPartition][]group.Commit{}
+	for _, c := range slices.Backward(p.Commits) {
+		at := TopicPartition{c.Topic, c.Partition}
+		byPartition[at] = append(byPartition[at], c)
+	}
+	trail := &History{Group: p.Group, Now: p.Now, Moments: []time.Time{}, Partitions: []PartitionHistory{}, More: max(0, len(byPartition)-maxHistoryPartitions)}
+	if n := len(p.Commits); n > 0 {
+		trail.Oldest = p.Commits[n-1].At
+	}
+	step = max(step, until.Sub(since)/maxSamples, time.Second)
+	if looks := int(until.Sub(since)/step) * min(len(byPartition), maxHistoryPartitions); looks > maxHistoryLookups {
+		step *= time.Duration((looks + maxHistoryLookups - 1) / maxHistoryLookups)
+	}
+	trail.Moments = sampleTimes(since, until, step, max(step, commitSpacing(byPartition, since, until, p.Now)), p.Now)
+	nothing := map[TopicPartition]*group.OffsetDescription{}
+	for i := range looks {
+		nothing[TopicPartition{looks[i].Topic, looks[i].Partition}] = &looks[i]
+	}
+	for at, commits := range byPartition {
+		one := samplePartition(at, commits, trail.Moments, since)
+		if now := nothing[at]; now != nil && now.Offset >= 0 {
+			one.emptyFrom, one.emptyUntil = now.Offset, now.NothingUntil
+		}
+		trail.Partitions = append(trail.Partitions, one)
+	}
+	slices.SortFunc(trail.Partitions, func(a, b PartitionHistory) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	trail.Partitions = trail.Partitions[:len(trail.Partitions)-trail.More]
+	return trail
+}
+
+// sampleTimes returns the multiples of fine in the range, followed by until. Where commits have been thinned out, it
+// returns only multiples of coarse.
+func sampleTimes(since, until time.Time, fine, coarse time.Duration, now time.Time) []time.Time {
+	moments := []time.Time{}
+	coarse = (coarse + fine - 1) / fine * fine
+	for at := since.Truncate(fine).Add(fine); at.Before(until); at = at.Add(fine) {
+		if now.Sub(at) < fullHistoryWindow || at.Truncate(coarse).Equal(at) {
+			moments = append(moments, at)
+		}
+	}
+	if until.After(since) {
+		moments = append(moments, until)
+	}
+	return moments
+}
+
+// commitSpacing estimates the interval to which a busy group's commits have been thinned out.
+func commitSpacing(byPartition map[TopicPartition][]group.Commit, since, until, now time.Time) time.Duration {
+	var gaps []time.Duration
+	for _, commits := range byPartition {
+		for i := 1; i < len(commits); i++ {
+			if from, to := commits[i-1].At, commits[i].At; !from.Before(since) && !to.After(until) && now.Sub(to) > fullHistoryWindow {
+				gaps = append(gaps, to.Sub(from))
+			}
+		}
+	}
+	if len(gaps) < minCommitGaps {
+		return 0
+	}
+	slices.Sort(gaps)
+	usual := gaps[len(gaps)/2]
+	for _, span := range thinningIntervals {
+		if usual <= span+span/4 && span <= until.Sub(since)/minSamples {
+			return span
+		}
+	}
+	return 0 // commits this rare were all retained
+}
+
+// samplePartition samples one partition's commits, which must be sorted oldest first.
+func samplePartition(at TopicPartition, commits []group.Commit, moments []time.Time, since time.Time) PartitionHistory {
+	n := len(moments)
+	p := PartitionHistory{Topic: at.Topic, Partition: at.Partition, Offsets: make([]*int64, n), Lag: make([]*int64, n), lookupTimes: make([]time.Time, n)}
+	next := 0
+	for i, sampleTime := range moments {
+		for next < len(commits) && !commits[next].At.After(sampleTime) {
+			next++
+		}
+		if next == 0 || commits[next-1].Offset < 0 {
+			continue
+		}
+		last, before := &commits[next-1], since
+		if i > 0 {
+			before = moments[i-1]
+		}
+		p.Offsets[i], p.lookupTimes[i] = &last.Offset, sampleTime
+		if last.At.After(before) { // the group is consuming, so ignore records written after its commit
+			p.lookupTimes[i] = last.At
+		}
+	}
+	return p
+}
+
+// FindLag fills in the lag. The log end at a given time is the offset of the first later record. The lag stays unknown
+// where the records were deleted or the upstream did not respond.
+func (trail *History) FindLag(ctx context.Context, upstream Upstream) {
+	starts, _ := trail.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return earliest })
+	latests, err := trail.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return latest })
+	if trail.setError(err); len(latests) > 0 {
+		var all sync.WaitGroup
+		free := make(chan struct{}, maxConcurrentLookups)
+		for i := range trail.Moments {
+			free <- struct{}{}
+			all.Go(func() {
+				defer func() { <-free }()
+				trail.findLagAt(ctx, upstream, i, starts, latests)
+			})
+		}
+		all.Wait()
+	}
+	trail.Lag = make([]*int64, len(trail.Moments))
+	for i := range trail.Lag {
+		for j := range trail.Partitions {
+			if lag := trail.Partitions[j].Lag[i]; lag != nil {
+				if trail.Lag[i] == nil {
+					trail.Lag[i] = new(int64)
+				}
+				*trail.Lag[i] += *lag
+			}
+		}
+	}
+}
+
+func (trail *History) findLagAt(ctx context.Context, upstream Upstream, i int, starts, latests map[TopicPartition]int64) {
+	found, err := trail.listOffsets(ctx, upstream, func(p *PartitionHistory) int64 {
+		if p.lookupTimes[i].IsZero() {
+			return latest // the result is ignored
+		}
+		return p.lookupTimes[i].UnixMilli()
+	})
+	trail.setError(err)
+	for j := range trail.Partitions {
+		p := &trail.Partitions[j]
+		at := TopicPartition{p.Topic, p.Partition}
+		end, known := found[at]
+		if !known || p.Offsets[i] == nil {
+			continue
+		}
+		if end < 0 { // no record was written since
+			end = latests[at]
+		}
+		if start, known := starts[at]; known && *p.Offsets[i] < start && end <= start {
+			continue // the records were deleted, so their number is unknown
+		}
+		lag := max(0, end-*p.Offsets[i])
+		if *p.Offsets[i] == p.emptyFrom && end <= p.emptyUntil {
+			lag = 0
+		}
+		p.Lag[i] = &lag
+	}
+}
+
+// setError records err if it is the first.
+func (trail *History) setError(err error) {
+	trail.mu.Lock()
+	defer trail.mu.Unlock()
+	if err != nil && trail.Trouble == "" {
+		trail.Trouble = err.Error()
+	}
+}
+
+// listOffsets returns, for each partition, the offset at the ListOffsets timestamp that when returns for it.
+func (trail *History) listOffsets(ctx context.Context, upstream Upstream, when func(*PartitionHistory) int64) (map[TopicPartition]int64, error) {
+	asked := map[TopicPartition]int64{}
+	for i := range trail.Partitions {
+		p := &trail.Partitions[i]
+		asked[TopicPartition{p.Topic, p.Partition}] = when(p)
+	}
+	return ListOffsets(ctx, upstream, asked, readUncommitted)
+}

@@ -1,0 +1,67 @@
+package lag
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Special ListOffsets timestamps for the end and the start of a log.
+const (
+	latest   = -1
+	earliest = -2
+)
+
+// Isolation levels of ListOffsets.
+const (
+	readUncommitted = 0
+	ReadCommitted   = 1
+)
+
+// ListOffsets returns the offset at the given timestamp in each partition. Partitions that fail are omitted, and the
+// first error is returned.
+func ListOffsets(ctx context.Context, upstream Upstream, when map[TopicPartition]int64, isolation int8) (map[TopicPartition]int64, error) {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.ReplicaID, req.IsolationLevel = -1, isolation
+	for _, p := range slices.SortedFunc(maps.Keys(when), func(a, b TopicPartition) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	}) {
+		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != p.Topic {
+			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: p.Topic})
+		}
+		one := kmsg.NewListOffsetsRequestTopicPartition()
+		one.Partition, one.Timestamp = p.Partition, when[p]
+		t := &req.Topics[len(req.Topics)-1]
+		t.Partitions = append(t.Partitions, one)
+	}
+	if len(req.Topics) == 0 {
+		return nil, nil
+	}
+	response, err := upstream.Request(ctx, req) // an error may come with a partial response
+	listed, ok := response.(*kmsg.ListOffsetsResponse)
+	if !ok || listed == nil {
+		return nil, err
+	}
+	found := map[TopicPartition]int64{}
+	for _, t := range listed.Topics {
+		for _, p := range t.Partitions {
+			if refused := kerr.ErrorForCode(p.ErrorCode); refused != nil {
+				err = cmp.Or(err, fmt.Errorf("%s-%d: %w", t.Topic, p.Partition, refused))
+				continue
+			}
+			found[TopicPartition{t.Topic, p.Partition}] = p.Offset
+		}
+	}
+	return found, err
+}
+
+// TopicPartition identifies a partition.
+type TopicPartition struct {
+	Topic     string
+	Partition int32
+}

@@ -1,0 +1,345 @@
+package lag
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Timing of the lag poller.
+const (
+	firstScanDelay     = time.Second      // after activation, so that clients are served first
+	newTopicDelay      = time.Millisecond // before the next poll, if a scan found new topics
+	scanPauseFactor    = 20               // minimum pause between scans, as a multiple of a scan's duration
+	pollTimeout        = 15 * time.Second // for all upstream requests of one poll
+	listOffsetsTimeout = 2 * time.Second  // for one request; a hung broker delays the other results this long
+	abandonedAfter     = 10 * time.Minute // time without members or commits before a randomly named group is hidden
+)
+
+// backfillAges are the points in the past at which a newly seen log's end offset is looked up, so that records written
+// before this activation have an age too.
+var backfillAges = []time.Duration{6 * time.Hour, time.Hour, 10 * time.Minute, time.Minute}
+
+// randomName matches the UUID that applications put in the names of single-use groups.
+var randomName = regexp.MustCompile(`[0-9a-fA-F]{8}-([0-9a-fA-F]{4}-){3}[0-9a-fA-F]{12}`)
+
+// Config configures the lag poller.
+type Config struct {
+	Every         time.Duration // interval between scans; 0 disables them
+	MaxPartitions int           // above this many partitions, only per-topic sums are exported
+	Verdicts      bool          // also report Burrow's status of each partition
+	// Node returns the ID of the broker that clients see as a group's coordinator.
+	Node func(group string) int32
+	// Tails finds the last readable offsets in a topic's partitions (see upstream.Client). It may be nil.
+	Tails func(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error
+}
+
+// Loop is the poller's view of the coordinator's event loop.
+type Loop interface {
+	// Active reports whether this sidecar is active. changed is closed when an activation starts or ends.
+	Active() (active bool, changed <-chan struct{})
+	// EachGroup calls visit on the event loop for every group, a few groups per turn, and afterTurn on the caller's
+	// goroutine after each turn. It reports false if it could not finish.
+	EachGroup(ctx context.Context, visit func(s *group.State, id string), afterTurn func()) bool
+	// Topics returns the cached topic metadata, and RefreshTopics updates it.
+	Topics() group.Topics
+	RefreshTopics(ctx context.Context, names []string) error
+	// IsUnprotected reports whether a group that should be claimed upstream is not.
+	IsUnprotected(id string) bool
+	// CommitsUpstream reports whether the upstream cluster owns a group and keeps committed offsets for it, which share
+	// groups do not have. It may only be called from visit.
+	CommitsUpstream(id string) bool
+	// FetchUpstreamGroup requests the members and offsets of such a group. It reports false if that fails.
+	FetchUpstreamGroup(ctx context.Context, id string) (group.Overview, bool)
+}
+
+// Upstream sends requests to the upstream cluster (upstream.Client).
+type Upstream interface {
+	Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error)
+}
+
+// Poller periodically computes the lag of all groups and publishes it as [tracing.Groups]. It runs only while the
+// coordinator is active, so each group is reported by one sidecar. It requests the log offsets of all partitions at
+// once with the sidecar's own client, and keeps the previous values if that fails. No client request waits for it.
+type Poller struct {
+	config   Config
+	loop     Loop
+	upstream Upstream
+	results  *Results
+	logger   *slog.Logger
+	metrics  *tracing.Metrics
+
+	// The remaining fields belong to Run. Those up to polledAt are reset on each activation.
+	topics         map[string]struct{}       // topics in which groups have committed offsets
+	logs           map[string][]partitionLog // by topic and partition
+	commits        map[groupPartition]commitWindow
+	progress       progressByGroup
+	tails          map[string]map[int32]int64 // committed offsets near a log's end, for pollTails
+	upstreamGroups []string                   // groups owned by the upstream cluster
+	polledAt       time.Time                  // time of the last successful poll
+	warned         bool                       // a polling failure has been logged
+	overflow       overflow                   // the cardinality state that was last logged
+	lastGroupCount int                        // groups exported by the last scan
+	failures       pollFailures               // topics whose log offsets could not be fetched
+}
+
+// partitionLog is what the poller knows about one partition's log.
+type partitionLog struct {
+	start, end int64 // -1 if unknown
+	polls      int   // number of polls that returned the end offset
+	ends       endHistory
+	tail       struct{ after, end int64 } // while the log ends at end, there is nothing to read from after on
+}
+
+// lag returns the number of records from offset to the end of the log, or 0 if none of them is readable.
+func (p *partitionLog) lag(offset int64) int64 {
+	if from := max(offset, p.start); from >= p.end || p.tail.end == p.end && from >= p.tail.after {
+		return 0
+	}
+	return p.end - max(0, offset)
+}
+
+// NewPoller returns a Poller that publishes to results and metrics.
+func NewPoller(config Config, loop Loop, upstream Upstream, results *Results, logger *slog.Logger, metrics *tracing.Metrics) *Poller {
+	return &Poller{config: config, loop: loop, upstream: upstream, results: results, logger: logger, metrics: metrics}
+}
+
+// Run polls whenever the coordinator is active, until ctx is done.
+func (l *Poller) Run(ctx context.Context) {
+	if l.config.Every <= 0 {
+		return
+	}
+	for {
+		active, changed := l.loop.Active()
+		if active {
+			l.runWhileActive(ctx, changed)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		}
+	}
+}
+
+// runWhileActive updates the group metrics periodically until the activation ends.
+func (l *Poller) runWhileActive(ctx context.Context, changed <-chan struct{}) {
+	metrics := l.metrics
+	l.topics, l.logs, l.commits, l.progress, l.tails, l.upstreamGroups, l.polledAt = nil, map[string][]partitionLog{}, nil, nil, nil, nil, time.Time{}
+	defer func() {
+		l.topics, l.logs, l.commits, l.progress, l.tails, l.upstreamGroups = nil, nil, nil, nil, nil, nil
+		l.results.progress.Store(nil)
+		l.results.missingTopics.Store(nil)
+		metrics.PublishGroups(nil)
+		for _, s := range []tracing.Series{tracing.GroupCount, tracing.GroupsHidden, tracing.GroupPartitionsHidden, tracing.LogOffsetsAge} {
+			metrics.Set(s, 0)
+		}
+	}()
+	next := time.NewTimer(min(firstScanDelay, l.config.Every))
+	defer next.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+			return
+		case <-next.C:
+		}
+		began := time.Now()
+		err := l.pollLogOffsets(ctx)
+		l.results.missingTopics.Store(l.failures.missingTopics())
+		l.logFailures(err)
+		remote := l.pollUpstreamGroups(ctx)
+		asked, wait := time.Now(), l.config.Every
+		if r := l.newScan(asked); r.scanGroups(ctx) {
+			for i := range remote {
+				r.addMetrics(&remote[i])
+			}
+			metrics.PublishGroups(r.finish(began))
+			l.lastGroupCount = len(r.all.Groups)
+			if wait = max(wait-time.Since(began), scanPauseFactor*time.Since(asked)); r.hasNewTopics() {
+				wait = newTopicDelay // poll the new topics right away
+			}
+			l.topics, l.commits, l.progress, l.tails, l.upstreamGroups = r.topics, r.commits, r.progress, r.tails, r.upstreamGroups
+			l.results.progress.Store(&r.progress)
+		}
+		next.Reset(wait)
+	}
+}
+
+// scanGroups visits all groups. It reports false if the state was replaced before it finished.
+func (r *scan) scanGroups(ctx context.Context) bool {
+	var groups []group.Overview
+	return r.loop.EachGroup(ctx, func(s *group.State, id string) {
+		if o, ok := s.Overview(id, r.loop.Topics()); ok {
+			groups = append(groups, o)
+		} else if len(r.upstreamGroups) <= maxUpstreamGroups && r.loop.CommitsUpstream(id) {
+			r.upstreamGroups = append(r.upstreamGroups, id)
+		}
+	}, func() {
+		for i := range groups {
+			r.add(&groups[i])
+		}
+		groups = groups[:0]
+	})
+}
+
+// pollLogOffsets fetches the start and end offsets of all topics in which groups have committed offsets.
+func (l *Poller) pollLogOffsets(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	named := l.topics
+	for name := range l.logs {
+		if _, used := named[name]; !used {
+			delete(l.logs, name)
+		}
+	}
+	if len(named) == 0 {
+		l.polledAt = time.Now()
+		return nil
+	}
+	fresh, missing, err := l.syncTopics(ctx, named)
+	if err != nil {
+		return err
+	}
+	if len(fresh) > 0 {
+		err = l.backfill(ctx, fresh)
+	}
+	all := make([]string, 0, len(l.logs))
+	for name := range l.logs {
+		all = append(all, name)
+	}
+	now := time.Now()
+	err = cmp.Or(err, l.listOffsets(ctx, all, latest, func(p *partitionLog, told listedOffset) {
+		p.end = told.Offset
+		p.polls++
+		p.ends.add(now, told.Offset)
+	}))
+	err = cmp.Or(err, l.listOffsets(ctx, all, earliest, func(p *partitionLog, told listedOffset) {
+		p.start = told.Offset
+		p.ends.trimBefore(told.Offset)
+	}))
+	if err == nil {
+		l.polledAt = now
+	}
+	l.pollTails(ctx)
+	return cmp.Or(err, missing)
+}
+
+// pollTails checks whether groups just short of a log's end have anything left to read; often only a transaction marker
+// remains. Until that is known, the remaining offsets count as lag.
+func (l *Poller) pollTails(ctx context.Context) {
+	if l.config.Tails == nil {
+		return
+	}
+	for topic, from := range l.tails {
+		logs := l.logs[topic]
+		found := func(partition int32, after, end int64) {
+			if int(partition) < len(logs) {
+				logs[partition].tail.after, logs[partition].tail.end = after, end
+			}
+		}
+		if l.config.Tails(ctx, topic, from, found) != nil {
+			continue
+		}
+		for partition := range from {
+			if int(partition) < len(logs) && logs[partition].tail.end != logs[partition].end { // too much to read, so there must be records
+				found(partition, logs[partition].end, logs[partition].end)
+			}
+		}
+	}
+}
+
+// backfill seeds the end offset history of newly seen logs, using ListOffsets by timestamp.
+func (l *Poller) backfill(ctx context.Context, fresh []string) error {
+	err := l.listOffsets(ctx, fresh, latest, func(p *partitionLog, told listedOffset) { p.end = told.Offset })
+	now := time.Now()
+	for _, ago := range backfillAges {
+		since := now.Add(-ago)
+		err = cmp.Or(err, l.listOffsets(ctx, fresh, since.UnixMilli(), func(p *partitionLog, told listedOffset) {
+			if told.Offset >= 0 {
+				p.ends.add(time.UnixMilli(min(told.Timestamp, now.UnixMilli())), told.Offset)
+			} else if p.end >= 0 { // no record was written since
+				p.ends.add(since, p.end)
+			}
+		}))
+	}
+	return err
+}
+
+// syncTopics sizes l.logs to the partition counts of the named topics and returns the newly seen ones. missing is
+// non-nil if a topic does not exist or is hidden by ACLs.
+func (l *Poller) syncTopics(ctx context.Context, named map[string]struct{}) (fresh []string, missing, err error) {
+	var unknown []string
+	for name := range named {
+		if _, _, known := l.loop.Topics().Topic(name); !known {
+			unknown = append(unknown, name)
+		}
+	}
+	var failed error
+	if len(unknown) > 0 {
+		failed = l.loop.RefreshTopics(ctx, unknown)
+	}
+	for name := range named {
+		_, partitions, known := l.loop.Topics().Topic(name)
+		logs := l.logs[name]
+		if !known {
+			delete(l.logs, name)
+			missing = l.failures.add(name, cmp.Or(failed, errNoTopic))
+			continue
+		}
+		for len(logs) < int(partitions) {
+			logs = append(logs, partitionLog{start: -1, end: -1})
+		}
+		if l.logs[name] = logs[:partitions]; slices.ContainsFunc(logs, func(p partitionLog) bool { return p.ends == nil }) {
+			fresh = append(fresh, name)
+		}
+	}
+	return fresh, missing, nil
+}
+
+type listedOffset = *kmsg.ListOffsetsResponseTopicPartition
+
+// listOffsets requests the offset at timestamp for every partition of the topics, and calls take for each result.
+func (l *Poller) listOffsets(ctx context.Context, topics []string, timestamp int64, take func(*partitionLog, listedOffset)) error {
+	if len(topics) == 0 {
+		return nil
+	}
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.ReplicaID = -1
+	for _, name := range topics {
+		t := kmsg.NewListOffsetsRequestTopic()
+		t.Topic = name
+		for partition := range l.logs[name] {
+			p := kmsg.NewListOffsetsRequestTopicPartition()
+			p.Partition, p.Timestamp = int32(partition), timestamp
+			t.Partitions = append(t.Partitions, p)
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	ctx, cancel := context.WithTimeout(ctx, listOffsetsTimeout)
+	defer cancel()
+	response, err := l.upstream.Request(ctx, req) // an error may come with a partial response
+	listed, _ := response.(*kmsg.ListOffsetsResponse)
+	if err = l.failures.checkResponse(req, listed, err); listed == nil {
+		return err
+	}
+	for i := range listed.Topics {
+		t := &listed.Topics[i]
+		logs := l.logs[t.Topic]
+		for j := range t.Partitions {
+			p := &t.Partitions[j]
+			if p.ErrorCode == 0 && p.Partition >= 0 && int(p.Partition) < len(logs) {
+				take(&logs[p.Partition], p)
+			}
+		}
+	}
+	return err
+}

@@ -1,0 +1,112 @@
+package lag
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// maxLoggedTopics limits the number of topics named in one log line.
+const maxLoggedTopics = 5
+
+var errNoTopic = errors.New("it has no such topic, or hides it from us")
+
+// pollFailures tracks the topics whose log offsets could not be fetched because a broker is down, a partition has no
+// leader, or the topic is gone. The lag of other topics is still updated.
+type pollFailures struct {
+	byTopic map[string]error // errors of the current poll
+	logged  map[string]bool  // topics logged since the last fully successful poll
+}
+
+func (s *pollFailures) add(topic string, err error) error {
+	if s.byTopic == nil {
+		s.byTopic = map[string]error{}
+	}
+	s.byTopic[topic] = cmp.Or(s.byTopic[topic], err)
+	return err
+}
+
+// checkResponse records the partitions that failed or are absent from a response, and returns an error only if none
+// succeeded. err is the request's error, which does not identify the failed broker's partitions.
+func (s *pollFailures) checkResponse(asked *kmsg.ListOffsetsRequest, listed *kmsg.ListOffsetsResponse, err error) error {
+	told := map[TopicPartition]struct{}{}
+	if listed != nil {
+		for _, t := range listed.Topics {
+			for _, p := range t.Partitions {
+				if refused := kerr.ErrorForCode(p.ErrorCode); refused != nil {
+					err = cmp.Or(err, s.add(t.Topic, fmt.Errorf("partition %d: %w", p.Partition, refused)))
+					continue
+				}
+				told[TopicPartition{t.Topic, p.Partition}] = struct{}{}
+			}
+		}
+	}
+	for _, t := range asked.Topics {
+		for _, p := range t.Partitions {
+			if _, ok := told[TopicPartition{t.Topic, p.Partition}]; !ok && err != nil {
+				_ = s.add(t.Topic, fmt.Errorf("partition %d: %w", p.Partition, err))
+			}
+		}
+	}
+	if len(told) > 0 {
+		return nil
+	}
+	return err
+}
+
+// logFailures logs when polling starts to fail for a topic, and when it has recovered for all topics.
+func (l *Poller) logFailures(err error) {
+	logger, s := l.logger, &l.failures
+	silent := s.byTopic
+	if s.byTopic = nil; errors.Is(err, context.Canceled) {
+		return
+	}
+	names := slices.Sorted(maps.Keys(silent))
+	if len(names) == 0 && err == nil {
+		if l.warned {
+			l.warned, s.logged = false, nil
+			logger.Info("the upstream reports the ends of all logs again")
+		}
+		return
+	}
+	if l.warned && !slices.ContainsFunc(names, func(name string) bool { return !s.logged[name] }) {
+		return
+	}
+	if s.logged == nil {
+		s.logged = map[string]bool{}
+	}
+	l.warned = true
+	for _, name := range names {
+		if !s.logged[name] {
+			err = cmp.Or(err, silent[name])
+		}
+		s.logged[name] = true
+	}
+	text := strings.Join(names[:min(len(names), maxLoggedTopics)], ", ")
+	if more := len(names) - maxLoggedTopics; more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	logger.Warn("the upstream does not report the ends of all logs: the lag shown for these topics is old or missing", "topics", text, "err", err)
+}
+
+// missingTopics is the set of topics that do not exist upstream or are hidden by ACLs.
+type missingTopics map[string]bool
+
+// missingTopics returns the topics that the last poll found missing. Topics that failed for other reasons, such as a
+// broker being down, may well exist and are not included.
+func (s *pollFailures) missingTopics() *missingTopics {
+	all := missingTopics{}
+	for topic, err := range s.byTopic {
+		if errors.Is(err, errNoTopic) {
+			all[topic] = true
+		}
+	}
+	return &all
+}

@@ -1,0 +1,68 @@
+package lag
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// partialUpstream is an upstream that reports nothing for one partition, as if its broker were down.
+type partialUpstream struct {
+	Upstream
+	silent TopicPartition
+}
+
+func (p partialUpstream) Request(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
+	resp := kmsg.NewPtrListOffsetsResponse()
+	for _, t := range req.(*kmsg.ListOffsetsRequest).Topics {
+		rt := kmsg.NewListOffsetsResponseTopic()
+		rt.Topic = t.Topic
+		for _, asked := range t.Partitions {
+			if (TopicPartition{t.Topic, asked.Partition}) != p.silent {
+				rp := kmsg.NewListOffsetsResponseTopicPartition()
+				rp.Partition, rp.Offset = asked.Partition, 7
+				rt.Partitions = append(rt.Partitions, rp)
+			}
+		}
+		resp.Topics = append(resp.Topics, rt)
+	}
+	return resp, errors.New("connection refused")
+}
+
+func TestUnreportedPartitionDoesNotAffectOthers(t *testing.T) {
+	var said bytes.Buffer
+	unknown := partitionLog{start: -1, end: -1}
+	l := &Poller{
+		logger:   slog.New(slog.NewTextHandler(&said, nil)),
+		upstream: partialUpstream{silent: TopicPartition{"b", 1}},
+		logs:     map[string][]partitionLog{"a": {unknown, unknown}, "b": {unknown, unknown}},
+	}
+	ask := func(topics ...string) {
+		l.logFailures(l.listOffsets(t.Context(), topics, latest, func(p *partitionLog, told listedOffset) { p.end = told.Offset }))
+	}
+	for range 2 {
+		ask("a", "b")
+	}
+	if l.logs["a"][0].end != 7 || l.logs["a"][1].end != 7 || l.logs["b"][0].end != 7 || l.logs["b"][1].end != -1 {
+		t.Errorf("%+v", l.logs)
+	}
+	l.upstream = partialUpstream{silent: TopicPartition{"a", 0}}
+	ask("a", "b")
+	ask("b")
+	text := said.String()
+	if strings.Count(text, "does not report the ends of all logs") != 2 || !strings.Contains(text, `topics=b err="partition 1: connection refused"`) || !strings.Contains(text, "topics=a err=") {
+		t.Error(text)
+	}
+	if strings.Count(text, "logs again") != 1 {
+		t.Errorf("it does not say that it is over, or too early:\n%s", text)
+	}
+	if err := l.listOffsets(t.Context(), []string{"b"}, time.Now().UnixMilli(), func(*partitionLog, listedOffset) {}); err != nil {
+		t.Errorf("a part of the answer is an answer: %v", err)
+	}
+}

@@ -1,0 +1,160 @@
+package lag
+
+import (
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+// Each scan evaluates a group's progress in every partition from the current offsets and the previous scan's state. As
+// in Burrow, there are no thresholds to configure: a slow consumer is allowed as much time as it took before, and a
+// group is falling behind if it read less than was written over a long enough period.
+
+// MinStallWindow is the minimum time without progress before a partition is stalled.
+const MinStallWindow = 30 * time.Second
+
+const (
+	maxCommitGap    = 15 * time.Minute // cap on the remembered time between commits, so a long outage does not become the norm
+	maxTrendSpan    = time.Hour        // a lagging group that has not lost ground in this time is keeping up
+	maxOwnerChanges = 3                // after this many owners without progress, a new one gets no grace period
+)
+
+// observation is what one scan sees of a group in one partition. Times are in milliseconds.
+type observation struct {
+	now          int64
+	offset       int64 // committed offset, or -1
+	committedAt  int64 // time of that commit, or 0 if unknown
+	end          int64 // log end offset
+	lag          int64 // number of unread records
+	lagAge       int64 // age of the oldest unread record
+	owned        bool  // the partition is assigned to a member
+	ownerUnknown bool  // the group is rebalancing, or its members are not consumers
+}
+
+// partitionProgress is the state that one scan keeps about a partition for the next. Times are in milliseconds.
+type partitionProgress struct {
+	topic        string
+	partition    int32
+	status       tracing.Status
+	owned        bool
+	since        int64 // when the status began
+	ownedSince   int64 // when owned last changed
+	ownerChanges uint8 // times the partition was assigned since the offset last moved
+	offset       int64
+	movedAt      int64 // when the offset was first committed
+	stalledFor   int64 // how long the offset has been unchanged with records to read
+	commitGap    int64 // recent values of stalledFor when the offset moved, as a decaying maximum
+	baseline     position
+	// emptyUntil is the log end offset if it is past the committed offset but nothing readable lies between them.
+	// Otherwise it is 0.
+	emptyUntil int64
+}
+
+// position is the committed offset and log end offset at one time. It is the baseline for deciding whether a group
+// keeps up.
+type position struct{ at, offset, end int64 }
+
+// update returns the progress after one more observation. c is the zero value for a newly seen partition.
+func (c partitionProgress) update(s observation, window time.Duration) partitionProgress {
+	windowMs, here := window.Milliseconds(), position{s.now, s.offset, s.end}
+	first, moved, had := c.ownedSince == 0, c.offset != s.offset, c.owned
+	committed := s.committedAt
+	if committed == 0 {
+		committed = s.now
+	}
+	switch {
+	case first:
+		c.owned, c.ownedSince, c.movedAt, c.baseline = s.owned || s.ownerUnknown, s.now, committed, here
+	case moved:
+		c.ownerChanges = 0
+		if c.owned {
+			c.ownerChanges = 1
+		}
+		c.movedAt, c.commitGap = committed, max(c.commitGap/2, min(c.stalledFor, maxCommitGap.Milliseconds()))
+		if s.offset < c.offset || c.offset < 0 {
+			c.baseline = here
+		}
+	}
+	c.offset = s.offset
+	if !s.ownerUnknown && s.owned != c.owned {
+		c.owned, c.ownedSince = s.owned, s.now
+	}
+	if c.owned && !had {
+		c.ownerChanges = min(c.ownerChanges+1, maxOwnerChanges)
+	}
+	if s.offset < 0 && s.end == c.baseline.end {
+		c.baseline.at = s.now // a consumer that starts at the end has nothing to commit until a record arrives
+	}
+	if c.stalledFor = 0; s.lag > 0 && s.offset >= 0 {
+		c.stalledFor = max(0, min(s.now-c.movedAt, s.lagAge))
+	}
+	settled, long := s.now-c.ownedSince >= windowMs || c.owned && c.ownerChanges == maxOwnerChanges, c.stalledFor >= max(windowMs, 2*c.commitGap)
+	before := c.status
+	switch {
+	case s.lag == 0:
+		c.status, c.baseline = tracing.StatusIdle, here
+	case s.offset < 0 && !settled && !c.owned && before == tracing.StatusUncommitted: // its member may come back
+	case s.offset < 0 && (!settled || s.lagAge < windowMs || c.ownerChanges > 0 && s.now-c.baseline.at < windowMs):
+		c.status = tracing.StatusUnknown
+	case s.offset < 0 && c.owned:
+		c.status = tracing.StatusUncommitted
+	case s.offset < 0:
+		c.status = tracing.StatusUnread
+	case moved && !first:
+		c.status = c.trend(here, s.lagAge, windowMs)
+	case long && settled && c.owned:
+		c.status = tracing.StatusStalled
+	case long && settled:
+		c.status = tracing.StatusUnread
+	case c.owned && (before == tracing.StatusIdle || before == tracing.StatusUnknown && s.now-s.committedAt < windowMs):
+		c.status = tracing.StatusMoving
+	case c.owned && before == tracing.StatusUnread, // a member is starting to read it
+		!c.owned && (before == tracing.StatusIdle || before <= tracing.StatusBehind && c.stalledFor >= windowMs/3): // the group may have no consumer
+		c.status = tracing.StatusUnknown
+	}
+	if c.status != before {
+		if c.since = s.now; c.status == tracing.StatusStalled || c.status == tracing.StatusUnread && s.offset >= 0 {
+			c.since -= c.stalledFor
+		} else if c.status >= tracing.StatusUncommitted {
+			c.since = c.ownedSince
+		}
+	}
+	return c
+}
+
+// isHealthy reports whether the group has read everything or is about to, so that no state needs to be kept.
+func (c *partitionProgress) isHealthy(s observation, window time.Duration) bool {
+	windowMs := window.Milliseconds()
+	well := c.status == tracing.StatusIdle || c.status == tracing.StatusMoving && c.owned && s.lagAge < windowMs/2
+	return well && c.offset >= 0 && 2*c.commitGap <= windowMs
+}
+
+// healthyProgress reconstructs the state of a partition that was healthy at the last scan.
+func (s observation) healthyProgress(window time.Duration) partitionProgress {
+	c := partitionProgress{status: tracing.StatusIdle, owned: s.owned || s.ownerUnknown, ownedSince: s.now - window.Milliseconds(), offset: s.offset, movedAt: s.committedAt, baseline: position{s.now, s.offset, s.end}}
+	if c.movedAt == 0 {
+		c.movedAt = s.now
+	}
+	return c
+}
+
+// trend returns whether a group whose offset is moving keeps up or falls behind. The status only changes once the
+// difference exceeds what is written between two commits or two scans.
+func (c *partitionProgress) trend(here position, waited, windowMs int64) tracing.Status {
+	took := here.at - c.baseline.at
+	written, read := here.end-c.baseline.end, here.offset-c.baseline.offset
+	tolerance := written * (c.commitGap + windowMs/maxCommits) / max(1, took)
+	switch {
+	case waited <= windowMs:
+	case took < windowMs, written-read <= tolerance && read-written <= tolerance && took < maxTrendSpan.Milliseconds():
+		if c.status == tracing.StatusBehind {
+			return tracing.StatusBehind
+		}
+		return tracing.StatusMoving
+	case written-read > tolerance:
+		c.baseline = here
+		return tracing.StatusBehind
+	}
+	c.baseline = here
+	return tracing.StatusMoving
+}

@@ -1,0 +1,64 @@
+package lag
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+// Results holds what the last poll found beyond the metrics, for reports. It is safe for concurrent use. The zero value
+// is empty, and so is the Results of an inactive sidecar.
+type Results struct {
+	progress      atomic.Pointer[progressByGroup]
+	missingTopics atomic.Pointer[missingTopics]
+}
+
+// MissingTopics returns the set of topics in which groups have offsets, but which do not exist upstream or are hidden
+// by ACLs. The caller must not modify it.
+func (r *Results) MissingTopics() map[string]bool {
+	if all := r.missingTopics.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
+// AddStatus adds each partition's status from the last scan to d.Offsets, which must be sorted, and appends the
+// partitions that have a status but no offset. A caller that has current log end offsets corrects the status later.
+func (r *Results) AddStatus(d *group.Description) {
+	all := r.progress.Load()
+	if all == nil {
+		return
+	}
+	known, committed := (*all)[d.Group], d.Offsets
+	for i := range committed {
+		o := &committed[i]
+		c := findProgress(known, o.Topic, o.Partition)
+		if c == nil {
+			o.Status = tracing.StatusIdle.String()
+			continue
+		}
+		if o.Offset >= c.offset {
+			o.NothingUntil = c.emptyUntil
+		}
+		if o.Status = tracing.StatusMoving.String(); o.Offset == c.offset {
+			c.setStatus(o)
+		}
+	}
+	for i := range known {
+		c := &known[i]
+		_, there := slices.BinarySearchFunc(committed, c, func(o group.OffsetDescription, c *partitionProgress) int { return -c.compare(o.Topic, o.Partition) })
+		if !there && c.offset < 0 && (c.owned || c.status >= tracing.StatusUncommitted) {
+			d.Offsets = append(d.Offsets, group.OffsetDescription{Topic: c.topic, Partition: c.partition, Offset: -1, NothingUntil: c.baseline.end})
+			c.setStatus(&d.Offsets[len(d.Offsets)-1])
+		}
+	}
+}
+
+func (c *partitionProgress) setStatus(o *group.OffsetDescription) {
+	if o.Status = c.status.String(); c.status > tracing.StatusMoving {
+		o.StatusSince = time.UnixMilli(c.since)
+	}
+}

@@ -1,0 +1,314 @@
+package lag
+
+import (
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// MaxReportedGroups is the number of groups, first by name, whose lag is always kept. A list of groups is no longer.
+const MaxReportedGroups = 10_000
+
+// maxMetricGroups is the number of group and topic pairs that get their own series even if MaxPartitions is lower.
+// Beyond both limits, groups are only counted.
+const maxMetricGroups = 10_000
+
+// scan is one pass over all groups that computes their lag metrics.
+type scan struct {
+	*Poller
+	now            time.Time
+	topics         map[string]struct{} // topics in which groups have committed offsets
+	commits        map[groupPartition]commitWindow
+	progress       progressByGroup
+	tails          map[string]map[int32]int64
+	tracked        int // number of partitions in progress
+	tailQueries    int // number of partitions in tails
+	upstreamGroups []string
+
+	all             tracing.Groups
+	count, hidden   int // groups seen, and groups omitted from the metrics
+	partitionSeries int // partitions that would get a series
+	topicSeries     int // group and topic pairs that would get a series
+}
+
+func (l *Poller) newScan(now time.Time) *scan {
+	r := &scan{Poller: l, now: now, topics: map[string]struct{}{}, commits: map[groupPartition]commitWindow{}, progress: progressByGroup{}, tails: map[string]map[int32]int64{}}
+	r.all.Groups = make([]tracing.Group, 0, l.lastGroupCount+l.lastGroupCount/16) // growing by append would allocate twice as much
+	for _, name := range slices.Sorted(maps.Keys(l.logs)) {
+		logs := l.logs[name]
+		t := tracing.TopicLog{Name: name, Count: len(logs), Partitions: make([]tracing.PartitionLog, len(logs))}
+		for i := range logs {
+			t.Partitions[i] = tracing.PartitionLog{Start: logs[i].start, End: logs[i].end}
+		}
+		r.partitionSeries += len(logs)
+		r.all.Logs = append(r.all.Logs, t)
+	}
+	return r
+}
+
+// hasNewTopics reports whether the scan found topics whose log offsets have not been polled yet.
+func (r *scan) hasNewTopics() bool {
+	for name := range r.topics {
+		if _, known := r.Poller.topics[name]; !known {
+			return true
+		}
+	}
+	return false
+}
+
+// add counts a local group and computes its metrics.
+func (r *scan) add(o *group.Overview) {
+	o.Decode()
+	r.count++
+	r.addMetrics(o)
+}
+
+func (r *scan) addMetrics(o *group.Overview) {
+	switch {
+	case isAbandoned(o, r.now):
+		r.hidden++
+	default:
+		g := r.groupMetrics(o)
+		r.topicSeries += max(1, len(g.Topics))
+		if r.all.Groups = append(r.all.Groups, g); r.topicSeries > r.maxTopicSeries() && len(r.all.Groups) >= 2*MaxReportedGroups {
+			r.truncate()
+		}
+	}
+}
+
+func (r *scan) maxTopicSeries() int { return max(maxMetricGroups, r.config.MaxPartitions) }
+
+// truncate keeps only the first MaxReportedGroups groups by name, which reports need.
+func (r *scan) truncate() {
+	slices.SortFunc(r.all.Groups, func(a, b tracing.Group) int { return strings.Compare(a.Name, b.Name) })
+	rest := r.all.Groups[min(len(r.all.Groups), MaxReportedGroups):]
+	clear(rest)
+	r.all.Groups = r.all.Groups[:len(r.all.Groups)-len(rest)]
+}
+
+// finish applies the cardinality limits and returns the metrics of all groups. began is when the poll started.
+func (r *scan) finish(began time.Time) *tracing.Groups {
+	r.limitCardinality()
+	slices.SortFunc(r.all.Groups, func(a, b tracing.Group) int { return strings.Compare(a.Name, b.Name) })
+	r.all.Groups = slices.CompactFunc(r.all.Groups, func(a, b tracing.Group) bool { return a.Name == b.Name }) // a group recreated during the scan appears twice
+	metrics := r.metrics
+	metrics.Set(tracing.GroupCount, int64(r.count))
+	metrics.Set(tracing.GroupsHidden, int64(r.hidden))
+	if !r.polledAt.IsZero() {
+		metrics.Set(tracing.LogOffsetsAge, int64(r.now.Sub(r.polledAt)/time.Second))
+	}
+	r.all.Took = time.Since(began)
+	return &r.all
+}
+
+// isAbandoned reports whether a group has a random name and is no longer used. Each such group would otherwise keep its
+// series forever.
+func isAbandoned(o *group.Overview, now time.Time) bool {
+	if len(o.Members) > 0 || !randomName.MatchString(o.ID) {
+		return false
+	}
+	last := int64(0)
+	for i := range o.Offsets {
+		last = max(last, o.Offsets[i].Committed)
+	}
+	return now.Sub(time.UnixMilli(last)) >= abandonedAfter
+}
+
+// overflow identifies the cardinality limit that the metrics exceed.
+type overflow uint8
+
+const (
+	noOverflow overflow = iota
+	tooManyPartitions
+	tooManyGroups
+)
+
+// limitCardinality drops series if there are too many, starting with the per-partition ones.
+func (r *scan) limitCardinality() {
+	level, limit, sums := noOverflow, r.config.MaxPartitions, r.maxTopicSeries()
+	if r.overflow != noOverflow {
+		limit, sums = limit-limit/10, sums-sums/10 // hysteresis
+	}
+	switch {
+	case r.topicSeries > sums:
+		level = tooManyGroups
+	case r.partitionSeries > limit:
+		level = tooManyPartitions
+	}
+	if level != r.overflow {
+		r.overflow = level
+		r.logger.Warn([...]string{
+			noOverflow:        "/metrics shows each partition of the groups again",
+			tooManyPartitions: "groups have committed offsets of too many partitions to show each: /metrics has sums for each group and topic; --metrics-max-partitions raises the limit",
+			tooManyGroups:     "there are too many groups and topics to show each: /metrics only counts them; --metrics-max-partitions raises the limit",
+		}[level], "partitions", r.partitionSeries, "groups_and_topics", r.topicSeries, "limit", r.config.MaxPartitions, "groups", r.count)
+	}
+	hidden := 0
+	if level != noOverflow {
+		hidden = r.partitionSeries
+		for i := range r.all.Groups {
+			for j := range r.all.Groups[i].Topics {
+				r.all.Groups[i].Topics[j].Partitions = nil
+			}
+		}
+		for i := range r.all.Logs {
+			r.all.Logs[i].Partitions = nil
+		}
+	}
+	if level == tooManyGroups {
+		r.truncate()
+		r.all.Many, r.hidden = true, r.count
+	}
+	r.metrics.Set(tracing.GroupPartitionsHidden, int64(hidden))
+}
+
+// groupMetrics computes the metrics of one group.
+func (r *scan) groupMetrics(o *group.Overview) tracing.Group {
+	g := tracing.Group{
+		Name: o.ID, Type: o.Type, State: o.State, ProtocolType: o.ProtocolType, Protocol: o.Protocol, Members: len(o.Members), Commits: o.Commits, Node: -1,
+		Unprotected: r.loop.IsUnprotected(o.ID),
+	}
+	if r.config.Node != nil {
+		g.Node = r.config.Node(o.ID)
+	}
+	owners := r.partitionOwners(o, &g)
+	for i := range o.Offsets {
+		if i == 0 || o.Offsets[i].Topic != o.Offsets[i-1].Topic {
+			g.Topic(o.Offsets[i].Topic)
+		}
+	}
+	if len(owners) == 0 {
+		for _, c := range r.Poller.progress[o.ID] {
+			if c.offset < 0 { // it was assigned, but never committed
+				g.Topic(c.topic)
+			}
+		}
+	}
+	w := r.newEvaluator(o, owners)
+	rest := o.Offsets
+	for i := range g.Topics {
+		n := 0
+		for n < len(rest) && rest[n].Topic == g.Topics[i].Name {
+			n++
+		}
+		r.fillTopic(&g.Topics[i], w, rest[:n])
+		rest = rest[n:]
+	}
+	g.Status, g.StatusSince = w.result(&g)
+	return g
+}
+
+// fillTopic computes a group's lag and status in one topic from its committed offsets. Partitions without an offset are
+// included once the upstream has reported them.
+func (r *scan) fillTopic(t *tracing.GroupTopic, w *evaluator, offsets []group.OverviewOffset) {
+	r.topics[t.Name] = struct{}{}
+	logs, owners := r.logs[t.Name], w.owners[t.Name]
+	t.Committed = len(offsets)
+	if t.Committed > 0 && r.partitionSeries <= r.config.MaxPartitions {
+		t.Partitions = make([]tracing.GroupPartition, 0, max(len(offsets), len(logs)))
+	}
+	sparse := t.Committed > 0 && w.skipsUncommitted(t)
+	for next := 0; len(offsets) > 0 || next < len(logs); next++ { // next is an int because it can pass MaxInt32
+		if sparse && r.partitionSeries >= r.config.MaxPartitions && next < len(logs) { // partitions without an offset are only counted
+			to := len(logs)
+			if len(offsets) > 0 {
+				to = max(next, min(to, int(offsets[0].Partition)))
+			}
+			if r.partitionSeries, next = r.partitionSeries+to-next, to; len(offsets) == 0 {
+				break
+			}
+		}
+		p := tracing.GroupPartition{Partition: int32(next), Offset: -1, Lag: -1, Seconds: math.NaN()}
+		var committed int64
+		if len(offsets) > 0 && (next >= len(logs) || next == int(offsets[0].Partition)) {
+			next = int(offsets[0].Partition)
+			p, committed = r.partitionMetrics(t, w.id, &offsets[0]), offsets[0].Committed
+			offsets = offsets[1:]
+		}
+		if p.Owner = -1; next < len(owners) {
+			p.Owner = owners[next] - 1
+		}
+		if next < len(logs) && logs[next].end >= 0 {
+			t.Status = max(t.Status, w.evaluate(t, &p, committed, &logs[next]))
+		}
+		if t.Committed == 0 {
+			continue // the topic gets no per-partition series
+		}
+		if r.partitionSeries++; r.partitionSeries <= r.config.MaxPartitions {
+			t.Partitions = append(t.Partitions, p)
+		}
+	}
+}
+
+// partitionMetrics returns a group's lag in one partition and adds it to the topic's totals.
+func (r *scan) partitionMetrics(t *tracing.GroupTopic, id string, o *group.OverviewOffset) tracing.GroupPartition {
+	p := tracing.GroupPartition{Partition: o.Partition, Offset: o.Offset, Lag: -1, Seconds: math.NaN()}
+	t.Offset += o.Offset
+	logs := r.logs[t.Name]
+	if int(o.Partition) >= len(logs) || logs[o.Partition].end < 0 {
+		return p
+	}
+	log := &logs[o.Partition]
+	behind := time.Duration(0)
+	if p.Lag = log.lag(o.Offset); p.Lag > 0 {
+		behind = log.ends.age(o.Offset, r.now)
+	}
+	p.Seconds = behind.Seconds()
+	t.LagKnown = true
+	t.Lag += p.Lag
+	t.LagMax, t.SecondsMax = max(t.LagMax, p.Lag), max(t.SecondsMax, p.Seconds)
+	if r.config.Verdicts {
+		at := groupPartition{id, TopicPartition{t.Name, o.Partition}}
+		seen := r.Poller.commits[at].with(commitSample{o.Committed, o.Offset, p.Lag})
+		r.commits[at] = seen
+		p.Verdict = seen.verdict(p.Lag, behind, maxCommits*r.config.Every, r.now)
+		t.Verdict = max(t.Verdict, min(p.Verdict, tracing.VerdictFailing))
+	}
+	return p
+}
+
+// partitionOwners returns, by topic and partition, the 1-based index of the assigned member, or 0. Only the assignments
+// of consumers can be decoded. It also fills in g's members and assignment counts.
+func (r *scan) partitionOwners(o *group.Overview, g *tracing.Group) map[string][]int32 {
+	if len(o.Members) == 0 {
+		return nil
+	}
+	owners := map[string][]int32{}
+	g.Owners = make([]tracing.Member, len(o.Members))
+	for i, m := range o.Members {
+		g.Owners[i] = tracing.Member{ID: m.ID, ClientID: m.ClientID, Host: m.ClientHost}
+		var a kmsg.ConsumerMemberAssignment
+		if len(m.Assignment) == 0 {
+			g.Idle++
+			continue
+		}
+		if o.ProtocolType != "consumer" || a.ReadFrom(m.Assignment) != nil {
+			continue
+		}
+		if len(a.Topics) == 0 {
+			g.Idle++
+		}
+		for _, at := range a.Topics {
+			t := g.Topic(at.Topic)
+			t.Members++
+			t.Assigned += len(at.Partitions)
+			of := owners[t.Name]
+			if of == nil {
+				of = make([]int32, len(r.logs[t.Name]))
+				owners[t.Name] = of
+			}
+			for _, p := range at.Partitions {
+				if p >= 0 && int(p) < len(of) {
+					of[p] = int32(i + 1)
+				}
+			}
+		}
+	}
+	return owners
+}

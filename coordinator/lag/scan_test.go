@@ -1,0 +1,68 @@
+package lag
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+func TestSingleUseGroupsAreOmitted(t *testing.T) {
+	const once = "chat-3f2b8f6e-1c1d-4b52-9a50-6c1d3a7f9e21"
+	offsets := []group.OverviewOffset{{Committed: noon.UnixMilli()}}
+	for _, test := range []struct {
+		overview group.Overview
+		minutes  int
+		want     bool
+	}{
+		{group.Overview{ID: once, Offsets: offsets}, 9, false},
+		{group.Overview{ID: once, Offsets: offsets}, 10, true},
+		{group.Overview{ID: once, Offsets: offsets, Members: make([]group.OverviewMember, 1)}, 10, false},
+		{group.Overview{ID: "orders", Offsets: offsets}, 10, false},
+		{group.Overview{ID: once}, 0, true},
+	} {
+		if got := isAbandoned(&test.overview, after(60*test.minutes)); got != test.want {
+			t.Errorf("%+v after %d minutes: %v", test.overview, test.minutes, got)
+		}
+	}
+}
+
+// A group that is deleted and recreated during a scan may be seen twice, but /metrics must not repeat a series.
+func TestGroupIsExportedOnce(t *testing.T) {
+	r := newTestPoller(Config{MaxPartitions: 100}, io.Discard).newScan(time.Now())
+	for _, id := range []string{"b", "a", "b"} {
+		r.add(&group.Overview{ID: id})
+	}
+	if shown := r.finish(time.Now()).Groups; len(shown) != 2 {
+		t.Errorf("%+v", shown)
+	}
+}
+
+func TestTooManyGroupsAreOnlyCounted(t *testing.T) {
+	var log bytes.Buffer
+	poller := newTestPoller(Config{MaxPartitions: 100}, &log)
+	for _, test := range []struct {
+		groups int
+		many   bool
+	}{{maxMetricGroups, false}, {maxMetricGroups + 1, true}, {maxMetricGroups, true}, {maxMetricGroups * 9 / 10, false}, {3 * maxMetricGroups, true}} {
+		r := poller.newScan(time.Now())
+		for i := range test.groups {
+			r.add(&group.Overview{ID: fmt.Sprintf("%07d", i)})
+		}
+		shown := r.finish(time.Now())
+		if hidden := poller.metrics.Value(tracing.GroupsHidden); shown.Many != test.many || (hidden == int64(test.groups)) != test.many {
+			t.Errorf("of %d groups %d are hidden", test.groups, hidden)
+		}
+		if n := len(shown.Groups); n != min(test.groups, MaxReportedGroups) || shown.Groups[n-1].Name != fmt.Sprintf("%07d", n-1) {
+			t.Errorf("of %d groups reports have the lag of %d", test.groups, n)
+		}
+	}
+	if n := strings.Count(log.String(), "too many groups"); n != 2 {
+		t.Errorf("%d lines in the log", n)
+	}
+}

@@ -1,0 +1,65 @@
+package lag
+
+import (
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+// maxCommits is the number of commits remembered per partition, as in Burrow (storage.intervals).
+const maxCommits = 10
+
+// commitWindow holds a group's recent commits in one partition, as sampled by the scans.
+type commitWindow []commitSample
+
+type commitSample struct {
+	at          int64 // Unix milliseconds
+	offset, lag int64
+}
+
+// groupPartition identifies a partition as consumed by one group.
+type groupPartition struct {
+	group string
+	TopicPartition
+}
+
+// with returns the window with the commit appended, unless it is already the last one.
+func (c commitWindow) with(now commitSample) commitWindow {
+	if n := len(c); n > 0 && c[n-1].at == now.at {
+		return c
+	}
+	if len(c) == maxCommits {
+		c = c[1:]
+	}
+	return append(c, now)
+}
+
+// verdict rates a consumer by Burrow's Consumer Lag Evaluation Rules. A consumer that was caught up until recently does
+// not count as stopped.
+func (c commitWindow) verdict(lag int64, behind, recently time.Duration, now time.Time) tracing.Verdict {
+	if lag <= 0 || len(c) == 0 {
+		return tracing.VerdictOK
+	}
+	first, last := c[0], c[len(c)-1]
+	if now.UnixMilli()-last.at > last.at-first.at && behind > recently {
+		return tracing.VerdictStopped
+	}
+	highest, caughtUp, moved, nearer := first.offset, first.lag == 0, false, false
+	for i, next := range c[1:] {
+		highest = max(highest, next.offset)
+		caughtUp = caughtUp || next.lag == 0
+		moved = moved || next.offset != c[i].offset
+		nearer = nearer || next.lag < c[i].lag
+	}
+	switch {
+	case last.offset < highest:
+		return tracing.VerdictRewound
+	case caughtUp || len(c) < maxCommits:
+		return tracing.VerdictOK
+	case !moved:
+		return tracing.VerdictStalled
+	case !nearer:
+		return tracing.VerdictSlow
+	}
+	return tracing.VerdictOK
+}

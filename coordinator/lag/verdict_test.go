@@ -1,0 +1,49 @@
+package lag
+
+import (
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+// Each case has one commit every 10s from noon, given as its offset and its lag.
+func TestVerdictsMatchBurrow(t *testing.T) {
+	type seen [][2]int64
+	full := func(f func(i int64) [2]int64) (s seen) {
+		for i := range int64(maxCommits) {
+			s = append(s, f(i))
+		}
+		return s
+	}
+	for name, test := range map[string]struct {
+		seen seen
+		now  int // seconds after the last of them
+		want tracing.Verdict
+	}{
+		"nothing left to read": {seen{{5, 9}, {5, 9}, {5, 0}}, 9999, tracing.VerdictOK},
+		"catching up":          {full(func(i int64) [2]int64 { return [2]int64{i * 10, 100 - i} }), 5, tracing.VerdictOK},
+		"falling behind":       {full(func(i int64) [2]int64 { return [2]int64{i * 10, 100 + i} }), 5, tracing.VerdictSlow},
+		"was there once":       {full(func(i int64) [2]int64 { return [2]int64{i * 10, i} }), 5, tracing.VerdictOK},
+		"commits the same":     {full(func(i int64) [2]int64 { return [2]int64{7, 100 + i} }), 5, tracing.VerdictStalled},
+		"commits no more":      {full(func(i int64) [2]int64 { return [2]int64{i * 10, 100 - i} }), 100, tracing.VerdictStopped},
+		"went back":            {seen{{50, 1}, {60, 1}, {10, 60}, {20, 50}}, 5, tracing.VerdictRewound},
+		"went back, and on":    {seen{{50, 1}, {40, 21}, {60, 11}}, 5, tracing.VerdictOK},
+		"too few to tell":      {seen{{7, 100}, {7, 101}}, 5, tracing.VerdictOK},
+	} {
+		var c commitWindow
+		for i, s := range test.seen {
+			for range 2 { // a commit that is seen twice is still one
+				c = c.with(commitSample{at: after(10 * i).UnixMilli(), offset: s[0], lag: s[1]})
+			}
+		}
+		last := c[len(c)-1]
+		now := time.UnixMilli(last.at).Add(time.Duration(test.now) * time.Second)
+		if got := c.verdict(last.lag, time.Hour, time.Minute, now); got != test.want {
+			t.Errorf("%s: %d, not %d", name, got, test.want)
+		}
+		if got := c.verdict(last.lag, time.Second, time.Minute, now); got == tracing.VerdictStopped {
+			t.Errorf("%s: what has come a second ago makes it stopped", name)
+		}
+	}
+}

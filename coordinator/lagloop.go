@@ -1,0 +1,35 @@
+package coordinator
+
+import (
+	"context"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+)
+
+// NewLag returns a lag poller for the groups of c.
+func NewLag(c *Coordinator, config lag.Config, upstream Upstream) *lag.Poller {
+	return lag.NewPoller(config, lagLoop{reportLoop{c}, upstream}, upstream, &c.lagResults, c.logger, c.metrics)
+}
+
+// lagLoop adapts the Coordinator to the interface that package lag needs.
+type lagLoop struct {
+	reportLoop
+	upstream Upstream
+}
+
+func (l lagLoop) Active() (active bool, changed <-chan struct{}) {
+	status := l.c.Status()
+	return status.Active, status.Changed
+}
+
+func (l lagLoop) IsUnprotected(id string) bool { return l.c.mirrorView.IsUnprotected(id) }
+
+func (l lagLoop) CommitsUpstream(id string) bool {
+	return l.c.upstream != nil && l.c.groupOwner(id) == group.Upstream && l.c.ownerReason(id) != report.ReasonShare
+}
+
+func (l lagLoop) FetchUpstreamGroup(ctx context.Context, id string) (group.Overview, bool) {
+	return report.UpstreamOverview(ctx, l.upstream, id)
+}

@@ -1,0 +1,30 @@
+// Package report describes consumer groups for operators: what a group is doing, why, and how to fix it. Its types are
+// the JSON behind 'groups list', 'groups explain' and the dashboard.
+//
+// # Building a report
+//
+// A report travels as the value of a group config ([ConfigName]), so any sidecar can request it from the active one. A
+// [Report] on one group is built in three steps:
+//
+//  1. The coordinator's event loop copies the group's state into it.
+//  2. [Report.Complete], still on the active sidecar but off the loop, adds the results of package lag and asks the
+//     upstream cluster about groups that it owns (upstream.go) and about open transactions (opentxns.go).
+//  3. The sidecar that serves the operator adds the current log end offsets and its own refusals, then calls
+//     [Report.Explain].
+//
+// A [List] summarizes all groups. [List.Fill] visits a few groups at a time, so that it never delays a commit.
+//
+// # Explanations
+//
+// Explain only reads the report, so it is tested without a coordinator. explain.go writes the summary and a note per
+// member. Each kind of problem has a file that detects it and suggests a fix: status.go (stalled, unread, uncommitted
+// or lagging partitions), polltimeout.go, missingtopics.go, outofrange.go, opentxns.go and refusals.go.
+//
+// The summary consists of full sentences. Notes, the status reason and advice start in lower case and have no final
+// period, because they are printed as list items.
+//
+// # History
+//
+// [RebalanceHistory] and [RefusalHistory] remember recent events. They are bounded, are not replicated, and are lost on
+// restart.
+package report

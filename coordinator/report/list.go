@@ -1,0 +1,166 @@
+package report
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+// List is a summary of all groups.
+type List struct {
+	ActiveSince time.Time      `json:"active_since"`
+	Groups      []GroupSummary `json:"groups"`    // sorted by name
+	More        int            `json:"more"`      // number of groups omitted
+	Elsewhere   bool           `json:"elsewhere"` // the upstream cluster may have other groups
+
+	Rebalances []group.Rebalance `json:"rebalances"`       // recent ones across all groups, newest last
+	Upstream   string            `json:"upstream_offsets"` // summary of the mirror's state
+	Refusals   []Refusal         `json:"refusals"`         // recent ones, newest last; includes nonexistent groups
+}
+
+// GroupSummary is the summary of one group.
+type GroupSummary struct {
+	group.Summary
+	Home          string    `json:"home"`
+	Reason        string    `json:"home_reason,omitempty"`
+	LastRebalance time.Time `json:"last_rebalance,omitzero"`
+	Lag           *int64    `json:"lag"`            // total across partitions, in records; null if unknown
+	Behind        *float64  `json:"behind_seconds"` // the largest lag of any partition, in seconds
+	Status        string    `json:"status"`         // as in a Report
+	StatusSince   time.Time `json:"status_since,omitzero"`
+	Refused       *Refusal  `json:"refused,omitempty"` // the last refusal, if it needs attention
+}
+
+// Trouble returns "refused" if the group's clients are being refused, and otherwise its status.
+func (e *GroupSummary) Trouble() string {
+	if e.Refused != nil {
+		return "refused"
+	}
+	return e.Status
+}
+
+// MaxSeverity is the highest severity that a group can have.
+const MaxSeverity = int(tracing.StatusStalled) + 1
+
+// Severity returns a severity for sorting groups. Higher is worse.
+func (e *GroupSummary) Severity() int {
+	if e.Refused != nil {
+		return MaxSeverity
+	}
+	return int(tracing.StatusOf(e.Status))
+}
+
+// Loop is the view of the coordinator's event loop that a List needs.
+type Loop interface {
+	// ReadState runs f on the event loop. It reports false if the loop has stopped.
+	ReadState(f func(*group.State)) bool
+	// EachGroup calls visit on the event loop for every group, a few groups per turn, and afterTurn on the caller's
+	// goroutine after each turn. It reports false if it could not finish.
+	EachGroup(ctx context.Context, visit func(s *group.State, id string), afterTurn func()) bool
+	// Owner returns a group's owner. It may only be called on the event loop.
+	Owner(id string) group.Home
+}
+
+// turnCapacity is the number of entries allocated before each turn, so that the event loop does not have to grow the
+// list. It matches the number of groups that the coordinator visits in one turn.
+const turnCapacity = 4000
+
+// Fill adds the groups to the list and reports whether it finished. It must not run on the event loop.
+func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHistory, refusals *RefusalHistory, metrics *tracing.Metrics) bool {
+	groups := 0
+	loop.ReadState(func(s *group.State) { groups = s.Groups() })
+	all.Groups = make([]GroupSummary, 0, min(groups, turnCapacity)) // allocate off the loop
+	known, last := 0, ""                                            // the group count, and the last name to keep if there are too many
+	done := loop.EachGroup(ctx, func(s *group.State, id string) {
+		sum, exists := s.Summary(id)
+		if !exists {
+			if loop.Owner(id) == group.Here {
+				return
+			}
+			sum = group.Summary{Group: id, State: UnknownState, Members: -1, Offsets: -1}
+		}
+		if known++; last != "" && id > last {
+			return
+		}
+		entry := GroupSummary{Summary: sum, Home: loop.Owner(id).String(), Reason: OwnerReason(s, id, loop.Owner(id))}
+		if of := rebalances.byGroup[id]; len(of) > 0 {
+			entry.LastRebalance = of[len(of)-1].Ended
+		}
+		all.Groups = append(all.Groups, entry)
+	}, func() {
+		if len(all.Groups) >= 2*lag.MaxReportedGroups {
+			last = all.truncate()
+		}
+		all.Groups = slices.Grow(all.Groups, min(groups, turnCapacity))
+	})
+	if !done {
+		return false
+	}
+	all.truncate()
+	recent, homes := refusals.recent(time.Now()), map[string]string{}
+	loop.ReadState(func(*group.State) {
+		for id := range recent {
+			homes[id] = loop.Owner(id).String()
+		}
+	})
+	known += all.addRefused(recent, homes)
+	all.More = known - len(all.Groups)
+	groupMetrics := metrics.Groups()
+	for i := range all.Groups {
+		all.Groups[i].addLag(findGroupMetrics(groupMetrics, all.Groups[i].Group))
+	}
+	explainRebalances(all.Rebalances)
+	return true
+}
+
+// addRefused attaches recent refusals to their groups. It adds entries for groups that do not exist because all of
+// their clients were refused, and returns how many it added.
+func (all *List) addRefused(recent map[string]Refusal, homes map[string]string) (added int) {
+	full := len(all.Groups) == lag.MaxReportedGroups
+	for i := range all.Groups {
+		if f, refused := recent[all.Groups[i].Group]; refused {
+			if last := all.Groups[i].Refused; last == nil || last.At.Before(f.At) {
+				all.Groups[i].Refused = &f
+			}
+			delete(recent, f.Group)
+		}
+	}
+	if full {
+		return 0 // the rest may belong to omitted groups
+	}
+	for id, f := range recent {
+		all.Groups = append(all.Groups, GroupSummary{Summary: group.Summary{Group: id, State: DeadState}, Home: cmp.Or(homes[id], group.Here.String()), Refused: &f})
+	}
+	all.truncate()
+	return len(recent)
+}
+
+// truncate keeps the first lag.MaxReportedGroups groups by name and returns the last name kept.
+func (all *List) truncate() (last string) {
+	slices.SortFunc(all.Groups, func(a, b GroupSummary) int { return strings.Compare(a.Group, b.Group) })
+	all.Groups = slices.CompactFunc(all.Groups, func(a, b GroupSummary) bool { return a.Group == b.Group }) // a group recreated during the scan appears twice
+	if all.Groups = all.Groups[:min(len(all.Groups), lag.MaxReportedGroups)]; len(all.Groups) == 0 {
+		return ""
+	}
+	return all.Groups[len(all.Groups)-1].Group
+}
+
+func (e *GroupSummary) addLag(g *tracing.Group) {
+	if g == nil {
+		return
+	}
+	lag, behind, known := int64(0), 0.0, false
+	for _, t := range g.Topics {
+		lag, behind, known = lag+t.Lag, max(behind, t.SecondsMax), known || t.LagKnown
+	}
+	if known {
+		e.Lag, e.Behind = &lag, &behind
+	}
+	e.Status, e.StatusSince = g.Status.String(), g.StatusSince
+}

@@ -1,0 +1,260 @@
+package report
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// An offset committed in a transaction takes effect when the transaction ends. Until then, members cannot fetch the
+// partition's offset. Kafka aborts transactions that exceed their timeout, but one that it has lost track of hangs
+// until an operator aborts it (KIP-664). The transaction markers are in the group's partition of __consumer_offsets.
+
+// PendingOffsets describes a group's offsets that are pending in open transactions.
+type PendingOffsets struct {
+	Partitions   []group.TopicPartitions `json:"partitions"`
+	Log          int32                   `json:"offsets_partition"` // the group's partition of __consumer_offsets
+	Transactions []Transaction           `json:"transactions"`      // open in that partition, oldest first; may include other groups'
+	Unheard      string                  `json:"unheard,omitempty"` // what the upstream failed to report
+}
+
+// Transaction is an open transaction, as reported by the upstream cluster.
+type Transaction struct {
+	ID          string    `json:"transactional_id"` // empty if unknown
+	Producer    int64     `json:"producer_id"`
+	State       string    `json:"state"`                  // Kafka's name for it; empty if unknown
+	Since       time.Time `json:"since,omitzero"`         // its start, or the producer's last write to the partition
+	Timeout     int32     `json:"timeout_ms"`             // 0 if unknown
+	StartOffset *int64    `json:"start_offset,omitempty"` // offset of its first record in the partition
+}
+
+const (
+	defaultMaxTxnTimeout = 15 * time.Minute // Kafka's default transaction.max.timeout.ms
+	txnAbortGrace        = time.Minute      // added to the timeout; Kafka checks every 10s
+	maxDescribedTxns     = 1000             // limit for one DescribeTransactions request
+	maxExplainedTxns     = 5                // limit for an Explanation
+	// defaultOffsetsPartitions is Kafka's default number of partitions of __consumer_offsets.
+	defaultOffsetsPartitions = 50
+)
+
+// unstablePartitions returns those of the given partitions in which the group has a pending transactional offset.
+func unstablePartitions(ctx context.Context, upstream Upstream, id string, of map[string][]int32) (pending []group.TopicPartitions, err error) {
+	if len(of) == 0 {
+		return nil, nil
+	}
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.Group, req.RequireStable = id, true
+	for _, topic := range slices.Sorted(maps.Keys(of)) {
+		slices.Sort(of[topic])
+		req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: topic, Partitions: slices.Compact(of[topic])})
+	}
+	response, err := upstream.Request(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range response.(*kmsg.OffsetFetchResponse).Topics {
+		var unstable []int32
+		for _, p := range t.Partitions {
+			if p.ErrorCode == kerr.UnstableOffsetCommit.Code {
+				unstable = append(unstable, p.Partition)
+			}
+		}
+		if len(unstable) > 0 {
+			pending = append(pending, group.TopicPartitions{Topic: t.Topic, Partitions: unstable})
+		}
+	}
+	return pending, nil
+}
+
+// addPendingOffsets checks the given partitions for pending offsets, and adds them and their transactions to the
+// report.
+func (r *Report) addPendingOffsets(ctx context.Context, upstream Upstream, of map[string][]int32) error {
+	pending, err := unstablePartitions(ctx, upstream, r.Group, of)
+	if err != nil || len(pending) == 0 {
+		return err
+	}
+	r.Unsettled = &PendingOffsets{Partitions: pending, Transactions: []Transaction{}}
+	r.Unsettled.findTransactions(ctx, upstream, r.Group)
+	return nil
+}
+
+// findTransactions looks for the transactions that may hold the offsets. The transaction coordinators know their IDs.
+// The partition leader knows which are really open, even if a coordinator has lost track of one.
+func (u *PendingOffsets) findTransactions(ctx context.Context, upstream Upstream, id string) {
+	u.Log = group.PartitionIn(id, offsetsPartitions(ctx, upstream))
+	var named, open []Transaction
+	var unresolved, producersErr error
+	var wg sync.WaitGroup
+	wg.Go(func() { named, unresolved = describeOpenTxns(ctx, upstream, u.Log) })
+	wg.Go(func() { open, producersErr = describeActiveProducers(ctx, upstream, u.Log) })
+	wg.Wait()
+	u.Transactions = append(u.Transactions, open...)
+	if len(open) == 0 {
+		u.Transactions = append(u.Transactions, named...)
+	}
+	for i := range u.Transactions {
+		t := &u.Transactions[i]
+		at := slices.IndexFunc(named, func(n Transaction) bool { return n.Producer == t.Producer })
+		if at >= 0 {
+			start := t.StartOffset
+			*t = named[at]
+			t.StartOffset = start
+		}
+	}
+	slices.SortStableFunc(u.Transactions, func(a, b Transaction) int { return a.Since.Compare(b.Since) })
+	var failed []string
+	if unresolved != nil {
+		failed = append(failed, "the names of transactions ("+unresolved.Error()+")")
+	}
+	if producersErr != nil {
+		failed = append(failed, fmt.Sprintf("the producers of %s-%d (%v)", group.OffsetsTopic, u.Log, producersErr))
+	}
+	u.Unheard = strings.Join(failed, ", ")
+}
+
+// offsetsPartitions returns the partition count of the upstream's __consumer_offsets.
+func offsetsPartitions(ctx context.Context, upstream Upstream) int32 {
+	req := kmsg.NewPtrMetadataRequest()
+	topic, name := kmsg.NewMetadataRequestTopic(), group.OffsetsTopic
+	topic.Topic = &name
+	req.Topics = append(req.Topics, topic)
+	if response, err := upstream.Request(ctx, req); err == nil {
+		for _, t := range response.(*kmsg.MetadataResponse).Topics {
+			return cmp.Or(int32(len(t.Partitions)), defaultOffsetsPartitions)
+		}
+	}
+	return defaultOffsetsPartitions
+}
+
+// describeOpenTxns asks the transaction coordinators for the open transactions in a partition of __consumer_offsets. It
+// requires Kafka 3.0 and the Describe ACL on the transactional IDs.
+func describeOpenTxns(ctx context.Context, upstream Upstream, partition int32) ([]Transaction, error) {
+	list := kmsg.NewPtrListTransactionsRequest()
+	list.StateFilters = []string{"Ongoing", "PrepareCommit", "PrepareAbort"}
+	response, err := upstream.Request(ctx, list)
+	listed, _ := response.(*kmsg.ListTransactionsResponse) // some brokers may have answered
+	if listed == nil || len(listed.TransactionStates) == 0 {
+		return nil, err
+	}
+	describe := kmsg.NewPtrDescribeTransactionsRequest()
+	for _, t := range listed.TransactionStates[:min(len(listed.TransactionStates), maxDescribedTxns)] {
+		describe.TransactionalIDs = append(describe.TransactionalIDs, t.TransactionalID)
+	}
+	response, describeErr := upstream.Request(ctx, describe)
+	described, _ := response.(*kmsg.DescribeTransactionsResponse)
+	if err = cmp.Or(err, describeErr); described == nil {
+		return nil, err
+	}
+	var all []Transaction
+	for _, t := range described.TransactionStates {
+		if t.ErrorCode != 0 || !slices.ContainsFunc(t.Topics, func(in kmsg.DescribeTransactionsResponseTransactionStateTopic) bool {
+			return in.Topic == group.OffsetsTopic && slices.Contains(in.Partitions, partition)
+		}) {
+			continue // it has ended, or does not involve the partition
+		}
+		found := Transaction{ID: t.TransactionalID, Producer: t.ProducerID, State: t.State, Timeout: t.TimeoutMillis}
+		if t.StartTimestamp > 0 {
+			found.Since = time.UnixMilli(t.StartTimestamp)
+		}
+		all = append(all, found)
+	}
+	return all, err
+}
+
+// describeActiveProducers asks the leader of a partition of __consumer_offsets for its open transactions. It requires
+// Kafka 2.8.
+func describeActiveProducers(ctx context.Context, upstream Upstream, partition int32) ([]Transaction, error) {
+	req := kmsg.NewPtrDescribeProducersRequest()
+	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: group.OffsetsTopic, Partitions: []int32{partition}}}
+	response, err := upstream.Request(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	var all []Transaction
+	for _, t := range response.(*kmsg.DescribeProducersResponse).Topics {
+		for _, p := range t.Partitions {
+			if p.ErrorCode != 0 {
+				return nil, kerr.ErrorForCode(p.ErrorCode)
+			}
+			for _, producer := range p.ActiveProducers {
+				if start := producer.CurrentTxnStartOffset; start >= 0 {
+					all = append(all, Transaction{Producer: producer.ProducerID, Since: time.UnixMilli(producer.LastTimestamp), StartOffset: &start})
+				}
+			}
+		}
+	}
+	return all, nil
+}
+
+// isHanging reports whether Kafka should have aborted the transaction by now.
+func (t *Transaction) isHanging(now time.Time) bool {
+	limit := cmp.Or(millis(t.Timeout), defaultMaxTxnTimeout)
+	return !t.Since.IsZero() && now.Sub(t.Since) > limit+txnAbortGrace
+}
+
+func (t *Transaction) String() string {
+	if t.ID == "" {
+		return fmt.Sprintf("a transaction of producer %d (its transactional id is not known)", t.Producer)
+	}
+	return "the transaction of " + group.Sanitize(t.ID)
+}
+
+// explainTransactions lists the partitions with pending offsets and their transactions, and adds advice for those that
+// hang.
+func (r *Report) explainTransactions(add func(string, ...any)) {
+	u := r.Unsettled
+	if u == nil {
+		return
+	}
+	r.Open = append(r.Open, formatAssignment(u.Partitions)+": an offset is in an open transaction, and the next member that gets the partition waits for it to end")
+	for i := range u.Transactions {
+		t := &u.Transactions[i]
+		if t.isHanging(r.Now) {
+			add("%s", t.abortHint(r.ago(t.Since), u.Log))
+		}
+		if i >= maxExplainedTxns {
+			continue
+		}
+		text := t.String()
+		if !t.Since.IsZero() {
+			text += fmt.Sprintf(", open for %s", r.formatSince(t.Since))
+		}
+		if t.Timeout > 0 {
+			text += fmt.Sprintf(", of %v allowed", millis(t.Timeout))
+		}
+		r.Open = append(r.Open, text)
+	}
+	if more := len(u.Transactions) - maxExplainedTxns; more > 0 {
+		r.Open = append(r.Open, fmt.Sprintf("and %d more", more))
+	}
+	if len(u.Transactions) > 1 {
+		r.Open = append(r.Open, fmt.Sprintf("some of these may belong to other groups, which share %s-%d", group.OffsetsTopic, u.Log))
+	}
+	if u.Unheard != "" {
+		r.Open = append(r.Open, "your Kafka did not report "+u.Unheard)
+	}
+}
+
+// abortHint returns instructions for ending a hanging transaction.
+func (t *Transaction) abortHint(lasts time.Duration, partition int32) string {
+	text, tool := fmt.Sprintf("%s hangs: it has been open for %v, longer than Kafka allows. ", t, lasts), "kafka-transactions.sh --bootstrap-server HOST:PORT "
+	switch {
+	case strings.HasPrefix(t.State, "Prepare"): // the outcome is decided, so aborting one partition would break atomicity
+		return text + "It is decided, and waits for brokers that do not answer: see whether all are up"
+	case t.ID != "":
+		return text + "Start its producer again, which ends it, or: " + tool + "forceTerminateTransaction --transactionalId '" +
+			strings.ReplaceAll(group.Sanitize(t.ID), "'", `'\''`) + "'" // quoted for pasting into a shell
+	case t.StartOffset != nil:
+		return text + fmt.Sprintf("Abort it, at your Kafka's own address: %sabort --topic %s --partition %d --start-offset %d", tool, group.OffsetsTopic, partition, *t.StartOffset)
+	}
+	return text + "Look for it, at your Kafka's own address: " + tool + "find-hanging --topic " + group.OffsetsTopic + fmt.Sprintf(" --partition %d", partition)
+}

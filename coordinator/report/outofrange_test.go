@@ -1,0 +1,38 @@
+package report
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+func TestOutOfRangeOffsetsAreReported(t *testing.T) {
+	groupMetrics := &tracing.Groups{Logs: []tracing.TopicLog{{Name: "t", Partitions: []tracing.PartitionLog{{Start: 500, End: 900}, {Start: -1, End: -1}}}}}
+	for name, test := range map[string]struct {
+		partition   int32
+		offset, end int64
+		want        []string // empty if there is no problem
+	}{
+		"deleted":           {0, 100, 900, []string{"Records of t-0 from offset 100 on were deleted before the group had read them: the log begins at 500 now.", "retention.ms"}},
+		"beyond the end":    {0, 5000, 900, []string{"Its offset in t-0 is 5,000, but the log ends at 900.", "groups seek orders --topic t:0 --to latest --execute"}},
+		"at the end":        {0, 900, 900, nil},
+		"no start is known": {1, 0, 900, nil},
+		"nothing committed": {0, -1, 900, nil},
+	} {
+		got := reported(func(r *Report, _ time.Time) {
+			r.Offsets = []group.OffsetDescription{{Topic: "t", Partition: test.partition, Offset: test.offset, End: &test.end}}
+			r.addLogStarts(groupMetrics)
+		})
+		for _, want := range test.want {
+			if !strings.Contains(got, want) {
+				t.Errorf("%s: no %q in\n%s", name, want, got)
+			}
+		}
+		if test.want == nil && (strings.Contains(got, "deleted") || strings.Contains(got, "the log ends")) {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+// A client whose application does not poll within max.poll.interval.ms leaves its group and rejoins on the next poll.
+// The Java client sends the reason when it leaves. Others, such as librdkafka, do not, so the coordinator has to guess.
+
+// CheckPollTimeoutGuess discards the guess that a member left because of a poll timeout, unless records have been
+// waiting for at least half of its poll interval.
+func CheckPollTimeoutGuess(r *group.Rebalance, lastScan *tracing.Groups) {
+	waited := 0.0
+	if groupMetrics := findGroupMetrics(lastScan, r.Group); groupMetrics != nil {
+		for i := range groupMetrics.Topics {
+			waited = max(waited, groupMetrics.Topics[i].SecondsMax)
+		}
+	}
+	for i := range r.Causes {
+		for j := range r.Causes[i].Members {
+			if m := &r.Causes[i].Members[j]; m.Reason == "" && waited < millis(m.PollInterval).Seconds()/2 {
+				m.PollInterval = 0
+			}
+		}
+	}
+}
+
+// finalRebalance returns the rebalance that emptied the group, or nil if the group has members or none is remembered.
+func (r *Report) finalRebalance() *group.Rebalance {
+	if n := len(r.Rebalances); len(r.Members) == 0 && n > 0 && r.Rebalances[n-1].Outcome == group.Emptied && len(r.Rebalances[n-1].Causes) > 0 {
+		return &r.Rebalances[n-1]
+	}
+	return nil
+}
+
+// emptyReason returns a clause that says what happened to the last member, or "" if that is unknown.
+func (r *Report) emptyReason() string {
+	end := r.finalRebalance()
+	if end == nil {
+		return ""
+	}
+	return ", since " + end.Causes[len(end.Causes)-1].String()
+}
+
+// expiredMember returns the name of the last member if its session expired (it was killed or hangs), and otherwise "".
+func (r *Report) expiredMember() string {
+	end := r.finalRebalance()
+	if end == nil {
+		return ""
+	}
+	cause := end.Causes[len(end.Causes)-1]
+	if cause.Why != group.SessionExpired || len(cause.Members) == 0 {
+		return ""
+	}
+	return cause.Members[len(cause.Members)-1].String()
+}
+
+// emptiedByPollTimeout reports whether the last member left because it did not poll in time.
+func (r *Report) emptiedByPollTimeout() bool {
+	end := r.finalRebalance()
+	return end != nil && slices.ContainsFunc(end.Causes[len(end.Causes)-1].Members, func(m group.MemberName) bool { return m.PollInterval > 0 })
+}
+
+// hadPollTimeout reports whether any member recently failed to poll in time.
+func (r *Report) hadPollTimeout() bool {
+	return r.emptiedByPollTimeout() || slices.ContainsFunc(r.Rebalances, func(b group.Rebalance) bool {
+		return r.Now.Sub(b.Ended) <= recentWindow && slices.ContainsFunc(b.Causes, func(c group.Cause) bool {
+			return slices.ContainsFunc(c.Members, func(m group.MemberName) bool { return m.PollInterval > 0 })
+		})
+	})
+}
+
+// maxPlausiblePollInterval is the largest max.poll.interval.ms that is taken as a hint of processing time. Some
+// applications set it to days to disable it.
+const maxPlausiblePollInterval = time.Hour
+
+// busyUntil returns the time until which a partition's offset may stay unchanged because its member is still processing
+// one poll. It returns the zero time if that cannot be the cause.
+func (r *Report) busyUntil(m *group.MemberDescription, o *group.OffsetDescription) (until time.Time) {
+	limit := millis(m.RebalanceTimeout)
+	if limit <= maxPlausiblePollInterval && !m.Polled.IsZero() && r.Now.Sub(m.Polled) < limit && r.Now.Sub(o.StatusSince) < limit {
+		return m.Polled.Add(limit)
+	}
+	return until
+}
+
+// adviseOnPollTimeout adds advice for a member that exceeded max.poll.interval.ms. interval is 0 if unknown.
+func adviseOnPollTimeout(who string, interval int32, add func(string, ...any)) {
+	now := ""
+	if interval > 0 {
+		now = fmt.Sprintf(" (now %v)", millis(interval))
+	}
+	add("%s does not poll within its max.poll.interval.ms%s, and so loses its partitions: have it take fewer records at a time (max.poll.records), process them faster, or raise max.poll.interval.ms", who, now)
+}

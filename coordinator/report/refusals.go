@@ -1,0 +1,202 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Refused clients are remembered for reports. Like the rebalance history, this is not persisted.
+
+// maxRefusals is the number of refusals kept per group, and reported across all groups.
+const maxRefusals = 10
+
+// Limits on logging refusals.
+const (
+	RefusalLogInterval = 10 * time.Minute // between log lines for the same group and reason
+	MaxRefusalLogLines = 256              // per interval, because clients can invent any number of group names
+)
+
+// Refusal records why and how often a client was refused.
+type Refusal struct {
+	group.Rejection
+	Since time.Time `json:"since"` // first occurrence
+	At    time.Time `json:"at"`    // last occurrence
+	Count int       `json:"count"`
+}
+
+// RefusalHistory holds recent refusals. It is safe for concurrent use, because the proxy adds refused producers.
+type RefusalHistory struct {
+	mu       sync.Mutex
+	byGroup  map[string][]Refusal // newest last; at most maxRememberedGroups groups
+	loggedAt map[refusalLogKey]time.Time
+}
+
+// refusalLogKey is the key by which log lines about refusals are rate-limited.
+type refusalLogKey struct {
+	group string
+	why   group.RejectReason
+}
+
+// Add remembers a refusal and reports whether it should be logged.
+func (all *RefusalHistory) Add(now time.Time, r group.Rejection) (shouldLog bool) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.byGroup == nil {
+		all.byGroup, all.loggedAt = map[string][]Refusal{}, map[refusalLogKey]time.Time{}
+	}
+	of, known := all.byGroup[r.Group]
+	if !known {
+		evictOldest(all.byGroup, func(of []Refusal) time.Time { return of[len(of)-1].At })
+	}
+	this := Refusal{r, now, now, 1}
+	if i := slices.IndexFunc(of, func(f Refusal) bool {
+		return f.Client == r.Client && f.Host == r.Host && f.Asked == r.Asked && f.Reason == r.Reason
+	}); i >= 0 {
+		this.Since, this.Count = of[i].Since, of[i].Count+1
+		of = slices.Delete(of, i, i+1)
+	}
+	of = append(of, this)
+	all.byGroup[r.Group] = slices.Delete(of, 0, max(0, len(of)-maxRefusals))
+
+	maps.DeleteFunc(all.loggedAt, func(_ refusalLogKey, at time.Time) bool { return now.Sub(at) >= RefusalLogInterval })
+	about := refusalLogKey{r.Group, r.Reason}
+	if _, told := all.loggedAt[about]; told || len(all.loggedAt) >= MaxRefusalLogLines {
+		return false
+	}
+	all.loggedAt[about] = now
+	return true
+}
+
+// evictOldest deletes the least recently updated group if the map has reached maxRememberedGroups.
+func evictOldest[V any](all map[string]V, at func(V) time.Time) {
+	if len(all) < maxRememberedGroups {
+		return
+	}
+	oldest, least := "", time.Time{}
+	for id, of := range all {
+		if at := at(of); least.IsZero() || at.Before(least) {
+			oldest, least = id, at
+		}
+	}
+	delete(all, oldest)
+}
+
+// Of returns a group's refusals, newest last.
+func (all *RefusalHistory) Of(id string) []Refusal {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	return append([]Refusal{}, all.byGroup[id]...)
+}
+
+// recent returns each group's last refusal that needs an operator's attention. It ignores the one or two refusals that
+// a replaced process or a badly timed tool causes.
+func (all *RefusalHistory) recent(now time.Time) map[string]Refusal {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	recent := map[string]Refusal{}
+	for id, of := range all.byGroup {
+		for _, f := range slices.Backward(of) {
+			passing := f.Reason == group.RejectInstanceID || f.Reason == group.RejectNonMember
+			if f.needsAttention(now) && (f.Count >= repeatThreshold || !passing) {
+				recent[id] = f
+				break
+			}
+		}
+	}
+	return recent
+}
+
+// needsAttention reports whether an operator should act on the refusal. A member that lost its place simply rejoins, so
+// that only counts if it repeats.
+func (f *Refusal) needsAttention(now time.Time) bool {
+	return now.Sub(f.At) < recentWindow && (f.Reason != group.RejectFormerMember || f.Count >= repeatThreshold)
+}
+
+// Latest returns the most recent refusals across all groups, newest last.
+func (all *RefusalHistory) Latest() []Refusal {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	latest := []Refusal{}
+	for _, of := range all.byGroup {
+		latest = append(latest, of...)
+	}
+	slices.SortFunc(latest, byTime)
+	return latest[max(0, len(latest)-maxRefusals):]
+}
+
+func byTime(a, b Refusal) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.Group, b.Group)) }
+
+// MergeRefusals merges another sidecar's refusals into the active sidecar's list.
+func (all *List) MergeRefusals(h *RefusalHistory) {
+	all.addRefused(h.recent(time.Now()), nil)
+	all.Refusals = append(all.Refusals, h.Latest()...)
+	slices.SortStableFunc(all.Refusals, byTime)
+	all.Refusals = all.Refusals[max(0, len(all.Refusals)-maxRefusals):]
+}
+
+// AddRefusals merges another sidecar's refusals into the report.
+func (r *Report) AddRefusals(more []Refusal) {
+	r.Refusals = append(r.Refusals, more...)
+	slices.SortStableFunc(r.Refusals, byTime)
+}
+
+// explainRefusals adds the most recently refused client to the summary, and one hint per reason to the advice. It
+// ignores old refusals.
+func (r *Report) explainRefusals() {
+	said := map[group.RejectReason]bool{}
+	for _, f := range slices.Backward(r.Refusals) {
+		known := f.Reason == group.RejectUpstreamMembers && r.Occupied || f.Reason == group.RejectGroupType && r.Refused != "" // already in the summary
+		if known || said[f.Reason] || !f.needsAttention(r.Now) {
+			continue
+		}
+		if len(said) == 0 {
+			r.Summary += fmt.Sprintf(" But %s was refused %s, last %s ago: %s.", f.Who(), formatTimes(f.Count), r.formatSince(f.At), f.Why)
+		}
+		if said[f.Reason] = true; f.Hint != "" {
+			r.Advice = append(r.Advice, fmt.Sprintf("%s was refused (%s): %s", f.Who(), f.Error, f.Hint))
+		}
+	}
+}
+
+// refusesCommitsIn reports whether the partition's member has had a commit refused since its last successful one. The
+// refusal's hint is then the relevant advice.
+func (r *Report) refusesCommitsIn(o *group.OffsetDescription) bool {
+	owner, commits := r.ownerOf(o), api.TraitsOf(kmsg.NewPtrOffsetCommitRequest()).Intent
+	return owner != nil && slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
+		return f.Asked == commits && f.Client == owner.Client && f.Host == owner.Host && f.At.After(o.Committed) && f.needsAttention(r.Now)
+	})
+}
+
+// Who returns the client's ID and host for display.
+func (f *Refusal) Who() string {
+	return group.MemberName{Client: cmp.Or(f.Client, "a client"), Host: f.Host}.String()
+}
+
+// Summary returns who was refused, how often and why.
+func (f *Refusal) Summary() string {
+	return fmt.Sprintf("%s, %s: %s", f.Who(), formatTimes(f.Count), f.Why)
+}
+
+// String returns the refusal as a sentence, including the hint.
+func (f *Refusal) String() string {
+	text := fmt.Sprintf("%s wanted %s, %s: %s (%s)", f.Who(), f.Asked, formatTimes(f.Count), f.Why, f.Error)
+	if f.Hint != "" {
+		text += "; " + f.Hint
+	}
+	return text
+}
+
+func formatTimes(n int) string {
+	if n == 1 {
+		return "once"
+	}
+	return fmt.Sprintf("%d times", n)
+}

@@ -1,0 +1,131 @@
+package report
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+func TestRefusalHistoryIsBounded(t *testing.T) {
+	var all RefusalHistory
+	now := time.Unix(1, 0)
+	for i := range 2 * maxRememberedGroups {
+		for client := range maxRefusals + 3 {
+			for range 2 {
+				now = now.Add(time.Second)
+				all.Add(now, group.Rejection{Group: fmt.Sprint("g", i), Client: fmt.Sprint(client), Reason: group.RejectAssignor})
+			}
+		}
+	}
+	last := all.byGroup[fmt.Sprint("g", 2*maxRememberedGroups-1)]
+	if len(all.byGroup) != maxRememberedGroups || len(last) != maxRefusals || last[0].Client != "3" || last[0].Count != 2 || all.byGroup["g0"] != nil {
+		t.Errorf("%d groups, the last: %+v", len(all.byGroup), last)
+	}
+	if latest := all.Latest(); len(latest) != maxRefusals || latest[maxRefusals-1] != last[maxRefusals-1] {
+		t.Errorf("%+v", latest)
+	}
+}
+
+func TestRefusalLoggingIsRateLimited(t *testing.T) {
+	var all RefusalHistory
+	now, lines := time.Unix(1, 0), 0
+	for end := now.Add(time.Hour); now.Before(end); now = now.Add(time.Second) {
+		if all.Add(now, group.Rejection{Group: "g", Client: fmt.Sprint(now.Unix() % 7), Reason: group.RejectAssignor}) {
+			lines++
+		}
+	}
+	if lines != 6 {
+		t.Errorf("%d lines in an hour", lines)
+	}
+}
+
+func TestRefusalsAreCountedByReason(t *testing.T) {
+	m := new(tracing.Metrics)
+	for _, why := range group.RejectReasons {
+		m.Refused(string(why))
+	}
+	for _, why := range group.RejectReasons {
+		if n := m.Refusals(string(why)); n != 1 {
+			t.Errorf("%s: %d", why, n)
+		}
+	}
+}
+
+// A member that lost its place once and rejoined needs no attention, but repeated losses do. The group list treats a
+// replaced process the same way.
+func TestSingleLostMembershipNeedsNoAttention(t *testing.T) {
+	for count, advised := range map[int]bool{1: false, repeatThreshold: true} {
+		got := reported(func(r *Report, now time.Time) {
+			f := refusedAt(now, group.RejectFormerMember)
+			f.Count = count
+			r.Refusals = []Refusal{f}
+		})
+		if strings.Contains(got, "was refused") != advised {
+			t.Errorf("%d times: %s", count, got)
+		}
+		now := time.Now()
+		for _, why := range []group.RejectReason{group.RejectFormerMember, group.RejectInstanceID} {
+			f := refusedAt(now.Add(-time.Minute), why)
+			f.Count = count
+			all := RefusalHistory{byGroup: map[string][]Refusal{"orders": {f}}}
+			if recent := all.recent(now); (len(recent) == 1) != advised {
+				t.Errorf("%d times: the list has %+v", count, recent)
+			}
+			if recent := all.recent(now.Add(recentWindow)); len(recent) > 0 {
+				t.Errorf("long after, the list still has %+v", recent)
+			}
+		}
+	}
+}
+
+// A producer's refusal is recorded by its own sidecar, and after a failover the previously active sidecar holds the
+// earlier refusals.
+func TestSidecarMergesItsOwnRefusals(t *testing.T) {
+	now := time.Now()
+	at := func(id string, ago time.Duration) Refusal {
+		f := refusedAt(now.Add(-ago), group.RejectAssignor)
+		f.Group = id
+		return f
+	}
+	later := at("b", time.Second)
+	all := &List{Groups: []GroupSummary{{Summary: group.Summary{Group: "b"}, Refused: &later}, {Summary: group.Summary{Group: "c"}}}, Refusals: []Refusal{later}}
+	own := &RefusalHistory{byGroup: map[string][]Refusal{"a": {at("a", time.Minute)}, "b": {at("b", time.Minute)}, "c": {at("c", time.Hour), at("c", time.Minute)}, "d": {at("d", time.Hour)}}}
+	all.MergeRefusals(own)
+	var got []string
+	for _, g := range all.Groups {
+		got = append(got, fmt.Sprint(g.Group, " ", g.State, " ", now.Sub(g.Refused.At)))
+	}
+	if want := "a Dead 1m0s, b  1s, c  1m0s"; strings.Join(got, ", ") != want || len(all.Refusals) != 6 || all.Refusals[5] != later {
+		t.Errorf("%q, not %q, and %+v", got, want, all.Refusals)
+	}
+}
+
+// A member whose commits are all refused must not be advised to commit, or to skip its current record.
+func TestRefusedCommitsAreExplained(t *testing.T) {
+	for _, test := range []struct {
+		status string
+		offset int64
+		advice string
+	}{{"uncommitted", -1, "enable.auto.commit"}, {"stalled", 7, "if that record cannot be processed"}} {
+		for _, refused := range []bool{false, true} {
+			got := reported(func(r *Report, now time.Time) {
+				r.Offsets = []group.OffsetDescription{{Topic: "t", Offset: test.offset, Status: test.status, StatusSince: now.Add(-4 * time.Minute)}}
+				if test.offset >= 0 {
+					r.Offsets[0].Committed = now.Add(-4 * time.Minute)
+				}
+				if refused {
+					f := refusedAt(now, group.RejectMetadata)
+					f.Client, f.Host, f.Asked, f.Hint = "a", "10.0.0.1", "to commit", "commit less of it"
+					r.Refusals = []Refusal{f}
+				}
+			})
+			if strings.Contains(got, test.advice) == refused || strings.Contains(got, "commit less of it") != refused {
+				t.Errorf("%s, refused %v: %s", test.status, refused, got)
+			}
+		}
+	}
+}

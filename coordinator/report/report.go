@@ -1,0 +1,169 @@
+package report
+
+import (
+	"context"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// ConfigName is the name of a config (of resource type GROUP) whose value is the group's [Report] as JSON. For the
+// group "", the value is the [List] on all groups.
+const ConfigName = "offset-sidecar.report"
+
+// OneConfigName is like ConfigName, but treats "" as an ordinary group name.
+const OneConfigName = "offset-sidecar.report-on-one"
+
+// HistoryConfigName is the name of a group config whose value is the group's [lag.CommitHistory] as JSON. See also
+// [ConfigName].
+const HistoryConfigName = "offset-sidecar.past"
+
+// UnknownState is Kafka's state name used for upstream-owned groups about which nothing is known locally.
+const UnknownState = "Unknown"
+
+// DeadState is Kafka's state name for a group that does not exist.
+const DeadState = "Dead"
+
+// Report is everything the active sidecar knows about a group.
+type Report struct {
+	group.Description
+	Now   time.Time `json:"now"`
+	Known bool      `json:"known"` // whether the group exists
+	// Home is the group's owner or migration step. Awaits is what the migration is waiting for.
+	Home   string `json:"home"`
+	Awaits string `json:"awaits,omitempty"`
+	Reason string `json:"home_reason,omitempty"` // why the upstream owns or owned it, such as "handover"
+	// Offsets pending in upstream transactions, and the error if the upstream could not be queried. A local group has
+	// pending offsets only if it was imported with them.
+	Unsettled *PendingOffsets `json:"unsettled,omitempty"`
+	Unheard   string          `json:"unheard,omitempty"`
+	// PendingPartitions are the partitions of a local group that Complete checks for pending offsets.
+	PendingPartitions map[string][]int32 `json:"-"`
+	// Mode is the group's --upstream-offsets mode.
+	Mode string `json:"upstream_offsets"`
+	mirror.Standing
+
+	// MissingTopics are the group's committed or subscribed topics that do not exist upstream or are hidden by ACLs.
+	MissingTopics []string `json:"missing_topics,omitempty"`
+
+	Refusals []Refusal `json:"refusals"` // newest last; the sidecar that serves the report adds its own
+
+	// The worst status of any partition, when it began (if worse than moving), and a sentence that explains it.
+	Status      string    `json:"status"` // a tracing.Status, or empty if not known yet
+	StatusSince time.Time `json:"status_since,omitzero"`
+	StatusWhy   string    `json:"status_why,omitempty"`
+
+	ActiveSince time.Time         `json:"active_since"` // earlier events are not included
+	Rebalances  []group.Rebalance `json:"rebalances"`   // recent ones, newest last
+	Sidecars    string            `json:"sidecars"`     // state of the sidecar cluster, added by the sidecar that serves the report
+
+	Explanation
+}
+
+// Reasons why the upstream cluster owns a group.
+const (
+	ReasonHandover     = "handover"     // an operator migrated it
+	ReasonPassthrough  = "passthrough"  // its mode is passthrough
+	ReasonTransactions = "transactions" // it commits offsets in transactions
+	ReasonShare        = "share"        // it is a share group
+	ReasonStreams      = "streams"      // it is a streams group
+	ReasonConsumer     = "consumer"     // it used the KIP-848 protocol upstream
+)
+
+// OwnerReason returns why the upstream cluster owns, or until now owned, a group. It returns "" for a local group or if
+// the reason is unknown.
+func OwnerReason(s *group.State, id string, home group.Home) string {
+	why := s.Reason(id)
+	switch {
+	case home == group.Here:
+		return ""
+	case why == group.Transacts:
+		return ReasonTransactions
+	case why == group.IsShare:
+		return ReasonShare
+	case why == group.IsStreams:
+		return ReasonStreams
+	case home >= group.Adopting:
+		return ""
+	case why == group.WasConsumer:
+		return ReasonConsumer
+	case s.Home(id) == group.Here:
+		return ReasonPassthrough
+	}
+	return ReasonHandover
+}
+
+// IsRequest reports whether a DescribeConfigs request asks only for a report or a commit history.
+func IsRequest(req *kmsg.DescribeConfigsRequest) bool {
+	if len(req.Resources) != 1 || len(req.Resources[0].ConfigNames) != 1 {
+		return false
+	}
+	name := req.Resources[0].ConfigNames[0]
+	return name == ConfigName || name == OneConfigName || name == HistoryConfigName
+}
+
+// Topics is the coordinator's cache of topic metadata.
+type Topics interface {
+	Topics() group.Topics
+	RefreshTopics(ctx context.Context, names []string) error
+}
+
+// Complete adds what is too slow for the event loop: details from the upstream cluster and the results of the lag
+// poller. upstream is nil if the upstream cluster can own no group.
+func (r *Report) Complete(ctx context.Context, upstream Upstream, topics Topics, results *lag.Results, metrics *tracing.Metrics) {
+	r.Decode()
+	if upstream != nil && (r.Home == group.Upstream.String() || len(r.PendingPartitions) > 0) {
+		r.addUpstreamDetails(ctx, upstream)
+	}
+	r.addMissingSubscriptions(ctx, topics)
+	r.addMissing(results.MissingTopics())
+	r.addLogStarts(metrics.Groups())
+	if groupMetrics := findGroupMetrics(metrics.Groups(), r.Group); groupMetrics != nil {
+		r.addAge(groupMetrics)
+		results.AddStatus(&r.Description)
+	}
+}
+
+// findGroupMetrics returns a group's metrics from the last scan, or nil.
+func findGroupMetrics(all *tracing.Groups, id string) *tracing.Group {
+	if all == nil {
+		return nil
+	}
+	i, found := slices.BinarySearchFunc(all.Groups, id, func(g tracing.Group, id string) int { return strings.Compare(g.Name, id) })
+	if !found {
+		return nil
+	}
+	return &all.Groups[i]
+}
+
+// addAge adds the age of the first unread record in each partition.
+func (r *Report) addAge(g *tracing.Group) {
+	if g == nil {
+		return
+	}
+	ages := map[partitionKey]float64{}
+	for _, t := range g.Topics {
+		for _, p := range t.Partitions {
+			ages[partitionKey{t.Name, p.Partition}] = p.Seconds
+		}
+	}
+	for i := range r.Offsets {
+		o := &r.Offsets[i]
+		if age, known := ages[partitionKey{o.Topic, o.Partition}]; known && !math.IsNaN(age) {
+			o.Behind = &age
+		}
+	}
+}
+
+// partitionKey identifies a partition.
+type partitionKey struct {
+	topic     string
+	partition int32
+}

@@ -1,0 +1,269 @@
+package report
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Upstream sends requests to the upstream cluster (upstream.Client).
+type Upstream interface {
+	Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error)
+	// Relay sends a request to a group's coordinator.
+	Relay(ctx context.Context, clientID, group string, req kmsg.Request, by time.Time) (kmsg.Response, error)
+}
+
+// upstreamReportTimeout limits all upstream requests for one report. Clients wait 5s for the report.
+const upstreamReportTimeout = 3 * time.Second
+
+// addUpstreamDetails adds what the upstream cluster knows about a group that it owns, or about a local group that was
+// imported with pending offsets. Failures are noted in the report.
+func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
+	ctx, cancel := context.WithTimeout(ctx, upstreamReportTimeout)
+	defer cancel()
+	if r.Home != group.Upstream.String() {
+		if err := r.addPendingOffsets(ctx, upstream, r.PendingPartitions); err != nil {
+			r.Unheard = err.Error()
+		}
+		return
+	}
+	err := r.describeUpstream(ctx, upstream)
+	switch {
+	case err != nil || !r.Known:
+	case r.Reason == ReasonShare:
+		err = r.fetchShareOffsets(ctx, upstream)
+	default:
+		err = r.fetchUpstreamOffsets(ctx, upstream)
+	}
+	if err != nil {
+		r.Unheard = err.Error()
+	}
+}
+
+// describeUpstream replaces the local description of the group, which predates its migration, with the upstream's.
+func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error {
+	id := r.Group
+	found, err := mirror.DescribeClassic(ctx, upstream, id)
+	if err != nil {
+		return err
+	}
+	r.Description, r.Known = group.Description{Group: id, State: found.State, Members: []group.MemberDescription{}, Offsets: []group.OffsetDescription{}}, found.State != "Dead"
+	if r.Known {
+		r.Type, r.ProtocolType, r.Protocol = group.ClassicType, found.ProtocolType, found.Protocol
+		for _, m := range found.Members {
+			r.addMember(m.MemberID, m.ClientID, m.ClientHost, m.InstanceID, group.Assignment(m.MemberAssignment))
+		}
+		return nil
+	}
+	for _, ask := range []func(context.Context, Upstream) error{r.describeShare, r.describeStreams, r.describeConsumer} {
+		if err = ask(ctx, upstream); errors.Is(err, kerr.GroupIDNotFound) || errors.Is(err, kerr.UnsupportedVersion) {
+			err = nil
+		}
+		if err != nil || r.Known {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *Report) addMember(id, client, host string, instance *string, partitions []group.TopicPartitions) {
+	look := group.MemberDescription{Doing: group.Consuming, Topics: []string{}, Partitions: partitions}
+	look.ID, look.Client, look.Host = id, client, strings.TrimPrefix(host, "/")
+	if instance != nil {
+		look.Instance = *instance
+	}
+	r.Members = append(r.Members, look)
+}
+
+func (r *Report) describeShare(ctx context.Context, upstream Upstream) error {
+	req := kmsg.NewPtrShareGroupDescribeRequest()
+	req.Version, req.GroupIDs = 1, []string{r.Group} // version 0 was only in a preview release
+	response, err := upstream.Request(ctx, req)
+	if err != nil {
+		return err
+	}
+	for _, g := range response.(*kmsg.ShareGroupDescribeResponse).Groups {
+		if g.ErrorCode != 0 {
+			return kerr.ErrorForCode(g.ErrorCode)
+		}
+		r.Known, r.State, r.ProtocolType, r.Protocol, r.Reason = true, g.GroupState, "share", g.Assignor, ReasonShare
+		for _, m := range g.Members {
+			all := []group.TopicPartitions{}
+			for _, t := range m.Assignment.TopicPartitions {
+				all = append(all, group.TopicPartitions{Topic: t.Topic, Partitions: t.Partitions})
+			}
+			r.addMember(m.MemberID, m.ClientID, m.ClientHost, nil, all)
+		}
+	}
+	return nil
+}
+
+// describeStreams describes a streams group, showing each member's tasks as partitions of their source topics.
+func (r *Report) describeStreams(ctx context.Context, upstream Upstream) error {
+	req := kmsg.NewPtrStreamsGroupDescribeRequest()
+	req.Groups = []string{r.Group}
+	response, err := upstream.Request(ctx, req)
+	if err != nil {
+		return err
+	}
+	for _, g := range response.(*kmsg.StreamsGroupDescribeResponse).Groups {
+		if g.ErrorCode != 0 {
+			return kerr.ErrorForCode(g.ErrorCode)
+		}
+		r.Known, r.State, r.ProtocolType, r.Reason = true, g.State, "streams", ReasonStreams
+		topics := map[string][]string{}
+		if g.Topology != nil {
+			for _, s := range g.Topology.Subtopologies {
+				topics[s.SubtopologyID] = s.SourceTopics
+				for _, t := range s.RepartitionSourceTopics {
+					topics[s.SubtopologyID] = append(topics[s.SubtopologyID], t.Topic)
+				}
+			}
+		}
+		for _, m := range g.Members {
+			all := []group.TopicPartitions{}
+			for _, task := range m.Assignment.ActiveTasks {
+				for _, topic := range topics[task.SubtopologyID] {
+					all = append(all, group.TopicPartitions{Topic: topic, Partitions: task.Partitions})
+				}
+			}
+			r.addMember(m.MemberID, m.ClientID, m.ClientHost, m.InstanceID, all)
+		}
+	}
+	return nil
+}
+
+func (r *Report) describeConsumer(ctx context.Context, upstream Upstream) error {
+	req := kmsg.NewPtrConsumerGroupDescribeRequest()
+	req.Groups = []string{r.Group}
+	response, err := upstream.Request(ctx, req)
+	if err != nil {
+		return err
+	}
+	for _, g := range response.(*kmsg.ConsumerGroupDescribeResponse).Groups {
+		if g.ErrorCode != 0 {
+			return kerr.ErrorForCode(g.ErrorCode)
+		}
+		r.Known, r.State, r.ProtocolType, r.Protocol = true, g.State, "consumer", g.AssignorName
+		r.Type, r.Generation = group.ConsumerType, g.Epoch
+		for _, m := range g.Members {
+			all := []group.TopicPartitions{}
+			for _, t := range m.Assignment.TopicPartitions {
+				all = append(all, group.TopicPartitions{Topic: t.Topic, Partitions: t.Partitions})
+			}
+			r.addMember(m.MemberID, m.ClientID, m.ClientHost, m.InstanceID, all)
+		}
+	}
+	return nil
+}
+
+// fetchShareOffsets adds a share group's start offsets. All records before them have been processed.
+func (r *Report) fetchShareOffsets(ctx context.Context, upstream Upstream) error {
+	req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
+	req.Version, req.Groups = 1, []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: r.Group}}
+	response, err := upstream.Relay(ctx, "", r.Group, req, time.Time{})
+	if err != nil {
+		return err
+	}
+	for _, g := range response.(*kmsg.DescribeShareGroupOffsetsResponse).Groups {
+		if g.ErrorCode != 0 {
+			return kerr.ErrorForCode(g.ErrorCode)
+		}
+		for _, t := range g.Topics {
+			for _, p := range t.Partitions {
+				o := group.OffsetDescription{Topic: t.Topic, Partition: p.Partition, Offset: p.StartOffset}
+				if p.Lag >= 0 { // reported since Kafka 4.2
+					o.Lag = &p.Lag
+				}
+				r.Offsets = append(r.Offsets, o)
+			}
+		}
+	}
+	return nil
+}
+
+// fetchUpstreamOffsets adds the group's committed and pending offsets. A fetch for all topics omits partitions that
+// only have a pending offset (OffsetMetadataManager.fetchAllOffsets), so the assigned partitions are requested by name.
+func (r *Report) fetchUpstreamOffsets(ctx context.Context, upstream Upstream) error {
+	if err := r.fetchCommitted(ctx, upstream); err != nil {
+		return err
+	}
+	byName := map[string][]int32{}
+	for _, o := range r.Offsets {
+		byName[o.Topic] = append(byName[o.Topic], o.Partition)
+	}
+	for _, m := range r.Members {
+		for _, t := range m.Partitions {
+			byName[t.Topic] = append(byName[t.Topic], t.Partitions...)
+		}
+	}
+	return r.addPendingOffsets(ctx, upstream, byName)
+}
+
+func (r *Report) fetchCommitted(ctx context.Context, upstream Upstream) error {
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.Group = r.Group
+	response, err := upstream.Request(ctx, req)
+	if err != nil {
+		return err
+	}
+	committed, err := mirror.OffsetsOf(response.(*kmsg.OffsetFetchResponse))
+	for _, o := range committed {
+		r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: o.Topic, Partition: o.Partition, Offset: o.Offset, Metadata: o.Metadata})
+	}
+	return err
+}
+
+// DescribeUpstreamGroup returns a short description of the upstream group with this ID, or "" if there is none or the lookup fails.
+func DescribeUpstreamGroup(ctx context.Context, upstream Upstream, id string) string {
+	who, err := mirror.OccupantsOf(ctx, upstream, id, "")
+	switch {
+	case err != nil || who.Type == mirror.NoGroup:
+		return ""
+	case len(who.Members) == 0:
+		return fmt.Sprintf("a %s group without members", who.Type)
+	}
+	return fmt.Sprintf("a %s group with %s, %s", who.Type, phrase.Quantity(len(who.Members), "member"), phrase.ShortList(who.Members, ", "))
+}
+
+// UpstreamOverview returns the members and committed offsets of a group that the upstream cluster owns. It reports
+// false if a request fails, or if the group does not exist or is a share group.
+func UpstreamOverview(ctx context.Context, upstream Upstream, id string) (group.Overview, bool) {
+	r := &Report{}
+	r.Group = id
+	if r.describeUpstream(ctx, upstream) != nil || !r.Known || r.Reason == ReasonShare || r.fetchCommitted(ctx, upstream) != nil {
+		return group.Overview{}, false
+	}
+	return r.overview(), true
+}
+
+func (r *Report) overview() group.Overview {
+	o := group.Overview{ID: r.Group, Type: r.Type, State: r.State, ProtocolType: "consumer", Protocol: r.Protocol}
+	for _, m := range r.Members {
+		var a kmsg.ConsumerMemberAssignment
+		for _, t := range m.Partitions {
+			a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Topic, Partitions: t.Partitions})
+		}
+		o.Members = append(o.Members, group.OverviewMember{ID: m.ID, ClientID: m.Client, ClientHost: m.Host, Assignment: a.AppendTo(nil)})
+	}
+	for _, c := range r.Offsets {
+		if c.Offset < 0 {
+			continue // its offset is pending in a transaction
+		}
+		o.Offsets = append(o.Offsets, group.OverviewOffset{Topic: c.Topic, Partition: c.Partition, Offset: c.Offset})
+	}
+	slices.SortFunc(o.Offsets, func(a, b group.OverviewOffset) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	return o
+}

@@ -1,0 +1,165 @@
+package coordinator
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// reportLoop adapts the Coordinator to the interfaces that package report needs.
+type reportLoop struct{ c *Coordinator }
+
+func (l reportLoop) ReadState(f func(*group.State)) bool { return l.c.readState(f) }
+func (l reportLoop) Owner(id string) group.Home          { return l.c.groupOwner(id) }
+func (l reportLoop) Topics() group.Topics                { return l.c.topics }
+
+func (l reportLoop) EachGroup(ctx context.Context, visit func(s *group.State, id string), afterTurn func()) bool {
+	return l.c.eachGroup(ctx, visit, afterTurn)
+}
+
+func (l reportLoop) RefreshTopics(ctx context.Context, names []string) error {
+	return refreshTopics(ctx, l.c.topics, names, nil)
+}
+
+// serveReport responds to a report request. It skips the read barrier, because the client may be investigating why
+// barriers fail.
+func (c *Coordinator) serveReport(r *Request, behind []*Request) {
+	defer c.resume(behind)
+	req, activeCtx := r.Body.(*kmsg.DescribeConfigsRequest), c.lines.Context()
+	var one *report.Report
+	var all *report.List
+	switch resource := &req.Resources[0]; {
+	case resource.ConfigNames[0] == report.HistoryConfigName: // read below
+	case resource.ResourceName == "" && resource.ConfigNames[0] == report.ConfigName:
+		all = c.newReports()
+	default:
+		one = c.newReport(resource.ResourceName)
+	}
+	go func() { // the rest is too slow for the event loop
+		var value any
+		var err error
+		resource := &req.Resources[0]
+		switch {
+		case one != nil:
+			one.Complete(activeCtx, c.upstream, reportLoop{c}, &c.lagResults, c.metrics)
+			value = one
+		case all != nil:
+			if !c.fillReports(activeCtx, all) { // the activation has ended
+				r.Done(nil, ErrInactive)
+				return
+			}
+			value = all
+		default:
+			value, err = lag.ReadCommitHistory(c.log, resource.ResourceName)
+		}
+		answer := kmsg.DescribeConfigsResponseResource{ResourceType: resource.ResourceType, ResourceName: resource.ResourceName}
+		text, jerr := json.Marshal(value)
+		if value := string(text); err != nil || jerr != nil {
+			c.logger.Error("a group could not be reported on", "group", resource.ResourceName, "err", errors.Join(err, jerr))
+			answer.ErrorCode = kerr.UnknownServerError.Code
+		} else {
+			answer.Configs = []kmsg.DescribeConfigsResponseResourceConfig{{Name: resource.ConfigNames[0], Value: &value, ReadOnly: true}}
+		}
+		resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
+		resp.Resources = append(resp.Resources, answer)
+		r.Done(resp, nil)
+	}()
+}
+
+// newReport collects the event loop's data on a group. The caller must then call Complete on the result, off the loop.
+func (c *Coordinator) newReport(id string) *report.Report {
+	r := &report.Report{Now: time.Now(), Home: c.groupOwner(id).String(), Reason: c.ownerReason(id),
+		Refusals: c.Refusals(id), Awaits: c.mirrorView.Awaited(id),
+		Mode: c.mirrorView.Mode(id).String(), Standing: c.mirrorView.Standing(id),
+		ActiveSince: c.activation.startedAt, Rebalances: c.rebalances.Of(id)}
+	r.PendingPartitions = c.mirrorView.PendingIn(r.Now, id)
+	r.Description, r.Known = c.state.Describe(id, c.topics)
+	r.Group = id
+	return r
+}
+
+// ownerReason returns why the upstream cluster owns a group (see report.OwnerReason).
+func (c *Coordinator) ownerReason(id string) string {
+	return report.OwnerReason(c.state, id, c.groupOwner(id))
+}
+
+// newReports returns a list with everything but the groups.
+func (c *Coordinator) newReports() *report.List {
+	return &report.List{ActiveSince: c.activation.startedAt, Elsewhere: c.mayHaveUpstreamGroups(),
+		Groups: []report.GroupSummary{}, Rebalances: c.rebalances.Latest(), Refusals: c.refusals.Latest()}
+}
+
+// fillReports adds the groups to all and reports whether it finished. It must not run on the event loop.
+func (c *Coordinator) fillReports(ctx context.Context, all *report.List) bool {
+	if !all.Fill(ctx, reportLoop{c}, &c.rebalances, &c.refusals, c.metrics) {
+		return false
+	}
+	all.Upstream = c.OffsetsUpstream()
+	return true
+}
+
+// OffsetsUpstream returns a summary of the mirror's state.
+func (c *Coordinator) OffsetsUpstream() string { return c.mirrorView.Summary() }
+
+// DescribeUpstreamGroup returns a short description of the upstream group with this ID, or "" if there is none or the
+// lookup fails.
+func (c *Coordinator) DescribeUpstreamGroup(ctx context.Context, id string) string {
+	if c.upstream == nil {
+		return ""
+	}
+	return report.DescribeUpstreamGroup(ctx, c.upstream, id)
+}
+
+// Refusals returns the refusals that this sidecar has recorded for a group, newest last.
+func (c *Coordinator) Refusals(id string) []report.Refusal { return c.refusals.Of(id) }
+
+// AddRefused merges this sidecar's refusals into the active sidecar's list of groups.
+func (c *Coordinator) AddRefused(all *report.List) { all.MergeRefusals(&c.refusals) }
+
+// recordRebalance logs, counts and remembers a finished rebalance, whether or not its records get replicated.
+func (c *Coordinator) recordRebalance(r group.Rebalance) {
+	report.CheckPollTimeoutGuess(&r, c.metrics.Groups())
+	c.rebalances.Add(r)
+	if r.Outcome != group.Emptied {
+		c.metrics.Add(tracing.Rebalances, 1)
+		c.metrics.Observe(tracing.RebalanceTime, r.Ended.Sub(r.Began))
+	}
+	what := map[group.Outcome]string{
+		group.Assigned:    "the group has rebalanced",
+		group.Emptied:     "the group has no members any more",
+		group.Interrupted: "a rebalance was cut short by the next",
+	}[r.Outcome]
+	c.traceRebalance(&r).Logger(c.logger).Info(what, "group", r.Group, "generation", r.Generation, "members", r.Members,
+		"why", r.Explain(), "took", r.Ended.Sub(r.Began).Round(time.Millisecond).String())
+}
+
+// recordRefusal counts, remembers and logs a refusal.
+func (c *Coordinator) recordRefusal(r group.Rejection) {
+	c.metrics.Refused(string(r.Reason))
+	if !c.refusals.Add(time.Now(), r) || r.Reason == group.RejectUpstreamMembers { // groups claimed upstream are logged elsewhere
+		return
+	}
+	text := "a client is refused (" + r.Error + "): " + r.Why
+	if r.Hint != "" {
+		text += "; " + r.Hint
+	}
+	c.logger.Warn(text, "group", r.Group, "client", r.Client, "host", r.Host, "wanted", r.Asked)
+}
+
+// reject fails a request and records the refusal. It is for errors that persist until an operator acts.
+func (c *Coordinator) reject(r *Request, code int16, reason group.RejectReason, why, hint string) {
+	if !r.Internal {
+		refusal := group.NewRejection(r.Body, &r.Client, code, reason)
+		refusal.Why, refusal.Hint = why, hint
+		c.recordRefusal(refusal)
+	}
+	c.fail(r, code)
+}
