@@ -3,62 +3,31 @@ package coordinator
 import (
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// finishBarrier completes the oldest pending read barrier.
-func (h *manualLog) finishBarrier(err error) {
-	h.t.Helper()
-	done := h.pendingBarriers()
-	if len(done) == 0 {
-		h.t.Fatal("no fence is under way")
-	}
-	h.mu.Lock()
-	h.fences = h.fences[1:]
-	h.mu.Unlock()
-	done[0](err)
-	synctest.Wait()
-}
-
-// pendingBarriers returns the read barriers that have started but not completed.
-func (h *manualLog) pendingBarriers() []func(error) {
-	synctest.Wait()
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.fences
-}
-
-// expectNoBarrier checks that no read barrier is pending.
-func (h *manualLog) expectNoBarrier() {
-	h.t.Helper()
-	if len(h.pendingBarriers()) > 0 {
-		h.t.Error("a fence is under way")
-	}
-}
-
 func TestHeartbeatNeedsBarrierWithinElectionTimeout(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		heartbeat := joined(t, s, h)
 		time.Sleep(time.Second)
-		h.hold = true
-		first := s.submit(heartbeat)
-		first.is(t, "parked")
+		h.HoldBarriers = true
+		first := s.Submit(heartbeat)
+		first.Is(t, "parked")
 		time.Sleep(100 * time.Millisecond)
-		h.finishBarrier(nil)
-		first.is(t, "NONE")
+		h.FinishBarrier(nil)
+		first.Is(t, "NONE")
 		time.Sleep(399 * time.Millisecond) // measured from the start of the barrier
-		s.submit(heartbeat).is(t, "NONE")
-		h.expectNoBarrier()
+		s.Submit(heartbeat).Is(t, "NONE")
+		h.ExpectNoBarrier()
 		time.Sleep(time.Millisecond)
-		late := s.submit(heartbeat)
-		late.is(t, "parked")
-		h.finishBarrier(nil)
-		late.is(t, "NONE")
+		late := s.Submit(heartbeat)
+		late.Is(t, "parked")
+		h.FinishBarrier(nil)
+		late.Is(t, "NONE")
 	})
 }
 
@@ -67,14 +36,14 @@ func TestFailingHeartbeatNeedsItsOwnBarrier(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		heartbeat := joined(t, s, h)
-		s.submit(heartbeat).is(t, "NONE")
-		h.hold = true
+		s.Submit(heartbeat).Is(t, "NONE")
+		h.HoldBarriers = true
 		stranger := *heartbeat
 		stranger.MemberID = "nobody"
-		failed := s.submit(&stranger)
-		failed.is(t, "parked")
-		h.finishBarrier(nil)
-		failed.is(t, "UNKNOWN_MEMBER_ID")
+		failed := s.Submit(&stranger)
+		failed.Is(t, "parked")
+		h.FinishBarrier(nil)
+		failed.Is(t, "UNKNOWN_MEMBER_ID")
 	})
 }
 
@@ -82,64 +51,64 @@ func TestBarrierFromPreviousTermIsIgnored(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		heartbeat := joined(t, s, h)
-		s.submit(heartbeat).is(t, "NONE")
-		h.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		h.event(replicate.Event{Kind: replicate.Active, Term: 2})
-		h.hold = true
-		s.submit(heartbeat).is(t, "parked")
-		h.finishBarrier(nil)
+		s.Submit(heartbeat).Is(t, "NONE")
+		h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		h.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		h.HoldBarriers = true
+		s.Submit(heartbeat).Is(t, "parked")
+		h.FinishBarrier(nil)
 	})
 }
 
 func TestFailedBarrierIsRetriedWithinTerm(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
-		h.hold = true
+		h.HoldBarriers = true
 		s := newSession(c, 1)
-		first := s.submit(fetch())
-		h.finishBarrier(errors.New("no majority answers"))
-		second := s.submit(fetch())
-		h.expectNoBarrier() // not immediately
+		first := s.Submit(fetch())
+		h.FinishBarrier(errors.New("no majority answers"))
+		second := s.Submit(fetch())
+		h.ExpectNoBarrier() // not immediately
 		time.Sleep(barrierRetryDelay)
-		first.is(t, "parked")
-		h.finishBarrier(nil)
-		first.is(t, "-1")
-		second.is(t, "-1")
-		h.expectNoBarrier()
-		if len(h.resignations()) != 0 {
-			t.Errorf("resigned %v", h.resignations())
+		first.Is(t, "parked")
+		h.FinishBarrier(nil)
+		first.Is(t, "-1")
+		second.Is(t, "-1")
+		h.ExpectNoBarrier()
+		if len(h.Resignations()) != 0 {
+			t.Errorf("resigned %v", h.Resignations())
 		}
 	})
 }
 
 func TestRepliesTimeOutWhileBarriersFail(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
-		h.hold = true
+		h.HoldBarriers = true
 		s := newSession(c, 1)
 		heartbeat := kmsg.NewPtrHeartbeatRequest()
 		heartbeat.Version, heartbeat.Group = 3, "g"
-		fetched, beat := s.submit(fetch()), s.submit(heartbeat)
+		fetched, beat := s.Submit(fetch()), s.Submit(heartbeat)
 		for range 99 {
-			h.finishBarrier(errors.New("no majority answers"))
+			h.FinishBarrier(errors.New("no majority answers"))
 			time.Sleep(barrierRetryDelay)
 		}
-		fetched.is(t, "parked")
+		fetched.Is(t, "parked")
 		time.Sleep(barrierRetryDelay)
-		fetched.is(t, "NOT_COORDINATOR")
-		beat.is(t, "COORDINATOR_NOT_AVAILABLE")
-		h.finishBarrier(errors.New("no majority answers"))
+		fetched.Is(t, "NOT_COORDINATOR")
+		beat.Is(t, "COORDINATOR_NOT_AVAILABLE")
+		h.FinishBarrier(errors.New("no majority answers"))
 		time.Sleep(time.Minute)
-		h.expectNoBarrier() // no reply is waiting
-		s.submit(fetch())
-		h.finishBarrier(nil)
+		h.ExpectNoBarrier() // no reply is waiting
+		s.Submit(fetch())
+		h.FinishBarrier(nil)
 	})
 }
 
 func TestNotLeaderFromBarrierEndsActivation(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
-		h.hold = true
-		fetched := newSession(c, 1).submit(fetch())
-		h.finishBarrier(replicate.ErrNotLeader)
-		fetched.is(t, ErrInactive.Error())
+		h.HoldBarriers = true
+		fetched := newSession(c, 1).Submit(fetch())
+		h.FinishBarrier(replicate.ErrNotLeader)
+		fetched.Is(t, ErrInactive.Error())
 		if c.Status().Active {
 			t.Error("still active")
 		}

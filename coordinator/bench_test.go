@@ -77,9 +77,9 @@ func benchmarkCommit(b *testing.B, stored bool) {
 			s := newSession(c, byte(n))
 			body, answered := commit("orders", 5), make(chan error, 1)
 			for range b.N/64 + 1 {
-				s.ordinal++
-				client := s.client
-				client.Ordinal = s.ordinal
+				s.Ordinal++
+				client := s.Client
+				client.Ordinal = s.Ordinal
 				c.Submit(&Request{Body: body, Client: client, Term: 1, Done: func(_ kmsg.Response, err error) { answered <- err }})
 				if err := <-answered; err != nil {
 					b.Error(err)

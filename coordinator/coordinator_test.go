@@ -3,157 +3,16 @@ package coordinator
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-// manualLog is a log that the test controls: the test takes each offered entry and decides its fate. A real log cannot
-// produce these schedules on demand.
-type manualLog struct {
-	t        *testing.T
-	events   chan replicate.Event
-	entries  chan replicate.Entry
-	stored   []replicate.Record // returned by Latest
-	mu       sync.Mutex
-	past     []replicate.Record // returned by Read
-	resigned []uint64
-	fences   []func(error) // pending read barriers, if hold is set
-	hold     bool          // read barriers wait for the test
-	full     atomic.Bool   // the disk is full
-	fails    atomic.Bool   // every append fails
-	forgets  bool          // Read returns nothing
-}
-
-func (h *manualLog) Events() <-chan replicate.Event  { return h.events }
-func (h *manualLog) Entries() chan<- replicate.Entry { return h.entries }
-func (h *manualLog) Full() bool                      { return h.full.Load() }
-func (h *manualLog) Resign(term uint64) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.resigned = append(h.resigned, term)
-}
-
-// resignations returns the terms resigned from so far.
-func (h *manualLog) resignations() []uint64 {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.resigned
-}
-
-func (h *manualLog) Latest(yield func(replicate.Record) error) error {
-	for _, r := range h.stored {
-		if err := yield(r); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-func (h *manualLog) Read(_ int32, _ int64, f func(replicate.StoredRecord) bool) error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, r := range h.past {
-		f(replicate.StoredRecord{Record: r})
-	}
-	return nil
-}
-
-// keep adds records to those that Read returns.
-func (h *manualLog) keep(records []replicate.Record) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if !h.forgets {
-		h.past = append(h.past, records...)
-	}
-}
-
-func (h *manualLog) ReadBarrier(_ uint64, done func(error)) {
-	if !h.hold {
-		done(nil)
-		return
-	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.fences = append(h.fences, done)
-}
-
-// take takes the entry currently offered. ok is false if there is none.
-func (h *manualLog) take() (e replicate.Entry, ok bool) {
-	synctest.Wait()
-	select {
-	case e = <-h.entries:
-		synctest.Wait()
-		return e, true
-	default:
-		return e, false
-	}
-}
-
-func (h *manualLog) mustTake() replicate.Entry {
-	h.t.Helper()
-	e, ok := h.take()
-	if !ok {
-		h.t.Fatal("no entry was offered")
-	}
-	return e
-}
-
-func (h *manualLog) event(e replicate.Event) {
-	h.events <- e
-	synctest.Wait()
-}
-
-func (h *manualLog) applied(e replicate.Entry) {
-	h.event(replicate.Event{Kind: replicate.Applied, Term: e.Term, Sequence: e.Sequence, Records: e.Records, Stored: true})
-}
-
-// onlyOrders is an upstream with one topic, "orders", of three partitions. The topic "late" appears after a Refresh.
-type onlyOrders struct {
-	late        map[string]bool
-	refresh     func(done func(error)) // nil completes immediately
-	recreations atomic.Int32           // how many times orders was recreated
-	gone        atomic.Bool            // orders is deleted
-}
-
-func (o *onlyOrders) Topic(name string) ([16]byte, int32, bool) {
-	if name == "orders" && !o.gone.Load() || o.late[name] {
-		return [16]byte{1, byte(o.recreations.Load())}, 3, true
-	}
-	return [16]byte{}, 0, false
-}
-func (o *onlyOrders) TopicName([16]byte) (string, bool) { return "", false }
-func (o *onlyOrders) Fresh(string, time.Duration) bool  { return true }
-func (o *onlyOrders) Refresh(_ []string, _ [][16]byte, done func(error)) {
-	if o.refresh == nil {
-		done(nil)
-		return
-	}
-	o.refresh(done)
-}
-
-// ordersCatalog is the same upstream, for KIP-848 groups.
-type ordersCatalog struct{}
-
-var ordersID = [16]byte{1}
-
-func (ordersCatalog) Watch(name string) (id [16]byte, partitions int32, certain bool) {
-	if name == "orders" {
-		return ordersID, 3, true
-	}
-	return id, 0, true
-}
-func (ordersCatalog) Matching(string) ([]string, bool)     { return nil, true }
-func (ordersCatalog) Racks(string) [][]string              { return nil }
-func (ordersCatalog) TopicName(id [16]byte) (string, bool) { return "orders", id == ordersID }
 
 // cachedTopics holds the upstream's topic as of the last refresh.
 type cachedTopics struct {
@@ -165,6 +24,7 @@ type cachedTopics struct {
 
 func (r *cachedTopics) Topic(name string) ([16]byte, int32, bool) { return r.id, 3, name == "orders" }
 func (r *cachedTopics) Fresh(_ string, within time.Duration) bool { return time.Since(r.at) < within }
+
 func (r *cachedTopics) Refresh(_ []string, _ [][16]byte, done func(error)) {
 	if r.hangs {
 		time.AfterFunc(2*time.Second, func() { done(errors.New("no answer")) })
@@ -179,15 +39,15 @@ func (r *cachedTopics) Refresh(_ []string, _ [][16]byte, done func(error)) {
 func bubble(t *testing.T, topics *onlyOrders, test func(c *Coordinator, h *manualLog)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		h := &manualLog{t: t, events: make(chan replicate.Event), entries: make(chan replicate.Entry)}
+		h := coordinatortest.NewLog(t)
 		config := Config{Group: group.DefaultConfig(), CommitTimeout: 5 * time.Second, ElectionTimeout: 500 * time.Millisecond}
 		config.Group.InitialRebalanceDelay = 0
 		c := New(config, h, topics, slog.New(slog.DiscardHandler), nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- c.Run(ctx) }()
-		h.event(replicate.Event{Kind: replicate.Reset})
-		h.event(replicate.Event{Kind: replicate.Active, Term: 1})
+		h.Event(replicate.Event{Kind: replicate.Reset})
+		h.Event(replicate.Event{Kind: replicate.Active, Term: 1})
 		test(c, h)
 		cancel()
 		if err := <-ended; err != nil {
@@ -196,180 +56,61 @@ func bubble(t *testing.T, topics *onlyOrders, test func(c *Coordinator, h *manua
 	})
 }
 
-// answer holds the arguments of Done. Until Done is called, the request is parked.
-type answer struct {
-	mu       sync.Mutex
-	response kmsg.Response
-	err      error
-	calls    int
-}
-
-func (a *answer) done(response kmsg.Response, err error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.response, a.err = response, err
-	a.calls++
-}
-
-func (a *answer) String() string {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	switch {
-	case a.calls == 0:
-		return "parked"
-	case a.calls > 1:
-		return fmt.Sprintf("answered %d times", a.calls)
-	case a.err != nil:
-		return a.err.Error()
-	}
-	switch r := a.response.(type) {
-	case *kmsg.OffsetCommitResponse:
-		return errorName(r.Topics[0].Partitions[0].ErrorCode)
-	case *kmsg.TxnOffsetCommitResponse:
-		return errorName(r.Topics[0].Partitions[0].ErrorCode)
-	case *kmsg.OffsetFetchResponse:
-		if code := r.Groups[0].ErrorCode; code != 0 {
-			return errorName(code)
-		}
-		return fmt.Sprint(r.Groups[0].Topics[0].Partitions[0].Offset)
-	case *kmsg.HeartbeatResponse:
-		return errorName(r.ErrorCode)
-	case *kmsg.JoinGroupResponse:
-		return fmt.Sprintf("%s generation %d", errorName(r.ErrorCode), r.Generation)
-	case *kmsg.SyncGroupResponse:
-		return errorName(r.ErrorCode)
-	case *kmsg.ConsumerGroupHeartbeatResponse:
-		if r.Assignment == nil {
-			return errorName(r.ErrorCode)
-		}
-		return fmt.Sprint(errorName(r.ErrorCode), " epoch ", r.MemberEpoch, " ", partitionsIn(r.Assignment))
-	case *kmsg.ShareGroupHeartbeatResponse:
-		return errorName(r.ErrorCode)
-	case *kmsg.StreamsGroupHeartbeatResponse:
-		return errorName(r.ErrorCode)
-	case *kmsg.DeleteGroupsResponse:
-		return errorName(r.Groups[0].ErrorCode)
-	}
-	return fmt.Sprintf("%T", a.response)
-}
-
-func errorName(code int16) string {
-	if err := kerr.TypedErrorForCode(code); err != nil {
-		return err.Message
-	}
-	return "NONE"
-}
-
-func (a *answer) is(t *testing.T, want string) {
-	t.Helper()
-	synctest.Wait()
-	if got := a.String(); got != want {
-		t.Errorf("the answer is %q, want %q", got, want)
-	}
-}
-
-// session submits the requests of one client connection.
-type session struct {
-	c       *Coordinator
-	client  group.Client
-	ordinal uint64
-}
-
-func newSession(c *Coordinator, id byte) *session {
-	return &session{c: c, client: group.Client{ID: "test", Host: "/127.0.0.1", Session: group.Session{id}}}
-}
-
-func (s *session) submit(body kmsg.Request) *answer {
-	s.ordinal++
-	return s.resubmit(body, s.ordinal)
-}
-
-func (s *session) resubmit(body kmsg.Request, ordinal uint64) *answer {
-	a := &answer{}
-	client := s.client
-	client.Ordinal = ordinal
-	s.c.Submit(&Request{Body: body, Client: client, Term: s.c.Status().Term, Done: a.done})
-	return a
-}
-
-func commit(topic string, offset int64) kmsg.Request {
-	r := kmsg.NewPtrOffsetCommitRequest()
-	r.Version, r.Group, r.Generation = 8, "g", -1
-	partition := kmsg.NewOffsetCommitRequestTopicPartition()
-	partition.Offset = offset
-	rt := kmsg.NewOffsetCommitRequestTopic()
-	rt.Topic, rt.Partitions = topic, append(rt.Partitions, partition)
-	r.Topics = append(r.Topics, rt)
-	return r
-}
-
-func fetch() kmsg.Request {
-	r := kmsg.NewPtrOffsetFetchRequest()
-	r.Version = 8
-	rg := kmsg.NewOffsetFetchRequestGroup()
-	rg.Group = "g"
-	rt := kmsg.NewOffsetFetchRequestGroupTopic()
-	rt.Topic, rt.Partitions = "orders", []int32{0}
-	rg.Topics = append(rg.Topics, rt)
-	r.Groups = append(r.Groups, rg)
-	return r
-}
-
 func TestCommitIsAnsweredOnceReplicated(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		committed := s.submit(commit("orders", 5))
-		e := h.mustTake()
-		committed.is(t, "parked")
+		committed := s.Submit(commit("orders", 5))
+		e := h.MustTake()
+		committed.Is(t, "parked")
 		if e.Term != 1 || e.Sequence != 1 {
 			t.Errorf("entry is (%d, %d), want (1, 1)", e.Term, e.Sequence)
 		}
-		h.applied(e)
-		committed.is(t, "NONE")
+		h.Applied(e)
+		committed.Is(t, "NONE")
 	})
 }
 
 func TestFetchOmitsUnreplicatedOffsets(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s, other := newSession(c, 1), newSession(c, 2)
-		s.submit(commit("orders", 5))
-		fetched := other.submit(fetch())
-		e := h.mustTake()
-		fetched.is(t, "parked")
-		h.applied(e)
-		fetched.is(t, "5")
+		s.Submit(commit("orders", 5))
+		fetched := other.Submit(fetch())
+		e := h.MustTake()
+		fetched.Is(t, "parked")
+		h.Applied(e)
+		fetched.Is(t, "5")
 	})
 }
 
 func TestFetchWaitsForBarrierStartedAfterIt(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
-		h.hold = true
+		h.HoldBarriers = true
 		s := newSession(c, 1)
-		first := s.submit(fetch())
+		first := s.Submit(fetch())
 		synctest.Wait()
-		second := s.submit(fetch())
-		second.is(t, "parked")
-		h.pendingBarriers()[0](nil)
-		first.is(t, "-1")
-		second.is(t, "parked")
-		h.pendingBarriers()[1](nil)
-		second.is(t, "-1")
+		second := s.Submit(fetch())
+		second.Is(t, "parked")
+		h.PendingBarriers()[0](nil)
+		first.Is(t, "-1")
+		second.Is(t, "parked")
+		h.PendingBarriers()[1](nil)
+		second.Is(t, "-1")
 	})
 }
 
 func TestConcurrentRequestsShareEntry(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		s.submit(commit("orders", 1))
+		s.Submit(commit("orders", 1))
 		synctest.Wait()
 		for i := range 10 {
-			s.submit(commit("orders", int64(2+i)))
+			s.Submit(commit("orders", int64(2+i)))
 		}
-		e := h.mustTake()
+		e := h.MustTake()
 		if len(e.Records) < 11 {
 			t.Errorf("the entry has %d records, want those of 11 commits", len(e.Records))
 		}
-		if _, more := h.take(); more {
+		if _, more := h.Take(); more {
 			t.Error("a second entry was offered")
 		}
 	})
@@ -381,19 +122,19 @@ func TestEntryLingersForManyClients(t *testing.T) {
 		s := newSession(c, 1)
 		send := func(n int) {
 			for range n {
-				s.submit(commit("orders", 1))
+				s.Submit(commit("orders", 1))
 			}
 			synctest.Wait()
 		}
 		// One round: the first half is in flight for 1 ms, during which the second half arrives.
 		round := func() (half int) {
-			h.applied(h.mustTake()) // the first request, alone
+			h.Applied(h.MustTake()) // the first request, alone
 			send(lingerMinRequests)
-			first := h.mustTake()
+			first := h.MustTake()
 			send(lingerMinRequests)
 			time.Sleep(time.Millisecond)
-			h.applied(first)
-			if _, ok := h.take(); ok {
+			h.Applied(first)
+			if _, ok := h.Take(); ok {
 				t.Fatal("the second half was offered before the first could come back")
 			}
 			return len(first.Records)
@@ -401,16 +142,16 @@ func TestEntryLingersForManyClients(t *testing.T) {
 		send(1)
 		half := round()
 		send(lingerMinRequests)
-		e := h.mustTake()
+		e := h.MustTake()
 		if len(e.Records) <= half {
 			t.Errorf("the entry has %d records, want those of both halves", len(e.Records))
 		}
-		h.applied(e)
+		h.Applied(e)
 
 		send(1)
 		half = round() // no client commits again
 		time.Sleep(time.Millisecond/2 + time.Microsecond)
-		if e := h.mustTake(); len(e.Records) > half {
+		if e := h.MustTake(); len(e.Records) > half {
 			t.Errorf("the entry has %d records, want those of one half", len(e.Records))
 		}
 	})
@@ -420,12 +161,12 @@ func TestEntryLingersForManyClients(t *testing.T) {
 func TestEntryDoesNotLingerForFewClients(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		s.submit(commit("orders", 1))
-		first := h.mustTake()
-		s.submit(commit("orders", 2))
+		s.Submit(commit("orders", 1))
+		first := h.MustTake()
+		s.Submit(commit("orders", 2))
 		time.Sleep(time.Second)
-		h.applied(first)
-		h.mustTake()
+		h.Applied(first)
+		h.MustTake()
 	})
 }
 
@@ -433,23 +174,23 @@ func TestEntryDoesNotLingerForFewClients(t *testing.T) {
 func TestDeactivationUndoesUnreplicatedRecords(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		s.submit(commit("orders", 5))
-		h.applied(h.mustTake())
+		s.Submit(commit("orders", 5))
+		h.Applied(h.MustTake())
 		var lost []*answer
 		for i := range 100 {
-			lost = append(lost, s.submit(commit("orders", int64(100+i))))
+			lost = append(lost, s.Submit(commit("orders", int64(100+i))))
 			if i == 50 {
-				h.mustTake()
+				h.MustTake()
 			}
 		}
-		fetched := newSession(c, 2).submit(fetch())
-		h.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		fetched := newSession(c, 2).Submit(fetch())
+		h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		for _, a := range append(lost, fetched) {
-			a.is(t, ErrInactive.Error())
+			a.Is(t, ErrInactive.Error())
 		}
-		h.event(replicate.Event{Kind: replicate.Active, Term: 2})
-		again := newSession(c, 2).submit(fetch())
-		again.is(t, "5")
+		h.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		again := newSession(c, 2).Submit(fetch())
+		again.Is(t, "5")
 		// The next leader replicates the in-flight entry after all, so it is applied as on any other replica.
 	})
 }
@@ -457,27 +198,27 @@ func TestDeactivationUndoesUnreplicatedRecords(t *testing.T) {
 func TestFailedAppendEndsTerm(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		committed := s.submit(commit("orders", 5))
-		e := h.mustTake()
-		h.event(replicate.Event{Kind: replicate.Failed, Term: 1, Sequence: e.Sequence, Err: errors.New("disk full")})
-		committed.is(t, ErrInactive.Error())
-		if r := h.resignations(); len(r) != 1 || r[0] != 1 {
-			t.Errorf("resigned from %v, want [1]", h.resignations())
+		committed := s.Submit(commit("orders", 5))
+		e := h.MustTake()
+		h.Event(replicate.Event{Kind: replicate.Failed, Term: 1, Sequence: e.Sequence, Err: errors.New("disk full")})
+		committed.Is(t, ErrInactive.Error())
+		if r := h.Resignations(); len(r) != 1 || r[0] != 1 {
+			t.Errorf("resigned from %v, want [1]", h.Resignations())
 		}
 		if c.Status().Active {
 			t.Error("still active in a term that has ended")
 		}
-		s.submit(commit("orders", 6)).is(t, ErrInactive.Error())
+		s.Submit(commit("orders", 6)).Is(t, ErrInactive.Error())
 	})
 }
 
 func TestUnappendableRequestIsNotRequeued(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		tooLarge := s.submit(commit("orders", 5))
-		e := h.mustTake()
-		h.event(replicate.Event{Kind: replicate.Failed, Term: 1, Sequence: e.Sequence, Err: replicate.ErrEntryTooLarge})
-		tooLarge.is(t, "UNKNOWN_SERVER_ERROR")
+		tooLarge := s.Submit(commit("orders", 5))
+		e := h.MustTake()
+		h.Event(replicate.Event{Kind: replicate.Failed, Term: 1, Sequence: e.Sequence, Err: replicate.ErrEntryTooLarge})
+		tooLarge.Is(t, "UNKNOWN_SERVER_ERROR")
 		if c.Status().Active {
 			t.Error("still active in a term that has ended")
 		}
@@ -487,30 +228,30 @@ func TestUnappendableRequestIsNotRequeued(t *testing.T) {
 func TestResentCommitIsExecutedOnce(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s, newer := newSession(c, 1), newSession(c, 2)
-		lost := s.submit(commit("orders", 5))
-		e := h.mustTake()
-		h.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		lost.is(t, ErrInactive.Error())
-		h.applied(e) // it was replicated; only its response was lost
-		h.event(replicate.Event{Kind: replicate.Active, Term: 2})
-		newer.submit(commit("orders", 7))
-		h.applied(h.mustTake())
-		resent := s.resubmit(commit("orders", 5), 1)
-		resent.is(t, "NONE")
-		newer.submit(fetch()).is(t, "7")
+		lost := s.Submit(commit("orders", 5))
+		e := h.MustTake()
+		h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		lost.Is(t, ErrInactive.Error())
+		h.Applied(e) // it was replicated; only its response was lost
+		h.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		newer.Submit(commit("orders", 7))
+		h.Applied(h.MustTake())
+		resent := s.Resubmit(commit("orders", 5), 1)
+		resent.Is(t, "NONE")
+		newer.Submit(fetch()).Is(t, "7")
 	})
 }
 
 func TestForeignEntryEndsActivation(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		committed := s.submit(commit("orders", 5))
-		e := h.mustTake()
+		committed := s.Submit(commit("orders", 5))
+		e := h.MustTake()
 		e.Sequence = 9
-		h.applied(e)
-		committed.is(t, ErrInactive.Error())
-		if len(h.resignations()) != 1 {
-			t.Errorf("resigned %v, want once", h.resignations())
+		h.Applied(e)
+		committed.Is(t, ErrInactive.Error())
+		if len(h.Resignations()) != 1 {
+			t.Errorf("resigned %v, want once", h.Resignations())
 		}
 	})
 }
@@ -518,50 +259,50 @@ func TestForeignEntryEndsActivation(t *testing.T) {
 func TestRequestForAnotherTermIsRequeued(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		h.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		h.event(replicate.Event{Kind: replicate.Active, Term: 2})
+		h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		h.Event(replicate.Event{Kind: replicate.Active, Term: 2})
 		a := &answer{}
-		c.Submit(&Request{Body: commit("orders", 1), Client: s.client, Term: 1, Done: a.done})
-		a.is(t, ErrInactive.Error())
+		c.Submit(&Request{Body: commit("orders", 1), Client: s.Client, Term: 1, Done: a.Done})
+		a.Is(t, ErrInactive.Error())
 	})
 }
 
 func TestCommitTimeoutIsRetriable(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		committed, fetched := s.submit(commit("orders", 5)), s.submit(fetch())
-		e := h.mustTake()
+		committed, fetched := s.Submit(commit("orders", 5)), s.Submit(fetch())
+		e := h.MustTake()
 		time.Sleep(5*time.Second - time.Millisecond)
-		committed.is(t, "parked")
+		committed.Is(t, "parked")
 		time.Sleep(time.Millisecond)
-		committed.is(t, "COORDINATOR_NOT_AVAILABLE")
-		fetched.is(t, "NOT_COORDINATOR")
-		h.applied(e) // too late: the client has already had a timeout and gets no second response
-		committed.is(t, "COORDINATOR_NOT_AVAILABLE")
-		s.submit(fetch()).is(t, "5")
+		committed.Is(t, "COORDINATOR_NOT_AVAILABLE")
+		fetched.Is(t, "NOT_COORDINATOR")
+		h.Applied(e) // too late: the client has already had a timeout and gets no second response
+		committed.Is(t, "COORDINATOR_NOT_AVAILABLE")
+		s.Submit(fetch()).Is(t, "5")
 	})
 }
 
 func TestTopicLookupBlocksOnlyItsSessionAndKeepsOrder(t *testing.T) {
 	var pending []func(error)
-	topics := &onlyOrders{late: map[string]bool{}}
-	topics.refresh = func(done func(error)) { pending = append(pending, done) }
+	topics := &onlyOrders{Late: map[string]bool{}}
+	topics.OnRefresh = func(done func(error)) { pending = append(pending, done) }
 	bubble(t, topics, func(c *Coordinator, h *manualLog) {
 		s, other := newSession(c, 1), newSession(c, 2)
-		first, second := s.submit(commit("new", 1)), s.submit(commit("orders", 2))
-		bystander := other.submit(commit("orders", 3))
-		h.applied(h.mustTake())
-		bystander.is(t, "NONE")
-		second.is(t, "parked")
-		topics.late["new"] = true
+		first, second := s.Submit(commit("new", 1)), s.Submit(commit("orders", 2))
+		bystander := other.Submit(commit("orders", 3))
+		h.Applied(h.MustTake())
+		bystander.Is(t, "NONE")
+		second.Is(t, "parked")
+		topics.Late["new"] = true
 		pending[0](nil)
-		h.applied(h.mustTake())
-		if e, more := h.take(); more {
-			h.applied(e)
+		h.Applied(h.MustTake())
+		if e, more := h.Take(); more {
+			h.Applied(e)
 		}
-		first.is(t, "NONE")
-		second.is(t, "NONE")
-		other.submit(fetch()).is(t, "2")
+		first.Is(t, "NONE")
+		second.Is(t, "NONE")
+		other.Submit(fetch()).Is(t, "2")
 	})
 }
 
@@ -569,11 +310,11 @@ func TestUnknownTopicIsRejectedUnlessUpstreamIsDown(t *testing.T) {
 	topics := &onlyOrders{}
 	bubble(t, topics, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		s.submit(commit("nope", 1)).is(t, "UNKNOWN_TOPIC_OR_PARTITION")
-		topics.refresh = func(done func(error)) { done(errors.New("connection refused")) }
-		accepted := s.submit(commit("nope", 1))
-		h.applied(h.mustTake())
-		accepted.is(t, "NONE")
+		s.Submit(commit("nope", 1)).Is(t, "UNKNOWN_TOPIC_OR_PARTITION")
+		topics.OnRefresh = func(done func(error)) { done(errors.New("connection refused")) }
+		accepted := s.Submit(commit("nope", 1))
+		h.Applied(h.MustTake())
+		accepted.Is(t, "NONE")
 	})
 }
 
@@ -589,16 +330,16 @@ func join() kmsg.Request {
 // joined creates a Stable group of one member with a session timeout of 10s, and returns its heartbeat request.
 func joined(t *testing.T, s *session, h *manualLog) *kmsg.HeartbeatRequest {
 	t.Helper()
-	answer := s.submit(join())
-	h.applied(h.mustTake())
-	answer.is(t, "NONE generation 1")
-	member := answer.response.(*kmsg.JoinGroupResponse).MemberID
+	answer := s.Submit(join())
+	h.Applied(h.MustTake())
+	answer.Is(t, "NONE generation 1")
+	member := answer.Response.(*kmsg.JoinGroupResponse).MemberID
 	assign := kmsg.NewPtrSyncGroupRequest()
 	assign.Version, assign.Group, assign.Generation, assign.MemberID = 3, "g", 1, member
 	assign.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: member}}
-	synced := s.submit(assign)
-	h.applied(h.mustTake())
-	synced.is(t, "NONE")
+	synced := s.Submit(assign)
+	h.Applied(h.MustTake())
+	synced.Is(t, "NONE")
 	heartbeat := kmsg.NewPtrHeartbeatRequest()
 	heartbeat.Version, heartbeat.Group, heartbeat.Generation, heartbeat.MemberID = 3, "g", 1, member
 	return heartbeat
@@ -612,64 +353,64 @@ func TestProcessPauseExpiresNoMembers(t *testing.T) {
 			heartbeat := joined(t, s, h)
 			time.Sleep(time.Second) // the next heartbeat is due in two seconds
 			// Simulate a stopped process by blocking the loop in Done.
-			c.Submit(&Request{Body: fetch(), Client: newSession(c, 2).client, Term: 1, Done: func(kmsg.Response, error) { time.Sleep(pause) }})
+			c.Submit(&Request{Body: fetch(), Client: newSession(c, 2).Client, Term: 1, Done: func(kmsg.Response, error) { time.Sleep(pause) }})
 			time.Sleep(pause + 9*time.Second)
-			s.submit(heartbeat).is(t, "NONE")
+			s.Submit(heartbeat).Is(t, "NONE")
 			time.Sleep(11 * time.Second)
-			if e, more := h.take(); more {
-				h.applied(e)
+			if e, more := h.Take(); more {
+				h.Applied(e)
 			}
-			s.submit(heartbeat).is(t, "UNKNOWN_MEMBER_ID")
+			s.Submit(heartbeat).Is(t, "UNKNOWN_MEMBER_ID")
 		})
 	}
 }
 
 func TestUnresponsiveUpstreamDelaysSessionOnlyOnce(t *testing.T) {
-	topics := &onlyOrders{refresh: func(done func(error)) {
+	topics := &onlyOrders{OnRefresh: func(done func(error)) {
 		time.AfterFunc(2*time.Second, func() { done(errors.New("no answer")) })
 	}}
 	bubble(t, topics, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		for range 10 {
-			s.submit(commit("new", 1))
+			s.Submit(commit("new", 1))
 		}
 		heartbeat := kmsg.NewPtrHeartbeatRequest()
 		heartbeat.Version, heartbeat.Group = 3, "g"
-		answer := s.submit(heartbeat)
+		answer := s.Submit(heartbeat)
 		time.Sleep(2 * time.Second)
-		h.applied(h.mustTake())
-		answer.is(t, "UNKNOWN_MEMBER_ID")
+		h.Applied(h.MustTake())
+		answer.Is(t, "UNKNOWN_MEMBER_ID")
 	})
 }
 
 func TestManySmallRecordsSpanEntries(t *testing.T) {
-	topics := &onlyOrders{refresh: func(done func(error)) { done(errors.New("connection refused")) }}
+	topics := &onlyOrders{OnRefresh: func(done func(error)) { done(errors.New("connection refused")) }}
 	bubble(t, topics, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		many := commit("t", 1).(*kmsg.OffsetCommitRequest)
 		for i := range int32(12_000) {
 			many.Topics[0].Partitions = append(many.Topics[0].Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: 1 + i})
 		}
-		committed := s.submit(many)
-		for e, more := h.take(); more; e, more = h.take() {
-			h.applied(e)
+		committed := s.Submit(many)
+		for e, more := h.Take(); more; e, more = h.Take() {
+			h.Applied(e)
 		}
-		committed.is(t, "NONE")
+		committed.Is(t, "NONE")
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Version, remove.Groups = 2, []string{"g"}
-		removed := s.submit(remove)
+		removed := s.Submit(remove)
 		entries := 0
-		for e, more := h.take(); more; e, more = h.take() {
+		for e, more := h.Take(); more; e, more = h.Take() {
 			if len(e.Records) > replicate.MaxRecords {
 				t.Errorf("an entry of %d records", len(e.Records))
 			}
 			entries++
-			h.applied(e)
+			h.Applied(e)
 		}
 		if entries < 2 {
 			t.Errorf("12,000 tombstones in %d entries", entries)
 		}
-		removed.is(t, "NONE")
+		removed.Is(t, "NONE")
 	})
 }
 
@@ -677,15 +418,15 @@ func TestRepeatedDeactivationsBackOff(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		began := time.Now()
 		for term := uint64(1); term <= 10; term++ {
-			newSession(c, 1).submit(commit("orders", 5))
-			e := h.mustTake()
-			h.event(replicate.Event{Kind: replicate.Failed, Term: term, Sequence: e.Sequence, Err: errors.New("disk full")})
-			for len(h.resignations()) < int(term) {
+			newSession(c, 1).Submit(commit("orders", 5))
+			e := h.MustTake()
+			h.Event(replicate.Event{Kind: replicate.Failed, Term: term, Sequence: e.Sequence, Err: errors.New("disk full")})
+			for len(h.Resignations()) < int(term) {
 				time.Sleep(10 * time.Millisecond)
 				synctest.Wait()
 			}
-			h.event(replicate.Event{Kind: replicate.Inactive, Term: term})
-			h.event(replicate.Event{Kind: replicate.Active, Term: term + 1})
+			h.Event(replicate.Event{Kind: replicate.Inactive, Term: term})
+			h.Event(replicate.Event{Kind: replicate.Active, Term: term + 1})
 		}
 		if took := time.Since(began); took < 5*time.Second {
 			t.Errorf("ten activations that failed at once took %v", took)
@@ -695,7 +436,7 @@ func TestRepeatedDeactivationsBackOff(t *testing.T) {
 
 func TestEveryRequestCompletesWhenLoopStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &manualLog{t: t, events: make(chan replicate.Event), entries: make(chan replicate.Entry)}
+		h := coordinatortest.NewLog(t)
 		c := New(Config{Group: group.DefaultConfig(), CommitTimeout: time.Second}, h, &onlyOrders{}, slog.New(slog.DiscardHandler), nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -703,7 +444,7 @@ func TestEveryRequestCompletesWhenLoopStops(t *testing.T) {
 			t.Error(err)
 		}
 		for range 200 {
-			newSession(c, 1).submit(fetch()).is(t, ErrInactive.Error())
+			newSession(c, 1).Submit(fetch()).Is(t, ErrInactive.Error())
 		}
 	})
 }
@@ -714,13 +455,13 @@ func TestBrokenInvariantEndsActivationButNotLoop(t *testing.T) {
 		s := newSession(c, 1)
 		broken := commit("orders", 1).(*kmsg.OffsetCommitRequest)
 		c.state = nil // break the state while the loop is idle in its select
-		a := s.submit(broken)
-		a.is(t, "UNKNOWN_SERVER_ERROR")
-		if len(h.resignations()) != 1 {
-			t.Errorf("resigned %v, want once", h.resignations())
+		a := s.Submit(broken)
+		a.Is(t, "UNKNOWN_SERVER_ERROR")
+		if len(h.Resignations()) != 1 {
+			t.Errorf("resigned %v, want once", h.Resignations())
 		}
-		h.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		h.event(replicate.Event{Kind: replicate.Active, Term: 2})
-		s.submit(fetch()).is(t, "-1")
+		h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		h.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		s.Submit(fetch()).Is(t, "-1")
 	})
 }

@@ -45,6 +45,7 @@ var errUnreachable = errors.New("unreachable")
 func (unreachable) Request(context.Context, kmsg.Request) (kmsg.Response, error) {
 	return nil, errUnreachable
 }
+
 func (unreachable) Relay(context.Context, string, string, kmsg.Request, time.Time) (kmsg.Response, error) {
 	return nil, errUnreachable
 }

@@ -24,24 +24,24 @@ func TestLeadershipLostAndRegainedBetweenStepAndAppend(t *testing.T) {
 			withReplicas(t, 2, func(l *ledger) {
 				a, b := l.replicas[0], l.replicas[1]
 				s, other := newSession(a.c, 1), newSession(b.c, 2)
-				old := s.send(commit("orders", 5))
+				old := s.Send(commit("orders", 5))
 				if stuck == "with the appender" {
 					a.mustAppend()
 				}
 				l.elect(b, 0)
-				newer := other.send(commit("orders", 7))
+				newer := other.Send(commit("orders", 7))
 				b.work()
-				newer.is(t, "NONE")
+				newer.Is(t, "NONE")
 				l.start(a, 0)
 				if stuck == "with the appender" {
 					a.replicate(1) // in a later term than it was computed in
 				}
 				l.activate()
-				old.is(t, ErrInactive.Error())
+				old.Is(t, ErrInactive.Error())
 				l.isCommitted("7")
-				resent := s.again(old)
+				resent := s.Resend(old)
 				a.work()
-				resent.is(t, "NONE")
+				resent.Is(t, "NONE")
 				l.isCommitted("5")
 				l.failover(b, 0)
 				l.isCommitted("5")
@@ -58,13 +58,13 @@ func TestGapInAppendsEndsActivation(t *testing.T) {
 			withReplicas(t, 2, func(l *ledger) {
 				a, b := l.replicas[0], l.replicas[1]
 				s := newSession(a.c, 1)
-				first := s.send(commit("orders", 1))
+				first := s.Send(commit("orders", 1))
 				a.work()
-				first.is(t, "NONE")
-				all := []*sent{s.send(commit("orders", 2))}
+				first.Is(t, "NONE")
+				all := []*sent{s.Send(commit("orders", 2))}
 				a.mustAppend()
 				hole := a.tail[0]
-				all = append(all, s.send(commit("orders", 3)))
+				all = append(all, s.Send(commit("orders", 3)))
 				all = append(all, a.fill()...)
 				a.mustAppend()
 				a.tail = a.tail[1:]
@@ -78,17 +78,17 @@ func TestGapInAppendsEndsActivation(t *testing.T) {
 					a.event(failed)
 				}
 				for _, r := range all {
-					r.is(t, ErrInactive.Error())
+					r.Is(t, ErrInactive.Error())
 				}
 				if !slices.Equal(a.resigned, []uint64{1}) {
 					t.Errorf("resigned from %v, want [1]", a.resigned)
 				}
 				l.failover(b, 0)
 				l.isCommitted("1")
-				s.c = b.c
-				resent := s.again(all[0])
+				s.Coordinator = b.c
+				resent := s.Resend(all[0])
 				b.work()
-				resent.is(t, "NONE")
+				resent.Is(t, "NONE")
 				l.isCommitted("2")
 			})
 		})
@@ -102,23 +102,23 @@ func TestPipelinedCommitsAcrossFailover(t *testing.T) {
 			withReplicas(t, 2, func(l *ledger) {
 				a, b := l.replicas[0], l.replicas[1]
 				s := newSession(a.c, 1)
-				first := s.send(commit("orders", 1))
+				first := s.Send(commit("orders", 1))
 				a.mustAppend()
-				second := s.send(commit("orders", 2))
+				second := s.Send(commit("orders", 2))
 				if a.append() {
 					t.Fatal("the next entry does not grow")
 				}
 				a.fill()
 				a.mustAppend()
 				l.failover(b, live)
-				first.is(t, ErrInactive.Error())
-				second.is(t, ErrInactive.Error())
-				s.c = b.c
-				first, second = s.again(first), s.again(second)
+				first.Is(t, ErrInactive.Error())
+				second.Is(t, ErrInactive.Error())
+				s.Coordinator = b.c
+				first, second = s.Resend(first), s.Resend(second)
 				before := len(l.log)
 				b.work()
-				first.is(t, "NONE")
-				second.is(t, "NONE")
+				first.Is(t, "NONE")
+				second.Is(t, "NONE")
 				if live == 2 && len(l.log) > before {
 					t.Error("what was replicated is appended again")
 				}
@@ -135,23 +135,17 @@ func TestResentCommitDoesNotOverwriteNewerOne(t *testing.T) {
 	withReplicas(t, 2, func(l *ledger) {
 		a, b := l.replicas[0], l.replicas[1]
 		s, newer := newSession(a.c, 1), newSession(b.c, 2)
-		lost := s.send(commit("orders", 5))
+		lost := s.Send(commit("orders", 5))
 		a.mustAppend()
 		l.failover(b, 1)
-		s.c = b.c
-		acknowledged := newer.send(commit("orders", 9))
+		s.Coordinator = b.c
+		acknowledged := newer.Send(commit("orders", 9))
 		b.work()
-		acknowledged.is(t, "NONE")
-		s.again(lost).is(t, "NONE")
+		acknowledged.Is(t, "NONE")
+		s.Resend(lost).Is(t, "NONE")
 		b.work()
 		l.isCommitted("9")
 	})
-}
-
-func deleteGroup() *kmsg.DeleteGroupsRequest {
-	r := kmsg.NewPtrDeleteGroupsRequest()
-	r.Version, r.Groups = 2, []string{"g"}
-	return r
 }
 
 // DeleteGroups was executed but its response was lost. Before it is resent, commits or members recreate the group.
@@ -161,12 +155,12 @@ func TestResentDeleteSparesRecreatedGroup(t *testing.T) {
 			withReplicas(t, 2, func(l *ledger) {
 				a, b := l.replicas[0], l.replicas[1]
 				s := newSession(a.c, 1)
-				s.send(commit("orders", 5))
+				s.Send(commit("orders", 5))
 				a.work()
-				deleted := s.send(deleteGroup())
+				deleted := s.Send(deleteGroup())
 				a.mustAppend()
 				l.failover(b, 1)
-				deleted.is(t, ErrInactive.Error())
+				deleted.Is(t, ErrInactive.Error())
 				l.isCommitted("-1")
 				m := newConsumer(b, 2, 3)
 				if born == "of members" {
@@ -176,19 +170,19 @@ func TestResentDeleteSparesRecreatedGroup(t *testing.T) {
 				if born == "of members" {
 					again.Generation, again.MemberID = m.generation, m.member
 				}
-				m.send(again)
+				m.Send(again)
 				b.work()
-				s.c = b.c
-				resent := s.again(deleted)
+				s.Coordinator = b.c
+				resent := s.Resend(deleted)
 				b.work()
 				synctest.Wait()
-				if r := resent.response.(*kmsg.DeleteGroupsResponse); r.Groups[0].ErrorCode != 0 {
+				if r := resent.Response.(*kmsg.DeleteGroupsResponse); r.Groups[0].ErrorCode != 0 {
 					t.Errorf("the delete that was executed is answered %s", errorName(r.Groups[0].ErrorCode))
 				}
 				l.isCommitted("1")
 				if born == "of members" {
 					l.isDescribed("Stable 1")
-					m.heartbeat().is(t, "NONE")
+					m.heartbeat().Is(t, "NONE")
 				}
 			})
 		})
@@ -201,7 +195,7 @@ func TestNoResponseExposesUnreplicatedState(t *testing.T) {
 	withReplicas(t, 2, func(l *ledger) {
 		a, b := l.replicas[0], l.replicas[1]
 		s, reader := newSession(a.c, 1), newSession(a.c, 2)
-		s.send(commit("orders", 5))
+		s.Send(commit("orders", 5))
 		a.work()
 		var lost []*sent
 		var shown []*sent
@@ -210,33 +204,33 @@ func TestNoResponseExposesUnreplicatedState(t *testing.T) {
 		describe := kmsg.NewPtrDescribeGroupsRequest()
 		describe.Version, describe.Groups = 5, []string{"h"}
 		for i := range 100 {
-			lost = append(lost, s.send(commit("orders", int64(100+i))))
+			lost = append(lost, s.Send(commit("orders", int64(100+i))))
 			newGroup := commit("orders", 1).(*kmsg.OffsetCommitRequest)
 			newGroup.Group = "h"
-			lost = append(lost, s.send(newGroup))
+			lost = append(lost, s.Send(newGroup))
 			if i == 50 {
 				a.mustAppend()
 			}
-			shown = append(shown, reader.send(fetch()), reader.send(list), reader.send(describe))
+			shown = append(shown, reader.Send(fetch()), reader.Send(list), reader.Send(describe))
 		}
 		for _, r := range shown {
-			r.is(t, "parked")
+			r.Is(t, "parked")
 		}
 		l.elect(b, 0)
 		for range 3 { // later clients must not see them either, while the log has yet to report
-			shown = append(shown, reader.send(fetch()), reader.send(list), reader.send(describe))
+			shown = append(shown, reader.Send(fetch()), reader.Send(list), reader.Send(describe))
 		}
 		a.fail()
 		a.depose()
 		for _, r := range append(lost, shown...) {
-			r.is(t, ErrInactive.Error())
+			r.Is(t, ErrInactive.Error())
 		}
 		for _, r := range []*replica{b, a} {
 			l.failover(r, 0)
 			l.isCommitted("5")
-			listed := newSession(r.c, 3).send(list)
+			listed := newSession(r.c, 3).Send(list)
 			synctest.Wait()
-			if groups := listed.response.(*kmsg.ListGroupsResponse).Groups; len(groups) != 1 || groups[0].Group != "g" {
+			if groups := listed.Response.(*kmsg.ListGroupsResponse).Groups; len(groups) != 1 || groups[0].Group != "g" {
 				t.Errorf("listed %+v, want g alone", groups)
 			}
 		}
@@ -251,13 +245,13 @@ func TestTimedOutRequestsExposeNoState(t *testing.T) {
 	withReplicas(t, 2, func(l *ledger) {
 		a := l.replicas[0]
 		s, reader := newSession(a.c, 1), newSession(a.c, 2)
-		s.send(commit("orders", 5))
+		s.Send(commit("orders", 5))
 		a.work()
-		s.send(commit("orders", 6))
+		s.Send(commit("orders", 6))
 		a.mustAppend()
-		fetched := reader.send(fetch())
+		fetched := reader.Send(fetch())
 		time.Sleep(5 * time.Second)
-		fetched.is(t, "NOT_COORDINATOR")
+		fetched.Is(t, "NOT_COORDINATOR")
 		l.failover(l.replicas[1], 0)
 		l.isCommitted("5")
 	})
@@ -274,23 +268,23 @@ func TestActivationEndsWhileSidecarStillLeads(t *testing.T) {
 				l.stable(m)
 				c := commit("orders", 2).(*kmsg.OffsetCommitRequest)
 				c.Generation, c.MemberID = m.generation, m.member
-				lost := m.send(c)
+				lost := m.Send(c)
 				a.mustAppend()
 				e := a.tail[0]
 				a.event(replicate.Event{Kind: replicate.Failed, Term: 1, Sequence: e.Sequence, Err: errors.New("disk full")})
 				a.tail = nil
-				lost.is(t, ErrInactive.Error())
-				m.heartbeat().is(t, ErrInactive.Error())
+				lost.Is(t, ErrInactive.Error())
+				m.heartbeat().Is(t, ErrInactive.Error())
 				if !slices.Equal(a.resigned, []uint64{1}) || a.c.Status().Active {
 					t.Fatalf("resigned %v, active %t", a.resigned, a.c.Status().Active)
 				}
 				time.Sleep(4 * time.Second)
 				l.failover(r, 0)
-				m.c = r.c
-				lost = m.again(lost)
+				m.Coordinator = r.c
+				lost = m.Resend(lost)
 				r.work()
-				lost.is(t, "NONE")
-				m.heartbeat().is(t, "NONE")
+				lost.Is(t, "NONE")
+				m.heartbeat().Is(t, "NONE")
 				l.isCommitted("2")
 				l.isDescribed("Stable 1")
 			})

@@ -294,30 +294,13 @@ func (l *ledger) failover(r *replica, live int) {
 	}
 }
 
-// sent is a request and its response.
-type sent struct {
-	*answer
-	body    kmsg.Request
-	ordinal uint64
-}
-
-func (s *session) send(body kmsg.Request) *sent {
-	a := s.submit(body)
-	return &sent{a, body, s.ordinal}
-}
-
-// again resends a request to the session's current coordinator.
-func (s *session) again(r *sent) *sent {
-	return &sent{s.resubmit(r.body, r.ordinal), r.body, r.ordinal}
-}
-
 // fill fills the open entry to its limit, so that it is offered while another is in flight.
 func (r *replica) fill() (all []*sent) {
 	s := newSession(r.c, 202)
 	for range maxEntryRequests + 1 {
 		other := commit("orders", 1).(*kmsg.OffsetCommitRequest)
 		other.Group = "filler"
-		all = append(all, s.send(other))
+		all = append(all, s.Send(other))
 	}
 	return all
 }
@@ -342,13 +325,13 @@ func (m *consumer) join() *sent {
 	join.Version, join.Group, join.ProtocolType = m.version, "g", "consumer"
 	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 10_000, 60_000
 	join.MemberID, join.InstanceID = m.member, m.instance
-	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: []byte{byte(m.client.Session[0])}}}
-	return m.send(join)
+	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: []byte{byte(m.Client.Session[0])}}}
+	return m.Send(join)
 }
 
 // joined records a JoinGroup response, if it is one that a member acts on.
 func (m *consumer) joined(a *sent) {
-	r, ok := a.response.(*kmsg.JoinGroupResponse)
+	r, ok := a.Response.(*kmsg.JoinGroupResponse)
 	if !ok {
 		return
 	}
@@ -372,22 +355,22 @@ func (m *consumer) sync() *sent {
 			sync.GroupAssignment = append(sync.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: id, MemberAssignment: []byte(id)})
 		}
 	}
-	return m.send(sync)
+	return m.Send(sync)
 }
 
 func (m *consumer) heartbeat() *sent {
 	heartbeat := kmsg.NewPtrHeartbeatRequest()
 	heartbeat.Version, heartbeat.Group, heartbeat.Generation, heartbeat.MemberID, heartbeat.InstanceID = 3, "g", m.generation, m.member, m.instance
-	return m.send(heartbeat)
+	return m.Send(heartbeat)
 }
 
 // isAssigned checks that a sync was answered with the member's own assignment.
 func (m *consumer) isAssigned(t testing.TB, a *sent) {
 	t.Helper()
 	synctest.Wait()
-	r, ok := a.response.(*kmsg.SyncGroupResponse)
+	r, ok := a.Response.(*kmsg.SyncGroupResponse)
 	if !ok || r.ErrorCode != 0 || string(r.MemberAssignment) != m.member {
-		t.Errorf("%s synced: %v, %+v", m.member, a, a.response)
+		t.Errorf("%s synced: %v, %+v", m.member, a, a.Response)
 	}
 }
 
@@ -407,7 +390,7 @@ func (l *ledger) join(members ...*consumer) {
 			if a := joins[m]; a != nil && a.String() != "parked" {
 				m.joined(a)
 				delete(joins, m)
-				if r := a.response.(*kmsg.JoinGroupResponse); r.ErrorCode != 0 {
+				if r := a.Response.(*kmsg.JoinGroupResponse); r.ErrorCode != 0 {
 					joins[m] = m.join()
 				}
 			} else if a == nil && m.heartbeatIsRebalance() {
@@ -448,9 +431,9 @@ func (l *ledger) described() string {
 	l.t.Helper()
 	describe := kmsg.NewPtrDescribeGroupsRequest()
 	describe.Version, describe.Groups = 5, []string{"g"}
-	a := newSession(l.leader.c, 200).submit(describe)
+	a := newSession(l.leader.c, 200).Submit(describe)
 	synctest.Wait()
-	r, ok := a.response.(*kmsg.DescribeGroupsResponse)
+	r, ok := a.Response.(*kmsg.DescribeGroupsResponse)
 	if !ok {
 		return a.String()
 	}
@@ -466,7 +449,7 @@ func (l *ledger) isDescribed(want string) {
 
 // offset returns the active coordinator's committed offset.
 func (l *ledger) offset() string {
-	a := newSession(l.leader.c, 201).submit(fetch())
+	a := newSession(l.leader.c, 201).Submit(fetch())
 	synctest.Wait()
 	return a.String()
 }

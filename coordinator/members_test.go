@@ -19,25 +19,25 @@ func TestDeposedCoordinatorReturnsNoAssignment(t *testing.T) {
 				m, other := newConsumer(a, 1, 3), newConsumer(b, 2, 3)
 				if state == "Stable" {
 					l.stable(m)
-					m.heartbeat().is(t, "NONE") // so that a recent read barrier exists when the coordinator is deposed
+					m.heartbeat().Is(t, "NONE") // so that a recent read barrier exists when the coordinator is deposed
 				} else {
 					l.join(m)
 				}
 				frozen := *m
 				l.elect(b, 0)
-				m.c = b.c
+				m.Coordinator = b.c
 				l.stable(other, m)
 				if other.generation != m.generation || m.generation <= frozen.generation {
 					t.Fatalf("generations %d and %d", m.generation, other.generation)
 				}
-				frozen.session = &session{c: a.c, client: m.client, ordinal: m.ordinal}
+				frozen.session = &session{Coordinator: a.c, Client: m.Client, Ordinal: m.Ordinal}
 				queued := frozen.sync() // a is resumed
 				synctest.Wait()
 				a.append()
 				a.fail()
 				a.depose()
-				queued.is(t, ErrInactive.Error())
-				other.heartbeat().is(t, "NONE")
+				queued.Is(t, ErrInactive.Error())
+				other.heartbeat().Is(t, "NONE")
 			})
 		})
 	}
@@ -66,17 +66,17 @@ func TestRebalanceContinuesAfterFailover(t *testing.T) {
 					one.joined(joins[1])
 					if lost == "the followers' syncs" {
 						syncs = append(syncs, two.sync())
-						syncs[0].is(t, "parked")
+						syncs[0].Is(t, "parked")
 					}
 					l.failover(b, 0)
 				}
-				one.c, two.c = b.c, b.c
+				one.Coordinator, two.Coordinator = b.c, b.c
 				if lost == "the answers to the joins" {
 					for i, m := range []*consumer{two, one} {
-						joins[i].is(t, ErrInactive.Error())
-						joins[i] = m.again(joins[i])
+						joins[i].Is(t, ErrInactive.Error())
+						joins[i] = m.Resend(joins[i])
 						b.work()
-						joins[i].is(t, "NONE generation 2")
+						joins[i].Is(t, "NONE generation 2")
 						m.joined(joins[i])
 					}
 				}
@@ -84,11 +84,11 @@ func TestRebalanceContinuesAfterFailover(t *testing.T) {
 					t.Fatalf("%+v, %+v", one, two)
 				}
 				if syncs != nil {
-					syncs[0] = two.again(syncs[0])
+					syncs[0] = two.Resend(syncs[0])
 				} else {
 					syncs = append(syncs, two.sync())
 				}
-				syncs[0].is(t, "parked")
+				syncs[0].Is(t, "parked")
 				synced := one.sync()
 				b.work()
 				one.isAssigned(t, synced)
@@ -111,9 +111,9 @@ func TestFailoverDuringJoinLeavesNoPhantomMember(t *testing.T) {
 				a.mustAppend() // the record that creates the group
 				if step == "first answer lost" {
 					l.failover(b, 1)
-					m.c = b.c
-					join = m.again(join)
-					join.is(t, "MEMBER_ID_REQUIRED generation -1")
+					m.Coordinator = b.c
+					join = m.Resend(join)
+					join.Is(t, "MEMBER_ID_REQUIRED generation -1")
 					m.joined(join)
 					l.stable(m)
 					l.isDescribed("Stable 1")
@@ -121,7 +121,7 @@ func TestFailoverDuringJoinLeavesNoPhantomMember(t *testing.T) {
 				}
 				a.replicate(1)
 				a.deliver()
-				join.is(t, "MEMBER_ID_REQUIRED generation -1")
+				join.Is(t, "MEMBER_ID_REQUIRED generation -1")
 				m.joined(join)
 				join = m.join()
 				if step == "second join executed" {
@@ -130,15 +130,15 @@ func TestFailoverDuringJoinLeavesNoPhantomMember(t *testing.T) {
 				} else {
 					l.failover(b, 0)
 				}
-				join.is(t, ErrInactive.Error())
-				m.c = b.c
-				join = m.again(join)
+				join.Is(t, ErrInactive.Error())
+				m.Coordinator = b.c
+				join = m.Resend(join)
 				b.work()
 				if step == "second join executed" {
-					join.is(t, "NONE generation 1")
+					join.Is(t, "NONE generation 1")
 					m.joined(join)
 				} else {
-					join.is(t, "UNKNOWN_MEMBER_ID generation -1")
+					join.Is(t, "UNKNOWN_MEMBER_ID generation -1")
 					m.member = ""
 				}
 				l.stable(m)
@@ -164,17 +164,17 @@ func TestResentJoinLeavesNoPhantomMember(t *testing.T) {
 					join := m.join()
 					a.mustAppend()
 					l.failover(b, live)
-					m.c = b.c
-					join = m.again(join)
+					m.Coordinator = b.c
+					join = m.Resend(join)
 					b.work()
-					join.is(t, "NONE generation 1")
+					join.Is(t, "NONE generation 1")
 					m.joined(join)
 					l.isDescribed("CompletingRebalance 1")
 					l.failover(a, 0) // and once more
-					m.c = a.c
-					join = m.again(join)
+					m.Coordinator = a.c
+					join = m.Resend(join)
 					a.work()
-					join.is(t, "NONE generation 1")
+					join.Is(t, "NONE generation 1")
 					before := m.member
 					m.joined(join)
 					if m.member != before {
@@ -199,21 +199,21 @@ func TestStaticMemberKeepsItsPlaceAcrossFailover(t *testing.T) {
 				m.instance = &instance
 				l.stable(other, m)
 				back := newConsumer(a, 2, 9) // with the same subscription
-				back.instance, back.client.Session = &instance, [16]byte{2, 1}
+				back.instance, back.Client.Session = &instance, [16]byte{2, 1}
 				join := back.join()
 				a.mustAppend()
 				l.failover(b, live)
-				other.c, back.c = b.c, b.c
-				join = back.again(join)
+				other.Coordinator, back.Coordinator = b.c, b.c
+				join = back.Resend(join)
 				b.work()
-				join.is(t, fmt.Sprint("NONE generation ", m.generation))
+				join.Is(t, fmt.Sprint("NONE generation ", m.generation))
 				back.joined(join)
 				back.isAssignedAs(l, m.member)
 				l.isDescribed("Stable 2")
-				other.heartbeat().is(t, "NONE")
-				back.heartbeat().is(t, "NONE")
-				m.c = b.c
-				m.heartbeat().is(t, "FENCED_INSTANCE_ID")
+				other.heartbeat().Is(t, "NONE")
+				back.heartbeat().Is(t, "NONE")
+				m.Coordinator = b.c
+				m.heartbeat().Is(t, "FENCED_INSTANCE_ID")
 			})
 		})
 	}
@@ -224,8 +224,8 @@ func (m *consumer) isAssignedAs(l *ledger, assignment string) {
 	a := m.sync()
 	l.leader.work()
 	synctest.Wait()
-	if r, ok := a.response.(*kmsg.SyncGroupResponse); !ok || string(r.MemberAssignment) != assignment {
-		l.t.Errorf("synced: %v, %+v", a, a.response)
+	if r, ok := a.Response.(*kmsg.SyncGroupResponse); !ok || string(r.MemberAssignment) != assignment {
+		l.t.Errorf("synced: %v, %+v", a, a.Response)
 	}
 }
 
@@ -249,20 +249,20 @@ func TestStableGroupSurvivesFailovers(t *testing.T) {
 			l.leader.holdFences(false)
 			l.failover(r, 0)
 			for j, m := range members {
-				m.c = r.c
+				m.Coordinator = r.c
 				var beat *sent
 				if before != nil {
-					before[j].is(t, ErrInactive.Error())
-					beat = m.again(before[j])
+					before[j].Is(t, ErrInactive.Error())
+					beat = m.Resend(before[j])
 				} else {
 					beat = m.heartbeat()
 				}
-				beat.is(t, "NONE")
+				beat.Is(t, "NONE")
 				c := commit("orders", int64(i)).(*kmsg.OffsetCommitRequest)
 				c.Generation, c.MemberID, c.InstanceID = generation, m.member, m.instance
-				committed := m.send(c)
+				committed := m.Send(c)
 				r.work()
-				committed.is(t, "NONE")
+				committed.Is(t, "NONE")
 			}
 			time.Sleep(8 * time.Second) // each new coordinator restarts the 10s session timeout
 			l.isDescribed("Stable 3")
@@ -278,14 +278,14 @@ func TestPausedSidecarWithPeersExpiresNoMembers(t *testing.T) {
 		m := newConsumer(a, 1, 3)
 		l.stable(m)
 		wake := make(chan struct{})
-		a.c.Submit(&Request{Body: fetch(), Client: newSession(a.c, 9).client, Term: 1, Done: func(kmsg.Response, error) { <-wake }})
+		a.c.Submit(&Request{Body: fetch(), Client: newSession(a.c, 9).Client, Term: 1, Done: func(kmsg.Response, error) { <-wake }})
 		synctest.Wait() // a's loop is blocked
 		l.start(b, 0)
 		l.activate()
-		m.c = b.c
+		m.Coordinator = b.c
 		for range 5 {
 			time.Sleep(5 * time.Second)
-			m.heartbeat().is(t, "NONE")
+			m.heartbeat().Is(t, "NONE")
 		}
 		close(wake)
 		synctest.Wait()
@@ -293,11 +293,11 @@ func TestPausedSidecarWithPeersExpiresNoMembers(t *testing.T) {
 		a.fail()
 		a.depose()
 		l.failover(a, 0) // it leads again
-		m.c = a.c
-		m.heartbeat().is(t, "NONE")
+		m.Coordinator = a.c
+		m.heartbeat().Is(t, "NONE")
 		l.isDescribed("Stable 1")
 		time.Sleep(9 * time.Second)
-		m.heartbeat().is(t, "NONE")
+		m.heartbeat().Is(t, "NONE")
 	})
 }
 
@@ -314,23 +314,23 @@ func TestCommitBehindParkedJoinSurvivesFailover(t *testing.T) {
 				synctest.Wait()
 				c := commit("orders", 7).(*kmsg.OffsetCommitRequest)
 				c.Generation, c.MemberID = two.generation, two.member
-				committed := two.send(c)
+				committed := two.Send(c)
 				a.mustAppend()
 				l.failover(b, live)
-				one.c, two.c, three.c = b.c, b.c, b.c
+				one.Coordinator, two.Coordinator, three.Coordinator = b.c, b.c, b.c
 				for i, m := range []*consumer{three, two} {
-					joining[i].is(t, ErrInactive.Error())
-					joining[i] = m.again(joining[i])
+					joining[i].Is(t, ErrInactive.Error())
+					joining[i] = m.Resend(joining[i])
 				}
-				committed = two.again(committed)
+				committed = two.Resend(committed)
 				b.work()
-				committed.is(t, "NONE")
+				committed.Is(t, "NONE")
 				l.isCommitted("7")
-				one.heartbeat().is(t, "REBALANCE_IN_PROGRESS")
+				one.heartbeat().Is(t, "REBALANCE_IN_PROGRESS")
 				last := one.join()
 				b.work()
 				for _, a := range []*sent{joining[0], joining[1], last} {
-					a.is(t, fmt.Sprint("NONE generation ", one.generation+1))
+					a.Is(t, fmt.Sprint("NONE generation ", one.generation+1))
 				}
 				l.isDescribed("CompletingRebalance 3")
 			})

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -15,8 +14,7 @@ import (
 func TestMirrorYieldsWhileCommitsWait(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		const groups, partitions, rounds = 10, 4000, 16
-		w.there.set(func() { w.there.topics = &wide{partitions: partitions} })
-		w.readState(func(*group.State) { w.topics = &wide{partitions: partitions} })
+		w.UseWideTopics(partitions)
 		slow(w.Coordinator) // for all groups at once
 		s, written, joins := make([]*session, groups), int64(0), 0
 		for i := range s {
@@ -25,15 +23,15 @@ func TestMirrorYieldsWhileCommitsWait(t *testing.T) {
 		for round := int64(1); round <= rounds; round++ {
 			var all []*answer
 			for i := range s {
-				all = append(all, s[i].submit(commitWide(fmt.Sprint("wide-", i), partitions, round)))
+				all = append(all, s[i].Submit(commitWide(fmt.Sprint("wide-", i), partitions, round)))
 			}
 			time.Sleep(3 * time.Second)
 			for _, a := range all {
-				a.is(t, "NONE")
+				a.Is(t, "NONE")
 			}
 			if round == rounds/4 {
 				written = w.metrics.Value(tracing.MirroredOffsets)
-				w.there.set(func() { joins = w.there.asked["JoinGroup"] })
+				w.Upstream.Set(func() { joins = w.Upstream.Requests["JoinGroup"] })
 			}
 		}
 		took := 3 * time.Second * (rounds - rounds/4)
@@ -41,8 +39,8 @@ func TestMirrorYieldsWhileCommitsWait(t *testing.T) {
 		if limit := int64(5000 * (took + 2*time.Second).Seconds()); written > limit || written < limit/2 {
 			t.Errorf("%d offsets were written in %v", written, took)
 		}
-		w.there.set(func() {
-			if again := w.there.asked["JoinGroup"] - joins; again > 0 {
+		w.Upstream.Set(func() {
+			if again := w.Upstream.Requests["JoinGroup"] - joins; again > 0 {
 				t.Errorf("%d claims were made again", again)
 			}
 		})
@@ -50,7 +48,7 @@ func TestMirrorYieldsWhileCommitsWait(t *testing.T) {
 		for i := range s {
 			req := kmsg.NewPtrOffsetFetchRequest()
 			req.Group = fmt.Sprint("wide-", i)
-			theirs := w.there.mustAsk(t, req).(*kmsg.OffsetFetchResponse)
+			theirs := w.Upstream.MustRequest(t, req).(*kmsg.OffsetFetchResponse)
 			if all := theirs.Topics[0].Partitions; len(all) != partitions || all[partitions-1].Offset != rounds {
 				t.Errorf("%s has %d offsets, the last is %d", req.Group, len(all), all[len(all)-1].Offset)
 			}

@@ -89,11 +89,11 @@ func withOrders(t *testing.T, mode mirror.Mode, id byte, test func(w *mirrored, 
 		w.readState(func(s *group.State) { w.topics = orders; s.UseSnapshots(orders) })
 		conn := newSession(w.Coordinator, 200)
 		commits := func(offset int64) {
-			w.t.Helper()
-			conn.submit(commit("orders", offset)).is(w.t, "NONE")
+			w.T.Helper()
+			conn.Submit(commit("orders", offset)).Is(w.T, "NONE")
 			synctest.Wait()
 		}
-		w.is(w.ask(commit("orders", 1), time.Second), "NONE")
+		w.Is(w.Ask(commit("orders", 1), time.Second), "NONE")
 		for offset := int64(95); offset <= 100; offset++ {
 			time.Sleep(time.Second)
 			commits(offset)
@@ -115,7 +115,7 @@ func TestRecreatedTopicHasNoOffsets(t *testing.T) {
 			for _, records := range []int64{0, 50, 150} {
 				withOrders(t, mode, first, func(w *mirrored, orders *cachedOrders, _ func(int64)) {
 					orders.create("one", second, records)
-					w.is(w.ask(fetch(), time.Second), "-1")
+					w.Is(w.Ask(fetch(), time.Second), "-1")
 				})
 			}
 		}
@@ -127,12 +127,12 @@ func TestFetchAfterRebalanceIgnoresRecentSnapshot(t *testing.T) {
 		withOrders(t, mirror.Off, first, func(w *mirrored, orders *cachedOrders, _ func(int64)) {
 			conn := newSession(w.Coordinator, 201)
 			for range 5 {
-				conn.submit(fetch()).is(t, "100")
+				conn.Submit(fetch()).Is(t, "100")
 			}
-			w.is(w.ask(join(), time.Second), "NONE generation 1")
+			w.Is(w.Ask(join(), time.Second), "NONE generation 1")
 			time.Sleep(100 * time.Millisecond)
 			orders.create("one", second, 150)
-			conn.submit(fetch()).is(t, "-1")
+			conn.Submit(fetch()).Is(t, "-1")
 		})
 	})
 }
@@ -143,9 +143,9 @@ func TestCommitRightAfterRecreationIsKept(t *testing.T) {
 			withOrders(t, mirror.MirrorOffsets, first, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
 				orders.create("one", second, records)
 				commits(120)
-				w.is(w.ask(fetch(), time.Second), "120")
+				w.Is(w.Ask(fetch(), time.Second), "120")
 				time.Sleep(20 * time.Second)
-				w.upstreamHas(120)
+				w.UpstreamHas(120)
 			})
 		}
 	})
@@ -165,7 +165,7 @@ func TestUnverifiedCommitIsJudgedByTheFirstRecord(t *testing.T) {
 					commits(120)
 				}
 				time.Sleep(50 * time.Millisecond)
-				w.is(w.ask(fetch(), time.Second), want)
+				w.Is(w.Ask(fetch(), time.Second), want)
 			})
 		}
 	})
@@ -181,7 +181,7 @@ func TestFirstRecordIsStoredOnceTheLeaderAnswers(t *testing.T) {
 		orders.set(func() { orders.actual = topic })
 		time.Sleep(5 * time.Second)
 		orders.create("one", 0, 150)
-		w.is(w.ask(fetch(), time.Second), "-1")
+		w.Is(w.Ask(fetch(), time.Second), "-1")
 	})
 }
 
@@ -195,7 +195,7 @@ func TestVerificationIsRateLimited(t *testing.T) {
 		time.Sleep(time.Hour)
 		orders.set(func() {
 			if limit := int(10*time.Second/verifyInterval) + verifyBurst + 2; orders.lookups > limit {
-				w.t.Errorf("%d lookups, want at most %d", orders.lookups, limit)
+				w.T.Errorf("%d lookups, want at most %d", orders.lookups, limit)
 			}
 		})
 	})
@@ -213,7 +213,7 @@ func TestCommitDuringOutage(t *testing.T) {
 					orders.create(cluster, second, 150)
 				}
 				orders.set(func() { orders.down = false })
-				w.is(w.ask(fetch(), time.Second), want)
+				w.Is(w.Ask(fetch(), time.Second), want)
 			})
 		}
 	})
@@ -225,9 +225,9 @@ func TestOffsetOfReplacedTopicIsNotMirrored(t *testing.T) {
 			commits(101)
 			time.Sleep(300 * time.Millisecond)
 			orders.create("one", second, 150)
-			w.there.deleteOffset()
-			w.restart(func() { w.upstreamHas(-1) })
-			w.is(w.ask(fetch(), time.Second), "-1")
+			w.Upstream.DeleteOffset()
+			w.Restart(func() { w.UpstreamHas(-1) })
+			w.Is(w.Ask(fetch(), time.Second), "-1")
 		})
 	})
 }
@@ -237,21 +237,16 @@ func TestOffsetWithoutStampIsHiddenInAnotherCluster(t *testing.T) {
 		orders := &cachedOrders{}
 		orders.create("one", 0, 100)
 		w.readState(func(*group.State) { w.topics = orders }) // without snapshots, like an earlier version
-		w.is(w.ask(commit("orders", 100), time.Second), "NONE")
-		w.restart(func() {
+		w.Is(w.Ask(commit("orders", 100), time.Second), "NONE")
+		w.Restart(func() {
 			w.readState(func(s *group.State) { s.UseSnapshots(orders) })
-			w.there.deleteOffset()
-			w.kafka.Store(new("two"))
+			w.Upstream.DeleteOffset()
+			w.UpstreamID.Store(new("two"))
 			orders.create("two", 0, 150)
 		})
-		w.is(w.ask(commit("other", 1), time.Second), "UNKNOWN_TOPIC_OR_PARTITION") // this imports the group
-		w.is(w.ask(fetch(), time.Second), "-1")
+		w.Is(w.Ask(commit("other", 1), time.Second), "UNKNOWN_TOPIC_OR_PARTITION") // this imports the group
+		w.Is(w.Ask(fetch(), time.Second), "-1")
 	})
-}
-
-// deleteOffset removes group g's upstream offset without affecting its members.
-func (e *fakeUpstream) deleteOffset() {
-	e.set(func() { e.state.DeleteOffsetsBefore(time.Now(), "g", "orders", time.Now()) })
 }
 
 // The first record stays the same here, as when a topic is refilled from a file with timestamps.
@@ -262,16 +257,16 @@ func TestOffsetThatVanishesUpstream(t *testing.T) {
 		event func(w *mirrored, orders *cachedOrders)
 		want  string
 	}{
-		"recreated at once":     {20 * time.Second, func(w *mirrored, _ *cachedOrders) { w.there.deleteOffset() }, "-1"},
-		"topic is missing":      {time.Hour, func(w *mirrored, o *cachedOrders) { deleteTopic(o); w.there.deleteOffset() }, "-1"},
-		"expired":               {time.Hour, func(w *mirrored, _ *cachedOrders) { w.there.deleteOffset() }, "100"},
+		"recreated at once":     {20 * time.Second, func(w *mirrored, _ *cachedOrders) { w.Upstream.DeleteOffset() }, "-1"},
+		"topic is missing":      {time.Hour, func(w *mirrored, o *cachedOrders) { deleteTopic(o); w.Upstream.DeleteOffset() }, "-1"},
+		"expired":               {time.Hour, func(w *mirrored, _ *cachedOrders) { w.Upstream.DeleteOffset() }, "100"},
 		"broker lacks metadata": {20 * time.Second, func(_ *mirrored, o *cachedOrders) { deleteTopic(o) }, "100"},
 		"no ACL": {20 * time.Second, func(w *mirrored, o *cachedOrders) {
 			deleteTopic(o)
-			w.there.set(func() { w.there.hide = true })
+			w.Upstream.Set(func() { w.Upstream.HideTopics = true })
 		}, "100"},
 		"coordinator is loading": {20 * time.Second, func(w *mirrored, _ *cachedOrders) {
-			w.there.refuses("g", kerr.CoordinatorLoadInProgress.Code, func(kmsg.Request) bool { return true })
+			w.Upstream.Reject("g", kerr.CoordinatorLoadInProgress.Code, func(kmsg.Request) bool { return true })
 		}, "100"},
 		"upstream lost its groups": {20 * time.Second, func(w *mirrored, _ *cachedOrders) { w.loseUpstreamGroups() }, "100"},
 	} {
@@ -280,13 +275,13 @@ func TestOffsetThatVanishesUpstream(t *testing.T) {
 				time.Sleep(10 * time.Second) // until the placeholder has joined
 				commits(100)
 				time.Sleep(c.after)
-				w.upstreamHas(100)
+				w.UpstreamHas(100)
 				topic := orders.actual
 				c.event(w, orders)
 				time.Sleep(30 * time.Second)
 				orders.set(func() { orders.actual = topic })
-				w.there.set(func() { w.there.hide, w.there.rule = false, nil })
-				w.is(w.ask(fetch(), time.Second), c.want)
+				w.Upstream.Set(func() { w.Upstream.HideTopics, w.Upstream.Rule = false, nil })
+				w.Is(w.Ask(fetch(), time.Second), c.want)
 			})
 		})
 	}
@@ -294,8 +289,8 @@ func TestOffsetThatVanishesUpstream(t *testing.T) {
 
 // loseUpstreamGroups makes the upstream forget all groups.
 func (w *mirrored) loseUpstreamGroups() {
-	w.there.set(func() {
-		w.there.state = group.NewState(group.DefaultConfig())
-		w.there.state.Activate(time.Now(), 1)
+	w.Upstream.Set(func() {
+		w.Upstream.State = group.NewState(group.DefaultConfig())
+		w.Upstream.State.Activate(time.Now(), 1)
 	})
 }

@@ -517,7 +517,7 @@ func showRequest(body kmsg.Request) string {
 }
 
 func showAnswer(response kmsg.Response) string {
-	a := &answer{response: response, calls: 1}
+	a := &answer{Response: response, Calls: 1}
 	switch r := response.(type) {
 	case *kmsg.OffsetFetchResponse:
 		return fmt.Sprintf("%+v", r.Groups[0])

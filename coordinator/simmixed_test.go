@@ -232,9 +232,9 @@ func (m *mixedMember) failed(code int16) {
 // checkMixed checks that the group's members and assignments match the clients' view and cover all partitions.
 func (s *simulation) checkMixed() {
 	s.t.Helper()
-	a := newSession(s.leader.c, 205).submit(&kmsg.ConsumerGroupDescribeRequest{Version: 1, Groups: []string{mixedGroup}})
+	a := newSession(s.leader.c, 205).Submit(&kmsg.ConsumerGroupDescribeRequest{Version: 1, Groups: []string{mixedGroup}})
 	synctest.Wait()
-	g := a.response.(*kmsg.ConsumerGroupDescribeResponse).Groups[0]
+	g := a.Response.(*kmsg.ConsumerGroupDescribeResponse).Groups[0]
 	var got, want []string
 	var read []int32
 	for _, m := range g.Members {

@@ -528,11 +528,11 @@ func (s *simulation) checkSurfaces(r *simReplica) {
 		all.Groups = append(all.Groups, kmsg.OffsetFetchRequestGroup{Group: name})
 	}
 	for i, request := range []kmsg.Request{list, describe, consumers, all} {
-		got := newSession(r.c, 203).submit(request)
+		got := newSession(r.c, 203).Submit(request)
 		synctest.Wait()
 		want := rebuilt.Step(time.Now(), group.Input{Call: uint64(i + 1), Request: request, Topics: &onlyOrders{}}).Replies[0].Response
-		if !reflect.DeepEqual(got.response, want) {
-			s.t.Errorf("%s tells %+v\nwant %+v", s.name(r.replica), got.response, want)
+		if !reflect.DeepEqual(got.Response, want) {
+			s.t.Errorf("%s tells %+v\nwant %+v", s.name(r.replica), got.Response, want)
 		}
 	}
 }
@@ -542,10 +542,10 @@ func (s *simulation) checkMembers() {
 	s.t.Helper()
 	describe := kmsg.NewPtrDescribeGroupsRequest()
 	describe.Version, describe.Groups = 5, []string{"g"}
-	a := newSession(s.leader.c, 204).submit(describe)
+	a := newSession(s.leader.c, 204).Submit(describe)
 	synctest.Wait()
 	var got, want []string
-	for _, m := range a.response.(*kmsg.DescribeGroupsResponse).Groups[0].Members {
+	for _, m := range a.Response.(*kmsg.DescribeGroupsResponse).Groups[0].Members {
 		got = append(got, m.MemberID)
 	}
 	for _, c := range s.clients {

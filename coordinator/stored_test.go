@@ -7,66 +7,57 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
-// replicated reports an entry as committed by raft, but not yet stored by every in-sync replica.
-func (h *manualLog) replicated(e replicate.Entry, index uint64) {
-	h.event(replicate.Event{Kind: replicate.Applied, Term: e.Term, Sequence: e.Sequence, Index: index, Records: e.Records})
-}
-
-func (h *manualLog) storedUpTo(term, index uint64) {
-	h.event(replicate.Event{Kind: replicate.Stored, Term: term, Index: index})
-}
-
 func TestCommitIsAnsweredOnceEveryInSyncReplicaStoresIt(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		first := s.submit(commit("orders", 5))
-		h.replicated(h.mustTake(), 10)
-		first.is(t, "parked")
-		second := s.submit(commit("orders", 6)) // the next entry does not wait for replicas to store the previous one
-		h.replicated(h.mustTake(), 12)
-		h.storedUpTo(1, 9)
-		h.storedUpTo(7, 99) // of another term
-		first.is(t, "parked")
-		h.storedUpTo(1, 11)
-		first.is(t, "NONE")
-		second.is(t, "parked")
-		h.storedUpTo(1, 12)
-		second.is(t, "NONE")
+		first := s.Submit(commit("orders", 5))
+		h.Replicated(h.MustTake(), 10)
+		first.Is(t, "parked")
+		second := s.Submit(commit("orders", 6)) // the next entry does not wait for replicas to store the previous one
+		h.Replicated(h.MustTake(), 12)
+		h.StoredUpTo(1, 9)
+		h.StoredUpTo(7, 99) // of another term
+		first.Is(t, "parked")
+		h.StoredUpTo(1, 11)
+		first.Is(t, "NONE")
+		second.Is(t, "parked")
+		h.StoredUpTo(1, 12)
+		second.Is(t, "NONE")
 	})
 }
 
 func TestReplicasMayStoreEntryBeforeRaftCommits(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
-		committed := newSession(c, 1).submit(commit("orders", 5))
-		e := h.mustTake()
-		h.storedUpTo(1, 10)
-		committed.is(t, "parked")
-		h.replicated(e, 10)
-		committed.is(t, "NONE")
+		committed := newSession(c, 1).Submit(commit("orders", 5))
+		e := h.MustTake()
+		h.StoredUpTo(1, 10)
+		committed.Is(t, "parked")
+		h.Replicated(e, 10)
+		committed.Is(t, "NONE")
 	})
 }
 
 func TestStoredEntryImpliesEarlierOnesAreStored(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		first := s.submit(commit("orders", 5))
-		h.replicated(h.mustTake(), 10)
-		second := s.submit(commit("orders", 6))
-		e := h.mustTake()
-		h.event(replicate.Event{Kind: replicate.Applied, Term: e.Term, Sequence: e.Sequence, Index: 11, Records: e.Records, Stored: true})
-		first.is(t, "NONE")
-		second.is(t, "NONE")
+		first := s.Submit(commit("orders", 5))
+		h.Replicated(h.MustTake(), 10)
+		second := s.Submit(commit("orders", 6))
+		e := h.MustTake()
+		h.Event(replicate.Event{Kind: replicate.Applied, Term: e.Term, Sequence: e.Sequence, Index: 11, Records: e.Records, Stored: true})
+		first.Is(t, "NONE")
+		second.Is(t, "NONE")
 	})
 }
 
 func TestReadOnlyReplyWaitsOnlyForRaft(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
-		committed, fetched := newSession(c, 1).submit(commit("orders", 5)), newSession(c, 2).submit(fetch())
-		e := h.mustTake()
-		fetched.is(t, "parked")
-		h.replicated(e, 10)
-		fetched.is(t, "5")
-		committed.is(t, "parked")
+		committed, fetched := newSession(c, 1).Submit(commit("orders", 5)), newSession(c, 2).Submit(fetch())
+		e := h.MustTake()
+		fetched.Is(t, "parked")
+		h.Replicated(e, 10)
+		fetched.Is(t, "5")
+		committed.Is(t, "parked")
 	})
 }
 
@@ -74,31 +65,31 @@ func TestReadOnlyReplyWaitsOnlyForRaft(t *testing.T) {
 func TestResentCommitWaitsForReplicasToStoreOriginal(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		s.submit(commit("orders", 5))
-		e := h.mustTake()
-		inFlight := s.resubmit(commit("orders", 5), 1)
-		h.replicated(e, 10)
-		storing := s.resubmit(commit("orders", 5), 1)
-		inFlight.is(t, "parked")
-		storing.is(t, "parked")
-		h.storedUpTo(1, 10)
-		inFlight.is(t, "NONE")
-		storing.is(t, "NONE")
+		s.Submit(commit("orders", 5))
+		e := h.MustTake()
+		inFlight := s.Resubmit(commit("orders", 5), 1)
+		h.Replicated(e, 10)
+		storing := s.Resubmit(commit("orders", 5), 1)
+		inFlight.Is(t, "parked")
+		storing.Is(t, "parked")
+		h.StoredUpTo(1, 10)
+		inFlight.Is(t, "NONE")
+		storing.Is(t, "NONE")
 	})
 }
 
 func TestCommitTimeoutIncludesWaitForReplicas(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
-		committed := newSession(c, 1).submit(commit("orders", 5))
-		e := h.mustTake()
+		committed := newSession(c, 1).Submit(commit("orders", 5))
+		e := h.MustTake()
 		time.Sleep(4 * time.Second)
-		h.replicated(e, 10)
+		h.Replicated(e, 10)
 		time.Sleep(time.Second - time.Millisecond)
-		committed.is(t, "parked")
+		committed.Is(t, "parked")
 		time.Sleep(time.Millisecond)
-		committed.is(t, "COORDINATOR_NOT_AVAILABLE")
-		h.storedUpTo(1, 10)
-		committed.is(t, "COORDINATOR_NOT_AVAILABLE")
+		committed.Is(t, "COORDINATOR_NOT_AVAILABLE")
+		h.StoredUpTo(1, 10)
+		committed.Is(t, "COORDINATOR_NOT_AVAILABLE")
 	})
 }
 
@@ -106,15 +97,15 @@ func TestCommitTimeoutIncludesWaitForReplicas(t *testing.T) {
 func TestDeactivationRequeuesRequestsWaitingForReplicas(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		committed := s.submit(commit("orders", 5))
-		h.replicated(h.mustTake(), 10)
-		h.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		committed.is(t, ErrInactive.Error())
-		h.event(replicate.Event{Kind: replicate.Active, Term: 2})
-		h.storedUpTo(1, 10)
-		s.resubmit(commit("orders", 5), 1).is(t, "NONE")
-		s.submit(fetch()).is(t, "5")
-		if e, offered := h.take(); offered {
+		committed := s.Submit(commit("orders", 5))
+		h.Replicated(h.MustTake(), 10)
+		h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		committed.Is(t, ErrInactive.Error())
+		h.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		h.StoredUpTo(1, 10)
+		s.Resubmit(commit("orders", 5), 1).Is(t, "NONE")
+		s.Submit(fetch()).Is(t, "5")
+		if e, offered := h.Take(); offered {
 			t.Errorf("the resent commit was appended: %d records", len(e.Records))
 		}
 	})

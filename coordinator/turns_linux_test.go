@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -48,8 +49,8 @@ func BenchmarkLooks(b *testing.B) {
 	}
 	list, describe, fetch := kmsg.NewPtrListGroupsRequest(), kmsg.NewPtrDescribeGroupsRequest(), kmsg.NewPtrOffsetFetchRequest()
 	list.Version, describe.Version, fetch.Version = 4, 5, 8
-	report := kmsg.NewPtrDescribeConfigsRequest()
-	report.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: 32, ConfigNames: []string{ReportConfig}}}
+	configs := kmsg.NewPtrDescribeConfigsRequest()
+	configs.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: 32, ConfigNames: []string{report.ConfigName}}}
 	for _, n := range []int{100_000, 1_000_000} {
 		c, stop := fill(b, n)
 		thread := 0
@@ -58,7 +59,7 @@ func BenchmarkLooks(b *testing.B) {
 		for _, id := range describe.Groups {
 			fetch.Groups = append(fetch.Groups, kmsg.OffsetFetchRequestGroup{Group: id})
 		}
-		for _, req := range []kmsg.Request{nil, report, list, describe, fetch} {
+		for _, req := range []kmsg.Request{nil, configs, list, describe, fetch} {
 			name := "nothing"
 			if req != nil {
 				name = kmsg.NameForKey(req.Key())

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -47,10 +49,10 @@ var aboutAll = map[string]struct {
 }{
 	"report": {func([]string) kmsg.Request {
 		r := kmsg.NewPtrDescribeConfigsRequest()
-		r.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: 32, ConfigNames: []string{ReportConfig}}}
+		r.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: 32, ConfigNames: []string{report.ConfigName}}}
 		return r
 	}, func(r kmsg.Response) (ids []string) {
-		all := Reports{}
+		all := report.List{}
 		if json.Unmarshal([]byte(*r.(*kmsg.DescribeConfigsResponse).Resources[0].Configs[0].Value), &all) != nil {
 			return nil
 		}
@@ -110,13 +112,13 @@ func TestReadingAllGroupsDoesNotDelayCommits(t *testing.T) {
 				}
 				all := ask(1, "all", question.ask(ids))
 				ask(2, "commit", commit("orders", 7))
-				h.applied(<-h.entries)
+				h.Applied(<-h.Offered)
 				if first := <-order; first != "commit" {
-					h.t.Errorf("first comes the answer about %s", first)
+					h.T.Errorf("first comes the answer about %s", first)
 				}
 				got := slices.DeleteFunc(question.told(<-all), func(id string) bool { return id == "g" })
 				if !slices.Equal(got, ids) {
-					h.t.Errorf("%d groups are told, of %d, or in another order", len(got), len(ids))
+					h.T.Errorf("%d groups are told, of %d, or in another order", len(got), len(ids))
 				}
 			})
 		})
@@ -128,29 +130,29 @@ func TestReadingAllGroupsEndsWithActivation(t *testing.T) {
 	for name, question := range aboutAll {
 		t.Run(name, func(t *testing.T) {
 			withManyGroups(t, 2*maxTurnGroups, func(c *Coordinator, h *manualLog, ids []string) {
-				h.hold = true // no read barrier completes
-				a := newSession(c, 1).submit(question.ask(ids))
+				h.HoldBarriers = true // no read barrier completes
+				a := newSession(c, 1).Submit(question.ask(ids))
 				if name != "report" { // reports need no read barrier
 					synctest.Wait()
 					time.Sleep(time.Second)
-					a.is(h.t, "parked")
+					a.Is(h.T, "parked")
 				}
-				h.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+				h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
 				time.Sleep(time.Second)
-				a.is(h.t, ErrInactive.Error())
+				a.Is(h.T, ErrInactive.Error())
 			})
 		})
 	}
 }
 
 func TestReportListsFirstGroupsByName(t *testing.T) {
-	withManyGroups(t, 2*maxReports+5000, func(c *Coordinator, h *manualLog, ids []string) {
-		all := &Reports{}
+	withManyGroups(t, 2*lag.MaxReportedGroups+5000, func(c *Coordinator, h *manualLog, ids []string) {
+		all := &report.List{}
 		if !c.fillReports(t.Context(), all) {
-			h.t.Fatal("it did not come to the end")
+			h.T.Fatal("it did not come to the end")
 		}
-		if len(all.Groups) != maxReports || all.More != len(ids)-maxReports || all.Groups[maxReports-1].Group != ids[maxReports-1] {
-			h.t.Errorf("%d groups and %d more, to %s", len(all.Groups), all.More, all.Groups[len(all.Groups)-1].Group)
+		if len(all.Groups) != lag.MaxReportedGroups || all.More != len(ids)-lag.MaxReportedGroups || all.Groups[lag.MaxReportedGroups-1].Group != ids[lag.MaxReportedGroups-1] {
+			h.T.Errorf("%d groups and %d more, to %s", len(all.Groups), all.More, all.Groups[len(all.Groups)-1].Group)
 		}
 	})
 }
@@ -162,16 +164,16 @@ func TestSplitResponseKeepsSizeLimit(t *testing.T) {
 		note := string(make([]byte, 4096))
 		req.Topics[0].Partitions[0].Metadata = &note
 		s := newSession(c, 1)
-		s.submit(req)
-		h.applied(h.mustTake())
+		s.Submit(req)
+		h.Applied(h.MustTake())
 		ask := kmsg.NewPtrOffsetFetchRequest()
 		ask.Version, ask.Groups = 8, slices.Repeat([]kmsg.OffsetFetchRequestGroup{{Group: "g"}}, 20_000)
-		a := s.submit(ask)
+		a := s.Submit(ask)
 		time.Sleep(time.Second)
 		synctest.Wait()
-		groups := a.response.(*kmsg.OffsetFetchResponse).Groups
+		groups := a.Response.(*kmsg.OffsetFetchResponse).Groups
 		if len(groups) != 20_000 || groups[10_000].ErrorCode != 0 || errorName(groups[19_999].ErrorCode) != "UNKNOWN_SERVER_ERROR" {
-			h.t.Errorf("%d groups", len(groups))
+			h.T.Errorf("%d groups", len(groups))
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package coordinator
+package mirror_test
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
@@ -24,43 +25,43 @@ func holds(t *testing.T, n int) {
 }
 
 // joinHere makes a consumer join a group here that does not come back before an hour.
-func (w *mirrored) joinHere(id string) {
-	w.t.Helper()
+func (w *sidecar) joinHere(id string) {
+	w.T.Helper()
 	req := kmsg.NewPtrJoinGroupRequest()
 	req.Version, req.Group, req.ProtocolType = 3, id, "consumer" // the last that needs no member id first
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 1_800_000, 3_600_000
 	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: (&kmsg.ConsumerMemberMetadata{Topics: []string{"orders"}}).AppendTo(nil)}}
-	w.is(w.ask(req, 6*time.Second), "NONE generation 1")
+	w.Is(w.Ask(req, 6*time.Second), "NONE generation 1")
 }
 
 // heldThere says whether the placeholder is in a group at the upstream.
-func (w *mirrored) heldThere(id string) bool {
-	described, err := mirror.DescribeClassic(w.t.Context(), w.there, id)
+func (w *sidecar) heldThere(id string) bool {
+	described, err := mirror.DescribeClassic(w.T.Context(), w.Upstream, id)
 	return err == nil && len(described.Members) == 1 && described.Members[0].InstanceID != nil
 }
 
 // isIdle says whether the group rests.
-func (w *mirrored) isIdle(id string) (yes bool) {
-	w.readState(func(s *group.State) { yes = s.Resting(id) > 0 })
+func (w *sidecar) isIdle(id string) (yes bool) {
+	w.Mirror.ReadState(func(s *group.State) { yes = s.Resting(id) > 0 })
 	return yes
 }
 
-func (w *mirrored) mustRest(id string) {
-	w.t.Helper()
+func (w *sidecar) mustRest(id string) {
+	w.T.Helper()
 	for began := time.Now(); !w.isIdle(id); time.Sleep(time.Second) {
 		if time.Since(began) > 3*mirror.ClaimIdle {
-			w.t.Fatal(id, "does not come to rest")
+			w.T.Fatal(id, "does not come to rest")
 		}
 	}
 	time.Sleep(time.Second)
 	if w.heldThere(id) {
-		w.t.Fatal(id, "rests, and is held")
+		w.T.Fatal(id, "rests, and is held")
 	}
 }
 
 func TestGroupWithMembersIsClaimedFirstAmongHundredsOfIdleOnes(t *testing.T) {
 	holds(t, 400)
-	withMirror(t, always, func(w *mirrored) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.commitAll("dead-", 600, 5)
 		time.Sleep(5 * time.Second)
 		for i := range 3 {
@@ -68,16 +69,16 @@ func TestGroupWithMembersIsClaimedFirstAmongHundredsOfIdleOnes(t *testing.T) {
 			w.joinHere(id)
 			time.Sleep(time.Second)
 			if !w.heldThere(id) {
-				t.Errorf("%s is not held after a second, with %d claims", id, w.metrics.Value(tracing.Claims))
+				t.Errorf("%s is not held after a second, with %d claims", id, w.Metrics.Value(tracing.Claims))
 			}
 		}
 		time.Sleep(3 * time.Hour)
-		for began := time.Now(); w.metrics.Value(tracing.Claims) > 3 && time.Since(began) < time.Hour; {
+		for began := time.Now(); w.Metrics.Value(tracing.Claims) > 3 && time.Since(began) < time.Hour; {
 			time.Sleep(time.Second)
 		}
-		w.is(fmt.Sprint(w.metrics.Value(tracing.Claims)), "0") // the last sessions have ended as well
-		if lines := strings.Count(w.said.String(), "\n"); lines > 50 {
-			t.Errorf("the log has %d lines:\n%.2000s", lines, w.said.String())
+		w.Is(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0") // the last sessions have ended as well
+		if lines := strings.Count(w.Logged.String(), "\n"); lines > 50 {
+			t.Errorf("the log has %d lines:\n%.2000s", lines, w.Logged.String())
 		}
 	})
 }
@@ -86,36 +87,36 @@ func TestGroupWithMembersIsClaimedFirstAmongHundredsOfIdleOnes(t *testing.T) {
 func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 	for _, offset := range []int64{900, 3} {
 		for _, how := range []string{"fetch", "join", "commit elsewhere", "failover", "restart", "a day"} {
-			withMirror(t, always, func(w *mirrored) {
-				w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 				w.mustRest("g")
-				w.upstreamHas(500)
-				w.is(w.ask(fetch(), time.Second), "500")
-				w.there.mustAsk(t, commit("orders", offset))
+				w.UpstreamHas(500)
+				w.Is(w.Ask(fetch(), time.Second), "500")
+				w.Upstream.MustRequest(t, commit("orders", offset))
 				switch how {
 				case "join":
 					w.joinHere("g")
 				case "commit elsewhere":
 					other := commit("orders", 7).(*kmsg.OffsetCommitRequest)
 					other.Topics[0].Partitions[0].Partition = 1
-					w.is(w.ask(other, time.Second), "NONE")
+					w.Is(w.Ask(other, time.Second), "NONE")
 				case "failover":
-					w.failsOver()
+					w.Failover()
 				case "restart":
-					w.restart(func() {})
+					w.Restart(func() {})
 				case "a day":
 					time.Sleep(30 * time.Hour)
 				}
-				if got := w.ask(fetch(), time.Second); got != fmt.Sprint(offset) {
+				if got := w.Ask(fetch(), time.Second); got != fmt.Sprint(offset) {
 					t.Errorf("%s: it goes on from %s, want %d", how, got, offset)
 				}
 				time.Sleep(time.Minute)
-				w.upstreamHas(offset)
+				w.UpstreamHas(offset)
 				if how != "join" { // its member alone may commit
-					w.is(w.ask(commit("orders", 901), time.Second), "NONE")
+					w.Is(w.Ask(commit("orders", 901), time.Second), "NONE")
 					time.Sleep(time.Minute)
-					w.upstreamHas(901)
-					w.is(w.ask(fetch(), time.Second), "901")
+					w.UpstreamHas(901)
+					w.Is(w.Ask(fetch(), time.Second), "901")
 				}
 				if !w.heldThere("g") {
 					t.Errorf("%s: the group is in use, and not held", how)
@@ -126,19 +127,19 @@ func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 }
 
 func TestIdleGroupWithDirectMembersIsNotServed(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 		w.mustRest("g")
-		member := w.there.joins(t, "").MemberID
-		w.is(w.ask(commit("orders", 501), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
+		member := w.Upstream.JoinDirectly(t, "").MemberID
+		w.Is(w.Ask(commit("orders", 501), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
 		time.Sleep(3 * time.Second)
 		leave := kmsg.NewPtrLeaveGroupRequest()
 		leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{MemberID: member}}
-		w.there.mustAsk(t, leave)
-		w.is(w.ask(commit("orders", 501), 6*time.Second), "NONE")
+		w.Upstream.MustRequest(t, leave)
+		w.Is(w.Ask(commit("orders", 501), 6*time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.upstreamHas(501)
-		w.is(w.there.members(t), w.mirror.Instance())
+		w.UpstreamHas(501)
+		w.Is(w.Upstream.Members(t), w.Mirror.Instance())
 	})
 }
 
@@ -146,16 +147,16 @@ func TestIdleGroupWithDirectMembersIsNotServed(t *testing.T) {
 func TestNothingIsLostWhenGroupIsUsedWhileGoingIdle(t *testing.T) {
 	for _, slow := range []string{"DescribeGroups", "LeaveGroup"} {
 		for late := time.Duration(0); late < 12*time.Second; late += 1500 * time.Millisecond {
-			withMirror(t, always, func(w *mirrored) {
-				w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 				time.Sleep(mirror.ClaimIdle - 5*time.Second)
-				w.there.set(func() { w.there.slow = map[string]time.Duration{slow: 2 * time.Second} })
+				w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{slow: 2 * time.Second} })
 				time.Sleep(late)
-				w.is(w.ask(commit("orders", 501), 5*time.Second), "NONE")
-				w.is(w.ask(fetch(), 5*time.Second), "501")
-				w.there.set(func() { w.there.slow = nil })
+				w.Is(w.Ask(commit("orders", 501), 5*time.Second), "NONE")
+				w.Is(w.Ask(fetch(), 5*time.Second), "501")
+				w.Upstream.Set(func() { w.Upstream.RequestDelay = nil })
 				time.Sleep(2 * time.Minute)
-				w.upstreamHas(501)
+				w.UpstreamHas(501)
 				if !w.heldThere("g") {
 					t.Errorf("%s, %v: it is not held", slow, late)
 				}
@@ -166,27 +167,27 @@ func TestNothingIsLostWhenGroupIsUsedWhileGoingIdle(t *testing.T) {
 
 // The upstream keeps offsets for 36 hours, and these sidecars for 7 days.
 func TestIdleGroupOffsetsDoNotExpireUpstream(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		config := group.DefaultConfig()
 		config.OffsetsRetention = 36 * time.Hour
-		w.there.set(func() {
-			w.there.state = group.NewState(config)
-			w.there.state.Activate(time.Now(), 1)
+		w.Upstream.Set(func() {
+			w.Upstream.State = group.NewState(config)
+			w.Upstream.State.Activate(time.Now(), 1)
 		})
-		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 		w.mustRest("g")
 		for range 6 * 24 {
 			time.Sleep(time.Hour)
-			members := w.there.members(t) // keeps its time running
-			if got := w.there.offset(t); got != 500 {
+			members := w.Upstream.Members(t) // keeps its time running
+			if got := w.Upstream.Offset(t); got != 500 {
 				t.Fatalf("the upstream has the offset %d, want 500; members %q", got, members)
 			}
 		}
 		time.Sleep(4 * 24 * time.Hour) // here it has expired, and soon after it does so there
-		w.is(w.ask(fetch(), time.Second), "-1")
-		w.there.members(t)
-		w.upstreamHas(-1)
-		w.readState(func(s *group.State) {
+		w.Is(w.Ask(fetch(), time.Second), "-1")
+		w.Upstream.Members(t)
+		w.UpstreamHas(-1)
+		w.Mirror.ReadState(func(s *group.State) {
 			for id := range s.IDs() {
 				t.Errorf("something is left of %s", id)
 			}
@@ -196,63 +197,63 @@ func TestIdleGroupOffsetsDoNotExpireUpstream(t *testing.T) {
 
 // An application reads with a group that it seldom commits to.
 func TestFetchedGroupDoesNotExpire(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 		w.mustRest("g")
 		for range 9 {
 			time.Sleep(24 * time.Hour)
-			w.is(w.ask(fetch(), time.Second), "500")
+			w.Is(w.Ask(fetch(), time.Second), "500")
 		}
-		w.is(fmt.Sprint(w.isIdle("g")), "true")
-		w.upstreamHas(500)
+		w.Is(fmt.Sprint(w.isIdle("g")), "true")
+		w.UpstreamHas(500)
 	})
 }
 
 func TestIdleGroupIsDeletedOnBothSides(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 		w.mustRest("g")
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
-		w.is(w.ask(remove, time.Second), "NONE")
+		w.Is(w.Ask(remove, time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.upstreamHas(-1)
-		w.is(w.ask(fetch(), time.Second), "-1")
+		w.UpstreamHas(-1)
+		w.Is(w.Ask(fetch(), time.Second), "-1")
 	})
 }
 
 // Earlier sidecars were ended while thousands of unused groups had no claim: others may have used one of them.
 func TestDirectCommitsToNeverClaimedGroupAreImported(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		leave := kmsg.NewPtrLeaveGroupRequest()
-		instance := w.mirror.Instance()
+		instance := w.Mirror.Instance()
 		leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{InstanceID: &instance}}
-		w.log.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		time.Sleep(mirror.ClaimIdle)
-		w.there.mustAsk(t, leave)
-		w.there.mustAsk(t, commit("orders", 900))
-		w.mirror.Guarded(time.Now()) // somebody was active all the time
-		w.log.event(replicate.Event{Kind: replicate.Active, Term: 2})
+		w.Upstream.MustRequest(t, leave)
+		w.Upstream.MustRequest(t, commit("orders", 900))
+		w.Mirror.Guarded(time.Now()) // somebody was active all the time
+		w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
 		time.Sleep(5 * time.Minute)
-		w.upstreamHas(900)
-		w.is(w.ask(fetch(), time.Second), "900")
+		w.UpstreamHas(900)
+		w.Is(w.Ask(fetch(), time.Second), "900")
 	})
 }
 
 func TestUnclaimedGroupsAreReported(t *testing.T) {
 	holds(t, 400)
-	withMirror(t, always, func(w *mirrored) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		for i := range mirror.MaxClaims + 30 {
 			w.joinHere(fmt.Sprintf("g-%04d", i))
 		}
 		time.Sleep(5 * time.Minute)
-		some, n := w.mirror.Unprotected()
-		if n != 30 || len(some) != 30 || some[0].Why != mirror.NoRoom || w.metrics.Value(tracing.GroupsUnprotected) != 30 {
-			t.Errorf("%d groups are told as unprotected, the first is %v, %d are counted", n, some[:min(1, len(some))], w.metrics.Value(tracing.GroupsUnprotected))
+		some, n := w.Mirror.Unprotected()
+		if n != 30 || len(some) != 30 || some[0].Why != mirror.NoRoom || w.Metrics.Value(tracing.GroupsUnprotected) != 30 {
+			t.Errorf("%d groups are told as unprotected, the first is %v, %d are counted", n, some[:min(1, len(some))], w.Metrics.Value(tracing.GroupsUnprotected))
 		}
-		said := w.said.String()
+		said := w.Logged.String()
 		if n := strings.Count(said, "the group is not protected"); n != mirror.ToldLimit {
 			t.Errorf("the log names %d of them", n)
 		}
@@ -264,65 +265,53 @@ func TestUnclaimedGroupsAreReported(t *testing.T) {
 
 // More offsets change at once than are remembered.
 func TestBurstOfChangesIsMirrored(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		const groups, partitions = 300, 1000 // more than maxChanged and maxPending
-		w.there.set(func() { w.there.topics = &wide{partitions: partitions} })
-		w.onLoop(func() { w.topics = &wide{partitions: partitions} })
-		s := newSession(w.Coordinator, 200)
-		w.is(w.ask(commit("orders", 1), time.Second), "NONE")
+		w.UseWideTopics(partitions)
+		s := w.Session(200)
+		w.Is(w.Ask(commit("orders", 1), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		for offset := int64(1); offset <= 2; offset++ {
-			asked := w.there.times("OffsetFetch g")
+			asked := w.Upstream.Count("OffsetFetch g")
 			for i := range groups {
-				s.submit(commitWide(fmt.Sprint("wide-", i), partitions, offset))
+				s.Submit(coordinatortest.CommitWide(fmt.Sprint("wide-", i), partitions, offset))
 			}
 			time.Sleep(5 * time.Minute)
 			for i := range groups {
-				found, err := w.there.offsets(t.Context(), fmt.Sprint("wide-", i))
+				found, err := w.Upstream.Offsets(t.Context(), fmt.Sprint("wide-", i))
 				if err != nil || len(found) != partitions || found[0].Offset != offset || found[partitions-1].Offset != offset {
 					t.Fatalf("the upstream has %d offsets of group %d: %v", len(found), i, err)
 				}
 			}
-			if n := w.there.times("OffsetFetch g") - asked; n > 0 {
+			if n := w.Upstream.Count("OffsetFetch g") - asked; n > 0 {
 				t.Errorf("a group that has not changed was compared %d times", n)
 			}
 		}
 	})
 }
 
-func commitWide(id string, partitions int, offset int64) kmsg.Request {
-	req := commit("orders", offset).(*kmsg.OffsetCommitRequest)
-	req.Group, req.Topics[0].Partitions = id, nil
-	for p := range partitions {
-		one := kmsg.NewOffsetCommitRequestTopicPartition()
-		one.Partition, one.Offset = int32(p), offset
-		req.Topics[0].Partitions = append(req.Topics[0].Partitions, one)
-	}
-	return req
-}
-
 // A coordinator of the upstream moves, and commits of all groups fail for a moment. Groups without room for their claims are
 // written after it, too.
 func TestUnclaimedGroupsAreMirroredAfterFailure(t *testing.T) {
 	holds(t, 8)
-	withMirror(t, always, func(w *mirrored) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		const groups = 20
-		s := newSession(w.Coordinator, 200)
+		s := w.Session(200)
 		for offset := int64(1); offset <= 60; offset++ { // too often for any to come to rest
 			for i := range groups {
 				req := commit("orders", offset).(*kmsg.OffsetCommitRequest)
 				req.Group = fmt.Sprint("simple-", i)
-				s.submit(req)
+				s.Submit(req)
 			}
 			if offset == 10 {
-				w.there.set(func() { w.there.fail["OffsetCommit"] = kerr.NotCoordinator.Code })
+				w.Upstream.Set(func() { w.Upstream.Fail["OffsetCommit"] = kerr.NotCoordinator.Code })
 			} else {
-				w.there.set(func() { clear(w.there.fail) })
+				w.Upstream.Set(func() { clear(w.Upstream.Fail) })
 			}
 			time.Sleep(5 * time.Second)
 		}
 		for i := range groups {
-			if found, err := w.there.offsets(t.Context(), fmt.Sprint("simple-", i)); err != nil || len(found) != 1 || found[0].Offset < 58 {
+			if found, err := w.Upstream.Offsets(t.Context(), fmt.Sprint("simple-", i)); err != nil || len(found) != 1 || found[0].Offset < 58 {
 				t.Errorf("the upstream has %v of group %d, %v", found, i, err)
 			}
 		}
@@ -332,41 +321,41 @@ func TestUnclaimedGroupsAreMirroredAfterFailure(t *testing.T) {
 // The sidecars may not read one of its topics, or an answer is an error: consumers are kept out there all the same.
 func TestClaimIsKeptWhileUpstreamRejectsOffsets(t *testing.T) {
 	for _, code := range []int16{kerr.TopicAuthorizationFailed.Code, kerr.UnknownTopicOrPartition.Code} {
-		withMirror(t, always, func(w *mirrored) {
-			w.there.refuses("g", code, isCommit)
-			w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Upstream.Reject("g", code, coordinatortest.IsCommit)
+			w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 			w.joinHere("g")
 			time.Sleep(5 * time.Minute)
-			tried := w.there.times("OffsetCommit g")
+			tried := w.Upstream.Count("OffsetCommit g")
 			for i := range 20 * 60 {
 				time.Sleep(time.Second)
 				if !w.heldThere("g") {
 					t.Fatalf("%s: it is not held after %d s", errorName(code), i)
 				}
 			}
-			if n := w.there.times("OffsetCommit g") - tried; n < 10 || n > 30 {
+			if n := w.Upstream.Count("OffsetCommit g") - tried; n < 10 || n > 30 {
 				t.Errorf("%s: in 20 minutes it was written %d times", errorName(code), n)
 			}
-			w.there.set(func() { w.there.rule = nil })
+			w.Upstream.Set(func() { w.Upstream.Rule = nil })
 			time.Sleep(2 * time.Minute)
-			w.upstreamHas(500)
+			w.UpstreamHas(500)
 		})
 	}
 }
 
 // Its offset.metadata.max.bytes is lower than ours.
 func TestMetadataRejectedUpstreamIsKeptLocally(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		said := func(req kmsg.Request) string {
 			return *req.(*kmsg.OffsetCommitRequest).Topics[0].Partitions[0].Metadata
 		}
-		w.there.refuses("g", kerr.OffsetMetadataTooLarge.Code, func(req kmsg.Request) bool { return isCommit(req) && said(req) != "" })
+		w.Upstream.Reject("g", kerr.OffsetMetadataTooLarge.Code, func(req kmsg.Request) bool { return coordinatortest.IsCommit(req) && said(req) != "" })
 		req, long := commit("orders", 500).(*kmsg.OffsetCommitRequest), "where it was"
 		req.Topics[0].Partitions[0].Metadata = &long
-		w.is(w.ask(req, time.Second), "NONE")
+		w.Is(w.Ask(req, time.Second), "NONE")
 		w.mustRest("g")
 		w.joinHere("g")
-		w.readState(func(s *group.State) {
+		w.Mirror.ReadState(func(s *group.State) {
 			for _, r := range s.Offsets("g") {
 				if _, o, _ := group.ParseOffset(r); o.Offset != 500 || o.Metadata != long {
 					t.Errorf("%+v is left", o)
@@ -379,22 +368,22 @@ func TestMetadataRejectedUpstreamIsKeptLocally(t *testing.T) {
 // With --upstream-offsets import, too.
 func TestClaimsAreReleasedWhenOffsetsStayLocal(t *testing.T) {
 	holds(t, 8)
-	withMirror(t, mirror.Modes{Other: mirror.ImportOffsets}, func(w *mirrored) {
+	withSidecar(t, mirror.Modes{Other: mirror.ImportOffsets}, func(w *sidecar) {
 		w.commitAll("seldom-", 20, 5)
 		time.Sleep(20 * time.Second)
-		w.there.set(func() { w.there.down = true }) // for a heartbeat
+		w.Upstream.Set(func() { w.Upstream.Down = true }) // for a heartbeat
 		time.Sleep(11 * time.Second)
-		w.there.set(func() { w.there.down = false })
+		w.Upstream.Set(func() { w.Upstream.Down = false })
 		time.Sleep(mirror.ClaimIdle + time.Hour)
-		w.is(fmt.Sprint(w.metrics.Value(tracing.Claims)), "0")
-		w.failsOver() // which finds groups that nobody has used for long
+		w.Is(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
+		w.Failover() // which finds groups that nobody has used for long
 		time.Sleep(mirror.ClaimIdle + time.Hour)
-		w.is(fmt.Sprint(w.metrics.Value(tracing.Claims)), "0")
+		w.Is(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
 		w.joinHere("seldom-3")
 		time.Sleep(10 * time.Second)
-		w.is(fmt.Sprint(w.heldThere("seldom-3")), "true")
+		w.Is(fmt.Sprint(w.heldThere("seldom-3")), "true")
 		time.Sleep(mirror.ClaimIdle + time.Hour)
-		w.is(fmt.Sprint(w.metrics.Value(tracing.Claims)), "0")
+		w.Is(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
 	})
 }
 
@@ -403,9 +392,9 @@ func TestBusyGroupsDoNotBlockOthersFromGoingIdle(t *testing.T) {
 	before := mirror.LaterAtOnce
 	mirror.LaterAtOnce = 8
 	t.Cleanup(func() { mirror.LaterAtOnce = before })
-	withMirror(t, mirror.Modes{Rules: []mirror.ModeRule{{Pattern: "kept-*", Mode: mirror.ImportOffsets}}, Other: mirror.MirrorOffsets}, func(w *mirrored) {
-		w.there.set(func() {
-			w.there.rule = func(req kmsg.Request) int16 {
+	withSidecar(t, mirror.Modes{Rules: []mirror.ModeRule{{Pattern: "kept-*", Mode: mirror.ImportOffsets}}, Other: mirror.MirrorOffsets}, func(w *sidecar) {
+		w.Upstream.Set(func() {
+			w.Upstream.Rule = func(req kmsg.Request) int16 {
 				if c, ok := req.(*kmsg.OffsetCommitRequest); ok && strings.HasPrefix(c.Group, "refused-") {
 					return kerr.TopicAuthorizationFailed.Code
 				}
@@ -414,11 +403,11 @@ func TestBusyGroupsDoNotBlockOthersFromGoingIdle(t *testing.T) {
 		})
 		w.commitAll("kept-", 10, 5)
 		w.commitAll("refused-", 10, 5)
-		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 		w.mustRest("g")
-		joined := w.there.times("JoinGroup g")
+		joined := w.Upstream.Count("JoinGroup g")
 		time.Sleep(26 * time.Hour)
-		if w.there.times("JoinGroup g") == joined {
+		if w.Upstream.Count("JoinGroup g") == joined {
 			t.Error("nobody keeps the offsets of a group that rests from expiring at the upstream")
 		}
 	})
@@ -426,12 +415,12 @@ func TestBusyGroupsDoNotBlockOthersFromGoingIdle(t *testing.T) {
 
 // Its first commit came from a member that had not joined yet, or waited until its topic was known.
 func TestGroupClaimedBeforeCreationGoesIdle(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		early := commit("orders", 5).(*kmsg.OffsetCommitRequest)
 		early.MemberID, early.Generation = "somebody", 3
-		w.is(w.ask(early, time.Second), "ILLEGAL_GENERATION")
+		w.Is(w.Ask(early, time.Second), "ILLEGAL_GENERATION")
 		time.Sleep(time.Second)
-		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 		w.mustRest("g")
 	})
 }
@@ -439,22 +428,22 @@ func TestGroupClaimedBeforeCreationGoesIdle(t *testing.T) {
 // For a while the sidecars had no right to it, and it was served without the upstream's offsets.
 func TestCommitMadeWhileUpstreamIsDownIsKept(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
-		withMirror(t, always, func(w *mirrored) {
-			w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 			if restarts {
 				time.Sleep(time.Minute)
-				w.restart(func() {})
+				w.Restart(func() {})
 				time.Sleep(time.Second)
 			} else {
 				w.mustRest("g")
 			}
-			w.there.refuses("g", kerr.GroupAuthorizationFailed.Code, func(kmsg.Request) bool { return true })
-			w.is(w.ask(commit("orders", 23), time.Second), "NONE")
-			w.there.set(func() { w.there.rule = nil })
+			w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(kmsg.Request) bool { return true })
+			w.Is(w.Ask(commit("orders", 23), time.Second), "NONE")
+			w.Upstream.Set(func() { w.Upstream.Rule = nil })
 			time.Sleep(mirror.PrivateFor + time.Minute)
-			w.is(w.ask(fetch(), time.Second), "23")
+			w.Is(w.Ask(fetch(), time.Second), "23")
 			time.Sleep(time.Minute)
-			w.upstreamHas(23)
+			w.UpstreamHas(23)
 		})
 	}
 }
@@ -463,18 +452,18 @@ func TestCommitMadeWhileUpstreamIsDownIsKept(t *testing.T) {
 // group that has come to rest since.
 func TestCommitAfterOutageAndIdlePeriodIsKept(t *testing.T) {
 	holds(t, 0)
-	withMirror(t, always, func(w *mirrored) {
-		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(8 * time.Second)
-		w.there.set(func() { w.there.down = true })
+		w.Upstream.Set(func() { w.Upstream.Down = true })
 		other := fetch().(*kmsg.OffsetFetchRequest)
 		other.Groups[0].Topics[0].Partitions = []int32{1}
-		w.is(w.ask(other, 2*time.Second), "-1")
-		w.there.set(func() { w.there.down = false })
+		w.Is(w.Ask(other, 2*time.Second), "-1")
+		w.Upstream.Set(func() { w.Upstream.Down = false })
 		w.mustRest("g")
-		w.is(w.ask(commit("orders", 23), time.Second), "NONE")
+		w.Is(w.Ask(commit("orders", 23), time.Second), "NONE")
 		time.Sleep(2 * time.Minute)
-		w.is(w.ask(fetch(), time.Second), "23")
-		w.upstreamHas(23)
+		w.Is(w.Ask(fetch(), time.Second), "23")
+		w.UpstreamHas(23)
 	})
 }

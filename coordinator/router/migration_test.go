@@ -1,4 +1,4 @@
-package coordinator
+package router_test
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
@@ -18,9 +19,9 @@ import (
 // fails ends the activation; another begins after a while.
 func (f *fleet) fails(after time.Duration) {
 	term := f.Status().Term
-	f.log.event(replicate.Event{Kind: replicate.Inactive, Term: term})
+	f.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: term})
 	time.Sleep(after)
-	f.log.event(replicate.Event{Kind: replicate.Active, Term: term + 1})
+	f.Log.Event(replicate.Event{Kind: replicate.Active, Term: term + 1})
 }
 
 // TestMigrationResumesAfterFailover, wherever it was.
@@ -55,7 +56,7 @@ func TestAdoptionWaitsForDirectConsumers(t *testing.T) {
 		f.works()
 		f.home("here", false)
 		time.Sleep(time.Minute)
-		f.is(f.home("here", true), "adopting, waits for past/10.0.0.1")
+		f.Is(f.home("here", true), "adopting, waits for past/10.0.0.1")
 		f.works() // all of it is read by the one
 		f.moves("upstream")
 		f.works()
@@ -97,38 +98,38 @@ func TestCutOffMemberKeepsNoPartitions(t *testing.T) {
 // TestGroupHasOneSetOfOffsets: those of its home. Offsets left at an earlier home are old.
 func TestGroupHasOneSetOfOffsets(t *testing.T) {
 	for mode, last := range map[mirror.Mode]int64{mirror.MirrorOffsets: 9, mirror.ImportOffsets: 4} {
-		withMirror(t, mirror.Modes{Other: mode}, func(w *mirrored) { oneSetOfOffsets(t, w, last) })
+		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) { oneSetOfOffsets(t, w, last) })
 	}
 }
 
-func oneSetOfOffsets(t *testing.T, w *mirrored, last int64) {
+func oneSetOfOffsets(t *testing.T, w *sidecar, last int64) {
 	t.Helper()
-	f := &fleet{mirrored: w, kind: kinds[0]}
-	w.is(w.ask(commit("orders", 5), time.Second), "NONE")
+	f := &fleet{sidecar: w, kind: classicKinds[0]}
+	w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
 	f.moves("upstream")
-	w.upstreamHas(5)
-	w.is(w.there.members(t), "")
-	w.is(w.ask(fetch(), time.Second), "5")
-	w.there.mustAsk(t, commit("orders", 3)) // past the sidecar
-	w.is(w.ask(fetch(), time.Second), "3")
-	w.is(w.ask(commit("orders", 4), time.Second), "NONE")
+	w.UpstreamHas(5)
+	w.Is(w.Upstream.Members(t), "")
+	w.Is(w.Ask(fetch(), time.Second), "5")
+	w.Upstream.MustRequest(t, commit("orders", 3)) // past the sidecar
+	w.Is(w.Ask(fetch(), time.Second), "3")
+	w.Is(w.Ask(commit("orders", 4), time.Second), "NONE")
 	time.Sleep(time.Minute)
-	w.upstreamHas(4)
-	w.there.set(func() { w.there.down = true })
-	w.is(w.ask(fetch(), time.Minute), "NOT_COORDINATOR") // never the old one
-	w.there.set(func() { w.there.down = false })
+	w.UpstreamHas(4)
+	w.Upstream.Set(func() { w.Upstream.Down = true })
+	w.Is(w.Ask(fetch(), time.Minute), "NOT_COORDINATOR") // never the old one
+	w.Upstream.Set(func() { w.Upstream.Down = false })
 
 	both := fetch().(*kmsg.OffsetFetchRequest)
 	both.Groups = append(both.Groups, both.Groups[0])
 	both.Groups[0].Group = "other"
-	w.is(w.ask(both, time.Second), "-1")
+	w.Is(w.Ask(both, time.Second), "-1")
 	both.Groups[0], both.Groups[1] = both.Groups[1], both.Groups[0]
-	asker := &rider{fleet: f, session: newSession(w.Coordinator, 200)}
+	asker := &fleetMember{fleet: f, session: w.Session(200)}
 	var got []string
 	for _, g := range asker.ask(both).(*kmsg.OffsetFetchResponse).Groups {
 		got = append(got, fmt.Sprint(g.Group, g.Topics[0].Partitions[0].Offset))
 	}
-	w.is(strings.Join(got, " "), "other-1 g4")
+	w.Is(strings.Join(got, " "), "other-1 g4")
 
 	listed := func() string {
 		var ids []string
@@ -137,33 +138,33 @@ func oneSetOfOffsets(t *testing.T, w *mirrored, last int64) {
 		}
 		return strings.Join(ids, " ")
 	}
-	w.is(listed(), "g")
+	w.Is(listed(), "g")
 
 	f.moves("here")
-	w.is(listed(), "g")
-	w.is(w.ask(fetch(), time.Second), "4")
-	w.is(w.ask(commit("orders", 9), time.Second), "NONE")
+	w.Is(listed(), "g")
+	w.Is(w.Ask(fetch(), time.Second), "4")
+	w.Is(w.Ask(commit("orders", 9), time.Second), "NONE")
 	time.Sleep(10 * time.Second)
-	w.upstreamHas(last)
+	w.UpstreamHas(last)
 }
 
 func TestImpossibleMigrationIsReported(t *testing.T) {
-	withMirror(t, mirror.Modes{Other: mirror.Off}, func(w *mirrored) {
-		f := &fleet{mirrored: w}
-		w.is(f.home("upstream", false), "INVALID_REQUEST its offsets are private (--upstream-offsets off)")
+	withSidecar(t, mirror.Modes{Other: mirror.Off}, func(w *sidecar) {
+		f := &fleet{sidecar: w}
+		w.Is(f.home("upstream", false), "INVALID_REQUEST its offsets are private (--upstream-offsets off)")
 	})
-	withMirror(t, always, func(w *mirrored) {
-		f := &fleet{mirrored: w}
-		w.is(f.home("elsewhere", false), "INVALID_REQUEST "+router.HomeConfig+" is here or upstream")
-		w.is(f.home("upstream", false), "upstream") // it was never here
-		w.is(f.home("upstream", false), "upstream")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w}
+		w.Is(f.home("elsewhere", false), "INVALID_REQUEST "+router.HomeConfig+" is here or upstream")
+		w.Is(f.home("upstream", false), "upstream") // it was never here
+		w.Is(f.home("upstream", false), "upstream")
 	})
 }
 
 // TestHandOverCanBeCanceled while all offsets are still here: members that were sent away get partitions again.
 func TestHandOverCanBeCanceled(t *testing.T) {
 	for at := time.Duration(0); at < 3*time.Second; at += 300 * time.Millisecond {
-		withFleet(t, always, func(f *fleet) {
+		withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
 			f.start("a", false)
 			f.start("b", false)
 			f.works()
@@ -181,9 +182,9 @@ func TestHandOverCanBeCanceled(t *testing.T) {
 
 // A SyncGroup during a migration gets no assignment. If the migration is cancelled, the member is told to rejoin until it has.
 func TestMemberWithoutAssignmentRejoinsAfterCanceledMigration(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		f := &fleet{mirrored: w, kind: kinds[0]}
-		c := &rider{fleet: f, name: "a", session: newSession(w.Coordinator, 100), owned: map[int32]int64{}}
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		c := &fleetMember{fleet: f, name: "a", session: w.Session(100), owned: map[int32]int64{}}
 		assigned, ok := c.join()
 		for ; !ok; assigned, ok = c.join() {
 		}
@@ -196,30 +197,30 @@ func TestMemberWithoutAssignmentRejoinsAfterCanceledMigration(t *testing.T) {
 		}
 		f.home("here", false)
 		for range 2 { // the first response may be lost
-			w.is(errorName(c.ask(beat).(*kmsg.HeartbeatResponse).ErrorCode), "REBALANCE_IN_PROGRESS")
+			w.Is(errorName(c.ask(beat).(*kmsg.HeartbeatResponse).ErrorCode), "REBALANCE_IN_PROGRESS")
 		}
 		if again, ok := c.join(); !ok || len(again) != len(assigned) {
 			t.Errorf("it had %v, and gets %v", assigned, again)
 		}
 		beat.Generation = c.generation
-		w.is(errorName(c.ask(beat).(*kmsg.HeartbeatResponse).ErrorCode), "NONE")
+		w.Is(errorName(c.ask(beat).(*kmsg.HeartbeatResponse).ErrorCode), "NONE")
 	})
 }
 
 // The last sidecar gives all groups back when it ends, also one that is on its way there: then the upstream's offsets count.
 func TestHandOverInterruptedByRestart(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		f := &fleet{mirrored: w, kind: kinds[0]}
-		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
-		c := &rider{fleet: f, name: "a", session: newSession(w.Coordinator, 100), owned: map[int32]int64{}}
+		c := &fleetMember{fleet: f, name: "a", session: w.Session(100), owned: map[int32]int64{}}
 		for _, ok := c.join(); !ok; _, ok = c.join() {
 		}
 		f.home("upstream", false)
-		w.is(f.home("upstream", true), "returning")
-		w.restart(func() { w.there.mustAsk(t, commit("orders", 7)) })
+		w.Is(f.home("upstream", true), "returning")
+		w.Restart(func() { w.Upstream.MustRequest(t, commit("orders", 7)) })
 		f.arrives("upstream", time.Minute)
-		w.upstreamHas(7)
+		w.UpstreamHas(7)
 	})
 }
 
@@ -232,35 +233,37 @@ func TestAdoptedGroupReturnsUpstreamWhenAllSidecarsAreLost(t *testing.T) {
 		f.works()
 		f.moves("here")
 		f.works()
-		f.log.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		f.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		f.mu.Lock()
 		f.done = [fleetPartitions]int64{} // the last commits are lost
 		f.mu.Unlock()
-		f.log.event(replicate.Event{Kind: replicate.Reset})
-		f.log.event(replicate.Event{Kind: replicate.Active, Term: 2})
+		f.Log.Event(replicate.Event{Kind: replicate.Reset})
+		f.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
 		time.Sleep(mirror.ClaimSession + 10*time.Second)
 		f.works()
-		f.is(f.home("here", true), "upstream")
+		f.Is(f.home("here", true), "upstream")
 	})
 }
 
 // TestRequestWaitingForTopicReachesNewOwner: the answer may come when the group has moved.
 func TestRequestWaitingForTopicReachesNewOwner(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		f := &fleet{mirrored: w, kind: kinds[0]}
-		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
-		topics, found := w.topics.(*onlyOrders), make(chan func(error), 1)
-		w.onLoop(func() { topics.refresh = func(done func(error)) { found <- done } })
-		late := newSession(w.Coordinator, 100).submit(commit("late", 7))
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		topics, found := w.Topics, make(chan func(error), 1)
+		synctest.Wait()
+		topics.OnRefresh = func(done func(error)) { found <- done }
+		late := w.Session(100).Submit(commit("late", 7))
 		done := <-found
 		f.moves("upstream")
-		w.onLoop(func() { topics.late = map[string]bool{"late": true} })
+		synctest.Wait()
+		topics.Late = map[string]bool{"late": true}
 		done(nil)
 		synctest.Wait()
-		late.is(t, "NONE")
+		late.Is(t, "NONE")
 		req := kmsg.NewPtrOffsetFetchRequest()
 		req.Group = "g"
-		if got := len(w.there.mustAsk(t, req).(*kmsg.OffsetFetchResponse).Topics); got != 2 {
+		if got := len(w.Upstream.MustRequest(t, req).(*kmsg.OffsetFetchResponse).Topics); got != 2 {
 			t.Errorf("the upstream has offsets of %d topics", got)
 		}
 	})
@@ -268,14 +271,14 @@ func TestRequestWaitingForTopicReachesNewOwner(t *testing.T) {
 
 // A hand-over that is called off leaves the group here, with a copy at the upstream that is kept up to date.
 func TestUpstreamIsCurrentAfterCanceledHandOver(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		f := &fleet{mirrored: w, kind: kinds[0]}
-		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
-		c := &rider{fleet: f, name: "a", session: newSession(w.Coordinator, 100), owned: map[int32]int64{}}
+		c := &fleetMember{fleet: f, name: "a", session: w.Session(100), owned: map[int32]int64{}}
 		for _, ok := c.join(); !ok; _, ok = c.join() {
 		}
-		w.upstreamHas(5)
+		w.UpstreamHas(5)
 		c.owned[0] = 8
 		c.commit()
 		time.Sleep(1100 * time.Millisecond)
@@ -283,18 +286,18 @@ func TestUpstreamIsCurrentAfterCanceledHandOver(t *testing.T) {
 		c.commit()
 		f.home("upstream", false)
 		time.Sleep(2500 * time.Millisecond)
-		f.is(f.home("here", true), "returning, waits for 1 member")
+		f.Is(f.home("here", true), "returning, waits for 1 member")
 		f.home("here", false)
 		time.Sleep(time.Minute)
-		w.upstreamHas(9)
+		w.UpstreamHas(9)
 	})
 }
 
 // Two sidecars with one --cluster that did not join each other: a group that one of them has taken over is not the other's.
 func TestGroupClaimedByOtherSidecarsIsNotMigrated(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
-		instance := f.mirror.Instance()
-		ask := func(req kmsg.Request) kmsg.Response { return f.there.mustAsk(t, req) }
+		instance := f.Mirror.Instance()
+		ask := func(req kmsg.Request) kmsg.Response { return f.Upstream.MustRequest(t, req) }
 		join := kmsg.NewPtrJoinGroupRequest()
 		join.Group, join.ProtocolType, join.InstanceID = "g", "consumer", &instance
 		join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 30000, 30000
@@ -304,23 +307,23 @@ func TestGroupClaimedByOtherSidecarsIsNotMigrated(t *testing.T) {
 		sync.Group, sync.MemberID, sync.Generation, sync.InstanceID = "g", joined.MemberID, joined.Generation, &instance
 		sync.ProtocolType, sync.Protocol = &join.ProtocolType, &instance
 		sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: joined.MemberID}}
-		f.is(errorName(ask(sync).(*kmsg.SyncGroupResponse).ErrorCode), "NONE")
+		f.Is(errorName(ask(sync).(*kmsg.SyncGroupResponse).ErrorCode), "NONE")
 		beat := kmsg.NewPtrHeartbeatRequest()
 		beat.Group, beat.MemberID, beat.Generation, beat.InstanceID = "g", joined.MemberID, joined.Generation, &instance
 		holds := func() {
 			for range 12 {
 				time.Sleep(10 * time.Second)
-				f.is(errorName(ask(beat).(*kmsg.HeartbeatResponse).ErrorCode), "NONE")
+				f.Is(errorName(ask(beat).(*kmsg.HeartbeatResponse).ErrorCode), "NONE")
 			}
 		}
 		f.start("a", false)
 		holds()
 		f.home("here", false)
 		holds()
-		f.is(f.home("here", true), "adopting, waits for 1 member")
+		f.Is(f.home("here", true), "adopting, waits for 1 member")
 		f.home("upstream", false)
 		holds()
-		f.is(f.home("upstream", true), "upstream")
+		f.Is(f.home("upstream", true), "upstream")
 		for p, owner := range f.from {
 			if owner != "" {
 				t.Errorf("partition %d is %s's", p, owner)
@@ -333,9 +336,9 @@ func TestGroupClaimedByOtherSidecarsIsNotMigrated(t *testing.T) {
 
 // Its member here owns partitions until it comes back to be sent away: nobody may get them at the upstream before.
 func TestSlowHandOverKeepsDirectConsumersOut(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		f := &fleet{mirrored: w, kind: kinds[0]}
-		c := &rider{fleet: f, name: "a", session: newSession(w.Coordinator, 100), owned: map[int32]int64{}}
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		c := &fleetMember{fleet: f, name: "a", session: w.Session(100), owned: map[int32]int64{}}
 		for _, ok := c.join(); !ok; _, ok = c.join() {
 		}
 		c.owned[0] = 8
@@ -350,94 +353,96 @@ func TestSlowHandOverKeepsDirectConsumersOut(t *testing.T) {
 		works(time.Minute)
 		f.home("upstream", false)
 		works(2 * time.Minute)
-		w.is(errorName(w.there.joins(t, "").ErrorCode), "INCONSISTENT_GROUP_PROTOCOL")
+		w.Is(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "INCONSISTENT_GROUP_PROTOCOL")
 		c.owned[0] = 20
 		c.commit()
-		w.is(w.ask(fetch(), time.Second), "20")
+		w.Is(w.Ask(fetch(), time.Second), "20")
 	})
 }
 
 // The consumer gets no error that its client considers final.
 func TestAdoptionIsTransparentToNonMemberCommits(t *testing.T) {
-	withMirror(t, passing, func(w *mirrored) {
-		f := &fleet{mirrored: w, kind: kinds[0]}
-		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
+	withSidecar(t, passing, func(w *sidecar) {
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
 		f.home("here", false)
 		for offset := int64(10); offset < 70; offset++ {
-			w.is(w.ask(commit("orders", offset), 6*time.Second), "NONE")
+			w.Is(w.Ask(commit("orders", offset), 6*time.Second), "NONE")
 			time.Sleep(100 * time.Millisecond)
 		}
 		f.arrives("here", time.Second)
-		w.is(w.ask(fetch(), time.Second), "69")
+		w.Is(w.Ask(fetch(), time.Second), "69")
 	})
 }
 
 // Nobody can commit during a hand-over, so it ends if the upstream accepts nothing, or is down.
 func TestRefusedHandOverIsCanceled(t *testing.T) {
-	for how, refuses := range map[string]func(*fakeUpstream){
-		"does not accept the group's offsets: INVALID_COMMIT_OFFSET_SIZE": func(e *fakeUpstream) { e.refuses("g", kerr.InvalidCommitOffsetSize.Code, isCommit) },
-		"connection refused": func(e *fakeUpstream) { e.set(func() { e.down = true }) },
+	for how, refuses := range map[string]func(*coordinatortest.Upstream){
+		"does not accept the group's offsets: INVALID_COMMIT_OFFSET_SIZE": func(e *coordinatortest.Upstream) {
+			e.Reject("g", kerr.InvalidCommitOffsetSize.Code, coordinatortest.IsCommit)
+		},
+		"connection refused": func(e *coordinatortest.Upstream) { e.Set(func() { e.Down = true }) },
 	} {
-		withMirror(t, always, func(w *mirrored) {
-			f := &fleet{mirrored: w, kind: kinds[0]}
-			w.is(w.ask(commit("orders", 5), time.Second), "NONE")
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			f := &fleet{sidecar: w, kind: classicKinds[0]}
+			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
 			time.Sleep(time.Minute)
-			w.there.set(func() { w.there.slow = map[string]time.Duration{"OffsetCommit": 500 * time.Millisecond} })
-			w.is(w.ask(commit("orders", 6), time.Second), "NONE")
+			w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{"OffsetCommit": 500 * time.Millisecond} })
+			w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
 			f.home("upstream", false)
 			time.Sleep(100 * time.Millisecond)
-			refuses(w.there)
+			refuses(w.Upstream)
 			time.Sleep(2 * mirror.WriteMoved)
 			if why := f.home("upstream", true); !strings.HasPrefix(why, "INVALID_REQUEST it could not be handed over: ") || !strings.Contains(why, how) {
 				t.Errorf("it says %q, not %q", why, how)
 			}
-			w.is(w.ask(commit("orders", 7), time.Second), "NONE")
-			w.there.set(func() { w.there.rule, w.there.down = nil, false })
+			w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
+			w.Upstream.Set(func() { w.Upstream.Rule, w.Upstream.Down = nil, false })
 			f.moves("upstream")
-			w.upstreamHas(7)
+			w.UpstreamHas(7)
 			time.Sleep(time.Second)
-			w.is(fmt.Sprint(w.metrics.Value(tracing.MirrorConflicts)), "0")
+			w.Is(fmt.Sprint(w.Metrics.Value(tracing.MirrorConflicts)), "0")
 		})
 	}
 }
 
 func TestUnresponsiveUpstreamStopsNoGroup(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		f := &fleet{mirrored: w, kind: kinds[0]}
-		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.there.set(func() { w.there.down = true })
-		w.is(f.home("upstream", false), "INVALID_REQUEST the upstream does not answer, and the group goes on here: connection refused")
-		w.is(f.home("upstream", true), "here")
-		w.is(w.ask(commit("orders", 6), time.Second), "NONE")
-		w.there.set(func() { w.there.down = false })
+		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Is(f.home("upstream", false), "INVALID_REQUEST the upstream does not answer, and the group goes on here: connection refused")
+		w.Is(f.home("upstream", true), "here")
+		w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
+		w.Upstream.Set(func() { w.Upstream.Down = false })
 		f.moves("upstream")
-		w.upstreamHas(6)
+		w.UpstreamHas(6)
 	})
 }
 
 // One group is deleted at once, the other after a hand-over that the upstream refuses.
 func TestDeleteGroupsCoversBothOwners(t *testing.T) {
 	for at := time.Duration(0); at < 3*time.Second; at += 200 * time.Millisecond {
-		withMirror(t, always, func(w *mirrored) {
-			f := &fleet{mirrored: w, kind: kinds[0]}
-			w.is(w.ask(commit("orders", 5), time.Second), "NONE")
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			f := &fleet{sidecar: w, kind: classicKinds[0]}
+			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
 			other := commit("orders", 6).(*kmsg.OffsetCommitRequest)
 			other.Group = "other"
-			w.is(w.ask(other, time.Second), "NONE")
-			w.there.refuses("g", kerr.TopicAuthorizationFailed.Code, isCommit)
-			w.there.set(func() { w.there.slow = map[string]time.Duration{"OffsetCommit": 500 * time.Millisecond} })
+			w.Is(w.Ask(other, time.Second), "NONE")
+			w.Upstream.Reject("g", kerr.TopicAuthorizationFailed.Code, coordinatortest.IsCommit)
+			w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{"OffsetCommit": 500 * time.Millisecond} })
 			f.home("upstream", false)
 			time.Sleep(at)
 			remove := kmsg.NewPtrDeleteGroupsRequest()
 			remove.Version, remove.Groups = 2, []string{"other", "g"}
-			removed := newSession(w.Coordinator, 100).submit(remove)
+			removed := w.Session(100).Submit(remove)
 			time.Sleep(time.Minute)
 			synctest.Wait()
-			for _, g := range removed.response.(*kmsg.DeleteGroupsResponse).Groups {
-				w.is(g.Group+" "+errorName(g.ErrorCode), g.Group+" NONE")
+			for _, g := range removed.Response.(*kmsg.DeleteGroupsResponse).Groups {
+				w.Is(g.Group+" "+errorName(g.ErrorCode), g.Group+" NONE")
 			}
-			w.is(w.ask(fetch(), time.Second), "-1")
+			w.Is(w.Ask(fetch(), time.Second), "-1")
 		})
 	}
 }
@@ -448,14 +453,14 @@ func TestAdoptionThatCannotFinishIsCanceled(t *testing.T) {
 		withFleet(t, passing, func(f *fleet) {
 			f.start("a", false)
 			f.works()
-			instance := f.mirror.Instance()
-			f.there.refuses("g", code, func(req kmsg.Request) bool {
+			instance := f.Mirror.Instance()
+			f.Upstream.Reject("g", code, func(req kmsg.Request) bool {
 				join, ok := req.(*kmsg.JoinGroupRequest)
 				return ok && join.InstanceID != nil && *join.InstanceID == instance
 			})
 			f.home("here", false)
 			time.Sleep(time.Minute)
-			f.is(f.home("upstream", true), "upstream")
+			f.Is(f.home("upstream", true), "upstream")
 			f.works()
 		})
 	}
@@ -468,9 +473,9 @@ func TestTransientErrorsDoNotCancelAdoption(t *testing.T) {
 		f.works()
 		f.home("here", false)
 		for range 2 {
-			f.there.refuses("g", kerr.UnknownServerError.Code, func(req kmsg.Request) bool { _, ok := req.(*kmsg.DescribeGroupsRequest); return ok })
+			f.Upstream.Reject("g", kerr.UnknownServerError.Code, func(req kmsg.Request) bool { _, ok := req.(*kmsg.DescribeGroupsRequest); return ok })
 			time.Sleep(mirror.MovesEvery)
-			f.there.set(func() { f.there.rule = nil })
+			f.Upstream.Set(func() { f.Upstream.Rule = nil })
 			time.Sleep(30 * time.Second)
 		}
 		past.stop()
@@ -482,16 +487,16 @@ func TestTransientErrorsDoNotCancelAdoption(t *testing.T) {
 // A member's commits before it gives up its partitions belong to the generation that it is told, also by a sidecar that has just
 // become active: another would be refused, which ends Java's consumer.
 func TestEvictedMemberKeepsItsGeneration(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		f := &fleet{mirrored: w, kind: kinds[0]}
-		c := &rider{fleet: f, name: "a", session: newSession(w.Coordinator, 100), owned: map[int32]int64{}}
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		c := &fleetMember{fleet: f, name: "a", session: w.Session(100), owned: map[int32]int64{}}
 		for range 3 { // generations
 			for _, ok := c.join(); !ok; _, ok = c.join() {
 			}
 		}
 		f.home("upstream", false)
-		w.log.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		w.log.event(replicate.Event{Kind: replicate.Active, Term: 2})
+		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
 		again := joinOrders()
 		again.MemberID = c.member
 		owns := kmsg.ConsumerMemberMetadata{Version: 1, Topics: []string{"orders"}, OwnedPartitions: []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: "orders", Partitions: []int32{0}}}}
@@ -499,7 +504,7 @@ func TestEvictedMemberKeepsItsGeneration(t *testing.T) {
 		if c.generation < 2 {
 			t.Fatalf("the group is of generation %d", c.generation)
 		}
-		w.is(w.ask(again, time.Second), fmt.Sprintf("NONE generation %d", c.generation))
+		w.Is(w.Ask(again, time.Second), fmt.Sprintf("NONE generation %d", c.generation))
 	})
 }
 
@@ -508,9 +513,49 @@ func TestMemberThatMissesMigrationRevokesPartitions(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
 		f.start("a", false)
 		time.Sleep(10 * time.Second)
-		away := &rider{fleet: f, name: "away", session: newSession(f.Coordinator, 100), member: "away-1", generation: 99, owned: map[int32]int64{1: 5}}
+		away := &fleetMember{fleet: f, name: "away", session: f.Session(100), member: "away-1", generation: 99, owned: map[int32]int64{1: 5}}
 		if away.join(); len(away.owned) > 0 {
 			t.Errorf("it still owns %v", away.owned)
 		}
 	})
+}
+
+// When everything is started at once some may begin at the upstream while others do so here.
+func TestGroupIsClaimedImmediately(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.MustRequest(t, commit("orders", 5))
+		time.Sleep(time.Minute + 300*time.Millisecond)
+		c := &fleetMember{fleet: &fleet{sidecar: w, kind: classicKinds[0]}, name: "a", session: w.Session(100), owned: map[int32]int64{}}
+		for _, ok := c.join(); !ok; _, ok = c.join() {
+		}
+		time.Sleep(100 * time.Millisecond)
+		w.Is(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "INCONSISTENT_GROUP_PROTOCOL")
+	})
+}
+
+// The upstream has an old offset, which would be taken for the newest.
+func TestOffsetsRejectedUpstreamStayLocal(t *testing.T) {
+	for how, goes := range map[string]func(f *fleet){
+		"restart": func(f *fleet) { f.Restart(func() {}) },
+		"hand-over": func(f *fleet) {
+			f.home("upstream", false)
+			time.Sleep(20 * time.Second)
+			f.Is(f.home("upstream", true), "INVALID_REQUEST "+"the upstream does not accept all of the group's offsets: the sidecars may not read some of their topics there")
+			f.Is(fmt.Sprint(f.Metrics.Value(tracing.GroupsDenied)), "0") // it is written on
+			time.Sleep(2 * time.Minute)
+			f.Restart(func() {})
+		},
+	} {
+		t.Run(how, func(t *testing.T) {
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				w.Upstream.MustRequest(t, commit("orders", 3))
+				w.Upstream.Reject("g", kerr.TopicAuthorizationFailed.Code, coordinatortest.IsCommit)
+				w.Is(w.Ask(fetch(), time.Second), "3")
+				w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+				time.Sleep(2 * time.Minute)
+				goes(&fleet{sidecar: w, kind: classicKinds[0]})
+				w.Is(w.Ask(fetch(), time.Second), "500")
+			})
+		})
+	}
 }

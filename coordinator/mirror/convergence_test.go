@@ -1,17 +1,15 @@
-package coordinator
+package mirror_test
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -32,7 +30,7 @@ func TestLocalAndUpstreamOffsetsConverge(t *testing.T) {
 	for seed := from; seed < to; seed++ {
 		var log []string
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			withMirror(t, always, func(w *mirrored) { w.lives(t, seed, &log) })
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) { w.lives(t, seed, &log) })
 			if t.Failed() {
 				t.Log(strings.Join(log, "\n"))
 			}
@@ -40,22 +38,7 @@ func TestLocalAndUpstreamOffsetsConverge(t *testing.T) {
 	}
 }
 
-// ends commits the transaction in which group g has an offset, unless that was committed since.
-func (e *fakeUpstream) ends(offset int64) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	req := kmsg.NewPtrOffsetFetchRequest()
-	req.Version, req.Group = 7, "g"
-	response, _ := e.step(context.Background(), group.Input{Request: req})
-	offsets, _ := mirror.OffsetsOf(response.(*kmsg.OffsetFetchResponse))
-	for p := range e.pending {
-		offsets = slices.DeleteFunc(offsets, func(o group.ImportedOffset) bool { return o.Partition == p })
-		offsets = append(offsets, group.ImportedOffset{Topic: "orders", Partition: p, Offset: offset, LeaderEpoch: -1})
-	}
-	e.keep(e.state.TakeOver(time.Now(), "g", "", offsets))
-}
-
-func (w *mirrored) lives(t *testing.T, seed uint64, log *[]string) {
+func (w *sidecar) lives(t *testing.T, seed uint64, log *[]string) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	others, slow := seed%3 == 1, seed%3 == 2
 	began := time.Now()
@@ -72,12 +55,12 @@ func (w *mirrored) lives(t *testing.T, seed uint64, log *[]string) {
 		return c
 	}
 	do := func(req kmsg.Request) kmsg.Response {
-		w.client++
-		a := newSession(w.Coordinator, w.client).submit(req)
+		w.LastSession++
+		a := w.Session(w.LastSession).Submit(req)
 		for end := time.Now().Add(8 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-			a.mu.Lock()
-			resp, done := a.response, a.response != nil || a.err != nil
-			a.mu.Unlock()
+			a.Mu.Lock()
+			resp, done := a.Response, a.Response != nil || a.Err != nil
+			a.Mu.Unlock()
 			if done {
 				return resp
 			}
@@ -101,7 +84,7 @@ func (w *mirrored) lives(t *testing.T, seed uint64, log *[]string) {
 	there := func(id string, p int32) int64 {
 		req := kmsg.NewPtrOffsetFetchRequest()
 		req.Group = id
-		for _, topic := range w.there.mustAsk(w.t, req).(*kmsg.OffsetFetchResponse).Topics {
+		for _, topic := range w.Upstream.MustRequest(w.T, req).(*kmsg.OffsetFetchResponse).Topics {
 			for _, q := range topic.Partitions {
 				if q.Partition == p {
 					return q.Offset
@@ -114,26 +97,28 @@ func (w *mirrored) lives(t *testing.T, seed uint64, log *[]string) {
 	// Others begin a transaction while no sidecar is there. It commits its offset unless there is a later commit.
 	outcomes, late := map[string]int64{}, time.Time{}
 	begin := func(id string, p int32) bool {
-		if id != "g" || len(outcomes) > 0 || r.IntN(3) == 0 || w.there.members(t) != "" {
+		if id != "g" || len(outcomes) > 0 || r.IntN(3) == 0 || w.Upstream.Members(t) != "" {
 			return false
 		}
 		next += 1000
 		outcomes[key("g", p)] = next
-		w.there.set(func() { w.there.pending = map[int32]bool{p: true} })
+		w.Upstream.Set(func() { w.Upstream.Pending = map[int32]bool{p: true} })
 		say("a transaction is about to commit %s %d", key("g", p), next)
 		return true
 	}
 	end := func() {
 		for k, at := range outcomes {
-			w.there.ends(at)
+			w.Upstream.EndTransaction(at)
 			want[k], late = at, time.Now().Add(mirror.UnheardFor)
 			say("it commits %s %d", k, at)
 		}
 		clear(outcomes)
-		w.there.set(func() { w.there.pending = nil })
+		w.Upstream.Set(func() { w.Upstream.Pending = nil })
 	}
 	up := func() {
-		w.there.set(func() { w.there.down, w.there.lost, w.there.slow, w.there.rule = false, "", nil, nil })
+		w.Upstream.Set(func() {
+			w.Upstream.Down, w.Upstream.LoseResponse, w.Upstream.RequestDelay, w.Upstream.Rule = false, "", nil, nil
+		})
 	}
 	for round := range 4 {
 		for range 12 {
@@ -184,38 +169,38 @@ func (w *mirrored) lives(t *testing.T, seed uint64, log *[]string) {
 				at, code := here(id, p)
 				say("look %s: %d %d", k, at, code)
 				silent := time.Now().Before(late) // then ours has to do, though others may be further on
-				w.there.set(func() { silent = silent || others && (w.there.down || w.there.lost != "") })
+				w.Upstream.Set(func() { silent = silent || others && (w.Upstream.Down || w.Upstream.LoseResponse != "") })
 				if exp, ok := want[k]; code == 0 && at != exp && (ok || at != -1) && !silent {
 					t.Errorf("%v: %s is at %d, want %d", time.Since(began), k, at, exp)
 				}
 			case x < 70:
 				say("upstream down")
-				w.there.set(func() { w.there.down = true })
+				w.Upstream.Set(func() { w.Upstream.Down = true })
 			case x < 80:
 				say("upstream up")
 				up()
 			case x < 83:
 				say("answers to commits are lost")
-				w.there.set(func() { w.there.lost = "OffsetCommit" })
+				w.Upstream.Set(func() { w.Upstream.LoseResponse = "OffsetCommit" })
 			case x < 85 && slow:
 				say("slow")
-				w.there.set(func() {
-					w.there.slow = map[string]time.Duration{"OffsetFetch": 700 * time.Millisecond, "JoinGroup": 400 * time.Millisecond, "DescribeGroups": 300 * time.Millisecond}
+				w.Upstream.Set(func() {
+					w.Upstream.RequestDelay = map[string]time.Duration{"OffsetFetch": 700 * time.Millisecond, "JoinGroup": 400 * time.Millisecond, "DescribeGroups": 300 * time.Millisecond}
 				})
 			case x < 90:
 				term := w.Status().Term
 				say("failover")
-				w.log.event(replicate.Event{Kind: replicate.Inactive, Term: term})
-				w.log.event(replicate.Event{Kind: replicate.Active, Term: term + 1})
+				w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: term})
+				w.Log.Event(replicate.Event{Kind: replicate.Active, Term: term + 1})
 			case x < 94:
 				say("crash")
 				up()
-				w.crashes([]time.Duration{5 * time.Second, time.Minute}[r.IntN(2)], func() {
-					if !others || w.there.slow != nil || begin(id, p) {
+				w.Crash([]time.Duration{5 * time.Second, time.Minute}[r.IntN(2)], func() {
+					if !others || w.Upstream.RequestDelay != nil || begin(id, p) {
 						return
 					}
 					next += 1000
-					resp, err := w.there.Request(w.t.Context(), com(id, p, next))
+					resp, err := w.Upstream.Request(w.T.Context(), com(id, p, next))
 					code := int16(-1)
 					if err == nil {
 						code = resp.(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
@@ -234,7 +219,7 @@ func (w *mirrored) lives(t *testing.T, seed uint64, log *[]string) {
 					if next = at; r.IntN(2) == 0 {
 						at = int64(r.IntN(100))
 					}
-					resp, err := w.there.Request(w.t.Context(), com(id, p, at))
+					resp, err := w.Upstream.Request(w.T.Context(), com(id, p, at))
 					code := int16(-1)
 					if err == nil {
 						code = resp.(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
@@ -247,10 +232,10 @@ func (w *mirrored) lives(t *testing.T, seed uint64, log *[]string) {
 				}
 			case x < 98:
 				var down bool
-				w.there.set(func() { down = w.there.down || w.there.lost != "" })
+				w.Upstream.Set(func() { down = w.Upstream.Down || w.Upstream.LoseResponse != "" })
 				if !down {
 					say("restart")
-					w.restart(func() {
+					w.Restart(func() {
 						if !others || begin(id, p) {
 							return
 						}
@@ -258,7 +243,7 @@ func (w *mirrored) lives(t *testing.T, seed uint64, log *[]string) {
 						if next = at; r.IntN(2) == 0 {
 							at = int64(r.IntN(100))
 						}
-						resp, err := w.there.Request(w.t.Context(), com(id, p, at))
+						resp, err := w.Upstream.Request(w.T.Context(), com(id, p, at))
 						code := int16(-1)
 						if err == nil {
 							code = resp.(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
@@ -280,9 +265,9 @@ func (w *mirrored) lives(t *testing.T, seed uint64, log *[]string) {
 		end()
 		say("quiet")
 		time.Sleep(10 * time.Minute)
-		asked := w.there.times("OffsetCommit")
+		asked := w.Upstream.Count("OffsetCommit")
 		time.Sleep(10 * time.Minute)
-		if more := w.there.times("OffsetCommit") - asked; more > 30 { // the marker's
+		if more := w.Upstream.Count("OffsetCommit") - asked; more > 30 { // the marker's
 			t.Errorf("round %d: %d commits in quiet time", round, more)
 		}
 		for _, id := range groups {

@@ -1,4 +1,4 @@
-package coordinator
+package router_test
 
 import (
 	"fmt"
@@ -8,15 +8,17 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // Groups of the consumer protocol (KIP-848) at the upstream, and on their way from there and back.
 
-var consumerKinds = []kind{
+var consumerKinds = []clientKind{
 	{name: "consumer", consumers: 1},
 	{name: "librdkafka", consumers: 1, terse: true},
 	{name: "static consumer", consumers: 1, static: true},
@@ -26,46 +28,18 @@ var consumerKinds = []kind{
 // noSessionEnds is the time for a move that must not wait for the session of a member of that protocol.
 const noSessionEnds = 30 * time.Second
 
-// consumerBeat is a heartbeat with all fields, as clients send it when they join and after an error.
-func consumerBeat(member string, epoch int32, owned ...int32) *kmsg.ConsumerGroupHeartbeatRequest {
-	req := shortBeat(member, epoch)
-	req.RebalanceTimeoutMillis, req.SubscribedTopicNames, req.Topics = 20_000, []string{"orders"}, owning(owned)
-	return req
-}
-
-// shortBeat is one that has nothing new to say.
-func shortBeat(member string, epoch int32) *kmsg.ConsumerGroupHeartbeatRequest {
-	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
-	req.Version, req.Group, req.MemberID, req.MemberEpoch = 1, "g", member, epoch
-	return req
-}
-
-func owning(partitions []int32) []kmsg.ConsumerGroupHeartbeatRequestTopic {
-	if len(partitions) == 0 {
-		return []kmsg.ConsumerGroupHeartbeatRequestTopic{}
-	}
-	return []kmsg.ConsumerGroupHeartbeatRequestTopic{{TopicID: ordersID, Partitions: partitions}}
-}
-
-func partitionsIn(a *kmsg.ConsumerGroupHeartbeatResponseAssignment) (all []int32) {
-	for _, t := range a.Topics {
-		all = append(all, t.Partitions...)
-	}
-	return all
-}
-
 // runConsumer behaves as Java's consumer: it says only what has changed, takes up an assignment at its next poll, and after an error
 // says everything.
-func (c *rider) runConsumer() {
+func (c *fleetMember) runConsumer() {
 	c.member = "id-" + c.name
 	var target, said []int32
 	for full := true; !c.quitting(); {
 		c.assign(target)
-		req := shortBeat(c.member, c.generation)
+		req := coordinatortest.ShortHeartbeat(c.member, c.generation)
 		if full {
-			req = consumerBeat(c.member, c.generation, c.owns()...)
+			req = coordinatortest.ConsumerHeartbeat(c.member, c.generation, c.owns()...)
 		} else if !slices.Equal(said, c.owns()) {
-			req.Topics = owning(c.owns())
+			req.Topics = coordinatortest.OwnedPartitions(c.owns())
 		}
 		req.InstanceID = c.instance()
 		resp, pause := c.ask(req).(*kmsg.ConsumerGroupHeartbeatResponse), 100*time.Millisecond
@@ -78,9 +52,9 @@ func (c *rider) runConsumer() {
 		switch full = resp.ErrorCode != 0; resp.ErrorCode {
 		case 0:
 			if c.generation = resp.MemberEpoch; resp.Assignment != nil {
-				target = partitionsIn(resp.Assignment)
+				target = coordinatortest.PartitionsIn(resp.Assignment)
 			}
-			pause = millis(resp.HeartbeatIntervalMillis)
+			pause = time.Duration(resp.HeartbeatIntervalMillis) * time.Millisecond
 			if c.process(); time.Now().Second()%3 == 0 {
 				c.commit()
 			}
@@ -89,14 +63,14 @@ func (c *rider) runConsumer() {
 			c.generation, target = 0, nil
 		case kerr.CoordinatorNotAvailable.Code, kerr.NotCoordinator.Code:
 		default:
-			c.t.Errorf("%s is told %s, which ends a consumer", c.name, errorName(resp.ErrorCode))
+			c.T.Errorf("%s is told %s, which ends a consumer", c.name, errorName(resp.ErrorCode))
 			pause = time.Minute
 		}
 		time.Sleep(pause)
 	}
 	c.commit()
 	c.release(nil)
-	leave := shortBeat(c.member, -1)
+	leave := coordinatortest.ShortHeartbeat(c.member, -1)
 	leave.InstanceID = c.instance()
 	c.ask(leave)
 }
@@ -122,11 +96,11 @@ func TestLostHeartbeatResponseLeavesNoPartitionUnread(t *testing.T) {
 	for from, to := range map[string]string{"here": "upstream", "upstream": "here"} {
 		for k := range 28 {
 			t.Run(fmt.Sprint(from, " ", k), func(t *testing.T) {
-				modes := map[string]mirror.Modes{"here": always, "upstream": passing}[from]
+				modes := map[string]mirror.Modes{"here": coordinatortest.Mirroring, "upstream": passing}[from]
 				withFleetOf(t, consumerKinds[:2], modes, func(f *fleet) {
 					f.start("b", false)
 					f.start("c", false)
-					var newcomer *rider
+					var newcomer *fleetMember
 					for _, change := range []func(){
 						func() {},
 						func() { newcomer = f.start("a", false) },
@@ -147,8 +121,8 @@ func TestLostHeartbeatResponseLeavesNoPartitionUnread(t *testing.T) {
 
 // Nobody has asked for passthrough: a placeholder would end the consumers that have yet to move.
 func TestKIP848FleetMigratesToSidecars(t *testing.T) {
-	withFleetOf(t, consumerKinds, always, func(f *fleet) {
-		old := []*rider{f.start("a", true), f.start("b", true), f.start("c", true)}
+	withFleetOf(t, consumerKinds, coordinatortest.Mirroring, func(f *fleet) {
+		old := []*fleetMember{f.start("a", true), f.start("b", true), f.start("c", true)}
 		f.works()
 		for i, c := range old { // in the mixed one a classic consumer comes first
 			f.start(fmt.Sprint("new-", i), false)
@@ -156,23 +130,23 @@ func TestKIP848FleetMigratesToSidecars(t *testing.T) {
 			c.stop()
 			f.works()
 		}
-		if r := f.reported(); r.Home != "upstream" || r.Reason != ReasonConsumer || r.Type != group.ConsumerType || len(r.Members) != 3 || !strings.Contains(r.Summary, "adopt g --execute") {
-			f.t.Errorf("it is %s (%s), of type %q with %d members: %s", r.Home, r.Reason, r.Type, len(r.Members), r.Summary)
+		if r := f.Report(); r.Home != "upstream" || r.Reason != report.ReasonConsumer || r.Type != group.ConsumerType || len(r.Members) != 3 || !strings.Contains(r.Summary, "adopt g --execute") {
+			f.T.Errorf("it is %s (%s), of type %q with %d members: %s", r.Home, r.Reason, r.Type, len(r.Members), r.Summary)
 		}
-		if n := f.there.times("JoinGroup g"); n > 0 {
-			f.t.Errorf("the placeholder has joined %d times", n)
+		if n := f.Upstream.Count("JoinGroup g"); n > 0 {
+			f.T.Errorf("the placeholder has joined %d times", n)
 		}
 		for range 2 {
 			f.home("here", false)
 			f.arrives("here", noSessionEnds)
 			f.works()
-			f.is(f.there.members(f.t), "offset-sidecar.shop")
+			f.Is(f.Upstream.Members(f.T), "offset-sidecar.shop")
 			f.mu.Lock()
 			committed := f.done[0]
 			f.mu.Unlock()
 			time.Sleep(10 * time.Second)
-			if at := f.there.offset(f.t); at < committed {
-				f.t.Errorf("the upstream is at %d, and %d was committed", at, committed)
+			if at := f.Upstream.Offset(f.T); at < committed {
+				f.T.Errorf("the upstream is at %d, and %d was committed", at, committed)
 			}
 			f.home("upstream", false)
 			f.arrives("upstream", noSessionEnds)
@@ -184,18 +158,18 @@ func TestKIP848FleetMigratesToSidecars(t *testing.T) {
 // Its consumers may be about to start again, past the sidecars.
 func TestInitialOwnerOfEmptyKIP848Group(t *testing.T) {
 	for mode, want := range map[mirror.Mode]string{mirror.MirrorOffsets: "upstream", mirror.Passthrough: "upstream", mirror.ImportOffsets: "here"} {
-		for _, join := range []kmsg.Request{consumerBeat("new", 0), joinOrders()} {
-			withMirror(t, mirror.Modes{Other: mode}, func(w *mirrored) {
-				w.there.set(func() { w.there.consumers = true })
-				w.there.mustAsk(t, commit("orders", 7))
-				w.there.mustAsk(t, consumerBeat("old", 0))
-				w.there.mustAsk(t, shortBeat("old", -1))
-				if got := w.ask(join, 5*time.Second); !strings.HasPrefix(got, "NONE") {
+		for _, join := range []kmsg.Request{coordinatortest.ConsumerHeartbeat("new", 0), joinOrders()} {
+			withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
+				w.Upstream.Set(func() { w.Upstream.KIP848 = true })
+				w.Upstream.MustRequest(t, commit("orders", 7))
+				w.Upstream.MustRequest(t, coordinatortest.ConsumerHeartbeat("old", 0))
+				w.Upstream.MustRequest(t, coordinatortest.ShortHeartbeat("old", -1))
+				if got := w.Ask(join, 5*time.Second); !strings.HasPrefix(got, "NONE") {
 					t.Errorf("%s, %T: %s", mode, join, got)
 				}
-				w.failsOver()
-				w.is(w.ask(fetch(), time.Second), "7")
-				if r := w.reported(); r.Home != want || len(r.Members) != 1 {
+				w.Failover()
+				w.Is(w.Ask(fetch(), time.Second), "7")
+				if r := w.Report(); r.Home != want || len(r.Members) != 1 {
 					t.Errorf("%s, %T: it is %s, with %d members", mode, join, r.Home, len(r.Members))
 				}
 			})
@@ -204,12 +178,12 @@ func TestInitialOwnerOfEmptyKIP848Group(t *testing.T) {
 }
 
 func TestImportedGroupWithUpstreamConsumersIsNotJoined(t *testing.T) {
-	withMirror(t, importing, func(w *mirrored) {
-		w.there.set(func() { w.there.consumers = true })
-		w.there.mustAsk(t, consumerBeat("old", 0))
-		w.is(w.ask(consumerBeat("new", 0), time.Second), "GROUP_ID_NOT_FOUND")
-		w.there.mustAsk(t, shortBeat("old", -1))
-		w.is(w.ask(consumerBeat("new", 0), time.Second), "NONE epoch 2 [0 1 2]")
+	withSidecar(t, coordinatortest.Importing, func(w *sidecar) {
+		w.Upstream.Set(func() { w.Upstream.KIP848 = true })
+		w.Upstream.MustRequest(t, coordinatortest.ConsumerHeartbeat("old", 0))
+		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("new", 0), time.Second), "GROUP_ID_NOT_FOUND")
+		w.Upstream.MustRequest(t, coordinatortest.ShortHeartbeat("old", -1))
+		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("new", 0), time.Second), "NONE epoch 2 [0 1 2]")
 	})
 }
 
@@ -237,7 +211,7 @@ func TestKIP848MigrationCanBeCanceled(t *testing.T) {
 		for _, fails := range []bool{false, true} {
 			for at := time.Duration(0); at < 1500*time.Millisecond; at += 230 * time.Millisecond {
 				t.Run(fmt.Sprint(from, " after ", at, " fails ", fails), func(t *testing.T) {
-					withFleetOf(t, consumerKinds, map[string]mirror.Modes{"here": always, "upstream": passing}[from], func(f *fleet) {
+					withFleetOf(t, consumerKinds, map[string]mirror.Modes{"here": coordinatortest.Mirroring, "upstream": passing}[from], func(f *fleet) {
 						f.start("a", false)
 						f.start("b", false)
 						f.works()
@@ -259,25 +233,25 @@ func TestKIP848MigrationCanBeCanceled(t *testing.T) {
 // A member rejoins with the id that it had. If our LeaveGroup arrived after that, the upstream would give the partitions
 // that it reads to others.
 func TestMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
-	for _, comes := range []*kmsg.ConsumerGroupHeartbeatRequest{consumerBeat("m", 2), consumerBeat("m", 0)} {
+	for _, comes := range []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 2), coordinatortest.ConsumerHeartbeat("m", 0)} {
 		for _, late := range []int{2, 8, 40} { // seconds
-			withMirror(t, passing, func(w *mirrored) {
-				f := &fleet{mirrored: w}
+			withSidecar(t, passing, func(w *sidecar) {
+				f := &fleet{sidecar: w}
 				arrives := time.Duration(late)*time.Second + 500*time.Millisecond
-				w.there.set(func() {
-					w.there.consumers, w.there.slow = true, map[string]time.Duration{"relayed LeaveGroup": arrives}
+				w.Upstream.Set(func() {
+					w.Upstream.KIP848, w.Upstream.RequestDelay = true, map[string]time.Duration{"relayed LeaveGroup": arrives}
 				})
-				w.is(w.ask(consumerBeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
+				w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
 				f.home("here", false)
-				w.is(w.ask(shortBeat("m", 2), time.Second), "NONE epoch 2 []")
-				newSession(w.Coordinator, 100).submit(comes)
+				w.Is(w.Ask(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NONE epoch 2 []")
+				w.Session(100).Submit(comes)
 				synctest.Wait()
 				f.home("upstream", false)
 				for i := range late {
-					w.is(w.ask(consumerBeat("m", int32(i%2*2)), time.Second), "COORDINATOR_NOT_AVAILABLE")
+					w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", int32(i%2*2)), time.Second), "COORDINATOR_NOT_AVAILABLE")
 				}
-				w.is(w.ask(consumerBeat("m", 0), time.Second), "NONE epoch 4 [0 1 2]")
-				w.is(w.ask(consumerBeat("m", 4, 0, 1, 2), time.Second), "NONE epoch 4 [0 1 2]")
+				w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "NONE epoch 4 [0 1 2]")
+				w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 4, 0, 1, 2), time.Second), "NONE epoch 4 [0 1 2]")
 			})
 		}
 	}
@@ -285,21 +259,21 @@ func TestMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
 
 // The same holds for a classic static member: the LeaveGroup matches its instance id.
 func TestStaticMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
-	withMirror(t, passing, func(w *mirrored) {
-		f, join := &fleet{mirrored: w}, joinOrders()
+	withSidecar(t, passing, func(w *sidecar) {
+		f, join := &fleet{sidecar: w}, joinOrders()
 		join.Version, join.InstanceID = 5, new("pod-0")
-		w.there.set(func() { w.there.slow = map[string]time.Duration{"relayed LeaveGroup": 8 * time.Second} })
-		w.there.mustAsk(t, join)
+		w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed LeaveGroup": 8 * time.Second} })
+		w.Upstream.MustRequest(t, join)
 		f.home("here", false)
-		restarted := newSession(w.Coordinator, 100).submit(join)
+		restarted := w.Session(100).Submit(join)
 		synctest.Wait()
 		f.home("upstream", false)
 		time.Sleep(6 * time.Second)
 		synctest.Wait()
-		if code := restarted.response.(*kmsg.JoinGroupResponse).ErrorCode; code != kerr.CoordinatorNotAvailable.Code {
+		if code := restarted.Response.(*kmsg.JoinGroupResponse).ErrorCode; code != kerr.CoordinatorNotAvailable.Code {
 			t.Errorf("before the LeaveGroup has arrived, the join gets %s", errorName(code))
 		}
-		if got := w.ask(join, 10*time.Second); !strings.HasPrefix(got, "NONE") {
+		if got := w.Ask(join, 10*time.Second); !strings.HasPrefix(got, "NONE") {
 			t.Errorf("afterwards it gets %s", got)
 		}
 	})
@@ -307,42 +281,42 @@ func TestStaticMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
 
 // The last response before a failover may be lost, or may have revoked everything for a migration that was cancelled.
 func TestRelayedMemberGetsAssignmentAgainAfterFailover(t *testing.T) {
-	withMirror(t, passing, func(w *mirrored) {
-		f := &fleet{mirrored: w}
-		w.there.set(func() { w.there.consumers = true })
-		w.is(w.ask(consumerBeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
-		w.is(w.ask(consumerBeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
-		w.is(w.ask(shortBeat("a", 2), time.Second), "NONE")
+	withSidecar(t, passing, func(w *sidecar) {
+		f := &fleet{sidecar: w}
+		w.Upstream.Set(func() { w.Upstream.KIP848 = true })
+		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
+		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
+		w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE")
 		f.home("here", false)
-		w.is(w.ask(shortBeat("a", 2), time.Second), "NONE epoch 2 []")
+		w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE epoch 2 []")
 		f.home("upstream", false)
-		w.failsOver()
+		w.Failover()
 
 		// It is still revoking, so the upstream believes that all is well.
-		w.is(w.ask(shortBeat("a", 2), time.Second), "NOT_COORDINATOR")
-		w.is(w.ask(consumerBeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
-		revoked := shortBeat("a", 2)
-		revoked.Topics = owning(nil)
-		w.is(w.ask(revoked, time.Second), "NONE epoch 2 [0 1 2]")
+		w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NOT_COORDINATOR")
+		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
+		revoked := coordinatortest.ShortHeartbeat("a", 2)
+		revoked.Topics = coordinatortest.OwnedPartitions(nil)
+		w.Is(w.Ask(revoked, time.Second), "NONE epoch 2 [0 1 2]")
 	})
 }
 
 // A client that does not react to NOT_COORDINATOR with a full heartbeat keeps its session.
 func TestFullHeartbeatIsNotDemandedTwiceInARow(t *testing.T) {
-	withMirror(t, passing, func(w *mirrored) {
-		w.there.set(func() { w.there.consumers = true })
-		w.there.mustAsk(t, consumerBeat("a", 0))
-		w.there.mustAsk(t, consumerBeat("a", 2, 0, 1, 2))
+	withSidecar(t, passing, func(w *sidecar) {
+		w.Upstream.Set(func() { w.Upstream.KIP848 = true })
+		w.Upstream.MustRequest(t, coordinatortest.ConsumerHeartbeat("a", 0))
+		w.Upstream.MustRequest(t, coordinatortest.ConsumerHeartbeat("a", 2, 0, 1, 2))
 		for range 30 {
-			w.is(w.ask(shortBeat("a", 2), time.Second), "NOT_COORDINATOR")
-			w.is(w.ask(shortBeat("a", 2), time.Second), "NONE")
+			w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NOT_COORDINATOR")
+			w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE")
 			time.Sleep(3 * time.Second)
 		}
 	})
 }
 
 func TestAdoptionWaitsForDirectKIP848Consumers(t *testing.T) {
-	withFleetOf(t, consumerKinds, always, func(f *fleet) {
+	withFleetOf(t, consumerKinds, coordinatortest.Mirroring, func(f *fleet) {
 		past := f.start("past", true)
 		f.works()
 		f.start("a", false)
@@ -350,7 +324,7 @@ func TestAdoptionWaitsForDirectKIP848Consumers(t *testing.T) {
 		f.works()
 		f.home("here", false)
 		time.Sleep(time.Minute)
-		f.is(f.home("here", true), "adopting, waits for past/10.0.0.1")
+		f.Is(f.home("here", true), "adopting, waits for past/10.0.0.1")
 		f.works() // all of it is read by the one
 		past.stop()
 		f.arrives("here", noSessionEnds)
@@ -360,46 +334,46 @@ func TestAdoptionWaitsForDirectKIP848Consumers(t *testing.T) {
 
 // The steps of a member that is slow to give up its partitions.
 func TestConsumerIsEvictedOnlyAfterRevokingPartitions(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		f := &fleet{mirrored: w}
-		w.there.set(func() { w.there.consumers = true })
-		w.is(w.ask(consumerBeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w}
+		w.Upstream.Set(func() { w.Upstream.KIP848 = true })
+		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
 		f.home("upstream", false)
-		w.is(w.ask(shortBeat("m", 2), time.Second), "NONE epoch 2 []")
-		w.is(w.ask(shortBeat("m", 2), time.Second), "NOT_COORDINATOR")
+		w.Is(w.Ask(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NONE epoch 2 []")
+		w.Is(w.Ask(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NOT_COORDINATOR")
 		for range 10 {
-			w.is(w.ask(consumerBeat("m", 2, 0, 1, 2), time.Second), "NONE epoch 2 []")
+			w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 2, 0, 1, 2), time.Second), "NONE epoch 2 []")
 			time.Sleep(10 * time.Second)
-			w.is(w.ask(shortBeat("m", 2), time.Second), "NONE epoch 2 []")
+			w.Is(w.Ask(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NONE epoch 2 []")
 		}
-		w.is(f.home("upstream", true), "returning, waits for 1 member")
+		w.Is(f.home("upstream", true), "returning, waits for 1 member")
 		last := commit("orders", 9).(*kmsg.OffsetCommitRequest)
 		last.Version, last.MemberID, last.Generation = 9, "m", 2
-		w.is(w.ask(last, time.Second), "NONE")
-		w.is(w.ask(consumerBeat("m", 2), time.Second), "FENCED_MEMBER_EPOCH")
-		w.is(w.ask(consumerBeat("m", 0), 5*time.Second), "NONE epoch 2 [0 1 2]")
-		w.is(f.home("upstream", true), "upstream")
-		w.upstreamHas(9)
+		w.Is(w.Ask(last, time.Second), "NONE")
+		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 2), time.Second), "FENCED_MEMBER_EPOCH")
+		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 0), 5*time.Second), "NONE epoch 2 [0 1 2]")
+		w.Is(f.home("upstream", true), "upstream")
+		w.UpstreamHas(9)
 	})
 }
 
 // Kafka's own answer, GROUP_ID_NOT_FOUND, ends Java's consumer.
 func TestConsumerThatMissesMigrationRejoins(t *testing.T) {
-	withMirror(t, passing, func(w *mirrored) {
-		w.there.set(func() {
-			w.there.consumers, w.there.other.Type = true, mirror.ClassicGroup
+	withSidecar(t, passing, func(w *sidecar) {
+		w.Upstream.Set(func() {
+			w.Upstream.KIP848, w.Upstream.OtherType.Type = true, mirror.ClassicGroup
 		})
-		w.is(w.ask(consumerBeat("away", 7), time.Second), "UNKNOWN_MEMBER_ID")
-		w.is(w.ask(consumerBeat("new", 0), time.Second), "GROUP_ID_NOT_FOUND")
+		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("away", 7), time.Second), "UNKNOWN_MEMBER_ID")
+		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("new", 0), time.Second), "GROUP_ID_NOT_FOUND")
 	})
 }
 
 // Kafka before 3.7 does not know the requests; 3.7 to 3.9 refuse them.
 func TestKIP848GroupIsNotMigratedToUpstreamWithoutSupport(t *testing.T) {
 	for _, replies := range []func(kmsg.Request) (int16, bool){nil, func(kmsg.Request) (int16, bool) { return kerr.UnsupportedVersion.Code, true }} {
-		withMirror(t, always, func(w *mirrored) {
-			f := &fleet{mirrored: w, kind: consumerKinds[0]}
-			w.there.set(func() { w.there.replies = replies })
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			f := &fleet{sidecar: w, kind: consumerKinds[0]}
+			w.Upstream.Set(func() { w.Upstream.DescribeError = replies })
 			c := f.start("a", false)
 			f.works()
 			for _, dryRun := range []bool{true, false} {
@@ -407,23 +381,23 @@ func TestKIP848GroupIsNotMigratedToUpstreamWithoutSupport(t *testing.T) {
 					t.Errorf("it says %q", said)
 				}
 			}
-			w.is(f.home("here", true), "here")
+			w.Is(f.home("here", true), "here")
 			f.works()
 			c.stop()
 			f.moves("upstream")
-			w.upstreamHas(f.done[0])
-			w.is(w.ask(consumerBeat("m", 0), time.Second), "UNSUPPORTED_VERSION")
+			w.UpstreamHas(f.done[0])
+			w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "UNSUPPORTED_VERSION")
 		})
 	}
 }
 
 func TestKIP848GroupIsReported(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		explained := func(state string, want ...string) {
 			t.Helper()
-			r := w.reported()
+			r := w.Report()
 			text := strings.Join(slices.Concat([]string{r.Summary}, r.Notes, r.Advice), "\n")
-			if listed := w.reportedAll().Groups[0]; r.State != state || r.Type != group.ConsumerType || listed.State != state || listed.Kind != group.ConsumerType {
+			if listed := w.ReportAll().Groups[0]; r.State != state || r.Type != group.ConsumerType || listed.State != state || listed.Kind != group.ConsumerType {
 				t.Errorf("it is %s of type %s, and listed as %s of type %s", r.State, r.Type, listed.State, listed.Kind)
 			}
 			for _, part := range want {
@@ -432,19 +406,19 @@ func TestKIP848GroupIsReported(t *testing.T) {
 				}
 			}
 		}
-		w.is(w.ask(consumerBeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
-		w.is(w.ask(consumerBeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
+		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
+		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
 		explained("Stable", "The group is well")
 		time.Sleep(time.Second)
-		w.is(w.ask(consumerBeat("b", 0), time.Second), "NONE epoch 3 []")
+		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("b", 0), time.Second), "NONE epoch 3 []")
 		explained("Reconciling", "because test at 127.0.0.1 joined. It waits for test at 127.0.0.1 to send a heartbeat", "hears of the change at its next heartbeat", "for orders 2, which others give up")
-		w.is(w.ask(shortBeat("a", 2), time.Second), "NONE epoch 2 [0 1]")
+		w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE epoch 2 [0 1]")
 		time.Sleep(11 * time.Second)
-		w.is(w.ask(shortBeat("a", 2), time.Second), "NONE epoch 2 [0 1]")
+		w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE epoch 2 [0 1]")
 		explained("Reconciling", "to give up partitions", "has had to give up orders 2 for 11 seconds", "polls too rarely, and the others wait")
-		w.is(w.ask(shortBeat("a", -1), time.Second), "NONE")
+		w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", -1), time.Second), "NONE")
 		explained("Assigning", "It waits for")
-		w.is(w.ask(shortBeat("b", 3), time.Second), "NONE epoch 4 [0 1 2]")
+		w.Is(w.Ask(coordinatortest.ShortHeartbeat("b", 3), time.Second), "NONE epoch 4 [0 1 2]")
 		explained("Stable", "has orders 0-2")
 	})
 }

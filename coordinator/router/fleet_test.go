@@ -1,7 +1,6 @@
-package coordinator
+package router_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,9 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -21,75 +19,16 @@ import (
 
 const fleetPartitions = 3 // of orders
 
-// Relay does the same as the upstream's client for other clients: it keeps their version and name.
-func (e *fakeUpstream) Relay(ctx context.Context, client, _ string, req kmsg.Request, _ time.Time) (kmsg.Response, error) {
-	var slow time.Duration
-	e.set(func() { slow = e.slow["relayed"] + e.slow["relayed "+kmsg.NameForKey(req.Key())] })
-	if slow > 0 && !pause(ctx, slow) {
-		return nil, ctx.Err()
-	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.asked["relayed"]++
-	if e.down {
-		return nil, errDown
-	}
-	switch req.(type) {
-	case *kmsg.ShareGroupDescribeRequest, *kmsg.StreamsGroupDescribeRequest:
-		return e.describeOther(req)
-	case *kmsg.ConsumerGroupHeartbeatRequest:
-		if !e.consumers {
-			return nil, kerr.UnsupportedVersion
-		}
-		if e.other.Type != mirror.NoGroup {
-			return api.ErrorResponse(req, kerr.GroupIDNotFound.Code), nil
-		}
-	}
-	if e.lost == kmsg.NameForKey(req.Key()) {
-		_, _ = e.step(ctx, group.Input{Request: req})
-		return nil, errDown
-	}
-	in := group.Input{Request: req, NewID: uuid.NewString(), Client: group.Client{ID: client, Host: "/10.0.0.1"}}
-	if f, ok := req.(*kmsg.OffsetFetchRequest); ok && f.Version >= 8 {
-		return e.fetchGroup(ctx, in, f)
-	}
-	return e.step(ctx, in)
-}
-
-// fetchGroup answers for one group as later versions do.
-func (e *fakeUpstream) fetchGroup(ctx context.Context, in group.Input, f *kmsg.OffsetFetchRequest) (kmsg.Response, error) {
-	g, one := f.Groups[0], kmsg.NewPtrOffsetFetchRequest()
-	one.Version, one.Group, one.RequireStable = 7, g.Group, f.RequireStable
-	for _, t := range g.Topics {
-		one.Topics = append(one.Topics, kmsg.OffsetFetchRequestTopic{Topic: t.Topic, Partitions: t.Partitions})
-	}
-	in.Request = one
-	response, err := e.step(ctx, in)
-	if err != nil {
-		return nil, err
-	}
-	found := response.(*kmsg.OffsetFetchResponse)
-	all := kmsg.OffsetFetchResponseGroup{Group: g.Group, ErrorCode: found.ErrorCode}
-	for _, t := range found.Topics {
-		topic := kmsg.OffsetFetchResponseGroupTopic{Topic: t.Topic}
-		for _, p := range t.Partitions {
-			topic.Partitions = append(topic.Partitions, kmsg.OffsetFetchResponseGroupTopicPartition{Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: p.Metadata, ErrorCode: p.ErrorCode})
-		}
-		all.Topics = append(all.Topics, topic)
-	}
-	return &kmsg.OffsetFetchResponse{Version: f.Version, Groups: []kmsg.OffsetFetchResponseGroup{all}}, nil
-}
-
 // fleet is a group of consumers, some of them behind the sidecar, with a recorder of the owners of partitions and of
 // processed records.
 type fleet struct {
-	*mirrored
-	kind kind
+	*sidecar
+	kind clientKind
 	mu   sync.Mutex
 	next [fleetPartitions]int64 // the first record that nobody has processed
 	from [fleetPartitions]string
 	done [fleetPartitions]int64 // the newest acknowledged commits
-	all  []*rider
+	all  []*fleetMember
 
 	// loses reports whether a KIP-848 heartbeat response is lost on its way to the member. It is guarded by mu.
 	loses func() bool
@@ -101,8 +40,8 @@ type fleet struct {
 	aborted   int
 }
 
-// kind is how a client library behaves in a rebalance.
-type kind struct {
+// clientKind is how a client library behaves in a rebalance.
+type clientKind struct {
 	name        string
 	cooperative bool
 	static      bool // its members have instance ids
@@ -111,15 +50,15 @@ type kind struct {
 	consumers   int  // every so many members one has the consumer protocol; 0: none
 }
 
-var kinds = []kind{{name: "eager"}, {name: "static", static: true}, {name: "cooperative as Java", cooperative: true}, {name: "cooperative as franz-go", cooperative: true, clings: true}}
+var classicKinds = []clientKind{{name: "eager"}, {name: "static", static: true}, {name: "cooperative as Java", cooperative: true}, {name: "cooperative as franz-go", cooperative: true, clings: true}}
 
-// rider is one consumer of a fleet.
-type rider struct {
+// fleetMember is one consumer of a fleet.
+type fleetMember struct {
 	*fleet
 	name       string
 	direct     bool
 	consumer   bool // it has the consumer protocol
-	session    *session
+	session    *coordinatortest.Session
 	member     string
 	generation int32
 	owned      map[int32]int64 // positions
@@ -132,26 +71,26 @@ type rider struct {
 	cut        chan struct{} // holds something while it is cut off
 }
 
-func (f *fleet) start(name string, direct bool) *rider {
-	f.client++
-	c := &rider{fleet: f, name: name, direct: direct, session: newSession(f.Coordinator, f.client), owned: map[int32]int64{}, quit: make(chan struct{}), cut: make(chan struct{}, 1), ended: make(chan struct{})}
-	c.session.client.ID = name
+func (f *fleet) start(name string, direct bool) *fleetMember {
+	f.LastSession++
+	c := &fleetMember{fleet: f, name: name, direct: direct, session: f.Session(f.LastSession), owned: map[int32]int64{}, quit: make(chan struct{}), cut: make(chan struct{}, 1), ended: make(chan struct{})}
+	c.session.Client.ID = name
 	c.consumer = f.kind.consumers > 0 && len(f.all)%f.kind.consumers == 0
 	f.all = append(f.all, c)
 	if f.exactly {
 		c.producer, c.since = int64(len(f.all)), map[int32]int64{}
-		f.there.set(func() { c.epoch = f.there.txns.begin(c.producer) })
+		f.Upstream.Set(func() { c.epoch = f.Upstream.Txns.Begin(c.producer) })
 	}
 	go c.run()
 	return c
 }
 
-func (c *rider) stop() {
+func (c *fleetMember) stop() {
 	close(c.quit)
 	<-c.ended
 }
 
-func (c *rider) quitting() bool {
+func (c *fleetMember) quitting() bool {
 	select {
 	case <-c.quit:
 		return true
@@ -161,33 +100,33 @@ func (c *rider) quitting() bool {
 }
 
 // ask sends a request; like a sidecar it sends a request again that an ended activation has given back.
-func (c *rider) ask(req kmsg.Request) kmsg.Response {
+func (c *fleetMember) ask(req kmsg.Request) kmsg.Response {
 	if c.cut != nil {
 		c.cut <- struct{}{}
 		<-c.cut
 	}
 	if c.direct {
-		response, err := c.there.Relay(c.t.Context(), c.name, "g", req, time.Time{})
+		response, err := c.Upstream.Relay(c.T.Context(), c.name, "g", req, time.Time{})
 		if err != nil {
-			c.t.Errorf("%s: %v", c.name, err)
+			c.T.Errorf("%s: %v", c.name, err)
 		}
 		return response
 	}
-	c.session.ordinal++
+	c.session.Ordinal++
 	for {
-		a := &answer{}
-		done, client := make(chan struct{}), c.session.client
-		client.Ordinal = c.session.ordinal
-		c.Submit(&Request{Body: req, Client: client, Term: c.Status().Term, Done: func(r kmsg.Response, err error) { a.done(r, err); close(done) }})
+		a := &coordinatortest.Result{}
+		done, client := make(chan struct{}), c.session.Client
+		client.Ordinal = c.session.Ordinal
+		c.Submit(&coordinator.Request{Body: req, Client: client, Term: c.Status().Term, Done: func(r kmsg.Response, err error) { a.Done(r, err); close(done) }})
 		<-done
-		if !errors.Is(a.err, ErrInactive) {
-			return a.response
+		if !errors.Is(a.Err, coordinator.ErrInactive) {
+			return a.Response
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
 }
 
-func (c *rider) run() {
+func (c *fleetMember) run() {
 	defer close(c.ended)
 	if c.consumer {
 		c.runConsumer()
@@ -206,7 +145,7 @@ func (c *rider) run() {
 	c.ask(leave)
 }
 
-func (c *rider) instance() *string {
+func (c *fleetMember) instance() *string {
 	if !c.kind.static {
 		return nil
 	}
@@ -214,7 +153,7 @@ func (c *rider) instance() *string {
 }
 
 // join goes through a JoinGroup and a SyncGroup.
-func (c *rider) join() (assigned []int32, ok bool) {
+func (c *fleetMember) join() (assigned []int32, ok bool) {
 	join := kmsg.NewPtrJoinGroupRequest()
 	join.Version, join.Group, join.ProtocolType, join.MemberID = 5, "g", "consumer", c.member
 	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis, join.InstanceID = 10000, 20000, c.instance()
@@ -242,7 +181,7 @@ func (c *rider) join() (assigned []int32, ok bool) {
 	}
 	assignment := kmsg.ConsumerMemberAssignment{}
 	if err := assignment.ReadFrom(synced.MemberAssignment); err != nil {
-		c.t.Errorf("%s got an assignment that cannot be read: %v", c.name, err)
+		c.T.Errorf("%s got an assignment that cannot be read: %v", c.name, err)
 	}
 	for _, t := range assignment.Topics {
 		assigned = append(assigned, t.Partitions...)
@@ -251,7 +190,7 @@ func (c *rider) join() (assigned []int32, ok bool) {
 }
 
 // refused continues after an error.
-func (c *rider) refused(code int16, member string, clings bool) {
+func (c *fleetMember) refused(code int16, member string, clings bool) {
 	switch code {
 	case kerr.MemberIDRequired.Code:
 		c.member = member
@@ -263,13 +202,13 @@ func (c *rider) refused(code int16, member string, clings bool) {
 	case kerr.CoordinatorNotAvailable.Code, kerr.NotCoordinator.Code:
 		time.Sleep(100 * time.Millisecond)
 	default:
-		c.t.Errorf("%s is told %s, which ends a consumer", c.name, errorName(code))
+		c.T.Errorf("%s is told %s, which ends a consumer", c.name, errorName(code))
 		time.Sleep(time.Second)
 	}
 }
 
 // assign takes over an assignment, and says whether to join again at once because partitions were given up.
-func (c *rider) assign(assigned []int32) (again bool) {
+func (c *fleetMember) assign(assigned []int32) (again bool) {
 	for p := range c.owned {
 		again = again || !slices.Contains(assigned, p)
 	}
@@ -289,7 +228,7 @@ func (c *rider) assign(assigned []int32) (again bool) {
 	return again
 }
 
-func (c *rider) consume() {
+func (c *fleetMember) consume() {
 	for !c.quitting() {
 		time.Sleep(time.Second)
 		c.process()
@@ -312,7 +251,7 @@ func (c *rider) consume() {
 	}
 }
 
-func (c *rider) owns() (all []int32) {
+func (c *fleetMember) owns() (all []int32) {
 	for p := range c.owned {
 		all = append(all, p)
 	}
@@ -320,7 +259,7 @@ func (c *rider) owns() (all []int32) {
 	return all
 }
 
-func (c *rider) commit() {
+func (c *fleetMember) commit() {
 	if len(c.owned) == 0 {
 		return
 	}
@@ -349,7 +288,7 @@ func (c *rider) commit() {
 }
 
 // committed is where to begin; an error is no answer.
-func (c *rider) committed(p int32) int64 {
+func (c *fleetMember) committed(p int32) int64 {
 	for {
 		req := kmsg.NewPtrOffsetFetchRequest()
 		req.Version, req.Group, req.Topics = 7, "g", []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{p}}}
@@ -362,23 +301,23 @@ func (c *rider) committed(p int32) int64 {
 	}
 }
 
-func (c *rider) take(p int32) {
+func (c *fleetMember) take(p int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if other := c.from[p]; other != "" && !c.exactly { // then only committed offsets count
-		c.t.Errorf("%v: partition %d belongs to %s and to %s", time.Now().Format(time.TimeOnly), p, other, c.name)
+		c.T.Errorf("%v: partition %d belongs to %s and to %s", time.Now().Format(time.TimeOnly), p, other, c.name)
 	}
 	c.from[p] = c.name
 	if at := c.owned[p]; at > c.next[p] {
-		c.t.Errorf("partition %d: %s begins at %d, and %d has not been processed", p, c.name, at, c.next[p])
+		c.T.Errorf("partition %d: %s begins at %d, and %d has not been processed", p, c.name, at, c.next[p])
 	}
 	if at := c.owned[p]; at < c.done[p] && !c.exactly { // it may no longer be a member, and ask like a member that is
-		c.t.Errorf("partition %d: %s begins at %d, and the commit of %d was acknowledged", p, c.name, at, c.done[p])
+		c.T.Errorf("partition %d: %s begins at %d, and the commit of %d was acknowledged", p, c.name, at, c.done[p])
 	}
 }
 
 // release gives up all but some.
-func (c *rider) release(but []int32) {
+func (c *fleetMember) release(but []int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for p := range c.owned {
@@ -392,7 +331,7 @@ func (c *rider) release(but []int32) {
 	}
 }
 
-func (c *rider) process() {
+func (c *fleetMember) process() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for p, at := range c.owned {
@@ -403,7 +342,7 @@ func (c *rider) process() {
 
 // distribute gives each member its share. In a cooperative group nobody gets a partition that another still owns. If two claim a
 // partition, the newer generation wins (KAFKA-12984).
-func (k kind) distribute(members []kmsg.JoinGroupResponseMember) (all []kmsg.SyncGroupRequestGroupAssignment) {
+func (k clientKind) distribute(members []kmsg.JoinGroupResponseMember) (all []kmsg.SyncGroupRequestGroupAssignment) {
 	slices.SortFunc(members, func(a, b kmsg.JoinGroupResponseMember) int { return strings.Compare(a.MemberID, b.MemberID) })
 	owner, limit := map[int32]int{}, (fleetPartitions+len(members)-1)/len(members)
 	shares, newest := make([][]int32, len(members)), map[int32]int32{}
@@ -443,7 +382,7 @@ func (k kind) distribute(members []kmsg.JoinGroupResponseMember) (all []kmsg.Syn
 
 // works says whether each partition has an owner and is being read.
 func (f *fleet) works() {
-	f.t.Helper()
+	f.T.Helper()
 	progress := func() (next [fleetPartitions]int64, owners string) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -454,48 +393,48 @@ func (f *fleet) works() {
 	after, owners := progress()
 	for p := range after {
 		if after[p] <= before[p] {
-			f.t.Errorf("partition %d is not read any more, after %d; the owners are %s", p, after[p], owners)
+			f.T.Errorf("partition %d is not read any more, after %d; the owners are %s", p, after[p], owners)
 		}
 	}
 }
 
 // home requests a home for the group, or asks for the current one.
 func (f *fleet) home(to string, validate bool) string {
-	f.client++
+	f.LastSession++
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.ValidateOnly = validate
 	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: 32, ResourceName: "g", Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: router.HomeConfig, Value: &to}}}}
-	asker := &rider{fleet: f, session: newSession(f.Coordinator, f.client)}
+	asker := &fleetMember{fleet: f, session: f.Session(f.LastSession)}
 	r := asker.ask(req).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
 	return strings.TrimSpace(fmt.Sprint(strings.TrimPrefix(errorName(r.ErrorCode), "NONE"), " ", *r.ErrorMessage))
 }
 
 // moves moves the group, and waits for it.
 func (f *fleet) moves(to string) {
-	f.t.Helper()
+	f.T.Helper()
 	f.home(to, false)
 	f.arrives(to, time.Minute)
 }
 
 func (f *fleet) arrives(to string, within time.Duration) {
-	f.t.Helper()
+	f.T.Helper()
 	for end := time.Now().Add(within); f.home(to, true) != to; time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(end) {
-			f.t.Fatalf("the group has not arrived: %s", f.home(to, true))
+			f.T.Fatalf("the group has not arrived: %s", f.home(to, true))
 		}
 	}
 }
 
 func withFleet(t *testing.T, modes mirror.Modes, test func(f *fleet)) {
-	withFleetOf(t, kinds, modes, test)
+	withFleetOf(t, classicKinds, modes, test)
 }
 
-func withFleetOf(t *testing.T, kinds []kind, modes mirror.Modes, test func(f *fleet)) {
+func withFleetOf(t *testing.T, kinds []clientKind, modes mirror.Modes, test func(f *fleet)) {
 	for _, k := range kinds {
 		t.Run(k.name, func(t *testing.T) {
-			withMirror(t, modes, func(w *mirrored) {
-				f := &fleet{mirrored: w, kind: k}
-				w.there.set(func() { w.there.consumers = k.consumers > 0 })
+			withSidecar(t, modes, func(w *sidecar) {
+				f := &fleet{sidecar: w, kind: k}
+				w.Upstream.Set(func() { w.Upstream.KIP848 = k.consumers > 0 })
 				test(f)
 				for _, c := range f.all {
 					if !c.quitting() {
@@ -512,7 +451,7 @@ var passing = mirror.Modes{Other: mirror.Passthrough}
 // TestFleetMigratesToSidecars pod by pod; then the group is taken over, given back, and taken over again.
 func TestFleetMigratesToSidecars(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
-		old := []*rider{f.start("a", true), f.start("b", true), f.start("c", true)}
+		old := []*fleetMember{f.start("a", true), f.start("b", true), f.start("c", true)}
 		f.works()
 		for i, c := range old {
 			c.stop()
@@ -522,12 +461,12 @@ func TestFleetMigratesToSidecars(t *testing.T) {
 		for range 2 {
 			f.moves("here")
 			f.works()
-			f.is(f.there.members(t), "offset-sidecar.shop")
+			f.Is(f.Upstream.Members(t), "offset-sidecar.shop")
 			f.mu.Lock()
 			committed := f.done[0]
 			f.mu.Unlock()
 			time.Sleep(10 * time.Second)
-			if at := f.there.offset(t); at < committed {
+			if at := f.Upstream.Offset(t); at < committed {
 				t.Errorf("the upstream is at %d, and %d was committed", at, committed)
 			}
 			f.moves("upstream")

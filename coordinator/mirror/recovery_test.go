@@ -1,4 +1,4 @@
-package coordinator
+package mirror_test
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -16,20 +17,20 @@ import (
 // Somebody describes the group meanwhile, or another sidecar becomes active.
 func TestTemporarilyHiddenTopicIsNotForgotten(t *testing.T) {
 	for _, how := range []string{"describe", "failover"} {
-		withMirror(t, always, func(w *mirrored) {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			hide := w.joinsUnseen()
 			time.Sleep(time.Minute)
 			if how == "describe" { // as kafka-consumer-groups --describe, or an exporter, does
 				whole := fetch().(*kmsg.OffsetFetchRequest)
 				whole.Groups[0].Topics = nil
-				newSession(w.Coordinator, 99).submit(whole)
+				w.Session(99).Submit(whole)
 			} else {
-				w.failsOver()
+				w.Failover()
 			}
 			time.Sleep(time.Minute)
 			hide(false)
 			time.Sleep(time.Minute)
-			if got := w.ask(fetch(), time.Second); got != "7" {
+			if got := w.Ask(fetch(), time.Second); got != "7" {
 				t.Errorf("%s: it goes on from %s, want 7", how, got)
 			}
 		})
@@ -37,34 +38,34 @@ func TestTemporarilyHiddenTopicIsNotForgotten(t *testing.T) {
 }
 
 func TestRecreatedGroupIsMirrored(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
-		w.ask(remove, time.Second)
+		w.Ask(remove, time.Second)
 		time.Sleep(2500 * time.Millisecond)
-		w.is(w.ask(commit("orders", 7), time.Second), "NONE")
+		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
 		time.Sleep(time.Hour)
-		w.upstreamHas(7)
-		w.is(w.there.members(t), "offset-sidecar.shop")
-		w.stop()
-		<-w.ended
-		w.upstreamHas(7)
+		w.UpstreamHas(7)
+		w.Is(w.Upstream.Members(t), "offset-sidecar.shop")
+		w.StopMirror()
+		<-w.MirrorDone
+		w.UpstreamHas(7)
 	})
 }
 
 func TestGroupDeletedAfterCrashStaysDeleted(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.crashes(time.Minute, func() { w.there.set(func() { w.there.down = true }) })
+		w.Crash(time.Minute, func() { w.Upstream.Set(func() { w.Upstream.Down = true }) })
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
-		w.ask(remove, 3*time.Second)
-		w.there.set(func() { w.there.down = false })
+		w.Ask(remove, 3*time.Second)
+		w.Upstream.Set(func() { w.Upstream.Down = false })
 		time.Sleep(10 * time.Minute)
-		w.upstreamHas(-1)
-		if got := w.ask(fetch(), time.Second); got != "-1" {
+		w.UpstreamHas(-1)
+		if got := w.Ask(fetch(), time.Second); got != "-1" {
 			t.Errorf("the deleted group goes on from %s", got)
 		}
 	})
@@ -72,78 +73,78 @@ func TestGroupDeletedAfterCrashStaysDeleted(t *testing.T) {
 
 // The upstream answers late, and has earlier commits of others.
 func TestRewindAfterCrashIsKept(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.crashes(time.Hour, func() {
-			w.there.mustAsk(t, commit("orders", 900))
-			w.there.set(func() { w.there.down = true })
+		w.Crash(time.Hour, func() {
+			w.Upstream.MustRequest(t, commit("orders", 900))
+			w.Upstream.Set(func() { w.Upstream.Down = true })
 		})
-		w.is(w.ask(commit("orders", 3), 3*time.Second), "NONE")
-		w.there.set(func() { w.there.down = false })
+		w.Is(w.Ask(commit("orders", 3), 3*time.Second), "NONE")
+		w.Upstream.Set(func() { w.Upstream.Down = false })
 		time.Sleep(2 * time.Minute)
-		if got := w.ask(fetch(), time.Second); got != "3" {
+		if got := w.Ask(fetch(), time.Second); got != "3" {
 			t.Errorf("the commit of 3 was acknowledged, and it goes on from %s", got)
 		}
 	})
 }
 
 func TestDeletionBeforeCrashKeepsOtherClientsOffsets(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.there.set(func() { w.there.down = true })
+		w.Upstream.Set(func() { w.Upstream.Down = true })
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
-		w.ask(remove, time.Second)
-		w.crashes(time.Hour, func() { w.there.mustAsk(t, commit("orders", 900)) })
+		w.Ask(remove, time.Second)
+		w.Crash(time.Hour, func() { w.Upstream.MustRequest(t, commit("orders", 900)) })
 		time.Sleep(time.Minute)
-		w.upstreamHas(900)
-		w.is(w.ask(fetch(), time.Second), "900")
+		w.UpstreamHas(900)
+		w.Is(w.Ask(fetch(), time.Second), "900")
 	})
 }
 
 func TestHighLatencyUpstreamIsMirroredAfterCrash(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.there.set(func() {
-			w.there.slow = map[string]time.Duration{}
+		w.Upstream.Set(func() {
+			w.Upstream.RequestDelay = map[string]time.Duration{}
 			for _, n := range []string{"DescribeGroups", "OffsetFetch", "OffsetCommit", "Metadata", "JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup", "ConsumerGroupDescribe"} {
-				w.there.slow[n] = 300 * time.Millisecond
+				w.Upstream.RequestDelay[n] = 300 * time.Millisecond
 			}
 		})
-		w.crashes(time.Hour, func() { w.there.mustAsk(w.t, commit("orders", 900)) })
-		w.ask(fetch(), 3*time.Second)
+		w.Crash(time.Hour, func() { w.Upstream.MustRequest(w.T, commit("orders", 900)) })
+		w.Ask(fetch(), 3*time.Second)
 		for i := range 100 {
-			w.ask(commit("orders", 510+int64(i)), 3*time.Second)
+			w.Ask(commit("orders", 510+int64(i)), 3*time.Second)
 			time.Sleep(time.Minute)
 		}
 		time.Sleep(time.Minute)
-		if got := w.there.offset(w.t); got != 609 {
+		if got := w.Upstream.Offset(w.T); got != 609 {
 			t.Errorf("the upstream has the offset %d, want 609", got)
 		}
-		w.is(w.there.members(w.t), "offset-sidecar.shop")
+		w.Is(w.Upstream.Members(w.T), "offset-sidecar.shop")
 	})
 }
 
 // Their marks stay for ever where offsets are not written to the upstream.
 func TestDeletedGroupsDoNotDelayClaims(t *testing.T) {
-	withMirror(t, mirror.Modes{Other: mirror.ImportOffsets}, func(w *mirrored) {
-		s := newSession(w.Coordinator, 200)
+	withSidecar(t, mirror.Modes{Other: mirror.ImportOffsets}, func(w *sidecar) {
+		s := w.Session(200)
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		for i := range 3000 {
 			req := commit("orders", 5).(*kmsg.OffsetCommitRequest)
 			req.Group = fmt.Sprint("group-", i)
 			remove.Groups = append(remove.Groups, req.Group)
-			s.submit(req)
+			s.Submit(req)
 		}
 		time.Sleep(10 * time.Second)
-		s.submit(remove)
+		s.Submit(remove)
 		time.Sleep(10 * time.Minute)
-		w.is(w.ask(commit("orders", 5), time.Second), "NONE")
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
 		began := time.Now()
-		for w.there.members(w.t) == "" && time.Since(began) < time.Hour {
+		for w.Upstream.Members(w.T) == "" && time.Since(began) < time.Hour {
 			time.Sleep(100 * time.Millisecond)
 		}
 		if d := time.Since(began); d > 5*time.Second {
@@ -153,64 +154,64 @@ func TestDeletedGroupsDoNotDelayClaims(t *testing.T) {
 }
 
 func TestRequestForManyGroupsIsAnsweredInTime(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		all := fetchMany(400)
-		w.there.set(func() { w.there.down = true })
+		w.Upstream.Set(func() { w.Upstream.Down = true })
 		began := time.Now()
-		a := newSession(w.Coordinator, 77).submit(all)
-		for a.parked() && time.Since(began) < time.Hour {
+		a := w.Session(77).Submit(all)
+		for a.Parked() && time.Since(began) < time.Hour {
 			time.Sleep(100 * time.Millisecond)
 		}
 		if d := time.Since(began); d > 15*time.Second {
 			t.Errorf("it was answered after %v", d)
 		}
-		w.there.set(func() { w.there.down = false })
+		w.Upstream.Set(func() { w.Upstream.Down = false })
 	})
 }
 
 // After ten minutes the log no longer has every commit: one that it lacks may still be ours.
 func TestRewindIsKeptWithThinnedHistory(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		w.is(w.ask(commit("orders", 5000), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 5000), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
-		w.there.set(func() { w.there.down = true })
-		w.is(w.ask(commit("orders", 6000), time.Second), "NONE")
+		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Is(w.Ask(commit("orders", 6000), time.Second), "NONE")
 		time.Sleep(20 * time.Minute)
-		w.is(w.ask(commit("orders", 3), time.Second), "NONE") // reset to earliest
-		w.log.mu.Lock()
-		kept := w.log.past[:0:0]
-		for _, r := range w.log.past {
+		w.Is(w.Ask(commit("orders", 3), time.Second), "NONE") // reset to earliest
+		w.Log.Mu.Lock()
+		kept := w.Log.History[:0:0]
+		for _, r := range w.Log.History {
 			if c, ok := group.ReadCommit("g", group.Record(r)); !ok || c.Offset != 5000 {
 				kept = append(kept, r)
 			}
 		}
-		w.log.past = kept
-		w.log.mu.Unlock()
-		w.crashes(time.Minute, func() {})
-		if got := w.ask(fetch(), time.Second); got != "3" {
+		w.Log.History = kept
+		w.Log.Mu.Unlock()
+		w.Crash(time.Minute, func() {})
+		if got := w.Ask(fetch(), time.Second); got != "3" {
 			t.Errorf("it goes on from %s, want 3", got)
 		}
 	})
 }
 
 func TestRequestForAllGroupsUsesLittleMemory(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		all := fetchMany(4000)
 		var before, after runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&before)
-		w.there.set(func() { w.there.slow = map[string]time.Duration{"DescribeGroups": 10 * time.Millisecond} })
-		a := newSession(w.Coordinator, 201).submit(all)
+		w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{"DescribeGroups": 10 * time.Millisecond} })
+		a := w.Session(201).Submit(all)
 		time.Sleep(time.Millisecond)
 		runtime.GC()
 		runtime.ReadMemStats(&after)
 		if more := (int64(after.HeapAlloc) - int64(before.HeapAlloc)) >> 20; more > 100 {
 			t.Errorf("a request of %d groups takes %d MB", len(all.Groups), more)
 		}
-		for i := 0; i < 600 && a.parked(); i++ {
+		for i := 0; i < 600 && a.Parked(); i++ {
 			time.Sleep(100 * time.Millisecond)
 		}
-		if a.parked() {
+		if a.Parked() {
 			t.Error("it is not answered")
 		}
 	})
@@ -218,25 +219,19 @@ func TestRequestForAllGroupsUsesLittleMemory(t *testing.T) {
 
 // The upstream is silent at the group's first use after a crash.
 func TestDirectCommitsAreNotOverwrittenLater(t *testing.T) {
-	withMirror(t, always, func(w *mirrored) {
-		w.is(w.ask(commit("orders", 500), time.Second), "NONE")
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.crashes(time.Hour, func() {
-			w.there.mustAsk(t, commit("orders", 900))
-			w.there.set(func() { w.there.down = true })
+		w.Crash(time.Hour, func() {
+			w.Upstream.MustRequest(t, commit("orders", 900))
+			w.Upstream.Set(func() { w.Upstream.Down = true })
 		})
-		w.is(w.ask(fetch(), 3*time.Second), "500")
-		w.there.set(func() { w.there.down = false })
+		w.Is(w.Ask(fetch(), 3*time.Second), "500")
+		w.Upstream.Set(func() { w.Upstream.Down = false })
 		time.Sleep(2 * time.Minute)
-		w.upstreamHas(900)
-		w.is(w.ask(fetch(), time.Second), "900")
+		w.UpstreamHas(900)
+		w.Is(w.Ask(fetch(), time.Second), "900")
 	})
-}
-
-func (a *answer) parked() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.response == nil && a.err == nil
 }
 
 // fetchMany asks for the offsets of n groups at once.

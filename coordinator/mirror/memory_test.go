@@ -1,4 +1,4 @@
-package coordinator
+package mirror_test
 
 import (
 	"fmt"
@@ -10,17 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
-
-// wide is an upstream whose topics have any number of partitions.
-type wide struct {
-	onlyOrders
-	partitions int32
-}
-
-func (w *wide) Topic(string) ([16]byte, int32, bool) { return [16]byte{15: 1}, w.partitions, true }
-func (*wide) TopicName([16]byte) (string, bool)      { return "orders", true }
 
 // This measures steady and peak memory while a million offsets are mirrored, including the simulated upstream's state.
 // Set MIRROR_MEMORY to groups x partitions (1000x1000 or 100000x10) to run it, and MIRROR_PROFILE to write a heap
@@ -53,22 +45,21 @@ func TestMemoryUsageOfMillionOffsets(t *testing.T) {
 			}
 		}
 	}()
-	withMirror(t, always, func(w *mirrored) {
-		w.log.mu.Lock()
-		w.log.forgets = true
-		w.log.mu.Unlock()
-		w.there.set(func() { w.there.topics = &wide{partitions: int32(partitions)} })
-		w.onLoop(func() { w.topics = &wide{partitions: int32(partitions)} })
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Log.Mu.Lock()
+		w.Log.DiscardHistory = true
+		w.Log.Mu.Unlock()
+		w.UseWideTopics(int32(partitions))
 		began := time.Now()
-		s := newSession(w.Coordinator, 200)
+		s := w.Session(200)
 		settles := func(offset int64) {
 			for i := range groups {
-				s.submit(commitWide(fmt.Sprint("group-", i), partitions, offset))
+				s.Submit(coordinatortest.CommitWide(fmt.Sprint("group-", i), partitions, offset))
 			}
-			for wanted := int64(groups) * int64(partitions) * offset; w.metrics.Value(tracing.MirroredOffsets) < wanted; {
+			for wanted := int64(groups) * int64(partitions) * offset; w.Metrics.Value(tracing.MirroredOffsets) < wanted; {
 				time.Sleep(time.Second)
 				if time.Since(began) > 24*time.Hour {
-					t.Fatal("it is never written", w.metrics.Value(tracing.MirroredOffsets))
+					t.Fatal("it is never written", w.Metrics.Value(tracing.MirroredOffsets))
 				}
 			}
 		}

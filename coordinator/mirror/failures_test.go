@@ -1,0 +1,368 @@
+package mirror_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// The mirror with an upstream that refuses, is slow, or recreates a topic.
+
+func TestOffsetsAreEventuallyMirroredDespiteUpstreamErrors(t *testing.T) {
+	for code := int16(-1); code < 140; code++ {
+		if kerr.TypedErrorForCode(code) == nil {
+			continue
+		}
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Is(w.Ask(commit("orders", 3), time.Second), "NONE")
+			time.Sleep(40 * time.Second)
+			w.UpstreamHas(3)
+			w.Upstream.Set(func() { w.Upstream.Fail["OffsetCommit"] = code })
+			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			time.Sleep(40 * time.Second)
+			w.Upstream.Set(func() { clear(w.Upstream.Fail) })
+			time.Sleep(mirror.PrivateFor + 2*time.Minute)
+			if got := w.Upstream.Offset(t); got != 5 {
+				t.Errorf("after %s the upstream has the offset %d, want 5", errorName(code), got)
+			}
+		})
+	}
+}
+
+func TestImportedOffsetsAreDeletedWithTheirTopic(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.MustRequest(t, commit("orders", 7))
+		w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
+		w.Is(w.Ask(fetch(), time.Second), "7")
+		time.Sleep(time.Minute)
+		w.Topics.Recreations.Store(1)
+		w.Is(w.Ask(fetch(), time.Second), "-1")
+	})
+}
+
+// Its offsets are deleted there all the same, and it is not asked for again and again.
+func TestGroupThatCannotBeDeletedUpstreamIsEmptied(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, isDelete)
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(20 * time.Second)
+		remove := kmsg.NewPtrDeleteGroupsRequest()
+		remove.Groups = []string{"g"}
+		w.Ask(remove, time.Second)
+		time.Sleep(2 * time.Hour)
+		w.UpstreamHas(-1)
+		if times := w.Upstream.Count("DeleteGroups"); times != 1 {
+			t.Errorf("it was to be deleted %d times", times)
+		}
+		w.Upstream.MustRequest(t, commit("orders", 9))
+		w.Is(w.Ask(fetch(), time.Second), "9")
+	})
+}
+
+func TestSlowUpstreamEventuallySucceeds(t *testing.T) {
+	for _, slow := range []time.Duration{500 * time.Millisecond, 3 * time.Second} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Upstream.MustRequest(t, commit("orders", 7))
+			w.Upstream.Set(func() {
+				w.Upstream.RequestDelay = map[string]time.Duration{"DescribeGroups": slow, "OffsetFetch": slow, "ConsumerGroupDescribe": slow, "Metadata": slow}
+			})
+			began, got := time.Now(), ""
+			for got != "7" && time.Since(began) < 5*slow {
+				got = w.Ask(fetch(), 6*time.Second)
+			}
+			w.Is(got, "7")
+		})
+	}
+}
+
+func TestGroupIsMirroredOnceACLIsGranted(t *testing.T) {
+	refused := func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 3), time.Second), "NONE")
+		time.Sleep(40 * time.Second)
+		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(kmsg.Request) bool { return true })
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(20 * time.Second)
+		w.Upstream.Set(func() { w.Upstream.Rule = nil })
+	}
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		refused(w)
+		time.Sleep(mirror.PrivateFor + time.Minute)
+		w.UpstreamHas(5)
+	})
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		refused(w)
+		w.UpstreamHas(3)
+		w.StopMirror() // it tries once more
+		<-w.MirrorDone
+		w.UpstreamHas(5)
+	})
+}
+
+// commitAll commits an offset in n groups whose names begin alike.
+func (w *sidecar) commitAll(names string, n int, offset int64) {
+	s := w.Session(200)
+	for i := range n {
+		req := commit("orders", offset).(*kmsg.OffsetCommitRequest)
+		req.Group = fmt.Sprint(names, i)
+		s.Submit(req)
+	}
+}
+
+func TestHangingGroupsDoNotDelayOthers(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.commitAll("hangs-", 2000, 5)
+		w.Is(w.Ask(commit("orders", 3), time.Second), "NONE")
+		time.Sleep(5 * time.Minute)
+		w.UpstreamHas(3)
+		w.Upstream.Set(func() {
+			w.Upstream.Hangs = func(req kmsg.Request) bool {
+				groups := api.GroupsOf(req)
+				return len(groups) > 0 && strings.HasPrefix(groups[0], "hangs-")
+			}
+		})
+		w.commitAll("hangs-", 2000, 6)
+		for offset := int64(10); offset < 20; offset++ {
+			w.Is(w.Ask(commit("orders", offset), time.Second), "NONE")
+			time.Sleep(20 * time.Second)
+			w.UpstreamHas(offset)
+		}
+		w.Is(w.Upstream.Members(t), w.Mirror.Instance())
+	})
+}
+
+func TestUnusedRefusedGroupsAreForgotten(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.Set(func() {
+			w.Upstream.Rule = func(req kmsg.Request) int16 {
+				if groups := api.GroupsOf(req); len(groups) > 0 && strings.HasPrefix(groups[0], "private-") {
+					return kerr.GroupAuthorizationFailed.Code
+				}
+				return 0
+			}
+		})
+		s := w.Session(200)
+		for i := range 1000 {
+			req := fetch().(*kmsg.OffsetFetchRequest)
+			req.Groups[0].Group = fmt.Sprint("private-", i)
+			s.Submit(req)
+		}
+		time.Sleep(time.Minute)
+		if denied := w.Metrics.Value(tracing.GroupsDenied); denied != 1000 {
+			t.Errorf("%d groups are said to be refused", denied)
+		}
+		time.Sleep(2 * time.Hour)
+		refused, _ := w.Mirror.Counts()
+		if left := refused.Denied + refused.Kept + int(w.Metrics.Value(tracing.GroupsDenied)); left != 0 {
+			t.Errorf("%d are left", left)
+		}
+	})
+}
+
+// Commits to the old topic do not count in the new one, even if they had yet to be written to the upstream.
+func TestOffsetsOfRecreatedTopicAreNotMirrored(t *testing.T) {
+	for at := 200 * time.Millisecond; at < 6*time.Second; at += time.Second {
+		for _, gone := range []time.Duration{0, 4 * time.Second} { // for so long there is no such topic
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+				time.Sleep(40 * time.Second)
+				w.Is(w.Ask(commit("orders", 50), time.Second), "NONE")
+				for w.Upstream.Offset(t) != 50 {
+					time.Sleep(50 * time.Millisecond)
+				}
+				w.Is(w.Ask(commit("orders", 99), time.Second), "NONE") // to be written in five seconds
+				time.Sleep(at)
+				orders := w.Topics
+				orders.Deleted.Store(true)
+				time.Sleep(gone)
+				orders.Recreations.Store(1)
+				orders.Deleted.Store(false)
+				time.Sleep(time.Minute)
+				w.UpstreamHas(-1)
+			})
+		}
+	}
+}
+
+func TestDeletedGroupWithRejectedOffsetsIsDeletedUpstream(t *testing.T) {
+	for _, mayDelete := range []bool{true, false} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Upstream.MustRequest(t, commit("orders", 3))
+			w.Upstream.Set(func() {
+				w.Upstream.Rule = func(req kmsg.Request) int16 {
+					switch {
+					case api.GroupsOf(req) == nil || api.GroupsOf(req)[0] != "g":
+					case coordinatortest.IsCommit(req):
+						return kerr.TopicAuthorizationFailed.Code
+					case isDelete(req) && !mayDelete:
+						return kerr.GroupAuthorizationFailed.Code
+					}
+					return 0
+				}
+			})
+			w.Is(w.Ask(fetch(), time.Second), "3")
+			w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+			time.Sleep(2 * time.Minute)
+			remove := kmsg.NewPtrDeleteGroupsRequest()
+			remove.Groups = []string{"g"}
+			w.Ask(remove, time.Second)
+			time.Sleep(10 * time.Minute)
+			w.Is(w.Ask(fetch(), time.Second), "-1") // that of old does not come back
+			if conflicts := w.Metrics.Value(tracing.MirrorConflicts); mayDelete {
+				w.UpstreamHas(-1)
+				w.Is(fmt.Sprint(conflicts), "0")
+			} else {
+				w.Is(fmt.Sprint(conflicts), "1")
+			}
+		})
+	}
+}
+
+// A failed heartbeat or a lost answer is no reason to ask again and again for unchanged data.
+func TestUpstreamIsLeftAloneAfterOutage(t *testing.T) {
+	for how, is := range map[string]func(e *coordinatortest.Upstream, on bool){
+		"nobody answers":   func(e *coordinatortest.Upstream, on bool) { e.Down = on },
+		"answers are lost": func(e *coordinatortest.Upstream, on bool) { e.LoseResponse = map[bool]string{true: "OffsetCommit"}[on] },
+	} {
+		t.Run(how, func(t *testing.T) {
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				w.commitAll("idle-", 100, 5)
+				time.Sleep(5 * time.Minute)
+				w.Upstream.Set(func() { is(w.Upstream, true) })
+				w.commitAll("idle-", 50, 6)
+				time.Sleep(12 * time.Second)
+				w.Upstream.Set(func() { is(w.Upstream, false) })
+				time.Sleep(5 * time.Minute)
+				before := w.Upstream.Count("OffsetFetch")
+				time.Sleep(10 * time.Minute)
+				if n := w.Upstream.Count("OffsetFetch") - before; n > 0 || w.Metrics.Value(tracing.MirrorLag) != 0 {
+					t.Errorf("%d requests; the upstream is said to be %v behind", n, time.Duration(w.Metrics.Value(tracing.MirrorLag)))
+				}
+			})
+		})
+	}
+}
+
+func TestGroupsWithoutACLDoNotDelayShutdown(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.Set(func() {
+			w.Upstream.Rule = func(req kmsg.Request) int16 {
+				if groups := api.GroupsOf(req); len(groups) > 0 && strings.HasPrefix(groups[0], "denied-") && !isFetch(req) {
+					return kerr.GroupAuthorizationFailed.Code
+				}
+				return 0
+			}
+		})
+		w.commitAll("denied-", 1000, 5)
+		w.Is(w.Ask(commit("orders", 3), time.Second), "NONE")
+		time.Sleep(2 * time.Minute)
+		w.Is(w.Ask(commit("orders", 4), time.Second), "NONE")
+		began := time.Now()
+		w.StopMirror()
+		<-w.MirrorDone
+		w.UpstreamHas(4)
+		w.Is(w.Upstream.Members(t), "")
+		if trace, err := w.Mirror.Marker(t.Context()); err != nil || trace.Active || time.Since(began) > 2*time.Second {
+			t.Errorf("after %v: %+v, %v", time.Since(began), trace, err)
+		}
+	})
+}
+
+func TestClaimsAreCountedWhenACLIsRevoked(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(time.Minute)
+		for range 3 {
+			w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, isFetch)
+			w.Topics.Recreations.Add(1) // compares the group
+			time.Sleep(10 * time.Second)
+			w.Is(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
+			w.Upstream.Set(func() { w.Upstream.Rule = nil })
+			time.Sleep(mirror.PrivateFor + time.Minute)
+			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			time.Sleep(time.Minute)
+			w.Is(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "1")
+		}
+	})
+}
+
+// The group always has offsets to write.
+func TestBusyGroupIsClaimed(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		commits := func(d time.Duration) {
+			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
+				w.Is(w.Ask(commit("orders", time.Now().Unix()), time.Second), "NONE")
+			}
+		}
+		commits(10 * time.Second)
+		w.Is(w.Upstream.Members(t), w.Mirror.Instance())
+		leave, instance := kmsg.NewPtrLeaveGroupRequest(), w.Mirror.Instance()
+		leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{InstanceID: &instance}}
+		w.Upstream.MustRequest(t, leave) // as if it had been silent for too long
+		w.Is(w.Upstream.Members(t), "")
+		commits(20 * time.Second)
+		w.Is(w.Upstream.Members(t), w.Mirror.Instance())
+		time.Sleep(5 * time.Second)
+		w.Is(fmt.Sprint(w.Upstream.Offset(t)), w.Ask(fetch(), time.Second))
+	})
+}
+
+// After an outage no group waits for the long delay that its last attempts have led to.
+func TestAllGroupsAreMirroredSoonAfterOutage(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.commitAll("many-", 200, 5)
+		w.Is(w.Ask(commit("orders", 3), time.Second), "NONE")
+		time.Sleep(time.Minute)
+		w.Upstream.Set(func() { w.Upstream.Down = true })
+		again := w.Session(201)
+		for i := range 200 {
+			req := commit("orders", 6).(*kmsg.OffsetCommitRequest)
+			req.Group = fmt.Sprint("many-", i)
+			again.Submit(req)
+		}
+		w.Is(w.Ask(commit("orders", 4), time.Second), "NONE")
+		time.Sleep(17 * time.Minute)
+		w.Upstream.Set(func() { w.Upstream.Down = false })
+		back := time.Now()
+		for behind := true; behind && time.Since(back) < 2*time.Minute; time.Sleep(100 * time.Millisecond) {
+			behind = false
+			for i := range 200 {
+				req := kmsg.NewPtrOffsetFetchRequest()
+				req.Group = fmt.Sprint("many-", i)
+				behind = behind || w.Upstream.MustRequest(t, req).(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0].Offset != 6
+			}
+		}
+		if took := time.Since(back); took > mirror.RetrySlowest/2 {
+			t.Errorf("it took %v", took)
+		}
+	})
+}
+
+// A group that commits all the time is written, and held, again after an outage.
+func TestBusyGroupSurvivesOutage(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		offset, client := int64(0), w.Session(201)
+		works := func(d time.Duration) {
+			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(300 * time.Millisecond) {
+				offset++
+				client.Submit(commit("orders", offset))
+			}
+		}
+		works(time.Minute)
+		w.Upstream.Set(func() { w.Upstream.Down = true })
+		works(2 * time.Minute)
+		w.Upstream.Set(func() { w.Upstream.Down = false })
+		works(time.Minute)
+		if behind := offset - w.Upstream.Offset(t); behind > 20 {
+			t.Errorf("the upstream is %d commits behind", behind)
+		}
+		w.Is(w.Upstream.Members(t), w.Mirror.Instance())
+	})
+}

@@ -1,0 +1,343 @@
+package mirror_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Groups of another kind at the upstream, and upstreams that answer with errors.
+
+// Kafka 3.8 and 3.9 list ConsumerGroupDescribe, and refuse it for each group while the new coordinator is off.
+func TestPerGroupErrorMeansGroupDoesNotExist(t *testing.T) {
+	for _, code := range []int16{kerr.UnsupportedVersion.Code, kerr.GroupIDNotFound.Code} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Upstream.Set(func() { w.Upstream.DescribeError = func(kmsg.Request) (int16, bool) { return code, true } })
+			w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
+			time.Sleep(20 * time.Second)
+			w.Is(w.Upstream.Members(t), w.Mirror.Instance())
+		})
+	}
+}
+
+func TestGroupTypeMismatchReportsActualType(t *testing.T) {
+	for _, other := range []mirror.Occupants{{Type: mirror.ConsumerGroup, Members: nil}, {Type: mirror.ConsumerGroup, Members: []string{"a"}}, {Type: mirror.ShareGroup, Members: nil}, {Type: mirror.StreamsGroup, Members: []string{"a"}}} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Upstream.MustRequest(t, commit("orders", 7))
+			w.Upstream.Set(func() { w.Upstream.OtherType = other })
+			w.Is(w.Ask(fetch(), time.Second), "7")
+			w.Upstream.MustRequest(t, commit("orders", 8))
+			w.Is(w.Ask(fetch(), time.Second), "8")
+			time.Sleep(5 * time.Minute)
+			var used bool
+			w.Mirror.ReadState(func(s *group.State) { used = s.Used("g") })
+			if joined, left := w.Upstream.Count("JoinGroup g"), w.Upstream.Count("LeaveGroup g"); joined+left > 0 || used {
+				t.Errorf("%v: joined %d times, left %d times, used here: %v", other, joined, left, used)
+			}
+		})
+	}
+}
+
+// A group of the consumer protocol comes here only if its offsets are just imported: else it stays there (consumers_test.go).
+func TestGroupOfAnotherTypeIsJoinedOnlyIfKafkaAllows(t *testing.T) {
+	for _, c := range []struct {
+		modes mirror.Modes
+		other mirror.Occupants
+		want  string
+	}{
+		{coordinatortest.Importing, mirror.Occupants{Type: mirror.ConsumerGroup, Members: nil}, "NONE generation 1"},
+		{coordinatortest.Importing, mirror.Occupants{Type: mirror.ConsumerGroup, Members: []string{"a"}}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
+		{coordinatortest.Mirroring, mirror.Occupants{Type: mirror.ShareGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
+		{coordinatortest.Mirroring, mirror.Occupants{Type: mirror.StreamsGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
+	} {
+		withSidecar(t, c.modes, func(w *sidecar) {
+			w.Upstream.MustRequest(t, commit("orders", 7))
+			w.Upstream.Set(func() { w.Upstream.OtherType = c.other })
+			for range 3 {
+				w.Is(w.Ask(joinOrders(), time.Second), c.want)
+				if c.want[0] == 'N' {
+					break
+				}
+				w.Upstream.Set(func() { w.Upstream.OtherType.Members = append([]string{"another"}, w.Upstream.OtherType.Members...) })
+			}
+			w.Is(w.Ask(fetch(), time.Second), "7")
+			time.Sleep(5 * time.Minute)
+			if joined := w.Upstream.Count("JoinGroup g") > 0; joined != (c.want[0] == 'N') {
+				t.Errorf("%v: joined there: %v", c.other, joined)
+			}
+			if r := w.Report(); c.want[0] != 'N' && !strings.Contains(r.Summary, string(c.other.Type)) {
+				t.Errorf("%v: explained as %q", c.other, r.Summary)
+			}
+			if said := strings.Count(w.Logged.String(), "INCONSISTENT_GROUP_PROTOCOL"); c.want[0] != 'N' && said != 1 {
+				t.Errorf("%v: the log says it %d times", c.other, said)
+			}
+		})
+	}
+}
+
+// A group that is used here, and has become another one there while nobody held it, is left to its users there.
+func TestGroupThatChangedTypeIsNotClaimed(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.Reject("g", kerr.CoordinatorNotAvailable.Code, func(req kmsg.Request) bool { _, join := req.(*kmsg.JoinGroupRequest); return join })
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(time.Minute)
+		w.Upstream.Set(func() {
+			w.Upstream.Rule, w.Upstream.OtherType = nil, mirror.Occupants{Type: mirror.StreamsGroup, Members: []string{"a"}}
+		})
+		joined := w.Upstream.Count("JoinGroup g")
+		time.Sleep(10 * time.Minute)
+		if again := w.Upstream.Count("JoinGroup g"); again != joined || !strings.Contains(w.Logged.String(), "streams group at the upstream") {
+			t.Errorf("joined %d times; the log:\n%s", again-joined, w.Logged.String())
+		}
+	})
+}
+
+// Even if an upstream answers for ever with an error, for a group or a part of its offsets, the group is served in the end, and
+// the log, the status and the report on the group name the error.
+func TestGroupIsServedWhateverUpstreamResponds(t *testing.T) {
+	for code := int16(-1); code < 200; code++ {
+		if code == 0 {
+			continue
+		}
+		for what, says := range map[string]func(e *coordinatortest.Upstream){
+			"which group": func(e *coordinatortest.Upstream) { e.Fail["DescribeGroups"] = code },
+			"another kind": func(e *coordinatortest.Upstream) {
+				e.DescribeError = func(kmsg.Request) (int16, bool) { return code, code != kerr.TopicAuthorizationFailed.Code } // which says that it is one
+			},
+			"offsets": func(e *coordinatortest.Upstream) { e.Fail["OffsetFetch"] = code },
+		} {
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				w.Upstream.Set(func() { says(w.Upstream) })
+				began, got := time.Now(), ""
+				for got != "NONE generation 1" && time.Since(began) < time.Hour {
+					got = w.Ask(joinOrders(), 6*time.Second)
+					time.Sleep(100 * time.Millisecond)
+				}
+				took, limit := time.Since(began), mirror.Insists+2*coordinatortest.CommitTimeout
+				if mirror.IsMoving(kerr.ErrorForCode(code)) {
+					limit = mirror.Loads + 2*coordinatortest.CommitTimeout
+				}
+				if took > limit {
+					t.Errorf("%s: error %d: served after %v with %s", what, code, took, got)
+				}
+				if said := w.Logged.String(); took > time.Second && !strings.Contains(said, errorName(code)) && !strings.Contains(said, fmt.Sprint(code)) {
+					t.Errorf("%s: error %d is not in the log:\n%s", what, code, said)
+				}
+				if status := w.OffsetsUpstream(); what == "offsets" && code != kerr.GroupIDNotFound.Code && !mirror.LacksRight(kerr.ErrorForCode(code)) && !strings.Contains(status, "1 group kept here alone") {
+					t.Errorf("%s: error %d: the status is %q", what, code, status)
+				}
+			})
+		}
+	}
+}
+
+// A Kafka with fewer brokers than replicas of its topic of offsets never has a coordinator.
+func TestUpstreamWithoutGroupSupportDoesNotBlockGroups(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.Set(func() { w.Upstream.NoOffsetsTopic = true })
+		began, got := time.Now(), ""
+		for got != "NONE" && time.Since(began) < time.Hour {
+			got = w.Ask(commit("orders", 5), 6*time.Second)
+		}
+		if took := time.Since(began); took > mirror.Unfounded+coordinatortest.CommitTimeout+time.Second {
+			t.Errorf("served after %v", took)
+		}
+		w.Upstream.Set(func() { w.Upstream.NoOffsetsTopic = false })
+		time.Sleep(mirror.PrivateFor)
+		w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
+		time.Sleep(time.Minute)
+		w.UpstreamHas(6)
+	})
+}
+
+// If an upstream accepts the placeholder but no offsets, the log says so once.
+func TestPermanentlyRejectedOffsetsAreLoggedOnce(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.Reject("g", kerr.InvalidRequest.Code, coordinatortest.IsCommit)
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(10 * time.Hour)
+		if said := strings.Count(w.Logged.String(), "group=g"); said > 2 {
+			t.Errorf("the log has %d lines on the group:\n%.2000s", said, w.Logged.String())
+		}
+	})
+}
+
+// The topic of committed offsets is hidden: groups' offsets are still found, and the mark is an offset of another topic.
+func TestUpstreamThatHidesOffsetsTopicIsMirrored(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Mirror.Config.Peers = true
+		w.Upstream.Set(func() {
+			w.Upstream.Rule = func(req kmsg.Request) int16 {
+				if c, ok := req.(*kmsg.OffsetCommitRequest); ok && c.Topics[0].Topic == group.OffsetsTopic {
+					return kerr.UnknownTopicOrPartition.Code
+				}
+				return 0
+			}
+		})
+		w.Topics.Late = map[string]bool{"a": true, "b": true, "c": true}
+		w.Upstream.MustRequest(t, commit("orders", 7))
+		w.Is(w.Ask(fetch(), time.Second), "7")
+		w.Is(w.Ask(commit("orders", 8), time.Second), "NONE")
+		for _, name := range []string{"a", "b", "c"} {
+			c := commit(name, 8).(*kmsg.OffsetCommitRequest)
+			c.Group = name
+			w.Is(w.Ask(c, time.Second), "NONE")
+		}
+		for range 12 {
+			time.Sleep(2 * mirror.MarkEvery)
+			w.Failover()
+		}
+		w.UpstreamHas(8)
+		if marks, err := w.Upstream.Offsets(t.Context(), w.Mirror.OwnGroup()); err != nil || len(marks) != 1 { // else an old one might count
+			t.Errorf("the marks are %v (%v)", marks, err)
+		}
+		if last, err := w.Mirror.Marker(t.Context()); err != nil || !last.Active || last.ClusterID != w.Mirror.Config.ClusterID() {
+			t.Errorf("the upstream knows of %v (%v)", last, err)
+		}
+	})
+}
+
+func TestLargeMetadataIsWrittenInPieces(t *testing.T) {
+	for _, limit := range []int{8_100, 4_100, 3_000} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Upstream.Set(func() { w.Upstream.MaxMetadata = limit })
+			text := strings.Repeat("x", 4000)
+			for p := range int32(3) {
+				c := commit("orders", 5).(*kmsg.OffsetCommitRequest)
+				c.Topics[0].Partitions[0].Partition, c.Topics[0].Partitions[0].Metadata = p, &text
+				w.Is(w.Ask(c, time.Second), "NONE")
+			}
+			time.Sleep(time.Minute)
+			w.Is(w.Ask(fetch(), time.Second), "5")
+			w.UpstreamHas(5)
+		})
+	}
+}
+
+// If a transaction was about to commit when the group was taken over, its offset is neither lost nor in the way of new members.
+func TestTransactionThatEndsLaterIsImported(t *testing.T) {
+	stable := func() kmsg.Request {
+		f := fetch().(*kmsg.OffsetFetchRequest)
+		f.RequireStable = true
+		return f
+	}
+	for _, before := range []int64{-1, 7} { // the offset that counts until then
+		for _, commits := range []bool{true, false} {
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				if before >= 0 {
+					w.Upstream.MustRequest(t, commit("orders", before))
+				}
+				w.Upstream.Set(func() { w.Upstream.Pending = map[int32]bool{0: true} })
+				w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
+				for range 20 {
+					w.Is(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
+					w.Is(w.Ask(fetch(), time.Second), fmt.Sprint(before))
+				}
+				want := before
+				if n := w.Upstream.Count("OffsetCommit g"); n > 1 {
+					t.Errorf("it was written to %d times, which undoes a transaction", n-1)
+				}
+				w.Upstream.Set(func() {
+					w.Upstream.Pending = nil
+					if commits {
+						want = 20
+						// The offset was committed by a producer, not by a member.
+						w.Upstream.Collect(w.Upstream.State.TakeOver(time.Now(), "g", "", []group.ImportedOffset{{Topic: "orders", Offset: 20, LeaderEpoch: -1}}))
+					}
+				})
+				time.Sleep(mirror.UnstableAgain)
+				w.Ask(stable(), time.Second)
+				time.Sleep(mirror.UnstableAgain)
+				w.Is(w.Ask(stable(), time.Second), fmt.Sprint(want))
+				w.Is(w.Ask(fetch(), time.Second), fmt.Sprint(want))
+				time.Sleep(10 * time.Minute)
+				w.Failover()
+				w.Is(w.Ask(stable(), time.Second), fmt.Sprint(want))
+				w.UpstreamHas(want)
+			})
+		}
+	}
+}
+
+// It was used here before, and given back.
+func TestGroupRecreatedAsAnotherTypeIsOwnedByUpstream(t *testing.T) {
+	for _, other := range []mirror.Occupants{{Type: mirror.ConsumerGroup, Members: nil}, {Type: mirror.ConsumerGroup, Members: []string{"a"}}, {Type: mirror.ShareGroup, Members: nil}} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			time.Sleep(time.Minute)
+			w.Restart(func() {
+				w.Upstream.MustRequest(t, commit("orders", 8))
+				w.Upstream.Set(func() { w.Upstream.OtherType = other })
+			})
+			joined := w.Upstream.Count("JoinGroup g")
+			for range 3 {
+				time.Sleep(time.Minute)
+				w.Is(w.Ask(fetch(), time.Second), "8")
+			}
+			if again := w.Upstream.Count("JoinGroup g"); again != joined {
+				t.Errorf("%v: joined %d times", other, again-joined)
+			}
+		})
+	}
+}
+
+// After a failover it is asked again for the outcome of transactions.
+func TestLocalGroupIsServedWhateverItsUpstreamType(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.MustRequest(t, commit("orders", 7))
+		w.Upstream.Reject("g", kerr.CoordinatorNotAvailable.Code, func(req kmsg.Request) bool { _, join := req.(*kmsg.JoinGroupRequest); return join })
+		w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
+		w.Upstream.Set(func() {
+			w.Upstream.Rule, w.Upstream.OtherType = nil, mirror.Occupants{Type: mirror.ConsumerGroup, Members: []string{"a"}}
+		})
+		w.Failover()
+		w.Is(w.Ask(fetch(), time.Second), "7")
+	})
+}
+
+func TestPersistentErrorIsLoggedOnce(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.Set(func() { w.Upstream.Fail["OffsetFetch"] = kerr.UnknownServerError.Code })
+		for range 100 {
+			w.Ask(commit("orders", 5), 6*time.Second)
+			time.Sleep(mirror.InsistGap)
+		}
+		if said := strings.Count(w.Logged.String(), `answers with an error when it is asked for the group: its`); said > 2 { // of the marker, too
+			t.Errorf("the log says it %d times", said)
+		}
+	})
+}
+
+func TestReportNamesWhatIsMissing(t *testing.T) {
+	for want, says := range map[string]func(e *coordinatortest.Upstream){
+		"UNKNOWN_SERVER_ERROR": func(e *coordinatortest.Upstream) { e.Fail["OffsetFetch"] = kerr.UnknownServerError.Code },
+		"(READ)":               func(e *coordinatortest.Upstream) { e.Fail["OffsetFetch"] = kerr.GroupAuthorizationFailed.Code },
+		"is a share group": func(e *coordinatortest.Upstream) {
+			e.OtherType = mirror.Occupants{Type: mirror.ShareGroup, Members: nil}
+		},
+		"stop the consumers that connect to": func(e *coordinatortest.Upstream) {
+			e.OtherType = mirror.Occupants{Type: mirror.ConsumerGroup, Members: []string{"a"}}
+		},
+	} {
+		modes := coordinatortest.Mirroring
+		if strings.HasPrefix(want, "stop") { // a mirrored one stays at home there
+			modes = coordinatortest.Importing
+		}
+		withSidecar(t, modes, func(w *sidecar) {
+			w.Upstream.Set(func() { says(w.Upstream) })
+			for range 4 {
+				w.Ask(joinOrders(), 6*time.Second)
+			}
+			if r := w.Report(); len(r.Advice) != 1 || !strings.Contains(r.Advice[0], want) {
+				t.Errorf("the advice is %q, want one with %s", r.Advice, want)
+			}
+		})
+	}
+}

@@ -1,0 +1,572 @@
+package mirror_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+func isDelete(req kmsg.Request) bool { _, ok := req.(*kmsg.DeleteGroupsRequest); return ok }
+func isFetch(req kmsg.Request) bool  { _, ok := req.(*kmsg.OffsetFetchRequest); return ok }
+
+func TestGroupResumesFromUpstreamOffsets(t *testing.T) {
+	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.ImportOffsets, mirror.Off} {
+		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
+			w.Upstream.MustRequest(t, commit("orders", 7))
+			want := "7"
+			if mode == mirror.Off {
+				want = "-1"
+			}
+			w.Is(w.Ask(fetch(), time.Second), want)
+		})
+	}
+}
+
+// A consumer that gets "no offset" begins anew, or skips records.
+func TestFetchNeverReportsNoOffsetWhileUpstreamIsDown(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.MustRequest(t, commit("orders", 7))
+		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Is(w.Ask(fetch(), 4*time.Second), "parked")
+		w.Is(w.Ask(fetch(), 6*time.Second), "NOT_COORDINATOR")
+		w.Is(w.Ask(commit("orders", 8), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
+		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.Is(w.Ask(fetch(), time.Second), "7")
+		w.Is(w.Ask(commit("orders", 8), time.Second), "NONE")
+		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Is(w.Ask(commit("orders", 9), time.Second), "NONE") // it is known here now
+		w.Is(w.Ask(fetch(), time.Second), "9")
+	})
+}
+
+func TestCommitRacingImportIsKept(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.MustRequest(t, commit("orders", 7))
+		w.Upstream.Set(func() { w.Upstream.Down = true })
+		committed, fetched := w.Session(100), w.Session(101)
+		first := committed.Submit(commit("orders", 9))
+		second := fetched.Submit(fetch())
+		third := committed.Submit(fetch()) // behind the commit, on its connection
+		first.Is(t, "parked")
+		w.Upstream.Set(func() { w.Upstream.Down = false })
+		time.Sleep(time.Second)
+		first.Is(t, "NONE")
+		third.Is(t, "9")
+		if got := second.String(); got != "7" && got != "9" {
+			t.Errorf("the other client is told %s", got)
+		}
+		w.Is(w.Ask(fetch(), time.Second), "9")
+	})
+}
+
+func TestLocalDeletionIsNotReimported(t *testing.T) {
+	withSidecar(t, mirror.Modes{Other: mirror.ImportOffsets}, func(w *sidecar) {
+		w.Upstream.MustRequest(t, commit("orders", 7))
+		remove := kmsg.NewPtrDeleteGroupsRequest()
+		remove.Groups = []string{"g"}
+		w.Ask(remove, time.Second)
+		w.Is(w.Ask(fetch(), time.Second), "-1")
+		w.UpstreamHas(7)
+	})
+}
+
+func TestCommitsAreMirroredUpstream(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		for _, offset := range []int64{5, 9, 3} { // seeks back, too
+			w.Is(w.Ask(commit("orders", offset), time.Second), "NONE")
+			time.Sleep(10 * time.Second)
+			w.UpstreamHas(offset)
+		}
+		asked := w.Upstream.Count("OffsetCommit")
+		for i := range 100 {
+			w.Is(w.Ask(commit("orders", int64(i)), time.Second), "NONE")
+		}
+		time.Sleep(10 * time.Second)
+		w.UpstreamHas(99)
+		if n := w.Upstream.Count("OffsetCommit") - asked; n > 3 {
+			t.Errorf("100 commits within a moment became %d upstream", n)
+		}
+		remove := kmsg.NewPtrDeleteGroupsRequest()
+		remove.Groups = []string{"g"}
+		w.Ask(remove, time.Second)
+		time.Sleep(10 * time.Second)
+		w.UpstreamHas(-1)
+		w.Is(w.Upstream.Members(t), "")
+	})
+}
+
+func TestUpstreamRejectsDirectConsumerOfClaimedGroup(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(time.Minute)
+		w.Is(w.Upstream.Members(t), "offset-sidecar.shop")
+		w.Is(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "INCONSISTENT_GROUP_PROTOCOL")
+		w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		w.UpstreamHas(6) // written by the placeholder
+		w.StopMirror()
+		<-w.MirrorDone
+		w.Is(w.Upstream.Members(t), "")
+		w.Is(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "NONE")
+	})
+}
+
+// Else every mistyped name would be a group there.
+func TestFetchAloneDoesNotClaimGroup(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(fetch(), time.Second), "-1")
+		time.Sleep(5 * time.Minute)
+		w.Is(w.Upstream.Members(t), "")
+		if n := w.Upstream.Count("JoinGroup"); n != 1 { // the marker's
+			t.Errorf("%d claims were made", n)
+		}
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(mirror.ClaimAgain + 10*time.Second)
+		w.Is(w.Upstream.Members(t), "offset-sidecar.shop")
+	})
+}
+
+func TestGroupWithUpstreamMembersIsNotServed(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		member := w.Upstream.JoinDirectly(t, "").MemberID
+		w.Is(w.Ask(fetch(), 6*time.Second), "NOT_COORDINATOR")
+		w.Is(w.Ask(fetch(), time.Second), "parked")
+		for active, want := range []int64{1, 0} { // where another sidecar is active, that one shows it
+			if n := w.Metrics.Value(tracing.GroupsRefused); n != want {
+				t.Errorf("%d groups are shown as refused, want %d", n, want)
+			}
+			w.Log.Event(replicate.Event{Kind: []replicate.EventKind{replicate.Inactive, replicate.Active}[active], Term: uint64(active + 1)})
+			time.Sleep(time.Second)
+		}
+		leave := kmsg.NewPtrLeaveGroupRequest()
+		leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{MemberID: member}}
+		w.Upstream.MustRequest(t, leave)
+		w.Is(w.Ask(fetch(), time.Second), "-1")
+	})
+}
+
+func TestLastSidecarMirrorsLastCommitBeforeExit(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(3500 * time.Millisecond) // the claim is being made
+		w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
+		w.StopMirror()
+		<-w.MirrorDone
+		w.UpstreamHas(6)
+		w.Is(w.Upstream.Members(t), "")
+	})
+}
+
+func TestNewActivationMirrorsRemainingOffsets(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(20 * time.Second)
+		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
+		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.UpstreamHas(5)
+		w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		time.Sleep(5 * time.Second)
+		w.UpstreamHas(6)
+		w.Is(w.Upstream.Members(t), "offset-sidecar.shop")
+	})
+}
+
+func TestGroupWithoutUpstreamACLsIsPrivate(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.Set(func() { w.Upstream.Fail["DescribeGroups"] = kerr.GroupAuthorizationFailed.Code })
+		w.Is(w.Ask(fetch(), time.Second), "-1")
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(time.Minute)
+		if n := w.Upstream.Count("OffsetCommit"); n > 1 { // the marker's
+			t.Errorf("%d commits upstream", n)
+		}
+	})
+}
+
+// The log reports each change, and when the right is back the upstream gets the missing offsets.
+func TestACLIsRevokedAndRestored(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		denied := func(groups int64, times int) {
+			t.Helper()
+			synctest.Wait()
+			if n := w.Metrics.Value(tracing.GroupsDenied); n != groups {
+				t.Errorf("%d groups are shown as denied, want %d", n, groups)
+			}
+			if n := strings.Count(w.Logged.String(), "no right to the group"); n != times {
+				t.Errorf("the log tells of it %d times, want %d:\n%s", n, times, &w.Logged)
+			}
+		}
+		lose := func() {
+			w.Upstream.Set(func() {
+				w.Upstream.Rule = func(req kmsg.Request) int16 {
+					if slices.Contains(api.GroupsOf(req), "g") {
+						return kerr.GroupAuthorizationFailed.Code
+					}
+					return 0
+				}
+			})
+		}
+		elsewhere := commit("orders", 1).(*kmsg.OffsetCommitRequest)
+		elsewhere.Topics[0].Partitions[0].Partition = 1
+		for times := range 2 {
+			w.Is(w.Ask(commit("orders", int64(times)), time.Second), "NONE")
+			time.Sleep(20 * time.Second)
+			w.UpstreamHas(int64(times))
+			denied(0, times)
+			lose()
+			w.Is(w.Ask(commit("orders", 9), time.Second), "NONE")
+			time.Sleep(20 * time.Second)
+			denied(1, times+1)
+			w.Upstream.Set(func() { w.Upstream.Rule = nil })
+			time.Sleep(mirror.PrivateFor)
+			w.Is(w.Ask(elsewhere, time.Second), "NONE")
+			time.Sleep(20 * time.Second)
+			w.UpstreamHas(9)
+		}
+		denied(0, 2)
+		lose()
+		w.Is(w.Ask(commit("orders", 10), time.Second), "NONE")
+		time.Sleep(20 * time.Second)
+		denied(1, 3)
+		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		denied(0, 3) // the new active sidecar finds out for itself
+	})
+}
+
+// There are rights to the application's groups alone, or none to the topic in which the sidecars' own group has an offset.
+func TestGroupsAreMirroredWithoutMarkerACL(t *testing.T) {
+	for _, code := range []int16{kerr.GroupAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code} {
+		for _, life := range []time.Duration{0, 20 * time.Second} {
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				w.Upstream.Set(func() {
+					w.Upstream.Rule = func(req kmsg.Request) int16 {
+						_, commits := req.(*kmsg.OffsetCommitRequest)
+						if slices.Contains(api.GroupsOf(req), w.Mirror.OwnGroup()) && (commits || code == kerr.GroupAuthorizationFailed.Code) {
+							return code
+						}
+						return 0
+					}
+				})
+				w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+				if time.Sleep(life); life > 0 {
+					w.UpstreamHas(5)
+					w.Is(w.Upstream.Members(t), "offset-sidecar.shop")
+					if own := w.Mirror.Standing(w.Mirror.OwnGroup()); !own.Denied && own.Trouble == "" {
+						t.Error("nobody was told")
+					}
+				}
+				w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
+				w.StopMirror()
+				<-w.MirrorDone
+				w.UpstreamHas(6)
+				w.Is(w.Upstream.Members(t), "")
+			})
+		}
+	}
+}
+
+// A broker may end while the placeholder's first join waits there: until the next one others could join.
+func TestClaimIsRenewedSoonAfterDisconnect(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.Set(func() { w.Upstream.DropJoins = 1 })
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		w.Is(w.Upstream.Members(t), "offset-sidecar.shop")
+	})
+}
+
+// Whatever the upstream answers, clients do not notice, and it gets the newest offsets once it accepts them.
+func TestNoUpstreamErrorHarmsGroup(t *testing.T) {
+	for _, request := range []string{"OffsetCommit", "JoinGroup", "SyncGroup", "Heartbeat"} {
+		for code := int16(-1); code < 140; code++ {
+			if kerr.TypedErrorForCode(code) == nil || request != "OffsetCommit" && code > kerr.RebalanceInProgress.Code+5 {
+				continue // all of them once
+			}
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				w.Upstream.Set(func() { w.Upstream.Fail[request] = code })
+				w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+				time.Sleep(40 * time.Second)
+				w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
+				w.Upstream.Set(func() { clear(w.Upstream.Fail) })
+				time.Sleep(mirror.PrivateFor + 2*time.Minute)
+				w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
+				time.Sleep(2 * time.Minute)
+				if got := w.Upstream.Offset(t); got != 7 {
+					t.Errorf("after %s was answered %s the upstream has the offset %d, want 7", request, errorName(code), got)
+				}
+			})
+		}
+	}
+}
+
+func TestUpstreamShowsWhetherAnySidecarIsActive(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		alone := func(want string) {
+			t.Helper()
+			alone, err := w.Mirror.Alone(w.T.Context())
+			if got := strings.TrimSpace(strings.Join([]string{map[bool]string{true: "alone"}[alone], map[bool]string{true: "unknown"}[err != nil]}, " ")); got != want {
+				t.Errorf("the upstream says %q (%v), want %q", got, err, want)
+			}
+		}
+		alone("unknown") // nobody has ever said so
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		alone("")
+		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		alone("")
+		time.Sleep(mirror.LeaseSession)
+		alone("alone")
+		w.Upstream.Set(func() { w.Upstream.Down = true })
+		alone("unknown")
+	})
+}
+
+// An activation of a cluster that has continued elsewhere leaves the sidecars' own group as it is; not so after a cluster
+// of another origin.
+func TestDeposedSidecarLeavesMarker(t *testing.T) {
+	for there, given := range map[string]bool{
+		"0f5a3c1e-90a4-8001-8f53-1c7a1b2d3e4f": true,
+		"6a1f2c3d-90a4-8001-8f53-1c7a1b2d3e4f": false,
+	} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			commit := kmsg.NewPtrOffsetCommitRequest()
+			commit.Group, commit.Generation = w.Mirror.OwnGroup(), -1
+			commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: group.OffsetsTopic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: &there}}}}
+			w.Upstream.MustRequest(t, commit)
+			time.Sleep(time.Minute)
+			last, err := w.Mirror.Marker(t.Context())
+			if w.Superseded.Load() != given || (last.ClusterID == there) != given || last.Active == given || err != nil {
+				t.Errorf("after %s: told %v, %+v, %v", there, w.Superseded.Load(), last, err)
+			}
+		})
+	}
+}
+
+// Two fleets of one name share a group: the last to come holds it, and they do not take turns. Once it has gone the other
+// continues: after a while, or when it ends.
+func TestGroupClaimedByAnotherSidecarIsLeftAlone(t *testing.T) {
+	for _, soon := range []bool{false, true} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) { testClaimedByOtherSidecar(t, w, soon) })
+	}
+}
+
+func testClaimedByOtherSidecar(t *testing.T, w *sidecar, soon bool) {
+	w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+	time.Sleep(10 * time.Second)
+	leave := kmsg.NewPtrLeaveGroupRequest()
+	instance := "offset-sidecar.shop"
+	leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{InstanceID: &instance}}
+	w.Upstream.MustRequest(t, leave)
+	join := kmsg.NewPtrJoinGroupRequest()
+	join.Group, join.ProtocolType, join.InstanceID = "g", "consumer", &instance
+	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 1800000, 10000
+	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: instance}}
+	joined := w.Upstream.MustRequest(t, join).(*kmsg.JoinGroupResponse)
+	w.Is(errorName(joined.ErrorCode), "NONE")
+	sync := kmsg.NewPtrSyncGroupRequest()
+	sync.Group, sync.MemberID, sync.Generation, sync.InstanceID = "g", joined.MemberID, joined.Generation, &instance
+	sync.ProtocolType, sync.Protocol = &join.ProtocolType, &instance
+	w.Is(errorName(w.Upstream.MustRequest(t, sync).(*kmsg.SyncGroupResponse).ErrorCode), "NONE")
+	for range 5 {
+		w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
+		time.Sleep(time.Minute)
+	}
+	w.UpstreamHas(5)
+	troubled := func() bool { return w.Report().Trouble != "" }
+	w.Is(fmt.Sprint(troubled()), "true")
+	beat := kmsg.NewPtrHeartbeatRequest()
+	beat.Group, beat.MemberID, beat.Generation, beat.InstanceID = "g", joined.MemberID, joined.Generation, &instance
+	w.Is(errorName(w.Upstream.MustRequest(t, beat).(*kmsg.HeartbeatResponse).ErrorCode), "NONE")
+	w.Upstream.MustRequest(t, leave)
+	if !soon {
+		time.Sleep(mirror.ClaimAgain + 6*time.Second)
+		w.UpstreamHas(6)
+		w.Is(w.Upstream.Members(t), instance)
+		w.Is(fmt.Sprint(troubled()), "false")
+	}
+	w.StopMirror()
+	<-w.MirrorDone
+	w.UpstreamHas(6)
+	w.Is(w.Upstream.Members(t), "")
+}
+
+// Its disk may be lost with it.
+func TestLastSidecarWaitsForUnresponsiveUpstream(t *testing.T) {
+	for i, waits := range []time.Duration{0, 20 * time.Second, 20 * time.Second} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			time.Sleep(20 * time.Second)
+			w.Upstream.Set(func() {
+				w.Upstream.Down, w.Upstream.DownError = true, []error{nil, nil, kerr.CoordinatorNotAvailable}[i]
+			})
+			w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
+			w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1}) // the last one to end has only just taken over
+			w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+			w.ShutdownDeadline = time.Now().Add(waits)
+			began := time.Now()
+			w.StopMirror()
+			if waits > 0 {
+				time.Sleep(10 * time.Second)
+				w.Upstream.Set(func() { w.Upstream.Down = false })
+			}
+			<-w.MirrorDone
+			took := time.Since(began)
+			w.Upstream.Set(func() { w.Upstream.Down = false })
+			if lost := strings.Contains(w.Logged.String(), "last offsets could not be written to the upstream"); lost != (waits == 0) || took > 11*time.Second {
+				t.Errorf("after %v, with %v to wait: lost is %v", took, waits, lost)
+			}
+			w.UpstreamHas(map[bool]int64{true: 5, false: 6}[waits == 0])
+		})
+	}
+}
+
+func TestMissedUpstreamDeletionIsRetried(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(20 * time.Second)
+		w.Upstream.Set(func() { w.Upstream.Down = true })
+		remove := kmsg.NewPtrDeleteGroupsRequest()
+		remove.Groups = []string{"g"}
+		w.Ask(remove, time.Second)
+		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.UpstreamHas(5)
+		w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		time.Sleep(10 * time.Second)
+		w.UpstreamHas(-1)
+		w.Is(w.Upstream.Members(t), "")
+		w.Upstream.MustRequest(t, commit("orders", 9)) // another group of that name, and nothing is left here of the old one
+		w.Is(w.Ask(fetch(), time.Second), "9")
+	})
+}
+
+// A user who stops the sidecars may continue without them, and come back.
+func TestCommitsMadeWhileNoSidecarRanAreImported(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(20 * time.Second)
+		w.Restart(func() { w.Upstream.MustRequest(t, commit("orders", 900)) })
+		w.Is(w.Ask(fetch(), time.Second), "900")
+		time.Sleep(20 * time.Second)
+		w.UpstreamHas(900)
+		w.Restart(func() { w.Upstream.Set(func() { w.Upstream.Down = true }) })
+		w.Is(w.Ask(fetch(), 6*time.Second), "NOT_COORDINATOR") // somebody may have gone on there, and then 900 is old
+		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.Is(w.Ask(fetch(), time.Second), "900")
+	})
+}
+
+func TestFormerlyPrivateGroupLeavesUpstreamUnchanged(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.MustRequest(t, commit("orders", 900))
+		w.Upstream.Set(func() { w.Upstream.Fail["DescribeGroups"] = kerr.GroupAuthorizationFailed.Code })
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.Upstream.Set(func() { clear(w.Upstream.Fail) })
+		remove := kmsg.NewPtrDeleteGroupsRequest()
+		remove.Groups = []string{"g"}
+		w.Ask(remove, time.Second)
+		time.Sleep(mirror.PrivateFor + time.Minute)
+		w.UpstreamHas(900)
+	})
+}
+
+func TestLeaseDoesNotWaitForOtherClaims(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		s := w.Session(200)
+		for i := range 500 {
+			req := commit("orders", 5).(*kmsg.OffsetCommitRequest)
+			req.Group = fmt.Sprint("group-", i)
+			s.Submit(req)
+		}
+		time.Sleep(6 * time.Second)
+		if alone, err := w.Mirror.Alone(w.T.Context()); alone || err != nil {
+			t.Errorf("alone: %v %v", alone, err)
+		}
+	})
+}
+
+// Commits from a group's private time are newer than the upstream's offsets, also where no more follow.
+func TestFormerlyPrivateGroupIsMirroredInFull(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.MustRequest(t, commit("orders", 900))
+		w.Upstream.Set(func() { w.Upstream.Fail["DescribeGroups"] = kerr.GroupAuthorizationFailed.Code })
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.Upstream.Set(func() { clear(w.Upstream.Fail) })
+		time.Sleep(mirror.PrivateFor + time.Minute)
+		w.Is(w.Ask(fetch(), time.Second), "5")
+		time.Sleep(20 * time.Second)
+		w.UpstreamHas(5)
+		w.Restart(func() {})
+		w.Is(w.Ask(fetch(), time.Second), "5")
+	})
+}
+
+// A sidecar that is cut off from the others continues alone when the upstream knows of nobody else: that must not
+// happen because the upstream itself was away.
+func TestLeaseIsRestoredWhenUpstreamReturns(t *testing.T) {
+	for _, outage := range []time.Duration{6 * time.Second, time.Minute, 10 * time.Minute} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			time.Sleep(20 * time.Second)
+			w.Upstream.Set(func() { w.Upstream.Down = true })
+			time.Sleep(outage)
+			w.Upstream.Set(func() { w.Upstream.Down = false })
+			began := time.Now()
+			var last time.Duration // when it was not there
+			for time.Since(began) < 10*time.Minute {
+				if trace, err := w.Mirror.Marker(t.Context()); !trace.Active || err != nil {
+					last = time.Since(began)
+				}
+				time.Sleep(100 * time.Millisecond)
+			}
+			if last > 2*time.Second {
+				t.Errorf("after an outage of %v nobody was active %v later", outage, last)
+			}
+		})
+	}
+}
+
+func TestLeaseTransferDoesNotImplyNoActiveSidecar(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{"JoinGroup": 300 * time.Millisecond} })
+		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		var vacant atomic.Bool
+		var looking sync.WaitGroup
+		looking.Go(func() {
+			for range 100 {
+				if trace, err := w.Mirror.Marker(w.T.Context()); err == nil && !trace.Active {
+					vacant.Store(true)
+				}
+				time.Sleep(100 * time.Millisecond)
+			}
+		})
+		for range 100 {
+			if alone, err := w.Mirror.Alone(w.T.Context()); alone || err != nil {
+				t.Error("taken for gone", err)
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		if looking.Wait(); !vacant.Load() {
+			t.Error("it has not changed hands")
+		}
+	})
+}

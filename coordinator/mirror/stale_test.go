@@ -1,0 +1,42 @@
+package mirror_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
+)
+
+// The first sidecar to be active after a long time may end before anybody else knows that others may have used the groups.
+func TestUnreplicatedStaleMarkIsRepeated(t *testing.T) {
+	for name, first := range map[string]func(w *sidecar){
+		"this sidecar": func(w *sidecar) {
+			w.Log.FailAppends.Store(true)
+			w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+			synctest.Wait()
+			w.Log.FailAppends.Store(false)
+		},
+		"another": func(w *sidecar) {
+			w.PeerActiveOnce.Store(true)
+			time.Sleep(2 * mirror.LooksForOthers)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+				time.Sleep(time.Minute)
+				w.Upstream.Set(func() { w.Upstream.Down = true })
+				w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+				time.Sleep(time.Hour)
+				w.Upstream.Set(func() { w.Upstream.Down = false })
+				w.Upstream.MustRequest(t, commit("orders", 900))
+				first(w)
+				w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 3})
+				w.Is(w.Ask(fetch(), time.Second), "900")
+			})
+		})
+	}
+}

@@ -1,0 +1,112 @@
+package mirror_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Groups are taken over while a transaction at the upstream has yet to commit their offsets.
+
+// The mirror writes all offsets anew each day, and compares them after each failover.
+func TestMirrorDoesNotUndoTransaction(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		time.Sleep(mirror.RefreshEvery - time.Minute)
+		w.Upstream.MustRequest(t, commit("orders", 7))
+		commits := w.BeginTransaction()
+		w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
+		time.Sleep(5 * time.Minute)
+		if n := w.Upstream.Count("OffsetCommit g"); n > 1 {
+			t.Errorf("it was written to %d times", n-1)
+		}
+		commits(20)
+		time.Sleep(2 * time.Hour) // in which nobody asks
+		w.Failover()
+		w.UpstreamHas(20)
+		w.Is(w.FetchStable(), "20")
+	})
+}
+
+// The coordinator there moves just when it is asked.
+func TestErrorDoesNotMeanNothingIsPending(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.MustRequest(t, commit("orders", 7))
+		w.BeginTransaction()
+		w.Upstream.Reject("g", kerr.NotCoordinator.Code, func(req kmsg.Request) bool {
+			f, ok := req.(*kmsg.OffsetFetchRequest)
+			return ok && f.RequireStable
+		})
+		time.AfterFunc(time.Second, func() { w.Upstream.Set(func() { w.Upstream.Rule = nil }) })
+		w.Is(w.Ask(joinOrders(), 2*time.Second), "NONE generation 1")
+		w.Is(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
+	})
+}
+
+func TestNoOffsetStaysPendingForever(t *testing.T) {
+	for _, code := range []int16{kerr.GroupAuthorizationFailed.Code, kerr.UnknownServerError.Code} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Upstream.MustRequest(t, commit("orders", 7))
+			w.BeginTransaction()
+			w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
+			w.Is(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
+			w.Upstream.Set(func() { w.Upstream.Fail["OffsetFetch"] = code })
+			for began := time.Now(); time.Since(began) < mirror.SettledFor; time.Sleep(10 * time.Second) {
+				w.FetchStable()
+			}
+			w.Is(w.FetchStable(), "7")
+		})
+	}
+}
+
+// A deleted offset is not the outcome of a transaction, even if the upstream still has it, or keeps it.
+func TestLocallyDeletedOffsetStaysDeleted(t *testing.T) {
+	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.ImportOffsets} {
+		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
+			w.Upstream.MustRequest(t, commit("orders", 7))
+			w.BeginTransaction()
+			other := commit("orders", 3).(*kmsg.OffsetCommitRequest)
+			other.Topics[0].Partitions[0].Partition = 1
+			w.Is(w.Ask(other, time.Second), "NONE")
+			w.Is(w.Ask(fetch(), time.Second), "7")
+			w.Upstream.Reject("g", kerr.TopicAuthorizationFailed.Code, coordinatortest.IsCommit)
+			remove := kmsg.NewPtrOffsetDeleteRequest()
+			remove.Group = "g"
+			remove.Topics = []kmsg.OffsetDeleteRequestTopic{{Topic: "orders", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 0}}}}
+			w.Ask(remove, time.Second)
+			for range 10 {
+				time.Sleep(mirror.UnstableAgain)
+				w.Is(w.Ask(fetch(), time.Second), "-1")
+				time.Sleep(time.Minute)
+			}
+		})
+	}
+}
+
+// Others have used the group at the upstream, from its offset here, and their transaction ends when it is here again.
+func TestTransactionStartedWhileNoSidecarRanIsImported(t *testing.T) {
+	for name, without := range map[string]func(w *sidecar, between func()){
+		"restart": func(w *sidecar, between func()) { w.Restart(between) },
+		"crash":   func(w *sidecar, between func()) { w.Crash(time.Hour, between) },
+	} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			time.Sleep(time.Minute)
+			var commits func(int64)
+			without(w, func() { commits = w.BeginTransaction() })
+			w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
+			w.Is(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
+			commits(20)
+			w.FetchStable()
+			w.Is(w.FetchStable(), "20")
+			w.Failover()
+			w.Is(w.FetchStable(), "20")
+			if w.UpstreamHas(20); t.Failed() {
+				t.Log(name)
+			}
+		})
+	}
+}

@@ -1,0 +1,108 @@
+package coordinator
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
+)
+
+func TestUnreplicatedConfigIsNotAcknowledged(t *testing.T) {
+	withReplicas(t, 2, func(l *ledger) {
+		a, b := l.replicas[0], l.replicas[1]
+		altered := newSession(a.c, 1).Submit(altering("g " + sessionConfig + "=50000"))
+		a.mustAppend()
+		altered.Is(t, "parked")
+		l.failover(b, 0)
+		altered.Is(t, ErrInactive.Error())
+	})
+}
+
+// TestAbandonedMigration as the configuration has been changed to --upstream-offsets off in the middle.
+func TestAbandonedMigration(t *testing.T) {
+	for home := group.Returning; home <= group.Claiming; home++ {
+		withMirror(t, always, func(w *mirrored) {
+			w.Is(w.Ask(commit("orders", 70), time.Second), "NONE")
+			w.StopMirror()
+			<-w.MirrorDone
+			w.onLoop(func() {
+				w.applyEffects(time.Now(), 0, w.state.MoveFor(time.Now(), "g", home, group.IsStreams))
+				w.RelayTo(w.Upstream)
+			})
+			if home < group.Vacating {
+				w.Is(w.Ask(streamsBeat(), time.Second), "GROUP_ID_NOT_FOUND")
+				w.Is(w.Ask(fetch(), time.Second), "70")
+				return
+			}
+			w.Is(w.Ask(streamsBeat(), time.Second), "NONE")
+			w.Is(w.Ask(joinOrders(), time.Second), "INCONSISTENT_GROUP_PROTOCOL generation -1")
+		})
+	}
+}
+
+func TestBrokenInvariantEndsOnlyTheActivation(t *testing.T) {
+	withMirror(t, always, func(w *mirrored) {
+		w.onLoop(func() { *w.state = group.State{} })
+		late := newSession(w.Coordinator, 100).Submit(shareBeat())
+		time.Sleep(time.Second)
+		late.Is(t, ErrInactive.Error())
+		w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		w.Is(w.Ask(shareBeat(), time.Second), "NONE")
+	})
+}
+
+// A move that has to be recorded first waits until there is room.
+func TestGroupsDoNotMigrateWhileDiskIsFull(t *testing.T) {
+	withMirror(t, always, func(w *mirrored) {
+		w.Is(w.Ask(shareBeat(), time.Second), "NONE")
+		w.Upstream.Set(func() { w.Upstream.OtherType = mirror.Occupants{} }) // and its id is free
+		w.Log.DiskFull.Store(true)
+		time.Sleep(diskCheckInterval)
+		written := func() int {
+			w.Log.Mu.Lock()
+			defer w.Log.Mu.Unlock()
+			return len(w.Log.History)
+		}
+		before := written()
+		w.Is(w.Ask(commit("orders", 7), time.Second), "COORDINATOR_NOT_AVAILABLE")
+		unused := transactional(1, 0, 8)
+		unused.Group = "h"
+		w.Is(w.Ask(unused, time.Second), "NONE")
+		if n := written() - before; n != 0 {
+			t.Errorf("%d records were written", n)
+		}
+		w.Log.DiskFull.Store(false)
+		time.Sleep(diskFullHoldTime + diskCheckInterval)
+		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
+		w.Is(w.Ask(unused, time.Second), "NONE")
+		w.readState(func(s *group.State) {
+			if s.Home("h") != group.Upstream {
+				t.Error("its home is not known")
+			}
+		})
+	})
+}
+
+// A client may make up names.
+func TestRefusedTransactionsDoNotFloodLog(t *testing.T) {
+	withMirror(t, mirror.Modes{Other: mirror.Off}, func(w *mirrored) {
+		for range 2 {
+			for i := range 2 * report.MaxRefusalLogLines {
+				w.Transacts(fmt.Sprint("group-", i), group.Client{})
+			}
+		}
+		if n := strings.Count(w.Logged.String(), "cannot be committed in transactions"); n != report.MaxRefusalLogLines {
+			t.Errorf("the log has %d lines of it", n)
+		}
+		time.Sleep(report.RefusalLogInterval)
+		w.Transacts("another", group.Client{})
+		if len(w.Refusals("another")) != 1 || !strings.Contains(w.Logged.String(), "group=another") {
+			t.Error("nobody is told why")
+		}
+	})
+}
