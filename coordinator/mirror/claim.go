@@ -18,7 +18,7 @@ import (
 // sidecar takes it over at once.
 const (
 	ClaimSession = 30 * time.Second      // a claim outlives the last sidecar by this time
-	ClaimAgain   = time.Minute           // before a group that others hold is claimed again
+	claimAgain   = time.Minute           // before a group that others hold is claimed again
 	claimsAfter  = 10 * time.Millisecond // a group's first request
 	claimUnused  = 5 * time.Second       // at most, between two checks whether a group is in use here
 	looksUnused  = 20                    // then the group is forgotten
@@ -70,12 +70,12 @@ func SubscriptionTo(topics []string) []byte {
 // join makes the claim. The placeholder of an earlier activation leaves first: taken over, it would keep the client id that
 // names its old sidecar.
 func (t *activation) join(ctx context.Context, g *remoteGroup) {
-	g.joinAt, g.unjoined = time.Now().Add(ClaimAgain), nil
+	g.joinAt, g.unjoined = time.Now().Add(claimAgain), nil
 	if g.group == t.OwnGroup() { // without its claim others could think that these sidecars are gone
 		g.joinAt = time.Now()
 	}
 	if g.fenced && !t.isFree(ctx, g) {
-		g.joinAt = time.Now().Add(ClaimAgain)
+		g.joinAt = time.Now().Add(claimAgain)
 		return
 	}
 	if g.marker { // the cluster may have gone on without this sidecar while it was cut off
@@ -279,7 +279,7 @@ func (t *activation) failed(g *remoteGroup, err error) {
 
 // conflict reports a group that others hold, once, and tries again later.
 func (t *activation) conflict(g *remoteGroup, trouble string) {
-	g.joinAt = time.Now().Add(ClaimAgain)
+	g.joinAt = time.Now().Add(claimAgain)
 	g.failures++
 	if g.trouble != trouble {
 		g.trouble = trouble

@@ -105,7 +105,7 @@ func (d *dispatcher) run(ctx context.Context) {
 			}
 			d.compareAll(d.compared)
 			d.schedule(working)
-			compare.Reset(RefreshEvery)
+			compare.Reset(refreshEvery)
 		case flushed := <-d.flushes:
 			d.flushed = append(d.flushed, flushed)
 			d.flush()
@@ -179,7 +179,7 @@ func (d *dispatcher) compareAll(refresh bool) {
 			return
 		}
 		d.known[g.group] = struct{}{}
-		if _, listed := d.jobs[g.group]; !listed && !g.live && now.Sub(used) >= ClaimIdle && d.homes[g.group] == group.Here {
+		if _, listed := d.jobs[g.group]; !listed && !g.live && now.Sub(used) >= claimIdle && d.homes[g.group] == group.Here {
 			d.later = append(d.later, g.group)
 			return
 		}
@@ -257,7 +257,7 @@ func (d *dispatcher) take() {
 	if names := d.renewed(); len(names) > 0 {
 		d.compareThose(names)
 	}
-	if len(changed)+len(imported) > 0 && (d.jobs[d.OwnGroup()] == nil || now.Sub(d.changing) >= MarkEvery) {
+	if len(changed)+len(imported) > 0 && (d.jobs[d.OwnGroup()] == nil || now.Sub(d.changing) >= markEvery) {
 		d.changing = now
 		d.mark()
 	}

@@ -14,7 +14,7 @@ const marksAtOnce = 250
 // Began is called when an activation begins. It says whether the claims may have lapsed since a sidecar was last active: then
 // others may have used the groups.
 func (m *Mirror) Began(now time.Time) bool {
-	return !m.none && now.Sub(time.UnixMilli(m.led.Load())) > ClaimSession-2*LooksForOthers
+	return !m.none && now.Sub(time.UnixMilli(m.led.Load())) > ClaimSession-2*looksForOthers
 }
 
 // markDoubted gives each group that others may have used a mark of its own (group.State.Doubt).

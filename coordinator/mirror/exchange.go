@@ -40,7 +40,7 @@ type reading struct {
 }
 
 // Read gets a group's offsets at the upstream for a request and calls done, once. While the group has other members there, or the upstream
-// does not answer, it tries again until patience has ended. It gives ErrNoRight if that will not change.
+// does not answer, it tries again until patience has ended. It gives errNoRight if that will not change.
 //
 // An attempt may outlast its callers: later callers get its outcome, so that even a slow upstream is heard in the end.
 func (m *Mirror) Read(s *group.State, id string, req kmsg.Request, patience time.Duration, done readDone) {
@@ -81,16 +81,16 @@ func (m *Mirror) attempt(id string, topics []string, unnamed [][16]byte, r *read
 		found.kafka = kafka
 		if !found.unsure || err != nil { // else the kind is still unknown, if it is asked again
 			insisted := m.insistOnRead(id, err)
-			if err != nil && !errors.Is(err, ErrNoRight) && (insisted >= patienceWith(err) || insisted >= Unfounded && m.isWithoutGroups(ctx)) {
+			if err != nil && !errors.Is(err, errNoRight) && (insisted >= patienceWith(err) || insisted >= unfounded && m.isWithoutGroups(ctx)) {
 				m.deny(id, err)
-				err = ErrNoRight
+				err = errNoRight
 			}
 		}
 		cancel()
 		if LacksRight(err) {
 			m.deny(id, err)
 		}
-		final := err == nil || errors.Is(err, ErrNoRight) || errors.As(err, new(OtherTypeError))
+		final := err == nil || errors.Is(err, errNoRight) || errors.As(err, new(OtherTypeError))
 		m.mu.Lock()
 		if i := m.insisting[id]; i != nil && err == nil {
 			i.err = nil
@@ -151,7 +151,7 @@ func (m *Mirror) readFree(ctx context.Context, id string, topics []string, unnam
 		return found, err
 	}
 	who, err := m.occupantsOf(ctx, id, m.Instance())
-	unsure := isAnswer(err) && m.insist(id, err) >= Insists/2
+	unsure := isAnswer(err) && m.insist(id, err) >= insists/2
 	if unsure { // its offsets can be read all the same
 		err = nil
 	}
@@ -263,7 +263,7 @@ func (m *Mirror) fetchWhole(ctx context.Context, id string, names []string, unna
 	}
 	names = once(names)
 	found.whole = append(found.whole, names...)
-	if err = m.fetchStable(ctx, id, names, &found); isAnswer(err) && m.insist(id, err) >= Insists/2 { // its offsets can be read all the same
+	if err = m.fetchStable(ctx, id, names, &found); isAnswer(err) && m.insist(id, err) >= insists/2 { // its offsets can be read all the same
 		err = nil
 	}
 	for i := range found.Offsets {

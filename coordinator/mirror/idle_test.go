@@ -19,9 +19,9 @@ import (
 
 // holds lowers the number of groups held at a time.
 func holds(t *testing.T, n int) {
-	before := mirror.MaxClaims
-	mirror.MaxClaims = n
-	t.Cleanup(func() { mirror.MaxClaims = before })
+	before := *mirror.MaxClaims
+	*mirror.MaxClaims = n
+	t.Cleanup(func() { *mirror.MaxClaims = before })
 }
 
 // joinHere makes a consumer join a group here that does not come back before an hour.
@@ -245,7 +245,7 @@ func TestDirectCommitsToNeverClaimedGroupAreImported(t *testing.T) {
 func TestUnclaimedGroupsAreReported(t *testing.T) {
 	holds(t, 400)
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		for i := range mirror.MaxClaims + 30 {
+		for i := range *mirror.MaxClaims + 30 {
 			w.joinHere(fmt.Sprintf("g-%04d", i))
 		}
 		time.Sleep(5 * time.Minute)
@@ -389,9 +389,9 @@ func TestClaimsAreReleasedWhenOffsetsStayLocal(t *testing.T) {
 
 // Groups that never come to rest, as their offsets stay here or the upstream does not accept them, do not delay others.
 func TestBusyGroupsDoNotBlockOthersFromGoingIdle(t *testing.T) {
-	before := mirror.LaterAtOnce
-	mirror.LaterAtOnce = 8
-	t.Cleanup(func() { mirror.LaterAtOnce = before })
+	before := *mirror.LaterAtOnce
+	*mirror.LaterAtOnce = 8
+	t.Cleanup(func() { *mirror.LaterAtOnce = before })
 	withSidecar(t, mirror.Modes{Rules: []mirror.ModeRule{{Pattern: "kept-*", Mode: mirror.ImportOffsets}}, Other: mirror.MirrorOffsets}, func(w *sidecar) {
 		w.Upstream.Set(func() {
 			w.Upstream.Rule = func(req kmsg.Request) int16 {

@@ -70,7 +70,7 @@ func (j *job) merge() {
 // nextDue is the time of the group's next work.
 func (j *job) nextDue(now time.Time, every time.Duration) time.Time {
 	if j.failures > 0 {
-		return now.Add(min(retryFirst<<min(j.failures-1, 10), RetrySlowest))
+		return now.Add(min(retryFirst<<min(j.failures-1, 10), retrySlowest))
 	}
 	if j.compare {
 		return now

@@ -23,8 +23,8 @@ var errOwnGroup = errors.New("it is the sidecars' own group")
 var never = time.Unix(math.MaxInt32, 0)
 
 const (
-	LeaseSession = 6 * time.Second // Kafka's group.min.session.timeout.ms
-	MarkEvery    = time.Minute     // while offsets change
+	leaseSession = 6 * time.Second // Kafka's group.min.session.timeout.ms
+	markEvery    = time.Minute     // while offsets change
 	takeover     = time.Second     // is enough for a takeover
 	markTries    = 3               // before the mark is written as an offset of another topic
 )
@@ -33,7 +33,7 @@ const (
 func (m *Mirror) OwnGroup() string { return "__offset_sidecar." + m.Config.Cluster }
 
 func (m *Mirror) newMarker(mode Mode) *job {
-	return &job{remoteGroup: newRemoteGroup(m.OwnGroup(), mode, LeaseSession)}
+	return &job{remoteGroup: newRemoteGroup(m.OwnGroup(), mode, leaseSession)}
 }
 
 // mark writes the marker: when an activation first has something to do there, every minute in which offsets change, and each
@@ -97,7 +97,7 @@ func (t *activation) greet(ctx context.Context, g *remoteGroup) (err error) {
 			g.ours = false
 			return errors.New("the cluster has gone on without this sidecar")
 		case o.Metadata == "" || o.Metadata == own || replicate.Supersedes(own, o.Metadata):
-		case len(others) > 0 && time.Since(t.met) < LeaseSession+time.Second: // a silent upstream has kept it for longer
+		case len(others) > 0 && time.Since(t.met) < leaseSession+time.Second: // a silent upstream has kept it for longer
 			return errors.New("a sidecar of this name was active a moment ago")
 		case len(others) > 0:
 			t.logger.Warn("other sidecars with this cluster's name are active before the same Kafka: they take the groups that both use from each other; "+

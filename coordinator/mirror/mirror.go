@@ -24,10 +24,10 @@ const (
 	maxPending     = 1 << 17        // the same until they are written; a group with more is compared as a whole
 	maxSettled     = 1 << 16        // offsets in the hands of workers, of all groups together: each takes some hundred bytes
 	comparesAfter  = time.Second    // after an activation began: clients come first
-	RefreshEvery   = 24 * time.Hour // all offsets are written anew, so that they do not expire there
+	refreshEvery   = 24 * time.Hour // all offsets are written anew, so that they do not expire there
 	retryFirst     = time.Second    // after a failure; doubles
-	RetrySlowest   = time.Minute
-	LooksForOthers = 5 * time.Second // between two checks whether another sidecar is active
+	retrySlowest   = time.Minute
+	looksForOthers = 5 * time.Second // between two checks whether another sidecar is active
 	doubtsWithin   = time.Second     // a sidecar that has been active for so long has replicated its first entries
 	flushTimeout   = time.Second     // for the last offsets when leadership is handed over
 	unasked        = time.Hour       // until trouble with a group is forgotten
@@ -184,7 +184,7 @@ func (m *Mirror) Run(ctx context.Context) {
 			led = false
 			newDispatcher(&activation{Mirror: m, term: term, over: changed, began: time.Now()}).run(ctx)
 		}
-		before, next := led, LooksForOthers
+		before, next := led, looksForOthers
 		if led = m.Config.Led(); led && before {
 			m.Guarded(time.Now())
 		} else if led {

@@ -122,7 +122,7 @@ func (t *activation) move(ctx context.Context, g *remoteGroup) {
 			_ = t.change(func(now time.Time, s *group.State) group.Effects { return s.Move(now, g.group, back) })
 			return
 		}
-		noRight := errors.Is(err, ErrNoRight)
+		noRight := errors.Is(err, errNoRight)
 		if noRight {
 			t.deny(g.group, err)
 		}
@@ -151,7 +151,7 @@ func since(began time.Time) time.Time {
 // an error.
 func (m *Mirror) isFinal(id string, err error) bool {
 	insisted := m.insist(id, err) // the first missing answer resets it
-	return errors.As(err, new(OtherTypeError)) || errors.Is(err, ErrNoRight) || isAnswer(err) && insisted >= Insists
+	return errors.As(err, new(OtherTypeError)) || errors.Is(err, errNoRight) || isAnswer(err) && insisted >= insists
 }
 
 // writeAhead updates the upstream while the group still has members here: a transaction is about to commit there, and if it is
@@ -312,7 +312,7 @@ func (m *Mirror) stay(id string, why error) {
 func (m *Mirror) cannotLeave(id string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if u := m.untaken[id]; errors.Is(u.why, errUntaken) && time.Since(u.at) < PrivateFor {
+	if u := m.untaken[id]; errors.Is(u.why, errUntaken) && time.Since(u.at) < privateFor {
 		return u.why
 	}
 	return nil

@@ -21,24 +21,24 @@ import (
 // retention time. That ends before they expire here if it is shorter, or if somebody asks for them here. So each resting group is
 // woken once a day: the placeholder joins it, and leaves.
 const (
-	ClaimIdle   = 2 * time.Hour    // without members and commits until it rests: groups used every hour stay claimed
+	claimIdle   = 2 * time.Hour    // without members and commits until it rests: groups used every hour stay claimed
 	restsAfter  = 10 * time.Second // the same if others need its claim: its commits are at the upstream by then
 	tidiesEvery = 5 * time.Second  // between two searches for unused groups
 	wakesAtOnce = mirrorJoins / 4
 	weighAtOnce = 1000             // groups, while the loop does nothing else
 	unheldFor   = 15 * time.Second // until a group with members counts as unprotected; a claim takes three
-	ToldLimit   = 20               // unprotected groups named in the log, in one activation; and
+	toldLimit   = 20               // unprotected groups named in the log, in one activation; and
 	maxTold     = 100              // in the status
 )
 
 // Tests lower both.
 var (
-	MaxClaims   = 4096 // groups held at a time; each takes a heartbeat every 10 s
-	LaterAtOnce = 1024 // groups that rest, or should, handled at a time
+	maxClaims   = 4096 // groups held at a time; each takes a heartbeat every 10 s
+	laterAtOnce = 1024 // groups that rest, or should, handled at a time
 )
 
 // claimsUnused is how many of them may have no members: the rest is free for new members.
-func claimsUnused() int { return MaxClaims * 3 / 4 }
+func claimsUnused() int { return maxClaims * 3 / 4 }
 
 // rested is a resting group, and the start of its rest (Unix ms).
 type rested struct {
@@ -115,7 +115,7 @@ func (d *dispatcher) claimAll(ctx context.Context, vacant []*job) {
 	})
 	short := 0
 	for _, j := range vacant {
-		most, joins := MaxClaims, mirrorJoins
+		most, joins := maxClaims, mirrorJoins
 		if !j.live {
 			most, joins = claimsUnused(), mirrorJoins/2
 		}
@@ -178,10 +178,10 @@ func (d *dispatcher) tidy(ctx context.Context) {
 		if j.live || idle < restsAfter {
 			continue
 		}
-		if idle >= ClaimIdle && j.mode == MirrorOffsets && (j.busy || j.trouble == "") { // groups with trouble may never rest
+		if idle >= claimIdle && j.mode == MirrorOffsets && (j.busy || j.trouble == "") { // groups with trouble may never rest
 			passing++
 		}
-		if j.busy || idle < ClaimIdle && (!j.short || j.held()) || !d.mayRest(j) {
+		if j.busy || idle < claimIdle && (!j.short || j.held()) || !d.mayRest(j) {
 			continue
 		}
 		if d.working-d.joining-d.moving >= d.mostSettles() {
@@ -190,7 +190,7 @@ func (d *dispatcher) tidy(ctx context.Context) {
 		}
 		d.begin(ctx, j, d.rest)
 	}
-	for ; len(d.later) > 0 && passing < LaterAtOnce; d.later = d.later[1:] {
+	for ; len(d.later) > 0 && passing < laterAtOnce; d.later = d.later[1:] {
 		if _, listed := d.jobs[d.later[0]]; !listed && d.lateJob(d.later[0]) != nil {
 			passing++
 		}
@@ -242,9 +242,9 @@ func (m *Mirror) isQuiet(s *group.State, id string, then time.Time) bool {
 // wakeSome lets the placeholder join groups that have rested for long: their offsets there expire some time after the last member
 // left. Passing groups without members take room, too.
 func (d *dispatcher) wakeSome(ctx context.Context, now time.Time, passing int) {
-	for ; len(d.resting) > 0 && passing < LaterAtOnce && d.joining < wakesAtOnce; d.resting = d.resting[1:] {
+	for ; len(d.resting) > 0 && passing < laterAtOnce && d.joining < wakesAtOnce; d.resting = d.resting[1:] {
 		r := d.resting[0]
-		if now.UnixMilli()-r.since < RefreshEvery.Milliseconds() {
+		if now.UnixMilli()-r.since < refreshEvery.Milliseconds() {
 			return
 		}
 		since := int64(0)
@@ -319,7 +319,7 @@ func (d *dispatcher) privates() (all []Unprotected) {
 	return all
 }
 
-const NoRoom = "the limit of groups held at the upstream is reached"
+const noRoom = "the limit of groups held at the upstream is reached"
 
 // tellUnprotected names the groups with members but no claim.
 func (d *dispatcher) tellUnprotected(now time.Time, jobs []*job) {
@@ -341,7 +341,7 @@ func (d *dispatcher) tellUnprotected(now time.Time, jobs []*job) {
 		why := "it will be held soon"
 		switch {
 		case j.short:
-			why = NoRoom
+			why = noRoom
 		case j.busy:
 		case j.trouble != "":
 			why = j.trouble
@@ -353,19 +353,19 @@ func (d *dispatcher) tellUnprotected(now time.Time, jobs []*job) {
 	slices.SortFunc(all, func(a, b Unprotected) int { return cmp.Compare(a.Group, b.Group) })
 	short := 0
 	for _, u := range all {
-		if u.Why != NoRoom { // the log has other reasons already
+		if u.Why != noRoom { // the log has other reasons already
 			continue
 		}
-		if short++; d.told[u.Group] || len(d.told) >= ToldLimit {
+		if short++; d.told[u.Group] || len(d.told) >= toldLimit {
 			continue
 		}
 		d.told[u.Group] = true
-		d.logger.Error("the group is not protected: "+NoRoom+", so a consumer that bypasses the sidecars could join beside its members and read the same partitions", "group", u.Group, "held", MaxClaims)
+		d.logger.Error("the group is not protected: "+noRoom+", so a consumer that bypasses the sidecars could join beside its members and read the same partitions", "group", u.Group, "held", maxClaims)
 	}
 	switch {
-	case short > ToldLimit && short > 2*d.toldShort:
+	case short > toldLimit && short > 2*d.toldShort:
 		d.toldShort = short
-		d.logger.Error("more groups are not protected, as "+NoRoom+": 'offset-sidecar status' and /metrics name them", "groups", short)
+		d.logger.Error("more groups are not protected, as "+noRoom+": 'offset-sidecar status' and /metrics name them", "groups", short)
 	case short == 0 && len(d.told) > 0:
 		clear(d.told)
 		d.toldShort = 0

@@ -19,14 +19,14 @@ import (
 // they come later. Only in the last case do clients wait, and not for ever.
 
 const (
-	Insists   = 10 * time.Second // an error that lasts this long counts as the answer
-	Loads     = 10 * time.Minute // unless a coordinator is about to answer: Kafka may load for long where many commit
-	Unfounded = 30 * time.Second // but without a topic that it could load there is nothing to wait for
-	InsistGap = time.Minute      // without a question, after which the time starts anew
+	insists   = 10 * time.Second // an error that lasts this long counts as the answer
+	loads     = 10 * time.Minute // unless a coordinator is about to answer: Kafka may load for long where many commit
+	unfounded = 30 * time.Second // but without a topic that it could load there is nothing to wait for
+	insistGap = time.Minute      // without a question, after which the time starts anew
 )
 
-// ErrNoRight: the sidecars may not use the group at the upstream, or it does not serve the group.
-var ErrNoRight = errors.New("the sidecars cannot use the group in the upstream cluster")
+// errNoRight: the sidecars may not use the group at the upstream, or it does not serve the group.
+var errNoRight = errors.New("the sidecars cannot use the group in the upstream cluster")
 
 // ErrOccupied: the group has members at the upstream, which bypass the sidecars.
 var ErrOccupied = errors.New("the group has members at the upstream")
@@ -41,7 +41,7 @@ func codeError(code int16) error {
 // markNoRight marks errors for missing rights; other errors may pass.
 func markNoRight(err error) error {
 	if LacksRight(err) {
-		return fmt.Errorf("%w: %w", ErrNoRight, err)
+		return fmt.Errorf("%w: %w", errNoRight, err)
 	}
 	return err
 }
@@ -76,7 +76,7 @@ type insistence struct {
 // track records a failed attempt for a group. The caller holds mu.
 func (m *Mirror) track(id string, err error, unanswered bool) *insistence {
 	now, i := time.Now(), m.insisting[id]
-	if i == nil || now.Sub(i.last) > InsistGap || i.unanswered != unanswered {
+	if i == nil || now.Sub(i.last) > insistGap || i.unanswered != unanswered {
 		i = &insistence{since: now, unanswered: unanswered, told: i != nil && i.told && i.unanswered == unanswered}
 		m.insisting[id] = i
 	}
@@ -93,7 +93,7 @@ func (m *Mirror) insistOnRead(id string, err error) time.Duration {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if i := m.track(id, err, true); i.last.Sub(i.since) >= Insists/2 && !i.told {
+	if i := m.track(id, err, true); i.last.Sub(i.since) >= insists/2 && !i.told {
 		i.told = true
 		m.logger.Warn("cannot import the group's offsets, retrying", "group", id, "err", err, "hint", waitingHint)
 	}
@@ -108,7 +108,7 @@ const (
 
 // isWaiting reports whether the group's import has been failing for long enough to be shown.
 func (i *insistence) isWaiting() bool {
-	return i != nil && i.err != nil && i.told && time.Since(i.last) < InsistGap
+	return i != nil && i.err != nil && i.told && time.Since(i.last) < insistGap
 }
 
 // insist notes the upstream's answer for a group, and gives the time for which the answers have been errors.
@@ -121,7 +121,7 @@ func (m *Mirror) insist(id string, err error) time.Duration {
 	}
 	i := m.track(id, err, false)
 	now := i.last
-	if now.Sub(i.since) >= Insists/2 && !i.told {
+	if now.Sub(i.since) >= insists/2 && !i.told {
 		i.told = true
 		m.logger.Warn("the upstream answers with an error when it is asked for the group: its requests are refused here, or clients would repeat or skip records, until the error ends or is accepted as the answer",
 			"group", id, "err", err, "at_most_until", i.since.Add(patienceWith(err)).Format(time.RFC3339))
@@ -132,9 +132,9 @@ func (m *Mirror) insist(id string, err error) time.Duration {
 // patienceWith is the time after which an error counts as the answer.
 func patienceWith(err error) time.Duration {
 	if IsMoving(err) {
-		return Loads
+		return loads
 	}
-	return Insists
+	return insists
 }
 
 // denial is a group that is served without its offsets at the upstream.
@@ -152,9 +152,9 @@ func (m *Mirror) deny(id string, err error) {
 	}
 	before, told := m.denied[id]
 	told = told && LacksRight(before.err) == LacksRight(err) && needsLogin(before.err) == needsLogin(err)
-	again := PrivateFor
+	again := privateFor
 	if id == m.OwnGroup() {
-		again = MarkEvery // without this group nobody knows that these sidecars live
+		again = markEvery // without this group nobody knows that these sidecars live
 	}
 	m.denied[id] = denial{time.Now().Add(again), err}
 	m.count()

@@ -16,15 +16,15 @@ import (
 // for such an offset get Kafka's answer (UNSTABLE_OFFSET_COMMIT, or the offset before if the client accepts that) until the
 // upstream has the outcome, which then counts (group.State.Settle).
 
-// After PrivateFor the offsets of a group that we may not read are tried again; until then it is served without them. The
+// After privateFor the offsets of a group that we may not read are tried again; until then it is served without them. The
 // same holds for a group that is known here while the upstream does not answer.
 const (
-	PrivateFor = 10 * time.Minute
-	UnheardFor = time.Minute
-	AskedFor   = 5 * time.Second // until the upstream is asked again for a group that nobody uses yet
+	privateFor = 10 * time.Minute
+	unheardFor = time.Minute
+	askedFor   = 5 * time.Second // until the upstream is asked again for a group that nobody uses yet
 
-	UnstableAgain = 100 * time.Millisecond // between two checks of pending offsets: clients ask as often
-	SettledFor    = time.Hour              // later the upstream is not asked any more (group.State.Unsettled)
+	unstableAgain = 100 * time.Millisecond // between two checks of pending offsets: clients ask as often
+	settledFor    = time.Hour              // later the upstream is not asked any more (group.State.Unsettled)
 
 	forgetLooks = 10_000 // entries that may be over, checked at each beat
 )
@@ -103,13 +103,13 @@ func (m *Mirror) ServesWithout(now time.Time, s *group.State, id string, own boo
 	switch t := &m.takeovers; {
 	case err == nil:
 		return false
-	case errors.Is(err, ErrNoRight):
-		t.private[id] = now.Add(PrivateFor)
+	case errors.Is(err, errNoRight):
+		t.private[id] = now.Add(privateFor)
 		delete(t.unstable, id) // nobody will report how that ends
 	case own || !s.IsAuthoritative(id) || t.ahead[id] || errors.Is(err, ErrOccupied) || errors.As(err, new(OtherTypeError)):
 		return false
 	default: // the upstream is silent, and has nothing newer
-		t.private[id] = now.Add(UnheardFor)
+		t.private[id] = now.Add(unheardFor)
 	}
 	return true
 }
@@ -123,7 +123,7 @@ func (m *Mirror) TakeIn(now time.Time, s *group.State, id string, req kmsg.Reque
 	}
 	exists, givenBack := s.Exists(id)
 	m.took(id, exists && !givenBack || s.Resting(id) > 0)
-	m.takeovers.asked[id] = now.Add(AskedFor) // or each request would ask again, until somebody uses the group
+	m.takeovers.asked[id] = now.Add(askedFor) // or each request would ask again, until somebody uses the group
 	m.metrics.Add(tracing.ImportedGroups, 1)
 	whole := !slices.ContainsFunc(group.TopicsOf(req, topics), func(name string) bool { _, _, known := topics.Topic(name); return !known })
 	return s.Import(now, id, found.kafka, whole, found.Offsets)
@@ -169,7 +169,7 @@ func (m *Mirror) Untaken(s *group.State, req kmsg.Request, own bool) []string {
 func (t *takeovers) unsettled(now time.Time, s *group.State, topics group.Topics, fetch *kmsg.OffsetFetchRequest) (ids []string) {
 	if len(t.unstable) > 0 {
 		for _, id := range api.GroupsOf(fetch) {
-			if u := t.unstable[id]; u != nil && now.Sub(u.looked) >= UnstableAgain {
+			if u := t.unstable[id]; u != nil && now.Sub(u.looked) >= unstableAgain {
 				ids = append(ids, id)
 			}
 		}
@@ -199,7 +199,7 @@ func (t *takeovers) settle(now time.Time, id string, found *Committed) {
 	}
 	s, known := t.settled[id]
 	if !known {
-		s = settled{now.Add(SettledFor), map[string]struct{}{}}
+		s = settled{now.Add(settledFor), map[string]struct{}{}}
 		t.settled[id] = s
 	}
 	for _, name := range found.whole {
@@ -212,7 +212,7 @@ func (t *takeovers) settle(now time.Time, id string, found *Committed) {
 // PendingIn gives the partitions in which a group waits for the end of a transaction at the upstream, by topic. The loop asks.
 func (m *Mirror) PendingIn(now time.Time, id string) map[string][]int32 {
 	u := m.takeovers.unstable[id]
-	if u == nil || now.Sub(u.since) >= SettledFor { // an upstream may never show how it ends
+	if u == nil || now.Sub(u.since) >= settledFor { // an upstream may never show how it ends
 		return nil
 	}
 	pending := map[string][]int32{}
@@ -231,7 +231,7 @@ func (m *Mirror) Withhold(req kmsg.Request, done func(kmsg.Response, error)) fun
 	}
 	pending := map[string]map[topicPartition]group.ImportedOffset{}
 	for _, id := range api.GroupsOf(fetch) {
-		if u := m.takeovers.unstable[id]; u != nil && time.Since(u.since) < SettledFor {
+		if u := m.takeovers.unstable[id]; u != nil && time.Since(u.since) < settledFor {
 			pending[id] = u.places
 		}
 	}

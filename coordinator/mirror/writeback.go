@@ -145,7 +145,7 @@ func (t *activation) difference(ctx context.Context, g *remoteGroup) error {
 		}
 	}
 	theirs, err := t.fetch(ctx, g.group)
-	if errors.Is(err, ErrNoRight) {
+	if errors.Is(err, errNoRight) {
 		t.deny(g.group, err)
 	}
 	if err != nil {
