@@ -13,8 +13,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -105,8 +105,8 @@ type Coordinator struct {
 	activation       *activation // nil while inactive
 	lastCall         uint64
 	calls            map[uint64]*Request
-	lines            *line.Lines
-	postponed        *line.Queue                // sessions waiting for the backlog to shrink
+	lines            *queue.Lines
+	postponed        *queue.Queue               // sessions waiting for the backlog to shrink
 	runningPostponed bool                       // runPostponed is on the stack
 	warnings         tracing.Warnings           // rate-limits warnings about rejected requests
 	rebalances       report.RebalanceHistory    // recent rebalances
@@ -153,7 +153,7 @@ func New(config Config, log interface {
 		stopped:     make(chan struct{}),
 		calls:       map[uint64]*Request{},
 	}
-	c.lines = line.New(c.post)
+	c.lines = queue.New(c.post)
 	c.postponed = c.lines.NewQueue(config.CommitTimeout, slowLogWarning)
 	c.RelayTo(nil)
 	c.state = c.newState()

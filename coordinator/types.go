@@ -2,15 +2,15 @@ package coordinator
 
 import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 )
 
 // Request is a decoded group or offset request from a client.
-type Request = line.Request
+type Request = queue.Request
 
 // ErrInactive means that the request must be resubmitted to the active sidecar.
-var ErrInactive = line.ErrInactive
+var ErrInactive = queue.ErrInactive
 
 // Status describes whether this sidecar's coordinator is active, and in which term.
 type Status struct {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -95,7 +95,7 @@ func (a *Result) Is(t *testing.T, want string) {
 // Coordinator is the part of coordinator.Coordinator that the helpers use.
 type Coordinator interface {
 	Run(ctx context.Context) error
-	Submit(r *line.Request)
+	Submit(r *queue.Request)
 	// Term returns Status().Term.
 	Term() uint64
 }
@@ -123,7 +123,7 @@ func (s *Session) Resubmit(body kmsg.Request, ordinal uint64) *Result {
 	a := &Result{}
 	client := s.Client
 	client.Ordinal = ordinal
-	s.Coordinator.Submit(&line.Request{Body: body, Client: client, Term: s.Coordinator.Term(), Done: a.Done})
+	s.Coordinator.Submit(&queue.Request{Body: body, Client: client, Term: s.Coordinator.Term(), Done: a.Done})
 	return a
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -28,7 +28,7 @@ func (rt *Router) keepsConfig(t kmsg.ConfigResourceType, id string) bool {
 }
 
 // askUpstream has the upstream answer its part of a request, nil for none, and goes on with the answer, nil for none.
-func (rt *Router) askUpstream(r *line.Request, behind []*line.Request, part kmsg.Request, goOn func(kmsg.Response, error)) {
+func (rt *Router) askUpstream(r *queue.Request, behind []*queue.Request, part kmsg.Request, goOn func(kmsg.Response, error)) {
 	var response kmsg.Response
 	var err error
 	rt.lines.RunAsync(r, behind, func(ctx context.Context) {
@@ -41,9 +41,9 @@ func (rt *Router) askUpstream(r *line.Request, behind []*line.Request, part kmsg
 		default:
 			response, err = rt.upstream.Request(ctx, part)
 		}
-	}, func(queue []*line.Request) {
+	}, func(requests []*queue.Request) {
 		goOn(response, err)
-		rt.loop.Resume(queue[1:])
+		rt.loop.Resume(requests[1:])
 	})
 }
 
@@ -52,7 +52,7 @@ func unanswered(err error) (int16, *string) {
 }
 
 // describeConfigs gives the upstream's answer with our entries. Where that has none for a group, ours are all.
-func (rt *Router) describeConfigs(r *line.Request, behind []*line.Request, req *kmsg.DescribeConfigsRequest) {
+func (rt *Router) describeConfigs(r *queue.Request, behind []*queue.Request, req *kmsg.DescribeConfigsRequest) {
 	asked := *req // the client sets the version
 	rt.askUpstream(r, behind, &asked, func(response kmsg.Response, err error) {
 		theirs, _ := response.(*kmsg.DescribeConfigsResponse)
@@ -125,7 +125,7 @@ func (a *alteration) values(s *group.State) map[string]string {
 }
 
 // alterConfigs changes our part of a resource only if the upstream has taken its own, and asks that only if ours is valid.
-func (rt *Router) alterConfigs(r *line.Request, behind []*line.Request) {
+func (rt *Router) alterConfigs(r *queue.Request, behind []*queue.Request) {
 	var all []*alteration
 	var part kmsg.Request
 	only := false
@@ -152,7 +152,7 @@ func (rt *Router) alterConfigs(r *line.Request, behind []*line.Request) {
 			}
 			values := a.values(rt.state())
 			if values != nil && !only && !rt.loop.Record(now, func() group.Effects { return rt.state().Configure(now, a.name, values) }) {
-				r.Done(nil, line.ErrInactive)
+				r.Done(nil, queue.ErrInactive)
 				return
 			}
 		}
@@ -243,7 +243,7 @@ func altered(req kmsg.Request, all []*alteration) kmsg.Response {
 }
 
 // configure serves a request for configurations that is no report.
-func (rt *Router) configure(r *line.Request, behind []*line.Request) {
+func (rt *Router) configure(r *queue.Request, behind []*queue.Request) {
 	switch req := r.Body.(type) {
 	case *kmsg.DescribeConfigsRequest:
 		rt.describeConfigs(r, behind, req)

@@ -7,8 +7,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -25,7 +25,7 @@ var errNoConsumerProtocol = &group.Problem{
 
 // staysThere says whether a group of the consumer protocol at the upstream is left there by its first join here. A placeholder
 // would end Java consumers that still bypass the sidecars, so only 'adopt' claims it.
-func (rt *Router) staysThere(r *line.Request, id string, who mirror.Occupants) bool {
+func (rt *Router) staysThere(r *queue.Request, id string, who mirror.Occupants) bool {
 	s := rt.state()
 	return who.Type == mirror.ConsumerGroup && joins(r.Body) && !r.Internal && rt.upstream != nil && rt.mirror.Mode(id) >= mirror.MirrorOffsets &&
 		rt.homeOf(id) == group.Here && s.Members(id) == 0 && (len(who.Members) > 0 || !s.IsAuthoritative(id))
@@ -38,7 +38,7 @@ func (rt *Router) leaveThere(now time.Time, id string) {
 }
 
 // drainConsumer is sendAway for a KIP-848 heartbeat.
-func (rt *Router) drainConsumer(r *line.Request, behind []*line.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home) {
+func (rt *Router) drainConsumer(r *queue.Request, behind []*queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home) {
 	key := keyOf(req.Group, req.MemberID)
 	switch m := rt.members[key]; {
 	case req.MemberEpoch < 0: // a static member's place is not kept either
@@ -68,7 +68,7 @@ func (rt *Router) drainConsumer(r *line.Request, behind []*line.Request, req *km
 }
 
 // removeConsumer removes the sender of a heartbeat from its group's old coordinator.
-func (rt *Router) removeConsumer(r *line.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home) {
+func (rt *Router) removeConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home) {
 	delete(rt.members, keyOf(req.Group, req.MemberID))
 	member := req.MemberID
 	if req.MemberEpoch == 0 && req.InstanceID != nil {

@@ -6,8 +6,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -17,7 +17,7 @@ import (
 // upstream from their first request, whatever --upstream-offsets says. As in Kafka, an id belongs to one kind of group at a time.
 
 // relayEach relays a request about several groups, for each to its own coordinator.
-func (rt *Router) relayEach(r *line.Request, behind []*line.Request) {
+func (rt *Router) relayEach(r *queue.Request, behind []*queue.Request) {
 	ids := api.GroupsOf(r.Body)
 	switch len(ids) {
 	case 0:
@@ -35,13 +35,13 @@ func (rt *Router) relayEach(r *line.Request, behind []*line.Request) {
 }
 
 // relayAside relays a request that the upstream should answer wherever its group is at home.
-func (rt *Router) relayAside(r *line.Request, behind []*line.Request, id string) {
+func (rt *Router) relayAside(r *queue.Request, behind []*queue.Request, id string) {
 	r.ForUpstream = true
 	rt.relay(r, behind, id, func(kmsg.Response) {})
 }
 
 // serveThere relays a request of a member of a share or streams group, unless the id belongs to another group here.
-func (rt *Router) serveThere(r *line.Request, behind []*line.Request, as group.Reason) {
+func (rt *Router) serveThere(r *queue.Request, behind []*queue.Request, as group.Reason) {
 	id := api.GroupsOf(r.Body)[0]
 	exists, _ := rt.state().Exists(id)
 	switch home := rt.homeOf(id); {
@@ -90,33 +90,33 @@ func usesAsClassic(req kmsg.Request) bool {
 }
 
 // askKind asks for the current kind of a share or streams group: it may have been deleted at the upstream, and its id be free.
-func (rt *Router) askKind(r *line.Request, behind []*line.Request, id string) {
+func (rt *Router) askKind(r *queue.Request, behind []*queue.Request, id string) {
 	var who mirror.Occupants
 	var err error
 	rt.lines.RunAsync(r, behind, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, rt.timeout)
 		defer cancel()
 		who, err = mirror.OccupantsOf(ctx, rt.upstream, id, "")
-	}, func(queue []*line.Request) {
+	}, func(requests []*queue.Request) {
 		switch {
 		case err != nil || !who.Bars() && rt.loop.DiskIsFull(time.Now()):
 			rt.loop.Fail(r, api.TimeoutCode(r.Body))
 		case !who.Bars():
 			rt.release(time.Now(), id)
-			rt.loop.Resume(queue)
+			rt.loop.Resume(requests)
 			return
 		case joins(r.Body):
 			rt.bar(r, id, mirror.OtherTypeError{Occupants: who})
 		default:
-			rt.relay(r, queue[1:], id, func(kmsg.Response) {})
+			rt.relay(r, requests[1:], id, func(kmsg.Response) {})
 			return
 		}
-		rt.loop.Resume(queue[1:])
+		rt.loop.Resume(requests[1:])
 	})
 }
 
 // bar refuses a consumer whose group is of another kind at the upstream.
-func (rt *Router) bar(r *line.Request, id string, other mirror.OtherTypeError) {
+func (rt *Router) bar(r *queue.Request, id string, other mirror.OtherTypeError) {
 	rt.mirror.Bar(id, other)
 	wayOut := "choose another group.id"
 	if other.Type == mirror.ConsumerGroup {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -53,7 +53,7 @@ func (rt *Router) trackMember(key memberKey) *consumerMember {
 }
 
 // relayHeartbeat relays the heartbeat of a group that the upstream cluster owns.
-func (rt *Router) relayHeartbeat(r *line.Request, behind []*line.Request, req *kmsg.ConsumerGroupHeartbeatRequest) {
+func (rt *Router) relayHeartbeat(r *queue.Request, behind []*queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest) {
 	key := keyOf(req.Group, req.MemberID)
 	if req.MemberEpoch < 0 || req.MemberID == "" {
 		delete(rt.members, key)
@@ -82,7 +82,7 @@ func (rt *Router) relayHeartbeat(r *line.Request, behind []*line.Request, req *k
 	})
 }
 
-func (rt *Router) demandFullHeartbeat(r *line.Request, behind []*line.Request) {
+func (rt *Router) demandFullHeartbeat(r *queue.Request, behind []*queue.Request) {
 	rt.loop.Fail(r, kerr.NotCoordinator.Code)
 	rt.loop.Resume(behind)
 }

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -23,7 +23,7 @@ const answersIn = 3 * time.Second
 
 // alterHomes moves groups, or says how they move. A handover stops the group's members, so the upstream must first show that
 // it answers. A dry run asks it only whether it has the consumer protocol.
-func (rt *Router) alterHomes(r *line.Request, behind []*line.Request) {
+func (rt *Router) alterHomes(r *queue.Request, behind []*queue.Request) {
 	req := r.Body.(*kmsg.IncrementalAlterConfigsRequest)
 	needsSign := func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
 		return rt.handsOver(r) && (!req.ValidateOnly || rt.homeOf(r.ResourceName) == group.Here && rt.state().HasConsumerProtocol(r.ResourceName))
@@ -39,17 +39,17 @@ func (rt *Router) alterHomes(r *line.Request, behind []*line.Request) {
 			asked = resource.ResourceName
 		}
 	}
-	rt.afterSign(r, behind, asked, func(queue []*line.Request, silent error) {
+	rt.afterSign(r, behind, asked, func(requests []*queue.Request, silent error) {
 		rt.moveGroups(r, req, silent)
-		rt.loop.Resume(queue[1:])
+		rt.loop.Resume(requests[1:])
 	})
 }
 
 // afterSign continues a request, and those behind it, once the upstream has answered, or has failed to.
-func (rt *Router) afterSign(r *line.Request, behind []*line.Request, id string, goOn func(queue []*line.Request, silent error)) {
+func (rt *Router) afterSign(r *queue.Request, behind []*queue.Request, id string, goOn func(requests []*queue.Request, silent error)) {
 	var silent error
 	consumers := rt.state().HasConsumerProtocol(id)
-	rt.lines.RunAsync(r, behind, func(ctx context.Context) { silent = rt.awaitSign(ctx, id, consumers) }, func(queue []*line.Request) { goOn(queue, silent) })
+	rt.lines.RunAsync(r, behind, func(ctx context.Context) { silent = rt.awaitSign(ctx, id, consumers) }, func(requests []*queue.Request) { goOn(requests, silent) })
 }
 
 // awaitSign gives an error if the upstream does not answer, or lacks the consumer protocol where that is needed.
@@ -76,7 +76,7 @@ func (rt *Router) awaitSign(ctx context.Context, id string, consumers bool) erro
 }
 
 // moveGroups starts the moves of groups, and reports their progress. Silent is the error if the upstream does not answer.
-func (rt *Router) moveGroups(r *line.Request, req *kmsg.IncrementalAlterConfigsRequest, silent error) {
+func (rt *Router) moveGroups(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest, silent error) {
 	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
 	now := time.Now()
 	for _, resource := range req.Resources {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -30,14 +30,14 @@ const maxImports = 64
 const upstreamIsSlow = "requests of groups that are new here are refused, and clients retry them: the upstream is too slow to return their committed offsets"
 
 // unimported gives the groups of a request that have to be taken over first.
-func (rt *Router) unimported(r *line.Request) (ids []string) {
+func (rt *Router) unimported(r *queue.Request) (ids []string) {
 	defer func() { _ = recover() }() // the step will show a broken invariant
 	return rt.mirror.Untaken(rt.state(), r.Body, r.Internal)
 }
 
 // Imports begins to take over the groups of a request, if necessary, and says whether it did. Later requests of its
 // session wait, too.
-func (rt *Router) Imports(r *line.Request, behind []*line.Request) bool {
+func (rt *Router) Imports(r *queue.Request, behind []*queue.Request) bool {
 	ids := rt.unimported(r)
 	if len(ids) == 0 {
 		return false
@@ -69,23 +69,23 @@ func (rt *Router) Imports(r *line.Request, behind []*line.Request) bool {
 		patience = min(patience, knownWithin)
 	}
 	rt.mirror.Read(rt.state(), id, r.Body, patience, func(found mirror.Committed, err error) {
-		goOn(func(queue []*line.Request) { rt.handleImported(queue, id, &found, err) })
+		goOn(func(requests []*queue.Request) { rt.handleImported(requests, id, &found, err) })
 	})
 	return true
 }
 
 // needs says whether the request waits for the group to be taken over.
-func (rt *Router) needs(r *line.Request, id string) bool {
+func (rt *Router) needs(r *queue.Request, id string) bool {
 	return slices.Contains(rt.unimported(r), id)
 }
 
 // handleImported continues with requests when the upstream has answered for the group of the first, or has failed to.
-func (rt *Router) handleImported(queue []*line.Request, id string, found *mirror.Committed, err error) {
+func (rt *Router) handleImported(requests []*queue.Request, id string, found *mirror.Committed, err error) {
 	rt.importing--
 	defer rt.importMore()
-	now, first := time.Now(), queue[0]
+	now, first := time.Now(), requests[0]
 	if !first.Internal && rt.homeOf(id) >= group.Vacating { // it has moved meanwhile
-		rt.loop.Resume(queue)
+		rt.loop.Resume(requests)
 		return
 	}
 	other := mirror.OtherTypeError{}
@@ -100,20 +100,20 @@ func (rt *Router) handleImported(queue []*line.Request, id string, found *mirror
 	case (!rt.state().IsAuthoritative(id) || isOther) && !first.Internal && isAside(first, found.Type, err):
 		if rt.needs(first, id) {
 			first.ForUpstream = true
-			rt.relay(first, queue[1:], id, func(kmsg.Response) {})
+			rt.relay(first, requests[1:], id, func(kmsg.Response) {})
 			return
 		}
 	case isOther && joins(first.Body):
 		rt.bar(first, id, other)
-		queue = queue[1:]
+		requests = requests[1:]
 	case rt.mirror.ServesWithout(now, rt.state(), id, first.Internal, err):
 	case err == nil && !rt.loop.DiskIsFull(now):
 		if rt.needs(first, id) { // else another session has been faster
 			rt.loop.Record(now, func() group.Effects { return rt.mirror.TakeIn(now, rt.state(), id, first.Body, found) })
 		}
 	default:
-		for len(queue) > 0 { // they have all waited
-			r := queue[0]
+		for len(requests) > 0 { // they have all waited
+			r := requests[0]
 			if !rt.needs(r, id) {
 				break
 			}
@@ -122,15 +122,15 @@ func (rt *Router) handleImported(queue []*line.Request, id string, found *mirror
 			} else {
 				rt.loop.Fail(r, api.TimeoutCode(r.Body))
 			}
-			queue = queue[1:]
+			requests = requests[1:]
 		}
 	}
-	rt.loop.Resume(queue)
+	rt.loop.Resume(requests)
 }
 
 // isAside says whether the upstream should answer a request for a group that nobody uses here: it only asks for the group's
 // offsets, or the group is of another kind and nobody has joined it here since.
-func isAside(r *line.Request, there mirror.GroupType, err error) bool {
+func isAside(r *queue.Request, there mirror.GroupType, err error) bool {
 	if err != nil {
 		return !joins(r.Body) && errors.As(err, new(mirror.OtherTypeError))
 	}
@@ -151,7 +151,7 @@ func (rt *Router) importMore() {
 }
 
 // turnAwayHeld answers a request for a group that has other members at the upstream.
-func (rt *Router) turnAwayHeld(r *line.Request, id string) {
+func (rt *Router) turnAwayHeld(r *queue.Request, id string) {
 	why, wayOut := "the group has members that bypass the sidecars and connect to your Kafka", "stop them, or have them connect to a sidecar"
 	if rt.mirror.Standing(id).Held {
 		why, wayOut = "other sidecars hold the group at your Kafka", fmt.Sprintf("stop them; killed ones let go after %v", mirror.ClaimSession)

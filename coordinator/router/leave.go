@@ -7,7 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -43,13 +43,13 @@ func removalOf(groupID, member string, instance *string) group.Removal {
 
 // removeMember removes a member that owns no partitions from its group's old coordinator. It calls done once the
 // member may be told so: when the local removal is replicated, or as soon as the upstream's has started.
-func (rt *Router) removeMember(r *line.Request, id, member string, instance *string, from group.Home, done func(error)) {
+func (rt *Router) removeMember(r *queue.Request, id, member string, instance *string, from group.Home, done func(error)) {
 	delete(rt.told, member)
 	leave := kmsg.NewPtrLeaveGroupRequest()
 	leave.Version, leave.Group, leave.MemberID = 3, id, member
 	leave.Members = []kmsg.LeaveGroupRequestMember{{MemberID: member, InstanceID: instance, Reason: new("the group is migrating")}}
 	if from == group.Returning {
-		rt.loop.Step(&line.Request{Body: leave, Client: r.Client, Term: r.Term, Done: func(_ kmsg.Response, err error) { done(err) }})
+		rt.loop.Step(&queue.Request{Body: leave, Client: r.Client, Term: r.Term, Done: func(_ kmsg.Response, err error) { done(err) }})
 		return
 	}
 	removal, term, clientID := removalOf(id, member, instance), rt.loop.Term(), r.Client.ID

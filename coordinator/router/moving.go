@@ -5,7 +5,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -22,7 +22,7 @@ const awaitsEvery = 100 * time.Millisecond // between two checks whether a group
 const maxHeartbeatWait = time.Second
 
 // keep queues a request until its group has migrated, at most for the commit timeout.
-func (rt *Router) keep(r *line.Request, behind []*line.Request) {
+func (rt *Router) keep(r *queue.Request, behind []*queue.Request) {
 	now := time.Now()
 	if r.WaitingSince.IsZero() {
 		r.WaitingSince = now
@@ -41,7 +41,7 @@ func (rt *Router) keep(r *line.Request, behind []*line.Request) {
 }
 
 // sendAway handles a request for a group that is about to leave its old home. It leaves the rest to that home.
-func (rt *Router) sendAway(r *line.Request, behind []*line.Request, id string, from group.Home) bool {
+func (rt *Router) sendAway(r *queue.Request, behind []*queue.Request, id string, from group.Home) bool {
 	switch req := r.Body.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
 		rt.drainConsumer(r, behind, req, from)
@@ -107,12 +107,12 @@ func (rt *Router) sendAway(r *line.Request, behind []*line.Request, id string, f
 }
 
 // atHome lets the group's current home answer a request.
-func (rt *Router) atHome(r *line.Request, behind []*line.Request, id string, from group.Home, change func(kmsg.Response)) {
+func (rt *Router) atHome(r *queue.Request, behind []*queue.Request, id string, from group.Home, change func(kmsg.Response)) {
 	if from != group.Returning {
 		rt.relay(r, behind, id, change)
 		return
 	}
-	rt.loop.Step(&line.Request{Body: r.Body, Client: r.Client, Term: r.Term, Done: func(response kmsg.Response, err error) {
+	rt.loop.Step(&queue.Request{Body: r.Body, Client: r.Client, Term: r.Term, Done: func(response kmsg.Response, err error) {
 		if err == nil {
 			change(response)
 		}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -27,7 +27,7 @@ const (
 var errTooManyRelayed = errors.New("too many relayed requests")
 
 // passThrough handles a request whose group is at home at the upstream, or moving, and says whether it did.
-func (rt *Router) passThrough(r *line.Request, behind []*line.Request) bool {
+func (rt *Router) passThrough(r *queue.Request, behind []*queue.Request) bool {
 	switch req := r.Body.(type) { // local groups whose migration was cancelled or has finished
 	case *kmsg.HeartbeatRequest:
 		if len(rt.told) > 0 && rt.homeOf(req.Group) == group.Here {
@@ -71,7 +71,7 @@ func (rt *Router) passThrough(r *line.Request, behind []*line.Request) bool {
 }
 
 // relayForOwner relays a request for a group that the upstream cluster owns.
-func (rt *Router) relayForOwner(r *line.Request, behind []*line.Request, id string) {
+func (rt *Router) relayForOwner(r *queue.Request, behind []*queue.Request, id string) {
 	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok {
 		rt.relayHeartbeat(r, behind, beat)
 		return
@@ -84,13 +84,13 @@ func (rt *Router) relayForOwner(r *line.Request, behind []*line.Request, id stri
 }
 
 // relay lets the upstream's coordinator answer a request. Later requests of its session wait, as they would there.
-func (rt *Router) relay(r *line.Request, behind []*line.Request, id string, change func(kmsg.Response)) {
+func (rt *Router) relay(r *queue.Request, behind []*queue.Request, id string, change func(kmsg.Response)) {
 	rt.relayThen(r, behind, id, change, func(kmsg.Response, error) {})
 }
 
 // relayThen is relay with a second hook. Change runs outside the loop, and only for a response. Then runs in the loop,
 // for every outcome, before the client gets it.
-func (rt *Router) relayThen(r *line.Request, behind []*line.Request, id string, change func(kmsg.Response), then func(kmsg.Response, error)) {
+func (rt *Router) relayThen(r *queue.Request, behind []*queue.Request, id string, change func(kmsg.Response), then func(kmsg.Response, error)) {
 	if rt.relayed >= maxRelayed {
 		then(nil, errTooManyRelayed)
 		rt.loop.Fail(r, api.TimeoutCode(r.Body))
@@ -122,9 +122,9 @@ func (rt *Router) relayThen(r *line.Request, behind []*line.Request, id string, 
 		if code := api.FirstError(response); err == nil && joins(rest) && (code == 0 || code == kerr.InconsistentGroupProtocol.Code || code == kerr.GroupIDNotFound.Code) {
 			err = rt.mirror.Joined(ctx, id, code)
 		}
-	}, func(queue []*line.Request) {
+	}, func(requests []*queue.Request) {
 		then(response, err)
-		rt.handleRelayed(queue, id, own, response, err)
+		rt.handleRelayed(requests, id, own, response, err)
 	})
 }
 
@@ -153,9 +153,9 @@ func (rt *Router) askThere(ctx context.Context, term uint64, clientID, id string
 
 // handleRelayed answers the first of the queue as the upstream did, once it is certain that this sidecar was allowed to ask. Own is
 // its part for the sidecars' own topic, or nil.
-func (rt *Router) handleRelayed(queue []*line.Request, id string, own kmsg.Request, response kmsg.Response, err error) {
+func (rt *Router) handleRelayed(requests []*queue.Request, id string, own kmsg.Request, response kmsg.Response, err error) {
 	rt.relayed--
-	r, now := queue[0], time.Now()
+	r, now := requests[0], time.Now()
 	unjoined := joins(r.Body) && api.FirstError(response) != 0
 	txn, transacts := r.Body.(*kmsg.TxnOffsetCommitRequest) // its group may have moved here just after the upstream answered
 	if transacts {
@@ -163,7 +163,7 @@ func (rt *Router) handleRelayed(queue []*line.Request, id string, own kmsg.Reque
 	}
 	switch home := rt.homeOf(id); {
 	case home == group.Here && !r.ForUpstream && !transacts, transacts && !rt.transactsThere(txn), home != group.Upstream && unjoined:
-		rt.loop.Resume(queue) // it has moved meanwhile: the placeholder was in the way, or the answer is old
+		rt.loop.Resume(requests) // it has moved meanwhile: the placeholder was in the way, or the answer is old
 		return
 	case errors.Is(err, kerr.UnsupportedVersion):
 		rt.loop.Fail(r, kerr.UnsupportedVersion.Code)
@@ -174,7 +174,7 @@ func (rt *Router) handleRelayed(queue []*line.Request, id string, own kmsg.Reque
 		rt.loop.Fail(r, api.TimeoutCode(r.Body))
 	default:
 		if rt.learnFrom(now, r, id, response); rt.loop.Term() == 0 { // that has ended the activation
-			r.Done(nil, line.ErrInactive)
+			r.Done(nil, queue.ErrInactive)
 			break
 		}
 		rt.refusedThere(r, response)
@@ -185,11 +185,11 @@ func (rt *Router) handleRelayed(queue []*line.Request, id string, own kmsg.Reque
 		_, beat := r.Body.(*kmsg.HeartbeatRequest)
 		rt.loop.Confirm(now, r, group.Reply{Response: response, ReadBarrier: !api.TraitsOf(r.Body).WritesOffsets, Recent: beat})
 	}
-	rt.loop.Resume(queue[1:])
+	rt.loop.Resume(requests[1:])
 }
 
 // refusedThere notes a refusal by the upstream for a group that is at home there.
-func (rt *Router) refusedThere(r *line.Request, response kmsg.Response) {
+func (rt *Router) refusedThere(r *queue.Request, response kmsg.Response) {
 	if refusal, refused := group.RejectionOf(r.Body, &r.Client, response); refused {
 		refusal.Why = "your Kafka, where the group is at home, says: " + refusal.Why
 		rt.loop.Refused(refusal)
@@ -197,7 +197,7 @@ func (rt *Router) refusedThere(r *line.Request, response kmsg.Response) {
 }
 
 // addOwn executes the part of a relayed request that is for the sidecars' own topic, and answers the whole.
-func (rt *Router) addOwn(r *line.Request, id string, own kmsg.Request, relayed kmsg.Response) {
+func (rt *Router) addOwn(r *queue.Request, id string, own kmsg.Request, relayed kmsg.Response) {
 	if code := group.FencingError(relayed); code != 0 {
 		rt.loop.Fail(r, code)
 		return
@@ -210,7 +210,7 @@ func (rt *Router) addOwn(r *line.Request, id string, own kmsg.Request, relayed k
 		// Its mode alone keeps a group there only while it has no offsets here.
 		rt.loop.Record(now, func() group.Effects { return rt.state().Move(now, id, group.Upstream) })
 	}
-	rt.loop.Step(&line.Request{Body: own, Client: r.Client, Term: r.Term, Done: func(response kmsg.Response, err error) {
+	rt.loop.Step(&queue.Request{Body: own, Client: r.Client, Term: r.Term, Done: func(response kmsg.Response, err error) {
 		if err == nil {
 			response = group.MergeLocal(relayed, response)
 		}

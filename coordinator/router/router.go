@@ -7,8 +7,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -30,15 +30,15 @@ type Loop interface {
 	LeadsUntil(ctx context.Context, term uint64) (time.Time, error)
 
 	// Step executes a request here at once.
-	Step(r *line.Request)
+	Step(r *queue.Request)
 	// Resume admits the requests of a session anew, in their order.
-	Resume(queue []*line.Request)
+	Resume(requests []*queue.Request)
 	// Confirm answers a request, once it is certain that this sidecar was allowed to.
-	Confirm(now time.Time, r *line.Request, reply group.Reply)
+	Confirm(now time.Time, r *queue.Request, reply group.Reply)
 	// Fail answers a whole request with an error.
-	Fail(r *line.Request, code int16)
+	Fail(r *queue.Request, code int16)
 	// TurnAway is Fail for an error that stays until somebody acts.
-	TurnAway(r *line.Request, code int16, reason group.RejectReason, why, wayOut string)
+	TurnAway(r *queue.Request, code int16, reason group.RejectReason, why, wayOut string)
 	// Refused notes a refused client, for the log and reports.
 	Refused(group.Rejection)
 }
@@ -56,7 +56,7 @@ type Upstream interface {
 // Config of a Router.
 type Config struct {
 	Loop     Loop
-	Lines    *line.Lines
+	Lines    *queue.Lines
 	Mirror   *mirror.Mirror
 	Upstream Upstream // nil: no group is at home there
 	Topics   group.Topics
@@ -69,14 +69,14 @@ type Config struct {
 // Router serves the requests that involve the upstream's coordinator.
 type Router struct {
 	loop     Loop
-	lines    *line.Lines
+	lines    *queue.Lines
 	mirror   *mirror.Mirror
 	upstream Upstream
 	topics   group.Topics
 	timeout  time.Duration
 	logger   *slog.Logger
 	metrics  *tracing.Metrics
-	queued   *line.Queue // sessions that wait for their turn to take over a group
+	queued   *queue.Queue // sessions that wait for their turn to take over a group
 
 	activation
 }
@@ -87,7 +87,7 @@ type activation struct {
 	relayed   int                           // requests that the upstream has yet to answer
 	told      map[string]toldMember         // by member id
 	members   map[memberKey]*consumerMember // heartbeats.go
-	commits   map[int64][]*line.Request     // unanswered ones in transactions, by producer; the oldest first
+	commits   map[int64][]*queue.Request    // unanswered ones in transactions, by producer; the oldest first
 	aborted   map[int64]bool                // producers that were told to abort, as their group moves
 
 	leaves, inheritedLeaves pendingLeaves // sent by this activation, and by earlier ones
@@ -120,7 +120,7 @@ func (rt *Router) Ended(guarded bool) {
 }
 
 // Diverts serves a request that is not simply executed here, because of its row or its group's home, and says whether it did.
-func (rt *Router) Diverts(r *line.Request, behind []*line.Request) bool {
+func (rt *Router) Diverts(r *queue.Request, behind []*queue.Request) bool {
 	switch served := api.TraitsOf(r.Body).Strategy; {
 	case served == api.Config:
 		rt.configure(r, behind)
@@ -141,7 +141,7 @@ func (rt *Router) Diverts(r *line.Request, behind []*line.Request) bool {
 }
 
 // Withhold is called as a request is executed here. Its answer will lack offsets that are pending in a transaction at the upstream.
-func (rt *Router) Withhold(r *line.Request) {
+func (rt *Router) Withhold(r *queue.Request) {
 	if !r.Internal {
 		r.Done = rt.mirror.Withhold(r.Body, r.Done)
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -17,7 +17,7 @@ const maxScattered = 256
 
 // split divides a request for several groups: one part for those at home here, and one for each of the others. The parts run side
 // by side, and their answers are put together. It gives the rest of the request.
-func (rt *Router) split(r *line.Request, ids []string) (rest []*line.Request) {
+func (rt *Router) split(r *queue.Request, ids []string) (rest []*queue.Request) {
 	here := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return rt.homeOf(id) != group.Here })
 	var groups [][]string
 	if len(here) > 0 {
@@ -37,18 +37,18 @@ func (rt *Router) split(r *line.Request, ids []string) (rest []*line.Request) {
 }
 
 // apart starts parts of a request independently, so that none waits for another, and gives the excess ones.
-func (rt *Router) apart(parts []*line.Request) (rest []*line.Request) {
+func (rt *Router) apart(parts []*queue.Request) (rest []*queue.Request) {
 	n := min(len(parts), maxScattered)
 	for _, part := range parts[:n] {
 		part.Client.Session = group.Session(uuid.New())
-		rt.loop.Resume([]*line.Request{part})
+		rt.loop.Resume([]*queue.Request{part})
 	}
 	return parts[n:]
 }
 
 // scatter makes a request wait separately for each group to take over: a group with members at the upstream is refused alone,
 // and as soon as if it were the only one. It gives the rest of the request.
-func (rt *Router) scatter(r *line.Request, all, unimported []string) (rest []*line.Request) {
+func (rt *Router) scatter(r *queue.Request, all, unimported []string) (rest []*queue.Request) {
 	missing := map[string]bool{}
 	for _, id := range unimported {
 		missing[id] = true
@@ -70,7 +70,7 @@ func (rt *Router) scatter(r *line.Request, all, unimported []string) (rest []*li
 }
 
 // divide splits a request for several groups into parts that are answered together.
-func divide(r *line.Request, groups [][]string) (parts []*line.Request) {
+func divide(r *queue.Request, groups [][]string) (parts []*queue.Request) {
 	answers, left, failed := make([]kmsg.Response, len(groups)), len(groups), error(nil)
 	bodies := api.Split(r.Body, groups)
 	for i := range groups {

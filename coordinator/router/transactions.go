@@ -7,7 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/line"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -22,7 +22,7 @@ import (
 // that an aborted transaction leaves them.
 
 // commitInTransaction handles offsets that are part of a transaction.
-func (rt *Router) commitInTransaction(r *line.Request, behind []*line.Request) {
+func (rt *Router) commitInTransaction(r *queue.Request, behind []*queue.Request) {
 	req := r.Body.(*kmsg.TxnOffsetCommitRequest)
 	id, first := req.Group, rt.isFirst(r, req.ProducerID)
 	switch home := rt.homeOf(id); {
@@ -84,15 +84,15 @@ func (rt *Router) IsAwaited(id string) bool {
 
 // isFirst says whether a commit is its producer's oldest unanswered one. Otherwise one that came by a sidecar that has since
 // ended could arrive in the next transaction, as the client has sent it again by another sidecar.
-func (a *activation) isFirst(r *line.Request, producer int64) bool {
+func (a *activation) isFirst(r *queue.Request, producer int64) bool {
 	if !slices.Contains(a.commits[producer], r) {
 		if a.commits == nil {
-			a.commits = map[int64][]*line.Request{}
+			a.commits = map[int64][]*queue.Request{}
 		}
 		a.commits[producer] = append(a.commits[producer], r)
 		done := r.Done
 		r.Done = func(response kmsg.Response, err error) {
-			left := slices.DeleteFunc(a.commits[producer], func(other *line.Request) bool { return other == r })
+			left := slices.DeleteFunc(a.commits[producer], func(other *queue.Request) bool { return other == r })
 			if len(left) > 0 {
 				a.commits[producer] = left
 			} else {
@@ -109,13 +109,13 @@ const toldWithin = 3500 * time.Millisecond
 
 // abort makes a member abort its transaction, as its group is moving: at once, as some clients then ask whether to join again
 // (franz-go). The others would begin the same transaction anew, so they are answered after their heartbeat has told them.
-func (rt *Router) abort(r *line.Request, behind []*line.Request, req *kmsg.TxnOffsetCommitRequest, by time.Time) {
+func (rt *Router) abort(r *queue.Request, behind []*queue.Request, req *kmsg.TxnOffsetCommitRequest, by time.Time) {
 	_, told := rt.told[req.MemberID]
 	if m := rt.members[keyOf(req.Group, req.MemberID)]; m != nil && m.draining {
 		told = true
 	}
 	if !told && rt.homeOf(req.Group) == group.Returning && rt.state().Members(req.Group) > 0 && time.Now().Before(by) {
-		rt.lines.Delay(r, behind, awaitsEvery, func(queue []*line.Request) { rt.abort(r, queue[1:], req, by) })
+		rt.lines.Delay(r, behind, awaitsEvery, func(requests []*queue.Request) { rt.abort(r, requests[1:], req, by) })
 		return
 	}
 	if rt.aborted == nil {
@@ -147,25 +147,25 @@ func (rt *Router) refuseTransaction(id string, by group.Client, code int16, why 
 
 // handOver moves a group to the upstream for a request that needs it there. The upstream must first show that it answers, as the
 // group's members stop for the move.
-func (rt *Router) handOver(r *line.Request, behind []*line.Request, id string, why group.Reason) {
-	rt.afterSign(r, behind, id, func(queue []*line.Request, silent error) {
+func (rt *Router) handOver(r *queue.Request, behind []*queue.Request, id string, why group.Reason) {
+	rt.afterSign(r, behind, id, func(requests []*queue.Request, silent error) {
 		switch {
 		case errors.Is(silent, errNoConsumerProtocol):
 			rt.refuseTransaction(id, r.Client, noTransactions, silent)
 			rt.loop.Fail(r, noTransactions)
-			queue = queue[1:]
+			requests = requests[1:]
 		case silent != nil || rt.loop.DiskIsFull(time.Now()):
 			rt.loop.Fail(r, api.TimeoutCode(r.Body))
-			queue = queue[1:]
+			requests = requests[1:]
 		case rt.homeOf(id) == group.Here && rt.mirror.Immovable(id) == nil:
 			rt.sendOff(time.Now(), id, why, r)
 		}
-		rt.loop.Resume(queue)
+		rt.loop.Resume(requests)
 	})
 }
 
 // sendOff notes that a group begins to move.
-func (rt *Router) sendOff(now time.Time, id string, why group.Reason, r *line.Request) {
+func (rt *Router) sendOff(now time.Time, id string, why group.Reason, r *queue.Request) {
 	reason := map[group.Reason]string{
 		group.Transacts: "it commits in transactions, which only the upstream can decide",
 		group.IsStreams: "it is becoming a streams group, which only the upstream can serve",
@@ -197,7 +197,7 @@ func (rt *Router) TransactionDenied(id string, by group.Client, transactionalID 
 }
 
 // learnFrom notes a group's home and missing rights from the upstream's answer.
-func (rt *Router) learnFrom(now time.Time, r *line.Request, id string, response kmsg.Response) {
+func (rt *Router) learnFrom(now time.Time, r *queue.Request, id string, response kmsg.Response) {
 	switch api.TraitsOf(r.Body).Strategy {
 	case api.Transaction:
 		req := r.Body.(*kmsg.TxnOffsetCommitRequest)

@@ -1,4 +1,4 @@
-package line
+package queue
 
 import (
 	"context"
@@ -60,20 +60,20 @@ func (ls *Lines) close(l *line) (requests []*Request) {
 
 // Await makes r wait for the upstream cluster. Another goroutine calls the returned function to run a continuation on
 // the event loop. Only the first call has an effect.
-func (ls *Lines) Await(r *Request, behind []*Request) (resume func(with func(queue []*Request))) {
+func (ls *Lines) Await(r *Request, behind []*Request) (resume func(with func(requests []*Request))) {
 	r.Span.Event(tracing.EventUpstream, time.Now())
 	l := ls.open(r, behind)
-	return func(with func(queue []*Request)) {
+	return func(with func(requests []*Request)) {
 		ls.onLoop(func() {
-			if queue := ls.close(l); queue != nil {
-				with(queue)
+			if requests := ls.close(l); requests != nil {
+				with(requests)
 			}
 		})
 	}
 }
 
 // RunAsync makes r wait while work runs in a new goroutine, and afterwards calls then on the event loop.
-func (ls *Lines) RunAsync(r *Request, behind []*Request, work func(context.Context), then func(queue []*Request)) {
+func (ls *Lines) RunAsync(r *Request, behind []*Request, work func(context.Context), then func(requests []*Request)) {
 	resume, ctx := ls.Await(r, behind), ls.Context()
 	go func() {
 		work(ctx)
@@ -82,7 +82,7 @@ func (ls *Lines) RunAsync(r *Request, behind []*Request, work func(context.Conte
 }
 
 // Delay makes r wait for the given duration, and afterwards calls then on the event loop.
-func (ls *Lines) Delay(r *Request, behind []*Request, wait time.Duration, then func(queue []*Request)) {
+func (ls *Lines) Delay(r *Request, behind []*Request, wait time.Duration, then func(requests []*Request)) {
 	resume := ls.Await(r, behind)
 	time.AfterFunc(wait, func() { resume(then) })
 }

@@ -1,4 +1,4 @@
-package line
+package queue
 
 import (
 	"slices"
@@ -64,11 +64,11 @@ func (ls *Lines) Deadline() (next time.Time) {
 }
 
 // Expire removes the sessions that have timed out in any queue and calls refuse for each.
-func (ls *Lines) Expire(now time.Time, refuse func(queue []*Request, warning string)) {
+func (ls *Lines) Expire(now time.Time, refuse func(requests []*Request, warning string)) {
 	for _, q := range ls.queues {
 		for len(q.waiting) > 0 && !now.Before(q.waiting[0].deadline) {
-			if queue := q.Pop(); queue != nil {
-				refuse(queue, q.warning)
+			if requests := q.Pop(); requests != nil {
+				refuse(requests, q.warning)
 			}
 		}
 	}
