@@ -116,7 +116,7 @@ func (t *activation) join(ctx context.Context, g *remoteGroup) {
 		t.failed(g, err)
 		return
 	} else if who.Bars() { // joining would end its members, or change its kind
-		t.conflict(g, OtherTypeError{who}.Error()+": offsets are not written there until that ends")
+		t.conflict(g, OtherTypeError{who}.Error()+"; mirroring is paused until that changes")
 		return
 	}
 	if !leaves { // else it leaves soon anyway, and Kafka lets the first member of an empty group wait
@@ -247,8 +247,8 @@ func (t *activation) refused(g *remoteGroup, code int16) {
 	case kerr.GroupAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code:
 		t.deny(g.group, kerr.ErrorForCode(code))
 	case kerr.FencedInstanceID.Code:
-		t.conflict(g, "another sidecar of this name, outside this cluster, has taken over the group at the upstream: "+
-			"offsets are no longer written there; have them join each other, or give them other names (--cluster), or keep the offsets private (--upstream-offsets off)")
+		t.conflict(g, "another sidecar cluster with the same name has claimed the group, so mirroring has stopped; "+
+			"merge the clusters with --join, give them different --cluster names, or set --upstream-offsets off")
 		g.fenced = true
 	case kerr.UnknownMemberID.Code:
 		if held { // it was silent for longer than its session: a paused process, or an unreachable upstream
@@ -261,10 +261,10 @@ func (t *activation) refused(g *remoteGroup, code int16) {
 			g.joinAt = time.Now()
 		}
 	case kerr.InconsistentGroupProtocol.Code, kerr.GroupIDNotFound.Code, kerr.GroupMaxSizeReached.Code:
-		t.conflict(g, "the group has members at the upstream, which bypass the sidecars and read the same partitions: "+
-			"offsets are not written there until they have gone; have them connect to a sidecar")
+		t.conflict(g, "the group has upstream members that bypass the sidecars and read the same partitions; "+
+			"mirroring is paused until they leave, so connect them to a sidecar")
 	default:
-		t.conflict(g, "the upstream does not accept the group's offsets: "+kerr.ErrorForCode(code).Error())
+		t.conflict(g, "the upstream cluster rejects the group's offsets: "+kerr.ErrorForCode(code).Error())
 	}
 }
 
@@ -273,7 +273,7 @@ func (t *activation) failed(g *remoteGroup, err error) {
 	g.failures++
 	g.unjoined = err
 	if g.failures > toldAfter && isAnswer(err) && g.group != t.OwnGroup() {
-		t.conflict(g, "the group's offsets do not reach the upstream, which answers with an error: "+err.Error())
+		t.conflict(g, "mirroring the group's offsets keeps failing: "+err.Error())
 	}
 }
 
@@ -284,7 +284,7 @@ func (t *activation) conflict(g *remoteGroup, trouble string) {
 	if g.trouble != trouble {
 		g.trouble = trouble
 		t.tell(g.group, trouble)
-		t.logger.Error(trouble, "group", g.group)
+		t.logger.Error("cannot mirror the group's offsets", "group", g.group, "why", trouble)
 	}
 }
 
@@ -303,7 +303,7 @@ func (t *activation) well(g *remoteGroup) {
 	if g.trouble != "" {
 		g.trouble = ""
 		t.tell(g.group, "")
-		t.logger.Info("the group's offsets are written to the upstream again", "group", g.group)
+		t.logger.Info("mirroring resumed", "group", g.group)
 	}
 }
 

@@ -17,7 +17,7 @@ const (
 	readTimeout = 30 * time.Second       // of one such attempt
 )
 
-var errUnheard = errors.New("the upstream has not answered yet")
+var errUnheard = errors.New("the upstream cluster has not responded yet")
 
 // Committed is a group's kind and its committed offsets at the upstream.
 type Committed struct {

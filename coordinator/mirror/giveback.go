@@ -56,11 +56,12 @@ func (d *dispatcher) finish() {
 		case left == 0:
 			return
 		case !silent || time.Until(until) <= finishAgain:
-			d.logger.Warn("the last offsets could not be written to the upstream: only the data directory has them", "groups", left)
+			d.logger.Warn("could not mirror the final offsets", "groups", left,
+				"hint", "keep the data directory: it has the only copy of these offsets")
 			return
 		case !waits:
-			d.logger.Warn("the upstream does not answer: this sidecar, the last one, waits to write its last offsets; a second signal ends it at once",
-				"groups", left, "until", until)
+			d.logger.Warn("upstream unresponsive, waiting to mirror the final offsets", "groups", left, "until", until,
+				"hint", "this is the last sidecar; send a second signal to exit immediately")
 		}
 		time.Sleep(finishAgain)
 	}
@@ -134,7 +135,7 @@ func (d *dispatcher) leaveAll(ctx context.Context, cancel func()) (left int, mov
 	workers.Wait()
 	if len(back) > 0 {
 		if err := d.change(func(now time.Time, s *group.State) group.Effects { return s.GiveBack(now, back) }); err != nil {
-			d.logger.Debug("noting which groups were given back", "err", err)
+			d.logger.Debug("failed to record released groups", "err", err)
 		}
 	}
 	return left, moving

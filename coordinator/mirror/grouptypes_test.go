@@ -93,7 +93,7 @@ func TestGroupThatChangedTypeIsNotClaimed(t *testing.T) {
 		})
 		joined := w.Upstream.Count("JoinGroup g")
 		time.Sleep(10 * time.Minute)
-		if again := w.Upstream.Count("JoinGroup g"); again != joined || !strings.Contains(w.Logged.String(), "streams group at the upstream") {
+		if again := w.Upstream.Count("JoinGroup g"); again != joined || !strings.Contains(w.Logged.String(), "streams group in the upstream cluster") {
 			t.Errorf("joined %d times; the log:\n%s", again-joined, w.Logged.String())
 		}
 	})
@@ -130,7 +130,7 @@ func TestGroupIsServedWhateverUpstreamResponds(t *testing.T) {
 				if said := w.Logged.String(); took > time.Second && !strings.Contains(said, errorName(code)) && !strings.Contains(said, fmt.Sprint(code)) {
 					t.Errorf("%s: error %d is not in the log:\n%s", what, code, said)
 				}
-				if status := w.OffsetsUpstream(); what == "offsets" && code != kerr.GroupIDNotFound.Code && !mirror.LacksRight(kerr.ErrorForCode(code)) && !strings.Contains(status, "1 group kept here alone") {
+				if status := w.OffsetsUpstream(); what == "offsets" && code != kerr.GroupIDNotFound.Code && !mirror.LacksRight(kerr.ErrorForCode(code)) && !strings.Contains(status, "1 group kept local") {
 					t.Errorf("%s: error %d: the status is %q", what, code, status)
 				}
 			})
@@ -309,7 +309,7 @@ func TestPersistentErrorIsLoggedOnce(t *testing.T) {
 			w.Ask(commit("orders", 5), 6*time.Second)
 			time.Sleep(mirror.InsistGap)
 		}
-		if said := strings.Count(w.Logged.String(), `answers with an error when it is asked for the group: its`); said > 2 { // of the marker, too
+		if said := strings.Count(w.Logged.String(), `upstream error delays the group's import`); said > 2 { // of the marker, too
 			t.Errorf("the log says it %d times", said)
 		}
 	})

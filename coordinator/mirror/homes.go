@@ -35,8 +35,8 @@ func (m *Mirror) Private(id string) error {
 		return nil
 	}
 	return &group.Problem{
-		Cause: fmt.Sprintf("they are private (--upstream-offsets %s)", mode),
-		Hint:  fmt.Sprintf("add %s=passthrough to that", group.Sanitize(id)),
+		Cause: fmt.Sprintf("mirroring is disabled for the group (--upstream-offsets %s)", mode),
+		Hint:  fmt.Sprintf("add %s=passthrough to --upstream-offsets", group.Sanitize(id)),
 	}
 }
 
@@ -58,7 +58,7 @@ func (m *Mirror) Immovable(id string) error {
 // last attempt has ended.
 func (m *Mirror) Destination(s *group.State, id string, here, only bool) (group.Home, error) {
 	if m.Mode(id) == Off {
-		return 0, errors.New("its offsets are private (--upstream-offsets off)")
+		return 0, errors.New("mirroring is disabled for the group (--upstream-offsets off)")
 	}
 	if id == m.OwnGroup() {
 		return 0, errOwnGroup
@@ -87,7 +87,7 @@ func (m *Mirror) Destination(s *group.State, id string, here, only bool) (group.
 	case here && (home == group.Returning || home == group.Writing):
 		return group.Here, nil // all offsets committed here are here; the upstream is asked for the rest
 	case here && home == group.Vacating:
-		return 0, errors.New("it is being handed over to the upstream; it can be adopted again when it is there")
+		return 0, errors.New("the group is migrating to the upstream cluster; adopt it once that has finished")
 	}
 	return home, nil
 }

@@ -254,10 +254,10 @@ func TestUnclaimedGroupsAreReported(t *testing.T) {
 			t.Errorf("%d groups are told as unprotected, the first is %v, %d are counted", n, some[:min(1, len(some))], w.Metrics.Value(tracing.GroupsUnprotected))
 		}
 		said := w.Logged.String()
-		if n := strings.Count(said, "the group is not protected"); n != mirror.ToldLimit {
+		if n := strings.Count(said, "claim limit reached, group is unprotected"); n != mirror.ToldLimit {
 			t.Errorf("the log names %d of them", n)
 		}
-		if !strings.Contains(said, "more groups are not protected") || !strings.Contains(w.OffsetsUpstream(), "30 groups with members not protected there") {
+		if !strings.Contains(said, "more groups are unprotected") || !strings.Contains(w.OffsetsUpstream(), "30 groups with members but no claim") {
 			t.Errorf("there is no summary in the log, or in the status: %s", w.OffsetsUpstream())
 		}
 	})

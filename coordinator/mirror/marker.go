@@ -17,7 +17,7 @@ import (
 // gone leaseSession after the last one. So sidecars that are cut off can tell whether others live or they are the last.
 
 // ErrOwnGroup: it must not leave these sidecars, or others would think that they are gone.
-var errOwnGroup = errors.New("it is the sidecars' own group")
+var errOwnGroup = errors.New("the group is reserved for the sidecars' own use")
 
 // never is the due time of nothing.
 var never = time.Unix(math.MaxInt32, 0)
@@ -95,16 +95,19 @@ func (t *activation) greet(ctx context.Context, g *remoteGroup) (err error) {
 		case replicate.Supersedes(o.Metadata, own):
 			t.Config.Superseded()
 			g.ours = false
-			return errors.New("the cluster has gone on without this sidecar")
+			return errors.New("the sidecar cluster has recovered without this sidecar")
 		case o.Metadata == "" || o.Metadata == own || replicate.Supersedes(own, o.Metadata):
 		case len(others) > 0 && time.Since(t.met) < leaseSession+time.Second: // a silent upstream has kept it for longer
-			return errors.New("a sidecar of this name was active a moment ago")
+			return errors.New("another sidecar with this cluster name was active recently")
 		case len(others) > 0:
-			t.logger.Warn("other sidecars with this cluster's name are active before the same Kafka: they take the groups that both use from each other; "+
-				"have them join each other, or give them another --cluster, or --upstream-offsets off", "cluster", t.Config.Cluster, "others", others[0].ClientID+others[0].ClientHost)
+			t.logger.Warn("another sidecar cluster with the same name uses this upstream cluster",
+				"cluster", t.Config.Cluster, "others", others[0].ClientID+others[0].ClientHost,
+				"hint", "the two compete for the claims of shared groups; merge them with --join, "+
+					"give them different --cluster names, or set --upstream-offsets off")
 		default:
-			t.logger.Warn("an earlier cluster of this name is gone with its data: groups continue from the offsets that it wrote to the upstream",
-				"cluster", t.Config.Cluster, "cluster_id", o.Metadata, "last_change", time.UnixMilli(o.Offset).Format(time.RFC3339))
+			t.logger.Warn("previous sidecar cluster was lost, groups resume from its mirrored offsets",
+				"cluster", t.Config.Cluster, "cluster_id", o.Metadata,
+				"last_change", time.UnixMilli(o.Offset).Format(time.RFC3339))
 		}
 	}
 	g.marker, g.joinAt = false, time.Time{}
@@ -115,7 +118,7 @@ func (t *activation) greet(ctx context.Context, g *remoteGroup) (err error) {
 // speak Kafka's protocol): any topic that a group reads will do.
 func (t *activation) markElsewhere(g *remoteGroup, o group.ImportedOffset) error {
 	if g.unmarked++; g.unmarked < markTries { // a new Kafka may have just created it
-		return errors.New("the upstream has no topic of committed offsets yet")
+		return errors.New("the upstream cluster has no offsets topic yet")
 	}
 	if g.markedIn == o.Topic {
 		g.markedIn = ""
@@ -170,7 +173,7 @@ func (m *Mirror) Marker(ctx context.Context) (Marker, error) {
 		return Marker{}, err
 	}
 	if written == nil {
-		return Marker{}, errors.New("no sidecar of this cluster has ever written to the upstream")
+		return Marker{}, errors.New("no sidecar of this cluster has ever written to the upstream cluster")
 	}
 	holder, err := m.membersOf(ctx, m.OwnGroup())
 	return Marker{ClusterID: written.Metadata, Active: len(holder) > 0, Changed: time.UnixMilli(written.Offset)}, err

@@ -208,7 +208,7 @@ func TestACLIsRevokedAndRestored(t *testing.T) {
 			if n := w.Metrics.Value(tracing.GroupsDenied); n != groups {
 				t.Errorf("%d groups are shown as denied, want %d", n, groups)
 			}
-			if n := strings.Count(w.Logged.String(), "no right to the group"); n != times {
+			if n := strings.Count(w.Logged.String(), "missing upstream ACLs for the group"); n != times {
 				t.Errorf("the log tells of it %d times, want %d:\n%s", n, times, &w.Logged)
 			}
 		}
@@ -428,7 +428,7 @@ func TestLastSidecarWaitsForUnresponsiveUpstream(t *testing.T) {
 			<-w.MirrorDone
 			took := time.Since(began)
 			w.Upstream.Set(func() { w.Upstream.Down = false })
-			if lost := strings.Contains(w.Logged.String(), "last offsets could not be written to the upstream"); lost != (waits == 0) || took > 11*time.Second {
+			if lost := strings.Contains(w.Logged.String(), "could not mirror the final offsets"); lost != (waits == 0) || took > 11*time.Second {
 				t.Errorf("after %v, with %v to wait: lost is %v", took, waits, lost)
 			}
 			w.UpstreamHas(map[bool]int64{true: 5, false: 6}[waits == 0])

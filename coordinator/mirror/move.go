@@ -20,7 +20,8 @@ const (
 )
 
 var (
-	errUntaken = errors.New("the upstream does not accept all of the group's offsets: the sidecars may not read some of their topics there")
+	errUntaken = errors.New("the upstream cluster rejects some of the group's offsets: " +
+		"the sidecars lack the READ ACL on their topics")
 )
 
 // follow finds the groups that are not at home here: those at the upstream are left alone, and moving ones continue.
@@ -109,7 +110,7 @@ func (t *activation) move(ctx context.Context, g *remoteGroup) {
 		case errors.Is(err, errUntaken):
 			stays = err
 		case err != nil && !writing.IsZero() && time.Since(writing) >= WriteMoved:
-			stays = fmt.Errorf("it could not be handed over: %s", cmp.Or(g.trouble, err.Error()))
+			stays = fmt.Errorf("the handover failed: %s", cmp.Or(g.trouble, err.Error()))
 		}
 		t.stay(g.group, stays)
 		if home >= group.Adopting && t.isFinal(g.group, err) {
@@ -117,7 +118,7 @@ func (t *activation) move(ctx context.Context, g *remoteGroup) {
 			if home == group.Claiming && t.vacate(ctx, g) != nil { // the placeholder may be in it
 				back = group.Vacating
 			}
-			t.logger.Error("the group cannot be taken over, and stays at the upstream", "group", g.group, "err", err)
+			t.logger.Error("adoption failed, the group stays upstream", "group", g.group, "err", err)
 			t.stay(g.group, err)
 			_ = t.change(func(now time.Time, s *group.State) group.Effects { return s.Move(now, g.group, back) })
 			return
@@ -134,7 +135,7 @@ func (t *activation) move(ctx context.Context, g *remoteGroup) {
 			return
 		}
 		if err != nil {
-			t.logger.Debug("a group does not move on yet", "group", g.group, "home", home, "err", err)
+			t.logger.Debug("migration step not finished", "group", g.group, "home", home, "err", err)
 		}
 	}
 }
@@ -174,7 +175,7 @@ func (t *activation) writeAhead(ctx context.Context, g *remoteGroup) error {
 func (t *activation) write(ctx context.Context, g *remoteGroup) error {
 	if !g.held() {
 		if t.join(ctx, g); !g.held() {
-			return cmp.Or(g.unjoined, errors.New("the placeholder is not in it"))
+			return cmp.Or(g.unjoined, errors.New("the group is not claimed yet"))
 		}
 	}
 	// This ignores the group's mode and its pending changes: those may be older than commits since the move began.
@@ -188,7 +189,7 @@ func (t *activation) write(ctx context.Context, g *remoteGroup) error {
 		return errUntaken
 	}
 	if all.compare || len(all.pending) > 0 {
-		return errors.New("not all of its offsets are written")
+		return errors.New("some offsets are not mirrored yet")
 	}
 	return nil
 }
@@ -215,7 +216,7 @@ func (t *activation) takeOver(ctx context.Context, g *remoteGroup) error {
 	}
 	if !g.held() {
 		if t.join(ctx, g); !g.held() {
-			return cmp.Or(g.unjoined, errors.New("the placeholder is not in it"))
+			return cmp.Or(g.unjoined, errors.New("the group is not claimed yet"))
 		}
 	} else if err := t.beat(ctx, g); err != nil || !g.held() {
 		return err
@@ -234,7 +235,7 @@ func (t *activation) takeOver(ctx context.Context, g *remoteGroup) error {
 	})
 	if err == nil {
 		t.took(g.group, false)
-		t.logger.Info("the group is at home here", "group", g.group, "offsets", len(found.Offsets))
+		t.logger.Info("group migrated to the sidecars", "group", g.group, "offsets", len(found.Offsets))
 	}
 	return err
 }
@@ -248,7 +249,7 @@ func (t *activation) arrive(g *remoteGroup, home group.Home) error {
 		return s.Move(now, g.group, home)
 	})
 	if err == nil && home == group.Upstream {
-		t.logger.Info("the group is at home at the upstream", "group", g.group)
+		t.logger.Info("group migrated to the upstream cluster", "group", g.group)
 	}
 	return err
 }
@@ -281,8 +282,8 @@ func (m *Mirror) waitFor(id string, members []string) {
 	w.members = members
 	if !w.told && time.Since(w.since) >= moveIsSlow {
 		w.told = true
-		m.logger.Warn("a group cannot move yet: some of its members have not joined again through a sidecar; stop those that bypass the sidecars, or have them connect to one",
-			"group", id, "members", w.String())
+		m.logger.Warn("migration is waiting for members to rejoin through a sidecar", "group", id, "members", w.String(),
+			"hint", "stop the members that bypass the sidecars, or connect them to one")
 	}
 }
 

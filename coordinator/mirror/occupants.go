@@ -45,9 +45,9 @@ type OtherTypeError struct{ Occupants }
 
 func (e OtherTypeError) Error() string {
 	if e.Type != ConsumerGroup {
-		return fmt.Sprintf("the group is a %s group at the upstream", e.Type)
+		return fmt.Sprintf("the group is a %s group in the upstream cluster", e.Type)
 	}
-	return "the group has members with group.protocol=consumer at the upstream: " + phrase.ShortList(e.Members, ", ")
+	return "the group has upstream members with group.protocol=consumer: " + phrase.ShortList(e.Members, ", ")
 }
 
 // occupantsOf finds out the kind of a group at the upstream, and its members' names except the static member but.
@@ -96,7 +96,7 @@ func DescribeClassic(ctx context.Context, upstream Upstream, id string) (none km
 	}
 	groups := response.(*kmsg.DescribeGroupsResponse).Groups
 	if len(groups) != 1 {
-		return none, errors.New("the upstream has described another group")
+		return none, errors.New("the upstream DescribeGroups response does not match the request")
 	}
 	if groups[0].ErrorCode == kerr.GroupIDNotFound.Code { // in later versions
 		groups[0].ErrorCode, groups[0].State = 0, "Dead"
@@ -159,7 +159,7 @@ func describeAs(ctx context.Context, upstream Upstream, id string, as GroupType)
 	switch code {
 	case 0:
 	case kerr.TopicAuthorizationFailed.Code: // its members are hidden, as they read topics that we may not see
-		add("some that read topics hidden from the sidecars", "")
+		add("members whose topics the sidecars may not describe", "")
 	case kerr.GroupIDNotFound.Code,
 		kerr.UnsupportedVersion.Code: // a Kafka that knows the request, but whose new coordinator is off
 		return Occupants{}, nil

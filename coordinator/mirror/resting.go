@@ -286,7 +286,7 @@ func (t *activation) wake(ctx context.Context, g *remoteGroup) {
 		_, err = t.own(ctx, g.group)
 	}
 	if err != nil { // tomorrow is soon enough
-		t.logger.Debug("a group that rests could not be looked after at the upstream", "group", g.group, "err", err)
+		t.logger.Debug("failed to refresh idle group upstream", "group", g.group, "err", err)
 		g.gone, g.rests = true, time.Now().UnixMilli()
 		if g.held() {
 			_ = t.vacate(ctx, g)
@@ -307,7 +307,7 @@ func (d *dispatcher) privates() (all []Unprotected) {
 	d.mu.Lock()
 	for id, denied := range d.denied {
 		if id != d.OwnGroup() {
-			all = append(all, Unprotected{id, "the upstream does not let the sidecars use it: " + denied.err.Error()})
+			all = append(all, Unprotected{id, "the upstream cluster denies the sidecars access: " + denied.err.Error()})
 		}
 	}
 	d.mu.Unlock()
@@ -319,7 +319,7 @@ func (d *dispatcher) privates() (all []Unprotected) {
 	return all
 }
 
-const noRoom = "the limit of groups held at the upstream is reached"
+const noRoom = "the limit on upstream claims is reached"
 
 // tellUnprotected names the groups with members but no claim.
 func (d *dispatcher) tellUnprotected(now time.Time, jobs []*job) {
@@ -338,7 +338,7 @@ func (d *dispatcher) tellUnprotected(now time.Time, jobs []*job) {
 		if j.unheld.IsZero() || now.Sub(j.unheld) < unheldFor && !j.short {
 			continue
 		}
-		why := "it will be held soon"
+		why := "its claim is pending"
 		switch {
 		case j.short:
 			why = noRoom
@@ -360,16 +360,18 @@ func (d *dispatcher) tellUnprotected(now time.Time, jobs []*job) {
 			continue
 		}
 		d.told[u.Group] = true
-		d.logger.Error("the group is not protected: "+noRoom+", so a consumer that bypasses the sidecars could join beside its members and read the same partitions", "group", u.Group, "held", maxClaims)
+		d.logger.Error("claim limit reached, group is unprotected", "group", u.Group, "held", maxClaims,
+			"hint", "a consumer that bypasses the sidecars could join the group upstream and read the same partitions")
 	}
 	switch {
 	case short > toldLimit && short > 2*d.toldShort:
 		d.toldShort = short
-		d.logger.Error("more groups are not protected, as "+noRoom+": 'offset-sidecar status' and /metrics name them", "groups", short)
+		d.logger.Error("claim limit reached, more groups are unprotected", "groups", short,
+			"hint", "'offset-sidecar status' and /metrics list them")
 	case short == 0 && len(d.told) > 0:
 		clear(d.told)
 		d.toldShort = 0
-		d.logger.Info("all groups with members are held at the upstream again, as far as it allows")
+		d.logger.Info("claim limit no longer leaves groups unprotected")
 	}
 	d.publishUnprotected(all)
 }

@@ -29,7 +29,7 @@ const (
 var errNoRight = errors.New("the sidecars cannot use the group in the upstream cluster")
 
 // ErrOccupied: the group has members at the upstream, which bypass the sidecars.
-var ErrOccupied = errors.New("the group has members at the upstream")
+var ErrOccupied = errors.New("the group has members in the upstream cluster")
 
 func codeError(code int16) error {
 	if code == 0 {
@@ -103,7 +103,9 @@ func (m *Mirror) insistOnRead(id string, err error) time.Duration {
 const (
 	waitingHint = "a group that is new to the sidecars waits for the import; run 'offset-sidecar doctor', " +
 		"or set --upstream-offsets off to ignore upstream offsets"
-	loginHint = "set --upstream-config to a client properties file with a login"
+	loginHint  = "set --upstream-config to a client properties file with a login"
+	markerHint = "offsets are still mirrored, but the upstream cluster cannot show that these sidecars are running: " +
+		"--auto-recover does nothing, and sidecars that return after being replaced do not notice"
 )
 
 // isWaiting reports whether the group's import has been failing for long enough to be shown.
@@ -123,8 +125,10 @@ func (m *Mirror) insist(id string, err error) time.Duration {
 	now := i.last
 	if now.Sub(i.since) >= insists/2 && !i.told {
 		i.told = true
-		m.logger.Warn("the upstream answers with an error when it is asked for the group: its requests are refused here, or clients would repeat or skip records, until the error ends or is accepted as the answer",
-			"group", id, "err", err, "at_most_until", i.since.Add(patienceWith(err)).Format(time.RFC3339))
+		m.logger.Warn("upstream error delays the group's import",
+			"group", id, "err", err, "at_most_until", i.since.Add(patienceWith(err)).Format(time.RFC3339),
+			"hint", "the group's requests are rejected until the error clears or the deadline passes, "+
+				"so that its consumers do not repeat or skip records")
 	}
 	return now.Sub(i.since)
 }
@@ -165,17 +169,19 @@ func (m *Mirror) deny(id string, err error) {
 		m.logger.Warn("upstream requires a login and the sidecar has none: the group ignores its existing offsets",
 			"group", id, "err", err, "hint", loginHint)
 	case id == m.OwnGroup() && LacksRight(err):
-		m.logger.Warn("no right to the sidecars' own group at the upstream (READ on it, and on the topic "+group.OffsetsTopic+"): offsets are still written there, "+
-			"but nobody can see there that these sidecars exist, so --auto-recover does nothing, and sidecars that were given up and come back do not notice", "group", id)
+		m.logger.Warn("missing upstream ACLs for the sidecars' own group", "group", id,
+			"hint", "grant READ on the group and on the topic "+group.OffsetsTopic+"; until then "+markerHint)
 	case id == m.OwnGroup():
-		m.logger.Warn("the upstream does not accept the sidecars' own group: offsets are still written there, but nobody can see there that these sidecars exist, "+
-			"so --auto-recover does nothing, and sidecars that were given up and come back do not notice", "group", id, "err", err)
+		m.logger.Warn("upstream rejects the sidecars' own group", "group", id, "err", err, "hint", markerHint)
 	case LacksRight(err):
-		m.logger.Warn("no right to the group at the upstream (READ and DESCRIBE): its offsets are neither taken over from there nor written there, as with --upstream-offsets off",
-			"group", id)
+		m.logger.Warn("missing upstream ACLs for the group", "group", id,
+			"hint", "grant READ and DESCRIBE on the group; until then its offsets are neither imported nor mirrored, "+
+				"as with --upstream-offsets off")
 	default:
-		m.logger.Error("the upstream does not return the group's committed offsets: it is served without them, its consumers begin at their auto.offset.reset where they have committed nothing here, "+
-			"and its offsets are not written there, as with --upstream-offsets off", "group", id, "err", err, "asked_again_in", again.String())
+		m.logger.Error("serving the group without its upstream offsets",
+			"group", id, "err", err, "asked_again_in", again.String(),
+			"hint", "its offsets are neither imported nor mirrored, as with --upstream-offsets off; "+
+				"partitions with no offset in the sidecars start at auto.offset.reset")
 	}
 }
 
@@ -200,7 +206,7 @@ func (m *Mirror) allow(id string) {
 	if _, denied := m.denied[id]; denied {
 		delete(m.denied, id)
 		m.count()
-		m.logger.Info("the upstream lets the sidecars use the group again", "group", id)
+		m.logger.Info("upstream access to the group restored", "group", id)
 	}
 }
 
@@ -231,14 +237,16 @@ func (m *Mirror) occupy(id string, members []string, held bool) error {
 	who := strings.Join(members, ", ")
 	switch {
 	case len(members) == 0 && told:
-		m.logger.Info("the group no longer has such members at the upstream", "group", id)
+		m.logger.Info("upstream members have left the group", "group", id)
 	case len(members) == 0 || told:
 	case held:
-		m.logger.Warn("other sidecars hold the group at the upstream: they are outside this cluster, or were killed and have lost their data. It waits until they let go, "+
-			"at most "+ClaimSession.String()+" after their end", "group", id, "sidecars", who)
+		m.logger.Warn("group is claimed by other sidecars", "group", id, "sidecars", who,
+			"hint", "they belong to another sidecar cluster, or were killed and lost their data; "+
+				"the group waits until their claim ends, at most "+ClaimSession.String()+" after they stop")
 	default:
-		m.logger.Error("the group has members at the upstream, which bypass the sidecars: its requests are refused here until they have gone, "+
-			"or two consumers would be given the same partitions", "group", id, "members", who)
+		m.logger.Error("group has members that bypass the sidecars", "group", id, "members", who,
+			"hint", "stop them or connect them to a sidecar; until they leave, the group's requests are rejected "+
+				"so that no partition is assigned twice")
 	}
 	if len(members) > 0 {
 		return ErrOccupied
@@ -282,7 +290,9 @@ func (m *Mirror) Standing(id string) Standing {
 		s.Trouble = fmt.Sprintf("the group's offsets cannot be imported from the upstream cluster (%v): %s", i.err, waitingHint)
 	}
 	if s.Denied && !LacksRight(denied.err) {
-		s.Denied, s.Trouble = false, "your Kafka does not return the group's committed offsets, so they are kept only here: "+denied.err.Error()
+		s.Denied = false
+		s.Trouble = "the upstream cluster does not return the group's offsets, so they are kept only in the sidecars: " +
+			denied.err.Error()
 	}
 	if other := (OtherTypeError{}); errors.As(why.other, &other) && other.Type != ConsumerGroup { // members are not the obstacle
 		s.Occupied, s.Trouble = false, other.Error()+", which consumers cannot join: choose another group.id"
@@ -377,10 +387,10 @@ func (m *Mirror) Degraded() bool {
 // Summary describes the state of the groups' offsets at the upstream.
 func (m *Mirror) Summary() string {
 	if !m.Config.Modes.Any() {
-		return "apart (--upstream-offsets off)"
+		return "not mirrored (--upstream-offsets off)"
 	}
 	if !m.isActive() {
-		return "the active sidecar sees to them"
+		return "managed by the active sidecar"
 	}
 	parts := []string{"up to date"}
 	n, lag := m.Counts()
@@ -393,14 +403,14 @@ func (m *Mirror) Summary() string {
 		n    int
 		text string
 	}{
-		{n.Held, "%s held there"},
-		{n.Occupied, "%s not served, as others use them there"},
-		{n.Troubled, "%s whose offsets cannot be written"},
+		{n.Held, "%s claimed"},
+		{n.Occupied, "%s blocked by upstream members"},
+		{n.Troubled, "%s whose offsets cannot be mirrored"},
 		{n.Waiting, "%s waiting for an offset import that keeps failing"},
-		{n.Kept, "%s kept here alone, as it answers with an error"},
-		{n.Denied, "%s without the right to read and write there"},
+		{n.Kept, "%s kept local because of an upstream error"},
+		{n.Denied, "%s without upstream ACLs"},
 		{n.NoLogin, "%s ignoring existing offsets because the sidecar has no login"},
-		{n.Unprotected, "%s with members not protected there"},
+		{n.Unprotected, "%s with members but no claim"},
 	} {
 		if of.n > 0 {
 			parts = append(parts, fmt.Sprintf(of.text, phrase.Quantity(of.n, "group")))

@@ -39,7 +39,7 @@ func (t *activation) settle(ctx context.Context, g *remoteGroup) {
 	}
 	if err := t.update(ctx, g); err != nil {
 		t.failed(g, err)
-		t.logger.Debug("offsets could not be written to the upstream", "group", g.group, "err", err)
+		t.logger.Debug("failed to mirror offsets", "group", g.group, "err", err)
 	}
 }
 
@@ -103,7 +103,7 @@ func (t *activation) update(ctx context.Context, g *remoteGroup) error {
 	switch {
 	case g.gone: // so are the offsets that the upstream has not accepted
 	case errors.Is(g.untaken, kerr.TopicAuthorizationFailed):
-		t.conflict(g, "the upstream does not accept all of the group's offsets: there is no right to read some of its topics")
+		t.conflict(g, errUntaken.Error())
 		return nil
 	case g.untaken != nil:
 		return g.untaken
@@ -336,7 +336,7 @@ func (t *activation) deleteGone(ctx context.Context, g *remoteGroup) error {
 	}
 	deleted := response.(*kmsg.DeleteGroupsResponse).Groups
 	if len(deleted) != 1 {
-		return errors.New("the upstream has deleted another group")
+		return errors.New("the upstream DeleteGroups response does not match the request")
 	}
 	switch code := deleted[0].ErrorCode; code {
 	case 0, kerr.GroupIDNotFound.Code:

@@ -37,7 +37,7 @@ func (rt *Router) askUpstream(r *queue.Request, behind []*queue.Request, part km
 		switch {
 		case part == nil:
 		case rt.upstream == nil:
-			err = errors.New("there is no upstream")
+			err = errors.New("no upstream cluster is configured")
 		default:
 			response, err = rt.upstream.Request(ctx, part)
 		}
@@ -48,7 +48,7 @@ func (rt *Router) askUpstream(r *queue.Request, behind []*queue.Request, part km
 }
 
 func unanswered(err error) (int16, *string) {
-	return kerr.RequestTimedOut.Code, new(fmt.Sprint("the Kafka behind the sidecar has not answered: ", err))
+	return kerr.RequestTimedOut.Code, new(fmt.Sprint("the upstream cluster did not respond: ", err))
 }
 
 // describeConfigs gives the upstream's answer with our entries. Where that has none for a group, ours are all.
@@ -107,7 +107,7 @@ type alteration struct {
 
 func (a *alteration) set(name string, value *string) {
 	if _, twice := a.changes[name]; twice {
-		a.code, a.message = kerr.InvalidRequest.Code, new(name+" is named twice")
+		a.code, a.message = kerr.InvalidRequest.Code, new(name+" is specified more than once")
 	}
 	a.changes[name] = value
 }
@@ -175,7 +175,7 @@ func (rt *Router) divideIncremental(req *kmsg.IncrementalAlterConfigsRequest) (a
 				case c.Op == kmsg.IncrementalAlterConfigOpSet && c.Value != nil:
 					a.set(c.Name, c.Value)
 				default:
-					a.code, a.message = kerr.InvalidConfig.Code, new(c.Name+" can be set to a value or deleted, nothing else")
+					a.code, a.message = kerr.InvalidConfig.Code, new(c.Name+" can only be set to a value or deleted")
 				}
 			}
 			a.values(rt.state())

@@ -19,8 +19,8 @@ import (
 // repeats the real assignment (group.Delivery, heartbeats.go).
 
 var errNoConsumerProtocol = &group.Problem{
-	Cause: "its members have group.protocol=consumer, which your Kafka does not serve",
-	Hint:  "give them group.protocol=classic",
+	Cause: "its members use group.protocol=consumer, which the upstream cluster does not support",
+	Hint:  "set group.protocol=classic on them",
 }
 
 // staysThere says whether a group of the consumer protocol at the upstream is left there by its first join here. A placeholder
@@ -33,7 +33,8 @@ func (rt *Router) staysThere(r *queue.Request, id string, who mirror.Occupants) 
 
 // leaveThere notes that.
 func (rt *Router) leaveThere(now time.Time, id string) {
-	rt.logger.Info("the group has the consumer protocol at the upstream, and stays at home there: once all its members connect to sidecars, 'offset-sidecar adopt' takes it over", "group", id)
+	rt.logger.Info("group uses the consumer protocol upstream and stays there", "group", id,
+		"hint", "once all its members connect through sidecars, migrate it with 'offset-sidecar adopt'")
 	rt.loop.Record(now, func() group.Effects { return rt.state().MoveFor(now, id, group.Upstream, group.WasConsumer) })
 }
 

@@ -377,7 +377,7 @@ func TestKIP848GroupIsNotMigratedToUpstreamWithoutSupport(t *testing.T) {
 			c := f.start("a", false)
 			f.works()
 			for _, dryRun := range []bool{true, false} {
-				if said := f.home("upstream", dryRun); !strings.HasPrefix(said, "INVALID_REQUEST") || !strings.Contains(said, "give them group.protocol=classic") {
+				if said := f.home("upstream", dryRun); !strings.HasPrefix(said, "INVALID_REQUEST") || !strings.Contains(said, "set group.protocol=classic") {
 					t.Errorf("it says %q", said)
 				}
 			}

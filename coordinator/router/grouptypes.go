@@ -52,7 +52,9 @@ func (rt *Router) serveThere(r *queue.Request, behind []*queue.Request, as group
 	case as == group.IsStreams && rt.state().Members(id) == 0 && rt.mirror.Immovable(id) == nil:
 		rt.handOver(r, behind, id, as) // an application changes its protocol, and should continue where it was
 	default:
-		rt.loop.TurnAway(r, kerr.GroupIDNotFound.Code, group.RejectGroupType, "consumers use the group.id here, or their sessions have yet to end", "stop them and wait until the group is empty, or choose another")
+		rt.loop.TurnAway(r, kerr.GroupIDNotFound.Code, group.RejectGroupType,
+			"the group.id is in use by consumers, or their sessions have not expired yet",
+			"stop them and wait until the group is empty, or choose another group.id")
 		rt.loop.Resume(behind)
 	}
 }
@@ -120,7 +122,8 @@ func (rt *Router) bar(r *queue.Request, id string, other mirror.OtherTypeError) 
 	rt.mirror.Bar(id, other)
 	wayOut := "choose another group.id"
 	if other.Type == mirror.ConsumerGroup {
-		wayOut = "stop them first, or choose another group.id; to move them one by one see 'offset-sidecar adopt --check " + phrase.ShellQuote(id) + "'"
+		wayOut = "stop them first, or choose another group.id; to migrate them one at a time, see " +
+			"'offset-sidecar adopt --check " + phrase.ShellQuote(id) + "'"
 	}
 	code := kerr.InconsistentGroupProtocol.Code
 	if _, classic := r.Body.(*kmsg.JoinGroupRequest); !classic {

@@ -71,7 +71,7 @@ func (rt *Router) awaitSign(ctx context.Context, id string, consumers bool) erro
 	case err := <-answered:
 		return err
 	case <-time.After(answersIn): // a request may take longer than its context
-		return fmt.Errorf("no answer has come within %v", answersIn)
+		return fmt.Errorf("no response within %v", answersIn)
 	}
 }
 
@@ -90,13 +90,14 @@ func (rt *Router) moveGroups(r *queue.Request, req *kmsg.IncrementalAlterConfigs
 				err = silent
 			}
 		default:
-			err = fmt.Errorf("the upstream does not answer, and the group goes on here: %w", silent)
+			err = fmt.Errorf("the upstream cluster is not responding, so the group stays in the sidecars: %w", silent)
 		}
 		if err == nil && to != rt.homeOf(id) && !req.ValidateOnly {
 			if rt.loop.DiskIsFull(now) {
-				err = errors.New("there is no room on disk")
+				err = errors.New("the active sidecar's disk is full")
 			} else {
-				rt.logger.Info("a group begins to move", "group", id, "from", rt.homeOf(id).String(), "to", to.String(), "client", r.Client.ID)
+				rt.logger.Info("group migration started",
+					"group", id, "from", rt.homeOf(id).String(), "to", to.String(), "client", r.Client.ID)
 				if !rt.loop.Record(now, func() group.Effects { return rt.state().Move(now, id, to) }) {
 					r.Done(req.ResponseKind(), nil)
 					return
@@ -126,11 +127,11 @@ func (rt *Router) handsOver(r kmsg.IncrementalAlterConfigsRequestResource) bool 
 // destination is the group's next home on the requested way. A mere question gets the reason why the last attempt has ended.
 func (rt *Router) destination(r *kmsg.IncrementalAlterConfigsRequestResource, only bool) (group.Home, error) {
 	if len(r.Configs) != 1 || r.Configs[0].Name != HomeConfig || r.Configs[0].Value == nil || r.ResourceName == "" {
-		return 0, fmt.Errorf("here a group has one configuration, %s", HomeConfig)
+		return 0, fmt.Errorf("a migration request must name a group and set only %s", HomeConfig)
 	}
 	switch to := *r.Configs[0].Value; to {
 	case "here", "upstream":
 		return rt.mirror.Destination(rt.state(), r.ResourceName, to == "here", only)
 	}
-	return 0, fmt.Errorf("%s is here or upstream", HomeConfig)
+	return 0, fmt.Errorf(`%s must be "here" or "upstream"`, HomeConfig)
 }

@@ -27,7 +27,7 @@ const knownWithin = time.Second
 // thousands begin at once when all clients of a large application come back.
 const maxImports = 64
 
-const upstreamIsSlow = "requests of groups that are new here are refused, and clients retry them: the upstream is too slow to return their committed offsets"
+const upstreamIsSlow = "offset imports timed out, clients of new groups will retry"
 
 // unimported gives the groups of a request that have to be taken over first.
 func (rt *Router) unimported(r *queue.Request) (ids []string) {
@@ -152,9 +152,11 @@ func (rt *Router) importMore() {
 
 // turnAwayHeld answers a request for a group that has other members at the upstream.
 func (rt *Router) turnAwayHeld(r *queue.Request, id string) {
-	why, wayOut := "the group has members that bypass the sidecars and connect to your Kafka", "stop them, or have them connect to a sidecar"
+	why := "the group has members that bypass the sidecars and connect directly to the upstream cluster"
+	wayOut := "stop them, or connect them to a sidecar"
 	if rt.mirror.Standing(id).Held {
-		why, wayOut = "other sidecars hold the group at your Kafka", fmt.Sprintf("stop them; killed ones let go after %v", mirror.ClaimSession)
+		why = "the group is claimed by other sidecars"
+		wayOut = fmt.Sprintf("stop them; if they were killed, their claim expires after %v", mirror.ClaimSession)
 	}
 	rt.loop.TurnAway(r, api.TimeoutCode(r.Body), group.RejectUpstreamMembers, why, wayOut)
 }

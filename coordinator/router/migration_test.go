@@ -151,11 +151,11 @@ func oneSetOfOffsets(t *testing.T, w *sidecar, last int64) {
 func TestImpossibleMigrationIsReported(t *testing.T) {
 	withSidecar(t, mirror.Modes{Other: mirror.Off}, func(w *sidecar) {
 		f := &fleet{sidecar: w}
-		w.Is(f.home("upstream", false), "INVALID_REQUEST its offsets are private (--upstream-offsets off)")
+		w.Is(f.home("upstream", false), "INVALID_REQUEST mirroring is disabled for the group (--upstream-offsets off)")
 	})
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w}
-		w.Is(f.home("elsewhere", false), "INVALID_REQUEST "+router.HomeConfig+" is here or upstream")
+		w.Is(f.home("elsewhere", false), "INVALID_REQUEST "+router.HomeConfig+` must be "here" or "upstream"`)
 		w.Is(f.home("upstream", false), "upstream") // it was never here
 		w.Is(f.home("upstream", false), "upstream")
 	})
@@ -378,7 +378,7 @@ func TestAdoptionIsTransparentToNonMemberCommits(t *testing.T) {
 // Nobody can commit during a hand-over, so it ends if the upstream accepts nothing, or is down.
 func TestRefusedHandOverIsCanceled(t *testing.T) {
 	for how, refuses := range map[string]func(*coordinatortest.Upstream){
-		"does not accept the group's offsets: INVALID_COMMIT_OFFSET_SIZE": func(e *coordinatortest.Upstream) {
+		"rejects the group's offsets: INVALID_COMMIT_OFFSET_SIZE": func(e *coordinatortest.Upstream) {
 			e.Reject("g", kerr.InvalidCommitOffsetSize.Code, coordinatortest.IsCommit)
 		},
 		"connection refused": func(e *coordinatortest.Upstream) { e.Set(func() { e.Down = true }) },
@@ -393,7 +393,7 @@ func TestRefusedHandOverIsCanceled(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			refuses(w.Upstream)
 			time.Sleep(2 * mirror.WriteMoved)
-			if why := f.home("upstream", true); !strings.HasPrefix(why, "INVALID_REQUEST it could not be handed over: ") || !strings.Contains(why, how) {
+			if why := f.home("upstream", true); !strings.HasPrefix(why, "INVALID_REQUEST the handover failed: ") || !strings.Contains(why, how) {
 				t.Errorf("it says %q, not %q", why, how)
 			}
 			w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
@@ -412,7 +412,7 @@ func TestUnresponsiveUpstreamStopsNoGroup(t *testing.T) {
 		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		w.Upstream.Set(func() { w.Upstream.Down = true })
-		w.Is(f.home("upstream", false), "INVALID_REQUEST the upstream does not answer, and the group goes on here: connection refused")
+		w.Is(f.home("upstream", false), "INVALID_REQUEST the upstream cluster is not responding, so the group stays in the sidecars: connection refused")
 		w.Is(f.home("upstream", true), "here")
 		w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
 		w.Upstream.Set(func() { w.Upstream.Down = false })
@@ -540,7 +540,7 @@ func TestOffsetsRejectedUpstreamStayLocal(t *testing.T) {
 		"hand-over": func(f *fleet) {
 			f.home("upstream", false)
 			time.Sleep(20 * time.Second)
-			f.Is(f.home("upstream", true), "INVALID_REQUEST "+"the upstream does not accept all of the group's offsets: the sidecars may not read some of their topics there")
+			f.Is(f.home("upstream", true), "INVALID_REQUEST "+"the upstream cluster rejects some of the group's offsets: the sidecars lack the READ ACL on their topics")
 			f.Is(fmt.Sprint(f.Metrics.Value(tracing.GroupsDenied)), "0") // it is written on
 			time.Sleep(2 * time.Minute)
 			f.Restart(func() {})

@@ -170,7 +170,7 @@ func (rt *Router) handleRelayed(requests []*queue.Request, id string, own kmsg.R
 	case errors.Is(err, mirror.ErrOccupied):
 		rt.turnAwayHeld(r, id)
 	case err != nil:
-		rt.logger.Debug("a request could not be relayed", "group", id, "err", err)
+		rt.logger.Debug("failed to relay request", "group", id, "err", err)
 		rt.loop.Fail(r, api.TimeoutCode(r.Body))
 	default:
 		if rt.learnFrom(now, r, id, response); rt.loop.Term() == 0 { // that has ended the activation
@@ -191,7 +191,7 @@ func (rt *Router) handleRelayed(requests []*queue.Request, id string, own kmsg.R
 // refusedThere notes a refusal by the upstream for a group that is at home there.
 func (rt *Router) refusedThere(r *queue.Request, response kmsg.Response) {
 	if refusal, refused := group.RejectionOf(r.Body, &r.Client, response); refused {
-		refusal.Why = "your Kafka, where the group is at home, says: " + refusal.Why
+		refusal.Why = "the upstream cluster, which owns the group, reports: " + refusal.Why
 		rt.loop.Refused(refusal)
 	}
 }

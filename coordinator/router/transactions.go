@@ -130,7 +130,7 @@ func (rt *Router) abort(r *queue.Request, behind []*queue.Request, req *kmsg.Txn
 var noTransactions = kerr.UnsupportedForMessageFormat.Code
 
 var errOwnTopic = &group.Problem{
-	Cause: "some are of " + group.OffsetsTopic + ", which is the sidecars' own log and unknown to your Kafka",
+	Cause: "some are offsets of " + group.OffsetsTopic + ", which is served by the sidecars, not the upstream cluster",
 	Hint:  "commit those outside the transaction",
 }
 
@@ -167,10 +167,11 @@ func (rt *Router) handOver(r *queue.Request, behind []*queue.Request, id string,
 // sendOff notes that a group begins to move.
 func (rt *Router) sendOff(now time.Time, id string, why group.Reason, r *queue.Request) {
 	reason := map[group.Reason]string{
-		group.Transacts: "it commits in transactions, which only the upstream can decide",
-		group.IsStreams: "it is becoming a streams group, which only the upstream can serve",
+		group.Transacts: "it commits in transactions, which only the upstream cluster can complete",
+		group.IsStreams: "it is becoming a streams group, which only the upstream cluster can serve",
 	}[why]
-	rt.logger.Info("a group moves to the upstream", "group", id, "why", reason, "client", r.Client.ID, "members", rt.state().Members(id))
+	rt.logger.Info("migrating group to the upstream cluster",
+		"group", id, "why", reason, "client", r.Client.ID, "members", rt.state().Members(id))
 	rt.loop.Record(now, func() group.Effects { return rt.state().MoveFor(now, id, group.Returning, why) })
 }
 
@@ -192,7 +193,10 @@ func (rt *Router) TransactionDenied(id string, by group.Client, transactionalID 
 		kerr.TopicAuthorizationFailed.Code:           "READ on its topics",
 	}[code]
 	if right != "" {
-		rt.refuseTransaction(id, by, code, &group.Problem{Cause: "the sidecars' user has no right to that at your Kafka", Hint: "grant " + right})
+		rt.refuseTransaction(id, by, code, &group.Problem{
+			Cause: "the sidecars' principal lacks an ACL in the upstream cluster",
+			Hint:  "grant " + right,
+		})
 	}
 }
 
