@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// abandoned is a log of groups that were taken over from the upstream; then all sidecars ended.
+// abandoned is a log of imported groups, left by sidecars that have all stopped.
 type abandoned struct {
 	instantLog
 	groups int
@@ -37,7 +37,7 @@ func (a *abandoned) Latest(yield func(replicate.Record) error) error {
 	return nil
 }
 
-// unreachable is an upstream.
+// unreachable is an upstream that fails every request.
 type unreachable struct{}
 
 var errUnreachable = errors.New("unreachable")
@@ -51,8 +51,8 @@ func (unreachable) Relay(context.Context, string, string, kmsg.Request, time.Tim
 }
 func (unreachable) Forget(string) {}
 
-// BenchmarkUnguarded begins after a time without sidecars, in which others may have used all groups, and reports the longest time
-// for which the loop kept others waiting until it has noted that of each, and how long that took.
+// BenchmarkUnguarded activates a coordinator after all claims have lapsed. It reports the longest time for which the
+// event loop was blocked, and the total time to mark every group as stale.
 func BenchmarkUnguarded(b *testing.B) {
 	const groups = 300_000
 	for b.Loop() {

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// While commits wait for the log, the upstream gets few offsets in a second, though each group's in its turn, and no claim is lost.
-// Afterwards it soon has all.
+// While commits wait for the log, mirroring is throttled, but every group gets its turn and no claim is lost.
+// Afterwards the upstream catches up quickly.
 func TestMirrorYieldsWhileCommitsWait(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		const groups, partitions, rounds = 10, 4000, 16

@@ -23,7 +23,7 @@ func TestUnreplicatedConfigIsNotAcknowledged(t *testing.T) {
 	})
 }
 
-// TestAbandonedMigration as the configuration has been changed to --upstream-offsets off in the middle.
+// The configuration changes to --upstream-offsets off in the middle of a migration.
 func TestAbandonedMigration(t *testing.T) {
 	for home := group.Returning; home <= group.Claiming; home++ {
 		withMirror(t, always, func(w *mirrored) {
@@ -56,7 +56,7 @@ func TestBrokenInvariantEndsOnlyTheActivation(t *testing.T) {
 	})
 }
 
-// A move that has to be recorded first waits until there is room.
+// A migration must be recorded first, so it waits for free disk space.
 func TestGroupsDoNotMigrateWhileDiskIsFull(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.Is(w.Ask(shareBeat(), time.Second), "NONE")
@@ -88,7 +88,7 @@ func TestGroupsDoNotMigrateWhileDiskIsFull(t *testing.T) {
 	})
 }
 
-// A client may make up names.
+// A client can invent any number of group names.
 func TestRefusedTransactionsDoNotFloodLog(t *testing.T) {
 	withMirror(t, mirror.Modes{Other: mirror.Off}, func(w *mirrored) {
 		for range 2 {

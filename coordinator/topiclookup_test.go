@@ -9,7 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 )
 
-// A client that connects then waits for a moment, once; the others do not even wait that long.
+// A new connection waits briefly, once. Existing connections do not wait.
 func TestHangingUpstreamBarelyAffectsClients(t *testing.T) {
 	withMirror(t, mirror.Modes{Other: mirror.Off}, func(w *mirrored) {
 		orders := w.topics.(*onlyOrders)
@@ -27,7 +27,7 @@ func TestHangingUpstreamBarelyAffectsClients(t *testing.T) {
 	})
 }
 
-// The data on a topic may be old when it is recreated: its first commits belong to the new one, and earlier ones do not.
+// Cached metadata may be stale when a topic is recreated. New commits belong to the new topic, and earlier ones do not.
 func TestRecreatedTopicIsDetectedBeforeItsOffsets(t *testing.T) {
 	withMirror(t, mirror.Modes{Other: mirror.Off}, func(w *mirrored) {
 		orders := w.topics.(*onlyOrders)

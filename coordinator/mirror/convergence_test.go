@@ -16,10 +16,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Commits, deletions, looks, outages, lost answers, failovers, crashes and clean restarts happen at random. In a third of the
-// runs others use the groups at the upstream while no sidecar is there, or while the groups rest, perhaps in a transaction that
-// ends later. After quiet time both sides have the last acknowledged offsets. MIRROR_SEED=N repeats a failed run, MIRROR_SEEDS=N
-// runs as many.
+// Commits, deletions, reads, outages, lost responses, failovers, crashes and clean restarts happen at random. In a
+// third of the runs, direct consumers use the groups while no sidecar runs or while the groups are idle, possibly in a
+// transaction that ends later. Once things are quiet, both sides must have the last acknowledged offsets. MIRROR_SEED=N
+// repeats a failed run, and MIRROR_SEEDS=N sets the number of runs.
 func TestLocalAndUpstreamOffsetsConverge(t *testing.T) {
 	from, to := uint64(0), uint64(24)
 	if seed, err := strconv.ParseUint(os.Getenv("MIRROR_SEED"), 10, 64); err == nil {
@@ -30,7 +30,7 @@ func TestLocalAndUpstreamOffsetsConverge(t *testing.T) {
 	for seed := from; seed < to; seed++ {
 		var log []string
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) { w.lives(t, seed, &log) })
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) { w.runRandomSchedule(t, seed, &log) })
 			if t.Failed() {
 				t.Log(strings.Join(log, "\n"))
 			}
@@ -38,7 +38,7 @@ func TestLocalAndUpstreamOffsetsConverge(t *testing.T) {
 	}
 }
 
-func (w *sidecar) lives(t *testing.T, seed uint64, log *[]string) {
+func (w *sidecar) runRandomSchedule(t *testing.T, seed uint64, log *[]string) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	others, slow := seed%3 == 1, seed%3 == 2
 	began := time.Now()

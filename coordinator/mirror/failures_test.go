@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The mirror with an upstream that refuses, is slow, or recreates a topic.
+// Tests with an upstream that rejects requests, is slow, or recreates a topic.
 
 func TestOffsetsAreEventuallyMirroredDespiteUpstreamErrors(t *testing.T) {
 	for code := int16(-1); code < 140; code++ {
@@ -48,7 +48,7 @@ func TestImportedOffsetsAreDeletedWithTheirTopic(t *testing.T) {
 	})
 }
 
-// Its offsets are deleted there all the same, and it is not asked for again and again.
+// The group's upstream offsets are still deleted, and the deletion is not retried forever.
 func TestGroupThatCannotBeDeletedUpstreamIsEmptied(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, isDelete)
@@ -106,7 +106,7 @@ func TestGroupIsMirroredOnceACLIsGranted(t *testing.T) {
 	})
 }
 
-// commitAll commits an offset in n groups whose names begin alike.
+// commitAll commits an offset in each of n groups with a common name prefix.
 func (w *sidecar) commitAll(names string, n int, offset int64) {
 	s := w.Session(200)
 	for i := range n {
@@ -166,7 +166,7 @@ func TestUnusedRefusedGroupsAreForgotten(t *testing.T) {
 	})
 }
 
-// Commits to the old topic do not count in the new one, even if they had yet to be written to the upstream.
+// Commits to the old topic do not apply to the new one, even if they were not mirrored yet.
 func TestOffsetsOfRecreatedTopicAreNotMirrored(t *testing.T) {
 	for at := 200 * time.Millisecond; at < 6*time.Second; at += time.Second {
 		for _, gone := range []time.Duration{0, 4 * time.Second} { // for so long there is no such topic
@@ -225,7 +225,7 @@ func TestDeletedGroupWithRejectedOffsetsIsDeletedUpstream(t *testing.T) {
 	}
 }
 
-// A failed heartbeat or a lost answer is no reason to ask again and again for unchanged data.
+// A failed heartbeat or a lost response must not cause repeated requests for unchanged data.
 func TestUpstreamIsLeftAloneAfterOutage(t *testing.T) {
 	for how, is := range map[string]func(e *coordinatortest.Upstream, on bool){
 		"nobody answers":   func(e *coordinatortest.Upstream, on bool) { e.Down = on },
@@ -293,7 +293,7 @@ func TestClaimsAreCountedWhenACLIsRevoked(t *testing.T) {
 	})
 }
 
-// The group always has offsets to write.
+// The group always has offsets to mirror.
 func TestBusyGroupIsClaimed(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		commits := func(d time.Duration) {
@@ -314,7 +314,7 @@ func TestBusyGroupIsClaimed(t *testing.T) {
 	})
 }
 
-// After an outage no group waits for the long delay that its last attempts have led to.
+// After an outage, no group waits out the long backoff from its failed attempts.
 func TestAllGroupsAreMirroredSoonAfterOutage(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.commitAll("many-", 200, 5)
@@ -345,7 +345,7 @@ func TestAllGroupsAreMirroredSoonAfterOutage(t *testing.T) {
 	})
 }
 
-// A group that commits all the time is written, and held, again after an outage.
+// A group that commits continuously is mirrored and claimed again after an outage.
 func TestBusyGroupSurvivesOutage(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		offset, client := int64(0), w.Session(201)

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Groups of another kind at the upstream, and upstreams that answer with errors.
+// Tests with upstream groups of other types, and with upstreams that respond with errors.
 
 // Kafka 3.8 and 3.9 list ConsumerGroupDescribe, and refuse it for each group while the new coordinator is off.
 func TestPerGroupErrorMeansGroupDoesNotExist(t *testing.T) {
@@ -45,7 +45,7 @@ func TestGroupTypeMismatchReportsActualType(t *testing.T) {
 	}
 }
 
-// A group of the consumer protocol comes here only if its offsets are just imported: else it stays there (consumers_test.go).
+// A KIP-848 group is served by the sidecars only in import mode. Otherwise it stays upstream (see router's tests).
 func TestGroupOfAnotherTypeIsJoinedOnlyIfKafkaAllows(t *testing.T) {
 	for _, c := range []struct {
 		modes mirror.Modes
@@ -82,7 +82,7 @@ func TestGroupOfAnotherTypeIsJoinedOnlyIfKafkaAllows(t *testing.T) {
 	}
 }
 
-// A group that is used here, and has become another one there while nobody held it, is left to its users there.
+// A local group that changed its upstream type while unclaimed is left to its upstream members.
 func TestGroupThatChangedTypeIsNotClaimed(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.Reject("g", kerr.CoordinatorNotAvailable.Code, func(req kmsg.Request) bool { _, join := req.(*kmsg.JoinGroupRequest); return join })
@@ -99,8 +99,8 @@ func TestGroupThatChangedTypeIsNotClaimed(t *testing.T) {
 	})
 }
 
-// Even if an upstream answers for ever with an error, for a group or a part of its offsets, the group is served in the end, and
-// the log, the status and the report on the group name the error.
+// Even if the upstream keeps returning an error for a group or some of its offsets, the group is eventually served. The
+// log, the status and the group's report name the error.
 func TestGroupIsServedWhateverUpstreamResponds(t *testing.T) {
 	for code := int16(-1); code < 200; code++ {
 		if code == 0 {
@@ -138,7 +138,7 @@ func TestGroupIsServedWhateverUpstreamResponds(t *testing.T) {
 	}
 }
 
-// A Kafka with fewer brokers than replicas of its topic of offsets never has a coordinator.
+// A cluster with fewer brokers than the replication factor of its offsets topic never has a coordinator.
 func TestUpstreamWithoutGroupSupportDoesNotBlockGroups(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.Set(func() { w.Upstream.NoOffsetsTopic = true })
@@ -157,7 +157,7 @@ func TestUpstreamWithoutGroupSupportDoesNotBlockGroups(t *testing.T) {
 	})
 }
 
-// If an upstream accepts the placeholder but no offsets, the log says so once.
+// If the upstream accepts the placeholder member but no offsets, that is logged once.
 func TestPermanentlyRejectedOffsetsAreLoggedOnce(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.Reject("g", kerr.InvalidRequest.Code, coordinatortest.IsCommit)
@@ -169,7 +169,7 @@ func TestPermanentlyRejectedOffsetsAreLoggedOnce(t *testing.T) {
 	})
 }
 
-// The topic of committed offsets is hidden: groups' offsets are still found, and the mark is an offset of another topic.
+// If __consumer_offsets is hidden, offsets are still imported, and the marker is committed for another topic.
 func TestUpstreamThatHidesOffsetsTopicIsMirrored(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Mirror.Config.Peers = true
@@ -221,7 +221,7 @@ func TestLargeMetadataIsWrittenInPieces(t *testing.T) {
 	}
 }
 
-// If a transaction was about to commit when the group was taken over, its offset is neither lost nor in the way of new members.
+// An offset that is pending in a transaction during the import is not lost, and does not block new members.
 func TestTransactionThatEndsLaterIsImported(t *testing.T) {
 	stable := func() kmsg.Request {
 		f := fetch().(*kmsg.OffsetFetchRequest)
@@ -266,7 +266,7 @@ func TestTransactionThatEndsLaterIsImported(t *testing.T) {
 	}
 }
 
-// It was used here before, and given back.
+// The group was served by the sidecars earlier, and then released.
 func TestGroupRecreatedAsAnotherTypeIsOwnedByUpstream(t *testing.T) {
 	for _, other := range []mirror.Occupants{{Type: mirror.ConsumerGroup, Members: nil}, {Type: mirror.ConsumerGroup, Members: []string{"a"}}, {Type: mirror.ShareGroup, Members: nil}} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
@@ -288,7 +288,7 @@ func TestGroupRecreatedAsAnotherTypeIsOwnedByUpstream(t *testing.T) {
 	}
 }
 
-// After a failover it is asked again for the outcome of transactions.
+// After a failover, the upstream is asked again for the outcome of transactions.
 func TestLocalGroupIsServedWhateverItsUpstreamType(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 7))

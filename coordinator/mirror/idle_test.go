@@ -15,17 +15,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Groups that nobody uses give up their claims at the upstream, and no commit on either side is lost for it.
+// Idle groups release their upstream claims, without losing a commit on either side.
 
-// holds lowers the number of groups held at a time.
-func holds(t *testing.T, n int) {
+// limitClaims lowers the limit on claims for the rest of the test.
+func limitClaims(t *testing.T, n int) {
 	before := *mirror.MaxClaims
 	*mirror.MaxClaims = n
 	t.Cleanup(func() { *mirror.MaxClaims = before })
 }
 
-// joinHere makes a consumer join a group here that does not come back before an hour.
-func (w *sidecar) joinHere(id string) {
+// joinLocally joins a group through the sidecar, as a consumer that then stays silent.
+func (w *sidecar) joinLocally(id string) {
 	w.T.Helper()
 	req := kmsg.NewPtrJoinGroupRequest()
 	req.Version, req.Group, req.ProtocolType = 3, id, "consumer" // the last that needs no member id first
@@ -34,19 +34,19 @@ func (w *sidecar) joinHere(id string) {
 	w.Is(w.Ask(req, 6*time.Second), "NONE generation 1")
 }
 
-// heldThere says whether the placeholder is in a group at the upstream.
-func (w *sidecar) heldThere(id string) bool {
+// isClaimed reports whether the placeholder member is in the upstream group.
+func (w *sidecar) isClaimed(id string) bool {
 	described, err := mirror.DescribeClassic(w.T.Context(), w.Upstream, id)
 	return err == nil && len(described.Members) == 1 && described.Members[0].InstanceID != nil
 }
 
-// isIdle says whether the group rests.
+// isIdle reports whether the group is idle.
 func (w *sidecar) isIdle(id string) (yes bool) {
 	w.Mirror.ReadState(func(s *group.State) { yes = s.Resting(id) > 0 })
 	return yes
 }
 
-func (w *sidecar) mustRest(id string) {
+func (w *sidecar) mustGoIdle(id string) {
 	w.T.Helper()
 	for began := time.Now(); !w.isIdle(id); time.Sleep(time.Second) {
 		if time.Since(began) > 3*mirror.ClaimIdle {
@@ -54,21 +54,21 @@ func (w *sidecar) mustRest(id string) {
 		}
 	}
 	time.Sleep(time.Second)
-	if w.heldThere(id) {
+	if w.isClaimed(id) {
 		w.T.Fatal(id, "rests, and is held")
 	}
 }
 
 func TestGroupWithMembersIsClaimedFirstAmongHundredsOfIdleOnes(t *testing.T) {
-	holds(t, 400)
+	limitClaims(t, 400)
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.commitAll("dead-", 600, 5)
 		time.Sleep(5 * time.Second)
 		for i := range 3 {
 			id := fmt.Sprint("live-", i)
-			w.joinHere(id)
+			w.joinLocally(id)
 			time.Sleep(time.Second)
-			if !w.heldThere(id) {
+			if !w.isClaimed(id) {
 				t.Errorf("%s is not held after a second, with %d claims", id, w.Metrics.Value(tracing.Claims))
 			}
 		}
@@ -83,19 +83,19 @@ func TestGroupWithMembersIsClaimedFirstAmongHundredsOfIdleOnes(t *testing.T) {
 	})
 }
 
-// Commits at the upstream while a group rested count when it is used again, also a reset to an older offset.
+// Upstream commits to an idle group, including a reset to an older offset, apply when it is used again.
 func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 	for _, offset := range []int64{900, 3} {
 		for _, how := range []string{"fetch", "join", "commit elsewhere", "failover", "restart", "a day"} {
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 				w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
-				w.mustRest("g")
+				w.mustGoIdle("g")
 				w.UpstreamHas(500)
 				w.Is(w.Ask(fetch(), time.Second), "500")
 				w.Upstream.MustRequest(t, commit("orders", offset))
 				switch how {
 				case "join":
-					w.joinHere("g")
+					w.joinLocally("g")
 				case "commit elsewhere":
 					other := commit("orders", 7).(*kmsg.OffsetCommitRequest)
 					other.Topics[0].Partitions[0].Partition = 1
@@ -118,7 +118,7 @@ func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 					w.UpstreamHas(901)
 					w.Is(w.Ask(fetch(), time.Second), "901")
 				}
-				if !w.heldThere("g") {
+				if !w.isClaimed("g") {
 					t.Errorf("%s: the group is in use, and not held", how)
 				}
 			})
@@ -129,7 +129,7 @@ func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 func TestIdleGroupWithDirectMembersIsNotServed(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
-		w.mustRest("g")
+		w.mustGoIdle("g")
 		member := w.Upstream.JoinDirectly(t, "").MemberID
 		w.Is(w.Ask(commit("orders", 501), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
 		time.Sleep(3 * time.Second)
@@ -143,7 +143,7 @@ func TestIdleGroupWithDirectMembersIsNotServed(t *testing.T) {
 	})
 }
 
-// A consumer that is back begins while the claim is being given up, or commits at that moment.
+// A returning consumer starts or commits just as the claim is being released.
 func TestNothingIsLostWhenGroupIsUsedWhileGoingIdle(t *testing.T) {
 	for _, slow := range []string{"DescribeGroups", "LeaveGroup"} {
 		for late := time.Duration(0); late < 12*time.Second; late += 1500 * time.Millisecond {
@@ -157,7 +157,7 @@ func TestNothingIsLostWhenGroupIsUsedWhileGoingIdle(t *testing.T) {
 				w.Upstream.Set(func() { w.Upstream.RequestDelay = nil })
 				time.Sleep(2 * time.Minute)
 				w.UpstreamHas(501)
-				if !w.heldThere("g") {
+				if !w.isClaimed("g") {
 					t.Errorf("%s, %v: it is not held", slow, late)
 				}
 			})
@@ -165,7 +165,7 @@ func TestNothingIsLostWhenGroupIsUsedWhileGoingIdle(t *testing.T) {
 	}
 }
 
-// The upstream keeps offsets for 36 hours, and these sidecars for 7 days.
+// The upstream retains offsets for 36 hours, and the sidecars for 7 days.
 func TestIdleGroupOffsetsDoNotExpireUpstream(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		config := group.DefaultConfig()
@@ -175,7 +175,7 @@ func TestIdleGroupOffsetsDoNotExpireUpstream(t *testing.T) {
 			w.Upstream.State.Activate(time.Now(), 1)
 		})
 		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
-		w.mustRest("g")
+		w.mustGoIdle("g")
 		for range 6 * 24 {
 			time.Sleep(time.Hour)
 			members := w.Upstream.Members(t) // keeps its time running
@@ -195,11 +195,11 @@ func TestIdleGroupOffsetsDoNotExpireUpstream(t *testing.T) {
 	})
 }
 
-// An application reads with a group that it seldom commits to.
+// An application fetches the offsets of a group to which it rarely commits.
 func TestFetchedGroupDoesNotExpire(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
-		w.mustRest("g")
+		w.mustGoIdle("g")
 		for range 9 {
 			time.Sleep(24 * time.Hour)
 			w.Is(w.Ask(fetch(), time.Second), "500")
@@ -212,7 +212,7 @@ func TestFetchedGroupDoesNotExpire(t *testing.T) {
 func TestIdleGroupIsDeletedOnBothSides(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
-		w.mustRest("g")
+		w.mustGoIdle("g")
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
 		w.Is(w.Ask(remove, time.Second), "NONE")
@@ -222,7 +222,7 @@ func TestIdleGroupIsDeletedOnBothSides(t *testing.T) {
 	})
 }
 
-// Earlier sidecars were ended while thousands of unused groups had no claim: others may have used one of them.
+// Earlier sidecars stopped while thousands of unused groups were unclaimed, so direct consumers may have used one.
 func TestDirectCommitsToNeverClaimedGroupAreImported(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
@@ -243,10 +243,10 @@ func TestDirectCommitsToNeverClaimedGroupAreImported(t *testing.T) {
 }
 
 func TestUnclaimedGroupsAreReported(t *testing.T) {
-	holds(t, 400)
+	limitClaims(t, 400)
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		for i := range *mirror.MaxClaims + 30 {
-			w.joinHere(fmt.Sprintf("g-%04d", i))
+			w.joinLocally(fmt.Sprintf("g-%04d", i))
 		}
 		time.Sleep(5 * time.Minute)
 		some, n := w.Mirror.Unprotected()
@@ -263,7 +263,7 @@ func TestUnclaimedGroupsAreReported(t *testing.T) {
 	})
 }
 
-// More offsets change at once than are remembered.
+// More offsets change at once than the mirror tracks individually.
 func TestBurstOfChangesIsMirrored(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		const groups, partitions = 300, 1000 // more than maxChanged and maxPending
@@ -290,10 +290,10 @@ func TestBurstOfChangesIsMirrored(t *testing.T) {
 	})
 }
 
-// A coordinator of the upstream moves, and commits of all groups fail for a moment. Groups without room for their claims are
-// written after it, too.
+// An upstream coordinator moves, and the commits of all groups fail briefly. Groups beyond the claim limit are also
+// mirrored afterwards.
 func TestUnclaimedGroupsAreMirroredAfterFailure(t *testing.T) {
-	holds(t, 8)
+	limitClaims(t, 8)
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		const groups = 20
 		s := w.Session(200)
@@ -318,18 +318,18 @@ func TestUnclaimedGroupsAreMirroredAfterFailure(t *testing.T) {
 	})
 }
 
-// The sidecars may not read one of its topics, or an answer is an error: consumers are kept out there all the same.
+// Direct consumers stay locked out even if the sidecars may not read one of the topics, or get another error.
 func TestClaimIsKeptWhileUpstreamRejectsOffsets(t *testing.T) {
 	for _, code := range []int16{kerr.TopicAuthorizationFailed.Code, kerr.UnknownTopicOrPartition.Code} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			w.Upstream.Reject("g", code, coordinatortest.IsCommit)
 			w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
-			w.joinHere("g")
+			w.joinLocally("g")
 			time.Sleep(5 * time.Minute)
 			tried := w.Upstream.Count("OffsetCommit g")
 			for i := range 20 * 60 {
 				time.Sleep(time.Second)
-				if !w.heldThere("g") {
+				if !w.isClaimed("g") {
 					t.Fatalf("%s: it is not held after %d s", errorName(code), i)
 				}
 			}
@@ -343,7 +343,7 @@ func TestClaimIsKeptWhileUpstreamRejectsOffsets(t *testing.T) {
 	}
 }
 
-// Its offset.metadata.max.bytes is lower than ours.
+// The upstream's offset.metadata.max.bytes is lower than the sidecars'.
 func TestMetadataRejectedUpstreamIsKeptLocally(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		said := func(req kmsg.Request) string {
@@ -353,8 +353,8 @@ func TestMetadataRejectedUpstreamIsKeptLocally(t *testing.T) {
 		req, long := commit("orders", 500).(*kmsg.OffsetCommitRequest), "where it was"
 		req.Topics[0].Partitions[0].Metadata = &long
 		w.Is(w.Ask(req, time.Second), "NONE")
-		w.mustRest("g")
-		w.joinHere("g")
+		w.mustGoIdle("g")
+		w.joinLocally("g")
 		w.Mirror.ReadState(func(s *group.State) {
 			for _, r := range s.Offsets("g") {
 				if _, o, _ := group.ParseOffset(r); o.Offset != 500 || o.Metadata != long {
@@ -365,9 +365,9 @@ func TestMetadataRejectedUpstreamIsKeptLocally(t *testing.T) {
 	})
 }
 
-// With --upstream-offsets import, too.
+// This includes --upstream-offsets import.
 func TestClaimsAreReleasedWhenOffsetsStayLocal(t *testing.T) {
-	holds(t, 8)
+	limitClaims(t, 8)
 	withSidecar(t, mirror.Modes{Other: mirror.ImportOffsets}, func(w *sidecar) {
 		w.commitAll("seldom-", 20, 5)
 		time.Sleep(20 * time.Second)
@@ -379,15 +379,15 @@ func TestClaimsAreReleasedWhenOffsetsStayLocal(t *testing.T) {
 		w.Failover() // which finds groups that nobody has used for long
 		time.Sleep(mirror.ClaimIdle + time.Hour)
 		w.Is(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
-		w.joinHere("seldom-3")
+		w.joinLocally("seldom-3")
 		time.Sleep(10 * time.Second)
-		w.Is(fmt.Sprint(w.heldThere("seldom-3")), "true")
+		w.Is(fmt.Sprint(w.isClaimed("seldom-3")), "true")
 		time.Sleep(mirror.ClaimIdle + time.Hour)
 		w.Is(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
 	})
 }
 
-// Groups that never come to rest, as their offsets stay here or the upstream does not accept them, do not delay others.
+// Groups that never go idle, because their offsets stay local or are rejected upstream, do not delay other groups.
 func TestBusyGroupsDoNotBlockOthersFromGoingIdle(t *testing.T) {
 	before := *mirror.LaterAtOnce
 	*mirror.LaterAtOnce = 8
@@ -404,7 +404,7 @@ func TestBusyGroupsDoNotBlockOthersFromGoingIdle(t *testing.T) {
 		w.commitAll("kept-", 10, 5)
 		w.commitAll("refused-", 10, 5)
 		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
-		w.mustRest("g")
+		w.mustGoIdle("g")
 		joined := w.Upstream.Count("JoinGroup g")
 		time.Sleep(26 * time.Hour)
 		if w.Upstream.Count("JoinGroup g") == joined {
@@ -413,7 +413,7 @@ func TestBusyGroupsDoNotBlockOthersFromGoingIdle(t *testing.T) {
 	})
 }
 
-// Its first commit came from a member that had not joined yet, or waited until its topic was known.
+// The group's first commit came from a member that had not joined yet, or waited for topic metadata.
 func TestGroupClaimedBeforeCreationGoesIdle(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		early := commit("orders", 5).(*kmsg.OffsetCommitRequest)
@@ -421,11 +421,11 @@ func TestGroupClaimedBeforeCreationGoesIdle(t *testing.T) {
 		w.Is(w.Ask(early, time.Second), "ILLEGAL_GENERATION")
 		time.Sleep(time.Second)
 		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
-		w.mustRest("g")
+		w.mustGoIdle("g")
 	})
 }
 
-// For a while the sidecars had no right to it, and it was served without the upstream's offsets.
+// For a while the sidecars lacked the group's ACL, and served it without its upstream offsets.
 func TestCommitMadeWhileUpstreamIsDownIsKept(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
@@ -435,7 +435,7 @@ func TestCommitMadeWhileUpstreamIsDownIsKept(t *testing.T) {
 				w.Restart(func() {})
 				time.Sleep(time.Second)
 			} else {
-				w.mustRest("g")
+				w.mustGoIdle("g")
 			}
 			w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(kmsg.Request) bool { return true })
 			w.Is(w.Ask(commit("orders", 23), time.Second), "NONE")
@@ -448,10 +448,10 @@ func TestCommitMadeWhileUpstreamIsDownIsKept(t *testing.T) {
 	}
 }
 
-// The upstream did not answer for a moment, so a group is served here for a minute without asking it. That does not hold for a
-// group that has come to rest since.
+// After a brief upstream outage, a group is served for a minute without another import attempt. That must not apply to
+// a group that has gone idle since.
 func TestCommitAfterOutageAndIdlePeriodIsKept(t *testing.T) {
-	holds(t, 0)
+	limitClaims(t, 0)
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(8 * time.Second)
@@ -460,7 +460,7 @@ func TestCommitAfterOutageAndIdlePeriodIsKept(t *testing.T) {
 		other.Groups[0].Topics[0].Partitions = []int32{1}
 		w.Is(w.Ask(other, 2*time.Second), "-1")
 		w.Upstream.Set(func() { w.Upstream.Down = false })
-		w.mustRest("g")
+		w.mustGoIdle("g")
 		w.Is(w.Ask(commit("orders", 23), time.Second), "NONE")
 		time.Sleep(2 * time.Minute)
 		w.Is(w.Ask(fetch(), time.Second), "23")

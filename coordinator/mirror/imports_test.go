@@ -11,34 +11,35 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Offsets of others at the upstream belong to them: the mirror neither deletes them nor takes them for offsets deleted here.
+// The mirror never deletes the upstream offsets of direct consumers, or mistakes them for offsets deleted locally.
 
-// stays makes the sidecars compare while a consumer that bypasses them reads the group, and when that has left.
-func (w *sidecar) stays(offset int64) {
+// expectOffsetSurvives checks the upstream offset across failovers before, while and after a direct consumer is a
+// member.
+func (w *sidecar) expectOffsetSurvives(offset int64) {
 	w.T.Helper()
 	w.Failover()
 	w.UpstreamHas(offset)
 	member := w.Upstream.JoinDirectly(w.T, "").MemberID
 	w.Failover()
-	w.leaves(member)
+	w.leaveUpstream(member)
 	time.Sleep(5 * time.Minute)
 	w.UpstreamHas(offset)
 }
 
-// leaves removes a member from the group at the upstream.
-func (w *sidecar) leaves(member string) {
+// leaveUpstream removes a member from the upstream group.
+func (w *sidecar) leaveUpstream(member string) {
 	leave := kmsg.NewPtrLeaveGroupRequest()
 	leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{MemberID: member}}
 	w.Upstream.MustRequest(w.T, leave)
 }
 
-// Somebody mistypes a name, or an exporter asks for all groups.
+// A user mistypes a name, or an exporter fetches every group.
 func TestFetchedOnlyGroupIsNotDeletedUpstream(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(fetch(), time.Second), "-1")
 		time.Sleep(time.Hour)
 		w.Upstream.MustRequest(t, commit("orders", 900))
-		w.stays(900)
+		w.expectOffsetSurvives(900)
 		w.Is(w.Ask(fetch(), time.Second), "900") // and is taken over when it is used here
 	})
 }
@@ -52,8 +53,8 @@ func TestFetchedGroupIsImportedOnFirstUse(t *testing.T) {
 	})
 }
 
-// otherKafka points the upstream's address to another cluster, with a topic of the same name.
-func (w *sidecar) otherKafka(id string) {
+// replaceUpstream points the upstream address at another cluster that has a topic of the same name.
+func (w *sidecar) replaceUpstream(id string) {
 	w.Upstream.Set(func() {
 		w.Upstream.State = group.NewState(group.DefaultConfig())
 		w.Upstream.State.Activate(time.Now(), 1)
@@ -62,17 +63,17 @@ func (w *sidecar) otherKafka(id string) {
 	w.UpstreamID.Store(&id)
 }
 
-// After a move to another Kafka with the same offsets, groups continue from them; a sidecar with the wrong Kafka leaves it alone.
+// Groups continue in another cluster with the same offsets. A sidecar pointed at the wrong cluster leaves it unchanged.
 func TestDifferentUpstreamClusterKeepsItsOffsets(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
 		w.UpstreamHas(5)
 		w.Restart(func() {
-			w.otherKafka("two")
+			w.replaceUpstream("two")
 			w.Upstream.MustRequest(t, commit("orders", 900))
 		})
-		w.stays(900)
+		w.expectOffsetSurvives(900)
 		w.Is(w.Ask(fetch(), time.Second), "900")
 		w.Is(w.Ask(commit("orders", 901), time.Second), "NONE")
 		time.Sleep(40 * time.Second)
@@ -81,18 +82,19 @@ func TestDifferentUpstreamClusterKeepsItsOffsets(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) { // while it runs
 		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
-		w.otherKafka("two")
+		w.replaceUpstream("two")
 		w.Upstream.MustRequest(t, commit("orders", 900))
 		w.Is(w.Ask(fetch(), time.Second), "900")
 		time.Sleep(time.Minute)
 		w.UpstreamHas(900)
-		w.otherKafka("three") // it was recreated, and is empty
+		w.replaceUpstream("three") // it was recreated, and is empty
 		w.Is(w.Ask(fetch(), time.Second), "-1")
 	})
 }
 
-// joinsUnseen makes a consumer join that continues from 7 in a topic which is hidden from us; hide changes that.
-func (w *sidecar) joinsUnseen() (hide func(yes bool)) {
+// joinWithHiddenTopic joins a consumer whose upstream offset, 7, is in a hidden topic. Calling hide changes its
+// visibility.
+func (w *sidecar) joinWithHiddenTopic() (hide func(yes bool)) {
 	w.Upstream.MustRequest(w.T, commit("orders", 7))
 	orders := w.Topics
 	hide = func(yes bool) {
@@ -107,18 +109,18 @@ func (w *sidecar) joinsUnseen() (hide func(yes bool)) {
 	return hide
 }
 
-// Kafka leaves out topics that we may not describe. Once there is a right the group continues in them, too.
+// Kafka omits topics that the sidecars may not describe. Their offsets are imported once the ACL is granted.
 func TestHiddenTopicIsImportedLater(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		hide := w.joinsUnseen()
+		hide := w.joinWithHiddenTopic()
 		time.Sleep(time.Minute)
 		hide(false)
-		w.stays(7)
+		w.expectOffsetSurvives(7)
 		w.Is(w.Ask(fetch(), time.Second), "7")
 	})
 }
 
-// One of them has members that bypass the sidecars. A request for many groups still gets the others.
+// One group has members that bypass the sidecars. A request for many groups still returns the others.
 func TestRefusedGroupDoesNotDelayOthers(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		for i := range 2 {
@@ -147,7 +149,7 @@ func TestRefusedGroupDoesNotDelayOthers(t *testing.T) {
 	})
 }
 
-// The sidecar was active all the time, but cut off from the upstream, where another one has recovered the cluster meanwhile.
+// The sidecar stayed active but was cut off from the upstream, while another sidecar recovered the cluster.
 func TestSuccessorsMarkerIsNotOverwritten(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
@@ -184,7 +186,7 @@ func TestImportWaitsWhileUpstreamIsStarting(t *testing.T) {
 	})
 }
 
-// A commit without an answer may arrive late, when the group has gone back to older records.
+// A mirrored commit that got no response may arrive late, after the group has rewound.
 func TestLateMirroredOffsetIsNotImported(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
@@ -211,7 +213,7 @@ func TestLateMirroredOffsetIsNotImported(t *testing.T) {
 	})
 }
 
-// Without sidecars nobody keeps consumers out at the upstream: the records that they have read there count.
+// While no sidecar runs, nothing keeps direct consumers out, so their progress must be imported.
 func TestDirectProgressWhileNoSidecarRanIsImported(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		goes := func(what string, down time.Duration, between func(), want string) {
@@ -241,7 +243,7 @@ func TestDirectProgressWhileNoSidecarRanIsImported(t *testing.T) {
 		member := ""
 		w.Crash(time.Hour, func() { member = w.Upstream.JoinDirectly(t, "").MemberID }) // and stays
 		w.Is(w.Ask(fetch(), 6*time.Second), "NOT_COORDINATOR")
-		w.leaves(member)
+		w.leaveUpstream(member)
 		time.Sleep(2 * time.Minute)
 		w.Is(w.Upstream.Members(t), "offset-sidecar.shop") // also if nobody asks for the group
 		w.Is(w.Ask(fetch(), time.Second), "3")

@@ -36,7 +36,7 @@ func TestGroupResumesFromUpstreamOffsets(t *testing.T) {
 	}
 }
 
-// A consumer that gets "no offset" begins anew, or skips records.
+// A consumer that is told "no offset" would reprocess or skip records.
 func TestFetchNeverReportsNoOffsetWhileUpstreamIsDown(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 7))
@@ -125,7 +125,7 @@ func TestUpstreamRejectsDirectConsumerOfClaimedGroup(t *testing.T) {
 	})
 }
 
-// Else every mistyped name would be a group there.
+// Otherwise every mistyped name would create an upstream group.
 func TestFetchAloneDoesNotClaimGroup(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(fetch(), time.Second), "-1")
@@ -199,7 +199,7 @@ func TestGroupWithoutUpstreamACLsIsPrivate(t *testing.T) {
 	})
 }
 
-// The log reports each change, and when the right is back the upstream gets the missing offsets.
+// Each change is logged, and the missing offsets are mirrored once the ACL is restored.
 func TestACLIsRevokedAndRestored(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		denied := func(groups int64, times int) {
@@ -249,7 +249,7 @@ func TestACLIsRevokedAndRestored(t *testing.T) {
 	})
 }
 
-// There are rights to the application's groups alone, or none to the topic in which the sidecars' own group has an offset.
+// The ACLs cover only the application's groups, or exclude the topic in which the marker is committed.
 func TestGroupsAreMirroredWithoutMarkerACL(t *testing.T) {
 	for _, code := range []int16{kerr.GroupAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code} {
 		for _, life := range []time.Duration{0, 20 * time.Second} {
@@ -281,7 +281,7 @@ func TestGroupsAreMirroredWithoutMarkerACL(t *testing.T) {
 	}
 }
 
-// A broker may end while the placeholder's first join waits there: until the next one others could join.
+// A broker may stop while the placeholder's first join is waiting. Until it joins again, direct consumers could get in.
 func TestClaimIsRenewedSoonAfterDisconnect(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.Set(func() { w.Upstream.DropJoins = 1 })
@@ -291,7 +291,7 @@ func TestClaimIsRenewedSoonAfterDisconnect(t *testing.T) {
 	})
 }
 
-// Whatever the upstream answers, clients do not notice, and it gets the newest offsets once it accepts them.
+// Clients never notice an upstream error, and the newest offsets are mirrored once the upstream accepts them.
 func TestNoUpstreamErrorHarmsGroup(t *testing.T) {
 	for _, request := range []string{"OffsetCommit", "JoinGroup", "SyncGroup", "Heartbeat"} {
 		for code := int16(-1); code < 140; code++ {
@@ -337,8 +337,8 @@ func TestUpstreamShowsWhetherAnySidecarIsActive(t *testing.T) {
 	})
 }
 
-// An activation of a cluster that has continued elsewhere leaves the sidecars' own group as it is; not so after a cluster
-// of another origin.
+// A sidecar whose cluster has recovered without it leaves the marker unchanged. An unrelated cluster's marker is
+// replaced.
 func TestDeposedSidecarLeavesMarker(t *testing.T) {
 	for there, given := range map[string]bool{
 		"0f5a3c1e-90a4-8001-8f53-1c7a1b2d3e4f": true,
@@ -358,8 +358,8 @@ func TestDeposedSidecarLeavesMarker(t *testing.T) {
 	}
 }
 
-// Two fleets of one name share a group: the last to come holds it, and they do not take turns. Once it has gone the other
-// continues: after a while, or when it ends.
+// Two sidecar clusters with the same name share a group. The later one keeps the claim, and they do not alternate. Once
+// it is gone, the other resumes mirroring, after a delay or when it shuts down.
 func TestGroupClaimedByAnotherSidecarIsLeftAlone(t *testing.T) {
 	for _, soon := range []bool{false, true} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) { testClaimedByOtherSidecar(t, w, soon) })
@@ -406,7 +406,7 @@ func testClaimedByOtherSidecar(t *testing.T, w *sidecar, soon bool) {
 	w.Is(w.Upstream.Members(t), "")
 }
 
-// Its disk may be lost with it.
+// The sidecar's disk may be lost when it stops.
 func TestLastSidecarWaitsForUnresponsiveUpstream(t *testing.T) {
 	for i, waits := range []time.Duration{0, 20 * time.Second, 20 * time.Second} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
@@ -456,7 +456,7 @@ func TestMissedUpstreamDeletionIsRetried(t *testing.T) {
 	})
 }
 
-// A user who stops the sidecars may continue without them, and come back.
+// A user may stop the sidecars, continue without them, and start them again.
 func TestCommitsMadeWhileNoSidecarRanAreImported(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
@@ -501,7 +501,7 @@ func TestLeaseDoesNotWaitForOtherClaims(t *testing.T) {
 	})
 }
 
-// Commits from a group's private time are newer than the upstream's offsets, also where no more follow.
+// Commits made while a group was not mirrored are newer than its upstream offsets, even if no more follow.
 func TestFormerlyPrivateGroupIsMirroredInFull(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 900))
@@ -517,8 +517,8 @@ func TestFormerlyPrivateGroupIsMirroredInFull(t *testing.T) {
 	})
 }
 
-// A sidecar that is cut off from the others continues alone when the upstream knows of nobody else: that must not
-// happen because the upstream itself was away.
+// A sidecar that is cut off from its peers continues alone if the upstream shows no other active sidecar. An upstream
+// outage must not cause that.
 func TestLeaseIsRestoredWhenUpstreamReturns(t *testing.T) {
 	for _, outage := range []time.Duration{6 * time.Second, time.Minute, 10 * time.Minute} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {

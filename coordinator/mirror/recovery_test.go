@@ -12,13 +12,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Groups in extreme cases: after a crash, with a slow or missing upstream, and among thousands of others.
+// Edge cases: crashes, a slow or missing upstream, and thousands of groups.
 
-// Somebody describes the group meanwhile, or another sidecar becomes active.
+// Meanwhile, the group is described or another sidecar becomes active.
 func TestTemporarilyHiddenTopicIsNotForgotten(t *testing.T) {
 	for _, how := range []string{"describe", "failover"} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-			hide := w.joinsUnseen()
+			hide := w.joinWithHiddenTopic()
 			time.Sleep(time.Minute)
 			if how == "describe" { // as kafka-consumer-groups --describe, or an exporter, does
 				whole := fetch().(*kmsg.OffsetFetchRequest)
@@ -71,7 +71,7 @@ func TestGroupDeletedAfterCrashStaysDeleted(t *testing.T) {
 	})
 }
 
-// The upstream answers late, and has earlier commits of others.
+// The upstream responds late, and has earlier commits by direct consumers.
 func TestRewindAfterCrashIsKept(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
@@ -128,7 +128,7 @@ func TestHighLatencyUpstreamIsMirroredAfterCrash(t *testing.T) {
 	})
 }
 
-// Their marks stay for ever where offsets are not written to the upstream.
+// The import state of a deleted group stays forever if its offsets are not mirrored.
 func TestDeletedGroupsDoNotDelayClaims(t *testing.T) {
 	withSidecar(t, mirror.Modes{Other: mirror.ImportOffsets}, func(w *sidecar) {
 		s := w.Session(200)
@@ -169,7 +169,7 @@ func TestRequestForManyGroupsIsAnsweredInTime(t *testing.T) {
 	})
 }
 
-// After ten minutes the log no longer has every commit: one that it lacks may still be ours.
+// After ten minutes the log no longer has every commit, so an upstream offset that it lacks may still be ours.
 func TestRewindIsKeptWithThinnedHistory(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 5000), time.Second), "NONE")
@@ -217,7 +217,7 @@ func TestRequestForAllGroupsUsesLittleMemory(t *testing.T) {
 	})
 }
 
-// The upstream is silent at the group's first use after a crash.
+// The upstream does not respond when the group is first used after a crash.
 func TestDirectCommitsAreNotOverwrittenLater(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
@@ -234,7 +234,7 @@ func TestDirectCommitsAreNotOverwrittenLater(t *testing.T) {
 	})
 }
 
-// fetchMany asks for the offsets of n groups at once.
+// fetchMany returns an offset fetch for n groups.
 func fetchMany(n int) *kmsg.OffsetFetchRequest {
 	all := fetch().(*kmsg.OffsetFetchRequest)
 	one := all.Groups[0]

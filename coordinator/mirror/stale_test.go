@@ -10,7 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
-// The first sidecar to be active after a long time may end before anybody else knows that others may have used the groups.
+// The first active sidecar after a long outage may stop before it has replicated that the claims have lapsed.
 func TestUnreplicatedStaleMarkIsRepeated(t *testing.T) {
 	for name, first := range map[string]func(w *sidecar){
 		"this sidecar": func(w *sidecar) {

@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Groups are taken over while a transaction at the upstream has yet to commit their offsets.
+// Tests that import a group while an upstream transaction has pending offsets for it.
 
-// The mirror writes all offsets anew each day, and compares them after each failover.
+// The mirror rewrites all offsets daily, and compares them after each failover.
 func TestMirrorDoesNotUndoTransaction(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		time.Sleep(mirror.RefreshEvery - time.Minute)
@@ -31,7 +31,7 @@ func TestMirrorDoesNotUndoTransaction(t *testing.T) {
 	})
 }
 
-// The coordinator there moves just when it is asked.
+// The upstream coordinator moves just as it is queried.
 func TestErrorDoesNotMeanNothingIsPending(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 7))
@@ -62,7 +62,7 @@ func TestNoOffsetStaysPendingForever(t *testing.T) {
 	}
 }
 
-// A deleted offset is not the outcome of a transaction, even if the upstream still has it, or keeps it.
+// A locally deleted offset is not mistaken for a transaction's outcome, even if the upstream still has it.
 func TestLocallyDeletedOffsetStaysDeleted(t *testing.T) {
 	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.ImportOffsets} {
 		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
@@ -86,7 +86,7 @@ func TestLocallyDeletedOffsetStaysDeleted(t *testing.T) {
 	}
 }
 
-// Others have used the group at the upstream, from its offset here, and their transaction ends when it is here again.
+// Direct consumers resumed from the mirrored offset, and their transaction ends after the sidecars are back.
 func TestTransactionStartedWhileNoSidecarRanIsImported(t *testing.T) {
 	for name, without := range map[string]func(w *sidecar, between func()){
 		"restart": func(w *sidecar, between func()) { w.Restart(between) },

@@ -54,7 +54,7 @@ func (w *sidecar) configured(resources ...string) string {
 	return strings.Join(all, " ")
 }
 
-func (w *sidecar) configuredThere() (all string) {
+func (w *sidecar) upstreamConfigs() (all string) {
 	w.Upstream.Set(func() { all = fmt.Sprint(w.Upstream.Configs) })
 	return all
 }
@@ -69,7 +69,7 @@ func TestGroupConfigIsStoredLocallyAndUpstream(t *testing.T) {
 		w.Is(w.configured("g", "orders"), "")
 		req.ValidateOnly = false
 		w.Is(w.alters(req), "NONE NONE")
-		w.Is(w.configuredThere(), "map[g "+coordinatortest.SessionConfig+":1 g "+coordinatortest.ShareConfig+":earliest orders retention.ms:5]")
+		w.Is(w.upstreamConfigs(), "map[g "+coordinatortest.SessionConfig+":1 g "+coordinatortest.ShareConfig+":earliest orders retention.ms:5]")
 		w.Is(w.configured("g", "orders"), coordinatortest.ShareConfig+"=earliest "+coordinatortest.HeartbeatConfig+"=700 retention.ms=5")
 		w.Is(fmt.Sprint(w.answered(coordinatortest.ConsumerHeartbeat("m", 0)).(*kmsg.ConsumerGroupHeartbeatResponse).HeartbeatIntervalMillis), "700")
 
@@ -100,7 +100,7 @@ func TestResourceIsAlteredAtomically(t *testing.T) {
 		appends := coordinatortest.AlterConfigs("g " + coordinatortest.SessionConfig + "=50000")
 		appends.Resources[0].Configs[0].Op = kmsg.IncrementalAlterConfigOpAppend
 		w.Is(w.alters(appends), "INVALID_CONFIG")
-		w.Is(w.configured("g", "other")+" "+w.configuredThere(), coordinatortest.SessionConfig+"=46000 map[]")
+		w.Is(w.configured("g", "other")+" "+w.upstreamConfigs(), coordinatortest.SessionConfig+"=46000 map[]")
 	})
 }
 
@@ -140,7 +140,7 @@ func TestUpstreamOwnedGroupUsesUpstreamConfig(t *testing.T) {
 	withSidecar(t, passing, func(w *sidecar) {
 		w.Upstream.Set(func() { w.Upstream.Configs = map[string]string{} })
 		w.Is(w.alters(coordinatortest.AlterConfigs("g "+coordinatortest.SessionConfig+"=1")), "NONE") // validated against the upstream's limits
-		w.Is(w.configuredThere(), "map[g "+coordinatortest.SessionConfig+":1]")
+		w.Is(w.upstreamConfigs(), "map[g "+coordinatortest.SessionConfig+":1]")
 		w.Is(w.configured("g"), coordinatortest.SessionConfig+"=1")
 	})
 }

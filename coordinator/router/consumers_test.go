@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Groups of the consumer protocol (KIP-848) at the upstream, and on their way from there and back.
+// Tests of KIP-848 groups that are owned by the upstream cluster or are migrating.
 
 var consumerKinds = []clientKind{
 	{name: "consumer", consumers: 1},
@@ -25,11 +25,11 @@ var consumerKinds = []clientKind{
 	{name: "mixed", consumers: 2, cooperative: true},
 }
 
-// noSessionEnds is the time for a move that must not wait for the session of a member of that protocol.
+// noSessionEnds is the time limit for a migration that must not wait for a KIP-848 member's session to expire.
 const noSessionEnds = 30 * time.Second
 
-// runConsumer behaves as Java's consumer: it says only what has changed, takes up an assignment at its next poll, and after an error
-// says everything.
+// runConsumer behaves like the Java consumer: it sends only changed fields, applies an assignment at its next poll, and
+// sends a full heartbeat after an error.
 func (c *fleetMember) runConsumer() {
 	c.member = "id-" + c.name
 	var target, said []int32
@@ -106,12 +106,12 @@ func TestLostHeartbeatResponseLeavesNoPartitionUnread(t *testing.T) {
 						func() { newcomer = f.start("a", false) },
 						func() { newcomer.stop() },
 						func() { f.start("d", false); f.start("e", false) }, // one has no partition
-						func() { f.moves(to) },
+						func() { f.migrate(to) },
 					} {
 						f.loseResponse(1+k/2, k%2 == 1)
 						change()
 						time.Sleep(15 * time.Second)
-						f.works()
+						f.expectProgress()
 					}
 				})
 			})
@@ -119,16 +119,16 @@ func TestLostHeartbeatResponseLeavesNoPartitionUnread(t *testing.T) {
 	}
 }
 
-// Nobody has asked for passthrough: a placeholder would end the consumers that have yet to move.
+// Passthrough is not configured, but a placeholder member would break the consumers that still connect directly.
 func TestKIP848FleetMigratesToSidecars(t *testing.T) {
 	withFleetOf(t, consumerKinds, coordinatortest.Mirroring, func(f *fleet) {
 		old := []*fleetMember{f.start("a", true), f.start("b", true), f.start("c", true)}
-		f.works()
+		f.expectProgress()
 		for i, c := range old { // in the mixed one a classic consumer comes first
 			f.start(fmt.Sprint("new-", i), false)
-			f.works()
+			f.expectProgress()
 			c.stop()
-			f.works()
+			f.expectProgress()
 		}
 		if r := f.Report(); r.Home != "upstream" || r.Reason != report.ReasonConsumer || r.Type != group.ConsumerType || len(r.Members) != 3 || !strings.Contains(r.Summary, "adopt g --execute") {
 			f.T.Errorf("it is %s (%s), of type %q with %d members: %s", r.Home, r.Reason, r.Type, len(r.Members), r.Summary)
@@ -138,8 +138,8 @@ func TestKIP848FleetMigratesToSidecars(t *testing.T) {
 		}
 		for range 2 {
 			f.home("here", false)
-			f.arrives("here", noSessionEnds)
-			f.works()
+			f.awaitOwner("here", noSessionEnds)
+			f.expectProgress()
 			f.Is(f.Upstream.Members(f.T), "offset-sidecar.shop")
 			f.mu.Lock()
 			committed := f.done[0]
@@ -149,13 +149,13 @@ func TestKIP848FleetMigratesToSidecars(t *testing.T) {
 				f.T.Errorf("the upstream is at %d, and %d was committed", at, committed)
 			}
 			f.home("upstream", false)
-			f.arrives("upstream", noSessionEnds)
-			f.works()
+			f.awaitOwner("upstream", noSessionEnds)
+			f.expectProgress()
 		}
 	})
 }
 
-// Its consumers may be about to start again, past the sidecars.
+// The group's consumers may be about to restart without the sidecars.
 func TestInitialOwnerOfEmptyKIP848Group(t *testing.T) {
 	for mode, want := range map[mirror.Mode]string{mirror.MirrorOffsets: "upstream", mirror.Passthrough: "upstream", mirror.ImportOffsets: "here"} {
 		for _, join := range []kmsg.Request{coordinatortest.ConsumerHeartbeat("new", 0), joinOrders()} {
@@ -193,19 +193,19 @@ func TestKIP848MigrationResumesAfterFailover(t *testing.T) {
 			for _, name := range []string{"a", "b", "c", "d"} { // one has no partition
 				f.start(name, false)
 			}
-			f.works()
+			f.expectProgress()
 			for _, to := range []string{"here", "upstream"} {
 				f.home(to, false)
 				time.Sleep(at)
-				f.fails(at / 5)
-				f.arrives(to, noSessionEnds)
-				f.works()
+				f.failover(at / 5)
+				f.awaitOwner(to, noSessionEnds)
+				f.expectProgress()
 			}
 		})
 	}
 }
 
-// Members that were sent away get partitions again, also from a sidecar that has not sent them away.
+// Evicted members get partitions again, even from a sidecar other than the one that evicted them.
 func TestKIP848MigrationCanBeCanceled(t *testing.T) {
 	for from, to := range map[string]string{"here": "upstream", "upstream": "here"} {
 		for _, fails := range []bool{false, true} {
@@ -214,15 +214,15 @@ func TestKIP848MigrationCanBeCanceled(t *testing.T) {
 					withFleetOf(t, consumerKinds, map[string]mirror.Modes{"here": coordinatortest.Mirroring, "upstream": passing}[from], func(f *fleet) {
 						f.start("a", false)
 						f.start("b", false)
-						f.works()
+						f.expectProgress()
 						f.home(to, false)
 						if time.Sleep(at); fails {
-							f.fails(0)
+							f.failover(0)
 						}
 						f.home(from, false)
 						time.Sleep(5 * time.Second)
-						f.moves(from)
-						f.works()
+						f.migrate(from)
+						f.expectProgress()
 					})
 				})
 			}
@@ -318,21 +318,21 @@ func TestFullHeartbeatIsNotDemandedTwiceInARow(t *testing.T) {
 func TestAdoptionWaitsForDirectKIP848Consumers(t *testing.T) {
 	withFleetOf(t, consumerKinds, coordinatortest.Mirroring, func(f *fleet) {
 		past := f.start("past", true)
-		f.works()
+		f.expectProgress()
 		f.start("a", false)
 		f.start("b", false)
-		f.works()
+		f.expectProgress()
 		f.home("here", false)
 		time.Sleep(time.Minute)
 		f.Is(f.home("here", true), "adopting, waits for past/10.0.0.1")
-		f.works() // all of it is read by the one
+		f.expectProgress() // all of it is read by the one
 		past.stop()
-		f.arrives("here", noSessionEnds)
-		f.works()
+		f.awaitOwner("here", noSessionEnds)
+		f.expectProgress()
 	})
 }
 
-// The steps of a member that is slow to give up its partitions.
+// This follows a member that is slow to revoke its partitions.
 func TestConsumerIsEvictedOnlyAfterRevokingPartitions(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w}
@@ -357,7 +357,7 @@ func TestConsumerIsEvictedOnlyAfterRevokingPartitions(t *testing.T) {
 	})
 }
 
-// Kafka's own answer, GROUP_ID_NOT_FOUND, ends Java's consumer.
+// Kafka's own response, GROUP_ID_NOT_FOUND, is fatal to the Java consumer.
 func TestConsumerThatMissesMigrationRejoins(t *testing.T) {
 	withSidecar(t, passing, func(w *sidecar) {
 		w.Upstream.Set(func() {
@@ -375,16 +375,16 @@ func TestKIP848GroupIsNotMigratedToUpstreamWithoutSupport(t *testing.T) {
 			f := &fleet{sidecar: w, kind: consumerKinds[0]}
 			w.Upstream.Set(func() { w.Upstream.DescribeError = replies })
 			c := f.start("a", false)
-			f.works()
+			f.expectProgress()
 			for _, dryRun := range []bool{true, false} {
 				if said := f.home("upstream", dryRun); !strings.HasPrefix(said, "INVALID_REQUEST") || !strings.Contains(said, "set group.protocol=classic") {
 					t.Errorf("it says %q", said)
 				}
 			}
 			w.Is(f.home("here", true), "here")
-			f.works()
+			f.expectProgress()
 			c.stop()
-			f.moves("upstream")
+			f.migrate("upstream")
 			w.UpstreamHas(f.done[0])
 			w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "UNSUPPORTED_VERSION")
 		})

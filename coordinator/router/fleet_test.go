@@ -19,8 +19,7 @@ import (
 
 const fleetPartitions = 3 // of orders
 
-// fleet is a group of consumers, some of them behind the sidecar, with a recorder of the owners of partitions and of
-// processed records.
+// fleet is a group of consumers, some of them behind the sidecar. It records partition owners and processed records.
 type fleet struct {
 	*sidecar
 	kind clientKind
@@ -99,7 +98,7 @@ func (c *fleetMember) quitting() bool {
 	}
 }
 
-// ask sends a request; like a sidecar it sends a request again that an ended activation has given back.
+// ask sends a request. Like the proxy, it resubmits a request that fails with ErrInactive.
 func (c *fleetMember) ask(req kmsg.Request) kmsg.Response {
 	if c.cut != nil {
 		c.cut <- struct{}{}
@@ -189,7 +188,7 @@ func (c *fleetMember) join() (assigned []int32, ok bool) {
 	return assigned, true
 }
 
-// refused continues after an error.
+// refused handles an error response.
 func (c *fleetMember) refused(code int16, member string, clings bool) {
 	switch code {
 	case kerr.MemberIDRequired.Code:
@@ -207,7 +206,7 @@ func (c *fleetMember) refused(code int16, member string, clings bool) {
 	}
 }
 
-// assign takes over an assignment, and says whether to join again at once because partitions were given up.
+// assign applies an assignment, and reports whether the member must rejoin because it revoked partitions.
 func (c *fleetMember) assign(assigned []int32) (again bool) {
 	for p := range c.owned {
 		again = again || !slices.Contains(assigned, p)
@@ -287,7 +286,7 @@ func (c *fleetMember) commit() {
 	}
 }
 
-// committed is where to begin; an error is no answer.
+// committed returns the offset to start from, retrying on errors.
 func (c *fleetMember) committed(p int32) int64 {
 	for {
 		req := kmsg.NewPtrOffsetFetchRequest()
@@ -316,7 +315,7 @@ func (c *fleetMember) take(p int32) {
 	}
 }
 
-// release gives up all but some.
+// release revokes all partitions except those in but.
 func (c *fleetMember) release(but []int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -380,8 +379,8 @@ func (k clientKind) distribute(members []kmsg.JoinGroupResponseMember) (all []km
 	return all
 }
 
-// works says whether each partition has an owner and is being read.
-func (f *fleet) works() {
+// expectProgress checks that every partition is being consumed.
+func (f *fleet) expectProgress() {
 	f.T.Helper()
 	progress := func() (next [fleetPartitions]int64, owners string) {
 		f.mu.Lock()
@@ -398,7 +397,7 @@ func (f *fleet) works() {
 	}
 }
 
-// home requests a home for the group, or asks for the current one.
+// home requests a migration, or with validate only returns the current owner.
 func (f *fleet) home(to string, validate bool) string {
 	f.LastSession++
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
@@ -409,14 +408,14 @@ func (f *fleet) home(to string, validate bool) string {
 	return strings.TrimSpace(fmt.Sprint(strings.TrimPrefix(errorName(r.ErrorCode), "NONE"), " ", *r.ErrorMessage))
 }
 
-// moves moves the group, and waits for it.
-func (f *fleet) moves(to string) {
+// migrate starts a migration and waits for it to finish.
+func (f *fleet) migrate(to string) {
 	f.T.Helper()
 	f.home(to, false)
-	f.arrives(to, time.Minute)
+	f.awaitOwner(to, time.Minute)
 }
 
-func (f *fleet) arrives(to string, within time.Duration) {
+func (f *fleet) awaitOwner(to string, within time.Duration) {
 	f.T.Helper()
 	for end := time.Now().Add(within); f.home(to, true) != to; time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(end) {
@@ -448,19 +447,19 @@ func withFleetOf(t *testing.T, kinds []clientKind, modes mirror.Modes, test func
 
 var passing = mirror.Modes{Other: mirror.Passthrough}
 
-// TestFleetMigratesToSidecars pod by pod; then the group is taken over, given back, and taken over again.
+// Consumers switch to the sidecars one by one. Then the group is repeatedly adopted and handed over.
 func TestFleetMigratesToSidecars(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
 		old := []*fleetMember{f.start("a", true), f.start("b", true), f.start("c", true)}
-		f.works()
+		f.expectProgress()
 		for i, c := range old {
 			c.stop()
 			f.start(fmt.Sprint("new-", i), false)
-			f.works()
+			f.expectProgress()
 		}
 		for range 2 {
-			f.moves("here")
-			f.works()
+			f.migrate("here")
+			f.expectProgress()
 			f.Is(f.Upstream.Members(t), "offset-sidecar.shop")
 			f.mu.Lock()
 			committed := f.done[0]
@@ -469,8 +468,8 @@ func TestFleetMigratesToSidecars(t *testing.T) {
 			if at := f.Upstream.Offset(t); at < committed {
 				t.Errorf("the upstream is at %d, and %d was committed", at, committed)
 			}
-			f.moves("upstream")
-			f.works()
+			f.migrate("upstream")
+			f.expectProgress()
 		}
 	})
 }

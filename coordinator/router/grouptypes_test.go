@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// TestShareGroupIsOwnedByUpstream whatever the mode, and keeps its id until it is deleted.
+// This holds in every mode, and the group id stays taken until the group is deleted.
 func TestShareGroupIsOwnedByUpstream(t *testing.T) {
 	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.ImportOffsets, mirror.Off, mirror.Passthrough} {
 		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
@@ -31,7 +31,7 @@ func TestShareGroupIsOwnedByUpstream(t *testing.T) {
 	}
 }
 
-// A share group that was deleted at the upstream has left its id free.
+// Deleting a share group upstream frees its id.
 func TestIDOfDeletedShareGroup(t *testing.T) {
 	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.Off} {
 		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
@@ -50,7 +50,7 @@ func TestIDOfDeletedShareGroup(t *testing.T) {
 	}
 }
 
-// TestStreamsApplicationChangesProtocol and continues where it was, once its members have gone.
+// Once its old members have left, the application resumes from its offsets.
 func TestStreamsApplicationChangesProtocol(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
@@ -97,7 +97,7 @@ func TestRequestsForSeveralShareGroups(t *testing.T) {
 	})
 }
 
-// The member may be started again and again.
+// The member may be restarted in a loop.
 func TestRefusedMemberIsLoggedOnce(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")

@@ -16,67 +16,67 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// fails ends the activation; another begins after a while.
-func (f *fleet) fails(after time.Duration) {
+// failover ends the activation, and starts another after the given time.
+func (f *fleet) failover(after time.Duration) {
 	term := f.Status().Term
 	f.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: term})
 	time.Sleep(after)
 	f.Log.Event(replicate.Event{Kind: replicate.Active, Term: term + 1})
 }
 
-// TestMigrationResumesAfterFailover, wherever it was.
+// The failover may happen at any step of the migration.
 func TestMigrationResumesAfterFailover(t *testing.T) {
 	for at := time.Duration(0); at < 12*time.Second; at += 700 * time.Millisecond {
 		withFleet(t, passing, func(f *fleet) {
 			f.start("a", false)
 			f.start("b", false)
-			f.works()
+			f.expectProgress()
 			for i, to := range []string{"here", "upstream", "here"} {
 				f.home(to, false)
 				time.Sleep(at)
-				f.fails(at / 5)
+				f.failover(at / 5)
 				if i == 2 {
 					f.home(to, false) // asked again: nothing new
 					time.Sleep(time.Second)
-					f.fails(0)
+					f.failover(0)
 				}
-				f.arrives(to, time.Minute)
-				f.works()
+				f.awaitOwner(to, time.Minute)
+				f.expectProgress()
 			}
 		})
 	}
 }
 
-// TestAdoptionWaitsForDirectConsumers also checks that their names are shown, and that the move can be called off.
+// The direct consumers are named, and the adoption can be canceled.
 func TestAdoptionWaitsForDirectConsumers(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
 		f.start("a", false)
 		past := f.start("past", true)
 		f.start("b", false)
-		f.works()
+		f.expectProgress()
 		f.home("here", false)
 		time.Sleep(time.Minute)
 		f.Is(f.home("here", true), "adopting, waits for past/10.0.0.1")
-		f.works() // all of it is read by the one
-		f.moves("upstream")
-		f.works()
+		f.expectProgress() // all of it is read by the one
+		f.migrate("upstream")
+		f.expectProgress()
 		f.home("here", false)
 		time.Sleep(20 * time.Second)
 		past.stop()
-		f.arrives("here", time.Minute)
-		f.works()
+		f.awaitOwner("here", time.Minute)
+		f.expectProgress()
 	})
 }
 
-// TestCutOffMemberKeepsNoPartitions: its session ends where it was a member, and its later commits are refused.
+// The member's session expires at the old owner, and its later commits are rejected.
 func TestCutOffMemberKeepsNoPartitions(t *testing.T) {
 	for _, to := range []string{"here", "upstream"} {
 		withFleet(t, passing, func(f *fleet) {
 			f.start("a", false)
 			lost := f.start("lost", false)
-			if f.works(); to == "upstream" {
-				f.moves("here")
-				f.works()
+			if f.expectProgress(); to == "upstream" {
+				f.migrate("here")
+				f.expectProgress()
 			}
 			lost.cut <- struct{}{} // it processes nothing either, so others may get its partitions
 			time.Sleep(2 * time.Second)
@@ -87,15 +87,15 @@ func TestCutOffMemberKeepsNoPartitions(t *testing.T) {
 				}
 			}
 			f.mu.Unlock()
-			f.moves(to)
-			f.works()
+			f.migrate(to)
+			f.expectProgress()
 			<-lost.cut
-			f.works()
+			f.expectProgress()
 		})
 	}
 }
 
-// TestGroupHasOneSetOfOffsets: those of its home. Offsets left at an earlier home are old.
+// Only the current owner's offsets count. Those left at a former owner are stale.
 func TestGroupHasOneSetOfOffsets(t *testing.T) {
 	for mode, last := range map[mirror.Mode]int64{mirror.MirrorOffsets: 9, mirror.ImportOffsets: 4} {
 		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) { oneSetOfOffsets(t, w, last) })
@@ -106,7 +106,7 @@ func oneSetOfOffsets(t *testing.T, w *sidecar, last int64) {
 	t.Helper()
 	f := &fleet{sidecar: w, kind: classicKinds[0]}
 	w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
-	f.moves("upstream")
+	f.migrate("upstream")
 	w.UpstreamHas(5)
 	w.Is(w.Upstream.Members(t), "")
 	w.Is(w.Ask(fetch(), time.Second), "5")
@@ -140,7 +140,7 @@ func oneSetOfOffsets(t *testing.T, w *sidecar, last int64) {
 	}
 	w.Is(listed(), "g")
 
-	f.moves("here")
+	f.migrate("here")
 	w.Is(listed(), "g")
 	w.Is(w.Ask(fetch(), time.Second), "4")
 	w.Is(w.Ask(commit("orders", 9), time.Second), "NONE")
@@ -161,21 +161,21 @@ func TestImpossibleMigrationIsReported(t *testing.T) {
 	})
 }
 
-// TestHandOverCanBeCanceled while all offsets are still here: members that were sent away get partitions again.
+// While the sidecars still have all offsets, a handover can be canceled, and evicted members get partitions again.
 func TestHandOverCanBeCanceled(t *testing.T) {
 	for at := time.Duration(0); at < 3*time.Second; at += 300 * time.Millisecond {
 		withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
 			f.start("a", false)
 			f.start("b", false)
-			f.works()
+			f.expectProgress()
 			f.start("c", false)
 			time.Sleep(at)
 			f.home("upstream", false)
 			time.Sleep(at / 2)
 			f.home("here", false)
 			time.Sleep(5 * time.Second)
-			f.moves("here")
-			f.works()
+			f.migrate("here")
+			f.expectProgress()
 		})
 	}
 }
@@ -207,7 +207,7 @@ func TestMemberWithoutAssignmentRejoinsAfterCanceledMigration(t *testing.T) {
 	})
 }
 
-// The last sidecar gives all groups back when it ends, also one that is on its way there: then the upstream's offsets count.
+// The last sidecar releases all groups when it stops, including one in a handover. The upstream offsets then apply.
 func TestHandOverInterruptedByRestart(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
@@ -219,20 +219,19 @@ func TestHandOverInterruptedByRestart(t *testing.T) {
 		f.home("upstream", false)
 		w.Is(f.home("upstream", true), "returning")
 		w.Restart(func() { w.Upstream.MustRequest(t, commit("orders", 7)) })
-		f.arrives("upstream", time.Minute)
+		f.awaitOwner("upstream", time.Minute)
 		w.UpstreamHas(7)
 	})
 }
 
-// TestAdoptedGroupReturnsUpstreamWhenAllSidecarsAreLost: new ones, which do not know the group, find the placeholder of the killed
-// ones, and wait until it has ended.
+// New sidecars, which do not know the group, find the killed sidecars' placeholder member and wait for it to expire.
 func TestAdoptedGroupReturnsUpstreamWhenAllSidecarsAreLost(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
 		f.start("a", false)
 		f.start("b", false)
-		f.works()
-		f.moves("here")
-		f.works()
+		f.expectProgress()
+		f.migrate("here")
+		f.expectProgress()
 		f.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		f.mu.Lock()
 		f.done = [fleetPartitions]int64{} // the last commits are lost
@@ -240,12 +239,12 @@ func TestAdoptedGroupReturnsUpstreamWhenAllSidecarsAreLost(t *testing.T) {
 		f.Log.Event(replicate.Event{Kind: replicate.Reset})
 		f.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
 		time.Sleep(mirror.ClaimSession + 10*time.Second)
-		f.works()
+		f.expectProgress()
 		f.Is(f.home("here", true), "upstream")
 	})
 }
 
-// TestRequestWaitingForTopicReachesNewOwner: the answer may come when the group has moved.
+// The topic lookup may finish after the group has migrated.
 func TestRequestWaitingForTopicReachesNewOwner(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
@@ -255,7 +254,7 @@ func TestRequestWaitingForTopicReachesNewOwner(t *testing.T) {
 		topics.OnRefresh = func(done func(error)) { found <- done }
 		late := w.Session(100).Submit(commit("late", 7))
 		done := <-found
-		f.moves("upstream")
+		f.migrate("upstream")
 		synctest.Wait()
 		topics.Late = map[string]bool{"late": true}
 		done(nil)
@@ -269,7 +268,7 @@ func TestRequestWaitingForTopicReachesNewOwner(t *testing.T) {
 	})
 }
 
-// A hand-over that is called off leaves the group here, with a copy at the upstream that is kept up to date.
+// After a canceled handover, the group stays local and is still mirrored.
 func TestUpstreamIsCurrentAfterCanceledHandOver(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
@@ -293,7 +292,7 @@ func TestUpstreamIsCurrentAfterCanceledHandOver(t *testing.T) {
 	})
 }
 
-// Two sidecars with one --cluster that did not join each other: a group that one of them has taken over is not the other's.
+// Two sidecars share a --cluster name but have not joined each other. A group that one has claimed is not the other's.
 func TestGroupClaimedByOtherSidecarsIsNotMigrated(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
 		instance := f.Mirror.Instance()
@@ -330,11 +329,11 @@ func TestGroupClaimedByOtherSidecarsIsNotMigrated(t *testing.T) {
 			}
 		}
 		time.Sleep(40 * time.Second) // whoever held it has ended
-		f.works()
+		f.expectProgress()
 	})
 }
 
-// Its member here owns partitions until it comes back to be sent away: nobody may get them at the upstream before.
+// A local member owns its partitions until it returns and is evicted. Until then, no direct consumer may get them.
 func TestSlowHandOverKeepsDirectConsumersOut(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
@@ -360,7 +359,7 @@ func TestSlowHandOverKeepsDirectConsumersOut(t *testing.T) {
 	})
 }
 
-// The consumer gets no error that its client considers final.
+// The consumer gets no error that its client considers fatal.
 func TestAdoptionIsTransparentToNonMemberCommits(t *testing.T) {
 	withSidecar(t, passing, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
@@ -370,12 +369,12 @@ func TestAdoptionIsTransparentToNonMemberCommits(t *testing.T) {
 			w.Is(w.Ask(commit("orders", offset), 6*time.Second), "NONE")
 			time.Sleep(100 * time.Millisecond)
 		}
-		f.arrives("here", time.Second)
+		f.awaitOwner("here", time.Second)
 		w.Is(w.Ask(fetch(), time.Second), "69")
 	})
 }
 
-// Nobody can commit during a hand-over, so it ends if the upstream accepts nothing, or is down.
+// Nobody can commit during a handover, so it is canceled if the upstream rejects the offsets or is down.
 func TestRefusedHandOverIsCanceled(t *testing.T) {
 	for how, refuses := range map[string]func(*coordinatortest.Upstream){
 		"rejects the group's offsets: INVALID_COMMIT_OFFSET_SIZE": func(e *coordinatortest.Upstream) {
@@ -398,7 +397,7 @@ func TestRefusedHandOverIsCanceled(t *testing.T) {
 			}
 			w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
 			w.Upstream.Set(func() { w.Upstream.Rule, w.Upstream.Down = nil, false })
-			f.moves("upstream")
+			f.migrate("upstream")
 			w.UpstreamHas(7)
 			time.Sleep(time.Second)
 			w.Is(fmt.Sprint(w.Metrics.Value(tracing.MirrorConflicts)), "0")
@@ -416,12 +415,12 @@ func TestUnresponsiveUpstreamStopsNoGroup(t *testing.T) {
 		w.Is(f.home("upstream", true), "here")
 		w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
 		w.Upstream.Set(func() { w.Upstream.Down = false })
-		f.moves("upstream")
+		f.migrate("upstream")
 		w.UpstreamHas(6)
 	})
 }
 
-// One group is deleted at once, the other after a hand-over that the upstream refuses.
+// One group is deleted immediately, and the other after a handover that the upstream rejects.
 func TestDeleteGroupsCoversBothOwners(t *testing.T) {
 	for at := time.Duration(0); at < 3*time.Second; at += 200 * time.Millisecond {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
@@ -447,12 +446,12 @@ func TestDeleteGroupsCoversBothOwners(t *testing.T) {
 	}
 }
 
-// The upstream refuses the placeholder, not the consumers.
+// The upstream rejects the placeholder member, but not the consumers.
 func TestAdoptionThatCannotFinishIsCanceled(t *testing.T) {
 	for _, code := range []int16{kerr.GroupAuthorizationFailed.Code, kerr.UnknownServerError.Code} {
 		withFleet(t, passing, func(f *fleet) {
 			f.start("a", false)
-			f.works()
+			f.expectProgress()
 			instance := f.Mirror.Instance()
 			f.Upstream.Reject("g", code, func(req kmsg.Request) bool {
 				join, ok := req.(*kmsg.JoinGroupRequest)
@@ -461,7 +460,7 @@ func TestAdoptionThatCannotFinishIsCanceled(t *testing.T) {
 			f.home("here", false)
 			time.Sleep(time.Minute)
 			f.Is(f.home("upstream", true), "upstream")
-			f.works()
+			f.expectProgress()
 		})
 	}
 }
@@ -470,7 +469,7 @@ func TestTransientErrorsDoNotCancelAdoption(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
 		f.start("a", false)
 		past := f.start("past", true)
-		f.works()
+		f.expectProgress()
 		f.home("here", false)
 		for range 2 {
 			f.Upstream.Reject("g", kerr.UnknownServerError.Code, func(req kmsg.Request) bool { _, ok := req.(*kmsg.DescribeGroupsRequest); return ok })
@@ -479,13 +478,13 @@ func TestTransientErrorsDoNotCancelAdoption(t *testing.T) {
 			time.Sleep(30 * time.Second)
 		}
 		past.stop()
-		f.arrives("here", time.Minute)
-		f.works()
+		f.awaitOwner("here", time.Minute)
+		f.expectProgress()
 	})
 }
 
-// A member's commits before it gives up its partitions belong to the generation that it is told, also by a sidecar that has just
-// become active: another would be refused, which ends Java's consumer.
+// A member's commits before it revokes its partitions are valid in the generation that it was given, even by a newly
+// active sidecar. A rejected commit would be fatal to the Java consumer.
 func TestEvictedMemberKeepsItsGeneration(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
@@ -508,7 +507,8 @@ func TestEvictedMemberKeepsItsGeneration(t *testing.T) {
 	})
 }
 
-// A member that was away while its group moved to the upstream may claim partitions in a generation from here, which is higher.
+// A member that missed the handover may claim partitions with its local generation, which is higher than the
+// upstream's.
 func TestMemberThatMissesMigrationRevokesPartitions(t *testing.T) {
 	withFleet(t, passing, func(f *fleet) {
 		f.start("a", false)
@@ -520,7 +520,7 @@ func TestMemberThatMissesMigrationRevokesPartitions(t *testing.T) {
 	})
 }
 
-// When everything is started at once some may begin at the upstream while others do so here.
+// When everything starts at once, some consumers may join upstream while others join through the sidecars.
 func TestGroupIsClaimedImmediately(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 5))
@@ -533,7 +533,7 @@ func TestGroupIsClaimedImmediately(t *testing.T) {
 	})
 }
 
-// The upstream has an old offset, which would be taken for the newest.
+// The upstream has an old offset, which would be mistaken for the newest.
 func TestOffsetsRejectedUpstreamStayLocal(t *testing.T) {
 	for how, goes := range map[string]func(f *fleet){
 		"restart": func(f *fleet) { f.Restart(func() {}) },

@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// transact commits the offsets read since the last transaction, and the records written for them; or neither.
+// transact atomically commits the offsets consumed since the last transaction and the records produced from them.
 func (c *fleetMember) transact() {
 	req := coordinatortest.TxnCommit(c.producer, c.epoch, 0)
 	if !c.anonymous {
@@ -66,8 +66,9 @@ func (c *fleetMember) transact() {
 	}
 }
 
-// exact says whether everything up to the last commit was written once, and how many transactions were aborted.
-func (f *fleet) exact(atMost int) {
+// expectExactlyOnce checks that every committed record was produced once, and limits the number of aborted
+// transactions.
+func (f *fleet) expectExactlyOnce(atMost int) {
 	f.T.Helper()
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -86,7 +87,7 @@ func (f *fleet) exact(atMost int) {
 	}
 }
 
-// TestTransactionalGroupMigratesUpstream at its first such commit, whatever its commits here before.
+// The first transactional commit starts the migration, whatever was committed locally before.
 func TestTransactionalGroupMigratesUpstream(t *testing.T) {
 	withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
 		f.Is(f.Ask(commit("orders", 9), time.Second), "NONE")
@@ -97,26 +98,26 @@ func TestTransactionalGroupMigratesUpstream(t *testing.T) {
 		f.exactly = true
 		f.start("a", false)
 		f.start("b", false)
-		f.works()
+		f.expectProgress()
 		f.Is(f.home("upstream", true), "upstream")
-		f.works()
+		f.expectProgress()
 		f.mu.Lock()
 		for at := range int64(5) {
 			f.out[0][at]++
 		}
 		f.mu.Unlock()
-		f.exact(8) // two members, some more than once, as they continue until they have joined again
+		f.expectExactlyOnce(8) // two members, some more than once, as they continue until they have joined again
 		if said := f.Logged.String(); strings.Count(said, "it commits in transactions") != 1 {
 			t.Errorf("the log says:\n%s", said)
 		}
-		f.moves("here") // somebody wants it back
-		f.works()
+		f.migrate("here") // somebody wants it back
+		f.expectProgress()
 		f.Is(f.home("upstream", true), "upstream") // until it commits again
-		f.exact(16)
+		f.expectExactlyOnce(16)
 	})
 }
 
-// TestNothingIsWrittenTwiceDuringFailover wherever the move is.
+// The failover may happen at any step of the migration.
 func TestNothingIsWrittenTwiceDuringFailover(t *testing.T) {
 	for at := time.Duration(0); at < 18*time.Second; at += 600 * time.Millisecond {
 		withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
@@ -125,18 +126,18 @@ func TestNothingIsWrittenTwiceDuringFailover(t *testing.T) {
 			f.start("b", false)
 			at := at % (9 * time.Second)
 			time.Sleep(at)
-			f.fails(at / 7)
+			f.failover(at / 7)
 			time.Sleep(at / 2)
-			f.fails(0)
-			f.works()
-			f.works()
-			f.arrives("upstream", time.Minute)
-			f.exact(20)
+			f.failover(0)
+			f.expectProgress()
+			f.expectProgress()
+			f.awaitOwner("upstream", time.Minute)
+			f.expectExactlyOnce(20)
 		})
 	}
 }
 
-// A consumer ends without leaving the group, in the middle of a transaction, together with the active sidecar.
+// A consumer dies in the middle of a transaction, without leaving the group, together with the active sidecar.
 func TestConsumerAndActiveSidecarStopTogether(t *testing.T) {
 	for at := time.Second; at < 12*time.Second; at += time.Second {
 		withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
@@ -153,14 +154,14 @@ func TestConsumerAndActiveSidecarStopTogether(t *testing.T) {
 				}
 			}
 			f.mu.Unlock()
-			f.fails(time.Second)
+			f.failover(time.Second)
 			f.Upstream.Set(func() { f.Upstream.Txns.Begin(lost.producer) }) // its successor, or its time-out
 			time.Sleep(30 * time.Second)
-			f.works()
+			f.expectProgress()
 			<-lost.cut
 			f.Upstream.Set(func() { lost.epoch = f.Upstream.Txns.Epochs[lost.producer] })
-			f.works()
-			f.exact(20)
+			f.expectProgress()
+			f.expectExactlyOnce(20)
 		})
 	}
 }
@@ -174,7 +175,7 @@ func TestTransactionsOfEmptyGroupWaitForMigration(t *testing.T) {
 		w.Is(f.home("upstream", true), "upstream")
 		w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, true) })
 		w.Is(w.Ask(fetch(), time.Second), "3")
-		f.moves("here")
+		f.migrate("here")
 		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
 		w.Is(w.Ask(coordinatortest.TxnCommit(1, epoch, 8), 5*time.Second), "NONE")
 		w.Is(w.Ask(fetch(), time.Second), "7")
@@ -213,8 +214,8 @@ func TestWhenTransactionsCannotCommitOffsets(t *testing.T) {
 	})
 }
 
-// TestOnlyUpstreamDecides the fate of an offset if its client has died before the end, its answer was lost, or its producer
-// was fenced.
+// The upstream decides the outcome of a transactional offset if its client dies, its response is lost, or its producer
+// is fenced.
 func TestOnlyUpstreamDecides(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		x, epoch := w.Upstream.Txns, int16(0)
@@ -250,7 +251,7 @@ func TestOnlyUpstreamDecides(t *testing.T) {
 	})
 }
 
-// TestMigrationIsTransparentToNonMemberTransactions when its group moves: clients before KIP-447 know no error that tells them to abort.
+// Clients before KIP-447 have no error that tells them to abort, so they must not notice the migration.
 func TestMigrationIsTransparentToNonMemberTransactions(t *testing.T) {
 	withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
 		f.exactly, f.anonymous = true, true
@@ -259,18 +260,17 @@ func TestMigrationIsTransparentToNonMemberTransactions(t *testing.T) {
 		f.Is(f.Ask(commit("orders", 0), time.Second), "NONE") // set back, and not mirrored yet
 		f.start("a", false)
 		f.start("b", false)
-		f.works()
+		f.expectProgress()
 		f.Is(f.home("upstream", true), "upstream")
-		f.works()
-		f.moves("here")
-		f.works()
+		f.expectProgress()
+		f.migrate("here")
+		f.expectProgress()
 		f.Is(f.home("upstream", true), "upstream")
-		f.exact(0)
+		f.expectExactlyOnce(0)
 	})
 }
 
-// TestAbortingClientResumesFromLastCommit while the group moves, and if it stays because the upstream is away or the move is
-// called off.
+// This holds during a migration, and also if the group stays because the upstream is down or the migration is canceled.
 func TestAbortingClientResumesFromLastCommit(t *testing.T) {
 	for at := 3 * time.Second; at < 4500*time.Millisecond; at += 200 * time.Millisecond {
 		for _, away := range []time.Duration{0, 14 * time.Second} {
@@ -286,14 +286,14 @@ func TestAbortingClientResumesFromLastCommit(t *testing.T) {
 				time.Sleep(away)
 				f.Upstream.Set(func() { f.Upstream.Down = false })
 				time.Sleep(20 * time.Second)
-				f.works()
-				f.exact(0)
+				f.expectProgress()
+				f.expectExactlyOnce(0)
 			})
 		}
 	}
 }
 
-// TestCommittedTransactionOffsetsAreVisibleImmediately also before the group has left, and where its offsets are not shared with the upstream (dev).
+// This also holds before the migration has finished, and when offsets are not mirrored (as in dev).
 func TestCommittedTransactionOffsetsAreVisibleImmediately(t *testing.T) {
 	for _, modes := range []mirror.Modes{coordinatortest.Mirroring, {}} {
 		withSidecar(t, modes, func(w *sidecar) {
@@ -317,8 +317,8 @@ func TestCommittedTransactionOffsetsAreVisibleImmediately(t *testing.T) {
 	}
 }
 
-// A new reader would otherwise read records again that a transaction is about to commit, as another partition's offset is
-// committed here.
+// Otherwise a new consumer would reprocess records that a transaction is about to commit, because another partition's
+// offset is committed locally.
 func TestPendingTransactionOffsetsAreVisibleImmediately(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		c, epoch := &fleetMember{fleet: &fleet{sidecar: w, kind: classicKinds[0]}, session: w.Session(100), owned: map[int32]int64{}}, int16(0)
@@ -339,7 +339,7 @@ func TestPendingTransactionOffsetsAreVisibleImmediately(t *testing.T) {
 	})
 }
 
-// Offsets deleted here are deleted there, but not a transaction's later commits.
+// Locally deleted offsets are deleted upstream, except for those that a transaction committed later.
 func TestDeletionKeepsOffsetsCommittedByTransaction(t *testing.T) {
 	for _, before := range []bool{true, false} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
@@ -365,7 +365,7 @@ func TestDeletionKeepsOffsetsCommittedByTransaction(t *testing.T) {
 				w.Session(101).Submit(&kmsg.OffsetDeleteRequest{Group: "g", Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: "orders", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 1}}}}})
 			}
 			c.ask(&kmsg.LeaveGroupRequest{Version: 3, Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: joined.MemberID}}})
-			f.arrives("upstream", time.Minute)
+			f.awaitOwner("upstream", time.Minute)
 			w.Is(w.Ask(fetch(), time.Second), "9")
 		})
 	}
@@ -390,12 +390,12 @@ func TestTransactionOfUnknownMemberIsAborted(t *testing.T) {
 		w.Is(w.Ask(old, 4*time.Second), "NONE")
 		w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, false) })
 		c.ask(&kmsg.LeaveGroupRequest{Version: 3, Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: c.member}}})
-		f.arrives("upstream", time.Minute)
+		f.awaitOwner("upstream", time.Minute)
 		w.Is(w.Ask(fetch(), time.Second), "8")
 	})
 }
 
-// A member that aborted before it knows that it has to join again would begin the same transaction again and again.
+// A member that aborts before learning that it must rejoin would start the same transaction over and over.
 func TestMemberDoesNotAbortRepeatedly(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
@@ -416,8 +416,8 @@ func TestMemberDoesNotAbortRepeatedly(t *testing.T) {
 	})
 }
 
-// If a commit is given to another sidecar because this one was paused, it must not arrive later, in the client's next
-// transaction.
+// If a commit is resubmitted to another sidecar because this one was paused, the original must not arrive later, during
+// the client's next transaction.
 func TestCommitIsNotRelayedOnceAnotherSidecarMayBeActive(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		epoch := int16(0)
@@ -462,7 +462,7 @@ func TestBogusGroupNamesLeaveNoState(t *testing.T) {
 	})
 }
 
-// Else one commit would make others think that the sidecars are gone.
+// Otherwise one commit would make it look as if no sidecar were running.
 func TestSidecarsOwnGroupCannotBeMigrated(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
@@ -482,7 +482,7 @@ func TestSidecarsOwnGroupCannotBeMigrated(t *testing.T) {
 	})
 }
 
-// The missing right may only show when the members have been sent away.
+// The missing ACL may only be noticed after the members have been evicted.
 func TestGroupDeniedUpstreamContinuesLocally(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		time.Sleep(5 * time.Second)
@@ -495,7 +495,7 @@ func TestGroupDeniedUpstreamContinuesLocally(t *testing.T) {
 	})
 }
 
-// A commit that arrives at the upstream when the group's offsets have just been read there would be missing here.
+// A commit that reaches the upstream just after the group's offsets were imported would be lost.
 func TestCommitDuringMigrationIsRetried(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f, epoch := &fleet{sidecar: w, kind: classicKinds[0]}, int16(0)
@@ -524,11 +524,11 @@ func TestCommitDuringMigrationIsRetried(t *testing.T) {
 		late.Is(t, "NONE")
 		w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, true) })
 		w.Is(w.Ask(fetch(), time.Second), "8")
-		f.arrives("upstream", time.Minute)
+		f.awaitOwner("upstream", time.Minute)
 	})
 }
 
-// A client's sidecar may end, and the client continue over another, while its earlier requests are still on their way.
+// A client's sidecar may stop, and the client continue through another, while its earlier requests are still in flight.
 func TestProducerCommitsArriveInOrder(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		epoch := int16(0)
@@ -548,7 +548,7 @@ func TestProducerCommitsArriveInOrder(t *testing.T) {
 	})
 }
 
-// Kafka's clients ask for many groups at once, whose coordinators are several brokers there; one of these may not answer.
+// Clients query many groups at once. Their coordinators are different brokers, one of which may not respond.
 func TestUpstreamGroupsAreQueriedConcurrently(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
@@ -575,7 +575,7 @@ func TestUpstreamGroupsAreQueriedConcurrently(t *testing.T) {
 	})
 }
 
-// While no sidecar was there others may have used the group at the upstream, and the first request may need its move.
+// Direct consumers may have used the group while no sidecar ran, and the first request may require a migration.
 func TestDirectProgressSurvivesImmediateMigration(t *testing.T) {
 	for _, asks := range []string{"a transaction", "somebody"} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
@@ -583,7 +583,7 @@ func TestDirectProgressSurvivesImmediateMigration(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			w.Crash(time.Hour, func() { w.Upstream.MustRequest(t, commit("orders", 50)) })
 			if asks == "somebody" {
-				(&fleet{sidecar: w, kind: classicKinds[0]}).moves("upstream")
+				(&fleet{sidecar: w, kind: classicKinds[0]}).migrate("upstream")
 			} else {
 				w.Is(w.Ask(coordinatortest.TxnCommit(1, 0, 60), 5*time.Second), "NONE")
 			}
@@ -601,7 +601,7 @@ func TestTransactionalIDIsSafeToDisplay(t *testing.T) {
 	})
 }
 
-// By then its client has been told to try again, and may have given the transaction up.
+// By then the client has been told to retry, and may have abandoned the transaction.
 func TestCommitDoesNotArriveAfterItsDeadline(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
@@ -624,16 +624,16 @@ func TestCommitDoesNotArriveAfterItsDeadline(t *testing.T) {
 	})
 }
 
-// It had been taken over before, when nothing was pending.
+// The group was imported earlier, when nothing was pending.
 func TestAdoptedGroupWaitsForTransaction(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
 		w.Upstream.MustRequest(t, commit("orders", 7))
 		w.Is(w.Ask(commit("orders", 8), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
-		f.moves("upstream")
+		f.migrate("upstream")
 		commits := w.BeginTransaction()
-		f.moves("here")
+		f.migrate("here")
 		w.Is(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
 		commits(20)
 		w.Is(w.Ask(fetch(), time.Second), "20")
