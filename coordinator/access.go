@@ -11,7 +11,7 @@ import (
 // Only the event loop touches group state. Other goroutines read it with readState and modify it with changeState,
 // which waits until the resulting records are replicated.
 
-var errNotReplicated = errors.New("the records of a change were not replicated")
+var errNotReplicated = errors.New("the change was not replicated")
 
 // onLoop runs f on the event loop and waits for it. It reports false if the loop has stopped.
 func (c *Coordinator) onLoop(f func()) bool {

@@ -186,15 +186,15 @@ func (c *Coordinator) handleEvent(event replicate.Event) error {
 		}
 	case replicate.Ignored:
 		if a := c.activation; a != nil && a.term == event.Term {
-			c.endActivation("an entry of its own was refused")
+			c.endActivation("the log rejected one of this coordinator's entries")
 		}
 	case replicate.Failed:
 		if a := c.activation; a != nil && a.term == event.Term {
-			c.logger.Warn("an entry could not be appended", "term", event.Term, "sequence", event.Sequence, "err", event.Err)
+			c.logger.Warn("cannot append to the replicated log", "term", event.Term, "sequence", event.Sequence, "err", event.Err)
 			if errors.Is(event.Err, replicate.ErrEntryTooLarge) {
 				c.rejectEntry(event.Sequence)
 			}
-			c.endActivation("an entry could not be appended")
+			c.endActivation("an append to the log failed")
 		}
 	case replicate.Active:
 		c.activate(event.Term)
@@ -247,12 +247,12 @@ func (c *Coordinator) handleApplied(event replicate.Event) {
 			a.startLinger(e, now)
 			return
 		}
-		c.logger.Error("an unexpected entry was applied", "term", event.Term, "sequence", event.Sequence)
-		c.endActivation("the log differs from what was computed")
+		c.logger.Error("unexpected log entry applied while active", "term", event.Term, "sequence", event.Sequence)
+		c.endActivation("the coordinator's state diverged from the log")
 	}
 	for _, r := range event.Records {
 		if err := c.catchPanic(func() { c.state.Apply(group.Record(r)) }); err != nil {
-			c.logger.Error("applying a record", "index", event.Index, "err", err)
+			c.logger.Error("cannot apply a log record", "index", event.Index, "err", err)
 		}
 	}
 }
@@ -293,7 +293,7 @@ func (c *Coordinator) handleStored(index uint64) {
 
 func (c *Coordinator) activate(term uint64) {
 	if c.activation != nil {
-		c.deactivate("a newer term has begun")
+		c.deactivate("a newer term started")
 	}
 	now := time.Now()
 	c.activation = &activation{term: term, startedAt: now}
@@ -348,7 +348,7 @@ func (c *Coordinator) deactivate(why string) {
 	c.logger.Info("coordinator is inactive", "term", a.term, "why", why, "unanswered", len(c.calls))
 	c.requeueAll() // before undo, which is slow with many groups: another sidecar may already be active
 	if err := c.catchPanic(func() { c.undo(a) }); err != nil {
-		c.logger.Error("undoing unreplicated records failed; the state is rebuilt", "err", err)
+		c.logger.Error("cannot undo unreplicated records; rebuilding the state from the store", "err", err)
 		c.failure = c.rebuild()
 	}
 }
@@ -407,7 +407,7 @@ func (c *Coordinator) handleBarrierResult(f barrierResult) {
 		return
 	}
 	if errors.Is(f.err, replicate.ErrNotLeader) {
-		c.endActivation("a read fence failed: " + f.err.Error())
+		c.endActivation("read barrier failed: " + f.err.Error())
 		return
 	}
 	a.barrierPending = false
@@ -415,7 +415,7 @@ func (c *Coordinator) handleBarrierResult(f barrierResult) {
 	if f.err != nil {
 		// Some voters are unreachable. If the term is over the log will report it, and replies that wait too long
 		// expire at their deadline.
-		c.logger.Debug("a read fence failed", "term", f.term, "err", f.err)
+		c.logger.Debug("read barrier failed", "term", f.term, "err", f.err)
 		waiting := slices.DeleteFunc(a.barrierWaiters, func(h *parkedReply) bool { return h.answered })
 		a.barrierWaiters, a.nextBarrierWaiters = nil, append(waiting, a.nextBarrierWaiters...)
 		if len(a.nextBarrierWaiters) > 0 {

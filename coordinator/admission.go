@@ -7,14 +7,14 @@ import (
 )
 
 // admit reports whether r can be executed now. If not, r has been answered some other way or is waiting, and the
-// requests behind it are taken care of too. asked is true if r's topics have just been looked up.
-func (c *Coordinator) admit(r *Request, behind []*Request, asked bool) bool {
+// requests behind it are taken care of too. topicsLookedUp is true if r's topics have just been looked up.
+func (c *Coordinator) admit(r *Request, behind []*Request, topicsLookedUp bool) bool {
 	switch {
 	case c.serveOffLoop(r, behind), // it covers many groups or asks for a report
 		c.router.Diverts(r, behind),   // its group is owned by the upstream cluster or is migrating
 		c.rejectIfNoMemory(r, behind), // it would exceed the memory limit
 		c.router.Imports(r, behind),   // its group's offsets must be imported first
-		!asked && c.lookUpTopics(r, behind),
+		!topicsLookedUp && c.lookUpTopics(r, behind),
 		c.postpone(r, behind): // too many records are waiting for the log
 		return false
 	}

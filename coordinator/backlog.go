@@ -21,7 +21,8 @@ const (
 	recordOverhead = 200 // bytes of memory per record in flight, beyond its key and value
 )
 
-const slowLogWarning = "commits are refused, and clients retry them: they come faster than the log stores them; check the disk and the other sidecars"
+const slowLogWarning = "rejecting commits because they arrive faster than they can be stored; clients will retry " +
+	"(check disk latency and the other sidecars)"
 
 // backlogFull reports whether the unreplicated records have reached their size limit.
 func (c *Coordinator) backlogFull() bool {
@@ -80,9 +81,10 @@ func (c *Coordinator) rejectIfNoMemory(r *Request, behind []*Request) bool {
 		return false
 	}
 	c.metrics.Add(tracing.MemoryRefusals, 1)
-	c.warnings.Warn("there is no memory for more groups and offsets: new ones are refused, and clients retry; give the container more, or delete groups",
-		"groups", c.state.Groups(), "keys", c.state.Keys(), "bytes", c.state.Bytes())
-	c.reject(r, api.TimeoutCode(r.Body), group.RejectMemory, "there is no memory for more groups and offsets", "give the container more, or delete groups")
+	const hint = "raise the container's memory limit, or delete unused groups"
+	c.warnings.Warn("memory limit reached; rejecting new groups and offsets with a retriable error",
+		"groups", c.state.Groups(), "keys", c.state.Keys(), "bytes", c.state.Bytes(), "hint", hint)
+	c.reject(r, api.TimeoutCode(r.Body), group.RejectMemory, "the sidecar has no memory for more groups or offsets", hint)
 	c.resume(behind)
 	return true
 }

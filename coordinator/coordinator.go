@@ -50,8 +50,8 @@ type Log interface {
 
 // Leadership controls the term in which a coordinator is active (replicate.Node).
 type Leadership interface {
-	// ReadBarrier starts a read barrier and calls done once, possibly before returning. A nil error means that this replica
-	// was still the leader in term after the call, so everything read before the call was current.
+	// ReadBarrier starts a read barrier and calls done once, possibly before returning. A nil error means that this
+	// replica was still the leader in term after the call, so everything read before the call was current.
 	// replicate.ErrNotLeader means that the term is over. Any other error can be retried.
 	ReadBarrier(term uint64, done func(error))
 	// Resign gives up the leadership of term, unless that term is already over.
@@ -233,7 +233,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 			return nil
 		case event, open := <-events:
 			if !open {
-				return errors.New("the replicated log has ended")
+				return errors.New("the replicated log was closed")
 			}
 			if err := c.handleEvent(event); err != nil {
 				return err
@@ -259,7 +259,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 // stop requeues all unanswered requests when the loop exits.
 func (c *Coordinator) stop() {
 	c.timer.Stop()
-	c.deactivate("the sidecar stops")
+	c.deactivate("the sidecar is stopping")
 	close(c.stopped)
 	c.requeueInputs()
 }
@@ -342,12 +342,12 @@ func (c *Coordinator) diskIsFull(now time.Time) bool {
 	switch full := c.leader.Full(); {
 	case full:
 		if !c.diskFull {
-			c.logger.Error("there is no room on disk: changes of groups and offsets are refused until there is")
+			c.logger.Error("disk is full; rejecting commits and group changes", "hint", "free up space on the volume of --data-dir")
 		}
 		c.diskFull, c.diskFullAt = true, now
 	case c.diskFull && now.Sub(c.diskFullAt) >= diskFullHoldTime:
 		c.diskFull = false
-		c.logger.Info("there is room on disk again")
+		c.logger.Info("disk has free space again; accepting commits and group changes")
 		c.state.Rearm(now)
 	}
 	return c.diskFull
@@ -361,7 +361,7 @@ func (c *Coordinator) applyEffects(now time.Time, call uint64, effects group.Eff
 		c.recordRebalance(r)
 	}
 	for _, r := range effects.Rejections {
-		if asked := c.calls[call]; call == 0 || asked != nil && !asked.Internal { // call is 0 if a timer caused it
+		if req := c.calls[call]; call == 0 || req != nil && !req.Internal { // call is 0 if a timer caused it
 			c.recordRefusal(r)
 		}
 	}
@@ -467,7 +467,7 @@ func (c *Coordinator) handleTimer() {
 		c.watchdogAt = now.Add(watchdogInterval)
 	}
 	if late > pauseThreshold {
-		c.logger.Warn("the process was paused; every session gets its full time again", "for", late+watchdogInterval)
+		c.logger.Warn("process was paused; restarting all session timeouts", "for", late+watchdogInterval)
 		c.state.Rearm(now)
 	}
 	c.expireParked(now)
@@ -523,10 +523,10 @@ func (c *Coordinator) catchPanic(f func()) (err error) {
 
 // abortAndRebuild ends the activation after a broken invariant and rebuilds the state from the log.
 func (c *Coordinator) abortAndRebuild(cause error) {
-	c.logger.Error("the coordinator gives up its term", "err", cause)
+	c.logger.Error("internal error; restarting the coordinator from the store", "err", cause)
 	if a := c.activation; a != nil {
 		a.inflight = nil // the state is too broken to undo
-		c.endActivation("a broken invariant")
+		c.endActivation("internal error")
 	}
 	c.failure = c.rebuild()
 }
@@ -552,7 +552,7 @@ func (c *Coordinator) rebuild() error {
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("reading the compacted log: %w", err)
+		return fmt.Errorf("read the compacted log: %w", err)
 	}
 	return nil
 }

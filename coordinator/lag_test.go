@@ -93,7 +93,7 @@ func withLag(t *testing.T, config lag.Config, test func(m *lagHarness)) {
 		stop()
 		<-ended
 		if c.metrics.Groups() != nil {
-			t.Error("groups are shown by who is gone")
+			t.Error("group metrics are still exported after the poller stopped")
 		}
 	})
 }
@@ -153,8 +153,8 @@ func TestLagUsesLastKnownLogOffsets(t *testing.T) {
 		m.first(time.Minute)
 		m.there.codes.Store(0)
 		m.first(10 * time.Second)
-		if text := m.log.String(); strings.Count(text, "does not report the ends of all logs") != 2 || strings.Count(text, "logs again") != 2 {
-			t.Errorf("the log does not say once when each trouble began and ended:\n%s", text)
+		if text := m.log.String(); strings.Count(text, "cannot fetch upstream log offsets") != 2 || strings.Count(text, "available again") != 2 {
+			t.Errorf("want one log line for each failure and each recovery:\n%s", text)
 		}
 	})
 }
@@ -182,7 +182,7 @@ func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
 		asked := m.there.asked.Load()
 		time.Sleep(time.Minute)
 		if m.metrics.Groups() != nil || m.metrics.Value(tracing.GroupCount) != 0 || m.there.asked.Load() != asked {
-			t.Error("groups are still shown")
+			t.Error("an inactive sidecar still exports or polls groups")
 		}
 		m.hand.event(replicate.Event{Kind: replicate.Active, Term: 2})
 		m.first(2 * time.Second)

@@ -94,7 +94,7 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 		w.there.set(func() { epoch = w.there.txns.begin(1) })
 		w.is(w.ask(transactional(1, epoch, 3), time.Second), "NONE")
 		w.there.set(func() { w.there.txns.end(1, epoch, true) })
-		if r := w.reported(); r.Unsettled != nil || len(r.Open) != 0 || !strings.Contains(r.Summary, "commits in transactions") || r.Reason != report.ReasonTransactions {
+		if r := w.reported(); r.Unsettled != nil || len(r.Open) != 0 || !strings.Contains(r.Summary, "commits offsets in transactions") || r.Reason != report.ReasonTransactions {
 			t.Errorf("%+v", r)
 		}
 		w.is(w.ask(transactional(1, epoch, 4), time.Second), "NONE")
@@ -104,19 +104,19 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 			open   string
 			advice string // none if empty
 		}{
-			{nil, 0, "your Kafka did not report the names of transactions (UNSUPPORTED_VERSION", ""},
-			{txnResponses(since, true, true, "Ongoing"), 0, "the transaction of copier, open for ", ""},
-			{txnResponses(since, true, false, "Ongoing"), 0, "the transaction of copier, open for ", ""},
-			{txnResponses(since, true, true, "Ongoing"), 3 * time.Minute, "of 1m0s allowed", "forceTerminateTransaction --transactionalId 'copier'"},
-			{txnResponses(since, true, true, "PrepareCommit"), 0, "the transaction of copier", "see whether all are up"},
-			{txnResponses(since, false, true, ""), 0, "a transaction of producer 1 (its transactional id is not known), open for 3 minutes", ""},
+			{nil, 0, "the upstream cluster did not return the transactional ids (UNSUPPORTED_VERSION", ""},
+			{txnResponses(since, true, true, "Ongoing"), 0, "transaction copier, open for ", ""},
+			{txnResponses(since, true, false, "Ongoing"), 0, "transaction copier, open for ", ""},
+			{txnResponses(since, true, true, "Ongoing"), 3 * time.Minute, "(timeout 1m0s)", "forceTerminateTransaction --transactionalId 'copier'"},
+			{txnResponses(since, true, true, "PrepareCommit"), 0, "transaction copier", "check that all brokers are up"},
+			{txnResponses(since, false, true, ""), 0, "a transaction of producer 1 (transactional id unknown), open for 3 minutes", ""},
 			{txnResponses(since, false, true, ""), 14 * time.Minute, "a transaction of producer 1", "abort --topic __consumer_offsets --partition 3 --start-offset 42"},
 		} {
 			time.Sleep(c.later)
 			w.there.set(func() { w.there.txns.told = c.told })
 			r := w.reported()
 			open, advice := strings.Join(r.Open, "\n"), strings.Join(r.Advice, "\n")
-			if !strings.HasPrefix(open, "orders 0: an offset is in an open transaction") || !strings.Contains(open, c.open) || strings.Contains(open, "other") {
+			if !strings.HasPrefix(open, "orders 0: an offset commit is pending in an open transaction") || !strings.Contains(open, c.open) || strings.Contains(open, "other") {
 				t.Errorf("no %q in %q", c.open, open)
 			}
 			if !strings.Contains(advice, c.advice) || c.advice == "" && advice != "" {
@@ -156,7 +156,7 @@ func TestReportDoesNotWaitForUpstream(t *testing.T) {
 		w.there.set(func() { epoch = w.there.txns.begin(1) })
 		w.is(w.ask(transactional(1, epoch, 3), time.Second), "NONE")
 		w.there.set(func() { w.there.down = true })
-		if r := w.reported(); !strings.Contains(r.Summary, "state there is not known: connection refused") {
+		if r := w.reported(); !strings.Contains(r.Summary, "upstream state could not be fetched: connection refused") {
 			t.Error(r.Summary)
 		}
 		w.there.set(func() { w.there.down, w.there.slow = false, map[string]time.Duration{"DescribeGroups": time.Minute} })
@@ -188,12 +188,12 @@ func TestReportExplainsUpstreamOwnership(t *testing.T) {
 			short string
 			long  string
 		}{
-			{group.Upstream, group.Transacts, report.ReasonTransactions, "commits in transactions (exactly once)"},
-			{group.Returning, group.Transacts, report.ReasonTransactions, "returning. It moves to your Kafka, since it commits in transactions"},
-			{group.Adopting, group.Transacts, report.ReasonTransactions, "the next one moves it back"},
+			{group.Upstream, group.Transacts, report.ReasonTransactions, "commits offsets in transactions (exactly-once)"},
+			{group.Returning, group.Transacts, report.ReasonTransactions, "migrating to the upstream cluster (step: returning) because it commits offsets in transactions"},
+			{group.Adopting, group.Transacts, report.ReasonTransactions, "its next transaction will migrate it back"},
 			{group.Upstream, group.IsShare, report.ReasonShare, "a share group"},
 			{group.Upstream, group.IsStreams, report.ReasonStreams, "a streams group"},
-			{group.Upstream, group.Asked, report.ReasonHandover, "'offset-sidecar adopt g --execute' takes it over"},
+			{group.Upstream, group.Asked, report.ReasonHandover, "To migrate it to the sidecars, run 'offset-sidecar adopt g --execute'"},
 		} {
 			w.onLoop(func() { w.applyEffects(time.Now(), 0, w.state.MoveFor(time.Now(), "g", c.to, c.as)) })
 			if short, long := why("g"); short != c.short || !strings.Contains(long, c.long) {

@@ -59,7 +59,7 @@ func TestRefusedClientIsReported(t *testing.T) {
 		}, group.RejectAssignor, []string{"test at 127.0.0.1 was refused once", "its assignor is sticky, and that of the group's members is range", "give all the same"}},
 		"there is no such group": {func(w *mirrored) {
 			ask(w, func(j *kmsg.JoinGroupRequest) { j.SessionTimeoutMillis = 1000 }, "INVALID_SESSION_TIMEOUT")
-		}, group.RejectSessionTimeout, []string{"neither members nor offsets here. But test at", "asks for session.timeout.ms=1000, and 6000 to 1800000 are allowed"}},
+		}, group.RejectSessionTimeout, []string{"no members or offsets in the sidecars. However, test at", "asks for session.timeout.ms=1000, and 6000 to 1800000 are allowed"}},
 		"members at the upstream": {func(w *mirrored) {
 			w.is(errorName(w.there.joins(t, "").ErrorCode), "NONE")
 			w.is(w.ask(commit("orders", 7), 10*time.Second), "COORDINATOR_NOT_AVAILABLE")

@@ -60,16 +60,16 @@ func (c *Coordinator) serveReport(r *Request, behind []*Request) {
 		default:
 			value, err = lag.ReadCommitHistory(c.log, resource.ResourceName)
 		}
-		answer := kmsg.DescribeConfigsResponseResource{ResourceType: resource.ResourceType, ResourceName: resource.ResourceName}
+		result := kmsg.DescribeConfigsResponseResource{ResourceType: resource.ResourceType, ResourceName: resource.ResourceName}
 		text, jerr := json.Marshal(value)
 		if value := string(text); err != nil || jerr != nil {
-			c.logger.Error("a group could not be reported on", "group", resource.ResourceName, "err", errors.Join(err, jerr))
-			answer.ErrorCode = kerr.UnknownServerError.Code
+			c.logger.Error("cannot build group report", "group", resource.ResourceName, "err", errors.Join(err, jerr))
+			result.ErrorCode = kerr.UnknownServerError.Code
 		} else {
-			answer.Configs = []kmsg.DescribeConfigsResponseResourceConfig{{Name: resource.ConfigNames[0], Value: &value, ReadOnly: true}}
+			result.Configs = []kmsg.DescribeConfigsResponseResourceConfig{{Name: resource.ConfigNames[0], Value: &value, ReadOnly: true}}
 		}
 		resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
-		resp.Resources = append(resp.Resources, answer)
+		resp.Resources = append(resp.Resources, result)
 		r.Done(resp, nil)
 	}()
 }
@@ -132,12 +132,12 @@ func (c *Coordinator) recordRebalance(r group.Rebalance) {
 		c.metrics.Add(tracing.Rebalances, 1)
 		c.metrics.Observe(tracing.RebalanceTime, r.Ended.Sub(r.Began))
 	}
-	what := map[group.Outcome]string{
-		group.Assigned:    "the group has rebalanced",
-		group.Emptied:     "the group has no members any more",
-		group.Interrupted: "a rebalance was cut short by the next",
+	message := map[group.Outcome]string{
+		group.Assigned:    "group rebalanced",
+		group.Emptied:     "group is now empty",
+		group.Interrupted: "rebalance interrupted by another rebalance",
 	}[r.Outcome]
-	c.traceRebalance(&r).Logger(c.logger).Info(what, "group", r.Group, "generation", r.Generation, "members", r.Members,
+	c.traceRebalance(&r).Logger(c.logger).Info(message, "group", r.Group, "generation", r.Generation, "members", r.Members,
 		"why", r.Explain(), "took", r.Ended.Sub(r.Began).Round(time.Millisecond).String())
 }
 
@@ -147,11 +147,11 @@ func (c *Coordinator) recordRefusal(r group.Rejection) {
 	if !c.refusals.Add(time.Now(), r) || r.Reason == group.RejectUpstreamMembers { // groups claimed upstream are logged elsewhere
 		return
 	}
-	text := "a client is refused (" + r.Error + "): " + r.Why
+	fields := []any{"group", r.Group, "client", r.Client, "host", r.Host, "wanted", r.Asked, "err", r.Error, "why", r.Why}
 	if r.Hint != "" {
-		text += "; " + r.Hint
+		fields = append(fields, "hint", r.Hint)
 	}
-	c.logger.Warn(text, "group", r.Group, "client", r.Client, "host", r.Host, "wanted", r.Asked)
+	c.logger.Warn("client request refused", fields...)
 }
 
 // reject fails a request and records the refusal. It is for errors that persist until an operator acts.

@@ -60,7 +60,7 @@ func (c *Coordinator) applyStartRules(r *Request, req *kmsg.OffsetFetchRequest) 
 			_ = refreshTopics(ctx, c.topics, nil, unresolved) // on failure, such a topic has local offsets or an error
 			starts := c.matchStartRules(req, resp)
 			if err := c.fillStarts(ctx, term, slices.Clone(starts)); err != nil {
-				c.warnings.Warn("a group waits for its position by --start, and its clients retry", "group", starts[0].group, "err", err)
+				c.warnings.Warn("cannot look up the --start position; clients will retry", "group", starts[0].group, "err", err)
 				response = retryResponse(req, resp, starts)
 			}
 			done(response, nil)
@@ -71,18 +71,18 @@ func (c *Coordinator) applyStartRules(r *Request, req *kmsg.OffsetFetchRequest) 
 // fillStarts resolves the positions and commits them where needed. It must not run on the event loop. Lag exporters
 // fetch every topic, so topics that the group's consumers do not subscribe to get no position.
 func (c *Coordinator) fillStarts(ctx context.Context, term uint64, starts []startPartition) error {
-	keeps := false
+	mustCommit := false
 	c.readState(func(state *group.State) {
 		starts = slices.DeleteFunc(starts, func(s startPartition) bool {
 			consumers, subscribed := state.Subscribes(s.group, s.Topic)
-			keeps = keeps || consumers && subscribed
+			mustCommit = mustCommit || consumers && subscribed
 			return consumers && !subscribed
 		})
 	})
 	if len(starts) == 0 {
 		return nil
 	}
-	if err := c.resolveStarts(ctx, starts); err != nil || !keeps {
+	if err := c.resolveStarts(ctx, starts); err != nil || !mustCommit {
 		return err
 	}
 	return c.changeState(term, func(now time.Time, s *group.State) group.Effects { return c.commitStarts(now, s, starts) })
@@ -182,7 +182,7 @@ func (c *Coordinator) listStarts(ctx context.Context, timestamp int64, starts []
 	for _, s := range starts {
 		offset, answered := found[s.TopicPartition]
 		if !answered {
-			return fmt.Errorf("asking your Kafka for %s: %w", phrase.Partition(s.Topic, s.Partition), cmp.Or(err, errors.New("no answer")))
+			return fmt.Errorf("list upstream offsets of %s: %w", phrase.Partition(s.Topic, s.Partition), cmp.Or(err, errors.New("missing from the response")))
 		}
 		if offset >= 0 {
 			*s.offset = offset
@@ -200,7 +200,8 @@ func (c *Coordinator) commitStarts(now time.Time, state *group.State, starts []s
 		}
 		kept = append(kept, group.Start{Group: s.group, Topic: s.Topic, Partition: s.Partition, Offset: s.offset})
 		if i == 0 || starts[i-1].group != s.group || starts[i-1].Topic != s.Topic {
-			c.logger.Info("a group without offsets begins where --start says", "group", s.group, "topic", s.Topic, "at", s.rule.Position)
+			c.logger.Info("group has no committed offsets; using the --start position",
+				"group", s.group, "topic", s.Topic, "at", s.rule.Position)
 		}
 	}
 	return state.Start(now, kept, c.topics)

@@ -32,9 +32,9 @@ const (
 	targetPieceTime = time.Millisecond
 )
 
-// runInTurns calls look on the event loop until it returns false, and calls rest off the loop after each turn. It
+// runInTurns calls visit on the event loop until it returns false, and calls afterTurn off the loop after each turn. It
 // reports false if the state was replaced, the loop stopped or ctx ended first.
-func (c *Coordinator) runInTurns(ctx context.Context, look func(*group.State) (more bool), rest func()) bool {
+func (c *Coordinator) runInTurns(ctx context.Context, visit func(*group.State) (more bool), afterTurn func()) bool {
 	var state *group.State
 	for more := true; more; {
 		broken := false
@@ -45,10 +45,10 @@ func (c *Coordinator) runInTurns(ctx context.Context, look func(*group.State) (m
 			if broken = s != state; broken {
 				return
 			}
-			began := time.Now()
+			start := time.Now()
 			err := c.catchPanic(func() {
-				for n := 0; more && n < maxTurnGroups && time.Since(began) < maxTurnTime; n++ {
-					more = look(s)
+				for n := 0; more && n < maxTurnGroups && time.Since(start) < maxTurnTime; n++ {
+					more = visit(s)
 				}
 			})
 			if broken = err != nil; broken {
@@ -58,15 +58,15 @@ func (c *Coordinator) runInTurns(ctx context.Context, look func(*group.State) (m
 		if !c.readState(turn) || broken || ctx.Err() != nil {
 			return false
 		}
-		if rest(); more {
+		if afterTurn(); more {
 			time.Sleep(turnPause)
 		}
 	}
 	return true
 }
 
-// eachGroup calls look for every group, using runInTurns.
-func (c *Coordinator) eachGroup(ctx context.Context, look func(s *group.State, id string), rest func()) bool {
+// eachGroup calls visit for every group, using runInTurns.
+func (c *Coordinator) eachGroup(ctx context.Context, visit func(s *group.State, id string), afterTurn func()) bool {
 	var all *group.Walk
 	return c.runInTurns(ctx, func(s *group.State) bool {
 		if all == nil {
@@ -74,22 +74,22 @@ func (c *Coordinator) eachGroup(ctx context.Context, look func(s *group.State, i
 		}
 		id, more := all.Next()
 		if more {
-			look(s, id)
+			visit(s, id)
 		}
 		return more
-	}, rest)
+	}, afterTurn)
 }
 
 // serveListGroups handles a ListGroups request that covers many groups or must include upstream-owned ones, and reports
 // whether it took r. If the upstream does not respond, only local groups are listed. The session's later requests wait.
 func (c *Coordinator) serveListGroups(r *Request, behind []*Request) bool {
 	req := r.Body.(*kmsg.ListGroupsRequest)
-	there := c.upstream != nil && (c.mayHaveUpstreamGroups() || listsUpstreamOnlyTypes(req))
-	if !there && c.state.Groups() <= maxTurnGroups {
+	askUpstream := c.upstream != nil && (c.mayHaveUpstreamGroups() || listsUpstreamOnlyTypes(req))
+	if !askUpstream && c.state.Groups() <= maxTurnGroups {
 		return false
 	}
 	response := req.ResponseKind().(*kmsg.ListGroupsResponse)
-	c.lines.RunAsync(r, behind, func(ctx context.Context) { c.collectGroups(ctx, response, req, there) }, func(queue []*Request) {
+	c.lines.RunAsync(r, behind, func(ctx context.Context) { c.collectGroups(ctx, response, req, askUpstream) }, func(queue []*Request) {
 		c.metrics.Add(tracing.GroupRequests, 1)
 		c.confirmAndReply(time.Now(), r, group.Reply{Response: response, ReadBarrier: true})
 		c.resume(queue[1:])
@@ -98,40 +98,40 @@ func (c *Coordinator) serveListGroups(r *Request, behind []*Request) bool {
 }
 
 // collectGroups fills in a ListGroups response. It gives up if the activation ends.
-func (c *Coordinator) collectGroups(activeCtx context.Context, all *kmsg.ListGroupsResponse, req *kmsg.ListGroupsRequest, there bool) {
-	var theirs *kmsg.ListGroupsResponse
-	if there {
+func (c *Coordinator) collectGroups(activeCtx context.Context, all *kmsg.ListGroupsResponse, req *kmsg.ListGroupsRequest, askUpstream bool) {
+	var remote *kmsg.ListGroupsResponse
+	if askUpstream {
 		ctx, cancel := context.WithTimeout(activeCtx, c.config.CommitTimeout)
-		asked := *req
-		response, _ := c.upstream.Request(ctx, &asked)
+		forwarded := *req
+		response, _ := c.upstream.Request(ctx, &forwarded)
 		cancel()
-		theirs, _ = response.(*kmsg.ListGroupsResponse)
+		remote, _ = response.(*kmsg.ListGroupsResponse)
 	}
-	left := func(id string) bool { return theirs != nil && c.groupOwner(id) >= group.Vacating }
-	var some []kmsg.ListGroupsResponseGroup // keeps the copying of the growing list off the loop
-	rest := func() { all.Groups, some = append(all.Groups, some...), some[:0] }
+	ownedUpstream := func(id string) bool { return remote != nil && c.groupOwner(id) >= group.Vacating }
+	var batch []kmsg.ListGroupsResponseGroup // keeps the copying of the growing list off the loop
+	afterTurn := func() { all.Groups, batch = append(all.Groups, batch...), batch[:0] }
 	if !c.eachGroup(activeCtx, func(s *group.State, id string) {
-		if g, ok := s.ListEntry(id, req); ok && !left(id) {
-			some = append(some, g)
+		if g, ok := s.ListEntry(id, req); ok && !ownedUpstream(id) {
+			batch = append(batch, g)
 		}
-	}, rest) {
+	}, afterTurn) {
 		return
 	}
 	slices.SortFunc(all.Groups, func(a, b kmsg.ListGroupsResponseGroup) int { return strings.Compare(a.Group, b.Group) })
 	all.Groups = slices.CompactFunc(all.Groups, func(a, b kmsg.ListGroupsResponseGroup) bool { return a.Group == b.Group }) // a group recreated during the scan appears twice
-	if theirs == nil || len(theirs.Groups) == 0 {
+	if remote == nil || len(remote.Groups) == 0 {
 		return
 	}
 	next := 0
 	c.runInTurns(activeCtx, func(s *group.State) bool {
-		g := theirs.Groups[next]
-		if exists, _ := s.Exists(g.Group); left(g.Group) || isUpstreamOnlyType(g.GroupType) && !exists {
+		g := remote.Groups[next]
+		if exists, _ := s.Exists(g.Group); ownedUpstream(g.Group) || isUpstreamOnlyType(g.GroupType) && !exists {
 			g.GroupType = cmp.Or(g.GroupType, group.ClassicType) // Kafka before 3.8 has no other type
-			some = append(some, g)
+			batch = append(batch, g)
 		}
 		next++
-		return next < len(theirs.Groups)
-	}, rest)
+		return next < len(remote.Groups)
+	}, afterTurn)
 }
 
 // serveInPieces handles a request for many groups or much data a few groups at a time, and reports whether it took r.
@@ -140,30 +140,30 @@ func (c *Coordinator) serveInPieces(r *Request, behind []*Request) bool {
 	if _, next := nextPiece(c.state, r.Body, 0, maxPieceWeight); next == 0 {
 		return false
 	}
-	whole, room, began := r.Body.ResponseKind(), r.ResponseBudget, time.Now()
-	if room == nil {
-		room = group.NewResponseBudget()
+	whole, budget, start := r.Body.ResponseKind(), r.ResponseBudget, time.Now()
+	if budget == nil {
+		budget = group.NewResponseBudget()
 	}
 	c.lines.RunAsync(r, behind, func(context.Context) {
 		limit := maxPieceWeight / 2
 		for from, more := 0, true; more; more = from > 0 {
 			piece := *r
-			piece.ResponseBudget = room
+			piece.ResponseBudget = budget
 			piece.Client.Session = group.Session(uuid.New())
 			if from > 0 {
 				piece.Client.Ordinal = 0 // reuse the topic metadata fetched for the first piece
 			}
 			if r.WaitingSince.IsZero() {
-				piece.WaitingSince = began // the client's wait covers all pieces
+				piece.WaitingSince = start // the client's wait covers all pieces
 			}
-			answer := make(chan kmsg.Response, 1)
-			piece.Done = func(response kmsg.Response, _ error) { answer <- response }
+			done := make(chan kmsg.Response, 1)
+			piece.Done = func(response kmsg.Response, _ error) { done <- response }
 			took := time.Duration(0)
 			if !c.readState(func(s *group.State) {
-				began := time.Now()
+				start := time.Now()
 				piece.Body, from = nextPiece(s, r.Body, from, limit)
 				c.handleRequest(&piece)
-				took = time.Since(began)
+				took = time.Since(start)
 			}) {
 				return
 			}
@@ -172,7 +172,7 @@ func (c *Coordinator) serveInPieces(r *Request, behind []*Request) bool {
 			} else if took < targetPieceTime/4 {
 				limit = min(2*limit, maxPieceWeight)
 			}
-			response := <-answer
+			response := <-done
 			if response == nil {
 				return // the activation ended and requeued the request
 			}

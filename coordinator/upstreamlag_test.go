@@ -32,7 +32,7 @@ func TestUpstreamOwnedGroupGetsStatus(t *testing.T) {
 		if words := strings.Fields(status); len(words) == 0 || words[0] != "unread" {
 			t.Errorf("in the list it is %q", status)
 		}
-		if r := w.reported(); r.Status != "unread" || !strings.Contains(r.Summary, "at home at your Kafka") || !strings.Contains(r.StatusWhy, "nobody reads them") {
+		if r := w.reported(); r.Status != "unread" || !strings.Contains(r.Summary, "owned by the upstream cluster") || !strings.Contains(r.StatusWhy, "but it has no members") {
 			t.Errorf("%s: %s %s", r.Summary, r.Status, r.StatusWhy)
 		}
 		w.there.set(func() { w.there.down = true })

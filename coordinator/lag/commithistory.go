@@ -58,8 +58,8 @@ func ReadCommitHistory(log Log, id string) (*CommitHistory, error) {
 	return p, err
 }
 
-// Filter removes commits that are older than since or belong to another topic or partition. An empty topic or a partition
-// of -1 matches any.
+// Filter removes commits that are older than since or belong to another topic or partition. An empty topic or a
+// partition of -1 matches any.
 func (p *CommitHistory) Filter(topic string, partition int32, since time.Time) {
 	p.Commits = slices.DeleteFunc(p.Commits, func(c group.Commit) bool {
 		return topic != "" && c.Topic != topic || partition >= 0 && c.Partition != partition || c.At.Before(since)

@@ -41,41 +41,41 @@ func (r *scan) newEvaluator(o *group.Overview, owners map[string][]int32) *evalu
 func (l *Poller) stallWindow() time.Duration { return max(MinStallWindow, maxCommits*l.config.Every) }
 
 // skipsUncommitted reports whether evaluate would return no status for the topic's partitions that have no offset.
-func (w *evaluator) skipsUncommitted(t *tracing.GroupTopic) bool {
-	return t.Assigned == 0 && !w.ownersUnknown && !slices.ContainsFunc(w.previous, func(c partitionProgress) bool { return c.offset < 0 })
+func (e *evaluator) skipsUncommitted(t *tracing.GroupTopic) bool {
+	return t.Assigned == 0 && !e.ownersUnknown && !slices.ContainsFunc(e.previous, func(c partitionProgress) bool { return c.offset < 0 })
 }
 
 // evaluate returns the group's status in a partition whose log offsets are known.
-func (w *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, committed int64, log *partitionLog) tracing.Status {
-	for len(w.previous) > 0 && w.previous[0].compare(t.Name, p.Partition) < 0 {
-		w.previous = w.previous[1:]
+func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, committed int64, log *partitionLog) tracing.Status {
+	for len(e.previous) > 0 && e.previous[0].compare(t.Name, p.Partition) < 0 {
+		e.previous = e.previous[1:]
 	}
-	known := len(w.previous) > 0 && w.previous[0].compare(t.Name, p.Partition) == 0
-	if p.Offset < 0 && t.Assigned == 0 && !w.ownersUnknown && !(w.empty && known && w.previous[0].offset < 0) {
+	known := len(e.previous) > 0 && e.previous[0].compare(t.Name, p.Partition) == 0
+	if p.Offset < 0 && t.Assigned == 0 && !e.ownersUnknown && !(e.empty && known && e.previous[0].offset < 0) {
 		return tracing.StatusUnknown // a consumer with manual assignment may be skipping it on purpose
 	}
-	s := observation{now: w.now.UnixMilli(), offset: p.Offset, committedAt: committed, end: log.end, owned: p.Owner >= 0, ownerUnknown: w.ownersUnknown}
+	s := observation{now: e.now.UnixMilli(), offset: p.Offset, committedAt: committed, end: log.end, owned: p.Owner >= 0, ownerUnknown: e.ownersUnknown}
 	if s.lag, s.lagAge = p.Lag, int64(p.Seconds*1000); p.Offset < 0 {
-		s.lag, s.lagAge = log.lag(log.start), log.ends.age(log.start, w.now).Milliseconds()
+		s.lag, s.lagAge = log.lag(log.start), log.ends.age(log.start, e.now).Milliseconds()
 	}
-	window := w.stallWindow()
+	window := e.stallWindow()
 	c, seen := partitionProgress{}, true
 	if known {
-		c = w.previous[0]
+		c = e.previous[0]
 	} else if seen = log.polls > 1 && p.Offset >= 0; seen {
 		c = s.healthyProgress(window)
 	}
 	if seen && c.offset == p.Offset && p.Lag > 0 && p.Lag <= maxTailLag && log.tail.end != log.end && log.ends.isIdle() {
-		w.queueTailQuery(t.Name, p.Partition, p.Offset)
+		e.queueTailQuery(t.Name, p.Partition, p.Offset)
 	}
 	c = c.update(s, window)
 	if c.emptyUntil = 0; p.Lag == 0 && log.end > p.Offset {
 		c.emptyUntil = log.end
 	}
-	if (c.emptyUntil > 0 || !c.isHealthy(s, window)) && w.tracked < maxTrackedPartitions {
+	if (c.emptyUntil > 0 || !c.isHealthy(s, window)) && e.tracked < maxTrackedPartitions {
 		c.topic, c.partition = t.Name, p.Partition
-		w.kept = append(w.kept, c)
-		w.tracked++
+		e.kept = append(e.kept, c)
+		e.tracked++
 	}
 	return c.status
 }
@@ -88,18 +88,18 @@ func (r *scan) queueTailQuery(topic string, partition int32, offset int64) {
 		of = map[int32]int64{}
 		r.tails[topic] = of
 	}
-	if before, there := of[partition]; !there && r.tailQueries < maxTailQueries {
+	if before, found := of[partition]; !found && r.tailQueries < maxTailQueries {
 		r.tailQueries++
 		of[partition] = offset
-	} else if there {
+	} else if found {
 		of[partition] = min(before, offset)
 	}
 }
 
 // result returns the status of the whole group and saves its progress for the next scan.
-func (w *evaluator) result(g *tracing.Group) (worst tracing.Status, since time.Time) {
-	if len(w.kept) > 0 {
-		w.progress[w.id] = w.kept
+func (e *evaluator) result(g *tracing.Group) (worst tracing.Status, since time.Time) {
+	if len(e.kept) > 0 {
+		e.progress[e.id] = e.kept
 	}
 	for i := range g.Topics {
 		worst = max(worst, g.Topics[i].Status)
@@ -108,9 +108,9 @@ func (w *evaluator) result(g *tracing.Group) (worst tracing.Status, since time.T
 		return worst, since
 	}
 	least := int64(math.MaxInt64)
-	for i := range w.kept {
-		if w.kept[i].status == worst {
-			least = min(least, w.kept[i].since)
+	for i := range e.kept {
+		if e.kept[i].status == worst {
+			least = min(least, e.kept[i].since)
 		}
 	}
 	if least < math.MaxInt64 { // otherwise maxTrackedPartitions was exceeded

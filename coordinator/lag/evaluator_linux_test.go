@@ -13,11 +13,11 @@ import (
 // BenchmarkLookAtAllGroups scans 10,000 groups of three members, each with four partitions that are read continuously.
 // It reports the share of a core that scans use at the default --lag-every, including garbage collection.
 func BenchmarkLookAtAllGroups(b *testing.B) {
-	b.Run("keeping up", func(b *testing.B) { benchmarkLook(b, 10) })
-	b.Run("far behind", func(b *testing.B) { benchmarkLook(b, 30_000) })
+	b.Run("keeping up", func(b *testing.B) { benchmarkScan(b, 10) })
+	b.Run("far behind", func(b *testing.B) { benchmarkScan(b, 30_000) })
 }
 
-func benchmarkLook(b *testing.B, lag int64) {
+func benchmarkScan(b *testing.B, lag int64) {
 	w := newScanHarness(12, Config{})
 	groups := make([]group.Overview, 10_000)
 	for i := range groups {
@@ -42,7 +42,7 @@ func benchmarkLook(b *testing.B, lag int64) {
 				groups[i].Offsets[p].Offset, groups[i].Offsets[p].Committed = max(0, w.ends[p]-lag), after(w.seconds).UnixMilli()
 			}
 		}
-		w.look(groups...)
+		w.poll(groups...)
 	}
 	b.ReportMetric(100*float64(processorTime(b)-before)/float64(b.N)/float64(w.config.Every), "%core")
 }

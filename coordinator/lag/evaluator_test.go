@@ -27,7 +27,7 @@ func newScanHarness(partitions int, config Config) *scanHarness {
 	return w
 }
 
-func (w *scanHarness) look(groups ...group.Overview) {
+func (w *scanHarness) poll(groups ...group.Overview) {
 	w.seconds += 10
 	for i := range w.ends {
 		log := &w.logs["t"][i]
@@ -68,7 +68,7 @@ func TestGroupThatNeverCommitsIsDetected(t *testing.T) {
 	w.ends[0], w.ends[1] = 10, 10
 	for range 12 {
 		w.ends[0], w.ends[1] = w.ends[0]+1, w.ends[1]+1
-		w.look(consumers(2, -1, -1))
+		w.poll(consumers(2, -1, -1))
 	}
 	if _, asked := w.topics["t"]; w.status() != "uncommitted" || !asked {
 		t.Error(w.status(), asked)
@@ -79,14 +79,14 @@ func TestGroupThatNeverCommitsIsDetected(t *testing.T) {
 		t.Errorf("%+v", r.Offsets)
 	}
 	for i := range 12 { // its members stop
-		w.look(consumers(0))
+		w.poll(consumers(0))
 		r.Offsets = nil
 		w.results.AddStatus(r)
 		if want := map[bool]string{true: "uncommitted", false: "unread"}[i < 10]; w.status() != want || len(r.Offsets) != 2 || r.Offsets[1].Status != want {
-			t.Errorf("%d looks after its members have gone: %s, %+v", i+1, w.status(), r.Offsets)
+			t.Errorf("%d scans after its members left: %s, %+v", i+1, w.status(), r.Offsets)
 		}
 	}
-	if w.look(consumers(2, w.ends...)); w.status() != "idle" {
+	if w.poll(consumers(2, w.ends...)); w.status() != "idle" {
 		t.Errorf("after it has committed: %+v", w.shown.Groups[0])
 	}
 }
@@ -100,8 +100,8 @@ func TestRebalanceDoesNotChangeStatus(t *testing.T) {
 		if i%5 == 4 {
 			o.State, o.Members[0].Assignment = "PreparingRebalance", nil
 		}
-		if w.look(o); i > 12 && w.status() != "stalled" {
-			t.Fatalf("after %d looks: %s", i, w.status())
+		if w.poll(o); i > 12 && w.status() != "stalled" {
+			t.Fatalf("after %d scans: %s", i, w.status())
 		}
 	}
 }
@@ -112,17 +112,17 @@ func TestStatusOfUnreadPartitions(t *testing.T) {
 	w := newScanHarness(3, Config{})
 	for range 15 {
 		w.ends[0], w.ends[1] = w.ends[0]+100, w.ends[1]+100
-		w.look(consumers(0, w.ends[0]-1))
+		w.poll(consumers(0, w.ends[0]-1))
 	}
 	if w.status() != "moving" {
-		t.Errorf("a consumer that is no member, and reads one partition: %s", w.status())
+		t.Errorf("manually assigned consumer of one partition: %s", w.status())
 	}
 	for range 15 {
 		w.ends[0] += 100
-		w.look(consumers(1, w.ends[0], 7))
+		w.poll(consumers(1, w.ends[0], 7))
 	}
 	if w.status() != "unread" {
-		t.Errorf("nobody has the second partition: %s", w.status())
+		t.Errorf("second partition is unassigned: %s", w.status())
 	}
 }
 
@@ -140,7 +140,7 @@ func TestTransactionMarkerIsNotLag(t *testing.T) {
 	w := newScanHarness(2, config)
 	w.ends[0], w.ends[1] = 101, 9000
 	for range 30 {
-		w.look(consumers(2, 100, 8950))
+		w.poll(consumers(2, 100, 8950))
 	}
 	g := w.shown.Groups[0].Topics[0]
 	if p := g.Partitions[0]; p.Lag != 0 || p.Seconds != 0 || asked != 1 {
@@ -155,9 +155,9 @@ func TestTransactionMarkerIsNotLag(t *testing.T) {
 		t.Errorf("%+v", r.Offsets[0])
 	}
 	w.ends[0] = 105
-	w.look(consumers(2, 100, 8950))
+	w.poll(consumers(2, 100, 8950))
 	if lag := w.shown.Groups[0].Topics[0].Partitions[0].Lag; lag != 5 {
-		t.Errorf("records behind the mark: %d", lag)
+		t.Errorf("lag with records after the marker: %d", lag)
 	}
 }
 
@@ -166,7 +166,7 @@ func TestDeletedRecordsAreNotLag(t *testing.T) {
 	w := newScanHarness(1, Config{})
 	w.ends[0], w.logs["t"][0].start = 500, 500
 	for range 15 {
-		w.look(consumers(1, 100))
+		w.poll(consumers(1, 100))
 	}
 	if p := w.shown.Groups[0].Topics[0].Partitions[0]; p.Lag != 0 || w.status() != "idle" {
 		t.Errorf("%+v, %s", p, w.status())
@@ -186,7 +186,7 @@ func TestGroupsWithFewOffsetsInALargeTopic(t *testing.T) {
 			groups[i].Offsets = append(groups[i].Offsets, group.OverviewOffset{Topic: "t", Partition: p, Offset: 90})
 		}
 	}
-	w.look(groups...)
+	w.poll(groups...)
 	for i, want := range []int64{40, 40, 30, 30} {
 		if got := w.shown.Groups[i].Topics[0]; got.Lag != want || got.Offset != 360 {
 			t.Errorf("group %d has a lag of %d, not %d, and offsets of %d", i, got.Lag, want, got.Offset)

@@ -13,6 +13,6 @@ var (
 )
 
 func (w *scanHarness) Ends() []int64         { return w.ends }
-func (w *scanHarness) Scan(o group.Overview) { w.look(o) }
+func (w *scanHarness) Scan(o group.Overview) { w.poll(o) }
 func (w *scanHarness) First() tracing.Group  { return w.shown.Groups[0] }
 func (w *scanHarness) Results() *Results     { return w.results }

@@ -53,9 +53,9 @@ type PartitionHistory struct {
 	emptyFrom, emptyUntil int64       // there are only transaction markers between these offsets
 }
 
-// Sample samples the group's offsets every step, or less often where fewer commits were retained. looks holds the
+// Sample samples the group's offsets every step, or less often where fewer commits were retained. current holds the
 // group's current offsets, if known. Call FindLag on the result to add the lag.
-func (p *CommitHistory) Sample(since, until time.Time, step time.Duration, looks []group.OffsetDescription) *History {
+func (p *CommitHistory) Sample(since, until time.Time, step time.Duration, current []group.OffsetDescription) *History {
 	if until.After(p.Now) {
 		until = p.Now
 	}
@@ -64,47 +64,47 @@ func (p *CommitHistory) Sample(since, until time.Time, step time.Duration, looks
 		at := TopicPartition{c.Topic, c.Partition}
 		byPartition[at] = append(byPartition[at], c)
 	}
-	trail := &History{Group: p.Group, Now: p.Now, Moments: []time.Time{}, Partitions: []PartitionHistory{}, More: max(0, len(byPartition)-maxHistoryPartitions)}
+	h := &History{Group: p.Group, Now: p.Now, Moments: []time.Time{}, Partitions: []PartitionHistory{}, More: max(0, len(byPartition)-maxHistoryPartitions)}
 	if n := len(p.Commits); n > 0 {
-		trail.Oldest = p.Commits[n-1].At
+		h.Oldest = p.Commits[n-1].At
 	}
 	step = max(step, until.Sub(since)/maxSamples, time.Second)
-	if looks := int(until.Sub(since)/step) * min(len(byPartition), maxHistoryPartitions); looks > maxHistoryLookups {
-		step *= time.Duration((looks + maxHistoryLookups - 1) / maxHistoryLookups)
+	if lookups := int(until.Sub(since)/step) * min(len(byPartition), maxHistoryPartitions); lookups > maxHistoryLookups {
+		step *= time.Duration((lookups + maxHistoryLookups - 1) / maxHistoryLookups)
 	}
-	trail.Moments = sampleTimes(since, until, step, max(step, commitSpacing(byPartition, since, until, p.Now)), p.Now)
-	nothing := map[TopicPartition]*group.OffsetDescription{}
-	for i := range looks {
-		nothing[TopicPartition{looks[i].Topic, looks[i].Partition}] = &looks[i]
+	h.Moments = sampleTimes(since, until, step, max(step, commitSpacing(byPartition, since, until, p.Now)), p.Now)
+	currentByPartition := map[TopicPartition]*group.OffsetDescription{}
+	for i := range current {
+		currentByPartition[TopicPartition{current[i].Topic, current[i].Partition}] = &current[i]
 	}
 	for at, commits := range byPartition {
-		one := samplePartition(at, commits, trail.Moments, since)
-		if now := nothing[at]; now != nil && now.Offset >= 0 {
+		one := samplePartition(at, commits, h.Moments, since)
+		if now := currentByPartition[at]; now != nil && now.Offset >= 0 {
 			one.emptyFrom, one.emptyUntil = now.Offset, now.NothingUntil
 		}
-		trail.Partitions = append(trail.Partitions, one)
+		h.Partitions = append(h.Partitions, one)
 	}
-	slices.SortFunc(trail.Partitions, func(a, b PartitionHistory) int {
+	slices.SortFunc(h.Partitions, func(a, b PartitionHistory) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
-	trail.Partitions = trail.Partitions[:len(trail.Partitions)-trail.More]
-	return trail
+	h.Partitions = h.Partitions[:len(h.Partitions)-h.More]
+	return h
 }
 
 // sampleTimes returns the multiples of fine in the range, followed by until. Where commits have been thinned out, it
 // returns only multiples of coarse.
 func sampleTimes(since, until time.Time, fine, coarse time.Duration, now time.Time) []time.Time {
-	moments := []time.Time{}
+	times := []time.Time{}
 	coarse = (coarse + fine - 1) / fine * fine
 	for at := since.Truncate(fine).Add(fine); at.Before(until); at = at.Add(fine) {
 		if now.Sub(at) < fullHistoryWindow || at.Truncate(coarse).Equal(at) {
-			moments = append(moments, at)
+			times = append(times, at)
 		}
 	}
 	if until.After(since) {
-		moments = append(moments, until)
+		times = append(times, until)
 	}
-	return moments
+	return times
 }
 
 // commitSpacing estimates the interval to which a busy group's commits have been thinned out.
@@ -131,11 +131,11 @@ func commitSpacing(byPartition map[TopicPartition][]group.Commit, since, until, 
 }
 
 // samplePartition samples one partition's commits, which must be sorted oldest first.
-func samplePartition(at TopicPartition, commits []group.Commit, moments []time.Time, since time.Time) PartitionHistory {
-	n := len(moments)
+func samplePartition(at TopicPartition, commits []group.Commit, times []time.Time, since time.Time) PartitionHistory {
+	n := len(times)
 	p := PartitionHistory{Topic: at.Topic, Partition: at.Partition, Offsets: make([]*int64, n), Lag: make([]*int64, n), lookupTimes: make([]time.Time, n)}
 	next := 0
-	for i, sampleTime := range moments {
+	for i, sampleTime := range times {
 		for next < len(commits) && !commits[next].At.After(sampleTime) {
 			next++
 		}
@@ -144,7 +144,7 @@ func samplePartition(at TopicPartition, commits []group.Commit, moments []time.T
 		}
 		last, before := &commits[next-1], since
 		if i > 0 {
-			before = moments[i-1]
+			before = times[i-1]
 		}
 		p.Offsets[i], p.lookupTimes[i] = &last.Offset, sampleTime
 		if last.At.After(before) { // the group is consuming, so ignore records written after its commit
@@ -156,44 +156,44 @@ func samplePartition(at TopicPartition, commits []group.Commit, moments []time.T
 
 // FindLag fills in the lag. The log end at a given time is the offset of the first later record. The lag stays unknown
 // where the records were deleted or the upstream did not respond.
-func (trail *History) FindLag(ctx context.Context, upstream Upstream) {
-	starts, _ := trail.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return earliest })
-	latests, err := trail.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return latest })
-	if trail.setError(err); len(latests) > 0 {
+func (h *History) FindLag(ctx context.Context, upstream Upstream) {
+	starts, _ := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return earliest })
+	latests, err := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return latest })
+	if h.setError(err); len(latests) > 0 {
 		var all sync.WaitGroup
 		free := make(chan struct{}, maxConcurrentLookups)
-		for i := range trail.Moments {
+		for i := range h.Moments {
 			free <- struct{}{}
 			all.Go(func() {
 				defer func() { <-free }()
-				trail.findLagAt(ctx, upstream, i, starts, latests)
+				h.findLagAt(ctx, upstream, i, starts, latests)
 			})
 		}
 		all.Wait()
 	}
-	trail.Lag = make([]*int64, len(trail.Moments))
-	for i := range trail.Lag {
-		for j := range trail.Partitions {
-			if lag := trail.Partitions[j].Lag[i]; lag != nil {
-				if trail.Lag[i] == nil {
-					trail.Lag[i] = new(int64)
+	h.Lag = make([]*int64, len(h.Moments))
+	for i := range h.Lag {
+		for j := range h.Partitions {
+			if lag := h.Partitions[j].Lag[i]; lag != nil {
+				if h.Lag[i] == nil {
+					h.Lag[i] = new(int64)
 				}
-				*trail.Lag[i] += *lag
+				*h.Lag[i] += *lag
 			}
 		}
 	}
 }
 
-func (trail *History) findLagAt(ctx context.Context, upstream Upstream, i int, starts, latests map[TopicPartition]int64) {
-	found, err := trail.listOffsets(ctx, upstream, func(p *PartitionHistory) int64 {
+func (h *History) findLagAt(ctx context.Context, upstream Upstream, i int, starts, latests map[TopicPartition]int64) {
+	found, err := h.listOffsets(ctx, upstream, func(p *PartitionHistory) int64 {
 		if p.lookupTimes[i].IsZero() {
 			return latest // the result is ignored
 		}
 		return p.lookupTimes[i].UnixMilli()
 	})
-	trail.setError(err)
-	for j := range trail.Partitions {
-		p := &trail.Partitions[j]
+	h.setError(err)
+	for j := range h.Partitions {
+		p := &h.Partitions[j]
 		at := TopicPartition{p.Topic, p.Partition}
 		end, known := found[at]
 		if !known || p.Offsets[i] == nil {
@@ -214,20 +214,20 @@ func (trail *History) findLagAt(ctx context.Context, upstream Upstream, i int, s
 }
 
 // setError records err if it is the first.
-func (trail *History) setError(err error) {
-	trail.mu.Lock()
-	defer trail.mu.Unlock()
-	if err != nil && trail.Trouble == "" {
-		trail.Trouble = err.Error()
+func (h *History) setError(err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if err != nil && h.Trouble == "" {
+		h.Trouble = err.Error()
 	}
 }
 
 // listOffsets returns, for each partition, the offset at the ListOffsets timestamp that when returns for it.
-func (trail *History) listOffsets(ctx context.Context, upstream Upstream, when func(*PartitionHistory) int64) (map[TopicPartition]int64, error) {
-	asked := map[TopicPartition]int64{}
-	for i := range trail.Partitions {
-		p := &trail.Partitions[i]
-		asked[TopicPartition{p.Topic, p.Partition}] = when(p)
+func (h *History) listOffsets(ctx context.Context, upstream Upstream, when func(*PartitionHistory) int64) (map[TopicPartition]int64, error) {
+	timestamps := map[TopicPartition]int64{}
+	for i := range h.Partitions {
+		p := &h.Partitions[i]
+		timestamps[TopicPartition{p.Topic, p.Partition}] = when(p)
 	}
-	return ListOffsets(ctx, upstream, asked, readUncommitted)
+	return ListOffsets(ctx, upstream, timestamps, readUncommitted)
 }

@@ -14,19 +14,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// clockwork is an upstream whose logs all receive one record per second from began on. Records before start are
+// steadyUpstream is an upstream whose logs all receive one record per second from began on. Records before start are
 // deleted.
-type clockwork struct {
+type steadyUpstream struct {
 	Upstream
-	began    time.Time
-	now      time.Time
-	start    int64
-	leader   map[int32]bool // partitions without a leader
-	down     error
-	requests atomic.Int64
+	began      time.Time
+	now        time.Time
+	start      int64
+	leaderless map[int32]bool
+	down       error
+	requests   atomic.Int64
 }
 
-func (u *clockwork) Request(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
+func (u *steadyUpstream) Request(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
 	u.requests.Add(1)
 	if u.down != nil {
 		return nil, u.down
@@ -37,7 +37,7 @@ func (u *clockwork) Request(_ context.Context, req kmsg.Request) (kmsg.Response,
 		for _, p := range t.Partitions {
 			one := kmsg.ListOffsetsResponseTopicPartition{Partition: p.Partition}
 			switch end := int64(u.now.Sub(u.began) / time.Second); {
-			case u.leader[p.Partition]:
+			case u.leaderless[p.Partition]:
 				one.ErrorCode = kerr.LeaderNotAvailable.Code
 			case p.Timestamp == earliest:
 				one.Offset = u.start
@@ -89,7 +89,7 @@ func TestLagIsMeasuredAtCommitsAndGrowsWithoutThem(t *testing.T) {
 	}
 	past.Commits = append(past.Commits, group.Commit{Topic: "t", Partition: 2, Offset: 7, At: at(10)}, group.Commit{Topic: "t", Partition: 3, Offset: 7, At: at(10)}, group.Commit{Topic: "t", Partition: 3, Offset: -1, At: at(70)})
 	newestFirst(past)
-	upstream := &clockwork{began: began, now: past.Now, leader: map[int32]bool{2: true}}
+	upstream := &steadyUpstream{began: began, now: past.Now, leaderless: map[int32]bool{2: true}}
 	c := past.Sample(began, at(1000), time.Minute, nil)
 	c.FindLag(t.Context(), upstream)
 	want := `t/0 at 60 120 180 240 300 330 lag 0 0 0 0 0 0
@@ -117,7 +117,7 @@ func TestThinnedCommitsDoNotShowAsLag(t *testing.T) {
 	}
 	newestFirst(past)
 	c := past.Sample(began, began.Add(time.Hour), time.Minute, nil)
-	c.FindLag(t.Context(), &clockwork{began: began, now: past.Now})
+	c.FindLag(t.Context(), &steadyUpstream{began: began, now: past.Now})
 	if got := formatLagHistory(c); !strings.HasSuffix(got, "all 0 0 0 0 0 0 0 0 0 0 0 0") {
 		t.Error(got)
 	}
@@ -127,13 +127,13 @@ func TestLagIsUnknownWithoutUpstreamData(t *testing.T) {
 	began := time.Unix(1_800_000_000, 0).Truncate(time.Hour)
 	past := &CommitHistory{Now: began.Add(5 * time.Minute), Commits: []group.Commit{{Topic: "t", Offset: 10, At: began.Add(10 * time.Second)}}}
 	for name, of := range map[string]struct {
-		upstream *clockwork
+		upstream *steadyUpstream
 		now      []group.OffsetDescription
 		want     string
 	}{
-		"its records of then are gone":   {&clockwork{start: 150}, nil, "t/0 at 10 10 10 10 10 lag - - 170 230 290\nall - - 170 230 290"},
-		"it does not answer":             {&clockwork{down: errors.New("no broker answers")}, nil, "t/0 at 10 10 10 10 10 lag - - - - -\nall - - - - -"},
-		"they are marks of transactions": {&clockwork{}, []group.OffsetDescription{{Topic: "t", Offset: 10, NothingUntil: 200}}, "t/0 at 10 10 10 10 10 lag 0 0 0 230 290\nall 0 0 0 230 290"},
+		"records were deleted":     {&steadyUpstream{start: 150}, nil, "t/0 at 10 10 10 10 10 lag - - 170 230 290\nall - - 170 230 290"},
+		"upstream is down":         {&steadyUpstream{down: errors.New("no broker answers")}, nil, "t/0 at 10 10 10 10 10 lag - - - - -\nall - - - - -"},
+		"only transaction markers": {&steadyUpstream{}, []group.OffsetDescription{{Topic: "t", Offset: 10, NothingUntil: 200}}, "t/0 at 10 10 10 10 10 lag 0 0 0 230 290\nall 0 0 0 230 290"},
 	} {
 		of.upstream.began, of.upstream.now = began, past.Now
 		c := past.Sample(began, past.Now, time.Minute, of.now)
@@ -149,10 +149,10 @@ func TestLagHistoryLimitsUpstreamLookups(t *testing.T) {
 	for p := range int32(1200) {
 		past.Commits = append(past.Commits, group.Commit{Topic: "t", Partition: p, At: past.Now.Add(-time.Hour)})
 	}
-	upstream := &clockwork{began: past.Now.Add(-time.Hour), now: past.Now}
+	upstream := &steadyUpstream{began: past.Now.Add(-time.Hour), now: past.Now}
 	c := past.Sample(past.Now.Add(-30*24*time.Hour), past.Now, time.Second, nil)
 	c.FindLag(t.Context(), upstream)
-	if looks := int(upstream.requests.Load()) * len(c.Partitions); looks > maxHistoryLookups+3*maxHistoryPartitions || c.More != 200 || len(c.Moments) < 5 {
-		t.Errorf("%d looks at %d moments, %d more", looks, len(c.Moments), c.More)
+	if lookups := int(upstream.requests.Load()) * len(c.Partitions); lookups > maxHistoryLookups+3*maxHistoryPartitions || c.More != 200 || len(c.Moments) < 5 {
+		t.Errorf("%d lookups for %d samples, %d more", lookups, len(c.Moments), c.More)
 	}
 }

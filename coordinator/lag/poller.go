@@ -157,14 +157,14 @@ func (l *Poller) runWhileActive(ctx context.Context, changed <-chan struct{}) {
 		l.results.missingTopics.Store(l.failures.missingTopics())
 		l.logFailures(err)
 		remote := l.pollUpstreamGroups(ctx)
-		asked, wait := time.Now(), l.config.Every
-		if r := l.newScan(asked); r.scanGroups(ctx) {
+		scanStart, wait := time.Now(), l.config.Every
+		if r := l.newScan(scanStart); r.scanGroups(ctx) {
 			for i := range remote {
 				r.addMetrics(&remote[i])
 			}
 			metrics.PublishGroups(r.finish(began))
 			l.lastGroupCount = len(r.all.Groups)
-			if wait = max(wait-time.Since(began), scanPauseFactor*time.Since(asked)); r.hasNewTopics() {
+			if wait = max(wait-time.Since(began), scanPauseFactor*time.Since(scanStart)); r.hasNewTopics() {
 				wait = newTopicDelay // poll the new topics right away
 			}
 			l.topics, l.commits, l.progress, l.tails, l.upstreamGroups = r.topics, r.commits, r.progress, r.tails, r.upstreamGroups
@@ -217,14 +217,14 @@ func (l *Poller) pollLogOffsets(ctx context.Context) error {
 		all = append(all, name)
 	}
 	now := time.Now()
-	err = cmp.Or(err, l.listOffsets(ctx, all, latest, func(p *partitionLog, told listedOffset) {
-		p.end = told.Offset
+	err = cmp.Or(err, l.listOffsets(ctx, all, latest, func(p *partitionLog, listed listedOffset) {
+		p.end = listed.Offset
 		p.polls++
-		p.ends.add(now, told.Offset)
+		p.ends.add(now, listed.Offset)
 	}))
-	err = cmp.Or(err, l.listOffsets(ctx, all, earliest, func(p *partitionLog, told listedOffset) {
-		p.start = told.Offset
-		p.ends.trimBefore(told.Offset)
+	err = cmp.Or(err, l.listOffsets(ctx, all, earliest, func(p *partitionLog, listed listedOffset) {
+		p.start = listed.Offset
+		p.ends.trimBefore(listed.Offset)
 	}))
 	if err == nil {
 		l.polledAt = now
@@ -259,13 +259,13 @@ func (l *Poller) pollTails(ctx context.Context) {
 
 // backfill seeds the end offset history of newly seen logs, using ListOffsets by timestamp.
 func (l *Poller) backfill(ctx context.Context, fresh []string) error {
-	err := l.listOffsets(ctx, fresh, latest, func(p *partitionLog, told listedOffset) { p.end = told.Offset })
+	err := l.listOffsets(ctx, fresh, latest, func(p *partitionLog, listed listedOffset) { p.end = listed.Offset })
 	now := time.Now()
 	for _, ago := range backfillAges {
 		since := now.Add(-ago)
-		err = cmp.Or(err, l.listOffsets(ctx, fresh, since.UnixMilli(), func(p *partitionLog, told listedOffset) {
-			if told.Offset >= 0 {
-				p.ends.add(time.UnixMilli(min(told.Timestamp, now.UnixMilli())), told.Offset)
+		err = cmp.Or(err, l.listOffsets(ctx, fresh, since.UnixMilli(), func(p *partitionLog, listed listedOffset) {
+			if listed.Offset >= 0 {
+				p.ends.add(time.UnixMilli(min(listed.Timestamp, now.UnixMilli())), listed.Offset)
 			} else if p.end >= 0 { // no record was written since
 				p.ends.add(since, p.end)
 			}
@@ -307,8 +307,8 @@ func (l *Poller) syncTopics(ctx context.Context, named map[string]struct{}) (fre
 
 type listedOffset = *kmsg.ListOffsetsResponseTopicPartition
 
-// listOffsets requests the offset at timestamp for every partition of the topics, and calls take for each result.
-func (l *Poller) listOffsets(ctx context.Context, topics []string, timestamp int64, take func(*partitionLog, listedOffset)) error {
+// listOffsets requests the offset at timestamp for every partition of the topics, and calls apply for each result.
+func (l *Poller) listOffsets(ctx context.Context, topics []string, timestamp int64, apply func(*partitionLog, listedOffset)) error {
 	if len(topics) == 0 {
 		return nil
 	}
@@ -337,7 +337,7 @@ func (l *Poller) listOffsets(ctx context.Context, topics []string, timestamp int
 		for j := range t.Partitions {
 			p := &t.Partitions[j]
 			if p.ErrorCode == 0 && p.Partition >= 0 && int(p.Partition) < len(logs) {
-				take(&logs[p.Partition], p)
+				apply(&logs[p.Partition], p)
 			}
 		}
 	}

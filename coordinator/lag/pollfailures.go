@@ -16,7 +16,7 @@ import (
 // maxLoggedTopics limits the number of topics named in one log line.
 const maxLoggedTopics = 5
 
-var errNoTopic = errors.New("it has no such topic, or hides it from us")
+var errNoTopic = errors.New("the topic does not exist upstream, or ACLs hide it from the sidecar")
 
 // pollFailures tracks the topics whose log offsets could not be fetched because a broker is down, a partition has no
 // leader, or the topic is gone. The lag of other topics is still updated.
@@ -35,27 +35,27 @@ func (s *pollFailures) add(topic string, err error) error {
 
 // checkResponse records the partitions that failed or are absent from a response, and returns an error only if none
 // succeeded. err is the request's error, which does not identify the failed broker's partitions.
-func (s *pollFailures) checkResponse(asked *kmsg.ListOffsetsRequest, listed *kmsg.ListOffsetsResponse, err error) error {
-	told := map[TopicPartition]struct{}{}
+func (s *pollFailures) checkResponse(req *kmsg.ListOffsetsRequest, listed *kmsg.ListOffsetsResponse, err error) error {
+	succeeded := map[TopicPartition]struct{}{}
 	if listed != nil {
 		for _, t := range listed.Topics {
 			for _, p := range t.Partitions {
-				if refused := kerr.ErrorForCode(p.ErrorCode); refused != nil {
-					err = cmp.Or(err, s.add(t.Topic, fmt.Errorf("partition %d: %w", p.Partition, refused)))
+				if partitionErr := kerr.ErrorForCode(p.ErrorCode); partitionErr != nil {
+					err = cmp.Or(err, s.add(t.Topic, fmt.Errorf("partition %d: %w", p.Partition, partitionErr)))
 					continue
 				}
-				told[TopicPartition{t.Topic, p.Partition}] = struct{}{}
+				succeeded[TopicPartition{t.Topic, p.Partition}] = struct{}{}
 			}
 		}
 	}
-	for _, t := range asked.Topics {
+	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			if _, ok := told[TopicPartition{t.Topic, p.Partition}]; !ok && err != nil {
+			if _, ok := succeeded[TopicPartition{t.Topic, p.Partition}]; !ok && err != nil {
 				_ = s.add(t.Topic, fmt.Errorf("partition %d: %w", p.Partition, err))
 			}
 		}
 	}
-	if len(told) > 0 {
+	if len(succeeded) > 0 {
 		return nil
 	}
 	return err
@@ -64,15 +64,15 @@ func (s *pollFailures) checkResponse(asked *kmsg.ListOffsetsRequest, listed *kms
 // logFailures logs when polling starts to fail for a topic, and when it has recovered for all topics.
 func (l *Poller) logFailures(err error) {
 	logger, s := l.logger, &l.failures
-	silent := s.byTopic
+	failed := s.byTopic
 	if s.byTopic = nil; errors.Is(err, context.Canceled) {
 		return
 	}
-	names := slices.Sorted(maps.Keys(silent))
+	names := slices.Sorted(maps.Keys(failed))
 	if len(names) == 0 && err == nil {
 		if l.warned {
 			l.warned, s.logged = false, nil
-			logger.Info("the upstream reports the ends of all logs again")
+			logger.Info("upstream log offsets are available again")
 		}
 		return
 	}
@@ -85,7 +85,7 @@ func (l *Poller) logFailures(err error) {
 	l.warned = true
 	for _, name := range names {
 		if !s.logged[name] {
-			err = cmp.Or(err, silent[name])
+			err = cmp.Or(err, failed[name])
 		}
 		s.logged[name] = true
 	}
@@ -93,7 +93,7 @@ func (l *Poller) logFailures(err error) {
 	if more := len(names) - maxLoggedTopics; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
-	logger.Warn("the upstream does not report the ends of all logs: the lag shown for these topics is old or missing", "topics", text, "err", err)
+	logger.Warn("cannot fetch upstream log offsets; lag is stale or missing", "topics", text, "err", err)
 }
 
 // missingTopics is the set of topics that do not exist upstream or are hidden by ACLs.

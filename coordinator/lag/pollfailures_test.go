@@ -23,10 +23,10 @@ func (p partialUpstream) Request(_ context.Context, req kmsg.Request) (kmsg.Resp
 	for _, t := range req.(*kmsg.ListOffsetsRequest).Topics {
 		rt := kmsg.NewListOffsetsResponseTopic()
 		rt.Topic = t.Topic
-		for _, asked := range t.Partitions {
-			if (TopicPartition{t.Topic, asked.Partition}) != p.silent {
+		for _, scanStart := range t.Partitions {
+			if (TopicPartition{t.Topic, scanStart.Partition}) != p.silent {
 				rp := kmsg.NewListOffsetsResponseTopicPartition()
-				rp.Partition, rp.Offset = asked.Partition, 7
+				rp.Partition, rp.Offset = scanStart.Partition, 7
 				rt.Partitions = append(rt.Partitions, rp)
 			}
 		}
@@ -36,15 +36,15 @@ func (p partialUpstream) Request(_ context.Context, req kmsg.Request) (kmsg.Resp
 }
 
 func TestUnreportedPartitionDoesNotAffectOthers(t *testing.T) {
-	var said bytes.Buffer
+	var log bytes.Buffer
 	unknown := partitionLog{start: -1, end: -1}
 	l := &Poller{
-		logger:   slog.New(slog.NewTextHandler(&said, nil)),
+		logger:   slog.New(slog.NewTextHandler(&log, nil)),
 		upstream: partialUpstream{silent: TopicPartition{"b", 1}},
 		logs:     map[string][]partitionLog{"a": {unknown, unknown}, "b": {unknown, unknown}},
 	}
 	ask := func(topics ...string) {
-		l.logFailures(l.listOffsets(t.Context(), topics, latest, func(p *partitionLog, told listedOffset) { p.end = told.Offset }))
+		l.logFailures(l.listOffsets(t.Context(), topics, latest, func(p *partitionLog, listed listedOffset) { p.end = listed.Offset }))
 	}
 	for range 2 {
 		ask("a", "b")
@@ -55,14 +55,14 @@ func TestUnreportedPartitionDoesNotAffectOthers(t *testing.T) {
 	l.upstream = partialUpstream{silent: TopicPartition{"a", 0}}
 	ask("a", "b")
 	ask("b")
-	text := said.String()
-	if strings.Count(text, "does not report the ends of all logs") != 2 || !strings.Contains(text, `topics=b err="partition 1: connection refused"`) || !strings.Contains(text, "topics=a err=") {
+	text := log.String()
+	if strings.Count(text, "cannot fetch upstream log offsets") != 2 || !strings.Contains(text, `topics=b err="partition 1: connection refused"`) || !strings.Contains(text, "topics=a err=") {
 		t.Error(text)
 	}
-	if strings.Count(text, "logs again") != 1 {
-		t.Errorf("it does not say that it is over, or too early:\n%s", text)
+	if strings.Count(text, "available again") != 1 {
+		t.Errorf("recovery was not logged exactly once:\n%s", text)
 	}
 	if err := l.listOffsets(t.Context(), []string{"b"}, time.Now().UnixMilli(), func(*partitionLog, listedOffset) {}); err != nil {
-		t.Errorf("a part of the answer is an answer: %v", err)
+		t.Errorf("a partial response must not be an error: %v", err)
 	}
 }

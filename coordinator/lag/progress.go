@@ -56,15 +56,15 @@ type position struct{ at, offset, end int64 }
 
 // update returns the progress after one more observation. c is the zero value for a newly seen partition.
 func (c partitionProgress) update(s observation, window time.Duration) partitionProgress {
-	windowMs, here := window.Milliseconds(), position{s.now, s.offset, s.end}
-	first, moved, had := c.ownedSince == 0, c.offset != s.offset, c.owned
+	windowMs, current := window.Milliseconds(), position{s.now, s.offset, s.end}
+	first, moved, wasOwned := c.ownedSince == 0, c.offset != s.offset, c.owned
 	committed := s.committedAt
 	if committed == 0 {
 		committed = s.now
 	}
 	switch {
 	case first:
-		c.owned, c.ownedSince, c.movedAt, c.baseline = s.owned || s.ownerUnknown, s.now, committed, here
+		c.owned, c.ownedSince, c.movedAt, c.baseline = s.owned || s.ownerUnknown, s.now, committed, current
 	case moved:
 		c.ownerChanges = 0
 		if c.owned {
@@ -72,14 +72,14 @@ func (c partitionProgress) update(s observation, window time.Duration) partition
 		}
 		c.movedAt, c.commitGap = committed, max(c.commitGap/2, min(c.stalledFor, maxCommitGap.Milliseconds()))
 		if s.offset < c.offset || c.offset < 0 {
-			c.baseline = here
+			c.baseline = current
 		}
 	}
 	c.offset = s.offset
 	if !s.ownerUnknown && s.owned != c.owned {
 		c.owned, c.ownedSince = s.owned, s.now
 	}
-	if c.owned && !had {
+	if c.owned && !wasOwned {
 		c.ownerChanges = min(c.ownerChanges+1, maxOwnerChanges)
 	}
 	if s.offset < 0 && s.end == c.baseline.end {
@@ -92,7 +92,7 @@ func (c partitionProgress) update(s observation, window time.Duration) partition
 	before := c.status
 	switch {
 	case s.lag == 0:
-		c.status, c.baseline = tracing.StatusIdle, here
+		c.status, c.baseline = tracing.StatusIdle, current
 	case s.offset < 0 && !settled && !c.owned && before == tracing.StatusUncommitted: // its member may come back
 	case s.offset < 0 && (!settled || s.lagAge < windowMs || c.ownerChanges > 0 && s.now-c.baseline.at < windowMs):
 		c.status = tracing.StatusUnknown
@@ -101,7 +101,7 @@ func (c partitionProgress) update(s observation, window time.Duration) partition
 	case s.offset < 0:
 		c.status = tracing.StatusUnread
 	case moved && !first:
-		c.status = c.trend(here, s.lagAge, windowMs)
+		c.status = c.trend(current, s.lagAge, windowMs)
 	case long && settled && c.owned:
 		c.status = tracing.StatusStalled
 	case long && settled:
@@ -125,8 +125,8 @@ func (c partitionProgress) update(s observation, window time.Duration) partition
 // isHealthy reports whether the group has read everything or is about to, so that no state needs to be kept.
 func (c *partitionProgress) isHealthy(s observation, window time.Duration) bool {
 	windowMs := window.Milliseconds()
-	well := c.status == tracing.StatusIdle || c.status == tracing.StatusMoving && c.owned && s.lagAge < windowMs/2
-	return well && c.offset >= 0 && 2*c.commitGap <= windowMs
+	keepingUp := c.status == tracing.StatusIdle || c.status == tracing.StatusMoving && c.owned && s.lagAge < windowMs/2
+	return keepingUp && c.offset >= 0 && 2*c.commitGap <= windowMs
 }
 
 // healthyProgress reconstructs the state of a partition that was healthy at the last scan.
@@ -140,9 +140,9 @@ func (s observation) healthyProgress(window time.Duration) partitionProgress {
 
 // trend returns whether a group whose offset is moving keeps up or falls behind. The status only changes once the
 // difference exceeds what is written between two commits or two scans.
-func (c *partitionProgress) trend(here position, waited, windowMs int64) tracing.Status {
-	took := here.at - c.baseline.at
-	written, read := here.end-c.baseline.end, here.offset-c.baseline.offset
+func (c *partitionProgress) trend(current position, waited, windowMs int64) tracing.Status {
+	took := current.at - c.baseline.at
+	written, read := current.end-c.baseline.end, current.offset-c.baseline.offset
 	tolerance := written * (c.commitGap + windowMs/maxCommits) / max(1, took)
 	switch {
 	case waited <= windowMs:
@@ -152,9 +152,9 @@ func (c *partitionProgress) trend(here position, waited, windowMs int64) tracing
 		}
 		return tracing.StatusMoving
 	case written-read > tolerance:
-		c.baseline = here
+		c.baseline = current
 		return tracing.StatusBehind
 	}
-	c.baseline = here
+	c.baseline = current
 	return tracing.StatusMoving
 }

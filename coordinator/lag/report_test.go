@@ -55,7 +55,7 @@ func TestMemberWaitsForNextRecordOnlyUntilItArrives(t *testing.T) {
 		r.Offsets[0].End = &w.Ends()[0]
 		r.Explain()
 		got := r.Summary
-		if strings.Contains(got, "it waits for the next record") != waits {
+		if strings.Contains(got, "it is waiting for the next record") != waits {
 			t.Errorf("the log ends at %d: %s", w.Ends()[0], got)
 		}
 		w.Ends()[0]++

@@ -143,11 +143,16 @@ func (r *scan) limitCardinality() {
 	}
 	if level != r.overflow {
 		r.overflow = level
+		fields := []any{"partitions", r.partitionSeries, "groups_and_topics", r.topicSeries,
+			"limit", r.config.MaxPartitions, "groups", r.count}
+		if level != noOverflow {
+			fields = append(fields, "hint", "raise --metrics-max-partitions")
+		}
 		r.logger.Warn([...]string{
-			noOverflow:        "/metrics shows each partition of the groups again",
-			tooManyPartitions: "groups have committed offsets of too many partitions to show each: /metrics has sums for each group and topic; --metrics-max-partitions raises the limit",
-			tooManyGroups:     "there are too many groups and topics to show each: /metrics only counts them; --metrics-max-partitions raises the limit",
-		}[level], "partitions", r.partitionSeries, "groups_and_topics", r.topicSeries, "limit", r.config.MaxPartitions, "groups", r.count)
+			noOverflow:        "exporting per-partition group metrics again",
+			tooManyPartitions: "too many partitions for per-partition metrics; exporting totals per group and topic",
+			tooManyGroups:     "too many groups and topics for per-group metrics; exporting only the group count",
+		}[level], fields...)
 	}
 	hidden := 0
 	if level != noOverflow {
@@ -190,30 +195,30 @@ func (r *scan) groupMetrics(o *group.Overview) tracing.Group {
 			}
 		}
 	}
-	w := r.newEvaluator(o, owners)
+	e := r.newEvaluator(o, owners)
 	rest := o.Offsets
 	for i := range g.Topics {
 		n := 0
 		for n < len(rest) && rest[n].Topic == g.Topics[i].Name {
 			n++
 		}
-		r.fillTopic(&g.Topics[i], w, rest[:n])
+		r.fillTopic(&g.Topics[i], e, rest[:n])
 		rest = rest[n:]
 	}
-	g.Status, g.StatusSince = w.result(&g)
+	g.Status, g.StatusSince = e.result(&g)
 	return g
 }
 
 // fillTopic computes a group's lag and status in one topic from its committed offsets. Partitions without an offset are
 // included once the upstream has reported them.
-func (r *scan) fillTopic(t *tracing.GroupTopic, w *evaluator, offsets []group.OverviewOffset) {
+func (r *scan) fillTopic(t *tracing.GroupTopic, e *evaluator, offsets []group.OverviewOffset) {
 	r.topics[t.Name] = struct{}{}
-	logs, owners := r.logs[t.Name], w.owners[t.Name]
+	logs, owners := r.logs[t.Name], e.owners[t.Name]
 	t.Committed = len(offsets)
 	if t.Committed > 0 && r.partitionSeries <= r.config.MaxPartitions {
 		t.Partitions = make([]tracing.GroupPartition, 0, max(len(offsets), len(logs)))
 	}
-	sparse := t.Committed > 0 && w.skipsUncommitted(t)
+	sparse := t.Committed > 0 && e.skipsUncommitted(t)
 	for next := 0; len(offsets) > 0 || next < len(logs); next++ { // next is an int because it can pass MaxInt32
 		if sparse && r.partitionSeries >= r.config.MaxPartitions && next < len(logs) { // partitions without an offset are only counted
 			to := len(logs)
@@ -228,14 +233,14 @@ func (r *scan) fillTopic(t *tracing.GroupTopic, w *evaluator, offsets []group.Ov
 		var committed int64
 		if len(offsets) > 0 && (next >= len(logs) || next == int(offsets[0].Partition)) {
 			next = int(offsets[0].Partition)
-			p, committed = r.partitionMetrics(t, w.id, &offsets[0]), offsets[0].Committed
+			p, committed = r.partitionMetrics(t, e.id, &offsets[0]), offsets[0].Committed
 			offsets = offsets[1:]
 		}
 		if p.Owner = -1; next < len(owners) {
 			p.Owner = owners[next] - 1
 		}
 		if next < len(logs) && logs[next].end >= 0 {
-			t.Status = max(t.Status, w.evaluate(t, &p, committed, &logs[next]))
+			t.Status = max(t.Status, e.evaluate(t, &p, committed, &logs[next]))
 		}
 		if t.Committed == 0 {
 			continue // the topic gets no per-partition series

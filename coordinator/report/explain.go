@@ -30,7 +30,8 @@ const (
 func (r *Report) Explain() {
 	r.computeStatus()
 	r.pruneMissing()
-	r.Explanation = Explanation{Summary: r.summary() + r.notStartedSummary() + r.missingSummary() + r.outOfRangeSummary(), Notes: []string{}, Committers: []string{}, Advice: []string{}}
+	r.Explanation = Explanation{Notes: []string{}, Committers: []string{}, Advice: []string{}}
+	r.Summary = r.summary() + r.notStartedSummary() + r.missingSummary() + r.outOfRangeSummary()
 	for i := range r.Members {
 		r.Notes = append(r.Notes, r.memberNote(&r.Members[i]))
 	}
@@ -69,36 +70,28 @@ func (r *Report) AddUncommittedPartitions() {
 // ago returns the time elapsed since then, rounded to seconds.
 func (r *Report) ago(then time.Time) time.Duration { return max(0, r.Now.Sub(then)).Round(time.Second) }
 
-// formatDeadline formats a deadline as "until TIME (DURATION from now)".
-func (r *Report) formatDeadline(then time.Time) string {
-	return fmt.Sprintf("until %s (%s from now)", then.Format("15:04:05Z07:00"), formatDuration(then.Sub(r.Now)))
-}
-
+// summary returns the sentences that say what state the group is in, and why.
 func (r *Report) summary() string {
 	switch {
 	case r.Held:
-		return fmt.Sprintf("Other sidecars hold the group at your Kafka: they are outside this cluster, or were killed and have lost their data. In the latter case it is served again %v after their end.", mirror.ClaimSession)
+		return fmt.Sprintf("Other sidecars have claimed this group in the upstream cluster. Either they belong to "+
+			"another sidecar cluster, or they were killed and lost their data, in which case their claim expires "+
+			"%v after they stopped.", mirror.ClaimSession)
 	case r.Home == group.Upstream.String():
 		return r.upstreamSummary()
 	case r.Home != group.Here.String():
-		text := strings.TrimSuffix(fmt.Sprintf("The group is moving to another home: %s, and waits for %s", r.Home, r.Awaits), ", and waits for ") + "."
-		switch back := r.Home == group.Adopting.String(); {
-		case r.Reason == ReasonTransactions && back:
-			text += " But it commits in transactions: the next one moves it back to your Kafka."
-		case ownerReasonText[r.Reason] != "" && !back:
-			text += " It moves to your Kafka, since " + ownerReasonText[r.Reason] + "."
-		}
-		return text
+		return r.migrationSummary()
 	case r.Refused != "":
-		return "Consumers cannot join it through a sidecar: " + r.Refused + "."
+		return "Consumers cannot join this group through a sidecar: " + r.Refused + "."
 	case r.Occupied:
-		return "The group has members that bypass the sidecars and connect to your Kafka: it is not served here until they have gone, or two consumers would get the same partitions."
-	case len(r.Refusals) > 0 && (!r.Known || r.ProtocolType == "" && len(r.Offsets) == 0 && len(r.Rebalances) == 0): // a refused join creates a group
-		return "The group has neither members nor offsets here."
+		return "The group has members that bypass the sidecars and connect directly to the upstream cluster. The " +
+			"sidecars will not serve it until they leave, because two consumers could get the same partition."
+	case len(r.Refusals) > 0 && (!r.Known || r.ProtocolType == "" && len(r.Offsets) == 0 && len(r.Rebalances) == 0):
+		return "The group has no members or offsets in the sidecars." // it may exist: a refused join creates a group
 	case !r.Known && r.Trouble != "":
-		return "The group is not served yet."
+		return "The sidecars cannot serve this group yet."
 	case !r.Known:
-		return "There is no such group: nobody has joined it or committed in it here."
+		return "There is no such group: no client has joined it or committed offsets for it through a sidecar."
 	}
 	switch r.State {
 	case "Stable":
@@ -108,20 +101,47 @@ func (r *Report) summary() string {
 	case "Assigning", "Reconciling":
 		return r.reconcilingSummary()
 	case "CompletingRebalance":
-		return fmt.Sprintf("The group has been rebalancing for %s, because %s. All have joined; now the leader, %s, assigns the partitions. A member that does not ask for them %s is removed.",
-			r.formatSince(r.Began), r.rebalanceCause(), r.leaderName(), strings.Replace(r.formatDeadline(r.Until), "until", "by", 1))
+		return fmt.Sprintf("%s All members have joined, and the leader, %s, is assigning the partitions. "+
+			"Members that do not send SyncGroup by %s will be removed.",
+			r.rebalanceSummary(), r.leaderName(), r.formatDeadline(r.Until))
 	}
+	return r.emptySummary()
+}
+
+// emptySummary returns the summary of a group without members.
+func (r *Report) emptySummary() string {
+	partitions := phrase.Quantity(r.committedCount(), "partition")
 	if r.ProtocolType == "" && len(r.Rebalances) == 0 {
-		return fmt.Sprintf("The group has never had members: clients that commit in it (%s) choose their partitions.", phrase.Quantity(r.committedCount(), "partition"))
+		return "The group has never had members: its consumers use manual partition assignment. " +
+			"It has committed offsets for " + partitions + "."
 	}
 	text := "The group has no members"
 	if !r.Since.IsZero() {
-		text = fmt.Sprintf("The group has had no members for %s", r.formatSince(r.Since))
+		text = "The group has had no members for " + r.formatSince(r.Since)
 	}
 	if text += r.emptyReason(); r.committedCount() == 0 {
-		return text + "; it has no committed offsets, so its next members begin where their auto.offset.reset says."
+		return text + ". It has no committed offsets, so new members will start according to auto.offset.reset."
 	}
-	return text + fmt.Sprintf("; its offsets in %s are kept.", phrase.Quantity(r.committedCount(), "partition"))
+	return text + ". It still has committed offsets for " + partitions + "."
+}
+
+// migrationSummary returns the summary of a group whose owner is changing.
+func (r *Report) migrationSummary() string {
+	adopting, target := r.Home == group.Adopting.String(), "the upstream cluster"
+	if adopting {
+		target = "the sidecars"
+	}
+	text := fmt.Sprintf("The group is migrating to %s (step: %s)", target, r.Home)
+	if why := ownerReasonText[r.Reason]; why != "" && !adopting {
+		text += " because " + why
+	}
+	if text += "."; r.Awaits != "" {
+		text += " The migration is waiting for " + r.Awaits + "."
+	}
+	if r.Reason == ReasonTransactions && adopting {
+		text += " The group commits offsets in transactions, so its next transaction will migrate it back upstream."
+	}
+	return text
 }
 
 // committedCount returns the number of partitions with a committed offset.
@@ -134,51 +154,60 @@ func (r *Report) committedCount() (n int) {
 	return n
 }
 
-// ownerReasonText explains each reason why the upstream cluster may own a group.
+// ownerReasonText explains each reason why the upstream cluster may own a group. The text follows "because".
 var ownerReasonText = map[string]string{
-	ReasonHandover:     "somebody has handed it over ('offset-sidecar handover')",
-	ReasonPassthrough:  "--upstream-offsets passthrough starts it there",
-	ReasonTransactions: "it commits in transactions (exactly once), and only your Kafka knows whether they commit",
-	ReasonShare:        "it is a share group, which only your Kafka can serve",
-	ReasonStreams:      "it is a streams group, which only your Kafka can serve",
-	ReasonConsumer:     "it had group.protocol=consumer there, and consumers that bypass the sidecars would end if it were taken from them",
+	ReasonHandover:     "an operator ran 'offset-sidecar handover'",
+	ReasonPassthrough:  "--upstream-offsets passthrough applies to it",
+	ReasonTransactions: "it commits offsets in transactions (exactly-once), whose outcome only the brokers know",
+	ReasonShare:        "it is a share group, which the sidecars cannot coordinate",
+	ReasonStreams:      "it is a streams group, which the sidecars cannot coordinate",
+	ReasonConsumer: "it used group.protocol=consumer upstream, and migrating it automatically would break any " +
+		"consumers that bypass the sidecars",
 }
 
 // upstreamSummary returns the summary of a group owned by the upstream cluster.
 func (r *Report) upstreamSummary() string {
-	text := "The group is at home at your Kafka"
+	text := "The group is owned by the upstream cluster"
 	if why := ownerReasonText[r.Reason]; why != "" {
-		text += ", since " + why
+		text += " because " + why
 	}
-	text += ". The sidecars relay its requests"
+	text += ". The sidecars relay its requests."
+	switch {
+	case r.Unheard != "":
+		text += " Its upstream state could not be fetched: " + r.Unheard + "."
+	case !r.Known:
+		text += " It has no members or offsets upstream."
+	case r.State != "":
+		text += fmt.Sprintf(" Its upstream state is %s, with %s.", r.State, phrase.Quantity(len(r.Members), "member"))
+	}
 	if r.Reason == ReasonHandover || r.Reason == ReasonPassthrough || r.Reason == ReasonConsumer {
-		text += "; 'offset-sidecar adopt " + phrase.ShellQuote(r.Group) + " --execute' takes it over"
-	}
-	if text += "."; r.Unheard != "" {
-		text += " Its state there is not known: " + r.Unheard + "."
-	} else if !r.Known {
-		text += " There it has no members and no offsets."
-	} else if r.State != "" {
-		text += fmt.Sprintf(" There it is %s, with %s.", r.State, phrase.Quantity(len(r.Members), "member"))
+		text += " To migrate it to the sidecars, run 'offset-sidecar adopt " + phrase.ShellQuote(r.Group) + " --execute'."
 	}
 	return text
 }
 
+// stableSummary returns the summary of a group in which every member has its partitions.
 func (r *Report) stableSummary() string {
-	have := map[bool]string{true: "has had its", false: "have had their"}[len(r.Members) == 1]
-	text := fmt.Sprintf("The group is %s: %s %s partitions for %s.", r.describeHealth(), phrase.Quantity(len(r.Members), "member"), have, r.formatSince(r.Since))
 	for i := range r.Members {
 		if m := &r.Members[i]; r.missedHeartbeat(m) {
-			return fmt.Sprintf("The group has been stable for %s, but %s was last heard from %s ago: unless it is heard from again, it is removed in %s.",
-				r.formatSince(r.Since), m, r.formatSince(m.Heard), formatDuration(millis(m.SessionTimeout)-r.Now.Sub(m.Heard)))
+			return fmt.Sprintf("The group has been stable for %s, but %s has sent no heartbeat for %s "+
+				"and will be removed in %s unless it sends one.",
+				r.formatSince(r.Since), m, r.formatSince(m.Heard), r.formatSessionLeft(m))
 		}
 	}
-	return text
+	subject := "The group"
+	if health := r.describeHealth(); health != "" {
+		subject = "The group is " + health + ". It"
+	}
+	return fmt.Sprintf("%s has %s and has been stable for %s.",
+		subject, phrase.Quantity(len(r.Members), "member"), r.formatSince(r.Since))
 }
 
+// joiningSummary returns the summary of a classic group that is waiting for its members to join.
 func (r *Report) joiningSummary() string {
 	if r.First {
-		return fmt.Sprintf("The group has just begun: it waits for more members %s (--group-initial-rebalance-delay), so that it does not rebalance for each.", r.formatDeadline(r.Until))
+		return fmt.Sprintf("The group is waiting until %s for more members to join, so that it does not rebalance "+
+			"once for each (--group-initial-rebalance-delay).", r.formatDeadline(r.Until))
 	}
 	var missing []string
 	for i := range r.Members {
@@ -187,10 +216,12 @@ func (r *Report) joiningSummary() string {
 		}
 	}
 	for _, p := range r.Pending {
-		missing = append(missing, "a new client that was given the member id "+p.Member)
+		missing = append(missing, "a new client with the member id "+p.Member)
 	}
-	return fmt.Sprintf("The group has been rebalancing for %s, because %s. %d of %s have joined; they wait for %s, %s at most, then go on without them.",
-		r.formatSince(r.Began), r.rebalanceCause(), len(r.Members)+len(r.Pending)-len(missing), phrase.Quantity(len(r.Members)+len(r.Pending), "member"), phrase.ShortList(missing, ", "), r.formatDeadline(r.Until))
+	total := len(r.Members) + len(r.Pending)
+	return fmt.Sprintf("%s %d of %s joined so far. It is waiting for %s until %s at the latest, "+
+		"and will then continue with those that have joined.", r.rebalanceSummary(), total-len(missing),
+		phrase.Quantity(total, "member"), phrase.ShortList(missing, ", "), r.formatDeadline(r.Until))
 }
 
 // reconcilingSummary returns the summary of a KIP-848 group whose members do not all have their partitions yet.
@@ -203,21 +234,23 @@ func (r *Report) reconcilingSummary() string {
 	for _, of := range []struct {
 		doing group.Activity
 		words string
-	}{{group.Revoking, "to give up partitions"}, {group.NotNotified, "to send a heartbeat"}, {group.Away, "to come back"}} {
+	}{{group.Revoking, "to revoke partitions"}, {group.NotNotified, "to send a heartbeat"}, {group.Away, "to rejoin"}} {
 		if names := doing[of.doing]; len(names) > 0 {
 			waits = append(waits, "for "+phrase.ShortList(names, ", ")+" "+of.words)
 		}
 	}
-	text := "It waits " + cmp.Or(strings.Join(waits, ", and "), "for the next heartbeats") + ". Partitions that stay with their owners are read meanwhile."
+	text := "It is waiting " + cmp.Or(strings.Join(waits, ", and "), "for the members' next heartbeats") +
+		". Partitions that are not being reassigned are still consumed."
 	if r.Began.IsZero() {
-		return "The group is not complete. " + text
+		return "The group's assignment is incomplete. " + text
 	}
-	return fmt.Sprintf("The group has been rebalancing for %s, because %s. %s", r.formatSince(r.Began), r.rebalanceCause(), text)
+	return r.rebalanceSummary() + " " + text
 }
 
-func (r *Report) rebalanceCause() string {
-	why := (&group.Rebalance{Causes: r.Causes}).Explain()
-	return cmp.Or(why, "it was told to")
+// rebalanceSummary returns a sentence that says how long the group has been rebalancing, and why.
+func (r *Report) rebalanceSummary() string {
+	why := cmp.Or((&group.Rebalance{Causes: r.Causes}).Explain(), "a rebalance was requested")
+	return fmt.Sprintf("The group has been rebalancing for %s because %s.", r.formatSince(r.Began), why)
 }
 
 func (r *Report) leaderName() string {
@@ -244,63 +277,41 @@ func (r *Report) memberNote(m *group.MemberDescription) string {
 	if r.Type == group.ConsumerType && m.Type == group.ClassicType {
 		who += " (classic protocol)"
 	}
-	since := r.formatSince(m.Since)
+	since, heard, assigned := r.formatSince(m.Since), r.formatSince(m.Heard), formatAssignment(m.Partitions)
 	switch m.Doing {
 	case group.Waiting:
-		return fmt.Sprintf("%s joined %v ago and waits for the others", who, since)
+		return fmt.Sprintf("%s joined %s ago and is waiting for the other members", who, since)
 	case group.Awaited:
+		text := fmt.Sprintf("%s has been holding up the rebalance for %s", who, since)
 		if m.Heard.After(r.Began) {
-			return fmt.Sprintf("the others have waited for %s for %s: it sends heartbeats, so it runs, and is busy with the records of its last poll", who, since)
+			return text + ": it still sends heartbeats, so it is probably processing the records of its last poll"
 		}
-		return fmt.Sprintf("the others have waited for %s for %s, and it was last heard from %s ago: it may be gone; its session ends in %s", who, since, r.formatSince(m.Heard),
-			formatDuration(millis(m.SessionTimeout)-r.Now.Sub(m.Heard)))
+		return fmt.Sprintf("%s and may be down: its last heartbeat was %s ago, and its session expires in %s",
+			text, heard, r.formatSessionLeft(m))
 	case group.Assigning:
 		return fmt.Sprintf("%s has been assigning the partitions for %s", who, since)
 	case group.Synced:
-		return fmt.Sprintf("%s has waited for %s for the leader to assign the partitions", who, since)
+		return fmt.Sprintf("%s has been waiting %s for the leader to assign the partitions", who, since)
 	case group.Unsynced:
-		return fmt.Sprintf("%s has joined but not yet asked for its partitions", who)
+		return who + " has joined but has not requested its assignment (SyncGroup) yet"
 	case group.NotNotified:
-		return fmt.Sprintf("%s has %s, and hears of the change at its next heartbeat; its last was %s ago", who, formatAssignment(m.Partitions), r.formatSince(m.Heard))
+		return fmt.Sprintf("%s is assigned %s and will learn of the rebalance from its next heartbeat "+
+			"(the last was %s ago)", who, assigned, heard)
 	case group.Revoking:
-		return fmt.Sprintf("%s has had to give up %s for %s, and was last heard from %s ago; it keeps %s", who, formatAssignment(m.Moving), since, r.formatSince(m.Heard), formatAssignment(m.Partitions))
+		return fmt.Sprintf("%s was asked %s ago to revoke %s and keeps %s; last heartbeat %s ago",
+			who, since, formatAssignment(m.Moving), assigned, heard)
 	case group.Expecting:
-		return fmt.Sprintf("%s has %s, and has waited for %s for %s, which others give up", who, formatAssignment(m.Partitions), since, formatAssignment(m.Moving))
+		return fmt.Sprintf("%s is assigned %s and has been waiting %s for other members to revoke %s",
+			who, assigned, since, formatAssignment(m.Moving))
 	case group.Away:
-		return fmt.Sprintf("%s has left; %s wait for its return for another %s", who, formatAssignment(m.Partitions), formatDuration(millis(m.SessionTimeout)-r.Now.Sub(m.Heard)))
+		return fmt.Sprintf("%s has left; its assignment (%s) is reserved for another %s in case it rejoins",
+			who, assigned, r.formatSessionLeft(m))
 	}
-	text := fmt.Sprintf("%s has %s", who, formatAssignment(m.Partitions))
+	text := who + " is assigned " + assigned
 	if !m.Heard.IsZero() {
-		text += fmt.Sprintf(", heard from %s ago", r.formatSince(m.Heard))
+		text += "; last heartbeat " + heard + " ago"
 	}
 	return text
-}
-
-// formatAssignment formats partitions as in "orders 0-3, payments 1 3".
-func formatAssignment(all []group.TopicPartitions) string {
-	var parts []string
-	for _, t := range all {
-		parts = append(parts, t.Topic+" "+formatRanges(t.Partitions))
-	}
-	return cmp.Or(strings.Join(parts, ", "), "no partitions")
-}
-
-func formatRanges(partitions []int32) string {
-	sorted := slices.Sorted(slices.Values(partitions))
-	var parts []string
-	for i := 0; i < len(sorted); {
-		j := i
-		for j+1 < len(sorted) && sorted[j+1] == sorted[j]+1 {
-			j++
-		}
-		if text := fmt.Sprint(sorted[i]); i == j {
-			parts = append(parts, text)
-		} else {
-			parts = append(parts, fmt.Sprintf("%s-%d", text, sorted[j]))
-		}
-		i = j + 1
-	}
-	return strings.Join(parts, " ")
 }
 
 func (r *Report) explainCommitters() {
@@ -312,7 +323,7 @@ func (r *Report) explainCommitters() {
 		case m.Commits == 0:
 			continue
 		case m.Commits == 1:
-			r.Committers = append(r.Committers, fmt.Sprintf("%s: once, %s ago", m, r.formatSince(m.LastCommit)))
+			r.Committers = append(r.Committers, fmt.Sprintf("%s: 1 commit, %s ago", m, r.formatSince(m.LastCommit)))
 		default:
 			every := m.LastCommit.Sub(m.FirstCommit) / time.Duration(m.Commits-1)
 			if every >= time.Second {
@@ -320,111 +331,8 @@ func (r *Report) explainCommitters() {
 			} else {
 				every = every.Round(time.Millisecond)
 			}
-			r.Committers = append(r.Committers, fmt.Sprintf("%s: %d times, every %v on average, last %s ago", m, m.Commits, every, r.formatSince(m.LastCommit)))
+			r.Committers = append(r.Committers, fmt.Sprintf("%s: %d commits, one every %v on average, the last %s ago",
+				m, m.Commits, every, r.formatSince(m.LastCommit)))
 		}
 	}
 }
-
-// slowPollThreshold is the time within which a healthy member normally rejoins: one poll and one heartbeat.
-const slowPollThreshold = 10 * time.Second
-
-// delaysRebalance reports whether a member is alive but has been holding up a rebalance for too long.
-func (r *Report) delaysRebalance(m *group.MemberDescription) bool {
-	return (m.Doing == group.Awaited || m.Doing == group.Revoking) && m.Heard.After(m.Since) && r.ago(m.Since) >= slowPollThreshold && (m.Doing == group.Awaited || !r.missedHeartbeat(m))
-}
-
-// advise adds a suggested fix for each problem it finds.
-func (r *Report) advise() {
-	add := func(format string, args ...any) { r.Advice = append(r.Advice, fmt.Sprintf(format, args...)) }
-	if r.Occupied && !r.Held {
-		add("stop the consumers that connect to your Kafka directly, or move them one by one: 'offset-sidecar adopt --check %s'", phrase.ShellQuote(r.Group))
-	}
-	if r.Trouble != "" {
-		add("%s", r.Trouble)
-	}
-	r.explainTransactions(add)
-	r.adviseOnMissing(add)
-	r.adviseOnOutOfRange(add)
-	r.adviseOnFrequentRebalances(add)
-	r.adviseOnStatus(add)
-	if r.NoLogin {
-		add("the upstream cluster requires a login and the sidecar has none, so the group ignores its existing offsets and its " +
-			"commits are not mirrored: set --upstream-config to a client properties file with a login")
-	} else if r.Denied {
-		add("the sidecar has no right to the group at your Kafka (READ): its offsets are kept only here; grant it to have them there, too")
-	}
-	for i := range r.Members {
-		if m := &r.Members[i]; r.delaysRebalance(m) {
-			add("%s polls too rarely, and the others wait: have it process less at a time (max.poll.records), or lower its max.poll.interval.ms (now %v)", m, millis(m.RebalanceTimeout))
-		}
-	}
-	idle := 0
-	for i := range r.Members {
-		if m := &r.Members[i]; r.State == "Stable" && r.ProtocolType == "consumer" && len(m.Partitions) == 0 {
-			idle++
-		}
-	}
-	if idle > 0 && len(r.MissingTopics) == 0 {
-		add("%s without partitions: there are fewer partitions than members; more partitions would keep all busy", phrase.Quantity(idle, "member"))
-	}
-}
-
-// adviseOnFrequentRebalances adds advice about clients that repeatedly cause rebalances.
-func (r *Report) adviseOnFrequentRebalances(add func(string, ...any)) {
-	type trouble struct {
-		who   string
-		times int
-		why   map[group.RebalanceReason]int
-		since time.Time
-		slow  bool  // it exceeded max.poll.interval.ms or the rebalance timeout
-		limit int32 // its max.poll.interval.ms, if known
-	}
-	var all []*trouble
-	for i, rebalance := range r.Rebalances {
-		if r.Now.Sub(rebalance.Ended) > recentWindow && !(i == len(r.Rebalances)-1 && r.emptiedByPollTimeout()) {
-			continue
-		}
-		for _, c := range rebalance.Causes {
-			for _, m := range c.Members {
-				i := slices.IndexFunc(all, func(t *trouble) bool { return t.who == m.String() })
-				if i < 0 {
-					i = len(all)
-					all = append(all, &trouble{who: m.String(), why: map[group.RebalanceReason]int{}, since: rebalance.Ended})
-				}
-				all[i].times++
-				all[i].why[c.Why]++
-				all[i].slow = all[i].slow || c.Why == group.NotRejoined || c.Why == group.NotRevoked || m.PollInterval > 0
-				all[i].limit = max(all[i].limit, m.PollInterval)
-			}
-		}
-	}
-	for _, t := range all {
-		switch {
-		case t.slow:
-			adviseOnPollTimeout(t.who, t.limit, add)
-		case t.why[group.SessionExpired]+t.why[group.MemberRestarted] >= 2:
-			add("%s is lost again and again without leaving the group: see whether it crashes, is killed for its memory or pauses for longer than its session.timeout.ms%s", t.who, r.stuckOffsetsHint(t.since))
-		case t.why[group.Joined] >= repeatThreshold && t.why[group.Left] >= repeatThreshold-1:
-			add("%s leaves and comes back again and again: see its own log; usually its process restarts, or it exceeds max.poll.interval.ms%s", t.who, r.stuckOffsetsHint(t.since))
-		case t.times >= repeatThreshold && t.why[group.Resubscribed] >= repeatThreshold:
-			add("%s changes its subscription again and again: do consumers with this group.id want different topics?", t.who)
-		}
-	}
-}
-
-// stuckOffsetsHint names the offsets that have not advanced since then. One of those records may be crashing the
-// consumer.
-func (r *Report) stuckOffsetsHint(then time.Time) string {
-	var at []string
-	for i := range r.Offsets {
-		if o := &r.Offsets[i]; o.Offset >= 0 && totalLag(o) > 0 && !o.Committed.After(then) {
-			at = append(at, fmt.Sprintf("%d of %s", o.Offset, partitionName(o)))
-		}
-	}
-	if len(at) == 0 {
-		return ""
-	}
-	return ". It has not got beyond offset " + phrase.ShortList(at, ", ") + " since: perhaps it fails at that record"
-}
-
-func millis(ms int32) time.Duration { return time.Duration(ms) * time.Millisecond }

@@ -48,7 +48,7 @@ func (e *GroupSummary) Trouble() string {
 // MaxSeverity is the highest severity that a group can have.
 const MaxSeverity = int(tracing.StatusStalled) + 1
 
-// Severity returns a severity for sorting groups. Higher is worse.
+// Severity ranks the group for sorting. Higher is worse.
 func (e *GroupSummary) Severity() int {
 	if e.Refused != nil {
 		return MaxSeverity

@@ -27,21 +27,21 @@ func (r *Report) addMissingSubscriptions(ctx context.Context, topics Topics) {
 	if r.State != "Stable" {
 		return
 	}
-	unread := map[string]bool{}
+	unassigned := map[string]bool{}
 	for _, m := range r.Members {
 		for _, topic := range m.Topics {
-			unread[topic] = true
+			unassigned[topic] = true
 		}
 	}
 	for _, m := range r.Members {
 		for _, t := range m.Partitions {
-			delete(unread, t.Topic)
+			delete(unassigned, t.Topic)
 		}
 	}
-	if len(unread) == 0 || topics.RefreshTopics(ctx, slices.Collect(maps.Keys(unread))) != nil {
+	if len(unassigned) == 0 || topics.RefreshTopics(ctx, slices.Collect(maps.Keys(unassigned))) != nil {
 		return
 	}
-	for topic := range unread {
+	for topic := range unassigned {
 		if _, _, known := topics.Topics().Topic(topic); !known {
 			r.MissingTopics = append(r.MissingTopics, topic)
 		}
@@ -53,11 +53,11 @@ func (r *Report) pruneMissing() {
 	if len(r.MissingTopics) == 0 {
 		return
 	}
-	there := map[string]bool{}
+	exists := map[string]bool{}
 	for _, o := range r.Offsets {
-		there[o.Topic] = there[o.Topic] || o.End != nil
+		exists[o.Topic] = exists[o.Topic] || o.End != nil
 	}
-	r.MissingTopics = slices.DeleteFunc(r.MissingTopics, func(topic string) bool { return there[topic] })
+	r.MissingTopics = slices.DeleteFunc(r.MissingTopics, func(topic string) bool { return exists[topic] })
 }
 
 // missingSummary returns a sentence about the missing topics, or "" if there are none.
@@ -66,9 +66,10 @@ func (r *Report) missingSummary() string {
 	case 0:
 		return ""
 	case 1:
-		return fmt.Sprintf(" Your Kafka has no topic %s, or hides it from the sidecars.", names)
+		return fmt.Sprintf(" Topic %s does not exist upstream, or ACLs hide it from the sidecars.", names)
 	default:
-		return fmt.Sprintf(" Your Kafka lacks %d of its topics, or hides them from the sidecars: %s.", len(r.MissingTopics), names)
+		return fmt.Sprintf(" %d of its topics do not exist upstream, or ACLs hide them from the sidecars: %s.",
+			len(r.MissingTopics), names)
 	}
 }
 
@@ -76,16 +77,20 @@ func (r *Report) adviseOnMissing(add func(string, ...any)) {
 	if len(r.MissingTopics) == 0 {
 		return
 	}
+	const grant = "grant the sidecars' user the Describe and Read ACLs on "
 	first := r.MissingTopics[0]
-	text := fmt.Sprintf("if %s is still needed, make the topic again; if it is there, grant the sidecars' user Describe and Read on it", first)
+	text := "recreate topic " + first + " if it is still needed; if it exists, " + grant + "it"
 	if !slices.ContainsFunc(r.Offsets, func(o group.OffsetDescription) bool { return o.Topic == first && o.Offset >= 0 }) {
-		text = fmt.Sprintf("see whether the consumers have the topic's name right (%s), and make it if they do; if it is there, grant the sidecars' user Describe and Read on it", first)
+		text = "check the topic name in the consumers' subscription (" + first + "), and create the topic if the " +
+			"name is correct; if it exists, " + grant + "it"
 	}
 	if len(r.MissingTopics) > 1 {
-		text = fmt.Sprintf("make those of the topics again that are still needed (%s); if they are there, grant the sidecars' user Describe and Read on them", phrase.ShortList(r.MissingTopics, ", "))
+		text = "create the missing topics (" + phrase.ShortList(r.MissingTopics, ", ") + ") if they are still " +
+			"needed; if they exist, " + grant + "them"
 	}
 	if len(r.Members) == 0 {
-		text += "; or if nobody needs the group any more, delete it: 'offset-sidecar groups delete " + phrase.ShellQuote(r.Group) + " --execute'"
+		text += "; if the group is no longer needed, delete it: 'offset-sidecar groups delete " +
+			phrase.ShellQuote(r.Group) + " --execute'"
 	}
 	add("%s", text)
 }

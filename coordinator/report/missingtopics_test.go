@@ -22,23 +22,23 @@ func TestMissingTopicsAreReportedWithHint(t *testing.T) {
 		offsets []group.OffsetDescription
 		want    string
 	}{
-		"nobody is there": {false, all, []group.OffsetDescription{at("gone", 5, nil), at("gone", 6, nil)}, `
-The group has had no members for 5 minutes; its offsets in 2 partitions are kept. Your Kafka has no topic gone, or hides it from the sidecars.
-if gone is still needed, make the topic again; if it is there, grant the sidecars' user Describe and Read on it; or if nobody needs the group any more, delete it: 'offset-sidecar groups delete orders --execute'`},
+		"no members": {false, all, []group.OffsetDescription{at("gone", 5, nil), at("gone", 6, nil)}, `
+The group has had no members for 5 minutes. It still has committed offsets for 2 partitions. Topic gone does not exist upstream, or ACLs hide it from the sidecars.
+recreate topic gone if it is still needed; if it exists, grant the sidecars' user the Describe and Read ACLs on it; if the group is no longer needed, delete it: 'offset-sidecar groups delete orders --execute'`},
 		"members read another topic": {true, all, []group.OffsetDescription{at("gone", 5, nil), at("t", 6, &end)}, `
-The group is stable: 3 members have had their partitions for 5 minutes. Your Kafka has no topic gone, or hides it from the sidecars.
-if gone is still needed, make the topic again; if it is there, grant the sidecars' user Describe and Read on it`},
-		"two": {true, all, []group.OffsetDescription{at("old", 5, nil), at("gone", 6, nil)}, `
-The group is stable: 3 members have had their partitions for 5 minutes. Your Kafka lacks 2 of its topics, or hides them from the sidecars: gone, old.
-make those of the topics again that are still needed (gone, old); if they are there, grant the sidecars' user Describe and Read on them`},
-		"it is there again": {true, all, []group.OffsetDescription{at("gone", 5, &end)}, `
-The group is well: 3 members have had their partitions for 5 minutes.
+The group has 3 members and has been stable for 5 minutes. Topic gone does not exist upstream, or ACLs hide it from the sidecars.
+recreate topic gone if it is still needed; if it exists, grant the sidecars' user the Describe and Read ACLs on it`},
+		"two missing topics": {true, all, []group.OffsetDescription{at("old", 5, nil), at("gone", 6, nil)}, `
+The group has 3 members and has been stable for 5 minutes. 2 of its topics do not exist upstream, or ACLs hide them from the sidecars: gone, old.
+create the missing topics (gone, old) if they are still needed; if they exist, grant the sidecars' user the Describe and Read ACLs on them`},
+		"topic was recreated": {true, all, []group.OffsetDescription{at("gone", 5, &end)}, `
+The group is healthy. It has 3 members and has been stable for 5 minutes.
 `},
-		"nothing was committed there": {true, all, []group.OffsetDescription{at("gone", -1, nil)}, `
-The group is well: 3 members have had their partitions for 5 minutes.
+		"no committed offset": {true, all, []group.OffsetDescription{at("gone", -1, nil)}, `
+The group is healthy. It has 3 members and has been stable for 5 minutes.
 `},
-		"there was no look yet": {true, nil, []group.OffsetDescription{at("gone", 5, nil)}, `
-The group is well: 3 members have had their partitions for 5 minutes.
+		"not polled yet": {true, nil, []group.OffsetDescription{at("gone", 5, nil)}, `
+The group is healthy. It has 3 members and has been stable for 5 minutes.
 `},
 	} {
 		var r *Report
@@ -62,7 +62,7 @@ func TestNonexistentSubscribedTopicIsMissing(t *testing.T) {
 		err    error
 		want   string
 	}{
-		{[]string{"ordres"}, nil, "Your Kafka has no topic ordres, or hides it from the sidecars.\nsee whether the consumers have the topic's name right (ordres)"},
+		{[]string{"ordres"}, nil, "Topic ordres does not exist upstream, or ACLs hide it from the sidecars.\ncheck the topic name in the consumers' subscription (ordres)"},
 		{[]string{"ordres"}, errors.New("no answer"), "1 member without partitions"},
 		{[]string{"orders"}, nil, "1 member without partitions"},
 	} {

@@ -92,9 +92,9 @@ func (r *Report) addPendingOffsets(ctx context.Context, upstream Upstream, of ma
 func (u *PendingOffsets) findTransactions(ctx context.Context, upstream Upstream, id string) {
 	u.Log = group.PartitionIn(id, offsetsPartitions(ctx, upstream))
 	var named, open []Transaction
-	var unresolved, producersErr error
+	var namesErr, producersErr error
 	var wg sync.WaitGroup
-	wg.Go(func() { named, unresolved = describeOpenTxns(ctx, upstream, u.Log) })
+	wg.Go(func() { named, namesErr = describeOpenTxns(ctx, upstream, u.Log) })
 	wg.Go(func() { open, producersErr = describeActiveProducers(ctx, upstream, u.Log) })
 	wg.Wait()
 	u.Transactions = append(u.Transactions, open...)
@@ -112,8 +112,8 @@ func (u *PendingOffsets) findTransactions(ctx context.Context, upstream Upstream
 	}
 	slices.SortStableFunc(u.Transactions, func(a, b Transaction) int { return a.Since.Compare(b.Since) })
 	var failed []string
-	if unresolved != nil {
-		failed = append(failed, "the names of transactions ("+unresolved.Error()+")")
+	if namesErr != nil {
+		failed = append(failed, "the transactional ids ("+namesErr.Error()+")")
 	}
 	if producersErr != nil {
 		failed = append(failed, fmt.Sprintf("the producers of %s-%d (%v)", group.OffsetsTopic, u.Log, producersErr))
@@ -203,9 +203,9 @@ func (t *Transaction) isHanging(now time.Time) bool {
 
 func (t *Transaction) String() string {
 	if t.ID == "" {
-		return fmt.Sprintf("a transaction of producer %d (its transactional id is not known)", t.Producer)
+		return fmt.Sprintf("a transaction of producer %d (transactional id unknown)", t.Producer)
 	}
-	return "the transaction of " + group.Sanitize(t.ID)
+	return "transaction " + group.Sanitize(t.ID)
 }
 
 // explainTransactions lists the partitions with pending offsets and their transactions, and adds advice for those that
@@ -215,7 +215,8 @@ func (r *Report) explainTransactions(add func(string, ...any)) {
 	if u == nil {
 		return
 	}
-	r.Open = append(r.Open, formatAssignment(u.Partitions)+": an offset is in an open transaction, and the next member that gets the partition waits for it to end")
+	r.Open = append(r.Open, formatAssignment(u.Partitions)+": an offset commit is pending in an open transaction; "+
+		"a member that is newly assigned the partition must wait for the transaction to end")
 	for i := range u.Transactions {
 		t := &u.Transactions[i]
 		if t.isHanging(r.Now) {
@@ -229,7 +230,7 @@ func (r *Report) explainTransactions(add func(string, ...any)) {
 			text += fmt.Sprintf(", open for %s", r.formatSince(t.Since))
 		}
 		if t.Timeout > 0 {
-			text += fmt.Sprintf(", of %v allowed", millis(t.Timeout))
+			text += fmt.Sprintf(" (timeout %v)", millis(t.Timeout))
 		}
 		r.Open = append(r.Open, text)
 	}
@@ -237,24 +238,29 @@ func (r *Report) explainTransactions(add func(string, ...any)) {
 		r.Open = append(r.Open, fmt.Sprintf("and %d more", more))
 	}
 	if len(u.Transactions) > 1 {
-		r.Open = append(r.Open, fmt.Sprintf("some of these may belong to other groups, which share %s-%d", group.OffsetsTopic, u.Log))
+		r.Open = append(r.Open, fmt.Sprintf("some of these may belong to other groups that share %s-%d",
+			group.OffsetsTopic, u.Log))
 	}
 	if u.Unheard != "" {
-		r.Open = append(r.Open, "your Kafka did not report "+u.Unheard)
+		r.Open = append(r.Open, "the upstream cluster did not return "+u.Unheard)
 	}
 }
 
 // abortHint returns instructions for ending a hanging transaction.
-func (t *Transaction) abortHint(lasts time.Duration, partition int32) string {
-	text, tool := fmt.Sprintf("%s hangs: it has been open for %v, longer than Kafka allows. ", t, lasts), "kafka-transactions.sh --bootstrap-server HOST:PORT "
+func (t *Transaction) abortHint(age time.Duration, partition int32) string {
+	const tool = "kafka-transactions.sh --bootstrap-server HOST:PORT "
+	text := fmt.Sprintf("%s is hanging: it has been open for %v, longer than the transaction timeout. ", t, age)
 	switch {
 	case strings.HasPrefix(t.State, "Prepare"): // the outcome is decided, so aborting one partition would break atomicity
-		return text + "It is decided, and waits for brokers that do not answer: see whether all are up"
+		return text + "Its outcome is decided, but some brokers have not acknowledged it: check that all brokers are up"
 	case t.ID != "":
-		return text + "Start its producer again, which ends it, or: " + tool + "forceTerminateTransaction --transactionalId '" +
+		return text + "To end it, restart its producer or run: " + tool +
+			"forceTerminateTransaction --transactionalId '" +
 			strings.ReplaceAll(group.Sanitize(t.ID), "'", `'\''`) + "'" // quoted for pasting into a shell
 	case t.StartOffset != nil:
-		return text + fmt.Sprintf("Abort it, at your Kafka's own address: %sabort --topic %s --partition %d --start-offset %d", tool, group.OffsetsTopic, partition, *t.StartOffset)
+		return text + fmt.Sprintf("To abort it, run this directly against the upstream cluster: "+
+			"%sabort --topic %s --partition %d --start-offset %d", tool, group.OffsetsTopic, partition, *t.StartOffset)
 	}
-	return text + "Look for it, at your Kafka's own address: " + tool + "find-hanging --topic " + group.OffsetsTopic + fmt.Sprintf(" --partition %d", partition)
+	return text + fmt.Sprintf("To find it, run this directly against the upstream cluster: "+
+		"%sfind-hanging --topic %s --partition %d", tool, group.OffsetsTopic, partition)
 }

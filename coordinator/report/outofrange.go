@@ -38,21 +38,25 @@ func isPastLogEnd(o *group.OffsetDescription) bool { return o.End != nil && o.Of
 func (r *Report) outOfRangeSummary() (text string) {
 	if i := slices.IndexFunc(r.Offsets, func(o group.OffsetDescription) bool { return isBeforeLogStart(&o) }); i >= 0 {
 		o := &r.Offsets[i]
-		text = fmt.Sprintf(" Records of %s from offset %s on were deleted before the group had read them: the log begins at %s now.", partitionName(o), formatThousands(o.Offset), formatThousands(*o.Start))
+		text = fmt.Sprintf(" Records in %s were deleted before the group consumed them: its committed offset is %s, "+
+			"but the log now starts at %s.", partitionName(o), formatThousands(o.Offset), formatThousands(*o.Start))
 	}
 	if i := slices.IndexFunc(r.Offsets, func(o group.OffsetDescription) bool { return isPastLogEnd(&o) }); i >= 0 {
 		o := &r.Offsets[i]
-		text += fmt.Sprintf(" Its offset in %s is %s, but the log ends at %s.", partitionName(o), formatThousands(o.Offset), formatThousands(*o.End))
+		text += fmt.Sprintf(" The committed offset for %s is out of range: it is %s, but the log ends at %s.",
+			partitionName(o), formatThousands(o.Offset), formatThousands(*o.End))
 	}
 	return text
 }
 
 func (r *Report) adviseOnOutOfRange(add func(string, ...any)) {
 	if slices.ContainsFunc(r.Offsets, func(o group.OffsetDescription) bool { return isBeforeLogStart(&o) }) {
-		add("keep records for longer than the group may be behind (retention.ms, retention.bytes): deleted ones are lost to it")
+		add("raise the topic's retention.ms or retention.bytes to cover the group's worst lag: " +
+			"the deleted records cannot be recovered")
 	}
 	if i := slices.IndexFunc(r.Offsets, func(o group.OffsetDescription) bool { return isPastLogEnd(&o) }); i >= 0 {
-		add("put the group to an offset that there is, or its consumers begin where their auto.offset.reset says: 'offset-sidecar groups seek %s --topic %s:%d --to latest --execute', or earliest",
+		add("reset the group to a valid offset, or its consumers will fall back to auto.offset.reset: "+
+			"'offset-sidecar groups seek %s --topic %s:%d --to latest --execute' (or --to earliest)",
 			phrase.ShellQuote(r.Group), r.Offsets[i].Topic, r.Offsets[i].Partition)
 	}
 }
@@ -62,8 +66,11 @@ func (r *Report) adviseOnOutOfRange(add func(string, ...any)) {
 func (r *Report) notStartedSummary() string {
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
-		if owner := r.ownerOf(o); o.Offset < 0 && o.Status == "" && owner != nil && o.End != nil && *o.End > 0 && *o.End <= o.NothingUntil && r.Now.Sub(r.Since) > lag.MinStallWindow && !r.refusesCommitsIn(o) {
-			return fmt.Sprintf(" Nothing was committed in %s yet: if %s began at its end (auto.offset.reset=latest), it waits for the next record.", partitionName(o), owner)
+		owner := r.ownerOf(o)
+		if o.Offset < 0 && o.Status == "" && owner != nil && o.End != nil && *o.End > 0 && *o.End <= o.NothingUntil &&
+			r.Now.Sub(r.Since) > lag.MinStallWindow && !r.refusesCommitsIn(o) {
+			return fmt.Sprintf(" No offset has been committed for %s yet: if %s started at the end of the log "+
+				"(auto.offset.reset=latest), it is waiting for the next record.", partitionName(o), owner)
 		}
 	}
 	return ""

@@ -83,7 +83,8 @@ const maxPlausiblePollInterval = time.Hour
 // one poll. It returns the zero time if that cannot be the cause.
 func (r *Report) busyUntil(m *group.MemberDescription, o *group.OffsetDescription) (until time.Time) {
 	limit := millis(m.RebalanceTimeout)
-	if limit <= maxPlausiblePollInterval && !m.Polled.IsZero() && r.Now.Sub(m.Polled) < limit && r.Now.Sub(o.StatusSince) < limit {
+	if limit <= maxPlausiblePollInterval && !m.Polled.IsZero() &&
+		r.Now.Sub(m.Polled) < limit && r.Now.Sub(o.StatusSince) < limit {
 		return m.Polled.Add(limit)
 	}
 	return until
@@ -95,5 +96,6 @@ func adviseOnPollTimeout(who string, interval int32, add func(string, ...any)) {
 	if interval > 0 {
 		now = fmt.Sprintf(" (now %v)", millis(interval))
 	}
-	add("%s does not poll within its max.poll.interval.ms%s, and so loses its partitions: have it take fewer records at a time (max.poll.records), process them faster, or raise max.poll.interval.ms", who, now)
+	add("%s exceeded its max.poll.interval.ms%s and lost its partitions: lower max.poll.records, "+
+		"process records faster, or raise max.poll.interval.ms", who, now)
 }

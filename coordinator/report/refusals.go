@@ -46,32 +46,32 @@ type refusalLogKey struct {
 }
 
 // Add remembers a refusal and reports whether it should be logged.
-func (all *RefusalHistory) Add(now time.Time, r group.Rejection) (shouldLog bool) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	if all.byGroup == nil {
-		all.byGroup, all.loggedAt = map[string][]Refusal{}, map[refusalLogKey]time.Time{}
+func (h *RefusalHistory) Add(now time.Time, r group.Rejection) (shouldLog bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.byGroup == nil {
+		h.byGroup, h.loggedAt = map[string][]Refusal{}, map[refusalLogKey]time.Time{}
 	}
-	of, known := all.byGroup[r.Group]
+	of, known := h.byGroup[r.Group]
 	if !known {
-		evictOldest(all.byGroup, func(of []Refusal) time.Time { return of[len(of)-1].At })
+		evictOldest(h.byGroup, func(of []Refusal) time.Time { return of[len(of)-1].At })
 	}
-	this := Refusal{r, now, now, 1}
+	entry := Refusal{r, now, now, 1}
 	if i := slices.IndexFunc(of, func(f Refusal) bool {
 		return f.Client == r.Client && f.Host == r.Host && f.Asked == r.Asked && f.Reason == r.Reason
 	}); i >= 0 {
-		this.Since, this.Count = of[i].Since, of[i].Count+1
+		entry.Since, entry.Count = of[i].Since, of[i].Count+1
 		of = slices.Delete(of, i, i+1)
 	}
-	of = append(of, this)
-	all.byGroup[r.Group] = slices.Delete(of, 0, max(0, len(of)-maxRefusals))
+	of = append(of, entry)
+	h.byGroup[r.Group] = slices.Delete(of, 0, max(0, len(of)-maxRefusals))
 
-	maps.DeleteFunc(all.loggedAt, func(_ refusalLogKey, at time.Time) bool { return now.Sub(at) >= RefusalLogInterval })
-	about := refusalLogKey{r.Group, r.Reason}
-	if _, told := all.loggedAt[about]; told || len(all.loggedAt) >= MaxRefusalLogLines {
+	maps.DeleteFunc(h.loggedAt, func(_ refusalLogKey, at time.Time) bool { return now.Sub(at) >= RefusalLogInterval })
+	key := refusalLogKey{r.Group, r.Reason}
+	if _, logged := h.loggedAt[key]; logged || len(h.loggedAt) >= MaxRefusalLogLines {
 		return false
 	}
-	all.loggedAt[about] = now
+	h.loggedAt[key] = now
 	return true
 }
 
@@ -90,22 +90,22 @@ func evictOldest[V any](all map[string]V, at func(V) time.Time) {
 }
 
 // Of returns a group's refusals, newest last.
-func (all *RefusalHistory) Of(id string) []Refusal {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	return append([]Refusal{}, all.byGroup[id]...)
+func (h *RefusalHistory) Of(id string) []Refusal {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return append([]Refusal{}, h.byGroup[id]...)
 }
 
 // recent returns each group's last refusal that needs an operator's attention. It ignores the one or two refusals that
 // a replaced process or a badly timed tool causes.
-func (all *RefusalHistory) recent(now time.Time) map[string]Refusal {
-	all.mu.Lock()
-	defer all.mu.Unlock()
+func (h *RefusalHistory) recent(now time.Time) map[string]Refusal {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	recent := map[string]Refusal{}
-	for id, of := range all.byGroup {
+	for id, of := range h.byGroup {
 		for _, f := range slices.Backward(of) {
-			passing := f.Reason == group.RejectInstanceID || f.Reason == group.RejectNonMember
-			if f.needsAttention(now) && (f.Count >= repeatThreshold || !passing) {
+			transient := f.Reason == group.RejectInstanceID || f.Reason == group.RejectNonMember
+			if f.needsAttention(now) && (f.Count >= repeatThreshold || !transient) {
 				recent[id] = f
 				break
 			}
@@ -121,11 +121,11 @@ func (f *Refusal) needsAttention(now time.Time) bool {
 }
 
 // Latest returns the most recent refusals across all groups, newest last.
-func (all *RefusalHistory) Latest() []Refusal {
-	all.mu.Lock()
-	defer all.mu.Unlock()
+func (h *RefusalHistory) Latest() []Refusal {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	latest := []Refusal{}
-	for _, of := range all.byGroup {
+	for _, of := range h.byGroup {
 		latest = append(latest, of...)
 	}
 	slices.SortFunc(latest, byTime)
@@ -151,16 +151,18 @@ func (r *Report) AddRefusals(more []Refusal) {
 // explainRefusals adds the most recently refused client to the summary, and one hint per reason to the advice. It
 // ignores old refusals.
 func (r *Report) explainRefusals() {
-	said := map[group.RejectReason]bool{}
+	explained := map[group.RejectReason]bool{}
 	for _, f := range slices.Backward(r.Refusals) {
-		known := f.Reason == group.RejectUpstreamMembers && r.Occupied || f.Reason == group.RejectGroupType && r.Refused != "" // already in the summary
-		if known || said[f.Reason] || !f.needsAttention(r.Now) {
+		inSummary := f.Reason == group.RejectUpstreamMembers && r.Occupied ||
+			f.Reason == group.RejectGroupType && r.Refused != ""
+		if inSummary || explained[f.Reason] || !f.needsAttention(r.Now) {
 			continue
 		}
-		if len(said) == 0 {
-			r.Summary += fmt.Sprintf(" But %s was refused %s, last %s ago: %s.", f.Who(), formatTimes(f.Count), r.formatSince(f.At), f.Why)
+		if len(explained) == 0 {
+			r.Summary += fmt.Sprintf(" However, %s was refused %s, most recently %s ago: %s.",
+				f.Who(), formatTimes(f.Count), r.formatSince(f.At), f.Why)
 		}
-		if said[f.Reason] = true; f.Hint != "" {
+		if explained[f.Reason] = true; f.Hint != "" {
 			r.Advice = append(r.Advice, fmt.Sprintf("%s was refused (%s): %s", f.Who(), f.Error, f.Hint))
 		}
 	}
@@ -187,16 +189,9 @@ func (f *Refusal) Summary() string {
 
 // String returns the refusal as a sentence, including the hint.
 func (f *Refusal) String() string {
-	text := fmt.Sprintf("%s wanted %s, %s: %s (%s)", f.Who(), f.Asked, formatTimes(f.Count), f.Why, f.Error)
+	text := fmt.Sprintf("%s was refused %s (it wanted %s): %s (%s)", f.Who(), formatTimes(f.Count), f.Asked, f.Why, f.Error)
 	if f.Hint != "" {
 		text += "; " + f.Hint
 	}
 	return text
-}
-
-func formatTimes(n int) string {
-	if n == 1 {
-		return "once"
-	}
-	return fmt.Sprintf("%d times", n)
 }

@@ -3,9 +3,7 @@ package report
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -67,60 +65,58 @@ func totalLag(all ...*group.OffsetDescription) (sum int64) {
 // statusReason explains a status in one sentence, using the first of the partitions as the example.
 func (r *Report) statusReason(status tracing.Status, all []*group.OffsetDescription) string {
 	first := all[0]
-	at, waiting := partitionName(first), recordsWaiting(totalLag(first))
-	others := ""
+	name, owner, others := partitionName(first), r.ownerOf(first), ""
 	if n := len(all) - 1; n > 0 {
-		others = fmt.Sprintf("; the same in %s", phrase.Quantity(n, "other partition"))
+		others = "; the same applies to " + phrase.Quantity(n, "other partition")
 	}
-	owner := r.ownerOf(first)
+	stuck := fmt.Sprintf("%s has been stuck at offset %s for %s with %s",
+		name, formatThousands(first.Offset), r.formatSince(first.StatusSince), unreadRecords(first))
+	neverCommitted := name + " has records but no consumer, and its previous consumers never committed an offset"
 	switch status {
 	case tracing.StatusStalled:
-		text := fmt.Sprintf("%s has stood at %s for %s while %s", at, formatThousands(first.Offset), r.formatSince(first.StatusSince), waiting)
-		if owner != nil {
-			text += "; its member is " + owner.String()
-			if until := r.busyUntil(owner, first); !until.IsZero() {
-				text += fmt.Sprintf(", which may be busy with the records of one poll %s, as its max.poll.interval.ms is %v", r.formatDeadline(until), millis(owner.RebalanceTimeout))
-			}
+		if owner == nil {
+			return stuck + others
+		}
+		text := stuck + "; it is assigned to " + owner.String()
+		if until := r.busyUntil(owner, first); !until.IsZero() {
+			text += fmt.Sprintf(", which may still be processing its last poll: its max.poll.interval.ms of %v "+
+				"allows that until %s", millis(owner.RebalanceTimeout), r.formatDeadline(until))
 		}
 		return text + others
 	case tracing.StatusUnread:
-		if len(r.Members) > 0 && (owner != nil || r.State != "Stable") && first.Offset >= 0 { // a member may be about to read it
-			return fmt.Sprintf("%s has stood at %s for %s while %s%s", at, formatThousands(first.Offset), r.formatSince(first.StatusSince), waiting, others)
+		switch {
+		case len(r.Members) > 0 && (owner != nil || r.State != "Stable") && first.Offset >= 0:
+			return stuck + others // a member may be about to read it
+		case len(r.Members) > 0:
+			return name + " has unread records, but is not assigned to any member and receives no commits" + others
+		case first.Offset < 0:
+			return neverCommitted + others
 		}
-		if len(r.Members) > 0 {
-			return fmt.Sprintf("no member has %s, and nobody commits there, though there are records to read%s", at, others)
-		}
-		if first.Offset < 0 {
-			return r.neverCommitted(at, others)
-		}
-		return fmt.Sprintf("%s in %s, and nobody reads them: the group has no members, and has committed nothing for %s",
-			recordsWaiting(totalLag(all...)), phrase.Quantity(len(all), "partition"), r.formatSince(lastCommit(all)))
+		return fmt.Sprintf("the group has %s in %s, but it has no members and has not committed for %s",
+			unreadRecords(all...), phrase.Quantity(len(all), "partition"), r.formatSince(lastCommit(all)))
 	case tracing.StatusUncommitted:
 		if len(r.Members) == 0 {
-			return r.neverCommitted(at, others)
+			return neverCommitted + others
 		}
-		who := "its member"
+		who := "a member"
 		if owner != nil {
 			who = owner.String()
 		}
-		return fmt.Sprintf("%s has had %s for %s and has never committed there, though there are records%s", who, at, r.formatSince(first.StatusSince), others)
+		return fmt.Sprintf("%s has records and has been assigned to %s for %s, but no offset was ever committed%s",
+			name, who, r.formatSince(first.StatusSince), others)
 	case tracing.StatusBehind:
-		text := fmt.Sprintf("more is written to %s than the group reads: %s", at, waiting)
+		text := fmt.Sprintf("records arrive in %s faster than the group consumes them: it has %s", name, unreadRecords(first))
 		if first.Behind != nil {
-			text += ", the first of them for " + formatDuration(time.Duration(*first.Behind*float64(time.Second)))
+			text += ", the oldest written " + formatDuration(time.Duration(*first.Behind*float64(time.Second))) + " ago"
 		}
 		return text + others
 	case tracing.StatusMoving:
 		if r.membersGone() {
-			return fmt.Sprintf("it read until a short while ago, and %s", recordsWaiting(totalLag(all...)))
+			return "the group was consuming until recently and has " + unreadRecords(all...)
 		}
-		return fmt.Sprintf("it reads, and %s", recordsWaiting(totalLag(all...)))
+		return "the group is consuming and has " + unreadRecords(all...)
 	}
 	return "there is nothing left to read"
-}
-
-func (r *Report) neverCommitted(at, others string) string {
-	return fmt.Sprintf("nobody reads %s now, and those who did have never committed there, though there are records%s", at, others)
 }
 
 // membersGone reports whether all members have left or stopped sending heartbeats.
@@ -145,26 +141,26 @@ func lastCommit(all []*group.OffsetDescription) (last time.Time) {
 	return last
 }
 
-// describeHealth describes the progress of a stable group.
+// describeHealth returns "healthy", or "unhealthy" with the reason, for a stable group. It returns "" if the only
+// problem may be missing topics, which the group might not need.
 func (r *Report) describeHealth() string {
 	status := tracing.StatusOf(r.Status)
-	how := map[tracing.Status]string{
-		tracing.StatusStalled:     "it stands still in %s",
-		tracing.StatusUnread:      "nobody has read %s",
-		tracing.StatusUncommitted: "nothing was ever committed in %s",
-		tracing.StatusBehind:      "it falls behind in %s",
+	problem := map[tracing.Status]string{
+		tracing.StatusStalled:     "it is stalled on",
+		tracing.StatusUnread:      "it is not consuming",
+		tracing.StatusUncommitted: "it has never committed an offset for",
+		tracing.StatusBehind:      "it is falling behind on",
 	}[status]
-	if how == "" && len(r.MissingTopics) > 0 {
-		return "stable" // the group may not need the missing topics
+	switch {
+	case problem != "":
+		return fmt.Sprintf("unhealthy: %s %d of %s",
+			problem, len(r.partitionsWithStatus(status)), phrase.Quantity(len(r.Offsets), "partition"))
+	case len(r.MissingTopics) > 0:
+		return ""
+	case r.hadPollTimeout():
+		return "unhealthy: a member recently exceeded max.poll.interval.ms"
 	}
-	if how == "" && r.hadPollTimeout() {
-		return "not well, as a member has not polled in time lately"
-	}
-	if how == "" {
-		return "well"
-	}
-	n := len(r.partitionsWithStatus(status))
-	return "not well, as " + fmt.Sprintf(how, fmt.Sprintf("%d of %s", n, phrase.Quantity(len(r.Offsets), "partition")))
+	return "healthy"
 }
 
 // adviseOnStatus adds advice for partitions that are stalled, unread, uncommitted or falling behind.
@@ -176,18 +172,23 @@ func (r *Report) adviseOnStatus(add func(string, ...any)) {
 	if unread := r.partitionsWithStatus(tracing.StatusUnread); len(unread) > 0 {
 		r.adviseOnUnread(unread[0], add)
 	}
-	if uncommitted := r.partitionsWithStatus(tracing.StatusUncommitted); len(uncommitted) > 0 && len(stalled) == 0 && !r.hadPollTimeout() && !r.refusesCommitsIn(uncommitted[0]) { // a stalled member may not have reached them
+	// A member that is stalled elsewhere may not have reached its uncommitted partitions yet.
+	uncommitted := r.partitionsWithStatus(tracing.StatusUncommitted)
+	if len(uncommitted) > 0 && len(stalled) == 0 && !r.hadPollTimeout() && !r.refusesCommitsIn(uncommitted[0]) {
 		who := "the member"
 		if owner := r.ownerOf(uncommitted[0]); owner != nil {
 			who = owner.String()
 		}
-		add("have %s commit what it has processed, by enable.auto.commit or in its own code: otherwise it restarts where auto.offset.reset says", who)
+		add("make %s commit its offsets, with enable.auto.commit or in its code: "+
+			"otherwise every restart falls back to auto.offset.reset", who)
 	}
 	if behind := r.partitionsWithStatus(tracing.StatusBehind); len(behind) > 0 && len(r.Members) > 0 && !r.hadPollTimeout() {
 		if busy := len(r.Members); busy < len(r.Offsets) {
-			add("start more members (now %d, for %s), or have them do less for each record", busy, phrase.Quantity(len(r.Offsets), "partition"))
+			add("add consumers (the group has %d for %s), or process each record faster",
+				busy, phrase.Quantity(len(r.Offsets), "partition"))
 		} else {
-			add("have the members do less for each record, or give %s more partitions and start more members: each partition has one already", behind[0].Topic)
+			add("process each record faster, or add partitions to %s and then more consumers: "+
+				"the group already has a consumer for each partition", behind[0].Topic)
 		}
 	}
 }
@@ -195,47 +196,56 @@ func (r *Report) adviseOnStatus(add func(string, ...any)) {
 func (r *Report) adviseOnUnread(o *group.OffsetDescription, add func(string, ...any)) {
 	switch {
 	case r.emptiedByPollTimeout():
-		add("the group's consumers join again as soon as they poll: if they do not, see in their logs where they hang, and restart them")
+		add("the consumers rejoin the group on their next poll: if they do not, check their logs to find where " +
+			"they hang, and restart them")
 	case len(r.Members) == 0:
 		if r.committedCount() == 0 {
-			add("have its consumers commit what they have processed, by enable.auto.commit or in their own code: otherwise they begin where auto.offset.reset says each time")
+			add("make the consumers commit their offsets, with enable.auto.commit or in their code: " +
+				"otherwise every restart falls back to auto.offset.reset")
 		}
 		if who := r.expiredMember(); who != "" {
-			add("see whether %s still runs: if it hangs, it has to be restarted", who)
+			add("check whether %s is still running, and restart it if it hangs", who)
 		}
-		add("start the group's consumers; or if nobody needs it any more, delete it: 'offset-sidecar groups delete %s --execute'", phrase.ShellQuote(r.Group))
+		add("start the group's consumers, or delete the group if it is no longer needed: "+
+			"'offset-sidecar groups delete %s --execute'", phrase.ShellQuote(r.Group))
 	case r.State != "Stable" || r.ownerOf(o) != nil: // a member is about to read it
 	case o.Offset < 0:
-		add("%s is probably new: the members notice new partitions within metadata.max.age.ms (librdkafka: topic.metadata.refresh.interval.ms), or when they are restarted", partitionName(o))
+		add("%s is probably a new partition: consumers discover it within metadata.max.age.ms "+
+			"(librdkafka: topic.metadata.refresh.interval.ms), or when they restart", partitionName(o))
 	default:
-		add("see whether the members should read %s: they do not subscribe to it, or have not noticed new partitions yet (metadata.max.age.ms). If not, delete the group's offsets there: kafka-consumer-groups.sh --delete-offsets", o.Topic)
+		add("the members do not subscribe to %s, or have not discovered its new partitions yet (metadata.max.age.ms): "+
+			"if the group no longer needs the topic, delete its offsets with kafka-consumer-groups.sh --delete-offsets", o.Topic)
 	}
 }
 
 func (r *Report) adviseOnStalled(o *group.OffsetDescription, add func(string, ...any)) {
-	at, who, heard := partitionName(o), "the member that has "+partitionName(o), ""
+	at, who, heard := partitionName(o), "the member assigned to "+partitionName(o), ""
 	owner := r.ownerOf(o)
 	if owner != nil {
 		who = owner.String()
 	} else if len(r.Members) == 0 {
 		who = "the group's last member"
 	}
-	switch stands := r.Now.Sub(o.StatusSince); {
+	switch stalledFor := r.Now.Sub(o.StatusSince); {
 	case owner != nil && r.missedHeartbeat(owner):
-		add("see whether %s still runs, and what it did with the record at offset %d of %s", who, o.Offset, at)
+		add("check whether %s is still running, and how it handled the record at offset %d of %s", who, o.Offset, at)
 		return
-	case r.Now.Sub(o.Committed) < stands/2:
-		add("see the log of %s: it commits offset %d of %s again and again, so it is paused there, or fails at that record each time", who, o.Offset, at)
+	case r.Now.Sub(o.Committed) < stalledFor/2:
+		add("check the log of %s: it keeps committing offset %d of %s, so it has either paused the partition or "+
+			"fails on that record every time", who, o.Offset, at)
 	case owner != nil && !r.busyUntil(owner, o).IsZero():
-		add("see the log of %s, unless it takes that long for the records of one poll: with fewer at a time (max.poll.records) it would commit sooner", who)
+		add("check the log of %s, unless one poll normally takes this long to process: "+
+			"in that case, lower max.poll.records so that it commits sooner", who)
 		return
 	default:
 		if owner != nil && !owner.Heard.IsZero() {
-			heard = fmt.Sprintf(", but was heard from %s ago", r.formatSince(owner.Heard))
+			heard = fmt.Sprintf(", although it sent a heartbeat %s ago", r.formatSince(owner.Heard))
 		}
-		add("see the log of %s, and what it does with the record at offset %d of %s: it has committed nothing there since%s", who, o.Offset, at, heard)
+		add("check the log of %s for problems with the record at offset %d of %s: "+
+			"it has not committed past that record%s", who, o.Offset, at, heard)
 	}
-	add("if that record cannot be processed, stop the group's consumers and skip it: 'offset-sidecar groups seek %s --topic %s:%d --to %d --execute'",
+	add("if that record cannot be processed, stop the group's consumers and skip it: "+
+		"'offset-sidecar groups seek %s --topic %s:%d --to %d --execute'",
 		phrase.ShellQuote(r.Group), o.Topic, o.Partition, o.Offset+1)
 }
 
@@ -251,41 +261,14 @@ func (r *Report) ownerOf(o *group.OffsetDescription) *group.MemberDescription {
 	return nil
 }
 
-func partitionName(o *group.OffsetDescription) string {
-	return fmt.Sprintf("%s-%d", o.Topic, o.Partition)
-}
-
-// recordsWaiting formats a number of unread records. 0 means unknown, as when the upstream is unreachable.
-func recordsWaiting(n int64) string {
-	switch n {
+// unreadRecords formats the total lag of the partitions. A lag of 0 means unknown, as when the upstream is unreachable.
+func unreadRecords(all ...*group.OffsetDescription) string {
+	switch n := totalLag(all...); n {
 	case 0:
-		return "records wait"
+		return "unread records"
 	case 1:
-		return "1 record waits"
+		return "1 unread record"
+	default:
+		return formatThousands(n) + " unread records"
 	}
-	return formatThousands(n) + " records wait"
-}
-
-// formatThousands formats n with thousands separators, as in "16,000".
-func formatThousands(n int64) string {
-	text := strconv.FormatInt(n, 10)
-	for i := len(text) - 3; i > 0 && text[i-1] != '-'; i -= 3 {
-		text = text[:i] + "," + text[i:]
-	}
-	return text
-}
-
-// formatSince formats the time elapsed since then, as in "21 minutes".
-func (r *Report) formatSince(then time.Time) string { return formatDuration(r.Now.Sub(then)) }
-
-func formatDuration(d time.Duration) string {
-	for _, unit := range []struct {
-		of   time.Duration
-		name string
-	}{{24 * time.Hour, "day"}, {time.Hour, "hour"}, {time.Minute, "minute"}} {
-		if d >= 2*unit.of {
-			return phrase.Quantity(int(d/unit.of), unit.name)
-		}
-	}
-	return phrase.Quantity(int(math.Round(max(0, d.Seconds()))), "second")
 }

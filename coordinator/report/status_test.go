@@ -30,63 +30,63 @@ func TestGroupWithoutProgressIsExplained(t *testing.T) {
 		offsets []group.OffsetDescription
 		want    string
 	}{
-		"one partition stands": {2, []group.OffsetDescription{at(0, "stalled", 1200, 16000, 21), at(1, "moving", 3000, 5, 1), at(2, "uncommitted", -1, 0, 21)}, `
-The group is not well, as it stands still in 1 of 3 partitions: 2 members have had their partitions for 5 minutes.
-stalled: orders-0 has stood at 1,200 for 21 minutes while 16,000 records wait; its member is consumer-0 at 10.0.0.7
-see the log of consumer-0 at 10.0.0.7, and what it does with the record at offset 1200 of orders-0: it has committed nothing there since, but was heard from 0 seconds ago
+		"one partition is stalled": {2, []group.OffsetDescription{at(0, "stalled", 1200, 16000, 21), at(1, "moving", 3000, 5, 1), at(2, "uncommitted", -1, 0, 21)}, `
+The group is unhealthy: it is stalled on 1 of 3 partitions. It has 2 members and has been stable for 5 minutes.
+stalled: orders-0 has been stuck at offset 1,200 for 21 minutes with 16,000 unread records; it is assigned to consumer-0 at 10.0.0.7
+check the log of consumer-0 at 10.0.0.7 for problems with the record at offset 1200 of orders-0: it has not committed past that record, although it sent a heartbeat 0 seconds ago
 if that record cannot be processed, stop the group's consumers and skip it: 'offset-sidecar groups seek shop --topic orders:0 --to 1201 --execute'`},
 		"its batches may take that long": {-1, []group.OffsetDescription{at(0, "stalled", 1200, 16000, 3)}, `
-The group is not well, as it stands still in 1 of 1 partition: 1 member has had its partitions for 5 minutes.
-stalled: orders-0 has stood at 1,200 for 3 minutes while 16,000 records wait; its member is consumer-0 at 10.0.0.7, which may be busy with the records of one poll until 15:06:05Z (2 minutes from now), as its max.poll.interval.ms is 5m0s
-see the log of consumer-0 at 10.0.0.7, unless it takes that long for the records of one poll: with fewer at a time (max.poll.records) it would commit sooner`},
+The group is unhealthy: it is stalled on 1 of 1 partition. It has 1 member and has been stable for 5 minutes.
+stalled: orders-0 has been stuck at offset 1,200 for 3 minutes with 16,000 unread records; it is assigned to consumer-0 at 10.0.0.7, which may still be processing its last poll: its max.poll.interval.ms of 5m0s allows that until 15:06:05Z (2 minutes from now)
+check the log of consumer-0 at 10.0.0.7, unless one poll normally takes this long to process: in that case, lower max.poll.records so that it commits sooner`},
 		"its member is silent": {-2, []group.OffsetDescription{at(0, "stalled", 1200, 16000, 3)}, `
-The group has been stable for 5 minutes, but consumer-0 at 10.0.0.7 was last heard from 42 seconds ago: unless it is heard from again, it is removed in 3 seconds.
-stalled: orders-0 has stood at 1,200 for 3 minutes while 16,000 records wait; its member is consumer-0 at 10.0.0.7
-see whether consumer-0 at 10.0.0.7 still runs, and what it did with the record at offset 1200 of orders-0`},
-		"it commits the same again and again": {1, []group.OffsetDescription{again}, `
-The group is not well, as it stands still in 1 of 1 partition: 1 member has had its partitions for 5 minutes.
-stalled: orders-0 has stood at 1,200 for 21 minutes while 16,000 records wait; its member is consumer-0 at 10.0.0.7
-see the log of consumer-0 at 10.0.0.7: it commits offset 1200 of orders-0 again and again, so it is paused there, or fails at that record each time
+The group has been stable for 5 minutes, but consumer-0 at 10.0.0.7 has sent no heartbeat for 42 seconds and will be removed in 3 seconds unless it sends one.
+stalled: orders-0 has been stuck at offset 1,200 for 3 minutes with 16,000 unread records; it is assigned to consumer-0 at 10.0.0.7
+check whether consumer-0 at 10.0.0.7 is still running, and how it handled the record at offset 1200 of orders-0`},
+		"it keeps committing one offset": {1, []group.OffsetDescription{again}, `
+The group is unhealthy: it is stalled on 1 of 1 partition. It has 1 member and has been stable for 5 minutes.
+stalled: orders-0 has been stuck at offset 1,200 for 21 minutes with 16,000 unread records; it is assigned to consumer-0 at 10.0.0.7
+check the log of consumer-0 at 10.0.0.7: it keeps committing offset 1200 of orders-0, so it has either paused the partition or fails on that record every time
 if that record cannot be processed, stop the group's consumers and skip it: 'offset-sidecar groups seek shop --topic orders:0 --to 1201 --execute'`},
 		"never commits": {2, []group.OffsetDescription{at(0, "uncommitted", -1, 0, 8), at(1, "uncommitted", -1, 0, 8)}, `
-The group is not well, as nothing was ever committed in 2 of 2 partitions: 2 members have had their partitions for 5 minutes.
-uncommitted: consumer-0 at 10.0.0.7 has had orders-0 for 8 minutes and has never committed there, though there are records; the same in 1 other partition
-have consumer-0 at 10.0.0.7 commit what it has processed, by enable.auto.commit or in its own code: otherwise it restarts where auto.offset.reset says`},
+The group is unhealthy: it has never committed an offset for 2 of 2 partitions. It has 2 members and has been stable for 5 minutes.
+uncommitted: orders-0 has records and has been assigned to consumer-0 at 10.0.0.7 for 8 minutes, but no offset was ever committed; the same applies to 1 other partition
+make consumer-0 at 10.0.0.7 commit its offsets, with enable.auto.commit or in its code: otherwise every restart falls back to auto.offset.reset`},
 		"never committed, and has gone": {0, []group.OffsetDescription{at(0, "unread", -1, 0, 8), at(1, "unread", -1, 0, 8)}, `
-The group has had no members for 5 minutes; it has no committed offsets, so its next members begin where their auto.offset.reset says.
-unread: nobody reads orders-0 now, and those who did have never committed there, though there are records; the same in 1 other partition
-have its consumers commit what they have processed, by enable.auto.commit or in their own code: otherwise they begin where auto.offset.reset says each time
-start the group's consumers; or if nobody needs it any more, delete it: 'offset-sidecar groups delete shop --execute'`},
-		"nobody is there": {0, []group.OffsetDescription{at(0, "unread", 50, 1, 150), at(1, "unread", 70, 1999, 180), at(2, "idle", 3, 0, 0)}, `
-The group has had no members for 5 minutes; its offsets in 3 partitions are kept.
-unread: 2,000 records wait in 2 partitions, and nobody reads them: the group has no members, and has committed nothing for 2 hours
-start the group's consumers; or if nobody needs it any more, delete it: 'offset-sidecar groups delete shop --execute'`},
-		"nobody has a partition": {1, []group.OffsetDescription{at(0, "moving", 50, 1, 1), at(1, "unread", 70, 1999, 180)}, `
-The group is not well, as nobody has read 1 of 2 partitions: 1 member has had its partitions for 5 minutes.
-unread: no member has orders-1, and nobody commits there, though there are records to read
-see whether the members should read orders: they do not subscribe to it, or have not noticed new partitions yet (metadata.max.age.ms). If not, delete the group's offsets there: kafka-consumer-groups.sh --delete-offsets`},
-		"a member has come a moment ago": {1, []group.OffsetDescription{at(0, "unread", 50, 1999, 180)}, `
-The group is not well, as nobody has read 1 of 1 partition: 1 member has had its partitions for 5 minutes.
-unread: orders-0 has stood at 50 for 3 hours while 1,999 records wait`},
+The group has had no members for 5 minutes. It has no committed offsets, so new members will start according to auto.offset.reset.
+unread: orders-0 has records but no consumer, and its previous consumers never committed an offset; the same applies to 1 other partition
+make the consumers commit their offsets, with enable.auto.commit or in their code: otherwise every restart falls back to auto.offset.reset
+start the group's consumers, or delete the group if it is no longer needed: 'offset-sidecar groups delete shop --execute'`},
+		"no members": {0, []group.OffsetDescription{at(0, "unread", 50, 1, 150), at(1, "unread", 70, 1999, 180), at(2, "idle", 3, 0, 0)}, `
+The group has had no members for 5 minutes. It still has committed offsets for 3 partitions.
+unread: the group has 2,000 unread records in 2 partitions, but it has no members and has not committed for 2 hours
+start the group's consumers, or delete the group if it is no longer needed: 'offset-sidecar groups delete shop --execute'`},
+		"a partition is unassigned": {1, []group.OffsetDescription{at(0, "moving", 50, 1, 1), at(1, "unread", 70, 1999, 180)}, `
+The group is unhealthy: it is not consuming 1 of 2 partitions. It has 1 member and has been stable for 5 minutes.
+unread: orders-1 has unread records, but is not assigned to any member and receives no commits
+the members do not subscribe to orders, or have not discovered its new partitions yet (metadata.max.age.ms): if the group no longer needs the topic, delete its offsets with kafka-consumer-groups.sh --delete-offsets`},
+		"a member has just joined": {1, []group.OffsetDescription{at(0, "unread", 50, 1999, 180)}, `
+The group is unhealthy: it is not consuming 1 of 1 partition. It has 1 member and has been stable for 5 minutes.
+unread: orders-0 has been stuck at offset 50 for 3 hours with 1,999 unread records`},
 		"a partition is new": {1, []group.OffsetDescription{at(0, "idle", 50, 0, 180), at(1, "unread", -1, 0, 8)}, `
-The group is not well, as nobody has read 1 of 2 partitions: 1 member has had its partitions for 5 minutes.
-unread: no member has orders-1, and nobody commits there, though there are records to read
-orders-1 is probably new: the members notice new partitions within metadata.max.age.ms (librdkafka: topic.metadata.refresh.interval.ms), or when they are restarted`},
+The group is unhealthy: it is not consuming 1 of 2 partitions. It has 1 member and has been stable for 5 minutes.
+unread: orders-1 has unread records, but is not assigned to any member and receives no commits
+orders-1 is probably a new partition: consumers discover it within metadata.max.age.ms (librdkafka: topic.metadata.refresh.interval.ms), or when they restart`},
 		"falls behind": {1, []group.OffsetDescription{behind, at(1, "moving", 70, 3, 1)}, `
-The group is not well, as it falls behind in 1 of 2 partitions: 1 member has had its partitions for 5 minutes.
-behind: more is written to orders-0 than the group reads: 16,000 records wait, the first of them for 12 minutes
-start more members (now 1, for 2 partitions), or have them do less for each record`},
-		"well": {1, []group.OffsetDescription{at(0, "moving", 50, 7, 1), at(1, "idle", 70, 0, 0)}, `
-The group is well: 1 member has had its partitions for 5 minutes.
-moving: it reads, and 7 records wait`},
-		"has caught up since the last look": {1, []group.OffsetDescription{at(0, "stalled", 50, 0, 1)}, `
-The group is well: 1 member has had its partitions for 5 minutes.
+The group is unhealthy: it is falling behind on 1 of 2 partitions. It has 1 member and has been stable for 5 minutes.
+behind: records arrive in orders-0 faster than the group consumes them: it has 16,000 unread records, the oldest written 12 minutes ago
+add consumers (the group has 1 for 2 partitions), or process each record faster`},
+		"healthy": {1, []group.OffsetDescription{at(0, "moving", 50, 7, 1), at(1, "idle", 70, 0, 0)}, `
+The group is healthy. It has 1 member and has been stable for 5 minutes.
+moving: the group is consuming and has 7 unread records`},
+		"has caught up since the last scan": {1, []group.OffsetDescription{at(0, "stalled", 50, 0, 1)}, `
+The group is healthy. It has 1 member and has been stable for 5 minutes.
 idle: there is nothing left to read`},
-		"has more to read than at the last look": {1, []group.OffsetDescription{at(0, "idle", 50, 1, 1)}, `
-The group is well: 1 member has had its partitions for 5 minutes.
-moving: it reads, and 1 record waits`},
-		"not looked at yet": {1, []group.OffsetDescription{at(0, "", 50, 1, 1)}, `
-The group is well: 1 member has had its partitions for 5 minutes.
+		"has more to read than at the last scan": {1, []group.OffsetDescription{at(0, "idle", 50, 1, 1)}, `
+The group is healthy. It has 1 member and has been stable for 5 minutes.
+moving: the group is consuming and has 1 unread record`},
+		"not scanned yet": {1, []group.OffsetDescription{at(0, "", 50, 1, 1)}, `
+The group is healthy. It has 1 member and has been stable for 5 minutes.
 `},
 	} {
 		r := &Report{Now: now, Known: true, Home: "here"}

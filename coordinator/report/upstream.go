@@ -65,8 +65,8 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 		}
 		return nil
 	}
-	for _, ask := range []func(context.Context, Upstream) error{r.describeShare, r.describeStreams, r.describeConsumer} {
-		if err = ask(ctx, upstream); errors.Is(err, kerr.GroupIDNotFound) || errors.Is(err, kerr.UnsupportedVersion) {
+	for _, describe := range []func(context.Context, Upstream) error{r.describeShare, r.describeStreams, r.describeConsumer} {
+		if err = describe(ctx, upstream); errors.Is(err, kerr.GroupIDNotFound) || errors.Is(err, kerr.UnsupportedVersion) {
 			err = nil
 		}
 		if err != nil || r.Known {
@@ -77,12 +77,12 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 }
 
 func (r *Report) addMember(id, client, host string, instance *string, partitions []group.TopicPartitions) {
-	look := group.MemberDescription{Doing: group.Consuming, Topics: []string{}, Partitions: partitions}
-	look.ID, look.Client, look.Host = id, client, strings.TrimPrefix(host, "/")
+	m := group.MemberDescription{Doing: group.Consuming, Topics: []string{}, Partitions: partitions}
+	m.ID, m.Client, m.Host = id, client, strings.TrimPrefix(host, "/")
 	if instance != nil {
-		look.Instance = *instance
+		m.Instance = *instance
 	}
-	r.Members = append(r.Members, look)
+	r.Members = append(r.Members, m)
 }
 
 func (r *Report) describeShare(ctx context.Context, upstream Upstream) error {
@@ -224,7 +224,8 @@ func (r *Report) fetchCommitted(ctx context.Context, upstream Upstream) error {
 	return err
 }
 
-// DescribeUpstreamGroup returns a short description of the upstream group with this ID, or "" if there is none or the lookup fails.
+// DescribeUpstreamGroup returns a short description of the upstream group with this ID, or "" if there is none or the
+// lookup fails.
 func DescribeUpstreamGroup(ctx context.Context, upstream Upstream, id string) string {
 	who, err := mirror.OccupantsOf(ctx, upstream, id, "")
 	switch {

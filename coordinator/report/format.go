@@ -1,0 +1,88 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
+)
+
+func partitionName(o *group.OffsetDescription) string {
+	return fmt.Sprintf("%s-%d", o.Topic, o.Partition)
+}
+
+// formatThousands formats n with thousands separators, as in "16,000".
+func formatThousands(n int64) string {
+	text := strconv.FormatInt(n, 10)
+	for i := len(text) - 3; i > 0 && text[i-1] != '-'; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}
+
+// formatSince formats the time elapsed since then, as in "21 minutes".
+func (r *Report) formatSince(then time.Time) string { return formatDuration(r.Now.Sub(then)) }
+
+func formatDuration(d time.Duration) string {
+	for _, unit := range []struct {
+		of   time.Duration
+		name string
+	}{{24 * time.Hour, "day"}, {time.Hour, "hour"}, {time.Minute, "minute"}} {
+		if d >= 2*unit.of {
+			return phrase.Quantity(int(d/unit.of), unit.name)
+		}
+	}
+	return phrase.Quantity(int(math.Round(max(0, d.Seconds()))), "second")
+}
+
+// formatDeadline formats a deadline as in "15:06:05Z (2 minutes from now)".
+func (r *Report) formatDeadline(then time.Time) string {
+	return fmt.Sprintf("%s (%s from now)", then.Format("15:04:05Z07:00"), formatDuration(then.Sub(r.Now)))
+}
+
+// formatSessionLeft formats the time until a member's session expires.
+func (r *Report) formatSessionLeft(m *group.MemberDescription) string {
+	return formatDuration(millis(m.SessionTimeout) - r.Now.Sub(m.Heard))
+}
+
+// formatAssignment formats partitions as in "orders 0-3, payments 1 3".
+func formatAssignment(all []group.TopicPartitions) string {
+	var parts []string
+	for _, t := range all {
+		parts = append(parts, t.Topic+" "+formatRanges(t.Partitions))
+	}
+	return cmp.Or(strings.Join(parts, ", "), "no partitions")
+}
+
+func formatRanges(partitions []int32) string {
+	sorted := slices.Sorted(slices.Values(partitions))
+	var parts []string
+	for i := 0; i < len(sorted); {
+		j := i
+		for j+1 < len(sorted) && sorted[j+1] == sorted[j]+1 {
+			j++
+		}
+		if text := fmt.Sprint(sorted[i]); i == j {
+			parts = append(parts, text)
+		} else {
+			parts = append(parts, fmt.Sprintf("%s-%d", text, sorted[j]))
+		}
+		i = j + 1
+	}
+	return strings.Join(parts, " ")
+}
+
+func millis(ms int32) time.Duration { return time.Duration(ms) * time.Millisecond }
+
+func formatTimes(n int) string {
+	if n == 1 {
+		return "once"
+	}
+	return fmt.Sprintf("%d times", n)
+}
