@@ -48,7 +48,8 @@ func (c *Coordinator) changeState(term uint64, f func(now time.Time, s *group.St
 		}}
 		err := c.catchPanic(func() {
 			effects := f(now, c.state)
-			effects.Replies = append(effects.Replies, group.Reply{Call: call, Response: kmsg.NewPtrHeartbeatResponse(), ReadBarrier: true})
+			effects.Replies = append(effects.Replies, group.Reply{Call: call, Response: kmsg.NewPtrHeartbeatResponse(),
+				ReadBarrier: true})
 			c.applyEffects(now, call, effects)
 		})
 		if err != nil {

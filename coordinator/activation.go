@@ -84,7 +84,8 @@ func (a *activation) add(call uint64, effects group.Effects) {
 	for i, r := range effects.Records {
 		size := len(r.Key) + len(r.Value)
 		e := a.openEntry()
-		if e == nil || e.requests >= maxEntryRequests || e.bytes+size > replicate.EntryBytes || len(e.records) >= replicate.MaxRecords {
+		if e == nil || e.requests >= maxEntryRequests || e.bytes+size > replicate.EntryBytes ||
+			len(e.records) >= replicate.MaxRecords {
 			a.sequence++
 			e = &entry{sequence: a.sequence}
 			a.inflight = append(a.inflight, e)
@@ -137,7 +138,8 @@ func (a *activation) popExpired(now time.Time) []*parkedReply {
 // With 64 clients this measured a third more commits per second and a sixth less CPU per commit.
 func (c *Coordinator) nextEntry() (chan<- replicate.Entry, replicate.Entry) {
 	a := c.activation
-	if a == nil || a.offered == len(a.inflight) || a.offered > 0 && len(a.inflight)-a.offered == 1 || a.lingering(time.Now()) {
+	if a == nil || a.offered == len(a.inflight) || a.offered > 0 && len(a.inflight)-a.offered == 1 ||
+		a.lingering(time.Now()) {
 		return nil, replicate.Entry{}
 	}
 	e := a.inflight[a.offered]
@@ -190,7 +192,8 @@ func (c *Coordinator) handleEvent(event replicate.Event) error {
 		}
 	case replicate.Failed:
 		if a := c.activation; a != nil && a.term == event.Term {
-			c.logger.Warn("cannot append to the replicated log", "term", event.Term, "sequence", event.Sequence, "err", event.Err)
+			c.logger.Warn("cannot append to the replicated log",
+				"term", event.Term, "sequence", event.Sequence, "err", event.Err)
 			if errors.Is(event.Err, replicate.ErrEntryTooLarge) {
 				c.rejectEntry(event.Sequence)
 			}
@@ -386,7 +389,8 @@ func (c *Coordinator) startBarrier(now time.Time) {
 	term := a.term
 	c.leader.ReadBarrier(term, func(err error) {
 		select {
-		case c.barrierDone <- barrierResult{term, err}: // an activation runs one barrier at a time, so a buffer of one is enough
+		// An activation runs one barrier at a time, so a buffer of one is enough.
+		case c.barrierDone <- barrierResult{term, err}:
 		default:
 			go c.sendBarrierResult(barrierResult{term, err})
 		}

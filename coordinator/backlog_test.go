@@ -10,18 +10,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-const flooding = 4 << 20
+const floodBytes = 4 << 20
 
-// slow fills the backlog with one flood commit.
-func slow(c *Coordinator) {
-	c.onLoop(func() { c.config.Memory = flooding * backlogShare })
+// limitBacklog lowers the memory limit so that one flood commit fills the backlog.
+func limitBacklog(c *Coordinator) {
+	c.onLoop(func() { c.config.Memory = floodBytes * backlogShare })
 }
 
 // flood returns a commit of enough partitions to fill the backlog.
 func flood(offset int64) kmsg.Request {
 	r := commit("t", offset).(*kmsg.OffsetCommitRequest)
 	r.Group = "many"
-	for i := range int32(flooding / recordOverhead) {
+	for i := range int32(floodBytes / recordOverhead) {
 		r.Topics[0].Partitions = append(r.Topics[0].Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: 1 + i, Offset: offset})
 	}
 	return r
@@ -36,14 +36,15 @@ func drain(h *manualLog) (entries int) {
 	return entries
 }
 
-func blindly() *onlyOrders {
+// unreachableTopics returns topic metadata whose lookups fail, so that commits for any topic are accepted.
+func unreachableTopics() *onlyOrders {
 	return &onlyOrders{refresh: func(done func(error)) { done(errors.New("connection refused")) }}
 }
 
 // While the backlog is full, writes wait in session order but heartbeats do not. Afterwards all are executed.
 func TestCommitsWaitWhileBacklogIsFull(t *testing.T) {
-	bubble(t, blindly(), func(c *Coordinator, h *manualLog) {
-		slow(c)
+	bubble(t, unreachableTopics(), func(c *Coordinator, h *manualLog) {
+		limitBacklog(c)
 		s, other := newSession(c, 1), newSession(c, 2)
 		heartbeat := joined(t, s, h)
 		flooded := newSession(c, 3).submit(flood(1))
@@ -71,8 +72,8 @@ func TestCommitsWaitWhileBacklogIsFull(t *testing.T) {
 
 // Requests that have waited for the commit timeout get a retriable error. Deactivation requeues all waiting requests.
 func TestPostponedCommitsTimeOut(t *testing.T) {
-	bubble(t, blindly(), func(c *Coordinator, h *manualLog) {
-		slow(c)
+	bubble(t, unreachableTopics(), func(c *Coordinator, h *manualLog) {
+		limitBacklog(c)
 		newSession(c, 1).submit(flood(1))
 		s := newSession(c, 2)
 		waits, fetched := s.submit(commit("orders", 5)), newSession(c, 4).submit(fetch())
@@ -91,8 +92,8 @@ func TestPostponedCommitsTimeOut(t *testing.T) {
 // Time spent behind a rejected request counts as waiting: a client may have many commits in flight, with its heartbeats
 // behind them.
 func TestTimeoutsDoNotAddUpWithinSession(t *testing.T) {
-	bubble(t, blindly(), func(c *Coordinator, h *manualLog) {
-		slow(c)
+	bubble(t, unreachableTopics(), func(c *Coordinator, h *manualLog) {
+		limitBacklog(c)
 		newSession(c, 1).submit(flood(1))
 		synctest.Wait()
 		s, other := newSession(c, 2), newSession(c, 3)
@@ -112,7 +113,7 @@ func TestTimeoutsDoNotAddUpWithinSession(t *testing.T) {
 
 // When memory is used up, new groups and partitions are rejected, and existing ones are still served.
 func TestNewOffsetsAreRejectedWhenMemoryIsFull(t *testing.T) {
-	bubble(t, blindly(), func(c *Coordinator, h *manualLog) {
+	bubble(t, unreachableTopics(), func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		answer := s.submit(flood(1))
 		drain(h)

@@ -342,7 +342,8 @@ func (c *Coordinator) diskIsFull(now time.Time) bool {
 	switch full := c.leader.Full(); {
 	case full:
 		if !c.diskFull {
-			c.logger.Error("disk is full; rejecting commits and group changes", "hint", "free up space on the volume of --data-dir")
+			c.logger.Error("disk is full; rejecting commits and group changes",
+				"hint", "free up space on the volume of --data-dir")
 		}
 		c.diskFull, c.diskFullAt = true, now
 	case c.diskFull && now.Sub(c.diskFullAt) >= diskFullHoldTime:

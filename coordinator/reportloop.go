@@ -60,13 +60,15 @@ func (c *Coordinator) serveReport(r *Request, behind []*Request) {
 		default:
 			value, err = lag.ReadCommitHistory(c.log, resource.ResourceName)
 		}
-		result := kmsg.DescribeConfigsResponseResource{ResourceType: resource.ResourceType, ResourceName: resource.ResourceName}
+		result := kmsg.DescribeConfigsResponseResource{ResourceType: resource.ResourceType,
+			ResourceName: resource.ResourceName}
 		text, jerr := json.Marshal(value)
 		if value := string(text); err != nil || jerr != nil {
 			c.logger.Error("cannot build group report", "group", resource.ResourceName, "err", errors.Join(err, jerr))
 			result.ErrorCode = kerr.UnknownServerError.Code
 		} else {
-			result.Configs = []kmsg.DescribeConfigsResponseResourceConfig{{Name: resource.ConfigNames[0], Value: &value, ReadOnly: true}}
+			result.Configs = []kmsg.DescribeConfigsResponseResourceConfig{{Name: resource.ConfigNames[0], Value: &value,
+				ReadOnly: true}}
 		}
 		resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
 		resp.Resources = append(resp.Resources, result)
@@ -144,7 +146,8 @@ func (c *Coordinator) recordRebalance(r group.Rebalance) {
 // recordRefusal counts, remembers and logs a refusal.
 func (c *Coordinator) recordRefusal(r group.Rejection) {
 	c.metrics.Refused(string(r.Reason))
-	if !c.refusals.Add(time.Now(), r) || r.Reason == group.RejectUpstreamMembers { // groups claimed upstream are logged elsewhere
+	// Groups claimed upstream are logged elsewhere.
+	if !c.refusals.Add(time.Now(), r) || r.Reason == group.RejectUpstreamMembers {
 		return
 	}
 	fields := []any{"group", r.Group, "client", r.Client, "host", r.Host, "wanted", r.Asked, "err", r.Error, "why", r.Why}

@@ -49,8 +49,9 @@ func (c *Coordinator) traceRebalance(r *group.Rebalance) *tracing.Span {
 	if !span.Traced() {
 		return span
 	}
-	span.Set(tracing.AttrGroup.String(r.Group), tracing.AttrGeneration.Int(int(r.Generation)), tracing.AttrMembers.Int(r.Members),
-		tracing.AttrAssignor.String(r.Assignor), tracing.AttrOutcome.String(string(r.Outcome)))
+	span.Set(tracing.AttrGroup.String(r.Group), tracing.AttrGeneration.Int(int(r.Generation)),
+		tracing.AttrMembers.Int(r.Members), tracing.AttrAssignor.String(r.Assignor),
+		tracing.AttrOutcome.String(string(r.Outcome)))
 	for i, cause := range r.Causes {
 		if i == 0 {
 			span.Set(tracing.AttrCause.String(string(cause.Why)))

@@ -60,7 +60,8 @@ func (c *Coordinator) applyStartRules(r *Request, req *kmsg.OffsetFetchRequest) 
 			_ = refreshTopics(ctx, c.topics, nil, unresolved) // on failure, such a topic has local offsets or an error
 			starts := c.matchStartRules(req, resp)
 			if err := c.fillStarts(ctx, term, slices.Clone(starts)); err != nil {
-				c.warnings.Warn("cannot look up the --start position; clients will retry", "group", starts[0].group, "err", err)
+				c.warnings.Warn("cannot look up the --start position; clients will retry",
+					"group", starts[0].group, "err", err)
 				response = retryResponse(req, resp, starts)
 			}
 			done(response, nil)
@@ -106,13 +107,16 @@ func retryResponse(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse,
 }
 
 // matchStartRules returns the partitions that have no offset, each with the first rule that matches it.
-func (c *Coordinator) matchStartRules(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) (starts []startPartition) {
+func (c *Coordinator) matchStartRules(req *kmsg.OffsetFetchRequest,
+	resp *kmsg.OffsetFetchResponse) (starts []startPartition) {
 	add := func(id, topic string, partition int32, offset *int64, code int16) {
 		if *offset != -1 || code != 0 || topic == "" {
 			return
 		}
-		if i := slices.IndexFunc(c.config.Starts, func(r StartRule) bool { return mirror.Matches(r.Group, id) && mirror.Matches(r.Topic, topic) }); i >= 0 {
-			starts = append(starts, startPartition{&c.config.Starts[i], id, lag.TopicPartition{Topic: topic, Partition: partition}, offset})
+		matches := func(r StartRule) bool { return mirror.Matches(r.Group, id) && mirror.Matches(r.Topic, topic) }
+		if i := slices.IndexFunc(c.config.Starts, matches); i >= 0 {
+			starts = append(starts, startPartition{&c.config.Starts[i], id,
+				lag.TopicPartition{Topic: topic, Partition: partition}, offset})
 		}
 	}
 	for _, t := range resp.Topics {
@@ -182,7 +186,8 @@ func (c *Coordinator) listStarts(ctx context.Context, timestamp int64, starts []
 	for _, s := range starts {
 		offset, answered := found[s.TopicPartition]
 		if !answered {
-			return fmt.Errorf("list upstream offsets of %s: %w", phrase.Partition(s.Topic, s.Partition), cmp.Or(err, errors.New("missing from the response")))
+			return fmt.Errorf("list upstream offsets of %s: %w", phrase.Partition(s.Topic, s.Partition),
+				cmp.Or(err, errors.New("missing from the response")))
 		}
 		if offset >= 0 {
 			*s.offset = offset
@@ -195,7 +200,8 @@ func (c *Coordinator) listStarts(ctx context.Context, timestamp int64, starts []
 func (c *Coordinator) commitStarts(now time.Time, state *group.State, starts []startPartition) group.Effects {
 	var kept []group.Start
 	for i, s := range starts {
-		if consumers, subscribed := state.Subscribes(s.group, s.Topic); *s.offset < 0 || !consumers || !subscribed || c.groupOwner(s.group) != group.Here || c.stateMemoryFull() {
+		consumers, subscribed := state.Subscribes(s.group, s.Topic)
+		if *s.offset < 0 || !consumers || !subscribed || c.groupOwner(s.group) != group.Here || c.stateMemoryFull() {
 			continue
 		}
 		kept = append(kept, group.Start{Group: s.group, Topic: s.Topic, Partition: s.Partition, Offset: s.offset})

@@ -39,7 +39,8 @@ func (c *Coordinator) lookUpTopics(r *Request, behind []*Request) bool {
 	var names []string
 	var ids [][16]byte
 	onlyOld := false
-	if c.catchPanic(func() { names, ids, onlyOld = c.state.UnknownTopics(r.Body, r.Client, topics) }) != nil || len(names)+len(ids) == 0 {
+	if c.catchPanic(func() { names, ids, onlyOld = c.state.UnknownTopics(r.Body, r.Client, topics) }) != nil ||
+		len(names)+len(ids) == 0 {
 		return false // after a panic, step will hit it again and handle it
 	}
 	optional, timeout, slowUntil := onlyOld && !r.Internal || unreachable, refreshTimeout, &c.slowUntil

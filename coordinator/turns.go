@@ -98,7 +98,8 @@ func (c *Coordinator) serveListGroups(r *Request, behind []*Request) bool {
 }
 
 // collectGroups fills in a ListGroups response. It gives up if the activation ends.
-func (c *Coordinator) collectGroups(activeCtx context.Context, all *kmsg.ListGroupsResponse, req *kmsg.ListGroupsRequest, askUpstream bool) {
+func (c *Coordinator) collectGroups(activeCtx context.Context, all *kmsg.ListGroupsResponse,
+	req *kmsg.ListGroupsRequest, askUpstream bool) {
 	var remote *kmsg.ListGroupsResponse
 	if askUpstream {
 		ctx, cancel := context.WithTimeout(activeCtx, c.config.CommitTimeout)
@@ -118,7 +119,8 @@ func (c *Coordinator) collectGroups(activeCtx context.Context, all *kmsg.ListGro
 		return
 	}
 	slices.SortFunc(all.Groups, func(a, b kmsg.ListGroupsResponseGroup) int { return strings.Compare(a.Group, b.Group) })
-	all.Groups = slices.CompactFunc(all.Groups, func(a, b kmsg.ListGroupsResponseGroup) bool { return a.Group == b.Group }) // a group recreated during the scan appears twice
+	// A group recreated during the scan appears twice.
+	all.Groups = slices.CompactFunc(all.Groups, func(a, b kmsg.ListGroupsResponseGroup) bool { return a.Group == b.Group })
 	if remote == nil || len(remote.Groups) == 0 {
 		return
 	}

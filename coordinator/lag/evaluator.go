@@ -33,7 +33,8 @@ type evaluator struct {
 
 func (r *scan) newEvaluator(o *group.Overview, owners map[string][]int32) *evaluator {
 	known := r.Poller.progress[o.ID]
-	return &evaluator{scan: r, id: o.ID, previous: known, kept: make([]partitionProgress, 0, len(known)), owners: owners, empty: len(o.Members) == 0,
+	return &evaluator{scan: r, id: o.ID, previous: known, kept: make([]partitionProgress, 0, len(known)),
+		owners: owners, empty: len(o.Members) == 0,
 		ownersUnknown: len(o.Members) > 0 && (o.ProtocolType != "consumer" || o.State != "Stable")}
 }
 
@@ -42,11 +43,14 @@ func (l *Poller) stallWindow() time.Duration { return max(MinStallWindow, maxCom
 
 // skipsUncommitted reports whether evaluate would return no status for the topic's partitions that have no offset.
 func (e *evaluator) skipsUncommitted(t *tracing.GroupTopic) bool {
-	return t.Assigned == 0 && !e.ownersUnknown && !slices.ContainsFunc(e.previous, func(c partitionProgress) bool { return c.offset < 0 })
+	return t.Assigned == 0 && !e.ownersUnknown && !slices.ContainsFunc(e.previous, func(c partitionProgress) bool {
+		return c.offset < 0
+	})
 }
 
 // evaluate returns the group's status in a partition whose log offsets are known.
-func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, committed int64, log *partitionLog) tracing.Status {
+func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, committed int64,
+	log *partitionLog) tracing.Status {
 	for len(e.previous) > 0 && e.previous[0].compare(t.Name, p.Partition) < 0 {
 		e.previous = e.previous[1:]
 	}
@@ -54,7 +58,8 @@ func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, c
 	if p.Offset < 0 && t.Assigned == 0 && !e.ownersUnknown && !(e.empty && known && e.previous[0].offset < 0) {
 		return tracing.StatusUnknown // a consumer with manual assignment may be skipping it on purpose
 	}
-	s := observation{now: e.now.UnixMilli(), offset: p.Offset, committedAt: committed, end: log.end, owned: p.Owner >= 0, ownerUnknown: e.ownersUnknown}
+	s := observation{now: e.now.UnixMilli(), offset: p.Offset, committedAt: committed, end: log.end,
+		owned: p.Owner >= 0, ownerUnknown: e.ownersUnknown}
 	if s.lag, s.lagAge = p.Lag, int64(p.Seconds*1000); p.Offset < 0 {
 		s.lag, s.lagAge = log.lag(log.start), log.ends.age(log.start, e.now).Milliseconds()
 	}
@@ -125,7 +130,10 @@ func (c *partitionProgress) compare(topic string, partition int32) int {
 
 // findProgress returns the entry for a partition, or nil.
 func findProgress(all []partitionProgress, topic string, partition int32) *partitionProgress {
-	i, found := slices.BinarySearchFunc(all, TopicPartition{topic, partition}, func(c partitionProgress, p TopicPartition) int { return c.compare(p.Topic, p.Partition) })
+	want := TopicPartition{topic, partition}
+	i, found := slices.BinarySearchFunc(all, want, func(c partitionProgress, p TopicPartition) int {
+		return c.compare(p.Topic, p.Partition)
+	})
 	if !found {
 		return nil
 	}

@@ -24,7 +24,8 @@ const (
 
 // thinningIntervals are the intervals at which replicate/store retains a busy group's commits: the first of each
 // interval.
-var thinningIntervals = []time.Duration{time.Minute, 5 * time.Minute, 15 * time.Minute, time.Hour, 4 * time.Hour, 12 * time.Hour, 24 * time.Hour}
+var thinningIntervals = []time.Duration{time.Minute, 5 * time.Minute, 15 * time.Minute, time.Hour, 4 * time.Hour,
+	12 * time.Hour, 24 * time.Hour}
 
 // History is a group's offsets and lag over time.
 type History struct {
@@ -64,7 +65,8 @@ func (p *CommitHistory) Sample(since, until time.Time, step time.Duration, curre
 		at := TopicPartition{c.Topic, c.Partition}
 		byPartition[at] = append(byPartition[at], c)
 	}
-	h := &History{Group: p.Group, Now: p.Now, Moments: []time.Time{}, Partitions: []PartitionHistory{}, More: max(0, len(byPartition)-maxHistoryPartitions)}
+	h := &History{Group: p.Group, Now: p.Now, Moments: []time.Time{}, Partitions: []PartitionHistory{},
+		More: max(0, len(byPartition)-maxHistoryPartitions)}
 	if n := len(p.Commits); n > 0 {
 		h.Oldest = p.Commits[n-1].At
 	}
@@ -112,7 +114,8 @@ func commitSpacing(byPartition map[TopicPartition][]group.Commit, since, until, 
 	var gaps []time.Duration
 	for _, commits := range byPartition {
 		for i := 1; i < len(commits); i++ {
-			if from, to := commits[i-1].At, commits[i].At; !from.Before(since) && !to.After(until) && now.Sub(to) > fullHistoryWindow {
+			if from, to := commits[i-1].At, commits[i].At; !from.Before(since) && !to.After(until) &&
+				now.Sub(to) > fullHistoryWindow {
 				gaps = append(gaps, to.Sub(from))
 			}
 		}
@@ -133,7 +136,8 @@ func commitSpacing(byPartition map[TopicPartition][]group.Commit, since, until, 
 // samplePartition samples one partition's commits, which must be sorted oldest first.
 func samplePartition(at TopicPartition, commits []group.Commit, times []time.Time, since time.Time) PartitionHistory {
 	n := len(times)
-	p := PartitionHistory{Topic: at.Topic, Partition: at.Partition, Offsets: make([]*int64, n), Lag: make([]*int64, n), lookupTimes: make([]time.Time, n)}
+	p := PartitionHistory{Topic: at.Topic, Partition: at.Partition, Offsets: make([]*int64, n), Lag: make([]*int64, n),
+		lookupTimes: make([]time.Time, n)}
 	next := 0
 	for i, sampleTime := range times {
 		for next < len(commits) && !commits[next].At.After(sampleTime) {
@@ -223,7 +227,8 @@ func (h *History) setError(err error) {
 }
 
 // listOffsets returns, for each partition, the offset at the ListOffsets timestamp that when returns for it.
-func (h *History) listOffsets(ctx context.Context, upstream Upstream, when func(*PartitionHistory) int64) (map[TopicPartition]int64, error) {
+func (h *History) listOffsets(ctx context.Context, upstream Upstream,
+	when func(*PartitionHistory) int64) (map[TopicPartition]int64, error) {
 	timestamps := map[TopicPartition]int64{}
 	for i := range h.Partitions {
 		p := &h.Partitions[i]

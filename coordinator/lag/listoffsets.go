@@ -25,7 +25,8 @@ const (
 
 // ListOffsets returns the offset at the given timestamp in each partition. Partitions that fail are omitted, and the
 // first error is returned.
-func ListOffsets(ctx context.Context, upstream Upstream, when map[TopicPartition]int64, isolation int8) (map[TopicPartition]int64, error) {
+func ListOffsets(ctx context.Context, upstream Upstream, when map[TopicPartition]int64,
+	isolation int8) (map[TopicPartition]int64, error) {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.ReplicaID, req.IsolationLevel = -1, isolation
 	for _, p := range slices.SortedFunc(maps.Keys(when), func(a, b TopicPartition) int {

@@ -107,7 +107,8 @@ func (p *partitionLog) lag(offset int64) int64 {
 }
 
 // NewPoller returns a Poller that publishes to results and metrics.
-func NewPoller(config Config, loop Loop, upstream Upstream, results *Results, logger *slog.Logger, metrics *tracing.Metrics) *Poller {
+func NewPoller(config Config, loop Loop, upstream Upstream, results *Results, logger *slog.Logger,
+	metrics *tracing.Metrics) *Poller {
 	return &Poller{config: config, loop: loop, upstream: upstream, results: results, logger: logger, metrics: metrics}
 }
 
@@ -132,13 +133,15 @@ func (l *Poller) Run(ctx context.Context) {
 // runWhileActive updates the group metrics periodically until the activation ends.
 func (l *Poller) runWhileActive(ctx context.Context, changed <-chan struct{}) {
 	metrics := l.metrics
-	l.topics, l.logs, l.commits, l.progress, l.tails, l.upstreamGroups, l.polledAt = nil, map[string][]partitionLog{}, nil, nil, nil, nil, time.Time{}
+	l.topics, l.commits, l.progress, l.tails, l.upstreamGroups = nil, nil, nil, nil, nil
+	l.logs, l.polledAt = map[string][]partitionLog{}, time.Time{}
 	defer func() {
 		l.topics, l.logs, l.commits, l.progress, l.tails, l.upstreamGroups = nil, nil, nil, nil, nil, nil
 		l.results.progress.Store(nil)
 		l.results.missingTopics.Store(nil)
 		metrics.PublishGroups(nil)
-		for _, s := range []tracing.Series{tracing.GroupCount, tracing.GroupsHidden, tracing.GroupPartitionsHidden, tracing.LogOffsetsAge} {
+		for _, s := range []tracing.Series{tracing.GroupCount, tracing.GroupsHidden, tracing.GroupPartitionsHidden,
+			tracing.LogOffsetsAge} {
 			metrics.Set(s, 0)
 		}
 	}()
@@ -250,7 +253,8 @@ func (l *Poller) pollTails(ctx context.Context) {
 			continue
 		}
 		for partition := range from {
-			if int(partition) < len(logs) && logs[partition].tail.end != logs[partition].end { // too much to read, so there must be records
+			// Tails skips a partition whose tail is too large to read, so that tail must contain records.
+			if int(partition) < len(logs) && logs[partition].tail.end != logs[partition].end {
 				found(partition, logs[partition].end, logs[partition].end)
 			}
 		}
@@ -308,7 +312,8 @@ func (l *Poller) syncTopics(ctx context.Context, named map[string]struct{}) (fre
 type listedOffset = *kmsg.ListOffsetsResponseTopicPartition
 
 // listOffsets requests the offset at timestamp for every partition of the topics, and calls apply for each result.
-func (l *Poller) listOffsets(ctx context.Context, topics []string, timestamp int64, apply func(*partitionLog, listedOffset)) error {
+func (l *Poller) listOffsets(ctx context.Context, topics []string, timestamp int64,
+	apply func(*partitionLog, listedOffset)) error {
 	if len(topics) == 0 {
 		return nil
 	}

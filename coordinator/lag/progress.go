@@ -14,7 +14,7 @@ import (
 const MinStallWindow = 30 * time.Second
 
 const (
-	maxCommitGap    = 15 * time.Minute // cap on the remembered time between commits, so a long outage does not become the norm
+	maxCommitGap    = 15 * time.Minute // longest commit gap remembered, so that an outage does not become the norm
 	maxTrendSpan    = time.Hour        // a lagging group that has not lost ground in this time is keeping up
 	maxOwnerChanges = 3                // after this many owners without progress, a new one gets no grace period
 )
@@ -88,7 +88,8 @@ func (c partitionProgress) update(s observation, window time.Duration) partition
 	if c.stalledFor = 0; s.lag > 0 && s.offset >= 0 {
 		c.stalledFor = max(0, min(s.now-c.movedAt, s.lagAge))
 	}
-	settled, long := s.now-c.ownedSince >= windowMs || c.owned && c.ownerChanges == maxOwnerChanges, c.stalledFor >= max(windowMs, 2*c.commitGap)
+	settled := s.now-c.ownedSince >= windowMs || c.owned && c.ownerChanges == maxOwnerChanges
+	long := c.stalledFor >= max(windowMs, 2*c.commitGap)
 	before := c.status
 	switch {
 	case s.lag == 0:
@@ -109,7 +110,8 @@ func (c partitionProgress) update(s observation, window time.Duration) partition
 	case c.owned && (before == tracing.StatusIdle || before == tracing.StatusUnknown && s.now-s.committedAt < windowMs):
 		c.status = tracing.StatusMoving
 	case c.owned && before == tracing.StatusUnread, // a member is starting to read it
-		!c.owned && (before == tracing.StatusIdle || before <= tracing.StatusBehind && c.stalledFor >= windowMs/3): // the group may have no consumer
+		// The group may have no consumer.
+		!c.owned && (before == tracing.StatusIdle || before <= tracing.StatusBehind && c.stalledFor >= windowMs/3):
 		c.status = tracing.StatusUnknown
 	}
 	if c.status != before {
@@ -131,7 +133,10 @@ func (c *partitionProgress) isHealthy(s observation, window time.Duration) bool 
 
 // healthyProgress reconstructs the state of a partition that was healthy at the last scan.
 func (s observation) healthyProgress(window time.Duration) partitionProgress {
-	c := partitionProgress{status: tracing.StatusIdle, owned: s.owned || s.ownerUnknown, ownedSince: s.now - window.Milliseconds(), offset: s.offset, movedAt: s.committedAt, baseline: position{s.now, s.offset, s.end}}
+	c := partitionProgress{
+		status: tracing.StatusIdle, owned: s.owned || s.ownerUnknown, ownedSince: s.now - window.Milliseconds(),
+		offset: s.offset, movedAt: s.committedAt, baseline: position{s.now, s.offset, s.end},
+	}
 	if c.movedAt == 0 {
 		c.movedAt = s.now
 	}

@@ -38,8 +38,10 @@ type scan struct {
 }
 
 func (l *Poller) newScan(now time.Time) *scan {
-	r := &scan{Poller: l, now: now, topics: map[string]struct{}{}, commits: map[groupPartition]commitWindow{}, progress: progressByGroup{}, tails: map[string]map[int32]int64{}}
-	r.all.Groups = make([]tracing.Group, 0, l.lastGroupCount+l.lastGroupCount/16) // growing by append would allocate twice as much
+	r := &scan{Poller: l, now: now, topics: map[string]struct{}{}, commits: map[groupPartition]commitWindow{},
+		progress: progressByGroup{}, tails: map[string]map[int32]int64{}}
+	// Growing by append would allocate twice as much.
+	r.all.Groups = make([]tracing.Group, 0, l.lastGroupCount+l.lastGroupCount/16)
 	for _, name := range slices.Sorted(maps.Keys(l.logs)) {
 		logs := l.logs[name]
 		t := tracing.TopicLog{Name: name, Count: len(logs), Partitions: make([]tracing.PartitionLog, len(logs))}
@@ -76,7 +78,8 @@ func (r *scan) addMetrics(o *group.Overview) {
 	default:
 		g := r.groupMetrics(o)
 		r.topicSeries += max(1, len(g.Topics))
-		if r.all.Groups = append(r.all.Groups, g); r.topicSeries > r.maxTopicSeries() && len(r.all.Groups) >= 2*MaxReportedGroups {
+		if r.all.Groups = append(r.all.Groups, g); r.topicSeries > r.maxTopicSeries() &&
+			len(r.all.Groups) >= 2*MaxReportedGroups {
 			r.truncate()
 		}
 	}
@@ -96,7 +99,8 @@ func (r *scan) truncate() {
 func (r *scan) finish(began time.Time) *tracing.Groups {
 	r.limitCardinality()
 	slices.SortFunc(r.all.Groups, func(a, b tracing.Group) int { return strings.Compare(a.Name, b.Name) })
-	r.all.Groups = slices.CompactFunc(r.all.Groups, func(a, b tracing.Group) bool { return a.Name == b.Name }) // a group recreated during the scan appears twice
+	// A group recreated during the scan appears twice.
+	r.all.Groups = slices.CompactFunc(r.all.Groups, func(a, b tracing.Group) bool { return a.Name == b.Name })
 	metrics := r.metrics
 	metrics.Set(tracing.GroupCount, int64(r.count))
 	metrics.Set(tracing.GroupsHidden, int64(r.hidden))
@@ -220,7 +224,8 @@ func (r *scan) fillTopic(t *tracing.GroupTopic, e *evaluator, offsets []group.Ov
 	}
 	sparse := t.Committed > 0 && e.skipsUncommitted(t)
 	for next := 0; len(offsets) > 0 || next < len(logs); next++ { // next is an int because it can pass MaxInt32
-		if sparse && r.partitionSeries >= r.config.MaxPartitions && next < len(logs) { // partitions without an offset are only counted
+		// Partitions without an offset are only counted.
+		if sparse && r.partitionSeries >= r.config.MaxPartitions && next < len(logs) {
 			to := len(logs)
 			if len(offsets) > 0 {
 				to = max(next, min(to, int(offsets[0].Partition)))

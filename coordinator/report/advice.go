@@ -79,7 +79,8 @@ func (r *Report) adviseOnFrequentRebalances(add func(string, ...any)) {
 				i := slices.IndexFunc(all, func(t *memberCauses) bool { return t.who == m.String() })
 				if i < 0 {
 					i = len(all)
-					all = append(all, &memberCauses{who: m.String(), why: map[group.RebalanceReason]int{}, since: rebalance.Ended})
+					all = append(all, &memberCauses{who: m.String(), why: map[group.RebalanceReason]int{},
+						since: rebalance.Ended})
 				}
 				all[i].times++
 				all[i].why[c.Why]++

@@ -72,11 +72,13 @@ type Loop interface {
 const turnCapacity = 4000
 
 // Fill adds the groups to the list and reports whether it finished. It must not run on the event loop.
-func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHistory, refusals *RefusalHistory, metrics *tracing.Metrics) bool {
+func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHistory, refusals *RefusalHistory,
+	metrics *tracing.Metrics) bool {
 	groups := 0
 	loop.ReadState(func(s *group.State) { groups = s.Groups() })
 	all.Groups = make([]GroupSummary, 0, min(groups, turnCapacity)) // allocate off the loop
-	known, last := 0, ""                                            // the group count, and the last name to keep if there are too many
+	// known counts the groups. last is the last name to keep if there are too many.
+	known, last := 0, ""
 	done := loop.EachGroup(ctx, func(s *group.State, id string) {
 		sum, exists := s.Summary(id)
 		if !exists {
@@ -135,7 +137,8 @@ func (all *List) addRefused(recent map[string]Refusal, homes map[string]string) 
 		return 0 // the rest may belong to omitted groups
 	}
 	for id, f := range recent {
-		all.Groups = append(all.Groups, GroupSummary{Summary: group.Summary{Group: id, State: DeadState}, Home: cmp.Or(homes[id], group.Here.String()), Refused: &f})
+		all.Groups = append(all.Groups, GroupSummary{Summary: group.Summary{Group: id, State: DeadState},
+			Home: cmp.Or(homes[id], group.Here.String()), Refused: &f})
 	}
 	all.truncate()
 	return len(recent)
@@ -144,7 +147,8 @@ func (all *List) addRefused(recent map[string]Refusal, homes map[string]string) 
 // truncate keeps the first lag.MaxReportedGroups groups by name and returns the last name kept.
 func (all *List) truncate() (last string) {
 	slices.SortFunc(all.Groups, func(a, b GroupSummary) int { return strings.Compare(a.Group, b.Group) })
-	all.Groups = slices.CompactFunc(all.Groups, func(a, b GroupSummary) bool { return a.Group == b.Group }) // a group recreated during the scan appears twice
+	// A group recreated during the scan appears twice.
+	all.Groups = slices.CompactFunc(all.Groups, func(a, b GroupSummary) bool { return a.Group == b.Group })
 	if all.Groups = all.Groups[:min(len(all.Groups), lag.MaxReportedGroups)]; len(all.Groups) == 0 {
 		return ""
 	}

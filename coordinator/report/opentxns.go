@@ -47,7 +47,8 @@ const (
 )
 
 // unstablePartitions returns those of the given partitions in which the group has a pending transactional offset.
-func unstablePartitions(ctx context.Context, upstream Upstream, id string, of map[string][]int32) (pending []group.TopicPartitions, err error) {
+func unstablePartitions(ctx context.Context, upstream Upstream, id string,
+	of map[string][]int32) (pending []group.TopicPartitions, err error) {
 	if len(of) == 0 {
 		return nil, nil
 	}
@@ -156,9 +157,10 @@ func describeOpenTxns(ctx context.Context, upstream Upstream, partition int32) (
 	}
 	var all []Transaction
 	for _, t := range described.TransactionStates {
-		if t.ErrorCode != 0 || !slices.ContainsFunc(t.Topics, func(in kmsg.DescribeTransactionsResponseTransactionStateTopic) bool {
-			return in.Topic == group.OffsetsTopic && slices.Contains(in.Partitions, partition)
-		}) {
+		if t.ErrorCode != 0 || !slices.ContainsFunc(t.Topics,
+			func(in kmsg.DescribeTransactionsResponseTransactionStateTopic) bool {
+				return in.Topic == group.OffsetsTopic && slices.Contains(in.Partitions, partition)
+			}) {
 			continue // it has ended, or does not involve the partition
 		}
 		found := Transaction{ID: t.TransactionalID, Producer: t.ProducerID, State: t.State, Timeout: t.TimeoutMillis}
@@ -187,7 +189,8 @@ func describeActiveProducers(ctx context.Context, upstream Upstream, partition i
 			}
 			for _, producer := range p.ActiveProducers {
 				if start := producer.CurrentTxnStartOffset; start >= 0 {
-					all = append(all, Transaction{Producer: producer.ProducerID, Since: time.UnixMilli(producer.LastTimestamp), StartOffset: &start})
+					all = append(all, Transaction{Producer: producer.ProducerID,
+						Since: time.UnixMilli(producer.LastTimestamp), StartOffset: &start})
 				}
 			}
 		}

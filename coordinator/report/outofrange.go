@@ -21,8 +21,11 @@ func (r *Report) addLogStarts(groupMetrics *tracing.Groups) {
 	}
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
-		at, found := slices.BinarySearchFunc(groupMetrics.Logs, o.Topic, func(t tracing.TopicLog, name string) int { return strings.Compare(t.Name, name) })
-		if found && int(o.Partition) < len(groupMetrics.Logs[at].Partitions) && groupMetrics.Logs[at].Partitions[o.Partition].Start >= 0 {
+		at, found := slices.BinarySearchFunc(groupMetrics.Logs, o.Topic, func(t tracing.TopicLog, name string) int {
+			return strings.Compare(t.Name, name)
+		})
+		if found && int(o.Partition) < len(groupMetrics.Logs[at].Partitions) &&
+			groupMetrics.Logs[at].Partitions[o.Partition].Start >= 0 {
 			start := groupMetrics.Logs[at].Partitions[o.Partition].Start
 			o.Start = &start
 		}

@@ -32,7 +32,8 @@ func CheckPollTimeoutGuess(r *group.Rebalance, lastScan *tracing.Groups) {
 
 // finalRebalance returns the rebalance that emptied the group, or nil if the group has members or none is remembered.
 func (r *Report) finalRebalance() *group.Rebalance {
-	if n := len(r.Rebalances); len(r.Members) == 0 && n > 0 && r.Rebalances[n-1].Outcome == group.Emptied && len(r.Rebalances[n-1].Causes) > 0 {
+	if n := len(r.Rebalances); len(r.Members) == 0 && n > 0 && r.Rebalances[n-1].Outcome == group.Emptied &&
+		len(r.Rebalances[n-1].Causes) > 0 {
 		return &r.Rebalances[n-1]
 	}
 	return nil
@@ -63,7 +64,9 @@ func (r *Report) expiredMember() string {
 // emptiedByPollTimeout reports whether the last member left because it did not poll in time.
 func (r *Report) emptiedByPollTimeout() bool {
 	end := r.finalRebalance()
-	return end != nil && slices.ContainsFunc(end.Causes[len(end.Causes)-1].Members, func(m group.MemberName) bool { return m.PollInterval > 0 })
+	return end != nil && slices.ContainsFunc(end.Causes[len(end.Causes)-1].Members, func(m group.MemberName) bool {
+		return m.PollInterval > 0
+	})
 }
 
 // hadPollTimeout reports whether any member recently failed to poll in time.

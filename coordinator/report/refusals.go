@@ -173,7 +173,8 @@ func (r *Report) explainRefusals() {
 func (r *Report) refusesCommitsIn(o *group.OffsetDescription) bool {
 	owner, commits := r.ownerOf(o), api.TraitsOf(kmsg.NewPtrOffsetCommitRequest()).Intent
 	return owner != nil && slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
-		return f.Asked == commits && f.Client == owner.Client && f.Host == owner.Host && f.At.After(o.Committed) && f.needsAttention(r.Now)
+		return f.Asked == commits && f.Client == owner.Client && f.Host == owner.Host && f.At.After(o.Committed) &&
+			f.needsAttention(r.Now)
 	})
 }
 

@@ -117,7 +117,8 @@ type Topics interface {
 
 // Complete adds what is too slow for the event loop: details from the upstream cluster and the results of the lag
 // poller. upstream is nil if the upstream cluster can own no group.
-func (r *Report) Complete(ctx context.Context, upstream Upstream, topics Topics, results *lag.Results, metrics *tracing.Metrics) {
+func (r *Report) Complete(ctx context.Context, upstream Upstream, topics Topics, results *lag.Results,
+	metrics *tracing.Metrics) {
 	r.Decode()
 	if upstream != nil && (r.Home == group.Upstream.String() || len(r.PendingPartitions) > 0) {
 		r.addUpstreamDetails(ctx, upstream)
@@ -136,7 +137,9 @@ func findGroupMetrics(all *tracing.Groups, id string) *tracing.Group {
 	if all == nil {
 		return nil
 	}
-	i, found := slices.BinarySearchFunc(all.Groups, id, func(g tracing.Group, id string) int { return strings.Compare(g.Name, id) })
+	i, found := slices.BinarySearchFunc(all.Groups, id, func(g tracing.Group, id string) int {
+		return strings.Compare(g.Name, id)
+	})
 	if !found {
 		return nil
 	}

@@ -213,8 +213,9 @@ func (r *Report) adviseOnUnread(o *group.OffsetDescription, add func(string, ...
 		add("%s is probably a new partition: consumers discover it within metadata.max.age.ms "+
 			"(librdkafka: topic.metadata.refresh.interval.ms), or when they restart", partitionName(o))
 	default:
-		add("the members do not subscribe to %s, or have not discovered its new partitions yet (metadata.max.age.ms): "+
-			"if the group no longer needs the topic, delete its offsets with kafka-consumer-groups.sh --delete-offsets", o.Topic)
+		add("the members do not subscribe to %s, or have not discovered its new partitions yet "+
+			"(metadata.max.age.ms): if the group no longer needs the topic, delete its offsets with "+
+			"kafka-consumer-groups.sh --delete-offsets", o.Topic)
 	}
 }
 

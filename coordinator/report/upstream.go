@@ -57,7 +57,10 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 	if err != nil {
 		return err
 	}
-	r.Description, r.Known = group.Description{Group: id, State: found.State, Members: []group.MemberDescription{}, Offsets: []group.OffsetDescription{}}, found.State != "Dead"
+	r.Description = group.Description{
+		Group: id, State: found.State, Members: []group.MemberDescription{}, Offsets: []group.OffsetDescription{},
+	}
+	r.Known = found.State != DeadState
 	if r.Known {
 		r.Type, r.ProtocolType, r.Protocol = group.ClassicType, found.ProtocolType, found.Protocol
 		for _, m := range found.Members {
@@ -219,7 +222,8 @@ func (r *Report) fetchCommitted(ctx context.Context, upstream Upstream) error {
 	}
 	committed, err := mirror.OffsetsOf(response.(*kmsg.OffsetFetchResponse))
 	for _, o := range committed {
-		r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: o.Topic, Partition: o.Partition, Offset: o.Offset, Metadata: o.Metadata})
+		r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: o.Topic, Partition: o.Partition, Offset: o.Offset,
+			Metadata: o.Metadata})
 	}
 	return err
 }
@@ -234,7 +238,8 @@ func DescribeUpstreamGroup(ctx context.Context, upstream Upstream, id string) st
 	case len(who.Members) == 0:
 		return fmt.Sprintf("a %s group without members", who.Type)
 	}
-	return fmt.Sprintf("a %s group with %s, %s", who.Type, phrase.Quantity(len(who.Members), "member"), phrase.ShortList(who.Members, ", "))
+	return fmt.Sprintf("a %s group with %s, %s", who.Type, phrase.Quantity(len(who.Members), "member"),
+		phrase.ShortList(who.Members, ", "))
 }
 
 // UpstreamOverview returns the members and committed offsets of a group that the upstream cluster owns. It reports
@@ -242,7 +247,8 @@ func DescribeUpstreamGroup(ctx context.Context, upstream Upstream, id string) st
 func UpstreamOverview(ctx context.Context, upstream Upstream, id string) (group.Overview, bool) {
 	r := &Report{}
 	r.Group = id
-	if r.describeUpstream(ctx, upstream) != nil || !r.Known || r.Reason == ReasonShare || r.fetchCommitted(ctx, upstream) != nil {
+	if r.describeUpstream(ctx, upstream) != nil || !r.Known || r.Reason == ReasonShare ||
+		r.fetchCommitted(ctx, upstream) != nil {
 		return group.Overview{}, false
 	}
 	return r.overview(), true
@@ -255,7 +261,8 @@ func (r *Report) overview() group.Overview {
 		for _, t := range m.Partitions {
 			a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Topic, Partitions: t.Partitions})
 		}
-		o.Members = append(o.Members, group.OverviewMember{ID: m.ID, ClientID: m.Client, ClientHost: m.Host, Assignment: a.AppendTo(nil)})
+		o.Members = append(o.Members, group.OverviewMember{ID: m.ID, ClientID: m.Client, ClientHost: m.Host,
+			Assignment: a.AppendTo(nil)})
 	}
 	for _, c := range r.Offsets {
 		if c.Offset < 0 {
