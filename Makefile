@@ -11,5 +11,5 @@ fuzz:  ; .ci/fuzz 600
 e2e:   ; e2e/setup && go test -tags e2e -run ^TestJar ./proxy && go test -tags e2e -run '^TestAFullDisk|^TestADiskThatFills' ./replicate/store && go test -tags e2e -count 1 -timeout 60m -v ./e2e/...
 compose: ; e2e/compose/run
 soak:  ; e2e/setup && E2E_LONG=1 go test -tags e2e -count 1 -timeout 3h -v ./e2e/...
-faults: ; e2e/setup && STORE_FILLS=20 go test -tags e2e -count 1 -run FullDisk ./replicate/store && E2E_LONG=1 go test -count 1 -p 1 -timeout 1h -run 'Chaos|HandOver|Hundred|FailoversKeep' ./replicate ./coordinator && E2E_LONG=1 go test -tags e2e -count 1 -timeout 3h -v -run 'Killed|Stopped|AskedToStop|Rolling|Rollout|History|Kills|Partitions|Addresses|Wiped|NothingAck|Clocks|Fleet' ./e2e
+faults: ; e2e/setup && STORE_FILLS=20 go test -tags e2e -count 1 -run FullDisk ./replicate/store && E2E_LONG=1 go test -count 1 -p 1 -timeout 1h -run 'Chaos|HandOver|Hundred|FailoversKeep' ./replicate ./coordinator ./coordinator/mirror ./coordinator/router && E2E_LONG=1 go test -tags e2e -count 1 -timeout 3h -v -run 'Killed|Stopped|AskedToStop|Rolling|Rollout|History|Kills|Partitions|Addresses|Wiped|NothingAck|Clocks|Fleet' ./e2e
 bench: ; go run ./e2e/bench $(BENCH)

@@ -45,16 +45,21 @@ const (
 )
 
 var importRules = map[string]importRule{
-	"admin":           {allow: []string{"coordinator", "coordinator/group", "replicate", "tracing", "phrase"}},
-	"proxy":           {allow: []string{"wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/router", "coordinator/topic", "upstream", "upstream/auth", "tracing", kmsg, kerr, uuid, sys}},
-	"wire":            {allow: []string{kmsg, kerr}, deny: []string{"net"}, lowLevel: true},
-	"coordinator":     {allow: []string{"coordinator/api", "coordinator/group", "coordinator/line", "coordinator/mirror", "coordinator/router", "replicate", "phrase", "tracing", kmsg, kerr, uuid}, deny: []string{"net"}},
+	"admin":       {allow: []string{"coordinator/lag", "coordinator/report", "coordinator", "coordinator/group", "replicate", "tracing", "phrase"}},
+	"proxy":       {allow: []string{"coordinator/report", "wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/router", "coordinator/topic", "upstream", "upstream/auth", "tracing", kmsg, kerr, uuid, sys}},
+	"wire":        {allow: []string{kmsg, kerr}, deny: []string{"net"}, lowLevel: true},
+	"coordinator": {allow: []string{"coordinator/lag", "coordinator/report", "coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/router", "replicate", "phrase", "tracing", kmsg, kerr, uuid}, deny: []string{"net"}},
+	"coordinator/coordinatortest": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror",
+		"coordinator/report", "replicate", "tracing", kmsg, kerr, uuid}}, // for tests only, so no rule allows importing it
 	"coordinator/api": {allow: []string{kmsg, kerr}, deny: []string{"net", "sync", "time"}, lowLevel: true},
 	"coordinator/group": {allow: []string{"coordinator/api", kmsg, kerr, "github.com/klauspost/compress/s2"}, lowLevel: true,
 		deny: []string{"net", "os", "log", "log/slog", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand", "context"}},
-	"coordinator/line": {allow: []string{"coordinator/group", "tracing", kmsg}, deny: []string{"net", "sync"}},
-	"coordinator/router": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/line", "coordinator/mirror", "replicate", "phrase", "tracing", kmsg, kerr, uuid},
+	"coordinator/queue": {allow: []string{"coordinator/group", "tracing", kmsg}, deny: []string{"net", "sync"}},
+	"coordinator/router": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "replicate", "phrase", "tracing", kmsg, kerr, uuid},
 		deny: []string{"net", "sync"}},
+	"coordinator/lag": {allow: []string{"coordinator/group", "replicate", "tracing", kmsg, kerr}, deny: []string{"net"}},
+	"coordinator/report": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/lag", "coordinator/mirror", "phrase", "tracing", kmsg, kerr},
+		deny: []string{"net"}},
 	"coordinator/topic": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/router", "replicate", "tracing", kmsg, kerr}, deny: []string{"net"}},
 	"coordinator/mirror": {allow: []string{"coordinator/api", "coordinator/group", "replicate", "phrase", "tracing", kmsg, kerr},
 		deny: []string{"net"}},
@@ -72,9 +77,9 @@ var importRules = map[string]importRule{
 	"tracing": {allow: []string{"go.opentelemetry.io/otel", "github.com/prometheus", "github.com/go-logr/logr"}},
 
 	program: {allow: []string{program + "/ctl", program + "/daemon", program + "/devkafka", program + "/manifest", program + "/verb", program + "/settings", program + "/exit", cli, kerr}},
-	program + "/daemon": {allow: []string{program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
+	program + "/daemon": {allow: []string{"coordinator/lag", "coordinator/report", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/router", "coordinator/topic", "replicate", "upstream", "tracing", kadm, kmsg, kerr, sys}},
-	program + "/ctl": {allow: []string{program + "/verb", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
+	program + "/ctl": {allow: []string{"coordinator/lag", "coordinator/report", program + "/verb", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/router", "replicate", "replicate/store", "upstream/auth", kgo, kvers, kadm, kmsg, kerr,
 		"github.com/hashicorp/memberlist", "golang.org/x/text", cli, yaml}},
 	program + "/manifest": {allow: []string{program + "/verb", program + "/settings", program + "/exit", "replicate", cli, yaml}, deny: []string{"net/http"}},
@@ -82,7 +87,7 @@ var importRules = map[string]importRule{
 	program + "/verb":     {allow: []string{program + "/settings", "phrase", program + "/exit", "coordinator", "replicate", cli}, deny: []string{"net", "net/http"}},
 	program + "/identify": {allow: []string{"admin", "upstream", "upstream/auth", "wire", kmsg, kerr}},
 	program + "/status":   {allow: []string{"phrase", "coordinator", "coordinator/mirror", "replicate"}, deny: []string{"net", "net/http"}},
-	program + "/settings": {allow: []string{"phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "replicate", "upstream/auth", "tracing", yaml}, deny: []string{"net/http"}},
+	program + "/settings": {allow: []string{"coordinator/lag", "phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "replicate", "upstream/auth", "tracing", yaml}, deny: []string{"net/http"}},
 	program + "/exit":     {deny: []string{"os"}, lowLevel: true},
 	program + "/lab":      {allow: []string{program + "/devkafka", kgo, kvers, kmsg, kerr}}, // for tests only, so no rule allows importing it
 }

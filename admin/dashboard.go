@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 )
 
 // Dashboard limits. Nothing is polled while there are no viewers.
@@ -103,7 +103,7 @@ func (s *feed) poll(ctx context.Context) []byte {
 	}
 	s.text, _ = json.Marshal(value)
 	s.preview = nil
-	if all, ok := value.(*coordinator.Reports); ok && len(all.Groups) > previewRows {
+	if all, ok := value.(*report.List); ok && len(all.Groups) > previewRows {
 		s.preview, _ = json.Marshal(newGroupsPreview(all))
 	}
 	s.next = time.Now().Add(min(max(minPollInterval, delay), maxPollInterval))
@@ -119,19 +119,19 @@ func (s *feed) lastPreview() []byte {
 
 // groupsPreview holds the groups that the dashboard shows first, and the number of groups with each status.
 type groupsPreview struct {
-	coordinator.Reports
+	report.List
 	Counts map[string]int `json:"counts"`
 }
 
 // newGroupsPreview selects the previewRows least healthy groups, in the dashboard's order.
-func newGroupsPreview(all *coordinator.Reports) groupsPreview {
+func newGroupsPreview(all *report.List) groupsPreview {
 	preview := groupsPreview{*all, map[string]int{}}
-	preview.Groups = make([]coordinator.GroupSummary, 0, previewRows)
+	preview.Groups = make([]report.GroupSummary, 0, previewRows)
 	for i := range all.Groups {
 		preview.Counts[all.Groups[i].Trouble()]++
 	}
 	// The loop ends because there are more than previewRows groups.
-	for severity := coordinator.MaxSeverity; len(preview.Groups) < previewRows; severity-- {
+	for severity := report.MaxSeverity; len(preview.Groups) < previewRows; severity-- {
 		for i := range all.Groups {
 			if all.Groups[i].Severity() == severity && len(preview.Groups) < previewRows {
 				preview.Groups = append(preview.Groups, all.Groups[i])

@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 )
 
 func getAs(t *testing.T, url string, header ...string) (*http.Response, string) {
@@ -135,11 +135,11 @@ func TestDashboardStreamsChangesAndIdlesWithoutViewers(t *testing.T) {
 			polls.Add(1)
 			return map[bool]string{false: "healthy", true: "degraded"}[degraded.Load()]
 		}
-		probe.Groups = func(context.Context) (*coordinator.Reports, error) {
+		probe.Groups = func(context.Context) (*report.List, error) {
 			if degraded.Load() {
 				return nil, errors.New("no active sidecar")
 			}
-			return &coordinator.Reports{}, nil
+			return &report.List{}, nil
 		}
 		s := admin.Serve(nil, l, probe, slog.New(slog.DiscardHandler))
 		defer s.Close()
@@ -197,10 +197,10 @@ func TestDashboardDataIsPrefetched(t *testing.T) {
 		var polls atomic.Int64
 		probe := healthy()
 		probe.Overview = func() any { return "healthy" }
-		probe.Groups = func(context.Context) (*coordinator.Reports, error) {
+		probe.Groups = func(context.Context) (*report.List, error) {
 			polls.Add(1)
 			time.Sleep(100 * time.Millisecond)
-			return &coordinator.Reports{}, nil
+			return &report.List{}, nil
 		}
 		s := admin.Serve(nil, l, probe, slog.New(slog.DiscardHandler))
 		defer s.Close()
@@ -228,15 +228,15 @@ func TestDashboardDataIsPrefetched(t *testing.T) {
 
 func TestDashboardSendsLeastHealthyGroupsFirst(t *testing.T) {
 	probe := healthy()
-	probe.Groups = func(context.Context) (*coordinator.Reports, error) {
-		all := &coordinator.Reports{More: 5}
+	probe.Groups = func(context.Context) (*report.List, error) {
+		all := &report.List{More: 5}
 		for i := range 1000 {
-			all.Groups = append(all.Groups, coordinator.GroupSummary{Summary: group.Summary{Group: fmt.Sprint("g", i)}, Status: map[int]string{700: "stalled", 300: "unread", 900: "stalled", 20: ""}[i]})
+			all.Groups = append(all.Groups, report.GroupSummary{Summary: group.Summary{Group: fmt.Sprint("g", i)}, Status: map[int]string{700: "stalled", 300: "unread", 900: "stalled", 20: ""}[i]})
 			if i%2 == 1 {
 				all.Groups[i].Status = "idle"
 			}
 			if i == 999 {
-				all.Groups[i].Refused = &coordinator.Refused{}
+				all.Groups[i].Refused = &report.Refusal{}
 			}
 		}
 		return all, nil
@@ -249,7 +249,7 @@ func TestDashboardSendsLeastHealthyGroupsFirst(t *testing.T) {
 	stream := events(t, conn)
 	<-stream
 	var first struct {
-		Groups []coordinator.GroupSummary
+		Groups []report.GroupSummary
 		Counts map[string]int
 		More   int
 	}
@@ -270,7 +270,7 @@ func TestDashboardStreamsAreLimitedAndCloseWithServer(t *testing.T) {
 		l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
 		probe := healthy()
 		probe.Overview = func() any { return "healthy" }
-		probe.Groups = func(context.Context) (*coordinator.Reports, error) { return &coordinator.Reports{}, nil }
+		probe.Groups = func(context.Context) (*report.List, error) { return &report.List{}, nil }
 		s := admin.Serve(nil, l, probe, slog.New(slog.DiscardHandler))
 		var all []<-chan string
 		for range admin.MaxViewers {

@@ -13,8 +13,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
@@ -91,14 +91,14 @@ func abbreviate(name string) string {
 }
 
 // worstFirst returns a copy of all with the least healthy groups first. Ties keep their order, which is by name.
-func worstFirst(all []coordinator.GroupSummary) []coordinator.GroupSummary {
+func worstFirst(all []report.GroupSummary) []report.GroupSummary {
 	sorted := slices.Clone(all)
-	slices.SortStableFunc(sorted, func(a, b coordinator.GroupSummary) int { return cmp.Compare(b.Severity(), a.Severity()) })
+	slices.SortStableFunc(sorted, func(a, b report.GroupSummary) int { return cmp.Compare(b.Severity(), a.Severity()) })
 	return sorted
 }
 
 // WriteGroups writes a table of groups, least healthy first. It adds a REFUSED column if any group has refused clients.
-func WriteGroups(w io.Writer, all *coordinator.Reports) error {
+func WriteGroups(w io.Writer, all *report.List) error {
 	if len(all.Groups) == 0 {
 		_, err := fmt.Fprintln(w, "There are no groups yet. A group appears when a consumer uses it through a sidecar.")
 		return err
@@ -112,7 +112,7 @@ func WriteGroups(w io.Writer, all *coordinator.Reports) error {
 	fmt.Fprintln(t)
 	for _, g := range groups {
 		state := g.State
-		if state == coordinator.DeadState {
+		if state == report.DeadState {
 			state = "-"
 		}
 		if g.Kind == group.ConsumerType {
@@ -143,7 +143,7 @@ func FormatTime(t time.Time) string {
 }
 
 // WriteExplanation writes the prose part of a report: the summary, advice and recent events.
-func WriteExplanation(w io.Writer, r *coordinator.Report) {
+func WriteExplanation(w io.Writer, r *report.Report) {
 	phrase.Fprintf(w, "%s: %s\n", phrase.Group(r.Group), r.Summary)
 	if r.Status != "" {
 		phrase.Fprintf(w, "%s: %s.\n", r.Status, r.StatusWhy)
@@ -212,7 +212,7 @@ func describeConsumerType(all []group.MemberDescription) string {
 }
 
 // WriteGroup writes a group's state, members and offsets as tables.
-func WriteGroup(w io.Writer, r *coordinator.Report) error {
+func WriteGroup(w io.Writer, r *report.Report) error {
 	state := cmp.Or(r.State, "-")
 	if r.Occupied {
 		state = "not served (see 'groups explain')"

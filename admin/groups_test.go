@@ -10,27 +10,28 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 )
 
 func TestGroupsAreServedAsTextOrJSON(t *testing.T) {
 	probe, at := healthy(), time.Now()
-	probe.Groups = func(context.Context) (*coordinator.Reports, error) {
-		return &coordinator.Reports{Groups: []coordinator.GroupSummary{{Summary: group.Summary{Group: "a/b", State: "Stable", Members: 2}, Home: "here"}}}, nil
+	probe.Groups = func(context.Context) (*report.List, error) {
+		return &report.List{Groups: []report.GroupSummary{{Summary: group.Summary{Group: "a/b", State: "Stable", Members: 2}, Home: "here"}}}, nil
 	}
-	probe.Group = func(_ context.Context, id string) (*coordinator.Report, error) {
+	probe.Group = func(_ context.Context, id string) (*report.Report, error) {
 		if id != "a/b" {
 			return nil, fmt.Errorf("%w: %q", admin.ErrNoGroup, id)
 		}
 		end, lag := int64(9), int64(2)
-		r := &coordinator.Report{Now: at, Known: true, Home: "here", Rebalances: []group.Rebalance{{
+		r := &report.Report{Now: at, Known: true, Home: "here", Rebalances: []group.Rebalance{{
 			Generation: 3, Outcome: group.Assigned, Members: 2, Began: at.Add(-2 * time.Second), Ended: at,
 			Causes: []group.Cause{{Why: group.Left, Count: 1, Members: []group.MemberName{{Client: "evil\x1b[2J", Host: "h"}}}},
 		}}}
 		r.Group, r.State, r.Offsets = id, "Stable", []group.OffsetDescription{{Topic: "t", Partition: 1, Offset: 7, End: &end, Lag: &lag}}
 		r.Members = []group.MemberDescription{{MemberName: group.MemberName{ID: "m", Client: "c", Host: "h"}, Partitions: []group.TopicPartitions{{Topic: "t", Partitions: []int32{1}}}}}
-		r.MissingTopics, r.Refusals = []string{"gone"}, []coordinator.Refused{{At: at, Count: 2, Rejection: group.Rejection{Client: "d", Host: "h", Why: "why"}}}
+		r.MissingTopics, r.Refusals = []string{"gone"}, []report.Refusal{{At: at, Count: 2, Rejection: group.Rejection{Client: "d", Host: "h", Why: "why"}}}
 		r.Explain()
 		return r, nil
 	}
@@ -64,7 +65,7 @@ func TestGroupsAreServedAsTextOrJSON(t *testing.T) {
 }
 
 func TestMixedProtocolGroupShowsClassicMemberCount(t *testing.T) {
-	r := &coordinator.Report{Known: true, Home: "here", Rebalances: []group.Rebalance{
+	r := &report.Report{Known: true, Home: "here", Rebalances: []group.Rebalance{
 		{Type: group.ClassicType, Generation: 3, Outcome: group.Assigned}, {Type: group.ConsumerType, Generation: 4, Outcome: group.Assigned},
 	}}
 	r.Group, r.Type, r.Generation = "g", group.ConsumerType, 5
@@ -83,8 +84,8 @@ func TestMixedProtocolGroupShowsClassicMemberCount(t *testing.T) {
 
 func TestHistoryListsNewestCommitFirst(t *testing.T) {
 	probe, at := healthy(), time.Now()
-	probe.History = func(_ context.Context, id string) (*coordinator.CommitHistory, error) {
-		return &coordinator.CommitHistory{Group: id, Commits: []group.Commit{
+	probe.History = func(_ context.Context, id string) (*lag.CommitHistory, error) {
+		return &lag.CommitHistory{Group: id, Commits: []group.Commit{
 			{Topic: "t", Partition: 1, Offset: -1, At: at}, {Topic: "t", Partition: 1, Offset: 7, At: at.Add(-time.Hour)}, {Topic: "u", Partition: 1, Offset: 8, At: at.Add(-time.Hour)},
 		}}, nil
 	}
@@ -109,12 +110,12 @@ func TestHistoryListsNewestCommitFirst(t *testing.T) {
 }
 
 func TestLagHistoryDefaultsToLastHour(t *testing.T) {
-	probe, lag := healthy(), int64(42)
-	probe.LagHistory = func(_ context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.LagHistory, error) {
+	probe, total := healthy(), int64(42)
+	probe.LagHistory = func(_ context.Context, id string, since, until time.Time, step time.Duration) (*lag.History, error) {
 		if id != "a/b" {
 			return nil, fmt.Errorf("%w: %q", admin.ErrNoGroup, id)
 		}
-		return &coordinator.LagHistory{Group: fmt.Sprint(until.Sub(since), step), Moments: []time.Time{until, until}, Lag: []*int64{nil, &lag}, Trouble: "no broker is reachable"}, nil
+		return &lag.History{Group: fmt.Sprint(until.Sub(since), step), Moments: []time.Time{until, until}, Lag: []*int64{nil, &total}, Trouble: "no broker is reachable"}, nil
 	}
 	_, base := serve(t, probe)
 	for query, want := range map[string]string{
@@ -133,12 +134,12 @@ func TestLagHistoryDefaultsToLastHour(t *testing.T) {
 
 func TestGroupTableHandlesManyAndLongNames(t *testing.T) {
 	var none, some strings.Builder
-	if err := admin.WriteGroups(&none, &coordinator.Reports{}); err != nil || !strings.Contains(none.String(), "no groups yet") {
+	if err := admin.WriteGroups(&none, &report.List{}); err != nil || !strings.Contains(none.String(), "no groups yet") {
 		t.Errorf("%v %s", err, none.String())
 	}
-	all := &coordinator.Reports{}
+	all := &report.List{}
 	for _, id := range []string{"a", "begin" + strings.Repeat("ü", 240) + "end"} {
-		all.Groups = append(all.Groups, coordinator.GroupSummary{Summary: group.Summary{Group: id, State: "Empty"}, Home: "here"})
+		all.Groups = append(all.Groups, report.GroupSummary{Summary: group.Summary{Group: id, State: "Empty"}, Home: "here"})
 	}
 	err := admin.WriteGroups(&some, all)
 	for line := range strings.Lines(some.String()) {
@@ -152,12 +153,12 @@ func TestGroupTableHandlesManyAndLongNames(t *testing.T) {
 }
 
 func TestUnhealthyGroupsAreListedFirst(t *testing.T) {
-	all := &coordinator.Reports{}
+	all := &report.List{}
 	for id, status := range map[string]string{"b": "moving", "c": "stalled", "d": "idle", "e": "unread"} {
-		all.Groups = append(all.Groups, coordinator.GroupSummary{Summary: group.Summary{Group: id, State: "Stable"}, Home: "here", Status: status})
+		all.Groups = append(all.Groups, report.GroupSummary{Summary: group.Summary{Group: id, State: "Stable"}, Home: "here", Status: status})
 	}
-	f := coordinator.Refused{Rejection: group.Rejection{Client: "app", Host: "10.0.0.1", Why: "session.timeout.ms is 1s"}, Count: 7}
-	all.Groups = append(all.Groups, coordinator.GroupSummary{Summary: group.Summary{Group: "f", State: coordinator.DeadState}, Home: "here", Refused: &f})
+	f := report.Refusal{Rejection: group.Rejection{Client: "app", Host: "10.0.0.1", Why: "session.timeout.ms is 1s"}, Count: 7}
+	all.Groups = append(all.Groups, report.GroupSummary{Summary: group.Summary{Group: "f", State: report.DeadState}, Home: "here", Refused: &f})
 	var out strings.Builder
 	if err := admin.WriteGroups(&out, all); err != nil {
 		t.Fatal(err)
@@ -173,7 +174,7 @@ func TestUnhealthyGroupsAreListedFirst(t *testing.T) {
 
 func TestGroupsAreUnavailableWithoutActiveSidecar(t *testing.T) {
 	probe := healthy()
-	probe.Groups = func(context.Context) (*coordinator.Reports, error) { return nil, errors.New("no active sidecar") }
+	probe.Groups = func(context.Context) (*report.List, error) { return nil, errors.New("no active sidecar") }
 	_, base := serve(t, probe)
 	if code, body := get(t, base+"/groups"); code != 503 || !strings.Contains(body, "no active sidecar") {
 		t.Errorf("%d %s", code, body)

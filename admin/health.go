@@ -13,7 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
@@ -52,12 +53,12 @@ type Probe struct {
 	// Overview returns the dashboard's data other than groups: the part of the status that rarely changes.
 	Overview func() any
 	// Groups returns the value of /groups, and Group that of /groups/G.
-	Groups func(context.Context) (*coordinator.Reports, error)
-	Group  func(ctx context.Context, id string) (*coordinator.Report, error)
+	Groups func(context.Context) (*report.List, error)
+	Group  func(ctx context.Context, id string) (*report.Report, error)
 	// History returns the value of /history/G.
-	History func(ctx context.Context, id string) (*coordinator.CommitHistory, error)
+	History func(ctx context.Context, id string) (*lag.CommitHistory, error)
 	// LagHistory returns the value of /lag/G: a group's offsets and lag, sampled every step.
-	LagHistory func(ctx context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.LagHistory, error)
+	LagHistory func(ctx context.Context, id string, since, until time.Time, step time.Duration) (*lag.History, error)
 	// CommandLine is the value of /debug/pprof/cmdline. The caller removes secrets.
 	CommandLine []string
 	// Metrics serves /metrics.

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 )
 
 // serve starts both servers on ephemeral ports and returns their addresses.
@@ -55,7 +55,7 @@ func healthy() admin.Probe {
 		Status:   func() any { return map[string]int{"term": 3} },
 		Members:  func() any { return []string{"one", "two"} },
 		Overview: func() any { return "well" },
-		Groups:   func(context.Context) (*coordinator.Reports, error) { return &coordinator.Reports{}, nil },
+		Groups:   func(context.Context) (*report.List, error) { return &report.List{}, nil },
 		Metrics:  http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "up 1\n") }),
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
@@ -46,7 +46,7 @@ func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 }
 
 // WriteHistory writes a group's commit history as a table.
-func WriteHistory(w io.Writer, history *coordinator.CommitHistory) error {
+func WriteHistory(w io.Writer, history *lag.CommitHistory) error {
 	if len(history.Commits) == 0 {
 		_, err := fmt.Fprintln(w, "There are no matching commits. Older commits may have expired from the history.")
 		return err

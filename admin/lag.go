@@ -10,7 +10,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
@@ -51,7 +51,7 @@ func parseTimeParam(text string, fallback time.Time) (time.Time, error) {
 }
 
 // writeLagHistory writes a group's lag over time as a table, oldest first.
-func writeLagHistory(w io.Writer, c *coordinator.LagHistory) {
+func writeLagHistory(w io.Writer, c *lag.History) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "TIME\tLAG")
 	for i, at := range c.Moments {

@@ -29,8 +29,8 @@ func flood(offset int64) kmsg.Request {
 
 // drain replicates all offered entries.
 func drain(h *manualLog) (entries int) {
-	for e, more := h.take(); more; e, more = h.take() {
-		h.applied(e)
+	for e, more := h.Take(); more; e, more = h.Take() {
+		h.Applied(e)
 		entries++
 	}
 	return entries
@@ -38,7 +38,7 @@ func drain(h *manualLog) (entries int) {
 
 // unreachableTopics returns topic metadata whose lookups fail, so that commits for any topic are accepted.
 func unreachableTopics() *onlyOrders {
-	return &onlyOrders{refresh: func(done func(error)) { done(errors.New("connection refused")) }}
+	return &onlyOrders{OnRefresh: func(done func(error)) { done(errors.New("connection refused")) }}
 }
 
 // While the backlog is full, writes wait in session order but heartbeats do not. Afterwards all are executed.
@@ -47,22 +47,22 @@ func TestCommitsWaitWhileBacklogIsFull(t *testing.T) {
 		limitBacklog(c)
 		s, other := newSession(c, 1), newSession(c, 2)
 		heartbeat := joined(t, s, h)
-		flooded := newSession(c, 3).submit(flood(1))
+		flooded := newSession(c, 3).Submit(flood(1))
 		synctest.Wait()
 		records := len(c.activationOf(t).inflight)
 		own := commit("orders", 7).(*kmsg.OffsetCommitRequest)
 		own.Generation, own.MemberID = heartbeat.Generation, heartbeat.MemberID
-		first, then, beat := other.submit(flood(2)), other.submit(flood(3)), s.submit(heartbeat)
-		mine, after := s.submit(own), s.submit(heartbeat)
+		first, then, beat := other.Submit(flood(2)), other.Submit(flood(3)), s.Submit(heartbeat)
+		mine, after := s.Submit(own), s.Submit(heartbeat)
 		for _, a := range []*answer{flooded, first, then, mine, after} {
-			a.is(t, "parked")
+			a.Is(t, "parked")
 		}
 		if now := len(c.activationOf(t).inflight); now != records {
 			t.Errorf("%d entries are kept, after %d", now, records)
 		}
 		drain(h)
 		for _, a := range []*answer{flooded, first, then, beat, mine, after} {
-			a.is(t, "NONE")
+			a.Is(t, "NONE")
 		}
 		if n := len(c.activationOf(t).inflight) + c.activationOf(t).bytes + c.postponed.Len() + c.lines.Len(); n != 0 {
 			t.Errorf("%d are left", n)
@@ -74,18 +74,18 @@ func TestCommitsWaitWhileBacklogIsFull(t *testing.T) {
 func TestPostponedCommitsTimeOut(t *testing.T) {
 	bubble(t, unreachableTopics(), func(c *Coordinator, h *manualLog) {
 		limitBacklog(c)
-		newSession(c, 1).submit(flood(1))
+		newSession(c, 1).Submit(flood(1))
 		s := newSession(c, 2)
-		waits, fetched := s.submit(commit("orders", 5)), newSession(c, 4).submit(fetch())
+		waits, fetched := s.Submit(commit("orders", 5)), newSession(c, 4).Submit(fetch())
 		time.Sleep(5*time.Second - time.Millisecond)
-		waits.is(t, "parked")
-		late := s.submit(commit("orders", 6))
+		waits.Is(t, "parked")
+		late := s.Submit(commit("orders", 6))
 		time.Sleep(time.Millisecond)
-		waits.is(t, "COORDINATOR_NOT_AVAILABLE")
-		fetched.is(t, "NOT_COORDINATOR")
-		late.is(t, "parked")
+		waits.Is(t, "COORDINATOR_NOT_AVAILABLE")
+		fetched.Is(t, "NOT_COORDINATOR")
+		late.Is(t, "parked")
 		c.endNow(t)
-		late.is(t, ErrInactive.Error())
+		late.Is(t, ErrInactive.Error())
 	})
 }
 
@@ -94,20 +94,20 @@ func TestPostponedCommitsTimeOut(t *testing.T) {
 func TestTimeoutsDoNotAddUpWithinSession(t *testing.T) {
 	bubble(t, unreachableTopics(), func(c *Coordinator, h *manualLog) {
 		limitBacklog(c)
-		newSession(c, 1).submit(flood(1))
+		newSession(c, 1).Submit(flood(1))
 		synctest.Wait()
 		s, other := newSession(c, 2), newSession(c, 3)
 		var commits []*answer
 		for offset := range int64(10) {
-			commits = append(commits, s.submit(commit("orders", offset)))
+			commits = append(commits, s.Submit(commit("orders", offset)))
 		}
-		asked, last := s.submit(fetch()), other.submit(commit("orders", 5))
+		asked, last := s.Submit(fetch()), other.Submit(commit("orders", 5))
 		time.Sleep(5 * time.Second)
 		for _, a := range append(commits, last) {
-			a.is(t, "COORDINATOR_NOT_AVAILABLE")
+			a.Is(t, "COORDINATOR_NOT_AVAILABLE")
 		}
 		time.Sleep(5 * time.Second) // it waits for the entries already in the log
-		asked.is(t, "NOT_COORDINATOR")
+		asked.Is(t, "NOT_COORDINATOR")
 	})
 }
 
@@ -115,26 +115,26 @@ func TestTimeoutsDoNotAddUpWithinSession(t *testing.T) {
 func TestNewOffsetsAreRejectedWhenMemoryIsFull(t *testing.T) {
 	bubble(t, unreachableTopics(), func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		answer := s.submit(flood(1))
+		answer := s.Submit(flood(1))
 		drain(h)
-		answer.is(t, "NONE")
+		answer.Is(t, "NONE")
 		c.onLoop(func() { c.config.Memory = stateShare * c.state.Bytes() })
-		s.submit(commit("orders", 1)).is(t, "COORDINATOR_NOT_AVAILABLE")
-		s.submit(join()).is(t, "COORDINATOR_NOT_AVAILABLE generation -1")
+		s.Submit(commit("orders", 1)).Is(t, "COORDINATOR_NOT_AVAILABLE")
+		s.Submit(join()).Is(t, "COORDINATOR_NOT_AVAILABLE generation -1")
 		further := commit("orders", 1).(*kmsg.OffsetCommitRequest)
 		further.Group = "many"
-		s.submit(further).is(t, "COORDINATOR_NOT_AVAILABLE")
-		again := s.submit(flood(2))
+		s.Submit(further).Is(t, "COORDINATOR_NOT_AVAILABLE")
+		again := s.Submit(flood(2))
 		drain(h)
-		again.is(t, "NONE")
+		again.Is(t, "NONE")
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Version, remove.Groups = 2, []string{"many"}
-		removed := s.submit(remove)
+		removed := s.Submit(remove)
 		drain(h)
-		removed.is(t, "NONE")
-		taken := s.submit(commit("orders", 1))
+		removed.Is(t, "NONE")
+		taken := s.Submit(commit("orders", 1))
 		drain(h)
-		taken.is(t, "NONE")
+		taken.Is(t, "NONE")
 	})
 }
 

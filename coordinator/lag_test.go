@@ -79,7 +79,7 @@ type lagHarness struct {
 func withLag(t *testing.T, config lag.Config, test func(m *lagHarness)) {
 	t.Helper()
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
-		t := h.t
+		t := h.T
 		m := &lagHarness{Coordinator: c, t: t, hand: h, there: &steadyUpstream{since: time.Now().Add(-time.Hour)}, session: newSession(c, 1)}
 		c.metrics, c.logger = new(tracing.Metrics), slog.New(slog.NewTextHandler(&m.log, nil))
 		config.Every = 10 * time.Second
@@ -100,9 +100,9 @@ func withLag(t *testing.T, config lag.Config, test func(m *lagHarness)) {
 
 func (m *lagHarness) commits(offset int64) {
 	m.t.Helper()
-	answer := m.session.submit(commit("orders", offset))
-	m.hand.applied(m.hand.mustTake())
-	answer.is(m.t, "NONE")
+	answer := m.session.Submit(commit("orders", offset))
+	m.hand.Applied(m.hand.MustTake())
+	answer.Is(m.t, "NONE")
 }
 
 // first waits for the given time and returns the metrics of the group's first partition.
@@ -178,13 +178,13 @@ func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
 	withLag(t, lag.Config{MaxPartitions: 100}, func(m *lagHarness) {
 		m.commits(3500)
 		m.first(2 * time.Second)
-		m.hand.event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		m.hand.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		asked := m.there.asked.Load()
 		time.Sleep(time.Minute)
 		if m.metrics.Groups() != nil || m.metrics.Value(tracing.GroupCount) != 0 || m.there.asked.Load() != asked {
 			t.Error("an inactive sidecar still exports or polls groups")
 		}
-		m.hand.event(replicate.Event{Kind: replicate.Active, Term: 2})
+		m.hand.Event(replicate.Event{Kind: replicate.Active, Term: 2})
 		m.first(2 * time.Second)
 	})
 }
@@ -192,12 +192,12 @@ func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
 func TestDeletedTopicIsReportedUntilRecreated(t *testing.T) {
 	withLag(t, lag.Config{MaxPartitions: 100}, func(m *lagHarness) {
 		m.commits(3500)
-		topics, wg := m.topics.(*onlyOrders), &mirrored{Coordinator: m.Coordinator, t: m.t, client: 8}
+		topics, s := m.topics.(*onlyOrders), newSession(m.Coordinator, 9)
 		for _, gone := range []bool{false, true, false} {
-			topics.gone.Store(gone)
+			topics.Deleted.Store(gone)
 			time.Sleep(time.Minute)
 			r := &report.Report{}
-			if wg.report("g", r); slices.Contains(r.MissingTopics, "orders") != gone {
+			if s.Report(m.t, "g", r); slices.Contains(r.MissingTopics, "orders") != gone {
 				m.t.Errorf("deleted: %v, but missing are %q", gone, r.MissingTopics)
 			}
 		}

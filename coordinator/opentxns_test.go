@@ -1,10 +1,8 @@
 package coordinator
 
 import (
-	"encoding/json"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -13,45 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-// reported returns the report on group g.
-func (w *mirrored) reported() *report.Report {
-	w.t.Helper()
-	r := &report.Report{}
-	w.report("g", r)
-	r.Explain()
-	return r
-}
-
-// reportedAll returns the report on all groups.
-func (w *mirrored) reportedAll() *report.List {
-	w.t.Helper()
-	r := &report.List{}
-	w.report("", r)
-	return r
-}
-
-func (w *mirrored) report(id string, r any) {
-	w.t.Helper()
-	req := kmsg.NewPtrDescribeConfigsRequest()
-	req.Version = 4
-	req.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: 32, ResourceName: id, ConfigNames: []string{report.ConfigName}}}
-	w.client++
-	a := newSession(w.Coordinator, w.client).submit(req)
-	for range 60 { // tenths of a second
-		if synctest.Wait(); a.String() != "parked" {
-			break
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
-	described, ok := a.response.(*kmsg.DescribeConfigsResponse)
-	if !ok {
-		w.t.Fatalf("there is no report: %s", a)
-	}
-	if err := json.Unmarshal([]byte(*described.Resources[0].Configs[0].Value), r); err != nil {
-		w.t.Fatal(err)
-	}
-}
 
 // txnResponses responds like Kafka with one transaction that has offsets of group g, in partition 3 of
 // __consumer_offsets.
@@ -89,15 +48,15 @@ func txnResponses(since time.Time, names, leads bool, state string) func(kmsg.Re
 
 func TestPendingOffsetsAreExplained(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
-		w.there.mustAsk(t, commit("orders", 1))
+		w.Upstream.MustRequest(t, commit("orders", 1))
 		epoch, since := int16(0), time.Now()
-		w.there.set(func() { epoch = w.there.txns.begin(1) })
-		w.is(w.ask(transactional(1, epoch, 3), time.Second), "NONE")
-		w.there.set(func() { w.there.txns.end(1, epoch, true) })
-		if r := w.reported(); r.Unsettled != nil || len(r.Open) != 0 || !strings.Contains(r.Summary, "commits offsets in transactions") || r.Reason != report.ReasonTransactions {
+		w.Upstream.Set(func() { epoch = w.Upstream.Txns.Begin(1) })
+		w.Is(w.Ask(transactional(1, epoch, 3), time.Second), "NONE")
+		w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, true) })
+		if r := w.Report(); r.Unsettled != nil || len(r.Open) != 0 || !strings.Contains(r.Summary, "commits offsets in transactions") || r.Reason != report.ReasonTransactions {
 			t.Errorf("%+v", r)
 		}
-		w.is(w.ask(transactional(1, epoch, 4), time.Second), "NONE")
+		w.Is(w.Ask(transactional(1, epoch, 4), time.Second), "NONE")
 		for _, c := range []struct {
 			told   func(kmsg.Request) (kmsg.Response, error)
 			later  time.Duration
@@ -113,8 +72,8 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 			{txnResponses(since, false, true, ""), 14 * time.Minute, "a transaction of producer 1", "abort --topic __consumer_offsets --partition 3 --start-offset 42"},
 		} {
 			time.Sleep(c.later)
-			w.there.set(func() { w.there.txns.told = c.told })
-			r := w.reported()
+			w.Upstream.Set(func() { w.Upstream.Txns.Describe = c.told })
+			r := w.Report()
 			open, advice := strings.Join(r.Open, "\n"), strings.Join(r.Advice, "\n")
 			if !strings.HasPrefix(open, "orders 0: an offset commit is pending in an open transaction") || !strings.Contains(open, c.open) || strings.Contains(open, "other") {
 				t.Errorf("no %q in %q", c.open, open)
@@ -123,8 +82,8 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 				t.Errorf("no %q in %q", c.advice, advice)
 			}
 		}
-		w.there.set(func() { w.there.txns.end(1, epoch, false) })
-		if r := w.reported(); r.Unsettled != nil || len(r.Advice) != 0 || len(r.Offsets) != 1 || r.Offsets[0].Offset != 3 {
+		w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, false) })
+		if r := w.Report(); r.Unsettled != nil || len(r.Advice) != 0 || len(r.Offsets) != 1 || r.Offsets[0].Offset != 3 {
 			t.Errorf("%+v", r)
 		}
 	})
@@ -133,17 +92,17 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 // A group imported with a pending offset still waits for that transaction.
 func TestOpenTransactionOfLocalGroupIsExplained(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
-		w.there.mustAsk(t, commit("orders", 1))
-		w.there.set(func() {
-			w.there.pending = map[int32]bool{0: true}
-			w.there.txns.told = txnResponses(time.Now(), true, true, "Ongoing")
+		w.Upstream.MustRequest(t, commit("orders", 1))
+		w.Upstream.Set(func() {
+			w.Upstream.Pending = map[int32]bool{0: true}
+			w.Upstream.Txns.Describe = txnResponses(time.Now(), true, true, "Ongoing")
 		})
-		w.is(w.ask(joinOrders(), time.Second), "NONE generation 1")
-		if r := w.reported(); r.Home != "here" || len(r.Open) != 2 || !strings.Contains(r.Open[1], "copier") {
+		w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
+		if r := w.Report(); r.Home != "here" || len(r.Open) != 2 || !strings.Contains(r.Open[1], "copier") {
 			t.Errorf("%s %q", r.Home, r.Open)
 		}
-		w.there.set(func() { clear(w.there.pending) })
-		if r := w.reported(); len(r.Open) != 0 {
+		w.Upstream.Set(func() { clear(w.Upstream.Pending) })
+		if r := w.Report(); len(r.Open) != 0 {
 			t.Errorf("%q", r.Open)
 		}
 	})
@@ -153,15 +112,17 @@ func TestOpenTransactionOfLocalGroupIsExplained(t *testing.T) {
 func TestReportDoesNotWaitForUpstream(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		epoch := int16(0)
-		w.there.set(func() { epoch = w.there.txns.begin(1) })
-		w.is(w.ask(transactional(1, epoch, 3), time.Second), "NONE")
-		w.there.set(func() { w.there.down = true })
-		if r := w.reported(); !strings.Contains(r.Summary, "upstream state could not be fetched: connection refused") {
+		w.Upstream.Set(func() { epoch = w.Upstream.Txns.Begin(1) })
+		w.Is(w.Ask(transactional(1, epoch, 3), time.Second), "NONE")
+		w.Upstream.Set(func() { w.Upstream.Down = true })
+		if r := w.Report(); !strings.Contains(r.Summary, "upstream state could not be fetched: connection refused") {
 			t.Error(r.Summary)
 		}
-		w.there.set(func() { w.there.down, w.there.slow = false, map[string]time.Duration{"DescribeGroups": time.Minute} })
+		w.Upstream.Set(func() {
+			w.Upstream.Down, w.Upstream.RequestDelay = false, map[string]time.Duration{"DescribeGroups": time.Minute}
+		})
 		began := time.Now()
-		if r := w.reported(); r.Unheard == "" || time.Since(began) > 4*time.Second {
+		if r := w.Report(); r.Unheard == "" || time.Since(began) > 4*time.Second {
 			t.Errorf("after %v: %s", time.Since(began), r.Summary)
 		}
 	})
@@ -175,7 +136,7 @@ func TestReportExplainsUpstreamOwnership(t *testing.T) {
 				r.Explain()
 				long = r.Summary
 			})
-			for _, g := range w.reportedAll().Groups {
+			for _, g := range w.ReportAll().Groups {
 				if g.Group == id {
 					short = g.Reason
 				}

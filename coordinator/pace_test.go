@@ -15,7 +15,7 @@ func TestMirrorYieldsWhileCommitsWait(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		const groups, partitions, rounds = 10, 4000, 16
 		w.UseWideTopics(partitions)
-		slow(w.Coordinator) // for all groups at once
+		limitBacklog(w.Coordinator) // for all groups at once
 		s, written, joins := make([]*session, groups), int64(0), 0
 		for i := range s {
 			s[i] = newSession(w.Coordinator, byte(i))

@@ -20,22 +20,22 @@ func TestRejectedMembersAreReported(t *testing.T) {
 		refused := 0
 		for i := range 50 { // their client ids alone fill the record
 			s := newSession(c, byte(i+1))
-			s.client.ID = strings.Repeat("x", 10_000)
+			s.Client.ID = strings.Repeat("x", 10_000)
 			join := joinOrders()
 			join.Version = 3
-			a := s.submit(join)
-			for e, ok := h.take(); ok; e, ok = h.take() {
-				h.applied(e)
+			a := s.Submit(join)
+			for e, ok := h.Take(); ok; e, ok = h.Take() {
+				h.Applied(e)
 			}
 			if answer := a.String(); answer != "parked" && answer != "NONE generation 1" {
-				a.is(h.t, "GROUP_MAX_SIZE_REACHED generation -1")
+				a.Is(h.T, "GROUP_MAX_SIZE_REACHED generation -1")
 				refused++
 			}
 		}
 		var r *report.Report
 		c.readState(func(*group.State) { r = c.newReport("g") })
 		if n := strings.Count(said.String(), "900 KiB"); refused < 2 || n != 1 || len(r.Refusals) != 1 || r.Refusals[0].Count != refused || !strings.Contains(r.Refusals[0].Why, "900 KiB") {
-			h.t.Errorf("%d are refused, the log says so %d times, the report %+v", refused, n, r.Refusals)
+			h.T.Errorf("%d are refused, the log says so %d times, the report %+v", refused, n, r.Refusals)
 		}
 	})
 }
@@ -46,7 +46,7 @@ func TestRefusedClientIsReported(t *testing.T) {
 		join := joinOrders()
 		join.Version = 3
 		of(join)
-		w.is(w.ask(join, time.Second), want+" generation -1")
+		w.Is(w.Ask(join, time.Second), want+" generation -1")
 	}
 	for name, c := range map[string]struct {
 		refused func(w *mirrored)
@@ -54,24 +54,24 @@ func TestRefusedClientIsReported(t *testing.T) {
 		said    []string // expected in the explanation and the log
 	}{
 		"another assignor": {func(w *mirrored) {
-			w.is(w.ask(joinOrders(), time.Second), "NONE generation 1")
+			w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
 			ask(w, func(j *kmsg.JoinGroupRequest) { j.Protocols[0].Name = "sticky" }, "INCONSISTENT_GROUP_PROTOCOL")
-		}, group.RejectAssignor, []string{"test at 127.0.0.1 was refused once", "its assignor is sticky, and that of the group's members is range", "give all the same"}},
+		}, group.RejectAssignor, []string{"test at 127.0.0.1 was refused once", "the client's assignor is sticky, but the group's members use range", "use the same partition.assignment.strategy"}},
 		"there is no such group": {func(w *mirrored) {
 			ask(w, func(j *kmsg.JoinGroupRequest) { j.SessionTimeoutMillis = 1000 }, "INVALID_SESSION_TIMEOUT")
-		}, group.RejectSessionTimeout, []string{"no members or offsets in the sidecars. However, test at", "asks for session.timeout.ms=1000, and 6000 to 1800000 are allowed"}},
+		}, group.RejectSessionTimeout, []string{"no members or offsets in the sidecars. However, test at", "session.timeout.ms=1000 is outside the allowed range of 6000 to 1800000"}},
 		"members at the upstream": {func(w *mirrored) {
-			w.is(errorName(w.there.joins(t, "").ErrorCode), "NONE")
-			w.is(w.ask(commit("orders", 7), 10*time.Second), "COORDINATOR_NOT_AVAILABLE")
+			w.Is(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "NONE")
+			w.Is(w.Ask(commit("orders", 7), 10*time.Second), "COORDINATOR_NOT_AVAILABLE")
 		}, group.RejectUpstreamMembers, []string{"members that bypass the sidecars"}},
 	} {
 		withMirror(t, always, func(w *mirrored) {
 			c.refused(w)
-			r := w.reported()
+			r := w.Report()
 			if len(r.Refusals) != 1 || r.Refusals[0].Reason != c.why || r.Refusals[0].Count != 1 || w.metrics.Refusals(string(c.why)) != 1 {
 				t.Fatalf("%s: %+v", name, r.Refusals)
 			}
-			all := w.reportedAll()
+			all := w.ReportAll()
 			if len(all.Refusals) != 1 || all.Refusals[0].Group != "g" {
 				t.Errorf("%s: among all groups there are %+v", name, all.Refusals)
 			}
@@ -84,7 +84,7 @@ func TestRefusedClientIsReported(t *testing.T) {
 					t.Errorf("%s: no %q in\n%s", name, want, said)
 				}
 			}
-			if n := strings.Count(w.said.String(), r.Refusals[0].Why); n != 1 && c.why != group.RejectUpstreamMembers {
+			if n := strings.Count(w.Logged.String(), r.Refusals[0].Why); n != 1 && c.why != group.RejectUpstreamMembers {
 				t.Errorf("%s: the log has it %d times", name, n)
 			}
 		})
@@ -99,11 +99,11 @@ func TestRefusedCommitsAreNotCounted(t *testing.T) {
 		for i, metadata := range []string{strings.Repeat("x", 5000), "x"} {
 			req := commit("orders", 5).(*kmsg.OffsetCommitRequest)
 			req.Generation, req.MemberID, req.Topics[0].Partitions[0].Metadata = member.Generation, member.MemberID, &metadata
-			committed := s.submit(req)
-			if e, ok := h.take(); ok { // there may be no records to replicate
-				h.applied(e)
+			committed := s.Submit(req)
+			if e, ok := h.Take(); ok { // there may be no records to replicate
+				h.Applied(e)
 			}
-			committed.is(t, []string{"OFFSET_METADATA_TOO_LARGE", "NONE"}[i])
+			committed.Is(t, []string{"OFFSET_METADATA_TOO_LARGE", "NONE"}[i])
 			var r *report.Report
 			c.readState(func(*group.State) { r = c.newReport("g") })
 			if r.Explain(); r.Members[0].Commits != int64(i) || len(r.Committers) != i {

@@ -14,28 +14,28 @@ import (
 // A group owned by the upstream cluster gets a status like any other, based on the upstream's data.
 func TestUpstreamOwnedGroupGetsStatus(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
-		w.there.mustAsk(t, commit("orders", 5))
+		w.Upstream.MustRequest(t, commit("orders", 5))
 		w.onLoop(func() {
 			w.applyEffects(time.Now(), 0, w.state.MoveFor(time.Now(), "g", group.Upstream, group.Transacts))
 		})
-		ctx, stop := context.WithCancel(w.t.Context())
+		ctx, stop := context.WithCancel(w.T.Context())
 		defer stop()
-		upstream := growingLogs{w.there, &steadyUpstream{since: time.Now().Add(-time.Hour)}}
+		upstream := growingLogs{w.Upstream, &steadyUpstream{since: time.Now().Add(-time.Hour)}}
 		go NewLag(w.Coordinator, lag.Config{Every: 10 * time.Second, MaxPartitions: 100}, upstream).Run(ctx)
 		status := ""
 		for range 14 {
 			time.Sleep(10 * time.Second)
-			if listed := w.reportedAll().Groups; len(listed) == 1 {
+			if listed := w.ReportAll().Groups; len(listed) == 1 {
 				status += listed[0].Status + " "
 			}
 		}
 		if words := strings.Fields(status); len(words) == 0 || words[0] != "unread" {
 			t.Errorf("in the list it is %q", status)
 		}
-		if r := w.reported(); r.Status != "unread" || !strings.Contains(r.Summary, "owned by the upstream cluster") || !strings.Contains(r.StatusWhy, "but it has no members") {
+		if r := w.Report(); r.Status != "unread" || !strings.Contains(r.Summary, "owned by the upstream cluster") || !strings.Contains(r.StatusWhy, "but it has no members") {
 			t.Errorf("%s: %s %s", r.Summary, r.Status, r.StatusWhy)
 		}
-		w.there.set(func() { w.there.down = true })
+		w.Upstream.Set(func() { w.Upstream.Down = true })
 		time.Sleep(20 * time.Second)
 		if groups := w.metrics.Groups().Groups; len(groups) != 0 {
 			t.Errorf("the upstream is down, but the metrics have %+v", groups)

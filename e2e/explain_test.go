@@ -31,9 +31,9 @@ func TestExplainNamesSlowAndKilledMembers(t *testing.T) {
 	}
 	killed := allClients()["sarama"].consume(t, s.Addr(), name, name) // its session timeout is 6s
 	t.Cleanup(killed.Kill)
-	explained(20*time.Second, "because sarama at 127.0.0.1 joined. 1 of 2 members have joined; they wait for slow at 127.0.0.1",
-		"the others have waited for slow at 127.0.0.1 (leader)",
-		"it sends heartbeats, so it runs, and is busy", "slow at 127.0.0.1 polls too rarely")
+	explained(20*time.Second, "because sarama at 127.0.0.1 joined. 1 of 2 members joined so far. It is waiting for slow at 127.0.0.1",
+		"slow at 127.0.0.1 (leader) has been holding up the rebalance",
+		"it still sends heartbeats, so it is probably processing", "slow at 127.0.0.1 polls too rarely")
 	slow.AllowRebalance()
 	check(t, lab.Eventually(20*time.Second, func() error {
 		if len(killed.assignment()) == 0 {
@@ -42,7 +42,7 @@ func TestExplainNamesSlowAndKilledMembers(t *testing.T) {
 		return nil
 	}))
 	killed.Kill()
-	explained(30*time.Second, "sarama at 127.0.0.1 sent no heartbeat for 6s", "The group is well: 1 member")
+	explained(30*time.Second, "sarama at 127.0.0.1 sent no heartbeat for 6s", "The group is healthy. It has 1 member")
 
 	binary, err := lab.Binary()
 	check(t, err)
@@ -79,5 +79,5 @@ func TestExplainNamesConsumerThatStopsPolling(t *testing.T) {
 	check(t, err)
 	t.Cleanup(hung.Kill)
 	waitExplained(t, s, name, time.Minute, "hangs at 127.0.0.1 (probably exceeded max.poll.interval.ms of 15s) left",
-		"hangs at 127.0.0.1 does not poll within its max.poll.interval.ms (now 15s)")
+		"hangs at 127.0.0.1 exceeded its max.poll.interval.ms (now 15s)")
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -53,7 +53,7 @@ func TestGroupStatusExplainsLag(t *testing.T) {
 	waitStatus := func(name, reason string) {
 		t.Helper()
 		check(t, lab.Eventually(time.Minute, func() error {
-			var r coordinator.Report
+			var r report.Report
 			if name == "uncommitted" { // a consumer at the end has nothing to commit until a record arrives
 				produce(t, s.Addr(), name, 100, 101)
 			}
@@ -68,9 +68,9 @@ func TestGroupStatusExplainsLag(t *testing.T) {
 			return err
 		}))
 	}
-	waitStatus("stalled", "stalled-0 has stood at 10 for ")
-	waitStatus("uncommitted", "has never committed there")
-	waitStatus("unread", "90 records wait in 1 partition, and nobody reads them")
+	waitStatus("stalled", "stalled-0 has been stuck at offset 10 for ")
+	waitStatus("uncommitted", "but no offset was ever committed")
+	waitStatus("unread", "90 unread records in 1 partition, but it has no members")
 	waitStatus("idle", "there is nothing left to read")
 
 	_, err = lab.Run(20*time.Second, nil, binary, "handover", "unread", "--execute", "--bootstrap", s.Addr())

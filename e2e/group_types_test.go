@@ -153,7 +153,7 @@ func TestClassicConsumerCannotJoinGroupOfAnotherType(t *testing.T) {
 		g.a.leave(t)
 		g.waitStable(t, "classic", g.b)
 		g.produceAndConsume(t, false)
-		waitExplained(t, s, g.group, waitTimeout, "it had group.protocol=consumer there")
+		waitExplained(t, s, g.group, waitTimeout, "it used group.protocol=consumer upstream")
 	})
 }
 

@@ -84,7 +84,7 @@ func TestKIP848LifecycleOnOldKafka(t *testing.T) {
 			if err == nil {
 				t.Errorf("%s: handover to a Kafka version without KIP-848 was accepted", execute)
 			}
-			checkContains(t, out, "group.protocol=consumer, which your Kafka does not serve")
+			checkContains(t, out, "group.protocol=consumer, which the upstream cluster does not support")
 		}
 		g.checkNoRebalance(t, before, "consumer", g.a, g.b)
 	})

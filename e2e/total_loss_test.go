@@ -55,7 +55,7 @@ func waitPreviousClusterLogged(t *testing.T, c *lab.Cluster) {
 	check(t, lab.Eventually(maxRecoveryTime, func() error {
 		for _, s := range c.Sidecars {
 			for _, line := range s.Lines() {
-				if strings.Contains(line, "cluster of this name") && strings.Contains(line, c.Name) {
+				if strings.Contains(line, "previous sidecar cluster was lost") && strings.Contains(line, c.Name) {
 					return nil
 				}
 			}

@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -392,7 +392,7 @@ func inspectConfigs(p *Proxy, q request) (*route, error) {
 		for _, r := range req.Resources {
 			named(r.ResourceType, r.ResourceName)
 		}
-		if coordinator.IsReport(req) {
+		if report.IsRequest(req) {
 			ours, groups = q.peer, false
 		}
 	case *kmsg.AlterConfigsRequest:

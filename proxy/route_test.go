@@ -5,8 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
@@ -89,9 +89,9 @@ func TestRouteDependsOnRequestBody(t *testing.T) {
 			t.Errorf("%s: action %d, want %d", c.what, got, c.want)
 		}
 	}
-	report := kmsg.NewPtrDescribeConfigsRequest()
-	report.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{coordinator.ReportConfig}}}
-	h, frame := frameOf(t, report, 4)
+	forReport := kmsg.NewPtrDescribeConfigsRequest()
+	forReport.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{report.ConfigName}}}
+	h, frame := frameOf(t, forReport, 4)
 	for peer, want := range map[bool]action{false: pass, true: coordinate} {
 		if r, err := routeByHeader(h).refine(nil, request{RequestHeader: h, frame: frame, peer: peer}); err != nil || r.action != want {
 			t.Errorf("a report, forwarded %v: action %d, want %d", peer, r.action, want)
@@ -110,7 +110,7 @@ func TestGroupConfigsGoToCoordinatorIfConsumerProtocolIsServed(t *testing.T) {
 			&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kind}, {ResourceType: topic}}},
 		}
 	}
-	report := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{coordinator.ReportConfig}}}}
+	report := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{report.ConfigName}}}}
 	groups := requestsFor(kmsg.ConfigResourceTypeGroupConfig)
 	for _, c := range []struct {
 		what                   string

@@ -89,7 +89,7 @@ func TestAdoptWarnsAboutTransactionalGroup(t *testing.T) {
 	}{
 		{[]string{"adopt", "copiers"}, "copiers: upstream\nNothing was changed; add --execute to apply.\n", "copiers commits offsets in transactions. If it is adopted, its next transaction migrates it back"},
 		{[]string{"adopt", "--check", "copiers", "--upstream", kafka.Addrs()[0]}, "copiers: yes, but there is no need", ""},
-		{[]string{"groups", "explain", "copiers"}, "since it commits in transactions (exactly once)", ""},
+		{[]string{"groups", "explain", "copiers"}, "because it commits offsets in transactions (exactly-once)", ""},
 		{[]string{"groups", "list"}, "upstream (transactions)", ""},
 	} {
 		if code, out, stderr := call(t, env, c.args...); code != exit.OK || !strings.Contains(out, c.out) || !strings.Contains(stderr, c.err) {

@@ -217,7 +217,7 @@ func TestEmptyGroupIDIsSupported(t *testing.T) {
 	}
 	for _, command := range []string{"adopt", "handover"} {
 		code, out, stderr := call(t, env, command, "", "second", "--execute")
-		if code != exit.Failed || !strings.Contains(stderr, `group "": the empty group id cannot be migrated because consumers cannot join it`) || !strings.Contains(stderr, "group second: its offsets are private") {
+		if code != exit.Failed || !strings.Contains(stderr, `group "": the empty group id cannot be migrated because consumers cannot join it`) || !strings.Contains(stderr, "group second: mirroring is disabled for the group") {
 			t.Errorf("%s: %d %s%s", command, code, out, stderr)
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -58,7 +58,7 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 	if err != nil || resp.Resources[0].ErrorCode != 0 {
 		t.Fatal(resp, err)
 	}
-	var all coordinator.Reports
+	var all report.List
 	code, out, stderr := call(t, nil, "groups", "list", "--admin", s.Status().Admin, "-o", "json")
 	if err := json.Unmarshal([]byte(out), &all); code != exit.OK || err != nil {
 		t.Fatal(code, stderr, err)
@@ -106,11 +106,11 @@ func TestFailedHandoverIsReported(t *testing.T) {
 		}
 	}
 	code, out, stderr := call(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "handover", "orders", "--execute")
-	if code != exit.Failed || !strings.Contains(stderr, "orders: the upstream does not accept all of the group's offsets: the sidecars may not read some of their topics there\n") {
+	if code != exit.Failed || !strings.Contains(stderr, "orders: the upstream cluster rejects some of the group's offsets: the sidecars lack the READ ACL on their topics\n") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 	code, out, stderr = call(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "handover", "orders", "billing", "--execute")
-	if code != exit.Partial || !strings.Contains(out, "billing: upstream\n") || !strings.Contains(stderr, "group orders: the upstream does not accept") {
+	if code != exit.Partial || !strings.Contains(out, "billing: upstream\n") || !strings.Contains(stderr, "group orders: the upstream cluster rejects") {
 		t.Errorf("one failing group must not block the other: %d %s%s", code, out, stderr)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 )
 
 // The undo command that the dashboard shows can be pasted into a shell, whatever the group's name.
@@ -21,7 +21,7 @@ func TestDashboardUndoCommandWorksAsTyped(t *testing.T) {
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	for _, name := range []string{"orders", "it's $HOME; a \"group\"", "--execute"} {
 		commit(t, s.Addr(), "t", 5, name)
-		var history coordinator.LagHistory
+		var history lag.History
 		body, err := admin.Fetch("http://" + s.Status().Admin + "/lag/?format=json&group=" + url.QueryEscape(name))
 		if err != nil {
 			t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -41,8 +41,8 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 	for _, s := range []*daemon.Sidecar{first, second} {
 		admin := []string{"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 		code, out, stderr := call(t, admin, "groups", "explain", "readers")
-		for _, want := range []string{"readers: The group is well: 1 member has had its partitions", "reader at 127.0.0.1 (leader) has numbers 0", "reader at 127.0.0.1: once", "generation 1, members: 1, took ", "reader at 127.0.0.1 joined",
-			"But another at 127.0.0.1 was refused once, last ", "\nRejected requests\n  ", "another at 127.0.0.1 wanted to join, once: the client's assignor is sticky, but the group's members use cooperative-sticky (INCONSISTENT_GROUP_PROTOCOL); use the same"} {
+		for _, want := range []string{"readers: The group is healthy. It has 1 member and has been stable", "reader at 127.0.0.1 (leader) is assigned numbers 0", "reader at 127.0.0.1: 1 commit", "generation 1, members: 1, took ", "reader at 127.0.0.1 joined",
+			"However, another at 127.0.0.1 was refused once, most recently ", "\nRejected requests\n  ", "another at 127.0.0.1 was refused once (it wanted to join): the client's assignor is sticky, but the group's members use cooperative-sticky (INCONSISTENT_GROUP_PROTOCOL); use the same"} {
 			if code != 0 || !strings.Contains(out, want) {
 				t.Errorf("no %q: %d %s%s", want, code, out, stderr)
 			}
@@ -56,7 +56,7 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 			t.Errorf("%d %s%s", code, out, stderr)
 		}
 		code, out, stderr = call(t, admin, "groups", "list", "-o", "json")
-		var all coordinator.Reports
+		var all report.List
 		if err := json.Unmarshal([]byte(out), &all); code != 0 || err != nil || len(all.Groups) != 1 || all.Groups[0].Members != 1 || all.Groups[0].State != "Stable" {
 			t.Errorf("%d %v %s%s", code, err, out, stderr)
 		}

@@ -67,7 +67,8 @@ func TestMissingLoginIsNamedWithItsConsequence(t *testing.T) {
 	i.awaitLog(t, "has none: groups ignore their existing offsets")
 	status := awaitOutput(t, "groups ignore their existing offsets", "status", "--admin", s.Status().Admin)
 	explain := awaitOutput(t, "the group ignores its existing offsets", "groups", "explain", "g", "--admin", s.Status().Admin)
-	assertLacks(t, i.stderr.String()+status+explain, "broker is unreachable", "does not speak the Kafka protocol", "is not responding", "no right", "without the right", "does not answer", "up to date")
+	assertLacks(t, i.stderr.String()+status+explain, "lacks the Read ACL", "broker is unreachable", "does not speak the Kafka protocol", "is not responding", "no right", "without the right", "does not answer", "up to date",
+		"missing upstream ACLs", "without upstream ACLs", "upstream unresponsive")
 	client.Close()
 }
 

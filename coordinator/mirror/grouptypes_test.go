@@ -318,7 +318,7 @@ func TestPersistentErrorIsLoggedOnce(t *testing.T) {
 func TestReportNamesWhatIsMissing(t *testing.T) {
 	for want, says := range map[string]func(e *coordinatortest.Upstream){
 		"UNKNOWN_SERVER_ERROR": func(e *coordinatortest.Upstream) { e.Fail["OffsetFetch"] = kerr.UnknownServerError.Code },
-		"(READ)":               func(e *coordinatortest.Upstream) { e.Fail["OffsetFetch"] = kerr.GroupAuthorizationFailed.Code },
+		"Read ACL":             func(e *coordinatortest.Upstream) { e.Fail["OffsetFetch"] = kerr.GroupAuthorizationFailed.Code },
 		"is a share group": func(e *coordinatortest.Upstream) {
 			e.OtherType = mirror.Occupants{Type: mirror.ShareGroup, Members: nil}
 		},

@@ -104,7 +104,7 @@ func TestRefusedMemberIsLoggedOnce(t *testing.T) {
 		for range 10 {
 			w.Is(w.Ask(coordinatortest.ShareHeartbeat(), time.Second), "GROUP_ID_NOT_FOUND")
 		}
-		if said := w.Logged.String(); strings.Count(said, "is refused") != 1 {
+		if said := w.Logged.String(); strings.Count(said, "client request refused") != 1 {
 			t.Errorf("the log says:\n%s", said)
 		}
 	})

@@ -19,8 +19,9 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
@@ -28,10 +29,10 @@ import (
 var longest = "payments.settlement-service.reconciliation-worker.eu-central-1.production.v2-blue"[:80]
 
 // manyGroups returns 10,000 groups with various statuses. Two are stalled.
-func manyGroups(now time.Time) *coordinator.Reports {
-	all := &coordinator.Reports{ActiveSince: now.Add(-time.Hour), Upstream: "up to date"}
+func manyGroups(now time.Time) *report.List {
+	all := &report.List{ActiveSince: now.Add(-time.Hour), Upstream: "up to date"}
 	for i := range 10_000 {
-		g := coordinator.GroupSummary{Summary: group.Summary{Group: fmt.Sprintf("service-%05d.worker", i), State: "Stable", Type: "consumer", Members: 3, Offsets: 12}, Home: "here",
+		g := report.GroupSummary{Summary: group.Summary{Group: fmt.Sprintf("service-%05d.worker", i), State: "Stable", Type: "consumer", Members: 3, Offsets: 12}, Home: "here",
 			Lag: new(int64(i % 300)), Behind: new(float64(i % 7)), Status: "moving", StatusSince: now.Add(-time.Duration(i) * time.Second)}
 		switch {
 		case i == 17:
@@ -52,7 +53,7 @@ func manyGroups(now time.Time) *coordinator.Reports {
 	for i := range 8 {
 		all.Rebalances = append(all.Rebalances, rebalance(fmt.Sprintf("service-%05d.worker", i*7), now.Add(time.Duration(i-9)*time.Minute), int32(i)))
 	}
-	slices.SortFunc(all.Groups, func(a, b coordinator.GroupSummary) int { return strings.Compare(a.Group, b.Group) })
+	slices.SortFunc(all.Groups, func(a, b report.GroupSummary) int { return strings.Compare(a.Group, b.Group) })
 	return all
 }
 
@@ -64,8 +65,8 @@ func rebalance(id string, ended time.Time, generation int32) group.Rebalance {
 }
 
 // oneGroup returns a group with 12 members and 40 partitions, some of them stalled.
-func oneGroup(now time.Time) *coordinator.Report {
-	r := &coordinator.Report{Now: now, Known: true, Home: "here", Mode: "mirror", Status: "stalled", StatusSince: now.Add(-21 * time.Minute),
+func oneGroup(now time.Time) *report.Report {
+	r := &report.Report{Now: now, Known: true, Home: "here", Mode: "mirror", Status: "stalled", StatusSince: now.Add(-21 * time.Minute),
 		StatusWhy: "4 of 40 partitions have been stalled for 21 min, with 16,000 unread records.", ActiveSince: now.Add(-time.Hour)}
 	r.Group, r.State, r.ProtocolType, r.Protocol, r.Generation, r.Since = longest, "Stable", "consumer", "range", 7, now.Add(-25*time.Minute)
 	for i := range 12 {
@@ -91,7 +92,7 @@ func oneGroup(now time.Time) *coordinator.Report {
 	for i := range 3 {
 		r.Rebalances = append(r.Rebalances, rebalance(longest, now.Add(time.Duration(i*11-47)*time.Minute), int32(5+i)))
 	}
-	r.Refusals = []coordinator.Refused{{Since: now.Add(-15 * time.Minute), At: now.Add(-4 * time.Second), Count: 214, Rejection: group.Rejection{
+	r.Refusals = []report.Refusal{{Since: now.Add(-15 * time.Minute), At: now.Add(-4 * time.Second), Count: 214, Rejection: group.Rejection{
 		Group: longest, Client: "reconciliation-worker-eu-central-1-pod-13", Host: "10.1.2.13", Asked: "to join", Error: "INCONSISTENT_GROUP_PROTOCOL", Reason: group.RejectAssignor,
 		Why:  "the client's assignor is cooperative-sticky, but the group's members use range",
 		Hint: "use the same partition.assignment.strategy on all consumers"}}}
@@ -102,14 +103,14 @@ func oneGroup(now time.Time) *coordinator.Report {
 const topic = "payments.settlements.reconciled.events.v2"
 
 // lagHistory returns a history in which some partitions have been stalled for the last 21 minutes.
-func lagHistory(now, since, until time.Time, step time.Duration) *coordinator.LagHistory {
-	c := &coordinator.LagHistory{Group: longest, Now: now, Oldest: now.Add(-29 * 24 * time.Hour), Undo: []string{"offset-sidecar groups undo --to", longest}}
+func lagHistory(now, since, until time.Time, step time.Duration) *lag.History {
+	c := &lag.History{Group: longest, Now: now, Oldest: now.Add(-29 * 24 * time.Hour), Undo: []string{"offset-sidecar groups undo --to", longest}}
 	for at := since.Truncate(step).Add(step); !at.After(until); at = at.Add(step) {
 		c.Moments = append(c.Moments, at)
 	}
 	c.Lag = make([]*int64, len(c.Moments))
 	for p := range int32(40) {
-		history := coordinator.PartitionLagHistory{Topic: topic, Partition: p}
+		history := lag.PartitionHistory{Topic: topic, Partition: p}
 		for i, at := range c.Moments {
 			lag := int64(40 + i*37%23)
 			if stalled := at.Sub(now.Add(-21 * time.Minute)); p%12 == 5 && stalled > 0 {
@@ -158,7 +159,7 @@ type observation struct {
 }
 
 // serve starts an admin server and returns the dashboard's URL.
-func serve(t *testing.T, overview string, groups func() *coordinator.Reports) string {
+func serve(t *testing.T, overview string, groups func() *report.List) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -166,14 +167,14 @@ func serve(t *testing.T, overview string, groups func() *coordinator.Reports) st
 	}
 	server := admin.Serve(nil, listener, admin.Probe{
 		Overview: func() any { return json.RawMessage(overview) },
-		Groups:   func(context.Context) (*coordinator.Reports, error) { return groups(), nil },
-		Group: func(_ context.Context, id string) (*coordinator.Report, error) {
+		Groups:   func(context.Context) (*report.List, error) { return groups(), nil },
+		Group: func(_ context.Context, id string) (*report.Report, error) {
 			if id == "deleted" {
 				return nil, admin.ErrNoGroup
 			}
 			return oneGroup(time.Now()), nil
 		},
-		LagHistory: func(_ context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.LagHistory, error) {
+		LagHistory: func(_ context.Context, id string, since, until time.Time, step time.Duration) (*lag.History, error) {
 			if id == "fresh" { // it has committed nothing
 				return nil, admin.ErrNoGroup
 			}
@@ -206,14 +207,14 @@ func browse(t *testing.T, result any, script string, args ...string) {
 }
 
 func TestHeadlineSummarizesHealth(t *testing.T) {
-	none := func() *coordinator.Reports { return &coordinator.Reports{} }
-	healthy := func() *coordinator.Reports {
-		return &coordinator.Reports{Groups: []coordinator.GroupSummary{{Summary: group.Summary{Group: "a"}, Status: "moving"}, {Summary: group.Summary{Group: "b"}, Status: "idle"}}}
+	none := func() *report.List { return &report.List{} }
+	healthy := func() *report.List {
+		return &report.List{Groups: []report.GroupSummary{{Summary: group.Summary{Group: "a"}, Status: "moving"}, {Summary: group.Summary{Group: "b"}, Status: "idle"}}}
 	}
 	unreachable := strings.Replace(overview, `"seeds"`, `"error": "connection refused", "seeds"`, 1)
 	cases := []struct {
 		overview        string
-		groups          func() *coordinator.Reports
+		groups          func() *report.List
 		headline, below string
 	}{
 		{overview, none, "No groups yet", "Upstream cluster: 3 brokers"},
@@ -236,7 +237,7 @@ func TestHeadlineSummarizesHealth(t *testing.T) {
 func TestDashboardInBrowser(t *testing.T) {
 	start := time.Now()
 	var all []observation
-	browse(t, &all, "drive.js", serve(t, overview, func() *coordinator.Reports { return manyGroups(start) }), os.Getenv("PAGE_PICTURES"))
+	browse(t, &all, "drive.js", serve(t, overview, func() *report.List { return manyGroups(start) }), os.Getenv("PAGE_PICTURES"))
 	if len(all) != 4 {
 		t.Fatalf("got %d views, want 4", len(all))
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"gopkg.in/yaml.v3"
 )
 
@@ -171,12 +171,12 @@ func Status(c *verb.Invocation) error {
 
 // groupsList implements 'groups list'.
 func groupsList(c *verb.Invocation) error {
-	var all coordinator.Reports
+	var all report.List
 	table := func(w io.Writer) error { return admin.WriteGroups(w, &all) }
 	return showAdminResource(c, "/groups?format=json", &all, table, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "state", "members", "partitions", "lag", "home", "status"})
 		for _, g := range all.Groups {
-			if g.State == coordinator.DeadState { // not a real group, so it would mislead scripts
+			if g.State == report.DeadState { // not a real group, so it would mislead scripts
 				continue
 			}
 			members, partitions := int64(g.Members), int64(g.Offsets)
@@ -187,7 +187,7 @@ func groupsList(c *verb.Invocation) error {
 
 // groupsDescribe implements 'groups describe'.
 func groupsDescribe(c *verb.Invocation) error {
-	var r coordinator.Report
+	var r report.Report
 	return showGroup(c, &r, func(w io.Writer) error { return admin.WriteGroup(w, &r) }, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "topic", "partition", "offset", "end", "lag", "status"})
 		for _, o := range r.Offsets {
@@ -206,12 +206,12 @@ func csvInt(n *int64) string {
 
 // groupsExplain implements 'groups explain'.
 func groupsExplain(c *verb.Invocation) error {
-	var r coordinator.Report
+	var r report.Report
 	return showGroup(c, &r, func(w io.Writer) error { admin.WriteExplanation(w, &r); return nil }, nil)
 }
 
 func showGroup(
-	c *verb.Invocation, into *coordinator.Report, table func(io.Writer) error, rows func(*csv.Writer),
+	c *verb.Invocation, into *report.Report, table func(io.Writer) error, rows func(*csv.Writer),
 ) error {
 	group, err := groupArg(c)
 	if err != nil {

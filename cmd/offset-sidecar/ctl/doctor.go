@@ -22,9 +22,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
@@ -443,7 +443,7 @@ func (d *doctor) relayedGroups() map[string]bool {
 	if d.running == nil {
 		return relayed
 	}
-	var all coordinator.Reports
+	var all report.List
 	if admin.FetchJSON(d.config.Admin.Admin, "/groups?format=json", &all) == nil {
 		for _, g := range all.Groups {
 			relayed[g.Group] = g.Home != group.Here.String()

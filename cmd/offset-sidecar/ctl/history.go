@@ -13,7 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/urfave/cli/v2"
 )
@@ -40,7 +40,7 @@ func groupsHistory(c *verb.Invocation) error {
 		}
 		query.Set("since", since.Format(time.RFC3339))
 	}
-	var history coordinator.CommitHistory
+	var history lag.CommitHistory
 	return showHistory(c, query, &history, func(w io.Writer) error {
 		if !since.IsZero() {
 			// On stderr, because scripts may parse the table.
@@ -59,7 +59,7 @@ func groupsHistory(c *verb.Invocation) error {
 }
 
 func showHistory(
-	c *verb.Invocation, query url.Values, into *coordinator.CommitHistory, table func(io.Writer) error, rows func(*csv.Writer),
+	c *verb.Invocation, query url.Values, into *lag.CommitHistory, table func(io.Writer) error, rows func(*csv.Writer),
 ) error {
 	group, err := groupArg(c)
 	if err != nil {

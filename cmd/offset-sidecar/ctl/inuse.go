@@ -10,7 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/urfave/cli/v2"
 )
@@ -85,7 +85,7 @@ func (k *kafkaClient) inUseError(id string, members []member) error {
 // expose, and sets their heartbeatNote. It reports whether any member was heard from during --wait, and how long it
 // takes until all of them expire if they stay silent.
 func (k *kafkaClient) memberLiveness(id string, members []member) (alive bool, expiresIn time.Duration) {
-	r := coordinator.Report{}
+	r := report.Report{}
 	if admin.FetchJSON(k.admin, "/groups/?format=json&group="+url.QueryEscape(id), &r) != nil {
 		return false, 0
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -142,7 +142,7 @@ func (k *kafkaClient) checkAdoptable(ctx context.Context, groups []string) (adop
 		return groups, nil, nil // the next request will report the error
 	}
 	for _, id := range groups {
-		if kind := listed[id].ProtocolType; kind == coordinator.ReasonShare || kind == coordinator.ReasonStreams {
+		if kind := listed[id].ProtocolType; kind == report.ReasonShare || kind == report.ReasonStreams {
 			err = errors.Join(err, fmt.Errorf("group %s: %s", phrase.Group(id), upstreamOnlyReason(kind)))
 			continue
 		}

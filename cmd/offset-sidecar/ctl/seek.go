@@ -15,8 +15,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -39,7 +39,7 @@ func groupsUndo(c *verb.Invocation) error {
 	if err != nil {
 		return err
 	}
-	var history coordinator.CommitHistory
+	var history lag.CommitHistory
 	if err := resp.decode(&history); err != nil {
 		return err
 	}

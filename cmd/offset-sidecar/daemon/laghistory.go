@@ -9,18 +9,19 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
 // lagHistory returns a group's offsets and lag over time, from its commit history and the upstream logs.
-func (s *Sidecar) lagHistory(ctx context.Context, id string, since, until time.Time, step time.Duration) (*coordinator.LagHistory, error) {
+func (s *Sidecar) lagHistory(ctx context.Context, id string, since, until time.Time, step time.Duration) (*lag.History, error) {
 	history, err := s.commitHistory(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	now := &coordinator.Report{}
-	_ = s.fetchReport(ctx, coordinator.ReportConfig, id, now) // optional: the logs' end offsets are enough without it
+	now := &report.Report{}
+	_ = s.fetchReport(ctx, report.ConfigName, id, now) // optional: the logs' end offsets are enough without it
 	lag := history.Sample(since, until, step, now.Offsets)
 	lag.FindLag(ctx, s.kafka)
 	lag.Undo = undoCommand(id, s.Addr(), addrOf(s.adminListener))

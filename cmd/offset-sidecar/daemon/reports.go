@@ -13,8 +13,9 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
@@ -36,9 +37,9 @@ func (s *Sidecar) noCoordinatorError() error {
 }
 
 // groupReports returns the active sidecar's summary of every group.
-func (s *Sidecar) groupReports(ctx context.Context) (*coordinator.Reports, error) {
-	all := &coordinator.Reports{}
-	if err := s.fetchReport(ctx, coordinator.ReportConfig, "", all); err != nil {
+func (s *Sidecar) groupReports(ctx context.Context) (*report.List, error) {
+	all := &report.List{}
+	if err := s.fetchReport(ctx, report.ConfigName, "", all); err != nil {
 		return nil, err
 	}
 	if !s.coordinator.Status().Active {
@@ -55,23 +56,23 @@ func (s *Sidecar) groupReports(ctx context.Context) (*coordinator.Reports, error
 		return all, nil
 	}
 	find := func(id string) (int, bool) {
-		return slices.BinarySearchFunc(all.Groups, id, func(e coordinator.GroupSummary, id string) int { return strings.Compare(e.Group, id) })
+		return slices.BinarySearchFunc(all.Groups, id, func(e report.GroupSummary, id string) int { return strings.Compare(e.Group, id) })
 	}
-	byType := map[string]string{"share": coordinator.ReasonShare, "streams": coordinator.ReasonStreams}
+	byType := map[string]string{"share": report.ReasonShare, "streams": report.ReasonStreams}
 	var unknown []string
 	for _, g := range response.(*kmsg.ListGroupsResponse).Groups {
-		entry := coordinator.GroupSummary{Summary: group.Summary{Group: g.Group, State: g.GroupState, Type: g.ProtocolType, Members: -1, Offsets: -1}, Home: group.Upstream.String(),
-			Reason: cmp.Or(byType[g.ProtocolType], coordinator.ReasonPassthrough)}
+		entry := report.GroupSummary{Summary: group.Summary{Group: g.Group, State: g.GroupState, Type: g.ProtocolType, Members: -1, Offsets: -1}, Home: group.Upstream.String(),
+			Reason: cmp.Or(byType[g.ProtocolType], report.ReasonPassthrough)}
 		switch at, known := find(g.Group); {
 		case !known && !strings.HasPrefix(g.Group, settings.InternalGroupPrefix):
-			if all.Groups = slices.Insert(all.Groups, at, entry); entry.Reason == coordinator.ReasonPassthrough {
+			if all.Groups = slices.Insert(all.Groups, at, entry); entry.Reason == report.ReasonPassthrough {
 				unknown = append(unknown, g.Group)
 			}
 		case known && (all.Groups[at].Home == group.Upstream.String() || all.Groups[at].Home != group.Here.String() && all.Groups[at].State != g.GroupState):
 			all.Groups[at].Summary, all.Groups[at].LastRebalance = entry.Summary, time.Time{}
 		}
 	}
-	all.Groups = slices.DeleteFunc(all.Groups, func(e coordinator.GroupSummary) bool { return e.State == coordinator.UnknownState }) // the group no longer exists
+	all.Groups = slices.DeleteFunc(all.Groups, func(e report.GroupSummary) bool { return e.State == report.UnknownState }) // the group no longer exists
 	if len(unknown) == 0 {
 		return all, nil
 	}
@@ -87,10 +88,10 @@ func (s *Sidecar) groupReports(ctx context.Context) (*coordinator.Reports, error
 }
 
 // groupReport returns the detailed report on one group.
-func (s *Sidecar) groupReport(ctx context.Context, id string) (*coordinator.Report, error) {
-	r, config := &coordinator.Report{}, coordinator.ReportConfig
+func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, error) {
+	r, config := &report.Report{}, report.ConfigName
 	if id == "" {
-		config = coordinator.OneReportConfig
+		config = report.OneConfigName
 	}
 	if err := s.fetchReport(ctx, config, id, r); err != nil {
 		return nil, err
@@ -181,7 +182,7 @@ func (s *Sidecar) fetchReport(ctx context.Context, config, id string, into any) 
 }
 
 // addEndOffsets adds the end offset and lag of each partition for which the upstream cluster responds.
-func (s *Sidecar) addEndOffsets(ctx context.Context, r *coordinator.Report) {
+func (s *Sidecar) addEndOffsets(ctx context.Context, r *report.Report) {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.ReplicaID = -1
 	for _, o := range r.Offsets { // sorted by topic
@@ -208,7 +209,7 @@ func (s *Sidecar) addEndOffsets(ctx context.Context, r *coordinator.Report) {
 			if end <= o.NothingUntil {
 				lag = 0
 			}
-			if o.Offset >= 0 && r.Reason != coordinator.ReasonShare { // a share group has already consumed some of those records
+			if o.Offset >= 0 && r.Reason != report.ReasonShare { // a share group has already consumed some of those records
 				o.Lag = &lag
 				o.Behind = reconcileTimeLag(o.Behind, lag)
 			}
@@ -246,9 +247,9 @@ func reconcileTimeLag(behind *float64, lag int64) *float64 {
 }
 
 // commitHistory returns a group's commit history from the active sidecar.
-func (s *Sidecar) commitHistory(ctx context.Context, id string) (*coordinator.CommitHistory, error) {
-	history := &coordinator.CommitHistory{}
-	if err := s.fetchReport(ctx, coordinator.HistoryConfig, id, history); err != nil {
+func (s *Sidecar) commitHistory(ctx context.Context, id string) (*lag.CommitHistory, error) {
+	history := &lag.CommitHistory{}
+	if err := s.fetchReport(ctx, report.HistoryConfigName, id, history); err != nil {
 		return nil, err
 	}
 	if len(history.Commits) == 0 {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
@@ -50,7 +51,7 @@ type Config struct {
 	}
 	Coordinator    coordinator.Config
 	Mirror         mirror.Config
-	Lag            coordinator.LagConfig
+	Lag            lag.Config
 	MetricFamilies []string // --metrics-compat
 	Replicate      struct {
 		Fsync       bool
