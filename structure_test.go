@@ -76,20 +76,20 @@ var importRules = map[string]importRule{
 	"phrase":  {deny: []string{"net", "os"}, lowLevel: true},
 	"tracing": {allow: []string{"go.opentelemetry.io/otel", "github.com/prometheus", "github.com/go-logr/logr"}},
 
-	program: {allow: []string{program + "/ctl", program + "/daemon", program + "/devkafka", program + "/manifest", program + "/verb", program + "/settings", program + "/exit", cli, kerr}},
+	program: {allow: []string{program + "/ctl", program + "/daemon", program + "/devkafka", program + "/manifest", program + "/subcommand", program + "/settings", program + "/exit", cli, kerr}},
 	program + "/daemon": {allow: []string{"coordinator/lag", "coordinator/report", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/router", "coordinator/topic", "replicate", "upstream", "tracing", kadm, kmsg, kerr, sys}},
-	program + "/ctl": {allow: []string{"coordinator/lag", "coordinator/report", program + "/verb", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
+	program + "/ctl": {allow: []string{"coordinator/lag", "coordinator/report", program + "/subcommand", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/router", "replicate", "replicate/store", "upstream/auth", kgo, kvers, kadm, kmsg, kerr,
 		"github.com/hashicorp/memberlist", "golang.org/x/text", cli, yaml}},
-	program + "/manifest": {allow: []string{program + "/verb", program + "/settings", program + "/exit", "replicate", cli, yaml}, deny: []string{"net/http"}},
-	program + "/devkafka": {allow: []string{"github.com/twmb/franz-go/pkg/kfake", kgo, kvers, kmsg}},
-	program + "/verb":     {allow: []string{program + "/settings", "phrase", program + "/exit", "coordinator", "replicate", cli}, deny: []string{"net", "net/http"}},
-	program + "/identify": {allow: []string{"admin", "upstream", "upstream/auth", "wire", kmsg, kerr}},
-	program + "/status":   {allow: []string{"phrase", "coordinator", "coordinator/mirror", "replicate"}, deny: []string{"net", "net/http"}},
-	program + "/settings": {allow: []string{"coordinator/lag", "phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "replicate", "upstream/auth", "tracing", yaml}, deny: []string{"net/http"}},
-	program + "/exit":     {deny: []string{"os"}, lowLevel: true},
-	program + "/lab":      {allow: []string{program + "/devkafka", kgo, kvers, kmsg, kerr}}, // for tests only, so no rule allows importing it
+	program + "/manifest":   {allow: []string{program + "/subcommand", program + "/settings", program + "/exit", "replicate", cli, yaml}, deny: []string{"net/http"}},
+	program + "/devkafka":   {allow: []string{"github.com/twmb/franz-go/pkg/kfake", kgo, kvers, kmsg}},
+	program + "/subcommand": {allow: []string{program + "/settings", "phrase", program + "/exit", "coordinator", "replicate", cli}, deny: []string{"net", "net/http"}},
+	program + "/identify":   {allow: []string{"admin", "upstream", "upstream/auth", "wire", kmsg, kerr}},
+	program + "/status":     {allow: []string{"phrase", "coordinator", "coordinator/mirror", "replicate"}, deny: []string{"net", "net/http"}},
+	program + "/settings":   {allow: []string{"coordinator/lag", "phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "replicate", "upstream/auth", "tracing", yaml}, deny: []string{"net/http"}},
+	program + "/exit":       {deny: []string{"os"}, lowLevel: true},
+	program + "/cmdtest":    {allow: []string{program + "/devkafka", kgo, kvers, kmsg, kerr}}, // for tests only, so no rule allows importing it
 }
 
 // lowLevelForbidden lists what a low-level package must not depend on, directly or transitively.

@@ -7,16 +7,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // The check must not fetch the group's offsets from a sidecar, which could trigger an import.
 func TestAdoptCheckHasNoSideEffects(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	upstream := kafka.Addrs()[0]
 	fillTopic(t, upstream, "t")
 	commit(t, upstream, "t", 5, "idle")
@@ -35,7 +35,7 @@ func TestAdoptCheckHasNoSideEffects(t *testing.T) {
 	if _, out, stderr := call(t, nil, "groups", "export", "--bootstrap", s.Addr()); out != "" {
 		t.Errorf("the check made the sidecar import the group: %s%s", out, stderr)
 	}
-	consumer := lab.Client(t, upstream, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	consumer := cmdtest.Client(t, upstream, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func TestAdoptCheckHasNoSideEffects(t *testing.T) {
 
 // The next transaction migrates such a group back upstream, so adopt warns about it.
 func TestAdoptWarnsAboutTransactionalGroup(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs())
 	client, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(s.Addr()), kgo.ConsumerGroup("copiers"), kgo.ConsumeTopics("t"), kgo.TransactionalID("copier"),

@@ -11,16 +11,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 )
 
 // invocation is one in-process run of the program.
 type invocation struct {
-	stdout, stderr lab.Output
+	stdout, stderr cmdtest.Output
 	signals        chan os.Signal
 	ready          chan *daemon.Sidecar
 	code           chan int
@@ -42,7 +42,7 @@ func start(t *testing.T, env []string, args ...string) *invocation {
 		Exit:    func(code int) { i.code <- code },
 		OnReady: func(s *daemon.Sidecar) { i.ready <- s },
 	}}
-	p := &verb.Program{
+	p := &subcommand.Program{
 		Version: versionText(), Subcommands: l.commands, Stdout: &i.stdout, Stderr: &i.stderr, Signals: i.signals,
 		Lookup:  func(name string) (string, bool) { v, ok := vars[name]; return v, ok },
 		Environ: func() []string { return env },
@@ -112,7 +112,7 @@ func ephemeral(args ...string) []string {
 
 // The order of precedence is flag, environment, file, default.
 func TestConfigPrintShowsEachValueAndItsSource(t *testing.T) {
-	file := lab.File(t, "sidecar.yaml", "upstream:\n  - a:9092\n  - b:9092\ncommit-timeout: 7s\nmax-inflight: 3\nlog-level: warn\n")
+	file := cmdtest.File(t, "sidecar.yaml", "upstream:\n  - a:9092\n  - b:9092\ncommit-timeout: 7s\nmax-inflight: 3\nlog-level: warn\n")
 	code, out, stderr := call(t, []string{"OFFSET_SIDECAR_MAX_INFLIGHT=4", "OFFSET_SIDECAR_LOG_LEVEL=error"},
 		"config", "print", "--config", file, "--log-level", "debug")
 	if code != 0 {
@@ -131,7 +131,7 @@ func TestConfigPrintShowsEachValueAndItsSource(t *testing.T) {
 		}
 	}
 	// The output is a valid --config file.
-	again := lab.File(t, "again.yaml", out)
+	again := cmdtest.File(t, "again.yaml", out)
 	if code, _, stderr := call(t, nil, "config", "print", "--config", again); code != 0 {
 		t.Errorf("%d %s\n%s", code, stderr, out)
 	}
@@ -150,7 +150,7 @@ func TestFlagsMayAppearBetweenArguments(t *testing.T) {
 }
 
 func TestConfigFileMayComeFromTheEnvironment(t *testing.T) {
-	file := lab.File(t, "s.yaml", "upstream: a:9092\n")
+	file := cmdtest.File(t, "s.yaml", "upstream: a:9092\n")
 	if code, out, stderr := call(t, []string{"OFFSET_SIDECAR_CONFIG=" + file}, "config", "print"); code != 0 || !strings.Contains(out, "upstream: a:9092") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
@@ -220,7 +220,7 @@ func TestConfigurationErrorsNameSourceAndFix(t *testing.T) {
 		"advertised loopback":     {args: peerArgs("--join", "192.0.2.1", "--gossip", "0.0.0.0:1", "--peer", "0.0.0.0:2", "--advertise", "localhost", "--insecure-peers"), want: []string{"--advertise localhost is on loopback"}},
 		"open gossip":             {args: peerArgs("--gossip", "192.0.2.1:1"), want: []string{"--gossip 192.0.2.1:1", "--peer-cert", "--join-token", "--insecure-peers"}},
 		"open peer port":          {args: peerArgs("--peer", "0.0.0.0:1"), want: []string{"--peer 0.0.0.0:1", "--peer-ca", "--join-token-file", "--insecure-peers"}},
-		"gossip keys alone":       {args: peerArgs("--peer", "0.0.0.0:1", "--gossip-key-file", lab.File(t, "k", "AAAAAAAAAAAAAAAAAAAAAA==\n")), want: []string{"--peer 0.0.0.0:1", "--insecure-peers"}},
+		"gossip keys alone":       {args: peerArgs("--peer", "0.0.0.0:1", "--gossip-key-file", cmdtest.File(t, "k", "AAAAAAAAAAAAAAAAAAAAAA==\n")), want: []string{"--peer 0.0.0.0:1", "--insecure-peers"}},
 		"mTLS, open gossip":       {args: peerArgs("--gossip", "192.0.2.1:1", "--peer", "192.0.2.1:2", "--peer-cert", "c.pem", "--peer-key", "k.pem", "--peer-ca", "ca.pem"), want: []string{"--gossip 192.0.2.1:1", "--gossip-key-file", "--insecure-peers"}},
 		"half of mTLS":            {args: peerArgs("--peer-cert", "c.pem", "--peer-ca", "ca.pem"), want: []string{"--peer-key is missing"}},
 		"pod without security":    {args: peerArgs("--join", "192.0.2.1"), env: []string{"POD_IP=192.0.2.7"}, want: []string{"--gossip 192.0.2.7:7946", "--join-token"}},
@@ -238,9 +238,9 @@ func TestConfigurationErrorsNameSourceAndFix(t *testing.T) {
 		"join a port":             {args: peerArgs("--join", "a:b"), want: []string{`--join "a:b"`, "1 to 65535"}},
 		"two tokens":              {args: peerArgs("--join-token", "x", "--join-token-file", "y"), want: []string{"--join-token", "mutually exclusive"}},
 		"no token file":           {args: peerArgs("--join-token-file", "/nowhere/t"), want: []string{"--join-token-file", "/nowhere/t"}},
-		"empty token file":        {args: peerArgs("--join-token-file", lab.File(t, "t", " \n")), want: []string{"--join-token-file", "is empty"}},
-		"bad gossip key":          {args: peerArgs("--gossip-key-file", lab.File(t, "k", "AAAA\n")), want: []string{"--gossip-key-file", "line 1", "base64"}},
-		"no gossip key":           {args: peerArgs("--gossip-key-file", lab.File(t, "k", "\n")), want: []string{"--gossip-key-file", "no key"}},
+		"empty token file":        {args: peerArgs("--join-token-file", cmdtest.File(t, "t", " \n")), want: []string{"--join-token-file", "is empty"}},
+		"bad gossip key":          {args: peerArgs("--gossip-key-file", cmdtest.File(t, "k", "AAAA\n")), want: []string{"--gossip-key-file", "line 1", "base64"}},
+		"no gossip key":           {args: peerArgs("--gossip-key-file", cmdtest.File(t, "k", "\n")), want: []string{"--gossip-key-file", "no key"}},
 		"long zone":               {args: peerArgs("--zone", strings.Repeat("z", 64)), want: []string{"--zone", "63 bytes"}},
 		"gossip on the peer port": {args: peerArgs("--gossip", "127.0.0.1:7947"), want: []string{"--gossip", "--peer", "same port"}},
 		"dev has no peers":        {args: []string{"dev", "--join", "a:1"}, want: []string{"unknown flag --join"}},
@@ -249,7 +249,7 @@ func TestConfigurationErrorsNameSourceAndFix(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			args := c.args
 			if c.file != "" {
-				args = append(args, "--config", lab.File(t, "s.yaml", c.file))
+				args = append(args, "--config", cmdtest.File(t, "s.yaml", c.file))
 			}
 			code, _, stderr := call(t, c.env, args...)
 			if code != exit.Usage || strings.Count(strings.TrimSpace(stderr), "\n") != 0 {
@@ -285,7 +285,7 @@ func TestHelpAndVersionGoToStdout(t *testing.T) {
 func TestOffAcceptsCommonSpellings(t *testing.T) {
 	for _, off := range []string{"off", "false", "no", "Off", `"off"`, "'false'"} {
 		env := []string{"OFFSET_SIDECAR_UPSTREAM=a:1", "OFFSET_SIDECAR_HTTP=" + off, "OFFSET_SIDECAR_UPSTREAM_OFFSETS=" + off, "OFFSET_SIDECAR_STRICT_READY=" + off}
-		file := lab.File(t, "s.yaml", fmt.Sprintf("upstream: a:1\nhttp: %[1]s\nupstream-offsets: %[1]s\nstrict-ready: %[1]s\n", off))
+		file := cmdtest.File(t, "s.yaml", fmt.Sprintf("upstream: a:1\nhttp: %[1]s\nupstream-offsets: %[1]s\nstrict-ready: %[1]s\n", off))
 		for _, sources := range []struct{ env, args []string }{{env, nil}, {nil, []string{"--config", file}}} {
 			if code, _, stderr := call(t, sources.env, append([]string{"config", "print"}, sources.args...)...); code != exit.OK {
 				t.Errorf("%s %v: %s", off, sources.args, stderr)

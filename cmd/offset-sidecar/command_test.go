@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 )
 
 // standaloneArgs returns the arguments of a sidecar whose upstream cluster is unreachable.
@@ -39,7 +39,7 @@ func TestMissingChildExecutableFailsBeforeStartup(t *testing.T) {
 	}{
 		"not in PATH":      {"no-such-command", 127, "not found"},
 		"no such file":     {"./no/such/file", 127, "no such file"},
-		"not executable":   {lab.File(t, "script", "echo"), 126, "permission denied"},
+		"not executable":   {cmdtest.File(t, "script", "echo"), 126, "permission denied"},
 		"a directory":      {t.TempDir(), 126, "directory"},
 		"nothing after --": {"", exit.Usage, "missing command after --"},
 	} {
@@ -58,7 +58,7 @@ func TestMissingChildExecutableFailsBeforeStartup(t *testing.T) {
 
 // A missing interpreter is detected only when the command starts.
 func TestChildStartFailureStopsSidecar(t *testing.T) {
-	script := lab.File(t, "script", "#!/no/such/interpreter\n")
+	script := cmdtest.File(t, "script", "#!/no/such/interpreter\n")
 	if err := syscall.Chmod(script, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func TestChildStartFailureStopsSidecar(t *testing.T) {
 
 func TestChildIsSignaledAndAwaited(t *testing.T) {
 	i := start(t, nil, standaloneArgs(t, "--", "sh", "-c", `trap 'echo signaled; exit 0' TERM; echo runs; while :; do sleep 0.01; done`)...)
-	lab.Eventually(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
+	cmdtest.Eventually(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
 	i.terminate()
 	if code := i.wait(t); code != 0 || i.stdout.String() != "runs\nsignaled\n" {
 		t.Errorf("exit code %d, output %q\n%s", code, i.stdout.String(), i.stderr.String())
@@ -79,7 +79,7 @@ func TestChildIsSignaledAndAwaited(t *testing.T) {
 
 func TestChildIgnoringSignalIsKilledAfterMaxDrain(t *testing.T) {
 	i := start(t, nil, standaloneArgs(t, "--max-drain", "50ms", "--", "sh", "-c", `trap '' TERM; echo runs; while :; do sleep 0.01; done`)...)
-	lab.Eventually(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
+	cmdtest.Eventually(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
 	i.terminate()
 	if code, log := i.wait(t), i.stderr.String(); code != 128+int(syscall.SIGKILL) || strings.Count(log, "command did not exit") != 1 {
 		t.Errorf("exit code %d\n%s", code, log)
@@ -88,9 +88,9 @@ func TestChildIgnoringSignalIsKilledAfterMaxDrain(t *testing.T) {
 
 func TestSecondSignalKillsChild(t *testing.T) {
 	i := start(t, nil, standaloneArgs(t, "--", "sh", "-c", `trap 'echo signaled' TERM; echo runs; while :; do sleep 0.01; done`)...)
-	lab.Eventually(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
+	cmdtest.Eventually(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
 	i.terminate()
-	lab.Eventually(t, "the first signal", func() bool { return i.stdout.String() == "runs\nsignaled\n" })
+	cmdtest.Eventually(t, "the first signal", func() bool { return i.stdout.String() == "runs\nsignaled\n" })
 	time.Sleep(daemon.DuplicateSignalWindow)
 	i.signals <- syscall.SIGTERM
 	if code := i.wait(t); code != exit.Failed {

@@ -9,12 +9,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // dev implements 'dev': a sidecar in front of an embedded broker.
-func (l *launcher) dev(c *verb.Invocation) error {
+func (l *launcher) dev(c *subcommand.Invocation) error {
 	config, err := c.Config("dev")
 	if err != nil {
 		return err

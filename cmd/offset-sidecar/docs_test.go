@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/urfave/cli/v2"
 )
 
@@ -29,7 +29,7 @@ func TestConfigurationReferenceIsUpToDate(t *testing.T) {
 }
 
 func TestCLIReferenceIsUpToDate(t *testing.T) {
-	app := (&verb.Program{Subcommands: (&launcher{}).commands}).Application()
+	app := (&subcommand.Program{Subcommands: (&launcher{}).commands}).Application()
 	checkGenerated(t, "docs/reference/cli.md", commandSections(leafCommands("", app.Commands)))
 }
 

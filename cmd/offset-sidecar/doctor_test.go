@@ -9,10 +9,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -55,12 +55,12 @@ func TestDoctorIdentifiesNonKafkaServers(t *testing.T) {
 
 // A shell in the sidecar's container does not know the sidecar's flags.
 func TestDoctorUsesSettingsOfRunningSidecar(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	other, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "orders", "--join-token", "secret")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "orders", "--join-token", "secret", "--join", first.Status().Gossip)
 	var code int
 	var out, stderr string
-	lab.Eventually(t, "doctor passes", func() bool {
+	cmdtest.Eventually(t, "doctor passes", func() bool {
 		code, out, stderr = call(t, nil, "doctor", "--admin", s.Status().Admin)
 		return code == 0
 	})
@@ -86,7 +86,7 @@ func TestDoctorPassesForDev(t *testing.T) {
 }
 
 func TestDoctorPassesForHealthySetup(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	code, d, text := runDoctor(t, kafka.Addrs()[0])
 	if code != 0 || !d.OK || strings.Contains(text, `"fail"`) {
 		t.Errorf("%d %s", code, text)
@@ -105,9 +105,9 @@ func TestDoctorPassesForHealthySetup(t *testing.T) {
 
 // Suggested commands can be pasted into a shell.
 func TestDoctorQuotesNamesForTheShell(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
-	lab.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup("two words"), kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())).PollRecords(t.Context(), 1)
+	cmdtest.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup("two words"), kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())).PollRecords(t.Context(), 1)
 	_, d, text := runDoctor(t, kafka.Addrs()[0])
 	if !slices.ContainsFunc(d.Findings, func(f ctl.Finding) bool { return strings.Contains(f.Fix, "'offset-sidecar adopt --check 'two words''") }) {
 		t.Error(text)

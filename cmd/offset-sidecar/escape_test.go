@@ -6,8 +6,8 @@ import (
 	"testing"
 	"unicode"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -15,11 +15,11 @@ import (
 func TestCommandsEscapeControlCharactersInNames(t *testing.T) {
 	const evil = "\x1b[2J\a\r\nFORGED\t\x7f\u009b\u202e"
 	const active, idle, direct = "active" + evil, "idle" + evil, "direct" + evil
-	kafka := lab.Kafka(t, "", devkafka.DataLimit).Addrs()
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()
 	_, s := run(t, t.TempDir(), kafka, "--zone", "a", "--max-drain", "100ms")
-	lab.Produce(t, s.Addr(), "t", 0, 3)
+	cmdtest.Produce(t, s.Addr(), "t", 0, 3)
 	for group, addr := range map[string]string{active: s.Addr(), direct: kafka[0]} {
-		client := lab.Client(t, addr, kgo.ConsumerGroup(group), kgo.ConsumeTopics("t"), kgo.ClientID("client"+evil))
+		client := cmdtest.Client(t, addr, kgo.ConsumerGroup(group), kgo.ConsumeTopics("t"), kgo.ClientID("client"+evil))
 		if err := client.PollRecords(t.Context(), 1).Err(); err != nil {
 			t.Fatal(err)
 		}
@@ -28,7 +28,7 @@ func TestCommandsEscapeControlCharactersInNames(t *testing.T) {
 		}
 	}
 	offsets := kadm.Offsets{"t": {0: {Topic: "t", At: 1, LeaderEpoch: -1, Metadata: evil}}}
-	if err := kadm.NewClient(lab.Client(t, s.Addr())).CommitAllOffsets(t.Context(), idle, offsets); err != nil {
+	if err := kadm.NewClient(cmdtest.Client(t, s.Addr())).CommitAllOffsets(t.Context(), idle, offsets); err != nil {
 		t.Fatal(err)
 	}
 	rows, _ := json.Marshal([]map[string]any{
@@ -38,7 +38,7 @@ func TestCommandsEscapeControlCharactersInNames(t *testing.T) {
 	env := []string{"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin, "OFFSET_SIDECAR_LISTEN=" + s.Addr()}
 	commands := [][]string{
 		{"status"}, {"doctor"}, {"doctor", "-o", "json"}, {"groups", "list"}, {"groups", "list", "-o", "json"},
-		{"groups", "export", "--format", "json"}, {"groups", "import", lab.File(t, "rows.json", string(rows))},
+		{"groups", "export", "--format", "json"}, {"groups", "import", cmdtest.File(t, "rows.json", string(rows))},
 		{"adopt", "--check", direct}, {"adopt", direct},
 	}
 	for _, group := range []string{active, idle, "idlE" + evil} {

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -18,7 +18,7 @@ import (
 // commit commits offset in both partitions of a topic for each group.
 func commit(t *testing.T, addr, topic string, offset int64, groups ...string) {
 	t.Helper()
-	admin := kadm.NewClient(lab.Client(t, addr))
+	admin := kadm.NewClient(cmdtest.Client(t, addr))
 	for _, group := range groups {
 		offsets := kadm.Offsets{}
 		for partition := range int32(2) {
@@ -33,7 +33,7 @@ func commit(t *testing.T, addr, topic string, offset int64, groups ...string) {
 // fillTopic writes some records to each partition of a new topic.
 func fillTopic(t *testing.T, addr, topic string) {
 	t.Helper()
-	client := lab.Client(t, addr, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	client := cmdtest.Client(t, addr, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	for i := range int32(4 * 10) {
 		if err := client.ProduceSync(context.Background(), &kgo.Record{Topic: topic, Partition: i % 4}).FirstErr(); err != nil {
 			t.Fatal(err)
@@ -44,7 +44,7 @@ func fillTopic(t *testing.T, addr, topic string) {
 // startUnmirrored starts a broker with one topic, and a sidecar that ignores the upstream offsets.
 func startUnmirrored(t *testing.T) (upstream, sidecar string) {
 	t.Helper()
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	return kafka.Addrs()[0], s.Addr()
@@ -116,7 +116,7 @@ func TestOffsetsOfDeletedTopicAreSkipped(t *testing.T) {
 	fillTopic(t, upstream, "gone")
 	commit(t, sidecar, "t", 5, "g")
 	commit(t, sidecar, "gone", 5, "g", "lost")
-	if _, err := kadm.NewClient(lab.Client(t, upstream)).DeleteTopics(context.Background(), "gone"); err != nil {
+	if _, err := kadm.NewClient(cmdtest.Client(t, upstream)).DeleteTopics(context.Background(), "gone"); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
@@ -145,7 +145,7 @@ func TestOffsetsOfDeletedTopicAreSkipped(t *testing.T) {
 func TestImportSkipsInvalidPositions(t *testing.T) {
 	upstream, sidecar := startUnmirrored(t)
 	commit(t, sidecar, "t", 5, "idle")
-	consumer := lab.Client(t, sidecar, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	consumer := cmdtest.Client(t, sidecar, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +161,7 @@ func TestImportSkipsInvalidPositions(t *testing.T) {
 		{"Idle,t,7,1\nIdle,t,1,2\n", exit.Partial, []string{"new group Idle differs from existing group idle"}, "idle,t,0,7\nidle,t,1,5\n"},
 		{"idle,t,0,6\nidle,t,9,7\nidle,nowhere,0,7\n", exit.Partial, []string{"idle in t-9 (", ":2), nowhere-0 (", ":3): no such partition"}, "idle,t,0,6\nidle,t,1,5\n"},
 	} {
-		code, _, stderr := call(t, nil, "groups", "import", lab.File(t, "o.csv", c.text), "--bootstrap", sidecar, "--execute")
+		code, _, stderr := call(t, nil, "groups", "import", cmdtest.File(t, "o.csv", c.text), "--bootstrap", sidecar, "--execute")
 		for _, w := range c.want {
 			if code != c.code || !strings.Contains(stderr, w) {
 				t.Errorf("%d no %q in %s", code, w, stderr)
@@ -171,10 +171,10 @@ func TestImportSkipsInvalidPositions(t *testing.T) {
 			t.Errorf("%q: %s", c.text, out)
 		}
 	}
-	if _, err := kadm.NewClient(lab.Client(t, upstream)).CreateTopic(t.Context(), 1, 1, nil, "payments"); err != nil {
+	if _, err := kadm.NewClient(cmdtest.Client(t, upstream)).CreateTopic(t.Context(), 1, 1, nil, "payments"); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, stderr := call(t, nil, "groups", "import", lab.File(t, "o.csv", "idle,paymets,0,1\n"), "--bootstrap", sidecar); !strings.Contains(stderr, "did you mean payments?") {
+	if _, _, stderr := call(t, nil, "groups", "import", cmdtest.File(t, "o.csv", "idle,paymets,0,1\n"), "--bootstrap", sidecar); !strings.Contains(stderr, "did you mean payments?") {
 		t.Errorf("a mistyped topic: %s", stderr)
 	}
 	for _, command := range [][]string{{"delete", "busy"}, {"clone", "idle", "busy"}, {"seek", "busy", "--topic", "t", "--to", "3"}} {
@@ -205,7 +205,7 @@ func TestImportSkipsInvalidPositions(t *testing.T) {
 
 // Kafka lets consumers without a group.id commit, as the group "".
 func TestEmptyGroupIDIsSupported(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
@@ -256,7 +256,7 @@ func TestEmptyGroupIDIsSupported(t *testing.T) {
 func TestUnmatchedGroupPatternIsReported(t *testing.T) {
 	_, sidecar := startUnmirrored(t)
 	commit(t, sidecar, "t", 5, "orders", "billing")
-	file := lab.File(t, "o.csv", "orders,t,0,6\nbilling,t,0,6\n")
+	file := cmdtest.File(t, "o.csv", "orders,t,0,6\nbilling,t,0,6\n")
 	for _, c := range []struct {
 		args []string
 		code int

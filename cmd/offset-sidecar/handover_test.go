@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
@@ -22,10 +22,10 @@ import (
 
 // A group starts upstream, is adopted, and is handed back, while its consumer keeps reading.
 func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "passthrough")
-	consumer := lab.Client(t, s.Addr(), kgo.ConsumerGroup("orders"), kgo.ConsumeTopics("t"), kgo.FetchMaxWait(50*time.Millisecond),
+	consumer := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("orders"), kgo.ConsumeTopics("t"), kgo.FetchMaxWait(50*time.Millisecond),
 		kgo.HeartbeatInterval(100*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	expectRecord := func() {
 		t.Helper()
@@ -53,8 +53,8 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 	expectRecord()
 
 	// 'groups list' agrees with 'groups describe'.
-	lab.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t")).PollRecords(t.Context(), 1)
-	resp, err := router.HomesRequest("here", []string{"busy"}, false).RequestWith(t.Context(), lab.Client(t, s.Addr()))
+	cmdtest.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t")).PollRecords(t.Context(), 1)
+	resp, err := router.HomesRequest("here", []string{"busy"}, false).RequestWith(t.Context(), cmdtest.Client(t, s.Addr()))
 	if err != nil || resp.Resources[0].ErrorCode != 0 {
 		t.Fatal(resp, err)
 	}
@@ -77,7 +77,7 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 		"the migration continues in the background": func(i *invocation) { i.signals <- syscall.SIGINT },
 	} {
 		adopting := start(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "adopt", "busy", "--execute")
-		lab.Eventually(t, "the migration starts", func() bool { return strings.Contains(adopting.stdout.String(), "busy: adopting") })
+		cmdtest.Eventually(t, "the migration starts", func() bool { return strings.Contains(adopting.stdout.String(), "busy: adopting") })
 		end(adopting)
 		if code := adopting.wait(t); code != exit.Failed || !strings.Contains(adopting.stderr.String(), want) {
 			t.Errorf("%d %s", code, adopting.stderr.String())
@@ -91,7 +91,7 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 
 // If the upstream cluster rejects the offsets, the sidecars keep the group and the command reports why.
 func TestFailedHandoverIsReported(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	kafka.Cluster.ControlKey(int16(kmsg.OffsetCommit), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		kafka.Cluster.KeepControl()
@@ -101,7 +101,7 @@ func TestFailedHandoverIsReported(t *testing.T) {
 	offsets := kadm.Offsets{}
 	offsets.AddOffset("t", 0, 1, -1)
 	for _, group := range []string{"orders", "billing"} {
-		if err := kadm.NewClient(lab.Client(t, s.Addr())).CommitAllOffsets(context.Background(), group, offsets); err != nil {
+		if err := kadm.NewClient(cmdtest.Client(t, s.Addr())).CommitAllOffsets(context.Background(), group, offsets); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -24,7 +24,7 @@ import (
 func getHealth(t *testing.T, s *daemon.Sidecar, route string) (code int, failing []string) {
 	t.Helper()
 	var got struct{ Checks []admin.Check }
-	code = lab.GetJSON(t, "http://"+s.Status().HTTP+route, &got)
+	code = cmdtest.GetJSON(t, "http://"+s.Status().HTTP+route, &got)
 	for _, c := range got.Checks {
 		if !c.OK {
 			failing = append(failing, c.Name)
@@ -51,10 +51,10 @@ func hasMetric(t *testing.T, s *daemon.Sidecar, line string) bool {
 // servesData checks that a sidecar without a reachable coordinator stays ready and can produce and fetch.
 func servesData(t *testing.T, s *daemon.Sidecar) {
 	t.Helper()
-	lab.Produce(t, s.Addr(), "data", 7, 1)
+	cmdtest.Produce(t, s.Addr(), "data", 7, 1)
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	client := lab.Client(t, s.Addr(), kgo.ConsumeTopics("data"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	client := cmdtest.Client(t, s.Addr(), kgo.ConsumeTopics("data"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	defer client.Close()
 	fetches := client.PollRecords(ctx, 1)
 	if err := fetches.Err(); err != nil || fetches.NumRecords() != 1 || string(fetches.Records()[0].Value) != "7" {
@@ -68,7 +68,7 @@ func servesData(t *testing.T, s *daemon.Sidecar) {
 }
 
 func TestSidecarWithoutPeersServesData(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -84,7 +84,7 @@ func TestSidecarWithoutPeersServesData(t *testing.T) {
 		t.Error("offset_sidecar_ready does not match /readyz")
 	}
 	_, strict := run(t, t.TempDir(), kafka.Addrs(), append(noPeers, "--strict-ready")...)
-	lab.Eventually(t, "the upstream", func() bool {
+	cmdtest.Eventually(t, "the upstream", func() bool {
 		_, failing := getHealth(t, strict, "/readyz")
 		return !slices.Contains(failing, "upstream")
 	})
@@ -97,14 +97,14 @@ func TestSidecarWithoutPeersServesData(t *testing.T) {
 }
 
 func TestLostUpstreamIsReported(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--strict-ready")
-	lab.Eventually(t, "ready", func() bool { code, _ := getHealth(t, s, "/readyz"); return code == 200 })
+	cmdtest.Eventually(t, "ready", func() bool { code, _ := getHealth(t, s, "/readyz"); return code == 200 })
 	kafka.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // let a client notice the outage first
 	defer cancel()
-	_, _ = kadm.NewClient(lab.Client(t, s.Addr())).ListTopics(ctx)
-	lab.Eventually(t, "not ready", func() bool {
+	_, _ = kadm.NewClient(cmdtest.Client(t, s.Addr())).ListTopics(ctx)
+	cmdtest.Eventually(t, "not ready", func() bool {
 		code, failing := getHealth(t, s, "/readyz")
 		return code == 503 && slices.Equal(failing, []string{"upstream"})
 	})
@@ -128,11 +128,11 @@ func open(t *testing.T, upstreams []string, join string) *daemon.Sidecar {
 
 // Two sidecars have no failover: when the voter dies, group requests block but data is still served.
 func TestTheSecondOfTwoSidecarsServesDataWithoutTheFirst(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	first := open(t, kafka.Addrs(), "")
 	second := open(t, kafka.Addrs(), first.Status().Gossip)
-	lab.Produce(t, second.Addr(), "t", 7, 1)
-	lab.CommitAndFetch(t, second.Addr(), "g", "t", 1)
+	cmdtest.Produce(t, second.Addr(), "t", 7, 1)
+	cmdtest.CommitAndFetch(t, second.Addr(), "g", "t", 1)
 	if code, failing := getHealth(t, second, "/readyz"); code != 200 || failing != nil {
 		t.Errorf("with both: %d, failing %v", code, failing)
 	}

@@ -7,16 +7,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // addKilledMember leaves behind a member that looks killed. It uses a static member, which sends no LeaveGroup.
 func addKilledMember(t *testing.T, addr, group string, session time.Duration) {
 	t.Helper()
-	consumer := lab.Client(t, addr, kgo.ConsumerGroup(group), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.InstanceID("i"), kgo.SessionTimeout(session),
+	consumer := cmdtest.Client(t, addr, kgo.ConsumerGroup(group), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.InstanceID("i"), kgo.SessionTimeout(session),
 		kgo.HeartbeatInterval(session/10), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
@@ -25,7 +25,7 @@ func addKilledMember(t *testing.T, addr, group string, session time.Duration) {
 }
 
 func TestWaitFlagWaitsForKilledConsumer(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off", "--group-min-session-timeout", "1s")
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
@@ -44,7 +44,7 @@ func TestWaitFlagWaitsForKilledConsumer(t *testing.T) {
 	}
 
 	// A member that heartbeats during the wait is alive, so a longer wait is not suggested.
-	consumer := lab.Client(t, s.Addr(), kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.HeartbeatInterval(50*time.Millisecond), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	consumer := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.HeartbeatInterval(50*time.Millisecond), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
 	}

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
@@ -31,17 +31,17 @@ func scrape(t *testing.T, s *daemon.Sidecar) string {
 
 // Summing the metrics of all sidecars must not count a group's lag twice.
 func TestEachGroupIsExportedByOneSidecar(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	flags := []string{"--cluster", "seen", "--lag-every", "100ms", "--metrics-compat", "kafka_exporter,kminion,burrow,lag_exporter"}
 	_, first := run(t, t.TempDir(), kafka.Addrs(), flags...)
 	_, second := run(t, t.TempDir(), kafka.Addrs(), append(flags, "--join", first.Status().Gossip, "--max-drain", "100ms")...)
-	admin := kadm.NewClient(lab.Client(t, kafka.Addrs()[0]))
+	admin := kadm.NewClient(cmdtest.Client(t, kafka.Addrs()[0]))
 	defer admin.Close()
 	if _, err := admin.CreateTopic(context.Background(), 1, 1, nil, "numbers"); err != nil {
 		t.Fatal(err)
 	}
-	lab.Produce(t, first.Addr(), "numbers", 0, 10)
-	lab.Consume(t, second.Addr(), "numbers", "readers", 4)
+	cmdtest.Produce(t, first.Addr(), "numbers", 0, 10)
+	cmdtest.Consume(t, second.Addr(), "numbers", "readers", 4)
 
 	wanted := []string{
 		`offset_sidecar_group_offset{group="readers",topic="numbers",partition="0"} 4`,

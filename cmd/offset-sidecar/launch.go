@@ -10,14 +10,14 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 )
 
 // launcher implements run and dev, the subcommands that start a sidecar in this process.
 type launcher struct{ process daemon.Process }
 
 // run implements 'run'.
-func (l *launcher) run(c *verb.Invocation) error {
+func (l *launcher) run(c *subcommand.Invocation) error {
 	config, err := c.Config("run")
 	if err != nil {
 		return err
@@ -35,13 +35,13 @@ func (l *launcher) run(c *verb.Invocation) error {
 }
 
 // serve runs a sidecar, and the child command if there is one, until it stops.
-func (l *launcher) serve(c *verb.Invocation, child *daemon.Command, config *settings.Config, logger *slog.Logger, started func(*daemon.Sidecar)) error {
+func (l *launcher) serve(c *subcommand.Invocation, child *daemon.Command, config *settings.Config, logger *slog.Logger, started func(*daemon.Sidecar)) error {
 	if names := settings.UnknownVariables(c.Environ()); names != nil {
 		logger.Warn("ignoring unknown environment variables", "names", strings.Join(names, " "),
 			"hint", "'offset-sidecar run --help' lists the settings")
 	}
 	if tz, ok := c.Lookup("TZ"); ok {
-		if _, err := verb.ParseZone(tz); err != nil {
+		if _, err := subcommand.ParseZone(tz); err != nil {
 			logger.Warn("invalid time zone, using UTC", "err", err)
 		}
 	}
@@ -55,7 +55,7 @@ func newLogger(w io.Writer, config *settings.Config) *slog.Logger {
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(config.Log.Level)) // validated when the settings were loaded
 	options := &slog.HandlerOptions{Level: level}
-	if config.Log.Format == "text" || config.Log.Format == "auto" && verb.IsTerminal(w) {
+	if config.Log.Format == "text" || config.Log.Format == "auto" && subcommand.IsTerminal(w) {
 		return slog.New(slog.NewTextHandler(w, options))
 	}
 	options.ReplaceAttr = durationsAsText
@@ -72,7 +72,7 @@ func durationsAsText(_ []string, a slog.Attr) slog.Attr {
 
 // childCommand returns the command after "--", or nil if there is none. It fails early if the executable does not
 // exist.
-func childCommand(c *verb.Invocation) (*daemon.Command, error) {
+func childCommand(c *subcommand.Invocation) (*daemon.Command, error) {
 	line, afterDashes := c.Args, c.AfterDashes
 	switch {
 	case len(line) == 0 && afterDashes:

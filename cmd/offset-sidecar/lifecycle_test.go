@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 )
 
 func TestWaitReturnsWhenTheSidecarIsReady(t *testing.T) {
@@ -40,9 +40,9 @@ func TestShutdownReturnsWhenTheSidecarHasStopped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	lab.Eventually(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
+	cmdtest.Eventually(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
 	shutdown := start(t, nil, "shutdown", "--admin", s.Status().Admin)
-	lab.Eventually(t, "draining", func() bool { return s.Status().Draining })
+	cmdtest.Eventually(t, "draining", func() bool { return s.Status().Draining })
 	select {
 	case code := <-shutdown.code:
 		t.Errorf("shutdown exited with %d while a client was connected", code)

@@ -13,7 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/manifest"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/urfave/cli/v2"
 )
 
@@ -21,40 +21,40 @@ import (
 var version = ""
 
 func main() {
-	verb.SetLocalZone(os.LookupEnv)
+	subcommand.SetLocalZone(os.LookupEnv)
 	memory := daemon.ApplyMemoryLimit(os.LookupEnv)
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	l := &launcher{daemon.Process{Signals: signals, Exit: os.Exit, MemoryLimit: memory, OnOpen: daemon.TuneGC}}
-	p := verb.Program{Version: versionText(), Subcommands: l.commands, Stdout: os.Stdout, Stderr: os.Stderr, Lookup: os.LookupEnv, Environ: os.Environ, Signals: signals}
+	p := subcommand.Program{Version: versionText(), Subcommands: l.commands, Stdout: os.Stdout, Stderr: os.Stderr, Lookup: os.LookupEnv, Environ: os.Environ, Signals: signals}
 	os.Exit(p.Run(os.Args))
 }
 
 // commands returns all subcommands.
-func (l *launcher) commands(p *verb.Program) []*cli.Command {
+func (l *launcher) commands(p *subcommand.Program) []*cli.Command {
 	return []*cli.Command{
-		p.NewCommand("run [-- COMMAND…]", "run a sidecar in front of a Kafka cluster; with COMMAND, also run it and exit when it does", l.run, verb.Flags("run")),
-		p.NewCommand("dev [-- COMMAND…]", "run a sidecar with an embedded Kafka broker, for local development", l.dev, verb.Flags("dev")),
-		verb.CommandGroup("config", "inspect the configuration",
-			p.NewCommand("print", "print the settings of 'run' and their sources, as YAML that --config accepts", configPrint, verb.Flags("run"))),
-		p.NewCommand("status", "show the status of the local sidecar and its cluster", ctl.Status, verb.ViewFlags()),
-		p.NewCommand("members", "list the cluster's sidecars with their roles, replication lag and addresses", ctl.Members, verb.ViewFlags()),
+		p.NewCommand("run [-- COMMAND…]", "run a sidecar in front of a Kafka cluster; with COMMAND, also run it and exit when it does", l.run, subcommand.Flags("run")),
+		p.NewCommand("dev [-- COMMAND…]", "run a sidecar with an embedded Kafka broker, for local development", l.dev, subcommand.Flags("dev")),
+		subcommand.CommandGroup("config", "inspect the configuration",
+			p.NewCommand("print", "print the settings of 'run' and their sources, as YAML that --config accepts", configPrint, subcommand.Flags("run"))),
+		p.NewCommand("status", "show the status of the local sidecar and its cluster", ctl.Status, subcommand.ViewFlags()),
+		p.NewCommand("members", "list the cluster's sidecars with their roles, replication lag and addresses", ctl.Members, subcommand.ViewFlags()),
 		ctl.Groups(p),
 		p.NewCommand("doctor", "check the settings and environment of a sidecar, running or not; exits with 0 if it finds no problem",
-			ctl.Doctor, verb.Flags("run"), verb.OutputFlag),
+			ctl.Doctor, subcommand.Flags("run"), subcommand.OutputFlag),
 		p.NewCommand("adopt GROUP…", "migrate groups to the sidecars without stopping their consumers; without --execute, show their owners",
-			ctl.Adopt, ctl.CheckFlag, ctl.ExecuteFlag, ctl.BootstrapFlag, verb.OutputFlag, verb.Flags("run", "upstream", "upstream-config", "upstream-offsets", "admin")),
-		p.NewCommand("trace GROUP [TIME]", "trace every request of a group for a limited time, regardless of sampling", ctl.Trace, verb.Flags("run", "admin")),
+			ctl.Adopt, ctl.CheckFlag, ctl.ExecuteFlag, ctl.BootstrapFlag, subcommand.OutputFlag, subcommand.Flags("run", "upstream", "upstream-config", "upstream-offsets", "admin")),
+		p.NewCommand("trace GROUP [TIME]", "trace every request of a group for a limited time, regardless of sampling", ctl.Trace, subcommand.Flags("run", "admin")),
 		ctl.Wait(p), ctl.Handover(p), ctl.Shutdown(p),
 		p.NewCommand("recover", "recover from a lost quorum using one sidecar's data directory",
-			ctl.Recover, verb.Flags("run", "data-dir", "cluster"), ctl.ExecuteFlag, verb.OutputFlag),
+			ctl.Recover, subcommand.Flags("run", "data-dir", "cluster"), ctl.ExecuteFlag, subcommand.OutputFlag),
 		manifest.Command(p),
 		p.NewCommand("version", "print the version", printVersion),
-		p.NewCommand("help [COMMAND]", "show help for a command", verb.Help),
+		p.NewCommand("help [COMMAND]", "show help for a command", subcommand.Help),
 	}
 }
 
-func configPrint(c *verb.Invocation) error {
+func configPrint(c *subcommand.Invocation) error {
 	config, err := c.Config("run")
 	if err != nil {
 		return err
@@ -66,7 +66,7 @@ func configPrint(c *verb.Invocation) error {
 	return nil
 }
 
-func printVersion(c *verb.Invocation) error {
+func printVersion(c *subcommand.Invocation) error {
 	fmt.Fprintln(c.Stdout, "offset-sidecar", c.Version)
 	return nil
 }

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 )
 
 func TestPastedYAMLGetsItsLineAndCause(t *testing.T) {
@@ -31,7 +31,7 @@ func TestPastedYAMLGetsItsLineAndCause(t *testing.T) {
 		{"manifest", "```yaml\n" + workload + "```\n", "line 1: a Markdown code fence"},
 		{"manifest", workload + "---\nkind: ConfigMap\ndata:\n  text: |\n    \u00a0a\n    ```\n    b:\u00a0c\n    ```\n", ""},
 	} {
-		file := lab.File(t, "pasted.yaml", c.text)
+		file := cmdtest.File(t, "pasted.yaml", c.text)
 		args := []string{"config", "print", "--config", file}
 		if c.command == "manifest" {
 			args = []string{"manifest", "--upstream", "a:9092", file}

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"gopkg.in/yaml.v3"
 )
@@ -27,16 +27,16 @@ func TestTheSecondSidecarOnDefaultPortsRunsStandalone(t *testing.T) {
 }
 
 func TestJoinedSidecarsFormOneCluster(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one")
-	lab.Produce(t, first.Addr(), "numbers", 0, 1)
+	cmdtest.Produce(t, first.Addr(), "numbers", 0, 1)
 	all := []*daemon.Sidecar{first}
 	for range 2 {
 		_, s := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one", "--join", first.Status().Gossip, "--max-drain", "100ms")
 		all = append(all, s)
 	}
 	for i, s := range all {
-		lab.CommitAndFetch(t, s.Addr(), "readers", "numbers", int64(i+1))
+		cmdtest.CommitAndFetch(t, s.Addr(), "readers", "numbers", int64(i+1))
 	}
 	deadline := time.Now().Add(30 * time.Second)
 	for i := 0; i < len(all); {

@@ -7,16 +7,16 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestConsumerProtocolIsAdvertisedUnlessDisabled(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	for protocols, want := range map[string]bool{"classic": false, "classic,consumer": true} {
 		_, s := run(t, t.TempDir(), kafka.Addrs(), "--group-protocols", protocols)
-		client := lab.Client(t, s.Addr())
+		client := cmdtest.Client(t, s.Addr())
 		resp, err := kmsg.NewPtrApiVersionsRequest().RequestWith(context.Background(), client)
 		if client.Close(); err != nil {
 			t.Fatal(err)
@@ -29,18 +29,18 @@ func TestConsumerProtocolIsAdvertisedUnlessDisabled(t *testing.T) {
 
 // The member subscribes by pattern and connects through a sidecar that is not active.
 func TestConsumerProtocolGroupIsVisibleEverywhere(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	flags := []string{"--cluster", "next", "--lag-every", "100ms", "--max-drain", "100ms"}
 	_, first := run(t, t.TempDir(), kafka.Addrs(), flags...)
 	_, second := run(t, t.TempDir(), kafka.Addrs(), append(flags, "--join", first.Status().Gossip)...)
-	lab.Produce(t, second.Addr(), "numbers", 0, 1)
-	client := lab.Client(t, second.Addr())
+	cmdtest.Produce(t, second.Addr(), "numbers", 0, 1)
+	client := cmdtest.Client(t, second.Addr())
 	defer client.Close()
 
 	beat := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	beat.Group, beat.MemberID, beat.RebalanceTimeoutMillis, beat.SubscribedTopicRegex = "readers", "m", 60_000, new("num.*")
 	beat.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
-	lab.Eventually(t, "the member gets partitions", func() bool {
+	cmdtest.Eventually(t, "the member gets partitions", func() bool {
 		resp, err := beat.RequestWith(context.Background(), client)
 		if err != nil || resp.ErrorCode != 0 {
 			return false
@@ -48,7 +48,7 @@ func TestConsumerProtocolGroupIsVisibleEverywhere(t *testing.T) {
 		beat.MemberEpoch = resp.MemberEpoch
 		return resp.Assignment != nil && len(resp.Assignment.Topics) == 1
 	})
-	lab.Eventually(t, "the group type is exported", func() bool {
+	cmdtest.Eventually(t, "the group type is exported", func() bool {
 		return strings.Contains(scrape(t, first)+scrape(t, second), `offset_sidecar_group_type{group="readers",type="consumer"} 1`)
 	})
 	for command, want := range map[string][]string{

@@ -8,19 +8,19 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 )
 
 // recover prints which commits may be lost before it changes anything.
 func TestRecoverReportsPossibleLossFirst(t *testing.T) {
-	kafka, dir := lab.Kafka(t, "", devkafka.DataLimit), t.TempDir()
+	kafka, dir := cmdtest.Kafka(t, "", devkafka.DataLimit), t.TempDir()
 	started := time.Now().Add(-time.Second)
 	i, s := run(t, dir, kafka.Addrs())
-	lab.Produce(t, s.Addr(), "numbers", 0, 1)
-	lab.CommitAndFetch(t, s.Addr(), "readers", "numbers", 1)
+	cmdtest.Produce(t, s.Addr(), "numbers", 0, 1)
+	cmdtest.CommitAndFetch(t, s.Addr(), "readers", "numbers", 1)
 	id := s.Status().NodeID
 
 	if code, _, stderr := call(t, nil, "recover", "--data-dir", dir); code != exit.Failed || !strings.Contains(stderr, dir) {

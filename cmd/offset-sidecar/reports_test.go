@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -20,11 +20,11 @@ import (
 
 // Every sidecar returns the active sidecar's reports.
 func TestEachSidecarExplainsTheGroups(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one", "--group-initial-rebalance-delay", "0s")
 	_, second := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one", "--join", first.Status().Gossip, "--max-drain", "100ms")
-	lab.Produce(t, first.Addr(), "numbers", 0, 3)
-	client := lab.Client(t, second.Addr(), kgo.ConsumerGroup("readers"), kgo.ConsumeTopics("numbers"), kgo.ClientID("reader"), kgo.DisableAutoCommit(),
+	cmdtest.Produce(t, first.Addr(), "numbers", 0, 3)
+	client := cmdtest.Client(t, second.Addr(), kgo.ConsumerGroup("readers"), kgo.ConsumeTopics("numbers"), kgo.ClientID("reader"), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -35,7 +35,7 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 	join := kmsg.NewPtrJoinGroupRequest()
 	join.Group, join.ProtocolType, join.SessionTimeoutMillis = "readers", "consumer", 45_000
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "sticky"}}
-	if refused, err := join.RequestWith(ctx, lab.Client(t, second.Addr(), kgo.ClientID("another"))); err != nil || refused.ErrorCode != kerr.InconsistentGroupProtocol.Code {
+	if refused, err := join.RequestWith(ctx, cmdtest.Client(t, second.Addr(), kgo.ClientID("another"))); err != nil || refused.ErrorCode != kerr.InconsistentGroupProtocol.Code {
 		t.Fatalf("%+v, %v", refused, err)
 	}
 	for _, s := range []*daemon.Sidecar{first, second} {

@@ -6,26 +6,26 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // Commands take the upstream address from the running sidecar, and report what exists upstream.
 func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	upstream := kafka.Addrs()[0]
 	fillTopic(t, upstream, "t")
 	commit(t, upstream, "t", 5, "orders")
 	_, s := run(t, t.TempDir(), kafka.Addrs())
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 	commit(t, s.Addr(), "t", 5, "invoices")
-	consumer := lab.Client(t, upstream, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	consumer := cmdtest.Client(t, upstream, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
 	}
-	reader := lab.Client(t, s.Addr(), kgo.ConsumerGroup("reader"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	reader := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("reader"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := reader.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
 }
 
 func TestExplainReportsUnreachableUpstream(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	commit(t, s.Addr(), "t", 5, "invoices")
@@ -84,5 +84,5 @@ func TestExplainReportsUnreachableUpstream(t *testing.T) {
 		t.Error(out)
 	}
 	kafka.Close()
-	lab.Eventually(t, "explain reports the outage", func() bool { return strings.Contains(explained(), unreachable) })
+	cmdtest.Eventually(t, "explain reports the outage", func() bool { return strings.Contains(explained(), unreachable) })
 }

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 )
 
@@ -28,7 +28,7 @@ func TestCommandLineIsRedacted(t *testing.T) {
 
 // plainLogin writes a file for --upstream-config.
 func plainLogin(t *testing.T, user, password string) string {
-	return lab.File(t, "client.properties",
+	return cmdtest.File(t, "client.properties",
 		"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username="+user+"\nsasl.password="+password+"\n")
 }
 

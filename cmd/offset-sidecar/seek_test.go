@@ -5,15 +5,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
 // Each case runs as a dry run and then with --execute, and checks the groups' offsets afterwards.
 func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
@@ -82,7 +82,7 @@ func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 	commit(t, s.Addr(), "u", 5, "g")
 	undoTo = now()
 	commit(t, s.Addr(), "u", 9, "g")
-	admin := kadm.NewClient(lab.Client(t, kafka.Addrs()[0]))
+	admin := kadm.NewClient(cmdtest.Client(t, kafka.Addrs()[0]))
 	if _, err := admin.DeleteTopic(t.Context(), "t"); err != nil {
 		t.Fatal(err)
 	}

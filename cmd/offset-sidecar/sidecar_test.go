@@ -17,10 +17,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -51,18 +51,18 @@ func run(t *testing.T, dir string, upstreams []string, more ...string) (*invocat
 }
 
 func TestConsumerResumesAtItsCommitAfterARestartOfTheSidecar(t *testing.T) {
-	kafka, dir := lab.Kafka(t, "", devkafka.DataLimit), t.TempDir()
+	kafka, dir := cmdtest.Kafka(t, "", devkafka.DataLimit), t.TempDir()
 	i, s := run(t, dir, kafka.Addrs(), "--upstream-offsets", "off")
-	lab.Produce(t, s.Addr(), "numbers", 0, 20)
-	sameSet(t, lab.Consume(t, s.Addr(), "numbers", "readers", 20), 0, 20)
+	cmdtest.Produce(t, s.Addr(), "numbers", 0, 20)
+	sameSet(t, cmdtest.Consume(t, s.Addr(), "numbers", "readers", 20), 0, 20)
 	i.stop(t)
 
 	_, s = run(t, dir, kafka.Addrs(), "--upstream-offsets", "off")
-	lab.Produce(t, s.Addr(), "numbers", 20, 10)
-	sameSet(t, lab.Consume(t, s.Addr(), "numbers", "readers", 10), 20, 10)
+	cmdtest.Produce(t, s.Addr(), "numbers", 20, 10)
+	sameSet(t, cmdtest.Consume(t, s.Addr(), "numbers", "readers", 10), 20, 10)
 
 	// The upstream cluster has not seen the group.
-	groups, err := kadm.NewClient(lab.Client(t, kafka.Addrs()[0])).ListGroups(context.Background())
+	groups, err := kadm.NewClient(cmdtest.Client(t, kafka.Addrs()[0])).ListGroups(context.Background())
 	if err != nil || len(groups) != 0 {
 		t.Errorf("groups upstream: %v %v", groups.Groups(), err)
 	}
@@ -70,24 +70,24 @@ func TestConsumerResumesAtItsCommitAfterARestartOfTheSidecar(t *testing.T) {
 
 // Once the broker ids are known, groups and offsets work without a broker, even after the sidecar restarts.
 func TestGroupsWorkWhileEveryBrokerIsDown(t *testing.T) {
-	kafka, dir := lab.Kafka(t, "", devkafka.DataLimit), t.TempDir()
+	kafka, dir := cmdtest.Kafka(t, "", devkafka.DataLimit), t.TempDir()
 	i, s := run(t, dir, kafka.Addrs(), "--max-drain", "100ms") // limits the wait for the final mirror write
-	lab.Produce(t, s.Addr(), "t", 0, 10)
-	lab.CommitAndFetch(t, s.Addr(), "g", "t", 3)
+	cmdtest.Produce(t, s.Addr(), "t", 0, 10)
+	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 3)
 	addrs := kafka.Addrs()
 	kafka.Close()
-	lab.CommitAndFetch(t, s.Addr(), "g", "t", 5)
+	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 5)
 	i.stop(t)
 	_, s = run(t, dir, addrs, "--max-drain", "100ms")
-	lab.CommitAndFetch(t, s.Addr(), "g", "t", 7)
+	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 7)
 }
 
 func TestThreeSidecarsRunInOneProcess(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	for range 3 {
 		_, s := run(t, t.TempDir(), kafka.Addrs())
-		lab.Produce(t, s.Addr(), "shared", 0, 1)
-		offsets := lab.Consume(t, s.Addr(), "shared", "same-group", 1)
+		cmdtest.Produce(t, s.Addr(), "shared", 0, 1)
+		offsets := cmdtest.Consume(t, s.Addr(), "shared", "same-group", 1)
 		if len(offsets) != 1 {
 			t.Error(offsets)
 		}
@@ -133,12 +133,12 @@ func TestHealthAndStatusWithoutAnUpstream(t *testing.T) {
 	_, s := run(t, t.TempDir(), []string{"127.0.0.1:1"})
 	for _, page := range []string{"/startup", "/livez", "/readyz"} {
 		var got struct{ Status string }
-		if code := lab.GetJSON(t, "http://"+s.Status().HTTP+page, &got); code != 200 || got.Status != "ok" {
+		if code := cmdtest.GetJSON(t, "http://"+s.Status().HTTP+page, &got); code != 200 || got.Status != "ok" {
 			t.Errorf("%s: %d %+v", page, code, got)
 		}
 	}
 	var status status.Sidecar
-	if code := lab.GetJSON(t, "http://"+s.Status().Admin+"/status", &status); code != 200 || !status.Active || status.Listen != s.Addr() || status.Term == 0 {
+	if code := cmdtest.GetJSON(t, "http://"+s.Status().Admin+"/status", &status); code != 200 || !status.Active || status.Listen != s.Addr() || status.Term == 0 {
 		t.Errorf("%d %+v", code, status)
 	}
 	resp, err := http.Get("http://" + s.Status().HTTP + "/metrics")
@@ -153,11 +153,11 @@ func TestHealthAndStatusWithoutAnUpstream(t *testing.T) {
 
 // The last commit and LeaveGroup of a consumer come after SIGTERM.
 func TestDrainServesClientsUntilTheyDisconnect(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	i, s := run(t, t.TempDir(), kafka.Addrs())
-	lab.Produce(t, s.Addr(), "t", 0, 3)
+	cmdtest.Produce(t, s.Addr(), "t", 0, 3)
 	ctx := context.Background()
-	client := lab.Client(t, s.Addr(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	client := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	for n := 0; n < 3; {
 		fetches := client.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
@@ -166,9 +166,9 @@ func TestDrainServesClientsUntilTheyDisconnect(t *testing.T) {
 		n += fetches.NumRecords()
 	}
 	i.terminate()
-	lab.Eventually(t, "draining", func() bool { return s.Status().Draining })
+	cmdtest.Eventually(t, "draining", func() bool { return s.Status().Draining })
 	var got struct{ Status string }
-	if code := lab.GetJSON(t, "http://"+s.Status().HTTP+"/readyz", &got); code != 503 {
+	if code := cmdtest.GetJSON(t, "http://"+s.Status().HTTP+"/readyz", &got); code != 503 {
 		t.Errorf("/readyz while stopping: %d", code)
 	}
 	if err := client.CommitUncommittedOffsets(ctx); err != nil {
@@ -185,14 +185,14 @@ func TestDrainServesClientsUntilTheyDisconnect(t *testing.T) {
 }
 
 func TestStoppingSidecarCutsClientsOffAfterMaxDrain(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	i, s := run(t, t.TempDir(), kafka.Addrs(), "--max-drain", "50ms")
 	conn, err := net.Dial("tcp", s.Addr())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	lab.Eventually(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
+	cmdtest.Eventually(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
 	i.stop(t)
 	if !strings.Contains(i.stderr.String(), "--max-drain expired") {
 		t.Errorf("the log does not report the closed connections\n%s", i.stderr.String())
@@ -206,9 +206,9 @@ func TestSecondSignalExitsImmediately(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	lab.Eventually(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
+	cmdtest.Eventually(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
 	i.terminate()
-	lab.Eventually(t, "draining", func() bool { return s.Status().Draining })
+	cmdtest.Eventually(t, "draining", func() bool { return s.Status().Draining })
 	i.signals <- syscall.SIGTERM // a duplicate, as timeout(1) sends
 	time.Sleep(daemon.DuplicateSignalWindow)
 	i.signals <- syscall.SIGTERM
@@ -226,7 +226,7 @@ func TestSecondSignalExitsImmediately(t *testing.T) {
 func TestUnusableDataDirectoriesAreReported(t *testing.T) {
 	occupied := t.TempDir()
 	run(t, occupied, []string{"127.0.0.1:1"})
-	file := lab.File(t, "file", "x")
+	file := cmdtest.File(t, "file", "x")
 	newer := t.TempDir()
 	i, _ := run(t, newer, []string{"127.0.0.1:1"})
 	i.stop(t)
@@ -257,8 +257,8 @@ func TestDevKeepsItsTopicsAndOffsets(t *testing.T) {
 	dir := t.TempDir()
 	i := start(t, nil, ephemeral("dev", "--data-dir", dir)...)
 	s := i.sidecar(t)
-	lab.Produce(t, s.Addr(), "kept", 0, 5)
-	sameSet(t, lab.Consume(t, s.Addr(), "kept", "g", 5), 0, 5)
+	cmdtest.Produce(t, s.Addr(), "kept", 0, 5)
+	sameSet(t, cmdtest.Consume(t, s.Addr(), "kept", "g", 5), 0, 5)
 	i.stop(t)
 	if !strings.Contains(i.stdout.String(), "bootstrap.servers = "+s.Addr()) || !strings.Contains(i.stdout.String(), dir) {
 		t.Errorf("unexpected output:\n%s", i.stdout.String())
@@ -266,23 +266,23 @@ func TestDevKeepsItsTopicsAndOffsets(t *testing.T) {
 
 	i = start(t, nil, ephemeral("dev", "--data-dir", dir)...)
 	s = i.sidecar(t)
-	lab.Produce(t, s.Addr(), "kept", 5, 5)
-	sameSet(t, lab.Consume(t, s.Addr(), "kept", "g", 5), 5, 5)
+	cmdtest.Produce(t, s.Addr(), "kept", 5, 5)
+	sameSet(t, cmdtest.Consume(t, s.Addr(), "kept", "g", 5), 5, 5)
 }
 
 // dev can serve as the upstream cluster of other sidecars, which import its groups' offsets and mirror their commits to
 // it.
 func TestDevIsAnUpstreamForOtherSidecars(t *testing.T) {
 	there := start(t, nil, ephemeral("dev")...).sidecar(t)
-	lab.Produce(t, there.Addr(), "t", 0, 1)
-	lab.CommitAndFetch(t, there.Addr(), "g", "t", 3)
+	cmdtest.Produce(t, there.Addr(), "t", 0, 1)
+	cmdtest.CommitAndFetch(t, there.Addr(), "g", "t", 3)
 	i, here := run(t, t.TempDir(), []string{there.Addr()})
 	has := func(s *daemon.Sidecar, want int64) {
 		t.Helper()
-		client := lab.Client(t, s.Addr())
+		client := cmdtest.Client(t, s.Addr())
 		defer client.Close()
 		var all kadm.OffsetResponses
-		lab.Eventually(t, "the sidecar responds", func() (answered bool) { // this client does not retry while the sidecar has no broker metadata yet
+		cmdtest.Eventually(t, "the sidecar responds", func() (answered bool) { // this client does not retry while the sidecar has no broker metadata yet
 			var err error
 			all, err = kadm.NewClient(client).FetchOffsets(t.Context(), "g")
 			return err == nil
@@ -292,7 +292,7 @@ func TestDevIsAnUpstreamForOtherSidecars(t *testing.T) {
 		}
 	}
 	has(here, 3)
-	lab.CommitAndFetch(t, here.Addr(), "g", "t", 7)
+	cmdtest.CommitAndFetch(t, here.Addr(), "g", "t", 7)
 	i.stop(t)
 	has(there, 7)
 }
@@ -301,8 +301,8 @@ func TestDevInMemoryLeavesNothingBehind(t *testing.T) {
 	home := t.TempDir()
 	i := start(t, []string{"HOME=" + home}, ephemeral("dev")...)
 	s := i.sidecar(t)
-	lab.Produce(t, s.Addr(), "t", 0, 1)
-	sameSet(t, lab.Consume(t, s.Addr(), "t", "g", 1), 0, 1)
+	cmdtest.Produce(t, s.Addr(), "t", 0, 1)
+	sameSet(t, cmdtest.Consume(t, s.Addr(), "t", "g", 1), 0, 1)
 	i.stop(t)
 	err := filepath.WalkDir(home, func(path string, _ fs.DirEntry, err error) error {
 		if path != home {

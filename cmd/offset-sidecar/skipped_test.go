@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -47,7 +47,7 @@ func withoutLeader(k *devkafka.Kafka, topic string, partition int32) {
 }
 
 func TestFailingPartitionDoesNotBlockOthers(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	addr := kafka.Addrs()[0]
 	fillTopic(t, addr, "t")
 	commit(t, addr, "t", 5, "a", "b")
@@ -65,7 +65,7 @@ func TestFailingPartitionDoesNotBlockOthers(t *testing.T) {
 	} {
 		args := append([]string{"groups"}, strings.Fields(step.args)...)
 		if step.file != "" {
-			args = append(args, lab.File(t, "o.csv", step.file))
+			args = append(args, cmdtest.File(t, "o.csv", step.file))
 		}
 		args = append(args, "--bootstrap", addr)
 		if code, _, stderr := call(t, nil, args...); code != step.code {
@@ -82,7 +82,7 @@ func TestFailingPartitionDoesNotBlockOthers(t *testing.T) {
 }
 
 func TestExportSkipsUnreadableGroup(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	addr := kafka.Addrs()[0]
 	fillTopic(t, addr, "t")
 	commit(t, addr, "t", 5, "open", "secret")

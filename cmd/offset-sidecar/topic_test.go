@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -21,13 +21,13 @@ import (
 // kafkaWithOffsets starts a broker with a one-partition __consumer_offsets and ten records in topic t.
 func kafkaWithOffsets(t *testing.T) *devkafka.Kafka {
 	t.Helper()
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	for _, name := range []string{topic.Name, "t"} {
 		if err := kafka.Cluster.CreateTopic(name, 1, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
-	lab.Produce(t, kafka.Addrs()[0], "t", 0, 10)
+	cmdtest.Produce(t, kafka.Addrs()[0], "t", 0, 10)
 	return kafka
 }
 
@@ -70,7 +70,7 @@ func awaitRecords(t *testing.T, reader *kgo.Client, want ...string) (received []
 
 func topicsAt(t *testing.T, addr string, names ...string) kadm.TopicDetails {
 	t.Helper()
-	client := lab.Client(t, addr)
+	client := cmdtest.Client(t, addr)
 	defer client.Close()
 	all, err := kadm.NewClient(client).ListTopicsWithInternal(t.Context(), names...)
 	if err != nil {
@@ -82,7 +82,7 @@ func topicsAt(t *testing.T, addr string, names ...string) kadm.TopicDetails {
 // positions returns a group's offsets, by topic.
 func positions(t *testing.T, addr, group string) string {
 	t.Helper()
-	client := lab.Client(t, addr, kgo.MaxVersions(kversion.V3_0_0()))
+	client := cmdtest.Client(t, addr, kgo.MaxVersions(kversion.V3_0_0()))
 	defer client.Close()
 	all, _ := kadm.NewClient(client).FetchOffsets(t.Context(), group) // the embedded broker rejects unknown groups
 	var each []string
@@ -97,16 +97,16 @@ func TestOneConsumerReadsOffsetsTopicAndOtherTopics(t *testing.T) {
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	for i, versions := range []*kversion.Versions{kversion.V0_11_0(), kversion.V2_4_0(), kversion.V2_8_0(), kversion.Stable()} {
 		group := fmt.Sprint("g", i)
-		reader := lab.Client(t, s.Addr(), kgo.MaxVersions(versions), kgo.ConsumeTopics("t"), kgo.FetchMaxWait(50*time.Millisecond), kgo.MetadataMinAge(10*time.Millisecond))
+		reader := cmdtest.Client(t, s.Addr(), kgo.MaxVersions(versions), kgo.ConsumeTopics("t"), kgo.FetchMaxWait(50*time.Millisecond), kgo.MetadataMinAge(10*time.Millisecond))
 		awaitRecords(t, reader, "t 9")
 		reader.AddConsumeTopics(topic.Name) // within the upstream's fetch session
-		lab.CommitAndFetch(t, s.Addr(), group, "t", 3)
+		cmdtest.CommitAndFetch(t, s.Addr(), group, "t", 3)
 		awaitRecords(t, reader, group+" commits t at 3")
 		large := strings.Repeat(group, 100_000) // large enough to be spliced
-		if err := lab.Client(t, s.Addr(), kgo.ProducerBatchCompression(kgo.NoCompression())).ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte(large)}).FirstErr(); err != nil {
+		if err := cmdtest.Client(t, s.Addr(), kgo.ProducerBatchCompression(kgo.NoCompression())).ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte(large)}).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := kadm.NewClient(lab.Client(t, s.Addr())).DeleteGroup(t.Context(), group); err != nil {
+		if _, err := kadm.NewClient(cmdtest.Client(t, s.Addr())).DeleteGroup(t.Context(), group); err != nil {
 			t.Fatal(err)
 		}
 		awaitRecords(t, reader, "t "+large, group+" deletes t", "group "+group+", deleted true")
@@ -130,7 +130,7 @@ func TestOffsetsTopicSettingExposesUpstreamTopic(t *testing.T) {
 func TestOffsetsTopicIsReadableWhileBrokersAreDown(t *testing.T) {
 	kafka, dir := kafkaWithOffsets(t), t.TempDir()
 	i, s := run(t, dir, kafka.Addrs(), "--max-drain", "100ms")
-	lab.CommitAndFetch(t, s.Addr(), "g", "t", 3)
+	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 3)
 	before, addrs := topicsAt(t, s.Addr()), kafka.Addrs()
 	kafka.Close()
 	i.stop(t)
@@ -138,9 +138,9 @@ func TestOffsetsTopicIsReadableWhileBrokersAreDown(t *testing.T) {
 	if now := topicsAt(t, s.Addr()); now[topic.Name].ID != before[topic.Name].ID || now["t"].ID != before["t"].ID || len(now["t"].Partitions) != 1 {
 		t.Errorf("topics are %v, want %v", now, before)
 	}
-	reader := lab.Client(t, s.Addr(), kgo.ConsumerGroup("reader"), kgo.ConsumeTopics(topic.Name))
+	reader := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("reader"), kgo.ConsumeTopics(topic.Name))
 	awaitRecords(t, reader, "g commits t at 3", "group reader, deleted false")
-	lab.CommitAndFetch(t, s.Addr(), "g", "t", 4)
+	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 4)
 	awaitRecords(t, reader, "g commits t at 4")
 	if err := reader.CommitUncommittedOffsets(t.Context()); err != nil {
 		t.Error(err)
@@ -153,15 +153,15 @@ func TestEverySidecarServesTheSameOffsetsTopic(t *testing.T) {
 	all := []*daemon.Sidecar{first}
 	for _, kind := range []string{"--data-dir=" + t.TempDir(), "--role=client"} {
 		s := start(t, nil, ephemeral("run", kind, "--upstream", kafka.Addrs()[0], "--cluster", "log", "--upstream-offsets", "off", "--join", first.Status().Gossip, "--max-drain", "100ms")...).sidecar(t)
-		lab.CommitAndFetch(t, s.Addr(), "my-group", "t", int64(len(all)))
+		cmdtest.CommitAndFetch(t, s.Addr(), "my-group", "t", int64(len(all)))
 		all = append(all, s)
 	}
-	if _, err := kadm.NewClient(lab.Client(t, first.Addr())).DeleteGroup(t.Context(), "my-group"); err != nil {
+	if _, err := kadm.NewClient(cmdtest.Client(t, first.Addr())).DeleteGroup(t.Context(), "my-group"); err != nil {
 		t.Fatal(err)
 	}
 	var want []string
 	for i, s := range all {
-		got := awaitRecords(t, lab.Client(t, s.Addr(), kgo.ConsumeTopics(topic.Name)), "group my-group, deleted true")
+		got := awaitRecords(t, cmdtest.Client(t, s.Addr(), kgo.ConsumeTopics(topic.Name)), "group my-group, deleted true")
 		if got = append(got, topicsAt(t, s.Addr())[topic.Name].ID.String()); i == 0 {
 			want = got
 		}
@@ -176,25 +176,25 @@ func TestCommitsForOffsetsTopicAreNotMirrored(t *testing.T) {
 		t.Run(mode, func(t *testing.T) {
 			kafka := kafkaWithOffsets(t)
 			there := kafka.Addrs()[0]
-			lab.CommitAndFetch(t, there, "g", topic.Name, 777)
+			cmdtest.CommitAndFetch(t, there, "g", topic.Name, 777)
 			_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", mode, "--mirror-every", "10ms")
 			has := func(addr, want string) {
 				t.Helper()
-				lab.Eventually(t, want, func() bool { return positions(t, addr, "g") == want })
+				cmdtest.Eventually(t, want, func() bool { return positions(t, addr, "g") == want })
 			}
-			lab.CommitAndFetch(t, s.Addr(), "g", "t", 1)
+			cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 1)
 			has(s.Addr(), "t 1")
-			lab.CommitAndFetch(t, s.Addr(), "g", topic.Name, 4)
-			for i, verb := range map[string][]string{"mirror": {"handover", "adopt"}, "passthrough": {"adopt", "handover"}}[mode] {
+			cmdtest.CommitAndFetch(t, s.Addr(), "g", topic.Name, 4)
+			for i, command := range map[string][]string{"mirror": {"handover", "adopt"}, "passthrough": {"adopt", "handover"}}[mode] {
 				both := kadm.Offsets{}
 				both.AddOffset("t", 0, int64(2+i), -1)
 				both.AddOffset(topic.Name, 0, int64(5+i), -1)
-				if err := kadm.NewClient(lab.Client(t, s.Addr())).CommitAllOffsets(t.Context(), "g", both); err != nil {
+				if err := kadm.NewClient(cmdtest.Client(t, s.Addr())).CommitAllOffsets(t.Context(), "g", both); err != nil {
 					t.Fatal(err)
 				}
 				has(there, fmt.Sprintf("__consumer_offsets 777, t %d", 2+i))
-				if code, out, errs := call(t, nil, verb, "g", "--execute", "--bootstrap", s.Addr()); code != 0 {
-					t.Fatalf("%s: %d %s %s", verb, code, out, errs)
+				if code, out, errs := call(t, nil, command, "g", "--execute", "--bootstrap", s.Addr()); code != 0 {
+					t.Fatalf("%s: %d %s %s", command, code, out, errs)
 				}
 				has(s.Addr(), fmt.Sprintf("__consumer_offsets %d, t %d", 5+i, 2+i))
 				has(there, fmt.Sprintf("__consumer_offsets 777, t %d", 2+i))
@@ -205,13 +205,13 @@ func TestCommitsForOffsetsTopicAreNotMirrored(t *testing.T) {
 
 func TestUpstreamGroupStoresOnlyOffsetsTopicCommitsLocally(t *testing.T) {
 	kafka, dir := kafkaWithOffsets(t), t.TempDir()
-	lab.CommitAndFetch(t, kafka.Addrs()[0], "g", topic.Name, 777)
+	cmdtest.CommitAndFetch(t, kafka.Addrs()[0], "g", topic.Name, 777)
 	i, s := run(t, dir, kafka.Addrs(), "--upstream-offsets", "passthrough", "--max-drain", "100ms")
 	for _, group := range []string{"g", "deleted"} {
-		lab.CommitAndFetch(t, s.Addr(), group, "t", 1)
-		lab.CommitAndFetch(t, s.Addr(), group, topic.Name, 4)
+		cmdtest.CommitAndFetch(t, s.Addr(), group, "t", 1)
+		cmdtest.CommitAndFetch(t, s.Addr(), group, topic.Name, 4)
 	}
-	client, all := lab.Client(t, s.Addr()), &kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g", MemberEpoch: -1}}}
+	client, all := cmdtest.Client(t, s.Addr()), &kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g", MemberEpoch: -1}}}
 	if byID, err := all.RequestWith(t.Context(), client.SeedBrokers()[0]); err != nil || byID.Version < 10 || len(byID.Groups[0].Topics) != 2 {
 		t.Errorf("by topic ids: %+v, %v", byID, err)
 	}
@@ -228,9 +228,9 @@ func TestUpstreamGroupStoresOnlyOffsetsTopicCommitsLocally(t *testing.T) {
 func TestInspectingOffsetsTopicReaderImportsNothing(t *testing.T) {
 	kafka := kafkaWithOffsets(t)
 	_, s := run(t, t.TempDir(), kafka.Addrs())
-	lab.CommitAndFetch(t, s.Addr(), "g", topic.Name, 4)
+	cmdtest.CommitAndFetch(t, s.Addr(), "g", topic.Name, 4)
 	for offset := range int64(2) {
-		lab.CommitAndFetch(t, kafka.Addrs()[0], "g", "t", offset)
+		cmdtest.CommitAndFetch(t, kafka.Addrs()[0], "g", "t", offset)
 		if got := positions(t, s.Addr(), "g"); got != fmt.Sprint("__consumer_offsets 4, t ", offset) {
 			t.Errorf("after an upstream commit of %d: %q", offset, got)
 		}
@@ -244,7 +244,7 @@ func TestWithoutBrokersTheTopicsInUseAreListed(t *testing.T) {
 	if err := kafka.Cluster.CreateTopic("u", 1, nil); err != nil {
 		t.Fatal(err)
 	}
-	lab.CommitAndFetch(t, s.Addr(), "g", "u", 3)
+	cmdtest.CommitAndFetch(t, s.Addr(), "g", "u", 3)
 	kafka.Close()
 	if got := topicsAt(t, s.Addr()).Names(); !slices.Equal(got, []string{topic.Name, "t", "u"}) {
 		t.Errorf("the topics are %v", got)

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 	"github.com/twmb/franz-go/pkg/kgo"
 	common "go.opentelemetry.io/proto/otlp/common/v1"
@@ -120,7 +120,7 @@ func cluster(t *testing.T, kafka []string, more ...string) (all []*daemon.Sideca
 		_, s := run(t, t.TempDir(), kafka, append(more, "--join", first.Status().Gossip, "--max-drain", "100ms")...)
 		all = append(all, s)
 	}
-	lab.Eventually(t, "three voters and an active sidecar", func() bool {
+	cmdtest.Eventually(t, "three voters and an active sidecar", func() bool {
 		return !slices.ContainsFunc(all, func(s *daemon.Sidecar) bool {
 			m := s.Members()
 			return !strings.HasPrefix(m.Summary, "3 voters") || !strings.Contains(m.Summary, "active is")
@@ -138,10 +138,10 @@ func cluster(t *testing.T, kafka []string, more ...string) (all []*daemon.Sideca
 // One trace shows where a commit spends its time, from the client's sidecar to every replica's disk.
 func TestACommitIsOneTraceAcrossSidecars(t *testing.T) {
 	c := startCollector(t)
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	all := cluster(t, kafka.Addrs())
-	lab.Produce(t, all[1].Addr(), "numbers", 0, 1)
-	lab.CommitAndFetch(t, all[1].Addr(), "readers", "numbers", 1)
+	cmdtest.Produce(t, all[1].Addr(), "numbers", 0, 1)
+	cmdtest.CommitAndFetch(t, all[1].Addr(), "readers", "numbers", 1)
 
 	root := c.await(t, "the client's commit", 1, func(s *span) bool { return s.Name == "commit numbers" && len(s.ParentSpanId) == 0 })[0]
 	forward := c.children(t, root, "forward", 1)[0]
@@ -195,9 +195,9 @@ func TestACommitIsOneTraceAcrossSidecars(t *testing.T) {
 // A traced producer puts its trace context in the records. The span of the commit that covers them links to it.
 func TestACommitIsLinkedToTheTracesOfItsRecords(t *testing.T) {
 	c := startCollector(t)
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--trace-record-links", "--trace-data-ratio", "1")
-	client := lab.Client(t, s.Addr(), kgo.ProducerBatchCompression(kgo.SnappyCompression()))
+	client := cmdtest.Client(t, s.Addr(), kgo.ProducerBatchCompression(kgo.SnappyCompression()))
 	for i := range 3 {
 		header := kgo.RecordHeader{Key: "traceparent", Value: fmt.Appendf(nil, "00-%032x-%016x-01", i+1, i+1)}
 		record := &kgo.Record{Topic: "orders", Value: []byte("order"), Headers: []kgo.RecordHeader{header}}
@@ -206,7 +206,7 @@ func TestACommitIsLinkedToTheTracesOfItsRecords(t *testing.T) {
 		}
 	}
 	client.Close()
-	lab.Consume(t, s.Addr(), "orders", "billing", 3)
+	cmdtest.Consume(t, s.Addr(), "orders", "billing", 3)
 	commit := c.await(t, "the commit", 1, func(s *span) bool { return s.Name == "commit orders" })[0]
 	traces := map[string]bool{}
 	for _, l := range commit.Links {
@@ -221,9 +221,9 @@ func TestACommitIsLinkedToTheTracesOfItsRecords(t *testing.T) {
 func TestTraceRaisesTheRatioOfOneGroup(t *testing.T) {
 	c := startCollector(t)
 	t.Setenv("OTEL_TRACES_SAMPLER", "parentbased_always_off")
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	all := cluster(t, kafka.Addrs())
-	lab.Produce(t, all[0].Addr(), "numbers", 0, 1)
+	cmdtest.Produce(t, all[0].Addr(), "numbers", 0, 1)
 	code, stdout, stderr := call(t, nil, "trace", "--admin", all[1].Status().Admin, "orders", "60s")
 	if code != 0 || !strings.Contains(stdout, "every request of group orders until ") ||
 		!strings.Contains(stdout, "on this sidecar, the active sidecar "+status.ShortID(all[0].Status().NodeID)) {
@@ -232,15 +232,15 @@ func TestTraceRaisesTheRatioOfOneGroup(t *testing.T) {
 	// This works whichever sidecar the group's clients use.
 	for _, s := range all {
 		node := s.Status().NodeID
-		lab.Eventually(t, "every sidecar traces the group", func() bool {
-			lab.CommitAndFetch(t, s.Addr(), "orders", "numbers", 1)
+		cmdtest.Eventually(t, "every sidecar traces the group", func() bool {
+			cmdtest.CommitAndFetch(t, s.Addr(), "orders", "numbers", 1)
 			return len(c.find(func(s *span) bool { return s.Name == "commit numbers" && len(s.ParentSpanId) == 0 && s.node == node })) > 0
 		})
 	}
-	lab.Produce(t, all[0].Addr(), "letters", 0, 1)
+	cmdtest.Produce(t, all[0].Addr(), "letters", 0, 1)
 	for _, s := range all {
-		lab.CommitAndFetch(t, s.Addr(), "others", "letters", 1)
-		lab.CommitAndFetch(t, s.Addr(), "orders", "letters", 1)
+		cmdtest.CommitAndFetch(t, s.Addr(), "others", "letters", 1)
+		cmdtest.CommitAndFetch(t, s.Addr(), "orders", "letters", 1)
 	}
 	roots := c.await(t, "commits of orders", 3, func(s *span) bool { return s.Name == "commit letters" && len(s.ParentSpanId) == 0 })
 	for _, s := range roots {
@@ -262,12 +262,12 @@ func TestFailingCollectorIsLoggedOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint)
 			t.Setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "100")
-			kafka := lab.Kafka(t, "", devkafka.DataLimit)
+			kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 			i, s := run(t, t.TempDir(), kafka.Addrs())
-			lab.Produce(t, s.Addr(), "t", 0, 1)
+			cmdtest.Produce(t, s.Addr(), "t", 0, 1)
 			timesLogged := func() int { return strings.Count(i.stderr.String(), "trace export failed") }
 			for offset := int64(1); timesLogged() == 0 || offset < 20; offset++ {
-				lab.CommitAndFetch(t, s.Addr(), "g", "t", offset)
+				cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", offset)
 			}
 			i.stop(t)
 			if timesLogged() != 1 || !strings.Contains(i.stderr.String(), endpoint) {
@@ -280,10 +280,10 @@ func TestFailingCollectorIsLoggedOnce(t *testing.T) {
 // A rebalance has its own trace, which records the cause and links to the members' requests.
 func TestARebalanceIsASpanLinkedToItsMembers(t *testing.T) {
 	c := startCollector(t)
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	i, s := run(t, t.TempDir(), kafka.Addrs())
-	lab.Produce(t, s.Addr(), "orders", 0, 1)
-	lab.Consume(t, s.Addr(), "orders", "billing", 1)
+	cmdtest.Produce(t, s.Addr(), "orders", 0, 1)
+	cmdtest.Consume(t, s.Addr(), "orders", "billing", 1)
 	r := c.await(t, "the first generation", 1, func(s *span) bool { return s.Name == "rebalance" && s.get("offset_sidecar.outcome") == "assigned" })[0]
 	for attribute, want := range map[string]string{
 		"messaging.consumer.group.name": "billing", "offset_sidecar.generation": "1", "offset_sidecar.members": "1",
@@ -305,7 +305,7 @@ func TestARebalanceIsASpanLinkedToItsMembers(t *testing.T) {
 			return s.Name == name && slices.ContainsFunc(r.Links, func(l *tracepb.Span_Link) bool { return bytes.Equal(l.SpanId, s.SpanId) })
 		})) > 0
 	}
-	lab.Eventually(t, "the members' requests", func() bool { return linked("join_group") && linked("sync_group") })
+	cmdtest.Eventually(t, "the members' requests", func() bool { return linked("join_group") && linked("sync_group") })
 	if line := fmt.Sprintf(`"trace_id":"%x","span_id":"%x"`, r.TraceId, r.SpanId); !strings.Contains(i.stderr.String(), line) {
 		t.Errorf("no %s in\n%s", line, i.stderr.String())
 	}

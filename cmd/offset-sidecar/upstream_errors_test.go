@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -32,7 +32,7 @@ func fakeKafka(t *testing.T, opts ...kfake.Opt) *kfake.Cluster {
 func awaitOutput(t *testing.T, want string, args ...string) (text string) {
 	t.Helper()
 	defer func() { t.Logf("%v:\n%s", args, text) }()
-	lab.Eventually(t, want, func() bool {
+	cmdtest.Eventually(t, want, func() bool {
 		_, stdout, stderr := call(t, nil, args...)
 		text = stdout + stderr
 		return strings.Contains(text, want)
@@ -43,7 +43,7 @@ func awaitOutput(t *testing.T, want string, args ...string) (text string) {
 func (i *invocation) awaitLog(t *testing.T, want string) {
 	t.Helper()
 	defer func() { t.Log(i.stderr.String()) }()
-	lab.Eventually(t, want, func() bool { return strings.Contains(i.stderr.String(), want) })
+	cmdtest.Eventually(t, want, func() bool { return strings.Contains(i.stderr.String(), want) })
 }
 
 func assertLacks(t *testing.T, text string, wrong ...string) {
@@ -58,7 +58,7 @@ func assertLacks(t *testing.T, text string, wrong ...string) {
 func TestMissingLoginIsNamedWithItsConsequence(t *testing.T) {
 	kafka := fakeKafka(t, kfake.EnableSASL(), kfake.Superuser("PLAIN", "app", "secret"))
 	i, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--max-drain", "100ms")
-	client := lab.Client(t, s.Addr(), kgo.SASL(plain.Auth{User: "app", Pass: "secret"}.AsMechanism()),
+	client := cmdtest.Client(t, s.Addr(), kgo.SASL(plain.Auth{User: "app", Pass: "secret"}.AsMechanism()),
 		kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DefaultProduceTopic("t"))
 	if err := client.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr(); err != nil {
 		t.Fatal(err)
@@ -85,7 +85,7 @@ func TestRejectedPasswordIsNamed(t *testing.T) {
 	i.awaitLog(t, "upstream rejected the sidecar's login")
 	text := awaitOutput(t, "rejected the sidecar's login", "status", "--admin", s.Status().Admin)
 	text += awaitOutput(t, "rejected the user name or password",
-		"adopt", "--check", "g", "--upstream", addr, "--upstream-config", login, "--config", lab.File(t, "c.yaml", "listen: 127.0.0.1:0"))
+		"adopt", "--check", "g", "--upstream", addr, "--upstream-config", login, "--config", cmdtest.File(t, "c.yaml", "listen: 127.0.0.1:0"))
 	assertLacks(t, text+i.stderr.String(), "broker is unreachable", "does not speak the Kafka protocol", "not a Kafka broker", "no Kafka", "does not answer", "guessed")
 	assertLacks(t, text, "cannot reach a Kafka broker")
 }
@@ -158,19 +158,19 @@ func (c *truncatingConn) Write(p []byte) (int, error) {
 func TestOffsetsAreImportedWhenFetchOfAllTopicsIsUndecodable(t *testing.T) {
 	var upstream truncator
 	addrs := fakeKafka(t, kfake.ListenFn(upstream.listen)).ListenAddrs()
-	lab.Produce(t, addrs[0], "t", 0, 10)
-	lab.CommitAndFetch(t, addrs[0], "g", "t", 7)
+	cmdtest.Produce(t, addrs[0], "t", 0, 10)
+	cmdtest.CommitAndFetch(t, addrs[0], "g", "t", 7)
 	allTopics := func(key kmsg.Key, frame []byte) bool { // version 7 ends with null topics, require_stable and no tags
 		return key == kmsg.OffsetFetch && strings.HasSuffix(string(frame), "g\x00\x00\x00")
 	}
 	upstream.rule.Store(&allTopics)
 	i, s := run(t, t.TempDir(), addrs, "--mirror-every", "100ms")
-	sameSet(t, lab.Consume(t, s.Addr(), "t", "g", 3), 7, 3)
+	sameSet(t, cmdtest.Consume(t, s.Addr(), "t", "g", 3), 7, 3)
 	i.awaitLog(t, "cannot decode upstream response")
 	awaitOutput(t, "cannot decode the upstream response for OffsetFetch", "status", "--admin", s.Status().Admin)
 	upstream.rule.Store(nil)
-	direct := kadm.NewClient(lab.Client(t, addrs[0]))
-	lab.Eventually(t, "the commit is mirrored", func() bool {
+	direct := kadm.NewClient(cmdtest.Client(t, addrs[0]))
+	cmdtest.Eventually(t, "the commit is mirrored", func() bool {
 		offsets, _ := direct.FetchOffsets(t.Context(), "g")
 		return offsets["t"][0].At == 10
 	})
@@ -180,12 +180,12 @@ func TestUndecodableResponseDoesNotBlockNewGroups(t *testing.T) {
 	for _, broken := range []kmsg.Key{kmsg.FindCoordinator, kmsg.DescribeGroups, kmsg.ConsumerGroupDescribe, kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.OffsetCommit} {
 		var upstream truncator
 		addrs := fakeKafka(t, kfake.ListenFn(upstream.listen)).ListenAddrs()
-		lab.Produce(t, addrs[0], "t", 0, 3)
+		cmdtest.Produce(t, addrs[0], "t", 0, 3)
 		rule := func(key kmsg.Key, _ []byte) bool { return key == broken }
 		upstream.rule.Store(&rule)
 		i, s := run(t, t.TempDir(), addrs, "--mirror-every", "100ms", "--max-drain", "100ms")
 		// The groups of all cases start now, so that their waits of 10 s overlap.
-		client := lab.Client(t, s.Addr(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"))
+		client := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"))
 		defer t.Run(broken.Name(), func(t *testing.T) {
 			awaitOutput(t, "Stable", "groups", "describe", "g", "--admin", s.Status().Admin)
 			if err := client.PollRecords(t.Context(), 1).Err(); err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/identify"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"gopkg.in/yaml.v3"
 )
@@ -27,13 +27,13 @@ import (
 // showAdminResource fetches route from the admin API and prints it in the --output format. For a table or CSV, it
 // decodes the response into into and calls table or rows. A nil rows means that CSV is not supported.
 func showAdminResource(
-	c *verb.Invocation, route string, into any, table func(io.Writer) error, rows func(*csv.Writer),
+	c *subcommand.Invocation, route string, into any, table func(io.Writer) error, rows func(*csv.Writer),
 ) error {
 	formats := []string{"table", "json", "yaml"}
 	if rows != nil {
 		formats = append(formats, "csv")
 	}
-	output, err := verb.OutputFormat(c, formats...)
+	output, err := subcommand.OutputFormat(c, formats...)
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ type adminResponse struct {
 }
 
 // adminGet fetches route from the sidecar at --admin.
-func adminGet(c *verb.Invocation, route string) (adminResponse, error) {
+func adminGet(c *subcommand.Invocation, route string) (adminResponse, error) {
 	addr, err := adminAddr(c)
 	if err != nil {
 		return adminResponse{}, err
@@ -91,7 +91,7 @@ func (a adminResponse) decode(into any) error {
 }
 
 // groupArg returns the subcommand's single GROUP argument.
-func groupArg(c *verb.Invocation) (string, error) {
+func groupArg(c *subcommand.Invocation) (string, error) {
 	if len(c.Args) != 1 {
 		return "", usageError(c, "expected one GROUP argument")
 	}
@@ -99,7 +99,7 @@ func groupArg(c *verb.Invocation) (string, error) {
 }
 
 // usageError returns a usage error that points to the subcommand's help.
-func usageError(c *verb.Invocation, message string) error {
+func usageError(c *subcommand.Invocation, message string) error {
 	return exit.UsageError(fmt.Errorf("%s (see '%s --help')", message, c.CommandPath()))
 }
 
@@ -121,7 +121,7 @@ func asYAML(body []byte) ([]byte, error) {
 }
 
 // adminAddr returns the address of the running sidecar's admin API.
-func adminAddr(c *verb.Invocation) (string, error) {
+func adminAddr(c *subcommand.Invocation) (string, error) {
 	config, err := c.LoadSettings("run")
 	if err != nil {
 		return "", err
@@ -158,19 +158,19 @@ func notFound(err error) *admin.StatusError {
 }
 
 // Members implements 'members'.
-func Members(c *verb.Invocation) error {
+func Members(c *subcommand.Invocation) error {
 	var s status.Members
 	return showAdminResource(c, "/members", &s, func(w io.Writer) error { return status.WriteMembers(w, &s) }, nil)
 }
 
 // Status implements 'status'.
-func Status(c *verb.Invocation) error {
+func Status(c *subcommand.Invocation) error {
 	var s status.Sidecar
 	return showAdminResource(c, "/status", &s, func(w io.Writer) error { return status.WriteSidecar(w, &s) }, nil)
 }
 
 // groupsList implements 'groups list'.
-func groupsList(c *verb.Invocation) error {
+func groupsList(c *subcommand.Invocation) error {
 	var all report.List
 	table := func(w io.Writer) error { return admin.WriteGroups(w, &all) }
 	return showAdminResource(c, "/groups?format=json", &all, table, func(w *csv.Writer) {
@@ -186,7 +186,7 @@ func groupsList(c *verb.Invocation) error {
 }
 
 // groupsDescribe implements 'groups describe'.
-func groupsDescribe(c *verb.Invocation) error {
+func groupsDescribe(c *subcommand.Invocation) error {
 	var r report.Report
 	return showGroup(c, &r, func(w io.Writer) error { return admin.WriteGroup(w, &r) }, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "topic", "partition", "offset", "end", "lag", "status"})
@@ -205,13 +205,13 @@ func csvInt(n *int64) string {
 }
 
 // groupsExplain implements 'groups explain'.
-func groupsExplain(c *verb.Invocation) error {
+func groupsExplain(c *subcommand.Invocation) error {
 	var r report.Report
 	return showGroup(c, &r, func(w io.Writer) error { admin.WriteExplanation(w, &r); return nil }, nil)
 }
 
 func showGroup(
-	c *verb.Invocation, into *report.Report, table func(io.Writer) error, rows func(*csv.Writer),
+	c *subcommand.Invocation, into *report.Report, table func(io.Writer) error, rows func(*csv.Writer),
 ) error {
 	group, err := groupArg(c)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
@@ -61,7 +61,7 @@ var CheckFlag = []cli.Flag{&cli.StringFlag{
 
 // Adopt implements 'adopt'. With --check it changes nothing, and avoids requests that would make a sidecar import the
 // group.
-func Adopt(c *verb.Invocation) error {
+func Adopt(c *subcommand.Invocation) error {
 	group := c.String("check")
 	if !c.IsSet("check") && len(c.Args) > 0 {
 		return adoptEligible(c)
@@ -72,7 +72,7 @@ func Adopt(c *verb.Invocation) error {
 		return exit.UsageError(fmt.Errorf("--check cannot be combined with --execute or other groups; "+
 			"to migrate the group, run 'offset-sidecar adopt --execute %s'", phrase.GroupArgs(group)))
 	}
-	output, err := verb.OutputFormat(c, "table", "json")
+	output, err := subcommand.OutputFormat(c, "table", "json")
 	if err != nil {
 		return err
 	}

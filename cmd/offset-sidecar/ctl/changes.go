@@ -13,7 +13,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -47,7 +47,7 @@ func (p *position) differs(committed kadm.OffsetResponses) (now int64, differs b
 // Failures are added to skips and reported in the error. copied means that the positions come from a file or another
 // cluster, and may refer to different topics with the same names.
 func applyPositions(
-	ctx context.Context, c *verb.Invocation, kafka *kafkaClient, wanted []position, copied bool, skips *skipped,
+	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, copied bool, skips *skipped,
 ) error {
 	wanted, err := kafka.dropInvalid(ctx, wanted, copied, skips)
 	if err != nil {

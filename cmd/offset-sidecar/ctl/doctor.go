@@ -21,7 +21,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/identify"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
@@ -80,8 +80,8 @@ func (d *doctor) fail(check, fix, format string, args ...any) {
 }
 
 // Doctor implements 'doctor'. It changes nothing.
-func Doctor(c *verb.Invocation) error {
-	output, err := verb.OutputFormat(c, "table", "json")
+func Doctor(c *subcommand.Invocation) error {
+	output, err := subcommand.OutputFormat(c, "table", "json")
 	if err != nil {
 		return err
 	}

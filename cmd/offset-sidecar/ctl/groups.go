@@ -14,7 +14,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -24,7 +24,7 @@ import (
 
 // Groups returns the 'groups' subcommands. Those that inspect groups use the admin API of any sidecar in the cluster.
 // Those that export or change offsets use the Kafka protocol, so they work with a sidecar or a plain broker.
-func Groups(p *verb.Program) *cli.Command {
+func Groups(p *subcommand.Program) *cli.Command {
 	patterns := &cli.StringSliceFlag{
 		Name:  "group",
 		Usage: "select groups that match `PATTERN`, where * matches any text and ? one character; may be repeated",
@@ -47,17 +47,17 @@ func Groups(p *verb.Program) *cli.Command {
 	}
 	since := []cli.Flag{&cli.StringFlag{Name: "since", Usage: "show only commits at or after `TIME`: " + phrase.TimeHelp}}
 	to := func(usage string) []cli.Flag { return []cli.Flag{&cli.StringFlag{Name: "to", Usage: usage}} }
-	return verb.CommandGroup("groups", "inspect groups, and reset, export or import their offsets",
-		p.NewCommand("list", "list groups and their states", groupsList, verb.ViewFlags()),
+	return subcommand.CommandGroup("groups", "inspect groups, and reset, export or import their offsets",
+		p.NewCommand("list", "list groups and their states", groupsList, subcommand.ViewFlags()),
 		p.NewCommand("describe GROUP",
-			"show a group's members, partitions, offsets and lag", groupsDescribe, verb.ViewFlags()),
+			"show a group's members, partitions, offsets and lag", groupsDescribe, subcommand.ViewFlags()),
 		p.NewCommand("explain GROUP",
-			"diagnose a group: its status, recent rebalances and suggested fixes", groupsExplain, verb.ViewFlags()),
+			"diagnose a group: its status, recent rebalances and suggested fixes", groupsExplain, subcommand.ViewFlags()),
 		p.NewCommand("history GROUP",
-			"show a group's commit history, newest first", groupsHistory, topicFlag, since, verb.ViewFlags()),
+			"show a group's commit history, newest first", groupsHistory, topicFlag, since, subcommand.ViewFlags()),
 		withPartialSuccessHelp(p.NewCommand("undo GROUP",
 			"restore a group's offsets as of an earlier time (dry run without --execute)",
-			groupsUndo, to("`TIME` to restore: "+phrase.TimeHelp), verb.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, waitFlag)),
+			groupsUndo, to("`TIME` to restore: "+phrase.TimeHelp), subcommand.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, waitFlag)),
 		withPartialSuccessHelp(p.NewCommand("seek GROUP",
 			"reset a group's offsets in a topic (dry run without --execute)",
 			groupsSeek, topicFlag, to("target: an `OFFSET`, earliest, latest, +N or -N from the current offset, "+
@@ -82,7 +82,7 @@ func withPartialSuccessHelp(cmd *cli.Command) *cli.Command {
 	return cmd
 }
 
-func groupsExport(c *verb.Invocation) error {
+func groupsExport(c *subcommand.Invocation) error {
 	format, err := formatOf(c, c.String("output"))
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func groupsExport(c *verb.Invocation) error {
 }
 
 // formatOf returns --format, or else the format that the file name implies.
-func formatOf(c *verb.Invocation, path string) (string, error) {
+func formatOf(c *subcommand.Invocation, path string) (string, error) {
 	format := c.String("format")
 	if format == "" {
 		return map[bool]string{true: "json", false: "csv"}[strings.HasSuffix(path, ".json")], nil
@@ -138,7 +138,7 @@ func formatOf(c *verb.Invocation, path string) (string, error) {
 }
 
 // groupsImport implements 'groups import'. If any part of the file is ambiguous, nothing is changed.
-func groupsImport(c *verb.Invocation) error {
+func groupsImport(c *subcommand.Invocation) error {
 	if (len(c.Args) == 1) == (c.String("from") != "") || len(c.Args) > 1 {
 		return usageError(c, "expected either one FILE or --from HOST:PORT")
 	}
@@ -166,7 +166,7 @@ func groupsImport(c *verb.Invocation) error {
 }
 
 // readImportSource reads the positions to import from --from or from FILE.
-func readImportSource(ctx context.Context, c *verb.Invocation, skips *skipped) ([]position, error) {
+func readImportSource(ctx context.Context, c *subcommand.Invocation, skips *skipped) ([]position, error) {
 	patterns := c.StringSlice("group")
 	if from := c.String("from"); from != "" {
 		source, err := connect(ctx, "--from", from, nil)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/urfave/cli/v2"
@@ -21,7 +21,7 @@ import (
 var topicFlag = []cli.Flag{&cli.StringFlag{Name: "topic", Usage: "limit the command to `TOPIC[:PARTITION]`"}}
 
 // groupsHistory implements 'groups history'.
-func groupsHistory(c *verb.Invocation) error {
+func groupsHistory(c *subcommand.Invocation) error {
 	query := url.Values{"format": {"json"}}
 	topic, partition, err := parseTopicFlag(c)
 	if err != nil {
@@ -59,7 +59,7 @@ func groupsHistory(c *verb.Invocation) error {
 }
 
 func showHistory(
-	c *verb.Invocation, query url.Values, into *lag.CommitHistory, table func(io.Writer) error, rows func(*csv.Writer),
+	c *subcommand.Invocation, query url.Values, into *lag.CommitHistory, table func(io.Writer) error, rows func(*csv.Writer),
 ) error {
 	group, err := groupArg(c)
 	if err != nil {
@@ -82,7 +82,7 @@ func partitionHint(topic string) string {
 }
 
 // parseTopicFlag parses --topic. The partition is -1 if none is given.
-func parseTopicFlag(c *verb.Invocation) (topic string, partition int32, err error) {
+func parseTopicFlag(c *subcommand.Invocation) (topic string, partition int32, err error) {
 	topic, number, one := strings.Cut(c.String("topic"), ":") // topic names cannot contain a colon
 	if strings.ContainsAny(topic, ", *?") {                   // nor these characters
 		return "", -1, exit.UsageError(fmt.Errorf("--topic %q must name a single topic", topic))

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/urfave/cli/v2"
@@ -27,7 +27,7 @@ var waitFlag = []cli.Flag{&cli.DurationFlag{
 
 // waitUntilEmpty waits until the groups have no members or --wait expires. Expiry is not an error: the next step
 // reports the remaining members.
-func waitUntilEmpty(ctx context.Context, c *verb.Invocation, k *kafkaClient, groups ...string) error {
+func waitUntilEmpty(ctx context.Context, c *subcommand.Invocation, k *kafkaClient, groups ...string) error {
 	if k.waited = c.Duration("wait"); k.waited <= 0 || !c.Bool("execute") {
 		k.waited = 0
 		return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/identify"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -89,7 +89,7 @@ func connect(ctx context.Context, flag, addrs string, security *auth.Config) (*k
 }
 
 // bootstrap connects to --bootstrap, which defaults to the local sidecar's --listen.
-func bootstrap(ctx context.Context, c *verb.Invocation) (*kafkaClient, error) {
+func bootstrap(ctx context.Context, c *subcommand.Invocation) (*kafkaClient, error) {
 	config, err := c.Config("run")
 	if err != nil {
 		return nil, err
@@ -111,7 +111,7 @@ func bootstrap(ctx context.Context, c *verb.Invocation) (*kafkaClient, error) {
 }
 
 // connectBootstrap is like bootstrap, and also returns a context that the first signal cancels. done releases both.
-func connectBootstrap(c *verb.Invocation) (ctx context.Context, k *kafkaClient, done func(), err error) {
+func connectBootstrap(c *subcommand.Invocation) (ctx context.Context, k *kafkaClient, done func(), err error) {
 	ctx, stop := c.Interruptible()
 	if k, err = bootstrap(ctx, c); err != nil {
 		stop()

@@ -12,7 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/urfave/cli/v2"
 )
@@ -23,27 +23,27 @@ const (
 )
 
 // Wait returns the 'wait' subcommand.
-func Wait(p *verb.Program) *cli.Command {
+func Wait(p *subcommand.Program) *cli.Command {
 	timeout := []cli.Flag{&cli.DurationFlag{
 		Name: "timeout", Value: 30 * time.Second,
 		Usage: "exit with 1 if the sidecar is not ready within `TIME`; 0s checks once",
 	}}
 	return p.NewCommand("wait",
 		"wait until the local sidecar is ready; use it before starting an application or as a health check",
-		wait, verb.Flags("run", "http"), timeout)
+		wait, subcommand.Flags("run", "http"), timeout)
 }
 
 // Shutdown returns the 'shutdown' subcommand.
-func Shutdown(p *verb.Program) *cli.Command {
+func Shutdown(p *subcommand.Program) *cli.Command {
 	return p.NewCommand("shutdown",
-		"stop the local sidecar gracefully, like SIGTERM, and wait for it to exit", shutdown, verb.Flags("run", "admin"))
+		"stop the local sidecar gracefully, like SIGTERM, and wait for it to exit", shutdown, subcommand.Flags("run", "admin"))
 }
 
 // Handover returns the 'handover' subcommand.
-func Handover(p *verb.Program) *cli.Command {
+func Handover(p *subcommand.Program) *cli.Command {
 	c := p.NewCommand("handover [GROUP…]",
 		"transfer the local sidecar's role to its peers; with GROUP, migrate groups to the upstream cluster",
-		handover, verb.Flags("run", "admin"), ExecuteFlag, BootstrapFlag)
+		handover, subcommand.Flags("run", "admin"), ExecuteFlag, BootstrapFlag)
 	c.Description = "Without GROUP, the local sidecar gives up its leadership and its vote until it restarts, but keeps serving\n" +
 		"its clients. Use this in a preStop hook.\n\n" +
 		"With GROUP, it reverses 'adopt': the upstream cluster owns the groups again, and their consumers keep running.\n" +
@@ -52,7 +52,7 @@ func Handover(p *verb.Program) *cli.Command {
 }
 
 // wait polls /readyz until it succeeds or --timeout expires.
-func wait(c *verb.Invocation) error {
+func wait(c *subcommand.Invocation) error {
 	probe, err := readinessCheck(c)
 	if err != nil {
 		return err
@@ -80,7 +80,7 @@ func wait(c *verb.Invocation) error {
 
 // readinessCheck returns a function that checks whether the sidecar is ready. In the container image it uses the
 // container's socket, unless --http is set.
-func readinessCheck(c *verb.Invocation) (func(context.Context) error, error) {
+func readinessCheck(c *subcommand.Invocation) (func(context.Context) error, error) {
 	addr, addrErr := healthAddr(c)
 	checkHTTP := func(ctx context.Context) error {
 		if addrErr != nil {
@@ -111,7 +111,7 @@ func readinessCheck(c *verb.Invocation) (func(context.Context) error, error) {
 }
 
 // healthAddr returns the address to dial for the configured --http.
-func healthAddr(c *verb.Invocation) (string, error) {
+func healthAddr(c *subcommand.Invocation) (string, error) {
 	config, err := c.LoadSettings("run")
 	if err != nil {
 		return "", err
@@ -142,10 +142,10 @@ func checkReady(ctx context.Context, transport *http.Transport, addr string) err
 }
 
 // shutdown implements 'shutdown'. The sidecar responds once it has stopped.
-func shutdown(c *verb.Invocation) error { return adminPost(c, "/shutdown") }
+func shutdown(c *subcommand.Invocation) error { return adminPost(c, "/shutdown") }
 
 // handover migrates the named groups upstream. Without arguments, it transfers the sidecar's role to its peers.
-func handover(c *verb.Invocation) error {
+func handover(c *subcommand.Invocation) error {
 	switch {
 	case len(c.Args) > 0 && c.IsSet("admin"):
 		return exit.UsageError(errors.New(
@@ -160,7 +160,7 @@ func handover(c *verb.Invocation) error {
 }
 
 // adminPost sends a POST request to the admin API and prints the response.
-func adminPost(c *verb.Invocation, route string) error {
+func adminPost(c *subcommand.Invocation, route string) error {
 	addr, err := adminAddr(c)
 	if err != nil {
 		return err

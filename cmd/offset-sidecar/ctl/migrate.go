@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
@@ -38,8 +38,8 @@ var errEmptyGroupID = errors.New(`group "": the empty group id cannot be migrate
 
 // migrate returns a subcommand that migrates groups to ownerSidecars or ownerUpstream and waits for the result. It
 // works through any sidecar of the cluster.
-func migrate(to string) func(*verb.Invocation) error {
-	return func(c *verb.Invocation) error {
+func migrate(to string) func(*subcommand.Invocation) error {
+	return func(c *subcommand.Invocation) error {
 		if len(c.Args) == 0 {
 			return usageError(c, "expected at least one GROUP argument")
 		}

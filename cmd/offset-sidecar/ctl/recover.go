@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/urfave/cli/v2"
@@ -48,8 +48,8 @@ func survivorStatus(s replicate.Survivor) SurvivorStatus {
 
 // Recover implements 'recover', which turns one survivor's data directory into a cluster of one after the other voters
 // are permanently lost. It prints what may be lost before it changes anything.
-func Recover(c *verb.Invocation) error {
-	output, err := verb.OutputFormat(c, "table", "json")
+func Recover(c *subcommand.Invocation) error {
+	output, err := subcommand.OutputFormat(c, "table", "json")
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
@@ -19,7 +19,7 @@ import (
 
 // configWithUpstream returns the configuration for a subcommand that contacts the upstream cluster directly. If
 // --upstream is not set, it uses the running sidecar's.
-func configWithUpstream(c *verb.Invocation) (*settings.Config, error) {
+func configWithUpstream(c *subcommand.Invocation) (*settings.Config, error) {
 	config, err := c.Config("run")
 	if err != nil || len(config.Upstream.Seeds) > 0 {
 		return config, err
@@ -49,7 +49,7 @@ func runningSource(addr string) (settings.Source, error) {
 }
 
 // adoptEligible adopts the groups that eligibleGroups accepts.
-func adoptEligible(c *verb.Invocation) error {
+func adoptEligible(c *subcommand.Invocation) error {
 	eligible, err := eligibleGroups(c)
 	if err != nil {
 		return err
@@ -65,7 +65,7 @@ func adoptEligible(c *verb.Invocation) error {
 
 // eligibleGroups returns the arguments without the groups that the sidecars have never served and that either have
 // upstream members or do not exist. It prints the reason for each one that it drops.
-func eligibleGroups(c *verb.Invocation) (eligible []string, err error) {
+func eligibleGroups(c *subcommand.Invocation) (eligible []string, err error) {
 	// Release the signal handler on return, so that migrate gets the next signal.
 	ctx, sidecarClient, done, err := connectBootstrap(c)
 	if err != nil {
@@ -91,7 +91,7 @@ func eligibleGroups(c *verb.Invocation) (eligible []string, err error) {
 
 // checkUpstreamGroup runs the adoption check against the configured or discovered upstream cluster.
 func checkUpstreamGroup(
-	ctx context.Context, c *verb.Invocation, sidecarClient *kafkaClient, group string,
+	ctx context.Context, c *subcommand.Invocation, sidecarClient *kafkaClient, group string,
 ) (*AdoptionStatus, error) {
 	config, err := configWithUpstream(c)
 	if err != nil {
@@ -101,7 +101,7 @@ func checkUpstreamGroup(
 }
 
 // describeUnusedGroup returns a notice about a group that the sidecars have never served.
-func describeUnusedGroup(ctx context.Context, c *verb.Invocation, sidecarClient *kafkaClient, group string) string {
+func describeUnusedGroup(ctx context.Context, c *subcommand.Invocation, sidecarClient *kafkaClient, group string) string {
 	notice := "group " + group + " has not been used through a sidecar yet"
 	if c.Command.Name != "adopt" {
 		return notice
@@ -114,7 +114,7 @@ func describeUnusedGroup(ctx context.Context, c *verb.Invocation, sidecarClient 
 }
 
 // printNewGroups lists the groups that would be created. For a single group it also suggests a similar existing name.
-func printNewGroups(ctx context.Context, c *verb.Invocation, k *kafkaClient, newGroups []string) {
+func printNewGroups(ctx context.Context, c *subcommand.Invocation, k *kafkaClient, newGroups []string) {
 	switch len(newGroups) {
 	case 0:
 	case 1:

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
@@ -23,7 +23,7 @@ import (
 )
 
 // groupsUndo implements 'groups undo'.
-func groupsUndo(c *verb.Invocation) error {
+func groupsUndo(c *subcommand.Invocation) error {
 	if len(c.Args) != 1 || c.String("to") == "" {
 		return usageError(c, "expected one GROUP argument and --to TIME")
 	}
@@ -79,7 +79,7 @@ func partitionNames(all []group.Commit) string {
 }
 
 // groupsClone implements 'groups clone'.
-func groupsClone(c *verb.Invocation) error {
+func groupsClone(c *subcommand.Invocation) error {
 	if len(c.Args) != 2 || c.Args[0] == c.Args[1] {
 		return usageError(c, "expected two different groups, FROM and TO")
 	}
@@ -104,7 +104,7 @@ func groupsClone(c *verb.Invocation) error {
 }
 
 // groupsSeek implements 'groups seek'.
-func groupsSeek(c *verb.Invocation) error {
+func groupsSeek(c *subcommand.Invocation) error {
 	topic, partition, err := parseTopicFlag(c)
 	if err != nil {
 		return err
@@ -241,7 +241,7 @@ func clampToLogStart(ctx context.Context, k *kafkaClient, all []position, notice
 // resetGroup commits the positions that find returns. It calls find only after waiting for the group to become empty,
 // because members can still commit until then.
 func resetGroup(
-	c *verb.Invocation, group string, find func(context.Context, *kafkaClient, *skipped) ([]position, error),
+	c *subcommand.Invocation, group string, find func(context.Context, *kafkaClient, *skipped) ([]position, error),
 ) error {
 	ctx, kafka, done, err := connectBootstrap(c)
 	if err != nil {
@@ -275,7 +275,7 @@ func (k *kafkaClient) findGroup(ctx context.Context, name string) (kadm.ListedGr
 }
 
 // groupsDelete implements 'groups delete'.
-func groupsDelete(c *verb.Invocation) error {
+func groupsDelete(c *subcommand.Invocation) error {
 	name, err := groupArg(c)
 	if err != nil {
 		return err

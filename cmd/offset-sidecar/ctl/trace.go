@@ -9,14 +9,14 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 )
 
 // defaultTraceDuration applies if 'trace' is given no TIME.
 const defaultTraceDuration = "60s"
 
 // Trace implements 'trace'.
-func Trace(c *verb.Invocation) error {
+func Trace(c *subcommand.Invocation) error {
 	if len(c.Args) < 1 || len(c.Args) > 2 {
 		return exit.UsageError(errors.New("expected a GROUP and an optional duration, as in 'trace orders 60s'"))
 	}

@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -369,11 +369,11 @@ func TestSupersededSidecarRejoins(t *testing.T) {
 
 // The sidecar restarts on the same addresses from its replica or, if that is stale, from the upstream offsets.
 func TestSurvivorRestartsOnSameAddresses(t *testing.T) {
-	kafka := lab.Kafka(t, "", devkafka.DataLimit)
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	process := serve(t, t.TempDir(), kafka.Addrs())
 	s := process.sidecar(t)
-	lab.Produce(t, s.Addr(), "numbers", 0, 1)
-	lab.CommitAndFetch(t, s.Addr(), "readers", "numbers", 3)
+	cmdtest.Produce(t, s.Addr(), "numbers", 0, 1)
+	cmdtest.CommitAndFetch(t, s.Addr(), "readers", "numbers", 3)
 	for _, c := range []struct {
 		changed time.Time
 		wantLog string
@@ -398,7 +398,7 @@ func TestSurvivorRestartsOnSameAddresses(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
-		adm := kadm.NewClient(lab.Client(t, s.Addr()))
+		adm := kadm.NewClient(cmdtest.Client(t, s.Addr()))
 		offsets, err := adm.FetchOffsets(ctx, "readers")
 		for errors.Is(err, kerr.CoordinatorNotAvailable) || errors.Is(err, kerr.NotCoordinator) { // until it is active
 			offsets, err = adm.FetchOffsets(ctx, "readers")

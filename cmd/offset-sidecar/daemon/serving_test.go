@@ -9,13 +9,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 )
 
 // testProcess runs a sidecar as 'offset-sidecar run' does.
 type testProcess struct {
-	log     lab.Output
+	log     cmdtest.Output
 	ready   chan *Sidecar // receives the sidecar whenever it becomes ready, including after a restart
 	signals chan os.Signal
 	exited  chan error

@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -19,8 +19,8 @@ func TestEmbeddedKafkaDeletesItsOldestRecordsAtItsLimit(t *testing.T) {
 	for name, dir := range map[string]string{"in memory": "", "on disk": t.TempDir()} {
 		t.Run(name, func(t *testing.T) {
 			const limit = 48 << 20
-			k := lab.Kafka(t, dir, limit)
-			client := lab.Client(t, k.Addrs()[0], kgo.ProducerBatchCompression(kgo.NoCompression()))
+			k := cmdtest.Kafka(t, dir, limit)
+			client := cmdtest.Client(t, k.Addrs()[0], kgo.ProducerBatchCompression(kgo.NoCompression()))
 			value := make([]byte, 64<<10)
 			for range 2048 { // 128 MiB
 				client.Produce(context.Background(), &kgo.Record{Topic: "many", Value: value}, nil)
@@ -28,7 +28,7 @@ func TestEmbeddedKafkaDeletesItsOldestRecordsAtItsLimit(t *testing.T) {
 			if err := client.Flush(context.Background()); err != nil {
 				t.Fatal(err)
 			}
-			lab.Eventually(t, "data below the limit", func() bool {
+			cmdtest.Eventually(t, "data below the limit", func() bool {
 				total, err := k.Size(context.Background())
 				return err == nil && total <= limit
 			})
@@ -41,7 +41,7 @@ func TestEmbeddedKafkaDeletesItsOldestRecordsAtItsLimit(t *testing.T) {
 
 // kfake panics on an unknown key, which would crash dev.
 func TestEmbeddedKafkaSurvivesUnknownAPIKey(t *testing.T) {
-	k := lab.Kafka(t, "", devkafka.DataLimit)
+	k := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	for _, head := range [][]byte{
 		{0, 0, 0, 10, 0x27, 0x0f, 0, 0, 0, 0, 0, 1, 0xff, 0xff},             // api key 9999
 		{0x7f, 0xff, 0xff, 0xff, 0, 3, 0, 0},                                // 2 GiB
@@ -60,15 +60,15 @@ func TestEmbeddedKafkaSurvivesUnknownAPIKey(t *testing.T) {
 		}
 		c.Close()
 	}
-	if err := lab.Client(t, k.Addrs()[0]).Ping(context.Background()); err != nil {
+	if err := cmdtest.Client(t, k.Addrs()[0]).Ping(context.Background()); err != nil {
 		t.Errorf("the broker no longer responds: %v", err)
 	}
 }
 
 // Only the API versions that the Java admin client cannot parse are hidden.
 func TestEmbeddedKafkaHidesResponsesJavaCannotParse(t *testing.T) {
-	k := lab.Kafka(t, "", devkafka.DataLimit)
-	response, err := kmsg.NewPtrApiVersionsRequest().RequestWith(context.Background(), lab.Client(t, k.Addrs()[0]))
+	k := cmdtest.Kafka(t, "", devkafka.DataLimit)
+	response, err := kmsg.NewPtrApiVersionsRequest().RequestWith(context.Background(), cmdtest.Client(t, k.Addrs()[0]))
 	if err != nil {
 		t.Fatal(err)
 	}

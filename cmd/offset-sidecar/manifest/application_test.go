@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 )
 
@@ -60,7 +60,7 @@ func variablesOf(pod object, list string, name string) map[string]any {
 }
 
 func TestManifestRewiresDirectBrokerConnections(t *testing.T) {
-	file := lab.File(t, "web.yaml", wired)
+	file := cmdtest.File(t, "web.yaml", wired)
 	code, out, stderr := call(t, nil, "manifest", file, "--full", "--upstream", "kafka:9092")
 	if code != 0 || strings.Count(out, "kafka:9092") != strings.Count(wired, "kafka:9092")+1 {
 		t.Fatalf("the application was changed without --rewire\n%s%s", out, stderr)
@@ -93,14 +93,14 @@ func TestManifestRewiresDirectBrokerConnections(t *testing.T) {
 			t.Errorf("%s", out)
 		}
 	}
-	again := lab.File(t, "again.yaml", out)
+	again := cmdtest.File(t, "again.yaml", out)
 	if code, out, stderr = call(t, nil, "manifest", again, "--upstream", "kafka:9092"); code != 0 || !strings.Contains(stderr, "already connects to the sidecar") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 }
 
 func TestSidecarAvoidsApplicationPorts(t *testing.T) {
-	file := lab.File(t, "web.yaml", strings.Replace(bare, "image: w}", "image: w, ports: [{containerPort: 19090}, {containerPort: 19091}, {containerPort: 19100}], livenessProbe: {tcpSocket: {port: 7946}}}", 1))
+	file := cmdtest.File(t, "web.yaml", strings.Replace(bare, "image: w}", "image: w, ports: [{containerPort: 19090}, {containerPort: 19091}, {containerPort: 19100}], livenessProbe: {tcpSocket: {port: 7946}}}", 1))
 	code, out, stderr := call(t, nil, "manifest", file, "--full", "--upstream", "kafka:9092")
 	if code != 0 || !strings.Contains(stderr, "127.0.0.1:20092") {
 		t.Fatal(stderr)
@@ -129,7 +129,7 @@ func TestManifestPatchesAllOrNamedWorkloads(t *testing.T) {
 		"documents": bare + "---\n" + other,
 		"a List":    "kind: List\nitems:\n  - " + strings.ReplaceAll(strings.TrimSpace(bare), "\n", "\n    ") + "\n  - " + strings.ReplaceAll(strings.TrimSpace(other), "\n", "\n    ") + "\n",
 	} {
-		file := lab.File(t, "all.yaml", content)
+		file := cmdtest.File(t, "all.yaml", content)
 		code, out, stderr := call(t, nil, "manifest", file, "--full", "--upstream", "kafka:9092")
 		if code != 0 {
 			t.Fatalf("%s: %s", form, stderr)
@@ -148,7 +148,7 @@ func TestManifestPatchesAllOrNamedWorkloads(t *testing.T) {
 }
 
 func TestManifestPreservesCRLF(t *testing.T) {
-	file := lab.File(t, "web.yaml", strings.ReplaceAll(bare, "\n", "\r\n"))
+	file := cmdtest.File(t, "web.yaml", strings.ReplaceAll(bare, "\n", "\r\n"))
 	code, out, stderr := call(t, nil, "manifest", file, "--full", "--upstream", "kafka:9092")
 	if code != 0 || strings.Count(out, "\n") != strings.Count(out, "\r\n") || strings.Contains(out, "\r\r") || !strings.Contains(out, "# kept\r\n") {
 		t.Errorf("%q %s", out, stderr)

@@ -16,7 +16,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/urfave/cli/v2"
 	"gopkg.in/yaml.v3"
@@ -42,7 +42,7 @@ var podManagedSettings = []string{"data-dir", "gossip", "peer", "advertise", "zo
 	"peer-cert", "peer-key", "peer-ca", "gossip-key-file"}
 
 // Command returns the 'manifest' subcommand. It accepts the settings of 'run' except podManagedSettings.
-func Command(p *verb.Program) *cli.Command {
+func Command(p *subcommand.Program) *cli.Command {
 	var offered []string
 	for i := range settings.All {
 		if s := &settings.All[i]; s.AppliesTo("run") && !slices.Contains(podManagedSettings, s.Name) {
@@ -56,11 +56,11 @@ func Command(p *verb.Program) *cli.Command {
 		&cli.StringFlag{Name: "image", Value: localImage, Usage: "container `IMAGE` of the sidecar"},
 	}
 	return p.NewCommand("manifest [FILE|-]", "print a patch that adds the sidecar to a Kubernetes Deployment, StatefulSet, DaemonSet, Job or CronJob",
-		manifest, own, verb.Flags("run", offered...))
+		manifest, own, subcommand.Flags("run", offered...))
 }
 
 // manifest implements 'manifest'.
-func manifest(c *verb.Invocation) error {
+func manifest(c *subcommand.Invocation) error {
 	file, err := readManifest(c)
 	if err != nil {
 		return exit.UsageError(err)
@@ -121,11 +121,11 @@ type manifestFile struct {
 var helmTemplate = regexp.MustCompile(`\{\{[^}]*(\.(Values|Release|Chart|Capabilities|Template|Files)\b|\b(include|template|tpl) )`)
 
 // readManifest reads YAML or JSON objects from FILE or stdin.
-func readManifest(c *verb.Invocation) (*manifestFile, error) {
+func readManifest(c *subcommand.Invocation) (*manifestFile, error) {
 	if len(c.Args) > 1 {
 		return nil, fmt.Errorf("unexpected argument %q (see '%s --help')", c.Args[1], c.CommandPath())
 	}
-	if in, ok := c.App.Reader.(*os.File); ok && len(c.Args) == 0 && verb.IsTerminal(in) {
+	if in, ok := c.App.Reader.(*os.File); ok && len(c.Args) == 0 && subcommand.IsTerminal(in) {
 		return nil, fmt.Errorf("missing input: pass a FILE with the workload, or pipe one in: "+
 			"'kubectl get deployment NAME -o yaml | %s …'", c.CommandPath())
 	}

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/verb"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/urfave/cli/v2"
 	"gopkg.in/yaml.v3"
 )
@@ -27,7 +27,7 @@ func call(t *testing.T, env []string, args ...string) (code int, stdout, stderr 
 		name, value, _ := strings.Cut(e, "=")
 		vars[name] = value
 	}
-	check := func(c *verb.Invocation) error {
+	check := func(c *subcommand.Invocation) error {
 		config, err := c.Config("run")
 		if err == nil {
 			err = config.Validate(true)
@@ -35,9 +35,9 @@ func call(t *testing.T, env []string, args ...string) (code int, stdout, stderr 
 		return err
 	}
 	var out, errOut strings.Builder
-	p := verb.Program{
-		Subcommands: func(p *verb.Program) []*cli.Command {
-			return []*cli.Command{Command(p), p.NewCommand("check", "validate a sidecar's settings", check, verb.Flags("run"))}
+	p := subcommand.Program{
+		Subcommands: func(p *subcommand.Program) []*cli.Command {
+			return []*cli.Command{Command(p), p.NewCommand("check", "validate a sidecar's settings", check, subcommand.Flags("run"))}
 		},
 		Stdout: &out, Stderr: &errOut, Lookup: func(name string) (string, bool) { v, ok := vars[name]; return v, ok },
 	}
@@ -166,7 +166,7 @@ func TestManifestLeavesExamplesUnchanged(t *testing.T) {
 			parts := strings.Split(content, "\n---\n")
 			content = parts[slices.IndexFunc(parts, func(p string) bool { return strings.Contains(p, "\nkind: "+c.kind+"\n") })]
 		}
-		file := lab.File(t, "in.yaml", content)
+		file := cmdtest.File(t, "in.yaml", content)
 		code, out, stderr := call(t, nil, append([]string{"manifest", file, "--full", "--upstream", "kafka:9092"}, c.flags...)...)
 		if code != 0 {
 			t.Fatal(stderr)
@@ -197,7 +197,7 @@ spec:
 `
 
 func TestManifestPrintsPatchOrFullFile(t *testing.T) {
-	file := lab.File(t, "web.yaml", bare)
+	file := cmdtest.File(t, "web.yaml", bare)
 	code, out, stderr := call(t, nil, "manifest", "--upstream", "kafka:9092", "--image", "r/s:1", "--mirror-every", "1s", file)
 	if code != 0 {
 		t.Fatal(stderr)
@@ -243,8 +243,8 @@ func TestManifestPrintsPatchOrFullFile(t *testing.T) {
 
 // The local --upstream-config file becomes a mounted Secret.
 func TestManifestMountsTheLogin(t *testing.T) {
-	file, token := lab.File(t, "web.yaml", bare), lab.File(t, "token", "")
-	login := lab.File(t, "client.properties", "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file://"+token+"\n")
+	file, token := cmdtest.File(t, "web.yaml", bare), cmdtest.File(t, "token", "")
+	login := cmdtest.File(t, "client.properties", "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file://"+token+"\n")
 	code, out, stderr := call(t, nil, "manifest", file, "--upstream", "kafka:9093", "--upstream-config", login)
 	if code != 0 || !strings.Contains(stderr, "kubectl create secret generic web-kafka -n shop --from-file=client.properties="+login+" --from-file="+token+"\n") {
 		t.Fatal(stderr)
@@ -258,7 +258,7 @@ func TestManifestMountsTheLogin(t *testing.T) {
 }
 
 func TestJobSidecarHasNoPeers(t *testing.T) {
-	job := lab.File(t, "job.json", `{"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "nightly"}, "spec": {"schedule": "0 3 * * *", "jobTemplate": {"spec": {
+	job := cmdtest.File(t, "job.json", `{"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "nightly"}, "spec": {"schedule": "0 3 * * *", "jobTemplate": {"spec": {
 		"template": {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]}}}}}}`)
 	code, out, stderr := call(t, nil, "manifest", job, "--full", "--upstream", "kafka:9092")
 	if code != 0 {
@@ -302,7 +302,7 @@ func TestManifestReportsInvalidInput(t *testing.T) {
 			if c.args == nil {
 				c.args = []string{"--upstream", "kafka:9092"}
 			}
-			code, out, stderr := call(t, nil, append([]string{"manifest", lab.File(t, "in.yaml", c.in)}, c.args...)...)
+			code, out, stderr := call(t, nil, append([]string{"manifest", cmdtest.File(t, "in.yaml", c.in)}, c.args...)...)
 			if code != exit.Usage || out != "" || !strings.Contains(stderr, c.want) {
 				t.Errorf("%d %s%s", code, out, stderr)
 			}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
@@ -103,7 +103,7 @@ func TestPodIPIsBoundAndAdvertised(t *testing.T) {
 // A sidecar without a writable directory becomes a client, unless it may have to bootstrap the cluster or has an
 // explicit --data-dir. Then it reports the error.
 func TestWithoutADiskASidecarIsAClient(t *testing.T) {
-	noDirectory := lab.File(t, "file", "") + "/below"
+	noDirectory := cmdtest.File(t, "file", "") + "/below"
 	for _, c := range []struct {
 		values map[string]string
 		dir    string
@@ -127,7 +127,7 @@ func TestWithoutADiskASidecarIsAClient(t *testing.T) {
 }
 
 func TestSecretsAreReadAndNotShown(t *testing.T) {
-	token, keys := lab.File(t, "token", " very secret\n"), lab.File(t, "keys", "AAAAAAAAAAAAAAAAAAAAAA==\n\nAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=\n")
+	token, keys := cmdtest.File(t, "token", " very secret\n"), cmdtest.File(t, "keys", "AAAAAAAAAAAAAAAAAAAAAA==\n\nAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=\n")
 	c := loadValid(t, nil, map[string]string{"gossip": "0.0.0.0:1", "peer": "0.0.0.0:2", "advertise": "192.0.2.9", "join-token-file": token, "gossip-key-file": keys})
 	cluster, err := c.ClusterConfig()
 	if err != nil || cluster.Security.Token != "very secret" || len(cluster.Security.Keyring) != 2 || len(cluster.Security.Keyring[1]) != 32 {

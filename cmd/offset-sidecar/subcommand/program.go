@@ -1,4 +1,4 @@
-package verb
+package subcommand
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package verb
+package subcommand
 
 import (
 	"fmt"
@@ -8,35 +8,35 @@ import (
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/lab"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 )
 
 // ParseZone accepts exactly the values that tzset(3) does.
 func TestParseZoneMatchesTzset(t *testing.T) {
 	winter, summer := time.Unix(1767225600, 0), time.Unix(1782864000, 0) // 2026-01-01, 2026-07-01
 	for tz, want := range map[string]string{
-		"":                             "00:00Z 00:00Z",
-		"UTC":                          "00:00Z 00:00Z",
-		"Europe/Berlin":                "01:00+01:00 02:00+02:00",
-		":Europe/Berlin":               "01:00+01:00 02:00+02:00",
-		"EST5EDT":                      "19:00-05:00 20:00-04:00",
-		"CET-1":                        "01:00+01:00 01:00+01:00",
-		"CET-1CEST":                    "01:00+01:00 02:00+02:00",
-		"CET-1CEST,M3.5.0,M10.5.0/3":   "01:00+01:00 02:00+02:00",
-		"AEST-10AEDT,M10.1.0,M4.1.0/3": "11:00+11:00 10:00+10:00",
-		"UTC+2":                        "22:00-02:00 22:00-02:00", // POSIX counts to the west
-		"<+0330>-3:30":                 "03:30+03:30 03:30+03:30",
-		"Europe/Berln":                 "",
-		"Europe/Berlin2":               "",
-		"Local":                        "",
-		"CET":                          "01:00+01:00 02:00+02:00",
-		"XYZ":                          "",
-		"CET-1CEST,whenever":           "",
-		"../UTC":                       "",
-		"/no/such/file":                "",
-		lab.File(t, "zone", "nothing"): "",
-		"2":                            "",
-		"+02:00":                       "",
+		"":                                 "00:00Z 00:00Z",
+		"UTC":                              "00:00Z 00:00Z",
+		"Europe/Berlin":                    "01:00+01:00 02:00+02:00",
+		":Europe/Berlin":                   "01:00+01:00 02:00+02:00",
+		"EST5EDT":                          "19:00-05:00 20:00-04:00",
+		"CET-1":                            "01:00+01:00 01:00+01:00",
+		"CET-1CEST":                        "01:00+01:00 02:00+02:00",
+		"CET-1CEST,M3.5.0,M10.5.0/3":       "01:00+01:00 02:00+02:00",
+		"AEST-10AEDT,M10.1.0,M4.1.0/3":     "11:00+11:00 10:00+10:00",
+		"UTC+2":                            "22:00-02:00 22:00-02:00", // POSIX counts to the west
+		"<+0330>-3:30":                     "03:30+03:30 03:30+03:30",
+		"Europe/Berln":                     "",
+		"Europe/Berlin2":                   "",
+		"Local":                            "",
+		"CET":                              "01:00+01:00 02:00+02:00",
+		"XYZ":                              "",
+		"CET-1CEST,whenever":               "",
+		"../UTC":                           "",
+		"/no/such/file":                    "",
+		cmdtest.File(t, "zone", "nothing"): "",
+		"2":                                "",
+		"+02:00":                           "",
 	} {
 		zone, err := ParseZone(tz)
 		got := ""
