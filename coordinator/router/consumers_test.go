@@ -257,7 +257,62 @@ func TestMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
 	}
 }
 
-// The same holds for a classic static member: the LeaveGroup matches its instance id.
+// The next active sidecar cannot learn the outcome of its predecessor's LeaveGroup, so it waits as long as that may take.
+// A LeaveGroup that was answered, or has timed out, delays nobody after a later failover.
+func TestPendingLeaveGroupSurvivesFailover(t *testing.T) {
+	for _, test := range []struct {
+		name         string
+		leaveDelay   time.Duration
+		cancelsFirst bool
+		wait         int // seconds
+	}{
+		{"cancelled before the failover", time.Minute, true, 44},
+		{"cancelled after the failover", time.Minute, false, 44},
+		{"answered before the failover", 0, true, 0},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			withSidecar(t, passing, func(w *sidecar) {
+				f := &fleet{sidecar: w}
+				join := func(member string) string {
+					return w.Ask(coordinatortest.ConsumerHeartbeat(member, 0), time.Second)
+				}
+				expectJoin := func(member string) {
+					t.Helper()
+					if got := join(member); !strings.HasPrefix(got, "NONE") {
+						t.Errorf("the join of %s got %s", member, got)
+					}
+				}
+				w.Upstream.Set(func() {
+					w.Upstream.KIP848 = true
+					w.Upstream.RequestDelay = map[string]time.Duration{"relayed LeaveGroup": test.leaveDelay}
+				})
+				expectJoin("m")
+				expectJoin("keeps the migration from finishing")
+				f.home("here", false)
+				w.Session(100).Submit(coordinatortest.ConsumerHeartbeat("m", -1))
+				synctest.Wait()
+				if test.cancelsFirst {
+					f.home("upstream", false)
+				}
+				f.failover(0)
+				synctest.Wait()
+				f.home("upstream", false)
+				for range test.wait {
+					w.Is(join("m"), "COORDINATOR_NOT_AVAILABLE")
+				}
+				expectJoin("other")
+				time.Sleep(500 * time.Millisecond) // a heartbeat is queued for a second, which now includes the 45th
+				expectJoin("m")
+
+				f.failover(0)
+				synctest.Wait()
+				expectJoin("m")
+			})
+		})
+	}
+}
+
+// A LeaveGroup matches a classic static member by its instance id, so that member must wait too.
 func TestStaticMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
 	withSidecar(t, passing, func(w *sidecar) {
 		f, join := &fleet{sidecar: w}, joinOrders()
