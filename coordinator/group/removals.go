@@ -14,10 +14,14 @@ type Removal [32]byte
 // Removals returns the removals that are recorded.
 func (s *State) Removals() []Removal { return slices.Collect(maps.Keys(s.removals)) }
 
-// RecordRemoval records a removal.
-func (s *State) RecordRemoval(now time.Time, r Removal) Effects {
+// RecordRemovals records those of the removals that have no record yet.
+func (s *State) RecordRemovals(now time.Time, removals []Removal) Effects {
 	s.begin(now)
-	s.put(privatePartition, r.key(), binary.BigEndian.AppendUint16(nil, uint16(removalVersion)))
+	for _, r := range removals {
+		if s.removals[r] == nil {
+			s.put(privatePartition, r.key(), binary.BigEndian.AppendUint16(nil, uint16(removalVersion)))
+		}
+	}
 	return s.finish()
 }
 

@@ -3,6 +3,7 @@ package router
 import (
 	"context"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -33,12 +34,16 @@ func (p pendingLeaves) prune() {
 	maps.DeleteFunc(p, func(r group.Removal, _ context.Context) bool { return !p.has(r) })
 }
 
-// removalOf identifies a member as a LeaveGroup matches it: by its instance id if it is static.
-func removalOf(groupID, member string, instance *string) group.Removal {
-	if instance != nil {
-		member = "\x00" + *instance
+// removalsOf returns a key for each id by which a LeaveGroup can match a member. A static member needs both, because a
+// heartbeat may omit its instance id, and a restart changes its member id.
+func removalsOf(groupID, member string, instance *string) (removals []group.Removal) {
+	if member != "" {
+		removals = append(removals, group.Removal(keyOf(groupID, member)))
 	}
-	return group.Removal(keyOf(groupID, member))
+	if instance != nil {
+		removals = append(removals, group.Removal(keyOf(groupID, "\x00"+*instance)))
+	}
+	return removals
 }
 
 // removeMember removes a member that owns no partitions from its group's old coordinator. It calls done once the
@@ -52,19 +57,53 @@ func (rt *Router) removeMember(r *queue.Request, id, member string, instance *st
 		rt.loop.Step(&queue.Request{Body: leave, Client: r.Client, Term: r.Term, Done: func(_ kmsg.Response, err error) { done(err) }})
 		return
 	}
-	removal, term, clientID := removalOf(id, member, instance), rt.loop.Term(), r.Client.ID
+	if removals := removalsOf(id, member, instance); len(removals) > 0 {
+		rt.startLeave(r.Client.ID, leave, removals)
+	}
+	done(nil)
+}
+
+// startLeave records a LeaveGroup and then sends it, in the background. If that takes longer than leaveTimeout, the
+// member's session expires instead.
+func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, removals []group.Removal) {
+	term := rt.loop.Term()
 	ctx, finish := context.WithTimeout(rt.lines.Context(), leaveTimeout)
 	rt.leaves.prune()
-	rt.leaves[removal] = ctx
+	for _, removal := range removals {
+		rt.leaves[removal] = ctx
+	}
+	record := func(now time.Time, s *group.State) group.Effects { return s.RecordRemovals(now, removals) }
 	go func() {
-		err := rt.loop.Change(term, func(now time.Time, s *group.State) group.Effects { return s.RecordRemoval(now, removal) })
-		if err == nil {
-			rt.leaveUpstream(ctx, clientID, leave)
+		for ctx.Err() == nil {
+			err := rt.loop.Change(term, record)
+			if err == nil {
+				err = rt.leaveUpstream(ctx, clientID, leave)
+			}
+			if err == nil {
+				break
+			}
+			rt.logger.Debug("failed to remove member from upstream group",
+				"group", leave.Group, "member", leave.MemberID, "err", err)
+			select {
+			case <-ctx.Done():
+			case <-time.After(leaveBackoff):
+			}
 		}
 		finish()
 		rt.deleteFinishedRemovals(term)
 	}()
-	done(nil)
+}
+
+// leaveUpstream sends a LeaveGroup once, and returns an error if it should be sent again.
+func (rt *Router) leaveUpstream(ctx context.Context, clientID string, leave *kmsg.LeaveGroupRequest) error {
+	response, err := rt.upstream.Relay(ctx, clientID, leave.Group, leave, time.Time{})
+	if err == nil {
+		if err = kerr.ErrorForCode(api.FirstError(response)); !kerr.IsRetriable(err) {
+			return nil
+		}
+	}
+	rt.upstream.Forget(leave.Group)
+	return err
 }
 
 // inheritLeaves starts an activation with the LeaveGroup requests that earlier ones may have left in flight.
@@ -91,38 +130,33 @@ func (rt *Router) deleteFinishedRemovals(term uint64) {
 	})
 }
 
-// leaveUpstream sends a LeaveGroup until its outcome is known. If ctx ends first, the member's session expires instead.
-func (rt *Router) leaveUpstream(ctx context.Context, clientID string, leave *kmsg.LeaveGroupRequest) {
-	for ctx.Err() == nil {
-		response, err := rt.upstream.Relay(ctx, clientID, leave.Group, leave, time.Time{})
-		if err == nil {
-			if err = kerr.ErrorForCode(api.FirstError(response)); !kerr.IsRetriable(err) {
-				return
-			}
-		}
-		rt.logger.Debug("failed to remove member from upstream group", "group", leave.Group, "member", leave.MemberID, "err", err)
-		rt.upstream.Forget(leave.Group)
-		select {
-		case <-ctx.Done():
-		case <-time.After(leaveBackoff):
-		}
-	}
-}
-
-// isLeaving reports whether a request must wait because its member's LeaveGroup may still reach the upstream. An
-// inherited one does not hold up a migration that continues: it may never have been sent, so it is sent again.
+// isLeaving reports whether a request must not proceed because its member's LeaveGroup may still reach the upstream.
+// An inherited one does not hold up a migration that continues: it may never have been sent, so it is sent again.
 func (rt *Router) isLeaving(body kmsg.Request, home group.Home) bool {
 	if len(rt.leaves)+len(rt.inheritedLeaves) == 0 {
 		return false
 	}
-	var removal group.Removal
+	var removals []group.Removal
+	checkInherited := home == group.Upstream
 	switch req := body.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
-		removal = removalOf(req.Group, req.MemberID, req.InstanceID)
+		removals = removalsOf(req.Group, req.MemberID, req.InstanceID)
 	case *kmsg.JoinGroupRequest:
-		removal = removalOf(req.Group, req.MemberID, req.InstanceID)
-	default:
-		return false
+		removals = removalsOf(req.Group, req.MemberID, req.InstanceID)
+		checkInherited = checkInherited && !owns(req) // one with partitions has rejoined under an older release
 	}
-	return rt.leaves.has(removal) || home == group.Upstream && rt.inheritedLeaves.has(removal)
+	return slices.ContainsFunc(removals, func(r group.Removal) bool {
+		return rt.leaves.has(r) || checkInherited && rt.inheritedLeaves.has(r)
+	})
+}
+
+// holdBack handles a request for which isLeaving is true. A KIP-848 member that still has an epoch is fenced first, so
+// that it cannot be reading while it waits: an older release ignores the records, and may have let it rejoin.
+func (rt *Router) holdBack(r *queue.Request, behind []*queue.Request) {
+	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok && beat.MemberEpoch > 0 {
+		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
+		rt.loop.Resume(behind)
+		return
+	}
+	rt.keep(r, behind)
 }

@@ -57,7 +57,7 @@ func (rt *Router) passThrough(r *queue.Request, behind []*queue.Request) bool {
 		case home == group.Upstream && rt.isOther(id) && usesAsClassic(r.Body):
 			rt.askKind(r, behind, id)
 		case rt.isLeaving(r.Body, home):
-			rt.keep(r, behind)
+			rt.holdBack(r, behind)
 		case home == group.Upstream:
 			rt.relayForOwner(r, behind, id)
 		case home == group.Writing || home == group.Vacating:
