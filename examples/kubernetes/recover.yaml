@@ -10,7 +10,7 @@ spec:
     fsGroup: 65532
   containers:
     - name: recover
-      image: offset-sidecar
+      image: offset-sidecar # replace with the image that your sidecars run
       imagePullPolicy: IfNotPresent
       args: [recover, --data-dir=/data]
       securityContext:
