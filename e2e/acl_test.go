@@ -86,7 +86,7 @@ func TestDocumentedRightsAreSufficientACLs(t *testing.T) {
 	}
 	for _, c := range commands {
 		kafkaTool(t, "", "org.apache.kafka.tools.AclCommand",
-			strings.Fields(strings.NewReplacer("kafka:9092", k.Addrs(), "'", "").Replace(c[1]))...)
+			strings.Fields(strings.NewReplacer("User:orders", "User:ANONYMOUS", "kafka:9092", k.Addrs(), "'", "").Replace(c[1]))...)
 	}
 	if err := verifyOffset(t, upstream, "billing", name, 7); !errors.Is(err, kerr.GroupAuthorizationFailed) {
 		t.Errorf("the documented ACLs cover a group outside their prefix: %v", err)

@@ -228,7 +228,7 @@ func TestGroupsWithoutUpstreamACLsAreServedLocally(t *testing.T) {
 	check(t, r.simpleCommit("allowed", name, 1))
 	waitOffset(t, upstream, "allowed", name, 1) // the other groups would have been mirrored by now
 	for _, group := range []string{"forbidden-1", "forbidden-2", "__offset_sidecar.default"} {
-		if warnings := groupWarnings(s, group); len(warnings) != 1 || !strings.Contains(warnings[0], "right") {
+		if warnings := groupWarnings(s, group); len(warnings) != 1 || !strings.Contains(warnings[0], "missing upstream ACLs") {
 			t.Errorf("warnings %q about group %s, want one about missing ACLs", warnings, group)
 		}
 	}

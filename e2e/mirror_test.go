@@ -80,12 +80,12 @@ func seedOffset(t *testing.T, adm *kadm.Client, topic string, offset int64, grou
 	}
 }
 
-// groupWarnings returns the messages of the warnings and errors that a sidecar has logged about a group.
+// groupWarnings returns the message, cause and hint of each warning or error that a sidecar has logged about a group.
 func groupWarnings(s *lab.Sidecar, group string) (all []string) {
 	for _, line := range s.Lines() {
-		var entry struct{ Level, Msg, Group string }
+		var entry struct{ Level, Msg, Group, Why, Hint string }
 		if json.Unmarshal([]byte(line), &entry) == nil && entry.Group == group && slices.Contains([]string{"WARN", "ERROR"}, entry.Level) {
-			all = append(all, entry.Msg)
+			all = append(all, entry.Msg+": "+entry.Why+"; "+entry.Hint)
 		}
 	}
 	return all
