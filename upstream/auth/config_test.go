@@ -185,6 +185,25 @@ func TestOAuthTokens(t *testing.T) {
 	}
 }
 
+// A file: URL has no relative form. Kafka's Java client also fails on one at startup.
+func TestTokenFileURLNeedsAnAbsolutePath(t *testing.T) {
+	const key = "sasl.oauthbearer.token.endpoint.url"
+	const properties = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n" + key + "="
+	for _, url := range []string{"file:token", "file:./token", "file://token", "file:"} {
+		_, err := auth.Load(write(t, "client.properties", properties+url))
+		want := fmt.Sprintf("%s is %q: a token file needs an absolute path", key, url)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want an error containing %q", url, err, want)
+		}
+	}
+	for _, scheme := range []string{"file:", "file://"} {
+		file := write(t, "client.properties", properties+scheme+write(t, "token", "jwt"))
+		if sent := login(t, file); !strings.Contains(sent, "Bearer jwt\x01") {
+			t.Errorf("%s: the broker received %q, want the file's token", scheme, sent)
+		}
+	}
+}
+
 // authenticator accepts any login with a one-minute session, and returns the SASL bytes that it received.
 func authenticator(conn net.Conn) string {
 	defer func() { _ = conn.Close() }()

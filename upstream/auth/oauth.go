@@ -83,6 +83,10 @@ func (c *clientConfig) tokenSource(jaas map[string]string) (func() (string, erro
 	}
 	switch endpoint.Scheme {
 	case "file":
+		if endpoint.Path == "" { // file:token is an opaque URL, and file://token names a host
+			return nil, fmt.Errorf("%s is %q: a token file needs an absolute path, such as file:///run/secrets/token",
+				key, endpoint)
+		}
 		c.recordPath(endpoint.Path)
 		return func() (string, error) {
 			token, err := os.ReadFile(endpoint.Path)
