@@ -188,6 +188,7 @@ func (c *Client) recordFailure(ctx context.Context, err error) {
 		return
 	}
 	c.loggedAt[why] = now
+	// Other lines use the key "err". This one was released with "error", which log filters may match.
 	c.log.Warn(why.message, "upstream", strings.Join(c.seeds, ","), "since", c.failingSince.Format(time.RFC3339),
 		"error", err, "hint", why.hint)
 	if why == causeOther && c.config.Identify != nil {
