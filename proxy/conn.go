@@ -32,7 +32,7 @@ type conn struct {
 	// Owned by the reader goroutine.
 	in                frameReader
 	primary, fallback *upstreamConn
-	presence          presence
+	registration      registration
 	saslPassthrough   bool // the client logged in itself, so only primary is authenticated as it
 
 	noAckConn atomic.Pointer[upstreamConn] // carried the latest Produce with acks=0

@@ -4,14 +4,11 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"sync"
 	"syscall"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/wire"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // A restarted consumer takes over the membership of its dead predecessor (see package coordinator/group). For that the
@@ -30,68 +27,49 @@ const (
 	maxDeparted  = 1024 // departures still waiting for a join; the oldest are dropped
 )
 
-// clientKey identifies a client process as closely as its connections allow.
-type clientKey struct{ id, host string }
-
-// departures tracks open connections by client to detect members whose process has exited.
-type departures struct {
-	mu       sync.Mutex
-	clients  map[clientKey]*clientConns
-	departed []closedConn // not reported yet, oldest first
-}
-
-type clientConns struct {
-	members, others int       // open connections with and without member requests
-	closedAt        time.Time // when the client last closed a non-member connection
-	undecided       []closedConn
-	sawConsumers    bool // the consumer protocol was advertised on one of its connections
-}
-
+// closedConn is a connection that its client closed.
 type closedConn struct {
 	session core.Session
 	group   string
 	at      time.Time
 }
 
-// presence is the per-connection state of departures. It is owned by the reader goroutine.
-type presence struct {
-	key        clientKey
-	since      time.Time // time of the first request
-	registered bool      // has sent a request
-	member     bool
-	group      string // the member's group; the latest if it has joined several
+// recentCloses is the evidence that one client's process has exited. It is guarded by clientRegistry.mu.
+type recentCloses struct {
+	undecided     []closedConn // member connections that do not count as departed yet, oldest first
+	otherClosedAt time.Time    // when the client last closed a non-member connection
 }
 
-func (d *departures) opened(a *presence, key clientKey, now time.Time) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.clients == nil {
-		d.clients = map[clientKey]*clientConns{}
+// add records that the client closed a connection.
+func (r *recentCloses) add(c closedConn, member bool) {
+	if member {
+		r.undecided = appendBounded(r.undecided, c, maxUndecided)
+	} else {
+		r.otherClosedAt = c.at
 	}
-	if d.clients[key] == nil {
-		d.clients[key] = &clientConns{}
-	}
-	a.key, a.since, a.registered = key, now, true
-	d.clients[key].others++
 }
 
-// observe records a group request. For a join, it returns the sessions of the group's members that departed before this
-// connection was opened.
-func (d *departures) observe(a *presence, req kmsg.Request) (gone []core.Session) {
-	joins, _ := api.Joins(req)
-	if a.member && !joins || !isMemberRequest(req) {
-		return nil
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if !a.member {
-		a.member = true
-		d.clients[a.key].members++
-		d.clients[a.key].others--
-	}
-	a.group = api.GroupsOf(req)[0]
-	d.departed = slices.DeleteFunc(d.departed, func(c closedConn) bool {
-		if !joins || c.group != a.group || !c.at.Before(a.since) {
+// departures holds the departed members that have not been reported yet, oldest first. It is guarded by
+// clientRegistry.mu.
+type departures []closedConn
+
+// collect moves the members that now count as departed from closes to d. othersOpen is the number of non-member
+// connections that their client still has.
+func (d *departures) collect(closes *recentCloses, othersOpen int, now time.Time) {
+	otherJustClosed := now.Sub(closes.otherClosedAt) < closeWindow
+	closes.undecided = slices.DeleteFunc(closes.undecided, func(c closedConn) bool {
+		departed := othersOpen == 0 || otherJustClosed && now.Sub(c.at) < closeWindow
+		if departed {
+			*d = appendBounded(*d, c, maxDeparted)
+		}
+		return departed
+	})
+}
+
+// take removes the members of group that departed before the given time, and returns their sessions.
+func (d *departures) take(group string, before time.Time) (gone []core.Session) {
+	*d = slices.DeleteFunc(*d, func(c closedConn) bool {
+		if c.group != group || !c.at.Before(before) {
 			return false
 		}
 		gone = append(gone, c.session)
@@ -100,12 +78,9 @@ func (d *departures) observe(a *presence, req kmsg.Request) (gone []core.Session
 	return gone
 }
 
-func isMemberRequest(req kmsg.Request) bool {
-	if commit, ok := req.(*kmsg.OffsetCommitRequest); ok {
-		return commit.MemberID != ""
-	}
-	is := api.TraitsOf(req)
-	return is.Heartbeat || is.Waits
+// appendBounded appends c to conns, and drops the oldest elements so that at most limit remain.
+func appendBounded(conns []closedConn, c closedConn, limit int) []closedConn {
+	return append(conns[max(0, len(conns)+1-limit):], c)
 }
 
 // endedByClient reports whether the client closed the connection, given the reader's last error. The error is
@@ -118,40 +93,6 @@ func (c *conn) endedByClient(err error) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.closedByClient || !c.closed && hungUp(c.client)
-}
-
-// closed records that a connection has closed, and marks the members that now count as departed.
-func (d *departures) closed(a *presence, session core.Session, byClient bool, now time.Time) {
-	if !a.registered {
-		return
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	of := d.clients[a.key]
-	if a.member {
-		of.members--
-	} else {
-		of.others--
-	}
-	if of.members+of.others == 0 {
-		delete(d.clients, a.key)
-	}
-	if !byClient {
-		return
-	}
-	if a.member {
-		of.undecided = append(of.undecided[max(0, len(of.undecided)+1-maxUndecided):], closedConn{session, a.group, now})
-	} else {
-		of.closedAt = now
-	}
-	together := now.Sub(of.closedAt) < closeWindow
-	of.undecided = slices.DeleteFunc(of.undecided, func(c closedConn) bool {
-		sure := of.others == 0 || together && now.Sub(c.at) < closeWindow
-		if sure {
-			d.departed = append(d.departed[max(0, len(d.departed)+1-maxDeparted):], c)
-		}
-		return sure
-	})
 }
 
 // reportGone reports departed sessions to the active coordinator. Without one the report is dropped, as the next

@@ -31,10 +31,10 @@ func TestDepartureDetection(t *testing.T) {
 		{"another client is no witness", "AaZz", "A z Z", "Z"},
 		{"nor in the way", "Az", "A", "A"},
 	} {
-		var d departures
-		all, now := map[byte]*presence{}, time.Now()
+		var d clientRegistry
+		all, now := map[byte]*registration{}, time.Now()
 		for _, name := range []byte(c.open) {
-			all[name] = new(presence)
+			all[name] = new(registration)
 			key := clientKey{"one", "/h"}
 			if name == 'Z' || name == 'z' {
 				key.id = "another"
@@ -59,7 +59,7 @@ func TestDepartureDetection(t *testing.T) {
 				t.Errorf("%s: %c may replace a member, although its connection is older than that member's departure", c.what, name)
 			}
 		}
-		all['N'] = new(presence)
+		all['N'] = new(registration)
 		d.opened(all['N'], clientKey{"one", "/h"}, now.Add(time.Millisecond))
 		if len(d.observe(all['N'], kmsg.NewPtrHeartbeatRequest())) > 0 {
 			t.Errorf("%s: a heartbeat has reported a departure", c.what)
@@ -83,12 +83,12 @@ func TestDepartureDetection(t *testing.T) {
 }
 
 func TestClosedConnectionsOfALiveClientAreForgotten(t *testing.T) {
-	var d departures
-	var stays presence
+	var d clientRegistry
+	var stays registration
 	now := time.Now()
 	d.opened(&stays, clientKey{}, now)
 	for i := range byte(100) {
-		var a presence
+		var a registration
 		d.opened(&a, clientKey{}, now)
 		d.observe(&a, kmsg.NewPtrHeartbeatRequest())
 		d.closed(&a, core.Session{i}, true, now)

@@ -11,7 +11,7 @@
 //   - Share groups, streams groups and transactional offsets live upstream. Their requests also go to the coordinator,
 //     which relays them, and are advertised as far as the upstream supports them.
 //   - The consumer protocol is advertised only if it can be served from then on (protocols.go).
-//   - The coordinator is told about members whose process has exited (departures.go).
+//   - The coordinator is told about members whose process has exited (clients.go, departures.go).
 //   - A client's own SASL login is passed through to its broker. No later request is read until the broker has
 //     responded, and a rejection closes the connection (login.go).
 //   - While its broker is down, a listener still serves ApiVersions, group FindCoordinator and all group requests,

@@ -42,20 +42,8 @@ func (c *conn) versionInfo() versionInfo {
 	// Clients learn topic ids with their own login. Ours may be missing, and then we could not resolve them.
 	k.topicIDs = k.topicIDs && len(c.proxy.upstream.Brokers().Brokers) > 0
 	// franz-go chooses the protocol on its first connection, and falls back only if another one rejects it instead of hiding it.
-	k.advertiseHeartbeat = c.proxy.departures.sawConsumers(c.presence.key, k.consumers) && c.proxy.upstream.LacksTopicIDs()
+	k.advertiseHeartbeat = c.proxy.clients.sawConsumers(c.registration.key, k.consumers) && c.proxy.upstream.LacksTopicIDs()
 	return k
-}
-
-// sawConsumers records whether the protocol is being advertised to a connected client, and reports whether it ever was.
-func (d *departures) sawConsumers(client clientKey, now bool) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	conns := d.clients[client]
-	if conns == nil {
-		return now
-	}
-	conns.sawConsumers = conns.sawConsumers || now
-	return conns.sawConsumers
 }
 
 // mayUse reports whether the client may use an API key. Once the consumer protocol has been advertised on a connection,

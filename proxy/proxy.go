@@ -108,20 +108,20 @@ type Proxy struct {
 	advertiseHost string
 	basePort      int // port of the bootstrap listener; 0 if ports are ephemeral
 
-	ctx        context.Context
-	cancel     context.CancelFunc
-	running    sync.WaitGroup // counts all goroutines
-	bootstrap  *listener
-	table      brokerTable
-	health     health
-	parked     parkedSessions
-	forward    forwarder
-	peerConns  peerConns
-	mover      mover
-	admission  admission
-	departures departures
-	records    *recordTraces // nil unless RecordLinks is in effect
-	rebind     chan struct{} // capacity 1; a bind has failed and must be retried
+	ctx       context.Context
+	cancel    context.CancelFunc
+	running   sync.WaitGroup // counts all goroutines
+	bootstrap *listener
+	table     brokerTable
+	health    health
+	parked    parkedSessions
+	forward   forwarder
+	peerConns peerConns
+	mover     mover
+	admission admission
+	clients   clientRegistry
+	records   *recordTraces // nil unless RecordLinks is in effect
+	rebind    chan struct{} // capacity 1; a bind has failed and must be retried
 
 	servedCachedList atomic.Bool // some client has gotCachedList set (topiclist.go)
 	lookUpFailed     atomic.Bool // lookUpSubscription has failed, and must not delay further joins during an outage

@@ -32,7 +32,7 @@ func (c *conn) readRequests() {
 	err := c.read()
 	c.logProtocolError(err)
 	c.session.drop()
-	c.proxy.departures.closed(&c.presence, c.session.client.Session, c.endedByClient(err), time.Now())
+	c.proxy.clients.closed(&c.registration, c.session.client.Session, c.endedByClient(err), time.Now())
 	if errors.Is(err, errUpstreamUnreachable) {
 		c.pause(c.listener.failureDelay())
 	}
@@ -80,9 +80,9 @@ func (c *conn) readRequest() error {
 	if err != nil {
 		return err
 	}
-	if !c.presence.registered {
+	if !c.registration.registered {
 		by := c.clientOf(h)
-		c.proxy.departures.opened(&c.presence, clientKey{by.ID, by.Host}, time.Now())
+		c.proxy.clients.opened(&c.registration, clientKey{by.ID, by.Host}, time.Now())
 	}
 	r := routeByHeader(h)
 	if r.dropIfGone && hungUp(c.client) {
@@ -275,7 +275,7 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 	case r.action == coordinate:
 		s.kind = slotCoordinator
 		c.lookUpSubscription(req)
-		c.proxy.reportGone(c.proxy.departures.observe(&c.presence, req))
+		c.proxy.reportGone(c.proxy.clients.observe(&c.registration, req))
 		s.call = c.session.submit(req, translate(h, req, frame[4:]), h.ClientID, admitted, s.span)
 	case r.action == refuse:
 		s.response = unsupported(req)

@@ -1,0 +1,116 @@
+package proxy
+
+import (
+	"sync"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// clientKey identifies a client process as closely as its connections allow.
+type clientKey struct{ id, host string }
+
+// clientRegistry groups the open connections by client, and holds the state that a client's connections share. The
+// zero value is ready to use. It is safe for concurrent use.
+type clientRegistry struct {
+	mu       sync.Mutex
+	clients  map[clientKey]*clientState
+	departed departures
+}
+
+// clientState is the state of one client. It is dropped when the client's last connection closes.
+type clientState struct {
+	members, others int // open connections with and without member requests
+	closes          recentCloses
+	sawConsumers    bool // the consumer protocol was advertised on one of its connections
+}
+
+// registration is a connection's entry in the clientRegistry. It is owned by the reader goroutine.
+type registration struct {
+	key        clientKey
+	since      time.Time // time of the first request
+	registered bool      // has sent a request
+	member     bool
+	group      string // the member's group; the latest if it has joined several
+}
+
+// opened registers a connection. It is called for the first request, which carries the client id.
+func (r *clientRegistry) opened(reg *registration, key clientKey, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.clients == nil {
+		r.clients = map[clientKey]*clientState{}
+	}
+	if r.clients[key] == nil {
+		r.clients[key] = &clientState{}
+	}
+	reg.key, reg.since, reg.registered = key, now, true
+	r.clients[key].others++
+}
+
+// observe records a group request. For a join, it returns the sessions of the group's members that departed before this
+// connection was opened.
+func (r *clientRegistry) observe(reg *registration, req kmsg.Request) (gone []core.Session) {
+	joins, _ := api.Joins(req)
+	if reg.member && !joins || !isMemberRequest(req) {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !reg.member {
+		reg.member = true
+		r.clients[reg.key].members++
+		r.clients[reg.key].others--
+	}
+	reg.group = api.GroupsOf(req)[0]
+	if !joins {
+		return nil
+	}
+	return r.departed.take(reg.group, reg.since)
+}
+
+// isMemberRequest reports whether req shows that its connection belongs to a group member.
+func isMemberRequest(req kmsg.Request) bool {
+	if commit, ok := req.(*kmsg.OffsetCommitRequest); ok {
+		return commit.MemberID != ""
+	}
+	traits := api.TraitsOf(req)
+	return traits.Heartbeat || traits.Waits
+}
+
+// closed unregisters a connection. If the client closed it, members of that client may now count as departed.
+func (r *clientRegistry) closed(reg *registration, session core.Session, byClient bool, now time.Time) {
+	if !reg.registered {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	client := r.clients[reg.key]
+	if reg.member {
+		client.members--
+	} else {
+		client.others--
+	}
+	if client.members+client.others == 0 {
+		delete(r.clients, reg.key)
+	}
+	if byClient {
+		client.closes.add(closedConn{session, reg.group, now}, reg.member)
+		r.departed.collect(&client.closes, client.others, now)
+	}
+}
+
+// sawConsumers records whether the consumer protocol is being advertised to a connected client, and reports whether it
+// ever was.
+func (r *clientRegistry) sawConsumers(key clientKey, advertised bool) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	client := r.clients[key]
+	if client == nil {
+		return advertised
+	}
+	client.sawConsumers = client.sawConsumers || advertised
+	return client.sawConsumers
+}
