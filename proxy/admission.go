@@ -37,9 +37,9 @@ func (a *admission) acquire(n int64) *admissionWaiter {
 		a.used += n
 		return nil
 	}
-	e := &admissionWaiter{n, make(chan struct{})}
-	a.waiting = append(a.waiting, e)
-	return e
+	waiter := &admissionWaiter{n, make(chan struct{})}
+	a.waiting = append(a.waiting, waiter)
+	return waiter
 }
 
 func (a *admission) fits(n int64) bool { return a.limit == 0 || a.used == 0 || a.used+n <= a.limit }
@@ -55,20 +55,20 @@ func (a *admission) release(n int64) {
 // admitWaiters admits waiters in order until one does not fit. The caller holds mu.
 func (a *admission) admitWaiters() {
 	for len(a.waiting) > 0 && a.fits(a.waiting[0].bytes) {
-		e := a.waiting[0]
+		waiter := a.waiting[0]
 		a.waiting[0] = nil
 		a.waiting = a.waiting[1:]
-		a.used += e.bytes
-		close(e.admitted)
+		a.used += waiter.bytes
+		close(waiter.admitted)
 	}
 }
 
-// cancel removes e from the queue. It returns false if e has already been admitted.
-func (a *admission) cancel(e *admissionWaiter) bool {
+// cancel removes waiter from the queue. It returns false if it has already been admitted.
+func (a *admission) cancel(waiter *admissionWaiter) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for i := range a.waiting {
-		if a.waiting[i] == e {
+		if a.waiting[i] == waiter {
 			a.waiting = slices.Delete(a.waiting, i, i+1)
 			a.admitWaiters() // the next waiter may be small enough
 			return true
@@ -81,18 +81,18 @@ func (a *admission) cancel(e *admissionWaiter) bool {
 // client has disconnected. The request must then be dropped, because the client may since have committed a newer offset
 // through another connection or sidecar.
 func (c *conn) admit(n int) (admitted bool, err error) {
-	e := c.proxy.admission.acquire(int64(n))
-	if e == nil {
+	waiter := c.proxy.admission.acquire(int64(n))
+	if waiter == nil {
 		return true, nil
 	}
-	late := time.NewTimer(c.proxy.config.CommitTimeout)
-	defer late.Stop()
+	timeout := time.NewTimer(c.proxy.config.CommitTimeout)
+	defer timeout.Stop()
 	select {
-	case <-e.admitted:
-	case <-late.C:
+	case <-waiter.admitted:
+	case <-timeout.C:
 	case <-c.ctx.Done():
 	}
-	admitted = !c.proxy.admission.cancel(e)
+	admitted = !c.proxy.admission.cancel(waiter)
 	if c.ctx.Err() == nil && !hungUp(c.client) {
 		return admitted, nil
 	}

@@ -51,7 +51,7 @@ type brokerTable struct {
 	clusterID      string
 	controller     int32
 	versions       map[int32]*kmsg.ApiVersionsResponse // by node id
-	commonVersions *kmsg.ApiVersionsResponse           // intersection over the current brokers; nil if none has responded
+	commonVersions *kmsg.ApiVersionsResponse           // shared by the current brokers; nil if none has responded
 	topicIDs       bool                                // all current brokers support Metadata v10
 	needsNames     bool                                // some of them cannot look up topics by id (byname.go)
 
@@ -233,15 +233,15 @@ func (t *brokerTable) learn(endpoints []wire.Endpoint, all bool) {
 	}
 	t.proxy.upstream.Nudge()
 	own := t.proxy.upstream.Brokers()
-	known := len(own.Brokers) > 0 && time.Since(own.At) < maxOwnMetadataAge
-	if known {
+	ownIsFresh := len(own.Brokers) > 0 && time.Since(own.At) < maxOwnMetadataAge
+	if ownIsFresh {
 		t.setBrokers(own)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	changed := t.add(endpoints, !known, true)
+	changed := t.add(endpoints, !ownIsFresh, true)
 	switch {
-	case all && !known:
+	case all && !ownIsFresh:
 		t.setCurrent(endpoints)
 	case len(t.current) == 0:
 		t.current = slices.Sorted(maps.Keys(t.brokers))
@@ -267,14 +267,15 @@ func (t *brokerTable) upToDate(endpoints []wire.Endpoint, all bool) bool {
 
 func addrOf(e wire.Endpoint) string { return net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port))) }
 
-// add inserts unknown brokers. If move is set, it also updates the addresses of known ones. named means that the
-// brokers are about to be advertised to a client. The caller holds mu.
-func (t *brokerTable) add(endpoints []wire.Endpoint, move, named bool) (changed bool) {
+// add inserts unknown brokers. If updateAddrs is set, it also updates the addresses of known ones. advertising means
+// that the brokers are about to be advertised to a client. The caller holds mu.
+func (t *brokerTable) add(endpoints []wire.Endpoint, updateAddrs, advertising bool) (changed bool) {
 	if t.proxy.ctx.Err() != nil {
 		return false // shutting down: no more listeners
 	}
 	now := time.Now()
-	endpoints = slices.SortedFunc(slices.Values(endpoints), func(a, b wire.Endpoint) int { return cmp.Compare(a.ID, b.ID) })
+	byID := func(a, b wire.Endpoint) int { return cmp.Compare(a.ID, b.ID) }
+	endpoints = slices.SortedFunc(slices.Values(endpoints), byID)
 	for _, e := range endpoints {
 		b := t.brokers[e.ID]
 		if b == nil {
@@ -288,13 +289,13 @@ func (t *brokerTable) add(endpoints []wire.Endpoint, move, named bool) (changed 
 			t.brokers[e.ID] = b
 			t.loadVersions(e.ID)
 		}
-		if b.addr == "" || move {
+		if b.addr == "" || updateAddrs {
 			changed = changed || b.addr != addrOf(e)
 			b.addr, b.rack = addrOf(e), e.Rack
 		}
 		b.lastSeen = now
 		if b.listener == nil {
-			t.bindBroker(b, named)
+			t.bindBroker(b, advertising)
 			changed = true
 		}
 	}
@@ -303,8 +304,8 @@ func (t *brokerTable) add(endpoints []wire.Endpoint, move, named bool) (changed 
 
 // bindBroker opens a broker's listener. A port that belongs to another process is never advertised, so if the port is
 // in use, the next free one is tried. The exception is a port that clients may remember: it is retried later, unless
-// the broker must be advertised now (named). The caller holds mu.
-func (t *brokerTable) bindBroker(b *broker, named bool) {
+// the broker must be advertised now (advertising). The caller holds mu.
+func (t *brokerTable) bindBroker(b *broker, advertising bool) {
 	p := t.proxy
 	if p.ctx.Err() != nil {
 		return
@@ -322,8 +323,9 @@ func (t *brokerTable) bindBroker(b *broker, named bool) {
 			return
 		}
 		inUse := errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, syscall.EACCES)
-		if p.basePort == 0 || !inUse || b.advertised && !named || len(skipped) == maxPortAttempts {
-			p.warnings.WarnLimited(fmt.Sprint("bind ", b.port, b.id), 1, "cannot bind broker port, retrying every second",
+		if p.basePort == 0 || !inUse || b.advertised && !advertising || len(skipped) == maxPortAttempts {
+			p.warnings.WarnLimited(fmt.Sprint("bind ", b.port, b.id), 1,
+				"cannot bind broker port, retrying every second",
 				"port", b.port, "node", b.id, "err", err, "hint", "free the port, or choose other ports with --listen")
 			p.scheduleRebind()
 			return
@@ -342,7 +344,8 @@ func (t *brokerTable) listen(b *broker, lns []net.Listener) {
 	b.listener = &listener{node: b.id, lns: lns}
 	t.addLocalAddrs(lns)
 	p.metrics.Add(tracing.BrokerListeners, 1)
-	p.logger.Info("listening for upstream broker", "node", b.id, "addr", net.JoinHostPort(p.advertiseHost, strconv.Itoa(b.port)), "upstream", b.addr)
+	addr := net.JoinHostPort(p.advertiseHost, strconv.Itoa(b.port))
+	p.logger.Info("listening for upstream broker", "node", b.id, "addr", addr, "upstream", b.addr)
 	p.accept(b.listener)
 }
 
@@ -497,7 +500,7 @@ func (t *brokerTable) nodeOf(addr string) int32 {
 func (t *brokerTable) maintain(now time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	again := time.Hour
+	next := time.Hour
 	changed := false
 	for _, id := range t.current {
 		if b := t.brokers[id]; b != nil {
@@ -512,7 +515,7 @@ func (t *brokerTable) maintain(now time.Time) time.Duration {
 		case b.listener == nil:
 			t.bindBroker(b, false)
 			if b.listener == nil {
-				again = time.Second
+				next = time.Second
 			} else {
 				changed = true
 			}
@@ -521,7 +524,7 @@ func (t *brokerTable) maintain(now time.Time) time.Duration {
 	if changed {
 		t.saveBrokers()
 	}
-	return again
+	return next
 }
 
 func (t *brokerTable) forget(b *broker) {

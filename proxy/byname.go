@@ -46,10 +46,10 @@ func (c *conn) downgradeMetadata(h wire.RequestHeader, frame []byte) ([]byte, er
 	}
 	req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.MetadataRequestTopic) bool { return t.Topic == nil })
 	req.Version = lastMetadataByName
-	older := req.AppendTo(slices.Clone(frame[:4+h.Length]))
-	binary.BigEndian.PutUint32(older, uint32(len(older)-4))
-	binary.BigEndian.PutUint16(older[6:], lastMetadataByName)
-	return older, nil
+	downgraded := req.AppendTo(slices.Clone(frame[:4+h.Length]))
+	binary.BigEndian.PutUint32(downgraded, uint32(len(downgraded)-4))
+	binary.BigEndian.PutUint16(downgraded[6:], lastMetadataByName)
+	return downgraded, nil
 }
 
 // asksByID reports whether t is requested by id. With an id, Java sends an empty name and other clients send null.

@@ -10,15 +10,15 @@ import (
 )
 
 // learnVersions records and persists a broker's ApiVersions response.
-func (t *brokerTable) learnVersions(addr string, answer *kmsg.ApiVersionsResponse) {
+func (t *brokerTable) learnVersions(addr string, resp *kmsg.ApiVersionsResponse) {
 	node := t.nodeOf(addr)
-	raw := encodeVersions(answer)
+	raw := encodeVersions(resp)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if old := t.versions[node]; old != nil && bytes.Equal(encodeVersions(old), raw) {
 		return
 	}
-	t.versions[node] = answer
+	t.versions[node] = resp
 	t.updateCommonVersions()
 	t.save(versionsKey(node), raw)
 }
@@ -32,17 +32,17 @@ func (t *brokerTable) loadVersions(node int32) {
 	if err != nil || len(raw) < 2 {
 		return
 	}
-	answer := kmsg.NewPtrApiVersionsResponse()
-	answer.Version = int16(binary.BigEndian.Uint16(raw))
-	if answer.ReadFrom(raw[2:]) == nil {
-		t.versions[node] = answer
+	resp := kmsg.NewPtrApiVersionsResponse()
+	resp.Version = int16(binary.BigEndian.Uint16(raw))
+	if resp.ReadFrom(raw[2:]) == nil {
+		t.versions[node] = resp
 	}
 }
 
 func versionsKey(node int32) string { return versionsKeyPrefix + "/" + strconv.Itoa(int(node)) }
 
-func encodeVersions(answer *kmsg.ApiVersionsResponse) []byte {
-	return answer.AppendTo(binary.BigEndian.AppendUint16(nil, uint16(answer.Version)))
+func encodeVersions(resp *kmsg.ApiVersionsResponse) []byte {
+	return resp.AppendTo(binary.BigEndian.AppendUint16(nil, uint16(resp.Version)))
 }
 
 // updateCommonVersions recomputes the versions that all brokers support. Brokers that have never responded are assumed
@@ -50,12 +50,12 @@ func encodeVersions(answer *kmsg.ApiVersionsResponse) []byte {
 func (t *brokerTable) updateCommonVersions() {
 	t.topicIDs, t.commonVersions = false, nil
 	for _, id := range append([]int32{anyNode}, t.current...) {
-		switch answer := t.versions[id]; {
-		case answer == nil:
+		switch resp := t.versions[id]; {
+		case resp == nil:
 		case t.commonVersions == nil:
-			t.commonVersions = answer
+			t.commonVersions = resp
 		default:
-			t.commonVersions = intersectVersions(t.commonVersions, answer)
+			t.commonVersions = intersectVersions(t.commonVersions, resp)
 		}
 	}
 	if t.commonVersions == nil {
@@ -78,18 +78,21 @@ func intersectVersions(a, b *kmsg.ApiVersionsResponse) *kmsg.ApiVersionsResponse
 		if i < 0 {
 			continue
 		}
-		k.MinVersion, k.MaxVersion = max(k.MinVersion, b.ApiKeys[i].MinVersion), min(k.MaxVersion, b.ApiKeys[i].MaxVersion)
+		k.MinVersion = max(k.MinVersion, b.ApiKeys[i].MinVersion)
+		k.MaxVersion = min(k.MaxVersion, b.ApiKeys[i].MaxVersion)
 		if k.MinVersion <= k.MaxVersion {
 			both.ApiKeys = append(both.ApiKeys, k)
 		}
 	}
 	both.SupportedFeatures = nil
 	for _, f := range a.SupportedFeatures {
-		i := slices.IndexFunc(b.SupportedFeatures, func(x kmsg.ApiVersionsResponseSupportedFeature) bool { return x.Name == f.Name })
+		sameName := func(x kmsg.ApiVersionsResponseSupportedFeature) bool { return x.Name == f.Name }
+		i := slices.IndexFunc(b.SupportedFeatures, sameName)
 		if i < 0 {
 			continue
 		}
-		f.MinVersion, f.MaxVersion = max(f.MinVersion, b.SupportedFeatures[i].MinVersion), min(f.MaxVersion, b.SupportedFeatures[i].MaxVersion)
+		f.MinVersion = max(f.MinVersion, b.SupportedFeatures[i].MinVersion)
+		f.MaxVersion = min(f.MaxVersion, b.SupportedFeatures[i].MaxVersion)
 		if f.MinVersion <= f.MaxVersion {
 			both.SupportedFeatures = append(both.SupportedFeatures, f)
 		}
@@ -102,11 +105,18 @@ func intersectVersions(a, b *kmsg.ApiVersionsResponse) *kmsg.ApiVersionsResponse
 func (t *brokerTable) versionInfo(node int32) versionInfo {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	k := versionInfo{upstream: t.commonVersions, topicIDs: t.topicIDs, needsNames: t.needsNames, clusterID: t.clusterID, nodeID: node, ownTopic: t.proxy.config.Topic != nil}
-	if answer := t.versions[node]; answer != nil && node != anyNode {
-		k.upstream = answer
+	info := versionInfo{
+		upstream:   t.commonVersions,
+		topicIDs:   t.topicIDs,
+		needsNames: t.needsNames,
+		clusterID:  t.clusterID,
+		nodeID:     node,
+		ownTopic:   t.proxy.config.Topic != nil,
 	}
-	return k
+	if resp := t.versions[node]; resp != nil && node != anyNode {
+		info.upstream = resp
+	}
+	return info
 }
 
 // cacheState is the result of a cache lookup.
@@ -131,7 +141,9 @@ func (t *brokerTable) cachedResponse(req kmsg.Request) (kmsg.Response, cacheStat
 	var brokers []kmsg.MetadataResponseBroker
 	for _, id := range t.current {
 		if b := t.brokers[id]; b != nil && b.listener != nil {
-			brokers = append(brokers, kmsg.MetadataResponseBroker{NodeID: id, Host: t.proxy.advertiseHost, Port: int32(b.port), Rack: b.rack})
+			brokers = append(brokers, kmsg.MetadataResponseBroker{
+				NodeID: id, Host: t.proxy.advertiseHost, Port: int32(b.port), Rack: b.rack,
+			})
 		}
 	}
 	cluster, controller := t.clusterID, t.controller
@@ -154,7 +166,9 @@ func (t *brokerTable) cachedResponse(req kmsg.Request) (kmsg.Response, cacheStat
 		resp := req.ResponseKind().(*kmsg.DescribeClusterResponse)
 		resp.ClusterID, resp.ControllerID = cluster, controller
 		for _, b := range brokers {
-			resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{NodeID: b.NodeID, Host: b.Host, Port: b.Port, Rack: b.Rack})
+			resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{
+				NodeID: b.NodeID, Host: b.Host, Port: b.Port, Rack: b.Rack,
+			})
 		}
 		return resp, cacheHit
 	}

@@ -57,7 +57,7 @@ type protocolError struct {
 	text string
 }
 
-func (m *protocolError) Error() string { return m.text }
+func (e *protocolError) Error() string { return e.text }
 
 func protocolErrorf(kind tracing.ProtocolError, format string, args ...any) error {
 	return &protocolError{kind, fmt.Sprintf(format, args...)}
@@ -167,15 +167,15 @@ func (c *conn) primaryAddrs() []string {
 // anyUpstream returns a connection for a request that any broker can serve: the primary while its broker seems healthy,
 // otherwise a fallback.
 func (c *conn) anyUpstream() (*upstreamConn, error) {
-	own := c.proxy.table.addrOf(c.listener.node)
-	if c.saslPassthrough || !c.isSuspect(c.primary) && !c.proxy.health.suspected(own) {
+	primaryAddr := c.proxy.table.addrOf(c.listener.node)
+	if c.saslPassthrough || !c.isSuspect(c.primary) && !c.proxy.health.suspected(primaryAddr) {
 		return c.primaryUpstream()
 	}
 	if c.listener.node == anyNode {
 		return c.redialPrimary()
 	}
 	if c.fallback == nil || c.fallback.dead() || c.fallback.expired() || c.isSuspect(c.fallback) {
-		others := c.proxy.table.fallbackAddrs(own, int(c.session.client.Session[0]))
+		others := c.proxy.table.fallbackAddrs(primaryAddr, int(c.session.client.Session[0]))
 		if len(others) == 0 {
 			return c.primaryUpstream()
 		}
@@ -189,13 +189,13 @@ func (c *conn) isSuspect(l *upstreamConn) bool {
 	return l != nil && (l.failed() || l.up.Load() && c.proxy.health.suspected(l.addr))
 }
 
-// replaceUpstream dials a new upstream connection and retires old, whose outstanding responses are still read. own
+// replaceUpstream dials a new upstream connection and retires old, whose outstanding responses are still read. primary
 // means that addrs belong to the listener's broker.
-func (c *conn) replaceUpstream(old *upstreamConn, addrs []string, own bool) *upstreamConn {
+func (c *conn) replaceUpstream(old *upstreamConn, addrs []string, primary bool) *upstreamConn {
 	if old != nil {
 		old.retire()
 	}
-	l := c.newUpstreamConn(addrs, own)
+	l := c.newUpstreamConn(addrs, primary)
 	c.mu.Lock()
 	c.upstreams = slices.DeleteFunc(c.upstreams, (*upstreamConn).isClosed)
 	c.upstreams = append(c.upstreams, l)

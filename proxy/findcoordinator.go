@@ -19,9 +19,11 @@ func isTransactionLookup(req *kmsg.FindCoordinatorRequest) bool {
 
 // findGroupCoordinator responds to a FindCoordinator request of any type except transaction. coordinatorOf returns a
 // group's node and its listener address, or false while no broker is known. Every group has a coordinator, even "".
-func findGroupCoordinator(req *kmsg.FindCoordinatorRequest, coordinatorOf func(group string) (nodeID int32, host string, port int32, ok bool)) *kmsg.FindCoordinatorResponse {
+func findGroupCoordinator(
+	req *kmsg.FindCoordinatorRequest, coordinatorOf func(group string) (nodeID int32, host string, port int32, ok bool),
+) *kmsg.FindCoordinatorResponse {
 	resp := req.ResponseKind().(*kmsg.FindCoordinatorResponse)
-	one := func(key string) kmsg.FindCoordinatorResponseCoordinator {
+	lookUp := func(key string) kmsg.FindCoordinatorResponseCoordinator {
 		c := kmsg.NewFindCoordinatorResponseCoordinator()
 		c.Key, c.NodeID, c.Port = key, -1, -1
 		var err *kerr.Error
@@ -53,11 +55,11 @@ func findGroupCoordinator(req *kmsg.FindCoordinatorRequest, coordinatorOf func(g
 	}
 	if req.Version >= 4 {
 		for _, key := range req.CoordinatorKeys {
-			resp.Coordinators = append(resp.Coordinators, one(key))
+			resp.Coordinators = append(resp.Coordinators, lookUp(key))
 		}
 		return resp
 	}
-	c := one(req.CoordinatorKey)
+	c := lookUp(req.CoordinatorKey)
 	resp.NodeID, resp.Host, resp.Port = c.NodeID, c.Host, c.Port
 	resp.ErrorCode, resp.ErrorMessage = c.ErrorCode, c.ErrorMessage
 	return resp
@@ -68,5 +70,6 @@ func kafkaMessage(err *kerr.Error) string {
 	if err == kerr.CoordinatorNotAvailable {
 		return "The coordinator is not available."
 	}
-	return "This most likely occurs because of a request being malformed by the client library or the message was sent to an incompatible broker. See the broker logs for more details."
+	return "This most likely occurs because of a request being malformed by the client library " +
+		"or the message was sent to an incompatible broker. See the broker logs for more details."
 }

@@ -67,13 +67,13 @@ func (f *forwarder) init(p *Proxy) {
 
 // target returns the local coordinator if it is active and no peer has a higher term, otherwise the link if it is
 // usable.
-func (f *forwarder) target(own coordinator.Status) target {
-	now := f.active.Load()
+func (f *forwarder) target(localStatus coordinator.Status) target {
+	current := f.active.Load()
 	switch {
-	case own.Active && own.Term >= now.term:
-		return target{term: own.Term}
-	case now.link != nil && !now.link.paused.Load():
-		return target{term: now.term, link: now.link}
+	case localStatus.Active && localStatus.Term >= current.term:
+		return target{term: localStatus.Term}
+	case current.link != nil && !current.link.paused.Load():
+		return target{term: current.term, link: current.link}
 	}
 	return target{}
 }
@@ -128,8 +128,8 @@ func (f *forwarder) switchTo(to activePeer) {
 // changed in the meantime.
 func (f *forwarder) setLink(to activePeer, from, l *link) bool {
 	f.mu.Lock()
-	now := f.active.Load()
-	ok := now.generation == to.generation && now.link == from
+	current := f.active.Load()
+	ok := current.generation == to.generation && current.link == from
 	if ok {
 		to.link = l
 		f.active.Store(&to)
@@ -153,8 +153,8 @@ func (f *forwarder) maintainLink(ctx context.Context, to activePeer) {
 		}
 		delay = max(next, linkBackoffMin)
 		next = min(2*delay, linkBackoffMax)
-		dialing, cancel := context.WithTimeout(ctx, linkDialTimeout)
-		conn, err := p.peers.Dial(dialing, to.node)
+		dialCtx, cancel := context.WithTimeout(ctx, linkDialTimeout)
+		conn, err := p.peers.Dial(dialCtx, to.node)
 		cancel()
 		if err != nil {
 			if ctx.Err() == nil {
@@ -163,7 +163,7 @@ func (f *forwarder) maintainLink(ctx context.Context, to activePeer) {
 			}
 			continue
 		}
-		unpaced(conn)
+		disablePacing(conn)
 		l := newLink(f, to, conn)
 		if !f.setLink(to, nil, l) {
 			_ = conn.Close()
@@ -247,7 +247,7 @@ func (l *link) run() {
 }
 
 // close closes the link and requeues its requests in their sessions. It may be called from any goroutine.
-func (l *link) close(why error) {
+func (l *link) close(cause error) {
 	l.mu.Lock()
 	if l.dead {
 		l.mu.Unlock()
@@ -261,12 +261,13 @@ func (l *link) close(why error) {
 	_ = l.conn.Close()
 	l.forwarder.setLink(l.peer, l, nil) // first, so that requeued requests do not pick this link again
 	p := l.forwarder.proxy
-	if errors.Is(why, errLinkSilent) || errors.Is(why, errUnexpectedResponse) || errors.Is(why, errPeerProtocol) || errors.Is(why, wire.ErrMalformed) || errors.Is(why, wire.ErrShort) {
+	if errors.Is(cause, errLinkSilent) || errors.Is(cause, errUnexpectedResponse) ||
+		errors.Is(cause, errPeerProtocol) || errors.Is(cause, wire.ErrMalformed) || errors.Is(cause, wire.ErrShort) {
 		p.warnings.WarnLimited("link ended "+l.peer.node, 1, "connection to the active sidecar failed, reconnecting",
-			"peer", l.peer.node, "err", why)
+			"peer", l.peer.node, "err", cause)
 	}
 	p.logger.Debug("disconnected from the active sidecar", "peer", l.peer.node, "term", l.peer.term,
-		"streams", len(streams), "err", why)
+		"streams", len(streams), "err", cause)
 	for _, st := range streams {
 		st.session.requeueStream(st)
 	}
@@ -411,18 +412,18 @@ func (l *link) watch() {
 	defer l.forwarder.proxy.running.Done()
 	ticker := time.NewTicker(linkTick)
 	defer ticker.Stop()
-	for noAck := 0; ; {
+	for silentTicks := 0; ; {
 		select {
 		case <-ticker.C:
 		case <-l.done:
 			return
 		}
 		l.mu.Lock()
-		due := l.pending > 0
-		if noAck++; !due || l.received.Swap(false) {
-			noAck = 0
+		waiting := l.pending > 0
+		if silentTicks++; !waiting || l.received.Swap(false) {
+			silentTicks = 0
 		}
-		ping := noAck >= linkPingAfter && !l.dead
+		ping := silentTicks >= linkPingAfter && !l.dead
 		if ping {
 			l.queue = append(l.queue, outgoing{kind: wire.PeerPing})
 		}
@@ -430,7 +431,7 @@ func (l *link) watch() {
 		if ping {
 			l.wakeWriter()
 		}
-		if noAck >= linkSilentTicks {
+		if silentTicks >= linkSilentTicks {
 			l.close(errLinkSilent)
 			return
 		}
@@ -523,32 +524,33 @@ func (s *session) receive(st *stream, m *wire.PeerMessage) error {
 		s.mu.Unlock()
 		return nil
 	}
-	i, found := slices.BinarySearchFunc(st.calls, m.Ordinal, func(c *call, ordinal uint64) int { return int(int64(c.ordinal - ordinal)) })
+	byOrdinal := func(c *call, ordinal uint64) int { return int(int64(c.ordinal - ordinal)) }
+	i, found := slices.BinarySearchFunc(st.calls, m.Ordinal, byOrdinal)
 	if !found {
 		s.mu.Unlock()
 		return errUnexpectedResponse
 	}
 	c := st.calls[i]
-	var a outcome
+	var result outcome
 	switch m.Code {
 	case wire.PeerAnswered:
 		if len(m.Frame) < 4 || binary.BigEndian.Uint32(m.Frame) != binary.BigEndian.Uint32(c.frame[4:]) {
 			s.mu.Unlock()
 			return errUnexpectedResponse
 		}
-		a.frame = m.Frame
+		result.frame = m.Frame
 	case wire.PeerRefused:
 		code := m.Error
 		if peerTooOld(m) {
 			code = kerr.CoordinatorLoadInProgress.Code
 		}
-		a.response = api.ErrorResponse(c.request, code)
+		result.response = api.ErrorResponse(c.request, code)
 	}
 	st.calls = slices.Delete(st.calls, i, i+1)
-	s.finishAttempt(c, a, a.empty())
-	again := s.needsResend()
+	s.finishAttempt(c, result, result.empty())
+	resend := s.needsResend()
 	s.mu.Unlock()
-	if again {
+	if resend {
 		s.park()
 	}
 	s.wake()
@@ -567,9 +569,9 @@ func (s *session) requeueStream(st *stream) {
 		s.finishAttempt(c, outcome{}, true)
 	}
 	st.calls = nil
-	again := s.needsResend()
+	resend := s.needsResend()
 	s.mu.Unlock()
-	if again {
+	if resend {
 		s.park()
 	}
 	s.wake()

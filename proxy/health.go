@@ -29,7 +29,7 @@ func (h *health) clear(addr string) {
 }
 
 // suspect marks an address that refused, reset or timed out, and starts probing it.
-func (p *Proxy) suspect(addr string, why error) {
+func (p *Proxy) suspect(addr string, cause error) {
 	if addr == "" || p.ctx.Err() != nil {
 		return
 	}
@@ -46,7 +46,7 @@ func (p *Proxy) suspect(addr string, why error) {
 	if known {
 		return
 	}
-	p.logger.Warn("upstream broker is unreachable", "upstream", addr, "err", why,
+	p.logger.Warn("upstream broker is unreachable", "upstream", addr, "err", cause,
 		"hint", "check the broker; until it recovers, requests that any broker can serve go to the others")
 	p.upstream.Nudge()
 	go p.probe(addr)

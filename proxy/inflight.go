@@ -79,7 +79,7 @@ func (q *inflight) init(size int) {
 }
 
 // at returns the location of the nth slot ever pushed.
-func (q *inflight) at(n uint32) (of **slotChunk, index int) {
+func (q *inflight) at(n uint32) (chunk **slotChunk, index int) {
 	return &q.ring[n/uint32(len(slotChunk{}))%maxChunks], int(n % uint32(len(slotChunk{})))
 }
 
@@ -102,13 +102,13 @@ func (q *inflight) push(s slot) {
 	if s.bytes > 0 {
 		q.retained.Add(int64(s.bytes))
 	}
-	of, index := q.at(tail)
-	if *of == nil {
-		if *of = q.spare.Swap(nil); *of == nil {
-			*of = new(slotChunk)
+	chunk, index := q.at(tail)
+	if *chunk == nil {
+		if *chunk = q.spare.Swap(nil); *chunk == nil {
+			*chunk = new(slotChunk)
 		}
 	}
-	(*of)[index] = s
+	(*chunk)[index] = s
 	q.tail.Store(tail + 1)
 }
 
@@ -144,14 +144,14 @@ func (q *inflight) oldest() *slot {
 	if head == q.tail.Load() {
 		return nil
 	}
-	of, index := q.at(head)
-	return &(*of)[index]
+	chunk, index := q.at(head)
+	return &(*chunk)[index]
 }
 
 // hasGroupRequest reports whether a request for the coordinator is in the queue. Only the writer may call it.
 func (q *inflight) hasGroupRequest() bool {
 	for n, tail := q.head.Load(), q.tail.Load(); n != tail; n++ {
-		if of, index := q.at(n); (*of)[index].kind == slotCoordinator {
+		if chunk, index := q.at(n); (*chunk)[index].kind == slotCoordinator {
 			return true
 		}
 	}
@@ -161,15 +161,15 @@ func (q *inflight) hasGroupRequest() bool {
 // pop drops the oldest slot: it is answered, or no longer needed.
 func (q *inflight) pop() {
 	head := q.head.Load()
-	of, index := q.at(head)
-	s := &(*of)[index]
+	chunk, index := q.at(head)
+	s := &(*chunk)[index]
 	s.span.End()
 	if s.bytes > 0 {
 		q.retained.Add(-int64(s.bytes))
 	}
 	if *s = (slot{}); index == len(slotChunk{})-1 {
-		q.spare.Store(*of)
-		*of = nil
+		q.spare.Store(*chunk)
+		*chunk = nil
 	}
 	q.head.Store(head + 1)
 	if q.readerWaiting.Load() && q.readerWaiting.Swap(false) {

@@ -41,7 +41,8 @@ func (c *conn) relayLogin(s *slot, frame []byte) error {
 // rejectHandshakeV0 returns the error that ends a connection after SaslHandshake v0.
 func (c *conn) rejectHandshakeV0() error {
 	return c.loginFailed("err", "SaslHandshake v0 is not supported",
-		"hint", "use v1 (sarama: Net.SASL.Version), or let the sidecar log in with --upstream-config and turn SASL off in the client")
+		"hint", "use v1 (sarama: Net.SASL.Version), or let the sidecar log in with --upstream-config "+
+			"and turn SASL off in the client")
 }
 
 func (c *conn) loginFailed(fields ...any) error {

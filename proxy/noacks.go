@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// Kafka never responds to a Produce with acks=0, but Event Hubs does. Clients do not expect such a response, so the writer
-// discards it. Counting is enough to recognize one: it does not belong to the oldest slot, and such a request is unconfirmed.
+// Kafka never responds to a Produce with acks=0, but Event Hubs does. Clients do not expect such a response, so the
+// writer discards it. Counting is enough to recognize one: the response does not match the oldest slot, and a Produce
+// with acks=0 is still unconfirmed.
 
 // unconfirmed reports whether a Produce with acks=0 was sent that the upstream is not known to have read.
 func (l *upstreamConn) unconfirmed() bool { return l.noAckSent.Load() != l.noAckConfirmed.Load() }
@@ -38,9 +39,9 @@ func (c *conn) discardResponse(l *upstreamConn, timeout time.Duration) error {
 	return nil
 }
 
-// drainUnconfirmed lets the last requests with acks=0 reach the upstream after the client has closed. Closing at once would
-// lose those that wait for the dial, and a response to a closed socket resets the connection while others are in transit.
-// It returns when the upstream closes, or after endGrace.
+// drainUnconfirmed lets the last requests with acks=0 reach the upstream after the client has closed. Closing at once
+// would lose those that wait for the dial, and a response to a closed socket resets the connection while others are in
+// transit. It returns when the upstream closes, or after closeGrace.
 func (c *conn) drainUnconfirmed() {
 	l := c.noAckConn.Load()
 	if l == nil || !l.unconfirmed() || !l.awaitWritable(c.ctx.Done()) || l.failed() {

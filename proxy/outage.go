@@ -10,9 +10,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// While no broker responds, Metadata is served from the cache. No response is safe for a topic that is not cached: librdkafka
-// reports "Unknown topic or partition" whether the topic is omitted or has an error, sarama does so for LEADER_NOT_AVAILABLE,
-// and kcat exits if its connection is closed. So the request waits, as it would at a broker that hangs.
+// While no broker responds, Metadata is served from the cache. No response is safe for a topic that is not cached:
+// librdkafka reports "Unknown topic or partition" whether the topic is omitted or has an error, sarama does so for
+// LEADER_NOT_AVAILABLE, and kcat exits if its connection is closed. So the request waits, as it would at a broker that
+// hangs.
 
 const outagePoll = 250 * time.Millisecond // how often a waiting request checks for a broker
 

@@ -121,7 +121,7 @@ func (p *Proxy) ServePeer(conn net.Conn, from string) {
 	}
 	defer p.running.Done()
 	defer p.peerConns.remove(c)
-	unpaced(conn)
+	disablePacing(conn)
 	p.metrics.Add(tracing.ForwardPeers, 1)
 	defer p.metrics.Add(tracing.ForwardPeers, -1)
 	p.running.Add(1)
@@ -317,27 +317,28 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 		return fmt.Errorf("%w: request on stream %d, which is not open", errPeerProtocol, m.Stream)
 	}
 	p.metrics.Add(tracing.PeerRequests, 1)
-	a := peerResponse{stream: st, ordinal: m.Ordinal}
+	resp := peerResponse{stream: st, ordinal: m.Ordinal}
 	if status := p.coordinator.Status(); st.endCode == 0 && (!status.Active || status.Term != st.term) {
 		// This is final even if that term is about to start, or later requests would overtake this one.
 		st.endCode = wire.PeerInactive
 	}
 	if st.endCode != 0 {
-		a.code = st.endCode
-		c.respond(a)
+		resp.code = st.endCode
+		c.respond(resp)
 		return nil
 	}
 	if c.requests.Load() >= maxPeerRequests || c.bytes.Load() >= maxPeerBytes {
-		a.code, a.err, a.text = wire.PeerRefused, kerr.CoordinatorNotAvailable.Code, "too many pending requests from this peer"
-		c.respond(a)
+		resp.code, resp.err = wire.PeerRefused, kerr.CoordinatorNotAvailable.Code
+		resp.text = "too many pending requests from this peer"
+		c.respond(resp)
 		return nil
 	}
 	frame := c.in.retain(m.Frame)
 	h, r, req, err := p.decodeForwarded(frame)
 	if err != nil {
 		st.endCode = wire.PeerStreamEnd
-		a.code, a.err, a.text = wire.PeerRefused, kerr.UnknownServerError.Code, err.Error()
-		c.respond(a)
+		resp.code, resp.err, resp.text = wire.PeerRefused, kerr.UnknownServerError.Code, err.Error()
+		c.respond(resp)
 		return nil
 	}
 	if h.ClientID == nil {
@@ -348,28 +349,30 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 	counted := int64(0)
 	if !r.rebalance { // parked joins must not block the commits that their members wait for
 		if limit := p.admission.limit; limit > 0 && p.peerConns.bytes.Load() >= 2*limit {
-			a.code, a.err, a.text = wire.PeerRefused, api.TimeoutCode(req), "the active sidecar has too many pending requests"
-			c.respond(a)
+			resp.code, resp.err = wire.PeerRefused, api.TimeoutCode(req)
+			resp.text = "the active sidecar has too many pending requests"
+			c.respond(resp)
 			return nil
 		}
 		counted = int64(len(frame))
 	}
-	a.correlation, a.size = h.CorrelationID, len(frame)
-	a.span = p.trace(h, req, st.client.Host, m.Trace)
-	a.span.Set(tracing.AttrRole.String(tracing.RoleActive))
+	resp.correlation, resp.size = h.CorrelationID, len(frame)
+	resp.span = p.trace(h, req, st.client.Host, m.Trace)
+	resp.span.Set(tracing.AttrRole.String(tracing.RoleActive))
 	client := st.client
 	client.Ordinal = m.Ordinal
 	c.requests.Add(1)
-	c.bytes.Add(int64(a.size))
+	c.bytes.Add(int64(resp.size))
 	p.peerConns.bytes.Add(counted)
-	submitted := &coordinator.Request{Body: req, Client: client, Term: st.term, Span: a.span, Done: func(response kmsg.Response, err error) {
+	done := func(response kmsg.Response, err error) {
 		p.peerConns.bytes.Add(-counted)
-		if a.response = response; err != nil {
-			a.code = wire.PeerInactive
-			a.span.Fail("not_active")
+		if resp.response = response; err != nil {
+			resp.code = wire.PeerInactive
+			resp.span.Fail("not_active")
 		}
-		c.respond(a)
-	}}
+		c.respond(resp)
+	}
+	submitted := &coordinator.Request{Body: req, Client: client, Term: st.term, Span: resp.span, Done: done}
 	c.submit.Lock()
 	defer c.submit.Unlock()
 	if c.ended {
@@ -405,14 +408,14 @@ func (p *Proxy) decodeForwarded(frame []byte) (h wire.RequestHeader, r *route, r
 }
 
 // respond queues a message for the peer. It never blocks, because the coordinator's loop calls it.
-func (c *peerConn) respond(a peerResponse) {
+func (c *peerConn) respond(resp peerResponse) {
 	c.mu.Lock()
 	if c.writerDone {
 		c.mu.Unlock()
-		a.span.End()
+		resp.span.End()
 		return
 	}
-	c.responses = append(c.responses, a)
+	c.responses = append(c.responses, resp)
 	c.mu.Unlock()
 	select {
 	case c.wake <- struct{}{}:
@@ -425,8 +428,8 @@ func (c *peerConn) abandon(batch []peerResponse) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.writerDone = true
-	for _, a := range slices.Concat(batch, c.responses) {
-		a.span.End()
+	for _, resp := range slices.Concat(batch, c.responses) {
+		resp.span.End()
 	}
 	c.responses = nil
 }
@@ -479,29 +482,35 @@ func (c *peerConn) flush(out []byte) bool {
 }
 
 // append appends the encoded response to out, unless its stream is closed.
-func (c *peerConn) append(out []byte, a *peerResponse) []byte {
-	if a.message != nil {
-		return append(out, a.message...)
+func (c *peerConn) append(out []byte, resp *peerResponse) []byte {
+	if resp.message != nil {
+		return append(out, resp.message...)
 	}
-	if a.stream == nil {
+	if resp.stream == nil {
 		return wire.AppendPeer(out, &wire.PeerMessage{Kind: wire.PeerPong})
 	}
-	if a.size > 0 {
+	if resp.size > 0 {
 		c.requests.Add(-1)
-		c.bytes.Add(-int64(a.size))
+		c.bytes.Add(-int64(resp.size))
 	}
-	a.span.SetErrorCode(api.FirstError(a.response))
-	a.span.End()
-	if a.stream.closed.Load() {
+	resp.span.SetErrorCode(api.FirstError(resp.response))
+	resp.span.End()
+	if resp.stream.closed.Load() {
 		return out
 	}
-	m := wire.PeerMessage{Kind: wire.PeerResponse, Stream: a.stream.id, Ordinal: a.ordinal, Code: a.code, Error: a.err}
+	m := wire.PeerMessage{
+		Kind:    wire.PeerResponse,
+		Stream:  resp.stream.id,
+		Ordinal: resp.ordinal,
+		Code:    resp.code,
+		Error:   resp.err,
+	}
 	m.Term = c.proxy.coordinator.Status().Term
 	out, start := wire.BeginPeer(out, &m)
-	if a.response == nil {
-		return wire.EndPeer(append(out, a.text...), start)
+	if resp.response == nil {
+		return wire.EndPeer(append(out, resp.text...), start)
 	}
-	out = wire.AppendResponseFrame(out, a.correlation, a.response)
+	out = wire.AppendResponseFrame(out, resp.correlation, resp.response)
 	if size := len(out) - start; size > maxPeerResponse {
 		m.Code, m.Error = wire.PeerRefused, kerr.UnknownServerError.Code
 		m.Frame = fmt.Appendf(nil, "response of %d bytes exceeds the limit of %d", size, maxPeerResponse)

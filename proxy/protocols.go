@@ -35,15 +35,17 @@ func isLibrdkafka(req *kmsg.ApiVersionsRequest) bool {
 
 // versionInfo returns the input for this connection's ApiVersions responses.
 func (c *conn) versionInfo() versionInfo {
-	k := c.proxy.table.versionInfo(c.listener.node)
-	if k.consumers = c.proxy.servesConsumers(k.topicIDs); k.consumers {
+	info := c.proxy.table.versionInfo(c.listener.node)
+	if info.consumers = c.proxy.servesConsumers(info.topicIDs); info.consumers {
 		c.sawConsumers.Store(true)
 	}
 	// Clients learn topic ids with their own login. Ours may be missing, and then we could not resolve them.
-	k.topicIDs = k.topicIDs && len(c.proxy.upstream.Brokers().Brokers) > 0
-	// franz-go chooses the protocol on its first connection, and falls back only if another one rejects it instead of hiding it.
-	k.advertiseHeartbeat = c.proxy.clients.sawConsumers(c.registration.key, k.consumers) && c.proxy.upstream.LacksTopicIDs()
-	return k
+	info.topicIDs = info.topicIDs && len(c.proxy.upstream.Brokers().Brokers) > 0
+	// franz-go chooses the protocol on its first connection. It falls back to the classic one only if a later
+	// connection advertises the heartbeat and then rejects it.
+	offered := c.proxy.clients.sawConsumers(c.registration.key, info.consumers)
+	info.advertiseHeartbeat = offered && c.proxy.upstream.LacksTopicIDs()
+	return info
 }
 
 // mayUse reports whether the client may use an API key. Once the consumer protocol has been advertised on a connection,
@@ -64,13 +66,14 @@ func (c *conn) logHiddenProtocol(key int16) {
 }
 
 // lookUpSubscription has the upstream describe a joining consumer's topics if it has not described any topic yet.
-// Metadata v10 does not guarantee topic ids, and franz-go falls back to the classic protocol only if its first heartbeat is rejected.
+// Metadata v10 does not guarantee topic ids, and franz-go falls back to the classic protocol only if its first
+// heartbeat is rejected.
 func (c *conn) lookUpSubscription(req kmsg.Request) {
-	beat, ok := req.(*kmsg.ConsumerGroupHeartbeatRequest)
-	if !ok || beat.MemberEpoch != 0 || c.proxy.lookUpFailed.Load() || len(c.proxy.upstream.TopicNames()) > 0 {
+	heartbeat, ok := req.(*kmsg.ConsumerGroupHeartbeatRequest)
+	if !ok || heartbeat.MemberEpoch != 0 || c.proxy.lookUpFailed.Load() || len(c.proxy.upstream.TopicNames()) > 0 {
 		return
 	}
-	names := beat.SubscribedTopicNames
+	names := heartbeat.SubscribedTopicNames
 	if len(names) > 0 && c.refresh(names[:min(len(names), maxLookupTopics)], nil) != nil {
 		c.proxy.lookUpFailed.Store(true)
 	}
@@ -81,20 +84,21 @@ func (c *conn) lookUpSubscription(req kmsg.Request) {
 // partition. It runs on the active sidecar, which describes every subscribed topic. The leave frees the group for
 // classic members.
 func (p *Proxy) rejectWithoutTopicIDs(r *coordinator.Request) {
-	beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest)
-	if !ok || beat.MemberEpoch < 0 || !p.upstream.LacksTopicIDs() {
+	heartbeat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest)
+	if !ok || heartbeat.MemberEpoch < 0 || !p.upstream.LacksTopicIDs() {
 		return
 	}
 	p.warnings.Warn("rejected a KIP-848 consumer: the sidecar gets no topic ids from the upstream",
-		"group", beat.Group, "hint", noTopicIDsHint)
+		"group", heartbeat.Group, "hint", noTopicIDsHint)
 	leave, done := kmsg.NewPtrConsumerGroupHeartbeatRequest(), r.Done
-	leave.Version, leave.Group, leave.MemberID, leave.MemberEpoch = beat.Version, beat.Group, beat.MemberID, -1
+	leave.Version, leave.Group = heartbeat.Version, heartbeat.Group
+	leave.MemberID, leave.MemberEpoch = heartbeat.MemberID, -1
 	r.Body, r.Done = leave, func(_ kmsg.Response, err error) {
 		if err != nil {
 			done(nil, err)
 			return
 		}
-		rejection := unsupported(beat).(*kmsg.ConsumerGroupHeartbeatResponse)
+		rejection := unsupported(heartbeat).(*kmsg.ConsumerGroupHeartbeatResponse)
 		rejection.ErrorMessage = new("the sidecar gets no topic ids from the upstream cluster; " + noTopicIDsHint)
 		done(rejection, nil)
 	}

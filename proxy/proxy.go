@@ -155,12 +155,18 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 	}
 	config.MaxInflight = min(max(config.MaxInflight, 1), maxInflightLimit)
 	p := &Proxy{
-		config: config, coordinator: c, upstream: u, store: store, peers: peers, metrics: metrics, logger: config.Logger,
-		warnings:   tracing.Warnings{Logger: config.Logger},
-		conns:      map[*conn]struct{}{},
-		connClosed: make(chan struct{}, 1),
-		rebind:     make(chan struct{}, 1),
-		mover:      mover{splices: make(chan struct{}, maxSplices), metrics: metrics},
+		config:      config,
+		coordinator: c,
+		upstream:    u,
+		store:       store,
+		peers:       peers,
+		metrics:     metrics,
+		logger:      config.Logger,
+		warnings:    tracing.Warnings{Logger: config.Logger},
+		conns:       map[*conn]struct{}{},
+		connClosed:  make(chan struct{}, 1),
+		rebind:      make(chan struct{}, 1),
+		mover:       mover{splices: make(chan struct{}, maxSplices), metrics: metrics},
 	}
 	p.admission.limit = config.MaxDecoded
 	if config.Tracer != nil && config.RecordLinks {
@@ -224,10 +230,13 @@ func (p *Proxy) checkSelfLoop() error {
 			continue
 		}
 		for _, ip := range ips {
-			own := net.ParseIP(p.listenHost)
-			if p.listenHost == loopback && ip.Equal(net.IPv6loopback) || own != nil && own.Equal(ip) || own.IsUnspecified() && ip.IsLoopback() {
-				return fmt.Errorf("--upstream %s is this sidecar's own --listen %s: set --upstream to the Kafka brokers",
-					seed, p.config.Listen)
+			listenIP := net.ParseIP(p.listenHost)
+			isSelf := p.listenHost == loopback && ip.Equal(net.IPv6loopback) ||
+				listenIP != nil && listenIP.Equal(ip) ||
+				listenIP.IsUnspecified() && ip.IsLoopback()
+			if isSelf {
+				return fmt.Errorf("--upstream %s is this sidecar's own --listen %s: "+
+					"set --upstream to the Kafka brokers", seed, p.config.Listen)
 			}
 		}
 	}
@@ -319,9 +328,9 @@ func (p *Proxy) acceptFrom(l *listener, ln net.Listener) {
 		switch {
 		case err == nil:
 			backoff = acceptBackoffMin
-			unpaced(client)
+			disablePacing(client)
 			p.serve(l, client)
-		case errors.Is(err, net.ErrClosed) || p.ctx.Err() != nil || !isSyscall(err):
+		case errors.Is(err, net.ErrClosed) || p.ctx.Err() != nil || !isNetworkError(err):
 			return
 		default: // out of file descriptors, or the client has already disconnected
 			p.warnings.WarnLimited("accept "+ln.Addr().String(), 1, "cannot accept client connection, retrying",
@@ -335,8 +344,8 @@ func (p *Proxy) acceptFrom(l *listener, ln net.Listener) {
 	}
 }
 
-// isSyscall reports whether err is a network error, which may be temporary, as opposed to the end of a listener.
-func isSyscall(err error) bool {
+// isNetworkError reports whether err is a network error, which may be temporary, as opposed to the end of a listener.
+func isNetworkError(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op)
 }
@@ -376,20 +385,20 @@ func (p *Proxy) removeConn(c *conn) {
 // maintainListeners retries failed binds and releases the ports of expired brokers until the proxy stops.
 func (p *Proxy) maintainListeners() {
 	defer p.running.Done()
-	again := time.Second
+	delay := time.Second
 	for {
-		timer := time.NewTimer(again)
+		timer := time.NewTimer(delay)
 		select {
 		case <-timer.C:
 		case <-p.rebind:
 			timer.Stop()
-			again = time.Second
+			delay = time.Second
 			continue
 		case <-p.ctx.Done():
 			timer.Stop()
 			return
 		}
-		again = p.table.maintain(time.Now())
+		delay = p.table.maintain(time.Now())
 	}
 }
 

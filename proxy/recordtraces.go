@@ -67,24 +67,26 @@ func (l *recordTraces) learn(response *kmsg.FetchResponse, topicName func([16]by
 func (l *recordTraces) add(p topicPartition, r tracedRecord) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	of := l.records[p]
-	if of == nil {
+	traced := l.records[p]
+	if traced == nil {
 		if l.records == nil || len(l.records) >= maxTracedPartitions {
 			l.records = map[topicPartition]*tracedRecords{}
 		}
-		of = new(tracedRecords)
-		l.records[p] = of
+		traced = new(tracedRecords)
+		l.records[p] = traced
 	}
-	if len(of.ring) < maxTracedPerPartition {
-		of.ring = append(of.ring, r)
+	if len(traced.ring) < maxTracedPerPartition {
+		traced.ring = append(traced.ring, r)
 		return
 	}
-	of.ring[of.next] = r
-	of.next = (of.next + 1) % maxTracedPerPartition
+	traced.ring[traced.next] = r
+	traced.next = (traced.next + 1) % maxTracedPerPartition
 }
 
 // linkCommit links span to the records between the group's previous commit through this sidecar and r.
-func (l *recordTraces) linkCommit(span *tracing.Span, r *kmsg.OffsetCommitRequest, topicName func([16]byte) (string, bool)) {
+func (l *recordTraces) linkCommit(
+	span *tracing.Span, r *kmsg.OffsetCommitRequest, topicName func([16]byte) (string, bool),
+) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	seen := map[tracing.Origin]bool{}
@@ -100,8 +102,8 @@ func (l *recordTraces) linkCommit(span *tracing.Span, r *kmsg.OffsetCommitReques
 				l.committed = map[position]int64{}
 			}
 			l.committed[at] = p.Offset
-			if of := l.records[at.topicPartition]; of != nil {
-				of.linkTo(span, from, p.Offset, seen)
+			if traced := l.records[at.topicPartition]; traced != nil {
+				traced.linkTo(span, from, p.Offset, seen)
 			}
 		}
 	}

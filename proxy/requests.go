@@ -43,18 +43,18 @@ func (c *conn) readRequests() {
 
 // logProtocolError logs and counts err if it is a protocolError, and reports whether it was.
 func (c *conn) logProtocolError(err error) bool {
-	var m *protocolError
-	if !errors.As(err, &m) {
+	var protoErr *protocolError
+	if !errors.As(err, &protoErr) {
 		return false
 	}
-	c.proxy.metrics.ProtocolError(m.kind)
+	c.proxy.metrics.ProtocolError(protoErr.kind)
 	host := c.client.RemoteAddr().String()
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
 	}
-	c.proxy.warnings.WarnLimited(fmt.Sprint(m.kind, host), maxErrorLogLines,
+	c.proxy.warnings.WarnLimited(fmt.Sprint(protoErr.kind, host), maxErrorLogLines,
 		"closing client connection after a protocol error",
-		"client", host, "listener", c.client.LocalAddr(), "err", m.text)
+		"client", host, "listener", c.client.LocalAddr(), "err", protoErr.text)
 	return true
 }
 
@@ -81,8 +81,8 @@ func (c *conn) readRequest() error {
 		return err
 	}
 	if !c.registration.registered {
-		by := c.clientOf(h)
-		c.proxy.clients.opened(&c.registration, clientKey{by.ID, by.Host}, time.Now())
+		sender := c.clientOf(h)
+		c.proxy.clients.opened(&c.registration, clientKey{sender.ID, sender.Host}, time.Now())
 	}
 	r := routeByHeader(h)
 	if r.dropIfGone && hungUp(c.client) {
@@ -96,7 +96,7 @@ func (c *conn) readRequest() error {
 			return err
 		}
 	}
-	if r.toUpstream() && c.proxy.mayNameTopic(h, total) {
+	if r.toUpstream() && c.proxy.mayInvolveOffsetsTopic(h, total) {
 		if handled, err := c.split(h, r, total); handled || err != nil {
 			return err
 		}
@@ -143,11 +143,11 @@ func (c *conn) inspect(h wire.RequestHeader, r *route, total int) (*route, error
 
 // clientOf returns the client id and host of a request's sender.
 func (c *conn) clientOf(h wire.RequestHeader) core.Client {
-	by := core.Client{Host: c.session.client.Host}
+	sender := core.Client{Host: c.session.client.Host}
 	if h.ClientID != nil {
-		by.ID = *h.ClientID
+		sender.ID = *h.ClientID
 	}
-	return by
+	return sender
 }
 
 // reserve waits until the queue can take a slot that retains the given bytes. It returns false if the connection
@@ -156,13 +156,13 @@ func (c *conn) reserve(bytes int) bool {
 	return c.inflight.hasCapacity(bytes) || c.awaitWriter(func() bool { return c.inflight.hasCapacity(bytes) })
 }
 
-// awaitWriter waits until the writer has released enough slots for ready to hold, and returns false if the connection
-// closes first. A disconnect is hidden behind unread requests, so it polls for one. It then drops the session's queued
-// requests and allows the usual closeGrace.
+// awaitWriter waits until the writer has released enough slots for ready to return true, and returns false if the
+// connection closes first. A disconnect is hidden behind unread requests, so it polls for one. It then drops the
+// session's queued requests and allows the usual closeGrace.
 func (c *conn) awaitWriter(ready func() bool) bool {
 	ticker := time.NewTicker(hangupPollInterval)
 	defer ticker.Stop()
-	var gone time.Time
+	var hungUpAt time.Time
 	for !ready() {
 		c.inflight.readerWaiting.Store(true)
 		if ready() {
@@ -174,10 +174,10 @@ func (c *conn) awaitWriter(ready func() bool) bool {
 			return false
 		case now := <-ticker.C:
 			switch {
-			case gone.IsZero() && hungUp(c.client):
-				gone = now
+			case hungUpAt.IsZero() && hungUp(c.client):
+				hungUpAt = now
 				c.session.drop()
-			case !gone.IsZero() && now.Sub(gone) >= closeGrace:
+			case !hungUpAt.IsZero() && now.Sub(hungUpAt) >= closeGrace:
 				return false
 			}
 		}
@@ -295,8 +295,8 @@ func (c *conn) handleAPIVersions(h wire.RequestHeader, s slot, frame []byte) err
 	if req, ok := (request{RequestHeader: h, frame: frame[4:]}).decode().(*kmsg.ApiVersionsRequest); ok {
 		c.librdkafka.Store(isLibrdkafka(req))
 	}
-	k := c.versionInfo()
-	if k.upstream == nil { // no broker reached yet: respond once the dial has finished or failed
+	info := c.versionInfo()
+	if info.upstream == nil { // no broker reached yet: respond once the dial has finished or failed
 		s.kind, s.request = slotVersions, frame
 		var err error
 		if s.upstream, err = c.primaryUpstream(); err != nil {
@@ -305,7 +305,7 @@ func (c *conn) handleAPIVersions(h wire.RequestHeader, s slot, frame []byte) err
 		c.push(s)
 		return nil
 	}
-	resp, err := apiVersions(h, frame[4:], k)
+	resp, err := apiVersions(h, frame[4:], info)
 	if err != nil {
 		return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
 	}

@@ -49,7 +49,8 @@ func (c *conn) writeResponses() {
 		c.drainUnconfirmed()
 	}
 	if !c.logProtocolError(err) && err != nil && c.ctx.Err() == nil {
-		c.proxy.logger.Debug("client connection closed", "client", c.client.RemoteAddr(), "node", c.listener.node, "err", err)
+		c.proxy.logger.Debug("client connection closed",
+			"client", c.client.RemoteAddr(), "node", c.listener.node, "err", err)
 	}
 }
 
@@ -204,12 +205,12 @@ func (c *conn) watchUpstream(l *upstreamConn) error {
 }
 
 // shouldWake rechecks the wait condition after writerWaiting is set, so that no wakeup is lost.
-func (c *conn) shouldWake(s *slot, alarmed bool) bool {
+func (c *conn) shouldWake(s *slot, hasTimer bool) bool {
 	switch {
 	case s == nil:
 		return c.inflight.oldest() != nil || c.inflight.ended.Load() || c.upstreamToWatch() != nil
 	case s.kind == slotCoordinator:
-		return s.call.done(alarmed)
+		return s.call.done(hasTimer)
 	}
 	return false // all other events arrive on a channel
 }
@@ -249,8 +250,8 @@ func (c *conn) respond(s *slot) error {
 // translating or filtering.
 func (c *conn) respondFromCoordinator(s *slot) error {
 	for {
-		a, until, err := s.call.result(time.Now())
-		if a.empty() {
+		result, until, err := s.call.result(time.Now())
+		if result.empty() {
 			if err == nil {
 				err = c.sleep(s, nil, until)
 			}
@@ -259,18 +260,18 @@ func (c *conn) respondFromCoordinator(s *slot) error {
 			}
 			continue
 		}
-		a, err = translateBack(s, a)
-		if a.response == nil && s.key == keyListGroups && c.listener.node != anyNode {
-			a.response, err = wire.DecodeResponse(s.key, s.version, a.frame)
+		result, err = translateBack(s, result)
+		if result.response == nil && s.key == keyListGroups && c.listener.node != anyNode {
+			result.response, err = wire.DecodeResponse(s.key, s.version, result.frame)
 		}
 		if err != nil {
 			return protocolErrorf(tracing.ProtocolErrorUpstream, "invalid response from the active sidecar: %v", err)
 		}
-		c.proxy.traceOutcome(s, a)
-		if a.response == nil {
-			c.append(a.frame)
+		c.proxy.traceOutcome(s, result)
+		if result.response == nil {
+			c.append(result.frame)
 		} else {
-			c.out = wire.AppendResponse(c.out, s.correlation, c.filterListGroups(a.response))
+			c.out = wire.AppendResponse(c.out, s.correlation, c.filterListGroups(result.response))
 		}
 		return nil
 	}
@@ -427,7 +428,8 @@ func (c *conn) awaitResponseHeader(s *slot) (size int, err error) {
 			return size, nil
 		case !l.expectsUnwanted():
 			l.broken.Store(true)
-			return 0, protocolErrorf(tracing.ProtocolErrorUpstream, "%v: correlation id %d instead of %d", errCorrelation, got, s.correlation)
+			return 0, protocolErrorf(tracing.ProtocolErrorUpstream, "%v: correlation id %d instead of %d",
+				errCorrelation, got, s.correlation)
 		}
 		if err := c.discardResponse(l, timeout); err != nil {
 			return 0, err
@@ -484,7 +486,8 @@ func (c *conn) fillResponse(l *upstreamConn, n int, timeout time.Duration) error
 func (c *conn) relayRewritten(s *slot, total int) error {
 	l := s.upstream
 	if total-4 > int(c.proxy.config.MaxFrame) {
-		return protocolErrorf(tracing.ProtocolErrorUpstream, "upstream %s response of %d bytes exceeds --max-frame (%d)",
+		return protocolErrorf(tracing.ProtocolErrorUpstream,
+			"upstream %s response of %d bytes exceeds --max-frame (%d)",
 			kmsg.NameForKey(s.key), total-4, c.proxy.config.MaxFrame)
 	}
 	l.readDeadline.after(c.proxy.config.UpstreamTimeout)

@@ -22,17 +22,17 @@ func (c *conn) handleNoResponse(s *slot, cause error) error {
 	if c.ctx.Err() != nil {
 		return cause
 	}
-	var m *protocolError
-	if errors.As(cause, &m) {
+	var protoErr *protocolError
+	if errors.As(cause, &protoErr) {
 		return cause
 	}
-	settled := l.dialDone()
-	sent := settled && l.up.Load()
+	dialDone := l.dialDone()
+	sent := dialDone && l.up.Load()
 	switch {
 	case sent && errors.Is(cause, errStalled):
 		l.abandoned++
 		c.proxy.suspect(l.addr, cause)
-	case !settled:
+	case !dialDone:
 		l.abandoned++ // the request is still sent once the dial succeeds
 	case sent:
 		l.broken.Store(true)
@@ -201,7 +201,7 @@ func (e *sentError) Unwrap() error { return e.err }
 
 // roundTrip sends one request to the first of addrs that can be dialed, and returns the rewritten response without its
 // size prefix.
-func (p *Proxy) roundTrip(ctx context.Context, addrs []string, s *slot) (reply []byte, addr string, err error) {
+func (p *Proxy) roundTrip(ctx context.Context, addrs []string, s *slot) (response []byte, addr string, err error) {
 	r, err := p.dialFirst(ctx, addrs, true)
 	if err != nil {
 		return nil, r.addr, err
@@ -216,7 +216,7 @@ func (p *Proxy) roundTrip(ctx context.Context, addrs []string, s *slot) (reply [
 	}
 	_ = conn.SetDeadline(time.Now().Add(timeout))
 	frame, err := wire.RoundTripFrame(conn, s.request, int(p.config.MaxFrame))
-	if large := (*wire.InvalidFrameError)(nil); errors.As(err, &large) {
+	if invalid := (*wire.InvalidFrameError)(nil); errors.As(err, &invalid) {
 		err = fmt.Errorf("response is invalid or exceeds --max-frame (%d): %w", p.config.MaxFrame, err)
 	}
 	if err != nil {
@@ -228,8 +228,8 @@ func (p *Proxy) roundTrip(ctx context.Context, addrs []string, s *slot) (reply [
 	if got := int32(binary.BigEndian.Uint32(frame)); got != s.correlation {
 		return nil, addr, &sentError{errCorrelation}
 	}
-	if reply, err = p.rewrite(s, frame); err != nil {
+	if response, err = p.rewrite(s, frame); err != nil {
 		return nil, addr, &sentError{err}
 	}
-	return reply, addr, nil
+	return response, addr, nil
 }

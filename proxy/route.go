@@ -123,8 +123,8 @@ func relayed(from, to int16) route {
 	return route{action: coordinate, reason: reasonRelayed, versions: &versions{from, to}}
 }
 
-// answeredLocally returns the route of an API that the proxy serves itself.
-func answeredLocally(from, to int16, reason string) route {
+// servedLocally returns the route of an API that the proxy serves itself.
+func servedLocally(from, to int16, reason string) route {
 	return route{action: local, reason: reason, versions: &versions{from, to}, alwaysAdvertised: true}
 }
 
@@ -156,7 +156,7 @@ var routes = map[int16]route{
 	7:  brokersOnly(),                                                                        // ControlledShutdown
 	8:  toCoordinator(1, 10),                                                                 // OffsetCommit; v0 of this and the next is for offsets in ZooKeeper
 	9:  toCoordinator(1, 10),                                                                 // OffsetFetch
-	10: answeredLocally(0, 6, reasonPlacement).except(inspectFindCoordinator),                // FindCoordinator
+	10: servedLocally(0, 6, reasonPlacement).except(inspectFindCoordinator),                  // FindCoordinator
 	11: toCoordinator(0, 9).forRebalance(),                                                   // JoinGroup
 	12: toCoordinator(0, 4).forRebalance(),                                                   // Heartbeat
 	13: toCoordinator(0, 5).forRebalance(),                                                   // LeaveGroup
@@ -164,7 +164,7 @@ var routes = map[int16]route{
 	15: toCoordinator(0, 6),                                                                  // DescribeGroups
 	16: toCoordinator(0, 5),                                                                  // ListGroups; see filterListGroups
 	17: toThisBroker(reasonConnection).before(1, refused(reasonRawTokens)),                   // SaslHandshake
-	18: answeredLocally(0, 5, reasonVersions),                                                // ApiVersions; 5: KIP-1242
+	18: servedLocally(0, 5, reasonVersions),                                                  // ApiVersions; 5: KIP-1242
 	19: toAnyBroker(reasonCluster),                                                           // CreateTopics
 	20: toAnyBroker(reasonCluster),                                                           // DeleteTopics
 	21: toThisBroker(reasonPartition),                                                        // DeleteRecords
@@ -312,8 +312,9 @@ func routeByHeader(h wire.RequestHeader) *route {
 // toUpstream reports whether the request is relayed to a broker.
 func (r *route) toUpstream() bool { return r.action == pass || r.action == rewrite }
 
-// mayNameTopic reports whether an upstream request must first be checked for the local __consumer_offsets (topic.go).
-func (p *Proxy) mayNameTopic(h wire.RequestHeader, size int) bool {
+// mayInvolveOffsetsTopic reports whether an upstream request must first be checked for the local __consumer_offsets
+// (topic.go).
+func (p *Proxy) mayInvolveOffsetsTopic(h wire.RequestHeader, size int) bool {
 	return p.config.Topic != nil && topic.Concerns(h.APIKey) && size <= wire.MaxDecoded
 }
 
@@ -381,34 +382,35 @@ func inspectAddOffsetsToTxn(p *Proxy, q request) (*route, error) {
 // consumer protocol is served, and report requests from other sidecars. A broker's own configuration goes to that
 // broker, and everything else to any broker.
 func inspectConfigs(p *Proxy, q request) (*route, error) {
-	ours, groups, bound := false, false, false
-	named := func(t kmsg.ConfigResourceType, name string) {
-		groups, bound = groups || router.IsGroup(t), bound || isBrokerResource(t, name)
+	forCoordinator, hasGroup, needsThisBroker := false, false, false
+	classify := func(t kmsg.ConfigResourceType, name string) {
+		hasGroup = hasGroup || router.IsGroup(t)
+		needsThisBroker = needsThisBroker || isBrokerResource(t, name)
 	}
 	switch req := q.decode().(type) {
 	case nil:
-		bound = true
+		needsThisBroker = true
 	case *kmsg.DescribeConfigsRequest:
 		for _, r := range req.Resources {
-			named(r.ResourceType, r.ResourceName)
+			classify(r.ResourceType, r.ResourceName)
 		}
 		if report.IsRequest(req) {
-			ours, groups = q.peer, false
+			forCoordinator, hasGroup = q.peer, false
 		}
 	case *kmsg.AlterConfigsRequest:
 		for _, r := range req.Resources {
-			named(r.ResourceType, r.ResourceName)
+			classify(r.ResourceType, r.ResourceName)
 		}
 	case *kmsg.IncrementalAlterConfigsRequest:
-		ours = router.NamesHome(req)
+		forCoordinator = router.NamesHome(req)
 		for _, r := range req.Resources {
-			named(r.ResourceType, r.ResourceName)
+			classify(r.ResourceType, r.ResourceName)
 		}
 	}
 	switch {
-	case ours || groups && (q.peer || p.servesConsumers(p.table.versionInfo(anyNode).topicIDs)):
+	case forCoordinator || hasGroup && (q.peer || p.servesConsumers(p.table.versionInfo(anyNode).topicIDs)):
 		return new(route{action: coordinate, reason: reasonGroup}), nil
-	case bound:
+	case needsThisBroker:
 		return nil, nil
 	}
 	return new(toAnyBroker(reasonCluster)), nil

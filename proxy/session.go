@@ -88,7 +88,15 @@ func (s *session) init(p *Proxy, listener int32, host string, wake func(), gone 
 // submit queues a request and sends it if a coordinator is active. frame has no size prefix. The caller ends span.
 func (s *session) submit(req kmsg.Request, frame []byte, clientID *string, admitted int, span *tracing.Span) *call {
 	timeout, onlyWhileQueued := s.timeoutFor(req)
-	c := &call{session: s, request: req, admitted: admitted, timeout: timeout, deadline: time.Now().Add(timeout), queuedOnly: onlyWhileQueued, span: span}
+	c := &call{
+		session:    s,
+		request:    req,
+		admitted:   admitted,
+		timeout:    timeout,
+		deadline:   time.Now().Add(timeout),
+		queuedOnly: onlyWhileQueued,
+		span:       span,
+	}
 	if s.proxy.peers != nil {
 		c.frame = frame
 	}
@@ -121,7 +129,7 @@ func (s *session) timeoutFor(req kmsg.Request) (timeout time.Duration, onlyWhile
 	case *kmsg.SyncGroupRequest:
 		return max(s.rebalanceTimeout, defaultRequestTimeout), true
 	}
-	if is := api.TraitsOf(req); is.Deduplicated || is.WritesOffsets {
+	if traits := api.TraitsOf(req); traits.Deduplicated || traits.WritesOffsets {
 		return s.proxy.config.CommitTimeout, false
 	}
 	return defaultRequestTimeout, false
@@ -176,7 +184,9 @@ func (s *session) sendQueued() {
 	stale.close()
 	for _, c := range batch {
 		client.Ordinal = c.ordinal
-		s.proxy.submit(&coordinator.Request{Body: c.request, Client: client, Term: to.term, Span: c.span, Done: c.onResponse})
+		s.proxy.submit(&coordinator.Request{
+			Body: c.request, Client: client, Term: to.term, Span: c.span, Done: c.onResponse,
+		})
 	}
 }
 
@@ -185,16 +195,16 @@ func (c *call) onResponse(response kmsg.Response, err error) {
 	s := c.session
 	s.mu.Lock()
 	s.finishAttempt(c, outcome{response: response}, err != nil)
-	again := s.needsResend()
+	resend := s.needsResend()
 	s.mu.Unlock()
-	if again {
+	if resend {
 		s.park()
 	}
 	s.wake() // there is a response, or the deadline applies again
 }
 
 // finishAttempt records that an in-flight call was answered, or returned unanswered. The caller holds mu.
-func (s *session) finishAttempt(c *call, a outcome, returned bool) {
+func (s *session) finishAttempt(c *call, result outcome, returned bool) {
 	s.inFlight--
 	c.inFlight = false
 	if returned {
@@ -202,7 +212,7 @@ func (s *session) finishAttempt(c *call, a outcome, returned bool) {
 	}
 	c.hop.End()
 	if !returned {
-		s.complete(c, a)
+		s.complete(c, result)
 		return
 	}
 	s.returned = true
@@ -227,13 +237,13 @@ func (s *session) park() {
 }
 
 // complete stores a call's outcome, unless it already has one. The caller holds mu.
-func (s *session) complete(c *call, a outcome) {
+func (s *session) complete(c *call, result outcome) {
 	if c.answered {
 		s.releaseAdmission(c)
 		return
 	}
 	c.answered = true
-	c.outcome = a
+	c.outcome = result
 	s.releaseAdmission(c)
 	if i := slices.Index(s.pending, c); i >= 0 {
 		s.pending = slices.Delete(s.pending, i, i+1)
@@ -250,11 +260,11 @@ func (s *session) releaseAdmission(c *call) {
 }
 
 // done reports whether the waiter must call result again: the call is answered, will never be answered, or is queued
-// while the waiter has no timer running (alarmed is false).
-func (c *call) done(alarmed bool) bool {
+// while the waiter has no timer running (hasTimer is false).
+func (c *call) done(hasTimer bool) bool {
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
-	return c.answered || !c.inFlight && (c.session.closed || !alarmed)
+	return c.answered || !c.inFlight && (c.session.closed || !hasTimer)
 }
 
 // result returns the call's outcome if it has one, and otherwise its deadline, which is zero if none applies. A call

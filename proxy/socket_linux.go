@@ -24,9 +24,9 @@ func control(conn net.Conn, f func(fd int)) error {
 	return raw.Control(func(fd uintptr) { f(int(fd)) })
 }
 
-// ended reports whether an idle connection is unusable: a read would return EOF, an error or unsolicited bytes. It does
-// not block.
-func ended(conn net.Conn) bool {
+// idleConnBroken reports whether an idle connection is unusable: a read would return EOF, an error or unsolicited
+// bytes. It does not block.
+func idleConnBroken(conn net.Conn) bool {
 	gone := false
 	err := control(conn, func(fd int) {
 		var b [1]byte
@@ -48,9 +48,9 @@ func hungUp(conn net.Conn) bool {
 	return err != nil || gone
 }
 
-// unpaced turns off TCP pacing on a loopback connection. Where BBR is the default, it paces loopback traffic with a
-// timer per segment, which takes a third of the proxy's time. Other connections keep the system default.
-func unpaced(conn net.Conn) {
+// disablePacing turns off TCP pacing on a loopback connection. Where BBR is the default, it paces loopback traffic with
+// a timer per segment, which takes a third of the proxy's time. Other connections keep the system default.
+func disablePacing(conn net.Conn) {
 	if remote, ok := conn.RemoteAddr().(*net.TCPAddr); !ok || !remote.IP.IsLoopback() {
 		return
 	}

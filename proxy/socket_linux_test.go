@@ -41,7 +41,7 @@ func soon(t *testing.T, what string, now func() bool) {
 
 func TestLoopbackConnectionsAreNotPaced(t *testing.T) {
 	conn, _ := socketPair(t)
-	unpaced(conn)
+	disablePacing(conn)
 	var name string
 	var err error
 	if cerr := control(conn, func(fd int) {
@@ -56,13 +56,13 @@ func TestLoopbackConnectionsAreNotPaced(t *testing.T) {
 
 func TestCloseIsDetectedWithoutReading(t *testing.T) {
 	near, far := socketPair(t)
-	if ended(near) || hungUp(near) {
-		t.Error("a connection that is open and idle counts as ended")
+	if idleConnBroken(near) || hungUp(near) {
+		t.Error("a connection that is open and idle counts as broken")
 	}
 	if _, err := far.Write([]byte("unread bytes")); err != nil {
 		t.Fatal(err)
 	}
-	soon(t, "unsolicited data", func() bool { return ended(near) })
+	soon(t, "unsolicited data", func() bool { return idleConnBroken(near) })
 	if hungUp(near) {
 		t.Error("unread bytes count as a disconnect")
 	}
@@ -70,11 +70,11 @@ func TestCloseIsDetectedWithoutReading(t *testing.T) {
 		t.Fatal(err)
 	}
 	soon(t, "a disconnect after unread bytes", func() bool { return hungUp(near) })
-	if ended(far) || hungUp(far) {
-		t.Error("the half that is still open counts as ended")
+	if idleConnBroken(far) || hungUp(far) {
+		t.Error("the half that is still open counts as broken")
 	}
 	near.Close()
-	if !ended(near) || !hungUp(near) {
+	if !idleConnBroken(near) || !hungUp(near) {
 		t.Error("a connection that we have closed counts as open")
 	}
 }
@@ -83,8 +83,8 @@ func TestNonTCPConnectionsNeverAppearClosed(t *testing.T) {
 	near, far := net.Pipe()
 	defer near.Close()
 	far.Close()
-	unpaced(near)
-	if ended(near) || hungUp(near) {
+	disablePacing(near)
+	if idleConnBroken(near) || hungUp(near) {
 		t.Error("a pipe has no descriptor and must count as open")
 	}
 }

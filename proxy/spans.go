@@ -82,7 +82,9 @@ func (p *Proxy) traceData(h wire.RequestHeader) *tracing.Span {
 }
 
 // describeCommit appends a commit's attributes. The topic, partition and offset are included only if there is just one.
-func (p *Proxy) describeCommit(span *tracing.Span, attributes []tracing.Attr, r *kmsg.OffsetCommitRequest) []tracing.Attr {
+func (p *Proxy) describeCommit(
+	span *tracing.Span, attributes []tracing.Attr, r *kmsg.OffsetCommitRequest,
+) []tracing.Attr {
 	partitions := 0
 	for i := range r.Topics {
 		partitions += len(r.Topics[i].Partitions)
@@ -98,8 +100,10 @@ func (p *Proxy) describeCommit(span *tracing.Span, attributes []tracing.Attr, r 
 	span.Detail(topic)
 	attributes = append(attributes, tracing.AttrTopic.String(topic))
 	if partitions == 1 {
-		one := &r.Topics[0].Partitions[0]
-		attributes = append(attributes, tracing.AttrPartition.String(strconv.Itoa(int(one.Partition))), tracing.AttrOffset.Int64(one.Offset))
+		partition := &r.Topics[0].Partitions[0]
+		attributes = append(attributes,
+			tracing.AttrPartition.String(strconv.Itoa(int(partition.Partition))),
+			tracing.AttrOffset.Int64(partition.Offset))
 	}
 	return attributes
 }
@@ -145,16 +149,18 @@ func (p *Proxy) TraceGroup(group string, d time.Duration) (active string) {
 }
 
 func traceMessage(group string, d time.Duration) []byte {
-	return wire.AppendPeer(nil, &wire.PeerMessage{Kind: wire.PeerTrace, Group: group, Deadline: uint32(min(d.Milliseconds(), math.MaxUint32))})
+	millis := uint32(min(d.Milliseconds(), math.MaxUint32))
+	return wire.AppendPeer(nil, &wire.PeerMessage{Kind: wire.PeerTrace, Group: group, Deadline: millis})
 }
 
 // traceOutcome records a response's error code on the slot's span.
-func (p *Proxy) traceOutcome(s *slot, a outcome) {
+func (p *Proxy) traceOutcome(s *slot, result outcome) {
 	if !s.span.Traced() {
 		return
 	}
-	if a.response == nil {
-		a.response, _ = wire.DecodeResponse(s.key, s.version, a.frame) // an undecodable response counts as no error
+	if result.response == nil {
+		// An undecodable response counts as no error.
+		result.response, _ = wire.DecodeResponse(s.key, s.version, result.frame)
 	}
-	s.span.SetErrorCode(api.FirstError(a.response))
+	s.span.SetErrorCode(api.FirstError(result.response))
 }

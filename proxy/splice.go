@@ -86,10 +86,10 @@ func (f *frameReader) ensureCapacity(n int) {
 		f.pooled = large
 		f.buf = large[:]
 	default:
-		own := make([]byte, n)
-		f.end = copy(own, rest)
+		buf := make([]byte, n)
+		f.end = copy(buf, rest)
 		f.release()
-		f.buf = own
+		f.buf = buf
 	}
 	f.at = 0
 }
@@ -146,13 +146,13 @@ type transfer interface {
 }
 
 // move transfers n bytes from src to dst, starting with those that src has buffered.
-func (m *mover) move(dst net.Conn, src *frameReader, n int, by transfer) error {
+func (m *mover) move(dst net.Conn, src *frameReader, n int, t transfer) error {
 	if have := min(n, src.end-src.at); have > 0 {
-		by.begin()
+		t.begin()
 		if _, err := dst.Write(src.buf[src.at : src.at+have]); err != nil {
 			return err
 		}
-		if err := by.moved(have, nil); err != nil {
+		if err := t.moved(have, nil); err != nil {
 			return err
 		}
 		src.take(have)
@@ -165,23 +165,23 @@ func (m *mover) move(dst net.Conn, src *frameReader, n int, by transfer) error {
 		select {
 		case m.splices <- struct{}{}:
 			var err error
-			if n, err = m.splice(to, from, n, by); err != nil {
+			if n, err = m.splice(to, from, n, t); err != nil {
 				return err
 			}
 		default: // too many splices in progress
 		}
 	}
-	return m.copy(dst, src.conn, n, by)
+	return m.copy(dst, src.conn, n, t)
 }
 
 // splice transfers up to n bytes and returns how many are left. It stops early if a chunk moves nothing, so that a
 // stalled sender does not occupy a pipe.
-func (m *mover) splice(dst, src *net.TCPConn, n int, by transfer) (left int, err error) {
+func (m *mover) splice(dst, src *net.TCPConn, n int, t transfer) (left int, err error) {
 	defer func() { <-m.splices }()
 	m.metrics.Add(tracing.Splices, 1)
 	piece := io.LimitedReader{R: src}
 	for n > 0 {
-		by.begin()
+		t.begin()
 		piece.N = int64(min(n, spliceChunk))
 		moved, err := dst.ReadFrom(&piece)
 		n -= int(moved)
@@ -189,21 +189,21 @@ func (m *mover) splice(dst, src *net.TCPConn, n int, by transfer) (left int, err
 		if err == nil && moved == 0 {
 			err = io.ErrUnexpectedEOF
 		}
-		if err = by.moved(int(moved), err); err != nil || moved == 0 {
+		if err = t.moved(int(moved), err); err != nil || moved == 0 {
 			return n, err
 		}
 	}
 	return 0, nil
 }
 
-func (m *mover) copy(dst net.Conn, src net.Conn, n int, by transfer) error {
+func (m *mover) copy(dst net.Conn, src net.Conn, n int, t transfer) error {
 	if n == 0 {
 		return nil
 	}
 	buf := largeBuffers.Get().(*[largeBuffer]byte)
 	defer largeBuffers.Put(buf)
 	for n > 0 {
-		by.begin()
+		t.begin()
 		got, err := src.Read(buf[:min(n, largeBuffer)])
 		if got > 0 {
 			if _, err := dst.Write(buf[:got]); err != nil {
@@ -215,7 +215,7 @@ func (m *mover) copy(dst net.Conn, src net.Conn, n int, by transfer) error {
 		}
 		n -= got
 		m.metrics.Add(tracing.CopiedBytes, int64(got))
-		if err = by.moved(got, err); err != nil {
+		if err = t.moved(got, err); err != nil {
 			return err
 		}
 	}

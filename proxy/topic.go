@@ -48,12 +48,19 @@ func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
 	if req == nil {
 		return false, nil
 	}
-	ours, remote := t.Split(req)
-	if ours == nil {
+	localPart, remote := t.Split(req)
+	if localPart == nil {
 		return false, nil
 	}
 	c.in.take(total)
-	s := slot{kind: slotTopic, key: h.APIKey, version: h.APIVersion, correlation: h.CorrelationID, split: &splitRequest{ours, remote}, bytes: decodedWeight * total}
+	s := slot{
+		kind:        slotTopic,
+		key:         h.APIKey,
+		version:     h.APIVersion,
+		correlation: h.CorrelationID,
+		split:       &splitRequest{localPart, remote},
+		bytes:       decodedWeight * total,
+	}
 	if topic.ReadsLog(s.key) {
 		s.bytes = max(s.bytes, readWeight)
 	}
@@ -64,12 +71,12 @@ func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
 		c.push(s)
 		return true, nil
 	}
-	switch theirs := remote.(type) {
+	switch remoteReq := remote.(type) {
 	case *kmsg.FetchRequest:
-		t.BalanceFetch(c.ctx, ours.(*kmsg.FetchRequest), theirs)
-		s.wait = millis(theirs.MaxWaitMillis)
+		t.BalanceFetch(c.ctx, localPart.(*kmsg.FetchRequest), remoteReq)
+		s.wait = millis(remoteReq.MaxWaitMillis)
 	case kmsg.TimeoutRequest:
-		s.wait = millis(theirs.Timeout())
+		s.wait = millis(remoteReq.Timeout())
 	}
 	rest := remote.AppendTo(slices.Clone(frame[:4+h.Length]))
 	binary.BigEndian.PutUint32(rest, uint32(len(rest)-4))
@@ -135,10 +142,10 @@ func (c *conn) relayMergedFetch(s *slot, total int) error {
 func (c *conn) beginFetch(s *slot, prefix []byte, size int) (replaced int, err error) {
 	req := s.split.local.(*kmsg.FetchRequest)
 	req.MaxBytes = int32(max(int(req.MaxBytes)-size, 0))
-	ours, done := c.executeLocal(s, nil)
+	localPart, done := c.executeLocal(s, nil)
 	defer done()
 	start := len(c.out)
-	out, replaced, err := wire.MergeFetch(append(c.out, 0, 0, 0, 0), prefix, ours.(*kmsg.FetchResponse))
+	out, replaced, err := wire.MergeFetch(append(c.out, 0, 0, 0, 0), prefix, localPart.(*kmsg.FetchResponse))
 	if err != nil {
 		return 0, badResponseError(err)
 	}
@@ -184,17 +191,18 @@ func (c *conn) deliverMetadata(s *slot, frame []byte) error {
 	for i, b := range brokers {
 		nodes[i] = b.ID
 	}
-	ours, done := c.executeLocal(s, nodes)
+	localPart, done := c.executeLocal(s, nodes)
 	defer done()
 	var listed []wire.ListedTopic
-	frame, err = wire.MergeMetadata(frame, ours.(*kmsg.MetadataResponse), func(t wire.ListedTopic) bool {
+	frame, err = wire.MergeMetadata(frame, localPart.(*kmsg.MetadataResponse), func(t wire.ListedTopic) bool {
 		listed = append(listed, t)
 		return t.Name != topic.Name
 	})
 	if err != nil {
 		return badResponseError(err)
 	}
-	if s.request != nil && topic.ListsAll(s.split.upstream.(*kmsg.MetadataRequest)) { // a client with its own login may see other topics
+	// A client with its own login may see other topics.
+	if s.request != nil && topic.ListsAll(s.split.upstream.(*kmsg.MetadataRequest)) {
 		c.proxy.table.rememberList(listed)
 		c.gotCachedList.Store(false)
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The topics that clients name in Metadata requests are cached for an outage of the upstream, and stored for a restart during
-// one. A consumer that leads its group needs them to assign partitions.
+// The topics that clients name in Metadata requests are cached for an outage of the upstream, and stored for a restart
+// during one. A consumer that leads its group needs them to assign partitions.
 
 const (
 	usedTopicsKey = "proxy/used-topics" // lines in topicLineFormat
@@ -61,10 +61,10 @@ func (p *Proxy) rememberTopics(frame []byte) {
 }
 
 // describedTopic looks up a topic in the upstream client's metadata.
-func (p *Proxy) describedTopic(asked kmsg.MetadataRequestTopic) (t wire.ListedTopic, known bool) {
-	if !asksByID(&asked) {
-		t.Name = *asked.Topic
-	} else if t.Name, known = p.upstream.TopicName(asked.TopicID); !known {
+func (p *Proxy) describedTopic(requested kmsg.MetadataRequestTopic) (t wire.ListedTopic, known bool) {
+	if !asksByID(&requested) {
+		t.Name = *requested.Topic
+	} else if t.Name, known = p.upstream.TopicName(requested.TopicID); !known {
 		return t, false
 	}
 	t.ID, t.Partitions, known = p.upstream.Topic(t.Name)
@@ -103,7 +103,8 @@ func (t *brokerTable) rememberUsed(names []string) {
 // pruneUsed removes the topics that are missing from a sorted list of all topics. The caller holds mu.
 func (t *brokerTable) pruneUsed(all []wire.ListedTopic) {
 	listed := func(name string) bool {
-		_, found := slices.BinarySearchFunc(all, name, func(t wire.ListedTopic, name string) int { return strings.Compare(t.Name, name) })
+		byName := func(t wire.ListedTopic, name string) int { return strings.Compare(t.Name, name) }
+		_, found := slices.BinarySearchFunc(all, name, byName)
 		return found
 	}
 	if t.keepUsed(listed) {
@@ -121,13 +122,14 @@ func (t *brokerTable) keepUsed(keep func(name string) bool) bool {
 // saveUsed queues usedTopics for saving. The caller holds mu.
 func (t *brokerTable) saveUsed() {
 	var raw []byte
-	for _, one := range t.usedTopics {
-		raw = fmt.Appendf(raw, topicLineFormat, one.Name, one.ID, one.Partitions, one.Internal)
+	for _, used := range t.usedTopics {
+		raw = fmt.Appendf(raw, topicLineFormat, used.Name, used.ID, used.Partitions, used.Internal)
 	}
 	t.save(usedTopicsKey, raw)
 }
 
-// topicCache looks up the topics of one request: in the upstream client, which has the newest data, then in what is stored.
+// topicCache looks up the topics of one request: in the upstream client, which has the newest data, then in what is
+// stored.
 type topicCache struct {
 	table    *brokerTable
 	byName   map[string]wire.ListedTopic // stored topics; nil until load
@@ -160,14 +162,14 @@ func (c *topicCache) update(t wire.ListedTopic) {
 	c.byName[t.Name] = t
 }
 
-func (c *topicCache) find(asked kmsg.MetadataRequestTopic) (t wire.ListedTopic, known bool) {
-	if t, known = c.table.proxy.describedTopic(asked); known {
+func (c *topicCache) find(requested kmsg.MetadataRequestTopic) (t wire.ListedTopic, known bool) {
+	if t, known = c.table.proxy.describedTopic(requested); known {
 		return t, true
 	}
-	if c.load(); asksByID(&asked) {
-		t, known = c.byID[asked.TopicID]
+	if c.load(); asksByID(&requested) {
+		t, known = c.byID[requested.TopicID]
 	} else {
-		t, known = c.byName[*asked.Topic]
+		t, known = c.byName[*requested.Topic]
 	}
 	return t, known
 }
@@ -178,11 +180,12 @@ func (c *topicCache) describe(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 		return c.describeAll(resp)
 	}
 	state := cacheHit
-	for _, asked := range req.Topics {
-		found, known := c.find(asked)
+	for _, requested := range req.Topics {
+		found, known := c.find(requested)
 		t := leaderless(found)
 		if !known {
-			t.Topic, t.TopicID, t.ErrorCode, t.Partitions = asked.Topic, asked.TopicID, kerr.RequestTimedOut.Code, nil
+			t.Topic, t.TopicID = requested.Topic, requested.TopicID
+			t.ErrorCode, t.Partitions = kerr.RequestTimedOut.Code, nil
 			state = cacheMiss
 		}
 		resp.Topics = append(resp.Topics, t)
@@ -192,7 +195,8 @@ func (c *topicCache) describe(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 
 func (c *topicCache) describeAll(resp *kmsg.MetadataResponse) (kmsg.Response, cacheState) {
 	p := c.table.proxy
-	if c.load(); !c.complete || p.config.Topic == nil { // the list is maintained only if the local offsets topic is served
+	// The list is maintained only if the local offsets topic is served.
+	if c.load(); !c.complete || p.config.Topic == nil {
 		return nil, cacheMiss
 	}
 	for _, name := range p.upstream.TopicNames() {
@@ -207,10 +211,10 @@ func (c *topicCache) describeAll(resp *kmsg.MetadataResponse) (kmsg.Response, ca
 }
 
 // leaderless describes a topic whose partitions have no leader.
-func leaderless(of wire.ListedTopic) kmsg.MetadataResponseTopic {
+func leaderless(listed wire.ListedTopic) kmsg.MetadataResponseTopic {
 	t := kmsg.NewMetadataResponseTopic()
-	t.Topic, t.TopicID, t.IsInternal = &of.Name, of.ID, of.Internal
-	for i := range of.Partitions {
+	t.Topic, t.TopicID, t.IsInternal = &listed.Name, listed.ID, listed.Internal
+	for i := range listed.Partitions {
 		p := kmsg.NewMetadataResponseTopicPartition()
 		p.Partition, p.ErrorCode, p.Leader = i, kerr.LeaderNotAvailable.Code, -1
 		t.Partitions = append(t.Partitions, p)

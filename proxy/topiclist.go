@@ -24,17 +24,19 @@ const (
 func (t *brokerTable) rememberList(all []wire.ListedTopic) {
 	slices.SortFunc(all, func(a, b wire.ListedTopic) int { return strings.Compare(a.Name, b.Name) })
 	raw, withoutIDs := []byte{}, []byte{} // not nil, which would mean no list
-	for _, one := range all {
-		if raw = fmt.Appendf(raw, topicLineFormat, one.Name, one.ID, one.Partitions, one.Internal); len(raw) > maxTopicListBytes {
+	for _, entry := range all {
+		raw = fmt.Appendf(raw, topicLineFormat, entry.Name, entry.ID, entry.Partitions, entry.Internal)
+		if len(raw) > maxTopicListBytes {
 			raw = []byte("too many\n")
 			break
 		}
-		withoutIDs = fmt.Appendf(withoutIDs, topicLineFormat, one.Name, [16]byte{}, one.Partitions, one.Internal)
+		withoutIDs = fmt.Appendf(withoutIDs, topicLineFormat, entry.Name, [16]byte{}, entry.Partitions, entry.Internal)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.pruneUsed(all)
-	if t.topicList == nil || !bytes.Equal(raw, t.topicList) && !bytes.Equal(raw, t.topicListWithoutIDs) { // clients with and without topic ids may alternate
+	// Ignore a list that only lacks the ids, because clients with and without topic ids may alternate.
+	if t.topicList == nil || !bytes.Equal(raw, t.topicList) && !bytes.Equal(raw, t.topicListWithoutIDs) {
 		t.topicList, t.topicListWithoutIDs = raw, withoutIDs
 		t.save(topicListKey, raw)
 	}
@@ -44,12 +46,13 @@ func (t *brokerTable) rememberList(all []wire.ListedTopic) {
 func parseTopics(raw []byte) (map[string]wire.ListedTopic, bool) {
 	topics := map[string]wire.ListedTopic{}
 	for line := range strings.Lines(string(raw)) {
-		one, id := wire.ListedTopic{}, []byte(nil)
-		if _, err := fmt.Sscanf(line, topicLineFormat, &one.Name, &id, &one.Partitions, &one.Internal); err != nil {
+		entry, id := wire.ListedTopic{}, []byte(nil)
+		_, err := fmt.Sscanf(line, topicLineFormat, &entry.Name, &id, &entry.Partitions, &entry.Internal)
+		if err != nil {
 			return topics, false
 		}
-		copy(one.ID[:], id)
-		topics[one.Name] = one
+		copy(entry.ID[:], id)
+		topics[entry.Name] = entry
 	}
 	return topics, true
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// translate converts a group request that only some coordinators accept to the nearest version that all accept: an older
-// active sidecar, and any supported upstream that owns the group. It changes req in place and returns its frame. Both frames
-// lack the length prefix.
+// translate converts a group request that only some coordinators accept to the nearest version that all accept: an
+// older active sidecar, and any supported upstream that owns the group. It changes req in place and returns its frame.
+// Both frames lack the length prefix.
 //
-// Unlike Kafka: the per-partition timestamp of OffsetCommit v1 is dropped. As with every later version, the commit time is
-// the coordinator's.
+// Unlike Kafka: the per-partition timestamp of OffsetCommit v1 is dropped. As with every later version, the commit time
+// is the coordinator's.
 func translate(h wire.RequestHeader, req kmsg.Request, frame []byte) []byte {
 	switch {
 	case h.APIKey == keyOffsetCommit && h.APIVersion == 1: // removed in Kafka 4.0 (KIP-896)
@@ -29,16 +29,16 @@ func translate(h wire.RequestHeader, req kmsg.Request, frame []byte) []byte {
 }
 
 // translateBack converts the response to a translated request to the version that the client sent.
-func translateBack(s *slot, a outcome) (_ outcome, err error) {
+func translateBack(s *slot, result outcome) (_ outcome, err error) {
 	executed := s.call.request.GetVersion()
 	if executed == s.version {
-		return a, nil
+		return result, nil
 	}
-	if a.response == nil {
-		if a.response, err = wire.DecodeResponse(s.key, executed, a.frame); err != nil {
-			return a, err
+	if result.response == nil {
+		if result.response, err = wire.DecodeResponse(s.key, executed, result.frame); err != nil {
+			return result, err
 		}
 	}
-	a.response.SetVersion(s.version)
-	return a, nil
+	result.response.SetVersion(s.version)
+	return result, nil
 }

@@ -40,10 +40,11 @@ func notCoordinator(req kmsg.Request) kmsg.Response {
 		if resp.Version >= 4 { // only brokers send that
 			return nil
 		}
-		for _, asked := range req.(*kmsg.AddPartitionsToTxnRequest).Topics {
-			t := kmsg.AddPartitionsToTxnResponseTopic{Topic: asked.Topic}
-			for _, p := range asked.Partitions {
-				t.Partitions = append(t.Partitions, kmsg.AddPartitionsToTxnResponseTopicPartition{Partition: p, ErrorCode: code})
+		for _, requested := range req.(*kmsg.AddPartitionsToTxnRequest).Topics {
+			t := kmsg.AddPartitionsToTxnResponseTopic{Topic: requested.Topic}
+			for _, p := range requested.Partitions {
+				partition := kmsg.AddPartitionsToTxnResponseTopicPartition{Partition: p, ErrorCode: code}
+				t.Partitions = append(t.Partitions, partition)
 			}
 			resp.Topics = append(resp.Topics, t)
 		}

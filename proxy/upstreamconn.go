@@ -22,7 +22,7 @@ const (
 	maxPendingBytes   = 1 << 20                // buffered during a dial; further frames wait in the client socket
 	idleCheckAfter    = time.Second            // a connection idle for longer is checked before use
 	maxVersionsBytes  = 1 << 20                // size limit of an ApiVersions response
-	noAckRejectWindow = 3 * time.Second        // a close this soon after acks=0 is a rejection, a later one an idle close
+	noAckRejectWindow = 3 * time.Second        // a close this soon after acks=0 means rejection, not idleness
 )
 
 var (
@@ -84,8 +84,17 @@ type upstreamConn struct {
 }
 
 // newUpstreamConn starts dialing addrs in the background. The first address that responds is used.
-func (c *conn) newUpstreamConn(addrs []string, own bool) *upstreamConn {
-	l := &upstreamConn{proxy: c.proxy, owner: c, addrs: addrs, primary: own, login: !c.saslPassthrough, ready: make(chan struct{}), flushed: make(chan struct{}), lastUsed: time.Now()}
+func (c *conn) newUpstreamConn(addrs []string, primary bool) *upstreamConn {
+	l := &upstreamConn{
+		proxy:    c.proxy,
+		owner:    c,
+		addrs:    addrs,
+		primary:  primary,
+		login:    !c.saslPassthrough,
+		ready:    make(chan struct{}),
+		flushed:  make(chan struct{}),
+		lastUsed: time.Now(),
+	}
 	c.proxy.running.Add(1)
 	go l.dial()
 	return l
@@ -206,7 +215,8 @@ func (l *upstreamConn) dead() bool {
 	if !l.up.Load() {
 		return l.failed()
 	}
-	if l.open.Load() && !l.broken.Load() && l.outstanding.Load() == 0 && time.Since(l.lastUsed) > idleCheckAfter && l.closedByUpstream() {
+	if l.open.Load() && !l.broken.Load() && l.outstanding.Load() == 0 &&
+		time.Since(l.lastUsed) > idleCheckAfter && l.closedByUpstream() {
 		l.broken.Store(true)
 	}
 	return l.broken.Load()
@@ -218,7 +228,7 @@ func (l *upstreamConn) closedByUpstream() bool {
 	if l.unconfirmed() {
 		return hungUp(l.conn)
 	}
-	return ended(l.conn)
+	return idleConnBroken(l.conn)
 }
 
 // expired reports whether the connection must be replaced because its SASL session is about to expire. The broker would
@@ -408,7 +418,7 @@ func (p *Proxy) connect(ctx context.Context, addr string, login bool) (r dialRes
 		p.dialFailed(ctx, addr, err)
 		return r, fmt.Errorf("connect to %s: %w", addr, err)
 	}
-	unpaced(conn)
+	disablePacing(conn)
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	if login && p.config.Authenticate != nil {
 		r.loginExpiry, err = p.config.Authenticate(ctx, conn, addr)

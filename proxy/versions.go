@@ -27,7 +27,8 @@ const maxFetch = 15
 // client that connects early can keep its connection whichever version the upstream runs.
 var assumedVersions = map[int16]versions{
 	keyProduce: {3, 9}, keyFetch: {4, 12}, 2: {1, 6}, 3: {0, 11}, 17: {1, 1}, 19: {2, 7}, 20: {1, 6}, 21: {0, 2},
-	22: {0, 4}, 23: {2, 4}, 24: {0, 3}, keyAddOffsetsToTxn: {0, 3}, 26: {0, 3}, keyTxnOffsetCommit: {0, 3}, 29: {1, 2}, 30: {1, 2}, 31: {1, 2},
+	22: {0, 4}, 23: {2, 4}, 24: {0, 3}, keyAddOffsetsToTxn: {0, 3}, 26: {0, 3},
+	keyTxnOffsetCommit: {0, 3}, 29: {1, 2}, 30: {1, 2}, 31: {1, 2},
 	32: {1, 4}, 33: {0, 2}, 34: {1, 2}, 35: {1, 2}, 36: {0, 2}, 37: {0, 3}, 38: {1, 2}, 39: {1, 2}, 40: {1, 2},
 	41: {1, 2}, 43: {0, 2}, 44: {0, 1}, 45: {0, 0}, 46: {0, 0}, 48: {0, 1}, 49: {0, 1}, 50: {0, 0}, 51: {0, 0},
 	57: {0, 0}, 60: {0, 0}, 61: {0, 0},
@@ -52,7 +53,7 @@ var softwareName = regexp.MustCompile(`^[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9]
 
 // apiVersions returns the response to an ApiVersions request of any version. An error means that the request is
 // malformed, and the caller closes the connection as Kafka does.
-func apiVersions(h wire.RequestHeader, frame []byte, k versionInfo) (*kmsg.ApiVersionsResponse, error) {
+func apiVersions(h wire.RequestHeader, frame []byte, info versionInfo) (*kmsg.ApiVersionsResponse, error) {
 	if ours := *routeOf(keyApiVersions).versions; !ours.has(h.APIVersion) {
 		// KIP-511: every client can parse v0, and the range tells it which version to retry with.
 		resp := kmsg.NewPtrApiVersionsResponse()
@@ -66,22 +67,24 @@ func apiVersions(h wire.RequestHeader, frame []byte, k versionInfo) (*kmsg.ApiVe
 	}
 	req := decoded.(*kmsg.ApiVersionsRequest)
 	resp := req.ResponseKind().(*kmsg.ApiVersionsResponse)
-	if resp.ErrorCode = validateAPIVersions(req, k); resp.ErrorCode != 0 {
+	if resp.ErrorCode = validateAPIVersions(req, info); resp.ErrorCode != 0 {
 		return resp, nil
 	}
-	// librdkafka reports a rejected ConsumerGroupHeartbeat at once, but would wait forever, in silence, for a hidden one.
-	k.advertiseHeartbeat = k.advertiseHeartbeat || isLibrdkafka(req)
-	resp.ApiKeys = apiKeys(k)
-	if k.upstream != nil && req.Version >= 3 {
-		copyFeatures(resp, k)
+	// librdkafka reports a rejected ConsumerGroupHeartbeat at once, but would wait forever, in silence, for a hidden
+	// one.
+	info.advertiseHeartbeat = info.advertiseHeartbeat || isLibrdkafka(req)
+	resp.ApiKeys = apiKeys(info)
+	if info.upstream != nil && req.Version >= 3 {
+		copyFeatures(resp, info)
 	}
 	return resp, nil
 }
 
 // validateAPIVersions checks the client's software name and version and the broker it expects (KIP-1242), and returns
 // an error code.
-func validateAPIVersions(req *kmsg.ApiVersionsRequest, k versionInfo) int16 {
-	if req.Version >= 3 && !(softwareName.MatchString(req.ClientSoftwareName) && softwareName.MatchString(req.ClientSoftwareVersion)) {
+func validateAPIVersions(req *kmsg.ApiVersionsRequest, info versionInfo) int16 {
+	if req.Version >= 3 &&
+		!(softwareName.MatchString(req.ClientSoftwareName) && softwareName.MatchString(req.ClientSoftwareVersion)) {
 		return kerr.InvalidRequest.Code
 	}
 	if req.Version < 5 {
@@ -94,8 +97,8 @@ func validateAPIVersions(req *kmsg.ApiVersionsRequest, k versionInfo) int16 {
 		return 0
 	}
 	// An id that the proxy does not know cannot be a mismatch.
-	otherCluster := k.clusterID != "" && *req.ClusterID != k.clusterID
-	otherNode := k.nodeID >= 0 && req.NodeID != k.nodeID
+	otherCluster := info.clusterID != "" && *req.ClusterID != info.clusterID
+	otherNode := info.nodeID >= 0 && req.NodeID != info.nodeID
 	if otherCluster || otherNode {
 		return kerr.RebootstrapRequired.Code
 	}
@@ -109,11 +112,11 @@ func apiKeyEntry(key int16, v versions) kmsg.ApiVersionsResponseApiKey {
 }
 
 // apiKeys returns the API versions to advertise, sorted by key: the upstream's merged with the proxy's own.
-func apiKeys(k versionInfo) []kmsg.ApiVersionsResponseApiKey {
+func apiKeys(info versionInfo) []kmsg.ApiVersionsResponseApiKey {
 	upstream := assumedVersions
-	if k.upstream != nil {
-		upstream = make(map[int16]versions, len(k.upstream.ApiKeys))
-		for _, a := range k.upstream.ApiKeys {
+	if info.upstream != nil {
+		upstream = make(map[int16]versions, len(info.upstream.ApiKeys))
+		for _, a := range info.upstream.ApiKeys {
 			upstream[a.ApiKey] = versions{a.MinVersion, a.MaxVersion}
 		}
 	}
@@ -132,10 +135,10 @@ func apiKeys(k versionInfo) []kmsg.ApiVersionsResponseApiKey {
 		if r.maxVersion != 0 {
 			v.max = min(v.max, r.maxVersion)
 		}
-		if k.ownTopic && topic.Concerns(key) {
+		if info.ownTopic && topic.Concerns(key) {
 			v.max = min(v.max, kmsg.RequestForKey(key).MaxVersion())
 		}
-		if key == keyMetadata && k.consumers && k.needsNames {
+		if key == keyMetadata && info.consumers && info.needsNames {
 			v.max = max(v.max, firstMetadataByID)
 		}
 		if key == keyProduce {
@@ -149,13 +152,15 @@ func apiKeys(k versionInfo) []kmsg.ApiVersionsResponseApiKey {
 		}
 	}
 	for key, r := range routes {
-		if !r.alwaysAdvertised || isConsumerProtocolKey(key) && !k.consumers && !(k.advertiseHeartbeat && key == keyConsumerHeartbeat) {
+		hidden := isConsumerProtocolKey(key) && !info.consumers &&
+			!(info.advertiseHeartbeat && key == keyConsumerHeartbeat)
+		if !r.alwaysAdvertised || hidden {
 			continue
 		}
 		v := *r.versions
 		switch key {
 		case keyOffsetCommit, keyOffsetFetch:
-			if !k.topicIDs {
+			if !info.topicIDs {
 				v.max = min(v.max, maxWithoutTopicIDs)
 			}
 		case keyFindCoordinator:
@@ -171,8 +176,8 @@ func apiKeys(k versionInfo) []kmsg.ApiVersionsResponseApiKey {
 }
 
 // copyFeatures copies the upstream's features, except hidden ones, into a response of v3 or later.
-func copyFeatures(resp *kmsg.ApiVersionsResponse, k versionInfo) {
-	upstream, hidden := k.upstream, func(name string) bool { return name == consumerFeature && !k.consumers }
+func copyFeatures(resp *kmsg.ApiVersionsResponse, info versionInfo) {
+	upstream, hidden := info.upstream, func(name string) bool { return name == consumerFeature && !info.consumers }
 	for _, f := range upstream.SupportedFeatures {
 		if hidden(f.Name) {
 			continue
